@@ -134,8 +134,12 @@ func TestLinksEndWithTheCertificate(t *testing.T) {
 		links := func(want int, when string) {
 			t.Helper()
 			time.Sleep(time.Minute) // bubble: that of the test
-			if s := o.nodes[0].Status(); s.Links != want {
-				t.Errorf("%s: %d links, want %d; faults %v", when, s.Links, want, s.Faults)
+			// Nodes that were lost are tried again now and then. They do not count meanwhile.
+			for range 600 {
+				if s := o.nodes[0].Status(); s.Links != want || len(s.Neighbors) != want {
+					t.Fatalf("%s: %d links, want %d; neighbors %v, faults %v", when, s.Links, want, s.Neighbors, s.Faults)
+				}
+				time.Sleep(200 * time.Millisecond) // bubble: that of the test
 			}
 		}
 		links(3, "all are admitted")

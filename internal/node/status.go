@@ -16,7 +16,7 @@ type Status struct {
 	Network   string
 	Phase     string // idle, joining, active or leaving
 	Ready     bool   // it is a member and answers as root
-	Links     int
+	Links     int    // as many as Neighbors
 	LinksCap  int
 	LinksMost int // the most links there have been at once
 	LeafSet   []idspace.ID
@@ -48,13 +48,16 @@ func (n *Node) Status(now mono.Time) Status {
 	s := Status{
 		ID: n.cfg.Self, Network: n.cfg.Network,
 		Phase: n.tables.Phase.String(), Ready: n.router.Sure(),
-		Links: n.links.Count(), LinksCap: n.links.Cap(), LinksMost: n.links.Most(),
+		LinksCap: n.links.Cap(), LinksMost: n.links.Most(),
 		LeafSet: n.tables.Leaves.All(), Levels: n.tables.Map.Levels(), Place: n.links.Place(),
 		Pointers: n.store.Len(), Store: n.store.Stats(), Served: n.served.Len(), Late: n.publish.Late(now), Pending: n.router.Pending(),
 	}
 	for _, l := range n.links.All() {
-		s.Neighbors = append(s.Neighbors, n.neighbor(l.ID, l.Mine, l.Theirs))
+		if l.Mutual() != wire.Use_USE_NONE { // else it is a candidate that has not answered yet
+			s.Neighbors = append(s.Neighbors, n.neighbor(l.ID, l.Mine, l.Theirs))
+		}
 	}
+	s.Links = len(s.Neighbors)
 	return s
 }
 

@@ -120,7 +120,7 @@ func (a *auditor) bounds(m *member) {
 		what     string
 		is, most int
 	}{
-		{"links", s.Links, s.LinksCap}, {"timers", m.host.Timers(), maxTimers},
+		{"links", s.LinksMost, s.LinksCap}, {"timers", m.host.Timers(), maxTimers},
 		{"connections", m.host.Conns(), 4*s.LinksCap + 64}, {"envelopes", s.Pending, 8192},
 	} {
 		if b.is > b.most {
