@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -111,7 +112,9 @@ func (a *apps) forward(u *env.Upcall) (goOn bool) {
 	h := a.handler(u.App)
 	goOn = true
 	if h.Forward != nil {
-		panics(u.App, "forward handler panicked", func() { goOn = h.Forward(inbound(u)) })
+		m := inbound(u)
+		m.Payload = bytes.Clone(m.Payload) // it is part of the envelope that goes on
+		panics(u.App, "forward handler panicked", func() { goOn = h.Forward(m) })
 	}
 	return goOn
 }

@@ -31,7 +31,7 @@ func Pack(b Body) []byte {
 	return packed
 }
 
-// Unpack decodes and checks a body that a peer sent.
+// Unpack decodes and checks a body that a peer sent. An AppMessage may refer to packed.
 func Unpack[B Body](packed []byte, into B) (B, error) {
 	if err := unmarshal(packed, into); err != nil {
 		return into, fmt.Errorf("%T: %w", into, err)

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -72,6 +73,9 @@ func Decode(frame []byte) (Message, error) {
 		return nil, fmt.Errorf("kind %d: %w", number, ErrUnknown)
 	}
 	msg := New(Kind(number))
+	if _, ok := msg.(inPlace); ok {
+		body = bytes.Clone(body)
+	}
 	if err := unmarshal(body, msg); err != nil {
 		return nil, fmt.Errorf("%v: %w", msg.Kind(), err)
 	}
@@ -87,6 +91,9 @@ func Decode(frame []byte) (Message, error) {
 // unmarshal reads bytes that a peer sent into a new message. What this version does not know is not
 // kept: nothing here bounds it, and in a record nobody has signed it.
 func unmarshal(packed []byte, into proto.Message) error {
+	if m, ok := into.(inPlace); ok && readInPlace(packed, m) {
+		return nil
+	}
 	if err := checkCounts(packed, into); err != nil {
 		return err
 	}

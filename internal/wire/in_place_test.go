@@ -1,0 +1,63 @@
+package wire_test
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"google.golang.org/protobuf/proto"
+)
+
+func usualEnvelope() *wire.Routed {
+	return &wire.Routed{
+		Call: 1, Tx: 2, Key: id20, BodyKind: wire.BodyKind_BODY_MESSAGE, Body: wire.Pack(usualMessage()), Path: id20, HopsLeft: 3,
+		DeadlineMs: 4, Exact: true, Reply: true, Trail: id20, SpentUs: 5, Follow: true,
+	}
+}
+
+func usualMessage() *wire.AppMessage {
+	return &wire.AppMessage{App: "files", Guid: id20, Payload: []byte("hello"), Via: id20, Race: 6, Here: true, LifeMs: 7}
+}
+
+// Whatever is read in place is read as package proto reads it.
+func FuzzInPlace(f *testing.F) {
+	f.Add(pack(usualEnvelope()))
+	f.Add(pack(usualMessage()))
+	f.Add([]byte("\x0a\x01\xff"))                         // a name that is not UTF-8
+	f.Add([]byte("\x1a\x01a\x1a\x00"))                    // a field twice
+	f.Add([]byte("\x48\x80\x80\x80\x80\x10\xb8\x00\x02")) // more than 32 bits, and a tag with a byte too many
+	for i := range seeds {
+		f.Add(pack(messages[wire.KindRouted].Example(i)))
+		f.Add(pack(bodies["AppMessage"].Example(i)))
+	}
+	f.Fuzz(func(t *testing.T, packed []byte) {
+		for _, got := range []proto.Message{new(wire.Routed), new(wire.AppMessage)} {
+			want := got.ProtoReflect().New().Interface()
+			if wire.ReadInPlace(packed, got) {
+				if err := proto.Unmarshal(packed, want); err != nil {
+					t.Fatalf("read as %v, but: %v", got, err)
+				}
+			}
+			if !proto.Equal(got, want) {
+				t.Fatalf("read as %v, want %v", got, want)
+			}
+		}
+	})
+}
+
+func TestUsualMessagesAreReadInPlace(t *testing.T) {
+	if !wire.ReadInPlace(pack(usualEnvelope()), new(wire.Routed)) || !wire.ReadInPlace(pack(usualMessage()), new(wire.AppMessage)) {
+		t.Error("package proto has to read them")
+	}
+}
+
+func TestAnEnvelopeHasBytesOfItsOwn(t *testing.T) {
+	frame := frameOf(wire.KindRouted, pack(usualEnvelope()))
+	m, err := wire.Decode(frame)
+	if err != nil {
+		t.Fatal(err)
+	}
+	clear(frame)
+	_ = append(m.(*wire.Routed).Path, bytes.Repeat([]byte{0xff}, 12)...)
+	equal(t, m, usualEnvelope())
+}
