@@ -143,7 +143,7 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID) {
 }
 
 // sendReply sends a reply to the last node of its path that is not suspected. If none is left, it
-// routes the reply to the origin's ID.
+// routes the reply to the origin's ID. It changes t.msg, which must not have been sent.
 func (r *Router) sendReply(e env.Env, t *transit) {
 	rest := t.msg.Path
 	if t.path != nil { // the origin has not acknowledged it
@@ -153,7 +153,6 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 		last := idspace.ID(rest[len(rest)-idspace.Size:])
 		rest = rest[:len(rest)-idspace.Size]
 		if last != r.tables.Self && !r.links.Suspect(last) && !slices.Contains(t.tried, last) {
-			t.msg = t.msg.Copy()
 			t.msg.Path = rest
 			r.send(e, t, surrogate.Hop{To: last})
 			return
@@ -167,7 +166,6 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	case hop.Rule == wire.Rule_RULE_ROOT:
 		drop(e, "no way back", t.from)
 	default:
-		t.msg = t.msg.Copy()
 		t.msg.Path = nil
 		if hop.To != origin {
 			t.msg.Path = origin[:]

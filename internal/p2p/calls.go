@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -18,7 +19,7 @@ type calls struct {
 // waiter has the channels to the caller of a request.
 type waiter struct {
 	answer chan *env.Outcome
-	found  chan []env.Replica
+	found  chan *env.Found
 }
 
 // maxFound is how often a request may report results that its caller has not read yet. A locate
@@ -29,7 +30,7 @@ func newCalls() *calls { return &calls{waiting: map[env.Call]waiter{}} }
 
 // begin registers a new call under 64 random bits.
 func (c *calls) begin() (env.Call, waiter) {
-	w := waiter{answer: make(chan *env.Outcome, 1), found: make(chan []env.Replica, maxFound)}
+	w := waiter{answer: make(chan *env.Outcome, 1), found: make(chan *env.Found, maxFound)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
@@ -55,7 +56,7 @@ func (c *calls) found(f *env.Found) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	select {
-	case c.waiting[f.Call].found <- f.Replicas:
+	case c.waiting[f.Call].found <- f:
 	default: // nobody waits, or the caller does not read
 	}
 }
@@ -84,9 +85,10 @@ func (n *Node) Ask(ctx context.Context, request func(call env.Call, deadline mon
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	timed, cancel := n.withTimeout(ctx)
-	defer cancel()
-	deadline, _ := timed.Deadline()
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		deadline = time.Now().Add(n.cfg.Timeout)
+	}
 	call, waits := n.calls.begin()
 	select {
 	case n.mailbox.tasks <- localTask{request(call, n.clock.of(deadline))}:
@@ -111,7 +113,7 @@ func (a *Asked) Follow(ctx context.Context, found func([]env.Replica) bool) (*en
 	for {
 		select {
 		case some := <-a.waiter.found:
-			if !found(some) {
+			if !found(some.Replicas) {
 				a.cancel()
 				return nil, nil
 			}
@@ -144,7 +146,7 @@ func (a *Asked) last(out *env.Outcome, found func([]env.Replica) bool) *env.Outc
 	for {
 		select {
 		case some := <-a.waiter.found:
-			if !found(some) {
+			if !found(some.Replicas) {
 				return nil
 			}
 		default:

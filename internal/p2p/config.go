@@ -74,7 +74,7 @@ type Config struct {
 	// CreditBytes is the same limit in bytes. If zero, it is 1 MiB.
 	CreditBytes int
 	// FrameRate is how many frames of one peer are read per second, and how many at once after a
-	// pause. Others wait. If zero, it is 20 000.
+	// pause. Others wait. If zero, it is 100 000.
 	FrameRate int
 	// CheckRate is how many signatures of one peer are checked per second, and how many at once
 	// after a pause. With more its stream is read no further until their time comes. If zero, it

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -231,13 +232,17 @@ func (n *Node) handle(u *env.Upcall, handle func(*env.Upcall) ([]byte, error)) {
 
 // runHandler calls a handler. A panic is an error.
 func (n *Node) runHandler(u *env.Upcall, h Handler, m Inbound) (reply []byte, err error) {
-	ctx, cancel := context.WithCancel(n.lifetime.ctx)
+	ctx, cancel := n.contextUntil(u.Deadline)
 	defer cancel()
-	if u.Deadline != 0 {
-		ctx, cancel = context.WithDeadline(ctx, n.clock.at(u.Deadline))
-		defer cancel()
-	}
 	return n.callHandler(ctx, h, m)
+}
+
+// contextUntil returns a context that ends with the node, and at the deadline unless that is 0.
+func (n *Node) contextUntil(deadline mono.Time) (context.Context, context.CancelFunc) {
+	if deadline == 0 {
+		return context.WithCancel(n.lifetime.ctx)
+	}
+	return context.WithDeadline(n.lifetime.ctx, n.clock.at(deadline))
 }
 
 func (n *Node) callHandler(ctx context.Context, h Handler, m Inbound) (reply []byte, err error) {

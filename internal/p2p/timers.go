@@ -26,8 +26,12 @@ func newTimers() *timers { return &timers{byKey: map[env.TimerKey]*timer{}} }
 
 // start sets the timer k. It replaces a former timer of that key.
 func (t *timers) start(k env.TimerKey, at mono.Time) {
-	t.stop(k)
 	t.lastSeq++
+	if e, ok := t.byKey[k]; ok {
+		e.at, e.seq = at, t.lastSeq
+		heap.Fix(&t.queue, e.slot)
+		return
+	}
 	e := &timer{key: k, at: at, seq: t.lastSeq}
 	t.byKey[k] = e
 	heap.Push(&t.queue, e)
