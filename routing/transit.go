@@ -139,12 +139,19 @@ func hopTimer(tx uint64) env.TimerKey {
 	return env.TimerKey{Machine: env.Routing, What: timerHop, N: tx}
 }
 
-// OnAck takes a neighbor's acknowledgement of an envelope. Every transmission has its own number,
-// so an acknowledgement that comes too late still tells that the neighbor lives and how long the
-// link takes. Otherwise a link that has become slower would be given up again and again.
+// OnAck takes a neighbor's acknowledgement of envelopes. Every transmission has its own number, so
+// an acknowledgement that comes too late still tells that the neighbor lives and how long the link
+// takes. Otherwise a link that has become slower would be given up again and again.
 func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
+	for _, tx := range a.Earlier {
+		if t := r.pending[tx]; t != nil && t.to == from {
+			r.forget(e, tx)
+			r.noteAccepted(e, t)
+		}
+	}
+	arrived := e.Now().Add(-min(time.Duration(a.WaitedUs)*time.Microsecond, wire.MaxAckWait))
 	if t := r.pending[a.Tx]; t != nil && t.to == from {
-		e.Post(&env.Heard{Peer: from, RTT: e.Now().Sub(t.sent)})
+		e.Post(&env.Heard{Peer: from, RTT: max(arrived.Sub(t.sent), 0)})
 		r.forget(e, a.Tx)
 		if a.Busy && t.in != nil { // replies are never turned away
 			r.turnedAway(e, t)
@@ -152,7 +159,7 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 			r.noteAccepted(e, t)
 		}
 	} else if late := r.timedOut.find(a.Tx); late != nil && late.to == from {
-		e.Post(&env.Heard{Peer: from, RTT: e.Now().Sub(late.sent)})
+		e.Post(&env.Heard{Peer: from, RTT: max(arrived.Sub(late.sent), 0)})
 		late.to = idspace.ID{}
 	}
 }

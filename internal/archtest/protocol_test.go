@@ -145,7 +145,7 @@ func TestProtocolLimits(t *testing.T) {
 		"MaxFrame": wire.MaxFrame, "MaxPayload": wire.MaxPayload, "MaxHops": wire.MaxHops, "MaxRefs": wire.MaxRefs,
 		"MaxRecords": wire.MaxRecords, "MaxRecord": wire.MaxRecord, "MaxAddrs": wire.MaxAddrs, "MaxApp": wire.MaxApp,
 		"MaxNetwork": wire.MaxNetwork, "MaxZone": wire.MaxZone, "MaxError": wire.MaxError, "MaxExclude": wire.MaxExclude,
-		"MaxRoots": wire.MaxRoots, "MaxDead": wire.MaxDead, "MaxFound": wire.MaxFound,
+		"MaxRoots": wire.MaxRoots, "MaxEarlier": wire.MaxEarlier, "MaxDead": wire.MaxDead, "MaxFound": wire.MaxFound,
 		"MaxAttributes": wire.MaxAttributes, "MaxAttributeName": wire.MaxAttributeName, "MaxAttributeValue": wire.MaxAttributeValue,
 		"MaxWitnesses": wire.MaxWitnesses, "MaxNamed": wire.MaxNamed, "MaxItems": wire.MaxItems, "MaxRouters": wire.MaxRouters, "MaxGuests": wire.MaxGuests,
 	} {

@@ -32,7 +32,8 @@
 //
 // A frame goes out: the machine calls Send or SendDial. The loop finds or makes the link and
 // gathers the frames of some steps. When no more messages wait, or after a tenth of a millisecond,
-// they go into the link's queue, and the writer writes them in one go.
+// they go into the link's queue, and the writer writes them in one go. Acknowledgements wait
+// up to a millisecond for other frames (acks.go).
 //
 // A link is up to two streams, one for each direction. Each is opened by the side that writes on
 // it, and begins with a hello. If both hosts have dialed at the same time, the streams soon share

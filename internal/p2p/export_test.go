@@ -34,6 +34,9 @@ func (n *Node) Learn(r *wire.SignedRecord) {
 	n.book.learn(rec)
 }
 
+// LearnRecord does the same with a record that nobody has signed.
+func (n *Node) LearnRecord(r *wire.NodeRecord) { n.book.learn(r) }
+
 // Seal signs a record.
 func Seal(kind wire.RecordKind, payload []byte, key crypto.PrivKey) *wire.SignedRecord {
 	r, err := signRecord(kind, payload, key)

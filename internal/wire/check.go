@@ -137,7 +137,13 @@ func (m *LeafSet) check() error {
 	return errors.Join(checkRefs(m.Refs), checkCoords(m.Coords, len(m.Refs)/refSize), checkDead(m.DeadRefs))
 }
 func (m *RecordRequest) check() error { return checkRefs(m.Refs) }
-func (*Ack) check() error             { return nil }
+
+func (m *Ack) check() error {
+	if len(m.Earlier) > MaxEarlier {
+		return fmt.Errorf("%d earlier envelopes, at most %d allowed", len(m.Earlier), MaxEarlier)
+	}
+	return nil
+}
 
 func (m *Row) check() error {
 	if m.Level >= 8*idspace.Size {

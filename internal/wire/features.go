@@ -9,11 +9,12 @@ type Feature uint64
 
 // The features.
 const (
-	Brief Feature = 1 << iota // records without what the message says anyway (brief.go)
+	Brief    Feature = 1 << iota // records without what the message says anyway (brief.go)
+	LateAcks                     // an Ack may wait for other frames, and be for several envelopes
 )
 
 // Features are all features that this version understands.
-const Features = Brief
+const Features = Brief | LateAcks
 
 // Understands reports whether the node of the record understands all of f.
 func (r *NodeRecord) Understands(f Feature) bool { return Feature(r.GetFeatures())&f == f }

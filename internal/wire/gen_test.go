@@ -342,7 +342,10 @@ var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 		}
 	}),
 	wire.KindAck: rapid.Custom(func(t *rapid.T) wire.Message {
-		return &wire.Ack{Tx: rapid.Uint64().Draw(t, "tx"), Busy: rapid.Bool().Draw(t, "busy")}
+		return &wire.Ack{
+			Tx: rapid.Uint64().Draw(t, "tx"), Busy: rapid.Bool().Draw(t, "busy"),
+			WaitedUs: rapid.Uint32().Draw(t, "waited"), Earlier: rapid.SliceOfN(rapid.Uint64(), 0, 9).Draw(t, "earlier"),
+		}
 	}),
 }
 

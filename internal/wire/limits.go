@@ -1,5 +1,7 @@
 package wire
 
+import "time"
+
 // Limits of what a peer may send (docs/protocol.md §3.2). A message beyond one is refused whole.
 const (
 	MaxFrame    = 256 << 10  // bytes of a frame, its length prefix aside
@@ -8,6 +10,7 @@ const (
 	MaxValueKey = 128        // bytes of the key of a value
 	MaxValue    = 12 << 10   // bytes of a value: an IPNS record has 10 KiB at most
 	MaxHops     = 32         // nodes on the path of a routed envelope
+	MaxEarlier  = 256        // envelopes that one acknowledgement names beside the latest
 	MaxNotes    = 64         // lines in its explanation
 	MaxRefs     = 256        // short references in one message
 	MaxDead     = 8          // short references to the dead in one message
@@ -52,3 +55,7 @@ const (
 	MaxWitnesses = 3 // nodes that a question about a hole visits
 	MaxNamed     = 4 // nodes in the answer to it
 )
+
+// MaxAckWait is the most that counts of the time for which a peer says that it has kept an
+// acknowledgement back. So it cannot seem much nearer than it is.
+const MaxAckWait = 4 * time.Millisecond

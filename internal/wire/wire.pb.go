@@ -3753,9 +3753,13 @@ func (x *Routed) GetAwaitedMs() uint32 {
 }
 
 type Ack struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tx            uint64                 `protobuf:"fixed64,1,opt,name=tx,proto3" json:"tx,omitempty"`
-	Busy          bool                   `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Tx    uint64                 `protobuf:"fixed64,1,opt,name=tx,proto3" json:"tx,omitempty"`
+	Busy  bool                   `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	// How long its sender has kept it back, after the envelope tx had come.
+	WaitedUs uint32 `protobuf:"varint,3,opt,name=waited_us,json=waitedUs,proto3" json:"waited_us,omitempty"`
+	// Envelopes that came before that one, and are acknowledged as well.
+	Earlier       []uint64 `protobuf:"fixed64,4,rep,packed,name=earlier,proto3" json:"earlier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3802,6 +3806,20 @@ func (x *Ack) GetBusy() bool {
 		return x.Busy
 	}
 	return false
+}
+
+func (x *Ack) GetWaitedUs() uint32 {
+	if x != nil {
+		return x.WaitedUs
+	}
+	return 0
+}
+
+func (x *Ack) GetEarlier() []uint64 {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
 }
 
 type HopNote struct {
@@ -6220,10 +6238,12 @@ const file_wire_proto_rawDesc = "" +
 	"\x05limit\x18\x14 \x01(\x0e2\x17.tapestry.wire.v1.LimitR\x05limit\x12\x18\n" +
 	"\arouters\x18\x15 \x01(\fR\arouters\x12\x1d\n" +
 	"\n" +
-	"awaited_ms\x18\x16 \x01(\rR\tawaitedMs\")\n" +
+	"awaited_ms\x18\x16 \x01(\rR\tawaitedMs\"`\n" +
 	"\x03Ack\x12\x0e\n" +
 	"\x02tx\x18\x01 \x01(\x06R\x02tx\x12\x12\n" +
-	"\x04busy\x18\x02 \x01(\bR\x04busy\"\xc1\x01\n" +
+	"\x04busy\x18\x02 \x01(\bR\x04busy\x12\x1b\n" +
+	"\twaited_us\x18\x03 \x01(\rR\bwaitedUs\x12\x18\n" +
+	"\aearlier\x18\x04 \x03(\x06R\aearlier\"\xc1\x01\n" +
 	"\aHopNote\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12*\n" +
 	"\x04rule\x18\x02 \x01(\x0e2\x16.tapestry.wire.v1.RuleR\x04rule\x12\x14\n" +
