@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -50,20 +51,19 @@ func (l *loop) releaseAcks(k *link) {
 }
 
 // releaseDueAcks releases the acknowledgements that have waited long enough, and those of links
-// that have other frames. It notes when the next ones are due.
+// that have other frames. It sets the alarm for the rest.
 func (l *loop) releaseDueAcks() {
-	still := l.holding[:0]
-	l.acksDue = 0
-	for _, k := range l.holding {
-		due := k.acks.first.Add(ackWait)
-		if k.acks.ack == nil || k.toWake || !l.now.Before(due) {
-			l.releaseAcks(k)
-			continue
-		}
-		if still = append(still, k); l.acksDue == 0 || due.Before(l.acksDue) {
-			l.acksDue = due
-		}
+	if len(l.holding) == 0 {
+		return
 	}
-	clear(l.holding[len(still):])
-	l.holding = still
+	l.now = l.clock.now()
+	l.holding = slices.DeleteFunc(l.holding, func(k *link) bool {
+		if k.toWake || l.now.Sub(k.acks.first) >= ackWait {
+			l.releaseAcks(k)
+		}
+		return k.acks.ack == nil
+	})
+	if len(l.holding) > 0 && l.ackAlarm == nil { // one that is set is for earlier ones
+		l.ackAlarm = time.After(ackWait - l.now.Sub(l.holding[0].acks.first))
+	}
 }
