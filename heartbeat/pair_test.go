@@ -118,6 +118,22 @@ func TestBackpointersOutliveTheTuningOfBothSides(t *testing.T) {
 	}
 }
 
+// A neighbor outside the leaf set gets few beacons. While the period grows, it must not be left
+// without one for longer than it was told to remember.
+func TestABackpointerOutlivesAPeriodThatGrows(t *testing.T) {
+	for i := range 100 {
+		a, b := newSide("ann", 0), newSide("bob", 0)
+		for range i { // other random numbers
+			a.Rand().Uint64()
+		}
+		a.begin(b)
+		a.monitor.OnUse(a, &env.Use{Peer: b.Self, Use: wire.Use_USE_SPARE})
+		if pass(a, b, 6*time.Minute); b.lost > 0 {
+			t.Errorf("run %d: the backpointer lapsed %d times", i, b.lost)
+		}
+	}
+}
+
 func TestABackpointerExpiresWhenItsOwnerHasGone(t *testing.T) {
 	a, b := newSide("ann", 0), newSide("bob", 0)
 	a.begin(b)

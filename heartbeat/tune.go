@@ -173,5 +173,6 @@ func (m *Monitor) unneededFor(e env.Env, l *links.Link, w *watch) time.Duration 
 	case w.measured == 0 || now.Sub(w.measured) > lifePeriods*m.period:
 		return 0
 	}
-	return l.Heard.Add(env.Jitter(e, m.interval(l))).Sub(now)
+	// The period may have grown since the neighbor was told how long to remember.
+	return l.Heard.Add(min(env.Jitter(e, m.interval(l)), w.toldLife*3/4)).Sub(now)
 }
