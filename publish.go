@@ -93,7 +93,7 @@ func publishRequest(key pointers.Key, how env.PublishRequest) localRequest {
 // the way to them no longer name this node as a server.
 //
 // A node that was on the way when the object was published, and is no longer, may still name this
-// one for two minutes. In a large overlay with few failures it may take ten minutes. This node
+// one for two minutes. Among dozens of servers with few failures it may take ten minutes. This node
 // refuses messages to the object meanwhile.
 //
 // Withdrawing what is not published does nothing. With a datastore the withdrawal is written down

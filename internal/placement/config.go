@@ -20,14 +20,14 @@ type Config struct {
 	Lease *lease.Chain
 
 	Window      int // pointers on their way to one neighbor; default 256
-	ManyServers int // servers with pointers here before this node reveals few tokens; default 100
+	ManyServers int // servers with pointers here before this node reveals few tokens; default 32
 
 	NoDoors  bool // name no neighbors by which this node is reached, to see what that is worth
 	NoCopies bool // store no copies at heirs and backups, to see what these cost
 }
 
 func (c Config) withDefaults() Config {
-	c.Window, c.ManyServers = cmp.Or(c.Window, 256), cmp.Or(c.ManyServers, 100)
+	c.Window, c.ManyServers = cmp.Or(c.Window, 256), cmp.Or(c.ManyServers, 32)
 	return c
 }
 
