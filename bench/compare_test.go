@@ -168,7 +168,7 @@ func (w *world) measureCrash() {
 	for row := range ways {
 		replies[row] = new(atomic.Int64)
 	}
-	for range asked {
+	for i := range asked {
 		q := w.draw(rng, all)
 		for row, by := range ways {
 			work.Go(func() {
@@ -177,7 +177,7 @@ func (w *world) measureCrash() {
 				if _, err := by(ctx, w, q); err == nil {
 					replies[row].Add(1)
 				} else if testing.Verbose() {
-					w.t.Logf("%s: %v", strings.Trim(row, ",%"), err)
+					w.t.Logf("%s: asked after %v: %v", strings.Trim(row, ",%"), time.Duration(i)*time.Minute/asked, err)
 				}
 			})
 		}

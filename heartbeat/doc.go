@@ -12,6 +12,7 @@
 //     the series (confirm.go).
 //   - A neighbor that this node must not miss is given up only when others cannot reach it either
 //     (indirect.go, docs/adr/0015-links-are-not-transitive.md).
+//   - When several neighbors go silent at once, the others are told (alarm.go).
 //   - A node that is slow itself waits longer for others (health.go).
 //   - The period of beacons follows the rate at which neighbors die, and other traffic takes the
 //     place of a beacon (tune.go, docs/adr/0009-beacons-tune-themselves.md). A new node goes by

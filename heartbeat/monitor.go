@@ -32,6 +32,7 @@ type Monitor struct {
 	attributes attributes // of this node
 
 	activity  activity
+	trouble   trouble
 	health    health
 	failures  failures
 	reported  reported

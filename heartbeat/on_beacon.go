@@ -83,7 +83,11 @@ func (m *Monitor) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 // OnBeaconAck ends the series that the beacon belongs to. Every beacon has its own number, so a
 // late answer is not taken for that of a later beacon.
 func (m *Monitor) OnBeaconAck(e env.Env, from idspace.ID, a *wire.BeaconAck) {
-	if a.Seq == 0 {
+	switch {
+	case a.Seq == 0 && a.Alarm:
+		m.onAlarm(e, from)
+		return
+	case a.Seq == 0:
 		m.onNews(e, from, a)
 		return
 	}

@@ -205,7 +205,7 @@ func (m *Monitor) suspect(e env.Env, id idspace.ID) {
 		return
 	}
 	l.Suspect = true
-	m.links.NoteSilence(e.Now())
+	m.noteSilence(e, id)
 	e.Emit(&env.NeighborChanged{Peer: id, State: env.NeighborSuspected})
 	e.Post(&env.Suspect{Peer: id})
 }

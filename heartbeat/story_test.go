@@ -62,10 +62,11 @@ type story struct {
 //	says PEER alive|dead|unknown       PEER answers the latest question of this node
 //	traffic PEER                       something comes from PEER
 //	answers PEER                       from now on PEER answers every beacon at once
-//	hello|heard|missed|closed|unreachable|unlink|leave PEER
+//	hello|heard|missed|closed|unreachable|unlink|leave|alarm PEER
 //	advance DURATION                   time passes, timers fire
 //	stall DURATION                     time passes, and the machine does not run
 //	links                              print the table
+//	doubts                             print who is asked before it gets a message
 func TestStories(t *testing.T) {
 	envtest.Tell(t, "testdata", newStory, (*story).checked)
 }
@@ -119,6 +120,10 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 			s.Line("%s mine=%s asked=%s theirs=%s suspect=%v timeout=%v", s.Of(l.ID), l.Mine.Name(),
 				l.Asked.Name(), l.Theirs.Name(), l.Suspect, s.links.Timeout(l.ID))
 		}
+	case "doubts":
+		for _, l := range s.links.All() {
+			s.Line("%s as server=%v as hop=%v", s.Of(l.ID), s.links.Doubtful(l.ID, s.Now()), s.links.UnheardSinceAlarm(l.ID, s.Now()))
+		}
 	case "hint":
 		from := "somebody"
 		d.MaybeScanArgs(t, "from", &from)
@@ -169,6 +174,9 @@ func (s *story) with(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
 		}
 		m.OnTraffic(w, peer)
 		m.OnBeaconAck(w, peer, ack)
+	case "alarm":
+		m.OnTraffic(w, peer)
+		m.OnBeaconAck(w, peer, &wire.BeaconAck{Alarm: true})
 	case "hello":
 		m.OnLinkOpened(w, &env.LinkOpened{Peer: peer})
 	case "heard":

@@ -12,7 +12,8 @@ import (
 // A message that was sent to a dead server may have been delivered, for all that anybody knows, so
 // it cannot go to another one. Where neighbors have just died, the last hop therefore asks a server
 // that was not heard since whether it lives, before it hands the message over. That takes one more
-// round trip, and only for the first message.
+// round trip, and only for the first message. After an alarm every hop asks the next one: a hop that
+// does not acknowledge a message may have passed it on.
 
 // knocking is an envelope that waits until its server has answered.
 type knocking struct {
@@ -20,11 +21,12 @@ type knocking struct {
 	hop surrogate.Hop
 }
 
-// mustKnock reports whether a request is a message for the very node that it is about to go to, and
-// that node may have died.
+// mustKnock reports whether a request is a message for one node, and the next hop may have died.
 func (r *Router) mustKnock(e env.Env, t *transit, to idspace.ID) bool {
-	return t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.msg.Reply && t.msg.Exact &&
-		wire.ID(t.msg.Key) == to && r.links.Doubtful(to, e.Now())
+	if t.msg.BodyKind != wire.BodyKind_BODY_MESSAGE || t.msg.Reply || !t.msg.Exact {
+		return false
+	}
+	return wire.ID(t.msg.Key) == to && r.links.Doubtful(to, e.Now()) || r.links.UnheardSinceAlarm(to, e.Now())
 }
 
 // knock asks a server whether it lives.

@@ -29,6 +29,8 @@ type station struct {
 	self    idspace.ID
 	router  *routing.Router
 	tables  *surrogate.Tables
+	links   *links.Table
+	probed  []idspace.ID
 	refuses bool // answers no request
 	drained bool
 }
@@ -39,6 +41,7 @@ func (p *post) station(self string, neighbors ...string) *station {
 		Space: idspace.Hex, Self: s.self, Map: neighbormap.New(idspace.Hex, s.self, 3), Leaves: leafset.New(s.self, 8),
 	}
 	table := links.New(links.Config{}.WithDefaults())
+	s.links = table
 	s.router = routing.New(routing.Config{}.WithDefaults(), s.tables, table)
 	s.router.Serve(wire.BodyKind_BODY_MESSAGE, s)
 	s.router.Serve(wire.BodyKind_BODY_LOCATE, s)
@@ -76,8 +79,11 @@ func (s *station) Send(to idspace.ID, m wire.Message) {
 }
 
 func (s *station) Post(m env.Local) {
-	if _, ok := m.(*env.Drained); ok {
+	switch m := m.(type) {
+	case *env.Drained:
 		s.drained = true
+	case *env.Probe:
+		s.probed = append(s.probed, m.Peer)
 	}
 }
 

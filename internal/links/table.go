@@ -19,6 +19,7 @@ type Table struct {
 	most    int                  // the highest Count so far
 	recent  []death              // see AddDeath
 	silence mono.Time            // when a neighbor last went silent, 0 if none has
+	alarm   mono.Time            // when many nodes last seemed to have died at once, 0 if never
 	deaths  uint64               // how many neighbors were found dead so far
 	closed  uint64               // how many links were closed so far
 

@@ -21,6 +21,9 @@ func Describe(m Message) string {
 		}
 		return fmt.Sprintf("beacon %s", m.Use.Name())
 	case *BeaconAck:
+		if m.Alarm {
+			return "beacon-ack alarm"
+		}
 		if m.Refused {
 			return "beacon-ack refused" + describeDead(m)
 		}

@@ -81,6 +81,7 @@ func story() []wire.Message {
 		&wire.Routed{Key: ids("key"), BodyKind: wire.BodyKind_BODY_PUBLISH, Reply: true, Refusal: wire.Refusal_REFUSAL_NOT_JOINED},
 		&wire.Routed{BodyKind: 99},
 		&wire.Ack{Tx: 2},
+		&wire.BeaconAck{Alarm: true},
 		&wire.Multicast{Call: 1, Prefix: ids("key"), Digits: 2, Level: 3, Insertion: &wire.Insertion{Record: nodeRecord("ann")}},
 		&wire.Multicast{Prefix: ids("key"), Pinned: true, Announcement: &wire.Announcement{App: "news", From: ids("ann")}},
 		&wire.MulticastAck{Call: 1},

@@ -196,6 +196,7 @@ var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 			DeadRefs: packed(10, wire.MaxDead).Draw(t, "dead"), AttributesEdition: rapid.Uint32().Draw(t, "edition"),
 			Attributes: slices.Repeat([]string{text(wire.MaxAttributeName).Draw(t, "name"), text(wire.MaxAttributeValue).Draw(t, "value")},
 				rapid.IntRange(0, wire.MaxAttributes).Draw(t, "attributes")),
+			Alarm: rapid.Bool().Draw(t, "alarm"),
 		}
 	}),
 	wire.KindUnlink: rapid.Just(wire.Message(&wire.Unlink{})),

@@ -1678,8 +1678,10 @@ type BeaconAck struct {
 	// Another number after each change of the sender's attributes, 0 if it has none.
 	AttributesEdition uint32 `protobuf:"fixed32,4,opt,name=attributes_edition,json=attributesEdition,proto3" json:"attributes_edition,omitempty"`
 	// Names and values by turns, if the beacon has asked for them.
-	Attributes    []string `protobuf:"bytes,5,rep,name=attributes,proto3" json:"attributes,omitempty"`
-	Coord         []byte   `protobuf:"bytes,10,opt,name=coord,proto3" json:"coord,omitempty"`
+	Attributes []string `protobuf:"bytes,5,rep,name=attributes,proto3" json:"attributes,omitempty"`
+	// With seq 0: several neighbors of the sender have just gone silent.
+	Alarm         bool   `protobuf:"varint,6,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	Coord         []byte `protobuf:"bytes,10,opt,name=coord,proto3" json:"coord,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1747,6 +1749,13 @@ func (x *BeaconAck) GetAttributes() []string {
 		return x.Attributes
 	}
 	return nil
+}
+
+func (x *BeaconAck) GetAlarm() bool {
+	if x != nil {
+		return x.Alarm
+	}
+	return false
 }
 
 func (x *BeaconAck) GetCoord() []byte {
@@ -6060,7 +6069,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x06client\x18\x05 \x01(\bR\x06client\x12'\n" +
 	"\x0fasks_attributes\x18\x06 \x01(\bR\x0easksAttributes\x12\x14\n" +
 	"\x05coord\x18\n" +
-	" \x01(\fR\x05coord\"\xb9\x01\n" +
+	" \x01(\fR\x05coord\"\xcf\x01\n" +
 	"\tBeaconAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\bR\arefused\x12\x1b\n" +
@@ -6069,6 +6078,7 @@ const file_wire_proto_rawDesc = "" +
 	"\n" +
 	"attributes\x18\x05 \x03(\tR\n" +
 	"attributes\x12\x14\n" +
+	"\x05alarm\x18\x06 \x01(\bR\x05alarm\x12\x14\n" +
 	"\x05coord\x18\n" +
 	" \x01(\fR\x05coord\"\b\n" +
 	"\x06Unlink\"\x1b\n" +
