@@ -131,16 +131,16 @@ func (m *Monitor) retune(e env.Env) {
 		m.paced = m.period
 	} else if m.period < m.paced*3/4 {
 		m.paced = m.period
-		m.moveForward(e)
+		m.moveForward(e, m.period)
 	}
 }
 
-// moveForward spreads over one period the routine beacons that are due later than that.
-func (m *Monitor) moveForward(e env.Env) {
-	latest := e.Now().Add(m.period + m.period/2)
+// moveForward spreads over a period the routine beacons that are due later than that.
+func (m *Monitor) moveForward(e env.Env, period time.Duration) {
+	latest := e.Now().Add(period + period/2)
 	for _, l := range m.links.All() {
 		if w := m.watches.Find(l.ID); l.Mine != wire.Use_USE_NONE && w != nil && latest.Before(w.due) {
-			m.planRoutine(e, l.ID, time.Duration(e.Rand().Int64N(int64(m.period))))
+			m.planRoutine(e, l.ID, time.Duration(e.Rand().Int64N(int64(period))))
 		}
 	}
 }
@@ -168,7 +168,7 @@ const lifePeriods = 4
 func (m *Monitor) unneededFor(e env.Env, l *links.Link, w *watch) time.Duration {
 	now := e.Now()
 	switch {
-	case l.Suspect || w.toldUse != l.Mine || w.toldLife < 2*m.period:
+	case l.Suspect || w.toldUse != l.Mine || w.toldLife < 2*m.period || m.links.UnheardSinceAlarm(l.ID, now):
 		return 0
 	case w.measured == 0 || now.Sub(w.measured) > lifePeriods*m.period:
 		return 0

@@ -12,8 +12,8 @@ import (
 // A message that was sent to a dead server may have been delivered, for all that anybody knows, so
 // it cannot go to another one. Where neighbors have just died, the last hop therefore asks a server
 // that was not heard since whether it lives, before it hands the message over. That takes one more
-// round trip, and only for the first message. After an alarm every hop asks the next one: a hop that
-// does not acknowledge a message may have passed it on.
+// round trip, and only for the first message. After an alarm every hop asks the next one: a hop
+// that does not acknowledge a message may have passed it on.
 
 // knocking is an envelope that waits until its server has answered.
 type knocking struct {

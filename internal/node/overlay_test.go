@@ -89,7 +89,12 @@ func TestLossDoesNotKillTheLiving(t *testing.T) {
 }
 
 func TestManyJoinAtOnceThenManyDie(t *testing.T) {
-	n := newNet(t, 7)
+	for seed := range sizetest.Of[uint64](1, 4, 90) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { manyJoinThenDie(t, newNet(t, seed)) })
+	}
+}
+
+func manyJoinThenDie(t *testing.T, n *net) {
 	n.overlay(60)
 	for i := range 20 {
 		h := n.add()
