@@ -15,13 +15,16 @@ import (
 // (docs/adr/0040-alarm.md).
 
 const (
+	// calmFor is how long no neighbor must have gone silent before trouble is worth an alarm. Where
+	// that happens more often, two silences also come together by chance.
+	calmFor = 10 * time.Minute
 	// alarmWithin is how soon a second sign of trouble must follow the first one to raise an alarm.
 	alarmWithin = 3 * time.Second
 	// checkWithin is the time over which the beacons after an alarm are spread.
 	checkWithin = 15 * time.Second
 )
 
-// trouble is the first sign of trouble after a calm minute: a silent neighbor, or another's alarm.
+// trouble is the first sign of trouble after a calm time: a silent neighbor, or another's alarm.
 type trouble struct {
 	began  mono.Time  // 0: there was none, or no alarm is to be raised any more
 	silent idspace.ID // the neighbor, zero if it was an alarm
@@ -30,7 +33,7 @@ type trouble struct {
 // noteSilence notes that a neighbor has gone silent. If that is the second sign of trouble, all
 // other neighbors are told. So nobody passes an alarm on who has seen nothing.
 func (m *Monitor) noteSilence(e env.Env, id idspace.ID) {
-	if !m.links.Wary(e.Now()) {
+	if m.isCalm(e) && !m.links.Alarmed(e.Now()) {
 		m.trouble = trouble{e.Now(), id}
 	} else if m.isSecondSign(e, id) {
 		m.trouble = trouble{}
@@ -41,8 +44,11 @@ func (m *Monitor) noteSilence(e env.Env, id idspace.ID) {
 		}
 		m.beAlarmed(e)
 	}
+	m.silence = e.Now()
 	m.links.NoteSilence(e.Now())
 }
+
+func (m *Monitor) isCalm(e env.Env) bool { return m.silence == 0 || e.Now().Sub(m.silence) >= calmFor }
 
 // isSecondSign reports whether the silence of a neighbor is worth an alarm. It is not if the first
 // one has answered meanwhile, or if this node is slow itself.
@@ -60,10 +66,10 @@ func (m *Monitor) onAlarm(e env.Env, from idspace.ID) {
 	case !m.links.Linked(from):
 	case m.links.Alarmed(e.Now()):
 		m.trouble = trouble{}
-	case m.links.Wary(e.Now()):
+	case m.isCalm(e):
+		m.trouble = trouble{began: e.Now()}
 		m.beAlarmed(e)
 	default:
-		m.trouble = trouble{began: e.Now()}
 		m.beAlarmed(e)
 	}
 }

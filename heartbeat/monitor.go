@@ -33,6 +33,7 @@ type Monitor struct {
 
 	activity  activity
 	trouble   trouble
+	silence   mono.Time // when a neighbor last went silent, 0 if none has
 	health    health
 	failures  failures
 	reported  reported

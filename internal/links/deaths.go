@@ -50,13 +50,10 @@ const wary = time.Minute
 // NoteSilence notes that a neighbor did not answer. Others may have died with it.
 func (t *Table) NoteSilence(now mono.Time) { t.silence = now }
 
-// Wary reports whether a neighbor went silent lately.
-func (t *Table) Wary(now mono.Time) bool { return t.silence != 0 && now.Sub(t.silence) < wary }
-
 // Doubtful reports whether id is a neighbor that was not heard since another one went silent.
 func (t *Table) Doubtful(id idspace.ID, now mono.Time) bool {
 	l := t.Link(id)
-	return l != nil && t.Wary(now) && l.Heard.Before(t.silence)
+	return l != nil && t.silence != 0 && now.Sub(t.silence) < wary && l.Heard.Before(t.silence)
 }
 
 // NoteAlarm notes that many nodes may have died at once.
