@@ -151,11 +151,14 @@ func (r *CompactList) joint(i int32) uint8 { return r.data[len(r.data)-r.Len()+i
 // Prove returns the packed list that proves the objects at these indexes, which rise, and no
 // others; nil for a batch of one. The cost depends on the size of the result, not of the whole
 // list.
-func (r *CompactList) Prove(places []int32) []byte { return r.cutAll(places).pack() }
+func (r *CompactList) Prove(places []int32) []byte {
+	var room [2 * minKept]item // enough for the proof of one object, which each answer has
+	return r.cutAll(room[:0], places).pack()
+}
 
 // Subset returns the list of the objects at these indexes, which rise.
 func (r *CompactList) Subset(places []int32) *CompactList {
-	l := r.cutAll(places)
+	l := r.cutAll(nil, places)
 	for i := range l {
 		if l[i].leaf {
 			l[i].key = r.key(int(r.salt), l[i].what)
@@ -171,9 +174,9 @@ func (r *CompactList) Subset(places []int32) *CompactList {
 func (r *CompactList) Salt() int { return int(r.salt) }
 
 // cutAll returns the items that are left if only the objects at these indexes are kept. They have
-// no keys.
-func (r *CompactList) cutAll(places []int32) list {
-	return r.cut(make(list, 0, min(2*len(places)+minKept, r.Len())), span{0, r.items}, places)
+// no keys. It uses the room of an empty list if that is enough.
+func (r *CompactList) cutAll(room list, places []int32) list {
+	return r.cut(slices.Grow(room, min(2*len(places)+minKept, r.Len())), span{0, r.items}, places)
 }
 
 // cut appends to l what is left of a subtree.
