@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"time"
@@ -173,8 +174,8 @@ func (pl *Placer) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, max
 	if coord := wire.CoordIn(p.Coord); coord.Known() && (newLease || p.Index >= before || !sv.Coord.Known()) {
 		sv.Coord = coord
 	}
-	if len(p.Doors) > 0 && (newLease || p.Index >= before) {
-		sv.Doors = p.Doors
+	if len(p.Doors) > 0 && (newLease || p.Index >= before) && !bytes.Equal(sv.Doors, p.Doors) {
+		sv.Doors = bytes.Clone(p.Doors) // so that callers can have p on their stack
 	}
 	made = min(made, e.Now().Add(-time.Duration(p.AgeMs)*time.Millisecond))
 	noteToken(sv, p, made, newLease)
