@@ -152,7 +152,7 @@ func (r *CompactList) joint(i int32) uint8 { return r.data[len(r.data)-r.Len()+i
 // others; nil for a batch of one. The cost depends on the size of the result, not of the whole
 // list.
 func (r *CompactList) Prove(places []int32) []byte {
-	var room [2 * minKept]item // enough for the proof of one object, which each answer has
+	var room [2 * minKept]item // the usual proof, of one object, fits on the stack
 	return r.cutAll(room[:0], places).pack()
 }
 
@@ -174,7 +174,7 @@ func (r *CompactList) Subset(places []int32) *CompactList {
 func (r *CompactList) Salt() int { return int(r.salt) }
 
 // cutAll returns the items that are left if only the objects at these indexes are kept. They have
-// no keys. It uses the room of an empty list if that is enough.
+// no keys. They are put into room, which must be empty, if they fit.
 func (r *CompactList) cutAll(room list, places []int32) list {
 	return r.cut(slices.Grow(room, min(2*len(places)+minKept, r.Len())), span{0, r.items}, places)
 }

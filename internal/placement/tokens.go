@@ -175,7 +175,7 @@ func (pl *Placer) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, max
 		sv.Coord = coord
 	}
 	if len(p.Doors) > 0 && (newLease || p.Index >= before) && !bytes.Equal(sv.Doors, p.Doors) {
-		sv.Doors = bytes.Clone(p.Doors) // so that callers can have p on their stack
+		sv.Doors = bytes.Clone(p.Doors) // a copy, or every pulse would go to the heap
 	}
 	made = min(made, e.Now().Add(-time.Duration(p.AgeMs)*time.Millisecond))
 	noteToken(sv, p, made, newLease)
