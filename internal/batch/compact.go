@@ -152,15 +152,29 @@ func (r *CompactList) joint(i int32) uint8 { return r.data[len(r.data)-r.Len()+i
 // others; nil for a batch of one. The cost depends on the size of the result, not of the whole
 // list.
 func (r *CompactList) Prove(places []int32) []byte {
-	var room [2 * minKept]item // the usual proof, of one object, fits on the stack
-	return r.cutAll(room[:0], places).pack()
+	var room [2 * minKept]piece // the usual proof, of one object, fits on the stack
+	pieces := r.cutAll(room[:0], places)
+	if len(pieces) < 2 {
+		return nil
+	}
+	head := newPacker(make([]byte, 0, 2+kindBytes(len(pieces))+len(pieces)*(1+idspace.Size)), len(pieces))
+	for _, p := range pieces {
+		head.add(p.leaf, r.joint(p.lo))
+	}
+	packed := head.data
+	for _, p := range pieces {
+		what := r.what(p)
+		packed = append(packed, what[:]...)
+	}
+	return packed
 }
 
 // Subset returns the list of the objects at these indexes, which rise.
 func (r *CompactList) Subset(places []int32) *CompactList {
-	l := r.cutAll(nil, places)
-	for i := range l {
-		if l[i].leaf {
+	pieces := r.cutAll(nil, places)
+	l := make(list, len(pieces))
+	for i, p := range pieces {
+		if l[i] = (item{what: r.what(p), joint: r.joint(p.lo), leaf: p.leaf}); p.leaf {
 			l[i].key = r.key(int(r.salt), l[i].what)
 		}
 	}
@@ -173,24 +187,41 @@ func (r *CompactList) Subset(places []int32) *CompactList {
 // Salt is the salt of the list.
 func (r *CompactList) Salt() int { return int(r.salt) }
 
-// cutAll returns the items that are left if only the objects at these indexes are kept. They have
-// no keys. They are put into room, which must be empty, if they fit.
-func (r *CompactList) cutAll(room list, places []int32) list {
+// piece is what becomes one item when a list is cut: an object that is kept, or a subtree of which
+// only the hash is left.
+type piece struct {
+	span
+	leaf bool
+}
+
+// cutAll returns the pieces that are left if only the objects at these indexes are kept. They are
+// put into room, which must be empty, if they fit.
+func (r *CompactList) cutAll(room []piece, places []int32) []piece {
 	return r.cut(slices.Grow(room, min(2*len(places)+minKept, r.Len())), span{0, r.items}, places)
 }
 
-// cut appends to l what is left of a subtree.
-func (r *CompactList) cut(l list, s span, places []int32) list {
+// cut appends the pieces of a subtree.
+func (r *CompactList) cut(pieces []piece, s span, places []int32) []piece {
 	switch {
 	case len(places) == 0:
-		return append(l, item{what: idspace.ID(r.hash(s)), joint: r.joint(s.lo)})
+		return append(pieces, piece{span: s})
 	case s.len() == 1:
-		return append(l, r.item(s.lo))
+		_, leaf := r.GUID(int(s.lo))
+		return append(pieces, piece{s, leaf})
 	}
 	node := r.top(s).node
 	right, _ := slices.BinarySearch(places, node)
-	l = r.cut(l, span{s.lo, node}, places[:right])
-	return r.cut(l, span{node, s.hi}, places[right:])
+	pieces = r.cut(pieces, span{s.lo, node}, places[:right])
+	return r.cut(pieces, span{node, s.hi}, places[right:])
+}
+
+// what returns the GUID or the hash that stands for a piece.
+func (r *CompactList) what(p piece) idspace.ID {
+	if !p.leaf {
+		return idspace.ID(r.hash(p.span))
+	}
+	guid, _ := r.GUID(int(p.lo))
+	return guid
 }
 
 // top returns the top node of a subtree: it is before the item with the smallest joint. It has a
@@ -212,21 +243,15 @@ func (r *CompactList) top(s span) top {
 // hash returns the hash of a subtree.
 func (r *CompactList) hash(s span) hash {
 	if s.len() == 1 {
-		o := r.item(s.lo)
-		if o.leaf {
-			return hashLeaf(r.key(int(r.salt), o.what))
+		what, leaf := r.GUID(int(s.lo))
+		if leaf {
+			return hashLeaf(r.key(int(r.salt), what))
 		}
-		return hash(o.what)
+		return hash(what)
 	}
 	top := r.top(s)
 	if s.len() >= minKept {
 		return top.hash
 	}
 	return hashNode(r.joint(top.node), r.hash(span{s.lo, top.node}), r.hash(span{top.node, s.hi}))
-}
-
-// item returns the item at an index, without its key.
-func (r *CompactList) item(i int32) item {
-	what, leaf := r.GUID(int(i))
-	return item{what: what, joint: r.joint(i), leaf: leaf}
 }

@@ -122,7 +122,8 @@ func (r *CompactList) List() []byte {
 func (r *CompactList) All() any {
 	items := make(list, r.Len())
 	for i := range items {
-		items[i] = r.item(int32(i))
+		what, leaf := r.GUID(i)
+		items[i] = item{what: what, joint: r.joint(int32(i)), leaf: leaf}
 	}
 	return struct {
 		items list

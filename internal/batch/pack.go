@@ -18,29 +18,38 @@ import (
 //
 // The joint of two neighboring objects follows from their keys. A batch of one has no lists.
 
-// pack returns the packed list; nil for a batch of one.
-func (l list) pack() []byte {
-	if len(l) < 2 {
-		return nil
+// packer writes all of a packed list that comes before the items.
+type packer struct {
+	data      []byte
+	kinds     int // where the kinds begin in data
+	added     int
+	afterLeaf bool
+}
+
+// newPacker begins a list of so many items at the end of b.
+func newPacker(b []byte, items int) packer {
+	b = binary.AppendUvarint(b, uint64(items))
+	return packer{data: append(b, make([]byte, kindBytes(items))...), kinds: len(b)}
+}
+
+// add writes the kind of the next item, and its joint with the one before.
+func (p *packer) add(leaf bool, joint uint8) {
+	if !leaf {
+		p.data[p.kinds+p.added/8] |= 0x80 >> (p.added % 8)
 	}
-	return l.appendTo(make([]byte, 0, l.packedSize()))
+	if p.added > 0 && !(p.afterLeaf && leaf) {
+		p.data = append(p.data, joint)
+	}
+	p.added, p.afterLeaf = p.added+1, leaf
 }
 
 // appendTo appends the packed list to b.
 func (l list) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(l)))
-	kinds := len(b)
-	b = append(b, make([]byte, kindBytes(len(l)))...)
+	p := newPacker(b, len(l))
 	for i := range l {
-		if !l[i].leaf {
-			b[kinds+i/8] |= 0x80 >> (i % 8)
-		}
+		p.add(l[i].leaf, l[i].joint)
 	}
-	for i := 1; i < len(l); i++ {
-		if !l[i-1].leaf || !l[i].leaf {
-			b = append(b, l[i].joint)
-		}
-	}
+	b = p.data
 	for i := range l {
 		b = append(b, l[i].what[:]...)
 	}
