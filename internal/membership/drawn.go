@@ -26,6 +26,17 @@ type slotAt struct {
 // drawnLevels is for how many levels nodes are drawn. Below, the leaf set has them.
 const drawnLevels = 6
 
+// drawnNodes has the node that is drawn for each slot. A level takes memory once it has a node.
+type drawnNodes [drawnLevels][]*knownNode
+
+// at returns the node of a slot, nil if it has none.
+func (d *drawnNodes) at(s slotAt) *knownNode {
+	if d[s.level] == nil {
+		return nil
+	}
+	return d[s.level][s.digit]
+}
+
 // slotOf returns the slot for a node, if one is drawn for it.
 func (m *Member) slotOf(id idspace.ID) (slotAt, bool) {
 	level := m.tables.Space.CommonPrefix(m.tables.Self, id)
@@ -51,7 +62,7 @@ func (m *Member) wouldDraw(id idspace.ID) bool {
 	if !ok || m.tables.Client || m.cfg.NoDrawn || m.links.ShortLived() {
 		return false
 	}
-	drawn := m.known.find(m.drawn[at])
+	drawn := m.drawn.at(at)
 	return drawn == nil || drawn.gone || drawn.client || m.number(id) < m.number(drawn.id)
 }
 
@@ -64,12 +75,16 @@ func (m *Member) draw(e env.Env, p *knownNode) {
 		return
 	}
 	at, _ := m.slotOf(p.id)
-	m.PutBack(m.drawn[at])
-	m.drawn[at], p.drawn, p.heardAt = p.id, true, e.Now()
+	if m.drawn[at.level] == nil {
+		m.drawn[at.level] = make([]*knownNode, m.tables.Space.Radix())
+	}
+	if former := m.drawn.at(at); former != nil {
+		former.drawn = false
+	}
+	m.drawn[at.level][at.digit], p.drawn, p.heardAt = p, true, e.Now()
 }
 
-// PutBack makes room for another node in the slot of one that was drawn: it does not answer, or a
-// better one was named.
+// PutBack makes room for another node in the slot of one that was drawn and does not answer.
 func (m *Member) PutBack(id idspace.ID) {
 	p := m.known.find(id)
 	if p == nil || !p.drawn {
@@ -77,19 +92,22 @@ func (m *Member) PutBack(id idspace.ID) {
 	}
 	p.drawn = false
 	at, _ := m.slotOf(id)
-	delete(m.drawn, at)
+	m.drawn[at.level][at.digit] = nil
 }
 
 // drawnFor lists the nodes that were drawn for a level, in the order of their digits. It leaves out
 // those that have gone, have become clients, or were not heard for long: others would name them for
 // ever.
-func (m *Member) drawnFor(e env.Env, level int) (ids []idspace.ID) {
+func (m *Member) drawnFor(e env.Env, level int) []idspace.ID {
 	if m.links.ShortLived() {
 		return nil
 	}
 	forgetAfter := 2 * m.checkAfter(e)
-	for d := range idspace.Digit(m.tables.Space.Radix()) {
-		p := m.known.find(m.drawn[slotAt{level, d}])
+	if level >= drawnLevels {
+		return nil
+	}
+	ids := make([]idspace.ID, 0, len(m.drawn[level]))
+	for _, p := range m.drawn[level] {
 		switch {
 		case p == nil:
 		case p.gone || p.client || min(m.silentFor(e, p), e.Now().Sub(m.checksSooner)) > forgetAfter:

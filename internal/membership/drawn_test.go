@@ -58,8 +58,9 @@ func TestDrawnNodesAreRemembered(t *testing.T) {
 			kept++
 		}
 	}
-	if kept != len(v.member.drawn) || kept > 16*drawnLevels || len(v.member.known.order) > v.member.cfg.Known+kept {
-		t.Errorf("%d are marked as drawn, %d are drawn, %d are known", kept, len(v.member.drawn), len(v.member.known.order))
+	inSlots := len(slices.DeleteFunc(slices.Concat(v.member.drawn[:]...), func(p *knownNode) bool { return p == nil }))
+	if kept != inSlots || kept > 16*drawnLevels || len(v.member.known.order) > v.member.cfg.Known+kept {
+		t.Errorf("%d are marked as drawn, %d are drawn, %d are known", kept, inSlots, len(v.member.known.order))
 	}
 	for _, id := range drawn {
 		if v.member.known.find(id) == nil {

@@ -120,11 +120,11 @@ type Member struct {
 	group  func(idspace.ID, *wire.SignedRecord) string
 
 	lastJoin       finishedJoin
-	secret         uint64                // decides who is drawn; 0 until somebody is
-	drawn          map[slotAt]idspace.ID // one node for each slot, whatever its distance
-	settled        int                   // how often this node has looked for its place since it joined
-	settledBy      []idspace.ID          // whom it has asked first
-	unsettled      bool                  // others have named nodes that are next to this one, and that it did not know
+	secret         uint64       // decides who is drawn; 0 until somebody is
+	drawn          drawnNodes   // one node for each slot, whatever its distance
+	settled        int          // how often this node has looked for its place since it joined
+	settledBy      []idspace.ID // whom it has asked first
+	unsettled      bool         // others have named nodes that are next to this one, and that it did not know
 	activated      mono.Time
 	known          *directory
 	gate           gate
@@ -167,8 +167,7 @@ func New(cfg Config, d Deps) (*Member, error) {
 		cfg: cfg, tables: d.Tables, links: d.Links, router: d.Router, group: d.Group,
 		known: newDirectory(cfg.Known, d.Same), digests: make(map[idspace.ID]*[listKinds]digestPair),
 		unreachable: make(map[idspace.ID]unreachableNode), inserting: make(map[idspace.ID]*insertion),
-		drawn: make(map[slotAt]idspace.ID),
-		gate:  gate{probing: make(map[idspace.ID]wire.Use), forWitness: make(map[idspace.ID]bool)},
+		gate: gate{probing: make(map[idspace.ID]wire.Use), forWitness: make(map[idspace.ID]bool)},
 	}
 	m.partition = newPartition(m, cfg.Partition)
 	if err := m.setOwn(d.Own); err != nil {
