@@ -47,8 +47,8 @@ func TestDeathsAreToldForAMinute(t *testing.T) {
 func TestAHintNamesTheGeneration(t *testing.T) {
 	d := newDeathTable()
 	d.die(idspace.ID{1})
-	if r := wire.Refs(d.Hints(idspace.ID{2}, d.now))[0]; r != wire.RefTo(idspace.ID{1}, 5) {
-		t.Errorf("told of %v", r)
+	if refs := d.Hints(idspace.ID{2}, d.now); !bytes.Equal(refs, wire.AppendRef(nil, wire.RefTo(idspace.ID{1}, 5))) {
+		t.Errorf("told of %x", refs)
 	}
 	l := d.Open(idspace.ID{1})
 	l.Mine, l.Generation = wire.Use_USE_LEAF, 5

@@ -61,7 +61,7 @@ func (c *correspondent) hears(peer string, have uint32, names ...string) *wire.L
 func TestAListThatTheOtherHasIsNotSentAgain(t *testing.T) {
 	c := newCorrespondent(t, "amy", "bob")
 	first := c.hears("amy", 0, "bob")
-	if !first.Whole() || len(wire.Refs(first.Refs)) != 2 {
+	if !first.Whole() || wire.CountRefs(first.Refs) != 2 {
 		t.Errorf("the first answer is %s", wire.Describe(first))
 	}
 	second := c.hears("amy", first.Digest, "bob")
@@ -72,7 +72,7 @@ func TestAListThatTheOtherHasIsNotSentAgain(t *testing.T) {
 		t.Error("it does not say that it has the other's list")
 	}
 	c.meet("cid")
-	if third := c.hears("amy", first.Digest, "bob"); !third.Whole() || len(wire.Refs(third.Refs)) != 3 {
+	if third := c.hears("amy", first.Digest, "bob"); !third.Whole() || wire.CountRefs(third.Refs) != 3 {
 		t.Errorf("after a change the answer is %s", wire.Describe(third))
 	}
 }

@@ -15,11 +15,12 @@ import (
 // push-pull).
 func (m *Member) exchangeLeaves(e env.Env) {
 	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)
-	var alive []neighbormap.Neighbor
-	for _, id := range m.tables.Leaves.All() {
-		alive = append(alive, neighbormap.Neighbor{ID: id, Suspect: m.tables.Leaves.Suspected(id)})
+	ids := m.tables.Leaves.All()
+	leaves := make([]neighbormap.Neighbor, len(ids))
+	for i, id := range ids {
+		leaves[i] = neighbormap.Neighbor{ID: id, Suspect: m.tables.Leaves.Suspected(id)}
 	}
-	if to, ok := m.leafPartner(e, alive); ok {
+	if to, ok := m.leafPartner(e, leaves); ok {
 		m.beginExchange(leafList, to)
 		m.sendLeaves(e, to, asking)
 	}
@@ -141,8 +142,13 @@ type rowToSend struct {
 
 func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	row := m.tables.Map.Row(r.level)
-	var l listContent
+	unbiased := m.unbiased(e, r.level)
+	most := min(len(row)+len(unbiased), wire.MaxRefs)
+	l := listContent{refs: make([]byte, 0, most*wire.RefSize)}
 	settled := m.mapIsCalm(e)
+	if settled {
+		l.coords = make([]byte, 0, most*wire.CoordSize)
+	}
 	for _, n := range row[:min(len(row), wire.MaxRefs)] {
 		if n.ID != to {
 			l.refs = wire.AppendRef(l.refs, m.known.ref(n.ID))
@@ -155,8 +161,8 @@ func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	if r.ask {
 		d.step = asking
 	}
-	for _, id := range m.unbiased(e, r.level) {
-		if len(l.refs) < wire.MaxRefs*refSize && id != to && !slices.ContainsFunc(row, func(n neighbormap.Neighbor) bool { return n.ID == id }) {
+	for _, id := range unbiased {
+		if wire.CountRefs(l.refs) < wire.MaxRefs && id != to && !slices.ContainsFunc(row, func(n neighbormap.Neighbor) bool { return n.ID == id }) {
 			l.refs = wire.AppendRef(l.refs, m.known.ref(id))
 			if settled {
 				l.coords = m.appendCoord(l.coords, id)
@@ -173,9 +179,6 @@ func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	})
 }
 
-// refSize is how many bytes a short reference takes.
-const refSize = 10
-
 // unbiased lists nodes that are named with a row, whatever their distance: those drawn for it, and
 // the next ones on the ring, which nobody else would name to nodes far away.
 func (m *Member) unbiased(e env.Env, level int) []idspace.ID {
@@ -185,8 +188,10 @@ func (m *Member) unbiased(e env.Env, level int) []idspace.ID {
 	return append(m.drawnFor(e, level), m.tables.Leaves.Nearest(1)...)
 }
 
-func (m *Member) leafRefs() (refs []byte) {
-	for _, id := range m.tables.Leaves.All() {
+func (m *Member) leafRefs() []byte {
+	ids := m.tables.Leaves.All()
+	refs := make([]byte, 0, len(ids)*wire.RefSize)
+	for _, id := range ids {
 		refs = wire.AppendRef(refs, m.known.ref(id))
 	}
 	return refs
@@ -220,14 +225,9 @@ func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
 }
 
 // randomOf draws a neighbor that is not suspected, so that a node that is behind gets no more
-// work.
+// work. It overwrites among.
 func (m *Member) randomOf(e env.Env, among []neighbormap.Neighbor) (idspace.ID, bool) {
-	alive := among[:0:0]
-	for _, n := range among {
-		if !n.Suspect {
-			alive = append(alive, n)
-		}
-	}
+	alive := slices.DeleteFunc(among, func(n neighbormap.Neighbor) bool { return n.Suspect })
 	if len(alive) == 0 {
 		return idspace.ID{}, false
 	}
@@ -298,8 +298,9 @@ func (m *Member) takeHearsay(e env.Env, from idspace.ID, packed, coords []byte) 
 
 // OnRecordRequest sends the records that a neighbor asks for.
 func (m *Member) OnRecordRequest(e env.Env, from idspace.ID, q *wire.RecordRequest) {
-	var records []*wire.SignedRecord
-	var coords []byte
+	most := wire.CountRefs(q.Refs)
+	records := make([]*wire.SignedRecord, 0, most)
+	coords := make([]byte, 0, most*wire.CoordSize)
 	var all recordBudget
 	for _, r := range wire.Refs(q.Refs) {
 		if p := m.known.resolve(r); p != nil && !slices.Contains(records, p.record) && all.add(p.record) {
@@ -336,7 +337,7 @@ func (m *Member) learn(e env.Env, records []*wire.SignedRecord) { m.learnAt(e, r
 // learnAt is learn with the coordinates that came beside the records. All are noted before the
 // first node is considered, so that the nearest come first.
 func (m *Member) learnAt(e env.Env, records []*wire.SignedRecord, coords []byte) {
-	var candidates []*knownNode
+	candidates := make([]*knownNode, 0, len(records))
 	for i, record := range records {
 		id, err := m.note(e, record)
 		if err != nil {

@@ -70,7 +70,8 @@ func (m *Member) checkDenied(e env.Env, c *leafset.Claim) {
 
 // resolveRefs lists the IDs that short references stand for. Of an unknown node's ID only the
 // first digits are right.
-func (m *Member) resolveRefs(e env.Env, refs []byte) (ids []idspace.ID) {
+func (m *Member) resolveRefs(e env.Env, refs []byte) []idspace.ID {
+	ids := make([]idspace.ID, 0, wire.CountRefs(refs))
 	for _, r := range wire.Refs(refs) {
 		if p := m.known.resolve(r); p != nil {
 			p.lastNamed = e.Now() // takeHearsay has seen no list if only its digest came
@@ -85,12 +86,12 @@ func (m *Member) resolveRefs(e env.Env, refs []byte) (ids []idspace.ID) {
 // leafPartner draws the node to exchange leaf sets with. As long as the span does not cover the
 // whole leaf set, it is every other time the member at the edge of the span, which knows what
 // comes next.
-func (m *Member) leafPartner(e env.Env, alive []neighbormap.Neighbor) (idspace.ID, bool) {
+func (m *Member) leafPartner(e env.Env, leaves []neighbormap.Neighbor) (idspace.ID, bool) {
 	l, last := m.tables.Leaves, &m.exchanges[leafList]
 	if last.withEdge = !last.withEdge && !l.Complete() && !l.Suspected(l.Edge()); last.withEdge {
 		return l.Edge(), true
 	}
-	return m.randomOf(e, alive)
+	return m.randomOf(e, leaves)
 }
 
 // foundDeadLately reports whether this node has itself found id dead, or heard it leave, lately.

@@ -285,7 +285,7 @@ func (s *story) asks(t *testing.T, d *datadriven.TestData, name string) {
 	verdict := s.member.OnHop(s.world, request, routing.At{Root: d.HasArg("root"), From: s.ID(hops[len(hops)-1]), Body: &onward})
 	if b, err := wire.Unpack(onward, new(wire.Join)); err == nil && len(onward) > 0 {
 		for _, l := range b.Lent {
-			s.Line("lends %d references", len(wire.Refs(l.Refs)))
+			s.Line("lends %d references", wire.CountRefs(l.Refs))
 		}
 	}
 	s.Line("consumed=%v", verdict == routing.Consumed)

@@ -26,15 +26,15 @@ func checkIDs(what string, packed []byte, most int) error {
 }
 
 func checkRefs(packed []byte) error {
-	if len(packed)%refSize != 0 || len(packed) > MaxRefs*refSize {
-		return fmt.Errorf("references of %d bytes: want at most %d of %d bytes", len(packed), MaxRefs, refSize)
+	if len(packed)%RefSize != 0 || len(packed) > MaxRefs*RefSize {
+		return fmt.Errorf("references of %d bytes: want at most %d of %d bytes", len(packed), MaxRefs, RefSize)
 	}
 	return nil
 }
 
 func checkDead(packed []byte) error {
-	if len(packed)%refSize != 0 || len(packed) > MaxDead*refSize {
-		return fmt.Errorf("dead references of %d bytes: want at most %d of %d bytes", len(packed), MaxDead, refSize)
+	if len(packed)%RefSize != 0 || len(packed) > MaxDead*RefSize {
+		return fmt.Errorf("dead references of %d bytes: want at most %d of %d bytes", len(packed), MaxDead, RefSize)
 	}
 	return nil
 }
@@ -134,7 +134,7 @@ func (m *LeafSet) check() error {
 	if m.Up > MaxRefs+1 || m.Down > MaxRefs+1 {
 		return fmt.Errorf("span of %d and %d nodes", m.Up, m.Down)
 	}
-	return errors.Join(checkRefs(m.Refs), checkCoords(m.Coords, len(m.Refs)/refSize), checkDead(m.DeadRefs))
+	return errors.Join(checkRefs(m.Refs), checkCoords(m.Coords, len(m.Refs)/RefSize), checkDead(m.DeadRefs))
 }
 func (m *RecordRequest) check() error { return checkRefs(m.Refs) }
 
@@ -149,7 +149,7 @@ func (m *Row) check() error {
 	if m.Level >= 8*idspace.Size {
 		return fmt.Errorf("level %d", m.Level)
 	}
-	return errors.Join(checkRefs(m.Refs), checkCoords(m.Coords, len(m.Refs)/refSize), checkDead(m.DeadRefs))
+	return errors.Join(checkRefs(m.Refs), checkCoords(m.Coords, len(m.Refs)/RefSize), checkDead(m.DeadRefs))
 }
 
 func (m *Multicast) check() error {

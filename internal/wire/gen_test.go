@@ -210,7 +210,7 @@ var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 			DeadRefs: packed(10, wire.MaxDead).Draw(t, "dead"),
 			Up:       rapid.Uint32Max(20).Draw(t, "up"), Down: rapid.Uint32Max(20).Draw(t, "down"),
 		}
-		m.Coords = anyCoords(t, len(wire.Refs(m.Refs)))
+		m.Coords = anyCoords(t, wire.CountRefs(m.Refs))
 		return m
 	}),
 	wire.KindRow: rapid.Custom(func(t *rapid.T) wire.Message {
@@ -220,7 +220,7 @@ var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 			Digest:    rapid.Uint32().Draw(t, "digest"), Have: rapid.Uint32().Draw(t, "have"),
 			DeadRefs: packed(10, wire.MaxDead).Draw(t, "dead"),
 		}
-		m.Coords = anyCoords(t, len(wire.Refs(m.Refs)))
+		m.Coords = anyCoords(t, wire.CountRefs(m.Refs))
 		return m
 	}),
 	wire.KindRecordRequest: rapid.Custom(func(t *rapid.T) wire.Message {

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/binary"
+	"iter"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
@@ -16,7 +17,8 @@ type Ref struct {
 
 const (
 	refPrefix = 8
-	refSize   = refPrefix + 2
+	// RefSize is how many bytes a short reference takes.
+	RefSize = refPrefix + 2
 )
 
 // RefTo returns the short reference to a node.
@@ -40,25 +42,28 @@ func AppendRef(dst []byte, r Ref) []byte {
 	return binary.BigEndian.AppendUint16(dst, r.Generation)
 }
 
-// Refs unpacks the short references of a checked message.
-func Refs(packed []byte) []Ref {
-	refs := make([]Ref, 0, len(packed)/refSize)
-	for ; len(packed) >= refSize; packed = packed[refSize:] {
-		refs = append(refs, Ref{
-			Prefix:     [refPrefix]byte(packed[:refPrefix]),
-			Generation: binary.BigEndian.Uint16(packed[refPrefix:]),
-		})
+// CountRefs is how many short references are packed.
+func CountRefs(packed []byte) int { return len(packed) / RefSize }
+
+// Refs lists the short references of a checked message, with their indexes.
+func Refs(packed []byte) iter.Seq2[int, Ref] {
+	return func(yield func(int, Ref) bool) {
+		for i := range CountRefs(packed) {
+			b := packed[i*RefSize:]
+			if !yield(i, Ref{[refPrefix]byte(b), binary.BigEndian.Uint16(b[refPrefix:])}) {
+				return
+			}
+		}
 	}
-	return refs
 }
 
 // Digest is a number for a set of packed short references, whatever their order: the
 // sum of their FNV-1a hashes, never 0 (docs/protocol.md §5.5).
 func Digest(packed []byte) uint32 {
 	sum := uint32(0)
-	for ; len(packed) >= refSize; packed = packed[refSize:] {
+	for ; len(packed) >= RefSize; packed = packed[RefSize:] {
 		h := uint32(2166136261)
-		for _, b := range packed[:refSize] {
+		for _, b := range packed[:RefSize] {
 			h = (h ^ uint32(b)) * 16777619
 		}
 		sum += h

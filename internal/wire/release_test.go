@@ -149,6 +149,13 @@ func schema() (lines []string) {
 	return lines
 }
 
+func refsIn(packed []byte) (refs []wire.Ref) {
+	for _, r := range wire.Refs(packed) {
+		refs = append(refs, r)
+	}
+	return refs
+}
+
 // said prints the set fields of a message by number, and the contents of some that are packed by
 // hand.
 func said(m proto.Message) string {
@@ -156,9 +163,9 @@ func said(m proto.Message) string {
 	printFields(&b, m.ProtoReflect())
 	switch m := m.(type) {
 	case *wire.Leave:
-		fmt.Fprintf(&b, " refs %x", wire.Refs(m.Refs))
+		fmt.Fprintf(&b, " refs %x", refsIn(m.Refs))
 	case *wire.LeafSet:
-		fmt.Fprintf(&b, " refs %x", wire.Refs(m.Refs))
+		fmt.Fprintf(&b, " refs %x", refsIn(m.Refs))
 	case *wire.Beacon:
 		fmt.Fprintf(&b, " at %.3g", wire.CoordIn(m.Coord).Point())
 	case *wire.Refresh:
