@@ -24,32 +24,34 @@ var (
 
 // The rows of the table.
 const (
-	rowAll      = "`FindProvidersAsync`, count 0: first provider named"
-	rowOne      = "`FindProvidersAsync`, count 1: provider named"
-	rowOneEcho  = "find one, connect, echo"
-	rowAllEcho  = "find all, connect, first echo wins"
-	rowStream   = "`OpenStream`, echo"
-	rowMessage  = "`RouteToObject`"
-	rowAgain    = "`RouteToObject`, the second message to the same object"
-	rowRaced    = "`RouteToObject`, raced"
-	rowMissing  = "missing key, ms"
-	rowPublish  = "one publish, kB / packets"
-	rowFind     = "find one, kB / packets"
-	rowIdle     = "idle host, B/s"
-	rowServing  = "idle host that serves 8 objects, B/s"
-	rowMemory   = "heap and stacks of such an idle host, MiB"
-	rowMemBusy  = "the same right after the questions, MiB"
-	rowCPU      = "processor time of all hosts for one message, ms"
-	rowCPUFind  = "the same for finding one, ms"
-	rowCPUBegin = "the same for one publish, ms"
-	rowCrash    = "replies in the minute after a fifth crashed, find all and connect, %"
-	rowCrashMsg = "the same, `RouteToObject`, %"
-	rowCrashRac = "the same, `RouteToObject`, raced, %"
+	rowAll        = "`FindProvidersAsync`, count 0: first provider named"
+	rowOne        = "`FindProvidersAsync`, count 1: provider named"
+	rowOneEcho    = "find one, connect, echo"
+	rowAllEcho    = "find all, connect, first echo wins"
+	rowStream     = "`OpenStream`, echo"
+	rowMessage    = "`RouteToObject`"
+	rowAgain      = "`RouteToObject`, the second message to the same object"
+	rowRaced      = "`RouteToObject`, raced"
+	rowMissing    = "missing key, ms"
+	rowPublish    = "one publish, kB / packets"
+	rowFind       = "find one, kB / packets"
+	rowFrames     = "frames for one message"
+	rowFramesFind = "the same for finding one"
+	rowIdle       = "idle host, B/s"
+	rowServing    = "idle host that serves 8 objects, B/s"
+	rowMemory     = "heap and stacks of such an idle host, MiB"
+	rowMemBusy    = "the same right after the questions, MiB"
+	rowCPU        = "processor time of all hosts for one message, ms"
+	rowCPUFind    = "the same for finding one, ms"
+	rowCPUBegin   = "the same for one publish, ms"
+	rowCrash      = "replies in the minute after a fifth crashed, find all and connect, %"
+	rowCrashMsg   = "the same, `RouteToObject`, %"
+	rowCrashRac   = "the same, `RouteToObject`, raced, %"
 )
 
 var rows = []string{
-	rowAll, rowOne, rowOneEcho, rowAllEcho, rowStream, rowMessage, rowAgain, rowRaced, rowMissing, rowPublish, rowFind, rowIdle, rowServing, rowMemory, rowMemBusy,
-	rowCPU, rowCPUFind, rowCPUBegin, rowCrash, rowCrashMsg, rowCrashRac,
+	rowAll, rowOne, rowOneEcho, rowAllEcho, rowStream, rowMessage, rowAgain, rowRaced, rowMissing, rowPublish, rowFind, rowFrames, rowFramesFind,
+	rowIdle, rowServing, rowMemory, rowMemBusy, rowCPU, rowCPUFind, rowCPUBegin, rowCrash, rowCrashMsg, rowCrashRac,
 }
 
 // TestCompare prints a table of both systems, or of the one that -run picks. It fails if one of
@@ -88,15 +90,15 @@ func (w *world) measure() {
 	w.publish(all)
 	w.rest(rowServing)
 	w.weigh(rowMemory)
-	w.ask(all, rowAll, "", "", named(0))
-	w.ask(all, rowOne, rowFind, rowCPUFind, named(1))
-	w.ask(all, rowOneEcho, "", "", echoed(1))
-	w.ask(all, rowAllEcho, "", "", echoed(0))
+	w.ask(all, rowAll, costRows{}, named(0))
+	w.ask(all, rowOne, costRows{rowFind, rowFramesFind, rowCPUFind}, named(1))
+	w.ask(all, rowOneEcho, costRows{}, echoed(1))
+	w.ask(all, rowAllEcho, costRows{}, echoed(0))
 	if w.nodes != nil {
-		w.ask(all, rowStream, "", "", streamed)
-		w.ask(all, rowMessage, "", rowCPU, message())
-		w.ask(all, rowAgain, "", "", again)
-		w.ask(all, rowRaced, "", "", message(tapestry.Raced()))
+		w.ask(all, rowStream, costRows{}, streamed)
+		w.ask(all, rowMessage, costRows{frames: rowFrames, cpu: rowCPU}, message())
+		w.ask(all, rowAgain, costRows{}, again)
+		w.ask(all, rowRaced, costRows{}, message(tapestry.Raced()))
 	}
 	w.miss()
 	w.weigh(rowMemBusy)
@@ -111,11 +113,11 @@ func (w *world) publish(all []object) {
 		}
 	})
 	time.Sleep(5 * time.Second) // bubble: that of the test; work goes on in the background
-	w.cost(rowPublish, rowCPUBegin, before, len(all)*replicas)
+	w.cost(costRows{traffic: rowPublish, cpu: rowCPUBegin}, before, len(all)*replicas)
 }
 
 // ask asks questions in one way, and notes how long the answers took and what they cost.
-func (w *world) ask(all []object, row, traffic, cpu string, by way) {
+func (w *world) ask(all []object, row string, costs costRows, by way) {
 	rng := rand.New(rand.NewPCG(w.seed, uint64(5+slices.Index(rows, row))))
 	questions := make([]question, 5*len(w.hosts))
 	for i := range questions {
@@ -131,7 +133,7 @@ func (w *world) ask(all []object, row, traffic, cpu string, by way) {
 		ratios[i] = float64(took) / float64(questions[i].nearest)
 	})
 	time.Sleep(3 * time.Second) // bubble: that of the test
-	w.cost(traffic, cpu, before, len(questions))
+	w.cost(costs, before, len(questions))
 	w.cells[row] = spread("%.2f / %.2f", ratios)
 }
 
