@@ -211,3 +211,11 @@ func TestWhatABatchCostsOnItsWay(t *testing.T) {
 		}
 	}
 }
+
+// A node proves an object in each of its answers.
+func TestAProofOfOneObjectIsOneAllocation(t *testing.T) {
+	list := built(t, benched, 1).Compact()[0]
+	if n := testing.AllocsPerRun(100, func() { list.Prove([]int32{benched / 3}) }); n != 1 {
+		t.Errorf("%v allocations", n)
+	}
+}
