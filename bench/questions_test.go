@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ipfs/go-cid"
@@ -116,7 +118,7 @@ func (w *world) talk(ctx context.Context, h host.Host, p peer.AddrInfo) error {
 		if err := h.Connect(ctx, p); err != nil {
 			return err
 		}
-		defer closeUnused(h, p.ID)
+		defer w.closeUnused(h, p.ID)
 	}
 	s, err := h.NewStream(ctx, p.ID, echo)
 	if err != nil {
@@ -125,15 +127,40 @@ func (w *world) talk(ctx context.Context, h host.Host, p peer.AddrInfo) error {
 	return exchange(ctx, s)
 }
 
-// closeUnused soon closes the connections to a peer that nobody uses.
-func closeUnused(h host.Host, p peer.ID) {
-	time.AfterFunc(2*time.Second, func() {
-		for _, c := range h.Network().ConnsToPeer(p) {
-			if len(c.GetStreams()) == 0 {
-				c.Close()
-			}
+// unusedAfter is how long the connection of a question stays open.
+const unusedAfter = 2 * time.Second
+
+// closeUnused soon closes the connections to a peer, if nobody uses them. It looks at both ends and
+// closes both. Otherwise a question of that peer could begin on a connection that is closing.
+func (w *world) closeUnused(h host.Host, p peer.ID) {
+	other := w.hosts[slices.IndexFunc(w.hosts, func(o host.Host) bool { return o.ID() == p })]
+	time.AfterFunc(unusedAfter, func() {
+		ends := slices.Concat(h.Network().ConnsToPeer(p), other.Network().ConnsToPeer(h.ID()))
+		if slices.ContainsFunc(ends, func(c network.Conn) bool { return len(c.GetStreams()) > 0 }) {
+			return
+		}
+		for _, c := range ends {
+			c.Close()
 		}
 	})
+}
+
+// One host asks another at about the time when that one closes the connection of its own question.
+func TestQuestionsDoNotDisturbEachOther(t *testing.T) {
+	for _, apart := range []time.Duration{-time.Millisecond, time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 2, 1)
+			w.grow(func(host.Host, []peer.AddrInfo) {})
+			a, b := w.hosts[0], w.hosts[1]
+			if err := w.talk(t.Context(), a, *host.InfoFromHost(b)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(unusedAfter + apart) // bubble: that of the test
+			if err := w.talk(t.Context(), b, *host.InfoFromHost(a)); err != nil {
+				t.Errorf("%v after the other's time to close: %v", apart, err)
+			}
+		})
+	}
 }
 
 // exchange has the other end of a stream echo something.
@@ -161,7 +188,7 @@ func streamed(ctx context.Context, w *world, q question) (time.Duration, error) 
 	if err != nil {
 		return 0, err
 	}
-	defer closeUnused(w.hosts[q.from], at.Peer.ID)
+	defer w.closeUnused(w.hosts[q.from], at.Peer.ID)
 	err = exchange(ctx, s)
 	return time.Since(began), err
 }
