@@ -18,7 +18,7 @@ import (
 //
 // The joint of two neighboring objects follows from their keys. A batch of one has no lists.
 
-// packer writes all of a packed list that comes before the items.
+// packer writes the first part of a packed list: count, kinds and joints. The caller adds the rest.
 type packer struct {
 	data      []byte
 	kinds     int // where the kinds begin in data

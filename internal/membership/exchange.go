@@ -225,7 +225,7 @@ func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
 }
 
 // randomOf draws a neighbor that is not suspected, so that a node that is behind gets no more
-// work. It overwrites among.
+// work. It changes the slice, so callers pass a copy.
 func (m *Member) randomOf(e env.Env, among []neighbormap.Neighbor) (idspace.ID, bool) {
 	alive := slices.DeleteFunc(among, func(n neighbormap.Neighbor) bool { return n.Suspect })
 	if len(alive) == 0 {
