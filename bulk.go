@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/foreach"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // Whoever publishes many and takes many back sees each as it is done, and how far it is; what one

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 // Many messages come by way of one neighbor and are handled side by side. None is refused, although

@@ -1,6 +1,6 @@
 package tapestry
 
-import "github.com/tapestry-dolr/tapestry/internal/p2p"
+import "github.com/tapestry-dolr/tapestry/internal/host/p2p"
 
 // WithTamper makes a node lie.
 func WithTamper(t p2p.Tamper) Option {

@@ -10,8 +10,8 @@ import (
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestOpenStreamDoesNotSayNotFoundWhenTheRootsCannotBeAsked: a node that serves the object itself

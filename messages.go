@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
 )
 
 // Exact says what RouteToNode does if no node has the given ID.
@@ -164,7 +164,7 @@ func (n *Node) Handle(app AppID, h Handler) {
 	n.world.Handle(string(app), upcalls(h))
 }
 
-// upcalls adapts h to the functions of internal/p2p.
+// upcalls adapts h to the functions of internal/host/p2p.
 func upcalls(h Handler) p2p.Handler {
 	if h == nil {
 		return p2p.Handler{}

@@ -11,8 +11,8 @@ import (
 	"sync"
 	"unicode/utf8"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 

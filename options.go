@@ -10,8 +10,8 @@ import (
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry/admission"
-	"github.com/tapestry-dolr/tapestry/internal/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"go.opentelemetry.io/otel/trace"
 )
@@ -362,7 +362,7 @@ func WithMode(m Mode) Option {
 	}
 }
 
-// worldMode returns m as internal/p2p names it.
+// worldMode returns m as internal/host/p2p names it.
 func (m Mode) worldMode() p2p.Mode {
 	return [...]p2p.Mode{ModeAuto: p2p.Auto, ModeServer: p2p.Server, ModeClient: p2p.Client}[m]
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p"
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
 func TestImpossibleOptionsAreNamed(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
 // A private overlay lets in whom it allows, and speaks with nobody else; it may change its mind.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/register"
+	"github.com/tapestry-dolr/tapestry/internal/service/register"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
-	"github.com/tapestry-dolr/tapestry/internal/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/seeds"
 )
 
@@ -111,7 +111,7 @@ type unanswered struct{ error }
 // Unwrap returns the cause.
 func (u unanswered) Unwrap() error { return u.error }
 
-// Is marks the error for internal/p2p, which then starts no new overlay.
+// Is marks the error for internal/host/p2p, which then starts no new overlay.
 func (unanswered) Is(target error) bool { return target == p2p.ErrSilent }
 
 // silent marks err as unanswered if DNS gave no answer.

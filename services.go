@@ -8,13 +8,13 @@ import (
 	"slices"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/node"
-	"github.com/tapestry-dolr/tapestry/internal/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/register"
+	"github.com/tapestry-dolr/tapestry/internal/service/register"
+	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/internal/services"
-	"github.com/tapestry-dolr/tapestry/internal/values"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 

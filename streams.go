@@ -10,7 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 )
 
 // OpenStream opens a direct stream to a near server of g that serves app over streams

@@ -11,8 +11,8 @@ import (
 	dssync "github.com/ipfs/go-datastore/sync"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestManyGoroutinesPublishAtOnce: their objects share signatures and messages. When each had its

@@ -9,7 +9,7 @@
 // A member shows its certificate to others by tapestry.WithAdmission, and checks theirs. A signed
 // certificate is no secret: only the host with that peer ID can use it. The operator's key is one.
 //
-// Layer 7: internal/p2p checks certificates with it.
+// Layer 7: internal/host/p2p checks certificates with it.
 package admission
 
 import (

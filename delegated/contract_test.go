@@ -17,7 +17,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/tapestry-dolr/tapestry/delegated"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
 // nobody is the ID of a host that does not exist.

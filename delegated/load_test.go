@@ -20,8 +20,8 @@ import (
 	"github.com/ipfs/go-cid"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 var loadTime = flag.Duration("load", 3*time.Second, "how long TestManyClients asks")

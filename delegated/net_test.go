@@ -16,8 +16,8 @@ import (
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 // world makes an overlay on a simulated network. Each node has a zone of its own, and the last

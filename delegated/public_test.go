@@ -15,7 +15,7 @@ import (
 	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
 // secretPath stands for what only the operator may see.

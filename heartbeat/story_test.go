@@ -8,10 +8,10 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/tapestry-dolr/tapestry/heartbeat"
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/links"
+	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 

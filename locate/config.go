@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/setting"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/envtest"
-	"github.com/tapestry-dolr/tapestry/internal/envtest/routetest"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
+	"github.com/tapestry-dolr/tapestry/internal/test/envtest/routetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
 )

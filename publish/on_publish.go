@@ -3,10 +3,10 @@ package publish
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
 )
 
 // OnPublish begins to serve an object (JSAC §III-A: PublishObject). If the first publication fails

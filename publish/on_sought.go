@@ -1,9 +1,9 @@
 package publish
 
 import (
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
 )
 
 // OnSought publishes an object from before a restart whose turn has not come yet, because somebody

@@ -3,7 +3,7 @@ package routing
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/setting"
+	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 )
 
 // Config bounds what a router keeps.

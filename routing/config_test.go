@@ -3,7 +3,7 @@ package routing_test
 import (
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/envtest"
+	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 

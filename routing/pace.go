@@ -3,9 +3,9 @@ package routing
 import (
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/window"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/window"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
 	"github.com/tapestry-dolr/tapestry/internal/formats"
-	"github.com/tapestry-dolr/tapestry/internal/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
 
 // code is an exit code.

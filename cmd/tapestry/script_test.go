@@ -24,7 +24,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
 func TestMain(m *testing.M) {

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 

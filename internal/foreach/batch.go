@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 )
 
 // batch is a batch on its way.

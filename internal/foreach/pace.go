@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/window"
+	"github.com/tapestry-dolr/tapestry/internal/core/window"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
 )
 
 // Pending are objects for which something is still to be done. There may be millions: one takes 21

@@ -15,8 +15,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	madns "github.com/multiformats/go-multiaddr-dns"
 
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/seeds"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
 // id returns the ID of the i-th peer of the tests.

@@ -11,8 +11,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/tapestry-dolr/tapestry/internal/foreach"
-	"github.com/tapestry-dolr/tapestry/internal/guests"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"golang.org/x/sync/errgroup"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/tapestry-dolr/tapestry/internal/foreach"
-	"github.com/tapestry-dolr/tapestry/internal/values"
+	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 

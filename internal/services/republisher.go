@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/foreach"
-	"github.com/tapestry-dolr/tapestry/internal/journal"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
 
 // maxDelay is the longest that a Republisher waits before it begins. So nodes that were started

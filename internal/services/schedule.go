@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/pointers"
 )
 
 // Schedule publishes and withdraws objects in the background, and repeats what fails. It has one

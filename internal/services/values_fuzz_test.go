@@ -6,7 +6,7 @@ import (
 
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/values"
+	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 

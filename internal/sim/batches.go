@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestBatchesArriveAndAreFound publishes objects in batches. All are placed and can be found from

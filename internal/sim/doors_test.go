@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestDoorsBringMessagesSooner sends messages to objects, once with holders that know the doors of

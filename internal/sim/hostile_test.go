@@ -6,7 +6,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/hostile"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // amongTheHostile runs an overlay with hostile nodes. The others search for objects that have one

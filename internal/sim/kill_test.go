@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // Bounds for the time after a fifth of the nodes has crashed at once: the share of answers that

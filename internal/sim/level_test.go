@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestTrafficStaysLevelWhereMembersComeAndGo: members come with a new identity each time, and leave

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestNearestReplicaOnMeasuredDelays searches for objects with four replicas, on measured Internet

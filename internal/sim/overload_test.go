@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // narrow is an overlay whose nodes have uplinks of 50 kbit/s. There are lookups, but no objects.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 

@@ -5,11 +5,11 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/membership"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/membership"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/node"
 	"github.com/tapestry-dolr/tapestry/internal/sim/hostile"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 	"github.com/tapestry-dolr/tapestry/internal/sim/topology"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestMain makes garbage collections rare, because these overlays are small and leave little

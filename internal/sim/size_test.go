@@ -1,6 +1,6 @@
 package sim
 
-import "github.com/tapestry-dolr/tapestry/internal/sizetest"
+import "github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 
 // runs returns how many seeds of a scenario to run: all of them in the long tests. tapestry sim
 // explore runs more.

@@ -90,7 +90,7 @@ func (r *BatchRecord) Name() Sum {
 	return SumOf(binary.BigEndian.AppendUint64(packed, counter))
 }
 
-// A part is unpacked like a body. internal/batch checks what its lists prove.
+// A part is unpacked like a body. internal/core/batch checks what its lists prove.
 var _ Body = (*BatchPart)(nil)
 
 func (m *BatchPart) check() error {

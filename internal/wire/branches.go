@@ -41,7 +41,7 @@ type ServerRef [refPrefix]byte
 // ServerRefTo abbreviates an identifier.
 func ServerRefTo(id idspace.ID) ServerRef { return ServerRef(id[:refPrefix]) }
 
-// tokenSize is the size of a lease's tokens and of its anchor in bytes (internal/lease).
+// tokenSize is the size of a lease's tokens and of its anchor in bytes (internal/core/lease).
 const tokenSize = 20
 
 // Branch is what the sender of a Refresh says of one branch: the pointers of a server that

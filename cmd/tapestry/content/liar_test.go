@@ -10,8 +10,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest"
-	"github.com/tapestry-dolr/tapestry/internal/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 // understated says that each file has one byte. It is a client, so that streams go to others.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 var (

@@ -7,11 +7,11 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/lease"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/node"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"google.golang.org/protobuf/proto"
 )
@@ -92,7 +92,7 @@ func (w *World) Add(b Birth) (*Host, error) {
 }
 
 // same returns the world's own copy of a record that a node has decoded. Otherwise each host's
-// copies of all other records would take most of the memory. internal/p2p also remembers which
+// copies of all other records would take most of the memory. internal/host/p2p also remembers which
 // records were good, and does not check them again.
 func (w *World) same(r *wire.SignedRecord) *wire.SignedRecord {
 	if own := w.records[string(r.PublicKey)]; own != nil && bytes.Equal(own.Payload, r.Payload) {

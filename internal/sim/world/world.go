@@ -20,10 +20,10 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/node"
 	"github.com/tapestry-dolr/tapestry/internal/sim/calendar"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )

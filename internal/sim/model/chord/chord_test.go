@@ -8,7 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/chord"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/stagetest"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // plain is the ring of the paper: routing uses one successor, and fingers are not chosen by

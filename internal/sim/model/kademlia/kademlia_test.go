@@ -8,7 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/kademlia"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/stagetest"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // quiet refreshes so rarely that all counted messages belong to the request.

@@ -14,7 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/rivals"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/tournament"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
-	"github.com/tapestry-dolr/tapestry/internal/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 func scenario(protocol string) sim.Config {

@@ -1,0 +1,50 @@
+package batch_test
+
+import (
+	"fmt"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A server publishes three objects with one signature; a node gets those under keys that begin with
+// 0 to 7, and passes one of them on.
+func Example() {
+	guids := []idspace.ID{idspace.Hash([]byte("a")), idspace.Hash([]byte("b")), idspace.Hash([]byte("c"))}
+	whole, err := batch.Build(idspace.Hex, guids, 2)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	header := &wire.BatchRecord{App: "files"} // and so on
+	whole.Commit(header)                      // to be signed
+
+	lists := make([][]byte, 2)
+	for salt, run := range whole.Compact() { // what the server keeps, in the order of keys
+		var there []int32
+		for i := range int32(run.Len()) {
+			if guid, _ := run.GUID(int(i)); idspace.Hex.Digit(idspace.Hex.Salted(guid, salt, 2), 0) < 8 {
+				there = append(there, i)
+			}
+		}
+		lists[salt] = run.Prove(there)
+	}
+
+	got, err := batch.Open(idspace.Hex, header, lists)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	for l := range got.Leaves() {
+		fmt.Println(l.GUID.Short(), "under salt", l.Salt, "at", l.Key.Short())
+	}
+
+	on, err := batch.Open(idspace.Hex, header, [][]byte{got.Compact()[0].Prove([]int32{0}), nil})
+	fmt.Println(on.Len(), "goes on:", err)
+	// Output:
+	// 2e7d2c03 under salt 0 at 2610f5f1
+	// 3e23e816 under salt 0 at 384ef7cf
+	// ca978112 under salt 1 at 4d3c741d
+	// 1 goes on: <nil>
+}

@@ -1,0 +1,278 @@
+package links_test
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/serf/coordinate"
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"pgregory.net/rapid"
+)
+
+// plane is a network whose round trips are distances in a square of 200 ms, plus an access link for
+// each node.
+type plane struct {
+	rng    *rand.Rand
+	x, y   []float64
+	access []float64
+	nodes  []*links.Table
+}
+
+func newPlane(nodes int, seed uint64) *plane {
+	p := &plane{rng: rand.New(rand.NewPCG(seed, 1))}
+	for range nodes {
+		p.x, p.y = append(p.x, 0.2*p.rng.Float64()), append(p.y, 0.2*p.rng.Float64())
+		p.access = append(p.access, 0.005*p.rng.Float64())
+		table := links.New(links.Config{}.WithDefaults())
+		table.Begin(p.rng)
+		p.nodes = append(p.nodes, table)
+	}
+	return p
+}
+
+func (p *plane) rtt(a, b int) time.Duration {
+	d := math.Hypot(p.x[a]-p.x[b], p.y[a]-p.y[b]) + p.access[a] + p.access[b]
+	return time.Duration(d * float64(time.Second))
+}
+
+// run lets every node measure one of 32 others so many times. claims returns the coordinate that a
+// node sends.
+func (p *plane) run(rounds int, claims func(node int) wire.Coord) {
+	for range rounds {
+		for i, n := range p.nodes {
+			j := (i + 1 + 7*p.rng.IntN(32)) % len(p.nodes)
+			n.Observe(claims(j), p.rtt(i, j))
+		}
+	}
+}
+
+func (p *plane) honest(node int) wire.Coord { return wire.CoordIn(p.nodes[node].Coord()) }
+
+// wrong returns the median of the relative errors among the first so many nodes.
+func (p *plane) wrong(nodes int) float64 {
+	var all []float64
+	for a := range nodes {
+		for b := range a {
+			if far, ok := p.nodes[a].Estimate(p.honest(b)); ok {
+				all = append(all, math.Abs(float64(far-p.rtt(a, b)))/float64(p.rtt(a, b)))
+			}
+		}
+	}
+	slices.Sort(all)
+	if len(all) < nodes*(nodes-1)/4 {
+		return math.Inf(1) // most do not know where they are
+	}
+	return all[len(all)/2]
+}
+
+func TestCoordinatesPredictRoundTrips(t *testing.T) {
+	p := newPlane(100, 1)
+	p.run(40, p.honest)
+	if got := p.wrong(100); got > 0.3 {
+		t.Errorf("after 40 samples the median estimate is off by %.0f %%, want at most 30", 100*got)
+	}
+	p.run(260, p.honest)
+	if got := p.wrong(100); got > 0.05 {
+		t.Errorf("after 300 samples the median estimate is off by %.0f %%, want at most 5", 100*got)
+	}
+}
+
+// A new node needs twenty samples among nodes that have found their place.
+func TestANewcomerFindsItsPlaceAtOnce(t *testing.T) {
+	p := newPlane(100, 2)
+	p.run(300, p.honest)
+	late := links.New(links.Config{}.WithDefaults())
+	late.Begin(p.rng)
+	if _, ok := late.Estimate(p.honest(5)); ok {
+		t.Error("a node that has measured nothing estimates a distance")
+	}
+	for j := 1; j <= 20; j++ {
+		late.Observe(p.honest(j), p.rtt(0, j))
+	}
+	var wrong []float64
+	for j := 21; j < 100; j++ {
+		far, ok := late.Estimate(p.honest(j))
+		if !ok {
+			t.Fatalf("still unsure: error %.2f", late.Place().Error)
+		}
+		wrong = append(wrong, math.Abs(float64(far-p.rtt(0, j)))/float64(p.rtt(0, j)))
+	}
+	slices.Sort(wrong)
+	if got := wrong[len(wrong)/2]; got > 0.25 {
+		t.Errorf("the median estimate is off by %.0f %%, want at most 25", 100*got)
+	}
+}
+
+// One node in ten claims, with great certainty, to be far away, in another corner each time. The
+// others still find their places.
+func TestLiarsDoNotThrowOthersAway(t *testing.T) {
+	p := newPlane(100, 3)
+	lie := func(node int) wire.Coord {
+		if node < 90 {
+			return p.honest(node)
+		}
+		far := wire.Point{Error: 1e-4, Height: p.rng.Float64()}
+		for i := range far.Vec {
+			far.Vec[i] = 0.65 * float64(1-2*p.rng.IntN(2))
+		}
+		return far.Pack()
+	}
+	p.run(300, p.honest)
+	p.run(300, lie)
+	if got := p.wrong(90); got > 0.25 {
+		t.Errorf("the median estimate among honest nodes is off by %.0f %%, want at most 25", 100*got)
+	}
+}
+
+// Whatever is claimed and measured, one update moves a node by at most 20 ms in the plane and in
+// height, adds at most 0.1 to its error, and leaves numbers that are finite.
+func TestNoClaimMovesANodeFar(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		table := links.New(links.Config{}.WithDefaults())
+		table.Begin(rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 1)))
+		for range rapid.IntRange(1, 30).Draw(t, "samples") {
+			var c wire.Coord
+			copy(c[:], rapid.SliceOfN(rapid.Byte(), wire.CoordSize, wire.CoordSize).Draw(t, "claim"))
+			if rapid.Bool().Draw(t, "right here") {
+				c = wire.CoordIn(table.Coord())
+			}
+			before := table.Place()
+			table.Observe(c, time.Duration(rapid.Int64Range(-1, int64(20*time.Second)).Draw(t, "rtt")))
+			after := table.Place()
+			moved := 0.0
+			for i := range after.Vec {
+				moved += (after.Vec[i] - before.Vec[i]) * (after.Vec[i] - before.Vec[i])
+			}
+			const most = 0.0201 // gravity comes on top
+			if !(math.Sqrt(moved) <= most) || !(math.Abs(after.Height-before.Height) <= most) || !(after.Error <= before.Error+0.1001) {
+				t.Fatalf("moved from %v to %v", before, after)
+			}
+			if after.Height <= 0 || after.Error <= 0 || !wire.CoordIn(table.Coord()).Known() {
+				t.Fatalf("at %v", after)
+			}
+		}
+	})
+}
+
+// Distances beyond two seconds are ignored, and so is a round trip without a coordinate.
+func TestAbsurdClaimsAreIgnored(t *testing.T) {
+	table := links.New(links.Config{}.WithDefaults())
+	if table.Observe(wire.Point{Error: 1}.Pack(), time.Millisecond); table.Coord() != nil {
+		t.Error("a node that has no place has moved")
+	}
+	table.Begin(rand.New(rand.NewPCG(1, 1)))
+	before := table.Place()
+	table.Observe(wire.Coord{}, 100*time.Millisecond)
+	table.Observe(wire.Point{Vec: [wire.CoordDims]float64{0.6, 0.6, 0.6, 0.6}, Height: 1.3, Error: 0.1}.Pack(), 100*time.Millisecond)
+	table.Observe(wire.Point{Error: 0.1}.Pack(), 3*time.Second)
+	table.Observe(wire.Point{Error: 0.1}.Pack(), -time.Second)
+	if table.Place() != before {
+		t.Errorf("moved from %v to %v", before, table.Place())
+	}
+}
+
+// The same seed gives the same place, even when all nodes are at one point and there is no
+// direction between them.
+func TestTheSameSeedGivesTheSamePlace(t *testing.T) {
+	play := func() (where []wire.Point) {
+		table := links.New(links.Config{}.WithDefaults())
+		table.Begin(rand.New(rand.NewPCG(7, 7)))
+		for i := range 200 {
+			here := wire.CoordIn(table.Coord())
+			if i%2 == 0 {
+				here = wire.Point{Error: 0.2}.Pack() // the middle, where gravity pulls to
+			}
+			table.Observe(here, 40*time.Microsecond)
+			where = append(where, table.Place())
+		}
+		return where
+	}
+	if a, b := play(), play(); !slices.Equal(a, b) {
+		t.Error("two runs of one seed differ")
+	}
+}
+
+// Before the first sample the timeout is three times the estimate, within 0.3 to 1 s.
+func TestATimeoutBeforeTheFirstSampleIsEstimated(t *testing.T) {
+	table := links.New(links.Config{}.WithDefaults())
+	table.Begin(rand.New(rand.NewPCG(1, 1)))
+	middle := wire.Point{Error: 0.1}.Pack()
+	for range 60 {
+		table.Observe(middle, 2*time.Millisecond)
+	}
+	at := func(x float64) wire.Coord {
+		return wire.Point{Vec: [wire.CoordDims]float64{x}, Error: 0.1}.Pack()
+	}
+	for i, c := range []struct {
+		claim    wire.Coord
+		from, to time.Duration
+	}{
+		{wire.Coord{}, 500 * time.Millisecond, 500 * time.Millisecond},
+		{at(0.005), 300 * time.Millisecond, 300 * time.Millisecond},
+		{at(0.2), 585 * time.Millisecond, 620 * time.Millisecond},
+		{at(0.6), time.Second, time.Second},
+		{wire.Point{Error: 1.5}.Pack(), 500 * time.Millisecond, 500 * time.Millisecond},
+	} {
+		who := id(byte(i))
+		table.Open(who).Theirs = wire.Use_USE_SPARE
+		table.SetCoord(who, c.claim)
+		if got := table.Timeout(who); got < c.from || got > c.to {
+			t.Errorf("case %d: timeout %v, want %v to %v", i, got, c.from, c.to)
+		}
+		table.BackOff(who)
+		if got := table.Timeout(who); got < 2*c.from || got > 2*c.to {
+			t.Errorf("case %d: timeout after a loss %v, want it doubled", i, got)
+		}
+		table.Sample(who, 100*time.Millisecond)
+		if got := table.Timeout(who); got != 410*time.Millisecond {
+			t.Errorf("case %d: timeout after a sample %v, want 410ms", i, got)
+		}
+	}
+}
+
+// One step is that of serf/coordinate, whose constants these are. There all nodes have the same
+// value in one more dimension, which keeps them off the middle, where serf would choose a random
+// direction.
+func TestNodesArePulledAsBySerf(t *testing.T) {
+	config := coordinate.DefaultConfig()
+	config.Dimensionality, config.AdjustmentWindowSize, config.LatencyFilterSize = wire.CoordDims+1, 0, 1
+	config.GravityRho = math.Inf(1)
+	theirs := func(p wire.Point) *coordinate.Coordinate {
+		return &coordinate.Coordinate{Vec: append(p.Vec[:], 1), Height: p.Height, Error: p.Error}
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		draw := func(what string) (p wire.Point) {
+			for i := range p.Vec {
+				p.Vec[i] = rapid.Float64Range(-0.5, 0.5).Draw(t, what)
+			}
+			p.Height, p.Error = rapid.Float64Range(1e-5, 0.3).Draw(t, what), rapid.Float64Range(0.1, 1.5).Draw(t, what)
+			return p
+		}
+		own, other := draw("own"), draw("other")
+		other.Vec[0] = own.Vec[0] + rapid.Float64Range(1e-5, 0.5).Draw(t, "apart")
+		rtt := time.Duration(rapid.Int64Range(int64(time.Microsecond), int64(2*time.Second)).Draw(t, "rtt"))
+		client, err := coordinate.NewClient(config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := client.SetCoordinate(theirs(own)); err != nil {
+			t.Fatal(err)
+		}
+		want, err := client.Update("", theirs(other), rtt)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := links.Pulled(own, other, rtt.Seconds())
+		off := math.Abs(got.Height-want.Height) + math.Abs(got.Error-want.Error)
+		for i, x := range got.Vec {
+			off += math.Abs(x - want.Vec[i])
+		}
+		if off > 1e-9 {
+			t.Fatalf("pulled to %v, by serf to %v", got, want)
+		}
+	})
+}

@@ -1,0 +1,117 @@
+package links_test
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// deathTable is a table with a clock for tests of dead hints.
+type deathTable struct {
+	*links.Table
+	now mono.Time
+}
+
+func newDeathTable() *deathTable {
+	return &deathTable{links.New(links.Config{}.WithDefaults()), mono.Time(time.Hour)}
+}
+
+func (d *deathTable) die(id idspace.ID) { d.AddDeath(&links.Link{ID: id, Generation: 5}, d.now) }
+
+func (d *deathTable) hints(reader idspace.ID) (ids []idspace.ID) {
+	for _, r := range wire.Refs(d.Hints(reader, d.now)) {
+		ids = append(ids, r.Guess())
+	}
+	return ids
+}
+
+func TestDeathsAreToldForAMinute(t *testing.T) {
+	d := newDeathTable()
+	d.die(idspace.ID{1})
+	d.now = d.now.Add(59 * time.Second)
+	if got := d.hints(idspace.ID{2}); len(got) != 1 || got[0] != (idspace.ID{1}) {
+		t.Errorf("told of %v", got)
+	}
+	d.now = d.now.Add(2 * time.Second)
+	if got := d.hints(idspace.ID{2}); len(got) != 0 {
+		t.Errorf("told of %v after a minute", got)
+	}
+}
+
+func TestAHintNamesTheGeneration(t *testing.T) {
+	d := newDeathTable()
+	d.die(idspace.ID{1})
+	if refs := d.Hints(idspace.ID{2}, d.now); !bytes.Equal(refs, wire.AppendRef(nil, wire.RefTo(idspace.ID{1}, 5))) {
+		t.Errorf("told of %x", refs)
+	}
+	l := d.Open(idspace.ID{1})
+	l.Mine, l.Generation = wire.Use_USE_LEAF, 5
+	if d.ByRef(wire.RefTo(idspace.ID{1}, 5)) != l || d.ByRef(wire.RefTo(idspace.ID{1}, 6)) != nil || d.ByRef(wire.RefTo(idspace.ID{3}, 5)) != nil {
+		t.Error("a reference leads to another link than the one of its generation")
+	}
+}
+
+func TestAReaderIsToldOnce(t *testing.T) {
+	d := newDeathTable()
+	reader := idspace.ID{2}
+	d.Open(reader).Theirs = wire.Use_USE_LEAF
+	d.die(idspace.ID{1})
+	d.HintsSent(reader)
+	if got := d.hints(reader); len(got) != 0 {
+		t.Errorf("told again of %v", got)
+	}
+	d.die(idspace.ID{3})
+	if got := d.hints(reader); len(got) != 1 || got[0] != (idspace.ID{3}) {
+		t.Errorf("told of %v, want the new one alone", got)
+	}
+	if got := d.hints(idspace.ID{9}); len(got) != 2 {
+		t.Errorf("somebody else is told of %v", got)
+	}
+}
+
+func TestHintsNameFirstWhatTheReaderIsLikelyToPointAt(t *testing.T) {
+	d := newDeathTable()
+	for i := range 20 {
+		d.die(idspace.ID{byte(0x10 * (i % 16)), byte(i)})
+	}
+	firsts := func(ids []idspace.ID) (firsts []byte) {
+		for _, id := range ids {
+			firsts = append(firsts, id[0])
+		}
+		return firsts
+	}
+	for reader, want := range map[byte][]byte{
+		0x38: {0x30, 0x30, 0x40}, // of both sides of the ring
+		0xff: {0x00, 0x00, 0xf0},
+		0xef: {0xf0, 0xe0},
+	} {
+		if got := firsts(d.hints(idspace.ID{reader})); !bytes.Equal(got, want) {
+			t.Errorf("%x is told of %x, want %x", reader, got, want)
+		}
+	}
+	for i := range 20 {
+		d.die(idspace.ID{0x31, byte(i)})
+	}
+	if got := d.hints(idspace.ID{0x3f}); len(got) != wire.MaxDead {
+		t.Errorf("told of %d, want %d", len(got), wire.MaxDead)
+	}
+}
+
+func TestNodesFoundAliveAreNoLongerTold(t *testing.T) {
+	d := newDeathTable()
+	for i := range 100 { // more than are remembered
+		d.die(idspace.ID{byte(i)})
+	}
+	for i := range 100 {
+		d.RemoveDeath(idspace.ID{byte(i)})
+	}
+	if got := d.hints(idspace.ID{200}); len(got) != 0 {
+		t.Errorf("told of %v", fmt.Sprint(got))
+	}
+}

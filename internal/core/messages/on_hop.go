@@ -1,0 +1,181 @@
+package messages
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/routing"
+)
+
+// OnHop hands a message that has arrived to the application. If the application wants to see
+// messages that pass, it shows it those (Common API: deliver, forward).
+func (c *Carrier) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
+	if !c.endsHere(r, at) {
+		return c.forward(e, r, at)
+	}
+	u, why := c.upcall(e, r, at)
+	if why == wire.Refusal_REFUSAL_NONE {
+		if u.Race == 0 && !c.taken.add(e, r.Call) {
+			return routing.Consumed // a copy: the first one was answered, or will be
+		}
+		why = c.objection(e, u, inbound{r, at.From})
+	}
+	if why != wire.Refusal_REFUSAL_NONE {
+		c.Router.Answer(e, r, nil, why)
+	} else {
+		c.handOver(e, u, inbound{r, at.From})
+	}
+	return routing.Consumed
+}
+
+// objection returns why the application does not get a message that ends here.
+func (c *Carrier) objection(e env.Env, u *env.Upcall, in inbound) wire.Refusal {
+	switch {
+	case c.mayBeCopy(e, in.request):
+		return wire.Refusal_REFUSAL_UNSURE
+	case in.request.Exact && u.Key != c.cfg.Self:
+		return wire.Refusal_REFUSAL_NO_ROUTE
+	case !u.GUID.IsZero() && !c.Served.Has(pointers.Key{GUID: u.GUID, App: u.App}):
+		return wire.Refusal_REFUSAL_STALE
+	case !c.hasRoomFor(in.from):
+		return wire.Refusal_REFUSAL_BUSY
+	case u.Race != 0 && !c.taken.add(e, u.Race):
+		return wire.Refusal_REFUSAL_DUPLICATE
+	}
+	return wire.Refusal_REFUSAL_NONE
+}
+
+// hasRoomFor reports whether the application may get one more message from a neighbor: it has as
+// many from one neighbor as there is room for others (docs/adr/0022-share-of-one-neighbor.md).
+func (c *Carrier) hasRoomFor(from idspace.ID) bool {
+	free := c.cfg.Inbound - len(c.inbound)
+	return free > 0 && (from == c.cfg.Self || c.perPeer[from] < free)
+}
+
+// endsHere reports whether a message ends at this node: at the root of its key. A raced message
+// also ends at any server of its object, and at a near node, which must not send it on.
+func (c *Carrier) endsHere(r *wire.Routed, at routing.At) bool {
+	if at.Root || r.Exact {
+		return at.Root
+	}
+	m, err := wire.Unpack(r.Body, new(wire.AppMessage))
+	if err != nil || m.Race == 0 || len(m.Guid) == 0 {
+		return false
+	}
+	return m.Here && at.From != c.cfg.Self || c.Served.Has(pointers.Key{GUID: wire.ID(m.Guid), App: m.App})
+}
+
+// handOver gives a message to the application, until its caller's deadline.
+func (c *Carrier) handOver(e env.Env, u *env.Upcall, in inbound) {
+	c.ticket++
+	u.For, u.Ticket = env.Messages, c.ticket
+	c.inbound[u.Ticket] = in
+	c.perPeer[in.from]++
+	left := time.Duration(in.request.DeadlineMs) * time.Millisecond
+	if left == 0 {
+		left = c.cfg.GiveUp
+	}
+	left = min(left, c.cfg.MaxLife)
+	u.Deadline = e.Now().Add(left)
+	e.SetTimer(inboundTimer(u.Ticket), left)
+	e.Deliver(u)
+}
+
+// takeBack returns the request of a message that the application has, nil if it has none with this
+// ticket. The application has it no longer then.
+func (c *Carrier) takeBack(e env.Env, ticket uint64) *wire.Routed {
+	in, ok := c.inbound[ticket]
+	if !ok {
+		return nil
+	}
+	delete(c.inbound, ticket)
+	if c.perPeer[in.from]--; c.perPeer[in.from] == 0 {
+		delete(c.perPeer, in.from)
+	}
+	e.StopTimer(inboundTimer(ticket))
+	return in.request
+}
+
+func inboundTimer(ticket uint64) env.TimerKey {
+	return env.TimerKey{Machine: env.Messages, What: timerInbound, N: ticket}
+}
+
+// forward shows a message that passes to the application, which may stop it.
+func (c *Carrier) forward(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
+	if c.cfg.Forward == nil || at.From == c.cfg.Self {
+		return routing.Continue
+	}
+	u, why := c.upcall(e, r, at)
+	if why == wire.Refusal_REFUSAL_NONE {
+		if c.cfg.Forward(u) {
+			return routing.Continue
+		}
+		why = wire.Refusal_REFUSAL_NO_ROUTE
+	}
+	c.Router.Answer(e, r, nil, why)
+	return routing.Consumed
+}
+
+// upcall returns a request in the form in which the application gets it.
+func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall, wire.Refusal) {
+	m, err := wire.Unpack(r.Body, new(wire.AppMessage))
+	if err == nil {
+		err = c.checkOrigin(r, m)
+	}
+	if err != nil {
+		e.Emit(&env.Dropped{Why: "message: bad request", Peer: at.From})
+		return nil, wire.Refusal_REFUSAL_NO_ROUTE
+	}
+	u := &env.Upcall{
+		App: m.App, Key: wire.ID(r.Key), Call: env.Call(r.Call), From: c.origin(r),
+		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Race: m.Race,
+	}
+	if at.From != c.cfg.Self {
+		u.By = at.From
+	}
+	if len(m.Guid) > 0 {
+		u.GUID = wire.ID(m.Guid)
+	}
+	return u, wire.Refusal_REFUSAL_NONE
+}
+
+// origin returns the node that claims to have sent the request.
+func (c *Carrier) origin(r *wire.Routed) idspace.ID {
+	if len(r.Path) < idspace.Size {
+		return c.cfg.Self
+	}
+	return idspace.ID(r.Path[:idspace.Size])
+}
+
+// checkOrigin checks that the origin's record, if it has signed one, is about this very message.
+// The host has checked the signature itself.
+func (c *Carrier) checkOrigin(r *wire.Routed, m *wire.AppMessage) error {
+	if m.Origin == nil {
+		return nil
+	}
+	rec, err := m.Origin.Origin()
+	if err != nil {
+		return err
+	}
+	call, key := r.Call, r.Key
+	if m.Race != 0 { // one signature for all copies
+		call, key = m.Race, m.Guid
+	}
+	if rec.Network != c.cfg.Network || rec.Call != call || !bytes.Equal(rec.Key, key) ||
+		rec.App != m.App || !bytes.Equal(rec.PayloadHash, hash(m.Payload)) {
+		return fmt.Errorf("origin record of another message")
+	}
+	return nil
+}
+
+// hash returns the SHA-256 of a payload, as it stands in the origin's record.
+func hash(payload []byte) []byte {
+	sum := sha256.Sum256(payload)
+	return sum[:]
+}

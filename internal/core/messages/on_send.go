@@ -1,0 +1,249 @@
+package messages
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"google.golang.org/protobuf/proto"
+)
+
+// minLeft is the least time that an attempt is given, however late it is made.
+const minLeft = 100 * time.Millisecond
+
+// OnSend begins to send a message.
+func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
+	s := &send{SendRequest: *m}
+	switch {
+	case !pointers.Key{App: m.App}.Valid():
+		c.deliver(e, s, env.NoHandler)
+		return
+	case len(m.Payload) > wire.MaxPayload:
+		c.deliver(e, s, env.TooLarge)
+		return
+	case len(c.sends) >= c.cfg.Sends || c.sends[m.Call] != nil:
+		c.deliver(e, s, env.Busy)
+		return
+	}
+	if s.Deadline == 0 {
+		s.Deadline = e.Now().Add(c.cfg.GiveUp)
+	}
+	c.sends[s.Call] = s
+	e.SetTimer(sendTimer(s.Call), max(s.Deadline.Sub(e.Now()), 0))
+	switch {
+	case !s.Object:
+		s.to.Routers = s.Routers
+		c.try(e, s, s.Key)
+		c.planRepeat(e, s)
+	case c.Served.Has(pointers.Key{GUID: s.Key, App: s.App}): // this node is the nearest server
+		c.tryServer(e, s, env.Replica{Server: c.cfg.Self, Measured: true})
+	case s.Raced:
+		c.race(e, s)
+	case c.tryRemembered(e, s):
+	default:
+		c.locate(e, s)
+	}
+}
+
+func sendTimer(call env.Call) env.TimerKey {
+	return env.TimerKey{Machine: env.Messages, What: timerSend, N: uint64(call)}
+}
+
+// locate asks for servers of the object. In the first round the first answer will do. If all
+// servers of that have refused, later rounds ask for all that the roots know.
+func (c *Carrier) locate(e env.Env, s *send) {
+	s.rounds++
+	m := &env.LocateRequest{
+		Call: s.Call, For: env.Messages, GUID: s.Key, App: s.App,
+		Limit: c.cfg.Replicas, First: true, ForMessage: true, Traced: s.traced(), Deadline: s.Deadline,
+	}
+	if s.rounds > 1 {
+		m.Limit, m.First, m.ForMessage, m.All = wire.MaxFound, false, false, true
+	}
+	e.Post(m)
+}
+
+// OnLocated takes the servers found, and sends the message to the best one that was not tried yet.
+func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
+	s := c.sends[m.Call]
+	if s == nil || s.call != 0 || s.checking.call != 0 {
+		return
+	}
+	s.ways = append(s.ways, m.Ways...)
+	if s.silent = m.Silent; m.Status != env.OK {
+		c.endWithoutServer(e, s, m.Status)
+		return
+	}
+	s.located, s.direct = e.Now(), s.direct || m.Walked
+	for _, r := range m.Replicas {
+		if !s.hasTried(r) {
+			s.replicas = append(s.replicas, r)
+		}
+	}
+	switch {
+	case len(s.replicas) > 0:
+		c.next(e, s)
+	case s.rounds == 1: // the first answer named only servers that were tried
+		c.locate(e, s)
+	default:
+		c.endWithoutServer(e, s, env.Unknown)
+	}
+}
+
+// endWithoutServer ends a send because no further server was found. If a server has refused the
+// message, the caller is told that instead, since it says more.
+func (c *Carrier) endWithoutServer(e env.Env, s *send, found env.Status) {
+	status := found
+	if len(s.tried) > 0 {
+		status = statusOf(s.last)
+	}
+	if found == env.Absent {
+		c.end(e, s, status)
+	} else {
+		c.giveUp(e, s, status)
+	}
+}
+
+// statusOf translates a refusal for the sender. That one server no longer has the object proves
+// nothing about others.
+func statusOf(r wire.Refusal) env.Status {
+	if r == wire.Refusal_REFUSAL_STALE {
+		return env.Unknown
+	}
+	return env.StatusOf(r)
+}
+
+// next sends the message to the best server that is left, or looks for more.
+func (c *Carrier) next(e env.Env, s *send) {
+	switch {
+	case len(s.replicas) > 0:
+		r := s.replicas[0]
+		s.replicas = s.replicas[1:]
+		c.tryServer(e, s, r)
+	case s.rounds < c.cfg.Rounds:
+		c.locate(e, s)
+	default:
+		c.endWithoutServer(e, s, env.Unknown)
+	}
+}
+
+func (c *Carrier) tryServer(e env.Env, s *send, r env.Replica) {
+	s.tried = append(s.tried, r)
+	s.to = r
+	c.try(e, s, r.Server)
+}
+
+// try sends the message towards key. If it was sent there before, it takes another first hop: a
+// node on the former way may not pass it on. The caller must not use s afterwards: it may have
+// ended.
+func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
+	s.attempt = attempt{call: env.Call(e.Rand().Uint64()), routed: e.Now(), lifeMs: s.leftMs(e)}
+	c.calls[s.call], s.unheard = s, false
+	if c.straight(e, s, key) {
+		return
+	}
+	tried := s.firsts
+	if s.Object {
+		tried = nil // each attempt has another key
+	}
+	first := c.Router.RouteAround(e, c.envelope(e, s, key), tried)
+	if !s.Object && !first.IsZero() {
+		s.firsts = append(s.firsts, first)
+	}
+}
+
+// envelope packs the message for the present attempt. Every copy of it has the same call, so that a
+// server delivers only one.
+func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
+	body := &wire.AppMessage{App: s.App, Payload: s.Payload, Span: s.Span}
+	if !s.Repeat && !s.Raced {
+		body.LifeMs = min(s.lifeMs, uint32(c.cfg.MaxLife.Milliseconds()))
+	}
+	if s.Object {
+		body.Guid, body.Via = s.Key[:], packWay(s.to.Via)
+	}
+	if s.Signed {
+		body.Origin = c.sign(e, s, uint64(s.call), key)
+	}
+	return &wire.Routed{
+		Routers:    s.to.Routers,
+		Call:       uint64(s.call),
+		Key:        key[:],
+		BodyKind:   wire.BodyKind_BODY_MESSAGE,
+		Body:       wire.Pack(body),
+		Exact:      s.Exact || s.Object,
+		Explain:    s.traced(),
+		DeadlineMs: s.leftMs(e),
+	}
+}
+
+// leftMs returns how many milliseconds an attempt has that leaves now.
+func (s *send) leftMs(e env.Env) uint32 {
+	return uint32(max(s.Deadline.Sub(e.Now()), minLeft).Milliseconds())
+}
+
+func (c *Carrier) sign(e env.Env, s *send, call uint64, key idspace.ID) *wire.SignedRecord {
+	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(&wire.MessageRecord{
+		Network: c.cfg.Network, Call: call, Key: key[:], App: s.App, PayloadHash: hash(s.Payload),
+	})
+	if err != nil {
+		panic(fmt.Sprintf("messages: packing an origin record: %v", err)) // OnSend has checked App
+	}
+	return e.Sign(wire.OriginKind, payload)
+}
+
+// OnCancel forgets a send whose caller no longer waits.
+func (c *Carrier) OnCancel(e env.Env, call env.Call) {
+	if s := c.sends[call]; s != nil {
+		c.forget(e, s)
+	}
+}
+
+// onDeadline ends a send at its deadline.
+func (c *Carrier) onDeadline(e env.Env, call env.Call) {
+	s := c.sends[call]
+	switch {
+	case s == nil:
+	case len(s.tried) > 0 || s.last != wire.Refusal_REFUSAL_NONE:
+		c.end(e, s, statusOf(s.last))
+	default:
+		c.end(e, s, env.TimedOut)
+	}
+}
+
+// end ends a send without a reply. If the message may have been delivered, the caller is told that
+// instead.
+func (c *Carrier) end(e env.Env, s *send, status env.Status) {
+	if s.mayBeDelivered() {
+		status = env.MaybeDelivered
+	}
+	c.forget(e, s)
+	c.deliver(e, s, status)
+}
+
+func (c *Carrier) forget(e env.Env, s *send) {
+	delete(c.sends, s.Call)
+	delete(c.calls, s.call)
+	for _, a := range s.earlier {
+		delete(c.calls, a.call)
+	}
+	e.StopTimer(sendTimer(s.Call))
+	e.StopTimer(repeatTimer(s.Call))
+	e.StopTimer(straightTimer(s.Call))
+	e.StopTimer(checkTimer(s.Call))
+}
+
+func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {
+	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.ways}
+	switch status {
+	case env.Busy:
+		o.RetryAfter = cmp.Or(s.retryAfter, c.Router.RetryAfter(e))
+	case env.Absent, env.Unknown:
+		o.Silent = s.silent
+	}
+	e.Deliver(o)
+}

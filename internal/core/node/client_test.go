@@ -1,0 +1,279 @@
+package node_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"google.golang.org/protobuf/proto"
+)
+
+// client adds a host that nobody can dial, and lets it be a client by way of the first one.
+func (n *net) client() *host {
+	n.t.Helper()
+	n.private = true
+	h := n.add()
+	n.private = false
+	o := h.do(30*time.Second, func(c env.Call) env.Local {
+		return &env.JoinRequest{Call: c, Seeds: []idspace.ID{n.hosts[0].id}, Client: true}
+	})
+	if o.Status != env.OK {
+		n.t.Fatalf("client: %v %s", o.Status, o.Error)
+	}
+	return h
+}
+
+// routers are whom a client uses.
+func (h *host) routers() (ids []idspace.ID) {
+	for _, nb := range h.node.Status(h.Now()).Neighbors {
+		if nb.Mine != wire.Use_USE_NONE {
+			ids = append(ids, nb.ID)
+		}
+	}
+	return ids
+}
+
+// known lists the hosts in whose tables h is.
+func (n *net) known(h *host) (by []idspace.ID) {
+	for _, other := range n.hosts {
+		if t := other.node.Tables(); t.Map.Has(h.id) || t.Leaves.Has(h.id) {
+			by = append(by, other.id)
+		}
+	}
+	return by
+}
+
+// A node that cannot be dialed publishes, is found and is sent to by way of two routers, and
+// is nobody's next hop.
+func TestAClientServesByWayOfItsRouters(t *testing.T) {
+	n := newNet(t, 1)
+	n.overlay(40)
+	c := n.client()
+	n.run(time.Minute)
+	if got := c.routers(); len(got) != 2 {
+		t.Fatalf("%d routers", len(got))
+	}
+	if by := n.known(c); len(by) > 0 {
+		t.Errorf("%d nodes know the client", len(by))
+	}
+	if o := c.publish(guid(0)); o.Status != env.OK {
+		t.Fatalf("publish: %v", o.Status)
+	}
+	for _, h := range n.hosts[:40] {
+		if o := h.send(guid(0), "ping"); o.Status != env.OK || string(o.Reply) != "ping" || o.Replica.Server != c.id {
+			t.Errorf("from %s: %v %q by %s", h.id.Short(), o.Status, o.Reply, o.Replica.Server.Short())
+		}
+		if o := h.locate(guid(0)); o.Status != env.OK || len(o.Replicas) != 1 || o.Replicas[0].Server != c.id {
+			t.Errorf("%s finds %v, %d servers", h.id.Short(), o.Status, len(o.Replicas))
+		}
+	}
+	n.hosts[7].publish(guid(1))
+	if o := c.send(guid(1), "ping"); o.Status != env.OK || o.Replica.Server != n.hosts[7].id {
+		t.Errorf("the client's message: %v", o.Status)
+	}
+	if got := c.routers(); len(got) != 2 {
+		t.Fatalf("%d routers", len(got))
+	}
+	if !slices.Equal(n.known(c), nil) {
+		t.Error("somebody knows the client now")
+	}
+}
+
+// reaches demands that an object of a client is found and sent to from everywhere.
+func (n *net) reaches(c *host, object int) {
+	n.t.Helper()
+	for _, h := range n.hosts {
+		if h == c || h.down {
+			continue
+		}
+		if o := h.send(guid(object), "ping"); o.Status != env.OK || o.Replica.Server != c.id {
+			n.t.Errorf("from %s: %v", h.id.Short(), o.Status)
+		}
+		if o := h.race(guid(object), "ping"); o.Status != env.OK || o.Replica.Server != c.id {
+			n.t.Errorf("raced from %s: %v", h.id.Short(), o.Status)
+		}
+	}
+}
+
+func TestAClientOutlivesItsRouters(t *testing.T) {
+	n := newNet(t, 2)
+	n.overlay(30)
+	c := n.client()
+	n.run(time.Minute)
+	c.publish(guid(0))
+	for range 3 {
+		n.byID[c.routers()[0]].crash()
+		n.run(3 * time.Second)
+		n.reaches(c, 0)
+		n.run(30 * time.Second)
+		if got := c.routers(); len(got) != 2 {
+			t.Fatalf("%d routers", len(got))
+		}
+	}
+	for _, r := range c.routers() { // both at once
+		n.byID[r].crash()
+	}
+	n.run(time.Minute)
+	n.reaches(c, 0)
+}
+
+func TestWhatAClientTakesBackIsGone(t *testing.T) {
+	n := newNet(t, 3)
+	n.overlay(30)
+	c := n.client()
+	c.publish(guid(0))
+	n.reaches(c, 0)
+	if o := c.unpublish(guid(0)); o.Status != env.OK {
+		t.Fatalf("unpublish: %v", o.Status)
+	}
+	for _, h := range n.hosts[:30] {
+		if o := h.locate(guid(0)); o.Status != env.Absent {
+			t.Errorf("%s finds %v", h.id.Short(), o.Status)
+		}
+	}
+}
+
+// A router has so many clients at most, and gives them up for neighbors.
+func TestClientsAreBounded(t *testing.T) {
+	n := newNet(t, 4)
+	n.config = func(c *node.Config) { c.Links.Cap = 16 }
+	n.overlay(12)
+	var clients []*host
+	for range 20 {
+		clients = append(clients, n.client())
+	}
+	n.run(2 * time.Minute)
+	for _, h := range n.hosts[:12] {
+		if got := h.clients(); got > 4 {
+			t.Errorf("%s has %d clients", h.id.Short(), got)
+		}
+	}
+	for i, c := range clients {
+		if o := c.publish(guid(i)); o.Status != env.OK {
+			t.Errorf("publish: %v by %d routers", o.Status, len(c.routers()))
+		}
+	}
+}
+
+func (h *host) clients() (count int) {
+	for _, nb := range h.node.Status(h.Now()).Neighbors {
+		if nb.Client {
+			count++
+		}
+	}
+	return count
+}
+
+// A client becomes a member, and a member a client; what it publishes is found all the time but for
+// a moment. What it has laid by way of other routers names those for a while.
+func TestAClientBecomesAMemberAndBack(t *testing.T) {
+	for _, seed := range []uint64{5, 33, 41, 46}[:sizetest.Of(1, 4, 4)] {
+		n := newNet(t, seed)
+		n.overlay(30)
+		c := n.client()
+		c.publish(guid(0))
+		for _, client := range []bool{false, true, false} {
+			n.change(c, client)
+		}
+	}
+}
+
+// change has a node leave and join again as a client or a member, and everybody reach it.
+func (n *net) change(c *host, client bool) {
+	n.t.Helper()
+	o := c.do(15*time.Second, func(call env.Call) env.Local { return &env.LeaveRequest{Call: call, Return: true} })
+	if o.Status != env.OK {
+		n.t.Fatalf("leave: %v", o.Status)
+	}
+	c.private = client
+	c.renew(client)
+	o = c.do(30*time.Second, func(call env.Call) env.Local {
+		return &env.JoinRequest{Call: call, Seeds: []idspace.ID{n.hosts[3].id}, Client: client}
+	})
+	if o.Status != env.OK {
+		n.t.Fatalf("client %v: %v %s", client, o.Status, o.Error)
+	}
+	n.run(5 * time.Second)
+	n.reaches(c, 0)
+	n.run(30 * time.Second)
+	if by := n.known(c); client != (len(by) == 0) {
+		n.t.Errorf("client %v: known by %d", client, len(by))
+	}
+}
+
+// renew gives the host another generation and lease, and has it introduce itself anew.
+func (h *host) renew(client bool) {
+	chain := lease.New([4]uint64{h.rng.Uint64()})
+	anchor := chain.Anchor()
+	h.sign(func(r *wire.NodeRecord) {
+		r.Generation, r.Client, r.Lease, r.Routers = r.Generation+1, client, anchor[:], nil
+	})
+	h.local(&env.SelfChanged{Record: h.record, Lease: chain})
+	for id := range h.open {
+		delete(h.open, id)
+		delete(h.net.byID[id].open, h.id)
+	}
+}
+
+// sign changes the host's record.
+func (h *host) sign(change func(*wire.NodeRecord)) {
+	rec, err := h.record.Node()
+	if err != nil {
+		h.net.t.Fatal(err)
+	}
+	rec.Version++
+	change(rec)
+	payload, err := proto.Marshal(rec)
+	if err != nil {
+		h.net.t.Fatal(err)
+	}
+	h.record = sealed(wire.NodeKind, payload, h.record.PublicKey)
+	h.local(&env.SelfChanged{Record: h.record})
+}
+
+// A client that was cut off looks for its routers again and again, and is reached as soon as one of
+// them has heard from it.
+func TestAClientThatWasAwayIsReachedAgain(t *testing.T) {
+	for seed := uint64(20); seed < sizetest.Of[uint64](21, 22, 24); seed++ {
+		n := newNet(t, seed)
+		n.overlay(25)
+		c := n.client()
+		c.publish(guid(0))
+		for _, x := range []struct{ away, soon time.Duration }{{10 * time.Second, 8 * time.Second}, {time.Minute, 8 * time.Second}, {5 * time.Minute, 16 * time.Second}} {
+			c.away = true
+			for end := n.now.Add(x.away); n.now < end; n.run(time.Second) {
+				n.hosts[n.rng.IntN(25)].locate(guid(0)) // so that somebody notices
+			}
+			c.away = false
+			n.run(x.soon)
+			n.reaches(c, 0)
+		}
+	}
+}
+
+// Wherever the client stands among the others: right after it has come, when a router dies, and
+// long after.
+func TestAClientIsReachedWhereverItStands(t *testing.T) {
+	for seed := uint64(10); seed < sizetest.Of[uint64](11, 14, 16); seed++ {
+		n := newNet(t, seed)
+		n.overlay(25)
+		c := n.client()
+		c.publish(guid(0))
+		n.reaches(c, 0)
+		n.run(5 * time.Second)
+		n.byID[c.routers()[seed%2]].crash()
+		n.run(5 * time.Second)
+		n.reaches(c, 0)
+		n.run(4 * time.Minute)
+		n.reaches(c, 0)
+		if o := c.unpublish(guid(0)); o.Status != env.OK || len(n.known(c)) > 0 {
+			t.Errorf("seed %d: %v, known by %d", seed, o.Status, len(n.known(c)))
+		}
+	}
+}

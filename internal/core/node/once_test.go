@@ -1,0 +1,94 @@
+package node_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// handed is a message as a hop hands it over. Its sender has given it 10 s.
+type handed struct {
+	call    uint64
+	payload string
+	age     time.Duration
+	again   bool // the hop has sent it before
+}
+
+// hand gives a message to the node that it is for.
+func (h *host) hand(to *host, m handed) {
+	const life = 10 * time.Second
+	to.node.Step(to, h.id, &wire.Routed{
+		Call: m.call, Tx: m.call, Key: to.id[:], Exact: true, BodyKind: wire.BodyKind_BODY_MESSAGE, Resent: m.again,
+		Path: h.id[:], HopsLeft: 30, DeadlineMs: uint32((life - m.age).Milliseconds()),
+		Body: wire.Pack(&wire.AppMessage{App: "test", Payload: []byte(m.payload), LifeMs: uint32(life.Milliseconds())}),
+	})
+}
+
+// handled returns how often the application of h has had a message.
+func (h *host) handled(payload string) (times int) {
+	for _, u := range h.upcalls {
+		if string(u.Payload) == payload {
+			times++
+		}
+	}
+	return times
+}
+
+// TestAMessageRunsOnceHoweverManyComeAfterIt: a hop sends a copy after 5 s. Until then the server
+// gets ten thousand others a second.
+func TestAMessageRunsOnceHoweverManyComeAfterIt(t *testing.T) {
+	n := newNet(t, 1)
+	n.overlay(3)
+	server, hop, other := n.hosts[0], n.hosts[1], n.hosts[2]
+	hop.hand(server, handed{call: 1, payload: "once"})
+	for i := range uint64(50_000) {
+		n.run(100 * time.Microsecond)
+		hop.hand(server, handed{call: 2 + i, payload: "between"})
+	}
+	other.hand(server, handed{call: 1, payload: "once", age: 5 * time.Second, again: true})
+	n.run(time.Second)
+	if once, between := server.handled("once"), server.handled("between"); once != 1 || between != 50_000 {
+		t.Errorf("handled %d times, %d of the others", once, between)
+	}
+}
+
+// restart ends a node and starts it again on the same host.
+func (h *host) restart() {
+	h.net.t.Helper()
+	h.sign(func(r *wire.NodeRecord) { r.Generation++ })
+	clear(h.timers)
+	clear(h.open)
+	var err error
+	h.node, err = node.New(node.Config{Self: h.id, Network: "test", Record: h.record, Generation: 2, Lease: lease.New([4]uint64{1 << 32})})
+	if err != nil {
+		h.net.t.Fatal(err)
+	}
+	h.node.Start(h)
+	h.net.join(h)
+}
+
+// TestAMessageRunsOnceThoughItsServerIsStartedAgain: copies of messages that have come before the
+// restart arrive after it. Messages that were never sent before, or since the restart, are handled.
+func TestAMessageRunsOnceThoughItsServerIsStartedAgain(t *testing.T) {
+	n := newNet(t, 1)
+	n.overlay(3)
+	server, hop, other := n.hosts[2], n.hosts[0], n.hosts[1]
+	hop.hand(server, handed{call: 1, payload: "before"})
+	n.run(time.Second)
+	started := n.now
+	server.restart()
+	n.run(3 * time.Second)
+	up := n.now.Sub(started)
+	other.hand(server, handed{call: 1, payload: "before", age: up + time.Second, again: true})
+	hop.hand(server, handed{call: 2, payload: "waited for the server", age: up + time.Second})
+	hop.hand(server, handed{call: 3, payload: "sent again", age: up - 1100*time.Millisecond, again: true})
+	n.run(time.Second)
+	for _, payload := range []string{"before", "waited for the server", "sent again"} {
+		if times := server.handled(payload); times != 1 {
+			t.Errorf("%q: handled %d times", payload, times)
+		}
+	}
+}

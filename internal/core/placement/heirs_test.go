@@ -1,0 +1,41 @@
+package placement_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/placement"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// Of the two heirs of a key one is in another IP network than the other, if such a node is nearby.
+func TestHeirsAreInSeveralNetworks(t *testing.T) {
+	const none, one, two = "", "198.51", "203.0"
+	for name, c := range map[string]struct {
+		networks [4]string // of the nodes after the root, the nearest first
+		want     [2]int
+	}{
+		"no network is known": {[4]string{none, none, two, two}, [2]int{0, 1}},
+		"all in one":          {[4]string{one, one, one, one}, [2]int{0, 1}},
+		"two already":         {[4]string{one, two, two, two}, [2]int{0, 1}},
+		"the next but one":    {[4]string{one, one, one, two}, [2]int{0, 3}},
+		"the next":            {[4]string{one, one, two, none}, [2]int{0, 2}},
+	} {
+		s := begin(t, pointers.Limits{}, placement.Config{})
+		for _, n := range []string{"a", "b", "c", "d"} {
+			s.know(s.ID(n), 10*time.Millisecond)
+		}
+		key := s.Self
+		near := s.tables.Heirs(key, 4)
+		if len(near) != 4 {
+			t.Fatal(near)
+		}
+		s.placer.Network = func(id idspace.ID) string { return c.networks[slices.Index(near, id)] }
+		if got, want := s.placer.PlanFor(key).To(wire.Copy_COPY_HEIR), []idspace.ID{near[c.want[0]], near[c.want[1]]}; !slices.Equal(got, want) {
+			t.Errorf("%s: %v, want %v", name, got, want)
+		}
+	}
+}

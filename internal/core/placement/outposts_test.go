@@ -1,0 +1,29 @@
+package placement_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+	"github.com/tapestry-dolr/tapestry/internal/core/placement"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// TestOutpostsAreForgotten two hours after the last look, even if nothing is stored here any more.
+func TestOutpostsAreForgotten(t *testing.T) {
+	s := begin(t, pointers.Limits{}, placement.Config{})
+	s.know(s.ID("a"), time.Millisecond)
+	s.arrive(&datadriven.TestData{CmdArgs: []datadriven.CmdArg{{Key: "y"}}}, s.Self)
+	s.placer.OnSurveyed(s, &env.Surveyed{
+		Survey: env.Survey{GUID: s.ID("y"), App: "app"}, Roots: []env.Surrounding{{Lack: []idspace.ID{s.ID("far")}}, {Have: []idspace.ID{s.ID("far")}}, {}, {Lack: []idspace.ID{s.ID("other")}}},
+	})
+	if keys, nodes := s.placer.Outposts(); keys != 2 || nodes != 2 {
+		t.Fatalf("%d outposts for %d keys, want 2 for 2", nodes, keys)
+	}
+	s.Advance(3*time.Hour, func(k env.TimerKey) { s.placer.OnTimer(s, k) })
+	if keys, nodes := s.placer.Outposts(); keys != 0 || nodes != 0 || s.store.Len() != 0 {
+		t.Errorf("%d outposts for %d keys and %d pointers are left", nodes, keys, s.store.Len())
+	}
+}

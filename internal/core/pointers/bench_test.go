@@ -1,0 +1,229 @@
+package pointers_test
+
+import (
+	"fmt"
+	"runtime"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// benched is how many pointers of a thousand servers lie in the benchmarks' store, and go on to one
+// of a few dozen nodes.
+const benched = 100_000
+
+func benchPut(i int) put {
+	d := long(fmt.Sprint(i), fmt.Sprint(i*7%1000))
+	d.app, d.from, d.roots, d.salt = "files", fmt.Sprint("from", i%30), 4, i%4
+	return d
+}
+
+func BenchmarkLive(b *testing.B) {
+	s := pointers.New(idspace.ID{}, pointers.Limits{})
+	keys := make([]pointers.Key, benched)
+	for i := range keys {
+		for r := range 2 {
+			p := long(fmt.Sprint(i), fmt.Sprint(i*7%1000+r))
+			keys[i] = p.key()
+			s.Put(p.deposit(b, s), 0)
+		}
+	}
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i++ {
+		if len(s.Live(keys[i*7919%len(keys)], 1, 4)) == 0 {
+			b.Fatal("nothing found")
+		}
+	}
+}
+
+// BenchmarkPut renews what is held; BenchmarkPutNew takes in what is not, and lays it onward.
+func BenchmarkPut(b *testing.B) {
+	s := pointers.New(idspace.ID{}, pointers.Limits{})
+	deposits, unused := make([]pointers.Deposit, benched), make([]*pointers.BatchSlice, benched)
+	for i := range deposits {
+		deposits[i] = benchPut(i).deposit(b, s)
+		unused[i] = pointers.NewBatchSlice(deposits[i].Signed, deposits[i].Record, nil)
+		s.Put(deposits[i], 0)
+	}
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i++ {
+		at := i % len(deposits)
+		d := &deposits[at]
+		d.Slice, unused[at] = unused[at], d.Slice // each message brings a slice of its own
+		d.Record.Counter++
+		if s.Put(*d, mono.Time(i)).Kind != pointers.Renewed {
+			b.Fatal("not renewed")
+		}
+	}
+}
+
+func BenchmarkPutNew(b *testing.B) {
+	deposits := make([]pointers.Deposit, benched)
+	servers := pointers.New(idspace.ID{}, pointers.Limits{}) // it keeps nothing: each deposit has a server of its own
+	for i := range deposits {
+		deposits[i] = benchPut(i).deposit(b, servers)
+	}
+	b.ReportAllocs()
+	b.ResetTimer()
+	for done := 0; done < b.N; done += benched {
+		b.StopTimer()
+		s := pointers.New(idspace.ID{}, pointers.Limits{})
+		for i := range deposits { // their slices belong to the last store
+			deposits[i].Slice = nil
+		}
+		runtime.GC()
+		before := heap()
+		for i := range deposits {
+			deposits[i].Slice = pointers.NewBatchSlice(deposits[i].Signed, deposits[i].Record, nil)
+		}
+		b.StartTimer()
+		for i := range min(benched, b.N-done) {
+			d := deposits[i]
+			if known := s.Server(wire.ServerRefTo(d.Server.ID)); known != nil {
+				d.Server = known
+			}
+			p := s.Put(d, 0).Pointer
+			s.AddOutgoing(p, named30[i%30], wire.Copy_COPY_PATH, d.Salt, d.Roots)
+		}
+		b.StopTimer()
+		if s.Len() == benched {
+			runtime.GC()
+			b.ReportMetric(float64(heap()-before)/benched, "heap-B/pointer")
+		}
+		runtime.KeepAlive(s)
+		runtime.KeepAlive(deposits)
+		b.StartTimer()
+	}
+}
+
+// named30 is to whom pointers go on.
+var named30 = func() (ids [30]idspace.ID) {
+	for i := range ids {
+		ids[i] = named(fmt.Sprint("to", i))
+	}
+	return ids
+}()
+
+func heap() uint64 {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return m.HeapAlloc
+}
+
+// BenchmarkExpire has the branches of one server after another run out.
+func BenchmarkExpire(b *testing.B) {
+	b.ReportAllocs()
+	for done := 0; done < b.N; done += benched {
+		b.StopTimer()
+		s := pointers.New(idspace.ID{}, pointers.Limits{})
+		for i := range min(benched, b.N-done) {
+			d := benchPut(i)
+			d.until = mono.Time(time.Duration(1+i*7%1000) * time.Second)
+			s.Put(d.deposit(b, s), 0)
+		}
+		b.StartTimer()
+		for at, ok := s.NextExpiry(); ok; at, ok = s.NextExpiry() {
+			s.Expire(at, 256)
+		}
+	}
+}
+
+// BenchmarkHeap says how many bytes of heap a pointer takes that came in a lot of so many, on one
+// path and not passed on.
+func BenchmarkHeap(b *testing.B) {
+	for _, size := range []int{100, 1000, 10_000} {
+		b.Run(fmt.Sprint(size), func(b *testing.B) {
+			const all = 200_000
+			for b.Loop() {
+				runtime.GC()
+				before := heap()
+				s := pointers.New(named("me"), pointers.Limits{PerServer: 2 * all, PerNode: 2 * all, Bytes: 1 << 40})
+				for n := range all / size {
+					putBatch(b, s, n, size)
+				}
+				runtime.GC()
+				b.ReportMetric(float64(heap()-before)/all, "B/pointer")
+				runtime.KeepAlive(s)
+			}
+		})
+	}
+}
+
+// BenchmarkHeapOwn says it of an object of the node's own that lies on four paths.
+func BenchmarkHeapOwn(b *testing.B) {
+	const batches = 20
+	for b.Loop() {
+		runtime.GC()
+		before := heap()
+		s := pointers.New(named("s1"), pointers.Limits{})
+		for n := range batches {
+			for _, d := range rooted(b, s, n, many, 4) {
+				s.Put(d, 1)
+			}
+		}
+		runtime.GC()
+		b.ReportMetric(float64(heap()-before)/batches/many, "B/object")
+		runtime.KeepAlive(s)
+	}
+}
+
+// BenchmarkMany says how many bytes of heap each of so many pointers in one store takes, and how
+// long it takes to put one in and to find one: the median of some hundred at a time, since others
+// use the machine, too.
+func BenchmarkMany(b *testing.B) {
+	for _, batches := range []int{10, 100, 1000} {
+		b.Run(fmt.Sprint(batches*many), func(b *testing.B) {
+			for b.Loop() {
+				benchMany(b, batches)
+			}
+		})
+	}
+}
+
+const many, atOnce = 10_000, 200
+
+func benchMany(b *testing.B, batches int) {
+	runtime.GC()
+	before := heap()
+	s := pointers.New(named("me"), pointers.Limits{PerServer: 1 << 30, PerNode: 1 << 30, Bytes: 1 << 40})
+	var puts, finds []time.Duration
+	for n := range batches {
+		for some := range slices.Chunk(batchOf(b, s, n, many), atOnce) {
+			puts = append(puts, each(some, func(d pointers.Deposit) { s.Put(d, 1) }))
+		}
+	}
+	runtime.GC()
+	b.ReportMetric(float64(heap()-before)/float64(batches*many), "B/pointer")
+	for n := range 1000 {
+		keys := make([]pointers.Key, atOnce)
+		for i := range keys {
+			keys[i] = keyOf(fmt.Sprint("object ", (n*atOnce+i)*7919%(batches*many)), "a")
+		}
+		finds = append(finds, each(keys, func(k pointers.Key) {
+			if len(s.Live(k, 1, 4)) != 1 {
+				b.Fatal("not found")
+			}
+		}))
+	}
+	b.ReportMetric(median(puts), "ns/put")
+	b.ReportMetric(median(finds), "ns/find")
+}
+
+// each says how long it takes to do something with one of these.
+func each[T any](all []T, do func(T)) time.Duration {
+	began := time.Now()
+	for _, one := range all {
+		do(one)
+	}
+	return time.Since(began) / time.Duration(len(all))
+}
+
+func median(all []time.Duration) float64 {
+	slices.Sort(all)
+	return float64(all[len(all)/2])
+}

@@ -1,0 +1,72 @@
+package pointers_test
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// BenchmarkServedHeap says what an object takes that is served: under no header yet, in batches,
+// and signed by itself.
+func BenchmarkServedHeap(b *testing.B) {
+	const objects = 1_000_000
+	for _, size := range []int{0, 10_000, 500, 1} {
+		b.Run(fmt.Sprint("batch=", size), func(b *testing.B) {
+			for b.Loop() {
+				runtime.GC()
+				before := heap()
+				s := pointers.NewServed(pointers.Limits{})
+				for i := range objects {
+					s.Add(pointers.Key{GUID: idspace.Hash(fmt.Append(nil, i)), App: "files"})
+				}
+				layServed(s, size)
+				runtime.GC()
+				b.ReportMetric(float64(heap()-before)/objects, "B/object")
+				runtime.KeepAlive(s)
+			}
+		})
+	}
+}
+
+// BenchmarkServedFind looks for one of a million.
+func BenchmarkServedFind(b *testing.B) {
+	const objects = 1_000_000
+	s := pointers.NewServed(pointers.Limits{})
+	keys := make([]pointers.Key, objects)
+	for i := range objects {
+		keys[i] = pointers.Key{GUID: idspace.Hash(fmt.Append(nil, i)), App: "files"}
+		s.Add(keys[i])
+	}
+	for i := 0; b.Loop(); i++ {
+		if s.Find(keys[i*7919%objects]) == nil {
+			b.Fatal("not found")
+		}
+	}
+}
+
+// layServed has all objects be under headers of so many each.
+func layServed(s *pointers.Served, size int) {
+	if size == 0 {
+		return
+	}
+	var under *pointers.Batch
+	for i, o := range s.Sorted() {
+		switch {
+		case size == 1:
+			under = s.SignAlone(o)
+		case i%size == 0:
+			under = &pointers.Batch{App: "files", Record: &wire.BatchRecord{Count: uint32(size)}}
+			s.PutUnder(o, under)
+		default:
+			s.PutUnder(o, under)
+		}
+		if i%size == 0 {
+			s.Schedule(under, mono.Time(i))
+		}
+	}
+}

@@ -1,0 +1,115 @@
+package p2p_test
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// way is how long a packet takes between two sites.
+const way = 5 * time.Millisecond
+
+// linked returns two sites of which the first has a link to the second.
+func linked(t *testing.T) (a, b *site) {
+	_, s := sites(t, 2, p2p.Config{})
+	s[0].Act(func(w env.World) { w.SendDial(s[1].ID(), beacon(1)) })
+	time.Sleep(time.Second) // bubble: that of the test
+	return s[0], s[1]
+}
+
+// acksAfter waits, and returns the acknowledgements that a site has got.
+func acksAfter(d time.Duration, at *site) (all []*wire.Ack) {
+	time.Sleep(d) // bubble: that of the test
+	synctest.Wait()
+	for _, s := range at.got(wire.KindAck) {
+		all = append(all, s.m.(*wire.Ack))
+	}
+	return all
+}
+
+func TestAcknowledgementsWaitAMillisecondAndLeaveAsOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := linked(t)
+		for tx := range uint64(3) {
+			a.Act(func(w env.World) { w.Send(b.ID(), &wire.Ack{Tx: 1 + tx}) })
+			time.Sleep(300 * time.Microsecond)
+		}
+		if early := acksAfter(way, b); len(early) != 0 {
+			t.Fatalf("%v did not wait", early)
+		}
+		got := acksAfter(100*time.Microsecond, b)
+		if len(got) != 1 || got[0].Tx != 3 || !slices.Equal(got[0].Earlier, []uint64{1, 2}) || got[0].WaitedUs != 400 {
+			t.Errorf("got %v", got)
+		}
+	})
+}
+
+func TestAnAcknowledgementLeavesWithAnotherFrame(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := linked(t)
+		writes := a.Status().Flushes
+		a.Act(func(w env.World) { w.Send(b.ID(), &wire.Ack{Tx: 1}) })
+		time.Sleep(200 * time.Microsecond)
+		a.Act(func(w env.World) { w.Send(b.ID(), beacon(2)) })
+		if got := acksAfter(way, b); len(got) != 1 || got[0].WaitedUs != 200 {
+			t.Errorf("got %v", got)
+		}
+		if writes = a.Status().Flushes - writes; writes != 1 {
+			t.Errorf("%d writes", writes)
+		}
+	})
+}
+
+func TestManyAcknowledgementsStayWithinTheLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const many = 2*wire.MaxEarlier + 10
+		a, b := linked(t)
+		a.Act(func(w env.World) {
+			for tx := range uint64(many) {
+				w.Send(b.ID(), &wire.Ack{Tx: 1 + tx})
+			}
+		})
+		var all []uint64
+		for _, ack := range acksAfter(time.Second, b) {
+			all = append(append(all, ack.Earlier...), ack.Tx)
+		}
+		if len(slices.Compact(all)) != many || !slices.IsSorted(all) {
+			t.Errorf("acknowledged: %v", all)
+		}
+	})
+}
+
+func TestSomeAcknowledgementsDoNotWait(t *testing.T) {
+	t.Run("busy", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			a, b := linked(t)
+			a.Act(func(w env.World) { w.Send(b.ID(), &wire.Ack{Tx: 1, Busy: true}) })
+			if got := acksAfter(way, b); len(got) != 1 || !got[0].Busy {
+				t.Errorf("got %v", got)
+			}
+		})
+	})
+	t.Run("to a node without the feature", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			a, b := linked(t)
+			older, err := b.Record().Node()
+			if err != nil {
+				t.Fatal(err)
+			}
+			older.Features, older.Version = 0, older.Version+1
+			a.LearnRecord(older)
+			a.Act(func(w env.World) {
+				w.Send(b.ID(), &wire.Ack{Tx: 1})
+				w.Send(b.ID(), &wire.Ack{Tx: 2})
+			})
+			if got := acksAfter(way, b); len(got) != 2 {
+				t.Errorf("got %v", got)
+			}
+		})
+	})
+}

@@ -1,0 +1,117 @@
+package p2p_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// joinError returns the error of a join by a host that lets nobody in.
+func joinError(t *testing.T, n *site, by host.Host) error {
+	t.Helper()
+	n.double.onLocal.set(func(w env.World, l env.Local) {
+		if _, ok := l.(*env.JoinRequest); ok {
+			w.SendDial(p2p.IDOf(by), beacon(1))
+		}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	_, err := n.Join(ctx, []peer.AddrInfo{*host.InfoFromHost(by)})
+	if err == nil {
+		t.Fatal("joined")
+	}
+	return err
+}
+
+// A node meets another version of the protocol. It learns of it from the protocols of the peer's
+// host, or from its hello.
+func TestAnotherVersionIsToldInWords(t *testing.T) {
+	for name, c := range map[string]struct {
+		speaks protocol.ID
+		want   string
+	}{
+		"newer": {"/tapestry/" + overlay + "/2.0.0", "it speaks version 2 of the protocol, and this node version 1: update tapestry on this host"},
+		"older": {"/tapestry/" + overlay + "/0.9.0", "it speaks version 0 of the protocol, and this node version 1: update tapestry on the other host"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				net := p2ptest.NewNet(t, p2ptest.Config{})
+				other := net.Host()
+				other.SetStreamHandler(c.speaks, func(s network.Stream) { s.Reset() })
+				n := start(t, net.Host(), p2p.Config{})
+				if err := joinError(t, n, other); !strings.Contains(err.Error(), "seed "+other.ID().String()+": "+c.want) {
+					t.Errorf("the join says %q, want %q", err, c.want)
+				}
+				if s := n.Status(); len(s.Conflicts) != 1 || !strings.HasSuffix(s.Conflicts[0], c.want) || s.Faults["unknown version"] == 0 {
+					t.Errorf("status: %q, faults %v", s.Conflicts, s.Faults)
+				}
+
+				// Once the peer speaks both versions and connects again, the conflict is gone.
+				other.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) { s.Reset() })
+				other.Network().ClosePeer(n.host.ID())
+				time.Sleep(time.Minute)
+				connect(t, other, n.host)
+				time.Sleep(time.Second)
+				if s := n.Status(); len(s.Conflicts) != 0 {
+					t.Errorf("after the update: %q", s.Conflicts)
+				}
+			})
+		})
+	}
+}
+
+func TestAHelloOfAnotherVersionIsToldInWords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := sites(t, 1, p2p.Config{})
+		r := newRaw(t, s[0])
+		hello := r.helloMessage()
+		hello.Version = 2
+		r.write(r.open(), frame(hello))
+		time.Sleep(time.Second)
+		if c := s[0].Status().Conflicts; len(c) != 1 || !strings.Contains(c[0], "update tapestry on this host") {
+			t.Errorf("conflicts: %q", c)
+		}
+	})
+}
+
+// This seed ends the stream like a node that cannot read the frames, and then refuses the peer
+// for a while.
+func TestASeedThatCannotReadThisNodeIsToldSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{})
+		other := net.Host()
+		codes := []network.StreamErrorCode{network.StreamProtocolViolation, network.StreamGated}
+		other.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) {
+			s.ResetWithError(codes[0])
+			codes = codes[len(codes)-1:]
+		})
+		if err := joinError(t, start(t, net.Host(), p2p.Config{}), other); !strings.Contains(err.Error(), "compare tapestry version on both hosts") {
+			t.Errorf("the join says %q", err)
+		}
+	})
+}
+
+// A peer sends a message with a value that this version does not know.
+func TestAValueOfALaterVersionCostsNoLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := sites(t, 1, p2p.Config{})
+		r := newRaw(t, s[0])
+		r.write(r.greet(), frame(&wire.Beacon{Seq: 1, Use: 77}), frame(beacon(2)))
+		time.Sleep(time.Second)
+		if len(s[0].got(wire.KindBeacon)) != 1 || s[0].Status().Faults["unknown kind"] != 1 {
+			t.Errorf("%d beacons, faults %v", len(s[0].got(wire.KindBeacon)), s[0].Status().Faults)
+		}
+	})
+}

@@ -1,0 +1,286 @@
+package register
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// disk loses what it has not synced when its node crashes.
+type disk struct {
+	mu           sync.Mutex
+	cache, saved *wire.RegisterRecord
+	hasty        bool // it answers before it has synced, and never gets to that
+}
+
+func (d *disk) Load(context.Context, string) (*wire.RegisterRecord, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return proto.CloneOf(d.cache), nil
+}
+
+func (*disk) Full(context.Context) (bool, error) { return false, nil }
+
+func (d *disk) Save(_ context.Context, _ string, r *wire.RegisterRecord) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.cache = proto.CloneOf(r); !d.hasty {
+		d.saved = d.cache
+	}
+	return nil
+}
+
+func (d *disk) crash() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.cache = d.saved
+}
+
+// cluster is some nodes in a network that delays, drops and repeats messages, and falls apart.
+type cluster struct {
+	nodes map[idspace.ID]*node
+	mu    sync.Mutex
+	side  map[idspace.ID]bool // nodes of different sides cannot talk
+	calm  bool                // no message is lost, and none comes twice
+}
+
+type node struct {
+	disk     disk
+	acceptor *Acceptor
+	down     bool
+}
+
+var errLost = errors.New("lost")
+
+func newCluster(nodes int) (c *cluster, ids []idspace.ID) {
+	c = &cluster{nodes: map[idspace.ID]*node{}, side: map[idspace.ID]bool{}}
+	for i := range nodes {
+		id := idspace.Hash([]byte{byte(i)})
+		n := new(node)
+		n.acceptor = NewAcceptor(&n.disk)
+		c.nodes[id], ids = n, append(ids, id)
+	}
+	return c, ids
+}
+
+// from returns how one node asks others.
+func (c *cluster) from(id idspace.ID) Ask {
+	return func(ctx context.Context, to idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
+		for range 4 { // some come several times
+			time.Sleep(rand.N(30 * time.Millisecond)) // bubble: that of the test
+			if !c.reaches(id, to) || !c.calm && rand.IntN(20) == 0 {
+				return nil, errLost
+			}
+			reply, err := c.nodes[to].acceptor.Answer(ctx, proto.CloneOf(q))
+			if !c.calm && rand.IntN(3) == 0 {
+				continue
+			}
+			time.Sleep(rand.N(30 * time.Millisecond)) // bubble: that of the test
+			if !c.reaches(id, to) || !c.calm && rand.IntN(20) == 0 {
+				return nil, errLost
+			}
+			return reply, err
+		}
+		return nil, errLost
+	}
+}
+
+func (c *cluster) reaches(a, b idspace.ID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.side[a] == c.side[b] && !c.nodes[b].down
+}
+
+// trouble crashes and starts nodes, and splits the network, for a while.
+func (c *cluster) trouble(ids []idspace.ID, lasts time.Duration) {
+	for end := time.Now().Add(lasts); time.Now().Before(end); {
+		time.Sleep(rand.N(300 * time.Millisecond)) // bubble: that of the test
+		c.mu.Lock()
+		id := ids[rand.IntN(len(ids))]
+		switch n := c.nodes[id]; rand.IntN(4) {
+		case 0:
+			n.down = true
+		case 1:
+			c.side[id] = !c.side[id]
+		default:
+			if n.down {
+				n.disk.crash()
+			}
+			n.down = false
+		}
+		c.mu.Unlock()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, n := range c.nodes { // unordered: all get the same
+		if n.down {
+			n.disk.crash()
+		}
+		n.down = false
+	}
+	clear(c.side)
+}
+
+// event is a call that has ended. The value is the list of all updates.
+type event struct {
+	began, ended time.Time
+	update       uint32 // 0: it was a read
+	state        *wire.RegisterState
+}
+
+// history is what callers have seen.
+type history struct {
+	mu      sync.Mutex
+	events  []event
+	unclear map[uint32]bool
+}
+
+func (h *history) add(began time.Time, update uint32, s *wire.RegisterState, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if err == nil {
+		h.events = append(h.events, event{began, time.Now(), update, s})
+	} else if update != 0 {
+		h.unclear[update] = true
+	}
+}
+
+// wrong looks for what one list, to which each update was added at one moment during its call,
+// cannot explain.
+func (h *history) wrong(final []byte) error {
+	times := map[uint32]int{}
+	for rest := final; len(rest) > 0; rest = rest[4:] {
+		times[binary.BigEndian.Uint32(rest)]++
+	}
+	for update, n := range times { // unordered: any finding will do
+		if n > 1 {
+			return fmt.Errorf("update %d was made %d times", update, n)
+		}
+	}
+	slices.SortFunc(h.events, func(a, b event) int { return len(a.state.Value) - len(b.state.Value) })
+	for _, e := range h.events {
+		switch value := e.state.Value; {
+		case len(value) > len(final) || string(final[:len(value)]) != string(value):
+			return errors.New("two callers have seen different lists")
+		case e.update != 0 && !contains(value, e.update):
+			return fmt.Errorf("update %d is not in its own result", e.update)
+		}
+	}
+	for _, a := range h.events {
+		for _, b := range h.events {
+			if a.ended.Before(b.began) && len(b.state.Value) < len(a.state.Value) {
+				return fmt.Errorf("a call has seen %d updates, and a later one %d", len(a.state.Value)/4, len(b.state.Value)/4)
+			}
+		}
+	}
+	return nil
+}
+
+func contains(list []byte, update uint32) bool {
+	for ; len(list) > 0; list = list[4:] {
+		if binary.BigEndian.Uint32(list) == update {
+			return true
+		}
+	}
+	return false
+}
+
+// schedule plays callers that read, update and change the members amid trouble, and returns what is
+// wrong with what they have seen.
+func schedule(t *testing.T, arrange func(*cluster, *Register)) (err error) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ids := newCluster(7)
+		h := &history{unclear: map[uint32]bool{}}
+		var calls sync.WaitGroup
+		caller := func(id idspace.ID) *Register {
+			r := New("r", ids[:3], c.from(id), func(f func(context.Context)) bool {
+				calls.Go(func() { f(t.Context()) })
+				return true
+			})
+			if arrange != nil {
+				arrange(c, r)
+			}
+			return r
+		}
+		for i := range 4 {
+			r, first := caller(ids[i]), uint32(i)*1000
+			calls.Go(func() {
+				for n := range uint32(12) {
+					ctx, cancel := context.WithTimeout(t.Context(), rand.N(2*time.Second))
+					began := time.Now()
+					switch rand.IntN(5) {
+					case 0, 1:
+						s, err := r.Read(ctx)
+						h.add(began, 0, s, err)
+					case 2:
+						members := slices.Clone(ids)
+						rand.Shuffle(len(members), func(a, b int) { members[a], members[b] = members[b], members[a] })
+						_ = r.SetMembers(ctx, members[:1+2*rand.IntN(3)])
+					default:
+						update := first + n + 1
+						s, err := r.Update(ctx, func(old []byte) ([]byte, error) { return binary.BigEndian.AppendUint32(old, update), nil })
+						h.add(began, update, s, err)
+					}
+					cancel()
+				}
+			})
+		}
+		c.trouble(ids, 5*time.Second)
+		calls.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		var last *wire.RegisterState
+		if last, err = caller(ids[6]).Read(ctx); err == nil {
+			err = h.wrong(last.Value)
+		}
+		calls.Wait()
+	})
+	return err
+}
+
+func TestEveryHistoryIsThatOfOneValue(t *testing.T) {
+	for range sizetest.Of(50, 200, 10_000) {
+		if err := schedule(t, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A member that answers before its disk has what it says loses updates. So does a caller that
+// changes the members and asks only the old ones.
+func TestFaultsShowInTheHistory(t *testing.T) {
+	for name, arrange := range map[string]func(*cluster, *Register){
+		"answers before the sync": func(c *cluster, _ *Register) {
+			for _, n := range c.nodes { // unordered: all get the same
+				n.disk.mu.Lock()
+				n.disk.hasty = true
+				n.disk.mu.Unlock()
+			}
+		},
+		"a majority of the old members": func(_ *cluster, r *Register) {
+			r.count = func(lists [][]idspace.ID, agreed map[idspace.ID]bool) bool { return majorities(lists[:1], agreed) }
+		},
+	} {
+		found := error(nil)
+		tries := 0
+		for ; found == nil && tries < 5000; tries++ {
+			found = schedule(t, arrange)
+		}
+		if t.Logf("%s: %v, at try %d", name, found, tries); found == nil {
+			t.Errorf("%s: nobody notices", name)
+		}
+	}
+}

@@ -1,0 +1,225 @@
+package values_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ipfs/go-datastore"
+	dsync "github.com/ipfs/go-datastore/sync"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/service/values"
+	"pgregory.net/rapid"
+)
+
+// dated accepts values that begin with a date. A later date is better.
+type dated struct{}
+
+func (dated) Validate(_ string, value []byte) error {
+	if len(value) < 1 || value[0] < '0' || value[0] > '9' {
+		return errors.New("no date")
+	}
+	return nil
+}
+
+func (dated) Select(_ string, some [][]byte) (best int, err error) {
+	for i := range some {
+		if some[i][0] > some[best][0] {
+			best = i
+		}
+	}
+	return best, nil
+}
+
+func open(t interface {
+	Helper()
+	Fatal(...any)
+}, store datastore.Batching, l values.Limits) *values.Store {
+	t.Helper()
+	s, err := values.Open(context.Background(), store, "/here", dated{}, l)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// A store behaves like a map that keeps the best value of each key until it expires, and that has
+// limited room. That is true with and without a datastore.
+func TestStoreIsAMapOfTheBest(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		limits := values.Limits{Values: 4, Bytes: 40}
+		disk := dsync.MutexWrap(datastore.NewMapDatastore())
+		s, now := open(t, disk, limits), time.Unix(1e9, 0)
+		type held struct {
+			value string
+			put   time.Time
+		}
+		model := map[string]held{}
+		t.Repeat(map[string]func(*rapid.T){
+			"put": func(t *rapid.T) {
+				key, value := rapid.SampledFrom([]string{"a", "b", "c", "d", "e", "f"}).Draw(t, "key"), rapid.StringMatching(`[0-9x][a-z]{0,12}`).Draw(t, "value")
+				put := now.Add(-time.Duration(rapid.IntRange(0, 60).Draw(t, "hours")) * time.Hour)
+				size := len(key) + len(value)
+				for k, v := range model {
+					if k != key {
+						size += len(k) + len(v.value)
+					}
+				}
+				old, there := model[key]
+				full := size > limits.Bytes || !there && len(model) == limits.Values
+				got, err := s.Put(context.Background(), key, values.Offer{Bytes: []byte(value), Put: put}, now)
+				switch {
+				case value[0] == 'x' || now.Sub(put) >= values.Life:
+					if err == nil {
+						t.Fatalf("%s=%s of %v is kept", key, value, put)
+					}
+					return
+				case there && (old.value == value && !put.After(old.put) || old.value != value && value[0] <= old.value[0]):
+					if err != nil || string(got.Bytes) != old.value {
+						t.Fatalf("%s=%s: %s, %v, want the old %s", key, value, got.Bytes, err, old.value)
+					}
+					return
+				case full:
+					if !errors.Is(err, values.ErrFull) {
+						t.Fatalf("%s=%s into %d bytes: %v", key, value, size, err)
+					}
+					return
+				case err != nil || string(got.Bytes) != value:
+					t.Fatalf("%s=%s: %s, %v", key, value, got.Bytes, err)
+				}
+				model[key] = held{value, put}
+			},
+			"time": func(t *rapid.T) {
+				now = now.Add(time.Duration(rapid.IntRange(1, 20).Draw(t, "hours")) * time.Hour)
+				for key := range model { // the upkeep reads every key
+					s.Value(key, now)
+				}
+			},
+			"again": func(t *rapid.T) { s = open(t, disk, limits) },
+			"": func(t *rapid.T) {
+				size := 0
+				for key, v := range model {
+					if now.Sub(v.put) >= values.Life {
+						delete(model, key)
+						continue
+					}
+					size += len(key) + len(v.value)
+					if got, ok := s.Value(key, now); !ok || string(got.Bytes) != v.value || !got.Put.Equal(v.put) {
+						t.Fatalf("%s is %s of %v, want %s of %v", key, got.Bytes, got.Put, v.value, v.put)
+					}
+				}
+				if values, bytes := s.Stats(); values != len(model) || bytes != size {
+					t.Fatalf("%d values of %d bytes, want %d of %d", values, bytes, len(model), size)
+				}
+			},
+		})
+	})
+}
+
+// A value that is put again within an hour keeps its number. Every other value gets a new one.
+func TestChangesHaveNumbers(t *testing.T) {
+	s, now := open(t, nil, values.DefaultLimits), time.Unix(1e9, 0)
+	var numbers []uint64
+	for _, value := range []string{"1", "1", "2", "3"} {
+		now = now.Add(time.Hour)
+		v, err := s.Put(t.Context(), "key", values.Offer{Bytes: []byte(value), Put: now}, now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		numbers = append(numbers, v.Change)
+	}
+	if n := numbers; n[0] != n[1] || n[1] == n[2] || n[2] == n[3] {
+		t.Errorf("%v", numbers)
+	}
+}
+
+// A value that is put again every half hour counts as changed now and then, too: others who keep it
+// would let it die.
+func TestAValueThatIsOftenRenewedChanges(t *testing.T) {
+	s, now := open(t, nil, values.DefaultLimits), time.Unix(1e9, 0)
+	numbers := make(map[uint64]bool)
+	for range 10 {
+		now = now.Add(30 * time.Minute)
+		v, err := s.Put(t.Context(), "key", values.Offer{Bytes: []byte("1"), Put: now}, now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		numbers[v.Change] = true
+	}
+	if len(numbers) != 4 {
+		t.Errorf("%d numbers in five hours", len(numbers))
+	}
+}
+
+// Records that are damaged on disk are removed. The others are still there.
+func TestWhatIsDamagedIsForgotten(t *testing.T) {
+	disk, now := dsync.MutexWrap(datastore.NewMapDatastore()), time.Unix(1e9, 0)
+	s := open(t, disk, values.DefaultLimits)
+	if _, err := s.Put(t.Context(), "/x/\xff\x00", values.Offer{Bytes: []byte("1"), Put: now}, now); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"/here/not-base32", "/here/ME"} {
+		if err := disk.Put(t.Context(), datastore.NewKey(name), []byte("short")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s = open(t, disk, values.DefaultLimits)
+	if v, ok := s.Value("/x/\xff\x00", now); !ok || !bytes.Equal(v.Bytes, []byte("1")) || len(s.Keys()) != 1 {
+		t.Errorf("%q, %v", v.Bytes, s.Keys())
+	}
+	if has, err := disk.Has(t.Context(), datastore.NewKey("/here/ME")); has || err != nil {
+		t.Errorf("what is damaged is there: %v", err)
+	}
+}
+
+// broken is a disk that takes no writes.
+type broken struct{ datastore.Batching }
+
+func (broken) Put(context.Context, datastore.Key, []byte) error { return errors.New("disk full") }
+
+// A value that cannot be written to disk is not kept, because the caller would believe that it is
+// safe.
+func TestWhatCannotBeWrittenIsNotKept(t *testing.T) {
+	s, now := open(t, broken{datastore.NewMapDatastore()}, values.DefaultLimits), time.Unix(1e9, 0)
+	if _, err := s.Put(t.Context(), "key", values.Offer{Bytes: []byte("1"), Put: now}, now); err == nil || !strings.Contains(fmt.Sprint(err), "disk full") {
+		t.Errorf("error %v", err)
+	}
+	if _, ok := s.Value("key", now); ok {
+		t.Error("it is kept")
+	}
+}
+
+// TestOneNeighborDoesNotFillTheStore shows that one neighbor can only use a part of the free room,
+// so that others can still add values.
+func TestOneNeighborDoesNotFillTheStore(t *testing.T) {
+	s, now := open(t, nil, values.Limits{Values: 100, Bytes: 1 << 20}), time.Unix(1e9, 0)
+	for i, want := range []int{50, 25, 13} {
+		brought := 0
+		for k := range 100 {
+			if _, err := s.Put(t.Context(), fmt.Sprint(i, k), values.Offer{Bytes: []byte("1"), Put: now, By: idspace.ID{byte(i + 1)}}, now); err == nil {
+				brought++
+			} else if !errors.Is(err, values.ErrFull) {
+				t.Fatal(err)
+			}
+		}
+		if brought != want {
+			t.Errorf("neighbor %d has brought %d values, want %d", i, brought, want)
+		}
+	}
+	for k := range 12 { // this node itself may use the room that is left
+		if _, err := s.Put(t.Context(), fmt.Sprint("own", k), values.Offer{Bytes: []byte("1"), Put: now}, now); err != nil {
+			t.Error(err)
+		}
+	}
+	later := now.Add(values.Life)
+	for _, key := range s.Keys() {
+		s.Value(key, later)
+	}
+	if _, err := s.Put(t.Context(), "late", values.Offer{Bytes: []byte("1"), Put: later, By: idspace.ID{1}}, later); err != nil {
+		t.Errorf("when all had run out: %v", err)
+	}
+}

@@ -1,0 +1,129 @@
+package archtest_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/archtest"
+	"golang.org/x/tools/txtar"
+)
+
+func TestModule(t *testing.T) {
+	tree, err := archtest.Load(filepath.Join("..", "..", ".."))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, rule := range archtest.Rules() {
+		t.Run(rule.Name, func(t *testing.T) {
+			for _, f := range rule.Check(tree) {
+				t.Error(f)
+			}
+		})
+	}
+	median, p95, count := archtest.Quantiles(tree)
+	t.Logf("%d functions: median %d lines, 95th percentile %d", count, median, p95)
+	for _, f := range archtest.Warnings(tree) {
+		t.Log(f)
+	}
+}
+
+// TestRulesBite runs the rules over the small module of each story in testdata. They must find
+// exactly what the last file of the story lists, with one "rule path:line" on each line. Warnings
+// count as findings here.
+func TestRulesBite(t *testing.T) {
+	stories, err := filepath.Glob(filepath.Join("testdata", "*.txtar"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	bitten := map[string]bool{}
+	for _, story := range stories {
+		t.Run(filepath.Base(story), func(t *testing.T) {
+			dir, want := unpack(t, story)
+			tree, err := archtest.Load(dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			all := archtest.Warnings(tree)
+			for _, rule := range archtest.Rules() {
+				all = append(all, rule.Check(tree)...)
+			}
+			var got []string
+			for _, f := range all {
+				t.Log(f)
+				bitten[f.Rule] = true
+				got = append(got, f.Rule+" "+f.Path+":"+strconv.Itoa(f.Line))
+			}
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
+				t.Errorf("found\n\t%s\nwant\n\t%s", strings.Join(got, "\n\t"), strings.Join(want, "\n\t"))
+			}
+		})
+	}
+	for _, rule := range archtest.Rules() {
+		if !bitten[rule.Name] {
+			t.Errorf("no story breaks rule %s", rule.Name)
+		}
+	}
+}
+
+// unpack writes the files of a story into a new folder. The last file, named findings, is the
+// expected result. A line "//... N" stands for N empty comments.
+func unpack(t *testing.T, story string) (dir string, findings []string) {
+	t.Helper()
+	archive, err := txtar.ParseFile(story)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir = t.TempDir()
+	files := map[string]string{"go.mod": "module github.com/tapestry-dolr/tapestry\n\ngo 1.26.0\n"}
+	for _, f := range archive.Files {
+		files[f.Name] = string(f.Data)
+	}
+	findings = strings.Split(strings.TrimSpace(files["findings"]), "\n")
+	slices.Sort(findings)
+	delete(files, "findings")
+	for name, data := range files {
+		data = lengthen(data)
+		path := filepath.Join(dir, filepath.FromSlash(name))
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(data), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir, findings
+}
+
+var more = regexp.MustCompile(`(?m)^\t*//\.\.\. (\d+)\n`)
+
+func lengthen(data string) string {
+	return more.ReplaceAllStringFunc(data, func(line string) string {
+		n, _ := strconv.Atoi(more.FindStringSubmatch(line)[1])
+		return strings.Repeat("//\n", n)
+	})
+}
+
+func TestEveryLayerIsInTheTable(t *testing.T) {
+	for folder, want := range map[string]int{
+		"internal/mono": 0, "internal/wire": 1, "leafset": 2, "surrogate": 3, "routing": 4, "internal/core/messages": 5,
+		"internal/core/node": 6, "internal/host/p2p": 7, ".": 8, "delegated": 9, "cmd/tapestry": 10, "cmd/tapestry/control": 10, "examples/nearest-replica": 10,
+	} {
+		if pkg, ok := archtest.PackageOf(folder); !ok || pkg.Layer != want || pkg.Kind != archtest.Layered {
+			t.Errorf("%s: %+v, %v; want layer %d", folder, pkg, ok, want)
+		}
+	}
+	for _, folder := range []string{"internal/test/envtest", "internal/host/p2p/hosttest"} {
+		if pkg, _ := archtest.PackageOf(folder); pkg.Kind != archtest.TestOnly {
+			t.Errorf("%s: %+v; want a package for tests", folder, pkg)
+		}
+	}
+	if pkg, ok := archtest.PackageOf("internal/somewhere"); ok {
+		t.Errorf("internal/somewhere: %+v; want none", pkg)
+	}
+}

@@ -1,0 +1,96 @@
+package envtest
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"google.golang.org/protobuf/proto"
+)
+
+// Network is the name of the overlay in the stories.
+const Network = "test"
+
+// Seal returns a record in an envelope of the named node. The signature is zeros.
+func Seal(kind wire.RecordKind, by string, record proto.Message) *wire.SignedRecord {
+	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(record)
+	if err != nil {
+		panic(err)
+	}
+	return &wire.SignedRecord{PublicKey: []byte(by), PayloadType: []byte(kind), Payload: payload, Signature: make([]byte, 64)}
+}
+
+// Node returns the signed node record of the named node, in this version.
+func Node(name string, version uint64) *wire.SignedRecord {
+	anchor := Lease(name).Anchor()
+	return Seal(wire.NodeKind, name, &wire.NodeRecord{
+		Network: Network, Peer: []byte(name), Generation: 1, Version: version, Lease: anchor[:],
+	})
+}
+
+var leases sync.Map // of *lease.Chain, by name
+
+// Lease returns the lease of the named node.
+func Lease(name string) *lease.Chain {
+	c, known := leases.Load(name)
+	if !known {
+		seed := [4]uint64{uint64(len(name))}
+		for i, b := range []byte(name) {
+			seed[i%4] = 31*seed[i%4] + uint64(b)
+		}
+		c, _ = leases.LoadOrStore(name, lease.New(seed))
+	}
+	return c.(*lease.Chain)
+}
+
+// Pulse returns token number index of the named node's lease.
+func Pulse(name string, index uint32) *wire.Pulse {
+	token := Lease(name).Token(index)
+	return &wire.Pulse{Index: index, Token: token[:]}
+}
+
+// Many turns the header of a single object into that of a batch with two objects. The batch has no
+// valid proofs.
+func Many(one *wire.BatchRecord) *wire.BatchRecord {
+	many := proto.Clone(one).(*wire.BatchRecord)
+	many.Guid, many.Count, many.Roots = nil, 2, make([]byte, 4*20)
+	return many
+}
+
+// Batch turns the header of a single object into that of a batch with this object and others. proof
+// is the list that proves the object under a salt.
+func Batch(one *wire.BatchRecord, salt, roots int) (header *wire.BatchRecord, proof []byte) {
+	guids := []idspace.ID{idspace.ID(one.Guid)}
+	for i := range 6 {
+		guids = append(guids, idspace.Hash([]byte{byte(i)}))
+	}
+	part, err := batch.Build(idspace.Hex, guids, roots)
+	if err != nil {
+		panic(err)
+	}
+	header = proto.Clone(one).(*wire.BatchRecord)
+	part.Commit(header)
+	return header, Cut(part.Compact()[salt], guids[0])
+}
+
+// Cut returns the list that proves these objects of a batch.
+func Cut(run *batch.CompactList, guids ...idspace.ID) []byte {
+	var places []int32
+	for i := range run.Len() {
+		if guid, ok := run.GUID(i); ok && slices.Contains(guids, guid) {
+			places = append(places, int32(i))
+		}
+	}
+	return run.Prove(places)
+}
+
+// Pointer returns the signed record of an object. by is the name of its server.
+func Pointer(by string, p *wire.BatchRecord) *wire.SignedRecord {
+	if p.Network == "" {
+		p.Network = Network
+	}
+	return Seal(wire.BatchKind, by, p)
+}
