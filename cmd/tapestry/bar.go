@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/mattn/go-isatty"
 	"github.com/schollz/progressbar/v3"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"golang.org/x/term"
 )
 
 // barAfter is how long a stage takes before its progress is shown, and barEvery how often that is.
@@ -34,7 +34,7 @@ type bar struct {
 }
 
 func (c *cli) bar() *bar {
-	if f, ok := c.err.(*os.File); ok && isatty.IsTerminal(f.Fd()) {
+	if f, ok := c.err.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		return &bar{to: f}
 	}
 	return new(bar)
