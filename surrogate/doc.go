@@ -11,7 +11,7 @@
 //   - Tables.Heirs lists the nodes that become root after this one; Root finds the root among a
 //     list.
 //   - Tables.Holes lists the Holes, empty slots of the neighbor map, that a route passes over.
-//     Package witness asks other nodes about them.
+//     Package holecheck asks other nodes about them.
 //
 // A hop depends on nothing but these tables and the key, so a node that knows more than the sender
 // corrects the path. The paper sends the level along with the message; here each hop starts at

@@ -2,11 +2,11 @@ package node
 
 import (
 	"github.com/tapestry-dolr/tapestry/heartbeat"
+	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/core/messages"
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
-	"github.com/tapestry-dolr/tapestry/internal/core/witness"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
 	"github.com/tapestry-dolr/tapestry/publish"
@@ -34,8 +34,8 @@ func (n *Node) build() (err error) {
 	n.messages = messages.New(n.cfg.Messages, messages.Deps{Router: n.router, Links: n.links, Served: n.served, Store: n.store})
 	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{Tables: n.tables, Links: n.links, Router: n.router})
 
-	n.witness = witness.New(n.cfg.Witness, n.tables, n.membership.Record, n.membership.Reaches)
-	n.router.SetGuard(n.witness)
+	n.holeCheck = holecheck.New(n.cfg.Witness, n.tables, n.membership.Record, n.membership.Reaches)
+	n.router.SetGuard(n.holeCheck)
 
 	n.router.Serve(wire.BodyKind_BODY_JOIN, n.membership)
 	n.router.Serve(wire.BodyKind_BODY_SELF_PROBE, n.membership.SelfProbes())

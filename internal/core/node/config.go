@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
+	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
@@ -11,7 +12,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/core/witness"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -70,7 +70,7 @@ type Config struct {
 	Locate     locate.Config
 	Messages   messages.Config
 	Multicast  multicast.Config
-	Witness    witness.Config
+	Witness    holecheck.Config
 }
 
 func (c Config) withDefaults() Config {

@@ -42,9 +42,9 @@ func (n *Node) dispatch(e env.Env, from idspace.ID, m wire.Message) {
 	case *wire.Inserted:
 		n.membership.OnInserted(e, from, m)
 	case *wire.Witness:
-		n.witness.OnWitness(e, from, m)
+		n.holeCheck.OnWitness(e, from, m)
 	case *wire.WitnessReply:
-		n.witness.OnWitnessReply(e, from, m)
+		n.holeCheck.OnWitnessReply(e, from, m)
 	case *wire.IndirectProbe:
 		n.heartbeat.OnIndirectProbe(e, from, m)
 	case *wire.IndirectAck:
@@ -156,7 +156,7 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 		n.membership.OnDown(e, l)
 		n.locate.OnDown(e, l)
 	case *env.Changed:
-		n.witness.OnChanged(e, l)
+		n.holeCheck.OnChanged(e, l)
 		n.router.OnChanged(e, l)
 		n.placement.OnChanged(e, l)
 		n.multicast.OnChanged(e, l)
@@ -165,14 +165,14 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 	case *env.Named:
 		n.membership.OnNamed(e, l)
 	case *env.Judged:
-		n.witness.OnJudged(e, l)
+		n.holeCheck.OnJudged(e, l)
 	case *env.Witnessed:
 		n.router.OnWitnessed(e)
 	case *env.OutOfReach:
-		n.witness.OnOutOfReach(e, l)
+		n.holeCheck.OnOutOfReach(e, l)
 	case *env.Strangers:
 		n.locate.OnStrangers(l)
-		n.witness.OnStrangers()
+		n.holeCheck.OnStrangers()
 	case *env.Settle:
 		n.locate.OnSettle(e, l)
 	case *env.Survey:

@@ -19,13 +19,13 @@ import (
 	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
+	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/core/messages"
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/core/witness"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -53,7 +53,7 @@ type Node struct {
 	locate     *locate.Locator
 	messages   *messages.Carrier
 	multicast  *multicast.Caster
-	witness    *witness.Asker
+	holeCheck  *holecheck.Asker
 
 	env     stepEnv
 	checker checker
@@ -154,7 +154,7 @@ func (n *Node) OnTimer(w env.World, k env.TimerKey) {
 	case env.Multicast:
 		n.multicast.OnTimer(&n.env, k)
 	case env.Witness:
-		n.witness.OnTimer(&n.env, k)
+		n.holeCheck.OnTimer(&n.env, k)
 	}
 }
 

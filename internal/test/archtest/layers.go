@@ -57,7 +57,7 @@ var layers = []Package{
 	{Path: "internal/core/membership", Layer: 5},
 	{Path: "internal/core/messages", Layer: 5},
 	{Path: "internal/core/multicast", Layer: 5},
-	{Path: "internal/core/witness", Layer: 5},
+	{Path: "internal/core/holecheck", Layer: 5},
 	{Path: "internal/core/node", Layer: 6},
 	{Path: "admission", Layer: 7},
 	{Path: "internal/job", Layer: 7, Only: []string{"internal/job"}},

@@ -18,10 +18,10 @@ import (
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry/heartbeat"
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
-	"github.com/tapestry-dolr/tapestry/internal/core/witness"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -160,7 +160,7 @@ func TestProtocolConstants(t *testing.T) {
 	text, _ := protocol(t)
 	l, h := links.Config{}.WithDefaults(), heartbeat.Config{}.WithDefaults()
 	m, r := membership.Config{}.WithDefaults(), routing.Config{}.WithDefaults()
-	w := witness.Config{}.WithDefaults()
+	w := holecheck.Config{}.WithDefaults()
 	for name, values := range map[string][]any{
 		"links, at most":                                                       {l.Cap},
 		"of them with clients, at most":                                        {l.Clients},

@@ -1,4 +1,4 @@
-package witness_test
+package holecheck_test
 
 import (
 	"strings"
@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
-	"github.com/tapestry-dolr/tapestry/internal/core/witness"
+	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
@@ -19,7 +19,7 @@ import (
 
 type story struct {
 	*envtest.Env
-	asker  *witness.Asker
+	asker  *holecheck.Asker
 	tables *surrogate.Tables
 	call   uint64     // of the latest question
 	by     idspace.ID // reaches those whom this node does not
@@ -56,11 +56,11 @@ func newStory(t *testing.T, d *datadriven.TestData) *story {
 	s.tables = &surrogate.Tables{
 		Space: idspace.Hex, Self: s.Self, Map: neighbormap.New(idspace.Hex, s.Self, 3), Leaves: leafset.New(s.Self, 1),
 	}
-	cfg := witness.Config{}.WithDefaults()
+	cfg := holecheck.Config{}.WithDefaults()
 	if err := cfg.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	s.asker = witness.New(cfg, s.tables, func(id idspace.ID) *wire.SignedRecord { return envtest.Node(s.Of(id), 1) },
+	s.asker = holecheck.New(cfg, s.tables, func(id idspace.ID) *wire.SignedRecord { return envtest.Node(s.Of(id), 1) },
 		func(idspace.ID) idspace.ID { return s.by })
 	for _, name := range names(d.CmdArgs[0].Key) {
 		s.add(s.named(name))

@@ -1,4 +1,4 @@
-// Package witness guards against wrong roots (docs/adr/0012-holes-are-witnessed.md). When this
+// Package holecheck guards against wrong roots (docs/adr/0012-holes-are-witnessed.md). When this
 // node seems to be the root of a key, the route has passed over empty slots of its neighbor map.
 // Before it answers, the Asker asks a witness, another node close to each of these holes, whether
 // a node lives there after all. It need not ask about holes on the covered span of the leaf set.
@@ -16,4 +16,4 @@
 // bounded; a question ends after Config.Witnesses silent witnesses at the latest.
 //
 // Layer 5: imports routing and below; package node alone imports it.
-package witness
+package holecheck
