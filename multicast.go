@@ -108,7 +108,7 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 	return MulticastReport(all), nil
 }
 
-// The applications of messages to all servers of an object (docs/protocol.md §7.12).
+// The applications of messages to all servers of an object (docs/protocol/extensions.md §7.12).
 const (
 	serversApp   AppID = "/tapestry/servers"
 	toServersApp AppID = "/tapestry/to-servers"

@@ -8,5 +8,5 @@ import "embed"
 
 // Files are the documents.
 //
-//go:embed *.md adr/*.md
+//go:embed *.md adr/*.md protocol/*.md
 var Files embed.FS

@@ -1,7 +1,7 @@
 // Package heartbeat watches the neighbors that this node uses. The Monitor sends them beacons,
 // which measure round trips, renew this node's backpointers there and find out which neighbors
-// have died (JSAC §IV-A; docs/protocol.md §5.1). It also answers the beacons of others, and probes
-// candidates for membership's gate. It alone writes internal/core/links.
+// have died (JSAC §IV-A; docs/protocol/membership.md §5.1). It also answers the beacons of others,
+// and probes candidates for membership's gate. It alone writes internal/core/links.
 //
 // A neighbor that misses an acknowledgement is a suspect, and routes avoid it at once. It is dead
 // only after a series of beacons without an answer, DeathProbes after the first and at least

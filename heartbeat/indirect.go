@@ -12,7 +12,7 @@ import (
 // Links are not transitive: a node that does not answer this one may answer others, and is not
 // dead then. That matters where the wrong verdict makes a wrong root: for members of the leaf set,
 // and for the only node of a slot. Along with the last beacon to such a node, this one asks some
-// neighbors to probe it (SWIM's indirect probes; docs/protocol.md §5.12).
+// neighbors to probe it (SWIM's indirect probes; docs/protocol/membership.md §5.12).
 
 // inquiry is the question to other nodes about one that does not answer.
 type inquiry struct {

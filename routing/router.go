@@ -78,7 +78,8 @@ func (r *Router) OnTimer(e env.Env, k env.TimerKey) {
 }
 
 // Doubt stops this node from answering as root although it is a member: it has lost all nodes that
-// it knew (docs/protocol.md §5.10), or did not run for a while. Trust lets it answer again.
+// it knew (docs/protocol/membership.md §5.10), or did not run for a while. Trust lets it answer
+// again.
 func (r *Router) Doubt() { r.unsure = true }
 
 // Trust is described at Doubt.

@@ -7,8 +7,9 @@
 // (delivery.go) and emits an Event to observers (event.go). So tests and the simulator can run
 // machines without a network.
 //
-// Two packages implement World, which is an Env without Post: internal/host/p2p on real hosts, and the
-// simulator. One goroutine at a time uses an Env, and only during the step that it was given to.
+// Two packages implement World, which is an Env without Post: internal/host/p2p on real hosts, and
+// the simulator. One goroutine at a time uses an Env, and only during the step that it was given
+// to.
 //
 // Layer 1: imports batch, idspace, mono and wire; every machine imports it.
 package env

@@ -14,6 +14,6 @@
 // Invariants: the same Config gives the same trace hash on every machine. The oracles and the
 // judging of answers change nothing in the run.
 //
-// Layer 7: it imports internal/core/node and packages below it, but not internal/host/p2p. cmd/tapestry
-// imports it.
+// Layer 7: it imports internal/core/node and packages below it, but not internal/host/p2p.
+// cmd/tapestry imports it.
 package sim

@@ -45,7 +45,7 @@ func ServerRefTo(id idspace.ID) ServerRef { return ServerRef(id[:refPrefix]) }
 const tokenSize = 20
 
 // Branch is what the sender of a Refresh says of one branch: the pointers of a server that
-// it has laid at the receiver as copies of one kind (docs/protocol.md §7.6).
+// it has laid at the receiver as copies of one kind (docs/protocol/objects.md §7.6).
 type Branch struct {
 	Server ServerRef
 	Copy   Copy

@@ -9,7 +9,7 @@ import (
 
 // Coord is a node's network coordinate as it travels and as it is kept: CoordDims
 // signed components and a height, in units of CoordUnit, then the error in units of
-// coordErrorUnit, each 16 bits (docs/protocol.md §5.8). Whatever the bytes, it is a
+// coordErrorUnit, each 16 bits (docs/protocol/membership.md §5.8). Whatever the bytes, it is a
 // finite point within bounds; an error of 0 means that the coordinate is not known.
 type Coord [CoordSize]byte
 

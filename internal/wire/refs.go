@@ -58,7 +58,7 @@ func Refs(packed []byte) iter.Seq2[int, Ref] {
 }
 
 // Digest is a number for a set of packed short references, whatever their order: the
-// sum of their FNV-1a hashes, never 0 (docs/protocol.md §5.5).
+// sum of their FNV-1a hashes, never 0 (docs/protocol/membership.md §5.5).
 func Digest(packed []byte) uint32 {
 	sum := uint32(0)
 	for ; len(packed) >= RefSize; packed = packed[RefSize:] {

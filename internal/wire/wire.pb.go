@@ -1584,7 +1584,7 @@ type Beacon struct {
 	Client bool `protobuf:"varint,5,opt,name=client,proto3" json:"client,omitempty"`
 	// The receiver is asked for its attributes.
 	AsksAttributes bool `protobuf:"varint,6,opt,name=asks_attributes,json=asksAttributes,proto3" json:"asks_attributes,omitempty"`
-	// Where the sender is, in network coordinates (docs/protocol.md §5.8).
+	// Where the sender is, in network coordinates (docs/protocol/membership.md §5.8).
 	Coord         []byte `protobuf:"bytes,10,opt,name=coord,proto3" json:"coord,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4811,7 +4811,7 @@ func (x *AppReply) GetError() string {
 	return ""
 }
 
-// StreamHello opens a direct stream for a body (docs/protocol.md §8).
+// StreamHello opens a direct stream for a body (docs/protocol/extensions.md §8).
 type StreamHello struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	App   string                 `protobuf:"bytes,1,opt,name=app,proto3" json:"app,omitempty"`

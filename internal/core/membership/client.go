@@ -11,9 +11,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// A client is a node that others cannot dial, or that comes and goes (docs/protocol.md §5.13). It
-// is in nobody's tables. Its own map holds a few members, its routers: it sends everything
-// through one of them, and others reach it through them
+// A client is a node that others cannot dial, or that comes and goes (docs/protocol/membership.md
+// §5.13). It is in nobody's tables. Its own map holds a few members, its routers: it sends
+// everything through one of them, and others reach it through them
 // (docs/adr/0029-clients-are-servers-of-their-own.md). A router is probed like any candidate and
 // may refuse.
 

@@ -9,10 +9,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Exchanges send a digest instead of a list that the receiver has (docs/protocol.md §5.5). A
-// message says which list of its sender it is about (digest), and which list of its receiver the
-// sender last took in whole (have). So a loss on either side shows with the next message. A node
-// that has lost a neighbor claims to have no list: it wants candidates to be named again.
+// Exchanges send a digest instead of a list that the receiver has (docs/protocol/membership.md
+// §5.5). A message says which list of its sender it is about (digest), and which list of its
+// receiver the sender last took in whole (have). So a loss on either side shows with the next
+// message. A node that has lost a neighbor claims to have no list: it wants candidates to be named
+// again.
 
 // listKind is one of the lists that are exchanged with a peer.
 type listKind uint8

@@ -1,14 +1,15 @@
 // Package membership makes a node a member of an overlay, keeps it one and lets it leave
-// (JSAC §III-C; Bamboo; docs/protocol.md §5). It alone writes the neighbor map and the leaf set.
+// (JSAC §III-C; Bamboo; docs/protocol/membership.md §5). It alone writes the neighbor map and the
+// leaf set.
 //
 // # Becoming a member
 //
 // The root of a joining node's own ID, its surrogate, inserts the node. The joining node asks a
 // seed to route a request there (join.go). The surrogate answers, lends its tables (lend.go) and
-// has internal/core/multicast tell all nodes that need to know the new one. Each of these points at it
-// and hands over the pointers whose root it becomes (insert.go). If many nodes join at once, those
-// that the multicast reaches dial the new node (incoming_links.go). If no seed is a member, one of
-// them founds the overlay (founding.go).
+// has internal/core/multicast tell all nodes that need to know the new one. Each of these points at
+// it and hands over the pointers whose root it becomes (insert.go). If many nodes join at once,
+// those that the multicast reaches dial the new node (incoming_links.go). If no seed is a member,
+// one of them founds the overlay (founding.go).
 //
 // A joining node passes on what others send it. Before it answers as root it waits until all that
 // it has passed on is answered, so that two nodes are never root at once. In JSAC the surrogate

@@ -12,7 +12,7 @@ import (
 
 // foundingClaim is kept while this node's seeds are no members either: fresh hosts that name each
 // other. Among those that can be reached the one with the smallest ID founds the overlay, and the
-// others join it (docs/protocol.md §5.7).
+// others join it (docs/protocol/membership.md §5.7).
 type foundingClaim struct {
 	call  env.Call  // of the join
 	since mono.Time // since when this node has had the smallest ID of all that refuse it, 0 if it has not

@@ -12,10 +12,10 @@ import (
 )
 
 // insertion is what this node does for a joining one that it inserts, or needs to know (JSAC
-// §III-C; docs/protocol.md §5.7). The surrogate probes the node, lends it its tables and begins
-// the multicast. Each node that the multicast reaches, the surrogate too, probes the joining one,
-// points at it, and hands over the pointers whose root it becomes. From then on others route to
-// it; it passes requests on until it is active.
+// §III-C; docs/protocol/membership.md §5.7). The surrogate probes the node, lends it its tables and
+// begins the multicast. Each node that the multicast reaches, the surrogate too, probes the joining
+// one, points at it, and hands over the pointers whose root it becomes. From then on others route
+// to it; it passes requests on until it is active.
 type insertion struct {
 	generation  uint64
 	record      *wire.SignedRecord
@@ -203,7 +203,7 @@ func (m *Member) OnInserting(e env.Env, x *env.Inserting) {
 
 // nearer reports whether this node shares more digits with a joining one than its surrogate,
 // whose holes are given up to the level that the two share. That happens if the surrogate is not
-// the root (docs/protocol.md §5.7): then it knows no nodes below that level.
+// the root (docs/protocol/membership.md §5.7): then it knows no nodes below that level.
 func (m *Member) nearer(joiner idspace.ID, holes []byte) bool {
 	return len(holes) > 0 && 2*m.tables.Space.CommonPrefix(m.tables.Self, joiner) >= len(holes)
 }

@@ -150,7 +150,7 @@ func (p *partitionHealer) hasNoNeighbors() bool {
 }
 
 // becomeLonely stops this node from answering as root: it is more likely that it was cut off than
-// that all others have died. It looks for them at once (docs/protocol.md §5.10).
+// that all others have died. It looks for them at once (docs/protocol/membership.md §5.10).
 func (p *partitionHealer) becomeLonely(e env.Env) {
 	p.lonely = true
 	p.m.router.Doubt()

@@ -12,7 +12,7 @@ import (
 )
 
 // mergeDoubt is the time in which two overlays become one. Roots change before their pointers
-// have arrived, so no node may say that an object is absent (docs/protocol.md §5.10).
+// have arrived, so no node may say that an object is absent (docs/protocol/membership.md §5.10).
 type mergeDoubt struct {
 	until  mono.Time
 	budget time.Duration // how much more doubt others can cause in the present hearsaySpan

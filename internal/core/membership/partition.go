@@ -14,7 +14,7 @@ import (
 )
 
 // PartitionConfig says how overlays that have lost each other find each other again (Bamboo;
-// FreePastry; docs/protocol.md §5.10).
+// FreePastry; docs/protocol/membership.md §5.10).
 type PartitionConfig struct {
 	// Period is the mean time between two probes for this node's own ID. It is four times that
 	// while the map does not change and no neighbor was lost, if the overlay is larger than the

@@ -12,8 +12,8 @@ import (
 )
 
 // The covered span is the part of the ring around this node in which it knows all nodes
-// (docs/protocol.md §5.5). It grows by what members say: with its leaf set each one says how far
-// its own span reaches. Nodes that entered the leaf set from the map, or because they join,
+// (docs/protocol/membership.md §5.5). It grows by what members say: with its leaf set each one says
+// how far its own span reaches. Nodes that entered the leaf set from the map, or because they join,
 // extend no span until a member names them.
 
 // spanClaim is how far this node's span reaches, as it tells others: one more than the number of

@@ -77,9 +77,9 @@ type story struct {
 	spreads, asked uint64
 }
 
-// TestStories runs the text stories in testdata/stories; go test ./internal/core/membership -rewrite
-// writes what the machine says now. Exchanges are driven by hand: the stories' periods
-// are an hour. Commands:
+// TestStories runs the text stories in testdata/stories; go test ./internal/core/membership
+// -rewrite writes what the machine says now. Exchanges are driven by hand: the stories' periods are
+// an hour. Commands:
 //
 //	new [side=N] [slot=N] [gate=N] [reactive]    a node "me", which repairs its tables by the clock or not
 //	join SEEDS [client] [more] | seeds SEEDS [more] | leave | withdrawn | cancel

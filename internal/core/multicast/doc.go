@@ -1,6 +1,7 @@
 // Package multicast carries one message to every node under a prefix, and brings back how many have
-// it: JSAC's acknowledged multicast (§III-C; Hildrum et al. §4.1; docs/protocol.md §5.9).
-// Membership uses it to tell nodes of a joining one, and applications can use it for announcements.
+// it: JSAC's acknowledged multicast (§III-C; Hildrum et al. §4.1; docs/protocol/membership.md
+// §5.9). Membership uses it to tell nodes of a joining one, and applications can use it for
+// announcements.
 //
 // A node under the prefix passes the message to one node of every slot in its rows from a level on.
 // Each of those does the same from the level after that slot's. So every node is reached once, with

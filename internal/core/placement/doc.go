@@ -5,8 +5,8 @@
 // The paper has servers publish everything again periodically, which is what repairs paths (JSAC
 // §III-B). Here nothing is sent twice that arrived. The pointers of one server that one neighbor
 // has stored at another are a branch, and both ends keep a digest of it. Each period a node tells
-// its neighbors the digests, with a token that shows that the server lives (internal/core/lease). Only
-// where digests differ do the two compare lists, and only what is missing travels.
+// its neighbors the digests, with a token that shows that the server lives (internal/core/lease).
+// Only where digests differ do the two compare lists, and only what is missing travels.
 //
 // This is how a pointer travels from its server S over A to the root R, and how it is confirmed:
 //

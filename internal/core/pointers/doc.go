@@ -1,5 +1,5 @@
 // Package pointers holds two tables: the pointers that this node keeps for others (Store), and
-// the objects that it serves itself (Served); JSAC §III-B, docs/protocol.md §7.
+// the objects that it serves itself (Served); JSAC §III-B, docs/protocol/objects.md §7.
 //
 // A Pointer says that a server has an object of an application. These are the ideas around it:
 //

@@ -21,7 +21,7 @@ import (
 const maxBodyHello = wire.MaxApp + idspace.Size + wire.MaxRecord + 32
 
 // With these codes a node resets a direct stream that it does not serve. They are our own,
-// beside those of libp2p (docs/protocol.md §8).
+// beside those of libp2p (docs/protocol/extensions.md §8).
 const (
 	BodyNoHandler network.StreamErrorCode = 0x7a01 // no application of that name serves streams
 	BodyBusy      network.StreamErrorCode = 0x7a02 // too many streams are being served
@@ -40,9 +40,9 @@ const (
 )
 
 // OpenStream opens a direct stream to an application on a server, for the body of an object
-// (docs/protocol.md §8). Unlike messages it dials the server if there is no connection. record
-// is the server's node record with its addresses, or nil. If the server has no such application,
-// the stream is reset with BodyNoHandler, which only shows when it is read.
+// (docs/protocol/extensions.md §8). Unlike messages it dials the server if there is no connection.
+// record is the server's node record with its addresses, or nil. If the server has no such
+// application, the stream is reset with BodyNoHandler, which only shows when it is read.
 func (n *Node) OpenStream(ctx context.Context, server idspace.ID, record *wire.SignedRecord, app string, guid idspace.ID) (network.Stream, error) {
 	return n.openBodyStream(ctx, app, guid, func(ctx context.Context) (peer.ID, error) {
 		if record != nil {

@@ -257,7 +257,7 @@ func TestARecordIsVerifiedOnceAndRemembered(t *testing.T) {
 	}
 }
 
-// Only a client itself names its routers (docs/protocol.md §5.13).
+// Only a client itself names its routers (docs/protocol/membership.md §5.13).
 func TestNobodyNamesTheRoutersOfAnother(t *testing.T) {
 	v, _ := newVerifier("n", 10, must(newAddressBook(idspace.ID{}, 2)))
 	key, p := testKey(1)

@@ -1,8 +1,8 @@
 // Package guests stores the signed words of guests. A guest is a provider of content that is not a
-// node itself, and for which a node publishes (docs/protocol.md §7.8). A word is a record that a
-// guest has signed: the payload of IPIP-526, as Kubo's custom routers send it. It says which
-// content the guest has, where the guest can be dialed, and until when. A word that names a
-// delegate lists no content: it allows that node to say what the guest has.
+// node itself, and for which a node publishes (docs/protocol/extensions.md §7.8). A word is a
+// record that a guest has signed: the payload of IPIP-526, as Kubo's custom routers send it. It
+// says which content the guest has, where the guest can be dialed, and until when. A word that
+// names a delegate lists no content: it allows that node to say what the guest has.
 //
 // Invariants: every word was signed by its peer and has not expired. All words together stay
 // within the limits of the store on objects and bytes, and those of one peer within its share. With

@@ -1,5 +1,5 @@
 // Package values stores values for other nodes. Each value can be checked against its key: IPNS
-// records and public keys (docs/protocol.md §7.7).
+// records and public keys (docs/protocol/extensions.md §7.7).
 //
 // Invariants: every value was valid when it arrived, and is the best one that has arrived for its
 // key. All values together stay within Limits. A neighbor may only add values while all of its

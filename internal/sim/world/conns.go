@@ -24,7 +24,8 @@ type conn struct {
 func (c *conn) Key() *idspace.ID { return &c.peer.id }
 
 const (
-	// dialTimeout is how long it takes to find out that a node cannot be dialed, as in internal/host/p2p.
+	// dialTimeout is how long it takes to find out that a node cannot be dialed, as in
+	// internal/host/p2p.
 	dialTimeout = 5 * time.Second
 	// idleTime is how long a connection stays open that neither side uses.
 	idleTime = 30 * time.Second

@@ -30,13 +30,17 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// protocol returns docs/protocol.md, and the rows of its tables. The rows are grouped by the
+// protocol returns the specification, and the rows of its tables. The rows are grouped by the
 // heading above them, or by a name that stands alone on a line above them.
 func protocol(t *testing.T) (text string, rows map[string][][]string) {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "protocol.md"))
-	if err != nil {
-		t.Fatal(err)
+	var b []byte
+	for _, name := range []string{"protocol.md", "protocol/membership.md", "protocol/objects.md", "protocol/extensions.md"} {
+		page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		b = append(b, page...)
 	}
 	rows = map[string][][]string{}
 	var under []string
