@@ -16,7 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// sink is an Env that only counts messages and encodes them, as a real one would.
+// sink is an Env that counts the messages sent, and optionally encodes them as a real host would.
 type sink struct {
 	rng    *rand.Rand
 	now    mono.Time
@@ -45,7 +45,7 @@ func (s *sink) Sign(wire.RecordKind, []byte) (none *wire.SignedRecord) { return 
 func (s *sink) SetTimer(env.TimerKey, time.Duration)                   {}
 func (s *sink) StopTimer(env.TimerKey)                                 {}
 
-// mustHaveSent fails unless each round has acknowledged one envelope and sent one on.
+// mustHaveSent fails unless each iteration sent one acknowledgement and forwarded one envelope.
 func (s *sink) mustHaveSent(b *testing.B) {
 	b.Helper()
 	if s.sent != 2*b.N {
@@ -53,12 +53,12 @@ func (s *sink) mustHaveSent(b *testing.B) {
 	}
 }
 
-// passing is an upcall that lets all requests pass.
-type passing struct{}
+// passThrough is an upcall that never consumes a request.
+type passThrough struct{}
 
-func (passing) OnHop(env.Env, *wire.Routed, routing.At) routing.Verdict { return routing.Continue }
-func (passing) OnReply(env.Env, *wire.Routed)                           {}
-func (passing) OnLost(env.Env, *wire.Routed, wire.Refusal)              {}
+func (passThrough) OnHop(env.Env, *wire.Routed, routing.At) routing.Verdict { return routing.Continue }
+func (passThrough) OnReply(env.Env, *wire.Routed)                           {}
+func (passThrough) OnLost(env.Env, *wire.Routed, wire.Refusal)              {}
 
 func randomID(rng *rand.Rand) (id idspace.ID) {
 	for i := range id {
@@ -67,9 +67,9 @@ func randomID(rng *rand.Rand) (id idspace.ID) {
 	return id
 }
 
-// busyRouter returns a router whose map was built from so many random nodes, and a message of 1
-// KiB from another node for a key that has another root.
-func busyRouter(tb testing.TB, nodes int, table *links.Table) (*routing.Router, *wire.Routed, idspace.ID) {
+// populatedRouter returns a router whose tables are built from the given number of random nodes, a
+// 1 KiB message that the router must forward, and the sender of that message.
+func populatedRouter(tb testing.TB, nodes int, table *links.Table) (*routing.Router, *wire.Routed, idspace.ID) {
 	tb.Helper()
 	rng := rand.New(rand.NewPCG(1, 2))
 	self := randomID(rng)
@@ -83,7 +83,7 @@ func busyRouter(tb testing.TB, nodes int, table *links.Table) (*routing.Router, 
 		tables.Leaves.Insert(id)
 	}
 	r := routing.New(routing.Config{}.WithDefaults(), tables, table)
-	r.Serve(wire.BodyKind_BODY_MESSAGE, passing{})
+	r.Serve(wire.BodyKind_BODY_MESSAGE, passThrough{})
 	r.OnActivated(new(sink))
 	key, from := randomID(rng), randomID(rng)
 	for r.Next(key).Rule == wire.Rule_RULE_ROOT {
@@ -96,16 +96,16 @@ func busyRouter(tb testing.TB, nodes int, table *links.Table) (*routing.Router, 
 	}, from
 }
 
-// BenchmarkForward measures a routed message of 1 KiB from its arrival in the core to its
-// departure, with the acknowledgements to the hop before and from the next one.
+// BenchmarkForward measures forwarding a 1 KiB message through the core, including the
+// acknowledgements to the previous hop and from the next hop.
 func BenchmarkForward(b *testing.B) {
-	r, m, from := busyRouter(b, 10_000, links.New(links.Config{}.WithDefaults()))
+	r, m, from := populatedRouter(b, 10_000, links.New(links.Config{}.WithDefaults()))
 	e := &sink{rng: rand.New(rand.NewPCG(1, 1))}
 	next := r.Next(wire.ID(m.Key)).To
 	ack := new(wire.Ack)
 	b.ReportAllocs()
 	for b.Loop() {
-		m.Call++ // a copy would go nowhere
+		m.Call++ // a duplicate call would not be forwarded
 		r.OnRouted(e, from, m)
 		ack.Tx = e.tx
 		r.OnAck(e, next, ack)
@@ -113,9 +113,9 @@ func BenchmarkForward(b *testing.B) {
 	e.mustHaveSent(b)
 }
 
-// BenchmarkForwardFrame measures the same with decoding and encoding.
+// BenchmarkForwardFrame is like BenchmarkForward, but includes decoding and encoding.
 func BenchmarkForwardFrame(b *testing.B) {
-	r, m, from := busyRouter(b, 10_000, links.New(links.Config{}.WithDefaults()))
+	r, m, from := populatedRouter(b, 10_000, links.New(links.Config{}.WithDefaults()))
 	e := &sink{rng: rand.New(rand.NewPCG(1, 1)), encode: true}
 	next := r.Next(wire.ID(m.Key)).To
 	frame, err := wire.AppendFrame(nil, m)
@@ -131,7 +131,7 @@ func BenchmarkForwardFrame(b *testing.B) {
 		}
 		routed := in.(*wire.Routed)
 		m.Call++
-		routed.Call = m.Call // a copy would go nowhere
+		routed.Call = m.Call // a duplicate call would not be forwarded
 		r.OnRouted(e, from, routed)
 		ack.Tx = e.tx
 		r.OnAck(e, next, ack)

@@ -7,26 +7,28 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A node whose uplink is behind turns away requests of applications that come from others. It says
-// so in the acknowledgement, which costs next to nothing, and brings on what it has. The sender
-// still has the request. It gives it to another node of the same slot. If there is none, it
-// refuses the request as busy, and so the origin hears of it and begins fewer.
+// Load shedding: a node whose uplink is congested rejects application requests from other nodes. It
+// sets Busy in the acknowledgement, which costs almost nothing, and keeps forwarding the requests
+// that it has already accepted. The sender still has the rejected request and tries another node of
+// the same slot. If there is none, the sender refuses the request as busy, so that the origin
+// lowers its send rate.
 
-// maxUplinkDelay is how long what this node sends may wait before requests are turned away.
+// maxUplinkDelay is the uplink queuing delay above which this node sheds requests.
 const maxUplinkDelay = 500 * time.Millisecond
 
-// turnsAway reports whether this node does not take a request that has come.
-func (r *Router) turnsAway(e env.Env, m *wire.Routed) bool {
-	return !m.Reply && isPaced(m.BodyKind) && r.links.UplinkDelay(e.Now()) > maxUplinkDelay && !r.hasTaken(m)
+// shouldShed reports whether this node rejects the incoming envelope m as busy.
+func (r *Router) shouldShed(e env.Env, m *wire.Routed) bool {
+	return !m.Reply && isPaced(m.BodyKind) && r.links.UplinkDelay(e.Now()) > maxUplinkDelay && !r.alreadyAccepted(m)
 }
 
-// hasTaken reports whether this node has taken a copy of a request before.
-func (r *Router) hasTaken(m *wire.Routed) bool {
-	return r.calls.find(m.Call) != nil || r.arrived.find(copyKey(m)) != nil
+// alreadyAccepted reports whether this node has accepted a copy of request m before.
+func (r *Router) alreadyAccepted(m *wire.Routed) bool {
+	return r.calls.find(m.Call) != nil || r.arrived.find(dedupKey(m)) != nil
 }
 
-// turnedAway takes back a request that the next hop has turned away.
-func (r *Router) turnedAway(e env.Env, t *transit) {
+// onBusyAck reroutes a request that the next hop rejected as busy. If the slot has no other node,
+// the request is refused.
+func (r *Router) onBusyAck(e env.Env, t *transit) {
 	t.tried = append(t.tried, t.to)
 	hop := r.nextHop(t.msg, t.tried)
 	switch {

@@ -6,38 +6,41 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// recent remembers entries by number. It forgets the oldest when there are too many, and all that
-// are older than maxLife: no copy of an envelope travels for longer.
+// recentCache is a bounded FIFO cache keyed by call or transmission number. It evicts the oldest
+// entry when it is full. It also evicts entries older than maxEnvelopeTTL, because no copy of an
+// envelope stays in the network for longer.
 //
-// Invariant: order lists exactly the keys of byID, from first on, oldest first.
-type recent[T any] struct {
-	size     int
-	byID     map[uint64]*T
-	order    []numbered
-	first    int
-	onForget func(*T) // called with each entry before it is forgotten; nil if not needed
+// Invariant: order[first:] lists exactly the keys of byID, oldest first.
+type recentCache[T any] struct {
+	size    int
+	byID    map[uint64]*T
+	order   []stampedID
+	first   int
+	onEvict func(*T) // optional; called with each entry before its eviction
 }
 
-// numbered is the number of a call or transmission, and since when it is known.
-type numbered struct {
+// stampedID is a call or transmission number with the time at which it was recorded.
+type stampedID struct {
 	id    uint64
 	since mono.Time
 }
 
-func newRecent[T any](size int) *recent[T] { return &recent[T]{size: size, byID: make(map[uint64]*T)} }
+func newRecentCache[T any](size int) *recentCache[T] {
+	return &recentCache[T]{size: size, byID: make(map[uint64]*T)}
+}
 
-// find returns the entry with a number, nil if there is none.
-func (r *recent[T]) find(id uint64) *T { return r.byID[id] }
+// find returns the entry for id, or nil if there is none.
+func (r *recentCache[T]) find(id uint64) *T { return r.byID[id] }
 
-// add returns the entry with a number, a new one if there was none.
-func (r *recent[T]) add(id uint64, now mono.Time) *T {
+// add returns the entry for id, creating it if necessary.
+func (r *recentCache[T]) add(id uint64, now mono.Time) *T {
 	if known := r.byID[id]; known != nil {
 		return known
 	}
-	for r.first < len(r.order) && (len(r.byID) >= r.size || now.Sub(r.order[r.first].since) > maxLife) {
+	for r.first < len(r.order) && (len(r.byID) >= r.size || now.Sub(r.order[r.first].since) > maxEnvelopeTTL) {
 		oldest := r.order[r.first].id
-		if r.onForget != nil {
-			r.onForget(r.byID[oldest])
+		if r.onEvict != nil {
+			r.onEvict(r.byID[oldest])
 		}
 		delete(r.byID, oldest)
 		r.first++
@@ -47,53 +50,54 @@ func (r *recent[T]) add(id uint64, now mono.Time) *T {
 		r.first = 0
 	}
 	added := new(T)
-	r.byID[id], r.order = added, append(r.order, numbered{id, now})
+	r.byID[id], r.order = added, append(r.order, stampedID{id, now})
 	return added
 }
 
-// transmission is an envelope that was sent and not acknowledged in time.
+// transmission records the receiver and send time of an envelope whose acknowledgement timed out.
 type transmission struct {
 	to   idspace.ID
 	sent mono.Time
 }
 
-// call is a request that ended at this node.
-type call struct {
-	reply   *wire.Routed  // the answer, nil until there is one
-	note    *wire.HopNote // this node's line in the explanation, nil if none is wanted
-	arrived mono.Time     // if it is explained
+// servedCall is a request that was consumed or refused at this node.
+type servedCall struct {
+	reply   *wire.Routed  // nil until the reply is sent, and after its eviction
+	note    *wire.HopNote // this node's entry in the route trace; nil unless Explain is set
+	arrived mono.Time     // arrival time of the request; set only if note is set
 }
 
-// calls remembers the calls that ended here, with their answers.
-type calls struct {
-	*recent[call]
-	answered []*call // calls with an answer, oldest first; some may have been forgotten
-	bytes    int     // of the answers' bodies
+// callCache stores the calls served by this node and their replies, to answer duplicate requests.
+type callCache struct {
+	*recentCache[servedCall]
+	replied []*servedCall // calls with a reply, oldest first; may include evicted calls
+	bytes   int           // total size of the cached reply bodies
 }
 
-// maxAnswers is how many bytes of answers are remembered. A duplicate of a call whose answer is
-// larger, or was forgotten, gets none.
-const maxAnswers = 16 << 20
+// maxReplyBytes limits the total size of the cached reply bodies. A duplicate request gets no reply
+// if the original reply exceeded this limit or has been evicted.
+const maxReplyBytes = 16 << 20
 
-func newCalls(size int) *calls {
-	c := &calls{recent: newRecent[call](size)}
-	c.onForget = c.forgetAnswer
+func newCallCache(size int) *callCache {
+	c := &callCache{recentCache: newRecentCache[servedCall](size)}
+	c.onEvict = c.evictReply
 	return c
 }
 
-// answer remembers the answer to a call.
-func (c *calls) answer(known *call, reply *wire.Routed) {
-	c.forgetAnswer(known)
+// storeReply caches the reply to a call, and evicts the oldest replies to stay within
+// maxReplyBytes.
+func (c *callCache) storeReply(known *servedCall, reply *wire.Routed) {
+	c.evictReply(known)
 	known.reply = reply
 	c.bytes += len(reply.Body)
-	c.answered = append(c.answered, known)
-	for len(c.answered) > 0 && (c.bytes > maxAnswers || c.answered[0].reply == nil) {
-		c.forgetAnswer(c.answered[0])
-		c.answered = c.answered[1:]
+	c.replied = append(c.replied, known)
+	for len(c.replied) > 0 && (c.bytes > maxReplyBytes || c.replied[0].reply == nil) {
+		c.evictReply(c.replied[0])
+		c.replied = c.replied[1:]
 	}
 }
 
-func (c *calls) forgetAnswer(known *call) {
+func (c *callCache) evictReply(known *servedCall) {
 	c.bytes -= len(known.reply.GetBody())
 	known.reply = nil
 }

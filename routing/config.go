@@ -6,39 +6,41 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 )
 
-// Config bounds what a router keeps.
+// Config holds the limits and timeouts of a Router.
 type Config struct {
-	// Pending is the most envelopes that wait for an acknowledgement or a verdict. Beyond it
-	// requests are refused and replies dropped. One neighbor may use as much as is still free. If
-	// zero, 8192.
+	// Pending is the maximum number of envelopes waiting for an acknowledgement or a probe result.
+	// Beyond it, requests are refused and replies are dropped. A single neighbor may occupy at most as
+	// many entries as are still free. If zero, 8192.
 	Pending int
-	// Calls is the most calls consumed here whose answers are remembered. If zero, 8192.
+	// Calls is the maximum number of locally consumed calls whose replies are cached. If zero, 8192.
 	Calls int
-	// Dial is how long the first hop of RouteVia may take, dialing included. If zero, 3 s.
+	// Dial is the timeout for the first hop of RouteVia, including the dial. If zero, 3 s.
 	Dial time.Duration
-	// Life is how long a request may travel if its caller has set no deadline. If zero, 10 s.
+	// Life is the timeout of a request whose caller has set no deadline. If zero, 10 s.
 	Life time.Duration
-	// Park is how often parked envelopes look for a way again. If zero, 200 ms.
+	// Park is the interval at which parked envelopes (those without a usable next hop) are retried. If
+	// zero, 200 ms.
 	Park time.Duration
-	// Settle is how soon they look after the tables have changed. Changes within that time cause
-	// one look. If zero, 10 ms.
+	// Settle is the delay between a change of the routing tables and the retry of parked envelopes.
+	// Changes within this delay share one retry. If zero, 10 ms.
 	Settle time.Duration
-	// Pass is how long a joining node waits for the answer to a request that it has passed on to a
-	// member, before it becomes a member itself. If zero, 1.5 s.
+	// Pass is how long a joining node delays becoming a member while it waits for the reply to a
+	// request that it forwarded to a member. If zero, 1.5 s.
 	Pass time.Duration
-	// Lossy says that links lose messages while both ends live. Then all replies are acknowledged.
+	// Lossy indicates that links can lose messages even while both ends are up. If it is set, all
+	// replies are acknowledged.
 	Lossy bool
-	// Alone makes Near return no nodes, to measure what near nodes contribute.
+	// Alone makes Near return no nodes, so that experiments can measure the benefit of near nodes.
 	Alone bool
 }
 
-// WithDefaults returns c with zero fields filled in.
+// WithDefaults returns c with zero fields set to their defaults.
 func (c Config) WithDefaults() Config {
 	setting.Fill(c.settings())
 	return c
 }
 
-// Validate returns an error that names the first wrong field.
+// Validate returns an error that names the first invalid field.
 func (c Config) Validate() error { return setting.Check("routing", c.settings()) }
 
 func (c *Config) settings() []setting.Setting {

@@ -1,28 +1,31 @@
-// Package routing carries envelopes: requests hop by hop towards the root of a key, and replies
-// back along the path (JSAC Fig. 3; docs/protocol.md §6). The Router does it, over links that are
-// open.
+// Package routing forwards envelopes (wire.Routed messages) over open links. A request travels hop
+// by hop toward the root of a key, and its reply travels back along the same path (JSAC Fig. 3;
+// docs/protocol.md §6).
 //
-// A request comes in by OnRouted, or by Route if it begins here. decide (request.go) finds the
-// next hop and shows the request to the machine that serves its kind of body, the Upcall, as in
-// JSAC Fig. 7. Unless that answers it, send (transit.go) gives it to the next hop. Answer sends
-// the reply (reply.go).
+// A request enters the Router through OnRouted, or through Route if it originates at this node.
+// decide (request.go) chooses the next hop and calls the Upcall registered for the request's body
+// kind, as in JSAC Fig. 7. Unless the Upcall consumes the request, send (transit.go) passes it to
+// the next hop. Answer (reply.go) sends the reply.
 //
-//   - Every hop acknowledges an envelope to the one before. Without an acknowledgement in time the
-//     envelope goes another way at once, never to the same node again, and heartbeat is told
-//     (retry.go, docs/adr/0003-per-hop-acknowledgement.md).
-//   - Where only suspected nodes lead on, an envelope is parked until heartbeat has judged them.
-//     This node does not answer as root in place of suspects.
-//   - Before this node answers as root over an empty slot, it asks the Guard whether a node
-//     belongs there after all (guard.go).
-//   - A Leader is an Upcall that may know a better next hop from pointers (lead.go).
-//   - Before this node is a member, members answer in its place (joining.go).
-//   - Requests of applications that begin here are paced (pace.go), and those of others are turned
-//     away while this node's uplink is behind (busy.go,
-//     docs/adr/0021-turned-away-where-it-begins.md).
+//   - Each hop acknowledges an envelope to the previous hop. If the acknowledgement times out, the
+//     sender immediately tries a different node and notifies the failure detector (retry.go,
+//     docs/adr/0003-per-hop-acknowledgement.md).
+//   - If all possible next hops are suspected, the envelope is parked until the failure detector
+//     has decided about them. This node does not reply as root in place of a suspected node.
+//   - Before this node replies as root for a route that skipped an empty slot, the Guard checks
+//     that the slot really has no live node (guard.go).
+//   - A Leader is an Upcall that provides route hints from stored pointers (hint.go).
+//   - After recent failures, a next hop is probed before it gets an application message (probe.go).
+//   - While this node is joining, members reply in its place (joining.go).
+//   - A congestion window limits the application requests that originate here (pace.go). Those of
+//     other nodes are rejected while this node's uplink is congested (busy.go,
+//     docs/adr/0021-turned-away-where-it-begins.md). Each neighbor has a quota (quota.go).
 //
-// Invariants: a request goes only to nodes with a smaller surrogate distance to its key than this
-// one, unless a lead says otherwise; an Upcall that has consumed a call does not see it again, and
-// a duplicate gets the same answer; everything that is kept is bounded and ends at its deadline.
+// Invariants:
+//   - Unless it follows a route hint, a request is forwarded only to nodes with a smaller surrogate
+//     distance (δ) to its key than this node.
+//   - An Upcall never sees a call again after consuming it, and duplicates get the same reply.
+//   - All state is bounded in size, and every envelope is dropped at its deadline.
 //
-// Layer 4: imports surrogate and below; the machines of layer 5 and node import it.
+// Layer 4: imports surrogate and below; imported by the state machines of layer 5 and by node.
 package routing

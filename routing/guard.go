@@ -9,72 +9,76 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Guard is asked before this node answers as root, whether nodes live in the empty slots that the
-// route has passed over (docs/adr/0012-holes-are-witnessed.md).
+// Guard performs the hole check. Before this node replies as root, the Guard verifies that the
+// empty slots (holes) which the route skipped really have no live node
+// (docs/adr/0012-holes-are-witnessed.md).
 type Guard interface {
-	// Judge returns what is known of the holes on the route to key. If that is HolesRelayed, by is
-	// the node that reaches the one in them. Excluded nodes count as if they did not live.
+	// Judge returns the state of the holes on the route to key. For HolesRelayed, by is the relay that
+	// can reach the node in the hole. Excluded nodes are treated as nonexistent.
 	Judge(e env.Env, key idspace.ID, excluded []idspace.ID) (found Holes, by idspace.ID)
 }
 
-// Holes is what is known of all holes on a route. A later value outweighs an earlier one.
+// Holes is the combined result of checking all holes on a route. If the results for the individual
+// holes differ, the highest value wins.
 type Holes uint8
 
-// What can be known.
+// The results of a hole check.
 const (
-	HolesEmpty   Holes = iota // no node lives there
-	HolesRelayed              // a node lives there that another one reaches, and this one does not
-	HolesAsked                // a witness was asked; env.Witnessed is posted when it has answered
-	HolesUnknown              // no witness could tell
+	HolesEmpty   Holes = iota // the holes have no live node
+	HolesRelayed              // a hole has a live node that is reachable only through a relay
+	HolesAsked                // a witness was queried; env.Witnessed is posted when it responds
+	HolesUnknown              // no witness could give a definite response
 )
 
-// SetGuard sets whom the router asks before this node answers as root. Package node calls it once.
+// SetGuard sets the Guard that is consulted before this node replies as root. Package node calls it
+// once.
 func (r *Router) SetGuard(g Guard) { r.guard = g }
 
-// objection is why this node must not answer as root.
-type objection struct {
-	why   wire.Refusal // REFUSAL_NONE if it may
-	wait  bool         // that may change soon
-	relay idspace.ID   // the node that reaches the root, zero if none is needed
+// rootCheck is the decision whether this node may reply to a request as root.
+type rootCheck struct {
+	why   wire.Refusal // reason to refuse; REFUSAL_NONE if this node may reply
+	wait  bool         // the decision may change soon, so park the request
+	relay idspace.ID   // node that can reach the true root; zero if no relay is needed
 }
 
-// objection returns why this node must not answer m as root now. No doubt concerns its own ID. A
-// node that is unsure still answers those that look for their own ID. But it never does so over a
-// slot that may not be empty: the node that asks would take the neighbors of a wrong root for
-// strangers.
-func (r *Router) objection(e env.Env, m *wire.Routed) objection {
+// checkRoot decides whether this node may reply to m as root now. A member is always the root of
+// its own ID. A node in the unsure state (see Doubt) still serves self-probes, in which a node
+// looks up its own ID. Self-probes must pass the hole check too: after a reply from a false root,
+// the requester would mistake that root's neighbors for nodes of another overlay.
+func (r *Router) checkRoot(e env.Env, m *wire.Routed) rootCheck {
 	const unsure = wire.Refusal_REFUSAL_UNSURE
 	switch {
 	case !r.Active():
-		return objection{why: wire.Refusal_REFUSAL_NOT_JOINED}
+		return rootCheck{why: wire.Refusal_REFUSAL_NOT_JOINED}
 	case wire.ID(m.Key) == r.tables.Self && !slices.Contains(wire.IDs(m.Excluded), r.tables.Self):
-		return objection{}
+		return rootCheck{}
 	case r.unsure && m.BodyKind != wire.BodyKind_BODY_SELF_PROBE:
-		return objection{why: unsure}
-	case awaitedNoMore(m):
-		return objection{why: unsure}
+		return rootCheck{why: unsure}
+	case proxyWaitExpired(m):
+		return rootCheck{why: unsure}
 	case r.guard == nil:
-		return objection{}
+		return rootCheck{}
 	}
 	switch found, by := r.guard.Judge(e, r.target(m), wire.IDs(m.Excluded)); found {
 	case HolesRelayed:
-		return objection{why: unsure, wait: m.HopsLeft > 0 && r.links.Suspect(by), relay: by}
+		return rootCheck{why: unsure, wait: m.HopsLeft > 0 && r.links.Suspect(by), relay: by}
 	case HolesAsked:
-		return objection{why: unsure, wait: m.HopsLeft > 0}
+		return rootCheck{why: unsure, wait: m.HopsLeft > 0}
 	case HolesUnknown:
-		return objection{why: unsure}
+		return rootCheck{why: unsure}
 	}
-	return objection{}
+	return rootCheck{}
 }
 
-// proceedAsRoot reports whether a request proceeds at this node, which seems to be its root: this
-// node answers it, or a node that reaches the real root does. Otherwise it is parked or refused.
-func (r *Router) proceedAsRoot(e env.Env, p *passage) bool {
-	o := r.objection(e, p.msg)
-	relayed := r.relayed(p.msg, o)
+// proceedAsRoot handles a request for which the local tables select this node as root. It returns
+// true if processing continues, either locally or through a relay that can reach the true root. It
+// returns false if the request was parked or refused.
+func (r *Router) proceedAsRoot(e env.Env, p *decision) bool {
+	o := r.checkRoot(e, p.msg)
+	relayed := r.copyForRelay(p.msg, o)
 	switch {
-	case o.wait: // its machine has not seen it yet: it may have to go on
-		r.forward(e, passage{msg: p.msg, out: p.msg, from: p.from, hop: surrogate.Hop{Wait: true}, unseen: true})
+	case o.wait: // park before the upcall runs, because the true root may be elsewhere
+		r.forward(e, decision{msg: p.msg, out: p.msg, from: p.from, hop: surrogate.Hop{Wait: true}, needsUpcall: true})
 		return false
 	case relayed != nil:
 		p.in, p.out = p.msg, relayed
@@ -86,10 +90,10 @@ func (r *Router) proceedAsRoot(e env.Env, p *passage) bool {
 	return true
 }
 
-// relayed returns m as it goes on by way of a node that reaches the root, which this one does not:
-// that node routes it as if this one did not exist. It returns nil if the relay has gone, or m
-// cannot exclude another node.
-func (r *Router) relayed(m *wire.Routed, o objection) *wire.Routed {
+// copyForRelay returns the copy of m to send to the relay o.relay, which can reach the true root.
+// The copy excludes this node from routing. The result is nil if there is no link to the relay, or
+// if this node cannot be added to m.Excluded.
+func (r *Router) copyForRelay(m *wire.Routed, o rootCheck) *wire.Routed {
 	excluded := wire.IDs(m.Excluded)
 	if o.relay.IsZero() || !r.links.Linked(o.relay) || len(excluded) == wire.MaxExclude || slices.Contains(excluded, r.tables.Self) {
 		return nil
@@ -104,5 +108,6 @@ func (r *Router) excludingSelf(m *wire.Routed) *wire.Routed {
 	return out
 }
 
-// OnWitnessed looks for a way again for what is parked: the root may be known now.
+// OnWitnessed retries the parked envelopes, because a completed hole check may have determined
+// their root.
 func (r *Router) OnWitnessed(e env.Env) { r.unpark(e) }

@@ -7,24 +7,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Circles are the round trips within which a node has near nodes: those next door, and those in
-// the same part of the world (docs/adr/0024-near-nodes.md). All nodes must agree on
-// them.
+// Circles are the upper RTT bounds of the tiers from which near nodes are chosen: the local area
+// and the same region of the world (docs/adr/0024-near-nodes.md). All nodes must use the same
+// values.
 var Circles = [...]time.Duration{15 * time.Millisecond, 60 * time.Millisecond}
 
-// Near returns, for each circle, the node with the smallest δ to key among this one and the
-// neighbors measured to be within the circle. It leaves out this node and those it has named
-// before. Servers place copies of their pointers at these nodes, and lookups ask them: two nodes
-// that are close to each other, and to the same neighbors, choose the same ones. Suspected
-// neighbors count, as in Course, since copies must not move with suspicion.
+// Near returns the near nodes of key. For each RTT tier, the near node is the node with the
+// smallest surrogate distance to key among this node and the neighbors whose measured RTT is in the
+// tier. The result omits this node and duplicates.
+//
+// Servers store copies of their pointers at near nodes, and lookups query them. This works because
+// two nodes that are close to each other and to the same neighbors choose the same near nodes.
+// Suspected neighbors are included, as in Course, so that suspicion does not move the copies.
 func (r *Router) Near(key idspace.ID) (all []idspace.ID) {
 	var nearest [len(Circles)]idspace.ID
 	for i := range nearest {
 		nearest[i] = r.tables.Self
 	}
-	for circle, id := range r.withinCircles {
-		if r.tables.Space.Closer(id, nearest[circle], key) {
-			nearest[circle] = id
+	for tier, id := range r.neighborsByTier {
+		if r.tables.Space.Closer(id, nearest[tier], key) {
+			nearest[tier] = id
 		}
 	}
 	for _, near := range nearest {
@@ -35,22 +37,22 @@ func (r *Router) Near(key idspace.ID) (all []idspace.ID) {
 	return all
 }
 
-// Surroundings is a digest of which neighbors are within which circle. While it stays the same,
-// Near does too.
+// Surroundings returns a hash of the assignment of neighbors to RTT tiers. The results of Near do
+// not change while this hash stays the same.
 func (r *Router) Surroundings() idspace.ID {
 	if r.cfg.Alone {
 		return idspace.ID{}
 	}
 	var packed []byte
-	for circle, id := range r.withinCircles {
-		packed = append(append(packed, byte(circle)), id[:]...)
+	for tier, id := range r.neighborsByTier {
+		packed = append(append(packed, byte(tier)), id[:]...)
 	}
 	return idspace.Hash(packed)
 }
 
-// withinCircles yields every neighbor that is measured to be within a circle, once for each such
-// circle.
-func (r *Router) withinCircles(yield func(circle int, id idspace.ID) bool) {
+// neighborsByTier yields each measured neighbor once for every RTT tier that contains it. It skips
+// clients.
+func (r *Router) neighborsByTier(yield func(circle int, id idspace.ID) bool) {
 	if r.cfg.Alone {
 		return
 	}

@@ -16,8 +16,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// For each circle, Near names the root among this node and the neighbors measured to be within it.
-func TestNearIsTheRootWithinEachCircle(t *testing.T) {
+// For each RTT tier, Near returns the key's root among this node and the neighbors in that tier.
+func TestNearReturnsRootOfEachTier(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	var found [len(routing.Circles) + 1]int
 	for range 200 {
@@ -34,7 +34,7 @@ func TestNearIsTheRootWithinEachCircle(t *testing.T) {
 			id := randomID(rng)
 			table.Open(id)
 			if i%4 == 0 {
-				continue // never measured
+				continue // leave this neighbor without an RTT sample
 			}
 			rtt := time.Duration(rng.IntN(120)) * time.Millisecond
 			table.Sample(id, rtt)
@@ -52,17 +52,17 @@ func TestNearIsTheRootWithinEachCircle(t *testing.T) {
 			}
 		}
 		if got := routing.New(routing.Config{}.WithDefaults(), tables, table).Near(key); !slices.Equal(got, want) {
-			t.Fatalf("Near = %v; the roots of those near are %v, this node %v", got, want, self)
+			t.Fatalf("Near = %v, want %v (self %v)", got, want, self)
 		}
 		found[len(want)]++
 	}
 	if slices.Contains(found[:], 0) {
-		t.Fatalf("so many had none, one and two near nodes: %v; the test says nothing", found)
+		t.Fatalf("runs with 0, 1 and 2 near nodes: %v; want at least one of each", found)
 	}
 }
 
-// Config.Alone switches near nodes off.
-func TestAloneHasNoNearNodes(t *testing.T) {
+// Config.Alone disables near nodes.
+func TestNearDisabledByAlone(t *testing.T) {
 	near := func(cfg routing.Config) []idspace.ID {
 		table := links.New(links.Config{}.WithDefaults())
 		tables := &surrogate.Tables{Space: idspace.Hex, Map: neighbormap.New(idspace.Hex, idspace.ID{}, 3), Leaves: leafset.New(idspace.ID{}, 8)}
@@ -72,24 +72,24 @@ func TestAloneHasNoNearNodes(t *testing.T) {
 		return routing.New(cfg, tables, table).Near(next)
 	}
 	if with, without := near(routing.Config{}), near(routing.Config{Alone: true}); len(with) != 1 || len(without) != 0 {
-		t.Errorf("near %v, and alone %v", with, without)
+		t.Errorf("Near = %v by default and %v with Alone, want one node and none", with, without)
 	}
 }
 
-// While Surroundings stays the same, Near does too.
+// The results of Near change only when the Surroundings hash changes.
 func TestNearFollowsSurroundings(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		table := links.New(links.Config{}.WithDefaults())
 		self := idspace.ID{7}
 		tables := &surrogate.Tables{Space: idspace.Hex, Self: self, Map: neighbormap.New(idspace.Hex, self, 3), Leaves: leafset.New(self, 8)}
 		router := routing.New(routing.Config{}.WithDefaults(), tables, table)
-		said := func() (all [][]idspace.ID) {
+		nearNodes := func() (all [][]idspace.ID) {
 			for first := range 16 {
 				all = append(all, router.Near(idspace.ID{byte(first << 4)}))
 			}
 			return all
 		}
-		surroundings, before := router.Surroundings(), said()
+		surroundings, before := router.Surroundings(), nearNodes()
 		id := rapid.Custom(func(t *rapid.T) idspace.ID { return idspace.ID{rapid.ByteRange(8, 255).Draw(t, "first")} })
 		t.Repeat(map[string]func(*rapid.T){
 			"measure": func(t *rapid.T) {
@@ -100,9 +100,9 @@ func TestNearFollowsSurroundings(t *testing.T) {
 			"close": func(t *rapid.T) { table.Close(id.Draw(t, "id")) },
 			"": func(t *rapid.T) {
 				if now := router.Surroundings(); now != surroundings {
-					surroundings, before = now, said()
-				} else if !reflect.DeepEqual(before, said()) {
-					t.Fatalf("others are near %v", self)
+					surroundings, before = now, nearNodes()
+				} else if !reflect.DeepEqual(before, nearNodes()) {
+					t.Fatalf("near nodes of %v changed, but Surroundings did not", self)
 				}
 			},
 		})

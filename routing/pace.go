@@ -10,163 +10,165 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// pace bounds how many requests of this node's applications are under way at once. What the links
-// cannot carry waits or is refused where it begins, before it has cost a byte. Later every hop
-// that it has come would be in vain.
+// pacer is a congestion window that limits how many application requests originating at this node
+// are in flight. Excess requests are queued or refused at the origin, before they use any
+// bandwidth. Dropping them later would waste the hops already traveled.
 //
-// The window shrinks when a hop says that it is busy, and when this node's own uplink is behind. A
-// late answer does not shrink it: a handler may take its time.
+// The window shrinks when a hop reports that it is busy, or when this node's uplink is congested. A
+// late reply does not shrink it, because a handler may legitimately be slow.
 //
-// Invariants: order has all of underWay, in the order in which they left; nothing under way is
-// older than maxUnderWay when it is counted.
-type pace struct {
+// Invariants: order contains every call in inFlight, in send order; calls older than inFlightTTL
+// are removed before inFlight is counted.
+type pacer struct {
 	window   window.Window
-	lastBusy mono.Time            // when a node was busy last, 0: never
-	lastUsed mono.Time            // when at least half of the window was under way last, 0: never
-	underWay map[uint64]mono.Time // since when, by call
-	order    []numbered           // these, and what was answered since the first of them left
-	queue    []*transit           // what waits for room, oldest first
+	lastBusy mono.Time            // time of the last busy signal; 0 if never
+	lastUsed mono.Time            // last time at least half the window was in use; 0 if never
+	inFlight map[uint64]mono.Time // send time by call
+	order    []stampedID          // calls in send order; completed calls are removed lazily
+	queue    []*transit           // requests waiting for window space, oldest first
 }
 
 const (
-	// firstWindow is the window of a node that knows nothing yet. It doubles with each round trip
-	// to the first hop.
-	firstWindow = 8
-	maxWindow   = 8192
-	// busyShare is what is left of the window, or of twice what is under way, when a node is busy.
-	// If less than minBusy is under way, it is the share of that: the node may be busy because of
-	// others.
-	busyShare = 0.7
-	minBusy   = firstWindow
-	// maxUnderWay is how long an unanswered request counts as under way. It may be lost.
-	maxUnderWay = 1500 * time.Millisecond
-	// restartAfter is how long after a node was busy last the window doubles again.
-	restartAfter = 30 * time.Second
-	// maxQueueWait is how long the first in the queue may have waited when another request is
-	// queued.
+	// initialWindow is the starting window size, in requests. During slow start the window doubles
+	// with each round trip to the first hop.
+	initialWindow = 8
+	maxWindow     = 8192
+	// busyFactor is the multiplicative decrease applied on a busy signal. The window is first capped
+	// at twice the number of requests in flight. That cap is at least minWindowCap, because when few
+	// requests are in flight, other senders have probably caused the overload.
+	busyFactor   = 0.7
+	minWindowCap = initialWindow
+	// inFlightTTL is how long an unanswered request counts as in flight before it is presumed lost.
+	inFlightTTL = 1500 * time.Millisecond
+	// slowStartDelay is the time after the last busy signal at which slow start begins again.
+	slowStartDelay = 30 * time.Second
+	// maxQueueWait limits queuing delay: new requests are refused while the head of the queue has
+	// waited longer than this.
 	maxQueueWait = time.Second
 	maxQueue     = 1024
-	// queueInterval is how often the queue is looked at while no answer comes.
+	// queueInterval is how often the queue is polled while no replies arrive.
 	queueInterval = 50 * time.Millisecond
 )
 
-func newPace() pace {
-	return pace{window: window.New(firstWindow, maxWindow), underWay: make(map[uint64]mono.Time)}
+func newPacer() pacer {
+	return pacer{window: window.New(initialWindow, maxWindow), inFlight: make(map[uint64]mono.Time)}
 }
 
-// isPaced reports whether requests of this kind are those of applications. Maintenance paces
-// itself.
+// isPaced reports whether requests of kind k come from applications and are subject to the pacer.
+// Maintenance traffic has its own rate limits.
 func isPaced(k wire.BodyKind) bool {
 	return k == wire.BodyKind_BODY_MESSAGE || k == wire.BodyKind_BODY_LOCATE
 }
 
-// hasRoom reports whether another request may leave.
-func (p *pace) hasRoom(now mono.Time) bool {
-	if p.window.Steady() && now.Sub(p.lastBusy) > restartAfter {
-		p.window.Restart(firstWindow)
+// hasRoom reports whether the window allows another request to be sent.
+func (p *pacer) hasRoom(now mono.Time) bool {
+	if p.window.Steady() && now.Sub(p.lastBusy) > slowStartDelay {
+		p.window.Restart(initialWindow)
 	}
 	p.expire(now)
-	return p.window.Room(len(p.underWay)) > 0
+	return p.window.Room(len(p.inFlight)) > 0
 }
 
-// began notes that a request leaves.
-func (p *pace) began(call uint64, now mono.Time) {
-	p.underWay[call] = now
-	p.order = append(p.order, numbered{call, now})
-	if p.window.Room(2*len(p.underWay)) == 0 {
+// onSent records that a request was sent.
+func (p *pacer) onSent(call uint64, now mono.Time) {
+	p.inFlight[call] = now
+	p.order = append(p.order, stampedID{call, now})
+	if p.window.Room(2*len(p.inFlight)) == 0 {
 		p.lastUsed = now
 	}
 }
 
-// expire forgets what is no longer under way.
-func (p *pace) expire(now mono.Time) {
+// expire removes completed and timed-out requests from the front of order.
+func (p *pacer) expire(now mono.Time) {
 	for len(p.order) > 0 {
 		first := p.order[0]
-		if _, underWay := p.underWay[first.id]; underWay && now.Sub(first.since) < maxUnderWay {
+		if _, inFlight := p.inFlight[first.id]; inFlight && now.Sub(first.since) < inFlightTTL {
 			return
 		}
-		delete(p.underWay, first.id)
+		delete(p.inFlight, first.id)
 		p.order = p.order[1:]
 	}
 }
 
-// answered notes the answer to a request, however late. While the window doubles, it has grown
-// already when the first hop took the request.
-func (p *pace) answered(call uint64, now mono.Time) {
+// onReply records the reply to a request, however late. It grows the window only after slow start;
+// during slow start the first hop's acknowledgement has already done so.
+func (p *pacer) onReply(call uint64, now mono.Time) {
 	if p.window.Steady() {
 		p.grow(now)
 	}
-	delete(p.underWay, call)
+	delete(p.inFlight, call)
 }
 
-// grow lets the window grow by one request that got through. It does not grow while less than half
-// of it is used: then nothing shows that the network carries more.
-func (p *pace) grow(now mono.Time) {
-	if p.lastUsed != 0 && now.Sub(p.lastUsed) < maxUnderWay {
+// grow credits the window with one successful request. It does nothing unless at least half of the
+// window was recently in use, because an underused window says nothing about spare capacity.
+func (p *pacer) grow(now mono.Time) {
+	if p.lastUsed != 0 && now.Sub(p.lastUsed) < inFlightTTL {
 		p.window.Came(1)
 	}
 }
 
-// refused shrinks the window because a node was too busy for a request, once for all requests that
-// were under way together.
-func (p *pace) refused(call uint64, now mono.Time) {
-	if left, ok := p.underWay[call]; ok && (p.lastBusy == 0 || left > p.lastBusy) {
+// onBusy records that a node refused call as busy. The window shrinks only once for all requests
+// that were in flight at the same time.
+func (p *pacer) onBusy(call uint64, now mono.Time) {
+	if sent, ok := p.inFlight[call]; ok && (p.lastBusy == 0 || sent > p.lastBusy) {
 		p.shrink(now)
 	}
-	delete(p.underWay, call)
+	delete(p.inFlight, call)
 }
 
-// uplinkBusy shrinks the window because this node's own uplink is behind.
-func (p *pace) uplinkBusy(now mono.Time) {
-	if p.lastBusy == 0 || now.Sub(p.lastBusy) >= maxUnderWay/2 {
+// onUplinkBusy shrinks the window because this node's own uplink is congested.
+func (p *pacer) onUplinkBusy(now mono.Time) {
+	if p.lastBusy == 0 || now.Sub(p.lastBusy) >= inFlightTTL/2 {
 		p.shrink(now)
 	}
 }
 
-func (p *pace) shrink(now mono.Time) {
-	p.window.Limit(max(2*len(p.underWay), minBusy))
-	p.window.Cut(busyShare)
+func (p *pacer) shrink(now mono.Time) {
+	p.window.Limit(max(2*len(p.inFlight), minWindowCap))
+	p.window.Cut(busyFactor)
 	p.lastBusy = now
 }
 
-// noteAnswer takes the answer to a request that began here into account.
-func (r *Router) noteAnswer(e env.Env, m *wire.Routed, why wire.Refusal) {
-	switch {
-	case !isPaced(m.BodyKind):
-	case why == wire.Refusal_REFUSAL_BUSY:
-		r.pace.refused(m.Call, e.Now())
-	default:
-		r.pace.answered(m.Call, e.Now())
+// paceReply reports to the pacer the reply to, or refusal of, a request that originated here.
+func (r *Router) paceReply(e env.Env, m *wire.Routed, why wire.Refusal) {
+	if !isPaced(m.BodyKind) {
+		return
+	}
+	if why == wire.Refusal_REFUSAL_BUSY {
+		r.pacer.onBusy(m.Call, e.Now())
+	} else {
+		r.pacer.onReply(m.Call, e.Now())
 	}
 }
 
-// noteAccepted notes that the next hop has taken an envelope. While the window doubles, that
-// counts for a request that began here like an answer, for which a handler may take its time.
-func (r *Router) noteAccepted(e env.Env, t *transit) {
-	if t.from == r.tables.Self && t.in != nil && isPaced(t.msg.BodyKind) && !r.pace.window.Steady() {
-		r.pace.grow(e.Now())
+// paceAck reports to the pacer that the next hop accepted t. During slow start, the window grows on
+// this acknowledgement instead of on the reply, which a slow handler may delay.
+func (r *Router) paceAck(e env.Env, t *transit) {
+	if t.from == r.tables.Self && t.in != nil && isPaced(t.msg.BodyKind) && !r.pacer.window.Steady() {
+		r.pacer.grow(e.Now())
 		r.sendQueued(e)
 	}
 }
 
-// HasRoom reports whether another request of an application may leave at once.
+// HasRoom reports whether another application request can be sent immediately.
 func (r *Router) HasRoom(e env.Env) bool {
 	if r.links.UplinkDelay(e.Now()) > maxUplinkDelay {
-		r.pace.uplinkBusy(e.Now())
+		r.pacer.onUplinkBusy(e.Now())
 	}
-	return len(r.pace.queue) == 0 && r.pace.hasRoom(e.Now())
+	return len(r.pacer.queue) == 0 && r.pacer.hasRoom(e.Now())
 }
 
-// queueOrRefuse keeps a request that begins here until there is room for it. If others have waited
-// for too long, it refuses the request. It reports whether it has done either.
+// queueOrRefuse applies the congestion window to a request that originates here. If the window is
+// full, it queues the request, or refuses it if the queue is too long or too slow. It returns false
+// if the caller may send the request now.
 func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
-	p := &r.pace
-	_, begun := p.underWay[t.msg.Call] // it has waited already, and was decided about again
+	p := &r.pacer
+	_, admitted := p.inFlight[t.msg.Call] // already admitted, and now being rerouted
 	switch {
-	case t.from != r.tables.Self || !isPaced(t.msg.BodyKind) || begun:
+	case t.from != r.tables.Self || !isPaced(t.msg.BodyKind) || admitted:
 		return false
 	case r.HasRoom(e):
-		p.began(t.msg.Call, e.Now())
+		p.onSent(t.msg.Call, e.Now())
 		return false
 	case len(p.queue) >= maxQueue || len(p.queue) > 0 && e.Now().Sub(p.queue[0].since) > maxQueueWait:
 		r.refuseQueued(e, t)
@@ -177,7 +179,7 @@ func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
 	return true
 }
 
-// refuseQueued tells the machine of a request that it has not left.
+// refuseQueued reports to the request's upcall that t was refused as busy and never sent.
 func (r *Router) refuseQueued(e env.Env, t *transit) {
 	r.upcalls[t.in.BodyKind].OnLost(e, t.in, wire.Refusal_REFUSAL_BUSY)
 }
@@ -186,9 +188,9 @@ func (r *Router) armQueue(e env.Env) {
 	e.SetTimer(env.TimerKey{Machine: env.Routing, What: timerPace}, queueInterval)
 }
 
-// sendQueued lets as many queued requests leave as there is room for.
+// sendQueued sends as many queued requests as the window allows.
 func (r *Router) sendQueued(e env.Env) {
-	p := &r.pace
+	p := &r.pacer
 	for len(p.queue) > 0 && p.hasRoom(e.Now()) {
 		t := p.queue[0]
 		p.queue = p.queue[1:]
@@ -196,9 +198,9 @@ func (r *Router) sendQueued(e env.Env) {
 			r.refuseQueued(e, t)
 			continue
 		}
-		p.began(t.msg.Call, e.Now())
+		p.onSent(t.msg.Call, e.Now())
 		if t.via.IsZero() {
-			r.sendOn(e, t)
+			r.reroute(e, t)
 		} else {
 			r.send(e, t, surrogate.Hop{To: t.via, Rule: wire.Rule_RULE_NONE})
 		}

@@ -11,29 +11,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Answer sends the reply to a request that this node has consumed, or refuses it, along the path
-// that it came. A duplicate of the call gets the same answer.
+// Answer replies to a request that this node has consumed, or refuses it if why is set. The reply
+// travels back along the request's path. Duplicates of the request get the same reply.
 func (r *Router) Answer(e env.Env, request *wire.Routed, body []byte, why wire.Refusal) {
 	reply := &wire.Routed{Body: body, Refusal: why}
 	if why == wire.Refusal_REFUSAL_BUSY {
 		reply.RetryAfterMs = uint32(r.RetryAfter(e) / time.Millisecond)
 	}
-	r.conclude(e, request, reply)
+	r.completeCall(e, request, reply)
 }
 
-// Decline refuses a request that this node has consumed because of a limit, and says when there
-// may be room.
+// Decline refuses a consumed request because it exceeds the given limit. again is the estimated
+// time until capacity is available.
 func (r *Router) Decline(e env.Env, request *wire.Routed, limit wire.Limit, again time.Duration) {
-	r.conclude(e, request, &wire.Routed{
+	r.completeCall(e, request, &wire.Routed{
 		Refusal: wire.Refusal_REFUSAL_LIMIT, Limit: limit, RetryAfterMs: uint32(again / time.Millisecond),
 	})
 }
 
-// conclude fills in the reply to a request, remembers it and sends it.
-func (r *Router) conclude(e env.Env, request, reply *wire.Routed) {
+// completeCall fills in the envelope fields of reply, caches it for duplicates, and sends it.
+func (r *Router) completeCall(e env.Env, request, reply *wire.Routed) {
 	c := r.calls.add(request.Call, e.Now())
 	if c.note == nil {
-		c.note = r.asking
+		c.note = r.upcallNote
 	}
 	reply.Call, reply.BodyKind, reply.Reply, reply.Resent = request.Call, request.BodyKind, true, request.Resent
 	reply.Trail = append(slices.Clone(request.Path), r.tables.Self[:]...)
@@ -48,23 +48,23 @@ func (r *Router) conclude(e env.Env, request, reply *wire.Routed) {
 		}
 		reply.Notes = appendNote(request.Notes, c.note)
 	}
-	r.calls.answer(c, reply)
+	r.calls.storeReply(c, reply)
 	r.sendBack(e, reply, request)
 }
 
-// meanRetryAfter is the mean time after which a node that was refused as busy may try again.
+// meanRetryAfter is the mean retry delay suggested to a node whose request was refused as busy.
 const meanRetryAfter = time.Second
 
-// RetryAfter draws when a node may try again that is refused because this one is busy: at random,
-// so that nodes that were refused together do not come back together, and later while this node is
-// slow.
+// RetryAfter returns the retry delay to suggest to a node whose request is refused as busy. The
+// delay is random, so that nodes refused together do not retry together, and it grows while this
+// node is slow.
 func (r *Router) RetryAfter(e env.Env) time.Duration {
 	return env.Jitter(e, r.Stretched(meanRetryAfter))
 }
 
-// answeredAgain reports whether m is a duplicate of a call that ended here. If the call has been
-// answered, the duplicate gets the same answer.
-func (r *Router) answeredAgain(e env.Env, m *wire.Routed) bool {
+// handleDuplicate reports whether m duplicates a call that this node has already served. If the
+// reply to that call is cached, it is sent again.
+func (r *Router) handleDuplicate(e env.Env, m *wire.Routed) bool {
 	c := r.calls.find(m.Call)
 	if c != nil && c.reply != nil {
 		r.sendBack(e, c.reply, m)
@@ -72,18 +72,18 @@ func (r *Router) answeredAgain(e env.Env, m *wire.Routed) bool {
 	return c != nil
 }
 
-// sendBack sends a reply along the path of request.
+// sendBack sends a reply toward the origin of request, either directly or along the request's path.
 func (r *Router) sendBack(e env.Env, reply, request *wire.Routed) {
 	out := reply.Copy()
 	out.Path, out.HopsLeft = request.Path, wire.MaxHops
 	out.Key = r.tables.Self[:]
 	if len(request.Path) > 0 {
-		out.Key = request.Path[:idspace.Size] // the origin, where to route to if the path is broken
+		out.Key = request.Path[:idspace.Size] // the origin: the routing target if the path is broken
 	}
-	// The origin waits no longer than that.
+	// The reply need not outlive the request's deadline, when the origin stops waiting.
 	out.DeadlineMs = min(request.DeadlineMs, uint32(r.cfg.Life/time.Millisecond))
 	origin := wire.ID(out.Key)
-	if reply.Refusal != wire.Refusal_REFUSAL_NONE || !r.goesStraight(request) || !r.mayWait(origin) {
+	if reply.Refusal != wire.Refusal_REFUSAL_NONE || !r.canReplyDirectly(request) || !r.hasQuota(origin) {
 		r.onReply(e, out, r.tables.Self)
 		return
 	}
@@ -92,11 +92,12 @@ func (r *Router) sendBack(e env.Env, reply, request *wire.Routed) {
 	r.send(e, t, surrogate.Hop{To: origin})
 }
 
-// goesStraight reports whether the reply to a request goes straight to its origin. That has to be a
-// neighbor, and not farther than the way by which the request came. A joining node on the way waits
-// for the reply, so it has to pass there. So does a refusal: a node that has sent the request twice
-// marks it.
-func (r *Router) goesStraight(request *wire.Routed) bool {
+// canReplyDirectly reports whether the reply to request may skip the reverse path and go directly
+// to the origin. The origin must be a neighbor whose RTT does not exceed that of the request's
+// path. The reverse path is required if a joining node on it is waiting for the reply. The caller
+// also uses the reverse path for refusals, because a hop that sent the request twice must mark them
+// as Resent.
+func (r *Router) canReplyDirectly(request *wire.Routed) bool {
 	switch request.BodyKind {
 	case wire.BodyKind_BODY_PUBLISH, wire.BodyKind_BODY_LOCATE, wire.BodyKind_BODY_MESSAGE:
 	default:
@@ -108,32 +109,32 @@ func (r *Router) goesStraight(request *wire.Routed) bool {
 	origin := idspace.ID(request.Path[:idspace.Size])
 	rtt, linked := r.links.RTT(origin)
 	spent := time.Duration(request.SpentUs) * time.Microsecond
-	return linked && !r.links.Suspect(origin) && rtt <= spent && spent < fullLinks
+	return linked && !r.links.Suspect(origin) && rtt <= spent && spent < congestedPathRTT
 }
 
-// fullLinks is what a request takes where links are full. Then the round trip to the origin may
-// have been measured before that, and says nothing.
-const fullLinks = time.Second
+// congestedPathRTT is the path RTT at which links are assumed to be congested. The RTT to the
+// origin may have been measured before the congestion began, so it is then ignored.
+const congestedPathRTT = time.Second
 
-// onReply takes a reply at this node: to a call that began here, or on its way back. If this node
-// has sent the call more than once, it marks a refusal as resent, since another copy may have been
-// delivered.
+// onReply delivers a reply to its upcall if the call originated here, and forwards it otherwise. If
+// this node sent the request more than once, a refusal is marked as Resent, because another copy
+// may have been delivered.
 func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID) {
 	if m.Refusal != wire.Refusal_REFUSAL_NONE && !m.Resent && r.resent.find(m.Call) != nil {
 		m = m.Copy()
 		m.Resent = true
 	}
-	r.noteReturned(e, m)
+	r.untrackProxied(e, m)
 	switch {
 	case len(m.Path) == 0:
-		r.noteAnswer(e, m, m.Refusal)
+		r.paceReply(e, m, m.Refusal)
 		defer r.sendQueued(e)
 		if u := r.upcall(m.BodyKind); u != nil {
 			u.OnReply(e, m)
 		}
 	case m.HopsLeft == 0:
 		drop(e, "hop limit", from)
-	case !r.mayWait(r.ownerOf(m, from)):
+	case !r.hasQuota(r.ownerOf(m, from)):
 		drop(e, "router full", from)
 	default:
 		out := m.Copy()
@@ -142,11 +143,12 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID) {
 	}
 }
 
-// sendReply sends a reply to the last node of its path that is not suspected. If none is left, it
-// routes the reply to the origin's ID. It changes t.msg, which must not have been sent.
+// sendReply sends a reply to the last node on its path that is neither suspected nor already tried.
+// If no such node remains, it routes the reply to the origin's ID. It modifies t.msg, so the caller
+// must pass a copy that has not been sent.
 func (r *Router) sendReply(e env.Env, t *transit) {
 	rest := t.msg.Path
-	if t.path != nil { // the origin has not acknowledged it
+	if t.path != nil { // the direct reply was not acknowledged; fall back to the reverse path
 		rest, t.path = t.path, nil
 	}
 	for len(rest) > 0 {
@@ -174,14 +176,14 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	}
 }
 
-// maxLife bounds how long a peer may ask this node to keep an envelope.
-const maxLife = 2 * time.Minute
+// maxEnvelopeTTL caps the deadline that a peer can set on an envelope.
+const maxEnvelopeTTL = 2 * time.Minute
 
-// deadline returns when this node gives up m, by its own clock.
+// deadline returns the local time at which this node drops m.
 func (r *Router) deadline(e env.Env, m *wire.Routed) mono.Time {
-	life := maxLife
+	life := maxEnvelopeTTL
 	if m.Reply {
-		life = r.cfg.Life // see sendBack
+		life = r.cfg.Life // the same cap that sendBack applies
 	}
 	return e.Now().Add(min(time.Duration(m.DeadlineMs)*time.Millisecond, life))
 }

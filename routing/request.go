@@ -10,39 +10,40 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Route begins a request. The caller sets Call, Key, BodyKind, Body and, if it wants, Exact,
-// Excluded, Explain and DeadlineMs. It must not use m afterwards.
+// Route originates a request. The caller sets Call, Key, BodyKind and Body, and optionally Exact,
+// Excluded, Explain and DeadlineMs. The caller must not use m afterwards.
 func (r *Router) Route(e env.Env, m *wire.Routed) {
 	r.RouteAround(e, m, nil)
 }
 
-// RouteAround begins a request again that got no answer, by a first hop other than those tried
-// before if another one is closer to the key. It returns the first hop, zero if there is none yet.
+// RouteAround is like Route, for retrying an unanswered request. It avoids the first hops in tried
+// if another neighbor is closer to the key than this node. It returns the chosen first hop, or zero
+// if there is none yet.
 func (r *Router) RouteAround(e env.Env, m *wire.Routed, tried []idspace.ID) (first idspace.ID) {
-	r.begin(m)
+	r.initRequest(m)
 	first = r.nextHopAround(m, tried).To
-	r.decide(e, visit{msg: m, from: r.tables.Self, avoid: tried})
+	r.decide(e, inbound{msg: m, from: r.tables.Self, avoid: tried})
 	return first
 }
 
-// RouteVia begins a request at another node. That need not be a neighbor, and is dialed if there
-// is no link to it. A joining node asks its seed so.
+// RouteVia originates a request with the given first hop. That node need not be a neighbor; it is
+// dialed if there is no link. A joining node contacts its seed this way.
 func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
-	r.begin(m)
-	r.forward(e, passage{out: m, from: r.tables.Self, hop: surrogate.Hop{To: first, Rule: wire.Rule_RULE_NONE}, dial: r.cfg.Dial})
+	r.initRequest(m)
+	r.forward(e, decision{out: m, from: r.tables.Self, hop: surrogate.Hop{To: first, Rule: wire.Rule_RULE_NONE}, dial: r.cfg.Dial})
 }
 
-// begin sets how many hops and how much time a new request has.
-func (r *Router) begin(m *wire.Routed) {
+// initRequest sets the hop limit and the default deadline of a new request.
+func (r *Router) initRequest(m *wire.Routed) {
 	m.HopsLeft = wire.MaxHops
 	if m.DeadlineMs == 0 {
 		m.DeadlineMs = uint32(r.cfg.Life / time.Millisecond)
 	}
 }
 
-// OnRouted takes an envelope from a neighbor.
+// OnRouted handles an envelope received from a neighbor.
 func (r *Router) OnRouted(e env.Env, from idspace.ID, m *wire.Routed) {
-	busy := r.turnsAway(e, m)
+	busy := r.shouldShed(e, m)
 	if m.Tx != 0 {
 		e.Send(from, &wire.Ack{Tx: m.Tx, Busy: busy})
 	}
@@ -58,24 +59,25 @@ func (r *Router) OnRouted(e env.Env, from idspace.ID, m *wire.Routed) {
 		drop(e, "path does not end at the sender", from)
 		return
 	}
-	if r.answeredAgain(e, m) {
+	if r.handleDuplicate(e, m) {
 		return
 	}
-	// The first copy of a request goes on from here. If others did too, each hop would make two of
-	// one while links are full.
-	switch key := copyKey(m); {
+	// Only the first copy of a request is forwarded. Otherwise, under congestion, retransmissions
+	// would double the number of copies at each hop.
+	switch key := dedupKey(m); {
 	case r.arrived.find(key) == nil:
 		r.arrived.add(key, e.Now())
-		r.decide(e, visit{msg: m, from: from})
+		r.decide(e, inbound{msg: m, from: from})
 	case !r.Active() && ByWayOfMembers(m) && slices.Contains(wire.IDs(m.Path), r.tables.Self):
-		r.refuse(e, m, from, wire.Refusal_REFUSAL_NOT_JOINED) // it has gone round, and met no member
+		r.refuse(e, m, from, wire.Refusal_REFUSAL_NOT_JOINED) // it looped without reaching a member
 	}
 }
 
-// copyKey tells apart the visits that a request may pay to one node: one for each number of nodes
-// that it excludes and of routers that it still has, one more when a lead has turned it, and one
-// when it goes by δ again after it has followed leads.
-func copyKey(m *wire.Routed) uint64 {
+// dedupKey returns the key by which duplicates of a request are detected. A request may
+// legitimately revisit a node in a different routing state, so the key depends on the number of
+// excluded nodes, the number of remaining routers, whether a hint has redirected the request
+// (Exact), and whether it is following hints (Follow).
+func dedupKey(m *wire.Routed) uint64 {
 	key := m.Call + uint64(len(m.Excluded))
 	if m.Exact {
 		key += wire.MaxExclude + 1
@@ -87,52 +89,52 @@ func copyKey(m *wire.Routed) uint64 {
 	return key
 }
 
-// visit is a request that has come to this node, or begins here.
-type visit struct {
+// inbound is a request that has arrived at this node or originates here.
+type inbound struct {
 	msg    *wire.Routed
-	from   idspace.ID   // the hop before; Self if it began here
-	avoid  []idspace.ID // next hops that it should not take if there are others
-	missed []idspace.ID // next hops that did not acknowledge it
+	from   idspace.ID   // previous hop; Self if the request originates here
+	avoid  []idspace.ID // next hops to avoid if there is an alternative
+	missed []idspace.ID // next hops that did not acknowledge the request
 }
 
-// passage is a request with what was decided about it. A request never changes: what goes on is a
-// copy, where it has to differ from what came.
-type passage struct {
-	msg  *wire.Routed // what the machine is asked about, and what is answered or refused
-	out  *wire.Routed // what goes on to the next hop
-	in   *wire.Routed // what came, if a lead or a relay has changed it; nil: out
-	from idspace.ID   // the hop before; Self if it began here
+// decision is a request together with the routing decision for it. Requests are immutable: if the
+// outgoing request differs from the incoming one, it is a copy.
+type decision struct {
+	msg  *wire.Routed // the request to consume or refuse at this node
+	out  *wire.Routed // the request to forward to the next hop
+	in   *wire.Routed // the request as received, if a hint or relay changed it; otherwise nil
+	from idspace.ID   // previous hop; Self if the request originates here
 	hop  surrogate.Hop
-	note *wire.HopNote // this node's line in the explanation, nil if none is wanted
+	note *wire.HopNote // this node's entry in the route trace; nil unless Explain is set
 
-	viaProxy bool          // this node is no member yet and passes it on
-	soon     bool          // this node will be the root when it is a member
-	unseen   bool          // its machine has not been asked yet
-	dial     time.Duration // how long the first transmission may take if the hop is dialed
+	viaProxy    bool          // this node is still joining and forwards the request to a member
+	soon        bool          // this node will be the root once it is a member
+	needsUpcall bool          // the upcall has not been called for this request yet
+	dial        time.Duration // if nonzero, dial the next hop with this timeout
 }
 
-// decide finds the next hop of a request and asks its machine. Then the request ends here, or goes
-// on.
-func (r *Router) decide(e env.Env, v visit) {
-	v.msg = r.withoutPassedRouters(v.msg)
+// decide chooses the next hop of a request and calls its upcall. It then completes, refuses or
+// forwards the request.
+func (r *Router) decide(e env.Env, v inbound) {
+	v.msg = r.skipStaleRouters(v.msg)
 	u := r.upcall(v.msg.BodyKind)
 	if u == nil {
 		r.refuse(e, v.msg, v.from, wire.Refusal_REFUSAL_NO_HANDLER)
 		return
 	}
-	if r.holds(v) {
-		r.joining.held = append(r.joining.held, heldVisit{v, e.Now()})
-		r.count(v.from, 1)
+	if r.shouldHold(v) {
+		r.joining.held = append(r.joining.held, heldRequest{v, e.Now()})
+		r.charge(v.from, 1)
 		return
 	}
-	p := r.choose(e, u, v)
+	p := r.chooseHop(e, u, v)
 	if p.hop.Rule == wire.Rule_RULE_ROOT && !r.proceedAsRoot(e, &p) {
 		return
 	}
-	p.note = r.note(p.msg, p.hop)
+	p.note = r.newHopNote(p.msg, p.hop)
 	switch {
-	case r.consumes(e, u, &p):
-		r.consumed(e, &p)
+	case r.runUpcall(e, u, &p):
+		r.recordConsumed(e, &p)
 	case p.hop.Rule == wire.Rule_RULE_ROOT:
 		r.refuse(e, p.msg, p.from, wire.Refusal_REFUSAL_NO_ROUTE)
 	case p.msg.HopsLeft == 0 || len(p.msg.Path) == wire.MaxHops*idspace.Size:
@@ -140,35 +142,36 @@ func (r *Router) decide(e env.Env, v visit) {
 		r.refuse(e, p.msg, p.from, wire.Refusal_REFUSAL_NO_ROUTE)
 	default:
 		if p.viaProxy && p.soon {
-			r.notePassed(e, p.msg)
+			r.trackProxied(e, p.msg)
 		}
 		r.forward(e, p)
 	}
 }
 
-// choose finds the next hop of a request: a lead's, a proxy's while this node is joining, or by δ.
-func (r *Router) choose(e env.Env, u Upcall, v visit) passage {
-	p := passage{msg: v.msg, out: v.msg, from: v.from, viaProxy: r.passesOn(v.msg, v.from)}
+// chooseHop selects the next hop of a request: a proxy while this node is joining, otherwise a
+// route hint if there is one, otherwise by surrogate distance.
+func (r *Router) chooseHop(e env.Env, u Upcall, v inbound) decision {
+	p := decision{msg: v.msg, out: v.msg, from: v.from, viaProxy: r.shouldProxy(v.msg, v.from)}
 	if p.viaProxy {
 		p.out, p.hop, p.soon = r.viaProxy(v.msg)
 	} else {
 		p.hop = r.nextHopAround(v.msg, v.avoid)
 	}
-	if out, hop, ok := r.lead(e, u, v); ok && !p.viaProxy {
+	if out, hop, ok := r.routeByHint(e, u, v); ok && !p.viaProxy {
 		p.in, p.msg, p.out, p.hop = v.msg, out, out, hop
 	}
 	return p
 }
 
-// consumes reports whether the machine that serves a request answers it. It may change what goes
-// on.
-func (r *Router) consumes(e env.Env, u Upcall, p *passage) bool {
+// runUpcall calls u.OnHop and reports whether the upcall consumed the request. The upcall may
+// replace the body of the outgoing request.
+func (r *Router) runUpcall(e env.Env, u Upcall, p *decision) bool {
 	var body []byte
-	r.asking = p.note
+	r.upcallNote = p.note
 	verdict := u.OnHop(e, p.out, At{
 		Root: p.hop.Rule == wire.Rule_RULE_ROOT, Soon: p.soon, Next: p.hop, From: p.from, Note: p.note, Body: &body,
 	})
-	r.asking = nil
+	r.upcallNote = nil
 	if body != nil {
 		p.out = p.out.Copy()
 		p.out.Body = body
@@ -176,14 +179,15 @@ func (r *Router) consumes(e env.Env, u Upcall, p *passage) bool {
 	return verdict == Consumed
 }
 
-// consumed remembers a call that ends here, so that its machine does not see it twice.
-func (r *Router) consumed(e env.Env, p *passage) {
+// recordConsumed caches a call that was consumed here, so that its upcall never sees a duplicate.
+func (r *Router) recordConsumed(e env.Env, p *decision) {
 	rule := wire.Rule_RULE_POINTER
 	if p.hop.Rule == wire.Rule_RULE_ROOT {
 		rule = wire.Rule_RULE_ROOT
 	}
 	c := r.calls.add(p.msg.Call, e.Now())
-	if c.note = p.note; c.note != nil {
+	c.note = p.note
+	if c.note != nil {
 		c.arrived = e.Now()
 	}
 	e.Emit(&env.Arrived{
@@ -199,8 +203,8 @@ func (r *Router) upcall(k wire.BodyKind) Upcall {
 	return r.upcalls[k]
 }
 
-// note begins this node's line in the explanation of m, nil if none is wanted.
-func (r *Router) note(m *wire.Routed, hop surrogate.Hop) *wire.HopNote {
+// newHopNote returns this node's entry for the route trace of m, or nil unless m.Explain is set.
+func (r *Router) newHopNote(m *wire.Routed, hop surrogate.Hop) *wire.HopNote {
 	if !m.Explain {
 		return nil
 	}
@@ -211,10 +215,10 @@ func (r *Router) note(m *wire.Routed, hop surrogate.Hop) *wire.HopNote {
 	}
 }
 
-// refuse tells the origin that a request ends here without an answer.
+// refuse notifies the origin that request m cannot be served or forwarded.
 func (r *Router) refuse(e env.Env, m *wire.Routed, from idspace.ID, why wire.Refusal) {
 	if from == r.tables.Self {
-		r.noteAnswer(e, m, why)
+		r.paceReply(e, m, why)
 		if u := r.upcall(m.BodyKind); u != nil {
 			u.OnLost(e, m, why)
 		}
@@ -226,13 +230,12 @@ func (r *Router) refuse(e env.Env, m *wire.Routed, from idspace.ID, why wire.Ref
 
 func drop(e env.Env, why string, peer idspace.ID) { e.Emit(&env.Dropped{Why: why, Peer: peer}) }
 
-// nextHop returns the next hop of a request, by none of the nodes that were tried.
+// nextHop returns the next hop of m, skipping the nodes in tried.
 func (r *Router) nextHop(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
 	return r.step(r.target(m), surrogate.Skip{Excluded: wire.IDs(m.Excluded), Tried: tried})
 }
 
-// nextHopAround returns the next hop of a request, by a node other than those tried if there is
-// one.
+// nextHopAround returns the next hop of m, preferring a node that is not in tried.
 func (r *Router) nextHopAround(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
 	usual := r.nextHop(m, nil)
 	if len(tried) == 0 || usual.Rule == wire.Rule_RULE_ROOT {
@@ -244,8 +247,8 @@ func (r *Router) nextHopAround(m *wire.Routed, tried []idspace.ID) surrogate.Hop
 	return usual
 }
 
-// target returns the ID that a request is routed to from here: its key, or a router of the client
-// that it is for.
+// target returns the ID toward which m is routed from here: its key, or, if m is addressed to a
+// client of another node, that client's first remaining router.
 func (r *Router) target(m *wire.Routed) idspace.ID {
 	if key := wire.ID(m.Key); len(m.Routers) == 0 || key == r.tables.Self || r.links.IsClient(key) {
 		return key
@@ -253,10 +256,10 @@ func (r *Router) target(m *wire.Routed) idspace.ID {
 	return idspace.ID(m.Routers[:idspace.Size])
 }
 
-// withoutPassedRouters removes from a request for a client the routers that it has come to in
-// vain: they have gone, or serve the client no more. The next router is its target then, and in
-// the end the client itself, which may have become a member.
-func (r *Router) withoutPassedRouters(m *wire.Routed) *wire.Routed {
+// skipStaleRouters removes from a request for a client the leading routers whose route ends at this
+// node: these routers have left or no longer serve the client. The target is then the next router,
+// and finally the client's own ID, since the client may have become a member.
+func (r *Router) skipStaleRouters(m *wire.Routed) *wire.Routed {
 	for to := r.target(m); to != wire.ID(m.Key) && r.nextHop(m, nil).Rule == wire.Rule_RULE_ROOT; to = r.target(m) {
 		m = m.Copy()
 		m.Routers = m.Routers[idspace.Size:]

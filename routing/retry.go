@@ -10,8 +10,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// onTimeout sends an envelope that was not acknowledged in time another way at once. If the budget
-// does not allow that, the envelope waits on for the acknowledgement.
+// onTimeout reroutes an envelope whose acknowledgement has timed out. If the retry budget is
+// exhausted, it keeps waiting for the acknowledgement instead.
 func (r *Router) onTimeout(e env.Env, tx uint64, t *transit) {
 	e.Post(&env.Missed{Peer: t.to})
 	t.misses++
@@ -20,7 +20,7 @@ func (r *Router) onTimeout(e env.Env, tx uint64, t *transit) {
 		e.SetTimer(hopTimer(tx), t.backOff(r.links.Timeout(t.to)))
 		return
 	}
-	r.forget(e, tx)
+	r.clearPending(e, tx)
 	*r.timedOut.add(tx, e.Now()) = transmission{to: t.to, sent: t.sent}
 	if giveUp {
 		drop(e, "shed", t.from)
@@ -29,38 +29,38 @@ func (r *Router) onTimeout(e env.Env, tx uint64, t *transit) {
 	r.resend(e, t)
 }
 
-// resend sends an envelope another way. The last hop may have it nevertheless, so a refusal of the
-// call no longer proves that it was not delivered.
+// resend retransmits an envelope through a different next hop. The previous next hop may still have
+// received it, so a refusal of this call no longer proves that it was not delivered.
 func (r *Router) resend(e env.Env, t *transit) {
 	t.tried = append(t.tried, t.to)
-	t.msg = t.msg.Copy() // the last one may still be on its way to a peer
+	t.msg = t.msg.Copy() // the previous copy may still be in a send queue
 	t.msg.Resent = true
 	r.resent.add(t.msg.Call, e.Now())
-	r.sendOn(e, t)
+	r.reroute(e, t)
 }
 
-// OnChanged takes changes of the tables. Envelopes that wait for a neighbor that has gone are sent
-// another way at once. Parked envelopes look for a way soon.
+// OnChanged handles a change of the routing tables. Envelopes that await an acknowledgement from a
+// removed neighbor are rerouted immediately. Parked envelopes are retried after Config.Settle.
 func (r *Router) OnChanged(e env.Env, c *env.Changed) {
 	if len(r.parked) > 0 {
 		r.unparkIn(e, r.cfg.Settle)
 	}
 	for _, gone := range c.Removed {
-		r.resendFrom(e, gone)
+		r.resendPendingTo(e, gone)
 	}
 }
 
-// resendFrom sends the envelopes another way that wait for an acknowledgement from gone.
-func (r *Router) resendFrom(e env.Env, gone idspace.ID) {
-	for _, tx := range r.awaitedFrom(gone) {
+// resendPendingTo reroutes the envelopes that await an acknowledgement from the removed neighbor.
+func (r *Router) resendPendingTo(e env.Env, removed idspace.ID) {
+	for _, tx := range r.pendingTo(removed) {
 		t := r.pending[tx]
-		r.forget(e, tx)
+		r.clearPending(e, tx)
 		r.resend(e, t)
 	}
 }
 
-// awaitedFrom lists the transmissions that a neighbor has not acknowledged.
-func (r *Router) awaitedFrom(id idspace.ID) (all []uint64) {
+// pendingTo returns the sorted numbers of the transmissions that neighbor id has not acknowledged.
+func (r *Router) pendingTo(id idspace.ID) (all []uint64) {
 	for tx, t := range r.pending { // unordered: sorted below
 		if t.to == id {
 			all = append(all, tx)
@@ -70,64 +70,64 @@ func (r *Router) awaitedFrom(id idspace.ID) (all []uint64) {
 	return all
 }
 
-// OnUnreachable sends messages another way at once that have never left, because the node could not
-// be dialed. Nobody has them, so they do not count as sent twice.
+// OnUnreachable reroutes the application messages that were never transmitted because the peer
+// could not be dialed. No node has received them, so they are not marked as Resent.
 func (r *Router) OnUnreachable(e env.Env, u *env.Unreachable) {
 	if u.Since == 0 {
 		return
 	}
-	for _, tx := range r.awaitedFrom(u.Peer) {
+	for _, tx := range r.pendingTo(u.Peer) {
 		if t := r.pending[tx]; t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.sent.Before(u.Since) {
-			r.forget(e, tx)
+			r.clearPending(e, tx)
 			t.tried = append(t.tried, t.to)
 			t.msg = t.msg.Copy()
-			r.sendOn(e, t)
+			r.reroute(e, t)
 		}
 	}
 }
 
-// maxMaintenanceMisses is how many next hops an envelope of maintenance may miss at one node
-// before it is dropped. Its origin repeats it, ever less often. If every hop repeated it too, full
-// links would become fuller.
+// maxMaintenanceMisses is the number of acknowledgement timeouts at one node after which a
+// maintenance envelope is dropped. Its origin retries with backoff; retrying at every hop as well
+// would worsen congestion.
 const maxMaintenanceMisses = 2
 
 func isMaintenance(k wire.BodyKind) bool {
 	return k == wire.BodyKind_BODY_PUBLISH || k == wire.BodyKind_BODY_SELF_PROBE
 }
 
-// maxTimeout bounds how long an envelope waits for one acknowledgement.
-const maxTimeout = 5 * time.Second
+// maxAckTimeout caps the time that an envelope waits for one acknowledgement.
+const maxAckTimeout = 5 * time.Second
 
-// backOff doubles a timeout for each next hop that an envelope has missed after the first. One
-// neighbor may be dead, but when several do not answer, the links are full, and sending more would
-// fill them further.
+// backOff returns timeout doubled for each acknowledgement timeout after the first. One timeout
+// suggests a dead neighbor, but several suggest congestion, which fast retries would worsen.
 func (t *transit) backOff(timeout time.Duration) time.Duration {
-	return min(timeout<<min(max(t.misses-1, 0), 8), maxTimeout)
+	return min(timeout<<min(max(t.misses-1, 0), 8), maxAckTimeout)
 }
 
-// budget bounds what is sent again to a share of what is sent. When links are full, everything is
-// late, and a node that sends all of it again keeps them full after the cause has gone. A dead
-// neighbor needs little of it: after the first miss it is a suspect, and nothing more goes there.
+// retryBudget is a token bucket that limits retransmissions to a fraction of first transmissions.
+// Under congestion every acknowledgement is late, and retransmitting everything would keep the
+// links congested after the cause has gone. A dead neighbor consumes few tokens: after the first
+// timeout it is suspected and gets no more envelopes.
 //
 // Invariant: 0 <= spent <= maxBudget.
-type budget struct {
-	spent float64 // so that the zero budget is a full one
+type retryBudget struct {
+	spent float64 // tokens used, so that the zero value is a full bucket
 	at    mono.Time
 }
 
 const (
-	// earnedPerSend is what each envelope that is sent for the first time adds to the budget.
+	// earnedPerSend is the number of tokens that each first transmission adds.
 	earnedPerSend = 0.2
-	// earnedPerSecond is what a second adds.
+	// earnedPerSecond is the rate at which tokens are added over time.
 	earnedPerSecond = 2
-	// maxBudget is how many envelopes can be sent again at once.
+	// maxBudget is the bucket size: the largest burst of retransmissions.
 	maxBudget = 32
 )
 
-func (b *budget) earn() { b.spent = max(b.spent-earnedPerSend, 0) }
+func (b *retryBudget) earn() { b.spent = max(b.spent-earnedPerSend, 0) }
 
-// spend takes the price of sending one envelope again from the budget, if there is as much.
-func (b *budget) spend(now mono.Time) bool {
+// spend takes one token for a retransmission, and reports whether one was available.
+func (b *retryBudget) spend(now mono.Time) bool {
 	b.spent = max(b.spent-earnedPerSecond*now.Sub(b.at).Seconds(), 0)
 	b.at = now
 	if b.spent+1 > maxBudget {

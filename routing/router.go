@@ -12,56 +12,57 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Router is the machine. It is not safe for concurrent use.
+// Router is the state machine that forwards requests and replies. It is not safe for concurrent
+// use.
 type Router struct {
 	cfg     Config
 	tables  *surrogate.Tables
 	links   *links.Table
 	upcalls [wire.BodyKind_BODY_SELF_PROBE + 1]Upcall
-	guard   Guard // nil: this node answers as root without asking
+	guard   Guard // if nil, this node replies as root without a hole check
 
-	unsure  bool // it must not answer as root although it is a member, see Doubt
+	unsure  bool // this node must not reply as root although it is a member; see Doubt
 	joining joining
 
-	lastTx   uint64
-	pending  map[uint64]*transit // what waits for an acknowledgement, by transmission
-	parked   []*transit          // what waits for a way, oldest first
-	knocks   []knocking          // what waits until its server has answered
-	waiting  map[idspace.ID]int  // how many of these there are for each neighbor, see mayWait
-	unparkAt mono.Time           // when it looks for one again, 0 if nothing is parked
-	pace     pace                // of requests that begin here
-	budget   budget              // for what is sent again
+	lastTx        uint64
+	pending       map[uint64]*transit // envelopes awaiting an acknowledgement, by transmission number
+	parked        []*transit          // envelopes without a usable next hop, oldest first
+	awaitingProbe []probeWait         // envelopes awaiting a liveness probe of their next hop
+	waiting       map[idspace.ID]int  // number of waiting envelopes charged to each neighbor; see hasQuota
+	unparkAt      mono.Time           // time of the next retry of parked envelopes; 0 if none is scheduled
+	pacer         pacer               // limits the requests that originate here
+	budget        retryBudget         // limits retransmissions
 
-	calls    *calls                // that ended here
-	arrived  *recent[struct{}]     // requests that came from others, see copyKey
-	resent   *recent[struct{}]     // calls that were sent more than once from here
-	timedOut *recent[transmission] // by transmission
-	asking   *wire.HopNote         // the explanation's line while an Upcall is running
+	calls      *callCache                 // calls served here, with their replies
+	arrived    *recentCache[struct{}]     // requests received from other nodes, by dedupKey
+	resent     *recentCache[struct{}]     // calls that this node sent more than once
+	timedOut   *recentCache[transmission] // transmissions not acknowledged in time, by number
+	upcallNote *wire.HopNote              // route trace entry of the request whose upcall is running
 }
 
 // The router's timers.
 const (
-	timerHop    uint8 = iota // the next hop has not acknowledged transmission N in time
-	timerPark                // parked envelopes look for a way
-	timerPace                // queued requests look for room
-	timerPassed              // the next request that was passed on to a member counts as lost
+	timerHop     uint8 = iota // the acknowledgement of transmission N has timed out
+	timerPark                 // retry the parked envelopes
+	timerPace                 // poll the pacer's queue
+	timerProxied              // the oldest request forwarded to a proxy has timed out
 )
 
 // New returns a router over the given tables. cfg must be valid.
 func New(cfg Config, tables *surrogate.Tables, table *links.Table) *Router {
 	return &Router{
 		cfg: cfg, tables: tables, links: table,
-		joining: joining{passed: make(map[uint64]mono.Time)},
-		pending: make(map[uint64]*transit), waiting: make(map[idspace.ID]int), pace: newPace(),
-		calls: newCalls(cfg.Calls), arrived: newRecent[struct{}](cfg.Calls), resent: newRecent[struct{}](cfg.Calls),
-		timedOut: newRecent[transmission](cfg.Pending),
+		joining: joining{proxied: make(map[uint64]mono.Time)},
+		pending: make(map[uint64]*transit), waiting: make(map[idspace.ID]int), pacer: newPacer(),
+		calls: newCallCache(cfg.Calls), arrived: newRecentCache[struct{}](cfg.Calls), resent: newRecentCache[struct{}](cfg.Calls),
+		timedOut: newRecentCache[transmission](cfg.Pending),
 	}
 }
 
-// Serve sets the machine that serves bodies of kind k. Package node calls it once for each kind.
+// Serve registers u as the upcall for bodies of kind k. Package node calls it once for each kind.
 func (r *Router) Serve(k wire.BodyKind, u Upcall) { r.upcalls[k] = u }
 
-// OnTimer is called when a timer of this machine is due.
+// OnTimer handles the expiry of one of the router's timers.
 func (r *Router) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerHop:
@@ -72,41 +73,42 @@ func (r *Router) OnTimer(e env.Env, k env.TimerKey) {
 		r.unpark(e)
 	case timerPace:
 		r.sendQueued(e)
-	case timerPassed:
+	case timerProxied:
 		r.checkDrained(e)
 	}
 }
 
-// Doubt stops this node from answering as root although it is a member: it has lost all nodes that
-// it knew (docs/protocol/membership.md §5.10), or did not run for a while. Trust lets it answer
-// again.
+// Doubt stops this node from replying as root, although it is a member, until Trust is called. It
+// is used when the tables may be stale: the node has lost all its neighbors
+// (docs/protocol/membership.md §5.10), or was suspended for a while.
 func (r *Router) Doubt() { r.unsure = true }
 
-// Trust is described at Doubt.
+// Trust undoes Doubt: this node may reply as root again.
 func (r *Router) Trust() { r.unsure = false }
 
-// Sure reports whether this node answers as root: it is a member and has no doubt.
+// Sure reports whether this node may reply as root: it is a member, and Doubt is not in effect.
 func (r *Router) Sure() bool { return r.Active() && !r.unsure }
 
-// Unsure reports whether Doubt holds.
+// Unsure reports whether Doubt is in effect.
 func (r *Router) Unsure() bool { return r.unsure }
 
 // Active reports whether this node is a member.
 func (r *Router) Active() bool { return r.tables.Phase.Joined() }
 
-// Pending returns how many envelopes wait for an acknowledgement, a verdict or room.
+// Pending returns the number of envelopes that the router holds: unacknowledged, parked, awaiting a
+// probe, held during a join, or queued by the pacer.
 func (r *Router) Pending() int {
-	return len(r.pending) + len(r.parked) + len(r.knocks) + len(r.joining.held) + len(r.pace.queue)
+	return len(r.pending) + len(r.parked) + len(r.awaitingProbe) + len(r.joining.held) + len(r.pacer.queue)
 }
 
-// Stretched returns how long to wait instead of d while this node is slow itself.
+// Stretched returns the timeout d, lengthened while this node itself is slow.
 func (r *Router) Stretched(d time.Duration) time.Duration { return r.links.Stretched(d) }
 
-// Next returns the step that a route to key would take from here.
+// Next returns the next hop from this node toward key.
 func (r *Router) Next(key idspace.ID) surrogate.Hop { return r.step(key, surrogate.Skip{}) }
 
-// step returns the step that a route to key takes from here. It knows this node's clients, which
-// are in no table.
+// step returns the next hop toward key. Unlike surrogate.Tables.Next, it also routes to this node's
+// clients, which are not in the routing tables.
 func (r *Router) step(key idspace.ID, skip surrogate.Skip) surrogate.Hop {
 	switch {
 	case !r.links.IsClient(key) || slices.Contains(skip.Excluded, key):

@@ -11,31 +11,32 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// transit is an envelope on its way through this node: under way to the next hop, parked, or
-// waiting for room to begin.
+// transit is the state of an envelope that this node is forwarding: awaiting an acknowledgement,
+// parked, or queued by the pacer.
 type transit struct {
-	msg      *wire.Routed  // as it goes out, but for its transmission number
-	in       *wire.Routed  // a request as it came; nil for replies
-	note     *wire.HopNote // this node's line in its explanation, nil if none is wanted
-	since    mono.Time     // when it came
-	from     idspace.ID    // the hop before; Self if it began here
-	owner    idspace.ID    // the neighbor in whose share of the router it waits
-	deadline mono.Time
-	awaited  mono.Time     // until when joining nodes wait for its answer; 0: they do not
-	via      idspace.ID    // the first hop, if it was chosen without the tables
-	unseen   bool          // its machine has not been asked yet
-	dial     time.Duration // how long the next transmission may take if the hop is dialed
-	path     []byte        // the way back of a reply that goes straight to its origin
+	msg         *wire.Routed  // the outgoing envelope; transmit sets its transmission number
+	in          *wire.Routed  // the request as received; nil for replies
+	note        *wire.HopNote // this node's entry in the route trace; nil unless Explain is set
+	since       mono.Time     // arrival time
+	from        idspace.ID    // previous hop; Self if the envelope originates here
+	owner       idspace.ID    // the neighbor whose quota is charged
+	deadline    mono.Time
+	awaited     mono.Time     // when joining nodes stop waiting for the reply; 0 if none waits
+	via         idspace.ID    // the first hop, if the caller chose it (RouteVia)
+	needsUpcall bool          // the upcall has not been called for this request yet
+	dial        time.Duration // if nonzero, the next transmission dials with this timeout
+	path        []byte        // reverse path to fall back on if a direct reply fails
 
-	to     idspace.ID // the hop that has to acknowledge it
+	to     idspace.ID // the hop whose acknowledgement is awaited
 	sent   mono.Time
-	tried  []idspace.ID // hops that did not acknowledge it since it was last parked
-	misses int          // how many did not, ever
+	tried  []idspace.ID // next hops that failed since the envelope was last parked
+	misses int          // total number of acknowledgement timeouts
 }
 
-// forward sends a request on, or keeps it until there is a way and room for it.
-func (r *Router) forward(e env.Env, p passage) {
-	if !r.mayWait(p.from) {
+// forward sends a request to its next hop, or holds it until a next hop and window space are
+// available.
+func (r *Router) forward(e env.Env, p decision) {
+	if !r.hasQuota(p.from) {
 		drop(e, "router full", p.from)
 		r.refuse(e, p.out, p.from, wire.Refusal_REFUSAL_BUSY)
 		return
@@ -45,7 +46,7 @@ func (r *Router) forward(e env.Env, p passage) {
 	out.HopsLeft--
 	t := &transit{
 		msg: out, in: p.in, note: p.note, since: e.Now(), from: p.from, owner: p.from, deadline: r.deadline(e, p.out),
-		unseen: p.unseen, dial: p.dial,
+		needsUpcall: p.needsUpcall, dial: p.dial,
 	}
 	if t.in == nil {
 		t.in = p.out
@@ -56,25 +57,26 @@ func (r *Router) forward(e env.Env, p passage) {
 	if p.hop.Rule == wire.Rule_RULE_NONE {
 		t.via = p.hop.To
 	}
-	switch {
-	case r.queueOrRefuse(e, t):
-	case p.hop.Wait:
+	if r.queueOrRefuse(e, t) {
+		return
+	}
+	if p.hop.Wait {
 		r.park(e, t)
-	default:
+	} else {
 		r.send(e, t, p.hop)
 	}
 }
 
-// send gives an envelope to a neighbor, once that is known to live if it matters.
+// send transmits an envelope to the given hop, after a liveness probe if one is needed.
 func (r *Router) send(e env.Env, t *transit, hop surrogate.Hop) {
-	if r.mustKnock(e, t, hop.To) {
-		r.knock(e, t, hop)
+	if r.needsLivenessProbe(e, t, hop.To) {
+		r.probeBeforeSend(e, t, hop)
 		return
 	}
 	r.transmit(e, t, hop)
 }
 
-// transmit sends an envelope and waits for the acknowledgement.
+// transmit sends an envelope and, if it needs an acknowledgement, starts the timer for it.
 func (r *Router) transmit(e env.Env, t *transit, hop surrogate.Hop) {
 	out := t.msg
 	out.DeadlineMs = millisecondsTo(t.deadline, e.Now())
@@ -90,14 +92,14 @@ func (r *Router) transmit(e env.Env, t *transit, hop surrogate.Hop) {
 	if out.Reply && r.needsNoAck(e, out, hop.To) {
 		out.Tx = 0
 		e.Send(hop.To, out)
-		r.tellForwarded(e, out, hop)
+		r.emitForwarded(e, out, hop)
 		return
 	}
 	r.lastTx++
 	out.Tx = r.lastTx
 	t.to, t.sent = hop.To, e.Now()
 	r.pending[out.Tx] = t
-	r.count(t.owner, 1)
+	r.charge(t.owner, 1)
 	if t.misses == 0 {
 		r.budget.earn()
 	}
@@ -109,28 +111,28 @@ func (r *Router) transmit(e env.Env, t *transit, hop surrogate.Hop) {
 		e.Send(hop.To, out)
 	}
 	e.SetTimer(hopTimer(out.Tx), timeout)
-	r.tellForwarded(e, out, hop)
+	r.emitForwarded(e, out, hop)
 }
 
-func (r *Router) tellForwarded(e env.Env, out *wire.Routed, hop surrogate.Hop) {
+func (r *Router) emitForwarded(e env.Env, out *wire.Routed, hop surrogate.Hop) {
 	e.Emit(&env.Forwarded{
 		Call: env.Call(out.Call), Kind: out.BodyKind, Key: r.target(out), To: hop.To,
 		Rule: hop.Rule, Reply: out.Reply, Resent: out.Resent,
 	})
 }
 
-// needsNoAck reports whether a reply to a neighbor goes out without an acknowledgement. The
-// neighbor has just sent something, in most cases the request, and the link loses nothing while
-// both ends live. If the reply is lost all the same, the origin asks again. It cannot do that with
-// a message of an application, which may be delivered only once. So replies to these are
+// needsNoAck reports whether the reply m may be sent to a neighbor without requesting an
+// acknowledgement. This is safe if the neighbor was heard from within the last second, because
+// links are reliable while both ends are up. If the reply is lost anyway, the origin retries. An
+// application message is delivered at most once and cannot be retried, so its reply is always
 // acknowledged.
 func (r *Router) needsNoAck(e env.Env, m *wire.Routed, to idspace.ID) bool {
 	at, ok := r.links.Heard(to)
 	return ok && !r.cfg.Lossy && m.BodyKind != wire.BodyKind_BODY_MESSAGE && e.Now().Sub(at) < time.Second
 }
 
-// millisecondsTo returns the time from now to a later moment, as a message states it: at least 1,
-// because 0 means that there is no such moment.
+// millisecondsTo returns the time from now to then in milliseconds. The result is at least 1,
+// because 0 means "not set" on the wire.
 func millisecondsTo(then, now mono.Time) uint32 {
 	return uint32(max(then.Sub(now)/time.Millisecond, 1))
 }
@@ -139,24 +141,24 @@ func hopTimer(tx uint64) env.TimerKey {
 	return env.TimerKey{Machine: env.Routing, What: timerHop, N: tx}
 }
 
-// OnAck takes a neighbor's acknowledgement of envelopes. Every transmission has its own number, so
-// an acknowledgement that comes too late still tells that the neighbor lives and how long the link
-// takes. Otherwise a link that has become slower would be given up again and again.
+// OnAck handles a neighbor's acknowledgement of one or more envelopes. Every transmission has a
+// unique number, so even a late acknowledgement proves that the neighbor is alive and yields an RTT
+// sample. Without such samples, a link that has become slower would time out again and again.
 func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 	for _, tx := range a.Earlier {
 		if t := r.pending[tx]; t != nil && t.to == from {
-			r.forget(e, tx)
-			r.noteAccepted(e, t)
+			r.clearPending(e, tx)
+			r.paceAck(e, t)
 		}
 	}
 	arrived := e.Now().Add(-min(time.Duration(a.WaitedUs)*time.Microsecond, wire.MaxAckWait))
 	if t := r.pending[a.Tx]; t != nil && t.to == from {
 		e.Post(&env.Heard{Peer: from, RTT: max(arrived.Sub(t.sent), 0)})
-		r.forget(e, a.Tx)
-		if a.Busy && t.in != nil { // replies are never turned away
-			r.turnedAway(e, t)
+		r.clearPending(e, a.Tx)
+		if a.Busy && t.in != nil { // only requests can be rejected as busy
+			r.onBusyAck(e, t)
 		} else {
-			r.noteAccepted(e, t)
+			r.paceAck(e, t)
 		}
 	} else if late := r.timedOut.find(a.Tx); late != nil && late.to == from {
 		e.Post(&env.Heard{Peer: from, RTT: max(arrived.Sub(late.sent), 0)})
@@ -164,20 +166,21 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 	}
 }
 
-// forget stops waiting for an acknowledgement.
-func (r *Router) forget(e env.Env, tx uint64) {
-	r.count(r.pending[tx].owner, -1)
+// clearPending stops waiting for the acknowledgement of transmission tx.
+func (r *Router) clearPending(e env.Env, tx uint64) {
+	r.charge(r.pending[tx].owner, -1)
 	delete(r.pending, tx)
 	e.StopTimer(hopTimer(tx))
 }
 
-// sendOn finds a way for an envelope that is not under way.
-func (r *Router) sendOn(e env.Env, t *transit) {
+// reroute chooses a next hop for an envelope that is not in flight, or drops it if its deadline has
+// passed.
+func (r *Router) reroute(e env.Env, t *transit) {
 	switch {
 	case !e.Now().Before(t.deadline):
 		drop(e, "deadline", t.from)
 		if t.from == r.tables.Self && !t.msg.Reply && !t.msg.Resent {
-			r.refuse(e, t.msg, t.from, wire.Refusal_REFUSAL_NO_ROUTE) // it never left
+			r.refuse(e, t.msg, t.from, wire.Refusal_REFUSAL_NO_ROUTE) // it was never sent
 		}
 	case t.msg.Reply:
 		r.sendReply(e, t)
@@ -186,8 +189,8 @@ func (r *Router) sendOn(e env.Env, t *transit) {
 	}
 }
 
-// sendRequest sends a request to its next hop. If this node has become the root meanwhile, or the
-// machine has not seen the request, it is decided about again.
+// sendRequest sends a request to its next hop. It repeats the routing decision if this node has
+// become the root in the meantime, or if the upcall has not seen the request yet.
 func (r *Router) sendRequest(e env.Env, t *transit) {
 	hop := r.nextHop(t.msg, t.tried)
 	if hop.Rule == wire.Rule_RULE_ROOT && !r.Active() && slices.Contains(wire.IDs(t.msg.Excluded), r.tables.Self) {
@@ -196,17 +199,17 @@ func (r *Router) sendRequest(e env.Env, t *transit) {
 	switch {
 	case hop.Wait:
 		r.park(e, t)
-	case hop.Rule == wire.Rule_RULE_ROOT || t.unseen:
+	case hop.Rule == wire.Rule_RULE_ROOT || t.needsUpcall:
 		r.decideAgain(e, t)
 	default:
 		r.send(e, t, hop)
 	}
 }
 
-// decideAgain decides about a request as if it had just come, unless another copy was served
-// meanwhile.
+// decideAgain routes a request as if it had just arrived, unless a duplicate was served in the
+// meantime.
 func (r *Router) decideAgain(e env.Env, t *transit) {
-	if t.from != r.tables.Self && r.answeredAgain(e, t.in) {
+	if t.from != r.tables.Self && r.handleDuplicate(e, t.in) {
 		return
 	}
 	again := t.in.Copy()
@@ -215,11 +218,10 @@ func (r *Router) decideAgain(e env.Env, t *transit) {
 	if t.awaited != 0 {
 		again.AwaitedMs = millisecondsTo(t.awaited, e.Now())
 	}
-	r.decide(e, visit{msg: again, from: t.from, missed: t.tried})
+	r.decide(e, inbound{msg: again, from: t.from, missed: t.tried})
 }
 
-// notes returns the explanation as it leaves here: with this node's line, about the hop that is
-// taken.
+// notes returns the outgoing route trace: the incoming trace plus this node's entry for hop.
 func (t *transit) notes(e env.Env, hop surrogate.Hop, rtt time.Duration) []*wire.HopNote {
 	if t.note == nil {
 		return t.in.Notes
@@ -230,7 +232,8 @@ func (t *transit) notes(e env.Env, hop surrogate.Hop, rtt time.Duration) []*wire
 	})
 }
 
-// appendNote returns an explanation with one more line, if there is room for it.
+// appendNote returns a copy of the route trace with line appended, or the trace itself if it is
+// full.
 func appendNote(notes []*wire.HopNote, line *wire.HopNote) []*wire.HopNote {
 	if len(notes) == wire.MaxNotes {
 		return notes
@@ -238,15 +241,16 @@ func appendNote(notes []*wire.HopNote, line *wire.HopNote) []*wire.HopNote {
 	return append(slices.Clone(notes), line)
 }
 
-// park keeps an envelope until heartbeat has judged the suspects in its way.
+// park holds an envelope whose possible next hops are all suspected, until the failure detector has
+// confirmed or cleared the suspicion.
 func (r *Router) park(e env.Env, t *transit) {
 	t.tried = nil
 	r.parked = append(r.parked, t)
-	r.count(t.owner, 1)
+	r.charge(t.owner, 1)
 	r.unparkIn(e, r.cfg.Park)
 }
 
-// unparkIn sets when parked envelopes look for a way again, unless they do so sooner.
+// unparkIn schedules a retry of the parked envelopes, unless an earlier one is already scheduled.
 func (r *Router) unparkIn(e env.Env, in time.Duration) {
 	at := e.Now().Add(in)
 	if r.unparkAt == 0 || at < r.unparkAt {
@@ -255,12 +259,12 @@ func (r *Router) unparkIn(e env.Env, in time.Duration) {
 	}
 }
 
-// unpark finds ways for all parked envelopes.
+// unpark retries all parked envelopes.
 func (r *Router) unpark(e env.Env) {
 	parked := r.parked
 	r.parked, r.unparkAt = nil, 0
 	for _, t := range parked {
-		r.count(t.owner, -1)
-		r.sendOn(e, t)
+		r.charge(t.owner, -1)
+		r.reroute(e, t)
 	}
 }

@@ -7,33 +7,33 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Verdict is what an Upcall decides about a request that passes.
+// Verdict is an Upcall's decision about a request.
 type Verdict uint8
 
 // The verdicts.
 const (
-	Continue Verdict = iota // forward it; at the root: refuse it, since no machine has served it
-	Consumed                // the machine answers it, now or later
+	Continue Verdict = iota // forward the request; at the root, refuse it as unserved
+	Consumed                // the upcall replies to the request, now or later
 )
 
-// At says where a request is when its Upcall is asked.
+// At describes a request's position on its route when Upcall.OnHop is called.
 type At struct {
-	Root bool          // this node is the root of the key, as far as it knows
-	Soon bool          // this node is no member yet, and will be the root when it is one
-	Next surrogate.Hop // where the request goes if the verdict is Continue
-	From idspace.ID    // the hop it came from; this node itself if it began here
-	Note *wire.HopNote // this node's line in the explanation, nil if none is wanted
-	Body *[]byte       // the machine may set it, to replace the body of the request that goes on
+	Root bool          // this node is the root of the key, according to its tables
+	Soon bool          // this node is still joining, and will be the root once it is a member
+	Next surrogate.Hop // the next hop if the verdict is Continue
+	From idspace.ID    // the previous hop; this node if the request originates here
+	Note *wire.HopNote // this node's entry in the route trace; nil unless Explain is set
+	Body *[]byte       // the upcall may set *Body to replace the body of the forwarded request
 }
 
-// Upcall is a machine as the router sees it: it serves one kind of body (the Common API's forward
-// and deliver in one; JSAC §IV-B).
+// Upcall is implemented by the state machine that serves one kind of request body. It combines the
+// forward and deliver upcalls of the Common API (JSAC §IV-B).
 type Upcall interface {
-	// OnHop is asked at every node that a request passes, where it begins and ends included,
-	// before it is forwarded. It must not change r.
+	// OnHop is called at every node on a request's route, including the first and the last, before the
+	// request is forwarded. It must not modify r.
 	OnHop(e env.Env, r *wire.Routed, at At) Verdict
-	// OnReply takes the reply to a call that began here.
+	// OnReply handles the reply to a call that originated at this node.
 	OnReply(e env.Env, r *wire.Routed)
-	// OnLost is told that a call that began here could not go on from here.
+	// OnLost reports that a call that originated at this node could not be forwarded.
 	OnLost(e env.Env, r *wire.Routed, why wire.Refusal)
 }

@@ -17,29 +17,30 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// world also remembers the latest envelope to each node, so that a story can acknowledge it.
-type world struct {
+// recordingEnv is an Env that keeps the last envelope sent to each node, so that a test can
+// acknowledge it.
+type recordingEnv struct {
 	*envtest.Env
 	sent map[idspace.ID]*wire.Routed
 }
 
-func (w *world) Send(to idspace.ID, m wire.Message) {
+func (w *recordingEnv) Send(to idspace.ID, m wire.Message) {
 	if r, ok := m.(*wire.Routed); ok {
 		w.sent[to] = r
 	}
 	w.Env.Send(to, m)
 }
 
-// serving is an upcall that consumes requests when the story says so, and prints what it is asked.
-type serving struct {
-	*story
-	consume bool // consume at the next hop
-	leads   bool // knows a better way than δ
+// fakeUpcall is a Leader that logs its calls. Test commands control its behavior.
+type fakeUpcall struct {
+	*harness
+	consume bool // OnHop consumes requests
+	leads   bool // Lead returns the hint in the field lead
 	lead    routing.Lead
 	held    []*wire.Routed
 }
 
-func (s *serving) OnHop(_ env.Env, r *wire.Routed, at routing.At) routing.Verdict {
+func (s *fakeUpcall) OnHop(_ env.Env, r *wire.Routed, at routing.At) routing.Verdict {
 	s.Line("on-hop %d root=%v from=%s next=%s", r.Call, at.Root, s.Of(at.From), s.Of(at.Next.To))
 	if !s.consume {
 		return routing.Continue
@@ -48,11 +49,11 @@ func (s *serving) OnHop(_ env.Env, r *wire.Routed, at routing.At) routing.Verdic
 	return routing.Consumed
 }
 
-func (s *serving) Lead(env.Env, *wire.Routed, func(idspace.ID) bool) (routing.Lead, bool) {
+func (s *fakeUpcall) Lead(env.Env, *wire.Routed, func(idspace.ID) bool) (routing.Lead, bool) {
 	return s.lead, s.leads
 }
 
-func (s *serving) OnReply(_ env.Env, r *wire.Routed) {
+func (s *fakeUpcall) OnReply(_ env.Env, r *wire.Routed) {
 	var trail []string
 	for _, id := range wire.IDs(r.Trail) {
 		trail = append(trail, s.Of(id))
@@ -60,53 +61,57 @@ func (s *serving) OnReply(_ env.Env, r *wire.Routed) {
 	s.Line("on-reply %d %q refusal=%s trail=%s notes=%d", r.Call, r.Body, r.Refusal.Name(), strings.Join(trail, ","), len(r.Notes))
 }
 
-func (s *serving) OnLost(_ env.Env, r *wire.Routed, why wire.Refusal) {
+func (s *fakeUpcall) OnLost(_ env.Env, r *wire.Routed, why wire.Refusal) {
 	s.Line("on-lost %d %s", r.Call, why.Name())
 }
 
-type story struct {
-	*world
+type harness struct {
+	*recordingEnv
 	router *routing.Router
 	tables *surrogate.Tables
 	links  *links.Table
-	upcall *serving
+	upcall *fakeUpcall
 	holes  routing.Holes
-	by     idspace.ID // who reaches those there
+	by     idspace.ID // the relay that Judge returns
 }
 
-// Judge returns what the story has said about holes, for every key.
-func (s *story) Judge(_ env.Env, key idspace.ID, _ []idspace.ID) (routing.Holes, idspace.ID) {
+// Judge returns the result set by the last "holes" command, for every key.
+func (s *harness) Judge(_ env.Env, key idspace.ID, _ []idspace.ID) (routing.Holes, idspace.ID) {
 	s.Line("judge %s: %s", s.Of(key), [...]string{"empty", "relayed", "asked", "unknown"}[s.holes])
 	return s.holes, s.by
 }
 
-// TestStories runs the text stories in testdata; go test ./routing -rewrite writes what
-// the machine says now. The node is 8000…; nodes and keys are named by their first hex
-// digits. Commands:
+// TestDataDriven runs the data-driven tests in testdata. Run go test ./routing -rewrite to update
+// the expected output. The node under test has the ID 8000…; other nodes and keys are written as
+// their leading hex digits. Commands:
 //
-//	new [inactive]                          the node, a member unless inactive
-//	neighbor DIGITS [rtt=D]                 is in the map, linked
-//	suspect|alive|remove DIGITS             membership changes the map and tells
-//	route KEY call=N [explain] [around=A+B] a request of this node, by another first hop than those
+//	new [inactive]                create the node; it is a member unless inactive
+//	neighbor DIGITS [rtt=D]       add a linked neighbor to the neighbor map
+//	suspect|alive|remove DIGITS   change a neighbor's state and call OnChanged
+//	route KEY call=N [explain] [around=A+B]
+//	                              originate a request, avoiding first hops A and B
 //	request KEY call=N path=A+B [hops=N] [from=X] [left_ms=N] [spent_us=N] [exact [follow]]
-//	                                        one of A that B sends, or X
-//	reply BODY|refuse                       answer the oldest request consumed
-//	returned call=N path=A+B from=X         a reply on its way back
-//	ack DIGITS                              DIGITS acknowledges the latest envelope
-//	turn DIGITS                             or does not take it, being busy
-//	behind DIGITS                           by what DIGITS answers this node's uplink is behind
-//	defer DIGITS                            the member that serves for this node until it is one
-//	hold | activate                         it is one in a moment; it is one
-//	guard; holes empty|asked|unknown|relayed by=DIGITS   what the guard says, once it is asked; posts witnessed
-//	lead DIGITS|none [key=KEY]               the better way that the upcall knows: a neighbor, who it is for
-//	consume yes|no                          what the upcall does from now on
-//	advance DURATION
-func TestStories(t *testing.T) {
-	envtest.Tell(t, "testdata", newStory, (*story).run)
+//	                              receive a request with origin A from B (or from X)
+//	reply BODY | refuse           reply to or refuse the oldest consumed request
+//	returned call=N path=A+B from=X
+//	                              receive a reply from X
+//	ack DIGITS                    the neighbor acknowledges its last envelope
+//	turn DIGITS                   the neighbor rejects its last envelope as busy
+//	behind DIGITS                 slow responses from the neighbor signal a congested uplink
+//	defer DIGITS                  call Defer with this proxy
+//	hold | activate               call Hold, or make the node a member
+//	guard                         install the Guard
+//	holes empty|asked|unknown|relayed [by=DIGITS]
+//	                              set the Guard's result and call OnWitnessed
+//	lead DIGITS|none [key=KEY]    set the route hint: next hop and new destination
+//	consume yes|no                set whether the upcall consumes requests
+//	advance DURATION              advance virtual time
+func TestDataDriven(t *testing.T) {
+	envtest.Tell(t, "testdata", newHarness, (*harness).run)
 }
 
-func newStory(_ *testing.T, d *datadriven.TestData) *story {
-	s := &story{world: &world{Env: envtest.New("me"), sent: make(map[idspace.ID]*wire.Routed)}}
+func newHarness(_ *testing.T, d *datadriven.TestData) *harness {
+	s := &harness{recordingEnv: &recordingEnv{Env: envtest.New("me"), sent: make(map[idspace.ID]*wire.Routed)}}
 	self := digits("8")
 	s.Call(self, "me")
 	s.tables = &surrogate.Tables{
@@ -114,7 +119,7 @@ func newStory(_ *testing.T, d *datadriven.TestData) *story {
 	}
 	s.links = links.New(links.Config{}.WithDefaults())
 	s.router = routing.New(routing.Config{}.WithDefaults(), s.tables, s.links)
-	s.upcall = &serving{story: s}
+	s.upcall = &fakeUpcall{harness: s}
 	s.router.Serve(wire.BodyKind_BODY_LOCATE, s.upcall)
 	s.router.Serve(wire.BodyKind_BODY_JOIN, s.upcall)
 	s.router.Serve(wire.BodyKind_BODY_MESSAGE, s.upcall)
@@ -125,7 +130,7 @@ func newStory(_ *testing.T, d *datadriven.TestData) *story {
 	return s
 }
 
-// digits is the ID that begins with the given hex digits and ends in zeros.
+// digits returns the ID that consists of the given hex prefix followed by zeros.
 func digits(prefix string) idspace.ID {
 	id, err := idspace.Parse(prefix + strings.Repeat("0", 40-len(prefix)))
 	if err != nil {
@@ -134,7 +139,7 @@ func digits(prefix string) idspace.ID {
 	return id
 }
 
-func (s *story) named(prefix string) idspace.ID {
+func (s *harness) named(prefix string) idspace.ID {
 	if prefix == "me" {
 		return s.tables.Self
 	}
@@ -143,7 +148,7 @@ func (s *story) named(prefix string) idspace.ID {
 	return id
 }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) {
+func (s *harness) run(t *testing.T, d *datadriven.TestData) {
 	arg := ""
 	if len(d.CmdArgs) > 0 {
 		arg = d.CmdArgs[0].Key
@@ -159,10 +164,10 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 		s.links.Link(s.named(arg)).Heard = s.Now()
 	case "ack":
 		to := s.named(arg)
-		s.router.OnAck(s.world, to, &wire.Ack{Tx: s.sent[to].Tx})
+		s.router.OnAck(s.recordingEnv, to, &wire.Ack{Tx: s.sent[to].Tx})
 	case "turn":
 		to := s.named(arg)
-		s.router.OnAck(s.world, to, &wire.Ack{Tx: s.sent[to].Tx, Busy: true})
+		s.router.OnAck(s.recordingEnv, to, &wire.Ack{Tx: s.sent[to].Tx, Busy: true})
 	case "behind":
 		for range 8 {
 			s.links.Answered(s.named(arg), 900*time.Millisecond, s.Now())
@@ -202,9 +207,9 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 		if d.Cmd == "refuse" {
 			why = wire.Refusal_REFUSAL_BUSY
 		}
-		s.router.Answer(s.world, held, []byte(arg), why)
+		s.router.Answer(s.recordingEnv, held, []byte(arg), why)
 	case "advance":
-		s.Advance(duration(t, arg), func(k env.TimerKey) { s.router.OnTimer(s.world, k) })
+		s.Advance(duration(t, arg), func(k env.TimerKey) { s.router.OnTimer(s.recordingEnv, k) })
 	default:
 		s.envelope(t, d)
 	}
@@ -218,13 +223,13 @@ func duration(t *testing.T, text string) time.Duration {
 	return d
 }
 
-func (s *story) addNeighbor(id idspace.ID, rtt time.Duration) {
+func (s *harness) addNeighbor(id idspace.ID, rtt time.Duration) {
 	s.tables.Map.Insert(neighbormap.Neighbor{ID: id, RTT: rtt})
 	s.links.Open(id).Mine = wire.Use_USE_SOLE
 	s.links.Sample(id, rtt)
 }
 
-func (s *story) change(how string, id idspace.ID) {
+func (s *harness) change(how string, id idspace.ID) {
 	c := &env.Changed{}
 	switch how {
 	case "suspect":
@@ -238,23 +243,23 @@ func (s *story) change(how string, id idspace.ID) {
 		s.links.Close(id)
 		c.Removed = []idspace.ID{id}
 	}
-	s.router.OnChanged(s.world, c)
+	s.router.OnChanged(s.recordingEnv, c)
 }
 
-// route begins a request, around the first hops that were tried if there are any.
-func (s *story) route(m *wire.Routed, around string) {
+// route originates m, avoiding the "+"-separated first hops in around, if any.
+func (s *harness) route(m *wire.Routed, around string) {
 	if around == "" {
-		s.router.Route(s.world, m)
+		s.router.Route(s.recordingEnv, m)
 		return
 	}
 	var tried []idspace.ID
 	for _, name := range strings.Split(around, "+") {
 		tried = append(tried, s.named(name))
 	}
-	s.Line("first hop %s", s.Of(s.router.RouteAround(s.world, m, tried)))
+	s.Line("first hop %s", s.Of(s.router.RouteAround(s.recordingEnv, m, tried)))
 }
 
-func (s *story) envelope(t *testing.T, d *datadriven.TestData) {
+func (s *harness) envelope(t *testing.T, d *datadriven.TestData) {
 	var call uint64
 	var path, from, without, around string
 	hops := 20
@@ -289,7 +294,7 @@ func (s *story) envelope(t *testing.T, d *datadriven.TestData) {
 		m.Key = key[:]
 		if via := ""; d.HasArg("via") {
 			d.ScanArgs(t, "via", &via)
-			s.router.RouteVia(s.world, m, s.named(via))
+			s.router.RouteVia(s.recordingEnv, m, s.named(via))
 			return
 		}
 		s.route(m, around)
@@ -299,14 +304,14 @@ func (s *story) envelope(t *testing.T, d *datadriven.TestData) {
 		if from != "" {
 			last = s.named(from)
 		}
-		s.router.OnRouted(s.world, last, m)
+		s.router.OnRouted(s.recordingEnv, last, m)
 	case "returned":
 		origin := s.tables.Self
 		if len(m.Path) > 0 {
 			origin = idspace.ID(m.Path[:idspace.Size])
 		}
 		m.Key, m.Reply, m.HopsLeft, m.Body = origin[:], true, uint32(hops), []byte("found")
-		s.router.OnRouted(s.world, s.named(from), m)
+		s.router.OnRouted(s.recordingEnv, s.named(from), m)
 	default:
 		t.Fatalf("%s: no command %q", d.Pos, d.Cmd)
 	}

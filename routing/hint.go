@@ -1,0 +1,68 @@
+package routing
+
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate"
+)
+
+// Leader is an Upcall that can provide a route hint (a Lead): a better next hop than the root rule
+// gives. Hints come from pointers, which record the server of an object and the neighbor through
+// which that server is reached.
+type Leader interface {
+	Upcall
+	// Lead returns a route hint for m; ok is false if there is none. The function open reports whether
+	// a neighbor is usable as the next hop: not suspected, and not yet visited by m.
+	Lead(e env.Env, m *wire.Routed, open func(idspace.ID) bool) (lead Lead, ok bool)
+}
+
+// Lead is a route hint for a request.
+type Lead struct {
+	To  idspace.ID // next hop, accepted by open; if zero, route by surrogate distance
+	Key idspace.ID // new destination node of the request; if zero, the key is unchanged
+	// Routers holds the concatenated IDs of the routers of node Key, if that node is a client. The
+	// request is routed through them when no hint leads to the client.
+	Routers []byte
+}
+
+// routeByHint asks u, if it is a Leader, for the next hop of a request. out is the request to
+// forward, and ok is false if no hint applies.
+//
+// A route has up to three phases (docs/adr/0020-messages-follow-pointers.md), and each of them
+// terminates:
+//   - The request approaches its key, and the surrogate distance shrinks with each hop.
+//   - A hint may redirect it once to a specific node. It then follows hints, visiting no node
+//     twice.
+//   - From the first hop without a hint, it is routed by surrogate distance to its destination.
+func (r *Router) routeByHint(e env.Env, u Upcall, v inbound) (out *wire.Routed, hop surrogate.Hop, ok bool) {
+	m := v.msg
+	leader, is := u.(Leader)
+	if !is || m.Exact && !m.Follow && v.from != r.tables.Self || wire.ID(m.Key) == r.tables.Self {
+		return nil, hop, false
+	}
+	open := func(to idspace.ID) bool { return r.mayFollow(v, to) }
+	hint, ok := leader.Lead(e, m, open)
+	redirected := ok && !m.Exact && !hint.Key.IsZero()
+	if !ok || !redirected && !m.Exact {
+		return nil, hop, false
+	}
+	out = m
+	if redirected {
+		out = m.Copy()
+		out.Key, out.Exact, out.Routers = hint.Key[:], true, hint.Routers
+	}
+	if open(hint.To) {
+		return out, surrogate.Hop{To: hint.To, Rule: wire.Rule_RULE_FOLLOW}, true
+	}
+	return out, r.nextHop(out, nil), redirected
+}
+
+// mayFollow reports whether a route hint may send request v to the neighbor to.
+func (r *Router) mayFollow(v inbound, to idspace.ID) bool {
+	_, measured := r.links.RTT(to)
+	return measured && to != r.tables.Self && !r.links.Suspect(to) && !slices.Contains(v.missed, to) &&
+		!slices.Contains(wire.IDs(v.msg.Path), to) && !slices.Contains(wire.IDs(v.msg.Excluded), to)
+}
