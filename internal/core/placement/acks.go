@@ -11,67 +11,69 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The publisher of a batch wants to know when the roots have it, but no request travels there that
-// could be answered. So a deposit may ask for an acknowledgement. Its receiver gives it when the
-// neighbors to which it has passed the pointers on have given theirs; a root answers for itself.
-// No node waits longer than the one before it. What is not known to have arrived by then is
-// missing.
+// The publisher of a batch needs to know when the roots have stored it, but a batch travels in
+// deposits, not in a routed request that a root could answer. A deposit may therefore request an
+// acknowledgement (wire.Placed). The receiver acknowledges once all its next hops have done so; a
+// root acknowledges for itself. Each hop's timeout is shorter than the previous hop's. Pointers
+// that are unacknowledged at the timeout are reported as missing.
 
-// owedAck is an acknowledgement that this node owes to a neighbor, or to its own publisher.
+// owedAck is an acknowledgement that this node owes to a neighbor or to the local publisher.
 type owedAck struct {
 	ackKey
-	left    int       // pointers whose outcome is open, and one more while the deposit is read
-	missing []byte    // prints of those that are not known to be at their roots
-	refused []byte    // prints of those that a node on the way does not take
-	until   mono.Time // nobody waits for it after that
+	outstanding int       // unresolved pointers, plus one until the whole deposit is processed
+	missing     []byte    // fingerprints of pointers not known to have reached their roots
+	refused     []byte    // fingerprints of pointers that a node on the path refused
+	deadline    mono.Time // when the requester stops waiting
 }
 
-// ackKey says who asked for an acknowledgement, and under which number.
+// ackKey identifies an acknowledgement by its requester and request ID.
 type ackKey struct {
-	to idspace.ID // this node itself: its publisher, which asks for a batch
+	to idspace.ID // the requester; this node's own ID stands for the local publisher
 	id uint64
 }
 
-// awaited is a pointer that an owed acknowledgement covers, under one salt.
-type awaited struct {
+// ackItem is one pointer, under one salt, that an owed acknowledgement covers.
+type ackItem struct {
 	ack *owedAck
 	path
 }
 
-// outcome is what has become of a pointer on its way to a root.
+// outcome is the result of sending a pointer toward its root.
 type outcome uint8
 
 const (
 	arrived outcome = iota
-	lost            // it is not known to have arrived: another try may help
-	refused         // a node on the way has no room for it, or has something newer
+	lost            // not known to have arrived; a retry may succeed
+	refused         // a node on the path is full or holds a newer record
 )
 
-// expectedAck is an acknowledgement that a neighbor owes to this node.
+// expectedAck is an acknowledgement that this node has requested from a neighbor.
 type expectedAck struct {
-	id    uint64
-	peer  idspace.ID
-	of    []*pendingSend
-	until mono.Time
+	id       uint64
+	peer     idspace.ID
+	sends    []*pendingSend
+	deadline mono.Time
 }
 
-// covers reports whether x still waits for this acknowledgement.
-func (a *expectedAck) covers(x *pendingSend) bool { return x.ack != nil && x.asked == a.id }
+// covers reports whether send x is still waiting for acknowledgement a.
+func (a *expectedAck) covers(x *pendingSend) bool { return x.ack != nil && x.ackID == a.id }
 
-// beginAck notes that an acknowledgement is asked for; finishOne must follow once all pointers
-// were read. It returns nil if the same was asked before: the first request is answered.
+// beginAck registers a request for an acknowledgement. The caller must call releaseAck after it has
+// processed all pointers of the deposit. beginAck returns nil for a duplicate request, because only
+// the first request is answered.
 func (pl *Placer) beginAck(to idspace.ID, id uint64, until mono.Time) *owedAck {
 	key := ackKey{to, id}
 	if pl.owed[key] != nil {
 		return nil
 	}
-	pl.owed[key] = &owedAck{ackKey: key, left: 1, until: until}
+	pl.owed[key] = &owedAck{ackKey: key, outstanding: 1, deadline: until}
 	return pl.owed[key]
 }
 
-// finishOne notes that one outcome less is open, and sends the acknowledgement if none is.
-func (pl *Placer) finishOne(e env.Env, ack *owedAck) {
-	if ack.left--; ack.left > 0 {
+// releaseAck decrements the number of unresolved pointers of ack, and sends the acknowledgement
+// when it reaches zero.
+func (pl *Placer) releaseAck(e env.Env, ack *owedAck) {
+	if ack.outstanding--; ack.outstanding > 0 {
 		return
 	}
 	delete(pl.owed, ack.ackKey)
@@ -80,98 +82,102 @@ func (pl *Placer) finishOne(e env.Env, ack *owedAck) {
 	}
 }
 
-// await has an acknowledgement cover a pointer that was stored here.
-func (pl *Placer) await(e env.Env, a awaited) {
-	a.ack.left++
+// await adds a locally stored pointer to the acknowledgement a.ack, which then waits for the
+// pointer's outcome.
+func (pl *Placer) await(e env.Env, a ackItem) {
+	a.ack.outstanding++
 	pl.awaitNextHop(e, a)
 }
 
-// awaitNextHop has the outcome of a pointer be that of the next hop, or decides it if the path
-// ends here.
-func (pl *Placer) awaitNextHop(e env.Env, a awaited) {
-	if next, ok := pl.nextOn(a.path); ok {
-		pl.endWait(e, pl.pendingAt(next), lost) // the neighbor is asked anew
-		x := pl.makePending(next)
-		x.ack, x.asked = a.ack, 0
+// awaitNextHop sends the pointer to its next hop, whose acknowledgement determines the outcome. If
+// the pointer has no next hop, the outcome is determined locally.
+func (pl *Placer) awaitNextHop(e env.Env, a ackItem) {
+	if next, ok := pl.nextHopPlacement(a.path); ok {
+		pl.resolveSend(e, pl.pendingAt(next), lost) // the new request supersedes any earlier one
+		x := pl.ensurePending(next)
+		x.ack, x.ackID = a.ack, 0
 		pl.enqueue(next)
 		return
 	}
 	hop := pl.Tables.Course(pl.key(a.path))
 	switch {
 	case hop.Wait || hop.To != pl.cfg.Self:
-		pl.decide(e, a, lost)
+		pl.resolveOutcome(e, a, lost)
 	case pl.Unsure == nil || !pl.Unsure():
-		pl.decide(e, a, arrived)
-	case e.Now() < a.ack.until: // another node is the root, most likely
-		pl.unsure = append(pl.unsure, a)
-		pl.arm(e, timerAcks, e.Now().Add(retry))
+		pl.resolveOutcome(e, a, arrived)
+	case e.Now() < a.ack.deadline:
+		// This node is isolated, so it is probably not the real root. Check again later.
+		pl.deferredAcks = append(pl.deferredAcks, a)
+		pl.arm(e, timerAcks, e.Now().Add(confirmTimeout))
 	default:
-		pl.decide(e, a, lost)
+		pl.resolveOutcome(e, a, lost)
 	}
 }
 
-// ackWithoutPointer notes the outcome of a deposit that was not stored here.
-func (pl *Placer) ackWithoutPointer(e env.Env, ack *owedAck, d pointers.Deposit, end outcome) {
+// ackWithoutPointer records the outcome of a pointer that this node did not store.
+func (pl *Placer) ackWithoutPointer(e env.Env, ack *owedAck, d pointers.Deposit, result outcome) {
 	switch {
 	case ack.to == pl.cfg.Self:
-		pl.publisher.OnPlaced(e, ack.id, d.Key().GUID, end == arrived)
-	case end == refused:
+		pl.publisher.OnPlaced(e, ack.id, d.Key().GUID, result == arrived)
+	case result == refused:
 		ack.refused = wire.AppendPrint(ack.refused, d.Print())
 	}
 }
 
-// decide takes the outcome of a pointer that is stored here. A withdrawal has arrived only when
-// the holders of copies beside the path know it, too.
-func (pl *Placer) decide(e env.Env, a awaited, end outcome) {
-	if end == arrived && a.p.State == pointers.Withdrawn {
+// resolveOutcome records the outcome of a locally stored pointer. A withdrawal counts as arrived
+// only after the holders of off-path copies have confirmed it, so it may have to wait for them.
+func (pl *Placer) resolveOutcome(e env.Env, a ackItem, result outcome) {
+	if result == arrived && a.p.State == pointers.Withdrawn {
 		if w := pl.waitForCopies(e, a.p); w != nil {
-			w.parts = append(w.parts, a)
+			w.acks = append(w.acks, a)
 			return
 		}
 	}
-	pl.addToAck(e, a, end)
+	pl.addToAck(e, a, result)
 }
 
-// addToAck notes the final outcome of a pointer in the acknowledgement that covers it.
-func (pl *Placer) addToAck(e env.Env, a awaited, end outcome) {
-	if end == refused && a.p.State == pointers.Withdrawn {
-		end = arrived // a node without room for the tombstone has no pointer to withdraw
+// addToAck records the final outcome of a pointer in the acknowledgement that covers it.
+func (pl *Placer) addToAck(e env.Env, a ackItem, result outcome) {
+	if result == refused && a.p.State == pointers.Withdrawn {
+		// A node that refuses a tombstone holds no pointer to withdraw.
+		result = arrived
 	}
 	switch ack := a.ack; {
 	case ack.to == pl.cfg.Self:
-		pl.publisher.OnPlaced(e, ack.id, a.p.GUID(), end == arrived)
-	case end == lost:
+		pl.publisher.OnPlaced(e, ack.id, a.p.GUID(), result == arrived)
+	case result == lost:
 		ack.missing = wire.AppendPrint(ack.missing, a.p.PrintUnder(a.salt, a.roots))
-	case end == refused:
+	case result == refused:
 		ack.refused = wire.AppendPrint(ack.refused, a.p.PrintUnder(a.salt, a.roots))
 	}
-	pl.finishOne(e, a.ack)
+	pl.releaseAck(e, a.ack)
 }
 
-// endWait ends the wait for the outcome of a pointer that was passed on, if there is one.
-func (pl *Placer) endWait(e env.Env, x *pendingSend, end outcome) {
+// resolveSend records the outcome of a forwarded pointer. It does nothing if x is nil or no
+// acknowledgement is waiting for it.
+func (pl *Placer) resolveSend(e env.Env, x *pendingSend, result outcome) {
 	if x == nil || x.ack == nil {
 		return
 	}
 	ack := x.ack
-	x.ack, x.asked = nil, 0
-	pl.forgetIfDone(x)
-	pl.decide(e, awaited{ack, pathOf(x.Placement)}, end)
+	x.ack, x.ackID = nil, 0
+	pl.releaseIfIdle(x)
+	pl.resolveOutcome(e, ackItem{ack, pathOf(x.Placement)}, result)
 }
 
-// onMissing notes that a pointer is not known to have arrived. What this node serves itself is
-// sent again, for a while.
+// onMissing handles a pointer that the next hop reported as missing or did not acknowledge in time.
+// This node's own pointers are retried until the publisher's deadline; all others count as lost.
 func (pl *Placer) onMissing(e env.Env, x *pendingSend) {
-	if x.ack.to == pl.cfg.Self && x.CurrentBranch() != nil && x.removeAt == 0 && e.Now() < x.ack.until {
-		x.asked = 0
+	if x.ack.to == pl.cfg.Self && x.CurrentBranch() != nil && x.removeAt == 0 && e.Now() < x.ack.deadline {
+		x.ackID = 0
 		pl.enqueueLater(e, x.Placement)
 		return
 	}
-	pl.endWait(e, x, lost)
+	pl.resolveSend(e, x, lost)
 }
 
-// requestAck has a deposit ask for an acknowledgement of those of its pointers whose outcome is
-// awaited, if there is enough time for it.
+// requestAck sets the acknowledgement request in deposit m if an owed acknowledgement is waiting
+// for any of its pointers. Pointers whose requester has too little time left count as lost.
 func (pl *Placer) requestAck(e env.Env, to idspace.ID, m *wire.Deposit, sends []*pendingSend) {
 	a := &expectedAck{peer: to}
 	wait := ackTimeout
@@ -180,82 +186,83 @@ func (pl *Placer) requestAck(e env.Env, to idspace.ID, m *wire.Deposit, sends []
 			continue
 		}
 		if x.ack.to != pl.cfg.Self {
-			left := x.ack.until.Sub(e.Now()) * 3 / 4 // the rest is for the way back
-			if left < minPatience {
-				pl.endWait(e, x, lost)
+			// Reserve a quarter of the remaining time for the return path.
+			left := x.ack.deadline.Sub(e.Now()) * 3 / 4
+			if left < minAckTimeout {
+				pl.resolveSend(e, x, lost)
 				continue
 			}
 			wait = min(wait, left)
 		}
-		a.of = append(a.of, x)
+		a.sends = append(a.sends, x)
 	}
-	if len(a.of) == 0 {
+	if len(a.sends) == 0 {
 		return
 	}
-	a.id, a.until = e.Rand().Uint64()|1, e.Now().Add(wait)
-	for _, x := range a.of {
-		x.asked = a.id
+	a.id, a.deadline = e.Rand().Uint64()|1, e.Now().Add(wait)
+	for _, x := range a.sends {
+		x.ackID = a.id
 	}
 	m.Ask, m.PatienceMs = a.id, uint32(wait.Milliseconds())
 	pl.expected = append(pl.expected, a)
-	pl.arm(e, timerAcks, a.until)
+	pl.arm(e, timerAcks, a.deadline)
 }
 
 const (
-	// minPatience is the least time that a neighbor is given, so that no request goes around for
-	// ever.
-	minPatience = 100 * time.Millisecond
-	// maxPatience bounds how long a neighbor may claim to wait.
-	maxPatience = time.Minute
+	// minAckTimeout is the shortest timeout that this node gives a next hop. Timeouts shrink with each
+	// hop, so the minimum also stops a request that is caught in a routing loop.
+	minAckTimeout = 100 * time.Millisecond
+	// maxAckTimeout caps the timeout that a neighbor may specify in a deposit.
+	maxAckTimeout = time.Minute
 )
 
-// OnPlaced takes an acknowledgement from a neighbor.
+// OnPlaced handles an acknowledgement from a neighbor.
 func (pl *Placer) OnPlaced(e env.Env, from idspace.ID, m *wire.Placed) {
 	i := slices.IndexFunc(pl.expected, func(a *expectedAck) bool { return a.id == m.Ask && a.peer == from })
 	if i < 0 {
-		return // it comes too late
+		return // the request has already timed out
 	}
 	a := pl.expected[i]
 	pl.expected = slices.Delete(pl.expected, i, i+1)
 	failed := make(map[uint64]outcome)
-	for _, print := range wire.Prints(m.Missing) {
-		failed[print] = lost
+	for _, fingerprint := range wire.Prints(m.Missing) {
+		failed[fingerprint] = lost
 	}
-	for _, print := range wire.Prints(m.Refused) {
-		failed[print] = refused
+	for _, fingerprint := range wire.Prints(m.Refused) {
+		failed[fingerprint] = refused
 	}
-	for _, x := range a.of {
+	for _, x := range a.sends {
 		if !a.covers(x) {
 			continue
 		}
-		end := arrived
+		result := arrived
 		if len(failed) > 0 {
-			end = failed[x.Print()]
+			result = failed[x.Print()]
 		}
-		if end == lost {
+		if result == lost {
 			pl.onMissing(e, x)
 		} else {
-			pl.endWait(e, x, end)
+			pl.resolveSend(e, x, result)
 		}
 	}
 	pl.flush(e)
 }
 
-// onAckTimeouts looks again at paths that seemed to end here, and gives up acknowledgements that
-// did not come in time.
+// onAckTimeouts retries the pointers that were deferred because this node was isolated, and times
+// out overdue acknowledgements.
 func (pl *Placer) onAckTimeouts(e env.Env) {
-	unsure := pl.unsure
-	pl.unsure = nil
-	for _, a := range unsure {
+	deferred := pl.deferredAcks
+	pl.deferredAcks = nil
+	for _, a := range deferred {
 		pl.awaitNextHop(e, a)
 	}
 	next := forever
 	pl.expected = slices.DeleteFunc(pl.expected, func(a *expectedAck) bool {
-		if a.until > e.Now() {
-			next = min(next, a.until)
+		if a.deadline > e.Now() {
+			next = min(next, a.deadline)
 			return false
 		}
-		for _, x := range a.of {
+		for _, x := range a.sends {
 			if a.covers(x) {
 				pl.onMissing(e, x)
 			}

@@ -12,31 +12,32 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// No routed request follows the paths of a batch. Its server is the first node on all of them: it
-// stores the pointers itself, and they go on in deposits, as they do when a next hop changes.
+// Batches do not travel in routed requests. The server is the first node on every path, so it
+// stores the pointers locally and forwards them in deposits, as any holder does when a next hop
+// changes.
 
-// Publisher publishes what this node serves. It is called within calls of the Placer, and must not
-// call the Placer back at once.
+// Publisher is the component that publishes this node's objects. The Placer calls it synchronously,
+// so its methods must not call back into the Placer.
 type Publisher interface {
-	// OnSought is called when a lookup of an object comes here.
+	// OnSought is called when a lookup for key reaches this node.
 	OnSought(e env.Env, key pointers.Key)
-	// OnPlaced is called once for each object and salt of a batch. It says whether the root is
-	// known to have the pointer.
+	// OnPlaced is called once for each object and salt of a batch. placed reports whether the root is
+	// known to have stored the pointer.
 	OnPlaced(e env.Env, batch uint64, guid idspace.ID, placed bool)
 }
 
-// SetPublisher sets the publisher.
+// SetPublisher registers the Publisher that receives the Placer's callbacks.
 func (pl *Placer) SetPublisher(p Publisher) { pl.publisher = p }
 
-// Serve places the objects of a batch that this node has signed, a portion at a time. Pointers
-// that do not arrive are sent again until the given time. The publisher is told what became of
-// each, under the number id that it has given the batch.
+// Serve places the objects of a batch that this node has signed, one chunk at a time. Pointers that
+// do not reach their roots are retried until the given time. Each outcome is reported to
+// Publisher.OnPlaced with the batch ID id.
 func (pl *Placer) Serve(e env.Env, id uint64, signed *wire.SignedRecord, part *batch.Part, until mono.Time) {
 	rec, err := signed.Batch()
 	if err != nil {
-		panic(fmt.Sprintf("placement: a header of this node's own: %v", err))
+		panic(fmt.Sprintf("placement: invalid header of own batch: %v", err))
 	}
-	a := &arriving{ack: pl.beginAck(pl.cfg.Self, id, until), back: new(bundle)}
+	a := &incomingDeposit{ack: pl.beginAck(pl.cfg.Self, id, until), newer: new(bundle)}
 	d := pointers.Deposit{
 		From: pl.cfg.Self, Copy: wire.Copy_COPY_PATH, Signed: signed, Record: rec, Roots: rec.Salts(), Deadline: forever,
 	}
@@ -49,50 +50,51 @@ func (pl *Placer) Serve(e env.Env, id uint64, signed *wire.SignedRecord, part *b
 }
 
 const (
-	// batchPause is the time between two portions, in which other events have their turn.
-	batchPause   = 2 * time.Millisecond
-	batchPortion = 1024 // pointers
-	// gatherPortions is how many portions are gathered before they are sent: 10 000 objects under
-	// four salts. So the salts of a batch share messages.
-	gatherPortions = 40
+	// batchChunkDelay is the delay between two chunks of a batch, which lets other events run.
+	batchChunkDelay = 2 * time.Millisecond
+	batchChunkSize  = 1024 // pointers per chunk
+	// maxCoalescedChunks is the number of chunks that are queued before any is sent, so that the salts
+	// of a batch share messages. It is enough for 10,000 objects under four salts.
+	maxCoalescedChunks = 40
 )
 
-// onBatches places the next portion of this node's own batches.
+// onBatches places the next chunk of this node's own batches.
 func (pl *Placer) onBatches(e env.Env) {
-	pl.gathering = true
-	pl.placePortion(e)
-	pl.gathering = false
-	if pl.portions++; len(pl.batches) == 0 || pl.portions == gatherPortions {
-		pl.releaseGathered()
+	pl.coalescing = true
+	pl.placeBatchChunk(e)
+	pl.coalescing = false
+	if pl.coalescedChunks++; len(pl.batches) == 0 || pl.coalescedChunks == maxCoalescedChunks {
+		pl.releaseCoalesced()
 	}
 	pl.armToken(e)
 	if len(pl.batches) > 0 {
-		pl.arm(e, timerBatches, e.Now().Add(batchPause))
+		pl.arm(e, timerBatches, e.Now().Add(batchChunkDelay))
 	}
 }
 
-// releaseGathered lets the gathered pointers be sent.
-func (pl *Placer) releaseGathered() {
-	pl.portions = 0
+// releaseCoalesced unblocks the send queues that were held back to coalesce pointers.
+func (pl *Placer) releaseCoalesced() {
+	pl.coalescedChunks = 0
 	for _, h := range pl.holders {
-		if h.waits == forever {
-			h.waits = 0
+		if h.sendAfter == forever {
+			h.sendAfter = 0
 		}
 	}
 }
 
-func (pl *Placer) placePortion(e env.Env) {
+func (pl *Placer) placeBatchChunk(e env.Env) {
 	own := pl.ownServer(e)
 	pl.beforeDeposit(pl.cfg.Self)
-	for left := batchPortion; left > 0 && len(pl.batches) > 0; {
+	for left := batchChunkSize; left > 0 && len(pl.batches) > 0; {
 		a := pl.batches[0]
 		d := &a.slices[0]
 		d.Server = own
-		d.LifeLeft = pl.lifeLeft(*d, d.Record.LifeS)
-		// The sequence is new, so no newer record can be here that would go back.
+		d.LifeLeft = pl.remainingTTL(*d, d.Record.LifeS)
+		// The batch has a fresh sequence number, so the store cannot hold a newer record and a.newer
+		// stays empty.
 		if left -= pl.storeFromSlice(e, a, left); len(a.slices) == 0 {
 			pl.batches = pl.batches[1:]
-			pl.finishOne(e, a.ack)
+			pl.releaseAck(e, a.ack)
 		}
 	}
 }

@@ -14,18 +14,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// quiet is an environment that records nothing.
-type quiet struct{ *story }
+// discardEnv is an Env that discards all messages and events.
+type discardEnv struct{ *harness }
 
-func (quiet) Send(idspace.ID, wire.Message) {}
-func (quiet) Emit(env.Event)                {}
-func (quiet) Post(env.Local)                {}
+func (discardEnv) Send(idspace.ID, wire.Message) {}
+func (discardEnv) Emit(env.Event)                {}
+func (discardEnv) Post(env.Local)                {}
 
-// crowd returns a Placer that holds pointers of many servers, all from one neighbor.
-func crowd(b *testing.B, servers, each int) (s *story, chains []*lease.Chain, ids []idspace.ID) {
-	s = begin(b, pointers.Limits{}, placement.Config{})
+// newLoadedHarness returns a Placer that holds perServer pointers for each of the given number of
+// servers, all received from neighbor n0.
+func newLoadedHarness(b *testing.B, servers, perServer int) (s *harness, chains []*lease.Chain, ids []idspace.ID) {
+	s = newHarness(b, pointers.Limits{}, placement.Config{})
 	for i := range 60 {
-		s.know(s.ID(fmt.Sprintf("n%d", i)), time.Duration(10+i)*time.Millisecond)
+		s.addNeighbor(s.ID(fmt.Sprintf("n%d", i)), time.Duration(10+i)*time.Millisecond)
 	}
 	for i := range servers {
 		name := fmt.Sprintf("s%d", i)
@@ -36,11 +37,11 @@ func crowd(b *testing.B, servers, each int) (s *story, chains []*lease.Chain, id
 			Server: envtest.Seal(wire.NodeKind, name, &wire.NodeRecord{Network: envtest.Network, Peer: []byte(name), Generation: 1, Lease: anchor[:]}),
 			Pulse:  &wire.Pulse{Token: anchor[:]},
 		}
-		for j := range each {
+		for j := range perServer {
 			guid := s.ID(fmt.Sprintf("o%d.%d", i, j))
 			m.Laid = append(m.Laid, &wire.Laid{Pointer: envtest.Pointer(name, pointerOf(s, name, guid, 1)), Roots: roots, LeftS: recordS})
-			if len(m.Laid) == wire.MaxLaid || j == each-1 {
-				dispatch(s.placer, quiet{s}, s.ID("n0"), m)
+			if len(m.Laid) == wire.MaxLaid || j == perServer-1 {
+				dispatch(s.placer, discardEnv{s}, s.ID("n0"), m)
 				m = &wire.Deposit{Server: m.Server, Pulse: m.Pulse}
 			}
 		}
@@ -48,16 +49,17 @@ func crowd(b *testing.B, servers, each int) (s *story, chains []*lease.Chain, id
 	return s, chains, ids
 }
 
-// BenchmarkRefresh is what a period costs a holder of pointers of 1 000 servers. One neighbor
-// sends the tokens of all. Each is checked and passed on.
+// BenchmarkRefresh measures the cost of one lease period for a holder with pointers of 1,000
+// servers. One neighbor sends all lease tokens; each is verified and forwarded.
 func BenchmarkRefresh(b *testing.B) {
-	s, chains, ids := crowd(b, 1000, 4)
+	s, chains, ids := newLoadedHarness(b, 1000, 4)
 	index := uint32(0)
 	b.ReportAllocs()
 	for b.Loop() {
 		b.StopTimer()
-		if index++; index == 100 { // the records last for 120 periods
-			s, chains, ids = crowd(b, 1000, 4)
+		// Start over before the records expire, which is after 120 periods.
+		if index++; index == 100 {
+			s, chains, ids = newLoadedHarness(b, 1000, 4)
 			index = 1
 		}
 		var packed []byte
@@ -67,29 +69,30 @@ func BenchmarkRefresh(b *testing.B) {
 			packed = wire.AppendBranch(packed, branch)
 		}
 		b.StartTimer()
-		s.placer.OnRefresh(quiet{s}, s.ID("n0"), &wire.Refresh{Branches: packed})
-		s.Advance(lease.Period, func(k env.TimerKey) { s.placer.OnTimer(quiet{s}, k) })
+		s.placer.OnRefresh(discardEnv{s}, s.ID("n0"), &wire.Refresh{Branches: packed})
+		s.Advance(lease.Period, func(k env.TimerKey) { s.placer.OnTimer(discardEnv{s}, k) })
 	}
 	if got := s.store.Stats().Servers; got != len(ids) {
-		b.Fatalf("%d servers are left", got)
+		b.Fatalf("%d servers remain", got)
 	}
 }
 
-// timerExpire is the timer of that name in the package.
+// timerExpire mirrors the unexported constant in package placement.
 const timerExpire = 3
 
-// BenchmarkSweep looks for the next hops of 100 000 pointers. None has changed.
+// BenchmarkSweep measures a sweep over 100,000 pointers whose next hops have not changed.
 func BenchmarkSweep(b *testing.B) {
-	s, _, _ := crowd(b, 100, 1000)
-	s.Advance(time.Second, func(k env.TimerKey) { s.placer.OnTimer(quiet{s}, k) })
+	s, _, _ := newLoadedHarness(b, 100, 1000)
+	s.Advance(time.Second, func(k env.TimerKey) { s.placer.OnTimer(discardEnv{s}, k) })
 	b.ReportAllocs()
 	for b.Loop() {
-		s.lose(s.ID("n1"))
-		s.know(s.ID("n1"), 11*time.Millisecond)
-		s.placer.OnChanged(quiet{s}, &env.Changed{})
+		s.removeNeighbor(s.ID("n1"))
+		s.addNeighbor(s.ID("n1"), 11*time.Millisecond)
+		s.placer.OnChanged(discardEnv{s}, &env.Changed{})
 		s.Advance(5*time.Second, func(k env.TimerKey) {
-			if k.What != timerExpire { // tokens are not what is measured
-				s.placer.OnTimer(quiet{s}, k)
+			// Suppress expiry, because the benchmark sends no lease tokens.
+			if k.What != timerExpire {
+				s.placer.OnTimer(discardEnv{s}, k)
 			}
 		})
 	}
@@ -98,12 +101,12 @@ func BenchmarkSweep(b *testing.B) {
 	}
 }
 
-// BenchmarkDeposit has a neighbor store 100 000 pointers of 1 000 servers at a node that passes
-// them on.
+// BenchmarkDeposit measures storing and forwarding 100,000 pointers of 1,000 servers, received from
+// one neighbor.
 func BenchmarkDeposit(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
-		if s, _, _ := crowd(b, 1000, 100); s.store.Len() != 100_000 {
+		if s, _, _ := newLoadedHarness(b, 1000, 100); s.store.Len() != 100_000 {
 			b.Fatalf("%d pointers", s.store.Len())
 		}
 	}

@@ -10,51 +10,52 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// copyWait waits until the holders of copies beside the paths have confirmed the newest record of
-// a pointer. It ends without them after the timeouts of their links, or after copyTimeout if that
-// is shorter. A node that is slow itself waits longer.
+// copyWait waits until the holders of a pointer's off-path copies have confirmed its newest record.
+// The wait times out after the longest link timeout among these holders, or after copyTimeout if
+// that is shorter.
 type copyWait struct {
-	p     *pointers.Pointer
-	open  pointers.Placement // one of the copies that are not confirmed
-	until mono.Time
-	post  bool // env.Settled when it is over
-	parts []awaited
+	p           *pointers.Pointer
+	unconfirmed pointers.Placement // a copy that was unconfirmed at the last check
+	deadline    mono.Time
+	postSettled bool // whether to post env.Settled when the wait ends
+	acks        []ackItem
 }
 
-// Settled reports whether all holders of copies beside the paths have confirmed the newest record
-// of p. If not, env.Settled is posted later. So an application is told that its object is
-// withdrawn when no node offers the object any more.
+// Settled reports whether all holders of off-path copies have confirmed the newest record of p. If
+// they have not, env.Settled is posted when they have or when the wait times out. This lets a
+// withdrawal complete only once no node returns the object in lookups.
 func (pl *Placer) Settled(e env.Env, p *pointers.Pointer) bool {
 	w := pl.waitForCopies(e, p)
 	if w != nil {
-		w.post = true
+		w.postSettled = true
 	}
 	return w == nil
 }
 
-// waitForCopies returns the wait for the copies of a pointer, nil if all are confirmed.
+// waitForCopies starts or returns the wait for the off-path copies of p. It returns nil if all
+// copies are confirmed.
 func (pl *Placer) waitForCopies(e env.Env, p *pointers.Pointer) *copyWait {
-	var patience time.Duration
-	var open pointers.Placement
+	var timeout time.Duration
+	var unconfirmed pointers.Placement
 	for l := range p.Placements() {
 		if pl.unconfirmed(l) {
-			patience, open = max(patience, min(pl.Links.Timeout(l.Branch().Peer), pl.Links.Stretched(copyTimeout))), l
+			timeout, unconfirmed = max(timeout, min(pl.Links.Timeout(l.Branch().Peer), pl.Links.Stretched(copyTimeout))), l
 		}
 	}
-	if patience == 0 {
+	if timeout == 0 {
 		return nil
 	}
-	w := pl.waitOf[p]
+	w := pl.copyWaitOf[p]
 	if w == nil {
-		w = &copyWait{p: p, open: open, until: e.Now().Add(patience)}
-		pl.copyWaits, pl.waitOf[p] = append(pl.copyWaits, w), w
-		pl.arm(e, timerHolders, w.until)
+		w = &copyWait{p: p, unconfirmed: unconfirmed, deadline: e.Now().Add(timeout)}
+		pl.copyWaits, pl.copyWaitOf[p] = append(pl.copyWaits, w), w
+		pl.arm(e, timerHolders, w.deadline)
 	}
 	return w
 }
 
-// unconfirmed reports whether l is a copy beside a path, or on one that is left, which its holder
-// has not confirmed. A suspected holder is not waited for.
+// unconfirmed reports whether l is an off-path copy, or a copy on a former path, that its holder
+// has not yet confirmed. Copies at suspected holders are ignored.
 func (pl *Placer) unconfirmed(l pointers.Placement) bool {
 	b := l.CurrentBranch()
 	if b == nil || !b.Out || b.Copy == wire.Copy_COPY_PATH && !pl.removing(l) || pl.Links.Suspect(b.Peer) {
@@ -64,32 +65,32 @@ func (pl *Placer) unconfirmed(l pointers.Placement) bool {
 	return x != nil && x.queued || h != nil && h.flight != nil && slices.Contains(h.flight.branches, b)
 }
 
-// endCopyWaits ends the waits whose copies are confirmed or whose time is over.
+// endCopyWaits completes the waits whose copies are all confirmed or whose deadline has passed.
 func (pl *Placer) endCopyWaits(e env.Env) {
 	pl.copyWaits = slices.DeleteFunc(pl.copyWaits, func(w *copyWait) bool {
-		if e.Now() < w.until && pl.waitsForCopy(w) {
-			pl.arm(e, timerHolders, w.until)
+		if e.Now() < w.deadline && pl.waitsForCopy(w) {
+			pl.arm(e, timerHolders, w.deadline)
 			return false
 		}
-		delete(pl.waitOf, w.p)
-		if w.post {
+		delete(pl.copyWaitOf, w.p)
+		if w.postSettled {
 			e.Post(&env.Settled{GUID: w.p.GUID(), App: w.p.Key().App, Server: w.p.Server.ID})
 		}
-		for _, a := range w.parts {
+		for _, a := range w.acks {
 			pl.addToAck(e, a, arrived)
 		}
 		return true
 	})
 }
 
-// waitsForCopy looks for a copy that is not confirmed, first where there was one. There may be ten
-// thousand waits, which are looked at with each confirmation.
+// waitsForCopy reports whether w still has an unconfirmed copy. It first checks the copy found last
+// time, because every confirmation rechecks all waits and there may be ten thousand of them.
 func (pl *Placer) waitsForCopy(w *copyWait) bool {
-	if pl.unconfirmed(w.open) {
+	if pl.unconfirmed(w.unconfirmed) {
 		return true
 	}
-	for w.open = range w.p.Placements() {
-		if pl.unconfirmed(w.open) {
+	for w.unconfirmed = range w.p.Placements() {
+		if pl.unconfirmed(w.unconfirmed) {
 			return true
 		}
 	}

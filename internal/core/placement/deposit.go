@@ -14,16 +14,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Arrival is a routed publish at this node.
+// Arrival describes a routed publish request that has reached this node.
 type Arrival struct {
 	Publish *wire.Publish
-	From    idspace.ID    // the hop before; this node itself at the origin
-	Next    idspace.ID    // the next hop; this node itself at the root
-	Latency time.Duration // how long the request has traveled
+	From    idspace.ID    // the previous hop; this node at the origin
+	Next    idspace.ID    // the next hop; this node at the root
+	Latency time.Duration // time the request has spent in transit
 }
 
-// Arrive stores the pointer that a routed publish brings (JSAC Fig. 2), and sends the copies that
-// belong beside its path. The request itself goes on to the next hop.
+// Arrive stores the pointer carried by a routed publish request (JSAC Fig. 2) and sends its
+// off-path copies. The caller forwards the request itself to the next hop.
 func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
 	m := a.Publish
 	sv, until, err := pl.resolveServer(e, m.Server, a.From, m.Pulse)
@@ -44,7 +44,7 @@ func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
 	if rtt, ok := pl.Links.RTT(sv.ID); ok {
 		d.Latency = rtt
 	}
-	d.LifeLeft = pl.lifeLeft(d, m.LeftS)
+	d.LifeLeft = pl.remainingTTL(d, m.LeftS)
 	pl.beforeDeposit(a.From)
 	result := pl.put(e, d)
 	if result.Pointer != nil && result.Kind != pointers.Older {
@@ -57,8 +57,9 @@ func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
 	return result, nil
 }
 
-// OnDeposit stores the pointers that a neighbor sends, and passes on what is new. The host has
-// checked the signatures of the records, and that each pointer is signed by the server it names.
+// OnDeposit stores the pointers that a neighbor sends and forwards the new ones. The host has
+// already verified the records' signatures, and that each pointer is signed by the server it points
+// to.
 func (pl *Placer) OnDeposit(e env.Env, from idspace.ID, m *wire.Deposit) {
 	if m.Server == nil {
 		pl.onDepositByRef(e, from, m)
@@ -68,7 +69,7 @@ func (pl *Placer) OnDeposit(e env.Env, from idspace.ID, m *wire.Deposit) {
 	sv, until, err := pl.resolveServer(e, m.Server, from, m.Pulse)
 	switch {
 	case err != nil && m.Copy != wire.Copy_COPY_NEWER && sv != nil && known != nil && sv.Record == known:
-		// The sender's record may be one from before the server's restart.
+		// The sender's node record may predate a restart of the server, so send it the local one.
 		e.Send(from, pl.fullDeposit(e, sv, wire.Copy_COPY_NEWER))
 		return
 	case err != nil:
@@ -80,16 +81,16 @@ func (pl *Placer) OnDeposit(e env.Env, from idspace.ID, m *wire.Deposit) {
 	pl.acceptDeposit(e, m, pointers.Deposit{Server: sv, Deadline: until, From: from, Copy: m.Copy})
 }
 
-// onDepositByRef takes a deposit that only refers to the server's record: the sender has stored
-// pointers of the server here before. If the record is missing here, the digest that follows
-// differs, and then the record comes.
+// onDepositByRef handles a deposit that carries a short reference instead of the server's node
+// record, because the sender has sent the record before. If the record is missing locally, the
+// deposit is dropped; the next digest then mismatches, and the sender resends the record.
 func (pl *Placer) onDepositByRef(e env.Env, from idspace.ID, m *wire.Deposit) {
 	sv := pl.Store.Server(wire.ServerRef(m.Ref))
 	if sv == nil {
 		e.Emit(&env.Dropped{Why: "deposit: no record", Peer: from})
 		return
 	}
-	until, ok := pl.untilAtHeir(e), true
+	until, ok := pl.selfCopyDeadline(e), true
 	if sv.ID != pl.cfg.Self {
 		until, ok = pl.acceptToken(e, sv, m.Pulse, lease.MaxHashesUnsigned)
 	}
@@ -100,23 +101,23 @@ func (pl *Placer) onDepositByRef(e env.Env, from idspace.ID, m *wire.Deposit) {
 	pl.acceptDeposit(e, m, pointers.Deposit{Server: sv, Deadline: until, From: from, Copy: m.Copy})
 }
 
-// acceptDeposit stores the pointers of a message; d says whose they are and who sent them. If this
-// node has newer records, they go back to the sender.
+// acceptDeposit stores the pointers of m; d identifies their server and the sender. If this node
+// holds newer records for any of them, it returns those to the sender.
 func (pl *Placer) acceptDeposit(e env.Env, m *wire.Deposit, d pointers.Deposit) {
 	pl.beforeDeposit(d.From)
-	back := &bundle{server: d.Server, copy: wire.Copy_COPY_NEWER}
+	newer := &bundle{server: d.Server, copy: wire.Copy_COPY_NEWER}
 	var ack *owedAck
 	if m.Ask != 0 {
-		patience := min(time.Duration(m.PatienceMs)*time.Millisecond, maxPatience)
-		ack = pl.beginAck(d.From, m.Ask, e.Now().Add(patience))
+		timeout := min(time.Duration(m.PatienceMs)*time.Millisecond, maxAckTimeout)
+		ack = pl.beginAck(d.From, m.Ask, e.Now().Add(timeout))
 	}
-	a := &arriving{Deposit: d, laid: m.Laid, parts: m.Parts, ack: ack, back: back}
-	pl.inPortions(e, d.From, func(e env.Env) bool { return pl.storeSome(e, a) })
+	a := &incomingDeposit{Deposit: d, singles: m.Laid, parts: m.Parts, ack: ack, newer: newer}
+	pl.runChunked(e, d.From, func(e env.Env) bool { return pl.storeChunk(e, a) })
 	pl.flush(e)
 }
 
-// acceptSingle stores a pointer that travels alone.
-func (pl *Placer) acceptSingle(e env.Env, d pointers.Deposit, l *wire.Laid, ack *owedAck, back *bundle) {
+// acceptSingle stores a pointer that was sent on its own, not within a batch part.
+func (pl *Placer) acceptSingle(e env.Env, d pointers.Deposit, l *wire.Laid, ack *owedAck, newer *bundle) {
 	rec, err := pl.readHeader(l.Pointer, d.Server)
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "deposit: bad record", Peer: d.From})
@@ -129,13 +130,14 @@ func (pl *Placer) acceptSingle(e env.Env, d pointers.Deposit, l *wire.Laid, ack 
 	}
 	d.Signed, d.Record, d.Slice, d.Index = proven.Signed, rec, proven.Slice, proven.Index
 	d.Salt, d.Roots = int(l.Salt), int(l.Roots)
-	d.LifeLeft, d.Latency = pl.lifeLeft(d, l.LeftS), pl.latencyVia(d.From, l.LatencyUs)
-	pl.acceptHeader(e, d, back)
-	pl.accept(e, d, ack, back)
+	d.LifeLeft, d.Latency = pl.remainingTTL(d, l.LeftS), pl.latencyVia(d.From, l.LatencyUs)
+	pl.acceptHeader(e, d, newer)
+	pl.accept(e, d, ack, newer)
 }
 
-// accept stores one pointer. If the sender waits for an acknowledgement, ack covers the pointer.
-func (pl *Placer) accept(e env.Env, d pointers.Deposit, ack *owedAck, back *bundle) {
+// accept stores and forwards one pointer. ack is the acknowledgement that the sender requested, or
+// nil. If the local record is newer, it is added to the bundle newer for return to the sender.
+func (pl *Placer) accept(e env.Env, d pointers.Deposit, ack *owedAck, newer *bundle) {
 	if d.Copy == wire.Copy_COPY_NEWER {
 		pl.acceptNewer(e, d)
 		return
@@ -144,10 +146,10 @@ func (pl *Placer) accept(e env.Env, d pointers.Deposit, ack *owedAck, back *bund
 	on := path{result.Pointer, d.Salt, d.Roots}
 	switch {
 	case result.Kind == pointers.Older:
-		back.add(nil, on)
+		newer.add(nil, on)
 	case result.Pointer != nil:
 		if result.Kind == pointers.Renewed {
-			pl.sendAgain(on.p)
+			pl.resendRecord(on.p)
 		} else if result.Proven {
 			pl.sendProven(on)
 		}
@@ -157,35 +159,37 @@ func (pl *Placer) accept(e env.Env, d pointers.Deposit, ack *owedAck, back *bund
 	}
 	switch {
 	case ack == nil || d.Copy != wire.Copy_COPY_PATH:
-	case result.Kind == pointers.NotHeld, // it withdraws what is not here
-		result.Limit == wire.Limit_LIMIT_OBJECT: // the object is found by its other servers
+	case result.Kind == pointers.NotHeld, // a withdrawal of a pointer that is not stored here
+		result.Limit == wire.Limit_LIMIT_OBJECT: // lookups find the object through its other servers
 		pl.ackWithoutPointer(e, ack, d, arrived)
 	case result.Pointer != nil && result.Kind != pointers.Older:
-		pl.await(e, awaited{ack, on})
+		pl.await(e, ackItem{ack, on})
 	default:
 		pl.ackWithoutPointer(e, ack, d, refused)
 	}
 }
 
-// acceptNewer takes a newer record of a pointer that is stored here.
+// acceptNewer replaces the record of a stored pointer with the newer one that a neighbor has
+// returned, and propagates it.
 func (pl *Placer) acceptNewer(e env.Env, d pointers.Deposit) {
 	p, ok := pl.Store.Renew(d, e.Now())
 	if !ok {
 		return
 	}
-	if pl.sendAgain(p); p.State == pointers.Withdrawn {
+	if pl.resendRecord(p); p.State == pointers.Withdrawn {
 		e.Emit(&env.Removed{GUID: p.GUID(), Server: p.Server.ID, Why: "withdrawn"})
 	}
 }
 
-// put gives a pointer to the store.
+// put writes a pointer to the store, emits the resulting events and arms the timers.
 func (pl *Placer) put(e env.Env, d pointers.Deposit) pointers.Result {
-	if d.From != pl.cfg.Self && d.Server.ID == pl.cfg.Self && !pl.placedHere(d.Key()) {
-		return pointers.Result{Kind: pointers.Ignored} // this node published it before a restart
+	if d.From != pl.cfg.Self && d.Server.ID == pl.cfg.Self && !pl.publishedSinceStart(d.Key()) {
+		// This node published the object before its last restart and may no longer serve it.
+		return pointers.Result{Kind: pointers.Ignored}
 	}
 	result := pl.Store.Put(d, e.Now())
 	if result.Kind == pointers.Full {
-		pl.noteFull(e, branchOf(d.From, d.Server.ID, d.Copy))
+		pl.markFull(e, branchOf(d.From, d.Server.ID, d.Copy))
 	}
 	pl.emitResult(e, d, result)
 	pl.armExpiry(e, 0)
@@ -193,13 +197,13 @@ func (pl *Placer) put(e env.Env, d pointers.Deposit) pointers.Result {
 	return result
 }
 
-// placedHere reports whether this node has published key, or withdrawn it, since it was started.
-func (pl *Placer) placedHere(key pointers.Key) bool {
+// publishedSinceStart reports whether this node has published or withdrawn key since it started.
+func (pl *Placer) publishedSinceStart(key pointers.Key) bool {
 	p := pl.Store.Find(key, pl.cfg.Self)
 	return p != nil && slices.ContainsFunc(p.PlacementList(), func(l pointers.Placement) bool { return l.CurrentBranch().Peer == pl.cfg.Self })
 }
 
-// emitResult tells the observers what became of a deposit.
+// emitResult emits the observer events for the result of storing d.
 func (pl *Placer) emitResult(e env.Env, d pointers.Deposit, result pointers.Result) {
 	guid, server := d.Key().GUID, d.Server.ID
 	if gone := result.Evicted; gone != nil {
@@ -217,8 +221,8 @@ func (pl *Placer) emitResult(e env.Env, d pointers.Deposit, result pointers.Resu
 	}
 }
 
-// resolveServer finds the server of a node record, and checks the token that comes with it. Its
-// pointers count until the returned time.
+// resolveServer returns the server for a signed node record and verifies the accompanying lease
+// token. until is the time at which the server's pointers expire unless a newer token arrives.
 func (pl *Placer) resolveServer(e env.Env, signed *wire.SignedRecord, from idspace.ID, pulse *wire.Pulse) (sv *pointers.Server, until mono.Time, err error) {
 	node, err := signed.Node()
 	if err != nil {
@@ -236,23 +240,24 @@ func (pl *Placer) resolveServer(e env.Env, signed *wire.SignedRecord, from idspa
 	case id == pl.cfg.Self && from == pl.cfg.Self:
 		return pl.ownServer(e), forever, nil
 	case id == pl.cfg.Self:
-		return pl.ownServer(e), pl.untilAtHeir(e), nil
+		return pl.ownServer(e), pl.selfCopyDeadline(e), nil
 	}
 	sv = pl.Store.UpdateServer(id, signed, node)
 	until, ok := pl.acceptToken(e, sv, pulse, lease.Length)
 	if !ok {
-		return sv, 0, errors.New("no token of the server's lease")
+		return sv, 0, errors.New("invalid lease token")
 	}
 	return sv, until, nil
 }
 
-// untilAtHeir is how long pointers to this node itself count that a neighbor stores here. This
-// node may be the neighbor's heir, and may cease to be without a message.
-func (pl *Placer) untilAtHeir(e env.Env) mono.Time {
-	return e.Now().Add(lease.PointerLife(pl.own.countsLong))
+// selfCopyDeadline returns the deadline for pointers to this node that a neighbor stores here. They
+// need a finite deadline because this node may hold them as the neighbor's successor, and can lose
+// that role without being notified.
+func (pl *Placer) selfCopyDeadline(e env.Env) mono.Time {
+	return e.Now().Add(lease.PointerLife(pl.own.longTTL))
 }
 
-// knownRecord returns the record that this node has of the server of a deposit, nil if none.
+// knownRecord returns the locally stored node record of the server of m, or nil.
 func (pl *Placer) knownRecord(m *wire.Deposit) *wire.SignedRecord {
 	node, err := m.Server.Node()
 	if err != nil {
@@ -264,7 +269,8 @@ func (pl *Placer) knownRecord(m *wire.Deposit) *wire.SignedRecord {
 	return nil
 }
 
-// readHeader reads the header of a batch, which may be of one object. It must name the server.
+// readHeader decodes the header of a batch, which may contain a single object, and checks that it
+// belongs to this network and to the given server.
 func (pl *Placer) readHeader(signed *wire.SignedRecord, server *pointers.Server) (*wire.BatchRecord, error) {
 	rec, err := signed.Batch()
 	switch {
@@ -278,20 +284,20 @@ func (pl *Placer) readHeader(signed *wire.SignedRecord, server *pointers.Server)
 	return rec, nil
 }
 
-// lifeLeft is how long the record of d still counts if its sender says that leftS seconds are
-// left.
-func (pl *Placer) lifeLeft(d pointers.Deposit, leftS uint32) time.Duration {
-	return min(inSeconds(leftS), inSeconds(d.Record.LifeS)-minAge(d), maxLife)
+// remainingTTL returns the remaining lifetime of the record in d. It is the sender's claim of leftS
+// seconds, capped by the record's own lifetime minus its age, and by maxRecordTTL.
+func (pl *Placer) remainingTTL(d pointers.Deposit, leftS uint32) time.Duration {
+	return min(inSeconds(leftS), inSeconds(d.Record.LifeS)-minAge(d), maxRecordTTL)
 }
 
-// minAge is how long ago the record of d was signed, at least: its server has revealed tokens
-// since. The age of a token that neighbors state does not count. So nobody can bring back an old
-// record where a newer token is known.
+// minAge returns a lower bound on the age of the record in d, derived from the number of lease
+// tokens that its server has revealed since signing it. The token ages that neighbors report are
+// not trusted here. An old record therefore cannot be replayed at a node that knows a newer token.
 func minAge(d pointers.Deposit) time.Duration {
 	newest, _, ok := d.Server.Lease.Newest()
 	next := d.Record.Token + 1
 	if anchor, _ := d.Server.Anchor(); d.Record.Lease != leaseID(anchor) && d.Record.Lease != 0 {
-		next = 0 // it was signed before this lease
+		next = 0 // the record was signed under an earlier lease
 	}
 	if !ok || next > newest {
 		return 0
@@ -301,7 +307,7 @@ func minAge(d pointers.Deposit) time.Duration {
 
 func inSeconds(s uint32) time.Duration { return time.Duration(s) * time.Second }
 
-// latencyTo is how far the server of a pointer is from here.
+// latencyTo returns the estimated latency from this node to the server of p.
 func (pl *Placer) latencyTo(p *pointers.Pointer) time.Duration {
 	if p.Server.ID == pl.cfg.Self {
 		return 0
@@ -312,11 +318,12 @@ func (pl *Placer) latencyTo(p *pointers.Pointer) time.Duration {
 	return p.Latency
 }
 
-// latencyVia is how far a server is from here that is us microseconds from a neighbor.
+// latencyVia estimates the latency to a server that neighbor from reports to be us microseconds
+// away.
 func (pl *Placer) latencyVia(from idspace.ID, us uint64) time.Duration {
 	rtt, _ := pl.Links.RTT(from)
 	return rtt + time.Duration(min(us, maxLatency))*time.Microsecond
 }
 
-// maxLatency bounds what a neighbor may claim, in microseconds.
+// maxLatency caps the latency that a neighbor may report, in microseconds.
 const maxLatency = uint64(time.Hour / time.Microsecond)

@@ -1,51 +1,59 @@
-// Package placement keeps pointers where lookups find them: at every node on the paths from a
-// server to the roots of its objects, and at some nodes beside these paths. Package pointers
-// stores them; the Placer decides where they belong, sends them there and keeps them alive.
+// Package placement keeps pointers where lookups will find them: at every node on the paths from a
+// server to the roots of its objects, and at a few nodes off these paths. Package pointers stores
+// the pointers; the Placer decides where they belong, sends them there and keeps them alive.
 //
-// The paper has servers publish everything again periodically, which is what repairs paths (JSAC
-// §III-B). Here nothing is sent twice that arrived. The pointers of one server that one neighbor
-// has stored at another are a branch, and both ends keep a digest of it. Each period a node tells
-// its neighbors the digests, with a token that shows that the server lives (internal/core/lease).
-// Only where digests differ do the two compare lists, and only what is missing travels.
+// In the Tapestry paper, servers repair paths by periodically republishing everything (JSAC
+// §III-B). This package uses anti-entropy instead. A branch is the set of one server's pointers
+// that a node has stored at a neighbor, and both ends maintain a digest of it. Once per lease
+// period, a node sends its neighbors the digests, each with a lease token that proves that the
+// server is alive (package lease). Only if the digests mismatch do the two ends compare lists of
+// fingerprints, and only the missing pointers are sent.
 //
-// This is how a pointer travels from its server S over A to the root R, and how it is confirmed:
+// A pointer travels from its server S through A to the root R as follows:
 //
 //	S                          A                          R
 //	│ Deposit (Ask) ─────────► │ stores it, looks up the   │
 //	│                          │ next hop                  │
-//	│ Refresh (digest, Seq) ─► │ Deposit (Ask) ──────────► │ stores it; sends copies to its heirs
+//	│ Refresh (digest, Seq) ─► │ Deposit (Ask) ──────────► │ stores it, copies it to successors
 //	│ ◄───────── RefreshReply  │ Refresh (digest, Seq) ──► │
-//	│ (nothing differs)        │ ◄────────── RefreshReply  │
-//	│                          │ ◄──────────────── Placed  │ the root has it
+//	│ (digests match)          │ ◄────────── RefreshReply  │
+//	│                          │ ◄──────────────── Placed  │ the root has stored it
 //	│ ◄──────────────── Placed │                           │
 //
-// The RefreshReply confirms one link: the neighbor has what it was sent. Until it comes, only a
-// window of pointers is sent to that neighbor, so that a full link is not filled further. The
-// Placed message confirms the whole path. Only the deposits of batches ask for it: a single object
-// travels in a routed request, which the root answers (package publish).
+// RefreshReply is a hop-by-hop confirmation. A window limits the unconfirmed pointers per neighbor,
+// which provides backpressure on a congested link. Placed is an end-to-end acknowledgement. Only
+// deposits of batches request it; a single object travels in a routed request, to which the root
+// responds (package publish).
 //
-// The parts of the machine:
-//   - where pointers belong: plan.go decides it, spread.go changes placements accordingly;
-//   - receiving: deposit.go takes in what neighbors and routed requests bring, portions.go a little
-//     at a time, headers.go the renewed headers of batches;
-//   - sending: holder.go is what is known of each neighbor that stores pointers for this node,
-//     pending.go a pointer on its way there, send.go the window, pack.go the messages;
-//   - comparing: refresh.go compares digests and lists, print_index.go finds listed pointers;
-//   - confirming whole paths: acks.go passes acknowledgements back, copy_wait.go has withdrawals
-//     wait for the copies beside the paths, batch.go places this node's own batches;
-//   - changes of the tables: sweep.go moves pointers whose next hop changed, hand_over.go brings
-//     pointers to a node that joins, or to the heirs of this node when it leaves;
-//   - signs of life: tokens.go has the tokens of this node and of others, liveness.go asks servers
-//     that are looked for whether they live, and hides the pointers of dead ones.
+// Off-path copies are never forwarded. They are stored at:
+//   - the root's successors, one of which becomes the root if it dies (COPY_HEIR);
+//   - backups of the server's first hops (COPY_BACKUP);
+//   - direct replicas: nodes near a key at which an audit found the pointer missing (COPY_BACKUP);
+//   - near nodes: low-latency neighbors of the server (COPY_NEAR).
 //
-// Besides the copies on paths there are some at the root's heirs, one of which becomes the root
-// when it dies, at backups of a server's first hops, and at nodes near the server. Nobody passes
-// these copies on.
+// The files, by topic:
+//   - placement decisions: plan.go and successors.go compute the destinations, direct_replicas.go
+//     adds those found by audits, and place.go updates the placements to match;
+//   - receiving: deposit.go stores pointers from neighbors and routed requests, chunks.go splits
+//     large messages into chunks, and headers.go handles renewed batch headers;
+//   - sending: holder.go has the per-neighbor state, pending.go the per-pointer state, send.go the
+//     flow control, and pack.go the message encoding;
+//   - anti-entropy: refresh.go compares digests and listings, fingerprint_index.go looks up listed
+//     pointers, and full.go suppresses repairs for which the store has no capacity;
+//   - acknowledgements: acks.go relays them to the server, copy_wait.go makes withdrawals wait for
+//     off-path copies, and batch.go places this node's own batches;
+//   - routing table changes: sweep.go moves pointers whose next hop has changed, and hand_over.go
+//     transfers pointers when a node joins or this node leaves;
+//   - server liveness: tokens.go issues and verifies lease tokens, and liveness.go probes servers
+//     that are in demand and hides the pointers of dead ones.
 //
-// Invariants: a pointer of another server runs out unless a token speaks for it; every pointer that
-// has come along a path has gone on along it, or this node is its root, or the next hop is its
-// server; nothing is sent to a node that is no neighbor and did not ask for it.
+// Invariants:
+//   - another server's pointer expires unless a lease token renews it;
+//   - a pointer received on a path is forwarded along it, unless this node is the root or the next
+//     hop is the pointer's server;
+//   - messages go only to neighbors, to direct replicas, and in reply to their sender.
 //
-// Layer 4: imports surrogate, links, pointers and lease. Publish hands it what routed requests
-// bring, and node the rest. It is the only writer of pointers.Store.
+// Layer 4: imports surrogate, links, pointers and lease. Package publish passes in the pointers of
+// routed requests, and package node all other input. The Placer is the only writer of
+// pointers.Store.
 package placement

@@ -21,58 +21,60 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// nobodyNear is a Router without neighbors.
-type nobodyNear struct{}
+// noNearRouter is a Router that has no near nodes.
+type noNearRouter struct{}
 
-func (nobodyNear) Near(idspace.ID) []idspace.ID    { return nil }
-func (nobodyNear) Surroundings() (none idspace.ID) { return none }
+func (noNearRouter) Near(idspace.ID) []idspace.ID    { return nil }
+func (noNearRouter) Surroundings() (none idspace.ID) { return none }
 
-// passer is a node between a server and one more node. The paths of all objects lead there.
-type passer struct {
+// transitNode is a Placer in the middle of a path. It receives the test object's pointer from
+// upstream neighbors and forwards it to its only routing table entry, "next".
+type transitNode struct {
 	env    *envtest.Env
 	store  *pointers.Store
 	placer *placement.Placer
 	server idspace.ID
 	guid   idspace.ID
 
-	chain   *lease.Chain
-	version uint64    // of the record that names it
-	began   mono.Time // when its first token was made
-	seldom  bool      // few of them are revealed
+	chain      *lease.Chain
+	version    uint64    // version of the node record that contains chain's anchor
+	leaseStart mono.Time // when token 0 of chain was issued
+	slowRate   bool      // whether the server announces the slow token rate
 }
 
-func newPasser(t *testing.T) *passer {
+func newTransitNode(t *testing.T) *transitNode {
 	e := envtest.New("me")
-	p := &passer{env: e, store: pointers.New(e.Self, pointers.Limits{}), server: e.ID("server"), guid: e.ID("object")}
-	p.begin()
+	p := &transitNode{env: e, store: pointers.New(e.Self, pointers.Limits{}), server: e.ID("server"), guid: e.ID("object")}
+	p.newLease()
 	tables := &surrogate.Tables{
 		Space: idspace.Hex, Self: e.Self, Map: neighbormap.New(idspace.Hex, e.Self, 3), Leaves: leafset.New(e.Self, 8),
 	}
 	tables.Map.Insert(neighbormap.Neighbor{ID: e.ID("next"), RTT: time.Millisecond})
 	tables.Leaves.Insert(e.ID("next"))
 	cfg := placement.Config{Space: idspace.Hex, Self: e.Self, Network: envtest.Network, Record: envtest.Node("me", 1)}
-	p.placer = placement.New(cfg, placement.Deps{Router: nobodyNear{}, Tables: tables, Links: links.New(links.Config{}), Store: p.store})
+	p.placer = placement.New(cfg, placement.Deps{Router: noNearRouter{}, Tables: tables, Links: links.New(links.Config{}), Store: p.store})
 	for i := 0; tables.Course(idspace.Hex.Salted(p.guid, 0, 1)).To != e.ID("next"); i++ {
 		p.guid = e.ID(fmt.Sprint("object", i))
 	}
 	return p
 }
 
-// begin begins another lease.
-func (p *passer) begin() {
-	p.version, p.began = p.version+1, p.env.Now()
+// newLease starts a new lease for the simulated server.
+func (p *transitNode) newLease() {
+	p.version, p.leaseStart = p.version+1, p.env.Now()
 	p.chain = lease.New([4]uint64{p.version})
 }
 
-// pulse is the newest token of the server.
-func (p *passer) pulse() *wire.Pulse {
-	i := uint32(p.env.Now().Sub(p.began) / lease.Period)
+// pulse returns the simulated server's current lease token.
+func (p *transitNode) pulse() *wire.Pulse {
+	i := uint32(p.env.Now().Sub(p.leaseStart) / lease.Period)
 	token := p.chain.Token(i)
-	return &wire.Pulse{Index: i, Token: token[:], Seldom: p.seldom}
+	return &wire.Pulse{Index: i, Token: token[:], Seldom: p.slowRate}
 }
 
-// introduced has a neighbor send the server's record, with pointers if there are any.
-func (p *passer) introduced(from string, copy wire.Copy, laid ...*wire.Laid) {
+// receiveRecord delivers a deposit from a neighbor, with the server's node record and the given
+// pointers.
+func (p *transitNode) receiveRecord(from string, copy wire.Copy, laid ...*wire.Laid) {
 	anchor := p.chain.Anchor()
 	node := envtest.Seal(wire.NodeKind, "server", &wire.NodeRecord{
 		Network: envtest.Network, Peer: []byte("server"), Generation: 1, Version: p.version, Lease: anchor[:],
@@ -80,24 +82,26 @@ func (p *passer) introduced(from string, copy wire.Copy, laid ...*wire.Laid) {
 	p.placer.OnDeposit(p.env, p.env.ID(from), &wire.Deposit{Server: node, Copy: copy, Pulse: p.pulse(), Laid: laid})
 }
 
-// laid has a neighbor store the pointer here.
-func (p *passer) laid(from string, copy wire.Copy) {
+// receivePointer delivers a deposit of the test object's pointer from a neighbor.
+func (p *transitNode) receivePointer(from string, copy wire.Copy) {
 	pointer := envtest.Pointer("server", &wire.BatchRecord{Guid: p.guid[:], App: "files", Server: p.server[:], Generation: 1, LifeS: 7200})
-	p.introduced(from, copy, &wire.Laid{Pointer: pointer, Roots: 1, LeftS: 7200})
+	p.receiveRecord(from, copy, &wire.Laid{Pointer: pointer, Roots: 1, LeftS: 7200})
 }
 
-// refreshed has a neighbor send the digest of what it has stored here.
-func (p *passer) refreshed(from string, copy wire.Copy) {
-	pulse, b := p.pulse(), p.known().Branch(p.env.ID(from), copy, false)
+// receiveDigest delivers a matching digest and the current lease token from a neighbor.
+func (p *transitNode) receiveDigest(from string, copy wire.Copy) {
+	pulse, b := p.pulse(), p.serverEntry().Branch(p.env.ID(from), copy, false)
 	count, sum := b.Digest()
 	p.placer.OnRefresh(p.env, p.env.ID(from), &wire.Refresh{Branches: wire.AppendBranch(nil, wire.Branch{
-		Server: wire.ServerRefTo(p.server), Copy: copy, Index: pulse.Index, Token: [20]byte(pulse.Token), Seldom: p.seldom, Count: count, Sum: sum,
+		Server: wire.ServerRefTo(p.server), Copy: copy, Index: pulse.Index, Token: [20]byte(pulse.Token), Seldom: p.slowRate, Count: count, Sum: sum,
 	})})
 }
 
-func (p *passer) known() *pointers.Server { return p.store.Server(wire.ServerRefTo(p.server)) }
+func (p *transitNode) serverEntry() *pointers.Server {
+	return p.store.Server(wire.ServerRefTo(p.server))
+}
 
-func (p *passer) advance(t *testing.T, d time.Duration) string {
+func (p *transitNode) advance(t *testing.T, d time.Duration) string {
 	t.Helper()
 	p.env.Advance(d, func(key env.TimerKey) { p.placer.OnTimer(p.env, key) })
 	if err := p.store.Check(); err != nil {
@@ -106,145 +110,147 @@ func (p *passer) advance(t *testing.T, d time.Duration) string {
 	return p.env.Drain()
 }
 
-// When a server falls silent, its pointers run out. The branch by which they went on is forgotten,
-// too, even if there is no other news for that neighbor.
-func TestNothingIsLeftOfAServerThatFellSilent(t *testing.T) {
-	p := newPasser(t)
-	p.laid("before", wire.Copy_COPY_PATH)
+// When a server stops sending lease tokens, its pointers expire. The outgoing branch is deleted
+// too, and the next hop is notified even if no other digest is due.
+func TestExpiryRemovesUnresponsiveServer(t *testing.T) {
+	p := newTransitNode(t)
+	p.receivePointer("upstream", wire.Copy_COPY_PATH)
 	if onward := slices.Collect(p.store.Sorted()[0].PassedOn(0, 1)); len(onward) != 1 || onward[0].CurrentBranch().Peer != p.env.ID("next") {
-		t.Fatalf("it does not go on: %v", p.store.Sorted())
+		t.Fatalf("pointer was not forwarded: %v", p.store.Sorted())
 	}
 	p.advance(t, lease.Life-time.Second)
 	if p.store.Len() != 1 {
-		t.Fatal("it ran out too early")
+		t.Fatal("pointer expired too early")
 	}
-	said := p.advance(t, time.Minute)
-	if p.store.Len() != 0 || p.known() != nil {
-		t.Errorf("%d pointers, server known: %v", p.store.Len(), p.known() != nil)
+	out := p.advance(t, time.Minute)
+	if p.store.Len() != 0 || p.serverEntry() != nil {
+		t.Errorf("%d pointers, server known: %v", p.store.Len(), p.serverEntry() != nil)
 	}
-	if !strings.Contains(said, fmt.Sprintf("send next: refresh %s/path=0", p.server.Short())) {
-		t.Errorf("the next node is not told:\n%s", said)
+	if !strings.Contains(out, fmt.Sprintf("send next: refresh %s/path=0", p.server.Short())) {
+		t.Errorf("next hop was not notified:\n%s", out)
 	}
 }
 
-// Where few nodes die, tokens come seldom and count for long. The next node is told so.
-func TestWhatASeldomTokenSpeaksForCountsForLong(t *testing.T) {
-	p := newPasser(t)
-	p.seldom = true
-	p.laid("before", wire.Copy_COPY_PATH)
+// A token that announces the slow rate keeps a pointer alive for the long TTL, and the announcement
+// is forwarded to the next hop.
+func TestSlowTokenRateExtendsTTL(t *testing.T) {
+	p := newTransitNode(t)
+	p.slowRate = true
+	p.receivePointer("upstream", wire.Copy_COPY_PATH)
 	const long = lease.Seldom * lease.Life
 	p.advance(t, lease.Seldom*lease.Period)
-	p.refreshed("before", wire.Copy_COPY_PATH)
-	if said := p.advance(t, 2*lease.Period); !strings.Contains(said, "seldom") {
-		t.Errorf("the next node is not told:\n%s", said)
+	p.receiveDigest("upstream", wire.Copy_COPY_PATH)
+	if out := p.advance(t, 2*lease.Period); !strings.Contains(out, "seldom") {
+		t.Errorf("next hop was not notified:\n%s", out)
 	}
 	p.advance(t, long-2*lease.Period-time.Second)
 	if p.store.Len() != 1 {
-		t.Fatal("it ran out too early")
+		t.Fatal("pointer expired too early")
 	}
 	if p.advance(t, time.Minute); p.store.Len() != 0 {
-		t.Error("it never runs out")
+		t.Error("pointer did not expire")
 	}
 }
 
-// A neighbor may state a wrong rate of tokens. That only matters for the pointers that it has
-// stored here itself.
-func TestWhoLiesAboutTokensHarmsOnlyWhatItHasLaid(t *testing.T) {
+// A neighbor that misreports the token rate affects only the branch that it has stored here itself.
+func TestFalseTokenRateAffectsOnlySendersBranch(t *testing.T) {
 	for _, truth := range []bool{true, false} {
-		p := newPasser(t)
-		for _, from := range []string{"before", "liar"} {
-			p.seldom = truth
-			p.laid(from, wire.Copy_COPY_PATH)
+		p := newTransitNode(t)
+		for _, from := range []string{"upstream", "malicious"} {
+			p.slowRate = truth
+			p.receivePointer(from, wire.Copy_COPY_PATH)
 		}
 		p.advance(t, lease.Period)
-		p.seldom = !truth
-		p.refreshed("liar", wire.Copy_COPY_PATH)
-		p.seldom = truth
-		p.refreshed("before", wire.Copy_COPY_PATH)
-		if said := p.advance(t, lease.Period); truth && !strings.Contains(said, "seldom") {
-			t.Errorf("the next node is told what the liar says:\n%s", said)
+		p.slowRate = !truth
+		p.receiveDigest("malicious", wire.Copy_COPY_PATH)
+		p.slowRate = truth
+		p.receiveDigest("upstream", wire.Copy_COPY_PATH)
+		if out := p.advance(t, lease.Period); truth && !strings.Contains(out, "seldom") {
+			t.Errorf("the false token rate was forwarded:\n%s", out)
 		}
-		honest := p.known().Branch(p.env.ID("before"), wire.Copy_COPY_PATH, false)
+		honest := p.serverEntry().Branch(p.env.ID("upstream"), wire.Copy_COPY_PATH, false)
 		if left := honest.Deadline().Sub(p.env.Now()); left != lease.PointerLife(truth)-lease.Period {
-			t.Errorf("seldom %v: what the other has laid counts for %v", truth, left)
+			t.Errorf("slow rate %v: the honest neighbor's branch expires in %v", truth, left)
 		}
 	}
 }
 
-// A new lease begins with small numbers. Its first token is as new as any other.
-func TestTheFirstTokenOfAnotherLeaseIsToldOn(t *testing.T) {
-	p := newPasser(t)
-	p.laid("before", wire.Copy_COPY_PATH)
+// Token indexes restart at 0 with a new lease. The first token must still count as new and be
+// forwarded.
+func TestNewLeaseTokenIsForwarded(t *testing.T) {
+	p := newTransitNode(t)
+	p.receivePointer("upstream", wire.Copy_COPY_PATH)
 	for range 3 {
 		p.advance(t, lease.Period)
-		p.refreshed("before", wire.Copy_COPY_PATH)
+		p.receiveDigest("upstream", wire.Copy_COPY_PATH)
 	}
 	p.advance(t, lease.Period-time.Second)
-	p.begin()
-	p.introduced("before", wire.Copy_COPY_PATH)
-	p.refreshed("before", wire.Copy_COPY_PATH)
-	if said := p.advance(t, lease.Period/2); !strings.Contains(said, "send next: refresh") {
-		t.Errorf("within half a period the next node is not told:\n%s", said)
+	p.newLease()
+	p.receiveRecord("upstream", wire.Copy_COPY_PATH)
+	p.receiveDigest("upstream", wire.Copy_COPY_PATH)
+	if out := p.advance(t, lease.Period/2); !strings.Contains(out, "send next: refresh") {
+		t.Errorf("next hop was not notified within half a period:\n%s", out)
 	}
-	if index, _, _ := p.known().Lease.Newest(); index != 0 || !p.known().Lease.HasAnchor(p.chain.Anchor()) {
-		t.Errorf("token %d is the newest", index)
+	if index, _, _ := p.serverEntry().Lease.Newest(); index != 0 || !p.serverEntry().Lease.HasAnchor(p.chain.Anchor()) {
+		t.Errorf("newest token is %d, want token 0 of the new lease", index)
 	}
 }
 
-// A pointer may leave a path and stay as a copy of another kind. Then it is not passed on any more
-// along that path.
-func TestACopyThatStaysDoesNotGoOn(t *testing.T) {
-	p := newPasser(t)
-	p.laid("before", wire.Copy_COPY_PATH)
-	p.laid("root", wire.Copy_COPY_HEIR)
+// A pointer whose path branch expires may stay as a successor copy. It is then no longer forwarded
+// along the path.
+func TestSuccessorCopyIsNotForwarded(t *testing.T) {
+	p := newTransitNode(t)
+	p.receivePointer("upstream", wire.Copy_COPY_PATH)
+	p.receivePointer("root", wire.Copy_COPY_HEIR)
 	for range 5 {
 		p.advance(t, lease.Period)
-		p.refreshed("root", wire.Copy_COPY_HEIR)
+		p.receiveDigest("root", wire.Copy_COPY_HEIR)
 	}
-	said := p.advance(t, time.Second)
+	out := p.advance(t, time.Second)
 	if p.store.Len() != 1 || p.store.Sorted()[0].OnPath(0, 1) {
 		t.Fatalf("%v", p.store.Sorted())
 	}
 	if onward := slices.Collect(p.store.Sorted()[0].PassedOn(0, 1)); len(onward) != 0 {
-		t.Errorf("it still goes on: %v\n%s", onward, said)
+		t.Errorf("pointer is still forwarded: %v\n%s", onward, out)
 	}
-	if left := p.known().Branch(p.env.ID("next"), wire.Copy_COPY_PATH, true); left != nil {
-		t.Errorf("the branch to the next node is still there, with %d pointers", left.Len())
+	if left := p.serverEntry().Branch(p.env.ID("next"), wire.Copy_COPY_PATH, true); left != nil {
+		t.Errorf("the branch to the next hop remains, with %d pointers", left.Len())
 	}
 }
 
-// The clock of a server that is suspended stands still, and its tokens come late from then on.
-// Nodes that knew it before take them for old until they forget it. Else it could not publish
-// before its next lease.
-func TestAServerThatSleptIsBelievedWhenItWasForgotten(t *testing.T) {
+// The clock of a suspended server stops, so its tokens look old to nodes that remember its lease.
+// Once a node has deleted the server's entry, it must accept the tokens as fresh. Otherwise the
+// server could not publish again until its next lease.
+func TestSuspendedServerCanRepublish(t *testing.T) {
 	const asleep = 10 * time.Minute
-	p := newPasser(t)
-	p.laid("before", wire.Copy_COPY_PATH)
+	p := newTransitNode(t)
+	p.receivePointer("upstream", wire.Copy_COPY_PATH)
 	p.advance(t, asleep)
-	p.began = p.began.Add(asleep)
-	p.laid("before", wire.Copy_COPY_PATH)
+	p.leaseStart = p.leaseStart.Add(asleep)
+	p.receivePointer("upstream", wire.Copy_COPY_PATH)
 	if p.store.Len() != 1 {
 		t.Fatalf("%d pointers", p.store.Len())
 	}
 	if until := p.store.Sorted()[0].Deadline(); until != p.env.Now().Add(lease.Life) {
-		t.Errorf("it counts for %v more", until.Sub(p.env.Now()))
+		t.Errorf("pointer expires in %v, want lease.Life", until.Sub(p.env.Now()))
 	}
 }
 
-// A node may have no pointers of a server, because they were lost on the way or ran out. It must
-// get them again: without pointers, the record of the server would be forgotten at once.
-func TestWhoHasNothingOfAServerAsksForItsPointers(t *testing.T) {
-	p := newPasser(t)
+// A node that has no pointers of a server, because they were lost or have expired, must request
+// them when it receives a digest. Requesting only the node record would not help, because the store
+// does not keep a record without pointers.
+func TestDigestOfUnknownServerRequestsPointers(t *testing.T) {
+	p := newTransitNode(t)
 	pulse, name := p.pulse(), wire.BranchName{Server: wire.ServerRefTo(p.server), Copy: wire.Copy_COPY_PATH}
-	p.placer.OnRefresh(p.env, p.env.ID("before"), &wire.Refresh{Branches: wire.AppendBranch(nil, wire.Branch{
+	p.placer.OnRefresh(p.env, p.env.ID("upstream"), &wire.Refresh{Branches: wire.AppendBranch(nil, wire.Branch{
 		Server: name.Server, Copy: name.Copy, Index: pulse.Index, Token: [20]byte(pulse.Token), Count: 1, Sum: wire.Sum{Hi: 7, Lo: 7},
 	})})
-	p.placer.OnListing(p.env, p.env.ID("before"), &wire.Listing{
+	p.placer.OnListing(p.env, p.env.ID("upstream"), &wire.Listing{
 		Server: p.server[:], High: ^uint64(0), Prints: wire.AppendPrint(nil, 7), Pulse: pulse,
 	})
 	short := p.server.Short()
-	want := fmt.Sprintf("send before: refresh-reply differ: %s/path\nsend before: wanted %s/path prints=1\n", short, short)
+	want := fmt.Sprintf("send upstream: refresh-reply differ: %s/path\nsend upstream: wanted %s/path prints=1\n", short, short)
 	if got := p.env.Drain(); got != want {
-		t.Errorf("it says\n%s, want\n%s", got, want)
+		t.Errorf("got\n%s, want\n%s", got, want)
 	}
 }

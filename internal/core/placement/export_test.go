@@ -9,11 +9,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// HolderCount is how many neighbors hold pointers for this node.
+// HolderCount returns the number of neighbors at which this node stores pointers.
 func (pl *Placer) HolderCount() int { return len(pl.holders) }
 
-// CheckHolders verifies that the holders list each branch that leaves this node once, and nothing
-// else but empty ones, and that each holder will be told its digests.
+// CheckHolders verifies that no holder or branch is listed twice, that each branch is an outgoing
+// one to its holder, and that a timer is set for every digest or confirmation that is due.
 func (pl *Placer) CheckHolders() error {
 	for i, h := range pl.holders {
 		if i > 0 && h.peer == pl.holders[i-1].peer {
@@ -28,11 +28,11 @@ func (pl *Placer) CheckHolders() error {
 					return fmt.Errorf("holder %s has a branch twice", h.peer.Short())
 				}
 			}
-			if b.Len() == 0 && h.tellAt == forever {
-				return fmt.Errorf("%s is not told that a branch is empty", h.peer.Short())
+			if b.Len() == 0 && h.nextRefresh == forever {
+				return fmt.Errorf("no refresh is scheduled for an empty branch to %s", h.peer.Short())
 			}
 		}
-		if h.tellAt < forever || h.flight != nil {
+		if h.nextRefresh < forever || h.flight != nil {
 			if pl.armed[timerHolders] == 0 {
 				return fmt.Errorf("no timer for holder %s", h.peer.Short())
 			}
@@ -41,27 +41,27 @@ func (pl *Placer) CheckHolders() error {
 	return nil
 }
 
-// MaxPart is how many bytes a part takes at most.
+// MaxPart is the maximum size of a batch part in bytes.
 const MaxPart = maxPart
 
-// Pack packs some pointers of one branch as they would travel.
+// Pack encodes pointers of one branch into batch parts, as sendBundle would.
 func (pl *Placer) Pack(e env.Env, placed []pointers.Placement) (parts []*wire.BatchPart) {
 	b := &bundle{server: placed[0].Server, copy: placed[0].CurrentBranch().Copy}
 	for _, l := range placed {
 		b.add(&pendingSend{Placement: l}, pathOf(l))
 	}
 	for _, p := range b.parts {
-		for _, packed := range pl.pieces(e, p) {
+		for _, packed := range pl.packPieces(e, p) {
 			parts = append(parts, packed)
 		}
 	}
 	return parts
 }
 
-// AckCounts is how many acknowledgements this node owes, and how many it expects.
+// AckCounts returns the number of acknowledgements that this node owes and expects.
 func (pl *Placer) AckCounts() (owed, expected int) { return len(pl.owed), len(pl.expected) }
 
-// Expected maps the numbers of the expected acknowledgements to the neighbors that owe them.
+// Expected maps the ID of each expected acknowledgement to the neighbor that owes it.
 func (pl *Placer) Expected() map[uint64]idspace.ID {
 	expected := make(map[uint64]idspace.ID, len(pl.expected))
 	for _, a := range pl.expected {
@@ -70,8 +70,8 @@ func (pl *Placer) Expected() map[uint64]idspace.ID {
 	return expected
 }
 
-// CheckAcks verifies that each owed acknowledgement counts the pointers whose outcome is open: they
-// wait to be sent, or a neighbor was asked about them.
+// CheckAcks verifies that the outstanding count of each owed acknowledgement equals the number of
+// its pointers that are queued or waiting, and that no idle pendingSend is retained.
 func (pl *Placer) CheckAcks() error {
 	left := make(map[*owedAck]int)
 	seen := make(map[*pendingSend]bool)
@@ -87,7 +87,7 @@ func (pl *Placer) CheckAcks() error {
 		}
 	}
 	for _, a := range pl.expected {
-		for _, x := range a.of {
+		for _, x := range a.sends {
 			if a.covers(x) {
 				count(x)
 			}
@@ -97,25 +97,25 @@ func (pl *Placer) CheckAcks() error {
 		left[b.ack]++
 	}
 	for _, w := range pl.copyWaits {
-		for _, a := range w.parts {
+		for _, a := range w.acks {
 			left[a.ack]++
 		}
-		if pl.waitOf[w.p] != w {
-			return fmt.Errorf("the wait for copies of %v is not known", w.p)
+		if pl.copyWaitOf[w.p] != w {
+			return fmt.Errorf("the copy wait of %v is not indexed", w.p)
 		}
 	}
-	if len(pl.waitOf) != len(pl.copyWaits) {
-		return fmt.Errorf("%d waits for copies, %d of them known", len(pl.copyWaits), len(pl.waitOf))
+	if len(pl.copyWaitOf) != len(pl.copyWaits) {
+		return fmt.Errorf("%d copy waits, %d of them indexed", len(pl.copyWaits), len(pl.copyWaitOf))
 	}
-	for key, ack := range pl.owed { // unordered: any finding will do
-		if ack.left != left[ack] || ack.left == 0 {
-			return fmt.Errorf("acknowledgement %d to %s: %d left, %d found", key.id, key.to.Short(), ack.left, left[ack])
+	for key, ack := range pl.owed { // unordered: any error may be returned
+		if ack.outstanding != left[ack] || ack.outstanding == 0 {
+			return fmt.Errorf("acknowledgement %d to %s: %d outstanding, %d found", key.id, key.to.Short(), ack.outstanding, left[ack])
 		}
 	}
-	for p, x := range pl.pending { // unordered: any finding will do
+	for p, x := range pl.pending { // unordered: any error may be returned
 		for ; x != nil; x = x.next {
 			if x.Pointer != p || pl.pendingAt(x.Placement) != x || !x.queued && x.removeAt == 0 && x.ack == nil {
-				return fmt.Errorf("nothing is under way with %v, and it is kept", x.Placement)
+				return fmt.Errorf("idle pendingSend of %v is retained", x.Placement)
 			}
 		}
 	}
@@ -125,8 +125,8 @@ func (pl *Placer) CheckAcks() error {
 	return nil
 }
 
-// LastIndex identifies the index that was used last, nil if there is none. A new one has another
-// identity.
+// LastIndex returns a comparable identity of the most recently used fingerprint index, or nil if
+// there is none. The identity changes when the index is rebuilt.
 func (pl *Placer) LastIndex() any {
 	if len(pl.indexes) == 0 || len(pl.indexes[0].sorted) == 0 {
 		return nil
@@ -134,24 +134,27 @@ func (pl *Placer) LastIndex() any {
 	return &pl.indexes[0].sorted[0]
 }
 
-// Prints lists the prints of what is on a branch, in ascending order.
-func (pl *Placer) Prints(b *pointers.Branch) (prints []uint64) {
-	for _, p := range pl.printsOf(b).sorted {
-		prints = append(prints, p.print)
+// Fingerprints returns the fingerprints of the pointers and headers on b, in ascending order.
+func (pl *Placer) Fingerprints(b *pointers.Branch) (prints []uint64) {
+	for _, p := range pl.currentIndex(b).sorted {
+		prints = append(prints, p.fingerprint)
 	}
 	return prints
 }
 
-// Outposts returns for how many keys the placer knows outposts, and how many nodes these are.
-func (pl *Placer) Outposts() (keys, nodes int) { return pl.outposts.Len(), len(pl.dialed) }
+// DirectReplicas returns the number of keys that have direct replicas, and the number of replica
+// nodes.
+func (pl *Placer) DirectReplicas() (keys, nodes int) {
+	return pl.directReplicas.Len(), len(pl.dialUntil)
+}
 
-// Plan is where pointers belong.
+// Plan exposes plan to the external tests.
 type Plan struct{ plan }
 
-// PlanFor plans for a pointer to another server, by its salted key.
+// PlanFor returns the plan for another server's pointer with the given salted key.
 func (pl *Placer) PlanFor(key idspace.ID) Plan { return Plan{pl.planFor(nil, idspace.ID{1}, key, 0)} }
 
-// To lists the neighbors that are to have copies of a kind.
+// To returns the neighbors that the plan assigns the given kind of copy.
 func (p Plan) To(copy wire.Copy) (ids []idspace.ID) {
 	for _, to := range p.onward {
 		if to.Copy == copy {

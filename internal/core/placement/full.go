@@ -7,12 +7,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Where there is no room for pointers of a branch, both ends would find again and again that they
-// differ. So this node calls such a branch right for a while, and then asks once more for what it
-// lacks. Only if the neighbor wants to have something confirmed, it gets the truth.
+// If the store has no capacity for some pointers of a branch, the digests at its two ends never
+// match, and the ends would resynchronize forever. This node therefore reports such a branch as
+// matching for fullBranchTTL, and only then requests the missing pointers again. An explicit
+// confirmation request (Refresh.Seq != 0) is exempt: it gets the result of the real comparison.
 
-// fullBranch is an incoming branch for which there was no room. It may have no pointer that is
-// stored here.
+// fullBranch identifies an incoming branch on which a pointer was refused for lack of capacity. The
+// store may hold no pointer of the branch at all.
 type fullBranch struct {
 	from idspace.ID
 	wire.BranchName
@@ -23,13 +24,13 @@ func branchOf(from, server idspace.ID, kind wire.Copy) fullBranch {
 }
 
 const (
-	fullFor  = lease.Life
-	fullMost = 1 << 16 // branches that are remembered
+	fullBranchTTL   = lease.Life
+	maxFullBranches = 1 << 16 // limit on the size of Placer.full
 )
 
-func (pl *Placer) noteFull(e env.Env, b fullBranch) {
-	if len(pl.full) < fullMost {
-		pl.full[b] = e.Now().Add(fullFor)
+func (pl *Placer) markFull(e env.Env, b fullBranch) {
+	if len(pl.full) < maxFullBranches {
+		pl.full[b] = e.Now().Add(fullBranchTTL)
 	}
 }
 

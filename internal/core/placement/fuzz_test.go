@@ -18,15 +18,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// holder is a Placer that holds pointers of some servers from b, and serves one itself.
-func holder(t testing.TB) *story {
-	s := begin(t, pointers.Limits{PerServer: 4, PerObject: 2, PerNode: 8}, placement.Config{Window: 2, ManyServers: 2})
+// newFuzzHarness returns a Placer with tight limits that holds pointers of servers s and t,
+// received from neighbor b, and serves one object itself.
+func newFuzzHarness(t testing.TB) *harness {
+	s := newHarness(t, pointers.Limits{PerServer: 4, PerObject: 2, PerNode: 8}, placement.Config{Window: 2, ManyServers: 2})
 	for i, name := range []string{"a", "b", "c", "d", "k"} {
-		s.know(s.ID(name), time.Duration(5+i)*time.Millisecond)
+		s.addNeighbor(s.ID(name), time.Duration(5+i)*time.Millisecond)
 	}
 	for _, server := range []string{"s", "t"} {
 		for _, object := range []string{"x", "y", "z"} {
-			s.placer.OnDeposit(s, s.ID("b"), goodDeposit(s, server, object, 1))
+			s.placer.OnDeposit(s, s.ID("b"), validDeposit(s, server, object, 1))
 		}
 	}
 	guid := s.ID("x")
@@ -43,19 +44,19 @@ func holder(t testing.TB) *story {
 	return s
 }
 
-func (s *story) step(do func()) {
+func (s *harness) step(do func()) {
 	do()
 	if err := s.store.Check(); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func pointerOf(s *story, server string, guid idspace.ID, counter uint64) *wire.BatchRecord {
+func pointerOf(s *harness, server string, guid idspace.ID, counter uint64) *wire.BatchRecord {
 	id := s.ID(server)
 	return &wire.BatchRecord{Guid: guid[:], App: "app", Server: id[:], Generation: 1, Counter: counter, LifeS: recordS}
 }
 
-func goodDeposit(s *story, server, object string, counter uint64) *wire.Deposit {
+func validDeposit(s *harness, server, object string, counter uint64) *wire.Deposit {
 	token := chainOf(server, 1).Token(1)
 	m := &wire.Deposit{Server: nodeRecord(server, 1, 1), Pulse: &wire.Pulse{Index: 1, Token: token[:]}}
 	for salt := range roots {
@@ -66,9 +67,10 @@ func goodDeposit(s *story, server, object string, counter uint64) *wire.Deposit 
 	return m
 }
 
-// goodPart is a deposit of three objects of a batch: two in a part, and one alone.
-func goodPart(s *story) *wire.Deposit {
-	m := goodDeposit(s, "s", "x", 3)
+// validBatchDeposit returns a deposit with three objects of one batch: two in a part, and one as a
+// single pointer with a proof.
+func validBatchDeposit(s *harness) *wire.Deposit {
+	m := validDeposit(s, "s", "x", 3)
 	part, err := batch.Build(idspace.Hex, []idspace.ID{s.ID("x"), s.ID("y"), s.ID("z"), s.ID("k")}, roots)
 	if err != nil {
 		s.t.Fatal(err)
@@ -89,9 +91,9 @@ func goodPart(s *story) *wire.Deposit {
 	return m
 }
 
-// renewedPart renews that batch by two headers, the older one last.
-func renewedPart(s *story) *wire.Deposit {
-	m := goodPart(s)
+// renewedBatchDeposit extends validBatchDeposit with two renewed headers, the newer one first.
+func renewedBatchDeposit(s *harness) *wire.Deposit {
+	m := validBatchDeposit(s)
 	for _, counter := range []uint64{9, 8} {
 		rec, err := m.Parts[0].Header.Batch()
 		if err != nil {
@@ -103,8 +105,8 @@ func renewedPart(s *story) *wire.Deposit {
 	return m
 }
 
-// goodBranch is the correct digest that b would send of its branch of a server.
-func goodBranch(s *story, server string, kind wire.Copy) wire.Branch {
+// validDigest returns the matching digest that neighbor b would send for its branch of server.
+func validDigest(s *harness, server string, kind wire.Copy) wire.Branch {
 	b := wire.Branch{Server: wire.ServerRefTo(s.ID(server)), Copy: kind, Index: 2, Token: chainOf(server, 1).Token(2), Count: 9}
 	if sv := s.store.Server(b.Server); sv != nil {
 		if held := sv.Branch(s.ID("b"), kind, false); held != nil {
@@ -114,11 +116,11 @@ func goodBranch(s *story, server string, kind wire.Copy) wire.Branch {
 	return b
 }
 
-// fuzzMessage gives a holder fuzzed messages from b, or from a neighbor that holds pointers for
-// it. Nothing must break, and the messages must not cause more work than allowed.
-func fuzzMessage(f *testing.F, kind wire.Kind, seeds ...func(*story) wire.Message) {
+// fuzzMessage delivers fuzzed messages of one kind from an upstream neighbor, a downstream neighbor
+// or a non-neighbor. The store's invariants must hold, and the work caused must stay bounded.
+func fuzzMessage(f *testing.F, kind wire.Kind, seeds ...func(*harness) wire.Message) {
 	for _, seed := range seeds {
-		packed, err := proto.Marshal(seed(holder(f)))
+		packed, err := proto.Marshal(seed(newFuzzHarness(f)))
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -128,21 +130,22 @@ func fuzzMessage(f *testing.F, kind wire.Kind, seeds ...func(*story) wire.Messag
 		f.Add([]byte{}, packed, uint8(1))
 	}
 	f.Fuzz(func(t *testing.T, first, second []byte, from uint8) {
-		s := holder(t)
+		s := newFuzzHarness(t)
 		peer := s.ID([]string{"b", "a", "c", "d", "k", "stranger"}[from%6])
 		for _, packed := range [][]byte{first, second, first} {
-			if m := through(packed, kind); m != nil {
+			if m := decodeAsReceiver(packed, kind); m != nil {
 				s.step(func() { dispatch(s.placer, s, peer, m) })
 			}
-			s.pass(500 * time.Millisecond)
+			s.advance(500 * time.Millisecond)
 		}
-		s.pass(5 * time.Minute)
-		s.demandBounds(t)
+		s.advance(5 * time.Minute)
+		s.requireBounded(t)
 	})
 }
 
-// through returns the message that a receiver decodes, nil if it cannot.
-func through(packed []byte, kind wire.Kind) wire.Message {
+// decodeAsReceiver passes a protobuf payload through framing and validation, as a receiver would.
+// It returns nil if the message is invalid.
+func decodeAsReceiver(packed []byte, kind wire.Kind) wire.Message {
 	m := wire.New(kind)
 	if proto.Unmarshal(packed, m) != nil {
 		return nil
@@ -151,51 +154,52 @@ func through(packed []byte, kind wire.Kind) wire.Message {
 	if err != nil {
 		return nil
 	}
-	return decoded(frame)
+	return decodeFrame(frame)
 }
 
-func (s *story) pass(d time.Duration) {
+func (s *harness) advance(d time.Duration) {
 	s.Advance(d, func(k env.TimerKey) { s.step(func() { s.placer.OnTimer(s, k) }) })
 }
 
-// demandBounds checks that a holder keeps its limits, and that all pointers of others have run
-// out.
-func (s *story) demandBounds(t *testing.T) {
+// requireBounded checks that timers, holders and output are bounded, and that all pointers of other
+// servers have expired.
+func (s *harness) requireBounded(t *testing.T) {
 	if s.Timers() > 5 || s.placer.HolderCount() > 5 {
-		t.Fatalf("%d timers, %d links", s.Timers(), s.placer.HolderCount())
+		t.Fatalf("%d timers, %d holders", s.Timers(), s.placer.HolderCount())
 	}
 	for p := range s.store.All() {
 		if p.Server.ID != s.Self {
-			t.Fatalf("%v is still there", p)
+			t.Fatalf("%v did not expire", p)
 		}
 	}
 	if servers := s.store.Stats().Servers; servers > 1 {
 		t.Fatalf("%d servers are kept", servers)
 	}
 	if done := strings.Count(s.Drain(), "\n"); done > maxLines {
-		t.Fatalf("%d lines of doings", done)
+		t.Fatalf("%d lines of output", done)
 	}
 }
 
-// maxLines is how many lines three messages and five minutes may cause.
+// maxLines bounds the lines of recorded output that three messages and five minutes of timers may
+// produce.
 const maxLines = 500
 
 func FuzzRefresh(f *testing.F) {
-	fuzzMessage(f, wire.KindRefresh, func(s *story) wire.Message {
-		return &wire.Refresh{Seq: 1, Branches: wire.AppendBranch(nil, goodBranch(s, "s", wire.Copy_COPY_PATH))}
-	}, func(s *story) wire.Message {
+	fuzzMessage(f, wire.KindRefresh, func(s *harness) wire.Message {
+		return &wire.Refresh{Seq: 1, Branches: wire.AppendBranch(nil, validDigest(s, "s", wire.Copy_COPY_PATH))}
+	}, func(s *harness) wire.Message {
 		packed := wire.AppendBranch(nil, wire.Branch{Server: wire.ServerRefTo(s.ID("s"))})
 		packed = wire.AppendBranch(packed, wire.Branch{Server: wire.ServerRefTo(s.ID("nobody")), Count: math.MaxUint32})
-		return &wire.Refresh{Branches: wire.AppendBranch(packed, goodBranch(s, "t", wire.Copy_COPY_HEIR))}
-	}, func(s *story) wire.Message {
+		return &wire.Refresh{Branches: wire.AppendBranch(packed, validDigest(s, "t", wire.Copy_COPY_HEIR))}
+	}, func(s *harness) wire.Message {
 		refs := wire.ServerRefTo(s.ID("s"))
 		own := wire.ServerRefTo(s.Self)
-		return &wire.Refresh{Dead: append(refs[:], own[:]...), Branches: wire.AppendBranch(nil, goodBranch(s, "me", wire.Copy_COPY_PATH))}
+		return &wire.Refresh{Dead: append(refs[:], own[:]...), Branches: wire.AppendBranch(nil, validDigest(s, "me", wire.Copy_COPY_PATH))}
 	})
 }
 
 func FuzzRefreshReply(f *testing.F) {
-	names := func(s *story) (packed []byte) {
+	names := func(s *harness) (packed []byte) {
 		for _, server := range []string{"s", "t", "me", "nobody"} {
 			for kind := range wire.Copy_COPY_NEWER + 1 {
 				packed = wire.AppendBranchName(packed, wire.BranchName{Server: wire.ServerRefTo(s.ID(server)), Copy: kind})
@@ -203,72 +207,72 @@ func FuzzRefreshReply(f *testing.F) {
 		}
 		return packed
 	}
-	fuzzMessage(f, wire.KindRefreshReply, func(s *story) wire.Message {
+	fuzzMessage(f, wire.KindRefreshReply, func(s *harness) wire.Message {
 		return &wire.RefreshReply{Differ: names(s)}
-	}, func(s *story) wire.Message {
+	}, func(s *harness) wire.Message {
 		return &wire.RefreshReply{Seq: 7, Differ: names(s), Stale: names(s)}
 	})
 }
 
 func FuzzListing(f *testing.F) {
-	listing := func(s *story, server string, prints []byte) wire.Message {
+	listing := func(s *harness, server string, prints []byte) wire.Message {
 		id, token := s.ID(server), chainOf(server, 1).Token(2)
 		return &wire.Listing{Server: id[:], High: math.MaxUint64, Prints: prints, Pulse: &wire.Pulse{Index: 2, Token: token[:]}}
 	}
-	fuzzMessage(f, wire.KindListing, func(s *story) wire.Message {
+	fuzzMessage(f, wire.KindListing, func(s *harness) wire.Message {
 		held := s.store.Server(wire.ServerRefTo(s.ID("s"))).Branch(s.ID("b"), wire.Copy_COPY_PATH, false)
-		return listing(s, "s", s.prints(held))
-	}, func(s *story) wire.Message { return listing(s, "t", wire.AppendPrint(nil, 42)) },
-		func(s *story) wire.Message { return listing(s, "nobody", wire.AppendPrint(nil, 42)) })
+		return listing(s, "s", s.fingerprints(held))
+	}, func(s *harness) wire.Message { return listing(s, "t", wire.AppendPrint(nil, 42)) },
+		func(s *harness) wire.Message { return listing(s, "nobody", wire.AppendPrint(nil, 42)) })
 }
 
 func FuzzWanted(f *testing.F) {
-	fuzzMessage(f, wire.KindWanted, func(s *story) wire.Message {
+	fuzzMessage(f, wire.KindWanted, func(s *harness) wire.Message {
 		sv := s.store.Server(wire.ServerRefTo(s.ID("s")))
 		m := &wire.Wanted{Server: sv.ID[:]}
 		for _, b := range sv.Branches() {
-			m.Prints = append(m.Prints, s.prints(b)...)
+			m.Prints = append(m.Prints, s.fingerprints(b)...)
 		}
 		return m
-	}, func(s *story) wire.Message { return &wire.Wanted{Server: s.Self[:], Prints: make([]byte, 80)} })
+	}, func(s *harness) wire.Message { return &wire.Wanted{Server: s.Self[:], Prints: make([]byte, 80)} })
 }
 
 func FuzzDeposit(f *testing.F) {
 	fuzzMessage(f, wire.KindDeposit,
-		func(s *story) wire.Message { return goodDeposit(s, "s", "x", 2) },
-		func(s *story) wire.Message { return goodDeposit(s, "u", "x", 1) },
-		func(s *story) wire.Message { return goodPart(s) },
-		func(s *story) wire.Message { return renewedPart(s) },
-		func(s *story) wire.Message { return goodDeposit(s, "me", "x", 1) },
-		func(s *story) wire.Message {
-			m := goodDeposit(s, "t", "y", math.MaxUint64)
+		func(s *harness) wire.Message { return validDeposit(s, "s", "x", 2) },
+		func(s *harness) wire.Message { return validDeposit(s, "u", "x", 1) },
+		func(s *harness) wire.Message { return validBatchDeposit(s) },
+		func(s *harness) wire.Message { return renewedBatchDeposit(s) },
+		func(s *harness) wire.Message { return validDeposit(s, "me", "x", 1) },
+		func(s *harness) wire.Message {
+			m := validDeposit(s, "t", "y", math.MaxUint64)
 			m.Copy = wire.Copy_COPY_NEWER
 			return m
 		},
-		func(s *story) wire.Message {
-			m := goodDeposit(s, "s", "z", 1)
-			m.Copy, m.Laid = wire.Copy_COPY_HEIR, append(m.Laid, goodDeposit(s, "t", "z", 1).Laid...)
+		func(s *harness) wire.Message {
+			m := validDeposit(s, "s", "z", 1)
+			m.Copy, m.Laid = wire.Copy_COPY_HEIR, append(m.Laid, validDeposit(s, "t", "z", 1).Laid...)
 			return m
 		})
 }
 
-// tallied counts what a publisher is told of its batches.
-type tallied map[idspace.ID]int
+// outcomeCounter is a Publisher that counts the outcomes reported for each object.
+type outcomeCounter map[idspace.ID]int
 
-func (tallied) OnSought(env.Env, pointers.Key) {}
+func (outcomeCounter) OnSought(env.Env, pointers.Key) {}
 
-func (t tallied) OnPlaced(_ env.Env, _ uint64, guid idspace.ID, _ bool) { t[guid]++ }
+func (t outcomeCounter) OnPlaced(_ env.Env, _ uint64, guid idspace.ID, _ bool) { t[guid]++ }
 
-// FuzzPlaced has neighbors acknowledge a batch wrongly, twice or not at all. The publisher must be
-// told once of each object and salt, and nothing may be awaited in the end.
+// FuzzPlaced delivers invalid, duplicate or no acknowledgements for a batch. The publisher must
+// still get exactly one outcome per object and salt, and no acknowledgement may remain pending.
 func FuzzPlaced(f *testing.F) {
-	print := wire.AppendPrint(nil, 42)
-	f.Add(print, []byte{}, uint8(0), false)
-	f.Add([]byte{}, print, uint8(1), true)
-	f.Add(append(print, print...), print, uint8(2), true)
+	fingerprint := wire.AppendPrint(nil, 42)
+	f.Add(fingerprint, []byte{}, uint8(0), false)
+	f.Add([]byte{}, fingerprint, uint8(1), true)
+	f.Add(append(fingerprint, fingerprint...), fingerprint, uint8(2), true)
 	f.Fuzz(func(t *testing.T, missing, refused []byte, from uint8, withdrawn bool) {
-		s, told := holder(t), make(tallied)
-		s.placer.SetPublisher(told)
+		s, outcomes := newFuzzHarness(t), make(outcomeCounter)
+		s.placer.SetPublisher(outcomes)
 		guids := []idspace.ID{s.ID("x"), s.ID("y"), s.ID("z"), s.ID("k")}
 		part, err := batch.Build(idspace.Hex, guids, roots)
 		if err != nil {
@@ -279,7 +283,7 @@ func FuzzPlaced(f *testing.F) {
 		part.Commit(rec)
 		s.step(func() { s.placer.Serve(s, 2, envtest.Pointer("me", rec), part, s.Now().Add(10*time.Second)) })
 		for range 4 {
-			s.pass(time.Second)
+			s.advance(time.Second)
 			asked := s.placer.Expected()
 			for _, ask := range slices.Sorted(maps.Keys(asked)) {
 				peer := asked[ask]
@@ -288,14 +292,14 @@ func FuzzPlaced(f *testing.F) {
 				}
 				m := &wire.Placed{Ask: ask, Missing: slices.Clone(missing), Refused: refused}
 				for _, guid := range guids[:from%4] {
-					laid := s.store.Find(pointers.Key{GUID: guid, App: "app"}, s.Self)
-					m.Missing = wire.AppendPrint(m.Missing, laid.PrintUnder(0, roots))
+					p := s.store.Find(pointers.Key{GUID: guid, App: "app"}, s.Self)
+					m.Missing = wire.AppendPrint(m.Missing, p.PrintUnder(0, roots))
 				}
 				packed, err := proto.Marshal(m)
 				if err != nil {
 					t.Fatal(err)
 				}
-				if m := through(packed, wire.KindPlaced); m != nil {
+				if m := decodeAsReceiver(packed, wire.KindPlaced); m != nil {
 					s.step(func() { dispatch(s.placer, s, peer, m) })
 					s.step(func() { dispatch(s.placer, s, peer, m) })
 				}
@@ -304,36 +308,36 @@ func FuzzPlaced(f *testing.F) {
 				t.Fatal(err)
 			}
 		}
-		s.pass(5 * time.Minute)
-		s.demandBounds(t)
+		s.advance(5 * time.Minute)
+		s.requireBounded(t)
 		for _, guid := range guids {
-			if told[guid] != roots {
-				t.Fatalf("told %d times of %s", told[guid], guid.Short())
+			if outcomes[guid] != roots {
+				t.Fatalf("%d outcomes reported for %s", outcomes[guid], guid.Short())
 			}
 		}
-		if duties, asks := s.placer.AckCounts(); duties+asks > 0 {
-			t.Fatalf("%d duties, %d asks", duties, asks)
+		if owed, expected := s.placer.AckCounts(); owed+expected > 0 {
+			t.Fatalf("%d acknowledgements owed, %d expected", owed, expected)
 		}
 	})
 }
 
-// TestWrongTokensCostNoMoreThanAFewHashes has a neighbor send a message full of wrong tokens.
-// After the first ones, the others are not checked.
-func TestWrongTokensCostNoMoreThanAFewHashes(t *testing.T) {
-	s := holder(t)
+// TestRefreshLimitsInvalidTokens sends a Refresh full of invalid lease tokens followed by a valid
+// one. The valid token must be rejected unchecked, although it is accepted when sent alone.
+func TestRefreshLimitsInvalidTokens(t *testing.T) {
+	s := newFuzzHarness(t)
 	var packed []byte
 	for range wire.MaxBranches - 1 {
-		wrong := goodBranch(s, "s", wire.Copy_COPY_PATH)
+		wrong := validDigest(s, "s", wire.Copy_COPY_PATH)
 		wrong.Token[0] ^= 1
 		packed = wire.AppendBranch(packed, wrong)
 	}
-	good := wire.AppendBranch(nil, goodBranch(s, "t", wire.Copy_COPY_PATH))
+	good := wire.AppendBranch(nil, validDigest(s, "t", wire.Copy_COPY_PATH))
 	count := func(branches []byte) int {
 		s.Drain()
 		s.placer.OnRefresh(s, s.ID("b"), &wire.Refresh{Seq: 1, Branches: branches})
 		return strings.Count(s.Drain(), "stale:t")
 	}
 	if after, alone := count(append(packed, good...)), count(good); after != 1 || alone != 0 {
-		t.Fatalf("stale %d times after wrong ones, %d times alone", after, alone)
+		t.Fatalf("valid token reported stale %d times after invalid ones and %d times alone, want 1 and 0", after, alone)
 	}
 }

@@ -9,50 +9,54 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// handOver brings a node the pointers that belong there since it was inserted.
+// handOver is the state of a transfer of pointers to a node that has just joined, or to this node's
+// successors when it leaves.
 type handOver struct {
-	to         idspace.ID // zero: to the heirs of this node, which leaves
-	generation uint64     // of the node: it grows with each restart
-	repeated   bool       // this generation was handed everything before
-	at         pointers.Cursor
-	until      mono.Time
+	to         idspace.ID // the joining node; zero if this node is leaving
+	generation uint64     // of the joining node; increases with each restart
+	repeated   bool       // this generation has already received a complete hand-over
+	cursor     pointers.Cursor
+	deadline   mono.Time
 }
 
-// OnHandOver brings a node what belongs there since it was inserted, or brings this node's
-// pointers to its heirs when it leaves (JSAC §III-C). It posts HandedOver when all of that has
-// arrived, or after giveUp. Pointers that the node was sent before are sent again, but only once
-// per generation: it has lost them if it was restarted, but any node can claim to join again.
+// OnHandOver sends a joining node the pointers that now belong there, or sends this node's pointers
+// to its successors when it leaves (JSAC §III-C). It posts env.HandedOver when all pointers are
+// confirmed, or after handOverTimeout.
+//
+// Pointers that the node has received before are resent, because a restarted node has lost them.
+// This happens only once per generation, because any node can claim to be joining again.
 func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 	i := slices.IndexFunc(pl.handOvers, func(h *handOver) bool { return h.to == m.To })
 	if i < 0 {
 		i = len(pl.handOvers)
 		pl.handOvers = append(pl.handOvers, nil)
 	}
-	h := &handOver{to: m.To, generation: m.Generation, at: pl.Store.End(), until: e.Now().Add(giveUp)}
+	h := &handOver{to: m.To, generation: m.Generation, cursor: pl.Store.End(), deadline: e.Now().Add(handOverTimeout)}
 	pl.handOvers[i] = h
 	if m.To.IsZero() && !pl.frozen {
 		pl.frozen = true
 		pl.confirmCopies(e)
 	}
-	if to := pl.findHolder(m.To); to != nil && to.handed == m.Generation && m.Generation != 0 {
+	if to := pl.findHolder(m.To); to != nil && to.handOverGeneration == m.Generation && m.Generation != 0 {
 		h.repeated = true
-		pl.tellAgain(e, to)
+		pl.refreshAll(e, to)
 	} else if to != nil {
 		for _, b := range to.branches {
 			b.Known = pointers.Introduction{}
 		}
 	}
-	if pl.handOverPortion(e, h); !h.at.Done() {
-		pl.arm(e, timerSweep, e.Now().Add(pause))
+	if pl.handOverChunk(e, h); !h.cursor.Done() {
+		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
 	}
 	pl.flush(e)
 	pl.endHandOvers(e)
 }
 
-// handOverPortion looks at the next portion of pointers.
-func (pl *Placer) handOverPortion(e env.Env, h *handOver) {
-	for budget := swept; budget > 0; budget-- {
-		p := pl.Store.Before(&h.at)
+// handOverChunk visits the next chunk of the store and queues the pointers that belong at the
+// target of h.
+func (pl *Placer) handOverChunk(e env.Env, h *handOver) {
+	for budget := sweepChunkSize; budget > 0; budget-- {
+		p := pl.Store.Before(&h.cursor)
 		if p == nil {
 			break
 		}
@@ -72,23 +76,23 @@ func (pl *Placer) handOverPortion(e env.Env, h *handOver) {
 	}
 }
 
-// endHandOvers ends the hand-overs that have nothing under way any more, or no time left.
+// endHandOvers ends the hand-overs that are complete or have timed out.
 func (pl *Placer) endHandOvers(e env.Env) {
 	for _, h := range slices.Clone(pl.handOvers) {
-		done := h.at.Done() && !pl.isBusy(h)
+		done := h.cursor.Done() && !pl.isBusy(h)
 		if to := pl.findHolder(h.to); done && to != nil {
-			to.handed = h.generation
+			to.handOverGeneration = h.generation
 		}
-		if done || e.Now() >= h.until {
+		if done || e.Now() >= h.deadline {
 			pl.endHandOver(e, h)
 		}
 	}
 	for _, h := range pl.handOvers {
-		pl.arm(e, timerSweep, h.until)
+		pl.arm(e, timerSweep, h.deadline)
 	}
 }
 
-// isBusy reports whether pointers of a hand-over are still to be sent or confirmed.
+// isBusy reports whether any pointers for the target of h are still queued or unconfirmed.
 func (pl *Placer) isBusy(h *handOver) bool {
 	return slices.ContainsFunc(pl.holders, func(to *holder) bool {
 		return (to.peer == h.to || h.to.IsZero()) && (len(to.queue) > 0 || to.flight != nil)

@@ -9,19 +9,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A server signs the header of a batch anew before it runs out. The objects are not sent again:
-// only the header goes over each link over which pointers of the batch were sent. A node that
-// misses it has another digest (docs/protocol.md §4.7).
+// A server re-signs the header of a batch before it expires. The objects are not resent: only the
+// new header crosses each link that has carried pointers of the batch. A node that misses the
+// header detects this through a digest mismatch (docs/protocol.md §4.7).
 
-// pendingHeader is a header that waits to be sent, if pointers under it are still on the branch
-// then.
+// pendingHeader is a renewed header that is queued for a neighbor. It is sent only if the branch
+// still has pointers of the batch by then.
 type pendingHeader struct {
 	*pointers.Header
 	branch *pointers.Branch
 }
 
-// Renew puts what this node serves of a batch under a new header. It reports whether any of it is
-// stored here.
+// Renew replaces the header of one of this node's own batches and propagates the new one. It
+// reports false if the store holds no pointer of the batch.
 func (pl *Placer) Renew(e env.Env, signed *wire.SignedRecord, rec *wire.BatchRecord) bool {
 	h := pl.ownServer(e).Header(rec)
 	if h == nil {
@@ -33,9 +33,10 @@ func (pl *Placer) Renew(e env.Env, signed *wire.SignedRecord, rec *wire.BatchRec
 	return true
 }
 
-// acceptHeader takes the header of d if it is newer than the known one of its batch. If it is
-// older, the newer one goes back.
-func (pl *Placer) acceptHeader(e env.Env, d pointers.Deposit, back *bundle) {
+// acceptHeader stores and propagates the header of d if it is newer than the stored header of the
+// same batch. If it is older, the stored header is added to the bundle newer for return to the
+// sender.
+func (pl *Placer) acceptHeader(e env.Env, d pointers.Deposit, newer *bundle) {
 	h := d.Server.Header(d.Record)
 	if h == nil || d.Server.ID == pl.cfg.Self {
 		return
@@ -43,8 +44,8 @@ func (pl *Placer) acceptHeader(e env.Env, d pointers.Deposit, back *bundle) {
 	version := pointers.VersionOf(d.Record)
 	switch {
 	case h.Version.Above(version):
-		if !slices.Contains(back.headers, h) {
-			back.headers = append(back.headers, h)
+		if !slices.Contains(newer.headers, h) {
+			newer.headers = append(newer.headers, h)
 		}
 	case version.Above(h.Version) && d.LifeLeft > 0:
 		pl.Store.RenewHeader(h, d.Signed, d.Record, e.Now().Add(d.LifeLeft))
@@ -52,8 +53,8 @@ func (pl *Placer) acceptHeader(e env.Env, d pointers.Deposit, back *bundle) {
 	}
 }
 
-// sendHeader sends a header once to each neighbor that has pointers under it from here, except
-// one.
+// sendHeader queues h once for each neighbor to which this node has sent pointers of the batch,
+// skipping the neighbor except.
 func (pl *Placer) sendHeader(h *pointers.Header, except idspace.ID) {
 	for _, b := range oneBranchPerPeer(h.Server(), func(b *pointers.Branch) bool { return b.Peer != except && b.Has(h) }) {
 		pl.enqueueHeader(h, b)

@@ -11,35 +11,41 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// holder is a neighbor that stores pointers for this node, or is about to.
+// holder is the send state for a neighbor at which this node stores, or is about to store,
+// pointers.
 type holder struct {
-	peer     idspace.ID
-	branches []*pointers.Branch // those to it; an empty one stays until the neighbor was told
+	peer idspace.ID
+	// branches are the outgoing branches to peer. An empty branch stays until peer has been notified.
+	branches []*pointers.Branch
 	queue    []*pendingSend
-	waits    mono.Time       // the queue is not sent before; forever: until releaseGathered
-	headers  []pendingHeader // they are sent before the queue
-	flight   *flight         // what was sent and not confirmed; nil: nothing
-	toldAt   mono.Time       // when it was last told digests
-	tellAt   mono.Time       // when it is told again
-	dead     []byte          // references of servers that it is to hear are dead
-	handed   uint64          // the generation of the peer that was handed what it took over by joining
-	differs  bool            // it lacked something while more was under way: it is told digests after that
+	// sendAfter is the earliest time to send the queue; forever holds it until releaseCoalesced.
+	sendAfter   mono.Time
+	headers     []pendingHeader // renewed headers, sent ahead of the queue
+	flight      *flight         // the unconfirmed sends; nil if there are none
+	lastRefresh mono.Time       // when digests were last sent
+	nextRefresh mono.Time       // when digests are due next
+	deadServers []byte          // packed references of the servers to report as dead
+	// handOverGeneration is the generation of peer that last received a complete hand-over.
+	handOverGeneration uint64
+	// mismatchPending is set if peer reported a digest mismatch while sends were outstanding. Digests
+	// are resent once the sends are confirmed.
+	mismatchPending bool
 }
 
 func (pl *Placer) searchHolder(peer idspace.ID) (at int, found bool) {
 	return slices.BinarySearchFunc(pl.holders, peer, func(h *holder, id idspace.ID) int { return idspace.Compare(h.peer, id) })
 }
 
-// holder returns what is known of a holder, new if it is none yet.
+// holder returns the holder state for peer, creating it if necessary.
 func (pl *Placer) holder(peer idspace.ID) *holder {
 	at, found := pl.searchHolder(peer)
 	if !found {
-		pl.holders = slices.Insert(pl.holders, at, &holder{peer: peer, tellAt: forever})
+		pl.holders = slices.Insert(pl.holders, at, &holder{peer: peer, nextRefresh: forever})
 	}
 	return pl.holders[at]
 }
 
-// findHolder returns what is known of a holder, nil if it is none.
+// findHolder returns the holder state for peer, or nil.
 func (pl *Placer) findHolder(peer idspace.ID) *holder {
 	if at, found := pl.searchHolder(peer); found {
 		return pl.holders[at]
@@ -47,24 +53,26 @@ func (pl *Placer) findHolder(peer idspace.ID) *holder {
 	return nil
 }
 
-// addBranch notes a branch that goes out and was empty. It may be known still.
+// addBranch registers an outgoing branch with its holder, unless it is already registered.
 func (pl *Placer) addBranch(b *pointers.Branch) {
 	if h := pl.holder(b.Peer); !slices.Contains(h.branches, b) {
 		h.branches = append(h.branches, b)
 	}
 }
 
-// oneBranchPerPeer lists one outgoing branch of a server to each neighbor that has one which fits.
-func oneBranchPerPeer(sv *pointers.Server, fits func(*pointers.Branch) bool) (list []*pointers.Branch) {
+// oneBranchPerPeer returns, for each neighbor, the first outgoing branch of sv that satisfies
+// match.
+func oneBranchPerPeer(sv *pointers.Server, match func(*pointers.Branch) bool) (list []*pointers.Branch) {
 	for _, b := range sv.Branches() {
-		if b.Out && fits(b) && !slices.ContainsFunc(list, func(o *pointers.Branch) bool { return o.Peer == b.Peer }) {
+		if b.Out && match(b) && !slices.ContainsFunc(list, func(o *pointers.Branch) bool { return o.Peer == b.Peer }) {
 			list = append(list, b)
 		}
 	}
 	return list
 }
 
-// enqueue has a pointer sent to where it was placed.
+// enqueue queues a pointer for sending to the peer of placement l. It is sent with the next flush,
+// unless a batch is being coalesced.
 func (pl *Placer) enqueue(l pointers.Placement) {
 	b := l.CurrentBranch()
 	if b == nil || !b.Out {
@@ -72,17 +80,17 @@ func (pl *Placer) enqueue(l pointers.Placement) {
 	}
 	h := pl.holder(b.Peer)
 	switch {
-	case !pl.gathering:
-		h.waits = 0
-	case h.waits > 0 || len(h.queue) == 0:
-		h.waits = forever
+	case !pl.coalescing:
+		h.sendAfter = 0
+	case h.sendAfter > 0 || len(h.queue) == 0:
+		h.sendAfter = forever
 	}
-	h.add(pl.makePending(l), false)
+	h.add(pl.ensurePending(l), false)
 }
 
-// enqueueLater has it sent within a second. A server's objects are often published together, and
-// nobody waits for copies beside their paths. A copy that was never sent need not be if it belongs
-// elsewhere by then, which is frequent while tables fill.
+// enqueueLater is like enqueue, but delays the send by up to coalesceDelay. A server often
+// publishes several objects together, and off-path copies are not urgent. The delay also saves
+// sending a copy that belongs elsewhere by then, which is common while the routing tables fill.
 func (pl *Placer) enqueueLater(e env.Env, l pointers.Placement) {
 	b := l.CurrentBranch()
 	if b == nil || !b.Out {
@@ -90,90 +98,94 @@ func (pl *Placer) enqueueLater(e env.Env, l pointers.Placement) {
 	}
 	h := pl.holder(b.Peer)
 	if len(h.queue) == 0 {
-		h.waits = e.Now().Add(gather)
-		pl.arm(e, timerHolders, h.waits)
+		h.sendAfter = e.Now().Add(coalesceDelay)
+		pl.arm(e, timerHolders, h.sendAfter)
 	}
-	h.add(pl.makePending(l), b.Copy != wire.Copy_COPY_PATH)
+	h.add(pl.ensurePending(l), b.Copy != wire.Copy_COPY_PATH)
 }
 
-// add puts x into the queue unless it is there.
-func (h *holder) add(x *pendingSend, unsent bool) {
+// add appends x to the send queue unless it is already queued.
+func (h *holder) add(x *pendingSend, neverSent bool) {
 	if !x.queued {
-		x.queued, x.unsent = true, unsent
+		x.queued, x.neverSent = true, neverSent
 		x.Branch().Unsent++
 		h.queue = append(h.queue, x)
 	}
 }
 
-// flush sends as much of what is queued as there is room for. Neighbors whose branch has become
-// empty are told, or it would never be forgotten.
+// flush sends as many queued pointers as the windows allow, and any pending death reports. It also
+// schedules a refresh for each branch that has become empty, because such a branch is deleted only
+// after its peer has been notified.
 func (pl *Placer) flush(e env.Env) {
-	e = pl.dialing(e)
+	e = pl.withDialing(e)
 	for _, h := range pl.holders {
 		for before := -1; before != len(h.queue)+len(h.headers) && pl.mayFlush(e, h); {
 			before = len(h.queue) + len(h.headers)
 			pl.sendQueued(e, h)
 		}
-		if len(h.dead) > 0 {
-			e.Send(h.peer, &wire.Refresh{Dead: h.dead})
-			h.dead = nil
+		if len(h.deadServers) > 0 {
+			e.Send(h.peer, &wire.Refresh{Dead: h.deadServers})
+			h.deadServers = nil
 		}
 	}
 	for _, b := range pl.Store.Emptied() {
-		pl.tellSoon(e, pl.holder(b.Peer))
+		pl.refreshSoon(e, pl.holder(b.Peer))
 	}
 }
 
 func (pl *Placer) mayFlush(e env.Env, h *holder) bool {
-	return (len(h.queue) > 0 && h.waits <= e.Now() || len(h.headers) > 0) && pl.room(h) >= pl.minRoom(h)
+	return (len(h.queue) > 0 && h.sendAfter <= e.Now() || len(h.headers) > 0) && pl.capacity(h) >= pl.minCapacity(h)
 }
 
-// tellNews has a holder told new digests within half a period, or three times that for a server
-// that reveals few tokens. So the news of several servers travel together.
-func (pl *Placer) tellNews(e env.Env, h *holder, fewTokens bool) {
+// scheduleRefresh schedules sending digests to h half a lease period after the previous ones, or
+// three times as long if the server uses the slow token rate. The delay lets the updates of several
+// servers share a message.
+func (pl *Placer) scheduleRefresh(e env.Env, h *holder, slowRate bool) {
 	wait := lease.Period / 2
-	if fewTokens {
+	if slowRate {
 		wait *= 3
 	}
-	pl.tellFrom(e, h, max(e.Now().Add(gather), h.toldAt.Add(wait)))
+	pl.refreshBy(e, h, max(e.Now().Add(coalesceDelay), h.lastRefresh.Add(wait)))
 }
 
-// tellSoon has a holder told within a second: it stores something else than it should.
-func (pl *Placer) tellSoon(e env.Env, h *holder) {
-	pl.tellFrom(e, h, max(e.Now().Add(gather), h.toldAt.Add(gather)))
+// refreshSoon schedules sending digests to h within coalesceDelay. It is used when the holder's
+// pointers are known to be out of date.
+func (pl *Placer) refreshSoon(e env.Env, h *holder) {
+	pl.refreshBy(e, h, max(e.Now().Add(coalesceDelay), h.lastRefresh.Add(coalesceDelay)))
 }
 
-// tellFrom has a holder told at the given time, or earlier if that is planned.
-func (pl *Placer) tellFrom(e env.Env, h *holder, at mono.Time) {
-	h.tellAt = min(h.tellAt, at)
-	pl.arm(e, timerHolders, h.tellAt)
+// refreshBy schedules sending digests to h no later than at.
+func (pl *Placer) refreshBy(e env.Env, h *holder, at mono.Time) {
+	h.nextRefresh = min(h.nextRefresh, at)
+	pl.arm(e, timerHolders, h.nextRefresh)
 }
 
-// tellAgain tells a holder soon of all its branches. It may have forgotten them: it joins again,
-// or it is a router of this client, which was cut off for minutes.
-func (pl *Placer) tellAgain(e env.Env, h *holder) {
+// refreshAll schedules sending the digests of all branches of h, changed or not. The holder may
+// have lost the branches: it is rejoining, or this node is a client that was cut off from that
+// router for minutes.
+func (pl *Placer) refreshAll(e env.Env, h *holder) {
 	for _, b := range h.branches {
 		b.Changed = true
 	}
-	pl.tellSoon(e, h)
+	pl.refreshSoon(e, h)
 }
 
-// onHolders tells digests that are due, asks again for confirmations that did not come, and
-// forgets neighbors that store nothing for this node any more.
+// onHolders handles timerHolders. It sends the digests that are due, retries overdue confirmation
+// requests, and deletes holders that have no branches or pending sends.
 func (pl *Placer) onHolders(e env.Env) {
 	now, next := e.Now(), forever
 	for _, h := range pl.holders {
-		if h.tellAt <= now {
-			pl.tellDigests(e, h)
+		if h.nextRefresh <= now {
+			pl.sendDigests(e, h)
 		}
-		if f := h.flight; f != nil && f.until <= now {
-			pl.confirmAgain(e, h)
+		if f := h.flight; f != nil && f.retryAt <= now {
+			pl.retryConfirm(e, h)
 		}
-		if next = min(next, h.tellAt); h.flight != nil {
-			next = min(next, h.flight.until)
+		if next = min(next, h.nextRefresh); h.flight != nil {
+			next = min(next, h.flight.retryAt)
 		}
-		if len(h.queue) > 0 && h.waits > now {
-			next = min(next, h.waits)
+		if len(h.queue) > 0 && h.sendAfter > now {
+			next = min(next, h.sendAfter)
 		}
 	}
 	pl.holders = slices.DeleteFunc(pl.holders, func(h *holder) bool {
@@ -186,43 +198,44 @@ func (pl *Placer) onHolders(e env.Env) {
 	pl.endCopyWaits(e)
 }
 
-// tellDigests sends the digests of all branches that the holder does not know yet, and forgets
-// empty branches. A branch with pointers that wait in the queue would differ: its turn comes when
-// they were sent.
-func (pl *Placer) tellDigests(e env.Env, h *holder) {
-	h.toldAt, h.tellAt = e.Now(), forever
-	if link := pl.Links.Link(h.peer); link != nil && len(h.branches) > 0 && e.Now().Sub(link.Heard) > maxSilence {
+// sendDigests sends h the digest of every branch that needs a refresh, and deletes empty branches.
+// It skips branches that have queued pointers, because their digests cannot match until those are
+// sent.
+func (pl *Placer) sendDigests(e env.Env, h *holder) {
+	h.lastRefresh, h.nextRefresh = e.Now(), forever
+	if link := pl.Links.Link(h.peer); link != nil && len(h.branches) > 0 && e.Now().Sub(link.Heard) > holderIdleTimeout {
 		e.Post(&env.Unheard{Peer: h.peer})
 	}
-	var news []byte
+	var digests []byte
 	for _, b := range slices.Clone(h.branches) {
-		if !pl.hasNews(e, b) || b.Unsent > 0 && b.Len() > 0 {
+		if !pl.needsRefresh(e, b) || b.Unsent > 0 && b.Len() > 0 {
 			continue
 		}
-		if news = pl.appendDigest(e, news, b); len(news) >= maxNews {
-			e.Send(h.peer, &wire.Refresh{Branches: news})
-			news = nil
+		if digests = pl.appendDigest(e, digests, b); len(digests) >= maxDigestBytes {
+			e.Send(h.peer, &wire.Refresh{Branches: digests})
+			digests = nil
 		}
 		if b.Len() == 0 {
 			h.branches = slices.DeleteFunc(h.branches, func(o *pointers.Branch) bool { return o == b })
 			pl.Store.ForgetBranch(b)
 		}
 	}
-	if len(news) > 0 {
-		e.Send(h.peer, &wire.Refresh{Branches: news})
+	if len(digests) > 0 {
+		e.Send(h.peer, &wire.Refresh{Branches: digests})
 	}
 }
 
-// maxSilence is how long a holder may be silent before it is asked whether it lives. Digests that
-// agree are not answered, and pointers at a dead node are not found.
-const maxSilence = lease.Period * 3 / 2
+// holderIdleTimeout is how long a holder may be idle before a liveness check is requested. Matching
+// digests get no reply, so a dead holder would otherwise go unnoticed while its pointers are
+// unreachable.
+const holderIdleTimeout = lease.Period * 3 / 2
 
-// maxNews is how many bytes of digests go into one message: half of what may.
-const maxNews = wire.MaxBranches * wire.BranchSize / 2
+// maxDigestBytes limits the branch digests in one Refresh to half of what the wire format allows.
+const maxDigestBytes = wire.MaxBranches * wire.BranchSize / 2
 
-// hasNews reports whether the peer of a branch does not know its digest or the server's newest
-// token. Of a server that was silent for too long there is no news.
-func (pl *Placer) hasNews(e env.Env, b *pointers.Branch) bool {
+// needsRefresh reports whether the peer of b has yet to be sent the branch's current digest or the
+// server's newest lease token. A non-empty branch whose token has expired needs no refresh.
+func (pl *Placer) needsRefresh(e env.Env, b *pointers.Branch) bool {
 	index, _, ok := b.Server.Lease.Newest()
 	if b.Len() == 0 {
 		return true
@@ -230,7 +243,7 @@ func (pl *Placer) hasNews(e env.Env, b *pointers.Branch) bool {
 	return ok && pl.tokenAge(e, b.Server) < lease.PointerLife(b.Server.Seldom()) && (b.Changed || b.ToldToken != index+1)
 }
 
-// appendDigest packs the digest of a branch, and notes that the peer was told.
+// appendDigest appends the wire encoding of b's digest to packed, and marks the digest as sent.
 func (pl *Placer) appendDigest(e env.Env, packed []byte, b *pointers.Branch) []byte {
 	index, token, _ := b.Server.Lease.Newest()
 	b.ToldToken, b.Changed = index+1, false

@@ -11,36 +11,37 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Heartbeats come up to a minute apart where neighbors rarely die, and nodes that only have this
-// one in their tables get none. A lookup should not lead to a dead server for so long. So a server
-// is watched while it is looked for. A holder that names it in an answer says so to the neighbors
-// that have stored its pointers there, and they pass that on. A node that has the pointers from
-// the server itself, or from no neighbor that is left, asks the server whether it lives if it was
-// silent.
+// Heartbeats alone detect a dead server too slowly for lookups: in a low-churn overlay they are up
+// to a minute apart, and a node gets none from a peer that does not use it as a neighbor. A server
+// is therefore monitored while it is in demand. A holder that returns the server in a lookup
+// reports this to the upstream neighbors that sent it the pointers, and they forward the report.
+// The report stops at a node that received the pointers directly from the server, or that has no
+// upstream neighbor left. That node probes the server if the server has been idle.
 
-// demandInterval is how often a holder says that a server is looked for.
+// demandInterval is the minimum interval between two demand reports for the same server.
 const demandInterval = 3 * time.Second
 
-// Asked notes that a server was named in the answer to a lookup.
+// Asked records that sv was returned in a lookup response. It reports the demand upstream, or
+// probes the server if there is no upstream neighbor.
 func (pl *Placer) Asked(e env.Env, sv *pointers.Server) {
 	if sv.ID == pl.cfg.Self || !sv.Alive() || sv.SaidDead() || sv.DemandToldAt != 0 && e.Now().Sub(sv.DemandToldAt) < demandInterval {
 		return
 	}
 	sv.DemandToldAt = e.Now()
-	sources := pl.sources(sv)
-	if len(sources) == 0 {
+	upstream := pl.upstreamPeers(sv)
+	if len(upstream) == 0 {
 		pl.probe(e, sv)
 	}
 	ref := wire.ServerRefTo(sv.ID)
-	for _, peer := range sources {
+	for _, peer := range upstream {
 		e.Send(peer, &wire.Refresh{Asked: ref[:]})
 	}
 }
 
-// sources lists the neighbors that this node has a server's pointers from: those on its paths or,
-// if this node is on none, those whose copies it holds. There are none if it has them from the
-// server.
-func (pl *Placer) sources(sv *pointers.Server) (peers []idspace.ID) {
+// upstreamPeers returns the linked neighbors that sent this node pointers of sv along a path or, if
+// this node is on no path, as off-path copies. It returns nil if the server itself is one of the
+// senders.
+func (pl *Placer) upstreamPeers(sv *pointers.Server) (peers []idspace.ID) {
 	onPath := slices.ContainsFunc(sv.Branches(), func(b *pointers.Branch) bool { return !b.Out && b.Copy == wire.Copy_COPY_PATH })
 	for _, b := range sv.Branches() {
 		switch {
@@ -54,40 +55,40 @@ func (pl *Placer) sources(sv *pointers.Server) (peers []idspace.ID) {
 	return peers
 }
 
-// probe asks a server whether it lives, unless it was heard of lately.
+// probe requests a liveness probe of sv, unless a message from it has arrived recently.
 func (pl *Placer) probe(e env.Env, sv *pointers.Server) {
 	link := pl.Links.Link(sv.ID)
-	if link != nil && e.Now().Sub(link.Heard) < probeAfter {
+	if link != nil && e.Now().Sub(link.Heard) < probeIdleTimeout {
 		return
 	}
 	if link == nil && sv.Node().GetClient() {
-		return // only its routers can ask a client
+		return // only a client's routers can probe it
 	}
 	e.Post(&env.Probe{Peer: sv.ID, Use: wire.Use_USE_NONE, For: env.Placement})
 }
 
-// Sought notes that an object is looked for here. This node may serve it without having published
-// it yet.
+// Sought notifies the publisher that a lookup for key has reached this node, which may serve the
+// object without having published it yet.
 func (pl *Placer) Sought(e env.Env, key pointers.Key) {
 	if pl.publisher != nil {
 		pl.publisher.OnSought(e, key)
 	}
 }
 
-// OnVerdict takes the answer to whether a server lives.
+// OnVerdict handles the result of a liveness probe of a server.
 func (pl *Placer) OnVerdict(e env.Env, v *env.Verdict) {
 	switch sv := pl.Store.Server(wire.ServerRefTo(v.Peer)); {
 	case v.Alive && sv != nil && sv.ID == v.Peer:
-		pl.revive(e, sv, e.Now())
+		pl.markAlive(e, sv, e.Now())
 	case !v.Alive && v.By.IsZero():
-		pl.bury(e, v.Peer)
+		pl.markDead(e, v.Peer)
 		pl.flush(e)
 	}
 }
 
-// bury hides the pointers of a server that was found dead, and tells the neighbors that hold some
-// of them from here.
-func (pl *Placer) bury(e env.Env, dead idspace.ID) {
+// markDead hides the pointers of a server that was found dead, and reports its death to the
+// downstream holders.
+func (pl *Placer) markDead(e env.Env, dead idspace.ID) {
 	for _, hidden := range pl.Store.HidePointers(dead, e.Now()) {
 		e.Emit(&env.Removed{GUID: hidden.GUID(), Server: dead, Why: "server dead"})
 	}
@@ -96,34 +97,37 @@ func (pl *Placer) bury(e env.Env, dead idspace.ID) {
 	}
 }
 
-// revive shows the pointers of a server again that was found dead before the time at which it is
-// now known to have lived.
-func (pl *Placer) revive(e env.Env, sv *pointers.Server, at mono.Time) {
+// markAlive records that sv was alive at the given time. If the server was found dead before that
+// time, its hidden pointers become live again.
+func (pl *Placer) markAlive(e env.Env, sv *pointers.Server, at mono.Time) {
 	revived := pl.Store.RestorePointers(sv, at)
 	for _, p := range revived {
 		e.Emit(&env.Stored{GUID: p.GUID(), Server: sv.ID})
 	}
 	if len(revived) > 0 {
-		pl.sweepAll(e) // hidden pointers are not moved
+		// Sweeps skip hidden pointers, so these may now be at the wrong neighbors.
+		pl.sweepAll(e)
 	}
 }
 
-// reportDead tells the neighbors that hold pointers of a server from here that it is dead.
+// reportDead queues a death report about sv for each neighbor to which this node has sent pointers
+// of sv.
 func (pl *Placer) reportDead(sv *pointers.Server) {
 	ref := wire.ServerRefTo(sv.ID)
 	for _, b := range oneBranchPerPeer(sv, func(*pointers.Branch) bool { return true }) {
-		if h := pl.holder(b.Peer); len(h.dead) < maxReports*len(ref) {
-			h.dead = append(h.dead, ref[:]...)
+		if h := pl.holder(b.Peer); len(h.deadServers) < maxDeadReports*len(ref) {
+			h.deadServers = append(h.deadServers, ref[:]...)
 		}
 	}
 }
 
-// maxReports is how many servers one message may report dead.
-const maxReports = 256
+// maxDeadReports is the maximum number of servers that one message reports as dead.
+const maxDeadReports = 256
 
-// onReportedDead has the pointers of a server be offered last, because a neighbor that has stored
-// some of them here says that it is dead. The report is not signed: the next token undoes it. A
-// neighbor that was wrong twice about a server is not believed about it any more.
+// onReportedDead handles an upstream neighbor's report that a server is dead: the server is ranked
+// last in lookups, and the report is forwarded. Reports are unsigned, so the server's next lease
+// token overrides them. After two refuted reports about a server, the neighbor's further reports
+// about it are ignored.
 func (pl *Placer) onReportedDead(e env.Env, from idspace.ID, ref wire.ServerRef) {
 	sv := pl.Store.Server(ref)
 	if sv != nil && sv.CameFrom(from) && pl.Store.RankLast(sv, from, e.Now()) {

@@ -32,13 +32,13 @@ const (
 	recordS = 3600
 )
 
-// failer is what a test and a rapid test have in common.
+// failer is the subset of methods shared by *testing.T and *rapid.T.
 type failer interface {
 	Helper()
 	Fatalf(string, ...any)
 }
 
-// chains are the leases of the tests. To make one costs 4096 hashes.
+// chains caches lease chains across tests, because creating one costs 4096 hashes.
 var chains = make(map[string]*lease.Chain)
 
 func chainOf(name string, generation uint64) *lease.Chain {
@@ -50,7 +50,7 @@ func chainOf(name string, generation uint64) *lease.Chain {
 	return chains[key]
 }
 
-// nodeRecord is the signed record of a node with the lease of a generation.
+// nodeRecord returns a signed node record that contains the lease anchor of the given generation.
 func nodeRecord(name string, generation, version uint64) *wire.SignedRecord {
 	anchor := chainOf(name, generation).Anchor()
 	return envtest.Seal(wire.NodeKind, name, &wire.NodeRecord{
@@ -58,32 +58,32 @@ func nodeRecord(name string, generation, version uint64) *wire.SignedRecord {
 	})
 }
 
-// router is the real one. A Placer only asks it for near nodes.
+// router returns a real routing.Router. The Placer uses it only to find near nodes.
 func router(tables *surrogate.Tables, links *links.Table) *routing.Router {
 	return routing.New(routing.Config{}.WithDefaults(), tables, links)
 }
 
-// rooms are the packages below a Placer.
-type rooms struct {
+// nodeTables holds the lower-layer state that a Placer depends on.
+type nodeTables struct {
 	tables *surrogate.Tables
 	links  *links.Table
 	store  *pointers.Store
 }
 
-func newRooms(space idspace.Space, self idspace.ID, limits pointers.Limits) rooms {
-	return rooms{
+func newNodeTables(space idspace.Space, self idspace.ID, limits pointers.Limits) nodeTables {
+	return nodeTables{
 		tables: &surrogate.Tables{Space: space, Self: self, Map: neighbormap.New(space, self, 8), Leaves: leafset.New(self, 4)},
 		links:  links.New(links.Config{}.WithDefaults()),
 		store:  pointers.New(self, limits),
 	}
 }
 
-func (r rooms) deps() placement.Deps {
+func (r nodeTables) deps() placement.Deps {
 	return placement.Deps{Router: router(r.tables, r.links), Tables: r.tables, Links: r.links, Store: r.store}
 }
 
-// know puts a node into all tables.
-func (r rooms) know(id idspace.ID, rtt time.Duration) {
+// addNeighbor inserts a node into the link table, neighbor map and leaf set, or updates its RTT.
+func (r nodeTables) addNeighbor(id idspace.ID, rtt time.Duration) {
 	r.links.Close(id)
 	r.links.Open(id).Mine = wire.Use_USE_LEAF
 	r.links.Sample(id, rtt)
@@ -95,33 +95,33 @@ func (r rooms) know(id idspace.ID, rtt time.Duration) {
 	r.tables.Leaves.Insert(id)
 }
 
-func (r rooms) lose(id idspace.ID) {
+func (r nodeTables) removeNeighbor(id idspace.ID) {
 	r.links.Close(id)
 	r.tables.Map.Remove(id)
 	r.tables.Leaves.Bury(id)
 }
 
-// net is a network of Placers in virtual time.
+// net is a simulated network of Placers that runs in virtual time.
 type net struct {
-	t      failer
-	space  idspace.Space
-	now    mono.Time
-	rng    *rand.Rand
-	queue  events
-	order  uint64
-	hosts  []*host
-	rtts   map[[2]int]time.Duration
-	cut    map[[2]int]bool
-	loss   float64 // of everything that is sent
-	twice  float64 // comes again, later
-	sent   map[string]int
-	bytes  map[string]int // of frames, by kind
-	total  int
-	names  envtest.Names
-	limits pointers.Limits
-	window int
-	large  bool // too large to check each step
-	trace  func(string, ...any)
+	t           failer
+	space       idspace.Space
+	now         mono.Time
+	rng         *rand.Rand
+	queue       events
+	order       uint64
+	hosts       []*host
+	rtts        map[[2]int]time.Duration
+	cut         map[[2]int]bool
+	loss        float64 // probability that a message is dropped
+	duplication float64 // probability that a message is delivered twice
+	sent        map[string]int
+	bytes       map[string]int // bytes sent, by message kind
+	total       int
+	names       envtest.Names
+	limits      pointers.Limits
+	window      int
+	skipChecks  bool // skip the invariant checks after each step, for speed
+	trace       func(string, ...any)
 }
 
 type event struct {
@@ -158,7 +158,7 @@ func (n *net) after(d time.Duration, do func()) {
 	heap.Push(&n.queue, event{n.now.Add(d), n.order, do})
 }
 
-// run lets d pass.
+// run advances virtual time by d and runs the events that become due.
 func (n *net) run(d time.Duration) {
 	end := n.now.Add(d)
 	for len(n.queue) > 0 && n.queue[0].at <= end {
@@ -169,54 +169,54 @@ func (n *net) run(d time.Duration) {
 	n.now = end
 }
 
-// host is a node of the network.
+// host is a node of the simulated network. It implements env.Env and placement.Publisher.
 type host struct {
-	rooms
-	net        *net
-	number     int
-	name       string
-	id         idspace.ID
-	generation uint64
-	dead       bool
-	died       mono.Time
-	placer     *placement.Placer
-	timers     map[env.TimerKey]uint64
-	stamp      uint64
-	seen       uint64 // of the changes of its store, when it was last checked
-	handed     map[idspace.ID]int
-	settled    []idspace.ID // withdrawals of which all know
-	served     map[pointers.Key]*service
-	counter    uint64
-	verdicts   map[uint64]*verdict // of batches, by their sequence
-	batches    []*served           // that were published
-	rng        *rand.Rand
+	nodeTables
+	net              *net
+	number           int
+	name             string
+	id               idspace.ID
+	generation       uint64
+	dead             bool
+	died             mono.Time
+	placer           *placement.Placer
+	timers           map[env.TimerKey]uint64
+	stamp            uint64
+	checkedChanges   uint64 // store.Changes() at the last invariant check
+	pendingHandOvers map[idspace.ID]int
+	settled          []idspace.ID // objects for which env.Settled was posted
+	served           map[pointers.Key]*servedObject
+	counter          uint64
+	results          map[uint64]*batchResult // by batch ID
+	batches          []*servedBatch          // the batches that this host has published
+	rng              *rand.Rand
 }
 
-// service is the last record of an object that a host serves.
-type service struct {
+// servedObject describes the latest record that a host has signed for an object.
+type servedObject struct {
 	sequence  pointers.Sequence
 	withdrawn bool
 }
 
-// served is a batch that a host has published.
-type served struct {
-	record  *wire.BatchRecord // its newest header
+// servedBatch is a batch that a host has published.
+type servedBatch struct {
+	record  *wire.BatchRecord // the newest header
 	objects []pointers.Key
 }
 
 var _ env.Env = (*host)(nil)
 
-// add starts a node that no other node has in its tables yet.
+// add starts a node without inserting it into the other nodes' tables.
 func (n *net) add(name string, generation uint64) *host {
 	h := &host{net: n, number: len(n.hosts), name: name, id: n.space.Truncate(n.names.ID(name)), generation: generation}
 	n.names.Call(h.id, name)
-	h.rooms = newRooms(n.space, h.id, n.limits)
-	h.timers, h.handed, h.served = make(map[env.TimerKey]uint64), make(map[idspace.ID]int), make(map[pointers.Key]*service)
+	h.nodeTables = newNodeTables(n.space, h.id, n.limits)
+	h.timers, h.pendingHandOvers, h.served = make(map[env.TimerKey]uint64), make(map[idspace.ID]int), make(map[pointers.Key]*servedObject)
 	h.rng = rand.New(rand.NewPCG(uint64(h.number), generation))
 	cfg := placement.Config{
 		Space: n.space, Self: h.id, Network: envtest.Network, Record: nodeRecord(name, generation, 1), Lease: chainOf(name, generation), Window: n.window,
 	}
-	h.verdicts = make(map[uint64]*verdict)
+	h.results = make(map[uint64]*batchResult)
 	h.placer = placement.New(cfg, h.deps())
 	h.placer.SetPublisher(h)
 	n.hosts = append(n.hosts, h)
@@ -243,44 +243,44 @@ func (n *net) living() (all []*host) {
 
 func pair(a, b *host) [2]int { return [2]int{min(a.number, b.number), max(a.number, b.number)} }
 
-// setRTT changes the round-trip time of two nodes. Both measure it at once.
+// setRTT changes the round-trip time between two nodes. Both see the new value immediately.
 func (n *net) setRTT(a, b *host, rtt time.Duration) {
 	n.rtts[pair(a, b)] = rtt
 	for _, x := range [][2]*host{{a, b}, {b, a}} {
 		if x[0].tables.Map.Has(x[1].id) {
-			x[0].know(x[1].id, rtt)
+			x[0].addNeighbor(x[1].id, rtt)
 			x[0].step(func() { x[0].placer.OnChanged(x[0], &env.Changed{}) })
 		}
 	}
 }
 
-// meet has a node add another one to its tables.
-func (n *net) meet(h, o *host) {
+// connect adds o to the tables of h.
+func (n *net) connect(h, o *host) {
 	if h.dead || o.dead || h == o || h.tables.Map.Has(o.id) {
 		return
 	}
-	h.know(o.id, n.rtts[pair(h, o)])
+	h.addNeighbor(o.id, n.rtts[pair(h, o)])
 	h.step(func() { h.placer.OnChanged(h, &env.Changed{Added: []idspace.ID{o.id}}) })
 }
 
-// miss has a node find another one dead, rightly or not.
-func (n *net) miss(h, o *host) {
+// declareDead makes h remove o from its tables as dead, whether or not o is alive.
+func (n *net) declareDead(h, o *host) {
 	if h.dead || !h.tables.Map.Has(o.id) {
 		return
 	}
-	h.lose(o.id)
+	h.removeNeighbor(o.id)
 	ids := []idspace.ID{o.id}
 	h.step(func() { h.placer.OnChanged(h, &env.Changed{Removed: ids, Dead: ids}) })
 }
 
-// step runs an action of a host, and checks the host after it.
+// step runs an action on a live host, and checks the invariants if the host's store has changed.
 func (h *host) step(do func()) {
 	if h.dead {
 		return
 	}
 	do()
-	if changes := h.store.Changes(); changes != h.seen && !h.net.large {
-		h.seen = changes
+	if changes := h.store.Changes(); changes != h.checkedChanges && !h.net.skipChecks {
+		h.checkedChanges = changes
 		if err := errors.Join(h.store.Check(), h.placer.CheckHolders(), h.placer.CheckAcks()); err != nil {
 			h.net.t.Fatalf("%s: %v", h.name, err)
 		}
@@ -329,19 +329,19 @@ func (h *host) Post(l env.Local) {
 		return
 	}
 	if _, ok := l.(*env.Unheard); ok {
-		return // nothing is heard here but what placers say
+		return // this network has no heartbeats to check the peer
 	}
 	m, ok := l.(*env.HandedOver)
 	if !ok {
 		h.net.t.Fatalf("%s posts %T", h.name, l)
 	}
-	h.handed[m.To]--
-	if h.handed[m.To] < 0 {
-		h.net.t.Fatalf("%s has handed over to %s more often than it was asked to", h.name, h.net.names.Of(m.To))
+	h.pendingHandOvers[m.To]--
+	if h.pendingHandOvers[m.To] < 0 {
+		h.net.t.Fatalf("%s posted more HandedOver events for %s than were requested", h.name, h.net.names.Of(m.To))
 	}
 }
 
-// probe finds out whether a node lives, as heartbeat does.
+// probe simulates a liveness probe by package heartbeat, and delivers the result to the Placer.
 func (h *host) probe(id idspace.ID) {
 	o := h.net.host(id)
 	alive := o != nil && !h.net.cut[pair(h, o)]
@@ -357,7 +357,7 @@ func (h *host) probe(id idspace.ID) {
 	})
 }
 
-// Send carries a message through its encoding to the other node, unless it is lost.
+// Send encodes m as a frame and transmits it over the simulated network.
 func (h *host) Send(to idspace.ID, m wire.Message) {
 	n := h.net
 	frame, err := wire.AppendFrame(nil, m)
@@ -367,17 +367,18 @@ func (h *host) Send(to idspace.ID, m wire.Message) {
 	n.sent[m.Kind().String()]++
 	n.bytes[m.Kind().String()] += len(frame)
 	if n.total++; n.total > 50_000 {
-		n.t.Fatalf("%d messages, and no end: %s → %s: %s", n.total, h.name, n.names.Of(to), tell(n.names, m))
+		n.t.Fatalf("message loop after %d messages: %s → %s: %s", n.total, h.name, n.names.Of(to), formatMessage(n.names, m))
 	}
 	n.sent["to "+h.name+" "+n.names.Of(to)]++
-	n.trace("%v %s → %s: %s", n.now, h.name, n.names.Of(to), tell(n.names, m))
-	n.carry(h, to, func(o *host) { o.take(n.t, h.id, frame) })
+	n.trace("%v %s → %s: %s", n.now, h.name, n.names.Of(to), formatMessage(n.names, m))
+	n.transmit(h, to, func(o *host) { o.receive(n.t, h.id, frame) })
 }
 
-// carry brings an action to a node, if the network lets it.
-func (n *net) carry(h *host, to idspace.ID, do func(*host)) {
+// transmit runs do on the destination host after the link delay, subject to loss, duplication and
+// partitions.
+func (n *net) transmit(h *host, to idspace.ID, do func(*host)) {
 	times := 1
-	if n.rng.Float64() < n.twice {
+	if n.rng.Float64() < n.duplication {
 		times = 2
 	}
 	for range times {
@@ -400,16 +401,16 @@ func (n *net) carry(h *host, to idspace.ID, do func(*host)) {
 	}
 }
 
-func (h *host) take(t failer, from idspace.ID, frame []byte) {
-	m := decoded(frame)
+func (h *host) receive(t failer, from idspace.ID, frame []byte) {
+	m := decodeFrame(frame)
 	if m == nil {
-		t.Fatalf("%s cannot read what it was sent", h.name)
+		t.Fatalf("%s cannot decode a frame", h.name)
 	}
 	dispatch(h.placer, h, from, m)
 }
 
-// decoded is the message of a frame, nil if the frame is not valid.
-func decoded(frame []byte) wire.Message {
+// decodeFrame returns the message in frame, or nil if the frame is invalid.
+func decodeFrame(frame []byte) wire.Message {
 	packed, err := wire.ReadFrame(bufio.NewReader(bytes.NewReader(frame)), nil)
 	if err != nil {
 		return nil
@@ -421,7 +422,7 @@ func decoded(frame []byte) wire.Message {
 	return m
 }
 
-// dispatch gives a message to a Placer, as node does.
+// dispatch delivers a message to a Placer as package node does, and runs all resulting chunks.
 func dispatch(k *placement.Placer, e env.Env, from idspace.ID, m wire.Message) {
 	switch m := m.(type) {
 	case *wire.Refresh:
@@ -442,11 +443,11 @@ func dispatch(k *placement.Placer, e env.Env, from idspace.ID, m wire.Message) {
 	}
 }
 
-// publish sends a record of an object along the paths to its roots.
+// publish signs a record for one object and routes it toward each of the object's roots.
 func (h *host) publish(object string, withdrawn bool) {
 	key := pointers.Key{GUID: h.net.names.ID(object), App: "app"}
 	h.counter++
-	s := &service{pointers.Sequence{Generation: h.generation, Counter: h.counter}, withdrawn}
+	s := &servedObject{pointers.Sequence{Generation: h.generation, Counter: h.counter}, withdrawn}
 	h.served[key] = s
 	h.net.trace("%v %s publishes %s %v withdrawn=%v", h.net.now, h.name, object, s.sequence, withdrawn)
 	signed := envtest.Pointer(h.name, &wire.BatchRecord{
@@ -463,13 +464,13 @@ func (h *host) publish(object string, withdrawn bool) {
 	}
 }
 
-// publishBatch publishes several objects under one record.
+// publishBatch publishes several objects under one header.
 func (h *host) publishBatch(objects []string, withdrawn bool) {
 	h.counter++
 	var guids []idspace.ID
 	for _, object := range objects {
 		guids = append(guids, h.net.names.ID(object))
-		h.served[pointers.Key{GUID: h.net.names.ID(object), App: "app"}] = &service{pointers.Sequence{Generation: h.generation, Counter: h.counter}, withdrawn}
+		h.served[pointers.Key{GUID: h.net.names.ID(object), App: "app"}] = &servedObject{pointers.Sequence{Generation: h.generation, Counter: h.counter}, withdrawn}
 	}
 	h.net.trace("%v %s publishes %v as a batch withdrawn=%v", h.net.now, h.name, objects, withdrawn)
 	part, err := batch.Build(h.net.space, guids, roots)
@@ -481,19 +482,19 @@ func (h *host) publishBatch(objects []string, withdrawn bool) {
 		Token: h.placer.Pulse(h.net.now).Index,
 	}
 	part.Commit(rec)
-	b := &served{record: rec}
+	b := &servedBatch{record: rec}
 	for _, guid := range guids {
 		b.objects = append(b.objects, pointers.Key{GUID: guid, App: "app"})
 	}
 	h.batches = append(h.batches, b)
-	h.verdicts[h.counter] = &verdict{objects: len(guids), at: make(map[idspace.ID]int)}
+	h.results[h.counter] = &batchResult{objects: len(guids), rootsOf: make(map[idspace.ID]int)}
 	h.step(func() {
 		h.placer.Serve(h, h.counter, envtest.Pointer(h.name, rec), part, h.net.now.Add(10*time.Second))
 	})
 }
 
-// renewBatch puts a batch under a new header, with all objects that are still under the old one.
-func (h *host) renewBatch(b *served) {
+// renewBatch re-signs the header of b, which renews all objects that are still in the batch.
+func (h *host) renewBatch(b *servedBatch) {
 	if b.record.Withdrawn {
 		return
 	}
@@ -509,24 +510,25 @@ func (h *host) renewBatch(b *served) {
 	})
 }
 
-// verdict is what became of a batch.
-type verdict struct {
+// batchResult tallies the outcomes that the Placer has reported for a batch.
+type batchResult struct {
 	objects, placed, missing int
-	at                       map[idspace.ID]int // roots that an object is known to be at
+	rootsOf                  map[idspace.ID]int // number of roots that have acknowledged each object
 }
 
 func (h *host) OnSought(env.Env, pointers.Key) {}
 
 func (h *host) OnPlaced(_ env.Env, batch uint64, guid idspace.ID, placed bool) {
-	if v := h.verdicts[batch]; placed {
+	if v := h.results[batch]; placed {
 		v.placed++
-		v.at[guid]++
+		v.rootsOf[guid]++
 	} else {
 		v.missing++
 	}
 }
 
-// arrive is one hop of a routed publish: the pointer is stored, and the request goes on.
+// arrive simulates one hop of a routed publish request: it stores the pointer and forwards the
+// request.
 func (h *host) arrive(m *wire.Publish, from idspace.ID, spent time.Duration) {
 	rec, err := m.Pointer.Pointer()
 	if err != nil {
@@ -537,5 +539,5 @@ func (h *host) arrive(m *wire.Publish, from idspace.ID, spent time.Duration) {
 	if err != nil || result.Kind == pointers.Older || hop.To == h.id {
 		return
 	}
-	h.net.carry(h, hop.To, func(o *host) { o.arrive(m, h.id, spent+h.net.rtts[pair(h, o)]/2) })
+	h.net.transmit(h, hop.To, func(o *host) { o.arrive(m, h.id, spent+h.net.rtts[pair(h, o)]/2) })
 }

@@ -11,33 +11,34 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// join adds a node that everybody knows at once.
+// join adds a node and immediately connects it to all live nodes.
 func (n *net) join(name string, rtt time.Duration) *host {
 	h := n.add(name, 1)
 	for _, o := range n.living() {
 		if o != h {
 			n.rtts[pair(h, o)] = rtt
-			n.meet(o, h)
-			n.meet(h, o)
+			n.connect(o, h)
+			n.connect(h, o)
 		}
 	}
 	h.step(func() { h.placer.OnActivated(h) })
 	return h
 }
 
-// oracle says which pointers must be where. It knows what is served, and the tables of all nodes.
+// oracle computes where each pointer must be stored, from global knowledge of the served objects
+// and all routing tables.
 type oracle struct {
 	net   *net
 	lines map[string]bool
 }
 
-func (o *oracle) lay(at *host, from idspace.ID, copy wire.Copy, of *host, key pointers.Key, salt int) {
-	s := of.served[key]
+func (o *oracle) expectCopy(at *host, from idspace.ID, copy wire.Copy, server *host, key pointers.Key, salt int) {
+	s := server.served[key]
 	state := pointers.Live
 	if s.withdrawn {
 		state = pointers.Withdrawn
 	}
-	o.lines[describe(o.net, at, from, copy, of.id, key, s.sequence, state, salt)] = true
+	o.lines[describe(o.net, at, from, copy, server.id, key, s.sequence, state, salt)] = true
 }
 
 func describe(n *net, at *host, from idspace.ID, copy wire.Copy, server idspace.ID, key pointers.Key,
@@ -47,22 +48,23 @@ func describe(n *net, at *host, from idspace.ID, copy wire.Copy, server idspace.
 		copy.Name(), salt, n.names.Of(from))
 }
 
-// walk expects a pointer along the path of one salt.
-func (o *oracle) walk(of *host, key pointers.Key, salt int) {
+// expectPath adds the expected copies of a pointer under one salt: on the path to the root, at the
+// root's successors, and at the server's backups and near nodes.
+func (o *oracle) expectPath(server *host, key pointers.Key, salt int) {
 	target := o.net.space.Salted(key.GUID, salt, roots)
-	from, at := of.id, of
+	from, at := server.id, server
 	for {
-		o.lay(at, from, wire.Copy_COPY_PATH, of, key, salt)
+		o.expectCopy(at, from, wire.Copy_COPY_PATH, server, key, salt)
 		hop := at.tables.Course(target)
-		if at == of {
-			o.beside(of, key, salt, target)
+		if at == server {
+			o.expectOffPath(server, key, salt, target)
 		}
 		if hop.To == at.id {
-			for _, heir := range at.tables.Heirs(target, 2) {
-				if heir == of.id {
+			for _, successor := range at.tables.Heirs(target, 2) {
+				if successor == server.id {
 					continue
 				}
-				o.lay(o.net.host(heir), at.id, wire.Copy_COPY_HEIR, of, key, salt)
+				o.expectCopy(o.net.host(successor), at.id, wire.Copy_COPY_HEIR, server, key, salt)
 			}
 			return
 		}
@@ -70,35 +72,35 @@ func (o *oracle) walk(of *host, key pointers.Key, salt int) {
 	}
 }
 
-func (o *oracle) beside(of *host, key pointers.Key, salt int, target idspace.ID) {
-	if hop := of.tables.Course(target); hop.Rule == wire.Rule_RULE_SLOT {
-		if slot := of.tables.Map.Slot(hop.Level, hop.Digit); len(slot) > 1 {
+func (o *oracle) expectOffPath(server *host, key pointers.Key, salt int, target idspace.ID) {
+	if hop := server.tables.Course(target); hop.Rule == wire.Rule_RULE_SLOT {
+		if slot := server.tables.Map.Slot(hop.Level, hop.Digit); len(slot) > 1 {
 			for _, backup := range slot[1:min(len(slot), 1+backups)] {
-				o.lay(o.net.host(backup.ID), of.id, wire.Copy_COPY_BACKUP, of, key, salt)
+				o.expectCopy(o.net.host(backup.ID), server.id, wire.Copy_COPY_BACKUP, server, key, salt)
 			}
 		}
 	}
 	if salt == 0 {
-		for _, id := range router(of.tables, of.links).Near(target) {
-			o.lay(o.net.host(id), of.id, wire.Copy_COPY_NEAR, of, key, salt)
+		for _, id := range router(server.tables, server.links).Near(target) {
+			o.expectCopy(o.net.host(id), server.id, wire.Copy_COPY_NEAR, server, key, salt)
 		}
 	}
 }
 
-// expected lists all pointers that must be anywhere.
+// expected returns the set of all expected copies, each described by one line.
 func (n *net) expected() map[string]bool {
 	o := &oracle{n, make(map[string]bool)}
 	for _, h := range n.living() {
-		for key := range h.served { // unordered: they become a set
+		for key := range h.served { // unordered: the results form a set
 			for salt := range roots {
-				o.walk(h, key, salt)
+				o.expectPath(h, key, salt)
 			}
 		}
 	}
 	return o.lines
 }
 
-// lines lists all pointers that are anywhere.
+// lines returns one line for each copy that is stored at a live node.
 func (n *net) lines() (lines []string) {
 	for _, h := range n.living() {
 		for p := range h.store.All() {
@@ -112,17 +114,17 @@ func (n *net) lines() (lines []string) {
 	return lines
 }
 
-// compare lists the differences between what is stored and what should be, and the branches that
-// differ at their two ends.
+// compare returns the differences between the stored and the expected copies, and the branches
+// whose two ends have different digests.
 func (n *net) compare() (differences []string) {
 	expected := n.expected()
 	for _, line := range n.lines() {
 		if !expected[line] {
-			differences = append(differences, "too much: "+line)
+			differences = append(differences, "unexpected: "+line)
 		}
 		delete(expected, line)
 	}
-	for line := range expected { // sorted below
+	for line := range expected { // unordered: sorted below
 		differences = append(differences, "missing: "+line)
 	}
 	for _, h := range n.living() {
@@ -132,7 +134,7 @@ func (n *net) compare() (differences []string) {
 	return differences
 }
 
-// compareBranches compares the two ends of all branches that leave a node.
+// compareBranches compares the digests at both ends of each outgoing branch of h.
 func (n *net) compareBranches(h *host) (differences []string) {
 	seen := make(map[*pointers.Server]bool)
 	for p := range h.store.All() {
@@ -142,7 +144,7 @@ func (n *net) compareBranches(h *host) (differences []string) {
 		}
 		seen[sv] = true
 		for _, b := range sv.Branches() {
-			if b.Out && !n.sameThere(h, sv, b) {
+			if b.Out && !n.peerDigestMatches(h, sv, b) {
 				differences = append(differences, fmt.Sprintf("ends of a %s branch of %s from %s to %s differ",
 					b.Copy.Name(), n.names.Of(sv.ID), h.name, n.names.Of(b.Peer)))
 			}
@@ -151,7 +153,7 @@ func (n *net) compareBranches(h *host) (differences []string) {
 	return differences
 }
 
-func (n *net) sameThere(h *host, sv *pointers.Server, b *pointers.Branch) bool {
+func (n *net) peerDigestMatches(h *host, sv *pointers.Server, b *pointers.Branch) bool {
 	there := n.host(b.Peer)
 	if there == nil {
 		return false
@@ -165,7 +167,7 @@ func (n *net) sameThere(h *host, sv *pointers.Server, b *pointers.Branch) bool {
 	return count == otherCount && sum == otherSum
 }
 
-func TestPointersAreWhereTheRulesSay(t *testing.T) {
+func TestPlacementMatchesOracle(t *testing.T) {
 	n := newNet(t, idspace.Hex, 1)
 	for i := range 5 {
 		n.join(fmt.Sprintf("n%d", i), time.Duration(5+7*i)*time.Millisecond)

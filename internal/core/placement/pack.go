@@ -12,31 +12,32 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// bundle is the pointers of one server that one neighbor is sent together. Those of one batch
-// travel as a part: with one header, and one proof for many.
+// bundle collects the pointers of one server that are sent to one neighbor together. Pointers of
+// the same batch are grouped into a part, which shares one header and one proof.
 type bundle struct {
 	server  *pointers.Server
 	copy    wire.Copy
 	singles []item
 	parts   []*part
-	headers []*pointers.Header // they are sent even if no part has them
+	headers []*pointers.Header // renewed headers, sent even if no part uses them
 }
 
-// item is a pointer in a bundle, under one salt.
+// item is one pointer in a bundle, under one salt.
 type item struct {
 	path
-	send  *pendingSend         // nil: the pointer goes back to the sender of an older one
-	slice *pointers.BatchSlice // of the batch; not used of singles
-	at    int32                // the place in slice
+	send  *pendingSend         // nil for a newer record that is returned to the sender
+	slice *pointers.BatchSlice // the slice that proves the pointer; unused for singles
+	index int32                // the pointer's index in slice
 }
 
-// part is pointers of one batch, by salt. Those under one salt are of one slice.
+// part holds pointers of one batch, indexed by salt. All items under one salt come from the same
+// batch slice.
 type part struct {
 	header *pointers.Header
 	salts  [][]item
 }
 
-// add puts a pointer into b, under one salt.
+// add adds a pointer, under the salt of its path, to the bundle.
 func (b *bundle) add(x *pendingSend, on path) {
 	slice, at := on.p.SliceUnder(on.salt)
 	i := item{on, x, slice, at}
@@ -48,13 +49,14 @@ func (b *bundle) add(x *pendingSend, on path) {
 	*items = append(*items, i)
 }
 
-// partFor returns the part that has pointers of a slice, or else one with its header that has
-// nothing under its salt yet.
+// partFor returns the part to which pointers of slice belong: the part that already has some of
+// them, or else a part with the same header and no items under the slice's salt. It creates a part
+// if neither exists.
 func (b *bundle) partFor(slice *pointers.BatchSlice, header *pointers.Header) *part {
 	var free *part
 	for _, p := range b.parts {
 		if len(p.salts) != slice.Roots {
-			continue // of another batch
+			continue // the part belongs to another batch
 		}
 		items := p.salts[slice.Salt()]
 		if len(items) > 0 && items[0].slice == slice {
@@ -72,20 +74,21 @@ func (b *bundle) partFor(slice *pointers.BatchSlice, header *pointers.Header) *p
 }
 
 const (
-	// maxDeposit is how many bytes of pointers go into one message, without the last of them.
+	// maxDeposit is the size in bytes at which a Deposit message is closed. The last pointer or part
+	// added may exceed it.
 	maxDeposit = wire.MaxFrame / 4
-	// maxPart is how many bytes a part of several pointers may take. Pointers that are scattered
-	// over a large slice need many hashes as proof.
+	// maxPart is the maximum size in bytes of a part with several pointers. Parts can get large
+	// because pointers that are scattered over a big slice need many proof hashes.
 	maxPart = wire.MaxFrame / 2
 )
 
-// sendBundle sends a bundle in as many messages as it needs, and asks for the acknowledgements
-// that are waited for.
+// sendBundle sends b in as many Deposit messages as necessary, and requests acknowledgements for
+// the pointers that need them.
 func (pl *Placer) sendBundle(e env.Env, to idspace.ID, b *bundle) {
 	var m *wire.Deposit
 	var sends []*pendingSend
 	size := 0
-	makeRoom := func(bytes int) {
+	reserve := func(bytes int) {
 		full := m != nil && (size >= maxDeposit || len(m.Laid) == wire.MaxLaid || len(m.Parts) == wire.MaxParts)
 		if full {
 			pl.sendDeposit(e, to, m, sends)
@@ -97,14 +100,14 @@ func (pl *Placer) sendBundle(e env.Env, to idspace.ID, b *bundle) {
 	}
 	for _, i := range b.singles {
 		one := pl.packSingle(e, i)
-		makeRoom(len(one.Pointer.Payload) + len(one.Proof) + 256)
+		reserve(len(one.Pointer.Payload) + len(one.Proof) + 256)
 		if m.Laid = append(m.Laid, one); i.send != nil {
 			sends = append(sends, i.send)
 		}
 	}
 	for _, p := range b.withHeaders() {
-		for piece, packed := range pl.pieces(e, p) {
-			makeRoom(sizeOf(packed))
+		for piece, packed := range pl.packPieces(e, p) {
+			reserve(sizeOf(packed))
 			m.Parts = append(m.Parts, packed)
 			for _, i := range slices.Concat(piece.salts...) {
 				sends = append(sends, i.send)
@@ -121,7 +124,8 @@ func (pl *Placer) sendDeposit(e env.Env, to idspace.ID, m *wire.Deposit, sends [
 	e.Send(to, m)
 }
 
-// withHeaders lists the parts of b, and an empty one for each header that no other part has.
+// withHeaders returns the parts of b, plus an empty part for each renewed header that none of them
+// carries.
 func (b *bundle) withHeaders() []*part {
 	parts := b.parts
 	for _, h := range b.headers {
@@ -140,8 +144,9 @@ func sizeOf(packed *wire.BatchPart) int {
 	return size
 }
 
-// pieces packs a part, in several pieces if it is too large.
-func (pl *Placer) pieces(e env.Env, p *part) iter.Seq2[*part, *wire.BatchPart] {
+// packPieces encodes p, halving it recursively until each piece fits in maxPart. It yields each
+// piece with its encoding.
+func (pl *Placer) packPieces(e env.Env, p *part) iter.Seq2[*part, *wire.BatchPart] {
 	return func(yield func(*part, *wire.BatchPart) bool) {
 		packed, halves := pl.packPart(e, p), p.halves()
 		if sizeOf(packed) <= maxPart || halves == nil {
@@ -149,7 +154,7 @@ func (pl *Placer) pieces(e env.Env, p *part) iter.Seq2[*part, *wire.BatchPart] {
 			return
 		}
 		for _, half := range halves {
-			for piece, packed := range pl.pieces(e, half) {
+			for piece, packed := range pl.packPieces(e, half) {
 				if !yield(piece, packed) {
 					return
 				}
@@ -158,7 +163,8 @@ func (pl *Placer) pieces(e env.Env, p *part) iter.Seq2[*part, *wire.BatchPart] {
 	}
 }
 
-// halves splits a part in two; nil if it has less than two pointers.
+// halves splits p into two parts of about equal size. It returns nil if p has fewer than two
+// pointers.
 func (p *part) halves() []*part {
 	all := 0
 	for _, items := range p.salts {
@@ -185,8 +191,8 @@ func (pl *Placer) packSingle(e env.Env, i item) *wire.Laid {
 	}
 }
 
-// packPart packs pointers of a batch. It states one remaining life for all, the shortest, and one
-// latency to the server, the mean.
+// packPart encodes p. The wire format has one TTL and one latency per part, so packPart uses the
+// shortest remaining TTL and the mean latency of the pointers.
 func (pl *Placer) packPart(e env.Env, p *part) *wire.BatchPart {
 	packed := &wire.BatchPart{Header: p.header.Signed, LeftS: pl.secondsUntil(e, p.header.Expires())}
 	if p.salts == nil {
@@ -198,22 +204,22 @@ func (pl *Placer) packPart(e env.Env, p *part) *wire.BatchPart {
 		if len(items) == 0 {
 			continue
 		}
-		slices.SortFunc(items, func(a, b item) int { return cmp.Compare(a.at, b.at) })
-		places := make([]int32, len(items))
+		slices.SortFunc(items, func(a, b item) int { return cmp.Compare(a.index, b.index) })
+		indexes := make([]int32, len(items))
 		for j, i := range items {
-			places[j] = i.at
+			indexes[j] = i.index
 			latency += pl.latencyTo(i.p)
 			packed.LeftS = min(packed.LeftS, pl.secondsUntil(e, i.p.Expires()))
 		}
 		n += len(items)
-		packed.Lists[salt] = items[0].slice.Prove(places)
+		packed.Lists[salt] = items[0].slice.Prove(indexes)
 	}
 	packed.LatencyUs = uint64((latency / time.Duration(n)).Microseconds())
 	return packed
 }
 
-// shortDeposit is an empty deposit along a branch. It leaves out what the peer is known to have of
-// the server. Without a branch it has everything.
+// shortDeposit returns an empty Deposit for the branch on. It omits the server's node record and
+// relay neighbors if the peer is known to have them. If on is nil, nothing is omitted.
 func (pl *Placer) shortDeposit(e env.Env, sv *pointers.Server, copy wire.Copy, on *pointers.Branch) *wire.Deposit {
 	m := pl.fullDeposit(e, sv, copy)
 	if on == nil {
@@ -230,13 +236,14 @@ func (pl *Placer) shortDeposit(e env.Env, sv *pointers.Server, copy wire.Copy, o
 	return m
 }
 
-// fullDeposit is an empty deposit with the record and the newest token of its server.
+// fullDeposit returns an empty Deposit that carries the server's node record and newest lease
+// token.
 func (pl *Placer) fullDeposit(e env.Env, sv *pointers.Server, copy wire.Copy) *wire.Deposit {
 	return &wire.Deposit{Server: sv.Record, Copy: copy, Pulse: pl.pulseOf(e, sv)}
 }
 
-// sendRecord sends the record of a server to all neighbors that hold its pointers from here,
-// except one.
+// sendRecord sends the node record of sv to each neighbor to which this node has sent pointers of
+// sv, skipping the neighbor except.
 func (pl *Placer) sendRecord(e env.Env, sv *pointers.Server, except idspace.ID) {
 	for _, b := range oneBranchPerPeer(sv, func(b *pointers.Branch) bool { return b.Peer != except }) {
 		e.Send(b.Peer, pl.fullDeposit(e, sv, wire.Copy_COPY_PATH))

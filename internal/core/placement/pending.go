@@ -5,19 +5,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// pendingSend is what is under way with a pointer at one neighbor. Nearly all pointers have none.
+// pendingSend is the transient state of a placement that is queued for sending, awaits an
+// acknowledgement, or is scheduled for removal. Most placements have none.
 type pendingSend struct {
 	pointers.Placement
-	queued bool // it waits in the queue of its holder
-	// unsent: it was never sent there. It need not be if it is to be removed before its turn.
-	unsent   bool
-	removeAt mono.Time    // when it is to be removed there; 0 if it stays
-	ack      *owedAck     // the acknowledgement that waits for the neighbor's; nil: none does
-	asked    uint64       // the expectedAck that it is part of; 0 if the neighbor was not asked yet
-	next     *pendingSend // of the same pointer
+	queued bool // whether it is in the holder's send queue
+	// neverSent is set if the peer has never been sent this pointer. If the placement is scheduled for
+	// removal while it is still queued, the send is skipped.
+	neverSent bool
+	removeAt  mono.Time    // when the placement will be removed; 0 if it stays
+	ack       *owedAck     // the owed acknowledgement that depends on this send, or nil
+	ackID     uint64       // ID of the expectedAck that covers this send; 0 until requested
+	next      *pendingSend // the next pendingSend of the same pointer
 }
 
-// pendingAt returns what is under way with a placement, nil if nothing is.
+// pendingAt returns the pendingSend of placement l, or nil.
 func (pl *Placer) pendingAt(l pointers.Placement) *pendingSend {
 	if len(pl.pending) == 0 {
 		return nil
@@ -29,8 +31,8 @@ func (pl *Placer) pendingAt(l pointers.Placement) *pendingSend {
 	return x
 }
 
-// makePending returns what is under way with a placement, new if nothing was.
-func (pl *Placer) makePending(l pointers.Placement) *pendingSend {
+// ensurePending returns the pendingSend of placement l, creating it if necessary.
+func (pl *Placer) ensurePending(l pointers.Placement) *pendingSend {
 	x := pl.pendingAt(l)
 	if x == nil {
 		x = &pendingSend{Placement: l, next: pl.pending[l.Pointer]}
@@ -39,8 +41,9 @@ func (pl *Placer) makePending(l pointers.Placement) *pendingSend {
 	return x
 }
 
-// forgetIfDone forgets x if nothing is under way any more.
-func (pl *Placer) forgetIfDone(x *pendingSend) {
+// releaseIfIdle deletes x unless it is queued, awaits an acknowledgement or is scheduled for
+// removal.
+func (pl *Placer) releaseIfIdle(x *pendingSend) {
 	if x.queued || x.removeAt != 0 || x.ack != nil {
 		return
 	}
@@ -58,7 +61,7 @@ func (pl *Placer) forgetIfDone(x *pendingSend) {
 	}
 }
 
-// removing reports whether a placement is to be removed soon.
+// removing reports whether placement l is scheduled for removal.
 func (pl *Placer) removing(l pointers.Placement) bool {
 	if len(pl.removals) == 0 {
 		return false
@@ -67,8 +70,9 @@ func (pl *Placer) removing(l pointers.Placement) bool {
 	return x != nil && x.removeAt != 0
 }
 
-// nextOn returns where this node has passed a pointer on to on a path; not ok if it has not.
-func (pl *Placer) nextOn(on path) (l pointers.Placement, ok bool) {
+// nextHopPlacement returns the placement of a pointer at the current next hop of its path. ok is
+// false if the pointer has not been forwarded.
+func (pl *Placer) nextHopPlacement(on path) (l pointers.Placement, ok bool) {
 	for l = range on.p.PassedOn(on.salt, on.roots) {
 		if !pl.removing(l) {
 			return l, true

@@ -16,102 +16,107 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Router knows the nodes near this one.
+// Router selects the low-latency neighbors that receive near copies of this node's pointers.
 type Router interface {
 	Near(key idspace.ID) []idspace.ID
-	// Surroundings changes whenever the answers of Near do.
+	// Surroundings returns a value that changes whenever the results of Near may change.
 	Surroundings() idspace.ID
 }
 
-// Deps are the packages below that a Placer uses.
+// Deps holds the lower-layer components that a Placer uses.
 type Deps struct {
 	Router Router
 	Tables *surrogate.Tables
 	Links  *links.Table
 	Store  *pointers.Store
-	// Unsure reports whether this node has lost all nodes that it knew, so that its tables do not
-	// tell who is a root. Nil: it never has.
+	// Unsure reports whether this node has lost contact with all its peers, in which case its routing
+	// tables wrongly make it the root of every key. A nil function means never.
 	Unsure func() bool
-	// Network labels the IP network that a node is in, "" if that is not known. Nil: no network is
-	// known.
+	// Network returns a label for the IP network of a node, or "" if the network is unknown. A nil
+	// function means that all networks are unknown.
 	Network func(idspace.ID) string
 }
 
-// Placer is the machine that keeps pointers in place. See the package comment.
+// Placer is the state machine that keeps pointers at the right nodes. See the package
+// documentation.
 type Placer struct {
 	cfg Config
 	Deps
-	publisher Publisher // nil: none
+	publisher Publisher // may be nil
 	own       ownLease
-	armed     [timerKinds]mono.Time // when each timer is due, 0 if it is not set
+	armed     [timerKinds]mono.Time // due time of each timer; 0 if not set
 
-	// Sending.
-	holders   []*holder // by identifier
-	window    window.Window
-	inFlight  int                                // pointers in all flights
-	pending   map[*pointers.Pointer]*pendingSend // the first one of each pointer
-	removals  []*pendingSend                     // by removeAt; 0 if it was wanted again
-	gathering bool                               // what is queued now waits for more of its batch
-	portions  int                                // of own batches that were gathered
+	// State for sending pointers.
+	holders         []*holder // sorted by peer ID
+	window          window.Window
+	inFlight        int                                // total weight of all unconfirmed sends
+	pending         map[*pointers.Pointer]*pendingSend // head of each pointer's list of pending sends
+	removals        []*pendingSend                     // scheduled removals, oldest first; canceled if removeAt is 0
+	coalescing      bool                               // hold back queued pointers until more of the batch is stored
+	coalescedChunks int                                // chunks of own batches that are being held back
 
-	unfinished map[idspace.ID][]work // what is left to do for the last message of each neighbor
+	// unfinished holds the remaining work for messages that are processed in chunks, by sender.
+	unfinished map[idspace.ID][]chunkedTask
 
-	// Comparing and confirming.
-	indexes   []*printIndex // of branches listed lately, the latest first
-	owed      map[ackKey]*owedAck
-	expected  []*expectedAck
-	unsure    []awaited // their paths end here only because this node has lost all others
-	copyWaits []*copyWait
-	waitOf    map[*pointers.Pointer]*copyWait // the same, by pointer
-	batches   []*arriving                     // being placed, in order
-	full      map[fullBranch]mono.Time        // until when each of them counts as right
+	// State for digest comparison and acknowledgements.
+	indexes  []*fingerprintIndex // cache, most recently used first
+	owed     map[ackKey]*owedAck
+	expected []*expectedAck
+	// deferredAcks are pointers whose path ends here only because this node is isolated.
+	deferredAcks []ackItem
+	copyWaits    []*copyWait
+	copyWaitOf   map[*pointers.Pointer]*copyWait // index into copyWaits
+	batches      []*incomingDeposit              // own batches that are being placed, oldest first
+	// full maps each branch that hit a store limit to the time until which it is reported as matching.
+	full map[fullBranch]mono.Time
 
-	// Changes of the tables.
-	sweep     sweep
-	handOvers []*handOver
-	outposts  *idspace.Regions[outpost] // by salted key
-	dialed    map[idspace.ID]mono.Time  // outposts, and until when they are dialed
-	onward    []pointers.Destination    // memory of the last plan
-	frozen    bool                      // pointers stay where they are: this node hands them over to leave, or has left
+	// State for reacting to routing table changes.
+	sweep          sweep
+	handOvers      []*handOver
+	directReplicas *idspace.Regions[directReplicaSet] // by salted key or key prefix
+	dialUntil      map[idspace.ID]mono.Time           // until when each direct replica may be dialed
+	onward         []pointers.Destination             // scratch buffer of planOf
+	// frozen disables sweeps while this node is leaving or has left.
+	frozen bool
 }
 
-// The timers of this package.
+// Timers of the Placer.
 const (
-	timerToken    uint8 = iota // this node reveals its next token
-	timerHolders               // digests are due, or a deposit was not confirmed
-	timerSweep                 // the next portion of a sweep or hand-over
-	timerExpire                // pointers run out
-	timerRemovals              // placements are to be removed
-	timerCheck                 // once a period: have next hops changed?
-	timerBatches               // the next portion of an own batch
-	timerAcks                  // a neighbor has not acknowledged in time
+	timerToken    uint8 = iota // reveal this node's next lease token
+	timerHolders               // send due digests, retry confirmation requests
+	timerSweep                 // process the next chunk of a sweep or hand-over
+	timerExpire                // remove expired pointers
+	timerRemovals              // remove placements after removalDelay
+	timerCheck                 // check once per lease period for changed next hops
+	timerBatches               // place the next chunk of an own batch
+	timerAcks                  // time out acknowledgements
 	timerKinds
 )
 
-// pause is the time between two portions of long work.
-const pause = 10 * time.Millisecond
+// chunkDelay is the delay between two chunks of a sweep, hand-over or expiry.
+const chunkDelay = 10 * time.Millisecond
 
-// forever is the deadline of what this node serves itself.
+// forever is a time that is never reached. It is the deadline of this node's own pointers.
 const forever = mono.Time(1 << 62)
 
-// New returns a Placer; cfg must be valid.
+// New returns a Placer. cfg must be valid.
 func New(cfg Config, deps Deps) *Placer {
 	return &Placer{
-		unfinished: make(map[idspace.ID][]work),
-		cfg:        cfg.withDefaults(), Deps: deps, window: window.New(firstWindow, maxWindow),
-		pending: make(map[*pointers.Pointer]*pendingSend), waitOf: make(map[*pointers.Pointer]*copyWait),
-		full: make(map[fullBranch]mono.Time), owed: make(map[ackKey]*owedAck), outposts: idspace.NewRegions[outpost](cfg.Space), dialed: make(map[idspace.ID]mono.Time),
+		unfinished: make(map[idspace.ID][]chunkedTask),
+		cfg:        cfg.withDefaults(), Deps: deps, window: window.New(initialWindow, maxWindow),
+		pending: make(map[*pointers.Pointer]*pendingSend), copyWaitOf: make(map[*pointers.Pointer]*copyWait),
+		full: make(map[fullBranch]mono.Time), owed: make(map[ackKey]*owedAck), directReplicas: idspace.NewRegions[directReplicaSet](cfg.Space), dialUntil: make(map[idspace.ID]mono.Time),
 	}
 }
 
-// OnTimer is called with a timer that this machine set.
+// OnTimer handles the expiry of one of the Placer's timers.
 func (pl *Placer) OnTimer(e env.Env, t env.TimerKey) {
 	pl.armed[t.What] = 0
 	switch t.What {
 	case timerToken:
 		pl.onToken(e)
 	case timerHolders:
-		pl.onHolders(pl.dialing(e))
+		pl.onHolders(pl.withDialing(e))
 	case timerSweep:
 		pl.onSweep(e)
 	case timerExpire:
@@ -125,12 +130,12 @@ func (pl *Placer) OnTimer(e env.Env, t env.TimerKey) {
 	case timerAcks:
 		pl.onAckTimeouts(e)
 	default:
-		panic(fmt.Sprintf("placement: timer %d is not of this package", t.What))
+		panic(fmt.Sprintf("placement: unknown timer %d", t.What))
 	}
 	pl.flush(e)
 }
 
-// arm sets a timer unless it is set for an earlier time already.
+// arm sets a timer to fire at the given time, unless it is already set to fire earlier.
 func (pl *Placer) arm(e env.Env, what uint8, at mono.Time) {
 	at = max(at, e.Now())
 	if set := pl.armed[what]; set != 0 && set <= at {
@@ -140,50 +145,52 @@ func (pl *Placer) arm(e env.Env, what uint8, at mono.Time) {
 	e.SetTimer(env.TimerKey{Machine: env.Placement, What: what}, at.Sub(e.Now()))
 }
 
-// onCheck looks for changed next hops, and frees memory that is not needed any more.
+// onCheck runs once per lease period. It starts a sweep if next hops have changed, and frees caches
+// and expired entries.
 func (pl *Placer) onCheck(e env.Env) {
 	pl.sweepIfChanged(e)
 	pl.armCheck(e)
 	pl.indexes = nil
 	maps.DeleteFunc(pl.full, func(_ fullBranch, until mono.Time) bool { return until <= e.Now() })
-	pl.forgetOutposts(e.Now())
-	if len(pl.pending) == 0 { // a map keeps the memory of all that it ever had
+	pl.expireDirectReplicas(e.Now())
+	// Go maps never shrink, so replace the empty map to release its memory.
+	if len(pl.pending) == 0 {
 		pl.pending = make(map[*pointers.Pointer]*pendingSend)
 	}
 }
 
-// armCheck has onCheck called once a period while there are pointers.
+// armCheck schedules the next onCheck if the store holds any pointers.
 func (pl *Placer) armCheck(e env.Env) {
 	if pl.Store.Len() > 0 {
 		pl.arm(e, timerCheck, e.Now().Add(lease.Period))
 	}
 }
 
-// onExpire removes pointers whose servers no token has spoken for.
+// onExpire removes a chunk of the pointers whose lease token or record has expired.
 func (pl *Placer) onExpire(e env.Env) {
-	gone, off := pl.Store.Expire(e.Now(), swept)
+	gone, off := pl.Store.Expire(e.Now(), sweepChunkSize)
 	for _, p := range gone {
 		e.Emit(&env.Removed{GUID: p.GUID(), Server: p.Server.ID, Why: "expired"})
 	}
 	for _, l := range off {
 		pl.leavePath(e, pathOf(l))
 	}
-	pl.armExpiry(e, pause)
+	pl.armExpiry(e, chunkDelay)
 }
 
-// armExpiry has onExpire called when the next pointer runs out, but not within wait.
+// armExpiry schedules onExpire for the next expiry in the store, but at least wait from now.
 func (pl *Placer) armExpiry(e env.Env, wait time.Duration) {
 	if at, ok := pl.Store.NextExpiry(); ok && at < forever {
 		pl.arm(e, timerExpire, max(at, e.Now().Add(wait)))
 	}
 }
 
-// OnSelf takes this node's new record, and sends it to all neighbors that hold pointers to it, so
-// that nobody who finds these dials old addresses.
+// OnSelf installs this node's new node record and sends it to all neighbors that hold pointers to
+// this node, so that lookups do not return stale addresses.
 func (pl *Placer) OnSelf(e env.Env, m *env.SelfChanged) {
 	pl.cfg.Record = m.Record
 	if m.Lease != nil {
-		pl.cfg.Lease, pl.own.began = m.Lease, 0
+		pl.cfg.Lease, pl.own.start = m.Lease, 0
 	}
 	if sv := pl.Store.Server(wire.ServerRefTo(pl.cfg.Self)); sv != nil {
 		pl.sendRecord(e, pl.ownServer(e), idspace.ID{})

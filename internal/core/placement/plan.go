@@ -12,47 +12,51 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// path is the path of a pointer to one of its roots.
+// path identifies the route of a pointer to one of its roots.
 type path struct {
 	p           *pointers.Pointer
-	salt, roots int // the root is the one for this salt, of so many
+	salt, roots int // the root's salt, and the total number of salts
 }
 
 func pathOf(l pointers.Placement) path { return path{l.Pointer, l.Salt, l.Roots} }
 
-// key is the identifier that the path leads to.
+// key returns the salted key toward which a path is routed.
 func (pl *Placer) key(on path) idspace.ID {
 	return pl.cfg.Space.Salted(on.p.GUID(), on.salt, on.roots)
 }
 
-// plan is where a pointer belongs besides this node, under one salt. Nothing else decides that.
+// plan lists the neighbors at which a pointer belongs, under one salt. It is the only source of
+// placement decisions.
 type plan struct {
-	blocked bool                   // only suspected neighbors lead on: what is on the path stays there
+	// blocked is set if all candidates for the next hop are suspected. Existing path and successor
+	// copies then stay where they are.
+	blocked bool
 	isRoot  bool                   // the path ends at this node
-	onward  []pointers.Destination // the next hop of the path comes first
+	onward  []pointers.Destination // the next hop, if any, comes first
 }
 
-// planFor plans for a pointer to a server by one of its salted keys. It appends to onward.
+// planFor computes the plan for a pointer to server under the given salted key. The destinations
+// are appended to onward.
 func (pl *Placer) planFor(onward []pointers.Destination, server, key idspace.ID, salt int) plan {
 	hop := pl.Tables.Course(key)
 	w := plan{hop.Wait, !hop.Wait && hop.To == pl.cfg.Self, onward}
 	add := func(copy wire.Copy, ids ...idspace.ID) {
 		for _, id := range ids {
-			if id != server { // it knows what it serves
+			if id != server { // a server needs no pointer to itself
 				w.onward = append(w.onward, pointers.Destination{Peer: id, Copy: copy})
 			}
 		}
 	}
 	switch {
 	case w.isRoot:
-		add(wire.Copy_COPY_HEIR, pl.heirs(key)...)
+		add(wire.Copy_COPY_HEIR, pl.successors(key)...)
 	case !w.blocked:
 		add(wire.Copy_COPY_PATH, hop.To)
 	}
 	if server == pl.cfg.Self {
 		add(wire.Copy_COPY_BACKUP, pl.backups(hop)...)
-		beside, _ := pl.outposts.Find(key)
-		for _, id := range beside.nodes {
+		direct, _ := pl.directReplicas.Find(key)
+		for _, id := range direct.nodes {
 			if !slices.Contains(w.onward, pointers.Destination{Peer: id, Copy: wire.Copy_COPY_BACKUP}) {
 				add(wire.Copy_COPY_BACKUP, id)
 			}
@@ -64,21 +68,23 @@ func (pl *Placer) planFor(onward []pointers.Destination, server, key idspace.ID,
 	return w
 }
 
-// planOf plans for a pointer on one of its paths. The plan is valid until the next call.
+// planOf computes the plan for a pointer on one of its paths. The result is valid only until the
+// next call.
 func (pl *Placer) planOf(on path) plan {
 	w := pl.planFor(pl.onward[:0], on.p.Server.ID, pl.key(on), on.salt)
 	pl.onward = w.onward
 	return w
 }
 
-// backups are the next best nodes of the slot that a first hop is of.
+// backups returns up to backupCopies alternatives to the first hop, from the same routing table
+// slot.
 func (pl *Placer) backups(hop surrogate.Hop) (ids []idspace.ID) {
 	var slot []neighbormap.Neighbor
 	switch hop.Rule {
 	case wire.Rule_RULE_SLOT:
 		slot = pl.Tables.Map.Slot(hop.Level, hop.Digit)
 	case wire.Rule_RULE_CLIENT:
-		slot = pl.Tables.Map.All() // a client can use any router instead of another
+		slot = pl.Tables.Map.All() // a client's routers are interchangeable
 	}
 	for _, n := range slot {
 		if n.ID != hop.To && len(ids) < backupCopies && !pl.cfg.NoCopies {
@@ -88,17 +94,16 @@ func (pl *Placer) backups(hop surrogate.Hop) (ids []idspace.ID) {
 	return ids
 }
 
-// acceptSlice stores objects of the slice of d. The next hop of a path follows from the first
-// digits of the key, and the objects of a slice are in the order of their keys. So they come in
-// ranges that go on to the same neighbors. What is new here of a range is stored at once, and the
-// rest one by one.
-func (pl *Placer) acceptSlice(e env.Env, d pointers.Deposit, items []int32, ack *owedAck, back *bundle) {
+// acceptSlice stores the objects at the given indexes of d.Slice. The objects of a slice are sorted
+// by key, and the next hop depends on a key's leading digits, so they fall into contiguous ranges
+// that share a plan. The new pointers of each range are stored in bulk, and the others one by one.
+func (pl *Placer) acceptSlice(e env.Env, d pointers.Deposit, items []int32, ack *owedAck, newer *bundle) {
 	if d.Copy == wire.Copy_COPY_NEWER || d.Server.ID == pl.cfg.Self && d.From != pl.cfg.Self {
-		pl.acceptEach(e, d, items, ack, back)
+		pl.acceptEach(e, d, items, ack, newer)
 		return
 	}
-	for some, w := range pl.ranges(d, items) {
-		fresh := pl.Store.PutMany(d, some, w.onward, e.Now())
+	for run, w := range pl.ranges(d, items) {
+		fresh := pl.Store.PutMany(d, run, w.onward, e.Now())
 		for _, to := range w.onward {
 			if b := d.Server.Branch(to.Peer, to.Copy, true); b != nil {
 				pl.addBranch(b)
@@ -106,9 +111,9 @@ func (pl *Placer) acceptSlice(e env.Env, d pointers.Deposit, items []int32, ack 
 		}
 		for i, p := range fresh {
 			if p != nil {
-				pl.passOn(e, d, p, ack)
+				pl.forwardNew(e, d, p, ack)
 			} else {
-				pl.acceptEach(e, d, some[i:i+1], ack, back)
+				pl.acceptEach(e, d, run[i:i+1], ack, newer)
 			}
 		}
 	}
@@ -116,19 +121,19 @@ func (pl *Placer) acceptSlice(e env.Env, d pointers.Deposit, items []int32, ack 
 	pl.armCheck(e)
 }
 
-func (pl *Placer) acceptEach(e env.Env, d pointers.Deposit, items []int32, ack *owedAck, back *bundle) {
+func (pl *Placer) acceptEach(e env.Env, d pointers.Deposit, items []int32, ack *owedAck, newer *bundle) {
 	for _, d.Index = range items {
-		pl.accept(e, d, ack, back)
+		pl.accept(e, d, ack, newer)
 	}
 }
 
-// ranges splits items of a slice into runs that share a plan.
+// ranges splits items, which are indexes into d.Slice, into contiguous runs that share a plan.
 func (pl *Placer) ranges(d pointers.Deposit, items []int32) iter.Seq2[[]int32, plan] {
 	return func(yield func([]int32, plan) bool) {
 		var w plan
 		from := 0
 		if d.Copy == wire.Copy_COPY_PATH {
-			var unused plan // its memory is used again
+			var unused plan // recycled to avoid an allocation per item
 			for i, item := range items {
 				key := pl.cfg.Space.Salted(d.Slice.GUID(item), d.Salt, d.Roots)
 				next := pl.planFor(unused.onward[:0], d.Server.ID, key, d.Salt)
@@ -146,8 +151,8 @@ func (pl *Placer) ranges(d pointers.Deposit, items []int32) iter.Seq2[[]int32, p
 	}
 }
 
-// passOn sends a pointer that is new here to all neighbors where it was placed.
-func (pl *Placer) passOn(e env.Env, d pointers.Deposit, p *pointers.Pointer, ack *owedAck) {
+// forwardNew queues a newly stored pointer for all its outgoing placements under the salt of d.
+func (pl *Placer) forwardNew(e env.Env, d pointers.Deposit, p *pointers.Pointer, ack *owedAck) {
 	if p.State == pointers.Live && p.CameIn(d.Slice) {
 		e.Emit(&env.Stored{GUID: p.GUID(), Server: p.Server.ID})
 	}
@@ -161,6 +166,6 @@ func (pl *Placer) passOn(e env.Env, d pointers.Deposit, p *pointers.Pointer, ack
 		}
 	}
 	if ack != nil && d.Copy == wire.Copy_COPY_PATH {
-		pl.await(e, awaited{ack, path{p, d.Salt, d.Roots}})
+		pl.await(e, ackItem{ack, path{p, d.Salt, d.Roots}})
 	}
 }

@@ -11,23 +11,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnRefresh compares what a neighbor has stored here with its digests. The pointers of branches
-// that agree count longer, for the tokens show that their servers live.
+// OnRefresh compares a neighbor's digests with the branches that it has stored here. A branch with
+// a matching digest and a valid lease token gets a later deadline; the others are reported in the
+// reply. OnRefresh also handles the demand and death reports in the message.
 func (pl *Placer) OnRefresh(e env.Env, from idspace.ID, m *wire.Refresh) {
 	reply := &wire.RefreshReply{Seq: m.Seq}
 	badTokens := 0
 	for _, b := range wire.Branches(m.Branches) {
 		name := wire.BranchName{Server: b.Server, Copy: b.Copy}
 		full := m.Seq == 0 && pl.isFull(e, fullBranch{from, name})
-		switch agrees, believed := pl.compare(e, from, b, full, badTokens < maxBadTokens); {
-		case !believed:
+		switch match, tokenOK := pl.compareDigest(e, from, b, full, badTokens < maxBadTokens); {
+		case !tokenOK:
 			badTokens++
 			reply.Stale = wire.AppendBranchName(reply.Stale, name)
-		case !agrees:
+		case !match:
 			reply.Differ = wire.AppendBranchName(reply.Differ, name)
 		}
 	}
-	pl.onAsked(e, from, wire.ServerRefs(m.Asked))
+	pl.onDemand(e, from, wire.ServerRefs(m.Asked))
 	for _, ref := range wire.ServerRefs(m.Dead) {
 		pl.onReportedDead(e, from, ref)
 	}
@@ -37,9 +38,9 @@ func (pl *Placer) OnRefresh(e env.Env, from idspace.ID, m *wire.Refresh) {
 	pl.flush(e)
 }
 
-// onAsked passes on that a neighbor names servers to those who look for their objects. If this node
-// knows that some are dead, the neighbor has missed that, and is told again.
-func (pl *Placer) onAsked(e env.Env, from idspace.ID, servers []wire.ServerRef) {
+// onDemand handles a neighbor's report that it returned these servers in lookups. It forwards the
+// report for live servers, and replies with the dead ones.
+func (pl *Placer) onDemand(e env.Env, from idspace.ID, servers []wire.ServerRef) {
 	var dead []byte
 	for _, ref := range servers {
 		switch sv := pl.Store.Server(ref); {
@@ -55,14 +56,15 @@ func (pl *Placer) onAsked(e env.Env, from idspace.ID, servers []wire.ServerRef) 
 	}
 }
 
-// maxBadTokens is how many tokens of one message may be wrong before the others are not checked:
-// each costs up to lease.MaxHashesUnsigned hashes.
+// maxBadTokens is the number of invalid lease tokens in one message after which the remaining
+// tokens are rejected unchecked. Each check costs up to lease.MaxHashesUnsigned hashes.
 const maxBadTokens = 64
 
-// compare compares a branch with the digest of the neighbor that it comes from. A full branch is
-// called right whatever it lacks. The token is only checked if mayCheck is set; believed reports
-// whether it is the server's.
-func (pl *Placer) compare(e env.Env, from idspace.ID, b wire.Branch, full, mayCheck bool) (agrees, believed bool) {
+// compareDigest compares the digest b from a neighbor with the local end of the branch, and extends
+// the branch's deadline if they match. If full is set, the branch counts as matching whatever it
+// lacks. tokenOK is false if the lease token is invalid, or if it needs checking and mayCheck is
+// false.
+func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full, mayCheck bool) (match, tokenOK bool) {
 	sv := pl.Store.Server(b.Server)
 	var held *pointers.Branch
 	if sv != nil {
@@ -71,13 +73,14 @@ func (pl *Placer) compare(e env.Env, from idspace.ID, b wire.Branch, full, mayCh
 	switch {
 	case b.Count == 0:
 		if held != nil {
-			pl.inPortions(e, from, func(e env.Env) bool { return pl.dropSome(e, held) })
+			pl.runChunked(e, from, func(e env.Env) bool { return pl.dropChunk(e, held) })
 		}
 		return true, true
 	case held == nil && (full || pl.Store.FullFor(from)):
-		return true, true // there is no room for what is missing
+		return true, true // the missing pointers would be refused anyway
 	case sv == nil:
-		return false, true // the pointers bring its record, which is not kept without them
+		// The token cannot be checked without the server's record, which arrives with the pointers.
+		return false, true
 	case !mayCheck:
 		return false, false
 	}
@@ -97,7 +100,8 @@ func (pl *Placer) compare(e env.Env, from idspace.ID, b wire.Branch, full, mayCh
 	return true, true
 }
 
-// drop removes a placement that a neighbor does not have any more.
+// drop removes an incoming placement that the sender no longer has. The pointer is deleted if this
+// was its last incoming placement.
 func (pl *Placer) drop(e env.Env, l pointers.Placement) {
 	if pl.Store.ExpirePlacement(l, e.Now()) {
 		e.Emit(&env.Removed{GUID: l.GUID(), Server: l.Server.ID, Why: "moved"})
@@ -106,15 +110,16 @@ func (pl *Placer) drop(e env.Env, l pointers.Placement) {
 	pl.leavePath(e, pathOf(l))
 }
 
-// OnRefreshReply confirms what is in flight to a neighbor, and lists the branches that differ
-// there. Then more can be sent.
+// OnRefreshReply handles a holder's reply to digests. It confirms the sends in flight, which frees
+// window capacity, and starts resynchronizing the branches that the holder reports as mismatched or
+// stale.
 func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshReply) {
 	h := pl.findHolder(from)
 	if h == nil {
 		return
 	}
 	if h.flight != nil && m.Seq == h.flight.seq {
-		pl.confirmed(h)
+		pl.onConfirmed(h)
 	}
 	for _, name := range wire.BranchNames(m.Stale) {
 		b := pl.branchTo(from, name)
@@ -122,20 +127,22 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 			continue
 		}
 		b.Known = pointers.Introduction{}
-		if pl.mayAnswer(e, b) {
-			e.Send(from, pl.fullDeposit(e, b.Server, name.Copy)) // it may have an old record of the server
+		if pl.allowListing(e, b) {
+			// The holder may have an outdated node record of the server.
+			e.Send(from, pl.fullDeposit(e, b.Server, name.Copy))
 		}
 	}
-	if differ := pl.differing(e, from, m.Differ); len(h.queue) > 0 || h.flight != nil {
-		for _, b := range differ { // it may lack what is under way
+	if differ := pl.mismatchedBranches(e, from, m.Differ); len(h.queue) > 0 || h.flight != nil {
+		// The mismatch may be due to pointers that are still queued or in flight, so compare again later.
+		for _, b := range differ {
 			b.Changed = true
 		}
-		h.differs = h.differs || len(differ) > 0
+		h.mismatchPending = h.mismatchPending || len(differ) > 0
 	} else {
-		pl.listAll(e, h, differ)
-		if h.differs {
-			h.differs = false
-			pl.tellSoon(e, h)
+		pl.sendListings(e, h, differ)
+		if h.mismatchPending {
+			h.mismatchPending = false
+			pl.refreshSoon(e, h)
 		}
 	}
 	pl.flush(e)
@@ -143,9 +150,9 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 	pl.endCopyWaits(e)
 }
 
-// differing finds the branches that a neighbor names because they differ there. Of those that this
-// node does not have, it tells the neighbor so.
-func (pl *Placer) differing(e env.Env, from idspace.ID, names []byte) (differ []*pointers.Branch) {
+// mismatchedBranches resolves the branch names that a neighbor reported as mismatched. For names
+// without a local branch, it sends the neighbor an empty digest, so that it drops its end.
+func (pl *Placer) mismatchedBranches(e env.Env, from idspace.ID, names []byte) (differ []*pointers.Branch) {
 	var empty []byte
 	for _, name := range wire.BranchNames(names) {
 		if b := pl.branchTo(from, name); b != nil {
@@ -161,7 +168,8 @@ func (pl *Placer) differing(e env.Env, from idspace.ID, names []byte) (differ []
 	return differ
 }
 
-// branchTo finds a branch to a neighbor by its name, nil if there are no pointers on it.
+// branchTo returns the outgoing branch to peer with the given name, or nil if it is missing or
+// empty.
 func (pl *Placer) branchTo(peer idspace.ID, name wire.BranchName) *pointers.Branch {
 	if sv := pl.Store.Server(name.Server); sv != nil {
 		if b := sv.Branch(peer, name.Copy, true); b != nil && b.Len() > 0 {
@@ -171,83 +179,86 @@ func (pl *Placer) branchTo(peer idspace.ID, name wire.BranchName) *pointers.Bran
 	return nil
 }
 
-// maxLists bounds how often a branch is listed within half a period to a neighbor with which it
-// never agrees, because it has no room or means harm.
-const maxLists = 4
+// maxListings limits how often a branch is listed within half a lease period. It bounds the cost of
+// a neighbor whose digest never matches because it is full or malicious.
+const maxListings = 4
 
-// mayAnswer counts how often a neighbor makes this node list a branch, or introduce its server. If
-// it is too often, the next digest has to do.
-func (pl *Placer) mayAnswer(e env.Env, b *pointers.Branch) bool {
-	may := countListing(e, b, maxLists)
-	b.Changed = b.Changed || !may
-	return may
+// allowListing rate-limits the listings and node records that a neighbor can trigger for b. If the
+// limit is exceeded, it returns false and leaves the repair to the next digest.
+func (pl *Placer) allowListing(e env.Env, b *pointers.Branch) bool {
+	allowed := countListing(e, b, maxListings)
+	b.Changed = b.Changed || !allowed
+	return allowed
 }
 
-// countListing counts the listings of a branch within half a period, and reports whether there
-// were at most so many.
-func countListing(e env.Env, b *pointers.Branch, most int) bool {
+// countListing counts a listing of b, and reports whether the count for the current half lease
+// period is within limit.
+func countListing(e env.Env, b *pointers.Branch, limit int) bool {
 	if now := e.Now(); b.Listings == 0 || now >= b.ListingsSince.Add(lease.Period/2) {
 		b.Listings, b.ListingsSince = 0, now
 	}
 	b.Listings++
-	return b.Listings <= most
+	return b.Listings <= limit
 }
 
 const (
-	// largeBranch is from how many pointers on a listing takes milliseconds.
+	// largeBranch is the pointer count at which listing a branch takes milliseconds.
 	largeBranch = 4096
-	// agreeWithin is after how long a large branch is listed though it changes all the time.
-	agreeWithin = 2 * lease.Period
+	// maxListingDelay limits how long the listing of a large, constantly changing branch is deferred.
+	maxListingDelay = 2 * lease.Period
 )
 
-// mayAgreeSoon reports whether a large branch is not listed yet, although it differs. Its server
-// may just be withdrawing what is on it, and the holder may know more of that than this node did.
-// So the holder is told the digest again, until one that has not changed meanwhile differs.
-func (pl *Placer) mayAgreeSoon(e env.Env, h *holder, b *pointers.Branch) bool {
+// deferListing reports whether to postpone the listing of a large mismatched branch. The mismatch
+// may be transient: the server may be withdrawing objects, and the holder may have received more of
+// the withdrawals than this node. The digest is resent instead, until a mismatch is reported for an
+// unchanged digest or maxListingDelay has passed.
+func (pl *Placer) deferListing(e env.Env, h *holder, b *pointers.Branch) bool {
 	if b.Len() < largeBranch {
 		return false
 	}
 	_, sum := b.Digest()
 	since := e.Now().Sub(b.DifferedAt)
 	switch {
-	case b.DifferedAt == 0 || since > 2*agreeWithin:
+	case b.DifferedAt == 0 || since > 2*maxListingDelay:
 		b.DifferedAt = e.Now()
-	case sum == b.DifferedSum || since > agreeWithin:
+	case sum == b.DifferedSum || since > maxListingDelay:
 		b.DifferedAt = 0
 		return false
 	}
 	b.DifferedSum, b.Changed = sum, true
-	pl.tellSoon(e, h)
+	pl.refreshSoon(e, h)
 	return true
 }
 
-// listAll lists branches, and asks then whether they agree. By that time the holder has asked for
-// what it lacks, and dropped what it should not have.
-func (pl *Placer) listAll(e env.Env, h *holder, differ []*pointers.Branch) {
+// sendListings sends a listing of each mismatched branch, followed by a confirmation request. The
+// holder handles messages in order, so before it replies it has requested the missing pointers and
+// dropped the extra ones.
+func (pl *Placer) sendListings(e env.Env, h *holder, differ []*pointers.Branch) {
 	slices.SortFunc(differ, compareBranches)
-	differ = slices.DeleteFunc(slices.Compact(differ), func(b *pointers.Branch) bool { return pl.mayAgreeSoon(e, h, b) || !pl.mayAnswer(e, b) })
+	differ = slices.DeleteFunc(slices.Compact(differ), func(b *pointers.Branch) bool { return pl.deferListing(e, h, b) || !pl.allowListing(e, b) })
 	for _, b := range differ {
-		pl.list(e, b)
+		pl.sendListing(e, b)
 	}
 	if len(differ) > 0 {
 		h.flight = &flight{branches: differ}
-		pl.confirm(e, h)
+		pl.requestConfirm(e, h)
 	}
 }
 
-// list sends the prints of all pointers of a branch, and of their headers.
-func (pl *Placer) list(e env.Env, b *pointers.Branch) {
+// sendListing sends the fingerprints of all pointers and headers on b, in as many Listing messages
+// as necessary.
+func (pl *Placer) sendListing(e env.Env, b *pointers.Branch) {
 	pulse := pl.pulseOf(e, b.Server)
-	sorted := pl.printsOf(b).sorted
+	sorted := pl.currentIndex(b).sorted
 	low := uint64(0)
 	for b.Unanswered = 0; ; {
 		n := min(len(sorted), wire.MaxPrints)
 		m := &wire.Listing{Server: b.Server.ID[:], Copy: b.Copy, Low: low, High: math.MaxUint64, Pulse: pulse}
 		for _, p := range sorted[:n] {
-			m.Prints = wire.AppendPrint(m.Prints, p.print)
+			m.Prints = wire.AppendPrint(m.Prints, p.fingerprint)
 		}
 		if sorted = sorted[n:]; len(sorted) > 0 {
-			m.High = sorted[0].print - 1
+			m.High = sorted[0].fingerprint - 1
 		}
 		e.Send(b.Peer, m)
 		if b.Unanswered++; len(sorted) == 0 {
@@ -257,7 +268,8 @@ func (pl *Placer) list(e env.Env, b *pointers.Branch) {
 	}
 }
 
-// OnListing drops what a neighbor does not list, and asks for what is missing here.
+// OnListing reconciles an incoming branch with the sender's listing: it drops the pointers that are
+// not listed, and requests the listed ones that are missing.
 func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 	wanted := &wire.Wanted{Server: m.Server, Copy: m.Copy}
 	sv := pl.Store.Server(wire.ServerRefTo(wire.ID(m.Server)))
@@ -267,18 +279,18 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 		return
 	}
 	b := sv.Branch(from, m.Copy, false)
-	// Twice as many listings are accepted as are sent: the sender's half periods begin at other
-	// times.
-	if b != nil && m.High == math.MaxUint64 && !countListing(e, b, 2*maxLists) {
+	// Accept twice the sender's limit, because the rate-limit intervals of the two nodes are not
+	// aligned.
+	if b != nil && m.High == math.MaxUint64 && !countListing(e, b, 2*maxListings) {
 		return
 	}
-	have, listed := pl.printsOf(b), wire.Prints(m.Prints)
-	for _, print := range listed {
-		if _, here := have.find(print); !here {
-			wanted.Prints = wire.AppendPrint(wanted.Prints, print)
+	have, listed := pl.currentIndex(b), wire.Prints(m.Prints)
+	for _, fingerprint := range listed {
+		if _, here := have.find(fingerprint); !here {
+			wanted.Prints = wire.AppendPrint(wanted.Prints, fingerprint)
 		}
 	}
-	for _, l := range have.others(m.Low, m.High, listed) {
+	for _, l := range have.unlisted(m.Low, m.High, listed) {
 		pl.drop(e, l)
 	}
 	have.keepAfterDrops()
@@ -292,16 +304,16 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 	pl.flush(e)
 }
 
-// OnWanted sends the listed pointers and headers that a neighbor lacks.
+// OnWanted sends the pointers and headers that a neighbor requests in response to a listing.
 func (pl *Placer) OnWanted(e env.Env, from idspace.ID, m *wire.Wanted) {
 	b := pl.branchTo(from, wire.BranchName{Server: wire.ServerRefTo(wire.ID(m.Server)), Copy: m.Copy})
 	if b == nil || b.Unanswered == 0 {
-		return // nothing was listed
+		return // not a response to a listing
 	}
 	b.Unanswered--
-	have := pl.listedOf(b)
-	for _, print := range wire.Prints(m.Prints) {
-		switch p, ok := have.find(print); {
+	have := pl.listedIndex(b)
+	for _, fingerprint := range wire.Prints(m.Prints) {
+		switch p, ok := have.find(fingerprint); {
 		case !ok:
 		case p.header != nil:
 			pl.enqueueHeader(p.header, b)

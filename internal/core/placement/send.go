@@ -12,54 +12,57 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// flight is what a holder was sent and has not confirmed.
+// flight tracks the pointers that were sent to a holder and are not yet confirmed.
 type flight struct {
-	seq      uint64 // of the latest request to confirm it
-	pointers int    // its weight in the windows; see fitting
-	branches []*pointers.Branch
-	told     []*pointers.Branch // those of them whose digests the latest request has
-	until    mono.Time          // when the next request is sent
-	tries    int
+	seq         uint64 // ID of the latest confirmation request
+	weight      int    // share of the windows in use; see sendable
+	branches    []*pointers.Branch
+	digestsSent []*pointers.Branch // the branches whose digests were in the latest request
+	retryAt     mono.Time          // when the request is repeated
+	retries     int
 }
 
-// A window bounds how many pointers are on their way to all neighbors together. Tables change most
-// when links carry least. If all that a change calls for were sent at once, and again until it is
-// confirmed, the load would make more neighbors look dead, and so cause more changes.
+// Bounds of the congestion window, which limits the unconfirmed pointers to all neighbors together.
+// Routing tables change most when links are congested. Sending and retrying all resulting pointer
+// moves at once would make more neighbors look dead, and so cause further changes.
 const (
-	firstWindow = 32
-	maxWindow   = 2048
+	initialWindow = 32
+	maxWindow     = 2048
 )
 
-// room is how many more pointers may be on their way to a holder.
-func (pl *Placer) room(h *holder) int {
-	room := min(pl.cfg.Window, pl.window.Room(pl.inFlight))
+// capacity returns how many more pointers the global and per-holder windows allow to be sent to h.
+func (pl *Placer) capacity(h *holder) int {
+	free := min(pl.cfg.Window, pl.window.Room(pl.inFlight))
 	if h.flight != nil {
-		room = min(room, pl.cfg.Window-h.flight.pointers)
+		free = min(free, pl.cfg.Window-h.flight.weight)
 	}
-	return room
+	return free
 }
 
-// minRoom is the least room that is worth a message: if much is queued, each confirmation would
-// else release a few pointers. There is that much room once all that is on its way was confirmed.
-func (pl *Placer) minRoom(h *holder) int {
+// minCapacity returns the smallest window capacity that is worth a message to h. Without this
+// threshold, a long queue would be sent a few pointers per confirmation. The threshold is always
+// met once everything in flight is confirmed.
+func (pl *Placer) minCapacity(h *holder) int {
 	return max(1, min(len(h.queue)/batchedPerSingle, pl.cfg.Window/2, int(pl.window.Size())/4))
 }
 
-// batchedPerSingle is how many pointers of a batch take as many bytes as one that travels alone.
+// batchedPerSingle is the number of batched pointers that take as many bytes as one single pointer.
 const batchedPerSingle = 8
 
-// fitting is how much of the queue there is room for besides some headers, and the weight of both.
-func (pl *Placer) fitting(h *holder, headers int) (n, weight int) {
-	room, alone, batched := pl.room(h), headers, 0
+// sendable returns how many queued pointers fit in the window along with the given number of
+// headers, and the total weight of both. A header or single pointer weighs 1, as do
+// batchedPerSingle batched pointers.
+func (pl *Placer) sendable(h *holder, headers int) (n, weight int) {
+	free, singles, batched := pl.capacity(h), headers, 0
 	weight = headers
 	for _, x := range h.queue {
 		if slice, _ := x.SliceUnder(x.Salt); slice != nil {
 			batched++
 		} else {
-			alone++
+			singles++
 		}
-		sum := alone + (batched+batchedPerSingle-1)/batchedPerSingle
-		if sum > room {
+		sum := singles + (batched+batchedPerSingle-1)/batchedPerSingle
+		if sum > free {
 			break
 		}
 		n, weight = n+1, sum
@@ -67,19 +70,20 @@ func (pl *Placer) fitting(h *holder, headers int) (n, weight int) {
 	return n, weight
 }
 
-// sendQueued sends what there is room for, and asks the holder to confirm it.
+// sendQueued sends h as many queued headers and pointers as the windows allow, and normally
+// requests a confirmation.
 func (pl *Placer) sendQueued(e env.Env, h *holder) {
-	headers := h.headers[:min(len(h.headers), pl.room(h))]
+	headers := h.headers[:min(len(h.headers), pl.capacity(h))]
 	h.headers = h.headers[len(headers):]
 	n, weight := 0, len(headers)
-	if h.waits <= e.Now() {
-		n, weight = pl.fitting(h, len(headers))
+	if h.sendAfter <= e.Now() {
+		n, weight = pl.sendable(h, len(headers))
 	}
-	portion := h.queue[:n]
+	chunk := h.queue[:n]
 	h.queue = h.queue[n:]
-	mayWait := len(headers)+len(pl.handOvers) == 0 && h.flight == nil && mayWaitForDigest(portion)
-	branches := pl.sendPortion(e, h.peer, portion, headers)
-	if clear(portion); len(h.queue) == 0 {
+	mayWait := len(headers)+len(pl.handOvers) == 0 && h.flight == nil && mayWaitForDigest(chunk)
+	branches := pl.sendChunk(e, h.peer, chunk, headers)
+	if clear(chunk); len(h.queue) == 0 {
 		h.queue = nil
 	}
 	if len(branches) == 0 {
@@ -92,59 +96,63 @@ func (pl *Placer) sendQueued(e env.Env, h *holder) {
 	pl.awaitConfirmation(e, h, branches, weight)
 }
 
-// awaitConfirmation asks a holder to confirm some branches, and what else is in flight to it.
+// awaitConfirmation adds branches to the flight of h, and requests a confirmation of the whole
+// flight.
 func (pl *Placer) awaitConfirmation(e env.Env, h *holder, branches []*pointers.Branch, weight int) {
 	if h.flight == nil {
 		h.flight = &flight{}
 	}
 	pl.inFlight += weight
 	f := h.flight
-	f.pointers, f.tries, f.branches = f.pointers+weight, 0, append(f.branches, branches...)
+	f.weight, f.retries, f.branches = f.weight+weight, 0, append(f.branches, branches...)
 	slices.SortFunc(f.branches, compareBranches)
 	f.branches = slices.Compact(f.branches)
-	pl.confirm(e, h)
+	pl.requestConfirm(e, h)
 }
 
-// fewCopies is how many copies may go to a neighbor without a question whether they have arrived.
-const fewCopies = 16
+// maxUnconfirmedCopies is the largest number of off-path copies that are sent without a
+// confirmation request.
+const maxUnconfirmedCopies = 16
 
-// mayWaitForDigest reports whether nobody needs to know soon that what is sent has arrived: it is
-// a few copies beside the paths, for searches that come later.
-func mayWaitForDigest(portion []*pendingSend) bool {
-	return len(portion) <= fewCopies && !slices.ContainsFunc(portion, func(x *pendingSend) bool {
+// mayWaitForDigest reports whether chunk needs no prompt confirmation. This is the case if it
+// consists of only a few off-path copies, with no withdrawals and no pending acknowledgements.
+func mayWaitForDigest(chunk []*pendingSend) bool {
+	return len(chunk) <= maxUnconfirmedCopies && !slices.ContainsFunc(chunk, func(x *pendingSend) bool {
 		b := x.CurrentBranch()
 		return b == nil || b.Copy == wire.Copy_COPY_PATH || x.State == pointers.Withdrawn || x.ack != nil
 	})
 }
 
-// leaveToDigest has the next digests find out whether a holder has what it was sent. They come
-// within half a period, and are only answered if they differ. Links seldom lose anything.
+// leaveToDigest relies on the next digests, within half a lease period, to detect whether the sends
+// on these branches were lost. Loss is rare and matching digests get no reply, so this is cheaper
+// than a confirmation.
 func (pl *Placer) leaveToDigest(e env.Env, h *holder, branches []*pointers.Branch) {
 	for _, b := range branches {
 		b.Known, b.Changed = b.Sent, true
 	}
-	pl.tellFrom(e, h, e.Now().Add(lease.Period/2))
+	pl.refreshBy(e, h, e.Now().Add(lease.Period/2))
 }
 
-// confirmCopies asks all holders now whether they have what was left to the digest: this node
-// leaves, and its heirs will answer in its place.
+// confirmCopies requests an immediate confirmation of all sends that were left to the next digest.
+// It is called when this node leaves, because its successors are about to answer lookups in its
+// place.
 func (pl *Placer) confirmCopies(e env.Env) {
 	for _, h := range pl.holders {
-		var open []*pointers.Branch
+		var unconfirmed []*pointers.Branch
 		for _, b := range h.branches {
 			if b.Changed && b.Len() > 0 && b.Unsent == 0 {
-				open = append(open, b)
+				unconfirmed = append(unconfirmed, b)
 			}
 		}
-		if len(open) > 0 {
-			pl.awaitConfirmation(e, h, open, 0)
+		if len(unconfirmed) > 0 {
+			pl.awaitConfirmation(e, h, unconfirmed, 0)
 		}
 	}
 }
 
-// sendPortion sends the pointers that still belong where they did when they were queued. It
-// returns their branches.
-func (pl *Placer) sendPortion(e env.Env, to idspace.ID, portion []*pendingSend, headers []pendingHeader) (branches []*pointers.Branch) {
+// sendChunk sends the given pointers and headers to a neighbor, skipping those that have expired or
+// left their branch since they were queued. It returns the branches on which it sent anything.
+func (pl *Placer) sendChunk(e env.Env, to idspace.ID, chunk []*pendingSend, headers []pendingHeader) (branches []*pointers.Branch) {
 	bundles := make(map[*pointers.Branch]*bundle)
 	bundleOf := func(b *pointers.Branch) *bundle {
 		if bundles[b] == nil {
@@ -153,16 +161,17 @@ func (pl *Placer) sendPortion(e env.Env, to idspace.ID, portion []*pendingSend, 
 		}
 		return bundles[b]
 	}
-	for _, x := range portion {
+	for _, x := range chunk {
 		b := x.Branch()
 		x.queued = false
-		pl.forgetIfDone(x)
+		pl.releaseIfIdle(x)
 		b.Unsent--
-		if x.unsent && x.removeAt != 0 && x.CurrentBranch() == b { // there is nothing to remove
+		// The peer never received this copy, so the removal needs no delay.
+		if x.neverSent && x.removeAt != 0 && x.CurrentBranch() == b {
 			pl.Store.RemovePlacement(x.Placement)
 		}
 		if x.CurrentBranch() != b || pl.secondsUntil(e, x.Expires()) == 0 {
-			pl.endWait(e, x, lost)
+			pl.resolveSend(e, x, lost)
 			continue
 		}
 		bundleOf(b).add(x, pathOf(x.Placement))
@@ -190,58 +199,60 @@ func (pl *Placer) secondsUntil(e env.Env, until mono.Time) uint32 {
 	return uint32(max(until.Sub(e.Now())/time.Second, 0))
 }
 
-// confirm asks a holder whether it has what is in flight, by the digests of the branches. A branch
-// with more pointers to send would differ. It is left out: the answer then only says that the
-// holder has taken what came before. Branches that were forgotten meanwhile are left out, too:
-// another one may have the same name.
-func (pl *Placer) confirm(e env.Env, h *holder) {
+// requestConfirm sends h the digests of the branches in flight and requests a reply. Two kinds of
+// branches are omitted. A branch with queued pointers would mismatch; for it, the reply only shows
+// that the earlier deposits were processed. A deleted branch may have been replaced by a new one
+// with the same name.
+func (pl *Placer) requestConfirm(e env.Env, h *holder) {
 	f := h.flight
 	f.seq = e.Rand().Uint64() | 1
-	f.until = e.Now().Add(pl.Links.Stretched(retry) << f.tries)
+	f.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout) << f.retries)
 	var packed []byte
-	f.told = nil
+	f.digestsSent = nil
 	for _, b := range f.branches {
-		if b.Unsent == 0 && len(packed) < maxNews && b.Server.Branch(h.peer, b.Copy, true) == b {
+		if b.Unsent == 0 && len(packed) < maxDigestBytes && b.Server.Branch(h.peer, b.Copy, true) == b {
 			packed = pl.appendDigest(e, packed, b)
-			f.told = append(f.told, b)
+			f.digestsSent = append(f.digestsSent, b)
 		}
 	}
-	h.toldAt = e.Now()
+	h.lastRefresh = e.Now()
 	e.Send(h.peer, &wire.Refresh{Seq: f.seq, Branches: packed})
-	pl.arm(e, timerHolders, f.until)
+	pl.arm(e, timerHolders, f.retryAt)
 }
 
-// confirmAgain repeats a request that was not answered. After the last try, the digest that
-// follows within a period has to do. The pointers count as on their way no more, for a neighbor
-// that does not answer must not keep others waiting.
-func (pl *Placer) confirmAgain(e env.Env, h *holder) {
+// retryConfirm repeats a confirmation request that has timed out. After maxConfirmAttempts it
+// leaves the repair to the next digest, within one lease period. The first timeout halves the
+// congestion window and releases the flight's share of it, so that an unresponsive neighbor does
+// not block sends to others.
+func (pl *Placer) retryConfirm(e env.Env, h *holder) {
 	f := h.flight
-	f.tries++
-	if f.pointers > 0 {
-		pl.inFlight -= f.pointers
-		f.pointers = 0
+	f.retries++
+	if f.weight > 0 {
+		pl.inFlight -= f.weight
+		f.weight = 0
 		pl.window.Cut(0.5)
 	}
-	if f.tries < maxTries {
-		pl.confirm(e, h)
+	if f.retries < maxConfirmAttempts {
+		pl.requestConfirm(e, h)
 		return
 	}
 	for _, b := range f.branches {
 		b.Changed = true
 	}
-	pl.tellFrom(e, h, e.Now().Add(lease.Period))
+	pl.refreshBy(e, h, e.Now().Add(lease.Period))
 	h.flight = nil
 }
 
-// confirmed ends the flight of a holder. If the request had to be repeated, that says nothing of
-// how much the links carry now.
-func (pl *Placer) confirmed(h *holder) {
+// onConfirmed ends the flight of h. The congestion window grows only if the first request was
+// answered, because the reply to a retry is no evidence of spare capacity.
+func (pl *Placer) onConfirmed(h *holder) {
 	f := h.flight
-	if pl.inFlight -= f.pointers; f.tries == 0 {
-		pl.window.Came(f.pointers)
+	if pl.inFlight -= f.weight; f.retries == 0 {
+		pl.window.Came(f.weight)
 	}
 	h.flight = nil
-	for _, b := range f.told { // OnRefreshReply corrects those that differ
+	// OnRefreshReply resets Known afterwards for the mismatched branches.
+	for _, b := range f.digestsSent {
 		b.Known = b.Sent
 	}
 }

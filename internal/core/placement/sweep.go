@@ -11,38 +11,40 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// sweep looks at all pointers, because their next hops may have changed.
+// sweep is the state of a pass over all pointers, which moves those whose next hop has changed.
 type sweep struct {
-	at       pointers.Cursor // the next pointer
-	again    bool            // something has changed since the sweep began
-	state    tableState      // when it began
-	nearOnly bool            // only the nodes near this one have changed
+	cursor   pointers.Cursor // position in the store
+	again    bool            // the tables changed during this sweep, so another must follow
+	state    tableState      // the table state when the sweep began
+	nearOnly bool            // only the set of near nodes has changed
 }
 
-// tableState changes when next hops do.
+// tableState summarizes the routing tables. It changes whenever a next hop may have changed.
 type tableState struct {
-	turns  uint64
-	client bool
-	near   idspace.ID // zero: not needed, or not the same for all pointers stored here
+	version uint64
+	client  bool
+	// near identifies the set of near nodes. It is zero if this node has no pointers of its own, or if
+	// they were placed under different sets.
+	near idspace.ID
 }
 
-// unknownState equals no real state, so that a full sweep follows.
-var unknownState = tableState{turns: math.MaxUint64}
+// unknownState differs from every real state. Assigning it forces a full sweep.
+var unknownState = tableState{version: math.MaxUint64}
 
-// OnChanged follows a change of the tables. It hides the pointers of servers that were found dead,
-// tells their holders, and moves pointers whose next hop is another one now. A neighbor that is
-// only suspected moves nothing. One that was found dead and has answered since is alive: its next
-// token, which tells that to nodes farther away, may come half a minute later.
+// OnChanged handles a routing table change. It hides the pointers of servers that were found dead,
+// notifies their holders, and moves the pointers whose next hop has changed. Suspicion alone moves
+// no pointers. A dead server that becomes a neighbor again is marked alive immediately, because its
+// next lease token may be half a minute away.
 func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 	for _, dead := range m.Dead {
-		pl.bury(e, dead)
+		pl.markDead(e, dead)
 	}
 	for _, added := range m.Added {
 		if sv := pl.Store.Server(wire.ServerRefTo(added)); sv != nil && sv.ID == added {
-			pl.revive(e, sv, e.Now())
+			pl.markAlive(e, sv, e.Now())
 		}
 		if h := pl.findHolder(added); h != nil && pl.Tables.Client {
-			pl.tellAgain(e, h)
+			pl.refreshAll(e, h)
 		}
 	}
 	for _, h := range slices.Clone(pl.handOvers) {
@@ -54,38 +56,39 @@ func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 	pl.flush(e)
 }
 
-// OnActivated is called when this node has become a member.
+// OnActivated is called when this node becomes a member of the overlay. It starts a full sweep.
 func (pl *Placer) OnActivated(e env.Env) {
 	pl.frozen = false
 	pl.sweepAll(e)
 }
 
-// state returns the present state of the tables. Only pointers to this node itself are at nodes
-// near it.
+// state returns the current table state. The set of near nodes matters only if this node publishes,
+// because only its own pointers are copied there.
 func (pl *Placer) state() tableState {
-	s := tableState{turns: pl.Tables.Turns(), client: pl.Tables.Client}
+	s := tableState{version: pl.Tables.Turns(), client: pl.Tables.Client}
 	if pl.Store.Server(wire.ServerRefTo(pl.cfg.Self)) != nil {
 		s.near = pl.Router.Surroundings()
 	}
 	return s
 }
 
-// sweepAll begins a sweep whether or not next hops have changed.
+// sweepAll starts a sweep even if the routing tables have not changed.
 func (pl *Placer) sweepAll(e env.Env) {
 	pl.sweep.state = unknownState
 	pl.sweepIfChanged(e)
 }
 
-// sweepIfChanged begins a sweep if next hops may have changed. They also do when round-trip times
-// change, of which no event tells.
+// sweepIfChanged starts a sweep if next hops may have changed. It is also called periodically,
+// because RTT changes alter next hops without raising an event.
 func (pl *Placer) sweepIfChanged(e env.Env) {
 	if pl.state() != pl.sweep.state {
 		pl.startSweep(e)
 	}
 }
 
-// beforeDeposit is called before pointers are stored here. These are placed by the present state
-// of the tables, and need no sweep for it.
+// beforeDeposit updates the table state of the last sweep before pointers are stored. The new
+// pointers are placed according to the current tables, so they should not cause a sweep by
+// themselves.
 func (pl *Placer) beforeDeposit(from idspace.ID) {
 	if pl.Store.Len() == 0 {
 		pl.sweep.state = pl.state()
@@ -101,65 +104,68 @@ func (pl *Placer) beforeDeposit(from idspace.ID) {
 	}
 }
 
-// startSweep begins a sweep after sweepDelay. If one is running, another one follows it: to begin
-// anew each time would never reach the end of the store.
+// startSweep starts a sweep after sweepDelay. If a sweep is already running, the new one follows
+// it, because restarting on every change might never reach the end of the store.
 func (pl *Placer) startSweep(e env.Env) {
 	if pl.frozen {
 		return
 	}
-	if pl.sweep.again = !pl.sweep.at.Done(); !pl.sweep.again {
+	if pl.sweep.again = !pl.sweep.cursor.Done(); !pl.sweep.again {
 		pl.beginSweep()
 	}
-	if !pl.sweep.at.Done() {
+	if !pl.sweep.cursor.Done() {
 		pl.arm(e, timerSweep, e.Now().Add(sweepDelay))
 	}
 }
 
 func (pl *Placer) beginSweep() {
 	before := pl.sweep.state
-	pl.sweep = sweep{at: pl.Store.End(), state: pl.state()}
+	pl.sweep = sweep{cursor: pl.Store.End(), state: pl.state()}
 	before.near = pl.sweep.state.near
-	pl.sweep.nearOnly = before == pl.sweep.state // frequent: a node that publishes much meets many others
+	// Near-only sweeps are common: a node that publishes much connects to many new peers.
+	pl.sweep.nearOnly = before == pl.sweep.state
 }
 
-// onSweep looks at the next portion, for the sweep and for hand-overs.
+// onSweep processes the next chunk of the sweep and of each hand-over.
 func (pl *Placer) onSweep(e env.Env) {
-	for budget := swept; budget > 0 && !pl.sweep.at.Done(); budget-- {
-		switch p := pl.Store.Before(&pl.sweep.at); {
+	for budget := sweepChunkSize; budget > 0 && !pl.sweep.cursor.Done(); budget-- {
+		switch p := pl.Store.Before(&pl.sweep.cursor); {
 		case p == nil:
 		case pl.sweep.nearOnly:
 			pl.placeNear(e, p)
 		default:
 			pl.placeAgain(e, p)
 		}
-		if pl.sweep.at.Done() && pl.sweep.again {
+		if pl.sweep.cursor.Done() && pl.sweep.again {
 			pl.beginSweep()
 		}
 	}
 	for _, h := range pl.handOvers {
-		pl.handOverPortion(e, h)
+		pl.handOverChunk(e, h)
 	}
-	if !pl.sweep.at.Done() || slices.ContainsFunc(pl.handOvers, func(h *handOver) bool { return !h.at.Done() }) {
-		pl.arm(e, timerSweep, e.Now().Add(pause))
+	if !pl.sweep.cursor.Done() || slices.ContainsFunc(pl.handOvers, func(h *handOver) bool { return !h.cursor.Done() }) {
+		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
 	}
 	pl.endHandOvers(e)
 }
 
-// placeAgain brings a pointer where all its paths lead now.
+// placeAgain recomputes the placements of p on all its paths.
 func (pl *Placer) placeAgain(e env.Env, p *pointers.Pointer) {
 	if p.State == pointers.Dead {
-		return // a sweep follows when the server is revived
+		return // markAlive starts another sweep if the server returns
 	}
 	if p.Deadline() <= e.Now() {
-		pl.sweep.state = unknownState // a token may come before it is removed
+		// The pointer has expired, but a late token may still renew it. Sweep again later.
+		pl.sweep.state = unknownState
 		return
 	}
 	if pl.Tables.Client && p.Server.ID != pl.cfg.Self {
-		return // this node was a member when it came: others have it
+		// This client stored the pointer while it was a member; other nodes now hold it.
+		return
 	}
 	old := pl.isOldTombstone(e, p)
-	var room [8]pointers.Placement
-	for _, l := range slices.AppendSeq(room[:0], p.Placements()) {
+	var buf [8]pointers.Placement
+	for _, l := range slices.AppendSeq(buf[:0], p.Placements()) {
 		b := l.CurrentBranch()
 		if b != nil && !b.Out && b.Copy == wire.Copy_COPY_PATH && !(old && pl.needsNoMove(pathOf(l))) {
 			pl.place(e, pathOf(l))
@@ -167,17 +173,17 @@ func (pl *Placer) placeAgain(e env.Env, p *pointers.Pointer) {
 	}
 }
 
-// isOldTombstone reports whether all nodes that had a live copy of a withdrawn pointer know that
-// it is withdrawn, or have forgotten it: those that were cut off have not heard of its server
-// since. The tombstone stays where it is, against old records that somebody has kept, and is not
-// given to nodes that come later. If these are sent such a record, they pass it on to their heirs,
-// which know that the object is withdrawn (docs/adr/0033-newcomers-get-no-old-tombstones.md).
+// isOldTombstone reports whether p was withdrawn so long ago that no node can still hold a live
+// copy: every holder has either received the withdrawal or, if it was cut off, let the pointer
+// expire. An old tombstone stays in place to block replayed records, but is not sent to nodes that
+// join later. If such a node receives a replayed record, it forwards it to its successors, which
+// hold the tombstone (docs/adr/0033-newcomers-get-no-old-tombstones.md).
 func (pl *Placer) isOldTombstone(e env.Env, p *pointers.Pointer) bool {
 	return p.State == pointers.Withdrawn && p.Header().Age(e.Now()) > lease.PointerLife(p.Server.Seldom())+lease.Life
 }
 
-// needsNoMove reports whether a tombstone may stay as it is on one of its paths: a neighbor has it
-// from here that is still linked, or none ever had it.
+// needsNoMove reports whether an old tombstone can keep its placements on a path. It can if a
+// neighbor that received it from this node is still linked, or if it was never forwarded.
 func (pl *Placer) needsNoMove(on path) bool {
 	none := true
 	for l := range on.p.Placements() {
@@ -191,7 +197,7 @@ func (pl *Placer) needsNoMove(on path) bool {
 	return none
 }
 
-// placeNear brings a pointer to this node itself to the nodes that are near it now.
+// placeNear updates the near copies of p if p is one of this node's own pointers.
 func (pl *Placer) placeNear(e env.Env, p *pointers.Pointer) {
 	if p.Server.ID != pl.cfg.Self {
 		return

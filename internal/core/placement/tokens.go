@@ -13,32 +13,34 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// ownLease is what this node tells others of itself as a server.
+// ownLease is the lease state that this node advertises as a server.
 type ownLease struct {
-	began      mono.Time // when the first token was revealed; 0: none was
-	countsLong bool      // each token counts for long, since the next may come late
-	few        bool      // few tokens are revealed
-	doors      []byte    // packed references of the neighbors by which this node is reached
-	doorsAt    mono.Time // when they were looked up, 0 if never
+	start    mono.Time // when token 0 was revealed; 0 if the lease has not started
+	longTTL  bool      // tokens announce the long pointer TTL of the slow rate
+	slowRate bool      // only one in lease.Seldom tokens is revealed
+	relays   []byte    // packed references of this node's relay neighbors
+	relaysAt mono.Time // when relays was last computed; 0 if never
 
-	// The newest token. To find it takes dozens of hashes, and it is told for half a minute.
+	// Cache of the newest token, which takes dozens of hashes to compute and is in use for a whole
+	// lease period.
 	chain *lease.Chain
 	index uint32
 	token lease.Token
 }
 
-// Pulse returns the newest token of this node's lease. The first call begins the lease.
+// Pulse returns this node's newest lease token, with its coordinates and relay neighbors. The first
+// call starts the lease.
 func (pl *Placer) Pulse(now mono.Time) *wire.Pulse {
 	if pl.cfg.Lease == nil {
 		return &wire.Pulse{Token: make([]byte, lease.Size)}
 	}
 	own := &pl.own
-	if own.began == 0 {
-		own.began = max(now, 1)
+	if own.start == 0 {
+		own.start = max(now, 1)
 	}
-	lasts := now.Sub(own.began)
-	index := uint32(lasts / lease.Period)
-	if own.few {
+	elapsed := now.Sub(own.start)
+	index := uint32(elapsed / lease.Period)
+	if own.slowRate {
 		index -= index % lease.Seldom
 	}
 	if own.chain != pl.cfg.Lease || own.index != index {
@@ -46,43 +48,45 @@ func (pl *Placer) Pulse(now mono.Time) *wire.Pulse {
 	}
 	token := own.token
 	return &wire.Pulse{
-		Index: index, Token: token[:], AgeMs: uint32((lasts - time.Duration(index)*lease.Period).Milliseconds()),
-		Seldom: own.countsLong, Coord: pl.Links.Coord(), Doors: pl.doors(now),
+		Index: index, Token: token[:], AgeMs: uint32((elapsed - time.Duration(index)*lease.Period).Milliseconds()),
+		Seldom: own.longTTL, Coord: pl.Links.Coord(), Doors: pl.relays(now),
 	}
 }
 
-// Date notes the lease and the newest token in a record of this node that is about to be signed.
+// Date stamps rec with this node's lease ID and current token index, from which holders derive the
+// record's age. Call it before signing rec.
 func (pl *Placer) Date(now mono.Time, rec *wire.BatchRecord) {
 	if pl.cfg.Lease != nil {
 		rec.Token, rec.Lease = pl.Pulse(now).Index, leaseID(pl.cfg.Lease.Anchor())
 	}
 }
 
-// leaseID abbreviates the anchor of a lease.
+// leaseID returns the short ID of a lease: the first four bytes of its anchor.
 func leaseID(anchor lease.Token) uint32 { return binary.BigEndian.Uint32(anchor[:]) }
 
-// doors returns the neighbors by which this node is reached. They are looked up once a period.
-// Those of a client are its routers, for no node uses a client as a router.
-func (pl *Placer) doors(now mono.Time) []byte {
+// relays returns packed references to this node's relay neighbors, through which others can reach
+// it. The list is recomputed once per lease period. A client advertises its routers, because no
+// node has a client in its routing table.
+func (pl *Placer) relays(now mono.Time) []byte {
 	own := &pl.own
 	switch {
 	case pl.cfg.NoDoors:
 		return nil
-	case own.doorsAt != 0 && now.Sub(own.doorsAt) < lease.Period:
-		return own.doors
+	case own.relaysAt != 0 && now.Sub(own.relaysAt) < lease.Period:
+		return own.relays
 	}
-	own.doorsAt, own.doors = max(now, 1), pl.Links.Doors(wire.MaxDoors)
+	own.relaysAt, own.relays = max(now, 1), pl.Links.Doors(wire.MaxDoors)
 	if pl.Tables.Client {
-		own.doors = nil
+		own.relays = nil
 		for _, n := range pl.Tables.Map.All() {
 			r := wire.ServerRefTo(n.ID)
-			own.doors = append(own.doors, r[:]...)
+			own.relays = append(own.relays, r[:]...)
 		}
 	}
-	return own.doors
+	return own.relays
 }
 
-// pulseOf returns the newest token of a server that this node has.
+// pulseOf returns the newest lease token of sv that this node knows, in wire form.
 func (pl *Placer) pulseOf(e env.Env, sv *pointers.Server) *wire.Pulse {
 	if sv.ID == pl.cfg.Self {
 		return pl.Pulse(e.Now())
@@ -94,7 +98,8 @@ func (pl *Placer) pulseOf(e env.Env, sv *pointers.Server) *wire.Pulse {
 	}
 }
 
-// tokenAge is how old the newest token of a server is, by the least age that was stated.
+// tokenAge returns the age of the newest lease token of sv, based on the lowest age that any
+// neighbor has reported.
 func (pl *Placer) tokenAge(e env.Env, sv *pointers.Server) time.Duration {
 	if sv.ID == pl.cfg.Self {
 		return time.Duration(pl.Pulse(e.Now()).AgeMs) * time.Millisecond
@@ -102,7 +107,7 @@ func (pl *Placer) tokenAge(e env.Env, sv *pointers.Server) time.Duration {
 	return e.Now().Sub(sv.TokenMade)
 }
 
-// coordOf returns the network coordinates of a server when it made its newest token.
+// coordOf returns the network coordinates that sv had when it issued its newest lease token.
 func (pl *Placer) coordOf(sv *pointers.Server) wire.Coord {
 	if sv.ID == pl.cfg.Self {
 		return wire.CoordIn(pl.Links.Coord())
@@ -110,18 +115,19 @@ func (pl *Placer) coordOf(sv *pointers.Server) wire.Coord {
 	return sv.Coord
 }
 
-// ownServer returns this node as a server, with its newest token.
+// ownServer returns the store's entry for this node as a server, updated with the newest lease
+// token.
 func (pl *Placer) ownServer(e env.Env) *pointers.Server {
 	node, err := pl.cfg.Record.Node()
 	if err != nil {
-		panic(fmt.Sprintf("placement: this node's own record: %v", err))
+		panic(fmt.Sprintf("placement: invalid own node record: %v", err))
 	}
 	sv := pl.Store.UpdateServer(pl.cfg.Self, pl.cfg.Record, node)
 	pl.acceptToken(e, sv, pl.Pulse(e.Now()), lease.Length)
 	return sv
 }
 
-// onToken reveals the next token of this node's lease.
+// onToken reveals this node's next lease token, if the node has any pointers of its own.
 func (pl *Placer) onToken(e env.Env) {
 	if sv := pl.Store.Server(wire.ServerRefTo(pl.cfg.Self)); sv != nil {
 		pl.chooseRate(e)
@@ -130,36 +136,37 @@ func (pl *Placer) onToken(e env.Env) {
 	}
 }
 
-// calmLifetime is how long neighbors must live before a node may reveal few tokens. The few that
-// die are found dead by their neighbors, which tell others.
-const calmLifetime = time.Hour
+// minStableLifetime is the neighbor lifetime from which the overlay is stable enough for the slow
+// token rate. The few servers that die are then detected by their neighbors, which send death
+// reports.
+const minStableLifetime = time.Hour
 
-// chooseRate decides with every sixth token whether this one and the next ones are few. They
-// should be where there are many servers, since each node hears the tokens of all others. At first
-// the tokens only say so, and come as often as before: a node that missed this would else drop the
-// pointers while it waits for the next token.
+// chooseRate selects the token rate, once every lease.Seldom periods. The slow rate pays off in a
+// stable overlay with many servers, where each node receives the tokens of all of them. The slow
+// rate is announced one round before it takes effect. Otherwise a holder that missed a single
+// announcement would drop the pointers while waiting for the next token.
 func (pl *Placer) chooseRate(e env.Env) {
 	own := &pl.own
-	if e.Now().Sub(own.began)/lease.Period%lease.Seldom == 0 {
-		few := pl.Links.Lifetime() >= calmLifetime && pl.Store.Stats().Servers >= pl.cfg.ManyServers
-		own.countsLong, own.few = few, few && own.countsLong
+	if e.Now().Sub(own.start)/lease.Period%lease.Seldom == 0 {
+		slow := pl.Links.Lifetime() >= minStableLifetime && pl.Store.Stats().Servers >= pl.cfg.ManyServers
+		own.longTTL, own.slowRate = slow, slow && own.longTTL
 	}
 }
 
 func (pl *Placer) armToken(e env.Env) {
 	pulse, after := pl.Pulse(e.Now()), uint32(1)
-	if pl.own.few {
+	if pl.own.slowRate {
 		after = lease.Seldom
 	}
-	if pl.own.began != 0 {
-		pl.arm(e, timerToken, pl.own.began.Add(time.Duration(pulse.Index+after)*lease.Period))
+	if pl.own.start != 0 {
+		pl.arm(e, timerToken, pl.own.start.Add(time.Duration(pulse.Index+after)*lease.Period))
 	}
 }
 
-// acceptToken checks a server's token with at most so many hashes, and returns until when the
-// pointers count for which it speaks. That follows from its age, as the sender states it and as
-// this node knows it. A token that is newer than the known one is passed on. It shows that the
-// server lives, whoever has said that it is dead.
+// acceptToken verifies a lease token of sv with at most maxHashes hashes, and returns the deadline
+// that the token grants to the server's pointers. The deadline follows from the token's age: the
+// larger of the sender's claim and the local estimate. A token newer than the known one is
+// scheduled for forwarding. A token also overrides any death report that predates it.
 func (pl *Placer) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, maxHashes uint32) (until mono.Time, ok bool) {
 	anchor, ok := sv.Anchor()
 	if !ok {
@@ -167,7 +174,7 @@ func (pl *Placer) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, max
 	}
 	before, _, _ := sv.Lease.Newest()
 	newLease := !sv.Lease.HasAnchor(anchor)
-	made, ok := sv.Lease.Accept(anchor, p.Index, lease.Token(p.Token), e.Now(), maxHashes)
+	issued, ok := sv.Lease.Accept(anchor, p.Index, lease.Token(p.Token), e.Now(), maxHashes)
 	if !ok {
 		return 0, false
 	}
@@ -175,28 +182,29 @@ func (pl *Placer) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, max
 		sv.Coord = coord
 	}
 	if len(p.Doors) > 0 && (newLease || p.Index >= before) && !bytes.Equal(sv.Doors, p.Doors) {
-		sv.Doors = bytes.Clone(p.Doors) // a copy, or every pulse would go to the heap
+		// Clone the bytes; retaining p.Doors would make every Pulse escape to the heap.
+		sv.Doors = bytes.Clone(p.Doors)
 	}
-	made = min(made, e.Now().Add(-time.Duration(p.AgeMs)*time.Millisecond))
-	noteToken(sv, p, made, newLease)
+	issued = min(issued, e.Now().Add(-time.Duration(p.AgeMs)*time.Millisecond))
+	noteToken(sv, p, issued, newLease)
 	if newLease || p.Index > before {
 		for _, b := range sv.Branches() {
 			if b.Out {
-				pl.tellNews(e, pl.holder(b.Peer), sv.Seldom())
+				pl.scheduleRefresh(e, pl.holder(b.Peer), sv.Seldom())
 			}
 		}
 	}
-	pl.revive(e, sv, made)
-	return made.Add(lease.PointerLife(p.Seldom)), true
+	pl.markAlive(e, sv, issued)
+	return issued.Add(lease.PointerLife(p.Seldom)), true
 }
 
-// noteToken notes when a server's newest token was made, and whether the next may come late.
-func noteToken(sv *pointers.Server, p *wire.Pulse, made mono.Time, newLease bool) {
+// noteToken records when the newest token of sv was issued, and whether it announced the slow rate.
+func noteToken(sv *pointers.Server, p *wire.Pulse, issued mono.Time, newLease bool) {
 	if newLease {
-		sv.TokenMade, sv.SlowAfter = made, 0
+		sv.TokenMade, sv.SlowAfter = issued, 0
 	}
 	if newest, _, _ := sv.Lease.Newest(); p.Index == newest {
-		sv.TokenMade = max(sv.TokenMade, made)
+		sv.TokenMade = max(sv.TokenMade, issued)
 	}
 	if p.Seldom {
 		sv.SlowAfter = max(sv.SlowAfter, p.Index+1)

@@ -14,12 +14,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// dozen returns a dozen nodes, and the names of many objects.
-func dozen(t *testing.T) (n *net, objects []string) { return dozenWith(t, pointers.Limits{}) }
+// newDozenNodeNet returns a network of twelve nodes and 400 object names.
+func newDozenNodeNet(t *testing.T) (n *net, objects []string) {
+	return newDozenNodeNetWithLimits(t, pointers.Limits{})
+}
 
-func dozenWith(t *testing.T, limits pointers.Limits) (n *net, objects []string) {
+func newDozenNodeNetWithLimits(t *testing.T, limits pointers.Limits) (n *net, objects []string) {
 	n = newNet(t, idspace.Hex, 5)
-	n.large, n.limits = true, limits
+	n.skipChecks, n.limits = true, limits
 	for i := range 12 {
 		n.join(fmt.Sprintf("n%d", i), time.Duration(10+3*i)*time.Millisecond)
 	}
@@ -30,59 +32,61 @@ func dozenWith(t *testing.T, limits pointers.Limits) (n *net, objects []string) 
 	return n, objects
 }
 
-// TestSaltsOfABatchTravelTogether places several portions while the links carry much. All salts of
-// a batch that go to one neighbor go in one message.
-func TestSaltsOfABatchTravelTogether(t *testing.T) {
-	n, objects := dozen(t)
-	for range 3 { // so that much is sent at once
+// TestBatchSaltsShareMessages publishes a batch of several chunks with a wide congestion window.
+// Each neighbor must receive the pointers of all salts in one deposit.
+func TestBatchSaltsShareMessages(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
+	// Open the congestion window first.
+	for range 3 {
 		n.hosts[0].publishBatch(objects, false)
 		n.run(5 * time.Second)
 	}
 	clear(n.sent)
 	n.hosts[0].publishBatch(objects, false)
-	n.run(900 * time.Millisecond) // what lies beside the paths comes later
-	if v := n.hosts[0].verdicts[4]; v.placed != roots*len(objects) {
+	n.run(900 * time.Millisecond) // stop before the delayed off-path copies are sent
+	if v := n.hosts[0].results[4]; v.placed != roots*len(objects) {
 		t.Errorf("%d placed", v.placed)
 	}
-	if answers := n.sent[wire.KindPlaced.String()]; answers > len(n.hosts) { // one to each deposit along a path
+	// Each deposit along a path is answered by one Placed message.
+	if answers := n.sent[wire.KindPlaced.String()]; answers > len(n.hosts) {
 		t.Errorf("%d deposits", answers)
 	}
 }
 
-// TestABatchIsKnownToHaveArrived publishes a batch. The publisher is told as soon as each object
-// is at all of its roots.
-func TestABatchIsKnownToHaveArrived(t *testing.T) {
-	n, objects := dozen(t)
+// TestBatchIsAcknowledged checks that the publisher learns within a second that every object of a
+// batch has reached all its roots.
+func TestBatchIsAcknowledged(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	clear(n.sent)
 	n.hosts[0].publishBatch(objects, false)
 	n.run(time.Second)
-	if v := *n.hosts[0].verdicts[1]; v.placed != roots*len(objects) || v.missing != 0 {
+	if v := *n.hosts[0].results[1]; v.placed != roots*len(objects) || v.missing != 0 {
 		t.Fatalf("after a second %+v", v)
 	}
 	if deposits := n.sent[wire.KindDeposit.String()]; deposits > len(objects) {
 		t.Errorf("%d deposits for %d objects", deposits, len(objects))
 	}
 	n.run(5 * time.Second)
-	n.demand(t)
-	n.demandVerdicts(n.hosts[0])
+	n.requireConverged(t)
+	n.requireAllAcked(n.hosts[0])
 }
 
-// TestWhatWasTakenBackIsNamedByNobody: once the server knows that the withdrawal of an object has
-// arrived at all roots, no holder offers the object, on its paths or beside them.
-func TestWhatWasTakenBackIsNamedByNobody(t *testing.T) {
-	n, objects := dozen(t)
+// TestBatchWithdrawalAckCoversAllCopies checks that once all roots have acknowledged the withdrawal
+// of an object, no node holds a live copy, on or off the paths.
+func TestBatchWithdrawalAckCoversAllCopies(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	n.join("far", 100*time.Millisecond)
 	n.run(3 * time.Second)
 	h, gone := n.hosts[0], 100
 	h.publishBatch(objects, false)
 	n.run(5 * time.Second)
 	h.publishBatch(objects[:gone], true)
-	began, v := n.now, h.verdicts[2]
+	began, v := n.now, h.results[2]
 	for v.placed+v.missing < roots*gone {
 		n.run(time.Millisecond)
-		for guid, at := range v.at {
+		for guid, at := range v.rootsOf {
 			if at == roots {
-				demandGone(t, n, pointers.Key{GUID: guid, App: "app"}, h.id)
+				requireNoLiveCopy(t, n, pointers.Key{GUID: guid, App: "app"}, h.id)
 			}
 		}
 	}
@@ -90,15 +94,15 @@ func TestWhatWasTakenBackIsNamedByNobody(t *testing.T) {
 		t.Errorf("after %v %d are missing", took, v.missing)
 	}
 	n.run(5 * time.Second)
-	n.demand(t)
-	n.demandVerdicts(h)
+	n.requireConverged(t)
+	n.requireAllAcked(h)
 }
 
-// TestABatchIsWithdrawnAsABatch withdraws all objects of a batch together. That takes hardly more
-// bytes than to publish them: no object goes out by itself as soon as one of its paths has brought
-// it.
-func TestABatchIsWithdrawnAsABatch(t *testing.T) {
-	n, objects := dozen(t)
+// TestBatchWithdrawalStaysBatched checks that withdrawing a batch takes at most 5% more bytes than
+// publishing it. It would take more if nodes forwarded each tombstone singly as soon as it arrived
+// on one path.
+func TestBatchWithdrawalStaysBatched(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	var took [2]int
 	for i, withdrawn := range []bool{false, true} {
 		before := n.bytes[wire.KindDeposit.String()]
@@ -108,12 +112,12 @@ func TestABatchIsWithdrawnAsABatch(t *testing.T) {
 	}
 	t.Logf("%d bytes to publish, %d to withdraw", took[0], took[1])
 	if took[1] > took[0]*21/20 {
-		t.Error("withdrawing took much more")
+		t.Error("withdrawing took over 5 percent more bytes than publishing")
 	}
-	n.demand(t)
+	n.requireConverged(t)
 }
 
-func demandGone(t *testing.T, n *net, key pointers.Key, server idspace.ID) {
+func requireNoLiveCopy(t *testing.T, n *net, key pointers.Key, server idspace.ID) {
 	for _, o := range n.hosts {
 		if p := o.store.Find(key, server); p != nil && p.State != pointers.Withdrawn {
 			t.Fatalf("%s holds %v", o.name, p)
@@ -121,10 +125,10 @@ func demandGone(t *testing.T, n *net, key pointers.Key, server idspace.ID) {
 	}
 }
 
-// TestABatchIsRenewedByItsHeaderAlone signs a batch anew. Within a second all holders have the new
-// header. It went once over each link, and no object with it.
-func TestABatchIsRenewedByItsHeaderAlone(t *testing.T) {
-	n, objects := dozen(t)
+// TestBatchRenewalSendsOnlyHeader re-signs a batch. All holders must have the new header within a
+// second, and it must cross each link at most once, without any objects.
+func TestBatchRenewalSendsOnlyHeader(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	h := n.hosts[0]
 	h.publishBatch(objects, false)
 	n.run(5 * time.Second)
@@ -132,22 +136,22 @@ func TestABatchIsRenewedByItsHeaderAlone(t *testing.T) {
 	before := n.bytes[wire.KindDeposit.String()]
 	h.renewBatch(h.batches[0])
 	n.run(time.Second)
-	n.demand(t)
+	n.requireConverged(t)
 	deposits, bytes := n.sent[wire.KindDeposit.String()], n.bytes[wire.KindDeposit.String()]-before
 	t.Logf("%d deposits of %d bytes for %d objects", deposits, bytes, len(objects))
 	if links := len(n.hosts) * (len(n.hosts) - 1); deposits > links || bytes > 700*deposits {
 		t.Errorf("%d deposits of %d bytes over %d links", deposits, bytes, links)
 	}
 	if p := n.hosts[3].store.Sorted()[0]; p.Sequence().Counter != 1 || p.Header().Version.Counter != 2 || p.Expires() < h.net.now.Add(recordS*time.Second-2*time.Second) {
-		t.Errorf("held on as %v until %v", p, p.Expires())
+		t.Errorf("after the renewal: %v, expires at %v", p, p.Expires())
 	}
 }
 
-// TestWhatWasTakenOutOfABatchStaysOut renews a batch after some objects were withdrawn and others
-// published again, while some nodes are cut off. No withdrawn object comes back, even when the
-// tombstones have run out.
-func TestWhatWasTakenOutOfABatchStaysOut(t *testing.T) {
-	n, objects := dozen(t)
+// TestBatchRenewalKeepsWithdrawals withdraws some objects of a batch and republishes others under
+// packet loss, then renews the batches repeatedly. No withdrawn object may come back, even after
+// the tombstones have expired.
+func TestBatchRenewalKeepsWithdrawals(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	h := n.hosts[0]
 	h.publishBatch(objects, false)
 	n.run(5 * time.Second)
@@ -162,7 +166,7 @@ func TestWhatWasTakenOutOfABatchStaysOut(t *testing.T) {
 		}
 		n.run(30 * time.Minute)
 		for _, object := range objects[:90] {
-			demandGone(t, n, pointers.Key{GUID: n.names.ID(object), App: "app"}, h.id)
+			requireNoLiveCopy(t, n, pointers.Key{GUID: n.names.ID(object), App: "app"}, h.id)
 		}
 	}
 	for i, object := range objects {
@@ -175,12 +179,12 @@ func TestWhatWasTakenOutOfABatchStaysOut(t *testing.T) {
 	}
 }
 
-// TestAServerIsIntroducedOnce publishes one object after the other. Deposits without a known
-// record are a fifth smaller, and a node that has lost everything gets the record again.
-func TestAServerIsIntroducedOnce(t *testing.T) {
-	n, objects := dozen(t)
+// TestDepositOmitsKnownNodeRecord checks that deposits shrink by a fifth once the holders know the
+// server's node record, and that a holder that loses its state receives the record again.
+func TestDepositOmitsKnownNodeRecord(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	h := n.hosts[0]
-	each := func(objects []string) int {
+	meanDepositSize := func(objects []string) int {
 		before, deposits := n.bytes[wire.KindDeposit.String()], n.sent[wire.KindDeposit.String()]
 		for _, object := range objects {
 			h.publishBatch([]string{object, object + " too"}, false)
@@ -188,26 +192,27 @@ func TestAServerIsIntroducedOnce(t *testing.T) {
 		}
 		return (n.bytes[wire.KindDeposit.String()] - before) / (n.sent[wire.KindDeposit.String()] - deposits)
 	}
-	first, then := each(objects[:1]), each(objects[1:30])
-	t.Logf("%d bytes of a deposit before the server is known, %d after", first, then)
+	first, then := meanDepositSize(objects[:1]), meanDepositSize(objects[1:30])
+	t.Logf("%d bytes per deposit with the node record, %d without", first, then)
 	if then > first*4/5 {
-		t.Errorf("deposits of %d bytes, of %d at first", then, first)
+		t.Errorf("later deposits have %d bytes, the first ones %d", then, first)
 	}
-	for _, o := range n.hosts[1:4] { // they forget, and nobody knows
+	// Three holders lose their pointers without notifying their neighbors.
+	for _, o := range n.hosts[1:4] {
 		for o.store.Len() > 0 {
 			o.store.RemovePlacement(o.store.Sorted()[0].PlacementList()[0])
 		}
 		o.store.Emptied()
 	}
-	each(objects[30:40])
+	meanDepositSize(objects[30:40])
 	n.run(2 * lease.Period)
-	n.demand(t)
+	n.requireConverged(t)
 }
 
-// TestARenewalThatGetsLostIsFoundOut loses half of all messages while a batch is renewed. Nodes
-// that missed the header ask for it, and not for the objects.
-func TestARenewalThatGetsLostIsFoundOut(t *testing.T) {
-	n, objects := dozen(t)
+// TestBatchRenewalSurvivesLoss drops half of all messages during a renewal. Nodes that missed the
+// header must request only the header, not the objects.
+func TestBatchRenewalSurvivesLoss(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	h := n.hosts[0]
 	h.publishBatch(objects, false)
 	n.run(5 * time.Second)
@@ -217,55 +222,55 @@ func TestARenewalThatGetsLostIsFoundOut(t *testing.T) {
 	n.run(time.Second)
 	n.loss = 0
 	n.run(2 * lease.Period)
-	n.demand(t)
+	n.requireConverged(t)
 	deposits, bytes := n.sent[wire.KindDeposit.String()], n.bytes[wire.KindDeposit.String()]-before
 	t.Logf("%d bytes of %d deposits for %d objects", bytes, deposits, len(objects))
 	if each := 60 * len(objects); bytes > each {
-		t.Errorf("%d bytes of deposits, as if the objects had gone along", bytes)
+		t.Errorf("%d bytes of deposits; the objects seem to have been resent", bytes)
 	}
 }
 
-// TestWhatDoesNotArriveIsLaidAgain loses every twentieth message. Missing pointers are sent again
-// until all have arrived.
-func TestWhatDoesNotArriveIsLaidAgain(t *testing.T) {
-	n, objects := dozen(t)
+// TestBatchRetriesLostPointers drops 5% of all messages. Missing pointers must be resent until all
+// are acknowledged.
+func TestBatchRetriesLostPointers(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	n.loss = 0.05
 	n.hosts[0].publishBatch(objects, false)
 	n.run(30 * time.Second)
-	if v := *n.hosts[0].verdicts[1]; v.placed != roots*len(objects) {
+	if v := *n.hosts[0].results[1]; v.placed != roots*len(objects) {
 		t.Errorf("%+v", v)
 	}
-	n.demandVerdicts(n.hosts[0])
+	n.requireAllAcked(n.hosts[0])
 }
 
-// TestWhatComesTwiceIsAnsweredOnce has every message arrive twice. No pointer may be taken for
-// missing and sent again because of that.
-func TestWhatComesTwiceIsAnsweredOnce(t *testing.T) {
-	n, objects := dozen(t)
+// TestBatchToleratesDuplicates delivers every message twice. The duplicates must not cause pointers
+// to be reported as missing and resent.
+func TestBatchToleratesDuplicates(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	n.hosts[0].publishBatch(objects, false)
 	n.run(time.Second)
 	once := n.sent[wire.KindDeposit.String()]
 
-	n, objects = dozen(t)
-	n.twice = 1
+	n, objects = newDozenNodeNet(t)
+	n.duplication = 1
 	n.hosts[0].publishBatch(objects, false)
 	n.run(time.Second)
-	if v := *n.hosts[0].verdicts[1]; v.placed != roots*len(objects) {
+	if v := *n.hosts[0].results[1]; v.placed != roots*len(objects) {
 		t.Errorf("after a second %+v", v)
 	}
 	if deposits := n.sent[wire.KindDeposit.String()]; deposits > once*5/4 {
-		t.Errorf("%d deposits, %d if they come once", deposits, once)
+		t.Errorf("%d deposits with duplication, %d without", deposits, once)
 	}
-	n.demandVerdicts(n.hosts[0])
+	n.requireAllAcked(n.hosts[0])
 }
 
-// TestWhatIsRefusedIsKnownAtOnce gives each node room for a part of a batch. The outcome of every
-// object is known within a second, and refused ones are not sent over and over.
-func TestWhatIsRefusedIsKnownAtOnce(t *testing.T) {
-	n, objects := dozenWith(t, pointers.Limits{PerNode: 100})
+// TestBatchReportsRefusalsPromptly gives each node capacity for only part of a batch. Every outcome
+// must be known within a second, and refused pointers must not be retried repeatedly.
+func TestBatchReportsRefusalsPromptly(t *testing.T) {
+	n, objects := newDozenNodeNetWithLimits(t, pointers.Limits{PerNode: 100})
 	n.hosts[0].publishBatch(objects, false)
 	n.run(time.Second)
-	v := *n.hosts[0].verdicts[1]
+	v := *n.hosts[0].results[1]
 	if v.placed == 0 || v.missing == 0 || v.placed+v.missing != roots*len(objects) {
 		t.Errorf("after a second %+v", v)
 	}
@@ -274,29 +279,30 @@ func TestWhatIsRefusedIsKnownAtOnce(t *testing.T) {
 	if again := n.sent[wire.KindDeposit.String()] - once; again > once {
 		t.Errorf("%d deposits in the first second, %d later", once, again)
 	}
-	n.demandVerdicts(n.hosts[0])
+	n.requireAllAcked(n.hosts[0])
 }
 
-// TestWhatCannotArriveIsSaidToBeMissing cuts the server off. Its publisher is told when the time
-// is over, and no acknowledgement is owed any more.
-func TestWhatCannotArriveIsSaidToBeMissing(t *testing.T) {
-	n, objects := dozen(t)
+// TestBatchReportsUnreachableRoots partitions the server from all other nodes. After the deadline,
+// the publisher must be told that the pointers are missing, and no acknowledgement may remain
+// pending.
+func TestBatchReportsUnreachableRoots(t *testing.T) {
+	n, objects := newDozenNodeNet(t)
 	for _, o := range n.hosts[1:] {
 		n.cut[pair(n.hosts[0], o)] = true
 	}
 	n.hosts[0].publishBatch(objects[:20], false)
 	n.run(5 * time.Minute)
-	if v := *n.hosts[0].verdicts[1]; v.missing < roots*20/2 {
+	if v := *n.hosts[0].results[1]; v.missing < roots*20/2 {
 		t.Errorf("%+v", v)
 	}
-	n.demandVerdicts(n.hosts[0])
+	n.requireAllAcked(n.hosts[0])
 }
 
-// TestWhatIsScatteredGoesInSeveralParts sends every fifth object of a large batch. Each needs its
-// own hashes as proof, and no message may be larger than a frame.
-func TestWhatIsScatteredGoesInSeveralParts(t *testing.T) {
+// TestPackSplitsScatteredPointers packs every fifth object of a large batch. Each needs its own
+// proof hashes, so the result must be split into several parts of at most MaxPart bytes.
+func TestPackSplitsScatteredPointers(t *testing.T) {
 	n := newNet(t, idspace.Hex, 3)
-	n.large = true
+	n.skipChecks = true
 	for i := range 2 {
 		n.join(fmt.Sprintf("n%d", i), 10*time.Millisecond)
 	}

@@ -14,25 +14,25 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Two neighbors list their branches at the same time. Each branch is hashed only once.
-func TestBranchesThatAreListedInTurnsAreHashedOnce(t *testing.T) {
-	p := newPasser(t)
+// Each branch is hashed only once even if the listings of two neighbors are interleaved.
+func TestFingerprintIndexWithInterleavedListings(t *testing.T) {
+	p := newTransitNode(t)
 	hashed := map[string]any{}
-	for _, from := range []string{"before", "other"} {
-		p.laid(from, wire.Copy_COPY_PATH)
+	for _, from := range []string{"upstream", "other"} {
+		p.receivePointer(from, wire.Copy_COPY_PATH)
 	}
 	for part := range 8 {
-		for _, from := range []string{"before", "other"} {
+		for _, from := range []string{"upstream", "other"} {
 			id := p.env.ID(from)
-			print := p.known().Branch(id, wire.Copy_COPY_PATH, false).Any().Print()
+			fingerprint := p.serverEntry().Branch(id, wire.Copy_COPY_PATH, false).Any().Print()
 			m := &wire.Listing{Server: p.server[:], Low: uint64(part) << 61, High: uint64(part)<<61 | math.MaxUint64>>3, Pulse: p.pulse()}
-			if m.Low <= print && print <= m.High {
-				m.Prints = wire.AppendPrint(nil, print)
+			if m.Low <= fingerprint && fingerprint <= m.High {
+				m.Prints = wire.AppendPrint(nil, fingerprint)
 			}
 			p.placer.OnListing(p.env, id, m)
 			now := p.placer.LastIndex()
 			if now == nil || part > 0 && now != hashed[from] {
-				t.Fatalf("part %d of %s: hashed again", part, from)
+				t.Fatalf("part %d of %s: the index was rebuilt", part, from)
 			}
 			hashed[from] = now
 		}
@@ -42,14 +42,14 @@ func TestBranchesThatAreListedInTurnsAreHashedOnce(t *testing.T) {
 	}
 }
 
-// BenchmarkListingsInTurns has two neighbors list, part by part, the same 100 000 pointers that
-// both have laid here.
-func BenchmarkListingsInTurns(b *testing.B) {
+// BenchmarkInterleavedListings measures interleaved multi-message listings from two neighbors that
+// have both stored the same 100,000 pointers at this node.
+func BenchmarkInterleavedListings(b *testing.B) {
 	const objects = 100_000
-	s := begin(b, pointers.Limits{}, placement.Config{})
-	froms := []idspace.ID{s.ID("n0"), s.ID("n1")}
-	for i := range froms {
-		s.know(froms[i], time.Duration(10+i)*time.Millisecond)
+	s := newHarness(b, pointers.Limits{}, placement.Config{})
+	senders := []idspace.ID{s.ID("n0"), s.ID("n1")}
+	for i := range senders {
+		s.addNeighbor(senders[i], time.Duration(10+i)*time.Millisecond)
 	}
 	chain := lease.New([4]uint64{1})
 	anchor := chain.Anchor()
@@ -61,31 +61,31 @@ func BenchmarkListingsInTurns(b *testing.B) {
 			guid := s.ID(fmt.Sprintf("o%d", j))
 			m.Laid = append(m.Laid, &wire.Laid{Pointer: envtest.Pointer("s", pointerOf(s, "s", guid, 1)), Roots: roots, LeftS: recordS})
 		}
-		for _, from := range froms {
-			dispatch(s.placer, quiet{s}, from, m)
+		for _, from := range senders {
+			dispatch(s.placer, discardEnv{s}, from, m)
 		}
 	}
 	server := s.ID("s")
 	sv := s.placer.Store.Server(wire.ServerRefTo(server))
-	prints := s.placer.Prints(sv.Branch(froms[0], wire.Copy_COPY_PATH, false))
+	fingerprints := s.placer.Fingerprints(sv.Branch(senders[0], wire.Copy_COPY_PATH, false))
 	for b.Loop() {
 		low := uint64(0)
-		for rest := prints; len(rest) > 0; {
+		for rest := fingerprints; len(rest) > 0; {
 			n := min(len(rest), wire.MaxPrints)
 			m := &wire.Listing{Server: server[:], Low: low, High: math.MaxUint64, Pulse: pulse}
-			for _, print := range rest[:n] {
-				m.Prints = wire.AppendPrint(m.Prints, print)
+			for _, fingerprint := range rest[:n] {
+				m.Prints = wire.AppendPrint(m.Prints, fingerprint)
 			}
 			if rest = rest[n:]; len(rest) > 0 {
 				m.High = rest[0] - 1
 			}
 			low = m.High + 1
-			for _, from := range froms {
-				s.placer.OnListing(quiet{s}, from, m)
+			for _, from := range senders {
+				s.placer.OnListing(discardEnv{s}, from, m)
 			}
 		}
 	}
-	if got := sv.Branch(froms[1], wire.Copy_COPY_PATH, false).Len(); got != objects {
+	if got := sv.Branch(senders[1], wire.Copy_COPY_PATH, false).Len(); got != objects {
 		b.Errorf("%d pointers are left", got)
 	}
 }

@@ -9,33 +9,33 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A large branch is listed in many messages, and hashed once for all of them. The index does not
-// stay in memory.
-func TestABranchIsHashedOnceForAllItsListings(t *testing.T) {
-	p := newPasser(t)
-	p.laid("before", wire.Copy_COPY_PATH)
-	before := p.env.ID("before")
-	print := p.known().Branch(before, wire.Copy_COPY_PATH, false).Any().Print()
+// A branch whose listing spans several messages is hashed only once, and its index is freed after a
+// lease period.
+func TestFingerprintIndexIsCached(t *testing.T) {
+	p := newTransitNode(t)
+	p.receivePointer("upstream", wire.Copy_COPY_PATH)
+	before := p.env.ID("upstream")
+	fingerprint := p.serverEntry().Branch(before, wire.Copy_COPY_PATH, false).Any().Print()
 	var first any
 	for part := range 8 {
 		m := &wire.Listing{Server: p.server[:], Low: uint64(part) << 61, High: uint64(part)<<61 | math.MaxUint64>>3, Pulse: p.pulse()}
-		if m.Low <= print && print <= m.High {
-			m.Prints = wire.AppendPrint(nil, print)
+		if m.Low <= fingerprint && fingerprint <= m.High {
+			m.Prints = wire.AppendPrint(nil, fingerprint)
 		}
 		p.placer.OnListing(p.env, before, m)
 		if first == nil {
 			first = p.placer.LastIndex()
 		}
 		if now := p.placer.LastIndex(); now == nil || now != first {
-			t.Fatalf("part %d: hashed again", part)
+			t.Fatalf("part %d: the index was rebuilt", part)
 		}
 	}
 	if p.store.Len() != 1 {
 		t.Errorf("%d pointers are left", p.store.Len())
 	}
-	p.refreshed("before", wire.Copy_COPY_PATH)
+	p.receiveDigest("upstream", wire.Copy_COPY_PATH)
 	p.advance(t, lease.Period+time.Second)
 	if p.placer.LastIndex() != nil {
-		t.Error("a period later it is still in memory")
+		t.Error("the index is still cached after a lease period")
 	}
 }

@@ -16,77 +16,98 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// TestStories runs the stories in testdata/stories. The node is "me"; every command prints
-// what the machine did.
+// TestDataDriven runs the data-driven tests in testdata/stories against a single Placer, whose node
+// is named "me". The output of each command is what the Placer sent, posted and emitted.
 //
-//	new [per-server=3] [per-object=3] [per-node=9] [window=256] [many=100]
-//	know NODE=30ms …      forget NODE …         course OBJECT#SALT …: where paths lead
-//	arrive OBJECT [server=me] [from=me] [salt=0] [next=NODE] …: a routed publish
-//	deposit OBJECT#SALT … from=NODE server=NODE [copy=path] …
-//	refresh from=NODE server=NODE [copy=path] [count=1] [age=3s] [asked] [dead=NODE] [sought=NODE]:
-//	        the digest is the correct one if there is no count
-//	listing from=NODE server=NODE [copy=path] [more] [less] …
-//	wanted from=NODE server=NODE [copy=path]: all that was laid there
+// Setup and inspection:
+//
+//	new [per-server=N] [per-object=N] [per-node=N] [window=N] [many=N]
+//	know NODE=RTT …          add neighbors to the tables
+//	forget NODE …            remove neighbors from the tables
+//	lifetime DURATION        set the estimated lifetime of neighbors
+//	route OBJECT#SALT …      print the next hop and the successors
+//	store                    print the stored pointers
+//	advance DURATION         advance virtual time
+//
+// Incoming messages:
+//
+//	arrive OBJECT [server=me] [from=me] [salt=0] [next=NODE]
+//	\ta routed publish request
+//	deposit OBJECT#SALT … from=NODE server=NODE [copy=path]
+//	refresh from=NODE server=NODE [copy=path] [count=N] [confirm] [dead=NODE] [demand=NODE]
+//	\tthe digest matches unless count is given
+//	listing from=NODE server=NODE [copy=path] [more] [less]
+//	\tlists the stored pointers, with one added or removed
+//	wanted from=NODE server=NODE [copy=path]
+//	\trequests all pointers of the branch
 //	reply from=NODE [differ=SERVER/COPY] [stale=SERVER/COPY] [old]
-//	changed [added=NODE] [removed=NODE] [dead=NODE]
-//	hand-over NODE [life=1], or - for the heirs names SERVER: to somebody who looks for an object of its
-//	surveyed OBJECT SALT=(have:NODE+…,lack:NODE+…) … [digits=1]: which of the nodes nearest to a
-//	key have a pointer; with digits it is a sample, for all keys that begin with so many of the key's
-//	self VERSION          activated             advance 1s
-//	store                 links                 lifetime 1h: of neighbors
+//	\tanswers the last confirmation request, or an outdated one
 //
-// Messages about a server take [doors=(NODE,NODE)]. Signed records take [seq=1.1] [withdrawn]
-// [network=NAME] [life=3600] [left=3600] [generation=1] [record=NODE], and tokens [token=0]
-// [forged] [age=0s].
-func TestStories(t *testing.T) {
-	envtest.Tell(t, "testdata/stories", newStory, func(s *story, t *testing.T, d *datadriven.TestData) { s.run(t, d) })
+// Local events:
+//
+//	changed [added=NODE] [removed=NODE] [dead=NODE]
+//	hand-over NODE [life=GENERATION]
+//	\tNODE joins; "-" means that this node leaves
+//	returned SERVER
+//	\ta lookup has returned SERVER
+//	audited OBJECT SALT=(have:NODE+…,lack:NODE+…) … [digits=N]
+//	\tan audit result; with digits, it applies to all keys with that prefix length
+//	self VERSION
+//	\tthis node has a new node record
+//	activated
+//
+// Messages about a server accept [relays=(NODE,NODE)]. Signed records accept [seq=1.1] [withdrawn]
+// [network=NAME] [life=3600] [left=3600] [generation=1] [record=NODE]. Lease tokens accept
+// [token=0] [forged] [age=0s].
+func TestDataDriven(t *testing.T) {
+	envtest.Tell(t, "testdata/stories", newHarnessFromArgs, func(s *harness, t *testing.T, d *datadriven.TestData) { s.run(t, d) })
 }
 
-// story is a single Placer with its script.
-type story struct {
+// harness drives a single Placer and records its output.
+type harness struct {
 	*envtest.Env
-	rooms
-	t      testing.TB
-	placer *placement.Placer
-	asked  map[idspace.ID]uint64 // the last question to each neighbor
+	nodeTables
+	t       testing.TB
+	placer  *placement.Placer
+	lastSeq map[idspace.ID]uint64 // ID of the last confirmation request to each neighbor
 }
 
-var _ env.Env = (*story)(nil)
+var _ env.Env = (*harness)(nil)
 
-// Send writes a message down in the words of this package.
-func (s *story) Send(to idspace.ID, m wire.Message) {
+// Send checks that m can be encoded, and records it in the test output.
+func (s *harness) Send(to idspace.ID, m wire.Message) {
 	if _, err := wire.AppendFrame(nil, m); err != nil {
 		s.t.Fatalf("%v: %v", m.Kind(), err)
 	}
 	if m, ok := m.(*wire.Refresh); ok && m.Seq != 0 {
-		s.asked[to] = m.Seq
+		s.lastSeq[to] = m.Seq
 	}
-	s.Line("send %s: %s", s.Of(to), tell(s.Names, m))
+	s.Line("send %s: %s", s.Of(to), formatMessage(s.Names, m))
 }
 
-// SendDial writes down what also opens a connection.
-func (s *story) SendDial(to idspace.ID, m wire.Message) {
+// SendDial records the dial and then the message.
+func (s *harness) SendDial(to idspace.ID, m wire.Message) {
 	s.Line("dial %s", s.Of(to))
 	s.Send(to, m)
 }
 
-func newStory(t *testing.T, d *datadriven.TestData) *story {
+func newHarnessFromArgs(t *testing.T, d *datadriven.TestData) *harness {
 	limits := pointers.Limits{
 		PerServer: int(number(t, d, "per-server", 0)), PerObject: int(number(t, d, "per-object", 0)), PerNode: int(number(t, d, "per-node", 0)),
 	}
-	return begin(t, limits, placement.Config{Window: int(number(t, d, "window", 0)), ManyServers: int(number(t, d, "many", 0))})
+	return newHarness(t, limits, placement.Config{Window: int(number(t, d, "window", 0)), ManyServers: int(number(t, d, "many", 0))})
 }
 
-func begin(t testing.TB, limits pointers.Limits, cfg placement.Config) *story {
-	s := &story{Env: envtest.New("me"), t: t, asked: make(map[idspace.ID]uint64)}
-	s.rooms = newRooms(idspace.Hex, s.Self, limits)
+func newHarness(t testing.TB, limits pointers.Limits, cfg placement.Config) *harness {
+	s := &harness{Env: envtest.New("me"), t: t, lastSeq: make(map[idspace.ID]uint64)}
+	s.nodeTables = newNodeTables(idspace.Hex, s.Self, limits)
 	cfg.Space, cfg.Self, cfg.Network = idspace.Hex, s.Self, envtest.Network
 	cfg.Record, cfg.Lease = nodeRecord("me", 1, 1), chainOf("me", 1)
 	s.placer = placement.New(cfg, s.deps())
 	return s
 }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) {
+func (s *harness) run(t *testing.T, d *datadriven.TestData) {
 	s.t = t
 	s.do(d)
 	if err := s.store.Check(); err != nil {
@@ -94,32 +115,32 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 	}
 }
 
-func (s *story) do(d *datadriven.TestData) {
+func (s *harness) do(d *datadriven.TestData) {
 	switch d.Cmd {
-	case "know", "forget", "course", "store", "changed", "lifetime":
-		s.around(d)
+	case "know", "forget", "route", "store", "changed", "lifetime":
+		s.runTableCommand(d)
 	case "arrive", "deposit", "refresh", "listing", "wanted", "reply":
-		s.come(d)
+		s.runMessageCommand(d)
 	case "hand-over":
 		s.placer.OnHandOver(s, &env.HandOver{To: s.ID(d.CmdArgs[0].Key), Generation: uint64(number(s.t, d, "life", 1))})
-	case "names":
+	case "returned":
 		s.placer.Asked(s, s.store.Server(wire.ServerRefTo(s.ID(d.CmdArgs[0].Key))))
 	case "self":
 		version, _ := strconv.ParseUint(d.CmdArgs[0].Key, 10, 64)
 		s.placer.OnSelf(s, &env.SelfChanged{Record: nodeRecord("me", 1, version)})
 	case "activated":
 		s.placer.OnActivated(s)
-	case "surveyed":
-		s.surveyed(d)
+	case "audited":
+		s.audited(d)
 	case "advance":
-		s.Advance(span(s.t, d.CmdArgs[0].Key), func(k env.TimerKey) { s.placer.OnTimer(s, k) })
+		s.Advance(parseDuration(s.t, d.CmdArgs[0].Key), func(k env.TimerKey) { s.placer.OnTimer(s, k) })
 	default:
-		d.Fatalf(s.t, "no such command")
+		d.Fatalf(s.t, "unknown command")
 	}
 }
 
-// surveyed tells what a survey has found.
-func (s *story) surveyed(d *datadriven.TestData) {
+// audited parses an "audited" command and delivers the audit result to the Placer.
+func (s *harness) audited(d *datadriven.TestData) {
 	m := &env.Surveyed{Survey: env.Survey{GUID: s.ID(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
 	for _, a := range d.CmdArgs[1:] {
 		salt, err := strconv.Atoi(a.Key)
@@ -145,24 +166,24 @@ func (s *story) surveyed(d *datadriven.TestData) {
 	s.placer.OnSurveyed(s, m)
 }
 
-func (s *story) around(d *datadriven.TestData) {
+func (s *harness) runTableCommand(d *datadriven.TestData) {
 	switch d.Cmd {
 	case "know":
 		for _, a := range d.CmdArgs {
-			s.know(s.ID(a.Key), span(s.t, a.Vals[0]))
+			s.addNeighbor(s.ID(a.Key), parseDuration(s.t, a.Vals[0]))
 		}
 	case "forget":
 		for _, a := range d.CmdArgs {
-			s.lose(s.ID(a.Key))
+			s.removeNeighbor(s.ID(a.Key))
 		}
-	case "course":
+	case "route":
 		for _, a := range d.CmdArgs {
 			object, salt := s.salted(a.Key)
 			key := idspace.Hex.Salted(object, salt, roots)
-			s.Line("%s to %s, heirs %s", a.Key, s.Of(s.tables.Course(key).To), s.List(s.tables.Heirs(key, 2)))
+			s.Line("%s to %s, successors %s", a.Key, s.Of(s.tables.Course(key).To), s.List(s.tables.Heirs(key, 2)))
 		}
 	case "lifetime":
-		s.links.SetLifetime(span(s.t, d.CmdArgs[0].Key))
+		s.links.SetLifetime(parseDuration(s.t, d.CmdArgs[0].Key))
 	case "store":
 		s.describeStore()
 	case "changed":
@@ -170,22 +191,22 @@ func (s *story) around(d *datadriven.TestData) {
 	}
 }
 
-func (s *story) come(d *datadriven.TestData) {
+func (s *harness) runMessageCommand(d *datadriven.TestData) {
 	from := s.ID(arg(d, "from", "me"))
 	switch d.Cmd {
 	case "arrive":
 		s.arrive(d, from)
 	case "deposit":
-		dispatch(s.placer, s, from, s.deposited(d))
+		dispatch(s.placer, s, from, s.deposit(d))
 	case "refresh":
 		dispatch(s.placer, s, from, s.refresh(d, from))
 	case "listing":
 		s.placer.OnListing(s, from, s.listing(d, from))
 	case "wanted":
 		server := s.ID(arg(d, "server", "s"))
-		s.placer.OnWanted(s, from, &wire.Wanted{Server: server[:], Copy: copyOf(d), Prints: s.prints(s.branch(d, from, true))})
+		s.placer.OnWanted(s, from, &wire.Wanted{Server: server[:], Copy: copyOf(d), Prints: s.fingerprints(s.branch(d, from, true))})
 	case "reply":
-		m := &wire.RefreshReply{Seq: s.asked[from], Differ: s.branchNames(d, "differ"), Stale: s.branchNames(d, "stale")}
+		m := &wire.RefreshReply{Seq: s.lastSeq[from], Differ: s.branchNames(d, "differ"), Stale: s.branchNames(d, "stale")}
 		if d.HasArg("old") {
 			m.Seq = 1
 		}
@@ -193,9 +214,9 @@ func (s *story) come(d *datadriven.TestData) {
 	}
 }
 
-// ---- messages to the machine ----
+// Construction of incoming messages.
 
-func (s *story) arrive(d *datadriven.TestData, from idspace.ID) {
+func (s *harness) arrive(d *datadriven.TestData, from idspace.ID) {
 	guid, salt := s.ID(d.CmdArgs[0].Key), int(number(s.t, d, "salt", 0))
 	server := arg(d, "server", "me")
 	next := s.tables.Course(idspace.Hex.Salted(guid, salt, roots)).To
@@ -217,7 +238,7 @@ func (s *story) arrive(d *datadriven.TestData, from idspace.ID) {
 	s.Line("%v, on to %s", result.Kind, s.Of(next))
 }
 
-func (s *story) deposited(d *datadriven.TestData) *wire.Deposit {
+func (s *harness) deposit(d *datadriven.TestData) *wire.Deposit {
 	server := arg(d, "server", "s")
 	m := &wire.Deposit{Server: s.record(d, server), Copy: copyOf(d), Pulse: s.pulse(d, server)}
 	for _, a := range d.CmdArgs {
@@ -232,17 +253,17 @@ func (s *story) deposited(d *datadriven.TestData) *wire.Deposit {
 	return m
 }
 
-func (s *story) refresh(d *datadriven.TestData, from idspace.ID) *wire.Refresh {
+func (s *harness) refresh(d *datadriven.TestData, from idspace.ID) *wire.Refresh {
 	m := &wire.Refresh{}
-	if d.HasArg("asked") {
+	if d.HasArg("confirm") {
 		m.Seq = 7
 	}
 	for _, dead := range s.ids(d, "dead") {
 		ref := wire.ServerRefTo(dead)
 		m.Dead = append(m.Dead, ref[:]...)
 	}
-	for _, sought := range s.ids(d, "sought") {
-		ref := wire.ServerRefTo(sought)
+	for _, demanded := range s.ids(d, "demand") {
+		ref := wire.ServerRefTo(demanded)
 		m.Asked = append(m.Asked, ref[:]...)
 	}
 	if !d.HasArg("server") {
@@ -262,10 +283,10 @@ func (s *story) refresh(d *datadriven.TestData, from idspace.ID) *wire.Refresh {
 	return m
 }
 
-func (s *story) listing(d *datadriven.TestData, from idspace.ID) *wire.Listing {
+func (s *harness) listing(d *datadriven.TestData, from idspace.ID) *wire.Listing {
 	server := s.ID(arg(d, "server", "s"))
 	m := &wire.Listing{Server: server[:], Copy: copyOf(d), High: 1<<64 - 1, Pulse: s.pulse(d, arg(d, "server", "s"))}
-	m.Prints = s.prints(s.branch(d, from, false))
+	m.Prints = s.fingerprints(s.branch(d, from, false))
 	if d.HasArg("less") {
 		m.Prints = m.Prints[8:]
 	}
@@ -275,7 +296,7 @@ func (s *story) listing(d *datadriven.TestData, from idspace.ID) *wire.Listing {
 	return m
 }
 
-func (s *story) prints(b *pointers.Branch) (packed []byte) {
+func (s *harness) fingerprints(b *pointers.Branch) (packed []byte) {
 	if b != nil {
 		for l := range b.All() {
 			packed = wire.AppendPrint(packed, l.Print())
@@ -284,14 +305,14 @@ func (s *story) prints(b *pointers.Branch) (packed []byte) {
 	return packed
 }
 
-func (s *story) branch(d *datadriven.TestData, peer idspace.ID, out bool) *pointers.Branch {
+func (s *harness) branch(d *datadriven.TestData, peer idspace.ID, out bool) *pointers.Branch {
 	if sv := s.store.Server(wire.ServerRefTo(s.ID(arg(d, "server", "s")))); sv != nil {
 		return sv.Branch(peer, copyOf(d), out)
 	}
 	return nil
 }
 
-func (s *story) pointer(d *datadriven.TestData, server string, guid idspace.ID) *wire.SignedRecord {
+func (s *harness) pointer(d *datadriven.TestData, server string, guid idspace.ID) *wire.SignedRecord {
 	id := s.ID(server)
 	rec := &wire.BatchRecord{
 		Network: arg(d, "pointer-network", ""), Guid: guid[:], App: "app", Server: id[:], Withdrawn: d.HasArg("withdrawn"),
@@ -306,7 +327,7 @@ func (s *story) pointer(d *datadriven.TestData, server string, guid idspace.ID) 
 	return envtest.Pointer(server, rec)
 }
 
-func (s *story) record(d *datadriven.TestData, server string) *wire.SignedRecord {
+func (s *harness) record(d *datadriven.TestData, server string) *wire.SignedRecord {
 	server = arg(d, "record", server)
 	s.ID(server)
 	generation := uint64(number(s.t, d, "generation", 1))
@@ -318,23 +339,23 @@ func (s *story) record(d *datadriven.TestData, server string) *wire.SignedRecord
 	return envtest.Seal(wire.NodeKind, server, rec)
 }
 
-func (s *story) pulse(d *datadriven.TestData, server string) *wire.Pulse {
+func (s *harness) pulse(d *datadriven.TestData, server string) *wire.Pulse {
 	index := uint32(number(s.t, d, "token", 0))
 	token := chainOf(arg(d, "record", server), uint64(number(s.t, d, "generation", 1))).Token(index)
 	if d.HasArg("forged") {
 		token[0] ^= 1
 	}
-	pulse := &wire.Pulse{Index: index, Token: token[:], AgeMs: uint32(span(s.t, arg(d, "age", "0s")).Milliseconds())}
-	for _, door := range s.ids(d, "doors") {
-		ref := wire.ServerRefTo(door)
+	pulse := &wire.Pulse{Index: index, Token: token[:], AgeMs: uint32(parseDuration(s.t, arg(d, "age", "0s")).Milliseconds())}
+	for _, relay := range s.ids(d, "relays") {
+		ref := wire.ServerRefTo(relay)
 		pulse.Doors = append(pulse.Doors, ref[:]...)
 	}
 	return pulse
 }
 
-// ---- tables and store ----
+// Output of the store's contents.
 
-func (s *story) describeStore() {
+func (s *harness) describeStore() {
 	for _, p := range s.store.Sorted() {
 		left := p.Deadline().Sub(s.Now()).Round(time.Millisecond)
 		if left > 24*time.Hour {
@@ -354,26 +375,26 @@ func (s *story) describeStore() {
 	s.Line("pointers=%d servers=%d refused=%d evicted=%d expired=%d", stats.Pointers, stats.Servers, stats.Refused, stats.Evicted, stats.Expired)
 }
 
-// ---- reading arguments ----
+// Parsing of command arguments.
 
-func arg(d *datadriven.TestData, name, otherwise string) string {
+func arg(d *datadriven.TestData, name, def string) string {
 	for _, a := range d.CmdArgs {
 		if a.Key == name && len(a.Vals) > 0 {
 			return a.Vals[0]
 		}
 	}
-	return otherwise
+	return def
 }
 
-func number(t testing.TB, d *datadriven.TestData, name string, otherwise int64) int64 {
-	n, err := strconv.ParseInt(arg(d, name, fmt.Sprint(otherwise)), 10, 64)
+func number(t testing.TB, d *datadriven.TestData, name string, def int64) int64 {
+	n, err := strconv.ParseInt(arg(d, name, fmt.Sprint(def)), 10, 64)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return n
 }
 
-func span(t testing.TB, text string) time.Duration {
+func parseDuration(t testing.TB, text string) time.Duration {
 	d, err := time.ParseDuration(text)
 	if err != nil {
 		t.Fatal(err)
@@ -385,8 +406,8 @@ func copyOf(d *datadriven.TestData) wire.Copy {
 	return wire.Copy(wire.Copy_value["COPY_"+strings.ToUpper(arg(d, "copy", "path"))])
 }
 
-// salted reads OBJECT#SALT.
-func (s *story) salted(text string) (object idspace.ID, salt int) {
+// salted parses an argument of the form OBJECT#SALT.
+func (s *harness) salted(text string) (object idspace.ID, salt int) {
 	name, digits, _ := strings.Cut(text, "#")
 	salt, err := strconv.Atoi(digits)
 	if err != nil {
@@ -395,7 +416,7 @@ func (s *story) salted(text string) (object idspace.ID, salt int) {
 	return s.ID(name), salt
 }
 
-func (s *story) ids(d *datadriven.TestData, name string) (ids []idspace.ID) {
+func (s *harness) ids(d *datadriven.TestData, name string) (ids []idspace.ID) {
 	for _, a := range d.CmdArgs {
 		if a.Key == name {
 			for _, v := range a.Vals {
@@ -406,8 +427,8 @@ func (s *story) ids(d *datadriven.TestData, name string) (ids []idspace.ID) {
 	return ids
 }
 
-// branchNames reads SERVER/COPY.
-func (s *story) branchNames(d *datadriven.TestData, name string) (packed []byte) {
+// branchNames parses the SERVER/COPY values of an argument into packed branch names.
+func (s *harness) branchNames(d *datadriven.TestData, name string) (packed []byte) {
 	for _, a := range d.CmdArgs {
 		for _, v := range a.Vals {
 			if a.Key == name {

@@ -14,11 +14,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A message with many pointers, and one that drops them, are worked at in portions. So others wait
-// for some hundred pointers at most.
-func TestOneMessageDoesNotKeepANodeBusy(t *testing.T) {
-	s := begin(t, pointers.Limits{}, placement.Config{})
-	s.know(s.ID("next"), 10*time.Millisecond)
+// A message that adds or drops 2,000 pointers is processed in chunks, so that other neighbors never
+// wait for more than 200 pointers.
+func TestLargeMessagesAreChunked(t *testing.T) {
+	s := newHarness(t, pointers.Limits{}, placement.Config{})
+	s.addNeighbor(s.ID("next"), 10*time.Millisecond)
 	var guids []idspace.ID
 	for i := range 2000 {
 		guids = append(guids, s.ID(fmt.Sprint("o", i)))
@@ -37,21 +37,21 @@ func TestOneMessageDoesNotKeepANodeBusy(t *testing.T) {
 		all = append(all, i)
 	}
 	lists[0] = part.Compact()[0].Prove(all)
-	from, most := s.ID("before"), 0
+	from, largest := s.ID("upstream"), 0
 	work := func(m wire.Message) (steps int) {
 		before := s.store.Len()
 		count := func() {
-			most, before = max(most, s.store.Len()-before, before-s.store.Len()), s.store.Len()
+			largest, before = max(largest, s.store.Len()-before, before-s.store.Len()), s.store.Len()
 			steps++
 		}
 		switch m := m.(type) {
 		case *wire.Deposit:
-			s.placer.OnDeposit(quiet{s}, from, m)
+			s.placer.OnDeposit(discardEnv{s}, from, m)
 		case *wire.Refresh:
-			s.placer.OnRefresh(quiet{s}, from, m)
+			s.placer.OnRefresh(discardEnv{s}, from, m)
 		}
 		for count(); s.placer.Unfinished(from); count() {
-			s.placer.Continue(quiet{s}, from)
+			s.placer.Continue(discardEnv{s}, from)
 		}
 		return steps
 	}
@@ -59,12 +59,12 @@ func TestOneMessageDoesNotKeepANodeBusy(t *testing.T) {
 		Server: envtest.Seal(wire.NodeKind, "s", &wire.NodeRecord{Network: envtest.Network, Peer: []byte("s"), Generation: 1, Lease: anchor[:]}),
 		Pulse:  &wire.Pulse{Token: anchor[:]}, Parts: []*wire.BatchPart{{Header: envtest.Pointer("s", rec), Lists: lists, LeftS: recordS}},
 	})
-	if s.store.Len() != len(guids) || most > 200 || steps < 4 {
-		t.Errorf("%d pointers after %d steps, at most %d at once", s.store.Len(), steps, most)
+	if s.store.Len() != len(guids) || largest > 200 || steps < 4 {
+		t.Errorf("%d pointers after %d steps, at most %d at once", s.store.Len(), steps, largest)
 	}
-	most = 0
+	largest = 0
 	steps = work(&wire.Refresh{Branches: wire.AppendBranch(nil, wire.Branch{Server: wire.ServerRefTo(server)})})
-	if s.store.Len() != 0 || most > 200 || steps < 4 {
-		t.Errorf("%d pointers are left after %d steps, at most %d dropped at once", s.store.Len(), steps, most)
+	if s.store.Len() != 0 || largest > 200 || steps < 4 {
+		t.Errorf("%d pointers are left after %d steps, at most %d dropped at once", s.store.Len(), steps, largest)
 	}
 }

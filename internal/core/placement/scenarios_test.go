@@ -15,8 +15,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// three are nodes that know each other and are far apart.
-func three(t *testing.T) *net {
+// newThreeNodeNet returns a fully connected network of three nodes with an RTT of 30 ms.
+func newThreeNodeNet(t *testing.T) *net {
 	n := newNet(t, idspace.Hex, 1)
 	for i := range 3 {
 		n.join(fmt.Sprintf("n%d", i), 30*time.Millisecond)
@@ -25,41 +25,41 @@ func three(t *testing.T) *net {
 	return n
 }
 
-// die stops a node, and all others notice.
-func (n *net) die(h *host) {
+// kill stops a node and makes all others detect its death immediately.
+func (n *net) kill(h *host) {
 	h.dead, h.died = true, n.now
 	for _, o := range n.living() {
-		n.miss(o, h)
+		n.declareDead(o, h)
 	}
 }
 
-func (n *net) demand(t *testing.T) {
+func (n *net) requireConverged(t *testing.T) {
 	t.Helper()
 	if differences := n.compare(); len(differences) > 0 {
 		t.Fatalf("%d differences:\n%s", len(differences), strings.Join(differences, "\n"))
 	}
 }
 
-// TestACopyThatComesBackToItsServerRunsOut has the server be the heir of the root, and the root
-// die.
-func TestACopyThatComesBackToItsServerRunsOut(t *testing.T) {
-	n := three(t)
+// TestPlacementRecoversFromRootDeath kills one of three nodes, so that the server is a successor of
+// the dead root. No stale copy may remain.
+func TestPlacementRecoversFromRootDeath(t *testing.T) {
+	n := newThreeNodeNet(t)
 	for i := range 8 {
 		n.hosts[0].publish(fmt.Sprintf("o%d", i), false)
 	}
 	n.run(time.Minute)
-	n.demand(t)
+	n.requireConverged(t)
 	if !strings.Contains(strings.Join(n.lines(), "\n"), "heir") {
-		t.Fatal("nothing lies at an heir")
+		t.Fatal("no successor holds a copy")
 	}
-	n.die(n.hosts[1])
+	n.kill(n.hosts[1])
 	n.run(lease.Life + lease.Period)
-	n.demand(t)
+	n.requireConverged(t)
 }
 
-// withdrawn has a server publish an object and withdraw it. It returns the root of one salted key:
-// other nodes have copies from there, and the tombstone.
-func withdrawn(t *testing.T, n *net, object string) (root *host, p *pointers.Pointer) {
+// publishAndWithdraw publishes and withdraws an object. It returns a root that has successor
+// copies, and its tombstone, as soon as the withdrawal has reached that root.
+func publishAndWithdraw(t *testing.T, n *net, object string) (root *host, p *pointers.Pointer) {
 	t.Helper()
 	n.hosts[0].publish(object, false)
 	n.run(10 * time.Second)
@@ -73,7 +73,7 @@ func withdrawn(t *testing.T, n *net, object string) (root *host, p *pointers.Poi
 		}
 	}
 	if root == nil {
-		t.Fatal("nothing lies at an heir")
+		t.Fatal("no successor holds a copy")
 	}
 	n.hosts[0].publish(object, true)
 	for range 100 {
@@ -81,133 +81,136 @@ func withdrawn(t *testing.T, n *net, object string) (root *host, p *pointers.Poi
 			return root, p
 		}
 	}
-	t.Fatal("the withdrawal has not come to its root")
+	t.Fatal("the withdrawal did not reach the root")
 	return nil, nil
 }
 
-// TestAWithdrawalIsSettledWhenAllHaveIt waits for all holders of copies, and posts that once.
-func TestAWithdrawalIsSettledWhenAllHaveIt(t *testing.T) {
-	n := three(t)
-	root, p := withdrawn(t, n, "o")
+// TestSettledWaitsForCopies checks that a withdrawal settles only after all holders of off-path
+// copies have confirmed it, and that env.Settled is posted once.
+func TestSettledWaitsForCopies(t *testing.T) {
+	n := newThreeNodeNet(t)
+	root, p := publishAndWithdraw(t, n, "o")
 	for range 2 {
 		if root.placer.Settled(root, p) {
-			t.Error("it is settled before the heirs can know")
+			t.Error("settled before the successors could have received the withdrawal")
 		}
 	}
 	n.run(25 * time.Millisecond)
 	if len(root.settled) > 0 {
-		t.Error("it is settled before the heirs can have answered")
+		t.Error("settled before the successors could have replied")
 	}
 	n.run(25 * time.Millisecond)
 	if !slices.Equal(root.settled, []idspace.ID{p.GUID()}) || !root.placer.Settled(root, p) {
-		t.Errorf("a round trip later %v is settled", root.settled)
+		t.Errorf("settled after one round trip: %v, want the object once", root.settled)
 	}
 	for _, h := range n.hosts {
 		if live := h.store.Live(p.Key(), n.now, 1); len(live) > 0 {
-			t.Errorf("%s would still name %v", h.name, live[0])
+			t.Errorf("%s would still return %v", h.name, live[0])
 		}
 	}
 }
 
-// TestNobodyIsWaitedForLong has the holders of copies not answer.
-func TestNobodyIsWaitedForLong(t *testing.T) {
-	n := three(t)
-	root, p := withdrawn(t, n, "o")
+// TestSettledTimesOut checks that a withdrawal settles even if the holders of off-path copies never
+// respond.
+func TestSettledTimesOut(t *testing.T) {
+	n := newThreeNodeNet(t)
+	root, p := publishAndWithdraw(t, n, "o")
 	n.loss = 1
 	if root.placer.Settled(root, p) {
-		t.Error("it is settled before the heirs can know")
+		t.Error("settled before the successors could have received the withdrawal")
 	}
 	n.run(500 * time.Millisecond)
 	if !slices.Equal(root.settled, []idspace.ID{p.GUID()}) {
-		t.Errorf("half a second later %v is settled", root.settled)
+		t.Errorf("settled after 500 ms: %v, want the object once", root.settled)
 	}
 }
 
-// TestWhoIsSlowItselfWaitsLonger: a node that is slow itself gives the holders of copies more
-// time.
-func TestWhoIsSlowItselfWaitsLonger(t *testing.T) {
-	n := three(t)
-	root, p := withdrawn(t, n, "o")
+// TestSettledTimeoutScalesOnSlowNode checks that a slow node waits longer for the holders of
+// off-path copies.
+func TestSettledTimeoutScalesOnSlowNode(t *testing.T) {
+	n := newThreeNodeNet(t)
+	root, p := publishAndWithdraw(t, n, "o")
 	n.loss = 1
 	root.links.SetStretch(7)
 	root.placer.Settled(root, p)
 	n.run(500 * time.Millisecond)
 	if len(root.settled) > 0 {
-		t.Error("it is settled as soon as where a node is not slow")
+		t.Error("settled within the unscaled timeout")
 	}
 	n.run(2 * time.Second)
 	if !slices.Equal(root.settled, []idspace.ID{p.GUID()}) {
-		t.Errorf("two and a half seconds later %v is settled", root.settled)
+		t.Errorf("settled after 2.5 s: %v, want the object once", root.settled)
 	}
 }
 
-// TestAServerRefusesWhatItServedInAnEarlierLife restarts a server while other nodes hold pointers
-// from before. They must forget these, and stop sending them.
-func TestAServerRefusesWhatItServedInAnEarlierLife(t *testing.T) {
-	n := three(t)
+// TestRestartedServerIgnoresOldPointers restarts a server while other nodes still hold pointers of
+// its previous generation. The server must not store them, and the other nodes must let them
+// expire.
+func TestRestartedServerIgnoresOldPointers(t *testing.T) {
+	n := newThreeNodeNet(t)
 	server := n.hosts[0]
 	for i := range 8 {
 		server.publish(fmt.Sprintf("o%d", i), false)
 	}
 	n.run(time.Minute)
-	n.die(server)
+	n.kill(server)
 	n.run(5 * time.Second)
-	again := n.add(server.name, 2)
+	restarted := n.add(server.name, 2)
 	for _, o := range n.hosts[1:3] {
-		n.rtts[pair(again, o)] = 30 * time.Millisecond
-		n.meet(again, o)
-		n.meet(o, again)
+		n.rtts[pair(restarted, o)] = 30 * time.Millisecond
+		n.connect(restarted, o)
+		n.connect(o, restarted)
 	}
-	again.publish("o9", false)
+	restarted.publish("o9", false)
 	n.run(30 * time.Second)
-	for p := range again.store.All() {
+	for p := range restarted.store.All() {
 		if p.GUID() != n.names.ID("o9") {
-			t.Fatalf("it took %v", p)
+			t.Fatalf("the restarted server stored %v", p)
 		}
 	}
 	n.run(3 * lease.Life)
-	n.demand(t)
+	n.requireConverged(t)
 }
 
-// TestWhoLosesAPointerSaysSoToWhoHasItFromThere cuts servers off from their first hops. When the
-// pointers run out there, the next hops must not keep them for another lease's life.
-func TestWhoLosesAPointerSaysSoToWhoHasItFromThere(t *testing.T) {
-	n := three(t)
+// TestExpiryPropagatesDownstream cuts a server off from a first hop. When the pointers expire at
+// that hop, the downstream nodes must drop them promptly, not after another full TTL.
+func TestExpiryPropagatesDownstream(t *testing.T) {
+	n := newThreeNodeNet(t)
 	for i := range 40 {
 		n.hosts[0].publish(fmt.Sprintf("o%d", i), false)
 	}
 	n.run(time.Second)
 	onward := func() bool { return strings.Contains(strings.Join(n.lines(), "\n"), "from n1") }
 	if !onward() {
-		t.Fatal("nothing has gone on from n1")
+		t.Fatal("n1 forwarded no pointers")
 	}
 	n.cut[pair(n.hosts[0], n.hosts[1])] = true
 	n.run(lease.Life + 14*time.Second)
 	if onward() {
-		t.Fatalf("some still have what n1 has forgotten:\n%s", strings.Join(n.lines(), "\n"))
+		t.Fatalf("downstream nodes still hold pointers that expired at n1:\n%s", strings.Join(n.lines(), "\n"))
 	}
 }
 
-// TestHiddenPointersAreLaidAnewWhenTheirServerLives has a node join while others take a living
-// server for dead.
-func TestHiddenPointersAreLaidAnewWhenTheirServerLives(t *testing.T) {
-	n := three(t)
+// TestHiddenPointersMoveWhenServerReturns joins a node after the others have wrongly declared a
+// server dead. The server's pointers must still end up at the right nodes.
+func TestHiddenPointersMoveWhenServerReturns(t *testing.T) {
+	n := newThreeNodeNet(t)
 	for i := range 8 {
 		n.hosts[0].publish(fmt.Sprintf("o%d", i), false)
 	}
 	n.run(time.Second)
 	for _, o := range n.hosts[1:] {
-		n.miss(o, n.hosts[0])
-		n.meet(o, n.hosts[0])
+		n.declareDead(o, n.hosts[0])
+		n.connect(o, n.hosts[0])
 	}
 	n.join("n3", 30*time.Millisecond)
 	n.run(4 * lease.Period)
-	n.demand(t)
+	n.requireConverged(t)
 }
 
-// TestHoldersFollowRoundTrips changes the round-trip times of a node that publishes nothing. The
-// pointers that it passes on must take another path.
-func TestHoldersFollowRoundTrips(t *testing.T) {
+// TestPointersFollowRTTChanges changes the RTTs between nodes that publish nothing. The pointers
+// that they forward must move to the new paths.
+func TestPointersFollowRTTChanges(t *testing.T) {
 	space, err := idspace.NewSpace(160, 1)
 	if err != nil {
 		t.Fatal(err)
@@ -220,7 +223,7 @@ func TestHoldersFollowRoundTrips(t *testing.T) {
 		n.hosts[0].publish(fmt.Sprintf("o%d", i), false)
 	}
 	n.run(lease.Period)
-	n.demand(t)
+	n.requireConverged(t)
 	for i, h := range n.hosts[1:] {
 		for j, o := range n.hosts[1:] {
 			if i < j {
@@ -232,13 +235,13 @@ func TestHoldersFollowRoundTrips(t *testing.T) {
 		t.Fatal("no path has moved")
 	}
 	n.run(3 * lease.Period)
-	n.demand(t)
+	n.requireConverged(t)
 }
 
-// TestWhatWasLostComesWithItsServer loses a deposit and all requests to confirm it. The receiver
-// does not know the server then, and gets everything after the next digest.
-func TestWhatWasLostComesWithItsServer(t *testing.T) {
-	n := three(t)
+// TestDigestRepairsLostDeposit drops a deposit and its confirmation requests, so that the receiver
+// does not even know the server. The next digest must repair this.
+func TestDigestRepairsLostDeposit(t *testing.T) {
+	n := newThreeNodeNet(t)
 	n.loss = 1
 	for i := range 8 {
 		n.hosts[0].publish(fmt.Sprintf("o%d", i), false)
@@ -246,15 +249,15 @@ func TestWhatWasLostComesWithItsServer(t *testing.T) {
 	n.run(lease.Period / 2)
 	n.loss = 0
 	n.run(2 * lease.Period)
-	n.demand(t)
+	n.requireConverged(t)
 }
 
-// maxAsked is how often in a period a neighbor may ask about one of three servers, or about all of
-// them together.
-const maxAsked = 12
+// maxSyncMessages bounds the resynchronization messages of each kind per link and lease period.
+const maxSyncMessages = 12
 
-// TestNobodyGoesOnAskingWhereThereIsNoRoom has holders with room for some of the pointers only.
-func TestNobodyGoesOnAskingWhereThereIsNoRoom(t *testing.T) {
+// TestFullHoldersBoundResyncTraffic gives the holders capacity for only some of the pointers. The
+// permanent digest mismatches must not cause unbounded traffic.
+func TestFullHoldersBoundResyncTraffic(t *testing.T) {
 	n := newNet(t, idspace.Hex, 1)
 	n.limits = pointers.Limits{PerNode: 5}
 	for i := range 4 {
@@ -267,15 +270,16 @@ func TestNobodyGoesOnAskingWhereThereIsNoRoom(t *testing.T) {
 	clear(n.sent)
 	n.run(10 * lease.Period)
 	for _, kind := range []wire.Kind{wire.KindListing, wire.KindWanted, wire.KindDeposit, wire.KindRefreshReply} {
-		if got := n.sent[kind.String()]; got > 10*12*maxAsked {
-			t.Errorf("%d of %v in ten periods", got, kind)
+		if got := n.sent[kind.String()]; got > 10*12*maxSyncMessages {
+			t.Errorf("%d %v messages in ten periods", got, kind)
 		}
 	}
 }
 
-// TestAPeerCannotHaveABranchListedWithoutEnd has a neighbor say again and again that all differs.
-func TestAPeerCannotHaveABranchListedWithoutEnd(t *testing.T) {
-	n := three(t)
+// TestListingsAreRateLimited makes a neighbor report every branch as mismatched, over and over. The
+// number of responses must stay bounded.
+func TestListingsAreRateLimited(t *testing.T) {
+	n := newThreeNodeNet(t)
 	for i := range 20 {
 		n.hosts[0].publish(fmt.Sprintf("o%d", i), false)
 	}
@@ -302,10 +306,10 @@ func TestAPeerCannotHaveABranchListedWithoutEnd(t *testing.T) {
 	}
 }
 
-// TestARecordThatIsSaidToBeNewerIsNotAnsweredInKind has a server that has signed two leases of one
-// generation. Two holders have one each, and must not send them to each other for ever.
-func TestARecordThatIsSaidToBeNewerIsNotAnsweredInKind(t *testing.T) {
-	n := three(t)
+// TestConflictingNodeRecordsDoNotLoop gives two holders node records with the same generation but
+// different leases. The holders must not return the records to each other forever.
+func TestConflictingNodeRecordsDoNotLoop(t *testing.T) {
+	n := newThreeNodeNet(t)
 	other := lease.New([4]uint64{9}).Anchor()
 	for i, anchor := range []lease.Token{chainOf("s", 1).Anchor(), other} {
 		guid, server, token := idspace.Hash([]byte("x")), n.names.ID("s"), lease.Token(anchor)
@@ -323,9 +327,10 @@ func TestARecordThatIsSaidToBeNewerIsNotAnsweredInKind(t *testing.T) {
 	}
 }
 
-// TestAPeerIsSentWhatItWantsOnceForEachListing has a neighbor ask for everything again and again.
-func TestAPeerIsSentWhatItWantsOnceForEachListing(t *testing.T) {
-	n := three(t)
+// TestWantedIsServedOncePerListing makes a neighbor request all pointers twenty times. Only the
+// request that follows a listing may be served.
+func TestWantedIsServedOncePerListing(t *testing.T) {
+	n := newThreeNodeNet(t)
 	for i := range 15 {
 		n.hosts[0].publish(fmt.Sprintf("o%d", i), false)
 	}
@@ -351,11 +356,11 @@ func TestAPeerIsSentWhatItWantsOnceForEachListing(t *testing.T) {
 	}
 }
 
-// TestAPeerCannotLayAPointerUnderManySalts has a neighbor send one pointer under all salts of all
-// numbers of roots.
-func TestAPeerCannotLayAPointerUnderManySalts(t *testing.T) {
-	s := begin(t, pointers.Limits{}, placement.Config{})
-	m := goodDeposit(s, "s", "x", 1)
+// TestDepositLimitsSaltsPerPointer deposits one pointer under every combination of salt and root
+// count. The store must keep only wire.MaxRoots placements.
+func TestDepositLimitsSaltsPerPointer(t *testing.T) {
+	s := newHarness(t, pointers.Limits{}, placement.Config{})
+	m := validDeposit(s, "s", "x", 1)
 	one := m.Laid[0].Pointer
 	m.Laid = nil
 	for all := range uint32(wire.MaxRoots) {
@@ -365,26 +370,26 @@ func TestAPeerCannotLayAPointerUnderManySalts(t *testing.T) {
 	}
 	s.step(func() { s.placer.OnDeposit(s, s.ID("b"), m) })
 	if got := len(s.store.Sorted()[0].PlacementList()); got != wire.MaxRoots {
-		t.Fatalf("it lies here %d times", got)
+		t.Fatalf("the pointer has %d placements, want wire.MaxRoots", got)
 	}
 }
 
-// TestLargeBranchesAreListedInParts loses all deposits of many objects. Branches with more prints
-// than a listing holds must arrive within two periods.
-func TestLargeBranchesAreListedInParts(t *testing.T) {
+// TestListingSplitsLargeBranch drops all deposits of 5,000 objects. The branch needs several
+// Listing messages, and must be repaired within three lease periods.
+func TestListingSplitsLargeBranch(t *testing.T) {
 	n := newNet(t, idspace.Hex, 1)
-	n.large, n.loss = true, 1
+	n.skipChecks, n.loss = true, 1
 	server, peer := n.join("n0", time.Millisecond), n.join("n1", 30*time.Millisecond)
 	for i := range 5000 {
 		server.publish(fmt.Sprintf("o%d", i), false)
 	}
 	n.run(time.Minute)
 	if peer.store.Len() > 0 {
-		t.Fatal("nothing was lost")
+		t.Fatal("deposits arrived despite total loss")
 	}
 	n.loss = 0
 	n.run(3 * lease.Period)
-	n.demand(t)
+	n.requireConverged(t)
 	if got := n.sent[wire.KindListing.String()]; got < 3 || got > 30 {
 		t.Fatalf("%d listings", got)
 	}
@@ -393,12 +398,12 @@ func TestLargeBranchesAreListedInParts(t *testing.T) {
 	}
 }
 
-// TestALargeBranchThatChangesIsNotListed has a neighbor say that a branch differs, from which
-// objects are just withdrawn. It is told the digest again, until the last one that it did not agree
-// with has not changed.
-func TestALargeBranchThatChangesIsNotListed(t *testing.T) {
+// TestListingDeferredWhileLargeBranchChanges reports a mismatch for a large branch while objects
+// are being withdrawn from it. The server must resend the digest, and list the branch only once the
+// digest has stopped changing.
+func TestListingDeferredWhileLargeBranchChanges(t *testing.T) {
 	n := newNet(t, idspace.Hex, 1)
-	n.large = true
+	n.skipChecks = true
 	server, peer := n.join("n0", time.Millisecond), n.join("n1", 30*time.Millisecond)
 	for i := range 5000 {
 		server.publish(fmt.Sprintf("o%d", i), false)
@@ -413,19 +418,19 @@ func TestALargeBranchThatChangesIsNotListed(t *testing.T) {
 		}
 		server.step(func() { server.placer.OnRefreshReply(server, peer.id, differ) })
 		n.run(3 * time.Second)
-		if listings, told := n.sent[wire.KindListing.String()], n.sent[wire.KindRefresh.String()]; listings > 0 != want.listed || told == 0 {
-			t.Errorf("reply %d: %d listings, %d refreshes", i, listings, told)
+		if listings, refreshes := n.sent[wire.KindListing.String()], n.sent[wire.KindRefresh.String()]; listings > 0 != want.listed || refreshes == 0 {
+			t.Errorf("reply %d: %d listings, %d refreshes", i, listings, refreshes)
 		}
 	}
-	n.demand(t)
+	n.requireConverged(t)
 }
 
-// TestNewcomersGetNoOldTombstones has many objects published and withdrawn before and after a node
-// joins. It gets the tombstones that a holder which was cut off might contradict, and no others.
-// An old record that it is sent does not last.
+// TestNewcomersGetNoOldTombstones withdraws objects long before and shortly before a node joins.
+// The new node must receive only the recent tombstones, whose live copies might survive at a
+// partitioned holder. An old record replayed to it must not come back to life.
 func TestNewcomersGetNoOldTombstones(t *testing.T) {
-	n := three(t)
-	take := func(name string) {
+	n := newThreeNodeNet(t)
+	publishThenWithdraw := func(name string) {
 		for _, withdrawn := range []bool{false, true} {
 			for i := range 20 {
 				n.hosts[0].publish(fmt.Sprint(name, i), withdrawn)
@@ -433,46 +438,46 @@ func TestNewcomersGetNoOldTombstones(t *testing.T) {
 			n.run(5 * time.Second)
 		}
 	}
-	take("old")
+	publishThenWithdraw("old")
 	n.hosts[0].publish("live", false)
 	n.run(2*lease.Life + time.Second)
-	take("young")
+	publishThenWithdraw("young")
 	newcomer := n.join("n3", 30*time.Millisecond)
 	n.run(20 * time.Second)
-	old, young := 0, 0
+	old, recent := 0, 0
 	for _, p := range newcomer.store.Sorted() {
 		switch {
 		case p.State != pointers.Withdrawn:
 		case p.Header().Age(n.now) > lease.Life:
 			old++
 		default:
-			young++
+			recent++
 		}
 	}
-	t.Logf("it was brought %d old tombstones, and %d young ones", old, young)
-	if old > 0 || young == 0 {
-		t.Errorf("it was brought %d old tombstones, and %d young ones", old, young)
+	t.Logf("the new node received %d old and %d recent tombstones", old, recent)
+	if old > 0 || recent == 0 {
+		t.Errorf("the new node received %d old and %d recent tombstones", old, recent)
 	}
-	laid := 0
+	replayed := 0
 	for i := range 20 {
-		laid += n.bringBack(newcomer, fmt.Sprint("old", i), uint64(i+1))
+		replayed += n.replayRecord(newcomer, fmt.Sprint("old", i), uint64(i+1))
 	}
-	if laid == 0 {
-		t.Fatal("it is no root of any of the objects: this shows nothing")
+	if replayed == 0 {
+		t.Fatal("the new node is not a root of any object, so nothing was replayed")
 	}
 	n.run(5 * time.Second)
 	for _, h := range n.living() {
 		for _, p := range h.store.Sorted() {
 			if p.State == pointers.Live && p.GUID() != n.names.ID("live") {
-				t.Errorf("%v is back at %s", p, h.name)
+				t.Errorf("%v is live again at %s", p, h.name)
 			}
 		}
 	}
 }
 
-// bringBack has a neighbor send the first record of an object to one of its roots, and returns the
-// number of salts.
-func (n *net) bringBack(root *host, object string, counter uint64) (salts int) {
+// replayRecord delivers an old record of object to root, under each salt for which that node is the
+// root. It returns the number of such salts.
+func (n *net) replayRecord(root *host, object string, counter uint64) (salts int) {
 	server, guid := n.hosts[0], n.names.ID(object)
 	signed := envtest.Pointer(server.name, &wire.BatchRecord{
 		Guid: guid[:], App: "app", Server: server.id[:], Generation: server.generation, Counter: counter, LifeS: recordS,

@@ -11,19 +11,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// TestOutpostsAreForgotten two hours after the last look, even if nothing is stored here any more.
-func TestOutpostsAreForgotten(t *testing.T) {
-	s := begin(t, pointers.Limits{}, placement.Config{})
-	s.know(s.ID("a"), time.Millisecond)
+// TestDirectReplicasExpire checks that direct replicas are deleted when no audit renews them, even
+// though the store becomes empty.
+func TestDirectReplicasExpire(t *testing.T) {
+	s := newHarness(t, pointers.Limits{}, placement.Config{})
+	s.addNeighbor(s.ID("a"), time.Millisecond)
 	s.arrive(&datadriven.TestData{CmdArgs: []datadriven.CmdArg{{Key: "y"}}}, s.Self)
 	s.placer.OnSurveyed(s, &env.Surveyed{
 		Survey: env.Survey{GUID: s.ID("y"), App: "app"}, Roots: []env.Surrounding{{Lack: []idspace.ID{s.ID("far")}}, {Have: []idspace.ID{s.ID("far")}}, {}, {Lack: []idspace.ID{s.ID("other")}}},
 	})
-	if keys, nodes := s.placer.Outposts(); keys != 2 || nodes != 2 {
-		t.Fatalf("%d outposts for %d keys, want 2 for 2", nodes, keys)
+	if keys, nodes := s.placer.DirectReplicas(); keys != 2 || nodes != 2 {
+		t.Fatalf("%d direct replicas for %d keys, want 2 for 2", nodes, keys)
 	}
 	s.Advance(3*time.Hour, func(k env.TimerKey) { s.placer.OnTimer(s, k) })
-	if keys, nodes := s.placer.Outposts(); keys != 0 || nodes != 0 || s.store.Len() != 0 {
-		t.Errorf("%d outposts for %d keys and %d pointers are left", nodes, keys, s.store.Len())
+	if keys, nodes := s.placer.DirectReplicas(); keys != 0 || nodes != 0 || s.store.Len() != 0 {
+		t.Errorf("%d direct replicas for %d keys and %d pointers are left", nodes, keys, s.store.Len())
 	}
 }

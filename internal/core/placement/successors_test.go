@@ -11,22 +11,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Of the two heirs of a key one is in another IP network than the other, if such a node is nearby.
-func TestHeirsAreInSeveralNetworks(t *testing.T) {
+// The two successors of a key are in different IP networks if a suitable node is among the four
+// candidates.
+func TestSuccessorsSpanIPNetworks(t *testing.T) {
 	const none, one, two = "", "198.51", "203.0"
 	for name, c := range map[string]struct {
-		networks [4]string // of the nodes after the root, the nearest first
+		networks [4]string // of the four candidates, nearest to the key first
 		want     [2]int
 	}{
-		"no network is known": {[4]string{none, none, two, two}, [2]int{0, 1}},
-		"all in one":          {[4]string{one, one, one, one}, [2]int{0, 1}},
-		"two already":         {[4]string{one, two, two, two}, [2]int{0, 1}},
-		"the next but one":    {[4]string{one, one, one, two}, [2]int{0, 3}},
-		"the next":            {[4]string{one, one, two, none}, [2]int{0, 2}},
+		"unknown networks": {[4]string{none, none, two, two}, [2]int{0, 1}},
+		"one network":      {[4]string{one, one, one, one}, [2]int{0, 1}},
+		"already diverse":  {[4]string{one, two, two, two}, [2]int{0, 1}},
+		"fourth differs":   {[4]string{one, one, one, two}, [2]int{0, 3}},
+		"third differs":    {[4]string{one, one, two, none}, [2]int{0, 2}},
 	} {
-		s := begin(t, pointers.Limits{}, placement.Config{})
+		s := newHarness(t, pointers.Limits{}, placement.Config{})
 		for _, n := range []string{"a", "b", "c", "d"} {
-			s.know(s.ID(n), 10*time.Millisecond)
+			s.addNeighbor(s.ID(n), 10*time.Millisecond)
 		}
 		key := s.Self
 		near := s.tables.Heirs(key, 4)

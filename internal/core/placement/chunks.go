@@ -1,0 +1,164 @@
+package placement
+
+import (
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A single message can add ten thousand pointers or remove a million. Such work is split into
+// chunks, and the host may deliver messages from other neighbors between them.
+
+const (
+	// chunkSize is the number of pointers stored or dropped in one chunk. It bounds how long messages
+	// from other neighbors have to wait.
+	chunkSize = 32
+	// withdrawalCost is the cost of withdrawing a pointer, relative to storing a new one.
+	withdrawalCost = 4
+	// proofBytesPerPointer is the amount of batch proof that takes as long to verify as one pointer
+	// takes to store.
+	proofBytesPerPointer = 512
+)
+
+// chunkedTask performs one chunk of work per call, and reports whether more remains.
+type chunkedTask func(e env.Env) (more bool)
+
+// runChunked runs the first chunk of a task caused by a message from a neighbor; Continue runs the
+// rest. If that neighbor already has unfinished tasks, the whole task is queued behind them.
+func (pl *Placer) runChunked(e env.Env, from idspace.ID, task chunkedTask) {
+	if len(pl.unfinished[from]) > 0 || task(e) {
+		pl.unfinished[from] = append(pl.unfinished[from], task)
+	}
+}
+
+// Unfinished reports whether work remains for the last message from a neighbor.
+func (pl *Placer) Unfinished(from idspace.ID) bool { return len(pl.unfinished[from]) > 0 }
+
+// Continue runs the next chunk of work for the last message from a neighbor. Unfinished must be
+// true for that neighbor.
+func (pl *Placer) Continue(e env.Env, from idspace.ID) {
+	left := pl.unfinished[from]
+	if !left[0](e) {
+		left = left[1:]
+	}
+	if pl.unfinished[from] = left; len(left) == 0 {
+		delete(pl.unfinished, from)
+	}
+	pl.flush(e)
+}
+
+// incomingDeposit tracks the progress of a deposit that is stored in chunks.
+type incomingDeposit struct {
+	pointers.Deposit // template with the server and the sender
+	singles          []*wire.Laid
+	parts            []*wire.BatchPart
+	slices           []pointers.Deposit // remaining slices of the part opened last
+	index            int32              // next item of slices[0]
+
+	ack   *owedAck
+	newer *bundle
+}
+
+// storeChunk stores the next chunk of a deposit. The resulting sends are held back until the whole
+// deposit is stored.
+func (pl *Placer) storeChunk(e env.Env, a *incomingDeposit) (more bool) {
+	if current := pl.Store.Server(wire.ServerRefTo(a.Server.ID)); current != nil && current != a.Server {
+		// The server's entry was deleted and recreated between two chunks. Discard the rest of the
+		// deposit; the next digest comparison recovers it.
+		a.singles, a.parts, a.slices = nil, nil, nil
+	}
+	pl.coalescing = true
+	defer func() { pl.coalescing = false }()
+	for left := chunkSize; left > 0; {
+		switch {
+		case len(a.singles) > 0:
+			pl.acceptSingle(e, a.Deposit, a.singles[0], a.ack, a.newer)
+			a.singles = a.singles[1:]
+			left--
+		case len(a.slices) > 0:
+			left -= pl.storeFromSlice(e, a, left)
+		case len(a.parts) > 0:
+			for _, list := range a.parts[0].Lists {
+				left -= len(list) / proofBytesPerPointer
+			}
+			pl.openPart(e, a, a.parts[0])
+			a.parts = a.parts[1:]
+		default:
+			pl.finishDeposit(e, a)
+			return false
+		}
+	}
+	return true
+}
+
+// storeFromSlice stores objects from the current slice of a, up to a cost of budget, and returns
+// the cost spent. It advances to the next slice when the current one is exhausted.
+func (pl *Placer) storeFromSlice(e env.Env, a *incomingDeposit, budget int) int {
+	d, cost := a.slices[0], 1
+	if d.Record.Withdrawn {
+		cost = withdrawalCost
+	}
+	items := d.Slice.Indexes(a.index, (budget+cost-1)/cost)
+	if len(items) > 0 {
+		pl.acceptSlice(e, d, items, a.ack, a.newer)
+		a.index = items[len(items)-1] + 1
+		return len(items) * cost
+	}
+	pl.Store.Compact(d.Slice)
+	a.slices, a.index = a.slices[1:], 0
+	return 0
+}
+
+// openPart verifies a batch part, accepts its header and appends its slices to a. A part without
+// objects only renews the header.
+func (pl *Placer) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart) {
+	d := a.Deposit
+	rec, err := pl.readHeader(part.Header, d.Server)
+	if err != nil {
+		e.Emit(&env.Dropped{Why: "deposit: bad record", Peer: d.From})
+		return
+	}
+	d.Signed, d.Record, d.Roots = part.Header, rec, rec.Salts()
+	d.LifeLeft, d.Latency = pl.remainingTTL(d, part.LeftS), pl.latencyVia(d.From, part.LatencyUs)
+	if len(part.Lists) == 0 {
+		pl.acceptHeader(e, d, a.newer)
+		return
+	}
+	opened, err := batch.Open(pl.cfg.Space, rec, part.Lists)
+	if err != nil {
+		e.Emit(&env.Dropped{Why: "deposit: bad proof", Peer: d.From})
+		return
+	}
+	pl.acceptHeader(e, d, a.newer)
+	for salt, run := range opened.Compact() {
+		if run != nil {
+			d.Salt, d.Slice = salt, pointers.NewBatchSlice(part.Header, rec, run)
+			a.slices = append(a.slices, d)
+		}
+	}
+}
+
+// finishDeposit completes a fully stored deposit: it releases the acknowledgement, returns newer
+// records to the sender and unblocks the coalesced sends.
+func (pl *Placer) finishDeposit(e env.Env, a *incomingDeposit) {
+	if a.ack != nil {
+		pl.releaseAck(e, a.ack)
+	}
+	if a.Copy != wire.Copy_COPY_NEWER {
+		pl.sendBundle(e, a.From, a.newer)
+	}
+	pl.releaseCoalesced()
+}
+
+// dropChunk removes up to chunkSize pointers from b, and reports whether any remain.
+func (pl *Placer) dropChunk(e env.Env, b *pointers.Branch) (more bool) {
+	for range chunkSize {
+		if b.Len() == 0 {
+			return false
+		}
+		pl.drop(e, b.Any())
+	}
+	return b.Len() > 0
+}

@@ -1,0 +1,121 @@
+package placement
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// directReplicaSet lists the direct replicas for one key or key prefix.
+//
+// A node on the path to a root may drop pointers instead of forwarding them. A server therefore
+// audits whether the nodes nearest to each of its keys hold its pointer, and stores the pointer
+// directly at those that do not. These direct replicas need not be neighbors, so the server dials
+// them whenever it has a message for them.
+type directReplicaSet struct {
+	nodes   []idspace.ID
+	expires mono.Time // expiry time, unless another audit renews the set
+}
+
+const (
+	// directReplicaTTL is longer than the interval at which an object is republished and audited.
+	directReplicaTTL = 40 * time.Minute
+	// maxDirectReplicaSets limits the number of keys and key prefixes that have direct replicas.
+	maxDirectReplicaSets = 1024
+	// removalGrace is how long a former direct replica is still dialed, so that it learns of its
+	// removal.
+	removalGrace = 2 * time.Minute
+)
+
+// OnSurveyed handles the result of a placement audit of one of this node's objects. It stores the
+// pointer directly at the nodes that should hold it but do not.
+func (pl *Placer) OnSurveyed(e env.Env, m *env.Surveyed) {
+	p := pl.Store.Find(pointers.Key{GUID: m.GUID, App: m.App}, pl.cfg.Self)
+	if p == nil || p.State != pointers.Live {
+		return
+	}
+	for salt, r := range m.Roots {
+		// Skip keys that were not audited, or for which no node responded.
+		if len(r.Have)+len(r.Lack) > 0 {
+			digits := pl.cfg.Space.Digits()
+			if m.Sample {
+				digits = r.Digits
+			}
+			pl.setDirectReplicas(e, path{p, salt, len(m.Roots)}, digits, r)
+		}
+	}
+	pl.flush(e)
+}
+
+// setDirectReplicas updates the direct replicas from audit result r: it keeps those that hold the
+// pointer and adds the nodes that lack it. The set applies to all keys that share their first
+// digits digits with the key of the path.
+func (pl *Placer) setDirectReplicas(e env.Env, on path, digits int, r env.Surrounding) {
+	key := pl.key(on)
+	before, known := pl.directReplicas.Get(key, digits)
+	if !known && pl.directReplicas.Len() >= maxDirectReplicaSets {
+		return
+	}
+	nodes := slices.DeleteFunc(slices.Clone(before.nodes), func(id idspace.ID) bool { return !slices.Contains(r.Have, id) })
+	if nodes = append(nodes, r.Lack...); len(nodes) == 0 {
+		pl.directReplicas.Delete(key, digits)
+	} else {
+		pl.directReplicas.Set(key, digits, directReplicaSet{nodes, e.Now().Add(directReplicaTTL)})
+	}
+	for _, id := range nodes {
+		pl.dialUntil[id] = e.Now().Add(directReplicaTTL)
+	}
+	for _, id := range before.nodes {
+		if !slices.Contains(nodes, id) {
+			pl.dialUntil[id] = e.Now().Add(removalGrace)
+		}
+	}
+	switch {
+	case slices.Equal(before.nodes, nodes):
+	case digits < pl.cfg.Space.Digits():
+		// A prefix covers many pointers, so revisit all of them.
+		pl.sweepAll(e)
+	default:
+		pl.place(e, on)
+	}
+}
+
+// HasOutposts reports whether this node has direct replicas for key.
+func (pl *Placer) HasOutposts(key idspace.ID) bool {
+	_, has := pl.directReplicas.Find(key)
+	return has
+}
+
+// withDialing wraps e so that Send dials direct replicas that are not connected.
+func (pl *Placer) withDialing(e env.Env) env.Env {
+	if len(pl.dialUntil) == 0 {
+		return e
+	}
+	return dialer{e, pl}
+}
+
+type dialer struct {
+	env.Env
+	*Placer
+}
+
+// Send sends m, dialing first if the receiver is a direct replica without a link.
+func (d dialer) Send(to idspace.ID, m wire.Message) {
+	if d.dialUntil[to] > d.Now() && !d.Links.Linked(to) {
+		d.SendDial(to, m)
+		return
+	}
+	d.Env.Send(to, m)
+}
+
+// expireDirectReplicas deletes the direct replicas that no audit has renewed within their TTL.
+func (pl *Placer) expireDirectReplicas(now mono.Time) {
+	pl.directReplicas.DeleteFunc(func(o directReplicaSet) bool { return o.expires <= now })
+	maps.DeleteFunc(pl.dialUntil, func(_ idspace.ID, until mono.Time) bool { return until <= now })
+}

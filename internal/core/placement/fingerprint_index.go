@@ -1,0 +1,105 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// fingerprintIndex looks up the pointers and headers of one branch by fingerprint. It is cached
+// because a large branch spans many Listing and Wanted messages. Rehashing the branch for each
+// message kept a node with 300,000 pointers so busy that no other node could join through it.
+type fingerprintIndex struct {
+	branch *pointers.Branch
+	// count and sum are the digest of the branch at the time sorted was built.
+	count  uint32
+	sum    wire.Sum
+	sorted []indexEntry
+}
+
+// indexEntry is a pointer or a batch header on a branch, with its fingerprint.
+type indexEntry struct {
+	pointers.Placement
+	header      *pointers.Header // nil if the entry is a pointer
+	fingerprint uint64
+}
+
+// maxIndexes is the number of cached indexes; each is kept for at most one lease period. More than
+// one is needed because several neighbors may synchronize their branches concurrently.
+const maxIndexes = 4
+
+// currentIndex returns an up-to-date index of b, or an empty index if b is nil. The index is valid
+// until a pointer is added to or removed from the branch.
+func (pl *Placer) currentIndex(b *pointers.Branch) *fingerprintIndex {
+	if b == nil {
+		return new(fingerprintIndex)
+	}
+	x := &fingerprintIndex{branch: b}
+	if i := slices.IndexFunc(pl.indexes, func(o *fingerprintIndex) bool { return o.branch == b }); i >= 0 {
+		x = pl.indexes[i]
+		pl.indexes = slices.Delete(pl.indexes, i, i+1)
+	}
+	pl.indexes = slices.Insert(pl.indexes, 0, x)
+	pl.indexes = slices.Delete(pl.indexes, min(len(pl.indexes), maxIndexes), len(pl.indexes))
+	if count, sum := b.Digest(); x.sorted == nil || x.count != count || x.sum != sum {
+		x.count, x.sum, x.sorted = count, sum, make([]indexEntry, 0, b.Len())
+		for l := range b.All() {
+			x.sorted = append(x.sorted, indexEntry{Placement: l, fingerprint: l.Print()})
+		}
+		for h := range b.Headers() { // unordered: sorted below
+			x.sorted = append(x.sorted, indexEntry{header: h, fingerprint: h.Print()})
+		}
+		slices.SortFunc(x.sorted, compareFingerprints)
+	}
+	return x
+}
+
+// listedIndex returns the cached index from which b was last listed, even if the branch has changed
+// since: pointers added later were not listed, so the peer cannot request them. Without a cached
+// index it builds one.
+func (pl *Placer) listedIndex(b *pointers.Branch) *fingerprintIndex {
+	if i := slices.IndexFunc(pl.indexes, func(x *fingerprintIndex) bool { return x.branch == b }); i >= 0 {
+		return pl.indexes[i]
+	}
+	return pl.currentIndex(b)
+}
+
+func compareFingerprints(a, b indexEntry) int { return cmp.Compare(a.fingerprint, b.fingerprint) }
+
+// find returns the entry with the given fingerprint. ok is false if there is none, or if the
+// pointer has since left the branch.
+func (x *fingerprintIndex) find(fingerprint uint64) (found indexEntry, ok bool) {
+	at, ok := slices.BinarySearchFunc(x.sorted, indexEntry{fingerprint: fingerprint}, compareFingerprints)
+	if !ok || x.sorted[at].header == nil && x.sorted[at].CurrentBranch() != x.branch {
+		return found, false
+	}
+	return x.sorted[at], true
+}
+
+// unlisted returns the pointers whose fingerprints are in [low, high] but not in listed.
+func (x *fingerprintIndex) unlisted(low, high uint64, listed []uint64) (unlisted []pointers.Placement) {
+	from, _ := slices.BinarySearchFunc(x.sorted, indexEntry{fingerprint: low}, compareFingerprints)
+	known := make(map[uint64]bool, len(listed))
+	for _, fingerprint := range listed {
+		known[fingerprint] = true
+	}
+	for _, p := range x.sorted[from:] {
+		if p.fingerprint > high {
+			break
+		}
+		if !known[p.fingerprint] && p.header == nil && p.CurrentBranch() == x.branch {
+			unlisted = append(unlisted, p.Placement)
+		}
+	}
+	return unlisted
+}
+
+// keepAfterDrops marks the index as current after pointers were removed from the branch. It needs
+// no rebuild, because find and unlisted skip removed pointers.
+func (x *fingerprintIndex) keepAfterDrops() {
+	if x.branch != nil {
+		x.count, x.sum = x.branch.Digest()
+	}
+}

@@ -1,0 +1,34 @@
+package placement
+
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// spareSuccessors is the number of extra candidates, beyond successorCopies, that are considered
+// for IP network diversity.
+const spareSuccessors = 2
+
+// successors returns the nodes at which the root of key stores copies: the nodes that would become
+// the root next, in order. If they are all in one IP network, the last is replaced by a nearby node
+// from another network, if there is one. The object then remains reachable even if a whole network
+// fails or its operator suppresses the pointer.
+func (pl *Placer) successors(key idspace.ID) []idspace.ID {
+	switch {
+	case pl.cfg.NoCopies:
+		return nil
+	case pl.Network == nil:
+		return pl.Tables.Heirs(key, successorCopies)
+	}
+	near := pl.Tables.Heirs(key, successorCopies+spareSuccessors)
+	if len(near) <= successorCopies {
+		return near
+	}
+	network := pl.Network(near[0])
+	other := slices.IndexFunc(near, func(id idspace.ID) bool { return pl.Network(id) != network })
+	if network != "" && other >= successorCopies {
+		near[successorCopies-1] = near[other]
+	}
+	return near[:successorCopies]
+}
