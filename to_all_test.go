@@ -94,7 +94,7 @@ func TestAllServersGetAMessageOverABadNetwork(t *testing.T) {
 	servers := hosts - 4
 	for _, listed := range []int{0, 4} {
 		synctest.Test(t, func(t *testing.T) {
-			net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+			net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, QUIC: true})
 			var open []host.Host
 			for range hosts {
 				open = append(open, net.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks)))

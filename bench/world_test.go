@@ -52,7 +52,7 @@ func newWorld(t *testing.T, hosts int, seed uint64) *world {
 		access := time.Duration((0.5 + 4*rng.ExpFloat64()) * float64(time.Millisecond))
 		w.places = append(w.places, place{rng.Float64(), rng.Float64(), access})
 	}
-	w.net = p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: w.delay})
+	w.net = p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: w.delay, QUIC: true})
 	return w
 }
 

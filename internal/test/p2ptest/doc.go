@@ -1,12 +1,14 @@
-// Package p2ptest makes libp2p hosts for tests. Net has real QUIC hosts on a simulated packet
-// network, for tests inside a synctest bubble. Loopback has TCP hosts on 127.0.0.1, for tests
-// outside one.
+// Package p2ptest creates libp2p hosts for tests. Net is a simulated network for tests inside a
+// synctest bubble. Loopback starts TCP hosts on 127.0.0.1 for tests outside one.
 //
-// A Net can do what real networks do to packets: latency for each pair of hosts, loss, firewalls,
-// connections cut in one direction, and hosts that vanish without a goodbye. All of this happens in
-// a net.PacketConn below QUIC, so everything above it is the code that users run. Keys and losses
-// depend on a seed, but the order of goroutines does not. So two runs are similar, but not the
-// same.
+// A Net has a latency for each pair of hosts, firewalls, one-way partitions and crashes. By default
+// its hosts use the in-memory transport of package memnet. With Config.QUIC they run real QUIC and
+// TLS over simulated packets, which can also be lost or rate-limited; everything above the
+// net.PacketConn is then the code that users run. Setting the environment variable
+// TAPESTRY_TEST_QUIC selects QUIC for every test.
+//
+// Keys and packet loss follow from a seed, but goroutine scheduling does not, so two runs are
+// similar and not identical.
 //
 // Only tests may import it.
 package p2ptest

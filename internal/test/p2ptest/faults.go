@@ -1,125 +1,73 @@
 package p2ptest
 
 import (
-	"net"
-	"net/netip"
+	"math/rand/v2"
 	"sync"
-
-	"github.com/marcopolo/simnet"
+	"time"
 )
 
-// packetPort is the socket of a host. It decides which packets get through. For what happens
-// between two hosts, the port of the receiver decides.
-type packetPort struct {
-	*simnet.SimConn
-	net   *Net
-	index int
+// paths decides which packets get through between hosts, for both transports.
+type paths struct {
+	latency func(from, to int) time.Duration
 
 	mu      sync.Mutex
-	crashed bool
-	// wall is the host's firewall, or nil. It has the addresses to which the host has sent packets.
-	// Only packets from these come in.
-	wall map[netip.AddrPort]bool
+	rand    *rand.Rand
+	loss    float64
+	cut     map[[2]int]bool
+	crashed map[int]bool
+	// firewalls has, for each host behind a firewall, the hosts to which it has sent packets.
+	firewalls map[int]map[int]bool
 }
 
-// WriteTo sends a packet, unless the host has crashed.
-func (p *packetPort) WriteTo(b []byte, to net.Addr) (int, error) {
-	if !p.leaves(to) {
-		return len(b), nil
-	}
-	p.net.sentBytes.Add(uint64(len(b)))
-	p.net.sentPackets.Add(1)
-	if l := p.net.links; l != nil {
-		receiver := p.net.indexOf(to)
-		marked, lost := l.send(p.index, receiver, to, len(b), p.net.cfg.Latency(p.index, receiver))
-		if lost {
-			return len(b), nil
-		}
-		to = marked
-	}
-	return p.SimConn.WriteTo(b, to)
-}
+func (p *paths) Latency(from, to int) time.Duration { return p.latency(from, to) }
+func (p *paths) Send(from, to int) bool             { return p.leaves(from, to) && p.arrives(from, to) }
 
-// ReadFrom returns the next packet that reaches the host.
-func (p *packetPort) ReadFrom(b []byte) (int, net.Addr, error) {
-	for {
-		n, from, err := p.SimConn.ReadFrom(b)
-		if err != nil || p.arrives(from) {
-			return n, from, err
-		}
-	}
-}
-
-func (p *packetPort) leaves(to net.Addr) bool {
+// leaves reports whether a packet leaves its sender. It opens the sender's firewall for replies.
+func (p *paths) leaves(from, to int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.wall != nil {
-		p.wall[addrPort(to)] = true
+	if allowed := p.firewalls[from]; allowed != nil {
+		allowed[to] = true
 	}
-	return !p.crashed
+	return !p.crashed[from]
 }
 
-func (p *packetPort) arrives(from net.Addr) bool {
-	p.mu.Lock()
-	blocked := p.crashed || p.wall != nil && !p.wall[addrPort(from)]
-	p.mu.Unlock()
-	return !blocked && p.net.carries(p.net.indexOf(from), p.index)
-}
-
-// addrPort returns an address in a form that can be compared.
-func addrPort(a net.Addr) netip.AddrPort {
-	u := a.(*net.UDPAddr).AddrPort()
-	return netip.AddrPortFrom(u.Addr().Unmap(), u.Port())
-}
-
-// carries draws whether a packet gets from one host to another.
-func (n *Net) carries(from, to int) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return !n.cut[[2]int{from, to}] && (n.cfg.Loss == 0 || n.rand.Float64() >= n.cfg.Loss)
-}
-
-func (n *Net) port(i int) *packetPort {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.ports[i]
-}
-
-// Crash makes host i vanish without a goodbye: its packets are lost in both directions. What runs
-// on the host goes on until the test closes it.
-func (n *Net) Crash(i int) {
-	p := n.port(i)
+// arrives reports whether a packet that has left its sender reaches its receiver.
+func (p *paths) arrives(from, to int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.crashed = true
+	if allowed := p.firewalls[to]; p.crashed[to] || allowed != nil && !allowed[from] {
+		return false
+	}
+	return !p.cut[[2]int{from, to}] && (p.loss == 0 || p.rand.Float64() >= p.loss)
 }
 
-// Firewall gives host i a firewall. It lets packets in only from addresses to which the host has
-// sent some.
-func (n *Net) Firewall(i int) {
-	p := n.port(i)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.wall = map[netip.AddrPort]bool{}
+// change applies a fault, or its repair.
+func (n *Net) change(apply func(*paths)) {
+	n.paths.mu.Lock()
+	apply(n.paths)
+	n.paths.mu.Unlock()
+	if n.memory != nil {
+		n.memory.PathsChanged()
+	}
 }
 
-// Cut loses every packet from one host to another, in this direction only.
-func (n *Net) Cut(from, to int) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.cut[[2]int{from, to}] = true
-}
+// Crash drops all packets to and from host i, so its peers see no connection close. Whatever runs
+// on the host continues until the test closes it.
+func (n *Net) Crash(i int) { n.change(func(p *paths) { p.crashed[i] = true }) }
 
-// Heal ends a Cut.
-func (n *Net) Heal(from, to int) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	delete(n.cut, [2]int{from, to})
-}
+// Firewall puts host i behind a stateful firewall, which admits packets only from hosts to which
+// host i has sent some.
+func (n *Net) Firewall(i int) { n.change(func(p *paths) { p.firewalls[i] = map[int]bool{} }) }
+
+// Cut drops all packets from one host to another, in this direction only.
+func (n *Net) Cut(from, to int) { n.change(func(p *paths) { p.cut[[2]int{from, to}] = true }) }
+
+// Heal undoes a Cut.
+func (n *Net) Heal(from, to int) { n.change(func(p *paths) { delete(p.cut, [2]int{from, to}) }) }
 
 // SetLoss sets the share of packets that are lost.
 func (n *Net) SetLoss(share float64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.cfg.Loss = share
+	n.requireQUIC("SetLoss")
+	n.change(func(p *paths) { p.loss = share })
 }

@@ -6,29 +6,29 @@ import (
 	"time"
 )
 
-// queued is how long a packet waits at most for a host's link. Then it is lost.
-const queued = 100 * time.Millisecond
+// maxQueueDelay is how long a packet may wait for a host's link before it is dropped.
+const maxQueueDelay = 100 * time.Millisecond
 
-// overhead is what a packet takes on a link beside its payload, in bytes.
+// overhead is the size of the IP and UDP headers, in bytes.
 const overhead = 28
 
-// links are the links of hosts that can send and receive only so much.
+// links models the limited bandwidth of each host's access link.
 type links struct {
 	rate int // bytes per second in each direction
 
 	mu     sync.Mutex
-	free   map[direction]time.Time // when a link has sent what it was given
-	delays sync.Map                // of packets on their way, by their address
+	free   map[direction]time.Time // when each link will have drained its queue
+	delays sync.Map                // delay of each packet in flight, keyed by the address that send returned
 }
 
-// direction is one of the two of a host's link.
+// direction identifies the uplink or the downlink of a host.
 type direction struct {
 	host int
 	in   bool
 }
 
-// send returns the address to which a packet is to be sent, which delay knows. lost says that a
-// link has too much to do.
+// send queues a packet on the sender's uplink and the receiver's downlink. It returns a copy of the
+// destination address, by which delay recognizes the packet, or lost if a queue is full.
 func (l *links) send(from, to int, at net.Addr, size int, latency time.Duration) (marked net.Addr, lost bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -36,7 +36,7 @@ func (l *links) send(from, to int, at net.Addr, size int, latency time.Duration)
 	took := time.Duration(size+overhead) * time.Second / time.Duration(l.rate)
 	sent := later(l.free[direction{from, false}], now)
 	arrives := later(l.free[direction{to, true}], sent.Add(took+latency))
-	if sent.Sub(now) > queued || arrives.Sub(sent.Add(took+latency)) > queued {
+	if sent.Sub(now) > maxQueueDelay || arrives.Sub(sent.Add(took+latency)) > maxQueueDelay {
 		return nil, true
 	}
 	l.free[direction{from, false}], l.free[direction{to, true}] = sent.Add(took), arrives.Add(took)
@@ -52,7 +52,7 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// delay returns how long a packet takes to its address.
+// delay returns the total delay of the packet for which send returned at.
 func (l *links) delay(at net.Addr) time.Duration {
 	d, ok := l.delays.LoadAndDelete(at)
 	if !ok {

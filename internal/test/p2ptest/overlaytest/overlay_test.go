@@ -262,7 +262,14 @@ func latency(seed uint64, hosts int) func(from, to int) time.Duration {
 // simulated has real QUIC hosts on a simulated network form an overlay.
 func simulated(t *testing.T, size int, cfg p2p.Config) (*p2ptest.Net, *overlay) {
 	t.Helper()
-	net := p2ptest.NewNet(t, p2ptest.Config{Seed: uint64(size), Latency: latency(uint64(size), size)})
+	return simulatedOn(t, p2ptest.Config{}, size, cfg)
+}
+
+// simulatedOn is simulated on a network with the given transport settings.
+func simulatedOn(t *testing.T, network p2ptest.Config, size int, cfg p2p.Config) (*p2ptest.Net, *overlay) {
+	t.Helper()
+	network.Seed, network.Latency = uint64(size), latency(uint64(size), size)
+	net := p2ptest.NewNet(t, network)
 	o := &overlay{t: t, rng: rand.New(rand.NewPCG(uint64(size), 3))}
 	for i := range size {
 		o.add(net.Host(limits(t)), cfg)
@@ -433,7 +440,7 @@ func TestCrashedServersAreForgotten(t *testing.T) {
 // TestLossOnTheWire runs an overlay whose links lose 2 % of the packets.
 func TestLossOnTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, o := simulated(t, 16, p2p.Config{})
+		net, o := simulatedOn(t, p2ptest.Config{QUIC: true}, 16, p2p.Config{})
 		net.SetLoss(0.02)
 		time.Sleep(time.Minute)
 		o.exercise(16, 2)
