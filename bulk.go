@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/formats"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/multiformats/go-multihash"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/services"
 )
 
@@ -138,7 +138,7 @@ func (r *Routing) Bootstrap(context.Context) error {
 	}
 	n.registers.Go(func(ctx context.Context) {
 		defer n.bootstrapping.Store(false)
-		for !r.Ready() && n.join(ctx, nil) != nil && foreach.Sleep(ctx, time.Second) {
+		for !r.Ready() && n.join(ctx, nil) != nil && job.Sleep(ctx, time.Second) {
 		}
 	})
 	return nil

@@ -11,10 +11,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 // notServed lists those objects that the node does not serve.

@@ -14,11 +14,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
-	"github.com/tapestry-dolr/tapestry/internal/formats"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/services"
 )
 

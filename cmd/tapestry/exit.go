@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
-	"github.com/tapestry-dolr/tapestry/internal/formats"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 func (c *cli) nodes() *cobra.Command {
@@ -95,7 +95,7 @@ func (q *nodesQuestion) ask(cmd *cobra.Command, c *cli, show func([]tapestry.Nod
 			return err
 		case !q.watch:
 			return missingParts(list)
-		case !foreach.Sleep(cmd.Context(), watchEvery):
+		case !job.Sleep(cmd.Context(), watchEvery):
 			return context.Cause(cmd.Context())
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 func (c *cli) status() *cobra.Command {
@@ -56,7 +56,7 @@ func (c *cli) askStatus(cmd *cobra.Command, q control.StatusRequest) (control.St
 	for began := time.Now(); ; {
 		a, err := client.Status(cmd.Context(), q)
 		starting := q.Wait && control.CodeOf(err) == control.NoDaemon && time.Since(began) < startingMost
-		if !starting || !foreach.Sleep(cmd.Context(), 100*time.Millisecond) {
+		if !starting || !job.Sleep(cmd.Context(), 100*time.Millisecond) {
 			return a, err
 		}
 	}

@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 const (
@@ -73,7 +74,7 @@ func (g *Batcher) Share(key pointers.Key, deadline time.Time) *Shared {
 		next = &nextBatch{shared: make(map[pointers.Key]*Shared)}
 		g.next[key.App] = next
 		g.job.Go(func(ctx context.Context) {
-			foreach.Sleep(ctx, batchWait)
+			job.Sleep(ctx, batchWait)
 			g.publish(ctx, g.take(key.App))
 		})
 	}

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // slowNode takes a second for each batch. It publishes no object twice.
@@ -25,7 +25,7 @@ type slowNode struct {
 func (n *slowNode) PublishTogether(ctx context.Context, keys []pointers.Key, each func(pointers.Key, error)) error {
 	n.batches.Add(1)
 	n.gathered.Add(int32(len(keys)))
-	if !foreach.Sleep(ctx, time.Second) {
+	if !job.Sleep(ctx, time.Second) {
 		return ctx.Err()
 	}
 	if n.ends != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"golang.org/x/sync/errgroup"
 )
@@ -147,7 +147,7 @@ func (g *Guests) dial(ctx context.Context, guest *guests.Word) {
 		g.allowDial(at.ID)
 	}
 	answers := g.connects(ctx, at)
-	if !answers && reached && !gone && foreach.Sleep(ctx, dialPause) {
+	if !answers && reached && !gone && job.Sleep(ctx, dialPause) {
 		g.allowDial(at.ID)
 		answers = g.connects(ctx, at)
 	}

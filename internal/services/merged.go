@@ -11,7 +11,7 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -125,7 +125,7 @@ func (k *Values) Merge(ctx context.Context, app, key string, delta []byte, after
 		all, err = k.mergeWithRoots(ctx, m, name, sent, enough)
 	}
 	for err == nil && !values.Covers(all.Clocks, after) {
-		if !foreach.Sleep(ctx, 200*time.Millisecond) {
+		if !job.Sleep(ctx, 200*time.Millisecond) {
 			return nil, fmt.Errorf("%w: what they have is older than the token", ErrFewRoots)
 		}
 		all, err = k.mergeWithRoots(ctx, m, name, all, enough)

@@ -4,7 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 // Presence lets others find a client by its peer ID. Nobody can route a message to a client's
@@ -44,8 +45,8 @@ func (p *Presence) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		var backoff foreach.Backoff
-		for p.update(ctx) != nil && foreach.Sleep(ctx, backoff.Next()) {
+		backoff := foreach.NewBackoff()
+		for p.update(ctx) != nil && job.Sleep(ctx, backoff.Next()) {
 		}
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"golang.org/x/sync/errgroup"
 )
@@ -78,7 +78,7 @@ func (k *ToServers) repair(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for len(k.left()) > 0 && foreach.Sleep(ctx, repairEvery) {
+		for len(k.left()) > 0 && job.Sleep(ctx, repairEvery) {
 			sendings := k.left()
 			k.askWhoLacks(ctx, sendings)
 			var calls errgroup.Group

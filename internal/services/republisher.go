@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 // maxDelay is the longest that a Republisher waits before it begins. So nodes that were started
@@ -67,7 +68,7 @@ func NewRepublisher(r *Runner, n RepublisherNode, records *journal.Records) *Rep
 	}
 	if p.progress.Left > 0 {
 		p.AtStart(func(ctx context.Context) {
-			if p.WaitReady(); foreach.Sleep(ctx, rand.N(maxDelay)) {
+			if p.WaitReady(); job.Sleep(ctx, rand.N(maxDelay)) {
 				p.run(ctx)
 			}
 		})

@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 var errLate = errors.New("late")
@@ -50,7 +51,7 @@ func (o *overlay) Repeat(ctx context.Context, key pointers.Key, state journal.St
 	o.most = max(o.most, o.now)
 	o.at = append(o.at, time.Since(o.begun))
 	o.mu.Unlock()
-	foreach.Sleep(ctx, o.takes)
+	job.Sleep(ctx, o.takes)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.now--
@@ -71,7 +72,7 @@ func (o *overlay) RepeatBatch(ctx context.Context, keys []pointers.Key) map[poin
 	o.batches = append(o.batches, len(keys))
 	o.mu.Unlock()
 	left := make(map[pointers.Key]error)
-	if !foreach.Sleep(ctx, o.takes) {
+	if !job.Sleep(ctx, o.takes) {
 		for _, key := range keys {
 			left[key] = ctx.Err()
 		}

@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 // Schedule publishes and withdraws objects in the background, and repeats what fails. It has one
@@ -25,7 +26,7 @@ type Schedule struct {
 	orders  map[idspace.ID]Order
 	failed  map[idspace.ID]Order // become orders again at retry
 	retry   time.Time
-	backoff foreach.Backoff
+	backoff job.Backoff
 	expires map[idspace.ID]time.Time // of objects that are published once
 }
 
@@ -64,7 +65,7 @@ const maxOrders = 2 * foreach.BatchSize
 // NewSchedule returns the schedule of a node. PublishOnce publishes for the duration once.
 func NewSchedule(r *Runner, n ScheduleNode, once time.Duration) *Schedule {
 	return &Schedule{
-		Job: r.NewJob(), node: n, once: once, wake: newSignal(),
+		Job: r.NewJob(), node: n, once: once, wake: newSignal(), backoff: foreach.NewBackoff(),
 		orders: make(map[idspace.ID]Order), failed: make(map[idspace.ID]Order), expires: make(map[idspace.ID]time.Time),
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -128,7 +128,7 @@ func (k *ToServers) Send(ctx context.Context, m *wire.ServersMessage) (Told, err
 		if patience > firstPatience {
 			s.giveUp()
 		}
-		if s.listed && s.awaited() == 0 || !foreach.Sleep(ctx, patience/4) {
+		if s.listed && s.awaited() == 0 || !job.Sleep(ctx, patience/4) {
 			break
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/internal/formats"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
 // collect hashes the files at paths, and every regular file in the folders there. It skips the

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/tapestry-dolr/tapestry/internal/formats"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
 // formatsFile is the file with the stamp of the state directory (package formats).

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/formats"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
 // This state directory was written by a newer version, and its key cannot be read.

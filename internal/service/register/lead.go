@@ -7,8 +7,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // claim is the value of a register that says who leads.
@@ -78,7 +78,7 @@ func (r *Register) Lead(ctx context.Context, self idspace.ID, term time.Duration
 				return l, err
 			}
 		}
-		if !foreach.Sleep(ctx, term/5) {
+		if !job.Sleep(ctx, term/5) {
 			return nil, ctx.Err()
 		}
 	}
@@ -116,7 +116,7 @@ func (l *Leadership) lead() error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(resigned, cancel)()
-		for beat := uint64(1); foreach.Sleep(ctx, min(l.term/3, time.Until(l.until))); beat++ {
+		for beat := uint64(1); job.Sleep(ctx, min(l.term/3, time.Until(l.until))); beat++ {
 			within, cancel := context.WithDeadline(ctx, l.until)
 			err := l.replace(within, claim{l.leader, l.fence, beat}, l.mine)
 			cancel()

@@ -8,11 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"github.com/tapestry-dolr/tapestry/internal/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"google.golang.org/protobuf/proto"
 )
 
 // ErrUnclear says that an update was made or not: too few members have answered in time.
@@ -189,7 +188,7 @@ func (r *Register) change(ctx context.Context, edit func(*wire.RegisterState) er
 // pause waits before another try. The time is random, so that two callers do not go on being in
 // each other's way. It reports whether there is time for another try.
 func pause(ctx context.Context, try int) bool {
-	return foreach.Sleep(ctx, rand.N(5*time.Millisecond<<min(try, 7))) && ctx.Err() == nil
+	return job.Sleep(ctx, rand.N(job.Backoff{Min: 5 * time.Millisecond, Max: 640 * time.Millisecond}.Delay(try))) && ctx.Err() == nil
 }
 
 // current returns the state to change, and a ballot that majorities of its members have promised.

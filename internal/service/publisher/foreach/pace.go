@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/window"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 const (
@@ -18,19 +19,8 @@ const (
 	maxPace   = 32
 )
 
-// Backoff has the pauses between tries: a second at first, then twice as long each time, at most a
-// minute. The zero value is ready for use.
-type Backoff struct{ failures int }
-
-// Next returns the next pause.
-func (b *Backoff) Next() time.Duration {
-	pause := min(time.Second<<min(b.failures, 6), time.Minute)
-	b.failures++
-	return pause
-}
-
-// Reset begins again with a second, after something has succeeded.
-func (b *Backoff) Reset() { b.failures = 0 }
+// NewBackoff returns the backoff between attempts to publish: from a second up to a minute.
+func NewBackoff() job.Backoff { return job.Backoff{Min: time.Second, Max: time.Minute} }
 
 // Pace bounds how many objects go by themselves at once.
 type Pace struct {
@@ -42,7 +32,7 @@ type Pace struct {
 	window  window.Window
 	next    uint64 // number of the next object that begins
 	blamed  uint64 // failures of objects with lower numbers have had their effect
-	backoff Backoff
+	backoff job.Backoff
 	pause   bool // nothing begins until a pause is over
 }
 
@@ -56,7 +46,7 @@ func NewPace() *Pace {
 // NewAdaptivePace returns a pace from 4 to 32. It grows by one per round trip. After a failure it
 // is halved, and nothing begins for a while.
 func NewAdaptivePace() *Pace {
-	p := &Pace{adaptive: true, window: window.New(firstPace, maxPace)}
+	p := &Pace{adaptive: true, window: window.New(firstPace, maxPace), backoff: NewBackoff()}
 	p.changed = sync.NewCond(&p.mu)
 	p.window.StopDoubling()
 	return p

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 const (
@@ -195,21 +196,9 @@ func (r *run) patiently(ctx context.Context, key pointers.Key) error {
 			return nil
 		}
 		after, deadline := r.Errors.RetryAfter(err), time.Time{}
-		if deadline, _ = ctx.Deadline(); after <= 0 || time.Until(deadline) <= after || !Sleep(ctx, after) {
+		if deadline, _ = ctx.Deadline(); after <= 0 || time.Until(deadline) <= after || !job.Sleep(ctx, after) {
 			return err
 		}
-	}
-}
-
-// Sleep waits for d, and reports whether ctx has let it.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/ipfs/go-datastore"
 
-	"github.com/tapestry-dolr/tapestry/internal/formats"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
 func TestNewerFormatsAreRefusedAndNothingIsChanged(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // Pending are objects for which something is still to be done. There may be millions: one takes 21
@@ -114,7 +115,7 @@ func RunUntilDone(ctx context.Context, op Operation, sets ...*Pending) {
 		tellCaller(key, err)
 	}
 	op.repeated, op.GivesUp, op.size = true, true, BatchSize
-	var backoff Backoff
+	backoff := NewBackoff()
 	for before := countAll(sets); before > 0; {
 		_ = Run(ctx, shuffled(sets), op) // what has failed is still pending
 		after := countAll(sets)
@@ -128,7 +129,7 @@ func RunUntilDone(ctx context.Context, op Operation, sets ...*Pending) {
 			op.size = max(op.size/2, MinBatch)
 		}
 		before = after
-		if !Sleep(ctx, backoff.Next()) {
+		if !job.Sleep(ctx, backoff.Next()) {
 			return
 		}
 	}
