@@ -90,7 +90,7 @@ func (n *Node) PublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID],
 		One:     n.publishAlone,
 		Batch:   n.publishBatch,
 		GivesUp: true,
-		Undo:    n.undoPublish,
+		Undo:    n.publisher.UndoPublish,
 	})
 	cost := n.sent().since(before)
 	span.endMany(b.now, cost, err)
@@ -120,8 +120,10 @@ func (n *Node) UnpublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID
 func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, error) {
 	n.draining.Store(true)
 	n.schedule.Stop()
-	n.journal.stop()
-	n.guests.stop()
+	n.publisher.StopReplay()
+	if n.guests != nil {
+		n.guests.Stop()
+	}
 	var report UnpublishReport
 	before := n.sent()
 	var err error
@@ -129,7 +131,7 @@ func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, 
 		done = report.Withdrawn
 		for app, gs := range n.servedByApp() {
 			b := newBulk("drain", opts)
-			if e := b.run(ctx, app, slices.Values(gs), n.withdrawUnwritten("drain")); e != nil {
+			if e := b.run(ctx, app, slices.Values(gs), n.publisher.VolatileUnpublishOp("drain")); e != nil {
 				err = e
 			}
 			report.Withdrawn += b.now.Done
@@ -156,31 +158,24 @@ func (n *Node) mayPublish(g GUID) error {
 	return nil
 }
 
-// publishUnwrittenObjects publishes content as PublishObjects does, but writes nothing down.
-func (n *Node) publishUnwrittenObjects(ctx context.Context, gs []GUID, opts ...BulkOption) error {
-	const op = "provide"
-	return newBulk(op, opts).run(ctx, ProvidersApp, slices.Values(gs), foreach.Operation{
-		One: func(ctx context.Context, key pointers.Key) error {
-			return n.publishUnwritten(ctx, op, key)
-		},
-		Batch: func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
-			return n.changeBatch(ctx, batchChange{op, nil, publishBatchRequest}, keys)
-		},
-		GivesUp: true,
-		Undo:    func(ctx context.Context, keys []pointers.Key) { n.takeBackAttempt(ctx, n.notPlaced(keys)) },
-	})
+// publishBatch validates and publishes one batch of PublishObjects.
+func (n *Node) publishBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+	if err := checkApp("publish", pointers.Key{App: keys[0].App}); err != nil {
+		return n.publisher.FailAll(keys, err)
+	}
+	if err := n.mayPublish(GUID{}); err != nil {
+		return n.publisher.FailAll(keys, err)
+	}
+	n.keepProviding(keys)
+	return n.publisher.PublishBatch(ctx, keys)
 }
 
-// withdrawUnwritten withdraws objects but leaves the journal as it is.
-func (n *Node) withdrawUnwritten(op string) foreach.Operation {
-	return foreach.Operation{
-		One: func(ctx context.Context, key pointers.Key) error {
-			return n.unpublishUnwritten(ctx, op, key)
-		},
-		Batch: func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
-			return n.changeBatch(ctx, batchChange{op, nil, unpublishBatchRequest}, keys)
-		},
+// unpublishBatch validates and withdraws one batch of UnpublishObjects.
+func (n *Node) unpublishBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+	if err := checkApp("unpublish", pointers.Key{App: keys[0].App}); err != nil {
+		return n.publisher.FailAll(keys, err)
 	}
+	return n.publisher.UnpublishBatch(ctx, keys)
 }
 
 // sent returns what n has sent for its published objects since it was made.

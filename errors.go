@@ -157,6 +157,9 @@ func (e *OpError) Error() string {
 // Unwrap returns the cause.
 func (e *OpError) Unwrap() error { return e.Err }
 
+// datastoreError marks err as an ErrDatastore.
+func datastoreError(err error) error { return fmt.Errorf("%w: %w", ErrDatastore, err) }
+
 // checkApp returns an error if the application's name is empty, too long or not text.
 func checkApp(op string, key pointers.Key) error {
 	if key.App != "" && key.Valid() {

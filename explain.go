@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -77,10 +78,10 @@ func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, err
 
 // publishAgain publishes an object again and returns the paths, if this node serves it.
 func (n *Node) publishAgain(ctx context.Context, key pointers.Key) ([]Path, error) {
-	if served, _ := n.splitServed([]pointers.Key{key}); len(served) == 0 {
+	if !n.publisher.Serves(key) {
 		return nil, nil
 	}
-	out, err := n.do(ctx, "publish", key.GUID, publishRequest(key, env.PublishRequest{Explain: true}))
+	out, err := n.do(ctx, "publish", key.GUID, publisher.PublishRequest(key, true))
 	if err != nil {
 		return nil, err
 	}

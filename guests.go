@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -15,11 +13,9 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
-	"github.com/tapestry-dolr/tapestry/internal/services"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // guestApp is the application by which a node says for whom it publishes an object.
@@ -49,58 +45,39 @@ type SignedProvider struct {
 // ErrWord: a provider has not signed what is said of it, or it has run out.
 var ErrWord = guests.ErrWord
 
-// guestPublisher publishes for guests and delegations, and tells others who they are. It is nil if
-// the node may not.
-type guestPublisher struct {
-	*services.Guests
-	node *Node
-
-	mu        sync.Mutex
-	delegated map[peer.ID]*Delegation
-}
-
 // hasGuests reports whether the node may publish for others.
 func (s *settings) hasGuests() bool { return s.guests > 0 || s.delegations }
 
 // openGuests reads the words of guests that the node had before it was started.
-func openGuests(n *Node) (*guestPublisher, error) {
+func (n *Node) openGuests(ctx context.Context) (*guests.Service, error) {
 	if !n.settings.hasGuests() {
 		return nil, nil
 	}
-	if n.settings.store == nil {
+	disk := n.settings.store
+	if disk == nil {
 		return nil, fmt.Errorf("%w: WithGuests and WithDelegations need WithDatastore", ErrOption)
 	}
-	prefix := "/tapestry/" + n.settings.network + "/" + n.id.String() + "/guests"
-	store := n.settings.store
-	if n.settings.guests == 0 { // the words on disk stay there until the node has guests again
-		store = nil
+	if n.settings.guests == 0 {
+		disk = nil // Leave the persisted records untouched until the node accepts guests again.
 	}
-	words, err := guests.OpenStore(context.Background(), store, prefix, n.settings.guests)
+	store, err := guests.OpenStore(ctx, disk, n.storeKey("guests"), n.settings.guests)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrDatastore, err)
+		return nil, datastoreError(err)
 	}
-	p := &guestPublisher{
-		Guests: services.NewGuests(n.jobs, n.host, serviceNode{n}, words), node: n, delegated: make(map[peer.ID]*Delegation),
-	}
-	if n.settings.guests > 0 {
-		p.Serve()
-	}
-	return p, nil
+	return guests.NewService(guestsNode{}, guests.Config{
+		Network: n.settings.network, Host: n.host, Ready: n.ready,
+		Store: store, Publisher: n.publisher, Schedule: n.schedule,
+		ContentApp: string(ProvidersApp), PeerApp: string(peerApp), DelegateApp: string(delegateApp),
+	}), nil
 }
 
-// handle lets others ask for guests.
-func (p *guestPublisher) handle() {
-	if p != nil {
-		p.node.world.Handle(string(guestApp), p2p.Handler{Deliver: p.answerWho})
-		p.node.world.Handle(string(delegateApp), p2p.Handler{Deliver: p.introduceProvider})
-	}
-}
+// guestsNode implements guests.Node.
+type guestsNode struct{}
 
-// stop ends publishing for others.
-func (p *guestPublisher) stop() {
-	if p != nil {
-		p.Stop()
-	}
+func (guestsNode) NodeID(p peer.ID) ID { return NodeIDFromPeer(p) }
+
+func (guestsNode) ForEach(ctx context.Context, name string, gs []GUID, op foreach.Operation) error {
+	return newBulk(name, nil).run(ctx, ProvidersApp, slices.Values(gs), op)
 }
 
 // PublishFor publishes content for a guest, who has signed that it has it, and goes on until that
@@ -119,58 +96,32 @@ func (n *Node) PublishFor(ctx context.Context, p SignedProvider) (until time.Tim
 		err = fmt.Errorf("%w: it names no content", ErrWord)
 	}
 	if err == nil {
-		err = n.guests.Store.Add(ctx, w)
+		err = n.guests.Add(ctx, w)
 	}
 	switch {
 	case errors.Is(err, guests.ErrFull):
-		err = &BusyError{RetryAfter: services.GuestsInterval}
+		err = &BusyError{RetryAfter: guests.ReconcileInterval}
 	case err != nil && !errors.Is(err, ErrWord):
-		err = fmt.Errorf("%w: %w", ErrDatastore, err)
+		err = datastoreError(err)
 	}
 	if err != nil {
 		return until, &OpError{Op: "publish for", Err: err}
 	}
-	n.guests.Check(w.Peer.ID) // it is there, perhaps at another address
-	n.awaitWithdrawals(w.GUIDs)
-	return w.Until, n.guests.publish(ctx, w.GUIDs, []peer.ID{w.Peer.ID})
+	return w.Until, n.guests.Publish(ctx, w)
 }
 
-// answerWho answers a node that asks who has an object.
-func (a *guestPublisher) answerWho(ctx context.Context, in p2p.Inbound) ([]byte, error) {
+// handleProvidersQuery tells a requester which guests provide an object.
+func (n *Node) handleProvidersQuery(ctx context.Context, in p2p.Inbound) ([]byte, error) {
 	if len(in.Payload) != len(GUID{}) {
 		return nil, errors.New("want a GUID")
 	}
-	return wire.Pack(a.who(ctx, GUID(in.Payload))), nil
+	return wire.Pack(n.guests.Providers(ctx, GUID(in.Payload))), nil
 }
 
-func (a *guestPublisher) who(ctx context.Context, g GUID) *wire.GuestReply {
-	reply := &wire.GuestReply{Self: a.selfHas(ctx, g), Words: a.delegations(g)}
-	for _, word := range a.Store.Of(g, time.Now()) {
-		reply.Words = append(reply.Words, word)
-		if len(reply.Words) > wire.MaxGuests || proto.Size(reply) > wire.MaxPayload {
-			reply.Words = reply.Words[:len(reply.Words)-1]
-			break
-		}
-	}
-	return reply
-}
-
-// introduce is the word of a guest by whom somebody looks for its peer ID, nil if it is none.
-func (a *guestPublisher) introduce(p peer.ID) []byte {
-	if a == nil {
-		return nil
-	}
-	if word := a.Store.OfPeer(p); word != nil {
-		return packWord(word.Signed)
-	}
-	return nil
-}
-
-func packWord(word *wire.GuestWord) []byte {
-	if word == nil {
-		return nil
-	}
-	return wire.Pack(&wire.GuestReply{Words: []*wire.GuestWord{word}})
+// handleDelegationQuery returns the signed addresses of the delegating provider whose peer ID is
+// the payload.
+func (n *Node) handleDelegationQuery(_ context.Context, in p2p.Inbound) ([]byte, error) {
+	return n.guests.DelegationReply(peer.ID(in.Payload)), nil
 }
 
 // guestOf reads what a node has said of a peer, which must have signed it.
@@ -218,7 +169,7 @@ func (n *Node) behind(ctx context.Context, r env.Replica, g GUID, app AppID) ([]
 // askWho asks a node that has guests who has an object.
 func (n *Node) askWho(ctx context.Context, r env.Replica, g GUID) (*wire.GuestReply, error) {
 	if r.Server == n.id && n.guests != nil {
-		return n.guests.who(ctx, g), nil
+		return n.guests.Providers(ctx, g), nil
 	}
 	d, err := n.send(ctx, "locate", &env.SendRequest{
 		Key: r.Server, Exact: true, Repeat: true, App: string(guestApp), Payload: g[:], Routers: r.Routers,
@@ -246,16 +197,10 @@ func WithDelegations() Option {
 // provider, at the addresses that it has signed. Its methods may be called at the same time. It
 // ends with the node.
 type Delegation struct {
-	node *Node
-	key  crypto.PubKey
-	peer peer.ID
-
-	publishing sync.Mutex // one Publish at a time
-	owed       []GUID     // in order: what could not be taken back yet
-
-	mu   sync.Mutex
-	word *guests.Word // nil: the provider is not named
-	has  []GUID       // in order
+	node  *Node
+	key   crypto.PubKey
+	peer  peer.ID
+	state *guests.Delegation
 }
 
 // Delegate begins to publish for the provider with this key. Nobody is told of the provider before
@@ -268,19 +213,14 @@ func (n *Node) Delegate(key crypto.PubKey) (*Delegation, error) {
 	if err != nil {
 		return nil, &OpError{Op: "delegate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
 	}
-	a := n.guests
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.delegated[id] == nil {
-		a.delegated[id] = &Delegation{node: n, key: key, peer: id}
-	}
-	return a.delegated[id], nil
+	d, _ := n.delegations.LoadOrStore(id, &Delegation{node: n, key: key, peer: id, state: n.guests.Delegation(id)})
+	return d.(*Delegation), nil
 }
 
 // Payload returns what the provider has to sign, with the key of its peer ID and in the way of
 // `ipfs key sign`. It names the provider's addresses until life is over.
 func (d *Delegation) Payload(addrs []multiaddr.Multiaddr, life time.Duration) ([]byte, error) {
-	return guests.Delegation(d.key, peer.AddrInfo{ID: d.peer, Addrs: addrs}, d.node.id, time.Now(), life)
+	return guests.DelegationPayload(d.key, peer.AddrInfo{ID: d.peer, Addrs: addrs}, d.node.id, time.Now(), life)
 }
 
 // Renew has the provider be named, by a payload that it has signed.
@@ -292,29 +232,13 @@ func (d *Delegation) Renew(p SignedProvider) error {
 	if err != nil {
 		return &OpError{Op: "delegate", Err: err}
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.word = &w
+	d.state.SetRecord(&w)
 	return nil
 }
 
 // Hide stops naming the provider until Renew. Its objects stay published, because it may be back
 // soon.
-func (d *Delegation) Hide() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.word = nil
-}
-
-// named is the provider's word, nil if it is not named.
-func (d *Delegation) named() *wire.GuestWord {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.word == nil || !d.word.Until.After(time.Now()) {
-		return nil
-	}
-	return d.word.Signed
-}
+func (d *Delegation) Hide() { d.state.SetRecord(nil) }
 
 // Publish publishes all that the provider has, in the order given, and takes back what is no longer
 // in the list. An empty list takes back everything.
@@ -322,93 +246,8 @@ func (d *Delegation) Publish(ctx context.Context, has []GUID) error {
 	if err := d.node.mayPublish(GUID{}); err != nil {
 		return err
 	}
-	d.publishing.Lock()
-	defer d.publishing.Unlock()
-	a := d.node.guests
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(a.Context(), cancel)() // the node leaves, or drains
-	sorted := slices.Clone(has)
-	slices.SortFunc(sorted, idspace.Compare)
-	sorted = slices.Compact(sorted)
-	d.mu.Lock()
-	before := d.has
-	d.has = sorted // before it is published: who finds it asks at once
-	d.mu.Unlock()
-	gone := without(before, sorted)
-	if len(d.owed) > 0 {
-		gone = append(gone, without(d.owed, sorted)...)
-		slices.SortFunc(gone, idspace.Compare)
-	}
-	err := a.withdraw(ctx, gone, nil)
-	if d.owed = nil; err != nil {
-		d.owed = gone
-	}
-	if len(has) == 0 {
-		return errors.Join(err, d.node.unpublishUnwritten(ctx, "unpublish", peerKey(delegateApp, d.peer)))
-	}
-	return errors.Join(err, a.show(ctx, delegateApp, []peer.ID{d.peer}), a.node.publishUnwrittenObjects(ctx, a.node.notServed(ProvidersApp, has)))
+	return d.state.Publish(ctx, has)
 }
 
 // Missing is how many of the provider's objects are not published, and how many it has.
-func (d *Delegation) Missing() (missing, of int) {
-	d.mu.Lock()
-	has := d.has
-	d.mu.Unlock()
-	return len(d.node.notServed(ProvidersApp, has)), len(has)
-}
-
-// without lists what is in a and not in b. Both are in order.
-func without(a, b []GUID) (only []GUID) {
-	for _, g := range a {
-		for len(b) > 0 && idspace.Compare(b[0], g) < 0 {
-			b = b[1:]
-		}
-		if len(b) == 0 || b[0] != g {
-			only = append(only, g)
-		}
-	}
-	return only
-}
-
-// delegations are the words of the providers that have an object and let this node say so.
-func (a *guestPublisher) delegations(g GUID) (words []*wire.GuestWord) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, p := range slices.Sorted(maps.Keys(a.delegated)) {
-		d := a.delegated[p]
-		if word := d.named(); word != nil && d.hasObject(g) {
-			words = append(words, word)
-		}
-	}
-	return words
-}
-
-func (d *Delegation) hasObject(g GUID) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	_, has := slices.BinarySearchFunc(d.has, g, idspace.Compare)
-	return has
-}
-
-// delegates reports whether one of them has an object, be it named or not.
-func (a *guestPublisher) delegates(g GUID) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, d := range a.delegated { // unordered: any will do
-		if d.hasObject(g) {
-			return true
-		}
-	}
-	return false
-}
-
-// introduceProvider says where a provider is by whose peer ID somebody looks for it.
-func (a *guestPublisher) introduceProvider(_ context.Context, in p2p.Inbound) ([]byte, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if d := a.delegated[peer.ID(in.Payload)]; d != nil {
-		return packWord(d.named()), nil
-	}
-	return nil, nil
-}
+func (d *Delegation) Missing() (missing, of int) { return d.state.Missing() }

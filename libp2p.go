@@ -12,7 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/services"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 )
 
 // ProvidersApp is the application of what is provided by way of Routing: all who use it in an
@@ -136,7 +136,7 @@ func (r *Routing) Bootstrap(context.Context) error {
 	if len(n.settings.seeds) == 0 || !n.bootstrapping.CompareAndSwap(false, true) {
 		return nil
 	}
-	n.registers.Go(func(ctx context.Context) {
+	n.spawn(func(ctx context.Context) {
 		defer n.bootstrapping.Store(false)
 		for !r.Ready() && n.join(ctx, nil) != nil && job.Sleep(ctx, time.Second) {
 		}
@@ -158,21 +158,21 @@ func routingError(op string, err error) error { return &OpError{Op: op, Err: err
 // a key replaces an earlier one that is not done yet.
 func (r *Routing) StartProviding(force bool, keys ...multihash.Multihash) error {
 	if force {
-		return r.order(services.PublishAgain, keys)
+		return r.order(publisher.PublishAgain, keys)
 	}
-	return r.order(services.Publish, keys)
+	return r.order(publisher.Publish, keys)
 }
 
 // StopProviding withdraws keys in the background, and returns at once. When that is done, nobody is
 // sent here for them any more. It does not take until a record expires.
 func (r *Routing) StopProviding(keys ...multihash.Multihash) error {
-	return r.order(services.Withdraw, keys)
+	return r.order(publisher.Withdraw, keys)
 }
 
 // ProvideOnce is StartProviding for OnceLife, or until the node ends. The keys are not written
 // down. A key that is provided for longer already stays so.
 func (r *Routing) ProvideOnce(keys ...multihash.Multihash) error {
-	return r.order(services.PublishOnce, keys)
+	return r.order(publisher.PublishOnce, keys)
 }
 
 // OnceLife is how long ProvideOnce provides a key.
@@ -199,7 +199,7 @@ func (r *Routing) Close() error {
 
 var errNoKey = fmt.Errorf("%w: an empty multihash", ErrOption)
 
-func (r *Routing) order(o services.Order, keys []multihash.Multihash) error {
+func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
 	gs := make([]GUID, len(keys))
 	for i, k := range keys {
 		if len(k) == 0 {
@@ -211,4 +211,35 @@ func (r *Routing) order(o services.Order, keys []multihash.Multihash) error {
 		return routingError("provide", ErrClosed)
 	}
 	return nil
+}
+
+// scheduleNode implements publisher.ScheduleNode.
+type scheduleNode struct{ *Node }
+
+func (n scheduleNode) NotProvided(gs []GUID) []GUID {
+	served, missing := n.publisher.SplitServed(publisher.Keys(string(ProvidersApp), gs))
+	for _, key := range served {
+		if n.guests != nil && !n.guests.SelfProvides(context.Background(), key.GUID) {
+			missing = append(missing, key)
+		}
+	}
+	return publisher.GUIDs(missing)
+}
+
+func (n scheduleNode) Provide(ctx context.Context, gs []GUID, each func(GUID, error)) error {
+	_, err := n.PublishObjects(ctx, ProvidersApp, slices.Values(gs), OnEach(each))
+	return err
+}
+
+func (n scheduleNode) ProvideVolatile(ctx context.Context, gs []GUID, each func(GUID, error)) error {
+	const op = "provide"
+	if n.guests != nil {
+		n.guests.AwaitWithdrawals(gs)
+	}
+	return newBulk(op, []BulkOption{OnEach(each)}).run(ctx, ProvidersApp, slices.Values(gs), n.publisher.VolatilePublishOp(op))
+}
+
+func (n scheduleNode) Withdraw(ctx context.Context, gs []GUID, each func(GUID, error)) error {
+	_, err := n.UnpublishObjects(ctx, ProvidersApp, slices.Values(gs), OnEach(each))
+	return err
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/services"
+	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -86,15 +86,15 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 	ctx, cancel := context.WithTimeout(ctx, RouteToAllTimeout)
 	defer cancel()
 	payload = bytes.Clone(payload) // it may be sent after the call
-	all, err := n.toServers.Send(ctx, &wire.ServersMessage{Guid: g[:], App: string(app), Payload: payload})
+	all, err := n.fanout.Send(ctx, &wire.ServersMessage{Guid: g[:], App: string(app), Payload: payload})
 	switch {
 	case n.isClosed():
 		err = ErrClosed
 	case errors.Is(ctx.Err(), context.Canceled):
 		err = ctx.Err()
-	case errors.Is(err, services.ErrStopped):
+	case errors.Is(err, fanout.ErrStopped):
 		err = ErrNotJoined
-	case errors.Is(err, services.ErrNoServers):
+	case errors.Is(err, fanout.ErrNoServers):
 		err = ErrNotFound
 	case errors.Is(err, context.DeadlineExceeded):
 		err = ErrUnknown
@@ -114,11 +114,45 @@ const (
 	toServersApp AppID = "/tapestry/to-servers"
 )
 
-// handleToServers lets others ask for the servers of objects, and send to this node as one.
-func (n *Node) handleToServers() {
-	n.world.Handle(string(serversApp), p2p.Handler{Deliver: n.answerServers})
-	n.world.Handle(string(toServersApp), p2p.Handler{Deliver: n.deliverToServer})
-	n.world.HandleMerge(string(toServersApp), services.MergeAnswers)
+// fanoutNode implements fanout.Node.
+type fanoutNode struct{ *Node }
+
+// Quorum derives the read quorum from the write quorum: a published object is on at least acks
+// roots, so any roots-acks+1 roots together know all servers.
+func (n fanoutNode) Quorum() (roots, quorum int) {
+	return n.settings.roots, n.settings.roots - n.settings.acks + 1
+}
+
+func (n fanoutNode) AskForServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error) {
+	d, err := n.Query(ctx, idspace.Hex.Salted(wire.ID(m.Guid), salt, n.settings.roots), serversApp, wire.Pack(m))
+	if err != nil {
+		return nil, err
+	}
+	return wire.Unpack(d.Reply, new(wire.ServersReply))
+}
+
+func (n fanoutNode) TellServer(ctx context.Context, to ID, m *wire.ServersMessage) (*wire.ServersAnswer, error) {
+	d, err := n.RouteToNode(ctx, to, toServersApp, wire.Pack(m), Exactly)
+	if err != nil {
+		return nil, err
+	}
+	return wire.Unpack(d.Reply, new(wire.ServersAnswer))
+}
+
+func (n fanoutNode) TellPart(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
+	out, err := n.spread(ctx, "gather", Prefix{wire.ID(subtree.Prefix), int(subtree.Digits)}, toServersApp, wire.Pack(m))
+	if err != nil {
+		return nil, nil, err
+	}
+	return fanout.AnswerOf(subtree, out)
+}
+
+func (fanoutNode) Busy(err error) bool { return errors.Is(err, ErrBusy) }
+
+// Hopeless reports whether this node is not a member, or the peer runs a release that has no
+// handler for RouteToAll.
+func (fanoutNode) Hopeless(err error) bool {
+	return errors.Is(err, ErrNotJoined) || errors.Is(err, ErrClosed) || errors.Is(err, ErrNoHandler)
 }
 
 // answerServers lists the servers of an object if this node is a root of it.
@@ -130,7 +164,7 @@ func (n *Node) answerServers(_ context.Context, in p2p.Inbound) ([]byte, error) 
 	var reply *wire.ServersReply
 	n.world.Inspect(func(core *node.Node) {
 		var root bool
-		if reply, root = services.ServersOf(core, in.Key, m); !root {
+		if reply, root = fanout.ServersOf(core, in.Key, m); !root {
 			err = ErrNotJoined
 		}
 	})
@@ -144,12 +178,12 @@ func (n *Node) deliverToServer(ctx context.Context, in p2p.Inbound) ([]byte, err
 		return nil, err
 	}
 	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
-	if served, _ := n.splitServed([]pointers.Key{key}); len(served) == 0 {
+	if !n.publisher.Serves(key) {
 		return wire.Pack(new(wire.ServersAnswer)), nil
 	}
 	message := in
 	message.App, message.GUID, message.Key, message.Payload, message.Multicast = m.App, key.GUID, key.GUID, m.Payload, true
-	answer, err := n.toServers.AsServer(ctx, n.id, in.From, m, func(ctx context.Context) error { return n.world.HandOn(ctx, message) })
+	answer, err := n.fanout.AsServer(ctx, n.id, in.From, m, func(ctx context.Context) error { return n.world.HandOn(ctx, message) })
 	return wire.Pack(answer), err
 }
 
@@ -257,8 +291,8 @@ func missingOf(parts []*wire.Unanswered) (missing []Missing) {
 // gatherApp is the application under which the root of a question answers it.
 const gatherApp AppID = "/tapestry/gather"
 
-// gatheredKept is how many answers a root remembers.
-const gatheredKept = 128
+// gatherCacheSize is how many answers a root remembers.
+const gatherCacheSize = 128
 
 // gathered asks the root of the question, which remembers what it has gathered.
 func (n *Node) gathered(ctx context.Context, to Prefix, app AppID, question []byte, maxAge time.Duration) (Gathered, error) {
@@ -291,7 +325,7 @@ func (n *Node) answerGathered(ctx context.Context, in p2p.Inbound) ([]byte, erro
 	if err != nil || n.world.MergerOf(m.App) == nil {
 		return nil, errors.Join(err, ErrNoHandler)
 	}
-	g, age, err := n.answers.Get(ctx, idspace.Hash(wire.Pack(m)).String(), maxAge, func(ctx context.Context) (Gathered, error) {
+	g, age, err := n.gatherCache.Get(ctx, idspace.Hash(wire.Pack(m)).String(), maxAge, func(ctx context.Context) (Gathered, error) {
 		return n.gather(ctx, to, AppID(m.App), m.Payload)
 	})
 	if err != nil {

@@ -14,9 +14,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
+	"github.com/tapestry-dolr/tapestry/internal/service/guests"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/register"
-	"github.com/tapestry-dolr/tapestry/internal/services"
+	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/publish"
 )
 
@@ -40,21 +44,22 @@ type Node struct {
 	emitters *eventEmitters
 	tracing  sync.WaitGroup
 
-	jobs      *services.Runner
-	batcher   *services.Batcher // of PublishObject
-	answers   *services.Recent[Gathered]
-	toServers *services.ToServers
-	schedule  *services.Schedule // of Routing.StartProviding
-	journal   *publishJournal    // nil without a datastore
-	values    *services.Values
-	presence  *services.Presence
-	guests    *guestPublisher // nil if the node may not publish for others
+	// The services, created by openServices.
+	publisher   *publisher.Publisher
+	batcher     *publisher.Batcher  // coalesces concurrent calls of PublishObject
+	schedule    *publisher.Schedule // runs Routing.StartProviding and related calls
+	presence    *publisher.Presence
+	fanout      *fanout.Service
+	gatherCache *fanout.Cache[Gathered]
+	values      *values.Service
+	guests      *guests.Service    // nil without WithGuests and WithDelegations
+	acceptor    *register.Acceptor // nil without a datastore
+	background  *job.Group         // goroutines of registers and of Routing.Bootstrap
 
 	attributes    attributes
-	registers     *services.Job      // goroutines of calls of registers, and of Routing.Bootstrap
-	bootstrapping atomic.Bool        // by Routing.Bootstrap
-	acceptor      *register.Acceptor // nil without a datastore
-	keeps         sync.Map           // by name of a register: whether this node was a member at its last change
+	delegations   sync.Map    // peer.ID to *Delegation
+	keeps         sync.Map    // by name of a register: whether this node was a member at its last change
+	bootstrapping atomic.Bool // by Routing.Bootstrap
 	draining      atomic.Bool
 	notJoined     atomic.Pointer[error] // why the last Join has failed; nil if it has not
 	ready         chan struct{}         // closed when the node is an active member
@@ -78,9 +83,7 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 		id: NodeIDFromPeer(h.ID()), host: h, settings: s,
 		ready: make(chan struct{}), closed: make(chan struct{}),
 	}
-	n.jobs = services.NewRunner(n.ready)
-	if err := n.openServices(); err != nil {
-		n.jobs.Stop()
+	if err := n.openServices(context.Background()); err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
 	if n.emitters, err = newEventEmitters(h.EventBus()); err != nil {
@@ -95,7 +98,7 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 		Tamper: s.tamper,
 		Node: node.Config{
 			Links: links.Config{Cap: s.maxLinks}, Roots: s.roots, Acks: s.acks, Pointers: s.limits,
-			Publish: publish.Config{FromLastRun: n.journal.left()}, Trusting: s.trusting,
+			Publish: publish.Config{FromLastRun: n.publisher.AwaitingReplay()}, Trusting: s.trusting,
 		},
 		Observe: n.observe,
 		Seeds:   lookUp(s.seeds),
@@ -169,7 +172,7 @@ func (n *Node) WaitReady(ctx context.Context) error {
 // With a datastore the node publishes its objects again when it is started again. Only
 // UnpublishObject withdraws an object for good.
 func (n *Node) Leave(ctx context.Context) error {
-	n.jobs.Stop()
+	n.stopServices()
 	n.world.Settle()
 	n.world.Remember()
 	_, err := n.do(ctx, "leave", ID{}, func(c env.Call, _ mono.Time) env.Local {
@@ -187,7 +190,7 @@ func (n *Node) Leave(ctx context.Context) error {
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
 		close(n.closed)
-		n.jobs.Stop()
+		n.stopServices()
 		n.closeErr = n.world.Close()
 		n.tracing.Wait()
 		n.emitters.wait()
@@ -201,13 +204,13 @@ const graceMost = 100 * time.Millisecond
 
 // do sends a request to the core and waits for its outcome, at most DefaultTimeout if ctx has no
 // deadline.
-func (n *Node) do(ctx context.Context, op string, id ID, request localRequest) (*env.Outcome, error) {
+func (n *Node) do(ctx context.Context, op string, id ID, request publisher.Request) (*env.Outcome, error) {
 	return n.follow(ctx, op, id, request, func([]env.Replica) bool { return true })
 }
 
 // follow is do for a search. It calls found with the replicas as they arrive. If found returns
 // false, follow ends without an outcome.
-func (n *Node) follow(ctx context.Context, op string, id ID, request localRequest, found func([]env.Replica) bool) (*env.Outcome, error) {
+func (n *Node) follow(ctx context.Context, op string, id ID, request publisher.Request, found func([]env.Replica) bool) (*env.Outcome, error) {
 	ctx, cancel := n.limit(ctx)
 	defer cancel()
 	s := n.begin(ctx, op, id)
@@ -223,7 +226,7 @@ func (n *Node) follow(ctx context.Context, op string, id ID, request localReques
 }
 
 // ask sends a request to the core. ctx must have a deadline.
-func (n *Node) ask(ctx context.Context, request localRequest) (*p2p.Asked, error) {
+func (n *Node) ask(ctx context.Context, request publisher.Request) (*p2p.Asked, error) {
 	deadline, _ := ctx.Deadline()
 	grace := min(graceMost, time.Until(deadline)/10)
 	return n.world.Ask(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-grace)) })

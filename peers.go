@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/record"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/multiformats/go-multiaddr"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -146,25 +147,39 @@ func (r *Routing) whoAnswers(ctx context.Context, key ID) (peer.AddrInfo, error)
 	return info, nil
 }
 
-// introduce returns the handler of peerApp. A question names a peer, or nobody. If it names nobody
+// handlePeerQuery is the handler of peerApp. A question names a peer, or nobody. If it names nobody
 // or this host, the answer is this host's signed addresses. If it names a guest of this node, the
 // answer is the guest's. For any other peer the answer is empty: the question ended here because
 // this node is responsible for the peer's ID.
-func (n *Node) introduce() p2p.Handler {
-	return p2p.Handler{Deliver: func(_ context.Context, in p2p.Inbound) ([]byte, error) {
-		if len(in.Payload) > 0 && peer.ID(in.Payload) != n.host.ID() {
-			return n.guests.introduce(peer.ID(in.Payload)), nil
+func (n *Node) handlePeerQuery(_ context.Context, in p2p.Inbound) ([]byte, error) {
+	if len(in.Payload) > 0 && peer.ID(in.Payload) != n.host.ID() {
+		if n.guests == nil {
+			return nil, nil
 		}
-		key := n.host.Peerstore().PrivKey(n.host.ID())
-		if key == nil {
-			return nil, errors.New("the host does not show its key")
-		}
-		envelope, err := record.Seal(peer.PeerRecordFromAddrInfo(*host.InfoFromHost(n.host)), key)
-		if err != nil {
-			return nil, err
-		}
-		return envelope.Marshal()
-	}}
+		return n.guests.PeerReply(peer.ID(in.Payload)), nil
+	}
+	key := n.host.Peerstore().PrivKey(n.host.ID())
+	if key == nil {
+		return nil, errors.New("the host does not show its key")
+	}
+	envelope, err := record.Seal(peer.PeerRecordFromAddrInfo(*host.InfoFromHost(n.host)), key)
+	if err != nil {
+		return nil, err
+	}
+	return envelope.Marshal()
+}
+
+// presenceNode implements publisher.PresenceNode.
+type presenceNode struct{ *Node }
+
+func (n presenceNode) IsClient() bool { return n.world.IsClient() }
+
+func (n presenceNode) PublishSelf(ctx context.Context, publish bool) error {
+	key := pointers.Key{GUID: n.id, App: string(peerApp)}
+	if publish {
+		return n.publisher.PublishVolatile(ctx, "publish", key)
+	}
+	return n.publisher.UnpublishVolatile(ctx, "unpublish", key)
 }
 
 // addrInfo reads a node's peer ID and addresses from its record.

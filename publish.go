@@ -5,12 +5,12 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/services"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 )
 
 // PublishObject tells the overlay that this node serves the object g of app. It returns nil when
@@ -58,15 +58,21 @@ func (n *Node) publishAlone(ctx context.Context, key pointers.Key) error {
 		return err
 	}
 	n.keepProviding([]pointers.Key{key})
-	if n.journal != nil {
-		return n.journal.publish(ctx, key)
-	}
-	return n.publishUnwritten(ctx, "publish", key)
+	return n.publisher.Publish(ctx, key)
+}
+
+// publishShared publishes the objects of several concurrent PublishObject calls together.
+func (n *Node) publishShared(ctx context.Context, keys []pointers.Key, each func(pointers.Key, error)) error {
+	app := keys[0].App
+	_, err := n.PublishObjects(ctx, AppID(app), slices.Values(publisher.GUIDs(keys)), OnEach(func(g GUID, err error) {
+		each(pointers.Key{GUID: g, App: app}, err)
+	}))
+	return err
 }
 
 // awaitShared waits until an object was published together with others. If alone is set, it is to
 // be published by itself after all.
-func (n *Node) awaitShared(ctx context.Context, key pointers.Key, shared *services.Shared) (alone bool, err error) {
+func (n *Node) awaitShared(ctx context.Context, key pointers.Key, shared *publisher.Shared) (alone bool, err error) {
 	s := n.begin(ctx, "publish", key.GUID)
 	alone, err = shared.Wait(ctx)
 	if op := (*OpError)(nil); err != nil && !errors.As(err, &op) {
@@ -74,19 +80,6 @@ func (n *Node) awaitShared(ctx context.Context, key pointers.Key, shared *servic
 	}
 	s.end(nil, nil, err)
 	return alone, err
-}
-
-// publishUnwritten publishes an object but does not write that down.
-func (n *Node) publishUnwritten(ctx context.Context, op string, key pointers.Key) error {
-	_, err := n.do(ctx, op, key.GUID, publishRequest(key, env.PublishRequest{}))
-	return err
-}
-
-func publishRequest(key pointers.Key, how env.PublishRequest) localRequest {
-	return func(c env.Call, until mono.Time) env.Local {
-		how.Call, how.GUID, how.App, how.Deadline = c, key.GUID, key.App, until
-		return &how
-	}
 }
 
 // UnpublishObject withdraws the object g of app. When it returns nil, the roots and the nodes on
@@ -103,22 +96,7 @@ func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
 	if err := checkApp("unpublish", key); err != nil {
 		return err
 	}
-	if n.journal != nil {
-		return n.journal.unpublish(ctx, key)
-	}
-	return n.unpublishUnwritten(ctx, "unpublish", key)
-}
-
-// unpublishUnwritten withdraws an object but does not write that down.
-func (n *Node) unpublishUnwritten(ctx context.Context, op string, key pointers.Key) error {
-	_, err := n.do(ctx, op, key.GUID, unpublishRequest(key))
-	return err
-}
-
-func unpublishRequest(key pointers.Key) localRequest {
-	return func(c env.Call, until mono.Time) env.Local {
-		return &env.UnpublishRequest{Call: c, GUID: key.GUID, App: key.App, Deadline: until}
-	}
+	return n.publisher.Unpublish(ctx, key)
 }
 
 // Published lists the objects that this node serves, each once. After a restart that includes
@@ -126,7 +104,7 @@ func unpublishRequest(key pointers.Key) localRequest {
 // withdrawn while the caller ranges over the list may be in it or not.
 func (n *Node) Published() iter.Seq2[GUID, AppID] {
 	return func(yield func(GUID, AppID) bool) {
-		unserved := n.journal.leftUnserved() // first, because the core may serve them soon
+		unserved := n.publisher.Overflow() // first, because the core may serve them soon
 		for key := range n.served() {
 			delete(unserved, key)
 			if !yield(key.GUID, AppID(key.App)) {
@@ -141,29 +119,74 @@ func (n *Node) Published() iter.Seq2[GUID, AppID] {
 	}
 }
 
-// keysAtOnce is about how many objects the core is asked at a time. It handles messages in between.
-const keysAtOnce = 4096
-
 // ownApps are the applications for which a node publishes on its own.
 var ownApps = []AppID{peerApp, delegateApp, registerApp}
 
 // served lists the objects that the core serves for the program.
 func (n *Node) served() iter.Seq[pointers.Key] {
 	return func(yield func(pointers.Key) bool) {
-		var from pointers.Key
-		for {
-			var keys []pointers.Key
-			n.world.Inspect(func(core *node.Node) { keys = core.Published(from, keysAtOnce) })
-			for _, key := range keys {
-				if !slices.Contains(ownApps, AppID(key.App)) && !yield(key) {
-					return
-				}
-			}
-			if len(keys) < keysAtOnce {
+		for key := range n.publisher.Served() {
+			if !slices.Contains(ownApps, AppID(key.App)) && !yield(key) {
 				return
 			}
-			from = keys[len(keys)-1]
-			from.App += "\x00" // no key is between
 		}
 	}
 }
+
+func (n *Node) openPublisher(ctx context.Context) (*publisher.Publisher, error) {
+	s := &n.settings
+	return publisher.Open(ctx, publisherNode{n}, publisher.Config{
+		Network: s.network, Self: n.id, Store: s.store, Roots: s.roots,
+		MaxServed: s.limits.WithDefaults().Served,
+		Timeout:   DefaultTimeout, Ready: n.ready, Errors: publishErrors{},
+	})
+}
+
+// publisherNode implements publisher.Node.
+type publisherNode struct{ *Node }
+
+func (n publisherNode) Submit(ctx context.Context, r publisher.Request) (publisher.Call, error) {
+	call, err := n.ask(ctx, r)
+	if call == nil {
+		return nil, err // Avoid a non-nil interface that holds a nil pointer.
+	}
+	return call, err
+}
+
+func (n publisherNode) Complete(op string, id ID, run func() (*env.Outcome, error)) (*env.Outcome, error) {
+	return n.ended(op, id, run)
+}
+
+func (n publisherNode) Do(ctx context.Context, op string, id ID, r publisher.Request) error {
+	_, err := n.do(ctx, op, id, r)
+	return err
+}
+
+func (n publisherNode) Inspect(f func(*node.Node)) { n.world.Inspect(f) }
+
+// publishErrors implements publisher.Errors.
+type publishErrors struct{}
+
+func (publishErrors) Refused(err error) bool { return errors.Is(err, ErrLimit) }
+
+func (publishErrors) RetryAfter(err error) time.Duration {
+	if busy := (*BusyError)(nil); errors.As(err, &busy) {
+		return busy.RetryAfter
+	}
+	return 0
+}
+
+func (publishErrors) Of(key pointers.Key, err error) error {
+	if op := (*OpError)(nil); errors.As(err, &op) {
+		return &OpError{Op: op.Op, ID: key.GUID, Err: op.Err}
+	}
+	return err
+}
+
+func (publishErrors) Wrap(op string, id ID, err error) error {
+	return &OpError{Op: op, ID: id, Err: err}
+}
+
+func (publishErrors) Outcome(o *env.Outcome) error { return outcomeError(o) }
+
+func (publishErrors) Datastore(err error) error { return datastoreError(err) }

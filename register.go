@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -49,7 +50,7 @@ func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Regis
 	if err := checkMembers(members); len(members) > 0 && err != nil {
 		return nil, &OpError{Op: op, Err: err}
 	}
-	r := &Register{n, name, register.New(name, slices.Clone(members), n.askMember, n.registers.Go)}
+	r := &Register{n, name, register.New(name, slices.Clone(members), n.askMember, n.spawn)}
 	found, err := r.find(ctx)
 	switch {
 	case found || len(members) > 0:
@@ -201,7 +202,7 @@ func (n *Node) answerRegister(ctx context.Context, q *wire.RegisterRequest) (*wi
 	if s := q.State; err == nil && s != nil && !a.Refused {
 		keeps := slices.Contains(wire.IDs(append(slices.Clone(s.Members), s.Next...)), n.id)
 		if before, known := n.keeps.Swap(q.Name, keeps); !known || before != keeps {
-			n.registers.Go(func(ctx context.Context) { n.publishRegister(ctx, q.Name, keeps) })
+			n.spawn(func(ctx context.Context) { n.publishRegister(ctx, q.Name, keeps) })
 		}
 	}
 	return a, err
@@ -210,7 +211,7 @@ func (n *Node) answerRegister(ctx context.Context, q *wire.RegisterRequest) (*wi
 // publishRegister lets others find this node as a member, or no longer.
 func (n *Node) publishRegister(ctx context.Context, name string, keeps bool) {
 	g := registerGUID(name)
-	known := len(n.notServed(registerApp, []GUID{g})) == 0
+	known := n.publisher.Serves(pointers.Key{GUID: g, App: string(registerApp)})
 	var err error
 	switch {
 	case keeps && !known:

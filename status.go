@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -144,7 +145,7 @@ func (n *Node) Status() Status {
 	if s.Ready { // it may have joined since then
 		n.notJoined.Store(nil)
 	}
-	s.Resume, s.Draining, s.Troubles = n.journal.status(), n.draining.Load(), append(n.troubles(), certificateTroubles(w)...)
+	s.Resume, s.Draining, s.Troubles = resumeOf(n.publisher.ReplayProgress()), n.draining.Load(), append(n.troubles(), certificateTroubles(w)...)
 	s.Values.Count, s.Values.Bytes = n.values.Store.Stats()
 	if s.Mode = ModeServer.String(); n.world.IsClient() {
 		s.Mode = ModeClient.String()
@@ -218,3 +219,22 @@ func coreStatus(s node.Status) Status {
 
 // useName returns none, spare, sole, starved or leaf.
 func useName(u wire.Use) string { return strings.ToLower(strings.TrimPrefix(u.String(), "USE_")) }
+
+// Resume says how far a node is with publishing again what it had published before it was started,
+// and with withdrawing what it had no time to withdraw.
+type Resume struct {
+	Done      int    `json:"done"`      // objects
+	Left      int    `json:"left"`      // objects
+	UnderWay  int    `json:"under_way"` // objects of those left
+	Most      int    `json:"most"`      // the most objects that were under way at once
+	Failures  int    `json:"failures"`  // tries that failed; each is repeated
+	LastError string `json:"last_error,omitempty"`
+}
+
+func resumeOf(p publisher.Progress) Resume {
+	r := Resume{Done: p.Done, Left: p.Left, UnderWay: p.UnderWay, Most: p.MaxUnderWay, Failures: p.Failures}
+	if p.Last != nil {
+		r.LastError = p.Last.Error()
+	}
+	return r
+}

@@ -5,16 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/ipfs/boxo/ipns"
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/routing"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/service/values"
-	"github.com/tapestry-dolr/tapestry/internal/services"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -67,31 +69,19 @@ func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts .
 	}
 	ctx, cancel := r.node.limit(ctx)
 	defer cancel()
-	var errs []error
-	acks, roots := 0, r.node.settings.roots
-	answers := k.Ask(ctx, key, values.Value{Bytes: value, Put: time.Now()})
-	for range roots {
-		select {
-		case a := <-answers:
-			if a.Err == nil && k.Store.Better(key, a.Bytes, value) {
-				return routingError("put value", errBetter)
-			}
-			if errs = append(errs, a.Err); a.Err == nil {
-				acks++
-			}
-		case <-ctx.Done():
-			return routingError("put value", errors.Join(append(errs, ctx.Err())...))
-		case <-k.Context().Done():
-			return routingError("put value", ErrClosed)
-		}
-		if acks == r.node.settings.acks {
-			return nil
-		}
+	switch err := k.Put(ctx, key, value, r.node.settings.acks); {
+	case err == nil:
+		return nil
+	case errors.Is(err, values.ErrOutdated):
+		return routingError("put value", errBetter)
+	case errors.Is(err, values.ErrStopped):
+		return routingError("put value", ErrClosed)
+	default:
+		return routingError("put value", err)
 	}
-	return routingError("put value", fmt.Errorf("%d of %d roots have it: %w", acks, roots, errors.Join(errs...)))
 }
 
-var errBetter = fmt.Errorf("%w: there is a better value already", ErrInvalid)
+var errBetter = fmt.Errorf("%w: %v", ErrInvalid, values.ErrOutdated)
 
 // GetValue returns the best value of key in the answers of more than half of its roots. Of IPNS
 // records the newest is the best. The error is routing.ErrNotFound if the roots have none, and
@@ -147,42 +137,21 @@ func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routin
 	}
 	ctx, cancel := r.node.limit(ctx)
 	defer cancel()
-	var answered []services.ValueAnswer
-	var errs []error
-	roots, pending := r.node.settings.roots, k.Ask(ctx, key, values.Value{})
-	for i := 0; i < roots && (len(best.Bytes) == 0 || len(answered) <= roots/2); i++ {
-		select {
-		case a := <-pending:
-			if a.Err != nil {
-				errs = append(errs, a.Err)
-				continue
-			}
-			answered = append(answered, a)
-			if k.Store.Better(key, a.Bytes, best.Bytes) {
-				best = a.Value
-				if !tell(best.Bytes) {
-					return nil
-				}
-			}
-		case <-ctx.Done():
-			errs, i = append(errs, ctx.Err()), roots
-		case <-k.Context().Done():
-			return routingError(op, ErrClosed)
-		}
-	}
-	switch {
-	case len(best.Bytes) > 0:
-		k.Repair(key, best, answered)
+	switch err := k.Search(ctx, key, best, tell); {
+	case err == nil:
 		return nil
-	case len(answered) > roots/2:
+	case errors.Is(err, values.ErrNotFound):
 		return routing.ErrNotFound
+	case errors.Is(err, values.ErrStopped):
+		return routingError(op, ErrClosed)
+	default:
+		return routingError(op, fmt.Errorf("%w: %w", ErrUnknown, err))
 	}
-	return routingError(op, fmt.Errorf("%w: %w", ErrUnknown, errors.Join(errs...)))
 }
 
 // checkValueKey returns an error if the node does not store values under such keys. offline reports
 // whether no other node may be asked.
-func checkValueKey(k *services.Values, op, key string, opts []routing.Option) (offline bool, err error) {
+func checkValueKey(k *values.Service, op, key string, opts []routing.Option) (offline bool, err error) {
 	var o routing.Options
 	if err := o.Apply(opts...); err != nil {
 		return false, routingError(op, fmt.Errorf("%w: %w", ErrOption, err))
@@ -197,8 +166,8 @@ func checkValueKey(k *services.Values, op, key string, opts []routing.Option) (o
 }
 
 // putHere stores a value at this node only.
-func putHere(ctx context.Context, k *services.Values, key string, value []byte) error {
-	v, err := k.Put(ctx, key, value)
+func putHere(ctx context.Context, k *values.Service, key string, value []byte) error {
+	v, err := k.PutLocal(ctx, key, value)
 	switch {
 	case err != nil:
 		return routingError("put value", err)
@@ -281,7 +250,7 @@ func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []by
 	case errors.Is(err, values.ErrNoRoom):
 		err = fmt.Errorf("%w: %w", ErrLimit, err)
 		return Merged{}, &OpError{Op: op, Err: err}
-	case errors.Is(err, services.ErrFewRoots):
+	case errors.Is(err, values.ErrFewRoots):
 		return Merged{}, &OpError{Op: op, Err: unclear{err}}
 	case errors.Is(err, context.Canceled) && ctx.Err() == nil:
 		return Merged{}, &OpError{Op: op, Err: ErrClosed}
@@ -289,4 +258,68 @@ func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []by
 		return Merged{}, &OpError{Op: op, Err: err}
 	}
 	return Merged{Value: bytes.Clone(v.Value), Token: wire.Pack(&wire.MergedValue{Clocks: v.Clocks})}, nil
+}
+
+func (n *Node) openValues(ctx context.Context) (*values.Service, error) {
+	validator := n.settings.validator
+	if validator == nil {
+		validator = defaultValidator(n.host.Peerstore())
+	}
+	validator = maps.Clone(validator)
+	// n.world does not exist yet, so the merger is looked up lazily.
+	validator[values.MergeSpace] = values.Merges{Of: func(app string) func([][]byte) ([]byte, error) { return n.world.MergerOf(app) }}
+	store, err := values.Open(ctx, n.settings.store, n.storeKey("values"), validator, values.DefaultLimits)
+	if err != nil {
+		return nil, datastoreError(err)
+	}
+	return values.NewService(valuesNode{n}, store, validator, n.ready), nil
+}
+
+// valuesNode implements values.Node.
+type valuesNode struct{ *Node }
+
+func (n valuesNode) Network() string { return n.settings.network }
+
+func (n valuesNode) Salted(key string) (salted []ID) {
+	roots := n.settings.roots
+	for salt := range roots {
+		salted = append(salted, idspace.Hex.Salted(GUIDFromBytes([]byte(key)), salt, roots))
+	}
+	return salted
+}
+
+func (n valuesNode) Roles(keys []ID, successors int) []values.Role {
+	roles, next := make([]values.Role, len(keys)), make([][]ID, len(keys))
+	n.world.Inspect(func(core *node.Node) {
+		for i, key := range keys {
+			next[i], roles[i].Root = core.Answers(key, successors)
+		}
+	})
+	for i, ids := range next {
+		for _, id := range ids {
+			successor := values.Heir{ID: id}
+			if _, rec := n.world.Who(id); rec != nil {
+				successor.Generation = rec.Generation
+			}
+			roles[i].Heirs = append(roles[i].Heirs, successor)
+		}
+	}
+	return roles
+}
+
+func (n valuesNode) QueryRoot(ctx context.Context, salted ID, request *wire.ValueRequest) (*wire.ValueReply, error) {
+	d, err := n.Query(ctx, salted, valueApp, wire.Pack(request))
+	if err != nil {
+		return nil, err
+	}
+	m, err := wire.Unpack(d.Reply, new(wire.ValueReply))
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	return m, nil
+}
+
+func (n valuesNode) SendTo(ctx context.Context, to ID, request *wire.ValueRequest) error {
+	_, err := n.RouteToNode(ctx, to, valueApp, wire.Pack(request), Exactly)
+	return err
 }

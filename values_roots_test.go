@@ -8,7 +8,7 @@ import (
 
 // RootsOf are the roots of a value, as n sees them.
 func RootsOf(n *Node, key string) (roots []ID) {
-	for _, salted := range (serviceNode{n}).Salted(key) {
+	for _, salted := range (valuesNode{n}).Salted(key) {
 		d, err := n.Query(context.Background(), salted, peerApp, nil)
 		if err == nil {
 			roots = append(roots, d.Replica.ID)
@@ -19,9 +19,9 @@ func RootsOf(n *Node, key string) (roots []ID) {
 
 // RootsWith is how many roots of a value have it.
 func RootsWith(n *Node, key string) (with int) {
-	at := serviceNode{n}
+	at := valuesNode{n}
 	for _, salted := range at.Salted(key) {
-		m, err := at.AskValue(context.Background(), salted, &wire.ValueRequest{Key: []byte(key)})
+		m, err := at.QueryRoot(context.Background(), salted, &wire.ValueRequest{Key: []byte(key)})
 		if err == nil && len(m.Value) > 0 {
 			with++
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/services"
+	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -38,7 +38,7 @@ type crowd struct {
 
 // listener is a node of a crowd, as the service sees it.
 type listener struct {
-	*services.ToServers
+	*fanout.Service
 	crowd  *crowd
 	host   *world.Host
 	serves bool
@@ -63,16 +63,13 @@ func newCrowd(t *testing.T, c Config) *crowd {
 		t.Fatal(err)
 	}
 	w := &crowd{run: r, t: t, listeners: make(map[*world.Host]*listener), calls: make(map[env.Call]chan *env.Outcome)}
-	ready := make(chan struct{})
-	close(ready)
-	jobs := services.NewRunner(ready)
 	for _, m := range r.people.active {
 		l := &listener{crowd: w, host: m.host, got: make(map[string]int)}
-		l.ToServers = services.NewToServers(jobs, l)
+		l.Service = fanout.NewService(l)
+		l.Start()
+		t.Cleanup(l.Stop)
 		w.listeners[m.host] = l
 	}
-	jobs.Start()
-	t.Cleanup(jobs.Stop)
 	r.world.Hooks.Outcome = func(_ *world.Host, o *env.Outcome) {
 		if answer := w.calls[o.Call]; answer != nil {
 			delete(w.calls, o.Call)
@@ -188,7 +185,7 @@ func (l *listener) TellPart(ctx context.Context, part *wire.Unanswered, m *wire.
 	if err != nil {
 		return nil, nil, err
 	}
-	return services.AnswerOf(part, o)
+	return fanout.AnswerOf(part, o)
 }
 
 func (*listener) Hopeless(error) bool { return false }
@@ -201,7 +198,7 @@ func (w *crowd) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
 		all := u.Merge[0]
 		for _, a := range u.Merge[1:] {
 			var err error
-			if all, err = services.MergeAnswers(all, a); err != nil {
+			if all, err = fanout.MergeAnswers(all, a); err != nil {
 				w.t.Error(err)
 			}
 		}
@@ -209,7 +206,7 @@ func (w *crowd) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
 	}
 	if u.App == askServers {
 		m := read(w.t, u.Payload, new(wire.ServersRequest))
-		reply, root := services.ServersOf(h.Node(), u.Key, m)
+		reply, root := fanout.ServersOf(h.Node(), u.Key, m)
 		if !root {
 			return &env.HandlerReply{Error: "no root"}
 		}
@@ -297,7 +294,7 @@ func TestThousandsOfServersGetAMessageOnce(t *testing.T) {
 				text := bytes.Repeat(fmt.Appendf(nil, "message %d ", i), 100)
 				w.payload, w.arrived, w.repeated = text, make(map[*world.Host]int), 0
 				var took time.Duration
-				var told services.Told
+				var told fanout.Report
 				w.while(func() {
 					began := time.Now()
 					var err error

@@ -282,7 +282,7 @@ func delegated(t testing.TB, key crypto.PrivKey, node idspace.ID, addrs ...strin
 	for _, a := range addrs {
 		guest.Addrs = append(guest.Addrs, multiaddr.StringCast(a))
 	}
-	payload, err := Delegation(key.GetPublic(), guest, node, time.Now(), time.Hour)
+	payload, err := DelegationPayload(key.GetPublic(), guest, node, time.Now(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,6 @@ import (
 	"github.com/ipfs/go-datastore/namespace"
 	"github.com/ipfs/go-datastore/query"
 	record "github.com/libp2p/go-libp2p-record"
-
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 

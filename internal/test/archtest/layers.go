@@ -64,7 +64,6 @@ var layers = []Package{
 	{Path: "internal/host", Layer: 7},
 	{Path: "internal/service", Layer: 7},
 	{Path: "internal/seeds", Layer: 7},
-	{Path: "internal/services", Layer: 7},
 	{Path: "internal/sim", Layer: 7},
 	{Path: ".", Layer: 8},
 	{Path: "docs", Layer: 8},
@@ -93,9 +92,6 @@ var beside = map[[2]string]bool{
 	{"internal/host", "admission"}:           true,
 	{"internal/host", "internal/job"}:        true,
 	{"internal/service", "internal/job"}:     true,
-
-	{"internal/services", "internal/service"}: true,
-	{"internal/services", "internal/job"}:     true,
 }
 
 // PackageOf finds the entry for a folder: the one with the longest path. A folder whose name ends

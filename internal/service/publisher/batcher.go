@@ -1,4 +1,4 @@
-package services
+package publisher
 
 import (
 	"context"
@@ -23,20 +23,17 @@ const (
 // Batcher has calls that publish one object each share a batch if many of them come at the same
 // time.
 type Batcher struct {
-	job  *Job
-	node BatcherNode
+	group      *job.Group
+	publishAll PublishFunc
 
 	mu      sync.Mutex
 	singles int                   // calls that publish their objects by themselves now
 	next    map[string]*nextBatch // the calls that wait for others, by application
 }
 
-// BatcherNode is what a Batcher needs of its node.
-type BatcherNode interface {
-	// PublishTogether publishes objects of one application. It calls each with the result for each
-	// object, unless it ends early with an error.
-	PublishTogether(ctx context.Context, keys []pointers.Key, each func(pointers.Key, error)) error
-}
+// A PublishFunc publishes objects of one application. It calls each with the result of every
+// object, unless it ends early with an error.
+type PublishFunc func(ctx context.Context, keys []pointers.Key, each func(pointers.Key, error)) error
 
 // nextBatch is the calls that will share a batch.
 type nextBatch struct {
@@ -55,9 +52,12 @@ type Shared struct {
 }
 
 // NewBatcher returns the batcher of a node.
-func NewBatcher(r *Runner, n BatcherNode) *Batcher {
-	return &Batcher{job: r.NewJob(), node: n, next: make(map[string]*nextBatch)}
+func NewBatcher(publish PublishFunc) *Batcher {
+	return &Batcher{group: job.NewGroup(), publishAll: publish, next: make(map[string]*nextBatch)}
 }
+
+// Stop aborts pending batches and waits for them. Their callers fall back to publishing singly.
+func (g *Batcher) Stop() { g.group.Stop() }
 
 // Share has an object published in one batch with those of other calls. The call waits until the
 // deadline. Share returns nil if the caller is to publish the object alone, and to call DoneAlone
@@ -65,7 +65,7 @@ func NewBatcher(r *Runner, n BatcherNode) *Batcher {
 func (g *Batcher) Share(key pointers.Key, deadline time.Time) *Shared {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.singles < singlesAtOnce || g.job.Context().Err() != nil {
+	if g.singles < singlesAtOnce || g.group.Context().Err() != nil {
 		g.singles++
 		return nil
 	}
@@ -73,7 +73,8 @@ func (g *Batcher) Share(key pointers.Key, deadline time.Time) *Shared {
 	if next == nil {
 		next = &nextBatch{shared: make(map[pointers.Key]*Shared)}
 		g.next[key.App] = next
-		g.job.Go(func(ctx context.Context) {
+		g.group.Go(func() {
+			ctx := g.group.Context()
 			job.Sleep(ctx, batchWait)
 			g.publish(ctx, g.take(key.App))
 		})
@@ -123,7 +124,7 @@ func (g *Batcher) publish(ctx context.Context, calls *nextBatch) {
 	if len(calls.shared) >= foreach.MinBatch {
 		within, cancel := context.WithDeadline(ctx, calls.until)
 		defer cancel()
-		err = g.node.PublishTogether(within, slices.SortedFunc(maps.Keys(calls.shared), pointers.Key.Compare), func(key pointers.Key, err error) {
+		err = g.publishAll(within, slices.SortedFunc(maps.Keys(calls.shared), pointers.Key.Compare), func(key pointers.Key, err error) {
 			calls.shared[key].end(err)
 			delete(calls.shared, key)
 		})
@@ -145,7 +146,7 @@ func (s *Shared) Wait(ctx context.Context) (alone bool, err error) {
 	select {
 	case <-s.done:
 		alone, err = s.alone, s.err
-	case <-s.by.job.Context().Done():
+	case <-s.by.group.Done():
 		alone = true
 	case <-ctx.Done():
 		s.by.drop(s)

@@ -1,4 +1,4 @@
-package services
+package fanout
 
 import (
 	"context"
@@ -35,7 +35,7 @@ func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (reply *
 // AsServer answers a message to all servers of an object, which this node is: it gives it to the
 // application, unless it has come before. Or it says whether it lacks one of the messages that the
 // sender names.
-func (k *ToServers) AsServer(ctx context.Context, self, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
+func (k *Service) AsServer(ctx context.Context, self, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
 	if len(m.Recent) > 0 {
 		return k.recall(self, from, m.Recent), nil
 	}
@@ -59,7 +59,7 @@ func (k *ToServers) AsServer(ctx context.Context, self, from idspace.ID, m *wire
 
 // recall says whether one of these messages of a sender has not come here. If it is asked about
 // only one, it repeats the answer.
-func (k *ToServers) recall(self, from idspace.ID, ids []uint64) (answer *wire.ServersAnswer) {
+func (k *Service) recall(self, from idspace.ID, ids []uint64) (answer *wire.ServersAnswer) {
 	for _, id := range ids {
 		known, done, ok := k.done.Find(nameOf(from, id))
 		if answer = known; !ok || !done && len(ids) == 1 {

@@ -1,4 +1,4 @@
-package services
+package publisher
 
 import (
 	"context"
@@ -13,15 +13,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
-// maxDelay is the longest that a Republisher waits before it begins. So nodes that were started
+// maxDelay is the longest that a republisher waits before it begins. So nodes that were started
 // together do not all begin together.
 const maxDelay = time.Second
 
-// Republisher does after a restart what the journal says: it publishes again what was published,
+// republisher does after a restart what the journal says: it publishes again what was published,
 // and withdraws what was withdrawn in the last moment. It repeats what fails until nothing is left.
-type Republisher struct {
-	*Job
-	node      RepublisherNode
+type republisher struct {
+	group     *job.Group
+	node      replayer
+	ready     <-chan struct{}
 	withdrawn *foreach.Pending
 	few, many *foreach.Pending // published, of applications with few objects and with many
 
@@ -29,20 +30,20 @@ type Republisher struct {
 	progress Progress
 }
 
-// RepublisherNode is what a Republisher needs of its node.
-type RepublisherNode interface {
-	// Repeat publishes or withdraws an object again. It does nothing if the journal has another state
+// replayer is what a republisher needs of its node.
+type replayer interface {
+	// replay publishes or withdraws an object again. It does nothing if the journal has another state
 	// by now.
-	Repeat(ctx context.Context, key pointers.Key, state journal.State) error
-	// RepeatBatch publishes objects of one application again, as a foreach.Operation.Batch does.
-	RepeatBatch(ctx context.Context, keys []pointers.Key) (left map[pointers.Key]error)
-	// PublishFails is told when something fails for the first time, or after a success.
-	PublishFails(error)
-	// Errors explains the errors of the others.
-	Errors() foreach.Errors
+	replay(ctx context.Context, key pointers.Key, state journal.State) error
+	// replayBatch publishes objects of one application again, as a foreach.Operation.Batch does.
+	replayBatch(ctx context.Context, keys []pointers.Key) (left map[pointers.Key]error)
+	// warn is told when something fails for the first time, or after a success.
+	warn(error)
+	// errors explains the errors of the others.
+	errors() foreach.Errors
 }
 
-// Progress is how far a Republisher is.
+// Progress is how far a republisher is.
 type Progress struct {
 	Done        int // objects
 	Left        int // objects, with those under way
@@ -52,9 +53,9 @@ type Progress struct {
 	Last        error // of the last failure since something succeeded, else nil
 }
 
-// NewRepublisher returns the job of a node that has found these records.
-func NewRepublisher(r *Runner, n RepublisherNode, records *journal.Records) *Republisher {
-	p := &Republisher{Job: r.NewJob(), node: n, withdrawn: new(foreach.Pending), few: new(foreach.Pending), many: new(foreach.Pending)}
+// newRepublisher returns the job of a node that has found these records.
+func newRepublisher(n replayer, records *journal.Records, ready <-chan struct{}) *republisher {
+	p := &republisher{group: job.NewGroup(), node: n, ready: ready, withdrawn: new(foreach.Pending), few: new(foreach.Pending), many: new(foreach.Pending)}
 	p.progress.Left = records.Len()
 	for app, ids := range records.Withdrawn { // unordered: the order of publishing is random
 		p.withdrawn.Add(app, ids)
@@ -66,25 +67,26 @@ func NewRepublisher(r *Runner, n RepublisherNode, records *journal.Records) *Rep
 			p.many.Add(app, ids)
 		}
 	}
-	if p.progress.Left > 0 {
-		p.AtStart(func(ctx context.Context) {
-			if p.WaitReady(); job.Sleep(ctx, rand.N(maxDelay)) {
-				p.run(ctx)
-			}
-		})
-	}
 	return p
 }
 
+func (p *republisher) start() {
+	if p.Progress().Left > 0 {
+		p.group.Go(func() { p.run(p.group.Context()) })
+	}
+}
+
+func (p *republisher) stop() { p.group.Stop() }
+
 // Progress returns how far it is.
-func (p *Republisher) Progress() Progress {
+func (p *republisher) Progress() Progress {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.progress
 }
 
 // Left lists the published objects that are still to be published again, in no particular order.
-func (p *Republisher) Left() iter.Seq[pointers.Key] {
+func (p *republisher) Left() iter.Seq[pointers.Key] {
 	return func(yield func(pointers.Key) bool) {
 		for _, set := range []*foreach.Pending{p.few, p.many} {
 			for key := range set.All() {
@@ -97,8 +99,15 @@ func (p *Republisher) Left() iter.Seq[pointers.Key] {
 }
 
 // run returns when nothing is left, or ctx has ended and nothing is under way.
-func (p *Republisher) run(ctx context.Context) {
-	op := foreach.Operation{One: p.one, Done: p.finished, Pace: foreach.NewAdaptivePace(), Errors: p.node.Errors()}
+func (p *republisher) run(ctx context.Context) {
+	select {
+	case <-p.ready:
+	case <-ctx.Done():
+	}
+	if !job.Sleep(ctx, rand.N(maxDelay)) {
+		return
+	}
+	op := foreach.Operation{One: p.one, Done: p.finished, Pace: foreach.NewAdaptivePace(), Errors: p.node.errors()}
 	var batches sync.WaitGroup
 	defer batches.Wait()
 	batches.Go(func() {
@@ -110,20 +119,20 @@ func (p *Republisher) run(ctx context.Context) {
 	foreach.RunUntilDone(ctx, op, p.withdrawn, p.few)
 }
 
-func (p *Republisher) one(ctx context.Context, key pointers.Key) error {
+func (p *republisher) one(ctx context.Context, key pointers.Key) error {
 	state := journal.Published
 	if p.withdrawn.Has(key) {
 		state = journal.Withdrawn
 	}
 	p.begin(1)
-	err := p.node.Repeat(ctx, key, state)
+	err := p.node.replay(ctx, key, state)
 	p.end(1, err)
 	return err
 }
 
-func (p *Republisher) batch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+func (p *republisher) batch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
 	p.begin(len(keys))
-	left := p.node.RepeatBatch(ctx, keys)
+	left := p.node.replayBatch(ctx, keys)
 	var err error
 	for _, why := range left { // unordered: any of them will do
 		if err = why; err != nil {
@@ -134,7 +143,7 @@ func (p *Republisher) batch(ctx context.Context, keys []pointers.Key) map[pointe
 	return left
 }
 
-func (p *Republisher) begin(objects int) {
+func (p *republisher) begin(objects int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.progress.UnderWay += objects
@@ -142,22 +151,22 @@ func (p *Republisher) begin(objects int) {
 }
 
 // end notes the result of a try. A failure counts only while the job runs.
-func (p *Republisher) end(objects int, err error) {
+func (p *republisher) end(objects int, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.progress.UnderWay -= objects
 	switch {
 	case err == nil:
 		p.progress.Last = nil
-	case p.Context().Err() == nil:
+	case p.group.Context().Err() == nil:
 		if p.progress.Failures++; p.progress.Last == nil {
-			p.node.PublishFails(err)
+			p.node.warn(err)
 		}
 		p.progress.Last = err
 	}
 }
 
-func (p *Republisher) finished(_ pointers.Key, err error) {
+func (p *republisher) finished(_ pointers.Key, err error) {
 	if err != nil {
 		return
 	}

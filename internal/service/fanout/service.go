@@ -1,4 +1,4 @@
-package services
+package fanout
 
 import (
 	"context"
@@ -14,19 +14,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// ToServers sends messages to all servers of an object, and gives those of others to the
+// Service sends messages to all servers of an object, and gives those of others to the
 // applications of this node.
-type ToServers struct {
-	*Job
-	node ToServersNode
-	done *Recent[*wire.ServersAnswer] // by sender and number of the message
-	last *lru.Cache[string, audience] // by object
+type Service struct {
+	group *job.Group
+	node  Node
+	done  *Cache[*wire.ServersAnswer]  // by sender and number of the message
+	last  *lru.Cache[string, audience] // by object
 	silence
 	absent
 }
 
-// ToServersNode is what ToServers needs of its node.
-type ToServersNode interface {
+// Node is what Service needs of its node.
+type Node interface {
 	// Quorum is how many roots an object has, and how many of them together know all its servers.
 	Quorum() (roots, enough int)
 	// AskForServers asks a root of an object for its servers.
@@ -58,15 +58,22 @@ var (
 	ErrStopped   = errors.New("the node has left")
 )
 
-// NewToServers returns the job of a node.
-func NewToServers(r *Runner, n ToServersNode) *ToServers {
+// NewService returns the job of a node.
+func NewService(n Node) *Service {
 	last, err := lru.New[string, audience](audiencesKept)
 	if err != nil {
 		panic(err) // audiencesKept is positive
 	}
-	k := &ToServers{Job: r.NewJob(), node: n, done: NewRecent[*wire.ServersAnswer](r, messagesKept), last: last, absent: absent{added: newSignal()}}
-	k.AtStart(k.repair)
-	return k
+	return &Service{group: job.NewGroup(), node: n, done: NewCache[*wire.ServersAnswer](messagesKept), last: last, absent: absent{added: job.NewSignal()}}
+}
+
+// Start starts the repair loop.
+func (k *Service) Start() { k.group.Go(func() { k.repair(k.group.Context()) }) }
+
+// Stop aborts running calls of Send, and waits for the repair loop and for running handlers.
+func (k *Service) Stop() {
+	k.group.Stop()
+	k.done.Stop()
 }
 
 const (
@@ -111,19 +118,21 @@ func nameOf(from idspace.ID, id uint64) string { return from.String() + strconv.
 // Send sends a message to all servers of an object. It returns when all have answered, or when ctx
 // ends. It gives up single servers after two tries. They get the message later, as others that seem
 // dead, if they come back within a minute.
-func (k *ToServers) Send(ctx context.Context, m *wire.ServersMessage) (Told, error) {
+func (k *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(k.Context(), cancel)()
+	defer context.AfterFunc(k.group.Context(), cancel)()
 	m.Id = rand.Uint64()
 	object := string(m.Guid) + m.App
-	s := &sending{ToServersNode: k.node, silent: &k.silence, message: m, began: time.Now(), servers: make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool)}
+	s := &sending{Node: k.node, silent: &k.silence, message: m, began: time.Now(), servers: make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool)}
 	if last, ok := k.last.Get(object); ok {
 		s.startWith(last)
 	}
-	for patience := firstPatience; ; patience = min(2*patience, mostPatience) {
+	timeouts := job.Backoff{Min: firstPatience, Max: mostPatience}
+	for {
+		patience := timeouts.Next()
 		if err := s.try(ctx, patience); err != nil {
-			return Told{}, err
+			return Report{}, err
 		}
 		if patience > firstPatience {
 			s.giveUp()
@@ -133,10 +142,10 @@ func (k *ToServers) Send(ctx context.Context, m *wire.ServersMessage) (Told, err
 		}
 	}
 	switch {
-	case k.Context().Err() != nil:
-		return Told{}, ErrStopped
+	case k.group.Context().Err() != nil:
+		return Report{}, ErrStopped
 	case !s.listed:
-		return Told{}, context.DeadlineExceeded
+		return Report{}, context.DeadlineExceeded
 	}
 	s.repairing = true
 	all := s.result()

@@ -1,4 +1,4 @@
-package services
+package publisher
 
 import (
 	"context"
@@ -41,11 +41,11 @@ type overlay struct {
 	warned  int
 }
 
-func (o *overlay) Errors() foreach.Errors { return noErrors{} }
+func (o *overlay) errors() foreach.Errors { return noErrors{} }
 
-func (o *overlay) PublishFails(error) { o.warned++ }
+func (o *overlay) warn(error) { o.warned++ }
 
-func (o *overlay) Repeat(ctx context.Context, key pointers.Key, state journal.State) error {
+func (o *overlay) replay(ctx context.Context, key pointers.Key, state journal.State) error {
 	o.mu.Lock()
 	o.now++
 	o.most = max(o.most, o.now)
@@ -67,7 +67,7 @@ func (o *overlay) Repeat(ctx context.Context, key pointers.Key, state journal.St
 	return nil
 }
 
-func (o *overlay) RepeatBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+func (o *overlay) replayBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
 	o.mu.Lock()
 	o.batches = append(o.batches, len(keys))
 	o.mu.Unlock()
@@ -110,21 +110,18 @@ func many(count int) *journal.Records {
 	return r
 }
 
-// start starts a republisher of a node that is a member.
-func start(o *overlay, records *journal.Records) (*Runner, *Republisher) {
+// open returns a republisher, not yet started, of a node that is already a member.
+func open(o *overlay, records *journal.Records) *republisher {
 	ready := make(chan struct{})
 	close(ready)
-	r := NewRunner(ready)
-	p := NewRepublisher(r, o, records)
 	o.begun = time.Now()
-	r.Start()
-	return r, p
+	return newRepublisher(o, records, ready)
 }
 
 // finish runs a republisher until it has nothing to do.
-func finish(o *overlay, records *journal.Records) *Republisher {
-	_, p := start(o, records)
-	p.running.Wait()
+func finish(o *overlay, records *journal.Records) *republisher {
+	p := open(o, records)
+	p.run(context.Background())
 	return p
 }
 
@@ -192,7 +189,8 @@ func TestAnObjectThatNobodyAcceptsDoesNotDelayTheOthers(t *testing.T) {
 			}
 			return nil
 		}}
-		r, p := start(o, few(1000))
+		p := open(o, few(1000))
+		p.start()
 		time.Sleep(10 * time.Minute)
 		s := p.Progress()
 		t.Logf("%d failures in 10 minutes", s.Failures)
@@ -205,7 +203,7 @@ func TestAnObjectThatNobodyAcceptsDoesNotDelayTheOthers(t *testing.T) {
 		if late := o.at[len(o.at)-s.Failures+1]; late > 25*time.Second {
 			t.Errorf("the others took %v", late)
 		}
-		r.Stop()
+		p.stop()
 	})
 }
 
@@ -216,12 +214,11 @@ func TestWithdrawalsGoFirst(t *testing.T) {
 			records.Withdrawn["files"] = append(records.Withdrawn["files"], idspace.Hash(fmt.Append(nil, "withdrawn", i)))
 		}
 		o := &overlay{takes: time.Millisecond}
-		r, p := start(o, records)
+		p := open(o, records)
 		if left := slices.Collect(p.Left()); len(left) != 40 {
 			t.Errorf("%d are published", len(left))
 		}
-		p.running.Wait()
-		r.Stop()
+		p.run(t.Context())
 		for i, record := range o.done { // objects that are under way together end in any order
 			if withdrawn := record.State == journal.Withdrawn; i < 6 && !withdrawn || i >= 14 && withdrawn {
 				t.Fatalf("at %d there is %c", i, record.State)
@@ -234,9 +231,10 @@ func TestAStoppedRepublisherLeavesNothingUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, records := range []*journal.Records{few(100), many(100)} {
 			o := &overlay{takes: time.Hour}
-			r, p := start(o, records)
+			p := open(o, records)
+			p.start()
 			time.Sleep(10 * time.Second)
-			r.Stop()
+			p.stop()
 			if s := p.Progress(); time.Since(o.begun) != 10*time.Second || o.now != 0 || s.UnderWay != 0 || s.Left != 100 || s.Failures != 0 || o.warned != 0 {
 				t.Errorf("after %v: %+v, %d at the roots", time.Since(o.begun), s, o.now)
 			}

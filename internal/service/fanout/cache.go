@@ -1,4 +1,4 @@
-package services
+package fanout
 
 import (
 	"context"
@@ -6,11 +6,12 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// Recent remembers results for a while. Callers that want the same at the same time share one.
-type Recent[T any] struct {
-	job *Job
+// Cache remembers results for a while. Callers that want the same at the same time share one.
+type Cache[T any] struct {
+	group *job.Group
 
 	mu      sync.Mutex
 	results *lru.Cache[string, *result[T]]
@@ -28,31 +29,34 @@ type result[T any] struct {
 // others may have more time.
 const makingTime = 10 * time.Second
 
-// NewRecent returns an empty Recent, which remembers up to size results. size must be positive.
-func NewRecent[T any](r *Runner, size int) *Recent[T] {
+// NewCache returns an empty Cache, which remembers up to size results. size must be positive.
+func NewCache[T any](size int) *Cache[T] {
 	results, err := lru.New[string, *result[T]](size)
 	if err != nil {
 		panic(err)
 	}
-	return &Recent[T]{job: r.NewJob(), results: results, making: make(map[string]*result[T])}
+	return &Cache[T]{group: job.NewGroup(), results: results, making: make(map[string]*result[T])}
 }
+
+// Stop cancels running computations and waits for them. Later calls of Get start no new ones.
+func (r *Cache[T]) Stop() { r.group.Stop() }
 
 // Get returns the result for a key, and how old it is. If it is older than maxAge, or there is
 // none, it is made.
-func (r *Recent[T]) Get(ctx context.Context, key string, maxAge time.Duration, how func(context.Context) (T, error)) (value T, age time.Duration, err error) {
+func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, how func(context.Context) (T, error)) (value T, age time.Duration, err error) {
 	of := r.begin(key, maxAge, how)
 	select {
 	case <-of.done:
 		return of.value, time.Since(of.began), of.err
 	case <-ctx.Done():
 		return value, 0, ctx.Err()
-	case <-r.job.Context().Done():
+	case <-r.group.Done():
 		return value, 0, context.Canceled
 	}
 }
 
 // begin returns a result that is recent enough, or one that is being made.
-func (r *Recent[T]) begin(key string, maxAge time.Duration, how func(context.Context) (T, error)) *result[T] {
+func (r *Cache[T]) begin(key string, maxAge time.Duration, how func(context.Context) (T, error)) *result[T] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known, ok := r.results.Get(key); ok && time.Since(known.began) <= maxAge {
@@ -63,8 +67,8 @@ func (r *Recent[T]) begin(key string, maxAge time.Duration, how func(context.Con
 	}
 	of := &result[T]{done: make(chan struct{}), began: time.Now()}
 	r.making[key] = of
-	r.job.Go(func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, makingTime)
+	r.group.Go(func() {
+		ctx, cancel := context.WithTimeout(r.group.Context(), makingTime)
 		defer cancel()
 		of.value, of.err = how(ctx)
 		r.mu.Lock()
@@ -82,7 +86,7 @@ func (r *Recent[T]) begin(key string, maxAge time.Duration, how func(context.Con
 
 // Find returns the result for a key; done is false if it is still being made. It is not ok if
 // nobody has asked for it.
-func (r *Recent[T]) Find(key string) (value T, done, ok bool) {
+func (r *Cache[T]) Find(key string) (value T, done, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known, ok := r.results.Peek(key); ok {

@@ -1,4 +1,4 @@
-package services
+package fanout
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 
 // sending is a message on its way to all servers of an object.
 type sending struct {
-	ToServersNode
+	Node
 	message   *wire.ServersMessage
 	silent    *silence
 	repairing bool // its sender no longer waits
@@ -29,12 +29,12 @@ type sending struct {
 	unheard   []*wire.Unanswered      // parts that have not said who lacks it, and are asked again
 	troubled  bool                    // there were such parts, or servers that lacked it
 	handled   map[wire.ServerRef]bool // by the servers that have the message: whether their application took it
-	more      Told                    // servers of which only the number is known
+	more      Report                  // servers of which only the number is known
 	repairs   int                     // how many of them have begun
 }
 
-// Told says what became of a message to all servers of an object.
-type Told struct {
+// Report says what became of a message to all servers of an object.
+type Report struct {
 	Reached int // servers that have got it
 	Handled int // those whose application took it without an error
 	Failed  int // servers, and parts of the overlay, that have not answered
@@ -275,7 +275,7 @@ func (s *sending) add(a *wire.ServersAnswer) {
 }
 
 // result counts the servers that have the message, and what has not answered.
-func (s *sending) result() Told {
+func (s *sending) result() Report {
 	unanswered := s.unanswered()
 	for _, d := range s.doubtful {
 		if d.before != nil {

@@ -1,4 +1,4 @@
-package services
+package fanout
 
 import (
 	"context"
@@ -17,12 +17,14 @@ import (
 type absent struct {
 	mu       sync.Mutex
 	sendings []*sending // oldest first
-	added    signal
+	added    job.Signal
 }
 
 const (
 	repairEvery = 2 * time.Second // how often it is looked which messages are due
 	repairMost  = 256             // messages; the newest ones are kept
+	// maxConcurrentRepairs is the number of messages that are resent concurrently.
+	maxConcurrentRepairs = 16
 	// repairMostAge is less than messageAge, so that nobody gets a message for the second time.
 	repairMostAge = 90 * time.Second
 )
@@ -41,7 +43,7 @@ func (a *absent) add(s *sending) {
 	defer a.mu.Unlock()
 	a.sendings = append(a.sendings, s)
 	a.sendings = slices.Delete(a.sendings, 0, max(0, len(a.sendings)-repairMost))
-	a.added.raise()
+	a.added.Notify()
 }
 
 // lacking reports whether a server may lack the message for which it is worth trying.
@@ -71,7 +73,7 @@ func (a *absent) left() []*sending {
 }
 
 // repair sends messages again to servers that may lack them.
-func (k *ToServers) repair(ctx context.Context) {
+func (k *Service) repair(ctx context.Context) {
 	for {
 		select {
 		case <-k.added:
@@ -82,7 +84,7 @@ func (k *ToServers) repair(ctx context.Context) {
 			sendings := k.left()
 			k.askWhoLacks(ctx, sendings)
 			var calls errgroup.Group
-			calls.SetLimit(sendingsAtOnce)
+			calls.SetLimit(maxConcurrentRepairs)
 			for _, s := range slices.Backward(sendings) { // the latest first
 				calls.Go(func() error {
 					s.tellAgain(ctx)
@@ -116,7 +118,7 @@ func (s *sending) tellAgain(ctx context.Context) {
 
 // askWhoLacks finds out which servers are tried now. Where the roots do not list all of them, it
 // asks all nodes, once for each object, and later again those that have not answered.
-func (k *ToServers) askWhoLacks(ctx context.Context, sendings []*sending) {
+func (k *Service) askWhoLacks(ctx context.Context, sendings []*sending) {
 	type object struct {
 		guid idspace.ID
 		app  string
@@ -171,7 +173,7 @@ func allUnheard(messages []*sending) (parts []*wire.Unanswered) {
 
 // askParts asks the nodes of some parts of the overlay whether they lack a message. It returns
 // those that do, and the parts that have not answered.
-func (k *ToServers) askParts(ctx context.Context, parts []*wire.Unanswered, question *wire.ServersMessage) (lacking []byte, unheard []*wire.Unanswered) {
+func (k *Service) askParts(ctx context.Context, parts []*wire.Unanswered, question *wire.ServersMessage) (lacking []byte, unheard []*wire.Unanswered) {
 	ctx, cancel := context.WithTimeout(ctx, firstPatience)
 	defer cancel()
 	var calls errgroup.Group

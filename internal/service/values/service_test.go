@@ -1,4 +1,4 @@
-package services
+package values
 
 import (
 	"testing"
@@ -6,7 +6,6 @@ import (
 
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -16,11 +15,11 @@ func FuzzValue(f *testing.F) {
 	f.Add([]byte("/pk/x"), []byte("y"), uint32(1))
 	f.Add([]byte("/pk/x"), []byte(nil), uint32(0))
 	f.Fuzz(func(t *testing.T, key, value []byte, age uint32) {
-		s, err := values.Open(t.Context(), nil, "/", v, values.DefaultLimits)
+		s, err := Open(t.Context(), nil, "/", v, DefaultLimits)
 		if err != nil {
 			t.Fatal(err)
 		}
-		k := NewValues(NewRunner(nil), nil, s, v)
+		k := NewService(nil, s, v, nil)
 		_, _ = k.Answer(t.Context(), idspace.ID{}, idspace.ID{}, &wire.ValueRequest{Key: key, Value: value, AgeS: age})
 		for _, key := range s.Keys() {
 			if got, ok := s.Value(key, time.Now()); ok && v.Validate(key, got.Bytes) != nil {

@@ -1,4 +1,4 @@
-package services
+package fanout
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package services
+package publisher
 
 import (
 	"context"
@@ -88,8 +88,7 @@ func TestPublishesThatComeTogetherGoTogether(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := NewRunner(nil)
-				p := &publishing{Batcher: NewBatcher(r, c.node), errors: map[error]int{}}
+				p := &publishing{Batcher: NewBatcher(c.node.PublishTogether), errors: map[error]int{}}
 				began := time.Now()
 				for i := range c.calls {
 					p.publish(t.Context(), i)
@@ -104,7 +103,7 @@ func TestPublishesThatComeTogetherGoTogether(t *testing.T) {
 				if p.singles != 0 || len(p.next) != 0 {
 					t.Errorf("%d calls are left, and %d batches", p.singles, len(p.next))
 				}
-				r.Stop()
+				p.Stop()
 			})
 		})
 	}
@@ -114,8 +113,8 @@ func TestPublishesThatComeTogetherGoTogether(t *testing.T) {
 // whose node is stopped goes by itself: that tells it why nothing is published.
 func TestWhoeverWaitsForABatchIsNotHeldUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, n := NewRunner(nil), &slowNode{}
-		p := &publishing{Batcher: NewBatcher(r, n), errors: map[error]int{}}
+		n := &slowNode{}
+		p := &publishing{Batcher: NewBatcher(n.PublishTogether), errors: map[error]int{}}
 		hurried, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		for i := range 32 {
@@ -134,7 +133,7 @@ func TestWhoeverWaitsForABatchIsNotHeldUp(t *testing.T) {
 			p.publish(t.Context(), i)
 		}
 		time.Sleep(100 * time.Millisecond) // bubble: that of the test
-		r.Stop()
+		p.Stop()
 		p.publish(t.Context(), 3000)
 		p.calls.Wait()
 		if p.alone.Load() != 32+100+1 || p.singles != 0 {

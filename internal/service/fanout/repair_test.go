@@ -1,4 +1,4 @@
-package services
+package fanout
 
 import (
 	"context"
@@ -63,12 +63,9 @@ func (*hidden) Busy(error) bool     { return false }
 func TestAServerThatSeemedDeadGetsTheMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &hidden{server: idspace.ID{0xab}, until: time.Now().Add(8 * time.Second)}
-		ready := make(chan struct{})
-		close(ready)
-		jobs := NewRunner(ready)
-		k := NewToServers(jobs, h)
-		jobs.Start()
-		defer jobs.Stop()
+		k := NewService(h)
+		k.Start()
+		defer k.Stop()
 		if _, err := k.Send(t.Context(), &wire.ServersMessage{Guid: make([]byte, idspace.Size)}); err != nil {
 			t.Fatal(err)
 		}

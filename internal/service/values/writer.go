@@ -1,4 +1,4 @@
-package services
+package values
 
 import (
 	"bytes"
@@ -12,7 +12,6 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -48,7 +47,7 @@ func newWriters() writers {
 
 // write adds an update to what this node has seen of a value, and returns that with the writer.
 // Without an update it only returns what it has seen.
-func (w *writers) write(m values.Merges, app, key string, delta []byte) (*writer, *wire.MergedValue, error) {
+func (w *writers) write(m Merges, app, key string, delta []byte) (*writer, *wire.MergedValue, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	by, known := w.byKey.Get(key)
@@ -69,18 +68,18 @@ func (w *writers) write(m values.Merges, app, key string, delta []byte) (*writer
 }
 
 // ended notes what has become of an update.
-func (w *writers) ended(m values.Merges, key string, by *writer, kept *wire.MergedValue, err error) {
+func (w *writers) ended(m Merges, key string, by *writer, kept *wire.MergedValue, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	by.calls--
 	switch {
 	case err == nil:
 		err = errors.Join(join(m, &by.kept, kept), join(m, &by.seen, kept))
-		by.unsure = by.unsure && !values.Covers(kept.Clocks, by.seen.Clocks)
-	case errors.Is(err, values.ErrNoRoom) && !errors.Is(err, errPartly) && by.calls == 0 && !by.unsure:
+		by.unsure = by.unsure && !Covers(kept.Clocks, by.seen.Clocks)
+	case errors.Is(err, ErrNoRoom) && !errors.Is(err, errPartly) && by.calls == 0 && !by.unsure:
 		by.seen = by.kept // so that later updates do not carry this one along
 		return
-	case !errors.Is(err, values.ErrNoRoom):
+	case !errors.Is(err, ErrNoRoom):
 		by.unsure = true
 		return
 	}
@@ -90,7 +89,7 @@ func (w *writers) ended(m values.Merges, key string, by *writer, kept *wire.Merg
 }
 
 // join adds more to a value.
-func join(m values.Merges, to **wire.MergedValue, more *wire.MergedValue) error {
+func join(m Merges, to **wire.MergedValue, more *wire.MergedValue) error {
 	if len((*to).Clocks) == 0 {
 		*to = more
 		return nil
@@ -111,70 +110,70 @@ var ErrFewRoots = errors.New("too few roots have it")
 
 // Merge adds a change to the merged value of a key, if delta is not nil, and returns what so many
 // roots have, this change included. The result has all that after names.
-func (k *Values) Merge(ctx context.Context, app, key string, delta []byte, after []*wire.Clock, enough int) (*wire.MergedValue, error) {
-	m, name := k.Validator[values.MergeSpace].(values.Merges), values.MergeKey(app, key)
-	by, sent, err := k.writers.write(m, app, name, delta)
+func (s *Service) Merge(ctx context.Context, app, key string, delta []byte, after []*wire.Clock, enough int) (*wire.MergedValue, error) {
+	m, name := s.Validator[MergeSpace].(Merges), MergeKey(app, key)
+	by, sent, err := s.writers.write(m, app, name, delta)
 	if err != nil {
 		return nil, err
 	}
-	all, err := k.mergeWithRoots(ctx, m, name, sent, enough)
+	all, err := s.mergeWithRoots(ctx, m, name, sent, enough)
 	if delta != nil {
-		k.writers.ended(m, name, by, all, err)
-	} else if errors.Is(err, values.ErrNoRoom) { // an update that did not arrive is in the way
+		s.writers.ended(m, name, by, all, err)
+	} else if errors.Is(err, ErrNoRoom) { // an update that did not arrive is in the way
 		sent = &wire.MergedValue{App: app}
-		all, err = k.mergeWithRoots(ctx, m, name, sent, enough)
+		all, err = s.mergeWithRoots(ctx, m, name, sent, enough)
 	}
-	for err == nil && !values.Covers(all.Clocks, after) {
+	for err == nil && !Covers(all.Clocks, after) {
 		if !job.Sleep(ctx, 200*time.Millisecond) {
 			return nil, fmt.Errorf("%w: what they have is older than the token", ErrFewRoots)
 		}
-		all, err = k.mergeWithRoots(ctx, m, name, all, enough)
+		all, err = s.mergeWithRoots(ctx, m, name, all, enough)
 	}
 	return all, err
 }
 
 // mergeWithRoots gives the roots what this node has, and returns that with what they have.
-func (k *Values) mergeWithRoots(ctx context.Context, m values.Merges, key string, mine *wire.MergedValue, enough int) (*wire.MergedValue, error) {
-	sent := values.Value{Put: time.Now()}
+func (s *Service) mergeWithRoots(ctx context.Context, m Merges, key string, mine *wire.MergedValue, enough int) (*wire.MergedValue, error) {
+	sent := Value{Put: time.Now()}
 	if len(mine.Clocks) > 0 {
 		sent.Bytes = wire.Pack(mine)
 	}
-	var answered []ValueAnswer
+	var answered []rootReply
 	var errs []error
-	all, answers := sent, k.Ask(ctx, key, sent)
+	all, answers := sent, s.queryRoots(ctx, key, sent)
 	for range cap(answers) {
 		select {
 		case a := <-answers:
-			if a.Err == nil && len(a.Bytes) == 0 {
+			if a.err == nil && len(a.Bytes) == 0 {
 				a.Bytes = sent.Bytes // it has the same now
 			}
-			if a.Err == nil && len(a.Bytes) > 0 {
-				all.Bytes, a.Err = m.Merge(all.Bytes, a.Bytes)
+			if a.err == nil && len(a.Bytes) > 0 {
+				all.Bytes, a.err = m.Merge(all.Bytes, a.Bytes)
 			}
-			if a.Err != nil {
-				errs = append(errs, a.Err)
+			if a.err != nil {
+				errs = append(errs, a.err)
 				continue
 			}
 			answered = append(answered, a)
 		case <-ctx.Done():
 			return nil, errors.Join(append(errs, ErrFewRoots, ctx.Err())...)
-		case <-k.Context().Done():
+		case <-s.group.Done():
 			return nil, context.Canceled
 		}
 		if len(answered) == enough {
 			if len(all.Bytes) == 0 {
 				return mine, nil
 			}
-			k.Repair(key, all, answered)
+			s.readRepair(key, all, answered)
 			return wire.Unpack(all.Bytes, new(wire.MergedValue))
 		}
 	}
 	for _, err := range errs {
-		if strings.Contains(err.Error(), values.ErrNoRoom.Error()) { // so a root has said
+		if strings.Contains(err.Error(), ErrNoRoom.Error()) { // so a root has said
 			if len(answered) > 0 {
-				return nil, fmt.Errorf("%w; %w", values.ErrNoRoom, errPartly)
+				return nil, fmt.Errorf("%w; %w", ErrNoRoom, errPartly)
 			}
-			return nil, values.ErrNoRoom
+			return nil, ErrNoRoom
 		}
 	}
 	return nil, errors.Join(append(errs, ErrFewRoots)...)

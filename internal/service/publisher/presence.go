@@ -1,4 +1,4 @@
-package services
+package publisher
 
 import (
 	"context"
@@ -11,9 +11,9 @@ import (
 // Presence lets others find a client by its peer ID. Nobody can route a message to a client's
 // identifier, so the client is published under it like an object.
 type Presence struct {
-	*Job
+	group   *job.Group
 	node    PresenceNode
-	changed signal // the node may have become a client, or a server
+	changed job.Signal // the node may have become a client, or a server
 	shown   atomic.Bool
 }
 
@@ -26,14 +26,18 @@ type PresenceNode interface {
 }
 
 // NewPresence returns the job of a node.
-func NewPresence(r *Runner, n PresenceNode) *Presence {
-	p := &Presence{Job: r.NewJob(), node: n, changed: newSignal()}
-	p.AtStart(p.run)
-	return p
+func NewPresence(n PresenceNode) *Presence {
+	return &Presence{group: job.NewGroup(), node: n, changed: job.NewSignal()}
 }
 
+// Start starts tracking the node's mode.
+func (p *Presence) Start() { p.group.Go(func() { p.run(p.group.Context()) }) }
+
+// Stop stops tracking the node's mode. It does not withdraw the node.
+func (p *Presence) Stop() { p.group.Stop() }
+
 // Check looks soon whether the node has become a client or a server.
-func (p *Presence) Check() { p.changed.raise() }
+func (p *Presence) Check() { p.changed.Notify() }
 
 // Shown reports whether the node is published as a client.
 func (p *Presence) Shown() bool { return p.shown.Load() }

@@ -1,4 +1,4 @@
-package services
+package publisher
 
 import (
 	"context"
@@ -16,10 +16,12 @@ import (
 // Schedule publishes and withdraws objects in the background, and repeats what fails. It has one
 // goroutine, from the first order until it is stopped.
 type Schedule struct {
-	*Job
-	node ScheduleNode
-	once time.Duration
-	wake signal
+	group   *job.Group
+	node    ScheduleNode
+	network string
+	ready   <-chan struct{}
+	once    time.Duration
+	wake    job.Signal
 
 	mu      sync.Mutex
 	begun   bool
@@ -33,16 +35,14 @@ type Schedule struct {
 // ScheduleNode is what a Schedule needs of its node. Its methods call each with the result for each
 // object.
 type ScheduleNode interface {
-	// Network names the overlay, for the log.
-	Network() string
 	// NotProvided lists those of gs that the node does not publish, or publishes only for others. It
 	// may call HasOnce.
 	NotProvided(gs []idspace.ID) []idspace.ID
-	// Provide publishes objects, Withhold withdraws them. Both are written down.
+	// Provide publishes objects, Withdraw withdraws them. Both are written down.
 	Provide(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
-	Withhold(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
-	// ProvideUnwritten publishes objects without writing them down.
-	ProvideUnwritten(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
+	Withdraw(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
+	// ProvideVolatile publishes objects without writing them down.
+	ProvideVolatile(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
 }
 
 // Order is what is to be done with an object.
@@ -63,12 +63,16 @@ func (o Order) forGood() bool { return o == Publish || o == PublishAgain }
 const maxOrders = 2 * foreach.BatchSize
 
 // NewSchedule returns the schedule of a node. PublishOnce publishes for the duration once.
-func NewSchedule(r *Runner, n ScheduleNode, once time.Duration) *Schedule {
+func NewSchedule(n ScheduleNode, network string, once time.Duration, ready <-chan struct{}) *Schedule {
 	return &Schedule{
-		Job: r.NewJob(), node: n, once: once, wake: newSignal(), backoff: foreach.NewBackoff(),
+		group: job.NewGroup(), node: n, network: network, ready: ready,
+		once: once, wake: job.NewSignal(), backoff: foreach.NewBackoff(),
 		orders: make(map[idspace.ID]Order), failed: make(map[idspace.ID]Order), expires: make(map[idspace.ID]time.Time),
 	}
 }
+
+// Stop stops the Schedule and waits for its goroutine. Published objects stay published.
+func (s *Schedule) Stop() { s.group.Stop() }
 
 // Add notes what is to be done with objects. A new order replaces an older one. It reports false if
 // the schedule has been stopped.
@@ -123,15 +127,15 @@ func (s *Schedule) Retry() bool {
 func (s *Schedule) change(do func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.Context().Err() != nil {
+	if s.group.Context().Err() != nil {
 		return false
 	}
 	do()
 	if !s.begun {
 		s.begun = true
-		s.Go(s.run)
+		s.group.Go(func() { s.run(s.group.Context()) })
 	}
-	s.wake.raise()
+	s.wake.Notify()
 	return true
 }
 
@@ -148,7 +152,10 @@ func (s *Schedule) Clear() (cleared int) {
 }
 
 func (s *Schedule) run(ctx context.Context) {
-	s.WaitReady()
+	select {
+	case <-s.ready:
+	case <-ctx.Done():
+	}
 	for ctx.Err() == nil {
 		orders, next := s.due(time.Now())
 		if len(orders) > 0 {
@@ -208,10 +215,10 @@ func (s *Schedule) carryOut(ctx context.Context, orders map[idspace.ID]Order) {
 	}
 	publish, once := s.toPublish(byOrder)
 	err := s.node.Provide(ctx, publish, each)
-	if e := s.node.ProvideUnwritten(ctx, once, each); e != nil {
+	if e := s.node.ProvideVolatile(ctx, once, each); e != nil {
 		err = e
 	}
-	if e := s.node.Withhold(ctx, byOrder[Withdraw], each); e != nil {
+	if e := s.node.Withdraw(ctx, byOrder[Withdraw], each); e != nil {
 		err = e
 	}
 	s.keepFailed(orders, failed, err)
@@ -262,8 +269,8 @@ func (s *Schedule) keepFailed(orders map[idspace.ID]Order, failed []idspace.ID, 
 	}
 	pause := s.backoff.Next()
 	s.retry = time.Now().Add(pause)
-	if s.Context().Err() == nil {
+	if s.group.Context().Err() == nil {
 		logger.Warnw("keys are still to be provided, or taken back",
-			"network", s.node.Network(), "keys", len(failed), "again", pause, "error", why)
+			"network", s.network, "keys", len(failed), "again", pause, "error", why)
 	}
 }

@@ -1,4 +1,4 @@
-package services
+package values
 
 import (
 	"bytes"
@@ -7,12 +7,15 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ipfs/go-log/v2"
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/service/values"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"golang.org/x/sync/errgroup"
 )
+
+var logger = log.Logger("tapestry/pub")
 
 const (
 	valueHeirs     = 2                // nodes beside each root that store a value
@@ -25,13 +28,15 @@ const (
 
 // Values stores IPNS records and public keys for others. It sends them to the roots of their keys,
 // and to the nodes that would replace these. It also asks others for values.
-type Values struct {
-	*Job
-	Store     *values.Store
+type Service struct {
+	Store     *Store
 	Validator record.NamespacedValidator
-	node      ValuesNode
 
-	added   signal
+	group *job.Group
+	node  Node
+	ready <-chan struct{}
+
+	added   job.Signal
 	writers writers
 	sent    map[string]*sentValue // only for the goroutine that checks
 
@@ -39,18 +44,18 @@ type Values struct {
 	asRoot map[idspace.ID]bool // salted keys for which values have come since the last check
 }
 
-// ValuesNode is what Values needs of its node.
-type ValuesNode interface {
+// Node is what Values needs of its node.
+type Node interface {
 	// Network names the overlay, for the log.
 	Network() string
 	// Salted returns the keys whose roots store the value of a key.
 	Salted(key string) []idspace.ID
 	// Roles returns for each key whether the node is its root, and the next nodes to become it.
 	Roles(keys []idspace.ID, heirs int) []Role
-	// AskValue sends a request to the root of a key.
-	AskValue(ctx context.Context, at idspace.ID, request *wire.ValueRequest) (*wire.ValueReply, error)
-	// GiveValue sends a value to a node.
-	GiveValue(ctx context.Context, to idspace.ID, request *wire.ValueRequest) error
+	// QueryRoot sends a request to the root of a key.
+	QueryRoot(ctx context.Context, at idspace.ID, request *wire.ValueRequest) (*wire.ValueReply, error)
+	// SendTo sends a value to a node.
+	SendTo(ctx context.Context, to idspace.ID, request *wire.ValueRequest) error
 }
 
 // Role is what a node is for a key.
@@ -83,29 +88,37 @@ type sentSalt struct {
 	next  bool   // so has the root of the next salt
 }
 
-// NewValues returns the job of a node.
-func NewValues(r *Runner, n ValuesNode, s *values.Store, v record.NamespacedValidator) *Values {
-	k := &Values{Job: r.NewJob(), Store: s, Validator: v, node: n, added: newSignal(), writers: newWriters(), sent: make(map[string]*sentValue)}
-	k.AtStart(k.run)
-	return k
+// NewService returns a Service for the values in store. ready is closed when the node becomes an
+// active member.
+func NewService(n Node, store *Store, v record.NamespacedValidator, ready <-chan struct{}) *Service {
+	return &Service{
+		Store: store, Validator: v, group: job.NewGroup(), node: n, ready: ready,
+		added: job.NewSignal(), writers: newWriters(), sent: make(map[string]*sentValue),
+	}
 }
+
+// Start starts the replication loop.
+func (s *Service) Start() { s.group.Go(func() { s.run(s.group.Context()) }) }
+
+// Stop aborts running queries and waits for the replication loop.
+func (s *Service) Stop() { s.group.Stop() }
 
 // Answer stores the value of a request, or replies with a better one. at is the key that it was
 // routed to, by the neighbor that has sent it.
-func (k *Values) Answer(ctx context.Context, at, by idspace.ID, m *wire.ValueRequest) (*wire.ValueReply, error) {
+func (s *Service) Answer(ctx context.Context, at, by idspace.ID, m *wire.ValueRequest) (*wire.ValueReply, error) {
 	reply, now := new(wire.ValueReply), time.Now()
 	key := string(m.Key)
-	v, _ := k.Store.Value(key, now)
+	v, _ := s.Store.Value(key, now)
 	if len(m.Value) > 0 {
 		before := v.Change
-		o := values.Offer{Bytes: m.Value, Put: now.Add(-time.Duration(m.AgeS) * time.Second), By: by}
+		o := Offer{Bytes: m.Value, Put: now.Add(-time.Duration(m.AgeS) * time.Second), By: by}
 		var err error
-		if v, err = k.Store.Put(ctx, key, o, now); err != nil {
+		if v, err = s.Store.Put(ctx, key, o, now); err != nil {
 			return nil, err
 		}
 		if v.Change != before {
-			k.noteRoot(at)
-			k.added.raise()
+			s.noteRoot(at)
+			s.added.Notify()
 		}
 	}
 	if string(v.Bytes) != string(m.Value) {
@@ -114,85 +127,51 @@ func (k *Values) Answer(ctx context.Context, at, by idspace.ID, m *wire.ValueReq
 	return reply, nil
 }
 
-// Put stores a value at this node, and returns the better one of it and the one that was there.
-func (k *Values) Put(ctx context.Context, key string, value []byte) (values.Value, error) {
-	v, err := k.Store.Put(ctx, key, values.Offer{Bytes: value, Put: time.Now()}, time.Now())
+// PutLocal stores a value at this node, and returns the better one of it and the one that was there.
+func (s *Service) PutLocal(ctx context.Context, key string, value []byte) (Value, error) {
+	v, err := s.Store.Put(ctx, key, Offer{Bytes: value, Put: time.Now()}, time.Now())
 	if err == nil && bytes.Equal(v.Bytes, value) {
-		k.added.raise()
+		s.added.Notify()
 	}
 	return v, err
 }
 
 // noteRoot notes for which salted key a value has come. Other nodes may be its roots before the
 // next check, and get it then.
-func (k *Values) noteRoot(at idspace.ID) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.asRoot == nil {
-		k.asRoot = make(map[idspace.ID]bool)
+func (s *Service) noteRoot(at idspace.ID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.asRoot == nil {
+		s.asRoot = make(map[idspace.ID]bool)
 	}
-	k.asRoot[at] = true
+	s.asRoot[at] = true
 }
 
-func (k *Values) takeRoots() map[idspace.ID]bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	all := k.asRoot
-	k.asRoot = nil
+func (s *Service) takeRoots() map[idspace.ID]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := s.asRoot
+	s.asRoot = nil
 	return all
 }
 
-func age(v values.Value, now time.Time) uint32 { return uint32(max(0, now.Sub(v.Put)) / time.Second) }
+func age(v Value, now time.Time) uint32 { return uint32(max(0, now.Sub(v.Put)) / time.Second) }
 
-func requestOf(key string, v values.Value) *wire.ValueRequest {
+func requestOf(key string, v Value) *wire.ValueRequest {
 	return &wire.ValueRequest{Key: []byte(key), Value: v.Bytes, AgeS: age(v, time.Now())}
 }
 
-// ValueAnswer is the answer of one root.
-type ValueAnswer struct {
-	values.Value            // none if the root has the value that it was sent
-	At           idspace.ID // the key that was asked
-	Err          error
-}
-
-// Ask asks all roots of key, and gives them v to store if it has a value. They are asked until the
-// deadline of ctx, even if ctx ends before.
-func (k *Values) Ask(ctx context.Context, key string, v values.Value) <-chan ValueAnswer {
-	request, keys := requestOf(key, v), k.node.Salted(key)
-	answers := make(chan ValueAnswer, len(keys))
-	until, _ := ctx.Deadline()
-	for _, at := range keys {
-		k.Go(func(ctx context.Context) {
-			ctx, cancel := context.WithDeadline(ctx, until)
-			defer cancel()
-			a := ValueAnswer{At: at}
-			var m *wire.ValueReply
-			if m, a.Err = k.node.AskValue(ctx, at, request); a.Err == nil {
-				a.Value = values.Value{Bytes: m.Value, Put: time.Now().Add(-time.Duration(m.AgeS) * time.Second)}
-			}
-			answers <- a
-		})
-	}
-	return answers
-}
-
-// Repair sends the best value to the roots that have answered with another, or none.
-func (k *Values) Repair(key string, best values.Value, answers []ValueAnswer) {
-	for _, a := range answers {
-		if !bytes.Equal(a.Bytes, best.Bytes) {
-			k.Go(func(ctx context.Context) { k.sendToRoot(ctx, a.At, key, best) })
-		}
-	}
-}
-
 // run sends values to where they belong.
-func (k *Values) run(ctx context.Context) {
-	k.WaitReady()
+func (s *Service) run(ctx context.Context) {
+	select {
+	case <-s.ready:
+	case <-ctx.Done():
+	}
 	for ctx.Err() == nil {
 		timer := time.NewTimer(checkValues)
 		select {
 		case <-timer.C:
-		case <-k.added:
+		case <-s.added:
 			timer.Reset(checkNewValue)
 			select {
 			case <-timer.C:
@@ -201,52 +180,52 @@ func (k *Values) run(ctx context.Context) {
 		case <-ctx.Done():
 		}
 		timer.Stop()
-		k.checkAll(ctx)
+		s.checkAll(ctx)
 	}
 }
 
 // checkAll checks all values once.
-func (k *Values) checkAll(ctx context.Context) {
-	asRoot, keys := k.takeRoots(), k.Store.Keys()
+func (s *Service) checkAll(ctx context.Context) {
+	asRoot, keys := s.takeRoots(), s.Store.Keys()
 	var sending errgroup.Group
 	sending.SetLimit(sendingsAtOnce)
 	for some := range slices.Chunk(keys, keysAtOnce) {
 		var salted []idspace.ID
 		for _, key := range some {
-			salted = append(salted, k.node.Salted(key)...)
+			salted = append(salted, s.node.Salted(key)...)
 		}
-		roles, salts := k.node.Roles(salted, valueHeirs), len(salted)/len(some)
+		roles, salts := s.node.Roles(salted, valueHeirs), len(salted)/len(some)
 		for i, key := range some {
-			v, ok := k.Store.Value(key, time.Now())
+			v, ok := s.Store.Value(key, time.Now())
 			if !ok || ctx.Err() != nil {
 				continue
 			}
-			sent, from, to := k.sentOf(key, v, salts), i*salts, (i+1)*salts
+			sent, from, to := s.sentOf(key, v, salts), i*salts, (i+1)*salts
 			for salt, at := range salted[from:to] {
 				sent.salts[salt].root = sent.salts[salt].root || asRoot[at]
 			}
 			sending.Go(func() error {
-				k.sendWhereMissing(ctx, key, v, sent, salted[from:to], roles[from:to])
+				s.sendWhereMissing(ctx, key, v, sent, salted[from:to], roles[from:to])
 				return nil
 			})
 		}
 	}
 	_ = sending.Wait() // what has failed is tried again
-	for key := range k.sent {
+	for key := range s.sent {
 		if _, there := slices.BinarySearch(keys, key); !there {
-			delete(k.sent, key)
+			delete(s.sent, key)
 		}
 	}
 }
 
 // sentOf says where a value was sent. If it has changed, no heir has it yet.
-func (k *Values) sentOf(key string, v values.Value, salts int) *sentValue {
-	sent := k.sent[key]
+func (s *Service) sentOf(key string, v Value, salts int) *sentValue {
+	sent := s.sent[key]
 	if sent == nil {
 		sent = &sentValue{change: v.Change, begun: time.Now(), salts: make([]sentSalt, salts)}
-		k.sent[key] = sent
+		s.sent[key] = sent
 	}
-	if values.IsMerged(key) && time.Since(sent.begun) > offerAgain {
+	if IsMerged(key) && time.Since(sent.begun) > offerAgain {
 		sent.begun = time.Now()
 		for i := range sent.salts {
 			sent.salts[i] = sentSalt{root: true}
@@ -263,25 +242,25 @@ func (k *Values) sentOf(key string, v values.Value, salts int) *sentValue {
 
 // sendWhereMissing sends a value to the heirs of this node that do not have it. Where this node is
 // no longer the root, it sends the value to the new one.
-func (k *Values) sendWhereMissing(ctx context.Context, key string, v values.Value, sent *sentValue, salted []idspace.ID, roles []Role) {
+func (s *Service) sendWhereMissing(ctx context.Context, key string, v Value, sent *sentValue, salted []idspace.ID, roles []Role) {
 	for i, role := range roles {
 		done := &sent.salts[i]
 		switch {
 		case role.Root:
 			done.root = true
-			if next := nextRoot(roles, i); !done.next && next >= 0 && values.IsMerged(key) {
-				done.next = k.sendToRoot(ctx, salted[next], key, v)
+			if next := nextRoot(roles, i); !done.next && next >= 0 && IsMerged(key) {
+				done.next = s.sendToRoot(ctx, salted[next], key, v)
 			}
 			for _, heir := range role.Heirs {
-				if !slices.Contains(done.heirs, heir) && k.send(ctx, func(ctx context.Context) error {
-					return k.node.GiveValue(ctx, heir.ID, requestOf(key, v))
+				if !slices.Contains(done.heirs, heir) && s.send(ctx, func(ctx context.Context) error {
+					return s.node.SendTo(ctx, heir.ID, requestOf(key, v))
 				}) {
 					done.heirs = append(done.heirs, heir)
 				}
 			}
 		case done.root:
 			done.heirs = nil
-			done.root = !k.sendToRoot(ctx, salted[i], key, v)
+			done.root = !s.sendToRoot(ctx, salted[i], key, v)
 		}
 	}
 }
@@ -297,20 +276,20 @@ func nextRoot(roles []Role, salt int) int {
 	return -1
 }
 
-func (k *Values) sendToRoot(ctx context.Context, at idspace.ID, key string, v values.Value) bool {
-	return k.send(ctx, func(ctx context.Context) error {
-		_, err := k.node.AskValue(ctx, at, requestOf(key, v))
+func (s *Service) sendToRoot(ctx context.Context, at idspace.ID, key string, v Value) bool {
+	return s.send(ctx, func(ctx context.Context) error {
+		_, err := s.node.QueryRoot(ctx, at, requestOf(key, v))
 		return err
 	})
 }
 
 // send reports whether a value has arrived.
-func (k *Values) send(ctx context.Context, f func(context.Context) error) bool {
+func (s *Service) send(ctx context.Context, f func(context.Context) error) bool {
 	ctx, cancel := context.WithTimeout(ctx, valueTimeout)
 	defer cancel()
 	err := f(ctx)
 	if err != nil && ctx.Err() == nil {
-		logger.Debugw("a value is not where it belongs yet", "network", k.node.Network(), "error", err)
+		logger.Debugw("a value is not where it belongs yet", "network", s.node.Network(), "error", err)
 	}
 	return err == nil
 }

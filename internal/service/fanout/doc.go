@@ -1,0 +1,13 @@
+// Package fanout delivers a message to all servers of an object. It implements Node.RouteToAll
+// (docs/protocol/extensions.md §7.12).
+//
+// The sender queries a quorum of the object's roots for the list of servers, and sends each server
+// the message directly. If the object has more servers than a root stores, the sender multicasts
+// the message to the whole overlay instead, and nodes that are not servers ignore it. A subtree is
+// the set of nodes under one ID prefix; multicasts are retried per subtree.
+//
+// Servers deduplicate messages by sender and message ID, so retries are safe. After Send returns,
+// a background repair loop keeps retrying unresponsive servers for a minute.
+//
+// Layer 7: the root package imports it.
+package fanout

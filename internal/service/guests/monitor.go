@@ -1,0 +1,126 @@
+package guests
+
+import (
+	"context"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	// dialInterval is how often all guests are checked for reachability. A guest is also checked when
+	// it sends a record and when its connection closes. The check is free while a connection is open,
+	// and costs one dial otherwise.
+	dialInterval = 30 * time.Second
+	// dialTimeout bounds one dial.
+	dialTimeout = 10 * time.Second
+	// redialDelay is the delay before a previously reachable guest is dialed a second time. The guest
+	// is marked unreachable only if both dials fail.
+	redialDelay = time.Second
+	// maxConcurrentDials limits the periodic dials and, separately, the dials triggered by new
+	// records. Dials triggered by a closed connection are not limited.
+	maxConcurrentDials = 32
+)
+
+// monitor detects guests that disappear without notice, so that the node stops returning them as
+// providers. Their records alone would stay valid for a day.
+func (s *Service) monitor(ctx context.Context) {
+	notifiee := &network.NotifyBundle{DisconnectedF: func(_ network.Network, c network.Conn) {
+		s.group.Go(func() { s.dialNow(ctx, c.RemotePeer()) })
+	}}
+	s.cfg.Host.Network().Notify(notifiee)
+	defer s.cfg.Host.Network().StopNotify(notifiee)
+	ticker := time.NewTicker(dialInterval)
+	defer ticker.Stop()
+	for ctx.Err() == nil {
+		var dials errgroup.Group
+		dials.SetLimit(maxConcurrentDials)
+		for _, latest := range s.cfg.Store.Latest() {
+			dials.Go(func() error {
+				s.dial(ctx, latest)
+				return nil
+			})
+		}
+		_ = dials.Wait() // always nil
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// dialSoon checks p's reachability in the background. If too many checks are running, it leaves p
+// to the next periodic round.
+func (s *Service) dialSoon(p peer.ID) {
+	select {
+	case s.dialSlots <- struct{}{}:
+		s.group.Go(func() {
+			s.dialNow(s.group.Context(), p)
+			<-s.dialSlots
+		})
+	default:
+	}
+}
+
+// dialNow dials p if p is a guest and no other call is dialing it. It is independent of the
+// periodic round, which is slow if many guests are unresponsive.
+func (s *Service) dialNow(ctx context.Context, p peer.ID) {
+	latest := s.cfg.Store.OfPeer(p)
+	if latest == nil {
+		return
+	}
+	if _, busy := s.dialing.LoadOrStore(p, true); busy {
+		return
+	}
+	defer s.dialing.Delete(p)
+	s.dial(ctx, latest)
+}
+
+// dial dials a guest at the addresses of its latest record, and stores the result.
+func (s *Service) dial(ctx context.Context, latest *Word) {
+	target := latest.Dialable(s.cfg.Host.Addrs())
+	everReached, unreachable := s.cfg.Store.Reached(target.ID)
+	if everReached {
+		s.clearDialBackoff(target.ID)
+	}
+	ok := s.connect(ctx, target)
+	if !ok && everReached && !unreachable && job.Sleep(ctx, redialDelay) {
+		s.clearDialBackoff(target.ID)
+		ok = s.connect(ctx, target)
+	}
+	if ctx.Err() != nil || !ok && len(target.Addrs) == 0 {
+		return // No dial completed, so the failure says nothing about the guest.
+	}
+	changed, err := s.cfg.Store.Answers(ctx, latest, ok)
+	if err != nil {
+		logger.Warnw("cannot persist that a guest was reached", "error", err)
+	}
+	if changed && ok {
+		s.recovered.Notify()
+	}
+	if changed {
+		logger.Infow("guest reachability changed", "network", s.cfg.Network, "peer", target.ID, "reachable", ok)
+	}
+}
+
+// clearDialBackoff lets libp2p dial p immediately. After failed dials libp2p backs off for up to
+// five minutes, during which a recovered guest would still appear unreachable.
+func (s *Service) clearDialBackoff(p peer.ID) {
+	if sw, ok := s.cfg.Host.Network().(interface{ Backoff() *swarm.DialBackoff }); ok {
+		sw.Backoff().Clear(p)
+	}
+}
+
+// connect reports whether a direct or relayed connection to a guest exists or can be opened.
+func (s *Service) connect(ctx context.Context, guest peer.AddrInfo) bool {
+	if guest.ID == s.cfg.Host.ID() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(network.WithAllowLimitedConn(ctx, "guest reachability check"), dialTimeout)
+	defer cancel()
+	return s.cfg.Host.Connect(ctx, guest) == nil
+}

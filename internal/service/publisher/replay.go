@@ -1,0 +1,129 @@
+package publisher
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
+)
+
+// StartReplay starts replaying the journal of the previous run in the background.
+func (p *Publisher) StartReplay() {
+	if p.republisher != nil {
+		p.republisher.start()
+	}
+}
+
+// StopReplay stops replaying the journal, finished or not. The other methods remain usable.
+func (p *Publisher) StopReplay() {
+	if p.republisher != nil {
+		p.republisher.stop()
+	}
+}
+
+// ReplayProgress returns the progress of the journal replay.
+func (p *Publisher) ReplayProgress() Progress {
+	if p.republisher == nil {
+		return Progress{}
+	}
+	return p.republisher.Progress()
+}
+
+// AwaitingReplay iterates over the objects of the previous run that are not yet republished.
+func (p *Publisher) AwaitingReplay() iter.Seq[pointers.Key] {
+	if p.republisher == nil {
+		return func(func(pointers.Key) bool) {}
+	}
+	return p.republisher.Left()
+}
+
+// Overflow returns the objects awaiting replay if the core may not know all of them, because the
+// journal held more than Config.MaxServed. Otherwise it returns nil.
+func (p *Publisher) Overflow() map[pointers.Key]bool {
+	if !p.overLimit {
+		return nil
+	}
+	keys := make(map[pointers.Key]bool)
+	for key := range p.AwaitingReplay() {
+		keys[key] = true
+	}
+	return keys
+}
+
+// journalReplayer implements replayer. It checks each record again before it submits a request, so
+// that calls made since the restart take precedence over the replay.
+type journalReplayer struct{ *Publisher }
+
+func (r journalReplayer) errors() foreach.Errors { return r.cfg.Errors }
+
+func (r journalReplayer) warn(err error) {
+	logger.Warnw("cannot republish journaled objects, will retry", "network", r.cfg.Network, "error", err)
+}
+
+func (r journalReplayer) replay(ctx context.Context, key pointers.Key, state journal.State) error {
+	ctx, cancel := withDefaultTimeout(ctx, r.cfg.Timeout)
+	defer cancel()
+	call, err := r.submit(ctx, key, state)
+	if call == nil {
+		return err
+	}
+	out, err := call.Wait(ctx)
+	if err == nil {
+		err = r.cfg.Errors.Outcome(out)
+	}
+	if state == journal.Withdrawn && (err == nil || time.Since(r.opened) > stalePointerTTL) {
+		return r.removeWithdrawn(key)
+	}
+	return err
+}
+
+// submit submits the request for a record that had the given state at startup. It returns a nil
+// Call if the state has changed since, or if the object has already been republished.
+func (r journalReplayer) submit(ctx context.Context, key pointers.Key, state journal.State) (Call, error) {
+	entries := r.journal.Lock(key)
+	defer entries.Unlock()
+	current, err := entries.State(ctx)
+	if err != nil || current != state {
+		return nil, err
+	}
+	if state == journal.Withdrawn {
+		return r.node.Submit(ctx, unpublishRequest(key))
+	}
+	if len(r.unacknowledged([]pointers.Key{key})) == 0 {
+		return nil, nil
+	}
+	return r.node.Submit(ctx, PublishRequest(key, false))
+}
+
+func (r journalReplayer) replayBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+	out, err := r.doBatch(ctx, "publish", len(keys), func(ctx context.Context) (Call, error) {
+		return r.submitBatch(ctx, keys)
+	})
+	if out == nil && err == nil { // No object needed republishing.
+		return nil
+	}
+	return r.unfinished("publish", keys, out, err)
+}
+
+// submitBatch submits a batch of the keys that are still journaled as published and not yet
+// republished. It returns a nil Call if there are none.
+func (r journalReplayer) submitBatch(ctx context.Context, keys []pointers.Key) (Call, error) {
+	entries := r.journal.Lock(keys...)
+	defer entries.Unlock()
+	published, err := entries.InState(ctx, journal.Published)
+	if err != nil {
+		return nil, err
+	}
+	pending := r.unacknowledged(published)
+	if len(pending) == 0 {
+		return nil, nil
+	}
+	part, err := r.buildBatch(pending)
+	if err != nil {
+		return nil, err
+	}
+	return r.node.Submit(ctx, publishBatchRequest(pending[0].App, part))
+}
