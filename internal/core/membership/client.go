@@ -11,29 +11,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// A client is a node that others cannot dial, or that comes and goes (docs/protocol/membership.md
-// §5.13). It is in nobody's tables. Its own map holds a few members, its routers: it sends
-// everything through one of them, and others reach it through them
+// A client is a node that cannot be dialed or is only briefly online (docs/protocol/membership.md
+// §5.13). It appears in no other node's tables. Its own neighbor map holds just a few members, its
+// routers, which relay all traffic to and from the client
 // (docs/adr/0029-clients-are-servers-of-their-own.md). A router is probed like any candidate and
-// may refuse.
+// may refuse the link.
 
 const (
-	// routers is how many a client has. If one dies, objects are found through the other.
+	// routers is the number of routers per client. With two, the client survives the loss of one.
 	routers = 2
-	// maxRouterProbes is how many candidates a client measures at once. Each has to be dialed.
+	// maxRouterProbes limits a client's concurrent probes, each of which needs a new connection.
 	maxRouterProbes = 3
 )
 
-// becomeClient ends the join of a client that has found its first router.
+// becomeClient completes the join of a client that has found its first router.
 func (m *Member) becomeClient(e env.Env) {
 	m.finishJoin(e, surrogate.Client)
 	m.findRouters(e)
 }
 
-// findRouters looks for routers if this client has too few, or has joined lately and may have
-// distant ones. It considers the nodes that it knows and asks one of its routers, or the seeds if
-// it has none. A client without routers was probably cut off, and nobody can reach it: it tries
-// all known nodes again, and sooner.
+// findRouters looks for routers if this client has too few, or has joined recently and may find
+// closer ones. It considers the known nodes and asks one router for more; without a router, it
+// probes the seeds. A client without routers was probably disconnected and is unreachable, so it
+// also retries the nodes that it found dead, at a shorter interval.
 func (m *Member) findRouters(e env.Env) {
 	m.schedule(e, timerRow, m.cfg.RowPeriod)
 	if m.partition.hasNoNeighbors() {
@@ -54,38 +54,38 @@ func (m *Member) findRouters(e env.Env) {
 		m.consider(e, p.id)
 	}
 	if to, ok := m.randomOf(e, m.tables.Map.All()); ok {
-		m.askAround(e, to)
+		m.requestCandidates(e, to)
 		return
 	}
 	for _, seed := range m.partition.seeds {
-		if _, busy := m.gate.probing[seed]; !busy && len(m.gate.probing) < maxRouterProbes {
+		if _, busy := m.candidates.probing[seed]; !busy && len(m.candidates.probing) < maxRouterProbes {
 			m.probe(e, seed, wire.Use_USE_SOLE)
 		}
 	}
 }
 
-// askAround asks a member for nodes that it knows. Its first row names nodes near it; its leaf
-// set names a node even in the smallest overlay.
-func (m *Member) askAround(e env.Env, to idspace.ID) {
+// requestCandidates asks a member for its first row, which lists nodes close to it, and for its
+// leaf set, which is nonempty even in a very small overlay.
+func (m *Member) requestCandidates(e env.Env, to idspace.ID) {
 	m.sendRow(e, to, rowToSend{ask: true})
-	m.sendLeaves(e, to, asking)
+	m.sendLeaves(e, to, stepRequest)
 }
 
-// measureRouter measures a candidate for a router.
+// measureRouter probes a router candidate to measure its RTT.
 func (m *Member) measureRouter(e env.Env, p *knownNode) {
-	if len(m.gate.probing) < maxRouterProbes && (m.tables.Map.Len() < routers || !m.measuredLately(e, p)) {
+	if len(m.candidates.probing) < maxRouterProbes && (m.tables.Map.Len() < routers || !m.measuredRecently(e, p)) {
 		m.probe(e, p.id, wire.Use_USE_NONE)
 	}
 }
 
-// routerVerdict takes heartbeat's verdict on a candidate for a router.
-func (m *Member) routerVerdict(e env.Env, v *env.Verdict, use wire.Use) {
+// onRouterProbed handles the probe result of a router candidate.
+func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use) {
 	switch {
 	case !v.Alive:
 		m.known.markGone(v.Peer, e.Now().Add(m.cfg.Forgotten))
 	case v.Refused:
 		m.known.backOff(e, v.Peer, use, m.cfg.Refused)
-		m.askAround(e, v.Peer)
+		m.requestCandidates(e, v.Peer)
 	case use != wire.Use_USE_NONE:
 		m.admit(e, v)
 		m.dropExtraRouter(e)
@@ -97,28 +97,29 @@ func (m *Member) routerVerdict(e env.Env, v *env.Verdict, use wire.Use) {
 	}
 }
 
-// nearerRouter reports whether a member at this distance should become a router: there is room,
-// or it is nearer than the farthest router by a third. To change a router costs a message for
-// every object.
+// nearerRouter reports whether a member with the given RTT should become a router: either a router
+// is missing, or the member is a third closer than the farthest router. The margin is large because
+// changing routers costs one message per published object.
 func (m *Member) nearerRouter(rtt time.Duration) bool {
 	return m.tables.Map.Len() < routers || rtt < m.farthest().RTT*2/3
 }
 
-// farthest is the router that is dropped first.
+// farthest returns the router with the highest RTT.
 func (m *Member) farthest() neighbormap.Neighbor {
 	return slices.MaxFunc(m.tables.Map.All(), func(a, b neighbormap.Neighbor) int { return int(a.RTT - b.RTT) })
 }
 
-// nameRouters puts the routers into this client's record, so that others can send to it.
-func (m *Member) nameRouters(e env.Env) {
+// advertiseRouters asks the host to list the current routers in this client's record, so that other
+// nodes can reach the client.
+func (m *Member) advertiseRouters(e env.Env) {
 	ids := m.partition.neighbors()
-	if len(ids) <= routers && !slices.Equal(ids, m.namedRouters) { // else one is about to be dropped
-		m.namedRouters = ids
+	if len(ids) <= routers && !slices.Equal(ids, m.advertisedRouters) { // a surplus router is about to be dropped
+		m.advertisedRouters = ids
 		e.Emit(&env.Routers{IDs: ids})
 	}
 }
 
-// dropExtraRouter drops the farthest router if there is one too many.
+// dropExtraRouter drops the farthest router if the client has too many.
 func (m *Member) dropExtraRouter(e env.Env) {
 	if m.tables.Map.Len() > routers {
 		m.tables.Map.Remove(m.farthest().ID)

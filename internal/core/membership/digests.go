@@ -9,50 +9,52 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Exchanges send a digest instead of a list that the receiver has (docs/protocol/membership.md
-// §5.5). A message says which list of its sender it is about (digest), and which list of its
-// receiver the sender last took in whole (have). So a loss on either side shows with the next
-// message. A node that has lost a neighbor claims to have no list: it wants candidates to be named
-// again.
+// To save bandwidth, an exchange sends only a digest if the receiver already has the list
+// (docs/protocol/membership.md §5.5). Each message carries two digests: "digest" for the sender's
+// list, and "have" for the receiver's list as the sender last processed it in full. A lost message
+// in either direction is therefore detected at the next exchange. After losing a neighbor, a node
+// sends have = 0, so that peers resend their lists of candidates.
 
-// listKind is one of the lists that are exchanged with a peer.
+// listKind identifies an exchanged list: the leaf set or a row of the neighbor map.
 type listKind uint8
 
 const (
 	leafList listKind = iota
-	rowList           // of the level that the peer is of
+	rowList           // the row whose level is the prefix length shared with the peer
 	listKinds
 )
 
-// exchangeState is how the exchanges of one kind of list go.
+// exchangeState tracks the periodic exchanges of one kind of list.
 type exchangeState struct {
-	changed    mono.Time  // when a neighbor last came or went
-	losses     uint32     // neighbors that went without making room for a better one
-	partner    idspace.ID // has not answered the last exchange; zero if it has
-	digestOnly bool       // the last exchange sent a digest without the list
-	unanswered int        // exchanges in a row without an answer
-	withEdge   bool       // the last exchange was with the member at the edge of the span
+	changed    mono.Time  // when a neighbor was last added or removed
+	losses     uint32     // neighbors lost, not counting those replaced by a better one
+	partner    idspace.ID // peer whose reply to the last exchange is pending; zero if none
+	digestOnly bool       // the last exchange sent only the digest
+	unanswered int        // consecutive exchanges that got no reply
+	withEdge   bool       // the last exchange was with the node at the edge of the covered span
 }
 
-// calmAfter is how long nothing must have changed until the time between exchanges has doubled.
-const calmAfter = 20 * time.Second
+// stableAfter is how long a table must stay unchanged to count as stable. By then the exchange
+// interval has doubled.
+const stableAfter = 20 * time.Second
 
-// stretch lengthens the period of an exchange, at most by the factor most.
-func (u *exchangeState) stretch(now mono.Time, period time.Duration, most int) time.Duration {
-	quiet := period + time.Duration(float64(period)*float64(now.Sub(u.changed))/float64(calmAfter))
-	return min(max(quiet, period*time.Duration(1+u.unanswered)), period*time.Duration(most))
+// stretch lengthens period according to how long the table has been unchanged or how many exchanges
+// went unanswered, up to maxFactor times period.
+func (u *exchangeState) stretch(now mono.Time, period time.Duration, maxFactor int) time.Duration {
+	quiet := period + time.Duration(float64(period)*float64(now.Sub(u.changed))/float64(stableAfter))
+	return min(max(quiet, period*time.Duration(1+u.unanswered)), period*time.Duration(maxFactor))
 }
 
-// digestPair is what a peer and this node have of each other's list.
+// digestPair records which version of each other's list this node and one peer have.
 type digestPair struct {
-	mine   uint32 // digest of this node's list, as the peer has it; 0 if it has none
-	theirs uint32 // digest of the peer's list that this node took in whole; 0 if it has none
-	losses uint32 // losses of this node when it took that list
-	refs   []byte // the peer's leaf set as it came last, see takeSpanClaim
+	mine   uint32 // digest of this node's list as the peer has it; 0 if the peer has none
+	theirs uint32 // digest of the peer's list that this node fully processed; 0 if none
+	losses uint32 // exchangeState.losses at the time that theirs was set
+	refs   []byte // the peer's last full leaf set; see handleSpanClaim
 }
 
-// digestsWith returns the digests exchanged with a linked peer, nil for others: a peer without a
-// link cannot make this node use memory.
+// digestsWith returns the digest state for a peer, creating it if necessary. It returns nil for a
+// peer without a link, so that such peers cannot consume memory.
 func (m *Member) digestsWith(peer idspace.ID, l listKind) *digestPair {
 	if !m.links.Linked(peer) {
 		return nil
@@ -65,46 +67,46 @@ func (m *Member) digestsWith(peer idspace.ID, l listKind) *digestPair {
 	return &s[l]
 }
 
-// forgetDigests forgets the digests of peers to which there is no link any more.
+// forgetDigests deletes the digest state of peers that are no longer linked.
 func (m *Member) forgetDigests() {
-	for peer := range m.digests { // order does not matter: nothing is sent
+	for peer := range m.digests { // only deletes, so iteration order does not matter
 		if !m.links.Linked(peer) {
 			delete(m.digests, peer)
 		}
 	}
 }
 
-// exchangeStep says whether a list begins an exchange or answers one.
+// exchangeStep distinguishes the request of an exchange from its reply.
 type exchangeStep uint8
 
 const (
-	answering exchangeStep = iota
-	asking                 // the receiver sends its list back
+	stepReply   exchangeStep = iota
+	stepRequest              // the receiver must reply with its own list
 )
 
-// listContent is a list as it is sent: short references and their coordinates.
+// listContent is a list in wire format: packed short references and their coordinates.
 type listContent struct{ refs, coords []byte }
 
-// outgoingList says which list is sent, to whom and why.
+// outgoingList describes a list about to be sent: its receiver, its kind and the exchange step.
 type outgoingList struct {
 	to   idspace.ID
 	list listKind
 	step exchangeStep
 }
 
-// wholeEvery is how often, on average, an exchange asks for the whole list though this node has
-// it. Nodes that it had no use for then may be useful now.
-const wholeEvery = 16
+// fullListOdds makes one request in this many ask for the full list even though this node has it.
+// Nodes that were of no use when the list arrived may be useful now.
+const fullListOdds = 16
 
-// abridge empties l if the receiver has that list already. It returns the digest of the list and
-// that of the receiver's list that this node has.
+// abridge empties l if the receiver already has that list. It returns the values for the message's
+// Digest and Have fields.
 func (m *Member) abridge(e env.Env, d outgoingList, l *listContent) (digest, have uint32) {
 	digest = wire.Digest(l.refs)
 	s := m.digestsWith(d.to, d.list)
 	if s == nil {
 		return digest, 0
 	}
-	if s.losses == m.exchanges[d.list].losses && (d.step == answering || e.Rand().IntN(wholeEvery) > 0) {
+	if s.losses == m.exchanges[d.list].losses && (d.step == stepReply || e.Rand().IntN(fullListOdds) > 0) {
 		have = s.theirs
 	}
 	brief := s.mine == digest
@@ -112,13 +114,14 @@ func (m *Member) abridge(e env.Env, d outgoingList, l *listContent) (digest, hav
 		*l = listContent{}
 	}
 	s.mine = digest
-	if d.step == asking {
+	if d.step == stepRequest {
 		m.exchanges[d.list].digestOnly = brief
 	}
 	return digest, have
 }
 
-// beginExchange notes that an exchange begins, and whether the last one was answered.
+// beginExchange records the partner of a new exchange and updates the count of consecutive
+// unanswered exchanges.
 func (m *Member) beginExchange(l listKind, to idspace.ID) {
 	u := &m.exchanges[l]
 	if u.partner.IsZero() {
@@ -129,17 +132,17 @@ func (m *Member) beginExchange(l listKind, to idspace.ID) {
 	u.partner = to
 }
 
-// incomingList is what this node needs to know of a list that has arrived.
+// incomingList describes a received list, for updateDigests.
 type incomingList struct {
 	from         idspace.ID
 	list         listKind
 	digest, have uint32
-	complete     bool // it was sent whole, and no record in it has to be asked for
+	complete     bool // the full list was sent, and no record had to be requested
 }
 
-// takeDigests notes which lists the peer and this node now have of each other. It reports whether
-// the peer lacks the list that this node has just sent as a digest only.
-func (m *Member) takeDigests(a incomingList) (lacking bool) {
+// updateDigests updates the digest state from a received list. It returns true if this node's last
+// request carried only a digest and the reply shows that the peer lacks that list.
+func (m *Member) updateDigests(a incomingList) (lacking bool) {
 	u := &m.exchanges[a.list]
 	s := m.digestsWith(a.from, a.list)
 	if s == nil {

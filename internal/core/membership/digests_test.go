@@ -11,14 +11,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// correspondent is a member whose lists the test reads.
-type correspondent struct {
-	*village
+// exchangeFixture is a member that records the LeafSet and Row messages that it sends.
+type exchangeFixture struct {
+	*fixture
 	leaves []*wire.LeafSet
 	rows   []*wire.Row
 }
 
-func (c *correspondent) Send(_ idspace.ID, m wire.Message) {
+func (c *exchangeFixture) Send(_ idspace.ID, m wire.Message) {
 	switch m := m.(type) {
 	case *wire.LeafSet:
 		c.leaves = append(c.leaves, m)
@@ -27,28 +27,28 @@ func (c *correspondent) Send(_ idspace.ID, m wire.Message) {
 	}
 }
 
-// newCorrespondent returns one that has the named nodes in its tables.
-func newCorrespondent(t *testing.T, names ...string) *correspondent {
-	c := &correspondent{village: newVillage(t, 4, 3)}
+// newExchangeFixture returns a member that has the named nodes in its tables.
+func newExchangeFixture(t *testing.T, names ...string) *exchangeFixture {
+	c := &exchangeFixture{fixture: newFixture(t, 4, 3)}
 	for _, name := range names {
-		c.meet(name)
+		c.addNeighbor(name)
 	}
 	return c
 }
 
-func (c *correspondent) meet(name string) {
+func (c *exchangeFixture) addNeighbor(name string) {
 	id := c.ID(name)
 	c.member.OnHello(c, id, &wire.Hello{Record: envtest.Node(name, 1)})
 	c.links.Open(id).Mine = wire.Use_USE_SPARE
 	c.links.Sample(id, 10*time.Millisecond)
-	c.member.gate.probing[id] = wire.Use_USE_SPARE
+	c.member.candidates.probing[id] = wire.Use_USE_SPARE
 	c.member.OnVerdict(c, &env.Verdict{Peer: id, For: env.Membership, Alive: true, RTT: 10 * time.Millisecond})
 	c.leaves, c.rows = nil, nil
 }
 
-// hears has the peer send its leaf set, which names these nodes, and the digest of this node's
-// list that it has. It returns the answer.
-func (c *correspondent) hears(peer string, have uint32, names ...string) *wire.LeafSet {
+// exchange delivers a leaf set request from peer that lists the named nodes and has the given Have
+// digest. It returns the member's reply.
+func (c *exchangeFixture) exchange(peer string, have uint32, names ...string) *wire.LeafSet {
 	var refs []byte
 	for _, name := range names {
 		refs = wire.AppendRef(refs, wire.RefTo(c.ID(name), 1))
@@ -58,62 +58,62 @@ func (c *correspondent) hears(peer string, have uint32, names ...string) *wire.L
 	return c.leaves[0]
 }
 
-func TestAListThatTheOtherHasIsNotSentAgain(t *testing.T) {
-	c := newCorrespondent(t, "amy", "bob")
-	first := c.hears("amy", 0, "bob")
+func TestDigestReplacesUnchangedList(t *testing.T) {
+	c := newExchangeFixture(t, "amy", "bob")
+	first := c.exchange("amy", 0, "bob")
 	if !first.Whole() || wire.CountRefs(first.Refs) != 2 {
-		t.Errorf("the first answer is %s", wire.Describe(first))
+		t.Errorf("first reply = %s, want the full list", wire.Describe(first))
 	}
-	second := c.hears("amy", first.Digest, "bob")
+	second := c.exchange("amy", first.Digest, "bob")
 	if second.Whole() || len(second.Refs) > 0 || second.Digest != first.Digest {
-		t.Errorf("the second answer is %s", wire.Describe(second))
+		t.Errorf("second reply = %s, want only the digest", wire.Describe(second))
 	}
 	if second.Have != wire.Digest(wire.AppendRef(nil, wire.RefTo(c.ID("bob"), 1))) {
-		t.Error("it does not say that it has the other's list")
+		t.Error("Have does not acknowledge the peer's list")
 	}
-	c.meet("cid")
-	if third := c.hears("amy", first.Digest, "bob"); !third.Whole() || wire.CountRefs(third.Refs) != 3 {
-		t.Errorf("after a change the answer is %s", wire.Describe(third))
-	}
-}
-
-func TestAListThatWasLostIsSentAgain(t *testing.T) {
-	c := newCorrespondent(t, "amy", "bob")
-	c.hears("amy", 0, "bob")
-	if again := c.hears("amy", 0, "bob"); !again.Whole() {
-		t.Errorf("to one who has nothing the answer is %s", wire.Describe(again))
+	c.addNeighbor("cid")
+	if third := c.exchange("amy", first.Digest, "bob"); !third.Whole() || wire.CountRefs(third.Refs) != 3 {
+		t.Errorf("reply after a change = %s, want the full list", wire.Describe(third))
 	}
 }
 
-// The node that began the exchange learns from the answer that the other lacks the list behind
-// the digest.
-func TestADigestOfWhatTheOtherLacksIsFollowedByTheList(t *testing.T) {
-	c := newCorrespondent(t, "amy")
+func TestDigestLostListIsResent(t *testing.T) {
+	c := newExchangeFixture(t, "amy", "bob")
+	c.exchange("amy", 0, "bob")
+	if again := c.exchange("amy", 0, "bob"); !again.Whole() {
+		t.Errorf("reply to Have = 0 is %s, want the full list", wire.Describe(again))
+	}
+}
+
+// If the reply to a digest-only request shows that the peer lacks the list, the requester sends the
+// full list, once.
+func TestDigestMismatchSendsFullList(t *testing.T) {
+	c := newExchangeFixture(t, "amy")
 	amy := c.ID("amy")
-	own := c.hears("amy", 0).Digest
-	c.hears("amy", own)
+	own := c.exchange("amy", 0).Digest
+	c.exchange("amy", own)
 	c.leaves = nil
 	c.member.exchangeLeaves(c)
 	if len(c.leaves) != 1 || c.leaves[0].Whole() || !c.leaves[0].WantReply {
-		t.Fatalf("it asks with %v", c.leaves)
+		t.Fatalf("sent %v, want one digest-only request", c.leaves)
 	}
 	c.member.OnLeafSet(c, amy, &wire.LeafSet{Digest: wire.Digest(nil), Have: 0})
 	if len(c.leaves) != 2 || !c.leaves[1].Whole() || c.leaves[1].WantReply {
-		t.Fatalf("it goes on with %v", c.leaves[1:])
+		t.Fatalf("then sent %v, want the full list without WantReply", c.leaves[1:])
 	}
 	c.member.OnLeafSet(c, amy, &wire.LeafSet{Digest: wire.Digest(nil), Have: 0})
 	if len(c.leaves) != 2 {
-		t.Error("what was not asked for is answered, without end")
+		t.Error("replied to an unsolicited reply, which would loop forever")
 	}
 }
 
-// A node that has lost a neighbor wants candidates to be named again, though the other's list is
-// unchanged.
-func TestWhoLostSomebodyHasNothing(t *testing.T) {
-	c := newCorrespondent(t, "amy", "bob", "cid")
-	own := c.hears("amy", 0, "bob").Digest
-	if a := c.hears("amy", own, "bob"); a.Have == 0 {
-		t.Error("it has taken the list and says that it has not")
+// After losing a neighbor, a node sends Have = 0 to get the peer's candidates again, even if the
+// peer's list is unchanged.
+func TestDigestResetAfterNeighborLoss(t *testing.T) {
+	c := newExchangeFixture(t, "amy", "bob", "cid")
+	own := c.exchange("amy", 0, "bob").Digest
+	if a := c.exchange("amy", own, "bob"); a.Have == 0 {
+		t.Error("Have = 0 although the list was processed")
 	}
 	bob := c.ID("bob")
 	c.links.Close(bob)
@@ -121,21 +121,21 @@ func TestWhoLostSomebodyHasNothing(t *testing.T) {
 	c.leaves = nil
 	c.member.OnLeafSet(c, c.ID("amy"), &wire.LeafSet{WantReply: true, Digest: wire.Digest(wire.AppendRef(nil, wire.RefTo(bob, 1)))})
 	if a := c.leaves[0]; a.Have != 0 {
-		t.Error("it claims to have a list that it took before it lost somebody")
+		t.Error("Have acknowledges a list received before the loss of a neighbor")
 	}
 }
 
-// A list that named unknown nodes, whose records were asked for, is wanted again: the records may
-// be lost.
-func TestAListIsNotTakenBeforeItsStrangersAreKnown(t *testing.T) {
-	c := newCorrespondent(t, "amy")
-	if a := c.hears("amy", 0, "stranger"); a.Have != 0 {
-		t.Error("it has taken a list whose records have not come")
+// A list is not acknowledged in Have while records requested for it are outstanding, because the
+// request or its reply may be lost.
+func TestDigestWaitsForRecords(t *testing.T) {
+	c := newExchangeFixture(t, "amy")
+	if a := c.exchange("amy", 0, "stranger"); a.Have != 0 {
+		t.Error("Have acknowledges a list whose records are outstanding")
 	}
 }
 
-func TestRowsAreExchangedLikeLeafSets(t *testing.T) {
-	c := newCorrespondent(t, "amy", "bob", "cid", "dan")
+func TestDigestOfRows(t *testing.T) {
+	c := newExchangeFixture(t, "amy", "bob", "cid", "dan")
 	amy := c.ID("amy")
 	level := uint32(idspace.Hex.CommonPrefix(c.Self, amy))
 	ask := func(have uint32) *wire.Row {
@@ -145,29 +145,29 @@ func TestRowsAreExchangedLikeLeafSets(t *testing.T) {
 	}
 	first := ask(0)
 	if second := ask(first.Digest); !first.Whole() || second.Whole() || second.Have != wire.Digest(nil) {
-		t.Errorf("answers %s, %s", wire.Describe(first), wire.Describe(second))
+		t.Errorf("replies = %s, %s; want the full row, then only the digest", wire.Describe(first), wire.Describe(second))
 	}
 	c.rows = nil
 	c.member.OnRow(c, amy, &wire.Row{Level: level + 1, WantReply: true})
 	if r := c.rows[0]; r.Digest != 0 {
-		t.Error("rows of another level than the peer's are remembered")
+		t.Error("a row of another level than the peer's has a digest")
 	}
 }
 
-func TestStrangersMakeNobodyRemember(t *testing.T) {
-	c := newCorrespondent(t, "amy")
-	if a := c.hears("zoe", 7); a.Have != 0 || len(c.member.digests) > 1 {
-		t.Errorf("%d peers are remembered", len(c.member.digests))
+func TestDigestStateOnlyForLinkedPeers(t *testing.T) {
+	c := newExchangeFixture(t, "amy")
+	if a := c.exchange("zoe", 7); a.Have != 0 || len(c.member.digests) > 1 {
+		t.Errorf("digest state for %d peers, want none for the unlinked peer", len(c.member.digests))
 	}
 	c.links.Close(c.ID("amy"))
 	c.member.forgetDigests()
 	if len(c.member.digests) > 0 {
-		t.Error("who has no link any more is remembered")
+		t.Error("digest state kept after the link closed")
 	}
 }
 
-// The period is 4 s, up to 12 s when nothing changes, and longer when answers are missing.
-func TestExchangesAreLessFrequentWhenNothingChangesOrNobodyAnswers(t *testing.T) {
+// The 4 s exchange interval grows up to 12 s while the table is stable or replies are missing.
+func TestExchangeIntervalStretch(t *testing.T) {
 	const period = 4 * time.Second
 	now := mono.Time(time.Hour)
 	for _, tc := range []struct {
@@ -175,27 +175,27 @@ func TestExchangesAreLessFrequentWhenNothingChangesOrNobodyAnswers(t *testing.T)
 		missed int
 		want   time.Duration
 	}{
-		{0, 0, period}, {calmAfter / 2, 0, period * 3 / 2}, {calmAfter, 0, 2 * period}, {time.Hour - 1, 0, 3 * period},
-		{0, 1, 2 * period}, {0, 2, 3 * period}, {0, 3, 3 * period}, {calmAfter, 1, 2 * period},
+		{0, 0, period}, {stableAfter / 2, 0, period * 3 / 2}, {stableAfter, 0, 2 * period}, {time.Hour - 1, 0, 3 * period},
+		{0, 1, 2 * period}, {0, 2, 3 * period}, {0, 3, 3 * period}, {stableAfter, 1, 2 * period},
 	} {
 		u := exchangeState{changed: now.Add(-tc.quiet), unanswered: tc.missed}
 		if got := u.stretch(now, period, 3); got != tc.want {
-			t.Errorf("after %v of calm and %d unanswered: %v, want %v", tc.quiet, tc.missed, got, tc.want)
+			t.Errorf("after %v without changes and %d unanswered: %v, want %v", tc.quiet, tc.missed, got, tc.want)
 		}
 	}
 }
 
-func TestUnansweredExchangesAreCountedUntilOneIsAnswered(t *testing.T) {
-	c := newCorrespondent(t, "amy")
+func TestExchangeUnansweredCount(t *testing.T) {
+	c := newExchangeFixture(t, "amy")
 	for range 3 {
 		c.member.exchangeLeaves(c)
 	}
 	if n := c.member.exchanges[leafList].unanswered; n != 2 {
-		t.Errorf("%d counted, want the two before the last", n)
+		t.Errorf("unanswered = %d, want 2", n)
 	}
 	c.member.OnLeafSet(c, c.ID("amy"), &wire.LeafSet{})
 	c.member.exchangeLeaves(c)
 	if n := c.member.exchanges[leafList].unanswered; n != 0 {
-		t.Errorf("%d counted after an answer", n)
+		t.Errorf("unanswered = %d after a reply, want 0", n)
 	}
 }

@@ -10,41 +10,41 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// knownNode is what is known of one node, whether it is in a table or not.
+// knownNode is the directory entry of one node, which may or may not be a neighbor.
 type knownNode struct {
-	id           idspace.ID
-	coord        wire.Coord // where it is said to be
-	record       *wire.SignedRecord
-	stamp        wire.Stamp // of record, which stays packed; only the stamp is read often
-	ignoredUntil mono.Time  // until then it does not matter that others name it
-	placedAt     mono.Time  // when coord was said, or rttUs measured
-	heardAt      mono.Time  // if it is drawn: when it was, or has last answered
-	lastNamed    mono.Time  // when others, or the node itself, last said that it lives
-	group        *string    // label of its network, nil until it is asked for
-	inserted     uint64     // the generation in which it was inserted last, 0 if never
-	ignoredUse   wire.Use   // ignoredUntil does not count if this node has more use for it than this
-	rttUs        uint32     // microseconds, measured by the gate; 0 if never, or coord is newer
-	retained     bool       // it is in a table, at the gate, or this node itself: never forgotten
-	client       bool       // its record says that nobody is to point at it
-	drawn        bool       // it is the one drawn for its slot: never forgotten
-	gone         bool       // it was found dead or has left; see markGone
-	refusals     uint8      // how often it, or this node, had no room since it was last admitted
+	id                idspace.ID
+	coord             wire.Coord // last reported network coordinate
+	record            *wire.SignedRecord
+	stamp             wire.Stamp // copy of the record's stamp, to avoid decoding the record
+	ignoredUntil      mono.Time  // the node is not probed before this time
+	distanceUpdatedAt mono.Time  // when coord was reported or rttUs was measured
+	lastSeen          mono.Time  // for a sampled peer: when it was sampled or last responded
+	lastReported      mono.Time  // when the node or a peer last reported the node alive
+	group             *string    // label of the node's IP network; nil until first needed
+	inserted          uint64     // generation at the node's last insertion; 0 if none
+	ignoredUse        wire.Use   // ignoredUntil applies only to uses up to this one
+	rttUs             uint32     // probed RTT in microseconds; 0 if unmeasured or coord is newer
+	retained          bool       // exempt from eviction: a neighbor, being probed, or this node
+	client            bool       // the node is a client, so it must not enter a table
+	sampled           bool       // the node is its slot's sampled peer, so exempt from eviction
+	gone              bool       // the node was found dead or has left; see markGone
+	refusals          uint8      // links refused by either side since the node was last admitted
 }
 
-// Key is the node's identifier.
+// Key returns the node's ID, for idspace.Index.
 func (p *knownNode) Key() *idspace.ID { return &p.id }
 
-// directory holds the latest record of each node that this node has heard of. Nodes that are in
-// no table are forgotten, the oldest first.
+// directory caches the latest record of every node that this node has learned of. When it is full,
+// it evicts the oldest entry that is neither retained nor sampled.
 //
-// Invariants: order holds every node once, oldest first; at most size of them are not retained;
-// byID has the same nodes.
+// Invariants: order holds each node once, oldest first; at most size entries are evictable; byID
+// holds the same nodes as order.
 type directory struct {
 	size     int
 	byID     idspace.Index[*knownNode]
 	order    []*knownNode
-	same     func(*wire.SignedRecord) *wire.SignedRecord // see Deps
-	renewals int                                         // how often a record was replaced by a newer one
+	same     func(*wire.SignedRecord) *wire.SignedRecord // interns records; see Deps.Same
+	renewals int                                         // records replaced by a newer version
 }
 
 func newDirectory(size int, same func(*wire.SignedRecord) *wire.SignedRecord) *directory {
@@ -53,10 +53,11 @@ func newDirectory(size int, same func(*wire.SignedRecord) *wire.SignedRecord) *d
 
 func (b *directory) find(id idspace.ID) *knownNode { return b.byID.Find(id) }
 
-// resolve finds the node that a short reference means, nil if it is not known.
+// resolve returns the node that the short reference r refers to, or nil if it is unknown.
 func (b *directory) resolve(r wire.Ref) *knownNode { return b.byID.FindPrefix(r.Prefix) }
 
-// learn takes a record whose signature the host has verified, and returns the node's ID.
+// learn stores record unless a newer one is cached, and returns the node's ID. The host must have
+// verified the signature.
 func (b *directory) learn(record *wire.SignedRecord) (idspace.ID, error) {
 	node, err := record.Node()
 	if err != nil {
@@ -72,7 +73,7 @@ func (b *directory) learn(record *wire.SignedRecord) (idspace.ID, error) {
 		b.add(&knownNode{id: id, record: record, stamp: stamp, client: node.Client})
 	case p.stamp.Before(stamp):
 		if stamp.Generation != p.stamp.Generation || p.gone {
-			p.gone, p.ignoredUntil = false, 0 // it was started again, or says that it lives
+			p.gone, p.ignoredUntil = false, 0 // a restart or a newer record proves the node alive
 		}
 		p.record, p.stamp, p.client = record, stamp, node.Client
 		b.renewals++
@@ -82,16 +83,16 @@ func (b *directory) learn(record *wire.SignedRecord) (idspace.ID, error) {
 
 func (b *directory) add(p *knownNode) {
 	if len(b.order) >= b.size {
-		b.forget()
+		b.evictOldest()
 	}
 	b.byID.Set(p)
 	b.order = append(b.order, p)
 }
 
-// forget drops the oldest node that is not retained.
-func (b *directory) forget() {
+// evictOldest removes the oldest entry that is neither retained nor sampled.
+func (b *directory) evictOldest() {
 	for i, p := range b.order {
-		if p.retained || p.drawn {
+		if p.retained || p.sampled {
 			continue
 		}
 		b.byID.Delete(p.id)
@@ -101,58 +102,59 @@ func (b *directory) forget() {
 	}
 }
 
-// retain has a node remembered until release: it is in a table or at the gate.
+// retain exempts a node from eviction until release is called. Neighbors and candidates that are
+// being probed are retained.
 func (b *directory) retain(id idspace.ID) {
 	if p := b.find(id); p != nil {
 		p.retained = true
 	}
 }
 
-// release lets a node be forgotten.
+// release undoes retain: the node may be evicted again.
 func (b *directory) release(id idspace.ID) {
 	if p := b.find(id); p != nil {
 		p.retained = false
 	}
 }
 
-// ignoreUntil has this node not act on others' naming of a node for a while.
+// ignoreUntil suppresses probes of node id, for any use, until the given time.
 func (b *directory) ignoreUntil(id idspace.ID, until mono.Time) { b.ignoreForUse(id, anyUse, until) }
 
-// ignoreForUse does the same of a node that has given up a link, unless this node later has more
-// use for it than now.
+// ignoreForUse suppresses probes of node id until the given time, unless the node is needed for a
+// higher use than the given one. It also clears the node's gone mark.
 func (b *directory) ignoreForUse(id idspace.ID, use wire.Use, until mono.Time) {
 	if p := b.find(id); p != nil {
 		p.gone, p.ignoredUntil, p.ignoredUse = false, until, use
 	}
 }
 
-// anyUse is the greatest use that there can be for a node.
+// anyUse is the highest link use, so ignoring a node for anyUse ignores it for every use.
 const anyUse = wire.Use_USE_LEAF
 
-// ignored reports whether a node that others name is to be left alone, given the use that this
-// node has for it. A node that had no room for a spare link is asked at once if it becomes the
-// only one for its slot: it gives up other links for that.
+// ignored reports whether probes of p for the given use are currently suppressed. A higher use
+// overrides the suppression: a node that refused a spare link is probed again as soon as it is the
+// only candidate for its slot, because it will close another link to accept that use.
 func (p *knownNode) ignored(now mono.Time, use wire.Use) bool {
 	return now.Before(p.ignoredUntil) && use <= p.ignoredUse
 }
 
-// maxRefusals bounds how often the time doubles for which a refusal counts.
+// maxRefusals limits how many times the backoff after a refusal doubles.
 const maxRefusals = 5
 
-// backOff ignores a node for a while that had no room for this use, or for which this node had
-// none. The time doubles with each refusal.
+// backOff ignores node id for a jittered delay after either side refused a link for the given use.
+// The mean delay doubles with each refusal.
 func (b *directory) backOff(e env.Env, id idspace.ID, use wire.Use, mean time.Duration) {
 	if p := b.find(id); p != nil {
 		if use > p.ignoredUse {
 			p.refusals = 0
 		}
-		p.gone, p.ignoredUse = false, use // it has answered
+		p.gone, p.ignoredUse = false, use // a refusal proves the node alive
 		p.ignoredUntil = e.Now().Add(env.Jitter(e, mean<<p.refusals))
 		p.refusals = min(p.refusals+1, maxRefusals)
 	}
 }
 
-// ref returns the short reference to a known node.
+// ref returns the short reference to node id, with generation 0 if the node is unknown.
 func (b *directory) ref(id idspace.ID) wire.Ref {
 	if p := b.find(id); p != nil {
 		return wire.RefTo(id, p.stamp.Generation)
@@ -160,6 +162,6 @@ func (b *directory) ref(id idspace.ID) wire.Ref {
 	return wire.RefTo(id, 0)
 }
 
-// unknownRTT stands for the round trip of a node that was never measured. Such a node is wanted
-// only where there is room.
+// unknownRTT is the RTT assumed for an unmeasured node. Because it is the maximum, such a node can
+// fill a free position in a slot but never displaces a neighbor.
 const unknownRTT = time.Duration(math.MaxInt64)

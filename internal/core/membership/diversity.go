@@ -7,18 +7,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/neighbormap"
 )
 
-// Whoever owns one network can run thousands of nodes there and choose among their IDs
-// (go-libp2p-kbucket's peerdiversity has the same purpose). So one IP group can take only its
-// share of a full place, which is a slot of the map or a side of the leaf set, away from others.
-// Beyond its share a node can only replace one of its own group.
+// IP diversity limits Sybil attacks: the owner of one network can run thousands of nodes there and
+// pick favorable IDs (compare peerdiversity in go-libp2p-kbucket). So in a full slot, or a full
+// side of the leaf set, one IP group may displace other groups only up to its quota. Beyond the
+// quota, a node can replace only a node of its own group.
 //
-// A place that would stay empty is open to any node, so that a hole still means that there is no
-// such node. Where all nodes are of one group, or of none, nothing changes.
+// Free positions are open to any node, so an empty slot still means that no matching node exists.
+// The quota has no effect if all nodes are in one group or in none.
 
-// groupShare is how many of size places one IP group may take away from others.
-func groupShare(size int) int { return max(2, size/2) }
+// groupQuota returns how many of size positions one IP group may take by displacing other groups.
+func groupQuota(size int) int { return max(2, size/2) }
 
-// groupOf is the label of a known node's network, "" if it has none.
+// groupOf returns the label of a node's IP network, or "" if the node is unknown or has none.
+// m.group must not be nil.
 func (m *Member) groupOf(id idspace.ID) string {
 	p := m.known.find(id)
 	if p == nil {
@@ -30,7 +31,7 @@ func (m *Member) groupOf(id idspace.ID) string {
 	return *p.group
 }
 
-// Network is the label of the IP network that a known node is in, "" if it has none.
+// Network returns the label of a known node's IP network, or "" if it has none.
 func (m *Member) Network(id idspace.ID) string {
 	if m.group == nil {
 		return ""
@@ -38,8 +39,8 @@ func (m *Member) Network(id idspace.ID) string {
 	return m.groupOf(id)
 }
 
-// updateGroup looks again in which network a node is. Once there is a connection, that tells more
-// than the node's own record.
+// updateGroup recomputes a node's IP network label. Once the node is connected, the connection's
+// address is more reliable than the addresses in its record.
 func (m *Member) updateGroup(id idspace.ID) {
 	if p := m.known.find(id); p != nil && m.group != nil {
 		label := m.group(id, p.record)
@@ -47,10 +48,10 @@ func (m *Member) updateGroup(id idspace.ID) {
 	}
 }
 
-// yieldingTo returns the index of the rival that has to go if id enters a full place. Rivals are
-// sorted, the nearest first. It is the farthest rival or, if id's group has its share already,
-// the farthest of that group.
-func (m *Member) yieldingTo(id idspace.ID, rivals []idspace.ID) (at int) {
+// evictionIndex returns the index of the entry to evict if id enters a full slot or leaf set side.
+// rivals holds the current entries, closest first. The result is the farthest entry or, if id's
+// group has reached its quota, the farthest entry of that group.
+func (m *Member) evictionIndex(id idspace.ID, rivals []idspace.ID) (at int) {
 	last := len(rivals) - 1
 	if m.group == nil || m.groupOf(id) == "" {
 		return last
@@ -61,13 +62,13 @@ func (m *Member) yieldingTo(id idspace.ID, rivals []idspace.ID) (at int) {
 			have, farthest = have+1, i
 		}
 	}
-	if have < groupShare(len(rivals)) {
+	if have < groupQuota(len(rivals)) {
 		return last
 	}
 	return farthest
 }
 
-// wantsLeaf reports whether the leaf set has a place for id.
+// wantsLeaf reports whether id would enter the leaf set, given the IP group quota.
 func (m *Member) wantsLeaf(id idspace.ID) bool {
 	if m.tables.Client || !m.tables.Leaves.Wants(id) {
 		return false
@@ -76,21 +77,21 @@ func (m *Member) wantsLeaf(id idspace.ID) bool {
 		return true
 	}
 	for _, c := range m.tables.Leaves.Contests(id) {
-		if m.yieldingTo(id, c.Side) < c.At {
+		if m.evictionIndex(id, c.Side) < c.At {
 			return false
 		}
 	}
 	return true
 }
 
-// enterLeaves puts id into the leaf set if there is a place for it.
+// enterLeaves adds id to the leaf set if wantsLeaf allows it, and reports whether it did.
 func (m *Member) enterLeaves(id idspace.ID) bool {
 	if !m.wantsLeaf(id) {
 		return false
 	}
 	if m.group != nil {
 		for _, c := range m.tables.Leaves.Contests(id) {
-			if at := m.yieldingTo(id, c.Side); at < len(c.Side)-1 {
+			if at := m.evictionIndex(id, c.Side); at < len(c.Side)-1 {
 				m.tables.Leaves.Remove(c.Side[at])
 			}
 		}
@@ -99,7 +100,8 @@ func (m *Member) enterLeaves(id idspace.ID) bool {
 	return ok
 }
 
-// wantsSlot reports whether the neighbor map has a place for id at this distance.
+// wantsSlot reports whether id would enter the neighbor map with the given RTT, given the IP group
+// quota.
 func (m *Member) wantsSlot(id idspace.ID, rtt time.Duration) bool {
 	if !m.tables.Map.Wants(id, rtt) {
 		return false
@@ -108,8 +110,8 @@ func (m *Member) wantsSlot(id idspace.ID, rtt time.Duration) bool {
 	return !contested || rival.YieldsTo(rtt)
 }
 
-// rival is the neighbor that has to go if id enters its slot. The slot is not contested if it has
-// room.
+// rival returns the neighbor to evict if id enters its slot. contested is false if the slot has
+// room or IP groups are disabled.
 func (m *Member) rival(id idspace.ID) (n neighbormap.Neighbor, contested bool) {
 	slot := m.tables.Map.Contest(id)
 	if m.group == nil || len(slot) == 0 {
@@ -119,10 +121,10 @@ func (m *Member) rival(id idspace.ID) (n neighbormap.Neighbor, contested bool) {
 	for i := range slot {
 		ids[i] = slot[i].ID
 	}
-	return slot[m.yieldingTo(id, ids)], true
+	return slot[m.evictionIndex(id, ids)], true
 }
 
-// enterSlot puts n into its slot if there is a place for it.
+// enterSlot adds n to the neighbor map if wantsSlot allows it, and reports whether it did.
 func (m *Member) enterSlot(n neighbormap.Neighbor) bool {
 	if !m.wantsSlot(n.ID, n.RTT) {
 		return false

@@ -22,32 +22,32 @@ import (
 )
 
 const (
-	crowdSide = 8
-	crowdSlot = 3
+	leafSide = 8
+	slotSize = 3
 )
 
-// crowd is a member that candidates come to. The part of a name before the first dot is its
-// network.
-type crowd struct {
+// diversityFixture is a member whose candidates come from several IP networks. The part of a node's
+// name before the first dot is its network.
+type diversityFixture struct {
 	*envtest.Env
 	member *membership.Member
 	tables *surrogate.Tables
 	links  *links.Table
 }
 
-// networkOf is the label of a node's network in these tests.
+// networkOf returns the network label of the named test node.
 func networkOf(name string) string {
 	network, _, _ := strings.Cut(name, ".")
 	return network
 }
 
-func newCrowd(t testing.TB, group func(name string) string) *crowd {
+func newDiversityFixture(t testing.TB, group func(name string) string) *diversityFixture {
 	t.Helper()
 	e := envtest.New("me")
-	c := &crowd{Env: e, links: links.New(links.Config{Cap: 4096}.WithDefaults())}
+	c := &diversityFixture{Env: e, links: links.New(links.Config{Cap: 4096}.WithDefaults())}
 	c.tables = &surrogate.Tables{
 		Space: idspace.Hex, Self: e.Self,
-		Map: neighbormap.New(idspace.Hex, e.Self, crowdSlot), Leaves: leafset.New(e.Self, crowdSide),
+		Map: neighbormap.New(idspace.Hex, e.Self, slotSize), Leaves: leafset.New(e.Self, leafSide),
 	}
 	deps := membership.Deps{
 		Tables: c.tables, Links: c.links, Own: envtest.Node("me", 1),
@@ -61,25 +61,25 @@ func newCrowd(t testing.TB, group func(name string) string) *crowd {
 		t.Fatal(err)
 	}
 	c.member = m
-	c.links.SetLifetime(time.Hour) // slots take backups
+	c.links.SetLifetime(time.Hour) // long lifetimes let slots keep backups
 	m.OnJoin(c, &env.JoinRequest{Call: 1})
 	return c
 }
 
-// arrive has a node open a link and answer the probes that it is sent.
-func (c *crowd) arrive(name string, rtt time.Duration) {
+// arrive simulates a node that opens a link and responds to its probes with the given RTT.
+func (c *diversityFixture) arrive(name string, rtt time.Duration) {
 	id := c.ID(name)
 	c.links.Open(id).Mine = wire.Use_USE_LEAF
 	c.links.Sample(id, rtt)
 	c.member.OnHello(c, id, &wire.Hello{Record: envtest.Node(name, 1)})
-	for range 2 { // it is only measured first, if it is wanted only when it is near
+	for range 2 { // a candidate for a full slot is probed twice: to measure it, then to admit it
 		c.member.OnVerdict(c, &env.Verdict{Peer: id, For: env.Membership, Alive: true, RTT: rtt})
 	}
 	c.Drain()
 }
 
-// count is how many of ids are in a network.
-func (c *crowd) count(ids []idspace.ID, network string) (n int) {
+// count returns how many of ids are in the given network.
+func (c *diversityFixture) count(ids []idspace.ID, network string) (n int) {
 	for _, id := range ids {
 		if networkOf(c.Of(id)) == network {
 			n++
@@ -88,7 +88,7 @@ func (c *crowd) count(ids []idspace.ID, network string) (n int) {
 	return n
 }
 
-func (c *crowd) slots() (slots [][]idspace.ID) {
+func (c *diversityFixture) slots() (slots [][]idspace.ID) {
 	for level := range c.tables.Map.Levels() {
 		for d := range idspace.Digit(16) {
 			var ids []idspace.ID
@@ -101,13 +101,13 @@ func (c *crowd) slots() (slots [][]idspace.ID) {
 	return slots
 }
 
-func TestOneNetworkTakesNoMoreThanItsShareAway(t *testing.T) {
-	c := newCrowd(t, networkOf)
+func TestDiversityLimitsOneNetwork(t *testing.T) {
+	c := newDiversityFixture(t, networkOf)
 	rng := rand.New(rand.NewPCG(1, 1))
 	for i := range 100 {
 		c.arrive(fmt.Sprintf("net%d.node", i), time.Duration(50+rng.IntN(50))*time.Millisecond)
 	}
-	// Ten times as many, all of one network and all nearer than any other node.
+	// The attacker adds ten times as many nodes, all in one network and closer than any other node.
 	var evil []idspace.ID
 	for i := range 1000 {
 		name := fmt.Sprintf("evil.%d", i)
@@ -115,26 +115,26 @@ func TestOneNetworkTakesNoMoreThanItsShareAway(t *testing.T) {
 		evil = append(evil, c.ID(name))
 	}
 	for side, ids := range map[string][]idspace.ID{"clockwise": c.tables.Leaves.CW(), "counterclockwise": c.tables.Leaves.CCW()} {
-		if len(ids) != crowdSide || c.count(ids, "evil") != crowdSide/2 {
+		if len(ids) != leafSide || c.count(ids, "evil") != leafSide/2 {
 			t.Errorf("%s: %d of %d are of one network, want half: %s", side, c.count(ids, "evil"), len(ids), c.List(ids))
 		}
 	}
 	crowded := 0
 	for _, slot := range c.slots() {
-		if had := c.count(slot, "evil"); len(slot) == crowdSlot && had < crowdSlot {
+		if had := c.count(slot, "evil"); len(slot) == slotSize && had < slotSize {
 			crowded++
-		} else if had > 2 && c.others(slot[0], evil) >= crowdSlot {
-			t.Errorf("a slot for which there were others is all of one network: %s", c.List(slot))
+		} else if had > 2 && c.others(slot[0], evil) >= slotSize {
+			t.Errorf("one network fills a slot that had other candidates: %s", c.List(slot))
 		}
 	}
 	if crowded < 10 {
-		t.Errorf("only %d slots hold somebody else", crowded)
+		t.Errorf("only %d full slots hold an honest node, want at least 10", crowded)
 	}
-	// The places that the network has belong to its nearest nodes on the ring.
+	// The attacker's quota in the leaf set goes to its nodes that are closest on the ring.
 	slices.SortFunc(evil, func(a, b idspace.ID) int {
 		return idspace.Compare(idspace.Clockwise(c.Self, a), idspace.Clockwise(c.Self, b))
 	})
-	for _, id := range evil[:crowdSide/2] {
+	for _, id := range evil[:leafSide/2] {
 		if !c.tables.Leaves.Has(id) {
 			t.Errorf("%s is next on the ring and not in the leaf set", c.Of(id))
 		}
@@ -147,8 +147,8 @@ func TestOneNetworkTakesNoMoreThanItsShareAway(t *testing.T) {
 	}
 }
 
-// others is how many of the diverse nodes belong into the slot of id.
-func (c *crowd) others(id idspace.ID, evil []idspace.ID) (n int) {
+// others returns how many of the 100 honest nodes belong in the same slot as id.
+func (c *diversityFixture) others(id idspace.ID, evil []idspace.ID) (n int) {
 	level := idspace.Hex.CommonPrefix(c.Self, id)
 	for i := range 100 {
 		if idspace.Hex.CommonPrefix(c.ID(fmt.Sprintf("net%d.node", i)), id) > level {
@@ -158,28 +158,28 @@ func (c *crowd) others(id idspace.ID, evil []idspace.ID) (n int) {
 	return n
 }
 
-// With one network for all nodes, or none, the tables are the same as without networks. And
-// whatever the networks are, no node is kept out of a hole.
-func TestLabelsChangeNothingWhereThereIsNoChoice(t *testing.T) {
+// If all nodes share one network label or have none, the tables equal those built without labels.
+// With any labels, no node is kept out of an empty slot.
+func TestDiversityHasNoEffectWithoutChoice(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		one := newCrowd(t, func(string) string { return "one" })
-		none := newCrowd(t, func(string) string { return "" })
-		plain := newCrowd(t, nil)
-		some := newCrowd(t, networkOf)
+		one := newDiversityFixture(t, func(string) string { return "one" })
+		none := newDiversityFixture(t, func(string) string { return "" })
+		plain := newDiversityFixture(t, nil)
+		some := newDiversityFixture(t, networkOf)
 		for _, i := range rapid.SliceOfN(rapid.IntRange(0, 400), 0, 150).Draw(rt, "nodes") {
 			name := fmt.Sprintf("%d.%d", i%3, i)
 			rtt := time.Duration(1+i*7919%97) * time.Millisecond
-			for _, c := range []*crowd{one, none, plain, some} {
+			for _, c := range []*diversityFixture{one, none, plain, some} {
 				c.arrive(name, rtt)
 			}
 			if some.tables.Map.FillsHole(some.ID(name)) {
 				rt.Fatalf("%s is kept out of a hole", name)
 			}
-			if !slices.Equal(some.tables.Leaves.All(), plain.tables.Leaves.All()) && plain.tables.Leaves.Len() < 2*crowdSide {
+			if !slices.Equal(some.tables.Leaves.All(), plain.tables.Leaves.All()) && plain.tables.Leaves.Len() < 2*leafSide {
 				rt.Fatalf("%s is kept out of a leaf set that is not full", name)
 			}
 		}
-		for _, c := range []*crowd{one, none} {
+		for _, c := range []*diversityFixture{one, none} {
 			if !slices.Equal(c.tables.Leaves.All(), plain.tables.Leaves.All()) || !slices.Equal(c.tables.Map.All(), plain.tables.Map.All()) {
 				rt.Fatalf("leaves %s, without labels %s", c.List(c.tables.Leaves.All()), plain.List(plain.tables.Leaves.All()))
 			}
@@ -187,10 +187,10 @@ func TestLabelsChangeNothingWhereThereIsNoChoice(t *testing.T) {
 	})
 }
 
-// TestASlotThatTakesFewerNowKeepsItsTables: when neighbors no longer last, slots take fewer than
-// they have. Each nearer node then replaces one, and heartbeat is told.
-func TestASlotThatTakesFewerNowKeepsItsTables(t *testing.T) {
-	c := newCrowd(t, networkOf)
+// When churn rises, the slot capacity drops below the number of entries. Each closer candidate must
+// then replace exactly one entry, and heartbeat must be told of the change.
+func TestSlotCapacityReductionKeepsEntries(t *testing.T) {
+	c := newDiversityFixture(t, networkOf)
 	rng := rand.New(rand.NewPCG(2, 2))
 	for i := range 200 {
 		c.arrive(fmt.Sprintf("net%d.node%d", i%7, i), time.Duration(50+rng.IntN(50))*time.Millisecond)
@@ -210,6 +210,6 @@ func TestASlotThatTakesFewerNowKeepsItsTables(t *testing.T) {
 		}
 	}
 	if n := c.tables.Map.Len(); n < full {
-		t.Errorf("%d neighbors of %d are left, and nobody has gone", n, full)
+		t.Errorf("%d of %d neighbors remain, although none failed", n, full)
 	}
 }

@@ -1,61 +1,64 @@
-// Package membership makes a node a member of an overlay, keeps it one and lets it leave
-// (JSAC §III-C; Bamboo; docs/protocol/membership.md §5). It alone writes the neighbor map and the
-// leaf set.
+// Package membership implements joining an overlay, maintaining the routing tables, and leaving
+// (JSAC §III-C; Bamboo; docs/protocol/membership.md §5). It is the only writer of the neighbor map
+// and the leaf set, together called "the tables".
 //
-// # Becoming a member
+// # Joining
 //
-// The root of a joining node's own ID, its surrogate, inserts the node. The joining node asks a
-// seed to route a request there (join.go). The surrogate answers, lends its tables (lend.go) and
-// has internal/core/multicast tell all nodes that need to know the new one. Each of these points at
-// it and hands over the pointers whose root it becomes (insert.go). If many nodes join at once,
-// those that the multicast reaches dial the new node (incoming_links.go). If no seed is a member,
-// one of them founds the overlay (founding.go).
+// A joining node, the joiner, is inserted by its surrogate: the current root of the joiner's ID.
+// The joiner routes a request to the surrogate through a seed (join.go). The surrogate replies,
+// transfers its tables (table_transfer.go), and announces the joiner by multicast to all nodes that
+// need to know it. Each recipient adds the joiner to its tables and hands over the pointers that
+// the joiner is now root for (insert.go). During concurrent joins, the joiner waits for these nodes
+// to dial it (incoming_links.go). If no seed is a member yet, one node founds the overlay
+// (founding.go).
 //
-// A joining node passes on what others send it. Before it answers as root it waits until all that
-// it has passed on is answered, so that two nodes are never root at once. In JSAC the surrogate
-// decides when a node is a member; here the new node does. One attempt goes through these stages:
+// A joiner forwards the requests that it receives. It answers as root only after all forwarded
+// requests have been answered, so a key never has two roots at the same time. Unlike in JSAC, the
+// joiner rather than the surrogate decides when it is a member. A join attempt has these stages:
 //
-//	         the surrogate answers              inserted and confirmed
+//	           surrogate replies                inserted and confirmed
 //	seeking ──────────────────────► inserting ─────────────────────────► draining ──► member
 //	 │    ▲                          │   │
-//	 │    │    the next seed         │   │ not all were told
+//	 │    │    try the next seed     │   │ multicast missed nodes
 //	 │    ├──────────────────────────┘   ▼
 //	 │    ├───────────────────────── incomplete
 //	 ▼    │
 //	refused
 //
-// A node is inserted when a surrogate says so, and confirmed when its neighbors on the ring point
-// at it. The surrogate of an earlier attempt counts as well, so that draining can follow any stage.
+// A joiner is inserted when a surrogate reports that the multicast succeeded, and confirmed when
+// its ring neighbors have added it to their tables. A report from the surrogate of an earlier
+// attempt is also accepted, so draining can follow any stage.
 //
-// # Staying a member
+// # Table maintenance
 //
-// Nobody enters a table, and nobody leaves one, because others say so. What others say only names
-// candidates. Each candidate passes the gate (gate.go), where package heartbeat probes it, and only
-// heartbeat's judgement removes a neighbor (tables.go).
+// Second-hand information never adds a node to the tables or removes one; it only suggests
+// candidates. A candidate is admitted after it responds to a probe (probe_queue.go), and a neighbor
+// is removed when the failure detector, package heartbeat, reports it down (tables.go).
 //
-//   - directory.go remembers nodes that are in no table, hearsay.go says how long their names
-//     count, rank.go who is probed first, diversity.go how many nodes of one network a place may
-//     hold, and slot_size.go how many neighbors a slot has.
-//   - exchange.go exchanges leaf sets and rows by the clock; digests.go leaves out what the
-//     receiver has; span.go keeps track of the part of the ring that this node knows fully.
-//   - partition.go, self_probe.go, lost.go and merge.go find overlays that have lost each other.
-//   - unreachable.go remembers nodes that live and that this one cannot reach; stall.go handles a
-//     node that did not run for a while.
-//   - client.go is for nodes that others cannot dial: they have two routers instead of tables.
+//   - directory.go caches node records, and second_hand.go expires reports from peers.
+//   - rank.go orders the candidates, diversity.go limits the entries per IP network, and
+//     slot_size.go adapts the slot capacity to churn.
+//   - sampled_peers.go keeps one random peer per slot, as a defense against malicious neighbors.
+//   - exchange.go periodically exchanges leaf sets and rows, and digests.go omits unchanged lists.
+//   - span.go tracks the arc of the ring in which this node knows every node.
+//   - partition.go, self_probe.go, lost.go and merge.go detect and heal partitions.
+//   - unreachable.go tracks live nodes that this node cannot reach directly.
+//   - stall.go recovers from a pause of this node's process.
+//   - client.go implements clients, which cannot be dialed and use two routers instead of tables.
 //
-// No message is sent because a table has changed. The exceptions are joining, leaving, and one
-// question about a slot that has just emptied, which is limited in rate. The simulator can set
-// Reactive to show what the opposite costs.
+// Maintenance is periodic: a table change triggers no messages, so failures add no load. The
+// exceptions are joining, leaving, and one rate-limited row request when a slot becomes empty. For
+// comparison, the simulator can select Reactive recovery.
 //
 // # Leaving
 //
-// A node withdraws what it has published, hands its pointers to their heirs, and tells everybody
-// linked who may replace it (leave.go).
+// A leaving node withdraws its objects, hands its pointers to its successors, and sends every
+// linked peer a list of replacements (leave.go).
 //
 // # Invariants
 //
-// Heartbeat knows what each node in a table is used for (toldUses). At most Config.Probes
-// candidates are at the gate at once. Everything learned from peers is bounded.
+// Heartbeat knows the link use of every table entry (reportedUses). At most Config.Probes
+// candidates are probed concurrently. All state learned from peers is bounded.
 //
-// Layer 5: imports routing and below; node alone imports it.
+// Layer 5: imports routing and lower layers; imported only by node.
 package membership

@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// exchangeLeaves sends the leaf set to one random member and asks for its own (Bamboo's
-// push-pull).
+// exchangeLeaves sends the leaf set to one ring neighbor and requests that neighbor's leaf set in
+// return (Bamboo's push-pull).
 func (m *Member) exchangeLeaves(e env.Env) {
 	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)
 	ids := m.tables.Leaves.All()
@@ -22,22 +22,23 @@ func (m *Member) exchangeLeaves(e env.Env) {
 	}
 	if to, ok := m.leafPartner(e, leaves); ok {
 		m.beginExchange(leafList, to)
-		m.sendLeaves(e, to, asking)
+		m.sendLeaves(e, to, stepRequest)
 	}
 }
 
 func (m *Member) sendLeaves(e env.Env, to idspace.ID, why exchangeStep) {
-	l := listContent{refs: m.leafRefs()} // without coordinates: they do not matter on the ring
+	l := listContent{refs: m.leafRefs()} // no coordinates: leaf set membership does not depend on RTT
 	digest, have := m.abridge(e, outgoingList{to, leafList, why}, &l)
 	up, down := m.spanClaim()
 	e.Send(to, &wire.LeafSet{
-		Refs: l.refs, Coords: l.coords, WantReply: why == asking, Up: up, Down: down,
+		Refs: l.refs, Coords: l.coords, WantReply: why == stepRequest, Up: up, Down: down,
 		Digest: digest, Have: have, DeadRefs: m.links.Hints(to, e.Now()),
 	})
 }
 
-// exchangeRow does the same with a row of the map and a random neighbor of its level, lower
-// levels more often. Before that it brings the tables up to date with what was measured since.
+// exchangeRow performs the periodic maintenance of the neighbor map. It applies the latest
+// measurements, probes promising candidates, and then exchanges a row with a random neighbor,
+// preferring low levels.
 func (m *Member) exchangeRow(e env.Env) {
 	if m.tables.Phase == surrogate.Client {
 		m.findRouters(e)
@@ -47,12 +48,12 @@ func (m *Member) exchangeRow(e env.Env) {
 	m.remeasure(e)
 	m.forgetDigests()
 	if m.considerKnown(e) {
-		m.exchanges[rowList].changed = e.Now() // a gap is as good a reason for exchanges as a change
+		m.exchanges[rowList].changed = e.Now() // keep exchanges frequent while a table has a gap
 	}
 	m.schedule(e, timerRow, m.cfg.RowPeriod)
-	quiet := m.mapIsCalm(e)
-	if quiet {
-		m.sampleKnown(e)
+	stable := m.mapIsStable(e)
+	if stable {
+		m.exploreKnown(e)
 	}
 	m.improve(e)
 	levels := m.tables.Map.Levels()
@@ -60,7 +61,7 @@ func (m *Member) exchangeRow(e env.Env) {
 		return
 	}
 	row := m.tables.Map.Row(min(e.Rand().IntN(levels), e.Rand().IntN(levels)))
-	if quiet {
+	if stable {
 		row = m.preferKnownRows(e, row)
 	}
 	if to, ok := m.randomOf(e, row); ok {
@@ -70,16 +71,16 @@ func (m *Member) exchangeRow(e env.Env) {
 	}
 }
 
-// mapIsCalm reports whether the map has not changed for a while. Only then rows carry
-// coordinates, which are more than half of their bytes: they make a good map better. Where
-// neighbors come and go all the time that is worth less than it costs.
-func (m *Member) mapIsCalm(e env.Env) bool {
-	return e.Now().Sub(m.exchanges[rowList].changed) > calmAfter
+// mapIsStable reports whether the neighbor map has been unchanged for stableAfter. Rows carry
+// coordinates only then: coordinates make up more than half of a row's bytes and only fine-tune the
+// map, which is not worth the cost under churn.
+func (m *Member) mapIsStable(e env.Env) bool {
+	return e.Now().Sub(m.exchanges[rowList].changed) > stableAfter
 }
 
-// preferKnownRows narrows a row, seven times in eight, to neighbors whose row this node has. With
-// a hundred neighbors chance hardly ever picks one twice, and digests save nothing. In a calm
-// overlay there is little to learn from the others.
+// preferKnownRows usually (7 times in 8) restricts row to the neighbors whose own row this node has
+// already received. With a hundred neighbors, a uniform choice would rarely repeat a partner, so
+// digests would save nothing. In a stable overlay, new partners have little to add.
 func (m *Member) preferKnownRows(e env.Env, row []neighbormap.Neighbor) []neighbormap.Neighbor {
 	known := slices.DeleteFunc(slices.Clone(row), func(n neighbormap.Neighbor) bool {
 		s := m.digests[n.ID]
@@ -91,7 +92,7 @@ func (m *Member) preferKnownRows(e env.Env, row []neighbormap.Neighbor) []neighb
 	return known
 }
 
-// remeasure orders the slots by the present round trips.
+// remeasure re-sorts the slots by the current RTT estimates.
 func (m *Member) remeasure(e env.Env) {
 	reordered := false
 	for _, n := range m.tables.Map.All() {
@@ -104,10 +105,10 @@ func (m *Member) remeasure(e env.Env) {
 	}
 }
 
-// considerKnown considers the nodes that point here, since their links exist anyway. For places
-// that must not stay empty it considers every node that this one knows: a candidate that refused
-// may have room again, and nobody else may name it. It reports whether there was a candidate for
-// such a place.
+// considerKnown considers the peers that have this node in their tables, since their links already
+// exist. For holes and the leaf set it considers every known node, because a candidate that once
+// refused may have capacity again and may never be reported again. It returns true if a hole or the
+// leaf set has a viable candidate.
 func (m *Member) considerKnown(e env.Env) (lacking bool) {
 	for _, l := range m.links.All() {
 		if l.Mine == wire.Use_USE_NONE && l.Theirs != wire.Use_USE_NONE {
@@ -123,18 +124,18 @@ func (m *Member) considerKnown(e env.Env) (lacking bool) {
 	return lacking
 }
 
-// sampleKnown measures one of the nodes that this node heard of earlier, first of those that were
-// drawn. In a calm overlay nobody names them again.
-func (m *Member) sampleKnown(e env.Env) {
-	if m.measureOne(e, m.silentDrawn(e)) || !m.sampleDue(e) {
+// exploreKnown probes a stale sampled peer or, failing that, explores a random non-neighbor from
+// the directory. A stable overlay exchanges only digests, so peers do not report these nodes again.
+func (m *Member) exploreKnown(e env.Env) {
+	if m.measureOne(e, m.staleSampledPeers(e)) || !m.explorationDue(e) {
 		return
 	}
-	m.sample(e, slices.DeleteFunc(slices.Clone(m.known.order), func(p *knownNode) bool {
+	m.explore(e, slices.DeleteFunc(slices.Clone(m.known.order), func(p *knownNode) bool {
 		return p.id == m.tables.Self || m.inTable(p.id)
 	}))
 }
 
-// rowToSend says which row to send, and whether to ask for the receiver's row.
+// rowToSend specifies the level of the row to send, and whether to request the receiver's row.
 type rowToSend struct {
 	level int
 	ask   bool
@@ -143,28 +144,28 @@ type rowToSend struct {
 func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	row := m.tables.Map.Row(r.level)
 	unbiased := m.unbiased(e, r.level)
-	most := min(len(row)+len(unbiased), wire.MaxRefs)
-	l := listContent{refs: make([]byte, 0, most*wire.RefSize)}
-	settled := m.mapIsCalm(e)
-	if settled {
-		l.coords = make([]byte, 0, most*wire.CoordSize)
+	maxRefs := min(len(row)+len(unbiased), wire.MaxRefs)
+	l := listContent{refs: make([]byte, 0, maxRefs*wire.RefSize)}
+	stable := m.mapIsStable(e)
+	if stable {
+		l.coords = make([]byte, 0, maxRefs*wire.CoordSize)
 	}
 	for _, n := range row[:min(len(row), wire.MaxRefs)] {
 		if n.ID != to {
 			l.refs = wire.AppendRef(l.refs, m.known.ref(n.ID))
-			if settled {
+			if stable {
 				l.coords = m.appendCoord(l.coords, n.ID)
 			}
 		}
 	}
 	d := outgoingList{to: to, list: rowList}
 	if r.ask {
-		d.step = asking
+		d.step = stepRequest
 	}
 	for _, id := range unbiased {
 		if wire.CountRefs(l.refs) < wire.MaxRefs && id != to && !slices.ContainsFunc(row, func(n neighbormap.Neighbor) bool { return n.ID == id }) {
 			l.refs = wire.AppendRef(l.refs, m.known.ref(id))
-			if settled {
+			if stable {
 				l.coords = m.appendCoord(l.coords, id)
 			}
 		}
@@ -179,13 +180,14 @@ func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	})
 }
 
-// unbiased lists nodes that are named with a row, whatever their distance: those drawn for it, and
-// the next ones on the ring, which nobody else would name to nodes far away.
+// unbiased returns the nodes that are appended to a row regardless of their RTT: the sampled peers
+// of that level, and the immediate ring neighbors. Distant nodes would otherwise never learn of
+// them.
 func (m *Member) unbiased(e env.Env, level int) []idspace.ID {
 	if m.cfg.NoDrawn {
 		return nil
 	}
-	return append(m.drawnFor(e, level), m.tables.Leaves.Nearest(1)...)
+	return append(m.sampledAt(e, level), m.tables.Leaves.Nearest(1)...)
 }
 
 func (m *Member) leafRefs() []byte {
@@ -198,22 +200,22 @@ func (m *Member) leafRefs() []byte {
 }
 
 const (
-	// ageShare is what share of its age a new member waits between two exchanges.
-	ageShare = 4
-	// mapBuildTime is how long a member takes to get to know the nearest for its map.
+	// ageDivisor sets a new member's exchange interval: the time since its join, divided by this.
+	ageDivisor = 4
+	// mapBuildTime is roughly how long a new member needs to find the closest nodes for its map.
 	mapBuildTime = 5 * time.Minute
 )
 
-// schedule sets the timer of an exchange. The period is short while the tables still fill and
-// grows with the node's age. It is also longer when nothing changes or the last exchanges were
-// not answered.
+// schedule sets the timer for the next exchange. The interval is short during a merge and right
+// after the join, and grows with the node's age. It grows further while the tables are stable or
+// exchanges go unanswered.
 func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
 	soonest := period / time.Duration(m.cfg.Eager)
 	switch age := e.Now().Sub(m.activated); {
 	case m.partition.merging(e.Now()):
 		period = soonest
 	case age < m.cfg.EagerFor:
-		period = min(max(age/ageShare, soonest), period)
+		period = min(max(age/ageDivisor, soonest), period)
 	case what == timerLeaf:
 		period = m.exchanges[leafList].stretch(e.Now(), period, m.cfg.Stretch)
 	case age > mapBuildTime:
@@ -224,8 +226,8 @@ func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: what}, env.Jitter(e, period))
 }
 
-// randomOf draws a neighbor that is not suspected, so that a node that is behind gets no more
-// work. It changes the slice, so callers pass a copy.
+// randomOf returns a random neighbor from among. It skips suspects, so that an overloaded node gets
+// no extra work. It modifies among, so callers must pass a copy.
 func (m *Member) randomOf(e env.Env, among []neighbormap.Neighbor) (idspace.ID, bool) {
 	alive := slices.DeleteFunc(among, func(n neighbormap.Neighbor) bool { return n.Suspect })
 	if len(alive) == 0 {
@@ -234,73 +236,76 @@ func (m *Member) randomOf(e env.Env, among []neighbormap.Neighbor) (idspace.ID, 
 	return alive[e.Rand().IntN(len(alive))].ID, true
 }
 
-// OnLeafSet takes a member's leaf set as candidates.
+// OnLeafSet handles a peer's leaf set: the listed nodes become candidates, and this node replies
+// with its own leaf set if needed.
 func (m *Member) OnLeafSet(e env.Env, from idspace.ID, s *wire.LeafSet) {
-	open := m.takeHearsay(e, from, s.Refs, s.Coords)
-	m.takeSpanClaim(e, from, s)
+	open := m.handleRefs(e, from, s.Refs, s.Coords)
+	m.handleSpanClaim(e, from, s)
 	m.passHints(e, from, s.DeadRefs)
 	a := incomingList{from, leafList, s.Digest, s.Have, s.Whole() && !open}
-	if lacking := m.takeDigests(a); m.tables.Phase != surrogate.Idle && (s.WantReply || lacking) {
-		m.sendLeaves(e, from, answering)
+	lacking := m.updateDigests(a)
+	if m.tables.Phase != surrogate.Idle && (s.WantReply || lacking) {
+		m.sendLeaves(e, from, stepReply)
 	}
 }
 
-// OnRow takes a neighbor's row as candidates.
+// OnRow handles a row of a peer's neighbor map: the listed nodes become candidates, and this node
+// replies with its own row if needed.
 func (m *Member) OnRow(e env.Env, from idspace.ID, r *wire.Row) {
 	m.noteOtherJoiners(from)
-	open := m.takeHearsay(e, from, r.Refs, r.Coords)
+	open := m.handleRefs(e, from, r.Refs, r.Coords)
 	m.passHints(e, from, r.DeadRefs)
 	lacking := false
 	if int(r.Level) == m.tables.Space.CommonPrefix(m.tables.Self, from) {
-		lacking = m.takeDigests(incomingList{from, rowList, r.Digest, r.Have, r.Whole() && !open})
+		lacking = m.updateDigests(incomingList{from, rowList, r.Digest, r.Have, r.Whole() && !open})
 	}
 	if m.tables.Phase != surrogate.Idle && (r.WantReply && int(r.Level) < m.tables.Space.Digits() || lacking) {
 		m.sendRow(e, from, rowToSend{level: int(r.Level)})
 	}
 }
 
-// passHints has heartbeat look after nodes that a neighbor has found dead.
+// passHints asks heartbeat to probe the nodes that a neighbor reports as dead.
 func (m *Member) passHints(e env.Env, from idspace.ID, dead []byte) {
 	if len(dead) > 0 {
 		e.Post(&env.Hints{From: from, Refs: dead})
 	}
 }
 
-// takeHearsay handles the nodes that a peer names. Known nodes go to the gate if a table has room
-// for them. One of the others is measured: it may be nearer than a neighbor. Of unknown nodes it
-// asks for the records of those that would be wanted, at the distance that their coordinates say.
-// It reports whether it has asked for any.
-func (m *Member) takeHearsay(e env.Env, from idspace.ID, packed, coords []byte) (asked bool) {
+// handleRefs processes the packed node references that a peer sent. A known node is probed if a
+// table has room for it; one of the remaining known nodes may get an exploration probe. For an
+// unknown node, handleRefs requests the record if the node would be useful, judging by its ID and
+// coordinate. It reports whether it requested any records.
+func (m *Member) handleRefs(e env.Env, from idspace.ID, packed, coords []byte) (asked bool) {
 	m.consider(e, from)
-	var strangers []byte
+	var unknown []byte
 	var redundant []*knownNode
 	for i, r := range wire.Refs(packed) {
 		p, coord := m.known.resolve(r), wire.CoordAt(coords, i)
-		m.noteSaid(e, p, coord)
+		m.noteReportedCoord(e, p, coord)
 		switch {
-		case p == nil && (m.want(r.Guess()) != wire.Use_USE_NONE || m.seemsNearer(r.Guess(), coord) || m.wouldDraw(r.Guess())):
-			strangers = wire.AppendRef(strangers, r)
+		case p == nil && (m.want(r.Guess()) != wire.Use_USE_NONE || m.seemsNearer(r.Guess(), coord) || m.wouldSample(r.Guess())):
+			unknown = wire.AppendRef(unknown, r)
 		case p == nil || p.id == m.tables.Self:
 		case wire.RefTo(p.id, p.stamp.Generation) != r:
-			strangers = wire.AppendRef(strangers, r) // its record is new, or the sender's is old
+			unknown = wire.AppendRef(unknown, r) // the generations differ, so one record is out of date
 		case m.want(p.id) != wire.Use_USE_NONE:
 			m.consider(e, p.id)
 		case !m.tables.Map.Has(p.id) && !m.tables.Leaves.Has(p.id):
 			redundant = append(redundant, p)
 		}
 	}
-	m.sample(e, redundant)
-	if len(strangers) > 0 {
-		e.Send(from, &wire.RecordRequest{Refs: strangers})
+	m.explore(e, redundant)
+	if len(unknown) > 0 {
+		e.Send(from, &wire.RecordRequest{Refs: unknown})
 	}
-	return len(strangers) > 0
+	return len(unknown) > 0
 }
 
-// OnRecordRequest sends the records that a neighbor asks for.
+// OnRecordRequest replies with the requested node records that this node has cached.
 func (m *Member) OnRecordRequest(e env.Env, from idspace.ID, q *wire.RecordRequest) {
-	most := wire.CountRefs(q.Refs)
-	records := make([]*wire.SignedRecord, 0, most)
-	coords := make([]byte, 0, most*wire.CoordSize)
+	count := wire.CountRefs(q.Refs)
+	records := make([]*wire.SignedRecord, 0, count)
+	coords := make([]byte, 0, count*wire.CoordSize)
 	var all recordBudget
 	for _, r := range wire.Refs(q.Refs) {
 		if p := m.known.resolve(r); p != nil && !slices.Contains(records, p.record) && all.add(p.record) {
@@ -311,16 +316,17 @@ func (m *Member) OnRecordRequest(e env.Env, from idspace.ID, q *wire.RecordReque
 	e.Send(from, &wire.Records{Records: records, Coords: coords})
 }
 
-// OnRecords takes records, which the host has verified, as candidates.
+// OnRecords stores node records and considers the nodes as candidates. The host has verified the
+// signatures.
 func (m *Member) OnRecords(e env.Env, from idspace.ID, r *wire.Records) {
 	m.learnAt(e, r.Records, r.Coords)
 }
 
-// OnHello takes the record of a peer that has opened a link. The peer leaves its record out if it
-// has heard that this node knows it.
+// OnHello handles the first message on a new link. The peer omits its record if it knows that this
+// node already has the record.
 func (m *Member) OnHello(e env.Env, from idspace.ID, h *wire.Hello) {
-	m.known.clearGone(from, e.Now()) // dead nodes open no links
-	m.noteNamed(e, from)
+	m.known.clearGone(from, e.Now()) // opening a link proves the peer alive
+	m.noteReported(e, from)
 	m.noteLinkFrom(from)
 	m.checkGeneration(e, from, h)
 	p := m.known.find(from)
@@ -334,8 +340,8 @@ func (m *Member) OnHello(e env.Env, from idspace.ID, h *wire.Hello) {
 
 func (m *Member) learn(e env.Env, records []*wire.SignedRecord) { m.learnAt(e, records, nil) }
 
-// learnAt is learn with the coordinates that came beside the records. All are noted before the
-// first node is considered, so that the nearest come first.
+// learnAt stores records with their coordinates and considers the nodes as candidates. It ranks all
+// of them first, so that the best candidates are probed first.
 func (m *Member) learnAt(e env.Env, records []*wire.SignedRecord, coords []byte) {
 	candidates := make([]*knownNode, 0, len(records))
 	for i, record := range records {
@@ -345,7 +351,7 @@ func (m *Member) learnAt(e env.Env, records []*wire.SignedRecord, coords []byte)
 			continue
 		}
 		p := m.known.find(id)
-		m.noteSaid(e, p, wire.CoordAt(coords, i))
+		m.noteReportedCoord(e, p, wire.CoordAt(coords, i))
 		candidates = append(candidates, p)
 	}
 	m.rank(e, candidates)

@@ -10,29 +10,30 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// foundingClaim is kept while this node's seeds are no members either: fresh hosts that name each
-// other. Among those that can be reached the one with the smallest ID founds the overlay, and the
-// others join it (docs/protocol/membership.md §5.7).
+// foundingClaim tracks whether this node should found the overlay. When new nodes list each other
+// as seeds and none is a member yet, the reachable node with the smallest ID founds the overlay and
+// the others join it (docs/protocol/membership.md §5.7).
 type foundingClaim struct {
-	call  env.Call  // of the join
-	since mono.Time // since when this node has had the smallest ID of all that refuse it, 0 if it has not
-	turn  int       // turn of the join at that time
+	call  env.Call  // the join that the claim belongs to
+	since mono.Time // since when this node's ID is smaller than every refuser's; 0 if it is not
+	turn  int       // joinAttempt.turn when since was set
 }
 
-// foundAfter is how long this node must have had the smallest ID before it founds an overlay. If
-// two nodes both think so, they have not heard of each other. Their overlays merge like any
-// others.
-const foundAfter = 3 * time.Second
+// foundingDelay is how long this node must have had the smallest ID before it founds an overlay.
+// Two nodes that do not know of each other may both found one; the overlays later merge like any
+// partition.
+const foundingDelay = 3 * time.Second
 
-// quickRounds is in how many rounds the seeds are asked sooner that are no members either: the one
-// that founds the overlay has to ask all others first. Later rounds are slow again, or a join would
-// run out of rounds while a name server keeps everybody waiting.
+// quickRounds is the number of initial rounds with a shortened retry delay after a seed that has
+// not joined either. The short delay speeds up founding, since the founder must first try every
+// seed. Later rounds use the normal delay, so that waiting for slow DNS does not exhaust the
+// rounds.
 const quickRounds = 5
 
-// joinRefused handles a join request that has reached no member. This node asks the next seed
-// soon. It founds the overlay if it has had the smallest ID while each seed was asked. Only the
-// first refusal of a request counts: a seed that goes on refusing must not keep this node from the
-// others.
+// joinRefused handles a refused join request by scheduling an attempt through the next seed. It
+// founds the overlay instead if this node has had the smallest ID for a full round of seeds. Only
+// the first refusal of a request counts, so that a seed cannot delay the next attempt by repeating
+// its refusal.
 func (m *Member) joinRefused(e env.Env, r *wire.Routed) {
 	if m.join.stage != seeking {
 		return
@@ -44,11 +45,11 @@ func (m *Member) joinRefused(e env.Env, r *wire.Routed) {
 	smallest := r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED &&
 		!slices.ContainsFunc(wire.IDs(r.Trail), func(id idspace.ID) bool { return idspace.Compare(id, m.tables.Self) < 0 })
 	switch {
-	case !smallest, m.join.more: // a seed that is not known yet may be a member
+	case !smallest, m.join.more: // a seed that is not yet discovered may be a member
 		f.since = 0
 	case f.since == 0:
 		f.since, f.turn = e.Now(), m.join.turn
-	case e.Now().Sub(f.since) >= foundAfter && m.join.turn-f.turn >= len(m.join.seeds):
+	case e.Now().Sub(f.since) >= foundingDelay && m.join.turn-f.turn >= len(m.join.seeds):
 		m.activate(e)
 		return
 	}
@@ -56,13 +57,13 @@ func (m *Member) joinRefused(e env.Env, r *wire.Routed) {
 		m.excludeIfUnreached(trail[len(trail)-1])
 	}
 	if r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED {
-		m.join.fresh++
+		m.join.notJoinedRefusals++
 	}
-	m.join.reach(refused)
-	m.join.shortfall = "led to a refusal: " + r.Refusal.Name()
-	pause := m.cfg.JoinTimeout / 3
+	m.join.advance(refused)
+	m.join.failure = "join request refused: " + r.Refusal.Name()
+	delay := m.cfg.JoinTimeout / 3
 	if r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED && m.join.turn <= quickRounds*len(m.join.seeds) {
-		pause /= time.Duration(min(len(m.join.seeds), 4))
+		delay /= time.Duration(min(len(m.join.seeds), 4))
 	}
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, env.Jitter(e, pause))
+	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, env.Jitter(e, delay))
 }

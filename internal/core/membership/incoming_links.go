@@ -9,21 +9,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// incomingLinks are the links that others open to a node that joins while others join too. The
-// multicast that inserts it has each node that it reaches dial it. If it dialed them as well,
-// each pair would have two connections and two handshakes, on machines that are busy just then.
-// So it waits for their links until the multicast is over. A node that joins alone waits for
-// nobody: both sides dial, and the faster one wins.
+// incomingLinks avoids duplicate connections during concurrent joins.
+//
+// Every recipient of the insertion multicast dials the joiner. If the joiner dialed them too, each
+// pair would do two handshakes while the hosts are already busy. So if other nodes are joining as
+// well, the joiner waits to be dialed until the multicast ends. A node that joins alone does not
+// wait: both sides dial, and the first connection wins.
 type incomingLinks struct {
-	surrogate idspace.ID          // whose multicast makes others dial; zero if nobody is waited for
-	opened    map[idspace.ID]bool // nodes that have opened a link
-	expected  []idspace.ID        // candidates that have not called yet
+	surrogate idspace.ID          // initiator of the multicast; zero if this node is not waiting
+	opened    map[idspace.ID]bool // nodes that have opened a link to this node
+	expected  []idspace.ID        // candidates that are expected to dial but have not yet
 }
 
-// otherJoiners lists the joining nodes, other than joiner, that the multicast for joiner reaches
-// and whose insertion by this node is not finished.
+// otherJoiners returns the other nodes that this node is still inserting and that the multicast for
+// joiner will reach.
 func (m *Member) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
-	for id, i := range m.inserting { // sorted below
+	for id, i := range m.inserting { // the result is sorted below
 		if id != joiner && m.multicastReaches(id, joiner) && (i.stage != partDone || i.asSurrogate && i.result == nil) {
 			ids = append(ids, id)
 		}
@@ -32,15 +33,15 @@ func (m *Member) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
 	return ids[:min(len(ids), maxFillers)]
 }
 
-// multicastReaches reports whether the multicast that this node begins for a joining one reaches
-// id.
+// multicastReaches reports whether id is a recipient of the multicast that this node would start
+// for joiner.
 func (m *Member) multicastReaches(id, joiner idspace.ID) bool {
 	s := m.tables.Space
 	return s.CommonPrefix(id, joiner) >= s.CommonPrefix(m.tables.Self, joiner)
 }
 
-// nameOtherJoiners tells a joining node that others join too.
-func (m *Member) nameOtherJoiners(e env.Env, joiner idspace.ID) {
+// reportOtherJoiners sends joiner the references of the nodes that are joining concurrently.
+func (m *Member) reportOtherJoiners(e env.Env, joiner idspace.ID) {
 	var refs []byte
 	for _, id := range m.otherJoiners(joiner) {
 		refs = wire.AppendRef(refs, m.known.ref(id))
@@ -50,8 +51,8 @@ func (m *Member) nameOtherJoiners(e env.Env, joiner idspace.ID) {
 	}
 }
 
-// noteOtherJoiners takes a Row for the surrogate's message that others join too. No other node
-// has a reason to send a joining one a Row so early.
+// noteOtherJoiners interprets an early Row message as the surrogate's notice of concurrent joins.
+// No other node has a reason to send a Row to a joiner at this stage.
 func (m *Member) noteOtherJoiners(from idspace.ID) {
 	j := &m.join
 	if m.tables.Phase == surrogate.Joining && !j.late && !j.inserted && (j.surrogate.IsZero() || j.surrogate == from) && !slices.Contains(j.insertedBy, from) {
@@ -59,15 +60,15 @@ func (m *Member) noteOtherJoiners(from idspace.ID) {
 	}
 }
 
-// expectsLinkFrom reports whether a candidate will dial this joining node, and remembers it until
-// then.
+// expectsLinkFrom reports whether candidate id is expected to dial this joining node. If so, it
+// records the candidate for expectLinksOf to reconsider.
 func (m *Member) expectsLinkFrom(id idspace.ID) bool {
 	c, s, self := &m.incoming, m.tables.Space, m.tables.Self
 	if c.surrogate.IsZero() || c.opened[id] || s.CommonPrefix(self, id) < s.CommonPrefix(self, c.surrogate) {
 		return false
 	}
 	if !slices.Contains(c.expected, id) {
-		if len(c.expected) >= queueSize {
+		if len(c.expected) >= maxQueued {
 			return false
 		}
 		c.expected = append(c.expected, id)
@@ -75,10 +76,10 @@ func (m *Member) expectsLinkFrom(id idspace.ID) bool {
 	return true
 }
 
-// noteLinkFrom notes that a node has opened a link to this one while it joins.
+// noteLinkFrom records that a peer has opened a link to this node during the join.
 func (m *Member) noteLinkFrom(from idspace.ID) {
 	c := &m.incoming
-	if m.tables.Phase != surrogate.Joining || len(c.opened) >= queueSize {
+	if m.tables.Phase != surrogate.Joining || len(c.opened) >= maxQueued {
 		return
 	}
 	if c.opened == nil {
@@ -88,9 +89,9 @@ func (m *Member) noteLinkFrom(from idspace.ID) {
 	c.expected = slices.DeleteFunc(c.expected, func(id idspace.ID) bool { return id == from })
 }
 
-// expectLinksOf sets whose multicast makes others dial this node, if it waits for any; zero ends
-// the waiting. The candidates expected so far are considered again, so that the gate gets those
-// that will not dial.
+// expectLinksOf updates which surrogate's multicast this node expects incoming links from. A zero
+// ID ends the wait. The expected candidates are then reconsidered, so that this node probes the
+// ones that will not dial it. expectLinksOf does nothing if this node is not waiting.
 func (m *Member) expectLinksOf(e env.Env, surrogate idspace.ID) {
 	c := &m.incoming
 	if c.surrogate.IsZero() {

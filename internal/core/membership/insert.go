@@ -11,43 +11,45 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// insertion is what this node does for a joining one that it inserts, or needs to know (JSAC
-// §III-C; docs/protocol/membership.md §5.7). The surrogate probes the node, lends it its tables and
-// begins the multicast. Each node that the multicast reaches, the surrogate too, probes the joining
-// one, points at it, and hands over the pointers whose root it becomes. From then on others route
-// to it; it passes requests on until it is active.
+// insertion is this node's state for one joining node, the joiner (JSAC §III-C;
+// docs/protocol/membership.md §5.7).
+//
+// The surrogate probes the joiner, sends it the surrogate's tables and starts the multicast. Every
+// recipient of the multicast, including the surrogate, probes the joiner, adds it to its tables and
+// hands over the pointers that the joiner is now root for. From then on other nodes route to the
+// joiner, which forwards their requests until it is a member.
 type insertion struct {
 	generation  uint64
 	record      *wire.SignedRecord
-	asSurrogate bool            // this node begins the multicast
-	holes       []byte          // this node's when it sent its tables to the joining one
-	announced   *wire.Insertion // what the multicast has sent out, nil before it has begun
-	result      *wire.Inserted  // how the multicast ended, nil before it has
-	calls       []uint64        // multicasts that wait for this node's part
+	asSurrogate bool            // this node is the surrogate and starts the multicast
+	holes       []byte          // this node's empty slots when it sent its tables to the joiner
+	announced   *wire.Insertion // body of the multicast; nil until the multicast starts
+	result      *wire.Inserted  // result of the multicast; nil until the multicast ends
+	calls       []uint64        // multicasts waiting for this node to finish its part
 	stage       insertStage
-	probed      bool // this node has begun to probe the joining one
+	probed      bool // this insertion has started a probe of the joiner
 }
 
 type insertStage uint8
 
 const (
-	probing     insertStage = iota // heartbeat will tell whether the node lives and has room
-	handingOver                    // placement hands over pointers
-	partDone                       // this node's part is finished
+	probing     insertStage = iota // waiting for the result of probing the joiner
+	handingOver                    // placement is handing pointers over to the joiner
+	partDone                       // this node has finished its part of the insertion
 )
 
-// insertionTime is how long a joining node is pinned and remembered, unless pointers are still
-// handed over to it.
-const insertionTime = 5 * time.Second
+// insertionTTL is how long a joiner stays pinned and its insertion state is kept. Work that is
+// still in progress extends it; see insertionTimeout.
+const insertionTTL = 5 * time.Second
 
 var (
-	errNoTrail = errors.New("no path")
-	errOther   = errors.New("record of another node")
+	errNoTrail     = errors.New("no path")
+	errWrongRecord = errors.New("record of another node")
 )
 
-// OnHop handles a join request that passes here: it adds a row of this node's map, or inserts the
-// joining node if this one is the root of its ID. The row serves to find near neighbors. What the
-// slots need comes from the root.
+// OnHop handles a join request that is routed through this node. The root of the joiner's ID
+// inserts the joiner. Any other member appends a row of its neighbor map, which helps the joiner
+// find low-latency neighbors; the entries needed for correct routing come from the root.
 func (m *Member) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
 	b, id, err := m.readJoin(e, r)
 	if err != nil {
@@ -70,7 +72,8 @@ func (m *Member) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict
 	return routing.Continue
 }
 
-// insertAsSurrogate answers a join request and inserts its node, if there is room for one more.
+// insertAsSurrogate replies to a join request and starts inserting the joiner. It refuses the
+// request if too many insertions are in progress.
 func (m *Member) insertAsSurrogate(e env.Env, r *wire.Routed, lent []*wire.Loan) {
 	id := wire.ID(r.Key)
 	if !m.hasRoom(id) {
@@ -89,34 +92,34 @@ func (m *Member) readJoin(e env.Env, r *wire.Routed) (*wire.Join, idspace.ID, er
 	}
 	id, err := m.note(e, b.Record)
 	if err == nil && id != wire.ID(r.Key) {
-		err = errOther
+		err = errWrongRecord
 	}
 	return b, id, err
 }
 
-// insert begins the insertion of a joining node as its surrogate. If the node asks again it is
-// told how the last insertion ended. If it was started again meanwhile, the insertion begins
-// anew.
+// insert starts the insertion of joiner id, with this node as the surrogate. For a repeated request
+// it only resends the result, if there is one. If the joiner has restarted with a new generation,
+// the insertion starts over.
 func (m *Member) insert(e env.Env, id idspace.ID) {
 	generation := m.known.find(id).stamp.Generation
 	if i := m.inserting[id]; i != nil && i.asSurrogate && i.generation == generation {
 		if i.result != nil {
-			m.tellInserted(e, id, i)
+			m.sendInserted(e, id, i)
 		}
 		return
 	}
 	i := m.trackInsertion(e, id)
 	i.asSurrogate = true
 	m.probeJoiner(e, id, i)
-	m.nameOtherJoiners(e, id)
+	m.reportOtherJoiners(e, id)
 	i.holes = m.holes(m.tables.Space.CommonPrefix(m.tables.Self, id))
 	if records := m.recordsAfterReply(id); len(records) > 0 {
 		e.SendDial(id, &wire.Records{Records: records})
 	}
 }
 
-// trackInsertion returns the insertion of a joining node, a new one if there is none. It returns
-// nil if there are too many.
+// trackInsertion returns the insertion state for joiner id, creating it if necessary, and renews
+// its expiry timer. It returns nil if the insertion limits are reached.
 func (m *Member) trackInsertion(e env.Env, id idspace.ID) *insertion {
 	p := m.known.find(id)
 	i := m.inserting[id]
@@ -124,24 +127,24 @@ func (m *Member) trackInsertion(e env.Env, id idspace.ID) *insertion {
 	case !m.hasRoom(id):
 		return nil
 	case i == nil || i.generation != p.stamp.Generation:
-		m.finishPart(e, id, joinerUnknown) // it was started again: the earlier multicast missed that
+		m.finishPart(e, id, joinerUnknown) // the joiner restarted, so fail the earlier multicast
 		i = &insertion{generation: p.stamp.Generation, record: p.record}
 		m.inserting[id] = i
 	}
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTime)
+	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
 	return i
 }
 
-// hasRoom reports whether this node can take part in the insertion of id, or does already.
+// hasRoom reports whether this node is already inserting id or has the capacity to do so.
 func (m *Member) hasRoom(id idspace.ID) bool {
-	return m.inserting[id] != nil || len(m.inserting) < rememberedInsertions*m.cfg.Insertions && !m.crowded(id)
+	return m.inserting[id] != nil || len(m.inserting) < rememberedInsertions*m.cfg.Insertions && !m.atInsertionLimit(id)
 }
 
-// crowded reports whether as many nodes, or as many nodes of id's network, are being inserted as
-// may be at once.
-func (m *Member) crowded(id idspace.ID) bool {
+// atInsertionLimit reports whether the number of insertions in progress has reached its limit,
+// either in total or for id's IP network.
+func (m *Member) atInsertionLimit(id idspace.ID) bool {
 	all, same := 0, 0
-	for other, i := range m.inserting { // a sum: order does not matter
+	for other, i := range m.inserting { // only counts, so iteration order does not matter
 		if i.stage == partDone {
 			continue
 		}
@@ -150,65 +153,68 @@ func (m *Member) crowded(id idspace.ID) bool {
 			same++
 		}
 	}
-	return all >= m.cfg.Insertions || same >= max(1, m.cfg.Insertions/groupsAtOnce)
+	return all >= m.cfg.Insertions || same >= max(1, m.cfg.Insertions/minConcurrentGroups)
 }
 
 const (
-	// groupsAtOnce is how many networks can at least have nodes inserted at once.
-	groupsAtOnce = 8
-	// rememberedInsertions is how many insertions are remembered for each that may be under way.
+	// minConcurrentGroups limits one IP network to this fraction (1/n) of Config.Insertions, so that
+	// at least this many networks can insert nodes concurrently.
+	minConcurrentGroups = 8
+	// rememberedInsertions times Config.Insertions limits the stored insertion states, including the
+	// finished ones.
 	rememberedInsertions = 8
 )
 
-// probeJoiner probes a joining node for the greatest use that this node has for it. A probe that
-// was under way before the insertion does not count: it may go to the node's former address.
+// probeJoiner probes a joiner, requesting the highest link use that applies. It does not rely on a
+// probe started before the insertion, which may have gone to the joiner's old address.
 func (m *Member) probeJoiner(e env.Env, id idspace.ID, i *insertion) {
 	i.stage = probing
-	if _, busy := m.gate.probing[id]; busy && i.probed {
+	if _, busy := m.candidates.probing[id]; busy && i.probed {
 		return
 	}
 	i.probed = true
 	use := m.want(id)
 	if use == wire.Use_USE_SOLE && m.wouldBeWrongRoot(id) {
-		use = wire.Use_USE_STARVED // without it this node would be a wrong root
+		use = wire.Use_USE_STARVED // request the link with higher priority
 	}
 	m.probe(e, id, use)
 }
 
-// OnLinkOpened begins the multicast for a joining node that this one has reached at its address.
-// A link that this node dialed proves as much as an answered probe, one round trip sooner.
+// OnLinkOpened starts the multicast for a joiner as soon as this node, its surrogate, has dialed
+// it. A successful dial verifies the joiner's address one round trip sooner than the probe does.
 func (m *Member) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 	if i := m.inserting[x.Peer]; i != nil && x.Dialed && i.asSurrogate && i.announced == nil {
 		m.startMulticast(e, x.Peer, i)
 	}
 }
 
-// OnInserting handles the multicast's news that a node joins. This node gets to know it if it
-// needs to. It dials the node itself first: a peer's word that somebody joins is not enough to
-// keep a place.
+// OnInserting handles a multicast that announces a joiner. If this node needs the joiner in its
+// tables, it probes the joiner first, because a peer's announcement is not proof that the joiner
+// exists.
 func (m *Member) OnInserting(e env.Env, x *env.Inserting) {
 	id, err := m.note(e, x.Insertion.Record)
 	switch {
 	case err != nil || m.tables.Phase == surrogate.Idle:
 		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
 	case id == m.tables.Self || m.tables.Phase.IsLeaving() || !m.inTable(id) && m.want(id) < wire.Use_USE_SOLE:
-		if m.tables.Phase == surrogate.Active && m.nearer(id, x.Insertion.Holes) {
+		if m.tables.Phase == surrogate.Active && m.closerThanSurrogate(id, x.Insertion.Holes) {
 			m.sendFillers(e, id, x.Insertion.Holes)
 		}
-		e.Post(&env.InsertingDone{Spread: x.Spread}) // it is not needed here
+		e.Post(&env.InsertingDone{Spread: x.Spread}) // this node does not need the joiner
 	default:
-		m.makeKnown(e, id, x)
+		m.addJoiner(e, id, x)
 	}
 }
 
-// nearer reports whether this node shares more digits with a joining one than its surrogate,
-// whose holes are given up to the level that the two share. That happens if the surrogate is not
-// the root (docs/protocol/membership.md §5.7): then it knows no nodes below that level.
-func (m *Member) nearer(joiner idspace.ID, holes []byte) bool {
+// closerThanSurrogate reports whether this node shares a longer prefix with the joiner than the
+// surrogate does. The length of holes, two bytes per level, gives the surrogate's prefix length.
+// This can happen only if the surrogate is not the root (docs/protocol/membership.md §5.7), in
+// which case the surrogate knows no nodes with the longer prefix.
+func (m *Member) closerThanSurrogate(joiner idspace.ID, holes []byte) bool {
 	return len(holes) > 0 && 2*m.tables.Space.CommonPrefix(m.tables.Self, joiner) >= len(holes)
 }
 
-func (m *Member) makeKnown(e env.Env, id idspace.ID, x *env.Inserting) {
+func (m *Member) addJoiner(e env.Env, id idspace.ID, x *env.Inserting) {
 	i := m.trackInsertion(e, id)
 	if i == nil {
 		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
@@ -222,31 +228,31 @@ func (m *Member) makeKnown(e env.Env, id idspace.ID, x *env.Inserting) {
 		m.finishPart(e, id, joinerKnown)
 	case i.stage == handingOver:
 	case m.inTable(id):
-		if m.known.find(id).inserted == i.generation { // it asks again: it may not know that this node points at it
+		if m.known.find(id).inserted == i.generation { // a retried join: remind the joiner of the link
 			e.Post(&env.Probe{Peer: id, For: env.Heartbeat})
 		}
-		m.handOver(e, id, i) // it may have been started anew, and have nothing
+		m.handOver(e, id, i) // the joiner may have restarted and lost its pointers
 	case !m.freshRelay(e, id).IsZero() && m.unreachable[id].generation == i.generation:
-		m.finishPart(e, id, joinerKnown) // it was just found to be out of reach
+		m.finishPart(e, id, joinerKnown) // the joiner was recently found unreachable
 	default:
 		m.probeJoiner(e, id, i)
 	}
 }
 
-// insertionVerdict goes on with an insertion when heartbeat has judged the joining node.
-func (m *Member) insertionVerdict(e env.Env, v *env.Verdict) {
+// continueInsertion advances the insertion of v.Peer, if there is one, after a probe result.
+func (m *Member) continueInsertion(e env.Env, v *env.Verdict) {
 	i := m.inserting[v.Peer]
 	if i == nil {
 		return
 	}
-	// Another surrogate's multicast may have come first. The joining node still waits for this
-	// one's.
+	// Another surrogate's multicast may have moved the insertion past the probing stage. If this node
+	// is also a surrogate, it must still start its own multicast, which the joiner awaits.
 	if toSpread := i.asSurrogate && i.announced == nil; i.stage != probing && !toSpread {
 		return
 	}
 	switch {
 	case !v.Alive:
-		m.finishPart(e, v.Peer, joinerKnown) // nobody needs to know it
+		m.finishPart(e, v.Peer, joinerKnown) // a dead joiner need not be added, so this is no failure
 		m.forgetInsertion(e, v.Peer)
 	case i.asSurrogate && i.announced == nil:
 		m.startMulticast(e, v.Peer, i)
@@ -255,9 +261,9 @@ func (m *Member) insertionVerdict(e env.Env, v *env.Verdict) {
 	}
 }
 
-// handOver has pointers handed over to a joining node that is in the tables. If there was no room
-// for it, there or here, the insertion fails only if this node would be a wrong root without it.
-// In any other case a missing node costs one hop.
+// handOver starts handing pointers over to a joiner that has entered the tables. If either side had
+// no capacity for the link, the insertion fails only if this node would be a wrong root without the
+// joiner. Otherwise the missing entry costs just one extra hop.
 func (m *Member) handOver(e env.Env, id idspace.ID, i *insertion) {
 	switch {
 	case m.inTable(id):
@@ -270,32 +276,34 @@ func (m *Member) handOver(e env.Env, id idspace.ID, i *insertion) {
 	}
 }
 
-// startMulticast begins the multicast for a joining node that has answered. It names the holes of
-// the tables that the joining node was sent, so that it also hears of nodes that came since.
+// startMulticast announces a joiner whose address is verified. The multicast lists the slots that
+// were empty when the tables were sent to the joiner, so that recipients also report nodes that
+// have joined since.
 func (m *Member) startMulticast(e env.Env, id idspace.ID, i *insertion) {
 	level := m.tables.Space.CommonPrefix(m.tables.Self, id)
 	i.announced = &wire.Insertion{Record: i.record, Holes: i.holes}
 	e.Post(&env.Insert{Node: id, Digits: level, Insertion: i.announced})
 }
 
-// OnSpread tells a joining node how the multicast has ended. If some node was not reached, the
-// joining one asks again. If it was started again meanwhile, it waits for the multicast of its
-// present generation.
+// OnSpread reports the result of the multicast to the joiner, which retries its join if some node
+// was missed. The result is dropped if the joiner has restarted, because the joiner then waits for
+// the multicast for its new generation.
 func (m *Member) OnSpread(e env.Env, x *env.Inserted) {
 	i := m.inserting[x.Node]
 	if i == nil || i.announced != x.Insertion {
 		return
 	}
 	i.result = &wire.Inserted{Generation: i.generation, Reached: uint32(x.Reached), Failed: uint32(x.Failed)}
-	m.tellInserted(e, x.Node, i)
+	m.sendInserted(e, x.Node, i)
 	if x.Failed > 0 {
 		m.forgetInsertion(e, x.Node)
 	}
 }
 
-func (m *Member) tellInserted(e env.Env, id idspace.ID, i *insertion) { e.SendDial(id, i.result) }
+func (m *Member) sendInserted(e env.Env, id idspace.ID, i *insertion) { e.SendDial(id, i.result) }
 
-// joinerState says whether this node now knows a joining one, or does not need to.
+// joinerState is the outcome of this node's part of an insertion. joinerKnown means success: the
+// joiner is in the tables or is not needed there.
 type joinerState uint8
 
 const (
@@ -303,7 +311,8 @@ const (
 	joinerUnknown
 )
 
-// finishPart ends this node's part of an insertion and reports it to the multicasts that wait.
+// finishPart completes this node's part of an insertion and reports the outcome to the waiting
+// multicasts.
 func (m *Member) finishPart(e env.Env, id idspace.ID, how joinerState) {
 	i := m.inserting[id]
 	if i == nil {
@@ -316,10 +325,11 @@ func (m *Member) finishPart(e env.Env, id idspace.ID, how joinerState) {
 	i.calls = nil
 }
 
-// OnHandedOver goes on when the pointers are handed over: with an insertion, or with leaving.
+// OnHandedOver continues after placement has handed pointers over. h.To is the joiner that received
+// them, or zero if this node is leaving.
 func (m *Member) OnHandedOver(e env.Env, h *env.HandedOver) {
 	if h.To.IsZero() {
-		m.sayGoodbye(e)
+		m.sendLeave(e)
 		return
 	}
 	if i := m.inserting[h.To]; i != nil && i.stage == handingOver {
@@ -327,24 +337,23 @@ func (m *Member) OnHandedOver(e env.Env, h *env.HandedOver) {
 	}
 }
 
-// OnUnpinned ends the time in which other joining nodes must be told of this one.
+// OnUnpinned unpins a joiner, so that it is no longer reported to concurrent joiners.
 func (m *Member) OnUnpinned(u *env.Unpinned) { m.tables.Map.Unpin(u.Node) }
 
-// insertionTimeout forgets a joining node whose time is over, unless something is still under way
-// for it, which has time limits of its own. If it were forgotten then, the insertion would begin
-// anew when the node asks again, and never end where there is much to hand over, or where the
-// gate needs seconds to find out that this node cannot reach it.
+// insertionTimeout deletes an expired insertion, or renews it while a probe, handover or multicast
+// is in progress; each of these has its own timeout. Deleting it early would restart the insertion
+// at every retry by the joiner, so a large handover or a slow probe could never finish.
 func (m *Member) insertionTimeout(e env.Env, id idspace.ID) {
 	i := m.inserting[id]
-	_, atGate := m.gate.probing[id]
-	if i != nil && (i.stage == handingOver || i.stage == probing && atGate || i.announced != nil && i.result == nil) {
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTime)
+	_, beingProbed := m.candidates.probing[id]
+	if i != nil && (i.stage == handingOver || i.stage == probing && beingProbed || i.announced != nil && i.result == nil) {
+		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
 		return
 	}
 	m.forgetInsertion(e, id)
 }
 
-// forgetInsertion forgets a joining node whose time is over or that has gone.
+// forgetInsertion deletes the insertion state of joiner id. An unfinished part counts as failed.
 func (m *Member) forgetInsertion(e env.Env, id idspace.ID) {
 	if i := m.inserting[id]; i != nil {
 		if i.stage != partDone {

@@ -14,69 +14,71 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// joinStage is how far one attempt to join has come. The package comment draws the transitions.
+// joinStage is the progress of one join attempt. The package comment has the state diagram.
 type joinStage uint8
 
 const (
-	// seeking: the seed has been asked to route this node's request to its surrogate.
+	// seeking: the join request was sent to a seed, which routes it to this node's surrogate.
 	seeking joinStage = iota
-	// refused: the request came back with a refusal. The next seed is asked soon.
+	// refused: the join request was refused. The next seed is tried after a short delay.
 	refused
-	// inserting: the surrogate has answered and inserts this node.
+	// inserting: the surrogate has replied and is inserting this node.
 	inserting
-	// incomplete: the surrogate could not tell all who need to know this node. The next seed is
-	// asked soon.
+	// incomplete: the insertion multicast missed some nodes that need to know this node. The next seed
+	// is tried after a short delay.
 	incomplete
-	// draining: this node is inserted. It keeps new requests until those that it has passed on to
-	// members are answered.
+	// draining: this node is inserted. It holds new requests until the requests that it forwarded to
+	// members have been answered.
 	draining
 )
 
-// joinAttempt is one attempt to join by way of one seed, and what this node remembers of the
-// attempts before it.
+// joinAttempt is the state of an attempt to join through one seed, including the results carried
+// over from earlier attempts.
 type joinAttempt struct {
-	call  env.Call // of the application, which waits for the join
+	call  env.Call // the application's pending join call
 	stage joinStage
 
 	seeds        []idspace.ID
-	more         bool         // other seeds are still being looked up
-	turn         int          // seeds asked so far, in all rounds
-	seedAnswered bool         // the seed has answered a probe
-	slow         int          // how many living seeds have not brought the request back in time
-	request      uint64       // call of the request that is on its way, 0 if none is
-	surrogate    idspace.ID   // the node that inserts this one, zero until the request has come back
-	unreachable  []idspace.ID // earlier surrogates that did not insert this node: requests go past them
-	former       []idspace.ID // surrogates of earlier requests: their Inserted counts as well
-	insertedBy   []idspace.ID // senders of an Inserted that came before the surrogate was known
-	shortfall    string       // why this attempt has not succeeded yet, for the caller's error
+	more         bool         // seed discovery is still in progress
+	turn         int          // number of attempts so far, over all rounds
+	seedAnswered bool         // the current seed has responded to a probe
+	slow         int          // attempts that timed out although the seed was alive
+	request      uint64       // call ID of the join request in flight; 0 if none
+	surrogate    idspace.ID   // the node that inserts this one; zero until its reply arrives
+	unreachable  []idspace.ID // surrogates that failed to insert this node; requests exclude them
+	former       []idspace.ID // surrogates of earlier attempts, whose Inserted is still accepted
+	insertedBy   []idspace.ID // senders of an Inserted that arrived before the surrogate's reply
+	failure      string       // why this attempt has not succeeded, for the error message
 
-	// fresh counts the turns that have met only nodes that are joining as well. They are no reason to
-	// give up, however many there are: the caller's deadline ends such a join.
-	fresh int
-	// inserted: a surrogate has said that all nodes that need to know this one do, and have handed
-	// over its pointers. It stays true in later attempts, for they do not undo it.
+	// notJoinedRefusals counts the attempts that reached only nodes that are still joining. These
+	// attempts do not count towards JoinRounds, so only the caller's deadline ends such a join.
+	notJoinedRefusals int
+	// inserted is set once a surrogate reports that all nodes that need to know this node have added
+	// it and handed over its pointers. Later attempts keep the flag, because they do not undo the
+	// insertion.
 	inserted bool
-	// late: a third of the time is over, and candidates that have not answered are not waited for.
-	// It stays true in later attempts once this node is inserted.
+	// late is set a third of the join timeout after the surrogate's reply. From then on the join stops
+	// waiting for unresponsive candidates. Later attempts keep the flag if inserted is set.
 	late bool
 }
 
-// reach notes the next stage. Nothing that others say ends the draining.
-func (j *joinAttempt) reach(s joinStage) {
+// advance moves the attempt to stage s, unless it is already draining: no message from a peer may
+// interrupt draining.
+func (j *joinAttempt) advance(s joinStage) {
 	if j.stage != draining {
 		j.stage = s
 	}
 }
 
-// finishedJoin is the last join that succeeded. Its caller may have given up at the same moment
-// and ask again. Then it hears that this node has joined.
+// finishedJoin records the last successful join. If the caller canceled just as the join succeeded,
+// the caller's retry is told of that success rather than rejected.
 type finishedJoin struct {
 	call       env.Call
 	as         surrogate.Phase
 	callerGone bool
 }
 
-// OnJoin begins to look for this node's place. Without seeds it founds an overlay.
+// OnJoin starts joining an overlay through j.Seeds. Without seeds, it founds a new overlay.
 func (m *Member) OnJoin(e env.Env, j *env.JoinRequest) {
 	if m.tables.Phase != surrogate.Idle {
 		if m.lastJoin.callerGone && m.lastJoin.as == m.tables.Phase && j.Client == m.tables.Client {
@@ -89,7 +91,7 @@ func (m *Member) OnJoin(e env.Env, j *env.JoinRequest) {
 	}
 	seeds := slices.DeleteFunc(slices.Clone(j.Seeds), func(id idspace.ID) bool { return id == m.tables.Self })
 	if j.Client && len(seeds) == 0 {
-		e.Deliver(&env.Outcome{Call: j.Call, Status: env.NoRoute, Error: "a client needs somebody to join by"})
+		e.Deliver(&env.Outcome{Call: j.Call, Status: env.NoRoute, Error: "a client needs at least one seed"})
 		return
 	}
 	m.tables.Phase, m.tables.Client = surrogate.Joining, j.Client
@@ -104,13 +106,13 @@ func (m *Member) OnJoin(e env.Env, j *env.JoinRequest) {
 	m.askSeed(e)
 }
 
-// askSeed probes the next seed and begins a new attempt, or gives up after enough rounds. What
-// earlier attempts have achieved stays: where processors are busy the last message that is
-// missing may be on its way.
+// askSeed starts a join attempt through the next seed, or fails the join after JoinRounds rounds.
+// It keeps the progress of earlier attempts, because on overloaded hosts the last missing message
+// may still be in flight.
 func (m *Member) askSeed(e env.Env) {
-	if m.join.turn-m.join.fresh >= m.cfg.JoinRounds*len(m.join.seeds) {
+	if m.join.turn-m.join.notJoinedRefusals >= m.cfg.JoinRounds*len(m.join.seeds) {
 		e.Deliver(&env.Outcome{Call: m.join.call, Status: env.NoRoute, Error: fmt.Sprintf(
-			"no seed brought this node in, in %d rounds: %s, asked last, %s", m.cfg.JoinRounds, m.seed().Short(), m.join.shortfall)})
+			"join failed after %d rounds: last seed %s: %s", m.cfg.JoinRounds, m.seed().Short(), m.join.failure)})
 		m.abandon(e)
 		return
 	}
@@ -126,27 +128,28 @@ func (m *Member) askSeed(e env.Env) {
 		former = append(former, s)
 	}
 	m.join = joinAttempt{
-		stage: seeking, call: m.join.call, seeds: m.join.seeds, more: m.join.more, turn: m.join.turn + 1, fresh: m.join.fresh, slow: slow, unreachable: m.join.unreachable,
+		stage: seeking, call: m.join.call, seeds: m.join.seeds, more: m.join.more, turn: m.join.turn + 1, notJoinedRefusals: m.join.notJoinedRefusals, slow: slow, unreachable: m.join.unreachable,
 		former: former[max(0, len(former)-wire.MaxExclude):], inserted: m.join.inserted, late: m.join.late && m.join.inserted,
-		shortfall: "did not answer, nor did whom it led to",
+		failure: "no reply to the join request",
 	}
 	if m.join.turn == 2 && !m.tables.Client {
-		e.Post(&env.Settle{By: m.join.seeds}) // somebody on the way may have dropped the request
+		e.Post(&env.Settle{By: m.join.seeds}) // search for more seeds: a node on the path may be dropping requests
 	}
 	if m.tables.Client {
-		m.seeksRouters = true // a seed that has no room knows others
+		m.seeksRouters = true // if the seed is full, try the nodes that it knows
 		m.probe(e, m.seed(), wire.Use_USE_SOLE)
 	} else {
 		m.probe(e, m.seed(), wire.Use_USE_NONE)
-		m.request(e)
+		m.sendJoinRequest(e)
 	}
 	m.setJoinTimer(e)
 }
 
-// excludeIfUnreached has further requests exclude a node to which they have led, if this one has
-// heard nothing of it so far, and reports whether they will. To find out that it is out of reach
-// takes longer. A node that has answered and not inserted this one is excluded, too: it may not
-// want to. If it is only slow, its word counts later.
+// excludeIfUnreached excludes surrogate id from further join requests, and reports whether it did.
+// It excludes a surrogate that has never responded to this node directly, which is faster than
+// confirming that the surrogate is unreachable. It also excludes one that replied but did not
+// complete the insertion, since it may be malicious. If the surrogate was merely slow, its Inserted
+// message is still accepted later.
 func (m *Member) excludeIfUnreached(id idspace.ID) bool {
 	_, reached := m.links.RTT(id)
 	if reached && (m.join.stage != inserting || m.join.inserted) || len(m.join.unreachable) == maxUnreachableSurrogates || slices.Contains(m.join.unreachable, id) {
@@ -156,31 +159,31 @@ func (m *Member) excludeIfUnreached(id idspace.ID) bool {
 	return true
 }
 
-// joinByMore takes seeds that were found while a join is under way. They are asked next, and all
-// seeds get all their rounds again.
-func (m *Member) joinByMore(s *env.Seeds) {
+// addSeeds adds seeds that were discovered during a join. The new seeds are tried next, and the
+// round count restarts for all seeds.
+func (m *Member) addSeeds(s *env.Seeds) {
 	m.join.more = m.join.more && s.More
-	news := slices.DeleteFunc(slices.Clone(s.IDs), func(id idspace.ID) bool {
+	added := slices.DeleteFunc(slices.Clone(s.IDs), func(id idspace.ID) bool {
 		return id == m.tables.Self || slices.Contains(m.join.seeds, id)
 	})
-	if len(news) == 0 {
+	if len(added) == 0 {
 		return
 	}
 	now := (m.join.turn - 1) % len(m.join.seeds)
-	m.join.seeds = slices.Insert(m.join.seeds, now+1, news...)
-	m.join.turn, m.join.fresh, m.foundingClaim = now+1, 0, foundingClaim{}
+	m.join.seeds = slices.Insert(m.join.seeds, now+1, added...)
+	m.join.turn, m.join.notJoinedRefusals, m.foundingClaim = now+1, 0, foundingClaim{}
 }
 
-// maxUnreachableSurrogates bounds the surrogates that a request excludes because they did not
-// insert this node: mostly the two cannot reach each other. The next node on the ring inserts it
-// instead. If the request excludes so many, the first member that gets it inserts this node, and
-// that is the seed.
+// maxUnreachableSurrogates limits how many failed surrogates a join request excludes. Usually such
+// a surrogate and this node cannot reach each other, and the next node on the ring inserts this
+// node instead. At the limit the exclusion list is full, so the first member to receive the
+// request, the seed, performs the insertion.
 const maxUnreachableSurrogates = wire.MaxExclude - 1
 
-// request asks the seed to route the join request. It goes out in the same packet as the probe. A
-// seed that does not answer is left to the timer, so that a dead one is not asked in a tight
-// loop.
-func (m *Member) request(e env.Env) {
+// sendJoinRequest routes the join request through the current seed, in the same packet as the probe
+// of the seed. Only the join timer moves on from an unresponsive seed, so that a dead seed is not
+// retried in a tight loop.
+func (m *Member) sendJoinRequest(e env.Env) {
 	own := m.known.find(m.tables.Self)
 	m.join.request = e.Rand().Uint64()
 	excluded := slices.Clone(m.tables.Self[:])
@@ -191,7 +194,7 @@ func (m *Member) request(e env.Env) {
 	m.router.RouteVia(e, &wire.Routed{
 		Call: m.join.request, Key: m.tables.Self[:], BodyKind: wire.BodyKind_BODY_JOIN,
 		Body: wire.Pack(&wire.Join{Record: own.record}), Excluded: excluded,
-		DeadlineMs: uint32(m.joinTime() / time.Millisecond),
+		DeadlineMs: uint32(m.attemptTimeout() / time.Millisecond),
 	}, m.seed())
 }
 
@@ -200,27 +203,27 @@ func (m *Member) seed() idspace.ID {
 }
 
 func (m *Member) setJoinTimer(e env.Env) {
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, m.joinTime())
+	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, m.attemptTimeout())
 }
 
-// maxDoublings bounds how often joinTime doubles.
+// maxDoublings limits how many times attemptTimeout doubles.
 const maxDoublings = 2
 
-// joinTime is how long a seed has to bring the request back. It doubles after each seed that
-// lives and was too slow. A join carries some kilobytes of records: repeating it while links are
-// full keeps them full, for others too.
-func (m *Member) joinTime() time.Duration {
+// attemptTimeout returns how long to wait for the reply to a join request. It doubles after each
+// timeout with a live seed: a join transfers kilobytes of records, so fast retries would keep
+// congested links congested.
+func (m *Member) attemptTimeout() time.Duration {
 	return m.cfg.JoinTimeout << min(m.join.slow, maxDoublings)
 }
 
-// isSeed reports whether id is the seed of the present attempt. It is no candidate for the tables
-// yet.
+// isSeed reports whether id is the seed of the current join attempt and the surrogate has not
+// replied yet. Until that reply, the seed is not a candidate for the tables.
 func (m *Member) isSeed(id idspace.ID) bool {
 	return m.tables.Phase == surrogate.Joining && !m.tables.Client && m.join.surrogate.IsZero() && m.join.turn > 0 && id == m.seed()
 }
 
-// OnReply takes the surrogate's answer: it inserts this node. The rows in it were lent by nodes
-// on the way, which also have the records of the nodes named there.
+// OnReply handles the surrogate's reply to this node's join request. The reply carries node records
+// from the surrogate, and neighbor map rows from the nodes on the request's path.
 func (m *Member) OnReply(e env.Env, r *wire.Routed) {
 	if m.tables.Phase != surrogate.Joining || m.join.request != r.Call || !m.join.surrogate.IsZero() {
 		return
@@ -238,15 +241,15 @@ func (m *Member) OnReply(e env.Env, r *wire.Routed) {
 		e.Emit(&env.Dropped{Why: "join reply: " + err.Error()})
 		return
 	}
-	m.join.reach(inserting)
+	m.join.advance(inserting)
 	m.join.surrogate = trail[len(trail)-1]
 	m.join.inserted = m.join.inserted || slices.Contains(m.join.insertedBy, m.join.surrogate)
-	m.join.shortfall = fmt.Sprintf("led to %s, which did not finish in time", m.join.surrogate.Short())
+	m.join.failure = fmt.Sprintf("insertion by surrogate %s timed out", m.join.surrogate.Short())
 	m.router.Defer(e, m.join.surrogate, m.seed())
 	for _, s := range m.join.seeds {
 		m.known.ignoreUntil(s, mono.Time(0))
 	}
-	wait := m.joinTime()
+	wait := m.attemptTimeout()
 	if !m.join.late {
 		wait /= 3
 	}
@@ -257,38 +260,39 @@ func (m *Member) OnReply(e env.Env, r *wire.Routed) {
 	m.expectLinksOf(e, m.join.surrogate)
 	m.learn(e, b.Records)
 	for _, l := range b.Lent {
-		m.askLender(e, l)
+		m.requestRowRecords(e, l)
 	}
 	m.joinProgress(e)
 }
 
-// askLender asks a node on the way for the records of the nodes in its row for which this node
-// has room. The surrogate sends its own without being asked.
-func (m *Member) askLender(e env.Env, l *wire.Loan) {
-	lender, err := m.note(e, l.Lender)
+// requestRowRecords handles a row that a node on the join path added to the reply. It asks that
+// node for the records of the unknown entries that would fill a hole or enter the leaf set. The
+// surrogate is skipped, because it sends its records unasked.
+func (m *Member) requestRowRecords(e env.Env, l *wire.Loan) {
+	source, err := m.note(e, l.Lender)
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "join reply: " + err.Error()})
 		return
 	}
-	m.consider(e, lender)
-	if lender == m.join.surrogate {
+	m.consider(e, source)
+	if source == m.join.surrogate {
 		return
 	}
-	var strangers []byte
+	var unknown []byte
 	for _, r := range wire.Refs(l.Refs) {
 		if p := m.known.resolve(r); p != nil {
 			m.consider(e, p.id)
 		} else if m.want(r.Guess()) >= wire.Use_USE_SOLE {
-			strangers = wire.AppendRef(strangers, r)
+			unknown = wire.AppendRef(unknown, r)
 		}
 	}
-	if len(strangers) > 0 {
-		e.SendDial(lender, &wire.RecordRequest{Refs: strangers})
+	if len(unknown) > 0 {
+		e.SendDial(source, &wire.RecordRequest{Refs: unknown})
 	}
 }
 
-// OnInserted takes a surrogate's report of the multicast to all nodes that need to know this one.
-// It may arrive before the reply that says who the surrogate is.
+// OnInserted handles a surrogate's report on the multicast that announced this node. The report may
+// arrive before the join reply that identifies the surrogate.
 func (m *Member) OnInserted(e env.Env, from idspace.ID, i *wire.Inserted) {
 	own := m.known.find(m.tables.Self)
 	if from == m.incoming.surrogate {
@@ -297,11 +301,12 @@ func (m *Member) OnInserted(e env.Env, from idspace.ID, i *wire.Inserted) {
 	switch {
 	case m.tables.Phase != surrogate.Joining || m.join.request == 0 || i.Generation != own.stamp.Generation:
 	case i.Failed > 0 && from == m.join.surrogate && m.join.stage == inserting:
-		// Somebody may still answer without knowing this node: it asks again, soon.
+		// A node that missed the multicast could still act as root for this node's keys, so retry the
+		// join soon.
 		m.join.late, m.join.inserted = true, false
-		m.join.reach(incomplete)
-		m.join.shortfall = fmt.Sprintf("led to %s, which could not tell %d of those who need to know", from.Short(), i.Failed)
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, env.Jitter(e, m.joinTime()/3))
+		m.join.advance(incomplete)
+		m.join.failure = fmt.Sprintf("multicast by surrogate %s failed in %d branches", from.Short(), i.Failed)
+		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, env.Jitter(e, m.attemptTimeout()/3))
 	case i.Failed > 0:
 	case from == m.join.surrogate || slices.Contains(m.join.former, from):
 		m.join.inserted = true
@@ -312,7 +317,8 @@ func (m *Member) OnInserted(e env.Env, from idspace.ID, i *wire.Inserted) {
 	}
 }
 
-// joinTimeout ends a wait: for a seed, for the insertion, or for answers to what was passed on.
+// joinTimeout handles the join timer, which limits the wait for the surrogate's reply, for the
+// insertion, and for draining.
 func (m *Member) joinTimeout(e env.Env) {
 	switch {
 	case m.tables.Phase != surrogate.Joining:
@@ -320,16 +326,16 @@ func (m *Member) joinTimeout(e env.Env) {
 		m.activate(e)
 	case !m.join.surrogate.IsZero() && !m.join.late:
 		m.join.late = true
-		m.expectLinksOf(e, idspace.ID{}) // others may be unable to dial this node, or are slow
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, m.joinTime()*2/3)
+		m.expectLinksOf(e, idspace.ID{}) // stop waiting to be dialed: peers may be slow or unable to dial
+		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, m.attemptTimeout()*2/3)
 		m.joinProgress(e)
 	default:
 		m.askSeed(e)
 	}
 }
 
-// joinProgress begins the draining when this node is inserted and its nearest neighbors on the
-// ring point at it.
+// joinProgress starts draining once this node is inserted and its closest ring neighbors have added
+// it to their tables.
 func (m *Member) joinProgress(e env.Env) {
 	if m.tables.Phase != surrogate.Joining || m.join.stage == draining || !m.join.inserted {
 		return
@@ -342,27 +348,27 @@ func (m *Member) joinProgress(e env.Env) {
 	m.router.Hold(e)
 }
 
-// OnDrained activates this node: no other node can still answer a request for a key that is now
-// its own.
+// OnDrained completes the join. All forwarded requests have been answered, so no other node can
+// still answer as root for a key that this node now owns.
 func (m *Member) OnDrained(e env.Env) {
 	if m.tables.Phase == surrogate.Joining && m.join.stage == draining {
 		m.activate(e)
 	}
 }
 
-// ringConfirmed reports whether the nodes next to this one on the ring point at it. Candidates
-// that are at the gate, or wait for it, may be next to it, so they count too until the attempt is
-// late: to find out that some are dead would take too long.
+// ringConfirmed reports whether this node's closest ring neighbors have added it to their tables.
+// Pending candidates count as ring neighbors too, but only until the attempt is late, because
+// confirming that a candidate is dead takes too long.
 func (m *Member) ringConfirmed() bool {
 	nearest := leafset.New(m.tables.Self, confirmers)
 	for _, id := range m.tables.Leaves.All() {
 		nearest.Insert(id)
 	}
 	if !m.join.late {
-		for id := range m.gate.probing { // a set: order does not matter
+		for id := range m.candidates.probing { // builds a set, so iteration order does not matter
 			nearest.Insert(id)
 		}
-		for _, id := range m.gate.queue {
+		for _, id := range m.candidates.queue {
 			nearest.Insert(id)
 		}
 		for _, id := range m.incoming.expected {
@@ -378,14 +384,14 @@ func (m *Member) ringConfirmed() bool {
 	return true
 }
 
-// confirmers is how many members of the leaf set on each side must point at this node before it
-// is active. With all sixteen a join took two and a half times as long.
+// confirmers is the number of ring neighbors on each side that must add this node to their tables
+// before it becomes a member. Waiting for all sixteen made joins 2.5 times slower.
 const confirmers = 2
 
-// activate makes this node a member: it may answer as root, and its exchanges begin.
+// activate makes this node a member: it may now answer as root, and periodic exchanges start.
 func (m *Member) activate(e env.Env) {
-	m.settled = 0
-	m.settle(e, m.join.seeds)
+	m.positionChecks = 0
+	m.checkPosition(e, m.join.seeds)
 	m.finishJoin(e, surrogate.Active)
 	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)
 	m.schedule(e, timerRow, m.cfg.RowPeriod)
@@ -397,7 +403,7 @@ func (m *Member) activate(e env.Env) {
 	}
 }
 
-// finishJoin ends a join that has succeeded.
+// finishJoin reports a successful join to the caller and clears the join state.
 func (m *Member) finishJoin(e env.Env, as surrogate.Phase) {
 	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerJoin})
 	m.tables.Phase, m.activated = as, e.Now()
@@ -410,7 +416,8 @@ func (m *Member) finishJoin(e env.Env, as surrogate.Phase) {
 	m.join = joinAttempt{}
 }
 
-// OnCancel ends a join whose caller has given up.
+// OnCancel aborts the join if call is its pending call. If that join has already succeeded,
+// OnCancel records that the caller missed the result.
 func (m *Member) OnCancel(e env.Env, call env.Call) {
 	switch {
 	case m.tables.Phase == surrogate.Joining && m.join.call == call:
@@ -420,11 +427,11 @@ func (m *Member) OnCancel(e env.Env, call env.Call) {
 	}
 }
 
-// abandon undoes a join that has failed. Nodes that know this one by now must not route to it,
-// because it cannot answer. It sends no Leave, for it may join again.
+// abandon rolls back a failed join. It unlinks from all peers so that they stop routing to this
+// node, which cannot answer. It sends Unlink rather than Leave, because it may join again.
 func (m *Member) abandon(e env.Env) {
 	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerJoin})
-	m.router.Defer(e, m.seed()) // passes on what was held, and what still comes
+	m.router.Defer(e, m.seed()) // forward held and future requests to the seed
 	m.join, m.incoming = joinAttempt{}, incomingLinks{}
 	for _, l := range m.links.All() {
 		e.Send(l.ID, &wire.Unlink{})
@@ -435,5 +442,6 @@ func (m *Member) abandon(e env.Env) {
 
 var _ routing.Upcall = (*Member)(nil)
 
-// OnLost is told of a join request that could not leave this node. The timer asks the next seed.
+// OnLost is called when the join request could not be sent. It does nothing, because the join timer
+// moves on to the next seed.
 func (m *Member) OnLost(env.Env, *wire.Routed, wire.Refusal) {}

@@ -10,16 +10,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// An announced departure (JSAC §III-C.2) has these steps, all within LeaveTimeout: this node
-// withdraws what it has published; it hands the pointers whose root it is to their heirs; it
-// tells each linked node who may replace it in that node's table. It is gone when all have
-// acknowledged, or after farewellTime.
+// A graceful leave (JSAC §III-C.2) has three steps, limited by LeaveTimeout:
+//   - The node withdraws its published objects.
+//   - It hands the pointers that it is root for to its successors.
+//   - It sends each linked peer a Leave message that lists possible replacements.
+//
+// The leave completes when all peers have acknowledged, or after leaveAckTimeout.
 
-// farewellTime is how long the linked nodes have to acknowledge the Leave message, and to ask for
-// the records of the nodes that it names.
-const farewellTime = time.Second
+// leaveAckTimeout is how long peers have to acknowledge the Leave message and to request the
+// records of the replacements that it lists.
+const leaveAckTimeout = time.Second
 
-// OnLeave begins an announced departure.
+// OnLeave starts a graceful leave.
 func (m *Member) OnLeave(e env.Env, l *env.LeaveRequest) {
 	if m.tables.Phase == surrogate.Idle || m.tables.Phase.IsLeaving() {
 		e.Deliver(&env.Outcome{Call: l.Call, Status: env.NotJoined})
@@ -41,21 +43,22 @@ func (m *Member) OnLeave(e env.Env, l *env.LeaveRequest) {
 	e.Post(&env.Withdraw{})
 }
 
-// departure is an announced departure that is under way.
+// departure is the state of a graceful leave in progress.
 type departure struct {
 	call           env.Call
-	unacknowledged []idspace.ID // nodes that have not acknowledged the Leave; nil until it is sent
+	unacknowledged []idspace.ID // peers yet to acknowledge the Leave; nil until it is sent
 }
 
-// OnWithdrawn goes on with the departure when everything that this node published is withdrawn.
+// OnWithdrawn continues a graceful leave with the pointer handover, once all of this node's objects
+// are withdrawn.
 func (m *Member) OnWithdrawn(e env.Env) {
 	if m.tables.Phase.IsLeaving() && m.departure.unacknowledged == nil {
 		e.Post(&env.HandOver{})
 	}
 }
 
-// sayGoodbye sends a Leave to each linked node.
-func (m *Member) sayGoodbye(e env.Env) {
+// sendLeave sends a Leave message to every linked peer and starts the acknowledgement timer.
+func (m *Member) sendLeave(e env.Env) {
 	if !m.tables.Phase.IsLeaving() || m.departure.unacknowledged != nil {
 		return
 	}
@@ -65,18 +68,19 @@ func (m *Member) sayGoodbye(e env.Env) {
 		e.Send(l.ID, &wire.Leave{Refs: m.replacements(l.ID)})
 	}
 	e.Post(&env.Departing{})
-	wait := farewellTime
+	wait := leaveAckTimeout
 	if len(m.departure.unacknowledged) == 0 {
 		wait = 0
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, wait)
 }
 
-// maxReplacements bounds the nodes that a Leave names beside the leaf set.
+// maxReplacements limits the nodes that a Leave message lists in addition to the leaf set.
 const maxReplacements = 4
 
-// replacements lists the nodes that can take this node's place in the tables of the node to:
-// nodes that share more digits with this one than to does, and this node's leaf set.
+// replacements returns references to the nodes that could replace this node in the tables of peer
+// to: this node's leaf set, and neighbors that share a longer prefix with this node than the peer
+// does.
 func (m *Member) replacements(to idspace.ID) []byte {
 	refs := m.leafRefs()
 	level, named := m.tables.Space.CommonPrefix(m.tables.Self, to)+1, 0
@@ -91,7 +95,7 @@ func (m *Member) replacements(to idspace.ID) []byte {
 	return refs
 }
 
-// OnReleased notes that a neighbor has acknowledged the Leave.
+// OnReleased records that a peer has acknowledged the Leave message.
 func (m *Member) OnReleased(e env.Env, r *env.Released) {
 	i := slices.Index(m.departure.unacknowledged, r.Peer)
 	if !m.tables.Phase.IsLeaving() || i < 0 {
@@ -99,30 +103,31 @@ func (m *Member) OnReleased(e env.Env, r *env.Released) {
 	}
 	m.departure.unacknowledged = slices.Delete(m.departure.unacknowledged, i, i+1)
 	if len(m.departure.unacknowledged) == 0 {
-		// Requests for records, and what is on its way here, get a moment.
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, farewellTime/4)
+		// Wait briefly for record requests and other messages that are still in flight.
+		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, leaveAckTimeout/4)
 	}
 }
 
-// leaveTimeout ends a wait of the departure.
+// leaveTimeout handles the leave timer. It sends the Leave messages if the earlier steps took too
+// long, and completes the leave if the messages were already sent.
 func (m *Member) leaveTimeout(e env.Env) {
 	switch {
 	case !m.tables.Phase.IsLeaving():
 	case m.departure.unacknowledged == nil:
-		m.sayGoodbye(e)
+		m.sendLeave(e)
 	default:
 		m.finishLeave(e)
 	}
 }
 
-// finishLeave ends the departure.
+// finishLeave completes a graceful leave and notifies the caller.
 func (m *Member) finishLeave(e env.Env) {
 	m.forgetAll(e)
 	e.Deliver(&env.Outcome{Call: m.departure.call})
 	m.departure = departure{}
 }
 
-// forgetAll empties the tables of a node that is no longer a member.
+// forgetAll empties the tables and returns this node to the Idle phase.
 func (m *Member) forgetAll(e env.Env) {
 	m.tables.Phase = surrogate.Idle
 	for _, u := range m.uses() {

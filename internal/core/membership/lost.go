@@ -11,39 +11,39 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// lostNode is a neighbor that was found dead without having said goodbye. Perhaps only the
-// network between the two died, so this node looks for it again and again.
+// lostNode is a former neighbor that failed without a graceful leave. The cause may have been a
+// network partition, so this node probes it periodically.
 type lostNode struct {
 	id     idspace.ID
-	record *wire.SignedRecord // the directory may have forgotten it
-	at     mono.Time          // when it was found dead
-	tries  int                // how often it has been looked for since
-	due    mono.Time          // when to look for it again
+	record *wire.SignedRecord // kept here because the directory may evict it
+	at     mono.Time          // when the node was found dead
+	tries  int                // number of probes since then
+	due    mono.Time          // earliest time of the next probe
 }
 
-// lostList holds the neighbors lost lately, oldest first.
+// lostList holds the recently lost neighbors, oldest first.
 type lostList []lostNode
 
-// add remembers a neighbor that was found dead.
-func (l *lostList) add(n lostNode, most int) {
+// add appends n, evicting the oldest entry if the list already has limit entries.
+func (l *lostList) add(n lostNode, limit int) {
 	l.drop(n.id)
-	if len(*l) >= most {
+	if len(*l) >= limit {
 		*l = slices.Delete(*l, 0, 1)
 	}
 	*l = append(*l, n)
 }
 
-// drop forgets a neighbor that is back.
+// drop removes node id from the list.
 func (l *lostList) drop(id idspace.ID) {
 	*l = slices.DeleteFunc(*l, func(n lostNode) bool { return n.id == id })
 }
 
-// expire forgets those that were lost too long ago.
-func (l *lostList) expire(now mono.Time, after time.Duration) {
-	*l = slices.DeleteFunc(*l, func(n lostNode) bool { return now.Sub(n.at) > after })
+// expire removes the nodes that were lost more than ttl ago.
+func (l *lostList) expire(now mono.Time, ttl time.Duration) {
+	*l = slices.DeleteFunc(*l, func(n lostNode) bool { return now.Sub(n.at) > ttl })
 }
 
-// countSince counts the neighbors lost within the last d.
+// countSince returns the number of neighbors lost within the last d.
 func (l *lostList) countSince(now mono.Time, d time.Duration) (count int) {
 	for i := range *l {
 		if now.Sub((*l)[i].at) <= d {
@@ -53,16 +53,17 @@ func (l *lostList) countSince(now mono.Time, d time.Duration) (count int) {
 	return count
 }
 
-// maxRetriedLost is how many of the neighbors lost last are probed again once their names count
-// again. In an overlay of a few nodes there may be nobody else who could name them.
+// maxRetriedLost is how many of the most recently lost neighbors become candidates again without
+// being reported by a peer. A very small overlay may have no peer left to report them.
 const maxRetriedLost = 4
 
-// lostLately reports whether a node is among the neighbors lost last.
-func (l lostList) lostLately(id idspace.ID) bool {
+// lostRecently reports whether id is among the last maxRetriedLost lost neighbors.
+func (l lostList) lostRecently(id idspace.ID) bool {
 	return slices.ContainsFunc(l[max(0, len(l)-maxRetriedLost):], func(n lostNode) bool { return n.id == id })
 }
 
-// next picks the node that was looked for least often; among several, the one lost last.
+// next returns the node with the fewest probes, preferring the most recently lost on a tie. It
+// returns nil if the list is empty.
 func (l *lostList) next() *lostNode {
 	var best *lostNode
 	for i := range *l {
@@ -73,24 +74,26 @@ func (l *lostList) next() *lostNode {
 	return best
 }
 
-// markGone notes that a node was found dead or has said goodbye. Until the given time its name is
-// ignored. Later it is a candidate only if it is named again (goneUnnamed). A sign of life from
-// the node itself ends this at once: an answered probe, a newer record, or a link that it opens.
+// markGone records that a node was found dead or has left. Second-hand reports of the node are
+// ignored until the given time; after that, a new report makes it a candidate again (see
+// goneAndUnreported). Direct evidence clears the mark immediately: a probe response, a newer
+// record, or a link that the node opens.
 func (b *directory) markGone(id idspace.ID, until mono.Time) {
 	if p := b.find(id); p != nil {
 		p.gone, p.ignoredUntil, p.ignoredUse = true, max(p.ignoredUntil, until), anyUse
 	}
 }
 
-// clearGone takes a node for alive again, as if it had just been named.
+// clearGone removes a node's gone mark and treats the node as just reported alive.
 func (b *directory) clearGone(id idspace.ID, now mono.Time) {
 	if p := b.find(id); p != nil && p.gone {
-		p.gone, p.ignoredUntil, p.lastNamed = false, 0, now
+		p.gone, p.ignoredUntil, p.lastReported = false, 0, now
 	}
 }
 
-// OnMet takes a verdict that another machine has asked for, or that came after this one had given
-// up. A node that was found dead or out of reach, and answers, is a candidate again.
+// OnMet handles a probe result that membership was not waiting for: another state machine requested
+// the probe, or the response came late. A responding node that was considered dead or unreachable
+// becomes a candidate again.
 func (m *Member) OnMet(e env.Env, v *env.Verdict) {
 	p := m.known.find(v.Peer)
 	if _, away := m.unreachable[v.Peer]; v.Alive && p != nil && (p.gone || away) {
@@ -99,16 +102,17 @@ func (m *Member) OnMet(e env.Env, v *env.Verdict) {
 	}
 }
 
-// clearAllGone takes all nodes for alive again: those that were found dead may have been cut off.
+// clearAllGone removes every gone mark. It is called after a partition, when the nodes found dead
+// may only have been unreachable.
 func (b *directory) clearAllGone(now mono.Time) {
 	for _, p := range b.order {
 		b.clearGone(p.id, now)
 	}
 }
 
-// onDown notes that a neighbor is gone. One that was found dead is looked for, and others' word
-// that it lives is ignored for a while. If no neighbor is left, this node no longer knows who is
-// root.
+// onDown handles the loss of a neighbor. A failed neighbor is added to the lost list, and
+// second-hand reports of it are ignored for a while. If this node has just lost all of several
+// neighbors, it considers itself isolated.
 func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 	switch d.Why {
 	case env.Left:
@@ -118,62 +122,63 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 	case env.Unlinked:
 		return
 	}
-	page := p.m.known.find(d.Peer)
-	if page != nil && page.client {
-		return // a client dials its routers itself
+	node := p.m.known.find(d.Peer)
+	if node != nil && node.client {
+		return // a client reconnects to its routers by itself
 	}
-	if page != nil {
-		p.lost.add(lostNode{id: d.Peer, record: page.record, at: e.Now()}, p.cfg.Lost)
+	if node != nil {
+		p.lost.add(lostNode{id: d.Peer, record: node.record, at: e.Now()}, p.cfg.Lost)
 		if p.postponed && p.m.tables.Phase == surrogate.Active {
-			p.schedule(e) // at most once before the next probe: nodes that come and go must not postpone it
+			p.schedule(e) // only once per probe, or steady churn would keep deferring the probe
 		}
 	}
 	if p.m.tables.Phase == surrogate.Client && p.hasNoNeighbors() {
 		p.eagerUntil = e.Now().Add(p.cfg.EagerFor)
 	}
 	if d.Why == env.CutOff {
-		return // it lives
+		return // the peer is alive, so do not mark it gone
 	}
 	p.m.known.markGone(d.Peer, e.Now().Add(p.cfg.Buried))
-	if p.m.tables.Phase == surrogate.Active && p.hasNoNeighbors() && p.lost.countSince(e.Now(), p.cfg.Alone) >= fewMembers {
-		p.becomeLonely(e)
+	if p.m.tables.Phase == surrogate.Active && p.hasNoNeighbors() && p.lost.countSince(e.Now(), p.cfg.Alone) >= minLostForIsolation {
+		p.becomeIsolated(e)
 	}
 }
 
-// fewMembers is the size up to which an overlay can shrink to one node without that node doubting
-// itself: of three nodes two may well crash. A node that has lost that many neighbors has known a
-// larger overlay.
-const fewMembers = 3
+// minLostForIsolation is how many neighbors a node must have recently lost before it attributes
+// empty tables to its own isolation. Fewer losses are plausible as crashes: in an overlay of three
+// nodes, two may well fail.
+const minLostForIsolation = 3
 
 func (p *partitionHealer) hasNoNeighbors() bool {
 	return len(p.m.tables.Leaves.All()) == 0 && len(p.m.tables.Map.All()) == 0
 }
 
-// becomeLonely stops this node from answering as root: it is more likely that it was cut off than
-// that all others have died. It looks for them at once (docs/protocol/membership.md §5.10).
-func (p *partitionHealer) becomeLonely(e env.Env) {
-	p.lonely = true
+// becomeIsolated stops this node from answering as root, because it is more likely to be
+// disconnected than to be the only survivor. It also schedules an early self-probe to find the
+// other nodes (docs/protocol/membership.md §5.10).
+func (p *partitionHealer) becomeIsolated(e env.Env) {
+	p.isolated = true
 	p.m.router.Doubt()
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerAlone}, p.cfg.Alone)
+	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerIsolation}, p.cfg.Alone)
 	p.probeIn(e, p.cfg.Eager/2)
 }
 
-// endLoneliness lets this node answer as root again: it has a neighbor, or nobody was found in
-// time.
-func (p *partitionHealer) endLoneliness(e env.Env) {
-	if p.lonely {
-		p.lonely = false
-		p.m.trustSelf()
-		e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerAlone})
+// endIsolation lets this node answer as root again. It is called when a neighbor is admitted or the
+// isolation timer expires.
+func (p *partitionHealer) endIsolation(e env.Env) {
+	if p.isolated {
+		p.isolated = false
+		p.m.resumeAsRoot()
+		e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerIsolation})
 	}
 }
 
-// admitted notes that a table has taken a node. During a merge it may be a stranger, through
-// which this node finds its place in the other overlay.
+// admitted handles a node's admission to the tables. During a merge the node may belong to the
+// other overlay, so a self-probe through it can find this node's position there.
 func (p *partitionHealer) admitted(e env.Env, id idspace.ID) {
 	p.lost.drop(id)
-	p.endLoneliness(e)
-	if now := e.Now(); p.merging(now) && now.Sub(p.strangersMet) > p.cfg.Doubt && now.Sub(p.sent) > p.cfg.Doubt/10 {
-		p.askWithoutSelf(e, id) // that node knows this one already
+	p.endIsolation(e)
+	if now := e.Now(); p.merging(now) && now.Sub(p.overlayFoundAt) > p.cfg.Doubt && now.Sub(p.sent) > p.cfg.Doubt/10 {
+		p.probeExcludingSelf(e, id) // exclude this node, because id already knows it
 	}
 }

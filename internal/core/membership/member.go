@@ -14,62 +14,68 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Config holds the periods and bounds of membership.
+// Config holds the intervals and limits of the membership protocol.
 type Config struct {
-	// LeafPeriod is the mean time between leaf-set exchanges with one random member. If zero, 4 s
-	// (Bamboo).
+	// LeafPeriod is the mean interval between leaf set exchanges, each with one random ring neighbor.
+	// The default is 4 s, as in Bamboo.
 	LeafPeriod time.Duration
-	// RowPeriod is the mean time between row exchanges with one random neighbor of a level, in a
-	// member's first five minutes. Later it is twice that. If zero, 10 s (Bamboo's near table).
+	// RowPeriod is the mean interval between row exchanges, each with one random neighbor. It doubles
+	// once the node has been a member for five minutes. The default is 10 s, as for Bamboo's near
+	// table.
 	RowPeriod time.Duration
-	// Stretch is how many times longer both periods get at most, when nothing changes or nobody
-	// answers. If zero, 3.
+	// Stretch is the maximum factor by which LeafPeriod and RowPeriod grow while the tables are stable
+	// or exchanges go unanswered. The default is 3.
 	Stretch int
-	// Eager is what both periods are divided by at most, right after activation, while the tables
-	// still fill. They grow with the member's age until EagerFor. If zero, 8 and 30 s.
+	// Eager divides LeafPeriod and RowPeriod right after a join, so that the tables fill quickly. The
+	// periods then grow back and reach their full length after EagerFor at the latest. The defaults
+	// are 8 and 30 s.
 	Eager    int
 	EagerFor time.Duration
-	// Probes is how many candidates are at the gate at once, at most. If zero, 16.
+	// Probes is the maximum number of candidates that are probed concurrently. The default is 16.
 	Probes int
-	// Known is how many records are kept of nodes that are in no table, at most. If zero, 512.
+	// Known is the maximum number of cached records of non-neighbors. The default is 512.
 	Known int
-	// JoinTimeout is how long one seed has to bring the join request back, up to four times that
-	// where links are full. JoinRounds is how often all seeds are tried before Join gives up. If
-	// zero, 3 s and 10.
+	// JoinTimeout is how long a joining node waits for the reply to a request sent through one seed.
+	// It grows up to fourfold on congested links. JoinRounds is how many times each seed is tried
+	// before the join fails. The defaults are 3 s and 10.
 	JoinTimeout time.Duration
 	JoinRounds  int
-	// Refused is how long a candidate is left alone after it, or this node, had no room.
-	// Forgotten is the same after it was found dead. If zero, 15 s and 60 s.
+	// Refused is how long a candidate is ignored after either side refused the link for lack of
+	// capacity. Forgotten is how long a candidate is ignored after it was found dead. The defaults are
+	// 15 s and 60 s.
 	Refused, Forgotten time.Duration
-	// Sample is the least time between two measurements of candidates for which there is room
-	// only if they are clearly nearer than a neighbor. If zero, 20 s (Bamboo's far table).
+	// Sample is the minimum interval between exploration probes, which measure a random candidate for
+	// a full slot in case it is closer than a neighbor. The default is 20 s, as for Bamboo's far
+	// table.
 	Sample time.Duration
-	// Resample is how long the gate's measurement of a candidate counts. Until then its
-	// coordinates are not asked how far it is. If zero, 10 min.
+	// Resample is how long a candidate's measured RTT stays valid and takes precedence over the
+	// estimate from its network coordinate. The default is 10 min.
 	Resample time.Duration
-	// Improve is how many candidates are measured each RowPeriod whose coordinates say that they
-	// are clearly nearer than a neighbor. While the map changes it is one. If zero, 4.
+	// Improve is the number of candidates probed per RowPeriod because their coordinates place them
+	// clearly closer than a neighbor. While the neighbor map is changing, only one is probed. The
+	// default is 4.
 	Improve int
-	// Insertions is how many joining nodes are inserted at once, at most. If zero, 64.
+	// Insertions is the maximum number of joining nodes inserted concurrently. The default is 64.
 	Insertions int
-	// LeaveTimeout bounds an announced departure. If zero, 4 s.
+	// LeaveTimeout limits the duration of a graceful leave. The default is 4 s.
 	LeaveTimeout time.Duration
-	// Recovery is when tables are exchanged. If zero, Periodic. Reactive is for comparison.
+	// Recovery selects when tables are exchanged. The default is Periodic; Reactive exists only for
+	// comparison in simulations.
 	Recovery Recovery
-	// NoDrawn: remember no nodes by identifier alone, to see what that is worth.
+	// NoDrawn disables peer sampling (sampled_peers.go), so that simulations can measure its benefit.
 	NoDrawn bool
-	// Partition says how overlays that have lost each other find each other again.
+	// Partition configures the detection and healing of partitions.
 	Partition PartitionConfig
 }
 
-// WithDefaults returns c with zero fields filled in.
+// WithDefaults returns c with every zero field set to its default.
 func (c Config) WithDefaults() Config {
 	c = c.reactiveDefaults()
 	setting.Fill(c.settings())
 	return c
 }
 
-// Validate names the field that makes no sense.
+// Validate returns an error that identifies the first invalid field of c.
 func (c Config) Validate() error {
 	if c.Recovery > Reactive {
 		return fmt.Errorf("membership: Recovery %d: want Periodic or Reactive", c.Recovery)
@@ -98,20 +104,20 @@ func (c *Config) settings() []setting.Setting {
 	}, c.Partition.settings()...)
 }
 
-// The timers of this package.
+// Timer kinds, used as TimerKey.What.
 const (
-	timerLeaf      uint8 = iota // exchange leaf sets with a member
-	timerRow                    // exchange a row with a neighbor
-	timerJoin                   // the attempt to join has waited long enough
-	timerLeave                  // the departure has waited long enough
-	timerInsertion              // the insertion of Peer has had its time
-	timerProbe                  // probe for this node's own ID
-	timerAlone                  // this node has had no neighbor for long enough
-	timerStalled                // this node may trust itself again after a stall
-	timerSettle                 // look for this node's place once more
+	timerLeaf          uint8 = iota // next leaf set exchange
+	timerRow                        // next row exchange
+	timerJoin                       // timeout of the current stage of a join attempt
+	timerLeave                      // timeout of the current stage of a graceful leave
+	timerInsertion                  // expiry of the insertion state for TimerKey.Peer
+	timerProbe                      // next self-probe for partition detection
+	timerIsolation                  // an isolated node stops waiting for neighbors
+	timerStalled                    // next check whether recovery from a stall is complete
+	timerPositionCheck              // next lookup that verifies this node's ring position
 )
 
-// Member is the machine. It is not safe for concurrent use.
+// Member is the membership state machine of one node. It is not safe for concurrent use.
 type Member struct {
 	cfg    Config
 	tables *surrogate.Tables
@@ -119,55 +125,58 @@ type Member struct {
 	router *routing.Router
 	group  func(idspace.ID, *wire.SignedRecord) string
 
-	lastJoin       finishedJoin
-	secret         uint64       // decides who is drawn; 0 until somebody is
-	drawn          drawnNodes   // one node for each slot, whatever its distance
-	settled        int          // how often this node has looked for its place since it joined
-	settledBy      []idspace.ID // whom it has asked first
-	unsettled      bool         // others have named nodes that are next to this one, and that it did not know
-	activated      mono.Time
-	known          *directory
-	gate           gate
-	incoming       incomingLinks
-	toldUses       []env.Use                      // uses that heartbeat was last told, in order of ID
-	useChanges     uint64                         // how often toldUses has changed
-	wokeAt         mono.Time                      // when a stall ended; 0 if this node trusts itself again
-	unreachable    map[idspace.ID]unreachableNode // nodes that live and that this one cannot reach
-	join           joinAttempt
-	inserting      map[idspace.ID]*insertion // joining nodes that this one inserts or is told of
-	departure      departure
-	partition      *partitionHealer
-	foundingClaim  foundingClaim
-	lastCheckAfter time.Duration // what checkAfter has returned last
-	checksSooner   mono.Time     // when that became less
-	lastSample     mono.Time     // when a candidate was last measured though its slot was full
-	lastRefill     mono.Time     // when a neighbor was last asked about an emptied slot
-	offeredLosses  uint32        // losses of the leaf set when the map's entries were last offered to it
-	exchanges      [listKinds]exchangeState
-	seeksRouters   bool                                  // this node is a client that looks for routers
-	namedRouters   []idspace.ID                          // routers that this client's record names
-	digests        map[idspace.ID]*[listKinds]digestPair // by linked peer
+	lastJoin            finishedJoin
+	secret              uint64       // key of sampleRank; 0 until first needed
+	sampled             sampledPeers // one sampled peer per slot, regardless of RTT
+	positionChecks      int          // position checks scheduled since the join
+	positionCheckVia    []idspace.ID // nodes at which position checks start
+	foundRingNeighbors  bool         // a lookup found unknown ring neighbors since the last check
+	activated           mono.Time
+	known               *directory
+	candidates          probeQueue
+	incoming            incomingLinks
+	reportedUses        []env.Use                      // link uses last reported to heartbeat, sorted by ID
+	useChanges          uint64                         // number of changes to reportedUses
+	wokeAt              mono.Time                      // end of the last stall; 0 once recovered from it
+	unreachable         map[idspace.ID]unreachableNode // live nodes that this node cannot reach directly
+	join                joinAttempt
+	inserting           map[idspace.ID]*insertion // insertions that this node takes part in, by joiner
+	departure           departure
+	partition           *partitionHealer
+	foundingClaim       foundingClaim
+	lastRecheckInterval time.Duration // last result of recheckInterval
+	recheckShortenedAt  mono.Time     // when recheckInterval last decreased
+	lastExploration     mono.Time     // time of the last exploration probe
+	lastRefill          mono.Time     // time of the last row request for an emptied slot
+	offeredLosses       uint32        // leaf set loss count at the last refill from the map
+	exchanges           [listKinds]exchangeState
+	seeksRouters        bool                                  // this node is a client and is looking for routers
+	advertisedRouters   []idspace.ID                          // routers listed in this client's record
+	digests             map[idspace.ID]*[listKinds]digestPair // exchange digests of each linked peer
 }
 
-// Deps are the tables that membership writes and the machines it calls.
+// Deps holds the tables that a Member updates and the components that it calls.
 type Deps struct {
 	Tables *surrogate.Tables
 	Links  *links.Table
 	Router *routing.Router
-	Own    *wire.SignedRecord // this node's record
-	// Same returns a record to keep instead of one that is equal to it. Nil: each record is kept.
+	Own    *wire.SignedRecord // this node's signed record
+	// Same interns records: it returns a shared copy equal to its argument, to save memory. If Same is
+	// nil, records are stored as received.
 	Same func(*wire.SignedRecord) *wire.SignedRecord
-	// Group labels the network that a node is in. Nil: no network is known.
+	// Group returns the label of the IP network that a node belongs to. If Group is nil, the
+	// per-network limits of diversity.go do not apply.
 	Group func(idspace.ID, *wire.SignedRecord) string
 }
 
-// New returns a member. cfg must be valid; d.Own must hold this node's record.
+// New returns a Member that has not joined yet. cfg must be valid, and d.Own must be this node's
+// record.
 func New(cfg Config, d Deps) (*Member, error) {
 	m := &Member{
 		cfg: cfg, tables: d.Tables, links: d.Links, router: d.Router, group: d.Group,
 		known: newDirectory(cfg.Known, d.Same), digests: make(map[idspace.ID]*[listKinds]digestPair),
 		unreachable: make(map[idspace.ID]unreachableNode), inserting: make(map[idspace.ID]*insertion),
-		gate: gate{probing: make(map[idspace.ID]wire.Use), forWitness: make(map[idspace.ID]bool)},
+		candidates: probeQueue{probing: make(map[idspace.ID]wire.Use), forHoleCheck: make(map[idspace.ID]bool)},
 	}
 	m.partition = newPartition(m, cfg.Partition)
 	if err := m.setOwn(d.Own); err != nil {
@@ -182,13 +191,13 @@ func (m *Member) setOwn(own *wire.SignedRecord) error {
 		return err
 	}
 	if id != m.tables.Self {
-		return fmt.Errorf("it names %s, this node is %s", id, m.tables.Self)
+		return fmt.Errorf("record is for %s, but this node is %s", id, m.tables.Self)
 	}
 	m.known.retain(id)
 	return nil
 }
 
-// Record returns the record of a node, nil if it is not known.
+// Record returns the signed record of node id, or nil if the node is unknown.
 func (m *Member) Record(id idspace.ID) *wire.SignedRecord {
 	if p := m.known.find(id); p != nil {
 		return p.record
@@ -196,7 +205,8 @@ func (m *Member) Record(id idspace.ID) *wire.SignedRecord {
 	return nil
 }
 
-// Known returns the stamp of the record that is known of a node, zero if there is none.
+// Known returns the stamp (generation and version) of the cached record of node id, or the zero
+// stamp if the node is unknown.
 func (m *Member) Known(id idspace.ID) wire.Stamp {
 	if p := m.known.find(id); p != nil {
 		return p.stamp
@@ -204,8 +214,8 @@ func (m *Member) Known(id idspace.ID) wire.Stamp {
 	return wire.Stamp{}
 }
 
-// OnSelf takes this node's new record. If its generation has changed, a join under way begins
-// anew: the nodes that insert this one know it by its generation.
+// OnSelf stores this node's new record. If the generation has changed during a join, the join
+// restarts, because the inserting nodes identify a joiner by its generation.
 func (m *Member) OnSelf(e env.Env, s *env.SelfChanged) {
 	before := m.Known(m.tables.Self).Generation
 	if err := m.setOwn(s.Record); err != nil {
@@ -218,7 +228,7 @@ func (m *Member) OnSelf(e env.Env, s *env.SelfChanged) {
 	}
 }
 
-// OnTimer takes back a timer that this machine set.
+// OnTimer handles the expiry of a timer that this state machine set.
 func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerLeaf:
@@ -233,13 +243,13 @@ func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
 		m.insertionTimeout(e, k.Peer)
 	case timerProbe:
 		m.partition.startProbe(e)
-	case timerAlone:
-		m.partition.endLoneliness(e)
+	case timerIsolation:
+		m.partition.endIsolation(e)
 	case timerStalled:
-		m.checkTrust(e)
-	case timerSettle:
-		if m.tables.Phase == surrogate.Active && m.unsettled && !m.links.ShortLived() {
-			m.settle(e, m.settledBy)
+		m.checkStallRecovery(e)
+	case timerPositionCheck:
+		if m.tables.Phase == surrogate.Active && m.foundRingNeighbors && !m.links.ShortLived() {
+			m.checkPosition(e, m.positionCheckVia)
 		}
 	}
 }

@@ -11,25 +11,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// mergeDoubt is the time in which two overlays become one. Roots change before their pointers
-// have arrived, so no node may say that an object is absent (docs/protocol/membership.md §5.10).
-type mergeDoubt struct {
+// mergeWindow is the period during which two overlays merge. Roots change before their pointers
+// arrive, so no node may report an object as absent during the window (docs/protocol/membership.md
+// §5.10).
+type mergeWindow struct {
 	until  mono.Time
-	budget time.Duration // how much more doubt others can cause in the present hearsaySpan
-	since  mono.Time     // when that span began
+	budget time.Duration // window time that peers may still add in this budget period
+	since  mono.Time     // start of the current budget period
 }
 
 const (
-	// hearsayDoubt is for how long in each hearsaySpan others can make this node doubt. A merge
-	// may take two minutes. A peer that lies gets no more than that.
-	hearsayDoubt = 2 * time.Minute
-	hearsaySpan  = 10 * time.Minute
+	// Peers may keep this node in a merge window for at most mergeBudget in each mergeBudgetPeriod.
+	// That is enough for a real merge, and limits the harm from a malicious peer.
+	mergeBudget       = 2 * time.Minute
+	mergeBudgetPeriod = 10 * time.Minute
 )
 
-// grant says how much of the doubt that a peer asks for is accepted.
-func (d *mergeDoubt) grant(now mono.Time, claimed time.Duration) time.Duration {
-	if d.since == 0 || now.Sub(d.since) > hearsaySpan {
-		d.since, d.budget = now, hearsayDoubt
+// grant charges the budget for a merge window that a peer requests. It returns claimed, or 0 if the
+// remaining budget is too small.
+func (d *mergeWindow) grant(now mono.Time, claimed time.Duration) time.Duration {
+	if d.since == 0 || now.Sub(d.since) > mergeBudgetPeriod {
+		d.since, d.budget = now, mergeBudget
 	}
 	more := max(now.Add(claimed).Sub(max(d.until, now)), 0)
 	if more > d.budget {
@@ -39,38 +41,39 @@ func (d *mergeDoubt) grant(now mono.Time, claimed time.Duration) time.Duration {
 	return claimed
 }
 
-// beginMerge begins the merge with an overlay that this node did not know of. It doubts, tells
-// all its neighbors, and looks again for the nodes that it has lost. The strangers themselves
-// pass the gate like any candidate.
+// beginMerge starts merging with a newly discovered overlay. It opens the merge window, notifies
+// all neighbors and retries the lost nodes. The other overlay's nodes must respond to a probe like
+// any candidate.
 func (p *partitionHealer) beginMerge(e env.Env, records []*wire.SignedRecord) {
-	p.startDoubt(e, p.cfg.Doubt)
+	p.openMergeWindow(e, p.cfg.Doubt)
 	for _, record := range records {
 		if node, err := record.Node(); err == nil {
 			p.m.known.clearGone(node.ID(), e.Now())
 		}
 	}
-	p.tellOfStrangers(e, p.neighbors())
+	p.announceMerge(e, p.neighbors())
 }
 
-// startDoubt makes this node doubt for a while from now on.
-func (p *partitionHealer) startDoubt(e env.Env, span time.Duration) {
-	p.doubt.until = max(p.doubt.until, e.Now().Add(span))
-	e.Post(&env.Strangers{Until: p.doubt.until})
+// openMergeWindow opens or extends the merge window to last at least span from now, and makes all
+// nodes that were found dead candidates again.
+func (p *partitionHealer) openMergeWindow(e env.Env, span time.Duration) {
+	p.merge.until = max(p.merge.until, e.Now().Add(span))
+	e.Post(&env.Strangers{Until: p.merge.until})
 	p.m.known.clearAllGone(e.Now())
 	for i := range p.lost {
 		p.restoreRecord(e, &p.lost[i])
 		p.m.known.clearGone(p.lost[i].id, e.Now())
 		p.m.consider(e, p.lost[i].id)
 	}
-	// Exchanges tell the neighbors of the strangers, and must not wait for their usual period.
+	// Reschedule the exchanges at the faster merge rate, to spread the other overlay's nodes.
 	p.m.schedule(e, timerLeaf, p.m.cfg.LeafPeriod)
 	p.m.schedule(e, timerRow, p.m.cfg.RowPeriod)
 }
 
-// merging reports whether strangers are filling the tables now.
-func (p *partitionHealer) merging(now mono.Time) bool { return now < p.doubt.until }
+// merging reports whether the merge window is open.
+func (p *partitionHealer) merging(now mono.Time) bool { return now < p.merge.until }
 
-// neighbors lists all nodes in the tables, in order of ID.
+// neighbors returns all nodes in the tables, sorted by ID.
 func (p *partitionHealer) neighbors() (ids []idspace.ID) {
 	ids = slices.Clone(p.m.tables.Leaves.All())
 	for _, n := range p.m.tables.Map.All() {
@@ -80,29 +83,31 @@ func (p *partitionHealer) neighbors() (ids []idspace.ID) {
 	return slices.Compact(ids)
 }
 
-// tellOfStrangers tells other nodes that strangers were met.
-func (p *partitionHealer) tellOfStrangers(e env.Env, whom []idspace.ID) {
-	left := p.doubt.until.Sub(e.Now())
-	for _, id := range whom {
+// announceMerge sends the given peers a Strangers message, which reports that another overlay was
+// found and carries the time left in the merge window.
+func (p *partitionHealer) announceMerge(e env.Env, peers []idspace.ID) {
+	left := p.merge.until.Sub(e.Now())
+	for _, id := range peers {
 		e.Send(id, &wire.Strangers{LeftMs: uint32(left / time.Millisecond)})
 	}
 }
 
-// OnStrangers handles a neighbor's message that strangers were met. This node passes it on with
-// the time that is left, so that all nodes of both overlays doubt before the first pointer is in
-// the wrong place. Soon it probes for itself.
+// OnStrangers handles a neighbor's notice that another overlay was found. This node opens its merge
+// window and floods the notice with the remaining time, so that both overlays stop reporting
+// absence before any root changes. It also schedules an early self-probe.
 func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 	p := m.partition
 	left := min(time.Duration(s.LeftMs)*time.Millisecond, p.cfg.Doubt)
-	if m.tables.Phase != surrogate.Active || e.Now().Add(left).Sub(max(p.doubt.until, e.Now())) < p.cfg.Doubt/2 {
-		return // this node doubts already, or the doubt is nearly over
+	if m.tables.Phase != surrogate.Active || e.Now().Add(left).Sub(max(p.merge.until, e.Now())) < p.cfg.Doubt/2 {
+		return // not a member, or the notice would barely extend the window
 	}
-	if left = p.doubt.grant(e.Now(), left); left == 0 {
-		e.Emit(&env.Dropped{Why: "strangers too often", Peer: from})
+	left = p.merge.grant(e.Now(), left)
+	if left == 0 {
+		e.Emit(&env.Dropped{Why: "merge notice exceeds the rate limit", Peer: from})
 		return
 	}
-	p.startDoubt(e, left)
-	p.tellOfStrangers(e, slices.DeleteFunc(p.neighbors(), func(id idspace.ID) bool { return id == from }))
+	p.openMergeWindow(e, left)
+	p.announceMerge(e, slices.DeleteFunc(p.neighbors(), func(id idspace.ID) bool { return id == from }))
 	if e.Now().Sub(p.sent) > p.cfg.Doubt {
 		p.probeIn(e, p.cfg.Doubt/5)
 	}

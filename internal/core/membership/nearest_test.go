@@ -14,8 +14,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// meet has the village know some nodes and have them in its leaf set, as far as there is room.
-func (v *village) meet(count int) (ids []idspace.ID) {
+// addPeers introduces count nodes to the member, offers each to its leaf set, and returns their
+// IDs.
+func (v *fixture) addPeers(count int) (ids []idspace.ID) {
 	for i := range count {
 		name := fmt.Sprint("n", i)
 		v.member.OnHello(v, v.ID(name), &wire.Hello{Record: envtest.Node(name, 1)})
@@ -25,36 +26,35 @@ func (v *village) meet(count int) (ids []idspace.ID) {
 	return ids
 }
 
-// TestSpacingTellsHowManyNodesThereAre: exactly if the leaf set has all of them, else by how near
-// its members are.
-func TestSpacingTellsHowManyNodesThereAre(t *testing.T) {
+// The overlay size derived from Spacing is exact if the leaf set holds all nodes, and within a
+// factor of 2.5 otherwise.
+func TestSpacingEstimatesOverlaySize(t *testing.T) {
 	for others := range 400 {
-		v := newVillage(t, 8, 3)
-		v.meet(others)
+		v := newFixture(t, 8, 3)
+		v.addPeers(others)
 		size, want := math.Pow(2, 64)/v.member.Spacing(), float64(others+1)
 		if others < 16 && math.Abs(size-want) > 0.001 || size < want/2.5 || size > want*2.5 {
-			t.Errorf("%d nodes seem to be %.2f", others+1, size)
+			t.Errorf("overlay of %d nodes estimated as %.2f", others+1, size)
 		}
 	}
 }
 
-// TestAClientCountsWhomItKnows: it has no leaf set.
-func TestAClientCountsWhomItKnows(t *testing.T) {
-	v := newVillage(t, 8, 3)
-	for _, id := range v.meet(50) {
+// A client has no leaf set, so Spacing uses the number of members that it knows.
+func TestSpacingOfClient(t *testing.T) {
+	v := newFixture(t, 8, 3)
+	for _, id := range v.addPeers(50) {
 		v.member.tables.Leaves.Remove(id)
 	}
 	v.member.tables.Phase = surrogate.Client
 	if size := math.Pow(2, 64) / v.member.Spacing(); math.Abs(size-50) > 0.001 {
-		t.Errorf("50 members seem to be %.2f", size)
+		t.Errorf("overlay of 50 members estimated as %.2f", size)
 	}
 }
 
-// TestNearestSkipsWhoIsNoMember: clients, nodes that were found dead, and this node until it has
-// joined.
-func TestNearestSkipsWhoIsNoMember(t *testing.T) {
-	v := newVillage(t, 4, 3)
-	ids := v.meet(10)
+// Nearest omits clients, dead nodes, and this node itself until it has joined.
+func TestNearestSkipsNonMembers(t *testing.T) {
+	v := newFixture(t, 4, 3)
+	ids := v.addPeers(10)
 	v.member.known.markGone(ids[0], v.Now().Add(time.Minute))
 	v.member.known.find(ids[1]).client = true
 	if got := v.member.Nearest(ids[0], 20); len(got) != 9 {
@@ -70,10 +70,10 @@ func TestNearestSkipsWhoIsNoMember(t *testing.T) {
 	}
 }
 
-// TestLearnSkipsTheDead: whoever was found dead is not asked again because others name it.
-func TestLearnSkipsTheDead(t *testing.T) {
-	v := newVillage(t, 4, 3)
-	ids := v.meet(3)
+// Learn omits a node that was found dead, even if a lookup returns it.
+func TestLearnSkipsDeadNodes(t *testing.T) {
+	v := newFixture(t, 4, 3)
+	ids := v.addPeers(3)
 	v.member.known.markGone(ids[1], v.Now().Add(time.Minute))
 	named := []*wire.SignedRecord{envtest.Node("n0", 1), envtest.Node("n1", 1), envtest.Node("new", 1)}
 	got := v.member.Learn(v, named)
@@ -82,24 +82,24 @@ func TestLearnSkipsTheDead(t *testing.T) {
 	}
 }
 
-// TestDoubts: a node is hardly the root of a key if this one knows a nearer member, or if it is
-// farther from the key than a root can be.
+// Doubts rejects a claimed root if a closer member is known, or if the root is implausibly far from
+// the key.
 func TestDoubts(t *testing.T) {
-	v := newVillage(t, 8, 3)
-	v.meet(200)
+	v := newFixture(t, 8, 3)
+	v.addPeers(200)
 	key := v.ID("key")
 	near := v.member.Nearest(key, 200)
 	if v.member.Doubts(v, near[0], key) {
-		t.Error("the nearest of all is doubted")
+		t.Error("Doubts(closest member) = true")
 	}
 	if !v.member.Doubts(v, near[1], key) {
-		t.Error("the second is not doubted")
+		t.Error("Doubts(second closest member) = false")
 	}
 	v.member.OnDown(v, &env.Down{Peer: near[0], Why: env.Dead})
 	if v.member.Doubts(v, near[1], key) {
-		t.Error("the second is doubted though the first is dead")
+		t.Error("Doubts(second closest member) = true after the closest died")
 	}
 	if !v.member.Doubts(v, idspace.ID{}, key) {
-		t.Error("nobody is not doubted")
+		t.Error("Doubts(zero ID) = false")
 	}
 }

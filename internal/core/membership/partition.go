@@ -13,30 +13,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// PartitionConfig says how overlays that have lost each other find each other again (Bamboo;
-// FreePastry; docs/protocol/membership.md §5.10).
+// PartitionConfig configures the detection and healing of partitions (Bamboo; FreePastry;
+// docs/protocol/membership.md §5.10).
 type PartitionConfig struct {
-	// Period is the mean time between two probes for this node's own ID. It is four times that
-	// while the map does not change and no neighbor was lost, if the overlay is larger than the
-	// leaf set. If zero, 60 s.
+	// Period is the mean interval between self-probes. The interval is four times longer if the map is
+	// stable, no neighbor is lost, and the overlay is larger than the leaf set. The default is 60 s.
 	Period time.Duration
-	// Eager is that time while this node is lonely, and for EagerFor after it has founded an
-	// overlay or met strangers. Any other join was such a probe itself. If zero, 5 s and one
-	// minute.
+	// Eager replaces Period while this node is isolated, and for EagerFor after it has founded an
+	// overlay or discovered another one. A normal join does not start this phase, because the join
+	// request acts as a self-probe. The defaults are 5 s and 1 min.
 	Eager, EagerFor time.Duration
-	// Lost is how many neighbors found dead are remembered, LostFor for how long. If zero, 20 and
-	// 90 min.
+	// Lost is the maximum number of failed neighbors to remember, and LostFor is how long each is
+	// remembered. The defaults are 20 and 90 min.
 	Lost    int
 	LostFor time.Duration
-	// Buried is how long it does not matter that others name a neighbor found dead. After that
-	// time others know of its death too. If they still name it, it may only have been cut off for
-	// a moment. If zero, 1 min.
+	// Buried is how long second-hand reports of a dead neighbor are ignored. By then the peers have
+	// detected the failure too, so a later report suggests that the neighbor was only briefly
+	// unreachable. The default is 1 min.
 	Buried time.Duration
-	// Alone is how long a node that has lost all neighbors waits for one of them before it
-	// answers as root again. If zero, 60 s.
+	// Alone is how long an isolated node, one that has lost all its neighbors, waits for a neighbor
+	// before it answers as root again. The default is 60 s.
 	Alone time.Duration
-	// Doubt is for how long after strangers were met this node says of no object that it is
-	// absent. If zero, 10 s: the deadline of a request.
+	// Doubt is the length of the merge window: after discovering another overlay, this node reports no
+	// object as absent for this long. The default is 10 s, the deadline of a request.
 	Doubt time.Duration
 }
 
@@ -53,32 +52,32 @@ func (c *PartitionConfig) settings() []setting.Setting {
 	}
 }
 
-// partitionHealer looks for the other parts of an overlay that has come apart. Exchanges go along
-// links, so they never notice that. From time to time this node asks a seed, or a neighbor lost
-// lately, to route a request to this node's own ID. If the request comes back here, all is well.
-// If another node takes itself for the root, that node belongs to another overlay, or to a part
-// that has found this node dead.
+// partitionHealer detects partitions and merges the parts again. Table exchanges cannot detect a
+// partition, because they use only existing links. So this node periodically sends a self-probe: it
+// asks a seed or a recently lost neighbor to route a request to this node's own ID. If the request
+// arrives here, both nodes are in the same overlay. If another node answers as root, that node is
+// in another overlay, or in a part that considers this node dead.
 type partitionHealer struct {
 	m     *Member
 	cfg   PartitionConfig
 	seeds []idspace.ID
 	lost  lostList
 
-	turn        int        // probes so far
-	postponed   bool       // the next probe is late because there is nothing to look for
-	candidate   idspace.ID // the request goes through it once it has answered a probe; zero if none
-	call        uint64     // of the request that is on its way
-	sent        mono.Time  // when the request left
-	viaNeighbor bool       // the request went through a neighbor
-	withoutSelf bool       // the request is routed as if this node did not exist
+	turn        int        // number of self-probes started
+	postponed   bool       // the next self-probe uses the long idle interval
+	candidate   idspace.ID // first hop of the next self-probe, while it is being probed; else zero
+	call        uint64     // call ID of the self-probe in flight
+	sent        mono.Time  // when the last self-probe was sent
+	viaNeighbor bool       // the self-probe's first hop was a neighbor
+	withoutSelf bool       // the self-probe excludes this node from routing
 
-	unconfirmed []*wire.SignedRecord // records of possible strangers, see askForNeighbor
+	unconfirmed []*wire.SignedRecord // nodes that may be in another overlay; see probeNeighborID
 
-	strangersMet mono.Time // when a request last reached another overlay
-	eagerUntil   mono.Time // until then this node looks for others every Eager
+	overlayFoundAt mono.Time // when a self-probe last found another overlay
+	eagerUntil     mono.Time // until this time, self-probes use the interval cfg.Eager
 
-	lonely bool       // this node has lost all its neighbors
-	doubt  mergeDoubt // whether absent objects are absent
+	isolated bool        // this node has lost all its neighbors
+	merge    mergeWindow // while open, no object is reported absent
 }
 
 var _ routing.Upcall = (*partitionHealer)(nil)
@@ -87,28 +86,28 @@ func newPartition(m *Member, cfg PartitionConfig) *partitionHealer {
 	return &partitionHealer{m: m, cfg: cfg}
 }
 
-// SelfProbes serves requests of the kind BODY_SELF_PROBE.
+// SelfProbes returns the handler for routed requests of kind BODY_SELF_PROBE.
 func (m *Member) SelfProbes() routing.Upcall { return m.partition }
 
-// OnSeeds takes a new list of seeds. A member probes soon if one of them is new or if it has lost
-// all its neighbors. A joining node asks them next.
+// OnSeeds replaces the list of seeds. A joining node tries the new seeds next. A member schedules
+// an early self-probe if there is a new seed or it has no neighbors.
 func (m *Member) OnSeeds(e env.Env, s *env.Seeds) {
 	p := m.partition
 	known := p.seeds
 	p.setSeeds(s.IDs)
-	news := slices.ContainsFunc(p.seeds, func(id idspace.ID) bool { return !slices.Contains(known, id) })
+	hasNew := slices.ContainsFunc(p.seeds, func(id idspace.ID) bool { return !slices.Contains(known, id) })
 	if m.tables.Phase == surrogate.Joining {
-		m.joinByMore(s)
+		m.addSeeds(s)
 	}
 	if m.tables.Phase == surrogate.Client && p.hasNoNeighbors() {
 		m.findRouters(e)
 	}
-	if m.tables.Phase == surrogate.Active && (news || p.hasNoNeighbors()) {
+	if m.tables.Phase == surrogate.Active && (hasNew || p.hasNoNeighbors()) {
 		p.probeIn(e, p.cfg.Eager/2)
 	}
 }
 
-// maxSeeds bounds the seeds that are remembered.
+// maxSeeds limits the number of seeds kept for self-probes.
 const maxSeeds = 64
 
 func (p *partitionHealer) setSeeds(seeds []idspace.ID) {
@@ -116,8 +115,8 @@ func (p *partitionHealer) setSeeds(seeds []idspace.ID) {
 	p.seeds = p.seeds[:min(len(p.seeds), maxSeeds)]
 }
 
-// begin sets the first timer when this node has become a member. A node that founds an overlay
-// looks eagerly: others may have done the same.
+// begin schedules the first self-probe after this node has become a member. The founder of an
+// overlay probes more often at first, because another node may have founded one too.
 func (p *partitionHealer) begin(e env.Env) {
 	if p.hasNoNeighbors() {
 		p.eagerUntil = e.Now().Add(p.cfg.EagerFor)
@@ -125,34 +124,34 @@ func (p *partitionHealer) begin(e env.Env) {
 	p.schedule(e)
 }
 
-// rarely is how many times longer a node waits for its next probe when there is nothing to look
-// for.
-const rarely = 4
+// idleFactor multiplies the self-probe interval when nothing suggests a partition.
+const idleFactor = 4
 
 func (p *partitionHealer) schedule(e env.Env) {
 	period := p.cfg.Period
 	switch {
-	case p.lonely || e.Now() < p.eagerUntil:
+	case p.isolated || e.Now() < p.eagerUntil:
 		period = p.cfg.Eager
-	case len(p.lost) == 0 && p.m.mapIsCalm(e) && !p.m.tables.Leaves.Wraps():
-		period *= rarely // many others do this too, and no neighbor is lost
+	case len(p.lost) == 0 && p.m.mapIsStable(e) && !p.m.tables.Leaves.Wraps():
+		period *= idleFactor // large, stable overlay: many other nodes probe as well
 	}
 	p.probeIn(e, period)
 }
 
-// probeIn schedules the next probe after about the given time.
+// probeIn schedules the next self-probe after the given delay, with jitter.
 func (p *partitionHealer) probeIn(e env.Env, in time.Duration) {
 	p.postponed = in > p.cfg.Period
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerProbe}, env.Jitter(e, in))
 }
 
-// startProbe begins the next probe, through a seed and through a lost node in turn.
+// startProbe begins a self-probe by choosing its first hop and checking that the hop is alive.
+// onProbeResult then sends the request.
 func (p *partitionHealer) startProbe(e env.Env) {
 	if p.m.tables.Phase != surrogate.Active {
 		return
 	}
 	p.schedule(e)
-	if _, waiting := p.m.gate.probing[p.candidate]; waiting {
+	if _, waiting := p.m.candidates.probing[p.candidate]; waiting {
 		return
 	}
 	p.lost.expire(e.Now(), p.cfg.LostFor)
@@ -161,20 +160,21 @@ func (p *partitionHealer) startProbe(e env.Env) {
 	if p.candidate.IsZero() {
 		return
 	}
-	if _, busy := p.m.gate.probing[p.candidate]; !busy {
+	if _, busy := p.m.candidates.probing[p.candidate]; !busy {
 		p.m.probe(e, p.candidate, wire.Use_USE_NONE)
 	}
 }
 
-// maxPutOff bounds how often the time doubles until a lost node is looked for again.
-const maxPutOff = 3
+// maxLostDoublings limits how many times the retry interval of a lost node doubles.
+const maxLostDoublings = 3
 
-// choose returns the node through which to probe, zero if there is none.
+// choose returns the first hop for a self-probe, alternating between lost nodes and seeds. It
+// returns the zero ID if there is none.
 func (p *partitionHealer) choose(e env.Env) idspace.ID {
 	n := p.lost.next()
 	if n != nil && n.due <= e.Now() && (p.turn%2 == 1 || len(p.seeds) == 0) {
-		n.due = e.Now().Add(p.cfg.Period << min(n.tries, maxPutOff))
-		if p.lonely {
+		n.due = e.Now().Add(p.cfg.Period << min(n.tries, maxLostDoublings))
+		if p.isolated {
 			n.due = e.Now()
 		}
 		n.tries++
@@ -187,17 +187,18 @@ func (p *partitionHealer) choose(e env.Env) idspace.ID {
 	return idspace.ID{}
 }
 
-// restoreRecord writes a lost node into the directory again, which may have forgotten it.
+// restoreRecord puts a lost node's record back into the directory if it was evicted.
 func (p *partitionHealer) restoreRecord(e env.Env, n *lostNode) {
 	if p.m.known.find(n.id) == nil {
-		_, _ = p.m.note(e, n.record) // it was good when it came
+		_, _ = p.m.note(e, n.record) // the record was validated when first received
 		p.m.known.markGone(n.id, e.Now().Add(p.cfg.Buried))
 	}
 }
 
-// verdict takes heartbeat's verdict on any node, and reports whether only this type had asked for
-// it.
-func (p *partitionHealer) verdict(e env.Env, v *env.Verdict, use wire.Use) bool {
+// onProbeResult inspects every probe result, and sends the self-probe once its first hop has
+// responded. It returns true if the probe served only this purpose, so that the result needs no
+// further handling.
+func (p *partitionHealer) onProbeResult(e env.Env, v *env.Verdict, use wire.Use) bool {
 	if v.Alive {
 		p.m.known.clearGone(v.Peer, e.Now())
 	}
@@ -209,7 +210,7 @@ func (p *partitionHealer) verdict(e env.Env, v *env.Verdict, use wire.Use) bool 
 		return use == wire.Use_USE_NONE
 	}
 	p.lost.drop(v.Peer)
-	p.askForSelf(e, v.Peer)
+	p.probeOwnID(e, v.Peer)
 	if use != wire.Use_USE_NONE {
 		return false
 	}

@@ -11,27 +11,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// TestPartitionStories runs the text stories in testdata/partition, with the commands of
-// TestStories and these:
+// TestPartitionDataDriven runs the data-driven tests in testdata/partition. They use the commands
+// of TestDataDriven and the following:
 //
-//	new probes                    a node "me" that probes for its own ID as it does in the field
-//	known NAMES                   they open links, point here and pass the gate
-//	seeds NAMES                   the world has found these
-//	answered NAME leaves=NAMES [rows=NAMES]   NAME is root of this node's ID elsewhere
-//	came NAME from=NAMES [key=NAME] [forged]   a self-probe of NAME, whose root this node is; NAME me:
-//	                              its own, perhaps for the place of a neighbor, or said to be
-//	strangers NAME DURATION       NAME says that strangers are there
-//	refused by=NAMES              none of those whom the join has come to is a member
-//	root NAME                     what becomes of a locate of which this node is the root
-func TestPartitionStories(t *testing.T) {
+//	new probes                                create node "me" with default self-probe intervals
+//	known NAMES                               admit NAMES to the tables
+//	seeds NAMES                               seed discovery returns NAMES
+//	answered NAME leaves=NAMES [rows=NAMES]   NAME replies to this node's self-probe as root
+//	came NAME from=NAMES [key=NAME] [forged]  NAME's self-probe arrives, with this node as root
+//	strangers NAME DURATION                   NAME announces a merge with another overlay
+//	refused by=NAMES                          the join reached only the non-members NAMES
+//	root NAME                                 route a locate request that this node is root for
+func TestPartitionDataDriven(t *testing.T) {
 	datadriven.Walk(t, "testdata/partition", func(t *testing.T, path string) {
-		var s *story
+		var s *script
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd == "new" {
-				s = newStory(t, d)
+				s = newScript(t, d)
 				return ""
 			}
-			if !s.partition(t, d) {
+			if !s.runPartition(t, d) {
 				s.run(t, d)
 			}
 			return s.Drain()
@@ -39,8 +38,8 @@ func TestPartitionStories(t *testing.T) {
 	})
 }
 
-// partition runs the commands about partitions.
-func (s *story) partition(t *testing.T, d *datadriven.TestData) bool {
+// runPartition runs the script commands for partitions. It returns false for any other command.
+func (s *script) runPartition(t *testing.T, d *datadriven.TestData) bool {
 	arg := ""
 	if len(d.CmdArgs) > 0 {
 		arg = d.CmdArgs[0].Key
@@ -48,40 +47,40 @@ func (s *story) partition(t *testing.T, d *datadriven.TestData) bool {
 	switch d.Cmd {
 	case "known":
 		for _, name := range names(arg) {
-			s.known(name)
+			s.addNeighbor(name)
 		}
 	case "seeds":
 		var ids []idspace.ID
 		for _, name := range names(arg) {
 			ids = append(ids, s.ID(name))
 		}
-		s.member.OnSeeds(s.world, &env.Seeds{IDs: ids})
+		s.member.OnSeeds(s.recordingEnv, &env.Seeds{IDs: ids})
 	case "answered":
-		s.answered(d, arg)
+		s.selfProbeReply(d, arg)
 	case "came":
-		s.came(t, d, arg)
+		s.routeSelfProbe(t, d, arg)
 	case "strangers":
 		left, err := time.ParseDuration(d.CmdArgs[1].Key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.member.OnStrangers(s.world, s.ID(arg), &wire.Strangers{LeftMs: uint32(left.Milliseconds())})
+		s.member.OnStrangers(s.recordingEnv, s.ID(arg), &wire.Strangers{LeftMs: uint32(left.Milliseconds())})
 	case "refused":
 		by := ""
 		d.ScanArgs(t, "by", &by)
-		s.member.OnReply(s.world, &wire.Routed{
+		s.member.OnReply(s.recordingEnv, &wire.Routed{
 			Call: s.joinCall, Reply: true, Refusal: wire.Refusal_REFUSAL_NOT_JOINED, Trail: s.path("me+" + by),
 		})
 	case "root":
 		id := s.ID(arg)
-		s.router.Route(s.world, &wire.Routed{Call: 1, Key: id[:], BodyKind: wire.BodyKind_BODY_LOCATE})
+		s.router.Route(s.recordingEnv, &wire.Routed{Call: 1, Key: id[:], BodyKind: wire.BodyKind_BODY_LOCATE})
 	default:
 		return false
 	}
 	return true
 }
 
-func (s *story) path(list string) (path []byte) {
+func (s *script) path(list string) (path []byte) {
 	for _, name := range names(list) {
 		id := s.ID(name)
 		path = append(path, id[:]...)
@@ -89,18 +88,18 @@ func (s *story) path(list string) (path []byte) {
 	return path
 }
 
-// known makes a node a neighbor and drops what that posts.
-func (s *story) known(name string) {
+// addNeighbor admits the named node to the tables and discards the resulting output.
+func (s *script) addNeighbor(name string) {
 	id := s.ID(name)
-	s.member.OnHello(s.world, id, &wire.Hello{Record: s.records(name)[0]})
+	s.member.OnHello(s.recordingEnv, id, &wire.Hello{Record: s.records(name)[0]})
 	s.links.Open(id).Mine = wire.Use_USE_LEAF
 	s.links.Sample(id, 10*time.Millisecond)
-	s.member.OnVerdict(s.world, &env.Verdict{Peer: id, For: env.Membership, Alive: true, RTT: 10 * time.Millisecond})
+	s.member.OnVerdict(s.recordingEnv, &env.Verdict{Peer: id, For: env.Membership, Alive: true, RTT: 10 * time.Millisecond})
 	s.Env.Drain()
 }
 
-// answered is the reply of another root of this node's ID.
-func (s *story) answered(d *datadriven.TestData, name string) {
+// selfProbeReply delivers a reply to this node's self-probe, with the named node as the root.
+func (s *script) selfProbeReply(d *datadriven.TestData, name string) {
 	leaves, rows := name, ""
 	for _, a := range d.CmdArgs[1:] {
 		if a.Key == "leaves" {
@@ -110,13 +109,13 @@ func (s *story) answered(d *datadriven.TestData, name string) {
 		}
 	}
 	reply := &wire.SelfProbeReply{Leaves: s.records(leaves), Rows: s.records(rows)}
-	s.member.SelfProbes().OnReply(s.world, &wire.Routed{
+	s.member.SelfProbes().OnReply(s.recordingEnv, &wire.Routed{
 		Call: s.probeCall, Reply: true, Body: wire.Pack(reply), Trail: s.path("me+via+" + name),
 	})
 }
 
-// came shows this node a self-probe as the router does.
-func (s *story) came(t *testing.T, d *datadriven.TestData, name string) {
+// routeSelfProbe passes the named node's self-probe to OnHop, as the router would.
+func (s *script) routeSelfProbe(t *testing.T, d *datadriven.TestData, name string) {
 	from := ""
 	d.ScanArgs(t, "from", &from)
 	key := name
@@ -133,15 +132,15 @@ func (s *story) came(t *testing.T, d *datadriven.TestData, name string) {
 		Body: wire.Pack(&wire.SelfProbe{Record: s.records(name)[0]}),
 	}
 	hops := names(from)
-	verdict := s.member.SelfProbes().OnHop(s.world, request, routing.At{Root: true, From: s.ID(hops[len(hops)-1])})
+	verdict := s.member.SelfProbes().OnHop(s.recordingEnv, request, routing.At{Root: true, From: s.ID(hops[len(hops)-1])})
 	s.Line("consumed=%v", verdict == routing.Consumed)
 }
 
-// elsewhere stands for the machine that serves locates.
-type elsewhere struct{ *story }
+// locateStub is a stand-in for the locate state machine that prints refusals.
+type locateStub struct{ *script }
 
-func (elsewhere) OnHop(env.Env, *wire.Routed, routing.At) routing.Verdict { return routing.Consumed }
-func (elsewhere) OnReply(env.Env, *wire.Routed)                           {}
-func (x elsewhere) OnLost(_ env.Env, _ *wire.Routed, why wire.Refusal) {
+func (locateStub) OnHop(env.Env, *wire.Routed, routing.At) routing.Verdict { return routing.Consumed }
+func (locateStub) OnReply(env.Env, *wire.Routed)                           {}
+func (x locateStub) OnLost(_ env.Env, _ *wire.Routed, why wire.Refusal) {
 	x.Line("refused: %s", why.Name())
 }

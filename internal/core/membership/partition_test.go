@@ -9,13 +9,14 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestALiarMakesANodeDoubtForTwoMinutesInTen, whatever it claims and when.
-func TestALiarMakesANodeDoubtForTwoMinutesInTen(t *testing.T) {
+// Whatever windows a malicious peer requests, and whenever it does, the merge window is open for at
+// most two minutes in ten.
+func TestMergeWindowBudget(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var d mergeDoubt
+		var d mergeWindow
 		now := mono.Time(time.Hour)
 		var doubted time.Duration
-		for end := now.Add(hearsaySpan); now < end; {
+		for end := now.Add(mergeBudgetPeriod); now < end; {
 			claimed := time.Duration(rapid.Int64Range(1, int64(10*time.Second)).Draw(t, "claimed"))
 			if left := d.grant(now, claimed); left > 0 {
 				until := max(d.until, now.Add(left))
@@ -24,13 +25,13 @@ func TestALiarMakesANodeDoubtForTwoMinutesInTen(t *testing.T) {
 			}
 			now = now.Add(time.Duration(rapid.Int64Range(0, int64(15*time.Second)).Draw(t, "later")))
 		}
-		if doubted > hearsayDoubt {
-			t.Fatalf("%v in %v", doubted, hearsaySpan)
+		if doubted > mergeBudget {
+			t.Fatalf("merge window was open for %v in %v", doubted, mergeBudgetPeriod)
 		}
 	})
 }
 
-func TestTheLostAreBoundedAndTakeTurns(t *testing.T) {
+func TestLostListIsBoundedAndFair(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var l lostList
 		now := mono.Time(time.Hour)
@@ -53,11 +54,11 @@ func TestTheLostAreBoundedAndTakeTurns(t *testing.T) {
 				seen := map[idspace.ID]bool{}
 				for _, n := range l {
 					if seen[n.id] || now.Sub(n.at) > 5*time.Minute {
-						t.Fatalf("%v twice or too old", n.id)
+						t.Fatalf("%v is duplicated or expired", n.id)
 					}
 					seen[n.id] = true
 					if next := l.next(); n.tries < next.tries {
-						t.Fatalf("%v was looked for %d times, %v is next with %d", n.id, n.tries, next.id, next.tries)
+						t.Fatalf("%v has %d tries, but next is %v with %d", n.id, n.tries, next.id, next.tries)
 					}
 				}
 				if len(l) > most || l.countSince(now, 5*time.Minute) != len(l) {

@@ -11,18 +11,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// gate holds the candidates that heartbeat probes for the tables, and those that wait for a
-// probe.
-type gate struct {
-	probing    map[idspace.ID]wire.Use // candidates under probe, and what each is wanted for
-	queue      []idspace.ID            // candidates that wait
-	forWitness map[idspace.ID]bool     // candidates under probe whose verdict a witness waits for
+// probeQueue tracks the candidates for the tables. A candidate is admitted only after it has
+// responded to a probe, which package heartbeat sends.
+type probeQueue struct {
+	probing      map[idspace.ID]wire.Use // candidates being probed, with the intended use of each
+	queue        []idspace.ID            // candidates waiting to be probed
+	forHoleCheck map[idspace.ID]bool     // probed candidates whose result a hole check waits for
 }
 
-// queueSize bounds the candidates that wait. More are dropped; exchanges name them again.
-const queueSize = 256
+// maxQueued limits the candidates waiting to be probed. Further candidates are dropped; later
+// exchanges will report them again.
+const maxQueued = 256
 
-// want says what a node would be good for, from its ID alone.
+// want returns the link use that node id would have if admitted, or USE_NONE if no table has room
+// for it. The node's RTT is not considered.
 func (m *Member) want(id idspace.ID) wire.Use {
 	switch {
 	case id == m.tables.Self || m.tables.Client && (!m.seeksRouters || m.tables.Map.Has(id)):
@@ -39,23 +41,23 @@ func (m *Member) want(id idspace.ID) wire.Use {
 	return wire.Use_USE_NONE
 }
 
-// consider sends a known node to the gate if a table has room for it.
+// consider probes a known node, or queues it for a probe, if a table has room for it.
 func (m *Member) consider(e env.Env, id idspace.ID) {
 	p := m.known.find(id)
 	if p == nil || p.client || m.notWorthProbing(e, p, m.want(id)) || m.tables.Phase == surrogate.Idle || m.tables.Phase.IsLeaving() {
 		return
 	}
-	if _, busy := m.gate.probing[id]; busy || m.want(id) == wire.Use_USE_NONE {
+	if _, busy := m.candidates.probing[id]; busy || m.want(id) == wire.Use_USE_NONE {
 		return
 	}
 	if m.tables.Client {
 		m.measureRouter(e, p)
 		return
 	}
-	if m.enoughAtGate(id) || m.expectsLinkFrom(id) {
+	if m.enoughProbing(id) || m.expectsLinkFrom(id) {
 		return
 	}
-	if len(m.gate.probing) >= m.cfg.Probes {
+	if len(m.candidates.probing) >= m.cfg.Probes {
 		m.enqueue(id)
 		return
 	}
@@ -66,15 +68,15 @@ func (m *Member) consider(e env.Env, id idspace.ID) {
 	m.probe(e, id, use)
 }
 
-// maxPerHole is how many candidates for one empty slot are at the gate at once: the first may be
-// dead.
+// maxPerHole is the number of candidates probed concurrently for one empty slot. It is more than
+// one because the first candidate may be dead.
 const maxPerHole = 2
 
-// enoughAtGate reports whether the candidates at the gate already fill the room that id's slot
-// has. All but the first would find the place taken. A candidate that is turned away here gets
-// its turn if the others are dead (fillSlot), or when it is named again. Where this node would be
-// a wrong root nobody is turned away, because requests wait for the gate.
-func (m *Member) enoughAtGate(id idspace.ID) bool {
+// enoughProbing reports whether the candidates already being probed would fill id's slot, which
+// makes probing id pointless. A skipped candidate is reconsidered if the others are dead (see
+// fillSlot) or a peer reports it again. There is no limit if this node would be a wrong root
+// without id, because requests are then waiting for the probes.
+func (m *Member) enoughProbing(id idspace.ID) bool {
 	want, room := m.want(id), 0
 	switch want {
 	case wire.Use_USE_SOLE:
@@ -87,10 +89,11 @@ func (m *Member) enoughAtGate(id idspace.ID) bool {
 	if room == 0 {
 		return false
 	}
-	for at, use := range m.gate.probing { // a count: order does not matter
+	for at, use := range m.candidates.probing { // only counts, so iteration order does not matter
 		rival := use == want || want == wire.Use_USE_SOLE && use > want
 		if rival && m.sameSlot(id, at) {
-			if room--; room == 0 {
+			room--
+			if room == 0 {
 				return true
 			}
 		}
@@ -98,14 +101,14 @@ func (m *Member) enoughAtGate(id idspace.ID) bool {
 	return false
 }
 
-// urgentFactor is how much sooner a node is asked again that refused, if this node would be a
-// wrong root without it.
+// urgentFactor divides the backoff after a refusal if this node would be a wrong root without the
+// refusing node.
 const urgentFactor = 15
 
-// wouldBeWrongRoot reports whether this node, if it did not know id, would take itself for the
-// root of keys whose root is id: whether every slot from id's digit up to this node's own is
-// empty (docs/protocol.md §2.4). In any other case a missing node costs one hop, because the next
-// slot's node knows better.
+// wouldBeWrongRoot reports whether, without id in its map, this node would wrongly act as root for
+// keys that belong to id. That is the case if all slots from id's digit up to this node's digit are
+// empty (docs/protocol.md §2.4). Otherwise the missing entry costs only one extra hop, through the
+// next nonempty slot.
 func (m *Member) wouldBeWrongRoot(id idspace.ID) bool {
 	s := m.tables.Space
 	level := s.CommonPrefix(m.tables.Self, id)
@@ -119,44 +122,46 @@ func (m *Member) wouldBeWrongRoot(id idspace.ID) bool {
 }
 
 func (m *Member) enqueue(id idspace.ID) {
-	if len(m.gate.queue) < queueSize && !slices.Contains(m.gate.queue, id) {
-		m.gate.queue = append(m.gate.queue, id)
+	if len(m.candidates.queue) < maxQueued && !slices.Contains(m.candidates.queue, id) {
+		m.candidates.queue = append(m.candidates.queue, id)
 	}
 }
 
 func (m *Member) probe(e env.Env, id idspace.ID, use wire.Use) {
 	if _, away := m.unreachable[id]; away {
-		use = max(use, wire.Use_USE_SOLE) // so heartbeat asks others too: it may still be out of reach
+		use = max(use, wire.Use_USE_SOLE) // makes heartbeat probe indirectly too; id may still be unreachable
 	}
-	m.gate.probing[id] = use
-	m.known.retain(id) // its record is needed if it is admitted
+	m.candidates.probing[id] = use
+	m.known.retain(id) // admission will need the record
 	e.Post(&env.Probe{Peer: id, Use: use, For: env.Membership})
 }
 
-// sampleDue reports whether it is time to measure a random candidate. Each measurement of a node
-// without a link costs a handshake, and finds little once the map is good. So the time between two
-// of them grows sixfold, up to Resample, until the map changes again.
-func (m *Member) sampleDue(e env.Env) bool {
-	settled := m.lastSample.Sub(m.exchanges[rowList].changed)
-	return m.lastSample == 0 || e.Now().Sub(m.lastSample) >= max(m.cfg.Sample, min(5*settled, m.cfg.Resample))
+// explorationDue reports whether it is time for an exploration probe. Probing an unlinked node
+// costs a handshake and rarely improves a good map, so the interval grows sixfold after each probe,
+// up to Config.Resample. A change to the map resets the interval.
+func (m *Member) explorationDue(e env.Env) bool {
+	settled := m.lastExploration.Sub(m.exchanges[rowList].changed)
+	return m.lastExploration == 0 || e.Now().Sub(m.lastExploration) >= max(m.cfg.Sample, min(5*settled, m.cfg.Resample))
 }
 
-// sample measures a random candidate now and then for which there is room only if it is clearly
-// nearer than a neighbor (Bamboo's far table). Coordinates have no say in the choice.
-func (m *Member) sample(e env.Env, among []*knownNode) {
-	if m.sampleDue(e) && m.measureOne(e, among) {
-		m.lastSample = e.Now()
+// explore sends an exploration probe if one is due: it measures a random candidate, which replaces
+// a neighbor if it is clearly closer (Bamboo's far table). The choice deliberately ignores network
+// coordinates.
+func (m *Member) explore(e env.Env, among []*knownNode) {
+	if m.explorationDue(e) && m.measureOne(e, among) {
+		m.lastExploration = e.Now()
 	}
 }
 
-// measureOne measures a random one of these nodes, if the gate has room and any is worth it.
+// measureOne probes a random node of among that is worth measuring, unless the concurrency limit is
+// reached. It reports whether it started a probe.
 func (m *Member) measureOne(e env.Env, among []*knownNode) bool {
-	if len(m.gate.probing) >= m.cfg.Probes {
+	if len(m.candidates.probing) >= m.cfg.Probes {
 		return false
 	}
 	among = slices.DeleteFunc(among, func(p *knownNode) bool {
-		_, busy := m.gate.probing[p.id]
-		return busy || m.notWorthProbing(e, p, wire.Use_USE_NONE) || m.measuredLately(e, p)
+		_, busy := m.candidates.probing[p.id]
+		return busy || m.notWorthProbing(e, p, wire.Use_USE_NONE) || m.measuredRecently(e, p)
 	})
 	if len(among) > 0 {
 		m.probe(e, among[e.Rand().IntN(len(among))].id, wire.Use_USE_NONE)
@@ -164,30 +169,50 @@ func (m *Member) measureOne(e env.Env, among []*knownNode) bool {
 	return len(among) > 0
 }
 
-// OnVerdict admits a candidate, or leaves it alone for a while.
+// OnVerdict handles the result of a probe that membership requested. Depending on the result, the
+// candidate is admitted to the tables or ignored for a while.
 func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
-	use, asked := m.gate.probing[v.Peer]
-	delete(m.gate.probing, v.Peer)
+	use, asked := m.candidates.probing[v.Peer]
+	delete(m.candidates.probing, v.Peer)
 	m.noteMeasured(e, v)
 	if p := m.known.find(v.Peer); p != nil && v.Alive {
-		p.heardAt = e.Now()
+		p.lastSeen = e.Now()
 	}
 	if asked && !m.isNeighbor(v.Peer) {
-		m.known.release(v.Peer) // until it is admitted, if it is
+		m.known.release(v.Peer) // retained again if the candidate is admitted
 	}
+	if asked {
+		m.applyProbeResult(e, v, use)
+		m.continueInsertion(e, v)
+		m.notifyHoleCheck(e, v)
+	}
+	m.probeQueued(e)
+	m.joinProgress(e)
+}
+
+// applyProbeResult acts on the result of a probe that requested a link for the given use.
+func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 	switch {
-	case !asked:
 	case m.tables.Phase == surrogate.Idle:
-		e.Post(&env.Use{Peer: v.Peer}) // this node has left, or given up joining, meanwhile
+		e.Post(&env.Use{Peer: v.Peer}) // release the link: this node has left or abandoned its join
+		return
 	case m.tables.Client:
-		m.routerVerdict(e, v, use)
+		m.onRouterProbed(e, v, use)
+		return
 	case m.isSeed(v.Peer):
 		m.join.seedAnswered = v.Alive
-	case m.partition.verdict(e, v, use):
+		return
+	}
+	if handled := m.partition.onProbeResult(e, v, use); handled {
+		return
+	}
+	switch {
 	case !v.Alive && !v.By.IsZero():
 		m.markUnreachable(e, v.Peer, v.By)
-	case !v.Alive && m.retryBeforeDeath(e, v.Peer): // it is tried again
 	case !v.Alive:
+		if m.retryBeforeDeath(e, v.Peer) {
+			return
+		}
 		m.clearUnreachable(v.Peer)
 		m.known.markGone(v.Peer, e.Now().Add(m.cfg.Forgotten))
 		m.fillSlot(e, v.Peer)
@@ -200,27 +225,21 @@ func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
 	default:
 		m.admit(e, v)
 	}
-	if asked {
-		m.insertionVerdict(e, v)
-		m.tellWitness(e, v)
-	}
-	m.nextAtGate(e)
-	m.joinProgress(e)
 }
 
-// onMeasured sends a candidate through the gate again, for a place in its slot, if it turned out
-// to be clearly nearer than a neighbor.
+// onMeasured handles the result of a measurement-only probe. If the candidate is clearly closer
+// than a neighbor in its slot, onMeasured probes it again to request a link.
 func (m *Member) onMeasured(e env.Env, v *env.Verdict) {
 	if m.wantsSlot(v.Peer, roundRTT(v.RTT)) && !m.tables.Map.Has(v.Peer) {
 		m.probe(e, v.Peer, wire.Use_USE_SPARE)
 	}
 }
 
-// admit puts a candidate that passed the gate into the tables that want it.
+// admit adds a candidate that responded to its probe to the tables that have room for it.
 func (m *Member) admit(e env.Env, v *env.Verdict) {
 	p := m.known.find(v.Peer)
 	if p == nil || p.client || !m.offerToTables(v.Peer, v.RTT) {
-		e.Post(&env.Use{Peer: v.Peer}) // the place was taken meanwhile, or its record is unknown
+		e.Post(&env.Use{Peer: v.Peer}) // release the link: no room is left, or the record is unknown
 		return
 	}
 	p.refusals = 0
@@ -231,7 +250,7 @@ func (m *Member) admit(e env.Env, v *env.Verdict) {
 	m.reactToEntry(e, v.Peer)
 }
 
-// offerToTables offers a node to both tables and reports whether one of them has it now.
+// offerToTables offers node id to both tables and reports whether either now contains it.
 func (m *Member) offerToTables(id idspace.ID, rtt time.Duration) bool {
 	m.updateGroup(id)
 	m.enterLeaves(id)
@@ -239,29 +258,29 @@ func (m *Member) offerToTables(id idspace.ID, rtt time.Duration) bool {
 	return m.tables.Map.Has(id) || m.tables.Leaves.Has(id)
 }
 
-// nextAtGate has waiting candidates probed while there is room at the gate.
-func (m *Member) nextAtGate(e env.Env) {
-	if len(m.gate.queue) == 0 || len(m.gate.probing) >= m.cfg.Probes {
+// probeQueued starts probes for queued candidates, best first, up to the concurrency limit.
+func (m *Member) probeQueued(e env.Env) {
+	if len(m.candidates.queue) == 0 || len(m.candidates.probing) >= m.cfg.Probes {
 		return
 	}
-	uses := make([]wire.Use, len(m.gate.queue)) // they stay the same: a probe changes no table
-	for i, id := range m.gate.queue {
+	uses := make([]wire.Use, len(m.candidates.queue)) // computed once: starting a probe changes no table
+	for i, id := range m.candidates.queue {
 		uses[i] = m.want(id)
 	}
-	for len(m.gate.probing) < m.cfg.Probes {
+	for len(m.candidates.probing) < m.cfg.Probes {
 		at := m.firstInQueue(e, uses)
 		if at < 0 {
-			m.gate.queue = nil
+			m.candidates.queue = nil
 			return
 		}
-		id := m.gate.queue[at]
-		m.gate.queue, uses = slices.Delete(m.gate.queue, at, at+1), slices.Delete(uses, at, at+1)
+		id := m.candidates.queue[at]
+		m.candidates.queue, uses = slices.Delete(m.candidates.queue, at, at+1), slices.Delete(uses, at, at+1)
 		m.consider(e, id)
 	}
 }
 
-// roundRTT rounds a round trip so that noise does not reorder slots: routing gains nothing from a
-// quarter of a millisecond.
+// roundRTT rounds rtt to 250 µs, so that jitter does not reorder slots. Smaller differences do not
+// matter for routing.
 func roundRTT(rtt time.Duration) time.Duration {
 	return rtt.Round(250 * time.Microsecond)
 }

@@ -11,42 +11,43 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Coordinates decide which candidates are probed first (docs/adr/0010-network-coordinates.md).
-// They are what others say; only the probe's own round trip counts. Now and then a candidate is
-// drawn at random (sample), so that false coordinates cannot hide a node for ever.
+// Network coordinates decide only the order in which candidates are probed
+// (docs/adr/0010-network-coordinates.md). They are unverified, so admission depends on the measured
+// RTT. Occasional random probes (see explore) ensure that a false coordinate cannot hide a close
+// node forever.
 
-// noteSaid notes that a node was named, and the coordinate that came beside its short reference
-// or record. A recent measurement by the gate counts more.
-func (m *Member) noteSaid(e env.Env, p *knownNode, c wire.Coord) {
+// noteReportedCoord records that a peer reported p, with coordinate c. The coordinate is ignored if
+// this node has recently measured the RTT to p. p may be nil.
+func (m *Member) noteReportedCoord(e env.Env, p *knownNode, c wire.Coord) {
 	if p == nil {
 		return
 	}
-	p.lastNamed = e.Now()
-	if c.Known() && !m.measuredLately(e, p) {
-		p.coord, p.rttUs, p.placedAt = c, 0, e.Now()
+	p.lastReported = e.Now()
+	if c.Known() && !m.measuredRecently(e, p) {
+		p.coord, p.rttUs, p.distanceUpdatedAt = c, 0, e.Now()
 	}
 }
 
-// noteMeasured notes the round trip to a candidate, and the coordinate that it gives itself.
+// noteMeasured records the RTT and the self-reported coordinate from a successful probe.
 func (m *Member) noteMeasured(e env.Env, v *env.Verdict) {
 	p := m.known.find(v.Peer)
 	if p == nil || !v.Alive || v.Refused {
 		return
 	}
-	p.lastNamed = e.Now()
-	p.rttUs, p.placedAt = uint32(min(max(v.RTT.Microseconds(), 1), math.MaxUint32)), e.Now()
+	p.lastReported = e.Now()
+	p.rttUs, p.distanceUpdatedAt = uint32(min(max(v.RTT.Microseconds(), 1), math.MaxUint32)), e.Now()
 	if v.Coord.Known() {
 		p.coord = v.Coord
 	}
 }
 
-// measuredLately reports whether the gate's last measurement of a node still counts.
-func (m *Member) measuredLately(e env.Env, p *knownNode) bool {
-	return p.rttUs > 0 && e.Now().Sub(p.placedAt) < m.cfg.Resample
+// measuredRecently reports whether the last RTT measurement of p is still valid.
+func (m *Member) measuredRecently(e env.Env, p *knownNode) bool {
+	return p.rttUs > 0 && e.Now().Sub(p.distanceUpdatedAt) < m.cfg.Resample
 }
 
-// coord is where a node is, as far as this node knows. What a neighbor says of itself is newer
-// than what others say of it.
+// coord returns the best known coordinate of p. A linked peer's own report is preferred, because it
+// is newer than second-hand ones.
 func (m *Member) coord(p *knownNode) wire.Coord {
 	if p.id == m.tables.Self {
 		return wire.CoordIn(m.links.Coord())
@@ -57,7 +58,7 @@ func (m *Member) coord(p *knownNode) wire.Coord {
 	return p.coord
 }
 
-// appendCoord appends a node's coordinate, all zero if it is not known.
+// appendCoord appends the coordinate of node id to dst, or zero bytes if it is unknown.
 func (m *Member) appendCoord(dst []byte, id idspace.ID) []byte {
 	var c wire.Coord
 	if p := m.known.find(id); p != nil {
@@ -66,12 +67,13 @@ func (m *Member) appendCoord(dst []byte, id idspace.ID) []byte {
 	return append(dst, c[:]...)
 }
 
-// distance is the round trip to a known node: as measured, or else as coordinates estimate it.
+// distance returns the RTT to p: measured if possible, otherwise estimated from coordinates,
+// otherwise unknownRTT.
 func (m *Member) distance(e env.Env, p *knownNode) time.Duration {
 	if rtt, ok := m.links.RTT(p.id); ok {
 		return rtt
 	}
-	if m.measuredLately(e, p) {
+	if m.measuredRecently(e, p) {
 		return time.Duration(p.rttUs) * time.Microsecond
 	}
 	if rtt, ok := m.links.Estimate(m.coord(p)); ok {
@@ -80,10 +82,10 @@ func (m *Member) distance(e env.Env, p *knownNode) time.Duration {
 	return unknownRTT
 }
 
-// priority is what decides which candidate is probed first.
+// priority is the sort key that decides which candidate is probed first.
 type priority struct {
 	use      wire.Use
-	ring     idspace.ID // distance on the ring, if the node is wanted for the leaf set; else zero
+	ring     idspace.ID // ring distance for a leaf set candidate; otherwise zero
 	distance time.Duration
 }
 
@@ -95,94 +97,93 @@ func (m *Member) priorityOf(e env.Env, p *knownNode) priority {
 	return has
 }
 
-// before puts the more useful candidate first. Of two for the leaf set the next on the ring comes
-// first: a joining node has room for all in its leaf set, and waits only for the nearest. Of
-// others the nearer by round trip comes first.
-func (a priority) before(b priority) int {
+// compare orders candidates by use, highest first, then by ring distance, then by RTT. Ring
+// distance matters for leaf set candidates because a joiner has room for all of them but waits only
+// for the closest.
+func (a priority) compare(b priority) int {
 	return cmp.Or(cmp.Compare(b.use, a.use), idspace.Compare(a.ring, b.ring), cmp.Compare(a.distance, b.distance))
 }
 
-// rank sorts candidates, the best first.
+// rank sorts candidates by priority, best first.
 func (m *Member) rank(e env.Env, candidates []*knownNode) {
-	merits := make(map[*knownNode]priority, len(candidates))
+	priorities := make(map[*knownNode]priority, len(candidates))
 	for _, p := range candidates {
-		merits[p] = m.priorityOf(e, p)
+		priorities[p] = m.priorityOf(e, p)
 	}
-	slices.SortStableFunc(candidates, func(a, b *knownNode) int { return merits[a].before(merits[b]) })
+	slices.SortStableFunc(candidates, func(a, b *knownNode) int { return priorities[a].compare(priorities[b]) })
 }
 
-// firstInQueue returns the index of the candidate in the gate's queue that rank would put first,
-// given what each is wanted for; −1 if none is wanted any more.
+// firstInQueue returns the index of the best candidate in the probe queue, or -1 if none is still
+// wanted. uses[i] is the intended use of the i-th queued candidate.
 func (m *Member) firstInQueue(e env.Env, uses []wire.Use) int {
 	at, best := -1, priority{distance: unknownRTT}
-	for i, id := range m.gate.queue {
+	for i, id := range m.candidates.queue {
 		p := m.known.find(id)
 		if p == nil || uses[i] == wire.Use_USE_NONE || uses[i] < best.use {
 			continue
 		}
-		if has := m.priorityOf(e, p); at < 0 || has.before(best) < 0 {
+		if has := m.priorityOf(e, p); at < 0 || has.compare(best) < 0 {
 			at, best = i, has
 		}
 	}
 	return at
 }
 
-// improve measures the known nodes with the greatest gain. Neither a slot with room nor the leaf
-// set needs them, but their coordinates say that they are clearly nearer than a neighbor. Where
-// neighbors come and go all the time it measures only one or two at a time.
+// improve probes the known nodes whose coordinates promise the largest RTT gain over a current
+// neighbor in a full slot. Under churn it probes only one or two nodes per call.
 func (m *Member) improve(e env.Env) {
-	most := m.cfg.Improve
+	limit := m.cfg.Improve
 	switch {
 	case m.links.ShortLived():
-		most = min(most, 2) // a map has little time to become good
-	case !m.mapIsCalm(e):
-		most = 1
+		limit = min(limit, 2) // under high churn, the map has little time to converge
+	case !m.mapIsStable(e):
+		limit = 1
 	}
-	for _, id := range m.bestGains(e, most) {
-		if len(m.gate.probing) < m.cfg.Probes {
+	for _, id := range m.bestGains(e, limit) {
+		if len(m.candidates.probing) < m.cfg.Probes {
 			m.probe(e, id, wire.Use_USE_NONE)
 		}
 	}
 }
 
-// bestGains lists the known nodes with the greatest gain, the best first.
-func (m *Member) bestGains(e env.Env, most int) (best []idspace.ID) {
-	var gains []time.Duration // of the nodes in best
+// bestGains returns up to limit known nodes with the largest RTT gain, best first.
+func (m *Member) bestGains(e env.Env, limit int) (best []idspace.ID) {
+	var gains []time.Duration // gains[i] is the gain of best[i]
 	for _, p := range m.known.order {
 		gain := m.gainOf(e, p)
-		if gain <= 0 || len(gains) == most && gain <= gains[most-1] {
+		if gain <= 0 || len(gains) == limit && gain <= gains[limit-1] {
 			continue
 		}
 		at := len(gains)
 		for at > 0 && gain > gains[at-1] {
 			at--
 		}
-		keep := min(len(gains), most-1)
+		keep := min(len(gains), limit-1)
 		gains, best = slices.Insert(gains[:keep], at, gain), slices.Insert(best[:keep], at, p.id)
 	}
 	return best
 }
 
-// gainOf is how much nearer a node outside the tables seems to be than the farthest node of its
-// slot, plus how much nearer than the primary, which most routes take. It is 0 if the node is not
-// clearly nearer.
+// gainOf estimates the RTT saved by admitting p to its slot: the saving over the farthest entry
+// plus the saving over the primary, which carries most traffic. It returns 0 unless p is a
+// non-neighbor that is clearly closer.
 func (m *Member) gainOf(e env.Env, p *knownNode) time.Duration {
 	slot := m.tables.Map.Contest(p.id)
 	if len(slot) == 0 || m.notWorthProbing(e, p, wire.Use_USE_SPARE) {
-		return 0 // there is room: consider handles that
+		return 0 // the slot has room, which consider handles, or p is not worth a probe
 	}
 	far := m.distance(e, p)
 	if far == unknownRTT || !m.wantsSlot(p.id, far) || m.tables.Leaves.Has(p.id) {
 		return 0
 	}
-	if _, busy := m.gate.probing[p.id]; busy {
+	if _, busy := m.candidates.probing[p.id]; busy {
 		return 0
 	}
 	return slot[len(slot)-1].RTT - far + max(0, slot[0].RTT-far)
 }
 
-// seemsNearer reports whether an unknown node's coordinate says that it is clearly nearer than a
-// neighbor in its slot.
+// seemsNearer reports whether coordinate c places an unknown node clearly closer than a neighbor in
+// its slot. guess is the node's ID as far as its short reference reveals it.
 func (m *Member) seemsNearer(guess idspace.ID, c wire.Coord) bool {
 	far, ok := m.links.Estimate(c)
 	return ok && m.wantsSlot(guess, far)

@@ -18,25 +18,25 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// scout is a node with a coordinate in the middle, a full leaf set, and one slot full of nodes
-// 100 ms away. Other nodes are candidates for that slot. It notes what it asks for.
-type scout struct {
+// rankFixture is a member at the origin of the coordinate space, with a full leaf set and one slot
+// full of neighbors 100 ms away. It records the member's probes and record requests.
+type rankFixture struct {
 	*envtest.Env
 	member *membership.Member
 	tables *surrogate.Tables
 	links  *links.Table
-	others []string // names of candidates
+	others []string // names of the candidates for the full slot
 	probed []string
-	asked  []string // whose records it asks for
+	asked  []string // names of the nodes whose records were requested
 }
 
-func (s *scout) Post(m env.Local) {
+func (s *rankFixture) Post(m env.Local) {
 	if p, ok := m.(*env.Probe); ok {
 		s.probed = append(s.probed, s.Of(p.Peer))
 	}
 }
 
-func (s *scout) Send(_ idspace.ID, m wire.Message) {
+func (s *rankFixture) Send(_ idspace.ID, m wire.Message) {
 	if q, ok := m.(*wire.RecordRequest); ok {
 		for _, r := range wire.Refs(q.Refs) {
 			for _, name := range s.others {
@@ -48,10 +48,10 @@ func (s *scout) Send(_ idspace.ID, m wire.Message) {
 	}
 }
 
-func newScout(t *testing.T, change func(*membership.Config)) *scout {
+func newRankFixture(t *testing.T, change func(*membership.Config)) *rankFixture {
 	t.Helper()
 	e := envtest.New("me")
-	s := &scout{Env: e, links: links.New(links.Config{}.WithDefaults())}
+	s := &rankFixture{Env: e, links: links.New(links.Config{}.WithDefaults())}
 	s.tables = &surrogate.Tables{
 		Space: idspace.Hex, Self: e.Self,
 		Map: neighbormap.New(idspace.Hex, e.Self, 3), Leaves: leafset.New(e.Self, 1),
@@ -70,13 +70,13 @@ func newScout(t *testing.T, change func(*membership.Config)) *scout {
 	for range 100 {
 		s.links.Observe(wire.Point{Error: 0.1}.Pack(), time.Millisecond)
 	}
-	s.settle()
+	s.fillTables()
 	return s
 }
 
-// settle fills the leaf set with the next nodes on the ring, and the slot with three that are far
-// from this node.
-func (s *scout) settle() {
+// fillTables fills the leaf set with the adjacent ring nodes, and one slot with three nodes whose
+// IDs are far from this node's.
+func (s *rankFixture) fillTables() {
 	var pool []string
 	for i := range 400 {
 		pool = append(pool, fmt.Sprintf("n%d", i))
@@ -101,13 +101,14 @@ func (s *scout) settle() {
 	s.member.Warm(s, all)
 }
 
-// at is a coordinate at this distance from the middle.
+// at returns a coordinate at the given distance from the origin.
 func at(far time.Duration) wire.Coord {
 	return wire.Point{Vec: [wire.CoordDims]float64{0, 0, far.Seconds()}, Error: 0.1}.Pack()
 }
 
-// tell sends records of the first candidates, or references to them, with coordinates.
-func (s *scout) tell(m wire.Message, far ...time.Duration) {
+// deliver fills m, a Records or Row message, with the first len(far) candidates and delivers it.
+// far[i] is the distance of candidate i by its coordinate; 0 means no coordinate.
+func (s *rankFixture) deliver(m wire.Message, far ...time.Duration) {
 	var refs, coords []byte
 	var records []*wire.SignedRecord
 	for i, d := range far {
@@ -130,7 +131,7 @@ func (s *scout) tell(m wire.Message, far ...time.Duration) {
 	}
 }
 
-func (s *scout) demand(t *testing.T, what string, got []string, candidates ...int) {
+func (s *rankFixture) expect(t *testing.T, what string, got []string, candidates ...int) {
 	t.Helper()
 	var want []string
 	for _, i := range candidates {
@@ -143,71 +144,71 @@ func (s *scout) demand(t *testing.T, what string, got []string, candidates ...in
 
 const ms = time.Millisecond
 
-// TestTheNearestOfTheQueueIsProbedNext: among candidates of equal use the gate probes the nearest
-// by coordinates first, and those without a coordinate last.
-func TestTheNearestOfTheQueueIsProbedNext(t *testing.T) {
-	s := newScout(t, func(c *membership.Config) { c.Probes = 1 })
+// Among candidates of equal use, the closest by coordinate is probed first, and candidates without
+// a coordinate are probed last.
+func TestRankProbesClosestFirst(t *testing.T) {
+	s := newRankFixture(t, func(c *membership.Config) { c.Probes = 1 })
 	for _, n := range s.tables.Map.Slot(0, idspace.Hex.Digit(s.ID(s.others[0]), 0)) {
-		s.tables.Map.Remove(n.ID) // now there is room for three
+		s.tables.Map.Remove(n.ID) // make room for three candidates
 	}
-	s.tell(&wire.Records{}, 80*ms, 0, 20*ms, 50*ms)
+	s.deliver(&wire.Records{}, 80*ms, 0, 20*ms, 50*ms)
 	for range 3 {
 		s.member.OnVerdict(s, &env.Verdict{Peer: s.ID(s.probed[len(s.probed)-1])})
 	}
-	s.demand(t, "probed", s.probed, 2, 3, 0, 1)
+	s.expect(t, "probed", s.probed, 2, 3, 0, 1)
 }
 
-// TestStrangersThatSeemNearAreAskedFor: though the slot is full, an unknown node's record is
-// asked for if its coordinate is clearly nearer than a neighbor, at less than 0.9 of its
-// distance. One more is asked for because it is drawn by its identifier, whatever its distance.
-func TestStrangersThatSeemNearAreAskedFor(t *testing.T) {
-	s := newScout(t, func(*membership.Config) {})
-	s.tell(&wire.Row{}, 0, 0, 0, 0)
-	s.demand(t, "drawn", s.asked, 2)
+// Even if the slot is full, the member requests the record of an unknown node whose coordinate puts
+// it at less than 0.9 times a neighbor's distance. It also requests the record of the slot's
+// sampled peer, regardless of distance.
+func TestRankRequestsRecordsOfCloseNodes(t *testing.T) {
+	s := newRankFixture(t, func(*membership.Config) {})
+	s.deliver(&wire.Row{}, 0, 0, 0, 0)
+	s.expect(t, "requested as sampled peer", s.asked, 2)
 	s.asked = nil
-	s.tell(&wire.Row{}, 95*ms, 80*ms, 0, 150*ms)
-	s.demand(t, "asked for the records of", s.asked, 1, 2)
-	s.demand(t, "probed", s.probed)
+	s.deliver(&wire.Row{}, 95*ms, 80*ms, 0, 150*ms)
+	s.expect(t, "requested records", s.asked, 1, 2)
+	s.expect(t, "probed", s.probed)
 }
 
-// TestTheMostPromisingIsMeasured: with each exchange of rows one known node is measured, the
-// nearest by coordinates. The measurement then counts more than coordinates until it is old.
-func TestTheMostPromisingIsMeasured(t *testing.T) {
-	s := newScout(t, func(*membership.Config) {})
+// Each row exchange probes the known node that is closest by coordinate. The measured RTT then
+// overrides the coordinate until the measurement expires.
+func TestImproveProbesBestCandidate(t *testing.T) {
+	s := newRankFixture(t, func(*membership.Config) {})
 	rows := func() {
 		s.member.OnTimer(s, env.TimerKey{Machine: env.Membership, What: 1})
 	}
-	s.tell(&wire.Records{}, 80*ms, 0, 20*ms, 95*ms)
+	s.deliver(&wire.Records{}, 80*ms, 0, 20*ms, 95*ms)
 	rows()
-	s.demand(t, "probed", s.probed, 2)
+	s.expect(t, "probed", s.probed, 2)
 	s.member.OnVerdict(s, &env.Verdict{Peer: s.ID(s.others[2]), Alive: true, RTT: 120 * ms, Coord: at(20 * ms)})
-	s.tell(&wire.Records{}, 80*ms, 0, 20*ms, 95*ms)
+	s.deliver(&wire.Records{}, 80*ms, 0, 20*ms, 95*ms)
 	rows()
-	s.demand(t, "then", s.probed, 2, 0)
+	s.expect(t, "probed after the second exchange", s.probed, 2, 0)
 	s.member.OnVerdict(s, &env.Verdict{Peer: s.ID(s.others[0]), Alive: true, RTT: 85 * ms, Coord: at(80 * ms)})
-	s.demand(t, "and for its use", s.probed, 2, 0, 0)
+	s.expect(t, "probed after the measurement", s.probed, 2, 0, 0)
 	s.member.OnVerdict(s, &env.Verdict{Peer: s.ID(s.others[0]), Alive: true, RTT: 85 * ms, Coord: at(80 * ms)})
 	if !s.tables.Map.Has(s.ID(s.others[0])) {
 		t.Error("a candidate that is clearly nearer was not admitted")
 	}
 	rows()
-	s.demand(t, "after all were looked at", s.probed, 2, 0, 0)
+	s.expect(t, "probed after all were measured", s.probed, 2, 0, 0)
 	s.Advance(11*time.Minute, func(env.TimerKey) {})
-	s.tell(&wire.Records{}, 0, 0, 20*ms, 0)
+	s.deliver(&wire.Records{}, 0, 0, 20*ms, 0)
 	rows()
 	if again := s.probed[3:]; !slices.Contains(again, s.others[2]) {
-		t.Errorf("once the measurement is old: %v, want %s among them", again, s.others[2])
+		t.Errorf("probed after the measurement expired: %v, want %s among them", again, s.others[2])
 	}
 }
 
-// TestFalseCoordinatesHideNobodyForEver: a near node that is said to be far is found, because now
-// and then a candidate is drawn at random.
-func TestFalseCoordinatesHideNobodyForEver(t *testing.T) {
-	s := newScout(t, func(*membership.Config) {})
-	s.tell(&wire.Records{}, 300*ms, 300*ms, 300*ms)
+// Random exploration probes eventually find a close node whose coordinate is falsely reported as
+// distant.
+func TestExplorationOvercomesFalseCoordinates(t *testing.T) {
+	s := newRankFixture(t, func(*membership.Config) {})
+	s.deliver(&wire.Records{}, 300*ms, 300*ms, 300*ms)
 	for range 60 {
 		s.Advance(30*time.Second, func(env.TimerKey) {})
-		s.tell(&wire.Row{}, 300*ms, 300*ms, 300*ms)
+		s.deliver(&wire.Row{}, 300*ms, 300*ms, 300*ms)
 		for len(s.probed) > 0 {
 			who := s.ID(s.probed[0])
 			s.probed = s.probed[1:]

@@ -8,25 +8,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Recovery is when a node tells others of its tables and asks for theirs.
+// Recovery is the strategy that decides when a node exchanges its tables with peers.
 type Recovery uint8
 
-// The recoveries.
+// The recovery strategies.
 const (
-	// Periodic recovery exchanges tables by the clock alone.
+	// Periodic recovery exchanges tables on a timer only.
 	Periodic Recovery = iota
-	// Reactive recovery exchanges tables as soon as they have changed, as Pastry and Tapestry did
-	// before Bamboo. It exists for comparison: only the simulator sets it. When a member of the
-	// leaf set comes or goes, the leaf set is sent to all its members, who answer with theirs.
-	// When an entry of the map goes, the first node of each slot in its row is asked for its row.
-	// By the clock there are as few exchanges as in FreePastry. Where links are full, slow
-	// neighbors look dead, and the repair fills the links further: a positive feedback cycle
-	// ([4], on reactive recovery).
+	// Reactive recovery exchanges tables as soon as they change, as Pastry and Tapestry did before
+	// Bamboo. Only the simulator uses it, for comparison.
+	//
+	// When the leaf set changes, it is sent to all its members, which reply with their own. When the
+	// map loses an entry, each primary in that row is asked for its row. Periodic exchanges are as
+	// rare as in FreePastry. On congested links this causes a positive feedback cycle: slow neighbors
+	// look dead, and the repair traffic adds to the congestion ([4], on reactive recovery).
 	Reactive
 )
 
-// reactiveDefaults sets the periods of FreePastry: leaf sets each minute, rows each quarter of an
-// hour.
+// reactiveDefaults applies FreePastry's exchange intervals if c selects Reactive recovery.
 func (c Config) reactiveDefaults() Config {
 	if c.Recovery == Reactive {
 		if c.LeafPeriod == 0 {
@@ -39,7 +38,7 @@ func (c Config) reactiveDefaults() Config {
 	return c
 }
 
-// reactToLoss exchanges tables because a neighbor has gone.
+// reactToLoss starts the exchanges of reactive recovery after a neighbor is lost.
 func (m *Member) reactToLoss(e env.Env, l loss) {
 	if m.cfg.Recovery != Reactive || m.tables.Phase != surrogate.Active {
 		return
@@ -52,27 +51,27 @@ func (m *Member) reactToLoss(e env.Env, l loss) {
 	}
 }
 
-// loss is a neighbor that has gone, and the tables that it was in.
+// loss describes a lost neighbor and the tables that contained it.
 type loss struct {
 	of              idspace.ID
 	inMap, inLeaves bool
 }
 
-// reactToEntry exchanges leaf sets because the leaf set has a new member.
+// reactToEntry starts the exchanges of reactive recovery if id has entered the leaf set.
 func (m *Member) reactToEntry(e env.Env, id idspace.ID) {
 	if m.cfg.Recovery == Reactive && m.tables.Phase == surrogate.Active && m.tables.Leaves.Has(id) {
 		m.broadcastLeaves(e)
 	}
 }
 
-// broadcastLeaves sends the leaf set to all its members, suspects too, and asks for theirs.
+// broadcastLeaves exchanges leaf sets with every ring neighbor, including suspects.
 func (m *Member) broadcastLeaves(e env.Env) {
 	for _, id := range m.tables.Leaves.All() {
-		m.sendLeaves(e, id, asking)
+		m.sendLeaves(e, id, stepRequest)
 	}
 }
 
-// askRow asks the first node of each slot in the row that the lost neighbor was in.
+// askRow exchanges rows with the primary of each slot in the row that contained node gone.
 func (m *Member) askRow(e env.Env, gone idspace.ID) {
 	level := m.tables.Space.CommonPrefix(m.tables.Self, gone)
 	for _, n := range m.tables.Map.Row(level) {

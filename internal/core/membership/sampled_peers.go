@@ -8,46 +8,47 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// The neighbor map has the nearest nodes, and whoever lies can seem near. So this node remembers
-// one more record for each slot, which it draws from all nodes that it hears of, by their
-// identifiers alone. It has no link to them. It names them to others together with its rows, and
-// asks them when it has reason to doubt its neighbors (locate's walks).
+// Peer sampling defends against malicious nodes that fill the neighbor map by appearing close. For
+// each slot this node keeps the record of one extra node, the sampled peer, which is chosen by ID
+// alone and needs no link. Sampled peers are included in row exchanges, and are queried when this
+// node distrusts its neighbors (the iterative lookups of package locate).
 //
-// Of all nodes that were named for a slot, the one is drawn whose identifier has the lowest number
-// by a secret of this node. So it does not help to be named often, and nobody can choose an
-// identifier that is drawn.
+// The sampled peer of a slot is the reported node with the lowest hash of its ID under a secret
+// key. An attacker therefore gains nothing by reporting a node often, and cannot choose a winning
+// ID.
 
-// slotAt names a slot of the neighbor map.
+// slotAt identifies a slot of the neighbor map.
 type slotAt struct {
 	level int
 	digit idspace.Digit
 }
 
-// drawnLevels is for how many levels nodes are drawn. Below, the leaf set has them.
-const drawnLevels = 6
+// sampledLevels is the number of levels that have sampled peers. The leaf set covers the deeper
+// levels.
+const sampledLevels = 6
 
-// drawnNodes has the node that is drawn for each slot. A level takes memory once it has a node.
-type drawnNodes [drawnLevels][]*knownNode
+// sampledPeers holds the sampled peer of each slot. Levels are allocated on first use.
+type sampledPeers [sampledLevels][]*knownNode
 
-// at returns the node of a slot, nil if it has none.
-func (d *drawnNodes) at(s slotAt) *knownNode {
+// at returns the sampled peer of slot s, or nil if there is none.
+func (d *sampledPeers) at(s slotAt) *knownNode {
 	if d[s.level] == nil {
 		return nil
 	}
 	return d[s.level][s.digit]
 }
 
-// slotOf returns the slot for a node, if one is drawn for it.
+// slotOf returns the slot that id belongs in, or false if its level has no sampled peers.
 func (m *Member) slotOf(id idspace.ID) (slotAt, bool) {
 	level := m.tables.Space.CommonPrefix(m.tables.Self, id)
-	if level >= drawnLevels {
+	if level >= sampledLevels {
 		return slotAt{}, false
 	}
 	return slotAt{level, m.tables.Space.Digit(id, level)}, true
 }
 
-// number is the number by which a node is drawn. The first bytes of its identifier are enough.
-func (m *Member) number(id idspace.ID) uint64 {
+// sampleRank returns a keyed hash of the first 8 bytes of id. The lowest rank in a slot wins.
+func (m *Member) sampleRank(id idspace.ID) uint64 {
 	x := binary.BigEndian.Uint64(id[:]) ^ m.secret
 	x *= 0x9e3779b97f4a7c15
 	x ^= x >> 32
@@ -55,62 +56,63 @@ func (m *Member) number(id idspace.ID) uint64 {
 	return x ^ x>>32
 }
 
-// wouldDraw reports whether a node that was named would be drawn for its slot. Where nodes live for
-// a few minutes none is: most would be dead before anybody asks them.
-func (m *Member) wouldDraw(id idspace.ID) bool {
+// wouldSample reports whether node id would become the sampled peer of its slot. Sampling is off if
+// nodes live for only minutes, because most sampled peers would die before being used.
+func (m *Member) wouldSample(id idspace.ID) bool {
 	at, ok := m.slotOf(id)
 	if !ok || m.tables.Client || m.cfg.NoDrawn || m.links.ShortLived() {
 		return false
 	}
-	drawn := m.drawn.at(at)
-	return drawn == nil || drawn.gone || drawn.client || m.number(id) < m.number(drawn.id)
+	current := m.sampled.at(at)
+	return current == nil || current.gone || current.client || m.sampleRank(id) < m.sampleRank(current.id)
 }
 
-// draw remembers a node for its slot if it has the lowest number so far.
-func (m *Member) draw(e env.Env, p *knownNode) {
+// samplePeer makes p the sampled peer of its slot if p has the lowest rank so far.
+func (m *Member) samplePeer(e env.Env, p *knownNode) {
 	if m.secret == 0 {
 		m.secret = e.Rand().Uint64() | 1
 	}
-	if p.client || p.gone || p.id == m.tables.Self || !m.wouldDraw(p.id) {
+	if p.client || p.gone || p.id == m.tables.Self || !m.wouldSample(p.id) {
 		return
 	}
 	at, _ := m.slotOf(p.id)
-	if m.drawn[at.level] == nil {
-		m.drawn[at.level] = make([]*knownNode, m.tables.Space.Radix())
+	if m.sampled[at.level] == nil {
+		m.sampled[at.level] = make([]*knownNode, m.tables.Space.Radix())
 	}
-	if former := m.drawn.at(at); former != nil {
-		former.drawn = false
+	if former := m.sampled.at(at); former != nil {
+		former.sampled = false
 	}
-	m.drawn[at.level][at.digit], p.drawn, p.heardAt = p, true, e.Now()
+	m.sampled[at.level][at.digit], p.sampled, p.lastSeen = p, true, e.Now()
 }
 
-// PutBack makes room for another node in the slot of one that was drawn and does not answer.
+// PutBack removes an unresponsive node from the sampled peers, so that another node can be sampled
+// for its slot.
 func (m *Member) PutBack(id idspace.ID) {
 	p := m.known.find(id)
-	if p == nil || !p.drawn {
+	if p == nil || !p.sampled {
 		return
 	}
-	p.drawn = false
+	p.sampled = false
 	at, _ := m.slotOf(id)
-	m.drawn[at.level][at.digit] = nil
+	m.sampled[at.level][at.digit] = nil
 }
 
-// drawnFor lists the nodes that were drawn for a level, in the order of their digits. It leaves out
-// those that have gone, have become clients, or were not heard for long: others would name them for
-// ever.
-func (m *Member) drawnFor(e env.Env, level int) []idspace.ID {
+// sampledAt returns the sampled peers of a level, in digit order. It first discards the peers that
+// are gone, have become clients, or have not responded for a long time; otherwise their references
+// would circulate forever.
+func (m *Member) sampledAt(e env.Env, level int) []idspace.ID {
 	if m.links.ShortLived() {
 		return nil
 	}
-	forgetAfter := 2 * m.checkAfter(e)
-	if level >= drawnLevels {
+	forgetAfter := 2 * m.recheckInterval(e)
+	if level >= sampledLevels {
 		return nil
 	}
-	ids := make([]idspace.ID, 0, len(m.drawn[level]))
-	for _, p := range m.drawn[level] {
+	ids := make([]idspace.ID, 0, len(m.sampled[level]))
+	for _, p := range m.sampled[level] {
 		switch {
 		case p == nil:
-		case p.gone || p.client || min(m.silentFor(e, p), e.Now().Sub(m.checksSooner)) > forgetAfter:
+		case p.gone || p.client || min(m.timeSinceSeen(e, p), e.Now().Sub(m.recheckShortenedAt)) > forgetAfter:
 			m.PutBack(p.id)
 		default:
 			ids = append(ids, p.id)
@@ -120,39 +122,40 @@ func (m *Member) drawnFor(e env.Env, level int) []idspace.ID {
 }
 
 const (
-	// drawnCheck is how long after its last answer a drawn node is measured again, at least, and
-	// longestCheck at most.
-	drawnCheck, longestCheck = 10 * time.Minute, time.Hour
-	// lifeChecks is how often a drawn node is measured in the time that nodes live on average. So
-	// one in 24 is dead unnoticed.
-	lifeChecks = 12
+	// minRecheckInterval and maxRecheckInterval are the limits of recheckInterval.
+	minRecheckInterval, maxRecheckInterval = 10 * time.Minute, time.Hour
+	// rechecksPerLifetime is how many times a sampled peer is probed per mean node lifetime. At this
+	// rate, about one sampled peer in 24 is dead but not yet detected.
+	rechecksPerLifetime = 12
 )
 
-// checkAfter is how long after its last answer a drawn node is measured again. That costs a
-// handshake, so it is done rarely where hardly any node dies. When nodes begin to die, the drawn
-// ones are measured sooner, and none is forgotten before that.
-func (m *Member) checkAfter(e env.Env) time.Duration {
-	after := min(max(m.links.LongLifetime()/lifeChecks, drawnCheck), longestCheck)
-	if after < m.lastCheckAfter {
-		m.checksSooner = e.Now()
+// recheckInterval returns how long after its last response a sampled peer is probed again. A probe
+// costs a handshake, so the interval is long when churn is low. recheckInterval also records when
+// the interval shrinks, so that sampledAt discards no peer before the peer could be probed at the
+// new rate.
+func (m *Member) recheckInterval(e env.Env) time.Duration {
+	after := min(max(m.links.LongLifetime()/rechecksPerLifetime, minRecheckInterval), maxRecheckInterval)
+	if after < m.lastRecheckInterval {
+		m.recheckShortenedAt = e.Now()
 	}
-	m.lastCheckAfter = after
+	m.lastRecheckInterval = after
 	return after
 }
 
-// silentFor is how long a drawn node was not heard. Those in the tables are heard all the time.
-func (m *Member) silentFor(e env.Env, p *knownNode) time.Duration {
+// timeSinceSeen returns the time since sampled peer p last responded. It is zero for a neighbor,
+// because heartbeat monitors neighbors continuously.
+func (m *Member) timeSinceSeen(e env.Env, p *knownNode) time.Duration {
 	if m.inTable(p.id) {
-		p.heardAt = e.Now()
+		p.lastSeen = e.Now()
 	}
-	return e.Now().Sub(p.heardAt)
+	return e.Now().Sub(p.lastSeen)
 }
 
-// silentDrawn lists the drawn nodes that were not heard for a while.
-func (m *Member) silentDrawn(e env.Env) (all []*knownNode) {
-	after := m.checkAfter(e)
+// staleSampledPeers returns the sampled peers that are due for a probe.
+func (m *Member) staleSampledPeers(e env.Env) (all []*knownNode) {
+	after := m.recheckInterval(e)
 	for _, p := range m.known.order {
-		if p.drawn && m.silentFor(e, p) > after {
+		if p.sampled && m.timeSinceSeen(e, p) > after {
 			all = append(all, p)
 		}
 	}

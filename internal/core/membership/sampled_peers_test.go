@@ -12,167 +12,169 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// drawnAfter lists the nodes that a member has drawn for the first level after it has heard of
-// others in this order.
-func drawnAfter(t *testing.T, order []int) (*village, []idspace.ID) {
-	v := newVillage(t, 4, 3)
+// sampleInOrder creates a member, reports the numbered nodes to it in the given order, and returns
+// its sampled peers at level 0.
+func sampleInOrder(t *testing.T, order []int) (*fixture, []idspace.ID) {
+	v := newFixture(t, 4, 3)
 	for _, i := range order {
 		v.member.learn(v, []*wire.SignedRecord{envtest.Node(string(rune('a'+i)), 1)})
 	}
-	return v, v.member.drawnFor(v, 0)
+	return v, v.member.sampledAt(v, 0)
 }
 
-// TestNobodyIsDrawnForBeingNamedOften: who is drawn depends neither on the order in which nodes are
-// named nor on how often.
-func TestNobodyIsDrawnForBeingNamedOften(t *testing.T) {
+// The choice of sampled peers depends neither on the order nor on the frequency of reports.
+func TestSamplingIgnoresReportOrderAndFrequency(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
-	v, want := drawnAfter(t, rng.Perm(300))
+	v, want := sampleInOrder(t, rng.Perm(300))
 	if len(want) != 15 && len(want) != 16 {
-		t.Errorf("%d drawn for 16 slots", len(want))
+		t.Errorf("%d sampled peers for 16 slots", len(want))
 	}
 	for range 20 {
-		if _, got := drawnAfter(t, append(rng.Perm(300), 7, 7, 7, 7, 8, 8, 8)); !slices.Equal(got, want) {
-			t.Errorf("drawn: %s, want %s", v.List(got), v.List(want))
+		if _, got := sampleInOrder(t, append(rng.Perm(300), 7, 7, 7, 7, 8, 8, 8)); !slices.Equal(got, want) {
+			t.Errorf("sampled peers = %s, want %s", v.List(got), v.List(want))
 		}
 	}
 }
 
-// TestTheDeadAreNotNamedAsDrawn, and make room for others.
-func TestTheDeadAreNotNamedAsDrawn(t *testing.T) {
-	v, drawn := drawnAfter(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+// A dead sampled peer is no longer advertised, and its slot is open to another node.
+func TestSamplingDropsDeadPeers(t *testing.T) {
+	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.member.known.markGone(drawn[0], v.Now().Add(time.Minute))
-	if slices.Contains(v.member.drawnFor(v, 0), drawn[0]) {
-		t.Error("a dead node is named")
+	if slices.Contains(v.member.sampledAt(v, 0), drawn[0]) {
+		t.Error("a dead sampled peer is still advertised")
 	}
-	if !v.member.wouldDraw(drawn[0]) {
-		t.Error("nobody can take its place")
+	if !v.member.wouldSample(drawn[0]) {
+		t.Error("the slot is not open to a new sampled peer")
 	}
 }
 
-// TestDrawnNodesAreRemembered however many others are named, and at most one for each slot.
-func TestDrawnNodesAreRemembered(t *testing.T) {
-	v, drawn := drawnAfter(t, rand.New(rand.NewPCG(1, 1)).Perm(3000))
+// Sampled peers are never evicted from the directory, and each slot has at most one.
+func TestSampledPeersSurviveEviction(t *testing.T) {
+	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(3000))
 	kept := 0
 	for _, p := range v.member.known.order {
-		if p.drawn {
+		if p.sampled {
 			kept++
 		}
 	}
-	inSlots := len(slices.DeleteFunc(slices.Concat(v.member.drawn[:]...), func(p *knownNode) bool { return p == nil }))
-	if kept != inSlots || kept > 16*drawnLevels || len(v.member.known.order) > v.member.cfg.Known+kept {
-		t.Errorf("%d are marked as drawn, %d are drawn, %d are known", kept, inSlots, len(v.member.known.order))
+	inSlots := len(slices.DeleteFunc(slices.Concat(v.member.sampled[:]...), func(p *knownNode) bool { return p == nil }))
+	if kept != inSlots || kept > 16*sampledLevels || len(v.member.known.order) > v.member.cfg.Known+kept {
+		t.Errorf("%d nodes marked as sampled, %d in slots, %d in the directory", kept, inSlots, len(v.member.known.order))
 	}
 	for _, id := range drawn {
 		if v.member.known.find(id) == nil {
-			t.Errorf("%s was drawn and forgotten", v.Of(id))
+			t.Errorf("sampled peer %s was evicted", v.Of(id))
 		}
 	}
 }
 
-// TestDrawnNeighborsStay: a node in the tables is heard, though nobody measures it.
-func TestDrawnNeighborsStay(t *testing.T) {
-	v, drawn := drawnAfter(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+// A sampled peer that is also a neighbor never becomes stale, even without probes.
+func TestSampledNeighborsNeverExpire(t *testing.T) {
+	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.member.tables.Leaves.Insert(drawn[0])
 	for range 3 {
-		v.Advance(drawnCheck+time.Second, func(env.TimerKey) {})
-		if silent := v.member.silentDrawn(v); len(silent) == 0 || slices.Contains(silent, v.member.known.find(drawn[0])) {
-			t.Errorf("%d are silent, or a neighbor is", len(silent))
+		v.Advance(minRecheckInterval+time.Second, func(env.TimerKey) {})
+		if silent := v.member.staleSampledPeers(v); len(silent) == 0 || slices.Contains(silent, v.member.known.find(drawn[0])) {
+			t.Errorf("%d stale peers; want some, and not the neighbor", len(silent))
 		}
 	}
-	if got := v.member.drawnFor(v, 0); !slices.Equal(got, drawn[:1]) {
-		t.Errorf("still drawn: %s, want %s", v.List(got), v.List(drawn[:1]))
+	if got := v.member.sampledAt(v, 0); !slices.Equal(got, drawn[:1]) {
+		t.Errorf("remaining sampled peers = %s, want %s", v.List(got), v.List(drawn[:1]))
 	}
 }
 
-// TestDrawnNodesDoNotKeepOthersFromBeingMeasured while none of them can be measured.
-func TestDrawnNodesDoNotKeepOthersFromBeingMeasured(t *testing.T) {
-	v, drawn := drawnAfter(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
-	v.Advance(drawnCheck+time.Second, func(env.TimerKey) {})
-	for _, p := range v.member.silentDrawn(v) {
+// Exploration continues with other nodes while all stale sampled peers are in backoff.
+func TestSampledPeersDoNotBlockExploration(t *testing.T) {
+	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+	v.Advance(minRecheckInterval+time.Second, func(env.TimerKey) {})
+	for _, p := range v.member.staleSampledPeers(v) {
 		v.member.known.ignoreUntil(p.id, v.Now().Add(time.Minute))
 	}
-	clear(v.member.gate.probing)
-	v.member.sampleKnown(v)
-	if len(v.member.gate.probing) != 1 {
-		t.Errorf("%d are measured, %d drawn ones cannot be", len(v.member.gate.probing), len(drawn))
+	clear(v.member.candidates.probing)
+	v.member.exploreKnown(v)
+	if len(v.member.candidates.probing) != 1 {
+		t.Errorf("%d probes with %d sampled peers in backoff, want 1", len(v.member.candidates.probing), len(drawn))
 	}
 }
 
-// TestClientsAreNotNamedAsDrawn: a member may become a client after it was drawn.
-func TestClientsAreNotNamedAsDrawn(t *testing.T) {
-	v, drawn := drawnAfter(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+// A sampled peer that becomes a client is no longer advertised.
+func TestSamplingDropsClients(t *testing.T) {
+	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.member.known.find(drawn[0]).client = true
-	if !v.member.wouldDraw(drawn[0]) {
-		t.Error("nobody can take its place")
+	if !v.member.wouldSample(drawn[0]) {
+		t.Error("the slot is not open to a new sampled peer")
 	}
-	if slices.Contains(v.member.drawnFor(v, 0), drawn[0]) {
-		t.Error("a client is named")
+	if slices.Contains(v.member.sampledAt(v, 0), drawn[0]) {
+		t.Error("a client is still advertised")
 	}
 }
 
-// TestDrawnNodesAreMeasuredRarelyWhereFewDie, since each measurement costs a handshake.
-func TestDrawnNodesAreMeasuredRarelyWhereFewDie(t *testing.T) {
-	v, drawn := drawnAfter(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+// Under low churn, sampled peers are probed only hourly, because each probe costs a handshake.
+func TestSampledPeersRarelyProbedUnderLowChurn(t *testing.T) {
+	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.links.SetLongLifetime(24 * time.Hour)
-	v.Advance(longestCheck-time.Second, func(env.TimerKey) {})
-	if n := len(v.member.silentDrawn(v)); n > 0 {
-		t.Errorf("%d are measured within an hour", n)
+	v.Advance(maxRecheckInterval-time.Second, func(env.TimerKey) {})
+	if n := len(v.member.staleSampledPeers(v)); n > 0 {
+		t.Errorf("%d sampled peers are stale within an hour, want 0", n)
 	}
 	v.Advance(2*time.Second, func(env.TimerKey) {})
-	if n := len(v.member.silentDrawn(v)); n < len(drawn) || len(v.member.drawnFor(v, 0)) != len(drawn) {
-		t.Errorf("after an hour %d are measured, and not all %d are still drawn", n, len(drawn))
+	if n := len(v.member.staleSampledPeers(v)); n < len(drawn) || len(v.member.sampledAt(v, 0)) != len(drawn) {
+		t.Errorf("after an hour %d peers are stale; want all %d stale and still sampled", n, len(drawn))
 	}
 }
 
-func TestDrawnNodesAreMeasuredBeforeTheyAreForgotten(t *testing.T) {
-	v, drawn := drawnAfter(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+func TestSampledPeersProbedBeforeExpiry(t *testing.T) {
+	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.links.SetLongLifetime(24 * time.Hour)
-	if v.Advance(50*time.Minute, func(env.TimerKey) {}); len(v.member.silentDrawn(v)) > 0 {
-		t.Error("some are measured within an hour")
+	v.Advance(50*time.Minute, func(env.TimerKey) {})
+	if len(v.member.staleSampledPeers(v)) > 0 {
+		t.Error("sampled peers are stale within an hour")
 	}
-	v.links.SetLongLifetime(time.Hour) // some neighbors have died
-	if n := len(v.member.drawnFor(v, 0)); n != len(drawn) || len(v.member.silentDrawn(v)) < n {
-		t.Errorf("%d of %d are left", n, len(drawn))
+	v.links.SetLongLifetime(time.Hour) // churn rises, so the recheck interval shrinks
+	if n := len(v.member.sampledAt(v, 0)); n != len(drawn) || len(v.member.staleSampledPeers(v)) < n {
+		t.Errorf("%d of %d sampled peers remain; want all, due for a probe", n, len(drawn))
 	}
 	v.Advance(21*time.Minute, func(env.TimerKey) {})
-	if n := len(v.member.drawnFor(v, 0)); n > 0 {
-		t.Errorf("%d that nobody could measure are left", n)
+	if n := len(v.member.sampledAt(v, 0)); n > 0 {
+		t.Errorf("%d unresponsive sampled peers remain, want 0", n)
 	}
 }
 
-// TestAMapThatStaysIsSampledRarely: the time between two samples grows from 20 s to 10 min.
-func TestAMapThatStaysIsSampledRarely(t *testing.T) {
-	v, _ := drawnAfter(t, nil)
+// While the map is unchanged, the interval between exploration probes grows from 20 s to 10 min.
+func TestExplorationBacksOffWhileMapIsStable(t *testing.T) {
+	v, _ := sampleInOrder(t, nil)
 	v.member.exchanges[rowList].changed = v.Now()
 	count := 0
 	for range 360 {
-		if v.Advance(10*time.Second, func(env.TimerKey) {}); v.member.sampleDue(v) {
+		v.Advance(10*time.Second, func(env.TimerKey) {})
+		if v.member.explorationDue(v) {
 			count++
-			v.member.lastSample = v.Now()
+			v.member.lastExploration = v.Now()
 		}
 	}
 	if count < 6 || count > 10 {
-		t.Errorf("%d samples in an hour", count)
+		t.Errorf("%d exploration probes in an hour, want 6 to 10", count)
 	}
 	v.member.exchanges[rowList].changed = v.Now()
-	if v.Advance(20*time.Second, func(env.TimerKey) {}); !v.member.sampleDue(v) {
-		t.Error("none is due soon after a change")
+	v.Advance(20*time.Second, func(env.TimerKey) {})
+	if !v.member.explorationDue(v) {
+		t.Error("no exploration probe is due 20 s after a change")
 	}
 }
 
-// TestNobodyIsDrawnWhereNodesLiveForMinutes: most would be dead before anybody asks them.
-func TestNobodyIsDrawnWhereNodesLiveForMinutes(t *testing.T) {
-	v, drawn := drawnAfter(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+// Sampling is off under high churn, because most sampled peers would die before being used.
+func TestSamplingDisabledUnderHighChurn(t *testing.T) {
+	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.links.SetLifetime(2 * time.Minute)
-	if named := v.member.drawnFor(v, 0); len(named) > 0 {
-		t.Errorf("%s are named to others", v.List(named))
+	if named := v.member.sampledAt(v, 0); len(named) > 0 {
+		t.Errorf("%s are advertised under high churn", v.List(named))
 	}
 	v.member.PutBack(drawn[0])
-	if v.member.wouldDraw(drawn[0]) {
-		t.Error("another node would be drawn")
+	if v.member.wouldSample(drawn[0]) {
+		t.Error("a peer would be sampled under high churn")
 	}
 	v.links.SetLifetime(time.Hour)
-	if !v.member.wouldDraw(drawn[0]) {
-		t.Error("nobody is drawn where nodes live long")
+	if !v.member.wouldSample(drawn[0]) {
+		t.Error("no peer would be sampled under low churn")
 	}
 }

@@ -20,23 +20,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// world also remembers the call of the join under way, and the insertions sent out, so that a
-// story can answer them.
-type world struct {
+// recordingEnv is a test Env that also records the call IDs of outgoing requests and the started
+// insertion multicasts, so that test scripts can respond to them.
+type recordingEnv struct {
 	*envtest.Env
 	joinCall, probeCall uint64
-	insertions          []*env.Insert // the latest first
+	insertions          []*env.Insert // most recent first
 }
 
-func (w *world) Post(m env.Local) {
+func (w *recordingEnv) Post(m env.Local) {
 	if i, ok := m.(*env.Insert); ok {
 		w.insertions = slices.Insert(w.insertions, 0, i)
 	}
 	w.Env.Post(m)
 }
 
-// spread is the result of the latest insertion of a node, or of the one before.
-func (w *world) spread(id idspace.ID, former bool, failed int) *env.Inserted {
+// multicastResult builds the result of the latest insertion multicast for node id or, if former is
+// set, of the previous one.
+func (w *recordingEnv) multicastResult(id idspace.ID, former bool, failed int) *env.Inserted {
 	for _, i := range w.insertions {
 		if i.Node == id && !former {
 			return &env.Inserted{Node: id, Insertion: i.Insertion, Reached: 3, Failed: failed}
@@ -46,7 +47,7 @@ func (w *world) spread(id idspace.ID, former bool, failed int) *env.Inserted {
 	return &env.Inserted{Node: id}
 }
 
-func (w *world) called(m wire.Message) {
+func (w *recordingEnv) recordCall(m wire.Message) {
 	r, ok := m.(*wire.Routed)
 	switch {
 	case !ok || r.Reply:
@@ -57,18 +58,18 @@ func (w *world) called(m wire.Message) {
 	}
 }
 
-func (w *world) Send(to idspace.ID, m wire.Message) {
-	w.called(m)
+func (w *recordingEnv) Send(to idspace.ID, m wire.Message) {
+	w.recordCall(m)
 	w.Env.Send(to, m)
 }
 
-func (w *world) SendDial(to idspace.ID, m wire.Message) {
-	w.called(m)
+func (w *recordingEnv) SendDial(to idspace.ID, m wire.Message) {
+	w.recordCall(m)
 	w.Env.SendDial(to, m)
 }
 
-type story struct {
-	*world
+type script struct {
+	*recordingEnv
 	member *membership.Member
 	tables *surrogate.Tables
 	links  *links.Table
@@ -77,37 +78,43 @@ type story struct {
 	spreads, asked uint64
 }
 
-// TestStories runs the text stories in testdata/stories; go test ./internal/core/membership
-// -rewrite writes what the machine says now. Exchanges are driven by hand: the stories' periods are
-// an hour. Commands:
+// TestDataDriven runs the data-driven tests in testdata/stories. To regenerate the expected output,
+// run go test ./internal/core/membership -rewrite. The exchange intervals are set to an hour, so
+// that the scripts control every exchange. NAMES is a list joined by "+". The commands are:
 //
-//	new [side=N] [slot=N] [gate=N] [reactive]    a node "me", which repairs its tables by the clock or not
-//	join SEEDS [client] [more] | seeds SEEDS [more] | leave | withdrawn | cancel
-//	lent NAMES by=NAME [way=NAME:NAMES] | refused [unsure]    the join comes back from its surrogate, or not
-//	inserted NAME [failed=N]      the surrogate says how the multicast has ended
-//	asks NAME [path=NAMES] [root] NAME's join comes by
-//	inserting NAME [holes=HEX] [generation=N]    the multicast tells of NAME;  spread NAME [former] [failed=N]: it has ended, or the one before
-//	handed NAME | unpinned NAME | released NAME
-//	stalled | heard NAME          this node did not run for a while; a sign of life
-//	met NAME                      NAME has answered another machine
-//	named NAMES                   somebody has named them on a walk
-//	hello NAME [version=N]        NAME opens a link and shows its record
-//	verdict NAME [dead|refused] [rtt=D]
-//	pointed NAME [use] | up|suspect NAME | down NAME [left|unlinked] [heirs=NAMES]
-//	leaf-set|row|records|ask NAME refs=NAMES    NAME's message
-//	advance DURATION | tables
-//
-// NAMES are joined by +.
-func TestStories(t *testing.T) {
-	envtest.Tell(t, "testdata/stories", newStory, (*story).run)
+//	new [side=N] [slot=N] [gate=N] [reactive]     create node "me"; gate is Config.Probes
+//	join SEEDS [client] [more] | cancel           start or cancel a join
+//	seeds SEEDS [more]                            seed discovery returns SEEDS
+//	leave | withdrawn                             start a leave; all objects are withdrawn
+//	lent NAMES by=NAME [way=NAME:NAMES]           the surrogate replies to the join
+//	refused [unsure]                              the join is refused
+//	inserted NAME [failed=N]                      surrogate NAME reports its multicast result
+//	asks NAME [path=NAMES] [root]                 NAME's join request arrives
+//	inserting NAME [holes=HEX] [generation=N]     a multicast announces joiner NAME
+//	spread NAME [former] [failed=N]               the latest (or previous) multicast ends
+//	handed NAME | unpinned NAME                   the handover to NAME ends; NAME is unpinned
+//	released NAME                                 NAME acknowledges the Leave
+//	stalled                                       this node resumes after a pause
+//	heard NAME                                    any message arrives from NAME
+//	met NAME                                      NAME responds to another state machine's probe
+//	named NAMES                                   an iterative lookup returns NAMES
+//	hello NAME [version=N]                        NAME opens a link and sends its record
+//	verdict NAME [dead|refused] [rtt=D]           a probe of NAME completes
+//	pointed NAME [use]                            NAME adds this node to its tables
+//	up NAME | suspect NAME                        heartbeat reports a neighbor's state
+//	down NAME [left|unlinked] [heirs=NAMES]       heartbeat reports the loss of a neighbor
+//	leaf-set|row|records|ask NAME refs=NAMES      a message arrives from NAME
+//	advance DURATION | tables                     advance the clock; print the tables
+func TestDataDriven(t *testing.T) {
+	envtest.Tell(t, "testdata/stories", newScript, (*script).run)
 }
 
-func newStory(t *testing.T, d *datadriven.TestData) *story {
+func newScript(t *testing.T, d *datadriven.TestData) *script {
 	side, slot := 4, 3
 	d.MaybeScanArgs(t, "side", &side)
 	d.MaybeScanArgs(t, "slot", &slot)
 	e := envtest.New("me")
-	s := &story{world: &world{Env: e}, links: links.New(links.Config{}.WithDefaults())}
+	s := &script{recordingEnv: &recordingEnv{Env: e}, links: links.New(links.Config{}.WithDefaults())}
 	s.tables = &surrogate.Tables{
 		Space: idspace.Hex, Self: e.Self,
 		Map: neighbormap.New(idspace.Hex, e.Self, slot), Leaves: leafset.New(e.Self, side),
@@ -122,7 +129,7 @@ func newStory(t *testing.T, d *datadriven.TestData) *story {
 	}
 	cfg = cfg.WithDefaults()
 	s.router = routing.New(routing.Config{}.WithDefaults(), s.tables, s.links)
-	s.router.Serve(wire.BodyKind_BODY_LOCATE, elsewhere{s})
+	s.router.Serve(wire.BodyKind_BODY_LOCATE, locateStub{s})
 	m, err := membership.New(cfg, membership.Deps{
 		Tables: s.tables, Links: s.links, Own: envtest.Node("me", 1),
 		Router: s.router,
@@ -138,21 +145,21 @@ func names(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == '+' })
 }
 
-func (s *story) ids(list string) (all []idspace.ID) {
+func (s *script) ids(list string) (all []idspace.ID) {
 	for _, name := range names(list) {
 		all = append(all, s.ID(name))
 	}
 	return all
 }
 
-func (s *story) refs(list string) (packed []byte) {
+func (s *script) refs(list string) (packed []byte) {
 	for _, name := range names(list) {
 		packed = wire.AppendRef(packed, wire.RefTo(s.ID(name), 1))
 	}
 	return packed
 }
 
-func (s *story) records(list string) (records []*wire.SignedRecord) {
+func (s *script) records(list string) (records []*wire.SignedRecord) {
 	for _, name := range names(list) {
 		s.ID(name)
 		records = append(records, envtest.Node(name, 1))
@@ -160,19 +167,19 @@ func (s *story) records(list string) (records []*wire.SignedRecord) {
 	return records
 }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) {
+func (s *script) run(t *testing.T, d *datadriven.TestData) {
 	arg := ""
 	if len(d.CmdArgs) > 0 {
 		arg = d.CmdArgs[0].Key
 	}
-	w, m := s.world, s.member
+	w, m := s.recordingEnv, s.member
 	switch d.Cmd {
 	case "join":
 		m.OnJoin(w, &env.JoinRequest{Call: 1, Seeds: s.ids(arg), Client: d.HasArg("client"), More: d.HasArg("more")})
 	case "seeds":
 		m.OnSeeds(w, &env.Seeds{IDs: s.ids(arg), More: d.HasArg("more")})
 	case "lent":
-		s.lent(t, d, arg)
+		s.joinReply(t, d, arg)
 	case "refused":
 		why := wire.Refusal_REFUSAL_NOT_JOINED
 		if arg == "unsure" {
@@ -196,14 +203,14 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 	case "tables":
 		s.print()
 	default:
-		if !s.insertion(t, d, arg) {
-			s.about(t, d, s.ID(arg))
+		if !s.runInsertion(t, d, arg) {
+			s.runPeerCommand(t, d, s.ID(arg))
 		}
 	}
 }
 
-// lent is the reply to this node's join.
-func (s *story) lent(t *testing.T, d *datadriven.TestData, records string) {
+// joinReply delivers the surrogate's reply to this node's join request.
+func (s *script) joinReply(t *testing.T, d *datadriven.TestData, records string) {
 	by, way := "", ""
 	d.MaybeScanArgs(t, "by", &by)
 	d.MaybeScanArgs(t, "way", &way)
@@ -212,12 +219,13 @@ func (s *story) lent(t *testing.T, d *datadriven.TestData, records string) {
 		reply.Lent = []*wire.Loan{{Lender: s.records(lender)[0], Refs: s.refs(refs)}}
 	}
 	root := s.ID(by)
-	s.member.OnReply(s.world, &wire.Routed{Call: s.joinCall, Reply: true, Trail: root[:], Body: wire.Pack(reply)})
+	s.member.OnReply(s.recordingEnv, &wire.Routed{Call: s.joinCall, Reply: true, Trail: root[:], Body: wire.Pack(reply)})
 }
 
-// insertion runs the commands by which nodes are inserted and take their leave.
-func (s *story) insertion(t *testing.T, d *datadriven.TestData, name string) bool {
-	w, m, failed, holes := s.world, s.member, 0, ""
+// runInsertion runs the script commands for insertions, stalls and leaves. It returns false for any
+// other command.
+func (s *script) runInsertion(t *testing.T, d *datadriven.TestData, name string) bool {
+	w, m, failed, holes := s.recordingEnv, s.member, 0, ""
 	d.MaybeScanArgs(t, "failed", &failed)
 	d.MaybeScanArgs(t, "holes", &holes)
 	id := s.ID(name)
@@ -225,16 +233,16 @@ func (s *story) insertion(t *testing.T, d *datadriven.TestData, name string) boo
 	case "inserted":
 		m.OnInserted(w, id, &wire.Inserted{Generation: 1, Reached: 3, Failed: uint32(failed)})
 	case "asks":
-		s.asks(t, d, name)
+		s.routeJoin(t, d, name)
 	case "inserting":
 		masks, err := hex.DecodeString(holes)
 		if err != nil {
 			t.Fatal(err)
 		}
 		s.spreads++
-		m.OnInserting(w, &env.Inserting{Spread: s.spreads, Insertion: &wire.Insertion{Record: s.started(t, d, name), Holes: masks}})
+		m.OnInserting(w, &env.Inserting{Spread: s.spreads, Insertion: &wire.Insertion{Record: s.generationRecord(t, d, name), Holes: masks}})
 	case "spread":
-		m.OnSpread(w, w.spread(id, d.HasArg("former"), failed))
+		m.OnSpread(w, w.multicastResult(id, d.HasArg("former"), failed))
 	case "handed":
 		m.OnHandedOver(w, &env.HandedOver{To: id})
 	case "unpinned":
@@ -249,8 +257,9 @@ func (s *story) insertion(t *testing.T, d *datadriven.TestData, name string) boo
 	return true
 }
 
-// started is the record of a node that was started so many times.
-func (s *story) started(t *testing.T, d *datadriven.TestData, name string) *wire.SignedRecord {
+// generationRecord returns a record of the named node, with the generation given by the command's
+// "generation" argument (default 1).
+func (s *script) generationRecord(t *testing.T, d *datadriven.TestData, name string) *wire.SignedRecord {
 	generation := uint64(1)
 	d.MaybeScanArgs(t, "generation", &generation)
 	s.ID(name)
@@ -259,8 +268,8 @@ func (s *story) started(t *testing.T, d *datadriven.TestData, name string) *wire
 	})
 }
 
-// asks shows this node a join on its way, as the router does.
-func (s *story) asks(t *testing.T, d *datadriven.TestData, name string) {
+// routeJoin passes the named node's join request to OnHop, as the router would.
+func (s *script) routeJoin(t *testing.T, d *datadriven.TestData, name string) {
 	path := name
 	d.MaybeScanArgs(t, "path", &path)
 	var packed []byte
@@ -282,7 +291,7 @@ func (s *story) asks(t *testing.T, d *datadriven.TestData, name string) {
 	}
 	var onward []byte
 	hops := names(path)
-	verdict := s.member.OnHop(s.world, request, routing.At{Root: d.HasArg("root"), From: s.ID(hops[len(hops)-1]), Body: &onward})
+	verdict := s.member.OnHop(s.recordingEnv, request, routing.At{Root: d.HasArg("root"), From: s.ID(hops[len(hops)-1]), Body: &onward})
 	if b, err := wire.Unpack(onward, new(wire.Join)); err == nil && len(onward) > 0 {
 		for _, l := range b.Lent {
 			s.Line("lends %d references", wire.CountRefs(l.Refs))
@@ -291,16 +300,16 @@ func (s *story) asks(t *testing.T, d *datadriven.TestData, name string) {
 	s.Line("consumed=%v", verdict == routing.Consumed)
 }
 
-func (s *story) print() {
+func (s *script) print() {
 	s.Line("%v; leaves %s", s.tables.Phase, s.List(s.tables.Leaves.All()))
 	for _, n := range s.tables.Map.All() {
 		s.Line("level %d: %s %v suspect=%v", idspace.Hex.CommonPrefix(s.Self, n.ID), s.Of(n.ID), n.RTT, n.Suspect)
 	}
 }
 
-// about runs the commands that concern one other node.
-func (s *story) about(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
-	w, m := s.world, s.member
+// runPeerCommand runs the script commands that simulate an event or message from one peer.
+func (s *script) runPeerCommand(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
+	w, m := s.recordingEnv, s.member
 	refs := ""
 	d.MaybeScanArgs(t, "refs", &refs)
 	switch d.Cmd {
@@ -309,7 +318,7 @@ func (s *story) about(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
 		d.MaybeScanArgs(t, "version", &version)
 		m.OnHello(w, peer, &wire.Hello{Record: envtest.Node(s.Of(peer), version)})
 	case "verdict":
-		s.verdict(t, d, peer)
+		s.probeResult(t, d, peer)
 	case "pointed":
 		if d.HasArg("use") {
 			s.links.Open(peer).Theirs = wire.Use_USE_LEAF
@@ -343,11 +352,11 @@ func (s *story) about(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
 	case "ask":
 		m.OnRecordRequest(w, peer, &wire.RecordRequest{Refs: s.refs(refs)})
 	default:
-		t.Fatalf("%s: no command %q", d.Pos, d.Cmd)
+		t.Fatalf("%s: unknown command %q", d.Pos, d.Cmd)
 	}
 }
 
-func (s *story) verdict(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
+func (s *script) probeResult(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
 	rtt := "10ms"
 	d.MaybeScanArgs(t, "rtt", &rtt)
 	span, err := time.ParseDuration(rtt)
@@ -359,5 +368,5 @@ func (s *story) verdict(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
 		s.links.Open(peer).Mine = wire.Use_USE_LEAF
 		s.links.Sample(peer, span)
 	}
-	s.member.OnVerdict(s.world, v)
+	s.member.OnVerdict(s.recordingEnv, v)
 }

@@ -6,36 +6,36 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// What others say of a node loses its worth with time. Where neighbors live for two minutes,
-// nearly every node that was named half a minute ago and not since is dead by now, and finding
-// that out costs five more packets than an answer. A node that lives is named again by the next
-// exchange.
+// Second-hand reports that a node is alive expire. With two-minute lifetimes, a node last reported
+// half a minute ago is almost certainly dead, and probing a dead node costs five more packets than
+// probing a live one. Skipping a live node is harmless, because the next exchange reports it again.
 
-// hearsayShare: a node is worth a probe for a quarter of a neighbor's lifetime after it was
-// named.
-const hearsayShare = 4
+// reportTTLDivisor sets how long a report stays valid: the mean neighbor lifetime divided by this.
+const reportTTLDivisor = 4
 
-// noteNamed notes that a node lives, by its own word or another's.
-func (m *Member) noteNamed(e env.Env, id idspace.ID) {
+// noteReported records that node id was just reported alive, by itself or by a peer.
+func (m *Member) noteReported(e env.Env, id idspace.ID) {
 	if p := m.known.find(id); p != nil {
-		p.lastNamed = e.Now()
+		p.lastReported = e.Now()
 	}
 }
 
-// faded reports whether a node was named so long ago that it is probably dead.
-func (m *Member) faded(e env.Env, p *knownNode) bool {
+// reportExpired reports whether p was last reported alive so long ago that it is probably dead.
+// Reports expire only under high churn.
+func (m *Member) reportExpired(e env.Env, p *knownNode) bool {
 	life := m.links.Lifetime()
-	return life > 0 && life < longLifetime && e.Now().Sub(p.lastNamed) > life/hearsayShare
+	return life > 0 && life < longLifetime && e.Now().Sub(p.lastReported) > life/reportTTLDivisor
 }
 
-// goneUnnamed reports whether a node has left or was found dead, and was not named since its name
-// counts again. Without this each node would go on dialing every former member of the overlay.
-func (m *Member) goneUnnamed(p *knownNode) bool {
-	return p.gone && p.lastNamed < p.ignoredUntil && !m.partition.lost.lostLately(p.id)
+// goneAndUnreported reports whether p has left or died, and no peer has reported it since its
+// ignore period ended. Without this check, nodes would keep dialing every former member.
+func (m *Member) goneAndUnreported(p *knownNode) bool {
+	return p.gone && p.lastReported < p.ignoredUntil && !m.partition.lost.lostRecently(p.id)
 }
 
-// notWorthProbing reports whether a known node should not be probed now: it has turned this one
-// away, has gone, or has probably gone and its absence makes this node no wrong root.
+// notWorthProbing reports whether to skip probing p for the given use: p is in backoff, is gone, or
+// is probably dead. A probably dead node is still probed if this node would be a wrong root without
+// it.
 func (m *Member) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
-	return p.ignored(e.Now(), use) || m.goneUnnamed(p) || m.faded(e, p) && (use != wire.Use_USE_SOLE || !m.wouldBeWrongRoot(p.id))
+	return p.ignored(e.Now(), use) || m.goneAndUnreported(p) || m.reportExpired(e, p) && (use != wire.Use_USE_SOLE || !m.wouldBeWrongRoot(p.id))
 }

@@ -8,21 +8,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 )
 
-// A backup costs a link that has to be opened and watched, and whose end has to be noticed, once
-// in each neighbor's lifetime. It saves a detour when the primary dies. In a calm overlay it
-// costs next to nothing. Where neighbors live for two minutes, backups are half of all traffic,
-// and routing finds a way around a suspect without them
+// The number of backups per slot depends on churn. A backup saves a detour when the primary dies,
+// but its link must be opened, monitored and timed out once per neighbor lifetime. That cost is
+// negligible in a stable overlay. With two-minute lifetimes, however, backups cause half of all
+// traffic, and routing can avoid a suspect without them
 // (docs/adr/0014-backups-where-neighbors-last.md).
 
-// longLifetime is the lifetime of neighbors from which on a slot has all its backups.
+// longLifetime is the mean neighbor lifetime at or above which slots keep all their backups.
 const longLifetime = 25 * time.Minute
 
-// adjustSlotSize sets how many neighbors a slot takes.
+// adjustSlotSize updates the slot capacity for the current churn. If the capacity has grown, it
+// looks for candidates to fill the slots.
 func (m *Member) adjustSlotSize(e env.Env) {
 	if !m.tables.Map.Bound(m.perSlot()) {
 		return
 	}
-	m.announceChanges(e, &env.Changed{}) // members of the leaf set may fit now
+	m.announceChanges(e, &env.Changed{}) // leaf set members may now fit in the map
 	known := slices.Clone(m.known.order)
 	m.rank(e, known)
 	for _, p := range known {
@@ -30,13 +31,13 @@ func (m *Member) adjustSlotSize(e env.Env) {
 	}
 }
 
-// perSlot is how many neighbors a slot takes, by their lifetime.
+// perSlot returns the slot capacity that suits the estimated neighbor lifetime.
 func (m *Member) perSlot() int {
 	switch {
 	case m.links.Lifetime() >= longLifetime:
-		return math.MaxInt // as many as the map has places for
+		return math.MaxInt // limited only by the map's own slot size
 	case m.links.ShortLived():
 		return 1
 	}
-	return 2 // also while the lifetime is not known yet
+	return 2 // medium or still unknown lifetime
 }

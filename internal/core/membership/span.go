@@ -11,13 +11,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// The covered span is the part of the ring around this node in which it knows all nodes
-// (docs/protocol/membership.md §5.5). It grows by what members say: with its leaf set each one says
-// how far its own span reaches. Nodes that entered the leaf set from the map, or because they join,
-// extend no span until a member names them.
+// The covered span is the arc of the ring around this node in which it knows every node
+// (docs/protocol/membership.md §5.5). Each leaf set message states how far the sender's span
+// reaches, and only these claims extend the receiver's span. A node that entered the leaf set from
+// the map or by joining does not extend the span until a member's claim lists it.
 
-// spanClaim is how far this node's span reaches, as it tells others: one more than the number of
-// members on either side, and 0 before it is a member.
+// spanClaim returns the extent of the covered span in wire format: for each side, one more than the
+// number of ring neighbors covered. Both values are 0 if this node is not a member.
 func (m *Member) spanClaim() (up, down uint32) {
 	if m.tables.Phase != surrogate.Active {
 		return 0, 0
@@ -26,9 +26,9 @@ func (m *Member) spanClaim() (up, down uint32) {
 	return uint32(u) + 1, uint32(d) + 1
 }
 
-// takeSpanClaim takes what a leaf-set message says of the ring around its sender. A message with
-// only a digest speaks of the list that came last.
-func (m *Member) takeSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) {
+// handleSpanClaim updates the covered span from the claim in a leaf set message. If the message has
+// only a digest, the claim applies to the sender's last full list.
+func (m *Member) handleSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) {
 	refs := msg.Refs
 	if s := m.digestsWith(from, leafList); s != nil {
 		if msg.Whole() {
@@ -41,22 +41,22 @@ func (m *Member) takeSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) {
 	}
 	c := &leafset.Claim{Of: from, Up: from, Down: from, Named: m.resolveRefs(e, refs)}
 	c.Reach(int(msg.Up-1), int(msg.Down-1), m.tables.Self)
-	c.Named = slices.DeleteFunc(c.Named, func(id idspace.ID) bool { return !m.inTable(id) && m.foundDeadLately(e, id) })
+	c.Named = slices.DeleteFunc(c.Named, func(id idspace.ID) bool { return !m.inTable(id) && m.foundDeadRecently(e, id) })
 	m.expireUnreachable(e)
-	c.Named = append(c.Named, m.tables.Away...) // they live; a node that does not name them may not reach them either
+	c.Named = append(c.Named, m.tables.Away...) // unreachable nodes are alive, even if the sender omits them
 	m.tables.Leaves.Vouch(c)
-	m.checkDenied(e, c)
+	m.probeOmitted(e, c)
 	for _, id := range c.Named {
 		if id != m.tables.Self && !m.tables.Leaves.Has(id) {
-			m.tables.Leaves.Doubt(id) // the leaf set wants it, and it passes the gate if it lives
+			m.tables.Leaves.Doubt(id) // end the span before id until a probe admits id to the leaf set
 		}
 	}
 }
 
-// checkDenied has heartbeat look after members of the leaf set that another member says are not
-// there. That member may have noticed a death sooner than this node, which sends few beacons, or
-// may not know of them yet.
-func (m *Member) checkDenied(e env.Env, c *leafset.Claim) {
+// probeOmitted asks heartbeat to probe the ring neighbors that lie within the claimed span but are
+// missing from the claim. The sender may have detected their failure first, since beacons are
+// infrequent, or it may just not know them yet.
+func (m *Member) probeOmitted(e env.Env, c *leafset.Claim) {
 	var refs []byte
 	for _, id := range m.tables.Leaves.All() {
 		if !m.tables.Leaves.Suspected(id) && c.Denies(id) {
@@ -68,13 +68,13 @@ func (m *Member) checkDenied(e env.Env, c *leafset.Claim) {
 	}
 }
 
-// resolveRefs lists the IDs that short references stand for. Of an unknown node's ID only the
-// first digits are right.
+// resolveRefs converts packed short references to IDs. For an unknown node, only the ID's prefix is
+// correct.
 func (m *Member) resolveRefs(e env.Env, refs []byte) []idspace.ID {
 	ids := make([]idspace.ID, 0, wire.CountRefs(refs))
 	for _, r := range wire.Refs(refs) {
 		if p := m.known.resolve(r); p != nil {
-			p.lastNamed = e.Now() // takeHearsay has seen no list if only its digest came
+			p.lastReported = e.Now() // handleRefs does not do this for a digest-only message
 			ids = append(ids, p.id)
 		} else {
 			ids = append(ids, r.Guess())
@@ -83,48 +83,50 @@ func (m *Member) resolveRefs(e env.Env, refs []byte) []idspace.ID {
 	return ids
 }
 
-// leafPartner draws the node to exchange leaf sets with. As long as the span does not cover the
-// whole leaf set, it is every other time the member at the edge of the span, which knows what
-// comes next.
+// leafPartner chooses the partner for a leaf set exchange, normally at random. While the covered
+// span is shorter than the leaf set, every second exchange goes to the node at the span's edge,
+// which can extend the span.
 func (m *Member) leafPartner(e env.Env, leaves []neighbormap.Neighbor) (idspace.ID, bool) {
 	l, last := m.tables.Leaves, &m.exchanges[leafList]
-	if last.withEdge = !last.withEdge && !l.Complete() && !l.Suspected(l.Edge()); last.withEdge {
+	last.withEdge = !last.withEdge && !l.Complete() && !l.Suspected(l.Edge())
+	if last.withEdge {
 		return l.Edge(), true
 	}
 	return m.randomOf(e, leaves)
 }
 
-// foundDeadLately reports whether this node has itself found id dead, or heard it leave, lately.
-func (m *Member) foundDeadLately(e env.Env, id idspace.ID) bool {
+// foundDeadRecently reports whether this node itself recently found id dead or saw it leave.
+func (m *Member) foundDeadRecently(e env.Env, id idspace.ID) bool {
 	p := m.known.find(id)
 	return p != nil && p.gone && e.Now().Before(p.ignoredUntil)
 }
 
-// OnNamed probes a node that a witness names, whether or not the tables want it.
+// OnNamed checks the liveness of a node that a witness reported in a hole check. Unless the result
+// is already known, it probes the node, even if the tables have no room for it.
 func (m *Member) OnNamed(e env.Env, n *env.Named) {
 	id, err := m.note(e, n.Record)
-	_, probed := m.gate.probing[id]
+	_, probed := m.candidates.probing[id]
 	switch {
 	case err != nil:
 		e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
 	case m.inTable(id):
 		e.Post(&env.Judged{Peer: id, Alive: true})
-	case m.foundDeadLately(e, id) || m.tables.Phase != surrogate.Active:
+	case m.foundDeadRecently(e, id) || m.tables.Phase != surrogate.Active:
 		e.Post(&env.Judged{Peer: id})
 	case m.freshRelay(e, id) != idspace.ID{}:
 		e.Post(&env.Judged{Peer: id, Alive: true, By: m.freshRelay(e, id)})
 	case probed:
-		m.gate.forWitness[id] = true
+		m.candidates.forHoleCheck[id] = true
 	default:
-		m.gate.forWitness[id] = true
+		m.candidates.forHoleCheck[id] = true
 		m.probe(e, id, wire.Use_USE_STARVED)
 	}
 }
 
-// tellWitness tells package witness the verdict on a node that a witness has named.
-func (m *Member) tellWitness(e env.Env, v *env.Verdict) {
-	if m.gate.forWitness[v.Peer] {
-		delete(m.gate.forWitness, v.Peer)
+// notifyHoleCheck posts the probe result to package holecheck if a hole check is waiting for it.
+func (m *Member) notifyHoleCheck(e env.Env, v *env.Verdict) {
+	if m.candidates.forHoleCheck[v.Peer] {
+		delete(m.candidates.forHoleCheck, v.Peer)
 		by := v.By
 		if by.IsZero() {
 			by = m.freshRelay(e, v.Peer)

@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// ring lists amy, bob, cid, dan and eve in the order of the ring from this node up.
-func (c *correspondent) ring() []string {
+// ring returns the names amy, bob, cid, dan and eve in clockwise order from this node.
+func (c *exchangeFixture) ring() []string {
 	names := []string{"amy", "bob", "cid", "dan", "eve"}
 	slices.SortFunc(names, func(a, b string) int {
 		return idspace.Compare(idspace.Clockwise(c.Self, c.ID(a)), idspace.Clockwise(c.Self, c.ID(b)))
@@ -20,8 +20,8 @@ func (c *correspondent) ring() []string {
 	return names
 }
 
-// claims is a leaf set of the named nodes whose sender claims that its span reaches so far.
-func (c *correspondent) claims(up, down uint32, names ...string) *wire.LeafSet {
+// claims returns a LeafSet message that lists the named nodes and claims the span (up, down).
+func (c *exchangeFixture) claims(up, down uint32, names ...string) *wire.LeafSet {
 	s := &wire.LeafSet{Up: up, Down: down}
 	for _, name := range names {
 		s.Refs = wire.AppendRef(s.Refs, wire.RefTo(c.ID(name), 1))
@@ -30,25 +30,25 @@ func (c *correspondent) claims(up, down uint32, names ...string) *wire.LeafSet {
 	return s
 }
 
-// brief is the same message with the digest only.
-func (c *correspondent) brief(up, down uint32, names ...string) *wire.LeafSet {
+// digestOnly is like claims, but the message carries only the digest of the list.
+func (c *exchangeFixture) digestOnly(up, down uint32, names ...string) *wire.LeafSet {
 	s := c.claims(up, down, names...)
 	s.Refs = nil
 	return s
 }
 
-// newGap is a correspondent that has met the first, second and fourth node up the ring, but not
-// the third.
-func newGap(t *testing.T) (c *correspondent, first, second, third, fourth string) {
-	c = newCorrespondent(t)
+// newGap returns a member that knows the first, second and fourth node clockwise, but not the
+// third.
+func newGap(t *testing.T) (c *exchangeFixture, first, second, third, fourth string) {
+	c = newExchangeFixture(t)
 	ring := c.ring()
 	for _, at := range []int{0, 1, 3} {
-		c.meet(ring[at])
+		c.addNeighbor(ring[at])
 	}
 	return c, ring[0], ring[1], ring[2], ring[3]
 }
 
-func TestLeafSetsVouchForTheCoveredSpan(t *testing.T) {
+func TestSpanFollowsLeafSetClaims(t *testing.T) {
 	c, first, second, third, fourth := newGap(t)
 	leaves := c.member.tables.Leaves
 	for _, step := range []struct {
@@ -57,13 +57,13 @@ func TestLeafSetsVouchForTheCoveredSpan(t *testing.T) {
 		list *wire.LeafSet
 		up   int
 	}{
-		{"one that is no member claims nothing", first, c.claims(0, 0, "me", second), 0},
-		{"the next one knows nobody between", first, c.claims(1, 1, "me", second), 1},
-		{"its span reaches one farther", first, c.claims(2, 1, "me", second), 2},
-		{"a stranger is named before the last", second, c.claims(3, 1, "me", first, third, fourth), 2},
-		{"and is not any more", second, c.claims(2, 1, "me", first, fourth), 3},
-		{"a digest alone claims what its list does", second, c.brief(3, 1, "me", first, fourth), 3},
-		{"the stranger again", fourth, c.claims(1, 1, "me", first, third), 2},
+		{"non-member makes no claim", first, c.claims(0, 0, "me", second), 0},
+		{"adjacent node claims an empty gap", first, c.claims(1, 1, "me", second), 1},
+		{"claim extends by one node", first, c.claims(2, 1, "me", second), 2},
+		{"claim lists an unknown node in the gap", second, c.claims(3, 1, "me", first, third, fourth), 2},
+		{"unknown node is no longer listed", second, c.claims(2, 1, "me", first, fourth), 3},
+		{"digest-only claim uses the last list", second, c.digestOnly(3, 1, "me", first, fourth), 3},
+		{"unknown node is listed again", fourth, c.claims(1, 1, "me", first, third), 2},
 	} {
 		c.member.OnLeafSet(c, c.ID(step.from), step.list)
 		if up, _ := leaves.Span(); up != step.up {
@@ -72,23 +72,23 @@ func TestLeafSetsVouchForTheCoveredSpan(t *testing.T) {
 	}
 	c.member.OnDown(c, &env.Down{Peer: c.ID(first), Why: env.Dead})
 	if up, _ := leaves.Span(); up != 1 {
-		t.Errorf("when the first has died %d are covered, want 1", up)
+		t.Errorf("span after the first node died = %d, want 1", up)
 	}
 	c.member.OnDown(c, &env.Down{Peer: c.ID(second), Why: env.Unlinked})
 	if up, _ := leaves.Span(); up != 0 {
-		t.Errorf("when the next is let go alive %d are covered", up)
+		t.Errorf("span after a live node was unlinked = %d, want 0", up)
 	}
 }
 
-// listener writes down what membership posts to the witness and to heartbeat.
-type listener struct {
-	*village
+// postRecorder records the messages that the member posts to holecheck and heartbeat.
+type postRecorder struct {
+	*fixture
 	probed []idspace.ID
 	judged []env.Judged
 	hints  []*env.Hints
 }
 
-func (l *listener) Post(m env.Local) {
+func (l *postRecorder) Post(m env.Local) {
 	switch m := m.(type) {
 	case *env.Probe:
 		l.probed = append(l.probed, m.Peer)
@@ -97,11 +97,11 @@ func (l *listener) Post(m env.Local) {
 	case *env.Hints:
 		l.hints = append(l.hints, m)
 	}
-	l.village.Post(m)
+	l.fixture.Post(m)
 }
 
-func TestWhoIsNamedByAWitnessGoesThroughTheGate(t *testing.T) {
-	l := &listener{village: newVillage(t, 4, 3)}
+func TestHoleCheckCandidatesAreProbed(t *testing.T) {
+	l := &postRecorder{fixture: newFixture(t, 4, 3)}
 	for _, name := range []string{"amy", "bob"} {
 		l.member.OnNamed(l, &env.Named{Record: envtest.Node(name, 1)})
 		l.member.OnNamed(l, &env.Named{Record: envtest.Node(name, 1)})
@@ -119,29 +119,29 @@ func TestWhoIsNamedByAWitnessGoesThroughTheGate(t *testing.T) {
 		t.Errorf("judged %v, want %v; probed %v", l.judged, want, l.probed)
 	}
 	if !l.member.inTable(l.ID("amy")) || l.member.inTable(l.ID("bob")) {
-		t.Error("the living one is not in the tables, or the dead one is")
+		t.Error("want only the live node in the tables")
 	}
 }
 
-// A neighbor that lies within a member's span and is not named there is probed, though nobody
-// says that it is dead.
-func TestWhoIsNotNamedWhereItWouldBeIsLookedAfter(t *testing.T) {
-	c := newCorrespondent(t)
+// A ring neighbor that lies within a peer's claimed span but is missing from the peer's list gets
+// probed, even though no peer reported it dead.
+func TestSpanClaimOmissionTriggersProbe(t *testing.T) {
+	c := newExchangeFixture(t)
 	ring := c.ring()
 	first, second, third := ring[0], ring[1], ring[2]
 	for _, name := range ring[:3] {
-		c.meet(name)
+		c.addNeighbor(name)
 	}
-	l := &listener{village: c.village}
+	l := &postRecorder{fixture: c.fixture}
 	for _, step := range []struct {
 		what   string
 		list   *wire.LeafSet
 		denied []string
 	}{
-		{"all are named", c.claims(3, 1, "me", second, third), nil},
-		{"one is not", c.claims(2, 1, "me", third), []string{second}},
-		{"nor is it where nothing is claimed", c.claims(1, 1, "me", third), nil},
-		{"by who is no member", c.claims(0, 0, "me", third), nil},
+		{"all listed", c.claims(3, 1, "me", second, third), nil},
+		{"one omitted", c.claims(2, 1, "me", third), []string{second}},
+		{"omitted outside the claimed span", c.claims(1, 1, "me", third), nil},
+		{"omitted by a non-member", c.claims(0, 0, "me", third), nil},
 	} {
 		l.hints = nil
 		l.member.OnLeafSet(l, c.ID(first), step.list)
@@ -155,15 +155,15 @@ func TestWhoIsNotNamedWhereItWouldBeIsLookedAfter(t *testing.T) {
 			}
 		}
 		if !slices.Equal(denied, step.denied) {
-			t.Errorf("%s: %v are looked after, want %v", step.what, denied, step.denied)
+			t.Errorf("%s: hints for %v, want %v", step.what, denied, step.denied)
 		}
 	}
 }
 
-// A node that was given up, as dead or as out of reach, is a candidate again when it answers.
-func TestALateAnswerLiftsWhatWasConcludedFromSilence(t *testing.T) {
+// A node that was considered dead or unreachable becomes a candidate again when it responds late.
+func TestLateResponseRestoresCandidate(t *testing.T) {
 	for _, by := range []string{"-", "amy"} {
-		l := &listener{village: newVillage(t, 4, 3)}
+		l := &postRecorder{fixture: newFixture(t, 4, 3)}
 		for _, name := range []string{"amy", "bob"} {
 			l.member.OnNamed(l, &env.Named{Record: envtest.Node(name, 1)})
 		}
@@ -174,41 +174,41 @@ func TestALateAnswerLiftsWhatWasConcludedFromSilence(t *testing.T) {
 		l.probed = nil
 		l.member.consider(l, bob)
 		if len(l.probed) > 0 {
-			t.Fatalf("silent, reached by %s: probed on hearsay", by)
+			t.Fatalf("unresponsive node (reached by %s) was probed on a second-hand report", by)
 		}
 		l.member.OnMet(l, &env.Verdict{Peer: bob, For: env.Heartbeat, Alive: true})
 		if !slices.Equal(l.probed, []idspace.ID{bob}) {
-			t.Errorf("silent, reached by %s, and answers: probed %v", by, l.probed)
+			t.Errorf("after a late response (reached by %s): probed %v, want bob", by, l.probed)
 		}
 	}
 }
 
-// TestWhoIsOutOfReachStaysOnTheRing: a neighbor that cannot reach the node either claims that
-// nothing stands there. If this node believed that, it would take itself for the root of the
-// other's keys. When nobody has confirmed for ten minutes that the node lives, it is forgotten.
-// Dead nodes are not named, so it is not probed again.
-func TestWhoIsOutOfReachStaysOnTheRing(t *testing.T) {
+// A neighbor that also cannot reach an unreachable node claims that its part of the ring is empty.
+// The covered span must not grow past the node, or this node would act as root for its keys. The
+// node is forgotten after ten minutes without confirmation that it is alive; since peers do not
+// report dead nodes, no probe would detect its death.
+func TestUnreachableNodeLimitsSpan(t *testing.T) {
 	c, first, second, third, fourth := newGap(t)
 	c.member.markUnreachable(c, c.ID(third), c.ID(fourth))
 	c.member.OnLeafSet(c, c.ID(first), c.claims(1, 1, "me", second))
 	c.member.OnLeafSet(c, c.ID(first), c.claims(2, 1, "me", second))
 	c.member.OnLeafSet(c, c.ID(second), c.claims(2, 1, "me", first, fourth))
 	if up, _ := c.member.tables.Leaves.Span(); up != 2 {
-		t.Errorf("%d are covered, want 2: the next one is out of reach, and lives", up)
+		t.Errorf("span = %d, want 2: the third node is unreachable but alive", up)
 	}
-	c.Advance(unreachableFor+time.Second, func(env.TimerKey) {})
+	c.Advance(unreachableTTL+time.Second, func(env.TimerKey) {})
 	c.member.OnLeafSet(c, c.ID(second), c.claims(2, 1, "me", first, fourth))
 	if up, _ := c.member.tables.Leaves.Span(); up != 3 {
-		t.Errorf("%d are covered after %v, want 3", up, unreachableFor)
+		t.Errorf("%d are covered after %v, want 3", up, unreachableTTL)
 	}
 }
 
-// TestOutOfReachIsNotDeadAtOnce: no witness says that the node lives, which a lost packet may
-// cause. It counts as dead only the second time.
-func TestOutOfReachIsNotDeadAtOnce(t *testing.T) {
-	c := newCorrespondent(t)
+// One probe in which no neighbor reaches an unreachable node may be due to packet loss. The node
+// counts as dead only after the second such probe.
+func TestUnreachableNodeGetsSecondProbe(t *testing.T) {
+	c := newExchangeFixture(t)
 	for _, name := range []string{"amy", "bob"} {
-		c.meet(name)
+		c.addNeighbor(name)
 	}
 	cid := c.ID("cid")
 	c.member.markUnreachable(c, cid, c.ID("amy"))
@@ -217,10 +217,10 @@ func TestOutOfReachIsNotDeadAtOnce(t *testing.T) {
 		c.member.probe(c, cid, wire.Use_USE_NONE)
 		c.member.OnVerdict(c, &env.Verdict{Peer: cid})
 		if got := slices.Contains(c.member.tables.Away, cid); got != out {
-			t.Errorf("after silence %d: out of reach %v, want %v", try+1, got, out)
+			t.Errorf("after failed probe %d: unreachable = %v, want %v", try+1, got, out)
 		}
 		if by := c.member.freshRelay(c, cid); out != (by == c.ID("amy")) {
-			t.Errorf("after silence %d it is reached by %s", try+1, by.Short())
+			t.Errorf("after failed probe %d: relay = %s", try+1, by.Short())
 		}
 	}
 }

@@ -10,42 +10,42 @@ import (
 )
 
 const (
-	// trustCheckPeriod is how often a node that has stalled checks whether it may trust itself
-	// again.
-	trustCheckPeriod = 250 * time.Millisecond
-	// minTrustWait is how long this node's neighbors need at least to take it back: they probe it
-	// first.
-	minTrustWait = time.Second
+	// stallCheckInterval is how often a node checks whether it has recovered from a stall.
+	stallCheckInterval = 250 * time.Millisecond
+	// minStallRecovery is the minimum recovery time after a stall. Neighbors that dropped this node
+	// need this long to probe and readmit it.
+	minStallRecovery = time.Second
 )
 
-// OnStalled stops this node from answering as root. While it did not run, others may have taken
-// its place, or joined between it and its neighbors. It answers again when the nodes next to it
-// on the ring have been heard or were found dead (docs/adr/0013-a-node-that-did-not-run.md).
+// OnStalled stops this node from answering as root after its process was paused. In the meantime,
+// other nodes may have taken over its keys or joined next to it. It resumes once its closest ring
+// neighbors have responded or been found dead (docs/adr/0013-a-node-that-did-not-run.md).
 func (m *Member) OnStalled(e env.Env, _ *env.Stalled) {
 	if m.tables.Phase != surrogate.Active {
-		return // a join or a departure has its own time limits
+		return // joins and leaves have their own timeouts
 	}
 	m.wokeAt = e.Now()
 	m.router.Doubt()
-	m.checkTrust(e)
+	m.checkStallRecovery(e)
 	if next := m.tables.Leaves.Nearest(1); len(next) > 0 {
-		m.partition.askWithoutSelf(e, next[0])
+		m.partition.probeExcludingSelf(e, next[0])
 	}
 }
 
-// checkTrust ends the doubt after a stall if the neighbors were heard, or after JoinTimeout.
-func (m *Member) checkTrust(e env.Env) {
+// checkStallRecovery ends the recovery from a stall once the closest ring neighbors have responded
+// or JoinTimeout has passed. Otherwise it schedules another check.
+func (m *Member) checkStallRecovery(e env.Env) {
 	since := e.Now().Sub(m.wokeAt)
-	heard := since >= minTrustWait && m.heardSince(m.wokeAt)
+	heard := since >= minStallRecovery && m.heardSince(m.wokeAt)
 	if m.tables.Phase != surrogate.Active || heard || since >= m.cfg.JoinTimeout {
 		m.wokeAt = 0
-		m.trustSelf()
+		m.resumeAsRoot()
 		return
 	}
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerStalled}, trustCheckPeriod)
+	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerStalled}, stallCheckInterval)
 }
 
-// heardSince reports whether the nodes next to this one on the ring have been heard since then.
+// heardSince reports whether each of the closest ring neighbors has sent a message since then.
 func (m *Member) heardSince(then mono.Time) bool {
 	nearest := leafset.New(m.tables.Self, confirmers)
 	for _, id := range m.tables.Leaves.All() {
@@ -59,10 +59,10 @@ func (m *Member) heardSince(then mono.Time) bool {
 	return true
 }
 
-// trustSelf lets this node answer as root, unless it is also lonely or still checks itself after
+// resumeAsRoot lets this node answer as root again, unless it is isolated or still recovering from
 // a stall.
-func (m *Member) trustSelf() {
-	if m.wokeAt == 0 && !m.partition.lonely {
+func (m *Member) resumeAsRoot() {
+	if m.wokeAt == 0 && !m.partition.isolated {
 		m.router.Trust()
 	}
 }

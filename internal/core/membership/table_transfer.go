@@ -9,18 +9,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A joining node hears of others from three sides. Each node that its request passes adds a row.
-// Its surrogate sends the nearest records with the reply and the rest of its tables afterwards.
-// Nodes that the multicast reaches name nodes that fill its holes.
+// A joiner fills its tables from three sources:
+//   - Each node on the path of the join request adds one row.
+//   - The surrogate sends its closest ring neighbors in the reply, and the rest of its tables
+//     later.
+//   - Recipients of the insertion multicast report nodes that fill the joiner's holes.
 
-// maxRecordBytes bounds the records in one message. Any node may have signed a record as large as
-// is allowed.
+// maxRecordBytes limits the total size of the records in one message. A count limit is not enough,
+// because any node may sign a record of the maximum size.
 const maxRecordBytes = wire.MaxBody * 3 / 4
 
-// recordBudget counts the records in a message.
+// recordBudget tracks the number and total size of the records in one message.
 type recordBudget struct{ records, bytes int }
 
-// add counts one more record and reports whether there is room for it.
+// add reports whether r fits in the message and, if so, charges it to the budget.
 func (p *recordBudget) add(r *wire.SignedRecord) bool {
 	if p.records == wire.MaxRecords || p.bytes+r.Size() > maxRecordBytes {
 		return false
@@ -29,8 +31,8 @@ func (p *recordBudget) add(r *wire.SignedRecord) bool {
 	return true
 }
 
-// rowFor is the row of this node's map that a joining one can use: that of the level up to which
-// the two share digits.
+// rowFor returns the row of this node's map that joiner can use: the row whose level is the length
+// of their common prefix.
 func (m *Member) rowFor(joiner idspace.ID) *wire.Loan {
 	l := &wire.Loan{Lender: m.known.find(m.tables.Self).record}
 	for _, n := range m.tables.Map.Row(m.tables.Space.CommonPrefix(m.tables.Self, joiner)) {
@@ -41,11 +43,12 @@ func (m *Member) rowFor(joiner idspace.ID) *wire.Loan {
 	return l
 }
 
-// leavesInReply is how many members of the leaf set on each side come with the reply to a join.
-// The joining node dials them while its surrogate dials it.
+// leavesInReply is the number of ring neighbors per side that a join reply includes. The joiner can
+// then dial them while the surrogate is still dialing the joiner.
 const leavesInReply = 4
 
-// recordsForReply lists the records of this node and of the nearest members of its leaf set.
+// recordsForReply returns the records for a join reply: this node's own and those of its closest
+// ring neighbors.
 func (m *Member) recordsForReply(joiner idspace.ID) []*wire.SignedRecord {
 	records := []*wire.SignedRecord{m.known.find(m.tables.Self).record}
 	for _, id := range m.leavesForReply(joiner) {
@@ -56,8 +59,9 @@ func (m *Member) recordsForReply(joiner idspace.ID) []*wire.SignedRecord {
 	return records
 }
 
-// leavesForReply lists the members of the leaf set that come with the reply. If others join too,
-// the nodes that will dial the joining one come later, when it knows that they will.
+// leavesForReply returns the ring neighbors to include in a join reply. During concurrent joins it
+// omits the ones that will dial the joiner; their records follow once the joiner knows not to dial
+// them (see incomingLinks).
 func (m *Member) leavesForReply(joiner idspace.ID) []idspace.ID {
 	nearest := m.tables.Leaves.Nearest(leavesInReply)
 	if len(m.otherJoiners(joiner)) == 0 {
@@ -66,9 +70,8 @@ func (m *Member) leavesForReply(joiner idspace.ID) []idspace.ID {
 	return slices.DeleteFunc(nearest, func(id idspace.ID) bool { return m.multicastReaches(id, joiner) })
 }
 
-// recordsAfterReply lists the records that a joining node needs most after those in the reply:
-// the rest of the leaf set, then the rows from the longest prefix down, one record per slot
-// first.
+// recordsAfterReply returns the records to send after the join reply, most important first: the
+// rest of the leaf set, the primary of each slot from the deepest level up, and then the backups.
 func (m *Member) recordsAfterReply(joiner idspace.ID) (records []*wire.SignedRecord) {
 	ids := m.tables.Leaves.All()
 	var spares []idspace.ID
@@ -76,7 +79,7 @@ func (m *Member) recordsAfterReply(joiner idspace.ID) (records []*wire.SignedRec
 		for _, n := range m.tables.Map.Row(level) {
 			if _, primary := m.tables.Map.Primary(n.ID); primary {
 				ids = append(ids, n.ID)
-			} else if !m.links.ShortLived() { // the joining node would take one of each slot
+			} else if !m.links.ShortLived() { // under high churn the joiner keeps no backups
 				spares = append(spares, n.ID)
 			}
 		}
@@ -97,8 +100,8 @@ func (m *Member) recordsAfterReply(joiner idspace.ID) (records []*wire.SignedRec
 	return records
 }
 
-// holes lists, for each level up to the given one, the digits for which this node knows no node.
-// They are the joining node's holes too, and the multicast may reach nodes that can fill them.
+// holes returns a 16-bit mask of this node's empty slots for each level from 0 to level. The joiner
+// has the same holes, and recipients of the multicast may be able to fill them.
 func (m *Member) holes(level int) (masks []byte) {
 	s := m.tables.Space
 	for l := range level + 1 {
@@ -113,10 +116,10 @@ func (m *Member) holes(level int) (masks []byte) {
 	return masks
 }
 
-// sendFillers tells a joining node of neighbors that would fill its holes (the watch list of
-// P2PSIM), and of other joining nodes that are at least as near to it as this one. Everything
-// below the level that its surrogate shares with it counts as a hole, because the surrogate knows
-// no nodes there.
+// sendFillers sends a joiner the neighbors that would fill its holes (the watch list of P2PSIM),
+// and the concurrent joiners that share at least as long a prefix with it as this node does. All
+// slots at levels deeper than holes describes count as empty, because the surrogate knows no nodes
+// there.
 func (m *Member) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
 	s := m.tables.Space
 	var refs []byte
@@ -140,5 +143,5 @@ func (m *Member) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
 	}
 }
 
-// maxFillers bounds the nodes that one node names to a joining one.
+// maxFillers limits the number of nodes that this node reports to a joiner in one message.
 const maxFillers = 64

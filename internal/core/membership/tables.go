@@ -12,9 +12,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// announceChanges is called after each change of the tables. It offers the entries of each table
-// to the other one, tells heartbeat what each moved neighbor is now used for, and tells the other
-// machines what has changed.
+// announceChanges must be called after every change to the neighbor map or the leaf set. It offers
+// each table's entries to the other table, reports changed link uses to heartbeat, and posts c to
+// the other state machines.
 func (m *Member) announceChanges(e env.Env, c *env.Changed) {
 	moved := m.moved(e)
 	m.offerAcross()
@@ -22,21 +22,21 @@ func (m *Member) announceChanges(e env.Env, c *env.Changed) {
 	slices.SortFunc(moved, idspace.Compare)
 	moved = slices.Compact(moved)
 	if m.tables.Client && len(moved) > 0 {
-		defer m.nameRouters(e)
+		defer m.advertiseRouters(e)
 	}
 	for _, id := range moved {
 		if m.inTable(id) {
-			m.tellHeartbeat(e, m.useOf(id))
+			m.reportUse(e, m.useOf(id))
 		}
 	}
 	for _, id := range moved {
-		if at, told := m.findTold(id); told && !m.inTable(id) {
+		if at, told := m.findReported(id); told && !m.inTable(id) {
 			e.Post(&env.Use{Peer: id})
 			m.exchanges[rowList].changed = e.Now()
-			m.toldUses = slices.Delete(m.toldUses, at, at+1)
+			m.reportedUses = slices.Delete(m.reportedUses, at, at+1)
 			m.useChanges++
 			m.known.release(id)
-			m.noteNamed(e, id)
+			m.noteReported(e, id)
 			if !slices.Contains(c.Removed, id) {
 				c.Removed = append(c.Removed, id)
 			}
@@ -45,40 +45,40 @@ func (m *Member) announceChanges(e env.Env, c *env.Changed) {
 	e.Post(c)
 }
 
-// inTable reports whether id is in a table.
+// inTable reports whether id is in the neighbor map or the leaf set.
 func (m *Member) inTable(id idspace.ID) bool { return m.tables.Map.Has(id) || m.tables.Leaves.Has(id) }
 
-// tellHeartbeat tells heartbeat what a neighbor is used for, if that has changed.
-func (m *Member) tellHeartbeat(e env.Env, u env.Use) {
-	at, told := m.findTold(u.Peer)
+// reportUse tells heartbeat what a neighbor's link is used for, unless the use is unchanged.
+func (m *Member) reportUse(e env.Env, u env.Use) {
+	at, told := m.findReported(u.Peer)
 	switch {
 	case !told:
 		m.exchanges[rowList].changed = e.Now()
-		m.toldUses = slices.Insert(m.toldUses, at, u)
+		m.reportedUses = slices.Insert(m.reportedUses, at, u)
 		m.known.retain(u.Peer)
-	case m.toldUses[at] == u:
+	case m.reportedUses[at] == u:
 		return
 	default:
-		m.toldUses[at] = u
+		m.reportedUses[at] = u
 	}
 	m.useChanges++
 	e.Post(&u)
 }
 
-// findTold returns the index of a node in toldUses, or where it would be.
-func (m *Member) findTold(id idspace.ID) (at int, found bool) {
-	return slices.BinarySearchFunc(m.toldUses, id, func(u env.Use, id idspace.ID) int {
+// findReported returns the index of id in reportedUses, or the index at which to insert it.
+func (m *Member) findReported(id idspace.ID) (at int, found bool) {
+	return slices.BinarySearchFunc(m.reportedUses, id, func(u env.Use, id idspace.ID) int {
 		return idspace.Compare(u.Peer, id)
 	})
 }
 
-// isNeighbor reports whether heartbeat was told that a node is in a table.
+// isNeighbor reports whether id has been reported to heartbeat as a table entry.
 func (m *Member) isNeighbor(id idspace.ID) bool {
-	_, found := m.findTold(id)
+	_, found := m.findReported(id)
 	return found
 }
 
-// moved lists the nodes whose place in a table may have changed since the last call.
+// moved returns the nodes whose position in a table may have changed since the last call.
 func (m *Member) moved(e env.Env) []idspace.ID {
 	leaves, entries := m.tables.Leaves.Moved(), m.tables.Map.Moved()
 	if len(leaves) > 0 {
@@ -87,9 +87,9 @@ func (m *Member) moved(e env.Env) []idspace.ID {
 	return append(leaves, entries...)
 }
 
-// offerAcross offers the members of the leaf set to the map and, if the leaf set has lost one,
-// the entries of the map to the leaf set: their links exist anyway. Nodes that enter the map anew
-// were offered to the leaf set by offerToTables.
+// offerAcross offers the leaf set's members to the neighbor map. If the leaf set has lost a member,
+// it also offers the map's entries to the leaf set. Reusing a neighbor is free, because its link
+// already exists. (New map entries were already offered to the leaf set by offerToTables.)
 func (m *Member) offerAcross() {
 	for _, id := range m.tables.Leaves.All() {
 		if !m.tables.Map.Has(id) {
@@ -109,21 +109,22 @@ func (m *Member) offerAcross() {
 	}
 }
 
-// Changes counts the changes to what Check looks at.
+// Changes returns a counter that increases whenever the state that Check inspects changes.
 func (m *Member) Changes() uint64 {
 	return m.tables.Map.Changes() + m.tables.Leaves.Changes() + m.useChanges
 }
 
-// Check returns the first broken invariant: heartbeat knows what each node in the tables is used
-// for, and knows of no others; and no table has room for a member of the other.
+// Check returns an error for the first violated invariant:
+//   - heartbeat knows the current use of every table entry, and of no other node;
+//   - neither table has room for an entry of the other table.
 func (m *Member) Check() error {
 	uses := m.uses()
-	if len(uses) != len(m.toldUses) {
-		return fmt.Errorf("membership: %d in the tables, heartbeat was told of %d", len(uses), len(m.toldUses))
+	if len(uses) != len(m.reportedUses) {
+		return fmt.Errorf("membership: %d in the tables, heartbeat was told of %d", len(uses), len(m.reportedUses))
 	}
 	for i, u := range uses {
-		told := m.toldUses[i]
-		u.Generation = told.Generation // a newer record may have been learned in this step
+		told := m.reportedUses[i]
+		u.Generation = told.Generation // ignore the generation: a newer record may have just arrived
 		if told != u {
 			return fmt.Errorf("membership: %s is used as %s, heartbeat was told %s", u.Peer.Short(), u.Use.Name(), told.Use.Name())
 		}
@@ -134,8 +135,8 @@ func (m *Member) Check() error {
 	return nil
 }
 
-// uses lists what each node in the tables is used for, in order of ID. It is the slow way to
-// compute toldUses.
+// uses returns the link use of every table entry, sorted by ID. It recomputes from scratch what
+// reportedUses maintains incrementally.
 func (m *Member) uses() []env.Use {
 	leaves := m.tables.Leaves.All()
 	ids := slices.Clone(leaves)
@@ -167,29 +168,30 @@ func (m *Member) useOf(id idspace.ID) env.Use {
 	return u
 }
 
-// OnPointed considers a node that has begun to point here: to use it costs no further link.
+// OnPointed handles a peer that has added this node to its tables. The peer becomes a candidate,
+// because using it needs no additional link.
 func (m *Member) OnPointed(e env.Env, p *env.Pointed) {
 	m.known.ignoreUntil(p.Peer, 0)
-	m.noteNamed(e, p.Peer)
+	m.noteReported(e, p.Peer)
 	m.consider(e, p.Peer)
 	m.joinProgress(e)
 }
 
-// OnUp notes in the tables that a neighbor is no longer suspected; routes depend on it.
+// OnUp clears a neighbor's suspect mark in the tables, so that routing uses the neighbor again.
 func (m *Member) OnUp(e env.Env, x *env.Up) {
 	m.tables.Map.SetState(x.Peer, neighbormap.Alive)
 	m.tables.Leaves.SetState(x.Peer, leafset.Alive)
 	e.Post(&env.Changed{})
 }
 
-// OnSuspect notes in the tables that a neighbor is suspected.
+// OnSuspect marks a neighbor as suspect in the tables, so that routing avoids it.
 func (m *Member) OnSuspect(e env.Env, x *env.Suspect) {
 	m.tables.Map.SetState(x.Peer, neighbormap.Suspect)
 	m.tables.Leaves.SetState(x.Peer, leafset.Suspect)
 	e.Post(&env.Changed{})
 }
 
-// OnDown takes a neighbor out of the tables. Its backups are there already.
+// OnDown removes a neighbor from the tables. The backups in its slot take over immediately.
 func (m *Member) OnDown(e env.Env, d *env.Down) {
 	c := &env.Changed{}
 	switch d.Why {
@@ -208,11 +210,11 @@ func (m *Member) OnDown(e env.Env, d *env.Down) {
 	if lives {
 		inLeaves = m.tables.Leaves.Remove(d.Peer)
 	} else {
-		inLeaves = m.tables.Leaves.Bury(d.Peer) // the covered span has lost no living node
+		inLeaves = m.tables.Leaves.Bury(d.Peer) // unlike Remove, Bury does not shrink the covered span
 	}
 	if inMap || inLeaves {
 		c.Removed = []idspace.ID{d.Peer}
-		m.forgetInsertion(e, d.Peer) // if it joins again, this node must get to know it anew
+		m.forgetInsertion(e, d.Peer) // if the peer rejoins, it must be inserted again
 	}
 	if d.Why == env.Unlinked {
 		m.known.ignoreForUse(d.Peer, max(m.want(d.Peer), wire.Use_USE_SPARE), e.Now().Add(env.Jitter(e, m.cfg.Refused)))
@@ -230,12 +232,12 @@ func (m *Member) OnDown(e env.Env, d *env.Down) {
 	} else if inMap && m.tables.Map.FillsHole(d.Peer) {
 		m.refill(e, d.Peer)
 	}
-	m.takeHearsay(e, d.Peer, d.Heirs, nil)
+	m.handleRefs(e, d.Peer, d.Heirs, nil)
 	m.reactToLoss(e, loss{of: d.Peer, inMap: inMap, inLeaves: inLeaves})
 }
 
-// refill looks for a node for the slot that gone has left empty: among the nodes that this one
-// knows, and with one question to a neighbor with the same prefix.
+// refill looks for a replacement in the slot that node gone has left empty. It considers the known
+// nodes, and sends a rate-limited row request to one neighbor of the same level.
 func (m *Member) refill(e env.Env, gone idspace.ID) {
 	m.fillSlot(e, gone)
 	if m.lastRefill != 0 && e.Now().Sub(m.lastRefill) < m.cfg.LeafPeriod/4 {
@@ -248,7 +250,7 @@ func (m *Member) refill(e env.Env, gone idspace.ID) {
 	}
 }
 
-// fillSlot considers all known nodes for the slot of a dead one, if that is empty.
+// fillSlot considers every known node that fits the slot of node dead, if the slot is empty.
 func (m *Member) fillSlot(e env.Env, dead idspace.ID) {
 	for _, p := range m.known.order {
 		if p.id != dead && m.tables.Map.FillsHole(p.id) && m.sameSlot(p.id, dead) {
@@ -257,7 +259,7 @@ func (m *Member) fillSlot(e env.Env, dead idspace.ID) {
 	}
 }
 
-// sameSlot reports whether two nodes belong into the same slot of the map.
+// sameSlot reports whether a and b belong in the same slot of the neighbor map.
 func (m *Member) sameSlot(a, b idspace.ID) bool {
 	return m.tables.Space.CommonPrefix(a, b) > m.tables.Space.CommonPrefix(m.tables.Self, b)
 }

@@ -17,19 +17,19 @@ import (
 	"pgregory.net/rapid"
 )
 
-// fataler is a test of either kind.
+// fataler is implemented by both *testing.T and *rapid.T.
 type fataler interface{ Fatal(args ...any) }
 
-// village is a member whose neighbors come, go and change their distance. It keeps the uses that
-// heartbeat was told.
-type village struct {
+// fixture is an active member whose neighbors the test adds, removes and remeasures. It records the
+// link uses reported to heartbeat.
+type fixture struct {
 	*envtest.Env
 	member *Member
 	links  *links.Table
 	known  map[idspace.ID]env.Use
 }
 
-func (v *village) Post(m env.Local) {
+func (v *fixture) Post(m env.Local) {
 	if u, ok := m.(*env.Use); ok {
 		if u.Use == wire.Use_USE_NONE {
 			delete(v.known, u.Peer)
@@ -39,9 +39,9 @@ func (v *village) Post(m env.Local) {
 	}
 }
 
-func newVillage(tb fataler, side, slot int) *village {
+func newFixture(tb fataler, side, slot int) *fixture {
 	e := envtest.New("me")
-	v := &village{Env: e, links: links.New(links.Config{}.WithDefaults()), known: make(map[idspace.ID]env.Use)}
+	v := &fixture{Env: e, links: links.New(links.Config{}.WithDefaults()), known: make(map[idspace.ID]env.Use)}
 	tables := &surrogate.Tables{
 		Space: idspace.Hex, Self: e.Self,
 		Map: neighbormap.New(idspace.Hex, e.Self, slot), Leaves: leafset.New(e.Self, side),
@@ -58,12 +58,12 @@ func newVillage(tb fataler, side, slot int) *village {
 	return v
 }
 
-func (v *village) anyName(t *rapid.T) string {
+func (v *fixture) anyName(t *rapid.T) string {
 	return fmt.Sprintf("n%d", rapid.IntRange(0, 60).Draw(t, "node"))
 }
 
-// come has a node pass the gate.
-func (v *village) come(t *rapid.T) {
+// admit simulates a successful probe of a random node.
+func (v *fixture) admit(t *rapid.T) {
 	name := v.anyName(t)
 	id := v.ID(name)
 	if v.member.inTable(id) {
@@ -73,20 +73,20 @@ func (v *village) come(t *rapid.T) {
 	v.member.OnHello(v, id, &wire.Hello{Record: envtest.Node(name, 1)})
 	v.links.Open(id).Mine = wire.Use_USE_SPARE
 	v.links.Sample(id, rtt)
-	v.member.gate.probing[id] = wire.Use_USE_SPARE
+	v.member.candidates.probing[id] = wire.Use_USE_SPARE
 	v.member.OnVerdict(v, &env.Verdict{Peer: id, For: env.Membership, Alive: true, RTT: rtt})
 	v.release()
 }
 
-func (v *village) leave(t *rapid.T) {
+func (v *fixture) leave(t *rapid.T) {
 	id := v.ID(v.anyName(t))
 	v.links.Close(id)
 	v.member.OnDown(v, &env.Down{Peer: id, Why: rapid.SampledFrom([]env.DownReason{env.Dead, env.Left, env.Unlinked}).Draw(t, "why")})
 	v.release()
 }
 
-// measure changes the distance of a neighbor, which the next exchange of rows notices.
-func (v *village) measure(t *rapid.T) {
+// measure changes the RTT of a random node and runs a row exchange, which re-sorts the slots.
+func (v *fixture) measure(t *rapid.T) {
 	id := v.ID(v.anyName(t))
 	for range 30 {
 		v.links.Sample(id, time.Duration(rapid.IntRange(1, 40).Draw(t, "ms"))*time.Millisecond)
@@ -95,7 +95,7 @@ func (v *village) measure(t *rapid.T) {
 	v.release()
 }
 
-func (v *village) suspect(t *rapid.T) {
+func (v *fixture) suspect(t *rapid.T) {
 	id := v.ID(v.anyName(t))
 	if rapid.Bool().Draw(t, "suspect") {
 		v.member.OnSuspect(v, &env.Suspect{Peer: id})
@@ -104,8 +104,8 @@ func (v *village) suspect(t *rapid.T) {
 	}
 }
 
-// release closes, as heartbeat does, the links that nobody uses.
-func (v *village) release() {
+// release closes the unused links, as heartbeat would.
+func (v *fixture) release() {
 	for _, l := range append([]*links.Link(nil), v.links.All()...) {
 		if _, used := v.known[l.ID]; !used {
 			v.links.Close(l.ID)
@@ -114,19 +114,19 @@ func (v *village) release() {
 	v.Drain()
 }
 
-// announceChanges looks only at nodes that have moved. The result must be the same as looking at
-// all.
-func TestSettlingWhoMovedIsSettlingEverybody(t *testing.T) {
+// announceChanges inspects only the nodes that moved. The uses that it reports must equal a full
+// recomputation.
+func TestReportedUsesMatchTables(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		v := newVillage(t, rapid.IntRange(1, 4).Draw(t, "side"), rapid.IntRange(1, 3).Draw(t, "slot"))
+		v := newFixture(t, rapid.IntRange(1, 4).Draw(t, "side"), rapid.IntRange(1, 3).Draw(t, "slot"))
 		t.Repeat(map[string]func(*rapid.T){
-			"come": v.come, "come2": v.come, "leave": v.leave, "measure": v.measure, "suspect": v.suspect,
+			"admit": v.admit, "admit2": v.admit, "leave": v.leave, "measure": v.measure, "suspect": v.suspect,
 			"": func(t *rapid.T) { v.check(t) },
 		})
 	})
 }
 
-func (v *village) check(t *rapid.T) {
+func (v *fixture) check(t *rapid.T) {
 	if err := v.member.Check(); err != nil {
 		t.Fatal(err)
 	}

@@ -9,27 +9,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// unreachableNode is a node that lives and does not answer this one: links are not transitive
-// (docs/adr/0015-links-are-not-transitive.md). It is in no table, and it does not count as gone.
-// Requests whose root it may be go through a node that reaches it.
+// unreachableNode is a live node that other nodes can reach but this node cannot; connectivity is
+// not transitive (docs/adr/0015-links-are-not-transitive.md). It is neither in the tables nor
+// marked gone. Requests for which it may be the root are relayed through a node that can reach it.
 type unreachableNode struct {
-	reachedBy     idspace.ID // a node that reaches it
-	generation    uint64     // its own when that was found out
-	confirmedAt   mono.Time  // when that was last found out
-	retryAt       mono.Time  // when to probe it again
-	nobodyReached bool       // at the last probe nobody was known to reach it
+	reachedBy     idspace.ID // a neighbor that can reach the node
+	generation    uint64     // the node's generation at confirmedAt
+	confirmedAt   mono.Time  // when a neighbor last reported reaching the node
+	retryAt       mono.Time  // earliest time of the next probe
+	nobodyReached bool       // the last probe found no neighbor that can reach the node
 }
 
 const (
-	// maxUnreachable bounds how many are remembered.
+	// maxUnreachable limits the number of tracked unreachable nodes.
 	maxUnreachable = 64
-	// unreachableFor is how long they are remembered after they were last found to be reached by
-	// others.
-	unreachableFor = 10 * time.Minute
+	// unreachableTTL is how long an unreachable node is tracked after a neighbor last reached it.
+	unreachableTTL = 10 * time.Minute
 )
 
-// markUnreachable notes that a node lives and is out of reach, and leaves it alone for a while. A
-// link that it opens is closed again each time, so that must not happen twice a minute.
+// markUnreachable records that node id is alive but reachable only through node by, and suspends
+// probes of id for over a minute. The delay is long because each failed probe also closes any link
+// that id has opened to this node.
 func (m *Member) markUnreachable(e env.Env, id, by idspace.ID) {
 	until := e.Now().Add(m.cfg.Forgotten + env.Jitter(e, m.cfg.Forgotten/4))
 	m.known.ignoreUntil(id, until)
@@ -48,10 +48,11 @@ func (m *Member) markUnreachable(e env.Env, id, by idspace.ID) {
 	}
 }
 
-// retryBeforeDeath reports whether an unreachable node that did not answer, and that nobody is
-// known to reach now, still counts as alive. It gets one more probe: the gate asks few others and
-// does not wait for them, so that one lost packet would look like a death. Meanwhile the witness
-// asks the node that reached it last.
+// retryBeforeDeath handles a failed probe, direct and indirect, of a node marked unreachable. It
+// returns true if the node should still count as alive until one more probe. The retry is needed
+// because a candidate's probe asks few neighbors and does not wait for them, so a single lost
+// packet would look like a failure. Meanwhile, hole checks query the neighbor that last reached the
+// node.
 func (m *Member) retryBeforeDeath(e env.Env, id idspace.ID) bool {
 	a, ok := m.unreachable[id]
 	if !ok || a.nobodyReached && !e.Now().Before(a.retryAt) {
@@ -65,7 +66,7 @@ func (m *Member) retryBeforeDeath(e env.Env, id idspace.ID) bool {
 	return true
 }
 
-// clearUnreachable notes that a node is in reach again, or dead.
+// clearUnreachable stops tracking id as unreachable, because it has responded or is dead.
 func (m *Member) clearUnreachable(id idspace.ID) {
 	if _, ok := m.unreachable[id]; ok {
 		delete(m.unreachable, id)
@@ -73,18 +74,18 @@ func (m *Member) clearUnreachable(id idspace.ID) {
 	}
 }
 
-// expireUnreachable forgets unreachable nodes that nobody has reached for long. A dead node is
-// not named any more, and so not probed.
+// expireUnreachable drops the unreachable nodes that no neighbor has reached for unreachableTTL.
+// Expiry is needed because peers stop reporting a dead node, so no probe would detect its death.
 func (m *Member) expireUnreachable(e env.Env) {
 	for _, id := range slices.Clone(m.tables.Away) {
-		if e.Now().Sub(m.unreachable[id].confirmedAt) > unreachableFor {
+		if e.Now().Sub(m.unreachable[id].confirmedAt) > unreachableTTL {
 			m.clearUnreachable(id)
 		}
 	}
 }
 
-// Reaches returns a neighbor that last reached a node which this one cannot reach, zero if there
-// is none.
+// Reaches returns the linked neighbor that last reached the unreachable node id, or the zero ID if
+// there is none.
 func (m *Member) Reaches(id idspace.ID) (by idspace.ID) {
 	if a, ok := m.unreachable[id]; ok && m.links.Linked(a.reachedBy) {
 		return a.reachedBy
@@ -92,7 +93,7 @@ func (m *Member) Reaches(id idspace.ID) (by idspace.ID) {
 	return by
 }
 
-// freshRelay is Reaches as long as it was confirmed lately, else zero.
+// freshRelay is like Reaches, but returns the zero ID once node id is due for another probe.
 func (m *Member) freshRelay(e env.Env, id idspace.ID) (by idspace.ID) {
 	if e.Now().Before(m.unreachable[id].retryAt) {
 		return m.Reaches(id)

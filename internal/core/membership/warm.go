@@ -9,18 +9,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Seat is a node, and its round trip, for the tables of an overlay that a simulation begins with.
+// Seat is an initial neighbor and its RTT, for a simulation that starts with filled tables.
 type Seat struct {
 	Peer idspace.ID
 	RTT  time.Duration
 }
 
-// Warm makes this node an active member without a join, with those of the seats in its tables
-// that fit. A simulated overlay may begin so. The nodes are admitted as after a verdict of the
-// gate; links to them are open and their records known.
+// Warm makes this node a member without a join, so that a simulation can start with a complete
+// overlay. Each seat that fits is admitted to the tables without a probe. The caller must already
+// have opened the links and supplied the records.
 func (m *Member) Warm(e env.Env, seats []Seat) {
 	m.tables.Map.Grow(len(seats))
-	m.toldUses = slices.Grow(m.toldUses, len(seats))
+	m.reportedUses = slices.Grow(m.reportedUses, len(seats))
 	for _, s := range seats {
 		m.offerToTables(s.Peer, s.RTT)
 	}
