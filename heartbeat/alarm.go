@@ -9,75 +9,81 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A node whose neighbor has gone silent asks other servers whether they live before it hands them a
-// message (links.Table.Doubtful). But where all was calm, beacons are rare, and a node may need
-// seconds to notice that a rack has lost its power. So the first who notice raise an alarm
+// Alarms speed up the detection of correlated failures, such as a rack losing power. A node that
+// has recently suspected a neighbor probes a server before sending it a message
+// (links.Table.Doubtful). But beacons are rare in a stable overlay, so most nodes would notice the
+// failure only after seconds. The first nodes to notice therefore alert their neighbors
 // (docs/adr/0040-alarm.md).
 
 const (
-	// calmFor is how long no neighbor must have gone silent before trouble is worth an alarm. Where
-	// that happens more often, two silences also come together by chance.
-	calmFor = 10 * time.Minute
-	// alarmWithin is how soon a second sign of trouble must follow the first one to raise an alarm.
-	alarmWithin = 3 * time.Second
-	// checkWithin is the time over which the beacons after an alarm are spread.
-	checkWithin = 15 * time.Second
+	// stableAfter is how long a node must have had no suspect before it may raise an alarm. With more
+	// frequent failures, two suspicions often coincide by chance.
+	stableAfter = 10 * time.Minute
+	// alarmWindow is how soon the second sign of failure must follow the first to raise an alarm.
+	alarmWindow = 3 * time.Second
+	// alarmProbeSpread is the interval over which the beacons after an alarm are spread.
+	alarmProbeSpread = 15 * time.Second
 )
 
-// trouble is the first sign of trouble after a calm time: a silent neighbor, or another's alarm.
-type trouble struct {
-	began  mono.Time  // 0: there was none, or no alarm is to be raised any more
-	silent idspace.ID // the neighbor, zero if it was an alarm
+// firstSign is the first sign of failure after a stable period: a suspected neighbor, or an alarm
+// from a peer.
+type firstSign struct {
+	at      mono.Time  // time of the sign; 0 if there is none or no alarm is needed
+	suspect idspace.ID // the suspected neighbor; zero if the sign was an alarm
 }
 
-// noteSilence notes that a neighbor has gone silent. If that is the second sign of trouble, all
-// other neighbors are told. So nobody passes an alarm on who has seen nothing.
-func (m *Monitor) noteSilence(e env.Env, id idspace.ID) {
-	if m.isCalm(e) && !m.links.Alarmed(e.Now()) {
-		m.trouble = trouble{e.Now(), id}
+// noteSuspicion records a newly suspected neighbor. If this is the second sign of failure, it sends
+// an alarm to all other neighbors. A received alarm is thus forwarded only by nodes that observe a
+// failure themselves.
+func (m *Monitor) noteSuspicion(e env.Env, id idspace.ID) {
+	if m.isStable(e) && !m.links.Alarmed(e.Now()) {
+		m.firstSign = firstSign{e.Now(), id}
 	} else if m.isSecondSign(e, id) {
-		m.trouble = trouble{}
+		m.firstSign = firstSign{}
 		for _, l := range m.links.All() {
 			if !l.Suspect && l.Mutual() != wire.Use_USE_NONE {
 				e.Send(l.ID, &wire.BeaconAck{Alarm: true})
 			}
 		}
-		m.beAlarmed(e)
+		m.enterAlarm(e)
 	}
-	m.silence = e.Now()
+	m.lastSuspicion = e.Now()
 	m.links.NoteSilence(e.Now())
 }
 
-func (m *Monitor) isCalm(e env.Env) bool { return m.silence == 0 || e.Now().Sub(m.silence) >= calmFor }
+func (m *Monitor) isStable(e env.Env) bool {
+	return m.lastSuspicion == 0 || e.Now().Sub(m.lastSuspicion) >= stableAfter
+}
 
-// isSecondSign reports whether the silence of a neighbor is worth an alarm. It is not if the first
-// one has answered meanwhile, or if this node is slow itself.
+// isSecondSign reports whether suspecting neighbor id should raise an alarm. It should not if the
+// first suspect has recovered, or if this node is slow itself.
 func (m *Monitor) isSecondSign(e env.Env, id idspace.ID) bool {
-	t := m.trouble
-	first := m.links.Link(t.silent)
-	return t.began != 0 && e.Now().Sub(t.began) < alarmWithin && t.silent != id &&
+	t := m.firstSign
+	first := m.links.Link(t.suspect)
+	return t.at != 0 && e.Now().Sub(t.at) < alarmWindow && t.suspect != id &&
 		(first == nil || first.Suspect) && m.health.score == 0
 }
 
-// onAlarm takes a neighbor's alarm. A second one within a minute shows that enough nodes have
-// raised one, so this node need not.
+// onAlarm handles a neighbor's alarm. A second alarm within a minute shows that enough nodes are
+// raising one, so this node will not raise its own.
 func (m *Monitor) onAlarm(e env.Env, from idspace.ID) {
 	switch {
 	case !m.links.Linked(from):
 	case m.links.Alarmed(e.Now()):
-		m.trouble = trouble{}
-	case m.isCalm(e):
-		m.trouble = trouble{began: e.Now()}
-		m.beAlarmed(e)
+		m.firstSign = firstSign{}
+	case m.isStable(e):
+		m.firstSign = firstSign{at: e.Now()}
+		m.enterAlarm(e)
 	default:
-		m.beAlarmed(e)
+		m.enterAlarm(e)
 	}
 }
 
-// beAlarmed has this node doubt all neighbors until it hears them, and look for the dead ones soon.
-func (m *Monitor) beAlarmed(e env.Env) {
+// enterAlarm marks all neighbors as unverified until they next send a message, and moves their
+// beacons forward to find the dead ones quickly.
+func (m *Monitor) enterAlarm(e env.Env) {
 	if !m.links.Alarmed(e.Now()) {
 		m.links.NoteAlarm(e.Now())
-		m.moveForward(e, checkWithin)
+		m.moveForward(e, alarmProbeSpread)
 	}
 }

@@ -9,42 +9,44 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// attributes are what a node says about itself. It tells those who use it about changes. Each
-// answer to a beacon has the edition, and who does not know it asks: newcomers, and those whom no
-// news has reached. So they cost nothing where nobody sets any.
+// attributes are the key-value pairs that a node advertises about itself. Changes are pushed to the
+// peers that have the node in their tables. Every beacon response also carries the current edition,
+// so a new neighbor, or one that missed a push, can request the pairs. Nodes without attributes
+// cause no extra traffic.
 type attributes struct {
-	edition uint32   // another number after each change, 0 if there are none
-	pairs   []string // names and values by turns
-	waits   bool     // a change will be told
-	told    mono.Time
+	edition     uint32   // random version, renewed on each change; 0 if there are no pairs
+	pairs       []string // alternating keys and values
+	pushPending bool     // a push is scheduled
+	lastPush    mono.Time
 }
 
 const (
-	collectAttributes = time.Second // changes of that time are told together
-	attributesEvery   = time.Minute // at most
+	attributePushDelay    = time.Second // changes within this delay are pushed together
+	attributePushInterval = time.Minute // minimum interval between pushes
 )
 
-// OnAttributes changes what this node says about itself.
+// OnAttributes replaces this node's attributes and schedules a push to its neighbors.
 func (m *Monitor) OnAttributes(e env.Env, x *env.Attributes) {
 	a := &m.attributes
-	if a.pairs, a.edition = x.Pairs, 0; len(x.Pairs) > 0 {
+	a.pairs, a.edition = x.Pairs, 0
+	if len(x.Pairs) > 0 {
 		a.edition = e.Rand().Uint32() | 1
 	}
-	if a.waits {
+	if a.pushPending {
 		return
 	}
-	a.waits = true
-	wait := collectAttributes
-	if a.told != 0 {
-		wait = max(wait, attributesEvery-e.Now().Sub(a.told))
+	a.pushPending = true
+	wait := attributePushDelay
+	if a.lastPush != 0 {
+		wait = max(wait, attributePushInterval-e.Now().Sub(a.lastPush))
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Heartbeat, What: timerAttributes}, wait)
 }
 
-// tellAttributes sends them to all who use this node.
-func (m *Monitor) tellAttributes(e env.Env) {
+// pushAttributes sends this node's attributes to every peer that has it in its tables.
+func (m *Monitor) pushAttributes(e env.Env) {
 	a := &m.attributes
-	a.waits, a.told = false, e.Now()
+	a.pushPending, a.lastPush = false, e.Now()
 	for _, l := range m.links.All() {
 		if l.Theirs != wire.Use_USE_NONE {
 			e.Send(l.ID, &wire.BeaconAck{AttributesEdition: a.edition, Attributes: a.pairs})
@@ -52,31 +54,33 @@ func (m *Monitor) tellAttributes(e env.Env) {
 	}
 }
 
-// onNews takes what a neighbor says without being asked. One that says too much is asked later: its
-// events must not drown those about others.
-func (m *Monitor) onNews(e env.Env, from idspace.ID, a *wire.BeaconAck) {
+// onAttributePush handles an unsolicited attribute update. Updates are rate-limited per neighbor,
+// so that one neighbor cannot flood the event stream. A dropped update is fetched after the next
+// beacon.
+func (m *Monitor) onAttributePush(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 	w := m.watches.Find(from)
-	if w == nil || m.use(from) == wire.Use_USE_NONE || w.news != 0 && e.Now().Sub(w.news) < attributesEvery/2 {
+	if w == nil || m.use(from) == wire.Use_USE_NONE || w.lastPush != 0 && e.Now().Sub(w.lastPush) < attributePushInterval/2 {
 		return
 	}
-	w.news = e.Now()
-	takeAttributes(e, w, a)
+	w.lastPush = e.Now()
+	storeAttributes(e, w, a)
 }
 
-func takeAttributes(e env.Env, w *watch, a *wire.BeaconAck) {
+func storeAttributes(e env.Env, w *watch, a *wire.BeaconAck) {
 	w.edition = a.AttributesEdition
 	e.Emit(&env.Described{Peer: w.id, Pairs: a.Attributes})
 }
 
-// noteAttributes takes a neighbor's answer, or asks if it names an unknown edition. A neighbor that
-// always names another one is asked only once for each beacon.
+// noteAttributes handles the attribute fields of a beacon response. It stores the attributes if it
+// requested them, and requests them if the edition is new. A neighbor that always reports a new
+// edition causes at most one extra beacon per routine beacon.
 func (m *Monitor) noteAttributes(e env.Env, from idspace.ID, w *watch, a *wire.BeaconAck) {
 	switch {
-	case w.asks:
-		w.asks = false
-		takeAttributes(e, w, a)
+	case w.wantsAttributes:
+		w.wantsAttributes = false
+		storeAttributes(e, w, a)
 	case w.edition != a.AttributesEdition && w.seq == 0 && m.use(from) != wire.Use_USE_NONE:
-		w.asks, w.tries = true, 0
+		w.wantsAttributes, w.tries = true, 0
 		m.sendBeacon(e, from, w)
 	}
 }

@@ -6,45 +6,47 @@ import (
 	"time"
 )
 
-// Config holds the periods of the failure detector.
+// Config holds the parameters of the failure detector.
 type Config struct {
-	// Fastest and Slowest bound the period, which follows the rate of failures. On average a
-	// member of the leaf set gets a beacon every ¾ period, any other neighbor every two periods.
-	// If zero, 5 s and 60 s.
+	// Fastest and Slowest are the limits of the beacon period, which adapts to the failure rate. On
+	// average, a leaf set member gets a beacon every ¾ period and any other neighbor every two
+	// periods. The defaults are 5 s and 60 s.
 	Fastest, Slowest time.Duration
-	// Stale sets the period by the rate of failures. It is the share of neighbors that would be
-	// dead unnoticed if each got a beacon every period, and no other node told of deaths. If zero,
-	// 0.15 (docs/adr/0028-less-where-neighbors-do-not-last.md).
+	// Stale is the target fraction of neighbors that are dead but not yet detected, assuming one
+	// beacon per period and no death hints from peers. Together with the failure rate it determines
+	// the period. The default is 0.15 (docs/adr/0028-less-where-neighbors-do-not-last.md).
 	Stale float64
-	// DeathProbes is how many unanswered beacons make a suspect dead. If zero, 4: three declared
-	// living nodes dead in a calm overlay.
+	// DeathProbes is the number of unanswered beacons after which a suspect is declared dead. The
+	// default is 4; a value of 3 caused false positives even in a stable overlay.
 	DeathProbes int
-	// ProbeSpacing is the least time between them. If zero, 150 ms.
+	// ProbeSpacing is the minimum interval between the beacons to a suspect. The default is 150 ms.
 	ProbeSpacing time.Duration
-	// Awareness is how many times longer, at most, this node waits for its neighbors when answers
-	// come late: Lifeguard's highest local health score. If zero, 7; below zero it never waits
-	// longer.
+	// Awareness is the maximum local health score (Lifeguard). Timeouts are multiplied by 1 + score,
+	// and the score rises when responses arrive late. The default is 7; a negative value disables the
+	// scaling.
 	Awareness int
-	// Confirmations is how many other nodes have to find a suspect dead so that the fewest beacons
-	// are enough (minProbes). Fewer shorten the series by their logarithm (Lifeguard). If zero, 2;
-	// below zero the word of others does not shorten it.
+	// Confirmations is the number of peers that must confirm a suspect's death for the probe series to
+	// shrink to its minimum of two beacons. Fewer confirmations shorten the series logarithmically
+	// (Lifeguard). The default is 2; a negative value ignores confirmations.
 	Confirmations int
-	// Helpers is how many others are asked whether they reach a node that this one must not miss,
-	// before it is given up (SWIM). If zero, 3; below zero none is.
+	// Helpers is the number of neighbors asked for an indirect probe (SWIM) before a leaf set member
+	// or the only node of a slot is declared dead. The default is 3; a negative value disables
+	// indirect probes.
 	Helpers int
-	// Untold: a suspect is not told that it is one. Lifeguard's buddy system tells it.
+	// Untold disables Lifeguard's buddy system, which tells a suspect that it is suspected.
 	Untold bool
-	// Asleep is how long this node must not have run so that it no longer trusts what it believes.
-	// If zero, 15 s; below zero it never notices that it has not run.
+	// Asleep is the length of a process pause after which this node considers its tables stale. The
+	// default is 15 s; a negative value disables stall detection.
 	Asleep time.Duration
-	// GateProbes is how often a candidate is asked before the gate gives up. If zero, 3.
+	// GateProbes is the number of beacons sent to a candidate for the routing tables before its probe
+	// fails. The default is 3.
 	GateProbes int
-	// GateSpacing is the longest time between these, dialing included. It is less where all known
-	// nodes are near. If zero, 1500 ms.
+	// GateSpacing is the maximum interval between the beacons to a candidate, including the time to
+	// dial. The interval is shorter if all known RTTs are low. The default is 1500 ms.
 	GateSpacing time.Duration
 }
 
-// WithDefaults returns c with zero fields filled in.
+// WithDefaults returns c with every zero field set to its default.
 func (c Config) WithDefaults() Config {
 	c.Fastest = cmp.Or(c.Fastest, 5*time.Second)
 	c.Slowest = cmp.Or(c.Slowest, 60*time.Second)
@@ -60,17 +62,17 @@ func (c Config) WithDefaults() Config {
 	return c
 }
 
-// Validate returns an error that names the first wrong field.
+// Validate returns an error that identifies the first invalid field of c.
 func (c Config) Validate() error {
 	switch {
 	case c.ProbeSpacing <= 0 || c.GateSpacing <= 0:
 		return fmt.Errorf("heartbeat: ProbeSpacing %v, GateSpacing %v: want positive", c.ProbeSpacing, c.GateSpacing)
-	case c.Fastest < time.Second || c.Slowest < c.Fastest || c.Slowest > maxLife/lifePeriods:
-		return fmt.Errorf("heartbeat: Fastest %v, Slowest %v: want 1 s to %v, in order", c.Fastest, c.Slowest, maxLife/lifePeriods)
+	case c.Fastest < time.Second || c.Slowest < c.Fastest || c.Slowest > maxBackpointerTTL/ttlPeriods:
+		return fmt.Errorf("heartbeat: Fastest %v, Slowest %v: want 1 s to %v, in order", c.Fastest, c.Slowest, maxBackpointerTTL/ttlPeriods)
 	case c.Asleep >= 0 && c.Asleep < 2*c.Fastest:
 		return fmt.Errorf("heartbeat: Asleep is %v, want at least twice Fastest, %v", c.Asleep, c.Fastest)
 	case c.Stale <= 0 || c.Stale >= 1:
-		return fmt.Errorf("heartbeat: Stale is %v, want a share between 0 and 1", c.Stale)
+		return fmt.Errorf("heartbeat: Stale is %v, want a fraction between 0 and 1", c.Stale)
 	case c.DeathProbes < 1 || c.GateProbes < 1:
 		return fmt.Errorf("heartbeat: DeathProbes %d, GateProbes %d: want at least 1", c.DeathProbes, c.GateProbes)
 	}

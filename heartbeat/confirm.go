@@ -7,43 +7,43 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// doubt is what others say and ask about a node while this one waits for its answer.
-type doubt struct {
-	confirmed []idspace.ID // nodes that have found it dead
-	inquiry
-	inquirers []inquirer
+// evidence collects the confirmations and indirect probes about a peer during one series.
+type evidence struct {
+	confirmed []idspace.ID // nodes that have reported the peer dead
+	indirectProbe
+	requesters []requester
 }
 
-// getDoubt returns the doubt about a node, a new one if there was none.
-func (w *watch) getDoubt() *doubt {
-	if w.doubt == nil {
-		w.doubt = new(doubt)
+// ensureEvidence returns w.evidence, allocating it if necessary.
+func (w *watch) ensureEvidence() *evidence {
+	if w.evidence == nil {
+		w.evidence = new(evidence)
 	}
-	return w.doubt
+	return w.evidence
 }
 
-// minProbes is how many unanswered beacons a death takes at least, even if others confirm it: one
-// beacon may be lost.
+// minProbes is the minimum number of unanswered beacons before a peer is declared dead. Even with
+// confirmations one is not enough, because a single beacon may be lost.
 const minProbes = 2
 
-// confirm notes that another node has found a neighbor dead, if this node suspects it too.
+// confirm records that node by has found neighbor id dead. The confirmation counts only while this
+// node has a series to id in progress.
 func (m *Monitor) confirm(id, by idspace.ID) {
 	w := m.watches.Find(id)
 	if w == nil || w.seq == 0 || len(w.probes) > 0 {
 		return
 	}
-	if d := w.getDoubt(); len(d.confirmed) < m.cfg.Confirmations && !slices.Contains(d.confirmed, by) {
+	if d := w.ensureEvidence(); len(d.confirmed) < m.cfg.Confirmations && !slices.Contains(d.confirmed, by) {
 		d.confirmed = append(d.confirmed, by)
 	}
 }
 
-// shortened returns how many unanswered beacons make a death that takes so many without
-// confirmation. Each further confirmation counts less than the one before (Lifeguard's suspicion
-// timeout, counted in beacons).
+// shortened reduces the series length probes according to the number of confirmations. Each
+// additional confirmation has less effect (Lifeguard's suspicion timeout, measured in beacons).
 func (m *Monitor) shortened(probes int, w *watch) int {
-	if w.doubt == nil || len(w.doubt.confirmed) == 0 {
+	if w.evidence == nil || len(w.evidence.confirmed) == 0 {
 		return probes
 	}
-	share := math.Log1p(float64(len(w.doubt.confirmed))) / math.Log1p(float64(m.cfg.Confirmations))
+	share := math.Log1p(float64(len(w.evidence.confirmed))) / math.Log1p(float64(m.cfg.Confirmations))
 	return probes - int(math.Round(share*float64(max(probes-minProbes, 0))))
 }

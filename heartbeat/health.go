@@ -6,44 +6,43 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// health is how well this node keeps up, as Lifeguard's local health: 0 is well. Answers that come
-// late, but come, show that this node or its uplink is slow, and that it has to wait longer before
-// it takes others for dead. Silence does not show that: when half of an overlay dies at once, no
-// answers come late.
+// health is Lifeguard's local health score; 0 is healthy. Late responses suggest that this node or
+// its uplink is slow, so they raise the score and with it all timeouts. Missing responses do not
+// raise the score, so that a mass failure does not slow down its own detection.
 //
 // Invariant: 0 <= score <= Config.Awareness.
 type health struct {
-	score, most int
-	timely      int // answers in a row that were in time
+	score, maxScore int
+	timely          int // consecutive responses that arrived in time
 }
 
-// recovery is how many timely answers in a row make up for a late one. Near neighbors answer in
-// time even when those farther away do not.
-const recovery = 4
+// timelyPerRecovery is the number of consecutive timely responses that lowers the score by one. One
+// is not enough, because close neighbors respond in time even when distant ones do not.
+const timelyPerRecovery = 4
 
-// answered notes an answer that took rtt and should have taken no longer than timeout.
+// answered updates the score for a response that took rtt, given the expected timeout.
 func (h *health) answered(rtt, timeout time.Duration) {
 	if rtt > timeout {
 		h.suspected()
 		return
 	}
-	if h.timely++; h.timely >= recovery {
+	h.timely++
+	if h.timely >= timelyPerRecovery {
 		h.score, h.timely = max(h.score-1, 0), 0
 	}
 }
 
-// suspected notes that a neighbor suspects this node: it was slow to answer, or the network has
-// lost something.
-func (h *health) suspected() { h.score, h.timely = min(h.score+1, h.most), 0 }
+// suspected raises the score after a sign that this node is slow, such as a neighbor suspecting it.
+func (h *health) suspected() { h.score, h.timely = min(h.score+1, h.maxScore), 0 }
 
-// answered notes how long a neighbor took to answer. The slower this node is, the longer it waits
-// for others, in routing too.
+// answered updates local health from a neighbor's response time. The score scales all link
+// timeouts, including those of routing.
 func (m *Monitor) answered(id idspace.ID, rtt time.Duration) {
 	m.health.answered(rtt, m.probeTimeout(id))
 	m.links.SetStretch(m.health.score)
 }
 
-// suspected notes that a neighbor has told this node that it suspects it.
+// suspected updates local health after a neighbor has reported that it suspects this node.
 func (m *Monitor) suspected() {
 	m.health.suspected()
 	m.links.SetStretch(m.health.score)

@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// Late answers raise the score of Lifeguard's local health, and timely ones lower it.
-func TestHealthFollowsLateAnswers(t *testing.T) {
-	h := health{most: 7}
+// Late responses raise the local health score, and timely responses lower it.
+func TestHealthFollowsLateResponses(t *testing.T) {
+	h := health{maxScore: 7}
 	for range 20 {
 		h.answered(2*time.Second, time.Second)
 	}
 	if h.score != 7 {
-		t.Errorf("after many late answers its score is %d, want 7", h.score)
+		t.Errorf("score after late responses = %d, want 7", h.score)
 	}
-	for range 7 * recovery {
+	for range 7 * timelyPerRecovery {
 		h.answered(time.Second, time.Second)
 	}
 	if h.score != 0 {
-		t.Errorf("after as many in time it is %d", h.score)
+		t.Errorf("score after timely responses = %d, want 0", h.score)
 	}
 	never := health{}
 	never.answered(2*time.Second, time.Second)
 	if never.score != 0 {
-		t.Errorf("switched off, it is %d", never.score)
+		t.Errorf("score with local health disabled = %d, want 0", never.score)
 	}
 }

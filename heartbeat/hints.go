@@ -10,15 +10,16 @@ import (
 )
 
 const (
-	// hintPause is the least time between two probes of a node out of turn.
-	hintPause = 10 * time.Second
-	// recentlyHeard is how long ago a message must have come from a node so that a hint of its
-	// death is worth a probe. Others take longer than that to find it dead.
+	// minUnscheduledInterval is the minimum interval between unscheduled probes of one neighbor.
+	minUnscheduledInterval = 10 * time.Second
+	// recentlyHeard suppresses unscheduled probes of a neighbor that sent a message within this time.
+	// A death hint must then be wrong, because failure detection takes longer.
 	recentlyHeard = time.Second
 )
 
-// OnHints takes hints that some nodes are dead: a neighbor says so or, if they are Silent, has
-// left them out where it would name them.
+// OnHints probes the neighbors that a peer suggests are dead. The peer either reported them dead
+// or, if h.Silent is set, omitted them from a list that should contain them. An omission does not
+// count as a confirmation.
 func (m *Monitor) OnHints(e env.Env, h *env.Hints) {
 	if !h.Silent {
 		m.onDeadHints(e, h.From, h.Refs)
@@ -31,8 +32,8 @@ func (m *Monitor) OnHints(e env.Env, h *env.Hints) {
 	}
 }
 
-// onDeadHints probes the neighbors that another node has found dead. None is given up on hearsay
-// alone.
+// onDeadHints probes the neighbors that peer from has found dead, and counts its report as a
+// confirmation. A hint alone never removes a neighbor.
 func (m *Monitor) onDeadHints(e env.Env, from idspace.ID, dead []byte) {
 	m.reported.deaths = m.reported.deaths || len(dead) > 0
 	for _, r := range wire.Refs(dead) {
@@ -43,26 +44,27 @@ func (m *Monitor) onDeadHints(e env.Env, from idspace.ID, dead []byte) {
 	}
 }
 
-// probeNow probes a neighbor out of turn, unless it was just heard or probed.
+// probeNow starts an unscheduled series to a neighbor, unless the neighbor has just sent a message
+// or was recently probed this way.
 func (m *Monitor) probeNow(e env.Env, l *links.Link) {
 	now := e.Now()
 	if l.Mine == wire.Use_USE_NONE || now.Sub(l.Heard) < recentlyHeard {
 		return
 	}
 	w := m.watch(l.ID)
-	if w.seq != 0 || w.hinted != 0 && now.Sub(w.hinted) < hintPause {
+	if w.seq != 0 || w.lastUnscheduled != 0 && now.Sub(w.lastUnscheduled) < minUnscheduledInterval {
 		return
 	}
-	w.hinted, w.tries = now, 0
+	w.lastUnscheduled, w.tries = now, 0
 	m.sendBeacon(e, l.ID, w)
 }
 
-// sampleSize is how many neighbors are probed when deaths follow each other quickly in a calm
-// overlay. Many nodes may have died together. If more than one in so many have, each death that is
-// found leads to another, long before the period has adapted.
+// sampleSize is the number of random neighbors probed after two deaths in quick succession in a
+// stable overlay, which may indicate a mass failure. If more than one neighbor in sampleSize has
+// died, each detected death leads to another, long before the beacon period adapts.
 const sampleSize = 8
 
-// probeSample probes some neighbors drawn at random.
+// probeSample probes up to sampleSize random neighbors.
 func (m *Monitor) probeSample(e env.Env) {
 	all := m.links.All()
 	for range min(sampleSize, len(all)) {

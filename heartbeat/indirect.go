@@ -9,41 +9,43 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Links are not transitive: a node that does not answer this one may answer others, and is not
-// dead then. That matters where the wrong verdict makes a wrong root: for members of the leaf set,
-// and for the only node of a slot. Along with the last beacon to such a node, this one asks some
-// neighbors to probe it (SWIM's indirect probes; docs/protocol/membership.md §5.12).
+// Connectivity is not transitive: a peer that does not respond to this node may be alive and
+// respond to others. Declaring it dead would cause a wrong root if it is in the leaf set or is the
+// only node of a slot. So together with the last beacon to such a peer, this node asks some
+// neighbors, the helpers, to probe the peer (SWIM's indirect probes; docs/protocol/membership.md
+// §5.12).
 
-// inquiry is the question to other nodes about one that does not answer.
-type inquiry struct {
-	seq     uint64       // names the question, 0 if there is none
-	asked   []idspace.ID // nodes that have not answered yet
-	reaches idspace.ID   // a node that says that the other one lives, zero if none has
+// indirectProbe is an outgoing request that helpers probe an unresponsive peer.
+type indirectProbe struct {
+	seq       uint64       // sequence number of the request; 0 if there is none
+	pending   []idspace.ID // helpers that have not replied yet
+	reachedBy idspace.ID   // a helper that reached the peer; zero if none has
 }
 
-// inquire asks others about a node that this one must not miss, unless its death is confirmed.
-func (m *Monitor) inquire(e env.Env, id idspace.ID, w *watch) {
-	if !m.isEssential(id, w) || w.isReached() || w.doubt != nil && len(w.doubt.confirmed) > 0 {
+// probeIndirectly asks helpers to probe an essential peer, unless another node has already reached
+// the peer or confirmed its death.
+func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
+	if !m.isEssential(id, w) || w.isReached() || w.evidence != nil && len(w.evidence.confirmed) > 0 {
 		return
 	}
 	helpers := m.helpers(id)
 	if len(helpers) == 0 {
 		return
 	}
-	d := w.getDoubt()
-	m.closeInquiry(d)
-	d.inquiry = inquiry{seq: e.Rand().Uint64() | 1, asked: helpers}
-	m.inquiries[d.inquiry.seq] = id
+	d := w.ensureEvidence()
+	m.endIndirectProbe(d)
+	d.indirectProbe = indirectProbe{seq: e.Rand().Uint64() | 1, pending: helpers}
+	m.indirectTargets[d.indirectProbe.seq] = id
 	for _, h := range helpers {
-		e.Send(h, &wire.IndirectProbe{Seq: d.inquiry.seq, Target: id[:]})
+		e.Send(h, &wire.IndirectProbe{Seq: d.indirectProbe.seq, Target: id[:]})
 	}
 }
 
-// isReached reports whether a node that was asked says that the other one lives.
-func (w *watch) isReached() bool { return w.doubt != nil && !w.doubt.reaches.IsZero() }
+// isReached reports whether a helper has found the peer alive.
+func (w *watch) isReached() bool { return w.evidence != nil && !w.evidence.reachedBy.IsZero() }
 
-// isEssential reports whether this node must not miss another one: it is in the leaf set or the
-// only node of a slot, or a candidate for that.
+// isEssential reports whether routing correctness depends on peer id: it is in the leaf set, is the
+// only node of a slot, or is a candidate for one of these roles.
 func (m *Monitor) isEssential(id idspace.ID, w *watch) bool {
 	if l := m.links.Link(id); l != nil && l.Mine >= wire.Use_USE_SOLE {
 		return true
@@ -51,18 +53,18 @@ func (m *Monitor) isEssential(id idspace.ID, w *watch) bool {
 	return slices.ContainsFunc(w.probes, func(p env.Probe) bool { return p.Use >= wire.Use_USE_SOLE })
 }
 
-// helpers returns the neighbors that are nearest to a node on the ring: they most likely have a
-// link to it. One is enough where neighbors do not live long, since nearly all silent nodes are
-// dead there.
+// helpers returns the neighbors closest to id on the ring, which are the most likely to have a link
+// to it. Under high churn one helper is enough, because nearly all unresponsive peers are then
+// dead.
 func (m *Monitor) helpers(id idspace.ID) (ids []idspace.ID) {
-	most := m.cfg.Helpers
+	limit := m.cfg.Helpers
 	if m.links.ShortLived() {
-		most = min(most, 1)
+		limit = min(limit, 1)
 	}
-	if most <= 0 {
+	if limit <= 0 {
 		return nil
 	}
-	var distances []idspace.ID // of ids
+	var distances []idspace.ID // distances[i] is the ring distance from ids[i] to id
 	for _, l := range m.links.All() {
 		if l.ID == id || l.Suspect || l.Client || l.Mutual() == wire.Use_USE_NONE {
 			continue
@@ -72,24 +74,25 @@ func (m *Monitor) helpers(id idspace.ID) (ids []idspace.ID) {
 		for at > 0 && idspace.Compare(far, distances[at-1]) < 0 {
 			at--
 		}
-		if at < most {
-			keep := min(len(distances), most-1)
+		if at < limit {
+			keep := min(len(distances), limit-1)
 			distances, ids = slices.Insert(distances[:keep], at, far), slices.Insert(ids[:keep], at, l.ID)
 		}
 	}
 	return ids
 }
 
-// helperTimeout is how much longer the last beacon of a series waits, for the answers of helpers:
-// they come over two links. A candidate at the gate has long enough as it is.
+// helperTimeout returns the extra wait after the last beacon of a series, which allows for the
+// additional hop of indirect probes. Candidates get no extra wait, because their timeout is already
+// long.
 func (m *Monitor) helperTimeout(w *watch) time.Duration {
-	if w.doubt == nil || len(w.probes) > 0 {
+	if w.evidence == nil || len(w.probes) > 0 {
 		return 0
 	}
-	return m.answerTimeout(w.doubt.inquiry.asked)
+	return m.answerTimeout(w.evidence.indirectProbe.pending)
 }
 
-// answerTimeout is how long the slowest of some helpers may take to answer.
+// answerTimeout returns the longest response timeout among the given helpers.
 func (m *Monitor) answerTimeout(helpers []idspace.ID) (longest time.Duration) {
 	for _, h := range helpers {
 		longest = max(longest, m.probeTimeout(h))
@@ -97,31 +100,32 @@ func (m *Monitor) answerTimeout(helpers []idspace.ID) (longest time.Duration) {
 	return longest
 }
 
-// giveUp ends a series without an answer: the node is dead, or only others reach it.
+// giveUp ends a series that got no response. The peer is reported as cut off if a helper reached
+// it, and as dead otherwise.
 func (m *Monitor) giveUp(e env.Env, id idspace.ID, w *watch) {
 	if w.isReached() {
-		m.down(e, id, env.Down{Why: env.CutOff, By: w.doubt.reaches})
+		m.down(e, id, env.Down{Why: env.CutOff, By: w.evidence.reachedBy})
 		return
 	}
 	m.down(e, id, env.Down{Why: env.Dead})
 }
 
-// OnIndirectAck takes the answer of a helper.
+// OnIndirectAck handles a helper's reply to an indirect probe.
 func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck) {
-	id, open := m.inquiries[a.Seq]
+	id, open := m.indirectTargets[a.Seq]
 	if !open {
-		return // it comes too late
+		return // the series has already ended
 	}
 	w := m.watches.Find(id)
-	d := w.doubt
-	at := slices.Index(d.asked, from)
+	d := w.evidence
+	at := slices.Index(d.pending, from)
 	if at < 0 {
 		return
 	}
-	d.asked = slices.Delete(d.asked, at, at+1)
+	d.pending = slices.Delete(d.pending, at, at+1)
 	switch a.Finding {
 	case wire.Finding_FINDING_ALIVE:
-		d.reaches = from
+		d.reachedBy = from
 	case wire.Finding_FINDING_DEAD:
 		m.confirm(id, from)
 		if !w.isReached() && w.tries >= m.seriesLength(id, w) {
@@ -130,29 +134,29 @@ func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck)
 	}
 }
 
-func (m *Monitor) closeInquiry(d *doubt) {
-	if d.inquiry.seq != 0 {
-		delete(m.inquiries, d.inquiry.seq)
+func (m *Monitor) endIndirectProbe(d *evidence) {
+	if d.indirectProbe.seq != 0 {
+		delete(m.indirectTargets, d.indirectProbe.seq)
 	}
 }
 
-// inquirer is a node that has asked this one about another.
-type inquirer struct {
+// requester is a peer that has asked this node for an indirect probe.
+type requester struct {
 	id  idspace.ID
 	seq uint64
 }
 
-// maxInquirers bounds how many wait for the verdict on one node.
-const maxInquirers = 16
+// maxRequesters limits the pending indirect probe requests for one target.
+const maxRequesters = 16
 
-// OnIndirectProbe probes a neighbor for another node. If there is no link to it, this node does
-// not dial it.
+// OnIndirectProbe probes a neighbor on behalf of another peer. It never dials the target: without a
+// link, it replies immediately with what it already knows.
 func (m *Monitor) OnIndirectProbe(e env.Env, from idspace.ID, p *wire.IndirectProbe) {
 	id, answer := wire.ID(p.Target), wire.Finding_FINDING_UNKNOWN
 	if l := m.links.Link(id); l != nil && l.Mutual() != wire.Use_USE_NONE && id != from && m.links.Linked(from) {
 		w := m.watch(id)
-		if d := w.getDoubt(); len(d.inquirers) < maxInquirers {
-			d.inquirers = append(d.inquirers, inquirer{from, p.Seq})
+		if d := w.ensureEvidence(); len(d.requesters) < maxRequesters {
+			d.requesters = append(d.requesters, requester{from, p.Seq})
 			if w.seq == 0 {
 				w.tries = 0
 				m.sendBeacon(e, id, w)
@@ -165,16 +169,16 @@ func (m *Monitor) OnIndirectProbe(e env.Env, from idspace.ID, p *wire.IndirectPr
 	e.Send(from, &wire.IndirectAck{Seq: p.Seq, Finding: answer})
 }
 
-// answerInquirers tells the nodes that have asked about another one what was found, and forgets
-// the doubt.
-func (m *Monitor) answerInquirers(e env.Env, w *watch, found wire.Finding) {
-	if w.doubt == nil {
+// answerRequesters sends the result of a series to the peers that requested an indirect probe, and
+// discards the series' evidence.
+func (m *Monitor) answerRequesters(e env.Env, w *watch, found wire.Finding) {
+	if w.evidence == nil {
 		return
 	}
-	inquirers := w.doubt.inquirers
-	m.closeInquiry(w.doubt)
-	w.doubt = nil
-	for _, x := range inquirers {
+	requesters := w.evidence.requesters
+	m.endIndirectProbe(w.evidence)
+	w.evidence = nil
+	for _, x := range requesters {
 		e.Send(x.id, &wire.IndirectAck{Seq: x.seq, Finding: found})
 	}
 }

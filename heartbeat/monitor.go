@@ -11,74 +11,75 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The monitor's timers.
+// Timer kinds, used as TimerKey.What.
 const (
-	timerRoutine    uint8 = iota // the next routine beacon to Peer is due
-	timerSilence                 // the beacon to Peer was not answered in time
-	timerSweep                   // look for backpointers that were not renewed, and retune
-	timerAttributes              // tell neighbors what this node says about itself
+	timerRoutine       uint8 = iota // next routine beacon to TimerKey.Peer
+	timerBeaconTimeout              // timeout of the last beacon to TimerKey.Peer
+	timerSweep                      // periodic expiry of backpointers and retuning of the period
+	timerAttributes                 // announcement of this node's changed attributes
 )
 
-// Monitor is the machine. It is not safe for concurrent use.
+// Monitor is the failure detector's state machine. It is not safe for concurrent use.
 type Monitor struct {
 	cfg     Config
 	links   *links.Table
-	watches idspace.Index[*watch] // one per link, and one per other node that is being probed
-	// open: others may point at this node, from the moment when it begins to join until it says
-	// goodbye. Its phase (surrogate.Phase) is Leaving before that, while it hands over.
+	watches idspace.Index[*watch] // one entry per link or probed peer
+	// open reports whether peers may add this node to their tables. It is true from the start of the
+	// join until the Leave messages are sent, which includes the pointer handover in phase
+	// surrogate.Leaving.
 	open   bool
-	client bool // unless it is a client
+	client bool // this node is a client, so it refuses backpointers even while open
 
-	attributes attributes // of this node
+	attributes attributes // this node's own attributes
 
-	activity  activity
-	trouble   trouble
-	silence   mono.Time // when a neighbor last went silent, 0 if none has
-	health    health
-	failures  failures
-	reported  reported
-	inquiries map[uint64]idspace.ID // the node that each inquiry under way is about, see inquire
-	period    time.Duration         // the mean time between beacons at present
-	paced     time.Duration         // the longest period since retune last moved beacons forward
+	activity        activity
+	firstSign       firstSign
+	lastSuspicion   mono.Time // when a neighbor was last suspected; 0 if never
+	health          health
+	failures        failures
+	reported        reported
+	indirectTargets map[uint64]idspace.ID // target of each indirect probe in flight, by sequence number
+	period          time.Duration         // current beacon period
+	paced           time.Duration         // longest period since retune last rescheduled beacons
 }
 
-// watch is what this node knows of its exchange of beacons with another one.
+// watch is the beacon state that this node keeps for one peer.
 type watch struct {
-	id     idspace.ID // of the other node
-	closed bool       // the connection has gone: beacons have to dial
-	// greeting: it was started again, and has answered no beacon since.
+	id     idspace.ID // the peer's ID
+	closed bool       // the connection has closed, so beacons must dial
+	// greeting is set when the peer has restarted, until it responds to a beacon.
 	greeting bool
 	probes   []env.Probe
 
-	// The series under way.
-	seq   uint64       // of its latest beacon, 0 if none is under way
-	tries int          // how many beacons were sent
-	since mono.Time    // when it began
-	first sentBeacon   // the first beacon
-	more  []sentBeacon // the others; a late answer proves life as well
-	doubt *doubt       // what others say of the node; nil if nothing
+	// The probe series in progress.
+	seq      uint64       // sequence number of the latest beacon; 0 if no series is in progress
+	tries    int          // number of beacons sent
+	since    mono.Time    // start of the series
+	first    sentBeacon   // first beacon of the series
+	more     []sentBeacon // later beacons; a response to any of them ends the series
+	evidence *evidence    // confirmations and indirect probes; nil if none
 
-	due      mono.Time     // of the next routine beacon
-	toldUse  wire.Use      // this node's use of the link, as the latest beacon has said
-	toldLife time.Duration // how long the other node remembers that use
-	measured mono.Time     // when a round trip was measured last, 0 if never
-	hinted   mono.Time     // when this node last probed it out of turn, 0 if never
+	due             mono.Time     // time of the next routine beacon
+	sentUse         wire.Use      // link use announced in the latest beacon
+	sentTTL         time.Duration // backpointer TTL announced in the latest beacon
+	measured        mono.Time     // time of the last RTT measurement; 0 if never
+	lastUnscheduled mono.Time     // time of the last unscheduled probe; 0 if never
 
-	edition uint32    // of its attributes, as far as they are known here
-	asks    bool      // it is asked for them
-	news    mono.Time // when it told them last without being asked, 0 if never
+	edition         uint32    // last known edition of the peer's attributes
+	wantsAttributes bool      // beacons request the peer's attributes
+	lastPush        mono.Time // time of the peer's last unsolicited attribute update; 0 if never
 }
 
-// Key is the other node's identifier.
+// Key returns the peer's ID, for idspace.Index.
 func (w *watch) Key() *idspace.ID { return &w.id }
 
-// sentBeacon is a beacon that was sent.
+// sentBeacon records the sequence number and send time of a beacon.
 type sentBeacon struct {
 	seq uint64
 	at  mono.Time
 }
 
-// sentAt returns when a beacon of the series under way was sent. ok is false if it is not of that
+// sentAt returns the send time of beacon seq. ok is false if that beacon is not part of the current
 // series.
 func (w *watch) sentAt(seq uint64) (at mono.Time, ok bool) {
 	if w == nil || w.seq == 0 {
@@ -94,23 +95,24 @@ func (w *watch) sentAt(seq uint64) (at mono.Time, ok bool) {
 	return w.more[i].at, true
 }
 
-// New returns a monitor that writes table. cfg must be valid.
+// New returns a Monitor that maintains the given link table. cfg must be valid.
 func New(cfg Config, table *links.Table) *Monitor {
 	return &Monitor{
-		cfg: cfg, links: table, inquiries: make(map[uint64]idspace.ID),
-		period: cfg.Fastest, paced: cfg.Fastest, health: health{most: max(cfg.Awareness, 0)},
+		cfg: cfg, links: table, indirectTargets: make(map[uint64]idspace.ID),
+		period: cfg.Fastest, paced: cfg.Fastest, health: health{maxScore: max(cfg.Awareness, 0)},
 	}
 }
 
-// Start sets the first timer, and this node's first network coordinate.
+// Start initializes this node's network coordinate and starts the sweep timer.
 func (m *Monitor) Start(e env.Env) {
 	m.links.Begin(e.Rand())
 	m.activity.lastStep = e.Now()
-	m.planSweep(e)
+	m.scheduleSweep(e)
 }
 
-// OnJoin lets others point at this node from now on, unless it joins as a client. Nodes that
-// pointed at it before it left were told that it went.
+// OnJoin starts accepting backpointers, unless this node joins as a client. It also closes links
+// that only the peer used: these remain from an earlier membership, and the peers were told that
+// this node left.
 func (m *Monitor) OnJoin(e env.Env, j *env.JoinRequest) {
 	m.open, m.client = true, j.Client
 	for _, l := range slices.Clone(m.links.All()) {
@@ -121,27 +123,29 @@ func (m *Monitor) OnJoin(e env.Env, j *env.JoinRequest) {
 	}
 }
 
-// OnDeparting stops beacons, and refuses to be pointed at from now on.
+// OnDeparting stops routine beacons and refuses further backpointers.
 func (m *Monitor) OnDeparting() { m.open = false }
 
-// Open reports whether others may point at this node.
+// Open reports whether this node has started joining and not yet departed. Only then can peers add
+// it to their tables.
 func (m *Monitor) Open() bool { return m.open }
 
-// OnTimer is called when a timer of this machine is due.
+// OnTimer handles the expiry of a timer that the Monitor set.
 func (m *Monitor) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerRoutine:
 		m.onRoutine(e, k.Peer)
-	case timerSilence:
-		m.onSilence(e, k.Peer)
+	case timerBeaconTimeout:
+		m.onBeaconTimeout(e, k.Peer)
 	case timerSweep:
 		m.sweep(e)
 	case timerAttributes:
-		m.tellAttributes(e)
+		m.pushAttributes(e)
 	}
 }
 
-// OnTraffic notes that a message has come from a node. It takes the place of a beacon.
+// OnTraffic records that a message has arrived from a peer. Like a beacon, any message shows that
+// the peer is alive and renews its backpointer.
 func (m *Monitor) OnTraffic(e env.Env, from idspace.ID) {
 	l := m.links.Link(from)
 	if l == nil {
@@ -153,7 +157,7 @@ func (m *Monitor) OnTraffic(e env.Env, from idspace.ID) {
 	}
 }
 
-// watch returns the watch of a node, a new one if there was none.
+// watch returns the watch for peer id, creating it if necessary.
 func (m *Monitor) watch(id idspace.ID) *watch {
 	w := m.watches.Find(id)
 	if w == nil {
@@ -163,20 +167,20 @@ func (m *Monitor) watch(id idspace.ID) *watch {
 	return w
 }
 
-// forgetIdle removes the watch of a node that has no link and is not being probed.
+// forgetIdle deletes the watch for peer id if the peer has no link and is not being probed.
 func (m *Monitor) forgetIdle(e env.Env, id idspace.ID) {
 	w := m.watches.Find(id)
 	if w == nil || len(w.probes) > 0 || m.links.Linked(id) {
 		return
 	}
-	m.answerInquirers(e, w, wire.Finding_FINDING_UNKNOWN)
+	m.answerRequesters(e, w, wire.Finding_FINDING_UNKNOWN)
 	m.watches.Delete(id)
-	e.StopTimer(silenceTimer(id))
+	e.StopTimer(beaconTimer(id))
 	e.StopTimer(routineTimer(id))
 }
 
-func silenceTimer(id idspace.ID) env.TimerKey {
-	return env.TimerKey{Machine: env.Heartbeat, What: timerSilence, Peer: id}
+func beaconTimer(id idspace.ID) env.TimerKey {
+	return env.TimerKey{Machine: env.Heartbeat, What: timerBeaconTimeout, Peer: id}
 }
 
 func routineTimer(id idspace.ID) env.TimerKey {

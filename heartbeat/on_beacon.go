@@ -9,13 +9,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// maxLife bounds how long a peer may ask to be kept as a backpointer.
-const maxLife = 10 * time.Minute
+// maxBackpointerTTL limits the backpointer lifetime that a peer's beacon can request.
+const maxBackpointerTTL = 10 * time.Minute
 
-// OnBeacon answers a beacon, and renews or refuses the backpointer that it asks for.
+// OnBeacon responds to a beacon, and renews or refuses the backpointer that it requests.
 func (m *Monitor) OnBeacon(e env.Env, from idspace.ID, b *wire.Beacon) {
 	refused := !m.accept(e, from, b)
-	// Only neighbors that this node uses are believed.
+	// Trust the Suspected flag only from neighbors in this node's tables.
 	if l := m.links.Link(from); b.Suspected && l != nil && l.Mine != wire.Use_USE_NONE {
 		m.suspected()
 	}
@@ -30,11 +30,12 @@ func (m *Monitor) OnBeacon(e env.Env, from idspace.ID, b *wire.Beacon) {
 	m.links.HintsSent(from)
 }
 
-// accept notes what another node uses this one for. It returns false if there is no room for that.
+// accept updates the sender's backpointer from beacon b. It returns false if this node refuses the
+// requested use.
 func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 	use := b.Use
 	if b.Client {
-		use = min(use, wire.Use_USE_SPARE) // links with clients give way first
+		use = min(use, wire.Use_USE_SPARE) // client links are evicted first
 	}
 	if use == wire.Use_USE_NONE {
 		if l := m.links.Link(from); l != nil && l.Theirs != wire.Use_USE_NONE {
@@ -48,7 +49,7 @@ func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 	l := m.links.Open(from)
 	before, pointed := l.Theirs, l.Theirs != wire.Use_USE_NONE && !l.Client
 	l.Theirs, l.Client = use, b.Client
-	l.Life = min(time.Duration(b.LifeS)*time.Second, maxLife)
+	l.Life = min(time.Duration(b.LifeS)*time.Second, maxBackpointerTTL)
 	l.Until = e.Now().Add(l.Life)
 	l.Heard = e.Now()
 	if before != use {
@@ -59,48 +60,52 @@ func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 		m.retuneNewcomer(e)
 		e.Post(&env.Pointed{Peer: from})
 	case b.Client && before == wire.Use_USE_NONE:
-		// Messages go only to measured nodes, and the client may have been found dead.
+		// Probe the client: messages are sent only to peers with a measured RTT, and the client may have
+		// been declared dead earlier.
 		m.OnProbe(e, &env.Probe{Peer: from, For: env.Placement})
 	}
 	return true
 }
 
-// dropBackpointer notes that a neighbor no longer uses this node.
+// dropBackpointer records that the peer no longer has this node in its tables.
 func (m *Monitor) dropBackpointer(e env.Env, l *links.Link) {
 	l.Theirs, l.Client = wire.Use_USE_NONE, false
 	m.useChanged(e, l.ID)
 }
 
-// OnLinkOpened notes that a beacon which has waited for a dial leaves only now. So its answer
-// measures one round trip, not three.
+// OnLinkOpened resets the send time and timeout of a beacon that was waiting for the dial.
+// Otherwise the RTT sample would include the two round trips of the handshake.
 func (m *Monitor) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 	if w := m.watches.Find(x.Peer); w != nil && w.seq != 0 {
 		w.first = sentBeacon{w.seq, e.Now()}
-		e.SetTimer(silenceTimer(x.Peer), m.beaconTimeout(x.Peer, w))
+		e.SetTimer(beaconTimer(x.Peer), m.beaconTimeout(x.Peer, w))
 	}
 }
 
-// OnBeaconAck ends the series that the beacon belongs to. Every beacon has its own number, so a
-// late answer is not taken for that of a later beacon.
+// OnBeaconAck handles the response to a beacon and ends its series. Each beacon has a unique
+// sequence number, so a late response is matched to the right send time. A message with sequence
+// number 0 is an unsolicited alarm or attribute update.
 func (m *Monitor) OnBeaconAck(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 	switch {
 	case a.Seq == 0 && a.Alarm:
 		m.onAlarm(e, from)
 		return
 	case a.Seq == 0:
-		m.onNews(e, from, a)
+		m.onAttributePush(e, from, a)
 		return
 	}
 	w := m.watches.Find(from)
 	sent, ok := w.sentAt(a.Seq)
 	if !ok {
-		// Too late for its series. The node may have been given up meanwhile, but it lives.
+		// The series has already ended. Report the peer as alive, since it may have been declared dead in
+		// the meantime.
 		e.Post(&env.Verdict{Peer: from, For: env.Heartbeat, Alive: true})
 		return
 	}
 	m.onDeadHints(e, from, a.DeadRefs)
 	rtt := e.Now().Sub(sent)
-	// Answers to the beacons between these have waited in the same queue, and say nothing new.
+	// Take RTT samples only from the first and the latest beacon. Responses to the ones in between
+	// waited in the same queue and add no information.
 	if a.Seq == w.seq || a.Seq == w.first.seq {
 		m.answered(from, rtt)
 		m.links.Answered(from, rtt, e.Now())
@@ -119,7 +124,7 @@ func (m *Monitor) OnBeaconAck(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 	m.forgetIdle(e, from)
 }
 
-// refused notes that a neighbor has no room for this node.
+// refused handles a peer's refusal of the link that this node requested.
 func (m *Monitor) refused(e env.Env, id idspace.ID, w *watch) {
 	if l := m.links.Link(id); l != nil {
 		used := l.Mine != wire.Use_USE_NONE
@@ -133,17 +138,17 @@ func (m *Monitor) refused(e env.Env, id idspace.ID, w *watch) {
 	m.forgetIdle(e, id)
 }
 
-// OnUnlink notes that a neighbor has closed the link for both sides.
+// OnUnlink handles an Unlink message, with which a peer closes the link in both directions.
 func (m *Monitor) OnUnlink(e env.Env, from idspace.ID) {
 	switch {
 	case !m.open:
-		e.Post(&env.Released{Peer: from}) // it answers this node's goodbye
+		e.Post(&env.Released{Peer: from}) // the Unlink acknowledges this node's Leave
 	case m.links.Linked(from):
 		m.down(e, from, env.Down{Why: env.Unlinked})
 	}
 }
 
-// OnLeave takes a neighbor's goodbye, and acknowledges it.
+// OnLeave acknowledges a neighbor's graceful leave and closes the link.
 func (m *Monitor) OnLeave(e env.Env, from idspace.ID, l *wire.Leave) {
 	e.Send(from, &wire.Unlink{})
 	m.down(e, from, env.Down{Why: env.Left, Heirs: l.Refs})

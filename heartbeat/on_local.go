@@ -7,8 +7,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnProbe asks a node whether it is alive and, with a use, whether this node may use it. Every
-// candidate for a table has to pass this gate.
+// OnProbe checks whether a peer is alive and, if p.Use is set, requests a link for that use. The
+// result is posted as a Verdict. Every candidate for the routing tables is probed this way.
 func (m *Monitor) OnProbe(e env.Env, p *env.Probe) {
 	if p.Use != wire.Use_USE_NONE {
 		if !m.makeRoom(e, p.Peer, p.Use, links.Ours) {
@@ -23,12 +23,13 @@ func (m *Monitor) OnProbe(e env.Env, p *env.Probe) {
 	if w.seq == 0 {
 		w.tries = 0
 	} else if p.Use == wire.Use_USE_NONE {
-		return // the series under way will tell
+		return // the series in progress will produce the result
 	}
 	m.sendBeacon(e, p.Peer, w)
 }
 
-// makeRoom makes room for a link. It closes one of lower worth if it has to.
+// makeRoom reports whether a link to peer id fits within the link limit. If necessary, it closes a
+// link of lower worth.
 func (m *Monitor) makeRoom(e env.Env, id idspace.ID, use wire.Use, by links.Side) bool {
 	victim, ok := m.links.RoomFor(id, use, by)
 	if victim != nil {
@@ -38,11 +39,12 @@ func (m *Monitor) makeRoom(e env.Env, id idspace.ID, use wire.Use, by links.Side
 	return ok
 }
 
-// OnUse notes what membership uses a neighbor for from now on.
+// OnUse records membership's new use for a neighbor's link. USE_NONE means that the neighbor has
+// left the tables.
 func (m *Monitor) OnUse(e env.Env, u *env.Use) {
 	l := m.links.Link(u.Peer)
 	if l == nil {
-		return // it went down in the same step; membership has been told
+		return // the link closed in this step, and Down was already posted
 	}
 	was, restarted := l.Mine, l.Generation != u.Generation
 	l.Mine, l.Asked, l.Protect, l.Generation = u.Use, wire.Use_USE_NONE, u.Protect, u.Generation
@@ -61,28 +63,28 @@ func (m *Monitor) OnUse(e env.Env, u *env.Use) {
 	m.useChanged(e, u.Peer)
 }
 
-// startWatching begins the routine beacons to a new neighbor.
+// startWatching starts the routine beacons to a new neighbor.
 func (m *Monitor) startWatching(e env.Env, id idspace.ID) {
 	m.links.RemoveDeath(id)
 	if !m.failures.watching {
 		m.failures.watching, m.failures.since = true, e.Now()
 	}
-	if w := m.watch(id); w.toldUse == wire.Use_USE_NONE && w.toldLife > 0 { // see Warm
-		w.toldUse, w.measured = m.use(id), e.Now()
+	if w := m.watch(id); w.sentUse == wire.Use_USE_NONE && w.sentTTL > 0 { // opened by WarmLink
+		w.sentUse, w.measured = m.use(id), e.Now()
 	}
-	m.planRoutine(e, id, env.Jitter(e, m.period))
+	m.scheduleRoutine(e, id, env.Jitter(e, m.period))
 }
 
-// greet sends a beacon at once to a neighbor that has restarted, until it answers one. It knows
-// nothing of this node, and may need to hear from it before it can be a member. Beacons of a series
-// that is under way may have gone to its former run.
+// greet starts a new series to a neighbor that has restarted. The neighbor has lost its
+// backpointers, and may need this one to complete its join, so only a response to a beacon ends the
+// series. Earlier beacons do not count, because they may have gone to the old process.
 func (m *Monitor) greet(e env.Env, id idspace.ID) {
 	w := m.watch(id)
-	w.tries, w.toldLife, w.greeting = 0, 0, true
+	w.tries, w.sentTTL, w.greeting = 0, 0, true
 	m.sendBeacon(e, id, w)
 }
 
-// useChanged tells the host what a link is used for now, and closes a link that neither side uses.
+// useChanged reports a link's current use to the host, or closes the link if neither side uses it.
 func (m *Monitor) useChanged(e env.Env, id idspace.ID) {
 	l := m.links.Link(id)
 	if l == nil {
@@ -96,13 +98,14 @@ func (m *Monitor) useChanged(e env.Env, id idspace.ID) {
 	e.Emit(&env.LinkUsed{Peer: id, Mine: l.Mine, Theirs: l.Theirs, Protect: l.Protect})
 }
 
-// closeLink closes a link and tells the host.
+// closeLink removes a link from the table and notifies the host.
 func (m *Monitor) closeLink(e env.Env, id idspace.ID) {
 	m.links.Close(id)
 	e.Emit(&env.LinkUsed{Peer: id})
 }
 
-// OnHeard takes the acknowledgement of a routed message. It proves that the neighbor lives.
+// OnHeard handles the acknowledgement of a routed message, which proves that the neighbor is alive
+// and provides an RTT sample.
 func (m *Monitor) OnHeard(e env.Env, h *env.Heard) {
 	if m.links.Linked(h.Peer) {
 		m.answered(h.Peer, h.RTT)
@@ -119,22 +122,22 @@ func (m *Monitor) OnHeard(e env.Env, h *env.Heard) {
 	m.clearSuspicion(e, h.Peer)
 }
 
-// OnMissed suspects a neighbor that has not acknowledged a routed message, and probes it.
+// OnMissed suspects and probes a neighbor that did not acknowledge a routed message in time.
 func (m *Monitor) OnMissed(e env.Env, x *env.Missed) {
 	if !m.links.Suspect(x.Peer) {
-		m.links.BackOff(x.Peer) // once: all messages that were under way were lost together
+		m.links.BackOff(x.Peer) // back off only once for a burst of lost messages
 	}
 	m.suspectAndProbe(e, x.Peer)
 }
 
-// OnUnheard probes a neighbor that has been silent for too long for package placement.
+// OnUnheard probes a neighbor from which package placement has received nothing for too long.
 func (m *Monitor) OnUnheard(e env.Env, x *env.Unheard) {
 	if l := m.links.Link(x.Peer); l != nil {
 		m.probeNow(e, l)
 	}
 }
 
-// OnLinkClosed suspects a neighbor whose connection has gone, and probes it.
+// OnLinkClosed suspects and probes a neighbor whose connection has closed.
 func (m *Monitor) OnLinkClosed(e env.Env, x *env.LinkClosed) {
 	if m.links.Linked(x.Peer) {
 		m.watch(x.Peer).closed = true
@@ -142,7 +145,7 @@ func (m *Monitor) OnLinkClosed(e env.Env, x *env.LinkClosed) {
 	}
 }
 
-// suspectAndProbe suspects a neighbor and probes it, unless a series is under way.
+// suspectAndProbe suspects a neighbor and starts a series, unless one is already in progress.
 func (m *Monitor) suspectAndProbe(e env.Env, id idspace.ID) {
 	if !m.links.Linked(id) {
 		return
@@ -154,9 +157,9 @@ func (m *Monitor) suspectAndProbe(e env.Env, id idspace.ID) {
 	}
 }
 
-// OnUnreachable counts a beacon that could not be sent as one that was not answered. That can be
-// known at once, where a firewall refuses connections. Then the answers of helpers are waited for:
-// they may reach the node.
+// OnUnreachable treats a failed dial as an unanswered beacon. A dial can fail immediately, for
+// example if a firewall rejects it. At the end of the series the Monitor therefore still waits for
+// pending indirect probes, which may reach the peer.
 func (m *Monitor) OnUnreachable(e env.Env, x *env.Unreachable) {
 	w := m.watches.Find(x.Peer)
 	if w == nil || w.seq == 0 {
@@ -165,23 +168,23 @@ func (m *Monitor) OnUnreachable(e env.Env, x *env.Unreachable) {
 	m.suspect(e, x.Peer)
 	switch {
 	case w.tries < m.seriesLength(x.Peer, w):
-		e.SetTimer(silenceTimer(x.Peer), m.cfg.ProbeSpacing)
-	case w.isReached() || w.doubt == nil || len(w.doubt.inquiry.asked) == 0:
+		e.SetTimer(beaconTimer(x.Peer), m.cfg.ProbeSpacing)
+	case w.isReached() || w.evidence == nil || len(w.evidence.indirectProbe.pending) == 0:
 		m.giveUp(e, x.Peer, w)
 	default:
-		e.SetTimer(silenceTimer(x.Peer), m.answerTimeout(w.doubt.inquiry.asked))
+		e.SetTimer(beaconTimer(x.Peer), m.answerTimeout(w.evidence.indirectProbe.pending))
 	}
 }
 
-// planSweep sets the time of the next sweep.
-func (m *Monitor) planSweep(e env.Env) {
+// scheduleSweep sets the timer for the next sweep.
+func (m *Monitor) scheduleSweep(e env.Env) {
 	m.activity.sweepDue = e.Now().Add(m.cfg.Fastest)
 	e.SetTimer(env.TimerKey{Machine: env.Heartbeat, What: timerSweep}, m.cfg.Fastest)
 }
 
-// sweep adapts the period, and forgets backpointers that were not renewed.
+// sweep retunes the beacon period and drops expired backpointers.
 func (m *Monitor) sweep(e env.Env) {
-	m.planSweep(e)
+	m.scheduleSweep(e)
 	m.retune(e)
 	for _, l := range m.links.Expired(e.Now()) {
 		m.dropBackpointer(e, l)

@@ -12,14 +12,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// side is one end of a link between two real monitors.
+// side is one end of a link between two real Monitors.
 type side struct {
 	*envtest.Env
 	monitor *heartbeat.Monitor
 	links   *links.Table
 	out     []wire.Message
 	beacons int
-	lost    int // how often it forgot that the other one uses it
+	lost    int // number of times that this side dropped the peer's backpointer
 }
 
 func newSide(name string, fastest time.Duration) *side {
@@ -49,16 +49,16 @@ func (s *side) Emit(ev env.Event) {
 	}
 }
 
-// begin makes this side use the other.
+// begin adds the other side to this side's leaf set.
 func (s *side) begin(other *side) {
 	s.monitor.OnProbe(s, &env.Probe{Peer: other.Self, Use: wire.Use_USE_LEAF})
-	carry(s, other)
-	carry(other, s)
+	deliver(s, other)
+	deliver(other, s)
 	s.monitor.OnUse(s, &env.Use{Peer: other.Self, Use: wire.Use_USE_LEAF})
 }
 
-// carry delivers what one side has sent to the other.
-func carry(from, to *side) {
+// deliver delivers the messages that one side has queued for the other.
+func deliver(from, to *side) {
 	out := from.out
 	from.out = nil
 	for _, m := range out {
@@ -72,76 +72,77 @@ func carry(from, to *side) {
 	}
 }
 
-func pass(a, b *side, d time.Duration) {
+func advance(a, b *side, d time.Duration) {
 	const step = 50 * time.Millisecond
 	for ; d > 0; d -= step {
 		for _, s := range []*side{a, b} {
 			s.Advance(step, func(k env.TimerKey) { s.monitor.OnTimer(s, k) })
 		}
-		carry(a, b)
-		carry(b, a)
+		deliver(a, b)
+		deliver(b, a)
 	}
 	a.Drain()
 	b.Drain()
 }
 
-// A beacon and its answer prove both sides alive and renew the uses of both.
-func TestTheBeaconsOfOneSideServeBoth(t *testing.T) {
+// One beacon and its response prove both sides alive and renew both backpointers.
+func TestBeaconRenewsBothSides(t *testing.T) {
 	a, b := newSide("ann", 0), newSide("bob", 0)
 	a.begin(b)
 	b.begin(a)
-	pass(a, b, 10*time.Minute) // both grow from the fastest period to the slowest
+	advance(a, b, 10*time.Minute) // let both periods grow from Fastest to Slowest
 	a.beacons, b.beacons, a.lost, b.lost = 0, 0, 0, 0
-	pass(a, b, 5*time.Hour)
+	advance(a, b, 5*time.Hour)
 	if n := a.beacons + b.beacons; n > 400 {
-		t.Errorf("%d beacons in 300 minutes, want some one a minute for both", n)
+		t.Errorf("%d beacons in 300 minutes, want about one per minute in total", n)
 	}
 	if a.beacons < 40 || b.beacons < 40 {
 		t.Errorf("%d and %d beacons: one side's round trip is not measured", a.beacons, b.beacons)
 	}
 	if a.lost+b.lost > 0 {
-		t.Errorf("a backpointer lapsed %d times on one side, %d on the other", a.lost, b.lost)
+		t.Errorf("a backpointer expired %d times on one side, %d on the other", a.lost, b.lost)
 	}
 }
 
-// Backpointers are renewed in time even when the periods of the two sides differ and grow.
-func TestBackpointersOutliveTheTuningOfBothSides(t *testing.T) {
+// Backpointers are renewed in time even when the two sides have different, growing periods.
+func TestBackpointerSurvivesDifferentPeriods(t *testing.T) {
 	for _, fastest := range []time.Duration{time.Second, 5 * time.Second, 20 * time.Second, 60 * time.Second} {
 		a, b := newSide("ann", fastest), newSide("bob", 0)
 		a.begin(b)
 		b.begin(a)
 		a.lost, b.lost = 0, 0
-		pass(a, b, time.Hour)
+		advance(a, b, time.Hour)
 		if a.lost+b.lost > 0 {
-			t.Errorf("fastest %v: a backpointer lapsed %d times on one side, %d on the other", fastest, a.lost, b.lost)
+			t.Errorf("fastest %v: a backpointer expired %d times on one side, %d on the other", fastest, a.lost, b.lost)
 		}
 	}
 }
 
-// A neighbor outside the leaf set gets few beacons. While the period grows, it must not be left
-// without one for longer than it was told to remember.
-func TestABackpointerOutlivesAPeriodThatGrows(t *testing.T) {
+// A neighbor outside the leaf set gets few beacons. While the period grows, the gap between beacons
+// must never exceed the backpointer TTL announced earlier.
+func TestBackpointerSurvivesGrowingPeriod(t *testing.T) {
 	for i := range 100 {
 		a, b := newSide("ann", 0), newSide("bob", 0)
-		for range i { // other random numbers
+		for range i { // give each run a different random sequence
 			a.Rand().Uint64()
 		}
 		a.begin(b)
 		a.monitor.OnUse(a, &env.Use{Peer: b.Self, Use: wire.Use_USE_SPARE})
-		if pass(a, b, 6*time.Minute); b.lost > 0 {
-			t.Errorf("run %d: the backpointer lapsed %d times", i, b.lost)
+		advance(a, b, 6*time.Minute)
+		if b.lost > 0 {
+			t.Errorf("run %d: the backpointer expired %d times", i, b.lost)
 		}
 	}
 }
 
-func TestABackpointerExpiresWhenItsOwnerHasGone(t *testing.T) {
+func TestBackpointerExpires(t *testing.T) {
 	a, b := newSide("ann", 0), newSide("bob", 0)
 	a.begin(b)
-	pass(a, b, 10*time.Minute)
-	for range 600 { // ann is silent from now on
+	advance(a, b, 10*time.Minute)
+	for range 600 { // only bob runs from now on
 		b.Advance(time.Second, func(k env.TimerKey) { b.monitor.OnTimer(b, k) })
 	}
 	if b.links.Linked(a.Self) {
-		t.Error("a backpointer is kept for more than its life")
+		t.Error("backpointer outlived its TTL")
 	}
 }

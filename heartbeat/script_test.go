@@ -1,7 +1,6 @@
 package heartbeat_test
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -15,84 +14,87 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// world also remembers the latest beacon to each node, so that a story can answer it.
-type world struct {
+// recordingEnv is a test Env that also records the sequence number of the latest beacon to each
+// peer, so that test scripts can respond to it.
+type recordingEnv struct {
 	*envtest.Env
-	beacons map[idspace.ID]uint64
-	answers map[idspace.ID]bool
-	inquiry uint64 // the latest question to others
+	beacons     map[idspace.ID]uint64
+	answers     map[idspace.ID]bool
+	indirectSeq uint64 // sequence number of the latest indirect probe
 }
 
-func (w *world) Send(to idspace.ID, m wire.Message) {
+func (w *recordingEnv) Send(to idspace.ID, m wire.Message) {
 	w.note(to, m)
 	w.Env.Send(to, m)
 }
 
-func (w *world) SendDial(to idspace.ID, m wire.Message) {
+func (w *recordingEnv) SendDial(to idspace.ID, m wire.Message) {
 	w.note(to, m)
 	w.Env.SendDial(to, m)
 }
 
-func (w *world) note(to idspace.ID, m wire.Message) {
+func (w *recordingEnv) note(to idspace.ID, m wire.Message) {
 	switch m := m.(type) {
 	case *wire.Beacon:
 		w.beacons[to] = m.Seq
 	case *wire.IndirectProbe:
-		w.inquiry = m.Seq
+		w.indirectSeq = m.Seq
 	}
 }
 
-type story struct {
-	*world
+type script struct {
+	*recordingEnv
 	monitor *heartbeat.Monitor
 	links   *links.Table
 }
 
-// TestStories runs the text stories in testdata; go test ./heartbeat -rewrite writes
-// what the machine says now. Commands:
+// TestDataDriven runs the data-driven tests in testdata. To regenerate the expected output, run go
+// test ./heartbeat -rewrite. The commands are:
 //
-//	new [cap=N]                        a node "me" that has begun to join
-//	probe PEER [use=U]                 the gate asks about PEER
-//	use PEER use=U [protect] [gen=N]   membership uses PEER so
-//	beacon PEER [use=U] [life=SECONDS] PEER's beacon comes
-//	ack PEER [refused] [stale] [dead=NAMES] PEER answers this node's latest (or another)
-//	                                   beacon, and names some (joined by +) as dead
-//	hint NAME [gen=N] [from=PEER]      membership was told that NAME is dead
-//	asks PEER about=NAME               PEER asks this node whether NAME lives
-//	says PEER alive|dead|unknown       PEER answers the latest question of this node
-//	traffic PEER                       something comes from PEER
-//	answers PEER                       from now on PEER answers every beacon at once
+//	new [cap=N]                         create node "me" and start its join
+//	probe PEER [use=U]                  membership requests a probe of PEER
+//	use PEER use=U [protect] [gen=N]    membership sets the use of PEER's link
+//	beacon PEER [use=U] [life=SECONDS]  a beacon arrives from PEER
+//	ack PEER [refused] [stale] [dead=NAMES]
+//	                                    PEER responds to the latest (or an unknown) beacon,
+//	                                    with death hints for NAMES (joined by "+")
+//	hint NAME [gen=N] [from=PEER]       membership passes on a hint that NAME is dead
+//	asks PEER about=NAME                PEER requests an indirect probe of NAME
+//	says PEER alive|dead|unknown        PEER replies to the latest indirect probe
+//	traffic PEER                        any message arrives from PEER
+//	answers PEER                        from now on, PEER responds to every beacon immediately
 //	hello|heard|missed|closed|unreachable|unlink|leave|alarm PEER
-//	advance DURATION                   time passes, timers fire
-//	stall DURATION                     time passes, and the machine does not run
-//	links                              print the table
-//	doubts                             print who is asked before it gets a message
-func TestStories(t *testing.T) {
-	envtest.Tell(t, "testdata", newStory, (*story).checked)
+//	                                    deliver that event or message for PEER
+//	advance DURATION                    advance the clock and fire timers
+//	stall DURATION                      advance the clock without running the Monitor
+//	links                               print the link table
+//	doubts                              print which peers need a liveness probe before a send
+func TestDataDriven(t *testing.T) {
+	envtest.Tell(t, "testdata", newScript, (*script).runAndCheck)
 }
 
-func newStory(t *testing.T, d *datadriven.TestData) *story {
+func newScript(t *testing.T, d *datadriven.TestData) *script {
 	limit := 160
 	d.MaybeScanArgs(t, "cap", &limit)
 	table := links.New(links.Config{Cap: limit}.WithDefaults())
-	s := &story{
-		world: &world{Env: envtest.New("me"), beacons: make(map[idspace.ID]uint64), answers: make(map[idspace.ID]bool)},
-		links: table, monitor: heartbeat.New(heartbeat.Config{}.WithDefaults(), table),
+	s := &script{
+		recordingEnv: &recordingEnv{Env: envtest.New("me"), beacons: make(map[idspace.ID]uint64), answers: make(map[idspace.ID]bool)},
+		links:        table, monitor: heartbeat.New(heartbeat.Config{}.WithDefaults(), table),
 	}
-	s.monitor.Start(s.world)
-	s.monitor.OnJoin(s.world, &env.JoinRequest{Client: d.HasArg("client")})
+	s.monitor.Start(s.recordingEnv)
+	s.monitor.OnJoin(s.recordingEnv, &env.JoinRequest{Client: d.HasArg("client")})
 	return s
 }
 
-// checked is run, after which the links must be as they should be.
-func (s *story) checked(t *testing.T, d *datadriven.TestData) {
+// runAndCheck runs one script command and then checks the invariants of the link table.
+func (s *script) runAndCheck(t *testing.T, d *datadriven.TestData) {
 	s.run(t, d)
 	if err := s.links.Check(); err != nil {
 		t.Fatalf("%s: %v", d.Pos, err)
 	}
 }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) {
+func (s *script) run(t *testing.T, d *datadriven.TestData) {
 	switch d.Cmd {
 	case "advance":
 		d, err := time.ParseDuration(d.CmdArgs[0].Key)
@@ -100,12 +102,12 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 			t.Fatal(err)
 		}
 		s.Advance(d, func(k env.TimerKey) {
-			s.monitor.Awake(s.world)
-			s.monitor.OnTimer(s.world, k)
+			s.monitor.Awake(s.recordingEnv)
+			s.monitor.OnTimer(s.recordingEnv, k)
 			if seq := s.beacons[k.Peer]; s.answers[k.Peer] && seq != 0 {
 				s.beacons[k.Peer] = 0
-				s.monitor.OnTraffic(s.world, k.Peer)
-				s.monitor.OnBeaconAck(s.world, k.Peer, &wire.BeaconAck{Seq: seq})
+				s.monitor.OnTraffic(s.recordingEnv, k.Peer)
+				s.monitor.OnBeaconAck(s.recordingEnv, k.Peer, &wire.BeaconAck{Seq: seq})
 			}
 		})
 	case "stall":
@@ -114,7 +116,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 			t.Fatal(err)
 		}
 		s.Pass(d)
-		s.monitor.Awake(s.world)
+		s.monitor.Awake(s.recordingEnv)
 	case "links":
 		for _, l := range s.links.All() {
 			s.Line("%s mine=%s asked=%s theirs=%s suspect=%v timeout=%v", s.Of(l.ID), l.Mine.Name(),
@@ -127,14 +129,15 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 	case "hint":
 		from := "somebody"
 		d.MaybeScanArgs(t, "from", &from)
-		s.monitor.OnHints(s.world, &env.Hints{From: s.ID(from), Refs: s.refs(t, d, d.CmdArgs[0].Key), Silent: d.HasArg("silent")})
+		s.monitor.OnHints(s.recordingEnv, &env.Hints{From: s.ID(from), Refs: s.refs(t, d, d.CmdArgs[0].Key), Silent: d.HasArg("silent")})
 	default:
-		s.with(t, d, s.ID(d.CmdArgs[0].Key))
+		s.runPeerCommand(t, d, s.ID(d.CmdArgs[0].Key))
 	}
 }
 
-// refs packs references to nodes of the generation that d names.
-func (s *story) refs(t *testing.T, d *datadriven.TestData, names string) (packed []byte) {
+// refs returns packed references to the named nodes, with the generation from the command's "gen"
+// argument.
+func (s *script) refs(t *testing.T, d *datadriven.TestData, names string) (packed []byte) {
 	generation := uint64(0)
 	d.MaybeScanArgs(t, "gen", &generation)
 	for _, name := range strings.Split(names, "+") {
@@ -143,12 +146,12 @@ func (s *story) refs(t *testing.T, d *datadriven.TestData, names string) (packed
 	return packed
 }
 
-func (s *story) with(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
+func (s *script) runPeerCommand(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
 	var use string
 	life := 32
 	d.MaybeScanArgs(t, "use", &use)
 	d.MaybeScanArgs(t, "life", &life)
-	w, m, u := s.world, s.monitor, useNamed(t, use)
+	w, m, u := s.recordingEnv, s.monitor, useNamed(t, use)
 	switch d.Cmd {
 	case "probe":
 		m.OnProbe(w, &env.Probe{Peer: peer, Use: u, For: env.Membership})
@@ -198,11 +201,11 @@ func (s *story) with(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
 		m.OnIndirectProbe(w, peer, &wire.IndirectProbe{Seq: 99, Target: target[:]})
 	case "says":
 		finding := map[string]wire.Finding{"alive": wire.Finding_FINDING_ALIVE, "dead": wire.Finding_FINDING_DEAD}[d.CmdArgs[1].Key]
-		m.OnIndirectAck(w, peer, &wire.IndirectAck{Seq: w.inquiry, Finding: finding})
+		m.OnIndirectAck(w, peer, &wire.IndirectAck{Seq: w.indirectSeq, Finding: finding})
 	case "leave":
 		m.OnLeave(w, peer, &wire.Leave{})
 	default:
-		t.Fatalf("%s: no command %q", d.Pos, d.Cmd)
+		t.Fatalf("%s: unknown command %q", d.Pos, d.Cmd)
 	}
 }
 
@@ -212,6 +215,6 @@ func useNamed(t *testing.T, name string) wire.Use {
 			return u
 		}
 	}
-	t.Fatal(fmt.Errorf("no use %q", name))
+	t.Fatalf("unknown use %q", name)
 	return 0
 }

@@ -10,39 +10,40 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A series is a number of beacons to one node. It ends with the first answer, or with death when
-// enough beacons were not answered. A routine beacon is a series of one that goes on only if it is
-// not answered.
+// A series is a sequence of beacons to one peer. It ends at the first response, or with the peer
+// declared dead after enough timeouts. Every routine beacon starts a series, which continues only
+// if that beacon times out.
 
-// tellAfter is the beacon of a series from which on the receiver is told that it is suspected. One
-// beacon may be lost, two hardly ever are.
-const tellAfter = 3
+// firstSuspectedBeacon is the first beacon of a series that tells the receiver that it is
+// suspected. Packet loss may explain one missed response, but rarely two.
+const firstSuspectedBeacon = 3
 
-// onRoutine begins a series with a routine beacon, unless one is under way or other traffic makes
-// it unnecessary.
+// onRoutine sends a routine beacon, unless a series is in progress or recent traffic makes the
+// beacon unnecessary.
 func (m *Monitor) onRoutine(e env.Env, id idspace.ID) {
 	l := m.links.Link(id)
 	if l == nil || l.Mine == wire.Use_USE_NONE || !m.open {
 		return
 	}
 	w := m.watch(id)
-	if d := m.unneededFor(e, l, w); d > 0 {
-		m.planRoutine(e, id, d)
+	if d := m.postponement(e, l, w); d > 0 {
+		m.scheduleRoutine(e, id, d)
 		return
 	}
-	m.planRoutine(e, id, env.Jitter(e, m.interval(l)))
+	m.scheduleRoutine(e, id, env.Jitter(e, m.interval(l)))
 	if w.seq == 0 {
 		w.tries = 0
 		m.sendBeacon(e, id, w)
 	}
 }
 
-// interval is the mean time between routine beacons to a neighbor.
+// interval returns the mean interval between routine beacons on link l.
 //
-// A neighbor that is only in the map may be dead unnoticed for long: a message that is routed by
-// it finds out, and takes another way. A dead member of the leaf set makes a wrong root. And only
-// its neighbors' beacons notice a node that has joined and died at once. A client is quicker: a
-// router that has given it up cannot call it, and brings it nothing until it hears from it.
+// A neighbor that is only in the map gets few beacons, because a message routed through it detects
+// its failure and takes another route. Leaf set members get more: a dead one leads to a wrong root,
+// and only beacons can detect a node that died right after joining. A client uses a short fixed
+// interval, because a router that has declared the client dead cannot dial it and relays nothing
+// until the next beacon.
 func (m *Monitor) interval(l *links.Link) time.Duration {
 	switch {
 	case m.client:
@@ -53,35 +54,36 @@ func (m *Monitor) interval(l *links.Link) time.Duration {
 	return m.period * 3 / 4
 }
 
-// sendBeacon sends the next beacon of a series, and sets the time by which it must be answered.
+// sendBeacon sends the next beacon of a series and starts its timeout.
 func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 	if w.seq == 0 {
 		w.since, w.first, w.more = e.Now(), sentBeacon{}, nil
 	}
 	w.seq = e.Rand().Uint64() | 1
-	if w.tries++; w.tries == 1 {
+	w.tries++
+	if w.tries == 1 {
 		w.first = sentBeacon{w.seq, e.Now()}
 	} else {
 		w.more = append(w.more, sentBeacon{w.seq, e.Now()})
 	}
-	w.toldUse, w.toldLife = m.use(id), lifePeriods*m.period
+	w.sentUse, w.sentTTL = m.use(id), ttlPeriods*m.period
 	b := &wire.Beacon{
-		Seq: w.seq, Use: w.toldUse, LifeS: uint32((w.toldLife + time.Second - 1) / time.Second),
-		Suspected: w.tries >= tellAfter && len(w.probes) == 0 && !m.cfg.Untold,
-		Client:    m.client && w.toldUse != wire.Use_USE_NONE, AsksAttributes: w.asks,
+		Seq: w.seq, Use: w.sentUse, LifeS: uint32((w.sentTTL + time.Second - 1) / time.Second),
+		Suspected: w.tries >= firstSuspectedBeacon && len(w.probes) == 0 && !m.cfg.Untold,
+		Client:    m.client && w.sentUse != wire.Use_USE_NONE, AsksAttributes: w.wantsAttributes,
 	}
 	if w.tries == 1 {
-		b.Coord = m.links.Coord() // later beacons go to nodes that are most likely dead
+		b.Coord = m.links.Coord() // omitted from retries, whose target is probably dead
 	}
 	if w.closed || len(w.probes) > 0 {
 		e.SendDial(id, b)
 	} else {
 		e.Send(id, b)
 	}
-	e.SetTimer(silenceTimer(id), m.beaconTimeout(id, w)+m.helperTimeout(w))
+	e.SetTimer(beaconTimer(id), m.beaconTimeout(id, w)+m.helperTimeout(w))
 }
 
-// use returns what this node uses a link for, or asks to use it for.
+// use returns this node's current or requested use of the link to peer id, whichever is higher.
 func (m *Monitor) use(id idspace.ID) wire.Use {
 	if l := m.links.Link(id); l != nil {
 		return max(l.Mine, l.Asked)
@@ -89,7 +91,7 @@ func (m *Monitor) use(id idspace.ID) wire.Use {
 	return wire.Use_USE_NONE
 }
 
-// beaconTimeout is how long the latest beacon of a series waits for its answer.
+// beaconTimeout returns how long to wait for the response to the latest beacon of a series.
 func (m *Monitor) beaconTimeout(id idspace.ID, w *watch) time.Duration {
 	if _, known := m.links.RTT(id); !known && len(w.probes) > 0 {
 		return m.dialTimeout()
@@ -97,26 +99,26 @@ func (m *Monitor) beaconTimeout(id idspace.ID, w *watch) time.Duration {
 	return m.links.Stretched(m.beaconSpacing(id, w))
 }
 
-// These bound how far the beacons of a series are apart: first if another node or machine waits
-// for the verdict, then if none does. One late answer on a slow uplink raises a neighbor's timeout
-// to seconds for minutes.
+// maxRetryTimeout limits the base timeout of a retry, and maxSpacing limits the timeout after
+// exponential backoff. The limits are needed because one late response on a slow uplink can raise a
+// neighbor's timeout to seconds, for minutes.
 const (
-	maxAwaited = time.Second
-	maxSpacing = 2 * time.Second
+	maxRetryTimeout = time.Second
+	maxSpacing      = 2 * time.Second
 )
 
-// beaconSpacing is beaconTimeout for a node that keeps up.
+// beaconSpacing returns the timeout of the latest beacon, before scaling by local health.
 //
-// The verdict on some neighbors is not urgent: those that are not alone in their slot, unless
-// another node or machine has asked about them. The beacons to them get ever rarer, so that a
-// second in the queue of their uplink does not make them dead. So do the extra beacons to
-// neighbors that are still heard.
+// Timeouts double with each retry if the result is not urgent, so that a one-second queue on the
+// peer's uplink does not get the peer declared dead. The result is urgent for a leaf set member,
+// for the only node of a slot, and if a peer or another state machine is waiting for it. In those
+// cases only the extra beacons to a peer that is still sending back off.
 func (m *Monitor) beaconSpacing(id idspace.ID, w *watch) time.Duration {
 	timeout := m.probeTimeout(id)
 	if w.tries > 1 {
-		timeout = min(timeout, maxAwaited)
+		timeout = min(timeout, maxRetryTimeout)
 	}
-	awaited := len(w.probes) > 0 || w.doubt != nil && len(w.doubt.inquirers) > 0
+	awaited := len(w.probes) > 0 || w.evidence != nil && len(w.evidence.requesters) > 0
 	doublings := w.tries - 1
 	if l := m.links.Link(id); l == nil || l.Mine >= wire.Use_USE_SOLE || awaited {
 		doublings = w.tries - m.seriesLength(id, w)
@@ -124,12 +126,12 @@ func (m *Monitor) beaconSpacing(id idspace.ID, w *watch) time.Duration {
 	return max(timeout, min(timeout<<max(doublings, 0), maxSpacing))
 }
 
-// minKnown is how many round trips must be known to estimate how far unknown nodes may be.
-const minKnown = 8
+// minRTTSamples is the number of measured neighbors needed to estimate the RTT of an unknown node.
+const minRTTSamples = 8
 
-// dialTimeout is how long an unknown node may take to be dialed and to answer: three round trips
-// to the farther ones of the known neighbors, and longer if this node is slow itself. Requests may
-// wait for the verdict, since without the other node this one could be a wrong root.
+// dialTimeout returns how long to wait for an unmeasured node to be dialed and respond: three times
+// the 90th percentile of the neighbors' RTTs, scaled by local health. The timeout is kept short
+// because requests may be waiting for the result, to avoid answering as a wrong root.
 func (m *Monitor) dialTimeout() time.Duration {
 	known := make([]time.Duration, 0, m.links.Count())
 	for _, l := range m.links.All() {
@@ -137,57 +139,56 @@ func (m *Monitor) dialTimeout() time.Duration {
 			known = append(known, rtt)
 		}
 	}
-	if len(known) < minKnown {
+	if len(known) < minRTTSamples {
 		return m.cfg.GateSpacing
 	}
 	slices.Sort(known)
 	return min(m.links.Stretched(max(3*known[len(known)*9/10], m.cfg.GateSpacing/3)), m.cfg.GateSpacing)
 }
 
-// probeTimeout is how long a node that keeps up waits for an answer from a neighbor.
+// probeTimeout returns the base response timeout for neighbor id, before scaling by local health.
 func (m *Monitor) probeTimeout(id idspace.ID) time.Duration {
 	return max(m.links.ProbeTimeout(id), m.cfg.ProbeSpacing)
 }
 
-// onSilence goes on with a series whose latest beacon was not answered in time: with another
-// beacon, or with its end if there were enough.
-func (m *Monitor) onSilence(e env.Env, id idspace.ID) {
+// onBeaconTimeout handles an unanswered beacon. It sends the next beacon of the series, or ends the
+// series if enough have timed out.
+func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 	w := m.watches.Find(id)
 	if w == nil || w.seq == 0 {
 		return
 	}
 	m.suspect(e, id)
 	length := m.seriesLength(id, w)
-	if w.tries >= length && !m.isHeard(e, id, w) {
+	if w.tries >= length && !m.isLate(e, id, w) {
 		m.giveUp(e, id, w)
 		return
 	}
 	if w.tries == length-1 {
-		m.inquire(e, id, w)
+		m.probeIndirectly(e, id, w)
 	}
 	m.sendBeacon(e, id, w)
 }
 
 const (
-	// heardWithin is how long ago a message must have come from a node that does not answer, so
-	// that it is not dead. That is longer than a message can be under way that it sent before its
-	// death.
-	heardWithin = 4 * time.Second
-	// maxTries is how many beacons it may leave unanswered nevertheless. Then its link loses what
-	// goes there.
+	// lateWindow is how recently an unresponsive peer must have sent some other message to count as
+	// late rather than dead. It exceeds the time that a message sent before a crash can be in flight.
+	lateWindow = 4 * time.Second
+	// maxTries limits the series for a peer that is late. After this many unanswered beacons, the link
+	// is assumed to drop all packets towards the peer.
 	maxTries = 10
 )
 
-// isHeard reports whether messages still come from a node that does not answer. It is late, not
-// dead.
-func (m *Monitor) isHeard(e env.Env, id idspace.ID, w *watch) bool {
+// isLate reports whether a peer that has not responded to beacons is still sending other messages,
+// so that its series should be extended.
+func (m *Monitor) isLate(e env.Env, id idspace.ID, w *watch) bool {
 	l := m.links.Link(id)
-	return l != nil && len(w.probes) == 0 && w.tries < maxTries && w.since.Before(l.Heard) && e.Now().Sub(l.Heard) < heardWithin
+	return l != nil && len(w.probes) == 0 && w.tries < maxTries && w.since.Before(l.Heard) && e.Now().Sub(l.Heard) < lateWindow
 }
 
-// seriesLength is how many unanswered beacons end a series. For a neighbor that is one more than
-// DeathProbes, for the routine beacon that has raised the suspicion. A candidate that another node
-// reaches gets one more than others.
+// seriesLength returns the number of unanswered beacons that ends a series. For a neighbor this is
+// DeathProbes plus the routine beacon that raised the suspicion, reduced by confirmations. For a
+// candidate it is GateProbes, plus one if a helper has reached the candidate.
 func (m *Monitor) seriesLength(id idspace.ID, w *watch) int {
 	if l := m.links.Link(id); l != nil && l.Mutual() != wire.Use_USE_NONE {
 		return m.shortened(m.cfg.DeathProbes+1, w)
@@ -198,27 +199,28 @@ func (m *Monitor) seriesLength(id idspace.ID, w *watch) int {
 	return m.cfg.GateProbes
 }
 
-// suspect suspects a neighbor that this node uses.
+// suspect marks peer id as suspect, if it is in this node's tables, and notifies the other state
+// machines.
 func (m *Monitor) suspect(e env.Env, id idspace.ID) {
 	l := m.links.Link(id)
 	if l == nil || l.Suspect || l.Mine == wire.Use_USE_NONE {
 		return
 	}
 	l.Suspect = true
-	m.noteSilence(e, id)
+	m.noteSuspicion(e, id)
 	e.Emit(&env.NeighborChanged{Peer: id, State: env.NeighborSuspected})
 	e.Post(&env.Suspect{Peer: id})
 }
 
-// alive ends a series because the node lives.
+// alive ends a series after the peer has responded.
 func (m *Monitor) alive(e env.Env, id idspace.ID, w *watch) {
 	w.seq, w.tries, w.closed = 0, 0, false
-	m.answerInquirers(e, w, wire.Finding_FINDING_ALIVE)
-	e.StopTimer(silenceTimer(id))
+	m.answerRequesters(e, w, wire.Finding_FINDING_ALIVE)
+	e.StopTimer(beaconTimer(id))
 	m.clearSuspicion(e, id)
 }
 
-// clearSuspicion ends the suspicion of a neighbor, if there is one.
+// clearSuspicion removes a neighbor's suspect mark, if it has one, and posts Up.
 func (m *Monitor) clearSuspicion(e env.Env, id idspace.ID) {
 	if l := m.links.Link(id); l != nil && l.Suspect {
 		l.Suspect = false
@@ -227,13 +229,13 @@ func (m *Monitor) clearSuspicion(e env.Env, id idspace.ID) {
 	}
 }
 
-// down ends the relation with a node that has died, left or been let go: the link is closed, and
-// all that asked about the node are answered.
+// down handles a peer that has died, left or unlinked. It closes the link, posts Down, and answers
+// all pending probes about the peer.
 func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 	w := m.watches.Find(id)
 	known := false
-	silent := how.Why == env.Dead || how.Why == env.CutOff
-	if l := m.links.Link(id); l != nil && silent && m.isUnproven(l, w) {
+	unresponsive := how.Why == env.Dead || how.Why == env.CutOff
+	if l := m.links.Link(id); l != nil && unresponsive && m.isUnproven(l, w) {
 		m.endUnproven(e, l, w)
 		how.Why = env.Unlinked
 	} else if l != nil {
@@ -257,20 +259,20 @@ func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 	if how.Why == env.Dead {
 		finding = wire.Finding_FINDING_DEAD
 	}
-	m.answerInquirers(e, w, finding)
+	m.answerRequesters(e, w, finding)
 	m.answerProbes(e, id, w, env.Verdict{By: how.By})
 	m.forgetIdle(e, id)
 }
 
-// isUnproven reports whether the silence of a node that this one does not use proves nothing.
-// Packets may pass in one direction only. That is so if the node still sends, or if it has a
-// connection and no other node was asked about it.
+// isUnproven reports whether a failed series is inconclusive, because the link may work in only one
+// direction. This applies only to peers outside this node's tables: those that are still sending,
+// and those that are still connected and were not probed indirectly.
 func (m *Monitor) isUnproven(l *links.Link, w *watch) bool {
 	return l.Mine == wire.Use_USE_NONE && (stillSends(l, w) || !w.closed && !m.isEssential(l.ID, w))
 }
 
-// endUnproven ends the series to such a node. If it still sends, it stays a backpointer. Otherwise
-// the link is closed, and its next beacon opens a new one.
+// endUnproven ends an inconclusive series without declaring the peer dead. A peer that is still
+// sending keeps its backpointer. Otherwise the link is closed until the peer's next beacon.
 func (m *Monitor) endUnproven(e env.Env, l *links.Link, w *watch) {
 	if stillSends(l, w) {
 		l.Asked = wire.Use_USE_NONE
@@ -279,12 +281,13 @@ func (m *Monitor) endUnproven(e env.Env, l *links.Link, w *watch) {
 	m.closeLink(e, l.ID)
 }
 
-// stillSends reports whether a node that points at this one was heard since the series began.
+// stillSends reports whether a peer with a backpointer has sent any message since the series began.
 func stillSends(l *links.Link, w *watch) bool {
 	return l.Theirs != wire.Use_USE_NONE && !l.Heard.Before(w.since)
 }
 
-// noteDeath takes the death of a neighbor into account.
+// noteDeath records a neighbor's death and retunes the beacon period. If the death suggests a
+// correlated failure in a stable overlay, it probes a sample of the other neighbors.
 func (m *Monitor) noteDeath(e env.Env, l *links.Link) {
 	m.links.AddDeath(l, e.Now())
 	sudden := m.failures.sudden(e.Now(), m.links.Lifetime(), m.links.Count())
@@ -295,7 +298,7 @@ func (m *Monitor) noteDeath(e env.Env, l *links.Link) {
 	}
 }
 
-// answerProbes gives the verdict on a node to the machines that have asked about it.
+// answerProbes posts the probe result v to every state machine that is waiting for peer id.
 func (m *Monitor) answerProbes(e env.Env, id idspace.ID, w *watch, v env.Verdict) {
 	probes := w.probes
 	w.probes = nil

@@ -9,29 +9,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// activity is when this node has run. It shows when it has not, because the machine slept or was
-// overloaded.
+// activity records when this node last ran, to detect stalls caused by a suspended or overloaded
+// host.
 type activity struct {
-	lastStep mono.Time // zero before Start
-	sweepDue mono.Time
-	roused   mono.Time // when rouse was called last, 0 if never
+	lastStep    mono.Time // time of the last step; zero before Start
+	sweepDue    mono.Time
+	lastReprobe mono.Time // time of the last call to reprobe; 0 if never
 }
 
 const (
-	// maxLate is by how much a sweep may be late. If it is later, this node has most likely not
-	// run.
-	maxLate = time.Second
-	// rousePause is the least time between two calls of rouse because of late sweeps. A node that
-	// is late because it is overloaded must not get more to do.
-	rousePause = 10 * time.Second
-	// rouseSpread is the time over which the beacons of rouse are spread.
-	rouseSpread = time.Second
+	// maxSweepDelay is how late the sweep timer may fire before this node assumes that it stalled.
+	maxSweepDelay = time.Second
+	// minReprobeInterval rate-limits the reprobes caused by late sweeps, so that an overloaded node
+	// does not get even more work.
+	minReprobeInterval = 10 * time.Second
+	// reprobeSpread is the interval over which reprobe spreads its beacons.
+	reprobeSpread = time.Second
 )
 
-// Awake notes that this node runs. Package node calls it at the beginning of each step. Neighbors
-// soon take a node for dead that does not run. So a node that was late sends beacons to its leaf
-// set. After Config.Asleep it sends them to all neighbors, and posts that what it believes may be
-// out of date.
+// Awake detects stalls of this node's process. Package node calls it at the start of each step.
+//
+// Neighbors soon declare a stalled node dead, so after a short stall the Monitor sends beacons to
+// the leaf set. After a stall longer than Config.Asleep, it sends beacons to all neighbors and
+// posts Stalled, because the tables may be out of date.
 func (m *Monitor) Awake(e env.Env) {
 	now, a := e.Now(), &m.activity
 	slept, late := now.Sub(a.lastStep), now.Sub(a.sweepDue)
@@ -40,26 +40,26 @@ func (m *Monitor) Awake(e env.Env) {
 	switch {
 	case !started || !m.open || m.cfg.Asleep < 0:
 	case slept > m.cfg.Asleep:
-		m.rouse(e, func(l *links.Link) bool { return l.Mine != wire.Use_USE_NONE })
+		m.reprobe(e, func(l *links.Link) bool { return l.Mine != wire.Use_USE_NONE })
 		e.Post(&env.Stalled{For: slept})
-	case late > maxLate && (a.roused == 0 || now.Sub(a.roused) > rousePause):
-		m.rouse(e, func(l *links.Link) bool { return l.Mine == wire.Use_USE_LEAF })
+	case late > maxSweepDelay && (a.lastReprobe == 0 || now.Sub(a.lastReprobe) > minReprobeInterval):
+		m.reprobe(e, func(l *links.Link) bool { return l.Mine == wire.Use_USE_LEAF })
 	}
 }
 
-// rouse sends beacons to some neighbors soon, and begins all series again that are under way:
-// answers may have come while this node did not run.
-func (m *Monitor) rouse(e env.Env, whom func(*links.Link) bool) {
-	m.activity.roused = e.Now()
+// reprobe schedules prompt beacons on the selected links. It also restarts every series in
+// progress, because responses may have been missed during the stall.
+func (m *Monitor) reprobe(e env.Env, selected func(*links.Link) bool) {
+	m.activity.lastReprobe = e.Now()
 	for _, l := range m.links.All() {
 		w := m.watch(l.ID)
 		if w.seq != 0 {
 			w.tries = 0
 			m.sendBeacon(e, l.ID, w)
 		}
-		if whom(l) {
-			w.toldLife = 0 // the neighbor may have forgotten this node's use
-			m.planRoutine(e, l.ID, time.Duration(e.Rand().Int64N(int64(rouseSpread))))
+		if selected(l) {
+			w.sentTTL = 0 // force a beacon: the backpointer may have expired
+			m.scheduleRoutine(e, l.ID, time.Duration(e.Rand().Int64N(int64(reprobeSpread))))
 		}
 	}
 }

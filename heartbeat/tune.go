@@ -10,19 +10,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The period of beacons follows the rate of failures (MSPastry §4.1). A neighbor's death is
-// noticed after half a period T on average. With a failure rate µ per neighbor, a share p = µ·T/2
-// of the neighbors is dead unnoticed. So T = 2·p/µ keeps that share at p, which is Config.Stale.
+// The beacon period T adapts to the failure rate (MSPastry §4.1). A death is detected after T/2 on
+// average, so with a failure rate of µ per neighbor, a fraction p = µ·T/2 of the neighbors is dead
+// but undetected. Choosing T = 2·p/µ holds that fraction at p, which is Config.Stale.
 
-// maxFailures is how many failures the rate is computed from.
+// maxFailures is the number of recent failures used to estimate the failure rate.
 const maxFailures = 16
 
-// failures is when neighbors of this node have died.
+// failures is the history of neighbor deaths.
 //
-// Invariant: at has the latest failures, oldest first, at most maxFailures.
+// Invariant: at holds the times of at most maxFailures recent deaths, oldest first.
 type failures struct {
 	watching bool
-	since    mono.Time // when it began to watch
+	since    mono.Time // when this node got its first neighbor
 	at       []mono.Time
 }
 
@@ -34,13 +34,13 @@ func (f *failures) add(now mono.Time) {
 	f.at = append(f.at, now)
 }
 
-// sudden reports whether a failure now comes much sooner after the last one than is usual among so
-// many neighbors, each of which lives for lifetime on average.
+// sudden reports whether a failure at time now follows the previous one in less than half the
+// expected interval, given the number of neighbors and their mean lifetime.
 func (f *failures) sudden(now mono.Time, lifetime time.Duration, neighbors int) bool {
 	return len(f.at) > 0 && now.Sub(f.at[len(f.at)-1]) < lifetime/time.Duration(2*max(neighbors, 1))
 }
 
-// watched returns how long this node has had neighbors.
+// watched returns the time since this node got its first neighbor.
 func (f *failures) watched(now mono.Time) time.Duration {
 	if !f.watching {
 		return 0
@@ -48,12 +48,13 @@ func (f *failures) watched(now mono.Time) time.Duration {
 	return now.Sub(f.since)
 }
 
-// rate estimates the failures per second of one among so many neighbors, from all failures in at
-// and one more now. So the rate of a calm overlay sinks as time passes. If others say how long a
-// neighbor lives, that one more takes as long.
+// rate estimates the failures per second per neighbor. It counts the recorded failures plus a
+// hypothetical one now, so the estimate decays while nothing fails. lifetime, if nonzero, is the
+// mean neighbor lifetime that peers report; it serves as a prior for that extra failure.
 //
-// When churn begins, the average over all would hide it. So the latest few failures alone make the
-// rate if theirs is clearly higher. The highest rate of many samples is always somewhat higher.
+// The long-term average would hide the onset of churn, so the rate of the most recent failures is
+// used instead if it is clearly higher. The margin is needed because the maximum of many estimates
+// is biased upwards.
 func (f *failures) rate(now mono.Time, neighbors int, lifetime time.Duration) float64 {
 	span := f.watched(now) + lifetime/time.Duration(max(neighbors, 1))
 	if len(f.at) == maxFailures {
@@ -70,24 +71,26 @@ func (f *failures) rate(now mono.Time, neighbors int, lifetime time.Duration) fl
 	return highest / float64(max(neighbors, 1))
 }
 
-// clearlyHigher is how many times the rate of all failures that of the latest must be to count.
+// clearlyHigher is the factor by which the recent failure rate must exceed the long-term rate to
+// replace it.
 const clearlyHigher = 2
 
-// minRecent is how many failures in a row make a rate by themselves among so many neighbors. The
-// highest rate of small samples is far too high, but a node with few neighbors has no large ones.
+// minRecent returns the minimum number of failures from which to compute a recent rate. Small
+// samples overestimate the rate, but a node with few neighbors never sees large ones.
 func minRecent(neighbors int) int { return min(max(neighbors/16, 3), 6) }
 
 func perSecond(n int, span time.Duration) float64 {
 	return float64(n) / max(span, time.Millisecond).Seconds()
 }
 
-// failureRate returns the failures per second of one of this node's neighbors.
+// failureRate returns the estimated failures per second per neighbor.
 func (m *Monitor) failureRate(now mono.Time, neighbors int) float64 {
 	return m.failures.rate(now, neighbors, m.lifetimeAt(m.reported.period))
 }
 
-// targetPeriod returns the period for the present rate of failures. It is no longer than this node
-// has watched, or than what others say: a new node cannot know that the overlay is calm.
+// targetPeriod returns the beacon period for the current failure rate. The period is at most this
+// node's observation time or the period that its neighbors report, whichever is longer, because a
+// new node has no evidence that the overlay is stable.
 func (m *Monitor) targetPeriod(now mono.Time, neighbors int) time.Duration {
 	longest := max(m.failures.watched(now), m.reported.period)
 	if longest == 0 {
@@ -97,14 +100,14 @@ func (m *Monitor) targetPeriod(now mono.Time, neighbors int) time.Duration {
 	return min(max(time.Duration(seconds*float64(time.Second)), m.cfg.Fastest), m.cfg.Slowest)
 }
 
-// minWatched is how long this node watches before it says how long neighbors live. At first it has
-// found few of the dead ones.
+// minWatched is the observation time needed to estimate the neighbor lifetime. Before that, most
+// failures have not been detected yet.
 const minWatched = 30 * time.Second
 
-// longestLife is the longest lifetime that this node estimates.
-const longestLife = 7 * 24 * time.Hour
+// maxLifetime caps the estimated neighbor lifetime.
+const maxLifetime = 7 * 24 * time.Hour
 
-// lifetime returns how long a neighbor lives on average, 0 if that is not known yet.
+// lifetime returns the estimated mean neighbor lifetime, or 0 if there is no estimate yet.
 func (m *Monitor) lifetime(now mono.Time, neighbors int) time.Duration {
 	switch {
 	case m.reportedShortLived():
@@ -112,11 +115,11 @@ func (m *Monitor) lifetime(now mono.Time, neighbors int) time.Duration {
 	case m.failures.watched(now) < minWatched:
 		return 0
 	}
-	return time.Duration(min(1/m.failureRate(now, neighbors), longestLife.Seconds()) * float64(time.Second))
+	return time.Duration(min(1/m.failureRate(now, neighbors), maxLifetime.Seconds()) * float64(time.Second))
 }
 
-// retune adapts the period to the rate of failures. If it has become clearly shorter, beacons that
-// are due later than one period from now are moved forward.
+// retune adapts the beacon period to the failure rate. If the period has shrunk by more than a
+// quarter, beacons scheduled under the old period are moved forward.
 func (m *Monitor) retune(e env.Env) {
 	neighbors := 0
 	for _, l := range m.links.All() {
@@ -135,44 +138,48 @@ func (m *Monitor) retune(e env.Env) {
 	}
 }
 
-// moveForward spreads over a period the routine beacons that are due later than that.
+// moveForward reschedules each routine beacon that is due more than 1.5 periods from now to a
+// random time within one period.
 func (m *Monitor) moveForward(e env.Env, period time.Duration) {
 	latest := e.Now().Add(period + period/2)
 	for _, l := range m.links.All() {
 		if w := m.watches.Find(l.ID); l.Mine != wire.Use_USE_NONE && w != nil && latest.Before(w.due) {
-			m.planRoutine(e, l.ID, time.Duration(e.Rand().Int64N(int64(period))))
+			m.scheduleRoutine(e, l.ID, time.Duration(e.Rand().Int64N(int64(period))))
 		}
 	}
 }
 
-// planRoutine sets the time of the next routine beacon.
-func (m *Monitor) planRoutine(e env.Env, id idspace.ID, d time.Duration) {
+// scheduleRoutine schedules the next routine beacon to peer id after d.
+func (m *Monitor) scheduleRoutine(e env.Env, id idspace.ID, d time.Duration) {
 	m.watch(id).due = e.Now().Add(d)
 	e.SetTimer(routineTimer(id), d)
 }
 
-// routineSoon moves the next routine beacon forward to about the fastest period from now.
+// routineSoon moves the next routine beacon to about Config.Fastest from now, unless it is due
+// earlier.
 func (m *Monitor) routineSoon(e env.Env, id idspace.ID) {
 	if d := env.Jitter(e, m.cfg.Fastest); e.Now().Add(d).Before(m.watch(id).due) {
-		m.planRoutine(e, id, d)
+		m.scheduleRoutine(e, id, d)
 	}
 }
 
-// lifePeriods is for how many periods a beacon asks to be remembered.
-const lifePeriods = 4
+// ttlPeriods is the backpointer TTL that a beacon requests, in beacon periods.
+const ttlPeriods = 4
 
-// unneededFor returns for how long a routine beacon is not needed because another message has come
-// from the neighbor. That was an answer, or has been answered, and so has renewed this node's use
-// of the link there too. It has done so only if the neighbor knows that use, and remembers it for
-// as long as the silence may last. Besides, a round trip has to be measured now and then.
-func (m *Monitor) unneededFor(e env.Env, l *links.Link, w *watch) time.Duration {
+// postponement returns how long a routine beacon can be postponed because of other traffic from the
+// neighbor. The beacon is due if the result is not positive.
+//
+// Any received message is a response or gets one, so traffic also renews this node's backpointer at
+// the neighbor. That suffices only if the neighbor knows the current link use and its TTL outlasts
+// the delay. A beacon is also needed occasionally to measure the RTT.
+func (m *Monitor) postponement(e env.Env, l *links.Link, w *watch) time.Duration {
 	now := e.Now()
 	switch {
-	case l.Suspect || w.toldUse != l.Mine || w.toldLife < 2*m.period || m.links.UnheardSinceAlarm(l.ID, now):
+	case l.Suspect || w.sentUse != l.Mine || w.sentTTL < 2*m.period || m.links.UnheardSinceAlarm(l.ID, now):
 		return 0
-	case w.measured == 0 || now.Sub(w.measured) > lifePeriods*m.period:
+	case w.measured == 0 || now.Sub(w.measured) > ttlPeriods*m.period:
 		return 0
 	}
-	// The period may have grown since the neighbor was told how long to remember.
-	return l.Heard.Add(min(env.Jitter(e, m.interval(l)), w.toldLife*3/4)).Sub(now)
+	// Cap the delay by the announced TTL, since the period may have grown after the last beacon.
+	return l.Heard.Add(min(env.Jitter(e, m.interval(l)), w.sentTTL*3/4)).Sub(now)
 }

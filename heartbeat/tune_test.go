@@ -13,17 +13,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// town is a monitor and its neighbors. While they live they answer every beacon one step later.
-type town struct {
+// fixture is a Monitor with simulated neighbors. A live neighbor responds to each beacon one step
+// later.
+type fixture struct {
 	*envtest.Env
 	monitor *heartbeat.Monitor
 	links   *links.Table
 	dead    map[idspace.ID]bool
-	use     wire.Use // of new neighbors
+	use     wire.Use // link use for new neighbors
 	acks    []ack
-	beacons []mono.Time   // when one was sent
-	period  time.Duration // a quarter of the life that the latest one announced
-	found   []mono.Time   // when a neighbor was found dead
+	beacons []mono.Time   // send time of every beacon
+	period  time.Duration // beacon period implied by the latest beacon's TTL
+	found   []mono.Time   // time of every Down event
 }
 
 type ack struct {
@@ -31,9 +32,9 @@ type ack struct {
 	seq uint64
 }
 
-func newTown() *town {
+func newFixture() *fixture {
 	table := links.New(links.Config{}.WithDefaults())
-	w := &town{
+	w := &fixture{
 		Env: envtest.New("me"), links: table, dead: make(map[idspace.ID]bool), use: wire.Use_USE_LEAF,
 		monitor: heartbeat.New(heartbeat.Config{}.WithDefaults(), table),
 	}
@@ -42,9 +43,9 @@ func newTown() *town {
 	return w
 }
 
-func (w *town) SendDial(to idspace.ID, m wire.Message) { w.Send(to, m) }
+func (w *fixture) SendDial(to idspace.ID, m wire.Message) { w.Send(to, m) }
 
-func (w *town) Send(to idspace.ID, m wire.Message) {
+func (w *fixture) Send(to idspace.ID, m wire.Message) {
 	b, ok := m.(*wire.Beacon)
 	if !ok {
 		return
@@ -56,18 +57,18 @@ func (w *town) Send(to idspace.ID, m wire.Message) {
 	}
 }
 
-func (w *town) Post(m env.Local) {
+func (w *fixture) Post(m env.Local) {
 	if _, ok := m.(*env.Down); ok {
 		w.found = append(w.found, w.Now())
 	}
 }
 
-func (w *town) Emit(env.Event) {}
+func (w *fixture) Emit(env.Event) {}
 
-// settle makes the named one a neighbor.
-func (w *town) settle(name string) idspace.ID { return w.settleAs(name, w.use) }
+// addNeighbor probes the named node and adds it as a neighbor.
+func (w *fixture) addNeighbor(name string) idspace.ID { return w.addNeighborAs(name, w.use) }
 
-func (w *town) settleAs(name string, use wire.Use) idspace.ID {
+func (w *fixture) addNeighborAs(name string, use wire.Use) idspace.ID {
 	id := w.ID(name)
 	w.monitor.OnProbe(w, &env.Probe{Peer: id, Use: use})
 	w.answer()
@@ -75,14 +76,14 @@ func (w *town) settleAs(name string, use wire.Use) idspace.ID {
 	return id
 }
 
-func (w *town) settleMany(n int) (ids []idspace.ID) {
+func (w *fixture) addNeighbors(n int) (ids []idspace.ID) {
 	for i := range n {
-		ids = append(ids, w.settle(string(rune('A'+i/26))+string(rune('a'+i%26))))
+		ids = append(ids, w.addNeighbor(string(rune('A'+i/26))+string(rune('a'+i%26))))
 	}
 	return ids
 }
 
-func (w *town) answer() {
+func (w *fixture) answer() {
 	acks := w.acks
 	w.acks = nil
 	for _, a := range acks {
@@ -91,10 +92,10 @@ func (w *town) answer() {
 	}
 }
 
-// step is how long an answer takes.
+// step is the clock granularity of the fixture, and the response time of its neighbors.
 const step = 20 * time.Millisecond
 
-func (w *town) pass(d time.Duration) {
+func (w *fixture) advance(d time.Duration) {
 	for ; d > 0; d -= step {
 		w.Advance(step, func(k env.TimerKey) { w.monitor.OnTimer(w, k) })
 		w.answer()
@@ -102,8 +103,8 @@ func (w *town) pass(d time.Duration) {
 	w.Drain()
 }
 
-// perSecond returns how many beacons per second were sent in the last d.
-func (w *town) perSecond(d time.Duration) float64 {
+// perSecond returns the rate of beacons sent during the last d.
+func (w *fixture) perSecond(d time.Duration) float64 {
 	n := 0
 	for _, at := range w.beacons {
 		if w.Now().Sub(at) < d {
@@ -113,79 +114,81 @@ func (w *town) perSecond(d time.Duration) float64 {
 	return float64(n) / d.Seconds()
 }
 
-// MSPastry §4.1: "each node self-tunes its probing period".
-func TestACalmNodeBecomesQuiet(t *testing.T) {
-	w := newTown()
-	w.settleMany(100)
-	w.pass(10 * time.Second)
+// Without failures, the period grows to its maximum (MSPastry §4.1: "each node self-tunes its
+// probing period").
+func TestPeriodGrowsWithoutFailures(t *testing.T) {
+	w := newFixture()
+	w.addNeighbors(100)
+	w.advance(10 * time.Second)
 	if fast := w.perSecond(8 * time.Second); fast < 8 {
-		t.Errorf("a node that has just come sends %.1f beacons a second to 100 neighbors", fast)
+		t.Errorf("new node sends %.1f beacons/s to 100 neighbors, want at least 8", fast)
 	}
-	w.pass(3 * time.Minute)
+	w.advance(3 * time.Minute)
 	if slow := w.perSecond(time.Minute); slow > 2.2 || slow < 1 {
-		t.Errorf("in a calm overlay it sends %.1f, want 100 a minute", slow)
+		t.Errorf("stable node sends %.1f beacons/s, want about 100 per minute", slow)
 	}
 	if w.period != time.Minute {
-		t.Errorf("its period is %v", w.period)
+		t.Errorf("period = %v, want 1m", w.period)
 	}
 }
 
-// bereave makes a neighbor name a dead node.
-func (w *town) bereave(by idspace.ID) {
+// reportDeath delivers a death hint from neighbor by.
+func (w *fixture) reportDeath(by idspace.ID) {
 	w.monitor.OnHints(w, &env.Hints{From: by, Refs: wire.AppendRef(nil, wire.RefTo(w.ID("dead"), 0))})
 }
 
-// called makes neighbors point at this node, with beacons that last for so long.
-func (w *town) called(ids []idspace.ID, life time.Duration) {
+// addBackpointers delivers a beacon with the given backpointer TTL from each of ids.
+func (w *fixture) addBackpointers(ids []idspace.ID, ttl time.Duration) {
 	for _, id := range ids {
-		w.monitor.OnBeacon(w, id, &wire.Beacon{Seq: 1, Use: wire.Use_USE_SOLE, LifeS: uint32(life / time.Second)})
+		w.monitor.OnBeacon(w, id, &wire.Beacon{Seq: 1, Use: wire.Use_USE_SOLE, LifeS: uint32(ttl / time.Second)})
 	}
 }
 
-func TestANewcomerTakesThePeriodOfItsNeighbors(t *testing.T) {
+func TestNewcomerAdoptsNeighborPeriod(t *testing.T) {
 	for _, theirs := range []time.Duration{10 * time.Second, time.Minute} {
-		w := newTown()
-		ids := w.settleMany(100)
-		w.called(ids, 4*theirs)
-		w.bereave(ids[0])
-		w.pass(20 * time.Second)
+		w := newFixture()
+		ids := w.addNeighbors(100)
+		w.addBackpointers(ids, 4*theirs)
+		w.reportDeath(ids[0])
+		w.advance(20 * time.Second)
 		if want := 100 / theirs.Seconds(); w.perSecond(8*time.Second) > 1.5*want {
-			t.Errorf("it sends %.1f beacons a second to 100 neighbors, whose periods are %v: want some %.1f", w.perSecond(8*time.Second), theirs, want)
+			t.Errorf("%.1f beacons/s to 100 neighbors with period %v, want about %.1f", w.perSecond(8*time.Second), theirs, want)
 		}
 	}
 }
 
-func TestANewcomerLearnsHowLongNeighborsLive(t *testing.T) {
+func TestNewcomerInfersLifetime(t *testing.T) {
 	for _, c := range []struct {
 		theirs time.Duration
 		deaths bool
 		want   time.Duration
 	}{
-		{15 * time.Second, false, 0}, // they may all have just come
+		{15 * time.Second, false, 0}, // no deaths reported: the neighbors may just be new
 		{15 * time.Second, true, 50 * time.Second},
-		{time.Minute, true, 0}, // somebody dies now and then
+		{time.Minute, true, 0}, // an occasional death, but no sign of high churn
 	} {
-		w := newTown()
-		ids := w.settleMany(20)
-		w.called(ids, 4*c.theirs)
+		w := newFixture()
+		ids := w.addNeighbors(20)
+		w.addBackpointers(ids, 4*c.theirs)
 		if c.deaths {
-			w.bereave(ids[0])
+			w.reportDeath(ids[0])
 		}
-		w.pass(6 * time.Second)
+		w.advance(6 * time.Second)
 		if got := w.links.Lifetime(); got != c.want {
-			t.Errorf("neighbors with periods of %v, deaths %v: they live for %v, want %v", c.theirs, c.deaths, got, c.want)
+			t.Errorf("neighbors with periods of %v, deaths %v: lifetime = %v, want %v", c.theirs, c.deaths, got, c.want)
 		}
 	}
 }
 
-// Neighbors that are only in the map get fewer beacons: routes notice their death and avoid them.
-func TestTheMapGetsFewerBeaconsThanTheLeafSet(t *testing.T) {
+// Neighbors that are only in the map get fewer beacons, because routing detects their failure and
+// avoids them.
+func TestBeaconRateByLinkUse(t *testing.T) {
 	count := func(use wire.Use) float64 {
-		w := newTown()
+		w := newFixture()
 		for i := range 100 {
-			w.settleAs(string(rune('A'+i/26))+string(rune('a'+i%26)), use)
+			w.addNeighborAs(string(rune('A'+i/26))+string(rune('a'+i%26)), use)
 		}
-		w.pass(3 * time.Minute)
+		w.advance(3 * time.Minute)
 		return w.perSecond(2 * time.Minute)
 	}
 	leaf := count(wire.Use_USE_LEAF)
@@ -196,34 +199,34 @@ func TestTheMapGetsFewerBeaconsThanTheLeafSet(t *testing.T) {
 	}
 }
 
-// churn replaces one of the neighbors by another every so often.
-func (w *town) churn(ids []idspace.ID, every, d time.Duration) {
+// churn kills and replaces one random neighbor at each interval every, for a total time of d.
+func (w *fixture) churn(ids []idspace.ID, every, d time.Duration) {
 	for i := 0; d > 0; d -= every {
 		at := int(w.Rand().Int64N(int64(len(ids))))
 		for w.dead[ids[at]] {
 			at = (at + 1) % len(ids)
 		}
 		w.dead[ids[at]] = true
-		ids[at] = w.settle(w.Now().String())
-		w.pass(every)
+		ids[at] = w.addNeighbor(w.Now().String())
+		w.advance(every)
 		i++
 	}
 }
 
-func TestThePeriodFollowsTheFailureRate(t *testing.T) {
-	const towns = 10
+func TestPeriodFollowsFailureRate(t *testing.T) {
+	const runs = 10
 	var periods time.Duration
 	late := 0
-	for i := range towns {
-		w := newTown()
+	for i := range runs {
+		w := newFixture()
 		for range i {
-			w.Rand().Int64() // another run
+			w.Rand().Int64() // give each run a different random sequence
 		}
-		ids := w.settleMany(100)
-		w.pass(3 * time.Minute)
+		ids := w.addNeighbors(100)
+		w.advance(3 * time.Minute)
 
-		// One in 120 s of each: T = 2·0.15/(1/120 s) = 36 s. That is what churn with 84-s sessions
-		// is.
+		// Each neighbor fails once in 120 s, so T = 2·0.15/(1/120 s) = 36 s. This corresponds to a median
+		// session time of 84 s.
 		w.churn(ids, 1200*time.Millisecond, 2*time.Minute)
 		periods += w.period
 		for id := range w.dead {
@@ -231,37 +234,37 @@ func TestThePeriodFollowsTheFailureRate(t *testing.T) {
 				late++
 			}
 		}
-		w.pass(2 * time.Minute)
+		w.advance(2 * time.Minute)
 		if w.period != time.Minute {
-			t.Errorf("when calm has come back the period is %v", w.period)
+			t.Errorf("period after churn ended = %v, want 1m", w.period)
 		}
 	}
-	if mean := periods / towns; mean < 18*time.Second || mean > 45*time.Second {
-		t.Errorf("at one failure in 1.2 s among 100 the period is %v on average, want some 36 s", mean)
+	if mean := periods / runs; mean < 18*time.Second || mean > 45*time.Second {
+		t.Errorf("at one failure in 1.2 s among 100 the period is %v on average, want about 36 s", mean)
 	}
-	if late > 17*towns {
-		t.Errorf("%d of 100 neighbors are dead unnoticed, want some 15", late/towns)
+	if late > 17*runs {
+		t.Errorf("%d of 100 neighbors are dead but undetected, want about 15", late/runs)
 	}
 }
 
-// A fifth of the neighbors dies at once. As soon as the first few are found, beacons that were due
-// within a minute are moved forward, but not all to the same moment.
-func TestAMassKillIsNoticedWithoutABurst(t *testing.T) {
+// Thirty of 100 neighbors die at the same time. After the first few are detected, the remaining
+// beacons are moved forward, but spread out to avoid a burst.
+func TestMassFailureDetectedWithoutBurst(t *testing.T) {
 	for _, use := range []wire.Use{wire.Use_USE_LEAF, wire.Use_USE_SOLE} {
-		w := newTown()
+		w := newFixture()
 		w.use = use
-		ids := w.settleMany(100)
-		w.pass(3 * time.Minute)
+		ids := w.addNeighbors(100)
+		w.advance(3 * time.Minute)
 		for _, id := range ids[:30] {
 			w.dead[id] = true
 		}
 		at, before := w.Now(), len(w.beacons)
-		w.pass(time.Minute)
+		w.advance(time.Minute)
 		if n := len(w.found); n != 30 {
 			t.Fatalf("%d of 30 were found dead within a minute", n)
 		}
 		if half := w.found[15].Sub(at); half > 25*time.Second {
-			t.Errorf("half of them were found after %v", half)
+			t.Errorf("half of the deaths were detected after %v, want at most 25s", half)
 		}
 		for i := before; i+100 < len(w.beacons); i++ {
 			if span := w.beacons[i+100].Sub(w.beacons[i]); span < 2*time.Second {
@@ -271,13 +274,13 @@ func TestAMassKillIsNoticedWithoutABurst(t *testing.T) {
 	}
 }
 
-func TestALinkWithoutASampleIsMeasured(t *testing.T) {
-	w := newTown()
+func TestRTTMeasuredDespiteTraffic(t *testing.T) {
+	w := newFixture()
 	id := w.ID("amy")
 	w.monitor.OnBeacon(w, id, &wire.Beacon{Seq: 1, Use: wire.Use_USE_LEAF, LifeS: 60})
 	w.monitor.OnUse(w, &env.Use{Peer: id, Use: wire.Use_USE_LEAF})
 	for range 10 {
-		w.pass(time.Second)
+		w.advance(time.Second)
 		w.monitor.OnTraffic(w, id)
 	}
 	if _, measured := w.links.RTT(id); !measured {

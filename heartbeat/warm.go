@@ -8,8 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Warm makes this node one that has been a member for an hour, so that the simulator can begin with
-// a settled overlay.
+// Warm puts the Monitor in the state of a node that has been a member for an hour, so that a
+// simulation can start with a stable overlay.
 func (m *Monitor) Warm() {
 	m.open = true
 	m.failures = failures{watching: true, since: mono.Time(-time.Hour)}
@@ -17,14 +17,14 @@ func (m *Monitor) Warm() {
 	m.links.SetLongLifetime(time.Hour)
 }
 
-// WarmLink opens a link with a known round trip without asking the other node. In the same step
-// membership says what the link is used for, and the simulator tells the other side. There must be
-// room for the link.
+// WarmLink opens a link with the given RTT without contacting the peer. In the same step,
+// membership must set the link's use and the simulator must set up the peer's side. The link table
+// must have room for the link.
 func (m *Monitor) WarmLink(id idspace.ID, rtt time.Duration) {
-	m.watch(id).toldLife = lifePeriods * m.period
+	m.watch(id).sentTTL = ttlPeriods * m.period
 	l := m.links.Open(id)
 	l.Asked = wire.Use_USE_SPARE
-	for range 8 { // enough for the estimated variation to shrink to almost nothing
+	for range 8 { // enough samples to bring the RTT variance close to zero
 		m.links.Sample(id, rtt)
 	}
 }
