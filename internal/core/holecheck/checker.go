@@ -13,65 +13,68 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Asker is the machine: it asks witnesses, and is one for others. It is not safe for concurrent
-// use.
-type Asker struct {
-	cfg       Config
-	tables    *surrogate.Tables
-	record    func(idspace.ID) *wire.SignedRecord
-	reaches   func(idspace.ID) idspace.ID
-	questions []*question // one per hole, the oldest first
-	holes     []surrogate.Hole
+// Checker is the hole check state machine. It queries witnesses, and acts as a witness for other
+// nodes. It is not safe for concurrent use.
+type Checker struct {
+	cfg     Config
+	tables  *surrogate.Tables
+	record  func(idspace.ID) *wire.SignedRecord
+	reaches func(idspace.ID) idspace.ID
+	checks  []*check // at most one per hole, oldest first
+	holes   []surrogate.Hole
 }
 
-// question is what is known of one hole.
-type question struct {
-	hole  surrogate.Hole
-	state state
-	until mono.Time     // when the answer expires
-	call  uint64        // of the message to the latest witness
-	asked []idspace.ID  // the witnesses so far, the latest last
-	named []idspace.ID  // nodes in the hole that the gate has not judged yet
-	live  []idspace.ID  // nodes in the hole that live
-	via   relay         // for one of them that this node does not reach; zero if there is none
-	span  time.Duration // how long the hole was last believed to be empty
+// check is the state of the check of one hole, and later its cached result.
+type check struct {
+	hole      surrogate.Hole
+	state     state
+	until     mono.Time     // expiry of the result
+	call      uint64        // call ID of the query to the latest witness
+	witnesses []idspace.ID  // witnesses queried so far, in order
+	pending   []idspace.ID  // reported nodes whose probes are still pending
+	live      []idspace.ID  // reported nodes that turned out to be alive
+	via       relay         // route to an unreachable node in the hole; zero if none
+	emptyTTL  time.Duration // TTL of the last "empty" result
 }
 
-// relay is a node that this one does not reach, and one that does.
+// relay pairs a node that this node cannot reach (id) with a neighbor that can reach it (by).
 type relay struct{ id, by idspace.ID }
 
-// state is what is known of a hole. From empty on the question is answered, until it expires.
+// state is the progress or result of a check. The values from empty on are results, which stay
+// valid until check.until.
 type state uint8
 
 const (
-	asking  state = iota // a witness was asked
-	judging              // the gate is judging the nodes that it has named
-	empty                // no node lives there
-	silent               // no witness could tell
-	taken                // a node lives there that is no neighbor
-	relayed              // a node lives there that another one reaches, and this one does not
+	querying      state = iota // waiting for a witness's reply
+	probing                    // probing the nodes that the witness reported
+	empty                      // the hole contains no node
+	indeterminate              // no witness gave a usable reply
+	occupied                   // the hole contains a live node that was not admitted to the map
+	relayed                    // the hole contains a live node that is reachable only through a relay
 )
 
-var _ routing.Guard = (*Asker)(nil)
+var _ routing.Guard = (*Checker)(nil)
 
-// New returns an Asker over the given tables. record returns the record of a node, nil if it is
-// not known. reaches returns a neighbor that reaches a node of tables.Away, zero if there is none.
-// cfg must be valid.
-func New(cfg Config, tables *surrogate.Tables, record func(idspace.ID) *wire.SignedRecord, reaches func(idspace.ID) idspace.ID) *Asker {
-	return &Asker{cfg: cfg, tables: tables, record: record, reaches: reaches}
+// New returns a Checker for the given tables. record returns a node's signed record, or nil if the
+// node is unknown. reaches returns a neighbor that can reach the given node of tables.Away, or the
+// zero ID. cfg must be valid.
+func New(cfg Config, tables *surrogate.Tables, record func(idspace.ID) *wire.SignedRecord, reaches func(idspace.ID) idspace.ID) *Checker {
+	return &Checker{cfg: cfg, tables: tables, record: record, reaches: reaches}
 }
 
-// Judge implements routing.Guard.
-func (a *Asker) Judge(e env.Env, key idspace.ID, excluded []idspace.ID) (worst routing.Holes, by idspace.ID) {
+// Judge implements routing.Guard. It returns the worst status among the holes on the route to key,
+// and a relay if a hole contains an unreachable node. It starts checks for holes without a valid
+// result.
+func (a *Checker) Judge(e env.Env, key idspace.ID, excluded []idspace.ID) (worst routing.Holes, by idspace.ID) {
 	a.holes = a.tables.Holes(a.holes[:0], key, excluded)
 	for _, h := range a.holes {
-		found := a.judge(e, h)
+		found := a.status(e, h)
 		if found == routing.HolesRelayed || found == routing.HolesUnknown {
-			q := a.about(h)
+			q := a.find(h)
 			if q.hasOnly(excluded) {
 				continue
 			}
-			if q != nil && by.IsZero() { // the first hole is the closest to the key
+			if q != nil && by.IsZero() { // use the first hole's relay: that hole is closest to the key
 				by = q.via.by
 			}
 		}
@@ -80,22 +83,22 @@ func (a *Asker) Judge(e env.Env, key idspace.ID, excluded []idspace.ID) (worst r
 	return worst, by
 }
 
-// judge returns what is known of one hole, and asks about it if nothing is.
-func (a *Asker) judge(e env.Env, h surrogate.Hole) routing.Holes {
-	q := a.about(h)
+// status returns the status of hole h, and starts a check if there is no valid result.
+func (a *Checker) status(e env.Env, h surrogate.Hole) routing.Holes {
+	q := a.find(h)
 	if q == nil {
-		if len(a.questions) >= a.cfg.Holes && !a.forgetOldest() {
+		if len(a.checks) >= a.cfg.Holes && !a.evictOldest() {
 			return routing.HolesUnknown
 		}
-		q = &question{hole: h, state: silent}
-		a.questions = append(a.questions, q)
+		q = &check{hole: h, state: indeterminate}
+		a.checks = append(a.checks, q)
 	}
 	if q.state >= empty && !e.Now().Before(q.until) {
-		q.asked, q.live, q.via = nil, nil, relay{}
-		a.ask(e, q)
+		q.witnesses, q.live, q.via = nil, nil, relay{}
+		a.query(e, q)
 	}
 	switch q.state {
-	case asking, judging:
+	case querying, probing:
 		return routing.HolesAsked
 	case empty:
 		return routing.HolesEmpty
@@ -105,17 +108,17 @@ func (a *Asker) judge(e env.Env, h surrogate.Hole) routing.Holes {
 	return routing.HolesUnknown
 }
 
-// hasOnly reports whether all nodes in the hole are excluded from a request. Then the hole is
-// empty for it: it asks who else lives there, and the witness has named no others. But if the
-// witness has named as many as it may, there can be more.
-func (q *question) hasOnly(excluded []idspace.ID) bool {
+// hasOnly reports whether every live node in the hole is in excluded, so that the hole is
+// effectively empty for that request. It returns false if the witness reported the maximum number
+// of nodes, because the hole may then contain more.
+func (q *check) hasOnly(excluded []idspace.ID) bool {
 	other := func(id idspace.ID) bool { return !slices.Contains(excluded, id) }
-	return q != nil && q.state >= taken && len(q.live) < wire.MaxNamed && !slices.ContainsFunc(q.live, other)
+	return q != nil && q.state >= occupied && len(q.live) < wire.MaxNamed && !slices.ContainsFunc(q.live, other)
 }
 
-// about returns the question about a hole, nil if there is none.
-func (a *Asker) about(h surrogate.Hole) *question {
-	for _, q := range a.questions {
+// find returns the check for hole h, or nil if there is none.
+func (a *Checker) find(h surrogate.Hole) *check {
+	for _, q := range a.checks {
 		if q.hole == h {
 			return q
 		}
@@ -123,44 +126,44 @@ func (a *Asker) about(h surrogate.Hole) *question {
 	return nil
 }
 
-// forgetOldest drops the oldest question that is not under way, if there is one.
-func (a *Asker) forgetOldest() bool {
-	at := slices.IndexFunc(a.questions, func(q *question) bool { return q.state >= empty })
+// evictOldest removes the oldest finished check, and reports whether there was one.
+func (a *Checker) evictOldest() bool {
+	at := slices.IndexFunc(a.checks, func(q *check) bool { return q.state >= empty })
 	if at >= 0 {
-		a.questions = slices.Delete(a.questions, at, at+1)
+		a.checks = slices.Delete(a.checks, at, at+1)
 	}
 	return at >= 0
 }
 
 const (
-	timerQuestion uint8 = iota // question N is overdue
-	never               = mono.Time(math.MaxInt64)
+	timerCheck uint8 = iota // timeout of the check whose call ID is TimerKey.N
+	never            = mono.Time(math.MaxInt64)
 )
 
-// nextWitness returns a witness that was not asked yet. A node that reaches one in the hole which
-// this node does not reach comes first: others may not reach it either. Then comes the node
-// nearest to the hole.
-func (a *Asker) nextWitness(q *question, lo, hi idspace.ID) (idspace.ID, bool) {
+// nextWitness returns a witness that has not been queried yet. If the hole contains a known
+// unreachable node, the neighbor that can reach it is preferred, because other witnesses may not
+// reach it either. Otherwise the witness is the known node closest to the hole.
+func (a *Checker) nextWitness(q *check, lo, hi idspace.ID) (idspace.ID, bool) {
 	for _, id := range a.tables.Away {
-		if by := a.reaches(id); a.tables.Inside(q.hole, id) && !by.IsZero() && !slices.Contains(q.asked, by) {
+		if by := a.reaches(id); a.tables.Inside(q.hole, id) && !by.IsZero() && !slices.Contains(q.witnesses, by) {
 			return by, true
 		}
 	}
-	return a.tables.Nearest(lo, hi, q.asked)
+	return a.tables.Nearest(lo, hi, q.witnesses)
 }
 
-// ask sends a question to the next witness, or ends it if there is none.
-func (a *Asker) ask(e env.Env, q *question) {
+// query sends the check's query to the next witness, or finishes the check if no witness is left.
+func (a *Checker) query(e env.Env, q *check) {
 	lo, hi := a.tables.Arc(q.hole)
 	to, ok := a.nextWitness(q, lo, hi)
 	switch {
-	case len(q.asked) == a.cfg.Witnesses, !ok && len(q.asked) > 0:
-		a.end(e, q, silent)
-	case !ok: // no node is known that could be asked
-		a.end(e, q, empty)
+	case len(q.witnesses) == a.cfg.Witnesses, !ok && len(q.witnesses) > 0:
+		a.finish(e, q, indeterminate)
+	case !ok: // this node knows no other node, so the hole counts as empty
+		a.finish(e, q, empty)
 	default:
-		q.state, q.until, q.call = asking, never, e.Rand().Uint64()
-		q.asked = append(q.asked, to)
+		q.state, q.until, q.call = querying, never, e.Rand().Uint64()
+		q.witnesses = append(q.witnesses, to)
 		e.Send(to, &wire.Witness{
 			Call: q.call, Hole: lo[:], Digits: uint32(q.hole.Level + 1), HopsLeft: wire.MaxWitnesses - 1,
 			Path: a.tables.Self[:],
@@ -169,53 +172,52 @@ func (a *Asker) ask(e env.Env, q *question) {
 	}
 }
 
-func (q *question) timer() env.TimerKey {
-	return env.TimerKey{Machine: env.Witness, What: timerQuestion, N: q.call}
+func (q *check) timer() env.TimerKey {
+	return env.TimerKey{Machine: env.Witness, What: timerCheck, N: q.call}
 }
 
-// end notes the answer to a question, and makes the router look again at requests that wait for
-// it.
-func (a *Asker) end(e env.Env, q *question, s state) {
+// finish caches result s for a check, and tells the router to retry the requests that were waiting.
+func (a *Checker) finish(e env.Env, q *check, s state) {
 	e.StopTimer(q.timer())
-	q.state, q.named = s, nil
-	life := a.cfg.Again
+	q.state, q.pending = s, nil
+	ttl := a.cfg.Again
 	switch s {
 	case empty:
-		q.span = min(max(2*q.span, a.cfg.Empty), a.cfg.Longest)
-		life = q.span
+		q.emptyTTL = min(max(2*q.emptyTTL, a.cfg.Empty), a.cfg.Longest)
+		ttl = q.emptyTTL
 	case relayed:
-		life = a.cfg.Relayed
+		ttl = a.cfg.Relayed
 	}
-	q.until = e.Now().Add(life)
+	q.until = e.Now().Add(ttl)
 	e.Post(&env.Witnessed{})
 }
 
-// OnTimer is called when a timer of this machine is due.
-func (a *Asker) OnTimer(e env.Env, k env.TimerKey) {
-	for _, q := range a.questions {
+// OnTimer handles the timeout of a witness, or of the probes of the nodes that it reported.
+func (a *Checker) OnTimer(e env.Env, k env.TimerKey) {
+	for _, q := range a.checks {
 		switch {
 		case q.call != k.N:
-		case q.state == asking:
-			a.ask(e, q)
-		case q.state == judging:
-			a.end(e, q, silent)
+		case q.state == querying:
+			a.query(e, q)
+		case q.state == probing:
+			a.finish(e, q, indeterminate)
 		}
 	}
 }
 
-// OnChanged takes changes of the tables. Answers about holes at the same levels expire sooner or
-// at once. If a witness has gone, the next one is asked.
-func (a *Asker) OnChanged(e env.Env, c *env.Changed) {
+// OnChanged handles a change of the tables. It invalidates or shortens the cached results at the
+// affected levels. If the current witness of a check was removed, the next witness is queried.
+func (a *Checker) OnChanged(e env.Env, c *env.Changed) {
 	for _, id := range c.Added {
-		a.changed(e, id)
+		a.invalidate(e, id)
 	}
 	for _, id := range c.Removed {
-		a.changed(e, id)
-		for _, q := range a.questions {
+		a.invalidate(e, id)
+		for _, q := range a.checks {
 			switch {
-			case q.state == asking && q.asked[len(q.asked)-1] == id:
+			case q.state == querying && q.witnesses[len(q.witnesses)-1] == id:
 				e.StopTimer(q.timer())
-				a.ask(e, q)
+				a.query(e, q)
 			case q.state == relayed && q.via.by == id:
 				q.until = e.Now()
 			}
@@ -223,16 +225,16 @@ func (a *Asker) OnChanged(e env.Env, c *env.Changed) {
 	}
 }
 
-// changed forgets what is known of the slot of a node that has come or gone. Other holes of that
-// level are believed to be empty for Config.Empty at most.
-func (a *Asker) changed(e env.Env, id idspace.ID) {
+// invalidate discards the check for the slot of node id, which has joined or left. Other "empty"
+// results at that level expire after at most Config.Empty, and their TTL is reset.
+func (a *Checker) invalidate(e env.Env, id idspace.ID) {
 	level := a.tables.Space.CommonPrefix(a.tables.Self, id)
-	a.questions = slices.DeleteFunc(a.questions, func(q *question) bool {
+	a.checks = slices.DeleteFunc(a.checks, func(q *check) bool {
 		if q.hole.Level != level {
 			return false
 		}
 		if q.state == empty {
-			q.span, q.until = 0, min(q.until, e.Now().Add(a.cfg.Empty))
+			q.emptyTTL, q.until = 0, min(q.until, e.Now().Add(a.cfg.Empty))
 		}
 		if !a.tables.Inside(q.hole, id) {
 			return false
@@ -243,12 +245,12 @@ func (a *Asker) changed(e env.Env, id idspace.ID) {
 	})
 }
 
-// OnOutOfReach forgets what is known of the slot of a node that this one cannot reach: it was found
-// empty before the node came.
-func (a *Asker) OnOutOfReach(e env.Env, x *env.OutOfReach) { a.changed(e, x.Peer) }
+// OnOutOfReach discards the result for the slot of an unreachable node. The slot may have been
+// found empty before that node joined.
+func (a *Checker) OnOutOfReach(e env.Env, x *env.OutOfReach) { a.invalidate(e, x.Peer) }
 
-// OnStrangers forgets which holes are empty: another overlay was met, and its nodes may live
-// there.
-func (a *Asker) OnStrangers() {
-	a.questions = slices.DeleteFunc(a.questions, func(q *question) bool { return q.state == empty })
+// OnStrangers discards all "empty" results, because a newly discovered overlay may have nodes in
+// those holes.
+func (a *Checker) OnStrangers() {
+	a.checks = slices.DeleteFunc(a.checks, func(q *check) bool { return q.state == empty })
 }

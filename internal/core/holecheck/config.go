@@ -7,44 +7,43 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 )
 
-// Config bounds what an Asker asks and keeps.
+// Config holds the timeouts and limits of a Checker.
 type Config struct {
-	// Patience is how long a witness may take, with the nodes that it asks in turn. If zero, 750
-	// ms.
+	// Patience is the timeout for a witness's reply, including any forwarding of the query. The
+	// default is 750 ms.
 	Patience time.Duration
-	// Witnesses is how many witnesses are asked, one after the other, until the answer is unknown.
-	// If zero, 2.
+	// Witnesses is the number of witnesses queried in sequence before the result is indeterminate. The
+	// default is 2.
 	Witnesses int
-	// Judging is how long the gate may take to judge the nodes that a witness has named. If zero,
-	// 5 s.
+	// Judging is the timeout for probing the nodes that a witness has reported. The default is 5 s.
 	Judging time.Duration
-	// Again is when a hole is asked about again if no witness could tell, or if a node lives there
-	// that cannot be a neighbor. If zero, 1 s.
+	// Again is the TTL of an indeterminate result, and of the result that the hole contains a live
+	// node that was not admitted to the map. The default is 1 s.
 	Again time.Duration
-	// Relayed is how long a node is reached by way of another one before the hole is asked about
-	// again. By then its neighbors know whether it has died. If zero, 5 s.
+	// Relayed is how long requests are relayed to an unreachable node before its hole is checked
+	// again. That is long enough for the node's neighbors to detect its failure. The default is 5 s.
 	Relayed time.Duration
-	// Empty is how long a hole that was found empty is believed to be empty. It doubles each time
-	// that the hole is found empty again, up to Longest, unless the map changes at its level. If
-	// zero, 30 s and 8 min.
+	// Empty is the initial TTL of an "empty" result. The TTL doubles, up to Longest, each time the
+	// hole is found empty again, and is reset when the map changes at the hole's level. The defaults
+	// are 30 s and 8 min.
 	Empty, Longest time.Duration
-	// Holes is the most holes that are remembered. If zero, 512.
+	// Holes is the maximum number of cached checks. The default is 512.
 	Holes int
 }
 
-// WithDefaults returns c with zero fields filled in.
+// WithDefaults returns c with every zero field set to its default.
 func (c Config) WithDefaults() Config {
 	setting.Fill(c.settings())
 	return c
 }
 
-// Validate returns an error that names the first wrong field.
+// Validate returns an error that identifies the first invalid field of c.
 func (c Config) Validate() error {
-	if err := setting.Check("witness", c.settings()); err != nil {
+	if err := setting.Check("holecheck", c.settings()); err != nil {
 		return err
 	}
 	if c.Longest < c.Empty {
-		return fmt.Errorf("witness: Longest is %v, want at least Empty, %v", c.Longest, c.Empty)
+		return fmt.Errorf("holecheck: Longest is %v, want at least Empty, %v", c.Longest, c.Empty)
 	}
 	return nil
 }

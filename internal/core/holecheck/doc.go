@@ -1,19 +1,19 @@
-// Package holecheck guards against wrong roots (docs/adr/0012-holes-are-witnessed.md). When this
-// node seems to be the root of a key, the route has passed over empty slots of its neighbor map.
-// Before it answers, the Asker asks a witness, another node close to each of these holes, whether
-// a node lives there after all. It need not ask about holes on the covered span of the leaf set.
+// Package holecheck prevents a node with an incomplete neighbor map from wrongly acting as root
+// (docs/adr/0012-holes-are-witnessed.md). A node concludes that it is the root of a key when
+// routing skips only empty slots, called holes. Before the node answers as root, the Checker
+// verifies each hole by querying a witness: another node close to that part of the ID space. Holes
+// within the covered span of the leaf set need no check.
 //
-// Tapestry has nothing of the kind: there a hole is believed. The two differ only while a map is
-// wrong.
+// The original Tapestry trusts its holes. The behavior differs only while a map is incomplete.
 //
-// A node that the witness names is not believed either. It goes to the gate of package membership,
-// and the request goes on once the gate has admitted it. A hole that was found empty is not asked
-// about again for a while: longer each time, as long as the map does not change at its level.
+// A witness is not trusted either. Package membership probes the nodes that the witness reports,
+// and the request continues once one of them is admitted to the map. An "empty" result is cached,
+// with a TTL that grows while the map stays unchanged at the hole's level.
 //
-// The Asker also answers the questions of others (on_witness.go).
+// The Checker also acts as a witness for other nodes (on_witness.go).
 //
-// Invariants: at most one question per hole is under way; the number of remembered holes is
-// bounded; a question ends after Config.Witnesses silent witnesses at the latest.
+// Invariants: at most one check per hole is in progress; the number of cached checks is bounded; a
+// check ends after at most Config.Witnesses witnesses.
 //
-// Layer 5: imports routing and below; package node alone imports it.
+// Layer 5: imports routing and lower layers; imported only by package node.
 package holecheck

@@ -9,10 +9,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// OnWitness takes a neighbor's question about a hole, and names the nodes that live there. If this
-// node knows none, and cannot be sure that there is none, it asks a node that is nearer to the
-// hole.
-func (a *Asker) OnWitness(e env.Env, from idspace.ID, m *wire.Witness) {
+// OnWitness answers a neighbor's query with the known nodes in the hole. If this node knows none
+// and the hole is outside its covered span, it forwards the query to a node closer to the hole.
+func (a *Checker) OnWitness(e env.Env, from idspace.ID, m *wire.Witness) {
 	path := wire.IDs(m.Path)
 	if len(path) == 0 || path[len(path)-1] != from || int(m.Digits) > a.tables.Space.Digits() {
 		e.Emit(&env.Dropped{Why: "witness: path does not end at the sender", Peer: from})
@@ -39,57 +38,58 @@ func (a *Asker) OnWitness(e env.Env, from idspace.ID, m *wire.Witness) {
 	sendBack(e, reply)
 }
 
-// sendBack sends a reply to the last node of its path.
+// sendBack sends a reply one hop back along the query's path.
 func sendBack(e env.Env, m *wire.WitnessReply) {
 	rest := len(m.Path) - idspace.Size
 	e.Send(idspace.ID(m.Path[rest:]), &wire.WitnessReply{Call: m.Call, Path: m.Path[:rest], Named: m.Named})
 }
 
-// OnWitnessReply sends an answer on to the node that has asked. If that is this one, the nodes
-// that the answer names go to the gate.
-func (a *Asker) OnWitnessReply(e env.Env, from idspace.ID, m *wire.WitnessReply) {
+// OnWitnessReply forwards a witness's reply towards the requester. At the requester, it asks
+// membership to probe the reported nodes.
+func (a *Checker) OnWitnessReply(e env.Env, from idspace.ID, m *wire.WitnessReply) {
 	if len(m.Path) > 0 {
 		sendBack(e, m)
 		return
 	}
-	at := slices.IndexFunc(a.questions, func(q *question) bool { return q.state == asking && q.call == m.Call })
-	if at < 0 || a.questions[at].asked[len(a.questions[at].asked)-1] != from {
-		return // it comes too late
+	at := slices.IndexFunc(a.checks, func(q *check) bool { return q.state == querying && q.call == m.Call })
+	if at < 0 || a.checks[at].witnesses[len(a.checks[at].witnesses)-1] != from {
+		return // the check has already finished or moved to another witness
 	}
-	q := a.questions[at]
+	q := a.checks[at]
 	var records []*wire.SignedRecord
 	for _, record := range m.Named {
 		node, err := record.Node()
 		if err != nil || !a.tables.Inside(q.hole, node.ID()) {
-			e.Emit(&env.Dropped{Why: "witness: names somebody else", Peer: from})
+			e.Emit(&env.Dropped{Why: "witness: reported node is outside the hole", Peer: from})
 			continue
 		}
-		// A node in the map is excluded from the request: the question was which others live there.
+		// Skip nodes that are already in the map. If the slot has any, the request excludes them, and the
+		// check is looking for other nodes.
 		if !a.tables.Map.Has(node.ID()) {
-			q.named, records = append(q.named, node.ID()), append(records, record)
+			q.pending, records = append(q.pending, node.ID()), append(records, record)
 		}
 	}
-	if len(q.named) == 0 {
-		a.end(e, q, empty)
+	if len(q.pending) == 0 {
+		a.finish(e, q, empty)
 		return
 	}
-	q.state = judging
+	q.state = probing
 	e.SetTimer(q.timer(), a.cfg.Judging)
 	for _, record := range records {
 		e.Post(&env.Named{Record: record})
 	}
 }
 
-// OnJudged takes the gate's verdict on a node that a witness has named. When all are judged, the
-// question ends if one of them lives. Otherwise the next witness is asked: one that names only
-// dead nodes does not know whether others live there.
-func (a *Asker) OnJudged(e env.Env, j *env.Judged) {
-	for _, q := range a.questions {
-		at := slices.Index(q.named, j.Peer)
-		if q.state != judging || at < 0 {
+// OnJudged handles the probe result for a node that a witness reported. Once all reported nodes are
+// probed, the check finishes if any of them is alive. Otherwise the next witness is queried,
+// because a witness that lists only dead nodes is out of date and may have missed live ones.
+func (a *Checker) OnJudged(e env.Env, j *env.Judged) {
+	for _, q := range a.checks {
+		at := slices.Index(q.pending, j.Peer)
+		if q.state != probing || at < 0 {
 			continue
 		}
-		q.named = slices.Delete(q.named, at, at+1)
+		q.pending = slices.Delete(q.pending, at, at+1)
 		if j.Alive {
 			q.live = append(q.live, j.Peer)
 		}
@@ -97,14 +97,14 @@ func (a *Asker) OnJudged(e env.Env, j *env.Judged) {
 			q.via = relay{j.Peer, j.By}
 		}
 		switch {
-		case len(q.named) > 0:
+		case len(q.pending) > 0:
 		case !q.via.by.IsZero():
-			a.end(e, q, relayed)
+			a.finish(e, q, relayed)
 		case len(q.live) > 0:
-			a.end(e, q, taken)
+			a.finish(e, q, occupied)
 		default:
 			e.StopTimer(q.timer())
-			a.ask(e, q)
+			a.query(e, q)
 		}
 	}
 }

@@ -17,40 +17,42 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-type story struct {
+type script struct {
 	*envtest.Env
-	asker  *holecheck.Asker
-	tables *surrogate.Tables
-	call   uint64     // of the latest question
-	by     idspace.ID // reaches those whom this node does not
+	checker *holecheck.Checker
+	tables  *surrogate.Tables
+	call    uint64     // call ID of the latest query
+	by      idspace.ID // the neighbor that can reach every unreachable node
 }
 
-func (s *story) Send(to idspace.ID, m wire.Message) {
+func (s *script) Send(to idspace.ID, m wire.Message) {
 	if w, ok := m.(*wire.Witness); ok {
 		s.call = w.Call
 	}
 	s.Env.Send(to, m)
 }
 
-// TestStories runs the text stories in testdata/stories; -rewrite writes what the machine
-// says now. The node is 8; others are named by the first digits of their IDs, or by names
-// that are hashed: gus is 70f3, oda is 7308. Commands:
+// TestDataDriven runs the scripts in testdata/stories; -rewrite regenerates the expected output.
+// The node under test has ID 8. Other nodes are written as an ID prefix, or as a name that is
+// hashed (gus is 70f3, oda is 7308). The commands are:
 //
-//	new NEIGHBORS                     its map and its leaf set, joined by +
-//	vouched                           somebody vouches for the whole leaf set
-//	judge KEY [without=A+B]           may it answer as root, if A and B did not live?
-//	reply FROM [names=A+B] [call=N]   the answer to the latest question, or to call N
-//	judged NODE alive|dead|by OTHER   by the gate; OTHER reaches it, and this node does not
-//	question FROM PREFIX path=A+B [hops=N]   a question that FROM sends
-//	back FROM path=A+B                an answer on its way back
-//	away NODE OTHER                   NODE lives, and OTHER reaches it
-//	add|remove|suspect NODE | strangers | advance DURATION
-func TestStories(t *testing.T) {
-	envtest.Tell(t, "testdata/stories", newStory, (*story).run)
+//	new NEIGHBORS                     create the node with these neighbors, joined by "+"
+//	vouched                           extend the covered span over the whole leaf set
+//	judge KEY [without=A+B]           check the holes on the route to KEY, excluding A and B
+//	reply FROM [names=A+B] [stale]    FROM replies to the latest (or an unknown) query
+//	judged NODE alive|dead|by OTHER   probe result for NODE; "by": only OTHER can reach it
+//	question FROM PREFIX path=A+B [hops=0]   FROM sends a query about the hole PREFIX
+//	back FROM path=A+B                FROM sends a reply for this node to forward
+//	away NODE OTHER                   NODE is unreachable except through OTHER
+//	add|remove|suspect NODE           change the tables
+//	strangers                         another overlay is discovered
+//	advance DURATION                  advance the clock and fire timers
+func TestDataDriven(t *testing.T) {
+	envtest.Tell(t, "testdata/stories", newScript, (*script).run)
 }
 
-func newStory(t *testing.T, d *datadriven.TestData) *story {
-	s := &story{Env: envtest.New("me")}
+func newScript(t *testing.T, d *datadriven.TestData) *script {
+	s := &script{Env: envtest.New("me")}
 	s.Self = s.named("8")
 	s.Names.Call(s.Self, "me")
 	s.tables = &surrogate.Tables{
@@ -60,7 +62,7 @@ func newStory(t *testing.T, d *datadriven.TestData) *story {
 	if err := cfg.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	s.asker = holecheck.New(cfg, s.tables, func(id idspace.ID) *wire.SignedRecord { return envtest.Node(s.Of(id), 1) },
+	s.checker = holecheck.New(cfg, s.tables, func(id idspace.ID) *wire.SignedRecord { return envtest.Node(s.Of(id), 1) },
 		func(idspace.ID) idspace.ID { return s.by })
 	for _, name := range names(d.CmdArgs[0].Key) {
 		s.add(s.named(name))
@@ -72,7 +74,7 @@ func names(joined string) []string {
 	return strings.FieldsFunc(joined, func(r rune) bool { return r == '+' })
 }
 
-func (s *story) named(name string) idspace.ID {
+func (s *script) named(name string) idspace.ID {
 	if name == "me" {
 		return s.Self
 	}
@@ -84,12 +86,12 @@ func (s *story) named(name string) idspace.ID {
 	return id
 }
 
-func (s *story) add(id idspace.ID) {
+func (s *script) add(id idspace.ID) {
 	s.tables.Map.Insert(neighbormap.Neighbor{ID: id, RTT: time.Millisecond})
 	s.tables.Leaves.Insert(id)
 }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) {
+func (s *script) run(t *testing.T, d *datadriven.TestData) {
 	arg := func(i int) string {
 		if i < len(d.CmdArgs) {
 			return d.CmdArgs[i].Key
@@ -106,7 +108,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 				excluded = append(excluded, s.named(name))
 			}
 		}
-		found, by := s.asker.Judge(s, s.named(arg(0)), excluded)
+		found, by := s.checker.Judge(s, s.named(arg(0)), excluded)
 		s.Line("%s", map[routing.Holes]string{
 			routing.HolesEmpty: "empty", routing.HolesRelayed: "relayed by " + s.Of(by), routing.HolesAsked: "asked", routing.HolesUnknown: "unknown",
 		}[found])
@@ -117,23 +119,23 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 		if arg(1) == "by" {
 			judged.Alive, judged.By = true, s.named(arg(2))
 		}
-		s.asker.OnJudged(s, judged)
+		s.checker.OnJudged(s, judged)
 	case "away":
 		s.tables.Away, s.by = append(s.tables.Away, s.named(arg(0))), s.named(arg(1))
 	case "strangers":
-		s.asker.OnStrangers()
+		s.checker.OnStrangers()
 	case "advance":
 		span, err := time.ParseDuration(arg(0))
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.Advance(span, func(k env.TimerKey) { s.asker.OnTimer(s, k) })
+		s.Advance(span, func(k env.TimerKey) { s.checker.OnTimer(s, k) })
 	default:
 		s.change(t, d, s.named(arg(0)))
 	}
 }
 
-func (s *story) change(t *testing.T, d *datadriven.TestData, id idspace.ID) {
+func (s *script) change(t *testing.T, d *datadriven.TestData, id idspace.ID) {
 	c := &env.Changed{}
 	switch d.Cmd {
 	case "add":
@@ -146,12 +148,12 @@ func (s *story) change(t *testing.T, d *datadriven.TestData, id idspace.ID) {
 	case "suspect":
 		s.tables.Map.SetState(id, neighbormap.Suspect)
 	default:
-		t.Fatalf("%s: no command %q", d.Pos, d.Cmd)
+		t.Fatalf("%s: unknown command %q", d.Pos, d.Cmd)
 	}
-	s.asker.OnChanged(s, c)
+	s.checker.OnChanged(s, c)
 }
 
-func (s *story) message(d *datadriven.TestData) {
+func (s *script) message(d *datadriven.TestData) {
 	from := s.named(d.CmdArgs[0].Key)
 	var path []byte
 	for _, a := range d.CmdArgs {
@@ -168,7 +170,7 @@ func (s *story) message(d *datadriven.TestData) {
 		if d.HasArg("hops") {
 			hops = 0
 		}
-		s.asker.OnWitness(s, from, &wire.Witness{Call: 5, Hole: hole[:], Digits: uint32(len(prefix)), HopsLeft: uint32(hops), Path: path})
+		s.checker.OnWitness(s, from, &wire.Witness{Call: 5, Hole: hole[:], Digits: uint32(len(prefix)), HopsLeft: uint32(hops), Path: path})
 		return
 	}
 	m := &wire.WitnessReply{Call: s.call, Path: path}
@@ -183,5 +185,5 @@ func (s *story) message(d *datadriven.TestData) {
 			}
 		}
 	}
-	s.asker.OnWitnessReply(s, from, m)
+	s.checker.OnWitnessReply(s, from, m)
 }
