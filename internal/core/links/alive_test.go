@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// A neighbor is likely alive if it was heard within a hundredth of the time that neighbors live.
+// A neighbor is likely alive if its last message is no older than 1% of the mean neighbor lifetime.
 func TestLikelyAlive(t *testing.T) {
 	id, heard := idspace.Hash([]byte("x")), mono.Time(0).Add(time.Hour)
 	table := links.New(links.Config{}.WithDefaults())
@@ -26,7 +26,7 @@ func TestLikelyAlive(t *testing.T) {
 		lifetime, since time.Duration
 		suspect, want   bool
 	}{
-		{0, time.Hour, false, true}, // nobody has died yet
+		{0, time.Hour, false, true}, // no lifetime estimate yet
 		{0, time.Hour, true, false},
 		{100 * time.Minute, time.Minute, false, true},
 		{100 * time.Minute, time.Minute + 1, false, false},

@@ -7,24 +7,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 )
 
-// Config holds the bounds on links and the constants of their timeouts.
+// Config holds the link limits and the timeout parameters.
 type Config struct {
-	// Cap is the most links that this node takes part in, whichever side uses them. If zero, 160.
+	// Cap is the maximum number of links, regardless of which side uses them. The default is 160.
 	Cap int
-	// Clients is how many of them clients may have. If zero, a quarter of Cap.
+	// Clients is the maximum number of links to clients. The default is a quarter of Cap.
 	Clients int
-	// FirstTimeout is the timeout of a neighbor without a sample or an estimate. If zero, 500 ms.
+	// FirstTimeout is the timeout for a neighbor whose RTT is neither measured nor estimated. The
+	// default is 500 ms.
 	FirstTimeout time.Duration
-	// GuessMin and GuessMax bound the timeout that is estimated from coordinates before the first
-	// sample. If zero, 300 ms and 1 s.
+	// GuessMin and GuessMax limit the timeout that is estimated from network coordinates before the
+	// first RTT sample. The defaults are 300 ms and 1 s.
 	GuessMin, GuessMax time.Duration
-	// Slack is added to every timeout for the scheduling of both ends. If zero, 10 ms (Bamboo).
+	// Slack is added to every timeout to allow for scheduling delays at both ends. The default is 10
+	// ms, as in Bamboo.
 	Slack time.Duration
-	// MinTimeout and MaxTimeout bound every timeout. If zero, 100 ms and 5 s (Bamboo's maximum).
+	// MinTimeout and MaxTimeout limit every timeout. The defaults are 100 ms and 5 s (Bamboo's
+	// maximum).
 	MinTimeout, MaxTimeout time.Duration
 }
 
-// WithDefaults returns c with zero fields filled in.
+// WithDefaults returns c with every zero field set to its default.
 func (c Config) WithDefaults() Config {
 	setting.Fill(c.settings())
 	if c.Clients == 0 {
@@ -45,7 +48,7 @@ func (c *Config) settings() []setting.Setting {
 	}
 }
 
-// Validate returns an error that names the first wrong field.
+// Validate returns an error that identifies the first invalid field of c.
 func (c Config) Validate() error {
 	if err := setting.Check("links", c.settings()); err != nil {
 		return err

@@ -9,44 +9,44 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Network coordinates (Vivaldi) are points that nodes choose so that the distance between two of
-// them is about their round trip. Every answered beacon moves this node a little towards the other
-// one, or away from it. Coordinates rank candidates before a probe is spent on them, and give a
-// timeout before the first sample. They admit no node into a table.
+// Network coordinates (Vivaldi) place each node at a point such that the distance between two
+// points approximates the RTT between the nodes. Every beacon response moves this node slightly
+// towards or away from the responder. Coordinates are used to rank candidates before probing them,
+// and to estimate a timeout before the first RTT sample. They never admit a node to a table.
 //
-// Others could claim wrong coordinates, and a claim to be very certain would move this node far.
-// So a claim counts only together with a round trip that this node has measured, and the constants
-// below bound its effect.
+// A malicious peer can report a false coordinate with a tiny error, which would move this node far.
+// So a coordinate is used only together with an RTT that this node measured, and the constants
+// below limit its effect.
 const (
-	startRadius    = 0.005 // seconds: how far from the middle a node begins, at most
-	leastTrusted   = 0.1   // another node's error counts as at least this
-	maxMove        = 0.020 // seconds: how far one update moves this node, and how much higher
-	maxErrorStep   = 0.1   // the most that one update adds to this node's error
-	maxUsableError = 0.75  // a node with a larger error has hardly begun to find its place
+	startRadius    = 0.005 // maximum initial distance from the origin, in seconds
+	minPeerError   = 0.1   // lower limit applied to a peer's reported error
+	maxMove        = 0.020 // maximum change of position or height per update, in seconds
+	maxErrorStep   = 0.1   // maximum increase of this node's error per update
+	maxUsableError = 0.75  // a coordinate with a larger error has not converged enough to use
 
-	// maxDistance is the longest round trip, and distance of two points, that is believed.
+	// maxDistance is the largest plausible RTT or coordinate distance. Larger ones are ignored.
 	maxDistance = 2 * time.Second
-	// minApart is the least distance, in seconds, of two points. If they are closer, one is moved
-	// aside, since there would be no direction between them.
+	// minApart is the minimum distance between two points, in seconds. Closer points are moved apart,
+	// so that the direction between them is defined.
 	minApart = 10e-6
-	// gravity pulls every node slowly to the middle, so that they do not all drift away together
-	// (Ledlie et al.).
+	// gravity pulls every node slowly towards the origin, so that the coordinates do not drift as a
+	// whole (Ledlie et al.).
 	gravity = 1 / (150.0 * 150.0)
 
-	// These constants are those of serf/coordinate.
-	errorShare = 0.25  // how much one observation counts for the error
-	placeShare = 0.25  // how much it counts for the place
-	maxError   = 1.5   // the largest error, that of a node that knows nothing
-	minHeight  = 10e-6 // seconds
+	// The remaining constants are taken from serf/coordinate.
+	errorWeight    = 0.25  // weight of one observation in the error
+	positionWeight = 0.25  // weight of one observation in the position
+	maxError       = 1.5   // maximum error, which is also the initial error
+	minHeight      = 10e-6 // minimum height, in seconds
 )
 
-// place is this node's coordinate.
+// place is this node's network coordinate.
 type place struct {
 	point  wire.Point
-	packed []byte // as it is sent; nil before Begin; never changed, only replaced
+	packed []byte // wire encoding of point; nil before Begin; replaced, never modified
 }
 
-// Begin puts this node at a random point near the middle.
+// Begin initializes this node's coordinate to a random point near the origin.
 func (t *Table) Begin(rng *rand.Rand) {
 	p := wire.Point{Height: minHeight, Error: maxError}
 	for i := range p.Vec {
@@ -60,22 +60,22 @@ func (t *Table) moveTo(p wire.Point) {
 	t.place.point, t.place.packed = p, packed[:]
 }
 
-// Coord returns this node's coordinate as it is sent, nil before Begin. The caller must not change
-// it.
+// Coord returns this node's coordinate in wire format, or nil before Begin. The caller must not
+// modify it.
 func (t *Table) Coord() []byte { return t.place.packed }
 
-// Place returns this node's coordinate as a point to compute with.
+// Place returns this node's coordinate as a decoded point.
 func (t *Table) Place() wire.Point { return t.place.point }
 
-// SetCoord notes the coordinate that the neighbor id has sent.
+// SetCoord stores the coordinate that neighbor id has sent.
 func (t *Table) SetCoord(id idspace.ID, c wire.Coord) {
 	if l := t.Link(id); l != nil && c.Known() {
 		l.Coord = c
 	}
 }
 
-// ObserveAnswer takes a node's answer to a beacon: its coordinate, and how long the answer took. A
-// round trip far longer than those before it is noise, so it counts as no longer than their mean.
+// ObserveAnswer updates the coordinates from a beacon response that carried coordinate c and took
+// rtt. To filter out delay spikes, rtt is capped at the link's smoothed RTT.
 func (t *Table) ObserveAnswer(id idspace.ID, c wire.Coord, rtt time.Duration) {
 	t.SetCoord(id, c)
 	if smooth, ok := t.RTT(id); ok {
@@ -84,7 +84,7 @@ func (t *Table) ObserveAnswer(id idspace.ID, c wire.Coord, rtt time.Duration) {
 	t.Observe(c, rtt)
 }
 
-// Observe moves this node according to a round trip that it has measured to a node at c.
+// Observe updates this node's coordinate from an RTT measured to a node at coordinate c.
 func (t *Table) Observe(c wire.Coord, rtt time.Duration) {
 	if t.place.packed == nil || !c.Known() || rtt < 0 || rtt > maxDistance {
 		return
@@ -93,23 +93,23 @@ func (t *Table) Observe(c wire.Coord, rtt time.Duration) {
 	if own.Distance(other) > maxDistance {
 		return
 	}
-	other.Error = max(other.Error, leastTrusted)
+	other.Error = max(other.Error, minPeerError)
 	if flatDistance(own, other) < minApart {
 		other.Vec[0] += 2 * minApart
 	}
 	t.moveTo(step(own, pulled(own, other, max(rtt, time.Microsecond).Seconds())))
 }
 
-// pulled returns the point to which a round trip, in seconds, to other pulls a node at own. It
-// lies on the line between them, and farther away the smaller the error of other is compared to
-// its own (Vivaldi, with heights).
+// pulled returns the result of one Vivaldi update (with heights) for a node at own that measured
+// rtt seconds to a node at other. The node moves along the line between the two points. It moves
+// farther if its own error is large relative to the other node's.
 func pulled(own, other wire.Point, rtt float64) wire.Point {
 	flat := flatDistance(own, other)
 	far := time.Duration((flat + own.Height + other.Height) * float64(time.Second)).Seconds() // rounded to ns
 	weight := own.Error / (own.Error + other.Error)
-	wrong := math.Abs(far-rtt) / rtt
-	own.Error = min(errorShare*weight*wrong+own.Error*(1-errorShare*weight), maxError)
-	force := placeShare * weight * (rtt - far)
+	relativeError := math.Abs(far-rtt) / rtt
+	own.Error = min(errorWeight*weight*relativeError+own.Error*(1-errorWeight*weight), maxError)
+	force := positionWeight * weight * (rtt - far)
 	for i := range own.Vec {
 		own.Vec[i] += (own.Vec[i] - other.Vec[i]) * (1 / flat) * force
 	}
@@ -117,8 +117,7 @@ func pulled(own, other wire.Point, rtt float64) wire.Point {
 	return own
 }
 
-// step returns the point that a node at from moves to when it is pulled to to: no farther than the
-// bounds allow, and a little towards the middle.
+// step limits a move to maxMove and maxErrorStep, applies gravity, and returns the resulting point.
 func step(from, to wire.Point) wire.Point {
 	share := 1.0
 	if far := flatDistance(from, to); far > maxMove {
@@ -137,7 +136,8 @@ func step(from, to wire.Point) wire.Point {
 	return to
 }
 
-// flatDistance returns the distance of two points in seconds, without their heights.
+// flatDistance returns the Euclidean distance between two points in seconds, ignoring their
+// heights.
 func flatDistance(a, b wire.Point) float64 {
 	sum := 0.0
 	for i := range a.Vec {
@@ -146,8 +146,8 @@ func flatDistance(a, b wire.Point) float64 {
 	return math.Sqrt(sum)
 }
 
-// Estimate returns the round trip to a node at c as the coordinates have it. ok is false if either
-// node has hardly found its place.
+// Estimate returns the RTT to a node at c as predicted by the coordinates. ok is false if either
+// coordinate is unknown or has not converged.
 func (t *Table) Estimate(c wire.Coord) (rtt time.Duration, ok bool) {
 	if t.place.packed == nil || !c.Known() || t.place.point.Error > maxUsableError {
 		return 0, false
@@ -156,8 +156,8 @@ func (t *Table) Estimate(c wire.Coord) (rtt time.Duration, ok bool) {
 	return t.place.point.Distance(p), p.Error <= maxUsableError
 }
 
-// Apart returns the round trip between two nodes as their coordinates have it. ok is false if
-// either has hardly found its place.
+// Apart returns the RTT between nodes at a and b as predicted by the coordinates. ok is false if
+// either coordinate is unknown or has not converged.
 func Apart(a, b wire.Coord) (rtt time.Duration, ok bool) {
 	if !a.Known() || !b.Known() {
 		return 0, false
@@ -166,7 +166,7 @@ func Apart(a, b wire.Coord) (rtt time.Duration, ok bool) {
 	return p.Distance(q), p.Error <= maxUsableError && q.Error <= maxUsableError
 }
 
-// Where returns the coordinate that the neighbor id has sent, if it has.
+// Where returns the coordinate that neighbor id has sent, or the zero Coord if it has sent none.
 func (t *Table) Where(id idspace.ID) (c wire.Coord) {
 	if l := t.Link(id); l != nil {
 		c = l.Coord
@@ -174,9 +174,9 @@ func (t *Table) Where(id idspace.ID) (c wire.Coord) {
 	return c
 }
 
-// estimatedTimeout is the timeout of a neighbor that was never measured: three times the round
-// trip that the coordinates estimate, within GuessMin and GuessMax, or FirstTimeout without an
-// estimate.
+// estimatedTimeout returns the timeout for a neighbor without an RTT sample: three times the RTT
+// predicted by the coordinates, clamped to GuessMin and GuessMax. Without a prediction it returns
+// FirstTimeout.
 func (t *Table) estimatedTimeout(l *Link) time.Duration {
 	if far, ok := t.Estimate(l.Coord); ok {
 		return min(max(3*far, t.cfg.GuessMin), t.cfg.GuessMax)

@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// plane is a network whose round trips are distances in a square of 200 ms, plus an access link for
-// each node.
+// plane is a simulated network. The RTT between two nodes is their distance in a 200 ms square plus
+// each node's access link delay.
 type plane struct {
 	rng    *rand.Rand
 	x, y   []float64
@@ -39,8 +39,8 @@ func (p *plane) rtt(a, b int) time.Duration {
 	return time.Duration(d * float64(time.Second))
 }
 
-// run lets every node measure one of 32 others so many times. claims returns the coordinate that a
-// node sends.
+// run performs the given number of rounds, in each of which every node measures one of 32 peers.
+// claims returns the coordinate that a node reports.
 func (p *plane) run(rounds int, claims func(node int) wire.Coord) {
 	for range rounds {
 		for i, n := range p.nodes {
@@ -52,10 +52,10 @@ func (p *plane) run(rounds int, claims func(node int) wire.Coord) {
 
 func (p *plane) honest(node int) wire.Coord { return wire.CoordIn(p.nodes[node].Coord()) }
 
-// wrong returns the median of the relative errors among the first so many nodes.
-func (p *plane) wrong(nodes int) float64 {
+// medianError returns the median relative error of the RTT estimates among the first n nodes.
+func (p *plane) medianError(n int) float64 {
 	var all []float64
-	for a := range nodes {
+	for a := range n {
 		for b := range a {
 			if far, ok := p.nodes[a].Estimate(p.honest(b)); ok {
 				all = append(all, math.Abs(float64(far-p.rtt(a, b)))/float64(p.rtt(a, b)))
@@ -63,8 +63,8 @@ func (p *plane) wrong(nodes int) float64 {
 		}
 	}
 	slices.Sort(all)
-	if len(all) < nodes*(nodes-1)/4 {
-		return math.Inf(1) // most do not know where they are
+	if len(all) < n*(n-1)/4 {
+		return math.Inf(1) // most coordinates have not converged
 	}
 	return all[len(all)/2]
 }
@@ -72,17 +72,17 @@ func (p *plane) wrong(nodes int) float64 {
 func TestCoordinatesPredictRoundTrips(t *testing.T) {
 	p := newPlane(100, 1)
 	p.run(40, p.honest)
-	if got := p.wrong(100); got > 0.3 {
+	if got := p.medianError(100); got > 0.3 {
 		t.Errorf("after 40 samples the median estimate is off by %.0f %%, want at most 30", 100*got)
 	}
 	p.run(260, p.honest)
-	if got := p.wrong(100); got > 0.05 {
+	if got := p.medianError(100); got > 0.05 {
 		t.Errorf("after 300 samples the median estimate is off by %.0f %%, want at most 5", 100*got)
 	}
 }
 
-// A new node needs twenty samples among nodes that have found their place.
-func TestANewcomerFindsItsPlaceAtOnce(t *testing.T) {
+// Twenty samples are enough for a new node if the other nodes' coordinates have converged.
+func TestCoordinateOfNewNodeConvergesQuickly(t *testing.T) {
 	p := newPlane(100, 2)
 	p.run(300, p.honest)
 	late := links.New(links.Config{}.WithDefaults())
@@ -93,23 +93,23 @@ func TestANewcomerFindsItsPlaceAtOnce(t *testing.T) {
 	for j := 1; j <= 20; j++ {
 		late.Observe(p.honest(j), p.rtt(0, j))
 	}
-	var wrong []float64
+	var relErrors []float64
 	for j := 21; j < 100; j++ {
 		far, ok := late.Estimate(p.honest(j))
 		if !ok {
-			t.Fatalf("still unsure: error %.2f", late.Place().Error)
+			t.Fatalf("coordinate has not converged: error %.2f", late.Place().Error)
 		}
-		wrong = append(wrong, math.Abs(float64(far-p.rtt(0, j)))/float64(p.rtt(0, j)))
+		relErrors = append(relErrors, math.Abs(float64(far-p.rtt(0, j)))/float64(p.rtt(0, j)))
 	}
-	slices.Sort(wrong)
-	if got := wrong[len(wrong)/2]; got > 0.25 {
+	slices.Sort(relErrors)
+	if got := relErrors[len(relErrors)/2]; got > 0.25 {
 		t.Errorf("the median estimate is off by %.0f %%, want at most 25", 100*got)
 	}
 }
 
-// One node in ten claims, with great certainty, to be far away, in another corner each time. The
-// others still find their places.
-func TestLiarsDoNotThrowOthersAway(t *testing.T) {
+// One node in ten reports a distant, changing coordinate with a tiny error. The estimates among the
+// honest nodes must stay accurate.
+func TestCoordinatesTolerateMaliciousNodes(t *testing.T) {
 	p := newPlane(100, 3)
 	lie := func(node int) wire.Coord {
 		if node < 90 {
@@ -123,14 +123,14 @@ func TestLiarsDoNotThrowOthersAway(t *testing.T) {
 	}
 	p.run(300, p.honest)
 	p.run(300, lie)
-	if got := p.wrong(90); got > 0.25 {
+	if got := p.medianError(90); got > 0.25 {
 		t.Errorf("the median estimate among honest nodes is off by %.0f %%, want at most 25", 100*got)
 	}
 }
 
-// Whatever is claimed and measured, one update moves a node by at most 20 ms in the plane and in
-// height, adds at most 0.1 to its error, and leaves numbers that are finite.
-func TestNoClaimMovesANodeFar(t *testing.T) {
+// For any reported coordinate and RTT, one update changes position and height by at most 20 ms
+// each, raises the error by at most 0.1, and leaves all values finite.
+func TestCoordinateUpdateIsBounded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		table := links.New(links.Config{}.WithDefaults())
 		table.Begin(rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 1)))
@@ -147,22 +147,23 @@ func TestNoClaimMovesANodeFar(t *testing.T) {
 			for i := range after.Vec {
 				moved += (after.Vec[i] - before.Vec[i]) * (after.Vec[i] - before.Vec[i])
 			}
-			const most = 0.0201 // gravity comes on top
+			const most = 0.0201 // maxMove plus a margin for gravity
 			if !(math.Sqrt(moved) <= most) || !(math.Abs(after.Height-before.Height) <= most) || !(after.Error <= before.Error+0.1001) {
 				t.Fatalf("moved from %v to %v", before, after)
 			}
 			if after.Height <= 0 || after.Error <= 0 || !wire.CoordIn(table.Coord()).Known() {
-				t.Fatalf("at %v", after)
+				t.Fatalf("invalid coordinate %v", after)
 			}
 		}
 	})
 }
 
-// Distances beyond two seconds are ignored, and so is a round trip without a coordinate.
-func TestAbsurdClaimsAreIgnored(t *testing.T) {
+// Observe ignores distances and RTTs over two seconds, negative RTTs, and unknown coordinates.
+func TestCoordinateIgnoresImplausibleInput(t *testing.T) {
 	table := links.New(links.Config{}.WithDefaults())
-	if table.Observe(wire.Point{Error: 1}.Pack(), time.Millisecond); table.Coord() != nil {
-		t.Error("a node that has no place has moved")
+	table.Observe(wire.Point{Error: 1}.Pack(), time.Millisecond)
+	if table.Coord() != nil {
+		t.Error("Observe set a coordinate before Begin")
 	}
 	table.Begin(rand.New(rand.NewPCG(1, 1)))
 	before := table.Place()
@@ -175,29 +176,30 @@ func TestAbsurdClaimsAreIgnored(t *testing.T) {
 	}
 }
 
-// The same seed gives the same place, even when all nodes are at one point and there is no
-// direction between them.
-func TestTheSameSeedGivesTheSamePlace(t *testing.T) {
-	play := func() (where []wire.Point) {
+// Updates are deterministic for a given random seed, even when two nodes are at the same point and
+// the direction between them is undefined.
+func TestCoordinateIsDeterministic(t *testing.T) {
+	run := func() (where []wire.Point) {
 		table := links.New(links.Config{}.WithDefaults())
 		table.Begin(rand.New(rand.NewPCG(7, 7)))
 		for i := range 200 {
 			here := wire.CoordIn(table.Coord())
 			if i%2 == 0 {
-				here = wire.Point{Error: 0.2}.Pack() // the middle, where gravity pulls to
+				here = wire.Point{Error: 0.2}.Pack() // the origin, towards which gravity pulls
 			}
 			table.Observe(here, 40*time.Microsecond)
 			where = append(where, table.Place())
 		}
 		return where
 	}
-	if a, b := play(), play(); !slices.Equal(a, b) {
+	if a, b := run(), run(); !slices.Equal(a, b) {
 		t.Error("two runs of one seed differ")
 	}
 }
 
-// Before the first sample the timeout is three times the estimate, within 0.3 to 1 s.
-func TestATimeoutBeforeTheFirstSampleIsEstimated(t *testing.T) {
+// Before the first RTT sample, the timeout is three times the coordinate estimate, clamped to
+// between 0.3 and 1 s.
+func TestTimeoutEstimatedBeforeFirstSample(t *testing.T) {
 	table := links.New(links.Config{}.WithDefaults())
 	table.Begin(rand.New(rand.NewPCG(1, 1)))
 	middle := wire.Point{Error: 0.1}.Pack()
@@ -234,10 +236,10 @@ func TestATimeoutBeforeTheFirstSampleIsEstimated(t *testing.T) {
 	}
 }
 
-// One step is that of serf/coordinate, whose constants these are. There all nodes have the same
-// value in one more dimension, which keeps them off the middle, where serf would choose a random
-// direction.
-func TestNodesArePulledAsBySerf(t *testing.T) {
+// One update must match serf/coordinate, which uses the same constants. For serf, all points get an
+// extra dimension with a constant value. That keeps them away from the origin, where serf would
+// pick a random direction.
+func TestCoordinateUpdateMatchesSerf(t *testing.T) {
 	config := coordinate.DefaultConfig()
 	config.Dimensionality, config.AdjustmentWindowSize, config.LatencyFilterSize = wire.CoordDims+1, 0, 1
 	config.GravityRho = math.Inf(1)

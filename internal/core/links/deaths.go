@@ -11,30 +11,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Dead hints: a node tells its neighbors which others it has lately found dead. Those that point
-// at a dead node then probe it themselves before they believe it.
+// Death hints speed up failure detection: a node tells its neighbors which nodes it has recently
+// found dead. A receiver that has such a node in its tables verifies the hint with its own probe.
 
 const (
-	// deathLife is for how long a death is told.
-	deathLife = time.Minute
-	// maxDeaths is how many deaths are remembered.
+	// deathTTL is how long a death is included in hints.
+	deathTTL = time.Minute
+	// maxDeaths is the maximum number of recent deaths kept.
 	maxDeaths = 32
-	// minAlike is how many leading bits the IDs of a dead node and a reader share (see alike) that
-	// is likely to point at it. At higher levels most nodes point at a few of very many.
-	minAlike = 4
-	// minHints is how many deaths a message names even if the reader is not likely to point at
-	// them.
+	// minCloseness is the closeness at which the receiver of a hint probably has the dead node in its
+	// tables. Among more distant nodes, it has only a few out of very many.
+	minCloseness = 4
+	// minHints is the number of deaths that a message includes regardless of closeness.
 	minHints = 2
 )
 
-// death is a neighbor that was found dead. At most maxDeaths are kept, the latest last.
+// death records a neighbor that this node found dead.
 type death struct {
 	ref    wire.Ref
 	at     mono.Time
-	number uint64 // counts all deaths that this node has found
+	number uint64 // sequence number among all deaths that this node has detected
 }
 
-// AddDeath notes that this node itself has found a neighbor dead.
+// AddDeath records that this node's own probes found the neighbor of link l dead.
 func (t *Table) AddDeath(l *Link, now mono.Time) {
 	t.RemoveDeath(l.ID)
 	if len(t.recent) == maxDeaths {
@@ -44,25 +43,29 @@ func (t *Table) AddDeath(l *Link, now mono.Time) {
 	t.recent = append(t.recent, death{wire.RefTo(l.ID, l.Generation), now, t.deaths})
 }
 
-// wary is how long after a neighbor went silent others are doubted that were not heard since.
-const wary = time.Minute
+// cautionWindow is how long after a suspicion or an alarm the other neighbors count as unverified,
+// unless they send a message.
+const cautionWindow = time.Minute
 
-// NoteSilence notes that a neighbor did not answer. Others may have died with it.
-func (t *Table) NoteSilence(now mono.Time) { t.silence = now }
+// NoteSilence records that a neighbor has become unresponsive. Other neighbors may have failed with
+// it; see Doubtful.
+func (t *Table) NoteSilence(now mono.Time) { t.lastSuspicion = now }
 
-// Doubtful reports whether id is a neighbor that was not heard since another one went silent.
+// Doubtful reports whether neighbor id is unverified: another neighbor recently became
+// unresponsive, and id has sent nothing since.
 func (t *Table) Doubtful(id idspace.ID, now mono.Time) bool {
 	l := t.Link(id)
-	return l != nil && t.silence != 0 && now.Sub(t.silence) < wary && l.Heard.Before(t.silence)
+	return l != nil && t.lastSuspicion != 0 && now.Sub(t.lastSuspicion) < cautionWindow && l.Heard.Before(t.lastSuspicion)
 }
 
-// NoteAlarm notes that many nodes may have died at once.
-func (t *Table) NoteAlarm(now mono.Time) { t.silence, t.alarm = now, now }
+// NoteAlarm records an alarm, which signals that many nodes may have failed together.
+func (t *Table) NoteAlarm(now mono.Time) { t.lastSuspicion, t.alarm = now, now }
 
-// Alarmed reports whether there was an alarm lately.
-func (t *Table) Alarmed(now mono.Time) bool { return t.alarm != 0 && now.Sub(t.alarm) < wary }
+// Alarmed reports whether there was an alarm within the last cautionWindow.
+func (t *Table) Alarmed(now mono.Time) bool { return t.alarm != 0 && now.Sub(t.alarm) < cautionWindow }
 
-// UnheardSinceAlarm reports whether id is a neighbor that was not heard since a recent alarm.
+// UnheardSinceAlarm reports whether there was a recent alarm and neighbor id has sent nothing
+// since.
 func (t *Table) UnheardSinceAlarm(id idspace.ID, now mono.Time) bool {
 	if !t.Alarmed(now) {
 		return false
@@ -71,7 +74,8 @@ func (t *Table) UnheardSinceAlarm(id idspace.ID, now mono.Time) bool {
 	return l != nil && l.Heard.Before(t.alarm)
 }
 
-// MostlyLost reports whether at least as many neighbors were found dead within d as are left.
+// MostlyLost reports whether the neighbors found dead within the last d are at least as many as the
+// remaining links.
 func (t *Table) MostlyLost(d time.Duration, now mono.Time) bool {
 	lost := 0
 	for _, x := range t.recent {
@@ -82,30 +86,30 @@ func (t *Table) MostlyLost(d time.Duration, now mono.Time) bool {
 	return lost > 0 && lost >= min(t.Count(), maxDeaths)
 }
 
-// RemoveDeath notes that a node lives after all.
+// RemoveDeath deletes the death record of a node that has turned out to be alive.
 func (t *Table) RemoveDeath(id idspace.ID) {
 	t.recent = slices.DeleteFunc(t.recent, func(d death) bool { return d.ref.Matches(id) })
 }
 
-// FoundDead reports whether this node itself has lately found id dead.
+// FoundDead reports whether this node's own probes found id dead within the last deathTTL.
 func (t *Table) FoundDead(id idspace.ID, now mono.Time) bool {
-	return slices.ContainsFunc(t.recent, func(d death) bool { return d.ref.Matches(id) && now.Sub(d.at) <= deathLife })
+	return slices.ContainsFunc(t.recent, func(d death) bool { return d.ref.Matches(id) && now.Sub(d.at) <= deathTTL })
 }
 
-// HintsSent notes that reader has been told of all deaths so far.
-func (t *Table) HintsSent(reader idspace.ID) {
-	if l := t.Link(reader); l != nil {
-		l.deathsTold = t.deaths
+// HintsSent records that receiver has been sent the hints for all deaths so far.
+func (t *Table) HintsSent(receiver idspace.ID) {
+	if l := t.Link(receiver); l != nil {
+		l.deathsReported = t.deaths
 	}
 }
 
-// Hints returns references to nodes that were lately found dead and that reader has not been told
-// of, packed, at most wire.MaxDead. It names those first that reader is likely to point at.
-func (t *Table) Hints(reader idspace.ID, now mono.Time) (packed []byte) {
-	untold := t.appendUntold(make([]death, 0, maxDeaths), reader, now)
-	slices.SortStableFunc(untold, func(a, b death) int { return alike(b.ref, reader) - alike(a.ref, reader) })
-	for i, d := range untold {
-		if i == wire.MaxDead || i >= minHints && alike(d.ref, reader) < minAlike {
+// Hints returns packed references to up to wire.MaxDead recently dead nodes that have not yet been
+// reported to receiver. The nodes that receiver most likely has in its tables come first.
+func (t *Table) Hints(receiver idspace.ID, now mono.Time) (packed []byte) {
+	unreported := t.appendUnreported(make([]death, 0, maxDeaths), receiver, now)
+	slices.SortStableFunc(unreported, func(a, b death) int { return closeness(b.ref, receiver) - closeness(a.ref, receiver) })
+	for i, d := range unreported {
+		if i == wire.MaxDead || i >= minHints && closeness(d.ref, receiver) < minCloseness {
 			break
 		}
 		packed = wire.AppendRef(packed, d.ref)
@@ -113,14 +117,14 @@ func (t *Table) Hints(reader idspace.ID, now mono.Time) (packed []byte) {
 	return packed
 }
 
-// appendUntold appends to list the deaths that reader has not been told of, the latest first.
-func (t *Table) appendUntold(list []death, reader idspace.ID, now mono.Time) []death {
-	told := uint64(0)
-	if l := t.Link(reader); l != nil {
-		told = l.deathsTold
+// appendUnreported appends to list the recent deaths not yet reported to receiver, newest first.
+func (t *Table) appendUnreported(list []death, receiver idspace.ID, now mono.Time) []death {
+	reported := uint64(0)
+	if l := t.Link(receiver); l != nil {
+		reported = l.deathsReported
 	}
 	for _, d := range slices.Backward(t.recent) {
-		if d.number <= told || now.Sub(d.at) > deathLife {
+		if d.number <= reported || now.Sub(d.at) > deathTTL {
 			break
 		}
 		list = append(list, d)
@@ -128,10 +132,10 @@ func (t *Table) appendUntold(list []death, reader idspace.ID, now mono.Time) []d
 	return list
 }
 
-// alike returns how many leading bits of the distance on the ring between r and id are zero. It is
-// at least the number of leading bits that they share, and also high for neighbors on the ring
-// whose first digits differ.
-func alike(r wire.Ref, id idspace.ID) int {
+// closeness returns the number of leading zero bits in the ring distance between r and id. This is
+// at least the length of their common prefix in bits, and is also high for ring neighbors whose
+// first digits differ.
+func closeness(r wire.Ref, id idspace.ID) int {
 	a, b := binary.BigEndian.Uint64(r.Prefix[:]), binary.BigEndian.Uint64(id[:])
 	return bits.LeadingZeros64(min(a-b, b-a))
 }

@@ -1,4 +1,4 @@
 package links
 
-// Pulled is exported for the comparison with serf/coordinate.
+// Pulled exposes pulled to the test that compares it with serf/coordinate.
 var Pulled = pulled

@@ -1,22 +1,22 @@
-// Package links keeps a Link for every neighbor: what either side uses it for, how long answers
-// take, and whether the neighbor is suspected. A Table bounds how many links a node has.
+// Package links holds the per-neighbor link state: what each side uses the link for, its round-trip
+// time (RTT), and whether the neighbor is suspected. A Table holds a node's links and limits their
+// number.
 //
-// The uses of a link have a rank: spare < sole < starved < leaf
-// (docs/adr/0006-links-have-uses.md). A link's Worth is the higher use of its two Sides. When the
-// table is full, a link of lower worth gives way to a new one of higher worth; among equals no
-// link gives way. The backpointers of JSAC §III-B are the links that the neighbor uses. They are
-// soft state: beacons renew them, and they expire without.
+// Link uses are ordered: spare < sole < starved < leaf (docs/adr/0006-links-have-uses.md). A link's
+// Worth is the higher of its two sides' uses. When the table is full, a new link evicts one of
+// strictly lower worth. A link that the neighbor uses is a backpointer (JSAC §III-B). Backpointers
+// are soft state: they expire unless beacons renew them.
 //
-// A timeout follows the measured round trips as in TCP: the smoothed round trip plus four times
-// its variation plus slack, doubled with each loss until the next sample. Before the first sample
-// it is estimated from network coordinates (coordinate.go), which tell how far two nodes are apart
-// that have never met. deaths.go remembers which neighbors died lately, uplink.go how long this
-// node's own messages wait before they leave.
+// Timeouts are computed as in TCP: the smoothed RTT plus four times its variation plus some slack,
+// doubled after each loss until the next sample. Before the first sample, the RTT is estimated from
+// network coordinates (coordinate.go). deaths.go records recent neighbor failures, and uplink.go
+// estimates the queueing delay on this node's own uplink.
 //
-// Invariants: Count() <= Cap; every link has a use on at least one side, or this node has asked
-// for one; links are visited in order of ID.
+// Invariants: Count() <= Cap; every link is used by at least one side, or this node has requested a
+// use; links are iterated in ID order.
 //
-// Layer 2: imports idspace, mono and wire. Package heartbeat alone writes; all machines may read.
+// Layer 2: imports idspace, mono and wire. Only package heartbeat writes the table; any state
+// machine may read it.
 package links
 
 import (
@@ -27,38 +27,38 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Link is what this node knows of the link to one neighbor.
+// Link is this node's state for the link to one neighbor.
 type Link struct {
-	ID         idspace.ID
-	Mine       wire.Use      // what this node uses the link for
-	Asked      wire.Use      // what this node has asked to use it for, until that is decided
-	Theirs     wire.Use      // what the neighbor uses it for: if not none, it is a backpointer
-	Coord      wire.Coord    // the neighbor's network coordinate, if it has sent one
-	Protect    bool          // the host must not close the connection
-	backoff    uint8         // how often the timeout was doubled since the last sample
-	Client     bool          // it is a client of this node: Theirs is spare, and Mine none
-	Suspect    bool          // it missed an acknowledgement and has not answered since
-	Until      mono.Time     // when Theirs expires unless renewed
-	Life       time.Duration // how long the neighbor wants Theirs kept after its last message
-	Heard      mono.Time     // when the last message came from it
-	Generation uint64        // of its record, while this node uses it
-	deathsTold uint64        // how many deaths this node had found when it last sent hints
+	ID             idspace.ID
+	Mine           wire.Use      // this node's use of the link
+	Asked          wire.Use      // use that this node has requested and that is still pending
+	Theirs         wire.Use      // the neighbor's use; any use but none makes the link a backpointer
+	Coord          wire.Coord    // the neighbor's network coordinate, if it has sent one
+	Protect        bool          // the host must not close the connection
+	backoff        uint8         // timeout doublings since the last RTT sample
+	Client         bool          // the neighbor is this node's client: Theirs is spare, Mine is none
+	Suspect        bool          // the neighbor missed an acknowledgement and has not responded since
+	Until          mono.Time     // expiry of the backpointer
+	Life           time.Duration // backpointer TTL that the neighbor requested
+	Heard          mono.Time     // time of the last message from the neighbor
+	Generation     uint64        // generation of the neighbor's record, while it is in the tables
+	deathsReported uint64        // value of Table.deaths when hints were last sent to the neighbor
 
 	timing
 }
 
-// maxBackoff bounds how often a timeout doubles.
+// maxBackoff limits how many times a timeout doubles.
 const maxBackoff = 8
 
-// Key is the neighbor's identifier.
+// Key returns the neighbor's ID, for idspace.Index.
 func (l *Link) Key() *idspace.ID { return &l.ID }
 
-// RTT returns the smoothed round-trip time, if it has been measured.
+// RTT returns the smoothed round-trip time, or false if it has not been measured.
 func (l *Link) RTT() (time.Duration, bool) { return l.srtt, l.srtt > 0 }
 
-// Worth is the higher of the uses that both sides have or ask for. If only the neighbor uses the
-// link for its leaf set, that counts as a sole node: nearer nodes have come in between, and the
-// neighbor has not said so yet.
+// Worth returns the link's eviction priority: the highest use that either side has or has
+// requested. A leaf use by the neighbor alone counts only as sole. Leaf sets are symmetric, so such
+// a use is out of date: closer nodes have joined, and the neighbor has not reported the change yet.
 func (l *Link) Worth() wire.Use {
 	mine, theirs := max(l.Mine, l.Asked), l.Theirs
 	if theirs == wire.Use_USE_LEAF && mine != wire.Use_USE_LEAF {
@@ -67,26 +67,27 @@ func (l *Link) Worth() wire.Use {
 	return max(mine, theirs)
 }
 
-// onlyTheirs reports whether this node has no use for the link.
+// onlyTheirs reports whether this node neither uses the link nor has requested to.
 func (l *Link) onlyTheirs() bool { return max(l.Mine, l.Asked) == wire.Use_USE_NONE }
 
-// Side is one end of a link.
+// Side identifies one end of a link.
 type Side uint8
 
-// The ends of a link: this node's, and the neighbor's.
+// Ours is this node's end of a link, and Theirs is the neighbor's.
 const (
 	Ours Side = iota
 	Theirs
 )
 
-// Mutual is the higher of the uses that both sides have been granted.
+// Mutual returns the higher of the two sides' granted uses. Unlike Worth, it ignores pending
+// requests.
 func (l *Link) Mutual() wire.Use { return max(l.Mine, l.Theirs) }
 
-// timing estimates the round trip of a link (Jacobson's estimator).
+// timing estimates the RTT of a link with Jacobson's algorithm.
 type timing struct {
-	srtt   time.Duration // smoothed round-trip time, 0 before the first sample
-	rttvar time.Duration // smoothed variation
-	least  time.Duration // the shortest round-trip time; it follows longer ones slowly
+	srtt   time.Duration // smoothed RTT; 0 before the first sample
+	rttvar time.Duration // smoothed RTT variation
+	minRTT time.Duration // minimum RTT, which drifts slowly upwards; see minRTTDrift
 }
 
 func (l *Link) sample(rtt time.Duration) {
@@ -94,15 +95,15 @@ func (l *Link) sample(rtt time.Duration) {
 	l.timing.sample(max(rtt, time.Microsecond))
 }
 
-// leastDrift is the share of the difference, 1/64, by which the shortest round trip follows a
-// longer one: a route may have become longer for good.
-const leastDrift = 64
+// minRTTDrift lets the minimum RTT adapt to a permanently longer route: each larger sample raises
+// it by 1/minRTTDrift of the difference.
+const minRTTDrift = 64
 
 func (t *timing) sample(rtt time.Duration) {
-	if t.least == 0 || rtt < t.least {
-		t.least = rtt
+	if t.minRTT == 0 || rtt < t.minRTT {
+		t.minRTT = rtt
 	} else {
-		t.least += (rtt - t.least) / leastDrift
+		t.minRTT += (rtt - t.minRTT) / minRTTDrift
 	}
 	if t.srtt == 0 {
 		t.srtt, t.rttvar = rtt, rtt*3/4
@@ -112,7 +113,7 @@ func (t *timing) sample(rtt time.Duration) {
 	t.srtt += (rtt - t.srtt) / 8
 }
 
-// timeout is how long to wait for an answer, once one has been measured.
+// timeout returns the response timeout. It requires at least one RTT sample.
 func (t *timing) timeout(cfg *Config) time.Duration {
 	return min(max(t.srtt+4*t.rttvar+cfg.Slack, cfg.MinTimeout), cfg.MaxTimeout)
 }

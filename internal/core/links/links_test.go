@@ -14,9 +14,9 @@ import (
 
 func id(b byte) idspace.ID { return idspace.ID{0: b} }
 
-// Timeouts follow Jacobson's estimator with Bamboo's constants: 4 × the first sample, then
-// srtt + 4·var + slack.
-func TestTimeoutsAreTCPs(t *testing.T) {
+// Timeouts follow Jacobson's algorithm with Bamboo's constants: four times the first sample, and
+// later srtt + 4·rttvar, each plus slack.
+func TestTimeoutFollowsJacobson(t *testing.T) {
 	table := links.New(links.Config{}.WithDefaults())
 	if got := table.Timeout(id(1)); got != 500*time.Millisecond {
 		t.Errorf("without a link: %v", got)
@@ -38,7 +38,7 @@ func TestTimeoutsAreTCPs(t *testing.T) {
 		t.Errorf("after two losses: %v, want four times as long", got)
 	}
 	if got := table.ProbeTimeout(id(1)); got > 112*time.Millisecond {
-		t.Errorf("patience of a probe after two losses: %v, want no doubling", got)
+		t.Errorf("probe timeout after two losses: %v, want no doubling", got)
 	}
 	for range 100 {
 		table.BackOff(id(1))
@@ -52,8 +52,9 @@ func TestTimeoutsAreTCPs(t *testing.T) {
 	}
 }
 
-// TestTheLeastUsefulGivesWay compares RoomFor with a plain search, over a random history.
-func TestTheLeastUsefulGivesWay(t *testing.T) {
+// TestRoomForEvictsLowestWorth compares RoomFor with a brute-force search over random link
+// requests.
+func TestRoomForEvictsLowestWorth(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		table := links.New(links.Config{Cap: 8}.WithDefaults())
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
@@ -61,16 +62,16 @@ func TestTheLeastUsefulGivesWay(t *testing.T) {
 			use := wire.Use(rapid.IntRange(1, int(wire.Use_USE_LEAF)).Draw(t, "use"))
 			by := links.Side(rapid.IntRange(0, 1).Draw(t, "by"))
 			victim, ok := table.RoomFor(who, use, by)
-			if want := slices.ContainsFunc(yielding(table, by), func(l *links.Link) bool { return worth(l, use) }); ok != (want || table.Linked(who) || table.Count() < table.Cap()) {
-				t.Fatalf("Room(%s, %s, %d) = %v, plain search says %v", who.Short(), use.Name(), by, ok, want)
+			if want := slices.ContainsFunc(evictable(table, by), func(l *links.Link) bool { return outranked(l, use) }); ok != (want || table.Linked(who) || table.Count() < table.Cap()) {
+				t.Fatalf("RoomFor(%s, %s, %d) = %v, brute force gives %v", who.Short(), use.Name(), by, ok, want)
 			}
 			if !ok {
 				continue
 			}
 			if victim != nil {
-				for _, l := range yielding(table, by) {
+				for _, l := range evictable(table, by) {
 					if l.Worth() < victim.Worth() {
-						t.Fatalf("%s gives way, %s is worth less", victim.ID.Short(), l.ID.Short())
+						t.Fatalf("%s is evicted, but %s is worth less", victim.ID.Short(), l.ID.Short())
 					}
 				}
 				table.Close(victim.ID)
@@ -88,15 +89,15 @@ func TestTheLeastUsefulGivesWay(t *testing.T) {
 	})
 }
 
-// worth reports whether a link gives way to one with this use.
-func worth(l *links.Link, use wire.Use) bool {
+// outranked reports whether link l is worth less than a new link with the given use.
+func outranked(l *links.Link, use wire.Use) bool {
 	oneSided := l.Theirs == wire.Use_USE_LEAF && l.Mine != wire.Use_USE_LEAF
 	return max(l.Mine, l.Asked) < use && (l.Theirs < use || oneSided && use > wire.Use_USE_SOLE)
 }
 
-// yielding lists the links that may give way to one that a side uses. When half of the links are
-// used by neighbors only, a neighbor's new link replaces only one of these.
-func yielding(table *links.Table, by links.Side) []*links.Link {
+// evictable returns the links that a request from side by may evict. Once half of the links are
+// used only by neighbors, a neighbor's request may evict only those.
+func evictable(table *links.Table, by links.Side) []*links.Link {
 	theirs := slices.DeleteFunc(slices.Clone(table.All()), func(l *links.Link) bool { return l.Mine != wire.Use_USE_NONE })
 	if by == links.Ours || 2*len(theirs) < table.Cap() {
 		return table.All()
@@ -111,27 +112,28 @@ func TestExpiredBackpointersAreListed(t *testing.T) {
 		l.Theirs, l.Until = wire.Use_USE_LEAF, mono.Time(b)
 	}
 	if late := table.Expired(mono.Time(2)); len(late) != 2 || late[0].ID != id(0) || late[1].ID != id(1) {
-		t.Errorf("%d links listed as late at 2, want those of 0 and 1", len(late))
+		t.Errorf("%d links expired at time 2, want those of 0 and 1", len(late))
 	}
 }
 
-func TestConfigNamesTheFieldThatIsWrong(t *testing.T) {
+func TestConfigRejectsInvalidValues(t *testing.T) {
 	for _, c := range []links.Config{{Cap: 3}, {Cap: 9, Slack: -1}, {Cap: 9, MinTimeout: time.Minute}} {
 		if c.WithDefaults().Validate() == nil {
-			t.Errorf("%+v passed", c)
+			t.Errorf("Validate accepted %+v", c)
 		}
 	}
 }
 
-// TestLinksAreFound compares the table with a map, over a random history of neighbors. Many of
-// their IDs share a prefix.
-func TestLinksAreFound(t *testing.T) {
+// TestLinkLookup compares the table with a Go map over a random sequence of opens and closes. Many
+// of the IDs share a prefix.
+func TestLinkLookup(t *testing.T) {
 	named := func(b byte) idspace.ID { return idspace.ID{0: b % 3, 15: b} }
 	rapid.Check(t, func(t *rapid.T) {
 		table, plain := links.New(links.Config{}.WithDefaults()), map[byte]bool{}
 		for range rapid.IntRange(1, 100).Draw(t, "steps") {
 			who := rapid.ByteRange(0, 20).Draw(t, "who")
-			if plain[who] = rapid.Bool().Draw(t, "open"); plain[who] {
+			plain[who] = rapid.Bool().Draw(t, "open")
+			if plain[who] {
 				table.Open(named(who)).Mine = wire.Use_USE_LEAF
 			} else {
 				table.Close(named(who))

@@ -11,9 +11,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A link that only one side uses is no door: the other side may not know how long it takes, or
-// whether the neighbor lives.
-func TestDoorsAreTheNearestThatBothEndsUse(t *testing.T) {
+// A neighbor qualifies as a relay only if both sides use the link. Otherwise one side may not know
+// the RTT, or whether the other is alive.
+func TestRelayNeighborsAreClosestMutualLinks(t *testing.T) {
 	table := links.New(links.Config{}.WithDefaults())
 	open := func(name string, ms int, mine, theirs wire.Use, suspect bool) wire.ServerRef {
 		l := table.Open(idspace.Hash([]byte(name)))
@@ -29,16 +29,16 @@ func TestDoorsAreTheNearestThatBothEndsUse(t *testing.T) {
 	open("theirs", 3, wire.Use_USE_NONE, wire.Use_USE_SOLE, false)
 	open("unmeasured", 0, wire.Use_USE_SOLE, wire.Use_USE_SOLE, false)
 	if got := wire.ServerRefs(table.Doors(8)); !slices.Equal(got, []wire.ServerRef{near, far}) {
-		t.Errorf("%x, want %x and %x", got, near, far)
+		t.Errorf("Doors = %x, want %x and %x", got, near, far)
 	}
 	for i := range 20 {
 		open(fmt.Sprint(i), 20, wire.Use_USE_SPARE, wire.Use_USE_SPARE, false)
 	}
 	if got := wire.ServerRefs(table.Doors(8)); len(got) != 8 || got[0] != near {
-		t.Errorf("%d, the first %x, want 8 and %x", len(got), got[0], near)
+		t.Errorf("%d relays starting with %x, want 8 starting with %x", len(got), got[0], near)
 	}
 	id, ok := table.ByPrefix(near)
 	if _, stranger := table.ByPrefix(wire.ServerRefTo(idspace.Hash([]byte("stranger")))); !ok || stranger || id != idspace.Hash([]byte("near")) {
-		t.Errorf("%v %v, of a stranger %v", id, ok, stranger)
+		t.Errorf("ByPrefix(neighbor) = %v, %v; found a non-neighbor: %v", id, ok, stranger)
 	}
 }

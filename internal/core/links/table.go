@@ -13,19 +13,19 @@ import (
 
 // Table holds the links of one node.
 type Table struct {
-	cfg     Config
-	all     []*Link              // in order of ID
-	byID    idspace.Index[*Link] // the same
-	most    int                  // the highest Count so far
-	recent  []death              // see AddDeath
-	silence mono.Time            // when a neighbor last went silent, 0 if none has
-	alarm   mono.Time            // when many nodes last seemed to have died at once, 0 if never
-	deaths  uint64               // how many neighbors were found dead so far
-	closed  uint64               // how many links were closed so far
+	cfg           Config
+	all           []*Link              // sorted by ID
+	byID          idspace.Index[*Link] // index of the links in all
+	peak          int                  // highest Count so far
+	recent        []death              // recent neighbor deaths; see AddDeath
+	lastSuspicion mono.Time            // when a neighbor was last suspected; 0 if never
+	alarm         mono.Time            // time of the last mass-failure alarm; 0 if never
+	deaths        uint64               // total number of neighbors found dead
+	closed        uint64               // total number of links closed
 
-	lifetime time.Duration // see Lifetime
-	longLife time.Duration // see LongLifetime
-	stretch  int           // see SetStretch
+	lifetime     time.Duration // see Lifetime
+	longLifetime time.Duration // see LongLifetime
+	stretch      int           // see SetStretch
 
 	place  place
 	uplink uplink
@@ -36,25 +36,25 @@ func New(cfg Config) *Table {
 	return &Table{cfg: cfg}
 }
 
-// Count returns how many links there are, at most Cap.
+// Count returns the current number of links, which is at most Cap.
 func (t *Table) Count() int { return len(t.all) }
 
-// Most returns the highest Count so far.
-func (t *Table) Most() int { return t.most }
+// Most returns the peak number of links so far.
+func (t *Table) Most() int { return t.peak }
 
-// Cap returns the most links there may be.
+// Cap returns the maximum number of links.
 func (t *Table) Cap() int { return t.cfg.Cap }
 
-// Link returns the link to id, nil if there is none. Only heartbeat may change it.
+// Link returns the link to id, or nil if there is none. Only package heartbeat may modify it.
 func (t *Table) Link(id idspace.ID) *Link { return t.byID.Find(id) }
 
-// find returns the index in all of the link to id, or where it would be.
+// find returns the index of id's link in t.all, or the index at which to insert it.
 func (t *Table) find(id idspace.ID) (at int, ok bool) {
 	return slices.BinarySearchFunc(t.all, id, func(l *Link, id idspace.ID) int { return idspace.Compare(l.ID, id) })
 }
 
-// ByRef returns the link that a short reference means, nil if there is none or the neighbor has
-// restarted since.
+// ByRef returns the link that the short reference r refers to. It returns nil if there is no such
+// link or the generations differ.
 func (t *Table) ByRef(r wire.Ref) *Link {
 	if l := t.byID.FindPrefix(r.Prefix); l != nil && wire.RefTo(l.ID, l.Generation) == r {
 		return l
@@ -62,7 +62,7 @@ func (t *Table) ByRef(r wire.Ref) *Link {
 	return nil
 }
 
-// ByPrefix returns the neighbor whose identifier begins with r, if there is one.
+// ByPrefix returns the ID of the neighbor whose ID starts with r, if there is one.
 func (t *Table) ByPrefix(r wire.ServerRef) (id idspace.ID, ok bool) {
 	if l := t.byID.FindPrefix(r); l != nil {
 		return l.ID, true
@@ -73,13 +73,13 @@ func (t *Table) ByPrefix(r wire.ServerRef) (id idspace.ID, ok bool) {
 // Linked reports whether there is a link to id.
 func (t *Table) Linked(id idspace.ID) bool { return t.Link(id) != nil }
 
-// Suspect reports whether id is a neighbor that is suspected.
+// Suspect reports whether id is a suspected neighbor.
 func (t *Table) Suspect(id idspace.ID) bool {
 	l := t.Link(id)
 	return l != nil && l.Suspect
 }
 
-// RTT returns the smoothed round-trip time to id, if it has been measured.
+// RTT returns the smoothed round-trip time to id, or false if it has not been measured.
 func (t *Table) RTT(id idspace.ID) (time.Duration, bool) {
 	if l := t.Link(id); l != nil {
 		return l.RTT()
@@ -95,15 +95,15 @@ func (t *Table) Timeout(id idspace.ID) time.Duration {
 	return t.cfg.FirstTimeout
 }
 
-// SetStretch makes all waits of this node 1+more times as long, because it is slow itself.
-// Heartbeat sets it to its local health (Lifeguard).
+// SetStretch multiplies all timeouts by 1+more. Heartbeat passes its local health score
+// (Lifeguard), so that a slow node waits longer for its peers.
 func (t *Table) SetStretch(more int) { t.stretch = more }
 
-// Stretched returns how long to wait instead of d while this node is slow itself.
+// Stretched returns the timeout d scaled by the factor set with SetStretch.
 func (t *Table) Stretched(d time.Duration) time.Duration { return d * time.Duration(1+t.stretch) }
 
-// ProbeTimeout is Timeout without the doubling and the stretching. Probes that doubled their wait
-// would find dead neighbors too late.
+// ProbeTimeout is like Timeout, but without exponential backoff and without scaling by local
+// health. Backoff would delay the detection of dead neighbors too much.
 func (t *Table) ProbeTimeout(id idspace.ID) time.Duration {
 	l := t.Link(id)
 	switch {
@@ -112,70 +112,71 @@ func (t *Table) ProbeTimeout(id idspace.ID) time.Duration {
 	case l.srtt == 0:
 		return t.withQueue(t.estimatedTimeout(l), 0)
 	}
-	return t.withQueue(l.timeout(&t.cfg), l.least)
+	return t.withQueue(l.timeout(&t.cfg), l.minRTT)
 }
 
-// withQueue lengthens the timeout of a link, whose shortest round trip is least, to what answers
-// of all links have lately had to wait. The samples of one link are too few to follow a queue that
-// grows.
-func (t *Table) withQueue(timeout, least time.Duration) time.Duration {
-	return min(max(timeout, least+t.uplink.longWait()+t.cfg.Slack), t.cfg.MaxTimeout)
+// withQueue raises a link's timeout, if necessary, to its minimum RTT plus the queueing delay
+// recently seen across all links. A single link has too few samples to track a growing queue.
+func (t *Table) withQueue(timeout, minRTT time.Duration) time.Duration {
+	return min(max(timeout, minRTT+t.uplink.upperBound()+t.cfg.Slack), t.cfg.MaxTimeout)
 }
 
-// All returns the links in order of ID. The caller must neither keep nor change the slice.
+// All returns the links in ID order. The caller must not retain or modify the slice.
 func (t *Table) All() []*Link { return t.all }
 
-// Lifetime returns how long a neighbor lives on average, as heartbeat has measured it; 0 while it
-// has not watched for long enough.
+// Lifetime returns heartbeat's estimate of the mean neighbor lifetime, capped at an hour. It
+// returns 0 until there is an estimate.
 func (t *Table) Lifetime() time.Duration { return t.lifetime }
 
-// SetLifetime sets what Lifetime returns.
+// SetLifetime sets the value that Lifetime returns.
 func (t *Table) SetLifetime(d time.Duration) { t.lifetime = d }
 
-// LongLifetime is Lifetime where it may be longer than an hour. Such a figure says how calm the
-// overlay was, and not that the next neighbor will not die soon.
-func (t *Table) LongLifetime() time.Duration { return t.longLife }
+// LongLifetime is like Lifetime, but is not capped at an hour. A larger value describes past
+// stability; it does not promise that no neighbor will fail soon.
+func (t *Table) LongLifetime() time.Duration { return t.longLifetime }
 
-// SetLongLifetime sets what LongLifetime returns, and the same for Lifetime, an hour at most.
+// SetLongLifetime sets LongLifetime to d, and Lifetime to d capped at an hour.
 func (t *Table) SetLongLifetime(d time.Duration) {
-	t.longLife, t.lifetime = d, min(d, time.Hour)
+	t.longLifetime, t.lifetime = d, min(d, time.Hour)
 }
 
-// shortLife is the Lifetime below which it does not pay to prepare for the death of a neighbor,
-// because the replacement dies too early as well (docs/adr/0014-backups-where-neighbors-last.md).
-const shortLife = 5 * time.Minute
+// shortLifetime is the Lifetime below which backups are not worth their cost, because a backup dies
+// about as soon as the neighbor that it replaces (docs/adr/0014-backups-where-neighbors-last.md).
+const shortLifetime = 5 * time.Minute
 
-// ShortLived reports whether neighbors live for less than shortLife.
-func (t *Table) ShortLived() bool { return t.lifetime > 0 && t.lifetime < shortLife }
+// ShortLived reports whether churn is high: the estimated Lifetime is below shortLifetime.
+func (t *Table) ShortLived() bool { return t.lifetime > 0 && t.lifetime < shortLifetime }
 
-// LikelyAlive reports whether id is a measured neighbor that is likely alive.
+// LikelyAlive reports whether id is an unsuspected neighbor with a measured RTT whose last message
+// is recent enough for LikelySince.
 func (t *Table) LikelyAlive(id idspace.ID, now mono.Time) bool {
 	l := t.Link(id)
 	return l != nil && l.srtt > 0 && !l.Suspect && t.LikelySince(l.Heard, now)
 }
 
-// LikelySince reports whether a node that lived at the given time is likely alive: by the lifetime
-// of neighbors, it has died since with a chance of 1 % at most.
+// LikelySince reports whether a node that was alive at time lived is probably still alive: given
+// the mean neighbor lifetime, its chance of having died since is at most 1%.
 func (t *Table) LikelySince(lived, now mono.Time) bool {
 	return t.lifetime == 0 || now.Sub(lived) <= t.lifetime/100
 }
 
-// Doors returns the neighbors that reach this node soonest, packed, the nearest first and at most
-// so many. Both sides use the links to them, so both know how long the link takes and that the
-// other lives.
-func (t *Table) Doors(most int) (packed []byte) {
+// Doors returns packed references to this node's relay neighbors: up to limit neighbors with the
+// lowest RTT, closest first. Only links that both sides use qualify, because only then do both ends
+// monitor the RTT and each other's liveness.
+func (t *Table) Doors(limit int) (packed []byte) {
 	both := slices.DeleteFunc(slices.Clone(t.all), func(l *Link) bool {
 		return l.Mine == wire.Use_USE_NONE || l.Theirs == wire.Use_USE_NONE || l.Suspect || l.srtt == 0
 	})
 	slices.SortStableFunc(both, func(a, b *Link) int { return cmp.Compare(a.srtt, b.srtt) })
-	for _, l := range both[:min(most, len(both))] {
+	for _, l := range both[:min(limit, len(both))] {
 		r := wire.ServerRefTo(l.ID)
 		packed = append(packed, r[:]...)
 	}
 	return packed
 }
 
-// Heard returns when the last message came from id, if it is a neighbor and not suspected.
+// Heard returns the time of the last message from id. ok is false unless id is an unsuspected
+// neighbor.
 func (t *Table) Heard(id idspace.ID) (at mono.Time, ok bool) {
 	if l := t.Link(id); l != nil && !l.Suspect {
 		return l.Heard, true
@@ -183,23 +184,23 @@ func (t *Table) Heard(id idspace.ID) (at mono.Time, ok bool) {
 	return 0, false
 }
 
-// Sample takes a measured round trip to id into account.
+// Sample adds an RTT measurement to the estimate for id's link.
 func (t *Table) Sample(id idspace.ID, rtt time.Duration) {
 	if l := t.Link(id); l != nil {
 		l.sample(rtt)
 	}
 }
 
-// BackOff doubles the timeout of id until the next sample.
+// BackOff doubles the timeout for id until the next RTT sample.
 func (t *Table) BackOff(id idspace.ID) {
 	if l := t.Link(id); l != nil {
 		l.backoff = min(l.backoff+1, maxBackoff)
 	}
 }
 
-// RoomFor reports whether a link to id for a use fits into the table, and which link has to give
-// way for it, if one has to. by says which side has that use. Links that only the neighbors use
-// take no more than half of the table from links that this node uses.
+// RoomFor reports whether the table can hold a link to id with the given use, which side by
+// requests. If the table is full, victim is the link to evict. Once half of the links are used only
+// by neighbors, a neighbor's request can evict only such links.
 func (t *Table) RoomFor(id idspace.ID, use wire.Use, by Side) (victim *Link, ok bool) {
 	if len(t.all) < t.cfg.Cap || t.Linked(id) {
 		return nil, true
@@ -214,29 +215,29 @@ func (t *Table) RoomFor(id idspace.ID, use wire.Use, by Side) (victim *Link, ok 
 		if by == Theirs && 2*onlyTheirs >= t.cfg.Cap && !l.onlyTheirs() {
 			continue
 		}
-		if l.Worth() < use && (victim == nil || yieldsBefore(l, victim)) {
+		if l.Worth() < use && (victim == nil || evictsBefore(l, victim)) {
 			victim = l
 		}
 	}
 	return victim, victim != nil
 }
 
-// yieldsBefore reports whether a gives way rather than b: it is worth less, or as much and is
-// farther.
-func yieldsBefore(a, b *Link) bool {
+// evictsBefore reports whether a should be evicted before b: a has a lower worth, or the same worth
+// and a higher RTT.
+func evictsBefore(a, b *Link) bool {
 	if a.Worth() != b.Worth() {
 		return a.Worth() < b.Worth()
 	}
 	return a.srtt > b.srtt
 }
 
-// TakesClient reports whether this node can be the router of a client: it is already, or has room
-// for another client.
+// TakesClient reports whether this node can act as router for the client: it already does, or it is
+// below its client limit.
 func (t *Table) TakesClient(client idspace.ID) bool {
 	return t.IsClient(client) || t.Clients() < t.cfg.Clients
 }
 
-// Clients counts the clients that use this node as a router.
+// Clients returns the number of clients that use this node as a router.
 func (t *Table) Clients() (n int) {
 	for _, l := range t.all {
 		if l.Client {
@@ -252,8 +253,8 @@ func (t *Table) IsClient(id idspace.ID) bool {
 	return l != nil && l.Client
 }
 
-// Open returns the link to id, a new one if there was none. The caller has asked RoomFor and gives
-// the link a use at once.
+// Open returns the link to id, creating it if necessary. The caller must have checked RoomFor, and
+// must give a new link a use immediately.
 func (t *Table) Open(id idspace.ID) *Link {
 	if l := t.Link(id); l != nil {
 		return l
@@ -262,7 +263,7 @@ func (t *Table) Open(id idspace.ID) *Link {
 	at, _ := t.find(id)
 	t.all = slices.Insert(t.all, at, l)
 	t.byID.Set(l)
-	t.most = max(t.most, len(t.all))
+	t.peak = max(t.peak, len(t.all))
 	return l
 }
 
@@ -277,10 +278,10 @@ func (t *Table) Close(id idspace.ID) {
 	t.byID.Delete(id)
 }
 
-// Closed counts the links closed so far.
+// Closed returns the total number of links closed so far.
 func (t *Table) Closed() uint64 { return t.closed }
 
-// Expired lists the links whose use by the neighbor was not renewed in time.
+// Expired returns the links whose backpointer has expired.
 func (t *Table) Expired(now mono.Time) (late []*Link) {
 	for _, l := range t.all {
 		if l.Theirs != wire.Use_USE_NONE && l.Until.Before(now) {
@@ -290,10 +291,10 @@ func (t *Table) Expired(now mono.Time) (late []*Link) {
 	return late
 }
 
-// Check returns the first broken invariant.
+// Check returns an error for the first violated invariant of the table.
 func (t *Table) Check() error {
 	if len(t.all) > t.cfg.Cap || len(t.all) != t.byID.Len() {
-		return fmt.Errorf("links: %d, %d by ID, cap %d", len(t.all), t.byID.Len(), t.cfg.Cap)
+		return fmt.Errorf("links: %d in the list, %d in the index, cap %d", len(t.all), t.byID.Len(), t.cfg.Cap)
 	}
 	for i, l := range t.all {
 		if i > 0 && idspace.Compare(t.all[i-1].ID, l.ID) >= 0 {

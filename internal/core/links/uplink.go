@@ -8,64 +8,64 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// uplink estimates how long this node's messages wait before they leave. An answer that takes
-// longer than the shortest round trip of its link has waited on one side or the other. If even the
-// quickest of the latest answers, which mostly come from different neighbors, have waited, the
-// queue is here.
+// uplink estimates the queueing delay of this node's outgoing messages. A response that takes
+// longer than its link's minimum RTT was queued at one end or the other. Recent responses mostly
+// come from different neighbors, so if even the fastest of them were delayed, the queue is at this
+// node.
 type uplink struct {
-	waits [uplinkWaits]wait // the latest, as a ring buffer
+	waits [uplinkWaits]wait // ring buffer of the latest samples
 	next  int
 
-	mean, spread time.Duration // of all waits, smoothed
+	mean, spread time.Duration // smoothed mean and deviation of all samples
 }
 
-// wait is how much longer an answer took than the shortest round trip of its link.
+// wait is one queueing delay sample: the amount by which an RTT exceeded its link's minimum RTT.
 type wait struct {
-	long time.Duration
-	at   mono.Time // 0: none
+	delay time.Duration
+	at    mono.Time // time of the sample; 0 if the entry is unused
 }
 
 const (
-	// uplinkWaits is how many answers the delay is estimated from.
+	// uplinkWaits is the number of samples that the delay is estimated from.
 	uplinkWaits = 8
-	// maxWaitAge is how old they may be.
+	// maxWaitAge is the maximum age of a usable sample.
 	maxWaitAge = 2 * time.Second
 )
 
-func (u *uplink) add(long time.Duration, now mono.Time) {
-	u.waits[u.next] = wait{long, now}
+func (u *uplink) add(delay time.Duration, now mono.Time) {
+	u.waits[u.next] = wait{delay, now}
 	u.next = (u.next + 1) % uplinkWaits
-	u.spread += (max(u.mean-long, long-u.mean) - u.spread) / 16
-	u.mean += (long - u.mean) / 16
+	u.spread += (max(u.mean-delay, delay-u.mean) - u.spread) / 16
+	u.mean += (delay - u.mean) / 16
 }
 
-// longWait is a wait that hardly any answer exceeds.
-func (u *uplink) longWait() time.Duration { return u.mean + 4*u.spread }
+// upperBound returns a queueing delay that few responses exceed: the mean plus four deviations.
+func (u *uplink) upperBound() time.Duration { return u.mean + 4*u.spread }
 
-// delay is the second shortest of the latest waits, since the shortest round trip of one link may
-// be wrong. It is 0 while there are too few.
+// delay returns the second smallest recent sample, or 0 if there are too few recent samples. The
+// smallest is ignored because one link's minimum RTT may be inaccurate.
 func (u *uplink) delay(now mono.Time) time.Duration {
-	var long [uplinkWaits]time.Duration
+	var delays [uplinkWaits]time.Duration
 	for i, w := range u.waits {
 		if w.at == 0 || now.Sub(w.at) > maxWaitAge {
 			return 0
 		}
-		long[i] = w.long
+		delays[i] = w.delay
 	}
-	slices.Sort(long[:])
-	return long[1]
+	slices.Sort(delays[:])
+	return delays[1]
 }
 
-// Answered takes the round trip of an answer from id into account, for its link as Sample does,
-// and for the uplink.
+// Answered records the RTT of a response from id. It updates the link's estimate, like Sample, and
+// also the estimate of the uplink delay.
 func (t *Table) Answered(id idspace.ID, rtt time.Duration, now mono.Time) {
 	if l := t.Link(id); l != nil {
-		if l.least > 0 {
-			t.uplink.add(max(rtt-l.least, 0), now)
+		if l.minRTT > 0 {
+			t.uplink.add(max(rtt-l.minRTT, 0), now)
 		}
 		l.sample(rtt)
 	}
 }
 
-// UplinkDelay estimates how long what is sent now waits before it has left this node.
+// UplinkDelay estimates how long a message sent now would be queued before it leaves this node.
 func (t *Table) UplinkDelay(now mono.Time) time.Duration { return t.uplink.delay(now) }

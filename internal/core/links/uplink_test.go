@@ -11,7 +11,7 @@ import (
 
 const ms = time.Millisecond
 
-// neighbors returns n links that have been measured once each, with a round trip of 20 ms.
+// neighbors returns a table of n links, each with one RTT sample of 20 ms.
 func neighbors(n byte, now mono.Time) *links.Table {
 	table := links.New(links.Config{}.WithDefaults())
 	for i := range n {
@@ -21,54 +21,55 @@ func neighbors(n byte, now mono.Time) *links.Table {
 	return table
 }
 
-// The uplink has a queue only if the answers of all neighbors have lately been late, not just most.
-func TestUplinkDelayIsThatOfTheQuickestAnswers(t *testing.T) {
+// An uplink delay is reported only if nearly all recent responses were late. If some are fast, the
+// delay is at the neighbors.
+func TestUplinkDelayUsesFastestResponses(t *testing.T) {
 	now := mono.Time(time.Hour)
 	table := neighbors(10, now)
 	for i := range byte(7) {
 		table.Answered(id(i+1), 620*ms, now)
 	}
 	if got := table.UplinkDelay(now); got != 0 {
-		t.Errorf("after seven late answers: %v, want 0: too few are known", got)
+		t.Errorf("after seven late responses: %v, want 0: too few are known", got)
 	}
 	table.Answered(id(8), 720*ms, now)
 	if got := table.UplinkDelay(now); got < 500*ms || got > 600*ms {
-		t.Errorf("after eight late answers: %v, want some 600 ms", got)
+		t.Errorf("after eight late responses: %v, want about 600 ms", got)
 	}
 	if got := table.UplinkDelay(now.Add(3 * time.Second)); got != 0 {
 		t.Errorf("three seconds later: %v, want 0", got)
 	}
 	table.Answered(id(9), 20*ms, now)
 	if got := table.UplinkDelay(now); got < 500*ms {
-		t.Errorf("after one quick answer, which may be of a link whose best is not known: %v", got)
+		t.Errorf("after one fast response: %v, want it ignored as an outlier", got)
 	}
 	table.Answered(id(10), 20*ms, now)
 	if got := table.UplinkDelay(now); got != 0 {
-		t.Errorf("after two quick answers: %v, want 0: it is the neighbors that are slow", got)
+		t.Errorf("after two fast responses: %v, want 0: the delay is at the neighbors", got)
 	}
 }
 
-// A link without recent samples waits as long as answers of other links have taken.
-func TestTimeoutsFollowTheQueuesOfOtherLinks(t *testing.T) {
+// The timeout of a link without recent samples grows with the queueing delay seen on other links.
+func TestTimeoutIncludesQueueingDelay(t *testing.T) {
 	now := mono.Time(time.Hour)
 	table := neighbors(10, now)
-	table.Open(id(99)).Mine = wire.Use_USE_SPARE // never measured
-	calm, unknown := table.ProbeTimeout(id(10)), table.ProbeTimeout(id(99))
+	table.Open(id(99)).Mine = wire.Use_USE_SPARE // a link without an RTT sample
+	measured, unknown := table.ProbeTimeout(id(10)), table.ProbeTimeout(id(99))
 	for range 10 {
 		for i := range byte(9) {
 			table.Answered(id(i+1), 20*ms+time.Duration(i)*200*ms, now)
 		}
 	}
-	if got := table.ProbeTimeout(id(10)); got < 1600*ms || got <= calm {
-		t.Errorf("%v, %v before; others have waited for up to 1.6 s", got, calm)
+	if got := table.ProbeTimeout(id(10)); got < 1600*ms || got <= measured {
+		t.Errorf("timeout = %v (was %v), want at least the 1.6 s seen on other links", got, measured)
 	}
 	if got := table.ProbeTimeout(id(99)); got < 1600*ms || got <= unknown {
-		t.Errorf("%v for one never measured, %v before", got, unknown)
+		t.Errorf("timeout of an unmeasured link = %v (was %v), want at least 1.6 s", got, unknown)
 	}
 }
 
-// A route that has become longer for good looks like a queue at first, but not for ever.
-func TestALongerRouteIsNoQueueForEver(t *testing.T) {
+// A permanently longer route first looks like queueing delay, until the minimum RTT has adapted.
+func TestUplinkDelayAdaptsToLongerRoute(t *testing.T) {
 	now := mono.Time(time.Hour)
 	table := neighbors(10, now)
 	for range 200 {
@@ -77,6 +78,6 @@ func TestALongerRouteIsNoQueueForEver(t *testing.T) {
 		}
 	}
 	if got := table.UplinkDelay(now); got > 100*ms {
-		t.Errorf("%v after 200 answers of each", got)
+		t.Errorf("UplinkDelay = %v after 200 responses per link, want at most 100 ms", got)
 	}
 }
