@@ -9,12 +9,12 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A client's requests go to its router with the smallest δ, and the client is the root of no other
-// key than its own ID.
-func TestAClientGoesToTheNearestOfItsRouters(t *testing.T) {
-	checkScenes(t, func(t *rapid.T, s *scene) {
+// A client sends each request to its router with the smallest δ, and is the root only of its own
+// ID.
+func TestClientRoutesToClosestRouter(t *testing.T) {
+	checkScenarios(t, func(t *rapid.T, s *scenario) {
 		s.tables.Client = true
-		slow := slowForm(s.tables, s.skip)
+		slow := newReference(s.tables, s.skip)
 		slow.leaves = nil
 		var able []idspace.ID
 		for _, n := range slow.inMap {
@@ -26,14 +26,14 @@ func TestAClientGoesToTheNearestOfItsRouters(t *testing.T) {
 		switch {
 		case s.key == s.tables.Self:
 			if hop.Rule != wire.Rule_RULE_ROOT {
-				t.Fatalf("what is for the client goes on: %+v", hop)
+				t.Fatalf("request for the client's own ID is forwarded: %+v", hop)
 			}
 		case len(able) == 0:
 			if !hop.Wait {
-				t.Fatalf("without a router: %+v", hop)
+				t.Fatalf("hop without a usable router = %+v, want Wait", hop)
 			}
 		case hop.To != surrogate.Root(s.tables.Space, able, s.key) || hop.Rule != wire.Rule_RULE_CLIENT:
-			t.Fatalf("goes to %+v of %v", hop, able)
+			t.Fatalf("hop = %+v, want the closest of %v", hop, able)
 		}
 	})
 }

@@ -8,62 +8,64 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// candidate is the best node found so far for a hop that no slot of the map decides.
+// candidate tracks the best next hop seen so far in a search across several slots or the leaf set.
 type candidate struct {
-	id      idspace.ID // valid if verdict is usable
-	verdict verdict    // the best of all verdicts so far
+	id        idspace.ID // valid only if usability is usable
+	usability usability  // best usability among the nodes offered
 }
 
-// offer makes id the candidate if it is the first usable node or closer to key than the last one.
-func (c *candidate) offer(space idspace.Space, key, id idspace.ID, v verdict) {
-	if v == usable && (c.verdict != usable || space.Closer(id, c.id, key)) {
+// offer makes id the candidate if it is usable and closer to key than the current candidate, if
+// any.
+func (c *candidate) offer(space idspace.Space, key, id idspace.ID, v usability) {
+	if v == usable && (c.usability != usable || space.Closer(id, c.id, key)) {
 		c.id = id
 	}
-	c.verdict = max(c.verdict, v)
+	c.usability = max(c.usability, v)
 }
 
-// hop goes to the candidate, or waits if it is not usable.
+// hop returns a Hop to the candidate, or a waiting Hop if no usable node was offered.
 func (c *candidate) hop(level int, d idspace.Digit) Hop {
-	if c.verdict != usable {
+	if c.usability != usable {
 		return Hop{Level: level, Digit: d, Wait: true}
 	}
 	return Hop{To: c.id, Rule: wire.Rule_RULE_CLOSER, Level: level, Digit: d}
 }
 
-// detour returns the hop when no node of the slot at blocked can be used: to the usable node with
-// the smallest δ below Self's. If there is none, the route waits until heartbeat has judged the
-// suspects.
+// detour returns the next hop when the slot at blocked has no usable node. It picks the usable node
+// with the smallest δ among those closer to key than Self. If there is none, the route waits until
+// heartbeat has cleared or removed the suspects.
 func (t *Tables) detour(key idspace.ID, skip *Skip, blocked cursor) Hop {
-	best := candidate{verdict: unusable}
-	// Slots come in order of δ: the first one with a usable node has the closest.
-	for c := blocked; best.verdict != usable; {
+	best := candidate{usability: unusable}
+	// Slots are visited in order of δ, so the first slot with a usable node has the closest one.
+	for c := blocked; best.usability != usable; {
 		slot := t.nextSlot(key, &c)
 		if slot == nil {
 			break
 		}
 		for i := range slot {
-			best.offer(t.Space, key, slot[i].ID, skip.judge(slot[i].ID, slot[i].Suspect))
+			best.offer(t.Space, key, slot[i].ID, skip.classify(slot[i].ID, slot[i].Suspect))
 		}
 	}
 	t.offerLeaves(key, skip, &best)
 	return best.hop(blocked.level, blocked.digit)
 }
 
-// rootOrLeaf returns the hop when all slots before Self are empty. Self is the root, unless a leaf
-// has a smaller δ. That happens only while the map lacks a leaf that belongs into an empty slot.
+// rootOrLeaf returns the next hop when all slots closer to key than Self are empty. Self is then
+// the root, unless a leaf set member has a smaller δ. That can happen only while the member is
+// missing from its slot in the map.
 func (t *Tables) rootOrLeaf(key idspace.ID, skip *Skip) Hop {
 	level := max(t.Map.Levels()-1, 0)
 	digit := t.Space.Digit(t.Self, level)
 	var best candidate
-	if t.offerLeaves(key, skip, &best); best.verdict == absent {
+	t.offerLeaves(key, skip, &best)
+	if best.usability == absent {
 		return Hop{To: t.Self, Rule: wire.Rule_RULE_ROOT, Level: level, Digit: digit}
 	}
 	return best.hop(level, digit)
 }
 
-// offerLeaves offers the leaves with a smaller δ than Self to best. Such a leaf shares with Self
-// all the digits that the key shares with it, and comparing these first, with a mask, rules out
-// most leaves cheaply.
+// offerLeaves offers best each leaf set member with a smaller δ than Self. Such a member must have
+// the prefix that Self and key share, so a cheap mask comparison rules out most members first.
 func (t *Tables) offerLeaves(key idspace.ID, skip *Skip, best *candidate) {
 	bitsPerDigit := bits.TrailingZeros(uint(t.Space.Radix()))
 	mask := ^(^uint64(0) >> (bitsPerDigit * t.Space.CommonPrefix(key, t.Self)))
@@ -72,7 +74,7 @@ func (t *Tables) offerLeaves(key idspace.ID, skip *Skip, best *candidate) {
 		for i := range side {
 			id := &side[i]
 			if (binary.BigEndian.Uint64(id[:])^self)&mask == 0 && t.Space.Closer(*id, t.Self, key) {
-				best.offer(t.Space, key, *id, skip.judge(*id, t.suspected(*id)))
+				best.offer(t.Space, key, *id, skip.classify(*id, t.suspected(*id)))
 			}
 		}
 	}

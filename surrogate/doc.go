@@ -1,25 +1,27 @@
-// Package surrogate knows the root rule, and thereby the next hop of every route: Tapestry's
-// surrogate routing (JSAC §III-A, §III-B), written as a distance. No other package knows the rule.
+// Package surrogate implements Tapestry's surrogate routing (JSAC §III-A, §III-B): the rule that
+// assigns each key a root node, and the choice of the next hop towards it. No other package
+// implements this rule.
 //
-// The surrogate distance δ(v,k) of node v from key k is the string of digits (v[l] − k[l]) mod
-// radix. The root of k is the live node with the smallest δ(v,k) (docs/adr/0001-root-rule.md).
+// The rule is expressed as a distance. The surrogate distance δ(v,k) from key k to node v is the
+// string of digits (v[l] − k[l]) mod radix, compared lexicographically. The root of k is the live
+// node with the smallest δ(v,k) (docs/adr/0001-root-rule.md).
 //
-//   - Tables are what one node knows of others. Tables.Next returns the Hop that a route takes
-//     from there; a Skip names nodes that it must not use.
-//   - Tables.Course returns the hop that a route takes while nobody is suspected. Pointers are
-//     placed along it.
-//   - Tables.Heirs lists the nodes that become root after this one; Root finds the root among a
-//     list.
-//   - Tables.Holes lists the Holes, empty slots of the neighbor map, that a route passes over.
-//     Package holecheck asks other nodes about them.
+//   - [Tables] holds one node's routing state. [Tables.Next] returns the next [Hop] towards a key,
+//     avoiding the nodes in a [Skip].
+//   - [Tables.Course] returns the next hop without regard to suspicion. Pointers are placed along
+//     these hops.
+//   - [Tables.Heirs] returns this node's successors as root. [Root] finds the root in a list.
+//   - [Tables.Holes] returns the empty slots of the neighbor map that a route skips. Package
+//     holecheck verifies them with other nodes.
 //
-// A hop depends on nothing but these tables and the key, so a node that knows more than the sender
-// corrects the path. The paper sends the level along with the message; here each hop starts at
-// digit 0 again.
+// A hop depends only on the local tables and the key, so a node that knows more than the sender
+// corrects the path. The paper carries the current level in the message; here each hop starts again
+// at level 0.
 //
-// Invariants: every hop that Next names has a smaller δ than this node, so no route can loop. Next
-// never says that this node is the root while a node with a smaller δ is known that is not
-// excluded, suspected or not. It allocates nothing.
+// Invariants: every node that Next forwards to has a smaller δ than this node, so routes cannot
+// loop. Next never reports this node as root while it knows a node with a smaller δ, even a
+// suspected one, unless that node is excluded. Next does not allocate.
 //
-// Layer 3: imports idspace, wire, neighbormap and leafset; routing and the machines import it.
+// Layer 3: imports idspace, wire, neighbormap and leafset; imported by routing and the state
+// machines.
 package surrogate

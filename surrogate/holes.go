@@ -7,16 +7,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/neighbormap"
 )
 
-// Hole is an empty slot of a map.
+// Hole identifies an empty slot of the neighbor map.
 type Hole struct {
 	Level int
 	Digit idspace.Digit
 }
 
-// Holes appends to holes those that a route to key passes over at this node and that may not be
-// empty: a node may live there that this one has not heard of. It leaves out holes on the covered
-// span of the leaf set, and levels where no node is known at all. A slot that has only excluded
-// nodes counts as a hole, since others may live there.
+// Holes appends the empty slots that a route to key skips at this node and that might contain an
+// unknown node. It omits slots within the covered span of the leaf set, and levels at which no node
+// is known. A slot that has only excluded nodes counts as a hole, because it may contain others.
 func (t *Tables) Holes(holes []Hole, key idspace.ID, excluded []idspace.ID) []Hole {
 	mask := idspace.Digit(t.Space.Radix() - 1)
 	for l := range t.levels() {
@@ -30,14 +29,14 @@ func (t *Tables) Holes(holes []Hole, key idspace.ID, excluded []idspace.ID) []Ho
 	return holes
 }
 
-// occupied reports whether a slot has a node that is not excluded.
+// occupied reports whether a slot has a node that is not in excluded.
 func (t *Tables) occupied(level int, d idspace.Digit, excluded []idspace.ID) bool {
 	return slices.ContainsFunc(t.Map.Slot(level, d), func(n neighbormap.Neighbor) bool {
 		return !slices.Contains(excluded, n.ID)
 	})
 }
 
-// levels returns how many levels this node knows others at, those in Away included.
+// levels returns the number of levels up to the deepest one with a known node, counting t.Away.
 func (t *Tables) levels() int {
 	n := t.Map.Levels()
 	for _, id := range t.Away {
@@ -46,7 +45,7 @@ func (t *Tables) levels() int {
 	return n
 }
 
-// populated reports whether this node knows another one at a level.
+// populated reports whether the map or t.Away has a node at the given level.
 func (t *Tables) populated(level int) bool {
 	for d := range idspace.Digit(t.Space.Radix()) {
 		if len(t.Map.Slot(level, d)) > 0 {
@@ -56,18 +55,18 @@ func (t *Tables) populated(level int) bool {
 	return slices.ContainsFunc(t.Away, func(id idspace.ID) bool { return t.Space.CommonPrefix(t.Self, id) == level })
 }
 
-// Arc returns the first and the last ID that belong into a hole.
+// Arc returns the lowest and the highest ID that belong in hole h.
 func (t *Tables) Arc(h Hole) (lo, hi idspace.ID) {
 	return t.Space.Arc(t.Space.WithDigit(t.Self, h.Level, h.Digit), h.Level+1)
 }
 
-// Inside reports whether id belongs into a hole.
+// Inside reports whether id belongs in hole h.
 func (t *Tables) Inside(h Hole, id idspace.ID) bool {
 	return t.Space.CommonPrefix(t.Self, id) == h.Level && t.Space.Digit(id, h.Level) == h.Digit
 }
 
-// Nearest returns the known node that is nearest on the ring to the arc from lo to hi, among those
-// that are neither suspected nor in skip.
+// Nearest returns the neighbor with the smallest ring distance to the arc from lo to hi. It ignores
+// suspects and the nodes in skip.
 func (t *Tables) Nearest(lo, hi idspace.ID, skip []idspace.ID) (nearest idspace.ID, ok bool) {
 	var least idspace.ID
 	t.each(func(id idspace.ID) {
@@ -79,11 +78,11 @@ func (t *Tables) Nearest(lo, hi idspace.ID, skip []idspace.ID) (nearest idspace.
 	return nearest, ok
 }
 
-// Within lists the known nodes on the arc from lo to hi, at most so many. Self is one of them if
-// it is on the arc.
-func (t *Tables) Within(lo, hi idspace.ID, most int) (ids []idspace.ID) {
+// Within returns up to limit known nodes on the arc from lo to hi, including Self if it is on the
+// arc.
+func (t *Tables) Within(lo, hi idspace.ID, limit int) (ids []idspace.ID) {
 	add := func(id idspace.ID) {
-		if len(ids) < most && Away(id, lo, hi).IsZero() && !slices.Contains(ids, id) {
+		if len(ids) < limit && Away(id, lo, hi).IsZero() && !slices.Contains(ids, id) {
 			ids = append(ids, id)
 		}
 	}
@@ -92,7 +91,7 @@ func (t *Tables) Within(lo, hi idspace.ID, most int) (ids []idspace.ID) {
 	return ids
 }
 
-// each calls f with every node in the map and the leaf set, and twice with those in both.
+// each calls f for every node in the map and in the leaf set. It may visit a node more than once.
 func (t *Tables) each(f func(idspace.ID)) {
 	for _, n := range t.Map.All() {
 		f(n.ID)
@@ -104,7 +103,7 @@ func (t *Tables) each(f func(idspace.ID)) {
 	}
 }
 
-// Away returns the distance on the ring between id and the arc from lo to hi, zero if id is on it.
+// Away returns the ring distance from id to the arc from lo to hi, or zero if id is on the arc.
 func Away(id, lo, hi idspace.ID) idspace.ID {
 	if idspace.Compare(idspace.Clockwise(lo, id), idspace.Clockwise(lo, hi)) <= 0 {
 		return idspace.ID{}

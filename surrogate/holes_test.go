@@ -13,42 +13,42 @@ import (
 	"pgregory.net/rapid"
 )
 
-// half returns the tables of a node that knows some of nodes, and whose covered span one claim has
-// extended.
-func half(t *rapid.T, space idspace.Space, nodes []idspace.ID) *surrogate.Tables {
+// partialTables returns the tables of a random node that knows a random subset of nodes. One
+// truthful claim has extended its covered span.
+func partialTables(t *rapid.T, space idspace.Space, nodes []idspace.ID) *surrogate.Tables {
 	self := rapid.SampledFrom(nodes).Draw(t, "self")
 	known := rapid.SliceOfDistinct(rapid.SampledFrom(nodes), rapid.ID[idspace.ID]).Draw(t, "known")
 	known = slices.DeleteFunc(known, func(id idspace.ID) bool { return id == self })
-	tables := know(space, self, known, source.Draw(t, "rtt"))
-	of := rapid.SampledFrom(nodes).Draw(t, "who vouches")
+	tables := buildTables(space, self, known, source.Draw(t, "rtt"))
+	of := rapid.SampledFrom(nodes).Draw(t, "claimant")
 	c := &leafset.Claim{Of: of, Named: slices.DeleteFunc(slices.Clone(nodes), func(id idspace.ID) bool { return id == of })}
 	c.Reach(rapid.IntRange(0, 24).Draw(t, "up"), rapid.IntRange(0, 24).Draw(t, "down"), self)
 	tables.Leaves.Vouch(c)
 	return tables
 }
 
-// If a node wrongly takes itself for the root, Holes names the hole where the true root belongs,
-// unless the node knows no other one at that level.
-func TestHolesNamesTheSlotOfTheTrueRoot(t *testing.T) {
+// If a node wrongly considers itself the root, Holes must return the slot of the true root, unless
+// the node knows no other node at that level.
+func TestHolesIncludesSlotOfTrueRoot(t *testing.T) {
 	for _, digitBits := range []int{2, 4} {
-		space, asked := newSpace(t, 8, digitBits), 0
-		for range 100 { // few tables are wrong about a root: one round may draw none
-			rapid.Check(t, func(t *rapid.T) { asked += checkHoles(t, space) })
-			if asked > 0 {
+		space, wrongRoots := newSpace(t, 8, digitBits), 0
+		for range 100 { // wrong roots are rare, so retry until a round generates one
+			rapid.Check(t, func(t *rapid.T) { wrongRoots += checkHoles(t, space) })
+			if wrongRoots > 0 {
 				break
 			}
 		}
-		if asked == 0 {
-			t.Fatalf("radix %d: no wrong root was drawn", space.Radix())
+		if wrongRoots == 0 {
+			t.Fatalf("radix %d: no test case had a wrong root", space.Radix())
 		}
 	}
 }
 
-// checkHoles draws a node that knows some of the others, and returns for how many keys it wrongly
-// takes itself for the root.
+// checkHoles checks Holes for all keys at a random node with incomplete tables. It returns the
+// number of keys for which the node wrongly considers itself the root.
 func checkHoles(t *rapid.T, space idspace.Space) (wrong int) {
 	nodes := tinyNodes.Draw(t, "nodes")
-	tables := half(t, space, nodes)
+	tables := partialTables(t, space, nodes)
 	excluded := rapid.SliceOfN(rapid.SampledFrom(nodes), 0, wire.MaxExclude).Draw(t, "excluded")
 	excluded = slices.DeleteFunc(excluded, func(id idspace.ID) bool { return id == tables.Self })
 	others := slices.DeleteFunc(slices.Clone(nodes), func(id idspace.ID) bool { return slices.Contains(excluded, id) })
@@ -65,15 +65,15 @@ func checkHoles(t *rapid.T, space idspace.Space) (wrong int) {
 		wrong++
 		hole := surrogate.Hole{Level: level, Digit: space.Digit(root, level)}
 		if holes := tables.Holes(nil, key, excluded); !slices.Contains(holes, hole) || !tables.Inside(hole, root) {
-			t.Fatalf("%v takes itself for the root of %v, which is %v; it would ask about %v", tables.Self, key, root, holes)
+			t.Fatalf("%v considers itself the root of %v instead of %v, but Holes = %v", tables.Self, key, root, holes)
 		}
 	}
 	return wrong
 }
 
-func TestHolesLeavesOutTheCoveredSpan(t *testing.T) {
+func TestHolesOmitsCoveredSpan(t *testing.T) {
 	nodes := []idspace.ID{hexID(t, "10"), hexID(t, "30"), hexID(t, "50"), hexID(t, "90")}
-	tables := know(idspace.Hex, nodes[1], nodes, source.Example())
+	tables := buildTables(idspace.Hex, nodes[1], nodes, source.Example())
 	digits := func(key string) (all []idspace.Digit) {
 		for _, h := range tables.Holes(nil, hexID(t, key), nil) {
 			all = append(all, h.Digit)
@@ -81,24 +81,24 @@ func TestHolesLeavesOutTheCoveredSpan(t *testing.T) {
 		return all
 	}
 	if got := digits("a"); !slices.Equal(got, []idspace.Digit{10, 11, 12, 13, 14, 15, 0, 2}) {
-		t.Errorf("with nobody to vouch it asks about %v", got)
+		t.Errorf("holes with an empty span = %v", got)
 	}
 	tables.Leaves.Vouch(&leafset.Claim{Of: nodes[0], Up: nodes[1], Down: nodes[0], Named: nodes[1:2]})
 	if got := digits("a"); !slices.Equal(got, []idspace.Digit{10, 11, 12, 13, 14, 15, 0}) {
-		t.Errorf("when its neighbor vouches for what is between them it asks about %v", got)
+		t.Errorf("holes after the adjacent node's claim = %v", got)
 	}
 	tables.Leaves.VouchAll()
 	if got := digits("a"); len(got) > 0 {
-		t.Errorf("when all is vouched for it asks about %v", got)
+		t.Errorf("holes with a complete span = %v, want none", got)
 	}
 }
 
-// BenchmarkHoles lists the holes before keys whose root is this node, one of 10 000.
+// BenchmarkHoles measures Holes at one of 10 000 nodes, for keys that the node is the root of.
 func BenchmarkHoles(b *testing.B) {
 	r := rand.New(rand.NewPCG(3, 4))
 	nodes := randomIDs(r, 10_000)
 	for _, vouched := range []bool{true, false} {
-		tables := know(idspace.Hex, nodes[0], nodes[1:], r)
+		tables := buildTables(idspace.Hex, nodes[0], nodes[1:], r)
 		if vouched {
 			tables.Leaves.VouchAll()
 		}
@@ -121,11 +121,11 @@ func BenchmarkHoles(b *testing.B) {
 	}
 }
 
-// Nearest and Within give the same as sorting all nodes by their distance from the arc.
+// Nearest and Within must agree with a brute-force computation of each node's distance to the arc.
 func TestNearestToAnArc(t *testing.T) {
 	space := newSpace(t, 8, 4)
 	rapid.Check(t, func(t *rapid.T) {
-		tables := half(t, space, tinyNodes.Draw(t, "nodes"))
+		tables := partialTables(t, space, tinyNodes.Draw(t, "nodes"))
 		lo, hi := space.Arc(idspace.ID{rapid.Byte().Draw(t, "in the arc")}, rapid.IntRange(0, 2).Draw(t, "digits"))
 		distance := func(id idspace.ID) int {
 			up, down := int(id[0]-hi[0]), int(lo[0]-id[0])

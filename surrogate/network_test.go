@@ -43,8 +43,9 @@ func randomIDs(r *rand.Rand, n int) []idspace.ID {
 	return ids
 }
 
-// know returns the tables of self after it was offered all nodes, at random distances.
-func know(space idspace.Space, self idspace.ID, nodes []idspace.ID, r *rand.Rand) *surrogate.Tables {
+// buildTables returns the tables of node self after all of nodes were offered to them with random
+// RTTs.
+func buildTables(space idspace.Space, self idspace.ID, nodes []idspace.ID, r *rand.Rand) *surrogate.Tables {
 	t := &surrogate.Tables{
 		Space: space, Self: self,
 		Map:    neighbormap.New(space, self, perSlot),
@@ -66,7 +67,7 @@ func know(space idspace.Space, self idspace.ID, nodes []idspace.ID, r *rand.Rand
 	return t
 }
 
-// network is a set of nodes with perfect tables: no hole in any map that a node could fill.
+// network is a set of nodes with perfect tables: a slot is empty only if no node fits it.
 type network struct {
 	space  idspace.Space
 	nodes  []idspace.ID
@@ -76,7 +77,7 @@ type network struct {
 func newNetwork(space idspace.Space, nodes []idspace.ID, r *rand.Rand) *network {
 	n := &network{space: space, nodes: nodes, tables: map[idspace.ID]*surrogate.Tables{}}
 	for _, self := range nodes {
-		n.tables[self] = know(space, self, nodes, r)
+		n.tables[self] = buildTables(space, self, nodes, r)
 	}
 	return n
 }
@@ -87,8 +88,8 @@ type fataler interface {
 	Fatalf(format string, args ...any)
 }
 
-// route follows Next from start to the node that says it is the root, and returns that node and
-// the number of hops. Every hop must make δ smaller.
+// route follows Next from start until a node reports itself as root, and returns that node and the
+// number of hops. It fails the test if a hop does not reduce δ.
 func (n *network) route(t fataler, start, key idspace.ID, skip surrogate.Skip) (root idspace.ID, hops int) {
 	t.Helper()
 	at := start
@@ -107,7 +108,8 @@ func (n *network) route(t fataler, start, key idspace.ID, skip surrogate.Skip) (
 	}
 }
 
-// deltaString is the surrogate distance, computed digit by digit.
+// deltaString is a reference implementation of the surrogate distance δ(v,k), with one byte per
+// digit.
 func deltaString(s idspace.Space, v, k idspace.ID) string {
 	out := make([]byte, s.Digits())
 	for l := range out {

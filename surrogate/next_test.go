@@ -16,18 +16,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// slow computes the next hop from plain lists, to compare Next with.
-type slow struct {
+// reference is a simple list-based implementation of Next, for comparison.
+type reference struct {
 	space  idspace.Space
 	self   idspace.ID
 	inMap  []neighbormap.Neighbor
 	leaves []idspace.ID
-	down   []idspace.ID // suspected
+	down   []idspace.ID // suspected nodes
 	skip   surrogate.Skip
 }
 
-func slowForm(t *surrogate.Tables, skip surrogate.Skip) *slow {
-	s := &slow{space: t.Space, self: t.Self, inMap: t.Map.All(), leaves: t.Leaves.All(), skip: skip}
+func newReference(t *surrogate.Tables, skip surrogate.Skip) *reference {
+	s := &reference{space: t.Space, self: t.Self, inMap: t.Map.All(), leaves: t.Leaves.All(), skip: skip}
 	for _, n := range s.inMap {
 		if n.Suspect {
 			s.down = append(s.down, n.ID)
@@ -41,14 +41,14 @@ func slowForm(t *surrogate.Tables, skip surrogate.Skip) *slow {
 	return s
 }
 
-func (s *slow) exists(id idspace.ID) bool { return !slices.Contains(s.skip.Excluded, id) }
+func (s *reference) exists(id idspace.ID) bool { return !slices.Contains(s.skip.Excluded, id) }
 
-func (s *slow) usable(id idspace.ID) bool {
+func (s *reference) usable(id idspace.ID) bool {
 	return s.exists(id) && !slices.Contains(s.skip.Tried, id) && !slices.Contains(s.down, id)
 }
 
-// slot lists the existing nodes of a slot, nearest first.
-func (s *slow) slot(level int, d idspace.Digit) []idspace.ID {
+// slot returns the nodes of a slot that are not excluded, in order of RTT.
+func (s *reference) slot(level int, d idspace.Digit) []idspace.ID {
 	var in []neighbormap.Neighbor
 	for _, n := range s.inMap {
 		if s.exists(n.ID) && s.space.CommonPrefix(n.ID, s.self) == level && s.space.Digit(n.ID, level) == d {
@@ -65,8 +65,9 @@ func (s *slow) slot(level int, d idspace.Digit) []idspace.ID {
 	return ids
 }
 
-// next takes the first slot in order of δ before self, or a detour if no node of it can be used.
-func (s *slow) next(key idspace.ID) surrogate.Hop {
+// next picks from the first nonempty slot in order of δ, or takes a detour if that slot has no
+// usable node.
+func (s *reference) next(key idspace.ID) surrogate.Hop {
 	last := 0
 	for _, n := range s.inMap {
 		last = max(last, s.space.CommonPrefix(n.ID, s.self))
@@ -97,8 +98,8 @@ func (s *slow) next(key idspace.ID) surrogate.Hop {
 	return surrogate.Hop{To: s.self, Rule: wire.Rule_RULE_ROOT, Level: last, Digit: s.space.Digit(s.self, last)}
 }
 
-// nearer lists all known nodes with a smaller δ than self, but for excluded ones.
-func (s *slow) nearer(key idspace.ID) (ids []idspace.ID) {
+// nearer returns all known nodes that have a smaller δ than self and are not excluded.
+func (s *reference) nearer(key idspace.ID) (ids []idspace.ID) {
 	mine := deltaString(s.space, s.self, key)
 	for _, n := range s.inMap {
 		ids = append(ids, n.ID)
@@ -109,7 +110,7 @@ func (s *slow) nearer(key idspace.ID) (ids []idspace.ID) {
 	})
 }
 
-func (s *slow) detour(key idspace.ID, level int, d idspace.Digit) surrogate.Hop {
+func (s *reference) detour(key idspace.ID, level int, d idspace.Digit) surrogate.Hop {
 	hop := surrogate.Hop{Level: level, Digit: d}
 	able := slices.DeleteFunc(s.nearer(key), func(id idspace.ID) bool { return !s.usable(id) })
 	if len(able) == 0 {
@@ -120,60 +121,62 @@ func (s *slow) detour(key idspace.ID, level int, d idspace.Digit) surrogate.Hop 
 	return hop
 }
 
-// scene is the tables of a node, with gaps and suspects, and a key with nodes to skip.
-type scene struct {
+// scenario is a random test case: tables with missing entries and suspects, a key, and nodes to
+// skip.
+type scenario struct {
 	tables *surrogate.Tables
 	key    idspace.ID
 	skip   surrogate.Skip
 	nodes  []idspace.ID
 }
 
-// some draws some of the elements of a list.
-func some(t *rapid.T, from []idspace.ID, name string) []idspace.ID {
+// subset returns a random subset of from.
+func subset(t *rapid.T, from []idspace.ID, name string) []idspace.ID {
 	return slices.DeleteFunc(slices.Clone(from), func(idspace.ID) bool { return rapid.IntRange(0, 2).Draw(t, name) > 0 })
 }
 
-func drawScene(t *rapid.T, space idspace.Space) *scene {
+func drawScenario(t *rapid.T, space idspace.Space) *scenario {
 	nodes, r := tinyNodes.Draw(t, "nodes"), source.Draw(t, "rtt")
-	s := &scene{nodes: nodes[1:], key: idspace.ID{rapid.Byte().Draw(t, "key")}}
-	s.tables = know(space, nodes[0], s.nodes, r)
-	// A hole that a leaf could fill must not happen, but if it does the answer must hold.
-	for _, id := range some(t, s.nodes, "not in map") {
+	s := &scenario{nodes: nodes[1:], key: idspace.ID{rapid.Byte().Draw(t, "key")}}
+	s.tables = buildTables(space, nodes[0], s.nodes, r)
+	// Remove random entries. Membership never leaves a hole that a leaf set member could fill, but
+	// Next must be correct even then.
+	for _, id := range subset(t, s.nodes, "not in map") {
 		s.tables.Map.Remove(id)
 	}
-	for _, id := range some(t, s.nodes, "no leaf") {
+	for _, id := range subset(t, s.nodes, "no leaf") {
 		s.tables.Leaves.Remove(id)
 	}
-	for _, id := range some(t, s.nodes, "suspect") {
+	for _, id := range subset(t, s.nodes, "suspect") {
 		s.tables.Map.SetState(id, neighbormap.Suspect)
 		s.tables.Leaves.SetState(id, leafset.Suspect)
 	}
-	s.skip = surrogate.Skip{Excluded: some(t, s.nodes, "excluded"), Tried: some(t, s.nodes, "tried")}
+	s.skip = surrogate.Skip{Excluded: subset(t, s.nodes, "excluded"), Tried: subset(t, s.nodes, "tried")}
 	return s
 }
 
-func checkScenes(t *testing.T, check func(*rapid.T, *scene)) {
+func checkScenarios(t *testing.T, check func(*rapid.T, *scenario)) {
 	for _, digitBits := range []int{2, 4, 8} {
 		space := newSpace(t, 8, digitBits)
-		rapid.Check(t, func(t *rapid.T) { check(t, drawScene(t, space)) })
+		rapid.Check(t, func(t *rapid.T) { check(t, drawScenario(t, space)) })
 	}
 }
 
-func TestNextEqualsTheSlowForm(t *testing.T) {
-	checkScenes(t, func(t *rapid.T, s *scene) {
-		want := slowForm(s.tables, s.skip).next(s.key)
+func TestNextMatchesReference(t *testing.T) {
+	checkScenarios(t, func(t *rapid.T, s *scenario) {
+		want := newReference(s.tables, s.skip).next(s.key)
 		if got := s.tables.Next(s.key, s.skip); got != want {
 			t.Fatalf("next %+v, want %+v\nmap %v\nleaves %v", got, want, s.tables.Map, s.tables.Leaves)
 		}
 	})
 }
 
-// Whatever the tables are, a hop makes δ smaller, is neither excluded nor tried, and no node says
-// that it is the root while it knows a closer one.
+// For any tables, the next hop reduces δ and is not excluded, tried or suspected. A node never
+// reports itself as root while it knows a closer node.
 func TestNextKeepsItsInvariants(t *testing.T) {
-	checkScenes(t, func(t *rapid.T, s *scene) {
+	checkScenarios(t, func(t *rapid.T, s *scenario) {
 		hop := s.tables.Next(s.key, s.skip)
-		slow := slowForm(s.tables, s.skip)
+		slow := newReference(s.tables, s.skip)
 		nearer := slow.nearer(s.key)
 		switch {
 		case hop.Rule == wire.Rule_RULE_ROOT:
@@ -192,8 +195,8 @@ func TestNextKeepsItsInvariants(t *testing.T) {
 	})
 }
 
-func TestExcludedNodesCountAsUnknown(t *testing.T) {
-	checkScenes(t, func(t *rapid.T, s *scene) {
+func TestNextTreatsExcludedNodesAsUnknown(t *testing.T) {
+	checkScenarios(t, func(t *rapid.T, s *scenario) {
 		got := s.tables.Next(s.key, s.skip)
 		for _, id := range s.skip.Excluded {
 			s.tables.Map.Remove(id)
@@ -201,7 +204,7 @@ func TestExcludedNodesCountAsUnknown(t *testing.T) {
 		}
 		want := s.tables.Next(s.key, surrogate.Skip{Tried: s.skip.Tried})
 		if want.Rule == wire.Rule_RULE_ROOT || got.Level != want.Level && want.Wait {
-			// The map may have fewer levels now, which only the explanation shows.
+			// Removing nodes may reduce the number of levels, which affects only Level and Digit.
 			got.Level, got.Digit = want.Level, want.Digit
 		}
 		if got.To != want.To || got.Rule != want.Rule || got.Wait != want.Wait {
@@ -211,7 +214,7 @@ func TestExcludedNodesCountAsUnknown(t *testing.T) {
 }
 
 func TestCourseIsNextWithoutSuspicion(t *testing.T) {
-	checkScenes(t, func(t *rapid.T, s *scene) {
+	checkScenarios(t, func(t *rapid.T, s *scenario) {
 		course := s.tables.Course(s.key)
 		for _, n := range s.tables.Map.All() {
 			s.tables.Map.SetState(n.ID, neighbormap.Alive)
@@ -225,8 +228,8 @@ func TestCourseIsNextWithoutSuspicion(t *testing.T) {
 	})
 }
 
-func TestTriedNodesCountAsSuspects(t *testing.T) {
-	checkScenes(t, func(t *rapid.T, s *scene) {
+func TestNextTreatsTriedNodesAsSuspects(t *testing.T) {
+	checkScenarios(t, func(t *rapid.T, s *scenario) {
 		got := s.tables.Next(s.key, s.skip)
 		for _, id := range s.skip.Tried {
 			s.tables.Map.SetState(id, neighbormap.Suspect)
@@ -239,7 +242,7 @@ func TestTriedNodesCountAsSuspects(t *testing.T) {
 }
 
 func TestHeirsAreTheKnownNodesInOrderOfDelta(t *testing.T) {
-	checkScenes(t, func(t *rapid.T, s *scene) {
+	checkScenarios(t, func(t *rapid.T, s *scenario) {
 		space, k := s.tables.Space, rapid.IntRange(0, 30).Draw(t, "k")
 		var want []idspace.ID
 		mine := deltaString(space, s.tables.Self, s.key)
@@ -268,9 +271,10 @@ func hexID(t testing.TB, digits string) idspace.ID {
 	return id
 }
 
-// blocked is node 0… with two nodes in slot 0/5, one in slot 0/7 and one leaf.
-func blocked(t testing.TB) *surrogate.Tables {
-	tables := know(idspace.Hex, hexID(t, "0"), nil, nil)
+// exampleTables returns the tables of node 0…, with two nodes in slot 5 and one in slot 7 of level
+// 0, and one leaf set member.
+func exampleTables(t testing.TB) *surrogate.Tables {
+	tables := buildTables(idspace.Hex, hexID(t, "0"), nil, nil)
 	for i, digits := range []string{"51", "52", "71"} {
 		tables.Map.Insert(neighbormap.Neighbor{ID: hexID(t, digits), RTT: time.Duration(i + 1)})
 	}
@@ -278,7 +282,7 @@ func blocked(t testing.TB) *surrogate.Tables {
 	return tables
 }
 
-func TestRulesInTheirOrder(t *testing.T) {
+func TestNextRulePrecedence(t *testing.T) {
 	ids := func(digits ...string) (out []idspace.ID) {
 		for _, d := range digits {
 			out = append(out, hexID(t, d))
@@ -297,11 +301,11 @@ func TestRulesInTheirOrder(t *testing.T) {
 		{"slot tried: a leaf with smaller δ than the next slot", surrogate.Skip{Tried: ids("51", "52")}, "58", wire.Rule_RULE_CLOSER},
 		{"leaf tried too: the next slot", surrogate.Skip{Tried: ids("51", "52", "58")}, "71", wire.Rule_RULE_CLOSER},
 		{"all tried: wait", surrogate.Skip{Tried: ids("51", "52", "58", "71")}, "", wire.Rule_RULE_NONE},
-		{"map excluded: the leaf knows better", surrogate.Skip{Excluded: ids("51", "52", "71")}, "58", wire.Rule_RULE_CLOSER},
+		{"map excluded: fall back to the leaf set", surrogate.Skip{Excluded: ids("51", "52", "71")}, "58", wire.Rule_RULE_CLOSER},
 		{"all excluded: root", surrogate.Skip{Excluded: ids("51", "52", "58", "71")}, "0", wire.Rule_RULE_ROOT},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			hop := blocked(t).Next(hexID(t, "50"), c.skip)
+			hop := exampleTables(t).Next(hexID(t, "50"), c.skip)
 			if hop.To != hexID(t, c.to) || hop.Rule != c.rule || hop.Wait != (c.rule == wire.Rule_RULE_NONE) {
 				t.Errorf("got %+v", hop)
 			}
@@ -310,7 +314,7 @@ func TestRulesInTheirOrder(t *testing.T) {
 }
 
 func TestNextAllocatesNothing(t *testing.T) {
-	tables := blocked(t)
+	tables := exampleTables(t)
 	key := hexID(t, "50")
 	all := []idspace.ID{hexID(t, "51"), hexID(t, "52"), hexID(t, "58"), hexID(t, "71")}
 	for i := range all {
@@ -322,11 +326,11 @@ func TestNextAllocatesNothing(t *testing.T) {
 	}
 }
 
-// BenchmarkNextHop finds the next hop at one node of 10 000.
+// BenchmarkNextHop measures Next at one of 10 000 nodes.
 func BenchmarkNextHop(b *testing.B) {
 	r := rand.New(rand.NewPCG(3, 4))
 	nodes := randomIDs(r, 10_000)
-	tables := know(idspace.Hex, nodes[0], nodes[1:], r)
+	tables := buildTables(idspace.Hex, nodes[0], nodes[1:], r)
 	random, deep, rooted := make([]idspace.ID, 512), make([]idspace.ID, 512), make([]idspace.ID, 512)
 	for i := range random {
 		random[i] = randomID(r)
@@ -354,26 +358,26 @@ func BenchmarkNextHop(b *testing.B) {
 	}
 }
 
-// While Turns stays the same, so do Course and Heirs. Suspicion does not change them, nor do
-// distances that leave the slots in order.
+// Course and Heirs must not change while Turns is unchanged. In particular, neither suspicion nor
+// an RTT update that keeps a slot's order affects them.
 func TestCoursesAndHeirsFollowTurns(t *testing.T) {
-	checkScenes(t, func(t *rapid.T, s *scene) {
-		said := func() (all []any) {
+	checkScenarios(t, func(t *rapid.T, s *scenario) {
+		results := func() (all []any) {
 			for first := 0; first < 256; first += 5 {
 				key := idspace.ID{byte(first)}
 				all = append(all, s.tables.Course(key), s.tables.Heirs(key, 3))
 			}
 			return all
 		}
-		turns, before := s.tables.Turns(), said()
+		turns, before := s.tables.Turns(), results()
 		who := rapid.Custom(func(t *rapid.T) idspace.ID { return idspace.ID{rapid.Byte().Draw(t, "first")} })
 		t.Repeat(map[string]func(*rapid.T){
-			"meet": func(t *rapid.T) {
+			"insert": func(t *rapid.T) {
 				id := who.Draw(t, "id")
 				s.tables.Map.Insert(neighbormap.Neighbor{ID: id, RTT: 50})
 				s.tables.Leaves.Insert(id)
 			},
-			"lose": func(t *rapid.T) {
+			"remove": func(t *rapid.T) {
 				s.tables.Map.Remove(who.Draw(t, "of the map"))
 				s.tables.Leaves.Remove(who.Draw(t, "of the leaf set"))
 			},
@@ -387,9 +391,9 @@ func TestCoursesAndHeirsFollowTurns(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				if now := s.tables.Turns(); now != turns {
-					turns, before = now, said()
-				} else if !reflect.DeepEqual(before, said()) {
-					t.Fatalf("courses or heirs are others, after %d turns as before", now)
+					turns, before = now, results()
+				} else if !reflect.DeepEqual(before, results()) {
+					t.Fatalf("Course or Heirs changed while Turns stayed at %d", now)
 				}
 			},
 		})

@@ -6,8 +6,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Root returns the root of key among nodes: the one with the smallest δ, zero if there are no
-// nodes. It compares all of them, and so checks what Next finds hop by hop.
+// Root returns the root of key among nodes: the node with the smallest δ, or the zero ID if nodes
+// is empty. It compares all nodes, so it can serve as a reference for the hop-by-hop result of
+// Next.
 func Root(space idspace.Space, nodes []idspace.ID, key idspace.ID) idspace.ID {
 	var root idspace.ID
 	for i, id := range nodes {
@@ -18,30 +19,31 @@ func Root(space idspace.Space, nodes []idspace.ID, key idspace.ID) idspace.ID {
 	return root
 }
 
-// Heirs returns up to k known nodes that come next after Self in order of δ, suspects among them.
-// If Self is the root of key, these become root one after the other when it dies.
+// Heirs returns the successors of Self for key: up to k known nodes, including suspects, that
+// follow Self in order of δ. If Self is the root of key and fails, they become root in this order.
 func (t *Tables) Heirs(key idspace.ID, k int) []idspace.ID {
 	if k <= 0 {
 		return nil
 	}
-	heirs := make([]idspace.ID, 0, k+1)
-	farthest := ^uint64(0) // nodes that are farther from key than this are no heirs
+	successors := make([]idspace.ID, 0, k+1)
+	farthest := ^uint64(0) // distance of the k-th successor, once k are found
 	consider := func(node *idspace.ID) {
 		if t.Space.Delta(node, &key) > farthest {
 			return
 		}
 		id := *node
-		if !t.Space.Closer(t.Self, id, key) || len(heirs) == k && !t.Space.Closer(id, heirs[k-1], key) ||
-			slices.Contains(heirs, id) {
+		if !t.Space.Closer(t.Self, id, key) || len(successors) == k && !t.Space.Closer(id, successors[k-1], key) ||
+			slices.Contains(successors, id) {
 			return
 		}
-		at := len(heirs)
-		for at > 0 && t.Space.Closer(id, heirs[at-1], key) {
+		at := len(successors)
+		for at > 0 && t.Space.Closer(id, successors[at-1], key) {
 			at--
 		}
-		heirs = slices.Insert(heirs, at, id)
-		if heirs = heirs[:min(k, len(heirs))]; len(heirs) == k {
-			farthest = t.Space.Delta(&heirs[k-1], &key)
+		successors = slices.Insert(successors, at, id)
+		successors = successors[:min(k, len(successors))]
+		if len(successors) == k {
+			farthest = t.Space.Delta(&successors[k-1], &key)
 		}
 	}
 	for _, side := range [][]idspace.ID{t.Leaves.CW(), t.Leaves.CCW()} {
@@ -49,9 +51,9 @@ func (t *Tables) Heirs(key idspace.ID, k int) []idspace.ID {
 			consider(&side[i])
 		}
 	}
-	// Nodes that share more digits with Self come sooner after it. So no level has another heir
-	// once k heirs are found that share more digits than its nodes do.
-	for level := t.Map.Levels() - 1; level >= 0 && (len(heirs) < k || t.Space.CommonPrefix(t.Self, heirs[k-1]) <= level); level-- {
+	// A node that shares a longer prefix with Self follows it more closely. So search from the deepest
+	// level up, and stop once k successors from deeper levels are found.
+	for level := t.Map.Levels() - 1; level >= 0 && (len(successors) < k || t.Space.CommonPrefix(t.Self, successors[k-1]) <= level); level-- {
 		for d := range t.Space.Radix() {
 			slot := t.Map.Slot(level, idspace.Digit(d))
 			for i := range slot {
@@ -59,5 +61,5 @@ func (t *Tables) Heirs(key idspace.ID, k int) []idspace.ID {
 			}
 		}
 	}
-	return heirs
+	return successors
 }

@@ -14,7 +14,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// tinyNodes draws distinct IDs of 8 bits.
+// tinyNodes generates sets of distinct 8-bit IDs.
 var tinyNodes = rapid.Map(rapid.SliceOfNDistinct(rapid.Byte(), 1, 24, rapid.ID[byte]), func(bytes []byte) []idspace.ID {
 	ids := make([]idspace.ID, len(bytes))
 	for i, b := range bytes {
@@ -27,7 +27,7 @@ var source = rapid.Custom(func(t *rapid.T) *rand.Rand {
 	return rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
 })
 
-func TestEveryTinyKeyReachesItsRootFromEveryNode(t *testing.T) {
+func TestRouteReachesRootExhaustive(t *testing.T) {
 	for _, digitBits := range []int{2, 4} {
 		space := newSpace(t, 8, digitBits)
 		t.Run(fmt.Sprintf("radix%d", space.Radix()), func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestEveryTinyKeyReachesItsRootFromEveryNode(t *testing.T) {
 	}
 }
 
-func TestExcludedNodesAreRoutedAsIfTheyDidNotExist(t *testing.T) {
+func TestRouteIgnoresExcludedNodes(t *testing.T) {
 	for _, digitBits := range []int{2, 4} {
 		space := newSpace(t, 8, digitBits)
 		t.Run(fmt.Sprintf("radix%d", space.Radix()), func(t *testing.T) {
@@ -69,13 +69,13 @@ func TestExcludedNodesAreRoutedAsIfTheyDidNotExist(t *testing.T) {
 	}
 }
 
-func TestRandomHexKeysReachTheirRoot(t *testing.T) {
+func TestRouteReachesRootForRandomKeys(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := source.Draw(t, "network")
 		nodes := randomIDs(r, rapid.IntRange(1, 40).Draw(t, "nodes"))
 		net := newNetwork(idspace.Hex, nodes, r)
 		for range 50 {
-			// Keys that share digits with a node lead deep into the maps.
+			// Give the key a prefix of an existing node, to exercise the deeper levels.
 			key := randomID(r)
 			like := nodes[r.IntN(len(nodes))]
 			for l := range r.IntN(4) {
@@ -107,7 +107,7 @@ func TestRootIsTheSmallestDelta(t *testing.T) {
 	}
 }
 
-// thousand is a network of 1000 nodes for the tests of the paper's claims.
+// thousand is a shared network of 1000 nodes, for testing the claims of the JSAC paper.
 var thousand = sync.OnceValue(func() *network {
 	r := rand.New(rand.NewPCG(1, 2))
 	return newNetwork(idspace.Hex, randomIDs(r, 1000), r)
@@ -127,26 +127,26 @@ func TestPaper_IIIA_SurrogateRootIsUnique(t *testing.T) {
 	}
 }
 
-// JSAC §III-A: a message reaches its root in O(log_β N) hops; surrogate routing adds
-// less than two.
+// JSAC §III-A: a message reaches its root in O(log_β N) hops, and surrogate routing adds fewer than
+// two.
 func TestPaper_IIIA_HopsAreAboutLog16OfN(t *testing.T) {
 	net, r := thousand(), rand.New(rand.NewPCG(3, 4))
 	const routes = 20000
-	total, most := 0, 0
+	total, maxHops := 0, 0
 	for range routes {
 		_, hops := net.route(t, net.nodes[r.IntN(len(net.nodes))], randomID(r), surrogate.Skip{})
 		total += hops
-		most = max(most, hops)
+		maxHops = max(maxHops, hops)
 	}
 	mean, log := float64(total)/routes, math.Log(1000)/math.Log(16)
-	t.Logf("%.3f hops on average, %d at most; log16(1000) = %.3f", mean, most, log)
-	if math.Abs(mean-log) > 0.5 || most > 6 {
-		t.Errorf("%.3f hops on average, %d at most; want about %.2f", mean, most, log)
+	t.Logf("%.3f hops on average, %d at most; log16(1000) = %.3f", mean, maxHops, log)
+	if math.Abs(mean-log) > 0.5 || maxHops > 6 {
+		t.Errorf("%.3f hops on average, %d at most; want about %.2f", mean, maxHops, log)
 	}
 }
 
-// JSAC §III-B: when a root fails, its keys map to another node. The heirs name that one
-// beforehand.
+// JSAC §III-B: when a root fails, its keys map to another node. Heirs must predict these successors
+// in order.
 func TestPaper_IIIB_HeirsBecomeRootInTheirOrder(t *testing.T) {
 	for _, digitBits := range []int{2, 4} {
 		space := newSpace(t, 8, digitBits)
@@ -159,12 +159,13 @@ func TestPaper_IIIB_HeirsBecomeRootInTheirOrder(t *testing.T) {
 			left := slices.Clone(nodes)
 			for _, heir := range heirs {
 				left = slices.DeleteFunc(left, func(id idspace.ID) bool { return id == root })
-				if root = surrogate.Root(space, left, key); root != heir {
-					t.Fatalf("heirs %v: %v is next", heirs, root)
+				root = surrogate.Root(space, left, key)
+				if root != heir {
+					t.Fatalf("successors = %v, but the next root is %v", heirs, root)
 				}
 			}
 			if len(heirs) != min(k, len(nodes)-1) {
-				t.Fatalf("%d heirs of %d among %d nodes", len(heirs), k, len(nodes))
+				t.Fatalf("%d successors for k = %d among %d nodes", len(heirs), k, len(nodes))
 			}
 		})
 	}

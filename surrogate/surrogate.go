@@ -9,42 +9,43 @@ import (
 	"github.com/tapestry-dolr/tapestry/neighbormap"
 )
 
-// Hop is the next step of a route.
+// Hop is a routing decision: the next step of a route.
 type Hop struct {
-	To    idspace.ID    // the next node; Self if Rule is root; zero if Wait
-	Rule  wire.Rule     // why this one; none if Wait
-	Level int           // the level of the map that decided
-	Digit idspace.Digit // the digit of the slot that decided
-	Wait  bool          // only suspects are closer to the key: neither forward nor answer yet
+	To    idspace.ID    // the next node; Self if this node is the root; zero if Wait is set
+	Rule  wire.Rule     // the rule that selected To; RULE_NONE if Wait is set
+	Level int           // level of the slot that determined the hop
+	Digit idspace.Digit // digit of the slot that determined the hop
+	Wait  bool          // all closer nodes are suspected or tried: hold the request
 }
 
-// Skip names nodes that a step must not use.
+// Skip lists nodes that must not be chosen as the next hop.
 type Skip struct {
 	Excluded []idspace.ID // treated as if they did not exist
-	Tried    []idspace.ID // they exist, but did not answer: treated like suspects
+	Tried    []idspace.ID // already tried without a response; treated like suspects
 
-	trusting bool // suspected nodes are used like others
+	ignoreSuspicion bool // treat suspects as usable
 }
 
-// Tables are what one node knows of the others.
+// Tables holds one node's routing state.
 type Tables struct {
 	Space  idspace.Space
 	Self   idspace.ID
 	Map    *neighbormap.Map
 	Leaves *leafset.Set
-	// Away are nodes that live, but that this one cannot reach. They are in no table. A slot where
-	// one of them belongs counts as a hole to ask about.
+	// Away lists nodes that are alive but that this node cannot reach. They are in neither table, and
+	// their empty slots count as holes that must be checked.
 	Away []idspace.ID
-	// Phase is how far this node's membership has come.
+	// Phase is this node's stage in the membership lifecycle.
 	Phase Phase
-	// Client: this node is no next hop of others and no root. Its map has only its routers.
+	// Client is set if this node is a client. A client neither forwards requests nor acts as a root,
+	// and its map holds only its routers.
 	Client bool
 }
 
-// Next returns the step that a route to key takes from here (JSAC Fig. 3, NEXTHOP). It is the
-// primary of the first slot in order of δ that has a node, else a backup of that slot, else any
-// usable node with a smaller δ than Self. If there is no such slot and no such leaf, Self is the
-// root.
+// Next returns the next hop towards key (JSAC Fig. 3, NEXTHOP). It finds the first nonempty slot in
+// order of δ and picks its primary, or else one of its backups, or else any usable node with a
+// smaller δ than Self. Self is the root if neither the map nor the leaf set has a node with a
+// smaller δ.
 func (t *Tables) Next(key idspace.ID, skip Skip) Hop {
 	if t.Client {
 		return t.nextRouter(key, skip)
@@ -57,7 +58,7 @@ func (t *Tables) Next(key idspace.ID, skip Skip) Hop {
 		}
 		rule := wire.Rule_RULE_SLOT
 		for i := range slot {
-			switch skip.judge(slot[i].ID, slot[i].Suspect) {
+			switch skip.classify(slot[i].ID, slot[i].Suspect) {
 			case usable:
 				return Hop{To: slot[i].ID, Rule: rule, Level: at.level, Digit: at.digit}
 			case unusable:
@@ -70,33 +71,33 @@ func (t *Tables) Next(key idspace.ID, skip Skip) Hop {
 	}
 }
 
-// Course returns the step that a route to key takes while nobody is suspected. Suspicion comes and
-// goes, and pointers that were placed along a path must not move with it.
+// Course is like Next, but ignores suspicion. Pointer placement uses it, because suspicion is
+// transient and must not make pointers move.
 func (t *Tables) Course(key idspace.ID) Hop {
 	if t.Client {
-		return t.nextRouter(key, Skip{trusting: true})
+		return t.nextRouter(key, Skip{ignoreSuspicion: true})
 	}
 	var at cursor
 	if slot := t.nextSlot(key, &at); slot != nil {
 		return Hop{To: slot[0].ID, Rule: wire.Rule_RULE_SLOT, Level: at.level, Digit: at.digit}
 	}
-	return t.rootOrLeaf(key, &Skip{trusting: true})
+	return t.rootOrLeaf(key, &Skip{ignoreSuspicion: true})
 }
 
-// Turns counts the changes of the tables that can change a Course or Heirs. While it stays the
-// same, these do too.
+// Turns returns a counter of the table changes that can affect Course or Heirs. Their results can
+// be cached while the counter is unchanged.
 func (t *Tables) Turns() uint64 { return t.Map.Turns() + t.Leaves.Turns() }
 
-// cursor walks the slots of a map in order of δ.
+// cursor iterates over the slots of a neighbor map in order of δ.
 type cursor struct {
 	level  int
-	digit  idspace.Digit // of the current slot
-	offset idspace.Digit // how far the next slot's digit is from the key's
+	digit  idspace.Digit // digit of the current slot
+	offset idspace.Digit // distance from the key's digit to the next slot's digit
 }
 
-// nextSlot moves c to the next slot that is not empty and returns it, nil if there is none. At
-// each level it begins with the key's digit and ends at Self's: nodes in later slots have a larger
-// δ than Self.
+// nextSlot advances c to the next nonempty slot and returns it, or nil if there is none. At each
+// level it scans from the key's digit up to Self's digit, because the nodes in later slots have a
+// larger δ than Self.
 func (t *Tables) nextSlot(key idspace.ID, c *cursor) []neighbormap.Neighbor {
 	mask := idspace.Digit(t.Space.Radix() - 1)
 	for c.level < t.Map.Levels() {
@@ -113,20 +114,20 @@ func (t *Tables) nextSlot(key idspace.ID, c *cursor) []neighbormap.Neighbor {
 	return nil
 }
 
-// verdict says whether a step may go to a node.
-type verdict uint8
+// usability classifies a node as a possible next hop. Higher values are better.
+type usability uint8
 
 const (
-	absent   verdict = iota // excluded, or not there
-	unusable                // suspected, or tried without an answer: the root may be behind it
+	absent   usability = iota // excluded or nonexistent
+	unusable                  // suspected or already tried; may still be the way to the root
 	usable
 )
 
-func (s *Skip) judge(id idspace.ID, suspect bool) verdict {
+func (s *Skip) classify(id idspace.ID, suspect bool) usability {
 	switch {
 	case slices.Contains(s.Excluded, id):
 		return absent
-	case suspect && !s.trusting || slices.Contains(s.Tried, id):
+	case suspect && !s.ignoreSuspicion || slices.Contains(s.Tried, id):
 		return unusable
 	}
 	return usable
