@@ -7,7 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Wants reports whether Insert would take a node at this distance.
+// Wants reports whether Insert would accept node id with the given RTT.
 func (m *Map) Wants(id idspace.ID, rtt time.Duration) bool {
 	level, d, ok := m.place(id)
 	if !ok {
@@ -17,12 +17,12 @@ func (m *Map) Wants(id idspace.ID, rtt time.Duration) bool {
 	return (len(slot) < m.bound || clearlyNearer(rtt, slot[len(slot)-1].RTT)) && !m.Has(id)
 }
 
-// Grow allocates memory for n more neighbors at once.
+// Grow preallocates memory for n more neighbors.
 func (m *Map) Grow(n int) { m.all = slices.Grow(m.all, n) }
 
-// Insert puts n into its slot, unless it is there already (see Update) or the slot is full of
-// nodes that are not clearly farther. If n replaced the farthest one, evicted is its ID, else
-// zero.
+// Insert adds n to its slot. It fails if n is already present (see Update), or if the slot is full
+// and n is not clearly closer than the farthest entry. evicted is the ID of the entry that n
+// replaced, or zero.
 func (m *Map) Insert(n Neighbor) (evicted idspace.ID, ok bool) {
 	if !m.Wants(n.ID, n.RTT) {
 		return idspace.ID{}, false
@@ -35,7 +35,8 @@ func (m *Map) Insert(n Neighbor) (evicted idspace.ID, ok bool) {
 	return evicted, true
 }
 
-// Replace puts n, which is no neighbor yet, into its slot and removes old from the same slot.
+// Replace removes old and adds n. Both must belong in the same slot, and n must not be in the map
+// yet.
 func (m *Map) Replace(old idspace.ID, n Neighbor) {
 	m.Remove(old)
 	m.insert(n)
@@ -54,14 +55,15 @@ func (m *Map) insert(n Neighbor) {
 	m.noteMoved(m.Slot(level, d))
 }
 
-// shift moves the ends of slot i and of all slots behind it.
+// shift adds by to the end offset of slot i and of all later slots.
 func (m *Map) shift(i, by int) {
 	for ; i < len(m.ends); i++ {
 		m.ends[i] = uint16(int(m.ends[i]) + by)
 	}
 }
 
-// Remove removes id and reports whether it was there. A backup takes the place of a primary.
+// Remove removes id and reports whether it was present. If id was a primary, the first backup
+// becomes the primary.
 func (m *Map) Remove(id idspace.ID) bool {
 	slot, at := m.find(id)
 	if at < 0 {
@@ -80,12 +82,12 @@ func (m *Map) Remove(id idspace.ID) bool {
 	return true
 }
 
-// emptyLast reports whether the last level has no neighbor.
+// emptyLast reports whether the deepest allocated level is empty.
 func (m *Map) emptyLast() bool {
 	return int(m.begin(len(m.ends)-m.space.Radix())) == len(m.all)
 }
 
-// Update sets the distance of a neighbor and reports whether that changed the order of its slot.
+// Update sets a neighbor's RTT and reports whether that changed the order of its slot.
 func (m *Map) Update(id idspace.ID, rtt time.Duration) (reordered bool) {
 	slot, at := m.find(id)
 	if at < 0 || slot[at].RTT == rtt {
@@ -101,7 +103,7 @@ func (m *Map) Update(id idspace.ID, rtt time.Duration) (reordered bool) {
 	return true
 }
 
-// SetState sets whether a neighbor is suspected. It keeps its place in the slot.
+// SetState marks a neighbor as alive or suspect. Its position in the slot does not change.
 func (m *Map) SetState(id idspace.ID, s State) {
 	if slot, at := m.find(id); at >= 0 {
 		slot[at].Suspect = s == Suspect

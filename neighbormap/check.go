@@ -8,10 +8,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Changes counts the changes of what Check checks.
+// Changes returns a counter that increases whenever the state that Check inspects changes.
 func (m *Map) Changes() uint64 { return m.changes }
 
-// Check returns the first invariant that does not hold, nil if all do.
+// Check returns an error for the first violated invariant, or nil if all hold.
 func (m *Map) Check() error {
 	if !slices.IsSorted(m.ends) {
 		return fmt.Errorf("slots end at %v", m.ends)
@@ -37,21 +37,21 @@ func (m *Map) checkSlot(level int, d idspace.Digit) error {
 		return fmt.Errorf("%d neighbors, room for %d", len(slot), m.perSlot)
 	}
 	if !slices.IsSortedFunc(slot, compare) {
-		return fmt.Errorf("not nearest first: %v", slot)
+		return fmt.Errorf("not sorted by RTT: %v", slot)
 	}
 	for i, n := range slot {
 		if l, digit, ok := m.place(n.ID); !ok || l != level || digit != d {
 			return fmt.Errorf("%v does not belong here", n.ID)
 		}
 		if i > 0 && slot[i-1].ID == n.ID {
-			return fmt.Errorf("%v is there twice", n.ID)
+			return fmt.Errorf("%v appears twice", n.ID)
 		}
 	}
 	return nil
 }
 
-// String prints the map as one line: for each level the digits that have neighbors, and these
-// nearest first, suspects with a question mark.
+// String formats the map on one line: for each level, the nonempty slots with their neighbors in
+// order of RTT. Suspects are marked with "?".
 func (m *Map) String() string {
 	var b strings.Builder
 	for level := range m.Levels() {

@@ -6,9 +6,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Contest returns the neighbors of the slot where id belongs, nearest first, if the slot is full
-// and id could only replace one of them. It returns nil if the slot has room or id is in it. The
-// caller must neither keep nor change the slice.
+// Contest returns the entries that id would compete with: those of its slot, in order of RTT, if
+// the slot is full. It returns nil if the slot has room or already contains id. The caller must not
+// retain or modify the slice.
 func (m *Map) Contest(id idspace.ID) []Neighbor {
 	slot, at := m.find(id)
 	if at >= 0 || len(slot) < m.bound {
@@ -17,11 +17,11 @@ func (m *Map) Contest(id idspace.ID) []Neighbor {
 	return slot
 }
 
-// Room returns how many more neighbors the slot of id takes before one has to be replaced.
+// Room returns the number of free positions in the slot that id belongs in.
 func (m *Map) Room(id idspace.ID) int {
 	slot, _ := m.find(id)
 	return max(m.bound-len(slot), 0)
 }
 
-// YieldsTo reports whether a node at this distance is so much nearer that it should replace n.
+// YieldsTo reports whether a node with the given RTT is close enough to replace n.
 func (n Neighbor) YieldsTo(rtt time.Duration) bool { return clearlyNearer(rtt, n.RTT) }

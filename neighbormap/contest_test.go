@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// If Contest returns nothing, Insert finds room. Otherwise it replaces the farthest neighbor of the
-// slot if that yields.
+// If Contest returns nil for a new node, Insert succeeds without an eviction. Otherwise Insert
+// evicts the slot's farthest entry exactly if YieldsTo is true for that entry.
 func TestContestPredictsInsert(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		draw := rapid.Custom(func(t *rapid.T) neighbormap.Neighbor {
@@ -31,7 +31,7 @@ func TestContestPredictsInsert(t *testing.T) {
 			farthest = slot[len(slot)-1].ID
 		}
 		if evicted, ok := m.Insert(n); ok != want || ok && evicted != farthest {
-			t.Fatalf("taken %v, want %v; %v went, want %v", ok, want, evicted, farthest)
+			t.Fatalf("inserted = %v, want %v; evicted %v, want %v", ok, want, evicted, farthest)
 		}
 	})
 }

@@ -1,16 +1,18 @@
-// Package neighbormap is a node's neighbor map (JSAC §III-A). A Map has a slot for every level l
-// and digit d. The slot holds the nearest known nodes that share exactly l digits with this node
-// and have d next, each as a Neighbor with its State and round-trip time. The first node of a slot
-// is its primary, the others are its backups.
+// Package neighbormap implements Tapestry's routing table, the neighbor map (JSAC §III-A).
 //
-// Departures from the paper: a node's own digit has no slot, because a route goes on to the next
-// level there without a hop. And a neighbor's state is kept with it, so that the next hop is found
-// by looking at slots alone.
+// A Map has a slot for every level l and digit d. The slot holds the known nodes with the lowest
+// round-trip time (RTT) whose IDs share exactly l leading digits with this node's ID and continue
+// with d. The first node of a slot is its primary, and the others are backups.
 //
-// Invariants (Check): every neighbor is in the one slot that its digits name; a slot holds at most
-// perSlot nodes, nearest first, and by ID where they are equally near; the last level has a
-// neighbor. An empty slot means that no node for it is known. Package membership makes sure that
-// it also means that none exists.
+// There are two differences from the paper. The slot for a node's own digit is unused, because
+// routing continues at the next level without a hop. And each Neighbor carries its own suspect
+// flag, so that choosing the next hop needs only the slots.
 //
-// Layer 2: imports idspace. Package membership writes it; surrogate and the machines read it.
+// Invariants (see Check): every neighbor is in the slot that its ID determines; a slot holds at
+// most perSlot nodes, sorted by RTT and then by ID; the deepest level is not empty. An empty slot,
+// a hole, means that no matching node is known. Package membership ensures that it also means that
+// none exists.
+//
+// Layer 2: imports idspace. Package membership writes the map; surrogate and the state machines
+// read it.
 package neighbormap

@@ -8,20 +8,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// State is whether a neighbor may be used as a next hop.
+// State indicates whether a neighbor may be used as a next hop.
 type State uint8
 
-// The states.
+// The states of a neighbor.
 const (
 	Alive   State = iota
-	Suspect       // it missed an acknowledgement: routes avoid it until its probes have ended
+	Suspect       // missed an acknowledgement; routing avoids it until probes clear or remove it
 )
 
 // Neighbor is one entry of the map.
 type Neighbor struct {
 	ID      idspace.ID
 	Suspect bool
-	RTT     time.Duration // measured by this node, never claimed by others
+	RTT     time.Duration // measured by this node, never taken from a peer
 }
 
 // Map is one node's neighbor map. It is not safe for concurrent use.
@@ -29,61 +29,62 @@ type Map struct {
 	space   idspace.Space
 	self    idspace.ID
 	perSlot int
-	bound   int // see Bound
+	bound   int // current slot capacity; see Bound
 
-	// all has the neighbors by level and digit, those of a slot sorted by compare. ends has for
-	// each slot the index in all where it ends and the next slot begins.
+	// all holds the neighbors ordered by level, then digit, then compare. ends[i] is the offset in all
+	// at which slot i ends and slot i+1 begins.
 	//
-	// Invariant: slot d of level l holds only nodes that share exactly l digits with self and
-	// have digit d next, so slot self[l] of it is empty; at most perSlot of them. The last level
+	// Invariant: slot d of level l holds at most perSlot nodes, which share exactly l digits with self
+	// and continue with digit d. The slot for self's own digit is therefore empty. The deepest level
 	// is not empty.
 	all  []Neighbor
 	ends []uint16
 
-	pins    []idspace.ID // see Pin; in order of ID
+	pins    []idspace.ID // sorted by ID; see Pin
 	moved   []idspace.ID // see Moved
 	turns   uint64       // see Turns
 	changes uint64       // see Changes
 }
 
-// New returns the empty map of node self, with room for perSlot nodes (at least 1) in every slot:
-// a primary and perSlot−1 backups.
+// New returns an empty map for node self. Each slot holds up to perSlot nodes: a primary and
+// perSlot−1 backups. New panics if perSlot is less than 1.
 func New(space idspace.Space, self idspace.ID, perSlot int) *Map {
 	if perSlot < 1 {
-		panic("neighbormap: a slot needs room for its primary")
+		panic("neighbormap: perSlot must be at least 1")
 	}
 	return &Map{space: space, self: self, perSlot: perSlot, bound: perSlot}
 }
 
-// Bound sets how many nodes a slot takes from now on, 1 to perSlot, and reports whether that is a
-// change. Slots that have more nodes keep them until these leave by themselves.
-func (m *Map) Bound(most int) (changed bool) {
-	if most = min(max(most, 1), m.perSlot); m.bound == most {
+// Bound sets the slot capacity for future insertions, clamped to between 1 and perSlot, and reports
+// whether the capacity changed. Existing entries above the new capacity are not evicted.
+func (m *Map) Bound(capacity int) (changed bool) {
+	capacity = min(max(capacity, 1), m.perSlot)
+	if m.bound == capacity {
 		return false
 	}
-	m.bound = most
+	m.bound = capacity
 	m.changes++
 	return true
 }
 
-// compare orders the neighbors of a slot: nearest first, then by ID, so that the order does not
-// depend on history.
+// compare orders the neighbors of a slot by RTT. Ties are broken by ID, so that the order does not
+// depend on the order of insertion.
 func compare(a, b Neighbor) int {
 	return cmp.Or(cmp.Compare(a.RTT, b.RTT), idspace.Compare(a.ID, b.ID))
 }
 
-// clearlyNearer reports whether a node at distance a should replace one at distance b. It must be
-// nearer by a tenth, since smaller differences are noise of the measurements.
+// clearlyNearer reports whether RTT a is more than 10% below RTT b. Smaller differences are
+// measurement noise and do not justify replacing a neighbor.
 func clearlyNearer(a, b time.Duration) bool { return a < b-b/10 }
 
-// Levels returns the number of levels up to the last one that has a neighbor.
+// Levels returns the number of levels, up to and including the deepest nonempty one.
 func (m *Map) Levels() int { return len(m.ends) / m.space.Radix() }
 
-// Len returns how many neighbors the map has.
+// Len returns the number of neighbors.
 func (m *Map) Len() int { return len(m.all) }
 
-// Slot returns the neighbors for digit d at a level, nearest first. The caller must neither keep
-// nor change the slice.
+// Slot returns the neighbors for digit d at the given level, in order of RTT. The caller must not
+// retain or modify the slice.
 func (m *Map) Slot(level int, d idspace.Digit) []Neighbor {
 	i := level*m.space.Radix() + int(d)
 	if i >= len(m.ends) {
@@ -92,7 +93,7 @@ func (m *Map) Slot(level int, d idspace.Digit) []Neighbor {
 	return m.all[m.begin(i):m.ends[i]]
 }
 
-// begin returns where slot i begins in all. Slots are counted over all levels.
+// begin returns the offset in m.all at which slot i starts, where i is level*radix + digit.
 func (m *Map) begin(i int) uint16 {
 	if i == 0 {
 		return 0
@@ -100,7 +101,7 @@ func (m *Map) begin(i int) uint16 {
 	return m.ends[i-1]
 }
 
-// Row returns the neighbors of a level by digit, those of a digit nearest first.
+// Row returns a copy of the neighbors at a level, ordered by digit and then by RTT.
 func (m *Map) Row(level int) []Neighbor {
 	if level >= m.Levels() {
 		return nil
@@ -109,11 +110,11 @@ func (m *Map) Row(level int) []Neighbor {
 	return slices.Clone(m.all[m.begin(level*radix):m.ends[(level+1)*radix-1]])
 }
 
-// All returns every neighbor by level and digit, those of a slot nearest first.
+// All returns a copy of all neighbors, ordered by level, digit and RTT.
 func (m *Map) All() []Neighbor { return slices.Clone(m.all) }
 
-// place returns the level and digit of the slot where id belongs. ok is false for self, and for an
-// ID that the space cannot tell from self.
+// place returns the level and digit of the slot that id belongs in. ok is false if id equals self
+// in all digits of the ID space.
 func (m *Map) place(id idspace.ID) (level int, d idspace.Digit, ok bool) {
 	level = m.space.CommonPrefix(m.self, id)
 	if level == m.space.Digits() {
@@ -122,7 +123,7 @@ func (m *Map) place(id idspace.ID) (level int, d idspace.Digit, ok bool) {
 	return level, m.space.Digit(id, level), true
 }
 
-// find returns the slot where id belongs and its index there, −1 if it is no neighbor.
+// find returns the slot that id belongs in, and id's index in it or -1 if id is not a neighbor.
 func (m *Map) find(id idspace.ID) (slot []Neighbor, at int) {
 	level, d, ok := m.place(id)
 	if !ok {
@@ -143,14 +144,14 @@ func (m *Map) Has(id idspace.ID) bool {
 	return at >= 0
 }
 
-// Suspected reports whether id is a neighbor that is suspected.
+// Suspected reports whether id is a suspected neighbor.
 func (m *Map) Suspected(id idspace.ID) bool {
 	slot, at := m.find(id)
 	return at >= 0 && slot[at].Suspect
 }
 
-// FillsHole reports whether the slot where id belongs is empty. The map cannot do without such a
-// node.
+// FillsHole reports whether the slot that id belongs in is empty. Correct routing requires adding
+// such a node.
 func (m *Map) FillsHole(id idspace.ID) bool {
 	level, d, ok := m.place(id)
 	return ok && len(m.Slot(level, d)) == 0
@@ -162,7 +163,7 @@ func (m *Map) Sole(id idspace.ID) bool {
 	return at == 0 && len(slot) == 1
 }
 
-// Primary reports whether id is the first of its slot, and returns the slot's level.
+// Primary reports whether id is the first entry of its slot and, if so, returns the slot's level.
 func (m *Map) Primary(id idspace.ID) (level int, ok bool) {
 	if _, at := m.find(id); at != 0 {
 		return 0, false

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// list is a simple neighbor map to compare with: all neighbors in the order in which they came.
+// list is a reference implementation of Map: a plain list of neighbors in insertion order.
 type list struct {
 	space   idspace.Space
 	self    idspace.ID
@@ -25,7 +25,8 @@ func byRTT(a, b neighbormap.Neighbor) int {
 	return cmp.Or(cmp.Compare(a.RTT, b.RTT), idspace.Compare(a.ID, b.ID))
 }
 
-// slot filters the list for the nodes that share level digits and have d next.
+// slot returns the nodes that share exactly level digits with self and continue with d, in order of
+// RTT.
 func (l *list) slot(level int, d idspace.Digit) []neighbormap.Neighbor {
 	var out []neighbormap.Neighbor
 	for _, n := range l.all {
@@ -88,7 +89,7 @@ func spaces(t *testing.T) map[string]idspace.Space {
 	return all
 }
 
-// nearSelf draws IDs that often share digits with self, so that deep slots fill.
+// nearSelf generates IDs that often share a prefix with self, so that the deeper levels fill.
 func nearSelf(s idspace.Space, self idspace.ID) *rapid.Generator[idspace.ID] {
 	return rapid.Custom(func(t *rapid.T) idspace.ID {
 		id := s.Truncate(idspace.ID(rapid.SliceOfN(rapid.Byte(), idspace.Size, idspace.Size).Draw(t, "id")))
@@ -103,25 +104,25 @@ var distance = rapid.Custom(func(t *rapid.T) time.Duration {
 	return time.Duration(rapid.IntRange(1, 60).Draw(t, "rtt"))
 })
 
-// pair is a map and a list that must always agree.
+// pair applies the same operations to a Map and to the reference list, which must always agree.
 type pair struct {
-	space idspace.Space
-	fast  *neighbormap.Map
-	slow  *list
-	ids   *rapid.Generator[idspace.ID]
-	met   []idspace.ID
+	space   idspace.Space
+	fast    *neighbormap.Map
+	slow    *list
+	ids     *rapid.Generator[idspace.ID]
+	usedIDs []idspace.ID
 
-	looked  string // what Check looked at last, and Changes then
-	changes uint64
+	snapshot string // the map's contents at the last comparison
+	changes  uint64
 }
 
-// anyID draws an ID that was seen before as often as a new one.
+// anyID returns a previously used ID or a new one, with equal probability.
 func (p *pair) anyID(t *rapid.T) idspace.ID {
-	if len(p.met) > 0 && rapid.Bool().Draw(t, "met before") {
-		return rapid.SampledFrom(p.met).Draw(t, "met")
+	if len(p.usedIDs) > 0 && rapid.Bool().Draw(t, "reuse ID") {
+		return rapid.SampledFrom(p.usedIDs).Draw(t, "met")
 	}
 	id := p.ids.Draw(t, "new")
-	p.met = append(p.met, id)
+	p.usedIDs = append(p.usedIDs, id)
 	return id
 }
 
@@ -159,16 +160,16 @@ func (p *pair) setState(t *rapid.T) {
 	}
 }
 
-// same compares the results of all methods.
-func (p *pair) same(t *rapid.T) {
+// compare checks the map's invariants, and that its query methods agree with the reference.
+func (p *pair) compare(t *rapid.T) {
 	if err := p.fast.Check(); err != nil {
 		t.Fatal(err)
 	}
-	looked, changes := strings.ReplaceAll(fmt.Sprint(p.fast.All()), " true ", " false "), p.fast.Changes()
-	if looked != p.looked && changes == p.changes && p.looked != "" {
-		t.Fatalf("%s became %s, and no change was counted", p.looked, looked)
+	snapshot, changes := strings.ReplaceAll(fmt.Sprint(p.fast.All()), " true ", " false "), p.fast.Changes()
+	if snapshot != p.snapshot && changes == p.changes && p.snapshot != "" {
+		t.Fatalf("%s became %s, and no change was counted", p.snapshot, snapshot)
 	}
-	p.looked, p.changes = looked, changes
+	p.snapshot, p.changes = snapshot, changes
 	var all []neighbormap.Neighbor
 	levels := 0
 	for level := range p.space.Digits() {
@@ -191,12 +192,12 @@ func (p *pair) same(t *rapid.T) {
 	if got := p.fast.All(); !slices.Equal(got, all) || p.fast.Len() != len(all) || p.fast.Levels() != levels {
 		t.Fatalf("all %v (%d, %d levels), want %v (%d levels)", got, p.fast.Len(), p.fast.Levels(), all, levels)
 	}
-	if len(p.met) > 0 {
-		p.sameFor(t, rapid.SampledFrom(p.met).Draw(t, "asked"))
+	if len(p.usedIDs) > 0 {
+		p.compareNode(t, rapid.SampledFrom(p.usedIDs).Draw(t, "asked"))
 	}
 }
 
-func (p *pair) sameFor(t *rapid.T, id idspace.ID) {
+func (p *pair) compareNode(t *rapid.T, id idspace.ID) {
 	at := p.slow.index(id)
 	if id == p.slow.self {
 		if p.fast.Has(id) || p.fast.FillsHole(id) || p.fast.Wants(id, 0) {
@@ -221,7 +222,7 @@ func (p *pair) sameFor(t *rapid.T, id idspace.ID) {
 	}
 }
 
-func TestMapEqualsAPlainListSortedIntoSlots(t *testing.T) {
+func TestMapMatchesReference(t *testing.T) {
 	for name, s := range spaces(t) {
 		t.Run(name, func(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) {
@@ -229,11 +230,11 @@ func TestMapEqualsAPlainListSortedIntoSlots(t *testing.T) {
 				perSlot := rapid.IntRange(1, 4).Draw(t, "perSlot")
 				p := &pair{
 					space: s, fast: neighbormap.New(s, self, perSlot),
-					slow: &list{space: s, self: self, perSlot: perSlot}, ids: nearSelf(s, self), met: []idspace.ID{self},
+					slow: &list{space: s, self: self, perSlot: perSlot}, ids: nearSelf(s, self), usedIDs: []idspace.ID{self},
 				}
 				t.Repeat(map[string]func(*rapid.T){
 					"insert": p.insert, "insert2": p.insert, "remove": p.remove, "update": p.update,
-					"setState": p.setState, "": p.same,
+					"setState": p.setState, "": p.compare,
 				})
 			})
 		})
@@ -249,13 +250,13 @@ func hexID(t *testing.T, digits string) idspace.ID {
 	return id
 }
 
-// JSAC §III-A: each entry has a primary and backup neighbors, in order of network distance.
+// JSAC §III-A: each slot has a primary and backup neighbors, in order of network distance.
 func TestPaper_IIIA_NearestOfASlotIsPrimary(t *testing.T) {
 	m := neighbormap.New(idspace.Hex, hexID(t, "00"), 3)
 	far, near, middle := hexID(t, "51"), hexID(t, "52"), hexID(t, "53")
 	for id, rtt := range map[idspace.ID]time.Duration{far: 90, near: 10, middle: 50} {
 		if _, ok := m.Insert(neighbormap.Neighbor{ID: id, RTT: rtt}); !ok {
-			t.Fatalf("%v was not taken", id)
+			t.Fatalf("%v was not inserted", id)
 		}
 	}
 	if got := m.String(); got != "[0] 5=52000000,53000000,51000000" {
@@ -267,14 +268,14 @@ func TestPaper_IIIA_NearestOfASlotIsPrimary(t *testing.T) {
 	}
 }
 
-func TestFullSlotReplacesItsFarthestOnlyByAClearlyNearerNode(t *testing.T) {
+func TestInsertEvictsOnlyForClearlyCloserNode(t *testing.T) {
 	m := neighbormap.New(idspace.Hex, hexID(t, "00"), 2)
 	for i, rtt := range []time.Duration{10, 100} {
 		m.Insert(neighbormap.Neighbor{ID: hexID(t, "5"+string(rune('0'+i))), RTT: rtt})
 	}
 	id := hexID(t, "5a")
 	if m.Wants(id, 90) {
-		t.Error("a tenth nearer is wanted, that is noise")
+		t.Error("Wants accepts a node that is only 10% closer")
 	}
 	if evicted, ok := m.Insert(neighbormap.Neighbor{ID: id, RTT: 89}); !ok || evicted != hexID(t, "51") {
 		t.Errorf("evicted %v, %v", evicted, ok)
@@ -295,7 +296,7 @@ func TestStringMarksSuspects(t *testing.T) {
 func TestNewPanicsWithoutRoomForAPrimary(t *testing.T) {
 	defer func() {
 		if recover() == nil {
-			t.Error("a map without room was made")
+			t.Error("New did not panic for perSlot = 0")
 		}
 	}()
 	neighbormap.New(idspace.Hex, idspace.ID{}, 0)

@@ -6,18 +6,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Moved returns the neighbors whose place may have changed since the last call of Moved: those
-// that came or went, and the others of their slots. Each is named once, in no order.
+// Moved returns the nodes whose position may have changed since the previous call: those that were
+// added or removed, and the other entries of every changed slot. Each appears once, in unspecified
+// order.
 func (m *Map) Moved() []idspace.ID {
 	moved := m.moved
 	m.moved = nil
 	return moved
 }
 
-// Turns counts how often neighbors came, went or changed the order of a slot.
+// Turns returns a counter that increases whenever a neighbor is added or removed, or a slot is
+// reordered.
 func (m *Map) Turns() uint64 { return m.turns }
 
-// noteMoved notes that the neighbors of a slot may have moved.
+// noteMoved records all entries of a changed slot for Moved.
 func (m *Map) noteMoved(slot []Neighbor) {
 	m.turns++
 	for i := range slot {

@@ -10,21 +10,21 @@ import (
 	"pgregory.net/rapid"
 )
 
-// standing is everything that callers can find out about a node's place.
-type standing struct {
+// position is everything that Map's methods reveal about a node's role in its slot.
+type position struct {
 	has, sole, primary bool
 	level              int
 }
 
-func standingOf(m *neighbormap.Map, id idspace.ID) standing {
+func positionOf(m *neighbormap.Map, id idspace.ID) position {
 	level, primary := m.Primary(id)
-	return standing{m.Has(id), m.Sole(id), primary, level}
+	return position{m.Has(id), m.Sole(id), primary, level}
 }
 
-func TestMovedNamesAllNodesWhoseStandingChanges(t *testing.T) {
+func TestMovedReportsEveryPositionChange(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := neighbormap.New(idspace.Hex, idspace.ID{}, rapid.IntRange(1, 3).Draw(t, "slot"))
-		before := make(map[idspace.ID]standing)
+		before := make(map[idspace.ID]position)
 		anyID := func(t *rapid.T) idspace.ID {
 			return idspace.ID{4 * rapid.ByteMax(31).Draw(t, "id"), rapid.ByteMax(1).Draw(t, "more")}
 		}
@@ -43,9 +43,9 @@ func TestMovedNamesAllNodesWhoseStandingChanges(t *testing.T) {
 				for first := range byte(32) {
 					for more := range byte(2) {
 						id := idspace.ID{4 * first, more}
-						now := standingOf(m, id)
+						now := positionOf(m, id)
 						if now != before[id] && !slices.Contains(moved, id) {
-							t.Fatalf("%v was %v and is %v, and has not moved", id, before[id], now)
+							t.Fatalf("%v was %v and is %v, but is missing from Moved", id, before[id], now)
 						}
 						before[id] = now
 					}
