@@ -8,7 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// clockwise and counterclockwise compare two nodes by their distance from self in that direction.
+// clockwise and counterclockwise compare two nodes by their ring distance from self in that
+// direction.
 func (s *Set) clockwise(a, b idspace.ID) int {
 	return idspace.Compare(idspace.Clockwise(s.self, a), idspace.Clockwise(s.self, b))
 }
@@ -17,69 +18,69 @@ func (s *Set) counterclockwise(a, b idspace.ID) int {
 	return idspace.Compare(idspace.Clockwise(a, s.self), idspace.Clockwise(b, s.self))
 }
 
-// Wants reports whether Insert would take id.
+// Wants reports whether Insert would accept id.
 func (s *Set) Wants(id idspace.ID) bool {
 	fits := len(s.cw) < s.perSide || len(s.ccw) < s.perSide ||
 		s.clockwise(id, s.cw[len(s.cw)-1]) < 0 || s.counterclockwise(id, s.ccw[len(s.ccw)-1]) < 0
 	return fits && id != s.self && !s.Has(id)
 }
 
-// Insert adds id if there is room or it is nearer than a member. evicted are the members that are
-// on neither side any more.
+// Insert adds id if there is room or id is closer than the farthest member of a side. evicted lists
+// the members that no longer fit on either side.
 func (s *Set) Insert(id idspace.ID) (evicted []idspace.ID, ok bool) {
 	if !s.Wants(id) {
 		return nil, false
 	}
 	before, up, down := s.All(), s.end(s.cw, s.up), s.end(s.ccw, s.down)
 	s.arrange(append(append(make([]idspace.ID, 0, len(before)+1), before...), id))
-	s.extend(up, down) // a new member between the ends is on the span
-	s.note(id)
+	s.setSpan(up, down) // keep the span's endpoints; a new member between them is covered
+	s.noteMoved(id)
 	for _, member := range before {
 		if !s.Has(member) {
 			evicted = append(evicted, member)
-			s.note(member)
+			s.noteMoved(member)
 			s.SetState(member, Alive)
 		}
 	}
 	return evicted, true
 }
 
-// Remove removes a node that may still live, and reports whether it was there. The covered span
-// ends before it. A member of the other side takes its place if there is room.
+// Remove removes a node that may still be alive, and reports whether it was a member. The covered
+// span is cut off before the node. A member of the other side may fill the free position.
 func (s *Set) Remove(id idspace.ID) bool {
 	s.Doubt(id)
 	return s.Bury(id)
 }
 
-// Bury removes a node that is dead, and reports whether it was there. The covered span keeps its
-// ends.
+// Bury removes a dead node and reports whether it was a member. Unlike Remove, it does not cut off
+// the covered span, because no live node goes missing.
 func (s *Set) Bury(id idspace.ID) bool {
 	if !s.Has(id) {
 		return false
 	}
 	up, down := s.end(s.cw, s.up), s.end(s.ccw, s.down)
 	s.SetState(id, Alive)
-	s.note(id)
+	s.noteMoved(id)
 	members := s.All()
 	s.arrange(slices.DeleteFunc(members, func(m idspace.ID) bool { return m == id }))
-	s.extend(up, down)
+	s.setSpan(up, down)
 	return true
 }
 
-// arrange fills both sides from members. It reorders that slice.
+// arrange rebuilds both sides from members. It reorders the members slice.
 func (s *Set) arrange(members []idspace.ID) {
 	n := min(len(members), s.perSide)
 	s.changes++
 	s.turns++
 	slices.SortFunc(members, idspace.Compare)
 	next, _ := slices.BinarySearchFunc(members, s.self, idspace.Compare)
-	members = slices.Concat(members[next:], members[:next]) // clockwise from self
+	members = slices.Concat(members[next:], members[:next]) // rotate into clockwise order from self
 	s.cw = slices.Clone(members[:n])
 	slices.Reverse(members)
 	s.ccw = slices.Clone(members[:n])
 }
 
-// SetState sets whether a member is suspected. It keeps its place.
+// SetState marks a member as alive or suspect. Its position does not change.
 func (s *Set) SetState(id idspace.ID, state State) {
 	at := slices.Index(s.suspects, id)
 	switch {
@@ -92,10 +93,10 @@ func (s *Set) SetState(id idspace.ID, state State) {
 	}
 }
 
-// Changes counts the changes of what Check checks.
+// Changes returns a counter that increases whenever the state that Check inspects changes.
 func (s *Set) Changes() uint64 { return s.changes }
 
-// Check returns the first invariant that does not hold, nil if all do.
+// Check returns an error for the first violated invariant, or nil if all hold.
 func (s *Set) Check() error {
 	members := s.All()
 	n := min(len(members), s.perSide)
@@ -107,7 +108,7 @@ func (s *Set) Check() error {
 	}
 	for i, id := range s.suspects {
 		if !s.Has(id) || slices.Contains(s.suspects[:i], id) {
-			return fmt.Errorf("suspect %v is no member or twice there", id)
+			return fmt.Errorf("suspect %v is not a member or appears twice", id)
 		}
 	}
 	slices.SortFunc(members, s.clockwise)
@@ -121,8 +122,8 @@ func (s *Set) Check() error {
 	return s.checkSpan()
 }
 
-// String prints the set as one line in the order of the ring, with self as a bar and a question
-// mark behind suspects.
+// String formats the set on one line in ring order. Self is shown as "|", and suspects are marked
+// with "?".
 func (s *Set) String() string {
 	var b strings.Builder
 	for _, id := range slices.Backward(s.ccw) {

@@ -6,14 +6,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Contest is a full side that a node would enter in place of its farthest member.
+// Contest describes a full side of the leaf set that a new node would enter, evicting the side's
+// farthest member.
 type Contest struct {
-	Side []idspace.ID // its members, nearest first; not to be kept or changed
-	At   int          // the index that the node would get
+	Side []idspace.ID // current members, closest first; must not be retained or modified
+	At   int          // index in Side that the new node would take
 }
 
-// Contests returns the sides that Insert would put id on, if the set is full. While it is not
-// full, no member is lost: one that leaves a side stays on the other.
+// Contests returns the sides on which inserting id would evict a member. It returns nil if the set
+// is not full, because a member pushed off one side then remains on the other.
 func (s *Set) Contests(id idspace.ID) (all []Contest) {
 	if id == s.self || s.Has(id) || s.Len() < 2*s.perSide {
 		return nil

@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Insert puts a node on exactly the sides that Contests names, at the index that it names, and
-// their farthest members leave.
+// Insert must put a node on the sides and at the indexes that Contests returns, evicting the
+// farthest member of each.
 func TestContestsPredictInsert(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		draw := rapid.Custom(func(t *rapid.T) idspace.ID { return idspace.ID{rapid.Byte().Draw(t, "id")} })
@@ -26,7 +26,7 @@ func TestContestsPredictInsert(t *testing.T) {
 			want = append(want, slices.Insert(slices.Clone(c.Side[:len(c.Side)-1]), c.At, id))
 		}
 		if _, ok := s.Insert(id); !ok && len(contests) > 0 || ok != wanted {
-			t.Fatalf("%v would contest %v, and is not taken", id, contests)
+			t.Fatalf("%v would contest %v, but Insert disagrees", id, contests)
 		}
 		for _, side := range want {
 			if !slices.Equal(side, s.CW()) && !slices.Equal(side, s.CCW()) {

@@ -1,18 +1,18 @@
-// Package leafset is a node's leaf set: the nodes next to it on the ring of IDs, perSide on either
-// side (Pastry, Bamboo). A Set holds them as members, each with a State. Tapestry as published has
-// no leaf set. Here it repairs the neighbor map, confirms which nodes are members and holds
-// copies. It never decides which node is the root of a key.
+// Package leafset implements the leaf set of Pastry and Bamboo: a node's closest neighbors on the
+// ring of IDs, perSide in each direction. In this package, "member" means a member of the Set. In a
+// small overlay, a member may be on both sides.
 //
-// With few nodes a node may be on both sides.
+// The original Tapestry has no leaf set. Here it is used to repair the neighbor map, to confirm
+// joins and to hold copies of pointers. It does not define which node is the root of a key.
 //
-// The covered span is an arc of the ring around this node. As far as others have said, no node
-// lives on it that is not in the set. A Claim is what another node says of its own span; Vouch
-// extends this one's by it. A Contest is a full side that a new node would enter in place of a
-// member.
+// The covered span is the arc around this node on which, according to its peers, every live node is
+// a member. A Claim is a peer's statement of its own covered span; Vouch uses it to extend this
+// node's span.
 //
-// Invariants (Check): a side holds the perSide nearest members of its direction, nearest first;
-// this node is no member; only members are suspected; the covered span ends at a member, or at
-// this node, on either side.
+// Invariants (see Check): each side holds the perSide closest members in its direction, closest
+// first; this node is not a member; only members are suspects; each end of the covered span is a
+// member or this node.
 //
-// Layer 2: imports idspace. Package membership writes it; surrogate and the machines read it.
+// Layer 2: imports idspace. Package membership writes the set; surrogate and the state machines
+// read it.
 package leafset

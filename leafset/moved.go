@@ -6,19 +6,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Moved returns the nodes that came or went since the last call of Moved. Each is named once, in
-// no order.
+// Moved returns the nodes added or removed since the previous call. Each appears once, in
+// unspecified order.
 func (s *Set) Moved() []idspace.ID {
 	moved := s.moved
 	s.moved = nil
 	return moved
 }
 
-// Turns counts how often members came or went.
+// Turns returns a counter that increases whenever a member is added or removed.
 func (s *Set) Turns() uint64 { return s.turns }
 
-// note notes that id came or went.
-func (s *Set) note(id idspace.ID) {
+// noteMoved records for Moved that id was added or removed.
+func (s *Set) noteMoved(id idspace.ID) {
 	if !slices.Contains(s.moved, id) {
 		s.moved = append(s.moved, id)
 	}

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestMovedNamesAllThatCameOrWent(t *testing.T) {
+func TestMovedReportsEveryChange(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := leafset.New(idspace.ID{}, rapid.IntRange(1, 4).Draw(t, "side"))
 		var before []idspace.ID
@@ -26,7 +26,7 @@ func TestMovedNamesAllThatCameOrWent(t *testing.T) {
 				for first := range 256 {
 					id := idspace.ID{byte(first)}
 					if slices.Contains(before, id) != slices.Contains(now, id) && !slices.Contains(moved, id) {
-						t.Fatalf("%v came or went and has not moved", id)
+						t.Fatalf("%v was added or removed, but is missing from Moved", id)
 					}
 				}
 				before = now

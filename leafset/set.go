@@ -6,13 +6,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// State is whether a member may be used as a next hop.
+// State indicates whether a member may be used as a next hop.
 type State uint8
 
-// The states.
+// The states of a member.
 const (
 	Alive   State = iota
-	Suspect       // it missed an acknowledgement: routes avoid it until its probes have ended
+	Suspect       // missed an acknowledgement; routing avoids it until probes clear or remove it
 )
 
 // Set is one node's leaf set. It is not safe for concurrent use.
@@ -20,13 +20,13 @@ type Set struct {
 	self    idspace.ID
 	perSide int
 
-	// Invariant: of all members, the perSide nearest clockwise (cw) and the perSide nearest
-	// counterclockwise (ccw), nearest first. A member is on one side at least.
+	// cw and ccw hold the perSide closest members clockwise and counterclockwise, closest first. Every
+	// member is on at least one side.
 	cw, ccw []idspace.ID
-	// The covered span: the first up members of cw and the first down of ccw. No other node lives
-	// between its ends (see Vouch).
+	// The covered span consists of cw[:up] and ccw[:down]. No other live node lies between its ends;
+	// see Vouch.
 	up, down int
-	// Invariant: members, each once.
+	// suspects lists the suspected members, without duplicates.
 	suspects []idspace.ID
 
 	moved   []idspace.ID // see Moved
@@ -34,28 +34,28 @@ type Set struct {
 	changes uint64       // see Changes
 }
 
-// New returns the empty leaf set of node self with room for perSide members (at least 1) on either
-// side.
+// New returns an empty leaf set for node self, with room for perSide members on each side. It
+// panics if perSide is less than 1.
 func New(self idspace.ID, perSide int) *Set {
 	if perSide < 1 {
-		panic("leafset: a side needs room for a member")
+		panic("leafset: perSide must be at least 1")
 	}
 	return &Set{self: self, perSide: perSide}
 }
 
-// CW returns the members clockwise (upward) from self, nearest first. The caller must neither keep
-// nor change the slice.
+// CW returns the members clockwise from self (increasing IDs), closest first. The caller must not
+// retain or modify the slice.
 func (s *Set) CW() []idspace.ID { return s.cw }
 
-// CCW returns the members counterclockwise (downward) from self, nearest first. The caller must
-// neither keep nor change the slice.
+// CCW returns the members counterclockwise from self (decreasing IDs), closest first. The caller
+// must not retain or modify the slice.
 func (s *Set) CCW() []idspace.ID { return s.ccw }
 
-// All returns every member once: those clockwise, nearest first, then those that are only on the
-// other side, nearest first.
+// All returns each member once: first the clockwise side, then the remaining members of the
+// counterclockwise side, each closest first.
 func (s *Set) All() []idspace.ID { return s.Nearest(s.perSide) }
 
-// Nearest returns the n nearest members of each side, each once, in the order of All.
+// Nearest returns the n closest members of each side, without duplicates, in the same order as All.
 func (s *Set) Nearest(n int) []idspace.ID {
 	all := make([]idspace.ID, 0, 2*min(n, s.perSide))
 	all = append(all, s.cw[:min(n, len(s.cw))]...)
@@ -70,7 +70,7 @@ func (s *Set) Nearest(n int) []idspace.ID {
 // Has reports whether id is a member.
 func (s *Set) Has(id idspace.ID) bool { return slices.Contains(s.cw, id) || slices.Contains(s.ccw, id) }
 
-// Len returns the number of members. One that is on both sides counts once.
+// Len returns the number of distinct members.
 func (s *Set) Len() int {
 	n := len(s.cw)
 	for _, id := range s.ccw {
@@ -81,16 +81,17 @@ func (s *Set) Len() int {
 	return n
 }
 
-// Suspected reports whether id is a member that is suspected.
+// Suspected reports whether id is a suspected member.
 func (s *Set) Suspected(id idspace.ID) bool { return slices.Contains(s.suspects, id) }
 
-// Wraps reports whether every member is on both sides: this node knows no more others than one
-// side has room for. An empty set wraps.
+// Wraps reports whether every member is on both sides, which means that there are at most perSide
+// members. It is true for an empty set.
 func (s *Set) Wraps() bool { return s.Len() == len(s.cw) }
 
-// Covers reports whether id lies on the arc from the farthest member of one side over self to the
-// farthest of the other. While the set is not full, that is the whole ring. Other nodes may live
-// on the arc: see Covered.
+// Covers reports whether id lies within the range of the set: the arc from the farthest
+// counterclockwise member through self to the farthest clockwise member. If the set is not full,
+// the range is the whole ring. Unlike the covered span (see Covered), the range may contain unknown
+// nodes.
 func (s *Set) Covers(id idspace.ID) bool {
 	n := len(s.cw)
 	if s.Len() < 2*s.perSide {

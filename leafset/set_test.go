@@ -10,16 +10,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// ring is a simple leaf set to compare with: all members and self, sorted as numbers. A walk from
-// self gives the sides.
+// ring is a reference implementation of Set. It derives each side by sorting the members together
+// with self and stepping around the result.
 type ring struct {
 	self    idspace.ID
 	perSide int
 	members []idspace.ID
 }
 
-// walk returns up to perSide members, step (+1 or −1) by step around the sorted ring from self.
-func (r *ring) walk(step int) []idspace.ID {
+// side returns up to perSide members, starting next to self. step is +1 for clockwise and -1 for
+// counterclockwise.
+func (r *ring) side(step int) []idspace.ID {
 	all := append(slices.Clone(r.members), r.self)
 	slices.SortFunc(all, idspace.Compare)
 	at := slices.Index(all, r.self)
@@ -30,9 +31,9 @@ func (r *ring) walk(step int) []idspace.ID {
 	return side
 }
 
-// trim removes the members that are on neither side and returns them.
+// trim removes and returns the members that are on neither side.
 func (r *ring) trim() (gone []idspace.ID) {
-	cw, ccw := r.walk(1), r.walk(-1)
+	cw, ccw := r.side(1), r.side(-1)
 	for _, id := range r.members {
 		if !slices.Contains(cw, id) && !slices.Contains(ccw, id) {
 			gone = append(gone, id)
@@ -54,7 +55,8 @@ func (r *ring) insert(id idspace.ID) (evicted []idspace.ID, ok bool) {
 	return gone, true
 }
 
-// smallID draws IDs of one byte at either end, so that many are near and some far.
+// smallID generates IDs with a random first or last byte and zeros elsewhere, which gives a mix of
+// very close and distant nodes.
 var smallID = rapid.Custom(func(t *rapid.T) (id idspace.ID) {
 	id[rapid.SampledFrom([]int{0, 0, 19}).Draw(t, "where")] = rapid.Byte().Draw(t, "byte")
 	return id
@@ -64,18 +66,18 @@ type pair struct {
 	fast     *leafset.Set
 	slow     *ring
 	suspects []idspace.ID
-	met      []idspace.ID
+	usedIDs  []idspace.ID
 
-	looked  string // what Check looked at last, and Changes then
-	changes uint64
+	snapshot string // the set's contents at the last comparison
+	changes  uint64
 }
 
 func (p *pair) anyID(t *rapid.T) idspace.ID {
-	if rapid.Bool().Draw(t, "met before") {
-		return rapid.SampledFrom(p.met).Draw(t, "met")
+	if rapid.Bool().Draw(t, "reuse ID") {
+		return rapid.SampledFrom(p.usedIDs).Draw(t, "met")
 	}
 	id := smallID.Draw(t, "new")
-	p.met = append(p.met, id)
+	p.usedIDs = append(p.usedIDs, id)
 	return id
 }
 
@@ -114,17 +116,17 @@ func (p *pair) setState(t *rapid.T) {
 	}
 }
 
-func (p *pair) same(t *rapid.T) {
+func (p *pair) compare(t *rapid.T) {
 	if err := p.fast.Check(); err != nil {
 		t.Fatal(err)
 	}
 	up, down := p.fast.Span()
-	looked, changes := fmt.Sprint(p.fast, up, down), p.fast.Changes()
-	if looked != p.looked && changes == p.changes && p.looked != "" {
-		t.Fatalf("%s became %s, and no change was counted", p.looked, looked)
+	snapshot, changes := fmt.Sprint(p.fast, up, down), p.fast.Changes()
+	if snapshot != p.snapshot && changes == p.changes && p.snapshot != "" {
+		t.Fatalf("%s became %s, and no change was counted", p.snapshot, snapshot)
 	}
-	p.looked, p.changes = looked, changes
-	cw, ccw := p.slow.walk(1), p.slow.walk(-1)
+	p.snapshot, p.changes = snapshot, changes
+	cw, ccw := p.slow.side(1), p.slow.side(-1)
 	if !slices.Equal(p.fast.CW(), cw) || !slices.Equal(p.fast.CCW(), ccw) {
 		t.Fatalf("sides %v %v, want %v %v", p.fast.CW(), p.fast.CCW(), cw, ccw)
 	}
@@ -147,10 +149,10 @@ func (p *pair) same(t *rapid.T) {
 	if want := len(all) <= p.slow.perSide; p.fast.Wraps() != want {
 		t.Fatalf("Wraps = %v with %d members", !want, len(all))
 	}
-	p.sameFor(t, rapid.SampledFrom(p.met).Draw(t, "asked"))
+	p.compareNode(t, rapid.SampledFrom(p.usedIDs).Draw(t, "asked"))
 }
 
-func (p *pair) sameFor(t *rapid.T, id idspace.ID) {
+func (p *pair) compareNode(t *rapid.T, id idspace.ID) {
 	if p.fast.Has(id) != slices.Contains(p.slow.members, id) {
 		t.Fatalf("Has(%v) = %v", id, p.fast.Has(id))
 	}
@@ -162,8 +164,8 @@ func (p *pair) sameFor(t *rapid.T, id idspace.ID) {
 	}
 }
 
-// covers: id, put on the ring, would have some member or self on either hand that is not the
-// gap between the two farthest ends. With sides that meet there is no such gap.
+// covers is the reference for Set.Covers. It is false only if the set is full and id falls in the
+// gap between the farthest members of the two sides.
 func (p *pair) covers(id idspace.ID) bool {
 	if len(p.slow.members) < 2*p.slow.perSide || id == p.slow.self {
 		return true
@@ -172,19 +174,19 @@ func (p *pair) covers(id idspace.ID) bool {
 	if !slices.Contains(wider.members, id) {
 		wider.members = append(wider.members, id)
 	}
-	at := slices.Index(wider.walk(1), id)
+	at := slices.Index(wider.side(1), id)
 	return slices.Contains(p.slow.members, id) || at < p.slow.perSide || at > p.slow.perSide
 }
 
-func TestSetEqualsTheSortedRing(t *testing.T) {
+func TestSetMatchesReference(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		self := smallID.Draw(t, "self")
 		perSide := rapid.IntRange(1, 5).Draw(t, "perSide")
 		p := &pair{
-			fast: leafset.New(self, perSide), slow: &ring{self: self, perSide: perSide}, met: []idspace.ID{self},
+			fast: leafset.New(self, perSide), slow: &ring{self: self, perSide: perSide}, usedIDs: []idspace.ID{self},
 		}
 		t.Repeat(map[string]func(*rapid.T){
-			"insert": p.insert, "insert2": p.insert, "remove": p.remove, "setState": p.setState, "": p.same,
+			"insert": p.insert, "insert2": p.insert, "remove": p.remove, "setState": p.setState, "": p.compare,
 		})
 	})
 }
@@ -204,7 +206,7 @@ func newSet(perSide int, self byte, members ...byte) *leafset.Set {
 	return s
 }
 
-func TestOneOtherNodeIsOnBothSides(t *testing.T) {
+func TestSingleMemberIsOnBothSides(t *testing.T) {
 	s := newSet(2, 10, 200)
 	if !slices.Equal(s.CW(), small(200)) || !slices.Equal(s.CCW(), small(200)) || s.Len() != 1 {
 		t.Errorf("set is %v", s)
@@ -214,7 +216,7 @@ func TestOneOtherNodeIsOnBothSides(t *testing.T) {
 	}
 }
 
-func TestAnEmptySetWraps(t *testing.T) {
+func TestEmptySetWraps(t *testing.T) {
 	s := newSet(2, 10)
 	if !s.Wraps() || !s.Covers(idspace.ID{99}) || s.Len() != 0 || len(s.All()) != 0 {
 		t.Error("a lone node does not cover its ring")
@@ -229,11 +231,11 @@ func TestFullSetCoversOnlyItsArc(t *testing.T) {
 		}
 	}
 	if s.Wraps() {
-		t.Error("wraps")
+		t.Error("Wraps = true for a full set")
 	}
 }
 
-func TestANearerNodeEvictsTheFarthestOfItsSide(t *testing.T) {
+func TestInsertEvictsFarthestOfSide(t *testing.T) {
 	s := newSet(2, 10, 20, 30, 250, 240)
 	evicted, ok := s.Insert(idspace.ID{12})
 	if !ok || !slices.Equal(evicted, small(30)) {
@@ -248,7 +250,7 @@ func TestANearerNodeEvictsTheFarthestOfItsSide(t *testing.T) {
 	}
 }
 
-func TestSidesAreReadInOrderOfDistance(t *testing.T) {
+func TestSidesAreSortedByDistance(t *testing.T) {
 	s := newSet(3, 10, 240, 20, 250, 30, 5, 40)
 	if !slices.Equal(s.CW(), small(20, 30, 40)) || !slices.Equal(s.CCW(), small(5, 250, 240)) {
 		t.Errorf("set is %v", s)
@@ -261,7 +263,7 @@ func TestSidesAreReadInOrderOfDistance(t *testing.T) {
 func TestNewPanicsWithoutRoomOnASide(t *testing.T) {
 	defer func() {
 		if recover() == nil {
-			t.Error("a set without room was made")
+			t.Error("New did not panic for perSide = 0")
 		}
 	}()
 	leafset.New(idspace.ID{}, 0)

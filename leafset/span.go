@@ -7,21 +7,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// The covered span is an arc around self on which every node is a member. That a node is in the
-// set does not put it on the span: other nodes may live between two members that this node learned
-// of from different sources. Only what other nodes say of their own spans extends it.
+// The covered span is an arc around self on which every live node is a member. Adding a member does
+// not extend the span, because an unknown node may lie between two members that were learned from
+// different sources. Only peers' claims about their own spans extend it.
 
-// Claim is what another node says of its own span.
+// Claim is a peer's statement of its own covered span.
 type Claim struct {
-	Of idspace.ID // the node that says so
-	// Up and Down are the last nodes of its span, clockwise and counterclockwise. Either is Of if
-	// the span does not extend to that side.
+	Of idspace.ID // the peer that makes the claim
+	// Up and Down are the clockwise and counterclockwise ends of the peer's span. An end equals Of if
+	// the span does not extend in that direction.
 	Up, Down idspace.ID
-	Named    []idspace.ID // all nodes that live on the span but Of; it may name others too
+	Named    []idspace.ID // every live node on the span except Of; may include other nodes
 }
 
-// Vouch extends the covered span over gaps between members that lie on the span of c and in which
-// c names no node.
+// Vouch extends the covered span, one member at a time, across each gap that c shows to be empty.
 func (s *Set) Vouch(c *Claim) {
 	for s.up < len(s.cw) && c.empty(s.end(s.cw, s.up), s.cw[s.up]) {
 		s.up++
@@ -33,7 +32,8 @@ func (s *Set) Vouch(c *Claim) {
 	}
 }
 
-// end returns the last node of the span on one side, which has so many members there.
+// end returns the end of the span on one side, given the number of that side's members that are
+// covered.
 func (s *Set) end(side []idspace.ID, members int) idspace.ID {
 	if members == 0 {
 		return s.self
@@ -41,7 +41,7 @@ func (s *Set) end(side []idspace.ID, members int) idspace.ID {
 	return side[members-1]
 }
 
-// empty reports whether c says that no node lives between a and b, clockwise.
+// empty reports whether c shows that there is no node strictly between a and b, going clockwise.
 func (c *Claim) empty(a, b idspace.ID) bool {
 	if !onArc(c.Down, c.Of, a, b) && !onArc(c.Of, c.Up, a, b) {
 		return false
@@ -54,20 +54,21 @@ func (c *Claim) empty(a, b idspace.ID) bool {
 	return true
 }
 
-// Denies reports whether c says that id does not live: its place is on the span, and c does not
-// name it.
+// Denies reports whether c implies that id is not alive: id lies on the claimed span, but c does
+// not list it.
 func (c *Claim) Denies(id idspace.ID) bool {
 	covered := onArc(c.Down, c.Of, id, id) || onArc(c.Of, c.Up, id, id)
 	return covered && id != c.Of && !slices.Contains(c.Named, id)
 }
 
-// onArc reports whether the arc from a clockwise to b lies on the arc from lo to hi.
+// onArc reports whether the clockwise arc from a to b is contained in the clockwise arc from lo to
+// hi.
 func onArc(lo, hi, a, b idspace.ID) bool {
 	toA, toB, length := idspace.Clockwise(lo, a), idspace.Clockwise(lo, b), idspace.Clockwise(lo, hi)
 	return idspace.Compare(toA, toB) <= 0 && idspace.Compare(toB, length) <= 0
 }
 
-// Doubt ends the span before id: a node that is no member may live there.
+// Doubt cuts off the covered span before id, because id may be a live node that is not a member.
 func (s *Set) Doubt(id idspace.ID) {
 	for s.up > 0 && s.clockwise(s.cw[s.up-1], id) >= 0 {
 		s.up--
@@ -79,22 +80,23 @@ func (s *Set) Doubt(id idspace.ID) {
 	}
 }
 
-// VouchAll puts every member on the covered span. It is for a simulator that has filled the set
-// from perfect knowledge.
+// VouchAll extends the covered span over all members. It is meant for simulations that fill the set
+// from global knowledge.
 func (s *Set) VouchAll() {
 	s.up, s.down = len(s.cw), len(s.ccw)
 	s.changes++
 }
 
-// Span returns how many members of each side are on the covered span. They are the nearest ones.
+// Span returns the number of members on the covered span, clockwise and counterclockwise. These are
+// always the closest members of each side.
 func (s *Set) Span() (up, down int) { return s.up, s.down }
 
 // Complete reports whether every member is on the covered span.
 func (s *Set) Complete() bool { return s.up == len(s.cw) && s.down == len(s.ccw) }
 
-// Edge returns a member that can say which nodes live beyond the covered span of an incomplete
-// set. It is the last member on the span's shorter side, or the first beyond if that side has
-// none.
+// Edge returns the member to ask in order to extend the covered span. It is the last covered member
+// on the shorter incomplete side, or that side's first member if none is covered. The set must not
+// be Complete.
 func (s *Set) Edge() idspace.ID {
 	side, members := s.cw, s.up
 	if s.up == len(s.cw) || s.down < s.up && s.down < len(s.ccw) {
@@ -103,20 +105,21 @@ func (s *Set) Edge() idspace.ID {
 	return side[max(members, 1)-1]
 }
 
-// Covered reports whether the arc from lo clockwise to hi lies on the covered span, so that all
-// nodes on it are members. Self must not be on the arc.
+// Covered reports whether the clockwise arc from lo to hi lies on the covered span, so that every
+// live node on the arc is a member. The arc must not contain self.
 func (s *Set) Covered(lo, hi idspace.ID) bool {
 	up, down := s.end(s.cw, s.up), s.end(s.ccw, s.down)
-	return s.around() || s.clockwise(hi, up) <= 0 || s.clockwise(lo, down) >= 0 && s.down > 0
+	return s.coversRing() || s.clockwise(hi, up) <= 0 || s.clockwise(lo, down) >= 0 && s.down > 0
 }
 
-// around reports whether the two ends of the span meet, so that it is the whole ring.
-func (s *Set) around() bool {
+// coversRing reports whether the two ends of the span meet, so that it covers the whole ring.
+func (s *Set) coversRing() bool {
 	return s.up > 0 && s.down > 0 && s.clockwise(s.cw[s.up-1], s.ccw[s.down-1]) >= 0
 }
 
-// extend sets the span to all members from self up to and down to the given ends.
-func (s *Set) extend(up, down idspace.ID) {
+// setSpan sets the covered span to the members from self clockwise to up and counterclockwise to
+// down, inclusive.
+func (s *Set) setSpan(up, down idspace.ID) {
 	s.up, s.down = 0, 0
 	for s.up < len(s.cw) && s.clockwise(s.cw[s.up], up) <= 0 {
 		s.up++
@@ -126,7 +129,7 @@ func (s *Set) extend(up, down idspace.ID) {
 	}
 }
 
-// checkSpan checks the invariants of the span.
+// checkSpan returns an error if the span counts are out of range.
 func (s *Set) checkSpan() error {
 	if s.up < 0 || s.up > len(s.cw) || s.down < 0 || s.down > len(s.ccw) {
 		return fmt.Errorf("span of %d up and %d down, of %d members on a side", s.up, s.down, len(s.cw))
@@ -134,10 +137,10 @@ func (s *Set) checkSpan() error {
 	return nil
 }
 
-// Reach sets Up and Down: up counts the named nodes clockwise from Of that are on its span, down
-// those counterclockwise. A node whose span does not extend to a side still knows its next
-// neighbor there. To that neighbor, reader, it vouches for the gap between them.
-func (c *Claim) Reach(up, down int, reader idspace.ID) {
+// Reach sets c.Up and c.Down from counts: the span covers the first up nodes of c.Named clockwise
+// from c.Of, and the first down nodes counterclockwise. Even a peer with an empty span knows its
+// adjacent nodes, so if receiver is adjacent to c.Of, the claim always covers the gap between them.
+func (c *Claim) Reach(up, down int, receiver idspace.ID) {
 	all := slices.Clone(c.Named)
 	slices.SortFunc(all, func(a, b idspace.ID) int {
 		return idspace.Compare(idspace.Clockwise(c.Of, a), idspace.Clockwise(c.Of, b))
@@ -145,10 +148,10 @@ func (c *Claim) Reach(up, down int, reader idspace.ID) {
 	if len(all) == 0 {
 		return
 	}
-	if up == 0 && all[0] == reader {
+	if up == 0 && all[0] == receiver {
 		up = 1
 	}
-	if down == 0 && all[len(all)-1] == reader {
+	if down == 0 && all[len(all)-1] == receiver {
 		down = 1
 	}
 	if up > 0 {

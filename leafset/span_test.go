@@ -9,20 +9,20 @@ import (
 	"pgregory.net/rapid"
 )
 
-// town is a ring of 256 places, the nodes that live there, and the leaf set of one of them.
-type town struct {
+// model is a ring of 256 IDs with the true set of live nodes, and the leaf set of the node at home.
+type model struct {
 	set   *leafset.Set
-	lives [256]bool
+	alive [256]bool
 }
 
 const home = 100
 
 func place(n int) idspace.ID { return idspace.ID{byte(n)} }
 
-// anyone draws a living node other than the one with the leaf set.
-func (w *town) anyone(t *rapid.T) (int, bool) {
+// randomPeer returns a random live node other than home, or false if there is none.
+func (w *model) randomPeer(t *rapid.T) (int, bool) {
 	var all []int
-	for n, lives := range w.lives {
+	for n, lives := range w.alive {
 		if lives && n != home {
 			all = append(all, n)
 		}
@@ -33,24 +33,26 @@ func (w *town) anyone(t *rapid.T) (int, bool) {
 	return rapid.SampledFrom(all).Draw(t, "who"), true
 }
 
-// claim returns the true claim of a node that knows all others, about so many places up and down.
-func (w *town) claim(of, up, down int) *leafset.Claim {
+// claim returns a truthful claim by node of that covers up IDs clockwise and down IDs
+// counterclockwise.
+func (w *model) claim(of, up, down int) *leafset.Claim {
 	c := &leafset.Claim{Of: place(of), Up: place(of), Down: place(of)}
 	for i := 1; i <= up; i++ {
-		if n := (of + i) % 256; w.lives[n] {
+		if n := (of + i) % 256; w.alive[n] {
 			c.Up, c.Named = place(n), append(c.Named, place(n))
 		}
 	}
 	for i := 1; i <= down; i++ {
-		if n := (of - i + 256) % 256; w.lives[n] {
+		if n := (of - i + 256) % 256; w.alive[n] {
 			c.Down, c.Named = place(n), append(c.Named, place(n))
 		}
 	}
 	return c
 }
 
-// covered computes Covered place by place.
-func (w *town) covered(t *rapid.T) (all []int) {
+// covered returns the IDs for which Covered is true. It also checks that a random arc is covered
+// only if all of its IDs are.
+func (w *model) covered(t *rapid.T) (all []int) {
 	for n := range 256 {
 		if n != home && w.set.Covered(place(n), place(n)) {
 			all = append(all, n)
@@ -63,48 +65,48 @@ func (w *town) covered(t *rapid.T) (all []int) {
 		want = want && slices.Contains(all, (home+i)%256)
 	}
 	if got := w.set.Covered(place(home+lo), place(home+hi)); got && !want {
-		t.Fatalf("%v covers from %d to %d, and not all that is between: %v", w.set, lo, hi, all)
+		t.Fatalf("%v covers from %d to %d, but not every ID in between: %v", w.set, lo, hi, all)
 	}
 	return all
 }
 
-// Every node that lives on the covered span is a member, as long as new nodes announce themselves,
-// only dead nodes are buried, and claims are true.
-func TestAllOnTheCoveredSpanAreMembers(t *testing.T) {
+// Every live node on the covered span is a member, provided that new nodes are announced, only dead
+// nodes are buried, and claims are truthful.
+func TestSpanContainsOnlyMembers(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := &town{set: leafset.New(place(home), rapid.IntRange(1, 5).Draw(t, "side"))}
-		w.lives[home] = true
+		w := &model{set: leafset.New(place(home), rapid.IntRange(1, 5).Draw(t, "side"))}
+		w.alive[home] = true
 		t.Repeat(map[string]func(*rapid.T){
-			"somebody comes and tells": func(t *rapid.T) {
+			"join": func(t *rapid.T) {
 				n := rapid.IntRange(0, 255).Draw(t, "place")
-				w.lives[n] = true
+				w.alive[n] = true
 				w.set.Insert(place(n))
 			},
-			"somebody dies": func(t *rapid.T) {
-				if n, ok := w.anyone(t); ok {
-					w.lives[n] = false
+			"fail": func(t *rapid.T) {
+				if n, ok := w.randomPeer(t); ok {
+					w.alive[n] = false
 					w.set.Bury(place(n))
 				}
 			},
-			"somebody is let go": func(t *rapid.T) {
-				if n, ok := w.anyone(t); ok {
+			"remove live node": func(t *rapid.T) {
+				if n, ok := w.randomPeer(t); ok {
 					w.set.Remove(place(n))
 				}
 			},
-			"somebody comes and does not tell": func(t *rapid.T) {
+			"join without contact": func(t *rapid.T) {
 				n := rapid.IntRange(0, 255).Draw(t, "place")
-				if n != home && !w.lives[n] {
-					w.lives[n] = true
-					w.set.Doubt(place(n)) // it is named by others
+				if n != home && !w.alive[n] {
+					w.alive[n] = true
+					w.set.Doubt(place(n)) // a peer reports the new node
 				}
 			},
-			"somebody is found elsewhere": func(t *rapid.T) {
-				if n, ok := w.anyone(t); ok {
+			"insert without claim": func(t *rapid.T) {
+				if n, ok := w.randomPeer(t); ok {
 					w.set.Insert(place(n))
 				}
 			},
-			"somebody vouches": func(t *rapid.T) {
-				if n, ok := w.anyone(t); ok {
+			"claim": func(t *rapid.T) {
+				if n, ok := w.randomPeer(t); ok {
 					w.set.Vouch(w.claim(n, rapid.IntRange(0, 100).Draw(t, "up"), rapid.IntRange(0, 100).Draw(t, "down")))
 				}
 			},
@@ -113,8 +115,8 @@ func TestAllOnTheCoveredSpanAreMembers(t *testing.T) {
 					t.Fatal(err)
 				}
 				for _, n := range w.covered(t) {
-					if w.lives[n] && !w.set.Has(place(n)) {
-						t.Fatalf("%d lives on the covered span of %v and is no member", n, w.set)
+					if w.alive[n] && !w.set.Has(place(n)) {
+						t.Fatalf("live node %d is on the covered span of %v but is not a member", n, w.set)
 					}
 				}
 			},
@@ -122,15 +124,15 @@ func TestAllOnTheCoveredSpanAreMembers(t *testing.T) {
 	})
 }
 
-// One true claim whose span reaches beyond all members covers them all.
-func TestAClaimCoversTheMembersThatItNames(t *testing.T) {
+// Truthful claims that span the whole ring extend the covered span over all members.
+func TestSpanCompletedByClaims(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := &town{set: leafset.New(place(home), rapid.IntRange(1, 4).Draw(t, "side"))}
+		w := &model{set: leafset.New(place(home), rapid.IntRange(1, 4).Draw(t, "side"))}
 		for _, n := range rapid.SliceOfNDistinct(rapid.IntRange(0, 255), 1, 12, rapid.ID).Draw(t, "lives") {
-			w.lives[n] = true
+			w.alive[n] = true
 			w.set.Insert(place(n))
 		}
-		w.lives[home] = true
+		w.alive[home] = true
 		for _, id := range w.set.All() {
 			w.set.Vouch(w.claim(int(id[0]), 255, 255))
 		}
@@ -141,8 +143,8 @@ func TestAClaimCoversTheMembersThatItNames(t *testing.T) {
 	})
 }
 
-// Only claims extend the covered span. Members alone do not.
-func TestMembersAloneCoverNothing(t *testing.T) {
+// Only claims extend the covered span; adding members does not.
+func TestSpanGrowsOnlyByClaims(t *testing.T) {
 	s := leafset.New(place(home), 2)
 	for _, n := range []int{90, 95, 105, 110} {
 		s.Insert(place(n))
@@ -163,32 +165,33 @@ func TestMembersAloneCoverNothing(t *testing.T) {
 		do   func()
 		want [2]int
 	}{
-		{"at first", func() {}, [2]int{0, 0}},
-		{"a claim that does not touch", func() { s.Vouch(claim(110, 120, 105, 105, 120)) }, [2]int{0, 0}},
-		{"the next one's", func() { s.Vouch(claim(105, 105, 100, 100)) }, [2]int{1, 0}},
-		{"now it touches", func() { s.Vouch(claim(110, 120, 105, 105, 120)) }, [2]int{2, 0}},
-		{"with somebody unknown", func() { s.Vouch(claim(95, 100, 80, 100, 92, 90, 80)) }, [2]int{2, 1}},
-		{"somebody unknown is named", func() { s.Doubt(place(107)) }, [2]int{1, 1}},
-		{"who turns out to be dead", func() { s.Vouch(claim(105, 110, 100, 100, 110)) }, [2]int{2, 1}},
-		{"the first one dies", func() { s.Bury(place(105)) }, [2]int{1, 1}},
-		{"the next one is let go", func() { s.Remove(place(110)) }, [2]int{0, 1}},
+		{"initially", func() {}, [2]int{0, 0}},
+		{"claim not adjacent to the span", func() { s.Vouch(claim(110, 120, 105, 105, 120)) }, [2]int{0, 0}},
+		{"claim by the adjacent node", func() { s.Vouch(claim(105, 105, 100, 100)) }, [2]int{1, 0}},
+		{"earlier claim is now adjacent", func() { s.Vouch(claim(110, 120, 105, 105, 120)) }, [2]int{2, 0}},
+		{"claim lists an unknown node", func() { s.Vouch(claim(95, 100, 80, 100, 92, 90, 80)) }, [2]int{2, 1}},
+		{"unknown node is reported", func() { s.Doubt(place(107)) }, [2]int{1, 1}},
+		{"claim omits the unknown node", func() { s.Vouch(claim(105, 110, 100, 100, 110)) }, [2]int{2, 1}},
+		{"closest member dies", func() { s.Bury(place(105)) }, [2]int{1, 1}},
+		{"live member is removed", func() { s.Remove(place(110)) }, [2]int{0, 1}},
 	} {
-		if step.do(); span() != step.want {
+		step.do()
+		if span() != step.want {
 			t.Fatalf("%s: %v, want %v", step.name, span(), step.want)
 		}
 	}
 }
 
-// A claim denies the nodes on its span that it does not name, and says nothing of nodes elsewhere.
-func TestAClaimDeniesNodesItDoesNotName(t *testing.T) {
+// A claim denies the unlisted nodes on its span, and no node outside its span.
+func TestClaimDeniesUnlistedNodes(t *testing.T) {
 	around := &leafset.Claim{Of: place(100), Up: place(110), Down: place(95), Named: []idspace.ID{place(95), place(104), place(110), place(120)}}
 	edge := &leafset.Claim{Of: place(100), Up: place(100), Down: place(100)}
 	for n, denied := range map[int]bool{90: false, 95: false, 97: true, 100: false, 102: true, 104: false, 109: true, 110: false, 112: false, 120: false} {
 		if around.Denies(place(n)) != denied {
-			t.Errorf("%d, around 95 to 110 but 104: denied %v", n, !denied)
+			t.Errorf("Denies(%d) = %v for the span 95 to 110 that lists 104", n, !denied)
 		}
 		if edge.Denies(place(n)) {
-			t.Errorf("%d is denied by who claims nothing", n)
+			t.Errorf("%d is denied by an empty claim", n)
 		}
 	}
 }
