@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// build makes the machines over the tables and names who serves which kind of body.
+// build creates the state machines and registers the handler for each kind of routed request.
 func (n *Node) build() (err error) {
 	n.router = routing.New(n.cfg.Routing, n.tables, n.links)
 	n.heartbeat = heartbeat.New(n.cfg.Heartbeat, n.links)

@@ -2,33 +2,32 @@ package node
 
 import "fmt"
 
-// table is a table of a node whose invariants can be checked.
+// table is a data structure whose invariants can be checked.
 type table interface {
-	// Check returns the first broken invariant.
+	// Check returns an error for the first violated invariant.
 	Check() error
-	// Changes counts the changes of what Check checks.
+	// Changes returns a counter that increases whenever the checked state changes.
 	Changes() uint64
 }
 
-// checker checks a table only after it has changed.
+// checker tracks which tables have changed, so that unchanged tables are not checked again.
 type checker struct {
 	steps   uint64
-	changes []uint64 // of each table when it was last checked
+	changes []uint64 // each table's change counter at its last check
 }
 
 const (
-	// checkAll is after how many steps all tables are checked, even if they have counted no
-	// change. So a change that was not counted is found a little later.
-	checkAll = 64
-	// A table with more entries than largeTable is not checked after every change, which would be
-	// most of a node's work. For every entriesPerChange entries beyond that, one more change may
-	// go unchecked.
+	// fullCheckInterval is the number of steps between checks of all tables, changed or not. These
+	// checks catch changes that a table failed to count.
+	fullCheckInterval = 64
+	// Checking a table with more than largeTable entries after every change would dominate the run
+	// time. For each entriesPerChange entries above that size, one more change may go unchecked.
 	largeTable       = 256
 	entriesPerChange = 64
 )
 
-// mayWait returns how many changes of a table may go unchecked.
-func mayWait(t table) uint64 {
+// maxUnchecked returns how many changes of t may accumulate before t is checked.
+func maxUnchecked(t table) uint64 {
 	if sized, ok := t.(interface{ Len() int }); ok {
 		return uint64(max(sized.Len()-largeTable, 0) / entriesPerChange)
 	}
@@ -39,7 +38,7 @@ func (n *Node) checkedTables() []table {
 	return []table{n.tables.Map, n.tables.Leaves, mapLinks{n}, n.store, n.served, n.membership}
 }
 
-// Check returns the first broken invariant of the node's tables.
+// Check returns an error for the first violated invariant of the node's tables.
 func (n *Node) Check() error {
 	for _, t := range n.checkedTables() {
 		if err := t.Check(); err != nil {
@@ -49,8 +48,9 @@ func (n *Node) Check() error {
 	return n.links.Check()
 }
 
-// checkStep panics on a broken invariant, which is a fault of this program and never of a peer. It
-// checks the links after every step, since heartbeat changes their fields in place.
+// checkStep panics if an invariant is violated, which always indicates a local bug rather than a
+// misbehaving peer. The link table is checked after every step, because heartbeat modifies links in
+// place without counting changes.
 func (n *Node) checkStep() {
 	c := &n.checker
 	if c.changes == nil {
@@ -59,7 +59,7 @@ func (n *Node) checkStep() {
 	c.steps++
 	for i, t := range n.checkedTables() {
 		changes := t.Changes()
-		if c.steps > 1 && changes-c.changes[i] <= mayWait(t) && c.steps%checkAll != 0 {
+		if c.steps > 1 && changes-c.changes[i] <= maxUnchecked(t) && c.steps%fullCheckInterval != 0 {
 			continue
 		}
 		c.changes[i] = changes
@@ -75,13 +75,13 @@ func must(err error) {
 	}
 }
 
-// mapLinks checks that every node in the neighbor map has a link.
+// mapLinks is a table that checks that every node in the neighbor map has a link.
 type mapLinks struct{ n *Node }
 
-// Changes counts the changes that can leave a neighbor without a link.
+// Changes counts the events that can leave a map entry without a link.
 func (m mapLinks) Changes() uint64 { return m.n.tables.Map.Changes() + m.n.links.Closed() }
 
-// Check returns an error if a neighbor has no link.
+// Check returns an error if a map entry has no link.
 func (m mapLinks) Check() error {
 	for _, nb := range m.n.tables.Map.All() {
 		if !m.n.links.Linked(nb.ID) {

@@ -20,44 +20,45 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// Config says who a node is and how it behaves. Zero fields take their defaults.
+// Config holds a node's identity and protocol parameters. Zero fields are set to their defaults.
 type Config struct {
-	// Space says how identifiers are read. If zero, idspace.Hex.
+	// Space defines how IDs are divided into digits. The default is idspace.Hex.
 	Space idspace.Space
-	// Self is this node's identifier, the hash of its peer ID.
+	// Self is this node's ID, the hash of its peer ID.
 	Self idspace.ID
-	// Network is the overlay's name, in every record that this node signs or accepts.
+	// Network is the overlay's name. Every record that this node signs or accepts contains it.
 	Network string
 	// Record is this node's own signed record.
 	Record *wire.SignedRecord
-	// Generation grows with every restart. It is at least the Unix second of the start.
+	// Generation increases with every restart. It is at least the start time in Unix seconds.
 	Generation uint64
-	// Lease is the hash chain whose anchor stands in Record. Without it this node publishes
-	// nothing.
+	// Lease is the hash chain of lease tokens whose anchor is in Record. A node without one cannot
+	// publish.
 	Lease *lease.Chain
 
-	// PerSlot is how many neighbors a slot of the map holds: the primary and its backups.
-	// If zero, 3 (JSAC).
+	// PerSlot is the capacity of a neighbor map slot: the primary plus its backups. The default is 3,
+	// as in JSAC.
 	PerSlot int
-	// LeafSide is how many nodes the leaf set holds on each side. If zero, 8, but at most
-	// a tenth of the cap of links, so that the leaf set leaves room for the map.
+	// LeafSide is the number of leaf set members on each side of the ring. The default is 8, limited
+	// to a tenth of Links.Cap so that enough links remain for the neighbor map.
 	LeafSide int
-	// Roots is how many salted roots an object has. If zero, 4.
+	// Roots is the number of roots per object, one for each salt. The default is 4.
 	Roots int
-	// Acks is how many of them must acknowledge a publish. If zero, 3, or Roots if less.
+	// Acks is the number of roots that must acknowledge a publish. The default is 3, or Roots if that
+	// is smaller.
 	Acks int
-	// Trusting: all members are trusted. This node does not check whether they pass on, store and say
-	// what they should.
+	// Trusting disables the defenses against malicious members: this node does not verify that other
+	// nodes forward, store and respond correctly.
 	Trusting bool
-	// Forward is called with each message that passes through this node. It returns false to stop
-	// the message. Nil lets all pass.
+	// Forward is called for each application message routed through this node, and returns false to
+	// stop the message. If Forward is nil, all messages are forwarded.
 	Forward func(*env.Upcall) bool
-	// Group returns a label for the network that a node is in, "" if none is known. The tables
-	// keep neighbors of several groups. Nil: no node has a group.
+	// Group returns the label of a node's IP network, or "" if it is unknown. The tables limit the
+	// entries per network. If Group is nil, there is no such limit.
 	Group func(idspace.ID, *wire.SignedRecord) string
 
-	// Same returns an equal record to keep instead of the given one, so that the many nodes of a
-	// simulation share each record. Nil: every node keeps its own.
+	// Same interns records: it returns a shared copy equal to its argument, so that the nodes of a
+	// simulation share memory. If Same is nil, each node stores its own copies.
 	Same func(*wire.SignedRecord) *wire.SignedRecord
 
 	Links      links.Config
@@ -99,7 +100,7 @@ func (c Config) withDefaults() Config {
 	return c.share()
 }
 
-// share copies the settings that several machines need into their configurations.
+// share copies the node-wide settings into the configurations of the state machines that need them.
 func (c Config) share() Config {
 	c.Publish.Space, c.Publish.Self, c.Publish.Network = c.Space, c.Self, c.Network
 	c.Publish.Generation, c.Publish.Record = c.Generation, c.Record
@@ -124,7 +125,7 @@ func (c Config) validate() error {
 	case c.PerSlot < 1:
 		return fmt.Errorf("node: PerSlot is %d, want at least 1", c.PerSlot)
 	case c.LeafSide < 1 || 5*c.LeafSide > c.Links.Cap:
-		return fmt.Errorf("node: LeafSide is %d, want at least 1 and both sides within two fifths of the cap of %d links", c.LeafSide, c.Links.Cap)
+		return fmt.Errorf("node: LeafSide is %d, want at least 1 and both sides within two fifths of the limit of %d links", c.LeafSide, c.Links.Cap)
 	case c.Roots < 1 || c.Roots > wire.MaxRoots || c.Roots > c.Space.Radix():
 		return fmt.Errorf("node: Roots is %d, want 1 to %d", c.Roots, min(wire.MaxRoots, c.Space.Radix()))
 	case c.Acks < 1 || c.Acks > c.Roots:

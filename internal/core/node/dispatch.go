@@ -8,7 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// dispatch gives a peer's message to the machine that serves it.
+// dispatch passes a peer's message to the state machine that handles it.
 func (n *Node) dispatch(e env.Env, from idspace.ID, m wire.Message) {
 	switch m := m.(type) {
 	case *wire.Hello:
@@ -64,14 +64,14 @@ func (n *Node) dispatch(e env.Env, from idspace.ID, m wire.Message) {
 	}
 }
 
-// local gives a local message to the machines that it is for.
+// local passes a local message to the state machines that handle it.
 func (n *Node) local(e env.Env, l env.Local) {
 	if !(n.fromHost(e, l) || n.fromApplication(e, l) || n.aboutNodes(e, l) || n.aboutMembership(e, l)) {
-		panic(fmt.Sprintf("node: no machine takes %T", l)) // see TestEveryLocalMessageHasAnArm
+		panic(fmt.Sprintf("node: no state machine handles %T", l)) // a test checks that every type has a case
 	}
 }
 
-// fromHost takes what the host tells.
+// fromHost dispatches a notification from the host. It returns false if l is of another type.
 func (n *Node) fromHost(e env.Env, l env.Local) bool {
 	switch l := l.(type) {
 	case *env.Unreachable:
@@ -92,14 +92,14 @@ func (n *Node) fromHost(e env.Env, l env.Local) bool {
 	case *env.Seeds:
 		n.membership.OnSeeds(e, l)
 	case *env.HandlerReply:
-		n.handled(e, l)
+		n.handlerReply(e, l)
 	default:
 		return false
 	}
 	return true
 }
 
-// fromApplication takes the requests of the application.
+// fromApplication dispatches an application request. It returns false if l is of another type.
 func (n *Node) fromApplication(e env.Env, l env.Local) bool {
 	switch l := l.(type) {
 	case *env.JoinRequest:
@@ -129,7 +129,8 @@ func (n *Node) fromApplication(e env.Env, l env.Local) bool {
 	return true
 }
 
-// aboutNodes takes what machines ask and tell each other about other nodes.
+// aboutNodes dispatches a message between state machines that concerns other nodes, such as a probe
+// or a table change. It returns false if l is of another type.
 func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 	switch l := l.(type) {
 	case *env.Heard:
@@ -145,7 +146,7 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 	case *env.Hints:
 		n.heartbeat.OnHints(e, l)
 	case *env.Verdict:
-		n.verdict(e, l)
+		n.probeResult(e, l)
 	case *env.Pointed:
 		n.membership.OnPointed(e, l)
 	case *env.Up:
@@ -188,7 +189,8 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 	return true
 }
 
-// aboutMembership takes what machines tell each other when a node joins or this one leaves.
+// aboutMembership dispatches a message between state machines that concerns a join or a leave. It
+// returns false if l is of another type.
 func (n *Node) aboutMembership(e env.Env, l env.Local) bool {
 	switch l := l.(type) {
 	case *env.Activated:
@@ -228,8 +230,9 @@ func (n *Node) aboutMembership(e env.Env, l env.Local) bool {
 	return true
 }
 
-// handled gives the application's reply to the machine that has delivered the message.
-func (n *Node) handled(e env.Env, r *env.HandlerReply) {
+// handlerReply passes an application handler's reply to the state machine that delivered the
+// message.
+func (n *Node) handlerReply(e env.Env, r *env.HandlerReply) {
 	if r.For == env.Multicast {
 		n.multicast.OnHandlerReply(e, r)
 		return
@@ -237,8 +240,8 @@ func (n *Node) handled(e env.Env, r *env.HandlerReply) {
 	n.messages.OnHandlerReply(e, r)
 }
 
-// verdict gives heartbeat's verdict on a node to the machine that has asked for it.
-func (n *Node) verdict(e env.Env, v *env.Verdict) {
+// probeResult passes a probe result from heartbeat to the state machine that requested the probe.
+func (n *Node) probeResult(e env.Env, v *env.Verdict) {
 	switch v.For {
 	case env.Routing:
 		n.router.OnVerdict(e, v)
@@ -256,8 +259,8 @@ func (n *Node) verdict(e env.Env, v *env.Verdict) {
 	}
 }
 
-// cancel tells all machines that may serve a call that its caller no longer waits. Only one serves
-// it.
+// cancel notifies every state machine that serves application calls that a call was canceled. Only
+// the one that owns the call acts on it.
 func (n *Node) cancel(e env.Env, call env.Call) {
 	n.membership.OnCancel(e, call)
 	n.publish.OnCancel(e, call)

@@ -2,5 +2,5 @@
 
 package node
 
-// invariants says whether steps check the tables.
+// invariants enables the checking of table invariants after each step.
 const invariants = true

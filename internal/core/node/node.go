@@ -1,18 +1,17 @@
-// Package node builds the machines of one node, and gives each message, timer and local message to
-// the machine that serves it (dispatch.go). A Node has no logic of its own.
+// Package node assembles the state machines of one node and dispatches each peer message, timer and
+// local message to the state machine that handles it (dispatch.go). It contains no protocol logic.
 //
-// The host calls Start once and then Step, Local and OnTimer, one at a time. Machines talk to each
-// other by env.Post. Before one of these methods returns, node dispatches all that was posted, in
-// order.
+// The host calls Start once, and then Step, Local and OnTimer, never concurrently. Each such call
+// is one step. State machines communicate by posting local messages with Env.Post; all posted
+// messages are dispatched in order before the step returns.
 //
-// A Node also answers questions of the host and the simulator about its state: a Status with each
-// Neighbor, what it publishes, its tables (status.go, queries.go). Warm lets a simulation begin
-// with a settled overlay; each Seat is a neighbor of it.
+// A Node also lets the host and the simulator inspect its status, published objects and tables
+// (status.go, queries.go). Warm lets a simulation start with a complete overlay.
 //
-// Invariants: a dispatch arm is one call, or one for each machine; nothing posted is left when a
-// method returns.
+// Invariants: each dispatch case makes at most one call per state machine; no posted message is
+// pending when a step returns.
 //
-// Layer 6: imports all machines; internal/host/p2p and the simulator import it.
+// Layer 6: imports all state machines; imported by internal/host/p2p and the simulator.
 package node
 
 import (
@@ -37,7 +36,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Node is one node of the overlay, without its host. It is not safe for concurrent use.
+// Node is the deterministic core of one overlay node; a host supplies its I/O and clock. It is not
+// safe for concurrent use.
 type Node struct {
 	cfg    Config
 	tables *surrogate.Tables
@@ -53,13 +53,14 @@ type Node struct {
 	locate     *locate.Locator
 	messages   *messages.Carrier
 	multicast  *multicast.Caster
-	holeCheck  *holecheck.Asker
+	holeCheck  *holecheck.Checker
 
 	env     stepEnv
 	checker checker
 }
 
-// stepEnv is the Env of one step: the host, and the local messages posted in the step.
+// stepEnv is the Env that state machines see during a step: the host's World plus the queue of
+// posted local messages.
 type stepEnv struct {
 	env.World
 	posted []env.Local
@@ -67,7 +68,7 @@ type stepEnv struct {
 
 func (s *stepEnv) Post(m env.Local) { s.posted = append(s.posted, m) }
 
-// New builds a node. Config's zero fields take their defaults.
+// New returns a Node for cfg. Zero fields of cfg are set to their defaults.
 func New(cfg Config) (*Node, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -87,31 +88,31 @@ func New(cfg Config) (*Node, error) {
 	if err := n.build(); err != nil {
 		return nil, fmt.Errorf("node: %w", err)
 	}
-	n.cfg.Publish.FromLastRun = nil // publish has taken them
+	n.cfg.Publish.FromLastRun = nil // free the memory: the publisher has consumed the list
 	return n, nil
 }
 
-// ID returns the node's identifier.
+// ID returns the node's ID.
 func (n *Node) ID() idspace.ID { return n.cfg.Self }
 
-// Start sets the first timers.
+// Start starts the node's periodic timers. It must be called once, before any other step.
 func (n *Node) Start(w env.World) {
 	defer n.endStep(n.beginStep(w))
 	n.heartbeat.Start(&n.env)
 	n.messages.Start(&n.env)
 }
 
-// Step takes a message from a peer. The host has authenticated the peer and checked every
-// signature in the message.
+// Step processes a message from a peer to completion. The host must have authenticated the peer and
+// verified every signature in the message.
 func (n *Node) Step(w env.World, from idspace.ID, m wire.Message) {
 	for more := n.Begin(w, from, m); more; {
 		more = n.Continue(w, from)
 	}
 }
 
-// Begin is Step for a host that has something else to do between the portions of a message that
-// takes long. If more is true, the host calls Continue until that returns false. Before, it hands
-// over no other message of that peer that is about pointers.
+// Begin is like Step, but processes a long message in chunks, so that the host can do other work in
+// between. If more is true, the host must call Continue until it returns false, and until then must
+// deliver no other pointer-related message from that peer.
 func (n *Node) Begin(w env.World, from idspace.ID, m wire.Message) (more bool) {
 	defer n.endStep(n.beginStep(w))
 	earlier := n.placement.Unfinished(from)
@@ -120,20 +121,20 @@ func (n *Node) Begin(w env.World, from idspace.ID, m wire.Message) (more bool) {
 	return !earlier && n.placement.Unfinished(from)
 }
 
-// Continue does the next portion of a peer's message.
+// Continue processes the next chunk of the message from the given peer that Begin started.
 func (n *Node) Continue(w env.World, from idspace.ID) (more bool) {
 	defer n.endStep(n.beginStep(w))
 	n.placement.Continue(&n.env, from)
 	return n.placement.Unfinished(from)
 }
 
-// Local takes a request of the application, or what the host tells.
+// Local processes a request from the application or a notification from the host.
 func (n *Node) Local(w env.World, l env.Local) {
 	defer n.endStep(n.beginStep(w))
 	n.env.Post(l)
 }
 
-// OnTimer is called when a timer of one of the machines is due.
+// OnTimer passes an expired timer to the state machine that set it.
 func (n *Node) OnTimer(w env.World, k env.TimerKey) {
 	defer n.endStep(n.beginStep(w))
 	switch k.Machine {
@@ -158,8 +159,8 @@ func (n *Node) OnTimer(w env.World, k env.TimerKey) {
 	}
 }
 
-// beginStep begins a step. If this node has not run for a while, its machines hear that first, so
-// that they doubt what they believe before they act.
+// beginStep starts a step. If the process has stalled since the last step, the state machines are
+// notified first, so that they do not act on stale state.
 func (n *Node) beginStep(w env.World) env.Env {
 	n.env.World = w
 	n.heartbeat.Awake(&n.env)
@@ -167,7 +168,8 @@ func (n *Node) beginStep(w env.World) env.Env {
 	return &n.env
 }
 
-// dispatchPosted dispatches what the machines have posted, and what they post meanwhile.
+// dispatchPosted dispatches posted messages in order until none is left, including the ones posted
+// during dispatch.
 func (n *Node) dispatchPosted(e env.Env) {
 	for i := 0; i < len(n.env.posted); i++ {
 		n.local(e, n.env.posted[i])
@@ -179,11 +181,12 @@ func (n *Node) dispatchPosted(e env.Env) {
 	}
 }
 
-// maxPostBuffer is the largest buffer for local messages that is used again. A few steps post
-// hundreds, and would leave each node with a large buffer.
+// maxPostBuffer is the largest capacity of the post queue that is kept for reuse. Rare steps post
+// hundreds of messages, and would otherwise leave every node with a large buffer.
 const maxPostBuffer = 32
 
-// endStep ends a step: nothing posted is left.
+// endStep dispatches the remaining posted messages and, in builds with the invariants tag, checks
+// the tables.
 func (n *Node) endStep(e env.Env) {
 	n.dispatchPosted(e)
 	if invariants {

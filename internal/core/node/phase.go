@@ -6,18 +6,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// checkPhase returns an error if a machine's own state contradicts the phase of this node's
-// membership. Heartbeat and publish do not follow the phase exactly, so they keep their own state:
-// others may point at a node from the moment when it begins to join until it says goodbye, and a
-// node that has withdrawn its objects accepts no others until it has joined again.
+// checkPhase returns an error if heartbeat's or publish's state contradicts the membership phase.
+//
+// These two keep their own state because it does not change together with the phase. Heartbeat
+// accepts backpointers from the start of a join until the Leave messages are sent. Publish rejects
+// new objects from the withdrawal of its objects until the next join.
 func (n *Node) checkPhase() error {
 	phase := n.tables.Phase
 	switch {
 	case phase != surrogate.Active && phase != surrogate.Client:
 	case !n.heartbeat.Open():
-		return fmt.Errorf("node: %s is %s, and heartbeat lets nobody point at it", n.cfg.Self.Short(), phase)
+		return fmt.Errorf("node: %s is %s, but heartbeat refuses backpointers", n.cfg.Self.Short(), phase)
 	case n.publish.Withdrawn():
-		return fmt.Errorf("node: %s is %s, and publish accepts no objects", n.cfg.Self.Short(), phase)
+		return fmt.Errorf("node: %s is %s, but publish rejects new objects", n.cfg.Self.Short(), phase)
 	}
 	return nil
 }

@@ -12,13 +12,13 @@ import (
 // Active reports whether this node is a member.
 func (n *Node) Active() bool { return n.router.Active() }
 
-// Linked reports whether there is a link with a node: one of the two uses it.
+// Linked reports whether this node has a link to node id, used by either side.
 func (n *Node) Linked(id idspace.ID) bool { return n.links.Linked(id) }
 
-// Known returns which record of a node this one has.
+// Known returns the stamp of the cached record of node id, or the zero stamp if there is none.
 func (n *Node) Known(id idspace.ID) wire.Stamp { return n.membership.Known(id) }
 
-// Uses yields the neighbors that this node uses, and what for.
+// Uses yields each neighbor in this node's tables, with the use of its link.
 func (n *Node) Uses(yield func(idspace.ID, wire.Use) bool) {
 	for _, l := range n.links.All() {
 		if l.Mine != wire.Use_USE_NONE && !yield(l.ID, l.Mine) {
@@ -27,29 +27,29 @@ func (n *Node) Uses(yield func(idspace.ID, wire.Use) bool) {
 	}
 }
 
-// NextHop returns the step that a route to key would take from here.
+// NextHop returns the next hop from this node towards key.
 func (n *Node) NextHop(key idspace.ID) surrogate.Hop { return n.router.Next(key) }
 
-// Answers reports whether this node is the root of key, as far as it knows, and lists up to most of
-// the nodes that would be root after it.
-func (n *Node) Answers(key idspace.ID, most int) (heirs []idspace.ID, root bool) {
+// Answers reports whether this node considers itself the root of key. If so, it also returns up to
+// limit successors: the nodes that would become root after it, in order.
+func (n *Node) Answers(key idspace.ID, limit int) (successors []idspace.ID, root bool) {
 	if !n.Active() || n.NextHop(key).Rule != wire.Rule_RULE_ROOT {
 		return nil, false
 	}
-	return n.tables.Heirs(key, most), true
+	return n.tables.Heirs(key, limit), true
 }
 
-// Tables returns the neighbor map and the leaf set, for tests and the simulator to read.
+// Tables returns the neighbor map and the leaf set, for inspection by tests and the simulator.
 func (n *Node) Tables() *surrogate.Tables { return n.tables }
 
-// Pointers returns the pointers stored for others, for tests and the simulator to read.
+// Pointers returns the pointer store, for inspection by tests and the simulator.
 func (n *Node) Pointers() *pointers.Store { return n.store }
 
-// Published lists what this node publishes, from a key on and at most so many. There may be
-// millions.
-func (n *Node) Published(from pointers.Key, most int) (keys []pointers.Key) {
+// Published returns the keys of up to limit objects that this node publishes, starting at from. The
+// listing is paginated because there may be millions.
+func (n *Node) Published(from pointers.Key, limit int) (keys []pointers.Key) {
 	for o := range n.served.From(from) {
-		if len(keys) == most {
+		if len(keys) == limit {
 			break
 		}
 		keys = append(keys, o.Key())
@@ -57,35 +57,34 @@ func (n *Node) Published(from pointers.Key, most int) (keys []pointers.Key) {
 	return keys
 }
 
-// Publishes reports whether this node publishes the object of key.
+// Publishes reports whether this node publishes the object identified by key.
 func (n *Node) Publishes(key pointers.Key) bool { return n.served.Has(key) }
 
-// Stands reports whether enough roots have acknowledged the object of key since this node was
-// started.
+// Stands reports whether enough roots have acknowledged the publish of key since this node started.
 func (n *Node) Stands(key pointers.Key) bool {
 	o := n.served.Find(key)
 	return o != nil && o.Placed
 }
 
-// MayBeCutOff reports whether this node has lost most of its neighbors within d. What it takes for
-// the overlay may be a small part of it then.
+// MayBeCutOff reports whether this node has lost most of its neighbors within the last d. If so, it
+// may be in a small partition of the overlay.
 func (n *Node) MayBeCutOff(d time.Duration) bool {
 	return n.env.World != nil && n.links.MostlyLost(d, n.env.Now())
 }
 
-// Neighborhood returns the records of up to most neighbors by which this node could join again
-// after a restart: the leaf set, then the primaries of the map from the lowest level up, which are
-// spread over the overlay.
-func (n *Node) Neighborhood(most int) (records []*wire.SignedRecord) {
+// Neighborhood returns the records of up to limit neighbors through which this node could rejoin
+// after a restart. The closest ring neighbors come first, then the map's primaries from level 0 up,
+// which are spread across the overlay, then the rest of the leaf set.
+func (n *Node) Neighborhood(limit int) (records []*wire.SignedRecord) {
 	seen := map[idspace.ID]bool{}
 	add := func(id idspace.ID) {
 		r := n.membership.Record(id)
-		if r != nil && !seen[id] && len(records) < most {
+		if r != nil && !seen[id] && len(records) < limit {
 			seen[id] = true
 			records = append(records, r)
 		}
 	}
-	for _, id := range n.tables.Leaves.Nearest(most / 4) {
+	for _, id := range n.tables.Leaves.Nearest(limit / 4) {
 		add(id)
 	}
 	for _, nb := range n.tables.Map.All() {

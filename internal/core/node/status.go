@@ -10,40 +10,40 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Status is a snapshot of one node: plain data, the caller's own.
+// Status is a snapshot of a node's state. It shares no memory with the node.
 type Status struct {
 	ID        idspace.ID
 	Network   string
-	Phase     string // idle, joining, active or leaving
-	Ready     bool   // it is a member and answers as root
-	Links     int    // as many as Neighbors
+	Phase     string // membership phase, such as idle, joining, active or leaving
+	Ready     bool   // the node is a member and answers as root
+	Links     int    // number of links, equal to len(Neighbors)
 	LinksCap  int
-	LinksMost int // the most links there have been at once
+	LinksMost int // peak number of links
 	LeafSet   []idspace.ID
-	Levels    int        // levels of the neighbor map that have any neighbor
+	Levels    int        // number of neighbor map levels in use
 	Place     wire.Point // this node's network coordinate
 	Neighbors []Neighbor
-	Pointers  int // pointers kept for others
+	Pointers  int // number of pointers stored
 	Store     pointers.Stats
-	Served    int           // objects that this node publishes
-	Late      time.Duration // how late the most overdue of them is published again
-	Pending   int           // envelopes that wait for an acknowledgement, a verdict or room
+	Served    int           // number of objects that this node publishes
+	Late      time.Duration // delay of the most overdue republish
+	Pending   int           // routed messages awaiting an acknowledgement, a probe or capacity
 }
 
-// Neighbor is one link in a Status.
+// Neighbor describes one link in a Status.
 type Neighbor struct {
 	ID      idspace.ID
 	Mine    wire.Use
 	Theirs  wire.Use
-	Level   int  // of the neighbor map, -1 if it is not in it
-	Primary bool // first of its slot
+	Level   int  // level in the neighbor map; -1 if not in the map
+	Primary bool // the neighbor is first in its slot
 	Leaf    bool
 	Suspect bool
-	Client  bool          // it is a client of this node
-	RTT     time.Duration // 0 if it was never measured
+	Client  bool          // the neighbor is a client of this node
+	RTT     time.Duration // smoothed RTT; 0 if not measured
 }
 
-// Status takes a snapshot at the time now.
+// Status returns a snapshot of the node's state at time now.
 func (n *Node) Status(now mono.Time) Status {
 	s := Status{
 		ID: n.cfg.Self, Network: n.cfg.Network,
@@ -53,7 +53,7 @@ func (n *Node) Status(now mono.Time) Status {
 		Pointers: n.store.Len(), Store: n.store.Stats(), Served: n.served.Len(), Late: n.publish.Late(now), Pending: n.router.Pending(),
 	}
 	for _, l := range n.links.All() {
-		if l.Mutual() != wire.Use_USE_NONE { // else it is a candidate that has not answered yet
+		if l.Mutual() != wire.Use_USE_NONE { // skip candidates whose probe is still pending
 			s.Neighbors = append(s.Neighbors, n.neighbor(l.ID, l.Mine, l.Theirs))
 		}
 	}

@@ -5,12 +5,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 )
 
-// Seat is a node for the tables of a node that begins settled, and its distance.
+// Seat is an initial neighbor and its RTT, for Warm.
 type Seat = membership.Seat
 
-// Warm makes this node a member without a join. Its tables take those of the seats that fit. The
-// simulator has given it the Hello of each seat before, and gives it a Beacon of every node that
-// uses it afterwards.
+// Warm makes this node a member without a join, and adds each seat that fits to its tables. Before
+// the call, the simulator must deliver each seat's Hello. Afterwards, it must deliver a Beacon from
+// every node that has this node in its tables.
 func (n *Node) Warm(w env.World, seats []Seat) {
 	defer n.endStep(n.beginStep(w))
 	n.heartbeat.Warm()
