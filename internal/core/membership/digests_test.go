@@ -7,7 +7,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -38,7 +37,7 @@ func newExchangeFixture(t *testing.T, names ...string) *exchangeFixture {
 
 func (c *exchangeFixture) addNeighbor(name string) {
 	id := c.ID(name)
-	c.member.OnHello(c, id, &wire.Hello{Record: envtest.Node(name, 1)})
+	c.member.OnHello(c, id, &wire.Hello{Record: RecordOf(name)})
 	c.links.Open(id).Mine = wire.Use_USE_SPARE
 	c.links.Sample(id, 10*time.Millisecond)
 	c.member.candidates.probing[id] = wire.Use_USE_SPARE

@@ -71,7 +71,7 @@ func (c *diversityFixture) arrive(name string, rtt time.Duration) {
 	id := c.ID(name)
 	c.links.Open(id).Mine = wire.Use_USE_LEAF
 	c.links.Sample(id, rtt)
-	c.member.OnHello(c, id, &wire.Hello{Record: envtest.Node(name, 1)})
+	c.member.OnHello(c, id, &wire.Hello{Record: membership.RecordOf(name)})
 	for range 2 { // a candidate for a full slot is probed twice: to measure it, then to admit it
 		c.member.OnVerdict(c, &env.Verdict{Peer: id, For: env.Membership, Alive: true, RTT: rtt})
 	}
@@ -202,7 +202,7 @@ func TestSlotCapacityReductionKeepsEntries(t *testing.T) {
 		id, rtt := c.ID(name), time.Duration(1+rng.IntN(80))*time.Millisecond
 		c.links.Open(id).Mine = wire.Use_USE_SPARE
 		c.links.Sample(id, rtt)
-		c.member.OnNamed(c, &env.Named{Record: envtest.Node(name, 1)})
+		c.member.OnNamed(c, &env.Named{Record: membership.RecordOf(name)})
 		c.member.OnVerdict(c, &env.Verdict{Peer: id, For: env.Membership, Alive: true, RTT: rtt})
 		c.Drain()
 		if err := c.member.Check(); err != nil {

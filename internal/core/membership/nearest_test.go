@@ -19,7 +19,7 @@ import (
 func (v *fixture) addPeers(count int) (ids []idspace.ID) {
 	for i := range count {
 		name := fmt.Sprint("n", i)
-		v.member.OnHello(v, v.ID(name), &wire.Hello{Record: envtest.Node(name, 1)})
+		v.member.OnHello(v, v.ID(name), &wire.Hello{Record: RecordOf(name)})
 		v.member.tables.Leaves.Insert(v.ID(name))
 		ids = append(ids, v.ID(name))
 	}
@@ -75,7 +75,7 @@ func TestLearnSkipsDeadNodes(t *testing.T) {
 	v := newFixture(t, 4, 3)
 	ids := v.addPeers(3)
 	v.member.known.markGone(ids[1], v.Now().Add(time.Minute))
-	named := []*wire.SignedRecord{envtest.Node("n0", 1), envtest.Node("n1", 1), envtest.Node("new", 1)}
+	named := []*wire.SignedRecord{RecordOf("n0"), RecordOf("n1"), envtest.Node("new", 1)}
 	got := v.member.Learn(v, named)
 	if !slices.Equal(got, []idspace.ID{ids[0], v.ID("new")}) {
 		t.Errorf("learned of %s", v.List(got))

@@ -8,7 +8,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -17,7 +16,7 @@ import (
 func sampleInOrder(t *testing.T, order []int) (*fixture, []idspace.ID) {
 	v := newFixture(t, 4, 3)
 	for _, i := range order {
-		v.member.learn(v, []*wire.SignedRecord{envtest.Node(string(rune('a'+i)), 1)})
+		v.member.learn(v, []*wire.SignedRecord{RecordOf(string(rune('a'+i)))})
 	}
 	return v, v.member.sampledAt(v, 0)
 }

@@ -7,13 +7,12 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // addRecord stores the named node's record without probing the node.
 func (c *exchangeFixture) addRecord(name string) idspace.ID {
-	_, _ = c.member.note(c, envtest.Node(name, 1))
+	_, _ = c.member.note(c, RecordOf(name))
 	return c.ID(name)
 }
 

@@ -70,7 +70,7 @@ func (v *fixture) admit(t *rapid.T) {
 		return
 	}
 	rtt := time.Duration(rapid.IntRange(1, 40).Draw(t, "ms")) * time.Millisecond
-	v.member.OnHello(v, id, &wire.Hello{Record: envtest.Node(name, 1)})
+	v.member.OnHello(v, id, &wire.Hello{Record: RecordOf(name)})
 	v.links.Open(id).Mine = wire.Use_USE_SPARE
 	v.links.Sample(id, rtt)
 	v.member.candidates.probing[id] = wire.Use_USE_SPARE
