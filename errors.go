@@ -9,7 +9,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -38,7 +39,7 @@ var (
 	// harm twice, send it again.
 	ErrMaybeDelivered = errors.New("maybe delivered: no reply came")
 	// ErrNoSeeds: the sources of WithSeeds name no node to join through.
-	ErrNoSeeds = p2p.ErrNoSeeds
+	ErrNoSeeds = bootstrap.ErrNoSeeds
 	// ErrOption: an option has an impossible value.
 	ErrOption = errors.New("invalid option")
 	// ErrDraining: this node publishes nothing after Drain, until it is started again.
@@ -50,7 +51,7 @@ var (
 	ErrInvalid = errors.New("record not accepted")
 	// ErrDatastore: the datastore (WithDatastore) could not be read or written. The call has done
 	// nothing.
-	ErrDatastore = p2p.ErrDatastore
+	ErrDatastore = records.ErrDatastore
 )
 
 // HandlerError is the text of the error that a message's handler has returned at the other node.

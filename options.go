@@ -9,11 +9,15 @@ import (
 	"github.com/libp2p/go-libp2p"
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"go.opentelemetry.io/otel/trace"
 )
 
 // MaxPayload is the size limit of a message's payload, and of its reply: 64 KiB. Use OpenStream for
@@ -30,7 +34,7 @@ const (
 
 // RenewalTime is how long before its end a node begins to warn that its certificate runs out
 // (WithAdmission).
-const RenewalTime = p2p.RenewalTime
+const RenewalTime = records.RenewalTime
 
 // minLinks leaves room, in the smallest overlays, for a leaf set and for the nearest nodes of two
 // levels of the neighbor map. With fewer links a node could not keep its place.
@@ -55,7 +59,7 @@ type settings struct {
 	limits      pointers.Limits
 	validator   record.NamespacedValidator // nil: the default validator
 	allow       func(peer.ID) bool
-	admission   *p2p.Admission // nil: nobody needs a certificate
+	admission   *records.Admission // nil: nobody needs a certificate
 	trusting    bool
 	tamper      p2p.Tamper // nil, except in tests
 }
@@ -126,7 +130,7 @@ func WithAllow(allowed func(peer.ID) bool) Option {
 // Members may still lie: WithAdmission does not imply WithTrustedMembers.
 func WithAdmission(operators []peer.ID, certificate string, revoked func(admission.Certificate) bool) Option {
 	return func(s *settings) error {
-		s.admission = &p2p.Admission{
+		s.admission = &records.Admission{
 			Certificate: certificate, Rules: admission.Rules{Operators: slices.Clone(operators), Revoked: revoked},
 		}
 		return nil
@@ -302,7 +306,7 @@ func HostOptions(maxLinks int) libp2p.Option {
 		if err := WithMaxLinks(maxLinks)(new(settings)); err != nil {
 			return &OpError{Op: "host options", Err: fmt.Errorf("%w: %w", ErrOption, err)}
 		}
-		o, err := p2p.HostOptions(maxLinks)
+		o, err := limits.HostOptions(maxLinks)
 		if err != nil {
 			return err
 		}
@@ -363,6 +367,6 @@ func WithMode(m Mode) Option {
 }
 
 // worldMode returns m as internal/host/p2p names it.
-func (m Mode) worldMode() p2p.Mode {
-	return [...]p2p.Mode{ModeAuto: p2p.Auto, ModeServer: p2p.Server, ModeClient: p2p.Client}[m]
+func (m Mode) worldMode() nat.Mode {
+	return [...]nat.Mode{ModeAuto: nat.Auto, ModeServer: nat.Server, ModeClient: nat.Client}[m]
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/seeds"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 )
 
 // SeedSource finds nodes through which to join the overlay (WithSeeds). The node asks it at every
@@ -43,7 +43,7 @@ func (f SeedFunc) Seeds(ctx context.Context) ([]peer.AddrInfo, error) { return f
 
 // Resolver resolves one step of a multiaddr that contains a DNS name. *madns.Resolver of
 // go-multiaddr-dns is one.
-type Resolver = seeds.Resolver
+type Resolver = bootstrap.Resolver
 
 // SeedAddrs finds seeds by their multiaddrs. Each ends in a peer ID, except that a /dnsaddr/NAME
 // needs none: the TXT records of _dnsaddr.NAME list the seeds, or further names that do.
@@ -54,7 +54,7 @@ type SeedAddrs struct {
 
 // Seeds resolves the addresses.
 func (s SeedAddrs) Seeds(ctx context.Context) ([]peer.AddrInfo, error) {
-	return seeds.Resolve(ctx, s.Resolver, s.Addrs)
+	return bootstrap.Resolve(ctx, s.Resolver, s.Addrs)
 }
 
 // SeedFile finds seeds by the multiaddrs in a file, one on each line, as in SeedAddrs. Lines may
@@ -66,8 +66,8 @@ type SeedFile struct {
 
 // Seeds reads the file and resolves its addresses. An error names the file and the line.
 func (s SeedFile) Seeds(ctx context.Context) ([]peer.AddrInfo, error) {
-	addrs, bad := seeds.ReadFile(s.Path)
-	infos, err := seeds.Resolve(ctx, s.Resolver, addrs)
+	addrs, bad := bootstrap.ReadFile(s.Path)
+	infos, err := bootstrap.Resolve(ctx, s.Resolver, addrs)
 	return infos, errors.Join(bad, err)
 }
 
@@ -96,12 +96,12 @@ var (
 )
 
 func (s SeedAddrs) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	return silent(seeds.Each(ctx, s.Resolver, s.Addrs, found))
+	return silent(bootstrap.Each(ctx, s.Resolver, s.Addrs, found))
 }
 
 func (s SeedFile) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	addrs, bad := seeds.ReadFile(s.Path)
-	return errors.Join(bad, silent(seeds.Each(ctx, s.Resolver, addrs, found)))
+	addrs, bad := bootstrap.ReadFile(s.Path)
+	return errors.Join(bad, silent(bootstrap.Each(ctx, s.Resolver, addrs, found)))
 }
 
 // unanswered is the error of a source that gave no answer. It may know seeds that it has not
@@ -112,18 +112,18 @@ type unanswered struct{ error }
 func (u unanswered) Unwrap() error { return u.error }
 
 // Is marks the error for internal/host/p2p, which then starts no new overlay.
-func (unanswered) Is(target error) bool { return target == p2p.ErrSilent }
+func (unanswered) Is(target error) bool { return target == bootstrap.ErrNoResponse }
 
 // silent marks err as unanswered if DNS gave no answer.
 func silent(err error) error {
-	if errors.Is(err, seeds.ErrSilent) {
+	if errors.Is(err, bootstrap.ErrDNSFailed) {
 		return unanswered{err}
 	}
 	return err
 }
 
 // lookUp returns a source that asks all sources at once, or nil if there are none.
-func lookUp(sources []SeedSource) p2p.Source {
+func lookUp(sources []SeedSource) bootstrap.Source {
 	if len(sources) == 0 {
 		return nil
 	}

@@ -20,10 +20,11 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/kubo"
 	"github.com/tapestry-dolr/tapestry/delegated"
-	"github.com/tapestry-dolr/tapestry/internal/seeds"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
@@ -221,7 +222,7 @@ func (c Config) seeds() (all []tapestry.SeedSource, err error) {
 			all = append(all, services)
 			continue
 		}
-		a, err := seeds.Parse(text)
+		a, err := bootstrap.Parse(text)
 		if err != nil {
 			return nil, fmt.Errorf("seed: %q: %w", text, err)
 		}
@@ -239,7 +240,7 @@ func (c Config) CheckSeedFile() error {
 	if c.SeedFile == "" {
 		return nil
 	}
-	if _, err := seeds.ReadFile(c.SeedFile); err != nil {
+	if _, err := bootstrap.ReadFile(c.SeedFile); err != nil {
 		return fmt.Errorf("seed_file: %w", err)
 	}
 	return nil

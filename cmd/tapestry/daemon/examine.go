@@ -12,10 +12,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 	madns "github.com/multiformats/go-multiaddr-dns"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/internal/seeds"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 )
 
 // mostWitnesses is how many neighbors are asked how they see this node.
@@ -66,12 +67,12 @@ func usesUDP(cfg config.Config) bool {
 func onlyQUIC(cfg config.Config) (all []multiaddr.Multiaddr) {
 	var named []multiaddr.Multiaddr
 	for _, text := range cfg.Seed {
-		if a, err := seeds.Parse(text); err == nil { // URLs lead to all addresses of a node
+		if a, err := bootstrap.Parse(text); err == nil { // URLs lead to all addresses of a node
 			named = append(named, a)
 		}
 	}
 	if cfg.SeedFile != "" {
-		listed, _ := seeds.ReadFile(cfg.SeedFile) // joining reports lines that are wrong
+		listed, _ := bootstrap.ReadFile(cfg.SeedFile) // joining reports lines that are wrong
 		named = append(named, listed...)
 	}
 	tcp := map[peer.ID]bool{}

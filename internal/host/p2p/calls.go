@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"sync"
@@ -90,16 +91,11 @@ func (n *Node) Ask(ctx context.Context, request func(call env.Call, deadline mon
 		deadline = time.Now().Add(n.cfg.Timeout)
 	}
 	call, waits := n.calls.begin()
-	select {
-	case n.mailbox.tasks <- localTask{request(call, n.clock.of(deadline))}:
+	if n.mailbox.PutContext(ctx, localTask{request(call, n.clock.of(deadline))}) {
 		return &Asked{n, call, waits}, nil
-	case <-ctx.Done():
-		n.calls.end(call)
-		return nil, ctx.Err()
-	case <-n.lifetime.done():
-		n.calls.end(call)
-		return nil, ErrClosed
 	}
+	n.calls.end(call)
+	return nil, cmp.Or(ctx.Err(), ErrClosed)
 }
 
 // Wait waits for the outcome.
@@ -127,7 +123,7 @@ func (a *Asked) Follow(ctx context.Context, found func([]env.Replica) bool) (*en
 			default:
 				return nil, ctx.Err()
 			}
-		case <-a.node.lifetime.done():
+		case <-a.node.jobs.Done():
 			a.node.calls.end(a.call)
 			return nil, ErrClosed
 		}
@@ -160,7 +156,7 @@ func (a *Asked) last(out *env.Outcome, found func([]env.Replica) bool) *env.Outc
 // that.
 func (n *Node) cancel(call env.Call) {
 	l := &env.Cancel{Call: call}
-	if !n.mailbox.offer(localTask{l}) {
-		n.lifetime.start(func() { n.mailbox.post(l) })
+	if !n.mailbox.TryPut(localTask{l}) {
+		n.jobs.Go(func() { n.post(l) })
 	}
 }

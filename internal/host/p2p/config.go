@@ -12,6 +12,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -30,11 +33,11 @@ type Config struct {
 	Allow func(peer.ID) bool
 	// Admission makes the node speak only with peers that have a certificate of an operator. If
 	// nil, nobody needs one.
-	Admission *Admission
+	Admission *records.Admission
 	// Tamper changes what the node hears and says, for tests with nodes that lie. Nil: nothing.
 	Tamper Tamper
 	// Mode says whether the node is a member or a client. If zero, it is Auto.
-	Mode Mode
+	Mode nat.Mode
 	// Guests tells others, in the node's record, that it also publishes for providers that are
 	// no nodes.
 	Guests bool
@@ -46,7 +49,7 @@ type Config struct {
 	Generation uint64
 	// Seeds looks up nodes to join by: at every Join, every ten minutes, and when the node has
 	// lost all its neighbors. If nil, only the nodes given to Join are asked.
-	Seeds Source
+	Seeds bootstrap.Source
 	// Store keeps the node's generation and some of its neighbors over restarts. The caller
 	// closes it, after the node. If nil, they are forgotten.
 	Store datastore.Datastore
@@ -134,7 +137,7 @@ func (c Config) Validate() error {
 	if len(c.Zone) > wire.MaxZone || !utf8.ValidString(c.Zone) {
 		return fmt.Errorf("p2p: Zone is %q, want UTF-8 of at most %d bytes", c.Zone, wire.MaxZone)
 	}
-	if c.Mode > Client {
+	if c.Mode > nat.Client {
 		return fmt.Errorf("p2p: Mode is %d, want Auto, Server or Client", c.Mode)
 	}
 	c = c.withDefaults()

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -51,6 +52,8 @@ type Merge func(a, b []byte) ([]byte, error)
 
 // apps are the application's handlers.
 type apps struct {
+	counts *counts
+
 	mu       sync.RWMutex
 	handlers map[string]Handler
 	merges   map[string]Merge
@@ -59,9 +62,9 @@ type apps struct {
 	streams  chan struct{} // holds a token per direct stream being served
 }
 
-func newApps(cfg Config) *apps {
+func newApps(cfg Config, counts *counts) *apps {
 	return &apps{
-		handlers: map[string]Handler{}, merges: map[string]Merge{},
+		counts: counts, handlers: map[string]Handler{}, merges: map[string]Merge{},
 		messages: make(chan struct{}, cfg.Handlers), streams: make(chan struct{}, cfg.Bodies),
 	}
 }
@@ -99,7 +102,7 @@ func (n *Node) MergerOf(app string) func(answers [][]byte) ([]byte, error) {
 	if merge == nil {
 		return nil
 	}
-	return func(answers [][]byte) ([]byte, error) { return n.mergeAll(app, merge, answers) }
+	return func(answers [][]byte) ([]byte, error) { return n.apps.mergeAll(app, merge, answers) }
 }
 
 func (a *apps) handler(app string) Handler {
@@ -166,7 +169,7 @@ func (l *loop) startHandler(u *env.Upcall) wire.Refusal {
 	default:
 		return wire.Refusal_REFUSAL_BUSY
 	}
-	if !l.lifetime.start(func() { l.handle(u, handle) }) {
+	if !l.jobs.Go(func() { l.handle(u, handle) }) {
 		<-l.apps.messages
 		return wire.Refusal_REFUSAL_BUSY
 	}
@@ -184,7 +187,7 @@ func (l *loop) handlerOf(u *env.Upcall) func(*env.Upcall) ([]byte, error) {
 	}
 	if h := l.apps.handler(u.App); h.Deliver != nil {
 		return func(u *env.Upcall) ([]byte, error) {
-			m, err := l.authenticate(u)
+			m, err := l.apps.authenticate(u)
 			if err != nil {
 				return nil, err
 			}
@@ -195,16 +198,16 @@ func (l *loop) handlerOf(u *env.Upcall) func(*env.Upcall) ([]byte, error) {
 }
 
 // mergeAll merges answers, two at a time. A panic is an error.
-func (n *Node) mergeAll(app string, merge Merge, answers [][]byte) (merged []byte, err error) {
+func (a *apps) mergeAll(app string, merge Merge, answers [][]byte) (merged []byte, err error) {
 	merged = answers[0]
 	if panics(app, "merging panicked", func() {
-		for _, a := range answers[1:] {
-			if merged, err = merge(merged, a); err != nil {
+		for _, answer := range answers[1:] {
+			if merged, err = merge(merged, answer); err != nil {
 				return
 			}
 		}
 	}) {
-		n.counts.faults.add(faultPanic)
+		a.counts.faults.add(faultPanic)
 		return nil, errors.New("merging panicked")
 	}
 	if err != nil {
@@ -227,27 +230,27 @@ func (n *Node) handle(u *env.Upcall, handle func(*env.Upcall) ([]byte, error)) {
 		reply.Payload, reply.Error = nil, strings.ToValidUTF8(text[:min(len(text), wire.MaxError)], "")
 	}
 	<-n.apps.messages
-	n.mailbox.post(reply)
+	n.post(reply)
 }
 
 // runHandler calls a handler. A panic is an error.
 func (n *Node) runHandler(u *env.Upcall, h Handler, m Inbound) (reply []byte, err error) {
 	ctx, cancel := n.contextUntil(u.Deadline)
 	defer cancel()
-	return n.callHandler(ctx, h, m)
+	return n.apps.callHandler(ctx, h, m)
 }
 
 // contextUntil returns a context that ends with the node, and at the deadline unless that is 0.
 func (n *Node) contextUntil(deadline mono.Time) (context.Context, context.CancelFunc) {
 	if deadline == 0 {
-		return context.WithCancel(n.lifetime.ctx)
+		return context.WithCancel(n.jobs.Context())
 	}
-	return context.WithDeadline(n.lifetime.ctx, n.clock.at(deadline))
+	return context.WithDeadline(n.jobs.Context(), n.clock.at(deadline))
 }
 
-func (n *Node) callHandler(ctx context.Context, h Handler, m Inbound) (reply []byte, err error) {
+func (a *apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []byte, err error) {
 	if panics(m.App, "handler panicked", func() { reply, err = h.Deliver(ctx, m) }) {
-		n.counts.faults.add(faultPanic)
+		a.counts.faults.add(faultPanic)
 		return nil, errors.New("handler panicked")
 	}
 	return reply, err
@@ -259,13 +262,13 @@ func (n *Node) HandOn(ctx context.Context, m Inbound) error {
 	if h.Deliver == nil {
 		return fmt.Errorf("no handler for %q", m.App)
 	}
-	_, err := n.callHandler(ctx, h, m)
+	_, err := n.apps.callHandler(ctx, h, m)
 	return err
 }
 
 // authenticate checks that the signature of a message is valid and its sender's. The machines
 // have checked already that it is for this message. Messages may have no signature.
-func (n *Node) authenticate(u *env.Upcall) (Inbound, error) {
+func (a *apps) authenticate(u *env.Upcall) (Inbound, error) {
 	m := inbound(u)
 	if u.Origin == nil {
 		return m, nil
@@ -274,12 +277,12 @@ func (n *Node) authenticate(u *env.Upcall) (Inbound, error) {
 	if err != nil {
 		return m, err
 	}
-	by, err := signer(raw)
-	if err == nil && idOf(by) != u.From {
+	by, err := records.Signer(raw)
+	if err == nil && records.IDOf(by) != u.From {
 		err = errors.New("it is another node's")
 	}
 	if err != nil {
-		n.counts.faults.add(faultOrigin)
+		a.counts.faults.add(faultOrigin)
 		return m, fmt.Errorf("signature of the message's origin: %w", err)
 	}
 	m.Authenticated = true

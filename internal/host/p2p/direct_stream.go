@@ -13,6 +13,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -46,11 +48,11 @@ const (
 func (n *Node) OpenStream(ctx context.Context, server idspace.ID, record *wire.SignedRecord, app string, guid idspace.ID) (network.Stream, error) {
 	return n.openBodyStream(ctx, app, guid, func(ctx context.Context) (peer.ID, error) {
 		if record != nil {
-			if err := n.verifier.record(ctx, record, nil); err != nil {
+			if err := n.verifier.Verify(ctx, record, nil); err != nil {
 				return "", fmt.Errorf("record of %s: %w", server.Short(), err)
 			}
 		}
-		p, ok := n.book.peer(server)
+		p, ok := n.book.Peer(server)
 		if !ok {
 			return "", fmt.Errorf("%s: %w", server.Short(), ErrNoAddress)
 		}
@@ -68,26 +70,26 @@ func (n *Node) OpenStreamTo(ctx context.Context, server peer.AddrInfo, app strin
 
 // openBodyStream opens a stream to the peer that find returns.
 func (n *Node) openBodyStream(ctx context.Context, app string, guid idspace.ID, find func(context.Context) (peer.ID, error)) (network.Stream, error) {
-	if !n.lifetime.enter() {
+	if !n.jobs.Enter() {
 		return nil, ErrClosed
 	}
-	defer n.lifetime.leave()
+	defer n.jobs.Leave()
 	ctx, cancel := n.withTimeout(ctx)
 	defer cancel()
-	defer context.AfterFunc(n.lifetime.ctx, cancel)()
+	defer context.AfterFunc(n.jobs.Context(), cancel)()
 	p, err := find(ctx)
 	if err != nil {
 		return nil, err
 	}
-	server := idOf(p)
+	server := records.IDOf(p)
 	if n.host.Network().Connectedness(p) != network.Connected {
 		n.counts.bodyDials.Add(1)
-		if err := n.dialPeer(ctx, server, p); err != nil {
+		if err := n.conns.dialPeer(ctx, server, p); err != nil {
 			n.counts.limit(err)
 			return nil, err
 		}
 	}
-	s, err := n.openStream(ctx, p, n.bodyProtocol)
+	s, err := n.conns.openStream(ctx, p, n.bodyProtocol)
 	if err != nil {
 		n.counts.limit(err)
 		return nil, err
@@ -103,8 +105,8 @@ func (n *Node) openBodyStream(ctx context.Context, app string, guid idspace.ID, 
 // one itself: older nodes refuse a hello of that size.
 func (n *Node) bodyHello(server idspace.ID, app string, guid idspace.ID) *wire.StreamHello {
 	hello := &wire.StreamHello{App: app, Guid: guid[:]}
-	if n.book.record(server).GetAdmission() != nil {
-		hello.Admission = n.selfRecord.admission()
+	if n.book.Record(server).GetAdmission() != nil {
+		hello.Admission = n.selfRecord.Certificate()
 	}
 	return hello
 }
@@ -164,11 +166,11 @@ func (r oneByte) ReadByte() (byte, error) {
 
 // acceptBody serves a direct stream that a peer has opened.
 func (n *Node) acceptBody(s network.Stream) {
-	if !n.lifetime.enter() {
+	if !n.jobs.Enter() {
 		s.ResetWithError(network.StreamShutdown)
 		return
 	}
-	defer n.lifetime.leave()
+	defer n.jobs.Leave()
 	if err := n.serveBody(s); err != nil {
 		n.rejectStream(s, err)
 		return
@@ -180,10 +182,10 @@ func (n *Node) serveBody(s network.Stream) error {
 	if err := n.cfg.checkConn(s.Conn()); err != nil {
 		return err
 	}
-	if err := reserve(s, streamMemory); err != nil {
+	if err := limits.Reserve(s); err != nil {
 		return &fault{faultLimit, network.StreamResourceLimitExceeded, err}
 	}
-	ctx, cancel := context.WithCancel(n.lifetime.ctx)
+	ctx, cancel := context.WithCancel(n.jobs.Context())
 	defer cancel()
 	// Close must not wait for a handler that waits for its peer.
 	defer context.AfterFunc(ctx, func() { s.ResetWithError(network.StreamShutdown) })()

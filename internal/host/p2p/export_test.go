@@ -1,13 +1,12 @@
 package p2p
 
 import (
-	"encoding/binary"
-
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -31,15 +30,15 @@ func (n *Node) Learn(r *wire.SignedRecord) {
 	if err != nil {
 		panic(err)
 	}
-	n.book.learn(rec)
+	n.book.Add(rec)
 }
 
 // LearnRecord does the same with a record that nobody has signed.
-func (n *Node) LearnRecord(r *wire.NodeRecord) { n.book.learn(r) }
+func (n *Node) LearnRecord(r *wire.NodeRecord) { n.book.Add(r) }
 
 // Seal signs a record.
 func Seal(kind wire.RecordKind, payload []byte, key crypto.PrivKey) *wire.SignedRecord {
-	r, err := signRecord(kind, payload, key)
+	r, err := records.Sign(kind, payload, key)
 	if err != nil {
 		panic(err)
 	}
@@ -47,19 +46,18 @@ func Seal(kind wire.RecordKind, payload []byte, key crypto.PrivKey) *wire.Signed
 }
 
 // IDOf is the node ID of a host.
-func IDOf(h host.Host) idspace.ID { return idOf(h.ID()) }
+func IDOf(h host.Host) idspace.ID { return records.IDOf(h.ID()) }
 
 // MailboxLen returns how many frames wait for the loop.
-func (n *Node) MailboxLen() int { return n.mailbox.frames.len() }
+func (n *Node) MailboxLen() int { return n.mailbox.Frames.Len() }
 
 // Forward asks the application whether a message may pass, as the machines do.
 func (n *Node) Forward(u *env.Upcall) bool { return n.apps.forward(u) }
 
 // Group returns the label of the network that a node is in.
-func (n *Node) Group(id idspace.ID, record *wire.SignedRecord) string { return n.group(id, record) }
+func (n *Node) Group(id idspace.ID, record *wire.SignedRecord) string {
+	return n.conns.group(id, record)
+}
 
 // GroupOf returns the label of an address.
 func GroupOf(addr string) string { return groupOf(multiaddr.StringCast(addr)) }
-
-// Generation returns a generation as it is saved in the datastore.
-func Generation(g uint64) []byte { return binary.BigEndian.AppendUint64(nil, g) }

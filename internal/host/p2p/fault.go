@@ -1,8 +1,6 @@
 package p2p
 
-import (
-	"github.com/libp2p/go-libp2p/core/network"
-)
+import "github.com/libp2p/go-libp2p/core/network"
 
 // fault is what a peer did wrong, or why it is not served. Its stream is reset with the code.
 type fault struct {

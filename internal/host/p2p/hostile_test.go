@@ -282,24 +282,3 @@ func TestOneNeighborDoesNotTakeAllHandlers(t *testing.T) {
 		must(t, out, err)
 	})
 }
-
-// A peer that reads more slowly than others write keeps its link.
-func TestALinkThatIsAlwaysBusyHolds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		net := p2ptest.NewNet(t, p2ptest.Config{})
-		a, b := start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{FrameRate: 90})
-		introduce(a, b)
-		key := b.ID()
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
-		time.Sleep(time.Second)
-		for i := range 6000 { // for a minute, 100 frames per second, of which 90 are read
-			a.Act(func(w env.World) {
-				w.Send(b.ID(), &wire.Routed{Call: uint64(i), Key: key[:], Body: make([]byte, 20_000)})
-			})
-			time.Sleep(10 * time.Millisecond)
-		}
-		if n := count(a.double, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }); n > 0 {
-			t.Errorf("the link was closed %d times", n)
-		}
-	})
-}

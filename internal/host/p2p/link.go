@@ -2,14 +2,15 @@ package p2p
 
 import (
 	"bytes"
-	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -64,13 +65,13 @@ func (l *loop) link(to idspace.ID) (k *link, why string) {
 		old.queue.moveTo(waiting) // it may still dial the former address
 		l.remove(old)
 	}
-	p, ok := l.book.peer(to)
+	p, ok := l.book.Peer(to)
 	switch {
 	case to == l.self:
 		return nil, toSelf
 	case !ok:
 		return nil, noAddress
-	case l.failures[to].blocks(l.book.generation(to), l.now):
+	case l.failures[to].blocks(l.book.Generation(to), l.now):
 		return nil, backingOff
 	case l.host.Network().Connectedness(p) != network.Connected:
 		return nil, noLink
@@ -93,7 +94,7 @@ func (l *loop) dial(to idspace.ID, m wire.Message, restarted bool) (k *link, why
 	if opening >= maxOpening(l.cfg.Dials) {
 		return nil, tooManyDials
 	}
-	p, _ := l.book.peer(to)
+	p, _ := l.book.Peer(to)
 	return l.newLink(link{id: to, peer: p, mayDial: true, purpose: purposeOf(m), restarted: restarted})
 }
 
@@ -118,7 +119,7 @@ func (l *loop) newLink(as link) (k *link, why string) {
 	k.knownRecord = l.machine.Known(k.id)
 	k.generation = l.generationFor(k)
 	w := &writer{Node: l.Node, link: k}
-	if !l.lifetime.start(w.run) {
+	if !l.jobs.Go(w.run) {
 		return nil, closing
 	}
 	l.links[k.id] = k
@@ -132,7 +133,7 @@ const strangerShares = 8
 
 // enqueue adds m to the frames that are sent by k with the next flush.
 func (l *loop) enqueue(k *link, m wire.Message) {
-	features := wire.Feature(l.book.record(k.id).GetFeatures())
+	features := wire.Feature(l.book.Record(k.id).GetFeatures())
 	if !l.hold(k, m, features) {
 		l.addFrame(k, wire.For(features, m))
 	}
@@ -171,7 +172,7 @@ func (l *loop) aboutOwnObjects(m wire.Message) bool {
 		if own := wire.ServerRefTo(l.self); m.Server == nil {
 			return bytes.Equal(m.Ref, own[:])
 		}
-		return bytes.Equal(m.Server.PublicKey, l.selfRecord.current().PublicKey)
+		return bytes.Equal(m.Server.PublicKey, l.selfRecord.Signed().PublicKey)
 	case *wire.Routed:
 		return m.BodyKind == wire.BodyKind_BODY_PUBLISH && !m.Reply && bytes.HasPrefix(m.Path, l.self[:])
 	}
@@ -183,7 +184,7 @@ func (l *loop) flush() {
 	l.releaseDueAcks()
 	for _, k := range l.written {
 		k.toWake = false
-		wake(k.queue.wake)
+		k.queue.wake.Notify()
 	}
 	clear(l.written)
 	l.written = l.written[:0]
@@ -215,12 +216,13 @@ const (
 func (l *loop) recordFailure(k *link, refused bool) {
 	now := l.clock.now()
 	s := l.failures[k.id]
-	if life := l.book.generation(k.id); s.generation != life || k.opened != 0 && now.Sub(k.opened) >= stableAfter {
+	if life := l.book.Generation(k.id); s.generation != life || k.opened != 0 && now.Sub(k.opened) >= stableAfter {
 		s = linkFailure{generation: life}
 	}
 	s.refused = refused
-	if s.count++; s.count > 1 {
-		s.until = now.Add(min(maxBackoff, time.Second<<min(s.count-2, 10)))
+	s.count++
+	if s.count > 1 {
+		s.until = now.Add(job.Backoff{Min: time.Second, Max: maxBackoff}.Delay(s.count - 2))
 	}
 	l.failures[k.id] = s
 }
@@ -305,7 +307,7 @@ func (t lostTask) run(l *loop) {
 type disconnectedTask struct{ peer peer.ID }
 
 func (t disconnectedTask) run(l *loop) {
-	id := idOf(t.peer)
+	id := records.IDOf(t.peer)
 	k, linked := l.links[id]
 	switch {
 	case l.host.Network().Connectedness(t.peer) == network.Connected:
@@ -358,14 +360,14 @@ func (l *loop) sweep() {
 	for id := range l.dialed {
 		_, linked := l.links[id]
 		_, used := l.uses[id]
-		switch p, known := l.book.peer(id); {
+		switch p, known := l.book.Peer(id); {
 		case !known:
 		case linked || used:
 			if conns := l.host.Network().ConnsToPeer(p); len(conns) > 1 {
-				l.lifetime.start(func() { l.closeSecondConns(conns) })
+				l.jobs.Go(func() { l.conns.closeSecondConns(conns) })
 			}
 		default:
-			l.lifetime.start(func() { l.closeIdleConns(p) })
+			l.jobs.Go(func() { l.conns.closeIdleConns(p) })
 		}
 	}
 	l.senders.sweep()
@@ -389,7 +391,7 @@ func (l *loop) mustMove(k *link) bool {
 // node.
 func (l *loop) move(k *link) {
 	if next, _ := l.newLink(link{id: k.id, peer: k.peer, former: k}); next != nil {
-		wake(next.queue.wake) // sends the hello
+		next.queue.wake.Notify() // sends the hello
 	}
 }
 
@@ -399,31 +401,4 @@ func (l *loop) moveBack(k *link) {
 	former.opened = l.clock.now() // so that it does not move again at once
 	l.links[k.id] = former
 	k.queue.moveTo(former.queue)
-}
-
-// closeIdleConns closes this host's outgoing connections to p that have no stream, unless p is
-// protected.
-func (n *Node) closeIdleConns(p peer.ID) {
-	if n.host.ConnManager().IsProtected(p, "") {
-		return
-	}
-	n.closeUnused(n.host.Network().ConnsToPeer(p))
-}
-
-// closeSecondConns does so if another of the direct connections to a peer is in use: both hosts
-// have dialed at the same time. QUIC would keep both alive, and each takes memory.
-func (n *Node) closeSecondConns(conns []network.Conn) {
-	if slices.ContainsFunc(conns, func(c network.Conn) bool { return len(c.GetStreams()) > 0 && !c.Stat().Limited }) {
-		n.closeUnused(conns)
-	}
-}
-
-// closeUnused closes outgoing connections that have had no stream for some time. A young one may be
-// about to get its first.
-func (n *Node) closeUnused(conns []network.Conn) {
-	for _, c := range conns {
-		if len(c.GetStreams()) == 0 && c.Stat().Direction == network.DirOutbound && time.Since(c.Stat().Opened) > n.cfg.IdleGrace {
-			c.CloseWithError(network.ConnGarbageCollected)
-		}
-	}
 }

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 
@@ -17,77 +16,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
-
-func TestFramesOfOneStepAreOneWriteInOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
-		a, b := s[0], s[1]
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
-		time.Sleep(time.Second)
-		before := a.Status().Flushes
-		a.Act(func(w env.World) {
-			for i := 1; i <= 50; i++ {
-				w.Send(b.ID(), beacon(i))
-			}
-		})
-		time.Sleep(time.Second)
-		if writes := a.Status().Flushes - before; writes != 1 {
-			t.Errorf("%d writes, want 1", writes)
-		}
-		for i, got := range b.got(wire.KindBeacon) {
-			if got.m.(*wire.Beacon).Seq != uint64(i) {
-				t.Fatalf("frame %d is number %d", i, got.m.(*wire.Beacon).Seq)
-			}
-		}
-		if n := len(b.got(wire.KindBeacon)); n != 51 {
-			t.Errorf("%d frames arrived, want 51", n)
-		}
-	})
-}
-
-// TestWhatWaitedIsAnsweredInOneWrite has frames wait for a busy node. Each is a step of its own.
-func TestWhatWaitedIsAnsweredInOneWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
-		a, b := s[0], s[1]
-		b.answerBeacons()
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
-		time.Sleep(time.Second)
-		before := b.Status().Flushes
-		go b.Act(func(env.World) { time.Sleep(time.Second) })
-		time.Sleep(time.Millisecond)
-		a.Act(func(w env.World) {
-			for i := 1; i <= 50; i++ {
-				w.Send(b.ID(), beacon(i))
-			}
-		})
-		time.Sleep(2 * time.Second)
-		if writes, answers := b.Status().Flushes-before, len(a.got(wire.KindBeaconAck)); writes != 1 || answers != 51 {
-			t.Errorf("%d writes, %d answers", writes, answers)
-		}
-	})
-}
-
-func TestFramesFlowOverTCP(t *testing.T) {
-	arrived := make(chan uint64, 1)
-	h := p2ptest.Loopback(t, 1, 2)
-	a, b := start(t, h[0], p2p.Config{}), start(t, h[1], p2p.Config{})
-	b.onStep.set(func(w env.World, from idspace.ID, m wire.Message) {
-		if m, ok := m.(*wire.Beacon); ok {
-			w.Send(from, &wire.BeaconAck{Seq: m.Seq})
-		}
-	})
-	a.onStep.set(func(_ env.World, _ idspace.ID, m wire.Message) {
-		if m, ok := m.(*wire.BeaconAck); ok {
-			arrived <- m.Seq
-		}
-	})
-	introduce(a, b)
-	a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(9)) })
-	if seq := <-arrived; seq != 9 {
-		t.Errorf("answer to %d", seq)
-	}
-}
 
 func TestTheStatusSaysWhatConnectionsWereOpenedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -106,54 +34,6 @@ func TestTheStatusSaysWhatConnectionsWereOpenedFor(t *testing.T) {
 		want := map[string]uint64{"beacon": 1, "routed publish": 1}
 		if got := a.Status(); got.Dials != 2 || !maps.Equal(got.DialsFor, want) {
 			t.Errorf("%d dials for %v, want %v", got.Dials, got.DialsFor, want)
-		}
-	})
-}
-
-func TestSendNeverDials(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
-		a, b := s[0], s[1]
-		a.Act(func(w env.World) { w.Send(b.ID(), beacon(1)) })
-		time.Sleep(10 * time.Second)
-		st := a.Status()
-		if len(b.got(wire.KindBeacon)) != 0 || st.Dials != 0 || len(a.host.Network().Conns()) != 0 {
-			t.Error("a message was sent to a node that was not connected")
-		}
-		if st.Dropped["no link"] != 1 {
-			t.Errorf("dropped: %v", st.Dropped)
-		}
-		// It uses a connection that something else has opened.
-		connect(t, b.host, a.host)
-		a.Act(func(w env.World) { w.Send(b.ID(), beacon(2)) })
-		time.Sleep(time.Second)
-		if len(b.got(wire.KindBeacon)) != 1 || a.Status().Dials != 0 {
-			t.Error("a message was not sent over an open connection")
-		}
-	})
-}
-
-func TestWhoCannotBeDialedIsUnreachable(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 3, p2p.Config{DialTimeout: 3 * time.Second})
-		a, walled := s[0], s[1]
-		net.Firewall(1)
-		stranger := idspace.Hash([]byte("nobody"))
-		a.Act(func(w env.World) {
-			w.SendDial(walled.ID(), beacon(1))
-			w.SendDial(stranger, beacon(1))
-			w.SendDial(a.ID(), beacon(1))
-		})
-		synctest.Wait()
-		if count(a.double, func(u *env.Unreachable) bool { return u.Peer == stranger || u.Peer == a.ID() }) != 2 {
-			t.Error("without an address: not told at once")
-		}
-		time.Sleep(4 * time.Second)
-		if count(a.double, func(u *env.Unreachable) bool { return u.Peer == walled.ID() }) != 1 {
-			t.Error("behind a firewall: not told after the timeout")
-		}
-		if st := a.Status(); st.Dials != 1 || st.DialsFailed != 1 || st.Dropped["link lost"] != 1 {
-			t.Errorf("status: %+v", st)
 		}
 	})
 }
@@ -411,55 +291,6 @@ func TestAConnectionThatOthersOpenedIsLeftAlone(t *testing.T) {
 	})
 }
 
-func TestTheConnectionManagerKnowsWhatLinksAreWorth(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		opt, err := p2p.HostOptions(160)
-		if err != nil {
-			t.Fatal(err)
-		}
-		net := p2ptest.NewNet(t, p2ptest.Config{})
-		a, b := start(t, net.Host(opt), p2p.Config{}), start(t, net.Host(), p2p.Config{})
-		introduce(a, b)
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
-		time.Sleep(time.Second)
-		cm, p := a.host.ConnManager(), b.host.ID()
-		tag := func() int {
-			if info := cm.GetTagInfo(p); info != nil {
-				return info.Tags["tapestry"]
-			}
-			return 0
-		}
-		a.Act(func(w env.World) {
-			w.Emit(&env.LinkUsed{Peer: b.ID(), Mine: wire.Use_USE_SPARE, Theirs: wire.Use_USE_LEAF, Protect: true})
-		})
-		leaf := tag()
-		if !cm.IsProtected(p, "tapestry") || leaf == 0 {
-			t.Error("a leaf-set member is not protected")
-		}
-		useLink(a, b, wire.Use_USE_SPARE)
-		if cm.IsProtected(p, "tapestry") || tag() == 0 || tag() >= leaf {
-			t.Errorf("a spare link: tag %d, a leaf-set member's %d", tag(), leaf)
-		}
-		useLink(a, b, wire.Use_USE_NONE)
-		if cm.IsProtected(p, "") || tag() != 0 {
-			t.Error("what was let go is still marked")
-		}
-		if a.Status().HighWater != 0 {
-			t.Error("our own options draw the warning")
-		}
-	})
-}
-
-func TestALowHighMarkIsTold(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		net := p2ptest.NewNet(t, p2ptest.Config{})
-		n := start(t, net.Host(libp2p.ConnectionManager(smallConnMgr(t))), p2p.Config{})
-		if n.Status().HighWater != 40 {
-			t.Errorf("high mark told: %d, want 40", n.Status().HighWater)
-		}
-	})
-}
-
 func TestTwoNetworksOnTheSameHostsDoNotMeet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
@@ -501,42 +332,6 @@ func TestALinkIsReplacedByANewStream(t *testing.T) {
 		}
 		if st := s[0].Status(); len(st.Faults) != 0 {
 			t.Errorf("faults: %v", st.Faults)
-		}
-	})
-}
-
-func TestAStepSeesOneTimeAndTimersComeInOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		n := s[0]
-		key := func(i int) env.TimerKey { return env.TimerKey{Machine: env.Routing, N: uint64(i)} }
-		n.onTimer.set(func(w env.World, k env.TimerKey) {
-			if k.N == 9 {
-				w.SetTimer(k, 0) // due at once, again and again: others must still have their turn
-			}
-		})
-		n.Act(func(w env.World) {
-			before := w.Now()
-			time.Sleep(time.Millisecond)
-			if w.Now() != before {
-				t.Error("time moved within a step")
-			}
-			w.SetTimer(key(3), 30*time.Millisecond)
-			w.SetTimer(key(1), 10*time.Millisecond)
-			w.SetTimer(key(2), 10*time.Millisecond)
-			w.SetTimer(key(4), 10*time.Millisecond)
-			w.SetTimer(key(1), 20*time.Millisecond) // instead of the first
-			w.StopTimer(key(4))
-		})
-		time.Sleep(time.Second)
-		var order []uint64
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		for _, k := range n.rings {
-			order = append(order, k.N)
-		}
-		if len(order) != 3 || order[0] != 2 || order[1] != 1 || order[2] != 3 {
-			t.Errorf("timers came as %v, want 2 1 3", order)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -40,7 +41,7 @@ type loop struct {
 	machine machine
 	random  *rand.Rand
 	now     mono.Time // time of the present step
-	timers  *timers
+	timers  *mailbox.Timers
 
 	links   map[idspace.ID]*link
 	written []*link // links with frames for the next flush
@@ -63,7 +64,7 @@ type loop struct {
 
 func newLoop(n *Node, core machine, random *rand.Rand) *loop {
 	return &loop{
-		Node: n, machine: core, random: random, timers: newTimers(),
+		Node: n, machine: core, random: random, timers: mailbox.NewTimers(),
 		links: map[idspace.ID]*link{}, uses: map[idspace.ID]linkUse{},
 		failures: map[idspace.ID]linkFailure{}, dialed: map[idspace.ID]bool{},
 		done: make(chan struct{}),
@@ -80,17 +81,17 @@ func (l *loop) run() {
 	l.step(func() { l.machine.Start(l) })
 	for {
 		l.flush()
-		if at, ok := l.timers.next(); ok {
+		if at, ok := l.timers.Next(); ok {
 			alarm.Reset(at.Sub(l.clock.now()))
 		} else {
 			alarm.Stop()
 		}
 		select {
-		case <-l.lifetime.done():
+		case <-l.jobs.Done():
 			return
-		case <-l.mailbox.frames.ready:
+		case <-l.mailbox.Frames.Ready():
 			l.work()
-		case t := <-l.mailbox.tasks:
+		case t := <-l.mailbox.Tasks():
 			t.run(l)
 			l.runPending()
 			l.work()
@@ -126,12 +127,12 @@ func (l *loop) work() {
 	for more := true; more && l.now.Before(until); l.now = l.clock.now() {
 		more = l.receiveNext()
 		select {
-		case t := <-l.mailbox.tasks:
+		case t := <-l.mailbox.Tasks():
 			t.run(l)
 			more = true
 		default:
 		}
-		if at, ok := l.timers.next(); ok && !l.now.Before(at) {
+		if at, ok := l.timers.Next(); ok && !l.now.Before(at) {
 			l.runTimers()
 		}
 		l.runPending()
@@ -141,41 +142,41 @@ func (l *loop) work() {
 // receiveNext gives the next message of a peer to the machine, and counts the time that it takes
 // as the peer's. It returns false if none waits.
 func (l *loop) receiveNext() bool {
-	a, ok := l.mailbox.frames.take()
+	a, ok := l.mailbox.Frames.Take()
 	if !ok {
 		return false
 	}
-	if a.share.refused.Load() && !a.begun { // what is begun is ended
-		l.mailbox.frames.done(a, 0)
+	if a.Flow.Refused() && !a.Started { // what is begun is ended
+		l.mailbox.Frames.Done(a, 0)
 		return true
 	}
-	if k, ok := l.links[a.from]; ok {
+	if k, ok := l.links[a.From]; ok {
 		k.lastUsed = l.now
 	}
-	if h, ok := a.message.(*wire.Hello); ok {
-		l.dropLinkOfOldHello(a.from, h)
+	if h, ok := a.Message.(*wire.Hello); ok {
+		l.dropLinkOfOldHello(a.From, h)
 	}
 	began := l.now
 	more := l.give(a)
 	if took := l.clock.now().Sub(began); more {
-		l.mailbox.frames.keep(a, took)
+		l.mailbox.Frames.Requeue(a, took)
 	} else {
-		l.mailbox.frames.done(a, took)
+		l.mailbox.Frames.Done(a, took)
 	}
 	return true
 }
 
 // give gives a message to the machine, or has it go on with one. It reports whether there is more
 // to do for it.
-func (l *loop) give(a arrival) (more bool) {
+func (l *loop) give(a mailbox.Frame) (more bool) {
 	switch m, ok := l.machine.(portioned); {
 	case !ok:
-		l.machine.Step(l, a.from, a.message)
+		l.machine.Step(l, a.From, a.Message)
 		return false
-	case a.begun:
-		return m.Continue(l, a.from)
+	case a.Started:
+		return m.Continue(l, a.From)
 	default:
-		return m.Begin(l, a.from, a.message)
+		return m.Begin(l, a.From, a.Message)
 	}
 }
 
@@ -186,9 +187,9 @@ func (l *loop) local(m env.Local) {
 // runTimers calls the machine for each timer that is due, but not for those that are set
 // meanwhile.
 func (l *loop) runTimers() {
-	now, last := l.clock.now(), l.timers.lastSeq
+	now, last := l.clock.now(), l.timers.LastSeq()
 	for {
-		k, ok := l.timers.popDue(now, last)
+		k, ok := l.timers.PopDue(now, last)
 		if !ok {
 			return
 		}
@@ -225,7 +226,7 @@ var closedChannel = func() <-chan struct{} {
 // calling goroutine.
 func (l *loop) inspect(f func(*loop)) {
 	t := inspectTask{f, make(chan struct{})}
-	if l.mailbox.put(t) {
+	if l.mailbox.Put(t) {
 		select {
 		case <-t.done:
 			return

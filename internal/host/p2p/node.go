@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	logging "github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/host"
@@ -23,9 +24,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+var logger = logging.Logger("tapestry/net")
 
 // ErrClosed is returned by calls on a closed node, and by calls that were under way when it
 // closed.
@@ -43,22 +52,23 @@ type Node struct {
 	core         *node.Node  // nil if a test runs another machine
 
 	clock        clock
-	lifetime     *lifetime
-	mailbox      *mailbox
-	book         *addressBook
-	certificates *certificates
-	verifier     *verifier
-	selfRecord   *selfRecord
+	jobs         *job.Group
+	mailbox      *mailbox.Mailbox[task]
+	book         *records.Book
+	certificates *records.Certificates
+	verifier     *records.Verifier
+	selfRecord   *records.Self
 	lease        *lease.Chain // tokens of the record that the node starts with
 	senders      *senders
-	seeds        *seeds
-	saved        *savedState
+	bootstrap    *bootstrap.Bootstrapper
+	saved        *records.Store
 	apps         *apps
 	calls        *calls
 	counts       *counts
 	subscribers  *subscribers
-	dialSlots    chan struct{} // holds a token per dial under way
-	modeSwitch   *modeSwitch
+	conns        *connector
+	nat          *nat.Switch
+	overtaken    int // generation raises by overtake; guarded by nat.Exclusive
 
 	conflicts *conflicts
 
@@ -80,7 +90,7 @@ func New(h host.Host, cfg Config) (*Node, error) {
 	return build(h, cfg, func(n *Node) (machine, error) {
 		c := n.cfg.Node
 		c.Self, c.Network, c.Generation = n.self, n.cfg.Network, n.cfg.Generation
-		c.Record, c.Lease, c.Forward, c.Group = n.selfRecord.current(), n.lease, n.apps.forward, n.group
+		c.Record, c.Lease, c.Forward, c.Group = n.selfRecord.Signed(), n.lease, n.apps.forward, n.conns.group
 		c.Messages.Stops = n.apps.stops
 		if c.Messages.Inbound == 0 {
 			c.Messages.Inbound = n.cfg.Handlers // the machine shares them among neighbors
@@ -114,13 +124,13 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	if err != nil {
 		return nil, fmt.Errorf("p2p: %w", err)
 	}
-	n.lifetime.start(n.loop.run)
-	n.lifetime.start(n.watchHost)
-	n.lifetime.start(n.watchOverlay)
-	n.lifetime.start(n.followReachability)
+	n.jobs.Go(n.loop.run)
+	n.jobs.Go(n.watchHost)
+	n.jobs.Go(n.bootstrap.Run)
+	n.jobs.Go(n.nat.Run)
 	h.SetStreamHandler(n.linkProtocol, n.accept)
 	h.SetStreamHandler(n.bodyProtocol, n.acceptBody)
-	n.warnLowHighWater()
+	n.counts.lowHighWater.Store(int64(limits.CheckHighWater(h.ConnManager())))
 	return n, nil
 }
 
@@ -137,33 +147,37 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	if key == nil {
 		return nil, errors.New("the host has no private key")
 	}
-	if err := checkKey(key.GetPublic()); err != nil {
+	if err := records.CheckKey(key.GetPublic()); err != nil {
 		return nil, err
 	}
-	b, err := newAddressBook(idOf(h.ID()), cfg.Book)
+	b, err := records.NewBook(records.IDOf(h.ID()), cfg.Book)
 	if err != nil {
 		return nil, err
 	}
-	certificates, own, err := newCertificates(cfg, h.ID())
+	certificates, own, err := records.NewCertificates(cfg.Admission, cfg.Network, h.ID(), cfg.Verified)
 	if err != nil {
 		return nil, err
 	}
-	v, err := newVerifier(cfg.Network, cfg.Verified, b)
+	v, err := records.NewVerifier(cfg.Network, cfg.Verified, b, certificates)
 	if err != nil {
 		return nil, err
 	}
-	v.certificates = certificates
+	counts := newCounts()
 	n := &Node{
-		cfg: cfg, host: h, key: key, self: idOf(h.ID()),
+		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()),
 		linkProtocol: Protocol(cfg.Network), bodyProtocol: BodyProtocol(cfg.Network),
-		clock: newClock(), lifetime: newLifetime(), book: b, verifier: v, certificates: certificates,
-		seeds: newSeeds(cfg.Seeds), saved: newSavedState(cfg.Store, cfg.Network, idOf(h.ID())),
-		apps: newApps(cfg), calls: newCalls(), counts: newCounts(), subscribers: newSubscribers(),
-		dialSlots: make(chan struct{}, cfg.Dials), conflicts: newConflicts(),
+		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, certificates: certificates,
+		saved: records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
+		apps:  newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),
+		conflicts: newConflicts(),
 	}
-	n.modeSwitch = newModeSwitch(n.lifetime)
-	n.mailbox = newMailbox(cfg.Mailbox, n.lifetime.done())
-	n.senders = newSenders(&n.cfg, n.mailbox.frames)
+	n.nat = nat.NewSwitch(n.jobs.Context(), natNode{n}, cfg.Network, cfg.Mode)
+	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
+	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
+	n.conns = &connector{
+		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,
+		linkProtocol: n.linkProtocol, dialSlots: make(chan struct{}, cfg.Dials),
+	}
 	return n, n.restore(own)
 }
 
@@ -171,31 +185,23 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 // node's certificate.
 func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	if n.cfg.Generation == 0 {
-		if n.cfg.Generation, err = n.saved.newGeneration(n.lifetime.ctx, time.Now(), 0); err != nil {
+		if n.cfg.Generation, err = n.saved.NextGeneration(n.jobs.Context(), time.Now(), 0); err != nil {
 			return err
 		}
 	}
-	if err := n.loadNeighbors(n.lifetime.ctx); err != nil {
+	neighbors, err := n.saved.LoadNeighbors(n.jobs.Context(), n.verifier)
+	if err != nil {
 		logger.Warnw("the saved neighbors cannot be read", "error", err)
 	}
-	n.lease = newLease()
-	n.selfRecord = newSelfRecord(n.key, &wire.NodeRecord{
-		Network: n.cfg.Network, Peer: []byte(n.host.ID()), Generation: n.cfg.Generation, Zone: n.cfg.Zone, Lease: anchorOf(n.lease),
-		Client: n.cfg.Mode == Client, Guests: n.cfg.Guests, Admission: certificate,
+	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors})
+	var anchor []byte
+	n.lease, anchor = records.NewLease()
+	n.selfRecord = records.NewSelf(n.key, &wire.NodeRecord{
+		Network: n.cfg.Network, Peer: []byte(n.host.ID()), Generation: n.cfg.Generation, Zone: n.cfg.Zone, Lease: anchor,
+		Client: n.cfg.Mode == nat.Client, Guests: n.cfg.Guests, Admission: certificate,
 	})
-	_, err = n.selfRecord.setAddrs(n.host.Addrs())
+	_, err = n.selfRecord.SetAddrs(n.host.Addrs())
 	return err
-}
-
-// newLease makes a chain of lease tokens from a random secret.
-func newLease() *lease.Chain {
-	var secret [32]byte
-	crand.Read(secret[:]) // never fails
-	var words [4]uint64
-	for i := range words {
-		words[i] = binary.BigEndian.Uint64(secret[8*i:])
-	}
-	return lease.New(words)
 }
 
 // randomSource returns the source of the machines' random numbers. With a seed other than 0 they
@@ -215,61 +221,37 @@ func randomSource(fixed uint64) rand.Source {
 func (n *Node) watchHost() {
 	renew := time.NewTicker(lease.Length * lease.Period / 2)
 	defer renew.Stop()
-	n.warnCertificate()
+	n.certificates.WarnIfExpiring()
 	for {
 		select {
 		case <-renew.C:
-			n.renewLease()
-			n.warnCertificate()
+			if chain, err := n.selfRecord.RenewLease(); signed(err) {
+				n.announce(chain)
+			}
+			n.certificates.WarnIfExpiring()
 		case ev := <-n.events.Out():
 			switch ev := ev.(type) {
 			case event.EvtLocalAddressesUpdated:
-				n.addrsChanged()
+				if changed, err := n.selfRecord.SetAddrs(n.host.Addrs()); signed(err) && changed {
+					n.announce(nil)
+				}
 			case event.EvtLocalReachabilityChanged:
-				n.reachabilityChanged(ev.Reachability)
+				n.nat.ReachabilityChanged(ev.Reachability)
 			case event.EvtPeerIdentificationCompleted:
 				n.identified(ev.Peer, ev.Protocols)
 			case event.EvtPeerConnectednessChanged:
 				if ev.Connectedness != network.Connected {
-					n.mailbox.put(disconnectedTask{ev.Peer})
+					n.mailbox.Put(disconnectedTask{ev.Peer})
 				}
 			}
-		case <-n.lifetime.done():
+		case <-n.jobs.Done():
 			return
 		}
 	}
 }
 
-// addrsChanged signs this node's record anew if the host's addresses have changed.
-func (n *Node) addrsChanged() {
-	changed, err := n.selfRecord.setAddrs(n.host.Addrs())
-	if err != nil {
-		logger.Errorw("own record cannot be signed", "error", err)
-	} else if changed {
-		n.mailbox.post(&env.SelfChanged{Record: n.selfRecord.current()})
-	}
-}
-
-// renewLease begins another lease, long before the present one has no tokens left.
-func (n *Node) renewLease() {
-	next := newLease()
-	if n.changeRecord(func(r *wire.NodeRecord) { r.Lease = anchorOf(next) }) {
-		n.mailbox.post(&env.SelfChanged{Record: n.selfRecord.current(), Lease: next})
-	}
-}
-
 // SetAttributes changes what this node tells neighbors about itself: names and values by turns.
-func (n *Node) SetAttributes(pairs []string) { n.mailbox.post(&env.Attributes{Pairs: pairs}) }
-
-// changeRecord changes and signs this node's own record. It returns false if that fails, and
-// logs why.
-func (n *Node) changeRecord(alter func(r *wire.NodeRecord)) bool {
-	err := n.selfRecord.change(alter)
-	if err != nil {
-		logger.Errorw("own record cannot be signed", "error", err)
-	}
-	return err == nil
-}
+func (n *Node) SetAttributes(pairs []string) { n.post(&env.Attributes{Pairs: pairs}) }
 
 // ID is the node's identifier.
 func (n *Node) ID() idspace.ID { return n.self }
@@ -281,7 +263,7 @@ func (n *Node) Peer() peer.ID { return n.host.ID() }
 func (n *Node) Addrs() []multiaddr.Multiaddr { return n.host.Addrs() }
 
 // Record is this node's own record at present.
-func (n *Node) Record() *wire.SignedRecord { return n.selfRecord.current() }
+func (n *Node) Record() *wire.SignedRecord { return n.selfRecord.Signed() }
 
 // Inspect runs look on the loop and waits for it. It must not be called from the loop.
 func (n *Node) Inspect(look func(*node.Node)) {
@@ -293,13 +275,13 @@ func (n *Node) Inspect(look func(*node.Node)) {
 // written, for half a second at most. Close may be called several times, but not from a handler
 // or from Config.Observe.
 func (n *Node) Close() error {
-	first := n.lifetime.beginClose()
+	first := n.jobs.Cancel()
 	if first {
 		n.host.RemoveStreamHandler(n.linkProtocol)
 		n.host.RemoveStreamHandler(n.bodyProtocol)
 		n.events.Close()
 	}
-	n.lifetime.wg.Wait()
+	n.jobs.Stop()
 	if first {
 		n.Remember()
 	}

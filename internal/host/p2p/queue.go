@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -15,7 +16,7 @@ import (
 // the others: to send ten thousand pointers takes several round trips.
 type queue struct {
 	maxFrames, maxBytes int
-	wake                chan struct{} // holds one token while there may be something to write
+	wake                job.Signal // holds one token while there may be something to write
 
 	mu            sync.Mutex
 	quick, others []batch
@@ -33,7 +34,7 @@ type batch struct {
 const largeBatch = 16 << 10
 
 func newQueue(frames, bytes int) *queue {
-	return &queue{maxFrames: frames, maxBytes: bytes, wake: make(chan struct{}, 1)}
+	return &queue{maxFrames: frames, maxBytes: bytes, wake: job.NewSignal()}
 }
 
 // refuses returns why there is no room for one more message, or "". If several peers share the room
@@ -98,7 +99,7 @@ func (q *queue) moveTo(o *queue) {
 	o.mu.Lock()
 	o.quick, o.others, o.frames, o.bytes = quick, others, frames, bytes
 	o.mu.Unlock()
-	wake(o.wake)
+	o.wake.Notify()
 }
 
 // load returns how many frames and bytes wait.

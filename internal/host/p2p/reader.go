@@ -10,6 +10,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -17,8 +20,6 @@ import (
 const (
 	// helloTimeout is how long a new stream may take for its first frame.
 	helloTimeout = 10 * time.Second
-	// streamMemory is what the buffers of one stream take, in bytes.
-	streamMemory = 16 << 10
 	// readBuffer is how much of a stream is read ahead, in bytes.
 	readBuffer = 1 << 10
 	// maxBadRecords is how many messages with a bad record get a peer cut off and refused for a
@@ -44,7 +45,7 @@ type reader struct {
 // keeps stacks of 4 KiB for them, not 8, if they wait with few and small frames on the stack. So a
 // reader has a goroutine of its own: the one in which libp2p calls accept has used a kilobyte.
 func (n *Node) accept(s network.Stream) {
-	if !n.lifetime.start(func() { n.read(s) }) {
+	if !n.jobs.Go(func() { n.read(s) }) {
 		s.ResetWithError(network.StreamShutdown)
 	}
 }
@@ -62,7 +63,7 @@ func (n *Node) newReader(s network.Stream) *reader {
 		n.rejectStream(s, err)
 		return nil
 	}
-	ctx, cancel := context.WithCancel(n.lifetime.ctx)
+	ctx, cancel := context.WithCancel(n.jobs.Context())
 	// A closing node must not wait for a peer's next frame.
 	stop := context.AfterFunc(ctx, func() { s.ResetWithError(network.StreamShutdown) })
 	r := &reader{Node: n, sender: src, stream: s, ctx: ctx, cancel: func() { stop(); cancel() }}
@@ -80,7 +81,7 @@ func (r *reader) end(err error) {
 		r.stream.Close()
 	}
 	if last {
-		r.mailbox.put(streamEndedTask{r.sender.id})
+		r.mailbox.Put(streamEndedTask{r.sender.id})
 	}
 }
 
@@ -92,17 +93,17 @@ func (n *Node) rejectStream(s network.Stream, err error) {
 	s.ResetWithError(f.code)
 	p := s.Conn().RemotePeer()
 	if f.shuns() {
-		n.senders.shun(p)
+		n.senders.bans.Ban(p, n.cfg.Backoff)
 		n.warnUnreadable(p, f)
 	}
 	n.counts.limit(err)
-	n.reportFault(f.why, idOf(p))
+	n.reportFault(f.why, records.IDOf(p))
 }
 
 // reportFault counts a fault of a peer. It tells observers only if the loop has time.
 func (n *Node) reportFault(why string, peer idspace.ID) {
 	n.counts.faults.add(why)
-	n.mailbox.offer(reportTask{&env.Dropped{Why: why, Peer: peer}})
+	n.mailbox.TryPut(reportTask{&env.Dropped{Why: why, Peer: peer}})
 }
 
 // Read reads from the stream, and keeps its error.
@@ -116,14 +117,14 @@ func (r *reader) Read(b []byte) (int, error) {
 
 // run reads the stream to its end. An error means a fault of the peer or a limit of the host.
 func (r *reader) run() error {
-	if err := reserve(r.stream, streamMemory); err != nil {
+	if err := limits.Reserve(r.stream); err != nil {
 		return &fault{faultLimit, network.StreamResourceLimitExceeded, err}
 	}
 	hello, err := r.readHello()
 	if err != nil || hello == nil {
 		return err
 	}
-	r.senders.setCurrent(r.sender, r.stream, r.book.generation(r.sender.id), hello.Known())
+	r.senders.setCurrent(r.sender, r.stream, r.book.Generation(r.sender.id), hello.Known())
 	for m, size := wire.Message(hello), len(r.frame); ; {
 		if !r.deliver(m, size) {
 			return nil
@@ -172,13 +173,13 @@ func (r *reader) readHello() (*wire.Hello, error) {
 // hello may leave the record out if this node has it.
 func (r *reader) checkHelloRecord(hello *wire.Hello) error {
 	if hello.Record == nil {
-		known := r.book.record(r.sender.id)
+		known := r.book.Record(r.sender.id)
 		if known == nil {
 			return violation(faultNoRecord, nil)
 		}
 		return r.admit(known.Admission)
 	}
-	if err := r.verifier.record(r.ctx, hello.Record, r.sender); errors.Is(err, errOtherNetwork) {
+	if err := r.verifier.Verify(r.ctx, hello.Record, r.sender.throttle); errors.Is(err, records.ErrOtherNetwork) {
 		return violation(faultForeign, err)
 	} else if err != nil {
 		return violation(faultRecord, err)
@@ -211,7 +212,7 @@ func (r *reader) next() (wire.Message, int, error) {
 		if err := r.readFrame(); err != nil {
 			return nil, 0, r.faultOf(err)
 		}
-		if err := r.sender.awaitRead(r.ctx); err != nil {
+		if err := r.sender.throttle.AwaitFrame(r.ctx); err != nil {
 			return nil, 0, nil // the node is closing
 		}
 		m, err := wire.Decode(r.frame)
@@ -222,7 +223,7 @@ func (r *reader) next() (wire.Message, int, error) {
 		if err != nil {
 			return nil, 0, violation(faultMalformed, err)
 		}
-		if err := r.verifier.message(r.ctx, m, r.sender); err != nil {
+		if err := r.verifier.VerifyMessage(r.ctx, m, r.sender.throttle); err != nil {
 			if r.ctx.Err() != nil {
 				return nil, 0, nil
 			}
@@ -265,7 +266,7 @@ func (r *reader) readFrame() (err error) {
 	}
 	r.counts.framesIn.Add(1)
 	r.counts.bytesIn.Add(uint64(len(r.frame)))
-	if more := cap(r.frame) - r.reserved; more > streamMemory {
+	if more := cap(r.frame) - r.reserved; more > limits.StreamMemory {
 		if err := r.stream.Scope().ReserveMemory(more, network.ReservationPriorityMedium); err != nil {
 			return &fault{faultLimit, network.StreamResourceLimitExceeded, err}
 		}
@@ -292,15 +293,15 @@ func (r *reader) faultOf(err error) error {
 // deliver passes a message to the loop when the peer's queue has room for it. Nothing overtakes a
 // hello, and a goodbye overtakes nothing: a sign of life after it would bring the peer back.
 func (r *reader) deliver(m wire.Message, size int) bool {
-	a := arrival{from: r.sender.id, message: m, size: size, share: r.sender.share}
-	kind, frames := m.Kind(), r.mailbox.frames
+	a := mailbox.Frame{From: r.sender.id, Message: m, Size: size, Flow: r.sender.share}
+	kind, frames := m.Kind(), r.mailbox.Frames
 	if isQuick(kind) {
-		a.share = r.sender.quick
+		a.Flow = r.sender.quick
 	}
-	if (kind == wire.KindLeave || kind == wire.KindUnlink) && !frames.flush(r.ctx, r.sender.quick) {
+	if (kind == wire.KindLeave || kind == wire.KindUnlink) && !frames.Drain(r.ctx, r.sender.quick) {
 		return false
 	}
-	return frames.put(r.ctx, a, int(r.sender.checked.Swap(0))) && (kind != wire.KindHello || frames.flush(r.ctx, a.share))
+	return frames.Put(r.ctx, a, r.sender.throttle.TakeChecks()) && (kind != wire.KindHello || frames.Drain(r.ctx, a.Flow))
 }
 
 // isQuick reports whether messages of a kind take little time, while somebody waits for them.

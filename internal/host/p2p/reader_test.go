@@ -26,7 +26,7 @@ func unknownKind() []byte {
 	return append(binary.AppendUvarint(nil, uint64(len(body))), body...)
 }
 
-func records(all ...*wire.SignedRecord) []byte { return frame(&wire.Records{Records: all}) }
+func recordsFrame(all ...*wire.SignedRecord) []byte { return frame(&wire.Records{Records: all}) }
 
 // pointer is a record that names server for an object, signed by r.
 func (r *raw) pointer(network string, server idspace.ID) *wire.SignedRecord {
@@ -111,7 +111,7 @@ var badInput = []struct {
 	{"forged records", "bad records", network.StreamProtocolViolation, func(r *raw) [][]byte {
 		forged := someRecord(1)
 		forged.Signature[3] ^= 1
-		return append([][]byte{r.hello()}, slices.Repeat([][]byte{records(forged)}, 5)...)
+		return append([][]byte{r.hello()}, slices.Repeat([][]byte{recordsFrame(forged)}, 5)...)
 	}},
 }
 
@@ -232,19 +232,19 @@ func TestAMessageWithABadRecordIsDroppedWhole(t *testing.T) {
 		{"signature", func(r *raw) []byte {
 			bad := someRecord(2)
 			bad.Signature[0] ^= 1
-			return records(someRecord(1), bad)
+			return recordsFrame(someRecord(1), bad)
 		}},
 		{"payload", func(r *raw) []byte {
 			bad := someRecord(2)
 			bad.Payload = append(bad.Payload, 0x20, 9) // generation 9
-			return records(bad)
+			return recordsFrame(bad)
 		}},
-		{"another network", func(r *raw) []byte { return records(r.record("other")) }},
-		{"signed by another", func(r *raw) []byte { return records(nodeRecord(overlay, r.host.ID(), key)) }},
+		{"another network", func(r *raw) []byte { return recordsFrame(r.record("other")) }},
+		{"signed by another", func(r *raw) []byte { return recordsFrame(nodeRecord(overlay, r.host.ID(), key)) }},
 		{"no key", func(r *raw) []byte {
 			bad := someRecord(2)
 			bad.PublicKey = nil
-			return records(bad)
+			return recordsFrame(bad)
 		}},
 		{"pointer of another server", func(r *raw) []byte {
 			return r.publish(r.pointer(overlay, idspace.Hash([]byte("other"))))
@@ -353,10 +353,10 @@ func TestSignaturesOfOnePeerAreCheckedAtABoundedRate(t *testing.T) {
 		flooder, other := newRaw(t, s[0]), newRaw(t, s[0])
 		flood, calm := flooder.greet(), other.greet()
 		for i := range sent {
-			flooder.write(flood, records(someRecord(i)))
+			flooder.write(flood, recordsFrame(someRecord(i)))
 		}
 		begin := time.Now()
-		other.write(calm, records(someRecord(sent)))
+		other.write(calm, recordsFrame(someRecord(sent)))
 		synctest.Wait()
 		took := map[int]time.Duration{} // by the number of messages that have come
 		for len(s[0].got(wire.KindRecords)) < sent+1 && time.Since(begin) < time.Minute {

@@ -15,6 +15,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multistream"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -31,12 +32,12 @@ func (l *loop) generationFor(k *link) uint64 {
 	if life := l.senders.generation(k.peer); life > 0 && !k.mayDial {
 		return life
 	}
-	return l.book.generation(k.id)
+	return l.book.Generation(k.id)
 }
 
 // outdated reports whether the peer has been started again since the link was made.
 func (l *loop) outdated(k *link) bool {
-	life := l.book.generation(k.id)
+	life := l.book.Generation(k.id)
 	if k.generation == 0 {
 		k.generation = life
 	}
@@ -47,7 +48,7 @@ func (l *loop) outdated(k *link) bool {
 // its restart. Then a new link can use the connection of that hello. There is no need to wait
 // until the old connection is found dead.
 func (l *loop) greetedSinceRestart(k *link) bool {
-	return l.outdated(k) && l.senders.conn(k.peer, l.book.generation(k.id)) != nil
+	return l.outdated(k) && l.senders.conn(k.peer, l.book.Generation(k.id)) != nil
 }
 
 // leadsToFormerHost reports whether a new link may get a connection to a host that the node has
@@ -55,9 +56,9 @@ func (l *loop) greetedSinceRestart(k *link) bool {
 // this protocol, and the node's record names other addresses.
 func (l *loop) leadsToFormerHost(k *link) bool {
 	return k.opened == 0 && !k.mayDial && l.failures[k.id].refused &&
-		l.senders.conn(k.peer, l.book.generation(k.id)) == nil &&
+		l.senders.conn(k.peer, l.book.Generation(k.id)) == nil &&
 		slices.ContainsFunc(l.host.Network().ConnsToPeer(k.peer), func(c network.Conn) bool {
-			return l.hasMovedFrom(k.peer, c.RemoteMultiaddr())
+			return l.conns.hasMovedFrom(k.peer, c.RemoteMultiaddr())
 		})
 }
 
@@ -78,7 +79,7 @@ func (l *loop) dropLinkOfOldHello(from idspace.ID, h *wire.Hello) {
 	if k == nil || h.Record == nil {
 		return
 	}
-	if r, err := h.Record.Node(); err == nil && r.Generation < l.book.generation(from) {
+	if r, err := h.Record.Node(); err == nil && r.Generation < l.book.Generation(from) {
 		l.remove(k)
 	}
 }
@@ -87,23 +88,23 @@ func (l *loop) dropLinkOfOldHello(from idspace.ID, h *wire.Hello) {
 // again. Either nobody answers there, or the host answers and the node has left it for another
 // address. If the peer has sent a hello since, its connection is used, and the others end by
 // themselves.
-func (n *Node) closeDeadConns(p peer.ID, generation uint64) {
-	if n.senders.conn(p, generation) != nil {
+func (cn *connector) closeDeadConns(p peer.ID, generation uint64) {
+	if cn.senders.conn(p, generation) != nil {
 		return
 	}
 	patience := probeTimeout
-	if rtt := n.host.Peerstore().LatencyEWMA(p); rtt > 0 {
+	if rtt := cn.host.Peerstore().LatencyEWMA(p); rtt > 0 {
 		patience = min(patience, probeTimeout/10+3*rtt)
 	}
 	var all sync.WaitGroup
-	for _, c := range n.host.Network().ConnsToPeer(p) {
+	for _, c := range cn.host.Network().ConnsToPeer(p) {
 		all.Go(func() {
-			switch n.probeConn(c, patience) {
+			switch cn.probeConn(c, patience) {
 			case probeSilent:
 				c.CloseWithError(network.ConnSupplanted)
 			case probeNoNode:
-				if n.hasMovedFrom(p, c.RemoteMultiaddr()) {
-					n.host.Peerstore().ClearAddrs(p) // or that host is dialed again
+				if cn.hasMovedFrom(p, c.RemoteMultiaddr()) {
+					cn.host.Peerstore().ClearAddrs(p) // or that host is dialed again
 					c.CloseWithError(network.ConnSupplanted)
 				}
 			}
@@ -114,8 +115,8 @@ func (n *Node) closeDeadConns(p peer.ID, generation uint64) {
 
 // hasMovedFrom reports whether a peer's latest record names only other addresses than addr. If
 // it names addr, the node there is closed, and others may use the connection to its host.
-func (n *Node) hasMovedFrom(p peer.ID, addr multiaddr.Multiaddr) bool {
-	record := n.book.record(idOf(p))
+func (cn *connector) hasMovedFrom(p peer.ID, addr multiaddr.Multiaddr) bool {
+	record := cn.book.Record(records.IDOf(p))
 	return !record.GetClient() && len(record.GetAddrs()) > 0 &&
 		!slices.ContainsFunc(record.GetAddrs(), func(raw []byte) bool { return bytes.Equal(raw, addr.Bytes()) })
 }
@@ -135,18 +136,18 @@ const (
 
 // probeConn finds out whether a connection still leads to the node. Failures for other reasons,
 // such as the end of this node or a limit of its host, prove nothing.
-func (n *Node) probeConn(c network.Conn, within time.Duration) probeResult {
-	ctx, cancel := context.WithTimeout(n.lifetime.ctx, within)
+func (cn *connector) probeConn(c network.Conn, within time.Duration) probeResult {
+	ctx, cancel := context.WithTimeout(cn.jobs.Context(), within)
 	defer cancel()
 	s, err := c.NewStream(ctx)
 	if err == nil {
 		defer s.ResetWithError(network.StreamNoError)
 		s.SetDeadline(time.Now().Add(within))
-		err = multistream.SelectProtoOrFail(n.linkProtocol, s)
+		err = multistream.SelectProtoOrFail(cn.linkProtocol, s)
 	}
 	var late net.Error
 	switch {
-	case n.lifetime.ctx.Err() != nil:
+	case cn.jobs.Context().Err() != nil:
 		return probeUnclear
 	case errors.As(err, &late) && late.Timeout():
 		return probeSilent

@@ -1,16 +1,15 @@
 package p2p
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"golang.org/x/time/rate"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -19,19 +18,17 @@ const (
 	// maxStreams is how many streams one peer may have open: the one in use, one that replaces
 	// it, and one left over from another connection.
 	maxStreams = 3
-	// maxShunned is how many peers that are refused for a while are remembered.
-	maxShunned = 4096
 )
 
 // senders are the peers that send to this node, and the peers that are refused for a while.
 type senders struct {
 	cfg    *Config
-	inbox  *inbox
+	inbox  *mailbox.FairQueue
+	bans   *limits.BanList
 	slowed atomic.Uint64 // frames and signatures that waited because a peer had sent too many
 
-	mu      sync.Mutex
-	byPeer  map[peer.ID]*sender
-	shunned *lru.LRU[peer.ID, time.Time] // until when
+	mu     sync.Mutex
+	byPeer map[peer.ID]*sender
 }
 
 // sender is a peer that sends to this node: its streams, and its share of this node's time and
@@ -39,13 +36,10 @@ type senders struct {
 type sender struct {
 	peer       peer.ID
 	id         idspace.ID
-	share      *share         // of most messages
-	quick      *share         // of those that isQuick names
-	rate       *rate.Limiter  // of frames read
-	checks     *rate.Limiter  // of signatures checked
-	slowed     *atomic.Uint64 // senders.slowed
-	badRecords atomic.Int32   // messages with a bad record so far
-	checked    atomic.Int32   // signatures checked since the last message that passed
+	share      *mailbox.Flow // of most messages
+	quick      *mailbox.Flow // of those that isQuick names
+	throttle   *limits.Throttle
+	badRecords atomic.Int32 // messages with a bad record so far
 
 	// senders.mu guards these.
 	streams    int
@@ -56,16 +50,8 @@ type sender struct {
 	certificate *wire.SignedRecord
 }
 
-func newSenders(cfg *Config, b *inbox) *senders {
-	return &senders{cfg: cfg, inbox: b, byPeer: map[peer.ID]*sender{}, shunned: newLRU[peer.ID, time.Time](maxShunned)}
-}
-
-func newLRU[K comparable, V any](size int) *lru.LRU[K, V] {
-	l, err := lru.NewLRU[K, V](size, nil)
-	if err != nil {
-		panic(err) // the size is positive
-	}
-	return l
+func newSenders(cfg *Config, b *mailbox.FairQueue) *senders {
+	return &senders{cfg: cfg, inbox: b, byPeer: map[peer.ID]*sender{}, bans: limits.NewBanList()}
 }
 
 // admit registers a new stream of a peer, or returns the fault for which it is refused.
@@ -76,17 +62,16 @@ func (in *senders) admit(s network.Stream) (*sender, error) {
 	p := s.Conn().RemotePeer()
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if until, ok := in.shunned.Get(p); ok && time.Now().Before(until) {
+	if in.bans.Banned(p) {
 		return nil, &fault{why: faultShunned, code: network.StreamGated}
 	}
 	src, ok := in.byPeer[p]
 	if !ok {
 		src = &sender{
-			peer: p, id: idOf(p),
-			share:  newShare(in.cfg.Credit, in.cfg.CreditBytes),
-			quick:  newShare(in.cfg.Credit, in.cfg.CreditBytes),
-			rate:   rate.NewLimiter(rate.Limit(in.cfg.FrameRate), in.cfg.FrameRate),
-			checks: rate.NewLimiter(rate.Limit(in.cfg.CheckRate), in.cfg.CheckRate), slowed: &in.slowed,
+			peer: p, id: records.IDOf(p),
+			share:    mailbox.NewFlow(in.cfg.Credit, in.cfg.CreditBytes),
+			quick:    mailbox.NewFlow(in.cfg.Credit, in.cfg.CreditBytes),
+			throttle: limits.NewThrottle(in.cfg.FrameRate, in.cfg.CheckRate, &in.slowed),
 		}
 		in.byPeer[p] = src
 	}
@@ -97,35 +82,13 @@ func (in *senders) admit(s network.Stream) (*sender, error) {
 	return src, nil
 }
 
-// awaitRead waits until one more frame of the peer may be read. Peers that send too much are
-// read more slowly, but not cut off: when many nodes ask one node at once, it has a lot to send
-// to its neighbors.
-func (src *sender) awaitRead(ctx context.Context) error {
-	if src.rate.Allow() {
-		return nil
-	}
-	src.slowed.Add(1)
-	return src.rate.Wait(ctx)
-}
-
-// awaitCheck waits until one more signature of the peer may be checked. Its stream is read no
-// further meanwhile. So one peer cannot use up the processors that others need.
-func (src *sender) awaitCheck(ctx context.Context) error {
-	src.checked.Add(1)
-	if src.checks.Allow() {
-		return nil
-	}
-	src.slowed.Add(1)
-	return src.checks.Wait(ctx)
-}
-
 // setCurrent makes s the peer's stream after its hello, and resets the former one.
 func (in *senders) setCurrent(src *sender, s network.Stream, life uint64, hasOurs wire.Stamp) {
 	in.mu.Lock()
 	old := src.current
 	src.current, src.generation, src.ourStamp = s, life, hasOurs
-	src.share.refused.Store(false)
-	src.quick.refused.Store(false)
+	src.share.SetRefused(false)
+	src.quick.SetRefused(false)
 	in.mu.Unlock()
 	if old != nil {
 		old.ResetWithError(network.StreamSupplanted)
@@ -196,8 +159,8 @@ func (in *senders) refuse(p peer.ID) network.Stream {
 	if src == nil {
 		return nil
 	}
-	src.share.refused.Store(true)
-	src.quick.refused.Store(true)
+	src.share.SetRefused(true)
+	src.quick.SetRefused(true)
 	return src.current
 }
 
@@ -213,20 +176,13 @@ func (in *senders) remove(src *sender, s network.Stream) (last bool) {
 	return true
 }
 
-// shun refuses a peer for a while.
-func (in *senders) shun(p peer.ID) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	in.shunned.Add(p, time.Now().Add(in.cfg.Backoff))
-}
-
 // sweep forgets peers that have no stream and no waiting frame. A peer that opens a new stream
 // before that keeps its share and rates.
 func (in *senders) sweep() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for p, src := range in.byPeer {
-		if src.streams == 0 && in.inbox.unused(src.share) && in.inbox.unused(src.quick) {
+		if src.streams == 0 && in.inbox.Idle(src.share) && in.inbox.Idle(src.quick) {
 			delete(in.byPeer, p)
 		}
 	}

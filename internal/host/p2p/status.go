@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
@@ -67,9 +68,9 @@ type Link struct {
 // Status takes a snapshot. It must not be called from the loop.
 func (n *Node) Status() Status {
 	s := Status{
-		Peer: n.host.ID(), Generation: n.selfRecord.stamp().Generation, Addrs: []string{},
-		Mailbox: n.mailbox.frames.len(), Handlers: len(n.apps.messages), Bodies: len(n.apps.streams),
-		Known: n.book.entries.Len(), HighWater: n.counts.lowHighWater.Load(),
+		Peer: n.host.ID(), Generation: n.selfRecord.Stamp().Generation, Addrs: []string{},
+		Mailbox: n.mailbox.Frames.Len(), Handlers: len(n.apps.messages), Bodies: len(n.apps.streams),
+		Known: n.book.Len(), HighWater: n.counts.lowHighWater.Load(),
 		Dials: n.counts.dials.Load(), DialsFailed: n.counts.dialsFailed.Load(), BodyDials: n.counts.bodyDials.Load(),
 		FramesIn: n.counts.framesIn.Load(), FramesOut: n.counts.framesOut.Load(),
 		BytesIn: n.counts.bytesIn.Load(), BytesOut: n.counts.bytesOut.Load(),
@@ -78,8 +79,8 @@ func (n *Node) Status() Status {
 		Dropped:  n.counts.drops.all(), Faults: n.counts.faults.all(), Limits: n.counts.limits.all(),
 		Conflicts: n.conflicts.all(),
 	}
-	s.AdmittedUntil, s.Refused = n.certificates.status()
-	for name, times := range limitsHit(n.host.Network()) {
+	s.AdmittedUntil, s.Refused = n.certificates.Status()
+	for name, times := range limits.Hits(n.host.Network().ResourceManager()) {
 		s.Limits[name] += times
 	}
 	for _, a := range n.host.Addrs() {
@@ -93,7 +94,7 @@ func (n *Node) Status() Status {
 		if n.core != nil {
 			s.Node = n.core.Status(l.clock.now())
 		}
-		s.Timers = len(l.timers.queue)
+		s.Timers = l.timers.Len()
 		s.Links = l.status()
 	})
 	return s
@@ -121,7 +122,7 @@ func (l *loop) status() []Link {
 	}
 	for id, u := range l.uses {
 		s := all[id]
-		s.ID, s.Peer, s.Used, s.Protect = id, u.peer, true, u.protect
+		s.ID, s.Peer, s.Used, s.Protect = id, u.peer, true, u.Protect
 		all[id] = s
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b Link) int { return idspace.Compare(a.ID, b.ID) })
@@ -144,7 +145,7 @@ func newCounts() *counts {
 
 // limit counts err if it is due to a limit of the host. The first time it also logs the limit.
 func (c *counts) limit(err error) {
-	name := limitName(err)
+	name := limits.Name(err)
 	if name != "" && c.limits.add(name) == 1 {
 		logger.Warnw("a limit of the host stands in the way", "limit", name, "error", err)
 	}

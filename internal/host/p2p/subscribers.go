@@ -45,8 +45,8 @@ func (n *Node) Subscribe(length int, want func(env.Event) bool) (events <-chan e
 
 // Who returns the peer ID of a node and its latest known record, nil if none is known.
 func (n *Node) Who(id idspace.ID) (peer.ID, *wire.NodeRecord) {
-	p, _ := n.book.peer(id)
-	return p, n.book.record(id)
+	p, _ := n.book.Peer(id)
+	return p, n.book.Record(id)
 }
 
 func (t *subscribers) remove(c chan env.Event) {

@@ -40,6 +40,9 @@ func versionsOf(network string, protocols []protocol.ID) (all []int) {
 // maxConflicts is how many peers with another version are remembered.
 const maxConflicts = 16
 
+// maxUnreadable is the number of peers with undecodable frames that are remembered.
+const maxUnreadable = 4096
+
 // conflicts are the peers with which this node cannot speak, because one side is too old. Each
 // is logged once. After the first maxConflicts, at most one a minute is logged, because anybody
 // can make up any number of peers.
@@ -52,7 +55,7 @@ type conflicts struct {
 
 func newConflicts() *conflicts {
 	return &conflicts{
-		advice: newLRU[peer.ID, string](maxConflicts), unread: newLRU[peer.ID, bool](maxShunned),
+		advice: newLRU[peer.ID, string](maxConflicts), unread: newLRU[peer.ID, bool](maxUnreadable),
 		log: rate.Sometimes{First: maxConflicts, Interval: time.Minute},
 	}
 }
@@ -119,15 +122,15 @@ func (n *Node) conflict(p peer.ID, theirs int) {
 			logger.Warnw("a node cannot be spoken with: "+words, "network", n.cfg.Network, "peer", p)
 		})
 	}
-	n.seeds.noteConflict(p, words)
+	n.bootstrap.Incompatible(p, words)
 }
 
 // linkFailed notes why a link did not open or broke, in case the peer is a seed.
 func (n *Node) linkFailed(k *link, err error) {
-	n.seeds.noteError(k, err)
-	n.certificates.noteRefused(certificateRefused(err))
+	n.bootstrap.LinkFailed(k.peer, err)
+	n.certificates.NoteRefusal(err)
 	if words := n.conflicts.of(k.peer); words != "" {
-		n.seeds.noteConflict(k.peer, words)
+		n.bootstrap.Incompatible(k.peer, words)
 	}
 }
 
@@ -150,4 +153,12 @@ func (n *Node) warnUnreadable(p peer.ID, f *fault) {
 		logger.Warnw("a node sends what this one cannot read: compare tapestry version on both hosts, and update the older one",
 			"network", n.cfg.Network, "peer", p, "error", f)
 	})
+}
+
+func newLRU[K comparable, V any](size int) *lru.LRU[K, V] {
+	l, err := lru.NewLRU[K, V](size, nil)
+	if err != nil {
+		panic(err) // the size is positive
+	}
+	return l
 }

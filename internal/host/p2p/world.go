@@ -4,7 +4,11 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -48,7 +52,7 @@ func (l *loop) SendDial(to idspace.ID, m wire.Message) {
 
 // Sign signs a record with this node's key.
 func (l *loop) Sign(kind wire.RecordKind, payload []byte) *wire.SignedRecord {
-	r, err := signRecord(kind, payload, l.key)
+	r, err := records.Sign(kind, payload, l.key)
 	if err != nil {
 		panic("p2p: signing: " + err.Error()) // our own key and payload are always valid
 	}
@@ -56,10 +60,10 @@ func (l *loop) Sign(kind wire.RecordKind, payload []byte) *wire.SignedRecord {
 }
 
 // SetTimer has the machine called with k after d.
-func (l *loop) SetTimer(k env.TimerKey, d time.Duration) { l.timers.start(k, l.now.Add(d)) }
+func (l *loop) SetTimer(k env.TimerKey, d time.Duration) { l.timers.Set(k, l.now.Add(d)) }
 
 // StopTimer cancels the timer k.
-func (l *loop) StopTimer(k env.TimerKey) { l.timers.stop(k) }
+func (l *loop) StopTimer(k env.TimerKey) { l.timers.Stop(k) }
 
 // Emit passes an event to all observers. It first acts on events that concern the host.
 func (l *loop) Emit(ev env.Event) {
@@ -73,7 +77,7 @@ func (l *loop) Emit(ev env.Event) {
 	case *env.Routers:
 		l.setRouters(ev.IDs)
 	case *env.Outlived:
-		l.lifetime.start(func() { l.overtake(ev.Generation) })
+		l.jobs.Go(func() { l.overtake(ev.Generation) })
 	case *env.Dropped:
 		l.counts.drops.add(ev.Why)
 	}
@@ -83,4 +87,40 @@ func (l *loop) Emit(ev env.Event) {
 // drop counts a message to or from a peer that was dropped, and tells observers.
 func (l *loop) drop(why string, peer idspace.ID) {
 	l.Emit(&env.Dropped{Why: why, Peer: peer})
+}
+
+// linkUse is the priority that the connection manager was last given for a peer.
+type linkUse struct {
+	peer peer.ID
+	limits.Priority
+}
+
+// setUse records how a link is used and updates its priority in the connection manager.
+func (l *loop) setUse(ev *env.LinkUsed) {
+	old, known := l.uses[ev.Peer]
+	next := linkUse{old.peer, limits.PriorityOf(max(ev.Mine, ev.Theirs), ev.Protect)}
+	if !known {
+		p, ok := l.peer(ev.Peer)
+		if !ok {
+			return
+		}
+		next.peer = p
+	}
+	limits.SetPriority(l.host.ConnManager(), next.peer, old.Priority, next.Priority)
+	if next.Priority != (limits.Priority{}) {
+		l.uses[ev.Peer] = next
+		return
+	}
+	delete(l.uses, ev.Peer)
+	if len(l.uses) == 0 {
+		l.bootstrap.CheckIsolation()
+	}
+}
+
+// peer returns the peer ID of a node that has a link or is in the address book.
+func (l *loop) peer(id idspace.ID) (peer.ID, bool) {
+	if k, ok := l.links[id]; ok {
+		return k.peer, true
+	}
+	return l.book.Peer(id)
 }

@@ -1,212 +1,19 @@
 package p2p_test
 
 import (
-	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
-
-// double is a machine that only notes its input.
-type double struct {
-	mu     sync.Mutex
-	steps  []step
-	locals []env.Local
-	rings  []env.TimerKey
-	known  map[idspace.ID]wire.Stamp
-
-	quiet   atomic.Bool // note no steps
-	onStep  hook[func(w env.World, from idspace.ID, m wire.Message)]
-	onLocal hook[func(w env.World, l env.Local)]
-	onTimer hook[func(w env.World, k env.TimerKey)]
-}
-
-// hook is a function that a test may set while the loop runs.
-type hook[F any] struct{ f atomic.Pointer[F] }
-
-func (h *hook[F]) set(f F) { h.f.Store(&f) }
-
-type step struct {
-	from idspace.ID
-	m    wire.Message
-}
-
-func (d *double) Start(env.World) {}
-
-// Known returns what the test has set in knows.
-func (d *double) Known(id idspace.ID) wire.Stamp {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.known[id]
-}
-
-func (d *double) knows(id idspace.ID, record wire.Stamp) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.known = map[idspace.ID]wire.Stamp{id: record}
-}
-
-func (d *double) Step(w env.World, from idspace.ID, m wire.Message) {
-	if !d.quiet.Load() {
-		d.mu.Lock()
-		d.steps = append(d.steps, step{from, m})
-		d.mu.Unlock()
-	}
-	if f := d.onStep.f.Load(); f != nil && *f != nil {
-		(*f)(w, from, m)
-	}
-}
-
-func (d *double) Local(w env.World, l env.Local) {
-	d.mu.Lock()
-	d.locals = append(d.locals, l)
-	d.mu.Unlock()
-	if f := d.onLocal.f.Load(); f != nil && *f != nil {
-		(*f)(w, l)
-	}
-}
-
-func (d *double) OnTimer(w env.World, k env.TimerKey) {
-	d.mu.Lock()
-	d.rings = append(d.rings, k)
-	d.mu.Unlock()
-	if f := d.onTimer.f.Load(); f != nil && *f != nil {
-		(*f)(w, k)
-	}
-}
-
-// got returns the messages of a kind so far.
-func (d *double) got(kind wire.Kind) (all []step) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, s := range d.steps {
-		if s.m.Kind() == kind {
-			all = append(all, s)
-		}
-	}
-	return all
-}
-
-// seen returns how many messages have come so far.
-func (d *double) seen() int {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return len(d.steps)
-}
-
-// count returns how many local messages so far match.
-func count[L env.Local](d *double, match func(L) bool) (n int) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, l := range d.locals {
-		if l, ok := l.(L); ok && match(l) {
-			n++
-		}
-	}
-	return n
-}
-
-// site is a node that runs a double, and its host.
-type site struct {
-	*p2p.Node
-	*double
-	host host.Host
-	net  *p2ptest.Net // nil on loopback
-}
-
-// answerBeacons has a site answer each beacon.
-func (s *site) answerBeacons() {
-	s.onStep.set(func(w env.World, from idspace.ID, m wire.Message) {
-		if m, ok := m.(*wire.Beacon); ok {
-			w.Send(from, &wire.BeaconAck{Seq: m.Seq})
-		}
-	})
-}
-
-func start(t testing.TB, h host.Host, cfg p2p.Config) *site {
-	t.Helper()
-	if cfg.Network == "" {
-		cfg.Network = overlay
-	}
-	d := new(double)
-	n, err := p2p.NewWith(h, cfg, d)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Close() })
-	return &site{Node: n, double: d, host: h}
-}
-
-// sites starts nodes that know each other's records, on hosts of a simulated network.
-func sites(t testing.TB, count int, cfg p2p.Config) (*p2ptest.Net, []*site) {
-	t.Helper()
-	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-	all := make([]*site, count)
-	for i := range all {
-		all[i] = start(t, net.Host(), cfg)
-		all[i].net = net
-	}
-	introduce(all...)
-	return net, all
-}
-
-func introduce(all ...*site) {
-	for _, a := range all {
-		for _, b := range all {
-			a.Learn(b.Record())
-		}
-	}
-}
-
-func beacon(seq int) wire.Message { return &wire.Beacon{Seq: uint64(seq)} }
-
-// A node that dials has the other's record, so the answering hello leaves it out. If the record
-// has changed meanwhile, the hello has it.
-func TestHelloLeavesOutARecordThatIsKnown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 3, p2p.Config{})
-		a, b, c := s[0], s[1], s[2]
-		for _, x := range s {
-			x.onStep.set(func(w env.World, from idspace.ID, m wire.Message) {
-				if m, ok := m.(*wire.Beacon); ok {
-					w.Send(from, &wire.BeaconAck{Seq: m.Seq})
-				}
-			})
-		}
-		record, err := b.Record().Node()
-		if err != nil {
-			t.Fatal(err)
-		}
-		a.knows(b.ID(), record.Stamp())
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
-		c.knows(b.ID(), wire.Stamp{Generation: record.Generation, Version: record.Version - 1})
-		c.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
-		time.Sleep(time.Second)
-		for _, x := range []struct {
-			at   *site
-			from *site
-			has  bool
-		}{{b, a, true}, {a, b, false}, {b, c, true}, {c, b, true}} {
-			if acks := x.at.got(wire.KindBeaconAck); x.at != b && len(acks) != 1 {
-				t.Errorf("%d acks", len(acks))
-			}
-			hellos := slices.DeleteFunc(x.at.got(wire.KindHello), func(s step) bool { return s.from != x.from.ID() })
-			if len(hellos) != 1 || (hellos[0].m.(*wire.Hello).Record != nil) != x.has {
-				t.Errorf("hellos %v, want one, with a record: %v", hellos, x.has)
-			}
-		}
-	})
-}
 
 func TestFramesFlowBothWays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -229,6 +36,124 @@ func TestFramesFlowBothWays(t *testing.T) {
 		}
 		if st := b.Status(); st.Dials != 0 {
 			t.Errorf("the answer was dialed: %+v", st)
+		}
+	})
+}
+
+func TestFramesFlowOverTCP(t *testing.T) {
+	arrived := make(chan uint64, 1)
+	h := p2ptest.Loopback(t, 1, 2)
+	a, b := start(t, h[0], p2p.Config{}), start(t, h[1], p2p.Config{})
+	b.onStep.set(func(w env.World, from idspace.ID, m wire.Message) {
+		if m, ok := m.(*wire.Beacon); ok {
+			w.Send(from, &wire.BeaconAck{Seq: m.Seq})
+		}
+	})
+	a.onStep.set(func(_ env.World, _ idspace.ID, m wire.Message) {
+		if m, ok := m.(*wire.BeaconAck); ok {
+			arrived <- m.Seq
+		}
+	})
+	introduce(a, b)
+	a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(9)) })
+	if seq := <-arrived; seq != 9 {
+		t.Errorf("answer to %d", seq)
+	}
+}
+
+func TestSendNeverDials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := sites(t, 2, p2p.Config{})
+		a, b := s[0], s[1]
+		a.Act(func(w env.World) { w.Send(b.ID(), beacon(1)) })
+		time.Sleep(10 * time.Second)
+		st := a.Status()
+		if len(b.got(wire.KindBeacon)) != 0 || st.Dials != 0 || len(a.host.Network().Conns()) != 0 {
+			t.Error("a message was sent to a node that was not connected")
+		}
+		if st.Dropped["no link"] != 1 {
+			t.Errorf("dropped: %v", st.Dropped)
+		}
+		// It uses a connection that something else has opened.
+		connect(t, b.host, a.host)
+		a.Act(func(w env.World) { w.Send(b.ID(), beacon(2)) })
+		time.Sleep(time.Second)
+		if len(b.got(wire.KindBeacon)) != 1 || a.Status().Dials != 0 {
+			t.Error("a message was not sent over an open connection")
+		}
+	})
+}
+
+func TestWhoCannotBeDialedIsUnreachable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net, s := sites(t, 3, p2p.Config{DialTimeout: 3 * time.Second})
+		a, walled := s[0], s[1]
+		net.Firewall(1)
+		stranger := idspace.Hash([]byte("nobody"))
+		a.Act(func(w env.World) {
+			w.SendDial(walled.ID(), beacon(1))
+			w.SendDial(stranger, beacon(1))
+			w.SendDial(a.ID(), beacon(1))
+		})
+		synctest.Wait()
+		if count(a.double, func(u *env.Unreachable) bool { return u.Peer == stranger || u.Peer == a.ID() }) != 2 {
+			t.Error("without an address: not told at once")
+		}
+		time.Sleep(4 * time.Second)
+		if count(a.double, func(u *env.Unreachable) bool { return u.Peer == walled.ID() }) != 1 {
+			t.Error("behind a firewall: not told after the timeout")
+		}
+		if st := a.Status(); st.Dials != 1 || st.DialsFailed != 1 || st.Dropped["link lost"] != 1 {
+			t.Errorf("status: %+v", st)
+		}
+	})
+}
+
+func TestTheConnectionManagerKnowsWhatLinksAreWorth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opt, err := limits.HostOptions(160)
+		if err != nil {
+			t.Fatal(err)
+		}
+		net := p2ptest.NewNet(t, p2ptest.Config{})
+		a, b := start(t, net.Host(opt), p2p.Config{}), start(t, net.Host(), p2p.Config{})
+		introduce(a, b)
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		time.Sleep(time.Second)
+		cm, p := a.host.ConnManager(), b.host.ID()
+		tag := func() int {
+			if info := cm.GetTagInfo(p); info != nil {
+				return info.Tags["tapestry"]
+			}
+			return 0
+		}
+		a.Act(func(w env.World) {
+			w.Emit(&env.LinkUsed{Peer: b.ID(), Mine: wire.Use_USE_SPARE, Theirs: wire.Use_USE_LEAF, Protect: true})
+		})
+		leaf := tag()
+		if !cm.IsProtected(p, "tapestry") || leaf == 0 {
+			t.Error("a leaf-set member is not protected")
+		}
+		useLink(a, b, wire.Use_USE_SPARE)
+		if cm.IsProtected(p, "tapestry") || tag() == 0 || tag() >= leaf {
+			t.Errorf("a spare link: tag %d, a leaf-set member's %d", tag(), leaf)
+		}
+		useLink(a, b, wire.Use_USE_NONE)
+		if cm.IsProtected(p, "") || tag() != 0 {
+			t.Error("what was let go is still marked")
+		}
+		if a.Status().HighWater != 0 {
+			t.Error("our own options draw the warning")
+		}
+	})
+}
+
+func TestALowHighMarkIsTold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{})
+		n := start(t, net.Host(libp2p.ConnectionManager(smallConnMgr(t))), p2p.Config{})
+		if n.Status().HighWater != 40 {
+			t.Errorf("high mark told: %d, want 40", n.Status().HighWater)
 		}
 	})
 }

@@ -9,9 +9,6 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
-	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/protocol"
-	"github.com/multiformats/go-multistream"
 
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -47,13 +44,13 @@ func (w *writer) run() {
 	if err := w.open(); err != nil {
 		w.counts.limit(err)
 		w.linkFailed(w.link, err)
-		w.mailbox.put(lostTask{link: w.link})
+		w.mailbox.Put(lostTask{link: w.link})
 		return
 	}
 	if err := w.write(); err != nil {
 		w.stream.Reset()
 		w.linkFailed(w.link, err)
-		w.mailbox.put(lostTask{link: w.link, answered: w.answered.Load(), supplanted: isSupplanted(err), refused: isProtocolRefused(err)})
+		w.mailbox.Put(lostTask{link: w.link, answered: w.answered.Load(), supplanted: isSupplanted(err), refused: isProtocolRefused(err)})
 		return
 	}
 	if w.stream.Conn().IsClosed() { // the loop has heard of it first
@@ -66,26 +63,26 @@ func (w *writer) run() {
 
 // open opens the stream and prepares the hello.
 func (w *writer) open() error {
-	dialed, err := w.connect(w.link)
+	dialed, err := w.conns.connect(w.link)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(w.lifetime.ctx, openTimeout)
+	ctx, cancel := context.WithTimeout(w.jobs.Context(), openTimeout)
 	defer cancel()
-	w.stream, err = w.openStream(ctx, w.link.peer, w.linkProtocol)
+	w.stream, err = w.conns.openStream(ctx, w.link.peer, w.linkProtocol)
 	if err != nil {
 		return err
 	}
-	if w.hello, err = wire.AppendFrame(nil, w.selfRecord.hello(w.link.knownRecord, w.senders.takeOurStamp(w.link.peer, w.book.generation(w.link.id)))); err != nil {
+	if w.hello, err = wire.AppendFrame(nil, w.selfRecord.Hello(version, w.link.knownRecord, w.senders.takeOurStamp(w.link.peer, w.book.Generation(w.link.id)))); err != nil {
 		w.stream.Reset()
 		return err
 	}
 	w.broken = make(chan struct{})
-	if !w.lifetime.start(w.watchEnd) {
+	if !w.jobs.Go(w.watchEnd) {
 		w.stream.Reset()
 		return context.Canceled // the node closes
 	}
-	w.mailbox.put(openedTask{w.link, w.stream.Conn(), dialed})
+	w.mailbox.Put(openedTask{w.link, w.stream.Conn(), dialed})
 	return nil
 }
 
@@ -111,7 +108,7 @@ func (w *writer) write() error {
 			return w.reason
 		case <-w.link.removed:
 			return nil
-		case <-w.lifetime.done():
+		case <-w.jobs.Done():
 			return nil
 		}
 		if err := w.send(func() time.Time { return time.Now().Add(writeTimeout) }); err != nil {
@@ -191,39 +188,4 @@ func (s *outStream) Close() error {
 func (s *outStream) CloseWrite() error {
 	s.Write(nil) // sends the negotiation if nothing was written
 	return s.Stream.CloseWrite()
-}
-
-// openStream opens a stream to a connected peer. If the peer has a stream to this node, it uses
-// the same connection. It never dials and uses no relayed connection.
-func (n *Node) openStream(ctx context.Context, p peer.ID, proto protocol.ID) (s *outStream, err error) {
-	if !n.cfg.allows(p) {
-		return nil, errNotAllowed
-	}
-	var raw network.Stream
-	if c := n.senders.conn(p, n.book.generation(idOf(p))); c != nil {
-		raw, err = c.NewStream(ctx)
-	} else {
-		raw, err = n.host.Network().NewStream(network.WithNoDial(ctx, "tapestry"), p)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if err := raw.SetProtocol(proto); err != nil {
-		raw.ResetWithError(network.StreamResourceLimitExceeded)
-		return nil, err
-	}
-	if err := reserve(raw, streamMemory); err != nil {
-		raw.ResetWithError(network.StreamResourceLimitExceeded)
-		return nil, err
-	}
-	return &outStream{Stream: raw, negotiated: multistream.NewMSSelect(raw, proto)}, nil
-}
-
-// reserve counts a stream and the memory of its buffers for the overlay in the host's resource
-// manager.
-func reserve(s network.Stream, memory int) error {
-	if err := s.Scope().SetService(serviceName); err != nil {
-		return err
-	}
-	return s.Scope().ReserveMemory(memory, network.ReservationPriorityAlways)
 }

@@ -63,7 +63,6 @@ var layers = []Package{
 	{Path: "internal/job", Layer: 7, Only: []string{"internal/job"}},
 	{Path: "internal/host", Layer: 7},
 	{Path: "internal/service", Layer: 7},
-	{Path: "internal/seeds", Layer: 7},
 	{Path: "internal/sim", Layer: 7},
 	{Path: ".", Layer: 8},
 	{Path: "docs", Layer: 8},

@@ -26,7 +26,7 @@ func TestANodeWhoseClockWasAheadJoinsAgain(t *testing.T) {
 				if i == 3 {
 					cfg.Generation = uint64(time.Now().Add(50 * time.Minute).Unix())
 				}
-				o.add(net.Host(limits(t)), cfg)
+				o.add(net.Host(hostOptions(t)), cfg)
 				o.join(i)
 			}
 			ahead := o.nodes[3].Status().Generation
@@ -39,7 +39,7 @@ func TestANodeWhoseClockWasAheadJoinsAgain(t *testing.T) {
 
 			cfg := settled()
 			cfg.Generation = uint64(time.Now().Unix())
-			n := o.add(net.Again(3, limits(t)), cfg)
+			n := o.add(net.Again(3, hostOptions(t)), cfg)
 			began := time.Now()
 			out, err := n.Join(context.Background(), []peer.AddrInfo{info(o.hosts[0]), info(o.hosts[5])})
 			took := time.Since(began)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -272,16 +273,16 @@ func simulatedOn(t *testing.T, network p2ptest.Config, size int, cfg p2p.Config)
 	net := p2ptest.NewNet(t, network)
 	o := &overlay{t: t, rng: rand.New(rand.NewPCG(uint64(size), 3))}
 	for i := range size {
-		o.add(net.Host(limits(t)), cfg)
+		o.add(net.Host(hostOptions(t)), cfg)
 		o.join(i)
 	}
 	return net, o
 }
 
-// limits gives a host the resource and connection managers that users are advised to have.
-func limits(t testing.TB) libp2p.Option {
+// hostOptions gives a host the resource and connection managers that users are advised to have.
+func hostOptions(t testing.TB) libp2p.Option {
 	t.Helper()
-	o, err := p2p.HostOptions(160)
+	o, err := limits.HostOptions(160)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -364,7 +365,7 @@ func TestTCPHostsOnLoopback(t *testing.T) {
 	size := sizetest.Of(8, 16, 100)
 	o := &overlay{t: t, rng: rand.New(rand.NewPCG(1, 3)), slow: patience}
 	for i := range size {
-		o.add(p2ptest.Loopback(t, uint64(i), 1, limits(t))[0], settled())
+		o.add(p2ptest.Loopback(t, uint64(i), 1, hostOptions(t))[0], settled())
 		o.join(i)
 	}
 	o.settle(patience)
@@ -379,7 +380,7 @@ func TestTwoNetworksOnTheSameHostsNeverMeet(t *testing.T) {
 		red := &overlay{t: t, rng: rand.New(rand.NewPCG(1, 1))}
 		blue := &overlay{t: t, rng: rand.New(rand.NewPCG(2, 2))}
 		for i := range 3 {
-			h := net.Host(limits(t))
+			h := net.Host(hostOptions(t))
 			red.add(h, p2p.Config{Network: "red"})
 			red.join(i)
 			if i > 0 { // the first host is not in blue, and knows nothing of it

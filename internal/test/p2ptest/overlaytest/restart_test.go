@@ -23,13 +23,13 @@ func TestARestartElsewhereIsAMemberSoon(t *testing.T) {
 			net := p2ptest.NewNet(t, p2ptest.Config{Seed: size, Latency: latency(1, size+1)})
 			o := &overlay{t: t, rng: rand.New(rand.NewPCG(size, 3))}
 			for i := range size {
-				o.add(net.Host(limits(t)), settled())
+				o.add(net.Host(hostOptions(t)), settled())
 				o.join(i)
 			}
 			time.Sleep(time.Minute)
 			net.Crash(3)
 			time.Sleep(pause)
-			n := o.add(net.Again(3, limits(t)), settled())
+			n := o.add(net.Again(3, hostOptions(t)), settled())
 			began := time.Now()
 			out, err := n.Join(context.Background(), []peer.AddrInfo{info(o.hosts[0]), info(o.hosts[5])})
 			took := time.Since(began)

@@ -1,0 +1,203 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// ErrNoResponse marks the error of a source that did not respond. Such a source may know seeds
+// that no other source lists, so the node must not create a new overlay.
+var ErrNoResponse = errors.New("no answer")
+
+// A Source looks up seeds. It calls found, from any goroutine, as soon as seeds are known, and
+// returns when there are no more. It may both report seeds and return an error.
+type Source func(ctx context.Context, found func([]peer.AddrInfo)) error
+
+const (
+	// sourceMargin is how long before a join's deadline the source is canceled. The margin lets the
+	// join's error report which lookups did not finish.
+	sourceMargin = time.Second
+	// fastSourceTimeout is how long a join waits for the source before it starts. The wait gives it
+	// a choice of seeds, so that it does not always use the seed that is found first.
+	fastSourceTimeout = 50 * time.Millisecond
+)
+
+// discovery is one round of seed discovery. Seeds arrive incrementally, and can be used before the
+// source has finished.
+type discovery struct {
+	b       *Bootstrapper
+	stop    context.CancelFunc
+	anySeed chan struct{} // closed when a node other than this one has been found
+	done    chan struct{} // closed when the source has returned
+
+	mu      sync.Mutex
+	found   []peer.AddrInfo // the nodes found so far, possibly including this one
+	err     error           // the source's error; set when done is closed
+	changed func()          // see onChange; may be nil
+}
+
+// discover starts to collect the seeds passed to Join and those of the source. Discovery ends
+// shortly before the deadline of ctx. It ignores cancellation of ctx, because seeds found after a
+// successful join are still useful.
+func (b *Bootstrapper) discover(ctx context.Context) *discovery {
+	d := &discovery{b: b, anySeed: make(chan struct{}), done: make(chan struct{})}
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline.Add(-min(sourceMargin, time.Until(deadline)/10)))
+	unregister := context.AfterFunc(b.jobs.Context(), cancel)
+	d.stop = func() { unregister(); cancel() }
+	b.mu.Lock()
+	given := slices.Clone(b.given)
+	b.mu.Unlock()
+	d.add(given)
+	if b.cfg.Source == nil || !b.jobs.Go(func() { d.finish(b.cfg.Source(ctx, d.add)) }) {
+		d.finish(nil)
+	}
+	return d
+}
+
+// awaitFastSource waits for the source to finish, for at most fastSourceTimeout.
+func (d *discovery) awaitFastSource() {
+	ctx, cancel := context.WithTimeout(context.Background(), fastSourceTimeout)
+	defer cancel()
+	_ = waitEither(ctx, d.done, nil) // After a timeout, seeds are used as they arrive.
+}
+
+// add records seeds and passes their addresses to the node.
+func (d *discovery) add(infos []peer.AddrInfo) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	before := len(d.others())
+	for _, info := range infos {
+		i := slices.IndexFunc(d.found, func(o peer.AddrInfo) bool { return o.ID == info.ID })
+		if i < 0 {
+			i, d.found = len(d.found), append(d.found, peer.AddrInfo{ID: info.ID})
+		}
+		d.found[i].Addrs = append(slices.Clip(d.found[i].Addrs), info.Addrs...)
+		if info.ID != d.b.cfg.Self {
+			d.b.node.AddAddrs(d.found[i])
+		}
+	}
+	if len(d.others()) == before {
+		return
+	}
+	if before == 0 {
+		close(d.anySeed)
+	}
+	if d.changed != nil {
+		d.changed()
+	}
+}
+
+// finish records the source's result.
+func (d *discovery) finish(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.stop()
+	d.err = err
+	close(d.done)
+	if d.changed != nil {
+		d.changed()
+	}
+	if err != nil && !errors.Is(err, context.Canceled) {
+		logger.Warnw("some sources of seeds have failed", "error", err)
+	}
+}
+
+// onChange calls f now, whenever a new seed is found, and when discovery finishes. f runs with d.mu
+// held. A nil f removes the callback.
+func (d *discovery) onChange(f func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.changed = f
+	if f != nil {
+		f()
+	}
+}
+
+// others returns the nodes found so far, excluding this one. The caller must hold d.mu.
+func (d *discovery) others() (ids []idspace.ID) {
+	for _, info := range d.found {
+		if info.ID != d.b.cfg.Self {
+			ids = append(ids, records.IDOf(info.ID))
+		}
+	}
+	return ids
+}
+
+// seeds returns the seeds found so far followed by the saved neighbors, without duplicates. More is
+// set if the list may be incomplete.
+func (d *discovery) seeds(saved []idspace.ID) *env.Seeds {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.seedsLocked(saved)
+}
+
+// seedsLocked is like seeds, but the caller must hold d.mu.
+func (d *discovery) seedsLocked(saved []idspace.ID) *env.Seeds {
+	ids := d.others()
+	for _, id := range saved {
+		if !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return &env.Seeds{IDs: ids, More: !d.finished() || errors.Is(d.err, ErrNoResponse)}
+}
+
+func (d *discovery) finished() bool {
+	select {
+	case <-d.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// onlySelf reports whether the finished discovery found no other node. It returns an error if that
+// result is unreliable, so that an empty file or a slow name server cannot split the overlay.
+func (d *discovery) onlySelf() (bool, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch {
+	case len(d.others()) > 0:
+		return false, nil
+	case d.err != nil && (len(d.found) == 0 || errors.Is(d.err, ErrNoResponse)):
+		return false, fmt.Errorf("%w: %w", ErrNoSeeds, d.err)
+	case len(d.found) == 0 && d.b.cfg.Source != nil:
+		return false, fmt.Errorf("%w: the sources name no node", ErrNoSeeds)
+	}
+	return true, nil
+}
+
+// onlySelfUntil waits for discovery to finish. If it found no other node, onlySelfUntil then waits
+// until t and returns true. It returns false as soon as ctx is done.
+func (d *discovery) onlySelfUntil(ctx context.Context, t time.Time) bool {
+	if waitEither(ctx, d.done, nil) != nil {
+		return false
+	}
+	if alone, _ := d.onlySelf(); !alone {
+		return false
+	}
+	return job.Sleep(ctx, time.Until(t))
+}
+
+// waitEither waits until a or b is closed. It returns an error if ctx is done first.
+func waitEither(ctx context.Context, a, b <-chan struct{}) error {
+	select {
+	case <-a:
+	case <-b:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return nil
+}

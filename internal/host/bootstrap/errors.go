@@ -1,0 +1,179 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
+	"github.com/multiformats/go-multiaddr"
+	"github.com/multiformats/go-multistream"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// maxSeedErrors is the maximum number of seeds listed in the error of a failed join.
+const maxSeedErrors = 3
+
+// seedErrors collects why the seeds of the latest join are unusable.
+type seedErrors struct {
+	mu      sync.Mutex
+	reasons map[idspace.ID]string // one entry per tracked seed; "" if no error is known
+	reached bool                  // a seed has rejected this node, so packets do get through
+}
+
+// track sets the seeds for which errors are collected. Known errors of these seeds are kept,
+// because the last attempt before a deadline may be too short to reveal the cause.
+func (e *seedErrors) track(ids []idspace.ID) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	reasons := map[idspace.ID]string{}
+	for _, id := range ids {
+		reasons[id] = e.reasons[id]
+	}
+	e.reasons = reasons
+}
+
+// LinkFailed reports that the stream to p failed to open or broke. If p is a seed, err is included
+// in the error of a failed Join, unless a more informative error is already known.
+func (b *Bootstrapper) LinkFailed(p peer.ID, err error) {
+	e, id := &b.errs, records.IDOf(p)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	old, isSeed := e.reasons[id]
+	e.reached = e.reached || isSeed && wasReached(err)
+	if isSeed && (old == "" || !errors.Is(err, swarm.ErrDialBackoff)) && !refusedSince(old, err) {
+		e.reasons[id] = fmt.Sprintf("seed %s: %s", p, seedErrorText(err))
+	}
+}
+
+// Incompatible reports that this node cannot communicate with p, for example because of its
+// protocol version or certificate. If p is a seed, the error of a failed Join includes reason.
+func (b *Bootstrapper) Incompatible(p peer.ID, reason string) {
+	e, id := &b.errs, records.IDOf(p)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if _, isSeed := e.reasons[id]; isSeed {
+		e.reasons[id] = fmt.Sprintf("seed %s: %s", p, reason)
+	}
+}
+
+// summary returns the known errors in sorted order, and whether any seed's host was reached.
+func (e *seedErrors) summary() (reasons []string, reached bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, reason := range e.reasons {
+		if reason != "" {
+			reasons = append(reasons, reason)
+		}
+	}
+	slices.Sort(reasons)
+	return reasons, e.reached
+}
+
+// errUDP is a likely cause if no seed answers.
+var errUDP = errors.New("all seeds are named by UDP addresses alone: where UDP is blocked, and through tunnels with a small MTU, " +
+	"name a TCP address of a seed (/tcp/ instead of /udp/)")
+
+// explain adds the likely causes to the error of a join that timed out: errors of seeds, errors of
+// the source, or blocked UDP. Other errors are returned unchanged.
+func (b *Bootstrapper) explain(err error, d *discovery) error {
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	reasons, reached := b.errs.summary()
+	if len(reasons) > 0 {
+		err = fmt.Errorf("%w: %s", err, strings.Join(reasons[:min(len(reasons), maxSeedErrors)], "; "))
+	}
+	if errors.Is(err, ErrNoSeeds) {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(reasons) == 0 {
+		for _, info := range d.found[:min(len(d.found), maxSeedErrors)] {
+			err = fmt.Errorf("%w; no answer from %s", err, info)
+		}
+	}
+	if d.err != nil {
+		err = fmt.Errorf("%w; %w", err, d.err)
+	}
+	if onlyUDP(d.found) && !reached {
+		err = fmt.Errorf("%w; %w", err, errUDP)
+	}
+	return err
+}
+
+// onlyUDP reports whether all known addresses of seeds are UDP addresses. The caller holds the
+// lock.
+func onlyUDP(seeds []peer.AddrInfo) bool {
+	for _, i := range seeds {
+		if len(i.Addrs) == 0 || slices.ContainsFunc(i.Addrs, func(a multiaddr.Multiaddr) bool {
+			_, err := a.ValueForProtocol(multiaddr.P_UDP)
+			return err != nil
+		}) {
+			return false
+		}
+	}
+	return len(seeds) > 0
+}
+
+// seedCannotRead is the reason why a seed has cut this node off. The seed refuses this node for
+// a while after that.
+const seedCannotRead = "it cannot read what this node says: compare tapestry version on both hosts, and update the older one"
+
+// refusedSince reports whether err only comes from that refusal. Then the former reason says
+// more.
+func refusedSince(old string, err error) bool {
+	var reset *network.StreamError
+	return strings.HasSuffix(old, seedCannotRead) && errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamGated
+}
+
+// seedNoNode is the text for two different errors; which of them comes depends on timing.
+const seedNoNode = "it is no node of this network: compare the networks' names"
+
+// seedIsFull is why a seed closes the connection at once.
+const seedIsFull = "its host accepts no more connections: try again in a minute, name more seeds, or open its host with tapestry.HostOptions"
+
+// wasReached reports whether an error comes from the host at the other end.
+func wasReached(err error) bool {
+	var conn *network.ConnError
+	var stream *network.StreamError
+	return errors.As(err, &conn) && conn.Remote || errors.As(err, &stream) && stream.Remote
+}
+
+// seedErrorText explains an error in one line, for the user who has named the seed.
+func seedErrorText(err error) string {
+	var dial *swarm.DialError
+	var reset *network.StreamError
+	var closed *network.ConnError
+	switch {
+	case errors.As(err, &closed) && closed.Remote && closed.ErrorCode == network.ConnResourceLimitExceeded:
+		return seedIsFull
+	case errors.As(err, &dial) && len(dial.DialErrors) > 0:
+		var all []string
+		for _, e := range dial.DialErrors {
+			all = append(all, fmt.Sprintf("%s: %v", e.Address, e.Cause))
+		}
+		return strings.Join(all, ", ")
+	case errors.As(err, new(multistream.ErrNotSupported[protocol.ID])):
+		return seedNoNode
+	case !errors.As(err, &reset) || !reset.Remote:
+	case reset.ErrorCode == network.StreamProtocolNegotiationFailed:
+		return seedNoNode
+	case reset.ErrorCode == network.StreamProtocolViolation:
+		return seedCannotRead
+	case reset.ErrorCode == network.StreamGated:
+		return "it refuses to speak with this node: it may have a list of those that it allows, or want a certificate of an operator"
+	case records.RefusalReason(err) != "":
+		return "it refuses this node's certificate, " + records.RefusalReason(err)
+	}
+	return err.Error()
+}

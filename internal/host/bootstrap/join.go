@@ -1,0 +1,181 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	logging "github.com/ipfs/go-log/v2"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+var logger = logging.Logger("tapestry/net")
+
+// ErrNoSeeds means that the node found no seed and must not create a new overlay.
+var ErrNoSeeds = errors.New("no seed to join by")
+
+const (
+	// MaxNeighborSeeds is the maximum number of former neighbors that one join uses as seeds.
+	MaxNeighborSeeds = 8
+	// releaseDelay is how long after a join the connections to its seeds are released.
+	releaseDelay = 3 * time.Second
+)
+
+// Node is the overlay node that a Bootstrapper connects to an overlay.
+type Node interface {
+	// AddAddrs makes a seed dialable at the given addresses.
+	AddAddrs(seed peer.AddrInfo)
+	// StartJoin starts to join through seeds, and returns a function that waits for the outcome.
+	StartJoin(ctx context.Context, seeds *env.Seeds) (wait func(context.Context) (*env.Outcome, error), err error)
+	// UpdateSeeds passes the latest seeds to the node's state machine.
+	UpdateSeeds(seeds *env.Seeds)
+	// CreateOverlay makes the node the first member of a new overlay.
+	CreateOverlay(ctx context.Context) (*env.Outcome, error)
+	// ReleaseSeeds closes the connections to the seeds that have not become neighbors.
+	ReleaseSeeds(ids []idspace.ID)
+	// Isolated reports whether the node has joined, but has no neighbors.
+	Isolated() bool
+	// SaveNeighbors persists some neighbors, for Config.Saved of the next run.
+	SaveNeighbors()
+}
+
+// Config configures a Bootstrapper.
+type Config struct {
+	Self   peer.ID      // this node, which is skipped if it is listed as a seed
+	Source Source       // may be nil
+	Saved  []idspace.ID // neighbors from the previous run, which the node must be able to dial
+}
+
+// A Bootstrapper joins a node to an overlay and reconnects it when it becomes isolated. It is safe
+// for concurrent use.
+type Bootstrapper struct {
+	cfg           Config
+	node          Node
+	jobs          *job.Group
+	maybeIsolated job.Signal
+	errs          seedErrors
+
+	mu    sync.Mutex
+	given []peer.AddrInfo // the seeds passed to the latest Join
+}
+
+// New returns a Bootstrapper for node. Its goroutines run in jobs and end with that group.
+func New(node Node, jobs *job.Group, cfg Config) *Bootstrapper {
+	return &Bootstrapper{cfg: cfg, node: node, jobs: jobs, maybeIsolated: job.NewSignal()}
+}
+
+// sampleSaved returns up to MaxNeighborSeeds random neighbors from the previous run.
+func (b *Bootstrapper) sampleSaved() []idspace.ID {
+	all := slices.Clone(b.cfg.Saved)
+	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	return all[:min(len(all), MaxNeighborSeeds)]
+}
+
+// Join joins the overlay through the given seeds, the seeds of Config.Source and the saved
+// neighbors. Each seed is used as soon as it is known, and Join waits for a slow source only if it
+// has no other seed. ctx must have a deadline.
+//
+// If neither given nor the source lists another node, and no saved neighbor responds, Join creates
+// a new overlay. To avoid splitting an existing overlay, it returns ErrNoSeeds instead if the
+// source found nothing at all (an empty file, for example) or failed with ErrNoResponse.
+func (b *Bootstrapper) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, error) {
+	b.mu.Lock()
+	b.given = slices.Clone(given)
+	b.mu.Unlock()
+	defer b.CheckIsolation()
+	d := b.discover(ctx)
+	out, err := b.joinOrCreate(ctx, d)
+	if err != nil || out.Status != env.OK {
+		d.onChange(nil)
+		d.stop()
+		return out, b.explain(err, d)
+	}
+	// Thousands of nodes may join through one seed within a minute, and its host accepts a limited
+	// number of connections.
+	seeds := d.seeds(nil).IDs
+	b.jobs.Go(func() {
+		if job.Sleep(b.jobs.Context(), releaseDelay) {
+			b.node.ReleaseSeeds(seeds)
+		}
+	})
+	return out, nil
+}
+
+// joinOrCreate tries to join until an attempt has used all seeds that d finds. If there are none,
+// it creates an overlay.
+func (b *Bootstrapper) joinOrCreate(ctx context.Context, d *discovery) (*env.Outcome, error) {
+	d.awaitFastSource()
+	for saved := b.sampleSaved(); ; {
+		if len(saved) == 0 {
+			if err := waitEither(ctx, d.anySeed, d.done); err != nil {
+				return nil, err
+			}
+		}
+		if len(d.seeds(saved).IDs) == 0 {
+			if _, err := d.onlySelf(); err != nil {
+				return nil, err
+			}
+			return b.node.CreateOverlay(ctx)
+		}
+		out, err := b.tryJoin(ctx, d, saved)
+		if err != nil || out.Status != env.NoRoute {
+			return out, err
+		}
+		tried := len(d.seeds(saved).IDs)
+		if err := waitEither(ctx, d.done, nil); err != nil {
+			return nil, err
+		}
+		alone, err := d.onlySelf()
+		switch {
+		case err != nil:
+			return nil, err
+		case alone:
+			saved = nil
+		case len(d.seeds(saved).IDs) == tried:
+			return out, nil
+		}
+	}
+}
+
+// errSavedGone cancels a join that has only saved neighbors as seeds.
+var errSavedGone = errors.New("no saved neighbor responded")
+
+// tryJoin makes one attempt to join through the seeds of d and the saved neighbors. If d finds no
+// seeds, tryJoin returns env.NoRoute after half of the remaining time, which leaves the other half
+// for creating an overlay.
+func (b *Bootstrapper) tryJoin(ctx context.Context, d *discovery, saved []idspace.ID) (*env.Outcome, error) {
+	deadline, _ := ctx.Deadline()
+	half := time.Now().Add(time.Until(deadline) / 2)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	b.jobs.Go(func() {
+		if d.onlySelfUntil(ctx, half) {
+			cancel(errSavedGone)
+		}
+	})
+	sent := d.seeds(saved)
+	b.errs.track(sent.IDs)
+	var out *env.Outcome
+	wait, err := b.node.StartJoin(ctx, sent)
+	if err == nil {
+		d.onChange(func() {
+			if next := d.seedsLocked(saved); len(next.IDs) > len(sent.IDs) || next.More != sent.More {
+				sent = next
+				b.errs.track(next.IDs)
+				b.node.UpdateSeeds(next)
+			}
+		})
+		out, err = wait(ctx)
+	}
+	if errors.Is(context.Cause(ctx), errSavedGone) && err != nil {
+		return &env.Outcome{Status: env.NoRoute}, nil
+	}
+	return out, err
+}

@@ -1,0 +1,194 @@
+package bootstrap
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// testPeer returns a fixed peer for each i.
+func testPeer(i int) peer.AddrInfo {
+	key, _, err := crypto.GenerateEd25519Key(bytes.NewReader(bytes.Repeat([]byte{byte(i)}, 32)))
+	if err != nil {
+		panic(err)
+	}
+	p, err := peer.IDFromPrivateKey(key)
+	if err != nil {
+		panic(err)
+	}
+	return peer.AddrInfo{ID: p}
+}
+
+func testPeers(indexes ...int) (infos []peer.AddrInfo) {
+	for _, i := range indexes {
+		infos = append(infos, testPeer(i))
+	}
+	return infos
+}
+
+func testIDs(indexes ...int) (ids []idspace.ID) {
+	for _, i := range indexes {
+		ids = append(ids, records.IDOf(testPeer(i).ID))
+	}
+	return ids
+}
+
+// fakeNode is a Node whose joins always succeed.
+type fakeNode struct {
+	*Bootstrapper
+	joinedVia []idspace.ID
+	created   bool
+	isolated  atomic.Bool
+	updates   chan []idspace.ID
+}
+
+// startNode returns a running node that is testPeer(0).
+func startNode(t *testing.T, source Source) *fakeNode {
+	n, jobs := &fakeNode{updates: make(chan []idspace.ID, 100)}, job.NewGroup()
+	n.Bootstrapper = New(n, jobs, Config{Self: testPeer(0).ID, Source: source})
+	jobs.Go(n.Run)
+	t.Cleanup(jobs.Stop)
+	return n
+}
+
+func (n *fakeNode) AddAddrs(peer.AddrInfo)       {}
+func (n *fakeNode) ReleaseSeeds([]idspace.ID)    {}
+func (n *fakeNode) SaveNeighbors()               {}
+func (n *fakeNode) Isolated() bool               { return n.isolated.Load() }
+func (n *fakeNode) UpdateSeeds(seeds *env.Seeds) { n.updates <- seeds.IDs }
+
+func (n *fakeNode) StartJoin(_ context.Context, seeds *env.Seeds) (func(context.Context) (*env.Outcome, error), error) {
+	n.joinedVia = seeds.IDs
+	return func(context.Context) (*env.Outcome, error) { return &env.Outcome{Status: env.OK}, nil }, nil
+}
+
+func (n *fakeNode) CreateOverlay(context.Context) (*env.Outcome, error) {
+	n.created = true
+	return &env.Outcome{Status: env.OK}, nil
+}
+
+// join calls Join with the test peers of the given indexes as seeds.
+func (n *fakeNode) join(indexes ...int) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	_, err := n.Join(ctx, testPeers(indexes...))
+	return err
+}
+
+// seedSource is a source of seeds that notes when it was asked.
+type seedSource struct {
+	mu    sync.Mutex
+	infos []peer.AddrInfo
+	err   error
+	times []time.Time
+}
+
+func (s *seedSource) look(_ context.Context, found func([]peer.AddrInfo)) error {
+	s.mu.Lock()
+	s.times = append(s.times, time.Now())
+	infos, err := s.infos, s.err
+	s.mu.Unlock()
+	found(infos)
+	return err
+}
+
+// answer sets what the source says from now on.
+func (s *seedSource) answer(infos []peer.AddrInfo, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.infos, s.err = infos, err
+}
+
+// asked lists when the source was asked so far.
+func (s *seedSource) asked() []time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.times)
+}
+
+// slow is a source that answers only when the test tells it to, or ends with the search.
+type slow struct{ answer chan []peer.AddrInfo }
+
+func (s slow) look(ctx context.Context, found func([]peer.AddrInfo)) error {
+	select {
+	case infos := <-s.answer:
+		found(infos)
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", ErrNoResponse, ctx.Err())
+	}
+}
+
+func TestJoinMergesGivenSeedsAndSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := &seedSource{infos: testPeers(2, 1, 0, 2), err: errors.New("one seed is malformed")}
+		n := startNode(t, source.look)
+		if err := n.join(1, 3); err != nil {
+			t.Fatal(err)
+		}
+		if want := testIDs(1, 3, 2); !slices.Equal(n.joinedVia, want) {
+			t.Errorf("joined via %v, want %v (without duplicates and the node itself)", n.joinedVia, want)
+		}
+	})
+}
+
+func TestJoinWithEmptySourceCreatesNoOverlay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := new(seedSource)
+		n := startNode(t, source.look)
+		if err := n.join(); !errors.Is(err, ErrNoSeeds) {
+			t.Errorf("empty source: error = %v, want ErrNoSeeds", err)
+		}
+		down := errors.New("no such host")
+		source.answer(nil, down)
+		if err := n.join(); !errors.Is(err, ErrNoSeeds) || !errors.Is(err, down) || n.created {
+			t.Errorf("failing source: error = %v, created = %v", err, n.created)
+		}
+		source.answer(testPeers(0), down)
+		if err := n.join(); err != nil || !n.created {
+			t.Errorf("source that lists only this node: error = %v, created = %v", err, n.created)
+		}
+	})
+}
+
+func TestJoinDoesNotWaitForSlowSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := slow{make(chan []peer.AddrInfo)}
+		n, begin := startNode(t, source.look), time.Now()
+		if err := n.join(1); err != nil || time.Since(begin) > time.Second {
+			t.Fatalf("Join returned %v after %v", err, time.Since(begin))
+		}
+		if !slices.Equal(n.joinedVia, testIDs(1)) {
+			t.Errorf("joined via %v, want the given seed", n.joinedVia)
+		}
+		source.answer <- testPeers(2)
+		synctest.Wait()
+		if len(n.updates) == 0 || !slices.Equal(<-n.updates, testIDs(1, 2)) {
+			t.Error("a seed found after the join was not passed to the node")
+		}
+	})
+}
+
+func TestJoinWithUnresponsiveSourceCreatesNoOverlay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, slow{}.look)
+		if err := n.join(0); !errors.Is(err, ErrNoSeeds) || n.created {
+			t.Errorf("error = %v, created = %v; want ErrNoSeeds", err, n.created)
+		}
+	})
+}

@@ -1,0 +1,183 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+	madns "github.com/multiformats/go-multiaddr-dns"
+)
+
+// id returns the ID of the i-th peer of the tests.
+func id(t *testing.T, i int) string {
+	t.Helper()
+	return testPeer(i).ID.String()
+}
+
+// zone is a DNS with TXT records. It counts how often it is asked.
+type zone struct {
+	txt map[string][]string
+
+	mu    sync.Mutex
+	asked int
+}
+
+func (z *zone) LookupIPAddr(context.Context, string) ([]net.IPAddr, error) {
+	return nil, errors.New("nobody should ask")
+}
+
+func (z *zone) LookupTXT(_ context.Context, name string) ([]string, error) {
+	z.mu.Lock()
+	z.asked++
+	z.mu.Unlock()
+	if txt, ok := z.txt[name]; ok {
+		return txt, nil
+	}
+	return nil, fmt.Errorf("lookup %s: no such host", name)
+}
+
+func (z *zone) resolver(t *testing.T) *madns.Resolver {
+	t.Helper()
+	r, err := madns.NewResolver(madns.WithDefaultResolver(z))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func resolve(t *testing.T, z *zone, texts ...string) (string, error) {
+	t.Helper()
+	var addrs []multiaddr.Multiaddr
+	for _, text := range texts {
+		addrs = append(addrs, multiaddr.StringCast(text))
+	}
+	infos, err := Resolve(t.Context(), z.resolver(t), addrs)
+	var lines []string
+	for _, info := range infos {
+		for _, a := range info.Addrs {
+			lines = append(lines, fmt.Sprintf("%v/p2p/%v", a, info.ID))
+		}
+	}
+	return strings.Join(lines, " "), err
+}
+
+func TestNamesLeadToPeersOverSeveralLevels(t *testing.T) {
+	one, two := "/ip4/192.0.2.1/tcp/1/p2p/"+id(t, 1), "/dns4/two.example/tcp/2/p2p/"+id(t, 2)
+	z := &zone{txt: map[string][]string{
+		"_dnsaddr.boot.example": {"dnsaddr=/dnsaddr/a.example", "dnsaddr=/dnsaddr/b.example", "v=spf1 -all"},
+		"_dnsaddr.a.example":    {"dnsaddr=" + one},
+		"_dnsaddr.b.example":    {"dnsaddr=" + two, "dnsaddr=/dnsaddr/gone.example"},
+	}}
+	got, err := resolve(t, z, "/dnsaddr/boot.example")
+	if err != nil || got != one+" "+two {
+		t.Errorf("got %s, %v", got, err)
+	}
+	if got, err := resolve(t, z, "/dnsaddr/a.example/p2p/"+id(t, 1)); err != nil || got != one {
+		t.Errorf("with the peer's ID: %s, %v", got, err)
+	}
+	if got, err := resolve(t, z, "/dnsaddr/a.example/p2p/"+id(t, 2)); err == nil || got != "" {
+		t.Errorf("with another peer's ID: %s, %v", got, err)
+	}
+}
+
+func TestWhatCannotBeResolvedIsNamedAndTheRestIsThere(t *testing.T) {
+	one := "/ip4/192.0.2.1/tcp/1/p2p/" + id(t, 1)
+	z := &zone{txt: map[string][]string{"_dnsaddr.empty.example": {"hello"}, "_dnsaddr.bare.example": {"dnsaddr=/ip4/192.0.2.1/tcp/1"}}}
+	got, err := resolve(t, z, "/dnsaddr/gone.example", one, "/dnsaddr/empty.example", "/dnsaddr/bare.example")
+	if got != one || err == nil {
+		t.Fatalf("got %s, %v", got, err)
+	}
+	for _, want := range []string{
+		"seed /dnsaddr/gone.example: TXT records of _dnsaddr.gone.example", "no such host",
+		"no TXT record of _dnsaddr.empty.example", "/ip4/192.0.2.1/tcp/1: want a multiaddr that ends in /p2p/ID",
+	} {
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("%q does not say %q", err, want)
+		}
+	}
+}
+
+func TestRecordsThatLeadInCirclesEnd(t *testing.T) {
+	z := &zone{txt: map[string][]string{"_dnsaddr.a.example": {"dnsaddr=/dnsaddr/b.example"}, "_dnsaddr.b.example": {"dnsaddr=/dnsaddr/a.example"}}}
+	_, err := resolve(t, z, "/dnsaddr/a.example")
+	if err == nil || !strings.Contains(err.Error(), "more than 4 names") || z.asked != 4 {
+		t.Errorf("asked %d times, %v", z.asked, err)
+	}
+	// Each name refers to fifty others. The number of lookups stays bounded all the same.
+	wide := &zone{txt: map[string][]string{}}
+	var txt []string
+	for i := range 50 {
+		txt = append(txt, fmt.Sprintf("dnsaddr=/dnsaddr/n%d.example", i))
+	}
+	for i := range 50 {
+		wide.txt[fmt.Sprintf("_dnsaddr.n%d.example", i)] = txt
+	}
+	if _, err := resolve(t, wide, "/dnsaddr/n0.example"); err == nil || wide.asked > 256 {
+		t.Errorf("asked %d times, %v", wide.asked, err)
+	}
+}
+
+// halting is a DNS in which one name server never answers.
+type halting struct{ zone }
+
+func (h *halting) LookupTXT(ctx context.Context, name string) ([]string, error) {
+	if name == "_dnsaddr.silent.example" {
+		<-ctx.Done()
+		return nil, &net.DNSError{Err: "i/o timeout", Name: name, IsTimeout: true}
+	}
+	return h.zone.LookupTXT(ctx, name)
+}
+
+func TestASilentNameServerHoldsUpNobody(t *testing.T) {
+	one := "/ip4/192.0.2.1/tcp/1/p2p/" + id(t, 1)
+	two := "/ip4/192.0.2.2/tcp/1/p2p/" + id(t, 2)
+	dns := &halting{zone{txt: map[string][]string{"_dnsaddr.good.example": {"dnsaddr=/dnsaddr/silent.example", "dnsaddr=" + one}}}}
+	r, err := madns.NewResolver(madns.WithDefaultResolver(dns))
+	if err != nil {
+		t.Fatal(err)
+	}
+	addrs := []multiaddr.Multiaddr{
+		multiaddr.StringCast("/dnsaddr/silent.example"), multiaddr.StringCast("/dnsaddr/good.example"), multiaddr.StringCast(two),
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	found := 0
+	err = Each(ctx, r, addrs, func(infos []peer.AddrInfo) {
+		if found += len(infos); found == 2 {
+			cancel() // both are known while the silent one is still being asked
+		}
+	})
+	if found != 2 || !errors.Is(err, ErrDNSFailed) {
+		t.Errorf("found %d, %v", found, err)
+	}
+}
+
+func TestANameThatDoesNotExistIsAClearAnswer(t *testing.T) {
+	z := &zone{}
+	missing := &net.DNSError{Err: "no such host", IsNotFound: true}
+	for _, c := range []struct {
+		err    error
+		silent bool
+	}{{missing, false}, {fmt.Errorf("lookup: %w", missing), false}, {&net.DNSError{Err: "server misbehaving", IsTemporary: true}, true}, {context.DeadlineExceeded, true}} {
+		err := Each(t.Context(), failing{z, c.err}, []multiaddr.Multiaddr{multiaddr.StringCast("/dnsaddr/a.example")}, func([]peer.AddrInfo) {})
+		if err == nil || errors.Is(err, ErrDNSFailed) != c.silent {
+			t.Errorf("%v: %v", c.err, err)
+		}
+	}
+}
+
+// failing is a resolver that always returns the same error.
+type failing struct {
+	*zone
+	err error
+}
+
+func (f failing) Resolve(context.Context, multiaddr.Multiaddr) ([]multiaddr.Multiaddr, error) {
+	return nil, f.err
+}

@@ -1,0 +1,82 @@
+package p2p_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/tapestry-dolr/tapestry/admission"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+)
+
+// clogged is a host whose peers read nothing: a reset of their streams waits until free is closed.
+type clogged struct {
+	host.Host
+	free chan struct{}
+}
+
+func (h clogged) SetStreamHandler(id protocol.ID, f network.StreamHandler) {
+	h.Host.SetStreamHandler(id, func(s network.Stream) { f(cloggedStream{s, h.free}) })
+}
+
+type cloggedStream struct {
+	network.Stream
+	free chan struct{}
+}
+
+func (s cloggedStream) ResetWithError(code network.StreamErrorCode) error {
+	<-s.free
+	return s.Stream.ResetWithError(code)
+}
+
+// The certificate of a peer is revoked, and the peer reads nothing any more. The node goes on.
+func TestTheLoopDoesNotWaitForARevokedPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net, key := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), p2ptest.Key(99, 0)
+		operator, err := peer.IDFromPrivateKey(key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var revoked atomic.Bool
+		free := make(chan struct{})
+		var s []*site
+		for i, h := range []host.Host{clogged{net.Host(), free}, net.Host()} {
+			text, err := admission.Certificate{Network: overlay, Peer: h.ID(), Until: time.Now().Add(time.Hour), Serial: uint64(i)}.Sign(key)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s = append(s, start(t, h, p2p.Config{Admission: &records.Admission{Certificate: text, Rules: admission.Rules{
+				Operators: []peer.ID{operator}, Revoked: func(c admission.Certificate) bool { return c.Serial == 1 && revoked.Load() },
+			}}}))
+		}
+		introduce(s...)
+		s[1].Act(func(w env.World) { w.SendDial(s[0].ID(), beacon(1)) })
+		time.Sleep(time.Second)
+		revoked.Store(true)
+		time.Sleep(time.Minute)
+		worked := make(chan struct{})
+		go func() {
+			s[0].Act(func(env.World) {})
+			close(worked)
+		}()
+		select {
+		case <-worked:
+		case <-time.After(time.Second):
+			t.Error("the loop waits for the revoked peer")
+		}
+		close(free)
+		<-worked
+		if s[0].Status().Faults["certificate is revoked"] == 0 {
+			t.Error("the link to the revoked peer was not ended")
+		}
+	})
+}

@@ -1,0 +1,107 @@
+package p2p
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+const (
+	// saveTimeout bounds writing the neighbors to the datastore.
+	saveTimeout = 2 * time.Second
+	// minSeedIdle is how long the link to a seed must have been idle before it is released.
+	minSeedIdle = time.Second
+)
+
+// Join joins the overlay of the given seeds, of Config.Seeds or of the saved neighbors, or creates
+// a new overlay. See bootstrap.Bootstrapper.Join for the rules.
+func (n *Node) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, error) {
+	endJoin := n.nat.BeginJoin()
+	defer endJoin()
+	ctx, cancel := n.withTimeout(ctx)
+	defer cancel()
+	return n.bootstrap.Join(ctx, given)
+}
+
+// Remember saves the neighbors through which this node can rejoin after a restart. Close also calls
+// it. A node that leaves the overlay must call it first, while it still has neighbors.
+func (n *Node) Remember() {
+	if n.core == nil || n.cfg.Store == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
+	defer cancel()
+	var neighbors []*wire.SignedRecord
+	n.loop.inspect(func(*loop) { neighbors = n.core.Neighborhood(records.MaxSavedNeighbors) })
+	if err := n.saved.SaveNeighbors(ctx, neighbors); err != nil {
+		logger.Warnw("cannot save the neighbors", "error", err)
+	}
+}
+
+// bootstrapNode adapts a Node to bootstrap.Node.
+type bootstrapNode struct{ *Node }
+
+// AddAddrs implements bootstrap.Node.
+func (n bootstrapNode) AddAddrs(seed peer.AddrInfo) {
+	n.book.AddSeed(seed)
+	n.conns.clearDialBackoff(seed.ID)
+}
+
+// StartJoin implements bootstrap.Node.
+func (n bootstrapNode) StartJoin(ctx context.Context, seeds *env.Seeds) (func(context.Context) (*env.Outcome, error), error) {
+	pending, err := n.Ask(ctx, func(call env.Call, _ mono.Time) env.Local {
+		return &env.JoinRequest{Call: call, Seeds: seeds.IDs, More: seeds.More, Client: n.IsClient()}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return pending.Wait, nil
+}
+
+// UpdateSeeds implements bootstrap.Node.
+func (n bootstrapNode) UpdateSeeds(seeds *env.Seeds) { n.post(seeds) }
+
+// CreateOverlay implements bootstrap.Node.
+func (n bootstrapNode) CreateOverlay(ctx context.Context) (*env.Outcome, error) {
+	if !n.nat.EnsureMember() {
+		return nil, fmt.Errorf("%w: a client cannot found an overlay", bootstrap.ErrNoSeeds)
+	}
+	return n.Do(ctx, func(call env.Call, _ mono.Time) env.Local { return &env.JoinRequest{Call: call} })
+}
+
+// ReleaseSeeds implements bootstrap.Node. It closes only idle connections that a link has dialed.
+func (n bootstrapNode) ReleaseSeeds(ids []idspace.ID) {
+	var idle []peer.ID
+	n.loop.inspect(func(l *loop) {
+		for _, id := range ids {
+			_, used := l.uses[id]
+			if k := l.links[id]; !used && k != nil && l.dialed[id] && l.clock.now().Sub(k.lastUsed) >= minSeedIdle {
+				l.remove(k)
+				idle = append(idle, k.peer)
+			}
+		}
+	})
+	for _, p := range idle {
+		if !n.host.ConnManager().IsProtected(p, "") {
+			n.conns.closeOwnConns(p)
+		}
+	}
+}
+
+// Isolated implements bootstrap.Node.
+func (n bootstrapNode) Isolated() (isolated bool) {
+	n.loop.inspect(func(l *loop) { isolated = len(l.uses) == 0 && (n.core == nil || n.core.Active()) })
+	return isolated
+}
+
+// SaveNeighbors implements bootstrap.Node.
+func (n bootstrapNode) SaveNeighbors() { n.Node.Remember() }

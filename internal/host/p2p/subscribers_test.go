@@ -1,0 +1,29 @@
+package p2p_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+)
+
+func TestSlowSubscribersLoseEventsAndNobodyElseDoes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		seen := 0
+		_, s := sites(t, 1, p2p.Config{Observe: func(env.Event) { seen++ }})
+		events, stop := s[0].Subscribe(3, nil)
+		for range 10 {
+			s[0].Act(func(w env.World) { w.Emit(&env.Ready{}) })
+		}
+		if st := s[0].Status(); st.EventsLost != 7 || len(events) != 3 || seen != 10 {
+			t.Errorf("lost %d, queued %d, observed %d", st.EventsLost, len(events), seen)
+		}
+		stop()
+		stop()
+		s[0].Act(func(w env.World) { w.Emit(&env.Ready{}) })
+		if st := s[0].Status(); st.EventsLost != 7 {
+			t.Error("who has stopped still loses events")
+		}
+	})
+}

@@ -1,0 +1,162 @@
+package p2p_test
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+func TestAPeerThatReadsNothingFillsItsQueueAndNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := sites(t, 2, p2p.Config{QueueFrames: 100})
+		n, good := s[0], s[1]
+		r := newRaw(t, n)
+		r.host.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) {}) // neither reads nor ends
+		n.Learn(r.record(overlay))
+		stuck := p2p.IDOf(r.host)
+		n.Act(func(w env.World) { w.SendDial(good.ID(), beacon(0)) })
+		big := &wire.Routed{Key: stuck[:], Body: make([]byte, 60<<10)}
+		for range 300 {
+			n.Act(func(w env.World) {
+				w.Send(stuck, big)
+				w.Send(stuck, &wire.Row{})
+				w.Send(good.ID(), beacon(1))
+			})
+			time.Sleep(10 * time.Millisecond)
+		}
+		st := n.Status()
+		if st.Dropped["queue full"] == 0 || st.Dropped["queue half full"] == 0 {
+			t.Errorf("dropped: %v", st.Dropped)
+		}
+		for _, l := range st.Links {
+			if l.ID == stuck && (l.Frames > 100 || l.Bytes > 3<<20) {
+				t.Errorf("%d frames, %d bytes wait for who reads nothing", l.Frames, l.Bytes)
+			}
+		}
+		if got := len(good.got(wire.KindBeacon)); got != 301 {
+			t.Errorf("%d frames of 301 reached the other peer", got)
+		}
+		time.Sleep(20 * time.Second)
+		if count(n.double, func(c *env.LinkClosed) bool { return c.Peer == stuck }) != 1 {
+			t.Error("a link on which nothing can be written was kept")
+		}
+	})
+}
+
+func TestFramesOfOneStepAreOneWriteInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := sites(t, 2, p2p.Config{})
+		a, b := s[0], s[1]
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
+		time.Sleep(time.Second)
+		before := a.Status().Flushes
+		a.Act(func(w env.World) {
+			for i := 1; i <= 50; i++ {
+				w.Send(b.ID(), beacon(i))
+			}
+		})
+		time.Sleep(time.Second)
+		if writes := a.Status().Flushes - before; writes != 1 {
+			t.Errorf("%d writes, want 1", writes)
+		}
+		for i, got := range b.got(wire.KindBeacon) {
+			if got.m.(*wire.Beacon).Seq != uint64(i) {
+				t.Fatalf("frame %d is number %d", i, got.m.(*wire.Beacon).Seq)
+			}
+		}
+		if n := len(b.got(wire.KindBeacon)); n != 51 {
+			t.Errorf("%d frames arrived, want 51", n)
+		}
+	})
+}
+
+// TestWhatWaitedIsAnsweredInOneWrite has frames wait for a busy node. Each is a step of its own.
+func TestWhatWaitedIsAnsweredInOneWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := sites(t, 2, p2p.Config{})
+		a, b := s[0], s[1]
+		b.answerBeacons()
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
+		time.Sleep(time.Second)
+		before := b.Status().Flushes
+		go b.Act(func(env.World) { time.Sleep(time.Second) })
+		time.Sleep(time.Millisecond)
+		a.Act(func(w env.World) {
+			for i := 1; i <= 50; i++ {
+				w.Send(b.ID(), beacon(i))
+			}
+		})
+		time.Sleep(2 * time.Second)
+		if writes, answers := b.Status().Flushes-before, len(a.got(wire.KindBeaconAck)); writes != 1 || answers != 51 {
+			t.Errorf("%d writes, %d answers", writes, answers)
+		}
+	})
+}
+
+// A peer that reads more slowly than others write keeps its link.
+func TestALinkThatIsAlwaysBusyHolds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{})
+		a, b := start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{FrameRate: 90})
+		introduce(a, b)
+		key := b.ID()
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
+		time.Sleep(time.Second)
+		for i := range 6000 { // for a minute, 100 frames per second, of which 90 are read
+			a.Act(func(w env.World) {
+				w.Send(b.ID(), &wire.Routed{Call: uint64(i), Key: key[:], Body: make([]byte, 20_000)})
+			})
+			time.Sleep(10 * time.Millisecond)
+		}
+		if n := count(a.double, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }); n > 0 {
+			t.Errorf("the link was closed %d times", n)
+		}
+	})
+}
+
+// A node that dials has the other's record, so the answering hello leaves it out. If the record
+// has changed meanwhile, the hello has it.
+func TestHelloLeavesOutARecordThatIsKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := sites(t, 3, p2p.Config{})
+		a, b, c := s[0], s[1], s[2]
+		for _, x := range s {
+			x.onStep.set(func(w env.World, from idspace.ID, m wire.Message) {
+				if m, ok := m.(*wire.Beacon); ok {
+					w.Send(from, &wire.BeaconAck{Seq: m.Seq})
+				}
+			})
+		}
+		record, err := b.Record().Node()
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.knows(b.ID(), record.Stamp())
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		c.knows(b.ID(), wire.Stamp{Generation: record.Generation, Version: record.Version - 1})
+		c.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		time.Sleep(time.Second)
+		for _, x := range []struct {
+			at   *site
+			from *site
+			has  bool
+		}{{b, a, true}, {a, b, false}, {b, c, true}, {c, b, true}} {
+			if acks := x.at.got(wire.KindBeaconAck); x.at != b && len(acks) != 1 {
+				t.Errorf("%d acks", len(acks))
+			}
+			hellos := slices.DeleteFunc(x.at.got(wire.KindHello), func(s step) bool { return s.from != x.from.ID() })
+			if len(hellos) != 1 || (hellos[0].m.(*wire.Hello).Record != nil) != x.has {
+				t.Errorf("hellos %v, want one, with a record: %v", hellos, x.has)
+			}
+		}
+	})
+}

@@ -1,0 +1,50 @@
+package records
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+func TestTheBookKnowsItsOwnerAndGivesItNoPlace(t *testing.T) {
+	_, p := testKey(1)
+	b, _ := NewBook(IDOf(p), 2)
+	b.Add(&wire.NodeRecord{Peer: []byte(p)})
+	if !b.Contains(IDOf(p)) || b.entries.Len() != 0 {
+		t.Errorf("the owner is known: %v; %d entries, want none", b.Contains(IDOf(p)), b.entries.Len())
+	}
+}
+
+func TestTheBookKeepsTheNewestRecordAndWhatTheUserSaid(t *testing.T) {
+	b, _ := NewBook(idspace.ID{}, 10)
+	_, p := testKey(1)
+	at := func(port int) multiaddr.Multiaddr {
+		return multiaddr.StringCast(fmt.Sprintf("/ip4/192.0.2.1/tcp/%d", port))
+	}
+	learn := func(generation, version uint64, port int) {
+		b.Add(&wire.NodeRecord{
+			Peer: []byte(p), Generation: generation, Version: version, Addrs: [][]byte{at(port).Bytes(), {0xff}},
+		})
+	}
+	if b.AddSeed(peer.AddrInfo{ID: p, Addrs: []multiaddr.Multiaddr{at(1)}}); len(b.Addrs(IDOf(p))) != 1 {
+		t.Error("a seed's address is unknown")
+	}
+	learn(2, 1, 21)
+	learn(1, 9, 19)
+	learn(2, 1, 22)
+	if got := b.Addrs(IDOf(p)); len(got) != 2 || !got[0].Equal(at(1)) || !got[1].Equal(at(21)) {
+		t.Errorf("addresses %v", got)
+	}
+	learn(2, 2, 23)
+	if got := b.Addrs(IDOf(p)); !got[1].Equal(at(23)) {
+		t.Errorf("addresses %v", got)
+	}
+	if q, ok := b.Peer(IDOf(p)); !ok || q != p {
+		t.Errorf("peer %v", q)
+	}
+}

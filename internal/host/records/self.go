@@ -1,0 +1,158 @@
+package records
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/binary"
+	"slices"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/multiformats/go-multiaddr"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// Self is this node's own record. Each change gives it a higher version.
+type Self struct {
+	key crypto.PrivKey
+
+	mu     sync.Mutex
+	record *wire.NodeRecord
+	signed *wire.SignedRecord
+}
+
+// NewSelf takes ownership of record. The first call of SetAddrs signs it.
+func NewSelf(key crypto.PrivKey, record *wire.NodeRecord) *Self {
+	record.Features = uint64(wire.Features)
+	return &Self{key: key, record: record}
+}
+
+// SetAddrs signs the record anew if it has other addresses.
+func (o *Self) SetAddrs(addrs []multiaddr.Multiaddr) (changed bool, err error) {
+	var raw [][]byte
+	for _, a := range bestAddrs(addrs, wire.MaxAddrs) {
+		raw = append(raw, a.Bytes())
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.signed != nil && slices.EqualFunc(raw, o.record.Addrs, bytes.Equal) {
+		return false, nil
+	}
+	o.record.Addrs = raw
+	return true, o.sign()
+}
+
+// update alters the record and signs it as its next version.
+func (o *Self) update(alter func(r *wire.NodeRecord)) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	alter(o.record)
+	return o.sign()
+}
+
+// SetRouters sets the members through which this client can be reached.
+func (o *Self) SetRouters(ids []idspace.ID) error {
+	return o.update(func(r *wire.NodeRecord) { r.Routers = wire.PackIDs(ids) })
+}
+
+// SetCertificate replaces the admission certificate.
+func (o *Self) SetCertificate(c *wire.SignedRecord) error {
+	return o.update(func(r *wire.NodeRecord) { r.Admission = c })
+}
+
+// SetGeneration sets the generation and restarts the version count.
+func (o *Self) SetGeneration(generation uint64) error {
+	return o.update(func(r *wire.NodeRecord) { r.Generation, r.Version = generation, 0 })
+}
+
+// RenewLease starts a new lease and returns its token chain.
+func (o *Self) RenewLease() (*lease.Chain, error) {
+	chain, anchor := NewLease()
+	return chain, o.update(func(r *wire.NodeRecord) { r.Lease = anchor })
+}
+
+// Restart changes the record as if the node had restarted as a client or as a member. The
+// generation rises to at least the given one, the routers are cleared and a new lease starts.
+// Restart returns the token chain of that lease.
+func (o *Self) Restart(generation uint64, client bool) (*lease.Chain, error) {
+	chain, anchor := NewLease()
+	return chain, o.update(func(r *wire.NodeRecord) {
+		r.Generation, r.Version = max(generation, r.Generation+1), 0
+		r.Client, r.Routers, r.Lease = client, nil, anchor
+	})
+}
+
+// IsClient reports whether the record describes a client rather than a member.
+func (o *Self) IsClient() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.record.Client
+}
+
+// Stamp returns the record's generation and version.
+func (o *Self) Stamp() wire.Stamp {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.record.Stamp()
+}
+
+// Certificate returns this node's certificate, or nil.
+func (o *Self) Certificate() *wire.SignedRecord {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.record.Admission
+}
+
+// sign signs the record as its next version. The caller holds the lock.
+func (o *Self) sign() error {
+	o.record.Version++
+	said := proto.CloneOf(o.record)
+	said.Peer = nil // others derive it from the key
+	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(said)
+	if err != nil {
+		return err
+	}
+	o.signed, err = Sign(wire.NodeKind, payload, o.key)
+	return err
+}
+
+// Signed returns the signed record at present.
+func (o *Self) Signed() *wire.SignedRecord {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.signed
+}
+
+// Hello makes the first frame of a stream to a peer. known is the version of the peer's record
+// that this node has. has is the version of this node's record that the peer has: if it is the
+// present one, the hello leaves the record out.
+func (o *Self) Hello(version uint32, known, has wire.Stamp) *wire.Hello {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	h := &wire.Hello{
+		Version: version, Features: o.record.Features, Network: o.record.Network,
+		KnownGeneration: known.Generation, KnownVersion: known.Version,
+	}
+	if has != o.record.Stamp() {
+		h.Record = o.signed
+	}
+	return h
+}
+
+// NewLease returns a chain of lease tokens derived from a random secret, and the chain's anchor
+// for the node record.
+func NewLease() (chain *lease.Chain, anchor []byte) {
+	var secret [32]byte
+	rand.Read(secret[:]) // never fails
+	var words [4]uint64
+	for i := range words {
+		words[i] = binary.BigEndian.Uint64(secret[8*i:])
+	}
+	chain = lease.New(words)
+	a := chain.Anchor()
+	return chain, a[:]
+}

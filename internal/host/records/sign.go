@@ -1,0 +1,63 @@
+package records
+
+import (
+	"fmt"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/record"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// envelopeRecord is a record in the form that libp2p's signed envelopes need.
+type envelopeRecord struct {
+	kind    wire.RecordKind
+	payload []byte
+}
+
+var _ record.Record = (*envelopeRecord)(nil)
+
+func (*envelopeRecord) Domain() string                   { return wire.Domain }
+func (r *envelopeRecord) Codec() []byte                  { return []byte(r.kind) }
+func (r *envelopeRecord) MarshalRecord() ([]byte, error) { return r.payload, nil }
+
+func (r *envelopeRecord) UnmarshalRecord(b []byte) error {
+	r.payload = b
+	return nil
+}
+
+// Sign signs a record with a libp2p envelope.
+func Sign(kind wire.RecordKind, payload []byte, key crypto.PrivKey) (*wire.SignedRecord, error) {
+	envelope, err := record.Seal(&envelopeRecord{kind, payload}, key)
+	if err != nil {
+		return nil, err
+	}
+	raw, err := envelope.Marshal()
+	if err != nil {
+		return nil, err
+	}
+	// A SignedRecord has the same fields as libp2p's Envelope (wire.proto).
+	r := new(wire.SignedRecord)
+	return r, proto.Unmarshal(raw, r)
+}
+
+// CheckKey returns an error if other nodes would refuse the key because of its size.
+func CheckKey(key crypto.PubKey) error {
+	packed, err := crypto.MarshalPublicKey(key)
+	if err == nil && len(packed) > wire.MaxKey {
+		err = fmt.Errorf("the host's public key has %d bytes, and others take %d at most: use an Ed25519 key, or RSA of 4096 bits", len(packed), wire.MaxKey)
+	}
+	return err
+}
+
+// Signer checks the signature of a record, and nothing else. It returns the peer that has
+// signed.
+func Signer(raw []byte) (peer.ID, error) {
+	envelope, err := record.ConsumeTypedEnvelope(raw, new(envelopeRecord))
+	if err != nil {
+		return "", err
+	}
+	return peer.IDFromPublicKey(envelope.PublicKey)
+}

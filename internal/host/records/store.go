@@ -1,0 +1,155 @@
+package records
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-datastore/namespace"
+	logging "github.com/ipfs/go-log/v2"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+var logger = logging.Logger("tapestry/net")
+
+// MaxSavedNeighbors is how many neighbors a node saves for the time after a restart.
+const MaxSavedNeighbors = 32
+
+// Keys in the datastore, below /tapestry/NETWORK/NODE.
+var (
+	generationKey = datastore.NewKey("generation") // the last one used, 8 bytes, big-endian
+	neighborsKey  = datastore.NewKey("neighbors")  // a Records message
+)
+
+// ErrDatastore marks errors of reading or writing Config.Store.
+var ErrDatastore = errors.New("datastore")
+
+// Store is what a node remembers of former runs: its generation and some neighbors. Without
+// a datastore it only knows the generations of this process.
+type Store struct {
+	store datastore.Datastore // nil if the node has none
+	key   string              // network and node ID
+}
+
+// NewStore returns the store of node self in a network. The datastore may be nil.
+func NewStore(store datastore.Datastore, network string, self idspace.ID) *Store {
+	m := &Store{key: network + "/" + self.String()}
+	if store != nil {
+		m.store = namespace.Wrap(store, datastore.NewKey("/tapestry/"+m.key))
+	}
+	return m
+}
+
+// generations holds the last generation of every node of this process. A node that is started
+// twice within a second needs two generations, although they are Unix seconds.
+var generations = struct {
+	sync.Mutex
+	last map[string]uint64
+}{last: map[string]uint64{}}
+
+// NextGeneration returns a generation that is higher than all former ones and than above. It is
+// at least the Unix time in seconds. It is saved before anybody else can see it.
+func (m *Store) NextGeneration(ctx context.Context, now time.Time, above uint64) (uint64, error) {
+	generations.Lock()
+	defer generations.Unlock()
+	last, err := m.lastGeneration(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("%w: generation: %w", ErrDatastore, err)
+	}
+	next := max(uint64(now.Unix()), last+1, generations.last[m.key]+1, above+1)
+	if err := m.put(ctx, generationKey, binary.BigEndian.AppendUint64(nil, next)); err != nil {
+		return 0, fmt.Errorf("%w: generation: %w", ErrDatastore, err)
+	}
+	generations.last[m.key] = next
+	return next, nil
+}
+
+func (m *Store) lastGeneration(ctx context.Context) (uint64, error) {
+	b, err := m.get(ctx, generationKey)
+	if err != nil || b == nil {
+		return 0, err
+	}
+	if len(b) != 8 {
+		return 0, fmt.Errorf("%d bytes, want 8", len(b))
+	}
+	return binary.BigEndian.Uint64(b), nil
+}
+
+// LoadNeighbors verifies the saved neighbor records, adds them to the address book of v and returns
+// the neighbors' IDs. Invalid records are logged and skipped.
+func (m *Store) LoadNeighbors(ctx context.Context, v *Verifier) (ids []idspace.ID, err error) {
+	saved, err := m.neighbors(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range saved {
+		if err := v.Verify(ctx, r, nil); err != nil {
+			logger.Warnw("skipping a saved neighbor with an invalid record", "error", err)
+			continue
+		}
+		rec, err := r.Node()
+		if err != nil || rec.ID() == v.book.self {
+			continue
+		}
+		ids = append(ids, rec.ID())
+		if !v.book.Contains(rec.ID()) {
+			// The saved certificate is no longer valid. Keep the neighbor dialable as a seed: it may
+			// present a new certificate in its hello.
+			v.book.AddSeed(peer.AddrInfo{ID: peer.ID(rec.Peer), Addrs: recordAddrs(rec)})
+		}
+	}
+	return ids, nil
+}
+
+// neighbors returns the saved records of neighbors. The caller has to verify them.
+func (m *Store) neighbors(ctx context.Context) ([]*wire.SignedRecord, error) {
+	b, err := m.get(ctx, neighborsKey)
+	if err != nil {
+		return nil, err
+	}
+	all := new(wire.Records)
+	if err := proto.Unmarshal(b, all); err != nil {
+		return nil, fmt.Errorf("remembered neighbors: %w", err)
+	}
+	return all.Records[:min(len(all.Records), MaxSavedNeighbors)], nil
+}
+
+// SaveNeighbors replaces the saved records. An empty list replaces nothing: a node that has lost
+// all its neighbors will need the former ones.
+func (m *Store) SaveNeighbors(ctx context.Context, records []*wire.SignedRecord) error {
+	if m.store == nil || len(records) == 0 {
+		return nil
+	}
+	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&wire.Records{Records: records})
+	if err != nil {
+		return err
+	}
+	return m.put(ctx, neighborsKey, b)
+}
+
+// get returns nil if there is no such key.
+func (m *Store) get(ctx context.Context, k datastore.Key) ([]byte, error) {
+	if m.store == nil {
+		return nil, nil
+	}
+	b, err := m.store.Get(ctx, k)
+	if errors.Is(err, datastore.ErrNotFound) {
+		return nil, nil
+	}
+	return b, err
+}
+
+func (m *Store) put(ctx context.Context, k datastore.Key, b []byte) error {
+	if m.store == nil {
+		return nil
+	}
+	return errors.Join(m.store.Put(ctx, k, b), m.store.Sync(ctx, k))
+}
