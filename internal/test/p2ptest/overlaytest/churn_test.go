@@ -70,7 +70,7 @@ func newChurn(t *testing.T, seed uint64, hosts int) *churn {
 func (c *churn) enter(place int) {
 	i := len(c.nodes)
 	shared := 1_000_000 + place%(len(c.places)/churnServers)
-	l := &life{index: i, node: c.add(c.net.Host(limits(c.t)), p2p.Config{}), objects: [2]idspace.ID{guid(i), guid(shared)}}
+	l := &life{index: i, node: c.add(c.net.Host(hostOptions(c.t)), p2p.Config{}), objects: [2]idspace.ID{guid(i), guid(shared)}}
 	c.places[place] = l
 	seeds := c.seeds()
 	c.work.Go(func() { c.begin(l, seeds) })
