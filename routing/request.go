@@ -30,7 +30,8 @@ func (r *Router) RouteAround(e env.Env, m *wire.Routed, tried []idspace.ID) (fir
 // dialed if there is no link. A joining node contacts its seed this way.
 func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 	r.initRequest(m)
-	r.forward(e, decision{out: m, from: r.tables.Self, hop: surrogate.Hop{To: first, Rule: wire.Rule_RULE_NONE}, dial: r.cfg.Dial})
+	hop := surrogate.Hop{To: first, Rule: wire.Rule_RULE_NONE}
+	r.forward(e, decision{out: m, from: r.tables.Self, hop: hop, note: r.newHopNote(m, hop), dial: r.cfg.Dial})
 }
 
 // initRequest sets the hop limit and the default deadline of a new request.
