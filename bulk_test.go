@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
@@ -17,7 +19,7 @@ import (
 // call has published another adds to.
 func TestManyObjectsArePublishedAndTakenBackOneByOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, all := world(t, 3), guids(120)
+		nodes, all := nodetest.Settled(t, 3), nodetest.GUIDs(120)
 		seen := map[tapestry.GUID]int{}
 		var steps []tapestry.Progress
 		each := tapestry.OnEach(func(g tapestry.GUID, err error) {
@@ -46,12 +48,12 @@ func TestManyObjectsArePublishedAndTakenBackOneByOne(t *testing.T) {
 			t.Errorf("%d are published", left)
 		}
 		for _, g := range all[60:] {
-			if ids, err := replicas(t, nodes[2], g, tapestry.First()); err != nil || len(ids) != 1 || ids[0] != nodes[0].ID() {
+			if ids, err := nodetest.Replicas(t, nodes[2], g, tapestry.First()); err != nil || len(ids) != 1 || ids[0] != nodes[0].ID() {
 				t.Fatalf("%s: %v, %v", g.Short(), ids, err)
 			}
 		}
 		for _, g := range all[:60] {
-			if _, err := replicas(t, nodes[1], g, tapestry.First()); !errors.Is(err, tapestry.ErrNotFound) {
+			if _, err := nodetest.Replicas(t, nodes[1], g, tapestry.First()); !errors.Is(err, tapestry.ErrNotFound) {
 				t.Fatalf("%s: %v", g.Short(), err)
 			}
 		}
@@ -62,7 +64,7 @@ func TestManyObjectsArePublishedAndTakenBackOneByOne(t *testing.T) {
 // it as soon as the call returns, and its server has sent fewer messages than objects.
 func TestManyAreTakenBackTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, all := world(t, 8), guids(2000)
+		nodes, all := nodetest.Settled(t, 8), nodetest.GUIDs(2000)
 		for part := range slices.Chunk(all, 1000) {
 			if p, err := nodes[0].PublishObjects(t.Context(), app, slices.Values(part)); err != nil || p.Placed != 1000 {
 				t.Fatalf("%+v: %v", p, err)
@@ -83,7 +85,7 @@ func TestManyAreTakenBackTogether(t *testing.T) {
 			if 500 <= i && i < 1500 {
 				want = 0
 			}
-			if ids, err := replicas(t, nodes[1+i%7], all[i], tapestry.First()); len(ids) != want || want == 0 && !errors.Is(err, tapestry.ErrNotFound) {
+			if ids, err := nodetest.Replicas(t, nodes[1+i%7], all[i], tapestry.First()); len(ids) != want || want == 0 && !errors.Is(err, tapestry.ErrNotFound) {
 				t.Fatalf("object %d: %v, %v", i, ids, err)
 			}
 		}
@@ -102,7 +104,7 @@ func byDone(a, b tapestry.Progress) int { return a.Done - b.Done }
 // has enough.
 func TestAReportOfManyFailuresStaysSmall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, all := world(t, 2), guids(tapestry.MaxFailures+50)
+		nodes, all := nodetest.Settled(t, 2), nodetest.GUIDs(tapestry.MaxFailures+50)
 		ctx, cancel := context.WithCancel(t.Context())
 		half := func(yield func(tapestry.GUID) bool) {
 			for i, g := range all[:40] {
@@ -133,7 +135,7 @@ func TestAReportOfManyFailuresStaysSmall(t *testing.T) {
 func TestABatchOutlivesItsRecord(t *testing.T) {
 	for _, count := range []int{1, 4} {
 		synctest.Test(t, func(t *testing.T) {
-			nodes, all := world(t, count), guids(80)
+			nodes, all := nodetest.Settled(t, count), nodetest.GUIDs(80)
 			for batch := range slices.Chunk(all, 40) {
 				if p, err := nodes[0].PublishObjects(t.Context(), app, slices.Values(batch)); err != nil || p.Placed != 40 {
 					t.Fatalf("%+v: %v", p, err)
@@ -146,7 +148,7 @@ func TestABatchOutlivesItsRecord(t *testing.T) {
 			for range 4 {
 				time.Sleep(20 * time.Minute) // bubble: that of the test
 				for i, g := range all {
-					ids, err := replicas(t, nodes[i%count], g, tapestry.First())
+					ids, err := nodetest.Replicas(t, nodes[i%count], g, tapestry.First())
 					if g == gone && !errors.Is(err, tapestry.ErrNotFound) || g != gone && (err != nil || len(ids) != 1) {
 						t.Fatalf("%d nodes, object %d: %v, %v", count, i, ids, err)
 					}

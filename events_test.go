@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
 	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
@@ -95,10 +97,10 @@ func TestEventsTellWhatBecomesOfNeighbors(t *testing.T) {
 			}
 		}
 		seeds := tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})
-		founder(t, hosts[0])
+		nodetest.Start(t, hosts[0])
 		expect("founded", "ready a")
-		b, c := founder(t, hosts[1], seeds), founder(t, hosts[2], seeds)
-		time.Sleep(settle)
+		b, c := nodetest.Start(t, hosts[1], seeds), nodetest.Start(t, hosts[2], seeds)
+		time.Sleep(nodetest.SettleTime)
 		expect("joined", "joined b", "joined c")
 
 		sim.Cut(1, 0)
@@ -113,19 +115,19 @@ func TestEventsTellWhatBecomesOfNeighbors(t *testing.T) {
 		}
 		sim.Heal(1, 0)
 		sim.Heal(0, 1)
-		time.Sleep(settle)
+		time.Sleep(nodetest.SettleTime)
 		if got := told(sub, names); !slices.Contains(got, "alive b") && !slices.Contains(got, "joined b") {
 			t.Errorf("healed: %q: neither alive again nor found again", got)
 		}
 
 		b.Close()
-		founder(t, hosts[1], seeds, tapestry.WithZone("new"))
-		time.Sleep(settle)
+		nodetest.Start(t, hosts[1], seeds, tapestry.WithZone("new"))
+		time.Sleep(nodetest.SettleTime)
 		expect("started again", "changed b zone=new addrs=1")
 		if err := c.Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(settle)
+		time.Sleep(nodetest.SettleTime)
 		expect("left", "left c")
 		sim.Crash(1)
 		time.Sleep(2 * time.Minute)
@@ -136,7 +138,7 @@ func TestEventsTellWhatBecomesOfNeighbors(t *testing.T) {
 func TestWhoSubscribesLateHearsThatTheNodeIsReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
-		n := founder(t, h)
+		n := nodetest.Start(t, h)
 		time.Sleep(time.Second)
 		sub := subscribe(t, h, 8)
 		defer sub.Close()
@@ -153,10 +155,10 @@ func TestASubscriberThatDoesNotReadHoldsNobodyUp(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(2)
 		sub := subscribe(t, hosts[0], 1)
-		n := founder(t, hosts[0])
+		n := nodetest.Start(t, hosts[0])
 		seeds := tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})
 		for range 150 { // each joins and leaves, not so fast that its link has to back off
-			other := founder(t, hosts[1], seeds)
+			other := nodetest.Start(t, hosts[1], seeds)
 			time.Sleep(12 * time.Second)
 			if err := other.Leave(t.Context()); err != nil {
 				t.Fatal(err)
@@ -184,8 +186,8 @@ func TestNeighborsHearWhatANodeSaysAboutItself(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		founder(t, hosts[0])
-		b := founder(t, hosts[1], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
+		nodetest.Start(t, hosts[0])
+		b := nodetest.Start(t, hosts[1], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 		names := map[tapestry.ID]string{b.ID(): "b"}
 		hears := func(want string) {
 			t.Helper()
@@ -208,13 +210,13 @@ func TestNeighborsHearWhatANodeSaysAboutItself(t *testing.T) {
 		set(b, "version", "")
 		hears("map[]")
 		b.Close()
-		b = founder(t, hosts[1], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
+		b = nodetest.Start(t, hosts[1], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 		set(b, "load", "0")
 		hears("map[load:0]")
 
 		sub.Close()
 		sub = subscribe(t, hosts[2], 64)
-		founder(t, hosts[2], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
+		nodetest.Start(t, hosts[2], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 		hears("map[load:0]") // a newcomer asks
 	})
 }

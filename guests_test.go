@@ -28,7 +28,7 @@ func TestWhatTheNodeHasIsNotTakenBackForAnother(t *testing.T) {
 func takeBackForAnother(t *testing.T, others int) {
 	hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks))
 	nodes := nodetest.Overlay(t, hosts, func(int) []tapestry.Option {
-		return []tapestry.Option{tapestry.WithDatastore(newDisk()), tapestry.WithDelegations()}
+		return []tapestry.Option{tapestry.WithDatastore(nodetest.NewDisk()), tapestry.WithDelegations()}
 	})
 	own := nodes[2].Routing()
 	guest, err := nodes[2].Delegate(p2ptest.Key(3, 1).GetPublic())
@@ -41,7 +41,7 @@ func takeBackForAnother(t *testing.T, others int) {
 		"ProvideOnce":    func(c cid.Cid) error { return own.ProvideOnce(c.Hash()) },
 	}
 	content := make(map[string]cid.Cid)
-	has := guidsOf("other", others)
+	has := nodetest.NamedGUIDs("other", others)
 	for how := range provide {
 		for _, when := range []time.Duration{-1000, 0, 3, 10} {
 			name := fmt.Sprintf("%s %+d ms", how, when)

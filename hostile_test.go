@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -106,7 +108,7 @@ func amongLiars(t *testing.T, count int) (honest []*tapestry.Node) {
 func TestObjectsAreReachedAmongLiars(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		honest := amongLiars(t, sizetest.Of(24, 40, 60))
-		echoes(honest)
+		nodetest.Echoes(honest)
 		time.Sleep(2 * time.Minute)
 		object := func(i int) tapestry.GUID { return tapestry.GUIDFromBytes([]byte(fmt.Sprint("object ", i))) }
 		published := 0
@@ -123,7 +125,7 @@ func TestObjectsAreReachedAmongLiars(t *testing.T) {
 			for step := range 4 {
 				at := (i + 7*step + 1) % len(honest)
 				asked++
-				if ids, err := replicas(t, n, object(at)); err == nil && slices.Contains(ids, honest[at].ID()) {
+				if ids, err := nodetest.Replicas(t, n, object(at)); err == nil && slices.Contains(ids, honest[at].ID()) {
 					located++
 				} else {
 					t.Logf("locate: %v, %v", ids, err)

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
 	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -44,7 +46,7 @@ func peerOf(n *tapestry.Node) peer.ID { return n.Status().Peer }
 // as are asked for, and not any more when it is withdrawn.
 func TestContentIsFoundByItsMultihash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, m := world(t, 5), hashed(t, "content")
+		nodes, m := nodetest.Settled(t, 5), hashed(t, "content")
 		zero, raw := cid.NewCidV0(m), cid.NewCidV1(cid.Raw, m)
 		for _, n := range nodes[:3] {
 			if err := n.Routing().Provide(t.Context(), zero, true); err != nil {
@@ -80,7 +82,7 @@ func TestContentIsFoundByItsMultihash(t *testing.T) {
 // The channel is closed whatever happens, and who does not read on is not waited for.
 func TestTheChannelOfProvidersIsAlwaysClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, c := world(t, 3), cid.NewCidV0(hashed(t, "content"))
+		nodes, c := nodetest.Settled(t, 3), cid.NewCidV0(hashed(t, "content"))
 		for _, n := range nodes {
 			if err := n.Routing().Provide(t.Context(), c, true); err != nil {
 				t.Fatal(err)
@@ -110,7 +112,7 @@ func TestTheChannelOfProvidersIsAlwaysClosed(t *testing.T) {
 // Many are provided at once; discovery, which other parts of libp2p use, works by the same.
 func TestDiscoveryWorksByTheOverlay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 4)
+		nodes := nodetest.Settled(t, 4)
 		var many []multihash.Multihash
 		for i := range 50 {
 			many = append(many, hashed(t, fmt.Sprint(i)))
@@ -138,7 +140,7 @@ func TestDiscoveryWorksByTheOverlay(t *testing.T) {
 // A peer is found by its own node, which signs where it is, whether it is connected or not.
 func TestAPeerIsFoundByItsOwnNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 28, tapestry.WithMaxLinks(20))
+		nodes := nodetest.Settled(t, 28, tapestry.WithMaxLinks(20))
 		far := 0
 		for _, n := range nodes[1:] {
 			if !slices.ContainsFunc(nodes[0].Status().Neighbors, func(nb tapestry.Neighbor) bool { return nb.ID == n.ID() }) {
@@ -194,7 +196,7 @@ func TestWhatRoutingDoesNotDo(t *testing.T) {
 		for name, err := range map[string]error{
 			"put value": r.PutValue(t.Context(), name, rec), "get value": get,
 			"provide": r.Provide(t.Context(), c, true), "many": r.ProvideMany(t.Context(), []multihash.Multihash{c.Hash()}),
-			"find peer": second(r.FindPeer(t.Context(), must(peer.IDFromPrivateKey(p2ptest.Key(9, 9))))),
+			"find peer": nodetest.ErrorOf(r.FindPeer(t.Context(), must(peer.IDFromPrivateKey(p2ptest.Key(9, 9))))),
 		} {
 			if !errors.Is(err, tapestry.ErrNotJoined) {
 				t.Errorf("%s before it has joined: %v", name, err)
@@ -205,7 +207,7 @@ func TestWhatRoutingDoesNotDo(t *testing.T) {
 				t.Errorf("%s of nothing: %v", name, err)
 			}
 		}
-		if err := enter(t.Context(), n); err != nil {
+		if err := nodetest.JoinAndWait(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second) // bubble: that of the test
@@ -229,7 +231,7 @@ func must[T any](v T, err error) T {
 func TestProgramsForOtherRoutingSystemsWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(4)
-		founder(t, hosts[0])
+		nodetest.Start(t, hosts[0])
 		c, all := cid.NewCidV0(hashed(t, "content")), []*tapestry.Routing(nil)
 		for i, h := range hosts[1:] {
 			n, err := tapestry.New(h, tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
@@ -279,7 +281,7 @@ func TestProgramsForOtherRoutingSystemsWork(t *testing.T) {
 
 func TestWhatIsProvidedForGoodOutlivesProvideOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, m := world(t, 3), hashed(t, "content")
+		nodes, m := nodetest.Settled(t, 3), hashed(t, "content")
 		c := cid.NewCidV0(m)
 		if err := nodes[0].Routing().ProvideOnce(m); err != nil {
 			t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
 	"github.com/tapestry-dolr/tapestry"
 	"pgregory.net/rapid"
 )
@@ -47,13 +49,13 @@ func TestAPrefixIsItsDigits(t *testing.T) {
 
 func TestAMulticastReachesEveryNodeUnderThePrefixOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 6)
-		handlers := echoes(nodes[1:]) // the first node handles nothing
+		nodes := nodetest.Settled(t, 6)
+		handlers := nodetest.Echoes(nodes[1:]) // the first node handles nothing
 		for _, to := range []tapestry.Prefix{tapestry.Everybody, prefixOf(t, nodes[0], 1), prefixOf(t, nodes[3], 1), prefixOf(t, nodes[5], 40)} {
 			for i, from := range nodes {
 				before := make([]int, len(handlers))
 				for j, h := range handlers {
-					before[j] = h.count()
+					before[j] = h.Count()
 				}
 				r, err := from.Multicast(t.Context(), to, app, []byte(to.String()))
 				want := tapestry.MulticastReport{}
@@ -66,9 +68,9 @@ func TestAMulticastReachesEveryNodeUnderThePrefixOnce(t *testing.T) {
 						continue
 					}
 					want.Handled++
-					m := handlers[j-1].last()
-					if handlers[j-1].count() != before[j-1]+1 || !m.Multicast || m.From != from.ID() || string(m.Payload) != to.String() || !to.Covers(m.Key) {
-						t.Errorf("%q from %d: node %d got %d messages, the last %+v", to, i, j, handlers[j-1].count()-before[j-1], m)
+					m := handlers[j-1].Last()
+					if handlers[j-1].Count() != before[j-1]+1 || !m.Multicast || m.From != from.ID() || string(m.Payload) != to.String() || !to.Covers(m.Key) {
+						t.Errorf("%q from %d: node %d got %d messages, the last %+v", to, i, j, handlers[j-1].Count()-before[j-1], m)
 					}
 				}
 				if err != nil || r != want {
@@ -90,8 +92,8 @@ func prefixOf(t *testing.T, n *tapestry.Node, digits int) tapestry.Prefix {
 
 func TestAMulticastSaysWhatWentWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 3)
-		echoes(nodes)
+		nodes := nodetest.Settled(t, 3)
+		nodetest.Echoes(nodes)
 		n := nodes[0]
 		if r, err := n.Multicast(t.Context(), tapestry.Everybody, app, []byte("fail")); err != nil || r.Reached != 3 || r.Handled != 0 {
 			t.Errorf("handlers that fail: %+v, %v", r, err)

@@ -13,105 +13,30 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-const app tapestry.AppID = "test"
-
-// settle is the time after which all nodes of a small overlay know each other.
-const settle = 20 * time.Second
-
-// world makes an overlay of count nodes on a simulated network; the test must run in
-// a bubble, which fails if a goroutine outlives it.
-func world(t *testing.T, count int, opts ...tapestry.Option) []*tapestry.Node {
-	t.Helper()
-	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-	hosts := net.Hosts(count, tapestry.HostOptions(tapestry.DefaultMaxLinks))
-	nodes := nodetest.Overlay(t, hosts, func(int) []tapestry.Option { return opts })
-	time.Sleep(settle) // bubble: that of the test
-	return nodes
-}
-
-// replicas collects what LocateObject yields.
-func replicas(t *testing.T, n *tapestry.Node, g tapestry.GUID, opts ...tapestry.LocateOption) (ids []tapestry.ID, err error) {
-	t.Helper()
-	for r, e := range n.LocateObject(t.Context(), g, app, opts...) {
-		if e != nil {
-			return ids, e
-		}
-		ids = append(ids, r.ID)
-	}
-	return ids, nil
-}
-
-// echo answers with what it got and who it is.
-type echo struct {
-	id tapestry.ID
-
-	mu  sync.Mutex
-	got []tapestry.Message
-}
-
-func (e *echo) Deliver(_ context.Context, m tapestry.Message) ([]byte, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.got = append(e.got, m)
-	switch string(m.Payload) {
-	case "fail":
-		return nil, errors.New("as you wish")
-	case "panic":
-		panic("as you wish")
-	}
-	return append([]byte(e.id.Short()+" "), m.Payload...), nil
-}
-
-func (e *echo) Stream(_ context.Context, g tapestry.GUID, s network.Stream) {
-	fmt.Fprintf(s, "%s streams %s", e.id.Short(), g.Short())
-	s.Close()
-}
-
-func (e *echo) last() tapestry.Message {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.got[len(e.got)-1]
-}
-
-func (e *echo) count() int {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return len(e.got)
-}
-
-func echoes(nodes []*tapestry.Node) []*echo {
-	var all []*echo
-	for _, n := range nodes {
-		e := &echo{id: n.ID()}
-		n.Handle(app, e)
-		all = append(all, e)
-	}
-	return all
-}
+const app = nodetest.App
 
 func TestOverlaysOfOneTwoAndThreeNodesDoEverything(t *testing.T) {
 	for count := 1; count <= 3; count++ {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { doEverything(t, world(t, count)) })
+			synctest.Test(t, func(t *testing.T) { doEverything(t, nodetest.SettledOn(t, p2ptest.Config{Seed: 1, QUIC: true}, count)) })
 		})
 	}
 }
 
 func doEverything(t *testing.T, nodes []*tapestry.Node) {
-	echoes(nodes)
+	nodetest.Echoes(nodes)
 	server, g := nodes[0], tapestry.GUIDFromBytes([]byte("object"))
 	if err := server.PublishObject(t.Context(), g, app); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range nodes {
-		if ids, err := replicas(t, n, g); err != nil || !slices.Equal(ids, []tapestry.ID{server.ID()}) {
+		if ids, err := nodetest.Replicas(t, n, g); err != nil || !slices.Equal(ids, []tapestry.ID{server.ID()}) {
 			t.Errorf("located %v, %v", ids, err)
 		}
 		d, err := n.RouteToObject(t.Context(), g, app, []byte("hello"))
@@ -145,12 +70,12 @@ func doEverything(t *testing.T, nodes []*tapestry.Node) {
 			checkStream(t, n, g, server.ID())
 		}
 	}
-	many := guids(60)
+	many := nodetest.GUIDs(60)
 	if r, err := server.PublishObjects(t.Context(), app, slices.Values(many)); err != nil || r.Placed != len(many) {
 		t.Errorf("publish many: %+v, %v", r, err)
 	}
 	for i, m := range many {
-		if ids, err := replicas(t, nodes[i%len(nodes)], m); err != nil || len(ids) != 1 {
+		if ids, err := nodetest.Replicas(t, nodes[i%len(nodes)], m); err != nil || len(ids) != 1 {
 			t.Errorf("one of many: %v, %v", ids, err)
 		}
 	}
@@ -162,7 +87,7 @@ func doEverything(t *testing.T, nodes []*tapestry.Node) {
 	}
 	for _, n := range nodes {
 		for _, g := range []tapestry.GUID{g, many[0]} {
-			if ids, err := replicas(t, n, g); !errors.Is(err, tapestry.ErrNotFound) {
+			if ids, err := nodetest.Replicas(t, n, g); !errors.Is(err, tapestry.ErrNotFound) {
 				t.Errorf("after unpublish: %v, %v", ids, err)
 			}
 		}
@@ -173,7 +98,7 @@ func doEverything(t *testing.T, nodes []*tapestry.Node) {
 // not publish it again.
 func TestWhatIsTakenBackWhileItsBatchIsUnderWayStaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, many := world(t, 3), guids(60)
+		nodes, many := nodetest.Settled(t, 3), nodetest.GUIDs(60)
 		taken := make(chan error)
 		go func() {
 			for !nodes[0].Status().Ready || nodes[0].Status().Published == 0 {
@@ -188,7 +113,7 @@ func TestWhatIsTakenBackWhileItsBatchIsUnderWayStaysSo(t *testing.T) {
 		if err := <-taken; err != nil {
 			t.Error(err)
 		}
-		if ids, err := replicas(t, nodes[1], many[7]); !errors.Is(err, tapestry.ErrNotFound) {
+		if ids, err := nodetest.Replicas(t, nodes[1], many[7]); !errors.Is(err, tapestry.ErrNotFound) {
 			t.Errorf("located %v, %v", ids, err)
 		}
 	})
@@ -209,8 +134,8 @@ func checkStream(t *testing.T, n *tapestry.Node, g tapestry.GUID, from tapestry.
 
 func TestEveryVerbSaysWhyItFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 2)
-		echoes(nodes[1:])
+		nodes := nodetest.Settled(t, 2)
+		nodetest.Echoes(nodes[1:])
 		n, ctx, g := nodes[0], t.Context(), tapestry.GUIDFromBytes([]byte("object"))
 		if err := nodes[1].PublishObject(ctx, g, app); err != nil {
 			t.Fatal(err)
@@ -223,7 +148,7 @@ func TestEveryVerbSaysWhyItFails(t *testing.T) {
 			_, err := n.RouteToObject(ctx, g, a, []byte(payload))
 			return err
 		}
-		_, noStream := replicas(t, n, tapestry.GUID{1})
+		_, noStream := nodetest.Replicas(t, n, tapestry.GUID{1})
 		for name, test := range map[string]struct{ got, want error }{
 			"absent":      {noStream, tapestry.ErrNotFound},
 			"other app":   {object("other", "x"), tapestry.ErrNotFound},
@@ -233,7 +158,7 @@ func TestEveryVerbSaysWhyItFails(t *testing.T) {
 			"handler":     {object(app, "fail"), tapestry.HandlerError("as you wish")},
 			"no app":      {n.PublishObject(ctx, g, ""), tapestry.ErrOption},
 			"long app":    {object(tapestry.AppID(strings.Repeat("x", 200)), ""), tapestry.ErrOption},
-			"bad replica": {second(replicas(t, n, g, tapestry.Limit(0))), tapestry.ErrOption},
+			"bad replica": {nodetest.ErrorOf(nodetest.Replicas(t, n, g, tapestry.Limit(0))), tapestry.ErrOption},
 		} {
 			var op *tapestry.OpError
 			if !errors.Is(test.got, test.want) || !errors.As(test.got, &op) || op.Op == "" {
@@ -250,8 +175,6 @@ func TestEveryVerbSaysWhyItFails(t *testing.T) {
 	})
 }
 
-func second[T any](_ T, err error) error { return err }
-
 // verbs are all that ask the overlay something.
 func verbs(n *tapestry.Node) map[string]func(context.Context) error {
 	g := tapestry.GUIDFromBytes([]byte("object"))
@@ -265,20 +188,22 @@ func verbs(n *tapestry.Node) map[string]func(context.Context) error {
 			return nil
 		},
 		"publish objects": func(ctx context.Context) error {
-			return second(n.PublishObjects(ctx, app, slices.Values([]tapestry.GUID{g})))
+			return nodetest.ErrorOf(n.PublishObjects(ctx, app, slices.Values([]tapestry.GUID{g})))
 		},
-		"multicast":       func(ctx context.Context) error { return second(n.Multicast(ctx, tapestry.Everybody, app, nil)) },
-		"route to all":    func(ctx context.Context) error { return second(n.RouteToAll(ctx, g, app, nil)) },
-		"route to object": func(ctx context.Context) error { return second(n.RouteToObject(ctx, g, app, nil)) },
+		"multicast": func(ctx context.Context) error {
+			return nodetest.ErrorOf(n.Multicast(ctx, tapestry.Everybody, app, nil))
+		},
+		"route to all":    func(ctx context.Context) error { return nodetest.ErrorOf(n.RouteToAll(ctx, g, app, nil)) },
+		"route to object": func(ctx context.Context) error { return nodetest.ErrorOf(n.RouteToObject(ctx, g, app, nil)) },
 		"route to node": func(ctx context.Context) error {
-			return second(n.RouteToNode(ctx, g, app, nil, tapestry.Surrogate))
+			return nodetest.ErrorOf(n.RouteToNode(ctx, g, app, nil, tapestry.Surrogate))
 		},
-		"query": func(ctx context.Context) error { return second(n.Query(ctx, g, app, nil)) },
+		"query": func(ctx context.Context) error { return nodetest.ErrorOf(n.Query(ctx, g, app, nil)) },
 		"open stream": func(ctx context.Context) error {
 			_, _, err := n.OpenStream(ctx, g, app)
 			return err
 		},
-		"explain":    func(ctx context.Context) error { return second(n.Explain(ctx, g, app)) },
+		"explain":    func(ctx context.Context) error { return nodetest.ErrorOf(n.Explain(ctx, g, app)) },
 		"wait ready": n.WaitReady,
 	}
 }
@@ -306,7 +231,7 @@ func TestWithoutAnOverlayVerbsSayNotJoined(t *testing.T) {
 
 func TestACanceledContextReturnsAtOnceAndFreesWhatItHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := world(t, 2)[1]
+		n := nodetest.Settled(t, 2)[1]
 		for name, verb := range verbs(n) {
 			if name == "wait ready" {
 				continue // it is ready, and says so
@@ -330,7 +255,7 @@ func TestACanceledContextReturnsAtOnceAndFreesWhatItHeld(t *testing.T) {
 
 func TestVerbsUnderWayEndWhenTheyAreCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := world(t, 3)[2]
+		n := nodetest.Settled(t, 3)[2]
 		for name, verb := range verbs(n) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond) // a link takes 5
 			verb(ctx)                                                         // with or without success: it returns
@@ -348,7 +273,7 @@ func TestVerbsUnderWayEndWhenTheyAreCanceled(t *testing.T) {
 
 func TestCloseEndsEverythingAndTwiceIsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 2, tapestry.WithTracer(tapestry.Tracer{Ready: func() {}}))
+		nodes := nodetest.SettledOn(t, p2ptest.Config{Seed: 1, QUIC: true}, 2, tapestry.WithTracer(tapestry.Tracer{Ready: func() {}}))
 		n := nodes[1]
 		blocked := make(chan struct{})
 		nodes[0].Handle(app, tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
@@ -357,7 +282,9 @@ func TestCloseEndsEverythingAndTwiceIsOnce(t *testing.T) {
 			return nil, ctx.Err()
 		}))
 		under := make(chan error)
-		go func() { under <- second(n.RouteToNode(t.Context(), nodes[0].ID(), app, nil, tapestry.Exactly)) }()
+		go func() {
+			under <- nodetest.ErrorOf(n.RouteToNode(t.Context(), nodes[0].ID(), app, nil, tapestry.Exactly))
+		}()
 		<-blocked
 		if err := errors.Join(n.Close(), n.Close()); err != nil {
 			t.Error(err)
@@ -381,7 +308,7 @@ func TestCloseEndsEverythingAndTwiceIsOnce(t *testing.T) {
 
 func TestLeavingTakesBackWhatWasPublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, g, many := world(t, 3), tapestry.GUIDFromBytes([]byte("object")), guids(sizetest.Of(300, 1000, 2000))
+		nodes, g, many := nodetest.Settled(t, 3), tapestry.GUIDFromBytes([]byte("object")), nodetest.GUIDs(sizetest.Of(300, 1000, 2000))
 		if err := nodes[2].PublishObject(t.Context(), g, app); err != nil {
 			t.Fatal(err)
 		}
@@ -393,7 +320,7 @@ func TestLeavingTakesBackWhatWasPublished(t *testing.T) {
 		}
 		for i, n := range nodes[:2] {
 			for _, g := range append(many[i:len(many):len(many)], g) {
-				if ids, err := replicas(t, n, g); !errors.Is(err, tapestry.ErrNotFound) {
+				if ids, err := nodetest.Replicas(t, n, g); !errors.Is(err, tapestry.ErrNotFound) {
 					t.Fatalf("after it left: %v, %v", ids, err)
 				}
 			}
@@ -406,7 +333,7 @@ func TestLeavingTakesBackWhatWasPublished(t *testing.T) {
 
 func TestPublishObjectsReportsWhatBecameOfEach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 3)
+		nodes := nodetest.Settled(t, 3)
 		var guids []tapestry.GUID
 		for i := range 200 {
 			guids = append(guids, tapestry.GUIDFromBytes(fmt.Append(nil, i)))
@@ -435,7 +362,7 @@ func TestPublishObjectsReportsWhatBecameOfEach(t *testing.T) {
 
 func TestReplicasComeNearestFirstAndAsAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, g := world(t, 5), tapestry.GUIDFromBytes([]byte("object"))
+		nodes, g := nodetest.Settled(t, 5), tapestry.GUIDFromBytes([]byte("object"))
 		for _, n := range nodes[:4] {
 			if err := n.PublishObject(t.Context(), g, app); err != nil {
 				t.Fatal(err)
@@ -452,16 +379,16 @@ func TestReplicasComeNearestFirstAndAsAskedFor(t *testing.T) {
 		if len(all) != 4 {
 			t.Fatalf("found %d of 4", len(all))
 		}
-		if ids, err := replicas(t, n, g, tapestry.Limit(2)); err != nil || len(ids) != 2 {
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.Limit(2)); err != nil || len(ids) != 2 {
 			t.Errorf("limit 2: %v, %v", ids, err)
 		}
-		if ids, err := replicas(t, n, g, tapestry.Without(all[:3]...)); err != nil || !slices.Equal(ids, all[3:]) {
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.Without(all[:3]...)); err != nil || !slices.Equal(ids, all[3:]) {
 			t.Errorf("without three: %v, %v", ids, err)
 		}
-		if ids, err := replicas(t, n, g, tapestry.Without(all...)); !errors.Is(err, tapestry.ErrNotFound) {
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.Without(all...)); !errors.Is(err, tapestry.ErrNotFound) {
 			t.Errorf("without all: %v, %v", ids, err)
 		}
-		if ids, err := replicas(t, n, g, tapestry.First()); err != nil || len(ids) == 0 {
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.First()); err != nil || len(ids) == 0 {
 			t.Errorf("first: %v, %v", ids, err)
 		}
 	})
@@ -474,19 +401,19 @@ func TestASignedMessageIsAuthenticatedAndAnUnsignedIsNot(t *testing.T) {
 			if signed == "signed" {
 				opts = append(opts, tapestry.WithSignedMessages())
 			}
-			nodes, g := world(t, 2, opts...), tapestry.GUIDFromBytes([]byte("object"))
-			all := echoes(nodes)
+			nodes, g := nodetest.Settled(t, 2, opts...), tapestry.GUIDFromBytes([]byte("object"))
+			all := nodetest.Echoes(nodes)
 			if err := nodes[0].PublishObject(t.Context(), g, app); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := nodes[1].RouteToObject(t.Context(), g, app, []byte("hello")); err != nil {
 				t.Fatal(err)
 			}
-			m := all[0].last()
+			m := all[0].Last()
 			if _, err := nodes[1].RouteToObject(t.Context(), g, app, []byte("hello"), tapestry.Raced()); err != nil {
 				t.Fatal(err)
 			}
-			if raced := all[0].last(); raced.Authenticated != m.Authenticated || raced.From != m.From {
+			if raced := all[0].Last(); raced.Authenticated != m.Authenticated || raced.From != m.From {
 				t.Errorf("%s, raced: %+v", signed, raced)
 			}
 			if m.From != nodes[1].ID() || m.Authenticated != (signed == "signed") || m.GUID != g || m.App != app || !bytes.Equal(m.Payload, []byte("hello")) {
@@ -499,8 +426,8 @@ func TestASignedMessageIsAuthenticatedAndAnUnsignedIsNot(t *testing.T) {
 // TestAQueryOutlivesWhoWasAsked: who answers for the key when it is asked again, answers.
 func TestAQueryOutlivesWhoWasAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 6)
-		echoes(nodes)
+		nodes := nodetest.Settled(t, 6)
+		nodetest.Echoes(nodes)
 		asked := make(chan struct{})
 		nodes[3].Handle(app, tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
 			close(asked)
@@ -519,14 +446,14 @@ func TestAQueryOutlivesWhoWasAsked(t *testing.T) {
 }
 
 // gate is a handler that lets nothing pass.
-type gate struct{ echo }
+type gate struct{ nodetest.Echo }
 
 func (*gate) Forward(context.Context, tapestry.Message) tapestry.Verdict { return tapestry.Stop }
 
 func TestAForwarderCanStopWhatPassesThrough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 28)
-		echoes(nodes)
+		nodes := nodetest.Settled(t, 28)
+		nodetest.Echoes(nodes)
 		target, middle := detour(t, nodes)
 		send := func() (tapestry.Delivery, error) {
 			return nodes[0].RouteToNode(t.Context(), target, app, []byte("hello"), tapestry.Exactly)
@@ -568,7 +495,7 @@ func TestTheTracerSeesWhatHappens(t *testing.T) {
 			defer mu.Unlock()
 			seen[what]++
 		}
-		nodes := world(t, 3, tapestry.WithTracer(tapestry.Tracer{
+		nodes := nodetest.Settled(t, 3, tapestry.WithTracer(tapestry.Tracer{
 			Ready:           func() { see("ready") },
 			NeighborChanged: func(tapestry.ID, string) { see("neighbor") },
 			Forwarded:       func(h tapestry.TraceHop) { see("forwarded " + h.Kind) },
@@ -594,28 +521,28 @@ func TestTheTracerSeesWhatHappens(t *testing.T) {
 func TestAZoneMustBeNamed(t *testing.T) {
 	g := tapestry.GUIDFromBytes([]byte("object"))
 	synctest.Test(t, func(t *testing.T) {
-		n := world(t, 1)[0]
+		n := nodetest.Settled(t, 1)[0]
 		for name, o := range map[string]tapestry.LocateOption{
 			"none":      tapestry.Prefer(""),
 			"too long":  tapestry.LocalOnly(strings.Repeat("z", 1000)),
 			"no string": tapestry.Prefer("\xff"),
 		} {
-			if _, err := replicas(t, n, g, o); !errors.Is(err, tapestry.ErrOption) {
+			if _, err := nodetest.Replicas(t, n, g, o); !errors.Is(err, tapestry.ErrOption) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		n := world(t, 1, tapestry.WithZone("eu/ber"))[0]
+		n := nodetest.Settled(t, 1, tapestry.WithZone("eu/ber"))[0]
 		if err := n.PublishObject(t.Context(), g, app); err != nil {
 			t.Fatal(err)
 		}
 		for _, o := range []tapestry.LocateOption{tapestry.LocalOnly(""), tapestry.LocalOnly("eu"), tapestry.Fresh()} {
-			if ids, err := replicas(t, n, g, o); err != nil || len(ids) != 1 {
+			if ids, err := nodetest.Replicas(t, n, g, o); err != nil || len(ids) != 1 {
 				t.Errorf("%v, %v", ids, err)
 			}
 		}
-		if ids, err := replicas(t, n, g, tapestry.LocalOnly("us")); !errors.Is(err, tapestry.ErrNotFound) {
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.LocalOnly("us")); !errors.Is(err, tapestry.ErrNotFound) {
 			t.Errorf("elsewhere: %v, %v", ids, err)
 		}
 	})

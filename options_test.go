@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
 	"github.com/libp2p/go-libp2p"
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry"
@@ -48,7 +50,7 @@ func TestOptionsReachTheNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer n.Close()
-		if err := enter(t.Context(), n); err != nil {
+		if err := nodetest.JoinAndWait(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}
 		if s := n.Status(); s.Network != "mine" || s.MaxLinks != 50 || !s.Ready || s.ID != n.ID() {
@@ -62,7 +64,7 @@ func TestOptionsReachTheNode(t *testing.T) {
 
 func TestStatusPrintsAsJSON(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := json.Marshal(world(t, 2)[0].Status())
+		b, err := json.Marshal(nodetest.Settled(t, 2)[0].Status())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p/core/host"
@@ -29,7 +31,7 @@ func TestNodesAgreeOnAValue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 10 * time.Millisecond }})
-		nodes := greeters(t, net.Hosts(12), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
+		nodes := nodetest.Greeters(t, net.Hosts(12), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		var members []tapestry.ID
 		for _, n := range nodes[:5] {
 			members = append(members, n.ID())
@@ -93,7 +95,7 @@ func TestAnotherNodeLeadsWhenALeaderDies(t *testing.T) {
 	const term = 2 * time.Second
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-		nodes := greeters(t, net.Hosts(3), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
+		nodes := nodetest.Greeters(t, net.Hosts(3), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		members := []tapestry.ID{nodes[0].ID(), nodes[1].ID(), nodes[2].ID()}
 		lead := func(n *tapestry.Node) *tapestry.Leadership {
 			r, err := n.Register(t.Context(), "leader", members...)
@@ -126,8 +128,8 @@ func TestARegisterSaysAtOnceWhatIsWrong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := net.Hosts(3)
-		nodes := greeters(t, hosts, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
-		without := founder(t, net.Host(), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
+		nodes := nodetest.Greeters(t, hosts, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
+		without := nodetest.Start(t, net.Host(), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 		apart, err := tapestry.New(net.Host())
 		if err != nil {
 			t.Fatal(err)
@@ -172,7 +174,7 @@ func TestARegisterSaysAtOnceWhatIsWrong(t *testing.T) {
 		if err == nil {
 			_, err = value.Lead(t.Context(), time.Minute)
 		}
-		says(err, "another value")
+		nodetest.ErrorContains(err, "another value")
 	})
 }
 
@@ -180,7 +182,7 @@ func TestARegisterSaysAtOnceWhatIsWrong(t *testing.T) {
 func TestCallersCompeteWhileAMemberIsDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 10 * time.Millisecond }})
-		nodes := greeters(t, net.Hosts(6), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
+		nodes := nodetest.Greeters(t, net.Hosts(6), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		members := []tapestry.ID{nodes[0].ID(), nodes[1].ID(), nodes[5].ID()}
 		net.Crash(5)
 		time.Sleep(10 * time.Second)
@@ -210,7 +212,7 @@ func TestCallersCompeteWhileAMemberIsDead(t *testing.T) {
 // TestAConditionSeesTheLatestValue has a caller that knows an old value by heart.
 func TestAConditionSeesTheLatestValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(3), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
+		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(3), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		var callers []*tapestry.Register
 		for _, n := range nodes[:2] {
 			r, err := n.Register(t.Context(), "door", nodes[0].ID(), nodes[1].ID(), nodes[2].ID())

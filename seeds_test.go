@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p"
@@ -24,22 +26,6 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
-
-// founder is the first node of an overlay.
-func founder(t *testing.T, h host.Host, opts ...tapestry.Option) *tapestry.Node {
-	t.Helper()
-	n, err := tapestry.New(h, opts...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Close() })
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if err := enter(ctx, n); err != nil {
-		t.Fatalf("%v\n%+v", err, n.Status())
-	}
-	return n
-}
 
 // full are the multiaddrs of a host with its peer ID.
 func full(t *testing.T, h host.Host) []multiaddr.Multiaddr {
@@ -78,7 +64,7 @@ func TestEverySourceOfSeedsLeadsIntoTheOverlay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		first := sim.Host()
-		founder(t, first)
+		nodetest.Start(t, first)
 		at := full(t, first)
 		dns := records{
 			"_dnsaddr.boot.example": {"dnsaddr=/dnsaddr/eu.example"},
@@ -96,7 +82,7 @@ func TestEverySourceOfSeedsLeadsIntoTheOverlay(t *testing.T) {
 			"name":     tapestry.SeedAddrs{Addrs: []multiaddr.Multiaddr{name}, Resolver: dns},
 			"file":     tapestry.SeedFile{Path: path, Resolver: dns},
 		} {
-			n := founder(t, sim.Host(), tapestry.WithSeeds(source))
+			n := nodetest.Start(t, sim.Host(), tapestry.WithSeeds(source))
 			if s := n.Status(); s.Links == 0 {
 				t.Errorf("%s: founded an overlay of its own", kind)
 			}
@@ -137,12 +123,12 @@ func TestWhoHasLostEverybodyComesBackByASeed(t *testing.T) {
 		var seed atomic.Pointer[peer.AddrInfo]
 		seed.Store(host.InfoFromHost(hosts[0]))
 		source := tapestry.SeedFunc(func(context.Context) ([]peer.AddrInfo, error) { return []peer.AddrInfo{*seed.Load()}, nil })
-		founder(t, hosts[0])
-		survivor := founder(t, hosts[1], tapestry.WithSeeds(source))
-		time.Sleep(settle)
+		nodetest.Start(t, hosts[0])
+		survivor := nodetest.Start(t, hosts[1], tapestry.WithSeeds(source))
+		time.Sleep(nodetest.SettleTime)
 		sim.Crash(0)
 		seed.Store(host.InfoFromHost(hosts[2]))
-		other := founder(t, hosts[2])
+		other := nodetest.Start(t, hosts[2])
 		begin := time.Now()
 		for (other.Status().Links == 0 || survivor.Status().Links == 0) && time.Since(begin) < 5*time.Minute {
 			time.Sleep(time.Second)
@@ -162,26 +148,26 @@ func TestARestartedNodeComesBackByItsRememberedNeighbors(t *testing.T) {
 		hosts := sim.Hosts(4)
 		store := dssync.MutexWrap(datastore.NewMapDatastore())
 		opt := tapestry.WithDatastore(store)
-		first := founder(t, hosts[0], opt)
+		first := nodetest.Start(t, hosts[0], opt)
 		var others []*tapestry.Node
 		for _, h := range hosts[1:] {
-			others = append(others, founder(t, h, tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})))
+			others = append(others, nodetest.Start(t, h, tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})))
 		}
-		time.Sleep(settle)
+		time.Sleep(nodetest.SettleTime)
 		generation := first.Status().Generation
 		if err := first.Close(); err != nil {
 			t.Fatal(err)
 		}
-		again := founder(t, hosts[0], opt)
+		again := nodetest.Start(t, hosts[0], opt)
 		if s := again.Status(); s.Links == 0 || s.Generation <= generation {
 			t.Errorf("links %d, generation %d after %d", s.Links, s.Generation, generation)
 		}
-		time.Sleep(settle)
+		time.Sleep(nodetest.SettleTime)
 		// Whoever left comes back as well: what it remembers is from before.
 		if err := errors.Join(again.Leave(t.Context()), again.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if s := founder(t, hosts[0], opt).Status(); s.Links == 0 {
+		if s := nodetest.Start(t, hosts[0], opt).Status(); s.Links == 0 {
 			t.Error("after leaving it founded an overlay of its own")
 		}
 		for _, n := range others {
@@ -205,14 +191,14 @@ func TestARestartedNodeComesBackWhileDNSIsOutOfOrder(t *testing.T) {
 			sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 			hosts := sim.Hosts(3)
 			opt := tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore()))
-			first := founder(t, hosts[0], opt)
+			first := nodetest.Start(t, hosts[0], opt)
 			for _, h := range hosts[1:] {
-				founder(t, h, tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
+				nodetest.Start(t, h, tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 			}
-			time.Sleep(settle)
+			time.Sleep(nodetest.SettleTime)
 			first.Close()
 			begun := time.Now()
-			again := founder(t, hosts[0], opt, tapestry.WithSeeds(dns))
+			again := nodetest.Start(t, hosts[0], opt, tapestry.WithSeeds(dns))
 			if s := again.Status(); s.Links == 0 || time.Since(begun) > 10*time.Second {
 				t.Errorf("DNS %s: %d links after %v", name, s.Links, time.Since(begun))
 			}
@@ -225,13 +211,13 @@ func TestADatastoreOfNobodyLeftDoesNotKeepANodeFromFounding(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(2)
 		opt := tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore()))
-		first := founder(t, hosts[0], opt)
-		founder(t, hosts[1], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
-		time.Sleep(settle)
+		first := nodetest.Start(t, hosts[0], opt)
+		nodetest.Start(t, hosts[1], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
+		time.Sleep(nodetest.SettleTime)
 		first.Close()
 		sim.Crash(1)
 		begin := time.Now()
-		again := founder(t, hosts[0], opt)
+		again := nodetest.Start(t, hosts[0], opt)
 		if s := again.Status(); s.Links != 0 || time.Since(begin) > 30*time.Second {
 			t.Errorf("after %v: %+v", time.Since(begin), s)
 		}
@@ -246,11 +232,11 @@ func TestWhoIsTurnedAwayByAFullSeedIsToldSo(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, QUIC: true})
 		seed := net.Host(libp2p.ResourceManager(full))
-		founder(t, seed)
+		nodetest.Start(t, seed)
 		for range 2 {
-			founder(t, net.Host(), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(seed)}))
+			nodetest.Start(t, net.Host(), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(seed)}))
 		}
 		late, err := tapestry.New(net.Host())
 		if err != nil {
@@ -269,9 +255,9 @@ func TestASeedIsNotLeftWithAConnectionForEachNewcomer(t *testing.T) {
 		const hosts, links = 28, 16
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		seed := net.Host()
-		founder(t, seed, tapestry.WithMaxLinks(links))
+		nodetest.Start(t, seed, tapestry.WithMaxLinks(links))
 		for range hosts - 1 {
-			founder(t, net.Host(), tapestry.WithMaxLinks(links), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(seed)}))
+			nodetest.Start(t, net.Host(), tapestry.WithMaxLinks(links), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(seed)}))
 		}
 		time.Sleep(5 * time.Second)
 		if n := len(seed.Network().Peers()); n > links+4 {

@@ -19,10 +19,10 @@ import (
 // served makes an overlay in which some nodes serve one object over streams.
 func served(t *testing.T, size int, servers ...int) (*p2ptest.Net, []*tapestry.Node, tapestry.GUID) {
 	t.Helper()
-	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 20 * time.Millisecond }})
+	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, QUIC: true, Latency: func(int, int) time.Duration { return 20 * time.Millisecond }})
 	nodes := nodetest.Overlay(t, net.Hosts(size), nil)
 	g := tapestry.GUIDFromBytes([]byte("object"))
-	echoes(nodes)
+	nodetest.Echoes(nodes)
 	for _, i := range servers {
 		if err := nodes[i].PublishObject(t.Context(), g, app); err != nil {
 			t.Fatal(err)
@@ -84,7 +84,7 @@ func TestOpenStreamPassesDeadServers(t *testing.T) {
 func stranger(t *testing.T, far time.Duration, serve tapestry.Handler) (server, client host.Host, asker *tapestry.Node, g tapestry.GUID) {
 	t.Helper()
 	const serving, asking = 1, 6
-	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(from, to int) time.Duration {
+	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, QUIC: true, Latency: func(from, to int) time.Duration {
 		if from == serving && to == asking || from == asking && to == serving {
 			return far
 		}
@@ -116,7 +116,7 @@ func stranger(t *testing.T, far time.Duration, serve tapestry.Handler) (server, 
 // is no other server for which it would be worth giving up the first one after a second.
 func TestOpenStreamReachesTheOnlyServerInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, _, asker, g := stranger(t, 600*time.Millisecond, &echo{})
+		_, _, asker, g := stranger(t, 600*time.Millisecond, &nodetest.Echo{})
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		began := time.Now()

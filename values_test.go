@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
 	"github.com/ipfs/boxo/ipns"
 	"github.com/ipfs/boxo/path"
 	"github.com/ipfs/go-cid"
@@ -49,7 +51,7 @@ func naming(t testing.TB, key int, sequence uint64) (name string, rec []byte) {
 // bad or another's.
 func TestTheNewestValueWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 8)
+		nodes := nodetest.Settled(t, 8)
 		name, first := naming(t, 1, 1)
 		_, second := naming(t, 1, 2)
 		_, others := naming(t, 2, 9)
@@ -101,7 +103,7 @@ func TestTheNewestValueWins(t *testing.T) {
 // What there is not, or is not kept, is said as libp2p wants it said.
 func TestValuesThatThereAreNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := world(t, 3)[0].Routing()
+		r := nodetest.Settled(t, 3)[0].Routing()
 		name, rec := naming(t, 1, 1)
 		if _, err := r.GetValue(t.Context(), name); !errors.Is(err, routing.ErrNotFound) {
 			t.Errorf("nobody's: %v", err)
@@ -136,7 +138,7 @@ func TestValuesThatThereAreNot(t *testing.T) {
 // When all roots of a value crash at once, those that come after them have it.
 func TestValuesOutliveTheirRoots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 14)
+		nodes := nodetest.Settled(t, 14)
 		name, rec := naming(t, 1, 1)
 		if err := nodes[0].Routing().PutValue(t.Context(), name, rec); err != nil {
 			t.Fatal(err)
@@ -192,7 +194,7 @@ func TestValuesMoveToNewRoots(t *testing.T) {
 					t.Fatal(err)
 				}
 				t.Cleanup(func() { n.Close() })
-				if err := enter(t.Context(), n, seeds...); err != nil {
+				if err := nodetest.JoinAndWait(t.Context(), n, seeds...); err != nil {
 					t.Fatal(err)
 				}
 				seeds, nodes = []peer.AddrInfo{*host.InfoFromHost(h)}, append(nodes, n)
@@ -238,7 +240,7 @@ func TestValuesAreWrittenDown(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := enter(t.Context(), n); err != nil {
+			if err := nodetest.JoinAndWait(t.Context(), n); err != nil {
 				t.Fatal(err)
 			}
 			if life == 0 {
@@ -259,7 +261,7 @@ func TestValuesAreWrittenDown(t *testing.T) {
 // A node without validators keeps nothing, and says so.
 func TestNodesWithoutValidators(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := world(t, 2, tapestry.WithValidator(record.NamespacedValidator{}))[0].Routing()
+		r := nodetest.Settled(t, 2, tapestry.WithValidator(record.NamespacedValidator{}))[0].Routing()
 		name, rec := naming(t, 1, 1)
 		if err := r.PutValue(t.Context(), name, rec); !errors.Is(err, routing.ErrNotSupported) {
 			t.Errorf("error %v", err)

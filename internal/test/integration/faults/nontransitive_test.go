@@ -1,0 +1,94 @@
+package faults_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/control"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+)
+
+// TestThreeHostsOfWhichTwoCannotTalk: the third can talk to both, as where two networks share a
+// server. All join in time, whatever their identifiers, and everybody reaches everybody. The two
+// may lose each other's packets, or refuse each other's connections at once.
+func TestThreeHostsOfWhichTwoCannotTalk(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(40) {
+		refuse := seed%2 == 0
+		t.Run(fmt.Sprintf("%d refuse=%v", seed/2, refuse), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				net := p2ptest.NewNet(t, p2ptest.Config{Seed: seed/2 + 1})
+				barriers := [3]*barrier{{}, {}, {}}
+				var hosts []host.Host
+				for _, g := range barriers {
+					hosts = append(hosts, net.Host(libp2p.ConnectionGater(g)))
+				}
+				if refuse {
+					barriers[1].shut.Store(hosts[2].ID())
+					barriers[2].shut.Store(hosts[1].ID())
+				} else {
+					net.Cut(1, 2)
+					net.Cut(2, 1)
+				}
+				nodes := nodetest.Greeters(t, hosts)
+				for i, n := range nodes {
+					for k, from := range nodes {
+						if _, err := from.RouteToNode(t.Context(), n.ID(), "greeter", nil, tapestry.Exactly); err != nil {
+							t.Errorf("from host %d to %d: %v", k, i, err)
+						}
+					}
+				}
+				nodetest.CheckAllReachable(t, nodes)
+			})
+		})
+	}
+}
+
+// TestObjectsAreFoundAcrossNetworksThatShareAHost: most hosts cannot talk to each other, only to
+// the first one.
+func TestObjectsAreFoundAcrossNetworksThatShareAHost(t *testing.T) {
+	t.Parallel()
+	for _, x := range []struct {
+		name  string
+		apart func(i, k int) bool
+	}{
+		{"two groups", func(i, k int) bool { return (i <= 3) != (k <= 3) }},
+		{"all alone", func(i, k int) bool { return i != k }},
+	} {
+		t.Run(x.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+				hosts := net.Hosts(6)
+				for i := 1; i < len(hosts); i++ {
+					for k := 1; k < len(hosts); k++ {
+						if x.apart(i, k) {
+							net.Cut(i, k)
+						}
+					}
+				}
+				nodetest.CheckAllReachable(t, nodetest.Greeters(t, hosts))
+			})
+		})
+	}
+}
+
+// barrier keeps a host from connecting to another one.
+type barrier struct{ shut atomic.Value }
+
+func (g *barrier) InterceptPeerDial(p peer.ID) bool                  { return g.shut.Load() != p }
+func (*barrier) InterceptAddrDial(peer.ID, multiaddr.Multiaddr) bool { return true }
+func (*barrier) InterceptAccept(network.ConnMultiaddrs) bool         { return true }
+func (g *barrier) InterceptSecured(_ network.Direction, p peer.ID, _ network.ConnMultiaddrs) bool {
+	return g.shut.Load() != p
+}
+func (*barrier) InterceptUpgraded(network.Conn) (bool, control.DisconnectReason) { return true, 0 }

@@ -1,0 +1,3 @@
+// Package join tests how nodes join and rejoin whole overlays: simultaneous starts, outages, client
+// mode and admission.
+package join

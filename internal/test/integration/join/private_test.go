@@ -1,0 +1,74 @@
+package join_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+)
+
+// A private overlay lets in whom it allows, and speaks with nobody else; it may change its mind.
+func TestPrivateOverlays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		hosts := network.Hosts(4, tapestry.HostOptions(tapestry.DefaultMaxLinks))
+		stranger := hosts[3].ID()
+		var welcome atomic.Bool
+		allowed := tapestry.WithAllow(func(p peer.ID) bool { return p != stranger || welcome.Load() })
+		var nodes []*tapestry.Node
+		for i, h := range hosts {
+			opts := []tapestry.Option{allowed}
+			if i == 3 {
+				opts = nil // it speaks with everybody
+			}
+			n, err := tapestry.New(h, opts...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { n.Close() })
+			nodes = append(nodes, n)
+		}
+		seed := *host.InfoFromHost(hosts[0])
+		join := func(i int, seeds ...peer.AddrInfo) error {
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			defer cancel()
+			return nodetest.JoinAndWait(ctx, nodes[i], seeds...)
+		}
+		if err := errors.Join(join(0), join(1, seed), join(2, seed)); err != nil {
+			t.Fatal(err)
+		}
+		if err := join(3, seed); err == nil {
+			t.Error("a stranger is a member")
+		}
+		if s := nodes[0].Status(); s.Faults["peer is not allowed"] == 0 || s.Links != 2 {
+			t.Errorf("faults %v, %d links", s.Faults, s.Links)
+		}
+		dials := nodes[1].Status().Dials
+		if _, err := nodes[1].Routing().FindPeer(t.Context(), stranger); err == nil {
+			t.Error("a stranger is found")
+		}
+		if now := nodes[1].Status().Dials; now != dials {
+			t.Errorf("%d connections were dialed", now-dials)
+		}
+		welcome.Store(true)
+		time.Sleep(time.Minute) // bubble: that of the test
+		if err := join(3, seed); err != nil {
+			t.Errorf("who is no stranger any more: %v", err)
+		}
+	})
+}
+
+func TestPrivateOverlaysNeedARule(t *testing.T) {
+	if _, err := tapestry.New(p2ptest.Loopback(t, 1, 1)[0], tapestry.WithAllow(nil)); !errors.Is(err, tapestry.ErrOption) {
+		t.Errorf("error %v", err)
+	}
+}

@@ -1,0 +1,2 @@
+// Package messaging tests messages in whole overlays: failover, RouteToAll and Gather.
+package messaging

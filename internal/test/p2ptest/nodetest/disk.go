@@ -1,0 +1,69 @@
+package nodetest
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-datastore/query"
+	dssync "github.com/ipfs/go-datastore/sync"
+)
+
+// Disk is an in-memory datastore that can be full and can be snapshotted.
+type Disk struct {
+	datastore.Batching
+	Full atomic.Bool // makes writes fail
+}
+
+// ErrDiskFull is the error of a write to a full Disk.
+var ErrDiskFull = errors.New("no space left on device")
+
+// NewDisk returns an empty Disk.
+func NewDisk() *Disk { return &Disk{Batching: dssync.MutexWrap(datastore.NewMapDatastore())} }
+
+func (d *Disk) Put(ctx context.Context, k datastore.Key, b []byte) error {
+	if d.Full.Load() {
+		return ErrDiskFull
+	}
+	return d.Batching.Put(ctx, k, b)
+}
+
+func (d *Disk) Batch(context.Context) (datastore.Batch, error) {
+	return datastore.NewBasicBatch(d), nil
+}
+
+// Records lists the journal's entries, each as the start of its key and the first byte of its
+// value.
+func (d *Disk) Records(t *testing.T) (all []string) {
+	t.Helper()
+	for e, err := range datastore.QueryIter(t.Context(), d, query.Query{}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(e.Key, "/published/objects/") {
+			all = append(all, e.Key[strings.LastIndex(e.Key, "/objects/")+9:][:8]+" "+string(e.Value[:1]))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// Snapshot returns a copy of the disk: what a process that is killed now would find when it
+// restarts.
+func (d *Disk) Snapshot(t *testing.T) *Disk {
+	t.Helper()
+	to := NewDisk()
+	for e, err := range datastore.QueryIter(t.Context(), d, query.Query{}) {
+		if err == nil {
+			err = to.Put(t.Context(), datastore.NewKey(e.Key), e.Value)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return to
+}

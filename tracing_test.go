@@ -1,0 +1,180 @@
+package tapestry_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+
+	"github.com/tapestry-dolr/tapestry"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+	"go.opentelemetry.io/otel/trace"
+)
+
+// traced is an overlay whose nodes write their spans into one recorder, and whose last node serves
+// an object. What its handler was sent for is told to handled.
+func traced(t *testing.T, handled func(trace.SpanContext)) ([]*tapestry.Node, *tracetest.SpanRecorder, trace.Tracer) {
+	recorder := tracetest.NewSpanRecorder()
+	provider := sdk.NewTracerProvider(sdk.WithSpanProcessor(recorder), sdk.WithSampler(sdk.ParentBased(sdk.NeverSample())))
+	nodes := nodetest.Settled(t, 12, tapestry.WithTracerProvider(provider))
+	server := nodes[len(nodes)-1]
+	server.Handle(app, tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
+		handled(trace.SpanContextFromContext(ctx))
+		time.Sleep(work) // bubble: that of the test
+		return nil, nil
+	}))
+	if err := server.PublishObject(t.Context(), object, app); err != nil {
+		t.Fatal(err)
+	}
+	return nodes, recorder, sdk.NewTracerProvider().Tracer("test")
+}
+
+var object = tapestry.GUIDFromBytes([]byte("traced"))
+
+// work is how long the handler takes.
+const work = 3 * time.Second
+
+func TestAMessageIsTracedHopByHop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var at trace.SpanContext
+		nodes, recorder, tracer := traced(t, func(s trace.SpanContext) { at = s })
+		ctx, caller := tracer.Start(t.Context(), "caller")
+		d, err := nodes[0].RouteToObject(ctx, object, app, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		spans := recorder.Ended()
+		verb := spans[len(spans)-1]
+		if verb.Name() != "tapestry route to object" || verb.Parent().SpanID() != caller.SpanContext().SpanID() {
+			t.Fatalf("last span %q below %v, the caller is %v", verb.Name(), verb.Parent().SpanID(), caller.SpanContext().SpanID())
+		}
+		if at.TraceID() != caller.SpanContext().TraceID() || at.SpanID() != verb.SpanContext().SpanID() || !at.IsRemote() || !at.IsSampled() {
+			t.Errorf("the handler was called for %+v", at)
+		}
+		if got := lastWay(t, spans); !slices.Equal(got, d.Path) {
+			t.Errorf("hops %v, the message went %v", got, d.Path)
+		}
+		if last := spans[len(spans)-2]; last.EndTime().Sub(last.StartTime()) != work {
+			t.Errorf("the last hop took %v, its handler %v", last.EndTime().Sub(last.StartTime()), work)
+		}
+	})
+}
+
+// lastWay lists the nodes of the last chain of hops, and checks that each is within the one before.
+func lastWay(t *testing.T, spans []sdk.ReadOnlySpan) (nodes []tapestry.ID) {
+	verb := spans[len(spans)-1]
+	var up sdk.ReadOnlySpan
+	for _, s := range spans[:len(spans)-1] {
+		if s.Name() != "tapestry hop" {
+			t.Errorf("a span %q", s.Name())
+			continue
+		}
+		if s.Parent().SpanID() == verb.SpanContext().SpanID() {
+			nodes, up = nil, verb
+		}
+		if s.Parent().SpanID() != up.SpanContext().SpanID() || s.StartTime().Before(up.StartTime()) || s.EndTime().After(up.EndTime()) || s.EndTime().Before(s.StartTime()) {
+			t.Errorf("a hop from %v to %v, not within the one before, from %v to %v", s.StartTime(), s.EndTime(), up.StartTime(), up.EndTime())
+		}
+		id, err := tapestry.ParseID(s.Attributes()[0].Value.AsString())
+		if err != nil {
+			t.Error(err)
+		}
+		nodes, up = append(nodes, id), s
+	}
+	return nodes
+}
+
+func TestEverySearchIsASpanWithItsHops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, recorder, tracer := traced(t, func(trace.SpanContext) {})
+		ctx, caller := tracer.Start(t.Context(), "caller")
+		defer caller.End()
+		for range nodes[0].LocateObject(ctx, object, app) {
+		}
+		if spans := recorder.Ended(); spans[len(spans)-1].Name() != "tapestry locate" || len(lastWay(t, spans)) == 0 {
+			t.Errorf("%d spans, the last %q", len(spans), spans[len(spans)-1].Name())
+		}
+		recorder.Reset()
+		for _, err := range nodes[0].LocateObject(ctx, tapestry.GUIDFromBytes(nil), app) {
+			if s := recorder.Ended(); err == nil || s[len(s)-1].Status().Code != codes.Unset {
+				t.Errorf("that there is nothing: %v, %v", err, s[len(s)-1].Status())
+			}
+		}
+		over, cancel := context.WithCancel(ctx)
+		cancel()
+		recorder.Reset()
+		err := nodes[0].PublishObject(over, object, app)
+		if s := recorder.Ended(); len(s) != 1 || s[0].Status() != (sdk.Status{Code: codes.Error, Description: err.Error()}) {
+			t.Errorf("a canceled publish: %v", s)
+		}
+		recorder.Reset()
+		if err := nodes[0].PublishObject(ctx, object, app); err != nil {
+			t.Fatal(err)
+		}
+		if spans := recorder.Ended(); spans[len(spans)-1].Name() != "tapestry publish" || len(lastWay(t, spans)) == 0 {
+			t.Errorf("%d spans of a publish", len(spans))
+		}
+	})
+}
+
+func TestManyObjectsAreOneSpan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, recorder, tracer := traced(t, func(trace.SpanContext) {})
+		ctx, caller := tracer.Start(t.Context(), "caller")
+		defer caller.End()
+		objects := []tapestry.GUID{object, tapestry.GUIDFromBytes([]byte("another"))}
+		for _, x := range []struct {
+			name string
+			do   func() error
+		}{
+			{"publish", func() error { _, err := nodes[0].PublishObjects(ctx, app, slices.Values(objects)); return err }},
+			{"unpublish", func() error { _, err := nodes[0].UnpublishObjects(ctx, app, slices.Values(objects)); return err }},
+		} {
+			recorder.Reset()
+			if err := x.do(); err != nil {
+				t.Fatal(err)
+			}
+			spans := recorder.Ended()
+			whole, below := spans[len(spans)-1], 0
+			for _, s := range spans {
+				if s.Name() == "tapestry "+x.name && s.Parent().SpanID() == whole.SpanContext().SpanID() {
+					below++
+				}
+			}
+			if whole.Name() != "tapestry "+x.name+" objects" || whole.Attributes()[0] != attribute.Int("tapestry.done", 2) || below != 2 {
+				t.Errorf("the last span is %q, %v, with %d below it", whole.Name(), whole.Attributes(), below)
+			}
+		}
+	})
+}
+
+func TestAJoinIsASpan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, recorder, tracer := traced(t, func(trace.SpanContext) {})
+		ctx, caller := tracer.Start(t.Context(), "caller")
+		defer caller.End()
+		err := nodes[0].Join(ctx)
+		if s := recorder.Ended(); err == nil || len(s) != 1 || s[0].Name() != "tapestry join" || s[0].Status().Description != err.Error() {
+			t.Errorf("a member joins: %v, spans %v", err, s)
+		}
+	})
+}
+
+func TestWhatIsNotRecordedIsNotTraced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		at := trace.SpanContext{}.WithRemote(true)
+		nodes, recorder, _ := traced(t, func(s trace.SpanContext) { at = s })
+		if _, err := nodes[0].RouteToObject(t.Context(), object, app, nil); err != nil {
+			t.Fatal(err)
+		}
+		if len(recorder.Ended()) > 0 || !at.Equal(trace.SpanContext{}) {
+			t.Errorf("%d spans; the handler was called for %+v", len(recorder.Ended()), at)
+		}
+	})
+}
