@@ -120,7 +120,7 @@ func (pl *Placer) ackWithoutPointer(e env.Env, ack *owedAck, d pointers.Deposit,
 	case ack.to == pl.cfg.Self:
 		pl.publisher.OnPlaced(e, ack.id, d.Key().GUID, result == arrived)
 	case result == refused:
-		ack.refused = wire.AppendPrint(ack.refused, d.Print())
+		ack.refused = wire.AppendPrint(ack.refused, d.Fingerprint())
 	}
 }
 
@@ -146,9 +146,9 @@ func (pl *Placer) addToAck(e env.Env, a ackItem, result outcome) {
 	case ack.to == pl.cfg.Self:
 		pl.publisher.OnPlaced(e, ack.id, a.p.GUID(), result == arrived)
 	case result == lost:
-		ack.missing = wire.AppendPrint(ack.missing, a.p.PrintUnder(a.salt, a.roots))
+		ack.missing = wire.AppendPrint(ack.missing, a.p.FingerprintForSalt(a.salt, a.roots))
 	case result == refused:
-		ack.refused = wire.AppendPrint(ack.refused, a.p.PrintUnder(a.salt, a.roots))
+		ack.refused = wire.AppendPrint(ack.refused, a.p.FingerprintForSalt(a.salt, a.roots))
 	}
 	pl.releaseAck(e, a.ack)
 }
@@ -237,7 +237,7 @@ func (pl *Placer) OnPlaced(e env.Env, from idspace.ID, m *wire.Placed) {
 		}
 		result := arrived
 		if len(failed) > 0 {
-			result = failed[x.Print()]
+			result = failed[x.Fingerprint()]
 		}
 		if result == lost {
 			pl.onMissing(e, x)

@@ -299,7 +299,7 @@ func (s *harness) listing(d *datadriven.TestData, from idspace.ID) *wire.Listing
 func (s *harness) fingerprints(b *pointers.Branch) (packed []byte) {
 	if b != nil {
 		for l := range b.All() {
-			packed = wire.AppendPrint(packed, l.Print())
+			packed = wire.AppendPrint(packed, l.Fingerprint())
 		}
 	}
 	return packed

@@ -115,7 +115,7 @@ func (p *transitNode) advance(t *testing.T, d time.Duration) string {
 func TestExpiryRemovesUnresponsiveServer(t *testing.T) {
 	p := newTransitNode(t)
 	p.receivePointer("upstream", wire.Copy_COPY_PATH)
-	if onward := slices.Collect(p.store.Sorted()[0].PassedOn(0, 1)); len(onward) != 1 || onward[0].CurrentBranch().Peer != p.env.ID("next") {
+	if onward := slices.Collect(p.store.Sorted()[0].NextHops(0, 1)); len(onward) != 1 || onward[0].CurrentBranch().Peer != p.env.ID("next") {
 		t.Fatalf("pointer was not forwarded: %v", p.store.Sorted())
 	}
 	p.advance(t, lease.Life-time.Second)
@@ -210,7 +210,7 @@ func TestSuccessorCopyIsNotForwarded(t *testing.T) {
 	if p.store.Len() != 1 || p.store.Sorted()[0].OnPath(0, 1) {
 		t.Fatalf("%v", p.store.Sorted())
 	}
-	if onward := slices.Collect(p.store.Sorted()[0].PassedOn(0, 1)); len(onward) != 0 {
+	if onward := slices.Collect(p.store.Sorted()[0].NextHops(0, 1)); len(onward) != 0 {
 		t.Errorf("pointer is still forwarded: %v\n%s", onward, out)
 	}
 	if left := p.serverEntry().Branch(p.env.ID("next"), wire.Copy_COPY_PATH, true); left != nil {

@@ -46,10 +46,10 @@ func (pl *Placer) currentIndex(b *pointers.Branch) *fingerprintIndex {
 	if count, sum := b.Digest(); x.sorted == nil || x.count != count || x.sum != sum {
 		x.count, x.sum, x.sorted = count, sum, make([]indexEntry, 0, b.Len())
 		for l := range b.All() {
-			x.sorted = append(x.sorted, indexEntry{Placement: l, fingerprint: l.Print()})
+			x.sorted = append(x.sorted, indexEntry{Placement: l, fingerprint: l.Fingerprint()})
 		}
 		for h := range b.Headers() { // unordered: sorted below
-			x.sorted = append(x.sorted, indexEntry{header: h, fingerprint: h.Print()})
+			x.sorted = append(x.sorted, indexEntry{header: h, fingerprint: h.Fingerprint()})
 		}
 		slices.SortFunc(x.sorted, compareFingerprints)
 	}

@@ -15,7 +15,7 @@ func TestFingerprintIndexIsCached(t *testing.T) {
 	p := newTransitNode(t)
 	p.receivePointer("upstream", wire.Copy_COPY_PATH)
 	before := p.env.ID("upstream")
-	fingerprint := p.serverEntry().Branch(before, wire.Copy_COPY_PATH, false).Any().Print()
+	fingerprint := p.serverEntry().Branch(before, wire.Copy_COPY_PATH, false).Any().Fingerprint()
 	var first any
 	for part := range 8 {
 		m := &wire.Listing{Server: p.server[:], Low: uint64(part) << 61, High: uint64(part)<<61 | math.MaxUint64>>3, Pulse: p.pulse()}

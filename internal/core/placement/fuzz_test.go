@@ -293,7 +293,7 @@ func FuzzPlaced(f *testing.F) {
 				m := &wire.Placed{Ask: ask, Missing: slices.Clone(missing), Refused: refused}
 				for _, guid := range guids[:from%4] {
 					p := s.store.Find(pointers.Key{GUID: guid, App: "app"}, s.Self)
-					m.Missing = wire.AppendPrint(m.Missing, p.PrintUnder(0, roots))
+					m.Missing = wire.AppendPrint(m.Missing, p.FingerprintForSalt(0, roots))
 				}
 				packed, err := proto.Marshal(m)
 				if err != nil {

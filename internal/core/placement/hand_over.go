@@ -31,7 +31,7 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 		i = len(pl.handOvers)
 		pl.handOvers = append(pl.handOvers, nil)
 	}
-	h := &handOver{to: m.To, generation: m.Generation, cursor: pl.Store.End(), deadline: e.Now().Add(handOverTimeout)}
+	h := &handOver{to: m.To, generation: m.Generation, cursor: pl.Store.NewCursor(), deadline: e.Now().Add(handOverTimeout)}
 	pl.handOvers[i] = h
 	if m.To.IsZero() && !pl.frozen {
 		pl.frozen = true
@@ -42,7 +42,7 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 		pl.refreshAll(e, to)
 	} else if to != nil {
 		for _, b := range to.branches {
-			b.Known = pointers.Introduction{}
+			b.Known = pointers.ServerInfo{}
 		}
 	}
 	if pl.handOverChunk(e, h); !h.cursor.Done() {
@@ -56,7 +56,7 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 // target of h.
 func (pl *Placer) handOverChunk(e env.Env, h *handOver) {
 	for budget := sweepChunkSize; budget > 0; budget-- {
-		p := pl.Store.Before(&h.cursor)
+		p := pl.Store.Next(&h.cursor)
 		if p == nil {
 			break
 		}

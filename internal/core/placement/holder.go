@@ -240,13 +240,13 @@ func (pl *Placer) needsRefresh(e env.Env, b *pointers.Branch) bool {
 	if b.Len() == 0 {
 		return true
 	}
-	return ok && pl.tokenAge(e, b.Server) < lease.PointerLife(b.Server.Seldom()) && (b.Changed || b.ToldToken != index+1)
+	return ok && pl.tokenAge(e, b.Server) < lease.PointerLife(b.Server.Seldom()) && (b.Changed || b.SentToken != index+1)
 }
 
 // appendDigest appends the wire encoding of b's digest to packed, and marks the digest as sent.
 func (pl *Placer) appendDigest(e env.Env, packed []byte, b *pointers.Branch) []byte {
 	index, token, _ := b.Server.Lease.Newest()
-	b.ToldToken, b.Changed = index+1, false
+	b.SentToken, b.Changed = index+1, false
 	count, sum := b.Digest()
 	return wire.AppendBranch(packed, wire.Branch{
 		Server: wire.ServerRefTo(b.Server.ID), Copy: b.Copy, Count: count, Sum: sum, Index: index, Token: token,

@@ -24,7 +24,7 @@ func TestFingerprintIndexWithInterleavedListings(t *testing.T) {
 	for part := range 8 {
 		for _, from := range []string{"upstream", "other"} {
 			id := p.env.ID(from)
-			fingerprint := p.serverEntry().Branch(id, wire.Copy_COPY_PATH, false).Any().Print()
+			fingerprint := p.serverEntry().Branch(id, wire.Copy_COPY_PATH, false).Any().Fingerprint()
 			m := &wire.Listing{Server: p.server[:], Low: uint64(part) << 61, High: uint64(part)<<61 | math.MaxUint64>>3, Pulse: p.pulse()}
 			if m.Low <= fingerprint && fingerprint <= m.High {
 				m.Prints = wire.AppendPrint(nil, fingerprint)

@@ -24,10 +24,10 @@ const demandInterval = 3 * time.Second
 // Asked records that sv was returned in a lookup response. It reports the demand upstream, or
 // probes the server if there is no upstream neighbor.
 func (pl *Placer) Asked(e env.Env, sv *pointers.Server) {
-	if sv.ID == pl.cfg.Self || !sv.Alive() || sv.SaidDead() || sv.DemandToldAt != 0 && e.Now().Sub(sv.DemandToldAt) < demandInterval {
+	if sv.ID == pl.cfg.Self || !sv.Alive() || sv.SaidDead() || sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval {
 		return
 	}
-	sv.DemandToldAt = e.Now()
+	sv.DemandReportedAt = e.Now()
 	upstream := pl.upstreamPeers(sv)
 	if len(upstream) == 0 {
 		pl.probe(e, sv)
@@ -130,7 +130,7 @@ const maxDeadReports = 256
 // about it are ignored.
 func (pl *Placer) onReportedDead(e env.Env, from idspace.ID, ref wire.ServerRef) {
 	sv := pl.Store.Server(ref)
-	if sv != nil && sv.CameFrom(from) && pl.Store.RankLast(sv, from, e.Now()) {
+	if sv != nil && sv.ReceivedFrom(from) && pl.Store.RankLast(sv, from, e.Now()) {
 		pl.reportDead(sv)
 	}
 }

@@ -39,7 +39,7 @@ type part struct {
 
 // add adds a pointer, under the salt of its path, to the bundle.
 func (b *bundle) add(x *pendingSend, on path) {
-	slice, at := on.p.SliceUnder(on.salt)
+	slice, at := on.p.SliceForSalt(on.salt)
 	i := item{on, x, slice, at}
 	if x == nil || slice == nil || slice.Roots != on.roots {
 		b.singles = append(b.singles, i)
@@ -225,12 +225,12 @@ func (pl *Placer) shortDeposit(e env.Env, sv *pointers.Server, copy wire.Copy, o
 	if on == nil {
 		return m
 	}
-	on.Sent = pointers.Introduction{Record: sv.Record, Doors: string(m.Pulse.Doors)}
+	on.Sent = pointers.ServerInfo{Record: sv.Record, Relays: string(m.Pulse.Doors)}
 	if on.Sent.Record == on.Known.Record {
 		ref := wire.ServerRefTo(sv.ID)
 		m.Server, m.Ref = nil, ref[:]
 	}
-	if on.Sent.Doors == on.Known.Doors {
+	if on.Sent.Relays == on.Known.Relays {
 		m.Pulse.Doors = nil
 	}
 	return m

@@ -73,7 +73,7 @@ func (pl *Placer) removing(l pointers.Placement) bool {
 // nextHopPlacement returns the placement of a pointer at the current next hop of its path. ok is
 // false if the pointer has not been forwarded.
 func (pl *Placer) nextHopPlacement(on path) (l pointers.Placement, ok bool) {
-	for l = range on.p.PassedOn(on.salt, on.roots) {
+	for l = range on.p.NextHops(on.salt, on.roots) {
 		if !pl.removing(l) {
 			return l, true
 		}

@@ -45,7 +45,7 @@ func (pl *Placer) placeRequested(e env.Env, on path, next idspace.ID, isNew bool
 // together with the rest of the batch.
 func (pl *Placer) resendRecord(p *pointers.Pointer) {
 	for l := range p.Placements() {
-		if slice, _ := p.SliceUnder(l.Salt); slice != nil || p.Alone() || !p.OnPath(l.Salt, l.Roots) {
+		if slice, _ := p.SliceForSalt(l.Salt); slice != nil || p.IsSingle() || !p.OnPath(l.Salt, l.Roots) {
 			pl.enqueue(l)
 		}
 	}

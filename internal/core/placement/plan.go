@@ -153,7 +153,7 @@ func (pl *Placer) ranges(d pointers.Deposit, items []int32) iter.Seq2[[]int32, p
 
 // forwardNew queues a newly stored pointer for all its outgoing placements under the salt of d.
 func (pl *Placer) forwardNew(e env.Env, d pointers.Deposit, p *pointers.Pointer, ack *owedAck) {
-	if p.State == pointers.Live && p.CameIn(d.Slice) {
+	if p.State == pointers.Live && p.StoredFrom(d.Slice) {
 		e.Emit(&env.Stored{GUID: p.GUID(), Server: p.Server.ID})
 	}
 	for l := range p.Placements() {

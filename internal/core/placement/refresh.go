@@ -126,7 +126,7 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 		if b == nil {
 			continue
 		}
-		b.Known = pointers.Introduction{}
+		b.Known = pointers.ServerInfo{}
 		if pl.allowListing(e, b) {
 			// The holder may have an outdated node record of the server.
 			e.Send(from, pl.fullDeposit(e, b.Server, name.Copy))
@@ -156,7 +156,7 @@ func (pl *Placer) mismatchedBranches(e env.Env, from idspace.ID, names []byte) (
 	var empty []byte
 	for _, name := range wire.BranchNames(names) {
 		if b := pl.branchTo(from, name); b != nil {
-			b.Known = pointers.Introduction{}
+			b.Known = pointers.ServerInfo{}
 			differ = append(differ, b)
 		} else {
 			empty = wire.AppendBranch(empty, wire.Branch{Server: name.Server, Copy: name.Copy})
@@ -217,15 +217,15 @@ func (pl *Placer) deferListing(e env.Env, h *holder, b *pointers.Branch) bool {
 		return false
 	}
 	_, sum := b.Digest()
-	since := e.Now().Sub(b.DifferedAt)
+	since := e.Now().Sub(b.MismatchSince)
 	switch {
-	case b.DifferedAt == 0 || since > 2*maxListingDelay:
-		b.DifferedAt = e.Now()
-	case sum == b.DifferedSum || since > maxListingDelay:
-		b.DifferedAt = 0
+	case b.MismatchSince == 0 || since > 2*maxListingDelay:
+		b.MismatchSince = e.Now()
+	case sum == b.MismatchSum || since > maxListingDelay:
+		b.MismatchSince = 0
 		return false
 	}
-	b.DifferedSum, b.Changed = sum, true
+	b.MismatchSum, b.Changed = sum, true
 	pl.refreshSoon(e, h)
 	return true
 }
@@ -251,7 +251,7 @@ func (pl *Placer) sendListing(e env.Env, b *pointers.Branch) {
 	pulse := pl.pulseOf(e, b.Server)
 	sorted := pl.currentIndex(b).sorted
 	low := uint64(0)
-	for b.Unanswered = 0; ; {
+	for b.OpenListings = 0; ; {
 		n := min(len(sorted), wire.MaxPrints)
 		m := &wire.Listing{Server: b.Server.ID[:], Copy: b.Copy, Low: low, High: math.MaxUint64, Pulse: pulse}
 		for _, p := range sorted[:n] {
@@ -261,7 +261,7 @@ func (pl *Placer) sendListing(e env.Env, b *pointers.Branch) {
 			m.High = sorted[0].fingerprint - 1
 		}
 		e.Send(b.Peer, m)
-		if b.Unanswered++; len(sorted) == 0 {
+		if b.OpenListings++; len(sorted) == 0 {
 			return
 		}
 		low = m.High + 1
@@ -307,10 +307,10 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 // OnWanted sends the pointers and headers that a neighbor requests in response to a listing.
 func (pl *Placer) OnWanted(e env.Env, from idspace.ID, m *wire.Wanted) {
 	b := pl.branchTo(from, wire.BranchName{Server: wire.ServerRefTo(wire.ID(m.Server)), Copy: m.Copy})
-	if b == nil || b.Unanswered == 0 {
+	if b == nil || b.OpenListings == 0 {
 		return // not a response to a listing
 	}
-	b.Unanswered--
+	b.OpenListings--
 	have := pl.listedIndex(b)
 	for _, fingerprint := range wire.Prints(m.Prints) {
 		switch p, ok := have.find(fingerprint); {

@@ -339,7 +339,7 @@ func TestWantedIsServedOncePerListing(t *testing.T) {
 	b := server.store.Server(wire.ServerRefTo(server.id)).Branch(peer.id, wire.Copy_COPY_PATH, true)
 	all := &wire.Wanted{Server: server.id[:]}
 	for l := range b.All() {
-		all.Prints = wire.AppendPrint(all.Prints, l.Print())
+		all.Prints = wire.AppendPrint(all.Prints, l.Fingerprint())
 	}
 	clear(n.sent)
 	for i := range 20 {

@@ -56,7 +56,7 @@ func (pl *Placer) sendable(h *holder, headers int) (n, weight int) {
 	free, singles, batched := pl.capacity(h), headers, 0
 	weight = headers
 	for _, x := range h.queue {
-		if slice, _ := x.SliceUnder(x.Salt); slice != nil {
+		if slice, _ := x.SliceForSalt(x.Salt); slice != nil {
 			batched++
 		} else {
 			singles++

@@ -120,7 +120,7 @@ func (pl *Placer) startSweep(e env.Env) {
 
 func (pl *Placer) beginSweep() {
 	before := pl.sweep.state
-	pl.sweep = sweep{cursor: pl.Store.End(), state: pl.state()}
+	pl.sweep = sweep{cursor: pl.Store.NewCursor(), state: pl.state()}
 	before.near = pl.sweep.state.near
 	// Near-only sweeps are common: a node that publishes much connects to many new peers.
 	pl.sweep.nearOnly = before == pl.sweep.state
@@ -129,7 +129,7 @@ func (pl *Placer) beginSweep() {
 // onSweep processes the next chunk of the sweep and of each hand-over.
 func (pl *Placer) onSweep(e env.Env) {
 	for budget := sweepChunkSize; budget > 0 && !pl.sweep.cursor.Done(); budget-- {
-		switch p := pl.Store.Before(&pl.sweep.cursor); {
+		switch p := pl.Store.Next(&pl.sweep.cursor); {
 		case p == nil:
 		case pl.sweep.nearOnly:
 			pl.placeNear(e, p)

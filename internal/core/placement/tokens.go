@@ -104,7 +104,7 @@ func (pl *Placer) tokenAge(e env.Env, sv *pointers.Server) time.Duration {
 	if sv.ID == pl.cfg.Self {
 		return time.Duration(pl.Pulse(e.Now()).AgeMs) * time.Millisecond
 	}
-	return e.Now().Sub(sv.TokenMade)
+	return e.Now().Sub(sv.TokenIssuedAt)
 }
 
 // coordOf returns the network coordinates that sv had when it issued its newest lease token.
@@ -201,10 +201,10 @@ func (pl *Placer) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, max
 // noteToken records when the newest token of sv was issued, and whether it announced the slow rate.
 func noteToken(sv *pointers.Server, p *wire.Pulse, issued mono.Time, newLease bool) {
 	if newLease {
-		sv.TokenMade, sv.SlowAfter = issued, 0
+		sv.TokenIssuedAt, sv.SlowAfter = issued, 0
 	}
 	if newest, _, _ := sv.Lease.Newest(); p.Index == newest {
-		sv.TokenMade = max(sv.TokenMade, issued)
+		sv.TokenIssuedAt = max(sv.TokenIssuedAt, issued)
 	}
 	if p.Seldom {
 		sv.SlowAfter = max(sv.SlowAfter, p.Index+1)

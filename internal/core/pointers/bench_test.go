@@ -13,22 +13,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// benched is how many pointers of a thousand servers lie in the benchmarks' store, and go on to one
-// of a few dozen nodes.
-const benched = 100_000
+// benchPointers is the number of pointers in the benchmarks' store. They belong to 1,000 servers
+// and are forwarded to 30 neighbors.
+const benchPointers = 100_000
 
 func benchPut(i int) put {
-	d := long(fmt.Sprint(i), fmt.Sprint(i*7%1000))
+	d := longLived(fmt.Sprint(i), fmt.Sprint(i*7%1000))
 	d.app, d.from, d.roots, d.salt = "files", fmt.Sprint("from", i%30), 4, i%4
 	return d
 }
 
 func BenchmarkLive(b *testing.B) {
 	s := pointers.New(idspace.ID{}, pointers.Limits{})
-	keys := make([]pointers.Key, benched)
+	keys := make([]pointers.Key, benchPointers)
 	for i := range keys {
 		for r := range 2 {
-			p := long(fmt.Sprint(i), fmt.Sprint(i*7%1000+r))
+			p := longLived(fmt.Sprint(i), fmt.Sprint(i*7%1000+r))
 			keys[i] = p.key()
 			s.Put(p.deposit(b, s), 0)
 		}
@@ -41,10 +41,11 @@ func BenchmarkLive(b *testing.B) {
 	}
 }
 
-// BenchmarkPut renews what is held; BenchmarkPutNew takes in what is not, and lays it onward.
+// BenchmarkPut measures renewing stored pointers. BenchmarkPutNew measures storing new pointers and
+// adding an outgoing placement.
 func BenchmarkPut(b *testing.B) {
 	s := pointers.New(idspace.ID{}, pointers.Limits{})
-	deposits, unused := make([]pointers.Deposit, benched), make([]*pointers.BatchSlice, benched)
+	deposits, unused := make([]pointers.Deposit, benchPointers), make([]*pointers.BatchSlice, benchPointers)
 	for i := range deposits {
 		deposits[i] = benchPut(i).deposit(b, s)
 		unused[i] = pointers.NewBatchSlice(deposits[i].Signed, deposits[i].Record, nil)
@@ -54,7 +55,8 @@ func BenchmarkPut(b *testing.B) {
 	for i := 0; b.Loop(); i++ {
 		at := i % len(deposits)
 		d := &deposits[at]
-		d.Slice, unused[at] = unused[at], d.Slice // each message brings a slice of its own
+		// Each real message has its own slice, so do not reuse the stored one.
+		d.Slice, unused[at] = unused[at], d.Slice
 		d.Record.Counter++
 		if s.Put(*d, mono.Time(i)).Kind != pointers.Renewed {
 			b.Fatal("not renewed")
@@ -63,17 +65,19 @@ func BenchmarkPut(b *testing.B) {
 }
 
 func BenchmarkPutNew(b *testing.B) {
-	deposits := make([]pointers.Deposit, benched)
-	servers := pointers.New(idspace.ID{}, pointers.Limits{}) // it keeps nothing: each deposit has a server of its own
+	deposits := make([]pointers.Deposit, benchPointers)
+	// This store stays empty, so every deposit gets a separate Server.
+	servers := pointers.New(idspace.ID{}, pointers.Limits{})
 	for i := range deposits {
 		deposits[i] = benchPut(i).deposit(b, servers)
 	}
 	b.ReportAllocs()
 	b.ResetTimer()
-	for done := 0; done < b.N; done += benched {
+	for done := 0; done < b.N; done += benchPointers {
 		b.StopTimer()
 		s := pointers.New(idspace.ID{}, pointers.Limits{})
-		for i := range deposits { // their slices belong to the last store
+		// The old slices still refer to the previous store.
+		for i := range deposits {
 			deposits[i].Slice = nil
 		}
 		runtime.GC()
@@ -82,18 +86,18 @@ func BenchmarkPutNew(b *testing.B) {
 			deposits[i].Slice = pointers.NewBatchSlice(deposits[i].Signed, deposits[i].Record, nil)
 		}
 		b.StartTimer()
-		for i := range min(benched, b.N-done) {
+		for i := range min(benchPointers, b.N-done) {
 			d := deposits[i]
 			if known := s.Server(wire.ServerRefTo(d.Server.ID)); known != nil {
 				d.Server = known
 			}
 			p := s.Put(d, 0).Pointer
-			s.AddOutgoing(p, named30[i%30], wire.Copy_COPY_PATH, d.Salt, d.Roots)
+			s.AddOutgoing(p, nextHops[i%30], wire.Copy_COPY_PATH, d.Salt, d.Roots)
 		}
 		b.StopTimer()
-		if s.Len() == benched {
+		if s.Len() == benchPointers {
 			runtime.GC()
-			b.ReportMetric(float64(heap()-before)/benched, "heap-B/pointer")
+			b.ReportMetric(float64(heap()-before)/benchPointers, "heap-B/pointer")
 		}
 		runtime.KeepAlive(s)
 		runtime.KeepAlive(deposits)
@@ -101,8 +105,8 @@ func BenchmarkPutNew(b *testing.B) {
 	}
 }
 
-// named30 is to whom pointers go on.
-var named30 = func() (ids [30]idspace.ID) {
+// nextHops are the neighbors to which the benchmarks forward pointers.
+var nextHops = func() (ids [30]idspace.ID) {
 	for i := range ids {
 		ids[i] = named(fmt.Sprint("to", i))
 	}
@@ -115,13 +119,13 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// BenchmarkExpire has the branches of one server after another run out.
+// BenchmarkExpire measures expiring the branches of one server after another.
 func BenchmarkExpire(b *testing.B) {
 	b.ReportAllocs()
-	for done := 0; done < b.N; done += benched {
+	for done := 0; done < b.N; done += benchPointers {
 		b.StopTimer()
 		s := pointers.New(idspace.ID{}, pointers.Limits{})
-		for i := range min(benched, b.N-done) {
+		for i := range min(benchPointers, b.N-done) {
 			d := benchPut(i)
 			d.until = mono.Time(time.Duration(1+i*7%1000) * time.Second)
 			s.Put(d.deposit(b, s), 0)
@@ -133,8 +137,8 @@ func BenchmarkExpire(b *testing.B) {
 	}
 }
 
-// BenchmarkHeap says how many bytes of heap a pointer takes that came in a lot of so many, on one
-// path and not passed on.
+// BenchmarkHeap reports the heap bytes per pointer for several batch sizes. Each pointer has one
+// incoming placement and is not forwarded.
 func BenchmarkHeap(b *testing.B) {
 	for _, size := range []int{100, 1000, 10_000} {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
@@ -154,7 +158,8 @@ func BenchmarkHeap(b *testing.B) {
 	}
 }
 
-// BenchmarkHeapOwn says it of an object of the node's own that lies on four paths.
+// BenchmarkHeapOwn reports the heap bytes per object for this node's own objects, which are stored
+// under four salts.
 func BenchmarkHeapOwn(b *testing.B) {
 	const batches = 20
 	for b.Loop() {
@@ -162,7 +167,7 @@ func BenchmarkHeapOwn(b *testing.B) {
 		before := heap()
 		s := pointers.New(named("s1"), pointers.Limits{})
 		for n := range batches {
-			for _, d := range rooted(b, s, n, many, 4) {
+			for _, d := range saltedBatchDeposits(b, s, n, many, 4) {
 				s.Put(d, 1)
 			}
 		}
@@ -172,9 +177,9 @@ func BenchmarkHeapOwn(b *testing.B) {
 	}
 }
 
-// BenchmarkMany says how many bytes of heap each of so many pointers in one store takes, and how
-// long it takes to put one in and to find one: the median of some hundred at a time, since others
-// use the machine, too.
+// BenchmarkMany reports the heap bytes per pointer and the time per Put and per lookup for stores
+// of several sizes. Times are medians over samples of 200 operations, to filter out noise from
+// other processes.
 func BenchmarkMany(b *testing.B) {
 	for _, batches := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprint(batches*many), func(b *testing.B) {
@@ -185,7 +190,7 @@ func BenchmarkMany(b *testing.B) {
 	}
 }
 
-const many, atOnce = 10_000, 200
+const many, sampleSize = 10_000, 200
 
 func benchMany(b *testing.B, batches int) {
 	runtime.GC()
@@ -193,18 +198,18 @@ func benchMany(b *testing.B, batches int) {
 	s := pointers.New(named("me"), pointers.Limits{PerServer: 1 << 30, PerNode: 1 << 30, Bytes: 1 << 40})
 	var puts, finds []time.Duration
 	for n := range batches {
-		for some := range slices.Chunk(batchOf(b, s, n, many), atOnce) {
-			puts = append(puts, each(some, func(d pointers.Deposit) { s.Put(d, 1) }))
+		for some := range slices.Chunk(batchDeposits(b, s, n, many), sampleSize) {
+			puts = append(puts, timeEach(some, func(d pointers.Deposit) { s.Put(d, 1) }))
 		}
 	}
 	runtime.GC()
 	b.ReportMetric(float64(heap()-before)/float64(batches*many), "B/pointer")
 	for n := range 1000 {
-		keys := make([]pointers.Key, atOnce)
+		keys := make([]pointers.Key, sampleSize)
 		for i := range keys {
-			keys[i] = keyOf(fmt.Sprint("object ", (n*atOnce+i)*7919%(batches*many)), "a")
+			keys[i] = keyOf(fmt.Sprint("object ", (n*sampleSize+i)*7919%(batches*many)), "a")
 		}
-		finds = append(finds, each(keys, func(k pointers.Key) {
+		finds = append(finds, timeEach(keys, func(k pointers.Key) {
 			if len(s.Live(k, 1, 4)) != 1 {
 				b.Fatal("not found")
 			}
@@ -214,8 +219,8 @@ func benchMany(b *testing.B, batches int) {
 	b.ReportMetric(median(finds), "ns/find")
 }
 
-// each says how long it takes to do something with one of these.
-func each[T any](all []T, do func(T)) time.Duration {
+// timeEach calls do for every element and returns the mean time per call.
+func timeEach[T any](all []T, do func(T)) time.Duration {
 	began := time.Now()
 	for _, one := range all {
 		do(one)

@@ -10,66 +10,69 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Branch is the pointers of one server that one neighbor has stored here, or that this node has
-// stored there, as copies of one kind. The branches of a server form a tree, from the server to
-// the roots of its objects. Both ends compare digests of what is on the branch.
+// Branch is the set of one server's pointers that a neighbor has stored at this node (incoming), or
+// that this node has stored at a neighbor (outgoing), as one kind of copy. A server's branches form
+// a tree from the server to the roots of its objects. The two ends of a branch compare digests of
+// its contents.
 //
-// The deadline belongs to an incoming branch and not to the server: a holder that still has other
-// objects of the server would keep stale pointers for ever.
+// Deadlines are kept per incoming branch, not per server. Otherwise a holder would keep stale
+// pointers for as long as it held any other object of the same server.
 type Branch struct {
-	timed // in Store.deadlines, if the branch is incoming: when its pointers are forgotten
+	timed // entry in Store.deadlines; used only for incoming branches
 
 	Server *Server
-	Peer   idspace.ID // this node itself for the objects that it serves
+	Peer   idspace.ID // the other end; this node itself for its own objects
 	Copy   wire.Copy
-	Out    bool // stored there, not here
+	Out    bool // true for an outgoing branch
 
-	// The fields from ToldToken to Sent belong to package placement.
+	// The fields from SentToken to Sent are maintained by package placement.
 
-	ToldToken     uint32 // the last token that the peer was told: its index plus one
-	Changed       bool   // the digest has changed since then
-	Unsent        int    // pointers that are still to be sent to the peer
-	Listings      int    // how often the peer has asked for a listing since ListingsSince
+	SentToken     uint32 // 1 + index of the last lease token sent to Peer
+	Changed       bool   // the digest has changed since it was last sent
+	Unsent        int    // number of pointers queued for Peer
+	Listings      int    // number of listings since ListingsSince, for rate limiting
 	ListingsSince mono.Time
-	DifferedAt    mono.Time    // since when the peer says that a large branch differs, and was not sent a listing
-	DifferedSum   wire.Sum     // the digest of which it said so last
-	Unanswered    int          // parts of the last listing that the peer may still answer
-	Known, Sent   Introduction // what the peer knows about the server, and what it was sent last
+	MismatchSince mono.Time  // when the listing of a large branch was first deferred
+	MismatchSum   wire.Sum   // the local digest at the last reported mismatch
+	OpenListings  int        // Listing messages that Peer may still answer with Wanted
+	Known, Sent   ServerInfo // what Peer is known to have, and what was last sent to it
 
-	groups  []branchEntry   // in no order; group.onBranch is the index
-	headers map[*Header]int // how many of the groups belong to a renewable batch
-	len     int             // pointers, once for each salt
+	groups  []branchEntry   // unordered; indexed by group.onBranch
+	headers map[*Header]int // number of groups per renewable header
+	len     int             // number of pointers, counted once per salt
 	sum     wire.Sum
 }
 
-// branchEntry is a group on a branch, by one of the group's places.
+// branchEntry refers to a group on a branch; place is the branch's index in group.places.
 type branchEntry struct {
 	*group
 	place int
 }
 
-// Introduction is what a deposit says about its server.
-type Introduction struct {
+// ServerInfo is the information about a server that accompanies a deposit: its node record and its
+// packed relay neighbors.
+type ServerInfo struct {
 	Record *wire.SignedRecord
-	Doors  string
+	Relays string
 }
 
-// Deadline is when the pointers of an incoming branch are forgotten.
+// Deadline returns the time at which the pointers of an incoming branch expire.
 func (b *Branch) Deadline() mono.Time { return b.at }
 
-// Digest is what both ends of a branch should agree on.
+// Digest returns the number of placements on b and the sum of their hashes. Both ends of a
+// synchronized branch have the same digest.
 func (b *Branch) Digest() (count uint32, sum wire.Sum) { return uint32(b.len), b.sum }
 
-// Len is the number of pointers on b; each counts once for each of its salts there.
+// Len returns the number of placements on b. A pointer counts once for each of its salts.
 func (b *Branch) Len() int { return b.len }
 
-// Any is one of the placements on b.
+// Any returns an arbitrary placement on b, which must not be empty.
 func (b *Branch) Any() Placement {
 	g := b.groups[len(b.groups)-1]
 	return Placement{g.pointers[len(g.pointers)-1], g.places[g.place]}
 }
 
-// All lists the placements on b. None may be added or removed meanwhile.
+// All iterates over the placements on b. The branch must not be modified during the iteration.
 func (b *Branch) All() iter.Seq[Placement] {
 	return func(yield func(Placement) bool) {
 		for _, g := range b.groups {
@@ -82,20 +85,22 @@ func (b *Branch) All() iter.Seq[Placement] {
 	}
 }
 
-// Has reports whether pointers of a header's batch are on the branch.
+// Has reports whether b has any pointers under the renewable header h.
 func (b *Branch) Has(h *Header) bool { return b.headers[h] > 0 }
 
-// Headers lists the renewable headers of the pointers on the branch, in no order.
+// Headers iterates over the renewable headers of the pointers on b, in unspecified order.
 func (b *Branch) Headers() iter.Seq[*Header] { return maps.Keys(b.headers) }
 
-// changeDigest sets the digest. The peer of an outgoing branch is to be told.
+// changeDigest sets the digest sum. It marks an outgoing branch as changed, so that the new digest
+// is sent to the peer.
 func (b *Branch) changeDigest(sum wire.Sum) {
 	b.sum = sum
 	b.Changed = b.Changed || b.Out
 }
 
-// countGroup notes that the branch has one more group of a header, or one less.
-func (b *Branch) countGroup(h *Header, by int) {
+// countGroup adds delta (1 or -1) to the number of groups that b has under header h. A renewable
+// header contributes its term to the digest while that number is positive.
+func (b *Branch) countGroup(h *Header, delta int) {
 	if !h.renewable() {
 		return
 	}
@@ -103,20 +108,20 @@ func (b *Branch) countGroup(h *Header, by int) {
 		b.headers = make(map[*Header]int)
 	}
 	before := b.headers[h]
-	switch b.headers[h] = before + by; {
+	switch b.headers[h] = before + delta; {
 	case before == 0:
 		b.sum = b.sum.Plus(h.term())
-	case before+by == 0:
+	case before+delta == 0:
 		b.sum = b.sum.Minus(h.term())
 		delete(b.headers, h)
 	}
 }
 
-// branch returns the branch of a server to or from a peer, which it makes if there is none.
+// branch returns the branch of sv to or from peer, creating it if necessary.
 func (s *Store) branch(sv *Server, peer idspace.ID, copy wire.Copy, out bool) *Branch {
 	b := sv.Branch(peer, copy, out)
 	if b == nil {
-		if !out && sv.ID != s.self && !sv.CameFrom(peer) {
+		if !out && sv.ID != s.self && !sv.ReceivedFrom(peer) {
 			s.charge(peer, load{bytes: sv.size()}, 1)
 		}
 		b = &Branch{Server: sv, Peer: peer, Copy: copy, Out: out}
@@ -125,33 +130,33 @@ func (s *Store) branch(sv *Server, peer idspace.ID, copy wire.Copy, out bool) *B
 	return b
 }
 
-// cut forgets an empty branch.
-func (s *Store) cut(b *Branch) {
+// deleteBranch deletes an empty branch, and its server's entry if nothing else refers to it.
+func (s *Store) deleteBranch(b *Branch) {
 	s.deadlines.remove(b)
 	sv := b.Server
 	sv.branches = slices.DeleteFunc(sv.branches, func(o *Branch) bool { return o == b })
-	if !b.Out && sv.ID != s.self && !sv.CameFrom(b.Peer) {
+	if !b.Out && sv.ID != s.self && !sv.ReceivedFrom(b.Peer) {
 		s.charge(b.Peer, load{bytes: sv.size()}, -1)
 	}
-	s.forget(sv)
+	s.deleteServerIfUnused(sv)
 }
 
-// Emptied lists, once, the outgoing branches that have become empty because pointers ran out or
-// gave way to others. The caller tells their peers, and then calls ForgetBranch.
+// Emptied returns the outgoing branches that have become empty since the last call, for example
+// through expiry or eviction. The caller must notify their peers and then call ForgetBranch.
 func (s *Store) Emptied() (emptied []*Branch) {
 	emptied, s.emptied = s.emptied, nil
 	return emptied
 }
 
-// ForgetBranch forgets an outgoing branch if it is empty. Its peer knows that.
+// ForgetBranch deletes b if it is an empty outgoing branch. Call it after notifying the peer.
 func (s *Store) ForgetBranch(b *Branch) {
 	if b.Out && b.len == 0 {
 		s.changes++
-		s.cut(b)
+		s.deleteBranch(b)
 	}
 }
 
-// ExtendDeadline puts off the deadline of an incoming branch.
+// ExtendDeadline moves the deadline of an incoming branch to until, if that is later.
 func (s *Store) ExtendDeadline(b *Branch, until mono.Time) {
 	if until > b.at && b.pos != 0 {
 		s.changes++

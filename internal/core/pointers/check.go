@@ -9,10 +9,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Changes counts the changes after which Check may find something new.
+// Changes returns a counter that increases whenever the store is modified. Callers can skip Check
+// while the counter is unchanged.
 func (s *Store) Changes() uint64 { return s.changes }
 
-// Check verifies the invariants of the store, which doc.go lists.
+// Check verifies the invariants listed in the package documentation.
 func (s *Store) Check() error {
 	for _, h := range s.expiries {
 		if err := h.check(); err != nil {
@@ -27,10 +28,10 @@ func (s *Store) Check() error {
 	return errors.Join(s.checkServers(), s.objects.check(), s.checkPointers(), s.expiries.check(), s.deadlines.check())
 }
 
-// checkPointers verifies each pointer, and counts all anew.
+// checkPointers verifies every pointer, and compares the store's counters with a recount.
 func (s *Store) checkPointers() error {
 	counted := tally{self: s.self, peers: make(map[idspace.ID]load)}
-	for _, sv := range s.servers { // unordered: a sum
+	for _, sv := range s.servers { // unordered: addition is commutative
 		counted.server(sv, 1)
 	}
 	held, tombstones := make(map[*Server]int), make(map[*Server]int)
@@ -43,28 +44,28 @@ func (s *Store) checkPointers() error {
 			tombstones[p.Server]++
 		}
 	}
-	for sv, n := range held { // unordered: any finding will do
+	for sv, n := range held { // unordered: any error may be returned
 		if sv.held != n || sv.tombstones != tombstones[sv] {
-			return fmt.Errorf("pointers: server %s has %d, %d of them tombstones; counted %d, %d", sv.ID.Short(), n, tombstones[sv], sv.held, sv.tombstones)
+			return fmt.Errorf("pointers: server %s has %d pointers and %d tombstones, but its counters say %d and %d", sv.ID.Short(), n, tombstones[sv], sv.held, sv.tombstones)
 		}
 	}
 	if counted.bytes != s.bytes || counted.others != s.others || counted.tombstones != s.tombstones || !maps.Equal(counted.peers, s.peers) {
-		return fmt.Errorf("pointers: the store has %+v, counted %+v", counted, s.tally)
+		return fmt.Errorf("pointers: recount is %+v, but the tally is %+v", counted, s.tally)
 	}
 	if !s.others.within(s.limits.total()) {
-		return fmt.Errorf("pointers: of others %+v, beyond %+v", s.others, s.limits)
+		return fmt.Errorf("pointers: load of other servers %+v exceeds the limits %+v", s.others, s.limits)
 	}
 	return nil
 }
 
-// checkPointer verifies that a pointer is the only one of its server, that its state fits the
-// server's, and that each entry lists the placements that it should.
+// checkPointer verifies that p is the only pointer for its key and server, that it is not live if
+// its server is dead, and that each of its placements is in the entry for that salt.
 func (s *Store) checkPointer(p *Pointer) error {
-	if s.Find(p.Key(), p.Server.ID) != p || s.servers[prefix(p.Server.ID)] != p.Server || p.timesReceived() == 0 {
+	if s.Find(p.Key(), p.Server.ID) != p || s.servers[prefix(p.Server.ID)] != p.Server || p.numIncoming() == 0 {
 		return fmt.Errorf("pointers: %v is misplaced", p)
 	}
 	if p.State == Live && !p.Server.Alive() {
-		return fmt.Errorf("pointers: %v is live, its server was found dead", p)
+		return fmt.Errorf("pointers: %v is live although its server was found dead", p)
 	}
 	salts := make(map[int]bool)
 	for e := range p.entries() {
@@ -85,13 +86,13 @@ func (s *Store) checkPointer(p *Pointer) error {
 }
 
 func (s *Store) checkServers() error {
-	for id, sv := range s.servers { // unordered: any finding will do
+	for id, sv := range s.servers { // unordered: any error may be returned
 		if prefix(sv.ID) != id || sv.held+len(sv.branches) == 0 || sv.Record == nil {
 			return fmt.Errorf("pointers: server %s under %x with %d pointers", sv.ID.Short(), id, sv.held)
 		}
-		for name, h := range sv.headers { // unordered: any finding will do
+		for name, h := range sv.headers { // unordered: any error may be returned
 			if h.name != name || h.pos == 0 || h.server != sv {
-				return fmt.Errorf("pointers: server %s has a header under another name", sv.ID.Short())
+				return fmt.Errorf("pointers: server %s has a header that is misindexed or unscheduled", sv.ID.Short())
 			}
 		}
 		for _, b := range sv.branches {
@@ -103,7 +104,7 @@ func (s *Store) checkServers() error {
 	return nil
 }
 
-// check verifies the digest of a branch, and that it knows its groups.
+// check verifies the digest, the group indexes and the scheduling of b.
 func (b *Branch) check() error {
 	var sum wire.Sum
 	headers := make(map[*Header]int)

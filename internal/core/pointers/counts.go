@@ -7,55 +7,57 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// load is what pointers take up.
+// load measures the store capacity that a set of pointers uses.
 type load struct {
 	pointers int
-	bytes    int // of their records and proofs, and of the records of their servers
-	places   int // on incoming branches
+	bytes    int // size of their records and proofs, and of their servers' node records
+	places   int // number of incoming placements
 }
 
-// plus adds another load so many times.
+// plus returns l + times*o.
 func (l load) plus(o load, times int) load {
 	return load{l.pointers + times*o.pointers, l.bytes + times*o.bytes, l.places + times*o.places}
 }
 
-// within reports whether no part of l is above that of a limit.
+// within reports whether no component of l exceeds the corresponding component of limit.
 func (l load) within(limit load) bool {
 	return l.pointers <= limit.pointers && l.bytes <= limit.bytes && l.places <= limit.places
 }
 
-// tally counts what a store holds. Whoever changes a pointer or a server takes it out of the
-// tally first, and adds it again afterwards.
+// tally accounts for the capacity that a store uses. To modify a pointer or a server, subtract it
+// from the tally first and add it back afterwards.
 type tally struct {
 	self       idspace.ID
-	bytes      int                 // of all pointers, and of all servers but this node
-	others     load                // the pointers of other servers, without tombstones
-	tombstones load                // those of other servers
-	peers      map[idspace.ID]load // others, by the neighbors that sent them: each counts in full
+	bytes      int  // all pointers, and the node records of other servers
+	others     load // other servers' pointers, excluding tombstones
+	tombstones load // other servers' tombstones
+	// peers breaks others down by sending neighbor. A pointer with several senders is charged in full
+	// to each.
+	peers map[idspace.ID]load
 }
 
-// pointer adds p so many times: 1 or -1.
+// pointer adds p to the tally if times is 1, and subtracts it if times is -1.
 func (t *tally) pointer(p *Pointer, times int) {
-	takes := load{pointers: 1, bytes: p.size(), places: p.timesReceived()}
-	t.bytes += times * takes.bytes
+	used := load{pointers: 1, bytes: p.size(), places: p.numIncoming()}
+	t.bytes += times * used.bytes
 	switch {
 	case p.Server.ID == t.self:
 	case p.State == Withdrawn:
-		t.tombstones = t.tombstones.plus(takes, times)
+		t.tombstones = t.tombstones.plus(used, times)
 	default:
-		t.others = t.others.plus(takes, times)
-		for l := range p.received() {
+		t.others = t.others.plus(used, times)
+		for l := range p.incoming() {
 			by := load{places: 1}
-			if p.firstReceived(l.branch.Peer) == l {
-				by.pointers, by.bytes = 1, takes.bytes
+			if p.firstIncomingFrom(l.branch.Peer) == l {
+				by.pointers, by.bytes = 1, used.bytes
 			}
 			t.charge(l.branch.Peer, by, times)
 		}
 	}
 }
 
-// server adds the record of a server so many times. Each neighbor that sent a pointer to it is
-// charged for the record.
+// server adds (times = 1) or subtracts (times = -1) the node record of sv. Every neighbor that has
+// sent a pointer of sv is charged for the record.
 func (t *tally) server(sv *Server, times int) {
 	if sv.ID == t.self {
 		return
@@ -68,7 +70,7 @@ func (t *tally) server(sv *Server, times int) {
 	}
 }
 
-// charge adds to what a neighbor has sent.
+// charge adds times*by to the load attributed to peer.
 func (t *tally) charge(peer idspace.ID, by load, times int) {
 	if sum := t.peers[peer].plus(by, times); sum != (load{}) {
 		t.peers[peer] = sum
@@ -77,7 +79,8 @@ func (t *tally) charge(peer idspace.ID, by load, times int) {
 	}
 }
 
-// count adds a pointer to all counters, or takes it out: times is 1 or -1.
+// count adds (times = 1) or subtracts (times = -1) p in the store's tally and in its server's
+// counters.
 func (s *Store) count(p *Pointer, times int) {
 	s.tally.pointer(p, times)
 	p.Server.held += times
@@ -86,16 +89,16 @@ func (s *Store) count(p *Pointer, times int) {
 	}
 }
 
-// countNew counts new pointers of one group, and further proofs, that came in a deposit.
-func (s *Store) countNew(d Deposit, came load) {
-	s.bytes += came.bytes
-	if d.Server.held += came.pointers; d.Server.ID != s.self {
-		s.others = s.others.plus(came, 1)
-		s.charge(d.From, came, 1)
+// countNew accounts for the pointers and proofs that PutMany has added from d.
+func (s *Store) countNew(d Deposit, added load) {
+	s.bytes += added.bytes
+	if d.Server.held += added.pointers; d.Server.ID != s.self {
+		s.others = s.others.plus(added, 1)
+		s.charge(d.From, added, 1)
 	}
 }
 
-// senders lists the neighbors that sent any pointer of the server.
+// senders returns the neighbors from which sv has an incoming branch.
 func (sv *Server) senders() (peers []idspace.ID) {
 	for _, b := range sv.branches {
 		if !b.Out && !slices.Contains(peers, b.Peer) {
@@ -105,10 +108,10 @@ func (sv *Server) senders() (peers []idspace.ID) {
 	return peers
 }
 
-// size is how many bytes the record of the server takes.
+// size returns the size of the server's node record in bytes.
 func (sv *Server) size() int { return sv.Record.Size() }
 
-// updateRecord takes the newer record of a server, unless there is no room for it.
+// updateRecord replaces the node record of sv, unless a larger record would exceed the byte limit.
 func (s *Store) updateRecord(sv *Server, signed *wire.SignedRecord, node *wire.NodeRecord) {
 	known := s.servers[prefix(sv.ID)] == sv
 	if grows := signed.Size() - sv.size(); known && sv.ID != s.self && grows > 0 && s.others.bytes+grows > s.limits.Bytes {
@@ -124,16 +127,16 @@ func (s *Store) updateRecord(sv *Server, signed *wire.SignedRecord, node *wire.N
 	}
 }
 
-// remember keeps a server of which nothing was held.
-func (s *Store) remember(sv *Server) {
+// addServer inserts sv into the server table unless it is already there.
+func (s *Store) addServer(sv *Server) {
 	if s.servers[prefix(sv.ID)] == nil {
 		s.servers[prefix(sv.ID)] = sv
 		s.tally.server(sv, 1)
 	}
 }
 
-// forget drops a server of which nothing is left.
-func (s *Store) forget(sv *Server) {
+// deleteServerIfUnused deletes sv from the server table if it has no pointers and no branches.
+func (s *Store) deleteServerIfUnused(sv *Server) {
 	if sv.held == 0 && len(sv.branches) == 0 && s.servers[prefix(sv.ID)] == sv {
 		s.tally.server(sv, -1)
 		delete(s.servers, prefix(sv.ID))

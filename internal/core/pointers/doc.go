@@ -1,47 +1,48 @@
-// Package pointers holds two tables: the pointers that this node keeps for others (Store), and
-// the objects that it serves itself (Served); JSAC §III-B, docs/protocol/objects.md §7.
+// Package pointers implements two tables: Store holds the pointers that are stored at this node,
+// and Served holds the objects that this node publishes (JSAC §III-B, docs/protocol/objects.md §7).
 //
-// A Pointer says that a server has an object of an application. These are the ideas around it:
+// A Pointer records that a server has an object of an application. The types relate as follows:
 //
 //	Server ── signs ──► Header of a batch of objects
-//	  │                   │ arrives here in parts
+//	  │                   │ arrives in parts
 //	  │                   ▼
-//	  │                  BatchSlice ── proves ──► Pointer   one for each object and server
-//	  │                                             │ is on branches: its Placements
-//	  ▼                                      ▼
+//	  │                  BatchSlice ── proves ──► Pointer   one per object and server
+//	  │                                             │
+//	  ▼                                             │ Placement
 //	Branch   from or to one neighbor ◄──────────────┘
 //
-// A Server publishes objects in batches. It signs one Header for each batch, and renews it from
-// time to time: then only the header travels. A single object is a batch of one.
+// A Server publishes objects in batches and signs one Header per batch. It periodically renews the
+// header, which does not resend the objects. A single object is a batch of one.
 //
-// A BatchSlice is what arrived of a batch in one message, under one salt. It has the list that
-// proves the objects. Its pointers are in groups: those of a group differ in nothing but their
-// objects.
+// A BatchSlice is the part of a batch that arrived in one message, under one salt, with the proof
+// that its objects belong to the batch. To save memory, pointers of a slice that differ only in
+// their GUID share a group.
 //
-// A Branch is the pointers of one server that one neighbor has stored here, or that this node has
-// stored there. Both ends compare a digest: the sum of one term for each pointer and header on it.
+// A Branch is the set of one server's pointers that a neighbor has stored at this node, or that
+// this node has stored at a neighbor. Both ends compare its digest, which is the sum of one hash
+// (a term) for each pointer and renewable header on the branch.
 //
-// A pointer is soft state. It lasts as long as an incoming branch that brought it, whose deadline
-// is put off by the tokens of the server's lease. It never lasts longer than its record, counted
-// from when this node received it. In the paper, pointers last until they are unpublished.
+// Pointers are soft state, whereas in the paper they last until they are unpublished. A pointer
+// lives as long as it is on an incoming branch, whose deadline the server's lease tokens extend. It
+// never outlives its record, whose remaining lifetime is counted from the time of receipt.
 //
-// A withdrawn pointer stays as a tombstone, so that a late copy does not bring it back. For the
-// same reason the pointers of a server that was found dead are hidden, not removed. If only a
-// neighbor calls the server dead, which may be wrong or a lie, its pointers are offered after all
-// others. A later sign of life from the server ends both.
+// A withdrawn pointer is kept as a tombstone, so that a delayed copy cannot restore it. For the
+// same reason, the pointers of a server that this node finds dead are hidden instead of deleted. A
+// neighbor's death report may be mistaken or malicious, so it only ranks the server last in
+// lookups. Later evidence that the server is alive reverses both.
 //
-// Limits bound what others can make this node keep: altogether, for each server, for each object,
-// and for each neighbor.
+// Limits bound the state that other nodes can make this node keep: in total, per server, per object
+// and per neighbor.
 //
-// Invariants, which Check verifies:
-//   - each object, application and server has one pointer, which is on an incoming branch;
-//   - no pointer is live whose server was found dead;
-//   - the digest of a branch is the sum of the terms of what is on it;
-//   - an incoming branch is not empty; an outgoing one may be, until its peer knows;
-//   - slices, groups and branches know each other, and no slice or group is empty;
-//   - the counters are right, and others take up no more than the limits allow;
-//   - each served object is in one batch, and each scheduled batch has objects.
+// Invariants, verified by Store.Check and Served.Check:
+//   - there is at most one pointer per key and server, and it is on an incoming branch;
+//   - a server that was found dead has no live pointers;
+//   - a branch's digest is the sum of the terms of its pointers and headers;
+//   - an incoming branch is never empty; an outgoing one may be, until its peer is notified;
+//   - slices, groups and branches refer to each other consistently, and no slice or group is empty;
+//   - the counters are correct, and other servers' pointers are within the limits;
+//   - each served object is in exactly one batch, and no scheduled batch is empty.
 //
-// Layer 2: imports idspace, batch, lease, mono, setting and wire. Only package placement changes
-// Store, and only publish changes Served; locate and messages read.
+// Layer 2: imports idspace, batch, lease, mono, setting and wire. Only package placement modifies a
+// Store, and only package publish modifies Served; packages locate and messages read them.
 package pointers

@@ -10,21 +10,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// An object may have more servers than a node lists. Those that seem dead give way first: otherwise
-// nobody would find an object whose listed servers have all died. Then the node keeps near servers,
-// and servers that are far from each other, because those who ask may be anywhere. Of the listed
-// pointers and the new one the nearer half stays, whatever the servers say about their coordinates.
-// Of the other half the pointer goes whose server is closest to another server. Without known
-// coordinates, the farthest goes.
+// An object may have more servers than Limits.PerObject allows, so a new pointer may evict another.
+// Pointers to dead servers are evicted first, so that they cannot crowd out all live ones. Beyond
+// that, the policy prefers servers that are near this node and servers that are far from each
+// other, because requesters may be anywhere:
+//   - The stored pointers and the new one are sorted by latency. The nearer half is always kept,
+//     whatever coordinates the servers claim.
+//   - In the farther half, the pointer whose server is closest to another server is evicted. If
+//     coordinates are unknown, the farthest is evicted.
 //
-// A neighbor that sends many servers of an object replaces only pointers that it sent itself, and
-// those of neighbors that sent more.
+// To resist flooding, a neighbor can evict only pointers that it sent itself, or that came from
+// neighbors that sent more pointers of the object.
 
-// candidate is a pointer that may be given up; nil stands for the new one.
+// candidate is a pointer that is considered for eviction. A nil Pointer stands for the new deposit.
 type candidate struct {
 	*Pointer
 	latency time.Duration
-	located bool // the server has said where it is:
+	located bool // whether the server's coordinates, at, are known
 	at      wire.Point
 }
 
@@ -36,10 +38,10 @@ func candidateOf(p *Pointer, latency time.Duration, coord wire.Coord) candidate 
 	return c
 }
 
-// leastUseful is which of the live pointers of an object gives way to d; nil if d has to. This
-// node's own pointer stays.
-func (s *Store) leastUseful(live []*Pointer, d Deposit) (gives *Pointer) {
-	mayGo := replaceable(live, d.From)
+// leastUseful selects the live pointer of an object to evict in favor of d. It returns nil if d
+// should be refused instead. This node's own pointer is never evicted.
+func (s *Store) leastUseful(live []*Pointer, d Deposit) (victim *Pointer) {
+	evictable := evictableBy(live, d.From)
 	all := make([]candidate, 0, len(live)+1)
 	for _, p := range live {
 		all = append(all, candidateOf(p, p.Latency, p.Server.Coord))
@@ -49,27 +51,27 @@ func (s *Store) leastUseful(live []*Pointer, d Deposit) (gives *Pointer) {
 	closest := time.Duration(math.MaxInt64)
 	for i := len(all) - 1; i >= len(all)/2; i-- {
 		p := all[i].Pointer
-		if apart := nearestOther(all, i); apart < closest && (p == nil || p.Server.ID != s.self && mayGo(p)) {
-			gives, closest = p, apart
+		if distance := nearestOther(all, i); distance < closest && (p == nil || p.Server.ID != s.self && evictable(p)) {
+			victim, closest = p, distance
 		}
 	}
-	return gives
+	return victim
 }
 
-// ofDeadServer is which of the pointers of an object gives way to one from a neighbor because its
-// server seems dead; nil if none does. The farthest goes first.
-func (s *Store) ofDeadServer(list []*Pointer, from idspace.ID) *Pointer {
-	mayGo := replaceable(list, from)
+// deadVictim selects a pointer to a dead server that the neighbor from may evict, preferring the
+// farthest. It returns nil if there is none.
+func (s *Store) deadVictim(list []*Pointer, from idspace.ID) *Pointer {
+	evictable := evictableBy(list, from)
 	for _, p := range slices.Backward(list) {
-		if p.State == Dead && p.Server.ID != s.self && mayGo(p) {
+		if p.State == Dead && p.Server.ID != s.self && evictable(p) {
 			return p
 		}
 	}
 	return nil
 }
 
-// nearestOther is how far the server of all[i] is from the nearest other one, zero if this is not
-// known.
+// nearestOther returns the coordinate distance from the server of all[i] to the nearest other
+// candidate, or zero if the coordinates of all[i] are unknown.
 func nearestOther(all []candidate, i int) time.Duration {
 	if !all[i].located {
 		return 0
@@ -83,10 +85,10 @@ func nearestOther(all []candidate, i int) time.Duration {
 	return least
 }
 
-// replaceable tells which pointers of an object may give way to one from a neighbor: those that
-// the neighbor has sent itself, and those of which each sender has sent more pointers of the
-// object.
-func replaceable(live []*Pointer, from idspace.ID) func(*Pointer) bool {
+// evictableBy returns a predicate for the pointers of one object that the neighbor from may evict.
+// A pointer qualifies if all its senders have sent more pointers of the object than that neighbor,
+// or if the neighbor is itself the sender with the fewest.
+func evictableBy(live []*Pointer, from idspace.ID) func(*Pointer) bool {
 	sent := make(map[idspace.ID]int)
 	for _, p := range live {
 		for _, peer := range p.senders() {

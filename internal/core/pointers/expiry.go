@@ -10,7 +10,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// NextExpiry is when the next pointers run out.
+// NextExpiry returns the earliest branch deadline or record expiry in the store. ok is false if the
+// store is empty.
 func (s *Store) NextExpiry() (at mono.Time, ok bool) {
 	if h, some := s.expiries.first(); some {
 		at, ok = h.at, true
@@ -21,8 +22,8 @@ func (s *Store) NextExpiry() (at mono.Time, ok bool) {
 	return at, ok
 }
 
-// NextDeadline is when the next incoming branch runs out because its server has given no sign of
-// life, if this is before a given time.
+// NextDeadline returns the earliest time at which an incoming branch expires for lack of lease
+// tokens. ok is false unless that time is earlier than before.
 func (s *Store) NextDeadline(before mono.Time) (at mono.Time, ok bool) {
 	b, ok := s.deadlines.first()
 	if !ok || b.at >= before {
@@ -31,140 +32,145 @@ func (s *Store) NextDeadline(before mono.Time) (at mono.Time, ok bool) {
 	return b.at, true
 }
 
-// Expire takes up to most pointers off branches whose deadline is over, or forgets them because
-// their records have run out. It lists those that were forgotten, and the placements that were
-// removed of pointers that stay because of other branches.
-func (s *Store) Expire(now mono.Time, most int) (gone []*Pointer, off []Placement) {
-	for ; most > 0; most-- {
+// Expire processes up to limit expirations: it removes placements from branches whose deadline has
+// passed, and deletes pointers whose record has expired. It returns the deleted pointers, and the
+// removed placements of pointers that remain on other branches.
+func (s *Store) Expire(now mono.Time, limit int) (deleted []*Pointer, removed []Placement) {
+	for ; limit > 0; limit-- {
 		b, ok := s.deadlines.first()
 		if !ok || b.at > now {
 			break
 		}
 		if l := b.Any(); s.ExpirePlacement(l, now) {
-			gone = append(gone, l.Pointer)
+			deleted = append(deleted, l.Pointer)
 		} else {
-			off = append(off, l)
+			removed = append(removed, l)
 		}
 	}
-	for ; most > 0; most-- {
+	for ; limit > 0; limit-- {
 		h, ok := s.expiries.first()
 		if !ok || h.at > now {
 			break
 		}
 		p := h.anyPointer()
 		s.drop(p)
-		gone = append(gone, p)
+		deleted = append(deleted, p)
 	}
-	s.counts.Expired += uint64(len(gone))
+	s.counts.Expired += uint64(len(deleted))
 	s.trimTombstones()
-	return gone, off
+	return deleted, removed
 }
 
-// ExpirePlacement takes a pointer off a branch because the server gives no sign of life there. If
-// the pointer is forgotten, the store remembers that the server had the object.
-func (s *Store) ExpirePlacement(l Placement, now mono.Time) (forgotten bool) {
-	until, since := l.Expires(), s.silentSince(l.Server, now)
+// ExpirePlacement removes a placement that is no longer refreshed, and reports whether this deleted
+// the pointer. If so, and the server is unresponsive, the store records it as the object's last
+// server (see LastServer).
+func (s *Store) ExpirePlacement(l Placement, now mono.Time) (deleted bool) {
+	until, since := l.Expires(), s.unresponsiveSince(l.Server, now)
 	if !s.RemovePlacement(l) {
 		return false
 	}
 	if since != 0 && l.State != Withdrawn && until > now {
-		s.lastServers.add(s.objects.hash(l.Key()), SilentServer{l.Server.ID, since}, until, now, s.limits.PerNode)
+		s.lastServers.add(s.objects.hash(l.Key()), UnresponsiveServer{l.Server.ID, since}, until, now, s.limits.PerNode)
 	}
 	return true
 }
 
-// The pointers to a dead server are forgotten within minutes. Whoever looks for such an object
-// later should hear more than that there is none: the server may be back tomorrow. So the store
-// remembers some 40 bytes about each pointer until its record would have run out.
+// Pointers to a dead server are deleted within minutes, but the server may be back tomorrow. A
+// later lookup should therefore report "the last server is unresponsive" instead of just "not
+// found". For this purpose the store keeps about 40 bytes per deleted pointer until its record
+// would have expired.
 
-// SilentServer is a server that has given no sign of life since some time.
-type SilentServer struct {
+// UnresponsiveServer identifies a server and the time since which it has been unresponsive.
+type UnresponsiveServer struct {
 	Server idspace.ID
 	Since  mono.Time
 }
 
-// after orders silent servers by time. The ID breaks ties, so that the order is the same
-// everywhere.
-func (s SilentServer) after(o SilentServer) bool {
+// after reports whether s became unresponsive later than o. Ties are broken by server ID, so that
+// all nodes agree on the order.
+func (s UnresponsiveServer) after(o UnresponsiveServer) bool {
 	return cmp.Or(cmp.Compare(s.Since, o.Since), bytes.Compare(s.Server[:], o.Server[:])) > 0
 }
 
-// lastServers remembers the last servers of objects whose servers are silent. When the newer
-// period is an hour old, which is how long a record lives, or full, the older one is forgotten as
-// a whole.
-type lastServers struct{ newer, older silentPeriod }
+// lastServers records the last server of each object whose pointer expired because the server
+// became unresponsive. Entries are kept in two generations. When the newer generation is full or an
+// hour old (the lifetime of a record), the older one is discarded as a whole.
+type lastServers struct{ newer, older lastServerGeneration }
 
-// silentPeriod is the pointers that were forgotten in a period.
-type silentPeriod struct {
-	began   mono.Time
-	servers []SilentServer
-	objects map[uint64]silentObject // by the hashes of their keys
+// lastServerGeneration is one generation of lastServers.
+type lastServerGeneration struct {
+	start   mono.Time
+	servers []UnresponsiveServer
+	objects map[uint64]lastServerEntry // by key hash
 }
 
-// silentObject is an object whose last server is silent.
-type silentObject struct {
-	server uint32 // index in silentPeriod.servers
-	until  uint32 // when its record runs out, in seconds after the period began
+// lastServerEntry is the entry for one object in a lastServerGeneration.
+type lastServerEntry struct {
+	server uint32 // index into the generation's servers
+	until  uint32 // record expiry, in seconds since the generation's start
 }
 
-// silentPeriodLength is how long pointers are added to one period.
-const silentPeriodLength = time.Hour
+// generationInterval is how long a generation of lastServers accepts new entries.
+const generationInterval = time.Hour
 
-// add remembers the last server of an object until its record runs out. A period has at most so
-// many objects.
-func (s *lastServers) add(hash uint64, server SilentServer, until, now mono.Time, most int) {
-	if s.newer.objects == nil || len(s.newer.objects) >= most || now.Sub(s.newer.began) >= silentPeriodLength {
-		s.older, s.newer = s.newer, silentPeriod{began: now, objects: make(map[uint64]silentObject)}
+// add records server as the last server of the object with the given key hash, until its record
+// expires. Each generation holds at most limit objects.
+func (s *lastServers) add(hash uint64, server UnresponsiveServer, until, now mono.Time, limit int) {
+	if s.newer.objects == nil || len(s.newer.objects) >= limit || now.Sub(s.newer.start) >= generationInterval {
+		s.older, s.newer = s.newer, lastServerGeneration{start: now, objects: make(map[uint64]lastServerEntry)}
 	}
-	in := &s.newer // the objects of a server are forgotten together, so it is listed once
-	if n := len(in.servers); n == 0 || in.servers[n-1] != server {
-		in.servers = append(in.servers, server)
+	// A server's pointers expire together, so comparing with the last entry avoids most duplicates.
+	gen := &s.newer
+	if n := len(gen.servers); n == 0 || gen.servers[n-1] != server {
+		gen.servers = append(gen.servers, server)
 	}
-	in.objects[hash] = silentObject{uint32(len(in.servers) - 1), uint32(until.Sub(in.began) / time.Second)}
+	gen.objects[hash] = lastServerEntry{uint32(len(gen.servers) - 1), uint32(until.Sub(gen.start) / time.Second)}
 }
 
-// find returns the last server of an object.
-func (s *lastServers) find(hash uint64, now mono.Time) (server SilentServer, ok bool) {
-	for _, in := range [...]*silentPeriod{&s.newer, &s.older} {
-		if o, known := in.objects[hash]; known && now.Sub(in.began) < time.Duration(o.until)*time.Second {
-			return in.servers[o.server], true
+// find returns the recorded last server of the object with the given key hash, unless its record
+// has expired.
+func (s *lastServers) find(hash uint64, now mono.Time) (server UnresponsiveServer, ok bool) {
+	for _, gen := range [...]*lastServerGeneration{&s.newer, &s.older} {
+		if o, known := gen.objects[hash]; known && now.Sub(gen.start) < time.Duration(o.until)*time.Second {
+			return gen.servers[o.server], true
 		}
 	}
-	return SilentServer{}, false
+	return UnresponsiveServer{}, false
 }
 
-// remove forgets that a server was the last one of an object: it has published the object again,
-// or withdrawn it.
+// remove deletes the entry of an object if it refers to server. It is called when that server
+// republishes or withdraws the object.
 func (s *lastServers) remove(hash uint64, server idspace.ID) {
-	for _, in := range [...]*silentPeriod{&s.newer, &s.older} {
-		if o, known := in.objects[hash]; known && in.servers[o.server].Server == server {
-			delete(in.objects, hash)
+	for _, gen := range [...]*lastServerGeneration{&s.newer, &s.older} {
+		if o, known := gen.objects[hash]; known && gen.servers[o.server].Server == server {
+			delete(gen.objects, hash)
 		}
 	}
 }
 
-// silentSince is when a server fell silent, as far as is known here; zero if it has not.
-func (s *Store) silentSince(sv *Server, now mono.Time) mono.Time {
+// unresponsiveSince returns the time since which sv is known to be unresponsive, or zero if it is
+// not.
+func (s *Store) unresponsiveSince(sv *Server, now mono.Time) mono.Time {
 	switch {
 	case sv.ID == s.self:
 		return 0
 	case !sv.Alive():
 		return sv.hiddenSince
 	case sv.SaidDead():
-		return sv.calledDead
-	case sv.TokenMade != 0 && now.Sub(sv.TokenMade) >= lease.PointerLife(sv.Seldom()):
-		return sv.TokenMade
+		return sv.reportedDeadAt
+	case sv.TokenIssuedAt != 0 && now.Sub(sv.TokenIssuedAt) >= lease.PointerLife(sv.Seldom()):
+		return sv.TokenIssuedAt
 	}
 	return 0
 }
 
-// LastServer returns the server that had an object last, if only its silence keeps the pointer from
-// being offered.
-func (s *Store) LastServer(key Key, now mono.Time) (last SilentServer, ok bool) {
+// LastServer returns the most recently active of the unresponsive servers of key. Only servers
+// whose record is neither withdrawn nor expired are considered.
+func (s *Store) LastServer(key Key, now mono.Time) (last UnresponsiveServer, ok bool) {
 	hash := s.objects.hash(key)
 	last, ok = s.lastServers.find(hash, now)
-	for p := range s.objects.under(hash, key) { // unordered: the latest is taken
-		at := SilentServer{p.Server.ID, s.silentSince(p.Server, now)}
+	for p := range s.objects.lookup(hash, key) { // unordered: selects the maximum
+		at := UnresponsiveServer{p.Server.ID, s.unresponsiveSince(p.Server, now)}
 		if at.Since != 0 && p.State != Withdrawn && p.Expires() > now && at.after(last) {
 			last, ok = at, true
 		}

@@ -6,29 +6,29 @@ import (
 	"time"
 )
 
-// group is the pointers of a batch slice that differ in nothing but their objects: they came from
-// the same neighbors and went on to the same ones. A pointer for which this changes moves to
-// another group.
+// group holds the pointers of a batch slice that differ only in their GUID: they have the same
+// state, latency and placements. When one of these changes for a pointer, it moves to another
+// group.
 type group struct {
 	shared
 	Server *Server
 
 	slice    *BatchSlice
-	pointers []*Pointer // in no order; sliceEntry.inGroup is the index
-	onBranch []int32    // for each place the index in Branch.groups
-	inSlice  int32      // the index in BatchSlice.groups
-	movedTo  *group     // where the last pointer went that left: others mostly follow
+	pointers []*Pointer // unordered; indexed by sliceEntry.inGroup
+	onBranch []int32    // for each of places, this group's index in Branch.groups
+	inSlice  int32      // this group's index in BatchSlice.groups
+	movedTo  *group     // cached target of the last move; the next is usually the same
 }
 
-// shared is what the pointers of a group have in common. State and latency count only in the
-// group of a pointer's first entry.
+// shared is the data that the pointers of a group have in common. State and Latency are meaningful
+// only in the group of a pointer's first entry.
 type shared struct {
 	State   State
-	Latency time.Duration // to the server: measured, or along the path of the pointer
-	places  []place       // in the order in which they were added
+	Latency time.Duration // to the server; measured, or summed along the path
+	places  []place       // in insertion order
 }
 
-// place is a branch on which a pointer is, and the salt under which it is there.
+// place is a branch and a salt under which a pointer is on that branch.
 type place struct {
 	branch      *Branch
 	Salt, Roots int
@@ -38,8 +38,8 @@ func (c shared) equal(o shared) bool {
 	return c.State == o.State && c.Latency == o.Latency && slices.Equal(c.places, o.places)
 }
 
-// groupWith returns the slice's group with this in common, which it makes if there is none. It
-// looks first at the guess, and remembers the result there.
+// groupWith returns the group of t whose shared data equals c, creating it if necessary. guess is a
+// one-entry cache that is checked first and updated with the result.
 func (t *BatchSlice) groupWith(guess **group, server *Server, c shared) *group {
 	if g := *guess; g != nil && g.slice == t && g.equal(c) {
 		return g
@@ -48,16 +48,18 @@ func (t *BatchSlice) groupWith(guess **group, server *Server, c shared) *group {
 	if i := slices.IndexFunc(t.groups, func(g *group) bool { return g.equal(c) }); i >= 0 {
 		g = t.groups[i]
 	} else {
-		c.places = append([]place(nil), c.places...) // the caller's may be on its stack
+		// Copy the places, so that the caller's slice can stay on its stack.
+		c.places = append([]place(nil), c.places...)
 		g = &group{shared: c, Server: server, slice: t, onBranch: make([]int32, len(c.places))}
 	}
-	if t.objects > 1 { // otherwise no pointer follows
+	// A slice with a single object has no use for the cache.
+	if t.objects > 1 {
 		*guess = g
 	}
 	return g
 }
 
-// add puts a pointer into the group, by one of its entries.
+// add inserts p into g through its entry e; index is the object's index in the slice.
 func (g *group) add(p *Pointer, e *sliceEntry, index uint16) {
 	if len(g.pointers) == 0 {
 		g.link()
@@ -66,10 +68,10 @@ func (g *group) add(p *Pointer, e *sliceEntry, index uint16) {
 	g.pointers = append(g.pointers, p)
 }
 
-// remove takes out the pointer at an index of the group.
+// remove removes the pointer at the given index of g.pointers.
 func (g *group) remove(at uint16) {
 	var moved *Pointer
-	if g.pointers, moved = cutAt(g.pointers, int(at)); int(at) < len(g.pointers) {
+	if g.pointers, moved = swapRemove(g.pointers, int(at)); int(at) < len(g.pointers) {
 		moved.entryIn(g).inGroup = at
 	}
 	if len(g.pointers) == 0 {
@@ -77,7 +79,7 @@ func (g *group) remove(at uint16) {
 	}
 }
 
-// move brings an entry of p into the group of the same slice that has this in common.
+// move moves entry e of p to the group of the same slice whose shared data equals c.
 func (e *sliceEntry) move(p *Pointer, c shared) {
 	from, at := e.group, e.inGroup
 	if to := from.slice.groupWith(&from.movedTo, p.Server, c); to != from {
@@ -86,9 +88,9 @@ func (e *sliceEntry) move(p *Pointer, c shared) {
 	}
 }
 
-// cutAt removes the item at an index of an unordered list: it moves the last one there, and
-// returns it.
-func cutAt[T any](list []T, at int) (rest []T, moved T) {
+// swapRemove removes list[at] by moving the last element into its place. It returns the shortened
+// list and the moved element.
+func swapRemove[T any](list []T, at int) (rest []T, moved T) {
 	last := len(list) - 1
 	moved = list[last]
 	list[at] = moved
@@ -96,11 +98,12 @@ func cutAt[T any](list []T, at int) (rest []T, moved T) {
 	return list[:last], moved
 }
 
-// keptRoom is for how many pointers an empty group keeps memory. Most empty groups are those
-// through which each pointer goes while it is stored.
-const keptRoom = 8
+// maxIdleCapacity is the largest pointer capacity that an empty group retains. Most empty groups
+// are intermediate ones that each new pointer passes through, so keeping a small array avoids
+// reallocations.
+const maxIdleCapacity = 8
 
-// link enters the group in its slice and its branches when it gets its first pointer.
+// link registers g with its slice and its branches. It is called when g gets its first pointer.
 func (g *group) link() {
 	g.inSlice = int32(len(g.slice.groups))
 	g.slice.groups = append(g.slice.groups, g)
@@ -111,23 +114,23 @@ func (g *group) link() {
 	}
 }
 
-// unlink takes it out when it has lost its last one.
+// unlink reverses link. It is called when g loses its last pointer.
 func (g *group) unlink() {
-	if cap(g.pointers) > keptRoom {
+	if cap(g.pointers) > maxIdleCapacity {
 		g.pointers = nil
 	}
 	var last *group
-	g.slice.groups, last = cutAt(g.slice.groups, int(g.inSlice))
+	g.slice.groups, last = swapRemove(g.slice.groups, int(g.inSlice))
 	last.inSlice = g.inSlice
 	for i, l := range g.places {
 		var last branchEntry
-		l.branch.groups, last = cutAt(l.branch.groups, int(g.onBranch[i]))
+		l.branch.groups, last = swapRemove(l.branch.groups, int(g.onBranch[i]))
 		last.onBranch[last.place] = g.onBranch[i]
 		l.branch.countGroup(g.slice.header, -1)
 	}
 }
 
-// check verifies that the pointers and the branches of a group know it.
+// check verifies that g is not empty, and that its pointers and branches refer back to it.
 func (g *group) check() error {
 	for i, p := range g.pointers {
 		e := p.entryIn(g)
@@ -141,7 +144,7 @@ func (g *group) check() error {
 		}
 	}
 	if len(g.pointers) == 0 {
-		return fmt.Errorf("pointers: an empty group")
+		return fmt.Errorf("pointers: empty group")
 	}
 	return nil
 }

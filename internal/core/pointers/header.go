@@ -9,21 +9,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Header is the newest signed header of a batch that this node knows; all pointers of the batch
-// share it. The server signs it anew from time to time, and then only the header travels
-// (docs/protocol.md §4.7). The header of a batch of one, or of objects that were withdrawn, is
-// never renewed.
+// Header is the newest known signed header of a batch, shared by all pointers of the batch. The
+// server periodically re-signs the header, and a renewal sends only the header, not the objects
+// (docs/protocol.md §4.7). Headers of single objects and of withdrawals are never renewed.
 type Header struct {
-	timed // in Store.expiries: when the record runs out
+	timed // entry in Store.expiries, due when the record expires
 
 	Signed   *wire.SignedRecord
-	Sequence Sequence // of its objects
-	Version  Sequence // of the header itself
+	Sequence Sequence // sequence of the batch's objects; unchanged by renewals
+	Version  Sequence // sequence of this header; increases with each renewal
 
 	server *Server
-	life   time.Duration // how long it lasts from when it was signed
-	name   wire.Sum      // of the batch; zero if the header is never renewed
-	slices []*BatchSlice // those of which pointers are held, in no order; BatchSlice.inHeader is the index
+	life   time.Duration // lifetime, counted from the time of signing
+	name   wire.Sum      // the batch's name; zero if the header is not renewable
+	slices []*BatchSlice // slices with stored pointers; unordered, indexed by BatchSlice.inHeader
 }
 
 func newHeader(server *Server, signed *wire.SignedRecord, record *wire.BatchRecord) *Header {
@@ -33,22 +32,23 @@ func newHeader(server *Server, signed *wire.SignedRecord, record *wire.BatchReco
 	}
 }
 
-// Server is the server that signed the header.
+// Server returns the server that signed the header.
 func (h *Header) Server() *Server { return h.server }
 
-// Expires is when the header runs out.
+// Expires returns the time at which the header expires.
 func (h *Header) Expires() mono.Time { return h.at }
 
-// Age is how long ago a header that is never renewed was signed, as far as is known.
+// Age estimates the time since the header was signed. It is valid only for headers that are not
+// renewable.
 func (h *Header) Age(now mono.Time) time.Duration { return h.life - h.at.Sub(now) }
 
 func (h *Header) renewable() bool { return h.name != (wire.Sum{}) }
 
-// Print stands for the header in listings. It changes when the header is renewed; the prints of
-// the pointers do not.
-func (h *Header) Print() uint64 { return h.term().Hi }
+// Fingerprint identifies the header in listings. A renewal changes it, but not the fingerprints of
+// the batch's pointers.
+func (h *Header) Fingerprint() uint64 { return h.term().Hi }
 
-// term is what the header adds to the digest of each branch on which a pointer of the batch is.
+// term returns the hash that h contributes to the digest of each branch with pointers of its batch.
 func (h *Header) term() wire.Sum {
 	packed := binary.BigEndian.AppendUint64(make([]byte, 0, 32), h.name.Hi)
 	packed = binary.BigEndian.AppendUint64(packed, h.name.Lo)
@@ -56,22 +56,23 @@ func (h *Header) term() wire.Sum {
 	return wire.SumOf(binary.BigEndian.AppendUint64(packed, h.Version.Counter))
 }
 
-// termOf is what a pointer of the batch adds to the digest of a branch, under a salt.
+// termOf returns the hash that a pointer of the batch, under the given salt, contributes to the
+// digest of a branch.
 func (h *Header) termOf(key Key, salt, roots int) wire.Sum {
 	hi, lo := h.name.Hi, h.name.Lo
 	if !h.renewable() {
 		hi, lo = h.Sequence.Generation, h.Sequence.Counter
 	}
-	packed := append(make([]byte, 0, 128), key.GUID[:]...) // with a constant size it stays on the stack
+	// The constant capacity keeps the buffer on the stack.
+	packed := append(make([]byte, 0, 128), key.GUID[:]...)
 	packed = binary.BigEndian.AppendUint64(packed, hi)
 	packed = binary.BigEndian.AppendUint64(packed, lo)
 	packed = append(packed, byte(salt), byte(roots))
 	return wire.SumOf(append(packed, key.App...))
 }
 
-// RenewHeader replaces the header of a batch by one that its server has signed since, and that
-// lasts until the given time. It costs as much as the server has branches, however large the
-// batch is.
+// RenewHeader replaces the record of h with a newer one that is valid until the given time. The
+// cost is proportional to the server's number of branches, regardless of the size of the batch.
 func (s *Store) RenewHeader(h *Header, signed *wire.SignedRecord, record *wire.BatchRecord, until mono.Time) {
 	s.changes++
 	before := h.term()
@@ -82,10 +83,11 @@ func (s *Store) RenewHeader(h *Header, signed *wire.SignedRecord, record *wire.B
 			b.changeDigest(b.sum.Minus(before).Plus(after))
 		}
 	}
-	s.expiries.set(h, max(h.at, until)) // no neighbor can make it shorter
+	s.expiries.set(h, max(h.at, until)) // a neighbor must not be able to shorten the lifetime
 }
 
-// findHeader gives a deposit the newest header of its batch that is known, which may be its own.
+// findHeader sets d.header to the newest known header of the deposit's batch. If the deposit's own
+// header is newer than the stored one, it renews the stored one.
 func (s *Store) findHeader(d *Deposit, now mono.Time) {
 	if d.header = d.Server.headers[d.Slice.name]; d.header == nil && d.Slice.held > 0 {
 		d.header = d.Slice.header
@@ -98,23 +100,23 @@ func (s *Store) findHeader(d *Deposit, now mono.Time) {
 	}
 }
 
-// anyPointer is one of the header's pointers.
+// anyPointer returns an arbitrary pointer under h.
 func (h *Header) anyPointer() *Pointer {
 	groups := h.slices[len(h.slices)-1].groups
 	pointers := groups[len(groups)-1].pointers
 	return pointers[len(pointers)-1]
 }
 
-// check verifies that a header has pointers, and that its server knows it.
+// check verifies that h has pointers and, if it is renewable, is registered with its server.
 func (h *Header) check() error {
 	if len(h.slices) == 0 || h.renewable() && h.server.headers[h.name] != h {
-		return fmt.Errorf("pointers: header %v of %d slices is not known", h.Sequence, len(h.slices))
+		return fmt.Errorf("pointers: header %v with %d slices is empty or not registered", h.Sequence, len(h.slices))
 	}
 	return nil
 }
 
-// lastTerm is the digest term that was computed last. A pointer that comes along a path mostly
-// goes on along the same path, with the same term.
+// lastTerm caches the most recently computed digest term. A pointer that arrives on a path is
+// usually forwarded on the same path, which needs the same term again.
 type lastTerm struct {
 	*Pointer
 	header      *Header
@@ -122,7 +124,7 @@ type lastTerm struct {
 	term        wire.Sum
 }
 
-// term is what a pointer adds to the digest of a branch, under a salt.
+// term returns the digest term of p under the given salt, using the cache s.lastTerm.
 func (s *Store) term(p *Pointer, salt, roots int) wire.Sum {
 	if l := &s.lastTerm; l.Pointer != p || l.header != p.slice.header || l.salt != salt || l.roots != roots {
 		*l = lastTerm{p, p.slice.header, salt, roots, p.term(salt, roots)}
@@ -132,5 +134,5 @@ func (s *Store) term(p *Pointer, salt, roots int) wire.Sum {
 
 func (p *Pointer) term(salt, roots int) wire.Sum { return p.slice.header.termOf(p.Key(), salt, roots) }
 
-// PrintUnder stands in listings for the pointer under a salt.
-func (p *Pointer) PrintUnder(salt, roots int) uint64 { return p.term(salt, roots).Hi }
+// FingerprintForSalt returns the fingerprint that identifies p, under the given salt, in listings.
+func (p *Pointer) FingerprintForSalt(salt, roots int) uint64 { return p.term(salt, roots).Hi }

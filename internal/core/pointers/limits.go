@@ -8,29 +8,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Limits bound what others can make this node keep. Objects that the node itself publishes count
-// only against Served. Tombstones have limits of their own (tombstones.go). Zero means the
-// default.
+// Limits bounds the state that other nodes can make this node keep. This node's own objects count
+// only against Served. Tombstones are counted separately (see tombstones.go). A zero field selects
+// the default.
 //
-// There is also a limit for each neighbor: what it has sent may not be more than what is left
-// free. So the only neighbor of a node may fill half of the room, each of two neighbors a third,
-// and there is always room for one that has sent little. This limit needs no setting for the
-// number of neighbors. It does not touch pointers that are held already, nor their renewal.
+// There is also an implicit limit per neighbor: its pointers may not use more capacity than remains
+// free. A single neighbor can thus fill half of the store, two neighbors a third each, and a
+// neighbor that has sent little always finds space. This works without knowing the number of
+// neighbors. The limit applies only to new pointers, not to stored ones or their renewal.
 type Limits struct {
-	PerServer int // pointers of one server; default 100 000
-	PerObject int // pointers to one object of one application; default 128
-	PerNode   int // all pointers; default 500 000
-	Bytes     int // bytes of all signed records, of pointers and servers; default 256 MiB
-	Served    int // objects that this node publishes; default 1 000 000
+	PerServer int // pointers per server; default 100,000
+	PerObject int // pointers per object and application; default 128
+	PerNode   int // pointers in total; default 500,000
+	Bytes     int // total size of pointer and node records; default 256 MiB
+	Served    int // objects that this node publishes; default 1,000,000
 }
 
-// Validate names the first field that makes no sense.
+// Validate returns an error for the first field that is negative.
 func (l Limits) Validate() error {
 	d := l.WithDefaults()
 	return setting.Check("pointers", d.settings())
 }
 
-// WithDefaults returns l with every zero replaced by its default.
+// WithDefaults returns a copy of l with each zero field set to its default.
 func (l Limits) WithDefaults() Limits {
 	setting.Fill(l.settings())
 	return l
@@ -46,79 +46,82 @@ func (l *Limits) settings() []setting.Setting {
 	}
 }
 
-// placesEach is how often one pointer may come in, on average. In an overlay of two nodes the only
-// neighbor sends each object under four salts, and some of them again as near copies.
-const placesEach = 8
+// placesPerPointer is the allowed average number of incoming placements per pointer. It
+// accommodates a two-node overlay, where the only neighbor sends each object under four salts, and
+// some again as near copies.
+const placesPerPointer = 8
 
-// total is the most that pointers of other servers may take up.
-func (l Limits) total() load { return load{l.PerNode, l.Bytes, placesEach * l.PerNode} }
+// total returns the maximum load of other servers' pointers.
+func (l Limits) total() load { return load{l.PerNode, l.Bytes, placesPerPointer * l.PerNode} }
 
-// free is what is left of the limits.
+// free returns the capacity that remains for other servers' pointers.
 func (s *Store) free() load { return s.limits.total().plus(s.others, -1) }
 
-// FullFor reports whether there is no room for anything new from a neighbor.
+// FullFor reports whether the limits would refuse any new pointer from peer.
 func (s *Store) FullFor(peer idspace.ID) bool {
 	return !s.peers[peer].plus(load{1, 1, 1}, 1).within(s.free())
 }
 
-// admits reports whether the limits admit a new pointer, and which one it replaces if its object
-// has as many as are allowed; otherwise it names the limit.
+// admits reports whether the limits admit the new pointer d. If the object already has the maximum
+// number of servers, evict is the pointer to remove first. If ok is false, limit is the reason.
 func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
-	if d.Server.ID == s.self || d.Record.Withdrawn { // see admitsTombstone
+	// Own objects are exempt, and tombstones are checked by admitsTombstone.
+	if d.Server.ID == s.self || d.Record.Withdrawn {
 		return nil, 0, true
 	}
 	if d.Server.withoutTombstones() >= s.limits.PerServer {
 		return nil, wire.Limit_LIMIT_SERVER, false
 	}
-	list := slices.DeleteFunc(s.of(d.Key()), func(o *Pointer) bool { return o.State == Withdrawn })
+	list := slices.DeleteFunc(s.pointersOf(d.Key()), func(o *Pointer) bool { return o.State == Withdrawn })
 	if len(list) < s.limits.PerObject {
-		limit, ok = s.hasRoom(d, load{})
+		limit, ok = s.hasCapacity(d, load{})
 		return nil, limit, ok
 	}
-	if !d.Server.Alive() { // a hidden pointer replaces none
+	// A pointer to a dead server must not evict another.
+	if !d.Server.Alive() {
 		return nil, wire.Limit_LIMIT_OBJECT, false
 	}
-	if evict = s.ofDeadServer(list, d.From); evict == nil {
+	if evict = s.deadVictim(list, d.From); evict == nil {
 		evict = s.leastUseful(slices.DeleteFunc(list, func(o *Pointer) bool { return o.State != Live }), d)
 	}
 	if evict == nil {
 		return nil, wire.Limit_LIMIT_OBJECT, false
 	}
-	limit, ok = s.hasRoom(d, load{1, evict.size(), 1})
-	if limit == wire.Limit_LIMIT_PEER && evict.firstReceived(d.From) != (Placement{}) {
-		ok = true // the sender takes up no more than before
+	limit, ok = s.hasCapacity(d, load{1, evict.size(), 1})
+	if limit == wire.Limit_LIMIT_PEER && evict.firstIncomingFrom(d.From) != (Placement{}) {
+		ok = true // the sender replaces its own pointer, so its share does not grow
 	}
 	return evict, limit, ok
 }
 
-// hasRoom reports whether there is room for a new pointer when this much is freed for it;
-// otherwise it names the limit.
-func (s *Store) hasRoom(d Deposit, freed load) (limit wire.Limit, ok bool) {
-	takes := load{1, d.size(), 1}
+// hasCapacity reports whether the new pointer d fits once the load freed has been released. If ok
+// is false, limit is the reason.
+func (s *Store) hasCapacity(d Deposit, freed load) (limit wire.Limit, ok bool) {
+	needed := load{1, d.size(), 1}
 	if s.servers[prefix(d.Server.ID)] != d.Server {
-		takes.bytes += d.Server.size()
+		needed.bytes += d.Server.size()
 	}
 	left := s.free().plus(freed, 1)
 	switch {
-	case takes.pointers > left.pointers || takes.places > left.places:
+	case needed.pointers > left.pointers || needed.places > left.places:
 		return wire.Limit_LIMIT_NODE, false
-	case takes.bytes > left.bytes:
+	case needed.bytes > left.bytes:
 		return wire.Limit_LIMIT_BYTES, false
 	}
-	if !d.Server.CameFrom(d.From) {
-		takes.bytes = d.size() + d.Server.size()
+	if !d.Server.ReceivedFrom(d.From) {
+		needed.bytes = d.size() + d.Server.size()
 	}
-	return wire.Limit_LIMIT_PEER, s.peers[d.From].plus(takes, 1).within(left)
+	return wire.Limit_LIMIT_PEER, s.peers[d.From].plus(needed, 1).within(left)
 }
 
-// admitsAgain reports whether the limits allow a deposit to renew p, which is held, and to put it
-// on the branch along which the deposit came; otherwise it names the limit.
-func (s *Store) admitsAgain(p *Pointer, d Deposit) (limit wire.Limit, ok bool) {
+// admitsExisting reports whether the limits allow d to update the stored pointer p and to add it to
+// the sender's branch. If ok is false, limit is the reason.
+func (s *Store) admitsExisting(p *Pointer, d Deposit) (limit wire.Limit, ok bool) {
 	if d.Server.ID == s.self {
 		return 0, true
 	}
-	otherSalts := 0 // on the same branch
-	for l := range p.received() {
+	otherSalts := 0 // other salts under which p is already on this branch
+	for l := range p.incoming() {
 		if l.branch.Peer != d.From || l.branch.Copy != d.Copy {
 			continue
 		}
@@ -141,8 +144,8 @@ func (s *Store) admitsAgain(p *Pointer, d Deposit) (limit wire.Limit, ok bool) {
 	return wire.Limit_LIMIT_BYTES, s.hasBytesFor(p, d)
 }
 
-// hasBytesFor reports whether there is room for the record of d in place of p's, if it is newer,
-// or for the proof that it adds.
+// hasBytesFor reports whether the byte limit allows d to replace the record of p with a newer one,
+// or to add a proof to p.
 func (s *Store) hasBytesFor(p *Pointer, d Deposit) bool {
 	more := 0
 	switch {
@@ -156,14 +159,13 @@ func (s *Store) hasBytesFor(p *Pointer, d Deposit) bool {
 	return d.Server.ID == s.self || d.Record.Withdrawn || s.others.bytes+more <= s.limits.Bytes
 }
 
-// admitsRenewal reports whether the limits admit a deposit in place of p, whose sequence is
-// lower. If p is a tombstone, the deposit counts as a new pointer, which may replace another one
-// of the object.
+// admitsRenewal reports whether the limits allow d to replace p, which has a lower sequence. If p
+// is a tombstone, d counts as a new pointer and may evict another pointer of the object.
 func (s *Store) admitsRenewal(p *Pointer, d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 	if d.Server.ID == s.self || d.Record.Withdrawn || p.State != Withdrawn {
 		return nil, 0, true
 	}
-	if s.others.places+p.timesReceived() >= s.limits.total().places {
+	if s.others.places+p.numIncoming() >= s.limits.total().places {
 		return nil, wire.Limit_LIMIT_NODE, false
 	}
 	return s.admits(d)

@@ -11,38 +11,38 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func TestWhatIsRefusedNamesItsLimit(t *testing.T) {
-	size := long("0", "s").size() + sizeOfServer("s")
+func TestLimitIsReportedOnRefusal(t *testing.T) {
+	size := longLived("0", "s").size() + sizeOfServer("s")
 	for limit, limits := range map[wire.Limit]pointers.Limits{
 		wire.Limit_LIMIT_SERVER: {PerServer: 1}, wire.Limit_LIMIT_NODE: {PerNode: 1}, wire.Limit_LIMIT_BYTES: {Bytes: size},
 	} {
 		s := pointers.New(idspace.ID{}, limits)
-		demandPut(t, s, long("0", "s"), 0, pointers.Stored)
-		if r := demandPut(t, s, long("1", "s"), 0, pointers.Full); r.Limit != limit {
+		mustPut(t, s, longLived("0", "s"), 0, pointers.Stored)
+		if r := mustPut(t, s, longLived("1", "s"), 0, pointers.Full); r.Limit != limit {
 			t.Errorf("%+v: refused because of %v", limits, r.Limit)
 		}
 	}
 	s := pointers.New(idspace.ID{}, pointers.Limits{PerObject: 1})
-	demandPut(t, s, long("0", "s"), 0, pointers.Stored)
-	far := long("0", "far")
+	mustPut(t, s, longLived("0", "s"), 0, pointers.Stored)
+	far := longLived("0", "far")
 	far.latency = time.Second
-	if r := demandPut(t, s, far, 0, pointers.Full); r.Limit != wire.Limit_LIMIT_OBJECT {
+	if r := mustPut(t, s, far, 0, pointers.Full); r.Limit != wire.Limit_LIMIT_OBJECT {
 		t.Errorf("a second server of an object: refused because of %v", r.Limit)
 	}
 }
 
-func TestBytesAreBounded(t *testing.T) {
-	size := long("0", "s").size()
+func TestLimitBytes(t *testing.T) {
+	size := longLived("0", "s").size()
 	limits := pointers.Limits{Bytes: 10*size + sizeOfServer("s")}
 	s := pointers.New(idspace.ID{}, limits)
 	refused := 0
 	for i := range 20 {
-		d := long(fmt.Sprint(i), "s")
+		d := longLived(fmt.Sprint(i), "s")
 		d.from = fmt.Sprint(i)
 		if r := s.Put(d.deposit(t, s), 0); r.Kind == pointers.Full {
 			refused++
 		}
-		demandSound(t, s)
+		mustCheck(t, s)
 	}
 	got := s.Stats()
 	if got.Bytes > limits.Bytes || got.Bytes < limits.Bytes/2 || int(got.Refused) != refused || refused == 0 {
@@ -51,21 +51,22 @@ func TestBytesAreBounded(t *testing.T) {
 	t.Logf("%d of %d bytes", got.Bytes, limits.Bytes)
 }
 
-// The records of servers count too: whoever makes them up makes them long.
-func TestBytesOfServersAreBounded(t *testing.T) {
+// Node records count against the byte limit, because an attacker can invent servers with large
+// records.
+func TestLimitBytesCountsNodeRecords(t *testing.T) {
 	const many = 1000
-	each := long("x", "s0").size() + sizeOfServer("s0")
+	each := longLived("x", "s0").size() + sizeOfServer("s0")
 	s := pointers.New(named("me"), pointers.Limits{Bytes: 50 * each, PerObject: many})
 	for i := range many {
-		d := long("x", fmt.Sprint("s", i))
+		d := longLived("x", fmt.Sprint("s", i))
 		d.from = fmt.Sprint(i % 7)
 		s.Put(d.deposit(t, s), 0)
-		demandSound(t, s)
+		mustCheck(t, s)
 	}
 	if got := s.Stats(); got.Bytes > 50*each || got.Servers > 51 || got.Servers < 40 {
 		t.Errorf("%+v, %d bytes allowed", got, 50*each)
 	}
-	// Nor does a longer record of a server that is held open the door.
+	// Replacing the records of known servers with larger ones must not exceed the limit either.
 	before := s.Stats().Bytes
 	for i := range many {
 		sv := s.Server(wire.ServerRefTo(named(fmt.Sprint("s", i))))
@@ -79,161 +80,166 @@ func TestBytesOfServersAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.UpdateServer(sv.ID, longer, node)
-		demandSound(t, s)
+		mustCheck(t, s)
 	}
 	if got := s.Stats(); got.Bytes > 50*each || got.Bytes < before {
 		t.Errorf("after longer records: %+v, %d bytes allowed", got, 50*each)
 	}
 }
 
-// One neighbor that brings all it can fills half, two a third each: there is always room for
-// others.
-func TestNobodyBringsMoreThanIsLeftFree(t *testing.T) {
-	const most = 240
-	s := pointers.New(named("me"), pointers.Limits{PerNode: most})
+// A flooding neighbor can use no more capacity than remains free, so other neighbors always find
+// space.
+func TestLimitPerNeighbor(t *testing.T) {
+	const limit = 240
+	s := pointers.New(named("me"), pointers.Limits{PerNode: limit})
 	for _, flooder := range []string{"a", "b", "c"} {
 		before, last := s.Len(), pointers.Result{}
-		for i := range 2 * most {
-			d := long(fmt.Sprint(i), fmt.Sprint(flooder, i))
+		for i := range 2 * limit {
+			d := longLived(fmt.Sprint(i), fmt.Sprint(flooder, i))
 			d.from = flooder
 			last = s.Put(d.deposit(t, s), 0)
 		}
-		demandSound(t, s)
-		t.Logf("%s has brought %d of %d", flooder, s.Len()-before, most)
-		if last.Kind != pointers.Full || last.Limit != wire.Limit_LIMIT_PEER || s.Len()-before > most-s.Len()+1 {
-			t.Errorf("%s has brought %d; %d are left; %v, %v", flooder, s.Len()-before, most-s.Len(), last.Kind, last.Limit)
+		mustCheck(t, s)
+		t.Logf("%s stored %d of %d pointers", flooder, s.Len()-before, limit)
+		if last.Kind != pointers.Full || last.Limit != wire.Limit_LIMIT_PEER || s.Len()-before > limit-s.Len()+1 {
+			t.Errorf("%s stored %d pointers, leaving %d free; last result %v, %v", flooder, s.Len()-before, limit-s.Len(), last.Kind, last.Limit)
 		}
 	}
-	d := long("mine", "honest")
+	d := longLived("mine", "honest")
 	d.from = "somebody else"
-	demandPut(t, s, d, 0, pointers.Stored)
-	// What is held comes along any branch, and is renewed there.
+	mustPut(t, s, d, 0, pointers.Stored)
+	// A stored pointer can still be renewed by a neighbor that has reached its limit.
 	d.from, d.sequence = "a", 5
-	demandPut(t, s, d, 0, pointers.Renewed)
+	mustPut(t, s, d, 0, pointers.Renewed)
 }
 
-// Nor does one push the servers of an object out that others bring, however near its own say to be.
-func TestNobodyPushesOutWhatOthersBring(t *testing.T) {
+// A flooding neighbor cannot evict the servers that other neighbors have sent, however low a
+// latency it claims for its own.
+func TestEvictionResistsFlooding(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{PerObject: 16})
 	for i := range 8 {
-		d := long("x", fmt.Sprint("honest", i))
+		d := longLived("x", fmt.Sprint("honest", i))
 		d.from, d.latency = fmt.Sprint("peer", i/2), time.Second
-		demandPut(t, s, d, 0, pointers.Stored)
+		mustPut(t, s, d, 0, pointers.Stored)
 	}
-	madeUp := make(map[idspace.ID]bool)
+	fake := make(map[idspace.ID]bool)
 	for i := range 1000 {
-		d := long("x", fmt.Sprint("made up", i))
-		madeUp[named(d.server)] = true
+		d := longLived("x", fmt.Sprint("made up", i))
+		fake[named(d.server)] = true
 		d.from, d.latency = "flooder", time.Duration(1000-i)
 		s.Put(d.deposit(t, s), 0)
-		if i%8 == 0 { // it names what others have brought, too
-			d = long("x", fmt.Sprint("honest", i/8%8))
+		// The flooder also resends the honest pointers, to become one of their senders.
+		if i%8 == 0 {
+			d = longLived("x", fmt.Sprint("honest", i/8%8))
 			d.from = "flooder"
 			s.Put(d.deposit(t, s), 0)
 		}
-		demandSound(t, s)
+		mustCheck(t, s)
 	}
 	honest := func() {
 		t.Helper()
 		for i := range 8 {
 			if s.Find(keyOf("x", "a"), named(fmt.Sprint("honest", i))) == nil {
-				t.Errorf("honest server %d was pushed out", i)
+				t.Errorf("honest server %d was evicted", i)
 			}
 		}
 	}
 	honest()
-	late := long("x", "late") // who brings less takes the place of one who brings more
+	// A neighbor that has sent few pointers evicts one of the flooder's.
+	late := longLived("x", "late")
 	late.from = "peer9"
-	if r := demandPut(t, s, late, 0, pointers.Stored); r.Evicted == nil || !madeUp[r.Evicted.Server.ID] {
-		t.Errorf("%v gave way", r.Evicted)
+	if r := mustPut(t, s, late, 0, pointers.Stored); r.Evicted == nil || !fake[r.Evicted.Server.ID] {
+		t.Errorf("evicted %v, want a pointer of the flooder", r.Evicted)
 	}
 	honest()
 }
 
-// A small record must not open the door to a large one.
-func TestBytesAreBoundedWhenARecordIsReplaced(t *testing.T) {
-	small, large := long("x", "s1"), long("x", "s1")
-	large.bulk, large.sequence = 1000, 3
+// Replacing a small record with a large one must not bypass the byte limit.
+func TestLimitBytesOnRenewal(t *testing.T) {
+	small, large := longLived("x", "s1"), longLived("x", "s1")
+	large.padding, large.sequence = 1000, 3
 	limits := pointers.Limits{Bytes: small.size() + 500, PerObject: 1}
 	s := pointers.New(named("s0"), limits)
-	p := demandPut(t, s, small, 0, pointers.Stored).Pointer
-	demandPut(t, s, large, 0, pointers.Full)
+	p := mustPut(t, s, small, 0, pointers.Stored).Pointer
+	mustPut(t, s, large, 0, pointers.Full)
 	if _, ok := s.Renew(large.deposit(t, s), 0); ok || p.Sequence() != (pointers.Sequence{Generation: 1}) {
 		t.Errorf("renewed by a record of %d bytes where %d are allowed", large.size(), limits.Bytes)
 	}
 	small.latency = time.Second
 	s = pointers.New(named("s0"), limits)
-	demandPut(t, s, small, 0, pointers.Stored)
+	mustPut(t, s, small, 0, pointers.Stored)
 	large.server = "s2"
-	demandPut(t, s, large, 0, pointers.Full)
+	mustPut(t, s, large, 0, pointers.Full)
 }
 
-func TestWhatANodePublishesItselfTakesNobodysPlace(t *testing.T) {
-	s := pointers.New(named("s0"), pointers.Limits{Bytes: long("x", "s1").size() + sizeOfServer("s1"), PerNode: 1, PerServer: 1, PerObject: 1})
+func TestLimitsExemptOwnObjects(t *testing.T) {
+	s := pointers.New(named("s0"), pointers.Limits{Bytes: longLived("x", "s1").size() + sizeOfServer("s1"), PerNode: 1, PerServer: 1, PerObject: 1})
 	for i := range 20 {
-		d := long(fmt.Sprint(i), "s0")
-		d.until, d.bulk = 1<<62, 100*i
-		demandPut(t, s, d, 0, pointers.Stored)
+		d := longLived(fmt.Sprint(i), "s0")
+		d.until, d.padding = 1<<62, 100*i
+		mustPut(t, s, d, 0, pointers.Stored)
 	}
-	demandPut(t, s, long("x", "s1"), 0, pointers.Stored)
-	demandPut(t, s, long("y", "s1"), 0, pointers.Full)
+	mustPut(t, s, longLived("x", "s1"), 0, pointers.Stored)
+	mustPut(t, s, longLived("y", "s1"), 0, pointers.Full)
 }
 
-// Salts are not signed: whoever has a record can lay it under all of them.
-func TestPlacesOnBranchesAreBounded(t *testing.T) {
-	const most = 8 * 100
+// Salts are not signed, so any node can deposit one record under all of them. The number of
+// placements must stay bounded.
+func TestLimitPlacements(t *testing.T) {
+	const limit = 8 * 100
 	s := pointers.New(idspace.ID{}, pointers.Limits{PerNode: 100})
-	laid := 0
+	placed := 0
 	for peer := range 100 {
 		for roots := 1; roots <= wire.MaxRoots; roots++ {
 			for salt := range roots {
-				d := long("x", "s")
+				d := longLived("x", "s")
 				d.from, d.salt, d.roots = fmt.Sprint(peer), salt, roots
 				if r := s.Put(d.deposit(t, s), 0); r.Fresh {
-					laid++
+					placed++
 				}
 			}
 		}
-		if of := (peer + 1) * wire.MaxRoots; laid > min(of, most) || of <= most/2 && laid != of {
-			t.Fatalf("%d places by %d peers, at most %d allowed", laid, peer+1, min(of, most))
+		if of := (peer + 1) * wire.MaxRoots; placed > min(of, limit) || of <= limit/2 && placed != of {
+			t.Fatalf("%d placements from %d peers, at most %d allowed", placed, peer+1, min(of, limit))
 		}
 	}
-	if laid < most-1 {
-		t.Fatalf("%d places of %d", laid, most)
+	if placed < limit-1 {
+		t.Fatalf("%d placements, want about %d", placed, limit)
 	}
-	demandSound(t, s)
-	demandPut(t, s, long("y", "s"), 0, pointers.Full)
-	again := long("x", "s") // what lies there already is renewed nevertheless
+	mustCheck(t, s)
+	mustPut(t, s, longLived("y", "s"), 0, pointers.Full)
+	// An existing placement can still be renewed at the limit.
+	again := longLived("x", "s")
 	again.from, again.roots, again.sequence = "0", 1, 1
-	demandPut(t, s, again, 0, pointers.Renewed)
-	if got := len(s.Sorted()[0].PlacementList()); got != laid {
-		t.Fatalf("%d places", got)
+	mustPut(t, s, again, 0, pointers.Renewed)
+	if got := len(s.Sorted()[0].PlacementList()); got != placed {
+		t.Fatalf("%d placements after the renewal", got)
 	}
 }
 
-// A pointer that nobody would be told of must not push out one that serves.
-func TestADeadServersPointerTakesNobodysPlace(t *testing.T) {
+// A hidden pointer, which lookups would not return, must not evict a live one.
+func TestEvictionNotCausedByDeadServer(t *testing.T) {
 	s := pointers.New(named("s0"), pointers.Limits{PerObject: 1})
-	far, near := long("x", "far"), long("x", "near")
+	far, near := longLived("x", "far"), longLived("x", "near")
 	far.latency = time.Second
-	demandPut(t, s, far, 0, pointers.Stored)
-	demandPut(t, s, long("another", "near"), 0, pointers.Stored)
+	mustPut(t, s, far, 0, pointers.Stored)
+	mustPut(t, s, longLived("another", "near"), 0, pointers.Stored)
 	s.HidePointers(named("near"), 5)
-	demandPut(t, s, near, 6, pointers.Full)
+	mustPut(t, s, near, 6, pointers.Full)
 	s.RestorePointers(s.Server(wire.ServerRefTo(named("near"))), 7)
-	if r := demandPut(t, s, near, 8, pointers.Stored); r.Evicted == nil || r.Evicted.Server.ID != named("far") {
+	if r := mustPut(t, s, near, 8, pointers.Stored); r.Evicted == nil || r.Evicted.Server.ID != named("far") {
 		t.Fatalf("evicted %v", r.Evicted)
 	}
 }
 
-// Of two servers whose identifiers begin alike the first is kept, and costs nobody his place.
-func TestTwoIdentifiersOfOneBeginningDoNotMix(t *testing.T) {
+// If two server IDs share a short reference, the second server is refused and evicts nothing.
+func TestServerRefCollision(t *testing.T) {
 	s := pointers.New(named("s0"), pointers.Limits{PerObject: 1})
-	far := long("x", "far")
+	far := longLived("x", "far")
 	far.latency = time.Second
-	demandPut(t, s, far, 0, pointers.Stored)
-	demandPut(t, s, long("y", "s1"), 0, pointers.Stored)
-	d := long("x", "s1").deposit(t, s)
+	mustPut(t, s, far, 0, pointers.Stored)
+	mustPut(t, s, longLived("y", "s1"), 0, pointers.Stored)
+	d := longLived("x", "s1").deposit(t, s)
 	twin := d.Server.ID
 	twin[idspace.Size-1] ^= 1
 	d.Record.Server = twin[:]
@@ -241,73 +247,73 @@ func TestTwoIdentifiersOfOneBeginningDoNotMix(t *testing.T) {
 	if r := s.Put(d, 0); r.Kind != pointers.Full || s.Stats().Evicted != 0 || s.Find(far.key(), named("far")) == nil {
 		t.Fatalf("%v, %+v", r.Kind, s.Stats())
 	}
-	demandSound(t, s)
+	mustCheck(t, s)
 }
 
-// Whoever has published and withdrawn as much as it may, again and again, may do so once more.
-func TestTombstonesTakeNobodysPlace(t *testing.T) {
-	const most = 20
-	s := pointers.New(idspace.ID{}, pointers.Limits{PerServer: most, PerNode: 5 * most})
+// Tombstones do not count against the limits for live pointers, so a server can publish and
+// withdraw its full quota repeatedly.
+func TestTombstonesHaveSeparateLimits(t *testing.T) {
+	const limit = 20
+	s := pointers.New(idspace.ID{}, pointers.Limits{PerServer: limit, PerNode: 5 * limit})
 	for round := range uint64(30) {
-		for i := range most {
-			d := long(fmt.Sprint(round, ".", i), "s")
+		for i := range limit {
+			d := longLived(fmt.Sprint(round, ".", i), "s")
 			d.sequence = 2*round + 1
-			demandPut(t, s, d, 0, pointers.Stored)
+			mustPut(t, s, d, 0, pointers.Stored)
 		}
-		refused := long("one more", "s")
-		demandPut(t, s, refused, 0, pointers.Full)
-		for i := range most {
-			d := long(fmt.Sprint(round, ".", i), "s")
+		refused := longLived("one more", "s")
+		mustPut(t, s, refused, 0, pointers.Full)
+		for i := range limit {
+			d := longLived(fmt.Sprint(round, ".", i), "s")
 			d.sequence, d.withdrawn = 2*round+2, true
-			demandPut(t, s, d, 0, pointers.Renewed)
+			mustPut(t, s, d, 0, pointers.Renewed)
 		}
-		demandSound(t, s)
+		mustCheck(t, s)
 	}
-	if n := s.Len(); n > 5*most || n < 4*most {
-		t.Errorf("%d tombstones are left, at most %d allowed", n, 5*most)
+	if n := s.Len(); n > 5*limit || n < 4*limit {
+		t.Errorf("%d tombstones are left, at most %d allowed", n, 5*limit)
 	}
 	if s.Find(keyOf("29.0", "a"), named("s")) == nil {
-		t.Error("the newest tombstones are forgotten")
+		t.Error("the newest tombstones were deleted")
 	}
 }
 
-// When every limit is reached, a withdrawal still takes back what is held. What is not held needs
-// no withdrawal.
-func TestNoWithdrawalIsRefused(t *testing.T) {
-	size := long("0", "s").size()
+// The withdrawal of a stored pointer succeeds whichever limit is reached. The withdrawal of an
+// unknown pointer may be dropped, but is never reported as Full.
+func TestWithdrawalIsNeverRefused(t *testing.T) {
+	size := longLived("0", "s").size()
 	for name, limits := range map[string]pointers.Limits{
 		"server": {PerServer: 1}, "object": {PerObject: 1}, "node": {PerNode: 1}, "bytes": {Bytes: size + sizeOfServer("s")},
 	} {
 		s := pointers.New(idspace.ID{}, limits)
-		demandPut(t, s, long("0", "s"), 0, pointers.Stored)
-		gone := long("0", "s")
-		gone.sequence, gone.withdrawn, gone.bulk, gone.from = 1, true, 100, "somebody else"
-		demandPut(t, s, gone, 0, pointers.Renewed)
-		demandSound(t, s)
+		mustPut(t, s, longLived("0", "s"), 0, pointers.Stored)
+		gone := longLived("0", "s")
+		gone.sequence, gone.withdrawn, gone.padding, gone.from = 1, true, 100, "somebody else"
+		mustPut(t, s, gone, 0, pointers.Renewed)
+		mustCheck(t, s)
 		for i := range 3 {
-			other := long(fmt.Sprint("never published ", i), "s")
+			other := longLived(fmt.Sprint("never published ", i), "s")
 			other.withdrawn = true
 			if r := s.Put(other.deposit(t, s), 0); r.Kind != pointers.Stored && r.Kind != pointers.NotHeld {
 				t.Errorf("%s: %v", name, r.Kind)
 			}
-			demandSound(t, s)
+			mustCheck(t, s)
 		}
 	}
 }
 
-// One tombstone is kept, however large it is. It stops being one when its object is published
-// again.
-func TestTheLastTombstoneStays(t *testing.T) {
-	large := long("x", "s1")
-	large.withdrawn, large.bulk = true, 300
+// The last remaining tombstone is kept even if it alone exceeds the byte limit for tombstones.
+func TestTombstoneLimitKeepsLastOne(t *testing.T) {
+	large := longLived("x", "s1")
+	large.withdrawn, large.padding = true, 300
 	s := pointers.New(named("s0"), pointers.Limits{Bytes: large.size() + sizeOfServer("s1") + 300})
-	demandPut(t, s, large, 0, pointers.Stored)
-	other := long("x", "s2")
+	mustPut(t, s, large, 0, pointers.Stored)
+	other := longLived("x", "s2")
 	other.withdrawn = true
-	demandPut(t, s, other, 0, pointers.Stored)
+	mustPut(t, s, other, 0, pointers.Stored)
 	other.withdrawn, other.sequence = false, other.sequence+1
-	demandPut(t, s, other, 0, pointers.Renewed)
+	mustPut(t, s, other, 0, pointers.Renewed)
 	if s.Find(large.key(), named("s1")) == nil {
-		t.Error("it is forgotten")
+		t.Error("the last tombstone was deleted")
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// Find returns the pointer to a server of key, whatever its state; nil if there is none.
+// Find returns the pointer for key and server, in any state, or nil.
 func (s *Store) Find(key Key, server idspace.ID) *Pointer {
-	for p := range s.objects.under(s.objects.hash(key), key) {
+	for p := range s.objects.lookup(s.objects.hash(key), key) {
 		if p.Server.ID == server {
 			return p
 		}
@@ -19,25 +19,26 @@ func (s *Store) Find(key Key, server idspace.ID) *Pointer {
 	return nil
 }
 
-// of lists the pointers of key, nearest first.
-func (s *Store) of(key Key) (list []*Pointer) {
-	for p := range s.objects.under(s.objects.hash(key), key) { // unordered: sorted below
+// pointersOf returns all pointers for key, sorted by comparePointers.
+func (s *Store) pointersOf(key Key) (list []*Pointer) {
+	for p := range s.objects.lookup(s.objects.hash(key), key) { // unordered: sorted below
 		list = append(list, p)
 	}
-	slices.SortFunc(list, nearer)
+	slices.SortFunc(list, comparePointers)
 	return list
 }
 
-// Live returns up to most live pointers of key, nearest first.
-func (s *Store) Live(key Key, now mono.Time, most int) []*Pointer {
-	live := slices.DeleteFunc(s.of(key), func(p *Pointer) bool { return !p.live(now) })
-	return live[:min(len(live), most)]
+// Live returns up to limit live pointers for key, nearest first.
+func (s *Store) Live(key Key, now mono.Time, limit int) []*Pointer {
+	live := slices.DeleteFunc(s.pointersOf(key), func(p *Pointer) bool { return !p.live(now) })
+	return live[:min(len(live), limit)]
 }
 
-// Servers lists the servers of key, and those that seem dead. More is set if this node has, or had
-// until a moment ago, about as many pointers of key as it may: then there may be other servers.
+// Servers returns the live and the dead servers of key. more reports that the number of pointers
+// for key is close to Limits.PerObject, so the object may have further servers that were refused or
+// evicted.
 func (s *Store) Servers(key Key) (live, dead []*Server, more bool) {
-	all := s.of(key)
+	all := s.pointersOf(key)
 	for _, p := range all {
 		switch p.State {
 		case Live:
@@ -49,36 +50,38 @@ func (s *Store) Servers(key Key) (live, dead []*Server, more bool) {
 	return live, dead, 4*len(all) >= 3*s.limits.PerObject
 }
 
-// Tombstones returns up to most withdrawn pointers of key.
-func (s *Store) Tombstones(key Key, now mono.Time, most int) []*Pointer {
-	withdrawn := slices.DeleteFunc(s.of(key), func(p *Pointer) bool { return p.State != Withdrawn || p.Deadline() <= now })
-	return withdrawn[:min(len(withdrawn), most)]
+// Tombstones returns up to limit unexpired tombstones for key.
+func (s *Store) Tombstones(key Key, now mono.Time, limit int) []*Pointer {
+	withdrawn := slices.DeleteFunc(s.pointersOf(key), func(p *Pointer) bool { return p.State != Withdrawn || p.Deadline() <= now })
+	return withdrawn[:min(len(withdrawn), limit)]
 }
 
-// Len is the number of pointers, tombstones and hidden ones included.
+// Len returns the number of pointers, including tombstones and hidden pointers.
 func (s *Store) Len() int { return s.objects.len }
 
-// Cursor is a position in a walk over all pointers, from the last slice to the first.
+// Cursor is a position in an iteration over all pointers. The iteration visits Store.slices from
+// last to first.
 type Cursor struct {
-	slices int        // how many of Store.slices are left
-	left   []*Pointer // of the slice after these
+	slices int        // number of slices not yet visited
+	left   []*Pointer // unvisited pointers of the current slice
 }
 
-// End is where a walk over all pointers begins.
-func (s *Store) End() Cursor { return Cursor{slices: len(s.slices)} }
+// NewCursor returns a cursor at the start of an iteration over all pointers.
+func (s *Store) NewCursor() Cursor { return Cursor{slices: len(s.slices)} }
 
-// Done reports whether no pointer is left.
+// Done reports whether the iteration is complete.
 func (c Cursor) Done() bool { return c.slices == 0 && len(c.left) == 0 }
 
-// Before returns the next pointer of a walk, nil at its end. The store may change during the
-// walk. When a slice is removed, the last one takes its place, where the walk has been: so the
-// walk misses no pointer that stays, but may miss new ones.
-func (s *Store) Before(c *Cursor) *Pointer {
+// Next advances c and returns the next pointer, or nil at the end. The store may be modified
+// between calls. A deleted slice is replaced by the last slice, which has already been visited, so
+// the iteration never misses a pointer that stays in the store. It may miss new pointers.
+func (s *Store) Next(c *Cursor) *Pointer {
 	for {
 		for n := len(c.left) - 1; n >= 0; n-- {
 			p := c.left[n]
 			c.left[n] = nil
-			if c.left = c.left[:n]; p.slice.held > 0 { // otherwise it was removed
+			// Skip pointers that were deleted after the cursor collected them.
+			if c.left = c.left[:n]; p.slice.held > 0 {
 				return p
 			}
 		}
@@ -90,34 +93,34 @@ func (s *Store) Before(c *Cursor) *Pointer {
 	}
 }
 
-// All lists the pointers. None may be added or removed meanwhile.
+// All iterates over all pointers. The store must not be modified during the iteration.
 func (s *Store) All() iter.Seq[*Pointer] {
 	return func(yield func(*Pointer) bool) {
-		for c := s.End(); ; {
-			if p := s.Before(&c); p == nil || !yield(p) {
+		for c := s.NewCursor(); ; {
+			if p := s.Next(&c); p == nil || !yield(p) {
 				return
 			}
 		}
 	}
 }
 
-// Sorted lists all pointers by key, then nearest first.
+// Sorted returns all pointers, sorted by key and then nearest first.
 func (s *Store) Sorted() []*Pointer {
-	return slices.SortedFunc(s.All(), func(a, b *Pointer) int { return cmp.Or(a.Key().Compare(b.Key()), nearer(a, b)) })
+	return slices.SortedFunc(s.All(), func(a, b *Pointer) int { return cmp.Or(a.Key().Compare(b.Key()), comparePointers(a, b)) })
 }
 
-// Stats is a store in numbers.
+// Stats summarizes the contents of a Store.
 type Stats struct {
-	Pointers int // tombstones and hidden ones included
-	Servers  int // without those that have only tombstones
-	Bytes    int // of signed records: of pointers, and of servers but this node
+	Pointers int // including tombstones and hidden pointers
+	Servers  int // excluding servers that have only tombstones
+	Bytes    int // size of all pointer records and of other servers' node records
 	Counts
 }
 
-// Stats returns the store in numbers.
+// Stats returns the store's current statistics.
 func (s *Store) Stats() Stats {
 	servers := 0
-	for _, sv := range s.servers { // unordered: counted
+	for _, sv := range s.servers { // unordered: only counted
 		if sv.withoutTombstones() > 0 {
 			servers++
 		}

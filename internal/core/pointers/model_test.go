@@ -15,53 +15,53 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// slow is the obvious store: one list of pointers, scanned for everything. Names stand for
-// what they are the hashes of.
-type slow struct {
-	self    string
-	limits  pointers.Limits
-	list    []*slowPointer
-	in      map[slowBranch]mono.Time // deadlines of the branches that come in
-	out     map[slowBranch]bool      // branches that go out and were not cut
-	turns   int                      // how many tombstones there ever were
-	buried  map[string]mono.Time
-	doubted map[string]mono.Time
-	accused map[string][]*slowAccusation
+// model is a naive reference implementation of Store: a single list of pointers that is scanned for
+// every operation. It identifies nodes and objects by their test names instead of their hashes.
+type model struct {
+	self         string
+	limits       pointers.Limits
+	list         []*modelPointer
+	in           map[modelBranch]mono.Time // deadlines of the incoming branches
+	out          map[modelBranch]bool      // outgoing branches that have not been deleted
+	tombstones   int                       // number of tombstones created so far
+	foundDead    map[string]mono.Time
+	reportedDead map[string]mono.Time
+	reports      map[string][]*modelReport
 }
 
-type slowPointer struct {
+type modelPointer struct {
 	guid, app, server string
 	sequence, version uint64
-	size              int          // of its record, or of what proves it
-	proven            map[int]bool // under which salts; none if it is alone
-	renewable         bool         // it is of a batch that may be renewed
+	size              int          // bytes charged for the record and proofs
+	proven            map[int]bool // keyed by 1 + each salt with a proof; empty for a batch of one
+	renewable         bool         // whether its header is renewable
 	state             pointers.State
-	turn              int // a tombstone: which it was
+	tombstoneOrder    int // for a tombstone: its position in creation order
 	latency           mono.Time
-	ends              mono.Time // its record
-	lies              map[lie]bool
+	expires           mono.Time // when the record expires
+	places            map[place]bool
 }
 
-// slowBranch is one end of a link of a server's tree.
-type slowBranch struct {
+// modelBranch identifies a branch in the model.
+type modelBranch struct {
 	server, peer string
 	copy         wire.Copy
 }
 
-type slowAccusation struct {
+type modelReport struct {
 	by      string
 	open    bool
 	refuted int
 }
 
-func newSlow(self string, limits pointers.Limits) *slow {
-	return &slow{
-		self: self, limits: limits, in: make(map[slowBranch]mono.Time), out: make(map[slowBranch]bool),
-		buried: make(map[string]mono.Time), doubted: make(map[string]mono.Time), accused: make(map[string][]*slowAccusation),
+func newModel(self string, limits pointers.Limits) *model {
+	return &model{
+		self: self, limits: limits, in: make(map[modelBranch]mono.Time), out: make(map[modelBranch]bool),
+		foundDead: make(map[string]mono.Time), reportedDead: make(map[string]mono.Time), reports: make(map[string][]*modelReport),
 	}
 }
 
-func (s *slow) find(guid, app, server string) *slowPointer {
+func (s *model) find(guid, app, server string) *modelPointer {
 	for _, p := range s.list {
 		if p.guid == guid && p.app == app && p.server == server {
 			return p
@@ -70,7 +70,7 @@ func (s *slow) find(guid, app, server string) *slowPointer {
 	return nil
 }
 
-func (s *slow) count(match func(*slowPointer) bool) (n int) {
+func (s *model) count(match func(*modelPointer) bool) (n int) {
 	for _, p := range s.list {
 		if match(p) {
 			n++
@@ -79,87 +79,88 @@ func (s *slow) count(match func(*slowPointer) bool) (n int) {
 	return n
 }
 
-// theirs is what others have made this node keep, but for tombstones.
-func (s *slow) theirs() (pointers, bytes, lies int) {
-	pointers, bytes, lies = s.sum(func(p *slowPointer) bool { return !p.gone() })
+// othersLoad returns the load of other servers' pointers and node records, excluding tombstones.
+func (s *model) othersLoad() (pointers, bytes, places int) {
+	pointers, bytes, places = s.sum(func(p *modelPointer) bool { return !p.withdrawn() })
 	for server := range s.known() {
 		if server != s.self {
 			bytes += sizeOfServer(server)
 		}
 	}
-	return pointers, bytes, lies
+	return pointers, bytes, places
 }
 
-func (p *slowPointer) gone() bool { return p.state == pointers.Withdrawn }
+func (p *modelPointer) withdrawn() bool { return p.state == pointers.Withdrawn }
 
-// sum counts some pointers of others, their bytes, and where they have come from.
-func (s *slow) sum(match func(*slowPointer) bool) (pointers, bytes, lies int) {
+// sum returns the number, size and incoming placements of the other servers' pointers that satisfy
+// match.
+func (s *model) sum(match func(*modelPointer) bool) (pointers, bytes, places int) {
 	for _, p := range s.list {
 		if p.server == s.self || !match(p) {
 			continue
 		}
 		pointers, bytes = pointers+1, bytes+p.size
-		for l := range p.lies {
+		for l := range p.places {
 			if !l.out {
-				lies++
+				places++
 			}
 		}
 	}
-	return pointers, bytes, lies
+	return pointers, bytes, places
 }
 
-// brought is what of it a neighbor has laid here.
-func (s *slow) brought(peer string) (pointers, bytes, lies int) {
+// peerLoad returns the part of othersLoad that is charged to peer.
+func (s *model) peerLoad(peer string) (pointers, bytes, places int) {
 	servers := make(map[string]bool)
 	for _, p := range s.list {
 		if p.server == s.self || !p.from(peer) {
 			continue
 		}
-		if servers[p.server] = true; p.gone() {
+		if servers[p.server] = true; p.withdrawn() {
 			continue
 		}
 		pointers, bytes = pointers+1, bytes+p.size
-		for l := range p.lies {
+		for l := range p.places {
 			if !l.out && l.peer == peer {
-				lies++
+				places++
 			}
 		}
 	}
 	for server := range servers {
 		bytes += sizeOfServer(server)
 	}
-	return pointers, bytes, lies
+	return pointers, bytes, places
 }
 
-// fits applies the limits to a new pointer for which something is freed: what is left of them,
-// and that nobody brings more than that.
-func (s *slow) fits(d put, freed *slowPointer) bool {
-	count, bytes, lies := s.theirs()
+// fits reports whether the new pointer d is within the node-wide and per-neighbor limits, once the
+// pointer freed (if not nil) is evicted.
+func (s *model) fits(d put, freed *modelPointer) bool {
+	count, bytes, places := s.othersLoad()
 	if freed != nil {
-		count, bytes, lies = count-1, bytes-freed.size, lies-1
+		count, bytes, places = count-1, bytes-freed.size, places-1
 	}
-	left, leftBytes, leftLies := s.limits.PerNode-count, s.limits.Bytes-bytes, 4*s.limits.PerNode-lies
-	takes := d.size()
+	left, leftBytes, leftPlaces := s.limits.PerNode-count, s.limits.Bytes-bytes, 4*s.limits.PerNode-places
+	needed := d.size()
 	if !s.known()[d.server] {
-		takes += sizeOfServer(d.server)
+		needed += sizeOfServer(d.server)
 	}
-	if left < 1 || leftLies < 1 || takes > leftBytes {
+	if left < 1 || leftPlaces < 1 || needed > leftBytes {
 		return false
 	}
 	if freed != nil && freed.from(d.from) {
 		return true
 	}
-	takes = d.size()
+	needed = d.size()
 	if !s.comesFrom(d.server, d.from) {
-		takes += sizeOfServer(d.server)
+		needed += sizeOfServer(d.server)
 	}
-	has, hasBytes, hasLies := s.brought(d.from)
-	return has+1 <= left && hasBytes+takes <= leftBytes && hasLies+1 <= leftLies
+	has, hasBytes, hasPlaces := s.peerLoad(d.from)
+	return has+1 <= left && hasBytes+needed <= leftBytes && hasPlaces+1 <= leftPlaces
 }
 
-// from reports whether a neighbor has laid p here.
-func (p *slowPointer) from(peer string) bool {
-	for l := range p.lies {
+// from reports whether p has an incoming placement from peer.
+func (p *modelPointer) from(peer string) bool {
+	for l := range p.places {
 		if !l.out && l.peer == peer {
 			return true
 		}
@@ -167,8 +168,8 @@ func (p *slowPointer) from(peer string) bool {
 	return false
 }
 
-// brings counts the servers of an object that a neighbor names.
-func (s *slow) brings(live []*slowPointer, peer string) (n int) {
+// countFrom returns how many of the pointers in live were sent by peer.
+func (s *model) countFrom(live []*modelPointer, peer string) (n int) {
 	for _, p := range live {
 		if p.from(peer) {
 			n++
@@ -177,16 +178,16 @@ func (s *slow) brings(live []*slowPointer, peer string) (n int) {
 	return n
 }
 
-// yields reports whether p may give way to what a neighbor brings.
-func (s *slow) yields(live []*slowPointer, p *slowPointer, to string) bool {
+// evictable reports whether the neighbor by may evict p, one of the object's pointers in live.
+func (s *model) evictable(live []*modelPointer, p *modelPointer, by string) bool {
 	least := len(live) + 1
-	for l := range p.lies {
+	for l := range p.places {
 		if !l.out {
-			least = min(least, s.brings(live, l.peer))
+			least = min(least, s.countFrom(live, l.peer))
 		}
 	}
-	mine := s.brings(live, to)
-	return least > mine || least == mine && p.from(to)
+	mine := s.countFrom(live, by)
+	return least > mine || least == mine && p.from(by)
 }
 
 func sizeOfServer(name string) int {
@@ -194,10 +195,10 @@ func sizeOfServer(name string) int {
 	return len(r.Payload) + len(r.PublicKey) + len(r.Signature) + len(r.PayloadType)
 }
 
-func (p *slowPointer) key() pointers.Key { return keyOf(p.guid, p.app) }
+func (p *modelPointer) key() pointers.Key { return keyOf(p.guid, p.app) }
 
-func (p *slowPointer) comesIn() bool {
-	for l := range p.lies {
+func (p *modelPointer) hasIncoming() bool {
+	for l := range p.places {
 		if !l.out {
 			return true
 		}
@@ -205,21 +206,22 @@ func (p *slowPointer) comesIn() bool {
 	return false
 }
 
-// until is the latest deadline of its branches, or the end of its record.
-func (s *slow) until(p *slowPointer) (until mono.Time) {
-	for l := range p.lies {
+// deadline returns the latest deadline of p's incoming branches, or its record's expiry if that is
+// earlier.
+func (s *model) deadline(p *modelPointer) (deadline mono.Time) {
+	for l := range p.places {
 		if !l.out {
-			until = max(until, s.in[slowBranch{p.server, l.peer, l.copy}])
+			deadline = max(deadline, s.in[modelBranch{p.server, l.peer, l.copy}])
 		}
 	}
-	return min(until, p.ends)
+	return min(deadline, p.expires)
 }
 
-// on lists what lies on a branch.
-func (s *slow) on(b slowBranch, out bool) (sum wire.Sum, count uint32) {
+// digest computes the digest of a branch from scratch.
+func (s *model) digest(b modelBranch, out bool) (sum wire.Sum, count uint32) {
 	headers := make(map[wire.Sum]bool)
 	for _, p := range s.list {
-		for l := range p.lies {
+		for l := range p.places {
 			if p.server == b.server && l.peer == b.peer && l.copy == b.copy && l.out == out {
 				sum, count = sum.Plus(p.hash(l)), count+1
 				if p.renewable {
@@ -234,7 +236,8 @@ func (s *slow) on(b slowBranch, out bool) (sum wire.Sum, count uint32) {
 	return sum, count
 }
 
-// packed is a sequence as it is hashed.
+// packed encodes a model sequence number as the generation and counter that are hashed into
+// digests.
 func packed(sequence uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, 1+sequence/4), sequence%4)
 }
@@ -244,7 +247,8 @@ func hashed(parts ...[]byte) wire.Sum {
 	return wire.Sum{Hi: binary.BigEndian.Uint64(sum[:8]), Lo: binary.BigEndian.Uint64(sum[8:16])}
 }
 
-// nameOf is the name of a batch in an application.
+// nameOf computes the name of the test batch for an application and sequence, as specified in
+// docs/protocol.md §4.7.
 func nameOf(app string, sequence uint64) []byte {
 	rec, _ := put{guid: "x", app: app, server: "s1", under: 1}.record()
 	parts := append([]byte{byte(len(app))}, app...)
@@ -253,8 +257,8 @@ func nameOf(app string, sequence uint64) []byte {
 	return sum[:16]
 }
 
-// hash is what a pointer adds to the digest of a branch on which it lies.
-func (p *slowPointer) hash(l lie) wire.Sum {
+// hash returns the term that p contributes to the digest of a branch for placement l.
+func (p *modelPointer) hash(l place) wire.Sum {
 	guid, of := named(p.guid), packed(p.sequence)
 	if p.renewable {
 		of = nameOf(p.app, p.sequence)
@@ -262,26 +266,27 @@ func (p *slowPointer) hash(l lie) wire.Sum {
 	return hashed(guid[:], of, []byte{byte(l.salt), byte(l.roots)}, []byte(p.app))
 }
 
-// tidy forgets what nothing is left of: it is done after every operation.
-func (s *slow) tidy() {
-	s.list = slices.DeleteFunc(s.list, func(p *slowPointer) bool { return !p.comesIn() })
+// tidy deletes pointers without incoming placements, and all state of unknown servers. It runs
+// after every operation.
+func (s *model) tidy() {
+	s.list = slices.DeleteFunc(s.list, func(p *modelPointer) bool { return !p.hasIncoming() })
 	s.tidyBranches()
 	known := s.known()
-	maps.DeleteFunc(s.buried, func(server string, _ mono.Time) bool { return !known[server] })
-	maps.DeleteFunc(s.doubted, func(server string, _ mono.Time) bool { return !known[server] })
-	maps.DeleteFunc(s.accused, func(server string, _ []*slowAccusation) bool { return !known[server] })
+	maps.DeleteFunc(s.foundDead, func(server string, _ mono.Time) bool { return !known[server] })
+	maps.DeleteFunc(s.reportedDead, func(server string, _ mono.Time) bool { return !known[server] })
+	maps.DeleteFunc(s.reports, func(server string, _ []*modelReport) bool { return !known[server] })
 }
 
-// tidyBranches forgets the deadlines of branches on which nothing lies any more.
-func (s *slow) tidyBranches() {
-	maps.DeleteFunc(s.in, func(b slowBranch, _ mono.Time) bool {
-		_, count := s.on(b, false)
+// tidyBranches deletes the incoming branches that are empty.
+func (s *model) tidyBranches() {
+	maps.DeleteFunc(s.in, func(b modelBranch, _ mono.Time) bool {
+		_, count := s.digest(b, false)
 		return count == 0
 	})
 }
 
-// known lists the servers of which anything is left.
-func (s *slow) known() map[string]bool {
+// known returns the servers that have a pointer or an outgoing branch.
+func (s *model) known() map[string]bool {
 	known := make(map[string]bool)
 	for _, p := range s.list {
 		known[p.server] = true
@@ -292,15 +297,15 @@ func (s *slow) known() map[string]bool {
 	return known
 }
 
-func (s *slow) remove(gone *slowPointer) {
-	s.list = slices.DeleteFunc(s.list, func(p *slowPointer) bool { return p == gone })
+func (s *model) remove(gone *modelPointer) {
+	s.list = slices.DeleteFunc(s.list, func(p *modelPointer) bool { return p == gone })
 	s.tidyBranches()
 }
 
-func (s *slow) put(d put, now mono.Time) pointers.ResultKind {
+func (s *model) put(d put, now mono.Time) pointers.ResultKind {
 	defer s.tidy()
 	held := s.find(d.guid, d.app, d.server)
-	if held != nil && held.ends <= now {
+	if held != nil && held.expires <= now {
 		s.remove(held)
 		held = nil
 	}
@@ -308,21 +313,21 @@ func (s *slow) put(d put, now mono.Time) pointers.ResultKind {
 	case d.left <= 0 || d.until <= now:
 		return pointers.Ignored
 	}
-	s.newest(&d, now)
+	s.mergeHeader(&d, now)
 	switch {
 	case held != nil && held.sequence > d.sequence:
 		return pointers.Older
-	case held == nil && d.withdrawn && !s.remembers(d):
+	case held == nil && d.withdrawn && !s.admitsTombstone(d):
 		return pointers.NotHeld
 	}
-	fits := s.room(held, d)
+	fits := s.admitsDeposit(held, d)
 	if !fits && !(held != nil && d.withdrawn) {
 		return pointers.Full
 	}
 	kind := pointers.Same
 	switch {
 	case held == nil:
-		kind, held = pointers.Stored, &slowPointer{guid: d.guid, app: d.app, server: d.server, lies: make(map[lie]bool)}
+		kind, held = pointers.Stored, &modelPointer{guid: d.guid, app: d.app, server: d.server, places: make(map[place]bool)}
 		s.list = append(s.list, held)
 		held.latency = mono.Time(max(d.latency, 0))
 	case d.sequence > held.sequence:
@@ -334,54 +339,54 @@ func (s *slow) put(d put, now mono.Time) pointers.ResultKind {
 		held.latency = min(held.latency, mono.Time(d.latency))
 	}
 	if kind != pointers.Same {
-		s.take(held, d, now)
-	} else if held.adds(d) {
+		s.setRecord(held, d, now)
+	} else if held.gainsProof(d) {
 		held.proven[d.under], held.size = true, held.size+d.size()
 	}
 	if kind == pointers.Renewed {
-		s.clear()
+		s.limitTombstones()
 	}
 	if fits {
-		held.lies[d.lie()] = true
-		b := slowBranch{d.server, d.from, d.copy}
+		held.places[d.place()] = true
+		b := modelBranch{d.server, d.from, d.copy}
 		s.in[b] = max(s.in[b], d.until)
 	}
 	return kind
 }
 
-// remembers reports whether there is room for the tombstone of what is not held.
-func (s *slow) remembers(d put) bool {
-	all, _, _ := s.sum((*slowPointer).gone)
-	beside := s.count(func(p *slowPointer) bool { return p.gone() && p.key() == d.key() })
-	of := s.count(func(p *slowPointer) bool { return p.gone() && p.server == d.server })
+// admitsTombstone reports whether the limits admit a tombstone for a pointer that is not stored.
+func (s *model) admitsTombstone(d put) bool {
+	all, _, _ := s.sum((*modelPointer).withdrawn)
+	beside := s.count(func(p *modelPointer) bool { return p.withdrawn() && p.key() == d.key() })
+	of := s.count(func(p *modelPointer) bool { return p.withdrawn() && p.server == d.server })
 	return d.server == s.self || s.fits(d, nil) && beside < s.limits.PerObject && of < s.limits.PerServer && all < s.limits.PerNode
 }
 
-// clear forgets the oldest tombstones if there are too many.
-func (s *slow) clear() {
+// limitTombstones deletes the oldest tombstones if there are too many.
+func (s *model) limitTombstones() {
 	many, large := s.limits.PerNode, s.limits.Bytes/2
-	if all, bytes, _ := s.sum((*slowPointer).gone); all <= many && bytes <= large {
+	if all, bytes, _ := s.sum((*modelPointer).withdrawn); all <= many && bytes <= large {
 		return
 	}
 	for {
-		all, bytes, _ := s.sum((*slowPointer).gone)
+		all, bytes, _ := s.sum((*modelPointer).withdrawn)
 		if all <= 1 || all <= many*7/8 && bytes <= s.limits.Bytes*7/16 {
 			return
 		}
-		s.remove(slices.MinFunc(s.list, func(a, b *slowPointer) int { return cmp.Compare(s.age(a), s.age(b)) }))
+		s.remove(slices.MinFunc(s.list, func(a, b *modelPointer) int { return cmp.Compare(s.age(a), s.age(b)) }))
 	}
 }
 
-// age orders tombstones before what is none.
-func (s *slow) age(p *slowPointer) int {
-	if !p.gone() || p.server == s.self {
-		return s.turns + 1
+// age returns a sort key that puts other servers' tombstones first, oldest to newest.
+func (s *model) age(p *modelPointer) int {
+	if !p.withdrawn() || p.server == s.self {
+		return s.tombstones + 1
 	}
-	return p.turn
+	return p.tombstoneOrder
 }
 
-// batch lists the pointers of the batch that a deposit is of, if that may be renewed.
-func (s *slow) batch(d put) (all []*slowPointer) {
+// batch returns the stored pointers that share a renewable header with d.
+func (s *model) batch(d put) (all []*modelPointer) {
 	for _, p := range s.list {
 		if p.renewable && d.renewable() && p.server == d.server && p.app == d.app && p.sequence == d.sequence {
 			all = append(all, p)
@@ -390,132 +395,136 @@ func (s *slow) batch(d put) (all []*slowPointer) {
 	return all
 }
 
-// newest has a deposit and what is held of its batch be of the newer header of both.
-func (s *slow) newest(d *put, now mono.Time) {
-	d.came = d.size()
+// mergeHeader updates d and the stored pointers of its batch to the newer of their two headers.
+func (s *model) mergeHeader(d *put, now mono.Time) {
+	d.originalSize = d.size()
 	for _, p := range s.batch(*d) {
 		if p.version < d.version() {
-			p.version, p.ends = d.version(), max(p.ends, now.Add(d.left))
+			p.version, p.expires = d.version(), max(p.expires, now.Add(d.left))
 		}
 		d.renewed = p.version - d.sequence
 	}
 }
 
-// adds reports whether a deposit brings another proof of the record that p has.
-func (p *slowPointer) adds(d put) bool {
+// gainsProof reports whether d carries the same record as p, with a proof for a new salt.
+func (p *modelPointer) gainsProof(d put) bool {
 	return d.sequence == p.sequence && d.under > 0 && len(p.proven) > 0 && !p.proven[d.under] && d.withdrawn == (p.state == pointers.Withdrawn)
 }
 
-// take makes the record of a deposit that of a pointer.
-func (s *slow) take(p *slowPointer, d put, now mono.Time) {
-	p.sequence, p.version, p.ends, p.size, p.state = d.sequence, d.version(), now.Add(d.left), d.size(), pointers.Live
+// setRecord replaces the record of p with that of d.
+func (s *model) setRecord(p *modelPointer, d put, now mono.Time) {
+	p.sequence, p.version, p.expires, p.size, p.state = d.sequence, d.version(), now.Add(d.left), d.size(), pointers.Live
 	p.renewable, p.proven = d.renewable(), make(map[int]bool)
-	for _, o := range s.batch(d) { // its header lasts as long as the longest that was said
-		o.ends = max(o.ends, p.ends)
-		p.ends = o.ends
+	// The shared header keeps the longest lifetime that any deposit has granted.
+	for _, o := range s.batch(d) {
+		o.expires = max(o.expires, p.expires)
+		p.expires = o.expires
 	}
 	if d.under > 0 {
 		p.proven[d.under] = true
 	}
-	if s.buried[d.server] != 0 {
+	if s.foundDead[d.server] != 0 {
 		p.state = pointers.Dead
 	}
 	if d.withdrawn {
-		s.turns++
-		p.state, p.turn = pointers.Withdrawn, s.turns
+		s.tombstones++
+		p.state, p.tombstoneOrder = pointers.Withdrawn, s.tombstones
 	}
 }
 
-func (s *slow) renew(d put, now mono.Time) bool {
+func (s *model) renew(d put, now mono.Time) bool {
 	defer s.tidy()
 	held := s.find(d.guid, d.app, d.server)
 	if held == nil || d.left <= 0 {
 		return false
 	}
-	if s.newest(&d, now); d.sequence <= held.sequence || !s.grows(held, d) || s.revives(held, d) && (s.crowded(d) || !s.fresh(held, d)) {
+	if s.mergeHeader(&d, now); d.sequence <= held.sequence || !s.hasBytesFor(held, d) || s.revives(held, d) && (s.objectFull(d) || !s.admitsRevival(held, d)) {
 		return false
 	}
-	s.take(held, d, now)
-	s.clear()
+	s.setRecord(held, d, now)
+	s.limitTombstones()
 	return true
 }
 
-// grows reports whether the limits admit d's record instead of that of p.
-func (s *slow) grows(p *slowPointer, d put) bool {
-	_, bytes, _ := s.theirs()
+// hasBytesFor reports whether the byte limit allows d to replace the record of p or add a proof to
+// it.
+func (s *model) hasBytesFor(p *modelPointer, d put) bool {
+	_, bytes, _ := s.othersLoad()
 	switch {
 	case d.server == s.self || d.withdrawn:
 		return true
-	case p.adds(d):
+	case p.gainsProof(d):
 		return bytes+d.size() <= s.limits.Bytes
 	}
 	return d.sequence <= p.sequence || bytes-p.size+d.size() <= s.limits.Bytes
 }
 
-// room applies the limits, and makes room if it may. A pointer that is held takes its place on
-// one branch more.
-func (s *slow) room(held *slowPointer, d put) bool {
-	_, _, lies := s.theirs()
-	_, _, mine := s.brought(d.from)
+// admitsDeposit applies the limits to d, evicting a pointer if that is allowed. held is the stored
+// pointer for the same key and server, or nil; it needs only one more placement.
+func (s *model) admitsDeposit(held *modelPointer, d put) bool {
+	_, _, places := s.othersLoad()
+	_, _, mine := s.peerLoad(d.from)
 	switch {
 	case d.server == s.self || held == nil && d.withdrawn:
 		return true
 	case held != nil:
 		on := 0
-		for l := range held.lies {
+		for l := range held.places {
 			if l.peer == d.from && l.copy == d.copy && !l.out {
 				on++
 			}
 		}
-		fits := lies+mine < 4*s.limits.PerNode
+		fits := places+mine < 4*s.limits.PerNode
 		if d.withdrawn {
-			_, _, lies = s.sum((*slowPointer).gone)
-			fits = lies < 4*s.limits.PerNode
+			_, _, places = s.sum((*modelPointer).withdrawn)
+			fits = places < 4*s.limits.PerNode
 		}
-		fits = held.lies[d.lie()] || on < wire.MaxRoots && fits
-		return fits && s.grows(held, d) && (!s.revives(held, d) || s.fresh(held, d))
+		fits = held.places[d.place()] || on < wire.MaxRoots && fits
+		return fits && s.hasBytesFor(held, d) && (!s.revives(held, d) || s.admitsRevival(held, d))
 	}
 	return s.admits(d)
 }
 
-// revives reports whether d takes the place of a tombstone, which is one pointer more.
-func (s *slow) revives(held *slowPointer, d put) bool {
-	return held.gone() && !d.withdrawn && d.server != s.self && d.sequence > held.sequence
+// revives reports whether d replaces the tombstone held with a live pointer, which counts as a new
+// pointer.
+func (s *model) revives(held *modelPointer, d put) bool {
+	return held.withdrawn() && !d.withdrawn && d.server != s.self && d.sequence > held.sequence
 }
 
-// fresh reports whether there is room for that, and for the places where the tombstone lies.
-func (s *slow) fresh(held *slowPointer, d put) bool {
-	_, _, lies := s.theirs()
-	for l := range held.lies {
+// admitsRevival reports whether the limits admit d in place of the tombstone held, including the
+// tombstone's placements.
+func (s *model) admitsRevival(held *modelPointer, d put) bool {
+	_, _, places := s.othersLoad()
+	for l := range held.places {
 		if !l.out {
-			lies++
+			places++
 		}
 	}
-	return lies < 4*s.limits.PerNode && s.admits(d)
+	return places < 4*s.limits.PerNode && s.admits(d)
 }
 
-// crowded reports whether another server of an object would have to give way to a new one.
-func (s *slow) crowded(d put) bool {
-	return s.count(func(p *slowPointer) bool { return !p.gone() && p.key() == d.key() }) >= s.limits.PerObject
+// objectFull reports whether the object of d has the maximum number of servers.
+func (s *model) objectFull(d put) bool {
+	return s.count(func(p *modelPointer) bool { return !p.withdrawn() && p.key() == d.key() }) >= s.limits.PerObject
 }
 
-// admits applies the limits to a pointer that is not held, and makes room if it may.
-func (s *slow) admits(d put) bool {
+// admits applies the limits to a new pointer, evicting another if that is allowed.
+func (s *model) admits(d put) bool {
 	switch {
-	case s.count(func(p *slowPointer) bool { return !p.gone() && p.server == d.server }) >= s.limits.PerServer:
+	case s.count(func(p *modelPointer) bool { return !p.withdrawn() && p.server == d.server }) >= s.limits.PerServer:
 		return false
-	case !s.crowded(d):
+	case !s.objectFull(d):
 		return s.fits(d, nil)
 	}
-	if s.buried[d.server] != 0 {
+	if s.foundDead[d.server] != 0 {
 		return false
 	}
-	// The farthest of those that seem dead goes first.
-	listed := slices.DeleteFunc(slices.Clone(s.list), func(p *slowPointer) bool { return p.gone() || p.key() != d.key() })
-	dead := slices.DeleteFunc(slices.Clone(listed), func(p *slowPointer) bool { return p.state != pointers.Dead })
+	// Evict the farthest dead server first.
+	listed := slices.DeleteFunc(slices.Clone(s.list), func(p *modelPointer) bool { return p.withdrawn() || p.key() != d.key() })
+	dead := slices.DeleteFunc(slices.Clone(listed), func(p *modelPointer) bool { return p.state != pointers.Dead })
 	slices.SortFunc(dead, s.compare)
 	for _, p := range slices.Backward(dead) {
-		if p.server != s.self && s.yields(listed, p, d.from) {
+		if p.server != s.self && s.evictable(listed, p, d.from) {
 			if s.fits(d, p) {
 				s.remove(p)
 				return true
@@ -527,14 +536,14 @@ func (s *slow) admits(d put) bool {
 	if len(live) == 0 {
 		return false
 	}
-	// Where nobody says where it is, the farthest goes that may, but never out of the nearer half.
+	// The model has no coordinates, so evict the farthest evictable pointer outside the nearer half.
 	all := slices.Clone(live)
-	slices.SortStableFunc(live, func(a, b *slowPointer) int { return cmp.Compare(a.latency, b.latency) })
+	slices.SortStableFunc(live, func(a, b *modelPointer) int { return cmp.Compare(a.latency, b.latency) })
 	for i := len(live); i >= (len(live)+1)/2; i-- {
 		if i == 0 || live[i-1].latency <= mono.Time(max(d.latency, 0)) {
-			return false // d is the farthest that may go
+			return false // d itself is the farthest evictable candidate
 		}
-		if farthest := live[i-1]; farthest.server != s.self && s.yields(all, farthest, d.from) {
+		if farthest := live[i-1]; farthest.server != s.self && s.evictable(all, farthest, d.from) {
 			if !s.fits(d, farthest) {
 				return false
 			}
@@ -545,10 +554,10 @@ func (s *slow) admits(d put) bool {
 	return false
 }
 
-// live lists the live pointers of an object, in the order in which they are offered.
-func (s *slow) live(key pointers.Key, now mono.Time) (live []*slowPointer) {
+// live returns the live pointers for key, in the order in which lookups return them.
+func (s *model) live(key pointers.Key, now mono.Time) (live []*modelPointer) {
 	for _, p := range s.list {
-		if p.key() == key && p.state == pointers.Live && s.until(p) > now {
+		if p.key() == key && p.state == pointers.Live && s.deadline(p) > now {
 			live = append(live, p)
 		}
 	}
@@ -557,85 +566,85 @@ func (s *slow) live(key pointers.Key, now mono.Time) (live []*slowPointer) {
 }
 
 // compare orders pointers of one object that are in the same state.
-func (s *slow) compare(a, b *slowPointer) int {
+func (s *model) compare(a, b *modelPointer) int {
 	return cmp.Or(
-		cmp.Compare(min(s.doubted[a.server], 1), min(s.doubted[b.server], 1)),
+		cmp.Compare(min(s.reportedDead[a.server], 1), min(s.reportedDead[b.server], 1)),
 		cmp.Compare(a.latency, b.latency), idspace.Compare(named(a.server), named(b.server)),
 	)
 }
 
-func (s *slow) lay(p *slowPointer, to lie) (fresh bool) {
+func (s *model) addOutgoing(p *modelPointer, to place) (fresh bool) {
 	defer s.tidy()
-	fresh = !p.lies[to]
-	p.lies[to] = true
-	s.out[slowBranch{p.server, to.peer, to.copy}] = true
+	fresh = !p.places[to]
+	p.places[to] = true
+	s.out[modelBranch{p.server, to.peer, to.copy}] = true
 	return fresh
 }
 
-func (s *slow) takeOff(p *slowPointer, l lie) {
-	delete(p.lies, l)
+func (s *model) removePlacement(p *modelPointer, l place) {
+	delete(p.places, l)
 	s.tidy()
 }
 
-func (s *slow) cut(b slowBranch) {
-	if _, count := s.on(b, true); count == 0 {
+func (s *model) forgetBranch(b modelBranch) {
+	if _, count := s.digest(b, true); count == 0 {
 		delete(s.out, b)
 	}
 	s.tidy()
 }
 
-func (s *slow) bury(server string, now mono.Time) int {
+func (s *model) hide(server string, now mono.Time) int {
 	if server == s.self || !s.known()[server] {
 		return 0
 	}
-	s.buried[server] = max(now, 1)
-	return s.turn(server, pointers.Live, pointers.Dead)
+	s.foundDead[server] = max(now, 1)
+	return s.changeState(server, pointers.Live, pointers.Dead)
 }
 
-func (s *slow) turn(server string, from, to pointers.State) (turned int) {
+func (s *model) changeState(server string, from, to pointers.State) (changed int) {
 	for _, p := range s.list {
 		if p.server == server && p.state == from {
 			p.state = to
-			turned++
+			changed++
 		}
 	}
-	return turned
+	return changed
 }
 
-// mostAccusers is how many neighbors' accusations of one server are kept.
-const mostAccusers = 16
+// maxReporters mirrors maxDeathReports in package pointers.
+const maxReporters = 16
 
-func (s *slow) doubt(server, by string, now mono.Time) bool {
+func (s *model) rankLast(server, by string, now mono.Time) bool {
 	if server == s.self {
 		return false
 	}
-	list := s.accused[server]
-	i := slices.IndexFunc(list, func(a *slowAccusation) bool { return a.by == by })
-	if i < 0 && len(list) >= mostAccusers {
-		list = slices.DeleteFunc(list, func(a *slowAccusation) bool { return !s.comesFrom(server, a.by) })
-		s.accused[server] = list
-		if len(list) >= mostAccusers {
+	list := s.reports[server]
+	i := slices.IndexFunc(list, func(a *modelReport) bool { return a.by == by })
+	if i < 0 && len(list) >= maxReporters {
+		list = slices.DeleteFunc(list, func(a *modelReport) bool { return !s.comesFrom(server, a.by) })
+		s.reports[server] = list
+		if len(list) >= maxReporters {
 			return false
 		}
 	}
 	if i < 0 {
 		i = len(list)
-		list = append(list, &slowAccusation{by: by})
-		s.accused[server] = list
+		list = append(list, &modelReport{by: by})
+		s.reports[server] = list
 	}
 	if list[i].refuted >= 2 {
 		return false
 	}
 	list[i].open = true
-	if s.doubted[server] != 0 {
+	if s.reportedDead[server] != 0 {
 		return false
 	}
-	s.doubted[server] = max(now, 1)
+	s.reportedDead[server] = max(now, 1)
 	return true
 }
 
-// comesFrom reports whether a neighbor has laid something of a server here.
-func (s *slow) comesFrom(server, peer string) bool {
+// comesFrom reports whether there is an incoming branch of server from peer.
+func (s *model) comesFrom(server, peer string) bool {
 	for b := range s.in {
 		if b.server == server && b.peer == peer {
 			return true
@@ -644,37 +653,37 @@ func (s *slow) comesFrom(server, peer string) bool {
 	return false
 }
 
-func (s *slow) revive(server string, made mono.Time) int {
-	if s.doubted[server] != 0 && made > s.doubted[server] {
-		delete(s.doubted, server)
-		for _, a := range s.accused[server] {
+func (s *model) restore(server string, made mono.Time) int {
+	if s.reportedDead[server] != 0 && made > s.reportedDead[server] {
+		delete(s.reportedDead, server)
+		for _, a := range s.reports[server] {
 			if a.open {
 				a.open, a.refuted = false, a.refuted+1
 			}
 		}
 	}
-	if s.buried[server] == 0 || made <= s.buried[server] {
+	if s.foundDead[server] == 0 || made <= s.foundDead[server] {
 		return 0
 	}
-	delete(s.buried, server)
-	return s.turn(server, pointers.Dead, pointers.Live)
+	delete(s.foundDead, server)
+	return s.changeState(server, pointers.Dead, pointers.Live)
 }
 
-// expire takes what is over off its branches, and lists what was forgotten.
-func (s *slow) expire(now mono.Time) (gone int) {
+// expire removes all expired placements and records, and returns the number of deleted pointers.
+func (s *model) expire(now mono.Time) (gone int) {
 	before := len(s.list)
 	for b, until := range s.in {
 		for _, p := range s.list {
-			for l := range p.lies {
+			for l := range p.places {
 				if until <= now && p.server == b.server && l.peer == b.peer && l.copy == b.copy && !l.out {
-					delete(p.lies, l)
+					delete(p.places, l)
 				}
 			}
 		}
 	}
 	s.tidy()
 	for _, p := range slices.Clone(s.list) {
-		if p.ends <= now {
+		if p.expires <= now {
 			s.remove(p)
 		}
 	}
@@ -682,16 +691,16 @@ func (s *slow) expire(now mono.Time) (gone int) {
 	return before - len(s.list)
 }
 
-// next is when the next pointers run out.
-func (s *slow) next() (at mono.Time, ok bool) {
+// next returns the earliest branch deadline or record expiry.
+func (s *model) next() (at mono.Time, ok bool) {
 	for _, until := range s.in {
 		if !ok || until < at {
 			at, ok = until, true
 		}
 	}
 	for _, p := range s.list {
-		if !ok || p.ends < at {
-			at, ok = p.ends, true
+		if !ok || p.expires < at {
+			at, ok = p.expires, true
 		}
 	}
 	return at, ok

@@ -8,16 +8,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Placement is a pointer on a branch, under a salt.
+// Placement is the presence of a pointer on one branch under one salt.
 type Placement struct {
 	*Pointer
 	place
 }
 
-// Branch is the branch of l, whether or not the pointer is still there.
+// Branch returns the branch of l, even if the pointer has since been removed from it.
 func (l Placement) Branch() *Branch { return l.branch }
 
-// CurrentBranch is the branch of l, nil if the pointer was removed from it.
+// CurrentBranch returns the branch of l, or nil if the pointer has been removed from it.
 func (l Placement) CurrentBranch() *Branch {
 	if l.Pointer == nil || !l.isAt(l.place) {
 		return nil
@@ -25,11 +25,11 @@ func (l Placement) CurrentBranch() *Branch {
 	return l.branch
 }
 
-// Print stands for l in listings: a hash of the object, the application, the salt, and the batch,
-// or if this is never renewed the sequence.
-func (l Placement) Print() uint64 { return l.PrintUnder(l.Salt, l.Roots) }
+// Fingerprint identifies l in listings. It is a hash of the object, the application, the salt, and
+// the batch name or, if the header is not renewable, the sequence.
+func (l Placement) Fingerprint() uint64 { return l.FingerprintForSalt(l.Salt, l.Roots) }
 
-// Placements lists the branches on which p is. None may be added or removed meanwhile.
+// Placements iterates over the placements of p. They must not be modified during the iteration.
 func (p *Pointer) Placements() iter.Seq[Placement] {
 	return func(yield func(Placement) bool) {
 		for e := &p.sliceEntry; e != nil; e = p.after(e) {
@@ -42,8 +42,8 @@ func (p *Pointer) Placements() iter.Seq[Placement] {
 	}
 }
 
-// received lists the incoming branches on which p is.
-func (p *Pointer) received() iter.Seq[Placement] {
+// incoming iterates over the placements of p on incoming branches.
+func (p *Pointer) incoming() iter.Seq[Placement] {
 	return func(yield func(Placement) bool) {
 		for l := range p.Placements() {
 			if !l.branch.Out && !yield(l) {
@@ -53,9 +53,9 @@ func (p *Pointer) received() iter.Seq[Placement] {
 	}
 }
 
-// timesReceived is on how many incoming branches p is, counting each salt.
-func (p *Pointer) timesReceived() (n int) {
-	for range p.received() {
+// numIncoming returns the number of incoming placements of p.
+func (p *Pointer) numIncoming() (n int) {
+	for range p.incoming() {
 		n++
 	}
 	return n
@@ -63,15 +63,16 @@ func (p *Pointer) timesReceived() (n int) {
 
 // isFirst reports whether l is the first incoming placement of its pointer.
 func (l Placement) isFirst() bool {
-	for first := range l.received() {
+	for first := range l.incoming() {
 		return first == l
 	}
 	return false
 }
 
-// firstReceived is the first placement of p that a neighbor brought, empty if there is none.
-func (p *Pointer) firstReceived(from idspace.ID) Placement {
-	for l := range p.received() {
+// firstIncomingFrom returns the first placement of p received from a neighbor, or the zero
+// Placement.
+func (p *Pointer) firstIncomingFrom(from idspace.ID) Placement {
+	for l := range p.incoming() {
 		if l.branch.Peer == from {
 			return l
 		}
@@ -79,9 +80,9 @@ func (p *Pointer) firstReceived(from idspace.ID) Placement {
 	return Placement{}
 }
 
-// senders lists the neighbors that have stored p here.
+// senders returns the neighbors that have stored p at this node.
 func (p *Pointer) senders() (peers []idspace.ID) {
-	for l := range p.received() {
+	for l := range p.incoming() {
 		if !slices.Contains(peers, l.branch.Peer) {
 			peers = append(peers, l.branch.Peer)
 		}
@@ -89,9 +90,9 @@ func (p *Pointer) senders() (peers []idspace.ID) {
 	return peers
 }
 
-// PassedOn lists the neighbors to which p was passed on along the path of a salt. A path that was
-// left lately is still among them.
-func (p *Pointer) PassedOn(salt, roots int) iter.Seq[Placement] {
+// NextHops iterates over the outgoing placements of p on the path for salt. A former next hop is
+// included until its placement is removed.
+func (p *Pointer) NextHops(salt, roots int) iter.Seq[Placement] {
 	return func(yield func(Placement) bool) {
 		for l := range p.Placements() {
 			if l.branch.Out && l.onPath(salt, roots) && !yield(l) {
@@ -101,9 +102,9 @@ func (p *Pointer) PassedOn(salt, roots int) iter.Seq[Placement] {
 	}
 }
 
-// OnPath reports whether p has come along the path of a salt.
+// OnPath reports whether p has an incoming placement on the path for salt.
 func (p *Pointer) OnPath(salt, roots int) bool {
-	for l := range p.received() {
+	for l := range p.incoming() {
 		if l.onPath(salt, roots) {
 			return true
 		}
@@ -117,7 +118,8 @@ func (l place) onPath(salt, roots int) bool {
 
 func (p *Pointer) isAt(l place) bool { return slices.Contains(p.entryFor(l.Salt).places, l) }
 
-// AddOutgoing notes that this node stores p at a peer; fresh if it did not so far.
+// AddOutgoing records that this node stores p at the neighbor to. fresh reports whether the
+// placement is new.
 func (s *Store) AddOutgoing(p *Pointer, to idspace.ID, copy wire.Copy, salt, roots int) (l Placement, fresh bool) {
 	s.changes++
 	l = Placement{p, place{s.branch(p.Server, to, copy, true), salt, roots}}
@@ -127,32 +129,33 @@ func (s *Store) AddOutgoing(p *Pointer, to idspace.ID, copy wire.Copy, salt, roo
 	return l, fresh
 }
 
-// add puts a pointer on a branch.
+// add adds placement l and updates the digest of its branch.
 func (s *Store) add(l Placement) {
 	e := l.entryFor(l.Salt)
-	var room [8]place // enough for most pointers, and on the stack
-	e.move(l.Pointer, shared{e.State, e.Latency, append(append(room[:0], e.places...), l.place)})
-	s.countOn(l)
+	var buf [8]place // avoids a heap allocation for most pointers
+	e.move(l.Pointer, shared{e.State, e.Latency, append(append(buf[:0], e.places...), l.place)})
+	s.addToDigest(l)
 }
 
-// remove takes a pointer off a branch.
+// remove removes placement l and updates the digest of its branch.
 func (s *Store) remove(l Placement) {
 	s.changes++
 	e := l.entryFor(l.Salt)
-	var room [8]place
-	rest := slices.DeleteFunc(append(room[:0], e.places...), func(o place) bool { return o == l.place })
+	var buf [8]place
+	rest := slices.DeleteFunc(append(buf[:0], e.places...), func(o place) bool { return o == l.place })
 	e.move(l.Pointer, shared{e.State, e.Latency, rest})
-	s.countOff(l)
+	s.removeFromDigest(l)
 }
 
-// countOn notes that a branch has one more pointer.
-func (s *Store) countOn(l Placement) {
+// addToDigest adds l to the length and digest of its branch.
+func (s *Store) addToDigest(l Placement) {
 	l.branch.len++
 	l.branch.changeDigest(l.branch.sum.Plus(s.term(l.Pointer, l.Salt, l.Roots)))
 }
 
-// countOff notes that a branch has one pointer less. It may be empty then.
-func (s *Store) countOff(l Placement) {
+// removeFromDigest subtracts l from the length and digest of its branch. If the branch becomes
+// empty, an incoming one is deleted and an outgoing one is queued for Emptied.
+func (s *Store) removeFromDigest(l Placement) {
 	b := l.branch
 	b.len--
 	b.changeDigest(b.sum.Minus(s.term(l.Pointer, l.Salt, l.Roots)))
@@ -161,13 +164,13 @@ func (s *Store) countOff(l Placement) {
 	case b.Out:
 		s.emptied = append(s.emptied, b)
 	default:
-		s.cut(b)
+		s.deleteBranch(b)
 	}
 }
 
-// RemovePlacement takes a pointer off a branch. If it was the last incoming one, the pointer is
-// forgotten.
-func (s *Store) RemovePlacement(l Placement) (forgotten bool) {
+// RemovePlacement removes l. If l was the last incoming placement, the pointer is deleted and
+// deleted is true.
+func (s *Store) RemovePlacement(l Placement) (deleted bool) {
 	b := l.CurrentBranch()
 	switch {
 	case b == nil:
@@ -175,7 +178,7 @@ func (s *Store) RemovePlacement(l Placement) (forgotten bool) {
 	case b.Out:
 		s.remove(l)
 		return false
-	case l.timesReceived() == 1:
+	case l.numIncoming() == 1:
 		s.drop(l.Pointer)
 		return true
 	}

@@ -13,35 +13,36 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Key names what is published: an object of an application.
+// Key identifies a published object within an application.
 type Key struct {
 	GUID idspace.ID
 	App  string
 }
 
-// Compare orders keys by object, then by application.
+// Compare orders keys by GUID, then by application.
 func (k Key) Compare(o Key) int {
 	return cmp.Or(idspace.Compare(k.GUID, o.GUID), strings.Compare(k.App, o.App))
 }
 
-// Valid reports whether messages can carry k.
+// Valid reports whether the application name is valid UTF-8 and within the wire format's length
+// limit.
 func (k Key) Valid() bool { return len(k.App) <= wire.MaxApp && utf8.ValidString(k.App) }
 
-// String is the key in traces.
+// String formats the key for traces.
 func (k Key) String() string { return k.GUID.Short() + "/" + k.App }
 
-// Sequence orders a server's records of one object: by the generation of the server, which rises
-// when it restarts, then by a counter.
+// Sequence orders one server's records for an object: first by the server's generation, which
+// increases with each restart, then by a counter.
 type Sequence struct{ Generation, Counter uint64 }
 
-// SequenceOf is the sequence of a record's objects. Renewing the record does not change it, so
-// that an object that was taken out of the batch in between stays withdrawn.
+// SequenceOf returns the sequence of the objects under r. Renewing the header does not change it,
+// so a renewal cannot override the later withdrawal of an object in the batch.
 func SequenceOf(r *wire.BatchRecord) Sequence {
 	generation, counter := r.Since()
 	return Sequence{generation, counter}
 }
 
-// VersionOf orders the headers of one batch: each renewal has a higher version.
+// VersionOf returns the sequence of the header r itself, which increases with each renewal.
 func VersionOf(r *wire.BatchRecord) Sequence { return Sequence{r.Generation, r.Counter} }
 
 // Above reports whether s is higher than o.
@@ -49,59 +50,59 @@ func (s Sequence) Above(o Sequence) bool {
 	return s.Generation > o.Generation || s.Generation == o.Generation && s.Counter > o.Counter
 }
 
-// String is the sequence in traces.
+// String formats the sequence for traces.
 func (s Sequence) String() string { return fmt.Sprintf("%d.%d", s.Generation, s.Counter) }
 
-// State says whether a pointer is offered to those who look for the object.
+// State determines whether lookups return a pointer. Only Live pointers are returned.
 type State uint8
 
-// The states of a pointer.
+// Pointer states.
 const (
 	Live      State = iota
 	Withdrawn       // a tombstone: the server no longer has the object
-	Dead            // hidden: the server was found dead. A later sign of life makes it live again
+	Dead            // hidden because the server was found dead; reverts to Live if it returns
 )
 
 var stateNames = [...]string{"live", "withdrawn", "dead"}
 
-// String is the state in traces.
+// String returns the name of the state, for traces.
 func (s State) String() string { return stateNames[s] }
 
-// Pointer says that Server has an object. Only the Store changes it. A node may hold millions of
-// pointers, so it keeps once, in their group, what they have in common.
+// Pointer records that a server has an object. Only the Store may modify it. A node may hold
+// millions of pointers, so the data that several have in common is stored once, in their group.
 type Pointer struct{ sliceEntry }
 
-// sliceEntry is the place of a pointer in a batch slice. A pointer has one entry for each salt
-// under which its proof came: this node's own objects have several.
+// sliceEntry is a pointer's position in a batch slice. A pointer has one entry for each salt for
+// which it has a proof; this node's own objects have several.
 type sliceEntry struct {
 	*group
-	index   uint16 // in the slice, which has no more than wire.MaxItems
-	inGroup uint16 // the index in group.pointers
-	next    int32  // the next entry's index in Server.moreEntries, plus one; zero after the last
+	index   uint16 // index in the slice; less than wire.MaxItems
+	inGroup uint16 // index in group.pointers
+	next    int32  // 1 + index of the next entry in Server.moreEntries; 0 for the last
 }
 
-// GUID is the object.
+// GUID returns the object's identifier.
 func (p *Pointer) GUID() idspace.ID { return p.slice.GUID(int32(p.index)) }
 
-// Key is what is published.
+// Key returns the object's GUID and application.
 func (p *Pointer) Key() Key { return Key{p.GUID(), p.slice.app} }
 
-// Header is the newest header of the pointer's batch.
+// Header returns the newest header of the pointer's batch.
 func (p *Pointer) Header() *Header { return p.slice.header }
 
-// Record is the signed record of the header.
+// Record returns the signed record of the pointer's header.
 func (p *Pointer) Record() *wire.SignedRecord { return p.slice.header.Signed }
 
-// Sequence is the sequence of the record's objects.
+// Sequence returns the sequence of the pointer's record.
 func (p *Pointer) Sequence() Sequence { return p.slice.header.Sequence }
 
-// Expires is when the record runs out.
+// Expires returns the time at which the pointer's record expires.
 func (p *Pointer) Expires() mono.Time { return p.slice.header.at }
 
-// Deadline is when the pointer is forgotten unless the server gives a sign of life: at the latest
-// deadline of the branches that brought it, or when its record runs out.
+// Deadline returns the time at which p expires unless it is refreshed: the latest deadline of its
+// incoming branches, or the expiry of its record if that is earlier.
 func (p *Pointer) Deadline() (until mono.Time) {
-	for l := range p.received() {
+	for l := range p.incoming() {
 		until = max(until, l.branch.at)
 	}
 	return min(until, p.Expires())
@@ -109,23 +110,24 @@ func (p *Pointer) Deadline() (until mono.Time) {
 
 func (p *Pointer) live(now mono.Time) bool { return p.State == Live && p.Deadline() > now }
 
-// Alone reports whether the pointer is the only one of its batch, which needs no proof.
-func (p *Pointer) Alone() bool { return p.slice.list == nil }
+// IsSingle reports whether p belongs to a batch of one, and so needs no proof.
+func (p *Pointer) IsSingle() bool { return p.slice.list == nil }
 
-// CameIn reports whether a slice brought the pointer. Other slices only added proofs.
-func (p *Pointer) CameIn(slice *BatchSlice) bool { return p.slice == slice }
+// StoredFrom reports whether slice is the one from which p was first stored, as opposed to one that
+// only added a proof.
+func (p *Pointer) StoredFrom(slice *BatchSlice) bool { return p.slice == slice }
 
-// SliceUnder returns the slice that proves the pointer under a salt, and the pointer's index there;
-// nil if there is none.
-func (p *Pointer) SliceUnder(salt int) (slice *BatchSlice, index int32) {
+// SliceForSalt returns the slice that proves p under salt, and the index of p in it. The slice is
+// nil if p has no proof for that salt.
+func (p *Pointer) SliceForSalt(salt int) (slice *BatchSlice, index int32) {
 	if e := p.entryFor(salt); e.slice.proves(salt) {
 		return e.slice, int32(e.index)
 	}
 	return nil, 0
 }
 
-// Proof proves that the pointer's object belongs to the batch, under a salt. It is nil if the
-// batch has only this object.
+// Proof returns a proof that the pointer's object belongs to its batch, and the salt to which the
+// proof applies. The proof is nil for a batch of one.
 func (p *Pointer) Proof() (list []byte, salt int) {
 	if p.slice.list == nil {
 		return nil, 0
@@ -133,7 +135,7 @@ func (p *Pointer) Proof() (list []byte, salt int) {
 	return p.slice.list.Prove([]int32{int32(p.index)}), p.slice.Salt()
 }
 
-// size is how many bytes of records and proofs p counts for.
+// size returns the bytes of records and proofs that are charged for p.
 func (p *Pointer) size() (n int) {
 	for e := range p.entries() {
 		n += e.slice.bytesEach
@@ -141,7 +143,7 @@ func (p *Pointer) size() (n int) {
 	return n
 }
 
-// entries are the places of p in slices.
+// entries iterates over the slice entries of p.
 func (p *Pointer) entries() iter.Seq[*sliceEntry] {
 	return func(yield func(*sliceEntry) bool) {
 		for e := &p.sliceEntry; e != nil && yield(e); e = p.after(e) {
@@ -149,7 +151,7 @@ func (p *Pointer) entries() iter.Seq[*sliceEntry] {
 	}
 }
 
-// after is the entry that follows e, nil after the last.
+// after returns the entry of p that follows e, or nil if e is the last.
 func (p *Pointer) after(e *sliceEntry) *sliceEntry {
 	if e.next == 0 {
 		return nil
@@ -157,8 +159,8 @@ func (p *Pointer) after(e *sliceEntry) *sliceEntry {
 	return &p.Server.moreEntries[e.next-1]
 }
 
-// entryFor is the entry whose group lists the placements under a salt: the one that proves the
-// pointer under this salt, otherwise the first.
+// entryFor returns the entry whose group holds the placements of p under salt. That is the entry
+// with a proof for salt if there is one, and otherwise the first entry.
 func (p *Pointer) entryFor(salt int) *sliceEntry {
 	for e := range p.entries() {
 		if e.slice.proves(salt) {
@@ -168,7 +170,7 @@ func (p *Pointer) entryFor(salt int) *sliceEntry {
 	return &p.sliceEntry
 }
 
-// entryIn is the entry of p in a group.
+// entryIn returns the entry of p that belongs to g, or nil.
 func (p *Pointer) entryIn(g *group) *sliceEntry {
 	for e := range p.entries() {
 		if e.group == g {
@@ -178,7 +180,7 @@ func (p *Pointer) entryIn(g *group) *sliceEntry {
 	return nil
 }
 
-// addEntry returns a further entry of p, which is in no group yet.
+// addEntry appends an empty entry to p and returns it. The caller must add it to a group.
 func (p *Pointer) addEntry() *sliceEntry {
 	sv := p.Server
 	at := sv.freeEntry
@@ -196,8 +198,8 @@ func (p *Pointer) addEntry() *sliceEntry {
 	return added
 }
 
-// clearEntries frees all entries of p but the first. It returns copies of all, so that the caller
-// can take p out of their groups when it has left them.
+// clearEntries frees all entries of p except the first. It returns copies of all entries, which the
+// caller passes to Store.releaseEntries to remove p from their groups.
 func (p *Pointer) clearEntries() (left []sliceEntry) {
 	for e := range p.entries() {
 		left = append(left, *e)
@@ -212,9 +214,9 @@ func (p *Pointer) clearEntries() (left []sliceEntry) {
 	return left
 }
 
-// standAlone gives a forgotten pointer a slice of its own, so that whoever still has the pointer
-// can ask what it was when the rest of its slice has changed.
-func (p *Pointer) standAlone() {
+// detach gives a deleted pointer a private slice and group. Callers that still hold the pointer can
+// then read its key and state even after the original slice has been compacted.
+func (p *Pointer) detach() {
 	if t := p.slice; t.list != nil {
 		own := &BatchSlice{
 			Roots: t.Roots, name: t.name, app: t.app, guid: p.GUID(), objects: 1, bytesEach: t.bytesEach, header: t.header,
@@ -225,7 +227,7 @@ func (p *Pointer) standAlone() {
 	}
 }
 
-// String is the pointer in traces.
+// String formats the pointer and its placements for traces.
 func (p *Pointer) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v at %s seq=%v %v latency=%v until=%v", p.Key(), p.Server.ID.Short(), p.Sequence(), p.State, p.Latency, p.Deadline())
@@ -239,17 +241,17 @@ func (p *Pointer) String() string {
 	return b.String()
 }
 
-// nearer orders the pointers of one object: live ones first, and among these the servers last
-// that a neighbor has called dead; then by latency. The server's ID breaks ties, so that the
-// order is the same everywhere.
-func nearer(a, b *Pointer) int {
+// comparePointers orders the pointers of one object by preference: live pointers first, then
+// servers that no neighbor has reported dead, then lower latency. Ties are broken by server ID, so
+// that the order is deterministic.
+func comparePointers(a, b *Pointer) int {
 	return cmp.Or(
 		cmp.Compare(min(a.State, Withdrawn), min(b.State, Withdrawn)),
-		cmp.Compare(min(a.Server.calledDead, 1), min(b.Server.calledDead, 1)),
+		cmp.Compare(min(a.Server.reportedDeadAt, 1), min(b.Server.reportedDeadAt, 1)),
 		cmp.Compare(a.Latency, b.Latency),
 		idspace.Compare(a.Server.ID, b.Server.ID),
 	)
 }
 
-// PlacementList lists the placements of p.
+// PlacementList returns the placements of p as a slice.
 func (p *Pointer) PlacementList() []Placement { return slices.Collect(p.Placements()) }

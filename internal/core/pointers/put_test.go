@@ -12,29 +12,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// put is a deposit in the words of these tests.
+// put describes a deposit in test terms, with names instead of identifiers.
 type put struct {
 	guid, app, server string
 	sequence          uint64
-	renewed           uint64 // how much the header is above that, if it may be renewed
+	renewed           uint64 // header version minus sequence, for a renewable batch
 	withdrawn         bool
 	left, latency     time.Duration
 	from              string
 	copy              wire.Copy
-	salt, roots       int // of one root if there is none
+	salt, roots       int // roots defaults to 1
 	until             mono.Time
-	bulk              int // bytes more of its record
-	under             int // one more than the salt under which it is proven to be of a batch; zero: it is alone
-	came              int // its size, if what is said of its header here is not what came with it
+	padding           int // padding added to the record, in bytes
+	under             int // 1 + the salt of its batch proof; 0 for a batch of one
+	originalSize      int // if not 0, its size before the model merged in a newer header
 }
 
-// batched are the objects of each batch.
+// batched lists the objects of the batch that all batched test deposits belong to.
 var batched = []string{"x", "y", "b1", "b2", "b3", "b4", "b5", "b6", "b7"}
 
 const batchRoots = 3
 
-// lie is one place where a pointer lies.
-type lie struct {
+// place identifies one placement of a pointer in the model.
+type place struct {
 	peer        string
 	copy        wire.Copy
 	out         bool
@@ -47,8 +47,8 @@ func keyOf(guid, app string) pointers.Key { return pointers.Key{GUID: named(guid
 
 func (p put) key() pointers.Key { return keyOf(p.guid, p.app) }
 
-// lie is where it comes to lie.
-func (p put) lie() lie { return lie{p.from, p.copy, false, p.salt, max(p.roots, 1)} }
+// place returns the incoming placement that the deposit creates.
+func (p put) place() place { return place{p.from, p.copy, false, p.salt, max(p.roots, 1)} }
 
 func (p put) record() (*wire.BatchRecord, *wire.SignedRecord) {
 	guid, server := named(p.guid), named(p.server)
@@ -63,7 +63,7 @@ func (p put) record() (*wire.BatchRecord, *wire.SignedRecord) {
 		p.batch().Commit(rec)
 	}
 	signed := envtest.Pointer(p.server, rec)
-	signed.Signature = append(signed.Signature, make([]byte, p.bulk)...)
+	signed.Signature = append(signed.Signature, make([]byte, p.padding)...)
 	return rec, signed
 }
 
@@ -83,10 +83,10 @@ func (p put) batch() *batch.Part {
 	return builtBatch
 }
 
-// renewable reports whether p is of a batch that may be renewed.
+// renewable reports whether p belongs to a batch with a renewable header.
 func (p put) renewable() bool { return p.under > 0 && !p.withdrawn }
 
-// version is that of its header.
+// version returns the version of the deposit's header.
 func (p put) version() uint64 {
 	if p.renewable() {
 		return p.sequence + p.renewed
@@ -94,10 +94,11 @@ func (p put) version() uint64 {
 	return p.sequence
 }
 
-// size is what p counts for; one of a batch for its share of all that came with it.
+// size returns the bytes charged for p. A batched pointer is charged an equal share of the header
+// and the list.
 func (p put) size() int {
-	if p.came > 0 {
-		return p.came
+	if p.originalSize > 0 {
+		return p.originalSize
 	}
 	_, r := p.record()
 	if p.under > 0 {
@@ -111,14 +112,14 @@ func sizeOf(r *wire.SignedRecord) int {
 	return len(r.Payload) + len(r.PublicKey) + len(r.Signature) + len(r.PayloadType)
 }
 
-// fatal is what helpers need of a test, of a benchmark and of rapid.
+// fatal is the subset of methods shared by *testing.T, *testing.B and *rapid.T.
 type fatal interface {
 	Helper()
 	Fatal(...any)
 	Fatalf(string, ...any)
 }
 
-func meet(t fatal, s *pointers.Store, server string, version uint64) *pointers.Server {
+func updateServer(t fatal, s *pointers.Store, server string, version uint64) *pointers.Server {
 	t.Helper()
 	signed := envtest.Node(server, version)
 	node, err := signed.Node()
@@ -132,7 +133,7 @@ func (p put) deposit(t fatal, s *pointers.Store) pointers.Deposit {
 	t.Helper()
 	rec, signed := p.record()
 	d := pointers.Deposit{
-		Signed: signed, Record: rec, Server: meet(t, s, p.server, 1), Copy: p.copy, Salt: p.salt, Roots: max(p.roots, 1),
+		Signed: signed, Record: rec, Server: updateServer(t, s, p.server, 1), Copy: p.copy, Salt: p.salt, Roots: max(p.roots, 1),
 		From: named(p.from), Latency: p.latency, LifeLeft: p.left, Deadline: p.until,
 	}
 	if p.under == 0 {
@@ -148,22 +149,24 @@ func (p put) deposit(t fatal, s *pointers.Store) pointers.Deposit {
 	return d
 }
 
-// lay puts p in as package placement does.
-func (p put) lay(t fatal, s *pointers.Store, now mono.Time) pointers.Result {
+// apply stores p and then compacts its slice, as package placement does.
+func (p put) apply(t fatal, s *pointers.Store, now mono.Time) pointers.Result {
 	d := p.deposit(t, s)
 	result := s.Put(d, now)
 	s.Compact(d.Slice)
 	return result
 }
 
-// batchOf are the deposits of all objects of the batch n of a server, under its only salt.
-func batchOf(t fatal, s *pointers.Store, n, objects int) []pointers.Deposit {
+// batchDeposits returns a deposit for each object of batch number n of server s1, under a single
+// salt.
+func batchDeposits(t fatal, s *pointers.Store, n, objects int) []pointers.Deposit {
 	t.Helper()
-	return rooted(t, s, n, objects, 1)
+	return saltedBatchDeposits(t, s, n, objects, 1)
 }
 
-// rooted are those under each of so many salts.
-func rooted(t fatal, s *pointers.Store, n, objects, roots int) (deposits []pointers.Deposit) {
+// saltedBatchDeposits is like batchDeposits, but returns a deposit for each object under each of
+// roots salts.
+func saltedBatchDeposits(t fatal, s *pointers.Store, n, objects, roots int) (deposits []pointers.Deposit) {
 	t.Helper()
 	guids := make([]idspace.ID, objects)
 	for i := range guids {
@@ -177,7 +180,7 @@ func rooted(t fatal, s *pointers.Store, n, objects, roots int) (deposits []point
 	rec := &wire.BatchRecord{App: "a", Server: server[:], Generation: 1, Counter: uint64(n + 1), LifeS: 7200}
 	part.Commit(rec)
 	d := pointers.Deposit{
-		Signed: envtest.Pointer("s1", rec), Record: rec, Server: meet(t, s, "s1", 1), Copy: wire.Copy_COPY_PATH, Roots: roots,
+		Signed: envtest.Pointer("s1", rec), Record: rec, Server: updateServer(t, s, "s1", 1), Copy: wire.Copy_COPY_PATH, Roots: roots,
 		From: named("peer"), LifeLeft: time.Hour, Deadline: mono.Time(time.Hour),
 	}
 	for salt, run := range part.Compact() {
@@ -189,32 +192,32 @@ func rooted(t fatal, s *pointers.Store, n, objects, roots int) (deposits []point
 	return deposits
 }
 
-// putBatch puts them in.
+// putBatch stores batch number n, and returns its header and the stored pointers.
 func putBatch(t fatal, s *pointers.Store, n, objects int) (rec *wire.BatchRecord, held []*pointers.Pointer) {
 	t.Helper()
-	for _, d := range batchOf(t, s, n, objects) {
+	for _, d := range batchDeposits(t, s, n, objects) {
 		rec, held = d.Record, append(held, s.Put(d, 1).Pointer)
 	}
 	return rec, held
 }
 
-// long is a deposit that lasts longer than any test.
-func long(guid, server string) put {
+// longLived returns a deposit whose record and branch deadline outlast the test.
+func longLived(guid, server string) put {
 	return put{guid: guid, app: "a", server: server, from: "peer", left: time.Hour, until: mono.Time(time.Hour)}
 }
 
-// demandPut puts a deposit in, and demands what comes of it.
-func demandPut(t fatal, s *pointers.Store, d put, now mono.Time, want pointers.ResultKind) pointers.Result {
+// mustPut stores d, and fails the test unless the result is want and the store's invariants hold.
+func mustPut(t fatal, s *pointers.Store, d put, now mono.Time, want pointers.ResultKind) pointers.Result {
 	t.Helper()
 	got := s.Put(d.deposit(t, s), now)
 	if got.Kind != want {
 		t.Fatalf("put %+v: %v, want %v", d, got.Kind, want)
 	}
-	demandSound(t, s)
+	mustCheck(t, s)
 	return got
 }
 
-func demandSound(t fatal, s *pointers.Store) {
+func mustCheck(t fatal, s *pointers.Store) {
 	t.Helper()
 	if err := s.Check(); err != nil {
 		t.Fatal(err)

@@ -7,16 +7,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// timed is what a schedule knows of an item, which embeds it.
+// timed is embedded in each item of a schedule, and holds its due time and heap position.
 type timed struct {
-	at  mono.Time // when the item is due
-	pos int       // its index in the schedule plus one; zero if it is not scheduled
+	at  mono.Time // due time
+	pos int       // 1 + index in the schedule; 0 if the item is not scheduled
 }
 
 func (t *timed) timing() *timed { return t }
 
-// schedule is a heap of items by the time when they are due. Each item knows its index, so that
-// moving or removing one costs O(log n).
+// schedule is a min-heap of items ordered by due time. Each item stores its own index, so
+// rescheduling or removing it takes O(log n).
 type schedule[T interface{ timing() *timed }] []T
 
 func (q schedule[T]) Len() int           { return len(q) }
@@ -27,13 +27,13 @@ func (q schedule[T]) Swap(i, j int) {
 	q[i].timing().pos, q[j].timing().pos = i+1, j+1
 }
 
-// Push is called by container/heap; use set.
+// Push implements heap.Interface. Other callers should use set.
 func (q *schedule[T]) Push(item any) {
 	*q = append(*q, item.(T))
 	item.(T).timing().pos = len(*q)
 }
 
-// Pop is called by container/heap; use remove.
+// Pop implements heap.Interface. Other callers should use remove.
 func (q *schedule[T]) Pop() any {
 	last := len(*q) - 1
 	item := (*q)[last]
@@ -43,7 +43,7 @@ func (q *schedule[T]) Pop() any {
 	return item
 }
 
-// first returns the item that is due next.
+// first returns the item with the earliest due time.
 func (q schedule[T]) first() (item T, ok bool) {
 	if len(q) == 0 {
 		return item, false
@@ -51,7 +51,7 @@ func (q schedule[T]) first() (item T, ok bool) {
 	return q[0], true
 }
 
-// set makes an item due at a time, whether or not it was scheduled.
+// set schedules item for the given time, or reschedules it.
 func (q *schedule[T]) set(item T, at mono.Time) {
 	t := item.timing()
 	if t.at = at; t.pos == 0 {
@@ -61,7 +61,7 @@ func (q *schedule[T]) set(item T, at mono.Time) {
 	}
 }
 
-// remove takes an item out, if it is scheduled.
+// remove unschedules item. It does nothing if item is not scheduled.
 func (q *schedule[T]) remove(item T) {
 	if pos := item.timing().pos; pos != 0 {
 		heap.Remove(q, pos-1)

@@ -13,45 +13,45 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Object is something that this node serves. There may be millions, so what the objects of one
-// header have in common is in their Batch.
+// Object is an object that this node serves. There may be millions, so the data that is common to
+// the objects under one header is stored in their Batch.
 type Object struct {
 	GUID        idspace.ID
-	AnyAck      bool // a root has acknowledged it at least once
-	Placed      bool // all the roots that are required have acknowledged one record of it
-	FromLastRun bool // it was published before a restart: no failure takes it back
+	AnyAck      bool // at least one root has acknowledged the object
+	Placed      bool // the required number of roots have acknowledged one of its records
+	FromLastRun bool // published before a restart, so it is kept even if publishing fails
 	batch       *Batch
 }
 
-// Key names the object.
+// Key returns the object's GUID and application.
 func (o *Object) Key() Key { return Key{o.GUID, o.batch.App} }
 
-// Sequence is the sequence of the last record that was signed for the object.
+// Sequence returns the sequence of the last record that was signed for the object.
 func (o *Object) Sequence() Sequence { return o.batch.Sequence }
 
-// Signed reports whether a record was signed for the object since the node started.
+// Signed reports whether a record has been signed for the object since the node started.
 func (o *Object) Signed() bool { return o.Sequence() != (Sequence{}) }
 
-// Batch is the object's batch.
+// Batch returns the batch to which the object belongs.
 func (o *Object) Batch() *Batch { return o.batch }
 
-// Batch is the objects that this node serves under one header: several, or a single one. The
-// objects of an application that have no header yet are a batch, too.
+// Batch is a set of one or more objects that this node serves under one header. Each application
+// also has a Batch without a header, for its objects that are not signed yet.
 type Batch struct {
-	timed // in Served.renewals: when it is to be published again
+	timed // entry in Served.renewals, due when the batch must be republished
 
 	App      string
-	Record   *wire.BatchRecord // nil if the batch has a single object
-	Sequence Sequence          // of the last record; zero if none was signed
+	Record   *wire.BatchRecord // nil for an individually signed object
+	Sequence Sequence          // of the last signed record; zero if there is none
 
-	objects []*Object // some may have left the batch; empty if there is no header
-	count   int       // objects that have not left
+	objects []*Object // may include objects that have left; empty if there is no header
+	count   int       // number of objects that are still in the batch
 }
 
-// RenewAt is when the batch is to be published again.
+// RenewAt returns the time at which the batch must be republished.
 func (b *Batch) RenewAt() mono.Time { return b.at }
 
-// Objects lists the objects of the batch.
+// Objects iterates over the objects that are still in the batch.
 func (b *Batch) Objects() iter.Seq[*Object] {
 	return func(yield func(*Object) bool) {
 		for _, o := range b.objects {
@@ -62,86 +62,87 @@ func (b *Batch) Objects() iter.Seq[*Object] {
 	}
 }
 
-// Served is what this node publishes.
+// Served is the set of objects that this node publishes.
 type Served struct {
-	objects  *btree.BTreeG[ordered] // by their keys
-	unsigned map[string]*Batch      // the objects without a header, by application
-	renewals schedule[*Batch]
-	most     int
-	changes  uint64 // see Changes
-	sought   Object // what Find looks for; its memory is used again
+	objects   *btree.BTreeG[treeItem] // ordered by key
+	unsigned  map[string]*Batch       // objects without a header, by application
+	renewals  schedule[*Batch]
+	limit     int
+	changes   uint64 // see Changes
+	searchBuf Object // search key of Find, reused to avoid allocations
 }
 
-// ordered is an object with the beginning of its GUID, which nearly always decides the order.
-// Otherwise each comparison would have to fetch an object from elsewhere in memory.
-type ordered struct {
+// treeItem is a B-tree item: an object with the first 8 bytes of its GUID inline. These bytes
+// decide nearly all comparisons, which avoids a cache miss on the object.
+type treeItem struct {
 	head uint64
 	*Object
 }
 
-func inOrder(o *Object) ordered { return ordered{binary.BigEndian.Uint64(o.GUID[:]), o} }
+func newTreeItem(o *Object) treeItem { return treeItem{binary.BigEndian.Uint64(o.GUID[:]), o} }
 
-func (o ordered) before(p ordered) bool {
+func (o treeItem) before(p treeItem) bool {
 	if o.head != p.head {
 		return o.head < p.head
 	}
 	return o.Key().Compare(p.Key()) < 0
 }
 
-// NewServed returns an empty list of what a node publishes.
+// NewServed returns an empty set that holds up to limits.Served objects.
 func NewServed(limits Limits) *Served {
 	return &Served{
-		sought:   Object{batch: new(Batch)},
-		objects:  btree.NewBTreeGOptions(ordered.before, btree.Options{NoLocks: true}),
-		unsigned: make(map[string]*Batch),
-		most:     limits.WithDefaults().Served,
+		searchBuf: Object{batch: new(Batch)},
+		objects:   btree.NewBTreeGOptions(treeItem.before, btree.Options{NoLocks: true}),
+		unsigned:  make(map[string]*Batch),
+		limit:     limits.WithDefaults().Served,
 	}
 }
 
-// at is an object to search for a key with.
-func at(key Key) *Object { return &Object{GUID: key.GUID, batch: &Batch{App: key.App}} }
+// searchKey returns a dummy object for searching the B-tree for key.
+func searchKey(key Key) *Object { return &Object{GUID: key.GUID, batch: &Batch{App: key.App}} }
 
 // Has reports whether this node serves key.
 func (s *Served) Has(key Key) bool { return s.Find(key) != nil }
 
-// Find returns the object of key, nil if it is not served.
+// Find returns the object for key, or nil if it is not served.
 func (s *Served) Find(key Key) *Object {
-	s.sought.GUID, s.sought.batch.App = key.GUID, key.App
-	o, _ := s.objects.Get(inOrder(&s.sought))
+	s.searchBuf.GUID, s.searchBuf.batch.App = key.GUID, key.App
+	o, _ := s.objects.Get(newTreeItem(&s.searchBuf))
 	return o.Object
 }
 
-// Len is the number of objects served.
+// Len returns the number of served objects.
 func (s *Served) Len() int { return s.objects.Len() }
 
-// Room is how many more objects may be served.
-func (s *Served) Room() int { return s.most - s.Len() }
+// Room returns how many more objects can be added.
+func (s *Served) Room() int { return s.limit - s.Len() }
 
-// From lists the objects by key, from a key on. None may be added or removed meanwhile.
+// From iterates over the objects in key order, starting at key. The set must not be modified during
+// the iteration.
 func (s *Served) From(key Key) iter.Seq[*Object] {
 	return func(yield func(*Object) bool) {
-		s.objects.Ascend(inOrder(at(key)), func(o ordered) bool { return yield(o.Object) })
+		s.objects.Ascend(newTreeItem(searchKey(key)), func(o treeItem) bool { return yield(o.Object) })
 	}
 }
 
-// Sorted lists the objects by key.
+// Sorted returns all objects in key order.
 func (s *Served) Sorted() []*Object {
 	return slices.AppendSeq(make([]*Object, 0, s.Len()), s.From(Key{}))
 }
 
-// Add returns the object of key. If it was not served, it is new and has no header. It is nil if
-// there are too many.
+// Add returns the object for key, adding it without a header if it is new. It returns nil if the
+// object is new and the set is full.
 func (s *Served) Add(key Key) *Object {
 	o := s.Find(key)
 	if o == nil && s.Room() > 0 {
 		o = &Object{GUID: key.GUID}
 		s.move(o, s.withoutHeader(key.App))
-		s.objects.Set(inOrder(o))
+		s.objects.Set(newTreeItem(o))
 	}
 	return o
 }
 
-// withoutHeader is the batch of an application's objects that have no header.
+// withoutHeader returns the batch of app's unsigned objects, creating it if necessary.
 func (s *Served) withoutHeader(app string) *Batch {
 	b := s.unsigned[app]
 	if b == nil {
@@ -151,21 +152,21 @@ func (s *Served) withoutHeader(app string) *Batch {
 	return b
 }
 
-// AddFromLastRun adds an object that was published before a restart, if there are not too many.
+// AddFromLastRun adds an object that was published before a restart, unless the set is full.
 func (s *Served) AddFromLastRun(key Key) {
 	if o := s.Add(key); o != nil {
 		o.FromLastRun = true
 	}
 }
 
-// Remove forgets key.
+// Remove deletes the object for key, if there is one.
 func (s *Served) Remove(key Key) {
-	if o, ok := s.objects.Delete(inOrder(at(key))); ok {
+	if o, ok := s.objects.Delete(newTreeItem(searchKey(key))); ok {
 		s.move(o.Object, nil)
 	}
 }
 
-// PutUnder moves an object to a batch that has a header.
+// PutUnder moves o into b, which must be a batch with a header.
 func (s *Served) PutUnder(o *Object, b *Batch) {
 	s.move(o, b)
 	if b.objects == nil {
@@ -174,8 +175,8 @@ func (s *Served) PutUnder(o *Object, b *Batch) {
 	b.objects = append(b.objects, o)
 }
 
-// SignAlone moves an object to a batch of its own, and returns this. It is to be published again
-// when its former batch was.
+// SignAlone moves o into a batch of its own, unless it already has one, and returns that batch. The
+// new batch inherits the renewal time of the old one.
 func (s *Served) SignAlone(o *Object) *Batch {
 	from := o.batch
 	if from.Record == nil && from != s.unsigned[from.App] {
@@ -189,10 +190,10 @@ func (s *Served) SignAlone(o *Object) *Batch {
 	return b
 }
 
-// TakeOut removes up to most objects from a batch, so that they can be published under another
-// header.
-func (s *Served) TakeOut(b *Batch, most int) (taken []*Object) {
-	for len(taken) < most && len(b.objects) > 0 {
+// TakeOut moves up to limit objects from b back to the unsigned batch and returns them, so that
+// they can be published under a new header.
+func (s *Served) TakeOut(b *Batch, limit int) (taken []*Object) {
+	for len(taken) < limit && len(b.objects) > 0 {
 		o := b.objects[0]
 		b.objects = b.objects[1:]
 		if o.batch == b {
@@ -203,8 +204,8 @@ func (s *Served) TakeOut(b *Batch, most int) (taken []*Object) {
 	return taken
 }
 
-// move brings an object to another batch, or to none. A batch without objects is not published
-// again.
+// move moves o to another batch, or to none if to is nil. A batch that becomes empty is removed
+// from the renewal schedule.
 func (s *Served) move(o *Object, to *Batch) {
 	s.changes++
 	from := o.batch
@@ -224,60 +225,61 @@ func (s *Served) move(o *Object, to *Batch) {
 	}
 }
 
-// Schedule says when a batch is to be published again.
+// Schedule sets the time at which b must be republished.
 func (s *Served) Schedule(b *Batch, at mono.Time) {
 	s.renewals.set(b, at)
 	s.changes++
 }
 
-// Next returns the batch that is to be published again next, nil if there is none.
+// Next returns the batch with the earliest renewal time, or nil if none is scheduled.
 func (s *Served) Next() *Batch {
 	b, _ := s.renewals.first()
 	return b
 }
 
-// Changes counts the changes after which Check may find something new.
+// Changes returns a counter that increases whenever the set is modified. Callers can skip Check
+// while the counter is unchanged.
 func (s *Served) Changes() uint64 { return s.changes }
 
-// Check verifies the invariants.
+// Check verifies the key order, the batch memberships and the renewal schedule.
 func (s *Served) Check() error {
 	counts := make(map[*Batch]int)
 	sorted := s.Sorted()
 	for i, o := range sorted {
 		if counts[o.batch]++; i > 0 && sorted[i-1].Key().Compare(o.Key()) >= 0 {
-			return fmt.Errorf("served: %v comes after %v", o.Key(), sorted[i-1].Key())
+			return fmt.Errorf("served: %v is out of order after %v", o.Key(), sorted[i-1].Key())
 		}
 	}
-	for b, count := range counts { // unordered: any finding will do
+	for b, count := range counts { // unordered: any error may be returned
 		if err := b.check(s, count); err != nil {
 			return err
 		}
 	}
 	for _, b := range s.renewals {
 		if counts[b] == 0 || b == s.unsigned[b.App] {
-			return fmt.Errorf("served: a batch of %d objects of %q is scheduled, not served", b.count, b.App)
+			return fmt.Errorf("served: a batch of %d objects of %q is scheduled although it is empty or unsigned", b.count, b.App)
 		}
 	}
-	if s.Len() > s.most {
-		return fmt.Errorf("served: %d objects, at most %d allowed", s.Len(), s.most)
+	if s.Len() > s.limit {
+		return fmt.Errorf("served: %d objects, at most %d allowed", s.Len(), s.limit)
 	}
 	return s.renewals.check()
 }
 
-// check verifies that a batch knows its objects, which are so many.
+// check verifies the bookkeeping of b, given that count served objects refer to it.
 func (b *Batch) check(s *Served, count int) error {
 	if b == s.unsigned[b.App] {
 		if b.count != count || b.Sequence != (Sequence{}) || len(b.objects) > 0 {
-			return fmt.Errorf("served: %d objects of %q have no header, %d are known", count, b.App, b.count)
+			return fmt.Errorf("served: %d objects of %q have no header, but the counter says %d", count, b.App, b.count)
 		}
 		return nil
 	}
 	listed := len(slices.Collect(b.Objects()))
 	if b.count != count || listed != count || b.Record == nil && count != 1 {
-		return fmt.Errorf("served: %d objects are under header %v, it knows %d and lists %d", count, b.Sequence, b.count, listed)
+		return fmt.Errorf("served: %d objects are under header %v, but it counts %d and lists %d", count, b.Sequence, b.count, listed)
 	}
 	if b.Record != nil && b.Sequence != SequenceOf(b.Record) {
-		return fmt.Errorf("served: a batch is under header %v, and its sequence is %v", SequenceOf(b.Record), b.Sequence)
+		return fmt.Errorf("served: a batch has header sequence %v but batch sequence %v", SequenceOf(b.Record), b.Sequence)
 	}
 	return nil
 }

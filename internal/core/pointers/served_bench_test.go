@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// BenchmarkServedHeap says what an object takes that is served: under no header yet, in batches,
-// and signed by itself.
+// BenchmarkServedHeap reports the heap bytes per served object: unsigned (batch=0), in batches, and
+// signed individually (batch=1).
 func BenchmarkServedHeap(b *testing.B) {
 	const objects = 1_000_000
 	for _, size := range []int{0, 10_000, 500, 1} {
@@ -24,7 +24,7 @@ func BenchmarkServedHeap(b *testing.B) {
 				for i := range objects {
 					s.Add(pointers.Key{GUID: idspace.Hash(fmt.Append(nil, i)), App: "files"})
 				}
-				layServed(s, size)
+				assignBatches(s, size)
 				runtime.GC()
 				b.ReportMetric(float64(heap()-before)/objects, "B/object")
 				runtime.KeepAlive(s)
@@ -33,7 +33,7 @@ func BenchmarkServedHeap(b *testing.B) {
 	}
 }
 
-// BenchmarkServedFind looks for one of a million.
+// BenchmarkServedFind measures a lookup among a million served objects.
 func BenchmarkServedFind(b *testing.B) {
 	const objects = 1_000_000
 	s := pointers.NewServed(pointers.Limits{})
@@ -49,8 +49,8 @@ func BenchmarkServedFind(b *testing.B) {
 	}
 }
 
-// layServed has all objects be under headers of so many each.
-func layServed(s *pointers.Served, size int) {
+// assignBatches puts all objects into batches of the given size. A size of 0 leaves them unsigned.
+func assignBatches(s *pointers.Served, size int) {
 	if size == 0 {
 		return
 	}

@@ -13,18 +13,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// servedModel is the slow obvious way: what is under which header, by numbers, and when that is
-// due.
+// servedModel pairs a Served with a naive model of it. The model numbers the headers, and tracks
+// each object's header and each header's renewal time.
 type servedModel struct {
 	*pointers.Served
-	under   map[pointers.Key]int // header; 0: none
+	under   map[pointers.Key]int // header number of each object; 0 if unsigned
 	due     map[int]mono.Time
-	size    map[int]int // of a batch, as its header says
+	size    map[int]int // object count in each header; 0 for an individually signed object
 	headers map[int]*pointers.Batch
 	last    int
 }
 
-func (m *servedModel) leave(k pointers.Key, to int) {
+func (m *servedModel) move(k pointers.Key, to int) {
 	from := m.under[k]
 	m.under[k] = to
 	if len(m.all(from)) == 0 {
@@ -49,7 +49,7 @@ func anyServed(t *rapid.T) pointers.Key {
 
 func (m *servedModel) add(t *rapid.T, k pointers.Key) *pointers.Object {
 	_, known := m.under[k]
-	full := len(m.under) == servedMost
+	full := len(m.under) == maxServed
 	o := m.Add(k)
 	if (o == nil) != (!known && full) || (o == nil) == m.Has(k) {
 		t.Fatalf("add %v to %d gave %v", k, len(m.under), o)
@@ -60,17 +60,17 @@ func (m *servedModel) add(t *rapid.T, k pointers.Key) *pointers.Object {
 	return o
 }
 
-const servedMost = 15
+const maxServed = 15
 
-// TestServedIsWhatItIsUnder compares with that: objects are signed by themselves and as batches,
-// taken back, and come due in order.
-func TestServedIsWhatItIsUnder(t *testing.T) {
+// TestServedMatchesModel applies random additions, signings, removals and renewal schedules to a
+// Served and its model, and compares them after each step.
+func TestServedMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &servedModel{
-			Served: pointers.NewServed(pointers.Limits{Served: servedMost}), under: map[pointers.Key]int{}, due: map[int]mono.Time{},
+			Served: pointers.NewServed(pointers.Limits{Served: maxServed}), under: map[pointers.Key]int{}, due: map[int]mono.Time{},
 			size: map[int]int{}, headers: map[int]*pointers.Batch{},
 		}
-		looked, changes := fmt.Sprint(m.under, m.due), uint64(0)
+		previous, changes := fmt.Sprint(m.under, m.due), uint64(0)
 		t.Repeat(map[string]func(*rapid.T){
 			"add":    func(t *rapid.T) { m.add(t, anyServed(t)) },
 			"alone":  m.alone,
@@ -89,10 +89,10 @@ func TestServedIsWhatItIsUnder(t *testing.T) {
 				}
 				m.compare(t)
 				now := fmt.Sprint(m.under, m.due)
-				if now != looked && m.Changes() == changes {
-					t.Fatalf("%s became %s, and no change was counted", looked, now)
+				if now != previous && m.Changes() == changes {
+					t.Fatalf("%s became %s, and no change was counted", previous, now)
 				}
-				looked, changes = now, m.Changes()
+				previous, changes = now, m.Changes()
 			},
 		})
 	})
@@ -108,7 +108,7 @@ func (m *servedModel) alone(t *rapid.T) {
 	b := m.SignAlone(o)
 	if from != 0 && m.size[from] == 0 {
 		if b != m.headers[from] {
-			t.Fatalf("%v was signed by itself, and is under another header", k)
+			t.Fatalf("%v already had its own batch, but SignAlone created another", k)
 		}
 		return
 	}
@@ -117,7 +117,7 @@ func (m *servedModel) alone(t *rapid.T) {
 	if at, ok := m.due[from]; ok {
 		m.due[m.last] = at
 	}
-	m.leave(k, m.last)
+	m.move(k, m.last)
 }
 
 func (m *servedModel) batch(t *rapid.T) {
@@ -129,7 +129,7 @@ func (m *servedModel) batch(t *rapid.T) {
 		if o := m.add(t, k); o != nil {
 			m.PutUnder(o, b)
 			b.Record.Count++
-			m.leave(k, m.last+1)
+			m.move(k, m.last+1)
 		}
 	}
 	m.last++
@@ -140,33 +140,33 @@ func (m *servedModel) remove(t *rapid.T) {
 	k := anyServed(t)
 	m.Remove(k)
 	if _, known := m.under[k]; known {
-		m.leave(k, -1)
+		m.move(k, -1)
 		delete(m.under, k)
 	}
 }
 
 func (m *servedModel) take(t *rapid.T) {
-	h, most := rapid.IntRange(1, m.last+1).Draw(t, "header"), rapid.IntRange(1, 4).Draw(t, "most")
+	h, limit := rapid.IntRange(1, m.last+1).Draw(t, "header"), rapid.IntRange(1, 4).Draw(t, "limit")
 	if m.size[h] == 0 {
 		return
 	}
 	before := m.all(h)
-	taken := m.TakeOut(m.headers[h], most)
-	if len(taken) != min(most, len(before)) {
-		t.Fatalf("%d of %d were taken, at most %d wanted", len(taken), len(before), most)
+	taken := m.TakeOut(m.headers[h], limit)
+	if len(taken) != min(limit, len(before)) {
+		t.Fatalf("%d of %d were taken, at most %d wanted", len(taken), len(before), limit)
 	}
 	for _, o := range taken {
 		if !slices.Contains(before, o.Key()) || o.Signed() {
 			t.Fatalf("%v was taken", o.Key())
 		}
-		m.leave(o.Key(), 0)
+		m.move(o.Key(), 0)
 	}
 }
 
-// compare looks at all that can be seen.
+// compare checks all observable state of the Served against the model.
 func (m *servedModel) compare(t *rapid.T) {
 	sorted := slices.SortedFunc(func(yield func(pointers.Key) bool) {
-		for k := range m.under { // unordered: sorted
+		for k := range m.under { // unordered: sorted by the caller
 			if !yield(k) {
 				return
 			}
@@ -180,14 +180,14 @@ func (m *servedModel) compare(t *rapid.T) {
 			t.Fatalf("%v is under %v, want header %d", o.Key(), o.Batch(), h)
 		}
 	}
-	if !slices.Equal(keys, sorted) || m.Len() != len(sorted) || m.Room() != servedMost-len(sorted) {
+	if !slices.Equal(keys, sorted) || m.Len() != len(sorted) || m.Room() != maxServed-len(sorted) {
 		t.Fatalf("%v of %d are served, want %v", keys, m.Len(), sorted)
 	}
 	first := m.Next()
 	if (first == nil) != (len(m.due) == 0) {
 		t.Fatalf("next %v, want one of %v", first, m.due)
 	}
-	for h, at := range m.due { // unordered: any finding will do
+	for h, at := range m.due { // unordered: any failure may be reported
 		if m.headers[h].RenewAt() != at || first.RenewAt() > at {
 			t.Fatalf("header %d is due at %v, want %v, and the first at %v", h, m.headers[h].RenewAt(), at, first.RenewAt())
 		}
@@ -205,21 +205,21 @@ func (m *servedModel) compare(t *rapid.T) {
 	}
 }
 
-// TestThousandsAreServedInOrder has so many come and go that they are on several pages: in order,
-// against it, and in none.
-func TestThousandsAreServedInOrder(t *testing.T) {
+// TestServedKeepsKeyOrder adds and removes thousands of objects in ascending, descending and
+// scattered order, so that the B-tree has several nodes.
+func TestServedKeepsKeyOrder(t *testing.T) {
 	numbered := func(i int) pointers.Key {
 		return pointers.Key{GUID: idspace.ID{byte(i >> 8), byte(i)}, App: fmt.Sprint("app", i%3)}
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		s, want := pointers.NewServed(pointers.Limits{}), map[int]bool{}
 		for range rapid.IntRange(1, 12).Draw(t, "steps") {
-			first, n := rapid.IntRange(0, 3000).Draw(t, "first"), rapid.IntRange(0, 2000).Draw(t, "so many")
+			first, n := rapid.IntRange(0, 3000).Draw(t, "first"), rapid.IntRange(0, 2000).Draw(t, "count")
 			step := rapid.SampledFrom([]int{1, -1, 7, 1009}).Draw(t, "step")
-			comes := rapid.IntRange(0, 2).Draw(t, "comes") > 0
+			adding := rapid.IntRange(0, 2).Draw(t, "adding") > 0
 			for i := range n {
 				at := ((first+i*step)%4096 + 4096) % 4096
-				if comes {
+				if adding {
 					s.Add(numbered(at))
 					want[at] = true
 				} else {

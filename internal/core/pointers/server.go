@@ -9,47 +9,49 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Server is a node that serves objects, and what this node knows about it.
+// Server is this node's state for a node that serves objects.
 type Server struct {
-	ID           idspace.ID
-	Record       *wire.SignedRecord // its newest node record: where it can be dialed
-	Lease        lease.Seen
-	TokenMade    mono.Time  // when its newest token was made, as far as is known
-	SlowAfter    uint32     // the newest token that announced rare ones: its index plus one, or zero
-	Coord        wire.Coord // its network coordinates when it made its newest token, if they are known
-	Doors        []byte     // packed references to neighbors that pass messages on to it, as it says
-	DemandToldAt mono.Time  // for package placement: when it last told that its objects are asked for
+	ID               idspace.ID
+	Record           *wire.SignedRecord // newest node record, with the server's addresses
+	Lease            lease.Seen
+	TokenIssuedAt    mono.Time  // estimated time at which its newest lease token was issued
+	SlowAfter        uint32     // 1 + index of the newest token that announced the slow rate, or 0
+	Coord            wire.Coord // network coordinates as of its newest token, if known
+	Doors            []byte     // packed references to the relay neighbors that it advertises
+	DemandReportedAt mono.Time  // when package placement last reported demand for the server
 
-	node        *wire.NodeRecord // what Record says
-	hiddenSince mono.Time        // when it was found dead; zero if it has lived since
-	calledDead  mono.Time        // when a neighbor first called it dead; zero likewise
-	accusations []accusation     // by the neighbors that called it dead; maxAccusations at most
-	held        int              // pointers
-	tombstones  int              // of these
-	moreEntries []sliceEntry     // of its pointers, all entries but the first; some are free
-	freeEntry   int32            // the first free one, numbered like sliceEntry.next
-	branches    []*Branch
-	headers     map[wire.Sum]*Header // of renewable batches, by their names
+	node           *wire.NodeRecord // decoded Record
+	hiddenSince    mono.Time        // when it was found dead; zero if it has been seen alive since
+	reportedDeadAt mono.Time        // when a neighbor reported it dead; zero if seen alive since
+	deathReports   []deathReport    // one per reporting neighbor, at most maxDeathReports
+	held           int              // number of stored pointers
+	tombstones     int              // how many of those are tombstones
+	moreEntries    []sliceEntry     // pool for all but the first entry of each pointer
+	freeEntry      int32            // head of the pool's free list, encoded like sliceEntry.next
+	branches       []*Branch
+	headers        map[wire.Sum]*Header // renewable headers, by batch name
 }
 
-// accusation is a neighbor's claim that a server is dead.
-type accusation struct {
+// deathReport tracks one neighbor's reports that a server is dead.
+type deathReport struct {
 	by      idspace.ID
-	open    bool // not refuted yet
-	refuted int  // how often the server lived after all
+	open    bool // the latest report has not been refuted
+	refuted int  // number of reports after which the server proved to be alive
 }
 
 const (
-	// maxAccusations is how many neighbors' claims about one server are kept. When there are
-	// more, the store forgets those of neighbors that have no more pointers of the server here.
-	maxAccusations = 16
-	// maxRefuted is after how many refuted claims about a server a neighbor is no longer
-	// believed.
+	// maxDeathReports limits the number of neighbors whose reports about one server are tracked. At
+	// the limit, the entries of neighbors that no longer have a branch of the server here are
+	// discarded.
+	maxDeathReports = 16
+	// maxRefuted is the number of refuted reports after which a neighbor's reports about a server are
+	// ignored.
 	maxRefuted = 2
 )
 
-// UpdateServer returns the server of a record, and takes the record if it is newer than the known
-// one. If no pointers of a server are held, each call returns a new one.
+// UpdateServer returns the Server for id, and updates its node record if the given one is newer.
+// The store keeps a Server only once it holds a pointer of it; until then, each call returns a new
+// one.
 func (s *Store) UpdateServer(id idspace.ID, signed *wire.SignedRecord, node *wire.NodeRecord) *Server {
 	sv := s.servers[prefix(id)]
 	if sv == nil || sv.ID != id {
@@ -61,28 +63,29 @@ func (s *Store) UpdateServer(id idspace.ID, signed *wire.SignedRecord, node *wir
 	return sv
 }
 
-// Server returns the server of a reference, nil if nothing of it is held.
+// Server returns the Server for ref, or nil if the store has no pointers or branches of it.
 func (s *Store) Server(ref wire.ServerRef) *Server { return s.servers[ref] }
 
 func prefix(id idspace.ID) wire.ServerRef { return wire.ServerRefTo(id) }
 
-// Seldom reports whether the server reveals tokens at long intervals. If somebody brings the
-// newest token without this announcement, it still holds until the next token was due.
+// Seldom reports whether the server uses the slow token rate. An announcement of the slow rate
+// stays in effect for lease.Seldom tokens, even if a neighbor forwards one of these without it.
 func (sv *Server) Seldom() bool {
 	index, _, _ := sv.Lease.Newest()
 	return sv.SlowAfter > 0 && index+1 <= sv.SlowAfter+lease.Seldom
 }
 
-// withoutTombstones is how many pointers count for the limit of the server.
+// withoutTombstones returns the number of pointers that count against Limits.PerServer.
 func (sv *Server) withoutTombstones() int { return sv.held - sv.tombstones }
 
-// Zone is the label of the server's location.
+// Zone returns the server's location label.
 func (sv *Server) Zone() string { return sv.node.GetZone() }
 
-// Node is what the newest record of the server says.
+// Node returns the server's newest node record, decoded.
 func (sv *Server) Node() *wire.NodeRecord { return sv.node }
 
-// Anchor is the anchor of the lease that the newest record names; not ok if it names none.
+// Anchor returns the lease anchor in the server's newest node record. ok is false if the record has
+// none.
 func (sv *Server) Anchor() (anchor lease.Token, ok bool) {
 	if sv.node == nil || len(sv.node.Lease) != lease.Size {
 		return anchor, false
@@ -90,15 +93,15 @@ func (sv *Server) Anchor() (anchor lease.Token, ok bool) {
 	return lease.Token(sv.node.Lease), true
 }
 
-// Header is the newest known header of a batch of the server, nil if nothing of the batch is
-// held.
+// Header returns the newest stored header of the batch to which record belongs, or nil if no
+// pointer of that batch is stored.
 func (sv *Server) Header(record *wire.BatchRecord) *Header { return sv.headers[record.Name()] }
 
-// Branches lists the branches of the server in the order in which they were made. The caller must
-// not change the list.
+// Branches returns the server's branches in order of creation. The caller must not modify the
+// slice.
 func (sv *Server) Branches() []*Branch { return sv.branches }
 
-// Branch returns the branch to or from a peer, nil if there is none.
+// Branch returns the outgoing or incoming branch for peer and the given kind of copy, or nil.
 func (sv *Server) Branch(peer idspace.ID, copy wire.Copy, out bool) *Branch {
 	for _, b := range sv.branches {
 		if b.Out == out && b.Copy == copy && b.Peer == peer {
@@ -108,23 +111,26 @@ func (sv *Server) Branch(peer idspace.ID, copy wire.Copy, out bool) *Branch {
 	return nil
 }
 
-// CameFrom reports whether a peer has stored any pointer of the server here.
-func (sv *Server) CameFrom(peer idspace.ID) bool {
+// ReceivedFrom reports whether the server has an incoming branch from peer.
+func (sv *Server) ReceivedFrom(peer idspace.ID) bool {
 	return slices.ContainsFunc(sv.branches, func(b *Branch) bool { return b.Peer == peer && !b.Out })
 }
 
-// SentTo reports whether this node has stored any pointer of the server at a peer.
+// SentTo reports whether the server has an outgoing branch to peer.
 func (sv *Server) SentTo(peer idspace.ID) bool {
 	return slices.ContainsFunc(sv.branches, func(b *Branch) bool { return b.Peer == peer && b.Out })
 }
 
-// Alive reports whether nobody has found the server dead.
+// Alive reports whether the server is presumed alive: this node has not found it dead, or has seen
+// it alive since.
 func (sv *Server) Alive() bool { return sv.hiddenSince == 0 }
 
-// SaidDead reports whether a neighbor has called the server dead.
-func (sv *Server) SaidDead() bool { return sv.calledDead != 0 }
+// SaidDead reports whether a neighbor has reported the server dead, and the report has not been
+// refuted.
+func (sv *Server) SaidDead() bool { return sv.reportedDeadAt != 0 }
 
-// HidePointers hides the live pointers of a server that was found dead, and lists them.
+// HidePointers marks a server as dead, changes its live pointers to the Dead state and returns
+// them.
 func (s *Store) HidePointers(server idspace.ID, now mono.Time) []*Pointer {
 	sv := s.servers[prefix(server)]
 	if sv == nil || sv.ID != server || server == s.self {
@@ -134,67 +140,70 @@ func (s *Store) HidePointers(server idspace.ID, now mono.Time) []*Pointer {
 	return s.changeState(sv, Live, Dead)
 }
 
-// RankLast makes the pointers of a server be offered after all others, because a neighbor called
-// the server dead. It reports whether this is new, and the neighbor believed.
+// RankLast records a report from the neighbor by that sv is dead, so that lookups return sv after
+// all other servers. It returns true if the report is accepted and sv was not already reported
+// dead.
 func (s *Store) RankLast(sv *Server, by idspace.ID, now mono.Time) bool {
-	if sv.ID == s.self || !sv.believes(by) || sv.SaidDead() {
+	if sv.ID == s.self || !sv.acceptDeathReport(by) || sv.SaidDead() {
 		return false
 	}
 	s.changes++
-	sv.calledDead = max(now, 1)
+	sv.reportedDeadAt = max(now, 1)
 	return true
 }
 
-// believes notes a neighbor's claim that the server is dead, and reports whether it counts.
-func (sv *Server) believes(by idspace.ID) bool {
-	i := slices.IndexFunc(sv.accusations, func(a accusation) bool { return a.by == by })
+// acceptDeathReport records a neighbor's report that sv is dead, and returns whether the neighbor
+// is still trusted.
+func (sv *Server) acceptDeathReport(by idspace.ID) bool {
+	i := slices.IndexFunc(sv.deathReports, func(a deathReport) bool { return a.by == by })
 	if i < 0 {
-		if len(sv.accusations) >= maxAccusations {
-			sv.accusations = slices.DeleteFunc(sv.accusations, func(a accusation) bool { return !sv.CameFrom(a.by) })
+		if len(sv.deathReports) >= maxDeathReports {
+			sv.deathReports = slices.DeleteFunc(sv.deathReports, func(a deathReport) bool { return !sv.ReceivedFrom(a.by) })
 		}
-		if i = len(sv.accusations); i >= maxAccusations {
+		if i = len(sv.deathReports); i >= maxDeathReports {
 			return false
 		}
-		sv.accusations = append(sv.accusations, accusation{by: by})
+		sv.deathReports = append(sv.deathReports, deathReport{by: by})
 	}
-	a := &sv.accusations[i]
+	a := &sv.deathReports[i]
 	a.open = a.refuted < maxRefuted
 	return a.open
 }
 
-// RestorePointers takes note of a sign of life that a server gave at a time. If the server was
-// called or found dead before that, its pointers are offered as before. It lists those that were
-// hidden.
-func (s *Store) RestorePointers(sv *Server, lived mono.Time) []*Pointer {
-	if sv.SaidDead() && lived > sv.calledDead {
+// RestorePointers records that sv was alive at the time aliveAt. This overrides any earlier death
+// report or detection. It returns the hidden pointers that have become live again.
+func (s *Store) RestorePointers(sv *Server, aliveAt mono.Time) []*Pointer {
+	if sv.SaidDead() && aliveAt > sv.reportedDeadAt {
 		s.changes++
-		sv.calledDead = 0
-		for i := range sv.accusations {
-			if a := &sv.accusations[i]; a.open {
+		sv.reportedDeadAt = 0
+		for i := range sv.deathReports {
+			if a := &sv.deathReports[i]; a.open {
 				a.open, a.refuted = false, a.refuted+1
 			}
 		}
 	}
-	if sv.Alive() || lived <= sv.hiddenSince {
+	if sv.Alive() || aliveAt <= sv.hiddenSince {
 		return nil
 	}
 	sv.hiddenSince = 0
 	return s.changeState(sv, Dead, Live)
 }
 
-// changeState changes the state of those of a server's pointers that have one state, and lists
+// changeState changes all pointers of sv that are in the state from to the state to, and returns
 // them.
 func (s *Store) changeState(sv *Server, from, to State) (changed []*Pointer) {
 	s.changes++
 	for _, b := range sv.branches {
 		for l := range b.All() {
-			if l.State == from && l.isFirst() { // it may be on several branches
+			// A pointer may be on several branches; collect it only once.
+			if l.State == from && l.isFirst() {
 				changed = append(changed, l.Pointer)
 			}
 		}
 	}
 	for _, p := range changed {
-		p.group.State = to // the whole group changes
+		// All pointers of a group change together, so none has to move.
+		p.group.State = to
 	}
 	return changed
 }

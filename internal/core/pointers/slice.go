@@ -12,27 +12,27 @@ import (
 )
 
 // BatchSlice is the part of a batch that arrived in one message, under one salt. Its pointers share
-// the header and the list that proves them. Only which of its pointers are held changes. When few
-// are left, the store replaces the slice by a smaller one (Store.Compact).
+// the header and the list that proves their membership in the batch. The list is immutable; when
+// only a few of its pointers are still stored, Store.Compact replaces the slice with a smaller one.
 type BatchSlice struct {
-	Roots int // how many salts the batch has
+	Roots int // number of salts of the batch
 
-	name      wire.Sum // of the batch
+	name      wire.Sum // the batch's name
 	app       string
-	list      *batch.CompactList // nil if the batch has a single object:
-	guid      idspace.ID         // this one
+	list      *batch.CompactList // nil for a batch of one
+	guid      idspace.ID         // the object of a batch of one
 	objects   int
-	bytesEach int     // how many bytes each pointer counts for
-	header    *Header // the newest of the batch
+	bytesEach int     // bytes charged per pointer
+	header    *Header // the newest header of the batch
 
-	held      int      // pointers in the store
-	groups    []*group // of these pointers
-	lastGroup *group   // where the last new pointer went: others mostly follow
-	inStore   int32    // the index in Store.slices
-	inHeader  int32    // the index in Header.slices
+	held      int      // number of its pointers that are stored
+	groups    []*group // the groups of those pointers
+	lastGroup *group   // cached group of the last new pointer; the next is usually the same
+	inStore   int32    // index in Store.slices
+	inHeader  int32    // index in Header.slices
 }
 
-// NewBatchSlice returns a slice of which nothing is held yet. A batch of one has no list.
+// NewBatchSlice returns a slice with no stored pointers. list must be nil for a batch of one.
 func NewBatchSlice(signed *wire.SignedRecord, record *wire.BatchRecord, list *batch.CompactList) *BatchSlice {
 	t := &BatchSlice{Roots: record.Salts(), name: record.Name(), app: record.App, list: list}
 	if list == nil {
@@ -46,8 +46,9 @@ func NewBatchSlice(signed *wire.SignedRecord, record *wire.BatchRecord, list *ba
 	return t
 }
 
-// OpenSingle reads a pointer that travels by itself: the header of a batch, whose signature the
-// caller checks, and if the batch has several objects, a list that proves one of them under a salt.
+// OpenSingle builds the Deposit for a pointer that was sent on its own. If the batch has several
+// objects, proof must prove exactly one of them under salt. The caller is responsible for verifying
+// the header's signature.
 func OpenSingle(space idspace.Space, signed *wire.SignedRecord, record *wire.BatchRecord, salt uint32, proof []byte) (d Deposit, err error) {
 	list, err := batch.OpenSingle(space, record, int(salt), proof)
 	if err != nil {
@@ -57,13 +58,13 @@ func OpenSingle(space idspace.Space, signed *wire.SignedRecord, record *wire.Bat
 	return Deposit{Signed: signed, Record: record, Slice: slice, Index: slice.Indexes(0, 1)[0]}, nil
 }
 
-// Salt is the salt under which the slice proves its objects.
+// Salt returns the salt under which the slice proves its objects.
 func (t *BatchSlice) Salt() int { return t.list.Salt() }
 
-// proves reports whether the slice has proofs under a salt.
+// proves reports whether the slice has proofs for salt.
 func (t *BatchSlice) proves(salt int) bool { return t.list != nil && t.list.Salt() == salt }
 
-// Len is how many items the slice has: objects, and hashes of objects that went elsewhere.
+// Len returns the number of items in the slice: objects, and hashes of omitted subtrees.
 func (t *BatchSlice) Len() int {
 	if t.list == nil {
 		return 1
@@ -71,7 +72,7 @@ func (t *BatchSlice) Len() int {
 	return t.list.Len()
 }
 
-// object returns the object at an index; not ok if the item there is a hash.
+// object returns the GUID at an index. ok is false if the item there is a subtree hash.
 func (t *BatchSlice) object(at int32) (guid idspace.ID, ok bool) {
 	if t.list == nil {
 		return t.guid, true
@@ -79,13 +80,14 @@ func (t *BatchSlice) object(at int32) (guid idspace.ID, ok bool) {
 	return t.list.GUID(int(at))
 }
 
-// GUID is the object at an index.
+// GUID returns the GUID of the object at an index.
 func (t *BatchSlice) GUID(at int32) idspace.ID {
 	guid, _ := t.object(at)
 	return guid
 }
 
-// Objects lists the objects with their indexes, in the order of their keys.
+// Objects iterates over the indexes and GUIDs of the slice's objects, in the order of their salted
+// keys.
 func (t *BatchSlice) Objects() iter.Seq2[int32, idspace.ID] {
 	return func(yield func(int32, idspace.ID) bool) {
 		for i := range int32(t.Len()) {
@@ -96,10 +98,10 @@ func (t *BatchSlice) Objects() iter.Seq2[int32, idspace.ID] {
 	}
 }
 
-// Indexes lists the indexes of at most so many objects, starting with the item at from.
-func (t *BatchSlice) Indexes(from int32, most int) (indexes []int32) {
-	indexes = make([]int32, 0, min(most, t.objects))
-	for ; int(from) < t.Len() && len(indexes) < most; from++ {
+// Indexes returns the indexes of up to limit objects, starting at index from.
+func (t *BatchSlice) Indexes(from int32, limit int) (indexes []int32) {
+	indexes = make([]int32, 0, min(limit, t.objects))
+	for ; int(from) < t.Len() && len(indexes) < limit; from++ {
 		if _, ok := t.object(from); ok {
 			indexes = append(indexes, from)
 		}
@@ -107,10 +109,10 @@ func (t *BatchSlice) Indexes(from int32, most int) (indexes []int32) {
 	return indexes
 }
 
-// Prove returns the list that proves the objects at these indexes, which rise, and no others.
+// Prove returns an encoded list that proves exactly the objects at the given ascending indexes.
 func (t *BatchSlice) Prove(indexes []int32) []byte { return t.list.Prove(indexes) }
 
-// appendTo appends the pointers that came in the slice.
+// appendTo appends the stored pointers whose first entry is in t.
 func (t *BatchSlice) appendTo(all []*Pointer) []*Pointer {
 	for _, g := range t.groups {
 		for _, p := range g.pointers {
@@ -122,8 +124,8 @@ func (t *BatchSlice) appendTo(all []*Pointer) []*Pointer {
 	return all
 }
 
-// hold counts one more pointer of a slice, whose batch has this header. With its first pointer
-// the store knows the slice, and the server the header.
+// hold counts one more stored pointer of t. The first one registers t with the store and with
+// header h, and h with its server.
 func (s *Store) hold(t *BatchSlice, h *Header) {
 	if t.held++; t.held > 1 {
 		return
@@ -138,20 +140,21 @@ func (s *Store) hold(t *BatchSlice, h *Header) {
 	}
 }
 
-// release counts one pointer less. With its last pointer the slice is forgotten, and with its
-// last slice the header.
+// release counts one fewer stored pointer of t. The last one unregisters t, and also its header if
+// that has no other slices.
 func (s *Store) release(t *BatchSlice) {
 	if t.held--; t.held > 0 {
-		if 4*t.held <= t.objects { // not at each half: it hashes what is left
+		// Compaction rehashes the list, so wait until only a quarter is left.
+		if 4*t.held <= t.objects {
 			s.Compact(t)
 		}
 		return
 	}
 	h := t.header
 	var last *BatchSlice
-	s.slices, last = cutAt(s.slices, int(t.inStore))
+	s.slices, last = swapRemove(s.slices, int(t.inStore))
 	last.inStore = t.inStore
-	h.slices, last = cutAt(h.slices, int(t.inHeader))
+	h.slices, last = swapRemove(h.slices, int(t.inHeader))
 	last.inHeader = t.inHeader
 	if len(h.slices) == 0 {
 		s.expiries.remove(h)
@@ -161,9 +164,9 @@ func (s *Store) release(t *BatchSlice) {
 	}
 }
 
-// Compact replaces a slice by a smaller one if no more than half of its pointers are held. Whoever
-// has stored a new slice calls it: some pointers may not have been taken. When pointers go, the
-// store waits until a quarter is left.
+// Compact replaces t with a smaller slice if at most half of its objects are stored. Call it after
+// storing the pointers of a new slice, because some may have been refused. When pointers are
+// deleted later, the store compacts the slice by itself once a quarter is left.
 func (s *Store) Compact(t *BatchSlice) {
 	t.lastGroup = nil
 	if t.held == 0 || 2*t.held > t.objects {
@@ -190,11 +193,11 @@ func (s *Store) Compact(t *BatchSlice) {
 		entries = entries[1:]
 	}
 	s.slices[t.inStore], t.header.slices[t.inHeader] = &rest, &rest
-	t.held, t.groups = 0, nil // more of it may come yet
+	// Reset t, because the caller may still store more pointers from it.
+	t.held, t.groups = 0, nil
 }
 
-// check verifies that a slice knows its pointers, and that the store and the header know the
-// slice.
+// check verifies the groups and counters of t, and that the store and the header refer back to it.
 func (t *BatchSlice) check(s *Store) error {
 	held := 0
 	for i, g := range t.groups {
@@ -206,7 +209,7 @@ func (t *BatchSlice) check(s *Store) error {
 		}
 	}
 	if t.held == 0 || t.held != held || t.objects < held || s.slices[t.inStore] != t || t.header.slices[t.inHeader] != t || t.name != t.header.name {
-		return fmt.Errorf("pointers: %d of a batch slice of %d, %d counted", held, t.objects, t.held)
+		return fmt.Errorf("pointers: inconsistent batch slice: %d pointers stored of %d objects, counter says %d", held, t.objects, t.held)
 	}
 	return nil
 }

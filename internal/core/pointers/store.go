@@ -9,16 +9,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Store keeps the pointers that are at this node.
+// Store holds the pointers that are stored at this node.
 type Store struct {
 	tally
 	limits        Limits
 	objects       table
 	servers       map[wire.ServerRef]*Server
-	slices        []*BatchSlice     // those with pointers here, in no order; BatchSlice.inStore is the index
-	expiries      schedule[*Header] // by when their records run out
-	deadlines     schedule[*Branch] // of incoming branches
-	oldTombstones []datedTombstone  // of other servers, oldest first; some are none any more
+	slices        []*BatchSlice     // slices with stored pointers; unordered, indexed by BatchSlice.inStore
+	expiries      schedule[*Header] // headers, by record expiry
+	deadlines     schedule[*Branch] // incoming branches, by deadline
+	oldTombstones []queuedTombstone // other servers' tombstones, oldest first; entries may be stale
 	emptied       []*Branch         // see Emptied
 	counts        Counts
 	changes       uint64 // see Changes
@@ -26,15 +26,15 @@ type Store struct {
 	lastTerm      lastTerm
 }
 
-// Counts says what happened in a Store since it began.
+// Counts holds the cumulative event counters of a Store.
 type Counts struct {
 	Refused uint64                            // deposits refused because of a limit
-	Because [wire.Limit_LIMIT_PEER + 1]uint64 // of them, by which limit
-	Evicted uint64                            // pointers that gave way to another server's
+	Because [wire.Limit_LIMIT_PEER + 1]uint64 // Refused, broken down by limit
+	Evicted uint64                            // pointers evicted by another server's
 	Expired uint64
 }
 
-// New returns the empty store of node self.
+// New returns an empty store for the node self.
 func New(self idspace.ID, limits Limits) *Store {
 	return &Store{
 		tally:   tally{self: self, peers: make(map[idspace.ID]load)},
@@ -44,35 +44,35 @@ func New(self idspace.ID, limits Limits) *Store {
 	}
 }
 
-// Deposit is a pointer that a neighbor, or this node itself, stores here.
+// Deposit is a request, from a neighbor or from this node itself, to store a pointer.
 type Deposit struct {
-	Signed      *wire.SignedRecord // of the pointer
-	Record      *wire.BatchRecord  // what Signed says
+	Signed      *wire.SignedRecord // the signed batch header
+	Record      *wire.BatchRecord  // decoded Signed
 	Slice       *BatchSlice
-	Index       int32     // of the object, in Slice
-	Server      *Server   // from UpdateServer
-	Copy        wire.Copy // the kind of copy that is stored
+	Index       int32     // index of the object in Slice
+	Server      *Server   // as returned by UpdateServer
+	Copy        wire.Copy // kind of copy
 	Salt, Roots int
-	From        idspace.ID    // the sender; this node itself for objects that it serves
-	Latency     time.Duration // to the server; negative if unknown: the latency known so far stays
-	LifeLeft    time.Duration // until the record runs out
-	Deadline    mono.Time     // the deadline of the branch, by the newest token
+	From        idspace.ID    // the sender; this node itself for its own objects
+	Latency     time.Duration // to the server; a negative value keeps the known latency
+	LifeLeft    time.Duration // remaining lifetime of the record
+	Deadline    mono.Time     // branch deadline granted by the accompanying lease token
 
-	header *Header // see findHeader
+	header *Header // set by findHeader
 }
 
-// Key is the object of d.
+// Key returns the key of the deposited object.
 func (d Deposit) Key() Key { return Key{GUID: d.Slice.GUID(d.Index), App: d.Record.App} }
 
-// size is for how many bytes of records and proofs the pointer counts.
+// size returns the bytes of records and proofs that are charged for the pointer.
 func (d Deposit) size() int { return d.Slice.bytesEach }
 
-// Print stands for the pointer in listings.
-func (d Deposit) Print() uint64 {
+// Fingerprint returns the fingerprint that would identify the deposited pointer in listings.
+func (d Deposit) Fingerprint() uint64 {
 	return newHeader(d.Server, d.Signed, d.Record).termOf(d.Key(), d.Salt, d.Roots).Hi
 }
 
-// state is the state of a pointer made of d.
+// state returns the initial state of a pointer that is created from d.
 func (d Deposit) state() State {
 	switch {
 	case d.Record.Withdrawn:
@@ -83,39 +83,39 @@ func (d Deposit) state() State {
 	return Live
 }
 
-// Result says what became of a deposit.
+// Result describes the outcome of Store.Put.
 type Result struct {
 	Kind    ResultKind
-	Pointer *Pointer // what the store holds now for this object and server; nil if nothing
-	Fresh   bool     // the pointer had not come along this branch, under this salt, before
-	Evicted *Pointer // the pointer that gave way, nil if none did
-	State   State    // the state now
-	Was     State    // Same, Renewed: the state before
-	Proven  bool     // Same: it has brought a proof under another salt
+	Pointer *Pointer // the stored pointer for this key and server, or nil
+	Fresh   bool     // the placement on the sender's branch, under this salt, is new
+	Evicted *Pointer // the pointer that was evicted to make space, or nil
+	State   State    // the pointer's state after the deposit
+	Was     State    // for Same and Renewed: the state before the deposit
+	Proven  bool     // for Same: the deposit added a proof for another salt
 
-	Limit wire.Limit // Full: which limit
+	Limit wire.Limit // for Full: the limit that was reached
 }
 
-// ResultKind tells results apart.
+// ResultKind classifies the outcome of Store.Put.
 type ResultKind uint8
 
-// The results of a deposit.
+// Outcomes of Store.Put.
 const (
-	Stored  ResultKind = iota // the pointer is new here
-	Renewed                   // its sequence is above the one held
-	Same                      // its sequence is held: its sender is noted, its life is not extended
-	Older                     // a higher sequence is held
-	Full                      // a limit forbids it
-	NotHeld                   // it withdraws what is not held, and there is no room for a tombstone
-	Ignored                   // its record has run out
+	Stored  ResultKind = iota // the pointer is new
+	Renewed                   // the deposit has a higher sequence and replaced the stored record
+	Same                      // same sequence: the sender is recorded, but the expiry is not extended
+	Older                     // the stored record has a higher sequence
+	Full                      // a limit was reached
+	NotHeld                   // a withdrawal of an unknown pointer, with no space for the tombstone
+	Ignored                   // the record or the lease token has expired
 )
 
 var resultNames = [...]string{"stored", "renewed", "same", "older", "full", "not held", "ignored"}
 
-// String is the result in traces.
+// String returns the name of the outcome, for traces.
 func (k ResultKind) String() string { return resultNames[k] }
 
-// Put stores a deposit, if its sequence and the limits allow.
+// Put stores a deposit unless it is expired, is older than the stored record, or exceeds a limit.
 func (s *Store) Put(d Deposit, now mono.Time) Result {
 	key := d.Key()
 	p := s.Find(key, d.Server.ID)
@@ -135,7 +135,7 @@ func (s *Store) Put(d Deposit, now mono.Time) Result {
 	case p.Sequence().Above(d.header.Sequence):
 		return Result{Kind: Older, Pointer: p}
 	}
-	limit, fits := s.admitsAgain(p, d)
+	limit, fits := s.admitsExisting(p, d)
 	if !fits && !d.Record.Withdrawn {
 		return s.full(limit)
 	}
@@ -153,7 +153,7 @@ func (s *Store) Put(d Deposit, now mono.Time) Result {
 		s.addProof(p, d)
 		result.Proven = true
 	}
-	// Of several paths, the shortest says most about the distance.
+	// If the pointer arrives on several paths, the lowest latency is the best estimate.
 	if d.Latency >= 0 && (result.Kind == Renewed || d.Latency < p.Latency) {
 		p.move(p, shared{p.State, d.Latency, p.places})
 	}
@@ -164,10 +164,10 @@ func (s *Store) Put(d Deposit, now mono.Time) Result {
 	return result
 }
 
-// putNew stores a pointer that is not held.
+// putNew stores a pointer for a key and server that have none yet.
 func (s *Store) putNew(d Deposit, now mono.Time) Result {
 	other := s.servers[prefix(d.Server.ID)]
-	clash := other != nil && other != d.Server // two identifiers have the same beginning
+	clash := other != nil && other != d.Server // two server IDs share the same short reference
 	if d.Record.Withdrawn && (clash || !s.admitsTombstone(d)) {
 		return Result{Kind: NotHeld}
 	}
@@ -176,17 +176,17 @@ func (s *Store) putNew(d Deposit, now mono.Time) Result {
 		return s.full(limit)
 	}
 	s.evict(evict)
-	s.remember(d.Server)
+	s.addServer(d.Server)
 	p, from := new(Pointer), s.source(d)
 	s.setRecord(p, d, now, shared{Latency: max(d.Latency, 0), places: []place{from}})
 	s.objects.insert(s.objects.hash(p.Key()), p)
-	s.countOn(Placement{p, from})
+	s.addToDigest(Placement{p, from})
 	s.count(p, 1)
 	s.setDeadline(from.branch, d.Deadline)
 	return Result{Kind: Stored, Pointer: p, Fresh: true, State: p.State, Evicted: evict}
 }
 
-// evict drops a pointer that gives way to another, if there is one.
+// evict deletes p to make space for another pointer. It does nothing if p is nil.
 func (s *Store) evict(p *Pointer) {
 	if p != nil {
 		s.drop(p)
@@ -194,14 +194,15 @@ func (s *Store) evict(p *Pointer) {
 	}
 }
 
-// full is the result of a deposit that a limit forbids.
+// full counts a deposit that was refused because of limit, and returns its Result.
 func (s *Store) full(limit wire.Limit) Result {
 	s.counts.Refused++
 	s.counts.Because[limit]++
 	return Result{Kind: Full, Limit: limit}
 }
 
-// receive puts p on the branch along which it came; fresh if it was not there.
+// receive adds p to the incoming branch of d and extends that branch's deadline. fresh reports
+// whether the placement is new.
 func (s *Store) receive(p *Pointer, d Deposit) (fresh bool) {
 	from := s.source(d)
 	if fresh = !p.isAt(from); fresh {
@@ -213,20 +214,22 @@ func (s *Store) receive(p *Pointer, d Deposit) (fresh bool) {
 	return fresh
 }
 
-// source is the incoming branch and the salt of a deposit.
+// source returns the incoming branch and salt of d, creating the branch if necessary.
 func (s *Store) source(d Deposit) place {
 	s.changes++
 	return place{s.branch(d.Server, d.From, d.Copy, false), d.Salt, d.Roots}
 }
 
-// setDeadline makes an incoming branch last until then, if it does not last longer.
+// setDeadline schedules an incoming branch to expire at until, unless its deadline is already
+// later.
 func (s *Store) setDeadline(b *Branch, until mono.Time) {
 	if until > b.at || b.pos == 0 {
 		s.deadlines.set(b, max(until, b.at))
 	}
 }
 
-// Renew replaces the record of a pointer that is held by a newer one, whoever sent this.
+// Renew replaces the record of a stored pointer with the newer one in d. Unlike Put, it adds no
+// placement for the sender and never evicts. ok reports whether the record was replaced.
 func (s *Store) Renew(d Deposit, now mono.Time) (p *Pointer, ok bool) {
 	p = s.Find(d.Key(), d.Server.ID)
 	if p == nil || d.LifeLeft <= 0 {
@@ -243,8 +246,8 @@ func (s *Store) Renew(d Deposit, now mono.Time) (p *Pointer, ok bool) {
 	return p, true
 }
 
-// renew replaces the record of a pointer by one of a higher sequence. The pointer stays on its
-// branches.
+// renew replaces the record of p with the one in d, which has a higher sequence. The pointer keeps
+// its placements, and their digests are updated.
 func (s *Store) renew(p *Pointer, d Deposit, now mono.Time) {
 	s.changes++
 	s.count(p, -1)
@@ -255,37 +258,38 @@ func (s *Store) renew(p *Pointer, d Deposit, now mono.Time) {
 	}
 	old := p.clearEntries()
 	s.setRecord(p, d, now, shared{Latency: p.Latency, places: places})
-	s.leave(old)
+	s.releaseEntries(old)
 	for _, l := range places {
 		l.branch.changeDigest(l.branch.sum.Plus(p.term(l.Salt, l.Roots)))
 	}
 	s.count(p, 1)
 }
 
-// setRecord gives p, which has no record, the one of d, and puts it into the group with this in
-// common.
+// setRecord attaches p, which must have no entries, to the slice and header of d, in the group
+// whose shared data is c.
 func (s *Store) setRecord(p *Pointer, d Deposit, now mono.Time, c shared) {
 	c.State = d.state()
 	s.hold(d.Slice, d.header)
-	s.expiries.set(d.header, max(d.header.at, now.Add(d.LifeLeft))) // the longest life that a sender gives
+	// The header keeps the longest lifetime that any sender has granted.
+	s.expiries.set(d.header, max(d.header.at, now.Add(d.LifeLeft)))
 	d.Slice.groupWith(&d.Slice.lastGroup, d.Server, c).add(p, &p.sliceEntry, uint16(d.Index))
 	if c.State == Withdrawn && d.Server.ID != s.self {
-		s.oldTombstones = append(s.oldTombstones, datedTombstone{p, d.header.Sequence})
+		s.oldTombstones = append(s.oldTombstones, queuedTombstone{p, d.header.Sequence})
 	}
 }
 
-// lacksProof reports whether a deposit of the record that p has brings a proof under another
-// salt.
+// lacksProof reports whether d carries the same record as p, with a proof for a salt that p has no
+// proof for.
 func (p *Pointer) lacksProof(d Deposit) bool {
 	if d.Slice.list == nil || p.slice.list == nil {
 		return false
 	}
-	slice, _ := p.SliceUnder(d.Slice.Salt())
+	slice, _ := p.SliceForSalt(d.Slice.Salt())
 	return slice == nil && (d.header == p.Header() || d.Slice.held == 0 && bytes.Equal(d.header.Signed.Payload, p.Record().Payload))
 }
 
-// addProof gives p a further proof, with an entry that lists the placements under its salt from
-// now on.
+// addProof adds an entry to p for the proof in d, and moves the placements under that proof's salt
+// to the new entry.
 func (s *Store) addProof(p *Pointer, d Deposit) {
 	s.count(p, -1)
 	s.hold(d.Slice, p.Header())
@@ -302,28 +306,28 @@ func (s *Store) addProof(p *Pointer, d Deposit) {
 	s.count(p, 1)
 }
 
-// leave takes a pointer out of the groups in which it had these entries.
-func (s *Store) leave(entries []sliceEntry) {
+// releaseEntries removes a pointer's former entries from their groups and slices.
+func (s *Store) releaseEntries(entries []sliceEntry) {
 	for _, e := range entries {
 		e.group.remove(e.inGroup)
 		s.release(e.slice)
 	}
 }
 
-// drop forgets p.
+// drop deletes p and all its placements.
 func (s *Store) drop(p *Pointer) {
 	s.changes++
 	s.count(p, -1)
 	s.objects.remove(p)
 	placements, old := p.PlacementList(), p.clearEntries()
-	p.standAlone()
-	s.leave(old)
+	p.detach()
+	s.releaseEntries(old)
 	p.places = nil
 	for _, l := range placements {
-		s.countOff(l)
+		s.removeFromDigest(l)
 	}
 	if p.Server.held == 0 {
 		p.Server.moreEntries, p.Server.freeEntry = nil, 0
 	}
-	s.forget(p.Server)
+	s.deleteServerIfUnused(p.Server)
 }

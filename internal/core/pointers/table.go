@@ -8,162 +8,166 @@ import (
 	"slices"
 )
 
-// table finds pointers by their objects. With a million pointers it takes 14 bytes for each; a Go
-// map from hashes to pointers takes 38, where the rest of a pointer takes 50. It is a hash table
-// of shelves. A shelf that grows too large is split, so that no insertion has to wait while the
-// whole table is copied.
+// table is a hash table of pointers by key. It exists to save memory: with a million pointers it
+// needs 14 bytes per pointer, where a Go map needs 38 and the pointer itself 50. It uses extendible
+// hashing: a segment that grows too large is split, so no insertion ever has to copy the whole
+// table.
 //
-// The hashes are seeded, so that nobody can choose objects that collide. The order of the
-// pointers never leaves this package.
+// The hash function is randomly seeded, so an attacker cannot choose colliding keys. The resulting
+// order of pointers is never visible outside this package.
 type table struct {
-	seed    maphash.Seed
-	shelves []*shelf // by the first bits of hashes; neighbors may be the same shelf
-	len     int
+	seed     maphash.Seed
+	segments []*segment // directory, indexed by the top bits of the hash; entries may repeat
+	len      int
 }
 
-// shelf is a hash table with open addressing. A pointer is in the bucket of its hash, or if this
-// was full, in the next one that had room.
+// segment is a hash table with open addressing and linear probing. A pointer is stored in the home
+// bucket of its hash or, if that was full, in the next bucket that had space.
 //
-// Invariant: no slot between the two is free.
-type shelf struct {
+// Invariant: there is no tagEmpty slot between a pointer's home bucket and its slot.
+type segment struct {
 	buckets []bucket
 	len     int
-	used    int // slots that have, or had, a pointer
-	depth   int // how many first bits the hashes have in common
+	used    int // slots that are occupied or tagDeleted
+	depth   int // number of top hash bits that all its keys share
 }
 
-// bucket is some slots that are searched together: about one cache line.
+// bucket is a group of slots that are probed together. It is about the size of a cache line.
 type bucket struct {
-	marks [bucketSize]uint8 // free, removed, or a byte of the hash, to skip others
-	held  [bucketSize]*Pointer
+	tags  [bucketSize]uint8 // tagEmpty, tagDeleted, or a hash byte that filters out most mismatches
+	slots [bucketSize]*Pointer
 }
 
 const (
-	free uint8 = iota
-	removed
-	least // the least mark of a pointer
+	tagEmpty uint8 = iota
+	tagDeleted
+	minTag // the smallest tag of an occupied slot
 )
 
 const (
-	bucketSize = 8
-	shelfMost  = 1024 // a shelf with so many pointers is split
+	bucketSize    = 8
+	maxSegmentLen = 1024 // pointer count at which a growing segment is split
 )
 
-func newTable() table { return table{seed: maphash.MakeSeed(), shelves: []*shelf{newShelf(0, 0)}} }
+func newTable() table { return table{seed: maphash.MakeSeed(), segments: []*segment{newSegment(0, 0)}} }
 
-// newShelf returns a shelf with room for somewhat more than so many pointers.
-func newShelf(pointers, depth int) *shelf {
-	return &shelf{buckets: make([]bucket, 5*pointers/3/bucketSize+1), depth: depth}
+// newSegment returns an empty segment with capacity for somewhat more than the given number of
+// pointers.
+func newSegment(pointers, depth int) *segment {
+	return &segment{buckets: make([]bucket, 5*pointers/3/bucketSize+1), depth: depth}
 }
 
 func (t *table) hash(key Key) uint64 { return maphash.Comparable(t.seed, key) }
 
-// depth is how many first bits of a hash select the shelf.
-func (t *table) depth() int { return bits.Len(uint(len(t.shelves) - 1)) }
+// depth returns the number of top hash bits that index the directory.
+func (t *table) depth() int { return bits.Len(uint(len(t.segments) - 1)) }
 
-func (t *table) shelf(hash uint64) *shelf { return t.shelves[hash>>(64-t.depth())] }
+func (t *table) segment(hash uint64) *segment { return t.segments[hash>>(64-t.depth())] }
 
-func markOf(hash uint64) uint8 { return max(uint8(hash>>32), least) }
+func tagOf(hash uint64) uint8 { return max(uint8(hash>>32), minTag) }
 
-// home is the bucket of a hash.
-func (p *shelf) home(hash uint64) int {
+// home returns the index of the bucket at which probing for hash starts.
+func (p *segment) home(hash uint64) int {
 	return int(uint64(uint32(hash)) * uint64(len(p.buckets)) >> 32)
 }
 
-// after is the next bucket: the first one after the last.
-func (p *shelf) after(i int) int {
+// after returns the index of the bucket that follows bucket i, wrapping around.
+func (p *segment) after(i int) int {
 	if i++; i == len(p.buckets) {
 		return 0
 	}
 	return i
 }
 
-// under lists the pointers of a key, which has this hash. It is short enough to be inlined, so that
-// it allocates nothing.
-func (t *table) under(hash uint64, key Key) iter.Seq[*Pointer] {
-	return func(yield func(*Pointer) bool) { t.look(hash, &key, yield) }
+// lookup iterates over the pointers for key, whose hash is given. It is kept short enough to be
+// inlined, so that the iterator does not allocate.
+func (t *table) lookup(hash uint64, key Key) iter.Seq[*Pointer] {
+	return func(yield func(*Pointer) bool) { t.probe(hash, &key, yield) }
 }
 
-func (t *table) look(hash uint64, key *Key, yield func(*Pointer) bool) {
-	p, mark := t.shelf(hash), markOf(hash)
+func (t *table) probe(hash uint64, key *Key, yield func(*Pointer) bool) {
+	p, tag := t.segment(hash), tagOf(hash)
 	for at := p.home(hash); ; at = p.after(at) {
 		g := &p.buckets[at]
-		for i, m := range g.marks {
-			if m == free || m == mark && g.held[i].Key() == *key && !yield(g.held[i]) {
+		for i, m := range g.tags {
+			if m == tagEmpty || m == tag && g.slots[i].Key() == *key && !yield(g.slots[i]) {
 				return
 			}
 		}
 	}
 }
 
-// first is one of these pointers, nil if there is none.
+// first returns any one pointer for key, or nil.
 func (t *table) first(hash uint64, key Key) *Pointer {
-	for p := range t.under(hash, key) {
+	for p := range t.lookup(hash, key) {
 		return p
 	}
 	return nil
 }
 
-// insert adds a pointer that is not in the table, by the hash of its key.
+// insert adds o, which must not be in the table. hash is the hash of its key.
 func (t *table) insert(hash uint64, o *Pointer) {
-	p := t.shelf(hash)
+	p := t.segment(hash)
 	for 8*(p.used+1) > 7*bucketSize*len(p.buckets) {
-		t.renew(p, hash)
-		p = t.shelf(hash)
+		t.rehash(p, hash)
+		p = t.segment(hash)
 	}
 	p.len++
 	t.len++
 	for at := p.home(hash); ; at = p.after(at) {
 		g := &p.buckets[at]
-		for i, m := range g.marks {
-			if m >= least {
+		for i, m := range g.tags {
+			if m >= minTag {
 				continue
 			}
-			if m == free {
+			if m == tagEmpty {
 				p.used++
 			}
-			g.marks[i], g.held[i] = markOf(hash), o
+			g.tags[i], g.slots[i] = tagOf(hash), o
 			return
 		}
 	}
 }
 
-// remove takes out a pointer that is in the table.
+// remove deletes o, which must be in the table.
 func (t *table) remove(o *Pointer) {
 	hash := t.hash(o.Key())
-	p := t.shelf(hash)
+	p := t.segment(hash)
 	at := p.home(hash)
-	for !slices.Contains(p.buckets[at].held[:], o) {
+	for !slices.Contains(p.buckets[at].slots[:], o) {
 		at = p.after(at)
 	}
 	g := &p.buckets[at]
-	i := slices.Index(g.held[:], o)
-	g.marks[i], g.held[i] = removed, nil
+	i := slices.Index(g.slots[:], o)
+	g.tags[i], g.slots[i] = tagDeleted, nil
 	p.len--
 	t.len--
 	if len(p.buckets) > 2 && 4*p.len < bucketSize*len(p.buckets) {
-		t.renew(p, hash)
+		t.rehash(p, hash)
 	}
 }
 
-// renew rebuilds the shelf of a hash in the right size, or as two shelves if it has many
-// pointers, unless most pointers have the same key.
-func (t *table) renew(p *shelf, hash uint64) {
+// rehash resizes segment p, which contains hash, to fit its pointers. A large segment is split
+// instead, unless it is far larger than the average: then most of its pointers have the same key,
+// and a split would not separate them.
+func (t *table) rehash(p *segment, hash uint64) {
 	type hashed struct {
 		hash uint64
 		*Pointer
 	}
-	// First all hashes: the keys are scattered in memory, and the processor can wait for several.
+	// Compute all hashes first. The keys are scattered in memory, and a tight loop lets the CPU
+	// overlap the cache misses.
 	old := make([]hashed, 0, p.len)
 	for i := range p.buckets {
-		for _, o := range p.buckets[i].held {
+		for _, o := range p.buckets[i].slots {
 			if o != nil {
 				old = append(old, hashed{t.hash(o.Key()), o})
 			}
 		}
 	}
-	if t.len -= p.len; p.len < shelfMost || p.len<<p.depth > 8*(t.len+p.len) {
-		*p = *newShelf(3*p.len/2, p.depth) // room to grow: each time all keys are hashed again
+	if t.len -= p.len; p.len < maxSegmentLen || p.len<<p.depth > 8*(t.len+p.len) {
+		// Leave space to grow, because each resize rehashes all keys.
+		*p = *newSegment(3*p.len/2, p.depth)
 	} else {
 		t.split(p, hash)
 	}
@@ -172,51 +176,51 @@ func (t *table) renew(p *shelf, hash uint64) {
 	}
 }
 
-// split replaces a shelf by two empty ones.
-func (t *table) split(p *shelf, hash uint64) {
+// split replaces segment p with two empty segments, doubling the directory if necessary.
+func (t *table) split(p *segment, hash uint64) {
 	if p.depth == t.depth() {
-		shelves := make([]*shelf, 0, 2*len(t.shelves))
-		for _, o := range t.shelves {
-			shelves = append(shelves, o, o)
+		segments := make([]*segment, 0, 2*len(t.segments))
+		for _, o := range t.segments {
+			segments = append(segments, o, o)
 		}
-		t.shelves = shelves
+		t.segments = segments
 	}
 	half := 1 << (t.depth() - p.depth - 1)
 	first := int(hash>>(64-t.depth())) &^ (2*half - 1)
-	left, right := newShelf(p.len/2, p.depth+1), newShelf(p.len/2, p.depth+1)
+	left, right := newSegment(p.len/2, p.depth+1), newSegment(p.len/2, p.depth+1)
 	for i := range half {
-		t.shelves[first+i], t.shelves[first+half+i] = left, right
+		t.segments[first+i], t.segments[first+half+i] = left, right
 	}
 }
 
-// check verifies that each pointer is found, and what is counted.
+// check verifies that every pointer can be found and that the counters are correct.
 func (t *table) check() error {
 	all := 0
-	for i, p := range t.shelves {
-		if i > 0 && p == t.shelves[i-1] {
+	for i, p := range t.segments {
+		if i > 0 && p == t.segments[i-1] {
 			continue
 		}
 		held, used := 0, 0
 		for j := range p.buckets {
-			for at, o := range p.buckets[j].held {
-				if p.buckets[j].marks[at] != free {
+			for at, o := range p.buckets[j].slots {
+				if p.buckets[j].tags[at] != tagEmpty {
 					used++
 				}
 				if o == nil {
 					continue
 				}
 				held++
-				if t.shelf(t.hash(o.Key())) != p || !slices.Contains(slices.Collect(t.under(t.hash(o.Key()), o.Key())), o) {
+				if t.segment(t.hash(o.Key())) != p || !slices.Contains(slices.Collect(t.lookup(t.hash(o.Key()), o.Key())), o) {
 					return fmt.Errorf("pointers: %v is not found", o)
 				}
 			}
 		}
 		if all += held; held != p.len || used != p.used || used == bucketSize*len(p.buckets) {
-			return fmt.Errorf("pointers: a shelf of %d pointers on %d places, counted %d on %d", held, used, p.len, p.used)
+			return fmt.Errorf("pointers: segment has %d pointers in %d used slots, but its counters say %d and %d", held, used, p.len, p.used)
 		}
 	}
 	if all != t.len {
-		return fmt.Errorf("pointers: %d on all shelves, counted %d", all, t.len)
+		return fmt.Errorf("pointers: segments hold %d pointers, but the counter says %d", all, t.len)
 	}
 	return nil
 }

@@ -2,57 +2,58 @@ package pointers
 
 import "slices"
 
-// Tombstones have limits of their own: a server that has published and withdrawn a hundred
-// thousand objects may publish as many again. No withdrawal of a held pointer is refused: the
-// tombstone takes its place. If the pointer is not held, the tombstone only keeps late copies
-// out, and is stored if there is room. When there are more than PerNode tombstones, or they take
-// half of Bytes, the oldest are forgotten.
+// Tombstones are limited separately from live pointers, so that a server that has published and
+// withdrawn its full quota can publish as much again. The withdrawal of a stored pointer is never
+// refused: the tombstone replaces the pointer. A tombstone for an unknown pointer only guards
+// against delayed copies, so it is stored only if there is space. When the tombstones exceed
+// Limits.PerNode or half of Limits.Bytes, the oldest are deleted.
 
-// datedTombstone is a pointer that became a tombstone by the record of a sequence.
-type datedTombstone struct {
+// queuedTombstone is an entry of Store.oldTombstones: a pointer and the sequence of the record that
+// withdrew it.
+type queuedTombstone struct {
 	*Pointer
-	by Sequence
+	sequence Sequence
 }
 
-// remains reports whether the pointer is still this tombstone.
-func (t datedTombstone) remains() bool {
-	return t.slice.held > 0 && t.State == Withdrawn && t.Sequence() == t.by
+// isCurrent reports whether the pointer is still stored as the same tombstone.
+func (t queuedTombstone) isCurrent() bool {
+	return t.slice.held > 0 && t.State == Withdrawn && t.Sequence() == t.sequence
 }
 
-// admitsTombstone reports whether there is room for the tombstone of a pointer that is not held.
+// admitsTombstone reports whether the limits admit a tombstone for a pointer that is not stored.
 func (s *Store) admitsTombstone(d Deposit) bool {
 	if d.Server.ID == s.self {
 		return true
 	}
 	ofObject := 0
-	for p := range s.objects.under(s.objects.hash(d.Key()), d.Key()) { // unordered: counted
+	for p := range s.objects.lookup(s.objects.hash(d.Key()), d.Key()) { // unordered: only counted
 		if p.State == Withdrawn {
 			ofObject++
 		}
 	}
-	_, fits := s.hasRoom(d, load{})
+	_, fits := s.hasCapacity(d, load{})
 	return fits && ofObject < s.limits.PerObject && d.Server.tombstones < s.limits.PerServer && s.tombstones.pointers < s.limits.PerNode
 }
 
-// limitTombstones forgets the oldest tombstones if there are too many. It removes an eighth of
-// them at once, because neighbors have to compare what they hold after each time.
+// limitTombstones deletes the oldest tombstones if there are too many. It deletes an eighth of the
+// limit at a time, because every deletion round makes neighbors resynchronize their branches.
 func (s *Store) limitTombstones() {
-	if most := s.limits.PerNode; s.tombstones.pointers > most || s.tombstones.bytes > s.limits.Bytes/2 {
-		for s.tombstones.pointers > 1 && (s.tombstones.pointers > most*7/8 || s.tombstones.bytes > s.limits.Bytes*7/16) {
-			if oldest := s.oldTombstones[0]; oldest.remains() {
+	if limit := s.limits.PerNode; s.tombstones.pointers > limit || s.tombstones.bytes > s.limits.Bytes/2 {
+		for s.tombstones.pointers > 1 && (s.tombstones.pointers > limit*7/8 || s.tombstones.bytes > s.limits.Bytes*7/16) {
+			if oldest := s.oldTombstones[0]; oldest.isCurrent() {
 				s.drop(oldest.Pointer)
 			}
-			s.oldTombstones[0] = datedTombstone{}
+			s.oldTombstones[0] = queuedTombstone{}
 			s.oldTombstones = s.oldTombstones[1:]
 		}
 	}
 	s.trimTombstones()
 }
 
-// trimTombstones removes from the list those that are no tombstones any more, when they are half
-// of it.
+// trimTombstones removes the stale entries from s.oldTombstones once they make up more than half of
+// it.
 func (s *Store) trimTombstones() {
-	if len(s.oldTombstones) > 2*s.tombstones.pointers+keptRoom {
-		s.oldTombstones = slices.DeleteFunc(s.oldTombstones, func(t datedTombstone) bool { return !t.remains() })
+	if len(s.oldTombstones) > 2*s.tombstones.pointers+maxIdleCapacity {
+		s.oldTombstones = slices.DeleteFunc(s.oldTombstones, func(t queuedTombstone) bool { return !t.isCurrent() })
 	}
 }

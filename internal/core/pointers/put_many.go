@@ -6,23 +6,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Destination is a neighbor to which a pointer is passed on, and as what kind of copy.
+// Destination is a neighbor to which a pointer is forwarded, and the kind of copy that it gets.
 type Destination struct {
 	Peer idspace.ID
 	Copy wire.Copy
 }
 
-// PutMany stores many objects of d's slice at once, and passes them on to the same neighbors. It
-// does what Put and Lay would do, but once for all what is the same for all: they mostly are new.
-// It returns the pointers in the order of their indexes, and nil for each that the caller has to
-// Put: those that are held already, all if a limit is near, and all that are withdrawn.
+// PutMany is the bulk fast path for new pointers. It stores the objects at the given indexes of
+// d.Slice and adds outgoing placements for onward, like calling Put and AddOutgoing for each. It
+// returns one pointer per index. An element is nil if the caller must use Put instead: because the
+// pointer is already stored, a limit is close, or the batch is a withdrawal.
 func (s *Store) PutMany(d Deposit, indexes []int32, onward []Destination, now mono.Time) []*Pointer {
 	stored := make([]*Pointer, len(indexes))
-	if d.Slice.name == (wire.Sum{}) || d.LifeLeft <= 0 || d.Deadline <= now || !s.hasRoomFor(d, len(indexes)) {
+	if d.Slice.name == (wire.Sum{}) || d.LifeLeft <= 0 || d.Deadline <= now || !s.hasCapacityFor(d, len(indexes)) {
 		return stored
 	}
 	var to *group
-	var came load
+	var added load
 	var sum wire.Sum
 	for i, index := range indexes {
 		key := Key{d.Slice.GUID(index), d.Slice.app}
@@ -41,31 +41,31 @@ func (s *Store) PutMany(d Deposit, indexes []int32, onward []Destination, now mo
 			p = new(Pointer)
 			to.add(p, &p.sliceEntry, uint16(index))
 			s.objects.insert(hash, p)
-			came.pointers++
+			added.pointers++
 		} else {
 			to.add(p, p.addEntry(), uint16(index))
 		}
 		sum = sum.Plus(d.header.termOf(key, d.Salt, d.Roots))
-		came.bytes, came.places = came.bytes+d.Slice.bytesEach, came.places+1
+		added.bytes, added.places = added.bytes+d.Slice.bytesEach, added.places+1
 		stored[i] = p
 	}
-	if came.pointers > 0 {
+	if added.pointers > 0 {
 		s.expiries.set(d.header, max(d.header.at, now.Add(d.LifeLeft)))
 	}
 	if to == nil {
 		return stored
 	}
-	s.countNew(d, came)
+	s.countNew(d, added)
 	for _, l := range to.places {
-		l.branch.len += came.places
+		l.branch.len += added.places
 		l.branch.changeDigest(l.branch.sum.Plus(sum))
 	}
 	s.setDeadline(to.places[0].branch, d.Deadline)
 	return stored
 }
 
-// addsOnlySalt reports whether a deposit only puts p on branches under one more salt, with a
-// proof of its own. This happens to the objects that this node serves.
+// addsOnlySalt reports whether d merely adds another salt, with its proof, to the stored pointer p.
+// This is the normal case for this node's own objects, which are stored once per salt.
 func (s *Store) addsOnlySalt(p *Pointer, d Deposit, now mono.Time) bool {
 	if p.Server != d.Server || d.Server.ID != s.self || p.slice.name != d.Slice.name || p.Expires() <= now {
 		return false
@@ -75,24 +75,25 @@ func (s *Store) addsOnlySalt(p *Pointer, d Deposit, now mono.Time) bool {
 			return false
 		}
 	}
-	slice, _ := p.SliceUnder(d.Salt)
+	slice, _ := p.SliceForSalt(d.Salt)
 	return slice == nil && d.Slice.Salt() == d.Salt && p.Latency == 0 && d.Latency <= 0
 }
 
-// hasRoomFor reports whether there surely is room for n pointers like d. Each takes up room, and
-// also lowers what its sender may take up: so it counts twice.
-func (s *Store) hasRoomFor(d Deposit, n int) bool {
+// hasCapacityFor conservatively reports whether n pointers like d fit. Each counts twice against
+// the per-neighbor limit, because it both raises the sender's load and reduces the free capacity.
+func (s *Store) hasCapacityFor(d Deposit, n int) bool {
 	if other := s.servers[prefix(d.Server.ID)]; other != nil && other != d.Server {
 		return false
 	}
-	takes := load{n, n*d.Slice.bytesEach + d.Server.size(), n}
+	needed := load{n, n*d.Slice.bytesEach + d.Server.size(), n}
 	return d.Server.ID == s.self ||
-		d.Server.withoutTombstones()+n <= s.limits.PerServer && s.peers[d.From].plus(takes, 2).within(s.free())
+		d.Server.withoutTombstones()+n <= s.limits.PerServer && s.peers[d.From].plus(needed, 2).within(s.free())
 }
 
-// groupFor is the group of pointers that come along d's branch and go on to these neighbors.
+// groupFor returns the group for pointers that arrive on the branch of d and are forwarded to
+// onward.
 func (s *Store) groupFor(d Deposit, onward []Destination) *group {
-	s.remember(d.Server)
+	s.addServer(d.Server)
 	c := shared{State: d.state(), Latency: max(d.Latency, 0), places: []place{s.source(d)}}
 	for _, to := range onward {
 		c.places = append(c.places, place{s.branch(d.Server, to.Peer, to.Copy, true), d.Salt, d.Roots})

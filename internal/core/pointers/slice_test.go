@@ -7,9 +7,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// TestALotIsLetGoAsItsPointersAre takes pointers off one after the other: those that stay are still
-// proven, and what is kept of the lot is not much more than four times as many.
-func TestALotIsLetGoAsItsPointersAre(t *testing.T) {
+// TestSliceShrinksAsPointersAreRemoved removes the pointers of a batch one by one. The remaining
+// ones must keep valid proofs, and the slice must stay within five items per remaining pointer.
+func TestSliceShrinksAsPointersAreRemoved(t *testing.T) {
 	const objects = 300
 	s := pointers.New(named("s0"), pointers.Limits{})
 	rec, held := putBatch(t, s, 0, objects)
@@ -18,33 +18,34 @@ func TestALotIsLetGoAsItsPointersAre(t *testing.T) {
 		i := len(held) * 7 / 11
 		s.RemovePlacement(held[i].PlacementList()[0])
 		held = append(held[:i], held[i+1:]...)
-		demandSound(t, s)
-		lot, _ := held[0].SliceUnder(0)
-		if most := 5 * len(held) * 20; len(held) > 50 && lot.Len()*20 > most {
-			t.Fatalf("a lot of %d items for %d pointers", lot.Len(), len(held))
+		mustCheck(t, s)
+		slice, _ := held[0].SliceForSalt(0)
+		if limit := 5 * len(held) * 20; len(held) > 50 && slice.Len()*20 > limit {
+			t.Fatalf("a slice of %d items for %d pointers", slice.Len(), len(held))
 		}
 		for _, p := range held {
 			proof, under := p.Proof()
 			if d, err := pointers.OpenSingle(idspace.Hex, p.Record(), rec, uint32(under), proof); err != nil || d.Key() != p.Key() {
-				t.Fatalf("%v reads %v: %v", p, d.Key(), err)
+				t.Fatalf("proof of %v opens as %v: %v", p, d.Key(), err)
 			}
 		}
 	}
 	if after := s.Stats().Bytes; after > before/50 {
-		t.Errorf("%d bytes of one of %d objects, which took %d", after, objects, before)
+		t.Errorf("the last pointer takes %d bytes; all %d took %d", after, objects, before)
 	}
 }
 
-// TestWhatIsForgottenHasItsNameStill: lots are cut as their pointers go, and whoever has one that
-// went asks what it was.
-func TestWhatIsForgottenHasItsNameStill(t *testing.T) {
+// TestDeletedPointerKeepsKey checks that a deleted pointer still reports its key and server after
+// its slice has been compacted.
+func TestDeletedPointerKeepsKey(t *testing.T) {
 	const objects = 300
 	s := pointers.New(named("s0"), pointers.Limits{})
 	held := make(map[pointers.Key]*pointers.Pointer)
-	for _, d := range rooted(t, s, 0, objects, 2) {
+	for _, d := range saltedBatchDeposits(t, s, 0, objects, 2) {
 		held[d.Key()] = s.Put(d, 1).Pointer
 	}
-	for salt := range 2 { // with the second they are forgotten
+	// Removing the second salt's placement deletes the pointer.
+	for salt := range 2 {
 		for _, p := range held {
 			for _, l := range p.PlacementList() {
 				if l.Salt == salt {
@@ -52,14 +53,14 @@ func TestWhatIsForgottenHasItsNameStill(t *testing.T) {
 				}
 			}
 		}
-		demandSound(t, s)
+		mustCheck(t, s)
 	}
 	if s.Len() > 0 {
 		t.Fatalf("%d are left", s.Len())
 	}
 	for key, p := range held {
 		if p.Key() != key || p.Server.ID != named("s1") || len(p.PlacementList()) > 0 {
-			t.Fatalf("%v was %v", p, key)
+			t.Fatalf("deleted pointer is %v, want key %v", p, key)
 		}
 	}
 }
