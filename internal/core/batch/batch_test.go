@@ -26,8 +26,8 @@ var anyID = rapid.Custom(func(t *rapid.T) idspace.ID {
 	return idspace.ID(rapid.SliceOfN(rapid.Byte(), idspace.Size, idspace.Size).Draw(t, "identifier"))
 })
 
-// anyGUIDs draws several distinct identifiers: some far apart, some that differ from others in one
-// bit, some in a row, so that as keys they make tries of every shape.
+// anyGUIDs draws at least two distinct identifiers. Some are random, some differ from another in
+// one bit, and some are consecutive, so that as keys they produce tries of all shapes.
 var anyGUIDs = rapid.Custom(func(t *rapid.T) []idspace.ID {
 	guids := []idspace.ID{anyID.Draw(t, "first")}
 	for range rapid.IntRange(0, 40).Draw(t, "others") {
@@ -52,18 +52,18 @@ var anyGUIDs = rapid.Custom(func(t *rapid.T) []idspace.ID {
 	return guids
 })
 
-// world is one way to come by keys, with the batch and the obvious tries of it.
-type world struct {
+// fixture is a batch together with its key function and the reference tries.
+type fixture struct {
 	guids []idspace.ID
 	key   func(salt int, guid idspace.ID) idspace.ID
 	open  func(*wire.BatchRecord, [][]byte) (*batch.Part, error)
 	whole *batch.Part
-	slow  []*slowTrie // by salt
+	ref   []*refTrie // indexed by salt
 }
 
-// anyWorld has salted keys, or such that the test has drawn.
-func anyWorld(t *rapid.T) *world {
-	w := &world{guids: anyGUIDs.Draw(t, "objects")}
+// anyFixture draws a batch whose keys are either salted hashes or the drawn GUIDs themselves.
+func anyFixture(t *rapid.T) *fixture {
+	w := &fixture{guids: anyGUIDs.Draw(t, "objects")}
 	roots := rapid.IntRange(1, 5).Draw(t, "roots")
 	var err error
 	if rapid.Bool().Draw(t, "salted") {
@@ -74,29 +74,29 @@ func anyWorld(t *rapid.T) *world {
 		w.whole, err = batch.Build(idspace.Hex, w.guids, roots)
 	} else {
 		w.key = func(_ int, guid idspace.ID) idspace.ID { return guid }
-		w.open = batch.OpenOwn
-		w.whole, err = batch.BuildOwn(w.guids, roots)
+		w.open = batch.OpenUnsalted
+		w.whole, err = batch.BuildUnsalted(w.guids, roots)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	for salt := range roots {
-		w.slow = append(w.slow, plant(w.objects(salt, w.guids)))
+		w.ref = append(w.ref, newRefTrie(w.objects(salt, w.guids)))
 	}
 	return w
 }
 
-func (w *world) objects(salt int, guids []idspace.ID) (objects []object) {
+func (w *fixture) objects(salt int, guids []idspace.ID) (objects []object) {
 	for _, g := range guids {
 		objects = append(objects, object{g, w.key(salt, g)})
 	}
 	return objects
 }
 
-// choice is which objects are kept under which salts.
+// choice is the set of leaves that are kept when a batch is pruned.
 type choice map[batch.Leaf]bool
 
-func (w *world) anyChoice(t *rapid.T, of *batch.Part) choice {
+func (w *fixture) anyChoice(t *rapid.T, of *batch.Part) choice {
 	c := choice{}
 	often := rapid.IntRange(0, 4).Draw(t, "often")
 	for l := range of.Leaves() {
@@ -107,38 +107,38 @@ func (w *world) anyChoice(t *rapid.T, of *batch.Part) choice {
 
 func (c choice) keep(l batch.Leaf) bool { return c[l] }
 
-// slowLists are those of the cut that keeps c.
-func (w *world) slowLists(c choice) (lists [][]byte) {
-	for salt, t := range w.slow {
-		lists = append(lists, t.slowList(func(g idspace.ID) bool { return c[batch.Leaf{Salt: salt, GUID: g, Key: w.key(salt, g)}] }))
+// refLists returns the packed lists that the reference tries produce when pruned to c.
+func (w *fixture) refLists(c choice) (lists [][]byte) {
+	for salt, t := range w.ref {
+		lists = append(lists, t.refList(func(g idspace.ID) bool { return c[batch.Leaf{Salt: salt, GUID: g, Key: w.key(salt, g)}] }))
 	}
 	return lists
 }
 
 func sameLists(a, b [][]byte) bool { return slices.EqualFunc(a, b, bytes.Equal) }
 
-func TestABatchIsTheObviousTrie(t *testing.T) {
+func TestBuildMatchesReference(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t)
+		w := anyFixture(t)
 		all := choice{}
-		for salt, slow := range w.slow {
-			if got := header(w.whole).Roots[20*salt : 20*salt+20]; !bytes.Equal(got, slow.hash()) {
-				t.Fatalf("salt %d: root %x, want %x", salt, got, slow.hash())
+		for salt, ref := range w.ref {
+			if got := header(w.whole).Roots[20*salt : 20*salt+20]; !bytes.Equal(got, ref.hash()) {
+				t.Fatalf("salt %d: root %x, want %x", salt, got, ref.hash())
 			}
-			for _, o := range slow.objects() {
+			for _, o := range ref.objects() {
 				all[batch.Leaf{Salt: salt, GUID: o.guid, Key: o.key}] = true
 			}
 		}
-		if want := w.slowLists(all); !sameLists(w.whole.Lists(), want) {
+		if want := w.refLists(all); !sameLists(w.whole.Lists(), want) {
 			t.Fatalf("lists %x, want %x", w.whole.Lists(), want)
 		}
-		if header(w.whole).Count != uint32(len(w.guids)) || w.whole.Len() != len(w.slow)*len(w.guids) {
+		if header(w.whole).Count != uint32(len(w.guids)) || w.whole.Len() != len(w.ref)*len(w.guids) {
 			t.Fatalf("count %d, %d leaves of %d objects", header(w.whole).Count, w.whole.Len(), len(w.guids))
 		}
 	})
 }
 
-func TestTheOrderOfObjectsDoesNotMatter(t *testing.T) {
+func TestBuildIgnoresObjectOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		guids := anyGUIDs.Draw(t, "objects")
 		a, errA := batch.Build(idspace.Hex, guids, 4)
@@ -149,18 +149,18 @@ func TestTheOrderOfObjectsDoesNotMatter(t *testing.T) {
 	})
 }
 
-func TestACutIsTheObviousCutAndProvesItself(t *testing.T) {
+func TestPruneMatchesReference(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t)
+		w := anyFixture(t)
 		c := w.anyChoice(t, w.whole)
 		cut := w.whole.Cut(c.keep)
-		if want := w.slowLists(c); !sameLists(cut.Lists(), want) {
+		if want := w.refLists(c); !sameLists(cut.Lists(), want) {
 			t.Fatalf("lists %x, want %x", cut.Lists(), want)
 		}
 		opened, err := w.open(header(w.whole), cut.Lists())
 		if cut.Len() == 0 {
 			if err == nil {
-				t.Fatal("a part of nothing was opened")
+				t.Fatal("an empty part was opened")
 			}
 			return
 		}
@@ -172,15 +172,16 @@ func TestACutIsTheObviousCutAndProvesItself(t *testing.T) {
 			t.Fatalf("leaves %v, want %v", got, want)
 		}
 		if !sameLists(opened.Lists(), cut.Lists()) || !bytes.Equal(header(opened).Roots, header(w.whole).Roots) || header(opened).Count != header(w.whole).Count {
-			t.Fatal("opened, it is another")
+			t.Fatal("the opened part differs from the one sent")
 		}
 	})
 }
 
-// So it goes at every hop, whether the part was sent before or not.
-func TestACutOfACutIsTheCutMadeAtOnce(t *testing.T) {
+// Pruning at each hop gives the same lists as pruning once, whether or not the part is encoded and
+// decoded in between.
+func TestPruneComposes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t)
+		w := anyFixture(t)
 		part, kept := w.whole, choice{}
 		for l := range w.whole.Leaves() {
 			kept[l] = true
@@ -202,23 +203,23 @@ func TestACutOfACutIsTheCutMadeAtOnce(t *testing.T) {
 				part = sent
 			}
 		}
-		if want := w.slowLists(kept); !sameLists(part.Lists(), want) {
+		if want := w.refLists(kept); !sameLists(part.Lists(), want) {
 			t.Fatalf("lists %x, want %x", part.Lists(), want)
 		}
 	})
 }
 
-// One object needs no list: its header names it.
-func TestABatchOfOneHasNoLists(t *testing.T) {
+// A batch of one has its GUID in the header, so it needs no lists and Open rejects any.
+func TestBatchOfOneHasNoLists(t *testing.T) {
 	guid, roots := numbered(1)[0], 5
 	whole := built(t, 1, roots)
 	h := header(whole)
 	if !bytes.Equal(h.Guid, guid[:]) || h.Objects() != 1 || h.Count != 0 || h.Roots != nil || whole.Len() != roots {
 		t.Errorf("header %v of %d leaves", h, whole.Len())
 	}
-	for salt, run := range whole.Compact() {
-		if got, ok := run.GUID(0); !ok || got != guid || run.Len() != 1 || run.Salt() != salt || run.ProveOne(0) != nil {
-			t.Errorf("a run of %v under salt %d, proven by %x", got, run.Salt(), run.ProveOne(0))
+	for salt, stored := range whole.Compact() {
+		if got, ok := stored.GUID(0); !ok || got != guid || stored.Len() != 1 || stored.Salt() != salt || stored.ProveOne(0) != nil {
+			t.Errorf("list with GUID %v under salt %d and proof %x", got, stored.Salt(), stored.ProveOne(0))
 		}
 	}
 	key := idspace.Hex.Salted(guid, 0, 1)
@@ -226,8 +227,8 @@ func TestABatchOfOneHasNoLists(t *testing.T) {
 	for name, open := range map[string]func() (*batch.Part, error){
 		"with no lists": func() (*batch.Part, error) { return batch.Open(idspace.Hex, h, nil) },
 		"with a list":   func() (*batch.Part, error) { return batch.Open(idspace.Hex, h, list) },
-		"by its own root, with a list": func() (*batch.Part, error) {
-			return batch.Open(idspace.Hex, &wire.BatchRecord{Count: 1, Roots: slowHash([]byte{0}, key[:])}, list)
+		"as a trie root, with a list": func() (*batch.Part, error) {
+			return batch.Open(idspace.Hex, &wire.BatchRecord{Count: 1, Roots: refHash([]byte{0}, key[:])}, list)
 		},
 	} {
 		if p, err := open(); err == nil {
@@ -236,14 +237,14 @@ func TestABatchOfOneHasNoLists(t *testing.T) {
 	}
 }
 
-func TestARunProvesEachOfItsObjects(t *testing.T) {
+func TestCompactListProvesEachObject(t *testing.T) {
 	check := func(t interface{ Fatalf(string, ...any) }, part *batch.Part) {
-		for salt, run := range part.Compact() {
+		for salt, stored := range part.Compact() {
 			switch list := part.Lists()[salt]; {
-			case run == nil && list == nil:
+			case stored == nil && list == nil:
 				continue
-			case run == nil || !bytes.Equal(list, run.List()):
-				t.Fatalf("salt %d: another list", salt)
+			case stored == nil || !bytes.Equal(list, stored.List()):
+				t.Fatalf("salt %d: the compact list differs", salt)
 			}
 			var leaves []batch.Leaf
 			for l := range part.Leaves() {
@@ -251,52 +252,52 @@ func TestARunProvesEachOfItsObjects(t *testing.T) {
 					leaves = append(leaves, l)
 				}
 			}
-			for i := range run.Len() {
-				guid, ok := run.GUID(i)
+			for i := range stored.Len() {
+				guid, ok := stored.GUID(i)
 				if !ok {
 					continue
 				}
 				if len(leaves) == 0 || leaves[0].GUID != guid {
 					t.Fatalf("salt %d: item %d is %v", salt, i, guid)
 				}
-				if want := part.Cut(func(l batch.Leaf) bool { return l == leaves[0] }).Lists()[salt]; !bytes.Equal(run.ProveOne(i), want) {
-					t.Fatalf("salt %d: item %d is proven by %x, want %x", salt, i, run.ProveOne(i), want)
+				if want := part.Cut(func(l batch.Leaf) bool { return l == leaves[0] }).Lists()[salt]; !bytes.Equal(stored.ProveOne(i), want) {
+					t.Fatalf("salt %d: item %d is proven by %x, want %x", salt, i, stored.ProveOne(i), want)
 				}
 				leaves = leaves[1:]
 			}
 			if len(leaves) > 0 {
-				t.Fatalf("salt %d: no %v", salt, leaves)
+				t.Fatalf("salt %d: missing leaves %v", salt, leaves)
 			}
 		}
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t)
+		w := anyFixture(t)
 		part := w.whole.Cut(w.anyChoice(t, w.whole).keep)
 		if part.Len() > 0 {
 			check(t, part)
 		}
 	})
-	whole := built(t, 500, 1) // with subtrees whose hashes are kept
+	whole := built(t, 500, 1) // large enough to have cached subtree hashes
 	check(t, whole)
 	n := 0
 	check(t, whole.Cut(func(batch.Leaf) bool { n++; return n%7 < 3 }))
 }
 
-func TestARunTakesWhatItSays(t *testing.T) {
+func TestCompactListBytesEstimate(t *testing.T) {
 	for _, n := range []int{1, 20, 300} {
-		var runs []*batch.CompactList
-		said := 0
+		var all []*batch.CompactList
+		estimated := 0
 		whole := built(t, n, 1)
 		before := heap()
 		for range 20_000 / n {
-			run := whole.Compact()[0]
-			runs = append(runs, run)
-			said += run.Bytes()
+			stored := whole.Compact()[0]
+			all = append(all, stored)
+			estimated += stored.Bytes()
 		}
-		if took := int(heap() - before); took < said*8/10 || took > said*12/10+16*len(runs) {
-			t.Errorf("%d runs of %d: %d bytes, they say %d", len(runs), n, took, said)
+		if took := int(heap() - before); took < estimated*8/10 || took > estimated*12/10+16*len(all) {
+			t.Errorf("%d lists of %d objects use %d bytes, but Bytes reports %d", len(all), n, took, estimated)
 		}
-		runtime.KeepAlive(runs)
+		runtime.KeepAlive(all)
 		runtime.KeepAlive(whole)
 	}
 }
@@ -308,11 +309,11 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// Whoever changes a list on its way, or what the header says of it, proves nothing: every list that
-// opens is the cut of the signed batch that keeps what it says.
-func TestOnlyCutsOfTheBatchOpen(t *testing.T) {
+// Open must reject a tampered list, unless the result happens to be another valid pruning of the
+// signed batch.
+func TestOpenRejectsTamperedLists(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t)
+		w := anyFixture(t)
 		lists := w.whole.Cut(w.anyChoice(t, w.whole).keep).Lists()
 		salt := rapid.IntRange(0, len(lists)-1).Draw(t, "salt")
 		lists[salt] = anyForgery(t, lists[salt], w)
@@ -328,35 +329,35 @@ func TestOnlyCutsOfTheBatchOpen(t *testing.T) {
 			}
 			kept[l] = true
 		}
-		if !sameLists(lists, w.slowLists(kept)) {
-			t.Fatalf("opened %x, which is no cut", lists)
+		if !sameLists(lists, w.refLists(kept)) {
+			t.Fatalf("opened %x, which is not a pruning of the batch", lists)
 		}
 	})
 }
 
-// anyForgery changes a list in a way that somebody might.
-func anyForgery(t *rapid.T, packed []byte, w *world) []byte {
+// anyForgery applies a random modification to a packed list, either to its bytes or to its items.
+func anyForgery(t *rapid.T, packed []byte, w *fixture) []byte {
 	packed = bytes.Clone(packed)
-	items, err := slowRead(packed, func(g idspace.ID) idspace.ID { return w.key(0, g) })
+	items, err := refRead(packed, func(g idspace.ID) idspace.ID { return w.key(0, g) })
 	if err != nil || rapid.Bool().Draw(t, "raw") {
 		return forgeBytes(t, packed)
 	}
 	at := rapid.IntRange(0, len(items)-1).Draw(t, "at")
 	switch rapid.IntRange(0, 5).Draw(t, "forgery") {
-	case 0: // left out
+	case 0: // omit an item
 		items = slices.Delete(items, at, at+1)
-	case 1: // twice
+	case 1: // duplicate an item
 		items = slices.Insert(items, at, items[at])
-	case 2: // changed places
+	case 2: // swap two items
 		other := rapid.IntRange(0, len(items)-1).Draw(t, "other")
 		items[at], items[other] = items[other], items[at]
-	case 3: // an object more
+	case 3: // insert a foreign object
 		guid := anyID.Draw(t, "guid")
-		items = slices.Insert(items, at, slowItem{guid: &guid, joint: items[at].joint})
-	case 4: // an object as its hash
+		items = slices.Insert(items, at, refItem{guid: &guid, joint: items[at].joint})
+	case 4: // replace an object with its hash
 		if g := items[at].guid; g != nil {
 			k := w.key(0, *g)
-			items[at] = slowItem{hash: slowHash([]byte{0}, k[:]), joint: items[at].joint}
+			items[at] = refItem{hash: refHash([]byte{0}, k[:]), joint: items[at].joint}
 		}
 	case 5:
 		items[at].joint = rapid.IntRange(0, 255).Draw(t, "joint")
@@ -364,7 +365,7 @@ func anyForgery(t *rapid.T, packed []byte, w *world) []byte {
 	if len(items) == 0 {
 		return nil
 	}
-	return slowPack(items)
+	return refPack(items)
 }
 
 func forgeBytes(t *rapid.T, packed []byte) []byte {
@@ -382,10 +383,11 @@ func forgeBytes(t *rapid.T, packed []byte) []byte {
 	return packed
 }
 
-// A server may sign whatever it likes: what is no trie does not open whatever its root.
-func TestOnlyTriesOpen(t *testing.T) {
+// A malicious server can sign any root hash. Open must still reject a list that is not a
+// well-formed trie, in agreement with the reference decoder.
+func TestOpenRejectsMalformedTries(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t)
+		w := anyFixture(t)
 		lists := w.whole.Cut(w.anyChoice(t, w.whole).keep).Lists()
 		key := func(g idspace.ID) idspace.ID { return w.key(0, g) }
 		packed := lists[0]
@@ -393,12 +395,12 @@ func TestOnlyTriesOpen(t *testing.T) {
 			packed = anyForgery(t, packed, w)
 		}
 		count := header(w.whole).Count + uint32(rapid.IntRange(0, 1).Draw(t, "more"))
-		root, objects, err := slowOpen(packed, count, key)
-		opened, fast := w.open(&wire.BatchRecord{Count: count, Roots: w.roots(root)}, append([][]byte{packed}, make([][]byte, len(lists)-1)...))
-		if (fast == nil) != (err == nil) {
-			t.Fatalf("opened with %v, want %v", fast, err)
+		root, objects, err := refOpen(packed, count, key)
+		opened, openErr := w.open(&wire.BatchRecord{Count: count, Roots: w.roots(root)}, append([][]byte{packed}, make([][]byte, len(lists)-1)...))
+		if (openErr == nil) != (err == nil) {
+			t.Fatalf("opened with %v, want %v", openErr, err)
 		}
-		if fast != nil {
+		if openErr != nil {
 			return
 		}
 		if got := slices.Collect(opened.Leaves()); !slices.EqualFunc(got, objects, func(l batch.Leaf, o object) bool {
@@ -409,12 +411,12 @@ func TestOnlyTriesOpen(t *testing.T) {
 	})
 }
 
-// roots are the batch's, but for salt 0.
-func (w *world) roots(first []byte) []byte {
+// roots returns the batch's root hashes, with that of salt 0 replaced by first.
+func (w *fixture) roots(first []byte) []byte {
 	return append(bytes.Clone(first), header(w.whole).Roots[20:]...)
 }
 
-func TestAHeaderThatLiesOpensNothing(t *testing.T) {
+func TestOpenRejectsMismatchedHeader(t *testing.T) {
 	guids := numbered(6)
 	p, err := batch.Build(idspace.Hex, guids, 2)
 	if err != nil {
@@ -426,18 +428,18 @@ func TestAHeaderThatLiesOpensNothing(t *testing.T) {
 		change func(*wire.BatchRecord)
 		lists  func([][]byte) [][]byte
 	}{
-		"a count too low":             {p, func(h *wire.BatchRecord) { h.Count-- }, nil},
-		"a count too high":            {p, func(h *wire.BatchRecord) { h.Count++ }, nil},
-		"a count below what is shown": {one, func(h *wire.BatchRecord) { h.Count = 2 }, nil},
-		"another root":                {p, func(h *wire.BatchRecord) { h.Roots[0] ^= 1 }, nil},
-		"the other salt's root":       {p, func(h *wire.BatchRecord) { copy(h.Roots, h.Roots[20:]) }, nil},
-		"one root less":               {p, func(h *wire.BatchRecord) { h.Roots = h.Roots[:20] }, nil},
-		"lists of other salts":        {p, nil, func(l [][]byte) [][]byte { return [][]byte{l[1], l[0]} }},
-		"a list too many":             {p, nil, func(l [][]byte) [][]byte { return append(l, nil) }},
-		"one object":                  {one, func(h *wire.BatchRecord) { *h = wire.BatchRecord{Guid: guids[0][:]} }, nil},
-		"one object by its roots":     {one, func(h *wire.BatchRecord) { h.Count = 1 }, nil},
-		"no list":                     {p, nil, func(l [][]byte) [][]byte { return nil }},
-		"empty lists":                 {p, nil, func(l [][]byte) [][]byte { return make([][]byte, 2) }},
+		"a count too low":         {p, func(h *wire.BatchRecord) { h.Count-- }, nil},
+		"a count too high":        {p, func(h *wire.BatchRecord) { h.Count++ }, nil},
+		"a count below the items": {one, func(h *wire.BatchRecord) { h.Count = 2 }, nil},
+		"another root":            {p, func(h *wire.BatchRecord) { h.Roots[0] ^= 1 }, nil},
+		"the other salt's root":   {p, func(h *wire.BatchRecord) { copy(h.Roots, h.Roots[20:]) }, nil},
+		"one root missing":        {p, func(h *wire.BatchRecord) { h.Roots = h.Roots[:20] }, nil},
+		"lists of other salts":    {p, nil, func(l [][]byte) [][]byte { return [][]byte{l[1], l[0]} }},
+		"a list too many":         {p, nil, func(l [][]byte) [][]byte { return append(l, nil) }},
+		"one object":              {one, func(h *wire.BatchRecord) { *h = wire.BatchRecord{Guid: guids[0][:]} }, nil},
+		"one object by its roots": {one, func(h *wire.BatchRecord) { h.Count = 1 }, nil},
+		"no list":                 {p, nil, func(l [][]byte) [][]byte { return nil }},
+		"empty lists":             {p, nil, func(l [][]byte) [][]byte { return make([][]byte, 2) }},
 	} {
 		h, lists := header(p), c.of.Lists()
 		if _, err := batch.Open(idspace.Hex, h, lists); err != nil {
@@ -455,68 +457,69 @@ func TestAHeaderThatLiesOpensNothing(t *testing.T) {
 	}
 }
 
-// A hash alone is the root itself, and proves nothing; two that stand for one are another way to
-// write a cut.
-func TestWhatIsWrittenInAnotherWayDoesNotOpen(t *testing.T) {
+// Each part has exactly one valid encoding. Open must reject all others, even those with the
+// correct root hash, such as the root alone or two sibling hashes in place of their parent.
+func TestOpenRejectsNonCanonicalEncoding(t *testing.T) {
 	guids := []idspace.ID{{0x00}, {0x40}, {0x80}, {0xc0}}
-	p, err := batch.BuildOwn(guids, 1)
+	p, err := batch.BuildUnsalted(guids, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var leaves [][]byte
 	for _, g := range guids {
-		leaves = append(leaves, slowHash([]byte{0}, g[:]))
+		leaves = append(leaves, refHash([]byte{0}, g[:]))
 	}
-	left := slowHash([]byte{1, 1}, leaves[0], leaves[1])
-	right := slowHash([]byte{1, 1}, leaves[2], leaves[3])
-	good := slowPack([]slowItem{{guid: &guids[0]}, {hash: leaves[1], joint: 1}, {hash: right}})
-	if _, err := batch.OpenOwn(header(p), [][]byte{good}); err != nil {
+	left := refHash([]byte{1, 1}, leaves[0], leaves[1])
+	right := refHash([]byte{1, 1}, leaves[2], leaves[3])
+	good := refPack([]refItem{{guid: &guids[0]}, {hash: leaves[1], joint: 1}, {hash: right}})
+	if _, err := batch.OpenUnsalted(header(p), [][]byte{good}); err != nil {
 		t.Fatal(err)
 	}
 	padded := bytes.Clone(good)
 	padded[1] |= 1
 	for name, list := range map[string][]byte{
-		"the root alone":        slowPack([]slowItem{{hash: header(p).Roots}}),
-		"hashes alone":          slowPack([]slowItem{{hash: left}, {hash: right}}),
-		"two hashes for one":    slowPack([]slowItem{{guid: &guids[0]}, {hash: leaves[1], joint: 1}, {hash: leaves[2]}, {hash: leaves[3], joint: 1}}),
-		"a bit that no key has": slowPack([]slowItem{{guid: &guids[0]}, {hash: leaves[1], joint: 160}, {hash: right}}),
-		"no items":              {0},
-		"a long number":         append([]byte{0x83, 0}, good[1:]...),
-		"a number and no more":  {4},
-		"a number cut off":      {0x84},
-		"more than any number":  bytes.Repeat([]byte{0xff}, 40),
-		"too many items":        append(binary.AppendUvarint(nil, wire.MaxItems+1), make([]byte, 30*wire.MaxItems)...),
-		"a kind without item":   padded,
-		"a byte more":           append(bytes.Clone(good), 0),
-		"a byte less":           good[:len(good)-1],
+		"the root alone":         refPack([]refItem{{hash: header(p).Roots}}),
+		"hashes alone":           refPack([]refItem{{hash: left}, {hash: right}}),
+		"two hashes for one":     refPack([]refItem{{guid: &guids[0]}, {hash: leaves[1], joint: 1}, {hash: leaves[2]}, {hash: leaves[3], joint: 1}}),
+		"a joint beyond the key": refPack([]refItem{{guid: &guids[0]}, {hash: leaves[1], joint: 160}, {hash: right}}),
+		"no items":               {0},
+		"a non-minimal count":    append([]byte{0x83, 0}, good[1:]...),
+		"only a count":           {4},
+		"a truncated count":      {0x84},
+		"an overflowing count":   bytes.Repeat([]byte{0xff}, 40),
+		"too many items":         append(binary.AppendUvarint(nil, wire.MaxItems+1), make([]byte, 30*wire.MaxItems)...),
+		"nonzero padding":        padded,
+		"a trailing byte":        append(bytes.Clone(good), 0),
+		"a missing byte":         good[:len(good)-1],
 	} {
-		if _, err := batch.OpenOwn(header(p), [][]byte{list}); err == nil {
+		if _, err := batch.OpenUnsalted(header(p), [][]byte{list}); err == nil {
 			t.Errorf("%s: opened", name)
 		}
 	}
 }
 
-// Memory is bounded by what came, whatever the list or the header says there were.
-func TestOpenTakesASmallMultipleOfItsInput(t *testing.T) {
+// Open's allocations are proportional to the input size, whatever counts the list or the header
+// claim.
+func TestOpenAllocationIsBounded(t *testing.T) {
 	whole := built(t, 5000, 1)
 	long := whole.Lists()[0]
-	hashes := slowPack(slices.Repeat([]slowItem{{hash: long[:20], joint: 159}}, 5000))
+	hashes := refPack(slices.Repeat([]refItem{{hash: long[:20], joint: 159}}, 5000))
 	for name, list := range map[string][]byte{
-		"a good one":              long,
-		"one that was forged":     append(bytes.Clone(long[:len(long)-1]), 0),
+		"valid":                   long,
+		"forged":                  append(bytes.Clone(long[:len(long)-1]), 0),
 		"hashes alone":            hashes,
 		"more items than bytes":   append(binary.AppendUvarint(nil, wire.MaxItems), make([]byte, 50_000)...),
 		"more items than allowed": append(binary.AppendUvarint(nil, 1<<60), make([]byte, 50_000)...),
 	} {
 		rec := header(whole)
-		if name != "a good one" {
+		if name != "valid" {
 			rec.Count = 1 << 31
 		}
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		_, err := batch.Open(idspace.Hex, rec, [][]byte{list})
 		runtime.ReadMemStats(&after)
-		if (err == nil) != (name == "a good one") {
+		if (err == nil) != (name == "valid") {
 			t.Errorf("%s: %v", name, err)
 		}
 		if used := after.TotalAlloc - before.TotalAlloc; used > 7*uint64(len(list)) {
@@ -525,7 +528,7 @@ func TestOpenTakesASmallMultipleOfItsInput(t *testing.T) {
 	}
 }
 
-// numbered are so many objects.
+// numbered returns n distinct, deterministic GUIDs.
 func numbered(n int) (guids []idspace.ID) {
 	for i := range n {
 		guids = append(guids, idspace.Hash(fmt.Appendf(nil, "object %d", i)))
@@ -533,20 +536,20 @@ func numbered(n int) (guids []idspace.ID) {
 	return guids
 }
 
-func TestWhatMakesNoBatch(t *testing.T) {
+func TestBuildRejectsInvalidInput(t *testing.T) {
 	narrow, err := idspace.NewSpace(8, 4)
 	if err != nil {
 		t.Fatal(err)
 	}
 	twice := append(numbered(3), numbered(1)...)
 	for name, build := range map[string]func() (*batch.Part, error){
-		"nothing":                    func() (*batch.Part, error) { return batch.Build(idspace.Hex, nil, 4) },
-		"no root":                    func() (*batch.Part, error) { return batch.Build(idspace.Hex, numbered(1), 0) },
-		"more roots than an object":  func() (*batch.Part, error) { return batch.Build(idspace.Hex, numbered(1), wire.MaxRoots+1) },
-		"an object twice":            func() (*batch.Part, error) { return batch.Build(idspace.Hex, twice, 4) },
-		"more objects than keys":     func() (*batch.Part, error) { return batch.Build(narrow, numbered(300), 1) },
-		"an object twice, own keys":  func() (*batch.Part, error) { return batch.BuildOwn(twice, 1) },
-		"an object twice in no time": func() (*batch.Part, error) { return batch.BuildOwn(append(twice, twice...), 1) },
+		"no objects":                func() (*batch.Part, error) { return batch.Build(idspace.Hex, nil, 4) },
+		"no root":                   func() (*batch.Part, error) { return batch.Build(idspace.Hex, numbered(1), 0) },
+		"too many roots":            func() (*batch.Part, error) { return batch.Build(idspace.Hex, numbered(1), wire.MaxRoots+1) },
+		"an object twice":           func() (*batch.Part, error) { return batch.Build(idspace.Hex, twice, 4) },
+		"more objects than keys":    func() (*batch.Part, error) { return batch.Build(narrow, numbered(300), 1) },
+		"an object twice, unsalted": func() (*batch.Part, error) { return batch.BuildUnsalted(twice, 1) },
+		"all objects twice":         func() (*batch.Part, error) { return batch.BuildUnsalted(append(twice, twice...), 1) },
 	} {
 		if p, err := build(); err == nil {
 			t.Errorf("%s: a batch of %d", name, header(p).Objects())
@@ -554,8 +557,8 @@ func TestWhatMakesNoBatch(t *testing.T) {
 	}
 }
 
-// The deepest trie: 161 keys, of which each differs from the last in another bit.
-func TestTheDeepestTrie(t *testing.T) {
+// A trie of maximum depth has 161 keys, each of which branches off at a different bit.
+func TestTrieOfMaximumDepth(t *testing.T) {
 	var guids []idspace.ID
 	for n := range 161 {
 		var id idspace.ID
@@ -564,43 +567,44 @@ func TestTheDeepestTrie(t *testing.T) {
 		}
 		guids = append(guids, id)
 	}
-	for _, flip := range []byte{0, 0xff} { // once down the left side, once down the right
+	// Test both the leftmost and the rightmost path.
+	for _, flip := range []byte{0, 0xff} {
 		keys := slices.Clone(guids)
 		for i := range keys {
 			for j := range keys[i] {
 				keys[i][j] ^= flip
 			}
 		}
-		p, err := batch.BuildOwn(keys, 1)
+		p, err := batch.BuildUnsalted(keys, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		slow := plant((&world{key: func(_ int, g idspace.ID) idspace.ID { return g }}).objects(0, keys))
-		if !bytes.Equal(header(p).Roots, slow.hash()) {
-			t.Fatal("another root")
+		ref := newRefTrie((&fixture{key: func(_ int, g idspace.ID) idspace.ID { return g }}).objects(0, keys))
+		if !bytes.Equal(header(p).Roots, ref.hash()) {
+			t.Fatal("root hash differs from the reference")
 		}
 		for _, g := range keys {
 			cut := p.Cut(func(l batch.Leaf) bool { return l.GUID == g })
-			if _, err := batch.OpenOwn(header(p), cut.Lists()); err != nil {
+			if _, err := batch.OpenUnsalted(header(p), cut.Lists()); err != nil {
 				t.Fatalf("%v: %v", g, err)
 			}
 		}
 	}
 }
 
-func TestWhatIsKeptOfARunIsWhatWouldBeSent(t *testing.T) {
+func TestSubsetMatchesForwardedPart(t *testing.T) {
 	check := func(t interface{ Fatalf(string, ...any) }, part *batch.Part, keep func(batch.Leaf) bool) {
 		kept := make(map[batch.Leaf]bool)
 		cut := part.Cut(func(l batch.Leaf) bool { kept[l] = keep(l); return kept[l] })
-		for salt, run := range part.Compact() {
-			if run == nil || cut.Compact()[salt] == nil {
+		for salt, stored := range part.Compact() {
+			if stored == nil || cut.Compact()[salt] == nil {
 				continue
 			}
 			var places []int32
 			leaves := slices.Collect(part.Leaves())
 			leaves = slices.DeleteFunc(leaves, func(l batch.Leaf) bool { return l.Salt != salt })
-			for i := range run.Len() {
-				if _, ok := run.GUID(i); !ok {
+			for i := range stored.Len() {
+				if _, ok := stored.GUID(i); !ok {
 					continue
 				}
 				if kept[leaves[0]] {
@@ -608,13 +612,13 @@ func TestWhatIsKeptOfARunIsWhatWouldBeSent(t *testing.T) {
 				}
 				leaves = leaves[1:]
 			}
-			if got, want := run.Subset(places), cut.Compact()[salt]; !reflect.DeepEqual(got.All(), want.All()) {
+			if got, want := stored.Subset(places), cut.Compact()[salt]; !reflect.DeepEqual(got.All(), want.All()) {
 				t.Fatalf("salt %d: kept %v, want %v", salt, got.All(), want.All())
 			}
 		}
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		w := anyWorld(t)
+		w := anyFixture(t)
 		part := w.whole.Cut(w.anyChoice(t, w.whole).keep)
 		if part.Len() > 0 {
 			check(t, part, w.anyChoice(t, part).keep)
@@ -625,13 +629,13 @@ func TestWhatIsKeptOfARunIsWhatWouldBeSent(t *testing.T) {
 	check(t, built(t, 500, 1), func(batch.Leaf) bool { n++; return n%200 == 3 })
 }
 
-func TestAProofOfOneObjectIsKeptAsARun(t *testing.T) {
+func TestOpenSingle(t *testing.T) {
 	part := built(t, 40, 3)
 	rec := header(part)
-	for salt, run := range part.Compact() {
-		for i := range run.Len() {
-			got, err := batch.OpenSingle(idspace.Hex, rec, salt, run.ProveOne(i))
-			if err != nil || !bytes.Equal(got.List(), run.ProveOne(i)) {
+	for salt, stored := range part.Compact() {
+		for i := range stored.Len() {
+			got, err := batch.OpenSingle(idspace.Hex, rec, salt, stored.ProveOne(i))
+			if err != nil || !bytes.Equal(got.List(), stored.ProveOne(i)) {
 				t.Fatalf("salt %d: %v, %v, want what proves %d", salt, got, err, i)
 			}
 		}
@@ -639,14 +643,14 @@ func TestAProofOfOneObjectIsKeptAsARun(t *testing.T) {
 	proof := part.Compact()[0].ProveOne(7)
 	one := header(built(t, 1, 3))
 	if got, err := batch.OpenSingle(idspace.Hex, one, 0, nil); err != nil || got != nil {
-		t.Errorf("of one: %v, %v", got, err)
+		t.Errorf("batch of one: %v, %v", got, err)
 	}
 	for want, got := range map[string]error{
-		"a proof for a batch of one": second(batch.OpenSingle(idspace.Hex, one, 0, proof)),
-		"proof under salt 3 of 3":    second(batch.OpenSingle(idspace.Hex, rec, 3, proof)),
-		"salt 1":                     second(batch.OpenSingle(idspace.Hex, rec, 1, proof)),
-		"a part of nothing":          second(batch.OpenSingle(idspace.Hex, rec, 0, nil)),
-		"want one":                   second(batch.OpenSingle(idspace.Hex, rec, 0, part.Compact()[0].Prove([]int32{3, 7}))),
+		"unexpected proof for a batch of one": second(batch.OpenSingle(idspace.Hex, one, 0, proof)),
+		"proof under salt 3 of 3":             second(batch.OpenSingle(idspace.Hex, rec, 3, proof)),
+		"salt 1":                              second(batch.OpenSingle(idspace.Hex, rec, 1, proof)),
+		"part has no objects":                 second(batch.OpenSingle(idspace.Hex, rec, 0, nil)),
+		"want one":                            second(batch.OpenSingle(idspace.Hex, rec, 0, part.Compact()[0].Prove([]int32{3, 7}))),
 	} {
 		if got == nil || !strings.Contains(got.Error(), want) {
 			t.Errorf("%q: %v", want, got)

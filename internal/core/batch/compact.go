@@ -9,52 +9,56 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// CompactList is what a node keeps of a part under one salt: the packed list, and some hashes. It
-// finds its objects and proves each of them without unpacking the list.
+// CompactList is the stored form of a Part under one salt: the packed list plus cached hashes of
+// its large subtrees. It can look up and prove any of its objects without unpacking the list.
 type CompactList struct {
-	data  []byte // the packed list, unless names is set; then for each item the joint with the one before
-	tops  []top  // the subtrees of at least minKept items, in the order of span.compare
-	names *names // where the objects are, if another list has them; else nil
-	key   keying
-	items int32
-	kinds uint8 // where the kinds of the items begin in data
-	salt  uint8
+	// data is the packed list followed by one joint byte per item. If shared is set, it contains only
+	// the joints.
+	data   []byte
+	cached []subtreeRoot // subtrees of at least minCachedItems items, sorted by span.compare
+	shared *sharedGUIDs  // set if the GUIDs are stored in another salt's list
+	key    keyFunc
+	items  int32
+	kinds  uint8 // offset of the kind bitmap in data
+	salt   uint8
 }
 
-// names finds the objects of a whole batch in the list of another salt, so that they are kept once.
-type names struct {
-	list  *CompactList // of the other salt
-	order []uint16     // for each item its index there
+// sharedGUIDs lets the list of a complete batch refer to the GUIDs in another salt's list, so that
+// they are stored only once.
+type sharedGUIDs struct {
+	list  *CompactList // the list that stores the GUIDs
+	order []uint16     // for each item, its index in that list
 }
 
-// span is a subtree: its items from lo to hi, without hi.
+// span identifies a subtree by its half-open range of items, [lo, hi).
 type span struct{ lo, hi int32 }
 
 func (s span) len() int { return int(s.hi - s.lo) }
 
-// compare orders subtrees by their first item, and longer ones first.
+// compare orders subtrees by their first item, and then by decreasing length.
 func (s span) compare(o span) int { return cmp.Or(cmp.Compare(s.lo, o.lo), cmp.Compare(o.hi, s.hi)) }
 
-// top is the node of a subtree.
-type top struct {
+// subtreeRoot describes the root node of a subtree.
+type subtreeRoot struct {
 	span
-	node int32 // its top node is between this item and the one before
+	node int32 // the root node lies between items node-1 and node
 	hash hash
 }
 
-// minKept is from how many items on the hash of a subtree is kept. Smaller ones are hashed again
-// for each proof.
-const minKept = 16
+// minCachedItems is the smallest subtree whose hash is cached. Smaller subtrees are rehashed for
+// each proof.
+const minCachedItems = 16
 
-// Compact returns the lists to keep, by salt; nil for a salt without objects.
+// Compact returns the stored form of p, indexed by salt. An element is nil if p has no objects
+// under that salt.
 func (p *Part) Compact() []*CompactList {
 	lists := make([]*CompactList, len(p.lists))
-	places := p.places()
+	indexes := p.guidIndexes()
 	for salt, l := range p.lists {
-		switch order := l.order(places); {
+		switch order := l.order(indexes); {
 		case len(l) == 0:
 		case salt > 0 && order != nil:
-			lists[salt] = l.compact(p.key, salt, &names{lists[0], order})
+			lists[salt] = l.compact(p.key, salt, &sharedGUIDs{lists[0], order})
 		default:
 			lists[salt] = l.compact(p.key, salt, nil)
 		}
@@ -62,30 +66,32 @@ func (p *Part) Compact() []*CompactList {
 	return lists
 }
 
-// places maps the objects to their index in the first list, if that list and another one have the
-// whole batch; else it returns nil.
-func (p *Part) places() map[idspace.ID]uint16 {
-	if len(p.lists) < 2 || !slices.ContainsFunc(p.lists[1:], list.all) || !p.lists[0].all() {
+// guidIndexes maps each GUID to its index in the list of salt 0. It returns nil unless that list
+// and at least one other contain the whole batch, because only then can GUIDs be shared.
+func (p *Part) guidIndexes() map[idspace.ID]uint16 {
+	if len(p.lists) < 2 || !slices.ContainsFunc(p.lists[1:], list.shareable) || !p.lists[0].shareable() {
 		return nil
 	}
-	places := make(map[idspace.ID]uint16, len(p.lists[0]))
+	indexes := make(map[idspace.ID]uint16, len(p.lists[0]))
 	for i, o := range p.lists[0] {
-		places[o.what] = uint16(i)
+		indexes[o.value] = uint16(i)
 	}
-	return places
+	return indexes
 }
 
-// all reports whether the list has several objects, and none was left out.
-func (l list) all() bool { return 1 < len(l) && len(l) <= math.MaxUint16 && l.whole() }
+// shareable reports whether l contains a whole batch of several objects whose indexes fit in a
+// uint16.
+func (l list) shareable() bool { return 1 < len(l) && len(l) <= math.MaxUint16 && l.whole() }
 
-// order returns for each object its index in another list, nil if that does not have all.
-func (l list) order(places map[idspace.ID]uint16) []uint16 {
-	if len(l) != len(places) {
+// order returns the index that indexes assigns to each object of l. It returns nil unless l and
+// indexes contain the same objects.
+func (l list) order(indexes map[idspace.ID]uint16) []uint16 {
+	if len(l) != len(indexes) {
 		return nil
 	}
 	order := make([]uint16, len(l))
 	for i := range l {
-		at, ok := places[l[i].what]
+		at, ok := indexes[l[i].value]
 		if !ok {
 			return nil
 		}
@@ -94,53 +100,54 @@ func (l list) order(places map[idspace.ID]uint16) []uint16 {
 	return order
 }
 
-func (l list) compact(key keying, salt int, names *names) *CompactList {
-	r := &CompactList{names: names, key: key, items: int32(len(l)), salt: uint8(salt)}
-	if names != nil {
+func (l list) compact(key keyFunc, salt int, shared *sharedGUIDs) *CompactList {
+	r := &CompactList{shared: shared, key: key, items: int32(len(l)), salt: uint8(salt)}
+	if shared != nil {
 		r.data = make([]byte, 0, len(l))
 	} else {
 		r.data = l.appendTo(make([]byte, 0, l.packedSize()+len(l)))
 		_, n := binary.Uvarint(r.data)
 		r.kinds = uint8(n)
 	}
-	end := make([]int32, len(l)) // of the subtree that begins with an item
+	// end[i] is the end of the largest subtree found so far that starts at item i.
+	end := make([]int32, len(l))
 	for i := range l {
 		end[i] = int32(i + 1)
 		r.data = append(r.data, l[i].joint)
 	}
-	l.climb(func(left, right int) {
+	l.postOrder(func(left, right int) {
 		end[left] = end[right]
-		if s := (span{int32(left), end[left]}); s.len() >= minKept {
-			r.tops = append(r.tops, top{s, int32(right), l[right].node})
+		if s := (span{int32(left), end[left]}); s.len() >= minCachedItems {
+			r.cached = append(r.cached, subtreeRoot{s, int32(right), l[right].node})
 		}
 	})
-	slices.SortFunc(r.tops, func(a, b top) int { return a.compare(b.span) })
-	r.tops = slices.Clone(r.tops) // without the room to grow
+	slices.SortFunc(r.cached, func(a, b subtreeRoot) int { return a.compare(b.span) })
+	r.cached = slices.Clone(r.cached) // release the spare capacity
 	return r
 }
 
-// Len is the number of items, objects and hashes.
+// Len returns the number of items, counting both objects and subtree hashes.
 func (r *CompactList) Len() int { return int(r.items) }
 
-// Bytes estimates the memory that the list takes.
+// Bytes returns the approximate memory use of the list.
 func (r *CompactList) Bytes() int {
-	bytes := listSize + cap(r.data) + topSize*cap(r.tops)
-	if r.names != nil {
-		bytes += 2 * cap(r.names.order)
+	bytes := listSize + cap(r.data) + subtreeRootSize*cap(r.cached)
+	if r.shared != nil {
+		bytes += 2 * cap(r.shared.order)
 	}
 	return bytes
 }
 
-// The memory that a CompactList takes without its slices, and that of a top.
+// Sizes in bytes of a CompactList without its slices' contents, and of a subtreeRoot.
 const (
-	listSize = 72
-	topSize  = 12 + idspace.Size
+	listSize        = 72
+	subtreeRootSize = 12 + idspace.Size
 )
 
-// GUID returns the object at an index; it is not ok if there is a hash.
+// GUID returns the GUID of item i. ok is false if the item is a subtree hash.
 func (r *CompactList) GUID(i int) (guid idspace.ID, ok bool) {
-	if r.names != nil {
-		return r.names.list.GUID(int(r.names.order[i]))
+	if r.shared != nil {
+		return r.shared.list.GUID(int(r.shared.order[i]))
 	}
 	at := len(r.data) - r.Len()*(1+idspace.Size) + i*idspace.Size
 	return idspace.ID(r.data[at:]), r.data[int(r.kinds)+i/8]&(0x80>>(i%8)) == 0
@@ -148,12 +155,12 @@ func (r *CompactList) GUID(i int) (guid idspace.ID, ok bool) {
 
 func (r *CompactList) joint(i int32) uint8 { return r.data[len(r.data)-r.Len()+int(i)] }
 
-// Prove returns the packed list that proves the objects at these indexes, which rise, and no
-// others; nil for a batch of one. The cost depends on the size of the result, not of the whole
+// Prove returns a packed list that proves exactly the objects at the given ascending indexes. It
+// returns nil for a batch of one. The cost depends on the size of the result, not of the whole
 // list.
-func (r *CompactList) Prove(places []int32) []byte {
-	var room [2 * minKept]piece // the usual proof, of one object, fits on the stack
-	pieces := r.cutAll(room[:0], places)
+func (r *CompactList) Prove(indexes []int32) []byte {
+	var buf [2 * minCachedItems]piece // a proof of one object usually fits, avoiding a heap allocation
+	pieces := r.prune(buf[:0], indexes)
 	if len(pieces) < 2 {
 		return nil
 	}
@@ -163,60 +170,61 @@ func (r *CompactList) Prove(places []int32) []byte {
 	}
 	packed := head.data
 	for _, p := range pieces {
-		what := r.what(p)
-		packed = append(packed, what[:]...)
+		value := r.value(p)
+		packed = append(packed, value[:]...)
 	}
 	return packed
 }
 
-// Subset returns the list of the objects at these indexes, which rise.
-func (r *CompactList) Subset(places []int32) *CompactList {
-	pieces := r.cutAll(nil, places)
+// Subset returns a list that contains only the objects at the given ascending indexes.
+func (r *CompactList) Subset(indexes []int32) *CompactList {
+	pieces := r.prune(nil, indexes)
 	l := make(list, len(pieces))
 	for i, p := range pieces {
-		if l[i] = (item{what: r.what(p), joint: r.joint(p.lo), leaf: p.leaf}); p.leaf {
-			l[i].key = r.key(int(r.salt), l[i].what)
+		if l[i] = (item{value: r.value(p), joint: r.joint(p.lo), leaf: p.leaf}); p.leaf {
+			l[i].key = r.key(int(r.salt), l[i].value)
 		}
 	}
 	if len(l) > 1 {
-		l.fold() // for the hashes: the list was checked when it came
+		// Only compute the hashes; the list was verified when it was received.
+		l.fold()
 	}
 	return l.compact(r.key, int(r.salt), nil)
 }
 
-// Salt is the salt of the list.
+// Salt returns the salt to which the list belongs.
 func (r *CompactList) Salt() int { return int(r.salt) }
 
-// piece is what becomes one item when a list is cut: an object that is kept, or a subtree of which
-// only the hash is left.
+// piece is one item of a pruned list: an object that is kept, or a subtree that is replaced by its
+// hash.
 type piece struct {
 	span
 	leaf bool
 }
 
-// cutAll returns the pieces that are left if only the objects at these indexes are kept. They are
-// put into room, which must be empty, if they fit.
-func (r *CompactList) cutAll(room []piece, places []int32) []piece {
-	return r.cut(slices.Grow(room, min(2*len(places)+minKept, r.Len())), span{0, r.items}, places)
+// prune returns the pieces that remain if only the objects at the given indexes are kept. It uses
+// buf, which must be empty, if the result fits.
+func (r *CompactList) prune(buf []piece, indexes []int32) []piece {
+	return r.pruneSubtree(slices.Grow(buf, min(2*len(indexes)+minCachedItems, r.Len())), span{0, r.items}, indexes)
 }
 
-// cut appends the pieces of a subtree.
-func (r *CompactList) cut(pieces []piece, s span, places []int32) []piece {
+// pruneSubtree appends the pieces of subtree s; indexes are the kept objects within s.
+func (r *CompactList) pruneSubtree(pieces []piece, s span, indexes []int32) []piece {
 	switch {
-	case len(places) == 0:
+	case len(indexes) == 0:
 		return append(pieces, piece{span: s})
 	case s.len() == 1:
 		_, leaf := r.GUID(int(s.lo))
 		return append(pieces, piece{s, leaf})
 	}
-	node := r.top(s).node
-	right, _ := slices.BinarySearch(places, node)
-	pieces = r.cut(pieces, span{s.lo, node}, places[:right])
-	return r.cut(pieces, span{node, s.hi}, places[right:])
+	node := r.rootOf(s).node
+	right, _ := slices.BinarySearch(indexes, node)
+	pieces = r.pruneSubtree(pieces, span{s.lo, node}, indexes[:right])
+	return r.pruneSubtree(pieces, span{node, s.hi}, indexes[right:])
 }
 
-// what returns the GUID or the hash that stands for a piece.
-func (r *CompactList) what(p piece) idspace.ID {
+// value returns the GUID or subtree hash that represents p in a list.
+func (r *CompactList) value(p piece) idspace.ID {
 	if !p.leaf {
 		return idspace.ID(r.hash(p.span))
 	}
@@ -224,12 +232,12 @@ func (r *CompactList) what(p piece) idspace.ID {
 	return guid
 }
 
-// top returns the top node of a subtree: it is before the item with the smallest joint. It has a
-// hash if the subtree is large.
-func (r *CompactList) top(s span) top {
-	if s.len() >= minKept {
-		at, _ := slices.BinarySearchFunc(r.tops, s, func(t top, s span) int { return t.compare(s) })
-		return r.tops[at]
+// rootOf returns the root node of subtree s, which precedes the item with the smallest joint. The
+// hash field is set only for cached subtrees.
+func (r *CompactList) rootOf(s span) subtreeRoot {
+	if s.len() >= minCachedItems {
+		at, _ := slices.BinarySearchFunc(r.cached, s, func(t subtreeRoot, s span) int { return t.compare(s) })
+		return r.cached[at]
 	}
 	least := s.lo + 1
 	for i := s.lo + 2; i < s.hi; i++ {
@@ -237,21 +245,21 @@ func (r *CompactList) top(s span) top {
 			least = i
 		}
 	}
-	return top{span: s, node: least}
+	return subtreeRoot{span: s, node: least}
 }
 
-// hash returns the hash of a subtree.
+// hash returns the hash of subtree s, from the cache if possible.
 func (r *CompactList) hash(s span) hash {
 	if s.len() == 1 {
-		what, leaf := r.GUID(int(s.lo))
+		value, leaf := r.GUID(int(s.lo))
 		if leaf {
-			return hashLeaf(r.key(int(r.salt), what))
+			return hashLeaf(r.key(int(r.salt), value))
 		}
-		return hash(what)
+		return hash(value)
 	}
-	top := r.top(s)
-	if s.len() >= minKept {
-		return top.hash
+	root := r.rootOf(s)
+	if s.len() >= minCachedItems {
+		return root.hash
 	}
-	return hashNode(r.joint(top.node), r.hash(span{s.lo, top.node}), r.hash(span{top.node, s.hi}))
+	return hashNode(r.joint(root.node), r.hash(span{s.lo, root.node}), r.hash(span{root.node, s.hi}))
 }

@@ -1,38 +1,40 @@
-// Package batch puts many objects under one signature, and proves of any of them that it is under
-// it (docs/protocol.md §4.7).
+// Package batch lets a server sign many objects with one signature, and lets any holder prove that
+// a subset of the objects is covered by that signature (docs/protocol.md §4.7).
 //
-// A server that publishes many objects signs one record for all, their header. An object has one
-// key for each salt. For each salt the keys of all objects form a trie of hashes, whose root is in
-// the header:
+// The server signs one record for the whole batch, the header. Each object has one key per salt.
+// For each salt, the keys of all objects form a binary Merkle trie whose root hash is in the
+// header:
 //
-//	key   H(0 ‖ key)
-//	node  H(1 ‖ bit ‖ left ‖ right)     bit: the first one in which the keys below differ
+//	leaf        H(0 ‖ key)
+//	inner node  H(1 ‖ bit ‖ left ‖ right)     bit: the first bit in which the keys below differ
 //
-// The header travels with one list for each salt. A list has the objects in the order of their
-// keys. Where objects were left out, it has the hash of their subtree. That is enough to compute
-// the root, and so to prove the objects. A node that passes some of the objects on leaves out the
-// others in the same way. So an object costs its own 20 bytes at each hop, and a share of some
-// hashes, but no signature.
+// The header is sent with one list per salt. A list contains objects in key order, and the hash of
+// each subtree whose objects were omitted. This is enough to recompute the root hash, which proves
+// the listed objects. The branching bit of the inner node between two adjacent list items is called
+// their joint. A node that forwards only some of the objects prunes the list in the same way. At
+// each hop, an object thus costs its 20-byte GUID and a share of a few hashes, but no signature.
 //
 //	part, err := batch.Build(space, guids, 4)         // at the server
 //	header := &wire.BatchRecord{App: …}
-//	part.Commit(header)                               // then it is signed
-//	lists := part.Compact()                           // what a node keeps, by salt
-//	packed[salt] = lists[salt].Prove(indexes)         // sent with the header to a next hop
-//	part, err = batch.Open(space, header, packed)     // there; and so on
+//	part.Commit(header)                               // then sign the header
+//	lists := part.Compact()                           // the stored form, by salt
+//	packed[salt] = lists[salt].Prove(indexes)         // send this and the header to a next hop
+//	part, err = batch.Open(space, header, packed)     // at the next hop
 //
-// A single object is a batch of one: its header names the object, and it travels without lists.
+// A single object is a batch of one: its header contains the GUID, and it needs no lists.
 //
-// A batch never changes. More objects are another batch. An object is withdrawn by a tombstone with
-// a higher sequence. A new header with the same objects renews all pointers under the old one
-// (wire.BatchRecord.Name).
+// A batch is immutable. Additional objects go into a new batch, and an object is withdrawn by a
+// tombstone with a higher sequence. A new header for the same objects renews all pointers under the
+// old one (see wire.BatchRecord.Name).
 //
-// Merkle trees usually branch by position. A trie over keys has a shape that follows from the keys
-// alone, so a list needs no positions. There is one trie for each salt, because keys of different
-// salts go different ways.
+// Merkle trees usually branch by position. A trie is used here because its shape follows from the
+// keys alone, so lists need not encode positions. Each salt has its own trie because the keys of
+// different salts are routed along different paths.
 //
-// Invariants: every Part proves its objects; leaving out objects twice gives the same list as
-// leaving them out at once; Open takes time and memory in proportion to the bytes that it is given.
+// Invariants:
+//   - every Part proves its objects;
+//   - pruning in several steps gives the same list as pruning once;
+//   - Open uses time and memory proportional to the size of its input.
 //
 // Layer 1: imports idspace and wire.
 package batch

@@ -8,18 +8,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Own are keys that a test chooses: those of a salted hash lie too evenly for a deep trie.
-func own(_ int, guid idspace.ID) idspace.ID { return guid }
+// identityKey uses the GUID as the key, so that tests can choose the shape of a trie. Salted hashes
+// are too uniform to produce deep tries.
+func identityKey(_ int, guid idspace.ID) idspace.ID { return guid }
 
-// BuildOwn is Build with the objects' own identifiers for keys.
-func BuildOwn(guids []idspace.ID, roots int) (*Part, error) { return build(own, guids, roots) }
-
-// OpenOwn is Open for what BuildOwn built.
-func OpenOwn(header *wire.BatchRecord, lists [][]byte) (*Part, error) {
-	return open(own, header, lists)
+// BuildUnsalted is like Build, but uses each GUID as its own key.
+func BuildUnsalted(guids []idspace.ID, roots int) (*Part, error) {
+	return build(identityKey, guids, roots)
 }
 
-// Trie prints a list with the keys and hashes that do not travel.
+// OpenUnsalted is like Open, for batches from BuildUnsalted.
+func OpenUnsalted(header *wire.BatchRecord, lists [][]byte) (*Part, error) {
+	return open(identityKey, header, lists)
+}
+
+// Trie formats the list of one salt, including the keys and hashes that are not transmitted.
 func (p *Part) Trie(salt int) string {
 	var b strings.Builder
 	for i, it := range p.lists[salt] {
@@ -27,7 +30,7 @@ func (p *Part) Trie(salt int) string {
 			fmt.Fprintf(&b, "joint %3d   node %x\n", it.joint, it.node)
 		}
 		if it.leaf {
-			fmt.Fprintf(&b, "guid %v   key %v   hash %x\n", it.what, it.key, it.hash())
+			fmt.Fprintf(&b, "guid %v   key %v   hash %x\n", it.value, it.key, it.hash())
 		} else {
 			fmt.Fprintf(&b, "hash %x\n", it.hash())
 		}
@@ -35,39 +38,39 @@ func (p *Part) Trie(salt int) string {
 	return b.String()
 }
 
-// Split is what comes to each of so many next hops: of says to which an object goes on, and is
-// asked once for each leaf, in their order.
-func (p *Part) Split(hops int, of func(Leaf) int) []*Part {
+// Split divides p among the given number of next hops. hopOf is called once for each leaf, in
+// order, and returns the index of its next hop; leaves with an out-of-range index are dropped.
+func (p *Part) Split(hops int, hopOf func(Leaf) int) []*Part {
 	parts := make([]*Part, hops)
 	for i := range parts {
-		parts[i] = &Part{key: p.key, of: p.of, lists: make([]list, len(p.lists))}
+		parts[i] = &Part{key: p.key, commitment: p.commitment, lists: make([]list, len(p.lists))}
 	}
-	for salt, run := range p.Compact() {
-		if run == nil {
+	for salt, stored := range p.Compact() {
+		if stored == nil {
 			continue
 		}
 		key := func(guid idspace.ID) idspace.ID { return p.key(salt, guid) }
-		places := make([][]int32, hops)
-		for i := range int32(run.Len()) {
-			if guid, ok := run.GUID(int(i)); ok {
-				if to := of(Leaf{salt, guid, key(guid)}); 0 <= to && to < hops {
-					places[to] = append(places[to], i)
+		indexes := make([][]int32, hops)
+		for i := range int32(stored.Len()) {
+			if guid, ok := stored.GUID(int(i)); ok {
+				if to := hopOf(Leaf{salt, guid, key(guid)}); 0 <= to && to < hops {
+					indexes[to] = append(indexes[to], i)
 				}
 			}
 		}
-		for to, places := range places {
-			if len(places) > 0 {
-				parts[to].lists[salt] = p.sent(salt, run.Prove(places), key)
+		for to, indexes := range indexes {
+			if len(indexes) > 0 {
+				parts[to].lists[salt] = p.received(salt, stored.Prove(indexes), key)
 			}
 		}
 	}
 	return parts
 }
 
-// sent is a list as it comes to a next hop: of a batch of one there is none, and the header says
-// what it would.
-func (p *Part) sent(salt int, packed []byte, key func(idspace.ID) idspace.ID) list {
-	if p.of.guid != nil {
+// received returns a packed list as the next hop decodes it. A batch of one is sent without lists,
+// so the original is returned.
+func (p *Part) received(salt int, packed []byte, key func(idspace.ID) idspace.ID) list {
+	if p.commitment.guid != nil {
 		return p.lists[salt]
 	}
 	l, err := read(packed, key)
@@ -80,7 +83,7 @@ func (p *Part) sent(salt int, packed []byte, key func(idspace.ID) idspace.ID) li
 	return l
 }
 
-// Cut is what comes to whom only what keep names goes on to.
+// Cut returns the part that a next hop receives if only the leaves that satisfy keep are forwarded.
 func (p *Part) Cut(keep func(Leaf) bool) *Part {
 	return p.Split(1, func(l Leaf) int {
 		if keep(l) {
@@ -90,44 +93,44 @@ func (p *Part) Cut(keep func(Leaf) bool) *Part {
 	})[0]
 }
 
-// Lists are what travels of the part beside its header, one for each salt; none of a batch of one.
+// Lists returns the packed list for each salt, or nil for a batch of one.
 func (p *Part) Lists() [][]byte {
-	if p.of.guid != nil {
+	if p.commitment.guid != nil {
 		return nil
 	}
 	packed := make([][]byte, len(p.lists))
-	for salt, run := range p.Compact() {
-		if run != nil {
-			packed[salt] = run.List()
+	for salt, stored := range p.Compact() {
+		if stored != nil {
+			packed[salt] = stored.List()
 		}
 	}
 	return packed
 }
 
-// ProveOne is the packed list that proves the object at an index and no other.
+// ProveOne returns the packed list that proves only the object at index i.
 func (r *CompactList) ProveOne(i int) []byte { return r.Prove([]int32{int32(i)}) }
 
-// List is what travels of all that is in the run.
+// List returns the packed list that proves all objects in r.
 func (r *CompactList) List() []byte {
-	var places []int32
+	var indexes []int32
 	for i := range r.Len() {
 		if _, ok := r.GUID(i); ok {
-			places = append(places, int32(i))
+			indexes = append(indexes, int32(i))
 		}
 	}
-	return r.Prove(places)
+	return r.Prove(indexes)
 }
 
-// All is everything that a run keeps, however it does.
+// All returns the logical contents of r for comparison, regardless of whether it shares its GUIDs.
 func (r *CompactList) All() any {
 	items := make(list, r.Len())
 	for i := range items {
-		what, leaf := r.GUID(i)
-		items[i] = item{what: what, joint: r.joint(int32(i)), leaf: leaf}
+		value, leaf := r.GUID(i)
+		items[i] = item{value: value, joint: r.joint(int32(i)), leaf: leaf}
 	}
 	return struct {
 		items list
-		tops  []top
+		tops  []subtreeRoot
 		salt  uint8
-	}{items, r.tops, r.salt}
+	}{items, r.cached, r.salt}
 }

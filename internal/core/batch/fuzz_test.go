@@ -9,14 +9,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// fuzzOpen feeds a list with the root that it has, right or wrong: what opens is what the obvious
-// reader takes, and is written as it came.
+// fuzzOpen opens a fuzzed list against the root hash computed from the list itself, so that only
+// its structure can be wrong. Open must agree with the reference decoder, and an accepted list must
+// re-encode to the same bytes.
 func fuzzOpen(f *testing.F, key func(idspace.ID) idspace.ID, open func(*wire.BatchRecord, []byte) (*batch.Part, error)) {
 	f.Fuzz(func(t *testing.T, packed []byte, count uint32) {
-		if len(packed) > 8<<10 { // the obvious reader is slow
+		// The reference decoder is too slow for larger inputs.
+		if len(packed) > 8<<10 {
 			return
 		}
-		root, objects, want := slowOpen(packed, count, key)
+		root, objects, want := refOpen(packed, count, key)
 		rec := &wire.BatchRecord{Count: count, Roots: root}
 		p, err := open(rec, packed)
 		switch {
@@ -25,19 +27,19 @@ func fuzzOpen(f *testing.F, key func(idspace.ID) idspace.ID, open func(*wire.Bat
 		case err != nil:
 			return
 		case p.Len() != len(objects) || !bytes.Equal(p.Lists()[0], packed):
-			t.Fatal("opened as something else")
+			t.Fatal("the opened part does not re-encode to its input")
 		}
 		rec.Roots = bytes.Clone(root)
 		rec.Roots[7] ^= 1
 		if _, err := open(rec, packed); err == nil {
-			t.Fatal("opened under another root")
+			t.Fatal("opened with the wrong root hash")
 		}
-		cutAll(t, p, rec, root, open)
+		checkPrunings(t, p, rec, root, open)
 	})
 }
 
-// cutAll takes a part apart; what becomes of it has to prove itself.
-func cutAll(t *testing.T, p *batch.Part, rec *wire.BatchRecord, root []byte, open func(*wire.BatchRecord, []byte) (*batch.Part, error)) {
+// checkPrunings splits p in several ways, and checks that each result opens against the same root.
+func checkPrunings(t *testing.T, p *batch.Part, rec *wire.BatchRecord, root []byte, open func(*wire.BatchRecord, []byte) (*batch.Part, error)) {
 	rec.Roots = root
 	n := 0
 	for _, part := range p.Split(4, func(batch.Leaf) int { n++; return n % 4 }) {
@@ -48,27 +50,28 @@ func cutAll(t *testing.T, p *batch.Part, rec *wire.BatchRecord, root []byte, ope
 			t.Fatalf("a cut does not open: %v", err)
 		}
 	}
-	run := p.Compact()[0]
-	for i := range run.Len() {
-		guid, ok := run.GUID(i)
+	stored := p.Compact()[0]
+	for i := range stored.Len() {
+		guid, ok := stored.GUID(i)
 		if !ok {
 			continue
 		}
-		one, err := open(rec, run.ProveOne(i))
+		one, err := open(rec, stored.ProveOne(i))
 		if err != nil || one.Len() != 1 {
 			t.Fatalf("the proof of %v does not open: %v", guid, err)
 		}
 	}
 }
 
-// FuzzOpen has keys of its own choice: the fuzzer cannot find identifiers whose hashes fit.
+// FuzzOpen uses GUIDs as keys, because the fuzzer cannot find GUIDs whose salted hashes form a
+// given trie shape.
 func FuzzOpen(f *testing.F) {
 	for n := range 5 {
 		guids := []idspace.ID{{0: 0x10}, {0: 0x18}, {0: 0x90, 5: 7}, {0: 0x90, 19: 1}, {0: 0x91}, {0: 0xff}}
-		seed(f, n, func() (*batch.Part, error) { return batch.BuildOwn(guids[:n+2], 1) })
+		seed(f, n, func() (*batch.Part, error) { return batch.BuildUnsalted(guids[:n+2], 1) })
 	}
 	fuzzOpen(f, func(g idspace.ID) idspace.ID { return g }, func(h *wire.BatchRecord, list []byte) (*batch.Part, error) {
-		return batch.OpenOwn(h, [][]byte{list})
+		return batch.OpenUnsalted(h, [][]byte{list})
 	})
 }
 
@@ -81,7 +84,7 @@ func FuzzOpenSalted(f *testing.F) {
 	})
 }
 
-// seed adds a batch whole, and a cut of one object of it.
+// seed adds two corpus entries: a whole batch, and the proof of one of its objects.
 func seed(f *testing.F, kept int, build func() (*batch.Part, error)) {
 	p, err := build()
 	if err != nil {

@@ -8,37 +8,39 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// hash is the hash of a leaf or an inner node of a trie.
+// hash is the hash of a trie leaf or inner node.
 type hash [idspace.Size]byte
 
-// list is a trie: its objects, and a hash for each subtree without objects, in the order of keys.
-// Its inner nodes are between neighboring items, so that it needs no pointers.
+// list is a pruned trie in flattened form: its objects, and one hash for each subtree without
+// objects, in key order. Each inner node lies between two adjacent items, so no child pointers are
+// needed.
 //
-// Invariant, once folded: a subtree without objects is a single item.
+// Invariant after a successful fold: a subtree without objects is a single item.
 type list []item
 
-// item is an object, or the hash of a subtree without objects.
+// item is an element of a list: an object, or the hash of a pruned subtree.
 type item struct {
-	what  idspace.ID // the GUID of an object, or a hash
-	key   idspace.ID // of an object
-	node  hash       // of the inner node between this item and the one before
-	joint uint8      // the bit of that inner node
-	leaf  bool       // it is an object
+	value idspace.ID // the object's GUID, or the subtree's hash
+	key   idspace.ID // the object's salted key
+	node  hash       // hash of the inner node between the previous item and this one
+	joint uint8      // index of the key bit on which that inner node branches
+	leaf  bool       // true for an object
 }
 
-// hash returns the hash of the leaf or the subtree.
+// hash returns the trie hash of the item.
 func (o *item) hash() hash {
 	if o.leaf {
 		return hashLeaf(o.key)
 	}
-	return hash(o.what)
+	return hash(o.value)
 }
 
-// width is the number of bits of a key, and the largest depth of a trie.
-const width = 8 * idspace.Size
+// keyBits is the length of a key in bits, and so the maximum depth of a trie.
+const keyBits = 8 * idspace.Size
 
-// fork returns the first bit in which two keys differ; it is not ok if they are not in order.
-func fork(before, after idspace.ID) (joint uint8, ok bool) {
+// firstDiff returns the index of the first bit in which two keys differ. ok is false unless before
+// sorts strictly before after.
+func firstDiff(before, after idspace.ID) (joint uint8, ok bool) {
 	for i := range before {
 		if x := before[i] ^ after[i]; x != 0 {
 			return uint8(8*i + bits.LeadingZeros8(x)), before[i] < after[i]
@@ -63,87 +65,92 @@ func hashNode(joint uint8, left, right hash) hash {
 	return hash(idspace.Hash(b[:]))
 }
 
-// climb calls join for every inner node, after those below it, with the first items of its left and
-// right half. Subtrees that wait for their other half have rising joints, so there are at most
-// width of them.
-func (l list) climb(join func(left, right int)) {
-	var waiting [width + 1]int
+// postOrder calls join for each inner node, children first, with the indexes of the first items of
+// its left and right subtrees. The joints on the stack are strictly increasing, which limits its
+// depth to keyBits+1.
+func (l list) postOrder(join func(left, right int)) {
+	var stack [keyBits + 1]int
 	n := 0
 	for i := range l {
-		waiting[n] = i
+		stack[n] = i
 		n++
 		next := -1
 		if i+1 < len(l) {
 			next = int(l[i+1].joint)
 		}
-		for ; n > 1 && int(l[waiting[n-1]].joint) >= next; n-- {
-			join(waiting[n-2], waiting[n-1])
+		for ; n > 1 && int(l[stack[n-1]].joint) >= next; n-- {
+			join(stack[n-2], stack[n-1])
 		}
 	}
 }
 
-// subtree is a subtree while fold goes up the trie.
+// subtree summarizes a subtree during fold.
 type subtree struct {
-	hash  hash
-	some  int32 // any of its objects, negative if it has none; all have the same bits above joint
-	joint uint8 // the bit of its top node; width if it is a single item
+	hash hash
+	// anyLeaf is the index of any object in the subtree, or -1 if it has none. All its objects have
+	// the same key bits before joint.
+	anyLeaf int32
+	joint   uint8 // branching bit of its root node; keyBits for a single item
 }
 
-// fold hashes the trie, checks that it is one, and returns its root.
+// fold verifies that l is a well-formed trie, fills in the hashes of its inner nodes, and returns
+// the root hash.
 func (l list) fold() (root hash, err error) {
-	from := make([]subtree, len(l)) // for each item the subtree that begins with it
+	// from[i] is the largest subtree folded so far that starts at item i.
+	from := make([]subtree, len(l))
 	for i := range l {
-		if from[i] = (subtree{l[i].hash(), -1, width}); l[i].leaf {
-			from[i].some = int32(i)
+		if from[i] = (subtree{l[i].hash(), -1, keyBits}); l[i].leaf {
+			from[i].anyLeaf = int32(i)
 		}
 	}
-	l.climb(func(left, right int) {
+	l.postOrder(func(left, right int) {
 		joint, a, b := l[right].joint, &from[left], &from[right]
 		if err != nil {
 			return
 		}
-		if err = l.joins(joint, a, b); err != nil {
+		if err = l.checkNode(joint, a, b); err != nil {
 			return
 		}
 		l[right].node = hashNode(joint, a.hash, b.hash)
-		*a = subtree{l[right].node, max(a.some, b.some), joint}
+		*a = subtree{l[right].node, max(a.anyLeaf, b.anyLeaf), joint}
 	})
-	if err == nil && from[0].some < 0 {
-		err = errors.New("no object")
+	if err == nil && from[0].anyLeaf < 0 {
+		err = errors.New("list has no objects")
 	}
 	return from[0].hash, err
 }
 
-// joins checks that an inner node with this bit can be above two subtrees.
-func (l list) joins(joint uint8, left, right *subtree) error {
+// checkNode verifies that an inner node that branches on bit joint is a valid parent of the two
+// subtrees.
+func (l list) checkNode(joint uint8, left, right *subtree) error {
 	switch {
 	case joint >= left.joint || joint >= right.joint:
-		return fmt.Errorf("a node of bit %d below one of the same", joint)
-	case left.some < 0 && right.some < 0:
-		return errors.New("two hashes where one would do")
-	case left.some >= 0 && bit(l[left.some].key, joint) != 0, right.some >= 0 && bit(l[right.some].key, joint) != 1:
-		return fmt.Errorf("a key on the wrong side of bit %d", joint)
-	case left.some >= 0 && right.some >= 0:
-		if first, _ := fork(l[left.some].key, l[right.some].key); first != joint {
-			return fmt.Errorf("keys that differ in bit %d below a node of bit %d", first, joint)
+		return fmt.Errorf("two nested nodes branch on bit %d", joint)
+	case left.anyLeaf < 0 && right.anyLeaf < 0:
+		return errors.New("sibling hashes are not merged")
+	case left.anyLeaf >= 0 && bit(l[left.anyLeaf].key, joint) != 0, right.anyLeaf >= 0 && bit(l[right.anyLeaf].key, joint) != 1:
+		return fmt.Errorf("key on the wrong side of bit %d", joint)
+	case left.anyLeaf >= 0 && right.anyLeaf >= 0:
+		if first, _ := firstDiff(l[left.anyLeaf].key, l[right.anyLeaf].key); first != joint {
+			return fmt.Errorf("keys differ in bit %d, but their node branches on bit %d", first, joint)
 		}
 	}
 	return nil
 }
 
-// proves checks that the list has the root and the count that a header names.
-func (l list) proves(root [idspace.Size]byte, count uint32) error {
+// verify checks that l is consistent with the root hash and object count in a header.
+func (l list) verify(root [idspace.Size]byte, count uint32) error {
 	if n := uint64(len(l)); n > uint64(count) || n < uint64(count) && l.whole() {
-		return fmt.Errorf("%d items of a batch of %d", n, count)
+		return fmt.Errorf("list has %d items, but the batch has %d objects", n, count)
 	}
 	got, err := l.fold()
 	if err == nil && got != root {
-		err = errors.New("another root")
+		err = errors.New("root hash mismatch")
 	}
 	return err
 }
 
-// whole reports whether no object was left out.
+// whole reports whether l contains all objects of its batch, with no pruned subtrees.
 func (l list) whole() bool {
 	for i := range l {
 		if !l[i].leaf {

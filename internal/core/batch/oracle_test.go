@@ -11,22 +11,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// The obvious batch: a trie of nodes and pointers, made by definition, and lists that are taken
-// apart by recursion. docs/protocol.md §4.7, word by word.
+// This file is a naive reference implementation that follows docs/protocol.md §4.7 literally. It
+// builds pointer-based tries and decodes lists recursively.
 
-// slowTrie is a leaf, or has two halves.
-type slowTrie struct {
+// refTrie is a node of a reference trie. It is a leaf if left is nil.
+type refTrie struct {
 	bit         int
-	left, right *slowTrie
+	left, right *refTrie
 	guid, key   idspace.ID
 }
 
 type object struct{ guid, key idspace.ID }
 
-// plant makes the trie of some objects, whatever their order; nil if two have one key.
-func plant(objects []object) *slowTrie {
+// newRefTrie builds the trie of objects, which may be in any order. It returns nil if two have the
+// same key.
+func newRefTrie(objects []object) *refTrie {
 	if len(objects) == 1 {
-		return &slowTrie{guid: objects[0].guid, key: objects[0].key}
+		return &refTrie{guid: objects[0].guid, key: objects[0].key}
 	}
 	for b := range 160 {
 		var zero, one []object
@@ -38,7 +39,7 @@ func plant(objects []object) *slowTrie {
 			}
 		}
 		if len(zero) > 0 && len(one) > 0 {
-			t := &slowTrie{bit: b, left: plant(zero), right: plant(one)}
+			t := &refTrie{bit: b, left: newRefTrie(zero), right: newRefTrie(one)}
 			if t.left == nil || t.right == nil {
 				return nil
 			}
@@ -48,7 +49,7 @@ func plant(objects []object) *slowTrie {
 	return nil
 }
 
-// digits are the bits of a key as text.
+// digits returns the bits of key as a string of '0' and '1'.
 func digits(key idspace.ID) string {
 	b := make([]byte, 160)
 	for i := range b {
@@ -57,55 +58,55 @@ func digits(key idspace.ID) string {
 	return string(b)
 }
 
-func slowHash(parts ...[]byte) []byte {
+func refHash(parts ...[]byte) []byte {
 	sum := sha256.Sum256(bytes.Join(parts, nil))
 	return sum[:20]
 }
 
-func (t *slowTrie) hash() []byte {
+func (t *refTrie) hash() []byte {
 	if t.left == nil {
-		return slowHash([]byte{0}, t.key[:])
+		return refHash([]byte{0}, t.key[:])
 	}
-	return slowHash([]byte{1, byte(t.bit)}, t.left.hash(), t.right.hash())
+	return refHash([]byte{1, byte(t.bit)}, t.left.hash(), t.right.hash())
 }
 
-func (t *slowTrie) objects() []object {
+func (t *refTrie) objects() []object {
 	if t.left == nil {
 		return []object{{t.guid, t.key}}
 	}
 	return append(t.left.objects(), t.right.objects()...)
 }
 
-// slowItem is an item of a list, with the joint to the item before it.
-type slowItem struct {
-	guid  *idspace.ID // nil: it is a hash
+// refItem is a list item together with its joint with the previous item.
+type refItem struct {
+	guid  *idspace.ID // nil if the item is a subtree hash
 	hash  []byte
 	joint int
 }
 
-// prune lists what is left of t when only what keep names is kept.
-func (t *slowTrie) prune(keep func(guid idspace.ID) bool) []slowItem {
+// prune returns the items that remain of t when only the objects that satisfy keep are kept.
+func (t *refTrie) prune(keep func(guid idspace.ID) bool) []refItem {
 	switch {
 	case !slices.ContainsFunc(t.objects(), func(o object) bool { return keep(o.guid) }):
-		return []slowItem{{hash: t.hash()}}
+		return []refItem{{hash: t.hash()}}
 	case t.left == nil:
-		return []slowItem{{guid: &t.guid}}
+		return []refItem{{guid: &t.guid}}
 	}
 	left, right := t.left.prune(keep), t.right.prune(keep)
 	right[0].joint = t.bit
 	return append(left, right...)
 }
 
-// slowList is the packed list of a cut of several objects, nil if nothing is kept.
-func (t *slowTrie) slowList(keep func(guid idspace.ID) bool) []byte {
+// refList returns the packed list of t pruned by keep, or nil if no object is kept.
+func (t *refTrie) refList(keep func(guid idspace.ID) bool) []byte {
 	items := t.prune(keep)
 	if len(items) == 1 && items[0].guid == nil {
 		return nil
 	}
-	return slowPack(items)
+	return refPack(items)
 }
 
-func slowPack(items []slowItem) []byte {
+func refPack(items []refItem) []byte {
 	kinds := ""
 	var joints, rest []byte
 	for i, it := range items {
@@ -130,15 +131,15 @@ func slowPack(items []slowItem) []byte {
 	return append(append(packed, joints...), rest...)
 }
 
-// slowOpen says what a packed list proves: the root that it has, and which objects are below it.
-// There may be a root though it proves nothing: a server could sign it.
-func slowOpen(packed []byte, count uint32, key func(guid idspace.ID) idspace.ID) (root []byte, objects []object, err error) {
-	items, err := slowRead(packed, key)
+// refOpen decodes a packed list, and returns its root hash and its objects. It computes a root even
+// for an invalid list, because a malicious server could sign that root.
+func refOpen(packed []byte, count uint32, key func(guid idspace.ID) idspace.ID) (root []byte, objects []object, err error) {
+	items, err := refRead(packed, key)
 	if err != nil {
 		return make([]byte, 20), nil, err
 	}
-	if !bytes.Equal(slowPack(items), packed) {
-		err = errors.New("written in another way")
+	if !bytes.Equal(refPack(items), packed) {
+		err = errors.New("non-canonical encoding")
 	}
 	for _, it := range items {
 		if it.guid != nil {
@@ -147,17 +148,17 @@ func slowOpen(packed []byte, count uint32, key func(guid idspace.ID) idspace.ID)
 	}
 	switch whole := len(objects) == len(items); {
 	case len(objects) == 0:
-		err = errors.New("no object")
+		err = errors.New("list has no objects")
 	case count < 2:
 		err = errors.New("a batch of one has no lists")
 	case whole && uint32(len(items)) != count, uint32(len(items)) > count:
-		err = errors.New("another count")
+		err = errors.New("count mismatch")
 	}
-	root, bad := slowFold(items, -1, key)
+	root, bad := refFold(items, -1, key)
 	return root, objects, errors.Join(err, bad)
 }
 
-func slowRead(packed []byte, key func(guid idspace.ID) idspace.ID) (items []slowItem, err error) {
+func refRead(packed []byte, key func(guid idspace.ID) idspace.ID) (items []refItem, err error) {
 	r := bytes.NewReader(packed)
 	n, err := binary.ReadUvarint(r)
 	if err != nil || n == 0 || n > 12288 {
@@ -174,7 +175,7 @@ func slowRead(packed []byte, key func(guid idspace.ID) idspace.ID) (items []slow
 	for _, octet := range next((int(n) + 7) / 8) {
 		kinds += fmt.Sprintf("%08b", octet)
 	}
-	items = make([]slowItem, n)
+	items = make([]refItem, n)
 	for i := range items {
 		if i > 0 && (kinds[i] == '1' || kinds[i-1] == '1') {
 			items[i].joint = int(next(1)[0])
@@ -198,7 +199,7 @@ func slowRead(packed []byte, key func(guid idspace.ID) idspace.ID) (items []slow
 	return items, err
 }
 
-// firstDifference is -1 for keys that are not in order.
+// firstDifference returns the first bit in which a and b differ, or -1 unless a sorts before b.
 func firstDifference(a, b idspace.ID) int {
 	x, y := digits(a), digits(b)
 	for i := range x {
@@ -211,15 +212,15 @@ func firstDifference(a, b idspace.ID) int {
 	return -1
 }
 
-// slowFold is the root of a trie whose list that is, which stands below a node of bit above. It
-// goes on where it finds that it is none.
-func slowFold(items []slowItem, above int, key func(guid idspace.ID) idspace.ID) (root []byte, err error) {
+// refFold returns the root hash of the subtree formed by items, whose parent branches on bit above.
+// If the items do not form a valid trie, it returns an error but still computes the hash.
+func refFold(items []refItem, above int, key func(guid idspace.ID) idspace.ID) (root []byte, err error) {
 	if len(items) == 1 {
 		if items[0].guid == nil {
 			return items[0].hash, nil
 		}
 		k := key(*items[0].guid)
-		return slowHash([]byte{0}, k[:]), nil
+		return refHash([]byte{0}, k[:]), nil
 	}
 	middle := 1
 	for i := 2; i < len(items); i++ {
@@ -228,17 +229,18 @@ func slowFold(items []slowItem, above int, key func(guid idspace.ID) idspace.ID)
 		}
 	}
 	b := items[middle].joint
-	left, errLeft := slowFold(items[:middle], b, key)
-	right, errRight := slowFold(items[middle:], b, key)
-	root = slowHash([]byte{1, byte(b)}, left, right)
+	left, errLeft := refFold(items[:middle], b, key)
+	right, errRight := refFold(items[middle:], b, key)
+	root = refHash([]byte{1, byte(b)}, left, right)
 	if b <= above || b >= 160 {
 		return root, fmt.Errorf("node of bit %d below one of bit %d", b, above)
 	}
-	return root, errors.Join(errLeft, errRight, slowApart(items, middle, key))
+	return root, errors.Join(errLeft, errRight, refCheckSplit(items, middle, key))
 }
 
-// slowApart checks that the keys agree up to the joint of the one in the middle, and differ there.
-func slowApart(items []slowItem, middle int, key func(guid idspace.ID) idspace.ID) error {
+// refCheckSplit checks that all keys agree before the joint of items[middle], and that this bit is
+// 0 for the items before middle and 1 for the rest.
+func refCheckSplit(items []refItem, middle int, key func(guid idspace.ID) idspace.ID) error {
 	b := items[middle].joint
 	common := map[string]bool{}
 	for i, it := range items {
@@ -248,11 +250,11 @@ func slowApart(items []slowItem, middle int, key func(guid idspace.ID) idspace.I
 		k := digits(key(*it.guid))
 		common[k[:b]] = true
 		if (k[b] == '0') != (i < middle) {
-			return errors.New("a key on the wrong side")
+			return errors.New("key on the wrong side")
 		}
 	}
 	if len(common) != 1 {
-		return errors.New("keys that differ above, or none")
+		return errors.New("keys are missing or differ before the joint")
 	}
 	return nil
 }

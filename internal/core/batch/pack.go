@@ -9,30 +9,32 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A list is packed as (docs/protocol.md §4.7)
+// The packed (wire) format of a list is as follows (docs/protocol.md §4.7):
 //
-//	uvarint  how many items there are, at least 2
-//	bits     for each item, the most significant bit first: it is a hash; zeros up to a whole byte
-//	joints   for two neighbors of which at least one is a hash: the bit of the node between them
-//	items    GUIDs and hashes, 20 bytes each
+//	count   number of items, at least 2, as a uvarint
+//	kinds   one bit per item, most significant first: 1 for a hash; zero-padded to a whole byte
+//	joints  one byte for each pair of adjacent items that includes a hash: their branching bit
+//	items   GUIDs and hashes, 20 bytes each
 //
-// The joint of two neighboring objects follows from their keys. A batch of one has no lists.
+// The joint between two adjacent objects is omitted, because it follows from their keys. A batch of
+// one has no lists.
 
-// packer writes the first part of a packed list: count, kinds and joints. The caller adds the rest.
+// packer writes the count, kinds and joints of a packed list. The caller appends the items.
 type packer struct {
 	data      []byte
-	kinds     int // where the kinds begin in data
+	kinds     int // offset of the kind bitmap in data
 	added     int
 	afterLeaf bool
 }
 
-// newPacker begins a list of so many items at the end of b.
+// newPacker starts a packed list with the given number of items at the end of b.
 func newPacker(b []byte, items int) packer {
 	b = binary.AppendUvarint(b, uint64(items))
 	return packer{data: append(b, make([]byte, kindBytes(items))...), kinds: len(b)}
 }
 
-// add writes the kind of the next item, and its joint with the one before.
+// add writes the kind of the next item and, if the format requires it, its joint with the previous
+// item.
 func (p *packer) add(leaf bool, joint uint8) {
 	if !leaf {
 		p.data[p.kinds+p.added/8] |= 0x80 >> (p.added % 8)
@@ -43,7 +45,7 @@ func (p *packer) add(leaf bool, joint uint8) {
 	p.added, p.afterLeaf = p.added+1, leaf
 }
 
-// appendTo appends the packed list to b.
+// appendTo appends the packed form of l to b.
 func (l list) appendTo(b []byte) []byte {
 	p := newPacker(b, len(l))
 	for i := range l {
@@ -51,12 +53,12 @@ func (l list) appendTo(b []byte) []byte {
 	}
 	b = p.data
 	for i := range l {
-		b = append(b, l[i].what[:]...)
+		b = append(b, l[i].value[:]...)
 	}
 	return b
 }
 
-// packedSize is how many bytes the packed list has at most.
+// packedSize returns an upper bound on the size of the packed list in bytes.
 func (l list) packedSize() int {
 	size := 2 + kindBytes(len(l)) + len(l)*idspace.Size
 	for i := 1; i < len(l); i++ {
@@ -69,7 +71,7 @@ func (l list) packedSize() int {
 
 func kindBytes(items int) int { return (items + 7) / 8 }
 
-// read unpacks a list. It does not check its hashes.
+// read decodes a packed list. It does not verify the hashes.
 func read(packed []byte, key func(guid idspace.ID) idspace.ID) (list, error) {
 	l, joints, rest, err := readKinds(packed)
 	if err != nil {
@@ -82,22 +84,23 @@ func read(packed []byte, key func(guid idspace.ID) idspace.ID) (list, error) {
 	return l, l.readItems(rest, key)
 }
 
-// readKinds reads which items are objects, and counts the joints that follow. It allocates no more
-// items than packed has bytes for.
+// readKinds decodes the item count and the kind bitmap, and returns the number of joint bytes that
+// follow. It checks the count against len(packed) before allocating, so a forged count cannot cause
+// a large allocation.
 func readKinds(packed []byte) (l list, joints int, rest []byte, err error) {
 	items, n := binary.Uvarint(packed)
 	switch {
 	case n <= 0 || n > 1 && packed[n-1] == 0:
-		return nil, 0, nil, errors.New("no number of items")
+		return nil, 0, nil, errors.New("malformed item count")
 	case items < 2 || items > wire.MaxItems:
-		return nil, 0, nil, fmt.Errorf("%d items", items)
+		return nil, 0, nil, fmt.Errorf("item count %d out of range", items)
 	case uint64(len(packed)) < items*idspace.Size:
 		return nil, 0, nil, fmt.Errorf("%d bytes for %d items", len(packed), items)
 	}
 	l = make(list, items)
 	kinds, rest := packed[n:n+kindBytes(len(l))], packed[n+kindBytes(len(l)):]
 	if pad := kinds[len(kinds)-1] << ((len(l)-1)%8 + 1); pad != 0 {
-		return nil, 0, nil, errors.New("more kinds than items")
+		return nil, 0, nil, errors.New("nonzero padding in kind bitmap")
 	}
 	for i := range l {
 		l[i].leaf = kinds[i/8]&(0x80>>(i%8)) == 0
@@ -108,7 +111,7 @@ func readKinds(packed []byte) (l list, joints int, rest []byte, err error) {
 	return l, joints, rest, nil
 }
 
-// readJoints reads the joints that are packed, and returns the rest.
+// readJoints decodes the explicit joints into l, and returns the remaining bytes.
 func (l list) readJoints(rest []byte) []byte {
 	for i := 1; i < len(l); i++ {
 		if !l[i-1].leaf || !l[i].leaf {
@@ -118,21 +121,22 @@ func (l list) readJoints(rest []byte) []byte {
 	return rest
 }
 
-// readItems reads the items, and checks that they are in order.
+// readItems decodes the items into l, derives the joints between adjacent objects, and checks the
+// key order.
 func (l list) readItems(rest []byte, key func(guid idspace.ID) idspace.ID) error {
 	for i := range l {
-		if l[i].what = idspace.ID(rest[i*idspace.Size:]); l[i].leaf {
-			l[i].key = key(l[i].what)
+		if l[i].value = idspace.ID(rest[i*idspace.Size:]); l[i].leaf {
+			l[i].key = key(l[i].value)
 		}
 		switch {
 		case i == 0:
 		case l[i-1].leaf && l[i].leaf:
 			var ok bool
-			if l[i].joint, ok = fork(l[i-1].key, l[i].key); !ok {
+			if l[i].joint, ok = firstDiff(l[i-1].key, l[i].key); !ok {
 				return errors.New("keys out of order")
 			}
-		case l[i].joint >= width:
-			return fmt.Errorf("joint %d", l[i].joint)
+		case l[i].joint >= keyBits:
+			return fmt.Errorf("joint %d out of range", l[i].joint)
 		}
 	}
 	return nil

@@ -13,48 +13,49 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Part is some objects of a batch, under some of their salts, with the proof that they are in it.
-// It never changes.
+// Part is a subset of a batch's objects, under some of their salts, with the proof that they belong
+// to the batch. A Part is immutable.
 type Part struct {
-	key   keying
-	of    commitment
-	lists []list // by salt; nil where the part has nothing
+	key        keyFunc
+	commitment commitment
+	lists      []list // indexed by salt; nil for a salt without objects
 }
 
-// commitment is what a header says about the objects of a batch: for one object its guid, for more
-// their count and the roots of the tries.
+// commitment holds the header fields that identify a batch's objects: the GUID for a batch of one,
+// and otherwise the object count and the root hashes of the tries.
 type commitment struct {
 	guid  []byte
 	count uint32
 	roots []byte
 }
 
-// Leaf is an object under one salt.
+// Leaf is one object under one salt.
 type Leaf struct {
 	Salt int
 	GUID idspace.ID
-	Key  idspace.ID // the salted key, under which it is published
+	Key  idspace.ID // the salted key under which the object is published
 }
 
-// keying returns the key of an object for a salt.
-type keying func(salt int, guid idspace.ID) idspace.ID
+// keyFunc returns the key of an object under a salt.
+type keyFunc func(salt int, guid idspace.ID) idspace.ID
 
-func salted(space idspace.Space, roots int) keying {
+func salted(space idspace.Space, roots int) keyFunc {
 	return func(salt int, guid idspace.ID) idspace.ID { return space.Salted(guid, salt, roots) }
 }
 
-// Build makes a batch of objects that are published to so many roots each.
+// Build returns a whole batch of the given objects, each of which is published under roots salts.
+// The GUIDs must be distinct.
 func Build(space idspace.Space, guids []idspace.ID, roots int) (*Part, error) {
 	return build(salted(space, roots), guids, roots)
 }
 
-func build(key keying, guids []idspace.ID, roots int) (*Part, error) {
+func build(key keyFunc, guids []idspace.ID, roots int) (*Part, error) {
 	if len(guids) == 0 || roots < 1 || roots > wire.MaxRoots {
 		return nil, fmt.Errorf("batch of %d objects with %d roots", len(guids), roots)
 	}
-	p := &Part{key: key, of: commitment{count: uint32(len(guids))}, lists: make([]list, roots)}
+	p := &Part{key: key, commitment: commitment{count: uint32(len(guids))}, lists: make([]list, roots)}
 	for salt := range p.lists {
-		l, err := grow(func(guid idspace.ID) idspace.ID { return key(salt, guid) }, guids)
+		l, err := newList(func(guid idspace.ID) idspace.ID { return key(salt, guid) }, guids)
 		if err != nil {
 			return nil, err
 		}
@@ -62,18 +63,18 @@ func build(key keying, guids []idspace.ID, roots int) (*Part, error) {
 		if err != nil {
 			return nil, err
 		}
-		p.lists[salt], p.of.roots = l, append(p.of.roots, root[:]...)
+		p.lists[salt], p.commitment.roots = l, append(p.commitment.roots, root[:]...)
 	}
 	if len(guids) == 1 {
-		p.of = commitment{guid: bytes.Clone(guids[0][:])}
+		p.commitment = commitment{guid: bytes.Clone(guids[0][:])}
 	}
 	return p, nil
 }
 
-// grow makes the list of all objects.
-func grow(key func(guid idspace.ID) idspace.ID, guids []idspace.ID) (list, error) {
+// newList returns the unpruned list of the given objects, sorted by key.
+func newList(key func(guid idspace.ID) idspace.ID, guids []idspace.ID) (list, error) {
 	type place struct {
-		head uint64 // the beginning of the key, which nearly always decides the order
+		head uint64 // first 8 bytes of the key, which decide nearly all comparisons
 		of   int
 	}
 	keys, order := make([]idspace.ID, len(guids)), make([]place, len(guids))
@@ -89,60 +90,60 @@ func grow(key func(guid idspace.ID) idspace.ID, guids []idspace.ID) (list, error
 	})
 	l := make(list, len(guids))
 	for i, at := range order {
-		l[i] = item{leaf: true, what: guids[at.of], key: keys[at.of]}
+		l[i] = item{leaf: true, value: guids[at.of], key: keys[at.of]}
 		if i == 0 {
 			continue
 		}
 		var ok bool
-		if l[i].joint, ok = fork(l[i-1].key, l[i].key); !ok {
-			return nil, fmt.Errorf("objects %v and %v have one key", l[i-1].what, l[i].what)
+		if l[i].joint, ok = firstDiff(l[i-1].key, l[i].key); !ok {
+			return nil, fmt.Errorf("objects %v and %v have the same key", l[i-1].value, l[i].value)
 		}
 	}
 	return l, nil
 }
 
-// Open reads the lists that came with the header of several objects, and checks that they prove the
-// objects. The caller has checked the signature of the header.
+// Open decodes the packed lists that accompany the header of a batch of several objects, and
+// verifies them against the header. The caller must have verified the header's signature.
 func Open(space idspace.Space, header *wire.BatchRecord, lists [][]byte) (*Part, error) {
 	return open(salted(space, header.Salts()), header, lists)
 }
 
-func open(key keying, header *wire.BatchRecord, lists [][]byte) (*Part, error) {
+func open(key keyFunc, header *wire.BatchRecord, lists [][]byte) (*Part, error) {
 	switch {
 	case header.Objects() < 2:
-		return nil, errors.New("lists for a batch of one")
+		return nil, errors.New("unexpected lists for a batch of one")
 	case len(lists) != header.Salts():
 		return nil, fmt.Errorf("%d lists for %d salts", len(lists), header.Salts())
 	}
-	p := &Part{key: key, of: commitment{count: header.Count, roots: header.Roots}, lists: make([]list, len(lists))}
-	some := false
+	p := &Part{key: key, commitment: commitment{count: header.Count, roots: header.Roots}, lists: make([]list, len(lists))}
+	nonEmpty := false
 	for salt, packed := range lists {
 		if len(packed) == 0 {
 			continue
 		}
 		l, err := read(packed, func(guid idspace.ID) idspace.ID { return key(salt, guid) })
 		if err == nil {
-			err = l.proves(header.Root(salt), header.Count)
+			err = l.verify(header.Root(salt), header.Count)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("salt %d: %w", salt, err)
 		}
-		p.lists[salt], some = l, true
+		p.lists[salt], nonEmpty = l, true
 	}
-	if !some {
-		return nil, errors.New("a part of nothing")
+	if !nonEmpty {
+		return nil, errors.New("part has no objects")
 	}
 	return p, nil
 }
 
-// OpenSingle reads a list that proves a single object under a salt. It returns nil for a batch of
-// one, whose header names the object.
+// OpenSingle decodes and verifies a packed list that proves exactly one object under salt. It
+// returns nil for a batch of one, which needs no list because its header contains the GUID.
 func OpenSingle(space idspace.Space, header *wire.BatchRecord, salt int, list []byte) (*CompactList, error) {
 	switch {
 	case len(header.Guid) == idspace.Size && len(list) == 0:
 		return nil, nil
 	case len(header.Guid) > 0:
-		return nil, errors.New("a proof for a batch of one")
+		return nil, errors.New("unexpected proof for a batch of one")
 	case salt < 0 || salt >= header.Salts():
 		return nil, fmt.Errorf("proof under salt %d of %d", salt, header.Salts())
 	}
@@ -158,12 +159,12 @@ func OpenSingle(space idspace.Space, header *wire.BatchRecord, salt int, list []
 	return p.Compact()[salt], nil
 }
 
-// Commit writes into a header which objects the batch has.
+// Commit sets the fields of header that identify the batch's objects.
 func (p *Part) Commit(header *wire.BatchRecord) {
-	header.Guid, header.Count, header.Roots = bytes.Clone(p.of.guid), p.of.count, bytes.Clone(p.of.roots)
+	header.Guid, header.Count, header.Roots = bytes.Clone(p.commitment.guid), p.commitment.count, bytes.Clone(p.commitment.roots)
 }
 
-// Len is the number of leaves: an object counts for each salt.
+// Len returns the number of leaves. An object counts once for each salt.
 func (p *Part) Len() (n int) {
 	for range p.Leaves() {
 		n++
@@ -171,12 +172,12 @@ func (p *Part) Len() (n int) {
 	return n
 }
 
-// Leaves lists the objects by salt, in the order of their keys.
+// Leaves iterates over the leaves of p, ordered by salt and then by key.
 func (p *Part) Leaves() iter.Seq[Leaf] {
 	return func(yield func(Leaf) bool) {
 		for salt, l := range p.lists {
 			for i := range l {
-				if l[i].leaf && !yield(Leaf{Salt: salt, GUID: l[i].what, Key: l[i].key}) {
+				if l[i].leaf && !yield(Leaf{Salt: salt, GUID: l[i].value, Key: l[i].key}) {
 					return
 				}
 			}

@@ -12,15 +12,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// plane is an overlay whose nodes know everybody that they should, and of several the nearest.
+// plane is an idealized overlay of nodes in the unit square. Every routing table slot holds the
+// nearest eligible node.
 type plane struct {
 	ids   []idspace.ID
 	at    []complex128
 	known []slots
 }
 
-// slots are a node's first neighbors by level and digit, itself where there is a hole; nil before
-// they were looked for.
+// slots is a node's routing table: the primary neighbor by level and digit, or the node itself for
+// a hole. It is nil until computed.
 type slots [][16]int
 
 func newPlane(nodes int) *plane {
@@ -46,7 +47,7 @@ func (p *plane) slots(node int) slots {
 		for len(s) <= l {
 			s = append(s, hole(node))
 		}
-		if d := idspace.Hex.Digit(id, l); s[l][d] == node || p.apart(i, node) < p.apart(s[l][d], node) {
+		if d := idspace.Hex.Digit(id, l); s[l][d] == node || p.distance(i, node) < p.distance(s[l][d], node) {
 			s[l][d] = i
 		}
 	}
@@ -61,9 +62,10 @@ func hole(node int) (row [16]int) {
 	return row
 }
 
-func (p *plane) apart(a, b int) float64 { return cmplx.Abs(p.at[a] - p.at[b]) }
+func (p *plane) distance(a, b int) float64 { return cmplx.Abs(p.at[a] - p.at[b]) }
 
-// next is where a node sends a key on to (docs/protocol.md §2.4), itself at the root.
+// next returns the next hop from node toward key (docs/protocol.md §2.4), or node itself if it is
+// the root.
 func (p *plane) next(node int, key idspace.ID) int {
 	for l, row := range p.slots(node) {
 		for d := idspace.Hex.Digit(key, l); d != idspace.Hex.Digit(p.ids[node], l); d = (d + 1) % 16 {
@@ -75,21 +77,22 @@ func (p *plane) next(node int, key idspace.ID) int {
 	return node
 }
 
-// toll is what a batch costs on all links of its paths.
-type toll struct {
+// cost accumulates the traffic that batches cause on all links of their paths.
+type cost struct {
 	bytes, messages, steps int
 	hops                   []hop
 }
 
-// hop is what it costs that far from the server.
+// hop accumulates the cost at one hop distance from the server.
 type hop struct {
-	leaves int
-	over   int // bytes beside identifiers
-	kept   int // bytes of runs
+	leaves   int
+	overhead int // bytes sent in addition to the GUIDs
+	stored   int // bytes stored in CompactLists
 }
 
-// travel sends a part to the roots of all that is in it, each node checking what it gets.
-func (p *plane) travel(t testing.TB, node int, part *batch.Part, signed *wire.SignedRecord, far int, sum *toll) {
+// travel forwards part from node to the roots of all its leaves, verifying it at each hop, and adds
+// the traffic to sum.
+func (p *plane) travel(t testing.TB, node int, part *batch.Part, signed *wire.SignedRecord, depth int, sum *cost) {
 	index := map[int]int{}
 	var hops []int
 	goes := func(l batch.Leaf) int { return p.next(node, l.Key) }
@@ -100,27 +103,28 @@ func (p *plane) travel(t testing.TB, node int, part *batch.Part, signed *wire.Si
 		}
 	}
 	for i, cut := range part.Split(len(hops), func(l batch.Leaf) int { return index[goes(l)] - 1 }) {
-		m := &wire.BatchPart{Header: signed, Lists: cut.Lists()} // of a batch of one, the header alone
+		m := &wire.BatchPart{Header: signed, Lists: cut.Lists()} // a batch of one is only a header
 		size := proto.Size(m)
 		sum.bytes += size
 		sum.messages++
 		sum.steps += cut.Len()
-		if far == len(sum.hops) {
+		if depth == len(sum.hops) {
 			sum.hops = append(sum.hops, hop{})
 		}
-		sum.hops[far].leaves += cut.Len()
-		sum.hops[far].over += size - idspace.Size*cut.Len()
+		sum.hops[depth].leaves += cut.Len()
+		sum.hops[depth].overhead += size - idspace.Size*cut.Len()
 		got := opened(t, m, cut)
-		for _, run := range got.Compact() {
-			if run != nil {
-				sum.hops[far].kept += run.Bytes()
+		for _, stored := range got.Compact() {
+			if stored != nil {
+				sum.hops[depth].stored += stored.Bytes()
 			}
 		}
-		p.travel(t, hops[i], got, signed, far+1, sum)
+		p.travel(t, hops[i], got, signed, depth+1, sum)
 	}
 }
 
-// opened is what comes of a part where it arrives. Beside a header of one object stands its salt.
+// opened returns the part that the receiver of m decodes. A batch of one has no lists to decode, so
+// sent is returned unchanged.
 func opened(t testing.TB, m *wire.BatchPart, sent *batch.Part) *batch.Part {
 	rec, err := m.Header.Batch()
 	if err != nil {
@@ -136,7 +140,7 @@ func opened(t testing.TB, m *wire.BatchPart, sent *batch.Part) *batch.Part {
 	return got
 }
 
-// sealed is as large as a signed header is.
+// sealed wraps rec in a SignedRecord with a dummy key and signature of realistic size.
 func sealed(t testing.TB, kind wire.RecordKind, rec proto.Message) *wire.SignedRecord {
 	payload, err := proto.Marshal(rec)
 	if err != nil {
@@ -147,8 +151,8 @@ func sealed(t testing.TB, kind wire.RecordKind, rec proto.Message) *wire.SignedR
 	}
 }
 
-// publish sends a batch of so many objects from the first node to all of their roots.
-func (p *plane) publish(t testing.TB, name string, objects int, sum *toll) {
+// publish sends a batch with the given number of objects from node 0 to all their roots.
+func (p *plane) publish(t testing.TB, name string, objects int, sum *cost) {
 	guids := make([]idspace.ID, objects)
 	for i := range guids {
 		guids[i] = idspace.Hash(fmt.Appendf(nil, "%s, object %d", name, i))
@@ -164,58 +168,59 @@ func (p *plane) publish(t testing.TB, name string, objects int, sum *toll) {
 		p.travel(t, 0, whole, signed, 0, sum)
 		return
 	}
-	for salt := range salts { // each in a message of its own, as a publish is
+	// A single object travels in one publish request per salt.
+	for salt := range salts {
 		p.travel(t, 0, whole.Cut(func(l batch.Leaf) bool { return l.Salt == salt }), signed, 0, sum)
 	}
 }
 
-// header is that of the first node, without objects.
+// header returns a batch header of node 0, with the object fields unset.
 func (p *plane) header() *wire.BatchRecord {
 	return &wire.BatchRecord{
 		Network: "main", App: "files", Server: p.ids[0][:], Generation: 1795219200, Counter: 1000, LifeS: 3600,
 	}
 }
 
-// salts is how many roots an object has.
+// salts is the number of roots per object.
 const salts = 4
 
-// In an overlay of 1 000 nodes. What is bounded are the bytes by all hops together;
-// beside it, what a signature for every object would cost.
-func TestWhatABatchCostsOnItsWay(t *testing.T) {
+// TestBatchTrafficCost bounds the bytes and messages per object and root, summed over all hops, in
+// an overlay of 1,000 nodes. For comparison, it logs the cost of signing each object separately.
+func TestBatchTrafficCost(t *testing.T) {
 	overlay := newPlane(1000)
 	for _, c := range []struct {
 		objects, batches int
-		bytes, messages  float64 // at most, per object and root
+		bytes, messages  float64 // upper bounds per object and root
 	}{
 		{1, 200, 510, 2.6}, {10, 50, 760, 2}, {100, 10, 580, 1.1}, {1000, 4, 300, 0.5}, {10_000, 1, 130, 0.06},
 	} {
-		var sum toll
+		var sum cost
 		for b := range c.batches {
 			overlay.publish(t, fmt.Sprint("batch ", b), c.objects, &sum)
 		}
-		laid := float64(salts * c.objects * c.batches)
-		bytes, messages := float64(sum.bytes)/laid, float64(sum.messages)/laid
+		placed := float64(salts * c.objects * c.batches)
+		bytes, messages := float64(sum.bytes)/placed, float64(sum.messages)/placed
 		single := overlay.header()
 		single.Guid = overlay.ids[0][:]
-		alone := float64(sum.steps) / laid * float64(proto.Size(sealed(t, wire.BatchKind, single)))
+		alone := float64(sum.steps) / placed * float64(proto.Size(sealed(t, wire.BatchKind, single)))
 		over, kept, all := "", "", 0
 		for _, h := range sum.hops {
-			over += fmt.Sprintf(" %.1f", float64(h.over)/float64(h.leaves))
-			kept += fmt.Sprintf(" %.1f", float64(h.kept)/float64(h.leaves))
-			all += h.kept
+			over += fmt.Sprintf(" %.1f", float64(h.overhead)/float64(h.leaves))
+			kept += fmt.Sprintf(" %.1f", float64(h.stored)/float64(h.leaves))
+			all += h.stored
 		}
-		t.Logf("batches of %d: %.1f bytes and %.4f messages per object and root, over %.2f hops; signed one by one %.0f bytes", c.objects, bytes, messages, float64(sum.steps)/laid, alone)
-		t.Logf("  bytes per leaf beside its identifier, hop by hop:%s; kept:%s, on average %.1f", over, kept, float64(all)/float64(sum.steps))
+		t.Logf("batches of %d: %.1f bytes and %.4f messages per object and root, over %.2f hops; signed one by one %.0f bytes", c.objects, bytes, messages, float64(sum.steps)/placed, alone)
+		t.Logf("  bytes per leaf in addition to its GUID, hop by hop:%s; stored:%s, on average %.1f", over, kept, float64(all)/float64(sum.steps))
 		if bytes > c.bytes || messages > c.messages {
 			t.Errorf("batches of %d: %.1f bytes and %.4f messages per object and root, at most %v and %v wanted", c.objects, bytes, messages, c.bytes, c.messages)
 		}
 	}
 }
 
-// A node proves an object in each of its answers.
-func TestAProofOfOneObjectIsOneAllocation(t *testing.T) {
-	list := built(t, benched, 1).Compact()[0]
-	if n := testing.AllocsPerRun(100, func() { list.Prove([]int32{benched / 3}) }); n != 1 {
+// Every lookup response contains a proof, so building one must allocate only once.
+func TestProveAllocatesOnce(t *testing.T) {
+	list := built(t, benchObjects, 1).Compact()[0]
+	if n := testing.AllocsPerRun(100, func() { list.Prove([]int32{benchObjects / 3}) }); n != 1 {
 		t.Errorf("%v allocations", n)
 	}
 }

@@ -13,15 +13,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestVectors runs testdata/vectors, which another implementation should agree with
-// (docs/protocol.md §4.7). An object goes by a text, of which its GUID is the hash.
+// TestVectors runs testdata/vectors, the test vectors for other implementations (docs/protocol.md
+// §4.7). Objects are given by name; the GUID is the hash of the name.
 //
-//	build roots=2          the objects, one a line: their tries, and the payload of a header
-//	cut keep=a/0,b/1       what is left of the batch when only these objects under these salts are kept
-//	open salt=0 [count=3]  a list in hex, as it came with that header: what it proves
+//	build roots=2          input: one object per line; prints the tries and the header payload
+//	cut keep=a/0,b/1       prints the batch pruned to these objects and salts
+//	open salt=0 [count=3]  input: a packed list in hex; prints the objects that it proves
 //
-// What the header says of all is network main, application files, server H("server"), generation
-// 1795219200, counter 7, a life of 3600 s.
+// Every header has network "main", application "files", server H("server"), generation 1795219200,
+// counter 7 and a lifetime of 3600 s.
 func TestVectors(t *testing.T) {
 	v := &vectors{t: t, names: map[idspace.ID]string{}}
 	datadriven.RunTest(t, "testdata/vectors", v.run)
@@ -43,7 +43,7 @@ func (v *vectors) run(t *testing.T, d *datadriven.TestData) string {
 	case "open":
 		return v.open(d)
 	}
-	d.Fatalf(t, "no command %s", d.Cmd)
+	d.Fatalf(t, "unknown command %s", d.Cmd)
 	return ""
 }
 
