@@ -1,15 +1,16 @@
-// Package lease lets a server show that it still lives without a new signature. It reveals one
-// element of a hash chain, a token, in each period, or in every sixth period where nodes hardly
-// ever die (docs/adr/0031-rare-tokens-in-calm-overlays.md).
+// Package lease lets a server prove that it is still alive without signing anything. The server
+// reveals one element of a hash chain, a lease token, per period, or every sixth period in a
+// low-churn overlay (docs/adr/0031-rare-tokens-in-calm-overlays.md).
 //
-// The server's signed node record names the last element of the chain, the anchor. Hashing token i
-// as often as i says gives the anchor. So whoever has token i can check later tokens, but cannot
-// make them.
+// The server's signed node record contains the end of the chain, the anchor. Hashing token i
+// exactly i times yields the anchor. A node that has token i can therefore verify later tokens, but
+// cannot compute them.
 //
-// A holder dates tokens by its own clock, and by the newest token of the lease that it has seen. So
-// nobody can collect the tokens of a dead server and hand them out slowly.
+// A holder estimates when each token was issued from its own clock and the earliest-arriving token
+// of the lease. An attacker therefore gains nothing by collecting a dead server's tokens and
+// replaying them slowly.
 //
-// Invariant: a Seen never goes back to an older token.
+// Invariant: within one lease, the newest token of a Seen never moves backward.
 //
 // Layer 1: imports mono. Packages pointers and placement use it.
 package lease
@@ -23,25 +24,25 @@ import (
 )
 
 const (
-	// Period is how often a server reveals a token.
+	// Period is the interval at which a server reveals tokens.
 	Period = 30 * time.Second
-	// Life is how long a pointer counts after its server's newest token was made. The next three
-	// tokens may be lost on the way.
+	// Life is how long a pointer stays valid after its server's newest token was issued. Three more
+	// tokens are due within this time, so it tolerates some loss.
 	Life = 105 * time.Second
-	// Seldom is in which periods a server reveals a token if its neighbors hardly ever die: every
-	// sixth.
+	// Seldom is the number of periods between two tokens at the slow rate, which a server uses if its
+	// neighbors rarely fail.
 	Seldom = 6
-	// Length is the number of tokens of a chain. They last for 34 hours.
+	// Length is the number of tokens in a chain, which is enough for 34 hours.
 	Length = 4096
 	// Size is the size of a token in bytes.
 	Size = 20
-	// MaxHashesUnsigned is how many hashes the check of a token may take that came without a signed
-	// record.
+	// MaxHashesUnsigned limits the hashes spent on verifying a token that is not accompanied by a
+	// signed node record.
 	MaxHashesUnsigned = 64
 )
 
-// PointerLife is how long a pointer counts after its server's newest token was made. A server that
-// reveals tokens seldom has more time.
+// PointerLife returns how long a pointer stays valid after its server's newest token was issued.
+// seldom reports whether the server uses the slow token rate.
 func PointerLife(seldom bool) time.Duration {
 	if seldom {
 		return Seldom * Life
@@ -49,10 +50,11 @@ func PointerLife(seldom bool) time.Duration {
 	return Life
 }
 
-// every is the distance between the tokens that a Chain keeps. The others are hashed again.
-const every = 64
+// checkpointInterval is the distance between the tokens that a Chain stores. The tokens in between
+// are recomputed on demand.
+const checkpointInterval = 64
 
-// Token is an element of a chain.
+// Token is one element of a hash chain.
 type Token [Size]byte
 
 func (t Token) hash() (next Token) {
@@ -60,12 +62,12 @@ func (t Token) hash() (next Token) {
 	return Token(sum[:Size])
 }
 
-// Chain is the secret side of a lease. It never changes.
+// Chain is the server's secret hash chain. It is immutable.
 type Chain struct {
-	kept [Length/every + 1]Token // kept[k] is token k·every
+	checkpoints [Length/checkpointInterval + 1]Token // checkpoints[k] is token k*checkpointInterval
 }
 
-// New makes the chain for a secret seed.
+// New derives a chain from a secret seed.
 func New(seed [4]uint64) *Chain {
 	var secret [32]byte
 	for i, s := range seed {
@@ -74,8 +76,8 @@ func New(seed [4]uint64) *Chain {
 	sum := sha256.Sum256(secret[:])
 	t, c := Token(sum[:Size]), new(Chain)
 	for i := Length; ; i-- {
-		if i%every == 0 {
-			c.kept[i/every] = t
+		if i%checkpointInterval == 0 {
+			c.checkpoints[i/checkpointInterval] = t
 		}
 		if i == 0 {
 			return c
@@ -84,41 +86,41 @@ func New(seed [4]uint64) *Chain {
 	}
 }
 
-// Anchor is the element that the node record names.
-func (c *Chain) Anchor() Token { return c.kept[0] }
+// Anchor returns token 0, which the server publishes in its node record.
+func (c *Chain) Anchor() Token { return c.checkpoints[0] }
 
-// Token returns the token to reveal when the chain is i periods old. After the last one it stays
-// the last one.
+// Token returns the token to reveal i periods after the start of the lease. For i > Length it
+// returns the last token.
 func (c *Chain) Token(i uint32) Token {
 	i = min(i, Length)
-	k := (i + every - 1) / every
-	t := c.kept[k]
-	for range k*every - i {
+	k := (i + checkpointInterval - 1) / checkpointInterval
+	t := c.checkpoints[k]
+	for range k*checkpointInterval - i {
 		t = t.hash()
 	}
 	return t
 }
 
-// Seen is what a holder knows of a server's lease. The zero Seen knows nothing.
+// Seen is a holder's view of a server's lease. The zero value has seen no tokens.
 type Seen struct {
 	anchor Token
 	token  Token
 	index  uint32
-	start  mono.Time // when token 0 was made, by the token that came soonest after it was made
+	start  mono.Time // upper bound on the time at which token 0 was issued
 	known  bool
 }
 
-// Accept checks token i of the lease with this anchor, remembers it if it is newer, and returns
-// when it was made, as far as that is known here. It hashes at most so many times. If the lease is
-// another one than before, the former one is forgotten: the caller has checked that the record is
-// newer.
-func (s *Seen) Accept(anchor Token, i uint32, t Token, now mono.Time, most uint32) (made mono.Time, ok bool) {
+// Accept verifies that t is token i of the lease with the given anchor, using at most maxHashes
+// hashes. It stores the token if it is the newest so far, and returns an upper bound on the time at
+// which it was issued. A valid token with a different anchor replaces the previous lease, so the
+// caller must have checked that this anchor comes from a newer node record.
+func (s *Seen) Accept(anchor Token, i uint32, t Token, now mono.Time, maxHashes uint32) (issued mono.Time, ok bool) {
 	from := *s
 	if !s.known || s.anchor != anchor {
 		from = Seen{anchor: anchor, token: anchor, start: now, known: true}
 	}
 	switch {
-	case i > Length || max(i, from.index)-min(i, from.index) > most:
+	case i > Length || max(i, from.index)-min(i, from.index) > maxHashes:
 		return 0, false
 	case i >= from.index:
 		ok = follows(t, i-from.index, from.token)
@@ -133,10 +135,10 @@ func (s *Seen) Accept(anchor Token, i uint32, t Token, now mono.Time, most uint3
 	}
 	from.start = min(from.start, now-mono.Time(i)*mono.Time(Period))
 	*s = from
-	return s.made(i), true
+	return s.issuedAt(i), true
 }
 
-// follows reports whether t is so many tokens after known.
+// follows reports whether t comes exactly steps tokens after known.
 func follows(t Token, steps uint32, known Token) bool {
 	for range steps {
 		t = t.hash()
@@ -144,10 +146,10 @@ func follows(t Token, steps uint32, known Token) bool {
 	return t == known
 }
 
-func (s *Seen) made(i uint32) mono.Time { return s.start + mono.Time(i)*mono.Time(Period) }
+func (s *Seen) issuedAt(i uint32) mono.Time { return s.start + mono.Time(i)*mono.Time(Period) }
 
-// Newest returns the newest token seen; it is not ok if there was none.
+// Newest returns the newest accepted token and its index. ok is false if there is none.
 func (s *Seen) Newest() (i uint32, t Token, ok bool) { return s.index, s.token, s.known }
 
-// HasAnchor reports whether the lease has this anchor.
+// HasAnchor reports whether s is tracking the lease with the given anchor.
 func (s *Seen) HasAnchor(anchor Token) bool { return s.known && s.anchor == anchor }

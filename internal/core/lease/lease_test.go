@@ -11,15 +11,15 @@ import (
 	"pgregory.net/rapid"
 )
 
-// slowChain is the obvious chain: every element is kept.
-type slowChain [lease.Length + 1]lease.Token
+// refChain is a naive reference implementation of Chain that stores every token.
+type refChain [lease.Length + 1]lease.Token
 
-func slowNew(seed [4]uint64) *slowChain {
+func newRefChain(seed [4]uint64) *refChain {
 	var secret [32]byte
 	for i := range secret {
 		secret[i] = byte(seed[i/8] >> (56 - 8*(i%8)))
 	}
-	c := new(slowChain)
+	c := new(refChain)
 	for i, preimage := lease.Length, secret[:]; i >= 0; i-- {
 		sum := sha256.Sum256(preimage)
 		c[i] = lease.Token(sum[:lease.Size])
@@ -30,30 +30,30 @@ func slowNew(seed [4]uint64) *slowChain {
 
 var (
 	seedA, seedB = [4]uint64{1, 2, 3, 4}, [4]uint64{1, 2, 3, 5}
-	chainA       = slowNew(seedA)
-	chainB       = slowNew(seedB)
+	chainA       = newRefChain(seedA)
+	chainB       = newRefChain(seedB)
 )
 
-func TestAChainIsTheSlowChain(t *testing.T) {
+func TestChainMatchesReference(t *testing.T) {
 	for _, seed := range [][4]uint64{{}, seedA, seedB, {1 << 63, 0, ^uint64(0), 7}} {
-		fast, slow := lease.New(seed), slowNew(seed)
-		if fast.Anchor() != slow[0] {
-			t.Fatalf("seed %v: another anchor", seed)
+		chain, ref := lease.New(seed), newRefChain(seed)
+		if chain.Anchor() != ref[0] {
+			t.Fatalf("seed %v: wrong anchor", seed)
 		}
-		for i := range slow {
-			if fast.Token(uint32(i)) != slow[i] {
-				t.Fatalf("seed %v: another token %d", seed, i)
+		for i := range ref {
+			if chain.Token(uint32(i)) != ref[i] {
+				t.Fatalf("seed %v: wrong token %d", seed, i)
 			}
 		}
 		for _, beyond := range []uint32{lease.Length + 1, 1 << 31, ^uint32(0)} {
-			if fast.Token(beyond) != slow[lease.Length] {
+			if chain.Token(beyond) != ref[lease.Length] {
 				t.Fatalf("seed %v: token %d is not the last", seed, beyond)
 			}
 		}
 	}
 }
 
-func TestAnotherSeedMakesAnotherChain(t *testing.T) {
+func TestChainDependsOnEverySeedBit(t *testing.T) {
 	seen := make(map[lease.Token]string)
 	for word := range 4 {
 		for bit := range 64 {
@@ -61,34 +61,34 @@ func TestAnotherSeedMakesAnotherChain(t *testing.T) {
 			seed[word] = 1 << bit
 			name, anchor := fmt.Sprint(seed), lease.New(seed).Anchor()
 			if other, known := seen[anchor]; known {
-				t.Fatalf("%s and %s have one anchor", name, other)
+				t.Fatalf("%s and %s have the same anchor", name, other)
 			}
 			seen[anchor] = name
 		}
 	}
 }
 
-func TestEveryTokenFollowsAndAWrongOneNever(t *testing.T) {
+func TestAcceptVerifiesTokens(t *testing.T) {
 	var known lease.Seen
 	for i := range uint32(lease.Length + 1) {
 		if i%lease.MaxHashesUnsigned == 0 {
-			mustTake(t, &known, i, 0)
+			mustAccept(t, &known, i, 0)
 		}
 		for name, c := range map[string]struct {
 			index uint32
 			token lease.Token
 			want  bool
 		}{
-			"the token":         {i, chainA[i], true},
-			"its predecessor":   {i + 1, chainA[i], false},
-			"its successor":     {i, chainA[min(i+1, lease.Length)], i == lease.Length},
-			"of another chain":  {i, chainB[i], false},
-			"one bit is wrong":  {i, flipped(chainA[i]), false},
-			"nothing but zeros": {i, lease.Token{}, false},
+			"the token":        {i, chainA[i], true},
+			"its predecessor":  {i + 1, chainA[i], false},
+			"its successor":    {i, chainA[min(i+1, lease.Length)], i == lease.Length},
+			"of another chain": {i, chainB[i], false},
+			"one bit flipped":  {i, flipped(chainA[i]), false},
+			"all zeros":        {i, lease.Token{}, false},
 		} {
 			s := known
 			if _, ok := s.Accept(chainA[0], c.index, c.token, 0, lease.MaxHashesUnsigned); ok != c.want || !ok && s != known {
-				t.Fatalf("token %d, %s: taken %v", i, name, ok)
+				t.Fatalf("token %d, %s: accepted = %v", i, name, ok)
 			}
 		}
 	}
@@ -99,53 +99,53 @@ func flipped(t lease.Token) lease.Token {
 	return t
 }
 
-func TestNoIndexBeyondTheChainIsTaken(t *testing.T) {
+func TestAcceptRejectsIndexBeyondChain(t *testing.T) {
 	var s lease.Seen
 	for _, i := range []uint32{lease.Length + 1, 1 << 31, ^uint32(0)} {
 		if _, ok := s.Accept(chainA[0], i, chainA[lease.Length], 0, ^uint32(0)); ok {
-			t.Errorf("token %d of %d was taken", i, lease.Length)
+			t.Errorf("token %d of %d was accepted", i, lease.Length)
 		}
 	}
 }
 
-// What a message without a signed record may cost is bounded, forth and back.
-func TestNoMoreHashesAreMadeThanAllowed(t *testing.T) {
+// Accept enforces the hash limit for tokens both after and before the newest known one.
+func TestAcceptLimitsHashes(t *testing.T) {
 	const from = 1000
-	for _, most := range []uint32{0, 1, lease.MaxHashesUnsigned} {
-		for _, far := range []int{-int(most) - 1, -int(most), 0, int(most), int(most) + 1} {
+	for _, maxHashes := range []uint32{0, 1, lease.MaxHashesUnsigned} {
+		for _, far := range []int{-int(maxHashes) - 1, -int(maxHashes), 0, int(maxHashes), int(maxHashes) + 1} {
 			var s lease.Seen
-			mustTake(t, &s, from, 0)
+			mustAccept(t, &s, from, 0)
 			i := uint32(from + far)
-			want := far >= -int(most) && far <= int(most)
-			if _, ok := s.Accept(chainA[0], i, chainA[i], 0, most); ok != want {
-				t.Errorf("%d steps where %d are allowed: taken %v", far, most, ok)
+			want := far >= -int(maxHashes) && far <= int(maxHashes)
+			if _, ok := s.Accept(chainA[0], i, chainA[i], 0, maxHashes); ok != want {
+				t.Errorf("%d steps where %d are allowed: accepted = %v", far, maxHashes, ok)
 			}
 			var fresh lease.Seen
-			if _, ok := fresh.Accept(chainA[0], most+1, chainA[most+1], 0, most); ok {
-				t.Errorf("%d steps from the anchor where %d are allowed", most+1, most)
+			if _, ok := fresh.Accept(chainA[0], maxHashes+1, chainA[maxHashes+1], 0, maxHashes); ok {
+				t.Errorf("%d steps from the anchor where %d are allowed", maxHashes+1, maxHashes)
 			}
-			if _, ok := fresh.Accept(chainA[0], most, chainA[most], 0, most); !ok {
-				t.Errorf("%d steps from the anchor were not taken", most)
+			if _, ok := fresh.Accept(chainA[0], maxHashes, chainA[maxHashes], 0, maxHashes); !ok {
+				t.Errorf("%d steps from the anchor were rejected", maxHashes)
 			}
 		}
 	}
 }
 
-func mustTake(t interface {
+func mustAccept(t interface {
 	Helper()
 	Fatalf(string, ...any)
 }, s *lease.Seen, i uint32, now mono.Time) mono.Time {
 	t.Helper()
 	made, ok := s.Accept(chainA[0], i, chainA[i], now, lease.Length)
 	if !ok {
-		t.Fatalf("token %d was not taken", i)
+		t.Fatalf("token %d was rejected", i)
 	}
 	return made
 }
 
 func at(d time.Duration) mono.Time { return mono.Time(d) }
 
-func TestATokenIsAsOldAsTheMostAdvancedOneMakesIt(t *testing.T) {
+func TestAcceptEstimatesIssueTime(t *testing.T) {
 	var s lease.Seen
 	for _, c := range []struct {
 		now  time.Duration
@@ -153,78 +153,78 @@ func TestATokenIsAsOldAsTheMostAdvancedOneMakesIt(t *testing.T) {
 		want time.Duration
 		why  string
 	}{
-		{100 * time.Second, 3, 100 * time.Second, "the first was made when it came, as far as anybody can tell"},
-		{131 * time.Second, 4, 130 * time.Second, "one that is late is as old as the one before says"},
-		{150 * time.Second, 5, 150 * time.Second, "one that is early shows that those before were late"},
-		{150 * time.Second, 4, 120 * time.Second, "also of those that come again"},
-		{999 * time.Second, 0, 0, "the anchor was made when the lease began"},
+		{100 * time.Second, 3, 100 * time.Second, "the first token is dated by its arrival"},
+		{131 * time.Second, 4, 130 * time.Second, "a late token is dated by its predecessor"},
+		{150 * time.Second, 5, 150 * time.Second, "an early token shows that its predecessors were delayed"},
+		{150 * time.Second, 4, 120 * time.Second, "the correction also applies to repeated tokens"},
+		{999 * time.Second, 0, 0, "the anchor was issued when the lease began"},
 	} {
-		if got := mustTake(t, &s, c.i, at(c.now)); got != at(c.want) {
-			t.Errorf("token %d at %v was made at %v, want %v: %s", c.i, c.now, got, c.want, c.why)
+		if got := mustAccept(t, &s, c.i, at(c.now)); got != at(c.want) {
+			t.Errorf("token %d at %v was issued at %v, want %v: %s", c.i, c.now, got, c.want, c.why)
 		}
 	}
 	if i, token, ok := s.Newest(); !ok || i != 5 || token != chainA[5] {
-		t.Errorf("the newest is %d, %v", i, ok)
+		t.Errorf("newest token is %d, %v", i, ok)
 	}
 }
 
-// Somebody keeps the tokens of a server that has died since and hands one out each period: to a
-// holder who has seen the last one in time they are as old as they are.
-func TestAHoarderOfTokensKeepsNobodyAlive(t *testing.T) {
+// An attacker replays a dead server's old tokens, one per period. A holder that received the last
+// token on time must still assign each its true issue time, so that no pointer lives longer.
+func TestReplayDoesNotExtendLease(t *testing.T) {
 	const last = 40
 	death := at(last * lease.Period)
 	var s lease.Seen
-	mustTake(t, &s, last, death)
+	mustAccept(t, &s, last, death)
 	for i := uint32(1); i <= last; i++ {
 		now := death.Add(time.Duration(i) * lease.Period)
-		if made := mustTake(t, &s, i, now); made != at(time.Duration(i)*lease.Period) {
-			t.Fatalf("token %d, handed out at %v, was made at %v", i, now, made)
+		if made := mustAccept(t, &s, i, now); made != at(time.Duration(i)*lease.Period) {
+			t.Fatalf("token %d, replayed at %v, was issued at %v", i, now, made)
 		}
 	}
 	for now := death; now < death.Add(24*time.Hour); now = now.Add(lease.Period) {
-		if made := mustTake(t, &s, last, now); made.Add(lease.Life) > death.Add(lease.Life) {
-			t.Fatalf("at %v the last token makes pointers count until %v", now, made.Add(lease.Life))
+		if made := mustAccept(t, &s, last, now); made.Add(lease.Life) > death.Add(lease.Life) {
+			t.Fatalf("at %v the last token keeps pointers valid until %v", now, made.Add(lease.Life))
 		}
 	}
 }
 
-// A holder who has never seen the server gives those slow tokens a period each, no more: the first
-// that runs ahead corrects all.
-func TestAHoarderGainsNothingOverWhomTheLastTokenHasReached(t *testing.T) {
+// A holder that is new to the lease cannot tell that replayed tokens are old. The first token that
+// is further ahead in the chain corrects the issue times of all earlier ones.
+func TestReplayIsCorrectedByNewerToken(t *testing.T) {
 	var s lease.Seen
 	for i := uint32(0); i < 10; i++ {
-		mustTake(t, &s, i, at(time.Hour+time.Duration(i)*lease.Period))
+		mustAccept(t, &s, i, at(time.Hour+time.Duration(i)*lease.Period))
 	}
-	made := mustTake(t, &s, 40, at(time.Hour+10*lease.Period))
-	if again := mustTake(t, &s, 11, at(time.Hour+11*lease.Period)); again != made.Add(-29*lease.Period) {
-		t.Errorf("token 11 was made %v before token 40", made.Sub(again))
+	made := mustAccept(t, &s, 40, at(time.Hour+10*lease.Period))
+	if again := mustAccept(t, &s, 11, at(time.Hour+11*lease.Period)); again != made.Add(-29*lease.Period) {
+		t.Errorf("token 11 was issued %v before token 40", made.Sub(again))
 	}
 }
 
-func TestAnotherLeaseForgetsTheFormer(t *testing.T) {
+func TestAcceptReplacesLease(t *testing.T) {
 	var s lease.Seen
-	mustTake(t, &s, 700, at(time.Second))
+	mustAccept(t, &s, 700, at(time.Second))
 	if s.HasAnchor(chainB[0]) || !s.HasAnchor(chainA[0]) {
-		t.Fatal("it knows the wrong lease")
+		t.Fatal("HasAnchor reports the wrong lease")
 	}
 	if _, ok := s.Accept(chainB[0], 3, chainA[3], at(time.Minute), lease.Length); ok || !s.HasAnchor(chainA[0]) {
-		t.Fatal("a wrong token of another lease changed something")
+		t.Fatal("an invalid token of another lease changed the state")
 	}
 	made, ok := s.Accept(chainB[0], 3, chainB[3], at(time.Minute), 3)
 	if !ok || made != at(time.Minute) || !s.HasAnchor(chainB[0]) || s.HasAnchor(chainA[0]) {
 		t.Fatalf("the first token of another lease: %v, %v", made, ok)
 	}
 	if i, token, ok := s.Newest(); !ok || i != 3 || token != chainB[3] {
-		t.Fatalf("the newest is %d, %v", i, ok)
+		t.Fatalf("newest token is %d, %v", i, ok)
 	}
 	if new(lease.Seen).HasAnchor(lease.Token{}) {
-		t.Error("who knows nothing knows a lease")
+		t.Error("the zero Seen has an anchor")
 	}
 }
 
-// slowSeen is the obvious Seen: it keeps all evidence of one lease.
-type slowSeen struct {
-	chain    *slowChain
+// refSeen is a naive reference implementation of Seen that records the arrival of every token.
+type refSeen struct {
+	chain    *refChain
 	evidence []evidence
 }
 
@@ -233,43 +233,44 @@ type evidence struct {
 	at    mono.Time
 }
 
-func (s *slowSeen) newest() (newest uint32) {
+func (s *refSeen) newest() (newest uint32) {
 	for _, ev := range s.evidence {
 		newest = max(newest, ev.index)
 	}
 	return newest
 }
 
-// take says what ought to come of token i of a chain.
-func (s *slowSeen) take(c *slowChain, i uint32, t lease.Token, now mono.Time, most uint32) (made mono.Time, ok bool) {
+// accept returns the result that Seen.Accept should have for token i of chain c.
+func (s *refSeen) accept(c *refChain, i uint32, t lease.Token, now mono.Time, maxHashes uint32) (issued mono.Time, ok bool) {
 	from := *s
 	if from.chain != c {
-		from = slowSeen{chain: c}
+		from = refSeen{chain: c}
 	}
 	far := int(i) - int(from.newest())
-	if i > lease.Length || far > int(most) || -far > int(most) || t != c[i] {
+	if i > lease.Length || far > int(maxHashes) || -far > int(maxHashes) || t != c[i] {
 		return 0, false
 	}
 	from.evidence = append(from.evidence, evidence{i, now})
 	*s = from
-	made = now
-	for _, ev := range s.evidence { // token j, here at some time, was made by then; token i that many periods before or after
-		made = min(made, ev.at+(mono.Time(i)-mono.Time(ev.index))*mono.Time(lease.Period))
+	issued = now
+	// Token j was issued no later than it arrived, and token i was issued i-j periods after it.
+	for _, ev := range s.evidence {
+		issued = min(issued, ev.at+(mono.Time(i)-mono.Time(ev.index))*mono.Time(lease.Period))
 	}
-	return made, true
+	return issued, true
 }
 
-func TestSeenIsTheSlowSeen(t *testing.T) {
+func TestSeenMatchesReference(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var fast lease.Seen
-		var slow slowSeen
+		var seen lease.Seen
+		var ref refSeen
 		now := mono.Time(rapid.Int64Range(0, 1<<50).Draw(t, "now"))
-		chains := map[string]*slowChain{"a": chainA, "b": chainB}
+		chains := map[string]*refChain{"a": chainA, "b": chainB}
 		for range rapid.IntRange(1, 40).Draw(t, "tokens") {
 			now += mono.Time(rapid.Int64Range(0, int64(3*lease.Period)).Draw(t, "pause"))
 			near := uint32(0)
-			if slow.chain != nil {
-				near = slow.newest()
+			if ref.chain != nil {
+				near = ref.newest()
 			}
 			i := rapid.OneOf(
 				rapid.Uint32Range(near-min(near, 3), near+3), rapid.Uint32Range(0, lease.Length+2), rapid.Uint32(),
@@ -282,44 +283,44 @@ func TestSeenIsTheSlowSeen(t *testing.T) {
 			case 1:
 				token = of[rapid.Uint32Range(0, lease.Length).Draw(t, "another")]
 			}
-			most := rapid.SampledFrom([]uint32{0, 1, lease.MaxHashesUnsigned, lease.Length}).Draw(t, "most")
-			before := fast
-			got, ok := fast.Accept(of[0], i, token, now, most)
-			want, wantOK := slow.take(of, i, token, now, most)
+			maxHashes := rapid.SampledFrom([]uint32{0, 1, lease.MaxHashesUnsigned, lease.Length}).Draw(t, "most")
+			before := seen
+			got, ok := seen.Accept(of[0], i, token, now, maxHashes)
+			want, wantOK := ref.accept(of, i, token, now, maxHashes)
 			if got != want || ok != wantOK {
 				t.Fatalf("token %d at %v: %v, %v; want %v, %v", i, now, got, ok, want, wantOK)
 			}
-			if got > now || !ok && fast != before {
-				t.Fatalf("token %d at %v: made at %v, ok %v, %v became %v", i, now, got, ok, before, fast)
+			if got > now || !ok && seen != before {
+				t.Fatalf("token %d at %v: issued at %v, ok %v, %v became %v", i, now, got, ok, before, seen)
 			}
-			if slow.chain != nil {
-				if i, token, ok := fast.Newest(); !ok || i != slow.newest() || token != slow.chain[i] || !fast.HasAnchor(slow.chain[0]) {
-					t.Fatalf("the newest is %d, want %d", i, slow.newest())
+			if ref.chain != nil {
+				if i, token, ok := seen.Newest(); !ok || i != ref.newest() || token != ref.chain[i] || !seen.HasAnchor(ref.chain[0]) {
+					t.Fatalf("newest token is %d, want %d", i, ref.newest())
 				}
 			}
 		}
 	})
 }
 
-func FuzzTake(f *testing.F) {
+func FuzzAccept(f *testing.F) {
 	f.Add(uint32(7), chainA[7][:], int64(time.Hour), uint32(lease.MaxHashesUnsigned))
 	f.Add(uint32(6), chainA[6][:], int64(0), uint32(0))
 	f.Add(uint32(1<<31), chainB[1][:], int64(-1), ^uint32(0))
-	f.Fuzz(func(t *testing.T, i uint32, token []byte, now int64, most uint32) {
+	f.Fuzz(func(t *testing.T, i uint32, token []byte, now int64, maxHashes uint32) {
 		if len(token) != lease.Size || now < 0 || now > 1<<60 {
 			return
 		}
 		var s lease.Seen
-		mustTake(t, &s, 6, mono.Time(now))
+		mustAccept(t, &s, 6, mono.Time(now))
 		before := s
-		made, ok := s.Accept(chainA[0], i, lease.Token(token), mono.Time(now), most)
+		made, ok := s.Accept(chainA[0], i, lease.Token(token), mono.Time(now), maxHashes)
 		switch {
 		case ok && (i > lease.Length || lease.Token(token) != chainA[i]):
-			t.Fatalf("%x was taken for token %d", token, i)
-		case ok && (made > mono.Time(now) || i > 6+most):
-			t.Fatalf("token %d at %d was made at %d", i, now, made)
+			t.Fatalf("%x was accepted as token %d", token, i)
+		case ok && (made > mono.Time(now) || i > 6+maxHashes):
+			t.Fatalf("token %d at %d was issued at %d", i, now, made)
 		case !ok && s != before:
-			t.Fatal("a token that was not taken changed something")
+			t.Fatal("a rejected token changed the state")
 		}
 	})
 }
@@ -338,7 +339,7 @@ func BenchmarkToken(b *testing.B) {
 	}
 }
 
-func BenchmarkTakeOneStep(b *testing.B) {
+func BenchmarkAcceptOneStep(b *testing.B) {
 	var s lease.Seen
 	b.ReportAllocs()
 	for i := uint32(0); b.Loop(); i++ {
@@ -347,7 +348,7 @@ func BenchmarkTakeOneStep(b *testing.B) {
 		}
 		n := i%lease.Length + 1
 		if _, ok := s.Accept(chainA[0], n, chainA[n], 0, 1); !ok {
-			b.Fatalf("token %d was not taken", n)
+			b.Fatalf("token %d was rejected", n)
 		}
 	}
 }

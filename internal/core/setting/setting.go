@@ -1,5 +1,5 @@
-// Package setting fills in and checks configuration fields. A Setting is a field where zero means
-// the default and any other value must be positive.
+// Package setting applies defaults to numeric configuration fields and validates them. For each
+// such field, zero selects the default and any other value must be positive.
 //
 // Layer 0: imports no other package of the project.
 package setting
@@ -9,35 +9,35 @@ import (
 	"time"
 )
 
-// Setting is one field of a configuration.
+// Setting describes one configuration field.
 type Setting struct {
 	name string
 	fill func()
 	read func() (value any, positive bool)
 }
 
-// Of returns the setting for a field: its name, where it is, and its default.
-func Of[T int | time.Duration](name string, at *T, def T) Setting {
+// Of returns the Setting with the given name for *field, whose default is def.
+func Of[T int | time.Duration](name string, field *T, def T) Setting {
 	return Setting{
 		name: name,
 		fill: func() {
-			if *at == 0 {
-				*at = def
+			if *field == 0 {
+				*field = def
 			}
 		},
-		read: func() (any, bool) { return *at, *at > 0 },
+		read: func() (any, bool) { return *field, *field > 0 },
 	}
 }
 
-// Fill sets the fields that are zero to their defaults.
+// Fill sets each field that is zero to its default.
 func Fill(all []Setting) {
 	for _, s := range all {
 		s.fill()
 	}
 }
 
-// Check returns an error that names the first field of a package's configuration that is not
-// positive.
+// Check returns an error for the first field that is not positive. The message starts with the
+// package name pkg.
 func Check(pkg string, all []Setting) error {
 	for _, s := range all {
 		if value, positive := s.read(); !positive {

@@ -16,7 +16,7 @@ func (c *config) settings() []setting.Setting {
 	return []setting.Setting{setting.Of("Count", &c.count, 3), setting.Of("Span", &c.span, time.Second)}
 }
 
-// Fill sets only the fields that are zero.
+// Fill changes only the fields that are zero.
 func TestFill(t *testing.T) {
 	for given, want := range map[config]config{
 		{}:                      {3, time.Second},
@@ -31,17 +31,17 @@ func TestFill(t *testing.T) {
 	}
 }
 
-// Check names the first wrong field with its value.
+// Check reports the name and value of the first invalid field.
 func TestCheck(t *testing.T) {
 	for c, want := range map[config]string{
 		{1, 1}:                "",
-		{0, -1}:               "room: Count is 0, must be positive",
-		{-2, 1}:               "room: Count is -2, must be positive",
-		{1, -2 * time.Second}: "room: Span is -2s, must be positive",
-		{1, 0}:                "room: Span is 0s, must be positive",
+		{0, -1}:               "pkg: Count is 0, must be positive",
+		{-2, 1}:               "pkg: Count is -2, must be positive",
+		{1, -2 * time.Second}: "pkg: Span is -2s, must be positive",
+		{1, 0}:                "pkg: Span is 0s, must be positive",
 	} {
 		got := ""
-		if err := setting.Check("room", c.settings()); err != nil {
+		if err := setting.Check("pkg", c.settings()); err != nil {
 			got = err.Error()
 		}
 		if got != want {

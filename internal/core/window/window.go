@@ -1,62 +1,63 @@
-// Package window bounds how much is under way at once on paths of unknown capacity, as TCP's
-// congestion window does. A Window doubles with each round trip until something is lost. From then
-// on it grows by one per round trip, and shrinks with each loss.
+// Package window implements a congestion window like TCP's, which limits the work in flight on
+// paths of unknown capacity. A Window starts in slow start, where it doubles with each round trip.
+// After the first loss it switches to congestion avoidance: it grows by one per round trip, and
+// shrinks with each loss.
 //
-// The package that has a window decides what is counted and what is a loss: routing counts
-// requests of applications and shrinks the window when a node is busy, placement counts pointers
-// and shrinks it when a neighbor does not answer, published counts objects and shrinks it when one
-// was not placed.
+// The caller defines the unit and what counts as a loss:
+//   - package routing counts application requests, and a loss is a "busy" refusal;
+//   - package placement counts pointers, and a loss is a confirmation timeout;
+//   - package foreach counts objects, and a loss is a failed placement.
 //
-// Invariant: 1 <= size <= most.
+// Invariant: 1 <= size <= maxSize.
 //
 // Layer 0: imports no other package of the project.
 package window
 
-// Window is how much may be under way.
+// Window is a congestion window: the number of units that may be in flight.
 type Window struct {
-	size, most float64
-	steady     bool // it grows by one per round trip, and no longer doubles
+	size, maxSize float64
+	steady        bool // in congestion avoidance, as opposed to slow start
 }
 
-// New returns a window that begins with the size first and never exceeds most, both at least 1.
-func New(first, most int) Window {
-	return Window{size: float64(first), most: float64(most)}
+// New returns a window in slow start with the given initial and maximum sizes, which must both be
+// at least 1.
+func New(initial, maxSize int) Window {
+	return Window{size: float64(initial), maxSize: float64(maxSize)}
 }
 
-// Room returns how many more may leave while so many are under way.
-func (w *Window) Room(underWay int) int { return max(int(w.size)-underWay, 0) }
+// Room returns how many more units may be sent while inFlight are outstanding.
+func (w *Window) Room(inFlight int) int { return max(int(w.size)-inFlight, 0) }
 
-// Size returns how many may be under way. Its fraction is progress towards one more.
+// Size returns the window size. The fractional part is the progress toward the next increment.
 func (w *Window) Size() float64 { return w.size }
 
-// Steady reports whether the window grows by one per round trip only.
+// Steady reports whether the window is in congestion avoidance, where it grows by one per round
+// trip.
 func (w *Window) Steady() bool { return w.steady }
 
-// Came notes that n have arrived, and grows the window.
+// Came records that n units were acknowledged, and grows the window.
 func (w *Window) Came(n int) {
-	more := float64(n)
+	growth := float64(n)
 	if w.steady {
-		more /= w.size
+		growth /= w.size
 	}
-	w.size = min(w.size+more, w.most)
+	w.size = min(w.size+growth, w.maxSize)
 }
 
-// Cut reduces the window to a share of its size because something was lost. From now on it grows
-// by one per round trip.
-func (w *Window) Cut(share float64) {
-	w.size = max(share*w.size, 1)
+// Cut handles a loss: it multiplies the window size by factor and ends slow start.
+func (w *Window) Cut(factor float64) {
+	w.size = max(factor*w.size, 1)
 	w.StopDoubling()
 }
 
-// Limit reduces the window to n, which is at least 1, if it is larger.
+// Limit reduces the window size to n if it is larger. n must be at least 1.
 func (w *Window) Limit(n int) { w.size = min(w.size, float64(n)) }
 
-// StopDoubling lets the window grow by one per round trip from now on, as if something had been
-// lost.
+// StopDoubling ends slow start without shrinking the window.
 func (w *Window) StopDoubling() { w.steady = true }
 
-// Restart lets the window double again with each round trip, from first or its size, whichever is
-// larger. It is for a time when the last loss is long past.
-func (w *Window) Restart(first int) {
-	w.steady, w.size = false, min(max(w.size, float64(first)), w.most)
+// Restart re-enters slow start, with a size of at least initial. Use it when the last loss is too
+// old to say anything about the current capacity.
+func (w *Window) Restart(initial int) {
+	w.steady, w.size = false, min(max(w.size, float64(initial)), w.maxSize)
 }

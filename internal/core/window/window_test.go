@@ -8,15 +8,15 @@ import (
 	"pgregory.net/rapid"
 )
 
-// round lets as much leave and arrive as the window allows.
+// round simulates one round trip in which a full window is sent and acknowledged.
 func round(w *window.Window) {
 	for range w.Room(0) {
 		w.Came(1)
 	}
 }
 
-// The window doubles until something is lost, and grows by one per round trip from then on.
-func TestItDoublesUntilSomethingIsLost(t *testing.T) {
+// The window doubles per round trip until the first loss, and then grows by one per round trip.
+func TestSlowStartAndCongestionAvoidance(t *testing.T) {
 	w := window.New(4, 100)
 	for _, want := range []int{4, 8, 16, 32, 64, 100} {
 		if got := w.Room(0); got != want || w.Steady() {
@@ -36,41 +36,41 @@ func TestItDoublesUntilSomethingIsLost(t *testing.T) {
 	}
 	w.Restart(8)
 	if round(&w); w.Room(0) != 100 {
-		t.Errorf("when the loss is forgiven there is room for %d, want the most", w.Room(0))
+		t.Errorf("after Restart there is room for %d, want the maximum", w.Room(0))
 	}
 }
 
-// Several arrivals count the same together as one by one.
-func TestSeveralArrivalsCountTogether(t *testing.T) {
+// Acknowledging several units in one call grows the window as separate calls would.
+func TestGrowthWithCumulativeAck(t *testing.T) {
 	w := window.New(4, 100)
 	if w.Came(3); w.Size() != 7 {
 		t.Errorf("size %v", w.Size())
 	}
 	w.StopDoubling()
 	if w.Came(7); w.Size() != 8 {
-		t.Errorf("size %v after all seven have come, want one more", w.Size())
+		t.Errorf("size %v after a full window was acknowledged, want 8", w.Size())
 	}
 }
 
-// What is under way reduces the room, and so does a limit.
+// Room shrinks with the units in flight, and when Limit reduces the window.
 func TestRoom(t *testing.T) {
 	w := window.New(10, 100)
 	if w.Room(4) != 6 || w.Room(10) != 0 || w.Room(11) != 0 {
 		t.Errorf("room for %d, %d, %d", w.Room(4), w.Room(10), w.Room(11))
 	}
 	if w.Limit(20); w.Room(0) != 10 {
-		t.Errorf("a limit above it leaves %d", w.Room(0))
+		t.Errorf("room is %d after a limit above the size, want 10", w.Room(0))
 	}
 	if w.Limit(3); w.Room(0) != 3 || w.Steady() {
-		t.Errorf("a limit below it leaves %d", w.Room(0))
+		t.Errorf("room is %d after a limit below the size, want 3", w.Room(0))
 	}
 }
 
-// Whatever happens, 1 <= size <= most.
+// No sequence of operations moves the size out of [1, maxSize].
 func TestInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		most := rapid.IntRange(1, 50).Draw(t, "most")
-		w := window.New(rapid.IntRange(1, most).Draw(t, "first"), most)
+		maxSize := rapid.IntRange(1, 50).Draw(t, "max")
+		w := window.New(rapid.IntRange(1, maxSize).Draw(t, "first"), maxSize)
 		t.Repeat(map[string]func(*rapid.T){
 			"came":          func(t *rapid.T) { w.Came(rapid.IntRange(0, 100).Draw(t, "n")) },
 			"cut":           func(t *rapid.T) { w.Cut(rapid.Float64Range(0, 1).Draw(t, "share")) },
@@ -78,8 +78,8 @@ func TestInvariants(t *testing.T) {
 			"restart":       func(t *rapid.T) { w.Restart(rapid.IntRange(1, 100).Draw(t, "first")) },
 			"stop doubling": func(*rapid.T) { w.StopDoubling() },
 			"": func(t *rapid.T) {
-				if s := w.Size(); math.IsNaN(s) || s < 1 || s > float64(most) || w.Room(0) < 1 {
-					t.Fatalf("size %v of at most %d", s, most)
+				if s := w.Size(); math.IsNaN(s) || s < 1 || s > float64(maxSize) || w.Room(0) < 1 {
+					t.Fatalf("size %v of at most %d", s, maxSize)
 				}
 			},
 		})
