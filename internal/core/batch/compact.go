@@ -181,7 +181,8 @@ func (r *CompactList) Subset(indexes []int32) *CompactList {
 	pieces := r.prune(nil, indexes)
 	l := make(list, len(pieces))
 	for i, p := range pieces {
-		if l[i] = (item{value: r.value(p), joint: r.joint(p.lo), leaf: p.leaf}); p.leaf {
+		l[i] = item{value: r.value(p), joint: r.joint(p.lo), leaf: p.leaf}
+		if p.leaf {
 			l[i].key = r.key(int(r.salt), l[i].value)
 		}
 	}

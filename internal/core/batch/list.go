@@ -99,7 +99,8 @@ func (l list) fold() (root hash, err error) {
 	// from[i] is the largest subtree folded so far that starts at item i.
 	from := make([]subtree, len(l))
 	for i := range l {
-		if from[i] = (subtree{l[i].hash(), -1, keyBits}); l[i].leaf {
+		from[i] = subtree{l[i].hash(), -1, keyBits}
+		if l[i].leaf {
 			from[i].anyLeaf = int32(i)
 		}
 	}
@@ -108,7 +109,8 @@ func (l list) fold() (root hash, err error) {
 		if err != nil {
 			return
 		}
-		if err = l.checkNode(joint, a, b); err != nil {
+		err = l.checkNode(joint, a, b)
+		if err != nil {
 			return
 		}
 		l[right].node = hashNode(joint, a.hash, b.hash)

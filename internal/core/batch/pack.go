@@ -125,14 +125,16 @@ func (l list) readJoints(rest []byte) []byte {
 // key order.
 func (l list) readItems(rest []byte, key func(guid idspace.ID) idspace.ID) error {
 	for i := range l {
-		if l[i].value = idspace.ID(rest[i*idspace.Size:]); l[i].leaf {
+		l[i].value = idspace.ID(rest[i*idspace.Size:])
+		if l[i].leaf {
 			l[i].key = key(l[i].value)
 		}
 		switch {
 		case i == 0:
 		case l[i-1].leaf && l[i].leaf:
 			var ok bool
-			if l[i].joint, ok = firstDiff(l[i-1].key, l[i].key); !ok {
+			l[i].joint, ok = firstDiff(l[i-1].key, l[i].key)
+			if !ok {
 				return errors.New("keys out of order")
 			}
 		case l[i].joint >= keyBits:

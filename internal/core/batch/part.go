@@ -95,7 +95,8 @@ func newList(key func(guid idspace.ID) idspace.ID, guids []idspace.ID) (list, er
 			continue
 		}
 		var ok bool
-		if l[i].joint, ok = firstDiff(l[i-1].key, l[i].key); !ok {
+		l[i].joint, ok = firstDiff(l[i-1].key, l[i].key)
+		if !ok {
 			return nil, fmt.Errorf("objects %v and %v have the same key", l[i-1].value, l[i].value)
 		}
 	}

@@ -73,7 +73,8 @@ func (pl *Placer) beginAck(to idspace.ID, id uint64, until mono.Time) *owedAck {
 // releaseAck decrements the number of unresolved pointers of ack, and sends the acknowledgement
 // when it reaches zero.
 func (pl *Placer) releaseAck(e env.Env, ack *owedAck) {
-	if ack.outstanding--; ack.outstanding > 0 {
+	ack.outstanding--
+	if ack.outstanding > 0 {
 		return
 	}
 	delete(pl.owed, ack.ackKey)

@@ -63,7 +63,8 @@ func (pl *Placer) onBatches(e env.Env) {
 	pl.coalescing = true
 	pl.placeBatchChunk(e)
 	pl.coalescing = false
-	if pl.coalescedChunks++; len(pl.batches) == 0 || pl.coalescedChunks == maxCoalescedChunks {
+	pl.coalescedChunks++
+	if len(pl.batches) == 0 || pl.coalescedChunks == maxCoalescedChunks {
 		pl.releaseCoalesced()
 	}
 	pl.armToken(e)
@@ -92,7 +93,8 @@ func (pl *Placer) placeBatchChunk(e env.Env) {
 		d.LifeLeft = pl.remainingTTL(*d, d.Record.LifeS)
 		// The batch has a fresh sequence number, so the store cannot hold a newer record and a.newer
 		// stays empty.
-		if left -= pl.storeFromSlice(e, a, left); len(a.slices) == 0 {
+		left -= pl.storeFromSlice(e, a, left)
+		if len(a.slices) == 0 {
 			pl.batches = pl.batches[1:]
 			pl.releaseAck(e, a.ack)
 		}

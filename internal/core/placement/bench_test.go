@@ -58,7 +58,8 @@ func BenchmarkRefresh(b *testing.B) {
 	for b.Loop() {
 		b.StopTimer()
 		// Start over before the records expire, which is after 120 periods.
-		if index++; index == 100 {
+		index++
+		if index == 100 {
 			s, chains, ids = newLoadedHarness(b, 1000, 4)
 			index = 1
 		}

@@ -43,7 +43,8 @@ func (pl *Placer) Continue(e env.Env, from idspace.ID) {
 	if !left[0](e) {
 		left = left[1:]
 	}
-	if pl.unfinished[from] = left; len(left) == 0 {
+	pl.unfinished[from] = left
+	if len(left) == 0 {
 		delete(pl.unfinished, from)
 	}
 	pl.flush(e)

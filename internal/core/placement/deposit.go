@@ -176,7 +176,8 @@ func (pl *Placer) acceptNewer(e env.Env, d pointers.Deposit) {
 	if !ok {
 		return
 	}
-	if pl.resendRecord(p); p.State == pointers.Withdrawn {
+	pl.resendRecord(p)
+	if p.State == pointers.Withdrawn {
 		e.Emit(&env.Removed{GUID: p.GUID(), Server: p.Server.ID, Why: "withdrawn"})
 	}
 }

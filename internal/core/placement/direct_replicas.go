@@ -63,7 +63,8 @@ func (pl *Placer) setDirectReplicas(e env.Env, on path, digits int, r env.Surrou
 		return
 	}
 	nodes := slices.DeleteFunc(slices.Clone(before.nodes), func(id idspace.ID) bool { return !slices.Contains(r.Have, id) })
-	if nodes = append(nodes, r.Lack...); len(nodes) == 0 {
+	nodes = append(nodes, r.Lack...)
+	if len(nodes) == 0 {
 		pl.directReplicas.Delete(key, digits)
 	} else {
 		pl.directReplicas.Set(key, digits, directReplicaSet{nodes, e.Now().Add(directReplicaTTL)})

@@ -147,7 +147,8 @@ func TestSlowTokenRateExtendsTTL(t *testing.T) {
 	if p.store.Len() != 1 {
 		t.Fatal("pointer expired too early")
 	}
-	if p.advance(t, time.Minute); p.store.Len() != 0 {
+	p.advance(t, time.Minute)
+	if p.store.Len() != 0 {
 		t.Error("pointer did not expire")
 	}
 }

@@ -45,7 +45,8 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 			b.Known = pointers.ServerInfo{}
 		}
 	}
-	if pl.handOverChunk(e, h); !h.cursor.Done() {
+	pl.handOverChunk(e, h)
+	if !h.cursor.Done() {
 		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
 	}
 	pl.flush(e)

@@ -181,7 +181,8 @@ func (pl *Placer) onHolders(e env.Env) {
 		if f := h.flight; f != nil && f.retryAt <= now {
 			pl.retryConfirm(e, h)
 		}
-		if next = min(next, h.nextRefresh); h.flight != nil {
+		next = min(next, h.nextRefresh)
+		if h.flight != nil {
 			next = min(next, h.flight.retryAt)
 		}
 		if len(h.queue) > 0 && h.sendAfter > now {
@@ -211,7 +212,8 @@ func (pl *Placer) sendDigests(e env.Env, h *holder) {
 		if !pl.needsRefresh(e, b) || b.Unsent > 0 && b.Len() > 0 {
 			continue
 		}
-		if digests = pl.appendDigest(e, digests, b); len(digests) >= maxDigestBytes {
+		digests = pl.appendDigest(e, digests, b)
+		if len(digests) >= maxDigestBytes {
 			e.Send(h.peer, &wire.Refresh{Branches: digests})
 			digests = nil
 		}

@@ -76,7 +76,8 @@ func BenchmarkInterleavedListings(b *testing.B) {
 			for _, fingerprint := range rest[:n] {
 				m.Prints = wire.AppendPrint(m.Prints, fingerprint)
 			}
-			if rest = rest[n:]; len(rest) > 0 {
+			rest = rest[n:]
+			if len(rest) > 0 {
 				m.High = rest[0] - 1
 			}
 			low = m.High + 1

@@ -366,7 +366,8 @@ func (h *host) Send(to idspace.ID, m wire.Message) {
 	}
 	n.sent[m.Kind().String()]++
 	n.bytes[m.Kind().String()] += len(frame)
-	if n.total++; n.total > 50_000 {
+	n.total++
+	if n.total > 50_000 {
 		n.t.Fatalf("message loop after %d messages: %s → %s: %s", n.total, h.name, n.names.Of(to), formatMessage(n.names, m))
 	}
 	n.sent["to "+h.name+" "+n.names.Of(to)]++

@@ -101,7 +101,8 @@ func (pl *Placer) sendBundle(e env.Env, to idspace.ID, b *bundle) {
 	for _, i := range b.singles {
 		one := pl.packSingle(e, i)
 		reserve(len(one.Pointer.Payload) + len(one.Proof) + 256)
-		if m.Laid = append(m.Laid, one); i.send != nil {
+		m.Laid = append(m.Laid, one)
+		if i.send != nil {
 			sends = append(sends, i.send)
 		}
 	}

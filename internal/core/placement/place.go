@@ -134,7 +134,8 @@ func (pl *Placer) onRemovals(e env.Env) {
 			pl.refreshSoon(e, pl.holder(b.Peer))
 		}
 	}
-	if pl.removals = slices.Delete(pl.removals, 0, n); len(pl.removals) > 0 {
+	pl.removals = slices.Delete(pl.removals, 0, n)
+	if len(pl.removals) > 0 {
 		pl.arm(e, timerRemovals, max(pl.removals[0].removeAt, e.Now()))
 	}
 }

@@ -251,17 +251,20 @@ func (pl *Placer) sendListing(e env.Env, b *pointers.Branch) {
 	pulse := pl.pulseOf(e, b.Server)
 	sorted := pl.currentIndex(b).sorted
 	low := uint64(0)
-	for b.OpenListings = 0; ; {
+	b.OpenListings = 0
+	for {
 		n := min(len(sorted), wire.MaxPrints)
 		m := &wire.Listing{Server: b.Server.ID[:], Copy: b.Copy, Low: low, High: math.MaxUint64, Pulse: pulse}
 		for _, p := range sorted[:n] {
 			m.Prints = wire.AppendPrint(m.Prints, p.fingerprint)
 		}
-		if sorted = sorted[n:]; len(sorted) > 0 {
+		sorted = sorted[n:]
+		if len(sorted) > 0 {
 			m.High = sorted[0].fingerprint - 1
 		}
 		e.Send(b.Peer, m)
-		if b.OpenListings++; len(sorted) == 0 {
+		b.OpenListings++
+		if len(sorted) == 0 {
 			return
 		}
 		low = m.High + 1

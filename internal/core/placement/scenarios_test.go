@@ -77,7 +77,8 @@ func publishAndWithdraw(t *testing.T, n *net, object string) (root *host, p *poi
 	}
 	n.hosts[0].publish(object, true)
 	for range 100 {
-		if n.run(time.Millisecond); p.State == pointers.Withdrawn {
+		n.run(time.Millisecond)
+		if p.State == pointers.Withdrawn {
 			return root, p
 		}
 	}

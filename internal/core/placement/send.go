@@ -83,7 +83,8 @@ func (pl *Placer) sendQueued(e env.Env, h *holder) {
 	h.queue = h.queue[n:]
 	mayWait := len(headers)+len(pl.handOvers) == 0 && h.flight == nil && mayWaitForDigest(chunk)
 	branches := pl.sendChunk(e, h.peer, chunk, headers)
-	if clear(chunk); len(h.queue) == 0 {
+	clear(chunk)
+	if len(h.queue) == 0 {
 		h.queue = nil
 	}
 	if len(branches) == 0 {
@@ -247,7 +248,8 @@ func (pl *Placer) retryConfirm(e env.Env, h *holder) {
 // answered, because the reply to a retry is no evidence of spare capacity.
 func (pl *Placer) onConfirmed(h *holder) {
 	f := h.flight
-	if pl.inFlight -= f.weight; f.retries == 0 {
+	pl.inFlight -= f.weight
+	if f.retries == 0 {
 		pl.window.Came(f.weight)
 	}
 	h.flight = nil

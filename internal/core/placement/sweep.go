@@ -110,7 +110,8 @@ func (pl *Placer) startSweep(e env.Env) {
 	if pl.frozen {
 		return
 	}
-	if pl.sweep.again = !pl.sweep.cursor.Done(); !pl.sweep.again {
+	pl.sweep.again = !pl.sweep.cursor.Done()
+	if !pl.sweep.again {
 		pl.beginSweep()
 	}
 	if !pl.sweep.cursor.Done() {

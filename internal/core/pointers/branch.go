@@ -108,7 +108,8 @@ func (b *Branch) countGroup(h *Header, delta int) {
 		b.headers = make(map[*Header]int)
 	}
 	before := b.headers[h]
-	switch b.headers[h] = before + delta; {
+	b.headers[h] = before + delta
+	switch {
 	case before == 0:
 		b.sum = b.sum.Plus(h.term())
 	case before+delta == 0:

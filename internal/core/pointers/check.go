@@ -40,7 +40,8 @@ func (s *Store) checkPointers() error {
 			return err
 		}
 		counted.pointer(p, 1)
-		if held[p.Server]++; p.State == Withdrawn {
+		held[p.Server]++
+		if p.State == Withdrawn {
 			tombstones[p.Server]++
 		}
 	}
@@ -110,7 +111,8 @@ func (b *Branch) check() error {
 	headers := make(map[*Header]int)
 	for i, g := range b.groups {
 		if h := g.slice.header; h.renewable() {
-			if headers[h]++; headers[h] == 1 {
+			headers[h]++
+			if headers[h] == 1 {
 				sum = sum.Plus(h.term())
 			}
 		}

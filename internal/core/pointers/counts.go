@@ -92,7 +92,8 @@ func (s *Store) count(p *Pointer, times int) {
 // countNew accounts for the pointers and proofs that PutMany has added from d.
 func (s *Store) countNew(d Deposit, added load) {
 	s.bytes += added.bytes
-	if d.Server.held += added.pointers; d.Server.ID != s.self {
+	d.Server.held += added.pointers
+	if d.Server.ID != s.self {
 		s.others = s.others.plus(added, 1)
 		s.charge(d.From, added, 1)
 	}

@@ -71,7 +71,8 @@ func (g *group) add(p *Pointer, e *sliceEntry, index uint16) {
 // remove removes the pointer at the given index of g.pointers.
 func (g *group) remove(at uint16) {
 	var moved *Pointer
-	if g.pointers, moved = swapRemove(g.pointers, int(at)); int(at) < len(g.pointers) {
+	g.pointers, moved = swapRemove(g.pointers, int(at))
+	if int(at) < len(g.pointers) {
 		moved.entryIn(g).inGroup = at
 	}
 	if len(g.pointers) == 0 {

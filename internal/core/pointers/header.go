@@ -89,7 +89,8 @@ func (s *Store) RenewHeader(h *Header, signed *wire.SignedRecord, record *wire.B
 // findHeader sets d.header to the newest known header of the deposit's batch. If the deposit's own
 // header is newer than the stored one, it renews the stored one.
 func (s *Store) findHeader(d *Deposit, now mono.Time) {
-	if d.header = d.Server.headers[d.Slice.name]; d.header == nil && d.Slice.held > 0 {
+	d.header = d.Server.headers[d.Slice.name]
+	if d.header == nil && d.Slice.held > 0 {
 		d.header = d.Slice.header
 	}
 	switch {

@@ -81,7 +81,8 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 	if !d.Server.Alive() {
 		return nil, wire.Limit_LIMIT_OBJECT, false
 	}
-	if evict = s.deadVictim(list, d.From); evict == nil {
+	evict = s.deadVictim(list, d.From)
+	if evict == nil {
 		evict = s.leastUseful(slices.DeleteFunc(list, func(o *Pointer) bool { return o.State != Live }), d)
 	}
 	if evict == nil {

@@ -81,11 +81,13 @@ func (s *Store) Next(c *Cursor) *Pointer {
 			p := c.left[n]
 			c.left[n] = nil
 			// Skip pointers that were deleted after the cursor collected them.
-			if c.left = c.left[:n]; p.slice.held > 0 {
+			c.left = c.left[:n]
+			if p.slice.held > 0 {
 				return p
 			}
 		}
-		if c.slices = min(c.slices, len(s.slices)); c.slices == 0 {
+		c.slices = min(c.slices, len(s.slices))
+		if c.slices == 0 {
 			return nil
 		}
 		c.slices--

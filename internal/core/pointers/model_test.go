@@ -116,7 +116,8 @@ func (s *model) peerLoad(peer string) (pointers, bytes, places int) {
 		if p.server == s.self || !p.from(peer) {
 			continue
 		}
-		if servers[p.server] = true; p.withdrawn() {
+		servers[p.server] = true
+		if p.withdrawn() {
 			continue
 		}
 		pointers, bytes = pointers+1, bytes+p.size
@@ -438,7 +439,8 @@ func (s *model) renew(d put, now mono.Time) bool {
 	if held == nil || d.left <= 0 {
 		return false
 	}
-	if s.mergeHeader(&d, now); d.sequence <= held.sequence || !s.hasBytesFor(held, d) || s.revives(held, d) && (s.objectFull(d) || !s.admitsRevival(held, d)) {
+	s.mergeHeader(&d, now)
+	if d.sequence <= held.sequence || !s.hasBytesFor(held, d) || s.revives(held, d) && (s.objectFull(d) || !s.admitsRevival(held, d)) {
 		return false
 	}
 	s.setRecord(held, d, now)

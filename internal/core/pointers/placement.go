@@ -123,7 +123,8 @@ func (p *Pointer) isAt(l place) bool { return slices.Contains(p.entryFor(l.Salt)
 func (s *Store) AddOutgoing(p *Pointer, to idspace.ID, copy wire.Copy, salt, roots int) (l Placement, fresh bool) {
 	s.changes++
 	l = Placement{p, place{s.branch(p.Server, to, copy, true), salt, roots}}
-	if fresh = !p.isAt(l.place); fresh {
+	fresh = !p.isAt(l.place)
+	if fresh {
 		s.add(l)
 	}
 	return l, fresh

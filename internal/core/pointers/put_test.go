@@ -76,7 +76,8 @@ func (p put) batch() *batch.Part {
 			guids = append(guids, named(name))
 		}
 		var err error
-		if builtBatch, err = batch.Build(idspace.Hex, guids, batchRoots); err != nil {
+		builtBatch, err = batch.Build(idspace.Hex, guids, batchRoots)
+		if err != nil {
 			panic(err)
 		}
 	}

@@ -54,7 +54,8 @@ func (q schedule[T]) first() (item T, ok bool) {
 // set schedules item for the given time, or reschedules it.
 func (q *schedule[T]) set(item T, at mono.Time) {
 	t := item.timing()
-	if t.at = at; t.pos == 0 {
+	t.at = at
+	if t.pos == 0 {
 		heap.Push(q, item)
 	} else {
 		heap.Fix(q, t.pos-1)

@@ -209,13 +209,15 @@ func (s *Served) TakeOut(b *Batch, limit int) (taken []*Object) {
 func (s *Served) move(o *Object, to *Batch) {
 	s.changes++
 	from := o.batch
-	if o.batch = to; to != nil {
+	o.batch = to
+	if to != nil {
 		to.count++
 	}
 	if from == nil {
 		return
 	}
-	if from.count--; from.count > 0 {
+	from.count--
+	if from.count > 0 {
 		return
 	}
 	from.objects = nil
@@ -246,7 +248,8 @@ func (s *Served) Check() error {
 	counts := make(map[*Batch]int)
 	sorted := s.Sorted()
 	for i, o := range sorted {
-		if counts[o.batch]++; i > 0 && sorted[i-1].Key().Compare(o.Key()) >= 0 {
+		counts[o.batch]++
+		if i > 0 && sorted[i-1].Key().Compare(o.Key()) >= 0 {
 			return fmt.Errorf("served: %v is out of order after %v", o.Key(), sorted[i-1].Key())
 		}
 	}

@@ -160,7 +160,8 @@ func (sv *Server) acceptDeathReport(by idspace.ID) bool {
 		if len(sv.deathReports) >= maxDeathReports {
 			sv.deathReports = slices.DeleteFunc(sv.deathReports, func(a deathReport) bool { return !sv.ReceivedFrom(a.by) })
 		}
-		if i = len(sv.deathReports); i >= maxDeathReports {
+		i = len(sv.deathReports)
+		if i >= maxDeathReports {
 			return false
 		}
 		sv.deathReports = append(sv.deathReports, deathReport{by: by})

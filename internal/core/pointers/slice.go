@@ -127,7 +127,8 @@ func (t *BatchSlice) appendTo(all []*Pointer) []*Pointer {
 // hold counts one more stored pointer of t. The first one registers t with the store and with
 // header h, and h with its server.
 func (s *Store) hold(t *BatchSlice, h *Header) {
-	if t.held++; t.held > 1 {
+	t.held++
+	if t.held > 1 {
 		return
 	}
 	t.header, t.inStore, t.inHeader = h, int32(len(s.slices)), int32(len(h.slices))
@@ -143,7 +144,8 @@ func (s *Store) hold(t *BatchSlice, h *Header) {
 // release counts one fewer stored pointer of t. The last one unregisters t, and also its header if
 // that has no other slices.
 func (s *Store) release(t *BatchSlice) {
-	if t.held--; t.held > 0 {
+	t.held--
+	if t.held > 0 {
 		// Compaction rehashes the list, so wait until only a quarter is left.
 		if 4*t.held <= t.objects {
 			s.Compact(t)
@@ -201,7 +203,8 @@ func (s *Store) Compact(t *BatchSlice) {
 func (t *BatchSlice) check(s *Store) error {
 	held := 0
 	for i, g := range t.groups {
-		if held += len(g.pointers); g.slice != t || int(g.inSlice) != i {
+		held += len(g.pointers)
+		if g.slice != t || int(g.inSlice) != i {
 			return fmt.Errorf("pointers: a group of %d is misplaced in a batch slice", len(g.pointers))
 		}
 		if err := g.check(); err != nil {

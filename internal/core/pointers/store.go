@@ -142,7 +142,8 @@ func (s *Store) Put(d Deposit, now mono.Time) Result {
 	result := Result{Kind: Same, Pointer: p, Was: p.State}
 	if d.header.Sequence.Above(p.Sequence()) {
 		var ok bool
-		if result.Evicted, limit, ok = s.admitsRenewal(p, d); !ok {
+		result.Evicted, limit, ok = s.admitsRenewal(p, d)
+		if !ok {
 			return s.full(limit)
 		}
 		s.evict(result.Evicted)
@@ -205,7 +206,8 @@ func (s *Store) full(limit wire.Limit) Result {
 // whether the placement is new.
 func (s *Store) receive(p *Pointer, d Deposit) (fresh bool) {
 	from := s.source(d)
-	if fresh = !p.isAt(from); fresh {
+	fresh = !p.isAt(from)
+	if fresh {
 		s.count(p, -1)
 		s.add(Placement{p, from})
 		s.count(p, 1)
@@ -235,7 +237,8 @@ func (s *Store) Renew(d Deposit, now mono.Time) (p *Pointer, ok bool) {
 	if p == nil || d.LifeLeft <= 0 {
 		return nil, false
 	}
-	if s.findHeader(&d, now); !d.header.Sequence.Above(p.Sequence()) || !s.hasBytesFor(p, d) {
+	s.findHeader(&d, now)
+	if !d.header.Sequence.Above(p.Sequence()) || !s.hasBytesFor(p, d) {
 		return nil, false
 	}
 	if evict, _, ok := s.admitsRenewal(p, d); evict != nil || !ok {

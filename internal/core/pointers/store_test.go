@@ -87,7 +87,8 @@ func (b *pair) putMany(t *rapid.T) {
 	}
 	fresh := b.store.PutMany(deposit, items, destinations, b.now)
 	for i, p := range fresh {
-		if d.guid = names[i]; p == nil {
+		d.guid = names[i]
+		if p == nil {
 			continue
 		}
 		joins := d.server == "s0" && b.model.find(d.guid, d.app, d.server) != nil
@@ -99,7 +100,8 @@ func (b *pair) putMany(t *rapid.T) {
 		}
 	}
 	for i, p := range fresh {
-		if d.guid, deposit.Index = names[i], items[i]; p != nil {
+		d.guid, deposit.Index = names[i], items[i]
+		if p != nil {
 			continue
 		}
 		if got, want := b.store.Put(deposit, b.now).Kind, b.model.put(d, b.now); got != want {
@@ -157,7 +159,8 @@ func (b *pair) removePlacement(t *rapid.T) {
 	}
 	l := rapid.SampledFrom(p.PlacementList()).Draw(t, "placement")
 	b.model.removePlacement(want, placeOf(l))
-	if b.store.RemovePlacement(l); l.CurrentBranch() != nil {
+	b.store.RemovePlacement(l)
+	if l.CurrentBranch() != nil {
 		t.Fatalf("removed placement is still on its branch: %v", p)
 	}
 	b.store.RemovePlacement(l) // removing it again must be a no-op
@@ -247,7 +250,8 @@ func (b *pair) expire(t *rapid.T) {
 			}
 		}
 		got := len(list) + len(off)
-		if gone += len(list); got > limit || b.store.Changes() == before {
+		gone += len(list)
+		if got > limit || b.store.Changes() == before {
 			t.Fatalf("%d expired at once, at most %d wanted; next at %v, now %v", got, limit, at, b.now)
 		}
 	}
@@ -471,20 +475,23 @@ func TestAnchorFollowsNewestRecord(t *testing.T) {
 
 func TestServerIsDeletedWhenUnused(t *testing.T) {
 	s := pointers.New(idspace.ID{}, pointers.Limits{})
-	if updateServer(t, s, "s", 1); s.Server(wire.ServerRefTo(named("s"))) != nil {
+	updateServer(t, s, "s", 1)
+	if s.Server(wire.ServerRefTo(named("s"))) != nil {
 		t.Fatal("UpdateServer registered a server without pointers")
 	}
 	p := mustPut(t, s, longLived("x", "s"), 0, pointers.Stored).Pointer
 	l, _ := s.AddOutgoing(p, named("next"), wire.Copy_COPY_PATH, 0, 1)
 	out := l.CurrentBranch()
-	if s.RemovePlacement(p.PlacementList()[0]); s.Len() != 0 || s.Server(wire.ServerRefTo(named("s"))) == nil {
+	s.RemovePlacement(p.PlacementList()[0])
+	if s.Len() != 0 || s.Server(wire.ServerRefTo(named("s"))) == nil {
 		t.Fatal("the server was deleted before the next hop was notified")
 	}
 	if emptied := s.Emptied(); len(emptied) != 1 || emptied[0] != out || len(s.Emptied()) != 0 {
 		t.Fatalf("emptied: %v", emptied)
 	}
 	mustCheck(t, s)
-	if s.ForgetBranch(out); s.Server(wire.ServerRefTo(named("s"))) != nil {
+	s.ForgetBranch(out)
+	if s.Server(wire.ServerRefTo(named("s"))) != nil {
 		t.Fatal("a server without pointers or branches was not deleted")
 	}
 	mustCheck(t, s)
@@ -548,7 +555,8 @@ func TestCursorSurvivesDeletions(t *testing.T) {
 	at, steps := s.NewCursor(), 0
 	for p := s.Next(&at); p != nil; p = s.Next(&at) {
 		seen[p] = true
-		if steps++; steps%10 == 0 {
+		steps++
+		if steps%10 == 0 {
 			s.Expire(mono.Time(time.Duration(steps/10)*time.Second), 3)
 			if gone := s.Find(keyOf(fmt.Sprint("object ", steps/2), "a"), named("s1")); gone != nil {
 				s.RemovePlacement(gone.PlacementList()[0])
@@ -557,7 +565,8 @@ func TestCursorSurvivesDeletions(t *testing.T) {
 	}
 	all := 0
 	for p := range s.All() {
-		if all++; !seen[p] {
+		all++
+		if !seen[p] {
 			t.Fatalf("%v was not seen", p)
 		}
 	}

@@ -73,7 +73,8 @@ func (p *segment) home(hash uint64) int {
 
 // after returns the index of the bucket that follows bucket i, wrapping around.
 func (p *segment) after(i int) int {
-	if i++; i == len(p.buckets) {
+	i++
+	if i == len(p.buckets) {
 		return 0
 	}
 	return i
@@ -165,7 +166,8 @@ func (t *table) rehash(p *segment, hash uint64) {
 			}
 		}
 	}
-	if t.len -= p.len; p.len < maxSegmentLen || p.len<<p.depth > 8*(t.len+p.len) {
+	t.len -= p.len
+	if p.len < maxSegmentLen || p.len<<p.depth > 8*(t.len+p.len) {
 		// Leave space to grow, because each resize rehashes all keys.
 		*p = *newSegment(3*p.len/2, p.depth)
 	} else {
@@ -215,7 +217,8 @@ func (t *table) check() error {
 				}
 			}
 		}
-		if all += held; held != p.len || used != p.used || used == bucketSize*len(p.buckets) {
+		all += held
+		if held != p.len || used != p.used || used == bucketSize*len(p.buckets) {
 			return fmt.Errorf("pointers: segment has %d pointers in %d used slots, but its counters say %d and %d", held, used, p.len, p.used)
 		}
 	}

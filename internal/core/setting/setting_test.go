@@ -25,7 +25,8 @@ func TestFill(t *testing.T) {
 		{-1, -time.Millisecond}: {-1, -time.Millisecond},
 	} {
 		c := given
-		if setting.Fill(c.settings()); c != want {
+		setting.Fill(c.settings())
+		if c != want {
 			t.Errorf("%+v becomes %+v, want %+v", given, c, want)
 		}
 	}

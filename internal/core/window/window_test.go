@@ -35,7 +35,8 @@ func TestSlowStartAndCongestionAvoidance(t *testing.T) {
 		t.Errorf("20 round trips later there is room for %d, want one more for each", got)
 	}
 	w.Restart(8)
-	if round(&w); w.Room(0) != 100 {
+	round(&w)
+	if w.Room(0) != 100 {
 		t.Errorf("after Restart there is room for %d, want the maximum", w.Room(0))
 	}
 }
@@ -43,11 +44,13 @@ func TestSlowStartAndCongestionAvoidance(t *testing.T) {
 // Acknowledging several units in one call grows the window as separate calls would.
 func TestGrowthWithCumulativeAck(t *testing.T) {
 	w := window.New(4, 100)
-	if w.Came(3); w.Size() != 7 {
+	w.Came(3)
+	if w.Size() != 7 {
 		t.Errorf("size %v", w.Size())
 	}
 	w.StopDoubling()
-	if w.Came(7); w.Size() != 8 {
+	w.Came(7)
+	if w.Size() != 8 {
 		t.Errorf("size %v after a full window was acknowledged, want 8", w.Size())
 	}
 }
@@ -58,10 +61,12 @@ func TestRoom(t *testing.T) {
 	if w.Room(4) != 6 || w.Room(10) != 0 || w.Room(11) != 0 {
 		t.Errorf("room for %d, %d, %d", w.Room(4), w.Room(10), w.Room(11))
 	}
-	if w.Limit(20); w.Room(0) != 10 {
+	w.Limit(20)
+	if w.Room(0) != 10 {
 		t.Errorf("room is %d after a limit above the size, want 10", w.Room(0))
 	}
-	if w.Limit(3); w.Room(0) != 3 || w.Steady() {
+	w.Limit(3)
+	if w.Room(0) != 3 || w.Steady() {
 		t.Errorf("room is %d after a limit below the size, want 3", w.Room(0))
 	}
 }
