@@ -32,7 +32,7 @@ func newRefTrie(objects []object) *refTrie {
 	for b := range 160 {
 		var zero, one []object
 		for _, o := range objects {
-			if digits(o.key)[b] == '0' {
+			if o.key[b/8]>>(7-b%8)&1 == 0 {
 				zero = append(zero, o)
 			} else {
 				one = append(one, o)

@@ -283,7 +283,7 @@ func TestBatchReportsRefusalsPromptly(t *testing.T) {
 }
 
 // TestBatchReportsUnreachableRoots partitions the server from all other nodes. After the deadline,
-// the publisher must be told that the pointers are missing, and no acknowledgement may remain
+// the publisher must learn that the pointers are missing, and no acknowledgement may remain
 // pending.
 func TestBatchReportsUnreachableRoots(t *testing.T) {
 	n, objects := newDozenNodeNet(t)

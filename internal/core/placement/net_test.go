@@ -371,7 +371,9 @@ func (h *host) Send(to idspace.ID, m wire.Message) {
 		n.t.Fatalf("message loop after %d messages: %s → %s: %s", n.total, h.name, n.names.Of(to), formatMessage(n.names, m))
 	}
 	n.sent["to "+h.name+" "+n.names.Of(to)]++
-	n.trace("%v %s → %s: %s", n.now, h.name, n.names.Of(to), formatMessage(n.names, m))
+	if *tracing {
+		n.trace("%v %s → %s: %s", n.now, h.name, n.names.Of(to), formatMessage(n.names, m))
+	}
 	n.transmit(h, to, func(o *host) { o.receive(n.t, h.id, frame) })
 }
 

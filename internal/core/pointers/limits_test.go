@@ -7,7 +7,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -73,7 +72,7 @@ func TestLimitBytesCountsNodeRecords(t *testing.T) {
 		if sv == nil {
 			continue
 		}
-		longer := envtest.Node(fmt.Sprint("s", i), 2)
+		longer := nodeRecord(fmt.Sprint("s", i), 2)
 		longer.Signature = append(longer.Signature, make([]byte, 2000)...)
 		node, err := longer.Node()
 		if err != nil {

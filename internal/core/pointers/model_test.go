@@ -11,7 +11,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -192,7 +191,7 @@ func (s *model) evictable(live []*modelPointer, p *modelPointer, by string) bool
 }
 
 func sizeOfServer(name string) int {
-	r := envtest.Node(name, 1)
+	r := nodeRecord(name, 1)
 	return len(r.Payload) + len(r.PublicKey) + len(r.Signature) + len(r.PayloadType)
 }
 

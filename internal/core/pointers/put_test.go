@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -120,9 +121,17 @@ type fatal interface {
 	Fatalf(string, ...any)
 }
 
+// nodeRecord returns the signed node record of a server. The store never verifies lease tokens, so
+// the anchor is all zeros; a real one costs 4096 hashes, and some tests use a thousand servers.
+func nodeRecord(name string, version uint64) *wire.SignedRecord {
+	return envtest.Seal(wire.NodeKind, name, &wire.NodeRecord{
+		Network: envtest.Network, Peer: []byte(name), Generation: 1, Version: version, Lease: make([]byte, lease.Size),
+	})
+}
+
 func updateServer(t fatal, s *pointers.Store, server string, version uint64) *pointers.Server {
 	t.Helper()
-	signed := envtest.Node(server, version)
+	signed := nodeRecord(server, version)
 	node, err := signed.Node()
 	if err != nil {
 		t.Fatal(err)
