@@ -15,38 +15,41 @@ import (
 	"github.com/tapestry-dolr/tapestry/admission"
 )
 
-// admit is one call of the subcommand of that name.
-type admit struct {
-	key, newKey string        // paths
-	life        time.Duration // of the certificate
+// admitOptions holds the flags of the admit command.
+type admitOptions struct {
+	key, newKey string        // paths of key files
+	validity    time.Duration // validity period of the certificate
 }
 
 func (c *cli) admit() *cobra.Command {
-	var a admit
+	var a admitOptions
 	cmd := &cobra.Command{
 		Use:   "admit [PEER]",
-		Short: "Sign a certificate with which a node may join an overlay",
-		Long: `admit signs a certificate for the node with this peer ID, and prints it as one line. The node's
-daemon needs it in its --certificate-file. Other daemons accept it if their --operator names the
-key that has signed it.
+		Short: "Issue a certificate that admits a node to an overlay",
+		Long: `Issue a certificate for the node with the given peer ID and print it on one line. Pass it to
+that node's daemon with --certificate-file. Other daemons accept the certificate if their
+--operator flag lists the signing key.
 
-First make a key with --new-key. The command then prints the operator's ID, for --operator. Keep
-the key secret, and away from the nodes: whoever has it can admit anybody.
+Generate an operator key first with --new-key, which prints the ID to use for --operator. Keep
+the key secret and off the nodes: anyone who has it can admit any node.
 
-The certificate's serial number, by which it can be revoked, is printed to standard error.`,
-		Example: `  tapestry admit --new-key operator.key
+The certificate's serial number, needed to revoke it, is printed to standard error.`,
+		Example: `  # Generate an operator key
+  tapestry admit --new-key operator.key
+
+  # Issue a certificate for a node
   tapestry admit 12D3KooW… --key operator.key > certificate`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case a.newKey != "" && (a.key != "" || len(args) > 0):
-				return usageError{errors.New("--new-key only makes a key: leave out the peer ID and --key")}
+				return usageError{errors.New("--new-key cannot be combined with a peer ID or --key")}
 			case a.newKey != "":
 				return c.newOperator(a.newKey)
 			case len(args) == 0 || a.key == "":
-				return usageError{errors.New("want the peer ID of a node, and --key with the operator's key; --new-key makes one")}
+				return usageError{errors.New("a peer ID and --key are required; use --new-key to generate an operator key")}
 			}
-			cfg, err := c.settings(cmd)
+			cfg, err := c.loadConfig(cmd)
 			if err != nil {
 				return err
 			}
@@ -54,14 +57,14 @@ The certificate's serial number, by which it can be revoked, is printed to stand
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&a.key, "key", "", "file with the operator's key")
-	flags.StringVar(&a.newKey, "new-key", "", "make an operator's key, and write it to this new file")
-	flags.DurationVar(&a.life, "for", 365*24*time.Hour, "how long the certificate counts")
+	flags.StringVar(&a.key, "key", "", "path of the operator's private key")
+	flags.StringVar(&a.newKey, "new-key", "", "generate an operator key and write it to this file, which must not exist")
+	flags.DurationVar(&a.validity, "for", 365*24*time.Hour, "validity period of the certificate")
 	flags.String("network", "", "name of the overlay (default: default)")
 	return cmd
 }
 
-// newOperator makes a key and prints the operator's ID.
+// newOperator generates an operator key, writes it to path and prints the operator's ID.
 func (c *cli) newOperator(path string) error {
 	key, _, err := crypto.GenerateEd25519Key(rand.Reader)
 	if err != nil {
@@ -75,7 +78,7 @@ func (c *cli) newOperator(path string) error {
 	if err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) // a former key must not be lost
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) // never overwrite an existing key
 	if err != nil {
 		return err
 	}
@@ -89,23 +92,23 @@ func (c *cli) newOperator(path string) error {
 	return c.print(about, func(w io.Writer) { row(w, "operator", about.Operator) })
 }
 
-// certify signs a certificate and prints it.
-func (c *cli) certify(node, network string, a admit) error {
+// certify signs a certificate for the node and prints it.
+func (c *cli) certify(node, network string, a admitOptions) error {
 	if _, id, ok := strings.Cut(node, "/p2p/"); ok {
 		node = id
 	}
 	p, err := peer.Decode(node)
 	if err != nil {
-		return usageError{fmt.Errorf("%q is no peer ID: want what tapestry id prints as peer: %w", node, err)}
+		return usageError{fmt.Errorf("%q is not a peer ID (see tapestry id): %w", node, err)}
 	}
-	if a.life < time.Second {
-		return usageError{fmt.Errorf("--for %v: want a time such as 8760h", a.life)}
+	if a.validity < time.Second {
+		return usageError{fmt.Errorf("--for %v: want a duration such as 8760h", a.validity)}
 	}
 	key, err := operatorKey(a.key)
 	if err != nil {
 		return err
 	}
-	admits := admission.Certificate{Network: network, Peer: p, Until: time.Now().Add(a.life).Truncate(time.Second), Serial: admission.NewSerial()}
+	admits := admission.Certificate{Network: network, Peer: p, Until: time.Now().Add(a.validity).Truncate(time.Second), Serial: admission.NewSerial()}
 	text, err := admits.Sign(key)
 	if err != nil {
 		return err
@@ -131,7 +134,7 @@ func operatorKey(path string) (crypto.PrivKey, error) {
 	}
 	key, err := crypto.UnmarshalPrivateKey(b)
 	if err != nil {
-		return nil, fmt.Errorf("%s holds no key: want a file that tapestry admit --new-key has made: %w", path, err)
+		return nil, fmt.Errorf("%s is not a valid key: want a file generated by tapestry admit --new-key: %w", path, err)
 	}
 	return key, nil
 }

@@ -17,59 +17,60 @@ import (
 )
 
 func (c *cli) ask() *cobra.Command {
-	var q nodesQuestion
+	var opts nodesOptions
 	cmd := &cobra.Command{
-		Use:   "ask QUESTION",
-		Short: "Count nodes, or compute something from what they say",
-		Long: `ask computes a number from the attributes of all nodes, which tapestry nodes lists:
+		Use:   "ask QUERY",
+		Short: "Count nodes or aggregate their attributes",
+		Long: `Aggregate the node attributes that "tapestry nodes" lists. A query has the form:
 
-  tapestry ask 'count()'
+  FUNCTION(ATTRIBUTE) [by ATTRIBUTE] [where CONDITION]
+
+The functions are count, sum, min, max and mean. Nodes that lack the attribute are skipped. A
+condition can use and, or, not, ==, !=, <, >, in, contains, startsWith and matches (see
+https://expr-lang.org).`,
+		Example: `  tapestry ask 'count()'
   tapestry ask 'count() by version'
-  tapestry ask 'mean(load) by zone where version == "1.2" and load > 0'
-
-The functions are count, sum, min, max and mean. Nodes without the attribute do not count. After
-where comes an expression with and, or, not, ==, !=, <, >, in, contains, startsWith and matches
-(https://expr-lang.org).`,
+  tapestry ask 'mean(load) by zone where version == "1.2" and load > 0'`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			question, err := parseQuestion(args[0])
+			query, err := parseQuery(args[0])
 			if err != nil {
 				return usageError{err}
 			}
-			return q.ask(cmd, c, func(nodes []tapestry.NodeInfo) error {
-				answers, err := question.answer(nodes)
+			return opts.run(cmd, c, func(nodes []tapestry.NodeInfo) error {
+				results, err := query.evaluate(nodes)
 				if err != nil {
 					return usageError{err}
 				}
-				if name := question.unknown(nodes); name != "" {
-					fmt.Fprintf(c.err, "note: no node has the attribute %s; if it is a text, write \"%s\"\n", name, name)
+				if name := query.unknownAttribute(nodes); name != "" {
+					fmt.Fprintf(c.err, "note: no node has the attribute %s; if it is a string, quote it: \"%s\"\n", name, name)
 				}
-				return c.print(answers, func(w io.Writer) { answersTable(w, question, answers) })
+				return c.print(results, func(w io.Writer) { resultsTable(w, query, results) })
 			})
 		},
 	}
-	q.flags(cmd)
+	opts.flags(cmd)
 	return cmd
 }
 
-// question is what ask computes.
-type question struct {
-	function string
-	of, by   string     // attributes; "" if none
-	where    *condition // nil: all nodes
-	compared []string   // the attributes in where
+// query is the parsed argument of the ask command.
+type query struct {
+	function           string
+	attribute, groupBy string     // attribute to aggregate and to group by; "" if omitted
+	where              *condition // filter; nil matches all nodes
+	filterAttributes   []string   // attributes that the filter refers to
 }
 
-// askAnswer is the answer for the nodes with one value of the attribute after by.
-type askAnswer struct {
-	Group string  `json:"group"` // "" without by
+// queryResult is the aggregate of one group of nodes.
+type queryResult struct {
+	Group string  `json:"group"` // value of the "by" attribute; "" without "by"
 	Value float64 `json:"value"`
 	Nodes int     `json:"nodes"`
 }
 
-var questionForm = regexp.MustCompile(`^\s*(\w+)\s*\(\s*(\w*)\s*\)(?:\s+by\s+(\w+))?(?:\s+where\s+(.+?))?\s*$`)
+var queryPattern = regexp.MustCompile(`^\s*(\w+)\s*\(\s*(\w*)\s*\)(?:\s+by\s+(\w+))?(?:\s+where\s+(.+?))?\s*$`)
 
-// functions compute a number of those of the nodes.
+// functions maps the name of each aggregate function to its implementation.
 var functions = map[string]func(aggregate.Numbers) float64{
 	"count": func(n aggregate.Numbers) float64 { return float64(n.Count) },
 	"sum":   func(n aggregate.Numbers) float64 { return n.Sum },
@@ -78,30 +79,30 @@ var functions = map[string]func(aggregate.Numbers) float64{
 	"mean":  aggregate.Numbers.Mean,
 }
 
-func parseQuestion(text string) (q question, err error) {
-	m := questionForm.FindStringSubmatch(text)
+func parseQuery(text string) (q query, err error) {
+	m := queryPattern.FindStringSubmatch(text)
 	if m == nil {
 		return q, fmt.Errorf("%q: want FUNCTION(ATTRIBUTE) by ATTRIBUTE where CONDITION, such as 'mean(load) by zone'", text)
 	}
-	q = question{function: m[1], of: m[2], by: m[3]}
+	q = query{function: m[1], attribute: m[2], groupBy: m[3]}
 	switch names := slices.Sorted(maps.Keys(functions)); {
 	case functions[q.function] == nil:
-		return q, fmt.Errorf("no function %q: want one of %s", q.function, strings.Join(names, ", "))
-	case q.of == "" && q.function != "count":
-		return q, fmt.Errorf("%s(): of which attribute?", q.function)
+		return q, fmt.Errorf("unknown function %q: want one of %s", q.function, strings.Join(names, ", "))
+	case q.attribute == "" && q.function != "count":
+		return q, fmt.Errorf("%s(): missing attribute", q.function)
 	case m[4] == "":
 		return q, nil
 	}
-	if q.where, q.compared, err = parseCondition(m[4]); err != nil {
+	if q.where, q.filterAttributes, err = parseCondition(m[4]); err != nil {
 		return q, fmt.Errorf("where %s: %w", m[4], err)
 	}
 	return q, nil
 }
 
-// unknown returns an attribute of the question that no node has, "" if there is none. It may be a
-// typing error, or text without quotes.
-func (q question) unknown(nodes []tapestry.NodeInfo) string {
-	for _, name := range append([]string{q.of, q.by}, q.compared...) {
+// unknownAttribute returns an attribute that the query refers to but no node has, or "". The usual
+// causes are a typo or an unquoted string.
+func (q query) unknownAttribute(nodes []tapestry.NodeInfo) string {
+	for _, name := range append([]string{q.attribute, q.groupBy}, q.filterAttributes...) {
 		if name != "" && !slices.ContainsFunc(nodes, func(n tapestry.NodeInfo) bool { return n.Attributes[name] != "" }) {
 			return name
 		}
@@ -109,7 +110,8 @@ func (q question) unknown(nodes []tapestry.NodeInfo) string {
 	return ""
 }
 
-// number is an attribute as a number. What is none equals nothing, and is neither more nor less.
+// number parses an attribute value as a number. It returns NaN for non-numeric values, so that they
+// are neither equal to, less than nor greater than any number.
 func number(x any) float64 {
 	text, _ := x.(string)
 	if n, err := strconv.ParseFloat(text, 64); err == nil {
@@ -118,68 +120,68 @@ func number(x any) float64 {
 	return math.NaN()
 }
 
-// answer computes the answer, for each group one, by their names.
-func (q question) answer(nodes []tapestry.NodeInfo) ([]askAnswer, error) {
+// evaluate returns one result per group, sorted by group name.
+func (q query) evaluate(nodes []tapestry.NodeInfo) ([]queryResult, error) {
 	groups := aggregate.Groups{}
-	if q.by == "" {
+	if q.groupBy == "" {
 		groups[""] = aggregate.Numbers{}
 	}
 	for _, n := range nodes {
-		counts, err := q.counts(n)
+		match, err := q.matches(n)
 		if err != nil {
 			return nil, err
 		}
-		x := number(n.Attributes[q.of])
+		x := number(n.Attributes[q.attribute])
 		if q.function == "count" {
 			x = 0
 		}
-		if !counts || math.IsNaN(x) {
+		if !match || math.IsNaN(x) {
 			continue
 		}
-		if groups, err = groups.Merge(aggregate.Groups{n.Attributes[q.by]: aggregate.Number(x)}); err != nil {
+		if groups, err = groups.Merge(aggregate.Groups{n.Attributes[q.groupBy]: aggregate.Number(x)}); err != nil {
 			return nil, err
 		}
 	}
-	answers := []askAnswer{}
+	results := []queryResult{}
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		answers = append(answers, askAnswer{name, functions[q.function](groups[name]), groups[name].Count})
+		results = append(results, queryResult{name, functions[q.function](groups[name]), groups[name].Count})
 	}
-	return answers, nil
+	return results, nil
 }
 
-// counts reports whether the question is about a node.
-func (q question) counts(n tapestry.NodeInfo) (bool, error) {
-	if q.of != "" && n.Attributes[q.of] == "" {
+// matches reports whether the node has the aggregated attribute and passes the filter.
+func (q query) matches(n tapestry.NodeInfo) (bool, error) {
+	if q.attribute != "" && n.Attributes[q.attribute] == "" {
 		return false, nil
 	}
 	if q.where == nil {
 		return true, nil
 	}
-	yes, err := q.where.holds(n.Attributes)
+	match, err := q.where.matches(n.Attributes)
 	if err != nil {
 		return false, errors.New("where: " + strings.ReplaceAll(err.Error(), "\n", " "))
 	}
-	return yes, nil
+	return match, nil
 }
 
-func answersTable(w io.Writer, q question, answers []askAnswer) {
-	if q.by == "" {
-		if a := answers[0]; a.Nodes == 0 && q.function != "count" && q.function != "sum" {
+func resultsTable(w io.Writer, q query, results []queryResult) {
+	if q.groupBy == "" {
+		if a := results[0]; a.Nodes == 0 && q.function != "count" && q.function != "sum" {
 			row(w, "no node")
 		} else {
-			row(w, plain(a.Value))
+			row(w, formatNumber(a.Value))
 		}
 		return
 	}
-	row(w, q.by, q.function, "NODES")
-	for _, a := range answers {
+	row(w, q.groupBy, q.function, "NODES")
+	for _, a := range results {
 		name := a.Group
 		if name == "" {
 			name = "-"
 		}
-		row(w, name, plain(a.Value), a.Nodes)
+		row(w, name, formatNumber(a.Value), a.Nodes)
 	}
 }
 
-// plain is a number with up to three decimals.
-func plain(x float64) string { return strconv.FormatFloat(math.Round(x*1000)/1000, 'f', -1, 64) }
+// formatNumber formats x with at most three decimals.
+func formatNumber(x float64) string { return strconv.FormatFloat(math.Round(x*1000)/1000, 'f', -1, 64) }

@@ -8,20 +8,21 @@ import (
 	"github.com/expr-lang/expr/vm"
 )
 
-// condition is what a question has after where. The library for it has the linker keep every
-// exported method of the program, a fifth of its size. So the small program has no conditions.
+// condition is the compiled "where" clause of a query. The expr library uses reflection, which
+// makes the linker keep every exported method and grows the binary by a fifth, so the slim build
+// does not support conditions.
 type condition struct{ program *vm.Program }
 
-// parseCondition reads a condition. It also returns the names of the attributes in it.
+// parseCondition compiles a condition and returns it with the attribute names that it refers to.
 func parseCondition(text string) (*condition, []string, error) {
 	var names attributeNames
-	program, err := expr.Compile(text, expr.AsBool(), expr.Env(map[string]any{}), expr.AllowUndefinedVariables(), expr.Patch(&names), expr.Patch(numbers{}),
+	program, err := expr.Compile(text, expr.AsBool(), expr.Env(map[string]any{}), expr.AllowUndefinedVariables(), expr.Patch(&names), expr.Patch(numericCoercion{}),
 		expr.Function("number", func(x ...any) (any, error) { return number(x[0]), nil }, new(func(any) float64)))
 	return &condition{program}, names, err
 }
 
-// holds reports whether the condition is true for a node with these attributes.
-func (c *condition) holds(attributes map[string]string) (bool, error) {
+// matches reports whether the condition is true for a node with these attributes.
+func (c *condition) matches(attributes map[string]string) (bool, error) {
 	env := make(map[string]any, len(attributes))
 	for name, value := range attributes {
 		env[name] = value
@@ -33,22 +34,23 @@ func (c *condition) holds(attributes map[string]string) (bool, error) {
 	return yes.(bool), nil
 }
 
-// attributeNames collects the names in an expression.
+// attributeNames is an ast.Visitor that collects the identifiers in an expression.
 type attributeNames []string
 
-// Visit is called for each part of an expression.
+// Visit implements ast.Visitor.
 func (a *attributeNames) Visit(node *ast.Node) {
 	if name, ok := (*node).(*ast.IdentifierNode); ok && name.Value != "number" {
 		*a = append(*a, name.Value)
 	}
 }
 
-// numbers has an attribute that is compared with a number be one. Attributes are texts, so that
-// version == "1.20" means what it says.
-type numbers struct{}
+// numericCoercion is an ast.Visitor that converts an attribute to a number where it is compared
+// with a numeric literal. Attributes otherwise remain strings, so that version == "1.20" does not
+// match "1.2".
+type numericCoercion struct{}
 
-// Visit is called for each part of an expression.
-func (numbers) Visit(node *ast.Node) {
+// Visit implements ast.Visitor.
+func (numericCoercion) Visit(node *ast.Node) {
 	b, ok := (*node).(*ast.BinaryNode)
 	if !ok {
 		return

@@ -14,23 +14,23 @@ import (
 	"golang.org/x/term"
 )
 
-// barAfter is how long a stage takes before its progress is shown, and barEvery how often that is.
+// A stage's bar appears only after barDelay, and is redrawn at most once per barInterval.
 const (
-	barAfter = time.Second
-	barEvery = 100 * time.Millisecond
+	barDelay    = time.Second
+	barInterval = 100 * time.Millisecond
 )
 
-// bar shows the progress of a command, with the rate and the time that is left. It does so on a
-// terminal only. If the terminal cannot be drawn on, the command goes on without a bar.
+// bar is a progress bar with a rate and an estimate of the remaining time. It draws only on a
+// terminal. Write errors are ignored, so they do not fail the command.
 type bar struct {
-	to   io.Writer // nil: not a terminal
-	note string    // what else to say about the stage
+	to   io.Writer // nil if standard error is not a terminal
+	note string    // appended to the name of the stage
 
-	mu    sync.Mutex // a daemon may go on telling while the user interrupts
-	stage string
-	total int64
-	began time.Time // of the stage
-	now   *progressbar.ProgressBar
+	mu      sync.Mutex // progress updates can race with clear after an interrupt
+	stage   string
+	total   int64
+	began   time.Time // start of the current stage
+	current *progressbar.ProgressBar
 }
 
 func (c *cli) bar() *bar {
@@ -40,31 +40,31 @@ func (c *cli) bar() *bar {
 	return new(bar)
 }
 
-// advance shows how much of a stage is done.
+// advance shows that done of total items of a stage are complete.
 func (b *bar) advance(stage string, done, total int) {
 	b.show(control.Progress{Stage: stage, Done: int64(done), Total: int64(total)})
 }
 
-// show shows how much is done. If the total is not known, it shows no time that is left.
+// show draws p. If the total is unknown, the remaining time is omitted.
 func (b *bar) show(p control.Progress) {
 	if b.to == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.now == nil || p.Stage != b.stage || p.Total != b.total {
-		b.wipe()
-		b.stage, b.total, b.began, b.now = p.Stage, p.Total, time.Now(), newBar(p)
+	if b.current == nil || p.Stage != b.stage || p.Total != b.total {
+		b.clearLocked()
+		b.stage, b.total, b.began, b.current = p.Stage, p.Total, time.Now(), newProgressBar(p)
 	}
-	if time.Since(b.began) >= barAfter {
-		progressbar.OptionSetWriter(b.to)(b.now)
+	if time.Since(b.began) >= barDelay {
+		progressbar.OptionSetWriter(b.to)(b.current)
 	}
-	progressbar.OptionSetDescription(fmt.Sprintf("%-12s", p.Stage+b.note))(b.now)
-	_ = b.now.Set64(p.Done)
+	progressbar.OptionSetDescription(fmt.Sprintf("%-12s", p.Stage+b.note))(b.current)
+	_ = b.current.Set64(p.Done)
 }
 
-// newBar returns a bar that is not visible yet, but begins to measure the rate.
-func newBar(p control.Progress) *progressbar.ProgressBar {
+// newProgressBar returns a bar that measures the rate but is not drawn yet.
+func newProgressBar(p control.Progress) *progressbar.ProgressBar {
 	total, width := p.Total, progressbar.OptionFullWidth()
 	if total <= 0 {
 		total, width = -1, progressbar.OptionSetWidth(1)
@@ -75,10 +75,10 @@ func newBar(p control.Progress) *progressbar.ProgressBar {
 	}
 	return progressbar.NewOptions64(total, width, counts, progressbar.OptionSetWriter(io.Discard), progressbar.OptionShowCount(),
 		progressbar.OptionSetItsString(""), progressbar.OptionClearOnFinish(),
-		progressbar.OptionThrottle(barEvery), progressbar.OptionSetSpinnerChangeInterval(0)) // else it draws by itself, also when it was wiped
+		progressbar.OptionThrottle(barInterval), progressbar.OptionSetSpinnerChangeInterval(0)) // no spinner timer: it would redraw a cleared bar
 }
 
-// watch returns a context for requests to the daemon whose progress is shown.
+// watch returns a context that makes requests to the daemon report their progress to the bar.
 func (b *bar) watch(ctx context.Context) context.Context {
 	if b.to == nil {
 		return ctx
@@ -89,22 +89,22 @@ func (b *bar) watch(ctx context.Context) context.Context {
 func (b *bar) clear() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.wipe()
+	b.clearLocked()
 }
 
-func (b *bar) wipe() {
-	if b.now == nil {
+func (b *bar) clearLocked() {
+	if b.current == nil {
 		return
 	}
-	_ = b.now.Clear()
-	if runtime.GOOS == "windows" && time.Since(b.began) >= barAfter { // there, Clear only goes to the begin of the line
+	_ = b.current.Clear()
+	if runtime.GOOS == "windows" && time.Since(b.began) >= barDelay { // on Windows, Clear only moves the cursor
 		fmt.Fprintf(b.to, "\r%*s\r", helpWidth-1, "")
 	}
-	b.now = nil
+	b.current = nil
 }
 
-// part returns a context for one of several requests that do one thing together. before is how much
-// the earlier ones have done.
+// part is like watch for one of several requests that share the bar. The earlier requests have
+// completed before of total items.
 func (b *bar) part(ctx context.Context, before, total int) context.Context {
 	if b.to == nil {
 		return ctx
@@ -115,19 +115,19 @@ func (b *bar) part(ctx context.Context, before, total int) context.Context {
 	})
 }
 
-// watched returns a reader that shows how much was read of r.
-func (b *bar) watched(r io.Reader, stage string, total int64) io.Reader {
-	return &watched{r, b, control.Progress{Stage: stage, Total: total, Bytes: true}}
+// reader wraps r so that the bar shows the number of bytes read.
+func (b *bar) reader(r io.Reader, stage string, total int64) io.Reader {
+	return &progressReader{r, b, control.Progress{Stage: stage, Total: total, Bytes: true}}
 }
 
-type watched struct {
+type progressReader struct {
 	io.Reader
 	bar  *bar
 	done control.Progress
 }
 
-// Read reads, and shows how much was read so far.
-func (w *watched) Read(p []byte) (int, error) {
+// Read implements io.Reader.
+func (w *progressReader) Read(p []byte) (int, error) {
 	n, err := w.Reader.Read(p)
 	w.done.Done += int64(n)
 	w.bar.show(w.done)

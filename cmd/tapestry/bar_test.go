@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-func TestProgressHasARateAndTheTimeThatIsLeft(t *testing.T) {
+func TestBarShowsRateAndRemainingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		b := &bar{to: &out}
@@ -19,7 +19,7 @@ func TestProgressHasARateAndTheTimeThatIsLeft(t *testing.T) {
 			if out.Len() > 0 != (second >= 1) {
 				t.Errorf("after %d s: %q", second, out.String())
 			}
-			time.Sleep(time.Second) // bubble: that of the test
+			time.Sleep(time.Second) // bubble: the test runs in virtual time
 		}
 		for _, want := range []string{"fetching", "30%", "3.0/10 GB", "1.0 GB/s", "[3s:7s]"} {
 			if !strings.Contains(out.String(), want) {

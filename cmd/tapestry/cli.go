@@ -18,17 +18,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// cli is one run of the command.
+// cli holds the state of one invocation of the command.
 type cli struct {
-	out, err io.Writer
-	json     bool
-	timeout  time.Duration // 0: each subcommand has its own default
-	running  bool          // the arguments were valid, and the subcommand runs
-	called   string        // the subcommand, as in "tapestry locate"
-	showing  sync.Mutex    // held while a message is printed
+	out, err    io.Writer
+	json        bool
+	timeout     time.Duration // --timeout; 0 selects the subcommand's default
+	running     bool          // argument validation has passed and the subcommand has started
+	commandPath string        // for example "tapestry locate"
+	printMu     sync.Mutex    // serializes the printing of received messages
 }
 
-// run runs the command and returns its exit code.
+// run executes the command line and returns the exit code.
 func run(args []string) int {
 	c := &cli{out: os.Stdout, err: os.Stderr}
 	root := c.root()
@@ -36,12 +36,12 @@ func run(args []string) int {
 	root.SetOut(c.out)
 	root.SetErr(c.err)
 	called, err := root.ExecuteContextC(context.Background())
-	c.called = called.CommandPath()
+	c.commandPath = called.CommandPath()
 	if err != nil && !c.running {
 		err = usageError{err}
 	}
 	if err != nil {
-		c.complain(err)
+		c.printError(err)
 	}
 	return int(exitCode(err))
 }
@@ -50,14 +50,15 @@ func (c *cli) root() *cobra.Command {
 	var version bool
 	root := &cobra.Command{
 		Use:   "tapestry",
-		Short: "Find the nearest copy of anything, without a server",
-		Long: `tapestry finds the nearest copy of a file or any other object. There is no central server:
-all machines that run tapestry daemon form an overlay, and find each other's objects by it.
+		Short: "Find the nearest copy of any object, without a central server",
+		Long: `tapestry locates the nearest copy of a file or any other object. There is no central server:
+the hosts that run "tapestry daemon" form a peer-to-peer overlay and look up each other's
+objects through it.
 
-Start a daemon on each machine, publish files on some, and get them on the others. Most
-commands talk to a daemon on this machine: the one that --state names, else your own, else the
-service of systemd. Only daemon, demo, sim, id, admit, mirror, version and completion need no
-running daemon.`,
+Start a daemon on each host, publish files on some hosts and get them on the others. Most
+commands connect to a local daemon: the one selected by --state, otherwise the current user's,
+otherwise the systemd service. The commands daemon, demo, sim, id, admit, mirror, version and
+completion do not need a running daemon.`,
 		Example: `  tapestry demo
   tapestry daemon --seed /ip4/192.0.2.7/udp/4160/quic-v1/p2p/12D3KooW…
   tapestry publish photos
@@ -74,39 +75,39 @@ running daemon.`,
 	}
 	root.Flags().BoolVar(&version, "version", false, "print the version")
 	flags := root.PersistentFlags()
-	flags.BoolVar(&c.json, "json", false, "print JSON")
-	flags.DurationVar(&c.timeout, "timeout", 0, "how long to wait for the overlay (default: depends on the command)")
-	flags.String("config", "", "config file (default: config.yaml in the state directory, if there is one)")
+	flags.BoolVar(&c.json, "json", false, "print output as JSON")
+	flags.DurationVar(&c.timeout, "timeout", 0, "timeout for overlay operations (default: depends on the command)")
+	flags.String("config", "", "path of the config file (default: config.yaml in the state directory, if it exists)")
 	flags.String("state", "", "state directory (default: tapestry in $XDG_DATA_HOME or ~/.local/share)")
-	flags.String("socket", "", "control socket (default: control.sock in the state directory, else that of the service)")
+	flags.String("socket", "", "path of the control socket (default: control.sock in the state directory, otherwise the system service's socket)")
 	root.AddCommand(
 		c.daemon(), c.publish(), c.unpublish(), c.locate(), c.get(), c.route(), c.multicast(), c.nodes(), c.ask(), c.explain(), c.objects(),
 		c.drain(), c.reload(), c.status(), c.doctor(), c.peers(), c.id(), c.admit(), c.mirror(), c.version(), c.demo(),
 	)
-	root.AddCommand(c.fullOnly()...)
+	root.AddCommand(c.fullBuildCommands()...)
 	for _, sub := range root.Commands() {
-		sub.RunE = c.ran(sub.RunE)
-		refuseEmpty(sub)
+		sub.RunE = c.wrapRun(sub.RunE)
+		rejectEmpty(sub)
 	}
-	readAsWritten(root)
-	foldHelp(root)
+	lenientCommand(root)
+	wrapHelp(root)
 	return root
 }
 
-// refuseEmpty makes a subcommand, and those below it, refuse empty arguments and flags. An empty
-// one usually comes from a shell variable that is not set. It would be taken for the current
-// folder, for the default, or for everybody.
-func refuseEmpty(cmd *cobra.Command) {
+// rejectEmpty makes cmd and its subcommands reject empty arguments and flag values. These usually
+// come from an unset shell variable, and would otherwise select the current directory, the default
+// value or all nodes.
+func rejectEmpty(cmd *cobra.Command) {
 	check := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if i := slices.Index(args, ""); i >= 0 {
-			return fmt.Errorf("argument %d is empty: is a variable not set?", i+1)
+			return fmt.Errorf("argument %d is empty (unset shell variable?)", i+1)
 		}
 		var empty error
 		cmd.Flags().Visit(func(f *pflag.Flag) {
 			list, ok := f.Value.(pflag.SliceValue)
 			if ok && slices.Contains(list.GetSlice(), "") || !ok && f.Value.String() == "" {
-				empty = fmt.Errorf("--%s is empty: is a variable not set? Leave it out for the default", f.Name)
+				empty = fmt.Errorf("--%s is empty (unset shell variable?); omit the flag to use the default", f.Name)
 			}
 		})
 		if empty != nil || check == nil {
@@ -115,19 +116,21 @@ func refuseEmpty(cmd *cobra.Command) {
 		return check(cmd, args)
 	}
 	for _, sub := range cmd.Commands() {
-		refuseEmpty(sub)
+		rejectEmpty(sub)
 	}
 }
 
-// ran marks that the arguments were valid. Errors after that are not usage errors.
-func (c *cli) ran(do func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
+// wrapRun wraps a subcommand's RunE. The wrapper records that argument validation has passed, so
+// that later errors are not reported as usage errors, and cancels the context on SIGINT.
+func (c *cli) wrapRun(do func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c.running = true
 		background := signal.Ignored(os.Interrupt)
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
 		defer stop()
-		context.AfterFunc(ctx, func() { // a second signal kills a command that does not react to the first
-			if stop(); background {
+		context.AfterFunc(ctx, func() { // let a second signal kill a command that ignores the first
+			stop()
+			if background {
 				exitAtInterrupt()
 			}
 		})
@@ -136,8 +139,8 @@ func (c *cli) ran(do func(*cobra.Command, []string) error) func(*cobra.Command, 
 	}
 }
 
-// exitAtInterrupt ends the process at the next interrupt. Scripts start background jobs so that
-// interrupts are ignored, unless they are asked for.
+// exitAtInterrupt exits the process at the next SIGINT. Shell scripts start background jobs with
+// SIGINT ignored, so restoring the original disposition would not kill the process.
 func exitAtInterrupt() {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt)
@@ -147,8 +150,8 @@ func exitAtInterrupt() {
 	}()
 }
 
-// settings returns the settings of a subcommand, from its flags and all other sources.
-func (c *cli) settings(cmd *cobra.Command) (config.Config, error) {
+// loadConfig merges the subcommand's flags with the environment, the config file and the defaults.
+func (c *cli) loadConfig(cmd *cobra.Command) (config.Config, error) {
 	set := map[string]any{}
 	known := map[string]bool{"config": true}
 	for _, key := range config.Keys() {
@@ -172,21 +175,21 @@ func (c *cli) settings(cmd *cobra.Command) (config.Config, error) {
 	return cfg, nil
 }
 
-// client returns a client of the daemon. patience is the timeout of each request, unless the user
-// gave another one.
-func (c *cli) client(cmd *cobra.Command, patience time.Duration) (*control.Client, error) {
-	cfg, err := c.settings(cmd)
+// client returns a client for the daemon's control API. timeout applies to each request unless
+// --timeout overrides it.
+func (c *cli) client(cmd *cobra.Command, timeout time.Duration) (*control.Client, error) {
+	cfg, err := c.loadConfig(cmd)
 	if err != nil {
 		return nil, err
 	}
 	if c.timeout != 0 {
-		patience = c.timeout
+		timeout = c.timeout
 	}
-	usual := filepath.Join(config.DataHome(os.Environ(), config.HomeDir()), "tapestry")
-	return control.NewClient(socketOf(cfg, usual, serviceState), patience), nil
+	defaultState := filepath.Join(config.DataHome(os.Environ(), config.HomeDir()), "tapestry")
+	return control.NewClient(selectSocket(cfg, defaultState, serviceState), timeout), nil
 }
 
-// appFlag adds the flag that names the application.
+// appFlag adds the --app flag to cmd.
 func appFlag(cmd *cobra.Command, app *string) {
-	cmd.Flags().StringVar(app, "app", "content", "application that the object or message belongs to")
+	cmd.Flags().StringVar(app, "app", "content", "application ID of the object or message")
 }

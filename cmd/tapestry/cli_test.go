@@ -20,7 +20,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
 )
 
-func TestEachEndHasItsExitCode(t *testing.T) {
+func TestExitCode(t *testing.T) {
 	for err, want := range map[error]code{
 		nil:                               exitOK,
 		errors.New("broken"):              exitError,
@@ -35,8 +35,8 @@ func TestEachEndHasItsExitCode(t *testing.T) {
 		daemon.ErrLocked:                  exitError,
 		&control.Error{Code: "no_daemon"}: exitNoDaemon,
 		&control.Error{Code: "not_found"}: exitNotFound,
-		partlyError{&control.Error{Code: control.Unknown}}: exitTimeout,
-		&control.Error{Code: "unheard"}:                    exitError,
+		partialError{&control.Error{Code: control.Unknown}}: exitTimeout,
+		&control.Error{Code: "unheard"}:                     exitError,
 	} {
 		if err != nil {
 			err = fmt.Errorf("wrapped: %w", err)
@@ -47,7 +47,7 @@ func TestEachEndHasItsExitCode(t *testing.T) {
 	}
 }
 
-func TestASecondInterruptEndsWhatDoesNotHeedTheFirst(t *testing.T) {
+func TestSecondInterruptKillsCommand(t *testing.T) {
 	cmd := exec.Command("tapestry", "sim", "--nodes", "20", "--duration", "1000h", "--trace", "/dev/stdout")
 	out, err := cmd.StdoutPipe()
 	if err == nil {
@@ -56,28 +56,27 @@ func TestASecondInterruptEndsWhatDoesNotHeedTheFirst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := out.Read(make([]byte, 1)); err != nil { // the command is running, and waits for a reader
+	if _, err := out.Read(make([]byte, 1)); err != nil { // the command has started and will block on its output
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	again, limit := time.NewTicker(50*time.Millisecond), time.After(patience)
+	again, limit := time.NewTicker(50*time.Millisecond), time.After(waitTimeout)
 	defer again.Stop()
 	for {
 		select {
 		case <-ended:
 			return
 		case <-again.C:
-			_ = cmd.Process.Signal(os.Interrupt) // it may have ended
+			_ = cmd.Process.Signal(os.Interrupt) // the process may have exited
 		case <-limit:
 			cmd.Process.Kill()
-			t.Fatal("it goes on")
+			t.Fatal("the command is still running after repeated interrupts")
 		}
 	}
 }
 
-// Every help text fits into a terminal without broken lines.
-func TestHelpFitsIntoATerminal(t *testing.T) {
+func TestHelpFitsTerminal(t *testing.T) {
 	var check func(cmd *cobra.Command)
 	check = func(cmd *cobra.Command) {
 		var help strings.Builder
@@ -97,7 +96,7 @@ func TestHelpFitsIntoATerminal(t *testing.T) {
 	check(new(cli).root())
 }
 
-func TestFiguresReadWell(t *testing.T) {
+func TestFormatReplica(t *testing.T) {
 	for got, want := range map[string]string{
 		ms(0.1234):                     "123µs",
 		ms(1.23456):                    "1.23ms",
@@ -118,7 +117,7 @@ func TestFiguresReadWell(t *testing.T) {
 	}
 }
 
-func TestANodeMayBeNamedByItsPeer(t *testing.T) {
+func TestParseTarget(t *testing.T) {
 	const text = "12D3KooWSzD8u284yCwwX4XjtRnUQQFvFRtDC2DrRxeDmjS3Rnvw"
 	p, err := peer.Decode(text)
 	if err != nil {
@@ -135,7 +134,7 @@ func TestANodeMayBeNamedByItsPeer(t *testing.T) {
 	}
 }
 
-// find returns the subcommand with this name.
+// find returns the subcommand with the given name.
 func find(t *testing.T, name string) *cobra.Command {
 	t.Helper()
 	cmd, _, err := (&cli{out: io.Discard, err: io.Discard}).root().Find([]string{name})
@@ -145,7 +144,7 @@ func find(t *testing.T, name string) *cobra.Command {
 	return cmd
 }
 
-func TestEverySettingIsAFlagOfTheDaemon(t *testing.T) {
+func TestDaemonHasFlagForEverySetting(t *testing.T) {
 	cmd := find(t, "daemon")
 	for _, key := range config.Keys() {
 		name := strings.ReplaceAll(key, "_", "-")
@@ -155,10 +154,10 @@ func TestEverySettingIsAFlagOfTheDaemon(t *testing.T) {
 	}
 }
 
-func TestEverySubcommandIsDescribed(t *testing.T) {
+func TestHelpCoversEverySubcommand(t *testing.T) {
 	for _, cmd := range (&cli{out: io.Discard, err: io.Discard}).root().Commands() {
 		if cmd.Short == "" || cmd.RunE == nil {
-			t.Errorf("%s is not described, or does nothing", cmd.Name())
+			t.Errorf("%s has no description or no RunE", cmd.Name())
 		}
 	}
 }

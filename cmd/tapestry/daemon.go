@@ -21,22 +21,28 @@ import (
 func (c *cli) daemon() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "daemon",
-		Short: "Run a node of the overlay",
-		Long: `daemon runs a node until it is told to stop, and joins the overlay that --seed names. While
-no seed answers, it keeps trying. Without seeds it goes back to the neighbors that it
-remembers. If it remembers none, it starts a new overlay.
+		Short: "Run an overlay node",
+		Long: `Run a node and join the overlay through the bootstrap peers given with --seed, retrying until
+one responds. Without seeds, the daemon rejoins through the neighbors saved by its last run, or
+starts a new overlay if there are none.
 
-When the daemon is a member, it prints its identifiers and addresses. It then publishes again
-what it published before the last stop.
+After joining, the daemon prints its IDs and addresses and republishes the objects that it
+published before the restart.
 
-SIGTERM and SIGINT stop the daemon: it tells the other nodes, and hands over what it keeps for
-them. A second signal ends it at once.
+SIGTERM and SIGINT start a graceful shutdown: the daemon notifies its neighbors and hands over
+the pointers that it stores. A second signal exits immediately. SIGHUP reloads the
+configuration.
 
-Settings come from flags, variables, the config file (YAML) and defaults, in this order:
+Flags override environment variables, which override the YAML config file. For example,
 --max-links, TAPESTRY_MAX_LINKS and max_links are the same setting.`,
+		Example: `  # Start a new overlay
+  tapestry daemon
+
+  # Join an existing overlay
+  tapestry daemon --seed /ip4/192.0.2.7/udp/4160/quic-v1/p2p/12D3KooW…`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := c.settings(cmd)
+			cfg, err := c.loadConfig(cmd)
 			if err != nil {
 				return err
 			}
@@ -48,60 +54,60 @@ Settings come from flags, variables, the config file (YAML) and defaults, in thi
 	}
 	flags := cmd.Flags()
 	flags.String("network", "", "name of the overlay (default: default)")
-	flags.StringArray("listen", nil, "multiaddr to listen on; repeat it for more (default: port 4160 of all addresses, QUIC and TCP; only TCP with --swarm-key-file)")
-	flags.StringArray("announce", nil, "address that other nodes dial, HOST:PORT or a multiaddr; for port forwarding; repeat it for more (default: the machine's addresses)")
-	flags.StringArray("seed", nil, "node to join by: a multiaddr with peer ID, a /dnsaddr, or http://HOST:PORT of a daemon with --http; repeat it for more (default: none)")
-	flags.String("seed-file", "", "file with one seed per line; read again whenever the daemon has lost the overlay")
-	flags.String("allow-file", "", "file with the peer IDs of all nodes of a private overlay, one per line; tapestry reload reads it again (default: everybody may join)")
-	flags.StringArray("operator", nil, "ID of an operator: the daemon speaks only with nodes that have a certificate of one (tapestry admit); repeat it for more (default: nobody needs a certificate)")
-	flags.String("certificate-file", "", "file with this node's certificate, which daemons with --operator want to see; tapestry reload reads it again (default: none)")
-	flags.String("revoked-file", "", "file with revoked certificates, one serial number or peer ID per line; tapestry reload reads it again (default: none)")
-	flags.String("swarm-key-file", "", "file with the pre-shared key of a private network, as for IPFS; works over TCP only (default: none)")
-	flags.String("mode", "", "server: other nodes route by this one; client: for daemons that nobody can dial, or that run for minutes; auto: a client while nobody can dial it (default: auto)")
-	flags.String("zone", "", "where this node is, for example eu/frankfurt/rack7")
-	flags.StringArray("attribute", nil, "what tapestry nodes shows of this node, NAME=VALUE; repeat it for more (default: only its version, zone and mode)")
-	flags.Int("max-links", 0, "most links to other nodes (default: 160)")
-	flags.Int("max-pointers", 0, "most pointers (who has which object) to keep for other nodes (default: 500000)")
-	flags.Int("max-server-pointers", 0, "most pointers to keep for one node (default: 100000)")
-	flags.Int("max-pointer-bytes", 0, "most bytes of pointers to keep for other nodes (default: 256 MiB)")
-	flags.String("http", "", "serve HTTP clients at this host:port: Delegated Routing V1, and objects (default: off)")
-	flags.String("http-token-file", "", "file with the token that HTTP clients need to publish (default: none, so nobody can)")
-	flags.Int("http-guests", 0, "most objects to publish for providers that are no nodes and sign their requests, such as Kubo (default: 0)")
-	flags.Float64("http-rate", 0, "most requests per second of one HTTP client; 0: no limit (default: 100)")
-	flags.Int("http-connections", 0, "most connections of all HTTP clients (default: 1024)")
-	flags.Int("http-client-connections", 0, "most connections of one HTTP client; 0: no limit, for use behind a proxy (default: 256)")
-	flags.Int("http-requests", 0, "most HTTP requests at the same time (default: 512)")
-	flags.String("health", "", "serve /livez, /readyz and /metrics at this host:port, for probes and monitoring (default: off)")
-	flags.String("ipfs", "", "publish the content of this IPFS node (Kubo): the URL of its RPC API, such as http://127.0.0.1:5001, or the path of its repository (default: none)")
-	flags.String("ipfs-publish", "", "what to publish of the IPFS node: all, pinned or roots, as in Kubo's Provide.Strategy (default: all)")
-	flags.String("ipfs-auth-file", "", "file with the secret of the IPFS node's RPC API, as in Kubo's API.Authorizations (default: none)")
-	flags.String("mirror", "", "serve container images and models at this host:port to the programs on this machine: from here, from machines nearby, or from their origin (default: off)")
-	flags.Int("mirror-max-bytes", 0, "most bytes of them to keep (default: 20 GiB)")
-	flags.StringArray("mirror-origin", nil, "registry or hub that the mirror may ask, such as docker.io or *.example.org; repeat it for more (default: all)")
-	flags.StringArray("mirror-share", nil, "folder of another program whose files the mirror offers, too, named by their SHA-256, such as containerd's blobs/sha256; repeat it for more (default: none)")
-	flags.String("mirror-hub", "", "origin of models (default: https://huggingface.co)")
-	flags.String("admin", "", "serve metrics, health and profiles at this host:port, which must be a loopback address (default: off)")
-	flags.Duration("join-timeout", 0, "give up if the daemon is no member after this time (default: never give up)")
-	flags.Duration("leave-delay", 0, "after SIGTERM, serve HTTP for this long while /readyz answers 503 (default: 5s; 0 without --http, or if that is on loopback)")
-	flags.Duration("leave-timeout", 0, "most time to spend on leaving the overlay (default: 10s)")
-	flags.String("log-level", "", "debug, info, warn or error (default: info)")
+	flags.StringArray("listen", nil, "multiaddr to listen on; repeatable (default: port 4160 on all interfaces, QUIC and TCP; TCP only with --swarm-key-file)")
+	flags.StringArray("announce", nil, "address to advertise to other nodes, as HOST:PORT or a multiaddr, for example behind port forwarding; repeatable (default: the host's addresses)")
+	flags.StringArray("seed", nil, "bootstrap peer: a multiaddr with a peer ID, a /dnsaddr, or the http://HOST:PORT of a daemon that runs with --http; repeatable (default: none)")
+	flags.String("seed-file", "", "file with one bootstrap peer per line; reread whenever the daemon has to rejoin")
+	flags.String("allow-file", "", "file with the peer IDs of all nodes of a private overlay, one per line; reread by tapestry reload (default: any node may join)")
+	flags.StringArray("operator", nil, "ID of a trusted operator; the daemon accepts only nodes with a certificate from one (see tapestry admit); repeatable (default: no certificates required)")
+	flags.String("certificate-file", "", "file with this node's certificate, required by daemons that run with --operator; reread by tapestry reload (default: none)")
+	flags.String("revoked-file", "", "file of revoked certificates, one serial number or peer ID per line; reread by tapestry reload (default: none)")
+	flags.String("swarm-key-file", "", "file with the pre-shared key of a private network, in IPFS format; TCP only (default: none)")
+	flags.String("mode", "", "server (routes for other nodes), client (for unreachable or short-lived daemons) or auto (client while unreachable) (default: auto)")
+	flags.String("zone", "", "location of this node, for example eu/frankfurt/rack7")
+	flags.StringArray("attribute", nil, "NAME=VALUE attribute to advertise, shown by tapestry nodes; repeatable (default: only version, zone and mode)")
+	flags.Int("max-links", 0, "maximum number of links to other nodes (default: 160)")
+	flags.Int("max-pointers", 0, "maximum number of pointers (object location records) stored for other nodes (default: 500000)")
+	flags.Int("max-server-pointers", 0, "maximum number of pointers stored for any one node (default: 100000)")
+	flags.Int("max-pointer-bytes", 0, "maximum total size of the pointers stored for other nodes, in bytes (default: 256 MiB)")
+	flags.String("http", "", "host:port for the HTTP API: Delegated Routing V1 and objects (default: disabled)")
+	flags.String("http-token-file", "", "file with the bearer token that HTTP clients need to publish (default: publishing over HTTP is disabled)")
+	flags.Int("http-guests", 0, "maximum number of objects published for delegated providers such as Kubo, which sign their requests but are not nodes (default: 0)")
+	flags.Float64("http-rate", 0, "maximum requests per second per HTTP client; 0 means unlimited (default: 100)")
+	flags.Int("http-connections", 0, "maximum total number of HTTP connections (default: 1024)")
+	flags.Int("http-client-connections", 0, "maximum connections per HTTP client; use 0 (unlimited) behind a proxy (default: 256)")
+	flags.Int("http-requests", 0, "maximum number of concurrent HTTP requests (default: 512)")
+	flags.String("health", "", "host:port for /livez, /readyz and /metrics (default: disabled)")
+	flags.String("ipfs", "", "IPFS node (Kubo) whose content to publish: the URL of its RPC API, such as http://127.0.0.1:5001, or the path of its repository (default: none)")
+	flags.String("ipfs-publish", "", "IPFS content to publish: all, pinned or roots, as in Kubo's Provide.Strategy (default: all)")
+	flags.String("ipfs-auth-file", "", "file with the secret for the IPFS node's RPC API, as in Kubo's API.Authorizations (default: none)")
+	flags.String("mirror", "", "host:port at which to serve container images and models to local clients, from the cache, nearby nodes or the origin (default: disabled)")
+	flags.Int("mirror-max-bytes", 0, "maximum size of the mirror's cache, in bytes (default: 20 GiB)")
+	flags.StringArray("mirror-origin", nil, "registry or hub that the mirror may contact, such as docker.io or *.example.org; repeatable (default: all)")
+	flags.StringArray("mirror-share", nil, "additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable (default: none)")
+	flags.String("mirror-hub", "", "URL of the model hub (default: https://huggingface.co)")
+	flags.String("admin", "", "loopback host:port for metrics, health checks and profiles (default: disabled)")
+	flags.Duration("join-timeout", 0, "exit if the daemon has not joined within this time (default: retry forever)")
+	flags.Duration("leave-delay", 0, "time to keep serving HTTP after SIGTERM while /readyz returns 503 (default: 5s; 0 if --http is unset or on loopback)")
+	flags.Duration("leave-timeout", 0, "timeout for leaving the overlay gracefully (default: 10s)")
+	flags.String("log-level", "", "log level: debug, info, warn or error (default: info)")
 	return cmd
 }
 
-// serve runs a daemon until a signal or ctx ends it.
+// serve runs a daemon until it receives a stop signal or the command's context is canceled.
 func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
 	log := c.logger(cfg)
-	signal.Ignore(syscall.SIGPIPE) // whoever reads the output may go away
+	signal.Ignore(syscall.SIGPIPE) // keep running if the reader of stdout exits
 	slog.SetLogLoggerLevel(slog.LevelWarn)
-	slog.SetDefault(log) // libraries log there, too
+	slog.SetDefault(log) // also capture the logs of libraries
 	ctx, stop := untilSignal(cmd.Context(), log)
 	defer stop()
 	manageMemory(ctx, log)
-	tell := func(state string) { c.notify(log, state) }
+	notify := func(state string) { c.notify(log, state) }
 	d, err := daemon.Start(cfg, daemon.Options{
-		Version: buildVersion(), Log: log, Show: c.show,
-		Settings: func() (config.Config, error) { return c.settings(cmd) },
-		Trying:   func(why error) { tell(statusText("no member of an overlay yet, keeps trying: " + why.Error())) },
+		Version: buildVersion(), Log: log, Show: c.printMessage,
+		Settings: func() (config.Config, error) { return c.loadConfig(cmd) },
+		Trying:   func(why error) { notify(statusText("not joined yet, retrying: " + why.Error())) },
 	})
 	if err != nil {
 		return err
@@ -112,23 +118,23 @@ func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
 			log.Warn("close", "error", err)
 		}
 	}()
-	begun := starting(cfg.JoinTimeout, tell)
+	joined := extendStartup(cfg.JoinTimeout, notify)
 	err = d.Join(ctx)
-	begun()
+	joined()
 	switch {
 	case ctx.Err() != nil:
 		return nil
 	case err != nil:
 		return joinError{err}
 	}
-	if err := c.ready(d, cfg); err != nil {
-		log.Warn("nobody reads the output", "error", err)
+	if err := c.printReady(d, cfg); err != nil {
+		log.Warn("cannot write to standard output", "error", err)
 	}
-	tell(systemd.SdNotifyReady)
-	tell(statusText("member of the overlay " + cfg.Network))
+	notify(systemd.SdNotifyReady)
+	notify(statusText("member of the overlay " + cfg.Network))
 	<-ctx.Done()
-	tell(systemd.SdNotifyStopping)
-	tell(extend(cfg.Delay() + cfg.LeaveTimeout))
+	notify(systemd.SdNotifyStopping)
+	notify(extendTimeout(cfg.Delay() + cfg.LeaveTimeout))
 	if err := d.Leave(); err != nil {
 		log.Warn("leave", "error", err)
 	}
@@ -136,45 +142,46 @@ func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
 }
 
 const (
-	// startMost is how long the service manager waits for a daemon without JoinTimeout to become a
-	// member. After that the service counts as started, so that machines without a network boot.
-	// Its status text says that the daemon still tries.
-	startMost = time.Minute
-	// spare is added to each time that the service manager is asked for. The daemon can then report
-	// its result before the manager gives up.
-	spare = 30 * time.Second
+	// maxStartWait is how long systemd waits for a daemon without JoinTimeout to join. After that the
+	// daemon reports the service as started, so that a host without a network still boots. The status
+	// text shows that the daemon is still retrying.
+	maxStartWait = time.Minute
+	// notifyMargin is added to every timeout extension requested from systemd, so that the daemon can
+	// report its own result before systemd gives up.
+	notifyMargin = 30 * time.Second
 )
 
-// extend asks the service manager to wait this long for a start or a stop.
-func extend(by time.Duration) string {
-	return fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", (by + spare).Microseconds())
+// extendTimeout returns the sd_notify message that extends systemd's start or stop timeout.
+func extendTimeout(by time.Duration) string {
+	return fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", (by + notifyMargin).Microseconds())
 }
 
-// starting makes the service manager wait while the daemon tries to join, until begun is called.
-func starting(joinTimeout time.Duration, tell func(string)) (begun func()) {
+// extendStartup makes systemd wait while the daemon joins. The caller calls done when the join has
+// finished.
+func extendStartup(joinTimeout time.Duration, notify func(string)) (done func()) {
 	if joinTimeout > 0 {
-		tell(extend(joinTimeout))
+		notify(extendTimeout(joinTimeout))
 		return func() {}
 	}
-	tell(extend(startMost))
-	enough := time.AfterFunc(startMost, func() { tell(systemd.SdNotifyReady) })
-	return func() { enough.Stop() }
+	notify(extendTimeout(maxStartWait))
+	timer := time.AfterFunc(maxStartWait, func() { notify(systemd.SdNotifyReady) })
+	return func() { timer.Stop() }
 }
 
-// statusText makes the service manager show text. Line ends become semicolons, because only one
-// line is allowed.
+// statusText returns the sd_notify message that sets the service's status. Newlines become
+// semicolons, because the status must be a single line.
 func statusText(text string) string { return "STATUS=" + strings.ReplaceAll(text, "\n", "; ") }
 
-// onHangup calls reload at each SIGHUP, until stop is called.
+// onHangup calls reload on each SIGHUP until stop is called.
 func onHangup(reload func() (later []string, err error), log *slog.Logger) (stop func()) {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGHUP)
 	go func() {
 		for range signals {
 			if later, err := reload(); err != nil {
-				log.Error("settings are not read again", "error", err)
+				log.Error("configuration reload failed", "error", err)
 			} else {
-				log.Warn("settings are read again", "restart_for", later)
+				log.Warn("configuration reloaded", "restart_for", later)
 			}
 		}
 	}()
@@ -184,15 +191,15 @@ func onHangup(reload func() (later []string, err error), log *slog.Logger) (stop
 	}
 }
 
-// notify sends a state to the service manager, if there is one.
+// notify sends an sd_notify message. It does nothing if the daemon does not run under systemd.
 func (c *cli) notify(log *slog.Logger, state string) {
 	if _, err := systemd.SdNotify(false, state); err != nil {
-		log.Warn("service manager", "error", err)
+		log.Warn("cannot notify systemd", "error", err)
 	}
 }
 
-// untilSignal returns a context that ends with ctx or with the first signal to stop. A second
-// signal ends the process at once.
+// untilSignal returns a child of ctx that is canceled by SIGINT or SIGTERM. A second signal exits
+// the process immediately.
 func untilSignal(ctx context.Context, log *slog.Logger) (context.Context, func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	signals := make(chan os.Signal, 2)
@@ -223,8 +230,8 @@ func (c *cli) logger(cfg config.Config) *slog.Logger {
 	return slog.New(slog.NewTextHandler(c.err, options))
 }
 
-// ready prints that the daemon is a member, and its addresses.
-func (c *cli) ready(d *daemon.Daemon, cfg config.Config) error {
+// printReady prints the daemon's IDs and addresses once it has joined.
+func (c *cli) printReady(d *daemon.Daemon, cfg config.Config) error {
 	about := struct {
 		Event  string      `json:"event"`
 		ID     tapestry.ID `json:"id"`
@@ -256,8 +263,8 @@ func (c *cli) ready(d *daemon.Daemon, cfg config.Config) error {
 	})
 }
 
-// show prints a message that another node sent to this one.
-func (c *cli) show(m tapestry.Message) {
+// printMessage prints a message received from another node.
+func (c *cli) printMessage(m tapestry.Message) {
 	about := struct {
 		Event         string        `json:"event"`
 		From          tapestry.ID   `json:"from"`
@@ -265,8 +272,8 @@ func (c *cli) show(m tapestry.Message) {
 		GUID          tapestry.GUID `json:"guid"`
 		Message       string        `json:"message"`
 	}{"message", m.From, m.Authenticated, m.GUID, string(m.Payload)}
-	c.showing.Lock()
-	defer c.showing.Unlock()
-	// The daemon goes on even if nobody reads its output any more.
+	c.printMu.Lock()
+	defer c.printMu.Unlock()
+	// Ignore the error: the daemon keeps running even if stdout is closed.
 	_ = c.print(about, func(w io.Writer) { fmt.Fprintf(w, "message from %s: %q\n", about.From, about.Message) })
 }

@@ -7,29 +7,29 @@ import (
 	"time"
 )
 
-// A machine must boot even without a network. But a daemon that was given a long time to join must
-// not be killed before that.
-func TestTheServiceManagerWaitsForAMemberButNotForever(t *testing.T) {
+// Without a join timeout the daemon reports READY after a minute, so that a host without a network
+// boots. With a join timeout, systemd must wait that long before it kills the daemon.
+func TestSystemdStartupTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var told []string
-		tell := func(state string) { told = append(told, state) }
-		defer starting(0, tell)()
+		var sent []string
+		notify := func(state string) { sent = append(sent, state) }
+		defer extendStartup(0, notify)()
 		time.Sleep(time.Hour)
 		synctest.Wait()
-		if want := []string{"EXTEND_TIMEOUT_USEC=90000000", "READY=1"}; !slices.Equal(told, want) {
-			t.Errorf("without a limit: told %q, want %q", told, want)
+		if want := []string{"EXTEND_TIMEOUT_USEC=90000000", "READY=1"}; !slices.Equal(sent, want) {
+			t.Errorf("without a join timeout: sent %q, want %q", sent, want)
 		}
-		told = nil
-		defer starting(10*time.Minute, tell)()
+		sent = nil
+		defer extendStartup(10*time.Minute, notify)()
 		time.Sleep(time.Hour)
 		synctest.Wait()
-		if want := []string{"EXTEND_TIMEOUT_USEC=630000000"}; !slices.Equal(told, want) {
-			t.Errorf("with a limit: told %q, want %q", told, want)
+		if want := []string{"EXTEND_TIMEOUT_USEC=630000000"}; !slices.Equal(sent, want) {
+			t.Errorf("with a join timeout: sent %q, want %q", sent, want)
 		}
 	})
 }
 
-func TestStatusForTheServiceManagerIsOneLine(t *testing.T) {
+func TestSystemdStatusIsOneLine(t *testing.T) {
 	if got := statusText("a\nREADY=1"); got != "STATUS=a; READY=1" {
 		t.Errorf("%q", got)
 	}

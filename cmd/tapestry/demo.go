@@ -16,18 +16,18 @@ func (c *cli) demo() *cobra.Command {
 	var dir, watch string
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Try tapestry out on this machine",
-		Long: `demo tries tapestry out on this machine. It starts several nodes, publishes files on some,
-gets each file on others, and checks the bytes. Then it stops a third of the nodes without
-warning, and gets the remaining files again. Without --dir it uses this project's documents.
+		Short: "Run a demo overlay on this host",
+		Long: `Start several nodes on this host, publish files on some of them, and fetch and verify each
+file on another. Then crash a third of the nodes and fetch the remaining files again. Without
+--dir, the demo publishes this project's documentation.
 
-The exit code is 0 only if every file with a living server arrived whole. --timeout limits
+The exit code is 0 only if every file with a live server arrived intact. --timeout applies to
 each join and each download (default: 1m).`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir != "" {
 				if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-					return usageError{fmt.Errorf("--dir %s: not a folder", dir)}
+					return usageError{fmt.Errorf("--dir %s: not a directory", dir)}
 				}
 				cfg.Files = os.DirFS(dir)
 			}
@@ -58,17 +58,17 @@ each join and each download (default: 1m).`,
 				fmt.Fprintln(c.err, f)
 			}
 			if !r.Complete() {
-				return fmt.Errorf("not every file arrived (random choices: --seed %d)", cfg.Seed)
+				return fmt.Errorf("some files were not fetched (repeat with --seed %d)", cfg.Seed)
 			}
 			return nil
 		},
 	}
 	cmd.Flags().IntVar(&cfg.Nodes, "nodes", 24, "number of nodes")
-	cmd.Flags().IntVar(&cfg.Replicas, "replicas", 3, "number of servers of each file")
-	cmd.Flags().StringVar(&dir, "dir", "", "folder with the files to publish (default: this project's documents)")
-	cmd.Flags().StringVar(&watch, "watch", "", "only publish, and show the overlay on a page at this `host:port` until interrupted; publish, search and kill nodes there")
+	cmd.Flags().IntVar(&cfg.Replicas, "replicas", 3, "number of servers per file")
+	cmd.Flags().StringVar(&dir, "dir", "", "directory of files to publish (default: this project's documentation)")
+	cmd.Flags().StringVar(&watch, "watch", "", "publish the files, then serve a live page at `host:port` until interrupted; the page can publish, look up and kill nodes")
 	cmd.Flags().Lookup("watch").NoOptDefVal = "127.0.0.1:0"
-	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "number that sets all random choices, to repeat an earlier run")
+	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "random seed, to repeat an earlier run")
 	return cmd
 }
 
@@ -86,7 +86,7 @@ func demoTable(w io.Writer, r demo.Report) {
 	}
 }
 
-// demoSummary sums up a complete report (Report.Complete).
+// demoSummary returns the closing sentence for a successful demo (see Report.Complete).
 func demoSummary(r demo.Report) string {
 	const all = "Everything was found and verified"
 	switch lost := r.Objects - r.Surviving; {

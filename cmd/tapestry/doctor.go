@@ -16,22 +16,22 @@ import (
 func (c *cli) doctor() *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor",
-		Short: "Find what is wrong with the daemon, its machine and its network",
-		Long: `doctor checks the daemon, the clock, UDP buffers, the packet size on the way to the seeds, ports,
-the limits of files and memory, and versions. Below each fault is the line that mends it.
+		Short: "Diagnose problems with the daemon, its host and its network",
+		Long: `Check the daemon, the clock, the UDP buffers, the path MTU to the seeds, the ports, the file
+and memory limits, and the versions in the overlay. Each problem is followed by its fix. To
+check the clock and the ports, the daemon asks a few neighbors for their time and to dial it
+back.
 
-Some neighbors tell the time, and dial this node to see whether its ports are open.
-
-The exit code is 0 if nothing is wrong, 1 if something is, and 5 if no daemon answers.`,
+The exit code is 0 if there are no problems, 1 if there are, and 5 if no daemon is running.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r, absent := c.readings(cmd)
-			if absent != nil && control.CodeOf(absent) != control.NoDaemon {
-				return absent
+			r, readErr := c.readings(cmd)
+			if readErr != nil && control.CodeOf(readErr) != control.NoDaemon {
+				return readErr
 			}
 			all := doctor.Judge(r)
-			if err := c.print(all, func(w io.Writer) { doctor.Print(w, all) }); err != nil || absent != nil {
-				return errors.Join(err, absent)
+			if err := c.print(all, func(w io.Writer) { doctor.Print(w, all) }); err != nil || readErr != nil {
+				return errors.Join(err, readErr)
 			}
 			if n := doctor.Faults(all); n > 0 {
 				return fmt.Errorf("found %s", count(n, "fault"))
@@ -41,8 +41,8 @@ The exit code is 0 if nothing is wrong, 1 if something is, and 5 if no daemon an
 	}
 }
 
-// readings asks the daemon. If none answers, it reads the machine itself, and returns the error,
-// too.
+// readings collects the input of the checks from the daemon. If no daemon is running, it returns
+// the readings of the local host together with the NoDaemon error.
 func (c *cli) readings(cmd *cobra.Command) (r doctor.Readings, err error) {
 	client, err := c.client(cmd, 2*tapestry.DefaultTimeout)
 	if err != nil {
@@ -50,9 +50,9 @@ func (c *cli) readings(cmd *cobra.Command) (r doctor.Readings, err error) {
 	}
 	status, err := client.Status(cmd.Context(), control.StatusRequest{})
 	if control.CodeOf(err) == control.NoDaemon {
-		cfg, wrong := c.settings(cmd)
-		if wrong != nil {
-			return r, wrong
+		cfg, loadErr := c.loadConfig(cmd)
+		if loadErr != nil {
+			return r, loadErr
 		}
 		return doctor.Readings{Machine: daemon.Machine(cfg)}, err
 	}
@@ -61,22 +61,22 @@ func (c *cli) readings(cmd *cobra.Command) (r doctor.Readings, err error) {
 	}
 	x, err := client.Examine(cmd.Context(), control.ExamineRequest{})
 	if err != nil {
-		return r, older(err)
+		return r, explainOldDaemon(err)
 	}
 	nodes, err := client.Nodes(cmd.Context(), control.NodesRequest{})
 	if cmd.Context().Err() != nil {
 		return r, context.Cause(cmd.Context())
 	}
-	if err != nil { // a daemon that is no member cannot ask, and its status says why
+	if err != nil { // a daemon that has not joined cannot list nodes; its status gives the reason
 		nodes.Nodes = nil
 	}
 	return doctor.Readings{Machine: x.Machine, Daemon: &doctor.Daemon{ExamineReply: x, Status: status, Nodes: nodes.Nodes}}, nil
 }
 
-// older explains the answer of a daemon that does not know the request.
-func older(err error) error {
+// explainOldDaemon adds advice to the error from a daemon that is too old to know the request.
+func explainOldDaemon(err error) error {
 	if errors.As(err, new(*control.Error)) {
 		return err
 	}
-	return fmt.Errorf("the daemon is of an older version than this command: restart it (%w)", err)
+	return fmt.Errorf("the daemon is older than this command: restart it (%w)", err)
 }

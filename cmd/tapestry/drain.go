@@ -15,10 +15,10 @@ const drainTimeout = 5 * time.Minute
 func (c *cli) drain() *cobra.Command {
 	return &cobra.Command{
 		Use:   "drain",
-		Short: "Stop publishing before a shutdown, and go on routing",
-		Long: `drain takes back everything that the daemon publishes, so that nobody is sent there any more.
-The daemon stays a member of the overlay and routes for others. Use drain before you stop a
-busy daemon. When the daemon is started again, it publishes everything again.`,
+		Short: "Withdraw all objects before a shutdown, but keep routing",
+		Long: `Withdraw every object that the daemon publishes, so that lookups no longer return it. The
+daemon stays in the overlay and keeps routing for other nodes. Run drain before stopping a
+busy daemon. After a restart, the daemon republishes all its objects.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, drainTimeout)
@@ -40,7 +40,7 @@ busy daemon. When the daemon is started again, it publishes everything again.`,
 				return err
 			}
 			if failed := len(a.Failed) + a.More; failed > 0 {
-				return fmt.Errorf("%d of %d objects are not taken back: try again", failed, failed+a.Done)
+				return fmt.Errorf("%d of %d objects were not withdrawn: try again", failed, failed+a.Done)
 			}
 			return nil
 		},

@@ -14,7 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
 
-// code is an exit code.
+// code is a process exit code.
 type code int
 
 // The exit codes.
@@ -27,25 +27,26 @@ const (
 	exitNoDaemon
 )
 
-// usageError is an error in the arguments or the settings.
+// usageError marks an error in the arguments or the configuration.
 type usageError struct{ error }
 
-// Unwrap returns the cause.
+// Unwrap returns the underlying error.
 func (e usageError) Unwrap() error { return e.error }
 
-// joinError says why the daemon could not join an overlay.
+// joinError marks a daemon's failure to join the overlay.
 type joinError struct{ error }
 
-// Unwrap returns the cause.
+// Unwrap returns the underlying error.
 func (e joinError) Unwrap() error { return e.error }
 
-// partlyError says that some nodes have not answered. What the others have said is printed.
-type partlyError struct{ error }
+// partialError marks a partial result: some nodes did not respond, and the responses of the others
+// were printed.
+type partialError struct{ error }
 
-// Unwrap returns the cause.
-func (e partlyError) Unwrap() error { return e.error }
+// Unwrap returns the underlying error.
+func (e partialError) Unwrap() error { return e.error }
 
-// exitCode returns the exit code for a command that returned err.
+// exitCode maps a command's error to its exit code.
 func exitCode(err error) code {
 	var usage usageError
 	switch {
@@ -67,26 +68,26 @@ func exitCode(err error) code {
 	return exitError
 }
 
-// hint says what the user can do about err. It is empty if there is no advice.
+// hint returns advice on how to resolve err, or "" if there is none.
 func (c *cli) hint(err error) string {
 	var usage usageError
 	var join joinError
-	var hidden hiddenError
-	var partly partlyError
+	var inaccessible inaccessibleError
+	var partial partialError
 	switch {
-	case errors.As(err, &partly):
-		return "the result is without these nodes: try again, and compare versions (tapestry nodes)"
-	case errors.As(err, &hidden):
-		return "the file is there, but the daemon cannot read it: tapestry.service hides home directories and /tmp, and a container has files " +
-			"of its own; copy the file to a folder that everybody can read, such as /srv, or give the daemon access to its folder (docs/operations.md)"
+	case errors.As(err, &partial):
+		return "the result omits those nodes; try again, and compare versions with: tapestry nodes"
+	case errors.As(err, &inaccessible):
+		return "the file exists, but the daemon cannot read it: tapestry.service hides home directories and /tmp, and a container has its own " +
+			"file system; copy the file to a world-readable directory such as /srv, or give the daemon access to its directory (docs/operations.md)"
 	case errors.As(err, &usage):
-		return "see " + c.called + " --help"
+		return "see " + c.commandPath + " --help"
 	case errors.As(err, &join) && errors.Is(err, context.DeadlineExceeded):
-		return "see that the seeds run and can be reached from here, or give it more time with --join-timeout"
+		return "check that the seeds are running and reachable, or increase --join-timeout"
 	case errors.Is(err, daemon.ErrLocked):
-		return "stop the other daemon, or give this one a --state directory of its own"
+		return "stop the other daemon, or use a different --state directory"
 	case errors.Is(err, formats.ErrNewer), errors.Is(err, journal.ErrNewer):
-		return "run the newer tapestry, or give this one a --state directory of its own"
+		return "run the newer tapestry, or use a different --state directory"
 	case errors.Is(err, daemon.ErrNoKey):
 		return "start a daemon with: tapestry daemon"
 	case errors.Is(err, context.Canceled):
@@ -97,34 +98,34 @@ func (c *cli) hint(err error) string {
 		if strings.Contains(err.Error(), syscall.EACCES.Error()) {
 			return "the daemon may belong to another user: try it with sudo"
 		}
-		return "start a daemon with: tapestry daemon; or name its --state directory"
+		return "start a daemon with: tapestry daemon; or select a running one with --state"
 	case control.NotJoined:
-		return "the daemon is no member of an overlay yet; see: tapestry status"
+		return "the daemon has not joined an overlay yet; see: tapestry status"
 	case control.Unknown:
-		return "the object may be found later: try again, or look at the search with: tapestry explain GUID"
+		return "the object may still exist: try again, or trace the lookup with: tapestry explain GUID"
 	case control.Timeout:
-		return "try again, or give it more time with --timeout"
+		return "try again, or increase --timeout"
 	case control.Limit:
-		return "the nodes that would store its pointers have no room for more; try again later"
+		return "the nodes that would store its pointers are at capacity; try again later"
 	case control.Invalid:
-		return "other nodes do not accept what this one signs: compare versions, and restart the daemon"
+		return "other nodes reject this node's signed records: compare versions, and restart the daemon"
 	case control.Datastore:
-		return "make room on the disk, or make it writable: a running daemon then goes on by itself; " +
-			"if the datastore is damaged, restore it, or move it away and publish again"
+		return "free up disk space or make the disk writable, and a running daemon recovers automatically; " +
+			"if the datastore is corrupt, restore it, or move it away and publish again"
 	case control.NoHandler:
-		return "no program at the receiver handles messages of that application; see --app"
+		return "the receiver has no handler for this application; see --app"
 	case control.NoRoute:
-		return "no member has this ID, or it cannot be reached; tapestry nodes lists the members"
+		return "no node has this ID, or it is unreachable; list the nodes with: tapestry nodes"
 	case control.Maybe:
-		return "the message may have been handled; send it again if that does no harm"
+		return "the message may have been delivered; resend it only if it is idempotent"
 	case control.TooLarge:
-		return "messages hold up to 64 KiB; publish larger things as files"
+		return "messages are limited to 64 KiB; publish larger data as files"
 	}
 	return ""
 }
 
-// complain prints err, and what the user can do about it.
-func (c *cli) complain(err error) {
+// printError prints err and its hint to standard error.
+func (c *cli) printError(err error) {
 	if c.json {
 		name := control.CodeOf(err)
 		if exitCode(err) == exitUsage {
@@ -135,7 +136,7 @@ func (c *cli) complain(err error) {
 		}})
 		return
 	}
-	fmt.Fprintf(c.err, "tapestry: %s\n", harmless(strings.TrimPrefix(err.Error(), "tapestry: ")))
+	fmt.Fprintf(c.err, "tapestry: %s\n", escape(strings.TrimPrefix(err.Error(), "tapestry: ")))
 	if h := c.hint(err); h != "" {
 		fmt.Fprintf(c.err, "hint: %s\n", h)
 	}

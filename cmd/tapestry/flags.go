@@ -9,48 +9,49 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// written is a flag that accepts the ways in which people write values, and not only those of Go.
-type written struct {
+// lenientValue wraps a flag value to accept common notations that Go's parsers reject or misread.
+type lenientValue struct {
 	pflag.Value
-	read func(text string) (string, error) // turns the text into one that Value can parse
+	normalize func(text string) (string, error) // rewrites the text in a form that Value parses
 }
 
-// Set parses text.
-func (w written) Set(text string) error {
-	text, err := w.read(text)
+// Set implements pflag.Value.
+func (w lenientValue) Set(text string) error {
+	text, err := w.normalize(text)
 	if err != nil {
 		return err
 	}
 	return w.Value.Set(text)
 }
 
-// readAsWritten makes the flags of cmd, and of all commands below it, read numbers as decimal even
-// if they begin with zeros. Durations may have days.
-func readAsWritten(cmd *cobra.Command) {
-	asWritten(cmd.Flags())
-	asWritten(cmd.PersistentFlags())
+// lenientCommand applies lenientFlags to the flags of cmd and all its subcommands.
+func lenientCommand(cmd *cobra.Command) {
+	lenientFlags(cmd.Flags())
+	lenientFlags(cmd.PersistentFlags())
 	for _, sub := range cmd.Commands() {
-		readAsWritten(sub)
+		lenientCommand(sub)
 	}
 }
 
-func asWritten(flags *pflag.FlagSet) {
+// lenientFlags makes integer flags decimal even with leading zeros, lets durations have days, and
+// lets booleans be yes, no, on or off. It is idempotent.
+func lenientFlags(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		if _, done := f.Value.(written); done {
+		if _, done := f.Value.(lenientValue); done {
 			return
 		}
 		switch f.Value.Type() {
 		case "int", "int64", "uint64":
-			f.Value = written{f.Value, input.Whole}
+			f.Value = lenientValue{f.Value, input.Whole}
 		case "float64":
-			f.Value = written{f.Value, fraction}
+			f.Value = lenientValue{f.Value, fraction}
 		case "duration":
-			f.Value = written{f.Value, duration}
+			f.Value = lenientValue{f.Value, duration}
 			if f.DefValue == "0s" {
-				f.DefValue = "0" // help leaves out a default of 0
+				f.DefValue = "0" // pflag omits a default of "0" from the help, but not "0s"
 			}
 		case "bool":
-			f.Value = written{f.Value, truth}
+			f.Value = lenientValue{f.Value, boolean}
 		}
 	})
 }
@@ -65,8 +66,8 @@ func duration(text string) (string, error) {
 	return d.String(), err
 }
 
-// truth also accepts YAML's yes, no, on and off.
-func truth(text string) (string, error) {
+// boolean translates YAML's yes, no, on and off to true and false.
+func boolean(text string) (string, error) {
 	switch strings.ToLower(text) {
 	case "yes", "on":
 		return "true", nil

@@ -18,34 +18,35 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
 )
 
-// getPatience is how long get waits by default. Files may be large, and a server that has just
-// died costs time.
-const getPatience = 10 * time.Minute
+// getTimeout is the default timeout of get. It allows for large files and for failing over from a
+// server that has just crashed.
+const getTimeout = 10 * time.Minute
 
 func (c *cli) get() *cobra.Command {
 	var to string
 	cmd := &cobra.Command{
 		Use:   "get GUID [-o FILE]",
-		Short: "Fetch a file from the nearest server",
-		Long: `get fetches a published file from the nearest server that has it. If that server fails, it
-tries the next one. It checks the bytes, and writes them to FILE or standard output. An
-existing FILE is replaced only when everything has arrived.
+		Short: "Download a file from the nearest server",
+		Long: `Download a published file from the nearest server, failing over to the next one if necessary.
+The content is verified and written to FILE or standard output. An existing FILE is replaced
+only when the download is complete.
 
-Instead of the GUID you can give the whole SHA-256 of the file, or its raw CID.`,
-		Args: cobra.ExactArgs(1),
+The file can be given by its GUID, its full SHA-256 or its raw CID.`,
+		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg`,
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if c.json && to == "" {
-				return usageError{errors.New("--json needs -o FILE: standard output is the file's own")}
+				return usageError{errors.New("--json requires -o FILE, because the file's content would go to standard output")}
 			}
 			g, err := content.ParseGUID(args[0])
 			if err != nil {
 				return usageError{err}
 			}
-			client, err := c.client(cmd, getPatience)
+			client, err := c.client(cmd, getTimeout)
 			if err != nil {
 				return err
 			}
-			// A file that is written only in part must not stay.
+			// Handle SIGTERM too, so that a partially written file is removed.
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM)
 			defer stop()
 			bar := c.bar()
@@ -56,10 +57,10 @@ Instead of the GUID you can give the whole SHA-256 of the file, or its raw CID.`
 			}
 			defer from.Close()
 			if to == "" {
-				bar.clear() // what is written may be on the same terminal
-				return copyWhole(c.out, from, got)
+				bar.clear() // stdout may be the terminal that shows the bar
+				return copyVerified(c.out, from, got)
 			}
-			if err := writeFile(to, bar.watched(from, "writing", got.Size), got); err != nil {
+			if err := writeFile(to, bar.reader(from, "writing", got.Size), got); err != nil {
 				return err
 			}
 			bar.clear()
@@ -73,8 +74,8 @@ Instead of the GUID you can give the whole SHA-256 of the file, or its raw CID.`
 	return cmd
 }
 
-// writeFile writes to path and follows symbolic links. A regular file is replaced only when the
-// new one is complete. Anything else that exists, such as a device or a pipe, is written to
+// writeFile writes body to path, following symbolic links. A regular file is replaced atomically
+// once the new content is complete. Other existing files, such as devices and pipes, are written to
 // directly.
 func writeFile(path string, body io.Reader, got control.Fetched) error {
 	info, err := os.Stat(path)
@@ -84,38 +85,40 @@ func writeFile(path string, body io.Reader, got control.Fetched) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(copyWhole(f, body, got), f.Close())
+		return errors.Join(copyVerified(f, body, got), f.Close())
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
-	return replace(followed(path), info, body, got)
+	return replaceFile(resolveSymlinks(path), info, body, got)
 }
 
-// followed returns the path at the end of a chain of symbolic links. That file need not exist.
-func followed(path string) string {
+// resolveSymlinks returns the final target of a chain of symbolic links. Unlike with
+// filepath.EvalSymlinks, the target need not exist.
+func resolveSymlinks(path string) string {
 	for {
 		to, err := os.Readlink(path)
-		if err != nil { // no link
+		if err != nil { // path is not a link
 			return path
 		}
 		if !filepath.IsAbs(to) {
-			dir, _ := filepath.Split(path) // not cleaned, because .. counts from where a link leads
+			dir, _ := filepath.Split(path) // not cleaned: ".." is relative to a link's target
 			to = dir + to
 		}
 		path = to
 	}
 }
 
-// replace writes a file beside path, and moves it to path when it is complete. old is the file
-// that is there now, or nil. Its permissions are kept.
-func replace(path string, old fs.FileInfo, body io.Reader, got control.Fetched) error {
-	// A folder of its own avoids a clash of names, and lets the file have the usual permissions.
-	beside, err := os.MkdirTemp(filepath.Dir(path), ".tapestry-get-*")
+// replaceFile writes body to a temporary file next to path and renames it when it is complete. old
+// describes the existing file, whose permissions are kept, or is nil.
+func replaceFile(path string, old fs.FileInfo, body io.Reader, got control.Fetched) error {
+	// A temporary directory avoids name clashes and, unlike os.CreateTemp, lets the file have default
+	// permissions.
+	tempDir, err := os.MkdirTemp(filepath.Dir(path), ".tapestry-get-*")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(beside)
-	f, err := os.Create(filepath.Join(beside, "part"))
+	defer os.RemoveAll(tempDir)
+	f, err := os.Create(filepath.Join(tempDir, "part"))
 	if err != nil {
 		return err
 	}
@@ -123,7 +126,7 @@ func replace(path string, old fs.FileInfo, body io.Reader, got control.Fetched) 
 		err = f.Chmod(old.Mode().Perm())
 	}
 	if err == nil {
-		err = copyWhole(f, body, got)
+		err = copyVerified(f, body, got)
 	}
 	if err != nil {
 		return errors.Join(err, f.Close())
@@ -131,9 +134,9 @@ func replace(path string, old fs.FileInfo, body io.Reader, got control.Fetched) 
 	return disk.Place(f, path)
 }
 
-// copyWhole copies what the daemon sends, and checks its hash again, because the connection to the
-// daemon can break as well.
-func copyWhole(to io.Writer, body io.Reader, got control.Fetched) error {
+// copyVerified copies body and verifies its hash. The daemon has verified the file already, but the
+// connection to the daemon can break too.
+func copyVerified(to io.Writer, body io.Reader, got control.Fetched) error {
 	g, err := tapestry.GUIDFromReader(io.TeeReader(body, to))
 	if err != nil {
 		return err

@@ -11,13 +11,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// put writes text to path with writeFile. The daemon has announced the hash of whole.
+// put calls writeFile with the body text and the expected hash of whole.
 func put(path, text, whole string) error {
 	return writeFile(path, strings.NewReader(text), control.Fetched{GUID: tapestry.GUIDFromBytes([]byte(whole))})
 }
 
-// holds checks the contents of all files in dir. Other files must not exist, but links may.
-func holds(t *testing.T, dir string, want map[string]string) {
+// checkFiles checks that dir contains exactly the files in want, apart from symbolic links.
+func checkFiles(t *testing.T, dir string, want map[string]string) {
 	t.Helper()
 	for name, text := range want {
 		if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(got) != text {
@@ -35,7 +35,7 @@ func holds(t *testing.T, dir string, want map[string]string) {
 	}
 }
 
-func TestAFetchedFileReplacesNoOther(t *testing.T) {
+func TestWriteFileReplacesAtomically(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "got")
 	for name, text := range map[string]string{"got": "old", "got.part": "mine"} {
@@ -44,19 +44,19 @@ func TestAFetchedFileReplacesNoOther(t *testing.T) {
 		}
 	}
 	if err := put(path, "hal", "half"); err == nil {
-		t.Error("half a file was taken for a whole one")
+		t.Error("a truncated file was accepted")
 	}
-	holds(t, dir, map[string]string{"got": "old", "got.part": "mine"})
+	checkFiles(t, dir, map[string]string{"got": "old", "got.part": "mine"})
 	if err := put(path, "new", "new"); err != nil {
 		t.Error(err)
 	}
-	holds(t, dir, map[string]string{"got": "new", "got.part": "mine"})
+	checkFiles(t, dir, map[string]string{"got": "new", "got.part": "mine"})
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o640 {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
 }
 
-func TestAFetchedFileGoesWhereLinksLead(t *testing.T) {
+func TestWriteFileFollowsSymlinks(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "folder"), 0o700); err != nil {
 		t.Fatal(err)
@@ -70,19 +70,19 @@ func TestAFetchedFileGoesWhereLinksLead(t *testing.T) {
 		if err := put(filepath.Join(dir, "first"), text, text); err != nil {
 			t.Error(err)
 		}
-		holds(t, filepath.Join(dir, "folder"), map[string]string{"file": text})
+		checkFiles(t, filepath.Join(dir, "folder"), map[string]string{"file": text})
 	}
 	if to, err := os.Readlink(filepath.Join(dir, "first")); err != nil || to != "second" {
-		t.Errorf("the link leads to %q, %v", to, err)
+		t.Errorf("the link points to %q, %v", to, err)
 	}
 }
 
-func TestAFetchedFileGoesThroughAPipe(t *testing.T) {
+func TestWriteFileToPipe(t *testing.T) {
 	pipe := filepath.Join(t.TempDir(), "pipe")
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f, err := os.OpenFile(pipe, os.O_RDWR, 0) // open both ends, so that opening does not wait
+	f, err := os.OpenFile(pipe, os.O_RDWR, 0) // open both ends, so that open does not block
 	if err != nil {
 		t.Fatal(err)
 	}

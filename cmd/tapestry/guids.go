@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
 
-// parseGUID reads an argument that names an object of an application.
+// parseGUID parses an argument that identifies an object of app. Its errors are usage errors.
 func parseGUID(app tapestry.AppID, arg string) (tapestry.GUID, error) {
 	g, err := content.ParseObject(app, arg)
 	if err != nil {
@@ -19,12 +19,11 @@ func parseGUID(app tapestry.AppID, arg string) (tapestry.GUID, error) {
 	return g, nil
 }
 
-// errTwoObjects is the error for a line with more than one object. It is not clear which one is
-// meant.
-var errTwoObjects = errors.New("the line names more than one object: want one in each line")
+// errTwoObjects is returned for an ambiguous line, one that lists more than one object.
+var errTwoObjects = errors.New("the line lists more than one object: want one per line")
 
-// parseEntry reads one line of a list of objects. Programs and spreadsheets write more columns
-// after the object, such as its size and name.
+// parseEntry parses one line of an object list. It ignores further columns, such as the size and
+// name that tools and spreadsheets append.
 func parseEntry(text string) (tapestry.GUID, error) {
 	g, err := tapestry.ParseGUID(text)
 	if err == nil {
@@ -34,19 +33,19 @@ func parseEntry(text string) (tapestry.GUID, error) {
 	if len(cells) < 2 {
 		return g, err
 	}
-	g, none := tapestry.ParseGUID(cells[0])
+	g, firstErr := tapestry.ParseGUID(cells[0])
 	for _, cell := range cells[1:] {
-		if _, not := tapestry.ParseGUID(cell); not == nil {
+		if _, cellErr := tapestry.ParseGUID(cell); cellErr == nil {
 			return g, errTwoObjects
 		}
 	}
-	return g, none
+	return g, firstErr
 }
 
-// headings are usual titles of a column of objects.
+// headings are common titles of a column of object IDs.
 var headings = []string{"cid", "cids", "guid", "guids", "hash", "hashes", "id", "key", "multihash", "multihashes", "object", "objects"}
 
-// isHeading reports whether text, which names no object, is the title of a column.
+// isHeading reports whether text, which did not parse as an object, is a header row.
 func isHeading(text string) bool {
 	words := strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return !unicode.IsLetter(r) })
 	return len(words) > 0 && slices.Contains(headings, words[0])

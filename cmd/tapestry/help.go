@@ -10,10 +10,11 @@ import (
 // helpWidth is the width of help texts, in columns.
 const helpWidth = 80
 
-// foldHelp breaks the long lines in the help of root and all commands below it. It breaks those of
-// flags in the finished text: with a template of its own, the program would be a fifth larger.
-func foldHelp(root *cobra.Command) {
-	foldLong(root)
+// wrapHelp wraps the help of root and all its subcommands to helpWidth. Flag descriptions are
+// wrapped by post-processing the usage text, because a custom template would link in text/template
+// and grow the binary by a fifth.
+func wrapHelp(root *cobra.Command) {
+	wrapLong(root)
 	plain := root.UsageFunc()
 	root.SetUsageFunc(func(cmd *cobra.Command) error {
 		out, text := cmd.OutOrStderr(), new(bytes.Buffer)
@@ -34,18 +35,18 @@ func foldHelp(root *cobra.Command) {
 	})
 }
 
-// foldLong breaks the paragraphs of the long descriptions anew. A paragraph that begins
-// with a space stays.
-func foldLong(cmd *cobra.Command) {
+// wrapLong rewraps the long descriptions of cmd and its subcommands. Paragraphs that start with a
+// space are preformatted and left alone.
+func wrapLong(cmd *cobra.Command) {
 	var all []string
 	for part := range strings.SplitSeq(cmd.Long, "\n\n") {
 		if !strings.HasPrefix(part, " ") {
-			part = strings.Join(fold(strings.ReplaceAll(part, "\n", " "), helpWidth), "\n")
+			part = strings.Join(wrap(strings.ReplaceAll(part, "\n", " "), helpWidth), "\n")
 		}
 		all = append(all, part)
 	}
 	cmd.Long = strings.Join(all, "\n\n")
 	for _, sub := range cmd.Commands() {
-		foldLong(sub)
+		wrapLong(sub)
 	}
 }

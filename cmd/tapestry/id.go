@@ -12,12 +12,12 @@ import (
 func (c *cli) id() *cobra.Command {
 	return &cobra.Command{
 		Use:   "id",
-		Short: "Print the IDs of this node",
-		Long: `id prints the node's ID and its libp2p peer ID. It reads the key in the state directory, so
-the daemon need not run.`,
+		Short: "Print this node's IDs",
+		Long: `Print the node ID and the libp2p peer ID. They are derived from the key in the state
+directory, so the daemon does not need to be running.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := c.settings(cmd)
+			cfg, err := c.loadConfig(cmd)
 			if err != nil {
 				return err
 			}

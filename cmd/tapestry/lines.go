@@ -10,54 +10,53 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// pause is how long an object waits for others that can be sent in the same portion.
-const pause = 200 * time.Millisecond
+// flushDelay is how long a partial chunk waits for more objects before it is sent.
+const flushDelay = 200 * time.Millisecond
 
-// lineReader reads objects from a stream with one object per line. It reports lines without an
-// object, and skips them.
+// lineReader reads one object per line from a stream. It reports and skips invalid lines.
 type lineReader struct {
-	came    <-chan line // closed at the end of the stream
+	lines   <-chan line // closed at the end of the stream
 	err     io.Writer
-	from    string
-	begun   bool // a line was read already
+	source  string
+	begun   bool // the first line has been read
 	invalid int
 }
 
-// line is one line of a stream. With an input.ErrLine only this line is unusable. Any other error
-// ends the stream.
+// line is one line of input. An input.ErrLine invalidates only this line; any other error ends the
+// stream.
 type line struct {
 	input.Line
 	err error
 }
 
-func linesOf(in io.Reader, err io.Writer, from string) *lineReader {
-	came := make(chan line, portion)
+func newLineReader(in io.Reader, err io.Writer, source string) *lineReader {
+	lines := make(chan line, chunkSize)
 	go func() {
-		defer close(came)
-		for l, err := range input.Lines(from, in) {
-			came <- line{l, err}
+		defer close(lines)
+		for l, err := range input.Lines(source, in) {
+			lines <- line{l, err}
 		}
 	}()
-	return &lineReader{came: came, err: err, from: from}
+	return &lineReader{lines: lines, err: err, source: source}
 }
 
-// next returns a full portion, or what has come when the stream pauses. more says whether the
-// stream goes on.
+// next returns the next chunk. The chunk is partial if the stream ends or stalls for flushDelay.
+// more reports whether the stream continues.
 func (r *lineReader) next() (guids []tapestry.GUID, more bool, err error) {
-	var paused <-chan time.Time // nil, which never fires, until there is an object
-	for len(guids) < portion {
-		if len(guids) > 0 && len(r.came) == 0 && paused == nil {
-			paused = time.After(pause)
+	var flush <-chan time.Time // nil, and so never ready, while the chunk is empty
+	for len(guids) < chunkSize {
+		if len(guids) > 0 && len(r.lines) == 0 && flush == nil {
+			flush = time.After(flushDelay)
 		}
 		select {
-		case <-paused:
+		case <-flush:
 			return guids, true, nil
-		case l, open := <-r.came:
+		case l, open := <-r.lines:
 			switch {
 			case !open:
 				return guids, false, nil
-			case l.ends():
-				return guids, false, fmt.Errorf("%s, line %d: %w", r.from, l.Number, errors.Unwrap(l.err))
+			case l.fatal():
+				return guids, false, fmt.Errorf("%s, line %d: %w", r.source, l.Number, errors.Unwrap(l.err))
 			}
 			guids = r.parse(guids, l)
 		}
@@ -65,13 +64,13 @@ func (r *lineReader) next() (guids []tapestry.GUID, more bool, err error) {
 	return guids, true, nil
 }
 
-// ends reports whether nothing can be read after this line.
-func (l line) ends() bool { return l.err != nil && !errors.Is(l.err, input.ErrLine) }
+// fatal reports whether the line's error ends the stream.
+func (l line) fatal() bool { return l.err != nil && !errors.Is(l.err, input.ErrLine) }
 
 func (r *lineReader) parse(guids []tapestry.GUID, l line) []tapestry.GUID {
 	first := !r.begun
 	r.begun = true
-	g, err := tapestry.GUID{}, errors.Unwrap(l.err) // the line number is printed below
+	g, err := tapestry.GUID{}, errors.Unwrap(l.err) // drop the line number, which is printed below
 	if err == nil {
 		g, err = parseEntry(l.Text)
 	}
@@ -81,30 +80,32 @@ func (r *lineReader) parse(guids []tapestry.GUID, l line) []tapestry.GUID {
 	case first && isHeading(l.Text):
 		return guids
 	}
-	if r.invalid++; r.invalid <= mostShown {
-		fmt.Fprintf(r.err, "%s, line %d: %v\n", r.from, l.Number, err)
+	r.invalid++
+	if r.invalid <= maxShown {
+		fmt.Fprintf(r.err, "%s, line %d: %v\n", r.source, l.Number, err)
 	}
 	return guids
 }
 
-// rest reads the objects that are left, a portion at a time. It stops at the end of the stream, or
-// when the stream has been silent for restPause.
-func (r *lineReader) rest(take func([]tapestry.GUID)) {
-	silence := time.NewTimer(restPause)
-	defer silence.Stop()
-	enough := time.After(restMost)
+// drain passes the remaining objects to take in chunks. It stops at the end of the stream, after
+// drainIdleTimeout without input, or after drainTotalTimeout.
+func (r *lineReader) drain(take func([]tapestry.GUID)) {
+	idle := time.NewTimer(drainIdleTimeout)
+	defer idle.Stop()
+	deadline := time.After(drainTotalTimeout)
 	for over := false; !over; {
 		var guids []tapestry.GUID
-		for !over && len(guids) < portion {
+		for !over && len(guids) < chunkSize {
 			select {
-			case l, open := <-r.came:
-				if over = !open || l.ends(); !over {
+			case l, open := <-r.lines:
+				over = !open || l.fatal()
+				if !over {
 					guids = r.parse(guids, l)
-					silence.Reset(restPause)
+					idle.Reset(drainIdleTimeout)
 				}
-			case <-silence.C:
+			case <-idle.C:
 				over = true
-			case <-enough:
+			case <-deadline:
 				over = true
 			}
 		}
@@ -112,9 +113,8 @@ func (r *lineReader) rest(take func([]tapestry.GUID)) {
 	}
 }
 
-// Standard input may never end. rest waits for restPause for the next line, and for restMost in
-// total.
+// Timeouts of drain, which needs them because standard input may never end.
 const (
-	restPause = 2 * time.Second
-	restMost  = time.Minute
+	drainIdleTimeout  = 2 * time.Second
+	drainTotalTimeout = time.Minute
 )

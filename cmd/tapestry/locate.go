@@ -15,15 +15,17 @@ func (c *cli) locate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "locate GUID",
 		Short: "List the servers of an object, nearest first",
-		Long: `locate finds the servers of an object, and measures the round-trip time to the nearest ones. A
-time with ~ before it is an estimate. The exit code is 3 if the object's roots agree that it has
-no server, and 4 if the roots cannot be reached or no server answers.
+		Long: `Look up the servers of an object and measure the round-trip time to the nearest ones. Estimated
+times are prefixed with "~". A published file can also be given by its SHA-256 or its raw CID.
 
-With --prefer, servers whose zone begins like the given one come first. With --local-only, only
-servers in the given zone are listed. --fresh asks the roots themselves, so that a server that
-has just withdrawn the object is not listed.
+With --prefer, servers are ordered by how closely their zone matches the given one. With
+--local-only, only servers in the given zone are listed. --fresh queries the object's roots
+directly, so that a server that has just withdrawn the object is not listed.
 
-A published file is also found by the SHA-256 of its bytes and by its raw CID.`,
+The exit code is 3 if the roots agree that the object has no server, and 4 if the roots are
+unreachable or no server responds.`,
+		Example: `  tapestry locate 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c
+  tapestry locate --prefer eu/frankfurt 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			g, err := parseGUID(tapestry.AppID(app), args[0])
@@ -46,13 +48,13 @@ A published file is also found by the SHA-256 of its bytes and by its raw CID.`,
 		},
 	}
 	appFlag(cmd, &app)
-	cmd.Flags().BoolVar(&q.First, "first", false, "take the first answer and measure nothing")
-	cmd.Flags().BoolVar(&q.All, "all", false, "list every server that any root knows, in the order in which they are named")
-	cmd.Flags().BoolVar(&q.Fresh, "fresh", false, "believe only the object's roots")
-	cmd.Flags().StringVar(&prefer, "prefer", "", "name servers in this zone first")
-	cmd.Flags().StringVar(&only, "local-only", "", "name no servers but those in this zone")
+	cmd.Flags().BoolVar(&q.First, "first", false, "return the first response, without measuring round-trip times")
+	cmd.Flags().BoolVar(&q.All, "all", false, "list every server known to any root, in the order received")
+	cmd.Flags().BoolVar(&q.Fresh, "fresh", false, "accept responses only from the object's roots")
+	cmd.Flags().StringVar(&prefer, "prefer", "", "list servers in this zone first")
+	cmd.Flags().StringVar(&only, "local-only", "", "list only servers in this zone")
 	cmd.MarkFlagsMutuallyExclusive("prefer", "local-only")
-	cmd.Flags().IntVar(&q.Limit, "limit", 0, "list at most this many servers (default: 4)")
+	cmd.Flags().IntVar(&q.Limit, "limit", 0, "maximum number of servers to list (default: 4)")
 	return cmd
 }
 
@@ -60,10 +62,12 @@ func (c *cli) explain() *cobra.Command {
 	var app string
 	cmd := &cobra.Command{
 		Use:   "explain GUID",
-		Short: "Show a search for an object hop by hop",
-		Long: `explain searches for an object and shows the path to each of its roots. For every node on it,
-explain prints the rule by which the node chose the next one, the slot of its neighbor map (level
-and digit), how many pointers to the object it had, and how long the link and the node took. The exit code is 0 even if there is no such object.`,
+		Short: "Trace an object lookup hop by hop",
+		Long: `Look up an object and show the path to each of its roots. For every hop, print the routing
+rule that chose the next node, the neighbor map slot (level and digit), the number of pointers
+to the object, the link's round-trip time and the processing time.
+
+The exit code is 0 even if the object does not exist.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			g, err := parseGUID(tapestry.AppID(app), args[0])

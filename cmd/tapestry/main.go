@@ -1,11 +1,12 @@
-// Command tapestry runs a node of an overlay and talks to it: it publishes files, finds and
-// fetches the nearest copy, and sends messages to objects and nodes.
+// Command tapestry runs and controls an overlay node. It publishes files, locates and fetches the
+// nearest copy, and sends messages to objects and nodes.
 //
-// Every subcommand takes --json and ends with one of the exit codes 0 (done), 1 (error), 2
-// (usage), 3 (not found), 4 (timeout, the overlay could not tell, or no server answers) and 5 (no
-// daemon). Results go to standard output, everything else to standard error. Each subcommand has a
-// file of its own. The code behind them is in the folders config, control, content, daemon and
-// demo.
+// Every subcommand accepts --json. Results go to standard output, everything else to standard
+// error. The exit code is 0 (success), 1 (error), 2 (usage), 3 (not found), 4 (timeout,
+// indeterminate result, or no server responds) or 5 (no daemon).
+//
+// This package only parses arguments and prints results, with one file per subcommand. Most
+// subcommands call a running daemon (package daemon) through its control API (package control).
 package main
 
 import "os"

@@ -9,14 +9,14 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// fullOnly returns the commands that the small program lacks (-tags slim).
-func (c *cli) fullOnly() []*cobra.Command { return []*cobra.Command{c.sim(), c.man()} }
+// fullBuildCommands returns the commands that the slim build (-tags slim) omits.
+func (c *cli) fullBuildCommands() []*cobra.Command { return []*cobra.Command{c.sim(), c.man()} }
 
-// man writes the manual pages, which have the same text as --help. Packages have them.
+// man returns the hidden command that generates manual pages from the help texts, for packaging.
 func (c *cli) man() *cobra.Command {
 	return &cobra.Command{
-		Use:    "man FOLDER",
-		Short:  "Write the manual pages into a folder",
+		Use:    "man DIR",
+		Short:  "Write the manual pages to a directory",
 		Args:   cobra.ExactArgs(1),
 		Hidden: true,
 		RunE: func(cmd *cobra.Command, args []string) error {

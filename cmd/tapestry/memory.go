@@ -11,23 +11,23 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-// resizeCheck is how often the memory limit is read again: Kubernetes can change it for a running
-// container.
-const resizeCheck = time.Minute
+// memoryLimitInterval is how often the cgroup's memory limit is reread. Kubernetes can resize a
+// running container.
+const memoryLimitInterval = time.Minute
 
-// manageMemory tunes Go's garbage collector, unless GOGC and GOMEMLIMIT are set. It runs with
-// GOGC=50, because nearly all of a daemon's memory is long-lived: this saves a quarter of the
-// memory for hardly more processor time (docs/scale.md). The memory limit is 90 % of that of the
-// container or service. The rest is for memory that Go does not count.
+// manageMemory tunes the garbage collector unless GOGC and GOMEMLIMIT are set. Nearly all of a
+// daemon's heap is long-lived, so GOGC=50 saves a quarter of the memory for little extra CPU time
+// (docs/scale.md). The memory limit is 90 % of the cgroup's, which leaves room for memory that the
+// Go runtime does not account for.
 func manageMemory(ctx context.Context, log *slog.Logger) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(50)
 	}
-	limit, err := memlimit.Set(memlimit.WithRefreshInterval(ctx, resizeCheck))
+	limit, err := memlimit.Set(memlimit.WithRefreshInterval(ctx, memoryLimitInterval))
 	switch {
 	case errors.Is(err, memlimit.ErrNoCgroup), errors.Is(err, memlimit.ErrCgroupsNotSupported), errors.Is(err, os.ErrNotExist):
 	case err != nil:
-		log.Warn("the memory limit of the container or service cannot be read: set GOMEMLIMIT to 90 % of it", "error", err)
+		log.Warn("cannot read the memory limit of the container or service: set GOMEMLIMIT to 90 % of it", "error", err)
 	default:
 		log.Debug("memory", "GOMEMLIMIT", limit)
 	}

@@ -8,16 +8,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
 )
 
-// usualRegistries are those for which Podman gets entries if none is named.
-var usualRegistries = []string{"docker.io", "ghcr.io", "quay.io", "registry.k8s.io"}
+// defaultRegistries are the registries that Podman is configured for unless --registry is given.
+var defaultRegistries = []string{"docker.io", "ghcr.io", "quay.io", "registry.k8s.io"}
 
 func (c *cli) mirror() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "mirror",
-		Short: "Have containerd, Podman or Docker pull by this machine's mirror",
-		Long: `mirror changes the settings of programs that pull container images, so that they ask the mirror
-of this machine first (tapestry daemon --mirror). If the mirror is off, they go to the registry
-as before.`,
+		Short: "Configure containerd, Podman or Docker to use the local mirror",
+		Long: `Configure a container runtime to pull images through this host's mirror (see "tapestry daemon
+--mirror"). If the mirror is not running, the runtime falls back to the registry.`,
 		Example: `  sudo tapestry mirror install containerd
   sudo tapestry mirror uninstall containerd`,
 		Args: cobra.NoArgs,
@@ -26,11 +25,11 @@ as before.`,
 	var at, root string
 	flags := cmd.PersistentFlags()
 	flags.StringVar(&at, "at", "127.0.0.1:5050", "host:port of the mirror")
-	flags.StringVar(&root, "root", "/", "root of the file system with the settings")
+	flags.StringVar(&root, "root", "/", "root of the file system that holds the runtime's configuration")
 	var registries []string
 	install := &cobra.Command{
 		Use:   "install containerd|podman|docker",
-		Short: "Have a program ask the mirror first",
+		Short: "Add the mirror to a container runtime's configuration",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			p, err := pullers.Find(args[0])
@@ -44,10 +43,10 @@ as before.`,
 			return c.printChange(path, p.Next)
 		},
 	}
-	install.Flags().StringArrayVar(&registries, "registry", usualRegistries, "registry whose images Podman gets by the mirror; repeat it for more")
+	install.Flags().StringArrayVar(&registries, "registry", defaultRegistries, "registry that Podman pulls through the mirror; repeatable")
 	cmd.AddCommand(install, &cobra.Command{
 		Use:   "uninstall containerd|podman|docker",
-		Short: "Undo that",
+		Short: "Remove the mirror from a container runtime's configuration",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			p, err := pullers.Find(args[0])
@@ -64,10 +63,10 @@ as before.`,
 	return cmd
 }
 
-// printChange prints which file was changed, and what to do next.
+// printChange prints the file that was changed and the command to run next.
 func (c *cli) printChange(path, next string) error {
 	about := struct {
-		Changed string `json:"changed"` // empty: nothing
+		Changed string `json:"changed"` // empty if no file was changed
 		Next    string `json:"next,omitempty"`
 	}{path, next}
 	if path == "" {

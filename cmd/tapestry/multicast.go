@@ -13,12 +13,12 @@ func (c *cli) multicast() *cobra.Command {
 	var app, prefix string
 	cmd := &cobra.Command{
 		Use:   "multicast MESSAGE",
-		Short: "Send a message to all nodes, or to those whose IDs share a prefix",
-		Long: `multicast sends a message of up to 64 KiB to all nodes of the overlay, this one included. With
---prefix it goes only to nodes whose ID begins with these hex digits.
+		Short: "Send a message to all nodes, or to all under an ID prefix",
+		Long: `Send a message of up to 64 KiB to every node of the overlay, including this one. With --prefix,
+send it only to the nodes whose ID starts with the given hex digits.
 
-It waits for the answers, and prints how many nodes got the message and how many handled it.
-The exit code is 4 if a part of the overlay did not answer in time.`,
+The command waits for the acknowledgements and prints how many nodes received the message and
+how many handled it. The exit code is 4 if part of the overlay did not respond in time.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := tapestry.ParsePrefix(prefix); err != nil {
@@ -37,11 +37,11 @@ The exit code is 4 if a part of the overlay did not answer in time.`,
 			if err := c.print(a, func(w io.Writer) { multicastTable(w, a) }); err != nil || a.Failed == 0 {
 				return err
 			}
-			return partlyError{&control.Error{Code: control.Unknown, Message: fmt.Sprintf("%s of the overlay did not answer", count(a.Failed, "part"))}}
+			return partialError{&control.Error{Code: control.Unknown, Message: fmt.Sprintf("%s of the overlay did not respond", count(a.Failed, "part"))}}
 		},
 	}
 	appFlag(cmd, &app)
-	cmd.Flags().StringVar(&prefix, "prefix", "", "hex digits that the IDs begin with (default: all nodes)")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "node ID prefix, in hex digits (default: all nodes)")
 	return cmd
 }
 

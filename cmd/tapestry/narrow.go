@@ -8,25 +8,26 @@ import (
 	"golang.org/x/term"
 )
 
-// leastColumns is how narrow a terminal may be for text to be broken at its width.
-const leastColumns = 40
+// minColumns is the narrowest terminal for which text is wrapped.
+const minColumns = 40
 
-// columns is how many columns the terminal has to which the command writes. It is 0 if the output
-// is a file or a pipe: there, each entry stays on one line.
+// columns returns the width of the terminal on standard output. It returns 0, which disables
+// wrapping, for files, pipes and very narrow terminals.
 func (c *cli) columns() int {
 	f, ok := c.out.(*os.File)
 	if !ok {
 		return 0
 	}
 	width, _, err := term.GetSize(int(f.Fd()))
-	if err != nil || width < leastColumns {
+	if err != nil || width < minColumns {
 		return 0
 	}
 	return width
 }
 
-// fold breaks text into lines of at most width characters. Words stay whole, also longer ones.
-func fold(text string, width int) (lines []string) {
+// wrap breaks text into lines of at most width characters. It never splits a word, even a longer
+// one.
+func wrap(text string, width int) (lines []string) {
 	line, _, _ := strings.Cut(text, " ")
 	for at := len(line); at < len(text); {
 		word, _, _ := strings.Cut(text[at+1:], " ")
@@ -40,12 +41,12 @@ func fold(text string, width int) (lines []string) {
 	return append(lines, line)
 }
 
-// foldTables breaks texts that would not fit beside their names. Tabs separate the cells of tables.
-// Lines with more than two cells stay whole: the last one is often the name of a file.
-func foldTables(text string, width int) string {
+// wrapTables wraps prose and the values of two-column tables, whose cells are separated by tabs.
+// Rows with more cells are left alone, because their last cell is often a file name.
+func wrapTables(text string, width int) string {
 	var out, table []string
 	flush := func() {
-		out, table = append(out, foldTable(table, width)...), nil
+		out, table = append(out, wrapTable(table, width)...), nil
 	}
 	for line := range strings.SplitSeq(text, "\n") {
 		if strings.Contains(line, "\t") {
@@ -54,7 +55,7 @@ func foldTables(text string, width int) string {
 		}
 		flush()
 		if isProse(line) {
-			out = append(out, fold(line, width)...)
+			out = append(out, wrap(line, width)...)
 		} else {
 			out = append(out, line)
 		}
@@ -63,10 +64,10 @@ func foldTables(text string, width int) string {
 	return strings.Join(out, "\n")
 }
 
-// isProse reports whether a line may be broken anew. Commands and lists are indented, and may not.
+// isProse reports whether a line may be wrapped. Indented or aligned lines are commands or lists.
 func isProse(line string) bool { return !strings.HasPrefix(line, " ") && !strings.Contains(line, "  ") }
 
-func foldTable(lines []string, width int) (folded []string) {
+func wrapTable(lines []string, width int) (wrapped []string) {
 	widest := 0
 	for _, line := range lines {
 		name, _, _ := strings.Cut(line, "\t")
@@ -76,17 +77,17 @@ func foldTable(lines []string, width int) (folded []string) {
 	for _, line := range lines {
 		at := strings.IndexByte(line, '\t') + 1
 		last := line[at:]
-		if strings.Count(line, "\t") > 1 || left < leastColumns/2 || utf8.RuneCountInString(last) <= left {
-			folded = append(folded, line)
+		if strings.Count(line, "\t") > 1 || left < minColumns/2 || utf8.RuneCountInString(last) <= left {
+			wrapped = append(wrapped, line)
 			continue
 		}
-		for i, part := range fold(last, left) {
+		for i, part := range wrap(last, left) {
 			if i == 0 {
-				folded = append(folded, line[:at]+part)
+				wrapped = append(wrapped, line[:at]+part)
 			} else {
-				folded = append(folded, "\t"+part)
+				wrapped = append(wrapped, "\t"+part)
 			}
 		}
 	}
-	return folded
+	return wrapped
 }

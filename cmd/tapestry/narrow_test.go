@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTablesFitTheTerminal(t *testing.T) {
+func TestWrapTables(t *testing.T) {
 	address := "/ip4/127.0.0.1/tcp/4701/p2p/12D3KooWRAMXhWFCM2rfajs56bXaecZSaUazpeJTF9P6wksyEK58"
 	in := strings.Join([]string{
 		"state\tactive",
@@ -24,11 +24,11 @@ func TestTablesFitTheTerminal(t *testing.T) {
 		"its end.",
 		"",
 	}, "\n")
-	if got := foldTables(in, 40); got != want {
+	if got := wrapTables(in, 40); got != want {
 		t.Errorf("%s", got)
 	}
 	in = "trouble\tnone of the seeds has answered for 3 minutes"
-	if got, want := foldTables(in, 40), "trouble\tnone of the seeds has answered\n\tfor 3 minutes"; got != want {
+	if got, want := wrapTables(in, 40), "trouble\tnone of the seeds has answered\n\tfor 3 minutes"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

@@ -14,17 +14,17 @@ import (
 )
 
 func (c *cli) nodes() *cobra.Command {
-	var q nodesQuestion
+	var q nodesOptions
 	cmd := &cobra.Command{
 		Use:   "nodes",
-		Short: "List all nodes of the overlay with what they say about themselves",
-		Long: `nodes asks all nodes, and prints what each says about itself: its version, zone and mode, and
-what was set with tapestry daemon --attribute NAME=VALUE. Clients of the overlay are not asked.
+		Short: "List all nodes of the overlay and their attributes",
+		Long: `Query all nodes and print their attributes: version, zone, mode, and any that were set with
+"tapestry daemon --attribute NAME=VALUE". Nodes in client mode are not listed.
 
-The exit code is 4 if a part of the overlay did not answer in time.`,
+The exit code is 4 if part of the overlay did not respond in time.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return q.ask(cmd, c, func(nodes []tapestry.NodeInfo) error {
+			return q.run(cmd, c, func(nodes []tapestry.NodeInfo) error {
 				return c.print(nodes, func(w io.Writer) { nodesTable(w, nodes) })
 			})
 		},
@@ -61,22 +61,22 @@ func nodesTable(w io.Writer, nodes []tapestry.NodeInfo) {
 	}
 }
 
-// nodesQuestion is a question about the attributes of all nodes.
-type nodesQuestion struct {
+// nodesOptions holds the flags that the nodes and ask commands share.
+type nodesOptions struct {
 	prefix string
 	watch  bool
 }
 
-func (q *nodesQuestion) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&q.prefix, "prefix", "", "hex digits that the IDs begin with (default: all nodes)")
-	cmd.Flags().BoolVar(&q.watch, "watch", false, "ask again every two seconds until interrupted")
+func (q *nodesOptions) flags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&q.prefix, "prefix", "", "node ID prefix, in hex digits (default: all nodes)")
+	cmd.Flags().BoolVar(&q.watch, "watch", false, "repeat the query every two seconds until interrupted")
 }
 
-// watchEvery is how often --watch asks.
-const watchEvery = 2 * time.Second
+// watchInterval is the polling interval of --watch.
+const watchInterval = 2 * time.Second
 
-// ask gives the nodes to show, once or again and again.
-func (q *nodesQuestion) ask(cmd *cobra.Command, c *cli, show func([]tapestry.NodeInfo) error) error {
+// run fetches the node list and passes it to show, repeatedly with --watch.
+func (q *nodesOptions) run(cmd *cobra.Command, c *cli, show func([]tapestry.NodeInfo) error) error {
 	prefix, err := tapestry.ParsePrefix(q.prefix)
 	if err != nil {
 		return usageError{err}
@@ -95,7 +95,8 @@ func (q *nodesQuestion) ask(cmd *cobra.Command, c *cli, show func([]tapestry.Nod
 			return err
 		case !q.watch:
 			return missingParts(list)
-		case !job.Sleep(cmd.Context(), watchEvery):
+		}
+		if !job.Sleep(cmd.Context(), watchInterval) {
 			return context.Cause(cmd.Context())
 		}
 	}
@@ -106,6 +107,6 @@ func missingParts(list tapestry.NodeList) error {
 		return nil
 	}
 	first := list.Missing[0]
-	return partlyError{&control.Error{Code: control.Unknown, Message: fmt.Sprintf("%s did not answer; nodes whose IDs begin with %q: %s",
+	return partialError{&control.Error{Code: control.Unknown, Message: fmt.Sprintf("%s did not respond; nodes with the ID prefix %q: %s",
 		count(len(list.Missing), "part")+" of the overlay", first.Prefix, first.Reason)}}
 }

@@ -11,15 +11,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// objects lists what the daemon publishes.
 func (c *cli) objects() *cobra.Command {
 	var cids bool
 	cmd := &cobra.Command{
 		Use:   "objects",
 		Short: "List the files that this daemon publishes",
-		Long: `objects lists the files that this daemon publishes, and whether it can serve them. A file that
-was changed or deleted since is not served. Publish it again, or take it back by any of its
-names: tapestry unpublish takes the path, the GUID and the CID, also after the file is gone.`,
+		Long: `List the files that this daemon publishes and whether it can serve them. A file that was
+modified or deleted after publishing is not served; publish it again or unpublish it.
+"tapestry unpublish" accepts the path, the GUID or the CID, even if the file no longer exists.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, 0)

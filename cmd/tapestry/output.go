@@ -15,11 +15,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// columnGap is how far the columns of a table are apart.
+// columnGap is the number of spaces between table columns.
 const columnGap = 2
 
-// print shows a result: v as one line of JSON if the user asked for that, else the output of
-// human.
+// print writes a result to standard output: v as one line of JSON with --json, otherwise the text
+// that human produces, with its tab-separated columns aligned.
 func (c *cli) print(v any, human func(w io.Writer)) error {
 	if c.json {
 		return c.printJSONTo(c.out, v)
@@ -28,7 +28,7 @@ func (c *cli) print(v any, human func(w io.Writer)) error {
 	human(&cells)
 	whole := cells.String()
 	if width := c.columns(); width > 0 {
-		whole = foldTables(whole, width)
+		whole = wrapTables(whole, width)
 	}
 	w := tabwriter.NewWriter(&text, 0, 0, columnGap, ' ', 0)
 	if _, err := io.WriteString(w, whole); err != nil {
@@ -37,8 +37,8 @@ func (c *cli) print(v any, human func(w io.Writer)) error {
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	// All of it at once: in a file that also takes the log, no log line stands within a line of this.
-	_, err := terminal{c.out}.Write(text.Bytes())
+	// Use a single write, so that log lines cannot interleave when both go to the same file.
+	_, err := escapingWriter{c.out}.Write(text.Bytes())
 	return err
 }
 
@@ -48,23 +48,23 @@ func (c *cli) printJSONTo(w io.Writer, v any) error {
 	return e.Encode(v)
 }
 
-// terminal writes text for people. Control characters are escaped as in Go, for example \x1b.
-type terminal struct{ to io.Writer }
+// escapingWriter escapes terminal control characters as in Go source, for example \x1b.
+type escapingWriter struct{ to io.Writer }
 
-// Write writes p.
-func (t terminal) Write(p []byte) (int, error) {
-	_, err := io.WriteString(t.to, harmless(string(p)))
+// Write implements io.Writer.
+func (t escapingWriter) Write(p []byte) (int, error) {
+	_, err := io.WriteString(t.to, escape(string(p)))
 	return len(p), err
 }
 
-// harmless escapes the characters in text that control a terminal. Line ends and tabs stay.
-func harmless(text string) string {
-	if !strings.ContainsFunc(text, controls) {
+// escape escapes the terminal control characters in text, except newlines and tabs.
+func escape(text string) string {
+	if !strings.ContainsFunc(text, isControl) {
 		return text
 	}
 	var b strings.Builder
 	for _, r := range text {
-		if controls(r) {
+		if isControl(r) {
 			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
 		} else {
 			b.WriteRune(r)
@@ -73,15 +73,15 @@ func harmless(text string) string {
 	return b.String()
 }
 
-func controls(r rune) bool {
+func isControl(r rune) bool {
 	return r != '\n' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r))
 }
 
-// cells is text that already contains the tabs between several cells of a table.
+// cells is preformatted text that spans several table cells. row does not quote it.
 type cells string
 
-// row writes one line of a table. Text that would break the table, such as a file name with a line
-// end, is quoted.
+// row writes one table row. Values that would break the layout, such as a file name that contains a
+// newline, are quoted.
 func row(w io.Writer, all ...any) {
 	for i, cell := range all {
 		if i > 0 {
@@ -96,15 +96,15 @@ func row(w io.Writer, all ...any) {
 	fmt.Fprintln(w)
 }
 
-// quoted returns text, in quotes if a person could not read it on one line.
+// quoted returns text, quoted if it contains control characters or is not valid UTF-8.
 func quoted(text string) string {
-	if utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return r == '\n' || r == '\t' || controls(r) }) {
+	if utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return r == '\n' || r == '\t' || isControl(r) }) {
 		return text
 	}
 	return strconv.Quote(text)
 }
 
-// ms formats milliseconds for people.
+// ms formats a duration given in milliseconds.
 func ms(v float64) string {
 	d := time.Duration(v * float64(time.Millisecond))
 	switch {
@@ -116,7 +116,7 @@ func ms(v float64) string {
 	return d.Round(time.Microsecond).String()
 }
 
-// rtt formats a replica's round-trip time, and marks it if it is only an estimate.
+// rtt formats a replica's round-trip time. An estimate is prefixed with "~".
 func rtt(r control.Replica) string {
 	if r.Measured {
 		return ms(r.RTTMs)
@@ -124,7 +124,7 @@ func rtt(r control.Replica) string {
 	return "~" + ms(r.RTTMs)
 }
 
-// size formats a number of bytes for people.
+// size formats a byte count with a binary unit.
 func size(bytes int64) string {
 	const units = "KMGTPE"
 	if bytes < 1024 {
@@ -137,7 +137,7 @@ func size(bytes int64) string {
 	return fmt.Sprintf("%.1f %ciB", v, units[unit])
 }
 
-// count formats a number with its noun.
+// count formats n with the singular or plural of noun.
 func count(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
@@ -145,7 +145,7 @@ func count(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// firstAddr returns one address of a replica, and says how many more there are.
+// firstAddr returns a replica's first address and the number of further ones.
 func firstAddr(r control.Replica) string {
 	if len(r.Addrs) == 0 {
 		return "-"
@@ -156,7 +156,7 @@ func firstAddr(r control.Replica) string {
 	return fmt.Sprintf("%s (+%d)", r.Addrs[0], len(r.Addrs)-1)
 }
 
-// replicaTable writes replicas in the given order, which is nearest first.
+// replicaTable writes one row per replica, in the given order (nearest first).
 func replicaTable(w io.Writer, replicas []control.Replica) {
 	row(w, "SERVER", "RTT", "PEER", "ADDRESS")
 	for _, r := range replicas {
@@ -164,7 +164,7 @@ func replicaTable(w io.Writer, replicas []control.Replica) {
 	}
 }
 
-// lines puts texts below each other in one column of a table.
+// lines stacks texts in the second column of a table.
 func lines(texts []string) cells {
 	var all []string
 	for _, text := range texts {

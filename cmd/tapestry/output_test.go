@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestNamesCannotBreakATable(t *testing.T) {
+func TestPrintEscapesControlCharacters(t *testing.T) {
 	var out bytes.Buffer
 	c := &cli{out: &out}
 	err := c.print(nil, func(w io.Writer) {
@@ -32,9 +32,9 @@ text \x1b[2J\u202e of others
 	}
 }
 
-// A daemon's output and its log often go to one file. A log line within a line of output would be
-// read as part of it.
-func TestAResultIsWrittenAtOnce(t *testing.T) {
+// A daemon's output and log often go to the same file, where a log line must not land in the middle
+// of a line of output.
+func TestPrintUsesSingleWrite(t *testing.T) {
 	var out writes
 	c := &cli{out: &out}
 	err := c.print(nil, func(w io.Writer) {

@@ -13,23 +13,26 @@ import (
 )
 
 func (c *cli) publish() *cobra.Command {
-	many := stream{verb: "published", do: (*control.Client).PublishObjects}
+	many := bulkOptions{verb: "published", do: (*control.Client).PublishObjects}
 	cmd := &cobra.Command{
 		Use:   "publish FILE…",
-		Short: "Publish files, folders, or objects that another program serves",
-		Long: `publish offers files to the overlay, and all files in folders. A file's GUID is the SHA-256 of
-its bytes, cut to 40 hex digits. The daemon reads the files where they are. It serves them
-until unpublish, also after restarts and crashes.
+		Short: "Publish files, directories, or another application's objects",
+		Long: `Publish files, and directories recursively. A file's GUID is its SHA-256, truncated to 40 hex
+digits. The daemon serves the files in place until they are unpublished, across restarts and
+crashes.
 
-Files that cannot be read are listed as failed, and the others are published. Symbolic links in
-folders are left out, and so are the state directories of daemons, because they have secret keys.
+Unreadable files are listed as failed and the others are still published. Symbolic links inside
+directories are skipped, as are daemon state directories, which contain private keys.
 
-With --from, publish announces objects that another program on this machine serves. --app
-names that program's application. The list has one GUID, CID or multihash per line; empty
-lines and lines that begin with # are skipped. Publishing an object again does no harm. IPFS
-clients find what is published with --app providers. To publish what a Kubo has, use tapestry
-daemon --ipfs instead.`,
-		Example: `  tapestry publish photos
+With --from, publish objects that another application on this host serves; --app gives its
+application ID. The list has one GUID, CID or multihash per line. Blank lines and lines that
+start with # are ignored. Publishing is idempotent. IPFS clients find the objects published
+with "--app providers". To publish the content of a Kubo node, use "tapestry daemon --ipfs"
+instead.`,
+		Example: `  # Publish all files in a directory
+  tapestry publish photos
+
+  # Publish the objects that the application "weather" serves
   tapestry publish --app weather --from objects.txt`,
 		Args: many.args(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -52,14 +55,14 @@ daemon --ipfs instead.`,
 			a, err := client.Publish(bar.watch(cmd.Context()), q)
 			bar.clear()
 			if err != nil {
-				return hiddenFrom(err, err.Error(), q.Paths...)
+				return markInaccessible(err, err.Error(), q.Paths...)
 			}
 			if err := c.print(a, func(w io.Writer) { publishTable(w, a) }); err != nil {
 				return err
 			}
 			if len(a.Failed) > 0 {
 				first := a.Failed[0]
-				return hiddenFrom(fmt.Errorf("%s not published, the first because: %s", count(len(a.Failed), "file"), first.Reason), first.Reason, first.Path)
+				return markInaccessible(fmt.Errorf("%s not published; first error: %s", count(len(a.Failed), "file"), first.Reason), first.Reason, first.Path)
 			}
 			return nil
 		},
@@ -68,21 +71,23 @@ daemon --ipfs instead.`,
 	return cmd
 }
 
-// hiddenError says that the command can read a file that the daemon cannot read.
-type hiddenError struct{ error }
+// inaccessibleError marks a failure to publish a file that this process can read but the daemon
+// cannot.
+type inaccessibleError struct{ error }
 
 // Unwrap returns the daemon's error.
-func (e hiddenError) Unwrap() error { return e.error }
+func (e inaccessibleError) Unwrap() error { return e.error }
 
-// hiddenFrom marks err if the daemon cannot read one of the paths, but this command can.
-func hiddenFrom(err error, reason string, paths ...string) error {
+// markInaccessible wraps err in an inaccessibleError if the daemon failed to open a file and this
+// process can open one of paths.
+func markInaccessible(err error, reason string, paths ...string) error {
 	if control.CodeOf(err) == control.NoDaemon || !strings.Contains(reason, syscall.ENOENT.Error()) && !strings.Contains(reason, syscall.EACCES.Error()) {
 		return err
 	}
 	for _, path := range paths {
-		if f, opening := os.Open(path); opening == nil {
+		if f, openErr := os.Open(path); openErr == nil {
 			f.Close()
-			return hiddenError{err}
+			return inaccessibleError{err}
 		}
 	}
 	return err
@@ -98,7 +103,7 @@ func publishTable(w io.Writer, a control.PublishReply) {
 	}
 }
 
-// fileText names a file in a table: by its path, or by its URL if the path is not UTF-8.
+// fileText formats a file name for a table: its path, or its URL if the path is not valid UTF-8.
 func fileText(path string) string {
 	if url := control.FileURL(path); url != "" {
 		return url
@@ -106,7 +111,7 @@ func fileText(path string) string {
 	return path
 }
 
-// guidText formats a GUID for a table. A file that could not be read has none, and gets a dash.
+// guidText formats a GUID for a table. The zero GUID of an unreadable file is shown as a dash.
 func guidText(g tapestry.GUID) string {
 	if g.IsZero() {
 		return "-"

@@ -14,12 +14,13 @@ const reloadTimeout = 30 * time.Second
 func (c *cli) reload() *cobra.Command {
 	return &cobra.Command{
 		Use:   "reload",
-		Short: "Make the daemon read its settings again",
-		Long: `reload makes the daemon read its config file again, and the files of --allow-file,
---certificate-file, --revoked-file, --http-token-file and --ipfs-auth-file. Changes in these files
-take effect at once. Other changes need a restart, and reload lists them.
+		Short: "Reload the daemon's configuration",
+		Long: `Make the daemon reread its config file and the files given by --allow-file,
+--certificate-file, --revoked-file, --http-token-file and --ipfs-auth-file. Changes to the
+contents of those five files take effect immediately. Other changes need a restart, and the
+command lists them.
 
-If something is wrong, the command fails, and the daemon keeps its old settings.`,
+If the new configuration is invalid, the command fails and the daemon keeps the old one.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, reloadTimeout)

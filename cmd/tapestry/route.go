@@ -16,19 +16,19 @@ func (c *cli) route() *cobra.Command {
 	var node, surrogate, raced bool
 	cmd := &cobra.Command{
 		Use:   "route GUID|NODE MESSAGE",
-		Short: "Send a message to the nearest server of an object, or to a node",
-		Long: `route sends a message of up to 64 KiB and prints the reply. By default it goes to the nearest
-server of the object GUID, and is delivered at most once.
+		Short: "Send a message to an object's nearest server, or to a node",
+		Long: `Send a message of up to 64 KiB and print the reply. By default, the message goes to the nearest
+server of the object GUID and is delivered at most once.
 
-With --node it goes to the node with that ID or libp2p peer ID. With --surrogate it goes to
-the node responsible for that ID, whether or not a node has the ID itself.`,
+With --node, it goes to the node with the given node ID or libp2p peer ID. With --surrogate, it
+goes to the node responsible for the ID (its root), even if no node has exactly that ID.`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if node && surrogate {
-				return usageError{errors.New("--node and --surrogate: choose one")}
+				return usageError{errors.New("--node and --surrogate are mutually exclusive")}
 			}
 			if raced && (node || surrogate) {
-				return usageError{errors.New("--raced is for messages to objects")}
+				return usageError{errors.New("--raced applies only to messages to objects")}
 			}
 			to, target, err := parseTarget(tapestry.AppID(app), args[0])
 			if err != nil {
@@ -56,12 +56,13 @@ the node responsible for that ID, whether or not a node has the ID itself.`,
 	appFlag(cmd, &app)
 	cmd.Flags().BoolVar(&node, "node", false, "send to the node with this ID")
 	cmd.Flags().BoolVar(&surrogate, "surrogate", false, "send to the node responsible for this ID")
-	cmd.Flags().BoolVar(&raced, "raced", false, "send copies on several paths: faster, but several servers may get the message")
+	cmd.Flags().BoolVar(&raced, "raced", false, "send copies over several paths; faster, but more than one server may receive the message")
 	return cmd
 }
 
-// parseTarget reads the target of a message. 40 hex digits name an object unless a flag says
-// otherwise. A peer ID names a node. Anything else must be another name of an object.
+// parseTarget parses the destination of a message. A peer ID denotes a node. 40 hex digits denote
+// an object, unless a flag overrides that later. Anything else must be another form of object ID,
+// such as a CID.
 func parseTarget(app tapestry.AppID, text string) (tapestry.ID, control.Target, error) {
 	inner := input.Identifier(text)
 	if id, err := tapestry.ParseID(inner); err == nil {

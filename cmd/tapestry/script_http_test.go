@@ -12,12 +12,12 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-func request(ts *testscript.TestScript, neg bool, args []string) { answer(ts, neg, args, 0) }
+func request(ts *testscript.TestScript, neg bool, args []string) { pollHTTP(ts, neg, args, 0) }
 
-func await(ts *testscript.TestScript, neg bool, args []string) { answer(ts, neg, args, patience) }
+func await(ts *testscript.TestScript, neg bool, args []string) { pollHTTP(ts, neg, args, waitTimeout) }
 
-// answer repeats a request until the answer is as wanted, for at most this long.
-func answer(ts *testscript.TestScript, neg bool, args []string, most time.Duration) {
+// pollHTTP repeats a request until the response has the expected status or timeout has passed.
+func pollHTTP(ts *testscript.TestScript, neg bool, args []string, timeout time.Duration) {
 	if neg || len(args) < 3 {
 		ts.Fatalf("usage: http|await CODE METHOD URL [FILE [HEADER…]]")
 	}
@@ -34,13 +34,13 @@ func answer(ts *testscript.TestScript, neg bool, args []string, most time.Durati
 			ts.Check(err)
 			return
 		}
-		if time.Since(begin) >= most {
+		if time.Since(begin) >= timeout {
 			ts.Fatalf("%s %s: %d, want %s:\n%s", args[1], args[2], got, args[0], text)
 		}
 	}
 }
 
-// hold opens idle connections.
+// hold opens idle connections and keeps them until the script ends.
 func hold(ts *testscript.TestScript, _ bool, args []string) {
 	count, err := strconv.Atoi(args[0])
 	ts.Check(err)
@@ -51,7 +51,8 @@ func hold(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// send returns the status code of an answer, and its headers and body as text.
+// send returns a response's status code, and its headers and body as text. The code is 0 if the
+// request fails.
 func send(ts *testscript.TestScript, method, url string, body []byte, heads []string) (code int, answer string) {
 	r, err := http.NewRequest(method, url, bytes.NewReader(body))
 	ts.Check(err)

@@ -9,8 +9,8 @@ import (
 
 type managerKey struct{}
 
-// beManager opens the socket on which systemd would listen.
-func beManager(ts *testscript.TestScript, _ bool, _ []string) {
+// startManager opens the notification socket that systemd would listen on.
+func startManager(ts *testscript.TestScript, _ bool, _ []string) {
 	path := ts.MkAbs("notify.sock")
 	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
 	ts.Check(err)
@@ -19,16 +19,16 @@ func beManager(ts *testscript.TestScript, _ bool, _ []string) {
 	ts.Value(managerKey{}).(*manager).conn = c
 }
 
-// manager is the service manager of one story. conn is nil until the story starts it.
+// manager is a script's fake systemd. conn is nil until the script starts it.
 type manager struct{ conn *net.UnixConn }
 
-func isTold(ts *testscript.TestScript, _ bool, args []string) {
+func expectNotification(ts *testscript.TestScript, _ bool, args []string) {
 	c := ts.Value(managerKey{}).(*manager).conn
-	ts.Check(c.SetReadDeadline(time.Now().Add(patience)))
+	ts.Check(c.SetReadDeadline(time.Now().Add(waitTimeout)))
 	for b := make([]byte, 1024); ; {
 		n, err := c.Read(b)
 		if err != nil {
-			ts.Fatalf("nobody has said %s: %v", args[0], err)
+			ts.Fatalf("no daemon sent %s: %v", args[0], err)
 		}
 		if string(b[:n]) == args[0] {
 			return

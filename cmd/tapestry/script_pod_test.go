@@ -12,8 +12,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// startPod starts a daemon with the settings that deploy/kubernetes.yaml gives it. Each pod has an
-// IP address, here one of the loopback network. The service with the seeds leads to the first pod.
+// startPod starts a daemon with the environment from deploy/kubernetes.yaml. Each pod gets its own
+// loopback IP address, and the name of the bootstrap service is replaced by the first pod's
+// address.
 func startPod(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: pod tapestry-NUMBER")
@@ -33,7 +34,7 @@ func startPod(ts *testscript.TestScript, neg bool, args []string) {
 	startDaemon(ts, false, args)
 }
 
-// podSettings returns the variables of the container.
+// podSettings returns the environment variables of the StatefulSet's container.
 func podSettings() (map[string]string, error) {
 	manifest, err := os.ReadFile("../../deploy/kubernetes.yaml")
 	if err != nil {

@@ -28,39 +28,39 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// The scripts mostly wait for daemons, so more of them than there are processors run at a time.
+	// The scripts mostly wait for daemons, so run more of them in parallel than there are CPUs.
 	if err := flag.Set("test.parallel", "6"); err != nil {
 		panic(err)
 	}
 	testscript.Main(m, map[string]func(){"tapestry": main})
 }
 
-// TestScripts runs the stories in testdata. Beside testscript's own commands they
-// know:
+// TestScripts runs the end-to-end scripts in testdata. In addition to testscript's built-in
+// commands, they can use:
 //
-//	daemon NAME [ARG…]          start a daemon with its state in $WORK/NAME, and wait until it is
+//	daemon NAME [ARG…]          start a daemon with its state in $WORK/NAME and wait until it is
 //	                            ready; sets $NAME_addr, $NAME_id, $NAME_peer, $NAME_http,
-//	                            $NAME_health, $NAME_admin, $NAME_mirror; $DISK_BLOCKS, if set,
-//	                            limits its files like a full disk (ulimit -f)
-//	identity NAME DIGIT         make a key for a daemon that is started later; its node ID begins with DIGIT
-//	says NAME PATTERN           wait until a line of its output or log matches
-//	signal NAME TERM|KILL|HUP   send it a signal
-//	ended NAME CODE             wait for its end; CODE is -1 after KILL
-//	exits CODE COMMAND…         the command ends with CODE
-//	until CODE COMMAND…         run it again and again until it ends with CODE
-//	file NAME SIZE              make a file; sets $NAME to its GUID
-//	guids NAME COUNT            make a file of this many GUIDs, one per line; sets $NAME_last
-//	manager                     be the service manager of the daemons that are started from now on
-//	told STATE                  wait until one of them has sent STATE to the manager
+//	                            $NAME_health, $NAME_admin and $NAME_mirror; $DISK_BLOCKS, if set,
+//	                            limits its file sizes to simulate a full disk (ulimit -f)
+//	identity NAME DIGIT         create the key for a later daemon, whose ID then starts with DIGIT
+//	prints NAME PATTERN         wait until a line of the daemon's output or log matches
+//	signal NAME TERM|KILL|HUP   send a signal to the daemon
+//	ended NAME CODE             wait for the daemon to exit with CODE, which is -1 after KILL
+//	exits CODE COMMAND…         run COMMAND and expect the exit code CODE
+//	until CODE COMMAND…         repeat COMMAND until it exits with CODE
+//	file NAME SIZE              create a file; sets $NAME to its GUID
+//	guids NAME COUNT            create a file of COUNT GUIDs, one per line; sets $NAME_last
+//	manager                     act as systemd for the daemons started from now on
+//	notified STATE              wait until a daemon has sent STATE to the manager
 //	http CODE METHOD URL [FILE [HEADER…]]
-//	                            send a request with FILE as its body, and expect the status CODE;
-//	                            prints the headers and the body of the answer
+//	                            send a request with FILE as its body and expect the status CODE;
+//	                            prints the response's headers and body
 //	await CODE METHOD URL [FILE [HEADER…]]
-//	                            repeat the request until the answer has the status CODE
+//	                            repeat the request until the response has the status CODE
 //	block PAGE NUMBER DAEMON [WORD=VALUE…]
-//	                            run a block of commands of a page in docs on the daemon's machine
+//	                            run a code block of a page in docs against the daemon
 //	pod tapestry-NUMBER         start a daemon as deploy/kubernetes.yaml does
-//	hold COUNT URL              open this many connections there, and keep them idle until the story ends
+//	hold COUNT URL              open COUNT idle connections to URL until the script ends
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata",
@@ -80,18 +80,18 @@ func TestScripts(t *testing.T) {
 			return os.Geteuid() == 0, nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"daemon": startDaemon, "identity": makeIdentity, "says": says, "signal": sendSignal, "ended": ended,
-			"exits": exits, "until": until, "file": makeFile, "guids": makeGUIDs, "http": request, "await": await, "hold": hold, "block": runBlock, "manager": beManager, "pod": startPod, "told": isTold,
+			"daemon": startDaemon, "identity": makeIdentity, "prints": waitForOutput, "signal": sendSignal, "ended": waitForExit,
+			"exits": exits, "until": until, "file": makeFile, "guids": makeGUIDs, "http": request, "await": await, "hold": hold, "block": runBlock, "manager": startManager, "pod": startPod, "notified": expectNotification,
 		},
 	})
 }
 
-// patience is how long a story waits for something. A busy machine may take very long.
-const patience = 10 * time.Minute
+// waitTimeout bounds every wait in a script. It is generous because the host may be heavily loaded.
+const waitTimeout = 10 * time.Minute
 
 type fleetKey struct{}
 
-// fleet holds the daemons of one story.
+// fleet holds the daemons of one script.
 type fleet struct{ members map[string]*process }
 
 func (f *fleet) end() {
@@ -101,17 +101,17 @@ func (f *fleet) end() {
 	}
 }
 
-// process is one running daemon.
+// process is a daemon started by a script.
 type process struct {
 	cmd    *exec.Cmd
-	exited chan struct{} // closed when the process has ended
+	exited chan struct{} // closed when the process has exited
 
 	mu    sync.Mutex
 	lines []string
-	more  chan struct{} // closed and replaced when a line is added
+	more  chan struct{} // closed and replaced whenever a line is added
 }
 
-// follow collects the output of the process until it ends.
+// follow collects the process's output until it exits.
 func (p *process) follow(out io.Reader) {
 	scan := bufio.NewScanner(out)
 	for scan.Scan() {
@@ -124,15 +124,15 @@ func (p *process) follow(out io.Reader) {
 		p.more = make(chan struct{})
 		p.mu.Unlock()
 	}
-	// The exit code is read from the process state. It may be another than 0 on purpose.
+	// Scripts check the exit code through ProcessState; a nonzero one may be expected.
 	_ = p.cmd.Wait()
 	close(p.exited)
 }
 
-// wait returns the first line that matches. It returns "" if the process ends or patience runs
-// out.
+// wait returns the first line of output that matches, or "" if the process exits or waitTimeout
+// passes first.
 func (p *process) wait(match *regexp.Regexp) string {
-	limit := time.After(patience)
+	limit := time.After(waitTimeout)
 	for {
 		p.mu.Lock()
 		more := p.more
@@ -196,7 +196,7 @@ func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 		Addrs                                 []string
 	}
 	if err := json.Unmarshal([]byte(line), &ready); err != nil || len(ready.Addrs) == 0 {
-		ts.Fatalf("daemon %s is not ready: said %q", name, line)
+		ts.Fatalf("daemon %s is not ready: output %q", name, line)
 	}
 	ts.Setenv(name+"_addr", ready.Addrs[0])
 	ts.Setenv(name+"_id", ready.ID)
@@ -207,7 +207,7 @@ func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv(name+"_mirror", ready.Mirror)
 }
 
-// lookPath finds a command in the PATH of the story.
+// lookPath finds a command in the script's PATH.
 func lookPath(ts *testscript.TestScript, name string) string {
 	for _, dir := range filepath.SplitList(ts.Getenv("PATH")) {
 		path := filepath.Join(dir, name)
@@ -227,11 +227,11 @@ func member(ts *testscript.TestScript, name string) *process {
 	return p
 }
 
-func says(ts *testscript.TestScript, _ bool, args []string) {
+func waitForOutput(ts *testscript.TestScript, _ bool, args []string) {
 	match, err := regexp.Compile(args[1])
 	ts.Check(err)
 	if member(ts, args[0]).wait(match) == "" {
-		ts.Fatalf("daemon %s did not say %s", args[0], args[1])
+		ts.Fatalf("daemon %s did not print %s", args[0], args[1])
 	}
 }
 
@@ -240,19 +240,19 @@ func sendSignal(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(member(ts, args[0]).cmd.Process.Signal(s))
 }
 
-func ended(ts *testscript.TestScript, _ bool, args []string) {
+func waitForExit(ts *testscript.TestScript, _ bool, args []string) {
 	p := member(ts, args[0])
 	select {
 	case <-p.exited:
-	case <-time.After(patience):
-		ts.Fatalf("daemon %s has not ended", args[0])
+	case <-time.After(waitTimeout):
+		ts.Fatalf("daemon %s has not exited", args[0])
 	}
 	if got := strconv.Itoa(p.cmd.ProcessState.ExitCode()); got != args[1] {
-		ts.Fatalf("daemon %s ended with %s, want %s", args[0], got, args[1])
+		ts.Fatalf("daemon %s exited with %s, want %s", args[0], got, args[1])
 	}
 }
 
-// codeOf runs a command of the story and returns its exit code.
+// codeOf runs a command in the script and returns its exit code.
 func codeOf(ts *testscript.TestScript, args []string) string {
 	err := ts.Exec(args[0], args[1:]...)
 	var exit *exec.ExitError
@@ -268,20 +268,20 @@ func codeOf(ts *testscript.TestScript, args []string) string {
 
 func exits(ts *testscript.TestScript, _ bool, args []string) {
 	if got := codeOf(ts, args[1:]); got != args[0] {
-		ts.Fatalf("%s ended with %s, want %s", strings.Join(args[1:], " "), got, args[0])
+		ts.Fatalf("%s exited with %s, want %s", strings.Join(args[1:], " "), got, args[0])
 	}
 }
 
 func until(ts *testscript.TestScript, _ bool, args []string) {
-	again := time.NewTicker(300 * time.Millisecond) // each try takes 50 ms of a processor
+	again := time.NewTicker(300 * time.Millisecond) // each attempt costs about 50 ms of CPU time
 	defer again.Stop()
 	for begin := time.Now(); ; <-again.C {
 		got := codeOf(ts, args[1:])
 		if got == args[0] {
 			return
 		}
-		if time.Since(begin) > patience {
-			ts.Fatalf("%s ends with %s, want %s", strings.Join(args[1:], " "), got, args[0])
+		if time.Since(begin) > waitTimeout {
+			ts.Fatalf("%s exits with %s, want %s", strings.Join(args[1:], " "), got, args[0])
 		}
 	}
 }

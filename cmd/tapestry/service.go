@@ -10,25 +10,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 )
 
-// serviceState is the state directory of the service that packages install.
+// serviceState is the state directory of the systemd service that the OS packages install.
 const serviceState = "/var/lib/tapestry"
 
-// socketOf returns the control socket of the daemon that the user means. Who names none, and has no
-// daemon in the usual directory, means the service, if there is one.
-func socketOf(cfg config.Config, usual, service string) string {
+// selectSocket returns the control socket to connect to. If neither a socket nor a state directory
+// is configured and no daemon runs in the default directory, it falls back to the system service's
+// socket, if a daemon runs there.
+func selectSocket(cfg config.Config, defaultState, service string) string {
 	own := cfg.ControlSocket()
-	if cfg.Socket != "" || cfg.State != usual || !absent(own) {
+	if cfg.Socket != "" || cfg.State != defaultState || !noDaemonAt(own) {
 		return own
 	}
-	if socket := filepath.Join(service, filepath.Base(own)); !absent(socket) {
+	if socket := filepath.Join(service, filepath.Base(own)); !noDaemonAt(socket) {
 		return socket
 	}
 	return own
 }
 
-// absent reports whether no daemon listens at a socket. One that was killed has left its file. Of a
-// socket that this user may not see, nothing is known.
-func absent(socket string) bool {
+// noDaemonAt reports whether the socket is missing, or stale because its daemon was killed. It
+// returns false if the user has no permission to find out.
+func noDaemonAt(socket string) bool {
 	c, err := net.Dial("unix", socket)
 	if err == nil {
 		c.Close()

@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 )
 
-func TestWithoutADaemonOfTheirOwnPeopleMeanTheService(t *testing.T) {
-	dir, err := os.MkdirTemp("", "") // the path of a socket has to be short
+func TestSelectSocketFallsBackToService(t *testing.T) {
+	dir, err := os.MkdirTemp("", "") // t.TempDir is too long for a socket path
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestWithoutADaemonOfTheirOwnPeopleMeanTheService(t *testing.T) {
 	}
 	check := func(cfg config.Config, want string) {
 		t.Helper()
-		if got := socketOf(cfg, filepath.Join(dir, "usual"), filepath.Join(dir, "service")); got != want {
+		if got := selectSocket(cfg, filepath.Join(dir, "usual"), filepath.Join(dir, "service")); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
@@ -41,7 +41,7 @@ func TestWithoutADaemonOfTheirOwnPeopleMeanTheService(t *testing.T) {
 	check(config.Config{State: usual.State, Socket: "x"}, "x")
 	own := listen("usual")
 	check(usual, socket("usual"))
-	own.(*net.UnixListener).SetUnlinkOnClose(false) // as if the daemon were killed
+	own.(*net.UnixListener).SetUnlinkOnClose(false) // leave a stale socket, like a killed daemon
 	own.Close()
 	check(usual, socket("service"))
 }

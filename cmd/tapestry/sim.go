@@ -17,15 +17,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
-// simulation is one call of tapestry sim.
+// simulation holds the settings of one simulator run.
 type simulation struct {
 	cfg             sim.Config
 	scenario, out   string
 	trace, progress string
 }
 
-// apart are the flags of sim that do not belong to the scenario, such as where output goes.
-var apart = map[string]bool{"scenario": true, "out": true, "trace": true, "progress": true, "json": true, "protocols": true,
+// nonScenarioFlags are the flags that do not describe the scenario, such as output paths. They are
+// not allowed in scenario files and are omitted from a report's command line.
+var nonScenarioFlags = map[string]bool{"scenario": true, "out": true, "trace": true, "progress": true, "json": true, "protocols": true,
 	"transports": true, "sessions": true, "parallel": true, "cpuprofile": true, "memprofile": true}
 
 func (c *cli) sim() *cobra.Command {
@@ -33,16 +34,17 @@ func (c *cli) sim() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sim",
 		Short: "Simulate an overlay of thousands of nodes",
-		Long: `sim runs an overlay of many nodes on virtual time. The nodes run the real protocol; only the
-network is simulated: with delays measured on the Internet or generated, with loss, slow
-uplinks, and nodes that come, go and stall. All the while, nodes look up random keys and
-objects. sim compares each answer with the truth at that moment, and prints a report.
+		Long: `Run an overlay in virtual time. The nodes run the real protocol and only the network is
+simulated: measured or generated latencies, packet loss, slow uplinks, churn and stalled nodes.
+Throughout the run, nodes look up random keys and objects. Each result is compared with the
+ground truth, and a report is printed at the end.
 
-The same flags and seed give the same run. Times are virtual. They count from the moment when
-the overlay has settled, after --warmup.
+Runs are deterministic: the same flags and seed give the same result. All times are virtual and
+count from the start of the measurement, after the overlay has converged and --warmup has
+passed.
 
-With --check, the tables of all nodes are checked every five seconds. If something is wrong
-there, it is printed, and the exit code is 1.`,
+With --check, the invariants of all nodes' tables are checked every five seconds. Violations
+are printed, and the exit code is then 1.`,
 		Example: `  tapestry sim --nodes 1000 --check
   tapestry sim --rtt-matrix planetlab-490.rtt.csv.gz --session-median 84s
   tapestry sim --kill 0.3@20s --duration 1m --out report
@@ -58,69 +60,69 @@ there, it is printed, and the exit code is 1.`,
 
 func (s *simulation) flags(f *pflag.FlagSet) {
 	c := &s.cfg
-	f.StringVar(&c.Protocol, "protocol", c.Protocol, "what the nodes run: tapestry, or a model of kademlia, chord, central or flood")
-	f.IntVar(&c.Nodes, "nodes", c.Nodes, "nodes at the beginning")
-	f.Uint64Var(&c.Seed, "seed", c.Seed, "number that sets all random choices")
-	f.DurationVar(&c.Duration, "duration", c.Duration, "length of the measured part")
-	f.DurationVar(&c.Warmup, "warmup", c.Warmup, "time before the measured part, with the same load and churn")
-	f.StringVar(&c.RTTMatrix, "rtt-matrix", "", "`FILE` of measured round-trip times, a CSV that may be gzipped")
-	f.StringVar(&c.Coords, "coords", "", "`FILE` of coordinates")
-	f.StringVar(&c.Topology, "topology", c.Topology, "generated network, if no file is given")
-	f.StringVar(&c.Transport, "transport", c.Transport, "stream: lost packets are sent again; datagram: they are gone")
-	f.Float64Var(&c.Loss, "loss", c.Loss, "share of packets lost")
-	f.Float64Var(&c.Jitter, "jitter", 0, "packets take up to this share of their delay longer")
-	f.Float64Var(&c.Reorder, "reorder", 0, "share of datagrams that take up to twice as long")
-	f.Float64Var(&c.Duplicate, "duplicate", 0, "share of datagrams that arrive twice")
-	f.Float64Var(&c.Bandwidth, "bandwidth", c.Bandwidth, "uplink of each node in bit/s; 0: unlimited")
-	f.Float64Var(&c.Nontransitive, "nontransitive", 0, "share of pairs of nodes that cannot reach each other")
-	f.Var(&c.Stall, "stall", "share of nodes that stop for a while again and again; 1:50ms-500ms is like a machine with too few processors")
-	f.DurationVar(&c.Busy, "busy", 0, "average time that a node works on each message and timer; others wait meanwhile")
-	f.Float64Var(&c.Deny, "deny", 0, "share of nodes that always answer that there is no such object")
-	f.Float64Var(&c.DropObjects, "drop-objects", 0, "share of nodes that ignore all publishes and searches that reach them")
-	f.Var(&c.Hostile, "hostile", "share of nodes that lie together, and how: all, or some of drop, root, names, near, dead, catch")
-	f.DurationVar(&c.SessionMedian, "session-median", 0, "median time that a node stays (exponential); 0: nodes neither come nor go")
-	f.StringVar(&c.ChurnTrace, "churn-trace", "", "`FILE` of measured sessions; the first --nodes nodes in it take part")
-	f.Float64Var(&c.ChurnSpeedup, "churn-speedup", c.ChurnSpeedup, "play the sessions of --churn-trace this many times faster")
-	f.Var(&c.OneWay, "one-way", "a share of the pairs loses everything in one direction for a while; repeat it for more")
-	f.DurationVar(&c.JoinEvery, "join-every", c.JoinEvery, "a new node joins this often")
-	f.DurationVar(&c.LeaveEvery, "leave-every", c.LeaveEvery, "a node leaves this often, until one is left")
-	f.Var(&c.Kill, "kill", "a share of the nodes crashes at once; repeat it for more")
-	f.Var(&c.Leave, "leave", "a share of the nodes leaves; repeat it for more")
-	f.Var(&c.Join, "join", "new nodes join at once, as a share of --nodes; repeat it for more")
-	f.Var(&c.Partition, "partition", "a share of the nodes is cut off for a while; repeat it for more")
-	f.DurationVar(&c.LookupEvery, "lookup-every", c.LookupEvery, "ten nodes look up a random key this often; 0: never")
-	f.Var(&c.Surge, "surge", "lookups come this many times as often for a while; repeat it for more")
-	f.DurationVar(&c.LocateEvery, "locate-every", c.LocateEvery, "a node searches for an object this often; 0: never")
-	f.DurationVar(&c.PublishEvery, "publish-every", c.PublishEvery, "a new object is published this often, and withdrawn 5 s later; 0: never")
-	f.DurationVar(&c.ShuffleEvery, "shuffle-every", c.ShuffleEvery, "a node starts or stops serving an object this often; 0: never")
-	f.IntVar(&c.Objects, "objects", c.Objects, "objects published at the start")
-	f.IntVar(&c.Replicas, "replicas", c.Replicas, "servers of each object")
-	f.IntVar(&c.Batch, "batch", c.Batch, "objects per batch that a server publishes at the start; 0: one by one")
-	f.IntVar(&c.Servers, "servers", c.Servers, "nodes that publish batches")
-	f.IntVar(&c.Roots, "roots", c.Roots, "responsible nodes (roots) of each object")
-	f.IntVar(&c.MaxLinks, "max-links", c.MaxLinks, "most links of a node")
-	f.Var(&c.Without, "without", "switch off parts of a node: awareness, confirmations, helpers, stalls, telling (failure detector); caching, copies, near, doors (pointers); walks, surveys, straight, drawn (defenses)")
-	f.StringVar(&c.Recovery, "recovery", c.Recovery, "periodic: exchange tables now and then; reactive: whenever they change, to see what that costs")
-	f.StringVar(&c.Warm, "warm", c.Warm, "always: start with a settled overlay; never: nodes join one by one; auto: settled above 2000 nodes")
+	f.StringVar(&c.Protocol, "protocol", c.Protocol, "protocol to run: tapestry, or a model of kademlia, chord, central or flood")
+	f.IntVar(&c.Nodes, "nodes", c.Nodes, "initial number of nodes")
+	f.Uint64Var(&c.Seed, "seed", c.Seed, "random seed")
+	f.DurationVar(&c.Duration, "duration", c.Duration, "length of the measurement")
+	f.DurationVar(&c.Warmup, "warmup", c.Warmup, "time before the measurement, with the same load and churn")
+	f.StringVar(&c.RTTMatrix, "rtt-matrix", "", "CSV `FILE` of measured round-trip times, optionally gzipped")
+	f.StringVar(&c.Coords, "coords", "", "`FILE` of network coordinates")
+	f.StringVar(&c.Topology, "topology", c.Topology, "topology to generate if no file is given")
+	f.StringVar(&c.Transport, "transport", c.Transport, "stream (retransmits lost packets) or datagram (does not)")
+	f.Float64Var(&c.Loss, "loss", c.Loss, "fraction of packets lost")
+	f.Float64Var(&c.Jitter, "jitter", 0, "maximum extra delay of a packet, as a fraction of its latency")
+	f.Float64Var(&c.Reorder, "reorder", 0, "fraction of datagrams that take up to twice as long")
+	f.Float64Var(&c.Duplicate, "duplicate", 0, "fraction of datagrams that are duplicated")
+	f.Float64Var(&c.Bandwidth, "bandwidth", c.Bandwidth, "uplink bandwidth per node in bit/s; 0 means unlimited")
+	f.Float64Var(&c.Nontransitive, "nontransitive", 0, "fraction of node pairs that cannot reach each other")
+	f.Var(&c.Stall, "stall", "fraction of nodes that stall repeatedly, and for how long; 1:50ms-500ms resembles a CPU-starved host")
+	f.DurationVar(&c.Busy, "busy", 0, "mean processing time per message and timer, during which other events queue")
+	f.Float64Var(&c.Deny, "deny", 0, "fraction of nodes that respond to every lookup that the object does not exist")
+	f.Float64Var(&c.DropObjects, "drop-objects", 0, "fraction of nodes that drop all publishes and lookups")
+	f.Var(&c.Hostile, "hostile", "fraction of colluding malicious nodes, and their attacks: all, or some of drop, root, names, near, dead, catch")
+	f.DurationVar(&c.SessionMedian, "session-median", 0, "median session length (exponentially distributed); 0 disables churn")
+	f.StringVar(&c.ChurnTrace, "churn-trace", "", "`FILE` of measured sessions, of which the first --nodes nodes are used")
+	f.Float64Var(&c.ChurnSpeedup, "churn-speedup", c.ChurnSpeedup, "factor by which to speed up --churn-trace")
+	f.Var(&c.OneWay, "one-way", "make a fraction of the node pairs lose all packets in one direction for a period; repeatable")
+	f.DurationVar(&c.JoinEvery, "join-every", c.JoinEvery, "interval between joins of new nodes")
+	f.DurationVar(&c.LeaveEvery, "leave-every", c.LeaveEvery, "interval between graceful leaves, until one node remains")
+	f.Var(&c.Kill, "kill", "crash a fraction of the nodes simultaneously; repeatable")
+	f.Var(&c.Leave, "leave", "make a fraction of the nodes leave gracefully; repeatable")
+	f.Var(&c.Join, "join", "add nodes simultaneously, as a fraction of --nodes; repeatable")
+	f.Var(&c.Partition, "partition", "partition off a fraction of the nodes for a period; repeatable")
+	f.DurationVar(&c.LookupEvery, "lookup-every", c.LookupEvery, "interval at which ten nodes look up a random key; 0 disables lookups")
+	f.Var(&c.Surge, "surge", "multiply the lookup rate for a period; repeatable")
+	f.DurationVar(&c.LocateEvery, "locate-every", c.LocateEvery, "interval between object lookups; 0 disables them")
+	f.DurationVar(&c.PublishEvery, "publish-every", c.PublishEvery, "interval at which a new object is published, and withdrawn 5 s later; 0 disables this")
+	f.DurationVar(&c.ShuffleEvery, "shuffle-every", c.ShuffleEvery, "interval at which a node starts or stops serving an object; 0 disables this")
+	f.IntVar(&c.Objects, "objects", c.Objects, "number of objects published at the start")
+	f.IntVar(&c.Replicas, "replicas", c.Replicas, "number of servers per object")
+	f.IntVar(&c.Batch, "batch", c.Batch, "objects per batch in the initial publish; 0 publishes them individually")
+	f.IntVar(&c.Servers, "servers", c.Servers, "number of nodes that publish batches")
+	f.IntVar(&c.Roots, "roots", c.Roots, "number of roots (responsible nodes) per object")
+	f.IntVar(&c.MaxLinks, "max-links", c.MaxLinks, "maximum number of links per node")
+	f.Var(&c.Without, "without", "mechanisms to disable: awareness, confirmations, helpers, stalls, telling (failure detector); caching, copies, near, doors (pointers); walks, surveys, straight, drawn (defenses)")
+	f.StringVar(&c.Recovery, "recovery", c.Recovery, "periodic (exchange tables at fixed intervals) or reactive (after every change, for comparison)")
+	f.StringVar(&c.Warm, "warm", c.Warm, "always (start with a converged overlay), never (join nodes one by one) or auto (converged above 2000 nodes)")
 	f.Lookup("warm").NoOptDefVal = "always"
-	f.BoolVar(&c.Check, "check", false, "check the tables of all nodes every five seconds")
-	f.BoolVar(&c.Reconcile, "reconcile", false, "from the first --kill, --leave or --join on, measure how long pointers are out of place")
-	f.BoolVar(&c.Fast, "fast", c.Fast, "do not encode messages")
-	f.StringVar(&s.scenario, "scenario", "", "YAML `FILE` with any of these flags; those on the command line come first")
-	f.StringVar(&s.out, "out", "", "write the report, a page and pictures into the folder `DIR`")
-	f.StringVar(&s.trace, "trace", "", "write a line for every message to `FILE`")
-	f.StringVar(&c.CPUProfile, "cpuprofile", "", "write a CPU profile of the measured part to `FILE`")
-	f.StringVar(&c.MemProfile, "memprofile", "", "write a heap profile at the end of that part to `FILE`")
-	f.StringVar(&s.progress, "progress", "auto", "auto: show a bar on a terminal; never: show none")
+	f.BoolVar(&c.Check, "check", false, "check the invariants of all nodes' tables every five seconds")
+	f.BoolVar(&c.Reconcile, "reconcile", false, "measure how long pointers are misplaced after the first --kill, --leave or --join")
+	f.BoolVar(&c.Fast, "fast", c.Fast, "skip message encoding")
+	f.StringVar(&s.scenario, "scenario", "", "YAML `FILE` that sets any of these flags; the command line takes precedence")
+	f.StringVar(&s.out, "out", "", "write the report, an HTML page and plots to `DIR`")
+	f.StringVar(&s.trace, "trace", "", "write one line per message to `FILE`")
+	f.StringVar(&c.CPUProfile, "cpuprofile", "", "write a CPU profile of the measurement to `FILE`")
+	f.StringVar(&c.MemProfile, "memprofile", "", "write a heap profile at the end of the measurement to `FILE`")
+	f.StringVar(&s.progress, "progress", "auto", "auto (show a progress bar on a terminal) or never")
 }
 
 func (c *cli) simulate(cmd *cobra.Command, s *simulation) error {
 	err := s.prepare(cmd.Flags())
 	if err == nil {
-		err = s.alone()
+		err = s.checkModelSupport()
 	}
 	if err == nil {
-		err = s.makeOut()
+		err = s.createOutDir()
 	}
 	if err != nil {
 		return usageError{err}
@@ -144,15 +146,16 @@ func (c *cli) simulate(cmd *cobra.Command, s *simulation) error {
 		}
 		return err
 	}
-	drawn := drawTogether(s.out, []report.Report{r}) // the result is printed even if drawing fails
+	plotErr := writePlots(s.out, []report.Report{r}) // print the result even if plotting fails
 	if err := c.print(r, func(w io.Writer) { simTable(w, r) }); err != nil {
-		return errors.Join(drawn, err)
+		return errors.Join(plotErr, err)
 	}
-	return errors.Join(drawn, c.violations(r))
+	return errors.Join(plotErr, c.printViolations(r))
 }
 
-// makeOut makes the folder for the report before the run, so that an error does not cost the run.
-func (s *simulation) makeOut() error {
+// createOutDir creates the report directory. It is called before the run, so that a bad path does
+// not waste a long simulation.
+func (s *simulation) createOutDir() error {
 	if s.out == "" {
 		return nil
 	}
@@ -162,42 +165,42 @@ func (s *simulation) makeOut() error {
 	return nil
 }
 
-// prepare reads the scenario file and checks all settings.
+// prepare loads the scenario file and validates all settings.
 func (s *simulation) prepare(f *pflag.FlagSet) error {
-	if err := s.read(f); err != nil {
+	if err := s.loadScenario(f); err != nil {
 		return err
 	}
-	return s.settle(f)
+	return s.finalize(f)
 }
 
-// read sets the flags that the scenario file names.
-func (s *simulation) read(f *pflag.FlagSet) error {
+// loadScenario sets flags from the scenario file, if there is one.
+func (s *simulation) loadScenario(f *pflag.FlagSet) error {
 	if s.scenario == "" {
 		return nil
 	}
 	return readScenario(s.scenario, f)
 }
 
-// settle checks the flags, and records the command that repeats the run.
-func (s *simulation) settle(f *pflag.FlagSet) error {
+// finalize validates the flags and records the command line that reproduces the run.
+func (s *simulation) finalize(f *pflag.FlagSet) error {
 	if s.progress != "auto" && s.progress != "never" {
 		return fmt.Errorf("--progress %q: want auto or never", s.progress)
 	}
 	words := []string{"tapestry", "sim"}
 	f.Visit(func(flag *pflag.Flag) {
-		if !apart[flag.Name] && flag.Value.String() != "" {
+		if !nonScenarioFlags[flag.Name] && flag.Value.String() != "" {
 			for _, v := range strings.Split(flag.Value.String(), ",") {
 				words = append(words, "--"+flag.Name+"="+v)
 			}
 		}
 	})
 	s.cfg.Command = strings.Join(words, " ")
-	return validScenario(s.cfg)
+	return validateScenario(s.cfg)
 }
 
 func (s *simulation) run() (r report.Report, err error) {
 	if s.trace == "" {
-		return play(s.cfg)
+		return runScenario(s.cfg)
 	}
 	f, err := os.Create(s.trace)
 	if err != nil {
@@ -205,12 +208,13 @@ func (s *simulation) run() (r report.Report, err error) {
 	}
 	w := bufio.NewWriter(f)
 	s.cfg.Trace = w
-	r, err = play(s.cfg)
+	r, err = runScenario(s.cfg)
 	return r, errors.Join(err, w.Flush(), f.Close())
 }
 
-// violations prints the violations that the oracles found.
-func (c *cli) violations(r report.Report) error {
+// printViolations prints the invariant violations that the oracles found, and returns an error if
+// there are any.
+func (c *cli) printViolations(r report.Report) error {
 	total := 0
 	for _, n := range r.Oracles {
 		total += n
@@ -221,5 +225,5 @@ func (c *cli) violations(r report.Report) error {
 	for _, text := range r.Violations {
 		fmt.Fprintln(c.err, text)
 	}
-	return fmt.Errorf("%s of rules that must always hold", count(total, "violation"))
+	return fmt.Errorf("found %s", count(total, "invariant violation"))
 }

@@ -17,134 +17,134 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
-// churning is one call of sim churn: a scenario, and the settings that it varies.
-type churning struct {
+// churnOptions holds the flags of sim churn: a base scenario and the dimensions to vary.
+type churnOptions struct {
 	simulation
 	protocols, transports, sessions []string
 	parallel                        int
 }
 
-// steady is the scenario of sim churn: only lookups, while nodes come and go. Links lose packets,
-// and uplinks queue them.
-func steady() sim.Config {
+// churnDefaults returns the default scenario of sim churn: a lookup-only workload with packet loss
+// and limited uplinks.
+func churnDefaults() sim.Config {
 	c := sim.Default()
 	c.Nodes, c.Warmup, c.Duration = 1000, 10*time.Minute, 30*time.Minute
 	c.Loss, c.Bandwidth, c.ChurnSpeedup, c.Fast = 0.02, 10e6, 100, true
 	c.Objects, c.LocateEvery, c.PublishEvery = 0, 0, 0
-	c.LookupEvery = 0 // depends on the number of nodes: see one
+	c.LookupEvery = 0 // derived from the node count in newRun
 	return c
 }
 
 func (c *cli) simChurn() *cobra.Command {
-	s := &churning{simulation: simulation{cfg: steady()}}
+	s := &churnOptions{simulation: simulation{cfg: churnDefaults()}}
 	cmd := &cobra.Command{
 		Use:   "churn",
-		Short: "Compare protocols while nodes come and go at several rates",
-		Long: `churn runs one scenario with each combination of --transports, --sessions and --protocols, and
-prints one table: how many lookups were answered, how many of them by the right node, over how
-many hops, and how much a node sends. With --churn-trace it also runs the measured sessions of
-that file. --json prints an array of reports instead, and --out draws them together.
+		Short: "Compare protocols at several churn rates",
+		Long: `Run one scenario for each combination of --transports, --sessions and --protocols, and print a
+table of the completed and correct lookups, the stretch and the traffic per node. --churn-trace
+adds runs with the measured sessions from a file. --json prints an array of reports instead,
+and --out plots them together.
 
-By default 1000 nodes look up a key every 10 s for half an hour, after ten minutes of warm-up.
-2 % of packets are lost, uplinks carry 10 Mbit/s, and nodes always leave by crashing. Most
-flags of tapestry sim work here too.`,
+By default, each of 1000 nodes looks up a key every 10 s for 30 minutes, after 10 minutes of
+warm-up. Packet loss is 2 %, uplinks carry 10 Mbit/s, and nodes always leave by crashing. Most
+flags of "tapestry sim" apply.`,
 		Example: `  tapestry sim churn --churn-trace churn-skype.csv.gz
   tapestry sim churn --nodes 300 --sessions 0,84s --protocols tapestry,chord`,
 		Args: cobra.NoArgs,
-		RunE: c.ran(func(cmd *cobra.Command, _ []string) error { return c.churn(cmd, s) }),
+		RunE: c.wrapRun(func(cmd *cobra.Command, _ []string) error { return c.churn(cmd, s) }),
 	}
 	s.flags(cmd.Flags())
 	return cmd
 }
 
-// decided maps flags of sim that sim churn sets itself to the flags that replace them.
-var decided = map[string]string{"protocol": "protocols", "transport": "transports", "session-median": "sessions"}
+// variedFlags maps the sim flags that sim churn sets for each run to the list flags that replace
+// them.
+var variedFlags = map[string]string{"protocol": "protocols", "transport": "transports", "session-median": "sessions"}
 
-// singular are the flags of sim that make sense for a single run only.
-var singular = []string{"trace", "cpuprofile", "memprofile"}
+// singleRunFlags are the sim flags that only apply to a single run.
+var singleRunFlags = []string{"trace", "cpuprofile", "memprofile"}
 
-func (s *churning) flags(f *pflag.FlagSet) {
+func (s *churnOptions) flags(f *pflag.FlagSet) {
 	s.simulation.flags(f)
-	f.StringSliceVar(&s.protocols, "protocols", []string{ours, "chord", "kademlia"}, "protocols to run, separated by commas")
-	f.StringSliceVar(&s.transports, "transports", []string{"datagram", "stream"}, "transports to run them over, separated by commas")
-	f.StringSliceVar(&s.sessions, "sessions", []string{"0", "60m", "10m", "84s"}, "median times that a node stays, separated by commas; 0: nodes neither come nor go")
-	f.IntVar(&s.parallel, "parallel", runtime.GOMAXPROCS(0), "scenarios to run at the same time")
-	f.Lookup("lookup-every").Usage = "ten nodes look up a random key this often; 0: never (default: so that each node does it once in 10 s)"
-	for name := range decided { // unordered: each is hidden
+	f.StringSliceVar(&s.protocols, "protocols", []string{tapestryProtocol, "chord", "kademlia"}, "comma-separated protocols to run")
+	f.StringSliceVar(&s.transports, "transports", []string{"datagram", "stream"}, "comma-separated transports to run them over")
+	f.StringSliceVar(&s.sessions, "sessions", []string{"0", "60m", "10m", "84s"}, "comma-separated median session lengths; 0 means no churn")
+	f.IntVar(&s.parallel, "parallel", runtime.GOMAXPROCS(0), "number of scenarios to run concurrently")
+	f.Lookup("lookup-every").Usage = "interval at which ten nodes look up a random key; 0 disables lookups (default: one lookup per node every 10 s)"
+	for name := range variedFlags { // unordered: the flags are independent
 		f.Lookup(name).Hidden = true
 	}
-	for _, name := range singular {
+	for _, name := range singleRunFlags {
 		f.Lookup(name).Hidden = true
 	}
 }
 
-func (c *cli) churn(cmd *cobra.Command, s *churning) error {
-	all, err := s.lineup(cmd.Flags())
+func (c *cli) churn(cmd *cobra.Command, s *churnOptions) error {
+	all, err := s.plan(cmd.Flags())
 	if err == nil {
-		err = s.makeOut()
+		err = s.createOutDir()
 	}
 	if err != nil {
 		return usageError{err}
 	}
-	reports, err := c.playTogether(cmd.Context(), all, s.parallel)
+	reports, err := c.runParallel(cmd.Context(), all, s.parallel)
 	if len(reports) == 0 {
 		return err
 	}
-	// Show the runs that ended even if a later one failed, because they took time.
+	// Print the completed runs even if another one failed, because runs are expensive.
 	return errors.Join(err, c.showChurn(s.out, reports))
 }
 
 func (c *cli) showChurn(dir string, reports []report.Report) error {
-	drawn := drawTogether(dir, reports)
+	plotErr := writePlots(dir, reports)
 	if err := c.print(reports, func(w io.Writer) { c.reportTable(w, churnColumns, 3, reports) }); err != nil {
-		return errors.Join(drawn, err)
+		return errors.Join(plotErr, err)
 	}
 	if !c.json {
 		fmt.Fprint(c.out, churnLegend)
 	}
-	return errors.Join(drawn, c.anyViolations(reports))
+	return errors.Join(plotErr, c.printFirstViolations(reports))
 }
 
-// lineup makes one simulation per combination. It refuses invalid settings before the first one
-// starts.
-func (s *churning) lineup(f *pflag.FlagSet) (all []*simulation, err error) {
-	if err := s.check(f); err != nil {
+// plan returns one simulation per combination. It rejects invalid settings before any run starts.
+func (s *churnOptions) plan(f *pflag.FlagSet) (all []*simulation, err error) {
+	if err := s.validate(f); err != nil {
 		return nil, err
 	}
-	if err := s.read(f); err != nil {
+	if err := s.loadScenario(f); err != nil {
 		return nil, err
 	}
-	if err := spellOut(f); err != nil {
+	if err := markDefaults(f); err != nil {
 		return nil, err
 	}
 	paced := f.Changed("lookup-every")
 	for _, combination := range s.combinations(s.cfg.ChurnTrace) {
-		one, err := s.one(f, combination, paced)
+		one, err := s.newRun(f, combination, paced)
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, one)
 	}
 	if len(all) == 0 {
-		return nil, errors.New("--sessions: name one at least, or give --churn-trace")
+		return nil, errors.New("--sessions: want at least one, or --churn-trace")
 	}
 	return all, nil
 }
 
-// check refuses settings that are wrong for sim churn only.
-func (s *churning) check(f *pflag.FlagSet) error {
-	for _, name := range slices.Sorted(maps.Keys(decided)) {
+// validate checks the settings that are specific to sim churn.
+func (s *churnOptions) validate(f *pflag.FlagSet) error {
+	for _, name := range slices.Sorted(maps.Keys(variedFlags)) {
 		if f.Changed(name) {
-			return fmt.Errorf("--%s: say --%s here", name, decided[name])
+			return fmt.Errorf("--%s: use --%s instead", name, variedFlags[name])
 		}
 	}
-	for _, name := range singular {
+	for _, name := range singleRunFlags {
 		if f.Changed(name) {
-			return fmt.Errorf("--%s: it works for a single run only: use tapestry sim, with the command in that run's report", name)
+			return fmt.Errorf("--%s: applies only to a single run: use the tapestry sim command from that run's report", name)
 		}
 	}
 	for _, name := range s.protocols {
-		if err := knownProtocol("protocols", name); err != nil {
+		if err := checkProtocol("protocols", name); err != nil {
 			return err
 		}
 	}
@@ -155,23 +155,23 @@ func (s *churning) check(f *pflag.FlagSet) error {
 	}
 	for _, text := range s.sessions {
 		if d, err := time.ParseDuration(text); err != nil || d < 0 {
-			return fmt.Errorf("--sessions %q: want a median such as 84s, or 0 if nobody comes or goes", text)
+			return fmt.Errorf("--sessions %q: want a median such as 84s, or 0 for no churn", text)
 		}
 	}
 	switch {
 	case len(s.protocols) == 0:
-		return errors.New("--protocols: name one at least")
+		return errors.New("--protocols: want at least one")
 	case len(s.transports) == 0:
-		return errors.New("--transports: name one at least")
+		return errors.New("--transports: want at least one")
 	case s.parallel < 1:
 		return fmt.Errorf("--parallel %d: want 1 or more", s.parallel)
 	}
 	return nil
 }
 
-// spellOut marks every flag as set whose default here differs from that of tapestry sim. The
-// command in a report then repeats the run there.
-func spellOut(f *pflag.FlagSet) (err error) {
+// markDefaults marks as set every flag whose default differs from that of tapestry sim, so that the
+// command line in a report reproduces the run with tapestry sim.
+func markDefaults(f *pflag.FlagSet) (err error) {
 	plain := pflag.NewFlagSet("sim", pflag.ContinueOnError)
 	(&simulation{cfg: sim.Default()}).flags(plain)
 	plain.VisitAll(func(there *pflag.Flag) {
@@ -183,8 +183,8 @@ func spellOut(f *pflag.FlagSet) (err error) {
 	return err
 }
 
-// combinations returns the flags that differ between the runs, in the order of the table.
-func (s *churning) combinations(trace string) (all []map[string]string) {
+// combinations returns the flag values that distinguish the runs, in table order.
+func (s *churnOptions) combinations(trace string) (all []map[string]string) {
 	type churn struct{ median, trace string }
 	var rows []churn
 	for _, median := range s.sessions {
@@ -205,35 +205,36 @@ func (s *churning) combinations(trace string) (all []map[string]string) {
 	return all
 }
 
-// askedOnceIn is how often each node looks up a key, unless --lookup-every is given.
-const askedOnceIn = 10 * time.Second
+// lookupInterval is how often each node looks up a key unless --lookup-every is given.
+const lookupInterval = 10 * time.Second
 
-// one makes the simulation for one combination.
-func (s *churning) one(f *pflag.FlagSet, combination map[string]string, paced bool) (*simulation, error) {
-	for name, value := range combination { // unordered: they are different flags
+// newRun returns the simulation for one combination. paced reports whether --lookup-every was
+// given.
+func (s *churnOptions) newRun(f *pflag.FlagSet, combination map[string]string, paced bool) (*simulation, error) {
+	for name, value := range combination { // unordered: the flags are independent
 		if err := f.Set(name, value); err != nil {
 			return nil, err
 		}
 	}
-	err := validScenario(s.cfg)
+	err := validateScenario(s.cfg)
 	if err == nil && !paced {
-		if err = s.cfg.PaceLookups(askedOnceIn); err == nil {
+		if err = s.cfg.PaceLookups(lookupInterval); err == nil {
 			err = f.Set("lookup-every", s.cfg.LookupEvery.String())
 		}
 	}
 	if err == nil {
-		err = s.settle(f)
+		err = s.finalize(f)
 	}
 	one := s.simulation
-	if one.cfg.Protocol != ours {
+	if one.cfg.Protocol != tapestryProtocol {
 		one.cfg.Check = false
 	}
 	return &one, err
 }
 
-// keepAlivePerLink is what a transport sends on each link to keep it open, in bytes per second.
-// go-libp2p probes an idle QUIC connection every 15 s, and yamux does so every 30 s. That is about
-// 500 B/s at 130 links.
+// keepAlivePerLink is the keepalive traffic of a transport, in bytes per second and link. go-libp2p
+// probes an idle QUIC connection every 15 s and yamux every 30 s, which comes to about 500 B/s at
+// 130 links.
 const keepAlivePerLink = 500.0 / 130
 
 var churnColumns = []column{

@@ -21,30 +21,30 @@ func (c *cli) simCompare() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "compare",
 		Short: "Compare tapestry with other protocols in one scenario",
-		Long: `compare runs the same scenario with several protocols, one after the other, and prints one
-table. tapestry runs as it is. Kademlia, Chord, a central index (Napster) and flooding
-(Gnutella) are models after their papers. --json prints an array of reports instead, and --out
-draws them together.
+		Long: `Run the same scenario with several protocols in turn and print one table. tapestry runs its
+real implementation. Kademlia, Chord, a central index (Napster) and flooding (Gnutella) are
+models based on their papers. --json prints an array of reports instead, and --out plots them
+together.
 
-The flags of tapestry sim work here too. --check and --trace apply to tapestry only. The
-overlay of a model always starts settled.`,
+The flags of "tapestry sim" apply, but --check and --trace affect only tapestry. Models always
+start with a converged overlay.`,
 		Example: `  tapestry sim compare --nodes 500
   tapestry sim compare --protocols tapestry,chord --session-median 84s`,
 		Args: cobra.NoArgs,
-		RunE: c.ran(func(cmd *cobra.Command, _ []string) error { return c.compare(cmd, s, protocols) }),
+		RunE: c.wrapRun(func(cmd *cobra.Command, _ []string) error { return c.compare(cmd, s, protocols) }),
 	}
 	f := cmd.Flags()
 	s.flags(f)
-	f.StringSliceVar(&protocols, "protocols", []string{ours, "kademlia", "chord", "central", "flood"}, "protocols to run, separated by commas")
-	// A scenario file may name a protocol, but here --protocols decides.
+	f.StringSliceVar(&protocols, "protocols", []string{tapestryProtocol, "kademlia", "chord", "central", "flood"}, "comma-separated protocols to run")
+	// A scenario file may set a protocol, so the flag must exist, but --protocols overrides it.
 	f.Lookup("protocol").Hidden = true
 	return cmd
 }
 
 func (c *cli) compare(cmd *cobra.Command, s *simulation, protocols []string) error {
-	all, err := s.lineup(cmd.Flags(), protocols)
+	all, err := s.plan(cmd.Flags(), protocols)
 	if err == nil {
-		err = s.makeOut()
+		err = s.createOutDir()
 	}
 	if err != nil {
 		return usageError{err}
@@ -53,45 +53,44 @@ func (c *cli) compare(cmd *cobra.Command, s *simulation, protocols []string) err
 	defer bar.clear()
 	var reports []report.Report
 	for _, one := range all {
-		r, err := c.playOne(one, bar)
+		r, err := c.runWithProgress(one, bar)
 		if err != nil {
 			return err
 		}
 		reports = append(reports, r)
 	}
 	bar.clear()
-	drawn := drawTogether(s.out, reports)
+	plotErr := writePlots(s.out, reports)
 	if err := c.print(reports, func(w io.Writer) { c.reportTable(w, compareColumns, 1, reports) }); err != nil {
-		return errors.Join(drawn, err)
+		return errors.Join(plotErr, err)
 	}
 	if !c.json {
 		fmt.Fprint(c.out, compareLegend)
 	}
-	return errors.Join(drawn, c.anyViolations(reports))
+	return errors.Join(plotErr, c.printFirstViolations(reports))
 }
 
-// anyViolations prints the violations of several runs. Only tapestry has oracles, the models have
-// none.
-func (c *cli) anyViolations(reports []report.Report) error {
+// printFirstViolations calls printViolations for each report and stops at the first that has any.
+// Only tapestry runs have oracles; the models have none.
+func (c *cli) printFirstViolations(reports []report.Report) error {
 	for _, r := range reports {
-		if err := c.violations(r); err != nil {
+		if err := c.printViolations(r); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// lineup makes one simulation per protocol. It refuses invalid settings before the first one
-// starts.
-func (s *simulation) lineup(f *pflag.FlagSet, protocols []string) (all []*simulation, err error) {
+// plan returns one simulation per protocol. It rejects invalid settings before any run starts.
+func (s *simulation) plan(f *pflag.FlagSet, protocols []string) (all []*simulation, err error) {
 	if f.Changed("protocol") {
-		return nil, errors.New("--protocol: say --protocols here")
+		return nil, errors.New("--protocol: use --protocols instead")
 	}
 	if len(protocols) == 0 {
-		return nil, errors.New("--protocols: name one at least")
+		return nil, errors.New("--protocols: want at least one")
 	}
 	for _, name := range protocols {
-		err := knownProtocol("protocols", name)
+		err := checkProtocol("protocols", name)
 		if err == nil {
 			err = f.Set("protocol", name)
 		}
@@ -102,7 +101,7 @@ func (s *simulation) lineup(f *pflag.FlagSet, protocols []string) (all []*simula
 			return nil, err
 		}
 		one := *s
-		if name != ours {
+		if name != tapestryProtocol {
 			one.trace, one.cfg.Check = "", false
 		}
 		all = append(all, &one)
@@ -110,8 +109,8 @@ func (s *simulation) lineup(f *pflag.FlagSet, protocols []string) (all []*simula
 	return all, nil
 }
 
-// playOne runs one of several simulations.
-func (c *cli) playOne(s *simulation, bar *bar) (report.Report, error) {
+// runWithProgress runs one simulation of a comparison and shows its progress on bar.
+func (c *cli) runWithProgress(s *simulation, bar *bar) (report.Report, error) {
 	if s.progress == "auto" {
 		s.cfg.Progress = func(p sim.Progress) {
 			bar.advance(s.cfg.Protocol+" "+p.Stage, int(p.Done.Seconds()), int(p.Total.Seconds()))
@@ -125,7 +124,7 @@ func (c *cli) playOne(s *simulation, bar *bar) (report.Report, error) {
 	return r, err
 }
 
-func drawTogether(dir string, reports []report.Report) error {
+func writePlots(dir string, reports []report.Report) error {
 	if dir == "" {
 		return nil
 	}
@@ -136,8 +135,8 @@ func drawTogether(dir string, reports []report.Report) error {
 	return plot.Write(dir, all...)
 }
 
-// nothing is the text of a cell whose figure was not measured.
-const nothing = "-"
+// notMeasured is the table cell for a value that was not measured.
+const notMeasured = "-"
 
 var compareColumns = []column{
 	{"PROTOCOL", func(r *report.Report) string { return protocolName(r.Protocol) }},
@@ -180,8 +179,8 @@ headers and acknowledgements, of a (model) all that it sent more than when idle.
 DIALS: connections opened, for whatever.
 `
 
-// inPercent returns a share in percent, to be printed with this many decimals. Only a share of 1
-// is printed as 100.
+// inPercent converts a ratio to a percentage for printing with the given number of decimals. A
+// ratio below 1 is never rounded up to 100.
 func inPercent(share float64, decimals int) float64 {
 	if share == 1 {
 		return 100
@@ -189,10 +188,10 @@ func inPercent(share float64, decimals int) float64 {
 	return min(100*share, 100-math.Pow10(-decimals))
 }
 
-// ifAny formats figures. If total is 0 there are none.
+// ifAny formats figures, or returns notMeasured if total, the sample count, is 0.
 func ifAny(total int, format string, figures ...any) string {
 	if total == 0 {
-		return nothing
+		return notMeasured
 	}
 	return fmt.Sprintf(format, figures...)
 }

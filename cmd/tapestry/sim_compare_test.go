@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// Only a share of 1 is printed as 100 %, whatever the number of decimals.
-func TestOnlyAllIsAHundredPercent(t *testing.T) {
+func TestPercentNeverRoundsUpTo100(t *testing.T) {
 	for _, c := range []struct {
 		share    float64
 		decimals int

@@ -21,27 +21,27 @@ func (c *cli) simDraw() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "draw [NAME=]REPORT...",
-		Short: "Draw saved reports in the same pictures",
-		Long: `draw reads reports that tapestry sim --json or --out has written, and draws them in the same
-pictures, for example overlays of several sizes. The page and its pictures go into the folder
-of --out. NAME=FILE names a report in the legends.`,
+		Short: "Plot saved reports together",
+		Long: `Read reports written by "tapestry sim --json" or "--out" and plot them together, for example to
+compare overlay sizes. The HTML page and its plots are written to the --out directory. Use
+NAME=FILE to set a report's label in the legends.`,
 		Example: `  for n in 100 1000; do tapestry sim --nodes $n --warm --json >$n.json; done
   tapestry sim draw --out sizes 100.json 1000.json
   tapestry sim draw --out roots "one root"=1.json "four roots"=4.json`,
 		Args: cobra.MinimumNArgs(1),
-		RunE: c.ran(func(_ *cobra.Command, files []string) error { return c.draw(dir, files) }),
+		RunE: c.wrapRun(func(_ *cobra.Command, files []string) error { return c.draw(dir, files) }),
 	}
-	cmd.Flags().StringVar(&dir, "out", "", "folder `DIR` for the page and the pictures")
+	cmd.Flags().StringVar(&dir, "out", "", "write the HTML page and plots to `DIR`")
 	return cmd
 }
 
 func (c *cli) draw(dir string, files []string) error {
 	if dir == "" {
-		return usageError{errors.New("--out: say where to draw")}
+		return usageError{errors.New("--out is required")}
 	}
 	var all []report.Report
 	for _, name := range files {
-		label, name := labeled(name)
+		label, name := splitLabel(name)
 		some, err := readReports(name)
 		if err != nil {
 			return usageError{fmt.Errorf("%s: %w", name, err)}
@@ -51,7 +51,7 @@ func (c *cli) draw(dir string, files []string) error {
 		}
 		all = append(all, some...)
 	}
-	if err := drawTogether(dir, all); err != nil {
+	if err := writePlots(dir, all); err != nil {
 		return err
 	}
 	drawn := struct {
@@ -61,8 +61,8 @@ func (c *cli) draw(dir string, files []string) error {
 	return c.print(drawn, func(w io.Writer) { row(w, fmt.Sprintf("%d reports drawn in %s", drawn.Reports, drawn.Dir)) })
 }
 
-// labeled splits NAME=FILE, unless a file has that whole name.
-func labeled(name string) (label, file string) {
+// splitLabel splits NAME=FILE, unless the whole argument is the name of an existing file.
+func splitLabel(name string) (label, file string) {
 	if _, err := os.Stat(name); err == nil {
 		return "", name
 	}
@@ -72,11 +72,11 @@ func labeled(name string) (label, file string) {
 	return "", name
 }
 
-// readReports reads a file with one report, or with a list of them.
+// readReports reads a JSON file that holds one report or an array of reports.
 func readReports(name string) (all []report.Report, err error) {
 	data, err := os.ReadFile(name)
 	if failed := new(fs.PathError); errors.As(err, &failed) {
-		return nil, failed.Err // the caller adds the name
+		return nil, failed.Err // the caller adds the file name
 	} else if err != nil {
 		return nil, err
 	}
@@ -87,15 +87,15 @@ func readReports(name string) (all []report.Report, err error) {
 		err = json.Unmarshal(data, &all[0])
 	}
 	if err != nil {
-		return nil, fmt.Errorf("no report: %w", err)
+		return nil, fmt.Errorf("not a report: %w", err)
 	}
 	for i := range all {
 		if all[i].Protocol == "" {
-			return nil, errors.New("no report: it names no protocol")
+			return nil, errors.New("not a report: the protocol is missing")
 		}
 	}
 	if len(all) == 0 {
-		return nil, errors.New("an empty list of reports")
+		return nil, errors.New("empty list of reports")
 	}
 	return all, nil
 }

@@ -17,14 +17,14 @@ func (c *cli) simExplore() *cobra.Command {
 	o := explore.Options{}
 	cmd := &cobra.Command{
 		Use:   "explore",
-		Short: "Run random scenarios with faults, to find bugs",
-		Long: `explore runs random scenarios of 10 to 60 nodes for up to some minutes each, with loss,
-crashes, partitions and other faults, and checks the tables of all nodes. If a check fails, it
-looks for the smallest scenario that still fails, and prints it with the command to repeat it.
-The exit code is 1 then.`,
+		Short: "Search for bugs with random fault scenarios",
+		Long: `Run random scenarios of 10 to 60 nodes, each for up to a few minutes of virtual time, with
+packet loss, crashes, partitions and other faults, and check the invariants of all nodes'
+tables. If a check fails, shrink the scenario to the smallest one that still fails, print the
+command that reproduces it, and exit with code 1.`,
 		Example: `  tapestry sim explore --runs 200 --seed 7`,
 		Args:    cobra.NoArgs,
-		RunE: c.ran(func(*cobra.Command, []string) error {
+		RunE: c.wrapRun(func(*cobra.Command, []string) error {
 			if o.Runs < 1 {
 				return usageError{fmt.Errorf("--runs %d: want at least 1", o.Runs)}
 			}
@@ -32,7 +32,7 @@ The exit code is 1 then.`,
 		}),
 	}
 	cmd.Flags().IntVar(&o.Runs, "runs", 50, "number of scenarios")
-	cmd.Flags().Uint64Var(&o.Seed, "seed", 1, "number that sets all random choices")
+	cmd.Flags().Uint64Var(&o.Seed, "seed", 1, "random seed")
 	return cmd
 }
 

@@ -12,14 +12,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
-// column is one column of the table: a figure of each run.
+// column is a table column that shows one value per run.
 type column struct {
 	name string
 	cell func(r *report.Report) string
 }
 
-// reportTable writes one line per run, with the given columns. On a terminal that is too narrow for
-// them it writes several tables, each with the first columns, which say what the run is.
+// reportTable writes one row per run. If the terminal is too narrow, it splits the table and
+// repeats the first columns, which identify the run, in each part.
 func (c *cli) reportTable(w io.Writer, columns []column, first int, reports []report.Report) {
 	about, used := columns[:first], 0
 	for _, col := range about {
@@ -37,7 +37,7 @@ func (c *cli) reportTable(w io.Writer, columns []column, first int, reports []re
 	writeReports(w, now, reports)
 }
 
-// width is how many terminal columns the column takes up.
+// width returns the column's width on a terminal, including the gap after it.
 func (c column) width(reports []report.Report) int {
 	widest := utf8.RuneCountInString(c.name)
 	for i := range reports {

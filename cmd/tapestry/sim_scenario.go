@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 )
 
-// readScenario sets the flags that a YAML file names, except those on the command line. A flag
-// that may be repeated takes a list.
+// readScenario sets flags from a YAML file, skipping those given on the command line. A repeatable
+// flag takes a list.
 func readScenario(path string, flags *pflag.FlagSet) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -24,9 +24,9 @@ func readScenario(path string, flags *pflag.FlagSet) error {
 		return err
 	}
 	if len(entries) == 0 {
-		return fmt.Errorf("%s names no flag: want some such as nodes: 100", path)
+		return fmt.Errorf("%s sets no flags: want entries such as nodes: 100", path)
 	}
-	asWritten(flags)
+	lenientFlags(flags)
 	given := map[string]bool{}
 	flags.Visit(func(f *pflag.Flag) { given[f.Name] = true })
 	for _, e := range entries {
@@ -34,8 +34,8 @@ func readScenario(path string, flags *pflag.FlagSet) error {
 		if given[name] {
 			continue
 		}
-		if flags.Lookup(name) == nil || apart[name] {
-			return fmt.Errorf("%s:%d: no flag %q", path, e.Line, name)
+		if flags.Lookup(name) == nil || nonScenarioFlags[name] {
+			return fmt.Errorf("%s:%d: unknown flag %q", path, e.Line, name)
 		}
 		for _, v := range e.Values {
 			if err := flags.Set(name, v); err != nil {

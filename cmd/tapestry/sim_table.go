@@ -11,9 +11,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
-// simTable prints the important figures of a report.
+// simTable writes the key results of a report.
 func simTable(w io.Writer, r report.Report) {
-	if r.Protocol != ours {
+	if r.Protocol != tapestryProtocol {
 		row(w, "protocol", protocolName(r.Protocol))
 	}
 	row(w, "nodes", fmt.Sprintf("%d, seed %d", r.Nodes, r.Seed))
@@ -64,7 +64,7 @@ func simTable(w io.Writer, r report.Report) {
 	}
 }
 
-// placed formats the share of publishes that succeeded. Models do not count them.
+// placed formats the percentage of successful publishes, which models do not measure.
 func placed(p report.Publish) string { return ifAny(p.Total, "%.2f %%", inPercent(p.PlacedRatio, 2)) }
 
 func lookupRows(w io.Writer, l report.Lookups) {

@@ -15,43 +15,43 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// playTogether runs simulations, up to parallel of them at the same time, and returns their
-// reports in order. If one fails or the user interrupts, it returns the reports that are complete.
-// A simulation cannot be interrupted, so nobody waits for those that still run.
-func (c *cli) playTogether(ctx context.Context, all []*simulation, parallel int) ([]report.Report, error) {
+// runParallel runs up to parallel simulations concurrently and returns their reports in order.
+// After a failure or an interrupt it returns the reports of the completed runs. A simulation cannot
+// be canceled, so on an interrupt the runs in progress are abandoned.
+func (c *cli) runParallel(ctx context.Context, all []*simulation, parallel int) ([]report.Report, error) {
 	m := newMeter(c.bar(), all)
 	defer m.clear()
-	played := &takes{reports: make([]report.Report, len(all))}
-	ended := make(chan error, 1)
-	go func() { ended <- playAll(ctx, all, parallel, played, m) }()
+	done := &results{reports: make([]report.Report, len(all))}
+	finished := make(chan error, 1)
+	go func() { finished <- runAll(ctx, all, parallel, done, m) }()
 	select {
-	case err := <-ended:
-		return played.ended(), err
+	case err := <-finished:
+		return done.completed(), err
 	case <-ctx.Done():
-		return played.ended(), ctx.Err()
+		return done.completed(), ctx.Err()
 	}
 }
 
-// takes collects the reports of simulations that run at the same time.
-type takes struct {
+// results collects the reports of concurrent simulations.
+type results struct {
 	mu      sync.Mutex
-	reports []report.Report // blank until the simulation has ended
+	reports []report.Report // zero until the simulation has finished
 }
 
-func (t *takes) set(i int, r report.Report) {
+func (t *results) set(i int, r report.Report) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.reports[i] = r
 }
 
-// ended returns the reports of the simulations that have ended.
-func (t *takes) ended() []report.Report {
+// completed returns the reports of the finished simulations.
+func (t *results) completed() []report.Report {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(t.reports), func(r report.Report) bool { return r.Protocol == "" })
 }
 
-func playAll(ctx context.Context, all []*simulation, parallel int, played *takes, m *meter) error {
+func runAll(ctx context.Context, all []*simulation, parallel int, done *results, m *meter) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(parallel)
 	for i, s := range all {
@@ -59,22 +59,22 @@ func playAll(ctx context.Context, all []*simulation, parallel int, played *takes
 			s.cfg.Progress = func(p sim.Progress) { m.advance(i, s, p) }
 		}
 		g.Go(func() error {
-			if ctx.Err() != nil { // another one has failed
+			if ctx.Err() != nil { // another run has failed
 				return ctx.Err()
 			}
 			r, err := s.run()
-			if parallel > 1 { // memory is measured for the whole process, not for each simulation
+			if parallel > 1 { // heap usage is per process, so concurrent runs distort it
 				r.State.HeapBytesPerNode = 0
 			}
-			played.set(i, r)
-			return s.failed(err)
+			done.set(i, r)
+			return s.annotate(err)
 		})
 	}
 	return g.Wait()
 }
 
-// failed adds to an error which simulation it comes from.
-func (s *simulation) failed(err error) error {
+// annotate prefixes err with the settings that identify the simulation.
+func (s *simulation) annotate(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -87,7 +87,7 @@ func (s *simulation) failed(err error) error {
 	return named
 }
 
-// meter shows the common progress of several simulations on one bar.
+// meter shows the combined progress of several simulations on one bar.
 type meter struct {
 	mu    sync.Mutex
 	bar   *bar
@@ -104,7 +104,7 @@ func newMeter(b *bar, all []*simulation) *meter {
 	return m
 }
 
-// advance records the progress of one simulation.
+// advance records the progress of simulation i.
 func (m *meter) advance(i int, s *simulation, p sim.Progress) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

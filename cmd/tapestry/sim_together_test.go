@@ -12,8 +12,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 )
 
-// The first simulation has ended when the user interrupts, and the second one has not.
-func TestWhatWasPlayedIsKeptWhenTheUserHasHadEnough(t *testing.T) {
+// The interrupt arrives after the first simulation has finished and while the second is running.
+func TestInterruptKeepsCompletedReports(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	small := func(d time.Duration) *simulation {
@@ -29,8 +29,8 @@ func TestWhatWasPlayedIsKeptWhenTheUserHasHadEnough(t *testing.T) {
 		<-over
 	}
 	c := &cli{out: io.Discard, err: io.Discard}
-	reports, err := c.playTogether(ctx, []*simulation{short, long}, 1)
+	reports, err := c.runParallel(ctx, []*simulation{short, long}, 1)
 	if !errors.Is(err, context.Canceled) || len(reports) != 1 || reports[0].VirtualS != 1 {
-		t.Errorf("%d reports, %v: want the first, and that it was canceled", len(reports), err)
+		t.Errorf("%d reports, %v: want the first report and context.Canceled", len(reports), err)
 	}
 }

@@ -8,10 +8,13 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// fullOnly says where the commands are that this program lacks.
-func (c *cli) fullOnly() []*cobra.Command { return []*cobra.Command{lacking("sim"), lacking("man")} }
+// fullBuildCommands returns stubs for the commands that the slim build omits. They tell the user
+// where to get the full binary.
+func (c *cli) fullBuildCommands() []*cobra.Command {
+	return []*cobra.Command{omitted("sim"), omitted("man")}
+}
 
-func lacking(name string) *cobra.Command {
+func omitted(name string) *cobra.Command {
 	return &cobra.Command{
 		Use:                name,
 		Hidden:             true,
@@ -20,12 +23,12 @@ func lacking(name string) *cobra.Command {
 	}
 }
 
-var errSlim = errors.New("this is the small program, which packages and containers have; the full one is in the archive " +
-	"tapestry-VERSION-SYSTEM-CHIP beside them, or comes by: go install github.com/tapestry-dolr/tapestry/cmd/tapestry@latest")
+var errSlim = errors.New("not available in the slim build, which packages and containers ship; get the full build from the release archive " +
+	"tapestry-VERSION-SYSTEM-CHIP or with: go install github.com/tapestry-dolr/tapestry/cmd/tapestry@latest")
 
-// condition is what a question has after where (ask_where.go).
+// condition is a stub: the slim build does not support "where" clauses (see ask_where.go).
 type condition struct{}
 
 func parseCondition(string) (*condition, []string, error) { return nil, nil, errSlim }
 
-func (*condition) holds(map[string]string) (bool, error) { return false, errSlim }
+func (*condition) matches(map[string]string) (bool, error) { return false, errSlim }

@@ -16,30 +16,30 @@ func (c *cli) status() *cobra.Command {
 	var q control.StatusRequest
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the state of the daemon",
+		Short: "Show the status of the daemon",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			a, err := c.askStatus(cmd, q)
+			a, err := c.requestStatus(cmd, q)
 			if err != nil {
 				return err
 			}
 			return c.print(a, func(w io.Writer) { statusTable(w, a) })
 		},
 	}
-	cmd.Flags().BoolVar(&q.Wait, "wait", false, "wait until the daemon is a member of the overlay")
+	cmd.Flags().BoolVar(&q.Wait, "wait", false, "wait until the daemon has joined the overlay")
 	return cmd
 }
 
 func (c *cli) peers() *cobra.Command {
 	return &cobra.Command{
 		Use:   "peers",
-		Short: "List the neighbors of the daemon",
-		Long: `peers lists the nodes that the daemon has links to, with the round-trip time, the level in the
-neighbor map, and what each side uses the link for: leaf (a neighbor on the ring of IDs), sole
-(the only known node for a slot of the map), spare, or none.`,
+		Short: "List the daemon's neighbors",
+		Long: `List the nodes that the daemon has links to, with the round-trip time, the level in the
+neighbor map, and each side's use of the link: leaf (ring neighbor), sole (the only known node
+for a slot of the neighbor map), spare or none.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			a, err := c.askStatus(cmd, control.StatusRequest{})
+			a, err := c.requestStatus(cmd, control.StatusRequest{})
 			if err != nil {
 				return err
 			}
@@ -48,22 +48,22 @@ neighbor map, and what each side uses the link for: leaf (a neighbor on the ring
 	}
 }
 
-func (c *cli) askStatus(cmd *cobra.Command, q control.StatusRequest) (control.StatusReply, error) {
+func (c *cli) requestStatus(cmd *cobra.Command, q control.StatusRequest) (control.StatusReply, error) {
 	client, err := c.client(cmd, tapestry.DefaultTimeout)
 	if err != nil {
 		return control.StatusReply{}, err
 	}
 	for began := time.Now(); ; {
 		a, err := client.Status(cmd.Context(), q)
-		starting := q.Wait && control.CodeOf(err) == control.NoDaemon && time.Since(began) < startingMost
+		starting := q.Wait && control.CodeOf(err) == control.NoDaemon && time.Since(began) < startupTimeout
 		if !starting || !job.Sleep(cmd.Context(), 100*time.Millisecond) {
 			return a, err
 		}
 	}
 }
 
-// startingMost is how long status --wait waits for a daemon that cannot be asked yet.
-const startingMost = 5 * time.Second
+// startupTimeout is how long status --wait retries while the daemon's socket is not open yet.
+const startupTimeout = 5 * time.Second
 
 func statusTable(w io.Writer, a control.StatusReply) {
 	n := a.Node
@@ -109,7 +109,7 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	row(w, "address", lines(a.Addrs))
 }
 
-// admittedText says until when the node's certificate counts, and warns when that is soon.
+// admittedText formats the expiry time of the node's certificate, with a warning if it is near.
 func admittedText(until time.Time) string {
 	text := "until " + until.UTC().Format(time.DateTime)
 	if left := time.Until(until); left < tapestry.RenewalTime {
@@ -163,7 +163,8 @@ func peersTable(w io.Writer, neighbors []tapestry.Neighbor) {
 	}
 }
 
-// publishedText says how many objects are published, and whether publishing them again is late.
+// publishedText formats the number of published objects, and the delay if republishing is behind
+// schedule.
 func publishedText(n tapestry.Status) string {
 	text := count(n.Published, "object")
 	if late := time.Duration(n.LateS * float64(time.Second)); late >= time.Minute {

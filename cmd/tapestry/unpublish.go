@@ -20,17 +20,19 @@ import (
 )
 
 func (c *cli) unpublish() *cobra.Command {
-	many := stream{verb: "taken back", do: (*control.Client).UnpublishObjects}
+	many := bulkOptions{verb: "taken back", do: (*control.Client).UnpublishObjects}
 	cmd := &cobra.Command{
 		Use:   "unpublish GUID|FILE…",
-		Short: "Stop publishing files or objects",
-		Long: `unpublish takes back what this daemon has published. Name files by their GUIDs or paths. A
-folder stands for all files that were published from it, also those that were changed or
-deleted since. If another published file has the same bytes as one of them, the object stays
-published. With --from, unpublish takes back what publish --from has published.
+		Short: "Withdraw published files or objects",
+		Long: `Withdraw files that this daemon publishes, given by GUID or path. A directory selects all files
+that were published from it, including those modified or deleted since. An object stays
+published while another published file has the same content. With --from, withdraw objects that
+were published with "publish --from".
 
-The exit code is 3 if some were not published, and 1 if some could not be read or taken back.
-The others are taken back in both cases.`,
+The exit code is 3 if some of the objects were not published, and 1 if some could not be read
+or withdrawn. The others are withdrawn in both cases.`,
+		Example: `  tapestry unpublish photos
+  tapestry unpublish --app weather --from objects.txt`,
 		Args: many.args(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if many.from != "" {
@@ -40,12 +42,12 @@ The others are taken back in both cases.`,
 			if err != nil {
 				return err
 			}
-			n := naming{names: map[tapestry.GUID]string{}, failed: []control.Failure{}}
+			n := selection{names: map[tapestry.GUID]string{}, failed: []control.Failure{}}
 			if err := n.add(cmd.Context(), client, args); err != nil {
 				return err
 			}
 			bar := c.bar()
-			reply, err := n.takeBack(cmd.Context(), client, bar)
+			reply, err := n.withdraw(cmd.Context(), client, bar)
 			bar.clear()
 			if err != nil {
 				return err
@@ -54,7 +56,7 @@ The others are taken back in both cases.`,
 				return err
 			}
 			if len(reply.Failed) > 0 {
-				return fmt.Errorf("%s not taken back, the first because: %s", count(len(reply.Failed), "file"), reply.Failed[0].Reason)
+				return fmt.Errorf("%s not withdrawn; first error: %s", count(len(reply.Failed), "file"), reply.Failed[0].Reason)
 			}
 			return notPublished(reply.Missing, n.names)
 		},
@@ -78,31 +80,31 @@ func unpublishTable(w io.Writer, a control.UnpublishReply, names map[tapestry.GU
 	}
 }
 
-// notPublished returns an error that names the objects that were not published, if there are any.
+// notPublished returns a NotFound error if any of the requested objects was not published.
 func notPublished(missing []tapestry.GUID, names map[tapestry.GUID]string) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return &control.Error{Code: control.NotFound, Message: fmt.Sprintf("%s not published here, the first: %s",
+	return &control.Error{Code: control.NotFound, Message: fmt.Sprintf("%s not published by this daemon; first: %s",
 		count(len(missing), "object"), fileText(names[missing[0]]))}
 }
 
-// naming finds the objects and files that the arguments name.
-type naming struct {
-	guids   []tapestry.GUID
-	files   []control.Object         // published files whose bytes other published files have, too
-	names   map[tapestry.GUID]string // the argument that named each object
-	failed  []control.Failure        // files that cannot be read
-	strange int                      // number of arguments that are neither GUIDs nor files
+// selection resolves the arguments of unpublish to objects and files.
+type selection struct {
+	guids        []tapestry.GUID
+	files        []control.Object         // selected files whose content is also published under another path
+	names        map[tapestry.GUID]string // the argument that selected each object
+	failed       []control.Failure        // unreadable files
+	unrecognized int                      // number of arguments that are neither GUIDs nor files
 
-	published map[string][]tapestry.GUID // by path; nil until the daemon was asked
-	copies    map[tapestry.GUID]int      // number of published files with the same bytes
+	published map[string][]tapestry.GUID // by path; nil until loadPublished is called
+	copies    map[tapestry.GUID]int      // number of published files per object
 }
 
-// requests returns what to ask of the daemon, a portion at a time. It leaves out a file if its
-// whole object is named, too.
-func (n *naming) requests() (all []control.UnpublishRequest) {
-	for some := range slices.Chunk(n.guids, portion) {
+// requests splits the selection into chunks for the daemon. A file is omitted if its whole object
+// is selected too.
+func (n *selection) requests() (all []control.UnpublishRequest) {
+	for some := range slices.Chunk(n.guids, chunkSize) {
 		all = append(all, control.UnpublishRequest{GUIDs: some})
 	}
 	files := slices.DeleteFunc(n.files, func(f control.Object) bool {
@@ -113,15 +115,15 @@ func (n *naming) requests() (all []control.UnpublishRequest) {
 	for _, f := range files {
 		n.names[f.GUID] = f.Path
 	}
-	for some := range slices.Chunk(files, portion) {
+	for some := range slices.Chunk(files, chunkSize) {
 		all = append(all, control.UnpublishRequest{GUIDs: []tapestry.GUID{}, Files: some})
 	}
 	return all
 }
 
-// takeBack has the daemon take back what was named, a portion at a time. It returns an error if
-// nothing was taken back because of it.
-func (n *naming) takeBack(ctx context.Context, client *control.Client, bar *bar) (control.UnpublishReply, error) {
+// withdraw unpublishes the selection, one chunk at a time. If a request fails before anything was
+// withdrawn, it returns the error; later failures are listed in the reply.
+func (n *selection) withdraw(ctx context.Context, client *control.Client, bar *bar) (control.UnpublishReply, error) {
 	done, all := 0, len(n.guids)+len(n.files)
 	reply := control.UnpublishReply{GUIDs: []tapestry.GUID{}, Missing: []tapestry.GUID{}, Failed: n.failed}
 	for _, q := range n.requests() {
@@ -143,41 +145,41 @@ func (n *naming) takeBack(ctx context.Context, client *control.Client, bar *bar)
 	return reply, nil
 }
 
-// add takes GUIDs, files, and all files in folders. A file that was published under this path is
-// not read, and may have been deleted.
-func (n *naming) add(ctx context.Context, client *control.Client, args []string) error {
+// add selects GUIDs, files and directories (recursively). A file that is published under the given
+// path is not read, so it need not exist any more.
+func (n *selection) add(ctx context.Context, client *control.Client, args []string) error {
 	for _, a := range args {
 		if g, err := tapestry.ParseID(a); err == nil {
-			n.name(g, a)
+			n.addGUID(g, a)
 			continue
 		}
 		if g, err := content.ParseGUID(a); err == nil {
-			if _, none := os.Lstat(a); none != nil { // no file has that name
-				n.name(g, a)
+			if _, statErr := os.Lstat(a); statErr != nil { // an existing file takes precedence over a hash or CID
+				n.addGUID(g, a)
 				continue
 			}
 		}
-		if err := n.ask(ctx, client); err != nil {
+		if err := n.loadPublished(ctx, client); err != nil {
 			return err
 		}
-		if err := n.path(a); err != nil {
+		if err := n.addPath(a); err != nil {
 			return err
 		}
 	}
-	if len(args) == n.strange {
+	if len(args) == n.unrecognized {
 		return usageError{errors.New(n.failed[0].Reason)}
 	}
 	return nil
 }
 
-func (n *naming) name(g tapestry.GUID, name string) {
+func (n *selection) addGUID(g tapestry.GUID, addGUID string) {
 	if _, twice := n.names[g]; !twice {
-		n.guids, n.names[g] = append(n.guids, g), name
+		n.guids, n.names[g] = append(n.guids, g), addGUID
 	}
 }
 
-// ask asks the daemon which files are published.
-func (n *naming) ask(ctx context.Context, client *control.Client) error {
+// loadPublished fetches the list of published files from the daemon, once.
+func (n *selection) loadPublished(ctx context.Context, client *control.Client) error {
 	if n.published != nil {
 		return nil
 	}
@@ -185,7 +187,7 @@ func (n *naming) ask(ctx context.Context, client *control.Client) error {
 	if err != nil {
 		return err
 	}
-	n.published = map[string][]tapestry.GUID{} // several if a file was published again after a change
+	n.published = map[string][]tapestry.GUID{} // a path has several GUIDs if it was changed and published again
 	n.copies = map[tapestry.GUID]int{}
 	for _, o := range a.Objects {
 		n.published[o.Path] = append(n.published[o.Path], o.GUID)
@@ -194,9 +196,9 @@ func (n *naming) ask(ctx context.Context, client *control.Client) error {
 	return nil
 }
 
-// path adds the objects that were published from that file or folder. It also adds published
-// objects with the same bytes as a file there.
-func (n *naming) path(arg string) error {
+// addPath selects the objects that were published from a file or directory, and the objects whose
+// content matches a file that is there now.
+func (n *selection) addPath(arg string) error {
 	path, err := control.ParsePath(arg)
 	if err != nil {
 		return usageError{err}
@@ -204,7 +206,7 @@ func (n *naming) path(arg string) error {
 	if strings.HasPrefix(arg, "file://") {
 		arg = path
 	}
-	shown := func(at string) string { return arg + strings.TrimPrefix(at, path) } // as the user named it
+	shown := func(at string) string { return arg + strings.TrimPrefix(at, path) } // keep the user's spelling
 	before, files := len(n.guids), len(n.files)
 	for at, all := range n.published { // unordered: sorted below, and in requests
 		if at == path || strings.HasPrefix(at, strings.TrimSuffix(path, "/")+"/") {
@@ -212,7 +214,7 @@ func (n *naming) path(arg string) error {
 				if n.copies[g] > 1 {
 					n.files = append(n.files, control.Object{GUID: g, Path: at})
 				} else {
-					n.name(g, shown(at))
+					n.addGUID(g, shown(at))
 				}
 			}
 		}
@@ -225,7 +227,7 @@ func (n *naming) path(arg string) error {
 	case errors.Is(err, fs.ErrNotExist) && len(n.guids)+len(n.files) > before+files:
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		n.strange++
+		n.unrecognized++
 		err = fmt.Errorf("%s is neither a GUID of 40 hex digits nor a file", arg)
 	}
 	if err != nil {
@@ -235,8 +237,8 @@ func (n *naming) path(arg string) error {
 	return n.walk(path, shown)
 }
 
-// walk adds the files at path that are not published under their own paths.
-func (n *naming) walk(path string, shown func(string) string) error {
+// walk hashes and selects the files under path that are not published under their own path.
+func (n *selection) walk(path string, shown func(string) string) error {
 	return filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
 		if _, known := n.published[name]; known || err == nil && (entry.IsDir() || !entry.Type().IsRegular() && name != path) {
 			return nil
@@ -249,7 +251,7 @@ func (n *naming) walk(path string, shown func(string) string) error {
 			n.failed = append(n.failed, control.Failure{Path: shown(name), Reason: err.Error()})
 			return nil
 		}
-		n.name(item.GUID, shown(name))
+		n.addGUID(item.GUID, shown(name))
 		return nil
 	})
 }

@@ -12,21 +12,21 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// release is the version if the go command recorded none. The linker may set it.
+// release is the version to report if the build info has none. Release builds set it with -ldflags.
 var release = "development"
 
-// archived holds the commit and its date in a source archive made by git or GitHub. git archive
-// fills them in (.gitattributes). Everywhere else it begins with $Format.
+// archived holds the commit hash and date in a source archive made by git archive or GitHub, which
+// expand the placeholders (see .gitattributes). In a checkout it starts with "$Format".
 //
 //go:embed commit.txt
 var archived string
 
-// build describes the source from which this program was built.
+// build describes the source that this binary was built from.
 type build struct {
 	Version  string `json:"version"`
-	Commit   string `json:"commit"`   // all digits, or the first twelve; empty if it is not known
-	Date     string `json:"date"`     // of the commit, as in RFC 3339; empty if it is not known
-	Modified bool   `json:"modified"` // the source had changes that were not committed
+	Commit   string `json:"commit"`   // full hash or its first 12 digits; empty if unknown
+	Date     string `json:"date"`     // commit date in RFC 3339 format; empty if unknown
+	Modified bool   `json:"modified"` // the working tree had uncommitted changes
 	Go       string `json:"go"`
 	Libp2p   string `json:"libp2p"`
 }
@@ -62,8 +62,8 @@ func thisBuild() build {
 	return describeBuild(info, archived)
 }
 
-// describeBuild finds out the version. It looks at the checkout in which the program was built, at
-// its module, and at the source archive.
+// describeBuild determines the version from the module version, the source archive and the VCS
+// stamp. Later sources override earlier ones.
 func describeBuild(info *debug.BuildInfo, archived string) build {
 	b := build{Version: release, Go: runtime.Version(), Libp2p: dependency(info, "github.com/libp2p/go-libp2p")}
 	if v := info.Main.Version; v != "" && v != "(devel)" {
@@ -86,7 +86,7 @@ func describeBuild(info *debug.BuildInfo, archived string) build {
 	return b
 }
 
-// fromVersion reads a version that go install has made from a commit.
+// fromVersion extracts the commit and its date from v if v is a pseudo-version.
 func (b *build) fromVersion(v string) {
 	v, _, _ = strings.Cut(v, "+")
 	if !module.IsPseudoVersion(v) {
@@ -100,8 +100,8 @@ func (b *build) fromVersion(v string) {
 	}
 }
 
-// commitText formats the commit in one line. It is empty for a release, because the version is
-// enough.
+// commitText formats the commit on one line. It returns "" for a release, which its version
+// identifies.
 func (b build) commitText() string {
 	switch {
 	case b.Commit == "" && b.Version == release:

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTheVersionSaysFromWhatItWasBuilt(t *testing.T) {
+func TestDescribeBuild(t *testing.T) {
 	const commit, date = "925132a0123456789012345678901234567890ab", "2026-12-20T12:13:14Z"
 	vcs := func(modified string) []debug.BuildSetting {
 		return []debug.BuildSetting{{Key: "vcs", Value: "git"}, {Key: "vcs.revision", Value: commit}, {Key: "vcs.time", Value: date}, {Key: "vcs.modified", Value: modified}}

@@ -13,8 +13,8 @@ import (
 
 var errAnnounce = errors.New("want a multiaddr such as /ip4/192.0.2.7/udp/4160/quic-v1, or HOST:PORT")
 
-// Announced returns the addresses that other nodes are told to dial. If it returns none, they are
-// told the machine's own addresses.
+// Announced returns the addresses to advertise to other nodes. If it returns none, the host
+// advertises its own listen addresses.
 func (c Config) Announced() (all []multiaddr.Multiaddr, err error) {
 	for _, text := range c.Announce {
 		addrs, err := c.announced(strings.TrimSpace(text))
@@ -28,9 +28,9 @@ func (c Config) Announced() (all []multiaddr.Multiaddr, err error) {
 
 func (c Config) announced(text string) ([]multiaddr.Multiaddr, error) {
 	if !strings.HasPrefix(text, "/") {
-		return c.forwarded(text)
+		return c.expandHostPort(text)
 	}
-	text, _, _ = strings.Cut(text, "/p2p/") // an address as a daemon prints it ends in its peer ID
+	text, _, _ = strings.Cut(text, "/p2p/") // accept addresses as the daemon prints them, with a peer ID
 	a, err := multiaddr.NewMultiaddr(text)
 	if err != nil {
 		return nil, err
@@ -38,14 +38,13 @@ func (c Config) announced(text string) ([]multiaddr.Multiaddr, error) {
 	protocols := a.Protocols()
 	switch last := protocols[len(protocols)-1]; last.Code {
 	case multiaddr.P_IP4, multiaddr.P_IP6, multiaddr.P_DNS, multiaddr.P_DNS4, multiaddr.P_DNS6, multiaddr.P_UDP, multiaddr.P_CIRCUIT:
-		return nil, fmt.Errorf("nobody can dial it, because it ends in %s: %w", last.Name, errAnnounce)
+		return nil, fmt.Errorf("not dialable because it ends in %s: %w", last.Name, errAnnounce)
 	}
 	return []multiaddr.Multiaddr{a}, checkAnnounced(a)
 }
 
-// forwarded returns the addresses for HOST:PORT, one for each transport that the daemon listens
-// on.
-func (c Config) forwarded(hostPort string) (all []multiaddr.Multiaddr, err error) {
+// expandHostPort converts HOST:PORT to one multiaddr per transport that the daemon listens on.
+func (c Config) expandHostPort(hostPort string) (all []multiaddr.Multiaddr, err error) {
 	host, port, err := net.SplitHostPort(hostPort)
 	if err != nil || host == "" {
 		return nil, errAnnounce
@@ -72,14 +71,15 @@ func (c Config) forwarded(hostPort string) (all []multiaddr.Multiaddr, err error
 	return all, nil
 }
 
-// checkAnnounced refuses addresses that one can listen on but not dial.
+// checkAnnounced rejects wildcard addresses and port 0, which are valid for listening but cannot be
+// dialed.
 func checkAnnounced(a multiaddr.Multiaddr) error {
 	if manet.IsIPUnspecified(a) {
-		return errors.New("this stands for all addresses of a machine: name one that others reach")
+		return errors.New("a wildcard for all addresses cannot be dialed: specify one that other nodes can reach")
 	}
 	for _, code := range []int{multiaddr.P_UDP, multiaddr.P_TCP} {
 		if port, err := a.ValueForProtocol(code); err == nil && port == "0" {
-			return errors.New("port 0 stands for any free one: name the port that others dial")
+			return errors.New("port 0 cannot be dialed: specify the port that other nodes use")
 		}
 	}
 	return nil

@@ -24,13 +24,13 @@ func TestAnnouncedAddresses(t *testing.T) {
 			t.Errorf("%s: %v, %v, want %s", test.text, got, err, test.want)
 		}
 	}
-	for text, says := range map[string]string{
+	for text, want := range map[string]string{
 		"203.0.113.7": "HOST:PORT", ":4160": "HOST:PORT", "": "HOST:PORT", "/ip4/203.0.113.7": "ends in ip4", "/ip4/203.0.113.7/udp/4160": "ends in udp",
 		"/ip4/0.0.0.0/tcp/4160": "all addresses", "0.0.0.0:4160": "all addresses", "203.0.113.7:0": "port 0", "/ip4/203.0.113.7/tcp/0": "port 0",
 		"203.0.113.7:x": "port", "/ip4/x/tcp/1": "ip4", "/nonsense": "nonsense",
 	} {
-		if got, err := (Config{Listen: both, Announce: []string{text}}).Announced(); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("%q: %v, %v, want an error with %q", text, got, err, says)
+		if got, err := (Config{Listen: both, Announce: []string{text}}).Announced(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, %v, want an error with %q", text, got, err, want)
 		}
 	}
 }

@@ -1,9 +1,9 @@
-// Package config reads the settings of the command from four sources: defaults, the config file,
-// the environment variables TAPESTRY_*, and flags. A later source overrides the ones before it.
+// Package config loads the command's settings. In increasing order of precedence, the sources are
+// the defaults, the config file, TAPESTRY_* environment variables and flags.
 //
-// Each setting is spelled in three ways: max_links in the file, --max-links as a flag, and
-// TAPESTRY_MAX_LINKS in the environment. There, lists are separated by commas, and an empty
-// variable counts as not set. An unknown name is an error that says where it was found.
+// Each setting has three spellings: max_links in the file, --max-links as a flag and
+// TAPESTRY_MAX_LINKS in the environment. In the environment, lists are comma-separated and an empty
+// variable counts as unset. An unknown key is an error that names its source.
 package config
 
 import (
@@ -30,116 +30,118 @@ import (
 
 // Config holds all settings of the command.
 type Config struct {
-	// State is the directory of the daemon's key, lock and control socket.
+	// State is the directory that holds the daemon's key, datastore, lock and control socket.
 	State string `koanf:"state"`
-	// Socket is the path of the control socket. Empty: control.sock in State.
+	// Socket is the path of the control socket. If empty, it is control.sock in State.
 	Socket string `koanf:"socket"`
-	// Network names the overlay. The daemon does not talk to nodes of other networks.
+	// Network is the name of the overlay. The daemon does not communicate with nodes of other
+	// networks.
 	Network string `koanf:"network"`
-	// FormerNetwork is the name that earlier versions would read for Network in the same config
-	// file. Empty: the same name.
+	// FormerNetwork is the value that earlier versions, which parsed YAML numbers and booleans, read
+	// for Network from the same config file. It is empty if the value is the same.
 	FormerNetwork string `koanf:"-"`
-	// Listen lists the multiaddrs to listen on. With SwarmKeyFile they are all TCP.
+	// Listen lists the multiaddrs to listen on. With SwarmKeyFile they must all be TCP.
 	Listen []string `koanf:"listen"`
-	// Announce lists the addresses that other nodes are told to dial: multiaddrs, or HOST:PORT.
-	// Empty: the machine's own addresses.
+	// Announce lists the addresses to advertise to other nodes, as multiaddrs or HOST:PORT. If empty,
+	// the host's own addresses are advertised.
 	Announce []string `koanf:"announce"`
-	// Seed lists nodes to join by: multiaddrs with a peer ID, /dnsaddr addresses, or URLs of nodes
-	// that serve HTTP. Without Seed and SeedFile, the daemon returns to the overlay that it
-	// remembers, or starts a new one.
+	// Seed lists bootstrap peers: multiaddrs with a peer ID, /dnsaddr addresses, or URLs of nodes that
+	// serve HTTP. Without Seed and SeedFile, the daemon rejoins through its saved neighbors or starts
+	// a new overlay.
 	Seed []string `koanf:"seed"`
-	// SeedFile is the path of a file with one such multiaddr per line.
+	// SeedFile is the path of a file with one bootstrap multiaddr per line.
 	SeedFile string `koanf:"seed_file"`
-	// AllowFile is the path of a file with the peer IDs of the nodes of a private overlay, one per
-	// line. Empty: every node may join.
+	// AllowFile is the path of a file that lists the peer IDs of a private overlay, one per line. If
+	// empty, any node may join.
 	AllowFile string `koanf:"allow_file"`
-	// Operator lists the IDs of the keys that admit nodes to the overlay (tapestry admit). Empty:
-	// nobody needs a certificate.
+	// Operator lists the IDs of the keys whose certificates admit nodes to the overlay (see tapestry
+	// admit). If empty, no certificates are required.
 	Operator []string `koanf:"operator"`
-	// CertificateFile is the path of a file with the certificate of this node. Empty: it has none.
+	// CertificateFile is the path of this node's admission certificate, if it has one.
 	CertificateFile string `koanf:"certificate_file"`
-	// RevokedFile is the path of a file with certificates that count no longer: the serial number
-	// of one, or the peer ID of a node, per line.
+	// RevokedFile is the path of a revocation list, with one certificate serial number or peer ID per
+	// line.
 	RevokedFile string `koanf:"revoked_file"`
-	// SwarmKeyFile is the path of a pre-shared key. Only nodes with the same key can talk to the
-	// daemon. Empty: no key.
+	// SwarmKeyFile is the path of a pre-shared key. If set, only nodes with the same key can connect
+	// to the daemon.
 	SwarmKeyFile string `koanf:"swarm_key_file"`
 	// Mode is auto, server or client.
 	Mode string `koanf:"mode"`
-	// Zone says where the node is, with the largest area first.
+	// Zone is the node's location, from the largest area to the smallest, such as eu/frankfurt.
 	Zone string `koanf:"zone"`
-	// Attribute lists what the node says about itself, each as NAME=VALUE.
+	// Attribute lists the attributes that the node advertises, each as NAME=VALUE.
 	Attribute []string `koanf:"attribute"`
-	// MaxLinks caps the links to other nodes.
+	// MaxLinks limits the number of links to other nodes.
 	MaxLinks int `koanf:"max_links"`
-	// MaxPointers caps how many pointers the node stores for others.
+	// MaxPointers limits the number of pointers that the node stores for other nodes.
 	MaxPointers int `koanf:"max_pointers"`
-	// MaxServerPointers caps how many of those pointers may belong to one server.
+	// MaxServerPointers limits the number of stored pointers per server.
 	MaxServerPointers int `koanf:"max_server_pointers"`
-	// MaxPointerBytes caps the size of the records of all pointers, in bytes.
+	// MaxPointerBytes limits the total size of the stored pointer records, in bytes.
 	MaxPointerBytes int `koanf:"max_pointer_bytes"`
-	// HTTP is the HOST:PORT at which the daemon serves HTTP clients. Empty: it serves none.
+	// HTTP is the HOST:PORT of the public HTTP API. If empty, the API is disabled.
 	HTTP string `koanf:"http"`
-	// HTTPTokenFile is the path of a file with the token that HTTP clients need to publish. Empty:
-	// no client may publish.
+	// HTTPTokenFile is the path of a file with the bearer token that HTTP clients need to publish. If
+	// empty, no client may publish.
 	HTTPTokenFile string `koanf:"http_token_file"`
-	// HTTPGuests caps how many objects the daemon publishes for providers that are not nodes, and
-	// that sign their records. 0: none.
+	// HTTPGuests limits the number of objects that the daemon publishes for delegated providers
+	// ("guests"), which are not nodes and sign their own records. 0 disables them.
 	HTTPGuests int `koanf:"http_guests"`
-	// IPFS names the RPC API of the IPFS node (Kubo) whose content the daemon publishes. Empty:
-	// none.
+	// IPFS is the RPC API address or repository path of an IPFS node (Kubo) whose content the daemon
+	// publishes. It is optional.
 	IPFS string `koanf:"ipfs"`
-	// IPFSPublish says which part of that content is published: all, pinned or roots.
+	// IPFSPublish selects the content to publish: all, pinned or roots.
 	IPFSPublish string `koanf:"ipfs_publish"`
-	// IPFSAuthFile is the path of a file with the secret for that API. Empty: it needs none.
+	// IPFSAuthFile is the path of a file with the secret for Kubo's RPC API, if it needs one.
 	IPFSAuthFile string `koanf:"ipfs_auth_file"`
-	// Mirror is the HOST:PORT at which clients on this machine pull container images. Empty: there
-	// is no mirror.
+	// Mirror is the HOST:PORT from which local clients pull container images and models. If empty, the
+	// mirror is disabled.
 	Mirror string `koanf:"mirror"`
-	// MirrorMaxBytes is how much of them the daemon keeps, in bytes.
+	// MirrorMaxBytes limits the size of the mirror's cache, in bytes.
 	MirrorMaxBytes int `koanf:"mirror_max_bytes"`
-	// MirrorOrigin lists the registries and hubs that the mirror may ask. Empty: all.
+	// MirrorOrigin lists the registries and hubs that the mirror may contact. If empty, all are
+	// allowed.
 	MirrorOrigin []string `koanf:"mirror_origin"`
-	// MirrorShare lists folders of other programs whose files the mirror offers, too.
+	// MirrorShare lists other programs' blob directories whose files the mirror also serves.
 	MirrorShare []string `koanf:"mirror_share"`
-	// MirrorHub is the address of the hub for models.
+	// MirrorHub is the URL of the model hub.
 	MirrorHub string `koanf:"mirror_hub"`
-	// HTTPRate is how many requests per second one client may make. 0: no limit.
+	// HTTPRate limits the requests per second of each client. 0 means unlimited.
 	HTTPRate float64 `koanf:"http_rate"`
-	// HTTPConnections caps the HTTP connections of all clients together.
+	// HTTPConnections limits the total number of HTTP connections.
 	HTTPConnections int `koanf:"http_connections"`
-	// HTTPClientConnections caps the HTTP connections of one client. 0: only HTTPConnections
-	// counts.
+	// HTTPClientConnections limits the HTTP connections of each client. If it is 0, only
+	// HTTPConnections applies.
 	HTTPClientConnections int `koanf:"http_client_connections"`
-	// HTTPRequests caps how many HTTP requests are served at once.
+	// HTTPRequests limits the number of concurrent HTTP requests.
 	HTTPRequests int `koanf:"http_requests"`
-	// Health is the HOST:PORT of a listener for probes and monitoring only. Empty: none.
+	// Health is the HOST:PORT of a listener that serves only health probes and metrics. It is
+	// optional.
 	Health string `koanf:"health"`
-	// Admin is the address on this machine at which metrics and profiles are served. Empty: none.
+	// Admin is the loopback HOST:PORT that serves metrics and profiles. It is optional.
 	Admin string `koanf:"admin"`
-	// JoinTimeout is how long the daemon tries to become a member before it gives up. 0: it never
-	// gives up.
+	// JoinTimeout is how long the daemon tries to join before it gives up. 0 means forever.
 	JoinTimeout time.Duration `koanf:"join_timeout"`
-	// LeaveDelay is how long the daemon still serves HTTP after it was told to stop. During that
-	// time it reports that it is not ready. Negative: see Delay.
+	// LeaveDelay is how long the daemon keeps serving HTTP after a stop signal, while it reports that
+	// it is not ready. A negative value selects the default; see Delay.
 	LeaveDelay time.Duration `koanf:"leave_delay"`
-	// LeaveTimeout is how long the daemon may take to leave the overlay after it was told to stop.
+	// LeaveTimeout bounds the graceful leave after a stop signal.
 	LeaveTimeout time.Duration `koanf:"leave_timeout"`
 	// LogLevel is debug, info, warn or error.
 	LogLevel string `koanf:"log_level"`
 }
 
-// defaultListen returns port 4160 on all IPv4 and IPv6 addresses of the machine.
+// defaultListen returns port 4160 on all IPv4 and IPv6 interfaces.
 func (c Config) defaultListen() []string {
 	tcp := []string{"/ip4/0.0.0.0/tcp/4160", "/ip6/::/tcp/4160"}
-	if c.SwarmKeyFile != "" { // libp2p has no private networks over QUIC
+	if c.SwarmKeyFile != "" { // libp2p does not support private networks over QUIC
 		return tcp
 	}
 	return []string{"/ip4/0.0.0.0/udp/4160/quic-v1", tcp[0], "/ip6/::/udp/4160/quic-v1", tcp[1]}
 }
 
-// defaults returns the default settings. The default of listen is missing, because it depends on
-// other settings (defaultListen).
+// defaults returns the default settings, except for listen, which depends on other settings (see
+// defaultListen).
 func defaults(dataHome string) map[string]any {
 	return map[string]any{
 		"state":                   filepath.Join(dataHome, "tapestry"),
@@ -184,8 +186,8 @@ func defaults(dataHome string) map[string]any {
 	}
 }
 
-// DataHome is the folder in which programs keep their data: XDG_DATA_HOME in environ, or
-// .local/share in home.
+// DataHome returns the base directory for user data: XDG_DATA_HOME from environ, or .local/share in
+// home.
 func DataHome(environ []string, home string) string {
 	if dir := lookup(environ, "XDG_DATA_HOME"); dir != "" {
 		return dir
@@ -193,7 +195,7 @@ func DataHome(environ []string, home string) string {
 	return filepath.Join(home, ".local", "share")
 }
 
-// Level returns LogLevel in the form that slog needs.
+// Level returns LogLevel as a slog.Level.
 func (c Config) Level() slog.Level {
 	var l slog.Level
 	if l.UnmarshalText([]byte(c.LogLevel)) != nil {
@@ -202,7 +204,7 @@ func (c Config) Level() slog.Level {
 	return l
 }
 
-// Sources returns the places in which to look for nodes to join by.
+// Sources returns the configured sources of bootstrap peers.
 func (c Config) Sources() ([]tapestry.SeedSource, error) {
 	all, err := c.seeds()
 	if c.SeedFile != "" {
@@ -234,8 +236,8 @@ func (c Config) seeds() (all []tapestry.SeedSource, err error) {
 	return all, nil
 }
 
-// CheckSeedFile reports errors in the seed file, if there is one. Only a daemon that joins calls
-// it. For other commands the file may not exist yet, or may be on another machine.
+// CheckSeedFile validates the seed file, if one is configured. Load does not do this, because only
+// the daemon needs the file: for other commands it may not exist yet or be on another host.
 func (c Config) CheckSeedFile() error {
 	if c.SeedFile == "" {
 		return nil
@@ -254,7 +256,7 @@ func (c Config) ControlSocket() string {
 	return filepath.Join(c.State, "control.sock")
 }
 
-// validate checks the settings that the overlay does not check itself. Its errors name the
+// validate checks the settings that package tapestry does not validate itself. Errors name the
 // setting.
 func (c Config) validate() error {
 	var errs []error
@@ -270,7 +272,7 @@ func (c Config) validate() error {
 		}
 	}
 	if i := slices.IndexFunc(c.Listen, func(a string) bool { return strings.Contains(a, "/udp/") }); i >= 0 && c.SwarmKeyFile != "" {
-		errs = append(errs, fmt.Errorf("listen: %s: a network with a swarm key works over TCP only: leave listen out, or list only /tcp/ addresses", c.Listen[i]))
+		errs = append(errs, fmt.Errorf("listen: %s: a network with a swarm key works over TCP only: omit listen, or list only /tcp/ addresses", c.Listen[i]))
 	}
 	for _, a := range c.Attribute {
 		if name, value, _ := strings.Cut(a, "="); name == "" || value == "" {
@@ -285,12 +287,12 @@ func (c Config) validate() error {
 	_, err = c.Announced()
 	errs = append(errs, err)
 	errs = append(errs, c.validateAdmission(), c.validateEdge(), c.validateIPFS())
-	// A number without a unit is read as nanoseconds, which is never meant.
+	// Durations below a millisecond almost certainly lack a unit and were read as nanoseconds.
 	if c.JoinTimeout != 0 && c.JoinTimeout < time.Millisecond {
-		errs = append(errs, fmt.Errorf("join_timeout: %v: want a duration such as 30s, or 0 to try for as long as it takes", c.JoinTimeout))
+		errs = append(errs, fmt.Errorf("join_timeout: %v: want a duration such as 30s, or 0 to retry forever", c.JoinTimeout))
 	}
 	if c.LeaveDelay > 0 && c.LeaveDelay < time.Millisecond {
-		errs = append(errs, fmt.Errorf("leave_delay: %v: want a duration such as 5s, or 0 to leave at once", c.LeaveDelay))
+		errs = append(errs, fmt.Errorf("leave_delay: %v: want a duration such as 5s, or 0 to leave immediately", c.LeaveDelay))
 	}
 	if c.LeaveTimeout < time.Millisecond {
 		errs = append(errs, fmt.Errorf("leave_timeout: %v: want a duration such as 10s", c.LeaveTimeout))
@@ -302,27 +304,27 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// Operators returns the IDs of the operators.
+// Operators parses Operator into peer IDs.
 func (c Config) Operators() (all []peer.ID, err error) {
 	for _, text := range c.Operator {
 		id, err := peer.Decode(text)
 		if err != nil {
-			return nil, fmt.Errorf("operator: %q: want an ID that tapestry admit --new-key has printed: %w", text, err)
+			return nil, fmt.Errorf("operator: %q: want an ID printed by tapestry admit --new-key: %w", text, err)
 		}
 		all = append(all, id)
 	}
 	return all, nil
 }
 
-// validateAdmission checks the settings of overlays whose members have certificates.
+// validateAdmission checks the settings for certificate-based admission.
 func (c Config) validateAdmission() error {
 	switch _, err := c.Operators(); {
 	case err != nil:
 		return err
 	case len(c.Operator) > 0 && c.CertificateFile == "":
-		return errors.New("certificate_file: missing: with operator the daemon needs a certificate of its own (tapestry admit)")
+		return errors.New("certificate_file: missing: required with operator (see tapestry admit)")
 	case len(c.Operator) == 0 && c.RevokedFile != "":
-		return errors.New("operator: missing: revoked_file works only with it")
+		return errors.New("operator: missing: required with revoked_file")
 	}
 	return nil
 }
@@ -336,13 +338,13 @@ func (c Config) validateEdge() error {
 		}
 	}
 	if c.HTTP == "" && c.HTTPTokenFile != "" {
-		errs = append(errs, errors.New("http_token_file: works only with http"))
+		errs = append(errs, errors.New("http_token_file: requires http"))
 	}
 	if c.HTTPGuests < 0 || c.HTTP == "" && c.HTTPGuests > 0 {
-		errs = append(errs, fmt.Errorf("http_guests: %d: want a number of objects, and http", c.HTTPGuests))
+		errs = append(errs, fmt.Errorf("http_guests: %d: must not be negative, and requires http", c.HTTPGuests))
 	}
 	if c.HTTPRate < 0 {
-		errs = append(errs, fmt.Errorf("http_rate: %g: want requests per second, or 0 for as many as a client likes", c.HTTPRate))
+		errs = append(errs, fmt.Errorf("http_rate: %g: want requests per second, or 0 for no limit", c.HTTPRate))
 	}
 	for name, limit := range map[string]int{"http_connections": c.HTTPConnections, "http_requests": c.HTTPRequests} { // unordered: at most two errors
 		if limit <= 0 {
@@ -371,18 +373,19 @@ func (c Config) validateEdge() error {
 	if c.Admin != "" {
 		host, _, err := net.SplitHostPort(c.Admin)
 		if err != nil || !isLoopback(host) {
-			errs = append(errs, fmt.Errorf("admin: %q: want a loopback address and port, such as 127.0.0.1:8191: anybody who reaches it can read everything", c.Admin))
+			errs = append(errs, fmt.Errorf("admin: %q: want a loopback address and port, such as 127.0.0.1:8191: the admin endpoints are unauthenticated", c.Admin))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// lingering is how long load balancers usually take to notice that a server is not ready.
-const lingering = 5 * time.Second
+// defaultLeaveDelay is the time that load balancers typically need to notice a failing readiness
+// probe.
+const defaultLeaveDelay = 5 * time.Second
 
-// Delay is how long a daemon that was told to stop still serves HTTP. LeaveDelay decides, if it is
-// set. Otherwise it is a few seconds if clients may come through a load balancer, and 0 if HTTP is
-// on loopback.
+// Delay returns how long the daemon keeps serving HTTP after a stop signal. This is LeaveDelay if
+// set. The default is 5 s if clients may arrive through a load balancer, and 0 if HTTP is disabled
+// or on loopback.
 func (c Config) Delay() time.Duration {
 	host, _, err := net.SplitHostPort(c.HTTP)
 	switch {
@@ -391,7 +394,7 @@ func (c Config) Delay() time.Duration {
 	case err != nil, isLoopback(host):
 		return 0
 	}
-	return lingering
+	return defaultLeaveDelay
 }
 
 func isLoopback(host string) bool {
@@ -399,7 +402,7 @@ func isLoopback(host string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// HomeDir returns the user's home directory, or the current one if the user has none.
+// HomeDir returns the user's home directory, or "." if there is none.
 func HomeDir() string {
 	home, err := os.UserHomeDir()
 	if err != nil {

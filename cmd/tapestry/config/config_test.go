@@ -13,7 +13,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// sources returns sources of settings, with file as the text of the config file.
+// sources returns config sources whose config file contains file.
 func sources(t *testing.T, file string) config.Sources {
 	t.Helper()
 	state := t.TempDir()
@@ -31,7 +31,7 @@ const (
 	seedB = "/ip4/127.0.0.1/tcp/2/p2p/12D3KooWSzD8u284yCwwX4XjtRnUQQFvFRtDC2DrRxeDmjS3Rnvw"
 )
 
-func TestEachSourceOverrulesTheOneBefore(t *testing.T) {
+func TestLoadPrecedence(t *testing.T) {
 	src := sources(t, "network: file\nzone: file\nmax_links: 70\nlisten: [/ip4/127.0.0.1/tcp/1]\nleave_timeout: 3s\n")
 	src.Environ = append(src.Environ, "TAPESTRY_ZONE=env", "TAPESTRY_MAX_LINKS=80", "TAPESTRY_SEED="+seedA+","+seedB, "OTHER=1")
 	src.Flags["max_links"] = 90
@@ -50,8 +50,8 @@ func TestEachSourceOverrulesTheOneBefore(t *testing.T) {
 	}
 }
 
-// libp2p has no private networks over QUIC, so a swarm key alone selects TCP.
-func TestASwarmKeyListensOnTCPOnly(t *testing.T) {
+// libp2p does not support private networks over QUIC, so a swarm key changes the default to TCP.
+func TestSwarmKeyListensOnTCPOnly(t *testing.T) {
 	c, err := config.Load(sources(t, "swarm_key_file: key\n"))
 	if err != nil || strings.Join(c.Listen, " ") != "/ip4/0.0.0.0/tcp/4160 /ip6/::/tcp/4160" {
 		t.Errorf("listens on %v, %v", c.Listen, err)
@@ -62,12 +62,12 @@ func TestASwarmKeyListensOnTCPOnly(t *testing.T) {
 	const quic = "/ip4/0.0.0.0/udp/4160/quic-v1"
 	_, err = config.Load(sources(t, "swarm_key_file: key\nlisten: ["+quic+"]\n"))
 	if err == nil || !strings.Contains(err.Error(), quic+": a network with a swarm key works over TCP only") {
-		t.Errorf("with an address of QUIC: %v", err)
+		t.Errorf("with a QUIC address: %v", err)
 	}
 }
 
-func TestNamesInTheFileAreTextAsWritten(t *testing.T) {
-	for text, want := range map[string][2]string{ // the value that is read now, and the one that earlier versions read if it differs
+func TestFileValuesAreVerbatim(t *testing.T) {
+	for text, want := range map[string][2]string{ // want is {Network, FormerNetwork}
 		"0123": {"0123", "83"}, "1.10": {"1.10", "1.1"}, "true": {"true", "1"}, "1e3": {"1e3", "1000"}, "0x1F": {"0x1F", "31"},
 		"2024-01-02": {"2024-01-02"}, "yes": {"yes"}, `"0123"`: {"0123"}, "'true'": {"true"}, "null": {"null"}, "no # not yet": {"no"},
 		"“prod”": {"prod", "“prod”"}, "prod\u00A0": {"prod"}, "": {"default"},
@@ -89,7 +89,7 @@ func TestNamesInTheFileAreTextAsWritten(t *testing.T) {
 	}
 }
 
-func TestNumbersAreDecimalWhereverTheyStand(t *testing.T) {
+func TestNumbersAreDecimal(t *testing.T) {
 	src := sources(t, "max_links: 0120\nmax_pointers: 600_000\nhttp_rate: 010\njoin_timeout: 1d\n")
 	src.Environ = append(src.Environ, "TAPESTRY_MAX_SERVER_POINTERS=0777")
 	c, err := config.Load(src)
@@ -98,7 +98,7 @@ func TestNumbersAreDecimalWhereverTheyStand(t *testing.T) {
 	}
 }
 
-func TestTheFileIsReadHoweverItWasSaved(t *testing.T) {
+func TestFileEncodings(t *testing.T) {
 	const text = "# Büro\nnetwork: prod\nMax-Links: 70\nseed:\nlisten:\n  - /ip4/127.0.0.1/tcp/1\n"
 	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(strings.ReplaceAll(text, "\n", "\r\n"))
 	if err != nil {
@@ -116,7 +116,7 @@ func TestTheFileIsReadHoweverItWasSaved(t *testing.T) {
 	}
 }
 
-func TestTildeIsTheHomeDirectory(t *testing.T) {
+func TestTildeExpansion(t *testing.T) {
 	home := t.TempDir()
 	src := config.Sources{Home: home, Environ: []string{`TAPESTRY_STATE="~/state"`}, Flags: map[string]any{"seed_file": "~/seeds"}}
 	if err := os.MkdirAll(filepath.Join(home, "state"), 0o700); err != nil {
@@ -131,7 +131,7 @@ func TestTildeIsTheHomeDirectory(t *testing.T) {
 	}
 }
 
-func TestUnknownKeysAreErrorsThatSayWhere(t *testing.T) {
+func TestUnknownKeyErrorNamesSource(t *testing.T) {
 	file := sources(t, "max_link: 70\n")
 	variable := sources(t, "")
 	variable.Environ = append(variable.Environ, "TAPESTRY_NETWRK=x")
@@ -153,8 +153,9 @@ func TestUnknownKeysAreErrorsThatSayWhere(t *testing.T) {
 	}
 }
 
-// Kubernetes sets variables in all containers of a namespace for a service called tapestry.
-func TestVariablesOfKubernetesAreNoSettings(t *testing.T) {
+// If a namespace has a service named tapestry, Kubernetes sets TAPESTRY_* variables in all its
+// containers.
+func TestKubernetesServiceLinksAreIgnored(t *testing.T) {
 	src := sources(t, "")
 	src.Environ = append(src.Environ,
 		"TAPESTRY_SERVICE_HOST=10.0.0.7", "TAPESTRY_SERVICE_PORT=8190", "TAPESTRY_SERVICE_PORT_HTTP=8190", "TAPESTRY_PORT=tcp://10.0.0.7:8190",
@@ -165,11 +166,11 @@ func TestVariablesOfKubernetesAreNoSettings(t *testing.T) {
 	}
 	src.Environ = append(src.Environ, "TAPESTRY_PORT=4160")
 	if _, err := config.Load(src); err == nil || !strings.Contains(err.Error(), `"port"`) {
-		t.Errorf("a port that somebody set: %v", err)
+		t.Errorf("TAPESTRY_PORT set by the user: %v", err)
 	}
 }
 
-func TestImpossibleValuesAreNamed(t *testing.T) {
+func TestInvalidValueErrorNamesSetting(t *testing.T) {
 	for line, want := range map[string]string{
 		"max_links: many":            "max_links",
 		"leave_timeout: 1":           "leave_timeout",
@@ -185,7 +186,7 @@ func TestImpossibleValuesAreNamed(t *testing.T) {
 		"max_links: 0x50":            "max_links",
 		"http_rate: 0,5":             "http_rate",
 		"network: a\n---\nzone: b":   config.FileName + ":3: a second document",
-		"network: a\nnetwork: b":     config.FileName + ":2: network is in line 1 already",
+		"network: a\nnetwork: b":     config.FileName + ":2: duplicate key network, first set in line 1",
 		"max_links=70":               config.FileName + ":1: want keys and values",
 		"network: [a, b]":            "network: want one value",
 		"zone: M\xFCnchen":           config.FileName + ":1: zone: \"M\uFFFDnchen\" has characters that are not UTF-8",
@@ -197,7 +198,7 @@ func TestImpossibleValuesAreNamed(t *testing.T) {
 	}
 }
 
-func TestAFileThatIsNamedMustExist(t *testing.T) {
+func TestExplicitFileMustExist(t *testing.T) {
 	src := sources(t, "")
 	if _, err := config.Load(src); err != nil {
 		t.Errorf("no file, none named: %v", err)
@@ -216,7 +217,7 @@ func TestAFileThatIsNamedMustExist(t *testing.T) {
 	}
 }
 
-func TestStateDefaultsToTheDataDirectory(t *testing.T) {
+func TestStateDefaultsToDataHome(t *testing.T) {
 	c, err := config.Load(config.Sources{Home: "/home/me"})
 	if err != nil || c.State != "/home/me/.local/share/tapestry" || c.ControlSocket() != c.State+"/control.sock" {
 		t.Errorf("%+v, %v", c, err)
@@ -227,7 +228,7 @@ func TestStateDefaultsToTheDataDirectory(t *testing.T) {
 	}
 }
 
-func TestEverySettingHasADefault(t *testing.T) {
+func TestDefaultsCoverEverySetting(t *testing.T) {
 	src := config.Sources{Home: "/home/me", Flags: map[string]any{}}
 	c, err := config.Load(src)
 	if err != nil {

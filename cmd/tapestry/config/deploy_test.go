@@ -154,7 +154,7 @@ func TestTheUnitOfSystemd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if stop, err := time.ParseDuration(set["TimeoutStopSec"]); err != nil || stop < lingering+cfg.LeaveTimeout+5*time.Second {
+	if stop, err := time.ParseDuration(set["TimeoutStopSec"]); err != nil || stop < defaultLeaveDelay+cfg.LeaveTimeout+5*time.Second {
 		t.Errorf("TimeoutStopSec %v, %v", stop, err)
 	}
 	if !strings.HasSuffix(set["ExecReload"], "tapestry reload") {

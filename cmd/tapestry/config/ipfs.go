@@ -9,11 +9,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/kubo"
 )
 
-// validateIPFS checks the settings for the IPFS node beside the daemon.
+// validateIPFS checks the ipfs* settings.
 func (c Config) validateIPFS() error {
 	var errs []error
 	if c.IPFS == "" && c.IPFSAuthFile != "" {
-		errs = append(errs, errors.New("ipfs_auth_file: works only with ipfs"))
+		errs = append(errs, errors.New("ipfs_auth_file: requires ipfs"))
 	}
 	if c.IPFS != "" {
 		if err := kubo.Check(c.IPFS); err != nil {

@@ -18,24 +18,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// Prefix starts the names of all settings in the environment.
+// Prefix is the prefix of all environment variables that hold settings.
 const Prefix = "TAPESTRY_"
 
-// FileName is the name of the config file in the state directory. It is read if no other file is
-// named.
+// FileName is the name of the default config file in the state directory.
 const FileName = "config.yaml"
 
-// fileKey is the flag and the variable that name the config file.
+// fileKey is the key of the flag and the environment variable that select the config file.
 const fileKey = "config"
 
-// Sources are the places from which settings are read, besides the defaults.
+// Sources are the inputs of Load.
 type Sources struct {
-	Environ []string       // NAME=value, as os.Environ returns them
+	Environ []string       // NAME=value pairs, as returned by os.Environ
 	Home    string         // the user's home directory
-	Flags   map[string]any // the flags that the user set, by setting
+	Flags   map[string]any // the flags that the user set, by setting key
 }
 
-// Load reads the settings from all sources.
+// Load merges all sources over the defaults and validates the result.
 func Load(src Sources) (Config, error) {
 	k := koanf.New(".")
 	if err := k.Load(confmap.Provider(defaults(DataHome(src.Environ, src.Home)), ""), nil); err != nil {
@@ -72,7 +71,7 @@ func Load(src Sources) (Config, error) {
 	if !k.Exists("listen") {
 		c.Listen = c.defaultListen()
 	}
-	if strings.Trim(c.Zone, "/") == "" { // put together of parts that are all unknown
+	if strings.Trim(c.Zone, "/") == "" { // a template such as "$REGION/$RACK" whose parts are all empty
 		c.Zone = ""
 	}
 	if former != c.Network {
@@ -81,7 +80,7 @@ func Load(src Sources) (Config, error) {
 	return c, c.validate()
 }
 
-// typed converts the settings of a source, which are texts or lists of texts, to their types.
+// typed converts a source's settings from strings or string lists to their field types.
 func (src Sources) typed(set map[string]any) (map[string]any, error) {
 	types := map[string]reflect.Type{}
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[Config]()) {
@@ -102,8 +101,7 @@ func (src Sources) typed(set map[string]any) (map[string]any, error) {
 	return all, nil
 }
 
-// valueOf converts one value to type t. The value is a text, a list of texts, or has its type
-// already.
+// valueOf converts one value to type t. The value is a string, a string list, or already of type t.
 func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 	list, isList := value.([]string)
 	if t.Kind() == reflect.Slice {
@@ -141,7 +139,7 @@ func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 	return text, nil
 }
 
-// path expands ~ at the beginning of a path to the user's home directory, as a shell does.
+// path expands a leading ~ to the user's home directory, like a shell.
 func (src Sources) path(text string) string {
 	if rest, ok := strings.CutPrefix(text, "~"); ok && (rest == "" || rest[0] == '/') {
 		return src.Home + rest
@@ -160,8 +158,8 @@ func Keys() []string {
 	return keys
 }
 
-// file returns the path of the config file. named says whether the user named it, so that it must
-// exist.
+// file returns the path of the config file. named reports whether the user specified the path, in
+// which case the file must exist.
 func (src Sources) file(state string) (path string, named bool) {
 	if f, ok := src.Flags[fileKey].(string); ok {
 		return src.path(f), true
@@ -178,13 +176,12 @@ func (src Sources) file(state string) (path string, named bool) {
 	return filepath.Join(src.path(state), FileName), false
 }
 
-// variable returns the value of a setting in the environment.
+// variable returns the value of the environment variable for a setting.
 func (src Sources) variable(key string) string {
 	return input.Unquote(lookup(src.Environ, Prefix+strings.ToUpper(key)))
 }
 
-// fromFile reads the config file. former is the name that earlier versions would read for the
-// network there.
+// fromFile reads the config file. former is the network name as earlier versions parsed it.
 func fromFile(path string, named bool) (set map[string]any, former string, err error) {
 	f, err := os.Open(path)
 	if os.IsNotExist(err) && !named {
@@ -209,26 +206,27 @@ func fromFile(path string, named bool) (set map[string]any, former string, err e
 	return set, former, err
 }
 
-// fromEnvironment reads the variables. Their values may be in quotes, because Docker passes on the
-// quotes in an --env-file.
+// fromEnvironment reads the TAPESTRY_* variables. It strips quotes from the values, because
+// Docker's --env-file passes them on literally.
 func (src Sources) fromEnvironment() (set map[string]any, where string, err error) {
 	set = map[string]any{}
 	for _, e := range src.Environ {
 		name, value, _ := strings.Cut(e, "=")
 		key, ok := strings.CutPrefix(name, Prefix)
-		if key, value = strings.ToLower(key), input.Unquote(value); ok && key != fileKey && value != "" && !isServiceLink(key, value) {
+		key, value = strings.ToLower(key), input.Unquote(value)
+		if ok && key != fileKey && value != "" && !isServiceLink(key, value) {
 			set[key] = value
 		}
 	}
 	return set, "environment " + Prefix + "*", nil
 }
 
-// serviceLinks matches the variables that Kubernetes sets in all containers of a namespace if it
-// has a service called tapestry.
+// serviceLinks matches the variables that Kubernetes injects into all containers of a namespace
+// that has a service named tapestry.
 var serviceLinks = regexp.MustCompile(`^(service_host|service_port(_\w+)?|port_\d+_(tcp|udp|sctp)(_(proto|port|addr))?)$`)
 
-// isServiceLink reports whether Kubernetes has set the variable. A URL in TAPESTRY_PORT comes from
-// Kubernetes. TAPESTRY_PORT=4160 is a mistake of the user.
+// isServiceLink reports whether Kubernetes injected the variable. TAPESTRY_PORT counts only if it
+// holds a URL; TAPESTRY_PORT=4160 is a user error and must be reported.
 func isServiceLink(key, value string) bool {
 	return serviceLinks.MatchString(key) || key == "port" && strings.Contains(value, "://")
 }
@@ -239,7 +237,7 @@ func (src Sources) fromFlags() (set map[string]any, where string, err error) {
 	return set, "flags", nil
 }
 
-// lookup returns the last value of a variable in environ, as the system does.
+// lookup returns the value of a variable in environ. The last assignment wins.
 func lookup(environ []string, name string) string {
 	for _, e := range slices.Backward(environ) {
 		if value, ok := strings.CutPrefix(e, name+"="); ok {

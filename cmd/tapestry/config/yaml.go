@@ -12,18 +12,18 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Entry is one key of a YAML file with its values as they are written there: 0123 is "0123", and
-// true is "true".
+// Entry is a top-level key of a YAML file. Its values are kept verbatim, without YAML's type
+// conversion: 0123 is "0123" and true is "true".
 type Entry struct {
-	Key    string // in lower case, with _ between words
+	Key    string // lower case, with underscores between words
 	Line   int
 	Values []string
 	List   bool   // the values were written as a list
-	Former string // the value as earlier versions read it: they took 0123 for octal
+	Former string // the value as earlier versions parsed it, for example "83" for 0123
 }
 
-// ReadYAML reads a file of keys and values. file is its name in errors. Keys without a value are
-// left out.
+// ReadYAML reads a flat YAML mapping, omitting keys without a value. file is the name to use in
+// errors.
 func ReadYAML(file string, r io.Reader) ([]Entry, error) {
 	b, err := io.ReadAll(input.NewReader(r))
 	if err != nil {
@@ -32,7 +32,7 @@ func ReadYAML(file string, r io.Reader) ([]Entry, error) {
 	text := strings.ReplaceAll(input.Unfenced(input.Visible(string(b))), "\u00A0", " ")
 	top, err := onlyDocument(text)
 	if err != nil {
-		return nil, located(file, err)
+		return nil, withFileAndLine(file, err)
 	}
 	if top == nil {
 		return nil, nil
@@ -48,7 +48,7 @@ func ReadYAML(file string, r io.Reader) ([]Entry, error) {
 			return nil, fmt.Errorf("%s:%d: %w", file, top.Content[i].Line, err)
 		}
 		if before := seen[e.Key]; before > 0 {
-			return nil, fmt.Errorf("%s:%d: %s is in line %d already: want it once", file, e.Line, e.Key, before)
+			return nil, fmt.Errorf("%s:%d: duplicate key %s, first set in line %d", file, e.Line, e.Key, before)
 		}
 		seen[e.Key] = e.Line
 		if e.List || len(e.Values) > 0 {
@@ -60,15 +60,15 @@ func ReadYAML(file string, r io.Reader) ([]Entry, error) {
 
 var atLine = regexp.MustCompile(`^(?:yaml: )?line (\d+): `)
 
-// located moves the line number of a YAML error to the place where other errors have it.
-func located(file string, err error) error {
+// withFileAndLine rewrites a YAML error in the usual "file:line: message" form.
+func withFileAndLine(file string, err error) error {
 	if m := atLine.FindStringSubmatch(err.Error()); m != nil {
 		return fmt.Errorf("%s:%s: %s", file, m[1], err.Error()[len(m[0]):])
 	}
 	return fmt.Errorf("%s: %w", file, err)
 }
 
-// onlyDocument returns the top node of the text, or nil if the text is empty.
+// onlyDocument returns the root node of the single YAML document in text, or nil if text is empty.
 func onlyDocument(text string) (top *yaml.Node, err error) {
 	d := yaml.NewDecoder(strings.NewReader(text))
 	for {
@@ -78,17 +78,17 @@ func onlyDocument(text string) (top *yaml.Node, err error) {
 			return top, nil
 		case err != nil:
 			return nil, err
-		case len(doc.Content) == 0 || isNothing(doc.Content[0]):
+		case len(doc.Content) == 0 || isOmitted(doc.Content[0]):
 			continue
 		case top != nil:
-			return nil, fmt.Errorf("line %d: a second document begins after ---: want all in one", doc.Content[0].Line)
+			return nil, fmt.Errorf("line %d: a second document begins after ---: want a single document", doc.Content[0].Line)
 		}
 		top = doc.Content[0]
 	}
 }
 
-// isNothing reports whether the place of a value is empty.
-func isNothing(n *yaml.Node) bool {
+// isOmitted reports whether n is an omitted value, as opposed to an explicit null.
+func isOmitted(n *yaml.Node) bool {
 	return n.Kind == yaml.ScalarNode && n.Tag == "!!null" && n.Value == ""
 }
 
@@ -100,7 +100,7 @@ func entry(key, value *yaml.Node) (Entry, error) {
 	values := []*yaml.Node{value}
 	switch {
 	case value.Kind == yaml.MappingNode && len(value.Content) > 0:
-		return e, fmt.Errorf("unknown key %q: %s has one value", e.Key+"."+value.Content[0].Value, e.Key)
+		return e, fmt.Errorf("unknown key %q: %s takes a single value", e.Key+"."+value.Content[0].Value, e.Key)
 	case value.Kind == yaml.SequenceNode:
 		e.List, values = true, value.Content
 	}
@@ -111,11 +111,11 @@ func entry(key, value *yaml.Node) (Entry, error) {
 		switch {
 		case v.Kind != yaml.ScalarNode:
 			return e, fmt.Errorf("%s: want a value, or a list of values", e.Key)
-		case isNothing(v):
+		case isOmitted(v):
 			continue
 		}
 		text := v.Value
-		if v.Style == 0 { // not in quotes that YAML knows; Unquote also removes quotes such as “ and ”
+		if v.Style == 0 { // unquoted for YAML, but possibly in typographic quotes such as “ and ”
 			text = input.Unquote(text)
 		}
 		if err := input.Unreadable(text); err != nil {
@@ -126,8 +126,8 @@ func entry(key, value *yaml.Node) (Entry, error) {
 	return e, nil
 }
 
-// former returns a value as earlier versions turned it into text: they first read it as YAML's
-// number or truth value.
+// former returns a value as earlier versions read it: decoded as a YAML number or boolean, then
+// formatted as a string.
 func former(n *yaml.Node) string {
 	var v any
 	if n.Decode(&v) != nil {

@@ -1,10 +1,10 @@
-// Package control is the daemon's control API: JSON over HTTP on a unix socket in the state
-// directory. Only the daemon's own user can open that socket.
+// Package control defines the daemon's control API: JSON over HTTP on a Unix socket in the state
+// directory. Only the user who runs the daemon can open the socket.
 //
-// Every operation is POST /v1/VERB, with a request and a reply in JSON. GET /v1/objects/GUID
-// returns the bytes of a file. The header Timeout bounds a request, so that the daemon answers
-// before the client gives up. An error is returned as {"error": {"code", "message"}}, with one of
-// the Codes.
+// Every operation is POST /v1/VERB with a JSON request and reply, except GET /v1/objects/GUID,
+// which returns a file's content. The Timeout header bounds a request, so that the daemon responds
+// before the client gives up. Errors have the form {"error": {"code", "message"}}, where code is a
+// Code.
 package control
 
 import (
@@ -14,8 +14,8 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// API is what the daemon does for the command. An error that is an *Error keeps its code. CodeOf
-// chooses the code of any other error.
+// API is the set of operations that the daemon offers. An *Error reaches the client with its code;
+// other errors are classified by CodeOf.
 type API interface {
 	Publish(ctx context.Context, q PublishRequest) (PublishReply, error)
 	Unpublish(ctx context.Context, q UnpublishRequest) (UnpublishReply, error)
@@ -30,17 +30,17 @@ type API interface {
 	Status(ctx context.Context, q StatusRequest) (StatusReply, error)
 	Examine(ctx context.Context, q ExamineRequest) (ExamineReply, error)
 	Reload(ctx context.Context, q ReloadRequest) (ReloadReply, error)
-	// Fetch returns a file only after all of it has arrived and its hash is right. The caller
-	// closes it.
+	// Fetch returns a file's content after it has been downloaded completely and verified. The caller
+	// must close the reader.
 	Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, Fetched, error)
 }
 
-// PublishRequest asks to publish these files, and every regular file in these folders.
+// PublishRequest asks to publish files, and all regular files under directories.
 type PublishRequest struct {
-	Paths []string `json:"paths"` // absolute
+	Paths []string `json:"paths"` // absolute paths
 }
 
-// PublishReply lists what is published now, and what is not.
+// PublishReply lists the files that were published and those that failed.
 type PublishReply struct {
 	Placed []Object  `json:"placed"`
 	Failed []Failure `json:"failed"`
@@ -51,47 +51,47 @@ type Object struct {
 	GUID tapestry.GUID `json:"guid"`
 	Path string        `json:"path"`
 	Size int64         `json:"size"`
-	// CID and State are there if StatusRequest.Files asks for them.
+	// CID and State are set only if StatusRequest.Files is true.
 	CID   string `json:"cid,omitempty"`
-	State string `json:"state,omitempty"` // served, or why it is not
+	State string `json:"state,omitempty"` // served, gone, unreadable or changed
 }
 
-// Failure is a file for which the request failed, and why.
+// Failure describes a file for which the request failed.
 type Failure struct {
 	GUID   tapestry.GUID `json:"guid,omitzero"` // zero if the file could not be read
 	Path   string        `json:"path"`
 	Reason string        `json:"reason"`
 }
 
-// ObjectsRequest asks to publish or withdraw objects that another program serves through this
+// ObjectsRequest asks to publish or withdraw objects that another application serves through this
 // node.
 type ObjectsRequest struct {
 	App   tapestry.AppID  `json:"app"`
 	GUIDs []tapestry.GUID `json:"guids"`
 }
 
-// ObjectsReply says for how many objects the request succeeded, and for which it failed.
+// ObjectsReply counts the objects for which the request succeeded and lists those that failed.
 type ObjectsReply struct {
 	Done   int              `json:"done"`
 	Failed []ObjectsFailure `json:"failed"` // at most tapestry.MaxFailures
-	More   int              `json:"more"`   // number of failures that are not listed
+	More   int              `json:"more"`   // number of failures omitted from Failed
 	tapestry.Cost
 }
 
-// DrainRequest asks to withdraw all objects, and to go on routing.
+// DrainRequest asks the daemon to withdraw all objects but keep routing.
 type DrainRequest struct{}
 
-// ObjectsFailure is an object for which the request failed, and why.
+// ObjectsFailure describes an object for which the request failed.
 type ObjectsFailure struct {
 	GUID   tapestry.GUID `json:"guid"`
 	Reason string        `json:"reason"`
 }
 
-// UnpublishRequest asks to withdraw these objects, and to take back these files. The object of a
-// file is withdrawn if no other published file has the same bytes.
+// UnpublishRequest asks to withdraw objects and to stop serving individual files. A file's object
+// is withdrawn unless another published file has the same content.
 type UnpublishRequest struct {
 	GUIDs []tapestry.GUID `json:"guids"`
-	Files []Object        `json:"files,omitempty"` // older daemons do not know it
+	Files []Object        `json:"files,omitempty"` // not supported by older daemons
 }
 
 // UnpublishReply lists the objects that were withdrawn, those that were not published, and those
@@ -100,8 +100,8 @@ type UnpublishReply struct {
 	GUIDs   []tapestry.GUID `json:"guids"`
 	Missing []tapestry.GUID `json:"missing"`
 	Failed  []Failure       `json:"failed"`
-	// Kept has a file for each object that is still published, because only some of its files were
-	// taken back.
+	// Kept lists one remaining file for each object that stays published because only some of its
+	// files were removed.
 	Kept []Object `json:"kept,omitempty"`
 }
 
@@ -109,11 +109,12 @@ type UnpublishReply struct {
 type LocateRequest struct {
 	GUID  tapestry.GUID  `json:"guid"`
 	App   tapestry.AppID `json:"app"`
-	First bool           `json:"first"` // take the first answer, measure nothing
-	All   bool           `json:"all"`   // list every server that any root knows; Limit does not count
-	Fresh bool           `json:"fresh"` // believe only the object's roots
-	Limit int            `json:"limit"` // 0: the default of the overlay
-	// Zone, if not empty, puts servers in that zone first. With LocalOnly no others are listed.
+	First bool           `json:"first"` // return the first response without measuring round-trip times
+	All   bool           `json:"all"`   // list every server that any root knows, ignoring Limit
+	Fresh bool           `json:"fresh"` // accept responses only from the object's roots
+	Limit int            `json:"limit"` // maximum number of servers; 0 selects the default
+	// Zone, if not empty, sorts the servers in that zone first. With LocalOnly, other servers are
+	// omitted.
 	Zone      string `json:"zone"`
 	LocalOnly bool   `json:"local_only"`
 }
@@ -139,10 +140,10 @@ type RouteRequest struct {
 	Target  Target         `json:"target"`
 	App     tapestry.AppID `json:"app"`
 	Message string         `json:"message"`
-	Raced   bool           `json:"raced"` // to an object: send copies towards all its roots at once
+	Raced   bool           `json:"raced"` // for objects: send copies towards all roots concurrently
 }
 
-// Target says what kind of ID To is.
+// Target specifies how RouteRequest.To is interpreted.
 type Target string
 
 // The values of Target.
@@ -152,7 +153,7 @@ const (
 	ToSurrogate Target = "surrogate" // the node responsible for this ID
 )
 
-// RouteReply says which node got the message, and what it replied.
+// RouteReply identifies the node that received the message and holds its reply.
 type RouteReply struct {
 	Replica Replica       `json:"replica"`
 	Hops    int           `json:"hops"`
@@ -168,32 +169,32 @@ type NodesRequest struct {
 
 // MulticastRequest asks to send a message to every node whose ID begins with a prefix.
 type MulticastRequest struct {
-	Prefix  string         `json:"prefix"` // hex digits; empty: all nodes
+	Prefix  string         `json:"prefix"` // hex digits; empty for all nodes
 	App     tapestry.AppID `json:"app"`
 	Message string         `json:"message"`
 }
 
-// MulticastReply says how many nodes were reached.
+// MulticastReply counts the nodes that the message reached.
 type MulticastReply struct {
-	Reached int `json:"reached"` // nodes that got the message
-	Handled int `json:"handled"` // those of them whose application accepted it
-	Failed  int `json:"failed"`  // parts of the overlay that did not answer
+	Reached int `json:"reached"` // nodes that received the message
+	Handled int `json:"handled"` // nodes whose application accepted the message
+	Failed  int `json:"failed"`  // parts of the overlay that did not respond
 }
 
-// ExplainRequest asks how a search for an object proceeds.
+// ExplainRequest asks for a trace of an object lookup.
 type ExplainRequest struct {
 	GUID tapestry.GUID  `json:"guid"`
 	App  tapestry.AppID `json:"app"`
 }
 
-// ExplainReply describes the search, hop by hop.
+// ExplainReply describes a lookup hop by hop.
 type ExplainReply struct {
 	GUID     tapestry.GUID `json:"guid"`
 	Answer   string        `json:"answer"` // found, absent or unknown
 	Replicas []Replica     `json:"replicas"`
-	Paths    []Path        `json:"paths"`          // the path to each root that was asked
-	Laid     []Path        `json:"laid"`           // the paths on which the daemon stored its own pointers, if it publishes the object
-	Text     string        `json:"text,omitempty"` // the whole description, for people
+	Paths    []Path        `json:"paths"`          // the path to each root that was queried
+	Laid     []Path        `json:"laid"`           // the paths along which the daemon stored its pointers, if it publishes the object
+	Text     string        `json:"text,omitempty"` // the whole trace in human-readable form
 }
 
 // Path is the path to one root of the object.
@@ -212,30 +213,30 @@ type Hop struct {
 	HeldMs   float64     `json:"held_ms"`
 }
 
-// StatusRequest asks for the state of the daemon. With Wait, the daemon answers when it is a
-// member.
+// StatusRequest asks for the state of the daemon. With Wait, the daemon replies only after it has
+// joined.
 type StatusRequest struct {
 	Wait  bool `json:"wait"`
-	Files bool `json:"files,omitempty"` // look at each published file
+	Files bool `json:"files,omitempty"` // check each published file on disk
 }
 
 // StatusReply is the daemon's state.
 type StatusReply struct {
 	Version string          `json:"version"`
-	Addrs   []string        `json:"addrs"` // for other nodes, to use as seeds
+	Addrs   []string        `json:"addrs"` // addresses that other nodes can use as seeds
 	UptimeS float64         `json:"uptime_s"`
 	Objects []Object        `json:"objects"`
 	Node    tapestry.Status `json:"node"`
 	IPFS    *IPFSNode       `json:"ipfs,omitempty"`
 }
 
-// IPFSNode is the IPFS node for which the daemon publishes.
+// IPFSNode is the status of the IPFS node whose content the daemon publishes.
 type IPFSNode struct {
-	Peer    string `json:"peer"`              // empty until it has answered
-	Trouble string `json:"trouble,omitempty"` // why it does not answer
+	Peer    string `json:"peer"`              // peer ID; empty until the node has responded
+	Trouble string `json:"trouble,omitempty"` // the current error; empty while the node responds
 }
 
-// Fetched says where a file came from.
+// Fetched describes a completed download.
 type Fetched struct {
 	GUID     tapestry.GUID `json:"guid"`
 	Size     int64         `json:"size"`

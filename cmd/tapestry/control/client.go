@@ -15,11 +15,11 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// grace is how much longer than a request's timeout the client waits, so that the daemon can
-// report the timeout itself.
+// grace is how long the client waits beyond a request's timeout, so that the daemon can report the
+// timeout itself.
 const grace = 2 * time.Second
 
-// Client talks to the daemon behind one socket.
+// Client calls the control API of one daemon.
 type Client struct {
 	socket  string
 	timeout time.Duration
@@ -28,8 +28,8 @@ type Client struct {
 
 var _ API = (*Client)(nil)
 
-// NewClient returns a client of the daemon whose control socket is at path. timeout bounds each
-// request. If it is 0, only the context does.
+// NewClient returns a client for the control socket at path. timeout bounds each request; if it is
+// 0, only the request's context does.
 func NewClient(path string, timeout time.Duration) *Client {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", path)
@@ -52,12 +52,12 @@ func (c *Client) PublishObjects(ctx context.Context, q ObjectsRequest) (ObjectsR
 	return call[ObjectsReply](ctx, c, "publish-objects", q)
 }
 
-// UnpublishObjects asks the daemon to withdraw such objects.
+// UnpublishObjects asks the daemon to withdraw objects published with PublishObjects.
 func (c *Client) UnpublishObjects(ctx context.Context, q ObjectsRequest) (ObjectsReply, error) {
 	return call[ObjectsReply](ctx, c, "unpublish-objects", q)
 }
 
-// Drain asks the daemon to withdraw everything, until it is started again.
+// Drain asks the daemon to withdraw all objects until it is restarted.
 func (c *Client) Drain(ctx context.Context, q DrainRequest) (ObjectsReply, error) {
 	return call[ObjectsReply](ctx, c, "drain", q)
 }
@@ -67,7 +67,7 @@ func (c *Client) Locate(ctx context.Context, q LocateRequest) (LocateReply, erro
 	return call[LocateReply](ctx, c, "locate", q)
 }
 
-// Route sends a message.
+// Route sends a message to an object or a node.
 func (c *Client) Route(ctx context.Context, q RouteRequest) (RouteReply, error) {
 	return call[RouteReply](ctx, c, "route", q)
 }
@@ -77,12 +77,12 @@ func (c *Client) Nodes(ctx context.Context, q NodesRequest) (tapestry.NodeList, 
 	return call[tapestry.NodeList](ctx, c, "nodes", q)
 }
 
-// Multicast sends a message to many nodes.
+// Multicast sends a message to all nodes under a prefix.
 func (c *Client) Multicast(ctx context.Context, q MulticastRequest) (MulticastReply, error) {
 	return call[MulticastReply](ctx, c, "multicast", q)
 }
 
-// Explain asks how a search proceeds.
+// Explain asks for a hop-by-hop trace of a lookup.
 func (c *Client) Explain(ctx context.Context, q ExplainRequest) (ExplainReply, error) {
 	return call[ExplainReply](ctx, c, "explain", q)
 }
@@ -92,12 +92,12 @@ func (c *Client) Status(ctx context.Context, q StatusRequest) (StatusReply, erro
 	return call[StatusReply](ctx, c, "status", q)
 }
 
-// Examine asks for what tapestry doctor judges.
+// Examine asks for the readings that tapestry doctor checks.
 func (c *Client) Examine(ctx context.Context, q ExamineRequest) (ExamineReply, error) {
 	return call[ExamineReply](ctx, c, "examine", q)
 }
 
-// Fetch asks for a file.
+// Fetch asks the daemon to download a file and returns its content.
 func (c *Client) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, Fetched, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url("objects/"+g.String()), nil)
 	if err != nil {
@@ -110,22 +110,22 @@ func (c *Client) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, Fet
 	var got Fetched
 	if err := json.Unmarshal([]byte(response.Header.Get(fetchedHeader)), &got); err != nil {
 		response.Body.Close()
-		return nil, got, fmt.Errorf("daemon's answer: header %s: %w", fetchedHeader, err)
+		return nil, got, fmt.Errorf("daemon response: header %s: %w", fetchedHeader, err)
 	}
 	return body{response.Body, c}, got, nil
 }
 
-// body is the body of an answer. It reports when the daemon ends before the body is complete.
+// body wraps a response body to detect a daemon that exits before the body is complete.
 type body struct {
 	io.ReadCloser
 	client *Client
 }
 
-// Read returns a clear error if the daemon ends half-way.
+// Read implements io.Reader.
 func (b body) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err != nil && err != io.EOF {
-		err = b.client.cutOff(err)
+		err = b.client.translateDisconnect(err)
 	}
 	return n, err
 }
@@ -153,46 +153,46 @@ func call[A any](ctx context.Context, c *Client, name string, q any) (a A, err e
 	}
 	defer response.Body.Close()
 	if err := json.NewDecoder(response.Body).Decode(&a); err != nil {
-		return a, c.cutOff(fmt.Errorf("daemon's answer: %w", err))
+		return a, c.translateDisconnect(fmt.Errorf("daemon response: %w", err))
 	}
 	return a, nil
 }
 
-// cutOff returns a clear error if err means that the daemon ended in the middle of a request, and
-// otherwise err itself. The clear error does not wrap io.EOF, because callers would take that for
-// the normal end of what they read.
-func (c *Client) cutOff(err error) error {
+// translateDisconnect returns a NoDaemon error if err means that the daemon exited during a
+// request, and err otherwise. The result does not wrap io.EOF, which callers would mistake for the
+// normal end of their input.
+func (c *Client) translateDisconnect(err error) error {
 	for _, ended := range []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE} {
 		if errors.Is(err, ended) {
-			return &Error{NoDaemon, fmt.Sprintf("the daemon at %s ended before it had answered, and may have done a part", c.socket)}
+			return &Error{NoDaemon, fmt.Sprintf("the daemon at %s exited before responding; the request may be partly done", c.socket)}
 		}
 	}
 	return err
 }
 
-// send returns an answer that is not an error. The caller closes its body.
+// send performs r and converts an error response to an *Error. The caller must close the body.
 func (c *Client) send(r *http.Request) (*http.Response, error) {
 	if c.timeout > 0 {
 		r.Header.Set(timeoutHeader, c.timeout.String())
 	}
-	response, err := c.http.Do(askForProgress(r))
+	response, err := c.http.Do(requestProgress(r))
 	var dialing *net.OpError
 	switch {
 	case errors.As(err, &dialing) && dialing.Op == "dial":
 		return nil, &Error{NoDaemon, fmt.Sprintf("no daemon answers at %s: %v", c.socket, dialing.Err)}
 	case errors.Is(err, context.Canceled):
-		return nil, &Error{Canceled, "canceled before the daemon had answered"}
+		return nil, &Error{Canceled, "canceled before the daemon responded"}
 	case errors.Is(err, context.DeadlineExceeded):
-		return nil, &Error{Timeout, "no answer from the daemon in time"}
+		return nil, &Error{Timeout, "timed out waiting for the daemon"}
 	case err != nil:
-		return nil, c.cutOff(err)
+		return nil, c.translateDisconnect(err)
 	case response.StatusCode == http.StatusOK:
 		return response, nil
 	}
 	defer response.Body.Close()
-	var no refusal
-	if err := json.NewDecoder(response.Body).Decode(&no); err != nil {
-		return nil, c.cutOff(fmt.Errorf("daemon's answer %s: %w", response.Status, err))
+	var failure errorBody
+	if err := json.NewDecoder(response.Body).Decode(&failure); err != nil {
+		return nil, c.translateDisconnect(fmt.Errorf("daemon response %s: %w", response.Status, err))
 	}
-	return nil, &no.Error
+	return nil, &failure.Error
 }

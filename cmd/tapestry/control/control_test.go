@@ -17,15 +17,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// fake records each request, and answers it or fails with fail.
+// fake is a control.API that records the last request. It fails with fail, or blocks if hang is
+// set.
 type fake struct {
-	fail  error
-	hang  bool
-	asked any
+	fail    error
+	hang    bool
+	request any
 }
 
-func answer[A any](ctx context.Context, f *fake, q any, a A) (A, error) {
-	f.asked = q
+func respond[A any](ctx context.Context, f *fake, q any, a A) (A, error) {
+	f.request = q
 	if f.hang {
 		<-ctx.Done()
 		return a, ctx.Err()
@@ -34,55 +35,55 @@ func answer[A any](ctx context.Context, f *fake, q any, a A) (A, error) {
 }
 
 func (f *fake) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
-	return answer(ctx, f, q, control.PublishReply{Placed: []control.Object{{Path: q.Paths[0], Size: int64(len(q.Paths[0]))}}})
+	return respond(ctx, f, q, control.PublishReply{Placed: []control.Object{{Path: q.Paths[0], Size: int64(len(q.Paths[0]))}}})
 }
 
 func (f *fake) Unpublish(ctx context.Context, q control.UnpublishRequest) (control.UnpublishReply, error) {
-	return answer(ctx, f, q, control.UnpublishReply{GUIDs: q.GUIDs})
+	return respond(ctx, f, q, control.UnpublishReply{GUIDs: q.GUIDs})
 }
 
 func (f *fake) PublishObjects(ctx context.Context, q control.ObjectsRequest) (control.ObjectsReply, error) {
-	return answer(ctx, f, q, control.ObjectsReply{Done: len(q.GUIDs)})
+	return respond(ctx, f, q, control.ObjectsReply{Done: len(q.GUIDs)})
 }
 
 func (f *fake) UnpublishObjects(ctx context.Context, q control.ObjectsRequest) (control.ObjectsReply, error) {
-	return answer(ctx, f, q, control.ObjectsReply{More: len(q.GUIDs)})
+	return respond(ctx, f, q, control.ObjectsReply{More: len(q.GUIDs)})
 }
 
 func (f *fake) Drain(ctx context.Context, q control.DrainRequest) (control.ObjectsReply, error) {
-	return answer(ctx, f, q, control.ObjectsReply{Done: 7})
+	return respond(ctx, f, q, control.ObjectsReply{Done: 7})
 }
 
 func (f *fake) Locate(ctx context.Context, q control.LocateRequest) (control.LocateReply, error) {
-	return answer(ctx, f, q, control.LocateReply{GUID: q.GUID, Replicas: []control.Replica{{RTTMs: 1.5}}})
+	return respond(ctx, f, q, control.LocateReply{GUID: q.GUID, Replicas: []control.Replica{{RTTMs: 1.5}}})
 }
 
 func (f *fake) Route(ctx context.Context, q control.RouteRequest) (control.RouteReply, error) {
-	return answer(ctx, f, q, control.RouteReply{Reply: q.Message})
+	return respond(ctx, f, q, control.RouteReply{Reply: q.Message})
 }
 
 func (f *fake) Nodes(ctx context.Context, q control.NodesRequest) (tapestry.NodeList, error) {
-	return answer(ctx, f, q, tapestry.NodeList{Nodes: []tapestry.NodeInfo{{Attributes: map[string]string{"under": q.Prefix.String()}}}})
+	return respond(ctx, f, q, tapestry.NodeList{Nodes: []tapestry.NodeInfo{{Attributes: map[string]string{"under": q.Prefix.String()}}}})
 }
 
 func (f *fake) Multicast(ctx context.Context, q control.MulticastRequest) (control.MulticastReply, error) {
-	return answer(ctx, f, q, control.MulticastReply{Reached: len(q.Prefix)})
+	return respond(ctx, f, q, control.MulticastReply{Reached: len(q.Prefix)})
 }
 
 func (f *fake) Explain(ctx context.Context, q control.ExplainRequest) (control.ExplainReply, error) {
-	return answer(ctx, f, q, control.ExplainReply{Answer: "absent"})
+	return respond(ctx, f, q, control.ExplainReply{Answer: "absent"})
 }
 
 func (f *fake) Status(ctx context.Context, q control.StatusRequest) (control.StatusReply, error) {
-	return answer(ctx, f, q, control.StatusReply{Version: "v", Node: tapestry.Status{Peer: "\x00\x01p"}})
+	return respond(ctx, f, q, control.StatusReply{Version: "v", Node: tapestry.Status{Peer: "\x00\x01p"}})
 }
 
 func (f *fake) Examine(ctx context.Context, q control.ExamineRequest) (control.ExamineReply, error) {
-	return answer(ctx, f, q, control.ExamineReply{Mode: "auto"})
+	return respond(ctx, f, q, control.ExamineReply{Mode: "auto"})
 }
 
 func (f *fake) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error) {
-	got, err := answer(ctx, f, g, control.Fetched{GUID: g, Size: 5})
+	got, err := respond(ctx, f, g, control.Fetched{GUID: g, Size: 5})
 	return io.NopCloser(strings.NewReader("bytes")), got, err
 }
 
@@ -102,7 +103,7 @@ func serve(t *testing.T, api control.API, timeout time.Duration) *control.Client
 	return control.NewClient(path, timeout)
 }
 
-func TestEveryVerbCrossesTheSocket(t *testing.T) {
+func TestRoundTripOfEveryVerb(t *testing.T) {
 	c, g := serve(t, new(fake), time.Minute), tapestry.GUIDFromBytes([]byte("x"))
 	if a, err := c.Publish(t.Context(), control.PublishRequest{Paths: []string{"/p"}}); err != nil || a.Placed[0].Path != "/p" {
 		t.Errorf("publish: %+v, %v", a, err)
@@ -148,7 +149,7 @@ func TestEveryVerbCrossesTheSocket(t *testing.T) {
 	}
 }
 
-func TestErrorsKeepTheirCodeAcrossTheSocket(t *testing.T) {
+func TestErrorCodesRoundTrip(t *testing.T) {
 	for err, want := range map[error]control.Code{
 		tapestry.ErrNotFound:          control.NotFound,
 		tapestry.ErrUnknown:           control.Unknown,
@@ -167,15 +168,15 @@ func TestErrorsKeepTheirCodeAcrossTheSocket(t *testing.T) {
 		c := serve(t, &fake{fail: fmt.Errorf("deep inside: %w", &tapestry.OpError{Op: "locate", Err: err})}, time.Minute)
 		_, got := c.Locate(t.Context(), control.LocateRequest{})
 		if control.CodeOf(got) != want || !strings.Contains(got.Error(), err.Error()) {
-			t.Errorf("%v came as %s: %v", err, control.CodeOf(got), got)
+			t.Errorf("%v arrived as %s: %v", err, control.CodeOf(got), got)
 		}
 		if _, _, got := c.Fetch(t.Context(), tapestry.GUID{}); control.CodeOf(got) != want {
-			t.Errorf("fetch: %v came as %s", err, control.CodeOf(got))
+			t.Errorf("fetch: %v arrived as %s", err, control.CodeOf(got))
 		}
 	}
 }
 
-func TestABusyDaemonSaysWhenToTryAgain(t *testing.T) {
+func TestRetryAfterWhenBusy(t *testing.T) {
 	api := &fake{fail: &tapestry.OpError{Op: "locate", Err: &tapestry.BusyError{RetryAfter: 1200 * time.Millisecond}}}
 	w := httptest.NewRecorder()
 	control.Serve(api).ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/v1/locate", strings.NewReader("{}")))
@@ -183,11 +184,11 @@ func TestABusyDaemonSaysWhenToTryAgain(t *testing.T) {
 		t.Errorf("status %d, Retry-After %q: want 503, 2 (seconds)", w.Code, got)
 	}
 	if !strings.Contains(w.Body.String(), "try again in 1.2s") {
-		t.Errorf("it says %s", w.Body)
+		t.Errorf("body: %s", w.Body)
 	}
 }
 
-func TestAFullOverlaySaysWhenToTryAgain(t *testing.T) {
+func TestRetryAfterAtLimit(t *testing.T) {
 	api := &fake{fail: &tapestry.OpError{Op: "publish", Err: &tapestry.LimitError{
 		Refusals: []tapestry.LimitRefusal{{By: tapestry.ID{0xab}, Limit: "pointers of one server"}}, RetryAfter: 30 * time.Second,
 	}}}
@@ -197,25 +198,25 @@ func TestAFullOverlaySaysWhenToTryAgain(t *testing.T) {
 		t.Errorf("status %d, Retry-After %q: want 507, 30 (seconds)", w.Code, got)
 	}
 	if !strings.Contains(w.Body.String(), "by ab000000 (pointers of one server); try again in 30s") || !strings.Contains(w.Body.String(), `"limit"`) {
-		t.Errorf("it says %s", w.Body)
+		t.Errorf("body: %s", w.Body)
 	}
 }
 
-func TestADaemonThatIsNotThereHasACodeOfItsOwn(t *testing.T) {
+func TestNoDaemon(t *testing.T) {
 	c := control.NewClient(filepath.Join(t.TempDir(), "none"), 0)
 	if _, err := c.Status(t.Context(), control.StatusRequest{}); control.CodeOf(err) != control.NoDaemon {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestTheDaemonKnowsHowLongItsCallerWaits(t *testing.T) {
+func TestTimeoutHeader(t *testing.T) {
 	c := serve(t, &fake{hang: true}, 20*time.Millisecond)
 	if _, err := c.Locate(t.Context(), control.LocateRequest{}); control.CodeOf(err) != control.Timeout {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestACallerThatHangsUpIsNotWaitedFor(t *testing.T) {
+func TestTimeoutFromContext(t *testing.T) {
 	c := serve(t, &fake{hang: true}, 0)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
@@ -224,7 +225,7 @@ func TestACallerThatHangsUpIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-func TestACallerThatCancelsIsNotToldOfATimeout(t *testing.T) {
+func TestCancelIsNotTimeout(t *testing.T) {
 	c := serve(t, &fake{hang: true}, time.Minute)
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(20*time.Millisecond, cancel)
@@ -233,7 +234,7 @@ func TestACallerThatCancelsIsNotToldOfATimeout(t *testing.T) {
 	}
 }
 
-func TestBadRequestsAreRefused(t *testing.T) {
+func TestBadRequests(t *testing.T) {
 	for name, r := range map[string]*http.Request{
 		"no JSON":        httptest.NewRequest("POST", "/v1/locate", strings.NewReader("{")),
 		"unknown field":  httptest.NewRequest("POST", "/v1/locate", strings.NewReader(`{"guild": ""}`)),

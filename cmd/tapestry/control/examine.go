@@ -1,60 +1,60 @@
 package control
 
-// ExamineRequest asks the daemon for what tapestry doctor judges, besides its status.
+// ExamineRequest asks for the readings that tapestry doctor checks in addition to the status.
 type ExamineRequest struct{}
 
-// ExamineReply has the daemon's readings of its machine, of itself and of the network.
+// ExamineReply holds the daemon's readings of its host, its process and the network.
 type ExamineReply struct {
 	Machine Machine `json:"machine"`
 	Process Process `json:"process"`
-	Mode    string  `json:"mode"` // the setting: auto, server or client
-	// Announced reports whether the settings say which addresses others are told.
+	Mode    string  `json:"mode"` // configured mode: auto, server or client
+	// Announced reports whether the advertised addresses are configured explicitly.
 	Announced bool     `json:"announced"`
-	Members   []Member `json:"members"` // neighbors that have said how they see this node
+	Members   []Member `json:"members"` // results of the dial-back probes, one per neighbor that responded
 }
 
-// Machine is what can be read without a daemon.
+// Machine holds the readings of the host that do not need a running daemon.
 type Machine struct {
-	UDP           bool    `json:"udp"`             // the settings have the daemon listen on UDP
-	UDPBuffer     int     `json:"udp_buffer"`      // bytes that a UDP socket can have buffered, up to UDPBufferWant
-	UDPBufferWant int     `json:"udp_buffer_want"` // bytes that QUIC wants
-	Routes        []Route `json:"routes"`          // to the seeds that are given only by an address of QUIC
+	UDP           bool    `json:"udp"`             // the daemon is configured to listen on UDP
+	UDPBuffer     int     `json:"udp_buffer"`      // obtainable UDP buffer size in bytes, up to UDPBufferWant
+	UDPBufferWant int     `json:"udp_buffer_want"` // buffer size that QUIC requests, in bytes
+	Routes        []Route `json:"routes"`          // routes to the seeds that have only a QUIC address
 }
 
-// Route is the way to a seed.
+// Route describes the network path to a seed.
 type Route struct {
 	Seed string `json:"seed"`
-	MTU  int    `json:"mtu"`  // bytes of the largest packet that passes, as far as the system knows
-	Open bool   `json:"open"` // the daemon has a connection of QUIC to it
+	MTU  int    `json:"mtu"`  // path MTU in bytes, as far as the kernel knows
+	Open bool   `json:"open"` // the daemon has a QUIC connection to the seed
 }
 
-// Process is what the daemon uses, and what it may use. A limit of 0 is not known, or there is
-// none.
+// Process holds the daemon's resource usage and limits. A limit of 0 means unknown or unlimited.
 type Process struct {
-	Files           int   `json:"files"` // open ones, connections included
+	Files           int   `json:"files"` // open file descriptors, including sockets
 	FileLimit       int   `json:"file_limit"`
-	HTTPConnections int   `json:"http_connections"` // most connections of HTTP clients; 0 without --http
-	Memory          int64 `json:"memory"`           // bytes that were in use after the last garbage collection
-	MemoryLimit     int64 `json:"memory_limit"`     // bytes
-	MemoryVariable  bool  `json:"memory_variable"`  // GOMEMLIMIT sets the limit, and not the service or container
+	HTTPConnections int   `json:"http_connections"` // limit on HTTP connections; 0 without --http
+	Memory          int64 `json:"memory"`           // live heap after the last garbage collection, in bytes
+	MemoryLimit     int64 `json:"memory_limit"`     // in bytes
+	MemoryVariable  bool  `json:"memory_variable"`  // the limit comes from GOMEMLIMIT, not from the cgroup
 }
 
-// Member is what a neighbor says about this node.
+// Member is the result of a dial-back probe: how one neighbor sees this node.
 type Member struct {
 	Peer string `json:"peer"`
-	// AheadS says by how many seconds its clock is ahead of this machine's, at least. Negative: it is
-	// behind.
+	// AheadS is the minimum offset of the neighbor's clock from this host's, in seconds. It is
+	// negative if the neighbor's clock is behind.
 	AheadS float64 `json:"ahead_s"`
-	// SeenAs is the IP address from which this node is connected to it.
+	// SeenAs is this node's IP address as observed by the neighbor.
 	SeenAs string `json:"seen_as"`
-	Here   bool   `json:"here"` // it runs on this machine, so no firewall is between
-	// Tried are the announced addresses with that IP, which it has dialed. Nil: it had no time.
+	Here   bool   `json:"here"` // the neighbor runs on this host, so its dials bypass the firewall
+	// Tried lists the advertised addresses with that IP, which the neighbor dialed. It is nil if the
+	// neighbor was too busy to dial.
 	Tried []Tried `json:"tried"`
 }
 
 // Tried is the result of dialing an address.
 type Tried struct {
 	Addr    string `json:"addr"`
-	Failure string `json:"failure,omitempty"` // empty: the node answers there
-	MTU     int    `json:"mtu,omitempty"`     // after a failure: bytes of the largest packet that passes; 0: not known
+	Failure string `json:"failure,omitempty"` // empty if the dial succeeded
+	MTU     int    `json:"mtu,omitempty"`     // path MTU in bytes after a failure; 0 if unknown
 }

@@ -9,20 +9,20 @@ import (
 	"unicode/utf8"
 )
 
-// FileURL returns the URL of a file whose path is not UTF-8, such as file:///tmp/caf%E9. JSON
-// cannot hold such a path. The URL is empty if the path is UTF-8.
+// FileURL returns a URL such as file:///tmp/caf%E9 for a path that is not valid UTF-8, which JSON
+// cannot represent. It returns "" for a valid path.
 func FileURL(path string) string {
 	if utf8.ValidString(path) {
 		return ""
 	}
 	whole, err := filepath.Abs(path)
-	if err != nil { // the current folder is gone
+	if err != nil { // the working directory was deleted
 		return ""
 	}
 	return (&neturl.URL{Scheme: "file", Path: whole}).String()
 }
 
-// ParsePath returns the absolute path for an argument, which is a path or the URL of a file.
+// ParsePath converts a path or a file:// URL to an absolute path.
 func ParsePath(arg string) (string, error) {
 	if !strings.HasPrefix(arg, "file://") {
 		return filepath.Abs(arg)
@@ -37,8 +37,8 @@ func ParsePath(arg string) (string, error) {
 	return filepath.Clean(u.Path), nil
 }
 
-// legible returns text in which each byte that is not UTF-8 is written like \xE9.
-func legible(text string) string {
+// escapeInvalidUTF8 replaces each byte of text that is not valid UTF-8 by an escape such as \xE9.
+func escapeInvalidUTF8(text string) string {
 	var b strings.Builder
 	for text != "" {
 		r, size := utf8.DecodeRuneInString(text)
@@ -52,74 +52,73 @@ func legible(text string) string {
 	return b.String()
 }
 
-// plainObject and plainFailure have no methods, so that encoding/json encodes their fields as
-// usual.
+// plainObject and plainFailure lack the custom JSON methods, so encoding them does not recurse.
 type (
 	plainObject  Object
 	plainFailure Failure
 )
 
-// sentObject is the JSON form of Object.
-type sentObject struct {
+// objectJSON is the JSON form of Object.
+type objectJSON struct {
 	plainObject
 	URL string `json:"url,omitempty"` // FileURL of the path
 }
 
-// MarshalJSON adds a URL if the path is not UTF-8.
+// MarshalJSON adds a url field if the path is not valid UTF-8.
 func (o Object) MarshalJSON() ([]byte, error) {
-	return json.Marshal(sentObject{plainObject(o), FileURL(o.Path)})
+	return json.Marshal(objectJSON{plainObject(o), FileURL(o.Path)})
 }
 
-// UnmarshalJSON reads what MarshalJSON writes.
+// UnmarshalJSON is the inverse of MarshalJSON.
 func (o *Object) UnmarshalJSON(b []byte) (err error) {
-	var sent sentObject
+	var sent objectJSON
 	if err := json.Unmarshal(b, &sent); err != nil {
 		return err
 	}
 	*o = Object(sent.plainObject)
-	o.Path, err = pathSent(o.Path, sent.URL)
+	o.Path, err = decodePath(o.Path, sent.URL)
 	return err
 }
 
-// sentFailure is the JSON form of Failure.
-type sentFailure struct {
+// failureJSON is the JSON form of Failure.
+type failureJSON struct {
 	plainFailure
 	URL string `json:"url,omitempty"` // FileURL of the path
 }
 
-// MarshalJSON adds a URL if the path is not UTF-8.
+// MarshalJSON adds a url field if the path is not valid UTF-8.
 func (f Failure) MarshalJSON() ([]byte, error) {
-	f.Reason = legible(f.Reason) // it may name the path, too
-	return json.Marshal(sentFailure{plainFailure(f), FileURL(f.Path)})
+	f.Reason = escapeInvalidUTF8(f.Reason) // the reason may contain the path
+	return json.Marshal(failureJSON{plainFailure(f), FileURL(f.Path)})
 }
 
-// UnmarshalJSON reads what MarshalJSON writes.
+// UnmarshalJSON is the inverse of MarshalJSON.
 func (f *Failure) UnmarshalJSON(b []byte) (err error) {
-	var sent sentFailure
+	var sent failureJSON
 	if err := json.Unmarshal(b, &sent); err != nil {
 		return err
 	}
 	*f = Failure(sent.plainFailure)
-	f.Path, err = pathSent(f.Path, sent.URL)
+	f.Path, err = decodePath(f.Path, sent.URL)
 	return err
 }
 
-// pathSent returns the path of a file that was sent with a URL if its path is not UTF-8.
-func pathSent(path, url string) (string, error) {
+// decodePath returns the exact path of a decoded file: from url if present, and path otherwise.
+func decodePath(path, url string) (string, error) {
 	if url == "" {
 		return path, nil
 	}
 	return ParsePath(url)
 }
 
-// publishRequest is the JSON form of PublishRequest. JSON holds only UTF-8, but file names may be
-// any bytes.
+// publishRequest is the JSON form of PublishRequest. JSON strings must be valid UTF-8, but file
+// names can contain arbitrary bytes.
 type publishRequest struct {
 	Paths []string       `json:"paths"`
-	Bytes map[int][]byte `json:"bytes,omitempty"` // the paths that are not UTF-8, by their index
+	Bytes map[int][]byte `json:"bytes,omitempty"` // raw paths that are not valid UTF-8, by index in Paths
 }
 
-// MarshalJSON keeps all bytes of all paths.
+// MarshalJSON encodes the paths losslessly.
 func (q PublishRequest) MarshalJSON() ([]byte, error) {
 	sent := publishRequest{Paths: q.Paths}
 	for i, path := range q.Paths {
@@ -133,14 +132,14 @@ func (q PublishRequest) MarshalJSON() ([]byte, error) {
 	return json.Marshal(sent)
 }
 
-// UnmarshalJSON reads what MarshalJSON writes.
+// UnmarshalJSON is the inverse of MarshalJSON.
 func (q *PublishRequest) UnmarshalJSON(b []byte) error {
 	var sent publishRequest
 	if err := json.Unmarshal(b, &sent); err != nil {
 		return err
 	}
 	q.Paths = sent.Paths
-	for i, path := range sent.Bytes { // unordered: each has its own place
+	for i, path := range sent.Bytes { // unordered: the indexes are distinct
 		if i >= 0 && i < len(q.Paths) {
 			q.Paths[i] = string(path)
 		}

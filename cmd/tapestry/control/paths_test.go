@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// Two names that differ only in bytes that are not UTF-8 remain different in JSON.
-func TestJSONKeepsNamesThatAreNotUTF8(t *testing.T) {
+// Two names that differ only in invalid UTF-8 bytes remain distinct in JSON.
+func TestJSONKeepsNonUTF8Names(t *testing.T) {
 	seen := map[string]bool{}
 	for path, url := range map[string]string{
 		"/tmp/caf\xe9 ?#%": "file:///tmp/caf%E9%20%3F%23%25", "/tmp/caf\xe8 ?#%": "file:///tmp/caf%E8%20%3F%23%25", "/tmp/café": "",
@@ -31,7 +31,7 @@ func TestJSONKeepsNamesThatAreNotUTF8(t *testing.T) {
 	}
 }
 
-func TestArgumentsMayBeURLsOfFiles(t *testing.T) {
+func TestParsePath(t *testing.T) {
 	for arg, want := range map[string]string{
 		"/tmp/a?b": "/tmp/a?b", "file:///tmp/caf%E9": "/tmp/caf\xe9", "file://localhost/tmp/a/": "/tmp/a",
 		"file://example.org/a": "", "file:///a?b": "", "file:///a#b": "", "file:///%zz": "", "file://": "",

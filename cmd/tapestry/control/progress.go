@@ -11,36 +11,37 @@ import (
 	"time"
 )
 
-// Progress says how much of a request is done. Clients that want to know send the header Progress.
-// They get answers 102 with the same header while the daemon works.
+// Progress reports how much of a request is complete. A client opts in with the Progress request
+// header, and then receives "102 Processing" responses that carry a Progress value in the same
+// header.
 type Progress struct {
-	Stage string `json:"stage"` // what the daemon does, such as reading
+	Stage string `json:"stage"` // current activity, such as "reading"
 	Done  int64  `json:"done"`
-	Total int64  `json:"total"`           // 0: not known
-	Bytes bool   `json:"bytes,omitempty"` // Done and Total are bytes, and not files or objects
+	Total int64  `json:"total"`           // 0 if unknown
+	Bytes bool   `json:"bytes,omitempty"` // Done and Total count bytes, not files or objects
 }
 
 const progressHeader = "Progress"
 
-// progressEvery is how often a client is told.
-const progressEvery = 200 * time.Millisecond
+// progressInterval is the minimum time between two progress responses.
+const progressInterval = 200 * time.Millisecond
 
 type progressKey struct{}
 
-// WithProgress returns a context for requests whose progress is reported to f. Calls do not
-// overlap.
+// WithProgress returns a context whose requests report their progress to f. f is not called
+// concurrently.
 func WithProgress(ctx context.Context, f func(Progress)) context.Context {
 	return context.WithValue(ctx, progressKey{}, f)
 }
 
-// Watched returns what reports the progress of the request of ctx, nil if nobody wants to know.
+// Watched returns the progress callback that WithProgress attached to ctx, or nil.
 func Watched(ctx context.Context) func(Progress) {
 	f, _ := ctx.Value(progressKey{}).(func(Progress))
 	return f
 }
 
-// askForProgress has the daemon tell how far r is, if the context was made for that.
-func askForProgress(r *http.Request) *http.Request {
+// requestProgress opts r in to progress responses if its context has a progress callback.
+func requestProgress(r *http.Request) *http.Request {
 	f := Watched(r.Context())
 	if f == nil {
 		return r
@@ -57,22 +58,22 @@ func askForProgress(r *http.Request) *http.Request {
 	}))
 }
 
-// teller tells a client how far its request is. It does so in the background: a client that is
-// stopped takes nothing, and the work must not wait for it.
-type teller struct {
+// progressWriter sends progress responses from its own goroutine, so that a client that has stopped
+// reading cannot block the operation.
+type progressWriter struct {
 	w       http.ResponseWriter
-	latest  atomic.Pointer[Progress] // that was not told yet
+	latest  atomic.Pointer[Progress] // the newest unsent update, or nil
 	done    chan struct{}
 	stopped chan struct{}
 }
 
-// tellProgress returns the context for a request whose client may want to know its progress. end is
-// to be called before the request is answered, and may be called again.
-func tellProgress(ctx context.Context, w http.ResponseWriter, r *http.Request) (_ context.Context, end func()) {
+// startProgress returns a context that forwards progress to the client, if r opted in. end must be
+// called before the final response is written, and is idempotent.
+func startProgress(ctx context.Context, w http.ResponseWriter, r *http.Request) (_ context.Context, end func()) {
 	if r.Header.Get(progressHeader) == "" {
 		return ctx, func() {}
 	}
-	t := &teller{w: w, done: make(chan struct{}), stopped: make(chan struct{})}
+	t := &progressWriter{w: w, done: make(chan struct{}), stopped: make(chan struct{})}
 	go t.run()
 	return WithProgress(ctx, func(p Progress) { t.latest.Store(&p) }), sync.OnceFunc(func() {
 		close(t.done)
@@ -80,15 +81,15 @@ func tellProgress(ctx context.Context, w http.ResponseWriter, r *http.Request) (
 	})
 }
 
-func (t *teller) run() {
+func (t *progressWriter) run() {
 	defer close(t.stopped)
-	again := time.NewTicker(progressEvery)
-	defer again.Stop()
+	ticker := time.NewTicker(progressInterval)
+	defer ticker.Stop()
 	for {
 		select {
-		case <-again.C:
+		case <-ticker.C:
 			if p := t.latest.Swap(nil); p != nil {
-				t.tell(*p)
+				t.send(*p)
 			}
 		case <-t.done:
 			return
@@ -96,7 +97,7 @@ func (t *teller) run() {
 	}
 }
 
-func (t *teller) tell(p Progress) {
+func (t *progressWriter) send(p Progress) {
 	text, err := json.Marshal(p)
 	if err != nil {
 		return

@@ -9,17 +9,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// slow reports its progress until the client has heard of it.
+// slow keeps reporting progress until the client has received an update.
 type slow struct {
 	fake
-	heard chan struct{}
+	received chan struct{}
 }
 
 func (s *slow) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
-	for tell, done := control.Watched(ctx), int64(1); tell != nil; done++ {
-		tell(control.Progress{Stage: "reading", Done: done, Total: 9})
+	for report, done := control.Watched(ctx), int64(1); report != nil; done++ {
+		report(control.Progress{Stage: "reading", Done: done, Total: 9})
 		select {
-		case <-s.heard:
+		case <-s.received:
 			return s.fake.Publish(ctx, q)
 		case <-time.After(time.Millisecond):
 		}
@@ -27,7 +27,7 @@ func (s *slow) Publish(ctx context.Context, q control.PublishRequest) (control.P
 	return s.fake.Publish(ctx, q)
 }
 
-func TestAClientHearsHowFarItsRequestIs(t *testing.T) {
+func TestProgressReachesClient(t *testing.T) {
 	for _, fails := range []error{nil, &control.Error{Code: control.NotFound, Message: "gone"}} {
 		f := &slow{fake{fail: fails}, make(chan struct{})}
 		client := serve(t, f, time.Minute)
@@ -36,18 +36,18 @@ func TestAClientHearsHowFarItsRequestIs(t *testing.T) {
 		ctx := control.WithProgress(t.Context(), func(p control.Progress) {
 			if first.Done == 0 {
 				first = p
-				close(f.heard)
+				close(f.received)
 			}
 		})
 		a, err := client.Publish(ctx, q)
 		if first.Stage != "reading" || first.Done == 0 || first.Total != 9 {
-			t.Errorf("heard of %+v", first)
+			t.Errorf("first update: %+v", first)
 		}
 		if fails == nil && (err != nil || len(a.Placed) != 1) || fails != nil && control.CodeOf(err) != control.NotFound {
 			t.Errorf("%+v, %v", a, err)
 		}
 		if _, err := client.Publish(t.Context(), q); !errors.Is(err, fails) && control.CodeOf(err) != control.NotFound {
-			t.Errorf("for one that does not ask: %v", err)
+			t.Errorf("without progress: %v", err)
 		}
 	}
 }

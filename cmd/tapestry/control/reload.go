@@ -2,17 +2,17 @@ package control
 
 import "context"
 
-// ReloadRequest asks the daemon to read its settings again.
+// ReloadRequest asks the daemon to reload its configuration.
 type ReloadRequest struct{}
 
-// ReloadReply says that the settings are valid.
+// ReloadReply confirms that the configuration is valid and was reloaded.
 type ReloadReply struct {
 	// Restart lists the changed settings that need a restart.
 	Restart []string `json:"restart"`
 }
 
-// Reload makes the daemon read its settings again. If they are wrong, the daemon returns an error
-// and keeps the old ones.
+// Reload makes the daemon reload its configuration. If the new one is invalid, the daemon returns
+// an error and keeps the old one.
 func (c *Client) Reload(ctx context.Context, q ReloadRequest) (ReloadReply, error) {
 	return call[ReloadReply](ctx, c, "reload", q)
 }

@@ -7,6 +7,6 @@ import (
 )
 
 func (f *fake) Reload(_ context.Context, q control.ReloadRequest) (control.ReloadReply, error) {
-	f.asked = q
+	f.request = q
 	return control.ReloadReply{Restart: []string{"zone"}}, f.fail
 }

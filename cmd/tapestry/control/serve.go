@@ -14,12 +14,12 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// Names of headers, and limits of requests.
+// Header names and request size limits.
 const (
 	timeoutHeader = "Timeout"
 	fetchedHeader = "Fetched"
-	maxRequest    = 1 << 20  // bytes in the body of a request
-	maxMany       = 16 << 20 // bytes in the body of a request that names a hundred thousand files or objects
+	maxRequest    = 1 << 20  // limit on a request body, in bytes
+	maxMany       = 16 << 20 // limit for requests that list up to 100 000 files or objects, in bytes
 )
 
 // Serve returns the control API as an HTTP handler.
@@ -42,72 +42,72 @@ func Serve(api API) http.Handler {
 	return mux
 }
 
-// verb returns the handler of one operation. most is the largest body that it accepts, in bytes.
-func verb[Q, A any](most int64, do func(context.Context, Q) (A, error)) http.HandlerFunc {
+// verb returns the handler for one operation. limit is the maximum body size in bytes.
+func verb[Q, A any](limit int64, do func(context.Context, Q) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel, err := bounded(r)
+		ctx, cancel, err := requestContext(r)
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
 		defer cancel()
 		var q Q
-		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, most))
+		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit))
 		d.DisallowUnknownFields()
 		if err := d.Decode(&q); err != nil {
-			refuse(w, &Error{BadRequest, "request: " + err.Error()})
+			writeError(w, &Error{BadRequest, "request: " + err.Error()})
 			return
 		}
-		ctx, end := tellProgress(ctx, w, r)
-		defer end() // after a panic, too
+		ctx, end := startProgress(ctx, w, r)
+		defer end() // in case do panics
 		a, err := do(ctx, q)
 		end()
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
-		answer(w, http.StatusOK, a)
+		writeJSON(w, http.StatusOK, a)
 	}
 }
 
-// object returns the handler that sends the bytes of a file.
+// object returns the handler that serves a file's content.
 func object(api API) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel, err := bounded(r)
+		ctx, cancel, err := requestContext(r)
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
 		defer cancel()
 		g, err := tapestry.ParseID(r.PathValue("guid"))
 		if err != nil {
-			refuse(w, &Error{BadRequest, err.Error()})
+			writeError(w, &Error{BadRequest, err.Error()})
 			return
 		}
-		ctx, end := tellProgress(ctx, w, r)
-		defer end() // after a panic, too
+		ctx, end := startProgress(ctx, w, r)
+		defer end() // in case Fetch panics
 		body, got, err := api.Fetch(ctx, g)
 		end()
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
 		defer body.Close()
 		about, err := json.Marshal(got)
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
 		w.Header().Set(fetchedHeader, string(about))
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("Content-Length", fmt.Sprint(got.Size))
-		// If the client hung up, the error is not ours, and nobody is left to get it.
+		// The header is sent, so a copy error cannot be reported. The client sees a short body.
 		_, _ = io.Copy(w, body)
 	}
 }
 
-// bounded returns r's context, with the deadline that the header Timeout asks for.
-func bounded(r *http.Request) (context.Context, context.CancelFunc, error) {
+// requestContext returns r's context, with the deadline from the Timeout header.
+func requestContext(r *http.Request) (context.Context, context.CancelFunc, error) {
 	text := r.Header.Get(timeoutHeader)
 	if text == "" {
 		ctx, cancel := context.WithCancel(r.Context())
@@ -115,26 +115,26 @@ func bounded(r *http.Request) (context.Context, context.CancelFunc, error) {
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil || d <= 0 {
-		return nil, nil, &Error{BadRequest, fmt.Sprintf("header %s: %q is no duration", timeoutHeader, text)}
+		return nil, nil, &Error{BadRequest, fmt.Sprintf("header %s: %q is not a positive duration", timeoutHeader, text)}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), d)
 	return ctx, cancel, nil
 }
 
-// refusal is the JSON form of an error.
-type refusal struct {
+// errorBody is the JSON form of an error response.
+type errorBody struct {
 	Error Error `json:"error"`
 }
 
-func refuse(w http.ResponseWriter, err error) {
+func writeError(w http.ResponseWriter, err error) {
 	code := CodeOf(err)
 	if after := retryAfter(err); after > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(after.Seconds()))))
 	}
-	answer(w, code.status(), refusal{Error{code, err.Error()}})
+	writeJSON(w, code.status(), errorBody{Error{code, err.Error()}})
 }
 
-// retryAfter returns when the client should try again, or 0 if err does not say so.
+// retryAfter returns the retry delay that err carries, or 0.
 func retryAfter(err error) time.Duration {
 	var busy *tapestry.BusyError
 	var limit *tapestry.LimitError
@@ -147,9 +147,9 @@ func retryAfter(err error) time.Duration {
 	return 0
 }
 
-func answer(w http.ResponseWriter, status int, a any) {
+func writeJSON(w http.ResponseWriter, status int, a any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	// If the client hung up, the error is not ours, and nobody is left to get it.
+	// A write error means that the client has disconnected.
 	_ = json.NewEncoder(w).Encode(a)
 }

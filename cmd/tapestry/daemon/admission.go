@@ -15,38 +15,38 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// admitted is what the certificate file and the revocation file say.
-type admitted struct {
-	certificate string // the daemon's own; empty if it needs none
+// credentials holds the contents of the certificate and revocation files.
+type credentials struct {
+	certificate string // the daemon's own certificate; empty if it needs none
 	serials     map[uint64]bool
 	peers       map[peer.ID]bool
 }
 
-// revokes reports whether the revocation file names a certificate, or its node.
-func (a *admitted) revokes(c admission.Certificate) bool {
+// revokes reports whether c is revoked, by serial number or by peer ID.
+func (a *credentials) revokes(c admission.Certificate) bool {
 	return a.serials[c.Serial] || a.peers[c.Peer]
 }
 
-// openAdmission reads both files at the start.
+// openAdmission reads the certificate and revocation files at startup.
 func (d *Daemon) openAdmission() error {
 	read, err := d.readAdmission(d.cfg)
-	d.admitted.Store(&read)
+	d.credentials.Store(&read)
 	return err
 }
 
-// admission returns the node's option, if it has a certificate.
-func (d *Daemon) admission() ([]tapestry.Option, error) {
+// admissionOptions returns the node's admission option, or nil if no certificate is configured.
+func (d *Daemon) admissionOptions() ([]tapestry.Option, error) {
 	operators, err := d.cfg.Operators()
 	if d.cfg.CertificateFile == "" || err != nil {
 		return nil, err
 	}
-	revoked := func(c admission.Certificate) bool { return d.admitted.Load().revokes(c) }
-	return []tapestry.Option{tapestry.WithAdmission(operators, d.admitted.Load().certificate, revoked)}, nil
+	revoked := func(c admission.Certificate) bool { return d.credentials.Load().revokes(c) }
+	return []tapestry.Option{tapestry.WithAdmission(operators, d.credentials.Load().certificate, revoked)}, nil
 }
 
-// readAdmission reads the files that the settings name. Its errors name the setting. A daemon whose
-// certificate does not count learns who can sign one, and how.
-func (d *Daemon) readAdmission(cfg config.Config) (a admitted, err error) {
+// readAdmission reads the certificate and revocation files of cfg. Errors name the setting, and for
+// an invalid certificate also the command that issues a new one.
+func (d *Daemon) readAdmission(cfg config.Config) (a credentials, err error) {
 	operators, err := cfg.Operators()
 	if cfg.CertificateFile == "" || err != nil {
 		return a, err
@@ -65,18 +65,18 @@ func (d *Daemon) readAdmission(cfg config.Config) (a admitted, err error) {
 		return a, err
 	}
 	rules := admission.Rules{Network: cfg.Network, Operators: operators, Revoked: a.revokes}
-	if a.certificate, err = certificateIn(cfg.CertificateFile, rules, self); err != nil {
+	if a.certificate, err = readCertificate(cfg.CertificateFile, rules, self); err != nil {
 		return a, fmt.Errorf("certificate_file: %s: %w: ask the operator for the output of tapestry admit %v --network %s",
 			cfg.CertificateFile, err, self, cfg.Network)
 	}
 	return a, nil
 }
 
-// certificateIn reads the certificate of this node, and checks that it counts.
-func certificateIn(path string, rules admission.Rules, self peer.ID) (string, error) {
-	text, err := tokenIn(path)
+// readCertificate reads a certificate and verifies that it admits self.
+func readCertificate(path string, rules admission.Rules, self peer.ID) (string, error) {
+	text, err := readToken(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", errors.New("there is no such file")
+		return "", errors.New("no such file")
 	}
 	if err != nil {
 		return "", err
@@ -88,8 +88,8 @@ func certificateIn(path string, rules admission.Rules, self peer.ID) (string, er
 	return text, err
 }
 
-// readRevoked reads a file with a serial number or a peer ID in each line.
-func (a *admitted) readRevoked(path string) error {
+// readRevoked reads a revocation list: one serial number or peer ID per line.
+func (a *credentials) readRevoked(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -106,23 +106,24 @@ func (a *admitted) readRevoked(path string) error {
 		}
 		p, err := peer.Decode(line.Text)
 		if err != nil {
-			return line.Wrap(fmt.Errorf("%q is neither the serial number of a certificate nor a peer ID: %w", line.Text, err))
+			return line.Wrap(fmt.Errorf("%q is neither a certificate serial number nor a peer ID: %w", line.Text, err))
 		}
 		a.peers[p] = true
 	}
 	return nil
 }
 
-// readmit uses the files that were read again, if the settings still name the same ones. A
-// certificate that counts only with other settings that need a restart is for the next start, too.
-func (d *Daemon) readmit(next config.Config, read admitted) error {
+// applyCredentials applies reloaded credentials, provided that their file paths are unchanged. A
+// certificate from an operator that the running node does not trust takes effect at the next start,
+// together with the changed operator setting.
+func (d *Daemon) applyCredentials(next config.Config, read credentials) error {
 	if d.cfg.CertificateFile == "" || next.CertificateFile == "" {
 		return nil
 	}
-	now := *d.admitted.Load()
+	now := *d.credentials.Load()
 	if next.RevokedFile == d.cfg.RevokedFile {
 		now.serials, now.peers = read.serials, read.peers
-		d.admitted.Store(&now)
+		d.credentials.Store(&now)
 	}
 	if next.CertificateFile != d.cfg.CertificateFile || read.certificate == now.certificate {
 		return nil
@@ -136,6 +137,6 @@ func (d *Daemon) readmit(next config.Config, read admitted) error {
 	}
 	renewed := now
 	renewed.certificate = read.certificate
-	d.admitted.Store(&renewed)
+	d.credentials.Store(&renewed)
 	return nil
 }

@@ -5,8 +5,9 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// announced makes the host announce the addresses in the settings instead of its own.
-func (d *Daemon) announced() (libp2p.Option, error) {
+// announceOption makes the host advertise the configured addresses in place of its listen
+// addresses.
+func (d *Daemon) announceOption() (libp2p.Option, error) {
 	addrs, err := d.cfg.Announced()
 	if err != nil || len(addrs) == 0 {
 		return libp2p.ChainOptions(), err

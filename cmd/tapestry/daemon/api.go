@@ -22,15 +22,15 @@ type api struct{ d *Daemon }
 
 var _ control.API = (*api)(nil)
 
-// Publish hashes the files, records them in the datastore, puts them on the shelf and publishes
-// them. Files that cannot be published come off the shelf again. Files that cannot be read do not
-// keep the others from being published.
+// Publish hashes the files, persists their records, adds them to the file index and publishes them.
+// Files that fail to publish are removed from the index again. Unreadable files do not prevent the
+// others from being published.
 func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
-	items, unread, err := collect(ctx, wholeDisk{}, q.Paths)
+	items, unread, err := collect(ctx, osFS{}, q.Paths)
 	if err != nil {
 		return control.PublishReply{}, err
 	}
-	if a.d.node.Status().Draining { // a failed publish would drop the records of files that were published before
+	if a.d.node.Status().Draining { // fail early: a failed publish would drop the records of already published files
 		return control.PublishReply{}, fmt.Errorf("publish: %w", tapestry.ErrDraining)
 	}
 	if err := a.d.lockFiles(ctx); err != nil {
@@ -42,13 +42,13 @@ func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.Pu
 	}
 	var guids []tapestry.GUID
 	for _, item := range items {
-		a.d.shelf.Put(item)
+		a.d.index.Put(item)
 		guids = append(guids, item.GUID)
 	}
-	report, err := a.d.node.PublishObjects(ctx, content.App, slices.Values(guids), countingEach(ctx, "publishing", len(guids), nil))
+	report, err := a.d.node.PublishObjects(ctx, content.App, slices.Values(guids), withProgress(ctx, "publishing", len(guids), nil))
 	failed := map[tapestry.GUID]string{}
 	if err != nil {
-		failed = a.takeDown(guids, err)
+		failed = a.rollBack(guids, err)
 	}
 	for _, f := range report.Failed {
 		failed[f.GUID] = f.Reason
@@ -56,25 +56,25 @@ func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.Pu
 	if err != nil && report.Placed == 0 && len(items) > 0 {
 		return control.PublishReply{}, err
 	}
-	reply := published(items, failed)
+	reply := publishReply(items, failed)
 	reply.Failed = append(reply.Failed, unread...)
 	return reply, nil
 }
 
-// takeDown takes the files off the shelf that are not published because of err. It returns err for
-// each of them. Their records stay until the next start (fillShelf): if the node leaves or drains,
-// files that were published before are not served either, and come back then.
-func (a *api) takeDown(guids []tapestry.GUID, err error) map[tapestry.GUID]string {
+// rollBack removes the objects that err left unpublished from the file index, and returns err as
+// the reason for each. Their records stay until restoreIndex runs at the next start: while the node
+// leaves or drains, previously published files also look unpublished, and they must come back.
+func (a *api) rollBack(guids []tapestry.GUID, err error) map[tapestry.GUID]string {
 	failed := map[tapestry.GUID]string{}
 	for _, g := range a.notServed(guids) {
-		a.d.shelf.Drop(g)
+		a.d.index.Drop(g)
 		failed[g] = err.Error()
 	}
 	return failed
 }
 
-// notServed returns those of guids that the node does not publish. A failed publish leaves some
-// objects published: some roots may have stored the pointer, or the object was published before.
+// notServed returns the guids that the node does not publish. After a failed publish an object can
+// still be published, because some roots stored the pointer or because it was published before.
 func (a *api) notServed(guids []tapestry.GUID) []tapestry.GUID {
 	served := map[tapestry.GUID]bool{}
 	for g, app := range a.d.node.Published() {
@@ -85,8 +85,8 @@ func (a *api) notServed(guids []tapestry.GUID) []tapestry.GUID {
 	return slices.DeleteFunc(slices.Clone(guids), func(g tapestry.GUID) bool { return served[g] })
 }
 
-// published sorts the items into those that were published and those that failed.
-func published(items []content.Item, failed map[tapestry.GUID]string) control.PublishReply {
+// publishReply splits items into the published and the failed ones.
+func publishReply(items []content.Item, failed map[tapestry.GUID]string) control.PublishReply {
 	reply := control.PublishReply{Placed: []control.Object{}, Failed: []control.Failure{}}
 	for _, item := range items {
 		if reason, bad := failed[item.GUID]; bad {
@@ -102,33 +102,34 @@ func objectOf(item content.Item) control.Object {
 	return control.Object{GUID: item.GUID, Path: item.Name, Size: item.Size}
 }
 
-// PublishObjects publishes objects that are not files. After a restart, the node finds them in its
-// datastore and publishes them again.
+// PublishObjects publishes objects that are not files. The node journals them and republishes them
+// after a restart.
 func (a *api) PublishObjects(ctx context.Context, q control.ObjectsRequest) (control.ObjectsReply, error) {
-	return eachOf(q, func(each tapestry.BulkOption) (control.ObjectsReply, []tapestry.Failure, error) {
+	return runBulk(q, func(each tapestry.BulkOption) (control.ObjectsReply, []tapestry.Failure, error) {
 		r, err := a.d.node.PublishObjects(ctx, q.App, slices.Values(q.GUIDs), each)
 		return control.ObjectsReply{Done: r.Placed, More: r.More, Cost: r.Cost}, r.Failed, err
 	})
 }
 
-// UnpublishObjects withdraws such objects.
+// UnpublishObjects withdraws objects that were published with PublishObjects.
 func (a *api) UnpublishObjects(ctx context.Context, q control.ObjectsRequest) (control.ObjectsReply, error) {
-	return eachOf(q, func(each tapestry.BulkOption) (control.ObjectsReply, []tapestry.Failure, error) {
+	return runBulk(q, func(each tapestry.BulkOption) (control.ObjectsReply, []tapestry.Failure, error) {
 		r, err := a.d.node.UnpublishObjects(ctx, q.App, slices.Values(q.GUIDs), each)
 		return control.ObjectsReply{Done: r.Withdrawn, More: r.More, Cost: r.Cost}, r.Failed, err
 	})
 }
 
-// eachOf does something for all objects of a request, and reports a result for each. Objects for
-// which the time was not enough have failed.
-func eachOf(q control.ObjectsRequest, do func(tapestry.BulkOption) (control.ObjectsReply, []tapestry.Failure, error)) (control.ObjectsReply, error) {
+// runBulk runs a bulk operation and accounts for every object of the request. Objects that the
+// operation did not reach before it failed or timed out count as failed.
+func runBulk(q control.ObjectsRequest, do func(tapestry.BulkOption) (control.ObjectsReply, []tapestry.Failure, error)) (control.ObjectsReply, error) {
 	if err := checkObjects(q); err != nil {
 		return control.ObjectsReply{}, err
 	}
 	tried := make(map[tapestry.GUID]int, len(q.GUIDs))
 	reply, failed, err := do(tapestry.OnEach(func(g tapestry.GUID, _ error) { tried[g]++ }))
 	for _, g := range q.GUIDs {
-		if tried[g]--; tried[g] >= 0 || err == nil {
+		tried[g]--
+		if tried[g] >= 0 || err == nil {
 			continue
 		}
 		if len(failed) < tapestry.MaxFailures {
@@ -140,22 +141,22 @@ func eachOf(q control.ObjectsRequest, do func(tapestry.BulkOption) (control.Obje
 	return objectsReply(reply, failed, err)
 }
 
-// Drain withdraws everything, until the daemon is started again.
+// Drain withdraws all objects until the daemon is restarted.
 func (a *api) Drain(ctx context.Context, _ control.DrainRequest) (control.ObjectsReply, error) {
-	r, err := a.d.node.Drain(ctx, countingEach(ctx, "withdrawing", a.d.node.Status().Published, nil))
+	r, err := a.d.node.Drain(ctx, withProgress(ctx, "withdrawing", a.d.node.Status().Published, nil))
 	return objectsReply(control.ObjectsReply{Done: r.Withdrawn, More: r.More, Cost: r.Cost}, r.Failed, err)
 }
 
-// checkObjects refuses the application of files, because the daemon publishes only files that it
+// checkObjects rejects requests for content.App, which is reserved for the files that the daemon
 // serves itself.
 func checkObjects(q control.ObjectsRequest) error {
 	if q.App == content.App {
-		return &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("the application %s is for files that the daemon itself serves", q.App)}
+		return &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("the application %s is reserved for files that the daemon serves", q.App)}
 	}
 	return nil
 }
 
-// objectsReply turns a report into a reply, or into an error if nothing was done.
+// objectsReply adds the failures to reply. It returns an error only if no object succeeded.
 func objectsReply(reply control.ObjectsReply, failed []tapestry.Failure, err error) (control.ObjectsReply, error) {
 	reply.Failed = []control.ObjectsFailure{}
 	for _, f := range failed {
@@ -167,7 +168,8 @@ func objectsReply(reply control.ObjectsReply, failed []tapestry.Failure, err err
 	return reply, nil
 }
 
-// cause says why nothing was done for many objects: it is the error of the first one.
+// cause returns the error to report for a failed bulk operation: the first object's, without the
+// OpError wrapper.
 func cause(failed []tapestry.Failure, err error) error {
 	if len(failed) > 0 {
 		err = failed[0].Err
@@ -178,7 +180,7 @@ func cause(failed []tapestry.Failure, err error) error {
 	return err
 }
 
-// Locate searches for the servers of an object.
+// Locate looks up the servers of an object.
 func (a *api) Locate(ctx context.Context, q control.LocateRequest) (control.LocateReply, error) {
 	var opts []tapestry.LocateOption
 	if q.First {
@@ -204,32 +206,32 @@ func (a *api) Locate(ctx context.Context, q control.LocateRequest) (control.Loca
 			return reply, &control.Error{Code: control.NotFound, Message: fmt.Sprintf("no server in the zone %q has the object", q.Zone)}
 		}
 		if err != nil {
-			return reply, whose(err, q.App)
+			return reply, withApp(err, q.App)
 		}
 		reply.Replicas = append(reply.Replicas, replicaOf(r))
 	}
-	if q.First || q.All { // in the order in which they were named
+	if q.First || q.All { // return the replicas as received, without probing them
 		return reply, nil
 	}
 	var err error
-	reply.Replicas, err = answering(ctx, a.d.node, reply.Replicas)
+	reply.Replicas, err = liveReplicas(ctx, a.d.node, reply.Replicas)
 	return reply, err
 }
 
-// whose adds the application to a "not found" error, because another application may have the
-// object.
-func whose(err error, app tapestry.AppID) error {
+// withApp adds the application's name to a "not found" error, because the object may exist under
+// another application.
+func withApp(err error, app tapestry.AppID) error {
 	if errors.Is(err, tapestry.ErrNotFound) && !errors.As(err, new(*tapestry.SilentError)) {
 		return fmt.Errorf("%w of the application %s", err, app)
 	}
 	return err
 }
 
-// Route sends a message.
+// Route sends a message to an object or a node.
 func (a *api) Route(ctx context.Context, q control.RouteRequest) (control.RouteReply, error) {
 	d, err := a.route(ctx, q)
 	if err != nil {
-		return control.RouteReply{}, whose(err, q.App)
+		return control.RouteReply{}, withApp(err, q.App)
 	}
 	return control.RouteReply{
 		Replica: replicaOf(d.Replica), Hops: d.Hops, Path: d.Path, RTTMs: millis(d.RTT), Reply: string(d.Reply),
@@ -249,10 +251,10 @@ func (a *api) route(ctx context.Context, q control.RouteRequest) (tapestry.Deliv
 	case control.ToSurrogate:
 		return a.d.node.RouteToNode(ctx, q.To, q.App, []byte(q.Message), tapestry.Surrogate)
 	}
-	return tapestry.Delivery{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("target %q unknown", q.Target)}
+	return tapestry.Delivery{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("unknown target %q", q.Target)}
 }
 
-// Multicast sends a message to many nodes.
+// Multicast sends a message to all nodes under a prefix.
 func (a *api) Multicast(ctx context.Context, q control.MulticastRequest) (control.MulticastReply, error) {
 	to, err := tapestry.ParsePrefix(q.Prefix)
 	if err != nil {
@@ -267,7 +269,7 @@ func (a *api) Nodes(ctx context.Context, q control.NodesRequest) (tapestry.NodeL
 	return a.d.node.Nodes(ctx, q.Prefix)
 }
 
-// Explain describes a search, hop by hop.
+// Explain traces a lookup hop by hop.
 func (a *api) Explain(ctx context.Context, q control.ExplainRequest) (control.ExplainReply, error) {
 	x, err := a.d.node.Explain(ctx, q.GUID, q.App)
 	if err != nil {
@@ -310,9 +312,9 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	}
 	reply := control.StatusReply{
 		Version: a.d.version, Addrs: a.d.Addrs(), UptimeS: time.Since(a.d.started).Seconds(),
-		Objects: []control.Object{}, Node: a.d.node.Status(), IPFS: a.d.following.state(),
+		Objects: []control.Object{}, Node: a.d.node.Status(), IPFS: a.d.follower.state(),
 	}
-	for _, item := range a.d.shelf.Items() {
+	for _, item := range a.d.index.Items() {
 		o := objectOf(item)
 		if q.Files {
 			o.CID, o.State = item.CID(), stateOf(item)
@@ -322,7 +324,7 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	return reply, nil
 }
 
-// stateOf says in a word whether a file can be served.
+// stateOf returns "served", or one word for why the file cannot be served.
 func stateOf(item content.Item) string {
 	switch err := item.Check(); {
 	case err == nil:
@@ -335,18 +337,17 @@ func stateOf(item content.Item) string {
 	return "changed"
 }
 
-// Fetch writes the file to a temporary one first, so that the caller only reads bytes that were
-// checked.
+// Fetch downloads the file to a temporary file first, so that the caller reads only verified data.
 func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error) {
 	f, err := os.CreateTemp(filepath.Join(a.d.cfg.State, tempDir), g.Short()+"-*")
 	if err != nil {
 		return nil, control.Fetched{}, err
 	}
-	// The open file stays readable without its name, and nothing is left behind if the daemon dies.
+	// Unlink the file now. It stays readable while open, and a crash leaves nothing behind.
 	if err := os.Remove(f.Name()); err != nil {
 		return nil, control.Fetched{}, errors.Join(err, f.Close())
 	}
-	got, err := a.fetch(ctx, g, &fetching{content.FileSink{File: f}, control.Watched(ctx), control.Progress{Stage: "fetching", Bytes: true}})
+	got, err := a.fetch(ctx, g, &progressSink{content.FileSink{File: f}, control.Watched(ctx), control.Progress{Stage: "fetching", Bytes: true}})
 	if err == nil {
 		_, err = f.Seek(0, io.SeekStart)
 	}
@@ -359,20 +360,21 @@ func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, contro
 	}, nil
 }
 
-// fetch writes the file to sink. It reads the file from this node's own shelf, if it is there.
+// fetch writes the file to sink, from the local file index if possible and from the overlay
+// otherwise.
 func (a *api) fetch(ctx context.Context, g tapestry.GUID, sink content.Sink) (content.Fetched, error) {
-	if a.d.shelf.Has(g) {
-		if size, err := a.d.shelf.CopyTo(ctx, g, sink); err == nil {
+	if a.d.index.Has(g) {
+		if size, err := a.d.index.CopyTo(ctx, g, sink); err == nil {
 			here := tapestry.Replica{ID: a.d.node.ID(), Peer: *host.InfoFromHost(a.d.host), Measured: true}
 			return content.Fetched{From: here, Size: size, Attempts: 1}, nil
 		}
-		// The local file has changed or is gone. Other servers may still have it.
+		// The local file was changed or deleted. Other servers may still have the object.
 		if err := sink.Reset(); err != nil {
 			return content.Fetched{}, err
 		}
 	}
 	got, err := content.Fetch(ctx, a.d.node, g, sink)
-	return got, whose(err, content.App)
+	return got, withApp(err, content.App)
 }
 
 func replicaOf(r tapestry.Replica) control.Replica {

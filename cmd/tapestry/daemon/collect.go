@@ -13,11 +13,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
-// collect hashes the files at paths, and every regular file in the folders there. It skips the
-// state directories of daemons. Files that cannot be read are listed in failed. It is an error if
-// none of the paths can be used.
+// collect hashes the files at paths, recursing into directories but skipping daemon state
+// directories. Unreadable files are listed in failed. It returns an error if none of the paths is
+// usable.
 func collect(ctx context.Context, disk fs.StatFS, paths []string) (items []content.Item, failed []control.Failure, err error) {
-	unusable, files := 0, newReading(ctx, disk, paths)
+	unusable, files := 0, newProgressFS(ctx, disk, paths)
 	fail := func(name string, err error) {
 		failed = append(failed, control.Failure{Path: name, Reason: err.Error()})
 	}
@@ -32,8 +32,8 @@ func collect(ctx context.Context, disk fs.StatFS, paths []string) (items []conte
 				return ctx.Err()
 			}
 			switch {
-			case err != nil: // a folder that can be read only in part: WalkDir goes on with that part
-			case entry.IsDir() && isState(name):
+			case err != nil: // record the failure below; WalkDir continues with the entries it could read
+			case entry.IsDir() && isStateDir(name):
 				return fs.SkipDir
 			case entry.IsDir(), !entry.Type().IsRegular() && name != path:
 				return nil
@@ -47,7 +47,8 @@ func collect(ctx context.Context, disk fs.StatFS, paths []string) (items []conte
 					return ctx.Err()
 				}
 			}
-			if fail(name, err); name == path {
+			fail(name, err)
+			if name == path {
 				unusable++
 			}
 			return nil
@@ -62,8 +63,8 @@ func collect(ctx context.Context, disk fs.StatFS, paths []string) (items []conte
 	return items, failed, nil
 }
 
-// publishable refuses a path in the state directory of a daemon, even if it is reached through
-// links. Anybody who gets the key there can pose as that node.
+// publishable rejects paths inside a daemon's state directory, even through symbolic links. That
+// directory holds the private key, with which anyone could impersonate the node.
 func publishable(path string) error {
 	if !filepath.IsAbs(path) {
 		return fmt.Errorf("%s: not an absolute path", path)
@@ -72,34 +73,35 @@ func publishable(path string) error {
 	if err != nil {
 		return err
 	}
-	for ; !isState(dir); dir = filepath.Dir(dir) {
+	for ; !isStateDir(dir); dir = filepath.Dir(dir) {
 		if dir == filepath.Dir(dir) {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s: not published, because %s is the state directory of a daemon and has its secret key; publish files elsewhere", path, dir)
+	return fmt.Errorf("%s: not published, because %s is the state directory of a daemon and contains its private key", path, dir)
 }
 
-// isState reports whether dir has the key of a daemon. Other files may also be called key.
-func isState(dir string) bool {
+// isStateDir reports whether dir holds a daemon's key. It parses the file, because unrelated files
+// may be named "key" too.
+func isStateDir(dir string) bool {
 	info, err := os.Stat(filepath.Join(dir, keyFile))
-	if err != nil || !info.Mode().IsRegular() || info.Size() > maxKey {
+	if err != nil || !info.Mode().IsRegular() || info.Size() > maxKeySize {
 		return false
 	}
 	_, err = ReadKey(dir)
 	return err == nil || errors.Is(err, formats.ErrNewer)
 }
 
-// maxKey is larger than any key, in bytes.
-const maxKey = 1 << 16
+// maxKeySize is an upper bound on the size of a key file, in bytes.
+const maxKeySize = 1 << 16
 
-// wholeDisk opens files by their absolute paths.
-type wholeDisk struct{}
+// osFS is an fs.FS that opens files by absolute path.
+type osFS struct{}
 
-var _ fs.StatFS = wholeDisk{} // without Stat, fs.Stat would open the file
+var _ fs.StatFS = osFS{} // without Stat, fs.Stat would open the file
 
-// Open opens name.
-func (wholeDisk) Open(name string) (fs.File, error) { return os.Open(name) }
+// Open implements fs.FS.
+func (osFS) Open(name string) (fs.File, error) { return os.Open(name) }
 
-// Stat describes a file without opening it.
-func (wholeDisk) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
+// Stat implements fs.StatFS.
+func (osFS) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }

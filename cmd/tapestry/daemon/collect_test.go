@@ -13,11 +13,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// troubled is a disk with files that cannot be read, that vanish, or that grow while they are
-// read.
-type troubled struct{ wholeDisk }
+// faultyFS is a file system whose files are unreadable, vanish, or grow during a read, depending on
+// their names.
+type faultyFS struct{ osFS }
 
-func (d troubled) Open(name string) (fs.File, error) {
+func (d faultyFS) Open(name string) (fs.File, error) {
 	switch filepath.Base(name) {
 	case "secret":
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrPermission}
@@ -27,10 +27,10 @@ func (d troubled) Open(name string) (fs.File, error) {
 		f, err := os.OpenFile(name, os.O_RDWR|os.O_APPEND, 0)
 		return &growing{File: f, to: f}, err
 	}
-	return d.wholeDisk.Open(name)
+	return d.osFS.Open(name)
 }
 
-// growing is a file that another program extends while it is read.
+// growing is a file that is appended to during the first read.
 type growing struct {
 	fs.File
 	to io.StringWriter
@@ -45,9 +45,9 @@ func (g *growing) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Files that cannot be read, or that change while they are read, are listed as failed. The others
-// are collected.
-func TestWhatCannotBeReadKeepsNothingElseFromBeingPublished(t *testing.T) {
+// Files that are unreadable or change during hashing are listed as failed. The others are still
+// collected.
+func TestCollectSkipsUnreadableFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a", "gone", "growing", "secret", "z"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(name), 0o600); err != nil {
@@ -58,7 +58,7 @@ func TestWhatCannotBeReadKeepsNothingElseFromBeingPublished(t *testing.T) {
 	if err := os.Symlink("nowhere", dangling); err != nil {
 		t.Fatal(err)
 	}
-	items, failed, err := collect(t.Context(), troubled{}, []string{dangling, dir, filepath.Join(dir, "nosuch")})
+	items, failed, err := collect(t.Context(), faultyFS{}, []string{dangling, dir, filepath.Join(dir, "nosuch")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,24 +67,25 @@ func TestWhatCannotBeReadKeepsNothingElseFromBeingPublished(t *testing.T) {
 		good = append(good, filepath.Base(i.Name))
 	}
 	for _, f := range failed {
-		if bad = append(bad, filepath.Base(f.Path)); f.Reason == "" || !f.GUID.IsZero() {
+		bad = append(bad, filepath.Base(f.Path))
+		if f.Reason == "" || !f.GUID.IsZero() {
 			t.Errorf("%+v", f)
 		}
 	}
 	if !slices.Equal(good, []string{"a", "z"}) || !slices.Equal(bad, []string{"link", "gone", "growing", "secret", "nosuch"}) {
 		t.Errorf("collected %v, failed %v", good, bad)
 	}
-	if _, _, err := collect(t.Context(), troubled{}, []string{dangling, filepath.Join(dir, "secret")}); control.CodeOf(err) != control.BadRequest {
-		t.Errorf("nothing of what was named can be read: %v", err)
+	if _, _, err := collect(t.Context(), faultyFS{}, []string{dangling, filepath.Join(dir, "secret")}); control.CodeOf(err) != control.BadRequest {
+		t.Errorf("no readable path: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, _, err := collect(ctx, troubled{}, []string{dir}); !errors.Is(err, context.Canceled) {
-		t.Errorf("its caller has gone: %v", err)
+	if _, _, err := collect(ctx, faultyFS{}, []string{dir}); !errors.Is(err, context.Canceled) {
+		t.Errorf("canceled context: %v", err)
 	}
 }
 
-func TestReadingALargeFileEndsWithTheRequest(t *testing.T) {
+func TestCollectCancelsWithinLargeFile(t *testing.T) {
 	large := filepath.Join(t.TempDir(), "large")
 	if err := os.WriteFile(large, make([]byte, 1<<20), 0o600); err != nil {
 		t.Fatal(err)
@@ -96,7 +97,7 @@ func TestReadingALargeFileEndsWithTheRequest(t *testing.T) {
 		last = p
 		cancel()
 	})
-	if _, _, err := collect(ctx, wholeDisk{}, []string{large}); !errors.Is(err, context.Canceled) {
+	if _, _, err := collect(ctx, osFS{}, []string{large}); !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
 	}
 	if last.Total != 1<<20 || last.Done == 0 || last.Done == last.Total {

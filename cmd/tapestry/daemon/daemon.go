@@ -1,6 +1,6 @@
-// Package daemon runs one node of an overlay as a process. It keeps the node's key in a state
-// directory, publishes files, serves their bytes, and carries out the requests that the command
-// sends over the control socket.
+// Package daemon runs an overlay node as a long-lived process. It keeps the node's key and
+// datastore in a state directory, publishes and serves files, and implements the control API
+// through which the tapestry command operates the node.
 package daemon
 
 import (
@@ -28,62 +28,64 @@ import (
 )
 
 const (
-	// joinEvery is the pause between two tries to join. After joinLong it becomes joinSeldom.
-	joinEvery  = time.Second
-	joinSeldom = 10 * time.Second
-	joinLong   = time.Minute
-	// mostPatience bounds one try. Each try looks up the names of the seeds again.
-	mostPatience = 2 * time.Minute
+	// Join attempts are joinRetryInterval apart at first, and joinSlowRetryInterval apart once
+	// joinSlowAfter has passed.
+	joinRetryInterval     = time.Second
+	joinSlowRetryInterval = 10 * time.Second
+	joinSlowAfter         = time.Minute
+	// maxJoinAttemptTimeout bounds one attempt, because the seeds' names are resolved only at the
+	// start of each.
+	maxJoinAttemptTimeout = 2 * time.Minute
 )
 
-// Daemon is a running node with its host, its files and its listeners.
+// Daemon is a running node with its libp2p host, published files and listeners.
 type Daemon struct {
 	cfg     config.Config
 	version string
 	log     *slog.Logger
 	started time.Time
-	shelf   content.Shelf
+	index   content.Shelf
 
-	unlock    func() error
-	store     *store
-	files     *files
-	host      host.Host
-	node      *tapestry.Node
-	server    http.Server
-	edge      edge
-	traces    traces
-	following following
-	mirror    *mirror.Mirror // nil: there is none
-	allow     allowed
-	admitted  atomic.Pointer[admitted]
-	secrets   atomic.Pointer[secrets]
-	// settings reads the settings again for Reread. Nil: they do not change.
-	settings  func() (config.Config, error)
-	rereading sync.Mutex
-	changing  chan struct{} // holds one entry while a command changes which files are published
+	unlock      func() error
+	store       *store
+	files       *fileStore
+	host        host.Host
+	node        *tapestry.Node
+	server      http.Server
+	edge        edge
+	traces      traces
+	follower    ipfsFollower
+	mirror      *mirror.Mirror // nil if the mirror is disabled
+	allow       allowList
+	credentials atomic.Pointer[credentials]
+	secrets     atomic.Pointer[secrets]
+	// loadConfig reloads the configuration for Reread. If it is nil, the configuration is fixed.
+	loadConfig func() (config.Config, error)
+	reloadMu   sync.Mutex
+	filesSem   chan struct{} // semaphore that serializes changes to the set of published files
 
-	trying func(why error)
+	onJoinFailure func(why error)
 }
 
-// Options are what Start needs besides the settings.
+// Options are the parameters of Start that are not part of the configuration.
 type Options struct {
 	Version string
 	Log     *slog.Logger
-	// Settings reads the settings again from their sources. Nil: they do not change.
+	// Settings reloads the configuration from its sources. If it is nil, the configuration is fixed.
 	Settings func() (config.Config, error)
-	// Show is called with messages for people that reach this node.
+	// Show is called for each text message that this node receives, to display it.
 	Show func(m tapestry.Message)
-	// Trying is called after each failed try to join, with the reason. It may be nil.
+	// Trying is called with the error after each failed join attempt. It may be nil.
 	Trying func(why error)
 }
 
-// Start creates a daemon: it locks the state directory, attaches a node to a host and opens the
-// control socket. Join makes it a member. If Start returns an error, nothing is left running.
-// Otherwise Close ends the daemon.
+// Start creates a daemon: it locks the state directory, starts a libp2p host and a node, and opens
+// the control socket and the HTTP listeners. The caller then calls Join, and eventually Close. If
+// Start returns an error, nothing is left running.
 func Start(cfg config.Config, opts Options) (*Daemon, error) {
-	d := &Daemon{cfg: cfg, version: opts.Version, log: opts.Log, settings: opts.Settings, started: time.Now(), trying: opts.Trying, changing: make(chan struct{}, 1)}
+	d := &Daemon{cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying, filesSem: make(chan struct{}, 1)}
 	for _, step := range []func() error{
-		d.openState, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkBuffers, d.openHost, d.openTraces, func() error { return d.openNode(opts.Show) }, d.openSocket, d.openEdge, d.openMirror, d.openFollowing,
+		d.openState, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkBuffers, d.openHost, d.openTraces, func() error { return d.openNode(opts.Show) }, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
 	} {
 		if err := step(); err != nil {
 			return nil, errors.Join(err, d.Close())
@@ -97,9 +99,9 @@ func (d *Daemon) openState() (err error) {
 	return err
 }
 
-// openStore opens the datastore, which holds what must survive a restart.
+// openStore opens the datastore, which holds the state that survives a restart.
 func (d *Daemon) openStore() error {
-	store, err := newStore(openLevelDB(d.storePath()), roomFor(d.storePath()), d.storeFailed)
+	store, err := newStore(openLevelDB(d.storePath()), spaceProbe(d.storePath()), d.logStoreState)
 	if err != nil {
 		return fmt.Errorf("%s: %w: %w", d.storePath(), tapestry.ErrDatastore, err)
 	}
@@ -107,7 +109,7 @@ func (d *Daemon) openStore() error {
 	if err := d.keepNetwork(store); err != nil {
 		return err
 	}
-	d.files = newFiles(store, d.cfg.Network)
+	d.files = newFileStore(store, d.cfg.Network)
 	return nil
 }
 
@@ -117,13 +119,13 @@ func (d *Daemon) openSecrets() error {
 	return err
 }
 
-// storeFailed logs why writes to the datastore fail. It gets nil when they succeed again.
-func (d *Daemon) storeFailed(why error) {
-	if why == nil {
-		d.log.Info("the datastore takes writes again", "path", d.storePath())
+// logStoreState logs that datastore writes have started to fail or, if err is nil, have recovered.
+func (d *Daemon) logStoreState(err error) {
+	if err == nil {
+		d.log.Info("the datastore is writable again", "path", d.storePath())
 	} else {
-		d.log.Error("nothing can be published or taken back: the datastore takes no writes; it is reopened as soon as the disk takes writes again",
-			"path", d.storePath(), "error", why)
+		d.log.Error("datastore write failed: publishing and withdrawing are unavailable until the disk is writable again",
+			"path", d.storePath(), "error", err)
 	}
 }
 
@@ -141,13 +143,13 @@ func (d *Daemon) openHost() error {
 	if err != nil {
 		return err
 	}
-	announced, err := d.announced()
+	announced, err := d.announceOption()
 	if err != nil {
 		return err
 	}
 	d.host, err = libp2p.New(privateNetwork(d.secrets.Load().swarm), announced, secured, libp2p.PrometheusRegisterer(d.edge.metrics()),
 		libp2p.Identity(key), libp2p.ListenAddrStrings(d.cfg.Listen...), tapestry.HostOptions(d.cfg.MaxLinks),
-		libp2p.EnableNATService()) // members tell each other whether they can be dialed
+		libp2p.EnableNATService()) // let other nodes test their reachability with AutoNAT
 	if errors.Is(err, tapestry.ErrOption) {
 		return fmt.Errorf("max_links: %w", err)
 	}
@@ -162,7 +164,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	options := []tapestry.Option{
 		tapestry.WithMode(mode), tapestry.WithGuests(d.cfg.HTTPGuests), tapestry.WithNetwork(d.cfg.Network), tapestry.WithMaxLinks(d.cfg.MaxLinks), tapestry.WithZone(d.cfg.Zone),
 		tapestry.WithDatastore(d.store), tapestry.WithLimits(tapestry.Limits{
-			Pointers: d.cfg.MaxPointers, PointersPerNode: d.cfg.MaxServerPointers, PointerBytes: d.cfg.MaxPointerBytes, Published: d.mostPublished(),
+			Pointers: d.cfg.MaxPointers, PointersPerNode: d.cfg.MaxServerPointers, PointerBytes: d.cfg.MaxPointerBytes, Published: d.maxPublished(),
 		}),
 	}
 	if d.cfg.AllowFile != "" {
@@ -171,21 +173,21 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	if d.secrets.Load().swarm != nil {
 		options = append(options, tapestry.WithTrustedMembers())
 	}
-	admission, err := d.admission()
+	admission, err := d.admissionOptions()
 	if err != nil {
 		return err
 	}
-	options = append(append(options, admission...), d.delegations()...)
+	options = append(append(options, admission...), d.delegationOptions()...)
 	sources, err := d.cfg.Sources()
 	if err != nil {
 		return err
 	}
 	options = append(append(options, tapestry.WithSeeds(sources...)), d.traces.option()...)
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
-		err = d.describe()
+		err = d.setAttributes()
 		d.node.Handle(witnessApp, &witness{d: d})
-		d.node.Handle(content.App, &content.Server{Node: d.node.ID(), Shelf: &d.shelf, Show: show})
-		err = errors.Join(err, d.fillShelf(context.Background()))
+		d.node.Handle(content.App, &content.Server{Node: d.node.ID(), Shelf: &d.index, Show: show})
+		err = errors.Join(err, d.restoreIndex(context.Background()))
 	}
 	if errors.Is(err, tapestry.ErrDatastore) {
 		err = fmt.Errorf("%s: %w", d.storePath(), err)
@@ -193,8 +195,8 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	return err
 }
 
-// describe sets what tapestry nodes shows of the daemon.
-func (d *Daemon) describe() error {
+// setAttributes sets the attributes that tapestry nodes shows for this daemon.
+func (d *Daemon) setAttributes() error {
 	err := d.node.SetAttribute("version", d.version)
 	for _, a := range d.cfg.Attribute {
 		name, value, _ := strings.Cut(a, "=")
@@ -203,15 +205,14 @@ func (d *Daemon) describe() error {
 	return err
 }
 
-// Join makes the daemon a member. It tries its seeds until ctx ends, or until JoinTimeout if that
-// is set.
+// Join joins the overlay. It retries until ctx is done or JoinTimeout, if set, has passed.
 func (d *Daemon) Join(ctx context.Context) error {
 	if d.cfg.JoinTimeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, d.cfg.JoinTimeout)
 		defer cancel()
 	}
-	err := insist(ctx, func(ctx context.Context) error {
+	err := retryJoin(ctx, func(ctx context.Context) error {
 		err := d.node.Join(ctx)
 		if err != nil {
 			d.joinFailed(err)
@@ -224,59 +225,59 @@ func (d *Daemon) Join(ctx context.Context) error {
 	return d.node.WaitReady(ctx)
 }
 
-func (d *Daemon) joinFailed(why error) {
-	d.log.Warn("join", "error", why)
-	if d.trying != nil {
-		d.trying(why)
+func (d *Daemon) joinFailed(err error) {
+	d.log.Warn("join", "error", err)
+	if d.onJoinFailure != nil {
+		d.onJoinFailure(err)
 	}
 }
 
-// insist calls try until it succeeds or ctx ends. Each try looks up the seeds again. After a try
-// that ran out of time, the next one gets twice as long. Over slow links a join would otherwise
-// never finish. If the last try is cut off by ctx, the error is that of the one before.
-func insist(ctx context.Context, try func(context.Context) error) error {
-	var why error
+// retryJoin calls try until it succeeds or ctx is done. The timeout doubles after each attempt that
+// times out, because a join over slow links would otherwise never finish. If ctx cuts the last
+// attempt short, the more informative error of the previous attempt is returned.
+func retryJoin(ctx context.Context, try func(context.Context) error) error {
+	var lastErr error
 	began := time.Now()
-	for patience := tapestry.DefaultTimeout; ; {
-		within, cancel := context.WithTimeout(ctx, patience)
-		err := try(within)
+	for timeout := tapestry.DefaultTimeout; ; {
+		attemptCtx, cancel := context.WithTimeout(ctx, timeout)
+		err := try(attemptCtx)
 		cancel()
 		if err == nil {
 			return nil
 		}
-		late := errors.Is(err, context.DeadlineExceeded)
-		if late {
-			patience = min(2*patience, mostPatience)
+		timedOut := errors.Is(err, context.DeadlineExceeded)
+		if timedOut {
+			timeout = min(2*timeout, maxJoinAttemptTimeout)
 		}
-		if why == nil || !late || ctx.Err() == nil {
-			why = err
+		if lastErr == nil || !timedOut || ctx.Err() == nil {
+			lastErr = err
 		}
-		wait := joinEvery
-		if time.Since(began) > joinLong {
-			wait = joinSeldom
+		wait := joinRetryInterval
+		if time.Since(began) > joinSlowAfter {
+			wait = joinSlowRetryInterval
 		}
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
-			return why
+			return lastErr
 		}
 	}
 }
 
-// Leave reports that the daemon is not ready, goes on serving until clients have moved to other
-// daemons, and then leaves the overlay. The settings bound the time for each step.
+// Leave shuts down gracefully: it reports the daemon as not ready, keeps serving HTTP for the leave
+// delay so that clients move to other daemons, and then leaves the overlay within LeaveTimeout.
 func (d *Daemon) Leave() error {
 	d.edge.linger(d.cfg.Delay())
 	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.LeaveTimeout)
 	defer cancel()
-	d.following.stop()
+	d.follower.stop()
 	d.edge.drain(ctx)
 	return d.node.Leave(ctx)
 }
 
-// Close stops everything, in the reverse order of Start.
+// Close stops all components, in the reverse order of Start.
 func (d *Daemon) Close() error {
-	d.following.stop()
+	d.follower.stop()
 	err := errors.Join(d.edge.close(), d.server.Close())
 	if d.mirror != nil {
 		err = errors.Join(err, d.mirror.Close())

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// A join over slow links takes half a minute (docs/adr/0030-more-time-for-joins.md).
-func TestTriesThatTookTheirTimeGetLonger(t *testing.T) {
+// A join over slow links can take half a minute (docs/adr/0030-more-time-for-joins.md).
+func TestRetryJoinDoublesTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var took []time.Duration
-		err := insist(ctx, func(ctx context.Context) error {
+		err := retryJoin(ctx, func(ctx context.Context) error {
 			began := time.Now()
 			<-ctx.Done()
 			took = append(took, time.Since(began))
@@ -30,30 +30,31 @@ func TestTriesThatTookTheirTimeGetLonger(t *testing.T) {
 	})
 }
 
-func TestATryThatFailsAtOnceIsRepeatedUntilItSucceeds(t *testing.T) {
+func TestRetryJoinUntilSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, tries := time.Now(), 0
-		err := insist(t.Context(), func(ctx context.Context) error {
+		err := retryJoin(t.Context(), func(ctx context.Context) error {
 			if left, _ := ctx.Deadline(); time.Until(left) != 10*time.Second {
 				t.Errorf("try %d has %v", tries, time.Until(left))
 			}
-			if tries++; tries < 4 {
+			tries++
+			if tries < 4 {
 				return errors.New("no seed to join by")
 			}
 			return nil
 		})
-		if took := time.Since(began); err != nil || took != 3*joinEvery {
+		if took := time.Since(began); err != nil || took != 3*joinRetryInterval {
 			t.Errorf("%v after %v and %d tries", err, took, tries)
 		}
 	})
 }
 
-func TestTheErrorOfAJoinIsItsReasonNotThatTimeIsOver(t *testing.T) {
+func TestRetryJoinReturnsCauseNotDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		reason := errors.New("no seed")
-		err := insist(ctx, func(ctx context.Context) error {
+		err := retryJoin(ctx, func(ctx context.Context) error {
 			if until, _ := ctx.Deadline(); time.Until(until) > 2*time.Second {
 				return reason
 			}

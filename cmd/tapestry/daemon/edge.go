@@ -22,25 +22,25 @@ import (
 	"github.com/tapestry-dolr/tapestry/metrics"
 )
 
-// drainTime is how long a daemon that leaves waits for requests that are under way.
-const drainTime = 2 * time.Second
+// drainTimeout is how long a leaving daemon waits for in-flight HTTP requests.
+const drainTimeout = 2 * time.Second
 
-// edge holds the daemon's HTTP listeners: for clients, for monitoring and for operators. They are
-// separate, so that clients cannot use up the connections that probes need.
+// edge holds the daemon's HTTP servers. Clients, monitoring and operators get separate listeners,
+// so that clients cannot exhaust the connections that health probes need.
 type edge struct {
 	registry              *prometheus.Registry
-	public, health, admin listening
-	mirror                listening
+	public, health, admin httpServer
+	mirror                httpServer
 	leaving               atomic.Bool
 }
 
-// listening is an HTTP server with its listener. Both are nil if the server is off.
-type listening struct {
+// httpServer is an HTTP server with its listener. Both are nil if the server is disabled.
+type httpServer struct {
 	listener net.Listener
 	server   *http.Server
 }
 
-// metrics returns the registry with all metrics of this daemon.
+// metrics returns the daemon's Prometheus registry, creating it on first use.
 func (e *edge) metrics() *prometheus.Registry {
 	if e.registry == nil {
 		e.registry = prometheus.NewRegistry()
@@ -57,31 +57,31 @@ func (d *Daemon) openEdge() error {
 	if err != nil {
 		return err
 	}
-	handler = d.edge.farewell(handler)
+	handler = d.edge.withShutdown(handler)
 	clients := delegated.Limits{Connections: d.cfg.HTTPConnections, PerClient: d.cfg.HTTPClientConnections}
 	if clients.PerClient == 0 {
 		clients.PerClient = -1
 	}
-	if err := d.edge.public.open(d.cfg.HTTP, clients, d.traces.of(handler), d.log); err != nil {
+	if err := d.edge.public.open(d.cfg.HTTP, clients, d.traces.wrap(handler), d.log); err != nil {
 		return fmt.Errorf("http: %w", err)
 	}
-	overseen := d.overseen(handler)
-	if err := d.edge.health.open(d.cfg.Health, delegated.Limits{PerClient: -1}, overseen, d.log); err != nil {
+	monitoring := d.monitoringHandler(handler)
+	if err := d.edge.health.open(d.cfg.Health, delegated.Limits{PerClient: -1}, monitoring, d.log); err != nil {
 		return fmt.Errorf("health: %w", err)
 	}
 	if d.edge.health.server != nil {
-		// Without keep-alive, an idle connection cannot block the next probe.
+		// Disable keep-alive, so that idle connections cannot block the next probe.
 		d.edge.health.server.SetKeepAlivesEnabled(false)
 	}
-	if err := d.edge.admin.open(d.cfg.Admin, delegated.Limits{}, forOperators(overseen, live.Handler(seen{d})), d.log); err != nil {
+	if err := d.edge.admin.open(d.cfg.Admin, delegated.Limits{}, adminHandler(monitoring, live.Handler(liveOverlay{d})), d.log); err != nil {
 		return fmt.Errorf("admin: %w", err)
 	}
 	return nil
 }
 
-// farewell reports that the daemon is not ready once it leaves. It also closes each client's
-// connection after the answer, so that a load balancer can send the client elsewhere.
-func (e *edge) farewell(h http.Handler) http.Handler {
+// withShutdown wraps h for graceful shutdown. Once the daemon is leaving, /readyz fails and every
+// connection is closed after its response, so that a load balancer can move the client elsewhere.
+func (e *edge) withShutdown(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !e.leaving.Load() {
 			h.ServeHTTP(w, r)
@@ -95,12 +95,12 @@ func (e *edge) farewell(h http.Handler) http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Cache-Control", "no-store")
 		w.WriteHeader(http.StatusServiceUnavailable)
-		// If the client hung up, nobody is left to get the error.
-		_ = json.NewEncoder(w).Encode(delegated.Readiness{State: "leaving", Reasons: []string{"the daemon was told to stop"}})
+		// A write error means that the client has disconnected.
+		_ = json.NewEncoder(w).Encode(delegated.Readiness{State: "leaving", Reasons: []string{"the daemon is shutting down"}})
 	})
 }
 
-// delegated returns the HTTP service for clients.
+// delegated returns the handler of the public HTTP API.
 func (d *Daemon) delegated() (http.Handler, error) {
 	cfg := delegated.Config{CurrentToken: d.token, Except: []tapestry.AppID{content.App}, Rate: d.cfg.HTTPRate, Requests: d.cfg.HTTPRequests, Registry: d.edge.metrics(), Names: content.ParseObject}
 	if cfg.Rate == 0 {
@@ -109,19 +109,19 @@ func (d *Daemon) delegated() (http.Handler, error) {
 	return delegated.New(d.node, cfg)
 }
 
-// overseen answers probes and monitoring. It reveals no secrets, and no request to it can slow the
-// daemon down.
-func (d *Daemon) overseen(public http.Handler) *http.ServeMux {
+// monitoringHandler serves health probes and metrics. Its endpoints expose no secrets and are too
+// cheap to slow the daemon down.
+func (d *Daemon) monitoringHandler(public http.Handler) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(d.edge.metrics(), promhttp.HandlerOpts{Registry: d.edge.metrics()}))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.Handle("GET /healthz", public)
-	mux.Handle("GET /readyz", d.edge.farewell(delegated.FullReadiness(d.node)))
+	mux.Handle("GET /readyz", d.edge.withShutdown(delegated.FullReadiness(d.node)))
 	return mux
 }
 
-// forOperators adds profiles and the live page to h. Only the operator may read them.
-func forOperators(h, page http.Handler) http.Handler {
+// adminHandler adds pprof and the live page to h. These must be reachable only by the operator.
+func adminHandler(h, page http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", h)
 	mux.Handle("/live/", page)
@@ -135,19 +135,19 @@ func forOperators(h, page http.Handler) http.Handler {
 }
 
 // open serves h at addr. It does nothing if addr is empty.
-func (l *listening) open(addr string, most delegated.Limits, h http.Handler, log *slog.Logger) (err error) {
+func (l *httpServer) open(addr string, limits delegated.Limits, h http.Handler, log *slog.Logger) (err error) {
 	if addr == "" {
 		return nil
 	}
-	if l.listener, err = most.Listen(addr); err != nil {
+	if l.listener, err = limits.Listen(addr); err != nil {
 		return err
 	}
 	l.serve(delegated.NewServer(h), log)
 	return nil
 }
 
-// serve has a server answer the clients of the listener.
-func (l *listening) serve(s *http.Server, log *slog.Logger) {
+// serve runs s on the listener in the background.
+func (l *httpServer) serve(s *http.Server, log *slog.Logger) {
 	l.server = s
 	go func() {
 		if err := s.Serve(l.listener); !errors.Is(err, http.ErrServerClosed) {
@@ -156,15 +156,15 @@ func (l *listening) serve(s *http.Server, log *slog.Logger) {
 	}()
 }
 
-func (l *listening) url() string {
+func (l *httpServer) url() string {
 	if l.listener == nil {
 		return ""
 	}
 	return "http://" + l.listener.Addr().String()
 }
 
-// linger reports that the daemon is not ready, and serves on for delay. Load balancers go on
-// sending clients until they notice.
+// linger marks the daemon as not ready and keeps serving for delay, because load balancers send new
+// clients until they notice.
 func (e *edge) linger(delay time.Duration) {
 	e.leaving.Store(true)
 	if e.public.server != nil {
@@ -172,18 +172,18 @@ func (e *edge) linger(delay time.Duration) {
 	}
 }
 
-// drain accepts no more requests, and waits up to drainTime for those under way.
+// drain stops accepting requests and waits up to drainTimeout for those in flight.
 func (e *edge) drain(ctx context.Context) {
 	if e.public.server == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, drainTime)
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
-	_ = e.public.server.Shutdown(ctx) // close cuts off requests that take longer
+	_ = e.public.server.Shutdown(ctx) // on timeout, close aborts the remaining requests
 }
 
 func (e *edge) close() (err error) {
-	for _, l := range []listening{e.public, e.health, e.admin, e.mirror} {
+	for _, l := range []httpServer{e.public, e.health, e.admin, e.mirror} {
 		if l.server != nil {
 			err = errors.Join(err, l.server.Close())
 		}
@@ -191,11 +191,12 @@ func (e *edge) close() (err error) {
 	return err
 }
 
-// HTTP returns the URL at which clients are served. It is empty if that is off.
+// HTTP returns the URL of the public HTTP API, or "" if it is disabled.
 func (d *Daemon) HTTP() string { return d.edge.public.url() }
 
-// Health returns the URL of metrics and health for other machines. It is empty if that is off.
+// Health returns the URL of the health and metrics endpoints, or "" if they are disabled.
 func (d *Daemon) Health() string { return d.edge.health.url() }
 
-// Admin returns the URL of metrics, health and profiles. It is empty if that is off.
+// Admin returns the URL of the loopback-only metrics, health and pprof endpoints, or "" if they are
+// disabled.
 func (d *Daemon) Admin() string { return d.edge.admin.url() }

@@ -19,22 +19,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 )
 
-// mostWitnesses is how many neighbors are asked how they see this node.
-const mostWitnesses = 5
+// maxProbes is the number of neighbors that are asked to dial this node back.
+const maxProbes = 5
 
-// Examine reads what tapestry doctor judges.
+// Examine collects the readings that tapestry doctor checks.
 func (a *api) Examine(ctx context.Context, _ control.ExamineRequest) (control.ExamineReply, error) {
 	machine := Machine(a.d.cfg)
 	for i, r := range machine.Routes {
-		machine.Routes[i].Open = a.d.speaksQUIC(r.Seed)
+		machine.Routes[i].Open = a.d.hasQUICConn(r.Seed)
 	}
 	return control.ExamineReply{
 		Machine: machine, Process: a.d.process(), Mode: a.d.cfg.Mode,
-		Announced: len(a.d.cfg.Announce) > 0, Members: a.d.witnesses(ctx),
+		Announced: len(a.d.cfg.Announce) > 0, Members: a.d.probeNeighbors(ctx),
 	}, nil
 }
 
-// Machine reads what needs no daemon.
+// Machine collects the readings of the host that do not need a running daemon.
 func Machine(cfg config.Config) control.Machine {
 	m := control.Machine{UDP: usesUDP(cfg), UDPBufferWant: wantBuffer, Routes: []control.Route{}}
 	if !m.UDP {
@@ -43,7 +43,7 @@ func Machine(cfg config.Config) control.Machine {
 	if bytes, err := udpBuffer(); err == nil {
 		m.UDPBuffer = bytes
 	}
-	for _, seed := range onlyQUIC(cfg) {
+	for _, seed := range quicOnlySeeds(cfg) {
 		if mtu, err := routeMTU(seed); err == nil {
 			m.Routes = append(m.Routes, control.Route{Seed: seed.String(), MTU: mtu})
 		}
@@ -51,8 +51,8 @@ func Machine(cfg config.Config) control.Machine {
 	return m
 }
 
-// speaksQUIC reports whether a connection over UDP is open to the peer in an address.
-func (d *Daemon) speaksQUIC(addr string) bool {
+// hasQUICConn reports whether the host has a UDP-based connection to the peer in addr.
+func (d *Daemon) hasQUICConn(addr string) bool {
 	a, err := multiaddr.NewMultiaddr(addr)
 	return err == nil && slices.ContainsFunc(d.host.Network().ConnsToPeer(peerOf(a)), func(c network.Conn) bool {
 		return strings.Contains(c.RemoteMultiaddr().String(), "/udp/")
@@ -63,16 +63,16 @@ func usesUDP(cfg config.Config) bool {
 	return slices.ContainsFunc(cfg.Listen, func(a string) bool { return strings.Contains(a, "/udp/") })
 }
 
-// onlyQUIC returns the addresses of seeds that the settings name without an address of TCP.
-func onlyQUIC(cfg config.Config) (all []multiaddr.Multiaddr) {
+// quicOnlySeeds returns the UDP addresses of the configured seeds that have no TCP address.
+func quicOnlySeeds(cfg config.Config) (all []multiaddr.Multiaddr) {
 	var named []multiaddr.Multiaddr
 	for _, text := range cfg.Seed {
-		if a, err := bootstrap.Parse(text); err == nil { // URLs lead to all addresses of a node
+		if a, err := bootstrap.Parse(text); err == nil { // skip URLs, which resolve to all addresses of a node
 			named = append(named, a)
 		}
 	}
 	if cfg.SeedFile != "" {
-		listed, _ := bootstrap.ReadFile(cfg.SeedFile) // joining reports lines that are wrong
+		listed, _ := bootstrap.ReadFile(cfg.SeedFile) // the join reports invalid lines
 		named = append(named, listed...)
 	}
 	tcp := map[peer.ID]bool{}
@@ -94,7 +94,7 @@ func peerOf(a multiaddr.Multiaddr) peer.ID {
 	return id
 }
 
-// process reads what this process uses, and its limits.
+// process returns the resource usage and limits of this process.
 func (d *Daemon) process() control.Process {
 	files, limit := openFiles()
 	p := control.Process{Files: files, FileLimit: limit, MemoryVariable: os.Getenv("GOMEMLIMIT") != ""}
@@ -104,19 +104,20 @@ func (d *Daemon) process() control.Process {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
 	metrics.Read(samples)
 	p.Memory = int64(samples[0].Value.Uint64())
-	if most := samples[1].Value.Uint64(); most < 1<<62 { // Go's default is the largest number
-		p.MemoryLimit = int64(most)
+	if memLimit := samples[1].Value.Uint64(); memLimit < 1<<62 { // without a limit, the runtime reports math.MaxInt64
+		p.MemoryLimit = int64(memLimit)
 	}
 	return p
 }
 
-// witnesses asks some neighbors how they see this node. Those that do not answer are left out.
-func (d *Daemon) witnesses(ctx context.Context) []control.Member {
-	answers, addrs := []control.Member{}, d.dialable(ctx)
+// probeNeighbors runs the dial-back probe with up to maxProbes neighbors and returns the results of
+// those that respond.
+func (d *Daemon) probeNeighbors(ctx context.Context) []control.Member {
+	results, addrs := []control.Member{}, d.resolvedAddrs(ctx)
 	var mu sync.Mutex
-	var asking sync.WaitGroup
-	for _, p := range d.neighbors(mostWitnesses) {
-		asking.Go(func() {
+	var wg sync.WaitGroup
+	for _, p := range d.neighbors(maxProbes) {
+		wg.Go(func() {
 			m, err := d.askWitness(ctx, p, addrs)
 			if err != nil {
 				d.log.Debug("doctor", "neighbor", p, "error", err)
@@ -124,34 +125,34 @@ func (d *Daemon) witnesses(ctx context.Context) []control.Member {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			answers = append(answers, m)
+			results = append(results, m)
 		})
 	}
-	asking.Wait()
-	slices.SortFunc(answers, func(a, b control.Member) int { return strings.Compare(a.Peer, b.Peer) })
-	return answers
+	wg.Wait()
+	slices.SortFunc(results, func(a, b control.Member) int { return strings.Compare(a.Peer, b.Peer) })
+	return results
 }
 
-// neighbors returns up to most neighbors to which the host is connected.
-func (d *Daemon) neighbors(most int) (all []peer.ID) {
+// neighbors returns up to limit connected neighbors that are not suspected.
+func (d *Daemon) neighbors(limit int) (all []peer.ID) {
 	linked := map[tapestry.ID]bool{}
 	for _, nb := range d.node.Status().Neighbors {
 		linked[nb.ID] = !nb.Suspect
 	}
 	for _, p := range d.host.Network().Peers() {
-		if linked[tapestry.NodeIDFromPeer(p)] && len(all) < most {
+		if linked[tapestry.NodeIDFromPeer(p)] && len(all) < limit {
 			all = append(all, p)
 		}
 	}
 	return all
 }
 
-// dialable returns the announced addresses, with IP addresses instead of names.
-func (d *Daemon) dialable(ctx context.Context) (all []string) {
+// resolvedAddrs returns the host's advertised addresses with DNS names resolved to IP addresses.
+func (d *Daemon) resolvedAddrs(ctx context.Context) (all []string) {
 	for _, a := range d.host.Addrs() {
 		resolved, err := madns.DefaultResolver.Resolve(ctx, a)
 		if err != nil {
-			continue // without its address nobody can dial it
+			continue // an unresolvable address cannot be dialed
 		}
 		for _, r := range resolved {
 			all = append(all, r.String())

@@ -19,44 +19,43 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
 
-// files records in the datastore where the files on the shelf are. The node itself records which
-// of them are published. A file is recorded here before it is published, and removed after it was
-// withdrawn.
-type files struct{ store datastore.Batching }
+// fileStore persists the paths of the files in the file index; the node's own journal records which
+// objects are published. A file is stored before it is published and deleted after it is withdrawn.
+type fileStore struct{ store datastore.Batching }
 
-// file is the record of one file.
-type file struct {
+// fileRecord is the stored form of one file.
+type fileRecord struct {
 	Path    string    `json:"path"`
-	Bytes   []byte    `json:"bytes,omitempty"` // the path, if it is not UTF-8, which JSON cannot hold
+	Bytes   []byte    `json:"bytes,omitempty"` // the raw path if it is not valid UTF-8, which JSON cannot represent
 	Size    int64     `json:"size"`
-	Changed time.Time `json:"changed"` // the file's modification time
+	Changed time.Time `json:"changed"` // modification time
 	SHA256  []byte    `json:"sha256,omitempty"`
 }
 
-// fileOf returns the record of an item.
-func fileOf(i content.Item) file {
-	f := file{Path: i.Name, Size: i.Size, Changed: i.Changed(), SHA256: i.SHA256}
+// recordOf returns the record for an item.
+func recordOf(i content.Item) fileRecord {
+	f := fileRecord{Path: i.Name, Size: i.Size, Changed: i.Changed(), SHA256: i.SHA256}
 	if !utf8.ValidString(i.Name) {
 		f.Bytes = []byte(i.Name)
 	}
 	return f
 }
 
-// path returns the path of the file. key is the key of its record.
-func (f file) path(key datastore.Key) string {
+// path returns the file's path. key is the record's datastore key.
+func (f fileRecord) path(key datastore.Key) string {
 	switch {
 	case f.Bytes != nil:
 		return string(f.Bytes)
 	case strings.ContainsRune(f.Path, utf8.RuneError):
-		return misspelled(f.Path, key.BaseNamespace())
+		return recoverPath(f.Path, key.BaseNamespace())
 	}
 	return f.Path
 }
 
-// misspelled looks for a file whose name is not UTF-8, but whose record lacks the bytes of its
-// name. The record's key has the hash of the path, so the file is found in the same folder. If it
-// is not there, misspelled returns path itself.
-func misspelled(path, hash string) string {
+// recoverPath finds a file with a non-UTF-8 name whose record, written by an earlier version, lacks
+// the raw bytes. It searches the directory for the path with the hash from the record's key, and
+// returns path unchanged if there is none.
+func recoverPath(path, hash string) string {
 	dir := filepath.Dir(path)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -70,11 +69,11 @@ func misspelled(path, hash string) string {
 	return path
 }
 
-func newFiles(store datastore.Batching, network string) *files {
-	return &files{namespace.Wrap(store, datastore.NewKey("/daemon/"+network+"/files"))}
+func newFileStore(store datastore.Batching, network string) *fileStore {
+	return &fileStore{namespace.Wrap(store, datastore.NewKey("/daemon/"+network+"/files"))}
 }
 
-// objectKey is the prefix of the keys of all files with the same bytes. Each of them can serve the
+// objectKey is the key prefix shared by all files with the same content. Any of them can serve the
 // object.
 func objectKey(g tapestry.GUID) datastore.Key { return datastore.NewKey(g.String()) }
 
@@ -82,22 +81,23 @@ func fileKey(i content.Item) datastore.Key {
 	return objectKey(i.GUID).ChildString(tapestry.GUIDFromBytes([]byte(i.Name)).String())
 }
 
-// write records items.
-func (f *files) write(ctx context.Context, items []content.Item) error {
+// write stores records for items.
+func (f *fileStore) write(ctx context.Context, items []content.Item) error {
 	return f.replace(ctx, nil, items)
 }
 
-// forget removes the records of items.
-func (f *files) forget(ctx context.Context, items []content.Item) error {
+// remove deletes the records of items.
+func (f *fileStore) remove(ctx context.Context, items []content.Item) error {
 	if len(items) == 0 {
 		return nil
 	}
 	return f.replace(ctx, items, nil)
 }
 
-// replace removes the records of some items, and records others. If not all files of an object are
-// removed, the others must be recorded again: earlier versions had one record per object.
-func (f *files) replace(ctx context.Context, old, items []content.Item) error {
+// replace deletes the records of old and stores records for items in one batch. Earlier versions
+// stored one record per object, which is deleted too, so items must include the object's remaining
+// files.
+func (f *fileStore) replace(ctx context.Context, old, items []content.Item) error {
 	return f.commit(ctx, func(b datastore.Batch) error {
 		for _, i := range old {
 			if err := errors.Join(b.Delete(ctx, fileKey(i)), b.Delete(ctx, objectKey(i.GUID))); err != nil {
@@ -105,7 +105,7 @@ func (f *files) replace(ctx context.Context, old, items []content.Item) error {
 			}
 		}
 		for _, i := range items {
-			value, err := json.Marshal(fileOf(i))
+			value, err := json.Marshal(recordOf(i))
 			if err == nil {
 				err = b.Put(ctx, fileKey(i), value)
 			}
@@ -117,7 +117,7 @@ func (f *files) replace(ctx context.Context, old, items []content.Item) error {
 	})
 }
 
-func (f *files) commit(ctx context.Context, fill func(datastore.Batch) error) error {
+func (f *fileStore) commit(ctx context.Context, fill func(datastore.Batch) error) error {
 	b, err := f.store.Batch(ctx)
 	if err == nil {
 		err = fill(b)
@@ -134,8 +134,8 @@ func (f *files) commit(ctx context.Context, fill func(datastore.Batch) error) er
 	return nil
 }
 
-// read returns all records: the files of each object.
-func (f *files) read(ctx context.Context) (map[tapestry.GUID][]content.Item, error) {
+// read returns all stored files, grouped by object.
+func (f *fileStore) read(ctx context.Context) (map[tapestry.GUID][]content.Item, error) {
 	all := map[tapestry.GUID][]content.Item{}
 	for entry, err := range datastore.QueryIter(ctx, f.store, query.Query{}) {
 		if err != nil {
@@ -143,21 +143,21 @@ func (f *files) read(ctx context.Context) (map[tapestry.GUID][]content.Item, err
 		}
 		key := datastore.NewKey(entry.Key)
 		g, err := tapestry.ParseID(key.List()[0])
-		var is file
+		var is fileRecord
 		if err == nil {
 			err = json.Unmarshal(entry.Value, &is)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%w: file %s is damaged: %w", tapestry.ErrDatastore, entry.Key, err)
+			return nil, fmt.Errorf("%w: file %s is corrupt: %w", tapestry.ErrDatastore, entry.Key, err)
 		}
-		all[g] = append(all[g], content.Restored(wholeDisk{}, content.Item{GUID: g, SHA256: is.SHA256, Name: is.path(key), Size: is.Size}, is.Changed))
+		all[g] = append(all[g], content.Restored(osFS{}, content.Item{GUID: g, SHA256: is.SHA256, Name: is.path(key), Size: is.Size}, is.Changed))
 	}
 	return all, nil
 }
 
-// fillShelf puts the files on the shelf that the node published before the restart and will
-// publish again. It removes the records of files that were never published.
-func (d *Daemon) fillShelf(ctx context.Context) error {
+// restoreIndex fills the file index with the files that the node republishes after a restart. It
+// deletes the records of files that are not published.
+func (d *Daemon) restoreIndex(ctx context.Context) error {
 	known, err := d.files.read(ctx)
 	if err != nil {
 		return err
@@ -169,81 +169,82 @@ func (d *Daemon) fillShelf(ctx context.Context) error {
 			continue
 		}
 		if len(known[g]) == 0 {
-			d.log.Error("a file is served no more: its record is lost. Publish the file again", "guid", g.String())
+			d.log.Error("file record is missing, so the file is no longer served; publish it again", "guid", g.String())
 			lost = append(lost, g)
 			continue
 		}
 		for _, item := range known[g] {
-			d.shelf.Put(item)
+			d.index.Put(item)
 		}
 		kept = append(kept, known[g][0])
 		delete(known, g)
 	}
-	go d.lookAt(kept)
+	go d.warnUnservable(kept)
 	if len(lost) > 0 {
 		go d.withdrawLost(lost)
 	}
-	if len(kept) == 0 && len(known) > 0 { // perhaps they belong to the key that the node had before
-		d.log.Warn("files are listed that this node does not publish: if its key was lost, put it back, or publish them again", "files", len(known))
+	if len(kept) == 0 && len(known) > 0 { // keep the records: they may belong to a node key that was lost
+		d.log.Warn("found records of files that this node does not publish; if its key was lost, restore the key or publish them again", "files", len(known))
 		return nil
 	}
 	var never []content.Item
 	for _, items := range known {
 		never = append(never, items...)
 	}
-	return d.files.forget(ctx, never)
+	return d.files.remove(ctx, never)
 }
 
-// withdrawLost withdraws objects whose files are not known any more, when this node is a member.
-// Those that were published again by then stay.
+// withdrawLost waits until the node has joined and then withdraws the objects whose file records
+// are missing, except those that were published again in the meantime.
 func (d *Daemon) withdrawLost(gs []tapestry.GUID) {
-	ctx := context.Background() // the node ends it when it is closed
+	ctx := context.Background() // closing the node aborts the calls below
 	err := d.node.WaitReady(ctx)
 	if err == nil {
 		err = d.lockFiles(ctx)
 	}
 	if err == nil {
 		defer d.unlockFiles()
-		gs = slices.DeleteFunc(gs, d.shelf.Has)
+		gs = slices.DeleteFunc(gs, d.index.Has)
 		_, err = d.node.UnpublishObjects(ctx, content.App, slices.Values(gs))
 	}
 	if err != nil && !errors.Is(err, tapestry.ErrClosed) {
-		d.log.Warn("not all objects whose records are lost were withdrawn: that is tried again after the next start", "error", err)
+		d.log.Warn("could not withdraw some objects with missing file records; will retry at the next start", "error", err)
 	}
 }
 
-// lookAt warns of files that cannot be served. Nobody waits for it: a disk may be slow, or hang.
-func (d *Daemon) lookAt(files []content.Item) {
+// warnUnservable logs the files that cannot be served. It runs in the background and is never
+// waited for, because a disk may be slow or hang.
+func (d *Daemon) warnUnservable(files []content.Item) {
 	for _, item := range files {
-		if _, err := d.shelf.Size(item.GUID); err != nil {
-			d.log.Warn("published, but cannot be served now", "guid", item.GUID.String(), "file", item.Name, "error", err)
+		if _, err := d.index.Size(item.GUID); err != nil {
+			d.log.Warn("published file cannot be served", "guid", item.GUID.String(), "file", item.Name, "error", err)
 		}
 	}
 }
 
-// lockFiles waits until no other command publishes or withdraws files: each changes what is
-// published, the shelf and the records, one after the other.
+// lockFiles serializes the requests that publish or withdraw files. Each updates the node, the file
+// index and the file store in separate steps, which must not interleave.
 func (d *Daemon) lockFiles(ctx context.Context) error {
 	select {
-	case d.changing <- struct{}{}:
+	case d.filesSem <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-func (d *Daemon) unlockFiles() { <-d.changing }
+func (d *Daemon) unlockFiles() { <-d.filesSem }
 
-// drop takes files off the shelf that are not published any more, and removes their records. If
-// that fails, fillShelf removes them at the next start.
+// drop removes withdrawn objects from the file index and deletes their records. If the deletion
+// fails, restoreIndex retries it at the next start.
 func (d *Daemon) drop(guids []tapestry.GUID) {
 	var items []content.Item
 	for _, g := range guids {
-		items = append(items, d.shelf.Drop(g)...)
+		items = append(items, d.index.Drop(g)...)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), tapestry.DefaultTimeout)
 	defer cancel()
-	if err := d.files.forget(ctx, items); err != nil && !errors.Is(err, context.Canceled) {
-		d.log.Warn("the records of withdrawn files could not be removed", "error", err)
+	if err := d.files.remove(ctx, items); err != nil && !errors.Is(err, context.Canceled) {
+		d.log.Warn("could not delete the records of withdrawn files", "error", err)
 	}
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
-// formatsFile is the file with the stamp of the state directory (package formats).
+// formatsFile holds the format versions of the state directory (see package formats).
 const formatsFile = "formats.json"
 
-// stateFormats are the formats of the data that the daemon itself keeps. A number grows when older
-// versions cannot read the new layout. The node's own data is in the same datastore and has its
-// own stamp (package tapestry).
+// stateFormats are the format versions of the data that the daemon itself stores. Increment one
+// when older releases cannot read the new layout. The node's data shares the datastore but is
+// versioned separately, by package tapestry.
 var stateFormats = formats.Parts{"the key": 1, "the datastore": 1, "the published files": 1}
 
-// checkState refuses a state directory that a newer version has written. It returns the new stamp
-// for the directory, or nil if the old one stays.
+// checkState rejects a state directory written in a newer format. It returns the new contents of
+// formatsFile, or nil if the file is up to date.
 func checkState(dir string) ([]byte, error) {
 	written, err := os.ReadFile(filepath.Join(dir, formatsFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -32,13 +32,14 @@ func checkState(dir string) ([]byte, error) {
 	return next, nil
 }
 
-// stampState checks the directory and writes its stamp, before anything else is changed there.
+// stampState checks the directory's formats and updates formatsFile. It must run before anything
+// else in the directory is modified.
 func stampState(dir string) error {
 	next, err := checkState(dir)
 	if next == nil {
 		return err
 	}
-	if err := writeWhole(filepath.Join(dir, formatsFile), next); err != nil {
+	if err := writeAtomic(filepath.Join(dir, formatsFile), next); err != nil {
 		return fmt.Errorf("state directory: %w", err)
 	}
 	return nil

@@ -10,8 +10,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
-// This state directory was written by a newer version, and its key cannot be read.
-func TestAStateDirectoryOfANewerVersionIsRefusedAndLeftAsItIs(t *testing.T) {
+// A state directory from a newer release, with a key in an unknown format, is rejected and left
+// untouched.
+func TestStateRejectsNewerFormat(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
 		t.Helper()
@@ -41,7 +42,7 @@ func TestAStateDirectoryOfANewerVersionIsRefusedAndLeftAsItIs(t *testing.T) {
 	}
 }
 
-func TestAStateDirectoryWithoutFormatsIsOfTheFirstRelease(t *testing.T) {
+func TestStateWithoutFormatsFileIsStamped(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 {
 		unlock, err := openState(dir)

@@ -10,46 +10,48 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/kubo"
 )
 
-// following runs the Follower for the IPFS node beside the daemon.
-type following struct {
+// ipfsFollower runs the kubo.Follower for the configured IPFS node.
+type ipfsFollower struct {
 	follower *kubo.Follower
-	end      context.CancelFunc // nil if there is no IPFS node
+	end      context.CancelFunc // nil if no IPFS node is configured
 	running  sync.WaitGroup
 }
 
-// delegations returns the option that lets the node publish for the IPFS node.
-func (d *Daemon) delegations() []tapestry.Option {
+// delegationOptions returns the option that lets the node publish on behalf of the IPFS node, if
+// one is configured.
+func (d *Daemon) delegationOptions() []tapestry.Option {
 	if d.cfg.IPFS == "" {
 		return nil
 	}
 	return []tapestry.Option{tapestry.WithDelegations()}
 }
 
-// mostPublished is how many objects the node may publish. 0 is the node's default. An IPFS node
-// has many more objects than that.
-func (d *Daemon) mostPublished() int {
+// maxPublished returns the limit on published objects; 0 selects the node's default. An IPFS node
+// typically has far more blocks than the default allows.
+func (d *Daemon) maxPublished() int {
 	if d.cfg.IPFS == "" {
 		return 0
 	}
 	return 20_000_000
 }
 
-// openFollowing starts to publish for the IPFS node as soon as this node is a member.
-func (d *Daemon) openFollowing() error {
+// openFollower starts the follower, which publishes the IPFS node's content once this node has
+// joined.
+func (d *Daemon) openFollower() error {
 	if d.cfg.IPFS == "" {
 		return nil
 	}
 	api := &kubo.API{At: d.cfg.IPFS, Authorization: d.authorization, Client: new(http.Client)}
 	ctx, end := context.WithCancel(context.Background())
-	d.following.end = end
+	d.follower.end = end
 	f := &kubo.Follower{Node: d.node, API: api, Strategy: d.cfg.IPFSPublish, Log: d.log}
-	d.following.follower = f
-	d.following.running.Go(func() { f.Run(ctx) })
+	d.follower.follower = f
+	d.follower.running.Go(func() { f.Run(ctx) })
 	return nil
 }
 
-// state returns what is known of the IPFS node, nil if there is none.
-func (f *following) state() *control.IPFSNode {
+// state returns the status of the IPFS node, or nil if none is configured.
+func (f *ipfsFollower) state() *control.IPFSNode {
 	if f.follower == nil {
 		return nil
 	}
@@ -57,8 +59,8 @@ func (f *following) state() *control.IPFSNode {
 	return &control.IPFSNode{Peer: s.Peer, Trouble: s.Trouble}
 }
 
-// stop ends the Follower. Its objects are withdrawn when the node leaves.
-func (f *following) stop() {
+// stop stops the follower. Its objects are withdrawn later, when the node leaves.
+func (f *ipfsFollower) stop() {
 	if f.end != nil {
 		f.end()
 		f.running.Wait()

@@ -11,9 +11,9 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// checkListen returns an error for an address that cannot be used. libp2p would start with a
-// single working address, and would share a TCP port with another daemon. Each of the two would
-// then get half of the other's connections.
+// checkListen returns an error if any listen address is unusable. libp2p alone would start as long
+// as one address works, and would share a TCP port with another daemon (SO_REUSEPORT), so that each
+// daemon would receive half of the other's connections.
 func checkListen(addrs []string) error {
 	for _, text := range addrs {
 		a, err := multiaddr.NewMultiaddr(text)
@@ -22,22 +22,22 @@ func checkListen(addrs []string) error {
 		}
 		network, at, err := manet.DialArgs(a)
 		if err != nil {
-			continue // the host knows this kind of address
+			continue // not a plain IP address; leave it to libp2p
 		}
-		if err := tryListen(network, at); err != nil && !withoutFamily(a, err) {
-			return fmt.Errorf("listen: %s: %w: stop the program that uses it, or name another address with --listen", text, err)
+		if err := tryListen(network, at); err != nil && !familyUnavailable(a, err) {
+			return fmt.Errorf("listen: %s: %w: stop the program that uses it, or choose another address with --listen", text, err)
 		}
 	}
 	return nil
 }
 
-// withoutFamily reports whether err says that the machine has no IPv6, or no IPv4. The daemon
-// works without it.
-func withoutFamily(a multiaddr.Multiaddr, err error) bool {
+// familyUnavailable reports whether err means that the host lacks IPv6 or IPv4. The daemon runs
+// without the missing family.
+func familyUnavailable(a multiaddr.Multiaddr, err error) bool {
 	return errors.Is(err, syscall.EAFNOSUPPORT) || manet.IsIPUnspecified(a) && errors.Is(err, syscall.EADDRNOTAVAIL)
 }
 
-// tryListen listens for a moment, without sharing the port.
+// tryListen binds the address exclusively and releases it again.
 func tryListen(network, at string) error {
 	if strings.HasPrefix(network, "udp") {
 		c, err := net.ListenPacket(network, at)

@@ -10,16 +10,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/live"
 )
 
-// maxShown is how many files of this daemon the live page lists.
+// maxShown is the maximum number of this daemon's files that the live page lists.
 const maxShown = 200
 
-// seen is the overlay as this daemon's live page shows it. The page only reads.
-type seen struct{ *Daemon }
+// liveOverlay is the daemon's read-only implementation of live.Overlay.
+type liveOverlay struct{ *Daemon }
 
 // Look returns the overlay as this node sees it.
-func (s seen) Look(ctx context.Context, _ string) (live.View, error) {
+func (s liveOverlay) Look(ctx context.Context, _ string) (live.View, error) {
 	objects := []live.Object{}
-	for _, item := range s.shelf.Items() {
+	for _, item := range s.index.Items() {
 		if len(objects) == maxShown {
 			break
 		}
@@ -28,8 +28,8 @@ func (s seen) Look(ctx context.Context, _ string) (live.View, error) {
 	return live.Of(ctx, s.node, objects)
 }
 
-// Search searches for a file, by an identifier or by the name of one that is published here.
-func (s seen) Search(ctx context.Context, _, object string) (live.Search, error) {
+// Search looks up a file by its ID or, if it is published here, by its name.
+func (s liveOverlay) Search(ctx context.Context, _, object string) (live.Search, error) {
 	g, err := content.ParseGUID(object)
 	if err != nil {
 		if g, err = s.named(object); err != nil {
@@ -39,11 +39,11 @@ func (s seen) Search(ctx context.Context, _, object string) (live.Search, error)
 	return live.Explain(ctx, s.node, g, content.App)
 }
 
-func (s seen) named(name string) (tapestry.GUID, error) {
-	for _, item := range s.shelf.Items() {
+func (s liveOverlay) named(name string) (tapestry.GUID, error) {
+	for _, item := range s.index.Items() {
 		if item.Name == name || filepath.Base(item.Name) == name {
 			return item.GUID, nil
 		}
 	}
-	return tapestry.GUID{}, fmt.Errorf("%q is no GUID, SHA-256 or CID, and no file with that name is published here", name)
+	return tapestry.GUID{}, fmt.Errorf("%q is not a GUID, SHA-256 or CID, nor the name of a file published here", name)
 }

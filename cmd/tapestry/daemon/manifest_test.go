@@ -8,40 +8,40 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
 
-// watchedStorage records what LevelDB does with manifests, the files that list all other files of
-// a database.
-type watchedStorage struct {
+// recordingStorage records when LevelDB syncs a manifest (the list of a database's files) and when
+// it makes one current.
+type recordingStorage struct {
 	storage.Storage
 	events []string
 }
 
-type watchedWriter struct {
+type recordingWriter struct {
 	storage.Writer
 	synced func()
 }
 
-func (s *watchedStorage) Create(fd storage.FileDesc) (storage.Writer, error) {
+func (s *recordingStorage) Create(fd storage.FileDesc) (storage.Writer, error) {
 	w, err := s.Storage.Create(fd)
 	if fd.Type != storage.TypeManifest {
 		return w, err
 	}
-	return watchedWriter{w, func() { s.events = append(s.events, "synced") }}, err
+	return recordingWriter{w, func() { s.events = append(s.events, "synced") }}, err
 }
 
-func (w watchedWriter) Sync() error {
+func (w recordingWriter) Sync() error {
 	w.synced()
 	return w.Writer.Sync()
 }
 
-func (s *watchedStorage) SetMeta(fd storage.FileDesc) error {
+func (s *recordingStorage) SetMeta(fd storage.FileDesc) error {
 	s.events = append(s.events, "current")
 	return s.Storage.SetMeta(fd)
 }
 
-// Version 1.0.0 of goleveldb, which go-ds-leveldb asks for, switches to a manifest that may not be
-// on the disk yet. If power fails at that moment, the whole datastore is lost.
-func TestADatastoresManifestIsSyncedBeforeItCounts(t *testing.T) {
-	s := &watchedStorage{Storage: storage.NewMemStorage()}
+// goleveldb v1.0.0, which go-ds-leveldb requires, switches to a new manifest before syncing it, so
+// a power failure at that moment loses the whole datastore. This test guards against a downgrade.
+func TestManifestIsSyncedBeforeUse(t *testing.T) {
+	s := &recordingStorage{Storage: storage.NewMemStorage()}
 	db, err := leveldb.Open(s, nil)
 	if err != nil {
 		t.Fatal(err)

@@ -13,10 +13,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
-// mirrorDir is where the mirror keeps its files, in the state directory.
+// mirrorDir is the mirror's cache directory, relative to the state directory.
 const mirrorDir = "mirror"
 
-// openMirror starts the mirror, if the settings ask for one.
+// openMirror starts the mirror if it is enabled.
 func (d *Daemon) openMirror() (err error) {
 	if d.cfg.Mirror == "" {
 		d.node.Handle(mirror.App, new(mirror.Claims))
@@ -34,12 +34,12 @@ func (d *Daemon) openMirror() (err error) {
 	if d.edge.mirror.listener, err = (delegated.Limits{PerClient: -1}).Listen(d.cfg.Mirror); err != nil {
 		return fmt.Errorf("mirror: %w", err)
 	}
-	// An image may take as long as it likes, so there is no limit for an answer.
+	// There is no write timeout, because an image download can take arbitrarily long.
 	d.edge.mirror.serve(&http.Server{Handler: d.mirror, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}, d.log)
 	return nil
 }
 
-// withdrawMirrored withdraws what the mirror of an earlier run has published.
+// withdrawMirrored withdraws the objects that the mirror published in an earlier run.
 func (d *Daemon) withdrawMirrored() {
 	var gone []tapestry.GUID
 	for g, app := range d.node.Published() {
@@ -52,10 +52,10 @@ func (d *Daemon) withdrawMirrored() {
 	}
 	go func() {
 		if _, err := d.node.UnpublishObjects(context.Background(), mirror.App, slices.Values(gone)); err != nil {
-			d.log.Warn("others may ask for files of a mirror that is off", "error", err)
+			d.log.Warn("could not withdraw the objects of the disabled mirror", "error", err)
 		}
 	}()
 }
 
-// Mirror returns the URL at which the mirror serves its clients. It is empty if there is none.
+// Mirror returns the mirror's URL, or "" if it is disabled.
 func (d *Daemon) Mirror() string { return d.edge.mirror.url() }

@@ -11,10 +11,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 )
 
-func TestAStateDirectoryKeepsItsNetwork(t *testing.T) {
+func TestKeepNetwork(t *testing.T) {
 	for _, c := range []struct{ name, written, want string }{
-		{"of the former name", "/tapestry/83/00/generation", "83"}, {"of both", "/tapestry/83/00/generation /tapestry/0123/00/generation", "0123"},
-		{"new", "", "0123"}, {"of another that begins alike", "/tapestry/835/00/generation", "0123"},
+		{"former name", "/tapestry/83/00/generation", "83"}, {"both names", "/tapestry/83/00/generation /tapestry/0123/00/generation", "0123"},
+		{"new", "", "0123"}, {"name with the same prefix", "/tapestry/835/00/generation", "0123"},
 	} {
 		var log bytes.Buffer
 		store := datastore.NewMapDatastore()
@@ -26,7 +26,7 @@ func TestAStateDirectoryKeepsItsNetwork(t *testing.T) {
 		if err := errors.Join(append(errs, d.keepNetwork(store))...); err != nil || d.cfg.Network != c.want {
 			t.Errorf("%s: %s, %v; want %s", c.name, d.cfg.Network, err, c.want)
 		}
-		if told := strings.Contains(log.String(), `write network: \"83\"`); told != (c.want == "83") {
+		if warned := strings.Contains(log.String(), `set network: \"83\"`); warned != (c.want == "83") {
 			t.Errorf("%s: %s", c.name, &log)
 		}
 	}

@@ -9,30 +9,30 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// Reread reads the settings again, and the files that they name. A new allow file, certificate,
-// list of revoked ones, HTTP token or secret of the IPFS node is used at once. later lists the
-// changed settings that need a restart. If anything is wrong, the daemon keeps all of its old
-// settings.
+// Reread reloads the configuration and the files that it refers to. Changes to the contents of the
+// allow file, certificate, revocation list, HTTP token and IPFS secret take effect immediately.
+// later lists the changed settings that need a restart. On error the daemon keeps its previous
+// configuration.
 func (d *Daemon) Reread() (later []string, err error) {
-	d.rereading.Lock()
-	defer d.rereading.Unlock()
+	d.reloadMu.Lock()
+	defer d.reloadMu.Unlock()
 	next := d.cfg
-	if d.settings != nil {
-		if next, err = d.settings(); err != nil {
-			return nil, fmt.Errorf("the daemon goes on with its old settings: %w", err)
+	if d.loadConfig != nil {
+		if next, err = d.loadConfig(); err != nil {
+			return nil, fmt.Errorf("the daemon keeps its previous configuration: %w", err)
 		}
 	}
-	if next.FormerNetwork != "" && next.FormerNetwork == d.cfg.Network { // keepNetwork makes the same change at each start
+	if next.FormerNetwork != "" && next.FormerNetwork == d.cfg.Network { // repeat the substitution that keepNetwork makes at startup
 		next.Network = d.cfg.Network
 	}
 	read, err := readSecrets(next)
-	if err == nil && next.AllowFile != "" && next.AllowFile != d.cfg.AllowFile { // for the next start
-		_, err = d.peersAllowed(next.AllowFile)
+	if err == nil && next.AllowFile != "" && next.AllowFile != d.cfg.AllowFile { // only validate: a new path takes effect at the next start
+		_, err = d.readAllowFile(next.AllowFile)
 	}
 	if err == nil {
 		err = next.CheckSeedFile()
 	}
-	var admits admitted
+	var admits credentials
 	if err == nil {
 		admits, err = d.readAdmission(next)
 	}
@@ -40,17 +40,17 @@ func (d *Daemon) Reread() (later []string, err error) {
 		err = d.Reload()
 	}
 	if err == nil {
-		err = d.readmit(next, admits)
+		err = d.applyCredentials(next, admits)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the daemon goes on with its old settings: %w", err)
+		return nil, fmt.Errorf("the daemon keeps its previous configuration: %w", err)
 	}
-	later = append(config.Changed(d.cfg, next), d.renew(next, read)...)
+	later = append(config.Changed(d.cfg, next), d.applySecrets(next, read)...)
 	slices.Sort(later)
 	return slices.Compact(later), nil
 }
 
-// Reload reads the settings again.
+// Reload implements control.API.
 func (a *api) Reload(context.Context, control.ReloadRequest) (control.ReloadReply, error) {
 	later, err := a.d.Reread()
 	return control.ReloadReply{Restart: append([]string{}, later...)}, err

@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 )
 
-// Reread names a setting only if its change needs a restart.
-func TestWhatNeedsARestart(t *testing.T) {
+// Reread lists a setting only if its change needs a restart.
+func TestRereadListsSettingsThatNeedRestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	save := func(text string) {
 		t.Helper()
@@ -20,8 +20,8 @@ func TestWhatNeedsARestart(t *testing.T) {
 	}
 	save("one\n")
 	next := config.Config{Network: "0123", FormerNetwork: "83", HTTPTokenFile: path}
-	d := &Daemon{cfg: next, settings: func() (config.Config, error) { return next, nil }}
-	d.cfg.Network = "83" // the network of the state directory
+	d := &Daemon{cfg: next, loadConfig: func() (config.Config, error) { return next, nil }}
+	d.cfg.Network = "83" // as set by keepNetwork
 	if err := d.openSecrets(); err != nil {
 		t.Fatal(err)
 	}

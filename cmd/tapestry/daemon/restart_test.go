@@ -16,8 +16,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// started returns a daemon that has joined nobody yet.
-func started(t *testing.T, state string) *Daemon {
+// startDaemon starts a daemon without joining.
+func startDaemon(t *testing.T, state string) *Daemon {
 	t.Helper()
 	cfg, err := config.Load(config.Sources{Home: state, Flags: map[string]any{"state": state, "listen": []string{"/ip4/127.0.0.1/tcp/0"}}})
 	if err != nil {
@@ -30,20 +30,21 @@ func started(t *testing.T, state string) *Daemon {
 	return d
 }
 
-// waits is a context that tells when somebody begins to wait for its end.
-type waits struct {
+// observedContext calls begin whenever Done is called, which signals that a caller is about to
+// block.
+type observedContext struct {
 	context.Context
 	begin func()
 }
 
-func (w waits) Done() <-chan struct{} {
+func (w observedContext) Done() <-chan struct{} {
 	w.begin()
 	return w.Context.Done()
 }
 
-// The records of published files are lost. The daemon starts all the same, and withdraws the
-// objects, but not the one that is published again at once.
-func TestALostRecordKeepsNobodyFromStarting(t *testing.T) {
+// A daemon whose file records are lost still starts. It withdraws the affected objects, except one
+// that is published again right away.
+func TestRestartWithLostFileRecords(t *testing.T) {
 	var q control.PublishRequest
 	for _, name := range []string{"lost", "kept", "again"} {
 		path := filepath.Join(t.TempDir(), name)
@@ -53,7 +54,7 @@ func TestALostRecordKeepsNobodyFromStarting(t *testing.T) {
 		q.Paths = append(q.Paths, path)
 	}
 	state := t.TempDir()
-	d := started(t, state)
+	d := startDaemon(t, state)
 	joined := d.Join(t.Context())
 	r, err := (&api{d}).Publish(t.Context(), q)
 	if err := errors.Join(joined, err); err != nil {
@@ -61,10 +62,10 @@ func TestALostRecordKeepsNobodyFromStarting(t *testing.T) {
 	}
 	lost, kept, again := r.Placed[0].GUID, r.Placed[1].GUID, r.Placed[2].GUID
 	known, err := d.files.read(t.Context())
-	if err := errors.Join(err, d.files.forget(t.Context(), append(known[lost], known[again]...)), d.Close()); err != nil {
+	if err := errors.Join(err, d.files.remove(t.Context(), append(known[lost], known[again]...)), d.Close()); err != nil {
 		t.Fatal(err)
 	}
-	d = started(t, state)
+	d = startDaemon(t, state)
 	defer d.Close()
 	joined = d.Join(t.Context())
 	_, err = (&api{d}).Publish(t.Context(), control.PublishRequest{Paths: q.Paths[2:]})
@@ -74,19 +75,19 @@ func TestALostRecordKeepsNobodyFromStarting(t *testing.T) {
 	for range 500 {
 		left := make(map[tapestry.GUID]bool)
 		for g := range d.node.Published() {
-			left[g] = d.shelf.Has(g)
+			left[g] = d.index.Has(g)
 		}
 		if maps.Equal(left, map[tapestry.GUID]bool{kept: true, again: true}) {
 			return
 		}
 		<-time.After(20 * time.Millisecond)
 	}
-	t.Error("what is lost is still published, or what is kept is not")
+	t.Error("a lost object is still published, or a kept one is not")
 }
 
-// A file is published again, and the daemon stops or drains before that is done. The file is still
-// served after a restart.
-func TestAFileOutlivesAStop(t *testing.T) {
+// If the daemon stops or drains while an already published file is being published again, the file
+// is still served after a restart.
+func TestRestartAfterInterruptedPublish(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte("bytes"), 0o600); err != nil {
 		t.Fatal(err)
@@ -101,7 +102,7 @@ func TestAFileOutlivesAStop(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			state := t.TempDir()
-			d := started(t, state)
+			d := startDaemon(t, state)
 			err := d.Join(t.Context())
 			first, published := (&api{d}).Publish(t.Context(), q)
 			if err := errors.Join(err, published, d.lockFiles(t.Context())); err != nil {
@@ -109,7 +110,7 @@ func TestAFileOutlivesAStop(t *testing.T) {
 			}
 			begun, ended := make(chan struct{}), make(chan error)
 			go func() {
-				_, err := (&api{d}).Publish(waits{t.Context(), sync.OnceFunc(func() { close(begun) })}, q)
+				_, err := (&api{d}).Publish(observedContext{t.Context(), sync.OnceFunc(func() { close(begun) })}, q)
 				ended <- err
 			}()
 			<-begun
@@ -121,9 +122,9 @@ func TestAFileOutlivesAStop(t *testing.T) {
 			if err := d.Close(); err != nil {
 				t.Fatal(err)
 			}
-			d = started(t, state)
-			if g := first.Placed[0].GUID; !d.shelf.Has(g) {
-				t.Errorf("%s is not served any more", g)
+			d = startDaemon(t, state)
+			if g := first.Placed[0].GUID; !d.index.Has(g) {
+				t.Errorf("%s is no longer served", g)
 			}
 			if err := d.Close(); err != nil {
 				t.Error(err)

@@ -14,27 +14,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// secrets are the contents of the token and key files that the settings name.
+// secrets holds the contents of the configured token and key files.
 type secrets struct {
-	token         string   // for clients that publish over HTTP
-	swarm         pnet.PSK // nil: the network has no key
-	authorization string   // for the IPFS node
+	token         string   // bearer token for publishing over HTTP
+	swarm         pnet.PSK // pre-shared key of a private network, or nil
+	authorization string   // Authorization header for the IPFS node
 }
 
-// readSecrets reads the files. Its errors name the setting.
+// readSecrets reads the secret files of cfg. Errors name the setting.
 func readSecrets(cfg config.Config) (s secrets, err error) {
 	if path := cfg.HTTPTokenFile; path != "" {
-		if s.token, err = tokenIn(path); err != nil {
+		if s.token, err = readToken(path); err != nil {
 			return s, fmt.Errorf("http_token_file: %w", err)
 		}
 	}
 	if path := cfg.SwarmKeyFile; path != "" {
-		if s.swarm, err = swarmKeyIn(path); err != nil {
+		if s.swarm, err = readSwarmKey(path); err != nil {
 			return s, fmt.Errorf("swarm_key_file: %w", err)
 		}
 	}
 	if path := cfg.IPFSAuthFile; path != "" {
-		secret, err := tokenIn(path)
+		secret, err := readToken(path)
 		if err == nil {
 			s.authorization, err = kubo.Authorization(secret)
 		}
@@ -48,13 +48,12 @@ func readSecrets(cfg config.Config) (s secrets, err error) {
 // token returns the token that HTTP clients need to publish.
 func (d *Daemon) token() string { return d.secrets.Load().token }
 
-// authorization returns the value of the header Authorization for the IPFS node.
+// authorization returns the Authorization header for the IPFS node.
 func (d *Daemon) authorization() string { return d.secrets.Load().authorization }
 
-// renew uses the secrets that were read again, if the settings still name the same files. It
-// returns the settings whose new secret needs a restart: libp2p reads the swarm key only when the
-// host starts.
-func (d *Daemon) renew(next config.Config, read secrets) (later []string) {
+// applySecrets applies reloaded secrets, provided that their file paths are unchanged. It returns
+// the settings that need a restart: libp2p reads the swarm key only when the host starts.
+func (d *Daemon) applySecrets(next config.Config, read secrets) (later []string) {
 	now := *d.secrets.Load()
 	if next.HTTPTokenFile == d.cfg.HTTPTokenFile {
 		now.token = read.token
@@ -69,9 +68,9 @@ func (d *Daemon) renew(next config.Config, read secrets) (later []string) {
 	return later
 }
 
-// peersIn reads a file with one peer ID per line. Empty lines and comments after # are skipped. A
-// multiaddr that ends in a peer ID also works.
-func peersIn(path string) (map[peer.ID]bool, error) {
+// readPeers reads a file with one peer ID, or one multiaddr that ends in a peer ID, per line. Blank
+// lines and # comments are skipped.
+func readPeers(path string) (map[peer.ID]bool, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -88,15 +87,15 @@ func peersIn(path string) (map[peer.ID]bool, error) {
 		}
 		p, err := peer.Decode(text)
 		if err != nil {
-			return nil, line.Wrap(fmt.Errorf("%q is no peer ID: %w", line.Text, err))
+			return nil, line.Wrap(fmt.Errorf("%q is not a peer ID: %w", line.Text, err))
 		}
 		peers[p] = true
 	}
 	return peers, nil
 }
 
-// tokenIn reads the token in a file, which is its only line besides comments.
-func tokenIn(path string) (string, error) {
+// readToken reads a file that holds a single line apart from comments.
+func readToken(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", err
@@ -105,14 +104,14 @@ func tokenIn(path string) (string, error) {
 	return input.Value(path, f)
 }
 
-// swarmKeyIn reads a pre-shared key in the form that ipfs-swarm-key-gen writes.
-func swarmKeyIn(path string) (pnet.PSK, error) {
+// readSwarmKey reads a pre-shared key in the format of ipfs-swarm-key-gen.
+func readSwarmKey(path string) (pnet.PSK, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
 	if key, err := pnet.DecodeV1PSK(bytes.NewReader(b)); err == nil {
-		return key, nil // unchanged, because it may be binary
+		return key, nil // try the raw bytes first, because the key may be binary
 	}
 	var lines []string
 	for line, err := range input.Lines(path, bytes.NewReader(b)) {
@@ -123,7 +122,7 @@ func swarmKeyIn(path string) (pnet.PSK, error) {
 	}
 	key, err := pnet.DecodeV1PSK(strings.NewReader(strings.Join(lines, "\n")))
 	if err != nil {
-		return nil, fmt.Errorf("%s: want a key as ipfs-swarm-key-gen writes it, with /key/swarm/psk/1.0.0/, /base16/ and 64 hex digits on three lines: %w", path, err)
+		return nil, fmt.Errorf("%s: want a key in the format of ipfs-swarm-key-gen, with /key/swarm/psk/1.0.0/, /base16/ and 64 hex digits on three lines: %w", path, err)
 	}
 	return key, nil
 }

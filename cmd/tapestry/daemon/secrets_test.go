@@ -14,7 +14,7 @@ const (
 	swarm   = "/key/swarm/psk/1.0.0/\n/base16/\n0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\n"
 )
 
-func TestListsAndKeysAreReadHoweverTheyWereSaved(t *testing.T) {
+func TestSecretFileEncodings(t *testing.T) {
 	utf16 := func(text string) string {
 		encoded, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text)
 		if err != nil {
@@ -36,20 +36,20 @@ func TestListsAndKeysAreReadHoweverTheyWereSaved(t *testing.T) {
 		"trailing spaces": func(s string) string { return strings.ReplaceAll(s, "\n", "  \n") },
 	} {
 		save(form("# ours\n\"" + onePeer + "\"\n/ip4/192.0.2.1/tcp/4160/p2p/" + onePeer + "\n"))
-		if peers, err := peersIn(path); err != nil || len(peers) != 1 {
+		if peers, err := readPeers(path); err != nil || len(peers) != 1 {
 			t.Errorf("%s: allow file: %v, %v", name, peers, err)
 		}
 		save(form("\"s3cret\"\n"))
-		if token, err := tokenIn(path); err != nil || token != "s3cret" {
+		if token, err := readToken(path); err != nil || token != "s3cret" {
 			t.Errorf("%s: token: %q, %v", name, token, err)
 		}
 		save(form(swarm))
-		if key, err := swarmKeyIn(path); err != nil || len(key) != 32 || key[1] != 0x23 {
+		if key, err := readSwarmKey(path); err != nil || len(key) != 32 || key[1] != 0x23 {
 			t.Errorf("%s: swarm key: %x, %v", name, key, err)
 		}
 	}
 	save("/key/swarm/psk/1.0.0/\n/bin/\n" + strings.Repeat("\r\n", 16))
-	if key, err := swarmKeyIn(path); err != nil || key[0] != '\r' || key[1] != '\n' {
+	if key, err := readSwarmKey(path); err != nil || key[0] != '\r' || key[1] != '\n' {
 		t.Errorf("a binary key: %x, %v", key, err)
 	}
 }

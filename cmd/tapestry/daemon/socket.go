@@ -12,7 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// openSocket serves the control API.
+// openSocket serves the control API on the control socket.
 func (d *Daemon) openSocket() error {
 	listener, err := listenAt(d.cfg.ControlSocket())
 	if err != nil {
@@ -27,14 +27,14 @@ func (d *Daemon) openSocket() error {
 	return nil
 }
 
-// listenAt opens a socket at path that only this user can open.
+// listenAt opens a Unix socket that only the current user can connect to.
 func listenAt(path string) (net.Listener, error) {
-	if err := clearDead(path); err != nil {
+	if err := removeStaleSocket(path); err != nil {
 		return nil, err
 	}
 	listener, err := net.Listen("unix", path)
 	if errors.Is(err, syscall.EINVAL) {
-		return nil, fmt.Errorf("%s: a path of %d bytes is too long for a socket: name a shorter one with --socket", path, len(path))
+		return nil, fmt.Errorf("%s: a path of %d bytes is too long for a socket: choose a shorter one with --socket", path, len(path))
 	}
 	if err != nil {
 		return nil, err
@@ -45,9 +45,9 @@ func listenAt(path string) (net.Listener, error) {
 	return listener, nil
 }
 
-// clearDead removes the socket of a daemon that died. It removes nothing else, because --socket
-// may name any file.
-func clearDead(path string) error {
+// removeStaleSocket removes the socket left by a crashed daemon. It refuses to remove anything
+// else, because --socket may point to any file.
+func removeStaleSocket(path string) error {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -55,12 +55,12 @@ func clearDead(path string) error {
 	case err != nil:
 		return err
 	case info.Mode().Type() != fs.ModeSocket:
-		return fmt.Errorf("%s exists and is not a socket: move it away, or name another path with --socket", path)
+		return fmt.Errorf("%s exists and is not a socket: move it away, or choose another path with --socket", path)
 	}
 	c, err := net.Dial("unix", path)
 	switch {
 	case err == nil:
-		return errors.Join(fmt.Errorf("%s belongs to a daemon that runs: stop it, or name another path with --socket", path), c.Close())
+		return errors.Join(fmt.Errorf("%s is in use by a running daemon: stop it, or choose another path with --socket", path), c.Close())
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return os.Remove(path)
 	}

@@ -13,21 +13,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
 )
 
-// Names in the state directory.
+// File names in the state directory.
 const (
 	keyFile  = "key"
 	lockFile = "lock"
 	storeDir = "datastore"
-	tempDir  = "tmp" // files that are being fetched; emptied at start
+	tempDir  = "tmp" // downloads in progress; emptied at startup
 )
 
-// ErrLocked says that another daemon uses the state directory.
+// ErrLocked means that another daemon is using the state directory.
 var ErrLocked = errors.New("in use by another daemon")
 
-// ErrNoKey says that no daemon has used the state directory yet.
-var ErrNoKey = errors.New("no key there yet: a daemon makes one when it starts")
+// ErrNoKey means that the state directory has no key because no daemon has run there yet.
+var ErrNoKey = errors.New("no key yet: the daemon generates one at its first start")
 
-// openState prepares dir for a daemon and locks it. unlock releases the lock.
+// openState creates and locks the state directory, checks its formats and clears its temporary
+// files. unlock releases the lock.
 func openState(dir string) (unlock func() error, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
@@ -56,7 +57,7 @@ func emptyTemp(dir string) error {
 	return os.Mkdir(temp, 0o700)
 }
 
-// ReadKey reads the key of the daemon whose state is in dir.
+// ReadKey reads the node's private key from the state directory dir.
 func ReadKey(dir string) (crypto.PrivKey, error) {
 	path := filepath.Join(dir, keyFile)
 	b, err := os.ReadFile(path)
@@ -76,7 +77,7 @@ func ReadKey(dir string) (crypto.PrivKey, error) {
 	return key, nil
 }
 
-// openKey reads the key in dir. If there is none, it makes one that only this user can read.
+// openKey reads the key in dir, or generates one that only the current user can read.
 func openKey(dir string) (crypto.PrivKey, error) {
 	key, err := ReadKey(dir)
 	if !errors.Is(err, ErrNoKey) {
@@ -90,11 +91,11 @@ func openKey(dir string) (crypto.PrivKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return key, writeWhole(filepath.Join(dir, keyFile), b)
+	return key, writeAtomic(filepath.Join(dir, keyFile), b)
 }
 
-// writeWhole writes a file completely or not at all, even after a crash.
-func writeWhole(path string, b []byte) error {
+// writeAtomic writes a file atomically and durably.
+func writeAtomic(path string, b []byte) error {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+"-*") // mode 0600
 	if err != nil {
 		return err

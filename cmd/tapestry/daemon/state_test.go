@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestAStateDirectoryIsForOneDaemon(t *testing.T) {
+func TestStateIsLocked(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "deep", "state")
 	unlock, err := openState(dir)
 	if err != nil {
@@ -22,17 +22,17 @@ func TestAStateDirectoryIsForOneDaemon(t *testing.T) {
 	}
 	unlock, err = openState(dir)
 	if err != nil {
-		t.Fatalf("after the first has ended: %v", err)
+		t.Fatalf("after unlocking: %v", err)
 	}
 	if err := unlock(); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestTheKeyIsMadeOnceAndForItsOwnerAlone(t *testing.T) {
+func TestKeyIsGeneratedOnceAndPrivate(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := ReadKey(dir); !errors.Is(err, ErrNoKey) {
-		t.Errorf("before there is one: %v", err)
+		t.Errorf("without a key file: %v", err)
 	}
 	first, err := openKey(dir)
 	if err != nil {
@@ -51,7 +51,7 @@ func TestTheKeyIsMadeOnceAndForItsOwnerAlone(t *testing.T) {
 	}
 }
 
-func TestAKeyFileThatIsNoneIsLeftAlone(t *testing.T) {
+func TestKeyFileIsNotOverwrittenIfInvalid(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, keyFile)
 	if err := os.WriteFile(path, []byte("no key"), 0o600); err != nil {
@@ -65,7 +65,7 @@ func TestAKeyFileThatIsNoneIsLeftAlone(t *testing.T) {
 	}
 }
 
-func TestWhatAFetchLeftBehindIsRemovedAtTheStart(t *testing.T) {
+func TestStateTempFilesAreRemoved(t *testing.T) {
 	dir := t.TempDir()
 	stale := filepath.Join(dir, tempDir, "stale")
 	if err := errors.Join(os.Mkdir(filepath.Dir(stale), 0o700), os.WriteFile(stale, nil, 0o600)); err != nil {
@@ -77,6 +77,6 @@ func TestWhatAFetchLeftBehindIsRemovedAtTheStart(t *testing.T) {
 	}
 	defer unlock()
 	if _, err := os.Stat(stale); !os.IsNotExist(err) {
-		t.Errorf("it is still there: %v", err)
+		t.Errorf("the temporary file still exists: %v", err)
 	}
 }

@@ -15,60 +15,60 @@ import (
 )
 
 const (
-	// mendFirst is the pause between a failed write and the first try to reopen the database. The
-	// pause doubles after each failed try, up to mendMost.
-	mendFirst = time.Second
-	mendMost  = 10 * time.Second
+	// After a failed write, attempts to reopen the database back off exponentially from minReopenDelay
+	// to maxReopenDelay.
+	minReopenDelay = time.Second
+	maxReopenDelay = 10 * time.Second
 )
 
-// errMending is returned while the database is closed, or cannot be reopened yet.
-var errMending = errors.New("it is being opened again")
+// errReopening is returned while the database is closed or cannot be reopened yet.
+var errReopening = errors.New("datastore is reopening after a write error")
 
-// store is a datastore that is closed and opened again after a failed write. LevelDB refuses all
-// writes after one has failed, even if the disk was full for a moment only. All data of the daemon
-// is written through one store.
+// store is a datastore that reopens its database after a failed write. LevelDB rejects all writes
+// after one has failed, even if the disk was full only briefly. It is safe for concurrent use.
 type store struct {
-	open  func() (datastore.Batching, error)
-	probe func() error    // checks whether the disk takes writes, before the old database is closed
-	tell  func(why error) // called when writes fail, and with nil when they succeed again
+	open     func() (datastore.Batching, error)
+	probe    func() error    // tests whether the disk is writable, before the old database is closed
+	onChange func(why error) // called with the error when writes start to fail, and with nil on recovery
 
-	using   sync.RWMutex       // held for writing while the database is replaced
-	now     datastore.Batching // nil if it could not be reopened
-	queries int                // open queries, which closing the database would cut short; guarded by state
+	dbMu    sync.RWMutex       // write-locked while the database is replaced
+	db      datastore.Batching // nil if reopening failed
+	queries int                // open queries, which closing the database would truncate; guarded by mu
 
-	mending sync.Mutex // held while the database is reopened
-	state   sync.Mutex
-	broken  error // the error of the failed write; nil if writes succeed
-	closed  chan struct{}
-	closing sync.Once
+	reopenMu sync.Mutex // serializes attempts to reopen
+	mu       sync.Mutex
+	writeErr error // error of the last failed write; nil while healthy; guarded by mu
+	closed   chan struct{}
+	closing  sync.Once
 }
 
 var _ datastore.Batching = (*store)(nil)
 
-// newStore opens a store.
-func newStore(open func() (datastore.Batching, error), probe func() error, tell func(why error)) (*store, error) {
+// newStore opens a store with the given database and disk probe.
+func newStore(open func() (datastore.Batching, error), probe func() error, onChange func(why error)) (*store, error) {
 	first, err := open()
 	if err != nil {
 		return nil, err
 	}
-	return &store{open: open, probe: probe, tell: tell, now: first, closed: make(chan struct{})}, nil
+	return &store{open: open, probe: probe, onChange: onChange, db: first, closed: make(chan struct{})}, nil
 }
 
 // openLevelDB returns a function that opens the database in dir.
 func openLevelDB(dir string) func() (datastore.Batching, error) {
 	return func() (datastore.Batching, error) {
-		// A large batch would be a transaction, whose lock stays taken if the disk is full.
+		// LevelDB would write a large batch as a transaction, which never releases its lock if the disk
+		// is full.
 		db, err := leveldb.NewDatastore(dir, &leveldb.Options{DisableLargeBatchTransaction: true})
 		if err != nil {
-			return nil, err // not db, which would be a nil inside an interface
+			return nil, err // returning db would yield a non-nil interface holding a nil pointer
 		}
 		return db, nil
 	}
 }
 
-// roomFor returns a check whether the disk has enough room to open the database in dir. LevelDB
-// then writes its log into a table.
-func roomFor(dir string) func() error {
+// spaceProbe returns a function that tests whether the disk has enough free space to open the
+// database in dir. On opening, LevelDB rewrites its write-ahead log as a table.
+func spaceProbe(dir string) func() error {
 	return func() error {
 		logs, err := filepath.Glob(filepath.Join(dir, "*.log"))
 		if err != nil {
@@ -80,7 +80,7 @@ func roomFor(dir string) func() error {
 				size += info.Size()
 			}
 		}
-		// The name is always the same, so that a daemon that is killed here leaves at most one file.
+		// With a fixed name, crashes at this point leave at most one file behind.
 		f, err := os.Create(filepath.Join(dir, "room"))
 		if err != nil {
 			return err
@@ -92,111 +92,111 @@ func roomFor(dir string) func() error {
 		}
 		err = errors.Join(err, f.Sync(), f.Close())
 		if path := new(os.PathError); errors.As(err, &path) {
-			err = fmt.Errorf("%s: %w", dir, path.Err) // users need not know the name of the test file
+			err = fmt.Errorf("%s: %w", dir, path.Err) // hide the probe file's name from the user
 		}
 		return err
 	}
 }
 
-// Err returns why writes fail, or nil if they succeed. The node reports it
-// (tapestry.WithDatastore).
+// Err returns the error that makes writes fail, or nil if the store is healthy. The node includes
+// it in its status (see tapestry.WithDatastore).
 func (s *store) Err() error {
-	s.state.Lock()
-	defer s.state.Unlock()
-	return s.broken
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.writeErr
 }
 
 // use calls f with the current database.
 func (s *store) use(f func(datastore.Batching) error) error {
-	s.using.RLock()
-	defer s.using.RUnlock()
-	if s.now == nil {
-		return errMending
+	s.dbMu.RLock()
+	defer s.dbMu.RUnlock()
+	if s.db == nil {
+		return errReopening
 	}
-	return f(s.now)
+	return f(s.db)
 }
 
-// write calls f with the current database, to change it. After a failed write it first tries to
-// reopen the database.
+// write is like use for operations that modify the database. If an earlier write failed, it first
+// tries to reopen the database.
 func (s *store) write(f func(datastore.Batching) error) error {
 	if s.Err() != nil {
-		if err := s.mend(); err != nil {
+		if err := s.reopen(); err != nil {
 			return err
 		}
 	}
 	err := s.use(f)
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
-		s.failed(err)
+		s.recordFailure(err)
 	}
 	return err
 }
 
-// failed records the error of a write, and starts to reopen the database.
-func (s *store) failed(why error) {
-	s.state.Lock()
-	first := s.broken == nil
-	s.broken = why
-	s.state.Unlock()
+// recordFailure records a write error. The first error after a healthy period starts reopenLoop.
+func (s *store) recordFailure(err error) {
+	s.mu.Lock()
+	first := s.writeErr == nil
+	s.writeErr = err
+	s.mu.Unlock()
 	if first && !s.isClosed() {
-		s.tell(why)
-		go s.mendSoon()
+		s.onChange(err)
+		go s.reopenLoop()
 	}
 }
 
-// mendSoon tries to reopen the database until that succeeds or the store is closed.
-func (s *store) mendSoon() {
-	for wait := mendFirst; ; wait = min(2*wait, mendMost) {
+// reopenLoop retries reopen with backoff until it succeeds or the store is closed.
+func (s *store) reopenLoop() {
+	for wait := minReopenDelay; ; wait = min(2*wait, maxReopenDelay) {
 		select {
 		case <-time.After(wait):
 		case <-s.closed:
 			return
 		}
-		if s.mend() == nil {
+		if s.reopen() == nil {
 			return
 		}
 	}
 }
 
-// mend reopens the database if a write has failed and the disk takes writes.
-func (s *store) mend() error {
-	s.mending.Lock()
-	defer s.mending.Unlock()
+// reopen replaces the database if a write has failed and the disk is writable again.
+func (s *store) reopen() error {
+	s.reopenMu.Lock()
+	defer s.reopenMu.Unlock()
 	if s.Err() == nil {
 		return nil
 	}
-	if err := s.exchange(); err != nil {
+	if err := s.replaceDB(); err != nil {
 		return err
 	}
-	s.state.Lock()
-	s.broken = nil
-	s.state.Unlock()
-	s.tell(nil)
+	s.mu.Lock()
+	s.writeErr = nil
+	s.mu.Unlock()
+	s.onChange(nil)
 	return nil
 }
 
-// exchange closes the database and opens it again.
-func (s *store) exchange() error {
+// replaceDB closes the database and opens it again.
+func (s *store) replaceDB() error {
 	if s.isClosed() {
 		return os.ErrClosed
 	}
 	if err := s.probe(); err != nil {
 		return err
 	}
-	s.using.Lock()
-	defer s.using.Unlock()
-	s.state.Lock()
+	s.dbMu.Lock()
+	defer s.dbMu.Unlock()
+	s.mu.Lock()
 	busy := s.queries > 0
-	s.state.Unlock()
+	s.mu.Unlock()
 	if busy || s.isClosed() {
-		return errMending
+		return errReopening
 	}
-	if s.now != nil {
-		_ = s.now.Close() // it returns the error of the failed write again
-		s.now = nil
+	if s.db != nil {
+		_ = s.db.Close() // Close only repeats the error of the failed write
+		s.db = nil
 	}
 	next, err := s.open()
 	if err == nil {
-		s.now = next
+		s.db = next
 	}
 	return err
 }
@@ -210,18 +210,18 @@ func (s *store) isClosed() bool {
 	}
 }
 
-// Close closes the database for good. Nothing is written to its folder after that.
+// Close closes the database permanently. Nothing is written to its directory afterwards.
 func (s *store) Close() error {
 	s.closing.Do(func() { close(s.closed) })
-	s.mending.Lock() // a check of the disk may be running
-	defer s.mending.Unlock()
-	s.using.Lock()
-	defer s.using.Unlock()
-	if s.now == nil {
+	s.reopenMu.Lock() // wait for a running disk probe
+	defer s.reopenMu.Unlock()
+	s.dbMu.Lock()
+	defer s.dbMu.Unlock()
+	if s.db == nil {
 		return nil
 	}
-	err := s.now.Close()
-	s.now = nil
+	err := s.db.Close()
+	s.db = nil
 	return err
 }
 
@@ -249,35 +249,35 @@ func (s *store) Query(ctx context.Context, q query.Query) (all query.Results, er
 	err = s.use(func(d datastore.Batching) (err error) {
 		all, err = d.Query(ctx, q)
 		if err == nil {
-			s.count(1)
+			s.addQueries(1)
 		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &results{Results: all, end: sync.OnceFunc(func() { s.count(-1) })}, nil
+	return &results{Results: all, end: sync.OnceFunc(func() { s.addQueries(-1) })}, nil
 }
 
-func (s *store) count(more int) {
-	s.state.Lock()
-	defer s.state.Unlock()
-	s.queries += more
+func (s *store) addQueries(delta int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.queries += delta
 }
 
-// results calls end when it is closed.
+// results wraps query results to call end when they are closed.
 type results struct {
 	query.Results
 	end func()
 }
 
-// Close closes the results.
+// Close implements query.Results.
 func (r *results) Close() error {
 	defer r.end()
 	return r.Results.Close()
 }
 
-// Rest returns all results that are left, and closes them.
+// Rest implements query.Results. It closes the results.
 func (r *results) Rest() ([]query.Entry, error) {
 	defer r.end()
 	return r.Results.Rest()
@@ -298,10 +298,11 @@ func (s *store) Sync(ctx context.Context, prefix datastore.Key) error {
 	return s.write(func(d datastore.Batching) error { return d.Sync(ctx, prefix) })
 }
 
-// Batch starts a batch. It can be committed even if the database was reopened since.
+// Batch implements datastore.Batching. The batch stays valid if the database is reopened before
+// Commit.
 func (s *store) Batch(context.Context) (datastore.Batch, error) { return &batch{store: s}, nil }
 
-// batch is a list of changes that are written together.
+// batch buffers changes in memory and applies them to the current database on Commit.
 type batch struct {
 	store   *store
 	changes []func(context.Context, datastore.Batch) error
@@ -319,7 +320,7 @@ func (b *batch) Delete(_ context.Context, k datastore.Key) error {
 	return nil
 }
 
-// Commit writes the changes.
+// Commit implements datastore.Batch.
 func (b *batch) Commit(ctx context.Context) error {
 	return b.store.write(func(d datastore.Batching) error {
 		to, err := d.Batch(ctx)

@@ -17,7 +17,8 @@ import (
 	"github.com/ipfs/go-datastore/query"
 )
 
-// volume holds databases that fail like LevelDB: after a failed write they refuse all others.
+// volume is a fake disk whose databases fail like LevelDB: after one failed write they reject all
+// others.
 type volume struct {
 	full   atomic.Bool
 	opened int
@@ -59,15 +60,15 @@ func (b *database) Batch(context.Context) (datastore.Batch, error) {
 	return datastore.NewBasicBatch(b), nil
 }
 
-func openFake(t *testing.T, d *volume) (s *store, told *[]error) {
+func openFake(t *testing.T, d *volume) (s *store, events *[]error) {
 	t.Helper()
-	told = new([]error)
-	s, err := newStore(d.open, d.probe, func(why error) { *told = append(*told, why) })
+	events = new([]error)
+	s, err := newStore(d.open, d.probe, func(err error) { *events = append(*events, err) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
-	return s, told
+	return s, events
 }
 
 func put(s *store, name string) error {
@@ -83,10 +84,10 @@ func commit(t *testing.T, s *store, name string) error {
 	return errors.Join(b.Put(t.Context(), datastore.NewKey(name), nil), b.Commit(t.Context()))
 }
 
-func TestAStoreIsOpenedAgainWhenTheDiskHasRoom(t *testing.T) {
+func TestReopenAfterFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &volume{values: datastore.NewMapDatastore()}
-		s, told := openFake(t, d)
+		s, events := openFake(t, d)
 		early, _ := s.Batch(t.Context())
 		early.Put(t.Context(), datastore.NewKey("early"), nil)
 		if err := put(s, "before"); err != nil {
@@ -99,30 +100,30 @@ func TestAStoreIsOpenedAgainWhenTheDiskHasRoom(t *testing.T) {
 			}
 		}
 		if _, err := s.Get(t.Context(), datastore.NewKey("before")); err != nil {
-			t.Errorf("a full disk can be read: %v", err)
+			t.Errorf("reading from a full disk: %v", err)
 		}
 		time.Sleep(time.Hour)
-		if s.Err() == nil || len(*told) != 1 || d.opened != 1 {
-			t.Errorf("told %v, opened %d times", *told, d.opened)
+		if s.Err() == nil || len(*events) != 1 || d.opened != 1 {
+			t.Errorf("events %v, opened %d times", *events, d.opened)
 		}
 		d.full.Store(false)
-		// A write reopens the store at once. Without a write, it is reopened soon.
+		// A write reopens the store immediately. Without a write, the background loop reopens it.
 		if err := errors.Join(commit(t, s, "after"), early.Commit(t.Context())); err != nil || d.opened != 2 {
-			t.Errorf("with room again: %v, opened %d times", err, d.opened)
+			t.Errorf("after freeing space: %v, opened %d times", err, d.opened)
 		}
 		d.full.Store(true)
 		_ = put(s, "full")
 		d.full.Store(false)
-		time.Sleep(mendMost)
+		time.Sleep(maxReopenDelay)
 		synctest.Wait()
-		if s.Err() != nil || len(*told) != 4 || (*told)[3] != nil {
-			t.Errorf("%v; told %v", s.Err(), *told)
+		if s.Err() != nil || len(*events) != 4 || (*events)[3] != nil {
+			t.Errorf("%v; events %v", s.Err(), *events)
 		}
 	})
 }
 
-// If the database were closed during a query, the query would end early without an error.
-func TestAStoreIsNotExchangedWhileItIsRead(t *testing.T) {
+// Closing the database during a query would silently truncate the results.
+func TestReopenWaitsForOpenQueries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &volume{values: datastore.NewMapDatastore()}
 		s, _ := openFake(t, d)
@@ -134,22 +135,22 @@ func TestAStoreIsNotExchangedWhileItIsRead(t *testing.T) {
 		_ = put(s, "full")
 		d.full.Store(false)
 		time.Sleep(time.Minute)
-		synctest.Wait() // for the goroutine that reopens the database
+		synctest.Wait() // let reopenLoop run
 		if d.opened != 1 {
 			t.Errorf("opened %d times", d.opened)
 		}
 		all.Close()
 		time.Sleep(time.Minute)
-		synctest.Wait() // for the goroutine that reopens the database
+		synctest.Wait() // let reopenLoop run
 		if d.opened != 2 || put(s, "after") != nil {
-			t.Errorf("opened %d times when it had been read", d.opened)
+			t.Errorf("opened %d times after the query was closed", d.opened)
 		}
 	})
 }
 
-// bounded limits the size of all files that this process writes, like a full disk. The limit ends
-// with the test, or when free is called.
-func bounded(t *testing.T, bytes uint64) (free func()) {
+// limitFileSize simulates a full disk by limiting the size of the files that this process writes,
+// until the test ends or free is called.
+func limitFileSize(t *testing.T, bytes uint64) (free func()) {
 	t.Helper()
 	var before syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &before); err != nil {
@@ -167,13 +168,13 @@ func bounded(t *testing.T, bytes uint64) (free func()) {
 	return free
 }
 
-func TestLevelDBLosesNothingWhenTheDiskWasFull(t *testing.T) {
+func TestFullDiskLosesNoData(t *testing.T) {
 	dir := t.TempDir()
-	s, err := newStore(openLevelDB(dir), roomFor(dir), func(error) {})
+	s, err := newStore(openLevelDB(dir), spaceProbe(dir), func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
-	free, written := bounded(t, 64<<10), 0
+	free, written := limitFileSize(t, 64<<10), 0
 	for value := make([]byte, 1000); err == nil; written++ {
 		err = s.Put(t.Context(), datastore.NewKey(fmt.Sprint(written)), value)
 	}
@@ -182,15 +183,15 @@ func TestLevelDBLosesNothingWhenTheDiskWasFull(t *testing.T) {
 		t.Fatalf("after %d values: %v", written, err)
 	}
 	free()
-	cutOff := filepath.Join(dir, "room") // the test file of a daemon that was killed
-	if err := os.WriteFile(cutOff, make([]byte, 1000), 0o600); err != nil {
+	stale := filepath.Join(dir, "room") // the probe file of a killed daemon
+	if err := os.WriteFile(stale, make([]byte, 1000), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := put(s, "after"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(cutOff); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the trial is left behind: %v", err)
+	if _, err := os.Stat(stale); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the probe file still exists: %v", err)
 	}
 	for i := range written {
 		if v, err := s.Get(t.Context(), datastore.NewKey(fmt.Sprint(i))); err != nil || len(v) != 1000 {
@@ -202,14 +203,14 @@ func TestLevelDBLosesNothingWhenTheDiskWasFull(t *testing.T) {
 	}
 }
 
-// A command publishes more files at once than the disk has room for.
-func TestALargeBatchOnAFullDiskBlocksNothing(t *testing.T) {
+// A batch larger than the free space must not leave LevelDB's write lock held.
+func TestFullDiskWithLargeBatch(t *testing.T) {
 	dir := t.TempDir()
-	s, err := newStore(openLevelDB(dir), roomFor(dir), func(error) {})
+	s, err := newStore(openLevelDB(dir), spaceProbe(dir), func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
-	free := bounded(t, 64<<10)
+	free := limitFileSize(t, 64<<10)
 	b, err := s.Batch(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -228,8 +229,9 @@ func TestALargeBatchOnAFullDiskBlocksNothing(t *testing.T) {
 	}
 }
 
-// The folder may be removed, or locked by another daemon, as soon as a store is closed.
-func TestAClosedStoreTriesTheDiskNoMore(t *testing.T) {
+// Close must wait for a running disk probe, because the directory may then be removed or locked by
+// another daemon.
+func TestCloseWaitsForDiskProbe(t *testing.T) {
 	d := new(volume)
 	d.values = datastore.NewMapDatastore()
 	s, _ := openFake(t, d)
@@ -245,11 +247,11 @@ func TestAClosedStoreTriesTheDiskNoMore(t *testing.T) {
 	}
 	d.full.Store(true)
 	if put(s, "a") == nil {
-		t.Fatal("the disk is full")
+		t.Fatal("a write to a full disk succeeded")
 	}
 	go put(s, "b")
 	<-probing
 	if err := s.Close(); err != nil || !ended.Load() {
-		t.Errorf("closed with %v while the disk is tried", err)
+		t.Errorf("Close returned %v during the disk probe", err)
 	}
 }

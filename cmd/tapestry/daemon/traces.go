@@ -24,17 +24,17 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 )
 
-// flushTime is how long a daemon that stops waits to deliver its last spans.
-const flushTime = 2 * time.Second
+// flushTimeout is how long a stopping daemon waits to export its last spans.
+const flushTimeout = 2 * time.Second
 
-// traces sends the spans of this daemon. The provider is nil without OpenTelemetry's variables.
+// traces exports the daemon's OpenTelemetry spans. The provider is nil if tracing is disabled.
 type traces struct {
 	*trace.TracerProvider
-	callers propagation.TextMapPropagator // reads from a request which trace it belongs to
+	propagator propagation.TextMapPropagator // extracts the caller's trace context from a request
 }
 
-// openTraces starts tracing if OpenTelemetry's variables ask for it. An invalid variable causes a
-// warning and not an error, as OpenTelemetry demands.
+// openTraces starts tracing if the OTEL_* environment variables enable it. As the OpenTelemetry
+// specification requires, an invalid variable causes a warning, not an error.
 func (d *Daemon) openTraces() error {
 	where := os.Getenv("OTEL_TRACES_EXPORTER")
 	if where == "" || strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true") {
@@ -42,30 +42,29 @@ func (d *Daemon) openTraces() error {
 	}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { d.log.Warn("traces", "error", err) }))
 	otel.SetLogger(logr.FromSlogHandler(d.log.Handler()))
-	d.mendVariables()
+	d.fixOTelEnv()
 	ctx := context.Background()
-	exporter, err := exporterTo(ctx, where)
+	exporter, err := newExporter(ctx, where)
 	if err != nil {
-		d.log.Warn("traces are not sent: see OTEL_TRACES_EXPORTER and OTEL_EXPORTER_OTLP_*", "OTEL_TRACES_EXPORTER", where, "error", err)
+		d.log.Warn("tracing is disabled: check OTEL_TRACES_EXPORTER and OTEL_EXPORTER_OTLP_*", "OTEL_TRACES_EXPORTER", where, "error", err)
 		return nil
 	}
 	if exporter == nil {
-		return nil // so nothing need be recorded
+		return nil // the exporter is "none"
 	}
 	about, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
 		semconv.ServiceNameKey.String("tapestry"), semconv.ServiceVersionKey.String(d.version), semconv.ServiceInstanceIDKey.String(d.host.ID().String()),
 	), resource.WithFromEnv())
 	if err != nil {
-		d.log.Warn("OTEL_RESOURCE_ATTRIBUTES: what is not KEY=VALUE is left out", "error", err)
+		d.log.Warn("OTEL_RESOURCE_ATTRIBUTES: ignoring entries that are not KEY=VALUE", "error", err)
 	}
 	d.traces = traces{trace.NewTracerProvider(trace.WithBatcher(exporter), trace.WithResource(about)), autoprop.NewTextMapPropagator()}
 	return nil
 }
 
-// exporterTo returns what sends traces to where OTEL_TRACES_EXPORTER says, nil for none. The
-// library that reads this variable brings the exporters of metrics and logs, too: 1 MB that nobody
-// uses.
-func exporterTo(ctx context.Context, where string) (trace.SpanExporter, error) {
+// newExporter returns the exporter that OTEL_TRACES_EXPORTER selects, or nil for "none". The
+// autoexport package would do this too, but adds 1 MB of unused metric and log exporters.
+func newExporter(ctx context.Context, where string) (trace.SpanExporter, error) {
 	switch strings.ToLower(where) {
 	case "none":
 		return nil, nil
@@ -85,14 +84,13 @@ func exporterTo(ctx context.Context, where string) (trace.SpanExporter, error) {
 	}
 }
 
-// mendVariables changes OpenTelemetry's variables where the Go library differs from the
-// specification. The library panics if a queue size is negative, and it uses TLS for a collector
-// on this machine.
-func (d *Daemon) mendVariables() {
+// fixOTelEnv adjusts the OTEL_* variables where the Go SDK deviates from the specification: it
+// panics on a negative queue size, and defaults to TLS for a collector on localhost.
+func (d *Daemon) fixOTelEnv() {
 	for _, name := range []string{"OTEL_BSP_MAX_QUEUE_SIZE", "OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "OTEL_BSP_SCHEDULE_DELAY", "OTEL_BSP_EXPORT_TIMEOUT"} {
 		value := os.Getenv(name)
 		if n, err := strconv.Atoi(value); value != "" && (err != nil || n <= 0) {
-			d.log.Warn(name+" is left out: want a number above 0", "value", value)
+			d.log.Warn(name+" is ignored: want a positive number", "value", value)
 			os.Unsetenv(name)
 		}
 	}
@@ -105,7 +103,7 @@ func (d *Daemon) mendVariables() {
 	}
 }
 
-// option makes the node trace its operations as well.
+// option returns the node option that enables tracing, or nil if tracing is disabled.
 func (t traces) option() []tapestry.Option {
 	if t.TracerProvider == nil {
 		return nil
@@ -113,19 +111,19 @@ func (t traces) option() []tapestry.Option {
 	return []tapestry.Option{tapestry.WithTracerProvider(t)}
 }
 
-// of traces the requests to h, as parts of the clients' traces.
-func (t traces) of(h http.Handler) http.Handler {
+// wrap traces the requests to h as children of the clients' spans.
+func (t traces) wrap(h http.Handler) http.Handler {
 	if t.TracerProvider == nil {
 		return h
 	}
-	return otelhttp.NewHandler(h, "http", otelhttp.WithTracerProvider(t), otelhttp.WithPropagators(t.callers))
+	return otelhttp.NewHandler(h, "http", otelhttp.WithTracerProvider(t), otelhttp.WithPropagators(t.propagator))
 }
 
 func (t traces) close() error {
 	if t.TracerProvider == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), flushTime)
+	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
 	if err := t.Shutdown(ctx); err != nil {
 		return fmt.Errorf("traces: %w", err)

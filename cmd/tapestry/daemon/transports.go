@@ -17,11 +17,11 @@ import (
 	libp2pwebtransport "github.com/libp2p/go-libp2p/p2p/transport/webtransport"
 )
 
-// transports returns libp2p's transports with another certificate. libp2p's own certificate is
-// valid from one hour before the host starts. If the clock is ahead at that time and is corrected
-// later, other nodes reject the certificate until the daemon is restarted. Here QUIC gets a
-// certificate that does not depend on the clock, and TCP prefers Noise, which has none. With a
-// swarm key there is only TCP.
+// transports returns libp2p's transports with a clock-independent TLS certificate. libp2p's default
+// certificate is valid from one hour before the host starts. If the clock is ahead at startup and
+// corrected later, peers reject the certificate until the daemon restarts. To avoid that, QUIC uses
+// the template from certificate, and TCP prefers Noise, which has no certificates. With a swarm
+// key, only TCP is available.
 func transports(swarmKeyFile string) (libp2p.Option, error) {
 	security := libp2p.ChainOptions(libp2p.Security(noise.ID, noise.New), libp2p.Security(libp2ptls.ID, libp2ptls.New))
 	if swarmKeyFile != "" {
@@ -41,16 +41,16 @@ func transports(swarmKeyFile string) (libp2p.Option, error) {
 	), nil
 }
 
-// certificate returns the template of a certificate that is valid at any time. Its dates protect
-// nothing, because the host's key signs the key of the certificate. rust-libp2p uses the same
-// dates.
+// certificate returns a certificate template that is valid at any time. The validity period adds no
+// security, because peers authenticate the host key's signature of the certificate key. rust-libp2p
+// uses the same dates.
 func certificate() (*x509.Certificate, error) {
-	most := big.NewInt(1 << 62)
-	serial, err := rand.Int(rand.Reader, most)
+	limit := big.NewInt(1 << 62)
+	serial, err := rand.Int(rand.Reader, limit)
 	if err != nil {
 		return nil, err
 	}
-	subject, err := rand.Int(rand.Reader, most)
+	subject, err := rand.Int(rand.Reader, limit)
 	if err != nil {
 		return nil, err
 	}

@@ -14,8 +14,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// The clock in a synctest bubble begins in the year 2000, long before the certificate was made.
-func TestTheCertificateDoesNotDependOnTheClock(t *testing.T) {
+// The clock of a synctest bubble starts in the year 2000, long before the certificate was
+// generated.
+func TestCertificateIsClockIndependent(t *testing.T) {
 	template, err := certificate()
 	if err != nil {
 		t.Fatal(err)
@@ -36,7 +37,7 @@ func TestTheCertificateDoesNotDependOnTheClock(t *testing.T) {
 	})
 }
 
-func TestHostsConnectByEachTransport(t *testing.T) {
+func TestTransportsConnect(t *testing.T) {
 	open := func(listen string) host.Host {
 		option, err := transports("")
 		if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// Unpublish withdraws objects and stops serving them. An object of which only some files are taken
-// back stays published.
+// Unpublish withdraws objects and stops serving them. An object stays published if only some of its
+// files are removed.
 func (a *api) Unpublish(ctx context.Context, q control.UnpublishRequest) (control.UnpublishReply, error) {
 	reply := control.UnpublishReply{GUIDs: []tapestry.GUID{}, Missing: []tapestry.GUID{}, Failed: []control.Failure{}}
 	if err := a.d.lockFiles(ctx); err != nil {
@@ -18,18 +18,18 @@ func (a *api) Unpublish(ctx context.Context, q control.UnpublishRequest) (contro
 	}
 	defer a.d.unlockFiles()
 	var served []tapestry.GUID
-	for _, g := range slices.Concat(q.GUIDs, a.takeBack(ctx, q.Files, &reply)) {
-		if a.d.shelf.Has(g) {
+	for _, g := range slices.Concat(q.GUIDs, a.removeFiles(ctx, q.Files, &reply)) {
+		if a.d.index.Has(g) {
 			served = append(served, g)
 		} else {
 			reply.Missing = append(reply.Missing, g)
 		}
 	}
-	_, err := a.d.node.UnpublishObjects(ctx, content.App, slices.Values(served), countingEach(ctx, "withdrawing", len(served), func(g tapestry.GUID, err error) {
+	_, err := a.d.node.UnpublishObjects(ctx, content.App, slices.Values(served), withProgress(ctx, "withdrawing", len(served), func(g tapestry.GUID, err error) {
 		if err == nil {
 			reply.GUIDs = append(reply.GUIDs, g)
 		} else {
-			reply.Failed = append(reply.Failed, control.Failure{GUID: g, Path: a.d.shelf.Name(g), Reason: err.Error()})
+			reply.Failed = append(reply.Failed, control.Failure{GUID: g, Path: a.d.index.Name(g), Reason: err.Error()})
 		}
 	}))
 	a.d.drop(reply.GUIDs)
@@ -39,14 +39,14 @@ func (a *api) Unpublish(ctx context.Context, q control.UnpublishRequest) (contro
 	return reply, nil
 }
 
-// takeBack takes files off the shelf if others with the same bytes can be served in their place. It
-// returns the objects of the rest, which are to be withdrawn.
-func (a *api) takeBack(ctx context.Context, files []control.Object, reply *control.UnpublishReply) (whole []tapestry.GUID) {
+// removeFiles removes files from the file index if another file with the same content can serve
+// their object. It returns the remaining objects, which the caller must withdraw.
+func (a *api) removeFiles(ctx context.Context, files []control.Object, reply *control.UnpublishReply) (whole []tapestry.GUID) {
 	var old, others []content.Item
 	guids, names := byObject(files)
 	left := map[tapestry.GUID][]content.Item{}
 	for _, g := range guids {
-		gone, stay := a.d.shelf.Split(g, names[g])
+		gone, stay := a.d.index.Split(g, names[g])
 		served := slices.IndexFunc(stay, func(i content.Item) bool { return i.Check() == nil })
 		if served < 0 {
 			whole = append(whole, g)
@@ -65,13 +65,14 @@ func (a *api) takeBack(ctx context.Context, files []control.Object, reply *contr
 		}
 		return whole
 	}
-	for g, items := range left { // unordered: they do not touch each other
-		a.d.shelf.Keep(g, items)
+	for g, items := range left { // unordered: the objects are independent
+		a.d.index.Keep(g, items)
 	}
 	return whole
 }
 
-// byObject returns the objects of files in their order, and the names of the files of each.
+// byObject groups files by object. It returns the GUIDs in order of first appearance, and the set
+// of paths for each.
 func byObject(files []control.Object) (guids []tapestry.GUID, names map[tapestry.GUID]map[string]bool) {
 	names = map[tapestry.GUID]map[string]bool{}
 	for _, f := range files {

@@ -24,28 +24,28 @@ import (
 )
 
 const (
-	// witnessApp is the application by which a daemon asks its neighbors how they see it.
+	// witnessApp is the application ID under which daemons serve the probe.
 	witnessApp tapestry.AppID = "doctor"
-	// maxTried is how many addresses a witness dials.
-	maxTried = 8
-	// maxQuestion is the size in bytes of the largest question that a witness reads.
-	maxQuestion = 16 << 10
-	// dialTime is how long an address may take to answer a witness.
-	dialTime = 5 * time.Second
-	// witnessTime is how long a witness may take for everything.
-	witnessTime = dialTime + 3*time.Second
+	// maxDials is the maximum number of addresses that the server dials per request.
+	maxDials = 8
+	// maxMessageSize limits a request, and the responses to it, in bytes.
+	maxMessageSize = 16 << 10
+	// dialTimeout bounds the server's dials.
+	dialTimeout = 5 * time.Second
+	// probeTimeout bounds a whole probe, on both sides.
+	probeTimeout = dialTimeout + 3*time.Second
 )
 
-// greeting is the first answer of a witness. A second one lists the addresses that it has tried.
+// greeting is the server's first response. The second one lists the results of its dials.
 type greeting struct {
 	Time   time.Time `json:"time"`
 	SeenAs string    `json:"seen_as"`
 }
 
-// witness answers daemons that want to know how they look from here.
+// witness responds to the probes of other daemons.
 type witness struct {
 	d    *Daemon
-	busy sync.Mutex // held while addresses are dialed
+	busy sync.Mutex // held while dialing, so that only one probe dials at a time
 }
 
 var (
@@ -53,21 +53,22 @@ var (
 	_ tapestry.StreamHandler = (*witness)(nil)
 )
 
-// Deliver refuses messages. Only a stream shows from which address a node is connected.
+// Deliver rejects all messages, because only a stream reveals the requester's IP address.
 func (w *witness) Deliver(context.Context, tapestry.Message) ([]byte, error) {
-	return nil, errors.New("the doctor answers over streams only")
+	return nil, errors.New("dial-back probes require a stream")
 }
 
-// Stream tells the time and the IP address of the node at the other end. It then dials those of
-// the addresses in the question that have this IP, so that no node can have others dialed.
+// Stream serves one probe. It responds with the local time and the requester's observed IP address,
+// and then dials the requested addresses that have this IP. The restriction keeps a requester from
+// directing dials at third parties.
 func (w *witness) Stream(ctx context.Context, _ tapestry.GUID, s network.Stream) {
 	defer s.Close()
-	ctx, cancel := context.WithTimeout(ctx, witnessTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	// A stream without deadlines ends with ctx.
-	_ = s.SetDeadline(time.Now().Add(witnessTime))
+	// Ignore the error: a stream that does not support deadlines ends with ctx.
+	_ = s.SetDeadline(time.Now().Add(probeTimeout))
 	var addrs []string
-	if err := json.NewDecoder(io.LimitReader(s, maxQuestion)).Decode(&addrs); err != nil {
+	if err := json.NewDecoder(io.LimitReader(s, maxMessageSize)).Decode(&addrs); err != nil {
 		return
 	}
 	ip := ipOf(s.Conn().RemoteMultiaddr())
@@ -80,11 +81,11 @@ func (w *witness) Stream(ctx context.Context, _ tapestry.GUID, s network.Stream)
 		return
 	}
 	defer w.busy.Unlock()
-	// If the other node is gone, nobody is left to get the answer.
+	// A write error means that the requester has disconnected.
 	_ = answer.Encode(w.d.dialBack(ctx, s.Conn().RemotePeer(), withIP(addrs, ip)))
 }
 
-// ipOf returns the IP address in a, and nil if there is none, or if a is that of a relay.
+// ipOf returns the IP address in a, or nil if a has none or is a relay address.
 func ipOf(a multiaddr.Multiaddr) net.IP {
 	if _, err := a.ValueForProtocol(multiaddr.P_CIRCUIT); err == nil {
 		return nil
@@ -96,19 +97,19 @@ func ipOf(a multiaddr.Multiaddr) net.IP {
 	return ip
 }
 
-// withIP returns the addresses that have this IP, at most maxTried.
+// withIP returns up to maxDials of the addresses that have the given IP.
 func withIP(addrs []string, ip net.IP) (all []multiaddr.Multiaddr) {
 	for _, text := range addrs {
 		a, err := multiaddr.NewMultiaddr(text)
-		if err == nil && ip != nil && ip.Equal(ipOf(a)) && len(all) < maxTried {
+		if err == nil && ip != nil && ip.Equal(ipOf(a)) && len(all) < maxDials {
 			all = append(all, a)
 		}
 	}
 	return all
 }
 
-// dialBack dials a node at each of the addresses. It uses a host of its own: a firewall lets in
-// what comes from a port to which the node has sent something before.
+// dialBack dials p at each address. It uses a fresh host with new source ports, because a stateful
+// firewall would admit packets from a port that p has already sent to.
 func (d *Daemon) dialBack(ctx context.Context, p peer.ID, addrs []multiaddr.Multiaddr) []control.Tried {
 	all := make([]control.Tried, len(addrs))
 	if len(addrs) == 0 {
@@ -123,7 +124,7 @@ func (d *Daemon) dialBack(ctx context.Context, p peer.ID, addrs []multiaddr.Mult
 		return nil
 	}
 	defer h.Close()
-	ctx, cancel := context.WithTimeout(ctx, dialTime)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	var dialing sync.WaitGroup
 	for i, a := range addrs {
@@ -139,8 +140,8 @@ func (d *Daemon) dialBack(ctx context.Context, p peer.ID, addrs []multiaddr.Mult
 	return all
 }
 
-// dial opens a connection for a moment. It asks the transport, because the host itself would use
-// one connection for all addresses.
+// dial opens a connection and closes it again. It calls the transport directly, because the host
+// would reuse one connection for all addresses.
 func dial(ctx context.Context, h host.Host, p peer.ID, a multiaddr.Multiaddr) error {
 	all, ok := h.Network().(interface {
 		TransportForDialing(a multiaddr.Multiaddr) transport.Transport
@@ -159,9 +160,10 @@ func dial(ctx context.Context, h host.Host, p peer.ID, a multiaddr.Multiaddr) er
 	return conn.Close()
 }
 
-// askWitness asks a neighbor.
+// askWitness asks the neighbor p for its clock and for this node's observed IP address, and to dial
+// this node at addrs.
 func (d *Daemon) askWitness(ctx context.Context, p peer.ID, addrs []string) (m control.Member, err error) {
-	ctx, cancel := context.WithTimeout(ctx, witnessTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	s, err := d.node.OpenStreamTo(ctx, peer.AddrInfo{ID: p}, tapestry.GUID{}, witnessApp)
 	if err != nil {
@@ -173,46 +175,47 @@ func (d *Daemon) askWitness(ctx context.Context, p peer.ID, addrs []string) (m c
 	if err := json.NewEncoder(s).Encode(addrs); err != nil {
 		return m, err
 	}
-	answers := json.NewDecoder(io.LimitReader(s, maxQuestion))
+	answers := json.NewDecoder(io.LimitReader(s, maxMessageSize))
 	var hello greeting
 	if err := answers.Decode(&hello); err != nil {
 		return m, err
 	}
-	m = control.Member{Peer: p.String(), AheadS: ahead(hello.Time, sent, time.Now()).Seconds(), SeenAs: hello.SeenAs, Here: isHere(s.Conn())}
-	// A witness that is busy with others ends here.
+	m = control.Member{Peer: p.String(), AheadS: clockOffset(hello.Time, sent, time.Now()).Seconds(), SeenAs: hello.SeenAs, Here: isLocal(s.Conn())}
+	// A server that is busy with another probe closes the stream after the greeting.
 	if err := answers.Decode(&m.Tried); err != nil && !errors.Is(err, io.EOF) {
 		return m, err
 	}
-	return m, checkAnswer(m, addrs)
+	return m, checkResponse(m, addrs)
 }
 
-// checkAnswer refuses what no honest witness says. Parts of its answer stand in lines that people
-// type, also with sudo.
-func checkAnswer(m control.Member, asked []string) error {
-	if ip, err := netip.ParseAddr(m.SeenAs); (err != nil || ip.Zone() != "") && m.SeenAs != "" { // a zone may be any text
-		return fmt.Errorf("it has seen this node at %q, which is no IP address", m.SeenAs)
+// checkResponse rejects responses that an honest server cannot send. This prevents command
+// injection: parts of the response appear in commands that doctor suggests, some with sudo.
+func checkResponse(m control.Member, requested []string) error {
+	if ip, err := netip.ParseAddr(m.SeenAs); (err != nil || ip.Zone() != "") && m.SeenAs != "" { // an IPv6 zone can hold arbitrary text
+		return fmt.Errorf("observed address %q is not an IP address", m.SeenAs)
 	}
 	for _, t := range m.Tried {
-		if !slices.Contains(asked, t.Addr) {
-			return fmt.Errorf("it has tried %q, which it was not asked to", t.Addr)
+		if !slices.Contains(requested, t.Addr) {
+			return fmt.Errorf("response lists %q, which was not requested", t.Addr)
 		}
 	}
 	return nil
 }
 
-// ahead returns by how much the clock is ahead that showed t at some time between sent and came.
-func ahead(t, sent, came time.Time) time.Duration {
+// clockOffset returns the smallest offset of a remote clock that is consistent with its showing t
+// at some point between sent and received. A positive offset means that the remote clock is ahead.
+func clockOffset(t, sent, received time.Time) time.Duration {
 	switch {
-	case t.Before(sent.Round(0)): // Round drops the monotonic clock, which other machines do not share
+	case t.Before(sent.Round(0)): // Round(0) strips the monotonic reading, which is local to this host
 		return t.Sub(sent)
-	case t.After(came.Round(0)):
-		return t.Sub(came)
+	case t.After(received.Round(0)):
+		return t.Sub(received)
 	}
 	return 0
 }
 
-// isHere reports whether the other end of a connection is on this machine.
-func isHere(c network.Conn) bool {
+// isLocal reports whether the remote end of c is on this host.
+func isLocal(c network.Conn) bool {
 	ip := ipOf(c.RemoteMultiaddr())
 	own, err := net.InterfaceAddrs()
 	return err == nil && ip != nil && slices.ContainsFunc(own, func(a net.Addr) bool {

@@ -9,15 +9,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// A node must not be able to have its neighbors dial anybody else.
-func TestAWitnessDialsOnlyWhoAsks(t *testing.T) {
+// A requester must not be able to direct dials at third parties.
+func TestServerDialsOnlyRequesterIP(t *testing.T) {
 	const relay = "/ip4/192.0.2.9/tcp/1/p2p/12D3KooWKAbfxVahK6PpvCbB6dsRpoutJ39GzQa98sqHtC1cWpej/p2p-circuit"
 	addrs := []string{
 		"/ip4/192.0.2.7/udp/4160/quic-v1", "/ip4/192.0.2.8/tcp/4160", "/dns4/example.org/tcp/4160", relay, "nonsense",
 		"/ip4/192.0.2.7/tcp/4160", "/ip6/::ffff:192.0.2.7/tcp/4161",
 	}
-	asker := ipOf(multiaddr.StringCast("/ip4/192.0.2.7/udp/31000/quic-v1"))
-	if got := fmt.Sprint(withIP(addrs, asker)); got != "[/ip4/192.0.2.7/udp/4160/quic-v1 /ip4/192.0.2.7/tcp/4160 /ip6/::ffff:192.0.2.7/tcp/4161]" {
+	requester := ipOf(multiaddr.StringCast("/ip4/192.0.2.7/udp/31000/quic-v1"))
+	if got := fmt.Sprint(withIP(addrs, requester)); got != "[/ip4/192.0.2.7/udp/4160/quic-v1 /ip4/192.0.2.7/tcp/4160 /ip6/::ffff:192.0.2.7/tcp/4161]" {
 		t.Errorf("dials %s", got)
 	}
 	if ip := ipOf(multiaddr.StringCast(relay)); ip != nil {
@@ -26,28 +26,28 @@ func TestAWitnessDialsOnlyWhoAsks(t *testing.T) {
 	if got := withIP(addrs, nil); len(got) > 0 {
 		t.Errorf("dials %v for a node without an address", got)
 	}
-	for range 2 * maxTried {
+	for range 2 * maxDials {
 		addrs = append(addrs, addrs[0])
 	}
-	if got := withIP(addrs, asker); len(got) != maxTried {
-		t.Errorf("dials %d addresses, want %d", len(got), maxTried)
+	if got := withIP(addrs, requester); len(got) != maxDials {
+		t.Errorf("dials %d addresses, want %d", len(got), maxDials)
 	}
 }
 
-func TestAClockIsOffOnlyByWhatTheRoundTripDoesNotExplain(t *testing.T) {
+func TestClockOffset(t *testing.T) {
 	sent := time.Now()
-	came := sent.Add(time.Second)
+	received := sent.Add(time.Second)
 	for at, want := range map[time.Duration]time.Duration{
 		-time.Minute: -time.Minute, 0: 0, 500 * time.Millisecond: 0, time.Second: 0, time.Minute: 59 * time.Second,
 	} {
-		if got := ahead(sent.Add(at).Round(0), sent, came); got != want {
-			t.Errorf("the clock shows %v after the question: ahead by %v, want %v", at, got, want)
+		if got := clockOffset(sent.Add(at).Round(0), sent, received); got != want {
+			t.Errorf("the clock shows %v after the request: ahead by %v, want %v", at, got, want)
 		}
 	}
 }
 
-// What a neighbor says must not get into the lines that doctor has people type.
-func TestAWitnessIsBelievedAboutWhatItWasAsked(t *testing.T) {
+// A neighbor's response must not inject text into the commands that doctor suggests.
+func TestCheckResponse(t *testing.T) {
 	asked := []string{"/ip4/192.0.2.7/tcp/4160"}
 	for _, c := range []struct {
 		seen, tried string
@@ -56,7 +56,7 @@ func TestAWitnessIsBelievedAboutWhatItWasAsked(t *testing.T) {
 		{"192.0.2.7", asked[0], true}, {"2001:db8::7", asked[0], true}, {"", asked[0], true},
 		{"192.0.2.7; reboot", asked[0], false}, {"fe80::1%x;reboot", asked[0], false}, {"192.0.2.7", "TCP 1 -j ACCEPT; reboot", false}, {"192.0.2.7", "/ip4/192.0.2.7/tcp/22", false},
 	} {
-		err := checkAnswer(control.Member{SeenAs: c.seen, Tried: []control.Tried{{Addr: c.tried}}}, asked)
+		err := checkResponse(control.Member{SeenAs: c.seen, Tried: []control.Tried{{Addr: c.tried}}}, asked)
 		if (err == nil) != c.right {
 			t.Errorf("seen as %q, tried %q: %v", c.seen, c.tried, err)
 		}

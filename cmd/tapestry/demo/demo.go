@@ -1,6 +1,6 @@
-// Package demo shows the overlay at work. It starts real hosts on loopback in one process. They
-// publish the files of a folder, fetch them from each other and check every byte. Then a third of
-// the hosts crash, and the others fetch the files again.
+// Package demo runs a small overlay of real libp2p hosts on loopback, in one process. The nodes
+// publish the files of a directory, fetch them from each other and verify them. Then a third of the
+// nodes crash, and the survivors fetch the files again.
 package demo
 
 import (
@@ -15,20 +15,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
 
-// patience is the default of Config.Timeout. It is long enough for a busy machine, and for the
-// overlay to notice that a server has died.
-const patience = time.Minute
+// defaultTimeout is the default of Config.Timeout. It allows for a loaded host and for the overlay
+// to detect a crashed server.
+const defaultTimeout = time.Minute
 
-// Config says what the demo does.
+// Config configures the demo.
 type Config struct {
 	Nodes    int    // hosts to start, at least 2
-	Replicas int    // servers of each object, at least 1 and fewer than Nodes
-	Seed     uint64 // sets all random choices except the hosts' identities
-	Files    fs.FS  // what to publish
-	// Timeout is how long a host may take to join, to publish, to answer a message, or to get a file.
-	// 0 means one minute.
+	Replicas int    // servers per object, at least 1 and fewer than Nodes
+	Seed     uint64 // seeds all random choices except the hosts' keys
+	Files    fs.FS  // the files to publish
+	// Timeout bounds each join, publish, message and download. 0 means one minute.
 	Timeout time.Duration
-	// Progress is called with the progress of a stage. It may be nil. Calls do not overlap.
+	// Progress, if non-nil, is called with the progress of each stage. It is not called concurrently.
 	Progress func(stage string, done, total int)
 }
 
@@ -49,23 +48,23 @@ func (c Config) Validate() error {
 type Report struct {
 	Nodes        int     `json:"nodes"`
 	Objects      int     `json:"objects"`
-	Fetched      int     `json:"fetched"`       // objects that arrived completely
-	Verified     int     `json:"verified"`      // fetched objects with the right hash
-	NearestRatio float64 `json:"nearest_ratio"` // share of the fetches that the nearest server served, see measure
+	Fetched      int     `json:"fetched"`       // objects that were downloaded completely
+	Verified     int     `json:"verified"`      // fetched objects with the correct hash
+	NearestRatio float64 `json:"nearest_ratio"` // fraction of the fetches served by the nearest server
 	Stretch      Stretch `json:"stretch"`
-	AfterKill    Phase   `json:"after_kill"` // the same after a third of the nodes crashed
-	HopsMean     float64 `json:"hops_mean"`  // links between nodes that a message crossed to its server
+	AfterKill    Phase   `json:"after_kill"` // the fetches after a third of the nodes crashed
+	HopsMean     float64 `json:"hops_mean"`  // mean number of overlay hops to the server
 	WallS        float64 `json:"wall_s"`
 
 	Replicas  int      `json:"-"`
-	Bytes     int64    `json:"-"` // of all objects
-	Killed    int      `json:"-"` // nodes
-	Surviving int      `json:"-"` // objects that had a living server after the kill
+	Bytes     int64    `json:"-"` // total size of the objects
+	Killed    int      `json:"-"` // number of crashed nodes
+	Surviving int      `json:"-"` // objects that still had a live server after the crashes
 	Failures  []string `json:"-"`
 }
 
-// Stretch is the round-trip time of a message to an object, divided by that to its nearest server.
-// P50 is the median, P90 the 90th percentile.
+// Stretch is the round-trip time of a message to an object, divided by the direct round-trip time
+// to the object's nearest server. P50 is the median and P90 the 90th percentile.
 type Stretch struct {
 	P50 float64 `json:"p50"`
 	P90 float64 `json:"p90"`
@@ -77,27 +76,26 @@ type Phase struct {
 	Verified int `json:"verified"`
 }
 
-// Complete reports whether every object that had a living server was fetched and
-// verified.
+// Complete reports whether every object with a live server was fetched and verified.
 func (r Report) Complete() bool {
 	return r.Verified == r.Objects && r.AfterKill.Verified == r.Surviving && len(r.Failures) == 0
 }
 
-// errNothing is the error for a folder without files, which would prove nothing.
-var errNothing = errors.New("no regular files to publish")
+// errNoFiles is returned for an empty directory, with which the demo would prove nothing.
+var errNoFiles = errors.New("no regular files to publish")
 
-// Run runs the demo. It returns an error if the demo could not run. Failures of the overlay are in
-// the report.
+// Run runs the demo. It returns an error only if the demo could not run; failed overlay operations
+// are listed in the report.
 func Run(ctx context.Context, cfg Config) (Report, error) {
 	items, err := cfg.items()
 	if err != nil {
 		return Report{}, err
 	}
 	if cfg.Timeout == 0 {
-		cfg.Timeout = patience
+		cfg.Timeout = defaultTimeout
 	}
 	begin := time.Now()
-	s := &show{cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0))}
+	s := &cluster{cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0))}
 	defer s.close()
 	if err := s.start(ctx); err != nil {
 		return Report{}, err
@@ -107,20 +105,20 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	return r, ctx.Err()
 }
 
-// items returns the files to publish.
+// items validates the configuration and hashes the files to publish.
 func (c Config) items() ([]content.Item, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
 	items, err := content.HashAll(c.Files)
 	if err == nil && len(items) == 0 {
-		err = errNothing
+		err = errNoFiles
 	}
 	return items, err
 }
 
 // run publishes, fetches, kills nodes and fetches again.
-func (s *show) run(ctx context.Context, items []content.Item) Report {
+func (s *cluster) run(ctx context.Context, items []content.Item) Report {
 	r := Report{Nodes: s.cfg.Nodes, Objects: len(items), Replicas: s.cfg.Replicas}
 	for _, item := range items {
 		r.Bytes += item.Size
@@ -130,15 +128,15 @@ func (s *show) run(ctx context.Context, items []content.Item) Report {
 
 	before := s.fetch(ctx, "fetching", objects)
 	r.Fetched, r.Verified, r.HopsMean = before.fetched, before.verified, before.hopsMean()
-	quiet := s.measure(ctx, before.trips)
-	r.NearestRatio = quiet.nearest
-	r.Stretch = Stretch{P50: quantile(quiet.stretch, 0.5), P90: quantile(quiet.stretch, 0.9)}
+	measured := s.measure(ctx, before.downloads)
+	r.NearestRatio = measured.nearest
+	r.Stretch = Stretch{P50: quantile(measured.stretch, 0.5), P90: quantile(measured.stretch, 0.9)}
 
 	r.Killed = s.kill(s.cfg.Nodes / 3)
-	surviving := s.living(objects)
+	surviving := s.surviving(objects)
 	r.Surviving = len(surviving)
 	after := s.fetch(ctx, "fetching again", surviving)
 	r.AfterKill = Phase{after.fetched, after.verified}
-	r.Failures = slices.Concat(r.Failures, before.failures, quiet.failures, after.failures)
+	r.Failures = slices.Concat(r.Failures, before.failures, measured.failures, after.failures)
 	return r
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/demo"
 )
 
-// folder is a folder of small and large files.
-func folder() fs.FS {
+// testFiles returns a file system with small, large and empty files.
+func testFiles() fs.FS {
 	files := fstest.MapFS{"large": {Data: []byte(strings.Repeat("0123456789", 20_000))}, "empty": {}}
 	for i := range 20 {
 		files[fmt.Sprintf("some/%d", i)] = &fstest.MapFile{Data: fmt.Append(nil, "file ", i)}
@@ -23,10 +23,10 @@ func folder() fs.FS {
 	return files
 }
 
-func TestEveryFileArrivesBeforeAndAfterTheKill(t *testing.T) {
+func TestRunFetchesBeforeAndAfterCrashes(t *testing.T) {
 	stages := map[string]int{}
 	r, err := demo.Run(t.Context(), demo.Config{
-		Nodes: 9, Replicas: 2, Seed: 1, Files: folder(),
+		Nodes: 9, Replicas: 2, Seed: 1, Files: testFiles(),
 		Progress: func(stage string, done, total int) {
 			if done > total {
 				t.Errorf("%s: %d of %d", stage, done, total)
@@ -51,7 +51,7 @@ func TestEveryFileArrivesBeforeAndAfterTheKill(t *testing.T) {
 	}
 }
 
-func TestTheReportHasExactlyTheKeysPromised(t *testing.T) {
+func TestReportJSONKeys(t *testing.T) {
 	b, err := json.Marshal(demo.Report{Failures: []string{"x"}})
 	if err != nil {
 		t.Fatal(err)
@@ -69,10 +69,10 @@ func TestTheReportHasExactlyTheKeysPromised(t *testing.T) {
 	}
 }
 
-func TestAnIncompleteReportSaysSo(t *testing.T) {
+func TestReportComplete(t *testing.T) {
 	whole := demo.Report{Objects: 2, Verified: 2, Surviving: 1, AfterKill: demo.Phase{Verified: 1}}
 	if !whole.Complete() {
-		t.Error("a whole one does not")
+		t.Error("a complete report is reported as incomplete")
 	}
 	for _, spoil := range []func(*demo.Report){
 		func(r *demo.Report) { r.Verified = 1 },
@@ -80,17 +80,18 @@ func TestAnIncompleteReportSaysSo(t *testing.T) {
 		func(r *demo.Report) { r.Failures = []string{"x"} },
 	} {
 		r := whole
-		if spoil(&r); r.Complete() {
+		spoil(&r)
+		if r.Complete() {
 			t.Errorf("%+v is complete", r)
 		}
 	}
 }
 
-func TestWhatCannotBeShownIsAnError(t *testing.T) {
+func TestRunRejectsInvalidConfig(t *testing.T) {
 	for want, cfg := range map[string]demo.Config{
-		"nodes":            {Nodes: 1, Replicas: 1, Files: folder()},
-		"replicas: 0":      {Nodes: 3, Files: folder()},
-		"replicas: 3":      {Nodes: 3, Replicas: 3, Files: folder()},
+		"nodes":            {Nodes: 1, Replicas: 1, Files: testFiles()},
+		"replicas: 0":      {Nodes: 3, Files: testFiles()},
+		"replicas: 3":      {Nodes: 3, Replicas: 3, Files: testFiles()},
 		"no regular files": {Nodes: 3, Replicas: 1, Files: fstest.MapFS{}},
 	} {
 		if _, err := demo.Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
@@ -99,7 +100,7 @@ func TestWhatCannotBeShownIsAnError(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := demo.Run(ctx, demo.Config{Nodes: 3, Replicas: 1, Files: folder()}); err == nil {
+	if _, err := demo.Run(ctx, demo.Config{Nodes: 3, Replicas: 1, Files: testFiles()}); err == nil {
 		t.Error("a canceled demo ends without an error")
 	}
 }

@@ -12,36 +12,36 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
 
-// trip is one fetch: the client, the object, and the server.
-type trip struct {
+// download describes one fetch: the client, the object and the server that sent it.
+type download struct {
 	client *member
 	object object
 	from   tapestry.ID
 
-	served  time.Duration // round-trip time to the server that sent the file; 0 if it is not known
+	served  time.Duration // round-trip time to the server that sent the file; 0 if unknown
 	nearest time.Duration // round-trip time to the nearest server
 }
 
-// fetches is the result of one phase.
+// fetches accumulates the results of one phase.
 type fetches struct {
 	fetched, verified int
-	hops, hopsOf      int
-	trips             []*trip
+	hops, hopSamples  int
+	downloads         []*download
 	failures          []string
 }
 
-func (f *fetches) hopsMean() float64 { return float64(f.hops) / float64(max(1, f.hopsOf)) }
+func (f *fetches) hopsMean() float64 { return float64(f.hops) / float64(max(1, f.hopSamples)) }
 
-// fetch makes a random client fetch each object.
-func (s *show) fetch(ctx context.Context, stage string, objects []object) *fetches {
+// fetch downloads each object on a random client.
+func (s *cluster) fetch(ctx context.Context, stage string, objects []object) *fetches {
 	clients := s.clients(objects)
 	s.done = 0
 	var all fetches
-	work := make([]*trip, len(objects))
+	work := make([]*download, len(objects))
 	for i, o := range objects {
-		work[i] = &trip{client: clients[i], object: o}
+		work[i] = &download{client: clients[i], object: o}
 	}
-	each(work, func(t *trip) {
+	each(work, func(t *download) {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
 		got, err := content.Fetch(ctx, t.client.node, t.object.item.GUID, content.Nowhere{})
@@ -54,9 +54,9 @@ func (s *show) fetch(ctx context.Context, stage string, objects []object) *fetch
 	return &all
 }
 
-// add counts one fetch. A fetch without an error has checked the hash. If all bytes came but the
-// hash was wrong, the object counts as fetched, but not as verified.
-func (f *fetches) add(t *trip, got content.Fetched, err error) {
+// add records one fetch. A successful fetch has verified the hash. A complete download with a hash
+// mismatch counts as fetched but not as verified.
+func (f *fetches) add(t *download, got content.Fetched, err error) {
 	if err == nil || got.Size == t.object.item.Size {
 		f.fetched++
 	}
@@ -66,42 +66,41 @@ func (f *fetches) add(t *trip, got content.Fetched, err error) {
 	}
 	f.verified++
 	f.hops += got.Hops
-	f.hopsOf++
-	f.trips = append(f.trips, t)
+	f.hopSamples++
+	f.downloads = append(f.downloads, t)
 }
 
-// Two servers count as equally near if their round-trip times differ by less than this factor or
-// this time. On loopback a round trip takes some hundred microseconds, most of it waiting for the
-// processor.
+// Two servers count as equally near if their round-trip times differ by at most tieFactor or
+// tieMargin. On loopback a round trip takes a few hundred microseconds, most of it scheduling
+// delay.
 const (
-	tieShare = 1.2
-	tieTime  = time.Millisecond
+	tieFactor = 1.2
+	tieMargin = time.Millisecond
 )
 
-// measured compares what the overlay did with the best possible result.
-type measured struct {
-	nearest  float64   // share of the trips that the nearest server served
-	stretch  []float64 // sorted round-trip times of messages, divided by that to the nearest server
+// locality compares the overlay's choices of servers with the optimum.
+type locality struct {
+	nearest  float64   // fraction of the downloads served by the nearest server
+	stretch  []float64 // each message's round-trip time divided by that to the nearest server, sorted
 	failures []string
 }
 
-// measure measures the round-trip times from the clients to all servers of their objects, and then
-// sends messages to some of the objects, one after another. It runs after the fetches, so that it
-// does not slow them down.
-func (s *show) measure(ctx context.Context, trips []*trip) (m measured) {
+// measure pings all servers of each download's object from its client, and then times messages to
+// some of the objects sequentially. It runs after the fetches so that it does not slow them down.
+func (s *cluster) measure(ctx context.Context, downloads []*download) (m locality) {
 	s.done = 0
-	each(trips, func(t *trip) {
+	each(downloads, func(t *download) {
 		t.ping(ctx)
-		s.advance("measuring", 1, len(trips))
+		s.advance("measuring", 1, len(downloads))
 	})
 	near := 0
-	for _, t := range trips {
+	for _, t := range downloads {
 		if t.wasNearest() {
 			near++
 		}
 	}
-	m.nearest = float64(near) / float64(max(1, len(trips)))
-	for _, t := range trips[:min(len(trips), maxMessages)] {
+	m.nearest = float64(near) / float64(max(1, len(downloads)))
+	for _, t := range downloads[:min(len(downloads), maxMessages)] {
 		took, err := t.message(ctx, s.cfg.Timeout)
 		switch {
 		case err != nil:
@@ -114,9 +113,8 @@ func (s *show) measure(ctx context.Context, trips []*trip) (m measured) {
 	return m
 }
 
-// ping measures the round-trip time to all servers of the object. Each is the best of three libp2p
-// pings.
-func (t *trip) ping(ctx context.Context) {
+// ping measures the round-trip times from the client to all servers of the object.
+func (t *download) ping(ctx context.Context) {
 	for _, server := range t.object.servers {
 		rtt, ok := roundTrip(ctx, t.client, server)
 		if !ok {
@@ -131,26 +129,25 @@ func (t *trip) ping(ctx context.Context) {
 	}
 }
 
-// wasNearest reports whether the client's server was the nearest one. Another server may be nearer
-// by at most a fifth or a millisecond.
-func (t *trip) wasNearest() bool {
-	return t.served > 0 && t.served <= max(time.Duration(tieShare*float64(t.nearest)), t.nearest+tieTime)
+// wasNearest reports whether the file came from the nearest server, within tieFactor or tieMargin.
+func (t *download) wasNearest() bool {
+	return t.served > 0 && t.served <= max(time.Duration(tieFactor*float64(t.nearest)), t.nearest+tieMargin)
 }
 
-// maxMessages is how many messages are sent to measure their round-trip times.
+// maxMessages limits the number of messages that measure times.
 const maxMessages = 200
 
-// message sends a message to the object of a trip, and returns the time until its reply. Copies go
-// on several paths. It does no harm if more than one arrives.
-func (t *trip) message(ctx context.Context, patience time.Duration) (took time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// message sends a message to the download's object and returns its round-trip time. The message is
+// raced over several paths; duplicates are harmless.
+func (t *download) message(ctx context.Context, timeout time.Duration) (took time.Duration, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	began := time.Now()
 	_, err = t.client.node.RouteToObject(ctx, t.object.item.GUID, content.App, []byte("how far?"), tapestry.Raced())
 	return time.Since(began), err
 }
 
-// quantile returns the value that the share q of sorted does not exceed, or 0 if sorted is empty.
+// quantile returns the q-quantile of sorted, or 0 if sorted is empty.
 func quantile(sorted []float64, q float64) float64 {
 	if len(sorted) == 0 {
 		return 0
@@ -158,7 +155,7 @@ func quantile(sorted []float64, q float64) float64 {
 	return sorted[int(q*float64(len(sorted)-1))]
 }
 
-// roundTrip returns the best of three pings between two hosts.
+// roundTrip returns the fastest of three libp2p pings between two hosts.
 func roundTrip(ctx context.Context, from, to *member) (best time.Duration, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

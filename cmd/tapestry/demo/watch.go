@@ -16,23 +16,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/live"
 )
 
-// Watch starts the nodes, publishes the files, and shows them on a page until ctx ends. ready is
-// called with the page's URL.
+// Watch starts the nodes, publishes the files and serves the live page at address until ctx is
+// done. It calls ready with the page's URL.
 func Watch(ctx context.Context, cfg Config, address string, ready func(url string)) error {
 	items, err := cfg.items()
 	if err != nil {
 		return err
 	}
 	if cfg.Timeout == 0 {
-		cfg.Timeout = patience
+		cfg.Timeout = defaultTimeout
 	}
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return err
 	}
 	defer listener.Close()
-	s := &show{cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0)), zones: zones}
-	on := &stage{show: s}
+	s := &cluster{cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0)), zones: zones}
+	on := &stage{cluster: s}
 	defer on.close()
 	if err := s.start(ctx); err != nil {
 		return err
@@ -52,25 +52,25 @@ func Watch(ctx context.Context, cfg Config, address string, ready func(url strin
 	return nil
 }
 
-// zones are those of the nodes, in turn, so that the page has something to color.
+// zones are assigned to the nodes round-robin, so that the page has something to color.
 var zones = []string{"lisbon", "nairobi", "osaka", "quito"}
 
-// stage is a demo that the page may change.
+// stage implements live.Stage on top of a demo cluster.
 type stage struct {
-	*show
+	*cluster
 
 	mu      sync.Mutex // guards objects, and member.dead
 	objects []live.Object
 }
 
-// close stops all nodes. A request of the page may still be under way.
+// close stops all nodes. It takes the lock because a request from the page may still be in flight.
 func (s *stage) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.show.close()
+	s.cluster.close()
 }
 
-// at returns a living node: the one with this ID if there is one.
+// at returns the live node with the given ID, or any live node if there is no such node.
 func (s *stage) at(id string) (*member, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,14 +96,14 @@ func (s *stage) Look(ctx context.Context, at string) (live.View, error) {
 	return live.Of(ctx, m.node, objects)
 }
 
-// Search has a node search for an object by its name or identifier.
+// Search looks up an object, given by name or ID, from the node at.
 func (s *stage) Search(ctx context.Context, at, object string) (live.Search, error) {
 	m, err := s.at(at)
 	if err != nil {
 		return live.Search{}, err
 	}
 	g, err := content.ParseGUID(object)
-	if err != nil { // a name that is not on the list is a search for what is not there
+	if err != nil { // treat an unknown name as an absent object
 		g = tapestry.GUIDFromBytes([]byte(object))
 	}
 	s.mu.Lock()
@@ -119,7 +119,7 @@ func (s *stage) Search(ctx context.Context, at, object string) (live.Search, err
 	return live.Explain(ctx, m.node, g, content.App)
 }
 
-// Publish has some nodes serve an object with this name.
+// Publish publishes a new object with the given name on a few random nodes.
 func (s *stage) Publish(ctx context.Context, name string) error {
 	if name == "" {
 		return errors.New("the object needs a name")
@@ -142,17 +142,17 @@ func (s *stage) Publish(ctx context.Context, name string) error {
 	return nil
 }
 
-// Kill has a node die without a word.
+// Kill crashes a node.
 func (s *stage) Kill(_ context.Context, id string) error {
-	m, err := s.bury(id)
+	m, err := s.markDead(id)
 	if err == nil {
 		m.stop()
 	}
 	return err
 }
 
-// bury returns a living node, which counts as dead from then on.
-func (s *stage) bury(id string) (*member, error) {
+// markDead marks the live node with the given ID as dead and returns it.
+func (s *stage) markDead(id string) (*member, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, m := range s.nodes {

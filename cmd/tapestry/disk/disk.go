@@ -1,5 +1,5 @@
-// Package disk replaces files safely: after a power failure, either the old file or the complete
-// new one is there.
+// Package disk replaces files atomically and durably: after a power failure, the path holds either
+// the old file or the complete new one.
 package disk
 
 import (
@@ -10,11 +10,11 @@ import (
 	"syscall"
 )
 
-// fsync waits until a file or directory is on the disk. Tests replace it.
+// fsync flushes a file or directory to stable storage. Tests replace it.
 var fsync = (*os.File).Sync
 
-// Place moves f, which was written beside path, to path and closes it. It syncs the directory as
-// well. Without that, some file systems forget the new name in a power failure.
+// Place syncs and closes f, and renames it to path, which must be on the same file system. It also
+// syncs the directory; otherwise some file systems lose the rename in a power failure.
 func Place(f *os.File, path string) error {
 	if err := errors.Join(fsync(f), f.Close()); err != nil {
 		return err
@@ -25,8 +25,8 @@ func Place(f *os.File, path string) error {
 	return SyncDir(filepath.Dir(path))
 }
 
-// SyncDir waits until the names in a directory are on the disk. It ignores two errors: some file
-// systems cannot sync a directory, and some directories can be written but not read.
+// SyncDir flushes a directory's entries to stable storage. It succeeds without doing so if the file
+// system cannot sync directories, or if the directory is writable but not readable.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err == nil {

@@ -9,8 +9,9 @@ import (
 	"testing"
 )
 
-// watch records the names that are synced. Syncing a directory returns err.
-func watch(t *testing.T, err error) *[]string {
+// recordSyncs replaces fsync to record the names of the synced files. Syncing a directory returns
+// err.
+func recordSyncs(t *testing.T, err error) *[]string {
 	t.Helper()
 	real, synced := fsync, new([]string)
 	t.Cleanup(func() { fsync = real })
@@ -40,8 +41,8 @@ func place(t *testing.T, dir string) error {
 	return Place(f, filepath.Join(dir, "file"))
 }
 
-func TestTheFileIsSyncedBeforeItsNameAndTheDirectoryAfter(t *testing.T) {
-	synced, dir := watch(t, nil), t.TempDir()
+func TestPlaceSyncsFileThenDirectory(t *testing.T) {
+	synced, dir := recordSyncs(t, nil), t.TempDir()
 	if err := place(t, dir); err != nil {
 		t.Fatal(err)
 	}
@@ -53,12 +54,12 @@ func TestTheFileIsSyncedBeforeItsNameAndTheDirectoryAfter(t *testing.T) {
 	}
 }
 
-func TestADirectoryThatCannotBeSyncedIsNoError(t *testing.T) {
-	watch(t, &os.PathError{Op: "sync", Err: syscall.EINVAL})
+func TestPlaceIgnoresUnsupportedDirectorySync(t *testing.T) {
+	recordSyncs(t, &os.PathError{Op: "sync", Err: syscall.EINVAL})
 	if err := place(t, t.TempDir()); err != nil {
 		t.Error(err)
 	}
-	watch(t, &os.PathError{Op: "sync", Err: syscall.EIO})
+	recordSyncs(t, &os.PathError{Op: "sync", Err: syscall.EIO})
 	if err := place(t, t.TempDir()); !errors.Is(err, syscall.EIO) {
 		t.Errorf("a broken disk: %v", err)
 	}

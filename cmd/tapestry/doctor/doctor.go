@@ -1,5 +1,6 @@
-// Package doctor judges readings of a machine, of a daemon and of its overlay. For each check it
-// says whether all is well, and how to mend what is not. It reads nothing itself.
+// Package doctor diagnoses problems with a host, a daemon and its overlay. Each check evaluates
+// readings that the caller has collected, and suggests a fix for each problem. The package performs
+// no I/O of its own.
 package doctor
 
 import (
@@ -10,13 +11,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// Readings is what the checks look at.
+// Readings is the input of the checks.
 type Readings struct {
 	Machine control.Machine
-	Daemon  *Daemon // nil: none answers
+	Daemon  *Daemon // nil if no daemon is running
 }
 
-// Daemon is what a daemon has answered.
+// Daemon holds the readings obtained from a running daemon.
 type Daemon struct {
 	control.ExamineReply
 	Status control.StatusReply
@@ -30,22 +31,22 @@ type State string
 const (
 	OK      State = "ok"
 	Wrong   State = "wrong"
-	Unknown State = "unknown" // nothing could be read
+	Unknown State = "unknown" // the check's input was unavailable
 )
 
-// Finding is what a check has found.
+// Finding is one result of a check.
 type Finding struct {
 	Check string   `json:"check"`
 	State State    `json:"state"`
 	Text  string   `json:"text"`
-	Fix   []string `json:"fix,omitempty"` // lines to type, or to write into a file
+	Fix   []string `json:"fix,omitempty"` // commands to run, or lines to add to a file
 }
 
-// Judge makes all checks. A check that finds several faults has a finding for each.
+// Judge runs all checks. A check yields one finding per problem, so it may yield several.
 func Judge(r Readings) (all []Finding) {
 	d := r.Daemon
 	if d == nil {
-		all = append(all, Finding{"daemon", Unknown, "none answers, and the other checks need one", []string{"sudo systemctl start tapestry"}})
+		all = append(all, Finding{"daemon", Unknown, "not running; the remaining checks need a daemon", []string{"sudo systemctl start tapestry"}})
 		return append(append(all, buffers(r.Machine)), routes(r.Machine)...)
 	}
 	all = append(all, state(d.Status)...)
@@ -56,7 +57,7 @@ func Judge(r Readings) (all []Finding) {
 	return append(all, versions(*d)...)
 }
 
-// Faults counts the findings that are wrong.
+// Faults counts the findings whose state is Wrong.
 func Faults(all []Finding) (n int) {
 	for _, f := range all {
 		if f.State == Wrong {
@@ -66,19 +67,20 @@ func Faults(all []Finding) (n int) {
 	return n
 }
 
-// remedies has what to do about the troubles that a daemon reports, by a part of their text.
+// remedies maps substrings of the problems in a daemon's status to their fixes.
 var remedies = []struct{ part, fix string }{
-	{"to join an overlay", "tapestry status     # when a seed answers, the daemon joins by itself"},
-	{"the datastore takes no writes", "df -h               # make room: the daemon then goes on by itself"},
+	{"to join an overlay", "tapestry status     # the daemon joins as soon as a seed responds"},
+	{"the datastore takes no writes", "df -h               # free up space; the daemon then recovers"},
 	{"certificate", "tapestry reload     # with a new certificate (tapestry admit) in its file"},
 }
 
-// state reports what the daemon itself says is wrong.
+// state reports the problems that the daemon lists in its own status.
 func state(s control.StatusReply) (all []Finding) {
 	const check = "daemon"
 	for _, trouble := range s.Node.Troubles {
 		seeds, others := changedSeeds(trouble)
-		if all = append(all, seeds...); len(seeds) > 0 && !others {
+		all = append(all, seeds...)
+		if len(seeds) > 0 && !others {
 			continue
 		}
 		f := Finding{Check: check, State: Wrong, Text: strings.ReplaceAll(trouble, "\n", "; ")}
@@ -97,12 +99,12 @@ func state(s control.StatusReply) (all []Finding) {
 	case len(all) > 0:
 		return all
 	case !s.Node.Ready && s.Node.State != tapestry.ModeClient.String():
-		return []Finding{{check, Wrong, "it is no member of an overlay yet: " + s.Node.State, []string{"tapestry status --wait     # the checks below may say what it waits for"}}}
+		return []Finding{{check, Wrong, "has not joined an overlay yet: " + s.Node.State, []string{"tapestry status --wait     # the checks below may show the cause"}}}
 	}
 	return []Finding{{Check: check, State: OK, Text: fmt.Sprintf("%s, %s", s.Node.State, count(s.Node.Links, "link"))}}
 }
 
-// count formats a number with its noun.
+// count formats n with the singular or plural of noun.
 func count(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun

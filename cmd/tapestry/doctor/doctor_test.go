@@ -17,7 +17,7 @@ const (
 	seedPeer = "/p2p/12D3KooWKAbfxVahK6PpvCbB6dsRpoutJ39GzQa98sqHtC1cWpej"
 )
 
-// healthy returns the readings of a daemon with which nothing is wrong.
+// healthy returns the readings of a daemon without problems.
 func healthy() doctor.Readings {
 	members := make([]control.Member, 3)
 	for i := range members {
@@ -41,7 +41,7 @@ func healthy() doctor.Readings {
 	}
 }
 
-func TestNothingIsWrong(t *testing.T) {
+func TestHealthyDaemon(t *testing.T) {
 	all := doctor.Judge(healthy())
 	var checks []string
 	for _, f := range all {
@@ -59,7 +59,7 @@ func TestNothingIsWrong(t *testing.T) {
 	}
 }
 
-func TestEachFaultHasALineThatMendsIt(t *testing.T) {
+func TestFaultsHaveFixes(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault            func(m *control.Machine, d *doctor.Daemon)
 		check, text, fix string
@@ -71,7 +71,7 @@ func TestEachFaultHasALineThatMendsIt(t *testing.T) {
 			d.Members = d.Members[:1]
 			d.Members[0].AheadS = -300
 		}, "clock", "5m0s ahead of 1 neighbor", "on both machines"},
-		"clock of another": {func(_ *control.Machine, d *doctor.Daemon) {
+		"neighbor's clock": {func(_ *control.Machine, d *doctor.Daemon) {
 			d.Members[2].AheadS = -300
 		}, "clock", "the clock of p3 is off by 5m0s", "on that machine"},
 		"UDP buffers": {func(m *control.Machine, _ *doctor.Daemon) {
@@ -90,7 +90,7 @@ func TestEachFaultHasALineThatMendsIt(t *testing.T) {
 			for i := range d.Members {
 				d.Members[i].Tried[0].Failure = "timeout"
 			}
-			d.Members = append(d.Members, control.Member{Here: true, Tried: []control.Tried{{Addr: quicAddr}}}) // no firewall is between
+			d.Members = append(d.Members, control.Member{Here: true, Tried: []control.Tried{{Addr: quicAddr}}}) // a local neighbor bypasses the firewall
 		}, "ports", "UDP 4160 is closed to others", "sudo iptables -I INPUT -p udp --dport 4160 -j ACCEPT"},
 		"TCP port": {func(_ *control.Machine, d *doctor.Daemon) {
 			for i := range d.Members {
@@ -119,9 +119,9 @@ func TestEachFaultHasALineThatMendsIt(t *testing.T) {
 			d.Status.Node.Troubles = []string{"the last try to join an overlay has failed: tapestry: join: context deadline exceeded: seed 12D3old: " +
 				tcpAddr + ": failed to negotiate security protocol: peer id mismatch: expected 12D3old, but remote key matches 12D3new"}
 		}, "daemon", "the seed at " + tcpAddr + " is not 12D3old any more", "--seed " + tcpAddr + "/p2p/12D3new"},
-		"no member": {func(_ *control.Machine, d *doctor.Daemon) {
+		"not joined": {func(_ *control.Machine, d *doctor.Daemon) {
 			d.Status.Node.State, d.Status.Node.Ready = "joining", false
-		}, "daemon", "no member of an overlay yet: joining", "tapestry status --wait"},
+		}, "daemon", "has not joined an overlay yet: joining", "tapestry status --wait"},
 		"IPFS node": {func(_ *control.Machine, d *doctor.Daemon) {
 			d.Status.IPFS = &control.IPFSNode{Trouble: "connection refused"}
 		}, "daemon", "the IPFS node does not answer: connection refused", "ipfs daemon"},
@@ -142,8 +142,8 @@ func TestEachFaultHasALineThatMendsIt(t *testing.T) {
 	}
 }
 
-// checkWidth checks that the lines to type fit a terminal, except those with addresses. The others
-// are broken where they are shown.
+// checkWidth checks that the suggested fixes fit in 80 columns, unless they contain addresses. The
+// other lines are wrapped on output.
 func checkWidth(t *testing.T, all []doctor.Finding) {
 	t.Helper()
 	var text strings.Builder
@@ -155,8 +155,9 @@ func checkWidth(t *testing.T, all []doctor.Finding) {
 	}
 }
 
-// A seed has a new key, and two addresses. Another one cannot be reached.
-func TestNoFailedSeedIsHidden(t *testing.T) {
+// One seed, listed with two addresses, has a new key, and another is unreachable. Both are
+// reported.
+func TestSeedFailuresAreAllReported(t *testing.T) {
 	r := healthy()
 	mismatch := ": failed to negotiate security protocol: peer id mismatch: expected 12D3a, but remote key matches 12D3b"
 	r.Daemon.Status.Node.Troubles = []string{"the last try to join an overlay has failed: tapestry: join: seed 12D3a: " + quicAddr + mismatch + ", " + tcpAddr + mismatch +
@@ -167,7 +168,7 @@ func TestNoFailedSeedIsHidden(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeReadIsNoFault(t *testing.T) {
+func TestMissingReadingsAreUnknown(t *testing.T) {
 	r := healthy()
 	*r.Daemon = doctor.Daemon{Status: r.Daemon.Status}
 	r.Machine.UDPBuffer = 0
@@ -184,7 +185,7 @@ func TestWhatCannotBeReadIsNoFault(t *testing.T) {
 	}
 }
 
-func TestSmallPacketsAreFineWhereQUICWorks(t *testing.T) {
+func TestMTUIsFineIfQUICIsConnected(t *testing.T) {
 	r := healthy()
 	r.Machine.Routes[0].MTU, r.Machine.Routes[0].Open = 1280, true
 	if all := doctor.Judge(r); doctor.Faults(all) > 0 {
@@ -192,13 +193,13 @@ func TestSmallPacketsAreFineWhereQUICWorks(t *testing.T) {
 	}
 }
 
-func TestPortsThatNobodyNeedsToReach(t *testing.T) {
+func TestPortsOfClientOrAnnouncedAddress(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(d *doctor.Daemon)
 		state  doctor.State
 	}{
 		"a client":          {func(d *doctor.Daemon) { d.Mode = "client" }, doctor.OK},
-		"announced by hand": {func(d *doctor.Daemon) { d.Announced = true }, doctor.Unknown},
+		"explicit announce": {func(d *doctor.Daemon) { d.Announced = true }, doctor.Unknown},
 	} {
 		r := healthy()
 		r.Daemon.Members = []control.Member{{SeenAs: "203.0.113.5", Tried: []control.Tried{}}}
@@ -211,7 +212,7 @@ func TestPortsThatNobodyNeedsToReach(t *testing.T) {
 	}
 }
 
-func TestWithoutADaemonTheMachineIsChecked(t *testing.T) {
+func TestHostChecksWithoutDaemon(t *testing.T) {
 	r := healthy()
 	r.Daemon, r.Machine.UDPBuffer = nil, 1
 	all := doctor.Judge(r)

@@ -13,19 +13,19 @@ import (
 
 const portsCheck = "ports"
 
-// ports checks whether others can open connections to the node.
+// ports checks whether other nodes can connect to this node.
 func ports(d Daemon) (all []Finding) {
 	if d.Mode == tapestry.ModeClient.String() {
-		return []Finding{{Check: portsCheck, State: OK, Text: "not needed by a client: others reach it by way of its routers"}}
+		return []Finding{{Check: portsCheck, State: OK, Text: "not needed: a client is reached through its routers"}}
 	}
-	members, from := able(d.Members)
+	members, from := dialers(d.Members)
 	if len(members) == 0 {
-		return []Finding{{Check: portsCheck, State: Unknown, Text: "no neighbor has answered that could try them"}}
+		return []Finding{{Check: portsCheck, State: Unknown, Text: "no neighbor was available to dial this node"}}
 	}
 	if !slices.ContainsFunc(members, func(m control.Member) bool { return len(m.Tried) > 0 }) {
 		return []Finding{notAnnounced(d, members[0].SeenAs)}
 	}
-	open, failures := tried(members)
+	open, failures := classifyPorts(members)
 	for _, port := range slices.Sorted(maps.Keys(failures)) {
 		protocol, number, _ := strings.Cut(port, " ")
 		all = append(all, Finding{
@@ -39,9 +39,9 @@ func ports(d Daemon) (all []Finding) {
 	return all
 }
 
-// able returns the neighbors that could dial this node, and where they are. Those on other machines
-// count, if there are any.
-func able(members []control.Member) (all []control.Member, from string) {
+// dialers returns the neighbors that completed a dial-back probe, and a phrase for their location.
+// If any of them is on another host, the local ones are ignored.
+func dialers(members []control.Member) (all []control.Member, from string) {
 	all = slices.DeleteFunc(slices.Clone(members), func(m control.Member) bool { return m.Tried == nil })
 	remote := slices.DeleteFunc(slices.Clone(all), func(m control.Member) bool { return m.Here })
 	if len(remote) > 0 {
@@ -50,15 +50,15 @@ func able(members []control.Member) (all []control.Member, from string) {
 	return all, "from this machine; there is no neighbor elsewhere"
 }
 
-// tried sorts the ports that were dialed, such as "UDP 4160". A port is open if anybody has reached
-// it: another one may have had a fault of its own. A port of UDP that packets of QUIC do not fit
-// through is left out.
-func tried(members []control.Member) (open []string, failures map[string]bool) {
+// classifyPorts splits the dialed ports, such as "UDP 4160", into open and closed ones. A port is
+// open if any neighbor reached it, because a failed dial may be the neighbor's own problem. UDP
+// failures that a small MTU explains are ignored.
+func classifyPorts(members []control.Member) (open []string, failures map[string]bool) {
 	failures = map[string]bool{}
 	for _, m := range members {
 		for _, t := range m.Tried {
 			port := portOf(t.Addr)
-			narrow := t.MTU > 0 && t.MTU < needs(t.Addr) && strings.HasPrefix(port, "UDP")
+			narrow := t.MTU > 0 && t.MTU < requiredMTU(t.Addr) && strings.HasPrefix(port, "UDP")
 			switch {
 			case t.Failure != "" && !narrow:
 				failures[port] = true
@@ -74,7 +74,7 @@ func tried(members []control.Member) (open []string, failures map[string]bool) {
 	return open, failures
 }
 
-// portOf returns the protocol and the port of an address.
+// portOf returns the protocol and port of an address, such as "TCP 4160".
 func portOf(addr string) string {
 	a, err := multiaddr.NewMultiaddr(addr)
 	if err != nil {
@@ -83,15 +83,15 @@ func portOf(addr string) string {
 	if port, err := a.ValueForProtocol(multiaddr.P_UDP); err == nil {
 		return "UDP " + port
 	}
-	port, _ := a.ValueForProtocol(multiaddr.P_TCP) // there are no others
+	port, _ := a.ValueForProtocol(multiaddr.P_TCP) // every address that is not UDP is TCP
 	return "TCP " + port
 }
 
-// notAnnounced says that others see the node at an IP address that it does not announce. So it is
-// behind port forwarding, a NAT or the network of a container.
+// notAnnounced returns the finding for a node whose observed IP address is not among its advertised
+// ones, which indicates port forwarding, NAT or a container network.
 func notAnnounced(d Daemon, seen string) Finding {
-	if d.Announced { // what comes in may well take another way than what goes out
-		return Finding{Check: portsCheck, State: Unknown, Text: "neighbors see this node at " + seen + ", and dial no other address to try it"}
+	if d.Announced { // inbound and outbound traffic may use different addresses
+		return Finding{Check: portsCheck, State: Unknown, Text: "neighbors see this node at " + seen + ", and probe no other address"}
 	}
 	port := "4160"
 	if len(d.Status.Addrs) > 0 {
@@ -103,7 +103,8 @@ func notAnnounced(d Daemon, seen string) Finding {
 	}
 }
 
-// versions lists the versions in the overlay, and the nodes that this one cannot speak with.
+// versions lists the versions running in the overlay, or the nodes whose protocol version is
+// incompatible.
 func versions(d Daemon) (all []Finding) {
 	const check = "versions"
 	for _, conflict := range d.Status.Node.VersionConflicts {
@@ -116,9 +117,9 @@ func versions(d Daemon) (all []Finding) {
 	for _, n := range d.Nodes {
 		nodes[n.Attributes["version"]]++
 	}
-	delete(nodes, "") // programs that do not say theirs
+	delete(nodes, "") // nodes that do not advertise a version
 	if len(nodes) == 0 {
-		return []Finding{{Check: check, State: Unknown, Text: "no node has told its version"}}
+		return []Finding{{Check: check, State: Unknown, Text: "no node has reported its version"}}
 	}
 	var texts []string
 	for _, version := range slices.Sorted(maps.Keys(nodes)) {

@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// Print writes a line for each finding, with a tab before its text, and below a fault the lines
-// that mend it.
+// Print writes one line per finding, with a tab before its text, followed by the indented lines of
+// its fix.
 func Print(w io.Writer, all []Finding) {
 	for _, f := range all {
 		state := string(f.State)

@@ -26,16 +26,16 @@ import (
 
 // API is a client of Kubo's RPC API. It uses the commands id, key/sign, pin/ls and refs/local.
 type API struct {
-	// At is the URL or multiaddr of the API, or the path of Kubo's repository, which has a file with
+	// At is the URL or multiaddr of the API, or the path of Kubo's repository, whose "api" file holds
 	// that address.
 	At string
-	// Authorization returns the header Authorization for the next request. It is empty if Kubo needs
-	// none. The secret may change between requests. Nil: Kubo needs none.
+	// Authorization returns the Authorization header, or "" if Kubo needs none. It is called for each
+	// request, so the secret may change. It may be nil.
 	Authorization func() string
 	Client        *http.Client
 }
 
-// Check returns an error if At is not valid.
+// Check returns an error if at is not a valid value for API.At.
 func Check(at string) error {
 	_, err := endpoint(at)
 	if errors.Is(err, os.ErrNotExist) { // Kubo is not running yet
@@ -44,8 +44,8 @@ func Check(at string) error {
 	return err
 }
 
-// endpoint returns the URL for at. It is called for each request, because the address may change
-// when Kubo is restarted.
+// endpoint resolves at to a URL. It is called for each request, because the address can change when
+// Kubo restarts.
 func endpoint(at string) (*url.URL, error) {
 	if strings.Contains(at, "://") {
 		u, err := url.Parse(at)
@@ -65,7 +65,7 @@ func endpoint(at string) (*url.URL, error) {
 		return &url.URL{Scheme: "http", Host: at}, nil
 	}
 	if !filepath.IsAbs(at) {
-		return nil, fmt.Errorf("%q: want the URL of Kubo's RPC API, such as http://127.0.0.1:5001, or the whole path of its repository", at)
+		return nil, fmt.Errorf("%q: want the URL of Kubo's RPC API, such as http://127.0.0.1:5001, or the absolute path of its repository", at)
 	}
 	text, err := os.ReadFile(filepath.Join(at, "api"))
 	if err != nil {
@@ -74,10 +74,10 @@ func endpoint(at string) (*url.URL, error) {
 	if found := strings.TrimSpace(string(text)); !filepath.IsAbs(found) || strings.HasPrefix(found, "/ip") || strings.HasPrefix(found, "/dns") {
 		return endpoint(found)
 	}
-	return nil, fmt.Errorf("%s: %q is no address", filepath.Join(at, "api"), text)
+	return nil, fmt.Errorf("%s: %q is not an address", filepath.Join(at, "api"), text)
 }
 
-// identity is what Kubo tells about itself.
+// identity is the result of Kubo's id command.
 type identity struct {
 	peer.AddrInfo
 	key     crypto.PubKey
@@ -106,7 +106,7 @@ func (a *API) identity(ctx context.Context) (id identity, err error) {
 	for _, text := range reply.Addresses {
 		at, err := multiaddr.NewMultiaddr(text)
 		if err != nil {
-			continue // this transport is not known here
+			continue // skip transports that this build does not know
 		}
 		if at, _ = peer.SplitAddr(at); at != nil {
 			id.Addrs = append(id.Addrs, at)
@@ -115,15 +115,15 @@ func (a *API) identity(ctx context.Context) (id identity, err error) {
 	return id, nil
 }
 
-// shown is At for the log, without a password.
-func (a *API) shown() string {
+// redacted returns At without its password, for logging.
+func (a *API) redacted() string {
 	if u, err := url.Parse(a.At); err == nil && u.User != nil {
 		return u.Redacted()
 	}
 	return a.At
 }
 
-// sign asks Kubo to sign payload with the key of its peer ID.
+// sign has Kubo sign payload with its identity key.
 func (a *API) sign(ctx context.Context, payload []byte) ([]byte, error) {
 	var reply struct{ Signature string }
 	if err := a.call(ctx, "key/sign?key=self", payload, &reply); err != nil {
@@ -133,8 +133,8 @@ func (a *API) sign(ctx context.Context, payload []byte) ([]byte, error) {
 	return signature, err
 }
 
-// refs calls each for every CID that a command lists. The list is complete if refs returns no
-// error.
+// refs calls each for every CID that a listing command returns. The listing is complete only if the
+// error is nil.
 func (a *API) refs(ctx context.Context, command string, each func(cid.Cid)) error {
 	body, err := a.open(ctx, command, nil)
 	if err != nil {
@@ -144,9 +144,9 @@ func (a *API) refs(ctx context.Context, command string, each func(cid.Cid)) erro
 	for lines := json.NewDecoder(body); ; {
 		var line struct{ Ref, Err, Cid string }
 		if err := lines.Decode(&line); errors.Is(err, io.EOF) {
-			return body.ended()
+			return body.trailerError()
 		} else if err != nil {
-			return fmt.Errorf("%s: %w", command, errors.Join(err, body.ended()))
+			return fmt.Errorf("%s: %w", command, errors.Join(err, body.trailerError()))
 		}
 		if line.Err != "" {
 			return fmt.Errorf("%s: %s", command, line.Err)
@@ -159,7 +159,7 @@ func (a *API) refs(ctx context.Context, command string, each func(cid.Cid)) erro
 	}
 }
 
-// maxReply bounds the answers that are not lists, in bytes.
+// maxReply limits the size of non-streaming responses, in bytes.
 const maxReply = 1 << 20
 
 func (a *API) call(ctx context.Context, command string, file []byte, reply any) error {
@@ -169,27 +169,28 @@ func (a *API) call(ctx context.Context, command string, file []byte, reply any) 
 	}
 	defer body.Close()
 	if err := json.NewDecoder(io.LimitReader(body, maxReply)).Decode(reply); err != nil {
-		return fmt.Errorf("%s: no answer of Kubo's RPC API: %w", command, err)
+		return fmt.Errorf("%s: invalid response from Kubo's RPC API: %w", command, err)
 	}
 	return nil
 }
 
-// answer is Kubo's reply. If an error occurs after the list has begun, Kubo sends it after the
-// body.
-type answer struct {
+// replyBody is the body of an RPC response. Kubo reports errors that occur mid-stream in an HTTP
+// trailer.
+type replyBody struct {
 	io.ReadCloser
 	response *http.Response
 }
 
-func (a answer) ended() error {
+func (a replyBody) trailerError() error {
 	if why := a.response.Trailer.Get("X-Stream-Error"); why != "" {
 		return errors.New(why)
 	}
 	return nil
 }
 
-// open sends a command, with a file if the command needs one.
-func (a *API) open(ctx context.Context, command string, file []byte) (body answer, err error) {
+// open sends a command, with file as a multipart upload if it is non-nil, and returns the response
+// body.
+func (a *API) open(ctx context.Context, command string, file []byte) (body replyBody, err error) {
 	at, err := endpoint(a.At)
 	if err != nil {
 		return body, err
@@ -213,8 +214,8 @@ func (a *API) open(ctx context.Context, command string, file []byte) (body answe
 		q.Header.Set("Content-Type", parts.FormDataContentType())
 	}
 	if a.Authorization != nil {
-		if shown := a.Authorization(); shown != "" {
-			q.Header.Set("Authorization", shown)
+		if header := a.Authorization(); header != "" {
+			q.Header.Set("Authorization", header)
 		}
 	}
 	r, err := a.Client.Do(q)
@@ -222,23 +223,23 @@ func (a *API) open(ctx context.Context, command string, file []byte) (body answe
 		return body, err
 	}
 	if r.StatusCode == http.StatusOK {
-		return answer{r.Body, r}, nil
+		return replyBody{r.Body, r}, nil
 	}
 	defer r.Body.Close()
-	return body, refused(at, command, r)
+	return body, responseError(at, command, r)
 }
 
-// refused turns Kubo's error into one that says what to do.
-func refused(at *url.URL, command string, r *http.Response) error {
-	text, _ := io.ReadAll(io.LimitReader(r.Body, 1000)) // if reading fails, the text until there helps, too
-	var told struct{ Message string }
-	if json.Unmarshal(text, &told) == nil && told.Message != "" {
-		text = []byte(told.Message)
+// responseError converts an error response to an error with advice on how to fix it.
+func responseError(at *url.URL, command string, r *http.Response) error {
+	text, _ := io.ReadAll(io.LimitReader(r.Body, 1000)) // a partial body is still useful
+	var reply struct{ Message string }
+	if json.Unmarshal(text, &reply) == nil && reply.Message != "" {
+		text = []byte(reply.Message)
 	}
 	err := fmt.Errorf("%s refuses %s: %s: %s", at.Redacted(), command, r.Status, bytes.TrimSpace(text))
 	switch r.StatusCode {
 	case http.StatusUnauthorized, http.StatusForbidden:
-		return fmt.Errorf("%w (API.Authorizations in Kubo's configuration has to allow /api/v0/id, key/sign, pin/ls and refs/local; name the secret with ipfs_auth_file)", err)
+		return fmt.Errorf("%w (API.Authorizations in Kubo's configuration has to allow /api/v0/id, key/sign, pin/ls and refs/local; set the secret with ipfs_auth_file)", err)
 	case http.StatusNotFound, http.StatusMethodNotAllowed:
 		return fmt.Errorf("%w (is that the RPC API of Kubo 0.25 or newer, port 5001, and not its gateway?)", err)
 	}

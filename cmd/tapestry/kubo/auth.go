@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Authorization returns the header for a secret. The secret has a form that Kubo's
-// API.Authorizations allows: basic:USER:PASSWORD, bearer:TOKEN, or only a token.
+// Authorization returns the Authorization header for a secret in one of the forms of Kubo's
+// API.Authorizations: basic:USER:PASSWORD, bearer:TOKEN or a bare token.
 func Authorization(secret string) (string, error) {
 	secret = strings.TrimSpace(secret)
 	kind, value, typed := strings.Cut(secret, ":")

@@ -1,5 +1,5 @@
-// Package kubo publishes the content of the IPFS node (Kubo) beside this node. Clients are told
-// the addresses of that Kubo, so they fetch from it and not from the daemon. The package uses
-// Kubo's RPC API and changes nothing in Kubo. It notices new and deleted blocks, new addresses,
-// and a Kubo that stops, restarts or never comes back.
+// Package kubo publishes the content of a co-located IPFS node (Kubo). Lookups return Kubo's
+// addresses, so clients fetch from Kubo and not from the daemon. The package polls Kubo's RPC API
+// and never modifies Kubo. It tracks added and deleted blocks, address changes, and restarts and
+// outages of Kubo.
 package kubo

@@ -14,28 +14,28 @@ import (
 )
 
 const (
-	askEvery = 5 * time.Second // how often to ask for Kubo's identity and addresses
-	askTime  = 15 * time.Second
-	// life is how long a signature of Kubo is valid. Kubo signs again after half of that, because
-	// clocks may differ by minutes.
-	life = 20 * time.Minute
-	// After doubt without an answer, clients are no longer sent to the Kubo. After lostAfter its
-	// content is withdrawn. A Kubo that only restarts is back sooner.
-	doubt     = 20 * time.Second
-	lostAfter = 2 * time.Minute
-	// lookEvery is how often Kubo's content is listed. If a listing takes long, the pauses grow, so
-	// that listing takes at most one part in lookShare of the time.
-	lookEvery = 10 * time.Second
-	lookShare = 20
-	// Objects that the overlay refused are tried again after retryFirst. The pause doubles each time,
-	// up to retryMost.
-	retryFirst = time.Minute
-	retryMost  = 10 * time.Minute
+	pollInterval = 5 * time.Second // how often Kubo's identity and addresses are polled
+	rpcTimeout   = 15 * time.Second
+	// signatureTTL is how long the provider record that Kubo signs is valid. It is renewed after half
+	// that time, because clocks may differ by minutes.
+	signatureTTL = 20 * time.Minute
+	// When Kubo has been unresponsive for hideAfter, lookups stop returning it. After withdrawAfter
+	// its content is withdrawn; a restart takes less time than that.
+	hideAfter     = 20 * time.Second
+	withdrawAfter = 2 * time.Minute
+	// listInterval is the minimum time between listings of Kubo's content. After a slow listing the
+	// follower waits listDutyFactor times its duration, which bounds the load on Kubo.
+	listInterval   = 10 * time.Second
+	listDutyFactor = 20
+	// Objects that the overlay rejected are retried with exponential backoff from minRetryDelay to
+	// maxRetryDelay.
+	minRetryDelay = time.Minute
+	maxRetryDelay = 10 * time.Minute
 )
 
-// Follower publishes what a Kubo has, and keeps that up to date.
+// Follower publishes a Kubo node's content and keeps it up to date.
 type Follower struct {
-	Node     *tapestry.Node // with WithDelegations
+	Node     *tapestry.Node // must have been created with WithDelegations
 	API      *API
 	Strategy string
 	Log      *slog.Logger
@@ -44,20 +44,20 @@ type Follower struct {
 	state State
 }
 
-// State is what a Follower knows of its Kubo.
+// State is a Follower's view of its Kubo node.
 type State struct {
-	Peer    string // its peer ID; empty until it has answered
-	Trouble string // why it does not answer; empty if it does
+	Peer    string // peer ID; empty until Kubo has responded
+	Trouble string // the current error; empty while Kubo responds
 }
 
-// State returns the present state.
+// State returns the current state.
 func (f *Follower) State() State {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state
 }
 
-// setState changes the state, and returns the former one.
+// setState replaces the state and returns the previous one.
 func (f *Follower) setState(s State) (before State) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -65,29 +65,29 @@ func (f *Follower) setState(s State) (before State) {
 	return before
 }
 
-// Run follows Kubo until ctx ends, even if Kubo moves or restarts.
+// Run follows Kubo until ctx is done, across restarts and address changes.
 func (f *Follower) Run(ctx context.Context) {
 	if f.Node.WaitReady(ctx) != nil {
 		return
 	}
-	var lost *tapestry.Delegation // a lost Kubo whose objects are still published
+	var lost *tapestry.Delegation // delegation of a lost Kubo whose objects are not withdrawn yet
 	for ctx.Err() == nil {
-		at, id, err := f.meet(ctx)
+		at, id, err := f.connect(ctx)
 		if err == nil {
-			f.accompany(ctx, at, id)
+			f.follow(ctx, at, id)
 			lost = at
 		} else {
-			f.tell(ctx, err)
+			f.reportError(ctx, err)
 		}
 		if lost != nil && lost.Publish(ctx, nil) == nil {
 			lost = nil
 		}
-		pause(ctx, askEvery)
+		pause(ctx, pollInterval)
 	}
 }
 
-// meet asks for Kubo's identity, and prepares to publish for it.
-func (f *Follower) meet(ctx context.Context) (*tapestry.Delegation, identity, error) {
+// connect fetches Kubo's identity and sets up a signed delegation for it.
+func (f *Follower) connect(ctx context.Context) (*tapestry.Delegation, identity, error) {
 	id, err := f.identity(ctx)
 	if err != nil {
 		return nil, id, err
@@ -100,20 +100,20 @@ func (f *Follower) meet(ctx context.Context) (*tapestry.Delegation, identity, er
 }
 
 func (f *Follower) identity(ctx context.Context) (identity, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
 	id, err := f.API.identity(ctx)
 	if err == nil && len(id.Addrs) == 0 {
-		err = errors.New("it has no address at which others reach it: does it run with --offline?")
+		err = errors.New("the IPFS node has no addresses: is it running with --offline?")
 	}
 	return id, err
 }
 
-// renew asks Kubo to sign its current addresses.
+// renew has Kubo sign a provider record with its current addresses.
 func (f *Follower) renew(ctx context.Context, at *tapestry.Delegation, id identity) error {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
-	payload, err := at.Payload(id.Addrs, life)
+	payload, err := at.Payload(id.Addrs, signatureTTL)
 	if err != nil {
 		return err
 	}
@@ -124,22 +124,23 @@ func (f *Follower) renew(ctx context.Context, at *tapestry.Delegation, id identi
 	return at.Renew(tapestry.SignedProvider{Payload: payload, Signature: signature})
 }
 
-// accompany publishes for a Kubo until it is lost, or until another one answers.
-func (f *Follower) accompany(ctx context.Context, at *tapestry.Delegation, id identity) {
+// follow publishes for one Kubo node until it has been unresponsive for withdrawAfter or its peer
+// ID changes.
+func (f *Follower) follow(ctx context.Context, at *tapestry.Delegation, id identity) {
 	f.setState(State{Peer: id.ID.String()})
 	f.Log.Info("publishing the content of the IPFS node", "peer", id.ID, "version", id.version, "addresses", id.Addrs)
 	together, end := context.WithCancel(ctx)
 	var sharing sync.WaitGroup
-	sharing.Go(func() { f.share(together, at) })
+	sharing.Go(func() { f.publishLoop(together, at) })
 	defer sharing.Wait()
 	defer end()
-	signed, heard, hidden := time.Now(), time.Now(), false
-	for pause(ctx, askEvery); ctx.Err() == nil; pause(ctx, askEvery) {
+	signed, lastSeen, hidden := time.Now(), time.Now(), false
+	for pause(ctx, pollInterval); ctx.Err() == nil; pause(ctx, pollInterval) {
 		now, err := f.identity(ctx)
 		if err == nil && now.ID != id.ID {
 			return
 		}
-		if moved := !slices.EqualFunc(now.Addrs, id.Addrs, multiaddr.Multiaddr.Equal); err == nil && (hidden || moved || old(signed)) {
+		if moved := !slices.EqualFunc(now.Addrs, id.Addrs, multiaddr.Multiaddr.Equal); err == nil && (hidden || moved || needsRenewal(signed)) {
 			err = f.renew(ctx, at, now)
 			if err == nil {
 				signed, id, hidden = time.Now(), now, false
@@ -147,34 +148,34 @@ func (f *Follower) accompany(ctx context.Context, at *tapestry.Delegation, id id
 		}
 		switch {
 		case err == nil:
-			heard = time.Now()
+			lastSeen = time.Now()
 			if before := f.setState(State{Peer: id.ID.String()}); before.Trouble != "" {
-				f.Log.Info("the IPFS node answers again", "peer", id.ID)
+				f.Log.Info("the IPFS node is responding again", "peer", id.ID)
 			}
 			continue
-		case time.Since(heard) > lostAfter:
-			f.Log.Warn("the IPFS node is gone: its content is taken back", "peer", id.ID)
+		case time.Since(lastSeen) > withdrawAfter:
+			f.Log.Warn("the IPFS node is down: withdrawing its content", "peer", id.ID)
 			return
-		case !hidden && (errors.Is(err, syscall.ECONNREFUSED) || time.Since(heard) > doubt):
+		case !hidden && (errors.Is(err, syscall.ECONNREFUSED) || time.Since(lastSeen) > hideAfter):
 			at.Hide()
 			hidden = true
 		}
-		f.tell(ctx, err)
+		f.reportError(ctx, err)
 	}
 }
 
-// share publishes what Kubo has, and lists its content again and again.
-func (f *Follower) share(ctx context.Context, at *tapestry.Delegation) {
-	retry, told := retryFirst, -1
+// publishLoop periodically lists Kubo's content and publishes it.
+func (f *Follower) publishLoop(ctx context.Context, at *tapestry.Delegation) {
+	retry, logged := minRetryDelay, -1
 	for ctx.Err() == nil {
 		began := time.Now()
 		has, err := f.list(ctx)
-		wait := max(lookEvery, lookShare*time.Since(began))
+		wait := max(listInterval, listDutyFactor*time.Since(began))
 		if err != nil {
 			if ctx.Err() == nil {
-				f.Log.Warn("the IPFS node does not list its content: published content stays published", "error", err)
+				f.Log.Warn("cannot list the IPFS node's content: keeping what is published", "error", err)
 			}
-			pause(ctx, max(wait, retryFirst))
+			pause(ctx, max(wait, minRetryDelay))
 			continue
 		}
 		err = at.Publish(ctx, has)
@@ -183,11 +184,12 @@ func (f *Follower) share(ctx context.Context, at *tapestry.Delegation) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			f.Log.Warn("not all content of the IPFS node is published", "missing", missing, "of", of, "again", retry, "error", err)
-			wait, retry, told = max(wait, retry), min(2*retry, retryMost), -1
+			f.Log.Warn("could not publish some of the IPFS node's content", "missing", missing, "of", of, "again", retry, "error", err)
+			wait, retry, logged = max(wait, retry), min(2*retry, maxRetryDelay), -1
 		default:
-			if retry = retryFirst; of != told {
-				told = of
+			retry = minRetryDelay
+			if of != logged {
+				logged = of
 				f.Log.Info("the content of the IPFS node is published", "objects", of)
 			}
 		}
@@ -195,14 +197,14 @@ func (f *Follower) share(ctx context.Context, at *tapestry.Delegation) {
 	}
 }
 
-// tell logs a problem, but only once in a row.
-func (f *Follower) tell(ctx context.Context, err error) {
+// reportError records err in the state and logs it, unless it repeats the previous error.
+func (f *Follower) reportError(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
 	}
 	now := State{Peer: f.State().Peer, Trouble: err.Error()}
 	if before := f.setState(now); before != now {
-		f.Log.Warn("the IPFS node beside this one does not answer", "at", f.API.shown(), "error", err)
+		f.Log.Warn("the IPFS node is not responding", "at", f.API.redacted(), "error", err)
 	}
 }
 
@@ -213,9 +215,10 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// old reports whether a word was signed so long ago that it has to be signed again. Others compare
-// it with their clocks, so this one's clock counts, also if it was set or the machine has slept.
-func old(signed time.Time) bool {
+// needsRenewal reports whether a record signed at the given time must be signed again. It uses the
+// wall clock, as the nodes that verify the record do, so that clock changes and system suspend
+// count.
+func needsRenewal(signed time.Time) bool {
 	age := time.Now().Round(0).Sub(signed.Round(0))
-	return age < 0 || age > life/2
+	return age < 0 || age > signatureTTL/2
 }

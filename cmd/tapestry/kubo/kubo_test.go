@@ -28,7 +28,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// fake answers like Kubo's RPC API. interop/kubo tests with a real one.
+// fake simulates Kubo's RPC API. interop/kubo tests against a real Kubo.
 type fake struct {
 	mu        sync.Mutex
 	key       crypto.PrivKey
@@ -36,7 +36,7 @@ type fake struct {
 	roots     []string
 	blocks    []string
 	down      bool
-	broken    bool // lists end with an error
+	broken    bool // listings fail midway
 	secret    string
 	listed    int
 	signed    int
@@ -57,8 +57,8 @@ func (f *fake) id() string {
 	return id.String()
 }
 
-// RoundTrip answers without a socket, because time in a synctest bubble stands still during
-// network I/O.
+// RoundTrip serves the request in memory, because real network I/O would stop the clock of a
+// synctest bubble.
 func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -139,8 +139,8 @@ func cidOf(content string) cid.Cid {
 	return cid.NewCidV1(cid.Raw, hash)
 }
 
-// beside is an overlay in which one node follows a fake Kubo.
-type beside struct {
+// fixture is an overlay in which one node follows a fake Kubo.
+type fixture struct {
 	follower *Follower
 	t        *testing.T
 	nodes    []*tapestry.Node
@@ -148,10 +148,10 @@ type beside struct {
 	log      *bytes.Buffer
 }
 
-func follow(t *testing.T, strategy string, change func(*fake)) *beside {
+func follow(t *testing.T, strategy string, change func(*fake)) *fixture {
 	t.Helper()
 	network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-	b := &beside{t: t, kubo: &fake{key: p2ptest.Key(3, 1), addrs: []string{"/ip4/203.0.113.5/tcp/4001"}}, log: new(bytes.Buffer)}
+	b := &fixture{t: t, kubo: &fake{key: p2ptest.Key(3, 1), addrs: []string{"/ip4/203.0.113.5/tcp/4001"}}, log: new(bytes.Buffer)}
 	change(b.kubo)
 	b.nodes = nodetest.Overlay(t, network.Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks)), func(int) []tapestry.Option {
 		return []tapestry.Option{tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithDelegations()}
@@ -167,15 +167,15 @@ func follow(t *testing.T, strategy string, change func(*fake)) *beside {
 		defer close(running)
 		f.Run(t.Context())
 	}()
-	t.Cleanup(func() { <-running }) // the test's context has ended
+	t.Cleanup(func() { <-running }) // t.Context is canceled before cleanups run
 	return b
 }
 
-// expect waits, and then checks that all nodes find some content at these addresses of the Kubo.
-// Without addresses, they must not find it.
-func (b *beside) expect(after time.Duration, content string, addrs []string) {
+// expect waits for after and then checks that every node finds content at exactly addrs. With no
+// addrs, no node may find it.
+func (b *fixture) expect(after time.Duration, content string, addrs []string) {
 	b.t.Helper()
-	time.Sleep(after) // bubble: that of the test
+	time.Sleep(after) // bubble: the test runs in virtual time
 	for i, n := range b.nodes {
 		var got []string
 		for p := range n.Routing().FindProvidersAsync(b.t.Context(), cidOf(content), 0) {
@@ -183,7 +183,7 @@ func (b *beside) expect(after time.Duration, content string, addrs []string) {
 				got = append(got, a.String())
 			}
 			if p.ID.String() != b.kubo.id() {
-				b.t.Errorf("%s: node %d names %s, who is not that Kubo", content, i, p.ID)
+				b.t.Errorf("%s: node %d returns %s, not the Kubo node", content, i, p.ID)
 			}
 		}
 		if !slices.Equal(got, addrs) {
@@ -195,45 +195,45 @@ func (b *beside) expect(after time.Duration, content string, addrs []string) {
 	}
 }
 
-// All nodes find Kubo's content at its current addresses, as long as Kubo runs.
-func TestAKuboIsFollowed(t *testing.T) {
+// All nodes find Kubo's content at its current addresses while Kubo is running.
+func TestFollowerTracksKubo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := follow(t, "all", func(f *fake) { f.down, f.roots, f.blocks = true, []string{"a"}, []string{"a", "b"} })
 		here, there := b.kubo.addrs, []string{"/ip4/203.0.113.6/udp/4001/quic-v1"}
 		b.expect(time.Minute, "a", nil) // Kubo is not running yet
 		if s := b.follower.State(); s.Peer != "" || s.Trouble == "" {
-			t.Errorf("before it has answered: %+v", s)
+			t.Errorf("before Kubo has started: %+v", s)
 		}
 		b.kubo.set(func(f *fake) { f.down = false })
 		b.expect(30*time.Second, "a", here)
 		b.expect(0, "b", here)
 		if s := b.follower.State(); s != (State{Peer: b.kubo.id()}) {
-			t.Errorf("it answers: %+v", s)
+			t.Errorf("while Kubo is up: %+v", s)
 		}
 		if p, err := b.nodes[0].Routing().FindPeer(t.Context(), peerOf(t, b.kubo)); err != nil || len(p.Addrs) != 1 {
 			t.Errorf("Kubo itself: %v, error %v", p, err)
 		}
-		b.kubo.set(func(f *fake) { f.blocks = []string{"a", "c"} }) // b was garbage-collected
+		b.kubo.set(func(f *fake) { f.blocks = []string{"a", "c"} }) // b is garbage-collected
 		b.expect(30*time.Second, "b", nil)
 		b.expect(0, "c", here)
 		b.kubo.set(func(f *fake) { f.addrs = there })
 		b.expect(15*time.Second, "a", there)
-		b.expect(time.Hour, "a", there) // its signature was renewed
+		b.expect(time.Hour, "a", there) // the signature has been renewed
 		b.kubo.set(func(f *fake) { f.broken = true })
-		b.expect(5*time.Minute, "c", there) // an incomplete list withdraws nothing
+		b.expect(5*time.Minute, "c", there) // an incomplete listing withdraws nothing
 		b.kubo.set(func(f *fake) { f.broken, f.down = false, true })
 		b.expect(10*time.Second, "a", nil)
 		if s := b.follower.State(); s.Peer != b.kubo.id() || s.Trouble == "" {
-			t.Errorf("it is down: %+v", s)
+			t.Errorf("while Kubo is down: %+v", s)
 		}
 		b.kubo.set(func(f *fake) { f.down, f.addrs = false, here })
-		b.expect(10*time.Second, "a", here) // Kubo was only restarted
+		b.expect(10*time.Second, "a", here) // a short restart withdraws nothing
 		b.kubo.set(func(f *fake) { f.down = true })
-		time.Sleep(5 * time.Minute) // bubble: that of the test
+		time.Sleep(5 * time.Minute) // bubble: the test runs in virtual time
 		if left := b.nodes[2].Status().Published; left != 0 {
 			t.Errorf("%d objects are published for a Kubo that is gone", left)
 		}
-		b.kubo.set(func(f *fake) { f.down, f.key, f.addrs = false, p2ptest.Key(3, 2), there }) // Kubo runs with another repository
+		b.kubo.set(func(f *fake) { f.down, f.key, f.addrs = false, p2ptest.Key(3, 2), there }) // Kubo restarts with a new identity
 		b.expect(30*time.Second, "a", there)
 	})
 }
@@ -246,8 +246,8 @@ func peerOf(t *testing.T, f *fake) peer.ID {
 	return id
 }
 
-// Only a part of the content is published if the strategy says so. The secret is sent. Objects
-// that the node itself publishes stay published when Kubo does not have them any more.
+// The strategy limits which content is published, and the secret is sent. Objects that the node
+// publishes itself stay published when Kubo drops them.
 func TestStrategiesAndSecrets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := follow(t, "roots", func(f *fake) { f.secret, f.roots, f.blocks = "Bearer x", []string{"a"}, []string{"a", "b"} })
@@ -257,7 +257,7 @@ func TestStrategiesAndSecrets(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.kubo.set(func(f *fake) { f.roots = nil })
-		time.Sleep(time.Minute) // bubble: that of the test
+		time.Sleep(time.Minute) // bubble: the test runs in virtual time
 		var got []peer.ID
 		for p := range b.nodes[0].Routing().FindProvidersAsync(t.Context(), cidOf("a"), 0) {
 			got = append(got, p.ID)
@@ -266,15 +266,14 @@ func TestStrategiesAndSecrets(t *testing.T) {
 			t.Errorf("the node's own content is found at %v", got)
 		}
 		b.kubo.set(func(f *fake) { f.secret = "Bearer y" })
-		time.Sleep(time.Minute) // bubble: that of the test
-		synctest.Wait()         // for the goroutine that writes the log
+		time.Sleep(time.Minute) // bubble: the test runs in virtual time
+		synctest.Wait()         // let the follower finish writing its log
 		if !strings.Contains(b.log.String(), "ipfs_auth_file") {
 			t.Errorf("a wrong secret is not explained: %s", b.log)
 		}
 	})
 }
 
-// Endpoints may be written in all the usual ways.
 func TestEndpoints(t *testing.T) {
 	for at, want := range map[string]string{
 		"http://127.0.0.1:5001":    "http://127.0.0.1:5001",
@@ -298,8 +297,8 @@ func TestEndpoints(t *testing.T) {
 	}
 }
 
-// Secrets have the same form as in Kubo's own configuration.
-func TestSecretsAreThoseOfKubo(t *testing.T) {
+// Secrets use the same syntax as Kubo's own configuration.
+func TestAuthorization(t *testing.T) {
 	for secret, want := range map[string]string{
 		"token\n": "Bearer token", "bearer:token": "Bearer token", "basic:user:pass": "Basic dXNlcjpwYXNz", "basic:dXNlcjpwYXNz": "Basic dXNlcjpwYXNz",
 		"": "", "bearer:": "", "digest:x": "",

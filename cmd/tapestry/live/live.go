@@ -1,7 +1,8 @@
-// Package live is a page that shows an overlay while it changes: its nodes on the ring, what a
-// node is linked to, and searches, hop by hop.
+// Package live serves a web page that visualizes a running overlay: its nodes on the ring, the
+// links of one node, and lookups hop by hop.
 //
-// The page is static/page.html, with a script that is made from the folder page.
+// The page is static/page.html. Its script is built from the TypeScript sources in the page
+// directory.
 package live
 
 import (
@@ -17,35 +18,35 @@ import (
 	"time"
 )
 
-// Overlay is what the page shows, as a node sees it.
+// Overlay is the page's data source.
 type Overlay interface {
-	// Look returns the overlay as it is now. at is the ID of the node that looks; if it is empty, the
-	// Overlay chooses one.
+	// Look returns the current overlay as seen by the node with the ID at. If at is empty, the
+	// implementation picks a node.
 	Look(ctx context.Context, at string) (View, error)
-	// Search has a node search for an object, by its name or identifier.
+	// Search looks up an object, given by name or ID, from the node with the ID at.
 	Search(ctx context.Context, at, object string) (Search, error)
 }
 
-// Stage is an Overlay that the page may change.
+// Stage is an Overlay that the page may modify.
 type Stage interface {
 	Overlay
-	// Publish makes an object with this name up, and has some nodes serve it.
+	// Publish creates an object with the given name and publishes it on a few nodes.
 	Publish(ctx context.Context, name string) error
-	// Kill has a node die without a word.
+	// Kill crashes a node.
 	Kill(ctx context.Context, node string) error
 }
 
-// View is an overlay at one moment.
+// View is a snapshot of the overlay.
 type View struct {
-	Self    string   `json:"self"` // the node that looks
+	Self    string   `json:"self"` // ID of the observing node
 	Nodes   []Node   `json:"nodes"`
-	Links   []Link   `json:"links"` // of that node
+	Links   []Link   `json:"links"` // links of the observing node
 	Objects []Object `json:"objects"`
-	Missing int      `json:"missing"` // parts of the overlay that did not answer
-	Stage   bool     `json:"stage"`   // the page may change the overlay
+	Missing int      `json:"missing"` // parts of the overlay that did not respond
+	Stage   bool     `json:"stage"`   // the page may modify the overlay
 }
 
-// Node is a node with what it says about itself.
+// Node is a node with its advertised attributes.
 type Node struct {
 	ID         string            `json:"id"`
 	Attributes map[string]string `json:"attributes"`
@@ -55,21 +56,21 @@ type Node struct {
 type Link struct {
 	To      string  `json:"to"`
 	RTTMs   float64 `json:"rtt_ms"`
-	Suspect bool    `json:"suspect"` // it has not answered lately
+	Suspect bool    `json:"suspect"` // the neighbor is currently unresponsive
 }
 
-// Object is an object that can be searched for by a click.
+// Object is an object that the page lists for one-click lookups.
 type Object struct {
 	GUID string `json:"guid"`
 	Name string `json:"name"`
 }
 
-// Search says how an object was searched for.
+// Search is the trace of a lookup.
 type Search struct {
 	GUID    string   `json:"guid"`
 	Answer  string   `json:"answer"` // found, absent or unknown
-	By      string   `json:"by"`     // the node that has searched
-	Paths   [][]Hop  `json:"paths"`  // one for each root that was asked
+	By      string   `json:"by"`     // ID of the requesting node
+	Paths   [][]Hop  `json:"paths"`  // one per root that was queried
 	Servers []Server `json:"servers"`
 }
 
@@ -82,18 +83,17 @@ type Hop struct {
 	HeldMs   float64 `json:"held_ms"`
 }
 
-// Server is a node that serves an object. The nearest comes first.
+// Server is a node that serves an object. Servers are listed nearest first.
 type Server struct {
 	Node  string  `json:"node"`
-	RTTMs float64 `json:"rtt_ms"` // 0 if it is not known
+	RTTMs float64 `json:"rtt_ms"` // 0 if unknown
 }
 
-// fresh is how long a view is shown to everybody who asks, so that many open pages cost a node as
-// much as one.
-const fresh = 2 * time.Second
+// viewTTL is how long a view is cached, so that many open pages cost a node no more than one.
+const viewTTL = 2 * time.Second
 
-// patience is how long the page waits for an answer.
-const patience = 15 * time.Second
+// requestTimeout bounds each request from the page.
+const requestTimeout = 15 * time.Second
 
 //go:embed static
 var static embed.FS
@@ -101,8 +101,8 @@ var static embed.FS
 type server struct {
 	overlay Overlay
 
-	looking chan struct{}   // holds an entry while somebody looks, or reads seen
-	seen    map[string]view // by the node that has looked
+	sem   chan struct{}   // semaphore that serializes Look calls and guards cache
+	cache map[string]view // by ID of the observing node
 }
 
 type view struct {
@@ -110,9 +110,9 @@ type view struct {
 	at time.Time
 }
 
-// Handler serves the page at /live/. If the overlay is a Stage, the page can change it.
+// Handler serves the page at /live/. If o is a Stage, the page can modify the overlay.
 func Handler(o Overlay) http.Handler {
-	s := &server{overlay: o, looking: make(chan struct{}, 1), seen: map[string]view{}}
+	s := &server{overlay: o, sem: make(chan struct{}, 1), cache: map[string]view{}}
 	mux := http.NewServeMux()
 	for name, kind := range map[string]string{"page.html": "text/html", "page.css": "text/css", "page.js": "text/javascript"} {
 		path := name
@@ -124,26 +124,26 @@ func Handler(o Overlay) http.Handler {
 			http.ServeFileFS(w, r, static, "static/"+name)
 		})
 	}
-	mux.HandleFunc("GET /live/view", answer(func(ctx context.Context, r *http.Request) (any, error) { return s.look(ctx, r.FormValue("at")) }))
-	mux.HandleFunc("GET /live/search", answer(func(ctx context.Context, r *http.Request) (any, error) {
+	mux.HandleFunc("GET /live/view", jsonHandler(func(ctx context.Context, r *http.Request) (any, error) { return s.look(ctx, r.FormValue("at")) }))
+	mux.HandleFunc("GET /live/search", jsonHandler(func(ctx context.Context, r *http.Request) (any, error) {
 		return o.Search(ctx, r.FormValue("at"), r.FormValue("object"))
 	}))
 	if stage, ok := o.(Stage); ok {
-		mux.HandleFunc("POST /live/publish", answer(change(stage.Publish)))
-		mux.HandleFunc("POST /live/kill", answer(change(stage.Kill)))
+		mux.HandleFunc("POST /live/publish", jsonHandler(mutation(stage.Publish)))
+		mux.HandleFunc("POST /live/kill", jsonHandler(mutation(stage.Kill)))
 	}
-	return guarded(mux)
+	return sameOrigin(mux)
 }
 
-// look returns a view that is not older than fresh.
+// look returns a view that is at most viewTTL old.
 func (s *server) look(ctx context.Context, at string) (View, error) {
 	select {
-	case s.looking <- struct{}{}:
-		defer func() { <-s.looking }()
+	case s.sem <- struct{}{}:
+		defer func() { <-s.sem }()
 	case <-ctx.Done():
 		return View{}, context.Cause(ctx)
 	}
-	if v, ok := s.seen[at]; ok && time.Since(v.at) < fresh {
+	if v, ok := s.cache[at]; ok && time.Since(v.at) < viewTTL {
 		return v.View, nil
 	}
 	v, err := s.overlay.Look(ctx, at)
@@ -151,15 +151,15 @@ func (s *server) look(ctx context.Context, at string) (View, error) {
 		return v, err
 	}
 	_, v.Stage = s.overlay.(Stage)
-	clear(s.seen) // else each node that was ever chosen would leave one
-	s.seen[at] = view{v, time.Now()}
+	clear(s.cache) // keep a single entry, so that the cache cannot grow
+	s.cache[at] = view{v, time.Now()}
 	return v, nil
 }
 
-// answer serves what do returns as JSON.
-func answer(do func(context.Context, *http.Request) (any, error)) http.HandlerFunc {
+// jsonHandler serves the result of do as JSON.
+func jsonHandler(do func(context.Context, *http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), patience)
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
 		v, err := do(ctx, r)
 		w.Header().Set("Content-Type", "application/json")
@@ -168,24 +168,24 @@ func answer(do func(context.Context, *http.Request) (any, error)) http.HandlerFu
 			w.WriteHeader(http.StatusBadGateway)
 			v = map[string]string{"error": err.Error()}
 		}
-		_ = json.NewEncoder(w).Encode(v) // if the client hung up, nobody is left to get the error
+		_ = json.NewEncoder(w).Encode(v) // a write error means that the client has disconnected
 	}
 }
 
-// change has a request change something. Its body is a JSON text that says what.
-func change(do func(context.Context, string) error) func(context.Context, *http.Request) (any, error) {
+// mutation adapts do to a request whose body is a JSON string.
+func mutation(do func(context.Context, string) error) func(context.Context, *http.Request) (any, error) {
 	return func(ctx context.Context, r *http.Request) (any, error) {
 		var what string
 		if err := json.NewDecoder(io.LimitReader(r.Body, 1<<12)).Decode(&what); err != nil {
-			return nil, fmt.Errorf("want a JSON text: %w", err)
+			return nil, fmt.Errorf("want a JSON string: %w", err)
 		}
 		return struct{}{}, do(ctx, what)
 	}
 }
 
-// guarded refuses requests that other sites have this browser send. Their pages have another
-// Origin, or reach this server by a name of theirs that leads to this machine.
-func guarded(h http.Handler) http.Handler {
+// sameOrigin sets security headers and rejects cross-site requests: those with a foreign Origin,
+// and those that use a DNS name to reach this server (DNS rebinding).
+func sameOrigin(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		header := w.Header()
 		header.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; "+
@@ -193,16 +193,17 @@ func guarded(h http.Handler) http.Handler {
 		header.Set("X-Content-Type-Options", "nosniff")
 		header.Set("Referrer-Policy", "no-referrer")
 		header.Set("Cross-Origin-Resource-Policy", "same-origin")
-		if origin := r.Header.Get("Origin"); !isOwn(r.Host) || origin != "" && origin != "http://"+r.Host {
-			http.Error(w, "this page answers only to its own address, such as http://127.0.0.1:8191/live/", http.StatusForbidden)
+		if origin := r.Header.Get("Origin"); !isLiteralHost(r.Host) || origin != "" && origin != "http://"+r.Host {
+			http.Error(w, "this page is served only from its own origin, such as http://127.0.0.1:8191/live/", http.StatusForbidden)
 			return
 		}
 		h.ServeHTTP(w, r)
 	})
 }
 
-// isOwn reports whether a host is an IP address or localhost, and no name that others can choose.
-func isOwn(host string) bool {
+// isLiteralHost reports whether host is an IP address or localhost, as opposed to a DNS name that
+// an attacker could control.
+func isLiteralHost(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}

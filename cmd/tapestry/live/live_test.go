@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// overlay counts how often it is looked at.
+// overlay is a fake Overlay that counts the calls of Look.
 type overlay struct{ looks int }
 
 func (o *overlay) Look(context.Context, string) (View, error) {
@@ -23,12 +23,12 @@ func (o *overlay) Search(_ context.Context, _, object string) (Search, error) {
 	return Search{}, errors.New("no " + object)
 }
 
-type theater struct{ overlay }
+type fakeStage struct{ overlay }
 
-func (*theater) Publish(context.Context, string) error { return nil }
-func (*theater) Kill(context.Context, string) error    { return nil }
+func (*fakeStage) Publish(context.Context, string) error { return nil }
+func (*fakeStage) Kill(context.Context, string) error    { return nil }
 
-func ask(h http.Handler, method, url string, headers ...string) *httptest.ResponseRecorder {
+func request(h http.Handler, method, url string, headers ...string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequest(method, url, strings.NewReader(`"x"`)), httptest.NewRecorder()
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
@@ -37,10 +37,10 @@ func ask(h http.Handler, method, url string, headers ...string) *httptest.Respon
 	return w
 }
 
-// Another site cannot read the page or change anything, though the browser of its visitor could
-// reach this server. Only a demo can be changed at all.
-func TestOtherSitesAreRefused(t *testing.T) {
-	real, demo := Handler(new(overlay)), Handler(new(theater))
+// Another site cannot read or modify anything through its visitor's browser. Only a Stage can be
+// modified at all.
+func TestCrossSiteRequestsAreRejected(t *testing.T) {
+	real, demo := Handler(new(overlay)), Handler(new(fakeStage))
 	for _, c := range []struct {
 		h           http.Handler
 		method, url string
@@ -59,25 +59,25 @@ func TestOtherSitesAreRefused(t *testing.T) {
 		{demo, "POST", "http://127.0.0.1:8191/live/kill", "http://127.0.0.1:1", 403},
 		{demo, "GET", "http://127.0.0.1:8191/live/search?object=this", "", 502},
 	} {
-		w := ask(c.h, c.method, c.url, "Origin", c.origin)
+		w := request(c.h, c.method, c.url, "Origin", c.origin)
 		if w.Code != c.want || !strings.Contains(w.Header().Get("Content-Security-Policy"), "default-src 'none'") {
 			t.Errorf("%s %s from %q: %d, want %d; %v", c.method, c.url, c.origin, w.Code, c.want, w.Header())
 		}
 	}
 }
 
-func TestManyPagesCostAsMuchAsOne(t *testing.T) {
+func TestViewIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := new(overlay)
 		h := Handler(o)
 		for range 40 {
-			if w := ask(h, "GET", "http://127.0.0.1/live/view"); !strings.Contains(w.Body.String(), `"self":"me"`) {
+			if w := request(h, "GET", "http://127.0.0.1/live/view"); !strings.Contains(w.Body.String(), `"self":"me"`) {
 				t.Fatal(w.Body)
 			}
-			time.Sleep(fresh / 10)
+			time.Sleep(viewTTL / 10)
 		}
 		if o.looks != 4 {
-			t.Errorf("%d looks within four times %v", o.looks, fresh)
+			t.Errorf("%d looks within four times %v", o.looks, viewTTL)
 		}
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// Of returns the overlay as a node sees it.
+// Of returns the overlay as n sees it.
 func Of(ctx context.Context, n *tapestry.Node, objects []Object) (View, error) {
 	v := View{Self: n.ID().String(), Nodes: []Node{}, Links: []Link{}, Objects: objects}
 	list, err := n.Nodes(ctx, tapestry.Everybody)
@@ -24,7 +24,7 @@ func Of(ctx context.Context, n *tapestry.Node, objects []Object) (View, error) {
 	return v, nil
 }
 
-// Explain has a node search for an object.
+// Explain traces a lookup of an object from n.
 func Explain(ctx context.Context, n *tapestry.Node, g tapestry.GUID, app tapestry.AppID) (Search, error) {
 	x, err := n.Explain(ctx, g, app)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Command page makes the script of the live page, static/page.js, from the TypeScript files here.
-// It needs the libraries in package.json: npm install --no-package-lock, then go run . here.
+// Command page builds static/page.js, the script of the live page, from the TypeScript files in
+// this directory. Run "npm install --no-package-lock" and then "go run ." here.
 package main
 
 import (
@@ -23,7 +23,7 @@ func main() {
 	}
 }
 
-// bundle returns the script, with the terms of the libraries in it.
+// bundle returns the script, prefixed with the licenses of the bundled libraries.
 func bundle() ([]byte, error) {
 	terms, err := filepath.Glob("node_modules/d3-*/LICENSE")
 	if err != nil || len(terms) == 0 {

@@ -13,8 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// crowd is the server of a page with many nodes. At each look a few of them have died, and others
-// have joined.
+// crowd is a fake backend with many nodes. Each view replaces a few of them with new ones.
 type crowd struct {
 	mu    sync.Mutex
 	rand  *rand.Rand
@@ -40,7 +39,7 @@ func (c *crowd) view(w http.ResponseWriter, _ *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for range 5 {
-		at := 1 + c.rand.IntN(len(c.nodes)-1) // the first one looks
+		at := 1 + c.rand.IntN(len(c.nodes)-1) // keep the first node, which is the observer
 		c.nodes = append(c.nodes[:at], c.nodes[at+1:]...)
 		c.join()
 	}
@@ -53,8 +52,7 @@ func (c *crowd) view(w http.ResponseWriter, _ *http.Request) {
 	})
 }
 
-// frames is a script that watches the page for ten seconds. It returns how long the page took for
-// its longest frames, in ms.
+// frames is a script that records frame times for ten seconds and returns the five longest, in ms.
 const frames = `new Promise(done => {
 	const gaps = [];
 	let last = performance.now();
@@ -67,7 +65,7 @@ const frames = `new Promise(done => {
 	requestAnimationFrame(next);
 })`
 
-func TestThePageWithAThousandNodesInABrowser(t *testing.T) {
+func TestPageWith1000NodesInBrowser(t *testing.T) {
 	const nodes = 1000
 	mux := http.NewServeMux()
 	mux.HandleFunc("/live/view", newCrowd(nodes).view)

@@ -20,19 +20,20 @@ import (
 	"github.com/chromedp/chromedp/kb"
 )
 
-func TestTheScriptIsMadeFromTheseFiles(t *testing.T) {
+func TestScriptIsUpToDate(t *testing.T) {
 	script, err := bundle()
 	if err != nil {
 		t.Fatal(err)
 	}
 	if now, err := os.ReadFile("../static/page.js"); err != nil || !bytes.Equal(now, script) {
-		t.Errorf("static/page.js is not what these files give (%v): run go run . here", err)
+		t.Errorf("static/page.js is out of date (%v): run go run . here", err)
 	}
 }
 
-// TestThePageInABrowser opens the page of a demo: a search is drawn, a killed node turns grey, and
-// the browser has nothing to complain about. $PICTURES is a folder for pictures of the page.
-func TestThePageInABrowser(t *testing.T) {
+// TestPageInBrowser opens the page of a demo and checks that a lookup is drawn, that a killed node
+// turns grey and that the browser logs no errors. If $PICTURES is set, screenshots are saved in
+// that directory.
+func TestPageInBrowser(t *testing.T) {
 	url := demo(t, os.Getenv("NODES"))
 	tab := open(t)
 	do := func(what string, actions ...chromedp.Action[chromedp.Void]) {
@@ -90,8 +91,8 @@ func TestThePageInABrowser(t *testing.T) {
 	picture(t, tab, "phone")
 }
 
-// Scripts for the page: they count its nodes, and those that are grey, and have every third node
-// killed that is neither chosen nor grey.
+// Scripts that run in the page. They count all nodes and the grey (dead) ones, and kill every third
+// node that is neither selected nor dead.
 const (
 	nodes     = `document.querySelectorAll("#ring .node").length`
 	gone      = `document.querySelectorAll("#ring .node.gone").length`
@@ -100,12 +101,12 @@ const (
 		fetch("kill", {method: "POST", headers: {"Content-Type": "application/json"}, body: JSON.stringify(n.dataset.id)}))).then(() => 0)`
 )
 
-// open returns a tab of a browser. What the browser complains about fails the test.
+// open returns a browser tab. Exceptions and browser log entries fail the test.
 func open(t *testing.T) context.Context {
 	t.Helper()
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.Flag("disable-quic", true), chromedp.WindowSize(1400, 1000))
 	if os.Getuid() == 0 {
-		options = append(options, chromedp.NoSandbox) // it does not start for root otherwise
+		options = append(options, chromedp.NoSandbox) // Chrome refuses to run as root with its sandbox
 	}
 	browser, stop := chromedp.NewExecAllocator(t.Context(), options...)
 	t.Cleanup(stop)
@@ -118,7 +119,7 @@ func open(t *testing.T) context.Context {
 		case *runtime.EventExceptionThrown:
 			t.Errorf("the script failed: %v", ev.ExceptionDetails)
 		case *log.EventEntryAdded:
-			t.Errorf("the browser complains: %s %s", ev.Entry.Text, ev.Entry.URL)
+			t.Errorf("browser log: %s %s", ev.Entry.Text, ev.Entry.URL)
 		}
 	}); err != nil {
 		t.Fatal(err)
@@ -141,7 +142,7 @@ func picture(t *testing.T, tab context.Context, name string) {
 	}
 }
 
-// demo starts an overlay, and returns the URL of its page.
+// demo starts tapestry demo --watch and returns the URL of its page.
 func demo(t *testing.T, nodes string) string {
 	t.Helper()
 	if nodes == "" {

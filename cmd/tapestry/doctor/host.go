@@ -12,29 +12,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// clockSlack is how far a clock may be off. Nodes refuse signed records that are two minutes from
-// the future, and two clocks may be off in opposite directions.
-const clockSlack = time.Minute
+// maxClockSkew is the tolerated clock offset. Nodes reject signed records dated more than two
+// minutes in the future, and two clocks can be off in opposite directions.
+const maxClockSkew = time.Minute
 
-// clock compares the machine's clock with the median of others. With the median a few wrong clocks
-// do not matter.
+// clock compares this host's clock with the median of its neighbors' clocks. The median tolerates a
+// few wrong clocks.
 func clock(members []control.Member) Finding {
 	const check = "clock"
 	if len(members) == 0 {
-		return Finding{Check: check, State: Unknown, Text: "no neighbor has told the time"}
+		return Finding{Check: check, State: Unknown, Text: "no neighbor has reported its time"}
 	}
 	var ahead []float64
 	for _, m := range members {
 		ahead = append(ahead, m.AheadS)
 	}
 	slices.Sort(ahead)
-	// Of an even number there are two in the middle. The one nearer to this clock counts.
+	// With an even count, use the middle value that is closer to the local clock.
 	median := ahead[len(ahead)/2]
 	if other := ahead[(len(ahead)-1)/2]; math.Abs(other) < math.Abs(median) {
 		median = other
 	}
 	off := time.Duration(median * float64(time.Second)).Round(time.Second)
-	if off.Abs() > clockSlack {
+	if off.Abs() > maxClockSkew {
 		side := "behind"
 		if off < 0 {
 			side = "ahead of"
@@ -47,7 +47,7 @@ func clock(members []control.Member) Finding {
 		return Finding{check, Wrong, text, []string{fix}}
 	}
 	for _, m := range members {
-		if off := time.Duration(m.AheadS * float64(time.Second)).Round(time.Second); off.Abs() > clockSlack {
+		if off := time.Duration(m.AheadS * float64(time.Second)).Round(time.Second); off.Abs() > maxClockSkew {
 			text := fmt.Sprintf("the clock of %s is off by %v", m.Peer, off.Abs())
 			return Finding{check, Wrong, text, []string{"sudo timedatectl set-ntp true     # on that machine"}}
 		}
@@ -55,14 +55,14 @@ func clock(members []control.Member) Finding {
 	return Finding{Check: check, State: OK, Text: "agrees with " + count(len(members), "neighbor")}
 }
 
-// buffers checks how much a UDP socket can hold.
+// buffers checks the size of the UDP socket buffers.
 func buffers(m control.Machine) Finding {
 	const check = "UDP buffers"
 	switch {
 	case !m.UDP:
 		return Finding{Check: check, State: OK, Text: "not used: the daemon listens on TCP only"}
 	case m.UDPBuffer == 0:
-		return Finding{Check: check, State: Unknown, Text: "they cannot be read"}
+		return Finding{Check: check, State: Unknown, Text: "the size cannot be read"}
 	case m.UDPBuffer < m.UDPBufferWant:
 		text := fmt.Sprintf("%d KiB, and QUIC wants %d KiB: packets are lost under load", m.UDPBuffer>>10, m.UDPBufferWant>>10)
 		return Finding{check, Wrong, text, []string{"sudo sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000"}}
@@ -70,9 +70,9 @@ func buffers(m control.Machine) Finding {
 	return Finding{Check: check, State: OK, Text: fmt.Sprintf("%d KiB", m.UDPBuffer>>10)}
 }
 
-// needs returns the size in bytes of the first packets that QUIC sends to an address: 1280, and the
-// headers of UDP and IP. It sends smaller ones only where the interfaces of both machines say so.
-func needs(addr string) int {
+// requiredMTU returns the size in bytes of QUIC's initial packets to addr: 1280 plus the UDP and IP
+// headers. QUIC uses smaller packets only if the interfaces of both hosts have a smaller MTU.
+func requiredMTU(addr string) int {
 	if strings.HasPrefix(addr, "/ip6/") || strings.HasPrefix(addr, "/dns6/") {
 		return 1280 + 8 + 40
 	}
@@ -81,11 +81,11 @@ func needs(addr string) int {
 
 var overQUIC = regexp.MustCompile(`/udp/(\d+)/quic-v1`)
 
-// routes checks whether packets of QUIC fit on the way to the seeds.
+// routes checks that QUIC packets fit the path MTU to each seed.
 func routes(m control.Machine) (all []Finding) {
 	const check = "MTU"
 	for _, r := range m.Routes {
-		if need := needs(r.Seed); r.MTU < need && !r.Open {
+		if need := requiredMTU(r.Seed); r.MTU < need && !r.Open {
 			text := fmt.Sprintf("packets of %d bytes pass to a seed, and QUIC may need %d: use TCP", r.MTU, need)
 			all = append(all, Finding{check, Wrong, text, []string{"--seed " + overQUIC.ReplaceAllString(r.Seed, "/tcp/$1")}})
 		}
@@ -94,16 +94,16 @@ func routes(m control.Machine) (all []Finding) {
 	case len(all) > 0:
 		return all
 	case len(m.Routes) == 0:
-		return []Finding{{Check: check, State: OK, Text: "no seed is given by an address of QUIC alone"}}
+		return []Finding{{Check: check, State: OK, Text: "no seed has only a QUIC address"}}
 	}
-	return []Finding{{Check: check, State: OK, Text: "packets of QUIC pass to " + count(len(m.Routes), "seed")}}
+	return []Finding{{Check: check, State: OK, Text: "QUIC packets fit the path to " + count(len(m.Routes), "seed")}}
 }
 
-// spareFiles is how many files a daemon opens besides its connections: its datastore, listeners and
-// the files that it serves.
+// spareFiles is the number of file descriptors that a daemon needs besides its connections: for the
+// datastore, listeners and served files.
 const spareFiles = 200
 
-// files checks whether the daemon can open as many connections as its settings allow.
+// files checks that the file descriptor limit covers the configured number of connections.
 func files(p control.Process, s tapestry.Status) Finding {
 	const check = "open files"
 	if p.FileLimit == 0 {
@@ -117,7 +117,8 @@ func files(p control.Process, s tapestry.Status) Finding {
 	return Finding{Check: check, State: OK, Text: fmt.Sprintf("%d of %d", p.Files, p.FileLimit)}
 }
 
-// memory checks whether the daemon keeps so much that it collects garbage all the time.
+// memory checks whether the live heap is so close to the limit that the garbage collector runs
+// constantly.
 func memory(p control.Process) Finding {
 	const check = "memory"
 	text := fmt.Sprintf("%d MiB in use", p.Memory>>20)
@@ -133,5 +134,5 @@ func memory(p control.Process) Finding {
 	if p.MemoryVariable {
 		fix = fmt.Sprintf("GOMEMLIMIT=%dMiB     # in /etc/tapestry/tapestry.env", enough)
 	}
-	return Finding{check, Wrong, text + ": it spends its time on making room", []string{fix}}
+	return Finding{check, Wrong, text + ": garbage collection runs constantly", []string{fix}}
 }

@@ -14,25 +14,25 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
 
-// maxLinks caps the links of each node, as on a real host.
+// maxLinks is each node's link limit, the same as in production.
 const maxLinks = tapestry.DefaultMaxLinks
 
-// show is a running demo.
-type show struct {
+// cluster is the set of nodes of a running demo.
+type cluster struct {
 	cfg   Config
 	rand  *rand.Rand
 	nodes []*member
-	zones []string // of the nodes, in turn; empty: they have none
+	zones []string // assigned to the nodes round-robin; may be empty
 
-	mu   sync.Mutex // held while Progress is called
-	done int        // the progress of this stage
+	mu   sync.Mutex // serializes calls of Progress
+	done int        // completed items of the current stage
 }
 
 // member is one host with its node and its files.
 type member struct {
 	host  host.Host
 	node  *tapestry.Node
-	shelf content.Shelf
+	index content.Shelf
 	dead  bool
 }
 
@@ -42,8 +42,8 @@ type object struct {
 	servers []*member
 }
 
-// start starts the hosts and joins them to one overlay.
-func (s *show) start(ctx context.Context) error {
+// start starts the hosts and joins them into one overlay.
+func (s *cluster) start(ctx context.Context) error {
 	for i := range s.cfg.Nodes {
 		var zone string
 		if len(s.zones) > 0 {
@@ -66,8 +66,8 @@ func (s *show) start(ctx context.Context) error {
 	return nil
 }
 
-// join makes a host a member of the overlay.
-func (s *show) join(ctx context.Context, m *member, seeds []peer.AddrInfo) error {
+// join joins m to the overlay and waits until it is ready.
+func (s *cluster) join(ctx context.Context, m *member, seeds []peer.AddrInfo) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
 	if err := m.node.Join(ctx, seeds...); err != nil {
@@ -88,19 +88,19 @@ func newMember(zone string) (*member, error) {
 		return nil, err
 	}
 	m := &member{host: h, node: n}
-	n.Handle(content.App, &content.Server{Node: n.ID(), Shelf: &m.shelf})
+	n.Handle(content.App, &content.Server{Node: n.ID(), Shelf: &m.index})
 	return m, nil
 }
 
 func (m *member) address() peer.AddrInfo { return *host.InfoFromHost(m.host) }
 
-// assign gives each file to random servers.
-func (s *show) assign(items []content.Item) []object {
+// assign places each file on Replicas random servers.
+func (s *cluster) assign(items []content.Item) []object {
 	var all []object
 	for _, item := range items {
 		o := object{item: item}
 		for _, i := range s.rand.Perm(len(s.nodes))[:s.cfg.Replicas] {
-			s.nodes[i].shelf.Put(item)
+			s.nodes[i].index.Put(item)
 			o.servers = append(o.servers, s.nodes[i])
 		}
 		all = append(all, o)
@@ -108,8 +108,8 @@ func (s *show) assign(items []content.Item) []object {
 	return all
 }
 
-// publish makes every node publish the files on its shelf, and returns the failures.
-func (s *show) publish(ctx context.Context, objects []object) (failures []string) {
+// publish publishes each node's files and returns the failures.
+func (s *cluster) publish(ctx context.Context, objects []object) (failures []string) {
 	of := map[*member][]tapestry.GUID{}
 	for _, o := range objects {
 		for _, m := range o.servers {
@@ -132,8 +132,8 @@ func (s *show) publish(ctx context.Context, objects []object) (failures []string
 	return failures
 }
 
-// kill crashes random nodes. Their hosts stop without telling the overlay.
-func (s *show) kill(count int) int {
+// kill crashes count random nodes.
+func (s *cluster) kill(count int) int {
 	for i, n := range s.rand.Perm(len(s.nodes))[:count] {
 		s.nodes[n].crash()
 		s.progress("killing", i+1, count)
@@ -146,15 +146,15 @@ func (m *member) crash() {
 	m.stop()
 }
 
-// stop stops a host. Without Leave, the others see a crash: connections end without a reason.
-// Errors of the dying host do not matter.
+// stop closes the node and its host without calling Leave, which other nodes see as a crash. Errors
+// are irrelevant at this point.
 func (m *member) stop() {
 	_ = m.node.Close()
 	_ = m.host.Close()
 }
 
-// living returns the objects that still have a living server.
-func (s *show) living(objects []object) []object {
+// surviving returns the objects that still have a live server.
+func (s *cluster) surviving(objects []object) []object {
 	return slices.DeleteFunc(slices.Clone(objects), func(o object) bool {
 		return !slices.ContainsFunc(o.servers, alive)
 	})
@@ -162,8 +162,8 @@ func (s *show) living(objects []object) []object {
 
 func alive(m *member) bool { return !m.dead }
 
-// clients picks a living node to fetch each object. If possible, it is one that does not serve it.
-func (s *show) clients(objects []object) []*member {
+// clients picks a live node to fetch each object, preferring one that does not serve it.
+func (s *cluster) clients(objects []object) []*member {
 	var all []*member
 	for _, o := range objects {
 		fit := slices.DeleteFunc(slices.Clone(s.nodes), func(m *member) bool { return m.dead || slices.Contains(o.servers, m) })
@@ -175,16 +175,16 @@ func (s *show) clients(objects []object) []*member {
 	return all
 }
 
-func (s *show) pick(from []*member) *member { return from[s.rand.IntN(len(from))] }
+func (s *cluster) pick(from []*member) *member { return from[s.rand.IntN(len(from))] }
 
-func (s *show) progress(stage string, done, total int) {
+func (s *cluster) progress(stage string, done, total int) {
 	if s.cfg.Progress != nil {
 		s.cfg.Progress(stage, done, total)
 	}
 }
 
-// advance adds to the progress of a stage whose parts run at the same time.
-func (s *show) advance(stage string, more, total int) {
+// advance adds more to the progress of the current stage. It is safe for concurrent use.
+func (s *cluster) advance(stage string, more, total int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.done += more
@@ -192,17 +192,17 @@ func (s *show) advance(stage string, more, total int) {
 }
 
 // close stops all hosts that are still alive.
-func (s *show) close() {
+func (s *cluster) close() {
 	each(slices.DeleteFunc(slices.Clone(s.nodes), func(m *member) bool { return m.dead }), (*member).stop)
 }
 
-// width is how much runs at the same time: enough to keep two cores busy.
-const width = 8
+// parallelism is the number of concurrent operations, enough to keep two cores busy.
+const parallelism = 8
 
-// each calls do for every element of list, up to width at a time.
+// each calls do for every element of list, up to parallelism at a time.
 func each[T any](list []T, do func(T)) {
 	var all sync.WaitGroup
-	slots := make(chan struct{}, width)
+	slots := make(chan struct{}, parallelism)
 	for _, item := range list {
 		slots <- struct{}{}
 		all.Go(func() {

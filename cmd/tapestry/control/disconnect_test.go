@@ -12,27 +12,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// dying closes its connections in the middle of a request, like a daemon that is killed.
-type dying struct{ control.API }
+// crashing aborts its connections in the middle of a request, like a killed daemon.
+type crashing struct{ control.API }
 
-func (dying) PublishObjects(context.Context, control.ObjectsRequest) (control.ObjectsReply, error) {
+func (crashing) PublishObjects(context.Context, control.ObjectsRequest) (control.ObjectsReply, error) {
 	panic(http.ErrAbortHandler)
 }
 
-func (d dying) Fetch(_ context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error) {
+func (d crashing) Fetch(_ context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error) {
 	return aborted{}, control.Fetched{GUID: g, Size: 1 << 20}, nil
 }
 
-// aborted is a file whose transfer breaks off.
+// aborted is a file whose first read aborts the connection.
 type aborted struct{}
 
 func (aborted) Read(p []byte) (int, error) { panic(http.ErrAbortHandler) }
 func (aborted) Close() error               { return nil }
 
-// If a daemon ends half-way, the client returns an error that says so. The error must not wrap
-// io.EOF, because callers would take that for the end of their input.
-func TestADaemonThatEndsHalfWayIsNoEndOfTheInput(t *testing.T) {
-	c := serve(t, dying{API: new(fake)}, time.Minute)
+// The error for a daemon that exits mid-request must not wrap io.EOF, which callers would mistake
+// for the end of their input.
+func TestDisconnectIsNotEOF(t *testing.T) {
+	c := serve(t, crashing{API: new(fake)}, time.Minute)
 	_, err := c.PublishObjects(t.Context(), control.ObjectsRequest{})
 	body, _, failed := c.Fetch(t.Context(), tapestry.GUID{1})
 	if failed == nil {

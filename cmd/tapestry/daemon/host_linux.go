@@ -11,11 +11,11 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// wantBuffer is the size in bytes that quic-go wants for each buffer of a UDP socket.
+// wantBuffer is the UDP send and receive buffer size that quic-go requests, in bytes.
 const wantBuffer = 7 << 20
 
-// udpBuffer returns the size of the smaller buffer that a UDP socket can get. It tries the same
-// ways as quic-go.
+// udpBuffer returns the smaller of the send and receive buffer sizes that a UDP socket can get,
+// using the same socket options as quic-go.
 func udpBuffer() (bytes int, err error) {
 	c, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -27,21 +27,21 @@ func udpBuffer() (bytes int, err error) {
 		return 0, err
 	}
 	bytes = wantBuffer
-	doing := raw.Control(func(fd uintptr) {
+	controlErr := raw.Control(func(fd uintptr) {
 		for _, buffer := range []struct{ size, force int }{{syscall.SO_RCVBUF, syscall.SO_RCVBUFFORCE}, {syscall.SO_SNDBUF, syscall.SO_SNDBUFFORCE}} {
-			// The size that is read below shows whether this worked. The second call works for processes
-			// that may exceed the system's limit.
+			// Errors are ignored because the size is read back below. The second call succeeds only for
+			// privileged processes, which may exceed the system limit.
 			_ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, buffer.size, wantBuffer)
 			_ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, buffer.force, wantBuffer)
-			got, getting := syscall.GetsockoptInt(int(fd), syscall.SOL_SOCKET, buffer.size)
-			bytes, err = min(bytes, got), errors.Join(err, getting)
+			got, getErr := syscall.GetsockoptInt(int(fd), syscall.SOL_SOCKET, buffer.size)
+			bytes, err = min(bytes, got), errors.Join(err, getErr)
 		}
 	})
-	return bytes, errors.Join(doing, err)
+	return bytes, errors.Join(controlErr, err)
 }
 
-// routeMTU returns the size in bytes of the largest packet that reaches a. The kernel knows it from
-// the interface, and from routers that have refused larger ones. Nothing is sent.
+// routeMTU returns the kernel's path MTU for a, in bytes. The kernel derives it from the interface
+// and from ICMP errors. No packet is sent.
 func routeMTU(a multiaddr.Multiaddr) (bytes int, err error) {
 	a, _ = peer.SplitAddr(a)
 	_, at, err := manet.DialArgs(a)
@@ -61,13 +61,12 @@ func routeMTU(a multiaddr.Multiaddr) (bytes int, err error) {
 	if c.RemoteAddr().(*net.UDPAddr).IP.To4() == nil {
 		level, option = syscall.IPPROTO_IPV6, syscall.IPV6_MTU
 	}
-	doing := raw.Control(func(fd uintptr) { bytes, err = syscall.GetsockoptInt(int(fd), level, option) })
-	return bytes, errors.Join(doing, err)
+	controlErr := raw.Control(func(fd uintptr) { bytes, err = syscall.GetsockoptInt(int(fd), level, option) })
+	return bytes, errors.Join(controlErr, err)
 }
 
-// openFiles returns how many files this process has open, and how many it may have. 0 means that
-// this is not known.
-func openFiles() (open, most int) {
+// openFiles returns the number of open file descriptors and their limit, or zeros if unknown.
+func openFiles() (open, maxOpen int) {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return 0, 0

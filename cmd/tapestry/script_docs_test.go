@@ -9,8 +9,9 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// runBlock runs a block of commands of a page for users, on the machine of a daemon. It replaces
-// words of the page, such as ADDRESS. A daemon in it is started as by the command daemon.
+// runBlock runs a code block of a documentation page against the given daemon's state directory,
+// after substituting placeholders such as ADDRESS. A block that starts a daemon is handled like the
+// daemon script command.
 func runBlock(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 3 {
 		ts.Fatalf("usage: block PAGE NUMBER DAEMON [WORD=VALUE…]")
@@ -40,5 +41,5 @@ func runBlock(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(ts.Exec("sh", "-exc", text))
 }
 
-// pages is the folder of the pages.
+// pages is the documentation directory.
 var pages, _ = filepath.Abs("../../docs")
