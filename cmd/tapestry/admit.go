@@ -12,7 +12,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry/admission"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 // admitOptions holds the flags of the admit command.
@@ -43,11 +46,11 @@ The certificate's serial number, needed to revoke it, is printed to standard err
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case a.newKey != "" && (a.key != "" || len(args) > 0):
-				return usageError{errors.New("--new-key cannot be combined with a peer ID or --key")}
+				return cmdline.Usage(errors.New("--new-key cannot be combined with a peer ID or --key"))
 			case a.newKey != "":
 				return c.newOperator(a.newKey)
 			case len(args) == 0 || a.key == "":
-				return usageError{errors.New("a peer ID and --key are required; use --new-key to generate an operator key")}
+				return cmdline.Usage(errors.New("a peer ID and --key are required; use --new-key to generate an operator key"))
 			}
 			cfg, err := c.loadConfig(cmd)
 			if err != nil {
@@ -89,7 +92,7 @@ func (c *cli) newOperator(path string) error {
 	about := struct {
 		Operator string `json:"operator"`
 	}{id.String()}
-	return c.print(about, func(w io.Writer) { row(w, "operator", about.Operator) })
+	return c.Print(about, func(w io.Writer) { termui.Row(w, "operator", about.Operator) })
 }
 
 // certify signs a certificate for the node and prints it.
@@ -99,10 +102,10 @@ func (c *cli) certify(node, network string, a admitOptions) error {
 	}
 	p, err := peer.Decode(node)
 	if err != nil {
-		return usageError{fmt.Errorf("%q is not a peer ID (see tapestry id): %w", node, err)}
+		return cmdline.Usage(fmt.Errorf("%q is not a peer ID (see tapestry id): %w", node, err))
 	}
 	if a.validity < time.Second {
-		return usageError{fmt.Errorf("--for %v: want a duration such as 8760h", a.validity)}
+		return cmdline.Usage(fmt.Errorf("--for %v: want a duration such as 8760h", a.validity))
 	}
 	key, err := operatorKey(a.key)
 	if err != nil {
@@ -114,8 +117,8 @@ func (c *cli) certify(node, network string, a admitOptions) error {
 		return err
 	}
 	until := admits.Until.UTC()
-	if !c.json {
-		fmt.Fprintf(c.err, "admits %v to the network %s until %s, serial number %d\n", p, network, until.Format(time.DateTime), admits.Serial)
+	if !c.JSON {
+		fmt.Fprintf(c.Err, "admits %v to the network %s until %s, serial number %d\n", p, network, until.Format(time.DateTime), admits.Serial)
 	}
 	about := struct {
 		Certificate string    `json:"certificate"`
@@ -124,7 +127,7 @@ func (c *cli) certify(node, network string, a admitOptions) error {
 		Until       time.Time `json:"until"`
 		Serial      uint64    `json:"serial"`
 	}{text, network, p.String(), until, admits.Serial}
-	return c.print(about, func(w io.Writer) { row(w, text) })
+	return c.Print(about, func(w io.Writer) { termui.Row(w, text) })
 }
 
 func operatorKey(path string) (crypto.PrivKey, error) {

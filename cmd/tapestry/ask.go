@@ -12,8 +12,11 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/aggregate"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) ask() *cobra.Command {
@@ -35,17 +38,17 @@ https://expr-lang.org).`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query, err := parseQuery(args[0])
 			if err != nil {
-				return usageError{err}
+				return cmdline.Usage(err)
 			}
 			return opts.run(cmd, c, func(nodes []tapestry.NodeInfo) error {
 				results, err := query.evaluate(nodes)
 				if err != nil {
-					return usageError{err}
+					return cmdline.Usage(err)
 				}
 				if name := query.unknownAttribute(nodes); name != "" {
-					fmt.Fprintf(c.err, "note: no node has the attribute %s; if it is a string, quote it: \"%s\"\n", name, name)
+					fmt.Fprintf(c.Err, "note: no node has the attribute %s; if it is a string, quote it: \"%s\"\n", name, name)
 				}
-				return c.print(results, func(w io.Writer) { resultsTable(w, query, results) })
+				return c.Print(results, func(w io.Writer) { resultsTable(w, query, results) })
 			})
 		},
 	}
@@ -167,19 +170,19 @@ func (q query) matches(n tapestry.NodeInfo) (bool, error) {
 func resultsTable(w io.Writer, q query, results []queryResult) {
 	if q.groupBy == "" {
 		if a := results[0]; a.Nodes == 0 && q.function != "count" && q.function != "sum" {
-			row(w, "no node")
+			termui.Row(w, "no node")
 		} else {
-			row(w, formatNumber(a.Value))
+			termui.Row(w, formatNumber(a.Value))
 		}
 		return
 	}
-	row(w, q.groupBy, q.function, "NODES")
+	termui.Row(w, q.groupBy, q.function, "NODES")
 	for _, a := range results {
 		name := a.Group
 		if name == "" {
 			name = "-"
 		}
-		row(w, name, formatNumber(a.Value), a.Nodes)
+		termui.Row(w, name, formatNumber(a.Value), a.Nodes)
 	}
 }
 

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -14,14 +13,17 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 // cli holds the state of one invocation of the command.
 type cli struct {
-	out, err    io.Writer
-	json        bool
+	termui.UI
+
 	timeout     time.Duration // --timeout; 0 selects the subcommand's default
 	running     bool          // argument validation has passed and the subcommand has started
 	commandPath string        // for example "tapestry locate"
@@ -30,15 +32,15 @@ type cli struct {
 
 // run executes the command line and returns the exit code.
 func run(args []string) int {
-	c := &cli{out: os.Stdout, err: os.Stderr}
+	c := &cli{UI: termui.UI{Out: os.Stdout, Err: os.Stderr}}
 	root := c.root()
 	root.SetArgs(args)
-	root.SetOut(c.out)
-	root.SetErr(c.err)
+	root.SetOut(c.Out)
+	root.SetErr(c.Err)
 	called, err := root.ExecuteContextC(context.Background())
 	c.commandPath = called.CommandPath()
 	if err != nil && !c.running {
-		err = usageError{err}
+		err = cmdline.Usage(err)
 	}
 	if err != nil {
 		c.printError(err)
@@ -75,7 +77,7 @@ completion do not need a running daemon.`,
 	}
 	root.Flags().BoolVar(&version, "version", false, "print the version")
 	flags := root.PersistentFlags()
-	flags.BoolVar(&c.json, "json", false, "print output as JSON")
+	flags.BoolVar(&c.JSON, "json", false, "print output as JSON")
 	flags.DurationVar(&c.timeout, "timeout", 0, "timeout for overlay operations (default: depends on the command)")
 	flags.String("config", "", "path of the config file (default: config.yaml in the state directory, if it exists)")
 	flags.String("state", "", "state directory (default: tapestry in $XDG_DATA_HOME or ~/.local/share)")
@@ -89,8 +91,8 @@ completion do not need a running daemon.`,
 		sub.RunE = c.wrapRun(sub.RunE)
 		rejectEmpty(sub)
 	}
-	lenientCommand(root)
-	wrapHelp(root)
+	cmdline.LenientCommand(root)
+	termui.WrapHelp(root)
 	return root
 }
 
@@ -170,7 +172,7 @@ func (c *cli) loadConfig(cmd *cobra.Command) (config.Config, error) {
 	})
 	cfg, err := config.Load(config.Sources{Environ: os.Environ(), Home: config.HomeDir(), Flags: set})
 	if err != nil {
-		return cfg, usageError{err}
+		return cfg, cmdline.Usage(err)
 	}
 	return cfg, nil
 }

@@ -14,17 +14,20 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func TestExitCode(t *testing.T) {
 	for err, want := range map[error]code{
 		nil:                               exitOK,
 		errors.New("broken"):              exitError,
-		usageError{errors.New("flag")}:    exitUsage,
+		cmdline.Usage(errors.New("flag")): exitUsage,
 		tapestry.ErrNotFound:              exitNotFound,
 		tapestry.ErrUnknown:               exitTimeout,
 		tapestry.ErrMaybeDelivered:        exitTimeout,
@@ -85,7 +88,7 @@ func TestHelpFitsTerminal(t *testing.T) {
 			t.Fatal(err)
 		}
 		for line := range strings.Lines(help.String()) {
-			if n := utf8.RuneCountInString(strings.TrimSuffix(line, "\n")); n > helpWidth {
+			if n := utf8.RuneCountInString(strings.TrimSuffix(line, "\n")); n > termui.HelpWidth {
 				t.Errorf("%s: %d columns: %s", cmd.CommandPath(), n, line)
 			}
 		}
@@ -98,17 +101,8 @@ func TestHelpFitsTerminal(t *testing.T) {
 
 func TestFormatReplica(t *testing.T) {
 	for got, want := range map[string]string{
-		ms(0.1234):                     "123µs",
-		ms(1.23456):                    "1.23ms",
-		ms(123.456):                    "123ms",
-		ms(1234.56):                    "1.235s",
-		size(12):                       "12 B",
-		size(1536):                     "1.5 KiB",
-		size(3 << 30):                  "3.0 GiB",
-		count(1, "file"):               "1 file",
-		count(0, "file"):               "0 files",
-		rtt(control.Replica{RTTMs: 1}): "~1ms",
-		firstAddr(control.Replica{}):   "-",
+		rtt(control.Replica{RTTMs: 1}):                        "~1ms",
+		firstAddr(control.Replica{}):                          "-",
 		firstAddr(control.Replica{Addrs: []string{"a", "b"}}): "a (+1)",
 	} {
 		if got != want {
@@ -137,7 +131,7 @@ func TestParseTarget(t *testing.T) {
 // find returns the subcommand with the given name.
 func find(t *testing.T, name string) *cobra.Command {
 	t.Helper()
-	cmd, _, err := (&cli{out: io.Discard, err: io.Discard}).root().Find([]string{name})
+	cmd, _, err := (&cli{UI: termui.UI{Out: io.Discard, Err: io.Discard}}).root().Find([]string{name})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +149,7 @@ func TestDaemonHasFlagForEverySetting(t *testing.T) {
 }
 
 func TestHelpCoversEverySubcommand(t *testing.T) {
-	for _, cmd := range (&cli{out: io.Discard, err: io.Discard}).root().Commands() {
+	for _, cmd := range (&cli{UI: termui.UI{Out: io.Discard, Err: io.Discard}}).root().Commands() {
 		if cmd.Short == "" || cmd.RunE == nil {
 			t.Errorf("%s has no description or no RunE", cmd.Name())
 		}

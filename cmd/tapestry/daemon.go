@@ -13,9 +13,12 @@ import (
 
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) daemon() *cobra.Command {
@@ -47,7 +50,7 @@ Flags override environment variables, which override the YAML config file. For e
 				return err
 			}
 			if err := cfg.CheckSeedFile(); err != nil {
-				return usageError{err}
+				return cmdline.Usage(err)
 			}
 			return c.serve(cmd, cfg)
 		},
@@ -224,10 +227,10 @@ func untilSignal(ctx context.Context, log *slog.Logger) (context.Context, func()
 
 func (c *cli) logger(cfg config.Config) *slog.Logger {
 	options := &slog.HandlerOptions{Level: cfg.Level()}
-	if c.json {
-		return slog.New(slog.NewJSONHandler(c.err, options))
+	if c.JSON {
+		return slog.New(slog.NewJSONHandler(c.Err, options))
 	}
-	return slog.New(slog.NewTextHandler(c.err, options))
+	return slog.New(slog.NewTextHandler(c.Err, options))
 }
 
 // printReady prints the daemon's IDs and addresses once it has joined.
@@ -243,23 +246,23 @@ func (c *cli) printReady(d *daemon.Daemon, cfg config.Config) error {
 		Admin  string      `json:"admin,omitempty"`
 		Mirror string      `json:"mirror,omitempty"`
 	}{"ready", d.ID(), d.Peer().String(), d.Addrs(), cfg.ControlSocket(), d.HTTP(), d.Health(), d.Admin(), d.Mirror()}
-	return c.print(about, func(w io.Writer) {
-		row(w, "node", about.ID)
-		row(w, "peer", about.Peer)
-		row(w, "address", lines(about.Addrs))
+	return c.Print(about, func(w io.Writer) {
+		termui.Row(w, "node", about.ID)
+		termui.Row(w, "peer", about.Peer)
+		termui.Row(w, "address", termui.Lines(about.Addrs))
 		if about.HTTP != "" {
-			row(w, "http", about.HTTP)
+			termui.Row(w, "http", about.HTTP)
 		}
 		if about.Health != "" {
-			row(w, "health", about.Health)
+			termui.Row(w, "health", about.Health)
 		}
 		if about.Admin != "" {
-			row(w, "admin", about.Admin)
+			termui.Row(w, "admin", about.Admin)
 		}
 		if about.Mirror != "" {
-			row(w, "mirror", about.Mirror)
+			termui.Row(w, "mirror", about.Mirror)
 		}
-		row(w, "ready")
+		termui.Row(w, "ready")
 	})
 }
 
@@ -275,5 +278,5 @@ func (c *cli) printMessage(m tapestry.Message) {
 	c.printMu.Lock()
 	defer c.printMu.Unlock()
 	// Ignore the error: the daemon keeps running even if stdout is closed.
-	_ = c.print(about, func(w io.Writer) { fmt.Fprintf(w, "message from %s: %q\n", about.From, about.Message) })
+	_ = c.Print(about, func(w io.Writer) { fmt.Fprintf(w, "message from %s: %q\n", about.From, about.Message) })
 }

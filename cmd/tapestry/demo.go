@@ -7,7 +7,10 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/demo"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/docs"
 )
 
@@ -27,35 +30,35 @@ each join and each download (default: 1m).`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir != "" {
 				if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-					return usageError{fmt.Errorf("--dir %s: not a directory", dir)}
+					return cmdline.Usage(fmt.Errorf("--dir %s: not a directory", dir))
 				}
 				cfg.Files = os.DirFS(dir)
 			}
 			cfg.Timeout = c.timeout
 			if err := cfg.Validate(); err != nil {
-				return usageError{err}
+				return cmdline.Usage(err)
 			}
 			if !cmd.Flags().Changed("seed") {
 				cfg.Seed = rand.Uint64()
 			}
-			bar := c.bar()
-			cfg.Progress = bar.advance
+			bar := c.NewBar()
+			cfg.Progress = bar.Advance
 			if watch != "" {
 				return demo.Watch(cmd.Context(), cfg, watch, func(url string) {
-					bar.clear()
-					fmt.Fprintf(c.out, "open %s\nCtrl-C ends the demo\n", url)
+					bar.Clear()
+					fmt.Fprintf(c.Out, "open %s\nCtrl-C ends the demo\n", url)
 				})
 			}
 			r, err := demo.Run(cmd.Context(), cfg)
-			bar.clear()
+			bar.Clear()
 			if err != nil {
 				return err
 			}
-			if err := c.print(r, func(w io.Writer) { demoTable(w, r) }); err != nil {
+			if err := c.Print(r, func(w io.Writer) { demoTable(w, r) }); err != nil {
 				return err
 			}
 			for _, f := range r.Failures {
-				fmt.Fprintln(c.err, f)
+				fmt.Fprintln(c.Err, f)
 			}
 			if !r.Complete() {
 				return fmt.Errorf("some files were not fetched (repeat with --seed %d)", cfg.Seed)
@@ -73,14 +76,14 @@ each join and each download (default: 1m).`,
 }
 
 func demoTable(w io.Writer, r demo.Report) {
-	row(w, "nodes", r.Nodes)
-	row(w, "objects", fmt.Sprintf("%d, %s, each on %s", r.Objects, size(r.Bytes), count(r.Replicas, "server")))
-	row(w, "fetched", fmt.Sprintf("%d, verified %d", r.Fetched, r.Verified))
-	row(w, "from the nearest", fmt.Sprintf("%.1f %%", 100*r.NearestRatio))
-	row(w, "hops, mean", fmt.Sprintf("%.2f", r.HopsMean))
-	row(w, "killed", fmt.Sprintf("%s; %s with a living server", count(r.Killed, "node"), count(r.Surviving, "object")))
-	row(w, "fetched again", fmt.Sprintf("%d, verified %d", r.AfterKill.Fetched, r.AfterKill.Verified))
-	row(w, "time", fmt.Sprintf("%.1f s", r.WallS))
+	termui.Row(w, "nodes", r.Nodes)
+	termui.Row(w, "objects", fmt.Sprintf("%d, %s, each on %s", r.Objects, termui.Size(r.Bytes), termui.Count(r.Replicas, "server")))
+	termui.Row(w, "fetched", fmt.Sprintf("%d, verified %d", r.Fetched, r.Verified))
+	termui.Row(w, "from the nearest", fmt.Sprintf("%.1f %%", 100*r.NearestRatio))
+	termui.Row(w, "hops, mean", fmt.Sprintf("%.2f", r.HopsMean))
+	termui.Row(w, "killed", fmt.Sprintf("%s; %s with a living server", termui.Count(r.Killed, "node"), termui.Count(r.Surviving, "object")))
+	termui.Row(w, "fetched again", fmt.Sprintf("%d, verified %d", r.AfterKill.Fetched, r.AfterKill.Verified))
+	termui.Row(w, "time", fmt.Sprintf("%.1f s", r.WallS))
 	if r.Complete() {
 		fmt.Fprintf(w, "\n%s\n", demoSummary(r))
 	}
@@ -93,10 +96,10 @@ func demoSummary(r demo.Report) string {
 	case r.Killed == 0:
 		return all + "."
 	case r.Surviving == 0:
-		return fmt.Sprintf("%s. Then %s died, and with them every server of every file.", all, count(r.Killed, "node"))
+		return fmt.Sprintf("%s. Then %s died, and with them every server of every file.", all, termui.Count(r.Killed, "node"))
 	case lost > 0:
-		return fmt.Sprintf("%s, also after %s had died, but for %s without a living server.", all, count(r.Killed, "node"), count(lost, "file"))
+		return fmt.Sprintf("%s, also after %s had died, but for %s without a living server.", all, termui.Count(r.Killed, "node"), termui.Count(lost, "file"))
 	default:
-		return fmt.Sprintf("%s, also after %s had died.", all, count(r.Killed, "node"))
+		return fmt.Sprintf("%s, also after %s had died.", all, termui.Count(r.Killed, "node"))
 	}
 }

@@ -7,10 +7,12 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) doctor() *cobra.Command {
@@ -30,11 +32,11 @@ The exit code is 0 if there are no problems, 1 if there are, and 5 if no daemon 
 				return readErr
 			}
 			all := doctor.Judge(r)
-			if err := c.print(all, func(w io.Writer) { doctor.Print(w, all) }); err != nil || readErr != nil {
+			if err := c.Print(all, func(w io.Writer) { doctor.Print(w, all) }); err != nil || readErr != nil {
 				return errors.Join(err, readErr)
 			}
 			if n := doctor.Faults(all); n > 0 {
-				return fmt.Errorf("found %s", count(n, "fault"))
+				return fmt.Errorf("found %s", termui.Count(n, "fault"))
 			}
 			return nil
 		},

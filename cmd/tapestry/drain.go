@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 // drainTimeout is long enough to withdraw a million objects.
@@ -25,16 +27,16 @@ busy daemon. After a restart, the daemon republishes all its objects.`,
 			if err != nil {
 				return err
 			}
-			bar := c.bar()
-			a, err := client.Drain(bar.watch(cmd.Context()), control.DrainRequest{})
-			bar.clear()
+			bar := c.NewBar()
+			a, err := client.Drain(bar.Watch(cmd.Context()), control.DrainRequest{})
+			bar.Clear()
 			if err != nil {
 				return err
 			}
-			if err := c.print(a, func(w io.Writer) {
-				row(w, "taken back", a.Done)
+			if err := c.Print(a, func(w io.Writer) {
+				termui.Row(w, "taken back", a.Done)
 				for _, f := range a.Failed {
-					row(w, "failed", fmt.Sprintf("%s: %s", f.GUID, f.Reason))
+					termui.Row(w, "failed", fmt.Sprintf("%s: %s", f.GUID, f.Reason))
 				}
 			}); err != nil {
 				return err

@@ -10,6 +10,8 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
@@ -27,12 +29,6 @@ const (
 	exitNoDaemon
 )
 
-// usageError marks an error in the arguments or the configuration.
-type usageError struct{ error }
-
-// Unwrap returns the underlying error.
-func (e usageError) Unwrap() error { return e.error }
-
 // joinError marks a daemon's failure to join the overlay.
 type joinError struct{ error }
 
@@ -48,11 +44,10 @@ func (e partialError) Unwrap() error { return e.error }
 
 // exitCode maps a command's error to its exit code.
 func exitCode(err error) code {
-	var usage usageError
 	switch {
 	case err == nil:
 		return exitOK
-	case errors.As(err, &usage), errors.Is(err, tapestry.ErrOption):
+	case cmdline.IsUsage(err), errors.Is(err, tapestry.ErrOption):
 		return exitUsage
 	}
 	switch control.CodeOf(err) {
@@ -70,7 +65,6 @@ func exitCode(err error) code {
 
 // hint returns advice on how to resolve err, or "" if there is none.
 func (c *cli) hint(err error) string {
-	var usage usageError
 	var join joinError
 	var inaccessible inaccessibleError
 	var partial partialError
@@ -80,7 +74,7 @@ func (c *cli) hint(err error) string {
 	case errors.As(err, &inaccessible):
 		return "the file exists, but the daemon cannot read it: tapestry.service hides home directories and /tmp, and a container has its own " +
 			"file system; copy the file to a world-readable directory such as /srv, or give the daemon access to its directory (docs/operations.md)"
-	case errors.As(err, &usage):
+	case cmdline.IsUsage(err):
 		return "see " + c.commandPath + " --help"
 	case errors.As(err, &join) && errors.Is(err, context.DeadlineExceeded):
 		return "check that the seeds are running and reachable, or increase --join-timeout"
@@ -126,18 +120,18 @@ func (c *cli) hint(err error) string {
 
 // printError prints err and its hint to standard error.
 func (c *cli) printError(err error) {
-	if c.json {
+	if c.JSON {
 		name := control.CodeOf(err)
 		if exitCode(err) == exitUsage {
 			name = "usage"
 		}
-		c.printJSONTo(c.err, map[string]any{"error": map[string]any{
+		termui.WriteJSON(c.Err, map[string]any{"error": map[string]any{
 			"code": name, "message": err.Error(), "hint": c.hint(err),
 		}})
 		return
 	}
-	fmt.Fprintf(c.err, "tapestry: %s\n", escape(strings.TrimPrefix(err.Error(), "tapestry: ")))
+	fmt.Fprintf(c.Err, "tapestry: %s\n", termui.Escape(strings.TrimPrefix(err.Error(), "tapestry: ")))
 	if h := c.hint(err); h != "" {
-		fmt.Fprintf(c.err, "hint: %s\n", h)
+		fmt.Fprintf(c.Err, "hint: %s\n", h)
 	}
 }

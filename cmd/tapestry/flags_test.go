@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 )
 
 // scenario parses args and a scenario file that contains text.
@@ -21,7 +23,7 @@ func scenario(t *testing.T, text string, args ...string) (*simulation, error) {
 	}
 	s, flags := new(simulation), pflag.NewFlagSet("sim", pflag.ContinueOnError)
 	s.flags(flags)
-	lenientFlags(flags)
+	cmdline.LenientFlags(flags)
 	if err := flags.Parse(args); err != nil {
 		return s, err
 	}

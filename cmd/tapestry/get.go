@@ -12,10 +12,13 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 // getTimeout is the default timeout of get. It allows for large files and for failing over from a
@@ -35,12 +38,12 @@ The file can be given by its GUID, its full SHA-256 or its raw CID.`,
 		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if c.json && to == "" {
-				return usageError{errors.New("--json requires -o FILE, because the file's content would go to standard output")}
+			if c.JSON && to == "" {
+				return cmdline.Usage(errors.New("--json requires -o FILE, because the file's content would go to standard output"))
 			}
 			g, err := content.ParseGUID(args[0])
 			if err != nil {
-				return usageError{err}
+				return cmdline.Usage(err)
 			}
 			client, err := c.client(cmd, getTimeout)
 			if err != nil {
@@ -49,24 +52,24 @@ The file can be given by its GUID, its full SHA-256 or its raw CID.`,
 			// Handle SIGTERM too, so that a partially written file is removed.
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM)
 			defer stop()
-			bar := c.bar()
-			defer bar.clear()
-			from, got, err := client.Fetch(bar.watch(ctx), g)
+			bar := c.NewBar()
+			defer bar.Clear()
+			from, got, err := client.Fetch(bar.Watch(ctx), g)
 			if err != nil {
 				return err
 			}
 			defer from.Close()
 			if to == "" {
-				bar.clear() // stdout may be the terminal that shows the bar
-				return copyVerified(c.out, from, got)
+				bar.Clear() // stdout may be the terminal that shows the bar
+				return copyVerified(c.Out, from, got)
 			}
-			if err := writeFile(to, bar.reader(from, "writing", got.Size), got); err != nil {
+			if err := writeFile(to, bar.Reader(from, "writing", got.Size), got); err != nil {
 				return err
 			}
-			bar.clear()
-			return c.print(got, func(w io.Writer) {
-				row(w, fmt.Sprintf("%s, %s from %s, %s away, %s", to, size(got.Size), got.Replica.ID,
-					rtt(got.Replica), count(got.Hops, "hop")))
+			bar.Clear()
+			return c.Print(got, func(w io.Writer) {
+				termui.Row(w, fmt.Sprintf("%s, %s from %s, %s away, %s", to, termui.Size(got.Size), got.Replica.ID,
+					rtt(got.Replica), termui.Count(got.Hops, "hop")))
 			})
 		},
 	}

@@ -8,13 +8,14 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 )
 
 // parseGUID parses an argument that identifies an object of app. Its errors are usage errors.
 func parseGUID(app tapestry.AppID, arg string) (tapestry.GUID, error) {
 	g, err := content.ParseObject(app, arg)
 	if err != nil {
-		return g, usageError{err}
+		return g, cmdline.Usage(err)
 	}
 	return g, nil
 }

@@ -5,8 +5,10 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) id() *cobra.Command {
@@ -33,9 +35,9 @@ directory, so the daemon does not need to be running.`,
 				ID   tapestry.ID `json:"id"`
 				Peer string      `json:"peer"`
 			}{tapestry.NodeIDFromPeer(p), p.String()}
-			return c.print(who, func(w io.Writer) {
-				row(w, "node", who.ID)
-				row(w, "peer", who.Peer)
+			return c.Print(who, func(w io.Writer) {
+				termui.Row(w, "node", who.ID)
+				termui.Row(w, "peer", who.Peer)
 			})
 		},
 	}

@@ -5,8 +5,10 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) locate() *cobra.Command {
@@ -44,7 +46,7 @@ unreachable or no server responds.`,
 			if err != nil {
 				return err
 			}
-			return c.print(a, func(w io.Writer) { replicaTable(w, a.Replicas) })
+			return c.Print(a, func(w io.Writer) { replicaTable(w, a.Replicas) })
 		},
 	}
 	appFlag(cmd, &app)
@@ -84,9 +86,36 @@ The exit code is 0 even if the object does not exist.`,
 			}
 			text := a.Text
 			a.Text = ""
-			return c.print(a, func(w io.Writer) { fmt.Fprint(w, text) })
+			return c.Print(a, func(w io.Writer) { fmt.Fprint(w, text) })
 		},
 	}
 	appFlag(cmd, &app)
 	return cmd
+}
+
+// replicaTable writes one row per replica, in the given order (nearest first).
+func replicaTable(w io.Writer, replicas []control.Replica) {
+	termui.Row(w, "SERVER", "RTT", "PEER", "ADDRESS")
+	for _, r := range replicas {
+		termui.Row(w, r.ID, rtt(r), r.Peer, firstAddr(r))
+	}
+}
+
+// rtt formats a replica's round-trip time. An estimate is prefixed with "~".
+func rtt(r control.Replica) string {
+	if r.Measured {
+		return termui.Millis(r.RTTMs)
+	}
+	return "~" + termui.Millis(r.RTTMs)
+}
+
+// firstAddr returns a replica's first address and the number of further ones.
+func firstAddr(r control.Replica) string {
+	if len(r.Addrs) == 0 {
+		return "-"
+	}
+	if len(r.Addrs) == 1 {
+		return r.Addrs[0]
+	}
+	return fmt.Sprintf("%s (+%d)", r.Addrs[0], len(r.Addrs)-1)
 }

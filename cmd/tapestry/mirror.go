@@ -5,6 +5,9 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
 )
 
@@ -20,7 +23,9 @@ func (c *cli) mirror() *cobra.Command {
 		Example: `  sudo tapestry mirror install containerd
   sudo tapestry mirror uninstall containerd`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return usageError{errors.New("want install or uninstall")} },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return cmdline.Usage(errors.New("want install or uninstall"))
+		},
 	}
 	var at, root string
 	flags := cmd.PersistentFlags()
@@ -34,7 +39,7 @@ func (c *cli) mirror() *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			p, err := pullers.Find(args[0])
 			if err != nil {
-				return usageError{err}
+				return cmdline.Usage(err)
 			}
 			path, err := p.Install(root, at, registries)
 			if err != nil {
@@ -51,7 +56,7 @@ func (c *cli) mirror() *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			p, err := pullers.Find(args[0])
 			if err != nil {
-				return usageError{err}
+				return cmdline.Usage(err)
 			}
 			path, err := p.Uninstall(root, at)
 			if err != nil {
@@ -72,14 +77,14 @@ func (c *cli) printChange(path, next string) error {
 	if path == "" {
 		about.Next = ""
 	}
-	return c.print(about, func(w io.Writer) {
+	return c.Print(about, func(w io.Writer) {
 		if path == "" {
-			row(w, "nothing to change")
+			termui.Row(w, "nothing to change")
 			return
 		}
-		row(w, "changed", path)
+		termui.Row(w, "changed", path)
 		if next != "" {
-			row(w, "now run", next)
+			termui.Row(w, "now run", next)
 		}
 	})
 }

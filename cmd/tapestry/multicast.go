@@ -5,8 +5,11 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) multicast() *cobra.Command {
@@ -22,7 +25,7 @@ how many handled it. The exit code is 4 if part of the overlay did not respond i
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := tapestry.ParsePrefix(prefix); err != nil {
-				return usageError{err}
+				return cmdline.Usage(err)
 			}
 			client, err := c.client(cmd, tapestry.DefaultTimeout)
 			if err != nil {
@@ -34,10 +37,10 @@ how many handled it. The exit code is 4 if part of the overlay did not respond i
 			if err != nil {
 				return err
 			}
-			if err := c.print(a, func(w io.Writer) { multicastTable(w, a) }); err != nil || a.Failed == 0 {
+			if err := c.Print(a, func(w io.Writer) { multicastTable(w, a) }); err != nil || a.Failed == 0 {
 				return err
 			}
-			return partialError{&control.Error{Code: control.Unknown, Message: fmt.Sprintf("%s of the overlay did not respond", count(a.Failed, "part"))}}
+			return partialError{&control.Error{Code: control.Unknown, Message: fmt.Sprintf("%s of the overlay did not respond", termui.Count(a.Failed, "part"))}}
 		},
 	}
 	appFlag(cmd, &app)
@@ -46,9 +49,9 @@ how many handled it. The exit code is 4 if part of the overlay did not respond i
 }
 
 func multicastTable(w io.Writer, a control.MulticastReply) {
-	row(w, "reached", a.Reached)
-	row(w, "handled", a.Handled)
+	termui.Row(w, "reached", a.Reached)
+	termui.Row(w, "handled", a.Handled)
 	if a.Failed > 0 {
-		row(w, "failed", a.Failed)
+		termui.Row(w, "failed", a.Failed)
 	}
 }

@@ -8,8 +8,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -25,7 +28,7 @@ The exit code is 4 if part of the overlay did not respond in time.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return q.run(cmd, c, func(nodes []tapestry.NodeInfo) error {
-				return c.print(nodes, func(w io.Writer) { nodesTable(w, nodes) })
+				return c.Print(nodes, func(w io.Writer) { nodesTable(w, nodes) })
 			})
 		},
 	}
@@ -47,7 +50,7 @@ func nodesTable(w io.Writer, nodes []tapestry.NodeInfo) {
 	for _, name := range names {
 		columns = append(columns, name)
 	}
-	row(w, columns...)
+	termui.Row(w, columns...)
 	for _, n := range nodes {
 		columns = []any{n.ID}
 		for _, name := range names {
@@ -57,7 +60,7 @@ func nodesTable(w io.Writer, nodes []tapestry.NodeInfo) {
 			}
 			columns = append(columns, value)
 		}
-		row(w, columns...)
+		termui.Row(w, columns...)
 	}
 }
 
@@ -79,7 +82,7 @@ const watchInterval = 2 * time.Second
 func (q *nodesOptions) run(cmd *cobra.Command, c *cli, show func([]tapestry.NodeInfo) error) error {
 	prefix, err := tapestry.ParsePrefix(q.prefix)
 	if err != nil {
-		return usageError{err}
+		return cmdline.Usage(err)
 	}
 	client, err := c.client(cmd, tapestry.DefaultTimeout)
 	if err != nil {
@@ -108,5 +111,5 @@ func missingParts(list tapestry.NodeList) error {
 	}
 	first := list.Missing[0]
 	return partialError{&control.Error{Code: control.Unknown, Message: fmt.Sprintf("%s did not respond; nodes with the ID prefix %q: %s",
-		count(len(list.Missing), "part")+" of the overlay", first.Prefix, first.Reason)}}
+		termui.Count(len(list.Missing), "part")+" of the overlay", first.Prefix, first.Reason)}}
 }

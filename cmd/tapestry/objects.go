@@ -8,7 +8,9 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) objects() *cobra.Command {
@@ -32,7 +34,7 @@ modified or deleted after publishing is not served; publish it again or unpublis
 			slices.SortFunc(a.Objects, func(x, y control.Object) int {
 				return cmp.Or(cmp.Compare(x.Path, y.Path), bytes.Compare(x.GUID[:], y.GUID[:]))
 			})
-			return c.print(a.Objects, func(w io.Writer) { objectsTable(w, a, cids) })
+			return c.Print(a.Objects, func(w io.Writer) { objectsTable(w, a, cids) })
 		},
 	}
 	cmd.Flags().BoolVar(&cids, "cid", false, "show CIDs instead of GUIDs")
@@ -44,7 +46,7 @@ func objectsTable(w io.Writer, a control.StatusReply, cids bool) {
 	if cids {
 		column = "CID"
 	}
-	row(w, column, "SIZE", "STATE", "FILE")
+	termui.Row(w, column, "SIZE", "STATE", "FILE")
 	files := map[string]bool{}
 	for _, o := range a.Objects {
 		name := o.GUID.String()
@@ -52,9 +54,9 @@ func objectsTable(w io.Writer, a control.StatusReply, cids bool) {
 		if cids {
 			name = cmp.Or(o.CID, "-")
 		}
-		row(w, name, size(o.Size), o.State, fileText(o.Path))
+		termui.Row(w, name, termui.Size(o.Size), o.State, fileText(o.Path))
 	}
 	if others := a.Node.Published - len(files); others > 0 {
-		fmt.Fprintf(w, "\nBesides, it publishes %s for other programs.\n", count(others, "object"))
+		fmt.Fprintf(w, "\nBesides, it publishes %s for other programs.\n", termui.Count(others, "object"))
 	}
 }

@@ -8,8 +8,11 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) publish() *cobra.Command {
@@ -43,7 +46,7 @@ instead.`,
 			for _, a := range args {
 				path, err := control.ParsePath(a)
 				if err != nil {
-					return usageError{err}
+					return cmdline.Usage(err)
 				}
 				q.Paths = append(q.Paths, path)
 			}
@@ -51,18 +54,18 @@ instead.`,
 			if err != nil {
 				return err
 			}
-			bar := c.bar()
-			a, err := client.Publish(bar.watch(cmd.Context()), q)
-			bar.clear()
+			bar := c.NewBar()
+			a, err := client.Publish(bar.Watch(cmd.Context()), q)
+			bar.Clear()
 			if err != nil {
 				return markInaccessible(err, err.Error(), q.Paths...)
 			}
-			if err := c.print(a, func(w io.Writer) { publishTable(w, a) }); err != nil {
+			if err := c.Print(a, func(w io.Writer) { publishTable(w, a) }); err != nil {
 				return err
 			}
 			if len(a.Failed) > 0 {
 				first := a.Failed[0]
-				return markInaccessible(fmt.Errorf("%s not published; first error: %s", count(len(a.Failed), "file"), first.Reason), first.Reason, first.Path)
+				return markInaccessible(fmt.Errorf("%s not published; first error: %s", termui.Count(len(a.Failed), "file"), first.Reason), first.Reason, first.Path)
 			}
 			return nil
 		},
@@ -94,12 +97,12 @@ func markInaccessible(err error, reason string, paths ...string) error {
 }
 
 func publishTable(w io.Writer, a control.PublishReply) {
-	row(w, "GUID", "SIZE", "FILE")
+	termui.Row(w, "GUID", "SIZE", "FILE")
 	for _, o := range a.Placed {
-		row(w, o.GUID, size(o.Size), fileText(o.Path))
+		termui.Row(w, o.GUID, termui.Size(o.Size), fileText(o.Path))
 	}
 	for _, f := range a.Failed {
-		row(w, guidText(f.GUID), "failed", fileText(f.Path)+": "+f.Reason)
+		termui.Row(w, guidText(f.GUID), "failed", fileText(f.Path)+": "+f.Reason)
 	}
 }
 

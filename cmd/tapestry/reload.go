@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 // reloadTimeout is long enough to read a few files.
@@ -31,10 +33,10 @@ If the new configuration is invalid, the command fails and the daemon keeps the 
 			if err != nil {
 				return err
 			}
-			return c.print(a, func(w io.Writer) {
-				row(w, "read again")
+			return c.Print(a, func(w io.Writer) {
+				termui.Row(w, "read again")
 				if len(a.Restart) > 0 {
-					row(w, "restart for", lines(a.Restart))
+					termui.Row(w, "restart for", termui.Lines(a.Restart))
 				}
 			})
 		},

@@ -6,8 +6,11 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
@@ -25,10 +28,10 @@ goes to the node responsible for the ID (its root), even if no node has exactly 
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if node && surrogate {
-				return usageError{errors.New("--node and --surrogate are mutually exclusive")}
+				return cmdline.Usage(errors.New("--node and --surrogate are mutually exclusive"))
 			}
 			if raced && (node || surrogate) {
-				return usageError{errors.New("--raced applies only to messages to objects")}
+				return cmdline.Usage(errors.New("--raced applies only to messages to objects"))
 			}
 			to, target, err := parseTarget(tapestry.AppID(app), args[0])
 			if err != nil {
@@ -50,7 +53,7 @@ goes to the node responsible for the ID (its root), even if no node has exactly 
 			if err != nil {
 				return err
 			}
-			return c.print(a, func(w io.Writer) { routeTable(w, a) })
+			return c.Print(a, func(w io.Writer) { routeTable(w, a) })
 		},
 	}
 	appFlag(cmd, &app)
@@ -76,11 +79,11 @@ func parseTarget(app tapestry.AppID, text string) (tapestry.ID, control.Target, 
 }
 
 func routeTable(w io.Writer, a control.RouteReply) {
-	row(w, "reply", a.Reply)
-	row(w, "from", a.Replica.ID)
-	row(w, "rtt", ms(a.RTTMs))
-	row(w, "hops", a.Hops)
+	termui.Row(w, "reply", a.Reply)
+	termui.Row(w, "from", a.Replica.ID)
+	termui.Row(w, "rtt", termui.Millis(a.RTTMs))
+	termui.Row(w, "hops", a.Hops)
 	for i, id := range a.Path {
-		row(w, map[bool]string{true: "path", false: ""}[i == 0], id)
+		termui.Row(w, map[bool]string{true: "path", false: ""}[i == 0], id)
 	}
 }

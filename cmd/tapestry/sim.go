@@ -13,6 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
@@ -125,14 +128,14 @@ func (c *cli) simulate(cmd *cobra.Command, s *simulation) error {
 		err = s.createOutDir()
 	}
 	if err != nil {
-		return usageError{err}
+		return cmdline.Usage(err)
 	}
 	if s.progress == "auto" {
-		bar := c.bar()
-		defer bar.clear()
+		bar := c.NewBar()
+		defer bar.Clear()
 		s.cfg.Progress = func(p sim.Progress) {
-			bar.note = fmt.Sprintf(" %d nodes %.2f%%", p.Live, 100*p.Success)
-			bar.advance(p.Stage, int(p.Done.Seconds()), int(p.Total.Seconds()))
+			bar.Note = fmt.Sprintf(" %d nodes %.2f%%", p.Live, 100*p.Success)
+			bar.Advance(p.Stage, int(p.Done.Seconds()), int(p.Total.Seconds()))
 		}
 	}
 	if os.Getenv("GOGC") == "" {
@@ -142,12 +145,12 @@ func (c *cli) simulate(cmd *cobra.Command, s *simulation) error {
 	if err != nil {
 		var file *sim.FileError
 		if errors.As(err, &file) {
-			return usageError{err}
+			return cmdline.Usage(err)
 		}
 		return err
 	}
 	plotErr := writePlots(s.out, []report.Report{r}) // print the result even if plotting fails
-	if err := c.print(r, func(w io.Writer) { simTable(w, r) }); err != nil {
+	if err := c.Print(r, func(w io.Writer) { simTable(w, r) }); err != nil {
 		return errors.Join(plotErr, err)
 	}
 	return errors.Join(plotErr, c.printViolations(r))
@@ -223,7 +226,7 @@ func (c *cli) printViolations(r report.Report) error {
 		return nil
 	}
 	for _, text := range r.Violations {
-		fmt.Fprintln(c.err, text)
+		fmt.Fprintln(c.Err, text)
 	}
-	return fmt.Errorf("found %s", count(total, "invariant violation"))
+	return fmt.Errorf("found %s", termui.Count(total, "invariant violation"))
 }

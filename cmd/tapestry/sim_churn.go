@@ -13,6 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
@@ -85,7 +87,7 @@ func (c *cli) churn(cmd *cobra.Command, s *churnOptions) error {
 		err = s.createOutDir()
 	}
 	if err != nil {
-		return usageError{err}
+		return cmdline.Usage(err)
 	}
 	reports, err := c.runParallel(cmd.Context(), all, s.parallel)
 	if len(reports) == 0 {
@@ -97,11 +99,11 @@ func (c *cli) churn(cmd *cobra.Command, s *churnOptions) error {
 
 func (c *cli) showChurn(dir string, reports []report.Report) error {
 	plotErr := writePlots(dir, reports)
-	if err := c.print(reports, func(w io.Writer) { c.reportTable(w, churnColumns, 3, reports) }); err != nil {
+	if err := c.Print(reports, func(w io.Writer) { c.reportTable(w, churnColumns, 3, reports) }); err != nil {
 		return errors.Join(plotErr, err)
 	}
-	if !c.json {
-		fmt.Fprint(c.out, churnLegend)
+	if !c.JSON {
+		fmt.Fprint(c.Out, churnLegend)
 	}
 	return errors.Join(plotErr, c.printFirstViolations(reports))
 }

@@ -10,6 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 	"github.com/tapestry-dolr/tapestry/internal/sim/plot"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
@@ -47,10 +50,10 @@ func (c *cli) compare(cmd *cobra.Command, s *simulation, protocols []string) err
 		err = s.createOutDir()
 	}
 	if err != nil {
-		return usageError{err}
+		return cmdline.Usage(err)
 	}
-	bar := c.bar()
-	defer bar.clear()
+	bar := c.NewBar()
+	defer bar.Clear()
 	var reports []report.Report
 	for _, one := range all {
 		r, err := c.runWithProgress(one, bar)
@@ -59,13 +62,13 @@ func (c *cli) compare(cmd *cobra.Command, s *simulation, protocols []string) err
 		}
 		reports = append(reports, r)
 	}
-	bar.clear()
+	bar.Clear()
 	plotErr := writePlots(s.out, reports)
-	if err := c.print(reports, func(w io.Writer) { c.reportTable(w, compareColumns, 1, reports) }); err != nil {
+	if err := c.Print(reports, func(w io.Writer) { c.reportTable(w, compareColumns, 1, reports) }); err != nil {
 		return errors.Join(plotErr, err)
 	}
-	if !c.json {
-		fmt.Fprint(c.out, compareLegend)
+	if !c.JSON {
+		fmt.Fprint(c.Out, compareLegend)
 	}
 	return errors.Join(plotErr, c.printFirstViolations(reports))
 }
@@ -110,16 +113,16 @@ func (s *simulation) plan(f *pflag.FlagSet, protocols []string) (all []*simulati
 }
 
 // runWithProgress runs one simulation of a comparison and shows its progress on bar.
-func (c *cli) runWithProgress(s *simulation, bar *bar) (report.Report, error) {
+func (c *cli) runWithProgress(s *simulation, bar *termui.Bar) (report.Report, error) {
 	if s.progress == "auto" {
 		s.cfg.Progress = func(p sim.Progress) {
-			bar.advance(s.cfg.Protocol+" "+p.Stage, int(p.Done.Seconds()), int(p.Total.Seconds()))
+			bar.Advance(s.cfg.Protocol+" "+p.Stage, int(p.Done.Seconds()), int(p.Total.Seconds()))
 		}
 	}
 	r, err := s.run()
 	var file *sim.FileError
 	if errors.As(err, &file) {
-		return r, usageError{err}
+		return r, cmdline.Usage(err)
 	}
 	return r, err
 }

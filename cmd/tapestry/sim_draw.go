@@ -14,6 +14,9 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
@@ -37,14 +40,14 @@ NAME=FILE to set a report's label in the legends.`,
 
 func (c *cli) draw(dir string, files []string) error {
 	if dir == "" {
-		return usageError{errors.New("--out is required")}
+		return cmdline.Usage(errors.New("--out is required"))
 	}
 	var all []report.Report
 	for _, name := range files {
 		label, name := splitLabel(name)
 		some, err := readReports(name)
 		if err != nil {
-			return usageError{fmt.Errorf("%s: %w", name, err)}
+			return cmdline.Usage(fmt.Errorf("%s: %w", name, err))
 		}
 		for i := range some {
 			some[i].Label = cmp.Or(label, some[i].Label)
@@ -58,7 +61,7 @@ func (c *cli) draw(dir string, files []string) error {
 		Reports int    `json:"reports"`
 		Dir     string `json:"dir"`
 	}{len(all), dir}
-	return c.print(drawn, func(w io.Writer) { row(w, fmt.Sprintf("%d reports drawn in %s", drawn.Reports, drawn.Dir)) })
+	return c.Print(drawn, func(w io.Writer) { termui.Row(w, fmt.Sprintf("%d reports drawn in %s", drawn.Reports, drawn.Dir)) })
 }
 
 // splitLabel splits NAME=FILE, unless the whole argument is the name of an existing file.

@@ -10,6 +10,9 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim/explore"
 )
 
@@ -26,7 +29,7 @@ command that reproduces it, and exit with code 1.`,
 		Args:    cobra.NoArgs,
 		RunE: c.wrapRun(func(*cobra.Command, []string) error {
 			if o.Runs < 1 {
-				return usageError{fmt.Errorf("--runs %d: want at least 1", o.Runs)}
+				return cmdline.Usage(fmt.Errorf("--runs %d: want at least 1", o.Runs))
 			}
 			return c.exploreSim(o)
 		}),
@@ -37,35 +40,35 @@ command that reproduces it, and exit with code 1.`,
 }
 
 func (c *cli) exploreSim(o explore.Options) error {
-	bar := c.bar()
+	bar := c.NewBar()
 	o.Progress = func(p explore.Progress) {
 		stage := "exploring"
 		if p.Shrinking {
 			stage = "shrinking"
 		}
-		bar.advance(stage, p.Done, p.Runs)
+		bar.Advance(stage, p.Done, p.Runs)
 	}
 	r, err := explore.Run(o)
-	bar.clear()
+	bar.Clear()
 	if err != nil {
 		return err
 	}
-	if err := c.print(r, func(w io.Writer) { exploreTable(w, r) }); err != nil {
+	if err := c.Print(r, func(w io.Writer) { exploreTable(w, r) }); err != nil {
 		return err
 	}
 	if len(r.Failures) > 0 {
-		return fmt.Errorf("%s of %d failed", count(len(r.Failures), "scenario"), r.Runs)
+		return fmt.Errorf("%s of %d failed", termui.Count(len(r.Failures), "scenario"), r.Runs)
 	}
 	return nil
 }
 
 func exploreTable(w io.Writer, r explore.Result) {
-	row(w, "scenarios", fmt.Sprintf("%d, seed %d", r.Runs, r.Seed))
-	row(w, "events", r.Events)
+	termui.Row(w, "scenarios", fmt.Sprintf("%d, seed %d", r.Runs, r.Seed))
+	termui.Row(w, "events", r.Events)
 	for _, name := range slices.Sorted(maps.Keys(r.Faults)) {
-		row(w, "with "+name, r.Faults[name])
+		termui.Row(w, "with "+name, r.Faults[name])
 	}
-	row(w, "failed", len(r.Failures))
+	termui.Row(w, "failed", len(r.Failures))
 	for _, f := range r.Failures {
 		fmt.Fprintf(w, "\nscenario %d breaks %s; the smallest of %d tried that still does:\n  %s\n%s\n",
 			f.Run, f.Oracle, f.Tries, f.Command, strings.Join(f.Violations, "\n"))

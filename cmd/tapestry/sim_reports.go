@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
@@ -25,12 +26,12 @@ func (c *cli) reportTable(w io.Writer, columns []column, first int, reports []re
 	for _, col := range about {
 		used += col.width(reports)
 	}
-	now, left := slices.Clone(about), c.columns()-used
+	now, left := slices.Clone(about), c.Columns()-used
 	for _, col := range columns[first:] {
-		if width := col.width(reports); len(now) > first && c.columns() > 0 && width > left {
+		if width := col.width(reports); len(now) > first && c.Columns() > 0 && width > left {
 			writeReports(w, now, reports)
 			fmt.Fprintln(w)
-			now, left = slices.Clone(about), c.columns()-used
+			now, left = slices.Clone(about), c.Columns()-used
 		}
 		now, left = append(now, col), left-col.width(reports)
 	}
@@ -43,7 +44,7 @@ func (c column) width(reports []report.Report) int {
 	for i := range reports {
 		widest = max(widest, utf8.RuneCountInString(c.cell(&reports[i])))
 	}
-	return widest + columnGap
+	return widest + termui.ColumnGap
 }
 
 func writeReports(w io.Writer, columns []column, reports []report.Report) {
@@ -51,12 +52,12 @@ func writeReports(w io.Writer, columns []column, reports []report.Report) {
 	for _, col := range columns {
 		names = append(names, col.name)
 	}
-	row(w, cells(strings.Join(names, "\t")))
+	termui.Row(w, termui.Cells(strings.Join(names, "\t")))
 	for i := range reports {
 		var values []string
 		for _, col := range columns {
 			values = append(values, col.cell(&reports[i]))
 		}
-		row(w, cells(strings.Join(values, "\t")))
+		termui.Row(w, termui.Cells(strings.Join(values, "\t")))
 	}
 }

@@ -8,7 +8,9 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 )
 
 // readScenario sets flags from a YAML file, skipping those given on the command line. A repeatable
@@ -26,7 +28,7 @@ func readScenario(path string, flags *pflag.FlagSet) error {
 	if len(entries) == 0 {
 		return fmt.Errorf("%s sets no flags: want entries such as nodes: 100", path)
 	}
-	lenientFlags(flags)
+	cmdline.LenientFlags(flags)
 	given := map[string]bool{}
 	flags.Visit(func(f *pflag.Flag) { given[f.Name] = true })
 	for _, e := range entries {

@@ -8,18 +8,19 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
 // simTable writes the key results of a report.
 func simTable(w io.Writer, r report.Report) {
 	if r.Protocol != tapestryProtocol {
-		row(w, "protocol", protocolName(r.Protocol))
+		termui.Row(w, "protocol", protocolName(r.Protocol))
 	}
-	row(w, "nodes", fmt.Sprintf("%d, seed %d", r.Nodes, r.Seed))
-	row(w, "time", fmt.Sprintf("%.0f s in %.1f s, after %.1f s to settle", r.VirtualS, r.WallS, r.SettleWallS))
-	row(w, "events", fmt.Sprintf("%d, %.0f a second", r.Events, float64(r.Events)/max(r.WallS, 1e-9)))
-	row(w, "trace", r.TraceHash)
+	termui.Row(w, "nodes", fmt.Sprintf("%d, seed %d", r.Nodes, r.Seed))
+	termui.Row(w, "time", fmt.Sprintf("%.0f s in %.1f s, after %.1f s to settle", r.VirtualS, r.WallS, r.SettleWallS))
+	termui.Row(w, "events", fmt.Sprintf("%d, %.0f a second", r.Events, float64(r.Events)/max(r.WallS, 1e-9)))
+	termui.Row(w, "trace", r.TraceHash)
 	if r.Lookups.Total > 0 {
 		lookupRows(w, r.Lookups)
 	}
@@ -27,40 +28,40 @@ func simTable(w io.Writer, r report.Report) {
 		locateRows(w, r.Locates)
 	}
 	if g := r.Gone; g.Answers > 0 {
-		row(w, "gone", fmt.Sprintf("%d answers name a former server: in first place up to %.1f s after its end (%d after more than 15 s), in any place up to %.1f s", g.Answers, g.FirstMaxS, g.FirstLate, g.NamedMaxS))
+		termui.Row(w, "gone", fmt.Sprintf("%d answers name a former server: in first place up to %.1f s after its end (%d after more than 15 s), in any place up to %.1f s", g.Answers, g.FirstMaxS, g.FirstLate, g.NamedMaxS))
 	}
 	if l := r.Litter; l.Stale+l.Stray > 0 {
-		row(w, "litter", fmt.Sprintf("%d pointers, %d of them to former servers and %d off the present paths", l.Pointers, l.Stale, l.Stray))
+		termui.Row(w, "litter", fmt.Sprintf("%d pointers, %d of them to former servers and %d off the present paths", l.Pointers, l.Stale, l.Stray))
 	}
 	if p := r.Publish; p.MessagesPerObject > 0 {
-		row(w, "publish", fmt.Sprintf("%s placed; %.1f messages, %.0f bytes and %.1f pointers per copy; seen after %.0f ms, gone after %.0f ms",
+		termui.Row(w, "publish", fmt.Sprintf("%s placed; %.1f messages, %.0f bytes and %.1f pointers per copy; seen after %.0f ms, gone after %.0f ms",
 			placed(p), p.MessagesPerObject, p.BytesPerObject, p.PointersPerObject, p.VisibleMs.P50, p.GoneMs.P50))
 	}
 	if b := r.Publish.Batches; b != nil {
-		row(w, "batches", fmt.Sprintf("%.2f%% placed after %.0f ms (p99 %.0f); per object and root %.0f bytes and %.3f messages on paths, %.0f and %.3f beside them, %.0f and %.3f to confirm",
+		termui.Row(w, "batches", fmt.Sprintf("%.2f%% placed after %.0f ms (p99 %.0f); per object and root %.0f bytes and %.3f messages on paths, %.0f and %.3f beside them, %.0f and %.3f to confirm",
 			100*b.PlacedRatio, b.Ms.P50, b.Ms.P99, b.PathBytes, b.PathMessages, b.CopyBytes, b.CopyMessages, b.ConfirmBytes, b.ConfirmMessages))
 	}
 	if c := r.Reconciliation; c != nil {
-		row(w, "pointers", fmt.Sprintf("%d, not whole %d times (%d in the end): tables right after %.1f s (p99 %.1f), whole %.1f s later (p99 %.1f), heirs after %.1f s (p99 %.1f)",
+		termui.Row(w, "pointers", fmt.Sprintf("%d, not whole %d times (%d in the end): tables right after %.1f s (p99 %.1f), whole %.1f s later (p99 %.1f), heirs after %.1f s (p99 %.1f)",
 			c.Followed, c.Broken, c.Unmended, c.TablesS.P50, c.TablesS.P99, c.WholeS.P50, c.WholeS.P99, c.HeirsS.P50, c.HeirsS.P99))
-		row(w, "moved", fmt.Sprintf("%d pointers, %d to nodes that had none of the object; %.2f times their bytes were sent", c.Moved, c.Fresh, c.BytesRatio))
+		termui.Row(w, "moved", fmt.Sprintf("%d pointers, %d to nodes that had none of the object; %.2f times their bytes were sent", c.Moved, c.Fresh, c.BytesRatio))
 	}
 	if j := r.Joins; j.Total+j.Failed > 0 {
-		row(w, "joins", fmt.Sprintf("%d, %d given up, %.2f s (p90 %.2f, p99 %.2f), %.0f bytes each",
+		termui.Row(w, "joins", fmt.Sprintf("%d, %d given up, %.2f s (p90 %.2f, p99 %.2f), %.0f bytes each",
 			j.Total, j.Failed, j.Ms.P50/1000, j.Ms.P90/1000, j.Ms.P99/1000, j.BytesMean))
 		if j.Watched > 0 {
-			row(w, "", fmt.Sprintf("%s of %d honest nodes are in the real overlay 30 s later", percent(j.RealRatio), j.Watched))
+			termui.Row(w, "", fmt.Sprintf("%s of %d honest nodes are in the real overlay 30 s later", percent(j.RealRatio), j.Watched))
 		}
 	}
-	row(w, "traffic", fmt.Sprintf("%.0f bytes and %.1f messages per node and second", r.Traffic.BytesPerNodeS, r.Traffic.MessagesPerNodeS))
+	termui.Row(w, "traffic", fmt.Sprintf("%.0f bytes and %.1f messages per node and second", r.Traffic.BytesPerNodeS, r.Traffic.MessagesPerNodeS))
 	if d := r.Detector; d.Deaths+d.FalseDeaths+d.WellDeaths+d.FalseSuspicions > 0 {
-		row(w, "deaths", fmt.Sprintf("%d, known after %.1f s (p99 %.1f s); %d false, %d of nodes that do not stall; %d false suspicions, %s",
-			d.Deaths, d.DetectionS.P50, d.DetectionS.P99, d.FalseDeaths, d.WellDeaths, d.FalseSuspicions, count(d.Flaps, "flap")))
+		termui.Row(w, "deaths", fmt.Sprintf("%d, known after %.1f s (p99 %.1f s); %d false, %d of nodes that do not stall; %d false suspicions, %s",
+			d.Deaths, d.DetectionS.P50, d.DetectionS.P99, d.FalseDeaths, d.WellDeaths, d.FalseSuspicions, termui.Count(d.Flaps, "flap")))
 	}
-	row(w, "state", fmt.Sprintf("%.0f links (p99 %.0f, most %d), %.0f bytes of heap per node",
+	termui.Row(w, "state", fmt.Sprintf("%.0f links (p99 %.0f, most %d), %.0f bytes of heap per node",
 		r.State.LinksMean, r.State.LinksP99, r.State.LinksMax, r.State.HeapBytesPerNode))
 	for _, name := range slices.Sorted(maps.Keys(r.Oracles)) {
-		row(w, "oracle "+name, count(r.Oracles[name], "violation"))
+		termui.Row(w, "oracle "+name, termui.Count(r.Oracles[name], "violation"))
 	}
 }
 
@@ -68,25 +69,25 @@ func simTable(w io.Writer, r report.Report) {
 func placed(p report.Publish) string { return ifAny(p.Total, "%.2f %%", inPercent(p.PlacedRatio, 2)) }
 
 func lookupRows(w io.Writer, l report.Lookups) {
-	row(w, "lookups", fmt.Sprintf("%d, %s completed, %s true, %s consistent", l.Total,
+	termui.Row(w, "lookups", fmt.Sprintf("%d, %s completed, %s true, %s consistent", l.Total,
 		percent(l.CompletedRatio), percent(l.TrueRatio), percent(l.ConsistentRatio)))
-	row(w, "", fmt.Sprintf("%.2f hops (p99 %.0f), %s, stretch %.2f (p90 %.2f)",
+	termui.Row(w, "", fmt.Sprintf("%.2f hops (p99 %.0f), %s, stretch %.2f (p90 %.2f)",
 		l.HopsMean, l.HopsP99, latencies(l.LatencyMs), l.Stretch.P50, l.Stretch.P90))
 }
 
 func locateRows(w io.Writer, l report.Locates) {
-	row(w, "locates", fmt.Sprintf("%d, %s found, %d wrongly absent, %d unknown, %.1f messages each",
+	termui.Row(w, "locates", fmt.Sprintf("%d, %s found, %d wrongly absent, %d unknown, %.1f messages each",
 		l.Total, percent(l.FoundRatio), l.WrongAbsent, l.Unknown, l.MessagesMean))
 	if l.DeliveredRatio > 0 {
-		row(w, "", fmt.Sprintf("%s without a message, %s with one", percent(l.LocatedRatio), percent(l.DeliveredRatio)))
+		termui.Row(w, "", fmt.Sprintf("%s without a message, %s with one", percent(l.LocatedRatio), percent(l.DeliveredRatio)))
 	}
 	if l.LivingFirstRatio > 0 { // models do not measure this
-		row(w, "", fmt.Sprintf("%s name a server that lives, measured %s; %s name it first",
+		termui.Row(w, "", fmt.Sprintf("%s name a server that lives, measured %s; %s name it first",
 			percent(l.LivingRatio), percent(l.LivingMeasuredRatio), percent(l.LivingFirstRatio)))
 	}
-	row(w, "", fmt.Sprintf("nearest in %s, measured in %s; first answer %s",
+	termui.Row(w, "", fmt.Sprintf("nearest in %s, measured in %s; first answer %s",
 		percent(l.NearestRatio), percent(l.NearestMeasuredRatio), latencies(l.FirstAnswerMs)))
-	row(w, "", fmt.Sprintf("stretch to the replica %.2f (p90 %.2f), at most once %.2f (p90 %.2f)",
+	termui.Row(w, "", fmt.Sprintf("stretch to the replica %.2f (p90 %.2f), at most once %.2f (p90 %.2f)",
 		l.DeliveryStretch.P50, l.DeliveryStretch.P90, l.DeliveryStretchOnce.P50, l.DeliveryStretchOnce.P90))
 }
 

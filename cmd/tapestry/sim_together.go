@@ -10,16 +10,19 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
-	"golang.org/x/sync/errgroup"
 )
 
 // runParallel runs up to parallel simulations concurrently and returns their reports in order.
 // After a failure or an interrupt it returns the reports of the completed runs. A simulation cannot
 // be canceled, so on an interrupt the runs in progress are abandoned.
 func (c *cli) runParallel(ctx context.Context, all []*simulation, parallel int) ([]report.Report, error) {
-	m := newMeter(c.bar(), all)
+	m := newMeter(c.NewBar(), all)
 	defer m.clear()
 	done := &results{reports: make([]report.Report, len(all))}
 	finished := make(chan error, 1)
@@ -82,7 +85,7 @@ func (s *simulation) annotate(err error) error {
 	named := fmt.Errorf("%s, sessions %s, %s: %w", s.cfg.Protocol, r.Sessions(), s.cfg.Transport, err)
 	var file *sim.FileError
 	if errors.As(err, &file) {
-		return usageError{named}
+		return cmdline.Usage(named)
 	}
 	return named
 }
@@ -90,14 +93,14 @@ func (s *simulation) annotate(err error) error {
 // meter shows the combined progress of several simulations on one bar.
 type meter struct {
 	mu    sync.Mutex
-	bar   *bar
+	bar   *termui.Bar
 	text  string
 	done  []time.Duration
 	total time.Duration
 }
 
-func newMeter(b *bar, all []*simulation) *meter {
-	m := &meter{bar: b, text: count(len(all), "scenario"), done: make([]time.Duration, len(all))}
+func newMeter(b *termui.Bar, all []*simulation) *meter {
+	m := &meter{bar: b, text: termui.Count(len(all), "scenario"), done: make([]time.Duration, len(all))}
 	for _, s := range all {
 		m.total += s.cfg.Warmup + s.cfg.Duration
 	}
@@ -118,11 +121,11 @@ func (m *meter) advance(i int, s *simulation, p sim.Progress) {
 	for _, d := range m.done {
 		sum += d
 	}
-	m.bar.advance(m.text, int(sum.Seconds()), int(m.total.Seconds()))
+	m.bar.Advance(m.text, int(sum.Seconds()), int(m.total.Seconds()))
 }
 
 func (m *meter) clear() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.bar.clear()
+	m.bar.Clear()
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 )
 
@@ -28,7 +29,7 @@ func TestInterruptKeepsCompletedReports(t *testing.T) {
 		cancel()
 		<-over
 	}
-	c := &cli{out: io.Discard, err: io.Discard}
+	c := &cli{UI: termui.UI{Out: io.Discard, Err: io.Discard}}
 	reports, err := c.runParallel(ctx, []*simulation{short, long}, 1)
 	if !errors.Is(err, context.Canceled) || len(reports) != 1 || reports[0].VirtualS != 1 {
 		t.Errorf("%d reports, %v: want the first report and context.Canceled", len(reports), err)

@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -23,7 +25,7 @@ func (c *cli) status() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.print(a, func(w io.Writer) { statusTable(w, a) })
+			return c.Print(a, func(w io.Writer) { statusTable(w, a) })
 		},
 	}
 	cmd.Flags().BoolVar(&q.Wait, "wait", false, "wait until the daemon has joined the overlay")
@@ -43,7 +45,7 @@ for a slot of the neighbor map), spare or none.`,
 			if err != nil {
 				return err
 			}
-			return c.print(a.Node.Neighbors, func(w io.Writer) { peersTable(w, a.Node.Neighbors) })
+			return c.Print(a.Node.Neighbors, func(w io.Writer) { peersTable(w, a.Node.Neighbors) })
 		},
 	}
 }
@@ -74,52 +76,52 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	if n.Draining {
 		state += ", draining"
 	}
-	row(w, "node", n.ID)
-	row(w, "network", n.Network)
-	row(w, "state", state)
+	termui.Row(w, "node", n.ID)
+	termui.Row(w, "network", n.Network)
+	termui.Row(w, "state", state)
 	for _, trouble := range n.Troubles {
-		row(w, "trouble", strings.ReplaceAll(trouble, "\n", "; "))
+		termui.Row(w, "trouble", strings.ReplaceAll(trouble, "\n", "; "))
 	}
 	if !n.AdmittedUntil.IsZero() {
-		row(w, "admitted", admittedText(n.AdmittedUntil))
+		termui.Row(w, "admitted", admittedText(n.AdmittedUntil))
 	}
-	row(w, "uptime", time.Duration(a.UptimeS*float64(time.Second)).Round(time.Second))
-	row(w, "links", fmt.Sprintf("%d of %d (most %d)", n.Links, n.MaxLinks, n.MostLinks))
+	termui.Row(w, "uptime", time.Duration(a.UptimeS*float64(time.Second)).Round(time.Second))
+	termui.Row(w, "links", fmt.Sprintf("%d of %d (most %d)", n.Links, n.MaxLinks, n.MostLinks))
 	if n.State == tapestry.ModeClient.String() {
-		row(w, "routers", count(len(n.Routers), "node"))
+		termui.Row(w, "routers", termui.Count(len(n.Routers), "node"))
 	} else {
-		row(w, "leaf set", count(len(n.LeafSet), "node"))
-		row(w, "neighbor map", count(n.Levels, "level"))
+		termui.Row(w, "leaf set", termui.Count(len(n.LeafSet), "node"))
+		termui.Row(w, "neighbor map", termui.Count(n.Levels, "level"))
 	}
 	if n.Clients > 0 {
-		row(w, "clients", count(n.Clients, "node"))
+		termui.Row(w, "clients", termui.Count(n.Clients, "node"))
 	}
-	row(w, "pointers", pointersText(n))
-	row(w, "published", publishedText(n))
+	termui.Row(w, "pointers", pointersText(n))
+	termui.Row(w, "published", publishedText(n))
 	if r := n.Resume; r.Done+r.Left > 0 {
-		row(w, "after the restart", resumeText(r))
+		termui.Row(w, "after the restart", resumeText(r))
 	}
 	if a.IPFS != nil {
-		row(w, "IPFS node", ipfsText(*a.IPFS))
+		termui.Row(w, "IPFS node", ipfsText(*a.IPFS))
 	}
-	row(w, "version", a.Version)
+	termui.Row(w, "version", a.Version)
 	if len(n.VersionConflicts) > 0 {
-		row(w, "cannot speak with", lines(n.VersionConflicts))
+		termui.Row(w, "cannot speak with", termui.Lines(n.VersionConflicts))
 	}
-	row(w, "address", lines(a.Addrs))
+	termui.Row(w, "address", termui.Lines(a.Addrs))
 }
 
 // admittedText formats the expiry time of the node's certificate, with a warning if it is near.
 func admittedText(until time.Time) string {
 	text := "until " + until.UTC().Format(time.DateTime)
 	if left := time.Until(until); left < tapestry.RenewalTime {
-		text += fmt.Sprintf(" (%s left): ask the operator for a new certificate", count(max(0, int(left.Hours()/24)), "day"))
+		text += fmt.Sprintf(" (%s left): ask the operator for a new certificate", termui.Count(max(0, int(left.Hours()/24)), "day"))
 	}
 	return text
 }
 
 func pointersText(n tapestry.Status) string {
-	text := fmt.Sprintf("%d for others, %s", n.Pointers, size(int64(n.Store.Bytes)))
+	text := fmt.Sprintf("%d for others, %s", n.Pointers, termui.Size(int64(n.Store.Bytes)))
 	if n.Store.Refused+n.Store.Evicted > 0 {
 		text += fmt.Sprintf("; for lack of room %d refused, %d evicted", n.Store.Refused, n.Store.Evicted)
 	}
@@ -139,7 +141,7 @@ func ipfsText(n control.IPFSNode) string {
 }
 
 func resumeText(r tapestry.Resume) string {
-	text := fmt.Sprintf("%d of %s published again", r.Done, count(r.Done+r.Left, "object"))
+	text := fmt.Sprintf("%d of %s published again", r.Done, termui.Count(r.Done+r.Left, "object"))
 	if r.LastError != "" {
 		text += "; the last failure of " + fmt.Sprint(r.Failures) + ": " + r.LastError
 	}
@@ -147,7 +149,7 @@ func resumeText(r tapestry.Resume) string {
 }
 
 func peersTable(w io.Writer, neighbors []tapestry.Neighbor) {
-	row(w, "NODE", "RTT", "MINE", "THEIRS", "LEVEL", "STATE")
+	termui.Row(w, "NODE", "RTT", "MINE", "THEIRS", "LEVEL", "STATE")
 	for _, nb := range neighbors {
 		level, state, rtt := fmt.Sprint(nb.Level), "ok", "-"
 		if nb.Level < 0 {
@@ -157,16 +159,16 @@ func peersTable(w io.Writer, neighbors []tapestry.Neighbor) {
 			state = "suspected"
 		}
 		if nb.RTTMs > 0 {
-			rtt = ms(nb.RTTMs)
+			rtt = termui.Millis(nb.RTTMs)
 		}
-		row(w, nb.ID, rtt, nb.Mine, nb.Theirs, level, state)
+		termui.Row(w, nb.ID, rtt, nb.Mine, nb.Theirs, level, state)
 	}
 }
 
 // publishedText formats the number of published objects, and the delay if republishing is behind
 // schedule.
 func publishedText(n tapestry.Status) string {
-	text := count(n.Published, "object")
+	text := termui.Count(n.Published, "object")
 	if late := time.Duration(n.LateS * float64(time.Second)); late >= time.Minute {
 		text += fmt.Sprintf(", published again %v too late", late.Round(time.Second))
 	}

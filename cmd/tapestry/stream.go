@@ -8,9 +8,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 // bulkOptions implements the --from mode of publish and unpublish, which applies one operation to
@@ -62,7 +65,7 @@ func (s *bulkOptions) run(c *cli, cmd *cobra.Command) error {
 	if s.from != "-" {
 		f, err := os.Open(s.from)
 		if err != nil {
-			return usageError{err}
+			return cmdline.Usage(err)
 		}
 		defer f.Close()
 		in = f
@@ -71,21 +74,21 @@ func (s *bulkOptions) run(c *cli, cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	began, show := time.Now(), c.bar()
-	p := &sender{lines: newLineReader(in, c.err, s.from), report: streamReport{Failed: []control.ObjectsFailure{}}}
+	began, show := time.Now(), c.NewBar()
+	p := &sender{lines: newLineReader(in, c.Err, s.from), report: streamReport{Failed: []control.ObjectsFailure{}}}
 	p.do = func(guids []tapestry.GUID) (control.ObjectsReply, error) {
 		return s.do(client, cmd.Context(), control.ObjectsRequest{App: tapestry.AppID(s.app), GUIDs: guids})
 	}
-	p.show = func() { show.advance(s.verb, p.report.total(), 0) }
+	p.show = func() { show.Advance(s.verb, p.report.total(), 0) }
 	stopped := p.run()
-	show.clear()
+	show.Clear()
 	report := p.report
 	report.Invalid, report.WallS = p.lines.invalid, time.Since(began).Seconds()
-	if err := c.print(report, func(w io.Writer) { streamTable(w, s.verb, report) }); err != nil {
+	if err := c.Print(report, func(w io.Writer) { streamTable(w, s.verb, report) }); err != nil {
 		return err
 	}
 	if report.total() == 0 && report.Invalid == 0 && stopped == nil {
-		fmt.Fprintf(c.err, "%s lists no objects\n", s.from) // the program that produces the list may have failed
+		fmt.Fprintf(c.Err, "%s lists no objects\n", s.from) // the program that produces the list may have failed
 	}
 	return s.failure(report, stopped)
 }
@@ -120,32 +123,32 @@ func (r *streamReport) total() int { return r.Done + r.failed() }
 func (s *bulkOptions) failure(r streamReport, stopped error) error {
 	switch {
 	case stopped != nil:
-		return fmt.Errorf("%s of %d %s: %w", count(r.Done, "object"), r.total(), s.verb, stopped)
+		return fmt.Errorf("%s of %d %s: %w", termui.Count(r.Done, "object"), r.total(), s.verb, stopped)
 	case len(r.Failed) > 0:
-		return fmt.Errorf("%s not %s; first error: %s", count(r.failed(), "object"), s.verb, r.Failed[0].Reason)
+		return fmt.Errorf("%s not %s; first error: %s", termui.Count(r.failed(), "object"), s.verb, r.Failed[0].Reason)
 	case r.More > 0:
-		return fmt.Errorf("%s not %s", count(r.More, "object"), s.verb)
+		return fmt.Errorf("%s not %s", termui.Count(r.More, "object"), s.verb)
 	case r.Invalid > 0:
-		return fmt.Errorf("%s of %s could not be parsed", count(r.Invalid, "line"), s.from)
+		return fmt.Errorf("%s of %s could not be parsed", termui.Count(r.Invalid, "line"), s.from)
 	}
 	return nil
 }
 
 func streamTable(w io.Writer, verb string, r streamReport) {
-	row(w, verb, r.Done)
+	termui.Row(w, verb, r.Done)
 	if n := r.failed(); n > 0 {
-		row(w, "failed", n)
+		termui.Row(w, "failed", n)
 	}
 	if r.Invalid > 0 {
-		row(w, "no objects", count(r.Invalid, "line"))
+		termui.Row(w, "no objects", termui.Count(r.Invalid, "line"))
 	}
-	row(w, "time", fmt.Sprintf("%.1f s, %.0f a second", r.WallS, float64(r.total())/r.WallS))
-	row(w, "sent", fmt.Sprintf("%s, %s", count(int(r.Messages), "message"), size(int64(r.Bytes))))
+	termui.Row(w, "time", fmt.Sprintf("%.1f s, %.0f a second", r.WallS, float64(r.total())/r.WallS))
+	termui.Row(w, "sent", fmt.Sprintf("%s, %s", termui.Count(int(r.Messages), "message"), termui.Size(int64(r.Bytes))))
 	for i, f := range r.Failed {
 		if i == maxShown {
-			row(w, "…", fmt.Sprintf("and %d more", r.failed()-maxShown))
+			termui.Row(w, "…", fmt.Sprintf("and %d more", r.failed()-maxShown))
 			break
 		}
-		row(w, f.GUID, f.Reason)
+		termui.Row(w, f.GUID, f.Reason)
 	}
 }

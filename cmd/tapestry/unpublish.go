@@ -14,9 +14,12 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) unpublish() *cobra.Command {
@@ -46,17 +49,17 @@ or withdrawn. The others are withdrawn in both cases.`,
 			if err := n.add(cmd.Context(), client, args); err != nil {
 				return err
 			}
-			bar := c.bar()
+			bar := c.NewBar()
 			reply, err := n.withdraw(cmd.Context(), client, bar)
-			bar.clear()
+			bar.Clear()
 			if err != nil {
 				return err
 			}
-			if err := c.print(reply, func(w io.Writer) { unpublishTable(w, reply, n.names) }); err != nil {
+			if err := c.Print(reply, func(w io.Writer) { unpublishTable(w, reply, n.names) }); err != nil {
 				return err
 			}
 			if len(reply.Failed) > 0 {
-				return fmt.Errorf("%s not withdrawn; first error: %s", count(len(reply.Failed), "file"), reply.Failed[0].Reason)
+				return fmt.Errorf("%s not withdrawn; first error: %s", termui.Count(len(reply.Failed), "file"), reply.Failed[0].Reason)
 			}
 			return notPublished(reply.Missing, n.names)
 		},
@@ -67,16 +70,16 @@ or withdrawn. The others are withdrawn in both cases.`,
 
 func unpublishTable(w io.Writer, a control.UnpublishReply, names map[tapestry.GUID]string) {
 	for _, g := range a.GUIDs {
-		row(w, g, "unpublished")
+		termui.Row(w, g, "unpublished")
 	}
 	for _, o := range a.Kept {
-		row(w, o.GUID, "still published as", fileText(o.Path))
+		termui.Row(w, o.GUID, "still published as", fileText(o.Path))
 	}
 	for _, g := range a.Missing {
-		row(w, g, "was not published", fileText(names[g]))
+		termui.Row(w, g, "was not published", fileText(names[g]))
 	}
 	for _, f := range a.Failed {
-		row(w, guidText(f.GUID), "failed", fileText(f.Path)+": "+f.Reason)
+		termui.Row(w, guidText(f.GUID), "failed", fileText(f.Path)+": "+f.Reason)
 	}
 }
 
@@ -86,7 +89,7 @@ func notPublished(missing []tapestry.GUID, names map[tapestry.GUID]string) error
 		return nil
 	}
 	return &control.Error{Code: control.NotFound, Message: fmt.Sprintf("%s not published by this daemon; first: %s",
-		count(len(missing), "object"), fileText(names[missing[0]]))}
+		termui.Count(len(missing), "object"), fileText(names[missing[0]]))}
 }
 
 // selection resolves the arguments of unpublish to objects and files.
@@ -123,11 +126,11 @@ func (n *selection) requests() (all []control.UnpublishRequest) {
 
 // withdraw unpublishes the selection, one chunk at a time. If a request fails before anything was
 // withdrawn, it returns the error; later failures are listed in the reply.
-func (n *selection) withdraw(ctx context.Context, client *control.Client, bar *bar) (control.UnpublishReply, error) {
+func (n *selection) withdraw(ctx context.Context, client *control.Client, bar *termui.Bar) (control.UnpublishReply, error) {
 	done, all := 0, len(n.guids)+len(n.files)
 	reply := control.UnpublishReply{GUIDs: []tapestry.GUID{}, Missing: []tapestry.GUID{}, Failed: n.failed}
 	for _, q := range n.requests() {
-		a, err := client.Unpublish(bar.part(ctx, done, all), q)
+		a, err := client.Unpublish(bar.Part(ctx, done, all), q)
 		done += len(q.GUIDs) + len(q.Files)
 		if err != nil && len(reply.GUIDs)+len(reply.Kept) == 0 {
 			return reply, err
@@ -167,7 +170,7 @@ func (n *selection) add(ctx context.Context, client *control.Client, args []stri
 		}
 	}
 	if len(args) == n.unrecognized {
-		return usageError{errors.New(n.failed[0].Reason)}
+		return cmdline.Usage(errors.New(n.failed[0].Reason))
 	}
 	return nil
 }
@@ -201,7 +204,7 @@ func (n *selection) loadPublished(ctx context.Context, client *control.Client) e
 func (n *selection) addPath(arg string) error {
 	path, err := control.ParsePath(arg)
 	if err != nil {
-		return usageError{err}
+		return cmdline.Usage(err)
 	}
 	if strings.HasPrefix(arg, "file://") {
 		arg = path

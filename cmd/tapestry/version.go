@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/mod/module"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 // release is the version to report if the build info has none. Release builds set it with -ldflags.
@@ -42,13 +44,13 @@ func (c *cli) version() *cobra.Command {
 
 func (c *cli) printVersion() error {
 	b := thisBuild()
-	return c.print(b, func(w io.Writer) {
-		row(w, "tapestry", b.Version)
+	return c.Print(b, func(w io.Writer) {
+		termui.Row(w, "tapestry", b.Version)
 		if commit := b.commitText(); commit != "" {
-			row(w, "commit", commit)
+			termui.Row(w, "commit", commit)
 		}
-		row(w, "go-libp2p", b.Libp2p)
-		row(w, "go", b.Go)
+		termui.Row(w, "go-libp2p", b.Libp2p)
+		termui.Row(w, "go", b.Go)
 	})
 }
 

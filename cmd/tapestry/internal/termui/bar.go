@@ -1,4 +1,4 @@
-package main
+package termui
 
 import (
 	"context"
@@ -20,33 +20,34 @@ const (
 	barInterval = 100 * time.Millisecond
 )
 
-// bar is a progress bar with a rate and an estimate of the remaining time. It draws only on a
+// Bar is a progress bar with a rate and an estimate of the remaining time. It draws only on a
 // terminal. Write errors are ignored, so they do not fail the command.
-type bar struct {
+type Bar struct {
 	to   io.Writer // nil if standard error is not a terminal
-	note string    // appended to the name of the stage
+	Note string    // appended to the name of the stage
 
-	mu      sync.Mutex // progress updates can race with clear after an interrupt
+	mu      sync.Mutex // progress updates can race with Clear after an interrupt
 	stage   string
 	total   int64
 	began   time.Time // start of the current stage
 	current *progressbar.ProgressBar
 }
 
-func (c *cli) bar() *bar {
-	if f, ok := c.err.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		return &bar{to: f}
+// NewBar returns a progress bar on standard error. The bar does nothing if that is not a terminal.
+func (u *UI) NewBar() *Bar {
+	if f, ok := u.Err.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+		return &Bar{to: f}
 	}
-	return new(bar)
+	return new(Bar)
 }
 
-// advance shows that done of total items of a stage are complete.
-func (b *bar) advance(stage string, done, total int) {
+// Advance shows that done of total items of a stage are complete.
+func (b *Bar) Advance(stage string, done, total int) {
 	b.show(control.Progress{Stage: stage, Done: int64(done), Total: int64(total)})
 }
 
 // show draws p. If the total is unknown, the remaining time is omitted.
-func (b *bar) show(p control.Progress) {
+func (b *Bar) show(p control.Progress) {
 	if b.to == nil {
 		return
 	}
@@ -59,7 +60,7 @@ func (b *bar) show(p control.Progress) {
 	if time.Since(b.began) >= barDelay {
 		progressbar.OptionSetWriter(b.to)(b.current)
 	}
-	progressbar.OptionSetDescription(fmt.Sprintf("%-12s", p.Stage+b.note))(b.current)
+	progressbar.OptionSetDescription(fmt.Sprintf("%-12s", p.Stage+b.Note))(b.current)
 	_ = b.current.Set64(p.Done)
 }
 
@@ -78,34 +79,35 @@ func newProgressBar(p control.Progress) *progressbar.ProgressBar {
 		progressbar.OptionThrottle(barInterval), progressbar.OptionSetSpinnerChangeInterval(0)) // no spinner timer: it would redraw a cleared bar
 }
 
-// watch returns a context that makes requests to the daemon report their progress to the bar.
-func (b *bar) watch(ctx context.Context) context.Context {
+// Watch returns a context that makes requests to the daemon report their progress to the bar.
+func (b *Bar) Watch(ctx context.Context) context.Context {
 	if b.to == nil {
 		return ctx
 	}
 	return control.WithProgress(ctx, b.show)
 }
 
-func (b *bar) clear() {
+// Clear removes the bar from the terminal. A later update draws it again.
+func (b *Bar) Clear() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.clearLocked()
 }
 
-func (b *bar) clearLocked() {
+func (b *Bar) clearLocked() {
 	if b.current == nil {
 		return
 	}
 	_ = b.current.Clear()
 	if runtime.GOOS == "windows" && time.Since(b.began) >= barDelay { // on Windows, Clear only moves the cursor
-		fmt.Fprintf(b.to, "\r%*s\r", helpWidth-1, "")
+		fmt.Fprintf(b.to, "\r%*s\r", HelpWidth-1, "")
 	}
 	b.current = nil
 }
 
-// part is like watch for one of several requests that share the bar. The earlier requests have
+// Part is like Watch for one of several requests that share the bar. The earlier requests have
 // completed before of total items.
-func (b *bar) part(ctx context.Context, before, total int) context.Context {
+func (b *Bar) Part(ctx context.Context, before, total int) context.Context {
 	if b.to == nil {
 		return ctx
 	}
@@ -115,14 +117,14 @@ func (b *bar) part(ctx context.Context, before, total int) context.Context {
 	})
 }
 
-// reader wraps r so that the bar shows the number of bytes read.
-func (b *bar) reader(r io.Reader, stage string, total int64) io.Reader {
+// Reader wraps r so that the bar shows the number of bytes read.
+func (b *Bar) Reader(r io.Reader, stage string, total int64) io.Reader {
 	return &progressReader{r, b, control.Progress{Stage: stage, Total: total, Bytes: true}}
 }
 
 type progressReader struct {
 	io.Reader
-	bar  *bar
+	bar  *Bar
 	done control.Progress
 }
 

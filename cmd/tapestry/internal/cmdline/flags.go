@@ -1,4 +1,4 @@
-package main
+package cmdline
 
 import (
 	"strconv"
@@ -24,18 +24,18 @@ func (w lenientValue) Set(text string) error {
 	return w.Value.Set(text)
 }
 
-// lenientCommand applies lenientFlags to the flags of cmd and all its subcommands.
-func lenientCommand(cmd *cobra.Command) {
-	lenientFlags(cmd.Flags())
-	lenientFlags(cmd.PersistentFlags())
+// LenientCommand applies LenientFlags to the flags of cmd and all its subcommands.
+func LenientCommand(cmd *cobra.Command) {
+	LenientFlags(cmd.Flags())
+	LenientFlags(cmd.PersistentFlags())
 	for _, sub := range cmd.Commands() {
-		lenientCommand(sub)
+		LenientCommand(sub)
 	}
 }
 
-// lenientFlags makes integer flags decimal even with leading zeros, lets durations have days, and
+// LenientFlags makes integer flags decimal even with leading zeros, lets durations have days, and
 // lets booleans be yes, no, on or off. It is idempotent.
-func lenientFlags(flags *pflag.FlagSet) {
+func LenientFlags(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if _, done := f.Value.(lenientValue); done {
 			return

@@ -1,4 +1,4 @@
-package main
+package termui
 
 import (
 	"bytes"
@@ -7,13 +7,13 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// helpWidth is the width of help texts, in columns.
-const helpWidth = 80
+// HelpWidth is the width of help texts, in columns.
+const HelpWidth = 80
 
-// wrapHelp wraps the help of root and all its subcommands to helpWidth. Flag descriptions are
+// WrapHelp wraps the help of root and all its subcommands to HelpWidth. Flag descriptions are
 // wrapped by post-processing the usage text, because a custom template would link in text/template
 // and grow the binary by a fifth.
-func wrapHelp(root *cobra.Command) {
+func WrapHelp(root *cobra.Command) {
 	wrapLong(root)
 	plain := root.UsageFunc()
 	root.SetUsageFunc(func(cmd *cobra.Command) error {
@@ -28,7 +28,7 @@ func wrapHelp(root *cobra.Command) {
 			FlagUsages() string
 			FlagUsagesWrapped(int) string
 		}{cmd.LocalFlags(), cmd.InheritedFlags()} {
-			usage = strings.Replace(usage, strings.TrimSpace(flags.FlagUsages()), strings.TrimSpace(flags.FlagUsagesWrapped(helpWidth)), 1)
+			usage = strings.Replace(usage, strings.TrimSpace(flags.FlagUsages()), strings.TrimSpace(flags.FlagUsagesWrapped(HelpWidth)), 1)
 		}
 		_, err := out.Write([]byte(usage))
 		return err
@@ -41,7 +41,7 @@ func wrapLong(cmd *cobra.Command) {
 	var all []string
 	for part := range strings.SplitSeq(cmd.Long, "\n\n") {
 		if !strings.HasPrefix(part, " ") {
-			part = strings.Join(wrap(strings.ReplaceAll(part, "\n", " "), helpWidth), "\n")
+			part = strings.Join(wrap(strings.ReplaceAll(part, "\n", " "), HelpWidth), "\n")
 		}
 		all = append(all, part)
 	}

@@ -1,4 +1,4 @@
-package main
+package termui
 
 import (
 	"bytes"
@@ -13,7 +13,7 @@ import (
 func TestBarShowsRateAndRemainingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		b := &bar{to: &out}
+		b := &Bar{to: &out}
 		for second := range 4 {
 			b.show(control.Progress{Stage: "fetching", Done: int64(second) * 1e9, Total: 10e9, Bytes: true})
 			if out.Len() > 0 != (second >= 1) {

@@ -1,4 +1,4 @@
-package main
+package termui
 
 import (
 	"bytes"
@@ -8,14 +8,14 @@ import (
 
 func TestPrintEscapesControlCharacters(t *testing.T) {
 	var out bytes.Buffer
-	c := &cli{out: &out}
-	err := c.print(nil, func(w io.Writer) {
-		row(w, "GUID", "FILE")
-		row(w, 1, "a\nb")
-		row(w, 2, "\x1b[31mred")
-		row(w, 3, "caf\xe9\tx")
-		row(w, 4, "für 日本.txt")
-		row(w, "address", lines([]string{"one", "t\two"}))
+	u := &UI{Out: &out}
+	err := u.Print(nil, func(w io.Writer) {
+		Row(w, "GUID", "FILE")
+		Row(w, 1, "a\nb")
+		Row(w, 2, "\x1b[31mred")
+		Row(w, 3, "caf\xe9\tx")
+		Row(w, 4, "für 日本.txt")
+		Row(w, "address", Lines([]string{"one", "t\two"}))
 		io.WriteString(w, "text \x1b[2J\u202e of others\n")
 	})
 	const want = `GUID     FILE
@@ -36,10 +36,10 @@ text \x1b[2J\u202e of others
 // of a line of output.
 func TestPrintUsesSingleWrite(t *testing.T) {
 	var out writes
-	c := &cli{out: &out}
-	err := c.print(nil, func(w io.Writer) {
-		row(w, "http", "http://127.0.0.1:1234")
-		row(w, "ready")
+	u := &UI{Out: &out}
+	err := u.Print(nil, func(w io.Writer) {
+		Row(w, "http", "http://127.0.0.1:1234")
+		Row(w, "ready")
 	})
 	if err != nil || len(out) != 1 {
 		t.Errorf("%d writes, error %v: %q", len(out), err, []string(out))

@@ -1,4 +1,4 @@
-package main
+package termui
 
 import (
 	"os"
@@ -11,10 +11,10 @@ import (
 // minColumns is the narrowest terminal for which text is wrapped.
 const minColumns = 40
 
-// columns returns the width of the terminal on standard output. It returns 0, which disables
+// Columns returns the width of the terminal on standard output. It returns 0, which disables
 // wrapping, for files, pipes and very narrow terminals.
-func (c *cli) columns() int {
-	f, ok := c.out.(*os.File)
+func (u *UI) Columns() int {
+	f, ok := u.Out.(*os.File)
 	if !ok {
 		return 0
 	}
@@ -71,7 +71,7 @@ func wrapTable(lines []string, width int) (wrapped []string) {
 	widest := 0
 	for _, line := range lines {
 		name, _, _ := strings.Cut(line, "\t")
-		widest = max(widest, utf8.RuneCountInString(name)+columnGap)
+		widest = max(widest, utf8.RuneCountInString(name)+ColumnGap)
 	}
 	left := width - widest
 	for _, line := range lines {
