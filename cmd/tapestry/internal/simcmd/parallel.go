@@ -1,6 +1,4 @@
-//go:build !slim
-
-package main
+package simcmd
 
 import (
 	"context"
@@ -21,8 +19,8 @@ import (
 // runParallel runs up to parallel simulations concurrently and returns their reports in order.
 // After a failure or an interrupt it returns the reports of the completed runs. A simulation cannot
 // be canceled, so on an interrupt the runs in progress are abandoned.
-func (c *cli) runParallel(ctx context.Context, all []*simulation, parallel int) ([]report.Report, error) {
-	m := newMeter(c.NewBar(), all)
+func runParallel(ctx context.Context, ui *termui.UI, all []*simulation, parallel int) ([]report.Report, error) {
+	m := newMeter(ui.NewBar(), all)
 	defer m.clear()
 	done := &results{reports: make([]report.Report, len(all))}
 	finished := make(chan error, 1)

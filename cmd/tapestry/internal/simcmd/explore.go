@@ -1,6 +1,4 @@
-//go:build !slim
-
-package main
+package simcmd
 
 import (
 	"fmt"
@@ -16,7 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/explore"
 )
 
-func (c *cli) simExplore() *cobra.Command {
+func newExplore(ui *termui.UI) *cobra.Command {
 	o := explore.Options{}
 	cmd := &cobra.Command{
 		Use:   "explore",
@@ -27,20 +25,20 @@ tables. If a check fails, shrink the scenario to the smallest one that still fai
 command that reproduces it, and exit with code 1.`,
 		Example: `  tapestry sim explore --runs 200 --seed 7`,
 		Args:    cobra.NoArgs,
-		RunE: c.wrapRun(func(*cobra.Command, []string) error {
+		RunE: func(*cobra.Command, []string) error {
 			if o.Runs < 1 {
 				return cmdline.Usage(fmt.Errorf("--runs %d: want at least 1", o.Runs))
 			}
-			return c.exploreSim(o)
-		}),
+			return runExplore(ui, o)
+		},
 	}
 	cmd.Flags().IntVar(&o.Runs, "runs", 50, "number of scenarios")
 	cmd.Flags().Uint64Var(&o.Seed, "seed", 1, "random seed")
 	return cmd
 }
 
-func (c *cli) exploreSim(o explore.Options) error {
-	bar := c.NewBar()
+func runExplore(ui *termui.UI, o explore.Options) error {
+	bar := ui.NewBar()
 	o.Progress = func(p explore.Progress) {
 		stage := "exploring"
 		if p.Shrinking {
@@ -53,7 +51,7 @@ func (c *cli) exploreSim(o explore.Options) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Print(r, func(w io.Writer) { exploreTable(w, r) }); err != nil {
+	if err := ui.Print(r, func(w io.Writer) { exploreTable(w, r) }); err != nil {
 		return err
 	}
 	if len(r.Failures) > 0 {

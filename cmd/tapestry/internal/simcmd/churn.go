@@ -1,6 +1,4 @@
-//go:build !slim
-
-package main
+package simcmd
 
 import (
 	"errors"
@@ -15,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
@@ -37,7 +36,7 @@ func churnDefaults() sim.Config {
 	return c
 }
 
-func (c *cli) simChurn() *cobra.Command {
+func newChurn(ui *termui.UI) *cobra.Command {
 	s := &churnOptions{simulation: simulation{cfg: churnDefaults()}}
 	cmd := &cobra.Command{
 		Use:   "churn",
@@ -53,7 +52,7 @@ flags of "tapestry sim" apply.`,
 		Example: `  tapestry sim churn --churn-trace churn-skype.csv.gz
   tapestry sim churn --nodes 300 --sessions 0,84s --protocols tapestry,chord`,
 		Args: cobra.NoArgs,
-		RunE: c.wrapRun(func(cmd *cobra.Command, _ []string) error { return c.churn(cmd, s) }),
+		RunE: func(cmd *cobra.Command, _ []string) error { return runChurn(ui, cmd, s) },
 	}
 	s.flags(cmd.Flags())
 	return cmd
@@ -81,7 +80,7 @@ func (s *churnOptions) flags(f *pflag.FlagSet) {
 	}
 }
 
-func (c *cli) churn(cmd *cobra.Command, s *churnOptions) error {
+func runChurn(ui *termui.UI, cmd *cobra.Command, s *churnOptions) error {
 	all, err := s.plan(cmd.Flags())
 	if err == nil {
 		err = s.createOutDir()
@@ -89,23 +88,23 @@ func (c *cli) churn(cmd *cobra.Command, s *churnOptions) error {
 	if err != nil {
 		return cmdline.Usage(err)
 	}
-	reports, err := c.runParallel(cmd.Context(), all, s.parallel)
+	reports, err := runParallel(cmd.Context(), ui, all, s.parallel)
 	if len(reports) == 0 {
 		return err
 	}
 	// Print the completed runs even if another one failed, because runs are expensive.
-	return errors.Join(err, c.showChurn(s.out, reports))
+	return errors.Join(err, showChurn(ui, s.out, reports))
 }
 
-func (c *cli) showChurn(dir string, reports []report.Report) error {
+func showChurn(ui *termui.UI, dir string, reports []report.Report) error {
 	plotErr := writePlots(dir, reports)
-	if err := c.Print(reports, func(w io.Writer) { c.reportTable(w, churnColumns, 3, reports) }); err != nil {
+	if err := ui.Print(reports, func(w io.Writer) { reportTable(ui, w, churnColumns, 3, reports) }); err != nil {
 		return errors.Join(plotErr, err)
 	}
-	if !c.JSON {
-		fmt.Fprint(c.Out, churnLegend)
+	if !ui.JSON {
+		fmt.Fprint(ui.Out, churnLegend)
 	}
-	return errors.Join(plotErr, c.printFirstViolations(reports))
+	return errors.Join(plotErr, printFirstViolations(ui, reports))
 }
 
 // plan returns one simulation per combination. It rejects invalid settings before any run starts.

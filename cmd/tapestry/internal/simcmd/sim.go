@@ -1,6 +1,4 @@
-//go:build !slim
-
-package main
+package simcmd
 
 import (
 	"bufio"
@@ -32,7 +30,9 @@ type simulation struct {
 var nonScenarioFlags = map[string]bool{"scenario": true, "out": true, "trace": true, "progress": true, "json": true, "protocols": true,
 	"transports": true, "sessions": true, "parallel": true, "cpuprofile": true, "memprofile": true}
 
-func (c *cli) sim() *cobra.Command {
+// New returns the sim command with its subcommands. They print through ui, and mark errors in their
+// arguments with cmdline.Usage.
+func New(ui *termui.UI) *cobra.Command {
 	s := &simulation{cfg: sim.Default()}
 	cmd := &cobra.Command{
 		Use:   "sim",
@@ -54,10 +54,10 @@ are printed, and the exit code is then 1.`,
   tapestry sim --scenario storm.yaml --json
   tapestry sim --protocol chord --nodes 1000`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.simulate(cmd, s) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return simulate(ui, cmd, s) },
 	}
 	s.flags(cmd.Flags())
-	cmd.AddCommand(c.simCompare(), c.simChurn(), c.simDraw(), c.simExplore())
+	cmd.AddCommand(newCompare(ui), newChurn(ui), newDraw(ui), newExplore(ui))
 	return cmd
 }
 
@@ -119,7 +119,7 @@ func (s *simulation) flags(f *pflag.FlagSet) {
 	f.StringVar(&s.progress, "progress", "auto", "auto (show a progress bar on a terminal) or never")
 }
 
-func (c *cli) simulate(cmd *cobra.Command, s *simulation) error {
+func simulate(ui *termui.UI, cmd *cobra.Command, s *simulation) error {
 	err := s.prepare(cmd.Flags())
 	if err == nil {
 		err = s.checkModelSupport()
@@ -131,7 +131,7 @@ func (c *cli) simulate(cmd *cobra.Command, s *simulation) error {
 		return cmdline.Usage(err)
 	}
 	if s.progress == "auto" {
-		bar := c.NewBar()
+		bar := ui.NewBar()
 		defer bar.Clear()
 		s.cfg.Progress = func(p sim.Progress) {
 			bar.Note = fmt.Sprintf(" %d nodes %.2f%%", p.Live, 100*p.Success)
@@ -150,10 +150,10 @@ func (c *cli) simulate(cmd *cobra.Command, s *simulation) error {
 		return err
 	}
 	plotErr := writePlots(s.out, []report.Report{r}) // print the result even if plotting fails
-	if err := c.Print(r, func(w io.Writer) { simTable(w, r) }); err != nil {
+	if err := ui.Print(r, func(w io.Writer) { simTable(w, r) }); err != nil {
 		return errors.Join(plotErr, err)
 	}
-	return errors.Join(plotErr, c.printViolations(r))
+	return errors.Join(plotErr, printViolations(ui, r))
 }
 
 // createOutDir creates the report directory. It is called before the run, so that a bad path does
@@ -217,7 +217,7 @@ func (s *simulation) run() (r report.Report, err error) {
 
 // printViolations prints the invariant violations that the oracles found, and returns an error if
 // there are any.
-func (c *cli) printViolations(r report.Report) error {
+func printViolations(ui *termui.UI, r report.Report) error {
 	total := 0
 	for _, n := range r.Oracles {
 		total += n
@@ -226,7 +226,7 @@ func (c *cli) printViolations(r report.Report) error {
 		return nil
 	}
 	for _, text := range r.Violations {
-		fmt.Fprintln(c.Err, text)
+		fmt.Fprintln(ui.Err, text)
 	}
 	return fmt.Errorf("found %s", termui.Count(total, "invariant violation"))
 }

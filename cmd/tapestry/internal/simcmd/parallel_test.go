@@ -1,6 +1,4 @@
-//go:build !slim
-
-package main
+package simcmd
 
 import (
 	"context"
@@ -29,8 +27,8 @@ func TestInterruptKeepsCompletedReports(t *testing.T) {
 		cancel()
 		<-over
 	}
-	c := &cli{UI: termui.UI{Out: io.Discard, Err: io.Discard}}
-	reports, err := c.runParallel(ctx, []*simulation{short, long}, 1)
+	ui := &termui.UI{Out: io.Discard, Err: io.Discard}
+	reports, err := runParallel(ctx, ui, []*simulation{short, long}, 1)
 	if !errors.Is(err, context.Canceled) || len(reports) != 1 || reports[0].VirtualS != 1 {
 		t.Errorf("%d reports, %v: want the first report and context.Canceled", len(reports), err)
 	}

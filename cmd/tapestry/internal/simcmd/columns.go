@@ -1,6 +1,4 @@
-//go:build !slim
-
-package main
+package simcmd
 
 import (
 	"fmt"
@@ -21,17 +19,17 @@ type column struct {
 
 // reportTable writes one row per run. If the terminal is too narrow, it splits the table and
 // repeats the first columns, which identify the run, in each part.
-func (c *cli) reportTable(w io.Writer, columns []column, first int, reports []report.Report) {
+func reportTable(ui *termui.UI, w io.Writer, columns []column, first int, reports []report.Report) {
 	about, used := columns[:first], 0
 	for _, col := range about {
 		used += col.width(reports)
 	}
-	now, left := slices.Clone(about), c.Columns()-used
+	now, left := slices.Clone(about), ui.Columns()-used
 	for _, col := range columns[first:] {
-		if width := col.width(reports); len(now) > first && c.Columns() > 0 && width > left {
+		if width := col.width(reports); len(now) > first && ui.Columns() > 0 && width > left {
 			writeReports(w, now, reports)
 			fmt.Fprintln(w)
-			now, left = slices.Clone(about), c.Columns()-used
+			now, left = slices.Clone(about), ui.Columns()-used
 		}
 		now, left = append(now, col), left-col.width(reports)
 	}

@@ -1,6 +1,4 @@
-//go:build !slim
-
-package main
+package simcmd
 
 import (
 	"errors"
@@ -18,7 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
-func (c *cli) simCompare() *cobra.Command {
+func newCompare(ui *termui.UI) *cobra.Command {
 	s := &simulation{cfg: sim.Default()}
 	var protocols []string
 	cmd := &cobra.Command{
@@ -34,7 +32,7 @@ start with a converged overlay.`,
 		Example: `  tapestry sim compare --nodes 500
   tapestry sim compare --protocols tapestry,chord --session-median 84s`,
 		Args: cobra.NoArgs,
-		RunE: c.wrapRun(func(cmd *cobra.Command, _ []string) error { return c.compare(cmd, s, protocols) }),
+		RunE: func(cmd *cobra.Command, _ []string) error { return runCompare(ui, cmd, s, protocols) },
 	}
 	f := cmd.Flags()
 	s.flags(f)
@@ -44,7 +42,7 @@ start with a converged overlay.`,
 	return cmd
 }
 
-func (c *cli) compare(cmd *cobra.Command, s *simulation, protocols []string) error {
+func runCompare(ui *termui.UI, cmd *cobra.Command, s *simulation, protocols []string) error {
 	all, err := s.plan(cmd.Flags(), protocols)
 	if err == nil {
 		err = s.createOutDir()
@@ -52,11 +50,11 @@ func (c *cli) compare(cmd *cobra.Command, s *simulation, protocols []string) err
 	if err != nil {
 		return cmdline.Usage(err)
 	}
-	bar := c.NewBar()
+	bar := ui.NewBar()
 	defer bar.Clear()
 	var reports []report.Report
 	for _, one := range all {
-		r, err := c.runWithProgress(one, bar)
+		r, err := runWithProgress(one, bar)
 		if err != nil {
 			return err
 		}
@@ -64,20 +62,20 @@ func (c *cli) compare(cmd *cobra.Command, s *simulation, protocols []string) err
 	}
 	bar.Clear()
 	plotErr := writePlots(s.out, reports)
-	if err := c.Print(reports, func(w io.Writer) { c.reportTable(w, compareColumns, 1, reports) }); err != nil {
+	if err := ui.Print(reports, func(w io.Writer) { reportTable(ui, w, compareColumns, 1, reports) }); err != nil {
 		return errors.Join(plotErr, err)
 	}
-	if !c.JSON {
-		fmt.Fprint(c.Out, compareLegend)
+	if !ui.JSON {
+		fmt.Fprint(ui.Out, compareLegend)
 	}
-	return errors.Join(plotErr, c.printFirstViolations(reports))
+	return errors.Join(plotErr, printFirstViolations(ui, reports))
 }
 
 // printFirstViolations calls printViolations for each report and stops at the first that has any.
 // Only tapestry runs have oracles; the models have none.
-func (c *cli) printFirstViolations(reports []report.Report) error {
+func printFirstViolations(ui *termui.UI, reports []report.Report) error {
 	for _, r := range reports {
-		if err := c.printViolations(r); err != nil {
+		if err := printViolations(ui, r); err != nil {
 			return err
 		}
 	}
@@ -113,7 +111,7 @@ func (s *simulation) plan(f *pflag.FlagSet, protocols []string) (all []*simulati
 }
 
 // runWithProgress runs one simulation of a comparison and shows its progress on bar.
-func (c *cli) runWithProgress(s *simulation, bar *termui.Bar) (report.Report, error) {
+func runWithProgress(s *simulation, bar *termui.Bar) (report.Report, error) {
 	if s.progress == "auto" {
 		s.cfg.Progress = func(p sim.Progress) {
 			bar.Advance(s.cfg.Protocol+" "+p.Stage, int(p.Done.Seconds()), int(p.Total.Seconds()))

@@ -7,10 +7,18 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/simcmd"
 )
 
 // fullBuildCommands returns the commands that the slim build (-tags slim) omits.
-func (c *cli) fullBuildCommands() []*cobra.Command { return []*cobra.Command{c.sim(), c.man()} }
+func (c *cli) fullBuildCommands() []*cobra.Command {
+	sim := simcmd.New(&c.UI)
+	for _, sub := range sim.Commands() { // root wraps only its direct subcommands
+		sub.RunE = c.wrapRun(sub.RunE)
+	}
+	return []*cobra.Command{sim, c.man()}
+}
 
 // man returns the hidden command that generates manual pages from the help texts, for packaging.
 func (c *cli) man() *cobra.Command {

@@ -1,6 +1,4 @@
-//go:build !slim
-
-package main
+package simcmd
 
 import (
 	"bytes"
@@ -20,7 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
-func (c *cli) simDraw() *cobra.Command {
+func newDraw(ui *termui.UI) *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:   "draw [NAME=]REPORT...",
@@ -32,13 +30,13 @@ NAME=FILE to set a report's label in the legends.`,
   tapestry sim draw --out sizes 100.json 1000.json
   tapestry sim draw --out roots "one root"=1.json "four roots"=4.json`,
 		Args: cobra.MinimumNArgs(1),
-		RunE: c.wrapRun(func(_ *cobra.Command, files []string) error { return c.draw(dir, files) }),
+		RunE: func(_ *cobra.Command, files []string) error { return runDraw(ui, dir, files) },
 	}
 	cmd.Flags().StringVar(&dir, "out", "", "write the HTML page and plots to `DIR`")
 	return cmd
 }
 
-func (c *cli) draw(dir string, files []string) error {
+func runDraw(ui *termui.UI, dir string, files []string) error {
 	if dir == "" {
 		return cmdline.Usage(errors.New("--out is required"))
 	}
@@ -61,7 +59,7 @@ func (c *cli) draw(dir string, files []string) error {
 		Reports int    `json:"reports"`
 		Dir     string `json:"dir"`
 	}{len(all), dir}
-	return c.Print(drawn, func(w io.Writer) { termui.Row(w, fmt.Sprintf("%d reports drawn in %s", drawn.Reports, drawn.Dir)) })
+	return ui.Print(drawn, func(w io.Writer) { termui.Row(w, fmt.Sprintf("%d reports drawn in %s", drawn.Reports, drawn.Dir)) })
 }
 
 // splitLabel splits NAME=FILE, unless the whole argument is the name of an existing file.
