@@ -7,7 +7,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
@@ -118,4 +120,13 @@ func firstAddr(r control.Replica) string {
 		return r.Addrs[0]
 	}
 	return fmt.Sprintf("%s (+%d)", r.Addrs[0], len(r.Addrs)-1)
+}
+
+// parseGUID parses an argument that identifies an object of app. Its errors are usage errors.
+func parseGUID(app tapestry.AppID, arg string) (tapestry.GUID, error) {
+	g, err := content.ParseObject(app, arg)
+	if err != nil {
+		return g, cmdline.Usage(err)
+	}
+	return g, nil
 }

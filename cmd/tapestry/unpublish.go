@@ -18,6 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/bulk"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
@@ -107,7 +108,7 @@ type selection struct {
 // requests splits the selection into chunks for the daemon. A file is omitted if its whole object
 // is selected too.
 func (n *selection) requests() (all []control.UnpublishRequest) {
-	for some := range slices.Chunk(n.guids, chunkSize) {
+	for some := range slices.Chunk(n.guids, bulk.ChunkSize) {
 		all = append(all, control.UnpublishRequest{GUIDs: some})
 	}
 	files := slices.DeleteFunc(n.files, func(f control.Object) bool {
@@ -118,7 +119,7 @@ func (n *selection) requests() (all []control.UnpublishRequest) {
 	for _, f := range files {
 		n.names[f.GUID] = f.Path
 	}
-	for some := range slices.Chunk(files, chunkSize) {
+	for some := range slices.Chunk(files, bulk.ChunkSize) {
 		all = append(all, control.UnpublishRequest{GUIDs: []tapestry.GUID{}, Files: some})
 	}
 	return all

@@ -1,4 +1,4 @@
-package main
+package bulk
 
 import (
 	"errors"
@@ -7,18 +7,7 @@ import (
 	"unicode"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 )
-
-// parseGUID parses an argument that identifies an object of app. Its errors are usage errors.
-func parseGUID(app tapestry.AppID, arg string) (tapestry.GUID, error) {
-	g, err := content.ParseObject(app, arg)
-	if err != nil {
-		return g, cmdline.Usage(err)
-	}
-	return g, nil
-}
 
 // errTwoObjects is returned for an ambiguous line, one that lists more than one object.
 var errTwoObjects = errors.New("the line lists more than one object: want one per line")

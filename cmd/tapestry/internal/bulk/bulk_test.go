@@ -1,4 +1,4 @@
-package main
+package bulk
 
 import (
 	"errors"
@@ -12,12 +12,17 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
+
+// chunkSize replaces ChunkSize in tests. It is small for speed, but three failed chunks still
+// exceed tapestry.MaxFailures.
+const chunkSize = tapestry.MaxFailures / 2
 
 // sendAll sends the stream to do, which stands in for the daemon, and returns the size of each
 // chunk.
 func sendAll(in io.Reader, do func(try int, guids []tapestry.GUID) (control.ObjectsReply, error)) (sizes []int, p *sender, err error) {
-	p = &sender{lines: newLineReader(in, io.Discard, "-"), show: func() {}}
+	p = &sender{lines: newLineReader(in, io.Discard, "-", chunkSize), show: func() {}}
 	p.do = func(guids []tapestry.GUID) (control.ObjectsReply, error) {
 		sizes = append(sizes, len(guids))
 		return do(len(sizes)-1, guids)
@@ -79,7 +84,7 @@ func TestListFormats(t *testing.T) {
 		}
 	}
 	var stderr strings.Builder
-	p := &sender{lines: newLineReader(strings.NewReader(one+"\n"+strings.Repeat(one+" ", 2000)+"\n"+one+" "+two+"\n"+two), &stderr, "-"), show: func() {}}
+	p := &sender{lines: newLineReader(strings.NewReader(one+"\n"+strings.Repeat(one+" ", 2000)+"\n"+one+" "+two+"\n"+two), &stderr, "-", chunkSize), show: func() {}}
 	p.do = func(guids []tapestry.GUID) (control.ObjectsReply, error) { return allDone(0, guids) }
 	const want = "-, line 2: the line is longer than 64 KiB: want one entry in each line\n-, line 3: the line lists more than one object: want one per line\n"
 	if err := p.run(); err != nil || p.report.Done != 2 || stderr.String() != want {
@@ -133,7 +138,7 @@ func TestReportAccountsForEveryObject(t *testing.T) {
 				if !errors.Is(err, c.err) || len(sizes) != c.tries || r.Done != c.done || r.total() != 5*chunkSize {
 					t.Errorf("%d chunks, %d done, %d failed and %d more: %v", len(sizes), r.Done, len(r.Failed), r.More, err)
 				}
-				if failure := (&bulkOptions{verb: "published"}).failure(r, err); (failure == nil) != (c.done == 5*chunkSize) {
+				if failure := (Operation{Verb: "published"}).failure(r, err); (failure == nil) != (c.done == 5*chunkSize) {
 					t.Errorf("command error: %v", failure)
 				}
 			})
@@ -158,4 +163,24 @@ func failAt(try int, err error, when ...int) (control.ObjectsReply, error) {
 		return control.ObjectsReply{}, err
 	}
 	return control.ObjectsReply{Done: chunkSize}, nil
+}
+
+func TestRun(t *testing.T) {
+	for _, c := range []struct{ name, list, stdout, stderr, err string }{
+		{"valid", guidLines(0, 3), `"done":3,"failed":[],"more":0,"invalid":0,`, "", ""},
+		{"empty", "# nothing\n", `"done":0,`, "list.txt lists no objects\n", ""},
+		{"invalid line", guidLines(0, 1) + "x\n", `"done":1,"failed":[],"more":0,"invalid":1,`, "list.txt, line 2: ", "1 line of list.txt could not be parsed"},
+	} {
+		var stdout, stderr strings.Builder
+		err := Run(&termui.UI{Out: &stdout, Err: &stderr, JSON: true}, strings.NewReader(c.list), Operation{
+			Source: "list.txt", Verb: "published",
+			Send: func(guids []tapestry.GUID) (control.ObjectsReply, error) { return allDone(0, guids) },
+		})
+		if !strings.Contains(stdout.String(), c.stdout) || !strings.HasPrefix(stderr.String(), c.stderr) {
+			t.Errorf("%s: stdout %q, stderr %q; want %q, %q", c.name, &stdout, &stderr, c.stdout, c.stderr)
+		}
+		if (err != nil) != (c.err != "") || err != nil && err.Error() != c.err {
+			t.Errorf("%s: error %v, want %q", c.name, err, c.err)
+		}
+	}
 }

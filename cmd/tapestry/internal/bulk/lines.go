@@ -1,4 +1,4 @@
-package main
+package bulk
 
 import (
 	"errors"
@@ -15,11 +15,12 @@ const flushDelay = 200 * time.Millisecond
 
 // lineReader reads one object per line from a stream. It reports and skips invalid lines.
 type lineReader struct {
-	lines   <-chan line // closed at the end of the stream
-	err     io.Writer
-	source  string
-	begun   bool // the first line has been read
-	invalid int
+	lines     <-chan line // closed at the end of the stream
+	err       io.Writer
+	source    string
+	chunkSize int
+	begun     bool // the first line has been read
+	invalid   int
 }
 
 // line is one line of input. An input.ErrLine invalidates only this line; any other error ends the
@@ -29,7 +30,7 @@ type line struct {
 	err error
 }
 
-func newLineReader(in io.Reader, err io.Writer, source string) *lineReader {
+func newLineReader(in io.Reader, err io.Writer, source string, chunkSize int) *lineReader {
 	lines := make(chan line, chunkSize)
 	go func() {
 		defer close(lines)
@@ -37,14 +38,14 @@ func newLineReader(in io.Reader, err io.Writer, source string) *lineReader {
 			lines <- line{l, err}
 		}
 	}()
-	return &lineReader{lines: lines, err: err, source: source}
+	return &lineReader{lines: lines, err: err, source: source, chunkSize: chunkSize}
 }
 
 // next returns the next chunk. The chunk is partial if the stream ends or stalls for flushDelay.
 // more reports whether the stream continues.
 func (r *lineReader) next() (guids []tapestry.GUID, more bool, err error) {
 	var flush <-chan time.Time // nil, and so never ready, while the chunk is empty
-	for len(guids) < chunkSize {
+	for len(guids) < r.chunkSize {
 		if len(guids) > 0 && len(r.lines) == 0 && flush == nil {
 			flush = time.After(flushDelay)
 		}
@@ -95,7 +96,7 @@ func (r *lineReader) drain(take func([]tapestry.GUID)) {
 	deadline := time.After(drainTotalTimeout)
 	for over := false; !over; {
 		var guids []tapestry.GUID
-		for !over && len(guids) < chunkSize {
+		for !over && len(guids) < r.chunkSize {
 			select {
 			case l, open := <-r.lines:
 				over = !open || l.fatal()

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/bulk"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+)
+
+// bulkOptions implements the --from mode of publish and unpublish, which applies one operation to
+// every object listed in a file or on standard input.
+type bulkOptions struct {
+	from, app string
+	verb      string // past participle for messages, such as "published"
+	do        func(*control.Client, context.Context, control.ObjectsRequest) (control.ObjectsReply, error)
+}
+
+// flags adds --from and --app to cmd.
+func (s *bulkOptions) flags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&s.from, "from", "", "file with one GUID, CID or multihash per line, or - for standard input")
+	cmd.Flags().StringVar(&s.app, "app", "", "application ID of the objects (only with --from)")
+}
+
+// args returns a validator that accepts either --from or at least minArgs positional arguments.
+func (s *bulkOptions) args(minArgs int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		switch {
+		case s.from == "" && s.app != "":
+			return fmt.Errorf("--app works only with --from: files always belong to the application %s", content.App)
+		case s.from == "":
+			return cobra.MinimumNArgs(minArgs)(cmd, args)
+		case len(args) > 0:
+			return fmt.Errorf("either --from or %q, not both", args[0])
+		case s.app == "":
+			return fmt.Errorf("--from needs --app with the objects' application ID")
+		case s.app == string(content.App):
+			return fmt.Errorf("the application %s is reserved for files that the daemon serves: pass the files as arguments instead of using --from", content.App)
+		}
+		return nil
+	}
+}
+
+// run sends the listed objects to the daemon and prints the result.
+func (s *bulkOptions) run(c *cli, cmd *cobra.Command) error {
+	in := cmd.InOrStdin()
+	if s.from != "-" {
+		f, err := os.Open(s.from)
+		if err != nil {
+			return cmdline.Usage(err)
+		}
+		defer f.Close()
+		in = f
+	}
+	client, err := c.client(cmd, 0)
+	if err != nil {
+		return err
+	}
+	return bulk.Run(&c.UI, in, bulk.Operation{
+		Source: s.from, Verb: s.verb,
+		Send: func(guids []tapestry.GUID) (control.ObjectsReply, error) {
+			return s.do(client, cmd.Context(), control.ObjectsRequest{App: tapestry.AppID(s.app), GUIDs: guids})
+		},
+	})
+}
