@@ -21,9 +21,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/ldbstore"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
@@ -47,7 +50,7 @@ type Daemon struct {
 	index   content.Shelf
 
 	unlock      func() error
-	store       *store
+	store       *ldbstore.Store
 	files       *fileStore
 	host        host.Host
 	node        *tapestry.Node
@@ -101,7 +104,7 @@ func (d *Daemon) openState() (err error) {
 
 // openStore opens the datastore, which holds the state that survives a restart.
 func (d *Daemon) openStore() error {
-	store, err := newStore(openLevelDB(d.storePath()), spaceProbe(d.storePath()), d.logStoreState)
+	store, err := ldbstore.Open(d.storePath(), d.logStoreState)
 	if err != nil {
 		return fmt.Errorf("%s: %w: %w", d.storePath(), tapestry.ErrDatastore, err)
 	}
@@ -185,7 +188,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	options = append(append(options, tapestry.WithSeeds(sources...)), d.traces.option()...)
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
 		err = d.setAttributes()
-		d.node.Handle(witnessApp, &witness{d: d})
+		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})
 		d.node.Handle(content.App, &content.Server{Node: d.node.ID(), Shelf: &d.index, Show: show})
 		err = errors.Join(err, d.restoreIndex(context.Background()))
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
@@ -16,6 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 )
 
@@ -118,7 +121,7 @@ func (d *Daemon) probeNeighbors(ctx context.Context) []control.Member {
 	var wg sync.WaitGroup
 	for _, p := range d.neighbors(maxProbes) {
 		wg.Go(func() {
-			m, err := d.askWitness(ctx, p, addrs)
+			m, err := dialback.Probe(ctx, d.node, p, addrs)
 			if err != nil {
 				d.log.Debug("doctor", "neighbor", p, "error", err)
 				return
@@ -131,6 +134,15 @@ func (d *Daemon) probeNeighbors(ctx context.Context) []control.Member {
 	wg.Wait()
 	slices.SortFunc(results, func(a, b control.Member) int { return strings.Compare(a.Peer, b.Peer) })
 	return results
+}
+
+// newProbeHost returns a dial-only host with a new identity, for serving a dial-back probe.
+func (d *Daemon) newProbeHost() (host.Host, error) {
+	secured, err := transports(d.cfg.SwarmKeyFile)
+	if err != nil {
+		return nil, err
+	}
+	return libp2p.New(privateNetwork(d.secrets.Load().swarm), secured, libp2p.NoListenAddrs, libp2p.DisableMetrics())
 }
 
 // neighbors returns up to limit connected neighbors that are not suspected.

@@ -1,4 +1,4 @@
-package daemon
+package ldbstore
 
 import (
 	"context"
@@ -60,7 +60,7 @@ func (b *database) Batch(context.Context) (datastore.Batch, error) {
 	return datastore.NewBasicBatch(b), nil
 }
 
-func openFake(t *testing.T, d *volume) (s *store, events *[]error) {
+func openFake(t *testing.T, d *volume) (s *Store, events *[]error) {
 	t.Helper()
 	events = new([]error)
 	s, err := newStore(d.open, d.probe, func(err error) { *events = append(*events, err) })
@@ -71,11 +71,11 @@ func openFake(t *testing.T, d *volume) (s *store, events *[]error) {
 	return s, events
 }
 
-func put(s *store, name string) error {
+func put(s *Store, name string) error {
 	return s.Put(context.Background(), datastore.NewKey(name), []byte(name))
 }
 
-func commit(t *testing.T, s *store, name string) error {
+func commit(t *testing.T, s *Store, name string) error {
 	t.Helper()
 	b, err := s.Batch(t.Context())
 	if err != nil {
@@ -170,7 +170,7 @@ func limitFileSize(t *testing.T, bytes uint64) (free func()) {
 
 func TestFullDiskLosesNoData(t *testing.T) {
 	dir := t.TempDir()
-	s, err := newStore(openLevelDB(dir), spaceProbe(dir), func(error) {})
+	s, err := Open(dir, func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,7 +206,7 @@ func TestFullDiskLosesNoData(t *testing.T) {
 // A batch larger than the free space must not leave LevelDB's write lock held.
 func TestFullDiskWithLargeBatch(t *testing.T) {
 	dir := t.TempDir()
-	s, err := newStore(openLevelDB(dir), spaceProbe(dir), func(error) {})
+	s, err := Open(dir, func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package daemon
+package ldbstore
 
 import (
 	"context"
@@ -24,12 +24,12 @@ const (
 // errReopening is returned while the database is closed or cannot be reopened yet.
 var errReopening = errors.New("datastore is reopening after a write error")
 
-// store is a datastore that reopens its database after a failed write. LevelDB rejects all writes
+// Store is a datastore that reopens its database after a failed write. LevelDB rejects all writes
 // after one has failed, even if the disk was full only briefly. It is safe for concurrent use.
-type store struct {
+type Store struct {
 	open     func() (datastore.Batching, error)
-	probe    func() error    // tests whether the disk is writable, before the old database is closed
-	onChange func(why error) // called with the error when writes start to fail, and with nil on recovery
+	probe    func() error // tests whether the disk is writable, before the old database is closed
+	onChange func(error)  // called with the error when writes start to fail, and with nil on recovery
 
 	dbMu    sync.RWMutex       // write-locked while the database is replaced
 	db      datastore.Batching // nil if reopening failed
@@ -42,15 +42,21 @@ type store struct {
 	closing  sync.Once
 }
 
-var _ datastore.Batching = (*store)(nil)
+var _ datastore.Batching = (*Store)(nil)
+
+// Open opens or creates the LevelDB database in dir. onChange is called with the error when writes
+// start to fail, and with nil when they succeed again.
+func Open(dir string, onChange func(error)) (*Store, error) {
+	return newStore(openLevelDB(dir), spaceProbe(dir), onChange)
+}
 
 // newStore opens a store with the given database and disk probe.
-func newStore(open func() (datastore.Batching, error), probe func() error, onChange func(why error)) (*store, error) {
+func newStore(open func() (datastore.Batching, error), probe func() error, onChange func(error)) (*Store, error) {
 	first, err := open()
 	if err != nil {
 		return nil, err
 	}
-	return &store{open: open, probe: probe, onChange: onChange, db: first, closed: make(chan struct{})}, nil
+	return &Store{open: open, probe: probe, onChange: onChange, db: first, closed: make(chan struct{})}, nil
 }
 
 // openLevelDB returns a function that opens the database in dir.
@@ -100,14 +106,14 @@ func spaceProbe(dir string) func() error {
 
 // Err returns the error that makes writes fail, or nil if the store is healthy. The node includes
 // it in its status (see tapestry.WithDatastore).
-func (s *store) Err() error {
+func (s *Store) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.writeErr
 }
 
 // use calls f with the current database.
-func (s *store) use(f func(datastore.Batching) error) error {
+func (s *Store) use(f func(datastore.Batching) error) error {
 	s.dbMu.RLock()
 	defer s.dbMu.RUnlock()
 	if s.db == nil {
@@ -118,7 +124,7 @@ func (s *store) use(f func(datastore.Batching) error) error {
 
 // write is like use for operations that modify the database. If an earlier write failed, it first
 // tries to reopen the database.
-func (s *store) write(f func(datastore.Batching) error) error {
+func (s *Store) write(f func(datastore.Batching) error) error {
 	if s.Err() != nil {
 		if err := s.reopen(); err != nil {
 			return err
@@ -132,7 +138,7 @@ func (s *store) write(f func(datastore.Batching) error) error {
 }
 
 // recordFailure records a write error. The first error after a healthy period starts reopenLoop.
-func (s *store) recordFailure(err error) {
+func (s *Store) recordFailure(err error) {
 	s.mu.Lock()
 	first := s.writeErr == nil
 	s.writeErr = err
@@ -144,7 +150,7 @@ func (s *store) recordFailure(err error) {
 }
 
 // reopenLoop retries reopen with backoff until it succeeds or the store is closed.
-func (s *store) reopenLoop() {
+func (s *Store) reopenLoop() {
 	for wait := minReopenDelay; ; wait = min(2*wait, maxReopenDelay) {
 		select {
 		case <-time.After(wait):
@@ -158,7 +164,7 @@ func (s *store) reopenLoop() {
 }
 
 // reopen replaces the database if a write has failed and the disk is writable again.
-func (s *store) reopen() error {
+func (s *Store) reopen() error {
 	s.reopenMu.Lock()
 	defer s.reopenMu.Unlock()
 	if s.Err() == nil {
@@ -175,7 +181,7 @@ func (s *store) reopen() error {
 }
 
 // replaceDB closes the database and opens it again.
-func (s *store) replaceDB() error {
+func (s *Store) replaceDB() error {
 	if s.isClosed() {
 		return os.ErrClosed
 	}
@@ -201,7 +207,7 @@ func (s *store) replaceDB() error {
 	return err
 }
 
-func (s *store) isClosed() bool {
+func (s *Store) isClosed() bool {
 	select {
 	case <-s.closed:
 		return true
@@ -211,7 +217,7 @@ func (s *store) isClosed() bool {
 }
 
 // Close closes the database permanently. Nothing is written to its directory afterwards.
-func (s *store) Close() error {
+func (s *Store) Close() error {
 	s.closing.Do(func() { close(s.closed) })
 	s.reopenMu.Lock() // wait for a running disk probe
 	defer s.reopenMu.Unlock()
@@ -226,26 +232,26 @@ func (s *store) Close() error {
 }
 
 // Get implements datastore.Read.
-func (s *store) Get(ctx context.Context, k datastore.Key) (value []byte, err error) {
+func (s *Store) Get(ctx context.Context, k datastore.Key) (value []byte, err error) {
 	err = s.use(func(d datastore.Batching) (err error) { value, err = d.Get(ctx, k); return err })
 	return value, err
 }
 
 // Has implements datastore.Read.
-func (s *store) Has(ctx context.Context, k datastore.Key) (has bool, err error) {
+func (s *Store) Has(ctx context.Context, k datastore.Key) (has bool, err error) {
 	err = s.use(func(d datastore.Batching) (err error) { has, err = d.Has(ctx, k); return err })
 	return has, err
 }
 
 // GetSize implements datastore.Read.
-func (s *store) GetSize(ctx context.Context, k datastore.Key) (size int, err error) {
+func (s *Store) GetSize(ctx context.Context, k datastore.Key) (size int, err error) {
 	size = -1
 	err = s.use(func(d datastore.Batching) (err error) { size, err = d.GetSize(ctx, k); return err })
 	return size, err
 }
 
 // Query implements datastore.Read. The database is not reopened until the results are closed.
-func (s *store) Query(ctx context.Context, q query.Query) (all query.Results, err error) {
+func (s *Store) Query(ctx context.Context, q query.Query) (all query.Results, err error) {
 	err = s.use(func(d datastore.Batching) (err error) {
 		all, err = d.Query(ctx, q)
 		if err == nil {
@@ -259,7 +265,7 @@ func (s *store) Query(ctx context.Context, q query.Query) (all query.Results, er
 	return &results{Results: all, end: sync.OnceFunc(func() { s.addQueries(-1) })}, nil
 }
 
-func (s *store) addQueries(delta int) {
+func (s *Store) addQueries(delta int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.queries += delta
@@ -284,27 +290,27 @@ func (r *results) Rest() ([]query.Entry, error) {
 }
 
 // Put implements datastore.Write.
-func (s *store) Put(ctx context.Context, k datastore.Key, value []byte) error {
+func (s *Store) Put(ctx context.Context, k datastore.Key, value []byte) error {
 	return s.write(func(d datastore.Batching) error { return d.Put(ctx, k, value) })
 }
 
 // Delete implements datastore.Write.
-func (s *store) Delete(ctx context.Context, k datastore.Key) error {
+func (s *Store) Delete(ctx context.Context, k datastore.Key) error {
 	return s.write(func(d datastore.Batching) error { return d.Delete(ctx, k) })
 }
 
 // Sync implements datastore.Datastore.
-func (s *store) Sync(ctx context.Context, prefix datastore.Key) error {
+func (s *Store) Sync(ctx context.Context, prefix datastore.Key) error {
 	return s.write(func(d datastore.Batching) error { return d.Sync(ctx, prefix) })
 }
 
 // Batch implements datastore.Batching. The batch stays valid if the database is reopened before
 // Commit.
-func (s *store) Batch(context.Context) (datastore.Batch, error) { return &batch{store: s}, nil }
+func (s *Store) Batch(context.Context) (datastore.Batch, error) { return &batch{store: s}, nil }
 
 // batch buffers changes in memory and applies them to the current database on Commit.
 type batch struct {
-	store   *store
+	store   *Store
 	changes []func(context.Context, datastore.Batch) error
 }
 
