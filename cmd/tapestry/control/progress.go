@@ -6,9 +6,10 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/textproto"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // Progress reports how much of a request is complete. A client opts in with the Progress request
@@ -61,10 +62,8 @@ func requestProgress(r *http.Request) *http.Request {
 // progressWriter sends progress responses from its own goroutine, so that a client that has stopped
 // reading cannot block the operation.
 type progressWriter struct {
-	w       http.ResponseWriter
-	latest  atomic.Pointer[Progress] // the newest unsent update, or nil
-	done    chan struct{}
-	stopped chan struct{}
+	w      http.ResponseWriter
+	latest atomic.Pointer[Progress] // the newest unsent update, or nil
 }
 
 // startProgress returns a context that forwards progress to the client, if r opted in. end must be
@@ -73,16 +72,12 @@ func startProgress(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 	if r.Header.Get(progressHeader) == "" {
 		return ctx, func() {}
 	}
-	t := &progressWriter{w: w, done: make(chan struct{}), stopped: make(chan struct{})}
-	go t.run()
-	return WithProgress(ctx, func(p Progress) { t.latest.Store(&p) }), sync.OnceFunc(func() {
-		close(t.done)
-		<-t.stopped
-	})
+	t, group := &progressWriter{w: w}, job.NewGroup()
+	group.Go(func() { t.run(group.Done()) })
+	return WithProgress(ctx, func(p Progress) { t.latest.Store(&p) }), group.Stop
 }
 
-func (t *progressWriter) run() {
-	defer close(t.stopped)
+func (t *progressWriter) run(done <-chan struct{}) {
 	ticker := time.NewTicker(progressInterval)
 	defer ticker.Stop()
 	for {
@@ -91,7 +86,7 @@ func (t *progressWriter) run() {
 			if p := t.latest.Swap(nil); p != nil {
 				t.send(*p)
 			}
-		case <-t.done:
+		case <-done:
 			return
 		}
 	}

@@ -312,7 +312,7 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	}
 	reply := control.StatusReply{
 		Version: a.d.version, Addrs: a.d.Addrs(), UptimeS: time.Since(a.d.started).Seconds(),
-		Objects: []control.Object{}, Node: a.d.node.Status(), IPFS: a.d.follower.state(),
+		Objects: []control.Object{}, Node: a.d.node.Status(), IPFS: a.d.ipfs.state(),
 	}
 	for _, item := range a.d.index.Items() {
 		o := objectOf(item)

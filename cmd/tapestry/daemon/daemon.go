@@ -27,6 +27,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/ldbstore"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
@@ -57,7 +58,7 @@ type Daemon struct {
 	server      http.Server
 	edge        edge
 	traces      traces
-	follower    ipfsFollower
+	ipfs        ipfsFollower
 	mirror      *mirror.Mirror // nil if the mirror is disabled
 	allow       allowList
 	credentials atomic.Pointer[credentials]
@@ -241,7 +242,8 @@ func (d *Daemon) joinFailed(err error) {
 func retryJoin(ctx context.Context, try func(context.Context) error) error {
 	var lastErr error
 	began := time.Now()
-	for timeout := tapestry.DefaultTimeout; ; {
+	timeouts := job.Backoff{Min: tapestry.DefaultTimeout, Max: maxJoinAttemptTimeout}
+	for timeout := timeouts.Next(); ; {
 		attemptCtx, cancel := context.WithTimeout(ctx, timeout)
 		err := try(attemptCtx)
 		cancel()
@@ -250,7 +252,7 @@ func retryJoin(ctx context.Context, try func(context.Context) error) error {
 		}
 		timedOut := errors.Is(err, context.DeadlineExceeded)
 		if timedOut {
-			timeout = min(2*timeout, maxJoinAttemptTimeout)
+			timeout = timeouts.Next()
 		}
 		if lastErr == nil || !timedOut || ctx.Err() == nil {
 			lastErr = err
@@ -259,9 +261,7 @@ func retryJoin(ctx context.Context, try func(context.Context) error) error {
 		if time.Since(began) > joinSlowAfter {
 			wait = joinSlowRetryInterval
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if !job.Sleep(ctx, wait) {
 			return lastErr
 		}
 	}
@@ -273,14 +273,14 @@ func (d *Daemon) Leave() error {
 	d.edge.linger(d.cfg.Delay())
 	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.LeaveTimeout)
 	defer cancel()
-	d.follower.stop()
+	d.ipfs.stop()
 	d.edge.drain(ctx)
 	return d.node.Leave(ctx)
 }
 
 // Close stops all components, in the reverse order of Start.
 func (d *Daemon) Close() error {
-	d.follower.stop()
+	d.ipfs.stop()
 	err := errors.Join(d.edge.close(), d.server.Close())
 	if d.mirror != nil {
 		err = errors.Join(err, d.mirror.Close())

@@ -1,20 +1,18 @@
 package daemon
 
 import (
-	"context"
 	"net/http"
-	"sync"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/kubo"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // ipfsFollower runs the kubo.Follower for the configured IPFS node.
 type ipfsFollower struct {
 	follower *kubo.Follower
-	end      context.CancelFunc // nil if no IPFS node is configured
-	running  sync.WaitGroup
+	group    *job.Group // nil if no IPFS node is configured
 }
 
 // delegationOptions returns the option that lets the node publish on behalf of the IPFS node, if
@@ -42,11 +40,10 @@ func (d *Daemon) openFollower() error {
 		return nil
 	}
 	api := &kubo.API{At: d.cfg.IPFS, Authorization: d.authorization, Client: new(http.Client)}
-	ctx, end := context.WithCancel(context.Background())
-	d.follower.end = end
+	group := job.NewGroup()
 	f := &kubo.Follower{Node: d.node, API: api, Strategy: d.cfg.IPFSPublish, Log: d.log}
-	d.follower.follower = f
-	d.follower.running.Go(func() { f.Run(ctx) })
+	d.ipfs = ipfsFollower{follower: f, group: group}
+	group.Go(func() { f.Run(group.Context()) })
 	return nil
 }
 
@@ -61,8 +58,7 @@ func (f *ipfsFollower) state() *control.IPFSNode {
 
 // stop stops the follower. Its objects are withdrawn later, when the node leaves.
 func (f *ipfsFollower) stop() {
-	if f.end != nil {
-		f.end()
-		f.running.Wait()
+	if f.group != nil {
+		f.group.Stop()
 	}
 }

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/multiformats/go-multiaddr"
+
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 const (
@@ -82,7 +84,7 @@ func (f *Follower) Run(ctx context.Context) {
 		if lost != nil && lost.Publish(ctx, nil) == nil {
 			lost = nil
 		}
-		pause(ctx, pollInterval)
+		job.Sleep(ctx, pollInterval)
 	}
 }
 
@@ -129,13 +131,12 @@ func (f *Follower) renew(ctx context.Context, at *tapestry.Delegation, id identi
 func (f *Follower) follow(ctx context.Context, at *tapestry.Delegation, id identity) {
 	f.setState(State{Peer: id.ID.String()})
 	f.Log.Info("publishing the content of the IPFS node", "peer", id.ID, "version", id.version, "addresses", id.Addrs)
-	together, end := context.WithCancel(ctx)
-	var sharing sync.WaitGroup
-	sharing.Go(func() { f.publishLoop(together, at) })
-	defer sharing.Wait()
-	defer end()
+	group := job.NewGroup()
+	defer group.Stop()
+	defer context.AfterFunc(ctx, func() { group.Cancel() })()
+	group.Go(func() { f.publishLoop(group.Context(), at) })
 	signed, lastSeen, hidden := time.Now(), time.Now(), false
-	for pause(ctx, pollInterval); ctx.Err() == nil; pause(ctx, pollInterval) {
+	for job.Sleep(ctx, pollInterval) {
 		now, err := f.identity(ctx)
 		if err == nil && now.ID != id.ID {
 			return
@@ -166,7 +167,7 @@ func (f *Follower) follow(ctx context.Context, at *tapestry.Delegation, id ident
 
 // publishLoop periodically lists Kubo's content and publishes it.
 func (f *Follower) publishLoop(ctx context.Context, at *tapestry.Delegation) {
-	retry, logged := minRetryDelay, -1
+	backoff, logged := job.Backoff{Min: minRetryDelay, Max: maxRetryDelay}, -1
 	for ctx.Err() == nil {
 		began := time.Now()
 		has, err := f.list(ctx)
@@ -175,7 +176,7 @@ func (f *Follower) publishLoop(ctx context.Context, at *tapestry.Delegation) {
 			if ctx.Err() == nil {
 				f.Log.Warn("cannot list the IPFS node's content: keeping what is published", "error", err)
 			}
-			pause(ctx, max(wait, minRetryDelay))
+			job.Sleep(ctx, max(wait, minRetryDelay))
 			continue
 		}
 		err = at.Publish(ctx, has)
@@ -184,16 +185,17 @@ func (f *Follower) publishLoop(ctx context.Context, at *tapestry.Delegation) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
+			retry := backoff.Next()
 			f.Log.Warn("could not publish some of the IPFS node's content", "missing", missing, "of", of, "again", retry, "error", err)
-			wait, retry, logged = max(wait, retry), min(2*retry, maxRetryDelay), -1
+			wait, logged = max(wait, retry), -1
 		default:
-			retry = minRetryDelay
+			backoff.Reset()
 			if of != logged {
 				logged = of
 				f.Log.Info("the content of the IPFS node is published", "objects", of)
 			}
 		}
-		pause(ctx, wait)
+		job.Sleep(ctx, wait)
 	}
 }
 
@@ -205,13 +207,6 @@ func (f *Follower) reportError(ctx context.Context, err error) {
 	now := State{Peer: f.State().Peer, Trouble: err.Error()}
 	if before := f.setState(now); before != now {
 		f.Log.Warn("the IPFS node is not responding", "at", f.API.redacted(), "error", err)
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }
 

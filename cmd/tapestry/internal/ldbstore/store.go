@@ -12,6 +12,8 @@ import (
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
 	leveldb "github.com/ipfs/go-ds-leveldb"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 const (
@@ -38,8 +40,8 @@ type Store struct {
 	reopenMu sync.Mutex // serializes attempts to reopen
 	mu       sync.Mutex
 	writeErr error // error of the last failed write; nil while healthy; guarded by mu
-	closed   chan struct{}
-	closing  sync.Once
+
+	group *job.Group // runs reopenLoop; canceled by Close
 }
 
 var _ datastore.Batching = (*Store)(nil)
@@ -56,7 +58,7 @@ func newStore(open func() (datastore.Batching, error), probe func() error, onCha
 	if err != nil {
 		return nil, err
 	}
-	return &Store{open: open, probe: probe, onChange: onChange, db: first, closed: make(chan struct{})}, nil
+	return &Store{open: open, probe: probe, onChange: onChange, db: first, group: job.NewGroup()}, nil
 }
 
 // openLevelDB returns a function that opens the database in dir.
@@ -145,18 +147,14 @@ func (s *Store) recordFailure(err error) {
 	s.mu.Unlock()
 	if first && !s.isClosed() {
 		s.onChange(err)
-		go s.reopenLoop()
+		s.group.Go(s.reopenLoop)
 	}
 }
 
 // reopenLoop retries reopen with backoff until it succeeds or the store is closed.
 func (s *Store) reopenLoop() {
-	for wait := minReopenDelay; ; wait = min(2*wait, maxReopenDelay) {
-		select {
-		case <-time.After(wait):
-		case <-s.closed:
-			return
-		}
+	backoff := job.Backoff{Min: minReopenDelay, Max: maxReopenDelay}
+	for job.Sleep(s.group.Context(), backoff.Next()) {
 		if s.reopen() == nil {
 			return
 		}
@@ -207,18 +205,11 @@ func (s *Store) replaceDB() error {
 	return err
 }
 
-func (s *Store) isClosed() bool {
-	select {
-	case <-s.closed:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Store) isClosed() bool { return s.group.Context().Err() != nil }
 
 // Close closes the database permanently. Nothing is written to its directory afterwards.
 func (s *Store) Close() error {
-	s.closing.Do(func() { close(s.closed) })
+	s.group.Stop()
 	s.reopenMu.Lock() // wait for a running disk probe
 	defer s.reopenMu.Unlock()
 	s.dbMu.Lock()

@@ -238,7 +238,7 @@ func TestCloseWaitsForDiskProbe(t *testing.T) {
 	probing, ended := make(chan struct{}), atomic.Bool{}
 	s.probe = func() error {
 		close(probing)
-		<-s.closed
+		<-s.group.Done()
 		for range 1000 {
 			runtime.Gosched()
 		}
