@@ -48,6 +48,8 @@ func TestMain(m *testing.M) {
 //	ended NAME CODE             wait for the daemon to exit with CODE, which is -1 after KILL
 //	exits CODE COMMAND…         run COMMAND and expect the exit code CODE
 //	until CODE COMMAND…         repeat COMMAND until it exits with CODE
+//	joinfails CODE PATTERN ARG… run a daemon that cannot join, and expect the exit code CODE and an
+//	                            error that matches PATTERN
 //	file NAME SIZE              create a file; sets $NAME to its GUID
 //	guids NAME COUNT            create a file of COUNT GUIDs, one per line; sets $NAME_last
 //	manager                     act as systemd for the daemons started from now on
@@ -81,7 +83,7 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"daemon": startDaemon, "identity": makeIdentity, "prints": waitForOutput, "signal": sendSignal, "ended": waitForExit,
-			"exits": exits, "until": until, "file": makeFile, "guids": makeGUIDs, "http": request, "await": await, "hold": hold, "block": runBlock, "manager": startManager, "pod": startPod, "notified": expectNotification,
+			"exits": exits, "until": until, "joinfails": joinFails, "file": makeFile, "guids": makeGUIDs, "http": request, "await": await, "hold": hold, "block": runBlock, "manager": startManager, "pod": startPod, "notified": expectNotification,
 		},
 	})
 }
@@ -176,7 +178,7 @@ func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 	p.cmd.Env = append(os.Environ(), "HOME="+ts.Getenv("WORK"), "NOTIFY_SOCKET="+ts.Getenv("NOTIFY_SOCKET"))
 	variables := []string{
 		"OTEL_TRACES_EXPORTER", "OTEL_SERVICE_NAME", "OTEL_RESOURCE_ATTRIBUTES", "OTEL_PROPAGATORS", "OTEL_TRACES_SAMPLER", "OTEL_EXPORTER_OTLP_PROTOCOL",
-		"OTEL_BSP_MAX_QUEUE_SIZE",
+		"OTEL_BSP_MAX_QUEUE_SIZE", "OTEL_BSP_SCHEDULE_DELAY",
 	}
 	for _, key := range config.Keys() {
 		variables = append(variables, config.Prefix+strings.ToUpper(key))
@@ -284,6 +286,20 @@ func until(ts *testscript.TestScript, _ bool, args []string) {
 			ts.Fatalf("%s exits with %s, want %s", strings.Join(args[1:], " "), got, args[0])
 		}
 	}
+}
+
+// joinFails runs a daemon with a short --join-timeout. On a loaded host the timeout can expire
+// before the daemon has learned why it cannot join, so it doubles until the reason appears.
+func joinFails(ts *testscript.TestScript, _ bool, args []string) {
+	reason, err := regexp.Compile(args[1])
+	ts.Check(err)
+	for timeout := 250 * time.Millisecond; timeout < time.Minute; timeout *= 2 {
+		command := []string{"tapestry", "daemon", "--listen", "/ip4/127.0.0.1/tcp/0", "--join-timeout", timeout.String()}
+		if codeOf(ts, append(command, args[2:]...)) == args[0] && reason.MatchString(ts.ReadFile("stderr")) {
+			return
+		}
+	}
+	ts.Fatalf("the daemon did not exit with %s and an error that matches %s", args[0], args[1])
 }
 
 func makeFile(ts *testscript.TestScript, _ bool, args []string) {

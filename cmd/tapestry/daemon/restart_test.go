@@ -72,7 +72,8 @@ func TestRestartWithLostFileRecords(t *testing.T) {
 	if err := errors.Join(joined, err); err != nil {
 		t.Fatal(err)
 	}
-	for range 500 {
+	// The lost object is withdrawn in the background. The limit is generous, for loaded hosts.
+	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); {
 		left := make(map[tapestry.GUID]bool)
 		for g := range d.node.Published() {
 			left[g] = d.index.Has(g)
