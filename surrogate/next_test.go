@@ -3,7 +3,6 @@ package surrogate_test
 import (
 	"cmp"
 	"math/rand/v2"
-	"reflect"
 	"slices"
 	"testing"
 	"time"
@@ -362,10 +361,16 @@ func BenchmarkNextHop(b *testing.B) {
 // an RTT update that keeps a slot's order affects them.
 func TestCoursesAndHeirsFollowTurns(t *testing.T) {
 	checkScenarios(t, func(t *rapid.T, s *scenario) {
-		results := func() (all []any) {
+		type result struct {
+			course     surrogate.Hop
+			successors []idspace.ID
+		}
+		equal := func(a, b result) bool { return a.course == b.course && slices.Equal(a.successors, b.successors) }
+		results := func() []result {
+			all := make([]result, 0, 256/5+1)
 			for first := 0; first < 256; first += 5 {
 				key := idspace.ID{byte(first)}
-				all = append(all, s.tables.Course(key), s.tables.Heirs(key, 3))
+				all = append(all, result{s.tables.Course(key), s.tables.Heirs(key, 3)})
 			}
 			return all
 		}
@@ -392,7 +397,7 @@ func TestCoursesAndHeirsFollowTurns(t *testing.T) {
 			"": func(t *rapid.T) {
 				if now := s.tables.Turns(); now != turns {
 					turns, before = now, results()
-				} else if !reflect.DeepEqual(before, results()) {
+				} else if !slices.EqualFunc(before, results(), equal) {
 					t.Fatalf("Course or Heirs changed while Turns stayed at %d", now)
 				}
 			},
