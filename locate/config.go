@@ -9,28 +9,28 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Config says who asks, and how. Zero durations and counts mean the default.
+// Config configures a Locator. Zero durations and counts select the defaults.
 type Config struct {
 	Space   idspace.Space // required
 	Self    idspace.ID    // required
-	Network string        // required: records of other networks are not taken
+	Network string        // required; records of other networks are rejected
 
-	Roots int // salted roots of an object, as publish has it; default 4
-	Acks  int // roots that a publish needs, as publish has it; default 3, at most Roots
+	Roots int // salted roots per object; must match publish.Config; default 4
+	Acks  int // acknowledgements per publish; must match publish.Config; default 3, at most Roots
 
-	Gather  time.Duration // wait for nearer servers after the first answer; default 70 ms
-	Measure int           // replicas whose round trip is measured; default 3
-	Silence time.Duration // of a neighbor, after which it is probed again; default 6 s
-	Probe   time.Duration // longest wait for a measurement; default 1 s
-	Retry   time.Duration // wait for a root's answer before asking again; default 1.5 s
-	Tries   int           // how often a root is asked before the search goes on without it; default 3
-	GiveUp  time.Duration // deadline of a request that names none; default 10 s
-	Asks    int           // most requests under way at once; default 1024
+	Gather  time.Duration // time to wait for nearer servers after the first reply; default 70 ms
+	Measure int           // number of replicas whose RTT is probed; default 3
+	Silence time.Duration // idle time after which a neighbor is probed again; default 6 s
+	Probe   time.Duration // timeout of a probe or iterative query; default 1 s
+	Retry   time.Duration // timeout before a root is queried again; default 1.5 s
+	Tries   int           // queries per root before the lookup proceeds without it; default 3
+	GiveUp  time.Duration // timeout of a lookup that has no deadline; default 10 s
+	Asks    int           // maximum number of concurrent lookups; default 1024
 
-	Trusting bool // all members are trusted: a search that has found nothing does not go on as a walk
+	Trusting bool // assume that no member is malicious, and run no iterative lookups
 }
 
-// Validate names the first field that makes no sense.
+// Validate returns an error that names the first invalid field.
 func (c Config) Validate() error {
 	d := c.withDefaults()
 	switch {
@@ -72,6 +72,6 @@ func (c *Config) settings() []setting.Setting {
 	}
 }
 
-// votes is how many roots must have no pointer before an object counts as absent: a majority, and
-// more than can have missed a publish.
-func (c Config) votes() int { return max(c.Roots/2+1, c.Roots-c.Acks+1) }
+// absentQuorum returns the number of roots that must have no pointer for an object to count as
+// absent: a majority, and more than the number of roots that a successful publish can miss.
+func (c Config) absentQuorum() int { return max(c.Roots/2+1, c.Roots-c.Acks+1) }

@@ -13,11 +13,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// directory has the members that a node knows.
+// directory is a fake locate.Directory with a fixed list of members.
 type directory struct {
 	env     *envtest.Env
 	members []idspace.ID
-	size    float64 // how many members there are, by the leaf set
+	size    float64 // estimated number of members in the overlay
 }
 
 func (d *directory) Nearest(key idspace.ID, most int) []idspace.ID {
@@ -42,24 +42,24 @@ func (d *directory) Learn(_ env.Env, named []*wire.SignedRecord) (ids []idspace.
 
 func (d *directory) PutBack(id idspace.ID) { d.env.Line("put back %s", d.env.Of(id)) }
 
-// Doubts is true of liars.
+// Doubts reports true for nodes whose names start with "liar".
 func (d *directory) Doubts(_ env.Env, root, _ idspace.ID) bool {
 	return strings.HasPrefix(d.env.Of(root), "liar")
 }
 
 func (d *directory) Spacing() float64 { return math.Pow(2, 64) / d.size }
 
-// runWalk does the commands that are about members who may lie.
-func (s *story) runWalk(t *testing.T, d *datadriven.TestData) {
+// runIterative runs the test commands for iterative lookups.
+func (s *harness) runIterative(t *testing.T, d *datadriven.TestData) {
 	switch d.Cmd {
 	case "distrust":
-		s.begin(false)
+		s.reset(false)
 	case "know":
 		s.know(d)
 	case "nearest":
 		s.nearest(d.CmdArgs[0].Key)
 	case "survey":
-		s.survey(d)
+		s.audit(d)
 	case "settle":
 		s.settle(d)
 	default:
@@ -67,8 +67,8 @@ func (s *story) runWalk(t *testing.T, d *datadriven.TestData) {
 	}
 }
 
-// know sets the members that this node knows, and how many there are if it knows only some.
-func (s *story) know(d *datadriven.TestData) {
+// know sets the members in the directory. The optional argument "of" gives the size of the overlay.
+func (s *harness) know(d *datadriven.TestData) {
 	s.directory.members = nil
 	for _, a := range d.CmdArgs {
 		if a.Key != "of" {
@@ -81,13 +81,13 @@ func (s *story) know(d *datadriven.TestData) {
 	}
 }
 
-// nearest lists all known members by their distance from a key.
-func (s *story) nearest(key string) {
+// nearest prints all known members, sorted by distance to key.
+func (s *harness) nearest(key string) {
 	s.env.Line("%s", strings.ReplaceAll(s.env.List(s.directory.Nearest(s.key(key), math.MaxInt)), ",", " "))
 }
 
-// survey looks where this node's pointer to an object is.
-func (s *story) survey(d *datadriven.TestData) {
+// audit starts a placement audit of an object for the given salts.
+func (s *harness) audit(d *datadriven.TestData) {
 	m := &env.Survey{GUID: s.object(d.CmdArgs[0].Key), App: "app"}
 	for _, a := range d.CmdArgs[1:] {
 		m.Salts = append(m.Salts, int(s.number(a.Key)))
@@ -95,8 +95,8 @@ func (s *story) survey(d *datadriven.TestData) {
 	s.l.OnSurvey(s.env, m)
 }
 
-// settle looks for this node's place, and asks the given nodes first.
-func (s *story) settle(d *datadriven.TestData) {
+// settle starts a search for this node's ring neighbors, seeded with the given nodes.
+func (s *harness) settle(d *datadriven.TestData) {
 	m := new(env.Settle)
 	for _, a := range d.CmdArgs {
 		m.By = append(m.By, s.env.ID(a.Key))

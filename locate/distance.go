@@ -12,55 +12,57 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// asker is the node that looks for an object, as a holder of pointers sees it.
-type asker struct {
+// requester describes the node that is looking up an object, for ranking servers by their distance
+// to that node.
+type requester struct {
 	coord wire.Coord
-	spent time.Duration // round trips of the links between it and here
+	spent time.Duration // sum of the link RTTs on the path from the requester to this node
 	zone  zone
 }
 
-// offer is a pointer with the estimated round trip from the asker to its server.
+// offer is a stored pointer with the estimated RTT from the requester to its server.
 type offer struct {
 	*pointers.Pointer
 	coord wire.Coord
-	far   time.Duration
-	match int // labels that its zone shares with the wanted one
+	rtt   time.Duration
+	match int // number of leading zone labels shared with the requested zone
 }
 
-// nearest returns the live pointers stored here whose servers are nearest to the asker, at most
-// limit. A server near this node need not be near the asker.
-func (l *Locator) nearest(e env.Env, key pointers.Key, by asker, limit int) []offer {
-	return l.offers(l.Store.Live(key, e.Now(), l.Store.Len()), by, limit)
+// nearest returns up to limit live pointers for key from the local store, ranked by their servers'
+// distance to the requester rather than to this node.
+func (l *Locator) nearest(e env.Env, key pointers.Key, by requester, limit int) []offer {
+	return l.rank(l.Store.Live(key, e.Now(), l.Store.Len()), by, limit)
 }
 
-// offers sorts pointers by distance from the asker, and returns the first ones.
-func (l *Locator) offers(lie []*pointers.Pointer, by asker, limit int) []offer {
+// rank sorts pointers by liveness, zone match and estimated RTT to the requester, and returns the
+// first limit of them.
+func (l *Locator) rank(stored []*pointers.Pointer, by requester, limit int) []offer {
 	var offers []offer
-	for _, p := range lie {
+	for _, p := range stored {
 		if match, ok := by.zone.match(p.Server.Zone()); ok {
-			c := l.where(p)
-			offers = append(offers, offer{p, c, l.guess(p, c, by), match})
+			c := l.serverCoord(p)
+			offers = append(offers, offer{p, c, l.estimateRTT(p, c, by), match})
 		}
 	}
 	slices.SortFunc(offers, func(a, b offer) int {
 		return cmp.Or(
-			cmp.Compare(last(a), last(b)), cmp.Compare(b.match, a.match), cmp.Compare(a.far, b.far), idspace.Compare(a.Server.ID, b.Server.ID),
+			cmp.Compare(deadRank(a), deadRank(b)), cmp.Compare(b.match, a.match), cmp.Compare(a.rtt, b.rtt), idspace.Compare(a.Server.ID, b.Server.ID),
 		)
 	})
 	return offers[:min(len(offers), limit)]
 }
 
-// last sorts servers to the end that a neighbor has reported dead.
-func last(o offer) int {
+// deadRank is a sort key that puts servers reported dead by a neighbor last.
+func deadRank(o offer) int {
 	if o.Server.SaidDead() {
 		return 1
 	}
 	return 0
 }
 
-// where returns the coordinates of a pointer's server. Those that a neighbor has sent itself are
-// newer than those that came with the pointer.
-func (l *Locator) where(p *pointers.Pointer) wire.Coord {
+// serverCoord returns the network coordinates of p's server. It prefers coordinates received
+// directly from a neighbor, which are newer than those stored with the pointer.
+func (l *Locator) serverCoord(p *pointers.Pointer) wire.Coord {
 	if p.Server.ID == l.cfg.Self {
 		return wire.CoordIn(l.Links.Coord())
 	}
@@ -70,10 +72,11 @@ func (l *Locator) where(p *pointers.Pointer) wire.Coord {
 	return p.Server.Coord
 }
 
-// guess estimates the round trip from the asker to a pointer's server: measured if this node asks,
-// else from their coordinates, else through this node. Bounding it by round trips to this node made
-// it worse: on the Internet a detour is often shorter than the direct way.
-func (l *Locator) guess(p *pointers.Pointer, server wire.Coord, by asker) time.Duration {
+// estimateRTT estimates the RTT from the requester to p's server. It uses the link RTT if this node
+// is the requester, otherwise network coordinates, and as a last resort the RTT of the path through
+// this node. Bounding the coordinate estimate by the RTTs to this node made it worse, because
+// Internet latencies often violate the triangle inequality.
+func (l *Locator) estimateRTT(p *pointers.Pointer, server wire.Coord, by requester) time.Duration {
 	here := l.latency(p)
 	if _, measured := l.Links.RTT(p.Server.ID); measured && by.spent == 0 || p.Server.ID == l.cfg.Self {
 		return by.spent + here
@@ -85,8 +88,8 @@ func (l *Locator) guess(p *pointers.Pointer, server wire.Coord, by asker) time.D
 	return far
 }
 
-// latency is the round trip from here to a pointer's server: measured, or as it was when the
-// pointer came.
+// latency returns the RTT from this node to p's server: the link RTT if known, otherwise the path
+// latency recorded when the pointer arrived.
 func (l *Locator) latency(p *pointers.Pointer) time.Duration {
 	if p.Server.ID == l.cfg.Self {
 		return 0
@@ -97,11 +100,11 @@ func (l *Locator) latency(p *pointers.Pointer) time.Duration {
 	return p.Latency
 }
 
-// distance orders replicas: those reported dead come last. Then count, in this order, the wanted
-// zone, that the round trip is measured, and the round trip.
-func distance(a, b *replica) int {
-	if a.doubted != b.doubted {
-		if b.doubted {
+// compareReplicas orders replicas, best first. The criteria are, in order: not reported dead, best
+// zone match, measured rather than estimated RTT, and lowest RTT.
+func compareReplicas(a, b *replica) int {
+	if a.reportedDead != b.reportedDead {
+		if b.reportedDead {
 			return -1
 		}
 		return 1
@@ -121,17 +124,19 @@ func distance(a, b *replica) int {
 	return idspace.Compare(a.Server, b.Server)
 }
 
-// firstContact is how many round trips pass until a host answers that has no connection yet: libp2p
-// shakes hands and asks who it is, and then comes the question.
-const firstContact = 3
+// firstContactRTTs is the number of round trips until the first response from a host that is not
+// yet connected: the libp2p handshake, identify, and the request itself.
+const firstContactRTTs = 3
 
-// sooner orders replicas as distance does, but by how long a first answer from them takes.
-func sooner(a, b *replica) int {
+// compareFirstResponse orders replicas like compareReplicas, but by the expected time to the first
+// response, which includes connection setup.
+func compareFirstResponse(a, b *replica) int {
 	x, y := *a, *b
 	for _, r := range [...]*replica{&x, &y} {
-		if r.Measured = false; !r.linked {
-			r.RTT *= firstContact
+		r.Measured = false
+		if !r.linked {
+			r.RTT *= firstContactRTTs
 		}
 	}
-	return distance(&x, &y)
+	return compareReplicas(&x, &y)
 }

@@ -1,22 +1,22 @@
-// Package locate finds the servers of an object (JSAC §III-B, Fig. 3). As a hop of other nodes'
-// searches it answers from the pointers that are stored here.
+// Package locate finds the servers of an object (JSAC §III-B, Fig. 3). It also answers other nodes'
+// lookups from the pointers stored at this node.
 //
-// The paper routes one request towards the root. Here a search asks all salted roots at once, and
-// one neighbor in each of two circles around this node, because servers close by store pointers
-// there, too. The first node with pointers on the way to a root answers: it names the servers
-// nearest to the asker, by network coordinates. The first answer is often not the nearest copy, so
-// the asker waits a moment for others and measures the best few.
+// The paper routes one request toward the root. Here a lookup queries all salted roots in parallel.
+// It also queries one near node in each of two RTT tiers, because nearby servers store pointers
+// there too. On each path, the first node that has pointers replies with the servers nearest to the
+// requester, ranked by network coordinates. The first reply often misses the nearest replica, so
+// the requester waits briefly for more replies and then probes the best few servers (lookup.go).
 //
-//	racing ──► gathering ──► measuring ──► over
-//	   └── all roots have answered, or the deadline has come ──┘
+//	racing ──► gathering ──► measuring ──► finished
+//	   └── all roots have replied, or the deadline has passed ──┘
 //
-// There are three results: found; absent, if enough roots say that they have no pointer; and
-// unknown. One pointer counts for more than any number of votes. A refusal is no vote.
+// A lookup has three possible results: found; absent, if a quorum of roots has no pointer; and
+// unknown. One pointer outweighs any number of votes for "absent", and a refusal is not a vote.
 //
-// Invariants: every search ends exactly once, at its deadline at the latest; the replicas in a
-// result are of the object asked for and of this network, and are not withdrawn. The router may
-// answer a question before Route returns: loops that send questions check that their search is
-// still open.
+// Invariants: every lookup ends exactly once, no later than its deadline; the replicas in a result
+// belong to the requested object and to this network, and are not withdrawn. The router may deliver
+// a reply before Route returns, so loops that send queries check that their lookup is still
+// running.
 //
 // Layer 5: imports routing's upcall and pointers; package node wires it.
 package locate

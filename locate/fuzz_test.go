@@ -10,11 +10,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// FuzzLocate gives a holder requests and an asker answers of any content: no panic,
-// and the request ends.
+// FuzzLocate feeds arbitrary requests and replies to a Locator. It must not panic, and its lookup
+// must end exactly once.
 func FuzzLocate(f *testing.F) {
 	guid, key := idspace.Hash([]byte("x")), idspace.Hex.Salted(idspace.Hash([]byte("x")), 1, 4)
-	s := newStory(f)
+	s := newHarness(f)
 	f.Add(
 		wire.Pack(&wire.Locate{Guid: guid[:], App: "app", Salt: 1, Limit: 1 << 31}), uint64(1<<63),
 		wire.Pack(&wire.LocateReply{Replicas: []*wire.FoundReplica{s.found("x", "s1", time.Hour, ""), s.found("x", "s1", 0, "")}}),
@@ -31,15 +31,15 @@ func FuzzLocate(f *testing.F) {
 		wire.Pack(&wire.LocateReply{Unsure: true, Nearest: []*wire.SignedRecord{envtest.Node("s1", 1), envtest.Node("s1", 1), envtest.Node("me", 1)}}),
 	)
 	f.Fuzz(func(t *testing.T, request []byte, spent uint64, reply []byte) {
-		s := newStory(t)
-		s.begin(len(reply)%2 == 0)
+		s := newHarness(t)
+		s.reset(len(reply)%2 == 0)
 		s.directory.members = []idspace.ID{s.env.Self, s.env.ID("a"), s.env.ID("b")}
 		s.l.OnLocate(s.env, &env.LocateRequest{Call: 1, GUID: guid, App: "app"})
 		from := s.env.ID("asker")
 		s.router.Arrive(s.env, "a", &wire.Routed{
 			Call: 1, Key: key[:], BodyKind: wire.BodyKind_BODY_LOCATE, Body: request, Path: from[:], SpentUs: spent,
 		})
-		for n := 1; n <= s.router.Requests(); n++ { // an answer may lead to further questions
+		for n := 1; n <= s.router.Requests(); n++ { // a reply may trigger further queries
 			s.router.Reply(s.env, n, &wire.Routed{Body: reply}, from)
 		}
 		s.env.Advance(time.Minute, func(k env.TimerKey) { s.l.OnTimer(s.env, k) })

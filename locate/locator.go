@@ -11,7 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// Router is what a Locator asks of routing.
+// Router is the part of routing.Router that a Locator uses.
 type Router interface {
 	Route(e env.Env, m *wire.Routed)
 	RouteVia(e env.Env, m *wire.Routed, first idspace.ID)
@@ -21,7 +21,7 @@ type Router interface {
 	HasRoom(e env.Env) bool
 }
 
-// Links has the round trips to neighbors, and the network coordinates of this node and of them.
+// Links provides the RTTs to neighbors, and the network coordinates of this node and its neighbors.
 type Links interface {
 	RTT(id idspace.ID) (time.Duration, bool)
 	Heard(id idspace.ID) (at mono.Time, ok bool)
@@ -29,7 +29,7 @@ type Links interface {
 	Where(id idspace.ID) wire.Coord
 }
 
-// Deps are what a Locator uses of the packages below.
+// Deps holds the dependencies of a Locator.
 type Deps struct {
 	Router    Router
 	Links     Links
@@ -38,50 +38,52 @@ type Deps struct {
 	Directory Directory
 }
 
-// Placement keeps pointers where they belong. It is told which servers and objects are asked for:
-// it probes the former, and publishes the latter early after a restart.
+// Placement is notified of lookups. Asked reports a server that was returned to a requester, so
+// that its liveness can be checked. Sought reports an object that is being looked up, so that it
+// can be republished early after a restart.
 type Placement interface {
 	Asked(e env.Env, sv *pointers.Server)
 	Sought(e env.Env, key pointers.Key)
 }
 
-// Locator is the machine. See the package comment.
+// Locator is the state machine that runs lookups and answers those of other nodes. See the package
+// comment.
 type Locator struct {
 	cfg Config
 	Deps
 
-	asks   map[env.Call]*ask
-	calls  map[env.Call]question // the routed calls under way
-	probes map[idspace.ID][]*ask // the searches that wait for a node to be measured, in order
+	lookups map[env.Call]*lookup
+	queries map[env.Call]query       // queries in flight to roots and near nodes
+	probes  map[idspace.ID][]*lookup // lookups awaiting an RTT probe of each server, oldest first
 
-	walking   int       // searches that go on as walks
-	dead      []death   // neighbors that died within GiveUp, at most maxDead, the latest last
-	strangers mono.Time // until then two overlays are merging, and no object counts as absent
+	iterating    int       // number of running iterative lookups
+	dead         []death   // neighbors that died within GiveUp, oldest first; at most maxDead
+	mergingUntil mono.Time // no object is reported absent before this time; see OnStrangers
 }
 
 var _ routing.Upcall = (*Locator)(nil)
 
-// ask is a search under way.
-type ask struct {
+// lookup is the state of a running search for an object's servers.
+type lookup struct {
 	env.LocateRequest
-	key     pointers.Key
-	roots   []root     // per salt
-	found   []*replica // each server once, in the order of answers
-	phase   phase
-	waiting int          // measurements still to come
-	near    []env.Call   // questions to near nodes
-	beside  []env.Way    // paths to the near nodes that have answered
-	silent  env.Silent   // a server that was found and did not answer
-	dead    []idspace.ID // all such servers
-	denied  bool         // a node that is likely a root has no pointer
-	walk    *walk        // nil until this node asks one node after another
-	purpose purpose
-	survey  *env.Survey // nil: it is none
+	key           pointers.Key
+	roots         []rootState // indexed by salt
+	found         []*replica  // one entry per server, in order of arrival
+	phase         phase
+	pendingProbes int          // RTT probes still outstanding
+	near          []env.Call   // queries sent to near nodes
+	otherTraces   []env.Way    // route traces of replies from nodes other than roots
+	unresponsive  env.Silent   // a server that was found but failed its probe
+	dead          []idspace.ID // all servers that failed their probes
+	likelyAbsent  bool         // a plausible root has reported that it has no pointer
+	walk          *walk        // nil unless the lookup has fallen back to an iterative one
+	purpose       purpose
+	survey        *env.Survey // nil: it is none
 
-	gone map[idspace.ID]pointers.Sequence // servers that have withdrawn the object, if Fresh
+	tombstones map[idspace.ID]pointers.Sequence // highest tombstone sequence seen for each server
 }
 
-func (a *ask) zone() zone { return zone{a.Zone, a.Local} }
+func (a *lookup) zone() zone { return zone{a.Zone, a.Local} }
 
 // purpose is what a search is for.
 type purpose uint8
@@ -95,53 +97,54 @@ const (
 type phase uint8
 
 const (
-	racing    phase = iota // nothing found yet
-	gathering              // something was found: wait a moment for nearer servers
+	racing    phase = iota // no server found yet
+	gathering              // a server was found; waiting briefly for nearer ones
 	measuring
-	over
+	finished
 )
 
-// root is what is known of the root of one salted key.
-type root struct {
-	calls    []env.Call // the latest Tries questions to it: late answers count
-	tries    int
-	answered bool
-	by       idspace.ID // who has answered
-	itself   bool       // only it may answer: a node on the way knew only servers that do not count
-	turned   bool       // links had no room for the latest question
-	empty    bool       // it has no pointer to a server that counts: a vote for "absent"
-	unsure   bool       // it answered the latest question with "cannot tell"
-	own      bool       // it is this node
-	silent   env.Silent
-	way      env.Way
-	// named lists the servers in its answer, with those that have withdrawn the object, if there was
-	// no room for more.
-	named []idspace.ID
+// rootState is a lookup's state for the root of one salted key.
+type rootState struct {
+	calls        []env.Call // the last Config.Tries queries; late replies to them are accepted
+	tries        int
+	answered     bool
+	by           idspace.ID // the node that replied
+	rootOnly     bool       // only the root may reply, because a hop knew only excluded servers
+	congested    bool       // the last query was refused locally because of congestion
+	empty        bool       // the reply had no usable pointer: a vote for "absent"
+	unsure       bool       // the last query was refused with REFUSAL_UNSURE
+	isSelf       bool       // this node is the root
+	unresponsive env.Silent
+	trace        env.Way
+	// listed holds the servers in the reply, including withdrawn ones, if the reply was full and may
+	// have been truncated. Otherwise it is nil.
+	listed []idspace.ID
 }
 
-// question is what a routed call asks.
-type question struct {
-	ask  *ask
-	salt int
-	near bool       // it went to a near node, whose answer is no vote
-	stop idspace.ID // it went to this node on a walk
+// query identifies the lookup and the root to which a routed call belongs.
+type query struct {
+	lookup *lookup
+	salt   int
+	near   bool       // sent to a near node, whose reply is not a vote
+	stop   idspace.ID // it went to this node on a walk
 }
 
-// replica is a server found.
+// replica is a server found by a lookup.
 type replica struct {
 	env.Replica
-	sequence pointers.Sequence
-	node     *wire.NodeRecord
-	doubted  bool // a neighbor of its has reported it dead
-	match    int  // labels that its zone shares with the wanted one
-	met      bool // it is a neighbor, and was measured before
-	linked   bool // it is a neighbor, and not suspected
-	probed   bool // it is being measured
-	dead     bool // it did not answer the probe
-	told     bool // the caller has it already
+	sequence     pointers.Sequence
+	node         *wire.NodeRecord
+	reportedDead bool // one of the server's neighbors has reported it dead
+	match        int  // number of leading zone labels shared with the requested zone
+	isNeighbor   bool // the server is a neighbor with a known link RTT
+	linked       bool // the server is a neighbor and is not suspected
+	probing      bool // an RTT probe is in flight
+	dead         bool // the RTT probe failed
+	streamed     bool // already streamed to the caller
 }
 
-// The timers of this package. N is the call of the search, or of the routed question.
+// The Locator's timers. TimerKey.N is the call number of the lookup, or, for timerRetry and
+// timerStep, of the query.
 const (
 	timerDeadline uint8 = iota
 	timerGather
@@ -154,22 +157,22 @@ const (
 func New(cfg Config, deps Deps) *Locator {
 	cfg = cfg.withDefaults()
 	return &Locator{
-		cfg:    cfg,
-		Deps:   deps,
-		asks:   make(map[env.Call]*ask),
-		calls:  make(map[env.Call]question),
-		probes: make(map[idspace.ID][]*ask),
+		cfg:     cfg,
+		Deps:    deps,
+		lookups: make(map[env.Call]*lookup),
+		queries: make(map[env.Call]query),
+		probes:  make(map[idspace.ID][]*lookup),
 	}
 }
 
-// OnStrangers has this node answer "unknown" instead of "absent" for a while, because two overlays
-// are merging: the roots of objects move at once, their pointers later.
-func (l *Locator) OnStrangers(s *env.Strangers) { l.strangers = max(l.strangers, s.Until) }
+// OnStrangers handles the discovery of another overlay. While the two overlays merge, roots change
+// immediately but pointers follow later, so this node reports "unknown" instead of "absent" until
+// s.Until.
+func (l *Locator) OnStrangers(s *env.Strangers) { l.mergingUntil = max(l.mergingUntil, s.Until) }
 
-// Outstanding says how many searches and questions are under way, and how many nodes are being
-// measured.
+// Outstanding returns the numbers of running lookups, queries in flight, and servers being probed.
 func (l *Locator) Outstanding() (asks, calls, probes int) {
-	return len(l.asks), len(l.calls), len(l.probes)
+	return len(l.lookups), len(l.queries), len(l.probes)
 }
 
 func (l *Locator) setTimer(e env.Env, what uint8, call env.Call, at mono.Time) {

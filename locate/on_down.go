@@ -7,17 +7,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// maxDead is how many dead neighbors are remembered. It is more than a node has links.
+// maxDead is the number of dead neighbors that are tracked. It exceeds a node's number of links.
 const maxDead = 256
 
-// death is a neighbor that was found dead, and when.
+// death records when a neighbor was declared dead.
 type death struct {
 	id idspace.ID
 	at mono.Time
 }
 
-// OnDown notes a neighbor that was found dead. One that leaves politely has handed over its
-// pointers.
+// OnDown records a neighbor that was declared dead. Graceful leaves are ignored, because a leaving
+// node hands over its pointers.
 func (l *Locator) OnDown(e env.Env, d *env.Down) {
 	if d.Why != env.Dead {
 		return
@@ -28,11 +28,12 @@ func (l *Locator) OnDown(e env.Env, d *env.Down) {
 	l.dead = append(l.dead, death{d.Peer, e.Now()})
 }
 
-// unsure reports whether this node, as the root of a key, cannot tell that an object is absent.
-// That is so while two overlays merge. It is also so for GiveUp after a node nearer to the key has
-// died, because servers send their pointers here only when they have noticed that, too.
-func (l *Locator) unsure(e env.Env, key []byte) bool {
-	if e.Now() < l.strangers {
+// mayMissPointers reports whether this node, as the root of key, may lack pointers and so must not
+// report an object as absent. This holds while two overlays merge. It also holds for Config.GiveUp
+// after a node closer to key has died, because servers send their pointers here only after they
+// have detected that death too.
+func (l *Locator) mayMissPointers(e env.Env, key []byte) bool {
+	if e.Now() < l.mergingUntil {
 		return true
 	}
 	for len(l.dead) > 0 && e.Now().Sub(l.dead[0].at) >= l.cfg.GiveUp {

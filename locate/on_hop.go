@@ -11,7 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// OnHop answers a search if this node has pointers to the object, or is the root (JSAC Fig. 3).
+// OnHop replies to a lookup request if this node has pointers to the object or is the root (JSAC
+// Fig. 3). Otherwise the request is forwarded.
 func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
 	m, err := wire.Unpack(r.Body, new(wire.Locate))
 	if err != nil {
@@ -24,56 +25,57 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 	}
 	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
 	l.Placement.Sought(e, key)
-	live := l.nearest(e, key, askerOf(r, m), int(min(max(m.Limit, 1), wire.MaxFound)))
+	live := l.nearest(e, key, requesterOf(r, m), int(min(max(m.Limit, 1), wire.MaxFound)))
 	if at.Note != nil {
 		at.Note.Pointers = uint32(len(live))
 	}
-	_, own := l.calls[env.Call(r.Call)] // this node has looked at its own pointers already
+	_, own := l.queries[env.Call(r.Call)] // A lookup that originates here has already checked the local store.
 	if m.Here && at.From != l.cfg.Self {
-		unsure := len(live) == 0 && l.unsure(e, r.Key)
+		unsure := len(live) == 0 && l.mayMissPointers(e, r.Key)
 		if m.Nearest > 0 {
-			live = l.withGone(e, key, live)
+			live = l.withTombstones(e, key, live)
 		}
-		reply := replyOf(live, m, e.Now())
+		reply := newReply(live, m, e.Now())
 		l.addNearest(r, m, reply, unsure)
 		l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
 		return routing.Consumed
 	}
-	if !at.Root && (allDoubted(live) || own && at.From == l.cfg.Self) {
+	if !at.Root && (noLiveServer(live) || own && at.From == l.cfg.Self) {
 		return routing.Continue
 	}
-	if len(live) == 0 && l.unsure(e, r.Key) {
+	if len(live) == 0 && l.mayMissPointers(e, r.Key) {
 		l.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_UNSURE)
 		return routing.Consumed
 	}
 	if at.Note != nil && len(live) > 0 {
 		at.Note.Rule = wire.Rule_RULE_POINTER
 	}
-	l.answerFrom(e, r, m, live)
+	l.replyFromStore(e, r, m, live)
 	return routing.Consumed
 }
 
-// askerOf returns what a request says of its asker.
-func askerOf(r *wire.Routed, m *wire.Locate) asker {
-	return asker{
+// requesterOf extracts the requester's position and zone from a lookup request.
+func requesterOf(r *wire.Routed, m *wire.Locate) requester {
+	return requester{
 		coord: wire.CoordIn(m.Coord), spent: time.Duration(min(r.SpentUs, maxSpent)) * time.Microsecond,
 		zone: zone{m.Zone, m.Local},
 	}
 }
 
-// answerFrom answers a search from the pointers stored here.
-func (l *Locator) answerFrom(e env.Env, r *wire.Routed, m *wire.Locate, live []offer) {
+// replyFromStore replies to a lookup request with the given local pointers.
+func (l *Locator) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live []offer) {
 	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
 	if m.Fresh {
-		live = l.withGone(e, key, live)
+		live = l.withTombstones(e, key, live)
 	}
-	l.named(e, live)
-	reply := replyOf(live, m, e.Now())
-	l.addSilent(e, key, m, reply)
+	l.notifyAsked(e, live)
+	reply := newReply(live, m, e.Now())
+	l.addUnresponsive(e, key, m, reply)
 	l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
 }
 
-// addNearest names the nodes nearest to the key, for a walk.
+// addNearest adds the known nodes closest to the key to reply, if the request is an iterative
+// query.
 func (l *Locator) addNearest(r *wire.Routed, m *wire.Locate, reply *wire.LocateReply, unsure bool) {
 	if m.Nearest == 0 {
 		return
@@ -84,19 +86,21 @@ func (l *Locator) addNearest(r *wire.Routed, m *wire.Locate, reply *wire.LocateR
 	}
 }
 
-// addSilent adds to an answer without servers which one had the object last, if it has gone silent.
-// Its zone is no longer known, so it is not named to those who want servers of one zone.
-func (l *Locator) addSilent(e env.Env, key pointers.Key, m *wire.Locate, reply *wire.LocateReply) {
+// addUnresponsive adds the object's last server to a reply without replicas, if that server has
+// become unresponsive. The server's zone is no longer known, so it is omitted for requests
+// restricted to a zone.
+func (l *Locator) addUnresponsive(e env.Env, key pointers.Key, m *wire.Locate, reply *wire.LocateReply) {
 	if len(reply.Replicas) > 0 || m.Local {
 		return
 	}
-	if last := l.silentHere(e, key); !last.Server.IsZero() {
+	if last := l.lastUnresponsive(e, key); !last.Server.IsZero() {
 		reply.Silent, reply.SilentS = last.Server[:], uint32(last.For/time.Second)
 	}
 }
 
-// silentHere returns the silent server that had an object last, as far as this node knows.
-func (l *Locator) silentHere(e env.Env, key pointers.Key) env.Silent {
+// lastUnresponsive returns the object's last server according to the local store, if that server is
+// still unresponsive. Otherwise it returns the zero value.
+func (l *Locator) lastUnresponsive(e env.Env, key pointers.Key) env.Silent {
 	last, ok := l.Store.LastServer(key, e.Now())
 	if !ok || l.heardSince(last.Server, last.Since) {
 		return env.Silent{}
@@ -104,37 +108,40 @@ func (l *Locator) silentHere(e env.Env, key pointers.Key) env.Silent {
 	return env.Silent{Server: last.Server, For: e.Now().Sub(last.Since)}
 }
 
-// heardSince reports whether a server is a neighbor that has answered after the given time.
+// heardSince reports whether server is a neighbor from which this node has received a message after
+// since.
 func (l *Locator) heardSince(server idspace.ID, since mono.Time) bool {
 	at, ok := l.Links.Heard(server)
 	return ok && at > since
 }
 
-// allDoubted reports whether there is no pointer to a server that counts as alive. Then the search
-// goes on: the next nodes may know one.
-func allDoubted(live []offer) bool { return len(live) == 0 || live[0].Server.SaidDead() }
+// noLiveServer reports whether live is empty or has only servers reported dead, which sort last.
+// The request is then forwarded, because later hops may know a live server.
+func noLiveServer(live []offer) bool { return len(live) == 0 || live[0].Server.SaidDead() }
 
-// named has the server probed that the asker is likely to choose.
-func (l *Locator) named(e env.Env, live []offer) {
+// notifyAsked reports the best-ranked server to package placement, which checks that it is alive.
+// The requester is likely to choose that server.
+func (l *Locator) notifyAsked(e env.Env, live []offer) {
 	if len(live) > 0 && live[0].State == pointers.Live {
 		l.Placement.Asked(e, live[0].Server)
 	}
 }
 
-// withGone adds the tombstones that are stored here, as far as there is room. They outweigh
-// pointers that other nodes still have.
-func (l *Locator) withGone(e env.Env, key pointers.Key, live []offer) []offer {
+// withTombstones appends the local tombstones for key to live, up to wire.MaxFound entries in
+// total. They let the requester discard stale pointers from other nodes.
+func (l *Locator) withTombstones(e env.Env, key pointers.Key, live []offer) []offer {
 	for _, p := range l.Store.Tombstones(key, e.Now(), wire.MaxFound-len(live)) {
 		live = append(live, offer{Pointer: p})
 	}
 	return live
 }
 
-// replyOf lists servers for an asker. One that is about to send a message also gets their doors.
-func replyOf(live []offer, m *wire.Locate, now mono.Time) *wire.LocateReply {
+// newReply builds a lookup reply from live. If the requester is about to send a message (m.Cached),
+// the reply includes each server's relay neighbors (Doors).
+func newReply(live []offer, m *wire.Locate, now mono.Time) *wire.LocateReply {
 	reply := new(wire.LocateReply)
 	for i := range live {
-		f := live[i].found(now)
+		f := live[i].toWire(now)
 		if m.Cached {
 			f.Doors = live[i].Server.Doors
 		}
@@ -143,14 +150,14 @@ func replyOf(live []offer, m *wire.Locate, now mono.Time) *wire.LocateReply {
 	return reply
 }
 
-// found encodes an offer.
-func (o *offer) found(now mono.Time) *wire.FoundReplica {
+// toWire converts o to its form in a lookup reply.
+func (o *offer) toWire(now mono.Time) *wire.FoundReplica {
 	proof, under := o.Proof()
 	return &wire.FoundReplica{
-		Pointer: o.Record(), Proof: proof, Under: uint32(under), Server: o.Server.Record, Coord: o.coord.Packed(), RttUs: uint64(o.far.Microseconds()),
+		Pointer: o.Record(), Proof: proof, Under: uint32(under), Server: o.Server.Record, Coord: o.coord.Packed(), RttUs: uint64(o.rtt.Microseconds()),
 		Doubted: o.Server.SaidDead(), LeftS: uint32(max(0, o.Deadline().Sub(now)) / time.Second),
 	}
 }
 
-// maxSpent bounds the times that requests and answers may claim, in microseconds.
+// maxSpent caps the latencies that peers can claim in requests and replies, in microseconds.
 const maxSpent = uint64(time.Hour / time.Microsecond)

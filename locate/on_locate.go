@@ -9,122 +9,124 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// minLeft is the least time that a question gets, however late it is sent.
-const minLeft = 100 * time.Millisecond
+// minQueryTimeout is the minimum lifetime of a query, even if the lookup's deadline is closer.
+const minQueryTimeout = 100 * time.Millisecond
 
-// OnLocate begins to search the servers of an object: among this node's own pointers, then at near
-// nodes and at all roots at once.
+// OnLocate starts a lookup of an object's servers. It checks the local store, and then queries the
+// near nodes and all roots in parallel.
 func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
-	a := &ask{LocateRequest: *m, key: pointers.Key{GUID: m.GUID, App: m.App}}
+	a := &lookup{LocateRequest: *m, key: pointers.Key{GUID: m.GUID, App: m.App}}
 	if a.Limit <= 0 || a.Limit > wire.MaxFound {
 		a.Limit = wire.MaxFound
 	}
 	switch {
 	case !a.key.Valid():
-		l.answer(e, a, env.NoHandler)
+		l.report(e, a, env.NoHandler)
 		return
-	case len(l.asks) >= l.cfg.Asks || l.asks[m.Call] != nil:
-		l.answer(e, a, env.Busy)
+	case len(l.lookups) >= l.cfg.Asks || l.lookups[m.Call] != nil:
+		l.report(e, a, env.Busy)
 		return
 	}
 	if a.Deadline == 0 {
 		a.Deadline = e.Now().Add(l.cfg.GiveUp)
 	}
-	a.roots = make([]root, l.cfg.Roots)
-	l.asks[m.Call] = a
+	a.roots = make([]rootState, l.cfg.Roots)
+	l.lookups[m.Call] = a
 	l.setTimer(e, timerDeadline, m.Call, a.Deadline)
 	if !a.Fresh {
-		l.lookHere(e, a)
-		l.askNear(e, a)
+		l.checkLocalStore(e, a)
+		l.queryNear(e, a)
 	}
 	for salt := range a.roots {
-		if a.phase == over {
-			return // answered within Route
+		if a.phase == finished {
+			return // the lookup finished synchronously
 		}
-		l.question(e, a, salt)
+		l.queryRoot(e, a, salt)
 	}
 	if a.phase == racing && !l.cfg.Trusting && !a.Explain {
-		l.setTimer(e, timerGather, a.Call, e.Now().Add(late))
+		l.setTimer(e, timerGather, a.Call, e.Now().Add(fallbackDelay))
 	}
 }
 
-// late is how long after a question the first answer comes at the latest, nearly always. If none
-// has come by then, others may have dropped the questions.
-const late = 600 * time.Millisecond
+// fallbackDelay is the time within which the first reply almost always arrives. Without a reply by
+// then, malicious nodes may have dropped the queries, and an iterative lookup starts.
+const fallbackDelay = 600 * time.Millisecond
 
-// lookHere takes the pointers that are stored at this node.
-func (l *Locator) lookHere(e env.Env, a *ask) {
+// checkLocalStore adds the pointers stored at this node to a lookup's results.
+func (l *Locator) checkLocalStore(e env.Env, a *lookup) {
 	l.Placement.Sought(e, a.key)
-	here := asker{coord: wire.CoordIn(l.Links.Coord()), zone: a.zone()}
-	lie := l.nearest(e, a.key, here, wire.MaxFound)
-	for _, o := range lie {
-		l.take(a, o.found(e.Now()), nil)
+	here := requester{coord: wire.CoordIn(l.Links.Coord()), zone: a.zone()}
+	stored := l.nearest(e, a.key, here, wire.MaxFound)
+	for _, o := range stored {
+		l.addReplica(a, o.toWire(e.Now()), nil)
 	}
-	l.named(e, lie)
-	if a.hopeful() {
-		l.tell(e, a)
-		l.firstFound(e, a)
+	l.notifyAsked(e, stored)
+	if a.hasLiveServer() {
+		l.streamReplicas(e, a)
+		l.onServerFound(e, a)
 	}
 }
 
-// question asks the root of one salt. The first node with pointers on the way answers instead.
-func (l *Locator) question(e env.Env, a *ask, salt int) {
+// queryRoot sends a query toward the root of one salted key. The first node on the path that has
+// pointers replies in place of the root.
+func (l *Locator) queryRoot(e env.Env, a *lookup, salt int) {
 	at := &a.roots[salt]
 	at.tries++
-	at.turned, at.unsure = false, false
+	at.congested, at.unsure = false, false
 	call := env.Call(e.Rand().Uint64())
 	if len(at.calls) == l.cfg.Tries {
-		delete(l.calls, at.calls[0])
+		delete(l.queries, at.calls[0])
 		at.calls = at.calls[1:]
 	}
 	at.calls = append(at.calls, call)
-	l.calls[call] = question{ask: a, salt: salt}
+	l.queries[call] = query{lookup: a, salt: salt}
 	l.setTimer(e, timerRetry, call, e.Now().Add(l.cfg.Retry))
-	l.Router.Route(e, l.envelope(e, a, call, &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.itself}))
+	l.Router.Route(e, l.newQuery(e, a, call, &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly}))
 }
 
-// envelope addresses a question to the root of m's salt.
-func (l *Locator) envelope(e env.Env, a *ask, call env.Call, m *wire.Locate) *wire.Routed {
-	key := l.keyOf(a, int(m.Salt))
-	m.Guid, m.App, m.Limit, m.Coord = a.GUID[:], a.App, uint32(l.wanted(a)), l.Links.Coord()
+// newQuery completes m with the parameters of req, and wraps it in an envelope addressed to key.
+func (l *Locator) newQuery(e env.Env, a *lookup, call env.Call, m *wire.Locate) *wire.Routed {
+	key := l.saltedKey(a, int(m.Salt))
+	m.Guid, m.App, m.Limit, m.Coord = a.GUID[:], a.App, uint32(l.queryLimit(a)), l.Links.Coord()
 	m.Zone, m.Local, m.Cached = a.Zone, a.Local, a.ForMessage
 	return &wire.Routed{
 		Call: uint64(call), Key: key[:], BodyKind: wire.BodyKind_BODY_LOCATE, Explain: a.Explain || a.Traced,
 		Body:       wire.Pack(m),
-		DeadlineMs: uint32(max(a.Deadline.Sub(e.Now()), minLeft).Milliseconds()),
+		DeadlineMs: uint32(max(a.Deadline.Sub(e.Now()), minQueryTimeout).Milliseconds()),
 	}
 }
 
-// keyOf is the key of a search that a salt stands for.
-func (l *Locator) keyOf(a *ask, salt int) idspace.ID {
+// saltedKey returns the key of the object's root for the given salt.
+func (l *Locator) saltedKey(a *lookup, salt int) idspace.ID {
 	if a.purpose == toSettle {
 		return l.cfg.Self
 	}
 	return l.cfg.Space.Salted(a.GUID, salt, len(a.roots))
 }
 
-// nearSalt is the salt by whose key the near nodes of an object are chosen.
+// nearSalt is the salt whose key selects the near nodes of an object.
 const nearSalt = 0
 
-// askNear asks the neighbors where a server close by would have stored a pointer. They are asked
-// once, and are no roots: that they have no pointer means nothing.
-func (l *Locator) askNear(e env.Env, a *ask) {
+// queryNear queries the near nodes: the neighbors at which a nearby server would have stored its
+// pointer. These queries are not retried. Near nodes are not roots, so an empty reply is not a vote
+// for "absent".
+func (l *Locator) queryNear(e env.Env, a *lookup) {
 	key := l.cfg.Space.Salted(a.GUID, nearSalt, len(a.roots))
 	for _, near := range l.Router.Near(key) {
-		if a.phase == over {
-			return // answered within RouteVia
+		if a.phase == finished {
+			return // the lookup finished synchronously
 		}
 		call := env.Call(e.Rand().Uint64())
 		a.near = append(a.near, call)
-		l.calls[call] = question{ask: a, near: true}
-		l.Router.RouteVia(e, l.envelope(e, a, call, &wire.Locate{Salt: nearSalt, Here: true}), near)
+		l.queries[call] = query{lookup: a, near: true}
+		l.Router.RouteVia(e, l.newQuery(e, a, call, &wire.Locate{Salt: nearSalt, Here: true}), near)
 	}
 }
 
-// wanted is how many replicas a root is asked for. The one nearest to the root need not be the
-// nearest to this node, so it is at least as many as are measured. Servers that do not count must
-// not use up the limit.
-func (l *Locator) wanted(a *ask) int {
+// queryLimit returns the number of replicas to request in each query. The responder's ranking is
+// only an estimate, so the limit is at least the number of replicas that are probed. It is raised
+// by the number of excluded servers, which could otherwise fill the reply.
+func (l *Locator) queryLimit(a *lookup) int {
 	n := a.Limit
 	if !a.First {
 		n = max(n, l.cfg.Measure)
@@ -132,9 +134,9 @@ func (l *Locator) wanted(a *ask) int {
 	return min(n+len(a.Without), wire.MaxFound)
 }
 
-// OnCancel forgets a search that nobody waits for.
+// OnCancel abandons a lookup without reporting a result.
 func (l *Locator) OnCancel(e env.Env, call env.Call) {
-	if a := l.asks[call]; a != nil {
-		l.forget(e, a)
+	if a := l.lookups[call]; a != nil {
+		l.remove(e, a)
 	}
 }

@@ -12,14 +12,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnReply takes an answer: replicas, a vote that there are none, or a refusal.
+// OnReply handles the reply to a query: a list of replicas, an empty list (a vote for "absent"), or
+// a refusal.
 func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
-	q, ok := l.calls[env.Call(r.Call)]
+	q, ok := l.queries[env.Call(r.Call)]
 	if !ok || r.Refusal != wire.Refusal_REFUSAL_NONE {
 		if ok && r.Refusal == wire.Refusal_REFUSAL_UNSURE && !q.near && q.stop.IsZero() {
 			l.onUnsure(e, q, via(r) == nil)
 		}
-		return // a refusal is no vote: the root is asked again when its timer expires
+		return // a refusal is not a vote; the root is queried again on timeout
 	}
 	m, err := wire.Unpack(r.Body, new(wire.LocateReply))
 	if err != nil {
@@ -30,59 +31,62 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 		l.onStop(e, q, r, m)
 		return
 	}
-	a := q.ask
-	empty, more := l.takeAll(e, q, m, via(r))
+	a := q.lookup
+	empty, askRoot := l.addReplicas(e, q, m, via(r))
 	way := env.Way{Hops: r.Notes, Answered: e.Now()}
 	if q.near {
-		delete(l.calls, env.Call(r.Call))
-		a.beside = append(a.beside, way)
+		delete(l.queries, env.Call(r.Call))
+		a.otherTraces = append(a.otherTraces, way)
 	} else {
 		at := &a.roots[q.salt]
 		l.closeCalls(e, at)
-		if more {
-			at.itself, at.tries = true, 0
-			l.question(e, a, q.salt)
+		if askRoot {
+			at.rootOnly, at.tries = true, 0
+			l.queryRoot(e, a, q.salt)
 			return
 		}
 		if trail := wire.IDs(r.Trail); len(trail) > 0 {
 			at.by = trail[len(trail)-1]
 		}
-		at.answered, at.empty, at.way, at.own, at.silent = true, empty, way, via(r) == nil, l.silentIn(e, m)
-		at.named = namedIn(m)
+		at.answered, at.empty, at.trace, at.isSelf, at.unresponsive = true, empty, way, via(r) == nil, l.unresponsiveIn(e, m)
+		at.listed = serversIfFull(m)
 	}
-	if a.hopeful() && !a.Fresh {
-		l.tell(e, a)
-		l.firstFound(e, a)
+	if a.hasLiveServer() && !a.Fresh {
+		l.streamReplicas(e, a)
+		l.onServerFound(e, a)
 	}
 	if !q.near && empty {
 		l.onDenial(e, a, q.salt)
 	}
-	l.settle(e, a)
+	l.evaluate(e, a)
 }
 
-// takeAll takes the replicas of an answer. It is empty if none of them counts; an answer of nothing
-// but bad replicas is not. If it names only servers that are left out, there may be more: a node on
-// the way need not know all servers, and a root names no more than MaxFound.
-func (l *Locator) takeAll(e env.Env, q question, m *wire.LocateReply, via []idspace.ID) (empty, more bool) {
-	a := q.ask
-	itself := a.Fresh || a.roots[q.salt].itself || !q.stop.IsZero()
-	live, leftOut := len(m.Replicas), 0
+// addReplicas adds the replicas of reply m to a lookup. direct is set if the reply comes from the
+// very node that was queried, not from a hop on the way.
+//
+// empty reports that the reply has no usable server; invalid replicas prevent this, and so does a
+// full reply of excluded servers. askRoot reports that a hop listed only excluded servers, so the
+// root, which may know others, must be queried.
+func (l *Locator) addReplicas(e env.Env, q query, m *wire.LocateReply, via []idspace.ID) (empty, askRoot bool) {
+	a := q.lookup
+	direct := a.Fresh || a.roots[q.salt].rootOnly || !q.stop.IsZero()
+	live, excluded := len(m.Replicas), 0
 	for _, f := range m.Replicas {
-		switch err := l.take(a, f, via); {
-		case errors.Is(err, errLeftOut):
+		switch err := l.addReplica(a, f, via); {
+		case errors.Is(err, errExcluded):
 			live--
-			leftOut++
-		case errors.Is(err, errWithdrawn) && itself:
+			excluded++
+		case errors.Is(err, errWithdrawn) && direct:
 			live--
 		case err != nil:
 			e.Emit(&env.Dropped{Why: "locate: bad replica"})
 		}
 	}
-	return live == 0 && leftOut < wire.MaxFound, live == 0 && leftOut > 0 && !itself
+	return live == 0 && excluded < wire.MaxFound, live == 0 && excluded > 0 && !direct
 }
 
-// namedIn lists the servers in an answer that has no room for more, nil if it has.
-func namedIn(m *wire.LocateReply) (named []idspace.ID) {
+// serversIfFull returns the servers listed in m if the reply is full, and nil otherwise.
+func serversIfFull(m *wire.LocateReply) (named []idspace.ID) {
 	if len(m.Replicas) < wire.MaxFound {
 		return nil
 	}
@@ -94,17 +98,19 @@ func namedIn(m *wire.LocateReply) (named []idspace.ID) {
 	return named
 }
 
-// onUnsure notes that a root cannot tell whether there is such an object.
-func (l *Locator) onUnsure(e env.Env, q question, own bool) {
-	at := &q.ask.roots[q.salt]
-	if at.unsure, at.own = true, own; own {
-		at.silent = l.silentHere(e, q.ask.key)
+// onUnsure records that a root refused a query because it cannot tell whether the object exists.
+func (l *Locator) onUnsure(e env.Env, q query, own bool) {
+	at := &q.lookup.roots[q.salt]
+	at.unsure, at.isSelf = true, own
+	if own {
+		at.unresponsive = l.lastUnresponsive(e, q.lookup.key)
 	}
-	l.settle(e, q.ask)
+	l.evaluate(e, q.lookup)
 }
 
-// silentIn returns the silent server that an answer names, unless this node knows that it lives.
-func (l *Locator) silentIn(e env.Env, m *wire.LocateReply) env.Silent {
+// unresponsiveIn returns the unresponsive server reported in m, unless this node has heard from
+// that server since.
+func (l *Locator) unresponsiveIn(e env.Env, m *wire.LocateReply) env.Silent {
 	if len(m.Silent) == 0 {
 		return env.Silent{}
 	}
@@ -115,18 +121,18 @@ func (l *Locator) silentIn(e env.Env, m *wire.LocateReply) env.Silent {
 	return s
 }
 
-// hopeful reports whether a server was found that nobody has reported dead.
-func (a *ask) hopeful() bool {
-	return slices.ContainsFunc(a.found, func(r *replica) bool { return !r.doubted })
+// hasLiveServer reports whether the lookup has found a server that is not reported dead.
+func (a *lookup) hasLiveServer() bool {
+	return slices.ContainsFunc(a.found, func(r *replica) bool { return !r.reportedDead })
 }
 
 var (
-	errWithdrawn = errors.New("withdrawn")
-	errSilent    = errors.New("has not answered")
-	errLeftOut   = errors.New("left out by the caller")
+	errWithdrawn    = errors.New("withdrawn")
+	errUnresponsive = errors.New("server failed its probe")
+	errExcluded     = errors.New("excluded by the caller")
 )
 
-// via returns the path to the node that has answered, nil if that is this node.
+// via returns the path to the node that sent reply r, or nil if this node sent it.
 func via(r *wire.Routed) []idspace.ID {
 	if way := wire.IDs(r.Trail); len(way) > 1 {
 		return way[1:]
@@ -134,30 +140,30 @@ func via(r *wire.Routed) []idspace.ID {
 	return nil
 }
 
-func (l *Locator) closeCalls(e env.Env, at *root) {
+func (l *Locator) closeCalls(e env.Env, at *rootState) {
 	for _, call := range at.calls {
-		delete(l.calls, call)
+		delete(l.queries, call)
 		l.stopTimer(e, timerRetry, call)
 	}
 	at.calls = nil
 }
 
-// take adds a replica to what was found. A server that is known already keeps its first path, and
-// gets the shortest estimate and the newest records.
-func (l *Locator) take(a *ask, f *wire.FoundReplica, via []idspace.ID) error {
-	o, err := l.open(a.key, f)
+// addReplica validates f and adds it to a lookup's results. If the server was found before, its
+// entry keeps the first path and takes the lowest RTT estimate and the newest records.
+func (l *Locator) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID) error {
+	o, err := l.decode(a.key, f)
 	if err != nil {
 		return err
 	}
 	if slices.Contains(a.dead, o.server()) {
-		return errSilent
+		return errUnresponsive
 	}
 	if o.Record.Withdrawn {
-		a.withdrawn(o.server(), pointers.SequenceOf(o.Record))
+		a.addTombstone(o.server(), pointers.SequenceOf(o.Record))
 		return errWithdrawn
 	}
 	if slices.Contains(a.Without, o.server()) {
-		return errLeftOut
+		return errExcluded
 	}
 	match, ok := a.zone().match(o.node.Zone)
 	if !ok {
@@ -165,18 +171,18 @@ func (l *Locator) take(a *ask, f *wire.FoundReplica, via []idspace.ID) error {
 	}
 	l.merge(a, &replica{
 		Replica: env.Replica{
-			Server: o.server(), Record: f.Server, RTT: trip(f), Left: left(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
+			Server: o.server(), Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
 			Routers: o.node.Routers, Guests: o.node.Guests,
 		},
-		sequence: pointers.SequenceOf(o.Record),
-		node:     o.node,
-		match:    match,
-		doubted:  f.Doubted,
+		sequence:     pointers.SequenceOf(o.Record),
+		node:         o.node,
+		match:        match,
+		reportedDead: f.Doubted,
 	})
 	return nil
 }
 
-func (l *Locator) merge(a *ask, n *replica) {
+func (l *Locator) merge(a *lookup, n *replica) {
 	i := slices.IndexFunc(a.found, func(o *replica) bool { return o.Server == n.Server })
 	if i < 0 {
 		a.found = append(a.found, n)
@@ -187,7 +193,7 @@ func (l *Locator) merge(a *ask, n *replica) {
 		o.RTT = min(o.RTT, n.RTT)
 	}
 	o.Left = max(o.Left, n.Left)
-	o.doubted = o.doubted || n.doubted
+	o.reportedDead = o.reportedDead || n.reportedDead
 	if n.node.Newer(o.node) {
 		o.Record, o.node, o.Routers, o.Guests = n.Record, n.node, n.Routers, n.Guests
 	}
@@ -196,33 +202,35 @@ func (l *Locator) merge(a *ask, n *replica) {
 	}
 }
 
-// OnLost is told that a question could not leave this node. It is asked again when its timer
-// expires, unless this node is no member, or its links have no room for any question. The router
-// refuses as unsure what this node would answer as root.
+// OnLost handles a query that could not be sent. The query is normally retried on timeout. The
+// lookup ends instead if this node is not a member, or if congestion has blocked the queries to all
+// roots. REFUSAL_UNSURE means that this node is the root but may not reply as root.
 func (l *Locator) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
-	q, ok := l.calls[env.Call(r.Call)]
+	q, ok := l.queries[env.Call(r.Call)]
+	if !ok || q.near || !q.stop.IsZero() || len(q.lookup.found) > 0 {
+		return
+	}
 	switch {
-	case !ok || q.near || !q.stop.IsZero() || len(q.ask.found) > 0:
 	case why == wire.Refusal_REFUSAL_NOT_JOINED:
-		l.end(e, q.ask, env.NotJoined)
+		l.end(e, q.lookup, env.NotJoined)
 	case why == wire.Refusal_REFUSAL_BUSY && !l.Router.HasRoom(e):
-		q.ask.roots[q.salt].turned = true
-		if !slices.ContainsFunc(q.ask.roots, func(at root) bool { return !at.turned }) {
-			l.end(e, q.ask, env.Busy)
+		q.lookup.roots[q.salt].congested = true
+		if !slices.ContainsFunc(q.lookup.roots, func(at rootState) bool { return !at.congested }) {
+			l.end(e, q.lookup, env.Busy)
 		}
 	case why == wire.Refusal_REFUSAL_UNSURE:
-		at := &q.ask.roots[q.salt]
-		at.unsure, at.own = true, true
-		l.settle(e, q.ask)
+		at := &q.lookup.roots[q.salt]
+		at.unsure, at.isSelf = true, true
+		l.evaluate(e, q.lookup)
 	}
 }
 
-// withdrawn notes that a server has taken the object back.
-func (a *ask) withdrawn(server idspace.ID, at pointers.Sequence) {
-	if a.gone == nil {
-		a.gone = make(map[idspace.ID]pointers.Sequence)
+// addTombstone records that server has withdrawn the object at the given sequence.
+func (a *lookup) addTombstone(server idspace.ID, at pointers.Sequence) {
+	if a.tombstones == nil {
+		a.tombstones = make(map[idspace.ID]pointers.Sequence)
 	}
-	if at.Above(a.gone[server]) {
-		a.gone[server] = at
+	if at.Above(a.tombstones[server]) {
+		a.tombstones[server] = at
 	}
 }

@@ -24,11 +24,11 @@ func (l *Locator) OnSettle(e env.Env, m *env.Settle) {
 		first = first[:maxFirst]
 	}
 	call := env.Call(e.Rand().Uint64())
-	a := &ask{
+	a := &lookup{
 		LocateRequest: env.LocateRequest{Call: call, For: env.Membership, GUID: l.cfg.Self, Deadline: e.Now().Add(l.cfg.GiveUp)},
-		purpose:       toSettle, roots: make([]root, 1),
+		purpose:       toSettle, roots: make([]rootState, 1),
 	}
-	l.asks[call] = a
+	l.lookups[call] = a
 	l.setTimer(e, timerDeadline, call, a.Deadline)
 	l.beginWalk(e, a)
 	for _, id := range first {
@@ -49,7 +49,7 @@ const (
 // has brought it in, all its neighbors lie, and if it asks the nearest nodes first, it asks only
 // liars. So it takes turns: it asks the nearest node that each one has named, then the second of
 // each. When it has asked them all, it asks those who named them for nodes near random keys.
-func (l *Locator) askFurther(e env.Env, a *ask) {
+func (l *Locator) askFurther(e env.Env, a *lookup) {
 	g := &a.walk.legs[0]
 	for a.phase == racing && len(g.namers) > 0 && len(g.detours) < maxDetours && g.waitsForDetours(a.walk) < detoursAtOnce && l.doubtsNearest(a.walk) {
 		id, named := g.nextNamed()
@@ -62,7 +62,7 @@ func (l *Locator) askFurther(e env.Env, a *ask) {
 			binary.BigEndian.PutUint64(key[:], e.Rand().Uint64())
 		}
 		g.detours = append(g.detours, id)
-		l.askFor(e, question{ask: a, stop: id}, key)
+		l.askFor(e, query{lookup: a, stop: id}, key)
 	}
 }
 

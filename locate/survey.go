@@ -15,36 +15,36 @@ const enoughHave = 2
 // OnSurvey begins a walk that looks where this node's own pointer to an object is.
 func (l *Locator) OnSurvey(e env.Env, m *env.Survey) {
 	call := env.Call(e.Rand().Uint64())
-	a := &ask{
+	a := &lookup{
 		LocateRequest: env.LocateRequest{
 			Call: call, For: env.Publish, GUID: m.GUID, App: m.App, Limit: wire.MaxFound, Deadline: e.Now().Add(l.cfg.GiveUp),
 		},
-		key: pointers.Key{GUID: m.GUID, App: m.App}, purpose: toSurvey, roots: make([]root, l.cfg.Roots), survey: m,
+		key: pointers.Key{GUID: m.GUID, App: m.App}, purpose: toSurvey, roots: make([]rootState, l.cfg.Roots), survey: m,
 	}
-	l.asks[call] = a
+	l.lookups[call] = a
 	l.setTimer(e, timerDeadline, call, a.Deadline)
-	if !l.walks(e, a) && a.phase != over {
+	if !l.walks(e, a) && a.phase != finished {
 		l.conclude(e, a)
 	}
 }
 
 // onSurveyed tells what a survey has found.
-func (l *Locator) onSurveyed(e env.Env, a *ask) {
+func (l *Locator) onSurveyed(e env.Env, a *lookup) {
 	m := &env.Surveyed{Survey: *a.survey, Roots: make([]env.Surrounding, len(a.roots))}
 	if a.walk != nil {
 		for salt := range a.walk.legs {
 			m.Roots[salt] = l.surrounding(a.walk, salt)
 		}
 	}
-	l.forget(e, a)
+	l.remove(e, a)
 	e.Post(m)
 }
 
 // hasOwn reports whether an answer has this node's own pointer to the object, or has no room for
 // it because there are so many servers.
-func (l *Locator) hasOwn(a *ask, m *wire.LocateReply) bool {
+func (l *Locator) hasOwn(a *lookup, m *wire.LocateReply) bool {
 	return len(m.Replicas) == wire.MaxFound || slices.ContainsFunc(m.Replicas, func(f *wire.FoundReplica) bool {
-		o, err := l.open(a.key, f)
+		o, err := l.decode(a.key, f)
 		return err == nil && !o.Record.Withdrawn && o.server() == l.cfg.Self
 	})
 }

@@ -90,34 +90,34 @@ type Directory interface {
 
 // walks begins a walk for a search that has found nothing, or lets one go on. It returns false if
 // there is nobody left to ask.
-func (l *Locator) walks(e env.Env, a *ask) bool {
+func (l *Locator) walks(e env.Env, a *lookup) bool {
 	if l.cfg.Trusting || a.Fresh || a.Deadline <= e.Now() {
 		return false
 	}
 	if a.walk == nil {
-		if l.walking >= maxWalks {
+		if l.iterating >= maxWalks {
 			return false
 		}
 		l.beginWalk(e, a)
 	}
 	l.stepAll(e, a)
-	return a.phase != over && !l.hasWalked(a)
+	return a.phase != finished && !l.hasWalked(a)
 }
 
 // maxWalks is how many searches go on as walks at once. If somebody looks for very many objects
 // that are absent, the roots of the others are believed: connections are dear.
 const maxWalks = 64
 
-func (l *Locator) beginWalk(e env.Env, a *ask) {
-	l.walking++
+func (l *Locator) beginWalk(e env.Env, a *lookup) {
+	l.iterating++
 	a.walk = &walk{silent: make(map[idspace.ID]bool)}
 	for salt := range a.roots {
 		if a.purpose == toSurvey && !slices.Contains(a.survey.Salts, salt) {
 			a.walk.legs = append(a.walk.legs, leg{over: true})
 			continue
 		}
-		key := l.keyOf(a, salt)
-		own := &stop{answered: true, names: true, unsure: l.unsure(e, key[:]), has: a.purpose == toSurvey}
+		key := l.saltedKey(a, salt)
+		own := &stop{answered: true, names: true, unsure: l.mayMissPointers(e, key[:]), has: a.purpose == toSurvey}
 		a.walk.legs = append(a.walk.legs, leg{
 			key: key, names: l.Directory.Nearest(key, maxNames/2), stops: map[idspace.ID]*stop{l.cfg.Self: own},
 		})
@@ -126,23 +126,23 @@ func (l *Locator) beginWalk(e env.Env, a *ask) {
 
 // onDenial is called when a root has no pointer. If it is likely the right one, there is probably
 // no such object. Then the walk begins at once, and other roots answer meanwhile.
-func (l *Locator) onDenial(e env.Env, a *ask, salt int) {
+func (l *Locator) onDenial(e env.Env, a *lookup, salt int) {
 	if l.cfg.Trusting || a.phase != racing || len(a.found) > 0 {
 		return
 	}
-	a.denied = a.denied || !l.Directory.Doubts(e, a.roots[salt].by, l.keyOf(a, salt))
+	a.likelyAbsent = a.likelyAbsent || !l.Directory.Doubts(e, a.roots[salt].by, l.saltedKey(a, salt))
 	switch {
 	case a.walk != nil:
 		l.goOn(e, a) // it may have waited for this
-	case a.denied && !a.Explain: // an explanation waits for all roots
+	case a.likelyAbsent && !a.Explain: // an explanation waits for all roots
 		l.walks(e, a)
 	}
 }
 
 // width is how many nodes a search asks at once for each key. If there is probably no such object,
 // all of the nearest have to be asked.
-func (a *ask) width() int {
-	if a.denied {
+func (a *lookup) width() int {
+	if a.likelyAbsent {
 		return nearestOf
 	}
 	return 1
@@ -150,7 +150,7 @@ func (a *ask) width() int {
 
 // supported counts the roots that hold no pointer and are likely the right ones, if a walk has
 // found nobody near their keys who says otherwise, though many may have been silent.
-func (l *Locator) supported(e env.Env, a *ask) (n int) {
+func (l *Locator) supported(e env.Env, a *lookup) (n int) {
 	if a.walk == nil {
 		return 0
 	}
@@ -186,7 +186,7 @@ func (g *leg) isUnsure() bool {
 // hasWalked reports whether a search has asked enough nodes: all legs have ended. It does not wait
 // for the very last node if there are enough votes without it. That node is often far away, and has
 // to be dialed. The root of its leg must have denied the object, too.
-func (l *Locator) hasWalked(a *ask) bool {
+func (l *Locator) hasWalked(a *lookup) bool {
 	left := 0
 	for salt, g := range a.walk.legs {
 		if g.over {
@@ -197,7 +197,7 @@ func (l *Locator) hasWalked(a *ask) bool {
 			return false
 		}
 	}
-	return left == 0 || len(a.dead) == 0 && a.votes() >= l.cfg.votes()
+	return left == 0 || len(a.dead) == 0 && a.votes() >= l.cfg.absentQuorum()
 }
 
 // counts reports whether the votes of a walk count, and not those of the roots. Nodes of the first
@@ -219,9 +219,9 @@ func (w *walk) counts() bool {
 
 // walkVotes counts the legs that have ended without a pointer near the root. If this node is the
 // root and has doubts about itself, as when it has lost all others, nobody knows.
-func (a *ask) walkVotes() (n int) {
+func (a *lookup) walkVotes() (n int) {
 	for salt, g := range a.walk.legs {
-		if at := a.roots[salt]; g.empty && !(at.own && at.unsure) {
+		if at := a.roots[salt]; g.empty && !(at.isSelf && at.unsure) {
 			n++
 		}
 	}
@@ -229,7 +229,7 @@ func (a *ask) walkVotes() (n int) {
 }
 
 // stepAll has each leg ask on, as long as the search has found nothing.
-func (l *Locator) stepAll(e env.Env, a *ask) {
+func (l *Locator) stepAll(e env.Env, a *lookup) {
 	for salt := range a.walk.legs {
 		if a.phase == racing && !a.walk.legs[salt].over {
 			l.step(e, a, salt)
@@ -238,7 +238,7 @@ func (l *Locator) stepAll(e env.Env, a *ask) {
 }
 
 // step asks the next nodes of a leg, unless as many of the nearest as may be have not answered yet.
-func (l *Locator) step(e env.Env, a *ask, salt int) {
+func (l *Locator) step(e env.Env, a *lookup, salt int) {
 	g := &a.walk.legs[salt]
 	g.nearly = false
 	heard, have, silent, waiting := 0, 0, 0, 0
@@ -304,47 +304,47 @@ func (l *Locator) areMost(heard int) bool {
 }
 
 // askStop asks a node for its pointers to the object, and for the nodes nearest to the key.
-func (l *Locator) askStop(e env.Env, a *ask, salt int, id idspace.ID) {
+func (l *Locator) askStop(e env.Env, a *lookup, salt int, id idspace.ID) {
 	a.walk.legs[salt].asked++
-	l.askFor(e, question{ask: a, salt: salt, stop: id}, a.walk.legs[salt].key)
+	l.askFor(e, query{lookup: a, salt: salt, stop: id}, a.walk.legs[salt].key)
 }
 
 // askFor asks a node of a walk for the nodes nearest to any key.
-func (l *Locator) askFor(e env.Env, q question, key idspace.ID) {
-	w, call := q.ask.walk, env.Call(e.Rand().Uint64())
+func (l *Locator) askFor(e env.Env, q query, key idspace.ID) {
+	w, call := q.lookup.walk, env.Call(e.Rand().Uint64())
 	w.legs[q.salt].stops[q.stop] = new(stop)
 	w.calls = append(w.calls, call)
-	l.calls[call] = q
+	l.queries[call] = q
 	l.setTimer(e, timerStep, call, e.Now().Add(l.cfg.Probe))
-	m := l.envelope(e, q.ask, call, &wire.Locate{Salt: uint32(q.salt), Here: true, Nearest: uint32(q.ask.purpose.nearest())})
+	m := l.newQuery(e, q.lookup, call, &wire.Locate{Salt: uint32(q.salt), Here: true, Nearest: uint32(q.lookup.purpose.nearest())})
 	m.Key = key[:]
 	l.Router.RouteVia(e, m, q.stop)
 }
 
 // onStop takes a node's answer: its pointers, and whom it names.
-func (l *Locator) onStop(e env.Env, q question, r *wire.Routed, m *wire.LocateReply) {
-	a, call := q.ask, env.Call(r.Call)
+func (l *Locator) onStop(e env.Env, q query, r *wire.Routed, m *wire.LocateReply) {
+	a, call := q.lookup, env.Call(r.Call)
 	if way := via(r); len(way) != 1 || way[0] != q.stop {
 		return // another node has answered in its place
 	}
 	g := &a.walk.legs[q.salt]
 	s := g.stops[q.stop]
-	delete(l.calls, call)
+	delete(l.queries, call)
 	l.stopTimer(e, timerStep, call)
 	delete(a.walk.silent, q.stop)
 	s.answered, s.unsure, s.names = true, m.Unsure, len(m.Nearest) > 0
 	if a.purpose == toFind {
-		empty, _ := l.takeAll(e, q, m, via(r))
+		empty, _ := l.addReplicas(e, q, m, via(r))
 		s.unsure = s.unsure || !empty // it has named servers that do not count, or there are more
-		a.beside = append(a.beside, env.Way{Hops: r.Notes, Answered: e.Now()})
-		if a.hopeful() {
-			l.tell(e, a)
-			l.firstFound(e, a)
+		a.otherTraces = append(a.otherTraces, env.Way{Hops: r.Notes, Answered: e.Now()})
+		if a.hasLiveServer() {
+			l.streamReplicas(e, a)
+			l.onServerFound(e, a)
 		}
 	} else {
 		s.has = l.hasOwn(a, m)
 	}
-	if a.phase == over {
+	if a.phase == finished {
 		return
 	}
 	if a.purpose == toSettle {
@@ -383,35 +383,35 @@ func (l *Locator) addNames(g *leg, ids []idspace.ID) {
 
 // goOn has each leg ask on. When none can, the search ends if that is enough to know. Otherwise it
 // waits for the roots that have not answered.
-func (l *Locator) goOn(e env.Env, a *ask) {
+func (l *Locator) goOn(e env.Env, a *lookup) {
 	if a.purpose == toSettle {
 		l.askFurther(e, a)
 	}
 	l.stepAll(e, a)
 	switch {
 	case a.phase != racing || !l.hasWalked(a):
-	case a.purpose != toFind || a.votes() >= l.cfg.votes():
+	case a.purpose != toFind || a.votes() >= l.cfg.absentQuorum():
 		l.conclude(e, a)
 	default:
-		l.settle(e, a)
+		l.evaluate(e, a)
 	}
 }
 
 // onSilentStop goes on without a node that has not answered in time. It may answer later.
 func (l *Locator) onSilentStop(e env.Env, call env.Call) {
-	q, ok := l.calls[call]
+	q, ok := l.queries[call]
 	if !ok {
 		return
 	}
-	q.ask.walk.silent[q.stop] = true
+	q.lookup.walk.silent[q.stop] = true
 	l.Directory.PutBack(q.stop)
-	l.goOn(e, q.ask)
+	l.goOn(e, q.lookup)
 }
 
 func (l *Locator) endWalk(e env.Env, w *walk) {
-	l.walking--
+	l.iterating--
 	for _, call := range w.calls {
-		delete(l.calls, call)
+		delete(l.queries, call)
 		l.stopTimer(e, timerStep, call)
 	}
 }

@@ -2,15 +2,15 @@ package locate
 
 import "strings"
 
-// zone is where an asker prefers its servers: labels from the widest place to the narrowest, as in
-// "eu/frankfurt/rack7".
+// zone is a requester's preferred location for servers: a path of labels from the widest area to
+// the narrowest, such as "eu/frankfurt/rack7".
 type zone struct {
 	label string
-	only  bool // servers elsewhere do not count
+	only  bool // exclude servers outside the zone
 }
 
-// match is how many labels a server's zone shares with z, from the widest on. It is not ok if a
-// server outside of z does not count.
+// match returns the number of leading labels that the server's zone shares with z. ok is false if z
+// excludes the server.
 func (z zone) match(server string) (shared int, ok bool) {
 	if z.label == "" {
 		return 0, true

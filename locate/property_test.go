@@ -12,25 +12,25 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestEveryLocateEndsOnce lets requests, answers, refusals, verdicts, cancellations
-// and time come in any order, and demands one outcome for each request: none or one
-// if it was canceled. Nothing is left behind.
-func TestEveryLocateEndsOnce(t *testing.T) {
-	t.Run("trusting", func(t *testing.T) { everyLocateEndsOnce(t, true) })
-	t.Run("walking", func(t *testing.T) { everyLocateEndsOnce(t, false) })
+// TestLookupEndsExactlyOnce interleaves lookups, replies, refusals, probe results, cancellations
+// and timeouts at random. Every lookup must have exactly one outcome, or at most one if it was
+// canceled, and no state may remain at the end.
+func TestLookupEndsExactlyOnce(t *testing.T) {
+	t.Run("trusting", func(t *testing.T) { testLookupEndsExactlyOnce(t, true) })
+	t.Run("iterative", func(t *testing.T) { testLookupEndsExactlyOnce(t, false) })
 }
 
-func everyLocateEndsOnce(t *testing.T, trusting bool) {
+func testLookupEndsExactlyOnce(t *testing.T, trusting bool) {
 	rapid.Check(t, func(rt *rapid.T) {
-		s := newStory(t)
-		s.begin(trusting)
+		s := newHarness(t)
+		s.reset(trusting)
 		for _, name := range rapid.SliceOfDistinct(member, rapid.ID).Draw(rt, "members") {
 			s.directory.members = append(s.directory.members, s.env.ID(name))
 		}
 		s.directory.size = float64(rapid.IntRange(1, 100).Draw(rt, "size"))
 		canceled := make(map[env.Call]bool)
 		var calls env.Call
-		surveys := 0
+		audits := 0
 		pass := func(d time.Duration) { s.env.Advance(d, func(k env.TimerKey) { s.l.OnTimer(s.env, k) }) }
 		server := rapid.SampledFrom([]string{"me", "s1", "s2", "s3", "s4"})
 		rt.Repeat(map[string]func(*rapid.T){
@@ -53,15 +53,15 @@ func everyLocateEndsOnce(t *testing.T, trusting bool) {
 					s.l.OnCancel(s.env, call)
 				}
 			},
-			"answer": func(rt *rapid.T) { answerAny(rt, s, server) },
+			"answer": func(rt *rapid.T) { replyAtRandom(rt, s, server) },
 			"survey": func(rt *rapid.T) {
 				s.l.OnSurvey(s.env, &env.Survey{GUID: s.object("x"), App: "app", Salts: rapid.SliceOfDistinct(rapid.IntRange(0, roots-1), rapid.ID).Draw(rt, "salts")})
-				surveys++
+				audits++
 			},
 			"settle": func(rt *rapid.T) {
 				m := new(env.Settle)
 				for _, name := range rapid.SliceOfNDistinct(member, 1, 20, rapid.ID).Draw(rt, "by") {
-					if name != "me" { // membership leaves it out
+					if name != "me" { // package membership never passes this node's own ID
 						m.By = append(m.By, s.env.ID(name))
 					}
 				}
@@ -84,8 +84,8 @@ func everyLocateEndsOnce(t *testing.T, trusting bool) {
 				rt.Fatalf("call %d ended %d times\n%s", call, n, s.env.Drain())
 			}
 		}
-		if n := strings.Count(s.env.Drain(), "post surveyed x/app"); n != surveys {
-			rt.Fatalf("%d surveys had %d results", surveys, n)
+		if n := strings.Count(s.env.Drain(), "post surveyed x/app"); n != audits {
+			rt.Fatalf("%d audits had %d results", audits, n)
 		}
 		if asks, calls, probes := s.l.Outstanding(); asks != 0 || calls != 0 || probes != 0 || s.env.Timers() != 0 {
 			rt.Fatalf("%d requests, %d calls, %d probes and %d timers are left", asks, calls, probes, s.env.Timers())
@@ -93,11 +93,11 @@ func everyLocateEndsOnce(t *testing.T, trusting bool) {
 	})
 }
 
-// member draws the name of a member; some of them are servers.
+// member generates the name of a member. Some members are also servers.
 var member = rapid.SampledFrom(strings.Fields("me s1 s2 s3 a b c d e f g h i j k l m n o p q r s t u v w x y z"))
 
-// answerAny answers any request begun so far in any way, also twice.
-func answerAny(t *rapid.T, s *story, server *rapid.Generator[string]) {
+// replyAtRandom gives a random response to one of the recent requests, even if it already has one.
+func replyAtRandom(t *rapid.T, s *harness, server *rapid.Generator[string]) {
 	if s.router.Requests() == 0 {
 		return
 	}

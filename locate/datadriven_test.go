@@ -21,43 +21,51 @@ import (
 
 const roots = 4
 
-// TestStories runs the stories in testdata/stories. The node is "me"; every command prints
-// what the machine did.
+// TestDataDriven runs the data-driven tests in testdata/stories. The node under test is "me", and
+// each command prints the Locator's actions. KEY is OBJECT#SALT. Commands:
 //
-//	locate CALL OBJECT [first|all] [fresh] [zone=eu [local]] [without=SERVER+…] [explain] [limit=4] [deadline=5s] [for=messages]     cancel CALL
-//	reply KEY by=NODE [over=NODE] [n=NUMBER] [found=SERVER~30ms/…] [refused=no-route] [bad=network|object|record|withdrawn|many|proof|batched: proven, and good]
-//	lost KEY why=not-joined                       KEY: OBJECT#SALT, the latest request for it; or n=NUMBER
-//	verdict NODE dead | verdict NODE rtt=20ms
-//	arrive LABEL KEY [limit=4] [spent=10ms] [here] [fresh] [cached] [zone=eu [local]] [explain]
-//	hold OBJECT SERVER=10ms … [doors=2]           pointers that lie here, withdraw: tombstones
-//	hop KEY=NODE … | hop all=NODE                 rtt NODE=10ms …        advance 1s
-//	down NODE=(KEY,nearer|farther[,left]) …       they die, or leave
-//	place NODE=30ms …                             on a line: distances are round trips
-//	zone NODE=eu/ber …                            what their records say
-//	silent NODE …                                 nothing comes from them any more
-//	cached OBJECT                                 what messages see of it
-//	doubt OBJECT SERVER                           somebody says that it is dead
-//	bury SERVER                                   it was found dead
-//	expire                                        what has run out is forgotten
-//	near NODE                                     the near node of every key
-//	full, room                                    what the router says of another request
-//	strangers 10s                                 two overlays become one for so long
-//	distrust                                      members may lie: this node walks
-//	know NODE … [of=NUMBER]                       the members that it knows, of so many
-//	nearest KEY                                   the same by their distance from a key
-//	survey OBJECT SALT …                          look where this node's own pointer is
-//	settle NODE …                                 look for this node's place, and ask these first
+//	locate CALL OBJECT [first|all] [fresh] [zone=eu [local]] [without=SERVER+…] [explain]
+//	       [limit=4] [deadline=5s] [for=messages]
+//	cancel CALL
+//	reply KEY by=NODE [over=NODE] [n=NUMBER] [found=SERVER~30ms/…] [refused=no-route]
+//	      [bad=network|object|record|withdrawn|many|proof|batched] [names=NODE+…] [unsure]
+//	                              reply to the last request for KEY, or to request n
+//	lost KEY why=not-joined       the request could not be sent
+//	verdict NODE dead|rtt=20ms    deliver a probe result
+//	arrive LABEL KEY [limit=4] [spent=10ms] [here] [fresh] [message] [zone=eu [local]] [explain]
+//	                              receive another node's lookup request
+//	hold|withdraw OBJECT SERVER=10ms … [doors=2]
+//	                              store pointers or tombstones
+//	hop KEY=NODE … | all=NODE     set next hops
+//	rtt NODE=10ms …               set link RTTs
+//	down NODE=(KEY,nearer|farther[,left]) …
+//	                              neighbors die or leave
+//	place NODE=30ms …             set one-dimensional network coordinates
+//	zone NODE=eu/ber …            set the zones in node records
+//	silent NODE …                 neighbors become unresponsive
+//	doubt OBJECT SERVER           a neighbor reports the server dead
+//	bury SERVER                   this node declares the server dead
+//	expire                        delete expired pointers
+//	near NODE …                   set the near nodes of every key
+//	full | room                   set whether the router's window is full
+//	strangers 10s                 two overlays merge for this long
+//	distrust                      restart without Config.Trusting
+//	know NODE … [of=NUMBER]       set the known members and the overlay's size
+//	nearest KEY                   print the known members by distance to KEY
+//	survey OBJECT SALT …          start a placement audit
+//	settle NODE …                 search for ring neighbors, starting at these nodes
+//	advance 1s                    advance virtual time
 //
-// In reply, names=NODE+… is whom the node names as nearest to the key, and unsure what it says of
-// itself.
-func TestStories(t *testing.T) {
+// In reply, names lists the nodes closest to the key, and bad=batched is a valid replica from a
+// batch.
+func TestDataDriven(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := newStory(t)
+		s := newHarness(t)
 		datadriven.RunTest(t, path, s.run)
 	})
 }
 
-type story struct {
+type harness struct {
 	t      testing.TB
 	env    *envtest.Env
 	router *routetest.Router
@@ -70,11 +78,11 @@ type story struct {
 	directory *directory
 }
 
-// links are the distances that are known, and where nodes say that they are.
+// links is a fake locate.Links with configurable RTTs and coordinates.
 type links struct {
 	self   idspace.ID
 	rtts   map[idspace.ID]time.Duration
-	silent map[idspace.ID]mono.Time // since when; others speak all the time
+	silent map[idspace.ID]mono.Time // when a node became unresponsive; others were always just heard
 	now    func() mono.Time
 	places map[idspace.ID]wire.Coord
 }
@@ -95,7 +103,7 @@ func (l *links) Heard(id idspace.ID) (at mono.Time, ok bool) {
 
 func (l *links) Coord() []byte { return l.place(l.self).Packed() }
 
-// Where is known of neighbors only.
+// Where returns coordinates only for neighbors.
 func (l *links) Where(id idspace.ID) (c wire.Coord) {
 	if _, met := l.rtts[id]; met {
 		c = l.place(id)
@@ -105,25 +113,25 @@ func (l *links) Where(id idspace.ID) (c wire.Coord) {
 
 func (l *links) place(id idspace.ID) wire.Coord { return l.places[id] }
 
-// Asked writes down that a server is asked for.
-func (s *story) Asked(_ env.Env, sv *pointers.Server) { s.env.Line("asked for %s", s.env.Of(sv.ID)) }
+// Asked logs that a server was returned to a requester.
+func (s *harness) Asked(_ env.Env, sv *pointers.Server) { s.env.Line("asked for %s", s.env.Of(sv.ID)) }
 
-// Sought has nobody to tell: this node publishes nothing.
-func (s *story) Sought(env.Env, pointers.Key) {}
+// Sought does nothing, because this node publishes nothing.
+func (s *harness) Sought(env.Env, pointers.Key) {}
 
-func newStory(t testing.TB) *story {
-	s := &story{t: t, env: envtest.New("me"), zones: make(map[string]string)}
+func newHarness(t testing.TB) *harness {
+	s := &harness{t: t, env: envtest.New("me"), zones: make(map[string]string)}
 	s.links = &links{self: s.env.Self, now: s.env.Now, rtts: make(map[idspace.ID]time.Duration), silent: make(map[idspace.ID]mono.Time), places: make(map[idspace.ID]wire.Coord)}
 	s.router = routetest.New(s.env)
 	s.router.Default = s.env.ID("n1")
 	s.store = pointers.New(s.env.Self, pointers.Limits{})
 	s.directory = &directory{env: s.env, size: 1}
-	s.begin(true)
+	s.reset(true)
 	return s
 }
 
-// begin makes a new locator, which trusts all members or not.
-func (s *story) begin(trusting bool) {
+// reset replaces the Locator with a new one that has Config.Trusting set as given.
+func (s *harness) reset(trusting bool) {
 	cfg := locate.Config{Space: idspace.Hex, Self: s.env.Self, Network: envtest.Network, Asks: 3, Trusting: trusting}
 	if err := cfg.Validate(); err != nil {
 		s.t.Fatal(err)
@@ -132,7 +140,7 @@ func (s *story) begin(trusting bool) {
 	s.router.Upcall = s.l
 }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) string {
+func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 	s.t = t
 	switch d.Cmd {
 	case "locate":
@@ -202,12 +210,12 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 	case "timers":
 		return fmt.Sprintln(s.env.Timers())
 	default:
-		s.runWalk(t, d)
+		s.runIterative(t, d)
 	}
 	return s.env.Drain()
 }
 
-func (s *story) locate(d *datadriven.TestData) {
+func (s *harness) locate(d *datadriven.TestData) {
 	m := &env.LocateRequest{
 		Call: env.Call(s.number(d.CmdArgs[0].Key)), GUID: s.object(d.CmdArgs[1].Key), App: s.app(d),
 		Limit: int(s.number(arg(d, "limit", "0"))), First: d.HasArg("first"), Explain: d.HasArg("explain"),
@@ -225,7 +233,7 @@ func (s *story) locate(d *datadriven.TestData) {
 	s.l.OnLocate(s.env, m)
 }
 
-func (s *story) reply(d *datadriven.TestData) {
+func (s *harness) reply(d *datadriven.TestData) {
 	name, _, _ := strings.Cut(d.CmdArgs[0].Key, "#")
 	m := &wire.Routed{}
 	if why := arg(d, "refused", ""); why != "" {
@@ -241,11 +249,11 @@ func (s *story) reply(d *datadriven.TestData) {
 		body.Replicas = append(body.Replicas, s.found(name, server, s.duration(rtt), arg(d, "bad", "")))
 	}
 	names := strings.FieldsFunc(arg(d, "names", ""), func(r rune) bool { return r == '+' })
-	if by := arg(d, "by", ""); by != "" && !d.HasArg("old") { // a node names itself, unless it is of the first release
+	if by := arg(d, "by", ""); by != "" && !d.HasArg("old") { // nodes list themselves, except in the first release
 		names = append(names, by)
 	}
 	for _, name := range names {
-		s.env.ID(name) // so that it can be told by its name
+		s.env.ID(name) // register the name for the output
 		body.Nearest = append(body.Nearest, envtest.Node(name, 1))
 	}
 	body.Unsure = d.HasArg("unsure")
@@ -253,7 +261,8 @@ func (s *story) reply(d *datadriven.TestData) {
 		id := s.env.ID(server)
 		body.Silent, body.SilentS = id[:], uint32(s.duration(since)/time.Second)
 	}
-	if m.Body = wire.Pack(body); d.HasArg("garbage") {
+	m.Body = wire.Pack(body)
+	if d.HasArg("garbage") {
 		m.Body = []byte{0xff}
 	}
 	if d.HasArg("explain") {
@@ -263,8 +272,8 @@ func (s *story) reply(d *datadriven.TestData) {
 	s.router.Reply(s.env, s.request(d), m, s.env.ID(arg(d, "by", "root")))
 }
 
-// found is a replica in an answer, wrong in one way if bad says so.
-func (s *story) found(object, server string, rtt time.Duration, bad string) *wire.FoundReplica {
+// found builds a replica for a reply. A nonempty bad selects a defect or variant.
+func (s *harness) found(object, server string, rtt time.Duration, bad string) *wire.FoundReplica {
 	if bad == "object" {
 		object = "another"
 	}
@@ -284,7 +293,7 @@ func (s *story) found(object, server string, rtt time.Duration, bad string) *wir
 	}
 	under := uint32(2)
 	if bad == "proof" {
-		under = 1 // under which it proves nothing
+		under = 1 // the proof is invalid for this salt
 	}
 	node := server
 	if bad == "record" {
@@ -298,7 +307,7 @@ func (s *story) found(object, server string, rtt time.Duration, bad string) *wir
 	}
 }
 
-func (s *story) arrive(d *datadriven.TestData) {
+func (s *harness) arrive(d *datadriven.TestData) {
 	name, _, _ := strings.Cut(d.CmdArgs[1].Key, "#")
 	guid, key, from := s.object(name), s.key(d.CmdArgs[1].Key), s.env.ID("asker")
 	s.calls++
@@ -320,8 +329,8 @@ func (s *story) arrive(d *datadriven.TestData) {
 	}
 }
 
-// hold puts pointers into the store, for a minute.
-func (s *story) hold(d *datadriven.TestData) {
+// hold stores pointers or tombstones with a lifetime of one minute.
+func (s *harness) hold(d *datadriven.TestData) {
 	for _, a := range d.CmdArgs[1:] {
 		if a.Key == "doors" || a.Key == "left" {
 			continue
@@ -348,7 +357,7 @@ func (s *story) hold(d *datadriven.TestData) {
 }
 
 // object names the object and its salted keys.
-func (s *story) object(name string) idspace.ID {
+func (s *harness) object(name string) idspace.ID {
 	guid := s.env.ID(name)
 	for salt := range roots {
 		s.env.Call(idspace.Hex.Salted(guid, salt, roots), fmt.Sprintf("%s#%d", name, salt))
@@ -356,16 +365,18 @@ func (s *story) object(name string) idspace.ID {
 	return guid
 }
 
-// request is the latest for a key, or the one that is numbered.
-func (s *story) request(d *datadriven.TestData) int {
+// request returns the number of the request given by the argument n, or else of the last request
+// for the command's key.
+func (s *harness) request(d *datadriven.TestData) int {
 	if n := arg(d, "n", ""); n != "" {
 		return int(s.number(n))
 	}
 	return s.router.Last(s.key(d.CmdArgs[0].Key))
 }
 
-// down has nodes die: each is on the side of the key that the story says.
-func (s *story) down(d *datadriven.TestData) {
+// down reports nodes as dead or departed. It first checks that each node is nearer to or farther
+// from the key than this node, as the test claims.
+func (s *harness) down(d *datadriven.TestData) {
 	for _, a := range d.CmdArgs {
 		id, why := s.env.ID(a.Key), env.Dead
 		key, wanted := a.Vals[0], a.Vals[1] == "nearer"
@@ -379,8 +390,8 @@ func (s *story) down(d *datadriven.TestData) {
 	}
 }
 
-// key reads OBJECT#SALT, or "me" for this node's own identifier.
-func (s *story) key(text string) idspace.ID {
+// key parses OBJECT#SALT, or "me" for this node's own ID.
+func (s *harness) key(text string) idspace.ID {
 	if text == "me" {
 		return s.env.Self
 	}
@@ -398,11 +409,11 @@ func arg(d *datadriven.TestData, name, otherwise string) string {
 }
 
 // app is the application; "\\xff" stands for a name that is no text.
-func (s *story) app(d *datadriven.TestData) string {
+func (s *harness) app(d *datadriven.TestData) string {
 	return strings.ReplaceAll(arg(d, "app", "app"), `\xff`, "\xff")
 }
 
-func (s *story) number(text string) int64 {
+func (s *harness) number(text string) int64 {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
 		s.t.Fatal(err)
@@ -410,7 +421,7 @@ func (s *story) number(text string) int64 {
 	return n
 }
 
-func (s *story) duration(text string) time.Duration {
+func (s *harness) duration(text string) time.Duration {
 	d, err := time.ParseDuration(text)
 	if err != nil {
 		s.t.Fatal(err)
@@ -418,7 +429,7 @@ func (s *story) duration(text string) time.Duration {
 	return d
 }
 
-func (s *story) refusal(name string) wire.Refusal {
+func (s *harness) refusal(name string) wire.Refusal {
 	for r := range wire.Refusal_name {
 		if wire.Refusal(r).Name() == name {
 			return wire.Refusal(r)

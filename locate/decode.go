@@ -11,17 +11,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// opened is a replica with its records decoded. Their signatures were checked when the message
-// arrived.
-type opened struct {
-	pointers.Deposit // only the records and the proof that they are about the object
+// decodedReplica holds the decoded records of a wire.FoundReplica. Their signatures were verified
+// when the message arrived.
+type decodedReplica struct {
+	pointers.Deposit // only the records and the membership proof are set
 	node             *wire.NodeRecord
 }
 
-func (o opened) server() idspace.ID { return wire.ID(o.Record.Server) }
+func (o decodedReplica) server() idspace.ID { return wire.ID(o.Record.Server) }
 
-// open decodes the records of a replica. They must be about key, and of this network.
-func (l *Locator) open(key pointers.Key, f *wire.FoundReplica) (o opened, err error) {
+// decode decodes the records of f, and checks that they belong to key and to this network.
+func (l *Locator) decode(key pointers.Key, f *wire.FoundReplica) (o decodedReplica, err error) {
 	rec, err := f.Pointer.Batch()
 	if err != nil {
 		return o, err
@@ -36,19 +36,20 @@ func (l *Locator) open(key pointers.Key, f *wire.FoundReplica) (o opened, err er
 	case rec.Network != l.cfg.Network || o.node.Network != l.cfg.Network:
 		err = fmt.Errorf("records of networks %q and %q", rec.Network, o.node.Network)
 	case o.Key() != key:
-		err = errors.New("not what was asked for")
+		err = errors.New("record is for another object")
 	case l.cfg.Space.Truncate(o.node.ID()) != o.server():
-		err = errors.New("the node record is not the server's")
+		err = errors.New("node record does not belong to the server")
 	}
 	return o, err
 }
 
-// trip is the round trip that an answer claims for a replica.
-func trip(f *wire.FoundReplica) time.Duration {
+// claimedRTT returns the RTT that a reply claims for a replica, capped at a sane maximum.
+func claimedRTT(f *wire.FoundReplica) time.Duration {
 	return time.Duration(min(f.RttUs, 2*maxSpent)) * time.Microsecond
 }
 
-// left is how long a replica counts, by the answer, but no longer than a token lasts.
-func left(f *wire.FoundReplica) time.Duration {
+// claimedTTL returns the remaining lifetime that a reply claims for a replica, capped at the
+// lifetime of a lease token.
+func claimedTTL(f *wire.FoundReplica) time.Duration {
 	return min(time.Duration(f.LeftS)*time.Second, lease.Life)
 }

@@ -1,0 +1,439 @@
+package locate
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// OnTimer handles the expiry of one of the Locator's timers.
+func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
+	call := env.Call(k.N)
+	switch k.What {
+	case timerRetry:
+		l.onRetry(e, call)
+		return
+	case timerStep:
+		l.onSilentStop(e, call)
+		return
+	}
+	a := l.lookups[call]
+	if a == nil {
+		return
+	}
+	switch k.What {
+	case timerDeadline:
+		l.conclude(e, a)
+	case timerGather:
+		l.onGatherTimer(e, a)
+	case timerProbe:
+		l.conclude(e, a)
+	default:
+		panic(fmt.Sprintf("locate: unknown timer %d", k.What))
+	}
+}
+
+// onGatherTimer has two uses. In the gathering phase, it ends the wait for nearer servers. If no
+// server has been found yet, the roots are slow to respond, and it starts an iterative lookup.
+func (l *Locator) onGatherTimer(e env.Env, a *lookup) {
+	switch {
+	case a.phase == gathering:
+		l.measure(e, a)
+	case len(a.found) == 0:
+		l.walks(e, a)
+	}
+}
+
+// onRetry queries a root again after a timeout. After Config.Tries attempts, the lookup may finish
+// without this root.
+func (l *Locator) onRetry(e env.Env, call env.Call) {
+	q, ok := l.queries[call]
+	if !ok || q.near {
+		return
+	}
+	if len(q.lookup.found) == 0 {
+		l.walks(e, q.lookup) // a node on the path may have dropped the query
+	}
+	if q.lookup.roots[q.salt].tries >= l.cfg.Tries {
+		l.evaluate(e, q.lookup)
+	}
+	if q.lookup.phase != finished {
+		l.queryRoot(e, q.lookup, q.salt)
+	}
+}
+
+// onServerFound advances a lookup that has found a server. With First set, the lookup ends
+// immediately. Otherwise it waits Config.Gather for nearer servers.
+func (l *Locator) onServerFound(e env.Env, a *lookup) {
+	if a.phase != racing || a.All {
+		return
+	}
+	switch {
+	case a.First && !a.Explain:
+		l.conclude(e, a)
+	default:
+		a.phase = gathering
+		if !a.Explain { // with Explain set, wait for all roots instead
+			l.setTimer(e, timerGather, a.Call, e.Now().Add(l.cfg.Gather))
+		}
+	}
+}
+
+// evaluate checks whether the replies so far decide a lookup, and if so measures the servers or
+// ends it. It normally waits until every root has replied or was queried Config.Tries times. A
+// Fresh lookup stops waiting once it has a confirmed server.
+func (l *Locator) evaluate(e env.Env, a *lookup) {
+	if a.phase != racing && a.phase != gathering {
+		return
+	}
+	a.dropWithdrawn()
+	all, waits := true, false
+	for _, at := range a.roots {
+		all = all && at.answered
+		waits = waits || !at.answered && at.tries < l.cfg.Tries
+	}
+	if len(a.found) == 0 && l.retryIsUseless(a) {
+		l.conclude(e, a)
+		return
+	}
+	if waits && !(a.Fresh && slices.ContainsFunc(a.found, func(r *replica) bool { return l.isConfirmed(a, r) })) {
+		return
+	}
+	switch {
+	case len(a.found) > 0 && !a.First && !a.All:
+		l.measure(e, a)
+	case len(a.found) > 0 || all || l.isAbsent(e, a):
+		l.conclude(e, a)
+	}
+}
+
+// isAbsent reports whether enough roots have no pointer to declare the object absent.
+func (l *Locator) isAbsent(e env.Env, a *lookup) bool {
+	return max(a.votes(), l.supported(e, a)) >= l.cfg.absentQuorum()
+}
+
+// retryIsUseless reports whether querying the roots again would yield nothing new in the next few
+// seconds. All roots must have replied, with no pointer or as unsure. In addition, either the
+// object's last server is known to be unresponsive, or this node has no neighbors and is every root
+// itself.
+func (l *Locator) retryIsUseless(a *lookup) bool {
+	alone := a.For == env.Application // a lookup for a message keeps waiting for a server
+	for _, at := range a.roots {
+		if !at.answered && !at.unsure {
+			return false
+		}
+		alone = alone && at.isSelf && (at.answered || at.tries > 1)
+	}
+	return alone || !l.unresponsiveServer(a).Server.IsZero()
+}
+
+// measure starts the measuring phase: it probes the most promising servers to learn their RTTs.
+// Neighbors with a recent RTT are not probed.
+func (l *Locator) measure(e env.Env, a *lookup) {
+	if a.phase == measuring || a.phase == finished {
+		return
+	}
+	a.phase = measuring
+	l.stopTimer(e, timerGather, a.Call)
+	for _, r := range a.found {
+		l.fillKnownRTT(e, r)
+	}
+	probe := l.selectProbes(a)
+	a.pendingProbes = len(probe)
+	if a.pendingProbes == 0 {
+		l.conclude(e, a)
+		return
+	}
+	l.setTimer(e, timerProbe, a.Call, min(e.Now().Add(l.cfg.Probe), a.Deadline))
+	for _, r := range probe {
+		l.probes[r.Server] = append(l.probes[r.Server], a)
+		if len(l.probes[r.Server]) == 1 {
+			e.Post(&env.Probe{Peer: r.Server, Use: wire.Use_USE_NONE, For: env.Locate})
+		}
+	}
+}
+
+// fillKnownRTT copies the RTT of the link to r's server into r, if there is a link. A neighbor not
+// heard from for Config.Silence may be dead, so its RTT is used but not marked as measured, which
+// makes it eligible for a probe.
+func (l *Locator) fillKnownRTT(e env.Env, r *replica) {
+	if r.Server == l.cfg.Self {
+		r.RTT, r.Measured = 0, true
+	} else if rtt, ok := l.Links.RTT(r.Server); ok {
+		heard, healthy := l.Links.Heard(r.Server)
+		r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < l.cfg.Silence, true, healthy
+	}
+}
+
+// selectProbes chooses the replicas to probe: by estimated RTT, up to Config.Measure neighbors and
+// as many non-neighbors. It skips a replica that is clearly farther than a measured one whose zone
+// matches at least as well.
+func (l *Locator) selectProbes(a *lookup) (probe []*replica) {
+	known := func(match int) time.Duration {
+		least := time.Duration(math.MaxInt64)
+		for _, r := range a.found {
+			if r.Measured && r.match >= match {
+				least = min(least, r.RTT)
+			}
+		}
+		return least
+	}
+	slices.SortFunc(a.found, byRTT)
+	left := map[bool]int{true: l.cfg.Measure, false: l.cfg.Measure} // remaining probes, for neighbors (true) and others (false)
+	for _, r := range a.found {
+		if !r.Measured && (r.isNeighbor || !r.node.Client) && left[r.isNeighbor] > 0 && r.RTT/estimateMargin <= known(r.match) {
+			left[r.isNeighbor]--
+			r.probing = true
+			probe = append(probe, r)
+		}
+	}
+	return probe
+}
+
+// estimateMargin is the factor by which a replica's estimated RTT must exceed a measured RTT to
+// rule the replica out. The margin is wide because one estimate in ten is off by a third.
+const estimateMargin = 3
+
+// byRTT orders replicas like compareReplicas, but treats measured and estimated RTTs alike.
+func byRTT(x, y *replica) int {
+	a, b := *x, *y
+	a.Measured, b.Measured = false, false
+	return compareReplicas(&a, &b)
+}
+
+// OnVerdict handles the result of an RTT probe.
+func (l *Locator) OnVerdict(e env.Env, v *env.Verdict) {
+	waiting := l.probes[v.Peer]
+	delete(l.probes, v.Peer)
+	for _, a := range waiting {
+		i := slices.IndexFunc(a.found, func(r *replica) bool { return r.Server == v.Peer && r.probing })
+		if i < 0 || a.phase != measuring {
+			continue
+		}
+		r := a.found[i]
+		r.probing = false
+		if v.Alive {
+			r.RTT, r.Measured = v.RTT, true
+		} else {
+			r.dead = true
+		}
+		a.pendingProbes--
+		if a.pendingProbes == 0 {
+			l.conclude(e, a)
+		}
+	}
+}
+
+// conclude ends a lookup with the information gathered so far. If no usable server was found, it
+// may instead continue as an iterative lookup.
+func (l *Locator) conclude(e env.Env, a *lookup) {
+	switch a.purpose {
+	case toSurvey:
+		l.onSurveyed(e, a)
+		return
+	case toSettle:
+		l.remove(e, a)
+		return
+	}
+	l.cancelProbes(a) // must precede the removal of replicas from a.found
+	a.dropWithdrawn()
+	hadPointer := len(a.found) > 0
+	a.found = slices.DeleteFunc(a.found, func(r *replica) bool {
+		if r.dead {
+			a.unresponsive.Server = r.Server
+			a.dead = append(a.dead, r.Server)
+		}
+		return r.dead
+	})
+	a.found = slices.DeleteFunc(a.found, func(r *replica) bool { return !l.isConfirmed(a, r) })
+	if len(a.found) > 0 {
+		l.end(e, a, env.OK)
+		return
+	}
+	a.phase = racing // no server found so far is usable, so resume the search
+	l.stopTimer(e, timerGather, a.Call)
+	l.stopTimer(e, timerProbe, a.Call)
+	if l.walks(e, a) || a.phase == finished {
+		return
+	}
+	if !hadPointer && len(a.dead) == 0 && l.isAbsent(e, a) && l.mergingUntil <= e.Now() {
+		l.end(e, a, env.Absent)
+	} else {
+		// A pointer outweighs any number of votes: an object whose server is unreachable is not absent.
+		l.end(e, a, env.Unknown)
+	}
+}
+
+// isConfirmed reports whether replica r may be returned. A Fresh lookup needs replies from more
+// than Roots-Acks roots, so that at least one of them would know of a withdrawal. A root whose
+// reply was full and omitted r's server does not count.
+func (l *Locator) isConfirmed(a *lookup, r *replica) bool {
+	confirmations := 0
+	for _, at := range a.roots {
+		if at.answered && (at.listed == nil || slices.Contains(at.listed, r.Server)) {
+			confirmations++
+		}
+	}
+	return !a.Fresh || confirmations+l.cfg.Acks > l.cfg.Roots
+}
+
+// dropWithdrawn removes the replicas for which a tombstone with the same or a higher sequence was
+// seen.
+func (a *lookup) dropWithdrawn() {
+	a.found = slices.DeleteFunc(a.found, func(r *replica) bool {
+		at, withdrawn := a.tombstones[r.Server]
+		return withdrawn && !r.sequence.Above(at)
+	})
+}
+
+// votes counts the roots that have no pointer. If an iterative lookup has run and is reliable, its
+// results replace the roots' own replies.
+func (a *lookup) votes() (n int) {
+	if a.walk != nil && a.walk.counts() {
+		return a.walkVotes()
+	}
+	for _, at := range a.roots {
+		if at.empty {
+			n++
+		}
+	}
+	return n
+}
+
+// unresponsiveServer returns the unresponsive last server of an object without live servers, or the
+// zero value. That is a server whose probe failed, or else the one that the roots heard from most
+// recently. More than Roots-Acks roots must report such a server, so that a withdrawal would be
+// known to at least one of them.
+func (l *Locator) unresponsiveServer(a *lookup) (last env.Silent) {
+	if !a.unresponsive.Server.IsZero() {
+		return a.unresponsive
+	}
+	reports := 0
+	for _, at := range a.roots {
+		if at.unresponsive.Server.IsZero() {
+			continue
+		}
+		reports++
+		if reports == 1 || at.unresponsive.For < last.For {
+			last = at.unresponsive
+		}
+	}
+	if reports+l.cfg.Acks <= l.cfg.Roots {
+		return env.Silent{}
+	}
+	return last
+}
+
+// end removes a lookup and reports its result.
+func (l *Locator) end(e env.Env, a *lookup, status env.Status) {
+	l.remove(e, a)
+	l.report(e, a, status)
+}
+
+// remove deletes a lookup, together with its timers, queries and probes.
+func (l *Locator) remove(e env.Env, a *lookup) {
+	a.phase = finished
+	delete(l.lookups, a.Call)
+	for _, what := range [...]uint8{timerDeadline, timerGather, timerProbe} {
+		l.stopTimer(e, what, a.Call)
+	}
+	for i := range a.roots {
+		l.closeCalls(e, &a.roots[i])
+	}
+	for _, call := range a.near {
+		delete(l.queries, call)
+	}
+	if a.walk != nil {
+		l.endWalk(e, a.walk)
+	}
+	l.cancelProbes(a)
+}
+
+// cancelProbes stops a lookup from waiting for RTT probes.
+func (l *Locator) cancelProbes(a *lookup) {
+	for _, r := range a.found {
+		if !r.probing {
+			continue
+		}
+		r.probing = false
+		left := slices.DeleteFunc(l.probes[r.Server], func(o *lookup) bool { return o == a })
+		if len(left) == 0 {
+			delete(l.probes, r.Server)
+		} else {
+			l.probes[r.Server] = left
+		}
+	}
+}
+
+// streamReplicas delivers newly found replicas to an application that has set All, sorted by
+// expected time to the first response. Fresh lookups do not stream, because their replicas are
+// confirmed only at the end.
+func (l *Locator) streamReplicas(e env.Env, a *lookup) {
+	if !a.All || a.Fresh || a.For != env.Application {
+		return
+	}
+	var some []env.Replica
+	for _, r := range a.found {
+		l.fillKnownRTT(e, r)
+	}
+	slices.SortFunc(a.found, compareFirstResponse)
+	for _, r := range a.found {
+		if !r.streamed {
+			r.streamed = true
+			some = append(some, r.Replica)
+		}
+	}
+	if len(some) > 0 {
+		e.Deliver(&env.Found{Call: a.Call, Replicas: some})
+	}
+}
+
+// report passes the result of a lookup to the application or to the local state machine that
+// started it. With First set, an application's replicas are sorted by expected time to the first
+// response.
+func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
+	order := compareReplicas
+	if a.First && a.For == env.Application {
+		order = compareFirstResponse
+		for _, r := range a.found {
+			l.fillKnownRTT(e, r)
+		}
+	}
+	slices.SortFunc(a.found, order)
+	var replicas []env.Replica
+	for i, r := range a.found {
+		if i < a.Limit || a.All {
+			replicas = append(replicas, r.Replica)
+		}
+	}
+	ways, silent := a.traces(), env.Silent{}
+	if status == env.Absent || status == env.Unknown {
+		silent = l.unresponsiveServer(a)
+	}
+	if a.For == env.Application {
+		o := &env.Outcome{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent}
+		if status == env.Busy {
+			o.RetryAfter = l.Router.RetryAfter(e)
+		}
+		e.Deliver(o)
+	} else {
+		e.Post(&env.Located{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Walked: a.walk != nil})
+	}
+}
+
+// traces returns the route traces of the replies, if the caller has set Explain or Traced.
+func (a *lookup) traces() (traces []env.Way) {
+	if a.Explain || a.Traced {
+		for _, at := range a.roots {
+			traces = append(traces, at.trace)
+		}
+	}
+	if a.Traced {
+		traces = append(traces, a.otherTraces...)
+	}
+	return traces
+}
