@@ -13,6 +13,12 @@
 // A lookup has three possible results: found; absent, if a quorum of roots has no pointer; and
 // unknown. One pointer outweighs any number of votes for "absent", and a refusal is not a vote.
 //
+// Malicious nodes can drop or forge routed replies, so three tasks use an iterative lookup
+// (iterative.go), which queries the nodes closest to a key directly:
+//   - An object lookup that finds no server falls back to it (fallback.go).
+//   - A placement audit checks that this node's own pointers are stored (audit.go).
+//   - A new member searches for its true ring neighbors (settle.go).
+//
 // Invariants: every lookup ends exactly once, no later than its deadline; the replicas in a result
 // belong to the requested object and to this network, and are not withdrawn. The router may deliver
 // a reply before Route returns, so loops that send queries check that their lookup is still

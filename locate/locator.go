@@ -56,7 +56,10 @@ type Locator struct {
 	queries map[env.Call]query       // queries in flight to roots and near nodes
 	probes  map[idspace.ID][]*lookup // lookups awaiting an RTT probe of each server, oldest first
 
-	iterating    int       // number of running iterative lookups
+	iterating        int                         // number of running iterative lookups
+	iterativeQueries map[env.Call]iterativeQuery // their queries in flight
+	tasks            map[env.Call]func(env.Env)  // running audits and neighbor searches; see startTask
+
 	dead         []death   // neighbors that died within GiveUp, oldest first; at most maxDead
 	mergingUntil mono.Time // no object is reported absent before this time; see OnStrangers
 }
@@ -70,29 +73,18 @@ type lookup struct {
 	roots         []rootState // indexed by salt
 	found         []*replica  // one entry per server, in order of arrival
 	phase         phase
-	pendingProbes int          // RTT probes still outstanding
-	near          []env.Call   // queries sent to near nodes
-	otherTraces   []env.Way    // route traces of replies from nodes other than roots
-	unresponsive  env.Silent   // a server that was found but failed its probe
-	dead          []idspace.ID // all servers that failed their probes
-	likelyAbsent  bool         // a plausible root has reported that it has no pointer
-	walk          *walk        // nil unless the lookup has fallen back to an iterative one
-	purpose       purpose
-	survey        *env.Survey // nil: it is none
+	pendingProbes int              // RTT probes still outstanding
+	near          []env.Call       // queries sent to near nodes
+	otherTraces   []env.Way        // route traces of replies from nodes other than roots
+	unresponsive  env.Silent       // a server that was found but failed its probe
+	dead          []idspace.ID     // all servers that failed their probes
+	likelyAbsent  bool             // a plausible root has reported that it has no pointer
+	fallback      *iterativeLookup // nil unless the lookup has fallen back to an iterative one
 
 	tombstones map[idspace.ID]pointers.Sequence // highest tombstone sequence seen for each server
 }
 
 func (a *lookup) zone() zone { return zone{a.Zone, a.Local} }
-
-// purpose is what a search is for.
-type purpose uint8
-
-const (
-	toFind   purpose = iota // the servers of an object
-	toSurvey                // where this node's own pointer to an object is
-	toSettle                // the nodes next to this one on the ring
-)
 
 type phase uint8
 
@@ -125,8 +117,7 @@ type rootState struct {
 type query struct {
 	lookup *lookup
 	salt   int
-	near   bool       // sent to a near node, whose reply is not a vote
-	stop   idspace.ID // it went to this node on a walk
+	near   bool // sent to a near node, whose reply is not a vote
 }
 
 // replica is a server found by a lookup.
@@ -162,6 +153,9 @@ func New(cfg Config, deps Deps) *Locator {
 		lookups: make(map[env.Call]*lookup),
 		queries: make(map[env.Call]query),
 		probes:  make(map[idspace.ID][]*lookup),
+
+		iterativeQueries: make(map[env.Call]iterativeQuery),
+		tasks:            make(map[env.Call]func(env.Env)),
 	}
 }
 
@@ -172,7 +166,26 @@ func (l *Locator) OnStrangers(s *env.Strangers) { l.mergingUntil = max(l.merging
 
 // Outstanding returns the numbers of running lookups, queries in flight, and servers being probed.
 func (l *Locator) Outstanding() (asks, calls, probes int) {
-	return len(l.lookups), len(l.queries), len(l.probes)
+	return l.running(), len(l.queries) + len(l.iterativeQueries), len(l.probes)
+}
+
+// running returns the number of lookups and tasks, which together are limited by Config.Asks.
+func (l *Locator) running() int { return len(l.lookups) + len(l.tasks) }
+
+// startTask registers work that this node starts on its own behalf, and returns a request with a
+// new call number and the default deadline. onDeadline is called at that deadline, unless endTask
+// was called before.
+func (l *Locator) startTask(e env.Env, onDeadline func(env.Env)) *env.LocateRequest {
+	request := &env.LocateRequest{Call: env.Call(e.Rand().Uint64()), Deadline: e.Now().Add(l.cfg.GiveUp)}
+	l.tasks[request.Call] = onDeadline
+	l.setTimer(e, timerDeadline, request.Call, request.Deadline)
+	return request
+}
+
+// endTask unregisters a task and stops its deadline timer.
+func (l *Locator) endTask(e env.Env, call env.Call) {
+	delete(l.tasks, call)
+	l.stopTimer(e, timerDeadline, call)
 }
 
 func (l *Locator) setTimer(e env.Env, what uint8, call env.Call, at mono.Time) {

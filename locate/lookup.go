@@ -18,7 +18,13 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 		l.onRetry(e, call)
 		return
 	case timerStep:
-		l.onSilentStop(e, call)
+		if q, ok := l.iterativeQueries[call]; ok {
+			q.onTimeout(e)
+		}
+		return
+	}
+	if onDeadline := l.tasks[call]; onDeadline != nil {
+		onDeadline(e)
 		return
 	}
 	a := l.lookups[call]
@@ -44,7 +50,7 @@ func (l *Locator) onGatherTimer(e env.Env, a *lookup) {
 	case a.phase == gathering:
 		l.measure(e, a)
 	case len(a.found) == 0:
-		l.walks(e, a)
+		l.startOrContinueFallback(e, a)
 	}
 }
 
@@ -56,7 +62,7 @@ func (l *Locator) onRetry(e env.Env, call env.Call) {
 		return
 	}
 	if len(q.lookup.found) == 0 {
-		l.walks(e, q.lookup) // a node on the path may have dropped the query
+		l.startOrContinueFallback(e, q.lookup) // a node on the path may have dropped the query
 	}
 	if q.lookup.roots[q.salt].tries >= l.cfg.Tries {
 		l.evaluate(e, q.lookup)
@@ -113,7 +119,7 @@ func (l *Locator) evaluate(e env.Env, a *lookup) {
 
 // isAbsent reports whether enough roots have no pointer to declare the object absent.
 func (l *Locator) isAbsent(e env.Env, a *lookup) bool {
-	return max(a.votes(), l.supported(e, a)) >= l.cfg.absentQuorum()
+	return max(a.votes(), l.corroboratedVotes(e, a)) >= l.cfg.absentQuorum()
 }
 
 // retryIsUseless reports whether querying the roots again would yield nothing new in the next few
@@ -231,14 +237,6 @@ func (l *Locator) OnVerdict(e env.Env, v *env.Verdict) {
 // conclude ends a lookup with the information gathered so far. If no usable server was found, it
 // may instead continue as an iterative lookup.
 func (l *Locator) conclude(e env.Env, a *lookup) {
-	switch a.purpose {
-	case toSurvey:
-		l.onSurveyed(e, a)
-		return
-	case toSettle:
-		l.remove(e, a)
-		return
-	}
 	l.cancelProbes(a) // must precede the removal of replicas from a.found
 	a.dropWithdrawn()
 	hadPointer := len(a.found) > 0
@@ -257,7 +255,7 @@ func (l *Locator) conclude(e env.Env, a *lookup) {
 	a.phase = racing // no server found so far is usable, so resume the search
 	l.stopTimer(e, timerGather, a.Call)
 	l.stopTimer(e, timerProbe, a.Call)
-	if l.walks(e, a) || a.phase == finished {
+	if l.startOrContinueFallback(e, a) || a.phase == finished {
 		return
 	}
 	if !hadPointer && len(a.dead) == 0 && l.isAbsent(e, a) && l.mergingUntil <= e.Now() {
@@ -293,8 +291,8 @@ func (a *lookup) dropWithdrawn() {
 // votes counts the roots that have no pointer. If an iterative lookup has run and is reliable, its
 // results replace the roots' own replies.
 func (a *lookup) votes() (n int) {
-	if a.walk != nil && a.walk.counts() {
-		return a.walkVotes()
+	if a.fallbackIsReliable() {
+		return a.fallbackVotes()
 	}
 	for _, at := range a.roots {
 		if at.empty {
@@ -347,8 +345,8 @@ func (l *Locator) remove(e env.Env, a *lookup) {
 	for _, call := range a.near {
 		delete(l.queries, call)
 	}
-	if a.walk != nil {
-		l.endWalk(e, a.walk)
+	if a.fallback != nil {
+		a.fallback.close(e)
 	}
 	l.cancelProbes(a)
 }
@@ -421,7 +419,7 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 		}
 		e.Deliver(o)
 	} else {
-		e.Post(&env.Located{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Walked: a.walk != nil})
+		e.Post(&env.Located{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Walked: a.fallback != nil})
 	}
 }
 

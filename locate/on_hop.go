@@ -29,7 +29,6 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 	if at.Note != nil {
 		at.Note.Pointers = uint32(len(live))
 	}
-	_, own := l.queries[env.Call(r.Call)] // A lookup that originates here has already checked the local store.
 	if m.Here && at.From != l.cfg.Self {
 		unsure := len(live) == 0 && l.mayMissPointers(e, r.Key)
 		if m.Nearest > 0 {
@@ -40,7 +39,8 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 		l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
 		return routing.Consumed
 	}
-	if !at.Root && (noLiveServer(live) || own && at.From == l.cfg.Self) {
+	// A lookup that originates here has already checked the local store.
+	if !at.Root && (noLiveServer(live) || at.From == l.cfg.Self && l.isOwnQuery(env.Call(r.Call))) {
 		return routing.Continue
 	}
 	if len(live) == 0 && l.mayMissPointers(e, r.Key) {
@@ -52,6 +52,13 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 	}
 	l.replyFromStore(e, r, m, live)
 	return routing.Consumed
+}
+
+// isOwnQuery reports whether call is a query in flight from this node.
+func (l *Locator) isOwnQuery(call env.Call) bool {
+	_, routed := l.queries[call]
+	_, iterative := l.iterativeQueries[call]
+	return routed || iterative
 }
 
 // requesterOf extracts the requester's position and zone from a lookup request.

@@ -23,7 +23,7 @@ func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 	case !a.key.Valid():
 		l.report(e, a, env.NoHandler)
 		return
-	case len(l.lookups) >= l.cfg.Asks || l.lookups[m.Call] != nil:
+	case l.running() >= l.cfg.Asks || l.lookups[m.Call] != nil:
 		l.report(e, a, env.Busy)
 		return
 	}
@@ -81,27 +81,24 @@ func (l *Locator) queryRoot(e env.Env, a *lookup, salt int) {
 	at.calls = append(at.calls, call)
 	l.queries[call] = query{lookup: a, salt: salt}
 	l.setTimer(e, timerRetry, call, e.Now().Add(l.cfg.Retry))
-	l.Router.Route(e, l.newQuery(e, a, call, &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly}))
+	m := &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly}
+	l.Router.Route(e, l.newQuery(e, &a.LocateRequest, call, l.saltedKey(a.GUID, salt), m))
 }
 
 // newQuery completes m with the parameters of req, and wraps it in an envelope addressed to key.
-func (l *Locator) newQuery(e env.Env, a *lookup, call env.Call, m *wire.Locate) *wire.Routed {
-	key := l.saltedKey(a, int(m.Salt))
-	m.Guid, m.App, m.Limit, m.Coord = a.GUID[:], a.App, uint32(l.queryLimit(a)), l.Links.Coord()
-	m.Zone, m.Local, m.Cached = a.Zone, a.Local, a.ForMessage
+func (l *Locator) newQuery(e env.Env, req *env.LocateRequest, call env.Call, key idspace.ID, m *wire.Locate) *wire.Routed {
+	m.Guid, m.App, m.Limit, m.Coord = req.GUID[:], req.App, uint32(l.queryLimit(req)), l.Links.Coord()
+	m.Zone, m.Local, m.Cached = req.Zone, req.Local, req.ForMessage
 	return &wire.Routed{
-		Call: uint64(call), Key: key[:], BodyKind: wire.BodyKind_BODY_LOCATE, Explain: a.Explain || a.Traced,
+		Call: uint64(call), Key: key[:], BodyKind: wire.BodyKind_BODY_LOCATE, Explain: req.Explain || req.Traced,
 		Body:       wire.Pack(m),
-		DeadlineMs: uint32(max(a.Deadline.Sub(e.Now()), minQueryTimeout).Milliseconds()),
+		DeadlineMs: uint32(max(req.Deadline.Sub(e.Now()), minQueryTimeout).Milliseconds()),
 	}
 }
 
 // saltedKey returns the key of the object's root for the given salt.
-func (l *Locator) saltedKey(a *lookup, salt int) idspace.ID {
-	if a.purpose == toSettle {
-		return l.cfg.Self
-	}
-	return l.cfg.Space.Salted(a.GUID, salt, len(a.roots))
+func (l *Locator) saltedKey(guid idspace.ID, salt int) idspace.ID {
+	return l.cfg.Space.Salted(guid, salt, l.cfg.Roots)
 }
 
 // nearSalt is the salt whose key selects the near nodes of an object.
@@ -111,7 +108,7 @@ const nearSalt = 0
 // pointer. These queries are not retried. Near nodes are not roots, so an empty reply is not a vote
 // for "absent".
 func (l *Locator) queryNear(e env.Env, a *lookup) {
-	key := l.cfg.Space.Salted(a.GUID, nearSalt, len(a.roots))
+	key := l.saltedKey(a.GUID, nearSalt)
 	for _, near := range l.Router.Near(key) {
 		if a.phase == finished {
 			return // the lookup finished synchronously
@@ -119,19 +116,19 @@ func (l *Locator) queryNear(e env.Env, a *lookup) {
 		call := env.Call(e.Rand().Uint64())
 		a.near = append(a.near, call)
 		l.queries[call] = query{lookup: a, near: true}
-		l.Router.RouteVia(e, l.newQuery(e, a, call, &wire.Locate{Salt: nearSalt, Here: true}), near)
+		l.Router.RouteVia(e, l.newQuery(e, &a.LocateRequest, call, key, &wire.Locate{Salt: nearSalt, Here: true}), near)
 	}
 }
 
 // queryLimit returns the number of replicas to request in each query. The responder's ranking is
 // only an estimate, so the limit is at least the number of replicas that are probed. It is raised
 // by the number of excluded servers, which could otherwise fill the reply.
-func (l *Locator) queryLimit(a *lookup) int {
-	n := a.Limit
-	if !a.First {
+func (l *Locator) queryLimit(req *env.LocateRequest) int {
+	n := req.Limit
+	if !req.First {
 		n = max(n, l.cfg.Measure)
 	}
-	return min(n+len(a.Without), wire.MaxFound)
+	return min(n+len(req.Without), wire.MaxFound)
 }
 
 // OnCancel abandons a lookup without reporting a result.

@@ -15,24 +15,25 @@ import (
 // OnReply handles the reply to a query: a list of replicas, an empty list (a vote for "absent"), or
 // a refusal.
 func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
-	q, ok := l.queries[env.Call(r.Call)]
-	if !ok || r.Refusal != wire.Refusal_REFUSAL_NONE {
-		if ok && r.Refusal == wire.Refusal_REFUSAL_UNSURE && !q.near && q.stop.IsZero() {
-			l.onUnsure(e, q, via(r) == nil)
+	if q, ok := l.iterativeQueries[env.Call(r.Call)]; ok {
+		if m, ok := unpackReply(e, r); ok {
+			q.onReply(e, r, m)
 		}
+		return
+	}
+	q, ok := l.queries[env.Call(r.Call)]
+	if !ok {
+		return
+	}
+	if r.Refusal == wire.Refusal_REFUSAL_UNSURE && !q.near {
+		l.onUnsure(e, q, via(r) == nil)
+	}
+	m, ok := unpackReply(e, r)
+	if !ok {
 		return // a refusal is not a vote; the root is queried again on timeout
 	}
-	m, err := wire.Unpack(r.Body, new(wire.LocateReply))
-	if err != nil {
-		e.Emit(&env.Dropped{Why: "locate: bad reply"})
-		return
-	}
-	if !q.stop.IsZero() {
-		l.onStop(e, q, r, m)
-		return
-	}
 	a := q.lookup
-	empty, askRoot := l.addReplicas(e, q, m, via(r))
+	empty, askRoot := l.addReplicas(e, a, m, via(r), a.Fresh || a.roots[q.salt].rootOnly)
 	way := env.Way{Hops: r.Notes, Answered: e.Now()}
 	if q.near {
 		delete(l.queries, env.Call(r.Call))
@@ -56,9 +57,22 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 		l.onServerFound(e, a)
 	}
 	if !q.near && empty {
-		l.onDenial(e, a, q.salt)
+		l.onEmptyRoot(e, a, q.salt)
 	}
 	l.evaluate(e, a)
+}
+
+// unpackReply decodes the body of reply r. ok is false if r is a refusal or is malformed.
+func unpackReply(e env.Env, r *wire.Routed) (m *wire.LocateReply, ok bool) {
+	if r.Refusal != wire.Refusal_REFUSAL_NONE {
+		return nil, false
+	}
+	m, err := wire.Unpack(r.Body, new(wire.LocateReply))
+	if err != nil {
+		e.Emit(&env.Dropped{Why: "locate: bad reply"})
+		return nil, false
+	}
+	return m, true
 }
 
 // addReplicas adds the replicas of reply m to a lookup. direct is set if the reply comes from the
@@ -67,9 +81,7 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 // empty reports that the reply has no usable server; invalid replicas prevent this, and so does a
 // full reply of excluded servers. askRoot reports that a hop listed only excluded servers, so the
 // root, which may know others, must be queried.
-func (l *Locator) addReplicas(e env.Env, q query, m *wire.LocateReply, via []idspace.ID) (empty, askRoot bool) {
-	a := q.lookup
-	direct := a.Fresh || a.roots[q.salt].rootOnly || !q.stop.IsZero()
+func (l *Locator) addReplicas(e env.Env, a *lookup, m *wire.LocateReply, via []idspace.ID, direct bool) (empty, askRoot bool) {
 	live, excluded := len(m.Replicas), 0
 	for _, f := range m.Replicas {
 		switch err := l.addReplica(a, f, via); {
@@ -207,7 +219,7 @@ func (l *Locator) merge(a *lookup, n *replica) {
 // roots. REFUSAL_UNSURE means that this node is the root but may not reply as root.
 func (l *Locator) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	q, ok := l.queries[env.Call(r.Call)]
-	if !ok || q.near || !q.stop.IsZero() || len(q.lookup.found) > 0 {
+	if !ok || q.near || len(q.lookup.found) > 0 {
 		return
 	}
 	switch {

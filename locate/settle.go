@@ -9,95 +9,152 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// maxFirst is how many nodes a new member asks first.
-const maxFirst = 8
+const (
+	// maxSeeds is the maximum number of nodes that a neighbor search queries initially.
+	maxSeeds = 8
+	// maxDetours is the maximum number of detours in one neighbor search.
+	maxDetours = 32
+	// maxParallelDetours is the maximum number of detours in flight.
+	maxParallelDetours = 4
+	// maxFullReplies is the number of close nodes whose reply has a full list of replicas at which a
+	// neighbor search stops early, like an audit.
+	maxFullReplies = minHolders
+)
 
-// OnSettle begins a walk to the nodes next to this one on the ring. It asks some of the given ones
-// first. Package membership takes whom they name.
+// neighborSearch is an iterative lookup of this node's own ID, by which a new member finds its true
+// ring neighbors. The nodes that it discovers reach package membership through Directory.Learn.
+//
+// If a malicious node has admitted the new member, all of its initial neighbors may be malicious,
+// and querying only the closest known nodes would never reach an honest one. So the search also
+// queries the seeds, and makes detours: queries to nodes that are farther away.
+type neighborSearch struct {
+	l      *Locator
+	call   env.Call
+	lookup *iterativeLookup
+	key    *keyLookup // the only key of lookup
+
+	seeds     []idspace.ID // the nodes queried initially
+	referrers []idspace.ID // the nodes that have returned other nodes, in order of response
+	detours   []idspace.ID // the nodes queried as detours
+}
+
+// OnSettle starts a search for this node's ring neighbors, seeded with up to maxSeeds of the nodes
+// in m.By.
 func (l *Locator) OnSettle(e env.Env, m *env.Settle) {
 	if l.cfg.Trusting {
 		return
 	}
-	first := slices.Clone(m.By)
-	if len(first) > maxFirst {
-		e.Rand().Shuffle(len(first), func(a, b int) { first[a], first[b] = first[b], first[a] })
-		first = first[:maxFirst]
+	seeds := slices.Clone(m.By)
+	if len(seeds) > maxSeeds {
+		e.Rand().Shuffle(len(seeds), func(a, b int) { seeds[a], seeds[b] = seeds[b], seeds[a] })
+		seeds = seeds[:maxSeeds]
 	}
-	call := env.Call(e.Rand().Uint64())
-	a := &lookup{
-		LocateRequest: env.LocateRequest{Call: call, For: env.Membership, GUID: l.cfg.Self, Deadline: e.Now().Add(l.cfg.GiveUp)},
-		purpose:       toSettle, roots: make([]rootState, 1),
+	s := &neighborSearch{l: l, seeds: seeds}
+	request := l.startTask(e, s.finish)
+	request.GUID = l.cfg.Self
+	s.call = request.Call
+
+	s.lookup = l.newIterativeLookup(iterativeConfig{
+		request: request,
+		// A new member that knows only malicious nodes cannot estimate how close its neighbors
+		// should be, so it requires more responses than other lookups do.
+		closest:       wire.MaxNearest,
+		enoughMatches: maxFullReplies,
+		onResponse:    s.onResponse, onProgress: s.advance, keepOpen: s.awaitsResponses,
+	})
+	s.key = s.lookup.addKey(e, l.cfg.Self, 0)
+	for _, id := range seeds {
+		s.lookup.query(e, s.key, id, l.cfg.Self)
 	}
-	l.lookups[call] = a
-	l.setTimer(e, timerDeadline, call, a.Deadline)
-	l.beginWalk(e, a)
-	for _, id := range first {
-		l.askStop(e, a, 0, id)
-	}
-	a.walk.legs[0].first, a.walk.legs[0].asked = first, 0
-	l.goOn(e, a)
+	s.advance(e)
 }
 
-const (
-	// maxDetours is how many nodes a new member asks because it doubts its neighbors.
-	maxDetours = 32
-	// detoursAtOnce is how many of them it waits for at once.
-	detoursAtOnce = 4
-)
+// onResponse passes the nodes returned by c to the Directory.
+func (s *neighborSearch) onResponse(e env.Env, c *contact, _ *wire.Routed, m *wire.LocateReply) []idspace.ID {
+	c.match = len(m.Replicas) == wire.MaxFound
+	referrals := s.l.Directory.Learn(e, m.Nearest)
+	if len(referrals) > 0 && !slices.Contains(s.referrers, c.id) {
+		s.referrers = append(s.referrers, c.id)
+	}
+	return referrals
+}
 
-// askFurther has a new member that doubts its neighbors ask nodes that are farther away. If a liar
-// has brought it in, all its neighbors lie, and if it asks the nearest nodes first, it asks only
-// liars. So it takes turns: it asks the nearest node that each one has named, then the second of
-// each. When it has asked them all, it asks those who named them for nodes near random keys.
-func (l *Locator) askFurther(e env.Env, a *lookup) {
-	g := &a.walk.legs[0]
-	for a.phase == racing && len(g.namers) > 0 && len(g.detours) < maxDetours && g.waitsForDetours(a.walk) < detoursAtOnce && l.doubtsNearest(a.walk) {
-		id, named := g.nextNamed()
-		key := g.key
-		if !named {
-			id = g.namers[e.Rand().IntN(len(g.namers))]
-			if !g.stops[id].answered {
-				return // it was asked again already
+// advance sends the next queries, and finishes the search when its key is done.
+func (s *neighborSearch) advance(e env.Env) {
+	s.sendDetours(e)
+	s.lookup.advance(e)
+	if s.lookup.running() && s.lookup.done() {
+		s.finish(e)
+	}
+}
+
+func (s *neighborSearch) finish(e env.Env) {
+	s.l.endTask(e, s.call)
+	s.lookup.close(e)
+}
+
+// awaitsResponses reports whether a detour is in flight or a seed has not responded. Seeds are
+// awaited until the deadline, because even a late response may reveal honest nodes.
+func (s *neighborSearch) awaitsResponses() bool {
+	return s.detoursInFlight() > 0 ||
+		slices.ContainsFunc(s.seeds, func(id idspace.ID) bool { return !s.key.contacts[id].responded })
+}
+
+// sendDetours queries more distant nodes while the closest ones look suspicious. It first tries the
+// referrals that were not queried yet. Then it queries random referrers about random keys.
+func (s *neighborSearch) sendDetours(e env.Env) {
+	for s.lookup.running() && len(s.referrers) > 0 && len(s.detours) < maxDetours &&
+		s.detoursInFlight() < maxParallelDetours && s.closestAreSuspicious() {
+		target := s.key.key
+		id, ok := s.nextReferral()
+		if !ok {
+			id = s.referrers[e.Rand().IntN(len(s.referrers))]
+			if !s.key.contacts[id].responded {
+				return // a repeated query to this referrer is still unanswered
 			}
-			binary.BigEndian.PutUint64(key[:], e.Rand().Uint64())
+			binary.BigEndian.PutUint64(target[:], e.Rand().Uint64())
 		}
-		g.detours = append(g.detours, id)
-		l.askFor(e, query{lookup: a, stop: id}, key)
+		s.detours = append(s.detours, id)
+		s.lookup.query(e, s.key, id, target)
 	}
 }
 
-// doubtsNearest reports whether most of the nearest nodes that were asked are silent, or name
-// nobody.
-func (l *Locator) doubtsNearest(w *walk) bool {
-	g, doubts := &w.legs[0], 0
-	for _, id := range g.names[:min(len(g.names), wire.MaxNearest)] {
-		switch s := g.stops[id]; {
-		case s == nil || id == l.cfg.Self:
-		case s.answered && s.names:
-			doubts--
-		case s.answered || w.silent[id]:
-			doubts++
+// closestAreSuspicious reports whether a clear majority of the closest nodes queried so far have
+// timed out or returned no nodes.
+func (s *neighborSearch) closestAreSuspicious() bool {
+	helpful, unhelpful := 0, 0
+	for _, id := range s.key.candidates[:min(len(s.key.candidates), wire.MaxNearest)] {
+		c := s.key.contacts[id]
+		if c == nil || id == s.l.cfg.Self {
+			continue
+		}
+		if c.responded && c.listsNodes {
+			helpful++
+		} else if c.responded || s.lookup.unresponsive[id] {
+			unhelpful++
 		}
 	}
-	return doubts > 1
+	return unhelpful > helpful+1
 }
 
-// nextNamed returns the next node to ask of those that others have named.
-func (g *leg) nextNamed() (idspace.ID, bool) {
+// nextReferral returns a referral that was not queried yet. It takes the referrers in turn: the
+// closest referral of each, then the second closest of each, and so on.
+func (s *neighborSearch) nextReferral() (idspace.ID, bool) {
 	for rank := range wire.MaxNearest {
-		for _, by := range g.namers {
-			if named := g.stops[by].named; rank < len(named) && g.stops[named[rank]] == nil {
-				return named[rank], true
+		for _, referrer := range s.referrers {
+			referrals := s.key.contacts[referrer].referrals
+			if rank < len(referrals) && s.key.contacts[referrals[rank]] == nil {
+				return referrals[rank], true
 			}
 		}
 	}
 	return idspace.ID{}, false
 }
 
-// waitsForDetours counts the detours that may still be answered.
-func (g *leg) waitsForDetours(w *walk) (n int) {
-	for _, id := range g.detours {
-		if !g.stops[id].answered && !w.silent[id] {
+// detoursInFlight counts the detours that have neither been answered nor timed out.
+func (s *neighborSearch) detoursInFlight() (n int) {
+	for _, id := range s.detours {
+		if !s.key.contacts[id].responded && !s.lookup.unresponsive[id] {
 			n++
 		}
 	}

@@ -1,0 +1,112 @@
+package locate
+
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// minHolders is the number of nodes closest to a key that must hold a server's pointer for an audit
+// to pass. An honest root and its two successors all hold it.
+const minHolders = 2
+
+// audit is a placement audit: an iterative lookup that checks whether the nodes closest to an
+// object's keys hold this node's own pointer. Package publish requests audits, both for single
+// objects and for samples of a batch.
+type audit struct {
+	l      *Locator
+	survey env.Survey
+	call   env.Call
+	lookup *iterativeLookup // nil if the audit was skipped
+}
+
+// OnSurvey starts a placement audit of the salts listed in m, and posts the result as env.Surveyed.
+// The result is empty if too many iterative lookups are running.
+func (l *Locator) OnSurvey(e env.Env, m *env.Survey) {
+	a := &audit{l: l, survey: *m}
+	request := l.startTask(e, a.finish)
+	request.GUID, request.App, request.Limit = m.GUID, m.App, wire.MaxFound
+	a.call = request.Call
+	if !l.mayIterate() {
+		a.finish(e)
+		return
+	}
+
+	a.lookup = l.newIterativeLookup(iterativeConfig{
+		request: request, closest: defaultClosest, enoughMatches: minHolders,
+		onResponse: a.onResponse, onProgress: a.advance,
+	})
+	for salt := range l.cfg.Roots {
+		if slices.Contains(m.Salts, salt) {
+			k := a.lookup.addKey(e, l.saltedKey(m.GUID, salt), salt)
+			k.contacts[l.cfg.Self].match = true // this node holds its own pointer
+		}
+	}
+	a.advance(e)
+}
+
+// onResponse records whether node c holds this node's pointer. A full reply counts too, because the
+// object may have so many servers that the pointer did not fit.
+func (a *audit) onResponse(_ env.Env, c *contact, _ *wire.Routed, m *wire.LocateReply) []idspace.ID {
+	c.match = len(m.Replicas) == wire.MaxFound || slices.ContainsFunc(m.Replicas, a.isOwnPointer)
+	return a.l.memberIDs(m.Nearest)
+}
+
+// isOwnPointer reports whether f is this node's live pointer to the audited object.
+func (a *audit) isOwnPointer(f *wire.FoundReplica) bool {
+	d, err := a.l.decode(pointers.Key{GUID: a.survey.GUID, App: a.survey.App}, f)
+	return err == nil && !d.Record.Withdrawn && d.server() == a.l.cfg.Self
+}
+
+// advance sends the next queries, and finishes the audit when all keys are done.
+func (a *audit) advance(e env.Env) {
+	a.lookup.advance(e)
+	if a.lookup.running() && a.lookup.done() {
+		a.finish(e)
+	}
+}
+
+// finish ends the audit and posts the results gathered so far.
+func (a *audit) finish(e env.Env) {
+	m := &env.Surveyed{Survey: a.survey, Roots: make([]env.Surrounding, a.l.cfg.Roots)}
+	a.l.endTask(e, a.call)
+	if a.lookup != nil {
+		for salt := range m.Roots {
+			m.Roots[salt].Digits = a.l.cfg.Space.Digits()
+		}
+		for _, k := range a.lookup.keys {
+			a.summarize(k, &m.Roots[k.salt])
+		}
+		a.lookup.close(e)
+	}
+	e.Post(m)
+}
+
+// summarize lists in r which of the nodes closest to k's key hold the pointer, and, unless enough
+// do, which lack it. It lowers r.Digits to the length of the key prefix for which the result holds.
+func (a *audit) summarize(k *keyLookup, r *env.Surrounding) {
+	rank := 0
+	for _, id := range k.candidates {
+		if !a.lookup.unresponsive[id] {
+			rank++
+			if rank == defaultClosest { // later candidates share no longer prefix with the key
+				r.Digits = min(r.Digits, a.l.cfg.Space.CommonPrefix(id, k.key)+1)
+			}
+		}
+		c := k.contacts[id]
+		if c == nil || !c.responded {
+			continue
+		}
+		if c.match {
+			r.Have = append(r.Have, id)
+		} else if len(r.Lack) < defaultClosest {
+			r.Lack = append(r.Lack, id)
+		}
+	}
+	if len(r.Have) >= minHolders {
+		r.Lack = nil
+	}
+}

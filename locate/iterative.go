@@ -1,0 +1,318 @@
+package locate
+
+import (
+	"math"
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// Directory provides the known members of the overlay, as starting points for iterative lookups.
+type Directory interface {
+	// Nearest returns the known members closest to key, including this node, up to the given number.
+	Nearest(key idspace.ID, most int) []idspace.ID
+	// Record returns the signed record of a node, or nil if the node is unknown.
+	Record(id idspace.ID) *wire.SignedRecord
+	// Learn adds the node records that a peer has returned, and returns the IDs of these nodes.
+	Learn(e env.Env, named []*wire.SignedRecord) []idspace.ID
+	// Doubts reports whether the node root is implausible as the root of key.
+	Doubts(e env.Env, root, key idspace.ID) bool
+	// PutBack reports that a node did not respond in time.
+	PutBack(id idspace.ID)
+	// Spacing returns the mean distance between adjacent nodes, in units of 2^-64 of the ring.
+	Spacing() float64
+}
+
+const (
+	// defaultClosest is the usual number of nodes closest to a key that must respond: the root, its
+	// two successors, and one more.
+	defaultClosest = 4
+	// maxQueries is the maximum number of candidates queried for one key.
+	maxQueries = 12
+	// maxCandidates is the maximum number of candidates kept for one key.
+	maxCandidates = 32
+	// maxSpread is the greatest plausible distance from a key to its fourth-closest node, as a
+	// multiple of the mean node spacing. Among all nodes, one key in twenty exceeds it. Among a
+	// colluding quarter of the nodes, almost every key does.
+	maxSpread = 7.75
+	// maxIterative is the number of running iterative lookups at which optional ones are skipped,
+	// because each of them opens connections. Further object lookups trust the roots' replies.
+	maxIterative = 64
+)
+
+// iterativeLookup finds the nodes closest to one or more keys by querying nodes directly. Unlike a
+// routed request, a direct query cannot be dropped or answered by a malicious node on the path.
+//
+// For each key, the lookup starts with the closest nodes in the Directory, and continues with the
+// nodes that they return. A key is done when the closest few nodes have responded and are plausibly
+// close for the size of the overlay, or when no candidate is left to query.
+//
+// The owner adds keys, calls advance to send queries, and must call close in the end. The lookup
+// has no deadline of its own.
+type iterativeLookup struct {
+	iterativeConfig
+	l            *Locator
+	keys         []*keyLookup
+	calls        []env.Call          // all queries sent, for cleanup
+	unresponsive map[idspace.ID]bool // nodes whose query for any key has timed out
+	closed       bool
+}
+
+// iterativeConfig holds the parameters and callbacks of an iterativeLookup.
+type iterativeConfig struct {
+	// request supplies the object, replica limit and deadline that each query carries.
+	request *env.LocateRequest
+	// closest is the number of nodes closest to each key that must respond.
+	closest int
+	// enoughMatches, if positive, ends the search for a key as soon as this many of the closest
+	// nodes are marked with contact.match.
+	enoughMatches int
+
+	// onResponse handles the response r, with decoded body m, from the node c. It may set c.match
+	// and c.unsure, and may close the lookup. It returns the nodes to add as candidates.
+	onResponse func(e env.Env, c *contact, r *wire.Routed, m *wire.LocateReply) []idspace.ID
+	// onProgress is called after each response and each timeout. It should call advance, and then
+	// check whether the lookup is done.
+	onProgress func(e env.Env)
+
+	// paused, if set, reports whether no new queries may be sent for now.
+	paused func() bool
+	// parallelism, if set, returns the number of concurrent queries per key. The default is 1.
+	parallelism func() int
+	// keepOpen, if set, reports whether keys must not be marked as done yet.
+	keepOpen func() bool
+}
+
+// keyLookup is the state of an iterative lookup for one key.
+type keyLookup struct {
+	key        idspace.ID
+	salt       int                     // sent with each query
+	candidates []idspace.ID            // sorted by distance to key, closest first
+	contacts   map[idspace.ID]*contact // the nodes queried so far, and this node
+	queries    int                     // number of queries counted against maxQueries
+
+	done       bool
+	almostDone bool // exactly one more response is needed
+	conclusive bool // the closest nodes were found, and the closest responder is not unsure
+}
+
+// contact is the state of the latest query to one node about one key.
+type contact struct {
+	id         idspace.ID
+	responded  bool
+	unsure     bool         // the node may have missed a pointer
+	listsNodes bool         // the response lists nodes, which those of the first release do not
+	referrals  []idspace.ID // the candidates taken from the response, closest first
+	match      bool         // the response counts toward iterativeConfig.enoughMatches
+}
+
+// iterativeQuery identifies a query in flight of an iterative lookup.
+type iterativeQuery struct {
+	lookup *iterativeLookup
+	key    *keyLookup
+	to     idspace.ID
+}
+
+// mayIterate reports whether an optional iterative lookup may start now.
+func (l *Locator) mayIterate() bool { return !l.cfg.Trusting && l.iterating < maxIterative }
+
+// newIterativeLookup returns an iterative lookup without keys.
+func (l *Locator) newIterativeLookup(cfg iterativeConfig) *iterativeLookup {
+	l.iterating++
+	return &iterativeLookup{iterativeConfig: cfg, l: l, unresponsive: make(map[idspace.ID]bool)}
+}
+
+// addKey adds a key to search for. This node counts as having responded already.
+func (it *iterativeLookup) addKey(e env.Env, key idspace.ID, salt int) *keyLookup {
+	l := it.l
+	self := &contact{id: l.cfg.Self, responded: true, listsNodes: true, unsure: l.mayMissPointers(e, key[:])}
+	k := &keyLookup{
+		key: key, salt: salt, candidates: l.Directory.Nearest(key, maxCandidates/2),
+		contacts: map[idspace.ID]*contact{self.id: self},
+	}
+	it.keys = append(it.keys, k)
+	return k
+}
+
+// close abandons all queries in flight. No callback is called afterwards.
+func (it *iterativeLookup) close(e env.Env) {
+	it.closed = true
+	it.l.iterating--
+	for _, call := range it.calls {
+		delete(it.l.iterativeQueries, call)
+		it.l.stopTimer(e, timerStep, call)
+	}
+}
+
+// running reports whether the lookup may send queries.
+func (it *iterativeLookup) running() bool { return !it.closed && (it.paused == nil || !it.paused()) }
+
+// done reports whether all keys are done.
+func (it *iterativeLookup) done() bool {
+	return !slices.ContainsFunc(it.keys, func(k *keyLookup) bool { return !k.done })
+}
+
+// advance sends the next queries for all keys, and marks the keys that need no more as done.
+func (it *iterativeLookup) advance(e env.Env) {
+	for _, k := range it.keys {
+		for it.running() && !k.done {
+			next, ok := it.nextCandidate(k)
+			if !ok {
+				break
+			}
+			k.queries++
+			it.query(e, k, next, k.key)
+		}
+	}
+}
+
+// nextCandidate returns the closest candidate of k that should be queried now, if there is one.
+// Otherwise k is waiting for responses, or nextCandidate marks it as done.
+func (it *iterativeLookup) nextCandidate(k *keyLookup) (next idspace.ID, ok bool) {
+	parallelism := 1
+	if it.parallelism != nil {
+		parallelism = it.parallelism()
+	}
+	k.almostDone = false
+	responded, matches, timedOut, inFlight := 0, 0, 0, 0
+	for _, id := range k.candidates {
+		switch c := k.contacts[id]; {
+		case c != nil && c.responded:
+			responded++
+			if c.match {
+				matches++
+			}
+		case it.unresponsive[id]:
+			timedOut++
+			continue
+		case c == nil && k.queries < maxQueries:
+			return id, true
+		case c == nil:
+			continue
+		default:
+			inFlight++
+			if inFlight == parallelism {
+				return next, false
+			}
+		}
+
+		rank := responded + inFlight
+		matched := it.enoughMatches > 0 && matches == it.enoughMatches
+		if matched || rank >= it.closest && !it.isTooFar(k.key, id, rank) {
+			k.almostDone = inFlight == 1
+			if inFlight == 0 || matched {
+				it.finishKey(k, matched || responded > timedOut)
+			}
+			return next, false
+		}
+	}
+	if inFlight == 0 {
+		// No candidate is left. Unless most of the overlay has responded, this node is partitioned
+		// or the responders have withheld nodes.
+		it.finishKey(k, it.isMajority(responded))
+	}
+	return next, false
+}
+
+// finishKey marks k as done, unless the owner keeps it open. foundClosest tells whether the
+// responders can be taken for the nodes closest to the key.
+func (it *iterativeLookup) finishKey(k *keyLookup, foundClosest bool) {
+	if it.keepOpen != nil && it.keepOpen() {
+		return
+	}
+	k.done, k.conclusive = true, foundClosest && !k.closestIsUnsure()
+}
+
+// closestIsUnsure reports whether the closest responder may have missed a pointer. It also returns
+// true if no candidate has responded.
+func (k *keyLookup) closestIsUnsure() bool {
+	for _, id := range k.candidates {
+		if c := k.contacts[id]; c != nil && c.responded {
+			return c.unsure
+		}
+	}
+	return true
+}
+
+// isTooFar reports whether node id is implausibly far from key to be its rank-th closest node.
+func (it *iterativeLookup) isTooFar(key, id idspace.ID, rank int) bool {
+	distance := float64(it.l.cfg.Space.Delta(&id, &key))
+	return distance > maxSpread*it.l.Directory.Spacing()*float64(rank)/defaultClosest
+}
+
+// isMajority reports whether n nodes are more than half of the overlay's estimated size.
+func (it *iterativeLookup) isMajority(n int) bool {
+	return float64(n)*it.l.Directory.Spacing() > math.Pow(2, 63)
+}
+
+// query asks the node to for its pointers and for the nodes closest to target, which is normally
+// k.key. The response is recorded in k. The owner may call query to contact additional nodes.
+func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID) {
+	l, call := it.l, env.Call(e.Rand().Uint64())
+	k.contacts[to] = &contact{id: to}
+	it.calls = append(it.calls, call)
+	l.iterativeQueries[call] = iterativeQuery{lookup: it, key: k, to: to}
+	l.setTimer(e, timerStep, call, e.Now().Add(l.cfg.Probe))
+	m := &wire.Locate{Salt: uint32(k.salt), Here: true, Nearest: uint32(it.closest)}
+	l.Router.RouteVia(e, l.newQuery(e, it.request, call, target, m), to)
+}
+
+// onReply handles the reply r to q, with decoded body m.
+func (q iterativeQuery) onReply(e env.Env, r *wire.Routed, m *wire.LocateReply) {
+	if path := via(r); len(path) != 1 || path[0] != q.to {
+		return // only the queried node itself may respond
+	}
+	it, call := q.lookup, env.Call(r.Call)
+	delete(it.l.iterativeQueries, call)
+	it.l.stopTimer(e, timerStep, call)
+	delete(it.unresponsive, q.to)
+
+	c := q.key.contacts[q.to]
+	c.responded, c.unsure, c.listsNodes = true, m.Unsure, len(m.Nearest) > 0
+	c.referrals = it.onResponse(e, c, r, m)
+	if it.closed {
+		return
+	}
+	it.addCandidates(q.key, c.referrals)
+	it.onProgress(e)
+}
+
+// onTimeout continues the lookup without the queried node. A late response is still accepted.
+func (q iterativeQuery) onTimeout(e env.Env) {
+	it := q.lookup
+	it.unresponsive[q.to] = true
+	it.l.Directory.PutBack(q.to)
+	it.onProgress(e)
+}
+
+// addCandidates merges ids into the candidates of k, and keeps the closest maxCandidates.
+func (it *iterativeLookup) addCandidates(k *keyLookup, ids []idspace.ID) {
+	byDistance := func(a, b idspace.ID) int {
+		switch {
+		case a == b:
+			return 0
+		case it.l.cfg.Space.Closer(a, b, k.key):
+			return -1
+		}
+		return 1
+	}
+	for _, id := range ids {
+		if i, known := slices.BinarySearchFunc(k.candidates, id, byDistance); !known {
+			k.candidates = slices.Insert(k.candidates, i, id)
+		}
+	}
+	k.candidates = k.candidates[:min(len(k.candidates), maxCandidates)]
+}
+
+// memberIDs returns the IDs of the members of this network among records. It does not add them to
+// the Directory, because a malicious node can invent any number of nodes.
+func (l *Locator) memberIDs(records []*wire.SignedRecord) (ids []idspace.ID) {
+	for _, r := range records {
+		if node, err := r.Node(); err == nil && !node.Client && node.Network == l.cfg.Network {
+			ids = append(ids, l.cfg.Space.Truncate(node.ID()))
+		}
+	}
+	return ids
+}
