@@ -12,18 +12,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// A batch has no requests of its own. Package placement brings its objects to their roots, and says
-// of each object and root whether it has arrived.
+// A batch is not sent in routed requests. Package placement forwards its objects to their roots,
+// and reports for each object and root whether the pointer has arrived.
 
 const (
-	minBatch       = 32   // objects of which it is worth while to make a batch
-	republishBatch = 1000 // objects of a batch made on the node's only thread: that takes some milliseconds
-	maxBatches     = 4    // under way when another batch is published again
+	minBatch       = 32   // minimum number of objects for which a batch is worthwhile
+	maxRebuildSize = 1000 // maximum size of a batch built on the event loop, which takes milliseconds
+	maxBatches     = 4    // number of batches in flight at which rebuilding is postponed
 )
 
-// beginBatch signs a record of many objects and has package placement place them. Publications of
-// single objects that say the opposite are overtaken. One that says the same goes on: it rises
-// above the batch where it meets it.
+// beginBatch signs a record for many objects and passes it to package placement. It supersedes the
+// running single-object publications of the opposite kind (publish versus withdraw). One of the
+// same kind continues, and raises its sequence if it encounters the batch's higher one.
 func (p *Publisher) beginBatch(e env.Env, pub *publication, part *batch.Part, until mono.Time) *pointers.Batch {
 	p.begin(pub)
 	rec := p.record(pub)
@@ -35,21 +35,22 @@ func (p *Publisher) beginBatch(e env.Env, pub *publication, part *batch.Part, un
 		pub.index[guid] = int32(i)
 		key := pub.key(guid)
 		if old := p.singles[key]; old != nil && old.withdrawn != pub.withdrawn {
-			p.overtake(e, old)
+			p.supersede(e, old)
 		}
 		if o := p.Served.Find(key); o != nil && !pub.withdrawn {
-			pub.answers[i].object = o
+			pub.tallies[i].object = o
 			p.Served.PutUnder(o, served)
 		}
 	}
-	if p.batches[pub.sequence.Counter] = pub; !pub.withdrawn {
+	p.batches[pub.sequence.Counter] = pub
+	if !pub.withdrawn {
 		pub.served = served
 	}
 	p.Placement.Serve(e, pub.sequence.Counter, signed, part, until)
 	return served
 }
 
-// build makes a batch of objects that were in one before, so that nothing can be wrong with them.
+// build builds a batch from objects that were already in a valid batch, so it cannot fail.
 func (p *Publisher) build(guids []idspace.ID) *batch.Part {
 	part, err := batch.Build(p.cfg.Space, guids, p.cfg.Roots)
 	if err != nil {
@@ -58,27 +59,28 @@ func (p *Publisher) build(guids []idspace.ID) *batch.Part {
 	return part
 }
 
-// OnPlaced is told by package placement whether an object of a batch has arrived at one of its
-// roots. The placer is at work then: what follows waits for a timer.
+// OnPlaced records whether an object of a batch has arrived at one of its roots. It is called from
+// within package placement, so any follow-up work is deferred to a timer.
 func (p *Publisher) OnPlaced(e env.Env, counter uint64, guid idspace.ID, placed bool) {
 	pub := p.batches[counter]
 	if pub == nil {
 		return
 	}
-	if p.count(pub, pub.index[guid], placed); pub.undecided == 0 || pub.unanswered == 0 {
+	p.count(pub, pub.index[guid], placed)
+	if pub.undecided == 0 || pub.unanswered == 0 {
 		p.arm(e, timerBatches, e.Now())
 	}
 }
 
-// onBatches settles the batches under way, oldest first.
+// onBatches evaluates the batches in flight, oldest first.
 func (p *Publisher) onBatches(e env.Env) {
 	for _, counter := range slices.Sorted(maps.Keys(p.batches)) {
-		p.settle(e, p.batches[counter])
+		p.evaluate(e, p.batches[counter])
 	}
 }
 
-// addFailures writes into an outcome which objects of a batch too few roots have, and of which the
-// opposite has been asked for since.
+// addFailures lists in o the objects of a batch that too few roots acknowledged (Missing), and
+// those that a later opposite operation has superseded (Overtaken).
 func (p *Publisher) addFailures(pub *publication, o *env.Outcome) {
 	o.Missing = p.missing(pub)
 	for _, guid := range pub.objects {

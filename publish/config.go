@@ -11,35 +11,35 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Config says who publishes, and how. Zero durations and counts mean the default.
+// Config configures a Publisher. Zero durations and counts select the defaults.
 type Config struct {
 	Space      idspace.Space // required
 	Self       idspace.ID    // required
 	Network    string        // required: records of other networks are refused
-	Generation uint64        // this node's generation, the high part of its sequences
-	// Record is this node's own signed node record, which goes with every pointer;
-	// required before anything can be published; env.SelfChanged replaces it.
+	Generation uint64        // this node's generation: the high part of its sequence numbers
+	// Record is this node's signed node record, which accompanies every pointer. It must be set before
+	// anything is published. env.SelfChanged replaces it.
 	Record *wire.SignedRecord
 
-	// FromLastRun are the objects that were published before a restart. They are served from the
-	// start, and their pointers are renewed when they are published again.
-	FromLastRun iter.Seq[pointers.Key] // nil: none
+	// FromLastRun yields the objects that were published before a restart. They are served
+	// immediately, and their pointers are renewed when they are republished.
+	FromLastRun iter.Seq[pointers.Key] // optional
 
-	Roots int // salted roots of an object; default 4
-	Acks  int // roots that must acknowledge; default 3, at most Roots
+	Roots int // salted roots per object; default 4
+	Acks  int // acknowledgements required for success; default 3, at most Roots
 
-	Period   time.Duration // mean time between two signatures of an object; default 30 min
-	Life     time.Duration // life of a record, whole seconds; default 1 h
-	Retry    time.Duration // wait for an acknowledgement before asking again; default 1.5 s
-	GiveUp   time.Duration // how long a publication is retried that no call waits for; default 10 s
-	Leave    time.Duration // longest wait for the roots when this node leaves; default 2 s
-	Trusting bool          // all members are trusted: this node does not look whether its pointers are at their roots
+	Period   time.Duration // mean interval at which an object is republished; default 30 min
+	Life     time.Duration // lifetime of a signed record, in whole seconds; default 1 h
+	Retry    time.Duration // timeout before an unacknowledged request is resent; default 1.5 s
+	GiveUp   time.Duration // timeout of a publication without a caller's deadline; default 10 s
+	Leave    time.Duration // maximum wait for the roots during a graceful leave; default 2 s
+	Trusting bool          // assume that no member is malicious, and run no placement audits
 
-	Portion int // objects published again, or withdrawn, in one step; default 256
-	Window  int // publications under way from which on nothing is published again; default 256
+	Portion int // objects republished or withdrawn per event loop step; default 256
+	Window  int // publications in flight at which republishing pauses; default 256
 }
 
-// Validate names the first field that makes no sense.
+// Validate returns an error that names the first invalid field.
 func (c Config) Validate() error {
 	d := c.withDefaults()
 	switch {

@@ -1,17 +1,18 @@
-// Package publish tells the overlay what this node serves, and what it no longer does (JSAC §III-B,
-// Fig. 2). As a hop of other nodes' publications it hands what passes to package placement.
+// Package publish announces the objects that this node serves, and withdraws them (JSAC §III-B,
+// Fig. 2). It also passes the pointers in other nodes' publish requests to package placement.
 //
-// A publication is a signed record about one object or many. Each object has several roots, one for
-// each of its salted keys, and is published once Acks of them have it. A
-// withdrawal goes the same way and leaves tombstones. From then on package placement keeps pointers
-// where they belong; this package only signs again before a signature runs out.
+// A publication is a signed record about one object or a batch of objects. Each object has one root
+// per salted key, and counts as published once Config.Acks of these roots have stored its pointer.
+// A withdrawal takes the same paths and stores tombstones. After that, package placement maintains
+// the pointers, and this package only re-signs records before they expire (republish.go).
 //
-// The life of a publication is in publication.go. What differs between one object and many is in
-// requests.go and batch.go. Calls that wait for the outcome are in waiters.go.
+// publication.go has the life cycle of a publication. requests.go and batch.go have the parts
+// specific to single objects and to batches, and waiters.go tracks the calls that wait for a
+// result. audit.go and samples.go verify that pointers have really been stored.
 //
-// Invariants: a sequence is never used twice; every call ends exactly once; every request under way
-// has a timer. The router may answer a request before Route returns: loops that send requests check
-// that their publication is still the current one.
+// Invariants: a sequence number is never used twice; every call ends exactly once; every request in
+// flight has a timer. The router may deliver a reply before Route returns, so loops that send
+// requests check that their publication is still the current one.
 //
 // Layer 5: imports routing's upcall, placement and pointers; package node wires it. It is the only
 // writer of pointers.Served.

@@ -10,8 +10,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// FuzzPublish gives a holder bodies that decoded, from a peer that means no good: no
-// panic, and the tables stay right.
+// FuzzPublish feeds arbitrary requests and replies to a Publisher. It must not panic, and its store
+// must stay consistent.
 func FuzzPublish(f *testing.F) {
 	guid, server := idspace.Hash([]byte("x")), idspace.Hash([]byte("s1"))
 	key := idspace.Hex.Salted(guid, 1, 4)
@@ -28,9 +28,9 @@ func FuzzPublish(f *testing.F) {
 	f.Add(good, key[:], uint64(1), []byte{}, int32(99), int32(1<<30), uint32(1))
 	f.Fuzz(func(t *testing.T, body, key []byte, spent uint64, reply []byte, why, limit int32, again uint32) {
 		if len(key) != idspace.Size {
-			return // the codec has seen to that
+			return // the wire codec rejects such keys
 		}
-		s := newStory(t)
+		s := newHarness(t)
 		s.router.Arrive(s.env, "a", &wire.Routed{
 			Call: 1, Key: key, BodyKind: wire.BodyKind_BODY_PUBLISH, Body: body, Path: server[:], SpentUs: spent,
 		})
@@ -40,13 +40,13 @@ func FuzzPublish(f *testing.F) {
 				Body: reply, Refusal: wire.Refusal(why), Limit: wire.Limit(limit), RetryAfterMs: again,
 			}, server)
 		}
-		s.pass(2 * time.Minute)
+		s.advance(2 * time.Minute)
 		if err := s.store.Check(); err != nil {
 			t.Fatal(err)
 		}
 	})
 }
 
-func publishRequest(s *story) *env.PublishRequest {
+func publishRequest(s *harness) *env.PublishRequest {
 	return &env.PublishRequest{Call: 1, GUID: s.object("x"), App: "app"}
 }

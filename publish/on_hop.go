@@ -13,7 +13,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// OnHop stores the pointer that a publish request brings (JSAC Fig. 2). The root also answers it.
+// OnHop stores the pointer carried by a publish request (JSAC Fig. 2). If this node is the root, it
+// also replies.
 func (p *Publisher) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
 	result, err := p.deposit(e, r, at)
 	if err != nil {
@@ -26,29 +27,30 @@ func (p *Publisher) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verd
 	}
 	switch {
 	case result.Kind == pointers.Older:
-		// Its server must know, or it would take the older record for placed.
+		// Reply with the newer stored sequence, so that the server does not assume that its older record
+		// was stored.
 		p.acknowledge(e, r, result.Pointer.Sequence())
 	case !at.Root:
-		return routing.Continue // a hop that is full does not stand in the way
+		return routing.Continue // forward even if this hop's store is full
 	case result.Kind == pointers.Ignored:
 		e.Emit(&env.Dropped{Why: "publish: run out", Peer: at.From})
 		p.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_INVALID)
 	case result.Kind == pointers.Full:
-		p.Router.Decline(e, r, result.Limit, p.roomIn(e, result.Limit))
+		p.Router.Decline(e, r, result.Limit, p.estimateRetryAfter(e, result.Limit))
 	case result.Kind == pointers.NotHeld:
 		p.acknowledge(e, r, pointers.Sequence{})
 	case result.Pointer.State == pointers.Withdrawn && len(p.held) < maxHeld && !p.Placement.Settled(e, result.Pointer):
-		p.held = append(p.held, withdrawal{r, result.Pointer})
+		p.held = append(p.held, heldWithdrawal{r, result.Pointer})
 	default:
 		p.acknowledge(e, r, result.Pointer.Sequence())
 	}
 	return routing.Consumed
 }
 
-// roomIn estimates when there will be room for a refused pointer, 0 if that is unknown. Pointers
-// only run out when their server has fallen silent. The time is random, so that not all refused
-// servers come back at once.
-func (p *Publisher) roomIn(e env.Env, limit wire.Limit) time.Duration {
+// estimateRetryAfter estimates when the store will have capacity for a refused pointer, or returns
+// 0 if that is unknown. Pointers expire only if their server has become unresponsive. The result is
+// jittered, so that refused servers do not all retry together.
+func (p *Publisher) estimateRetryAfter(e env.Env, limit wire.Limit) time.Duration {
 	at, ok := p.Store.NextDeadline(e.Now().Add(lease.Life - 2*lease.Period))
 	if !ok || limit == wire.Limit_LIMIT_SERVER || limit == wire.Limit_LIMIT_OBJECT {
 		return 0
@@ -57,34 +59,37 @@ func (p *Publisher) roomIn(e env.Env, limit wire.Limit) time.Duration {
 	return wait + p.random(e, wait/2)
 }
 
-// withdrawal is a request that this root has not answered yet, because holders of copies do not
-// know of it: a lookup may meet one of them before it comes here.
-type withdrawal struct {
+// heldWithdrawal is a withdrawal request whose acknowledgement this root delays until the holders
+// of the pointer's copies have the tombstone. Until then a lookup could still find one of the
+// copies.
+type heldWithdrawal struct {
 	request *wire.Routed
 	pointer *pointers.Pointer
 }
 
-// maxHeld bounds how many wait at once. The others are acknowledged as they come.
+// maxHeld limits the number of held withdrawals. Beyond it, withdrawals are acknowledged
+// immediately.
 const maxHeld = 1024
 
-// OnSettled acknowledges a withdrawal that all holders of copies know of. If it is this node's own,
-// it may be complete now.
+// OnSettled handles the news that all holders of a pointer's copies have its tombstone. It
+// acknowledges the held requests for that pointer. If the withdrawal is this node's own, it may now
+// be complete.
 func (p *Publisher) OnSettled(e env.Env, m *env.Settled) {
 	key := pointers.Key{GUID: m.GUID, App: m.App}
-	var known []withdrawal
-	p.held = slices.DeleteFunc(p.held, func(w withdrawal) bool {
+	var settled []heldWithdrawal
+	p.held = slices.DeleteFunc(p.held, func(w heldWithdrawal) bool {
 		is := w.pointer.Key() == key && w.pointer.Server.ID == m.Server
 		if is {
-			known = append(known, w)
+			settled = append(settled, w)
 		}
 		return is
 	})
-	for _, w := range known {
+	for _, w := range settled {
 		p.acknowledge(e, w.request, w.pointer.Sequence())
 	}
 	if pub := p.singles[key]; pub != nil && m.Server == p.cfg.Self {
-		pub.known = true
-		p.settle(e, pub)
+		pub.settled = true
+		p.evaluate(e, pub)
 	}
 }
 
@@ -94,9 +99,8 @@ func (p *Publisher) acknowledge(e env.Env, r *wire.Routed, held pointers.Sequenc
 	}), wire.Refusal_REFUSAL_NONE)
 }
 
-// deposit hands what a publish request brings to package placement. The signatures of both records
-// were checked when the message arrived, and that the pointer is signed by the server that it
-// names.
+// deposit passes the pointer in a publish request to package placement. When the message arrived,
+// the host verified the signatures of both records, and that the pointer's signer is its server.
 func (p *Publisher) deposit(e env.Env, r *wire.Routed, at routing.At) (pointers.Result, error) {
 	m, err := wire.Unpack(r.Body, new(wire.Publish))
 	if err != nil {
@@ -117,5 +121,5 @@ func (p *Publisher) deposit(e env.Env, r *wire.Routed, at routing.At) (pointers.
 	return p.Placement.Arrive(e, placement.Arrival{Publish: m, From: at.From, Next: next, Latency: spent})
 }
 
-// maxSpent bounds what a request may claim to have spent, in microseconds.
+// maxSpent caps the path latency that a request can claim, in microseconds.
 const maxSpent = uint64(time.Hour / time.Microsecond)

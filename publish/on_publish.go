@@ -9,16 +9,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// OnPublish begins to serve an object (JSAC §III-A: PublishObject). If the first publication fails
-// it is served no longer, unless one root has it and the others may only be late.
+// OnPublish starts serving an object and publishes it (JSAC §III-A: PublishObject). If the first
+// publication fails, the object is withdrawn again, unless one root has acknowledged it and the
+// others may just be slow.
 func (p *Publisher) OnPublish(e env.Env, m *env.PublishRequest) {
 	key := pointers.Key{GUID: m.GUID, App: m.App}
-	if !p.accepts(e, m.Call, key) {
+	if !p.checkCall(e, m.Call, key) {
 		return
 	}
 	o := p.Served.Add(key)
 	if o == nil {
-		p.refuse(e, m.Call)
+		p.refuseOverLimit(e, m.Call)
 		return
 	}
 	p.schedule(e, p.Served.SignAlone(o), p.firstPeriod(e))
@@ -27,11 +28,12 @@ func (p *Publisher) OnPublish(e env.Env, m *env.PublishRequest) {
 	p.beginSingle(e, key, &publication{waiters: []*waiter{w}})
 }
 
-// OnUnpublish takes an object back (JSAC §III-A: UnpublishObject): it is served no longer from now
-// on, and a tombstone takes the paths of its pointers. It may have been published before a restart.
+// OnUnpublish withdraws an object (JSAC §III-A: UnpublishObject). The node stops serving it
+// immediately, and sends a tombstone along the paths of its pointers. The object may have been
+// published before a restart.
 func (p *Publisher) OnUnpublish(e env.Env, m *env.UnpublishRequest) {
 	key := pointers.Key{GUID: m.GUID, App: m.App}
-	if !p.accepts(e, m.Call, key) {
+	if !p.checkCall(e, m.Call, key) {
 		return
 	}
 	p.Served.Remove(key)
@@ -39,8 +41,9 @@ func (p *Publisher) OnUnpublish(e env.Env, m *env.UnpublishRequest) {
 	p.beginSingle(e, key, &publication{withdrawn: true, waiters: []*waiter{w}})
 }
 
-// OnPublishBatch begins to serve the objects of a batch. The outcome lists those that too few roots
-// have: they are served on until the deadline, and the caller publishes them again one by one.
+// OnPublishBatch starts serving the objects of a batch and publishes them. The outcome lists the
+// objects that too few roots acknowledged. These are still served until the deadline, so that the
+// caller can republish them individually.
 func (p *Publisher) OnPublishBatch(e env.Env, m *env.PublishBatchRequest) {
 	pub := &publication{app: m.App, objects: objectsOf(m.Part)}
 	fresh := 0
@@ -49,11 +52,11 @@ func (p *Publisher) OnPublishBatch(e env.Env, m *env.PublishBatchRequest) {
 			fresh++
 		}
 	}
-	switch {
-	case !p.accepts(e, m.Call, pointers.Key{App: m.App}), !p.member(e, m.Call):
+	if !p.checkCall(e, m.Call, pointers.Key{App: m.App}) || !p.checkMember(e, m.Call) {
 		return
-	case p.Served.Room() < fresh:
-		p.refuse(e, m.Call)
+	}
+	if p.Served.Room() < fresh {
+		p.refuseOverLimit(e, m.Call)
 		return
 	}
 	in := p.firstPeriod(e)
@@ -64,19 +67,19 @@ func (p *Publisher) OnPublishBatch(e env.Env, m *env.PublishBatchRequest) {
 	p.awaitBatch(e, pub, m.Call, m.Deadline)
 }
 
-// OnUnpublishBatch takes many objects back, whatever they were published with. The outcome lists
-// those that too few roots are known to have forgotten.
+// OnUnpublishBatch withdraws many objects, however they were published. The outcome lists the
+// objects whose withdrawal too few roots acknowledged.
 func (p *Publisher) OnUnpublishBatch(e env.Env, m *env.UnpublishBatchRequest) {
-	if !p.accepts(e, m.Call, pointers.Key{App: m.App}) {
+	if !p.checkCall(e, m.Call, pointers.Key{App: m.App}) {
 		return
 	}
 	pub := &publication{app: m.App, objects: objectsOf(m.Part), withdrawn: true}
 	for _, guid := range pub.objects {
 		p.Served.Remove(pub.key(guid))
 	}
-	joined := p.member(e, m.Call)
+	joined := p.checkMember(e, m.Call)
 	p.beginBatch(e, pub, m.Part, p.deadline(e, m.Deadline))
-	if joined { // otherwise the caller has its answer, and the roots hear of it when this node is back
+	if joined { // otherwise the call has failed; the roots learn after a rejoin
 		p.awaitBatch(e, pub, m.Call, m.Deadline)
 	}
 }
@@ -91,8 +94,8 @@ func objectsOf(part *batch.Part) (guids []idspace.ID) {
 	return guids
 }
 
-// accepts reports whether this node can serve what a call asks for; if not the call is answered.
-func (p *Publisher) accepts(e env.Env, call env.Call, key pointers.Key) bool {
+// checkCall reports whether this node can accept a call for key. If not, it fails the call.
+func (p *Publisher) checkCall(e env.Env, call env.Call, key pointers.Key) bool {
 	switch {
 	case p.left || p.leaving != nil:
 		e.Deliver(&env.Outcome{Call: call, Status: env.NotJoined})
@@ -104,26 +107,26 @@ func (p *Publisher) accepts(e env.Env, call env.Call, key pointers.Key) bool {
 	return false
 }
 
-// member reports whether this node is one; if not a call that needs that is answered.
-func (p *Publisher) member(e env.Env, call env.Call) bool {
+// checkMember reports whether this node is a member. If not, it fails the call.
+func (p *Publisher) checkMember(e env.Env, call env.Call) bool {
 	if !p.Router.Active() {
 		e.Deliver(&env.Outcome{Call: call, Status: env.NotJoined})
 	}
 	return p.Router.Active()
 }
 
-// refuse answers a call that would have this node serve more objects than it may.
-func (p *Publisher) refuse(e env.Env, call env.Call) {
+// refuseOverLimit fails a call that would exceed the limit on served objects.
+func (p *Publisher) refuseOverLimit(e env.Env, call env.Call) {
 	e.Deliver(&env.Outcome{Call: call, Status: env.Limit, Refused: []env.Refused{{By: p.cfg.Self, Limit: env.LimitServed}}})
 }
 
-// firstPeriod is the time until an object is published for the second time. It is shorter than
-// later ones, and random, so that objects that were published together do not stay together.
+// firstPeriod returns the delay before an object is first republished. It is shorter than later
+// periods and widely randomized, to spread out objects that were published together.
 func (p *Publisher) firstPeriod(e env.Env) time.Duration {
 	return p.cfg.Period/2 + p.random(e, p.cfg.Period/2)
 }
 
-// random draws a duration from 0 to d.
+// random returns a uniformly random duration in [0, d].
 func (p *Publisher) random(e env.Env, d time.Duration) time.Duration {
 	return time.Duration(e.Rand().Int64N(int64(d) + 1))
 }

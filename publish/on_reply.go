@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnReply takes a root's acknowledgement of a request, or why it refuses.
+// OnReply handles a root's acknowledgement or refusal of a publish request.
 func (p *Publisher) OnReply(e env.Env, r *wire.Routed) {
 	call := env.Call(r.Call)
 	a, ok := p.attempts[call]
@@ -19,7 +19,7 @@ func (p *Publisher) OnReply(e env.Env, r *wire.Routed) {
 	}
 	if r.Refusal != wire.Refusal_REFUSAL_NONE && r.Refusal != wire.Refusal_REFUSAL_LIMIT {
 		a.pub.roots[a.salt].invalid = r.Refusal == wire.Refusal_REFUSAL_INVALID
-		return // the attempt stays, and is repeated when it is due
+		return // keep the attempt, so that it is retried on timeout
 	}
 	reply := new(wire.PublishReply)
 	if r.Refusal == wire.Refusal_REFUSAL_NONE {
@@ -29,77 +29,78 @@ func (p *Publisher) OnReply(e env.Env, r *wire.Routed) {
 			return
 		}
 	}
-	p.ended(e, call)
-	if !p.awaits(a) {
+	p.endAttempt(e, call)
+	if !p.needsReply(a) {
 		return
 	}
 	held := pointers.Sequence{Generation: reply.HeldGeneration, Counter: reply.HeldCounter}
 	if held.Above(a.pub.sequence) {
-		p.goAbove(e, a, held)
+		p.republishAbove(e, a, held)
 		return
 	}
-	a.pub.note(e, a.salt, r)
+	a.pub.recordReply(e, a.salt, r)
 	p.count(a.pub, 0, !a.pub.roots[a.salt].refused)
-	p.settle(e, a.pub)
+	p.evaluate(e, a.pub)
 }
 
-// note keeps a root's answer.
-func (pub *publication) note(e env.Env, salt int, r *wire.Routed) {
+// recordReply stores the reply r of the root for salt.
+func (pub *publication) recordReply(e env.Env, salt int, r *wire.Routed) {
 	at := &pub.roots[salt]
-	at.answered, at.way = true, env.Way{Hops: r.Notes, Answered: e.Now()}
+	at.answered, at.trace = true, env.Way{Hops: r.Notes, Answered: e.Now()}
 	if trail := wire.IDs(r.Trail); len(trail) > 0 {
 		at.id = trail[len(trail)-1]
 	}
-	// A root without room for a tombstone has nothing that the tombstone would withdraw. One that has
-	// enough servers of the object makes it found without this one.
+	// Two limit refusals count as success. A root that has no space for a tombstone has no pointer to
+	// withdraw. A root that already has enough servers for the object keeps it findable without this
+	// server.
 	if r.Refusal == wire.Refusal_REFUSAL_LIMIT && !pub.withdrawn && r.Limit != wire.Limit_LIMIT_OBJECT {
 		at.refused, at.limit = true, env.LimitOf(r.Limit)
-		at.again = min(time.Duration(r.RetryAfterMs)*time.Millisecond, maxAgain)
+		at.retryAfter = min(time.Duration(r.RetryAfterMs)*time.Millisecond, maxRetryAfter)
 	}
 }
 
-// maxAgain bounds for how long a peer may put a publisher off.
-const maxAgain = time.Hour
+// maxRetryAfter caps the retry delay that a peer can impose on a publisher.
+const maxRetryAfter = time.Hour
 
-// A node that was restarted with its clock set back meets its own higher sequences. The claim of a
-// root is not signed: what no honest past of this node can explain is not believed, so that a lie
-// cannot use the sequences up.
+// A node restarted with its clock set back may find that roots hold higher sequences of its own. A
+// root's claim is not signed, so claims beyond these bounds are rejected. Otherwise a malicious
+// root could exhaust the sequence space.
 const (
-	maxAhead   = 10 * 365 * 24 * 3600 // generations are seconds
-	maxCounter = 1 << 48
+	maxGenerationAhead = 10 * 365 * 24 * 3600 // ten years; generations are counted in seconds
+	maxCounter         = 1 << 48
 )
 
-// goAbove publishes again under a sequence above the one that a root holds.
-func (p *Publisher) goAbove(e env.Env, a attempt, held pointers.Sequence) {
+// republishAbove restarts a publication with a sequence above held, which a root claims to store.
+func (p *Publisher) republishAbove(e env.Env, a attempt, held pointers.Sequence) {
 	pub := a.pub
-	if pub.raised == maxRaises || held.Generation > p.cfg.Generation+maxAhead || held.Counter > maxCounter {
+	if pub.raised == maxRaises || held.Generation > p.cfg.Generation+maxGenerationAhead || held.Counter > maxCounter {
 		e.Emit(&env.Dropped{Why: "publish: sequence not believed"})
-		p.expect(e, env.Call(e.Rand().Uint64()), a) // it was no acknowledgement: the root is asked again
+		p.awaitReply(e, env.Call(e.Rand().Uint64()), a) // not an acknowledgement, so retry the root on timeout
 		return
 	}
 	if held.Above(p.last) {
-		p.riseTo(held)
+		p.raiseSequence(held)
 	}
 	next := &publication{withdrawn: pub.withdrawn, single: &single{raised: pub.raised + 1}}
 	p.beginSingle(e, pub.key(pub.objects[0]), next)
 }
 
-// OnLost is told that a request could not leave this node. It is repeated when it is due, unless
-// this node is no member: then nothing can be placed.
+// OnLost handles a request that could not be sent. The request is retried on timeout, unless this
+// node is not a member, in which case the publication fails.
 func (p *Publisher) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	a, ok := p.attempts[env.Call(r.Call)]
 	if !ok || why != wire.Refusal_REFUSAL_NOT_JOINED {
 		return
 	}
-	p.ended(e, env.Call(r.Call))
+	p.endAttempt(e, env.Call(r.Call))
 	pub := a.pub
 	key := pub.key(pub.objects[0])
 	if p.singles[key] != pub {
 		return
 	}
-	p.forget(pub)
-	p.parted(e, pub)
-	if o := p.Served.Find(key); o != nil && !pub.withdrawn && o.Sequence() == pub.sequence && !stays(o, env.NotJoined) {
+	p.remove(pub)
+	p.countWithdrawn(e, pub)
+	if o := p.Served.Find(key); o != nil && !pub.withdrawn && o.Sequence() == pub.sequence && !survivesFailure(o, env.NotJoined) {
 		p.Served.Remove(key)
 	}
 	for _, w := range slices.Clone(pub.waiters) {
@@ -107,17 +108,18 @@ func (p *Publisher) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	}
 }
 
-// copiesKnow reports whether all holders of copies that this node has laid beside the paths know of
-// a withdrawal. They need not if this node leaves: it has no time.
-func (p *Publisher) copiesKnow(e env.Env, pub *publication) bool {
-	if !pub.withdrawn || pub.known || pub.farewell != nil {
+// copiesSettled reports whether pub need not wait for the holders of this node's off-path pointer
+// copies. Only a withdrawal waits, until they have its tombstone. A leaving node has no time to
+// wait.
+func (p *Publisher) copiesSettled(e env.Env, pub *publication) bool {
+	if !pub.withdrawn || pub.settled || pub.leave != nil {
 		return true
 	}
 	mine := p.Store.Find(pub.key(pub.objects[0]), p.cfg.Self)
 	return mine == nil || p.Placement.Settled(e, mine)
 }
 
-// invalid counts the roots that do not accept the record.
+// invalid counts the roots that have refused the record as invalid and not accepted it since.
 func (s *single) invalid() (n int) {
 	for _, at := range s.roots {
 		if !at.answered && at.invalid {
@@ -127,14 +129,14 @@ func (s *single) invalid() (n int) {
 	return n
 }
 
-// explainTo writes into an outcome what the roots have said.
-func (s *single) explainTo(w *waiter, o *env.Outcome) {
+// fillOutcome adds the roots' replies to the outcome o for waiter w.
+func (s *single) fillOutcome(w *waiter, o *env.Outcome) {
 	for _, at := range s.roots {
 		if at.answered && !at.refused {
 			o.Placed = append(o.Placed, at.id)
 		}
-		if w.wantsWays() {
-			o.Ways = append(o.Ways, at.way)
+		if w.wantsTraces() {
+			o.Ways = append(o.Ways, at.trace)
 		}
 	}
 	if o.Status == env.Limit {
@@ -142,8 +144,8 @@ func (s *single) explainTo(w *waiter, o *env.Outcome) {
 	}
 }
 
-// refusals lists who has no room. A node that is several roots stands there once, with the soonest
-// time at which it may have room.
+// refusals lists the roots that refused because of a limit. A node that is the root for several
+// salts is listed once per limit, with its shortest retry delay.
 func (s *single) refusals() (all []env.Refused) {
 	for _, at := range s.roots {
 		if !at.refused {
@@ -152,9 +154,9 @@ func (s *single) refusals() (all []env.Refused) {
 		i := slices.IndexFunc(all, func(o env.Refused) bool { return o.By == at.id && o.Limit == at.limit })
 		switch {
 		case i < 0:
-			all = append(all, env.Refused{By: at.id, Limit: at.limit, RetryAfter: at.again})
-		case at.again > 0:
-			all[i].RetryAfter = min(cmp.Or(all[i].RetryAfter, at.again), at.again)
+			all = append(all, env.Refused{By: at.id, Limit: at.limit, RetryAfter: at.retryAfter})
+		case at.retryAfter > 0:
+			all[i].RetryAfter = min(cmp.Or(all[i].RetryAfter, at.retryAfter), at.retryAfter)
 		}
 	}
 	return all

@@ -6,9 +6,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// OnSought publishes an object from before a restart whose turn has not come yet, because somebody
-// looks for it here. It costs one signature and no requests: package placement passes the pointers
-// on.
+// OnSought handles a lookup, seen at this node, for an object that was published before a restart
+// and has not been republished yet. It republishes the object early. This costs one signature and
+// no requests, because package placement forwards the pointers.
 func (p *Publisher) OnSought(e env.Env, key pointers.Key) {
 	o := p.Served.Find(key)
 	if o == nil || o.Signed() || p.leaving != nil || p.left {
@@ -18,5 +18,5 @@ func (p *Publisher) OnSought(e env.Env, key pointers.Key) {
 	p.begin(pub)
 	p.Served.SignAlone(o).Sequence = pub.sequence
 	p.signSingle(e, pub)
-	_ = p.storeHere(e, pub) // it fails if this node has no lease: then nothing else helps either
+	_ = p.storeLocally(e, pub) // fails only without a lease, when nothing can be published anyway
 }

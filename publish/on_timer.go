@@ -7,21 +7,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// The timers of this package.
+// The Publisher's timers. Those before timerKinds have one instance each, managed by arm.
 const (
-	timerRepublish uint8 = iota // something is due to be published again
-	timerFarewell               // the next portion of everything is to be withdrawn
-	timerLeft                   // this node waits no longer for the roots of what it has withdrawn
-	timerBatches                // batches may be settled
-	timerSurvey                 // an object is to be looked after
-	timerSample                 // objects of batches are to be looked for
+	timerRepublish     uint8 = iota // an object is due for republishing
+	timerLeaveChunk                 // withdraw the next chunk of objects during a graceful leave
+	timerLeaveDeadline              // stop waiting for the roots during a graceful leave
+	timerBatches                    // evaluate the batches in flight
+	timerAudit                      // a placement audit is due
+	timerSample                     // a sample audit of a batch is due
 	timerKinds
 
-	timerDeadline // of the call N
-	timerRetry    // the request N was not answered in time
+	timerDeadline // the deadline of call N has passed
+	timerRetry    // request N has timed out
 )
 
-// OnTimer is called with a timer that this machine set.
+// OnTimer handles the expiry of one of the Publisher's timers.
 func (p *Publisher) OnTimer(e env.Env, k env.TimerKey) {
 	if k.What < timerKinds {
 		p.armed[k.What] = 0
@@ -31,24 +31,24 @@ func (p *Publisher) OnTimer(e env.Env, k env.TimerKey) {
 		p.onRetry(e, env.Call(k.N))
 	case timerRepublish:
 		p.onRepublish(e)
-	case timerFarewell:
-		p.onFarewell(e)
-	case timerLeft:
-		p.endFarewell(e)
+	case timerLeaveChunk:
+		p.withdrawNextChunk(e)
+	case timerLeaveDeadline:
+		p.finishLeave(e)
 	case timerBatches:
 		p.onBatches(e)
-	case timerSurvey:
-		p.onSurvey(e)
+	case timerAudit:
+		p.onAuditTimer(e)
 	case timerSample:
 		p.onSample(e)
 	case timerDeadline:
 		p.onDeadline(e, env.Call(k.N))
 	default:
-		panic(fmt.Sprintf("publish: timer %d is not of this package", k.What))
+		panic(fmt.Sprintf("publish: unknown timer %d", k.What))
 	}
 }
 
-// arm sets a timer unless it is set for an earlier time already.
+// arm sets a timer, unless it is already set to fire no later than at.
 func (p *Publisher) arm(e env.Env, what uint8, at mono.Time) {
 	now := e.Now()
 	at = max(at, now)

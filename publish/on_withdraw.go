@@ -10,63 +10,66 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// farewell is the withdrawal of everything that this node serves.
-type farewell struct {
-	keys []pointers.Key // not yet withdrawn, by application
-	open int            // publications that some root has not answered
+// leaveState tracks the withdrawal of all served objects during a graceful leave.
+type leaveState struct {
+	keys []pointers.Key // objects still to withdraw, sorted by application
+	open int            // withdrawals that not all roots have acknowledged
 }
 
-// OnWithdraw withdraws everything because this node leaves (JSAC §III-C.2). It posts Withdrawn when
-// all roots know, or after Leave. Enough of them do not suffice: soon nobody will ask the others
-// again.
+// OnWithdraw withdraws all objects because this node is leaving (JSAC §III-C.2). It posts
+// env.Withdrawn when all roots have acknowledged, or after Config.Leave. It waits for all roots
+// rather than a quorum, because this node will not be there to retry the others.
 func (p *Publisher) OnWithdraw(e env.Env) {
 	if p.leaving != nil {
 		return
 	}
-	p.leaving = &farewell{}
+	p.leaving = &leaveState{}
 	for _, w := range p.batchWaiters() {
 		p.end(e, w, env.NotJoined)
 	}
 	for _, o := range p.Served.Sorted() {
 		if !o.Signed() {
-			p.Served.Remove(o.Key()) // nobody knows of it
+			p.Served.Remove(o.Key()) // not published in this run, so no tombstone is needed
 			continue
 		}
 		p.leaving.keys = append(p.leaving.keys, o.Key())
 	}
 	slices.SortStableFunc(p.leaving.keys, func(a, b pointers.Key) int { return cmp.Compare(a.App, b.App) })
-	p.arm(e, timerLeft, e.Now().Add(p.cfg.Leave))
-	p.onFarewell(e)
+	p.arm(e, timerLeaveDeadline, e.Now().Add(p.cfg.Leave))
+	p.withdrawNextChunk(e)
 }
 
-// onFarewell withdraws the next portion.
-func (p *Publisher) onFarewell(e env.Env) {
+// withdrawNextChunk withdraws the next chunk of objects during a graceful leave.
+func (p *Publisher) withdrawNextChunk(e env.Env) {
 	f := p.leaving
 	if f == nil {
 		return
 	}
 	if !p.withdrawBatch(e, f) {
-		portion := f.keys[:min(len(f.keys), p.cfg.Portion)]
-		f.keys = f.keys[len(portion):]
-		f.open += len(portion)
-		for _, key := range portion {
+		chunk := f.keys[:min(len(f.keys), p.cfg.Portion)]
+		f.keys = f.keys[len(chunk):]
+		f.open += len(chunk)
+		for _, key := range chunk {
 			p.Served.Remove(key)
-			p.beginSingle(e, key, &publication{withdrawn: true, farewell: f})
+			p.beginSingle(e, key, &publication{withdrawn: true, leave: f})
 		}
 	}
+	if p.leaving != f {
+		return // the leave completed synchronously
+	}
 	switch {
-	case p.leaving != f: // it ended within beginSingle
 	case len(f.keys) > 0:
-		p.arm(e, timerFarewell, e.Now().Add(step))
+		p.arm(e, timerLeaveChunk, e.Now().Add(chunkInterval))
 	case f.open == 0:
-		p.endFarewell(e)
+		p.finishLeave(e)
 	}
 }
 
-// withdrawBatch withdraws the next objects as a batch, if enough of them are of one application.
-func (p *Publisher) withdrawBatch(e env.Env, f *farewell) bool {
+// withdrawBatch withdraws the next objects as one batch if at least minBatch of them belong to the
+// same application, and reports whether it did.
+func (p *Publisher) withdrawBatch(e env.Env, f *leaveState) bool {
 	var guids []idspace.ID
-	for _, key := range f.keys[:min(len(f.keys), republishBatch)] {
+	for _, key := range f.keys[:min(len(f.keys), maxRebuildSize)] {
 		if key.App != f.keys[0].App {
 			break
 		}
@@ -77,9 +80,9 @@ func (p *Publisher) withdrawBatch(e env.Env, f *farewell) bool {
 	}
 	part, err := batch.Build(p.cfg.Space, guids, p.cfg.Roots)
 	if err != nil {
-		return false // two of them have one key: they go one by one
+		return false // two objects have the same key; withdraw them individually
 	}
-	pub := &publication{app: f.keys[0].App, objects: guids, withdrawn: true, farewell: f}
+	pub := &publication{app: f.keys[0].App, objects: guids, withdrawn: true, leave: f}
 	f.keys = f.keys[len(guids):]
 	f.open++
 	for _, guid := range guids {
@@ -89,19 +92,22 @@ func (p *Publisher) withdrawBatch(e env.Env, f *farewell) bool {
 	return true
 }
 
-// parted notes that all roots have answered a publication, or that it was given up.
-func (p *Publisher) parted(e env.Env, pub *publication) {
-	f := pub.farewell
+// countWithdrawn updates a graceful leave after pub was acknowledged by all roots or abandoned. It
+// does nothing if pub is not part of the leave.
+func (p *Publisher) countWithdrawn(e env.Env, pub *publication) {
+	f := pub.leave
 	if f == nil || f != p.leaving {
 		return
 	}
-	if f.open--; f.open == 0 && len(f.keys) == 0 {
-		p.endFarewell(e)
+	f.open--
+	if f.open == 0 && len(f.keys) == 0 {
+		p.finishLeave(e)
 	}
 }
 
-// endFarewell reports that everything was withdrawn, as far as there was time.
-func (p *Publisher) endFarewell(e env.Env) {
+// finishLeave ends a graceful leave and posts env.Withdrawn. Objects that could not be withdrawn in
+// time are no longer served.
+func (p *Publisher) finishLeave(e env.Env) {
 	if p.leaving == nil {
 		return
 	}
@@ -109,7 +115,7 @@ func (p *Publisher) endFarewell(e env.Env) {
 		p.Served.Remove(key)
 	}
 	p.leaving, p.left = nil, true
-	p.disarm(e, timerLeft)
-	p.disarm(e, timerFarewell)
+	p.disarm(e, timerLeaveDeadline)
+	p.disarm(e, timerLeaveChunk)
 	e.Post(&env.Withdrawn{})
 }

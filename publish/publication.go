@@ -11,50 +11,51 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// publication is a signed record of this node on its way to the roots of its objects. The record
-// says that this node serves them or, if withdrawn is set, that it no longer does.
+// publication tracks a record signed by this node until the roots of its objects have replied. The
+// record states that this node serves the objects or, if withdrawn is set, no longer does.
 //
-//	begin ──► under way ──► decided: enough roots have each object, ──► answered by all roots:
-//	              │         or too few still can. The caller is told    forgotten
-//	              └──► deadline: the caller is told, and what failed is withdrawn
+//	begin ──► in flight ──► decided: each object has a quorum, ──► all roots have replied:
+//	              │         or can no longer reach one.             state is deleted
+//	              │         The caller is notified
+//	              └──► deadline: the caller is notified, and failed objects are withdrawn
 //
-// A record of one object travels in requests that are routed to its roots, which say why they
-// refuse (requests.go). Many objects share a record, and package placement brings them to their
-// roots (batch.go). The rest is the same for both, and stands here.
+// A single-object record travels in routed requests, and roots can give a reason for refusing it
+// (requests.go). A batch record is forwarded by package placement (batch.go). This file has the
+// logic common to both.
 type publication struct {
 	app       string
 	objects   []idspace.ID
 	withdrawn bool
 	sequence  pointers.Sequence
 	waiters   []*waiter
-	farewell  *farewell       // the withdrawal of everything that it is part of, nil if none
-	served    *pointers.Batch // what this node serves by it; nil if it is no batch, or withdrawn
+	leave     *leaveState     // the graceful leave that this withdrawal is part of, or nil
+	served    *pointers.Batch // the batch being served; nil for single objects and withdrawals
 
-	answers    []answers            // for each of objects
-	index      map[idspace.ID]int32 // of a batch: the place of an object in these
-	undecided  int                  // objects of which the roots' missing answers can still matter
-	unanswered int                  // answers to come: one of each root for each object
+	tallies    []tally              // parallel to objects
+	index      map[idspace.ID]int32 // position of each object in objects; only for batches
+	undecided  int                  // objects whose result still depends on outstanding replies
+	unanswered int                  // outstanding replies, one per root and object
 
-	*single // nil: it is a batch
+	*single // nil for a batch
 }
 
-// answers counts what the roots of an object have said.
-type answers struct {
-	object         *pointers.Object // nil if it is withdrawn
+// tally counts the successful and failed replies of one object's roots.
+type tally struct {
+	object         *pointers.Object // nil for a withdrawal
 	placed, failed int
 }
 
-func (a *answers) decided(roots, acks int) bool { return a.placed >= acks || roots-a.failed < acks }
+func (a *tally) decided(roots, acks int) bool { return a.placed >= acks || roots-a.failed < acks }
 
-// begin gives a publication the next sequence, and expects an answer of each root of each object.
+// begin assigns the next sequence number to pub and initializes its reply counters.
 func (p *Publisher) begin(pub *publication) {
 	p.last.Counter++
 	pub.sequence = p.last
-	pub.answers = make([]answers, len(pub.objects))
+	pub.tallies = make([]tally, len(pub.objects))
 	pub.undecided, pub.unanswered = len(pub.objects), len(pub.objects)*p.cfg.Roots
 }
 
-// record is what a publication signs, but for its objects.
+// record returns the record to sign for pub, without the fields that identify its objects.
 func (p *Publisher) record(pub *publication) *wire.BatchRecord {
 	return &wire.BatchRecord{
 		Network: p.cfg.Network, App: pub.app, Server: p.cfg.Self[:],
@@ -67,14 +68,14 @@ func (p *Publisher) sign(e env.Env, rec *wire.BatchRecord) *wire.SignedRecord {
 	p.Placement.Date(e.Now(), rec)
 	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(rec)
 	if err != nil {
-		panic(fmt.Sprintf("publish: encoding a record: %v", err)) // Key.Valid was asked
+		panic(fmt.Sprintf("publish: encoding a record: %v", err)) // checkCall has validated the key
 	}
 	return e.Sign(wire.BatchKind, payload)
 }
 
-// count takes a root's answer about one of the objects. Settle follows.
+// count records one root's reply about object i of pub. The caller must call evaluate afterwards.
 func (p *Publisher) count(pub *publication, i int32, placed bool) {
-	a := &pub.answers[i]
+	a := &pub.tallies[i]
 	before := a.decided(p.cfg.Roots, p.cfg.Acks)
 	if placed {
 		a.placed++
@@ -91,50 +92,50 @@ func (p *Publisher) count(pub *publication, i int32, placed bool) {
 	}
 }
 
-// settle tells the callers whose question is answered, and forgets a publication when all roots
-// have answered.
-func (p *Publisher) settle(e env.Env, pub *publication) {
+// evaluate notifies the waiters of pub if its result is decided, and deletes pub once all roots
+// have replied.
+func (p *Publisher) evaluate(e env.Env, pub *publication) {
 	all := pub.unanswered == 0
-	if all && pub.single != nil && !p.copiesKnow(e, pub) {
+	if all && pub.single != nil && !p.copiesSettled(e, pub) {
 		return
 	}
 	if all {
-		p.forget(pub)
-		p.parted(e, pub)
+		p.remove(pub)
+		p.countWithdrawn(e, pub)
 	}
 	switch {
 	case all && pub.single != nil:
-		p.surveyIfDoubtful(e, pub)
+		p.auditImplausibleRoots(e, pub)
 	case all && pub.served != nil:
 		p.sampleLater(e, pub.served)
 	}
 	switch {
 	case pub.undecided > 0:
 	case pub.withdrawn && !all:
-		p.hurry(e, pub)
+		p.shortenDeadlines(e, pub)
 	default:
 		for _, w := range slices.Clone(pub.waiters) {
 			if all || !w.explain {
-				p.end(e, w, p.verdict(pub))
+				p.end(e, w, p.status(pub))
 			}
 		}
 	}
 }
 
-// verdict is what the answers come to once they are decided. A batch lists the objects that failed,
-// and is itself no failure.
-func (p *Publisher) verdict(pub *publication) env.Status {
-	if pub.single != nil && pub.answers[0].placed < p.cfg.Acks {
+// status returns the result of a decided publication. A batch always succeeds as a whole; its
+// outcome lists the objects that failed.
+func (p *Publisher) status(pub *publication) env.Status {
+	if pub.single != nil && pub.tallies[0].placed < p.cfg.Acks {
 		return env.Limit
 	}
 	return env.OK
 }
 
-// missing lists the objects that too few roots have, but for those of which the publication is not
-// the last word.
+// missing lists the objects of pub that too few roots have acknowledged, except those superseded by
+// a later opposite operation.
 func (p *Publisher) missing(pub *publication) (missing []idspace.ID) {
 	for i, guid := range pub.objects {
-		if pub.answers[i].placed < p.cfg.Acks && p.Served.Has(pub.key(guid)) != pub.withdrawn {
+		if pub.tallies[i].placed < p.cfg.Acks && p.Served.Has(pub.key(guid)) != pub.withdrawn {
 			missing = append(missing, guid)
 		}
 	}
@@ -145,15 +146,15 @@ func (pub *publication) key(guid idspace.ID) pointers.Key {
 	return pointers.Key{GUID: guid, App: pub.app}
 }
 
-// giveUp withdraws the objects of a failed publication that too few roots have, once nobody waits
-// for it: the callers were told that it failed.
-func (p *Publisher) giveUp(e env.Env, pub *publication, why env.Status) {
+// rollBack withdraws the objects of a failed publication that too few roots have acknowledged,
+// because the callers were told that it failed. It does nothing while other callers still wait.
+func (p *Publisher) rollBack(e env.Env, pub *publication, why env.Status) {
 	if pub.withdrawn || len(pub.waiters) > 0 || p.leaving != nil {
 		return
 	}
 	var failed []idspace.ID
 	for _, guid := range p.missing(pub) {
-		if o := p.Served.Find(pub.key(guid)); o.Sequence() == pub.sequence && !stays(o, why) {
+		if o := p.Served.Find(pub.key(guid)); o.Sequence() == pub.sequence && !survivesFailure(o, why) {
 			p.Served.Remove(o.Key())
 			failed = append(failed, guid)
 		}
@@ -167,27 +168,28 @@ func (p *Publisher) giveUp(e env.Env, pub *publication, why env.Status) {
 	}
 }
 
-// stays reports whether an object is served on though a publication of it has failed. Where one
-// root has it others may follow, unless they have said that they have no room. What was published
-// before a restart has not failed: it is only not placed yet.
-func stays(o *pointers.Object, why env.Status) bool {
+// survivesFailure reports whether o stays served although its publication failed with status why.
+// It does if it was published successfully before, in this run or an earlier one. It also does if
+// one root has acknowledged it, since others may follow, unless they refused because of a limit.
+func survivesFailure(o *pointers.Object, why env.Status) bool {
 	return o.FromLastRun || o.Placed || o.AnyAck && why != env.Limit
 }
 
-// overtake ends a publication because another one says the opposite.
-func (p *Publisher) overtake(e env.Env, old *publication) {
+// supersede ends the publication old because a newer one replaces it, and fails its remaining
+// waiters.
+func (p *Publisher) supersede(e env.Env, old *publication) {
 	why := env.Busy
 	if p.leaving != nil {
 		why = env.NotJoined
 	}
-	p.forget(old)
+	p.remove(old)
 	for _, w := range slices.Clone(old.waiters) {
 		p.end(e, w, why)
 	}
 }
 
-// forget drops a publication: its requests are not repeated.
-func (p *Publisher) forget(pub *publication) {
+// remove deletes pub from the running publications, so that its requests are no longer retried.
+func (p *Publisher) remove(pub *publication) {
 	if pub.single == nil {
 		delete(p.batches, pub.sequence.Counter)
 	} else if key := pub.key(pub.objects[0]); p.singles[key] == pub {

@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// Router is what a Publisher asks of routing.
+// Router is the part of routing.Router that a Publisher uses.
 type Router interface {
 	Route(e env.Env, m *wire.Routed)
 	Answer(e env.Env, request *wire.Routed, body []byte, why wire.Refusal)
@@ -21,7 +21,8 @@ type Router interface {
 	Active() bool
 }
 
-// Placement keeps pointers where they belong, and knows this node's lease.
+// Placement stores and forwards pointers, and manages this node's lease. Package placement
+// implements it.
 type Placement interface {
 	Arrive(e env.Env, a placement.Arrival) (pointers.Result, error)
 	Serve(e env.Env, name uint64, signed *wire.SignedRecord, part *batch.Part, until mono.Time)
@@ -32,39 +33,40 @@ type Placement interface {
 	HasOutposts(key idspace.ID) bool
 }
 
-// Deps are what a Publisher uses of the packages below.
+// Deps holds the dependencies of a Publisher.
 type Deps struct {
 	Router    Router
 	Placement Placement
 	Store     *pointers.Store
 	Served    *pointers.Served
-	Directory Directory // not used if Config.Trusting is set
+	Directory Directory // unused if Config.Trusting is set
 }
 
-// Publisher is the machine. See the package comment.
+// Publisher is the state machine that publishes and withdraws this node's objects. See the package
+// comment.
 type Publisher struct {
 	cfg Config
 	Deps
 
-	last     pointers.Sequence // the last one used; it never goes back
-	least    uint64            // batches of a lower generation are not renewed, but published anew
-	singles  map[pointers.Key]*publication
-	batches  map[uint64]*publication // by the counters of their sequences
-	waiters  map[env.Call]*waiter
-	attempts map[env.Call]attempt // requests that may still be answered
-	held     []withdrawal         // at their root here, to be acknowledged when the holders of copies know
+	last          pointers.Sequence // the last sequence used; never decreases
+	minGeneration uint64            // batches of a lower generation are rebuilt instead of renewed
+	singles       map[pointers.Key]*publication
+	batches       map[uint64]*publication // keyed by sequence counter
+	waiters       map[env.Call]*waiter
+	attempts      map[env.Call]attempt // requests in flight
+	held          []heldWithdrawal     // withdrawals whose acknowledgement this root is delaying
 
-	looks    []look    // at objects, by due, each once
-	nextLook mono.Time // none begins before
+	audits    []scheduledAudit // scheduled audits, sorted by due time; at most one per object
+	nextAudit mono.Time        // earliest start of the next audit
 
-	samplings []*sampling // of batches, the oldest first
-	sampled   int         // objects that are being looked for
-	more      int         // how many are still to be looked for because others were missing
+	samplings       []*sampling // batches to be sampled, oldest first
+	samplesInFlight int         // sample audits in flight
+	extraSamples    int         // additional samples to take because audits found pointers missing
 
-	warned  mono.Time // when an operator was last told that objects are published again too late
-	leaving *farewell
-	// left: everything was withdrawn, until this node has joined again. This is no copy of its phase
-	// (surrogate.Phase): a node that leaves in order to come back soon withdraws nothing.
+	warned  mono.Time // time of the last warning that republishing is behind
+	leaving *leaveState
+	// left is set from the withdrawal of all objects until this node rejoins. It does not duplicate
+	// surrogate.Phase, because a node that leaves only briefly withdraws nothing.
 	left  bool
 	armed [timerKinds]mono.Time
 }
@@ -91,41 +93,41 @@ func New(cfg Config, deps Deps) *Publisher {
 	}
 }
 
-// Outstanding says how many publications are under way, and how many calls wait for one.
+// Outstanding returns the numbers of running publications and of calls waiting for them.
 func (p *Publisher) Outstanding() (publications, calls int) {
 	return len(p.singles) + len(p.batches), len(p.waiters)
 }
 
-// OnSelf takes this node's new record. If its generation has gone up, an earlier life of this node
-// had a higher one: others hold its records and take them for newer. Then everything is published
-// again, above them.
+// OnSelf handles a change of this node's record. A higher generation means that the node has
+// learned of an earlier run with a higher generation, whose records other nodes consider newer. All
+// objects are then republished under the new generation.
 func (p *Publisher) OnSelf(e env.Env, m *env.SelfChanged) {
 	p.cfg.Record = m.Record
 	node, err := m.Record.Node()
 	if err != nil || m.Lease != nil || node.Generation <= p.last.Generation {
-		return // a new lease means that this node has become a client or a member, not that it met an earlier life
+		return // a new lease signals a switch between client and member, not an earlier run
 	}
-	p.least = node.Generation
-	p.riseTo(pointers.Sequence{Generation: node.Generation})
-	var laid []*pointers.Batch
+	p.minGeneration = node.Generation
+	p.raiseSequence(pointers.Sequence{Generation: node.Generation})
+	var batches []*pointers.Batch
 	for _, o := range p.Served.Sorted() {
-		if b := o.Batch(); o.Signed() && (len(laid) == 0 || laid[len(laid)-1] != b) {
-			laid = append(laid, b)
+		if b := o.Batch(); o.Signed() && (len(batches) == 0 || batches[len(batches)-1] != b) {
+			batches = append(batches, b)
 		}
 	}
-	for _, b := range laid {
+	for _, b := range batches {
 		p.schedule(e, b, p.random(e, p.cfg.GiveUp))
 	}
 }
 
-// riseTo has the next sequence be above s. The counter never goes down, because batches under way
-// are told apart by it.
-func (p *Publisher) riseTo(s pointers.Sequence) {
+// raiseSequence ensures that the next sequence is above s. It never lowers the counter, because the
+// counter identifies the batches in flight.
+func (p *Publisher) raiseSequence(s pointers.Sequence) {
 	p.last = pointers.Sequence{Generation: s.Generation, Counter: max(s.Counter, p.last.Counter)}
 }
 
-// OnActivated is told when this node has become a member.
+// OnActivated is called when this node has become a member.
 func (p *Publisher) OnActivated() { p.left = false }
 
-// Withdrawn reports whether everything was withdrawn because this node leaves, or has left.
+// Withdrawn reports whether all objects were withdrawn for a graceful leave.
 func (p *Publisher) Withdrawn() bool { return p.left }

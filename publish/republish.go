@@ -10,11 +10,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// What this node serves is published again under a new signature before the old one runs out. When
-// much is due at once, only a part of it is under way at a time: more would fill the links of this
-// node and of its roots. The rest is late, which operators can see (Late).
+// Served objects are republished with a new signature before the old record expires. If many are
+// due at the same time, the number in flight is limited, to avoid congesting the links of this node
+// and of the roots. The others are delayed, which operators can observe through Late.
 
-// schedule has the objects of a record published again in a while.
+// schedule schedules the objects of b for republishing after the given delay.
 func (p *Publisher) schedule(e env.Env, b *pointers.Batch, in time.Duration) {
 	at := e.Now().Add(in)
 	p.Served.Schedule(b, at)
@@ -22,16 +22,16 @@ func (p *Publisher) schedule(e env.Env, b *pointers.Batch, in time.Duration) {
 }
 
 const (
-	step    = 10 * time.Millisecond  // pause between two portions of long work
-	crowded = 100 * time.Millisecond // pause when there is no room for more publications under way
+	chunkInterval   = 10 * time.Millisecond  // delay between two chunks of a long task
+	windowFullDelay = 100 * time.Millisecond // delay when too many publications are in flight
 )
 
-// onRepublish publishes what is due again, a portion at a time.
+// onRepublish republishes the objects that are due, at most Config.Portion per call.
 func (p *Publisher) onRepublish(e env.Env) {
 	if p.leaving != nil {
 		return
 	}
-	pause := step
+	delay := chunkInterval
 	for range p.cfg.Portion {
 		b := p.Served.Next()
 		if b == nil || e.Now().Before(b.RenewAt()) {
@@ -39,43 +39,44 @@ func (p *Publisher) onRepublish(e env.Env) {
 		}
 		if b.Record != nil {
 			if !p.renew(e, b) && !p.rebuild(e, b) {
-				pause = crowded
+				delay = windowFullDelay
 			}
-			break // it takes a while
+			break // a batch is expensive, so handle only one per call
 		}
 		if len(p.singles) >= p.cfg.Window {
-			pause = crowded
+			delay = windowFullDelay
 			break
 		}
 		p.schedule(e, b, p.nextPeriod(e))
-		for o := range b.Objects() { // one
+		for o := range b.Objects() { // b has exactly one object
 			p.beginSingle(e, o.Key(), new(publication))
 		}
 	}
 	p.warn(e)
 	if b := p.Served.Next(); b != nil {
-		p.arm(e, timerRepublish, max(b.RenewAt(), e.Now().Add(pause)))
+		p.arm(e, timerRepublish, max(b.RenewAt(), e.Now().Add(delay)))
 	}
 }
 
-// nextPeriod is the time until an object that is published now is due again: 0.9 to 1.1 periods. A
-// record lives for two.
+// nextPeriod returns the delay until the next republishing: 0.9 to 1.1 times Config.Period. By
+// default a record is valid for two periods.
 func (p *Publisher) nextPeriod(e env.Env) time.Duration {
 	return p.cfg.Period*9/10 + p.random(e, p.cfg.Period/5)
 }
 
-// renewedAtOnce is how many batches get a new signature together: their records share messages.
-const renewedAtOnce = 4
+// maxRenewals is the number of batches that are renewed together, so that their records share
+// messages.
+const maxRenewals = 4
 
-// renew signs the record of a batch anew, and those of others that are due soon. Only the records
-// travel, not the objects. It reports whether that was possible.
+// renew re-signs the record of the batch due, and of other batches that are due soon. Only the
+// records are sent, not the objects. It reports whether due could be renewed.
 func (p *Publisher) renew(e env.Env, due *pointers.Batch) bool {
 	in := p.nextPeriod(e)
 	if !p.renewOne(e, due, in) {
 		return false
 	}
 	soon := e.Now().Add(p.cfg.Period / 10)
-	for range renewedAtOnce - 1 {
+	for range maxRenewals - 1 {
 		if next := p.Served.Next(); next.RenewAt() > soon || !p.renewOne(e, next, in) {
 			break
 		}
@@ -83,10 +84,11 @@ func (p *Publisher) renew(e env.Env, due *pointers.Batch) bool {
 	return true
 }
 
-// renewOne signs one record anew. Objects that were withdrawn from the batch stay withdrawn: their
-// tombstones have higher sequences than the batch began with.
+// renewOne re-signs the record of b, and reports whether that was possible. Objects withdrawn from
+// the batch stay withdrawn, because their tombstones have higher sequences than the batch's
+// original one.
 func (p *Publisher) renewOne(e env.Env, b *pointers.Batch, in time.Duration) bool {
-	if b.Record == nil || b.Sequence.Generation < p.least { // an earlier life may have said something else of its objects
+	if b.Record == nil || b.Sequence.Generation < p.minGeneration { // an earlier run may have newer records for b
 		return false
 	}
 	rec := proto.CloneOf(b.Record)
@@ -102,16 +104,16 @@ func (p *Publisher) renewOne(e env.Env, b *pointers.Batch, in time.Duration) boo
 	return true
 }
 
-// rebuild makes one new batch of the objects of due batches that cannot be renewed. It reports
-// whether there was room for it.
+// rebuild republishes the objects of due batches that cannot be renewed, as one new batch. It
+// returns false if too many batches are in flight.
 func (p *Publisher) rebuild(e env.Env, first *pointers.Batch) bool {
 	if len(p.batches) >= maxBatches {
 		return false
 	}
 	app, in := first.App, p.nextPeriod(e)
 	var taken []*pointers.Object
-	for b := first; b != nil && b.Record != nil && b.App == app && len(taken) < republishBatch && !e.Now().Before(b.RenewAt()); b = p.Served.Next() {
-		taken = append(taken, p.Served.TakeOut(b, republishBatch-len(taken))...)
+	for b := first; b != nil && b.Record != nil && b.App == app && len(taken) < maxRebuildSize && !e.Now().Before(b.RenewAt()); b = p.Served.Next() {
+		taken = append(taken, p.Served.TakeOut(b, maxRebuildSize-len(taken))...)
 	}
 	if len(taken) < 2 {
 		p.schedule(e, p.Served.SignAlone(taken[0]), in)
@@ -127,8 +129,8 @@ func (p *Publisher) rebuild(e env.Env, first *pointers.Batch) bool {
 	return true
 }
 
-// Late is how long ago the object that has waited longest was due to be published again. Pointers
-// run out when that reaches Life less Period.
+// Late returns how far republishing is behind schedule for the most overdue object. Pointers start
+// to expire when this reaches Config.Life minus Config.Period.
 func (p *Publisher) Late(now mono.Time) time.Duration {
 	if b := p.Served.Next(); b != nil {
 		return max(now.Sub(b.RenewAt()), 0)
@@ -137,13 +139,13 @@ func (p *Publisher) Late(now mono.Time) time.Duration {
 }
 
 const (
-	tolerated = 4 // a warning comes when a fourth of the spare time is used up
-	warnEvery = time.Minute
+	warnDivisor  = 4 // warn when the delay exceeds a quarter of Life minus Period
+	warnInterval = time.Minute
 )
 
 func (p *Publisher) warn(e env.Env) {
 	late, spare := p.Late(e.Now()), p.cfg.Life-p.cfg.Period
-	if late < spare/tolerated || p.warned != 0 && e.Now().Sub(p.warned) < warnEvery {
+	if late < spare/warnDivisor || p.warned != 0 && e.Now().Sub(p.warned) < warnInterval {
 		return
 	}
 	p.warned = e.Now()

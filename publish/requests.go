@@ -13,38 +13,38 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// single is what a publication of one object has beside what all have: a request for each salted
-// key, which is routed to the root of that key, leaves a pointer at every node on its way, and is
-// repeated until the root has answered.
+// single is the extra state of a single-object publication. One request per salted key is routed to
+// that key's root. It stores a pointer at every node on its path, and is retried until the root
+// replies.
 type single struct {
-	signed *wire.SignedRecord
-	until  mono.Time // no request is repeated after that
-	roots  []root    // by salt
-	raised int       // how often a higher sequence was met
-	known  bool      // holders of copies beside the paths have confirmed the withdrawal
-	// surveyed: a look whether the record is at its roots was planned.
-	surveyed bool
+	signed  *wire.SignedRecord
+	until   mono.Time   // no request is retried after this time
+	roots   []rootState // indexed by salt
+	raised  int         // number of restarts because a root held a higher sequence
+	settled bool        // the holders of off-path copies have confirmed the withdrawal
+	// audited is set once an audit was scheduled because a root timed out.
+	audited bool
 }
 
-// root is what is known of one root.
-type root struct {
-	answered bool
-	id       idspace.ID
-	way      env.Way
-	refused  bool
-	limit    env.LimitKind // refused: which
-	again    time.Duration // refused: when it may have room, 0 if it has not said
-	// invalid: it has called the record invalid. It is asked again: its next answer may be another
-	// one, for this node may have a new address or token by then.
+// rootState is a publication's state for the root of one salted key.
+type rootState struct {
+	answered   bool
+	id         idspace.ID
+	trace      env.Way
+	refused    bool
+	limit      env.LimitKind // if refused: the limit that was exceeded
+	retryAfter time.Duration // if refused: the suggested retry delay; 0 if none was given
+	// invalid is set if the root refused the record as invalid. The request is still retried, because
+	// this node may have a new address or lease token by then.
 	invalid bool
 }
 
-// maxRaises bounds how often a publication goes above a higher sequence that it meets, so that a
-// root that always claims one cannot keep this node busy.
+// maxRaises limits how often a publication restarts with a higher sequence, so that a root that
+// always claims a higher one cannot keep this node busy.
 const maxRaises = 3
 
-// beginSingle signs a new record of one object and sends it to all roots. Calls that waited for an
-// older record which said the same wait for this one; others are told that it was overtaken.
+// beginSingle signs a new record for one object and sends it to all roots. It replaces any running
+// publication of the same object.
 func (p *Publisher) beginSingle(e env.Env, key pointers.Key, pub *publication) {
 	pub.app, pub.objects = key.App, []idspace.ID{key.GUID}
 	if pub.single == nil {
@@ -55,7 +55,7 @@ func (p *Publisher) beginSingle(e env.Env, key pointers.Key, pub *publication) {
 	}
 	p.begin(pub)
 	p.signSingle(e, pub)
-	pub.roots = make([]root, p.cfg.Roots)
+	pub.roots = make([]rootState, p.cfg.Roots)
 	pub.until = e.Now().Add(p.cfg.GiveUp)
 	for _, w := range pub.waiters {
 		w.pub = pub
@@ -63,12 +63,12 @@ func (p *Publisher) beginSingle(e env.Env, key pointers.Key, pub *publication) {
 	}
 	p.singles[key] = pub
 	if o := p.Served.Find(key); o != nil && !pub.withdrawn {
-		pub.answers[0].object = o
+		pub.tallies[0].object = o
 		p.Served.SignAlone(o).Sequence = pub.sequence
 	}
 	for salt := range pub.roots {
 		if p.singles[key] != pub {
-			break // the router answered at once, and that ended it
+			break // a synchronous reply ended the publication
 		}
 		p.request(e, attempt{pub: pub, salt: salt})
 	}
@@ -77,16 +77,17 @@ func (p *Publisher) beginSingle(e env.Env, key pointers.Key, pub *publication) {
 	}
 }
 
-// replace moves to a publication what waited for an older one of the same object.
+// replace supersedes old with pub. The waiters of old move to pub if both publish or both withdraw;
+// otherwise they fail.
 func (p *Publisher) replace(e env.Env, pub, old *publication) {
-	if pub.farewell == nil {
-		pub.farewell = old.farewell
+	if pub.leave == nil {
+		pub.leave = old.leave
 	}
 	if old.withdrawn == pub.withdrawn {
 		pub.waiters = append(pub.waiters, old.waiters...)
 		old.waiters = nil
 	}
-	p.overtake(e, old)
+	p.supersede(e, old)
 }
 
 func (p *Publisher) signSingle(e env.Env, pub *publication) {
@@ -95,22 +96,22 @@ func (p *Publisher) signSingle(e env.Env, pub *publication) {
 	pub.signed = p.sign(e, rec)
 }
 
-// keepTombstone puts the tombstone of a withdrawn object into this node's own store if no request
-// has: none leaves while this node is cut off or is no member. The holders of the object's pointers
-// hear of the withdrawal from here when they can be reached again.
+// keepTombstone stores the tombstone of a withdrawal locally, unless a request has already done so.
+// No request is routed while this node is disconnected or not a member. The local tombstone then
+// reaches the holders of the object's pointers once they are reachable again.
 func (p *Publisher) keepTombstone(e env.Env, pub *publication) {
 	mine := p.Store.Find(pub.key(pub.objects[0]), p.cfg.Self)
 	if mine != nil && !pub.sequence.Above(mine.Sequence()) {
 		return
 	}
-	if err := p.storeHere(e, pub); err != nil {
-		panic(fmt.Sprintf("publish: a tombstone of this node's own: %v", err)) // it was signed just now
+	if err := p.storeLocally(e, pub); err != nil {
+		panic(fmt.Sprintf("publish: storing a local tombstone: %v", err)) // cannot happen: it was just signed
 	}
 }
 
-// storeHere puts a record into this node's own store, under all salts. Package placement passes it
-// on.
-func (p *Publisher) storeHere(e env.Env, pub *publication) error {
+// storeLocally puts the record of pub into the local store under all salts. Package placement
+// forwards it from there.
+func (p *Publisher) storeLocally(e env.Env, pub *publication) error {
 	for salt := range p.cfg.Roots {
 		if _, err := p.Placement.Arrive(e, placement.Arrival{Publish: p.body(e, pub, salt), From: p.cfg.Self}); err != nil {
 			return err
@@ -119,7 +120,7 @@ func (p *Publisher) storeHere(e env.Env, pub *publication) error {
 	return nil
 }
 
-// body is what a request tells every node towards one root.
+// body returns the body of the publish request for one salt.
 func (p *Publisher) body(e env.Env, pub *publication, salt int) *wire.Publish {
 	return &wire.Publish{
 		Pointer: pub.signed, Server: p.cfg.Record, Salt: uint32(salt), Roots: uint32(p.cfg.Roots),
@@ -127,68 +128,69 @@ func (p *Publisher) body(e env.Env, pub *publication, salt int) *wire.Publish {
 	}
 }
 
-// attempt is a request that was sent and not answered.
+// attempt is a publish request that awaits its reply.
 type attempt struct {
 	pub   *publication
 	salt  int
-	tries int // how often it was sent
+	tries int // number of times the request was sent
 }
 
-// minLeft is the least time that a request is given, however late it is sent.
-const minLeft = 100 * time.Millisecond
+// minRequestTimeout is the minimum lifetime of a request, even if the publication's deadline is
+// closer.
+const minRequestTimeout = 100 * time.Millisecond
 
-// request sends the record to the root of one salt.
+// request sends the record to the root for a.salt.
 func (p *Publisher) request(e env.Env, a attempt) {
 	call := env.Call(e.Rand().Uint64())
 	a.tries++
-	p.expect(e, call, a)
+	p.awaitReply(e, call, a)
 	key := p.cfg.Space.Salted(a.pub.objects[0], a.salt, p.cfg.Roots)
 	p.Router.Route(e, &wire.Routed{
 		Call: uint64(call), Key: key[:], BodyKind: wire.BodyKind_BODY_PUBLISH, Body: wire.Pack(p.body(e, a.pub, a.salt).Brief()),
-		DeadlineMs: uint32(max(a.pub.until.Sub(e.Now()), minLeft).Milliseconds()),
-		Explain:    slices.ContainsFunc(a.pub.waiters, (*waiter).wantsWays),
+		DeadlineMs: uint32(max(a.pub.until.Sub(e.Now()), minRequestTimeout).Milliseconds()),
+		Explain:    slices.ContainsFunc(a.pub.waiters, (*waiter).wantsTraces),
 	})
 }
 
-func (w *waiter) wantsWays() bool { return w.explain || w.traced }
+func (w *waiter) wantsTraces() bool { return w.explain || w.traced }
 
-// maxDoublings bounds how often the wait for an answer doubles. It doubles because more requests do
-// not help where links are full.
-const maxDoublings = 3
+// maxRetryDoublings limits the exponential backoff of retries. Retries back off because more
+// requests would only worsen congestion.
+const maxRetryDoublings = 3
 
 func retryTimer(call env.Call) env.TimerKey {
 	return env.TimerKey{Machine: env.Publish, What: timerRetry, N: uint64(call)}
 }
 
-// expect waits for the answer to an attempt.
-func (p *Publisher) expect(e env.Env, call env.Call, a attempt) {
+// awaitReply registers an attempt under call and starts its retry timer.
+func (p *Publisher) awaitReply(e env.Env, call env.Call, a attempt) {
 	p.attempts[call] = a
-	e.SetTimer(retryTimer(call), p.cfg.Retry<<min(max(a.tries-1, 0), maxDoublings))
+	e.SetTimer(retryTimer(call), p.cfg.Retry<<min(max(a.tries-1, 0), maxRetryDoublings))
 }
 
-// ended forgets an attempt that was answered, or that cannot be.
-func (p *Publisher) ended(e env.Env, call env.Call) {
+// endAttempt unregisters an attempt and stops its retry timer.
+func (p *Publisher) endAttempt(e env.Env, call env.Call) {
 	delete(p.attempts, call)
 	e.StopTimer(retryTimer(call))
 }
 
-// onRetry repeats an attempt that had no answer in time, if the answer still matters.
+// onRetry resends a request that has timed out, if its reply is still needed.
 func (p *Publisher) onRetry(e env.Env, call env.Call) {
 	a, ok := p.attempts[call]
 	delete(p.attempts, call)
-	switch {
-	case !ok: // it was answered
-	case !p.awaits(a):
-	case a.pub.until <= e.Now():
-		p.forget(a.pub)
-		p.parted(e, a.pub)
-	default:
-		p.surveySoon(e, a.pub)
-		p.request(e, a)
+	if !ok || !p.needsReply(a) {
+		return
 	}
+	if a.pub.until <= e.Now() {
+		p.remove(a.pub)
+		p.countWithdrawn(e, a.pub)
+		return
+	}
+	p.auditUnansweredRoots(e, a.pub)
+	p.request(e, a)
 }
 
-// awaits reports whether the publication of an attempt is under way and still lacks that answer.
-func (p *Publisher) awaits(a attempt) bool {
+// needsReply reports whether the publication of a is still running and lacks the reply of a's root.
+func (p *Publisher) needsReply(a attempt) bool {
 	return p.singles[a.pub.key(a.pub.objects[0])] == a.pub && !a.pub.roots[a.salt].answered
 }

@@ -10,52 +10,53 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// A node on the way can drop its part of a batch, and acknowledge it all the same. So this node
-// looks for some objects of each batch at the nodes nearest to their keys. If one is missing there,
-// package placement stores there whatever belongs there, and this node looks for more objects: who
-// lies once lies again.
+// A malicious node on the path can drop its part of a batch and still acknowledge it. So this node
+// audits a random sample of each batch at the nodes closest to the sampled keys. If a pointer is
+// missing, package placement stores all pointers that belong at those nodes directly. The sample
+// then grows, because a node that has dropped one pointer has probably dropped others.
 
 const (
-	objectsPerSample = 16 // one of so many objects of a batch is looked for
-	maxSamples       = 16 // of one batch, while nothing is missing
-	moreSamples      = 32 // for each object that is missing
-	maxMore          = 1024
-	samplesAtOnce    = 16
+	objectsPerSample   = 16 // initial sampling rate: one object in this many
+	maxSamples         = 16 // maximum initial samples per batch
+	samplesPerMiss     = 32 // samples added for each audit that finds a pointer missing
+	maxExtraSamples    = 1024
+	maxSamplesInFlight = 16
 )
 
-// sampling looks for objects of one batch.
+// sampling is the state of the sample audits of one batch.
 type sampling struct {
 	batch   *pointers.Batch
 	due     mono.Time
-	objects []idspace.ID           // in a random order; nil until it begins
-	next    int                    // the next of them, first under salt 0, then under the others
-	samples int                    // how many are looked for even if nothing is missing
-	near    *idspace.Regions[bool] // keys near which it has looked
+	objects []idspace.ID           // shuffled; nil until sampling starts
+	next    int                    // cursor over all objects under salt 0, then salt 1, and so on
+	samples int                    // remaining initial samples, taken even if nothing is missing
+	covered *idspace.Regions[bool] // key regions that completed audits have covered
 }
 
-// sampleLater has objects of a batch looked for in some seconds: heirs get their copies later.
+// sampleLater schedules the sampling of batch b in a few seconds, when the roots' successors have
+// received their copies.
 func (p *Publisher) sampleLater(e env.Env, b *pointers.Batch) {
 	if p.cfg.Trusting || slices.ContainsFunc(p.samplings, func(s *sampling) bool { return s.batch == b }) {
 		return
 	}
-	s := &sampling{batch: b, due: e.Now().Add(surveyAfter/2 + p.random(e, surveyAfter))}
+	s := &sampling{batch: b, due: e.Now().Add(auditDelay/2 + p.random(e, auditDelay))}
 	p.samplings = append(p.samplings, s)
 	p.armSampling(e, 0)
 }
 
-func (p *Publisher) armSampling(e env.Env, pause time.Duration) {
-	if len(p.samplings) > 0 && p.sampled < samplesAtOnce {
-		p.arm(e, timerSample, max(p.samplings[0].due, e.Now().Add(pause)))
+func (p *Publisher) armSampling(e env.Env, delay time.Duration) {
+	if len(p.samplings) > 0 && p.samplesInFlight < maxSamplesInFlight {
+		p.arm(e, timerSample, max(p.samplings[0].due, e.Now().Add(delay)))
 	}
 }
 
-// onSample looks for the next objects of the oldest batch.
+// onSample starts the next sample audits of the oldest batch.
 func (p *Publisher) onSample(e env.Env) {
 	if p.leaving != nil || p.left {
 		p.samplings = nil
 	}
 	for range p.cfg.Portion {
-		if len(p.samplings) == 0 || p.samplings[0].due > e.Now() || p.sampled == samplesAtOnce {
+		if len(p.samplings) == 0 || p.samplings[0].due > e.Now() || p.samplesInFlight == maxSamplesInFlight {
 			break
 		}
 		s := p.samplings[0]
@@ -65,13 +66,13 @@ func (p *Publisher) onSample(e env.Env) {
 		switch {
 		case s.next == len(s.objects)*p.cfg.Roots:
 			p.samplings = p.samplings[1:]
-		case s.samples+p.more == 0 && p.sampled > 0:
-			return // the answers tell whether to go on
+		case s.samples+p.extraSamples == 0 && p.samplesInFlight > 0:
+			return // the running audits decide whether more samples are needed
 		default:
 			p.sample(e, s)
 		}
 	}
-	p.armSampling(e, step)
+	p.armSampling(e, chunkInterval)
 }
 
 func (p *Publisher) beginSampling(e env.Env, s *sampling) {
@@ -80,37 +81,37 @@ func (p *Publisher) beginSampling(e env.Env, s *sampling) {
 	}
 	e.Rand().Shuffle(len(s.objects), func(i, j int) { s.objects[i], s.objects[j] = s.objects[j], s.objects[i] })
 	s.samples = min((len(s.objects)+objectsPerSample-1)/objectsPerSample, maxSamples)
-	s.near = idspace.NewRegions[bool](p.cfg.Space)
+	s.covered = idspace.NewRegions[bool](p.cfg.Space)
 }
 
-// sample looks for one object under one salt, if there is a reason to, and it has not looked near
-// that key.
+// sample audits the next object and salt of s, unless an earlier audit has covered that key or no
+// more samples are needed.
 func (p *Publisher) sample(e env.Env, s *sampling) {
 	key, salt := pointers.Key{GUID: s.objects[s.next%len(s.objects)], App: s.batch.App}, s.next/len(s.objects)
 	s.next++
 	at := p.cfg.Space.Salted(key.GUID, salt, p.cfg.Roots)
-	if known, _ := s.near.Find(at); known || !p.Served.Has(key) {
+	if known, _ := s.covered.Find(at); known || !p.Served.Has(key) {
 		return
 	}
 	switch {
 	case s.samples > 0:
 		s.samples--
-	case p.Placement.HasOutposts(at): // they are given up unless somebody looks whether they are needed
-	case p.more > 0:
-		p.more--
+	case p.Placement.HasOutposts(at): // direct replicas are dropped unless an audit shows that they are needed
+	case p.extraSamples > 0:
+		p.extraSamples--
 	default:
 		return
 	}
-	p.sampled++
+	p.samplesInFlight++
 	e.Post(&env.Survey{GUID: key.GUID, App: key.App, Salts: []int{salt}, Sample: true})
 }
 
-// onSampled goes on when it is known whether an object is where it should be.
+// onSampled records the key region that a sample audit has covered, and continues sampling.
 func (p *Publisher) onSampled(e env.Env, m *env.Surveyed) {
-	p.sampled--
+	p.samplesInFlight--
 	salt := m.Salts[0]
-	if r := m.Roots[salt]; len(p.samplings) > 0 && p.samplings[0].near != nil && len(r.Have)+len(r.Lack) > 0 {
-		p.samplings[0].near.Set(p.cfg.Space.Salted(m.GUID, salt, p.cfg.Roots), r.Digits, true)
+	if r := m.Roots[salt]; len(p.samplings) > 0 && p.samplings[0].covered != nil && len(r.Have)+len(r.Lack) > 0 {
+		p.samplings[0].covered.Set(p.cfg.Space.Salted(m.GUID, salt, p.cfg.Roots), r.Digits, true)
 	}
 	p.armSampling(e, 0)
 }

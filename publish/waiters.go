@@ -8,16 +8,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// waiter is a call of the application that waits for a publication.
+// waiter is an application call that waits for the result of a publication.
 type waiter struct {
 	call     env.Call
 	pub      *publication
 	deadline mono.Time
-	explain  bool // it ends only when every root has answered
+	explain  bool // wait until every root has replied, and report their route traces
 	traced   bool
 }
 
-// newWaiter has a call wait until its deadline, or for GiveUp if it has none.
+// newWaiter registers a waiter for call. A zero deadline means Config.GiveUp from now.
 func (p *Publisher) newWaiter(e env.Env, call env.Call, deadline mono.Time) *waiter {
 	w := &waiter{call: call, deadline: p.deadline(e, deadline)}
 	p.waiters[call] = w
@@ -40,13 +40,13 @@ func (p *Publisher) setTimer(e env.Env, w *waiter) {
 	e.SetTimer(w.timer(), max(w.deadline.Sub(e.Now()), 0))
 }
 
-// awaitBatch has a call wait for a batch.
+// awaitBatch registers call as the waiter of the batch pub.
 func (p *Publisher) awaitBatch(e env.Env, pub *publication, call env.Call, deadline mono.Time) {
 	w := p.newWaiter(e, call, deadline)
 	w.pub, pub.waiters = pub, []*waiter{w}
 }
 
-// batchWaiters lists the calls that wait for batches, by the batches' age.
+// batchWaiters returns the waiters of all batches, oldest batch first.
 func (p *Publisher) batchWaiters() (all []*waiter) {
 	for _, counter := range slices.Sorted(maps.Keys(p.batches)) {
 		all = append(all, p.batches[counter].waiters...)
@@ -54,9 +54,10 @@ func (p *Publisher) batchWaiters() (all []*waiter) {
 	return all
 }
 
-// hurry bounds how long the callers of a withdrawal wait for the last roots. It waits for them at
-// all because a lookup may still find the object there.
-func (p *Publisher) hurry(e env.Env, pub *publication) {
+// shortenDeadlines limits how long the callers of a withdrawal that has reached its quorum wait for
+// the remaining roots. They wait at all because a lookup could still find the object at those
+// roots.
+func (p *Publisher) shortenDeadlines(e env.Env, pub *publication) {
 	for _, w := range pub.waiters {
 		if soon := e.Now().Add(2 * p.cfg.Retry); soon < w.deadline {
 			w.deadline = soon
@@ -65,29 +66,29 @@ func (p *Publisher) hurry(e env.Env, pub *publication) {
 	}
 }
 
-// end tells a call what became of its publication.
+// end delivers the outcome to a waiter. After a failure it also rolls the publication back.
 func (p *Publisher) end(e env.Env, w *waiter, status env.Status) {
 	p.release(e, w)
 	o := &env.Outcome{Call: w.call, Status: status}
 	if w.pub.single != nil {
-		w.pub.explainTo(w, o)
+		w.pub.fillOutcome(w, o)
 	} else {
 		p.addFailures(w.pub, o)
 	}
 	e.Deliver(o)
 	if status != env.OK {
-		p.giveUp(e, w.pub, status)
+		p.rollBack(e, w.pub, status)
 	}
 }
 
-// release lets a call wait no longer, without an outcome.
+// release unregisters a waiter without delivering an outcome.
 func (p *Publisher) release(e env.Env, w *waiter) {
 	delete(p.waiters, w.call)
 	e.StopTimer(w.timer())
 	w.pub.waiters = slices.DeleteFunc(w.pub.waiters, func(o *waiter) bool { return o == w })
 }
 
-// onDeadline ends a call that has waited long enough.
+// onDeadline ends a call whose deadline has passed.
 func (p *Publisher) onDeadline(e env.Env, call env.Call) {
 	w := p.waiters[call]
 	if w == nil {
@@ -95,7 +96,7 @@ func (p *Publisher) onDeadline(e env.Env, call env.Call) {
 	}
 	status := env.TimedOut
 	switch {
-	case w.pub.undecided == 0 && p.verdict(w.pub) == env.OK: // it waited only for the rest
+	case w.pub.undecided == 0 && p.status(w.pub) == env.OK: // the quorum was reached
 		status = env.OK
 	case w.pub.single != nil && w.pub.invalid() > p.cfg.Roots-p.cfg.Acks:
 		status = env.Invalid
@@ -103,10 +104,10 @@ func (p *Publisher) onDeadline(e env.Env, call env.Call) {
 	p.end(e, w, status)
 }
 
-// OnCancel forgets a call that nobody waits for, as if its deadline had come.
+// OnCancel abandons a call without an outcome, and rolls its publication back as after a timeout.
 func (p *Publisher) OnCancel(e env.Env, call env.Call) {
 	if w := p.waiters[call]; w != nil {
 		p.release(e, w)
-		p.giveUp(e, w.pub, env.TimedOut)
+		p.rollBack(e, w.pub, env.TimedOut)
 	}
 }

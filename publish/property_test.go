@@ -11,17 +11,17 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestEveryRequestEndsOnce lets requests, answers, refusals, changes, cancellations
-// and time come in any order, and demands one outcome for each request: none or one
-// if it was canceled. What it meets on the way must keep the tables right.
-func TestEveryRequestEndsOnce(t *testing.T) {
-	t.Run("trusting", func(t *testing.T) { everyRequestEndsOnce(t, true) })
-	t.Run("surveying", func(t *testing.T) { everyRequestEndsOnce(t, false) })
+// TestCallEndsExactlyOnce interleaves calls, replies, refusals, route changes, cancellations and
+// timeouts at random. Every call must have exactly one outcome, or at most one if it was canceled,
+// and the tables must stay consistent after every step.
+func TestCallEndsExactlyOnce(t *testing.T) {
+	t.Run("trusting", func(t *testing.T) { testCallEndsExactlyOnce(t, true) })
+	t.Run("auditing", func(t *testing.T) { testCallEndsExactlyOnce(t, false) })
 }
 
-func everyRequestEndsOnce(t *testing.T, trusting bool) {
+func testCallEndsExactlyOnce(t *testing.T, trusting bool) {
 	rapid.Check(t, func(rt *rapid.T) {
-		s := newStory(t)
+		s := newHarness(t)
 		s.cfg.Trusting = trusting
 		s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: 5})
 		canceled := make(map[env.Call]bool)
@@ -52,7 +52,7 @@ func everyRequestEndsOnce(t *testing.T, trusting bool) {
 					s.p.OnCancel(s.env, call)
 				}
 			},
-			"answer": func(rt *rapid.T) { answerAny(rt, s) },
+			"answer": func(rt *rapid.T) { replyAtRandom(rt, s) },
 			"survey": func(rt *rapid.T) {
 				m := &env.Surveyed{Survey: env.Survey{
 					GUID: object.Draw(rt, "guid"), App: "app", Salts: []int{0, 1, 2, 3}[:rapid.IntRange(1, 4).Draw(rt, "salts")],
@@ -62,8 +62,8 @@ func everyRequestEndsOnce(t *testing.T, trusting bool) {
 				}
 				s.p.OnSurveyed(s.env, m)
 			},
-			"doubt":   func(rt *rapid.T) { s.doubts[s.env.ID("root")] = rapid.Bool().Draw(rt, "doubt") },
-			"advance": func(rt *rapid.T) { s.pass(time.Duration(rapid.IntRange(1, 3000).Draw(rt, "ms")) * time.Millisecond) },
+			"doubt":   func(rt *rapid.T) { s.implausible[s.env.ID("root")] = rapid.Bool().Draw(rt, "doubt") },
+			"advance": func(rt *rapid.T) { s.advance(time.Duration(rapid.IntRange(1, 3000).Draw(rt, "ms")) * time.Millisecond) },
 			"move": func(rt *rapid.T) {
 				s.router.Default = s.env.ID(rapid.SampledFrom([]string{"me", "n1", "n2"}).Draw(rt, "hop"))
 			},
@@ -76,36 +76,36 @@ func everyRequestEndsOnce(t *testing.T, trusting bool) {
 			"":       func(rt *rapid.T) { s.check(rt) },
 		}
 		rt.Repeat(actions)
-		s.pass(time.Minute)
+		s.advance(time.Minute)
 		for call := env.Call(1); call <= calls; call++ {
 			if n := s.env.Ended(call); n > 1 || n == 0 && !canceled[call] {
 				rt.Fatalf("call %d ended %d times\n%s", call, n, s.env.Drain())
 			}
 		}
 		if _, jobs := s.p.Outstanding(); jobs != 0 {
-			rt.Fatalf("%d jobs wait for ever", jobs)
+			rt.Fatalf("%d calls are still waiting", jobs)
 		}
 	})
 }
 
-func someNodes(rt *rapid.T, s *story, label string) (ids []idspace.ID) {
+func someNodes(rt *rapid.T, s *harness, label string) (ids []idspace.ID) {
 	for i := range rapid.IntRange(0, 3).Draw(rt, label) {
 		ids = append(ids, s.env.ID(label+string(rune('a'+i))))
 	}
 	return ids
 }
 
-func (s *story) pass(d time.Duration) {
+func (s *harness) advance(d time.Duration) {
 	s.env.Advance(d, func(k env.TimerKey) {
 		if k.Machine == env.Placement {
-			s.tree.OnTimer(s.env, k)
+			s.placer.OnTimer(s.env, k)
 			return
 		}
 		s.p.OnTimer(s.env, k)
 	})
 }
 
-func (s *story) check(t *rapid.T) {
+func (s *harness) check(t *rapid.T) {
 	for _, check := range []func() error{s.store.Check, s.served.Check} {
 		if err := check(); err != nil {
 			t.Fatal(err)
@@ -113,8 +113,8 @@ func (s *story) check(t *rapid.T) {
 	}
 }
 
-// answerAny answers any request begun so far in any way, also twice.
-func answerAny(t *rapid.T, s *story) {
+// replyAtRandom gives a random response to one of the recent requests, even if it already has one.
+func replyAtRandom(t *rapid.T, s *harness) {
 	if s.router.Requests() == 0 {
 		return
 	}

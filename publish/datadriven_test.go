@@ -27,59 +27,66 @@ import (
 
 const roots = 4
 
-// TestStories runs the stories in testdata/stories. The node is "me"; every command prints
-// what the machine did.
+// TestDataDriven runs the data-driven tests in testdata/stories. The node under test is "me", and
+// each command prints the Publisher's actions. KEY is OBJECT#SALT. Commands:
 //
-//	publish CALL OBJECT [deadline=5s] [explain]    unpublish CALL OBJECT [deadline=5s]
-//	cancel CALL                                    withdraw, activated
+//	publish CALL OBJECT [deadline=5s] [explain]
+//	unpublish CALL OBJECT [deadline=5s]
+//	batch|take-back CALL o=1-40    publish or withdraw a batch of numbered objects
+//	placed|missing COUNTER o=1-40  report the roots' results for a batch
+//	cancel CALL
+//	withdraw | activated           leave gracefully, or become a member
 //	reply KEY by=NODE [held=1.2] [refused=limit [limit=NUMBER] [again=MS]]
-//	lost KEY why=not-joined                        both: the latest request for it
-//	arrive LABEL OBJECT server=NODE seq=1.2 [salt=0] [left=3600] [path=a,b] [spent=10] [withdrawn] …
-//	hop KEY=NODE …                                 where next hops lead; keys are OBJECT#SALT or all
-//	restart OBJECT …                               as a new life, which is to publish these again
-//	sought OBJECT                                  somebody looks for it here
-//	forgotten: nothing lies at this node any more
-//	unheard, heard: whether those who hold copies have yet to know of what is laid
-//	settled OBJECT server=NODE: they know, or had long enough
-//	advance 1s                                     store, served, late
-//	distrust [room=5]                              begin anew; members may lie, so this node surveys
-//	doubt NODE …                                   they are hardly the root of anything
-//	surveyed OBJECT SALT=have:NODE+…,lack:NODE+… … [digits=1]  the answer to a survey; with digits it
-//	was a sample, and what it says holds for all keys that begin with so many of the key's
-//	window 2 period=30m life=1h                     begin anew, with no more records under way than that
+//	                               reply to the last request for KEY
+//	lost KEY why=not-joined        the last request for KEY could not be sent
+//	arrive LABEL OBJECT server=NODE seq=1.2 [salt=0] [left=3600] [path=a/b] [spent=10] [withdrawn]
+//	                               receive another node's publish request
+//	hop KEY=NODE … | all=NODE      set next hops
+//	restart OBJECT …               restart, with these objects from the last run
+//	sought OBJECT                  a lookup for the object passes this node
+//	forgotten                      batches can no longer be renewed
+//	unheard | heard                set whether holders of copies still lack tombstones
+//	settled OBJECT server=NODE     the holders have the tombstone, or have timed out
+//	distrust [room=5]              restart without Config.Trusting
+//	doubt NODE …                   mark nodes as implausible roots
+//	surveyed OBJECT SALT=(have:NODE+…,lack:NODE+…) … [digits=1]
+//	                               deliver an audit result; with digits, that of a sample,
+//	                               valid for all keys with a common prefix of that length
+//	window 2 period=30m life=1h    restart with this Config.Window
+//	store | served | late          print the pointers, the served objects, or Late
+//	advance 1s                     advance virtual time
 //
-// Pointers lie in a real tree, whose node knows nobody: what becomes of them there are
-// stories of its own.
-func TestStories(t *testing.T) {
+// Pointers are stored by a real Placer without neighbors. Package placement tests their forwarding.
+func TestDataDriven(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := newStory(t)
+		s := newHarness(t)
 		datadriven.RunTest(t, path, s.run)
 	})
 }
 
-type story struct {
-	t                  testing.TB
-	env                *envtest.Env
-	router             *routetest.Router
-	unheard, forgotten bool
+type harness struct {
+	t                    testing.TB
+	env                  *envtest.Env
+	router               *routetest.Router
+	unsettled, failRenew bool
 
-	store  *pointers.Store
-	served *pointers.Served
-	tree   *placement.Placer
-	cfg    publish.Config
-	p      *publish.Publisher
-	calls  uint64
-	laid   strings.Builder
-	doubts doubts
+	store       *pointers.Store
+	served      *pointers.Served
+	placer      *placement.Placer
+	cfg         publish.Config
+	p           *publish.Publisher
+	calls       uint64
+	batchLog    strings.Builder
+	implausible implausibleRoots
 }
 
-// doubts are nodes that are hardly the root of any key.
-type doubts map[idspace.ID]bool
+// implausibleRoots is a fake publish.Directory: the set of nodes that are implausible as any root.
+type implausibleRoots map[idspace.ID]bool
 
-func (d doubts) Doubts(_ env.Env, root, _ idspace.ID) bool { return d[root] }
+func (d implausibleRoots) Doubts(_ env.Env, root, _ idspace.ID) bool { return d[root] }
 
-// surveyed is the answer to a survey.
-func (s *story) surveyed(d *datadriven.TestData) {
+// surveyed delivers the result of a placement audit.
+func (s *harness) surveyed(d *datadriven.TestData) {
 	m := &env.Surveyed{Survey: env.Survey{GUID: s.object(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
 	for _, a := range d.CmdArgs[1:] {
 		if a.Key == "digits" {
@@ -102,8 +109,8 @@ func (s *story) surveyed(d *datadriven.TestData) {
 	s.p.OnSurveyed(s.env, m)
 }
 
-func newStory(t testing.TB) *story {
-	s := &story{t: t, env: envtest.New("me"), doubts: make(doubts)}
+func newHarness(t testing.TB) *harness {
+	s := &harness{t: t, env: envtest.New("me"), implausible: make(implausibleRoots)}
 	s.cfg = publish.Config{
 		Space: idspace.Hex, Self: s.env.Self, Network: envtest.Network, Generation: 7, Record: envtest.Node("me", 1),
 		Trusting: true,
@@ -112,7 +119,7 @@ func newStory(t testing.TB) *story {
 	return s
 }
 
-func (s *story) build(limits pointers.Limits) {
+func (s *harness) build(limits pointers.Limits) {
 	if err := s.cfg.Validate(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -120,28 +127,29 @@ func (s *story) build(limits pointers.Limits) {
 	s.router.Default = s.env.ID("n1")
 	s.store = pointers.New(s.env.Self, limits)
 	s.served = pointers.NewServed(limits)
-	s.tree = placement.New(placement.Config{
+	s.placer = placement.New(placement.Config{
 		Space: idspace.Hex, Self: s.env.Self, Network: envtest.Network, Record: s.cfg.Record, Lease: envtest.Lease("me"),
 	}, placement.Deps{
-		Router: nobody{}, Links: links.New(links.Config{}.WithDefaults()), Store: s.store,
+		Router: noNearNodes{}, Links: links.New(links.Config{}.WithDefaults()), Store: s.store,
 		Tables: &surrogate.Tables{
 			Space: idspace.Hex, Self: s.env.Self, Map: neighbormap.New(idspace.Hex, s.env.Self, 3), Leaves: leafset.New(s.env.Self, 4),
 		},
 	})
-	s.p = publish.New(s.cfg, publish.Deps{Router: s.router, Placement: copies{s.tree, &s.unheard, &s.laid, &s.forgotten}, Store: s.store, Served: s.served, Directory: s.doubts})
+	s.p = publish.New(s.cfg, publish.Deps{Router: s.router, Placement: fakePlacement{s.placer, &s.unsettled, &s.batchLog, &s.failRenew}, Store: s.store, Served: s.served, Directory: s.implausible})
 	s.router.Upcall = s.p
 }
 
-// copies are a tree of which somebody may have yet to know.
-type copies struct {
+// fakePlacement wraps a real Placer. It logs batches instead of placing them, and lets tests
+// control the results of Settled and Renew.
+type fakePlacement struct {
 	*placement.Placer
-	unheard *bool
-	told    *strings.Builder // what a batch has been laid as
-	nothing *bool            // lies here of any batch
+	unsettled *bool
+	log       *strings.Builder // receives one line per Serve and successful Renew
+	failRenew *bool            // makes Renew fail
 }
 
-// Serve writes down what is to be laid.
-func (c copies) Serve(e env.Env, name uint64, signed *wire.SignedRecord, part *batch.Part, until mono.Time) {
+// Serve logs the batch.
+func (c fakePlacement) Serve(e env.Env, name uint64, signed *wire.SignedRecord, part *batch.Part, until mono.Time) {
 	rec, err := signed.Batch()
 	if err != nil {
 		panic(err)
@@ -150,28 +158,28 @@ func (c copies) Serve(e env.Env, name uint64, signed *wire.SignedRecord, part *b
 	if rec.Withdrawn {
 		withdrawn = " withdrawn"
 	}
-	fmt.Fprintf(c.told, "serve %d: %d objects of %q seq=%d.%d%s for %v\n", name, rec.Objects(), rec.App, rec.Generation, rec.Counter, withdrawn,
+	fmt.Fprintf(c.log, "serve %d: %d objects of %q seq=%d.%d%s for %v\n", name, rec.Objects(), rec.App, rec.Generation, rec.Counter, withdrawn,
 		until.Sub(e.Now()))
 }
 
-// Renew writes down what goes on under a new header.
-func (c copies) Renew(e env.Env, _ *wire.SignedRecord, rec *wire.BatchRecord) bool {
-	if !*c.nothing {
-		fmt.Fprintf(c.told, "%v: renew %d objects of %q seq=%d.%d\n", time.Duration(e.Now()).Round(time.Second), rec.Objects(), rec.App,
+// Renew logs the renewed record, unless renewals are set to fail.
+func (c fakePlacement) Renew(e env.Env, _ *wire.SignedRecord, rec *wire.BatchRecord) bool {
+	if !*c.failRenew {
+		fmt.Fprintf(c.log, "%v: renew %d objects of %q seq=%d.%d\n", time.Duration(e.Now()).Round(time.Second), rec.Objects(), rec.App,
 			rec.Generation, rec.Counter)
 	}
-	return !*c.nothing
+	return !*c.failRenew
 }
 
-func (c copies) Settled(env.Env, *pointers.Pointer) bool { return !*c.unheard }
+func (c fakePlacement) Settled(env.Env, *pointers.Pointer) bool { return !*c.unsettled }
 
-// nobody is next to this node.
-type nobody struct{}
+// noNearNodes is a router for the Placer that has no near nodes.
+type noNearNodes struct{}
 
-func (nobody) Near(idspace.ID) []idspace.ID    { return nil }
-func (nobody) Surroundings() (none idspace.ID) { return none }
+func (noNearNodes) Near(idspace.ID) []idspace.ID    { return nil }
+func (noNearNodes) Surroundings() (none idspace.ID) { return none }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) string {
+func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 	s.t = t
 	switch d.Cmd {
 	case "store":
@@ -187,11 +195,11 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 			d.Fatalf(t, "%v", err)
 		}
 	}
-	defer s.laid.Reset()
-	return s.laid.String() + s.env.Drain()
+	defer s.batchLog.Reset()
+	return s.batchLog.String() + s.env.Drain()
 }
 
-func (s *story) do(d *datadriven.TestData) {
+func (s *harness) do(d *datadriven.TestData) {
 	switch d.Cmd {
 	case "window":
 		s.cfg.Window = int(s.number(d.CmdArgs[0].Key))
@@ -242,27 +250,27 @@ func (s *story) do(d *datadriven.TestData) {
 		s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: int(s.number(arg(d, "room", "5")))})
 	case "doubt":
 		for _, a := range d.CmdArgs {
-			s.doubts[s.env.ID(a.Key)] = true
+			s.implausible[s.env.ID(a.Key)] = true
 		}
 	case "surveyed":
 		s.surveyed(d)
 	case "forgotten":
-		s.forgotten = true
+		s.failRenew = true
 	case "unheard":
-		s.unheard = true
+		s.unsettled = true
 	case "heard":
-		s.unheard = false
+		s.unsettled = false
 	case "settled":
 		s.p.OnSettled(s.env, &env.Settled{GUID: s.object(d.CmdArgs[0].Key), App: s.app(d), Server: s.env.ID(arg(d, "server", "me"))})
 	case "advance":
-		s.pass(s.duration(d.CmdArgs[0].Key))
+		s.advance(s.duration(d.CmdArgs[0].Key))
 	default:
 		d.Fatalf(s.t, "no such command")
 	}
 }
 
-// restart is the machine's next life.
-func (s *story) restart(d *datadriven.TestData) {
+// restart simulates a restart with a new generation. The arguments are the objects of the last run.
+func (s *harness) restart(d *datadriven.TestData) {
 	s.cfg.Generation++
 	var kept []pointers.Key
 	for _, a := range d.CmdArgs {
@@ -272,8 +280,8 @@ func (s *story) restart(d *datadriven.TestData) {
 	s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: 5})
 }
 
-// part is a batch of numbered objects.
-func (s *story) part(d *datadriven.TestData) *batch.Part {
+// part builds a batch of the numbered objects given by the argument o.
+func (s *harness) part(d *datadriven.TestData) *batch.Part {
 	part, err := batch.Build(idspace.Hex, s.objects(d), roots)
 	if err != nil {
 		d.Fatalf(s.t, "%v", err)
@@ -281,8 +289,9 @@ func (s *story) part(d *datadriven.TestData) *batch.Part {
 	return part
 }
 
-// objects are numbered ones, from the first to the last that are said: o=3-7.
-func (s *story) objects(d *datadriven.TestData) (guids []idspace.ID) {
+// objects returns the IDs of the numbered objects in the range given by the argument o, as in
+// o=3-7.
+func (s *harness) objects(d *datadriven.TestData) (guids []idspace.ID) {
 	var first, last int
 	if _, err := fmt.Sscanf(arg(d, "o", ""), "%d-%d", &first, &last); err != nil {
 		d.Fatalf(s.t, "o: %v", err)
@@ -294,7 +303,7 @@ func (s *story) objects(d *datadriven.TestData) (guids []idspace.ID) {
 }
 
 // object names the object and its salted keys.
-func (s *story) object(name string) idspace.ID {
+func (s *harness) object(name string) idspace.ID {
 	guid := s.env.ID(name)
 	for salt := range roots {
 		s.env.Call(idspace.Hex.Salted(guid, salt, roots), fmt.Sprintf("%s#%d", name, salt))
@@ -302,7 +311,7 @@ func (s *story) object(name string) idspace.ID {
 	return guid
 }
 
-func (s *story) reply(d *datadriven.TestData) {
+func (s *harness) reply(d *datadriven.TestData) {
 	m := &wire.Routed{}
 	if why := arg(d, "refused", ""); why != "" {
 		m.Refusal = s.refusal(why)
@@ -315,7 +324,7 @@ func (s *story) reply(d *datadriven.TestData) {
 	s.router.Reply(s.env, s.request(d), m, s.env.ID(arg(d, "by", "root")))
 }
 
-func (s *story) arrive(d *datadriven.TestData) {
+func (s *harness) arrive(d *datadriven.TestData) {
 	server := arg(d, "server", "s1")
 	guid, id := s.object(d.CmdArgs[1].Key), s.env.ID(server)
 	generation, counter := s.sequence(arg(d, "seq", "1.1"))
@@ -346,7 +355,7 @@ func (s *story) arrive(d *datadriven.TestData) {
 	})
 }
 
-func (s *story) hops(d *datadriven.TestData) {
+func (s *harness) hops(d *datadriven.TestData) {
 	for _, a := range d.CmdArgs {
 		if a.Key == "all" {
 			s.router.Default = s.env.ID(a.Vals[0])
@@ -357,7 +366,7 @@ func (s *story) hops(d *datadriven.TestData) {
 	}
 }
 
-func (s *story) describeStore() string {
+func (s *harness) describeStore() string {
 	var b strings.Builder
 	for _, p := range s.store.Sorted() {
 		fmt.Fprintf(&b, "%s at %s seq=%v %v latency=%v left=%v counts=%v", s.env.Of(p.GUID()), s.env.Of(p.Server.ID),
@@ -371,7 +380,7 @@ func (s *story) describeStore() string {
 	return b.String()
 }
 
-func (s *story) describeServed() string {
+func (s *harness) describeServed() string {
 	var b strings.Builder
 	for _, o := range s.served.Sorted() {
 		fmt.Fprintf(&b, "%s seq=%v established=%v stands=%v kept=%v\n",
@@ -379,8 +388,6 @@ func (s *story) describeServed() string {
 	}
 	return b.String()
 }
-
-// ---- reading arguments ----
 
 func arg(d *datadriven.TestData, name, otherwise string) string {
 	for _, a := range d.CmdArgs {
@@ -391,22 +398,22 @@ func arg(d *datadriven.TestData, name, otherwise string) string {
 	return otherwise
 }
 
-func (s *story) call(d *datadriven.TestData) env.Call { return env.Call(s.number(d.CmdArgs[0].Key)) }
+func (s *harness) call(d *datadriven.TestData) env.Call { return env.Call(s.number(d.CmdArgs[0].Key)) }
 
 // key reads OBJECT#SALT.
-func (s *story) key(text string) idspace.ID {
+func (s *harness) key(text string) idspace.ID {
 	name, salt, _ := strings.Cut(text, "#")
 	return idspace.Hex.Salted(s.object(name), int(s.number(salt)), roots)
 }
 
-func (s *story) request(d *datadriven.TestData) int { return s.router.Last(s.key(d.CmdArgs[0].Key)) }
+func (s *harness) request(d *datadriven.TestData) int { return s.router.Last(s.key(d.CmdArgs[0].Key)) }
 
 // app is the application; "\\xff" stands for a name that is no text.
-func (s *story) app(d *datadriven.TestData) string {
+func (s *harness) app(d *datadriven.TestData) string {
 	return strings.ReplaceAll(arg(d, "app", "app"), `\xff`, "\xff")
 }
 
-func (s *story) number(text string) int64 {
+func (s *harness) number(text string) int64 {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
 		s.t.Fatal(err)
@@ -414,14 +421,14 @@ func (s *story) number(text string) int64 {
 	return n
 }
 
-func (s *story) sequence(text string) (generation, counter uint64) {
+func (s *harness) sequence(text string) (generation, counter uint64) {
 	if _, err := fmt.Sscanf(text, "%d.%d", &generation, &counter); err != nil {
 		s.t.Fatal(err)
 	}
 	return generation, counter
 }
 
-func (s *story) duration(text string) time.Duration {
+func (s *harness) duration(text string) time.Duration {
 	d, err := time.ParseDuration(text)
 	if err != nil {
 		s.t.Fatal(err)
@@ -429,14 +436,14 @@ func (s *story) duration(text string) time.Duration {
 	return d
 }
 
-func (s *story) deadline(d *datadriven.TestData) (at mono.Time) {
+func (s *harness) deadline(d *datadriven.TestData) (at mono.Time) {
 	if in := arg(d, "deadline", ""); in != "" {
 		return s.env.Now().Add(s.duration(in))
 	}
 	return 0
 }
 
-func (s *story) refusal(name string) wire.Refusal {
+func (s *harness) refusal(name string) wire.Refusal {
 	for r := range wire.Refusal_name {
 		if wire.Refusal(r).Name() == name {
 			return wire.Refusal(r)
