@@ -36,7 +36,7 @@ type Links interface {
 	ByPrefix(r wire.ServerRef) (idspace.ID, bool)
 }
 
-// Deps are the tables and machines that a Carrier uses.
+// Deps holds the dependencies of a Carrier.
 type Deps struct {
 	Router Router
 	Links  Links
@@ -44,132 +44,136 @@ type Deps struct {
 	Store  *pointers.Store
 }
 
-// Carrier is the machine. It is not safe for concurrent use.
+// Carrier is the state machine that sends and receives application messages. It is not safe for
+// concurrent use.
 type Carrier struct {
 	cfg Config
 	Deps
 
-	sends   map[env.Call]*send
-	calls   map[env.Call]*send // by the calls of their attempts
-	inbound map[uint64]inbound // messages that the application has, by ticket
-	perPeer map[idspace.ID]int // how many of these came from each neighbor; never zero
-	ticket  uint64             // the last one given
-	taken   taken
-	answers *lru.LRU[pointers.Key, answer]
+	sends       map[env.Call]*send
+	calls       map[env.Call]*send // keyed by the routed call of each attempt
+	inbound     map[uint64]inbound // messages being handled by the application, by ticket
+	perPeer     map[idspace.ID]int // number of inbound messages per neighbor; no zero entries
+	ticket      uint64             // the last ticket issued
+	seen        seenSet
+	serverCache *lru.LRU[pointers.Key, cachedServer]
 }
 
 var _ routing.Leader = (*Carrier)(nil)
 
-// inbound is a message that the application has.
+// inbound is a received message that the application is handling.
 type inbound struct {
 	request *wire.Routed
 	from    idspace.ID
 }
 
-// send is a message that begins here. Each attempt to deliver it is a routed call of its own.
+// send is the state of a message that originates at this node. Each delivery attempt is a separate
+// routed call.
 type send struct {
 	env.SendRequest
-	replicas []env.Replica // servers still to be tried, best first
-	tried    []env.Replica
-	rounds   int          // how many locates were begun, or repetitions
-	last     wire.Refusal // of the last attempt
-	silent   env.Silent   // of the last locate
-	doubt    bool         // an attempt was refused that may have been delivered nevertheless
+	replicas      []env.Replica // servers not tried yet, best first
+	tried         []env.Replica
+	rounds        int          // number of lookups started or, with Repeat, of attempts
+	last          wire.Refusal // the refusal of the last attempt
+	unresponsive  env.Silent   // unresponsive server reported by the last lookup
+	indeterminate bool         // a refused attempt may have been delivered anyway
 
-	located    mono.Time     // when the latest locate has found servers
-	remembered bool          // it goes to the server that has answered the last message
-	retryAfter time.Duration // what the last node that was busy has said
+	located    mono.Time     // when the last lookup returned servers
+	fromCache  bool          // the current server came from the server cache
+	retryAfter time.Duration // retry delay suggested by the last busy node
 
-	attempt             // the latest, with call zero if none is under way
-	to      env.Replica // the server that it goes to
-	ways    []env.Way   // how attempts went that were answered, if the send is traced
+	attempt             // the latest attempt; its call is zero if none is in flight
+	to      env.Replica // the server of the latest attempt
+	traces  []env.Way   // route traces collected so far, if the send is traced
 
-	direct   bool    // attempts go straight to their server: others may drop them
-	unheard  bool    // the node of the latest attempt has not answered, and is asked whether it lives
-	checking refusal // by another node, while this one finds out whether the message's node lives
-	checked  bool    // that was done once
+	direct    bool       // dial the server directly, because hops may drop the message
+	probing   bool       // the destination is being probed because no reply has come
+	verifying hopRefusal // a hop's refusal, pending while the destination is probed
+	verified  bool       // a refusal has been verified already; this happens only once
 
-	racing  bool         // copies are under way, and no locate has begun
-	races   int          // how often it was raced again
-	earlier []attempt    // attempts that were repeated, or copies; they may still be answered
-	firsts  []idspace.ID // first hops of the attempts towards Key
-	due     mono.Time    // when the message is repeated next
+	racing    bool         // race copies are in flight, and no lookup has started
+	races     int          // number of times that the race was restarted
+	earlier   []attempt    // earlier attempts and race copies that may still get a reply
+	firstHops []idspace.ID // first hops used by the attempts toward Key
+	due       mono.Time    // when the message is next repeated
 }
 
-// attempt is a routed call.
+// attempt is one routed call that tries to deliver a message.
 type attempt struct {
-	call   env.Call
-	routed mono.Time
-	lifeMs uint32 // how long it had then
-	twice  bool   // two copies of it are under way, as the same call
-	unsure bool   // one of them was refused, and may have been delivered nevertheless
+	call              env.Call
+	routed            mono.Time
+	lifeMs            uint32 // time left until the deadline when it was sent
+	twoCopies         bool   // two copies with the same call number are in flight
+	copyIndeterminate bool   // one copy was refused, but may have been delivered anyway
 }
 
-// hasTried reports whether the message was sent to a server before. A client whose record names
-// other routers counts as a new one: it may be reached now.
+// hasTried reports whether the message was already sent to r. A client with different routers than
+// before counts as untried, because it may now be reachable.
 func (s *send) hasTried(r env.Replica) bool {
 	return slices.ContainsFunc(s.tried, func(t env.Replica) bool { return t.Server == r.Server && bytes.Equal(t.Routers, r.Routers) })
 }
 
-// mayBeDelivered reports whether some attempt has no answer yet, or was refused in doubt.
-func (s *send) mayBeDelivered() bool { return s.doubt || s.call != 0 || len(s.earlier) > 0 }
+// mayBeDelivered reports whether an attempt is still unanswered, or was refused without proof that
+// it was not delivered.
+func (s *send) mayBeDelivered() bool { return s.indeterminate || s.call != 0 || len(s.earlier) > 0 }
 
-// isCopy reports whether a call is a copy of a raced message.
+// isCopy reports whether call is one of the copies of a raced message.
 func (s *send) isCopy(call env.Call) bool {
 	return s.Raced && slices.ContainsFunc(s.earlier, func(a attempt) bool { return a.call == call })
 }
 
-// traced reports whether the caller wants to know which way the message went.
+// traced reports whether the caller wants route traces for the message.
 func (s *send) traced() bool { return len(s.Span) > 0 }
 
-// The carrier's timers. N is a call or a ticket.
+// The Carrier's timers. TimerKey.N is the call number of a send or, for timerInbound, a ticket.
 const (
 	timerSend uint8 = iota
 	timerInbound
 	timerRepeat
-	timerTaken
-	timerStraight
-	timerCheck
+	timerRotate
+	timerDirect
+	timerVerify
 )
 
 // New returns a Carrier; cfg must be valid.
 func New(cfg Config, deps Deps) *Carrier {
-	answers, err := lru.NewLRU[pointers.Key, answer](maxAnswered, nil)
+	serverCache, err := lru.NewLRU[pointers.Key, cachedServer](maxCachedServers, nil)
 	if err != nil {
-		panic(err) // the size is above zero
+		panic(err) // cannot happen: the size is positive
 	}
 	cfg = cfg.withDefaults()
 	return &Carrier{
-		answers: answers,
-		cfg:     cfg,
-		Deps:    deps,
-		sends:   make(map[env.Call]*send),
-		calls:   make(map[env.Call]*send),
-		inbound: make(map[uint64]inbound),
-		perPeer: make(map[idspace.ID]int),
-		taken:   taken{size: max(1, cfg.Taken/2)},
+		serverCache: serverCache,
+		cfg:         cfg,
+		Deps:        deps,
+		sends:       make(map[env.Call]*send),
+		calls:       make(map[env.Call]*send),
+		inbound:     make(map[uint64]inbound),
+		perPeer:     make(map[idspace.ID]int),
+		seen:        seenSet{size: max(1, cfg.Taken/2)},
 	}
 }
 
-// OnTimer is called when a timer of this machine is due.
+// OnTimer handles the expiry of one of the Carrier's timers.
 func (c *Carrier) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerSend:
 		c.onDeadline(e, env.Call(k.N))
 	case timerRepeat:
 		c.onRepeat(e, env.Call(k.N))
-	case timerStraight:
-		c.onSilence(e, env.Call(k.N))
-	case timerCheck:
-		c.believe(e, c.sends[env.Call(k.N)])
+	case timerDirect:
+		c.onReplyTimeout(e, env.Call(k.N))
+	case timerVerify:
+		c.acceptRefusal(e, c.sends[env.Call(k.N)])
 	case timerInbound:
-		c.takeBack(e, k.N) // its caller has given up
-	case timerTaken:
-		c.taken.forget(e)
+		c.removeInbound(e, k.N) // the sender's deadline has passed
+	case timerRotate:
+		c.seen.rotate(e)
 	default:
 		panic(fmt.Sprintf("messages: unknown timer %d", k.What))
 	}
 }
 
-// Outstanding returns how many sends are under way, and how many messages the application has.
+// Outstanding returns the numbers of running sends and of messages that the application is
+// handling.
 func (c *Carrier) Outstanding() (sends, inbound int) { return len(c.sends), len(c.inbound) }

@@ -9,31 +9,31 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Config bounds how many messages a Carrier sends and receives at once. Zero means the default.
+// Config configures a Carrier. Zero values select the defaults.
 type Config struct {
 	Space   idspace.Space // required
 	Self    idspace.ID    // required
-	Network string        // required: it is in the signature of messages
-	Roots   int           // salted roots of an object, the same as in publish; default 4
+	Network string        // required; message signatures cover it
+	Roots   int           // salted roots per object; must match publish.Config; default 4
 
-	Sends    int           // most sends under way at once; default 1024
-	Inbound  int           // most messages with the application at once; default 1024
-	Replicas int           // how many servers the first locate asks for; default 4
-	Rounds   int           // most locates for one message to an object; default 3
-	Taken    int           // messages remembered, so that none is handled twice; default 1048576
-	GiveUp   time.Duration // deadline of a send or message that has none; default 10 s
-	MaxLife  time.Duration // longest time that the application may have a message; default 2 min
+	Sends    int           // maximum number of concurrent sends; default 1024
+	Inbound  int           // maximum number of messages being handled; default 1024
+	Replicas int           // number of servers requested by the first lookup; default 4
+	Rounds   int           // maximum number of lookups per message; default 3
+	Taken    int           // message IDs kept for duplicate detection; default 1048576
+	GiveUp   time.Duration // timeout of a message that has no deadline; default 10 s
+	MaxLife  time.Duration // maximum time for handling a message; default 2 min
 
-	Trusting bool // all members are trusted: what they say of another node is not checked
+	Trusting bool // assume that no member is malicious, and do not verify refusals
 
-	// Forward is called with each message that passes this node. It returns false to stop the
-	// message, which is then refused. It runs within a step and must not block. Nil lets all pass.
+	// Forward, if set, is called for each message in transit through this node. If it returns false,
+	// the message is refused. It runs on the event loop and must not block.
 	Forward func(*env.Upcall) bool
-	// Stops reports whether Forward may stop the messages of an application. Nil: it stops none.
+	// Stops, if set, reports whether Forward may refuse messages of the given application.
 	Stops func(app string) bool
 }
 
-// Validate returns an error that names the first wrong field.
+// Validate returns an error that names the first invalid field.
 func (c Config) Validate() error {
 	d := c.withDefaults()
 	switch {

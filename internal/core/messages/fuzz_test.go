@@ -8,8 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// FuzzMessage gives a receiver requests and a sender replies with any content. There must be no
-// panic, and nothing may be left at the end.
+// FuzzMessage feeds arbitrary requests and replies to a Carrier. It must not panic, and no state
+// may remain at the end.
 func FuzzMessage(f *testing.F) {
 	guid := make([]byte, 20)
 	f.Add(wire.Pack(&wire.AppMessage{App: "app", Payload: []byte("hi")}), uint32(0), []byte{})
@@ -21,7 +21,7 @@ func FuzzMessage(f *testing.F) {
 		wire.Pack(&wire.AppMessage{App: "app", Guid: guid, Via: append(guid, guid...), Race: 1, Here: true}), uint32(1), []byte{},
 	)
 	f.Fuzz(func(t *testing.T, request []byte, deadline uint32, reply []byte) {
-		s := newStory(t, true)
+		s := newHarness(t, true)
 		from := s.env.ID("sender")
 		for _, key := range []string{"me", "b"} {
 			at := s.env.ID(key)

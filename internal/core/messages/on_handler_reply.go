@@ -8,10 +8,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnHandlerReply sends the application's reply back. A second reply, or one that comes after the
-// caller's deadline, finds no request and is dropped.
+// OnHandlerReply sends the application's reply to the sender. A second reply to the same message,
+// or one after the sender's deadline, is dropped.
 func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
-	r := c.takeBack(e, m.Ticket)
+	r := c.removeInbound(e, m.Ticket)
 	if r == nil {
 		e.Emit(&env.Dropped{Why: "message: late reply"})
 		return
@@ -22,14 +22,14 @@ func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
 	}
 	reply := &wire.AppReply{Payload: m.Payload, Error: errorText(m.Error)}
 	if len(reply.Payload) > wire.MaxPayload {
-		// Not a refusal, which would prove that nothing was delivered.
+		// Reply with an error, because a refusal would imply that the message was not delivered.
 		reply.Error = fmt.Sprintf("reply of %d bytes, at most %d allowed", len(reply.Payload), wire.MaxPayload)
 		reply.Payload = nil
 	}
 	c.Router.Answer(e, r, wire.Pack(reply), wire.Refusal_REFUSAL_NONE)
 }
 
-// errorText cuts an error to the length that fits into a reply, as valid UTF-8.
+// errorText truncates an error message to wire.MaxError bytes of valid UTF-8.
 func errorText(s string) string {
 	return strings.ToValidUTF8(s[:min(len(s), wire.MaxError)], "")
 }

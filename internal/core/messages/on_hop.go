@@ -13,31 +13,32 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// OnHop hands a message that has arrived to the application. If the application wants to see
-// messages that pass, it shows it those (Common API: deliver, forward).
+// OnHop delivers a message that ends at this node to the application, and passes a message in
+// transit to Config.Forward (Common API: deliver and forward).
 func (c *Carrier) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
 	if !c.endsHere(r, at) {
 		return c.forward(e, r, at)
 	}
 	u, why := c.upcall(e, r, at)
 	if why == wire.Refusal_REFUSAL_NONE {
-		if u.Race == 0 && !c.taken.add(e, r.Call) {
-			return routing.Consumed // a copy: the first one was answered, or will be
+		if u.Race == 0 && !c.seen.add(e, r.Call) {
+			return routing.Consumed // a duplicate; the first copy gets the reply
 		}
-		why = c.objection(e, u, inbound{r, at.From})
+		why = c.checkDelivery(e, u, inbound{r, at.From})
 	}
 	if why != wire.Refusal_REFUSAL_NONE {
 		c.Router.Answer(e, r, nil, why)
 	} else {
-		c.handOver(e, u, inbound{r, at.From})
+		c.startHandler(e, u, inbound{r, at.From})
 	}
 	return routing.Consumed
 }
 
-// objection returns why the application does not get a message that ends here.
-func (c *Carrier) objection(e env.Env, u *env.Upcall, in inbound) wire.Refusal {
+// checkDelivery returns the reason to refuse a message that ends at this node, or REFUSAL_NONE if
+// it may be delivered. An accepted raced message is recorded as seen.
+func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refusal {
 	switch {
-	case c.mayBeCopy(e, in.request):
+	case c.mayBeDuplicate(e, in.request):
 		return wire.Refusal_REFUSAL_UNSURE
 	case in.request.Exact && u.Key != c.cfg.Self:
 		return wire.Refusal_REFUSAL_NO_ROUTE
@@ -45,21 +46,23 @@ func (c *Carrier) objection(e env.Env, u *env.Upcall, in inbound) wire.Refusal {
 		return wire.Refusal_REFUSAL_STALE
 	case !c.hasRoomFor(in.from):
 		return wire.Refusal_REFUSAL_BUSY
-	case u.Race != 0 && !c.taken.add(e, u.Race):
+	case u.Race != 0 && !c.seen.add(e, u.Race):
 		return wire.Refusal_REFUSAL_DUPLICATE
 	}
 	return wire.Refusal_REFUSAL_NONE
 }
 
-// hasRoomFor reports whether the application may get one more message from a neighbor: it has as
-// many from one neighbor as there is room for others (docs/adr/0022-share-of-one-neighbor.md).
+// hasRoomFor reports whether the application may get one more message from the given neighbor. A
+// neighbor may occupy at most as many inbound entries as are still free
+// (docs/adr/0022-share-of-one-neighbor.md).
 func (c *Carrier) hasRoomFor(from idspace.ID) bool {
 	free := c.cfg.Inbound - len(c.inbound)
 	return free > 0 && (from == c.cfg.Self || c.perPeer[from] < free)
 }
 
-// endsHere reports whether a message ends at this node: at the root of its key. A raced message
-// also ends at any server of its object, and at a near node, which must not send it on.
+// endsHere reports whether this node is the final hop of a message, which is normally the root of
+// its key. A raced message also ends at any server of its object, and at a near node, which must
+// not forward it.
 func (c *Carrier) endsHere(r *wire.Routed, at routing.At) bool {
 	if at.Root || r.Exact {
 		return at.Root
@@ -71,8 +74,8 @@ func (c *Carrier) endsHere(r *wire.Routed, at routing.At) bool {
 	return m.Here && at.From != c.cfg.Self || c.Served.Has(pointers.Key{GUID: wire.ID(m.Guid), App: m.App})
 }
 
-// handOver gives a message to the application, until its caller's deadline.
-func (c *Carrier) handOver(e env.Env, u *env.Upcall, in inbound) {
+// startHandler delivers a message to the application, which may reply until the sender's deadline.
+func (c *Carrier) startHandler(e env.Env, u *env.Upcall, in inbound) {
 	c.ticket++
 	u.For, u.Ticket = env.Messages, c.ticket
 	c.inbound[u.Ticket] = in
@@ -87,15 +90,16 @@ func (c *Carrier) handOver(e env.Env, u *env.Upcall, in inbound) {
 	e.Deliver(u)
 }
 
-// takeBack returns the request of a message that the application has, nil if it has none with this
-// ticket. The application has it no longer then.
-func (c *Carrier) takeBack(e env.Env, ticket uint64) *wire.Routed {
+// removeInbound stops waiting for the application's reply to ticket. It returns the ticket's
+// request, or nil if the ticket is unknown.
+func (c *Carrier) removeInbound(e env.Env, ticket uint64) *wire.Routed {
 	in, ok := c.inbound[ticket]
 	if !ok {
 		return nil
 	}
 	delete(c.inbound, ticket)
-	if c.perPeer[in.from]--; c.perPeer[in.from] == 0 {
+	c.perPeer[in.from]--
+	if c.perPeer[in.from] == 0 {
 		delete(c.perPeer, in.from)
 	}
 	e.StopTimer(inboundTimer(ticket))
@@ -106,7 +110,7 @@ func inboundTimer(ticket uint64) env.TimerKey {
 	return env.TimerKey{Machine: env.Messages, What: timerInbound, N: ticket}
 }
 
-// forward shows a message that passes to the application, which may stop it.
+// forward passes a message in transit to Config.Forward, and refuses it if that returns false.
 func (c *Carrier) forward(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
 	if c.cfg.Forward == nil || at.From == c.cfg.Self {
 		return routing.Continue
@@ -122,7 +126,7 @@ func (c *Carrier) forward(e env.Env, r *wire.Routed, at routing.At) routing.Verd
 	return routing.Consumed
 }
 
-// upcall returns a request in the form in which the application gets it.
+// upcall decodes the request r into the form that the application receives.
 func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall, wire.Refusal) {
 	m, err := wire.Unpack(r.Body, new(wire.AppMessage))
 	if err == nil {
@@ -145,7 +149,7 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 	return u, wire.Refusal_REFUSAL_NONE
 }
 
-// origin returns the node that claims to have sent the request.
+// origin returns the claimed sender of r, which is not authenticated.
 func (c *Carrier) origin(r *wire.Routed) idspace.ID {
 	if len(r.Path) < idspace.Size {
 		return c.cfg.Self
@@ -153,8 +157,8 @@ func (c *Carrier) origin(r *wire.Routed) idspace.ID {
 	return idspace.ID(r.Path[:idspace.Size])
 }
 
-// checkOrigin checks that the origin's record, if it has signed one, is about this very message.
-// The host has checked the signature itself.
+// checkOrigin checks that the sender's signed record, if there is one, matches this message. The
+// host has already verified the signature.
 func (c *Carrier) checkOrigin(r *wire.Routed, m *wire.AppMessage) error {
 	if m.Origin == nil {
 		return nil
@@ -164,7 +168,7 @@ func (c *Carrier) checkOrigin(r *wire.Routed, m *wire.AppMessage) error {
 		return err
 	}
 	call, key := r.Call, r.Key
-	if m.Race != 0 { // one signature for all copies
+	if m.Race != 0 { // all copies of a raced message share one signature
 		call, key = m.Race, m.Guid
 	}
 	if rec.Network != c.cfg.Network || rec.Call != call || !bytes.Equal(rec.Key, key) ||
@@ -174,7 +178,7 @@ func (c *Carrier) checkOrigin(r *wire.Routed, m *wire.AppMessage) error {
 	return nil
 }
 
-// hash returns the SHA-256 of a payload, as it stands in the origin's record.
+// hash returns the SHA-256 hash of payload, as used in the sender's signed record.
 func hash(payload []byte) []byte {
 	sum := sha256.Sum256(payload)
 	return sum[:]

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// minLeft is the least time that an attempt is given, however late it is made.
-const minLeft = 100 * time.Millisecond
+// minAttemptTimeout is the minimum lifetime of an attempt, even if the send's deadline is closer.
+const minAttemptTimeout = 100 * time.Millisecond
 
-// OnSend begins to send a message.
+// OnSend starts sending a message.
 func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
 	s := &send{SendRequest: *m}
 	switch {
@@ -38,14 +38,15 @@ func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
 	case !s.Object:
 		s.to.Routers = s.Routers
 		c.try(e, s, s.Key)
-		c.planRepeat(e, s)
+		c.scheduleRepeat(e, s)
 	case c.Served.Has(pointers.Key{GUID: s.Key, App: s.App}): // this node is the nearest server
 		c.tryServer(e, s, env.Replica{Server: c.cfg.Self, Measured: true})
 	case s.Raced:
 		c.race(e, s)
-	case c.tryRemembered(e, s):
 	default:
-		c.locate(e, s)
+		if !c.tryCachedServer(e, s) {
+			c.locate(e, s)
+		}
 	}
 }
 
@@ -53,8 +54,8 @@ func sendTimer(call env.Call) env.TimerKey {
 	return env.TimerKey{Machine: env.Messages, What: timerSend, N: uint64(call)}
 }
 
-// locate asks for servers of the object. In the first round the first answer will do. If all
-// servers of that have refused, later rounds ask for all that the roots know.
+// locate starts a lookup of the object's servers. The first round takes the first reply. Later
+// rounds, which run after all those servers have refused, request every server that the roots know.
 func (c *Carrier) locate(e env.Env, s *send) {
 	s.rounds++
 	m := &env.LocateRequest{
@@ -67,14 +68,15 @@ func (c *Carrier) locate(e env.Env, s *send) {
 	e.Post(m)
 }
 
-// OnLocated takes the servers found, and sends the message to the best one that was not tried yet.
+// OnLocated handles the result of a lookup, and sends the message to the best untried server.
 func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
 	s := c.sends[m.Call]
-	if s == nil || s.call != 0 || s.checking.call != 0 {
+	if s == nil || s.call != 0 || s.verifying.call != 0 {
 		return
 	}
-	s.ways = append(s.ways, m.Ways...)
-	if s.silent = m.Silent; m.Status != env.OK {
+	s.traces = append(s.traces, m.Ways...)
+	s.unresponsive = m.Silent
+	if m.Status != env.OK {
 		c.endWithoutServer(e, s, m.Status)
 		return
 	}
@@ -86,16 +88,16 @@ func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
 	}
 	switch {
 	case len(s.replicas) > 0:
-		c.next(e, s)
-	case s.rounds == 1: // the first answer named only servers that were tried
+		c.tryNextServer(e, s)
+	case s.rounds == 1: // the first reply listed only servers that were already tried
 		c.locate(e, s)
 	default:
 		c.endWithoutServer(e, s, env.Unknown)
 	}
 }
 
-// endWithoutServer ends a send because no further server was found. If a server has refused the
-// message, the caller is told that instead, since it says more.
+// endWithoutServer ends a send for which no further server was found. If a server has refused the
+// message, that refusal is reported, because it is more informative than the lookup's status.
 func (c *Carrier) endWithoutServer(e env.Env, s *send, found env.Status) {
 	status := found
 	if len(s.tried) > 0 {
@@ -108,8 +110,8 @@ func (c *Carrier) endWithoutServer(e env.Env, s *send, found env.Status) {
 	}
 }
 
-// statusOf translates a refusal for the sender. That one server no longer has the object proves
-// nothing about others.
+// statusOf maps a refusal to the status for the caller. REFUSAL_STALE becomes Unknown, because
+// other servers may still have the object.
 func statusOf(r wire.Refusal) env.Status {
 	if r == wire.Refusal_REFUSAL_STALE {
 		return env.Unknown
@@ -117,8 +119,8 @@ func statusOf(r wire.Refusal) env.Status {
 	return env.StatusOf(r)
 }
 
-// next sends the message to the best server that is left, or looks for more.
-func (c *Carrier) next(e env.Env, s *send) {
+// tryNextServer sends the message to the best untried server, or starts another lookup.
+func (c *Carrier) tryNextServer(e env.Env, s *send) {
 	switch {
 	case len(s.replicas) > 0:
 		r := s.replicas[0]
@@ -137,34 +139,34 @@ func (c *Carrier) tryServer(e env.Env, s *send, r env.Replica) {
 	c.try(e, s, r.Server)
 }
 
-// try sends the message towards key. If it was sent there before, it takes another first hop: a
-// node on the former way may not pass it on. The caller must not use s afterwards: it may have
-// ended.
+// try starts a new attempt toward key. A repeated attempt avoids the earlier first hops, because a
+// node on those paths may be dropping the message. The send may end synchronously, so the caller
+// must not use s afterwards.
 func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 	s.attempt = attempt{call: env.Call(e.Rand().Uint64()), routed: e.Now(), lifeMs: s.leftMs(e)}
-	c.calls[s.call], s.unheard = s, false
-	if c.straight(e, s, key) {
+	c.calls[s.call], s.probing = s, false
+	if c.tryDirect(e, s, key) {
 		return
 	}
-	tried := s.firsts
+	tried := s.firstHops
 	if s.Object {
-		tried = nil // each attempt has another key
+		tried = nil // each attempt goes to a different server
 	}
 	first := c.Router.RouteAround(e, c.envelope(e, s, key), tried)
 	if !s.Object && !first.IsZero() {
-		s.firsts = append(s.firsts, first)
+		s.firstHops = append(s.firstHops, first)
 	}
 }
 
-// envelope packs the message for the present attempt. Every copy of it has the same call, so that a
-// server delivers only one.
+// envelope builds the envelope for the current attempt. All copies of an attempt have the same call
+// number, so that the server delivers only one.
 func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 	body := &wire.AppMessage{App: s.App, Payload: s.Payload, Span: s.Span}
 	if !s.Repeat && !s.Raced {
 		body.LifeMs = min(s.lifeMs, uint32(c.cfg.MaxLife.Milliseconds()))
 	}
 	if s.Object {
-		body.Guid, body.Via = s.Key[:], packWay(s.to.Via)
+		body.Guid, body.Via = s.Key[:], packPath(s.to.Via)
 	}
 	if s.Signed {
 		body.Origin = c.sign(e, s, uint64(s.call), key)
@@ -181,9 +183,9 @@ func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 	}
 }
 
-// leftMs returns how many milliseconds an attempt has that leaves now.
+// leftMs returns the lifetime, in milliseconds, of an attempt that is sent now.
 func (s *send) leftMs(e env.Env) uint32 {
-	return uint32(max(s.Deadline.Sub(e.Now()), minLeft).Milliseconds())
+	return uint32(max(s.Deadline.Sub(e.Now()), minAttemptTimeout).Milliseconds())
 }
 
 func (c *Carrier) sign(e env.Env, s *send, call uint64, key idspace.ID) *wire.SignedRecord {
@@ -191,15 +193,15 @@ func (c *Carrier) sign(e env.Env, s *send, call uint64, key idspace.ID) *wire.Si
 		Network: c.cfg.Network, Call: call, Key: key[:], App: s.App, PayloadHash: hash(s.Payload),
 	})
 	if err != nil {
-		panic(fmt.Sprintf("messages: packing an origin record: %v", err)) // OnSend has checked App
+		panic(fmt.Sprintf("messages: packing an origin record: %v", err)) // OnSend has validated App
 	}
 	return e.Sign(wire.OriginKind, payload)
 }
 
-// OnCancel forgets a send whose caller no longer waits.
+// OnCancel abandons a send without reporting an outcome.
 func (c *Carrier) OnCancel(e env.Env, call env.Call) {
 	if s := c.sends[call]; s != nil {
-		c.forget(e, s)
+		c.remove(e, s)
 	}
 }
 
@@ -215,17 +217,17 @@ func (c *Carrier) onDeadline(e env.Env, call env.Call) {
 	}
 }
 
-// end ends a send without a reply. If the message may have been delivered, the caller is told that
-// instead.
+// end ends a send that got no reply. If the message may have been delivered, it reports
+// MaybeDelivered instead of status.
 func (c *Carrier) end(e env.Env, s *send, status env.Status) {
 	if s.mayBeDelivered() {
 		status = env.MaybeDelivered
 	}
-	c.forget(e, s)
+	c.remove(e, s)
 	c.deliver(e, s, status)
 }
 
-func (c *Carrier) forget(e env.Env, s *send) {
+func (c *Carrier) remove(e env.Env, s *send) {
 	delete(c.sends, s.Call)
 	delete(c.calls, s.call)
 	for _, a := range s.earlier {
@@ -233,17 +235,17 @@ func (c *Carrier) forget(e env.Env, s *send) {
 	}
 	e.StopTimer(sendTimer(s.Call))
 	e.StopTimer(repeatTimer(s.Call))
-	e.StopTimer(straightTimer(s.Call))
-	e.StopTimer(checkTimer(s.Call))
+	e.StopTimer(directTimer(s.Call))
+	e.StopTimer(verifyTimer(s.Call))
 }
 
 func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {
-	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.ways}
+	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.traces}
 	switch status {
 	case env.Busy:
 		o.RetryAfter = cmp.Or(s.retryAfter, c.Router.RetryAfter(e))
 	case env.Absent, env.Unknown:
-		o.Silent = s.silent
+		o.Silent = s.unresponsive
 	}
 	e.Deliver(o)
 }

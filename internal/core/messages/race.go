@@ -8,25 +8,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A raced message needs no locate before it. A copy goes towards each root of the object, and one
-// to each near node. The first node with pointers on each way turns its copy to the nearest server
-// that it knows. Several servers may get the message. Each hands it to its application once, and
-// the first reply counts. If all copies are refused, or none is answered for a while, the message
-// is sent as if it were not raced. If that brings no answer either, it is raced again, until its
-// deadline: it does no harm twice.
+// A raced message is sent without a prior lookup. One copy goes toward each root of the object, and
+// one to each near node. On each path, the first node with pointers redirects its copy to the
+// nearest server that it knows. Several servers may therefore receive the message. Each delivers it
+// once, and the first reply wins.
+//
+// If all copies are refused or time out, the message is sent the ordinary way. If that gets no
+// reply either, it is raced again until its deadline, since the caller has allowed duplicates.
 
-// nearSalt is the salt whose key decides which neighbors are the near nodes of an object.
+// nearSalt is the salt whose key selects the near nodes of an object.
 const nearSalt = 0
 
-// race sends copies of a message. If a pointer lies here, one copy is enough: all would go the
-// same way.
+// race sends the copies of a raced message. If this node stores a pointer to the object, it sends
+// only one copy, because all copies would take the same route.
 func (c *Carrier) race(e env.Env, s *send) {
 	s.racing = true
 	body := &wire.AppMessage{App: s.App, Guid: s.Key[:], Payload: s.Payload, Span: s.Span, Race: e.Rand().Uint64() | 1}
 	if s.Signed {
 		body.Origin = c.sign(e, s, body.Race, s.Key)
 	}
-	c.repeatIn(e, s, c.Router.Stretched(repeatAfter))
+	c.repeatIn(e, s, c.Router.Stretched(repeatDelay))
 	if len(c.Store.Live(pointers.Key{GUID: s.Key, App: s.App}, e.Now(), 1)) > 0 {
 		c.Router.Route(e, c.newCopy(e, s, body, nearSalt))
 		return
@@ -37,7 +38,8 @@ func (c *Carrier) race(e env.Env, s *send) {
 	}
 }
 
-// raceToNear sends copies to the near nodes, which do not send them on.
+// raceToNear sends a copy to each near node, marked with Here so that it is not forwarded toward a
+// root.
 func (c *Carrier) raceToNear(e env.Env, s *send, body *wire.AppMessage) {
 	body.Here = true
 	for _, near := range c.Router.Near(c.cfg.Space.Salted(s.Key, nearSalt, c.cfg.Roots)) {
@@ -48,10 +50,10 @@ func (c *Carrier) raceToNear(e env.Env, s *send, body *wire.AppMessage) {
 	body.Here = false
 }
 
-// isRacing reports whether a send still needs copies. The router may have answered one at once.
+// isRacing reports whether s is still racing. A synchronous reply may have ended the race.
 func (c *Carrier) isRacing(s *send) bool { return s.racing && c.sends[s.Call] == s }
 
-// newCopy returns one more copy of a raced message, as a call of its own.
+// newCopy registers and returns another copy of a raced message, with its own call number.
 func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int) *wire.Routed {
 	call := env.Call(e.Rand().Uint64())
 	s.earlier = append(s.earlier, attempt{call: call, routed: e.Now(), lifeMs: s.leftMs(e)})
@@ -63,35 +65,36 @@ func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int) *
 	}
 }
 
-// copyFailed is called when a copy was refused or could not leave. The send goes on: other copies
-// may be answered, and after the last one it looks for servers. A server that refuses a copy proves
-// nothing: the copy may have been turned to another server first.
+// copyFailed handles a race copy that was refused or could not be sent. Once the last copy has
+// failed, the send continues with a lookup. Even a server's refusal of a resent copy does not prove
+// non-delivery, because the original may have been redirected to another server.
 func (c *Carrier) copyFailed(e env.Env, s *send, r *wire.Routed) {
-	c.drop(s, env.Call(r.Call), r.Resent)
+	c.dropAttempt(s, env.Call(r.Call), r.Resent)
 	if len(s.earlier) == 0 && s.racing {
 		c.endRace(e, s)
 	}
 }
 
-// endRace sends a message as if it were not raced.
+// endRace stops racing and starts a lookup, to send the message the ordinary way.
 func (c *Carrier) endRace(e env.Env, s *send) {
 	s.racing, s.direct = false, !c.cfg.Trusting && len(s.earlier) > 0
 	e.StopTimer(repeatTimer(s.Call))
 	c.locate(e, s)
 }
 
-// raceAgain is the pause before a message is raced for the second time. It doubles with each race.
-const raceAgain = 250 * time.Millisecond
+// raceRetryDelay is the delay before the second race of a message. It doubles with each further
+// race.
+const raceRetryDelay = 250 * time.Millisecond
 
-// giveUp ends a send that no known server will answer. If it is raced and may have been delivered,
-// it is raced again while there is time.
+// replaceNode ends a send that no known server will answer. A raced message that may have been
+// delivered is instead raced again, if its deadline allows.
 func (c *Carrier) giveUp(e env.Env, s *send, status env.Status) {
-	pause := c.Router.Stretched(raceAgain) << s.races
-	if !s.Raced || !s.mayBeDelivered() || e.Now().Add(pause) >= s.Deadline {
+	delay := c.Router.Stretched(raceRetryDelay) << s.races
+	if !s.Raced || !s.mayBeDelivered() || e.Now().Add(delay) >= s.Deadline {
 		c.end(e, s, status)
 		return
 	}
 	s.races++
 	s.replicas, s.tried, s.rounds, s.last = nil, nil, 0, wire.Refusal_REFUSAL_NONE
-	c.repeatIn(e, s, pause)
+	c.repeatIn(e, s, delay)
 }

@@ -8,23 +8,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A message to a key that may be delivered more than once is sent again while no answer comes: the
-// node that took it may have died before it answered, or a node on the way back. Each time it
-// takes another first hop, if there is one. Each attempt is a call of its own that is delivered at
-// most once, and the first answer to any of them counts.
+// A message with Repeat set may be delivered more than once, and is resent until a reply arrives.
+// This covers the death of the receiver before it replies, or of a node on the reply's path. Each
+// attempt takes a different first hop if possible, and is a separate call that is delivered at most
+// once. The first reply to any attempt wins.
 
-// repeatAfter is how long the first attempt is waited for. The wait doubles with each one, since
-// more messages do not help where links are full. A node that is slow itself waits longer.
-const repeatAfter = 1500 * time.Millisecond
+// repeatDelay is the timeout of the first attempt. It doubles with each attempt, because more
+// messages would only worsen congestion. It is also lengthened while this node itself is slow.
+const repeatDelay = 1500 * time.Millisecond
 
 func repeatTimer(call env.Call) env.TimerKey {
 	return env.TimerKey{Machine: env.Messages, What: timerRepeat, N: uint64(call)}
 }
 
-// planRepeat sets the time of the next attempt, if the message may be repeated.
-func (c *Carrier) planRepeat(e env.Env, s *send) {
+// scheduleRepeat schedules the next attempt of s, if Repeat is set.
+func (c *Carrier) scheduleRepeat(e env.Env, s *send) {
 	if s.Repeat && c.sends[s.Call] == s {
-		c.repeatIn(e, s, c.Router.Stretched(repeatAfter)<<s.rounds)
+		c.repeatIn(e, s, c.Router.Stretched(repeatDelay)<<s.rounds)
 		s.rounds++
 	}
 }
@@ -34,7 +34,8 @@ func (c *Carrier) repeatIn(e env.Env, s *send, d time.Duration) {
 	e.SetTimer(repeatTimer(s.Call), d)
 }
 
-// onRepeat is called when a message was not answered for a while.
+// onDuplicate handles the repeat timer of a send: it ends a race, races again, or starts another
+// attempt.
 func (c *Carrier) onRepeat(e env.Env, call env.Call) {
 	s := c.sends[call]
 	switch {
@@ -50,25 +51,25 @@ func (c *Carrier) onRepeat(e env.Env, call env.Call) {
 			s.earlier = append(s.earlier, s.attempt)
 		}
 		c.try(e, s, s.Key)
-		c.planRepeat(e, s)
+		c.scheduleRepeat(e, s)
 	}
 }
 
-// repeats reports whether a send goes on although an attempt was refused, because the message is
-// repeated. If a node was busy, that happens no sooner than it has asked for.
-func (c *Carrier) repeats(e env.Env, s *send, why wire.Refusal) bool {
+// repeatAfterRefusal reports whether s continues after a refusal because the message will be
+// repeated. It postpones the next attempt by the retry delay that a busy node has suggested.
+func (c *Carrier) repeatAfterRefusal(e env.Env, s *send, why wire.Refusal) bool {
 	if !s.Repeat || isFinal(why) {
 		return false
 	}
 	s.last = why
-	// At most half of the time that is left: a node that lies must not use up all of it.
-	if pause := min(cmp.Or(s.retryAfter, c.Router.RetryAfter(e)), s.Deadline.Sub(e.Now())/2); e.Now().Add(pause) > s.due {
-		c.repeatIn(e, s, pause)
+	// Wait at most half of the remaining time, so that a malicious node cannot use it all up.
+	if delay := min(cmp.Or(s.retryAfter, c.Router.RetryAfter(e)), s.Deadline.Sub(e.Now())/2); e.Now().Add(delay) > s.due {
+		c.repeatIn(e, s, delay)
 	}
 	return true
 }
 
-// isFinal reports whether another attempt would be refused as well.
+// isFinal reports whether a refusal is permanent, so that a retry would be refused too.
 func isFinal(why wire.Refusal) bool {
 	switch why {
 	case wire.Refusal_REFUSAL_BUSY, wire.Refusal_REFUSAL_UNSURE, wire.Refusal_REFUSAL_NOT_JOINED, wire.Refusal_REFUSAL_NO_ROUTE:
@@ -77,7 +78,7 @@ func isFinal(why wire.Refusal) bool {
 	return true
 }
 
-// attemptOf returns the attempt with a call.
+// attemptOf returns the earlier attempt with the given call number, or else the current attempt.
 func (s *send) attemptOf(call env.Call) *attempt {
 	for i := range s.earlier {
 		if s.earlier[i].call == call {

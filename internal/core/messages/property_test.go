@@ -9,18 +9,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestEverySendEndsOnce mixes sends, answers, refusals, replies of the application, cancellations
-// and time in any order. Every send must have one outcome, or at most one if it was canceled, and
-// nothing may be left at the end.
-func TestEverySendEndsOnce(t *testing.T) {
-	t.Run("trusting", func(t *testing.T) { everySendEndsOnce(t, true) })
-	t.Run("checking", func(t *testing.T) { everySendEndsOnce(t, false) })
+// TestSendEndsExactlyOnce interleaves sends, replies, refusals, handler replies, cancellations and
+// timeouts at random. Every send must have exactly one outcome, or at most one if it was canceled,
+// and no state may remain at the end.
+func TestSendEndsExactlyOnce(t *testing.T) {
+	t.Run("trusting", func(t *testing.T) { testSendEndsExactlyOnce(t, true) })
+	t.Run("checking", func(t *testing.T) { testSendEndsExactlyOnce(t, false) })
 }
 
-func everySendEndsOnce(t *testing.T, trusting bool) {
+func testSendEndsExactlyOnce(t *testing.T, trusting bool) {
 	rapid.Check(t, func(rt *rapid.T) {
-		s := newStory(t, false)
-		s.begin(trusting)
+		s := newHarness(t, false)
+		s.reset(trusting)
 		s.served.Add(keyOf(s, "y"))
 		canceled := make(map[env.Call]bool)
 		var calls env.Call
@@ -58,7 +58,7 @@ func everySendEndsOnce(t *testing.T, trusting bool) {
 				peer := s.env.ID(rapid.SampledFrom([]string{"b", "s1", "s2", "s3"}).Draw(rt, "peer"))
 				s.c.OnVerdict(s.env, &env.Verdict{Peer: peer, For: env.Messages, Alive: rapid.Bool().Draw(rt, "alive")})
 			},
-			"answer":  func(rt *rapid.T) { answerAny(rt, s) },
+			"answer":  func(rt *rapid.T) { replyAtRandom(rt, s) },
 			"advance": func(rt *rapid.T) { pass(time.Duration(rapid.IntRange(1, 2000).Draw(rt, "ms")) * time.Millisecond) },
 		})
 		pass(time.Minute)
@@ -73,8 +73,8 @@ func everySendEndsOnce(t *testing.T, trusting bool) {
 	})
 }
 
-// answerAny answers one of the latest requests in some way, perhaps once more.
-func answerAny(t *rapid.T, s *story) {
+// replyAtRandom gives a random response to one of the recent requests, even if it already has one.
+func replyAtRandom(t *rapid.T, s *harness) {
 	if s.router.Requests() == 0 {
 		return
 	}

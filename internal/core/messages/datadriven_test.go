@@ -18,41 +18,55 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// TestStories runs the stories in testdata/stories. The node is "me"; every command prints
-// what the machine did.
+// TestDataDriven runs the data-driven tests in testdata/stories. The node under test is "me", and
+// each command prints the Carrier's actions. Commands:
 //
-//	send CALL KEY [object] [exact] [signed] [repeat] [raced] [payload=hi] [size=N] [deadline=5s]     cancel CALL
+//	send CALL KEY [object] [exact] [signed] [repeat] [raced] [payload=hi] [size=N] [deadline=5s]
+//	cancel CALL
 //	located CALL [status=absent] [via=NODE+NODE] [doors=NODE+NODE] [SERVER=10ms …]
-//	reply KEY by=NODE [payload=yes] [error=…] [refused=stale [again=1s] [resent]] [garbage]     lost KEY why=no-route
-//	arrive LABEL KEY [guid=OBJECT] [exact [follow]] [via=NODE+NODE] [race=N [here]] [payload=hi] [signed[=wrong]] [deadline=5s] [from=NODE] [garbage]
+//	                             deliver a lookup result
+//	reply KEY by=NODE [payload=yes] [error=…] [refused=stale [again=1s] [resent]] [garbage]
+//	                             reply to the last request for KEY
+//	lost KEY why=no-route        the last request for KEY could not be sent
+//	arrive LABEL KEY [guid=OBJECT] [exact [follow]] [via=NODE+NODE] [race=N [here]]
+//	       [payload=hi] [signed[=wrong]] [deadline=5s] [from=NODE] [garbage]
+//	                             receive another node's message
 //	handled TICKET [payload=yes] [size=N] [error=…] [refused=no-handler]
-//	hold OBJECT SERVER=FROM … [heir] [doors=NODE+NODE]     pointers that lie here, the nearest first, where they came from, and the servers' doors
-//	met NODE[=1ms] …      there is a link with them            near NODE: the near node of every key
-//	cached OBJECT SERVER=FIRST …                  pointers that lie elsewhere
-//	serve OBJECT          hop KEY=NODE … | hop all=NODE          stop, pass: what Forward says
-//	live 10s: how long nodes likely live after they were heard; 0 at first, so that each message locates its object
-//	distrust: members may lie; begin anew         verdict NODE [dead]: of a node that was probed
-//	advance 1s            outstanding           full, room: what the router says of another request
-func TestStories(t *testing.T) {
+//	                             the application replies
+//	hold OBJECT SERVER=FROM … [heir] [doors=NODE+NODE]
+//	                             store pointers received from FROM, nearest server first
+//	met NODE[=1ms] …             add links
+//	near NODE …                  set the near nodes of every key
+//	serve OBJECT                 this node serves the object
+//	hop KEY=NODE … | all=NODE    set next hops
+//	stop | pass                  set the result of Config.Forward
+//	live 10s                     set how long a node counts as likely alive after contact;
+//	                             initially 0, which disables the server cache
+//	distrust                     restart without Config.Trusting
+//	verdict NODE [dead]          deliver a probe result
+//	full | room                  set whether the router's window is full
+//	outstanding                  print the numbers of sends, inbound messages and timers
+//	advance 1s                   advance virtual time
+func TestDataDriven(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := newStory(t, strings.Contains(path, "forward"))
+		s := newHarness(t, strings.Contains(path, "forward"))
 		datadriven.RunTest(t, path, s.run)
 	})
 }
 
-type story struct {
-	t      testing.TB
-	env    *envtest.Env
-	router *routetest.Router
-	served *pointers.Served
-	store  *pointers.Store
-	links  links
-	silent map[idspace.ID]bool // of links: those that routing suspects
-	live   time.Duration       // how long a node likely lives after it was heard
-	c      *messages.Carrier
-	calls  uint64
-	stop   bool // Forward stops messages
-	cfg    messages.Config
+type harness struct {
+	t         testing.TB
+	env       *envtest.Env
+	router    *routetest.Router
+	served    *pointers.Served
+	store     *pointers.Store
+	links     links
+	suspected map[idspace.ID]bool // neighbors that the router suspects
+	live      time.Duration       // how long a node counts as likely alive after contact
+	c         *messages.Carrier
+	calls     uint64
+	stop      bool // makes Config.Forward refuse messages
+	cfg       messages.Config
 }
 
 type links map[idspace.ID]time.Duration
@@ -64,7 +78,7 @@ func (l links) LikelyAlive(id idspace.ID, _ mono.Time) bool { return l[id] > 0 }
 func (l links) LikelySince(lived, now mono.Time) bool { return now.Sub(lived) <= 10*time.Second }
 
 func (l links) ByPrefix(r wire.ServerRef) (id idspace.ID, ok bool) {
-	for id := range l { // no two begin alike
+	for id := range l { // unordered: at most one ID matches
 		if wire.ServerRefTo(id) == r {
 			return id, true
 		}
@@ -72,7 +86,7 @@ func (l links) ByPrefix(r wire.ServerRef) (id idspace.ID, ok bool) {
 	return id, false
 }
 
-// neighbors are links to nodes that likely live on for a while after they were heard.
+// neighbors extends links with a configurable time for which a node counts as likely alive.
 type neighbors struct {
 	links
 	live *time.Duration
@@ -80,8 +94,8 @@ type neighbors struct {
 
 func (n neighbors) LikelySince(lived, now mono.Time) bool { return now.Sub(lived) < *n.live }
 
-func newStory(t testing.TB, forward bool) *story {
-	s := &story{t: t, env: envtest.New("me"), served: pointers.NewServed(pointers.Limits{}), links: make(links), silent: make(map[idspace.ID]bool)}
+func newHarness(t testing.TB, forward bool) *harness {
+	s := &harness{t: t, env: envtest.New("me"), served: pointers.NewServed(pointers.Limits{}), links: make(links), suspected: make(map[idspace.ID]bool)}
 	s.store = pointers.New(s.env.Self, pointers.Limits{})
 	cfg := messages.Config{Space: idspace.Hex, Self: s.env.Self, Network: envtest.Network, Sends: 3, Inbound: 3}
 	if forward {
@@ -93,14 +107,14 @@ func newStory(t testing.TB, forward bool) *story {
 	s.router = routetest.New(s.env)
 	s.router.Default = s.env.ID("n1")
 	s.router.Hops[s.env.Self] = s.env.Self
-	s.router.Open = func(id idspace.ID) bool { return s.links[id] > 0 && !s.silent[id] }
+	s.router.Open = func(id idspace.ID) bool { return s.links[id] > 0 && !s.suspected[id] }
 	s.cfg = cfg
-	s.begin(true)
+	s.reset(true)
 	return s
 }
 
-// begin makes a new carrier, which trusts all members or not.
-func (s *story) begin(trusting bool) {
+// reset replaces the Carrier with a new one that has Config.Trusting set as given.
+func (s *harness) reset(trusting bool) {
 	s.cfg.Trusting = trusting
 	if err := s.cfg.Validate(); err != nil {
 		s.t.Fatal(err)
@@ -109,7 +123,7 @@ func (s *story) begin(trusting bool) {
 	s.router.Upcall = s.c
 }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) string {
+func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 	s.t = t
 	switch d.Cmd {
 	case "send":
@@ -142,7 +156,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 	case "live":
 		s.live = s.duration(d.CmdArgs[0].Key)
 	case "silent":
-		s.silent[s.env.ID(d.CmdArgs[0].Key)] = true
+		s.suspected[s.env.ID(d.CmdArgs[0].Key)] = true
 	case "doubt":
 		p := s.store.Find(keyOf(s, d.CmdArgs[0].Key), s.env.ID(d.CmdArgs[1].Key))
 		s.store.RankLast(p.Server, s.env.ID(arg(d, "by", "")), s.env.Now())
@@ -156,7 +170,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 	case "hop":
 		s.hops(d)
 	case "distrust":
-		s.begin(false)
+		s.reset(false)
 	case "verdict":
 		s.c.OnVerdict(s.env, &env.Verdict{Peer: s.env.ID(d.CmdArgs[0].Key), For: env.Messages, Alive: !d.HasArg("dead")})
 	case "full", "room":
@@ -174,11 +188,11 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) string {
 	return s.env.Drain()
 }
 
-func keyOf(s *story, object string) pointers.Key {
+func keyOf(s *harness, object string) pointers.Key {
 	return pointers.Key{GUID: s.env.ID(object), App: "app"}
 }
 
-func (s *story) send(d *datadriven.TestData) {
+func (s *harness) send(d *datadriven.TestData) {
 	m := &env.SendRequest{
 		Call: env.Call(s.number(d.CmdArgs[0].Key)), Key: s.env.ID(d.CmdArgs[1].Key), App: strings.ReplaceAll(arg(d, "app", "app"), `\xff`, "\xff"),
 		Object: d.HasArg("object"), Exact: d.HasArg("exact"), Signed: d.HasArg("signed"), Repeat: d.HasArg("repeat"), Raced: d.HasArg("raced"), Payload: s.payload(d, "hi"),
@@ -191,14 +205,14 @@ func (s *story) send(d *datadriven.TestData) {
 }
 
 // salts names the salted keys of an object.
-func (s *story) salts(object string) {
+func (s *harness) salts(object string) {
 	for salt := range 4 {
 		s.env.Call(idspace.Hex.Salted(s.env.ID(object), salt, 4), fmt.Sprintf("%s#%d", object, salt))
 	}
 }
 
 // key reads a node, or OBJECT#SALT.
-func (s *story) key(text string) idspace.ID {
+func (s *harness) key(text string) idspace.ID {
 	object, salt, salted := strings.Cut(text, "#")
 	if !salted {
 		return s.env.ID(text)
@@ -207,8 +221,8 @@ func (s *story) key(text string) idspace.ID {
 	return idspace.Hex.Salted(s.env.ID(object), int(s.number(salt)), 4)
 }
 
-// hold puts pointers into the store, for a minute.
-func (s *story) hold(d *datadriven.TestData) {
+// hold stores pointers with a lifetime of one minute.
+func (s *harness) hold(d *datadriven.TestData) {
 	copied := wire.Copy_COPY_PATH
 	if d.HasArg("heir") {
 		copied = wire.Copy_COPY_HEIR
@@ -234,8 +248,8 @@ func (s *story) hold(d *datadriven.TestData) {
 	}
 }
 
-// doors packs NODE+NODE as a server's doors.
-func (s *story) doors(d *datadriven.TestData) (packed []byte) {
+// doors packs the argument doors=NODE+NODE as a server's relay neighbors.
+func (s *harness) doors(d *datadriven.TestData) (packed []byte) {
 	for _, door := range wire.IDs(s.path(arg(d, "doors", ""))) {
 		ref := wire.ServerRefTo(door)
 		packed = append(packed, ref[:]...)
@@ -243,8 +257,8 @@ func (s *story) doors(d *datadriven.TestData) (packed []byte) {
 	return packed
 }
 
-// path packs NODE+NODE.
-func (s *story) path(text string) (packed []byte) {
+// path packs the IDs of the nodes in text, which has the form NODE+NODE.
+func (s *harness) path(text string) (packed []byte) {
 	for _, name := range strings.FieldsFunc(text, func(r rune) bool { return r == '+' }) {
 		id := s.env.ID(name)
 		packed = append(packed, id[:]...)
@@ -252,7 +266,7 @@ func (s *story) path(text string) (packed []byte) {
 	return packed
 }
 
-func (s *story) located(d *datadriven.TestData) {
+func (s *harness) located(d *datadriven.TestData) {
 	m := &env.Located{Call: env.Call(s.number(d.CmdArgs[0].Key))}
 	for _, a := range d.CmdArgs[1:] {
 		if a.Key == "status" {
@@ -278,7 +292,7 @@ func status(name string) env.Status {
 	return env.Limit
 }
 
-func (s *story) reply(d *datadriven.TestData) {
+func (s *harness) reply(d *datadriven.TestData) {
 	m := &wire.Routed{Resent: d.HasArg("resent")}
 	if why := arg(d, "refused", ""); why != "" {
 		m.Refusal = s.refusal(why)
@@ -293,7 +307,7 @@ func (s *story) reply(d *datadriven.TestData) {
 	s.router.Reply(s.env, s.router.Last(s.key(d.CmdArgs[0].Key)), m, s.env.ID(arg(d, "by", d.CmdArgs[0].Key)))
 }
 
-func (s *story) arrive(d *datadriven.TestData) {
+func (s *harness) arrive(d *datadriven.TestData) {
 	key, from := s.key(d.CmdArgs[1].Key), s.env.ID(arg(d, "from", "sender"))
 	s.calls++
 	body := &wire.AppMessage{
@@ -311,16 +325,17 @@ func (s *story) arrive(d *datadriven.TestData) {
 	if d.HasArg("signed") {
 		body.Origin = s.origin(m, body, arg(d, "signed", ""))
 	}
-	if m.Body = wire.Pack(body); d.HasArg("garbage") {
+	m.Body = wire.Pack(body)
+	if d.HasArg("garbage") {
 		m.Body = []byte{0xff}
 	}
 	s.router.Arrive(s.env, d.CmdArgs[0].Key, m)
 }
 
-// origin lets another Carrier sign m. If wrong names a field, the record is about a message that
-// differs in it.
-func (s *story) origin(m *wire.Routed, body *wire.AppMessage, wrong string) *wire.SignedRecord {
-	sender := newStory(s.t, false)
+// origin returns the signed record that another Carrier produces for m. If wrong names a field, the
+// record is for a message that differs from m in that field.
+func (s *harness) origin(m *wire.Routed, body *wire.AppMessage, wrong string) *wire.SignedRecord {
+	sender := newHarness(s.t, false)
 	app, payload, key := body.App, body.Payload, wire.ID(m.Key)
 	switch wrong {
 	case "app":
@@ -342,7 +357,7 @@ func (s *story) origin(m *wire.Routed, body *wire.AppMessage, wrong string) *wir
 	return signed.Origin
 }
 
-func (s *story) handled(d *datadriven.TestData) *env.HandlerReply {
+func (s *harness) handled(d *datadriven.TestData) *env.HandlerReply {
 	m := &env.HandlerReply{
 		Ticket: uint64(s.number(d.CmdArgs[0].Key)), Payload: s.payload(d, "yes"), Error: arg(d, "error", ""),
 	}
@@ -352,7 +367,7 @@ func (s *story) handled(d *datadriven.TestData) *env.HandlerReply {
 	return m
 }
 
-func (s *story) hops(d *datadriven.TestData) {
+func (s *harness) hops(d *datadriven.TestData) {
 	for _, a := range d.CmdArgs {
 		if to := s.env.ID(a.Vals[0]); a.Key == "all" {
 			s.router.Default = to
@@ -362,7 +377,7 @@ func (s *story) hops(d *datadriven.TestData) {
 	}
 }
 
-func (s *story) payload(d *datadriven.TestData, otherwise string) []byte {
+func (s *harness) payload(d *datadriven.TestData, otherwise string) []byte {
 	if size := arg(d, "size", ""); size != "" {
 		return make([]byte, s.number(size))
 	}
@@ -378,7 +393,7 @@ func arg(d *datadriven.TestData, name, otherwise string) string {
 	return otherwise
 }
 
-func (s *story) number(text string) int64 {
+func (s *harness) number(text string) int64 {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
 		s.t.Fatal(err)
@@ -386,7 +401,7 @@ func (s *story) number(text string) int64 {
 	return n
 }
 
-func (s *story) duration(text string) time.Duration {
+func (s *harness) duration(text string) time.Duration {
 	d, err := time.ParseDuration(text)
 	if err != nil {
 		s.t.Fatal(err)
@@ -394,7 +409,7 @@ func (s *story) duration(text string) time.Duration {
 	return d
 }
 
-func (s *story) refusal(name string) wire.Refusal {
+func (s *harness) refusal(name string) wire.Refusal {
 	for r := range wire.Refusal_name {
 		if wire.Refusal(r).Name() == name {
 			return wire.Refusal(r)

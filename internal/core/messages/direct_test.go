@@ -9,11 +9,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The server may have had the first copy before it was started again. It refuses the second one
-// only if that says that it is a copy.
-func TestSecondCopySaysThatItIsOne(t *testing.T) {
-	s := newStory(t, false)
-	s.begin(false)
+// The server may have delivered the first copy and then restarted. It can refuse the second copy
+// only if that copy is marked as Resent.
+func TestDirectCopyIsMarkedResent(t *testing.T) {
+	s := newHarness(t, false)
+	s.reset(false)
 	server := s.env.ID("s1")
 	s.c.OnSend(s.env, &env.SendRequest{Call: 1, Key: s.env.ID("x"), App: "app", Object: true})
 	s.c.OnLocated(s.env, &env.Located{Call: 1, Replicas: []env.Replica{{Server: server}}})
@@ -27,11 +27,11 @@ func TestSecondCopySaysThatItIsOne(t *testing.T) {
 	}
 }
 
-// A message to a node is repeated, and the second attempt has two copies. If the first attempt is
-// refused, that says nothing about these.
-func TestRefusalCountsForItsOwnAttempt(t *testing.T) {
-	s := newStory(t, false)
-	s.begin(false)
+// A repeated message has two attempts, and the second has two copies in flight. The refusal of the
+// first attempt must not be counted against those copies.
+func TestRefusalAffectsOnlyItsAttempt(t *testing.T) {
+	s := newHarness(t, false)
+	s.reset(false)
 	node := s.env.ID("b")
 	s.c.OnSend(s.env, &env.SendRequest{Call: 1, Key: node, App: "app", Exact: true, Repeat: true})
 	s.env.Advance(3*time.Second, func(k env.TimerKey) { s.c.OnTimer(s.env, k) })
@@ -47,6 +47,6 @@ func TestRefusalCountsForItsOwnAttempt(t *testing.T) {
 	s.env.Drain()
 	refuse(3, wire.Refusal_REFUSAL_NO_HANDLER)
 	if got := s.env.Drain(); !strings.Contains(got, "outcome 1 no handler") {
-		t.Errorf("all attempts were refused without doubt, and the outcome is %q", got)
+		t.Errorf("outcome after all attempts were refused = %q, want no handler", got)
 	}
 }

@@ -1,0 +1,159 @@
+package messages
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// Direct fallback: a message to a specific node normally travels over existing links, where a
+// malicious hop may drop it. If no reply arrives in time, a second copy is sent directly to the
+// destination, dialing it if necessary. Both copies have the same call number, so a destination
+// that already has the message does not deliver it again, and resends its reply.
+
+func directTimer(call env.Call) env.TimerKey {
+	return env.TimerKey{Machine: env.Messages, What: timerDirect, N: uint64(call)}
+}
+
+// tryDirect sends the current attempt directly to node if hops are known to be dropping requests
+// (s.direct), and reports whether it did. Otherwise it starts the timer for the direct fallback.
+func (c *Carrier) tryDirect(e env.Env, s *send, node idspace.ID) bool {
+	if c.cfg.Trusting || !s.hasDestination() || node == c.cfg.Self || len(s.to.Routers) > 0 {
+		return false
+	}
+	if s.direct {
+		c.Router.RouteVia(e, c.envelope(e, s, node), node)
+		return true
+	}
+	e.SetTimer(directTimer(s.Call), c.Router.Stretched(repeatDelay))
+	return false
+}
+
+// sendCopy sends another copy of the current attempt directly to its destination. resent marks that
+// the first copy may have been delivered, which a restarted destination could not know otherwise.
+func (c *Carrier) sendCopy(e env.Env, s *send, resent bool) {
+	again := c.envelope(e, s, s.destination())
+	again.Resent = resent
+	c.Router.RouteVia(e, again, s.destination())
+}
+
+// onReplyTimeout probes the destination of an unanswered message before a direct copy is sent. A
+// copy sent to a dead node would make delivery indeterminate, and then no other server could be
+// tried.
+func (c *Carrier) onReplyTimeout(e env.Env, call env.Call) {
+	s := c.sends[call]
+	switch {
+	case s == nil || s.call == 0:
+	case !c.Router.HasRoom(e):
+		e.SetTimer(directTimer(call), c.Router.RetryAfter(e))
+	default:
+		s.probing = true
+		e.Post(&env.Probe{Peer: s.destination(), Use: wire.Use_USE_NONE, For: env.Messages})
+	}
+}
+
+// sendSecondCopy sends a direct copy of an unanswered message whose destination has passed its
+// probe.
+func (c *Carrier) sendSecondCopy(e env.Env, s *send) {
+	s.probing = false
+	if s.call != 0 && !s.twoCopies && c.Router.HasRoom(e) {
+		s.twoCopies = true
+		c.sendCopy(e, s, true)
+	}
+}
+
+// hasDestination reports whether the current attempt is addressed to one specific node.
+func (s *send) hasDestination() bool { return s.Object || s.Exact }
+
+// destination returns the node to which the current attempt is addressed; see hasDestination.
+func (s *send) destination() idspace.ID {
+	if s.Object {
+		return s.to.Server
+	}
+	return s.Key
+}
+
+// verifyTimeout is how long a destination has to respond to a probe after another node has refused
+// a message for it.
+const verifyTimeout = time.Second
+
+// mayIntercept reports whether intermediate nodes may refuse the messages of app through
+// Config.Forward. A hop's refusal may then be intentional.
+func (c *Carrier) mayIntercept(app string) bool { return c.cfg.Stops != nil && c.cfg.Stops(app) }
+
+// hopRefusal is the refusal of an attempt by a node other than its destination.
+type hopRefusal struct {
+	call             env.Call
+	wasIndeterminate bool // the value of send.indeterminate before this refusal
+}
+
+// shouldVerify reports whether to probe the destination before accepting another node's refusal of
+// the message.
+func (c *Carrier) shouldVerify(s *send, why wire.Refusal) bool {
+	switch {
+	case c.cfg.Trusting || s.verified || !s.Object || s.destination() == c.cfg.Self || len(s.to.Routers) > 0:
+		return false
+	case why == wire.Refusal_REFUSAL_BUSY, isFinal(why) && why != wire.Refusal_REFUSAL_NO_HANDLER || c.mayIntercept(s.App):
+		return false
+	}
+	return len(s.replicas) == 0 || s.indeterminate // otherwise it is cheaper to try the next server
+}
+
+// verifyRefusal probes the destination of a message that another node has refused. If the probe or
+// the send times out, the refusal is accepted.
+func (c *Carrier) verifyRefusal(e env.Env, s *send, why wire.Refusal, r hopRefusal) {
+	s.last, s.verifying, s.verified = why, r, true
+	e.StopTimer(directTimer(s.Call))
+	e.SetTimer(verifyTimer(s.Call), verifyTimeout)
+	e.Post(&env.Probe{Peer: s.destination(), Use: wire.Use_USE_NONE, For: env.Messages})
+}
+
+func verifyTimer(call env.Call) env.TimerKey {
+	return env.TimerKey{Machine: env.Messages, What: timerVerify, N: uint64(call)}
+}
+
+// OnVerdict handles a probe result, and continues the sends that were waiting for it.
+func (c *Carrier) OnVerdict(e env.Env, v *env.Verdict) {
+	for _, call := range slices.Sorted(maps.Keys(c.sends)) {
+		s := c.sends[call]
+		switch {
+		case s == nil || !s.hasDestination() || s.destination() != v.Peer:
+		case s.verifying.call != 0 && v.Alive:
+			c.bypassRefusal(e, s)
+		case s.verifying.call != 0:
+			c.acceptRefusal(e, s)
+		case s.probing && v.Alive:
+			c.sendSecondCopy(e, s)
+		}
+	}
+}
+
+// bypassRefusal sends a refused message directly to its destination, which has passed its probe. It
+// reuses the call number, so that the reply also settles whether the message was delivered before.
+func (c *Carrier) bypassRefusal(e env.Env, s *send) {
+	r := s.verifying
+	s.verifying = hopRefusal{}
+	e.StopTimer(verifyTimer(s.Call))
+	indeterminate := s.indeterminate
+	s.direct, s.indeterminate, s.call = true, r.wasIndeterminate, r.call
+	c.calls[r.call] = s
+	c.sendCopy(e, s, indeterminate)
+}
+
+// acceptRefusal accepts a hop's pending refusal, because the destination has not passed its probe.
+func (c *Carrier) acceptRefusal(e env.Env, s *send) {
+	if s == nil || s.verifying.call == 0 {
+		return
+	}
+	s.verifying = hopRefusal{}
+	e.StopTimer(verifyTimer(s.Call))
+	if s.indeterminate {
+		c.giveUp(e, s, env.MaybeDelivered)
+		return
+	}
+	c.onRefused(e, s, s.last)
+}

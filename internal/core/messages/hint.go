@@ -1,0 +1,210 @@
+package messages
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/routing"
+)
+
+// Lead returns a route hint for the message r (docs/adr/0020-messages-follow-pointers.md):
+//   - A message to an object takes the shortest known route to its server.
+//   - A raced message, which any server may handle, is redirected to the nearest server.
+//   - A message of a built-in application to a node uses a direct link if there is one. Messages of
+//     other applications do not, because intermediate nodes may want to intercept them.
+func (c *Carrier) Lead(e env.Env, r *wire.Routed, open func(idspace.ID) bool) (lead routing.Lead, ok bool) {
+	m, err := wire.Unpack(r.Body, new(wire.AppMessage))
+	if err != nil {
+		return lead, false
+	}
+	if len(m.Guid) == 0 {
+		if !r.Exact || !strings.HasPrefix(m.App, builtinAppPrefix) {
+			return lead, false
+		}
+		routes := c.routes(e, wire.ID(r.Key), nil, open)
+		if len(routes) == 0 {
+			return lead, false
+		}
+		return routing.Lead{To: routes[0].first}, true
+	}
+	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
+	if !r.Exact {
+		if m.Race == 0 || c.Served.Has(key) {
+			return lead, false
+		}
+		return c.hintToNearest(e, r, key, open)
+	}
+	server := wire.ID(r.Key)
+	routes := c.routes(e, server, c.Store.Find(key, server), open)
+	if len(routes) == 0 {
+		routes = c.lookupRoutes(e, r, wire.IDs(m.Via), open)
+	}
+	if len(routes) == 0 {
+		return lead, false
+	}
+	return routing.Lead{To: slices.MinFunc(routes, compareRoutes).first}, true
+}
+
+// builtinAppPrefix is the name prefix of the overlay's built-in applications.
+const builtinAppPrefix = "/tapestry/"
+
+// hintToNearest returns a hint that redirects a raced message to the server with the shortest route
+// from this node.
+func (c *Carrier) hintToNearest(e env.Env, r *wire.Routed, key pointers.Key, open func(idspace.ID) bool) (lead routing.Lead, ok bool) {
+	live := c.Store.Live(key, e.Now(), maxServers)
+	var routes []route
+	if len(live) > 0 {
+		lead.Key = live[0].Server.ID
+		routes = c.storedRoutes(e, live, open)
+	}
+	if len(routes) > 0 {
+		best := slices.MinFunc(routes, compareRoutes)
+		lead = routing.Lead{Key: best.server, To: best.first}
+	}
+	lead.Routers = c.recordOf(e, key, lead.Key).GetRouters()
+	return lead, len(live) > 0 || len(routes) > 0
+}
+
+// recordOf returns the node record of a server of the object key, or nil if no pointer to that
+// server is stored here.
+func (c *Carrier) recordOf(e env.Env, key pointers.Key, server idspace.ID) *wire.NodeRecord {
+	if p := c.Store.Find(key, server); p != nil {
+		return p.Server.Node()
+	}
+	return nil
+}
+
+// maxServers is the number of nearest servers among which a raced message's destination is chosen.
+const maxServers = 8
+
+// route is a candidate route from this node to a server.
+type route struct {
+	server idspace.ID
+	first  idspace.ID // the next hop
+	// fromRoot is set if first is a root that copied the pointer to this node, its successor. That
+	// root's own route to the server may lead back through this node.
+	fromRoot bool
+	rtt      time.Duration // RTT to first, plus the estimated RTT from there to the server
+}
+
+// compareRoutes orders routes, best first.
+func compareRoutes(a, b route) int {
+	if a.fromRoot != b.fromRoot {
+		if b.fromRoot {
+			return -1
+		}
+		return 1
+	}
+	return cmp.Or(cmp.Compare(a.rtt, b.rtt), idspace.Compare(a.first, b.first), idspace.Compare(a.server, b.server))
+}
+
+// storedRoutes returns the routes to the servers of the given pointers. It skips servers that are
+// reported dead, unless all are.
+func (c *Carrier) storedRoutes(e env.Env, live []*pointers.Pointer, open func(idspace.ID) bool) (all []route) {
+	for _, p := range live {
+		if p.Server.SaidDead() && !live[0].Server.SaidDead() {
+			break
+		}
+		all = append(all, c.routes(e, p.Server.ID, p, open)...)
+	}
+	return all
+}
+
+// routes returns the routes to server. p is its locally stored pointer, or nil. A direct link, if
+// usable, is the only route. Otherwise the routes lead through the server's relay neighbors, and
+// through the neighbors from which the pointer came.
+//
+// The direct link is used only if the server is likely alive, because an unacknowledged message
+// leaves the caller unsure whether it was delivered. Routing by surrogate distance instead reaches
+// nodes that would know of the server's death.
+func (c *Carrier) routes(e env.Env, server idspace.ID, p *pointers.Pointer, open func(idspace.ID) bool) (all []route) {
+	if c.Links.LikelyAlive(server, e.Now()) && open(server) {
+		rtt, _ := c.Links.RTT(server)
+		return []route{{server: server, first: server, rtt: rtt}}
+	}
+	if p == nil || p.State != pointers.Live {
+		return nil
+	}
+	for _, relay := range c.usableRelays(e, p.Server.Doors, open) {
+		all = append(all, c.routeVia(relay, server, p.Server.Coord, p.Latency))
+	}
+	for l := range p.Placements() {
+		b := l.Branch()
+		if !b.Out && b.Peer != server && open(b.Peer) {
+			w := c.routeVia(b.Peer, server, p.Server.Coord, p.Latency)
+			w.fromRoot = b.Copy == wire.Copy_COPY_HEIR
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// usableRelays returns those of a server's relay neighbors (packed Doors) that are also neighbors
+// of this node, likely alive, and accepted by open.
+func (c *Carrier) usableRelays(e env.Env, packed []byte, open func(idspace.ID) bool) (all []idspace.ID) {
+	for _, r := range wire.ServerRefs(packed) {
+		if relay, ok := c.Links.ByPrefix(r); ok && c.Links.LikelyAlive(relay, e.Now()) && open(relay) {
+			all = append(all, relay)
+		}
+	}
+	return all
+}
+
+// routeVia returns the route to server through the neighbor first. coord is used as the server's
+// coordinates unless the server is a neighbor. If coordinates give no estimate of the RTT from
+// first to the server, fallbackRTT is used.
+func (c *Carrier) routeVia(first, server idspace.ID, coord wire.Coord, fallbackRTT time.Duration) route {
+	at := c.Links.Where(server)
+	if !at.Known() {
+		at = coord
+	}
+	rtt, _ := c.Links.RTT(first)
+	rest, known := links.Apart(c.Links.Where(first), at)
+	if !known {
+		rest = fallbackRTT
+	}
+	return route{server: server, first: first, rtt: rtt + rest}
+}
+
+// lookupRoutes returns the routes to a server that were learned from the lookup reply. One follows
+// trail, the path to the node that replied. At the message's origin, others lead through the
+// server's relay neighbors.
+func (c *Carrier) lookupRoutes(e env.Env, r *wire.Routed, trail []idspace.ID, open func(idspace.ID) bool) (all []route) {
+	server, s := wire.ID(r.Key), c.calls[env.Call(r.Call)]
+	var to env.Replica
+	if s != nil && len(r.Path) == 0 {
+		to = s.to
+	}
+	if first, ok := c.lastUsable(r, trail, open); ok {
+		all = append(all, c.routeVia(first, server, to.Coord, to.RTT))
+	}
+	for _, relay := range c.usableRelays(e, to.Doors, open) {
+		all = append(all, c.routeVia(relay, server, to.Coord, to.RTT))
+	}
+	return all
+}
+
+// lastUsable returns the farthest node after this one on trail that open accepts. ok is false
+// unless this node is on the trail or is the message's origin.
+func (c *Carrier) lastUsable(r *wire.Routed, trail []idspace.ID, open func(idspace.ID) bool) (to idspace.ID, ok bool) {
+	at := slices.Index(trail, c.cfg.Self)
+	if at < 0 && len(r.Path) > 0 {
+		return to, false
+	}
+	for _, id := range slices.Backward(trail[at+1:]) {
+		if open(id) {
+			return id, true
+		}
+	}
+	return to, false
+}
+
+// packPath packs the IDs of a path, truncated to wire.MaxHops.
+func packPath(ids []idspace.ID) []byte { return wire.PackIDs(ids[:min(len(ids), wire.MaxHops)]) }
