@@ -11,59 +11,60 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// branch is a part of the tree below this node.
+// branch is one child subtree of this node in a multicast tree.
 type branch struct {
-	kind    branchKind
-	level   int           // of a slot
-	digit   idspace.Digit // of a slot
-	late    bool          // its node was too slow or taken for dead, and another was asked in its place
-	to      idspace.ID    // the node that has to answer now, zero while there is none
-	tried   []idspace.ID  // nodes that did not answer
-	slow    idspace.ID    // was asked last, and may still answer; zero if there is none
-	alone   []idspace.ID  // nodes that have the message and could not pass it on, or have refused it
-	state   branchState
-	looked  int  // how often there was nobody for it
-	polled  bool // its node was asked how far it is, and has not answered yet
-	refused bool // a node has refused it
-	failed  bool // its part is counted as failed
+	kind         branchKind
+	level        int           // for slotBranch: the level of the slot
+	digit        idspace.Digit // for slotBranch: the digit of the slot
+	late         bool          // tracks a slow or presumed-dead node that has been replaced
+	to           idspace.ID    // the node responsible for the branch; zero while there is none
+	tried        []idspace.ID  // nodes that did not respond
+	slow         idspace.ID    // the last node that timed out and may still respond; or zero
+	alone        []idspace.ID  // nodes that could not forward the message, or refused it
+	state        branchState
+	refillChecks int  // number of times that the branch had no candidate node
+	polled       bool // a progress poll is unanswered
+	refused      bool // a node has refused the branch
+	failed       bool // the subtree is already counted as failed
 
-	counted   bool // its node has counted nodes
-	elsewhere bool // its node has the message from another one, which counts it
+	counted   bool // the node's final acknowledgement counted at least one node
+	elsewhere bool // the node reports its counts to a different parent
 
-	// Of a node that was taken for dead:
-	lost     bool // it has not answered since; the branch is open again if it does
-	acked    bool // it had acknowledged the message
-	replaced bool // another node was asked to count those that it has reached
+	// The remaining fields describe a node that was declared dead.
+	lost     bool // it has not responded since; a response reopens the branch
+	acked    bool // it had acknowledged receipt of the message
+	replaced bool // another node was asked to count its subtree
 }
 
-// samePart reports whether two branches are for the same nodes.
-func (b *branch) samePart(o *branch) bool {
-	return b.kind == o.kind && b.level == o.level && b.digit == o.digit && (b.kind != pinned || b.to == o.to)
+// sameSubtree reports whether b and o cover the same nodes.
+func (b *branch) sameSubtree(o *branch) bool {
+	return b.kind == o.kind && b.level == o.level && b.digit == o.digit && (b.kind != pinnedBranch || b.to == o.to)
 }
 
 type branchKind uint8
 
 const (
-	slot   branchKind = iota // to one node of a slot, which passes it on
-	pinned                   // to a node that is being inserted, which does not pass it on
-	onward                   // towards the prefix, from a node that is not under it, or from a client
+	slotBranch   branchKind = iota // to one node of a slot, which forwards the message
+	pinnedBranch                   // to a joining node, which does not forward it
+	onwardBranch                   // toward the prefix, from a client or a node outside the prefix
 )
 
 type branchState uint8
 
 const (
-	asked    branchState = iota // no answer yet
-	received                    // the node has acknowledged the message
-	done                        // its part of the tree is finished, or nobody can take it
+	sent     branchState = iota // no response yet
+	received                    // the node has acknowledged receipt
+	done                        // the subtree is complete, or no node can take it
 )
 
-// openBranches lists the branches of a member: one for each slot in the rows of s, and one for each
-// pinned node under the prefix. A slot whose last node has just died counts: another may fill it.
+// openBranches returns the branches of a member: one for each nonempty slot in the levels that s
+// covers, and one for each pinned node that needs a copy. A slot whose last node has just died is
+// included, because another node may fill it.
 func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	m, space := c.Tables.Map, c.Tables.Space
 	open := func(level int, d idspace.Digit) {
-		b := &branch{kind: slot, level: level, digit: d}
-		if level >= s.level && level < s.below && !slices.ContainsFunc(branches, b.samePart) {
+		b := &branch{kind: slotBranch, level: level, digit: d}
+		if level >= s.level && level < s.below && !slices.ContainsFunc(branches, b.sameSubtree) {
 			branches = append(branches, b)
 		}
 	}
@@ -82,42 +83,43 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	}
 	for _, id := range m.Pins() {
 		if c.mustCopyTo(s, id) {
-			branches = append(branches, &branch{kind: pinned, to: id})
+			branches = append(branches, &branch{kind: pinnedBranch, to: id})
 		}
 	}
 	return branches
 }
 
-// mustCopyTo reports whether this node has to give a pinned one the message, since nodes that are
-// inserted at once must know each other (P2PSIM; Hildrum et al. §4.4). It has to if the pinned
-// node belongs into a slot of the rows within which this node passes the message on. If all
-// members copied to all pinned nodes, many that join at once would drown in copies.
+// mustCopyTo reports whether this node must send an insertion to the pinned node id. Nodes that
+// join concurrently must learn of each other (P2PSIM; Hildrum et al. §4.4). A member sends the copy
+// only if the pinned node belongs in one of the levels that s covers. If every member sent a copy
+// to every pinned node, a burst of joins would flood the joining nodes.
 func (c *Caster) mustCopyTo(s *multicastState, id idspace.ID) bool {
 	return s.msg.Insertion != nil && !s.inserts(id) && id != s.from &&
 		c.Tables.Space.CommonPrefix(id, c.cfg.Self) >= s.level
 }
 
-// assign gives a branch to the next node that can take it.
+// assign sends branch b to the next candidate node. Without a candidate, it waits for one or closes
+// the branch.
 func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 	if b.to != (idspace.ID{}) {
 		e.StopTimer(branchTimer(s, b))
 	}
-	to, left := c.next(s, b)
-	if !to.IsZero() || !left {
+	to, retry := c.next(s, b)
+	if !to.IsZero() || !retry {
 		c.awaitSlow(e, s, b, to)
 	}
-	if to.IsZero() && !left {
+	if to.IsZero() && !retry {
 		switch {
 		case b.refused:
-			c.missing(s, b, "refused: too busy, or of an older version")
+			c.failBranch(s, b, "refused: too busy, or of an older version")
 		case s.msg.Question != nil && c.mayHaveMore(s, b):
-			c.missing(s, b, "nobody is left there whom this node knows")
+			c.failBranch(s, b, "no live node is known in this subtree")
 		}
 		c.close(e, s, b)
 		return
 	}
-	b.to, b.state, b.polled = to, asked, false
-	if to.IsZero() { // heartbeat will tell whether the suspects live, or another node fills the slot
+	b.to, b.state, b.polled = to, sent, false
+	if to.IsZero() { // wait for the suspects to be probed, or for the slot to be refilled
 		b.tried = nil
 		e.SetTimer(branchTimer(s, b), c.cfg.Again)
 		return
@@ -126,21 +128,21 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 	e.SetTimer(branchTimer(s, b), c.Links.Timeout(to))
 }
 
-// mayHaveMore reports whether there may be nodes for a branch although this node knows none. Slots
-// of all levels but the last have several as a rule.
+// mayHaveMore reports whether the subtree of b may contain nodes although this node knows none.
+// Except at the deepest level of the map, a slot usually covers several nodes.
 func (c *Caster) mayHaveMore(s *multicastState, b *branch) bool {
 	switch {
 	case b.late:
 		return false
-	case b.kind == onward:
+	case b.kind == onwardBranch:
 		return s.hasDead(b)
 	}
-	return b.kind == slot && b.level+1 < c.Tables.Map.Levels()
+	return b.kind == slotBranch && b.level+1 < c.Tables.Map.Levels()
 }
 
-// awaitSlow gives the node that was too slow a branch of its own when b goes to another. If the
-// slow node has the message after all, it has passed it on, and the nodes that it reached first
-// answer only to it.
+// awaitSlow adds a separate branch for the slow node of b when b is reassigned to other. The slow
+// node may have received and forwarded the message after all, and the nodes that it reached first
+// report only to it.
 func (c *Caster) awaitSlow(e env.Env, s *multicastState, b *branch, other idspace.ID) {
 	if !b.slow.IsZero() && b.slow != other {
 		l := &branch{kind: b.kind, level: b.level, digit: b.digit, late: true, to: b.slow}
@@ -150,65 +152,68 @@ func (c *Caster) awaitSlow(e env.Env, s *multicastState, b *branch, other idspac
 	b.slow = idspace.ID{}
 }
 
-// branchTimer is keyed by the node asked, which is zero while a branch waits for one.
+// branchTimer returns the timer key of b. It includes the branch's node, so branches without a node
+// share one timer.
 func branchTimer(s *multicastState, b *branch) env.TimerKey {
 	return env.TimerKey{Machine: env.Multicast, What: timerBranch, N: s.key, Peer: b.to}
 }
 
-// sendBranch sends the message to the node that has the branch.
+// sendBranch sends the multicast to the node responsible for b.
 func (c *Caster) sendBranch(e env.Env, s *multicastState, b *branch) {
 	level := uint32(s.level)
-	if b.kind == slot {
+	if b.kind == slotBranch {
 		level = uint32(b.level) + 1
 	}
 	m := &wire.Multicast{
-		Call: s.call, Prefix: s.msg.Prefix, Digits: s.msg.Digits, Level: level, Pinned: b.kind == pinned,
-		DeadlineMs: uint32(max(c.childShare(s, b.to, s.deadline.Sub(e.Now()))/time.Millisecond, 1)),
+		Call: s.call, Prefix: s.msg.Prefix, Digits: s.msg.Digits, Level: level, Pinned: b.kind == pinnedBranch,
+		DeadlineMs: uint32(max(c.childTimeout(s, b.to, s.deadline.Sub(e.Now()))/time.Millisecond, 1)),
 		Insertion:  s.msg.Insertion, Announcement: s.msg.Announcement, Question: s.msg.Question,
 	}
-	if b.kind == pinned {
-		e.SendDial(b.to, m) // it is no neighbor yet
+	if b.kind == pinnedBranch {
+		e.SendDial(b.to, m) // a joining node is not a neighbor yet
 		return
 	}
 	if s.msg.Insertion == nil {
-		m.Gone = c.goneBefore(s, b)
+		m.Gone = c.deadPredecessors(s, b)
 	}
 	e.Send(b.to, m)
 }
 
-// childShare is how much of the remaining time a branch gets, so that its sums are back in time. To
-// a question, they count even if they are not complete, and a message may be lost on the way.
-func (c *Caster) childShare(s *multicastState, to idspace.ID, left time.Duration) time.Duration {
+// childTimeout returns the part of the remaining time left that a child gets, so that its counts
+// return before this node's deadline. A query reserves more time, because even partial replies are
+// useful and their message may need a retransmission.
+func (c *Caster) childTimeout(s *multicastState, to idspace.ID, left time.Duration) time.Duration {
 	if s.msg.Question == nil {
 		return left - left/8
 	}
 	return left - max(left/8, min(left/4, c.Links.Timeout(to)))
 }
 
-// next chooses the node that takes a branch. If there is none, left says whether there may be one
-// later.
-func (c *Caster) next(s *multicastState, b *branch) (to idspace.ID, left bool) {
+// next chooses the node for branch b. If there is none, retry reports whether one may become
+// available later.
+func (c *Caster) next(s *multicastState, b *branch) (to idspace.ID, retry bool) {
 	switch {
 	case b.late:
-		return idspace.ID{}, false // another has its slot
-	case b.kind == pinned:
+		return idspace.ID{}, false // another node has taken over its slot
+	case b.kind == pinnedBranch:
 		if len(b.tried) == 0 {
 			return b.to, true
 		}
-		return idspace.ID{}, false // it is no member: its surrogates tell it of the joining node
-	case b.kind == onward:
+		return idspace.ID{}, false // not a member yet: its surrogates tell it about the joining node
+	case b.kind == onwardBranch:
 		hop := c.Tables.Next(wire.ID(s.msg.Prefix), surrogate.Skip{Tried: b.tried, Excluded: append(s.excluded(b), wire.IDs(s.gone)...)})
-		if hop.Rule == wire.Rule_RULE_ROOT { // this node knows nobody else who has the prefix
-			return idspace.ID{}, s.hasDead(b) && b.lookAgain()
+		if hop.Rule == wire.Rule_RULE_ROOT { // this node knows no other node under the prefix
+			return idspace.ID{}, s.hasDead(b) && b.awaitRefill()
 		}
 		return hop.To, true
 	}
 	return c.nextOfSlot(s, b)
 }
 
-// nextOfSlot prefers members. A node that is being inserted gets a copy of every insertion
-// anyway, and knows few of the nodes below. Nodes that another one has found dead are not asked.
-func (c *Caster) nextOfSlot(s *multicastState, b *branch) (to idspace.ID, left bool) {
+// nextOfSlot chooses the node for a slot branch, like next. It prefers members over joining nodes,
+// which get a copy of every insertion anyway and know few nodes of the subtree. It skips nodes that
+// an ancestor has declared dead.
+func (c *Caster) nextOfSlot(s *multicastState, b *branch) (to idspace.ID, retry bool) {
 	var spare idspace.ID
 	excluded, gone := s.excluded(b), wire.IDs(s.gone)
 	nodes := slices.DeleteFunc(slices.Clone(c.Tables.Map.Slot(b.level, b.digit)), func(n neighbormap.Neighbor) bool {
@@ -218,66 +223,67 @@ func (c *Caster) nextOfSlot(s *multicastState, b *branch) (to idspace.ID, left b
 		switch {
 		case slices.Contains(excluded, n.ID), s.inserts(n.ID):
 		case slices.Contains(b.tried, n.ID) || n.Suspect:
-			left = true
+			retry = true
 		case !c.Tables.Map.Pinned(n.ID):
 			return n.ID, true
 		case s.msg.Insertion == nil && spare.IsZero():
-			spare, left = n.ID, true
+			spare, retry = n.ID, true
 		}
 	}
-	if spare.IsZero() && s.coveredByLatecomer(b) {
+	if spare.IsZero() && s.coveredBySlowNode(b) {
 		return idspace.ID{}, false
 	}
 	if len(nodes) == 0 && s.msg.Insertion == nil {
-		left = b.lookAgain()
+		retry = b.awaitRefill()
 	}
-	return spare, left
+	return spare, retry
 }
 
-// lookAgain reports whether to wait until another node fills the place of the dead.
-func (b *branch) lookAgain() bool {
-	b.looked++
-	return b.looked <= maxLooks
+// awaitRefill counts one check of an emptied slot, and reports whether to keep waiting for a
+// replacement node.
+func (b *branch) awaitRefill() bool {
+	b.refillChecks++
+	return b.refillChecks <= maxRefillChecks
 }
 
-// maxLooks is how often a slot is looked at that has lost its last node. It takes a moment until
-// another one fills it.
-const maxLooks = 5
+// maxRefillChecks is how often a slot that has lost its last node is checked for a replacement,
+// which takes a moment to find.
+const maxRefillChecks = 5
 
-// coveredByLatecomer reports whether a latecomer passes an insertion on within the slot of b.
-// Then nobody needs to wait until it is known whether the others of the slot live. An
-// announcement waits, because it counts them.
-func (s *multicastState) coveredByLatecomer(b *branch) bool {
+// coveredBySlowNode reports whether s is an insertion that a slow node is already forwarding within
+// the slot of b. There is then no need to wait for the slot's suspected nodes. An announcement does
+// wait, because it counts the nodes reached.
+func (s *multicastState) coveredBySlowNode(b *branch) bool {
 	return s.msg.Insertion != nil && slices.ContainsFunc(s.branches, func(l *branch) bool {
-		return l.late && l.state != asked && !l.lost && l.samePart(b)
+		return l.late && l.state != sent && !l.lost && l.sameSubtree(b)
 	})
 }
 
-// excluded lists the nodes that must not be asked for b: those that have answered for themselves
-// alone, and those that have a branch of their own, because they would answer once for both. The
-// latter were too slow, or were pinned when they got their copy, though they may be members by now.
+// excluded returns the nodes that must not be chosen for b. These are the nodes that responded only
+// for themselves, and the nodes that already have a separate branch (slow or pinned at the time),
+// which would send a single response for both branches.
 func (s *multicastState) excluded(b *branch) []idspace.ID {
 	ids := slices.Clone(b.alone)
 	for _, o := range s.branches {
-		if (o.kind == pinned || o.late) && !o.lost {
+		if (o.kind == pinnedBranch || o.late) && !o.lost {
 			ids = append(ids, o.to)
 		}
 	}
 	return ids
 }
 
-// inserts reports whether s inserts id, which is not told of itself.
+// inserts reports whether s announces the insertion of node id. That node itself gets no copy.
 func (s *multicastState) inserts(id idspace.ID) bool {
 	return s.msg.Insertion != nil && id == wire.ID(s.msg.Prefix)
 }
 
-// branchTimeout asks a branch for its progress if it has acknowledged the message, and gives it
-// to another node if not.
+// branchTimeout handles the timer of branch b. It polls a node that has acknowledged receipt, and
+// replaces a node that has not.
 func (c *Caster) branchTimeout(e env.Env, s *multicastState, b *branch) {
 	switch {
 	case b.to.IsZero():
 		c.assign(e, s, b)
-	case b.polled: // it may have died since
+	case b.polled: // the poll is unanswered, so the node may have died
 		b.polled = false
 		e.Post(&env.Missed{Peer: b.to})
 		e.SetTimer(branchTimer(s, b), c.cfg.Poll)
@@ -285,27 +291,28 @@ func (c *Caster) branchTimeout(e env.Env, s *multicastState, b *branch) {
 		c.poll(e, s, b)
 	default:
 		e.Post(&env.Missed{Peer: b.to})
-		c.giveUp(e, s, b, false)
+		c.replaceNode(e, s, b, false)
 	}
 }
 
-// giveUp asks another node in place of one that is gone or has not acknowledged in time. A node
-// that got no processor for a second may be taken for dead, and answer then.
-func (c *Caster) giveUp(e env.Env, s *multicastState, b *branch, gone bool) {
+// replaceNode reassigns b because its node was declared dead (gone) or did not acknowledge in time.
+// The old node is still tracked, because a node that stalls for a second can be declared dead and
+// then respond.
+func (c *Caster) replaceNode(e env.Env, s *multicastState, b *branch, gone bool) {
 	b.tried = append(b.tried, b.to)
 	switch {
 	case gone && b.late:
 		b.lost, b.acked = true, b.state == received
-	case gone && b.kind != pinned:
-		s.noteDead(b, b.to, b.state)
-	case !gone && b.kind != pinned:
+	case gone && b.kind != pinnedBranch:
+		s.recordDead(b, b.to, b.state)
+	case !gone && b.kind != pinnedBranch:
 		b.slow = b.to
 	}
 	c.assign(e, s, b)
 }
 
-// poll asks a branch for its progress. Its node may have left the tables, and its link may be
-// closed.
+// poll asks the node of b for its progress. It dials the node if that is no longer in the neighbor
+// map, because the link may be closed.
 func (c *Caster) poll(e env.Env, s *multicastState, b *branch) {
 	send := e.Send
 	if !c.Tables.Map.Has(b.to) {

@@ -13,71 +13,73 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// The timers of this package.
+// The Caster's timers. TimerKey.N is the key of a multicastState.
 const (
-	timerBranch uint8 = iota // the branch of call N at Peer has not answered
-	timerEnd                 // the deadline of call N
-	timerOpen                // this node's map is filled, so that it can pass call N on
+	timerBranch uint8 = iota // the branch at TimerKey.Peer has timed out
+	timerEnd                 // the deadline of the multicast has passed
+	timerOpen                // the neighbor map is now filled, so the multicast can be forwarded
 )
 
-// Links knows how long a neighbor may take to answer.
+// Links provides the acknowledgement timeout for each neighbor.
 type Links interface {
 	Timeout(id idspace.ID) time.Duration
 }
 
-// Router knows whether this node is a member, and when a busy one has room again.
+// Router reports whether this node is a member, and provides the retry delay for calls refused as
+// busy.
 type Router interface {
 	Active() bool
 	RetryAfter(e env.Env) time.Duration
 }
 
-// Deps are what a Caster uses of the packages below.
+// Deps holds the dependencies of a Caster.
 type Deps struct {
 	Tables *surrogate.Tables
 	Links  Links
 	Router Router
 }
 
-// Caster is the machine. It is not safe for concurrent use.
+// Caster is the multicast state machine. It is not safe for concurrent use.
 type Caster struct {
 	cfg Config
 	Deps
 
-	settled    mono.Time // when the map of this node is filled, after it has joined
+	filledAt   mono.Time // when the neighbor map is assumed to be filled after joining
 	lastTicket uint64
-	multicasts map[uint64]*multicastState // by key, under way or remembered
-	tickets    map[uint64]*multicastState // what is in the application's hands
-	order      []uint64                   // the keys of multicasts, oldest first
-	perPeer    map[idspace.ID]int         // calls under way, by the neighbor that they came from
+	multicasts map[uint64]*multicastState // running and recently ended multicasts, by key
+	tickets    map[uint64]*multicastState // multicasts with an upcall pending in the application
+	order      []uint64                   // keys of multicasts, oldest first
+	perPeer    map[idspace.ID]int         // number of running multicasts per sending neighbor
 }
 
-// multicastState is what this node keeps of one multicast, or of a part that it has taken over.
+// multicastState is this node's state for one multicast, or for a subtree of it that this node has
+// taken over from a dead node.
 type multicastState struct {
 	call         uint64
-	key          uint64 // the call, or a number of its own if the part was taken over
+	key          uint64 // the call number; random for a subtree that was taken over
 	msg          *wire.Multicast
-	level, below int          // this node passes it on in its rows from level on, up to the one before below
-	from         idspace.ID   // the node that gets the sums; Self if the multicast began here
-	fromDied     bool         // from was found dead
-	otherSenders []idspace.ID // they sent it too, and only hear when this node's own part is done
-	appCall      env.Call     // of the application; 0 if it is an insertion or began elsewhere
+	level, below int          // the message is forwarded in the map levels [level, below)
+	from         idspace.ID   // the parent, which gets the counts; Self at the origin
+	fromDied     bool         // the parent was declared dead
+	otherSenders []idspace.ID // later senders; they are notified only of local completion
+	appCall      env.Call     // the application's call; 0 for insertions and remote origins
 	deadline     mono.Time
 	branches     []*branch
-	ticket       uint64 // of the announcement that the application handles, 0 if there is none
-	ownPartDone  bool   // the application or membership has finished with it here
-	unopened     bool   // it waits until this node's map is filled
+	ticket       uint64 // ticket of the local upcall; 0 if there is none
+	localDone    bool   // the application or membership has finished handling it here
+	postponed    bool   // forwarding is postponed until the neighbor map is filled
 	ended        bool
 	sum          wire.MulticastAck // the counts so far
-	answers      answers           // to a question
+	replies      replySet          // the replies so far, if the multicast is a query
 
-	// See takeOver.
-	gone      []byte            // dead nodes that had this part of the tree before (wire.Multicast)
-	takenOver []*multicastState // parts of dead nodes that this one has taken over
-	inherited []*multicastState // parts whose sums are added to this one's
-	into      *multicastState   // the part to which these sums are added, nil if they go to from
+	// The remaining fields support takeovers; see takeover.go.
+	gone      []byte            // packed IDs of dead nodes that had this subtree before
+	takenOver []*multicastState // subtrees taken over from dead nodes
+	inherited []*multicastState // states whose counts are added to this one's
+	into      *multicastState   // the state that inherits these counts; nil if they go to from
 }
 
-// newState returns the state of a multicast that comes from a node.
+// newState returns the initial state for the multicast m received from the given node.
 func (c *Caster) newState(e env.Env, from idspace.ID, m *wire.Multicast) *multicastState {
 	return &multicastState{
 		call: m.Call, key: m.Call, msg: m, from: from, deadline: e.Now().Add(c.timeFor(m)),
@@ -85,8 +87,8 @@ func (c *Caster) newState(e env.Env, from idspace.ID, m *wire.Multicast) *multic
 	}
 }
 
-// toApplications is the message if it is for applications; nil if it is an insertion.
-func (s *multicastState) toApplications() *wire.Announcement {
+// appMessage returns the announcement or query that s carries, or nil if s is an insertion.
+func (s *multicastState) appMessage() *wire.Announcement {
 	return cmp.Or(s.msg.Announcement, s.msg.Question)
 }
 
@@ -98,12 +100,12 @@ func New(cfg Config, deps Deps) *Caster {
 	}
 }
 
-// OnTimer takes back a timer that this machine set.
+// OnTimer handles the expiry of one of the Caster's timers.
 func (c *Caster) OnTimer(e env.Env, k env.TimerKey) {
 	s := c.multicasts[k.N]
 	if s == nil || s.ended {
 		if s != nil && k.What == timerEnd {
-			s.answers = answers{} // nobody asks for them any more
+			s.replies = replySet{} // the parent can no longer poll for the replies
 		}
 		return
 	}
@@ -116,33 +118,33 @@ func (c *Caster) OnTimer(e env.Env, k env.TimerKey) {
 		return
 	}
 	for _, b := range s.branches {
-		if b.to == k.Peer && b.state != done { // those that wait for somebody share a timer
+		if b.to == k.Peer && b.state != done { // several branches without a node may share this timer
 			c.branchTimeout(e, s, b)
 		}
 	}
 	c.finish(e, s)
 }
 
-// OnActivated is told when this node has become a member. It hears of the nodes for most slots of
-// its map only then.
-func (c *Caster) OnActivated(e env.Env) { c.settled = e.Now().Add(c.cfg.Fill) }
+// OnActivated is called when this node has become a member. Most slots of its neighbor map are
+// filled only during the following Config.Fill.
+func (c *Caster) OnActivated(e env.Env) { c.filledAt = e.Now().Add(c.cfg.Fill) }
 
-// OnChanged gives the branches of neighbors that have gone to others at once.
+// OnChanged immediately reassigns the branches of removed neighbors.
 func (c *Caster) OnChanged(e env.Env, m *env.Changed) {
 	for _, id := range m.Removed {
 		c.reassignFrom(e, id, slices.Contains(m.Dead, id))
 	}
 }
 
-// OnUnreachable does the same for a node that left the tables earlier and can no longer be asked.
+// OnUnreachable reassigns the branches of a former neighbor that can no longer be dialed.
 func (c *Caster) OnUnreachable(e env.Env, u *env.Unreachable) {
 	if !c.Tables.Map.Has(u.Peer) {
 		c.reassignFrom(e, u.Peer, true)
 	}
 }
 
-// reassignFrom gives a node's branches in all multicasts to others. If another neighbor has only
-// replaced the node in the tables, it may still answer.
+// reassignFrom reassigns the branches of node id in all multicasts. gone is set if the node is
+// dead. Otherwise it was only displaced from the tables by another neighbor, and may still respond.
 func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 	for _, call := range slices.Clone(c.order) {
 		s := c.multicasts[call]
@@ -155,20 +157,20 @@ func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 		for _, b := range s.branches {
 			if gone && b.slow == id {
 				b.slow = idspace.ID{}
-				s.noteDead(b, id, asked)
+				s.recordDead(b, id, sent)
 			}
-			if b.to == id && (gone && b.state != done || b.state == asked && !b.late) {
-				c.giveUp(e, s, b, gone)
+			if b.to == id && (gone && b.state != done || b.state == sent && !b.late) {
+				c.replaceNode(e, s, b, gone)
 			}
 		}
 		c.finish(e, s)
 	}
 }
 
-// register remembers a multicast, and forgets the oldest one that has ended if there is no room.
-// It reports whether there was room.
+// register adds s to the known multicasts, evicting the oldest ended one if necessary. It returns
+// false if the total limit or the sender's limit is reached.
 func (c *Caster) register(s *multicastState) bool {
-	if len(c.order) >= c.cfg.Calls && !c.forget() {
+	if len(c.order) >= c.cfg.Calls && !c.evictOldest() {
 		return false
 	}
 	if s.from != c.cfg.Self {
@@ -182,15 +184,16 @@ func (c *Caster) register(s *multicastState) bool {
 	return true
 }
 
-// countPeer counts a call that came from a neighbor, or one less.
-func (c *Caster) countPeer(id idspace.ID, by int) {
-	if c.perPeer[id] += by; c.perPeer[id] == 0 {
+// countPeer adds delta to the number of running multicasts received from neighbor id.
+func (c *Caster) countPeer(id idspace.ID, delta int) {
+	c.perPeer[id] += delta
+	if c.perPeer[id] == 0 {
 		delete(c.perPeer, id)
 	}
 }
 
-// forget drops the oldest multicast that has ended.
-func (c *Caster) forget() bool {
+// evictOldest removes the oldest ended multicast, and reports whether there was one.
+func (c *Caster) evictOldest() bool {
 	for i, call := range c.order {
 		if c.multicasts[call].ended {
 			delete(c.multicasts, call)

@@ -8,33 +8,33 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Config bounds what a Caster keeps.
+// Config holds the limits and timeouts of a Caster.
 type Config struct {
-	// Self is this node, Network the overlay's name. Required.
+	// Self is this node's ID, and Network is the overlay's name. Both are required.
 	Self    idspace.ID
 	Network string
-	// Life is how long a multicast may take if its caller set no deadline, and the most
-	// that a peer may ask for. If zero, 10 s.
+	// Life is the timeout of a multicast without a deadline, and the maximum that a peer may request.
+	// If zero, 10 s.
 	Life time.Duration
-	// Poll is how often a branch that has acknowledged is asked how far it is. If zero, 1 s.
+	// Poll is the interval at which an acknowledged branch is polled for progress. If zero, 1 s.
 	Poll time.Duration
-	// Again is how soon a slot whose nodes are all suspected is looked at again. If zero, 200 ms.
+	// Again is the retry interval for a slot whose nodes are all suspected. If zero, 200 ms.
 	Again time.Duration
-	// Fill is how long a new member takes to fill its map. Before that it would leave out parts of
-	// the overlay, and passes on only insertions. If zero, 1 s.
+	// Fill is the time that a new member needs to fill its neighbor map. Until then it forwards only
+	// insertions, because it would miss parts of the overlay. If zero, 1 s.
 	Fill time.Duration
-	// Calls is the most multicasts that are remembered, PerPeer the most under way from
-	// one neighbor. If zero, 1024 and 64.
+	// Calls is the maximum number of running and recently ended multicasts that are kept. PerPeer is
+	// the maximum number of running multicasts from one neighbor. If zero, 1024 and 64.
 	Calls, PerPeer int
 }
 
-// WithDefaults returns c with zero fields filled in.
+// WithDefaults returns c with zero fields set to their defaults.
 func (c Config) WithDefaults() Config {
 	setting.Fill(c.settings())
 	return c
 }
 
-// Validate names the field that makes no sense.
+// Validate returns an error that names the first invalid field.
 func (c Config) Validate() error {
 	if c.Self.IsZero() || c.Network == "" {
 		return fmt.Errorf("multicast: Self %v, Network %q: both are required", c.Self, c.Network)

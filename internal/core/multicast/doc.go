@@ -1,23 +1,24 @@
-// Package multicast carries one message to every node under a prefix, and brings back how many have
-// it: JSAC's acknowledged multicast (§III-C; Hildrum et al. §4.1; docs/protocol/membership.md
-// §5.9). Membership uses it to tell nodes of a joining one, and applications can use it for
-// announcements.
+// Package multicast delivers a message to every node under an ID prefix, and counts the nodes
+// reached. This is JSAC's acknowledged multicast (§III-C; Hildrum et al. §4.1;
+// docs/protocol/membership.md §5.9). There are three kinds: an insertion, by which package
+// membership announces a joining node; an application's announcement; and an application's query,
+// whose replies are merged on the way back (query.go).
 //
-// A node under the prefix passes the message to one node of every slot in its rows from a level on.
-// Each of those does the same from the level after that slot's. So every node is reached once, with
-// as many messages as there are nodes, as long as no map lacks a node that it should have. If a
-// branch does not acknowledge, or its node dies, another node of its slot gets it (takeover.go).
-// When all branches have answered and this node's own part is done, the sums go back to the sender.
+// A node under the prefix forwards the message to one node of every slot from a given level of its
+// neighbor map onward. Each receiver does the same, starting one level below that slot. If the
+// neighbor maps are complete, this forms a spanning tree that reaches every node with one message.
+// If a child does not acknowledge or dies, another node of its slot takes over (takeover.go). When
+// all branches and the local handling are complete, a node sends its counts to its parent.
 //
-// It departs from JSAC in two ways. A receiver acknowledges twice, at once and when its part of the
-// tree is done, so that a dead branch can be told from a slow one. And nodes that are being
-// inserted (neighbormap.Pin) get a copy of each insertion under their prefix but do not pass it on,
-// because their maps are not full yet.
+// There are two differences from JSAC. A receiver acknowledges twice, on receipt and when its
+// subtree is complete, so that a dead branch can be distinguished from a slow one. And joining
+// nodes (neighbormap.Pin) get a copy of each insertion under their prefix but do not forward it,
+// because their neighbor maps are incomplete.
 //
-// A client has a router pass on what it sends. Clients get nothing that others send.
+// A client multicasts through one of its routers. Clients do not receive other nodes' multicasts.
 //
-// Invariants: a node handles a call once; every call is answered, at its deadline at the latest;
-// the calls under way, in all and from one neighbor, are bounded.
+// Invariants: a node handles each call once; every call is answered no later than its deadline; the
+// number of running calls is bounded, both in total and per neighbor.
 //
 // Layer 5: imports surrogate and below; node alone imports it.
 package multicast

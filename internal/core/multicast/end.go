@@ -7,17 +7,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// close ends a branch.
+// close marks branch b as done and stops its timer.
 func (c *Caster) close(e env.Env, s *multicastState, b *branch) {
-	if !b.to.IsZero() { // those that wait for somebody share a timer
+	if !b.to.IsZero() { // the timer for branches without a node is shared
 		e.StopTimer(branchTimer(s, b))
 	}
 	b.state = done
 }
 
-// finish ends a multicast here when there is nothing left to wait for.
+// finish ends s if its local handling, all its branches and the merging of replies are complete.
 func (c *Caster) finish(e env.Env, s *multicastState) {
-	if s.ended || !s.ownPartDone || s.unopened || slices.ContainsFunc(s.branches, s.waits) {
+	if s.ended || !s.localDone || s.postponed || slices.ContainsFunc(s.branches, s.waitsFor) {
 		return
 	}
 	if !slices.ContainsFunc(s.inherited, func(p *multicastState) bool { return !p.ended }) && c.merge(e, s) {
@@ -25,19 +25,19 @@ func (c *Caster) finish(e env.Env, s *multicastState) {
 	}
 }
 
-// waits reports whether the end has to wait for b. An announcement counts the nodes that it has
-// reached, so it waits for latecomers until they answer or are dead. An insertion waits only for
-// latecomers that turn out to have it.
-func (s *multicastState) waits(b *branch) bool {
-	return b.state == received || b.state == asked && (!b.late || s.msg.Insertion == nil)
+// waitsFor reports whether s must wait for branch b before it ends. An announcement counts the
+// nodes reached, so it waits for slow nodes until they respond or are declared dead. An insertion
+// waits for a slow node only once that node has acknowledged receipt.
+func (s *multicastState) waitsFor(b *branch) bool {
+	return b.state == received || b.state == sent && (!b.late || s.msg.Insertion == nil)
 }
 
-// expire ends a multicast at its deadline. What is still open has failed. Answers to a question are
-// merged first.
+// expire handles the deadline of s, and counts all open branches as failed. For a query it first
+// fires early, to leave time for merging the replies received so far.
 func (c *Caster) expire(e env.Env, s *multicastState) {
 	for _, b := range s.branches {
-		if s.waits(b) {
-			c.missing(s, b, "no answer in time")
+		if s.waitsFor(b) {
+			c.failBranch(s, b, "no answer in time")
 		}
 		c.close(e, s, b)
 	}
@@ -47,33 +47,33 @@ func (c *Caster) expire(e env.Env, s *multicastState) {
 		}
 	}
 	s.inherited = nil
-	if s.unopened {
+	if s.postponed {
 		s.sum.Failed++
-		s.answers.failed = "this node has joined a moment ago, and there was no time to ask others"
+		s.replies.failed = "node joined too recently to forward the query in time"
 	}
 	if s.msg.Question != nil && e.Now() < s.deadline {
-		if !s.ownPartDone {
+		if !s.localDone {
 			s.fail(c.cfg.Self, c.Tables.Space.Digits(), "no answer in time")
 		}
-		s.ownPartDone, s.unopened = true, false
+		s.localDone, s.postponed = true, false
 		e.SetTimer(endTimer(s), s.deadline.Sub(e.Now()))
 		c.finish(e, s)
 		return
 	}
-	if !s.ownPartDone && s.msg.Insertion != nil {
+	if !s.localDone && s.msg.Insertion != nil {
 		s.sum.Failed++
 	}
 	c.end(e, s)
 }
 
-// end reports the result to all that wait for it.
+// end marks s as ended, and reports its result to the parent or the local caller.
 func (c *Caster) end(e env.Env, s *multicastState) {
 	c.failDead(s)
 	s.ended, s.branches = true, nil
 	delete(c.tickets, s.ticket)
 	e.StopTimer(endTimer(s))
 	if s.msg.Question != nil {
-		c.closeAnswers(s)
+		c.finalizeReplies(s)
 	}
 	insertion := s.msg.Insertion != nil
 	if insertion && c.isTarget(s.msg) {
@@ -82,7 +82,7 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 	switch {
 	case s.into != nil:
 		c.countPeer(s.from, -1)
-		c.answerOthers(e, s)
+		c.ackOtherSenders(e, s)
 		c.inherit(e, s)
 		c.finish(e, s.into)
 	case s.from != c.cfg.Self:
@@ -94,38 +94,37 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 	case s.appCall != 0:
 		e.Deliver(&env.Outcome{Call: s.appCall, Spread: env.Spread{
 			Reached: int(s.sum.Reached), Handled: int(s.sum.Handled), Failed: int(s.sum.Failed),
-		}, Answers: s.answers.open, Unanswered: s.answers.unanswered})
+		}, Answers: s.replies.unmerged, Unanswered: s.replies.unanswered})
 	}
 	if s.from == c.cfg.Self {
-		s.answers = answers{} // also if the caller has given up
+		s.replies = replySet{} // free the replies even if the caller has canceled
 	}
-	s.msg = &wire.Multicast{} // what is remembered must not hold payloads
+	s.msg = &wire.Multicast{} // free the payload; the state is kept to detect duplicates
 }
 
-// sendSum sends the sums to the node from which the multicast came, and word of the end to the
-// other senders.
+// sendSum sends the final counts to the parent, and notifies the other senders of completion.
 func (c *Caster) sendSum(e env.Env, s *multicastState) {
 	c.countPeer(s.from, -1)
-	e.Send(s.from, c.answer(s))
-	c.answerOthers(e, s)
-	if len(s.answers.open) > 0 { // they are kept for as long as s.from may ask again
+	e.Send(s.from, c.finalAck(s))
+	c.ackOtherSenders(e, s)
+	if len(s.replies.unmerged) > 0 { // keep the replies while the parent may still poll for them
 		e.SetTimer(endTimer(s), c.cfg.Life)
 	}
 }
 
-// answerOthers answers the nodes that were not the first to send the message.
-func (c *Caster) answerOthers(e env.Env, s *multicastState) {
+// ackOtherSenders reports completion, without counts, to the senders other than the parent.
+func (c *Caster) ackOtherSenders(e env.Env, s *multicastState) {
 	for _, id := range s.otherSenders {
 		e.Send(id, &wire.MulticastAck{Call: s.call, Done: true, Alone: s.sum.Alone})
 	}
 	s.otherSenders = nil
 }
 
-func (c *Caster) answer(s *multicastState) *wire.MulticastAck {
+func (c *Caster) finalAck(s *multicastState) *wire.MulticastAck {
 	return &wire.MulticastAck{
 		Call: s.call, Done: true, Alone: s.sum.Alone,
 		Reached: s.sum.Reached, Handled: s.sum.Handled, Failed: s.sum.Failed,
-		Answers: s.answers.open, Unanswered: s.answers.unanswered,
+		Answers: s.replies.unmerged, Unanswered: s.replies.unanswered,
 	}
 }
 

@@ -10,11 +10,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnMulticast takes a multicast from a neighbor: it acknowledges at once, and again when
-// this node's part of the tree is done.
+// OnMulticast handles a multicast from a neighbor. It acknowledges receipt immediately, and
+// acknowledges again when this node's subtree is complete.
 func (c *Caster) OnMulticast(e env.Env, from idspace.ID, m *wire.Multicast) {
 	if known := c.multicasts[m.Call]; known != nil {
-		c.onRepeat(e, known, from, m)
+		c.onDuplicate(e, known, from, m)
 		return
 	}
 	s := c.newState(e, from, m)
@@ -26,15 +26,15 @@ func (c *Caster) OnMulticast(e env.Env, from idspace.ID, m *wire.Multicast) {
 	c.begin(e, s)
 }
 
-// wellFormed reports whether m has something to spread, and names rows that exist.
+// wellFormed reports whether m has a payload, and a valid prefix length and level.
 func (c *Caster) wellFormed(m *wire.Multicast) bool {
 	return (m.Insertion != nil || m.Announcement != nil || m.Question != nil) && m.Level >= m.Digits && int(m.Digits) <= c.Tables.Space.Digits()
 }
 
-// originMatches checks an announcement that is signed: the record must belong to this message.
-// The host has checked the signature itself.
+// originMatches checks that the sender's signed record, if there is one, matches this multicast.
+// The host has already verified the signature.
 func (c *Caster) originMatches(e env.Env, from idspace.ID, s *multicastState) bool {
-	m, a := s.msg, s.toApplications()
+	m, a := s.msg, s.appMessage()
 	if a == nil || a.Origin == nil {
 		return true
 	}
@@ -48,7 +48,7 @@ func (c *Caster) originMatches(e env.Env, from idspace.ID, s *multicastState) bo
 	return false
 }
 
-// timeFor is how long m may take, as its sender says, within this node's bound.
+// timeFor returns the timeout that m requests, capped at Config.Life.
 func (c *Caster) timeFor(m *wire.Multicast) time.Duration {
 	if m.DeadlineMs == 0 {
 		return c.cfg.Life
@@ -56,21 +56,24 @@ func (c *Caster) timeFor(m *wire.Multicast) time.Duration {
 	return min(time.Duration(m.DeadlineMs)*time.Millisecond, c.cfg.Life)
 }
 
-// onRepeat answers a multicast that came before. The node that sent it first is told of the
-// progress, and of the sums in the end. All others only hear that this node's own part is done,
-// and count no nodes. If they waited for this node's branches as well, two nodes with a branch to
-// each other would wait until the deadline. That can happen when an acknowledgement is late and
-// two nodes of one slot have the message. If a node on the way has died, this one may have to take
-// its place.
-func (c *Caster) onRepeat(e env.Env, own *multicastState, from idspace.ID, m *wire.Multicast) {
+// onDuplicate handles a multicast that this node has seen before: a poll, a second copy, or a
+// request to take over a dead node's subtree.
+//
+// The parent (the first sender) is told the progress, and finally the counts. Other senders learn
+// only that local handling is complete, and get no counts. If they waited for this node's branches
+// too, two nodes with branches to each other would deadlock until the deadline. That can happen
+// when a late acknowledgement gives the message to two nodes of one slot.
+func (c *Caster) onDuplicate(e env.Env, own *multicastState, from idspace.ID, m *wire.Multicast) {
 	s := own.partFor(from)
+	if len(m.Gone) > 0 && c.takeOver(e, own, from, m) {
+		return
+	}
 	switch {
-	case len(m.Gone) > 0 && c.takeOver(e, own, from, m):
 	case s != nil && s.ended:
-		e.Send(from, c.answer(s))
+		e.Send(from, c.finalAck(s))
 	case s != nil:
 		e.Send(from, &wire.MulticastAck{Call: own.call})
-	case own.ended, own.ownPartDone:
+	case own.ended, own.localDone:
 		e.Send(from, &wire.MulticastAck{Call: own.call, Done: true, Alone: own.sum.Alone})
 	default:
 		e.Send(from, &wire.MulticastAck{Call: own.call})
@@ -80,36 +83,36 @@ func (c *Caster) onRepeat(e env.Env, own *multicastState, from idspace.ID, m *wi
 	}
 }
 
-// maxOtherSenders bounds the nodes, beside the first sender, that are told of the end of a
-// multicast.
+// maxOtherSenders limits how many senders besides the parent are notified of completion.
 const maxOtherSenders = 16
 
-// begin does this node's own part and opens the branches.
+// begin starts the local handling of s and sends it to its branches.
 func (c *Caster) begin(e env.Env, s *multicastState) {
 	left := s.deadline.Sub(e.Now())
 	if s.msg.Question != nil {
-		left -= mergeShare(left)
+		left -= mergeReserve(left)
 	}
 	e.SetTimer(endTimer(s), left)
 	switch {
-	case s.level >= s.below: // nothing but what it has inherited
+	case s.level >= s.below:
+		// A takeover with no levels to cover only collects the counts that it inherits.
 	case !c.isTarget(s.msg):
-		s.ownPartDone = true
-		s.branches = []*branch{{kind: onward}}
-	case c.Tables.Client: // it knows its routers only
-		c.startOwnPart(e, s)
-		s.branches = []*branch{{kind: onward}}
+		s.localDone = true
+		s.branches = []*branch{{kind: onwardBranch}}
+	case c.Tables.Client: // a client knows only its routers
+		c.startLocal(e, s)
+		s.branches = []*branch{{kind: onwardBranch}}
 	case s.msg.Pinned:
-		c.startOwnPart(e, s)
+		c.startLocal(e, s)
 	case !c.Router.Active():
 		s.sum.Alone = true
-		c.startOwnPart(e, s)
-	case s.msg.Insertion == nil && e.Now() < c.settled:
-		s.unopened = true
-		c.startOwnPart(e, s)
-		e.SetTimer(env.TimerKey{Machine: env.Multicast, What: timerOpen, N: s.key}, c.settled.Sub(e.Now()))
+		c.startLocal(e, s)
+	case s.msg.Insertion == nil && e.Now() < c.filledAt:
+		s.postponed = true
+		c.startLocal(e, s)
+		e.SetTimer(env.TimerKey{Machine: env.Multicast, What: timerOpen, N: s.key}, c.filledAt.Sub(e.Now()))
 	default:
-		c.startOwnPart(e, s)
+		c.startLocal(e, s)
 		c.open(e, s)
 		return
 	}
@@ -119,24 +122,24 @@ func (c *Caster) begin(e env.Env, s *multicastState) {
 	c.finish(e, s)
 }
 
-// open passes a multicast on to this node's part of the tree.
+// open forwards s to this node's subtree.
 func (c *Caster) open(e env.Env, s *multicastState) {
-	s.unopened, s.branches = false, c.openBranches(s)
+	s.postponed, s.branches = false, c.openBranches(s)
 	for _, b := range s.branches {
 		c.assign(e, s, b)
 	}
 	c.finish(e, s)
 }
 
-// isTarget reports whether this node is one of those that the multicast is for.
+// isTarget reports whether this node's ID has the prefix to which m is addressed.
 func (c *Caster) isTarget(m *wire.Multicast) bool {
 	return c.Tables.Space.CommonPrefix(c.cfg.Self, wire.ID(m.Prefix)) >= int(m.Digits)
 }
 
-// startOwnPart has this node's membership or application handle the message, unless s is the part
-// of another node.
-func (c *Caster) startOwnPart(e env.Env, s *multicastState) {
-	if s.ownPartDone {
+// startLocal passes the message to package membership or to the application. It does nothing for a
+// subtree that was taken over, because the message was already handled here.
+func (c *Caster) startLocal(e env.Env, s *multicastState) {
+	if s.localDone {
 		return
 	}
 	s.sum.Reached++
@@ -144,7 +147,7 @@ func (c *Caster) startOwnPart(e env.Env, s *multicastState) {
 		e.Post(&env.Inserting{Spread: s.call, Insertion: m})
 		return
 	}
-	a := s.toApplications()
+	a := s.appMessage()
 	s.ticket = c.newTicket(s)
 	e.Deliver(&env.Upcall{
 		For: env.Multicast, Ticket: s.ticket, App: a.App, Key: wire.ID(s.msg.Prefix), Call: env.Call(s.call),
@@ -152,17 +155,17 @@ func (c *Caster) startOwnPart(e env.Env, s *multicastState) {
 	})
 }
 
-// newTicket names something of a multicast that the application gets.
+// newTicket registers and returns a ticket for an upcall to the application on behalf of s.
 func (c *Caster) newTicket(s *multicastState) uint64 {
 	c.lastTicket++
 	c.tickets[c.lastTicket] = s
 	return c.lastTicket
 }
 
-// OnInsertingDone ends this node's own part of an insertion.
+// OnInsertingDone completes the local handling of an insertion.
 func (c *Caster) OnInsertingDone(e env.Env, d *env.InsertingDone) {
 	s := c.multicasts[d.Spread]
-	if s == nil || s.ended || s.ownPartDone {
+	if s == nil || s.ended || s.localDone {
 		return
 	}
 	if d.Failed {
@@ -170,37 +173,37 @@ func (c *Caster) OnInsertingDone(e env.Env, d *env.InsertingDone) {
 	} else {
 		s.sum.Handled++
 	}
-	c.finishOwnPart(e, s)
+	c.finishLocal(e, s)
 }
 
-// finishOwnPart notes that this node has handled the message. Nodes that were not the first to
-// send it wait for no more than that.
-func (c *Caster) finishOwnPart(e env.Env, s *multicastState) {
-	s.ownPartDone = true
+// finishLocal records that this node has handled the message, and notifies the senders other than
+// the parent, which wait only for that.
+func (c *Caster) finishLocal(e env.Env, s *multicastState) {
+	s.localDone = true
 	c.finish(e, s)
-	c.answerOthers(e, s)
+	c.ackOtherSenders(e, s)
 }
 
-// OnHandlerReply ends this node's own part of an announcement or a question, or takes back merged
-// answers.
+// OnHandlerReply handles the application's reply to an upcall: either the local handling of an
+// announcement or query, or the result of merging replies.
 func (c *Caster) OnHandlerReply(e env.Env, r *env.HandlerReply) {
 	s := c.tickets[r.Ticket]
 	delete(c.tickets, r.Ticket)
 	if s == nil || s.ended {
 		return
 	}
-	if r.Ticket == s.answers.ticket {
+	if r.Ticket == s.replies.ticket {
 		c.onMerged(e, s, r)
 		return
 	}
-	if s.ownPartDone {
+	if s.localDone {
 		return
 	}
 	if r.Refused == wire.Refusal_REFUSAL_NONE && r.Error == "" {
 		s.sum.Handled++
 		if s.msg.Question != nil {
-			c.addAnswers(e, s, r.Payload)
+			c.addReplies(e, s, r.Payload)
 		}
 	}
-	c.finishOwnPart(e, s)
+	c.finishLocal(e, s)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnMulticastAck takes a branch's acknowledgement, or the sums of its part of the tree.
+// OnMulticastAck handles a child's acknowledgement of receipt, or the final counts of its subtree.
 func (c *Caster) OnMulticastAck(e env.Env, from idspace.ID, a *wire.MulticastAck) {
 	own := c.multicasts[a.Call]
 	if own == nil {
@@ -20,17 +20,17 @@ func (c *Caster) OnMulticastAck(e env.Env, from idspace.ID, a *wire.MulticastAck
 		return
 	}
 	b.lost, b.polled = false, false
-	b.to, b.slow = from, idspace.ID{} // while all others are suspected, the node that answers has the branch
+	b.to, b.slow = from, idspace.ID{} // a slow node that responds before it is replaced keeps the branch
 	if a.Done {
-		c.add(e, s, b, a)
+		c.onFinalAck(e, s, b, a)
 		return
 	}
 	b.state = received
 	e.SetTimer(branchTimer(s, b), c.cfg.Poll)
 }
 
-// branchOf finds the branch that a node answers. One that is under way goes before one whose node
-// was taken for dead.
+// branchOf returns the branch to which a response from node id belongs, and the branch's state. It
+// prefers an open branch to one whose node was declared dead.
 func (s *multicastState) branchOf(id idspace.ID) (*multicastState, *branch) {
 	for _, match := range []func(*branch) bool{
 		func(b *branch) bool { return b.state != done && (b.to == id || b.slow == id) },
@@ -45,13 +45,13 @@ func (s *multicastState) branchOf(id idspace.ID) (*multicastState, *branch) {
 	return nil, nil
 }
 
-// add takes the sums of a branch.
-func (c *Caster) add(e env.Env, s *multicastState, b *branch, a *wire.MulticastAck) {
-	forgotten := b.state == received && declines(a) // its node was started again
+// onFinalAck handles the final acknowledgement a for branch b.
+func (c *Caster) onFinalAck(e env.Env, s *multicastState, b *branch, a *wire.MulticastAck) {
+	restarted := b.state == received && declines(a) // the node has restarted and lost the message
 	switch {
-	case forgotten && s.msg.Insertion == nil:
-		c.giveUp(e, s, b, true)
-	case b.late && a.Reached == 0 && len(a.Unanswered) == 0: // it never got the message, or another counts it
+	case restarted && s.msg.Insertion == nil:
+		c.replaceNode(e, s, b, true)
+	case b.late && a.Reached == 0 && len(a.Unanswered) == 0: // never received, or counted elsewhere
 		c.close(e, s, b)
 	case declines(a) && s.msg.Question != nil:
 		b.alone, b.tried, b.refused = append(b.alone, b.to), append(b.tried, b.to), true
@@ -62,22 +62,22 @@ func (c *Caster) add(e env.Env, s *multicastState, b *branch, a *wire.MulticastA
 	c.finish(e, s)
 }
 
-// declines reports whether a node answers that it does not have the message. It has too much to do,
-// or knows no questions because it is of an older version: then another may take the branch.
+// declines reports whether a is a refusal of the multicast. The node is overloaded, or runs an
+// older version without queries. Another node may then take the branch.
 func declines(a *wire.MulticastAck) bool {
 	return a.Reached == 0 && a.Failed > 0 && len(a.Unanswered) == 0
 }
 
-// count adds the sums of a branch. A node that could not pass the message on has answered for
-// itself only. Another one gets the rest, if there is one.
+// count adds the counts and replies in a to s. If the node could not forward the message (a.Alone),
+// the rest of its subtree is reassigned to another node.
 func (c *Caster) count(e env.Env, s *multicastState, b *branch, a *wire.MulticastAck) {
 	if b.replaced {
-		a = c.onlyItself(s, b, a)
+		a = c.withoutSubtree(s, b, a)
 	}
-	c.addAnswers(e, s, a.Answers...)
+	c.addReplies(e, s, a.Answers...)
 	s.addSums(a)
 	b.counted, b.elsewhere = a.Reached > 0 && !b.replaced, a.Reached == 0
-	if a.Alone && b.kind != pinned && !b.late {
+	if a.Alone && b.kind != pinnedBranch && !b.late {
 		b.alone = append(b.alone, b.to)
 		c.assign(e, s, b)
 	} else {
@@ -85,17 +85,17 @@ func (c *Caster) count(e env.Env, s *multicastState, b *branch, a *wire.Multicas
 	}
 }
 
-// addSums adds the counts of a, and the parts that it names.
+// addSums adds the counts and the unanswered subtrees of a to s.
 func (s *multicastState) addSums(a *wire.MulticastAck) {
 	s.sum.Reached = sum(s.sum.Reached, a.Reached)
 	s.sum.Handled = sum(s.sum.Handled, a.Handled)
 	s.sum.Failed = sum(s.sum.Failed, a.Failed)
 	for _, u := range a.Unanswered {
-		s.answers.lacks(wire.ID(u.Prefix), int(u.Digits), u.Why)
+		s.replies.addUnanswered(wire.ID(u.Prefix), int(u.Digits), u.Why)
 	}
 }
 
-// sum adds counts. They come from a peer and may be anything, so the result is bounded.
+// sum adds two counts, saturating at math.MaxInt32 because peers can send any value.
 func sum(a, b uint32) uint32 {
 	return uint32(min(uint64(a)+uint64(b), math.MaxInt32))
 }

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// OnRequest spreads a message of the application to all nodes under a prefix.
+// OnRequest starts the multicast of an application message to all nodes under a prefix.
 func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 	refused := env.OK
 	switch {
@@ -35,7 +35,7 @@ func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 		m.Announcement = a
 	}
 	s := c.newState(e, c.cfg.Self, m)
-	s.appCall, s.answers.asTheyAre = r.Call, true // the caller merges the answers
+	s.appCall, s.replies.skipMerge = r.Call, true // the caller merges the replies itself
 	if r.Deadline != 0 {
 		s.deadline = min(s.deadline, r.Deadline)
 	}
@@ -46,19 +46,20 @@ func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 	c.begin(e, s)
 }
 
-// sign binds an announcement to this node, as MessageRecord does any other message.
+// sign returns the origin record that authenticates announcement a, in the same format as for
+// unicast messages.
 func (c *Caster) sign(e env.Env, m *wire.Multicast, a *wire.Announcement) *wire.SignedRecord {
 	hash := sha256.Sum256(a.Payload)
 	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(&wire.MessageRecord{
 		Network: c.cfg.Network, Call: m.Call, Key: m.Prefix, App: a.App, PayloadHash: hash[:],
 	})
 	if err != nil {
-		panic(fmt.Sprintf("multicast: packing an origin: %v", err)) // the face has checked the strings
+		panic(fmt.Sprintf("multicast: packing an origin: %v", err)) // the public API has validated the strings
 	}
 	return e.Sign(wire.OriginKind, payload)
 }
 
-// OnInsert spreads the news that a node joins, whose surrogate this node is.
+// OnInsert starts the multicast that announces a joining node. This node is its surrogate.
 func (c *Caster) OnInsert(e env.Env, r *env.Insert) {
 	m := &wire.Multicast{
 		Call: e.Rand().Uint64(), Prefix: r.Node[:], Digits: uint32(r.Digits), Level: uint32(r.Digits), Insertion: r.Insertion,
@@ -71,7 +72,7 @@ func (c *Caster) OnInsert(e env.Env, r *env.Insert) {
 	c.begin(e, s)
 }
 
-// OnCancel forgets the caller of a multicast. The messages on their way go on.
+// OnCancel detaches the caller from a multicast. The multicast itself continues.
 func (c *Caster) OnCancel(call env.Call) {
 	for _, id := range c.order {
 		if s := c.multicasts[id]; s.appCall == call && call != 0 {

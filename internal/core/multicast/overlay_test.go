@@ -20,14 +20,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// overlay is an overlay of Casters in virtual time. Other machines are only imitated: a node finds
-// a dead one after 0.2 to 2 s, and fills the slot within another 0.7 s.
+// overlay simulates a network of Casters in virtual time. Failure detection and repair are faked: a
+// node detects a dead neighbor after 0.2 to 2 s, and refills the slot within another 0.7 s.
 type overlay struct {
 	rng     *rand.Rand
 	now     mono.Time
 	members []*member
-	events  []event // in order of time
-	slow    bool    // some messages take much longer than others
+	events  []event // sorted by time
+	slow    bool    // delay one message in twenty by up to 400 ms
 	outcome *env.Outcome
 }
 
@@ -36,23 +36,23 @@ type event struct {
 	run func()
 }
 
-// member is a node of the overlay. Its answer to a question is its number.
+// member is a node of the overlay. It replies to a query with its number.
 type member struct {
 	*envtest.Env
 	o      *overlay
 	number byte
 	caster *multicast.Caster
 	tables *surrogate.Tables
-	sent   map[idspace.ID]mono.Time // when the last message to a node arrives: links keep the order
-	got    int                      // how often its application has got the message
+	sent   map[idspace.ID]mono.Time // arrival time of the last message to each peer, to keep FIFO order
+	got    int                      // number of deliveries to the application
 	down   bool
-	lost   map[idspace.ID]bool // what it sent to them last was lost in its crash
+	lost   map[idspace.ID]bool // peers that miss the multicasts in flight when this node crashes
 }
 
-// newOverlay draws an overlay of so many members, with so many neighbors for a slot.
+// newOverlay returns a random overlay of count members, with perSlot neighbors in each slot.
 func newOverlay(seed uint64, count, perSlot int) *overlay {
 	o := &overlay{rng: rand.New(rand.NewPCG(seed, 1)), now: mono.Time(time.Second)}
-	for _, n := range o.rng.Perm(27)[:count] { // all have three digits of three kinds, so that parts are large
+	for _, n := range o.rng.Perm(27)[:count] { // IDs are three digits with three values each, so subtrees are large
 		digits := []byte{0x1, 0x8, 0xa}
 		id := idspace.ID{digits[n/9]<<4 | digits[n/3%3], digits[n%3] << 4}
 		m := &member{Env: envtest.New("me"), o: o, number: byte(len(o.members)), sent: map[idspace.ID]mono.Time{}, lost: map[idspace.ID]bool{}}
@@ -70,8 +70,8 @@ func newOverlay(seed uint64, count, perSlot int) *overlay {
 	return o
 }
 
-func (o *overlay) between(least, most time.Duration) time.Duration {
-	return least + time.Duration(o.rng.Int64N(int64(most-least)))
+func (o *overlay) between(least, limit time.Duration) time.Duration {
+	return least + time.Duration(o.rng.Int64N(int64(limit-least)))
 }
 
 func (o *overlay) after(d time.Duration, run func()) {
@@ -80,9 +80,9 @@ func (o *overlay) after(d time.Duration, run func()) {
 	o.events = slices.Insert(o.events, i, event{at, run})
 }
 
-// run lets the time pass until the multicast has ended.
-func (o *overlay) run(most time.Duration) {
-	for end := o.now.Add(most); o.now < end && o.outcome == nil; o.now = o.now.Add(time.Millisecond) {
+// run advances virtual time until the multicast has ended, or for at most limit.
+func (o *overlay) run(limit time.Duration) {
+	for end := o.now.Add(limit); o.now < end && o.outcome == nil; o.now = o.now.Add(time.Millisecond) {
 		for len(o.events) > 0 && o.events[0].at <= o.now {
 			e := o.events[0]
 			o.events = o.events[1:]
@@ -96,7 +96,7 @@ func (o *overlay) run(most time.Duration) {
 	}
 }
 
-// fill puts live nodes into the slots that have room.
+// fill offers all live nodes to the member's neighbor map, in random order.
 func (m *member) fill() {
 	for _, i := range m.o.rng.Perm(len(m.o.members)) {
 		if p := m.o.members[i]; !p.down && p != m {
@@ -105,7 +105,7 @@ func (m *member) fill() {
 	}
 }
 
-// crash ends a node. Some of its neighbors do not get what it has just passed on.
+// crash stops the member. Multicasts in flight to about a third of its peers are lost.
 func (m *member) crash() {
 	m.down = true
 	for _, p := range m.o.members {
@@ -181,10 +181,11 @@ func (m *member) Deliver(d env.Delivery) {
 	}
 }
 
-// TestDeathsLeaveNobodyOut asks all nodes, or those under a prefix, while up to two of twenty die.
-// Each of the others is counted once, or is in a part that has failed. One run in a thousand may
-// leave somebody out: a node that is first too slow and then dies can hide others.
-func TestDeathsLeaveNobodyOut(t *testing.T) {
+// TestMulticastAccountsForAllNodesDespiteCrashes multicasts to all nodes, or to a prefix, while up
+// to two of twenty nodes crash. Each survivor must be counted exactly once or be in a subtree
+// reported as failed. One run in a thousand may miss a node, because a node that is first slow and
+// then crashes can hide its subtree.
+func TestMulticastAccountsForAllNodesDespiteCrashes(t *testing.T) {
 	t.Parallel()
 	runs := sizetest.Of(500, 1500, 30_000)
 	var left []string
@@ -201,25 +202,25 @@ func TestDeathsLeaveNobodyOut(t *testing.T) {
 		if o.outcome == nil {
 			t.Fatalf("seed %d: no outcome", seed)
 		}
-		if who := o.leftOut(t, r); len(who) > 0 {
-			left = append(left, fmt.Sprintf("seed %d: %v", seed, who))
+		if missed := o.unaccounted(t, r); len(missed) > 0 {
+			left = append(left, fmt.Sprintf("seed %d: %v", seed, missed))
 		}
 		if t.Failed() {
 			t.Fatalf("seed %d: %+v", seed, o.outcome)
 		}
 	}
-	t.Logf("%d of %d runs have left somebody out", len(left), runs)
+	t.Logf("%d of %d runs missed a node", len(left), runs)
 	if len(left) > 1+runs/1000 {
 		t.Error(left)
 	}
 }
 
-// leftOut lists the living nodes that should have been counted, and are in no part that has failed.
-// Nobody may be counted twice.
-func (o *overlay) leftOut(t *testing.T, r *env.MulticastRequest) (left []string) {
+// unaccounted returns the live target nodes that were neither counted nor part of a failed subtree.
+// It fails the test if a node was counted twice.
+func (o *overlay) unaccounted(t *testing.T, r *env.MulticastRequest) (left []string) {
 	answers := slices.Concat(o.outcome.Answers...)
 	if r.Question && len(answers) != o.outcome.Spread.Handled {
-		t.Errorf("%d answers", len(answers))
+		t.Errorf("%d replies, want %d", len(answers), o.outcome.Spread.Handled)
 	}
 	for _, m := range o.members {
 		under := func(prefix idspace.ID, digits int) bool { return idspace.Hex.CommonPrefix(m.Self, prefix) >= digits }
@@ -229,7 +230,7 @@ func (o *overlay) leftOut(t *testing.T, r *env.MulticastRequest) (left []string)
 			failed = slices.ContainsFunc(o.outcome.Unanswered, func(u *wire.Unanswered) bool { return under(wire.ID(u.Prefix), int(u.Digits)) })
 		}
 		if m.got > 1 || counted > 1 {
-			t.Errorf("%v has it %d times, and was counted %d times", m.Self.Short(), m.got, counted)
+			t.Errorf("%v received the message %d times, and was counted %d times", m.Self.Short(), m.got, counted)
 		}
 		if counted == 0 && !failed && !m.down && under(r.Prefix, r.Digits) {
 			left = append(left, m.Self.Short())

@@ -8,24 +8,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A node that dies takes along the sums of its part of the tree. So another node of its slot gets
-// the message, with the names of the dead, and spreads it within that part again. The nodes there
-// may have it already, each with a part of its own:
+// Takeover: when a node dies, the counts of its subtree are lost. Its parent sends the message to
+// another node of the same slot, with the IDs of the dead nodes, and that node spreads it through
+// the subtree again. A node there may already have the message:
+//   - If its parent is one of the dead nodes, it reports its counts to the new sender instead.
+//   - Otherwise it keeps reporting to its parent. It also forwards the message in the levels that
+//     it did not cover before, because a node there may have had a dead parent.
 //
-//   - If a node has it from a dead one, its sums go to the new sender instead.
-//   - If not, its sums go where they went before. But it also passes the message on in those rows
-//     that it has left to others so far: one of these may have it from a dead node.
-//
-// Where nobody takes the place of a dead node, its part has failed.
+// If no node replaces a dead one, its subtree counts as failed.
 
-// maxTakenOver is how many parts of one multicast a node takes over.
+// maxTakenOver is the maximum number of subtrees of one multicast that a node takes over.
 const maxTakenOver = 32
 
-// takeOver gives this node the part of a dead one, although it has the message already. It reports
-// whether m was answered. If not, living nodes count all that m asks for.
+// takeOver handles a request m to take over a dead node's subtree, at a node that already has the
+// message. It reports whether it has responded to m. If not, live nodes already count everything
+// that m covers.
 func (c *Caster) takeOver(e env.Env, own *multicastState, from idspace.ID, m *wire.Multicast) bool {
 	s := c.newState(e, from, m)
-	s.ownPartDone, s.below = true, own.level
+	s.localDone, s.below = true, own.level
 	for _, p := range own.parts() {
 		s.below = min(s.below, p.level)
 		if p.into == nil && p.from != c.cfg.Self && slices.Contains(wire.IDs(m.Gone), p.from) {
@@ -43,7 +43,8 @@ func (c *Caster) takeOver(e env.Env, own *multicastState, from idspace.ID, m *wi
 	own.takenOver = append(own.takenOver, s)
 	e.Send(from, &wire.MulticastAck{Call: m.Call})
 	for _, p := range s.inherited {
-		if p.into = s; p.ended {
+		p.into = s
+		if p.ended {
 			c.inherit(e, p)
 		}
 	}
@@ -51,22 +52,22 @@ func (c *Caster) takeOver(e env.Env, own *multicastState, from idspace.ID, m *wi
 	return true
 }
 
-// inherit adds the sums of a part to the one that has taken its place.
+// inherit adds the counts and replies of p to p.into, the state that has replaced p's parent.
 func (c *Caster) inherit(e env.Env, p *multicastState) {
 	if s := p.into; !s.ended {
-		sums := c.answer(p)
+		sums := c.finalAck(p)
 		s.addSums(sums)
-		p.answers = answers{}
-		c.addAnswers(e, s, sums.Answers...)
+		p.replies = replySet{}
+		c.addReplies(e, s, sums.Answers...)
 	}
 }
 
-// parts lists what this node does for a multicast: its own part, then those that it has taken over.
+// parts returns all of this node's states for a multicast: s itself, then the subtrees taken over.
 func (s *multicastState) parts() []*multicastState {
 	return append([]*multicastState{s}, s.takenOver...)
 }
 
-// partFor returns the latest part whose sums go to a node, nil if there is none.
+// partFor returns the newest state that reports its counts to node id, or nil if there is none.
 func (s *multicastState) partFor(id idspace.ID) *multicastState {
 	for _, p := range slices.Backward(s.parts()) {
 		if p.from == id && p.into == nil {
@@ -76,62 +77,65 @@ func (s *multicastState) partFor(id idspace.ID) *multicastState {
 	return nil
 }
 
-// noteDead notes that a node that had the part of b is taken for dead, and how far it was.
-func (s *multicastState) noteDead(b *branch, id idspace.ID, was branchState) {
+// recordDead adds a branch that tracks the dead node id, which had the subtree of b and was in the
+// state was.
+func (s *multicastState) recordDead(b *branch, id idspace.ID, was branchState) {
 	s.branches = append(s.branches, &branch{
 		kind: b.kind, level: b.level, digit: b.digit, late: true, to: id, state: done, lost: true, acked: was == received,
 	})
 }
 
-// hasDead reports whether a node that had the part of b has died.
+// hasDead reports whether a node responsible for the subtree of b has died.
 func (s *multicastState) hasDead(b *branch) bool {
-	return slices.ContainsFunc(s.branches, func(l *branch) bool { return l.lost && l.samePart(b) })
+	return slices.ContainsFunc(s.branches, func(l *branch) bool { return l.lost && l.sameSubtree(b) })
 }
 
-// goneBefore lists the nodes that had a part of the tree before and have died. From now on, what
-// they may still say counts for themselves alone.
-func (c *Caster) goneBefore(s *multicastState, b *branch) []byte {
+// deadPredecessors returns the packed IDs of the dead nodes that had the subtree of b before. It
+// marks their branches as replaced, so that a late response from one of them counts only for that
+// node.
+func (c *Caster) deadPredecessors(s *multicastState, b *branch) []byte {
 	gone := slices.Clone(s.gone)
 	for _, l := range s.branches {
-		if l.lost && l.samePart(b) && len(gone) < wire.MaxGone*idspace.Size {
+		if l.lost && l.sameSubtree(b) && len(gone) < wire.MaxGone*idspace.Size {
 			gone, l.replaced = append(gone, l.to[:]...), true
 		}
 	}
 	return gone
 }
 
-// onlyItself is the answer of a node that was taken for dead, without the nodes that it has
-// reached: these answer another one now. Of answers to a question, its own cannot be told from
-// theirs.
-func (c *Caster) onlyItself(s *multicastState, b *branch, a *wire.MulticastAck) *wire.MulticastAck {
+// withoutSubtree reduces the late response a of a replaced node to that node alone, because its
+// subtree now reports to the replacement. For a query, the node's own reply cannot be separated
+// from the merged ones, so the node is listed as unanswered.
+func (c *Caster) withoutSubtree(s *multicastState, b *branch, a *wire.MulticastAck) *wire.MulticastAck {
 	if s.msg.Question != nil {
-		s.fail(b.to, c.Tables.Space.Digits(), "it was taken for dead")
+		s.fail(b.to, c.Tables.Space.Digits(), "node was declared dead")
 		return &wire.MulticastAck{Reached: 1}
 	}
 	return &wire.MulticastAck{Reached: 1, Handled: a.Handled / max(a.Reached, 1)}
 }
 
-// failDead counts the parts of dead nodes that have failed. An insertion does not wait for them.
+// failDead counts as failed the subtrees of dead nodes that no replacement has covered. Insertions
+// do not track such subtrees.
 func (c *Caster) failDead(s *multicastState) {
 	if s.msg.Insertion != nil {
 		return
 	}
 	for _, b := range s.branches {
-		if (b.lost || b.replaced) && !s.hasReplaced(b) {
-			c.missing(s, b, "its node died before it had answered")
+		if (b.lost || b.replaced) && !s.isCovered(b) {
+			c.failBranch(s, b, "node died before it replied")
 		}
 	}
 	if own := c.multicasts[s.call]; own != nil && own != s && slices.ContainsFunc(own.parts(), (*multicastState).orphaned) {
-		s.fail(c.cfg.Self, s.level, "several nodes on the way have died")
+		s.fail(c.cfg.Self, s.level, "several nodes on the path have died")
 	}
 }
 
-// hasReplaced reports whether other nodes have counted the part of a dead one, or it never had the
-// message.
-func (s *multicastState) hasReplaced(dead *branch) bool {
+// isCovered reports whether the subtree of a dead node is accounted for: either other nodes have
+// counted it, or the dead node never received the message.
+func (s *multicastState) isCovered(dead *branch) bool {
 	counted, elsewhere := false, false
 	for _, b := range s.branches {
-		if b.samePart(dead) {
+		if b.sameSubtree(dead) {
 			counted, elsewhere = counted || b.counted, elsewhere || b.elsewhere
 		}
 	}
@@ -141,6 +145,5 @@ func (s *multicastState) hasReplaced(dead *branch) bool {
 	return counted || !elsewhere
 }
 
-// orphaned reports whether the sums of s went to a node that has died, and nobody else has asked
-// for them.
+// orphaned reports whether the parent of s has died and no other node has claimed its counts.
 func (s *multicastState) orphaned() bool { return s.fromDied && s.into == nil }

@@ -17,52 +17,58 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-type story struct {
+type harness struct {
 	*envtest.Env
 	caster *multicast.Caster
 	tables *surrogate.Tables
 	member bool
-	call   uint64 // of the latest multicast that began here
+	call   uint64 // call number of the last multicast sent
 }
 
-func (s *story) Active() bool                     { return s.member }
-func (s *story) RetryAfter(env.Env) time.Duration { return time.Second }
-func (s *story) Timeout(idspace.ID) time.Duration { return 100 * time.Millisecond }
+func (s *harness) Active() bool                     { return s.member }
+func (s *harness) RetryAfter(env.Env) time.Duration { return time.Second }
+func (s *harness) Timeout(idspace.ID) time.Duration { return 100 * time.Millisecond }
 
-func (s *story) Send(to idspace.ID, m wire.Message) {
+func (s *harness) Send(to idspace.ID, m wire.Message) {
 	s.noteCall(m)
 	s.Env.Send(to, m)
 }
 
-func (s *story) SendDial(to idspace.ID, m wire.Message) {
+func (s *harness) SendDial(to idspace.ID, m wire.Message) {
 	s.noteCall(m)
 	s.Env.SendDial(to, m)
 }
 
-func (s *story) noteCall(m wire.Message) {
+func (s *harness) noteCall(m wire.Message) {
 	if c, ok := m.(*wire.Multicast); ok {
 		s.call = c.Call
 	}
 }
 
-// TestStories runs the text stories in testdata/stories; -rewrite writes what the machine
-// says now. Nodes are named by the first digits of their IDs; the node is 8. Commands:
+// TestDataDriven runs the data-driven tests in testdata/stories; -rewrite updates the expected
+// output. Nodes are written as their leading hex digits, and the node under test is 8. Commands:
 //
-//	new [inactive] [client] NEIGHBORS      its map, joined by +
-//	announce PREFIX|everybody [signed] [question] | insert NODE/DIGITS     begins here
-//	from NODE PREFIX/DIGITS [level=N] [insert=NODE] [pinned] [ask] [forged] [question] [gone=NODE] [call=N]   comes from a neighbor
-//	ack NODE [done] [alone] [reached=N] [handled=N] [failed=N] [answer=TEXT] [without=NODE] [call=N]
-//	handled TICKET [error] [refused] [reply=TEXT]               this node's own part, or merged answers
-//	done SPREAD [failed] | own-done                             this node's own part
+//	new [inactive] [client] A+B+…   create the node with these neighbors
+//	announce PREFIX|everybody [signed] [question]
+//	                                start an announcement or a query
+//	insert NODE/DIGITS              start an insertion
+//	from NODE PREFIX/DIGITS [level=N] [insert=NODE] [pinned] [ask] [forged] [question]
+//	     [gone=NODE] [call=N]       receive a multicast, or a poll (ask)
+//	ack NODE [done] [alone] [reached=N] [handled=N] [failed=N] [answer=TEXT]
+//	    [without=NODE] [call=N]     receive an acknowledgement
+//	handled TICKET [error] [refused] [reply=TEXT]
+//	                                the application completes an upcall or a merge
+//	done CALL [failed] | own-done   membership completes an insertion
 //	suspect|alive|dead|displace|pin|unpin|meet NODE
-//	joined                                                      this node is a member from now on
-//	advance DURATION
-func TestStories(t *testing.T) {
-	envtest.Tell(t, "testdata/stories", newStory, (*story).run)
+//	                                change the neighbor map
+//	joined                          this node becomes a member
+//	advance DURATION                advance virtual time
+func TestDataDriven(t *testing.T) {
+	envtest.Tell(t, "testdata/stories", newHarness, (*harness).run)
 }
 
-func newStory(t *testing.T, d *datadriven.TestData) *story {
-	s := &story{Env: envtest.New("me"), member: !d.HasArg("inactive")}
+func newHarness(t *testing.T, d *datadriven.TestData) *harness {
+	s := &harness{Env: envtest.New("me"), member: !d.HasArg("inactive")}
 	s.Self = s.named("8")
 	s.tables = &surrogate.Tables{
 		Space: idspace.Hex, Self: s.Self, Map: neighbormap.New(idspace.Hex, s.Self, 3), Leaves: leafset.New(s.Self, 4),
@@ -79,8 +85,9 @@ func newStory(t *testing.T, d *datadriven.TestData) *story {
 	return s
 }
 
-// named is the node whose ID begins with the given digits and ends in zeros.
-func (s *story) named(prefix string) idspace.ID {
+// named returns the ID that consists of the given hex prefix followed by zeros, and registers the
+// prefix as its name.
+func (s *harness) named(prefix string) idspace.ID {
 	b, err := hex.DecodeString(prefix + strings.Repeat("0", 40-len(prefix)))
 	if err != nil {
 		panic(err)
@@ -89,7 +96,7 @@ func (s *story) named(prefix string) idspace.ID {
 	return idspace.ID(b)
 }
 
-func (s *story) run(t *testing.T, d *datadriven.TestData) {
+func (s *harness) run(t *testing.T, d *datadriven.TestData) {
 	arg := ""
 	if len(d.CmdArgs) > 0 {
 		arg = d.CmdArgs[0].Key
@@ -105,7 +112,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 		node, prefix := s.split(t, arg)
 		s.caster.OnInsert(s, &env.Insert{Node: node, Digits: prefix, Insertion: s.insertion(arg)})
 	case "from":
-		s.arrives(t, d)
+		s.receiveMulticast(t, d)
 	case "ack":
 		s.answers(t, d)
 	case "handled":
@@ -137,7 +144,7 @@ func (s *story) run(t *testing.T, d *datadriven.TestData) {
 	}
 }
 
-func (s *story) changes(t *testing.T, d *datadriven.TestData, id idspace.ID) {
+func (s *harness) changes(t *testing.T, d *datadriven.TestData, id idspace.ID) {
 	switch d.Cmd {
 	case "suspect":
 		s.tables.Map.SetState(id, neighbormap.Suspect)
@@ -160,8 +167,8 @@ func (s *story) changes(t *testing.T, d *datadriven.TestData, id idspace.ID) {
 	}
 }
 
-// split reads NODE/DIGITS.
-func (s *story) split(t *testing.T, arg string) (idspace.ID, int) {
+// split parses NODE/DIGITS.
+func (s *harness) split(t *testing.T, arg string) (idspace.ID, int) {
 	name, digits, _ := strings.Cut(arg, "/")
 	if len(digits) != 1 {
 		t.Fatalf("%q: want NODE/DIGITS", arg)
@@ -169,12 +176,12 @@ func (s *story) split(t *testing.T, arg string) (idspace.ID, int) {
 	return s.named(name), int(digits[0] - '0')
 }
 
-func (s *story) insertion(arg string) *wire.Insertion {
+func (s *harness) insertion(arg string) *wire.Insertion {
 	name, _, _ := strings.Cut(arg, "/")
 	return &wire.Insertion{Record: envtest.Node(name, 1)}
 }
 
-func (s *story) arrives(t *testing.T, d *datadriven.TestData) {
+func (s *harness) receiveMulticast(t *testing.T, d *datadriven.TestData) {
 	prefix, digits := s.split(t, d.CmdArgs[1].Key)
 	level, call, insert := digits, 1, ""
 	d.MaybeScanArgs(t, "level", &level)
@@ -204,7 +211,7 @@ func (s *story) arrives(t *testing.T, d *datadriven.TestData) {
 	s.caster.OnMulticast(s, from, m)
 }
 
-func (s *story) answers(t *testing.T, d *datadriven.TestData) {
+func (s *harness) answers(t *testing.T, d *datadriven.TestData) {
 	var reached, handled, failed int
 	call := s.call
 	d.MaybeScanArgs(t, "call", &call)
@@ -225,10 +232,12 @@ func (s *story) answers(t *testing.T, d *datadriven.TestData) {
 	s.caster.OnMulticastAck(s, s.named(d.CmdArgs[0].Key), a)
 }
 
-// text is the value of an argument, nil if there is none. "LONG" is as long as an answer may be.
+// text returns the value of an argument, or nil if it is missing. "LONG" expands to a reply of the
+// maximum size.
 func text(t *testing.T, d *datadriven.TestData, name string) []byte {
 	var value string
-	if d.MaybeScanArgs(t, name, &value); value == "" {
+	d.MaybeScanArgs(t, name, &value)
+	if value == "" {
 		return nil
 	}
 	return []byte(strings.ReplaceAll(value, "LONG", strings.Repeat("x", wire.MaxPayload)))

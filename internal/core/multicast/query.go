@@ -1,0 +1,144 @@
+package multicast
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A query (wire.Multicast.Question) is a multicast whose replies are aggregated on the way back.
+// Each node has its application merge the replies of its subtree, and sends the result to its
+// parent. So each node receives only a few replies, however large the overlay is. If the
+// application cannot merge, the node forwards the replies unmerged.
+
+// replySet holds the replies to a query that one node has collected.
+type replySet struct {
+	unmerged   [][]byte // replies not merged yet
+	merging    [][]byte // replies that the application is merging
+	ticket     uint64   // ticket of the running merge; 0 if there is none
+	skipMerge  bool     // forward the replies without merging
+	failed     string   // if set, why all replies of this subtree are lost
+	unanswered []*wire.Unanswered
+}
+
+// maxUnmergedBytes is the total size of replies above which merging starts without waiting for the
+// remaining ones.
+const maxUnmergedBytes = 2 * wire.MaxAnswerSize
+
+// mergeReserve returns the part of a query's remaining time that is reserved for merging. Replies
+// are not awaited during this time.
+func mergeReserve(left time.Duration) time.Duration { return left / 16 }
+
+// addReplies adds replies to the query s, skipping empty ones. It ignores replies that a peer sends
+// for a multicast that is not a query, because no application could merge them.
+func (c *Caster) addReplies(e env.Env, s *multicastState, more ...[]byte) {
+	if s.msg.Question == nil {
+		return
+	}
+	for _, a := range more {
+		if len(a) > 0 {
+			s.replies.unmerged = append(s.replies.unmerged, a)
+		}
+	}
+	if sizeOf(s.replies.unmerged) > maxUnmergedBytes {
+		c.merge(e, s)
+	}
+}
+
+func sizeOf(answers [][]byte) (bytes int) {
+	for _, a := range answers {
+		bytes += len(a)
+	}
+	return bytes
+}
+
+// merge asks the application to merge the collected replies, if that is needed. It reports whether
+// nothing is left to merge.
+func (c *Caster) merge(e env.Env, s *multicastState) (done bool) {
+	a := &s.replies
+	switch {
+	case a.ticket != 0:
+		return false
+	case len(a.unmerged) < 2 || a.skipMerge || a.failed != "":
+		return true
+	}
+	a.ticket, a.merging, a.unmerged = c.newTicket(s), a.unmerged, nil
+	e.Deliver(&env.Upcall{For: env.Multicast, Ticket: a.ticket, App: s.msg.Question.App, Merge: a.merging, Deadline: s.deadline})
+	return false
+}
+
+// onMerged handles the result of the application's merge.
+func (c *Caster) onMerged(e env.Env, s *multicastState, r *env.HandlerReply) {
+	a := &s.replies
+	switch {
+	case r.Refused != wire.Refusal_REFUSAL_NONE:
+		a.skipMerge, a.unmerged = true, append(a.merging, a.unmerged...)
+	case r.Error != "":
+		a.failed = r.Error
+	default:
+		a.unmerged = append(a.unmerged, r.Payload)
+	}
+	a.ticket, a.merging = 0, nil
+	c.finish(e, s)
+}
+
+// failBranch counts the subtree of b as failed, unless another branch for that subtree already was.
+func (c *Caster) failBranch(s *multicastState, b *branch, why string) {
+	if slices.ContainsFunc(s.branches, func(l *branch) bool { return l.failed && l.sameSubtree(b) }) {
+		return
+	}
+	b.failed = true
+	to, digits := wire.ID(s.msg.Prefix), int(s.msg.Digits)
+	switch b.kind {
+	case slotBranch:
+		to, digits = c.Tables.Space.WithDigit(c.cfg.Self, b.level, b.digit), b.level+1
+	case pinnedBranch:
+		to, digits = b.to, c.Tables.Space.Digits()
+	}
+	s.fail(to, digits, why)
+}
+
+// fail counts one subtree as failed. For a query, it also lists the subtree as unanswered.
+func (s *multicastState) fail(prefix idspace.ID, digits int, why string) {
+	s.sum.Failed = sum(s.sum.Failed, 1)
+	if s.msg.Question != nil {
+		s.replies.addUnanswered(prefix, digits, why)
+	}
+}
+
+func (a *replySet) addUnanswered(prefix idspace.ID, digits int, why string) {
+	if len(a.unanswered) < wire.MaxUnanswered {
+		a.unanswered = append(a.unanswered, &wire.Unanswered{Prefix: prefix[:], Digits: uint32(digits), Why: why})
+	}
+}
+
+// finalizeReplies prepares the replies to a query for the parent. If they cannot be sent, it
+// discards them and reports this node's whole subtree as unanswered.
+func (c *Caster) finalizeReplies(s *multicastState) {
+	a := &s.replies
+	if a.ticket != 0 {
+		delete(c.tickets, a.ticket)
+		a.failed = "the answers were not merged in time"
+	}
+	if n, size := len(a.unmerged), sizeOf(a.unmerged); s.from != c.cfg.Self && (n > wire.MaxAnswers || size > wire.MaxAnswerSize) {
+		a.failed = fmt.Sprintf("%d unmerged replies of %d bytes exceed the limit", n, size)
+	}
+	if a.failed == "" {
+		return
+	}
+	why := a.failed
+	*a = replySet{}
+	s.sum.Handled, s.sum.Failed = 0, 1
+	switch {
+	case !c.isTarget(s.msg):
+		a.addUnanswered(wire.ID(s.msg.Prefix), int(s.msg.Digits), why)
+	case s.msg.Pinned || s.sum.Alone:
+		a.addUnanswered(c.cfg.Self, c.Tables.Space.Digits(), why)
+	default:
+		a.addUnanswered(c.cfg.Self, s.level, why)
+	}
+}
