@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// ValidateNamesFields checks that Validate names the field that is wrong. It takes a valid
-// configuration and makes one field at a time invalid: numbers become −1, and required values
-// become zero. free lists the fields for which every value is valid.
+// ValidateNamesFields checks that the error from Validate names the invalid field. Starting from a
+// valid configuration, it invalidates one field at a time: signed integers become −1, and other
+// values become zero. free lists the fields that have no invalid value.
 func ValidateNamesFields[C interface{ Validate() error }](t testing.TB, valid C, free ...string) {
 	t.Helper()
 	if err := valid.Validate(); err != nil {

@@ -36,12 +36,12 @@ func (e *Env) describeLocal(m env.Local) string {
 	case *env.Withdrawn:
 		return "withdrawn"
 	case *env.Missed, *env.Unheard, *env.Heard, *env.Up, *env.Suspect, *env.Down:
-		return e.describeJudgement(m)
+		return e.describeLiveness(m)
 	}
 	return e.describeNeighborhood(m)
 }
 
-// describeInsertion is describeLocal for messages about nodes that join or leave.
+// describeInsertion formats the local messages about joining and leaving nodes.
 func (e *Env) describeInsertion(m env.Local) string {
 	switch m := m.(type) {
 	case *env.Insert:
@@ -72,9 +72,9 @@ func (e *Env) describeInsertion(m env.Local) string {
 	return fmt.Sprintf("%T", m)
 }
 
-// describeJudgement is describeLocal for what heartbeat and routing say about the state of
-// neighbors.
-func (e *Env) describeJudgement(m env.Local) string {
+// describeLiveness formats the local messages of the failure detector and the router about the
+// liveness of neighbors.
+func (e *Env) describeLiveness(m env.Local) string {
 	switch m := m.(type) {
 	case *env.Up:
 		return "up " + e.Of(m.Peer)
@@ -92,7 +92,7 @@ func (e *Env) describeJudgement(m env.Local) string {
 	return fmt.Sprintf("%T", m)
 }
 
-// describeNeighborhood is describeLocal for other messages from routing, heartbeat and membership.
+// describeNeighborhood formats the remaining local messages of routing, heartbeat and membership.
 func (e *Env) describeNeighborhood(m env.Local) string {
 	switch m := m.(type) {
 	case *env.Pointed:

@@ -1,9 +1,9 @@
-// Package envtest runs text stories for state machines. It has an env.Env with virtual time, which
-// writes a line for everything that a machine sends, posts, delivers and reports. The package
-// routetest below it has a router for these stories.
+// Package envtest supports data-driven tests of the core's state machines. Its Env is an env.Env
+// with virtual time that logs a line for everything that a state machine sends, posts, delivers or
+// emits. Package routetest adds a fake router.
 //
-// Peers and objects have names. The ID of a name is its hash, as the ID of a node is the hash of
-// its peer ID. Lines show the name instead of the ID.
+// Tests refer to peers and objects by name. The ID for a name is its hash, just as a node's ID is
+// the hash of its peer ID. The output shows names instead of IDs.
 //
 // It has no layer: only tests may import it.
 package envtest

@@ -14,17 +14,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Env is the env.Env of one machine.
+// Env is a fake env.Env for one state machine. It has virtual time, and logs every action.
 type Env struct {
 	Names
 	Self idspace.ID
 
 	now    mono.Time
 	rng    *rand.Rand
-	timers []timer // in the order in which they are due, then in which they were set
+	timers []timer // sorted by due time, then by the order in which they were set
 	ended  map[env.Call]int
 	lines  []string
-	calls  map[string]string // names of drawn calls, by their numbers
+	calls  map[string]string // stable names for random call numbers
 }
 
 type timer struct {
@@ -34,17 +34,18 @@ type timer struct {
 
 var _ env.Env = (*Env)(nil)
 
-// New returns the Env of the node with this name. Its time starts at one second.
+// New returns an Env for the node with the given name. Its clock starts at one second.
 func New(self string) *Env {
 	e := &Env{Names: make(Names), ended: make(map[env.Call]int), calls: make(map[string]string), now: mono.Time(time.Second), rng: rand.New(rand.NewPCG(1, 2))}
 	e.Self = e.ID(self)
 	return e
 }
 
-// Names finds the name that belongs to an ID.
+// Names maps IDs to readable names for test output.
 type Names map[idspace.ID]string
 
-// ID returns the ID of a name. "-" and "" stand for the zero ID.
+// ID returns the ID for name, which is its hash, and registers the name. "-" and "" yield the zero
+// ID.
 func (n Names) ID(name string) idspace.ID {
 	if name == "" || name == "-" {
 		return idspace.ID{}
@@ -54,10 +55,10 @@ func (n Names) ID(name string) idspace.ID {
 	return id
 }
 
-// Call gives any ID a name.
+// Call registers name as the name of id.
 func (n Names) Call(id idspace.ID, name string) { n[id] = name }
 
-// Of returns the name of an ID, or its first digits if it has none.
+// Of returns the name of id, or its leading digits if it has no name.
 func (n Names) Of(id idspace.ID) string {
 	if id.IsZero() {
 		return "-"
@@ -77,13 +78,13 @@ func (n Names) List(ids []idspace.ID) string {
 	return strings.Join(names, ",")
 }
 
-// drawnCall matches the number of a call that a machine has drawn. Numbers of stories are shorter.
-var drawnCall = regexp.MustCompile(`\b\d{16,20}\b`)
+// randomCall matches a randomly generated call number. The numbers written in tests are shorter.
+var randomCall = regexp.MustCompile(`\b\d{16,20}\b`)
 
-// Line writes a line. It names drawn calls call1, call2 and so on, so that one more random draw
-// does not change all stories.
+// Line logs one line of output. It replaces random call numbers with call1, call2 and so on, so
+// that an additional random draw does not change the expected output of every test.
 func (e *Env) Line(format string, args ...any) {
-	line := drawnCall.ReplaceAllStringFunc(fmt.Sprintf(format, args...), func(number string) string {
+	line := randomCall.ReplaceAllStringFunc(fmt.Sprintf(format, args...), func(number string) string {
 		if e.calls[number] == "" {
 			e.calls[number] = fmt.Sprintf("call%d", len(e.calls)+1)
 		}
@@ -92,7 +93,7 @@ func (e *Env) Line(format string, args ...any) {
 	e.lines = append(e.lines, line)
 }
 
-// Drain returns the lines written since the last call.
+// Drain returns and clears the logged output.
 func (e *Env) Drain() string {
 	var b strings.Builder
 	for _, line := range e.lines {
@@ -127,13 +128,13 @@ func (e *Env) Deliver(d env.Delivery) {
 	e.Line("deliver %s", e.describeDelivery(d))
 }
 
-// Ended returns how many outcomes a call has had.
+// Ended returns the number of outcomes delivered for call.
 func (e *Env) Ended(call env.Call) int { return e.ended[call] }
 
 // Emit implements env.World.
 func (e *Env) Emit(ev env.Event) { e.Line("event %s", e.describeEvent(ev)) }
 
-// Sign implements env.World. The public key is the name of the node.
+// Sign implements env.World. It uses the node's name as the public key, and an all-zero signature.
 func (e *Env) Sign(kind wire.RecordKind, payload []byte) *wire.SignedRecord {
 	return &wire.SignedRecord{
 		PublicKey: []byte(e.Of(e.Self)), PayloadType: []byte(kind), Payload: payload, Signature: make([]byte, 64),
@@ -159,10 +160,11 @@ func (e *Env) StopTimer(k env.TimerKey) {
 // Timers returns how many timers are set.
 func (e *Env) Timers() int { return len(e.timers) }
 
-// Pass moves the time on as if the machine had not run: timers that are due do not fire.
+// Pass advances the clock without firing timers, as if the state machine were stalled.
 func (e *Env) Pass(d time.Duration) { e.now = e.now.Add(d) }
 
-// Advance moves the time on by d. It calls fire for each timer that is due on the way, at its time.
+// Advance advances the clock by d. It calls fire for each timer that expires, with the clock set to
+// that timer's due time.
 func (e *Env) Advance(d time.Duration, fire func(env.TimerKey)) {
 	end := e.now.Add(d)
 	for len(e.timers) > 0 && !end.Before(e.timers[0].at) {

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Network is the name of the overlay in the stories.
+// Network is the name of the overlay in tests.
 const Network = "test"
 
-// Seal returns a record in an envelope of the named node. The signature is zeros.
+// Seal wraps record in a signed envelope of the node named by. The signature is all zeros.
 func Seal(kind wire.RecordKind, by string, record proto.Message) *wire.SignedRecord {
 	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(record)
 	if err != nil {
@@ -23,7 +23,7 @@ func Seal(kind wire.RecordKind, by string, record proto.Message) *wire.SignedRec
 	return &wire.SignedRecord{PublicKey: []byte(by), PayloadType: []byte(kind), Payload: payload, Signature: make([]byte, 64)}
 }
 
-// Node returns the signed node record of the named node, in this version.
+// Node returns the signed node record of the named node, with the given version.
 func Node(name string, version uint64) *wire.SignedRecord {
 	anchor := Lease(name).Anchor()
 	return Seal(wire.NodeKind, name, &wire.NodeRecord{
@@ -31,7 +31,7 @@ func Node(name string, version uint64) *wire.SignedRecord {
 	})
 }
 
-var leases sync.Map // of *lease.Chain, by name
+var leases sync.Map // maps node names to *lease.Chain
 
 // Lease returns the lease of the named node.
 func Lease(name string) *lease.Chain {
@@ -46,22 +46,22 @@ func Lease(name string) *lease.Chain {
 	return c.(*lease.Chain)
 }
 
-// Pulse returns token number index of the named node's lease.
+// Pulse returns the lease token with the given index from the named node's lease.
 func Pulse(name string, index uint32) *wire.Pulse {
 	token := Lease(name).Token(index)
 	return &wire.Pulse{Index: index, Token: token[:]}
 }
 
-// Many turns the header of a single object into that of a batch with two objects. The batch has no
-// valid proofs.
+// Many converts a single-object record into the header of a two-object batch, for which no valid
+// proofs exist.
 func Many(one *wire.BatchRecord) *wire.BatchRecord {
 	many := proto.Clone(one).(*wire.BatchRecord)
 	many.Guid, many.Count, many.Roots = nil, 2, make([]byte, 4*20)
 	return many
 }
 
-// Batch turns the header of a single object into that of a batch with this object and others. proof
-// is the list that proves the object under a salt.
+// Batch converts a single-object record into the header of a valid batch of that object and six
+// others. proof proves the object's membership under the given salt.
 func Batch(one *wire.BatchRecord, salt, roots int) (header *wire.BatchRecord, proof []byte) {
 	guids := []idspace.ID{idspace.ID(one.Guid)}
 	for i := range 6 {
@@ -76,7 +76,7 @@ func Batch(one *wire.BatchRecord, salt, roots int) (header *wire.BatchRecord, pr
 	return header, Cut(part.Compact()[salt], guids[0])
 }
 
-// Cut returns the list that proves these objects of a batch.
+// Cut returns the proof that the given objects are members of a batch.
 func Cut(run *batch.CompactList, guids ...idspace.ID) []byte {
 	var places []int32
 	for i := range run.Len() {
@@ -87,7 +87,7 @@ func Cut(run *batch.CompactList, guids ...idspace.ID) []byte {
 	return run.Prove(places)
 }
 
-// Pointer returns the signed record of an object. by is the name of its server.
+// Pointer returns p signed by the server named by. It defaults p.Network to Network.
 func Pointer(by string, p *wire.BatchRecord) *wire.SignedRecord {
 	if p.Network == "" {
 		p.Network = Network

@@ -6,8 +6,9 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// Tell runs the text stories under dir. The command "new" starts a story. All other commands go to
-// run. Their output is the lines written to the Env.
+// Tell runs the data-driven test files under dir, each of which may contain several scenarios. The
+// command "new" calls begin to start a scenario. All other commands are passed to run, and their
+// output is what the scenario's Drain returns.
 func Tell[S interface{ Drain() string }](t *testing.T, dir string,
 	begin func(*testing.T, *datadriven.TestData) S, run func(S, *testing.T, *datadriven.TestData),
 ) {

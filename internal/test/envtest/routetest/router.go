@@ -1,6 +1,6 @@
-// Package routetest is a router for stories of the state machines that use routing. It numbers the
-// requests that a machine starts and writes them down. Like the real router, it first shows each
-// request to the machine at its origin. Then the story answers it.
+// Package routetest provides a fake router for data-driven tests of state machines that use package
+// routing. It numbers and logs the requests that a state machine originates. Like the real router,
+// it first passes each request to the local upcall. The test then supplies the reply.
 //
 // It has no layer: only tests may import it.
 package routetest
@@ -19,32 +19,32 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Router is the router of one node in a story.
+// Router is the fake router of the node under test.
 type Router struct {
 	Env    *envtest.Env
 	Upcall routing.Upcall
-	// Hops has the next hop for some keys, and Default that for all others. If it is this node, the
-	// node is the root.
+	// Hops holds the next hop for specific keys, and Default the next hop for all others. If the next
+	// hop is this node, it is the root.
 	Hops    map[idspace.ID]idspace.ID
 	Default idspace.ID
-	Full    bool // new requests have to wait
-	Left    bool // this node is not a member, so it may not answer as root
+	Full    bool // makes HasRoom return false
+	Left    bool // this node is not a member, so it may not reply as root
 	Heir    idspace.ID
 	Nearby  []idspace.ID          // the near nodes of every key
-	Open    func(idspace.ID) bool // which nodes may get a request whatever their distance δ
+	Open    func(idspace.ID) bool // reports whether a route hint may lead to a node
 
-	begun   []*wire.Routed // the requests that started here, by number
-	numbers map[uint64]int // the numbers of these requests, by call
+	begun   []*wire.Routed // the requests originated here, indexed by number
+	numbers map[uint64]int // maps the call of each such request to its number
 	arrived map[uint64]string
 }
 
-// Stretched returns d, because this node is never slow.
+// Stretched returns d unchanged, because the node under test is never slow.
 func (r *Router) Stretched(d time.Duration) time.Duration { return d }
 
-// RetryAfter returns when a node may try again that is refused because this one is busy.
+// RetryAfter returns a fixed retry delay of one second.
 func (r *Router) RetryAfter(env.Env) time.Duration { return time.Second }
 
-// HasRoom returns true, unless the story sets Full.
+// HasRoom returns true unless Full is set.
 func (r *Router) HasRoom(env.Env) bool { return !r.Full }
 
 // New returns a router that is the root of every key.
@@ -55,7 +55,7 @@ func New(e *envtest.Env) *Router {
 	}
 }
 
-// Course returns the next hop that the story has set.
+// Course returns the configured next hop for key.
 func (r *Router) Course(key idspace.ID) surrogate.Hop {
 	to, ok := r.Hops[key]
 	if !ok {
@@ -68,11 +68,11 @@ func (r *Router) Course(key idspace.ID) surrogate.Hop {
 	return hop
 }
 
-// Route starts a request.
+// Route originates a request.
 func (r *Router) Route(e env.Env, m *wire.Routed) { r.RouteAround(e, m, nil) }
 
-// RouteAround starts a request again. The story has only one first hop for each key, so that stays
-// the same.
+// RouteAround originates a request. It only logs tried, because each key has a single configured
+// first hop.
 func (r *Router) RouteAround(e env.Env, m *wire.Routed, tried []idspace.ID) (first idspace.ID) {
 	n, around := len(r.begun), ""
 	r.begun = append(r.begun, m)
@@ -85,7 +85,7 @@ func (r *Router) RouteAround(e env.Env, m *wire.Routed, tried []idspace.ID) (fir
 	return r.Course(wire.ID(m.Key)).To
 }
 
-// RouteVia starts a request at another node.
+// RouteVia originates a request with the given first hop. It does not call the local upcall.
 func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 	n := len(r.begun)
 	r.begun = append(r.begun, m)
@@ -93,7 +93,7 @@ func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 	r.Env.Line("route #%d via %s without %s: %s", n, r.Env.Of(first), r.Env.List(wire.IDs(m.Excluded)), r.Describe(m))
 }
 
-// Heirs returns the next root after this node, if the story has set one.
+// Heirs returns the configured successor of this node as root, if there is one.
 func (r *Router) Heirs(idspace.ID, int) []idspace.ID {
 	if r.Heir.IsZero() {
 		return nil
@@ -101,12 +101,12 @@ func (r *Router) Heirs(idspace.ID, int) []idspace.ID {
 	return []idspace.ID{r.Heir}
 }
 
-// Near returns the near nodes that the story has set.
+// Near returns the configured near nodes.
 func (r *Router) Near(idspace.ID) []idspace.ID {
 	return r.Nearby
 }
 
-// Arrive delivers a request from a neighbor. The story calls it label.
+// Arrive delivers a request from a neighbor. The output refers to the request by label.
 func (r *Router) Arrive(e env.Env, label string, m *wire.Routed) {
 	r.arrived[m.Call] = label
 	path := wire.IDs(m.Path)
@@ -133,7 +133,7 @@ func (r *Router) hop(e env.Env, m *wire.Routed, from idspace.ID) {
 	}
 }
 
-// lead asks the machine for a better next hop, when the real router would do so.
+// lead asks the upcall for a route hint, under the same conditions as the real router.
 func (r *Router) lead(e env.Env, m *wire.Routed, from idspace.ID) (on *wire.Routed, hop surrogate.Hop, ok bool) {
 	leader, is := r.Upcall.(routing.Leader)
 	if !is || m.Exact && !m.Follow && from != r.Env.Self || wire.ID(m.Key) == r.Env.Self {
@@ -158,7 +158,8 @@ func (r *Router) lead(e env.Env, m *wire.Routed, from idspace.ID) (on *wire.Rout
 	}, hop, true
 }
 
-// Answer ends a request. If it started here, the machine gets the answer at once.
+// Answer logs the reply to a request. If the request originated here, the upcall receives the reply
+// synchronously.
 func (r *Router) Answer(e env.Env, request *wire.Routed, body []byte, why wire.Refusal) {
 	r.conclude(e, request, &wire.Routed{Body: body, Refusal: why})
 }
@@ -183,8 +184,8 @@ func (r *Router) conclude(e env.Env, request, reply *wire.Routed) {
 	r.Env.Line("answer %s %s", r.arrived[request.Call], r.Describe(reply))
 }
 
-// Reply gives the machine the reply of node by to request n. It has passed the nodes in its trail,
-// if there are any.
+// Reply delivers to the upcall the reply of node by to request n. reply.Trail may list intermediate
+// hops.
 func (r *Router) Reply(e env.Env, n int, reply *wire.Routed, by idspace.ID) {
 	m := r.begun[n]
 	reply.Call, reply.BodyKind, reply.Reply = m.Call, m.BodyKind, true
@@ -196,7 +197,7 @@ func (r *Router) Reply(e env.Env, n int, reply *wire.Routed, by idspace.ID) {
 	r.Upcall.OnReply(e, reply)
 }
 
-// Requests returns how many requests have started here. They are numbered from 1.
+// Requests returns the number of requests originated here. They are numbered from 1.
 func (r *Router) Requests() int { return len(r.begun) - 1 }
 
 // Begun returns request n.
@@ -212,13 +213,13 @@ func (r *Router) Last(key idspace.ID) int {
 	panic("no request for " + r.Env.Of(key))
 }
 
-// Resend marks request n as one that a hop has sent again.
+// Resend marks request n as retransmitted.
 func (r *Router) Resend(n int) { r.begun[n].Resent = true }
 
-// Lose tells the machine that request n could not be sent.
+// Lose reports to the upcall that request n could not be sent.
 func (r *Router) Lose(e env.Env, n int, why wire.Refusal) { r.Upcall.OnLost(e, r.begun[n], why) }
 
-// Describe returns an envelope and its content as text.
+// Describe formats an envelope and its body for test output.
 func (r *Router) Describe(m *wire.Routed) string {
 	if m.Refusal == wire.Refusal_REFUSAL_LIMIT {
 		return fmt.Sprintf("refused: limit, %v, again in %dms", env.LimitOf(m.Limit), m.RetryAfterMs)
