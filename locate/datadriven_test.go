@@ -3,7 +3,6 @@ package locate_test
 import (
 	"fmt"
 	"math"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -19,7 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/locate"
 )
 
-const roots = 4
+const roots = envtest.Roots
 
 // TestDataDriven runs the data-driven tests in testdata/stories. The node under test is "me", and
 // each command prints the Locator's actions. KEY is OBJECT#SALT. Commands:
@@ -59,15 +58,12 @@ const roots = 4
 // In reply, names lists the nodes closest to the key, and bad=batched is a valid replica from a
 // batch.
 func TestDataDriven(t *testing.T) {
-	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := newHarness(t)
-		datadriven.RunTest(t, path, s.run)
-	})
+	setup := func(t *testing.T, _ string) *harness { return newHarness(t) }
+	envtest.RunFiles(t, "testdata/stories", setup, (*harness).run)
 }
 
 type harness struct {
-	t      testing.TB
-	env    *envtest.Env
+	*envtest.Harness
 	router *routetest.Router
 	store  *pointers.Store
 	links  *links
@@ -114,162 +110,145 @@ func (l *links) Where(id idspace.ID) (c wire.Coord) {
 func (l *links) place(id idspace.ID) wire.Coord { return l.places[id] }
 
 // Asked logs that a server was returned to a requester.
-func (s *harness) Asked(_ env.Env, sv *pointers.Server) { s.env.Line("asked for %s", s.env.Of(sv.ID)) }
+func (s *harness) Asked(_ env.Env, sv *pointers.Server) { s.Env.Line("asked for %s", s.Env.Of(sv.ID)) }
 
 // Sought does nothing, because this node publishes nothing.
 func (s *harness) Sought(env.Env, pointers.Key) {}
 
 func newHarness(t testing.TB) *harness {
-	s := &harness{t: t, env: envtest.New("me"), zones: make(map[string]string)}
-	s.links = &links{self: s.env.Self, now: s.env.Now, rtts: make(map[idspace.ID]time.Duration), silent: make(map[idspace.ID]mono.Time), places: make(map[idspace.ID]wire.Coord)}
-	s.router = routetest.New(s.env)
-	s.router.Default = s.env.ID("n1")
-	s.store = pointers.New(s.env.Self, pointers.Limits{})
-	s.directory = &directory{env: s.env, size: 1}
+	s := &harness{Harness: envtest.NewHarness(t), zones: make(map[string]string)}
+	s.links = &links{self: s.Env.Self, now: s.Env.Now, rtts: make(map[idspace.ID]time.Duration), silent: make(map[idspace.ID]mono.Time), places: make(map[idspace.ID]wire.Coord)}
+	s.router = routetest.New(s.Env)
+	s.router.Default = s.Env.ID("n1")
+	s.store = pointers.New(s.Env.Self, pointers.Limits{})
+	s.directory = &directory{env: s.Env, size: 1}
 	s.reset(true)
 	return s
 }
 
 // reset replaces the Locator with a new one that has Config.Trusting set as given.
 func (s *harness) reset(trusting bool) {
-	cfg := locate.Config{Space: idspace.Hex, Self: s.env.Self, Network: envtest.Network, Asks: 3, Trusting: trusting}
+	cfg := locate.Config{Space: idspace.Hex, Self: s.Env.Self, Network: envtest.Network, Asks: 3, Trusting: trusting}
 	if err := cfg.Validate(); err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	s.l = locate.New(cfg, locate.Deps{Router: s.router, Links: s.links, Store: s.store, Placement: s, Directory: s.directory})
 	s.router.Upcall = s.l
 }
 
 func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
-	s.t = t
+	if s.router.Configure(s.Harness, d) {
+		return s.Env.Drain()
+	}
 	switch d.Cmd {
 	case "locate":
 		s.locate(d)
 	case "cancel":
-		s.l.OnCancel(s.env, env.Call(s.number(d.CmdArgs[0].Key)))
+		s.l.OnCancel(s.Env, s.Call(d))
 	case "reply":
 		s.reply(d)
 	case "lost":
-		s.router.Lose(s.env, s.request(d), s.refusal(arg(d, "why", "")))
+		s.router.Lose(s.Env, s.request(d), s.Refusal(envtest.Arg(d, "why", "")))
 	case "verdict":
-		peer := s.env.ID(d.CmdArgs[0].Key)
-		rtt := arg(d, "rtt", "0s")
-		s.l.OnVerdict(s.env, &env.Verdict{Peer: peer, For: env.Locate, Alive: !d.HasArg("dead"), RTT: s.duration(rtt)})
+		peer := s.Env.ID(d.CmdArgs[0].Key)
+		rtt := envtest.Arg(d, "rtt", "0s")
+		s.l.OnVerdict(s.Env, &env.Verdict{Peer: peer, For: env.Locate, Alive: !d.HasArg("dead"), RTT: s.Duration(rtt)})
 	case "arrive":
 		s.arrive(d)
 	case "hold", "withdraw":
 		s.hold(d)
-	case "hop":
-		for _, a := range d.CmdArgs {
-			if to := s.env.ID(a.Vals[0]); a.Key == "all" {
-				s.router.Default = to
-			} else {
-				s.router.Hops[s.key(a.Key)] = to
-			}
-		}
 	case "rtt":
 		for _, a := range d.CmdArgs {
-			s.links.rtts[s.env.ID(a.Key)] = s.duration(a.Vals[0])
+			s.links.rtts[s.Env.ID(a.Key)] = s.Duration(a.Vals[0])
 		}
 	case "silent":
 		for _, a := range d.CmdArgs {
-			s.links.silent[s.env.ID(a.Key)] = s.env.Now()
+			s.links.silent[s.Env.ID(a.Key)] = s.Env.Now()
 		}
 	case "place":
 		for _, a := range d.CmdArgs {
 			at := wire.Point{Error: 0.1}
-			at.Vec[0] = s.duration(a.Vals[0]).Seconds()
-			s.links.places[s.env.ID(a.Key)] = at.Pack()
+			at.Vec[0] = s.Duration(a.Vals[0]).Seconds()
+			s.links.places[s.Env.ID(a.Key)] = at.Pack()
 		}
 	case "zone":
 		for _, a := range d.CmdArgs {
 			s.zones[a.Key] = a.Vals[0]
 		}
 	case "doubt":
-		p := s.store.Find(pointers.Key{GUID: s.object(d.CmdArgs[0].Key), App: "app"}, s.env.ID(d.CmdArgs[1].Key))
-		s.store.RankLast(p.Server, s.env.ID("gossip"), s.env.Now())
+		p := s.store.Find(pointers.Key{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}, s.Env.ID(d.CmdArgs[1].Key))
+		s.store.RankLast(p.Server, s.Env.ID("gossip"), s.Env.Now())
 	case "bury":
 		for _, a := range d.CmdArgs {
-			s.store.HidePointers(s.env.ID(a.Key), s.env.Now())
+			s.store.HidePointers(s.Env.ID(a.Key), s.Env.Now())
 		}
 	case "expire":
-		s.store.Expire(s.env.Now(), math.MaxInt)
-	case "near":
-		s.router.Nearby = nil
-		for _, a := range d.CmdArgs {
-			s.router.Nearby = append(s.router.Nearby, s.env.ID(a.Key))
-		}
-	case "full", "room":
-		s.router.Full = d.Cmd == "full"
+		s.store.Expire(s.Env.Now(), math.MaxInt)
 	case "advance":
-		s.env.Advance(s.duration(d.CmdArgs[0].Key), func(k env.TimerKey) { s.l.OnTimer(s.env, k) })
+		s.Env.Advance(s.Duration(d.CmdArgs[0].Key), func(k env.TimerKey) { s.l.OnTimer(s.Env, k) })
 	case "down":
 		s.down(d)
 	case "strangers":
-		s.l.OnStrangers(&env.Strangers{Until: s.env.Now().Add(s.duration(d.CmdArgs[0].Key))})
+		s.l.OnStrangers(&env.Strangers{Until: s.Env.Now().Add(s.Duration(d.CmdArgs[0].Key))})
 	case "timers":
-		return fmt.Sprintln(s.env.Timers())
+		return fmt.Sprintln(s.Env.Timers())
 	default:
 		s.runIterative(t, d)
 	}
-	return s.env.Drain()
+	return s.Env.Drain()
 }
 
 func (s *harness) locate(d *datadriven.TestData) {
 	m := &env.LocateRequest{
-		Call: env.Call(s.number(d.CmdArgs[0].Key)), GUID: s.object(d.CmdArgs[1].Key), App: s.app(d),
-		Limit: int(s.number(arg(d, "limit", "0"))), First: d.HasArg("first"), Explain: d.HasArg("explain"),
-		Fresh: d.HasArg("fresh"), Zone: arg(d, "zone", ""), Local: d.HasArg("local"), All: d.HasArg("all"),
+		Call: s.Call(d), GUID: s.Object(d.CmdArgs[1].Key), App: envtest.App(d),
+		Limit: int(s.Int(envtest.Arg(d, "limit", "0"))), First: d.HasArg("first"), Explain: d.HasArg("explain"),
+		Fresh: d.HasArg("fresh"), Zone: envtest.Arg(d, "zone", ""), Local: d.HasArg("local"), All: d.HasArg("all"),
 	}
-	for _, name := range strings.FieldsFunc(arg(d, "without", ""), func(r rune) bool { return r == '+' }) {
-		m.Without = append(m.Without, s.env.ID(name))
-	}
-	if in := arg(d, "deadline", ""); in != "" {
-		m.Deadline = s.env.Now().Add(s.duration(in))
-	}
-	if arg(d, "for", "") == "messages" {
+	m.Without = s.IDs(envtest.Arg(d, "without", ""))
+	m.Deadline = s.Deadline(d)
+	if envtest.Arg(d, "for", "") == "messages" {
 		m.For = env.Messages
 	}
-	s.l.OnLocate(s.env, m)
+	s.l.OnLocate(s.Env, m)
 }
 
 func (s *harness) reply(d *datadriven.TestData) {
 	name, _, _ := strings.Cut(d.CmdArgs[0].Key, "#")
 	m := &wire.Routed{}
-	if why := arg(d, "refused", ""); why != "" {
-		m.Refusal = s.refusal(why)
+	if why := envtest.Arg(d, "refused", ""); why != "" {
+		m.Refusal = s.Refusal(why)
 	}
-	if name := arg(d, "over", ""); name != "" {
-		hop := s.env.ID(name)
+	if name := envtest.Arg(d, "over", ""); name != "" {
+		hop := s.Env.ID(name)
 		m.Trail = hop[:]
 	}
 	body := new(wire.LocateReply)
-	for _, found := range strings.Fields(strings.ReplaceAll(arg(d, "found", ""), "/", " ")) {
+	for _, found := range strings.Fields(strings.ReplaceAll(envtest.Arg(d, "found", ""), "/", " ")) {
 		server, rtt, _ := strings.Cut(found, "~")
-		body.Replicas = append(body.Replicas, s.found(name, server, s.duration(rtt), arg(d, "bad", "")))
+		body.Replicas = append(body.Replicas, s.found(name, server, s.Duration(rtt), envtest.Arg(d, "bad", "")))
 	}
-	names := strings.FieldsFunc(arg(d, "names", ""), func(r rune) bool { return r == '+' })
-	if by := arg(d, "by", ""); by != "" && !d.HasArg("old") { // nodes list themselves, except in the first release
+	names := strings.FieldsFunc(envtest.Arg(d, "names", ""), func(r rune) bool { return r == '+' })
+	if by := envtest.Arg(d, "by", ""); by != "" && !d.HasArg("old") { // nodes list themselves, except in the first release
 		names = append(names, by)
 	}
 	for _, name := range names {
-		s.env.ID(name) // register the name for the output
+		s.Env.ID(name) // register the name for the output
 		body.Nearest = append(body.Nearest, envtest.Node(name, 1))
 	}
 	body.Unsure = d.HasArg("unsure")
-	if server, since, ok := strings.Cut(arg(d, "silent", ""), "~"); ok {
-		id := s.env.ID(server)
-		body.Silent, body.SilentS = id[:], uint32(s.duration(since)/time.Second)
+	if server, since, ok := strings.Cut(envtest.Arg(d, "silent", ""), "~"); ok {
+		id := s.Env.ID(server)
+		body.Silent, body.SilentS = id[:], uint32(s.Duration(since)/time.Second)
 	}
 	m.Body = wire.Pack(body)
 	if d.HasArg("garbage") {
 		m.Body = []byte{0xff}
 	}
 	if d.HasArg("explain") {
-		by := s.env.ID(arg(d, "by", "root"))
+		by := s.Env.ID(envtest.Arg(d, "by", "root"))
 		m.Notes = []*wire.HopNote{{Node: by[:], Rule: wire.Rule_RULE_ROOT, Pointers: uint32(len(body.Replicas))}}
 	}
-	s.router.Reply(s.env, s.request(d), m, s.env.ID(arg(d, "by", "root")))
+	s.router.Reply(s.Env, s.request(d), m, s.Env.ID(envtest.Arg(d, "by", "root")))
 }
 
 // found builds a replica for a reply. A nonempty bad selects a defect or variant.
@@ -277,7 +256,7 @@ func (s *harness) found(object, server string, rtt time.Duration, bad string) *w
 	if bad == "object" {
 		object = "another"
 	}
-	guid, id := s.object(object), s.env.ID(server)
+	guid, id := s.Object(object), s.Env.ID(server)
 	rec := &wire.BatchRecord{
 		Guid: guid[:], App: "app", Server: id[:], Generation: 1, Counter: 1, LifeS: 75, Withdrawn: bad == "withdrawn",
 	}
@@ -309,23 +288,23 @@ func (s *harness) found(object, server string, rtt time.Duration, bad string) *w
 
 func (s *harness) arrive(d *datadriven.TestData) {
 	name, _, _ := strings.Cut(d.CmdArgs[1].Key, "#")
-	guid, key, from := s.object(name), s.key(d.CmdArgs[1].Key), s.env.ID("asker")
+	guid, key, from := s.Object(name), s.Key(d.CmdArgs[1].Key), s.Env.ID("asker")
 	s.calls++
 	m := &wire.Routed{
 		Call: 1<<40 + s.calls, Key: key[:], BodyKind: wire.BodyKind_BODY_LOCATE, Path: from[:],
-		SpentUs: uint64(s.duration(arg(d, "spent", "10ms")).Microseconds()), Explain: d.HasArg("explain"),
+		SpentUs: uint64(s.Duration(envtest.Arg(d, "spent", "10ms")).Microseconds()), Explain: d.HasArg("explain"),
 		Body: wire.Pack(&wire.Locate{
-			Guid: guid[:], App: "app", Limit: uint32(s.number(arg(d, "limit", "4"))), Here: d.HasArg("here"),
-			Fresh: d.HasArg("fresh"), Cached: d.HasArg("message"), Zone: arg(d, "zone", ""), Local: d.HasArg("local"),
-			Coord: s.links.place(from).Packed(), Nearest: uint32(s.number(arg(d, "nearest", "0"))),
+			Guid: guid[:], App: "app", Limit: uint32(s.Int(envtest.Arg(d, "limit", "4"))), Here: d.HasArg("here"),
+			Fresh: d.HasArg("fresh"), Cached: d.HasArg("message"), Zone: envtest.Arg(d, "zone", ""), Local: d.HasArg("local"),
+			Coord: s.links.place(from).Packed(), Nearest: uint32(s.Int(envtest.Arg(d, "nearest", "0"))),
 		}),
 	}
 	if d.HasArg("garbage") {
 		m.Body = []byte{0xff}
 	}
-	s.router.Arrive(s.env, d.CmdArgs[0].Key, m)
+	s.router.Arrive(s.Env, d.CmdArgs[0].Key, m)
 	for _, note := range m.Notes {
-		s.env.Line("note %s %d", note.Rule.Name(), note.Pointers)
+		s.Env.Line("note %s %d", note.Rule.Name(), note.Pointers)
 	}
 }
 
@@ -338,103 +317,45 @@ func (s *harness) hold(d *datadriven.TestData) {
 		f := s.found(d.CmdArgs[0].Key, a.Key, 0, map[string]string{"withdraw": "withdrawn"}[d.Cmd])
 		rec, err := f.Pointer.Pointer()
 		if err != nil {
-			s.t.Fatal(err)
+			s.T.Fatal(err)
 		}
 		node, err := f.Server.Node()
 		if err != nil {
-			s.t.Fatal(err)
+			s.T.Fatal(err)
 		}
-		server := s.store.UpdateServer(s.env.ID(a.Key), f.Server, node)
+		server := s.store.UpdateServer(s.Env.ID(a.Key), f.Server, node)
 		server.Coord = s.links.place(server.ID)
-		for range s.number(arg(d, "doors", "0")) {
+		for range s.Int(envtest.Arg(d, "doors", "0")) {
 			server.Doors = append(server.Doors, make([]byte, 8)...)
 		}
 		s.store.Put(pointers.Deposit{
 			Signed: f.Pointer, Record: rec, Slice: pointers.NewBatchSlice(f.Pointer, rec, nil), Server: server, From: server.ID, Roots: roots,
-			Latency: s.duration(a.Vals[0]), LifeLeft: s.duration(arg(d, "left", "1m")), Deadline: s.env.Now().Add(time.Minute),
-		}, s.env.Now())
+			Latency: s.Duration(a.Vals[0]), LifeLeft: s.Duration(envtest.Arg(d, "left", "1m")), Deadline: s.Env.Now().Add(time.Minute),
+		}, s.Env.Now())
 	}
-}
-
-// object names the object and its salted keys.
-func (s *harness) object(name string) idspace.ID {
-	guid := s.env.ID(name)
-	for salt := range roots {
-		s.env.Call(idspace.Hex.Salted(guid, salt, roots), fmt.Sprintf("%s#%d", name, salt))
-	}
-	return guid
 }
 
 // request returns the number of the request given by the argument n, or else of the last request
 // for the command's key.
 func (s *harness) request(d *datadriven.TestData) int {
-	if n := arg(d, "n", ""); n != "" {
-		return int(s.number(n))
+	if n := envtest.Arg(d, "n", ""); n != "" {
+		return int(s.Int(n))
 	}
-	return s.router.Last(s.key(d.CmdArgs[0].Key))
+	return s.router.Last(s.Key(d.CmdArgs[0].Key))
 }
 
 // down reports nodes as dead or departed. It first checks that each node is nearer to or farther
 // from the key than this node, as the test claims.
 func (s *harness) down(d *datadriven.TestData) {
 	for _, a := range d.CmdArgs {
-		id, why := s.env.ID(a.Key), env.Dead
+		id, why := s.Env.ID(a.Key), env.Dead
 		key, wanted := a.Vals[0], a.Vals[1] == "nearer"
-		if got := idspace.Hex.Closer(id, s.env.Self, s.key(key)); got != wanted {
-			d.Fatalf(s.t, "%s is nearer to %s than me: %v", a.Key, key, got)
+		if got := idspace.Hex.Closer(id, s.Env.Self, s.Key(key)); got != wanted {
+			d.Fatalf(s.T, "%s is nearer to %s than me: %v", a.Key, key, got)
 		}
 		if len(a.Vals) > 2 {
 			why = env.Left
 		}
-		s.l.OnDown(s.env, &env.Down{Peer: id, Why: why})
+		s.l.OnDown(s.Env, &env.Down{Peer: id, Why: why})
 	}
-}
-
-// key parses OBJECT#SALT, or "me" for this node's own ID.
-func (s *harness) key(text string) idspace.ID {
-	if text == "me" {
-		return s.env.Self
-	}
-	name, salt, _ := strings.Cut(text, "#")
-	return idspace.Hex.Salted(s.object(name), int(s.number(salt)), roots)
-}
-
-func arg(d *datadriven.TestData, name, otherwise string) string {
-	for _, a := range d.CmdArgs {
-		if a.Key == name && len(a.Vals) > 0 {
-			return a.Vals[0]
-		}
-	}
-	return otherwise
-}
-
-// app is the application; "\\xff" stands for a name that is no text.
-func (s *harness) app(d *datadriven.TestData) string {
-	return strings.ReplaceAll(arg(d, "app", "app"), `\xff`, "\xff")
-}
-
-func (s *harness) number(text string) int64 {
-	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return n
-}
-
-func (s *harness) duration(text string) time.Duration {
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return d
-}
-
-func (s *harness) refusal(name string) wire.Refusal {
-	for r := range wire.Refusal_name {
-		if wire.Refusal(r).Name() == name {
-			return wire.Refusal(r)
-		}
-	}
-	s.t.Fatalf("no refusal %q", name)
-	return 0
 }

@@ -72,34 +72,34 @@ func (s *harness) know(d *datadriven.TestData) {
 	s.directory.members = nil
 	for _, a := range d.CmdArgs {
 		if a.Key != "of" {
-			s.directory.members = append(s.directory.members, s.env.ID(a.Key))
+			s.directory.members = append(s.directory.members, s.Env.ID(a.Key))
 		}
 	}
 	s.directory.size = float64(len(s.directory.members))
-	if of := arg(d, "of", ""); of != "" {
-		s.directory.size = float64(s.number(of))
+	if of := envtest.Arg(d, "of", ""); of != "" {
+		s.directory.size = float64(s.Int(of))
 	}
 }
 
 // nearest prints all known members, sorted by distance to key.
 func (s *harness) nearest(key string) {
-	s.env.Line("%s", strings.ReplaceAll(s.env.List(s.directory.Nearest(s.key(key), math.MaxInt)), ",", " "))
+	s.Env.Line("%s", strings.ReplaceAll(s.Env.List(s.directory.Nearest(s.Key(key), math.MaxInt)), ",", " "))
 }
 
 // audit starts a placement audit of an object for the given salts.
 func (s *harness) audit(d *datadriven.TestData) {
-	m := &env.Survey{GUID: s.object(d.CmdArgs[0].Key), App: "app"}
+	m := &env.Survey{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}
 	for _, a := range d.CmdArgs[1:] {
-		m.Salts = append(m.Salts, int(s.number(a.Key)))
+		m.Salts = append(m.Salts, int(s.Int(a.Key)))
 	}
-	s.l.OnSurvey(s.env, m)
+	s.l.OnSurvey(s.Env, m)
 }
 
 // settle starts a search for this node's ring neighbors, seeded with the given nodes.
 func (s *harness) settle(d *datadriven.TestData) {
 	m := new(env.Settle)
 	for _, a := range d.CmdArgs {
-		m.By = append(m.By, s.env.ID(a.Key))
+		m.By = append(m.By, s.Env.ID(a.Key))
 	}
-	s.l.OnSettle(s.env, m)
+	s.l.OnSettle(s.Env, m)
 }

@@ -33,18 +33,18 @@ func FuzzLocate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, request []byte, spent uint64, reply []byte) {
 		s := newHarness(t)
 		s.reset(len(reply)%2 == 0)
-		s.directory.members = []idspace.ID{s.env.Self, s.env.ID("a"), s.env.ID("b")}
-		s.l.OnLocate(s.env, &env.LocateRequest{Call: 1, GUID: guid, App: "app"})
-		from := s.env.ID("asker")
-		s.router.Arrive(s.env, "a", &wire.Routed{
+		s.directory.members = []idspace.ID{s.Env.Self, s.Env.ID("a"), s.Env.ID("b")}
+		s.l.OnLocate(s.Env, &env.LocateRequest{Call: 1, GUID: guid, App: "app"})
+		from := s.Env.ID("asker")
+		s.router.Arrive(s.Env, "a", &wire.Routed{
 			Call: 1, Key: key[:], BodyKind: wire.BodyKind_BODY_LOCATE, Body: request, Path: from[:], SpentUs: spent,
 		})
 		for n := 1; n <= s.router.Requests(); n++ { // a reply may trigger further queries
-			s.router.Reply(s.env, n, &wire.Routed{Body: reply}, from)
+			s.router.Reply(s.Env, n, &wire.Routed{Body: reply}, from)
 		}
-		s.env.Advance(time.Minute, func(k env.TimerKey) { s.l.OnTimer(s.env, k) })
-		if s.env.Ended(1) != 1 || s.env.Timers() != 0 {
-			t.Fatalf("ended %d times, %d timers left", s.env.Ended(1), s.env.Timers())
+		s.Env.Advance(time.Minute, func(k env.TimerKey) { s.l.OnTimer(s.Env, k) })
+		if s.Env.Ended(1) != 1 || s.Env.Timers() != 0 {
+			t.Fatalf("ended %d times, %d timers left", s.Env.Ended(1), s.Env.Timers())
 		}
 	})
 }

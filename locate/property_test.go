@@ -25,70 +25,70 @@ func testLookupEndsExactlyOnce(t *testing.T, trusting bool) {
 		s := newHarness(t)
 		s.reset(trusting)
 		for _, name := range rapid.SliceOfDistinct(member, rapid.ID).Draw(rt, "members") {
-			s.directory.members = append(s.directory.members, s.env.ID(name))
+			s.directory.members = append(s.directory.members, s.Env.ID(name))
 		}
 		s.directory.size = float64(rapid.IntRange(1, 100).Draw(rt, "size"))
 		canceled := make(map[env.Call]bool)
 		var calls env.Call
 		audits := 0
-		pass := func(d time.Duration) { s.env.Advance(d, func(k env.TimerKey) { s.l.OnTimer(s.env, k) }) }
+		pass := func(d time.Duration) { s.Env.Advance(d, func(k env.TimerKey) { s.l.OnTimer(s.Env, k) }) }
 		server := rapid.SampledFrom([]string{"me", "s1", "s2", "s3", "s4"})
 		rt.Repeat(map[string]func(*rapid.T){
 			"locate": func(rt *rapid.T) {
 				calls++
 				var without []idspace.ID
 				for _, name := range rapid.SliceOfDistinct(server, rapid.ID).Draw(rt, "without") {
-					without = append(without, s.env.ID(name))
+					without = append(without, s.Env.ID(name))
 				}
-				s.l.OnLocate(s.env, &env.LocateRequest{
-					Call: calls, GUID: s.object("x"), App: "app", Limit: rapid.IntRange(0, 5).Draw(rt, "limit"),
+				s.l.OnLocate(s.Env, &env.LocateRequest{
+					Call: calls, GUID: s.Object("x"), App: "app", Limit: rapid.IntRange(0, 5).Draw(rt, "limit"),
 					First: rapid.Bool().Draw(rt, "first"), Explain: rapid.Bool().Draw(rt, "explain"), Without: without,
 					Fresh: rapid.Bool().Draw(rt, "fresh"), All: rapid.Bool().Draw(rt, "all"),
-					Deadline: s.env.Now().Add(time.Duration(rapid.IntRange(0, 6).Draw(rt, "deadline")) * time.Second),
+					Deadline: s.Env.Now().Add(time.Duration(rapid.IntRange(0, 6).Draw(rt, "deadline")) * time.Second),
 				})
 			},
 			"cancel": func(rt *rapid.T) {
 				if call := env.Call(rapid.IntRange(1, 20).Draw(rt, "call")); call <= calls {
 					canceled[call] = true
-					s.l.OnCancel(s.env, call)
+					s.l.OnCancel(s.Env, call)
 				}
 			},
 			"answer": func(rt *rapid.T) { replyAtRandom(rt, s, server) },
 			"survey": func(rt *rapid.T) {
-				s.l.OnSurvey(s.env, &env.Survey{GUID: s.object("x"), App: "app", Salts: rapid.SliceOfDistinct(rapid.IntRange(0, roots-1), rapid.ID).Draw(rt, "salts")})
+				s.l.OnSurvey(s.Env, &env.Survey{GUID: s.Object("x"), App: "app", Salts: rapid.SliceOfDistinct(rapid.IntRange(0, roots-1), rapid.ID).Draw(rt, "salts")})
 				audits++
 			},
 			"settle": func(rt *rapid.T) {
 				m := new(env.Settle)
 				for _, name := range rapid.SliceOfNDistinct(member, 1, 20, rapid.ID).Draw(rt, "by") {
 					if name != "me" { // package membership never passes this node's own ID
-						m.By = append(m.By, s.env.ID(name))
+						m.By = append(m.By, s.Env.ID(name))
 					}
 				}
-				s.l.OnSettle(s.env, m)
+				s.l.OnSettle(s.Env, m)
 			},
 			"verdict": func(rt *rapid.T) {
-				s.l.OnVerdict(s.env, &env.Verdict{
-					Peer: s.env.ID(server.Draw(rt, "peer")), For: env.Locate, Alive: rapid.Bool().Draw(rt, "alive"),
+				s.l.OnVerdict(s.Env, &env.Verdict{
+					Peer: s.Env.ID(server.Draw(rt, "peer")), For: env.Locate, Alive: rapid.Bool().Draw(rt, "alive"),
 					RTT: time.Duration(rapid.IntRange(0, 9).Draw(rt, "rtt")) * time.Millisecond,
 				})
 			},
 			"advance": func(rt *rapid.T) { pass(time.Duration(rapid.IntRange(1, 2000).Draw(rt, "ms")) * time.Millisecond) },
 			"move": func(rt *rapid.T) {
-				s.router.Default = s.env.ID(rapid.SampledFrom([]string{"me", "n1"}).Draw(rt, "hop"))
+				s.router.Default = s.Env.ID(rapid.SampledFrom([]string{"me", "n1"}).Draw(rt, "hop"))
 			},
 		})
 		pass(time.Minute)
 		for call := env.Call(1); call <= calls; call++ {
-			if n := s.env.Ended(call); n > 1 || n == 0 && !canceled[call] {
-				rt.Fatalf("call %d ended %d times\n%s", call, n, s.env.Drain())
+			if n := s.Env.Ended(call); n > 1 || n == 0 && !canceled[call] {
+				rt.Fatalf("call %d ended %d times\n%s", call, n, s.Env.Drain())
 			}
 		}
-		if n := strings.Count(s.env.Drain(), "post surveyed x/app"); n != audits {
+		if n := strings.Count(s.Env.Drain(), "post surveyed x/app"); n != audits {
 			rt.Fatalf("%d audits had %d results", audits, n)
 		}
-		if asks, calls, probes := s.l.Outstanding(); asks != 0 || calls != 0 || probes != 0 || s.env.Timers() != 0 {
-			rt.Fatalf("%d requests, %d calls, %d probes and %d timers are left", asks, calls, probes, s.env.Timers())
+		if asks, calls, probes := s.l.Outstanding(); asks != 0 || calls != 0 || probes != 0 || s.Env.Timers() != 0 {
+			rt.Fatalf("%d requests, %d calls, %d probes and %d timers are left", asks, calls, probes, s.Env.Timers())
 		}
 	})
 }
@@ -107,7 +107,7 @@ func replyAtRandom(t *rapid.T, s *harness, server *rapid.Generator[string]) {
 	case 0:
 		m.Refusal = wire.Refusal(rapid.IntRange(1, 7).Draw(t, "refusal"))
 	case 1:
-		s.router.Lose(s.env, n, wire.Refusal(rapid.IntRange(1, 7).Draw(t, "why")))
+		s.router.Lose(s.Env, n, wire.Refusal(rapid.IntRange(1, 7).Draw(t, "why")))
 		return
 	case 2, 3:
 		for _, name := range rapid.SliceOfNDistinct(server, 1, 4, rapid.ID).Draw(t, "servers") {
@@ -120,5 +120,5 @@ func replyAtRandom(t *rapid.T, s *harness, server *rapid.Generator[string]) {
 	}
 	body.Unsure = rapid.Bool().Draw(t, "unsure")
 	m.Body = wire.Pack(body)
-	s.router.Reply(s.env, n, m, idspace.ID{1})
+	s.router.Reply(s.Env, n, m, idspace.ID{1})
 }

@@ -3,7 +3,6 @@ package publish_test
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -25,7 +24,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-const roots = 4
+const roots = envtest.Roots
 
 // TestDataDriven runs the data-driven tests in testdata/stories. The node under test is "me", and
 // each command prints the Publisher's actions. KEY is OBJECT#SALT. Commands:
@@ -58,15 +57,12 @@ const roots = 4
 //
 // Pointers are stored by a real Placer without neighbors. Package placement tests their forwarding.
 func TestDataDriven(t *testing.T) {
-	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := newHarness(t)
-		datadriven.RunTest(t, path, s.run)
-	})
+	setup := func(t *testing.T, _ string) *harness { return newHarness(t) }
+	envtest.RunFiles(t, "testdata/stories", setup, (*harness).run)
 }
 
 type harness struct {
-	t                    testing.TB
-	env                  *envtest.Env
+	*envtest.Harness
 	router               *routetest.Router
 	unsettled, failRenew bool
 
@@ -87,32 +83,32 @@ func (d implausibleRoots) Doubts(_ env.Env, root, _ idspace.ID) bool { return d[
 
 // surveyed delivers the result of a placement audit.
 func (s *harness) surveyed(d *datadriven.TestData) {
-	m := &env.Surveyed{Survey: env.Survey{GUID: s.object(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
+	m := &env.Surveyed{Survey: env.Survey{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
 	for _, a := range d.CmdArgs[1:] {
 		if a.Key == "digits" {
 			m.Sample = true
 			for salt := range m.Roots {
-				m.Roots[salt].Digits = int(s.number(a.Vals[0]))
+				m.Roots[salt].Digits = int(s.Int(a.Vals[0]))
 			}
 			continue
 		}
-		salt := int(s.number(a.Key))
+		salt := int(s.Int(a.Key))
 		m.Salts = append(m.Salts, salt)
 		for _, val := range a.Vals {
 			what, names, _ := strings.Cut(val, ":")
 			at := map[string]*[]idspace.ID{"have": &m.Roots[salt].Have, "lack": &m.Roots[salt].Lack}[what]
 			for _, name := range strings.Split(names, "+") {
-				*at = append(*at, s.env.ID(name))
+				*at = append(*at, s.Env.ID(name))
 			}
 		}
 	}
-	s.p.OnSurveyed(s.env, m)
+	s.p.OnSurveyed(s.Env, m)
 }
 
 func newHarness(t testing.TB) *harness {
-	s := &harness{t: t, env: envtest.New("me"), implausible: make(implausibleRoots)}
+	s := &harness{Harness: envtest.NewHarness(t), implausible: make(implausibleRoots)}
 	s.cfg = publish.Config{
-		Space: idspace.Hex, Self: s.env.Self, Network: envtest.Network, Generation: 7, Record: envtest.Node("me", 1),
+		Space: idspace.Hex, Self: s.Env.Self, Network: envtest.Network, Generation: 7, Record: envtest.Node("me", 1),
 		Trusting: true,
 	}
 	s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: 5})
@@ -121,18 +117,18 @@ func newHarness(t testing.TB) *harness {
 
 func (s *harness) build(limits pointers.Limits) {
 	if err := s.cfg.Validate(); err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	s.router = routetest.New(s.env)
-	s.router.Default = s.env.ID("n1")
-	s.store = pointers.New(s.env.Self, limits)
+	s.router = routetest.New(s.Env)
+	s.router.Default = s.Env.ID("n1")
+	s.store = pointers.New(s.Env.Self, limits)
 	s.served = pointers.NewServed(limits)
 	s.placer = placement.New(placement.Config{
-		Space: idspace.Hex, Self: s.env.Self, Network: envtest.Network, Record: s.cfg.Record, Lease: envtest.Lease("me"),
+		Space: idspace.Hex, Self: s.Env.Self, Network: envtest.Network, Record: s.cfg.Record, Lease: envtest.Lease("me"),
 	}, placement.Deps{
 		Router: noNearNodes{}, Links: links.New(links.Config{}.WithDefaults()), Store: s.store,
 		Tables: &surrogate.Tables{
-			Space: idspace.Hex, Self: s.env.Self, Map: neighbormap.New(idspace.Hex, s.env.Self, 3), Leaves: leafset.New(s.env.Self, 4),
+			Space: idspace.Hex, Self: s.Env.Self, Map: neighbormap.New(idspace.Hex, s.Env.Self, 3), Leaves: leafset.New(s.Env.Self, 4),
 		},
 	})
 	s.p = publish.New(s.cfg, publish.Deps{Router: s.router, Placement: fakePlacement{s.placer, &s.unsettled, &s.batchLog, &s.failRenew}, Store: s.store, Served: s.served, Directory: s.implausible})
@@ -180,12 +176,11 @@ func (noNearNodes) Near(idspace.ID) []idspace.ID    { return nil }
 func (noNearNodes) Surroundings() (none idspace.ID) { return none }
 
 func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
-	s.t = t
 	switch d.Cmd {
 	case "store":
 		return s.describeStore()
 	case "late":
-		return fmt.Sprintln(s.p.Late(s.env.Now()).Round(10 * time.Millisecond))
+		return fmt.Sprintln(s.p.Late(s.Env.Now()).Round(10 * time.Millisecond))
 	case "served":
 		return s.describeServed()
 	}
@@ -196,61 +191,64 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 		}
 	}
 	defer s.batchLog.Reset()
-	return s.batchLog.String() + s.env.Drain()
+	return s.batchLog.String() + s.Env.Drain()
 }
 
 func (s *harness) do(d *datadriven.TestData) {
 	switch d.Cmd {
 	case "window":
-		s.cfg.Window = int(s.number(d.CmdArgs[0].Key))
-		s.cfg.Period, s.cfg.Life = s.duration(arg(d, "period", "30m")), s.duration(arg(d, "life", "1h"))
+		s.cfg.Window = int(s.Int(d.CmdArgs[0].Key))
+		s.cfg.Period, s.cfg.Life = s.Duration(envtest.Arg(d, "period", "30m")), s.Duration(envtest.Arg(d, "life", "1h"))
 		s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: 5})
 	case "publish":
-		s.p.OnPublish(s.env, &env.PublishRequest{
-			Call: s.call(d), GUID: s.object(d.CmdArgs[1].Key), App: s.app(d), Deadline: s.deadline(d), Explain: d.HasArg("explain"),
+		s.p.OnPublish(s.Env, &env.PublishRequest{
+			Call: s.Call(d), GUID: s.Object(d.CmdArgs[1].Key), App: envtest.App(d), Deadline: s.Deadline(d), Explain: d.HasArg("explain"),
 		})
 	case "unpublish":
-		s.p.OnUnpublish(s.env, &env.UnpublishRequest{
-			Call: s.call(d), GUID: s.object(d.CmdArgs[1].Key), App: s.app(d), Deadline: s.deadline(d),
+		s.p.OnUnpublish(s.Env, &env.UnpublishRequest{
+			Call: s.Call(d), GUID: s.Object(d.CmdArgs[1].Key), App: envtest.App(d), Deadline: s.Deadline(d),
 		})
 	case "room":
-		s.build(pointers.Limits{Served: int(s.number(d.CmdArgs[0].Key))})
+		s.build(pointers.Limits{Served: int(s.Int(d.CmdArgs[0].Key))})
 	case "batch":
-		s.p.OnPublishBatch(s.env, &env.PublishBatchRequest{Call: s.call(d), App: s.app(d), Part: s.part(d), Deadline: s.deadline(d)})
+		s.p.OnPublishBatch(s.Env, &env.PublishBatchRequest{Call: s.Call(d), App: envtest.App(d), Part: s.part(d), Deadline: s.Deadline(d)})
 	case "take-back":
-		s.p.OnUnpublishBatch(s.env, &env.UnpublishBatchRequest{Call: s.call(d), App: s.app(d), Part: s.part(d), Deadline: s.deadline(d)})
+		s.p.OnUnpublishBatch(s.Env, &env.UnpublishBatchRequest{Call: s.Call(d), App: envtest.App(d), Part: s.part(d), Deadline: s.Deadline(d)})
 	case "placed", "missing":
-		for range s.number(arg(d, "times", "4")) {
+		for range s.Int(envtest.Arg(d, "times", "4")) {
 			for _, guid := range s.objects(d) {
-				s.p.OnPlaced(s.env, uint64(s.number(d.CmdArgs[0].Key)), guid, d.Cmd == "placed")
+				s.p.OnPlaced(s.Env, uint64(s.Int(d.CmdArgs[0].Key)), guid, d.Cmd == "placed")
 			}
 		}
 	case "member":
-		s.router.Left = arg(d, "not", "") != ""
+		s.router.Left = envtest.Arg(d, "not", "") != ""
 	case "cancel":
-		s.p.OnCancel(s.env, s.call(d))
+		s.p.OnCancel(s.Env, s.Call(d))
 	case "withdraw":
-		s.p.OnWithdraw(s.env)
+		s.p.OnWithdraw(s.Env)
 	case "activated":
 		s.p.OnActivated()
 	case "reply":
 		s.reply(d)
 	case "lost":
-		s.router.Lose(s.env, s.request(d), s.refusal(arg(d, "why", "")))
+		s.router.Lose(s.Env, s.request(d), s.Refusal(envtest.Arg(d, "why", "")))
 	case "arrive":
 		s.arrive(d)
 	case "hop":
-		s.hops(d)
+		if d.HasArg("all") {
+			clear(s.router.Hops)
+		}
+		s.router.Configure(s.Harness, d)
 	case "restart":
 		s.restart(d)
 	case "sought":
-		s.p.OnSought(s.env, pointers.Key{GUID: s.object(d.CmdArgs[0].Key), App: s.app(d)})
+		s.p.OnSought(s.Env, pointers.Key{GUID: s.Object(d.CmdArgs[0].Key), App: envtest.App(d)})
 	case "distrust":
 		s.cfg.Trusting = false
-		s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: int(s.number(arg(d, "room", "5")))})
+		s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: int(s.Int(envtest.Arg(d, "room", "5")))})
 	case "doubt":
 		for _, a := range d.CmdArgs {
-			s.implausible[s.env.ID(a.Key)] = true
+			s.implausible[s.Env.ID(a.Key)] = true
 		}
 	case "surveyed":
 		s.surveyed(d)
@@ -261,11 +259,11 @@ func (s *harness) do(d *datadriven.TestData) {
 	case "heard":
 		s.unsettled = false
 	case "settled":
-		s.p.OnSettled(s.env, &env.Settled{GUID: s.object(d.CmdArgs[0].Key), App: s.app(d), Server: s.env.ID(arg(d, "server", "me"))})
+		s.p.OnSettled(s.Env, &env.Settled{GUID: s.Object(d.CmdArgs[0].Key), App: envtest.App(d), Server: s.Env.ID(envtest.Arg(d, "server", "me"))})
 	case "advance":
-		s.advance(s.duration(d.CmdArgs[0].Key))
+		s.advance(s.Duration(d.CmdArgs[0].Key))
 	default:
-		d.Fatalf(s.t, "no such command")
+		d.Fatalf(s.T, "no such command")
 	}
 }
 
@@ -274,7 +272,7 @@ func (s *harness) restart(d *datadriven.TestData) {
 	s.cfg.Generation++
 	var kept []pointers.Key
 	for _, a := range d.CmdArgs {
-		kept = append(kept, pointers.Key{GUID: s.object(a.Key), App: "app"})
+		kept = append(kept, pointers.Key{GUID: s.Object(a.Key), App: "app"})
 	}
 	s.cfg.FromLastRun = slices.Values(kept)
 	s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: 5})
@@ -284,7 +282,7 @@ func (s *harness) restart(d *datadriven.TestData) {
 func (s *harness) part(d *datadriven.TestData) *batch.Part {
 	part, err := batch.Build(idspace.Hex, s.objects(d), roots)
 	if err != nil {
-		d.Fatalf(s.t, "%v", err)
+		d.Fatalf(s.T, "%v", err)
 	}
 	return part
 }
@@ -293,86 +291,66 @@ func (s *harness) part(d *datadriven.TestData) *batch.Part {
 // o=3-7.
 func (s *harness) objects(d *datadriven.TestData) (guids []idspace.ID) {
 	var first, last int
-	if _, err := fmt.Sscanf(arg(d, "o", ""), "%d-%d", &first, &last); err != nil {
-		d.Fatalf(s.t, "o: %v", err)
+	if _, err := fmt.Sscanf(envtest.Arg(d, "o", ""), "%d-%d", &first, &last); err != nil {
+		d.Fatalf(s.T, "o: %v", err)
 	}
 	for i := first; i <= last; i++ {
-		guids = append(guids, s.env.ID(fmt.Sprint("o", i)))
+		guids = append(guids, s.Env.ID(fmt.Sprint("o", i)))
 	}
 	return guids
 }
 
-// object names the object and its salted keys.
-func (s *harness) object(name string) idspace.ID {
-	guid := s.env.ID(name)
-	for salt := range roots {
-		s.env.Call(idspace.Hex.Salted(guid, salt, roots), fmt.Sprintf("%s#%d", name, salt))
-	}
-	return guid
-}
-
 func (s *harness) reply(d *datadriven.TestData) {
 	m := &wire.Routed{}
-	if why := arg(d, "refused", ""); why != "" {
-		m.Refusal = s.refusal(why)
-		m.Limit = wire.Limit(s.number(arg(d, "limit", "0")))
-		m.RetryAfterMs = uint32(s.number(arg(d, "again", "0")))
+	if why := envtest.Arg(d, "refused", ""); why != "" {
+		m.Refusal = s.Refusal(why)
+		m.Limit = wire.Limit(s.Int(envtest.Arg(d, "limit", "0")))
+		m.RetryAfterMs = uint32(s.Int(envtest.Arg(d, "again", "0")))
 	} else {
-		generation, counter := s.sequence(arg(d, "held", "0.0"))
+		generation, counter := s.sequence(envtest.Arg(d, "held", "0.0"))
 		m.Body = wire.Pack(&wire.PublishReply{HeldGeneration: generation, HeldCounter: counter})
 	}
-	s.router.Reply(s.env, s.request(d), m, s.env.ID(arg(d, "by", "root")))
+	s.router.Reply(s.Env, s.request(d), m, s.Env.ID(envtest.Arg(d, "by", "root")))
 }
 
 func (s *harness) arrive(d *datadriven.TestData) {
-	server := arg(d, "server", "s1")
-	guid, id := s.object(d.CmdArgs[1].Key), s.env.ID(server)
-	generation, counter := s.sequence(arg(d, "seq", "1.1"))
-	left, salt := s.number(arg(d, "left", "3600")), s.number(arg(d, "salt", "0"))
-	key := idspace.Hex.Salted(guid, int(s.number(arg(d, "key", fmt.Sprint(salt)))), roots)
+	server := envtest.Arg(d, "server", "s1")
+	guid, id := s.Object(d.CmdArgs[1].Key), s.Env.ID(server)
+	generation, counter := s.sequence(envtest.Arg(d, "seq", "1.1"))
+	left, salt := s.Int(envtest.Arg(d, "left", "3600")), s.Int(envtest.Arg(d, "salt", "0"))
+	key := idspace.Hex.Salted(guid, int(s.Int(envtest.Arg(d, "key", fmt.Sprint(salt)))), roots)
 	var path []byte
-	for _, name := range strings.Split(arg(d, "path", server), "/") {
-		hop := s.env.ID(name)
+	for _, name := range strings.Split(envtest.Arg(d, "path", server), "/") {
+		hop := s.Env.ID(name)
 		path = append(path, hop[:]...)
 	}
 	rec := &wire.BatchRecord{
-		Network: arg(d, "network", ""), Guid: guid[:], App: "app", Server: id[:],
+		Network: envtest.Arg(d, "network", ""), Guid: guid[:], App: "app", Server: id[:],
 		Generation: generation, Counter: counter, Withdrawn: d.HasArg("withdrawn"),
-		LifeS: uint32(s.number(arg(d, "life", "3600"))),
+		LifeS: uint32(s.Int(envtest.Arg(d, "life", "3600"))),
 	}
 	if d.HasArg("many") {
 		rec = envtest.Many(rec)
 	}
 	s.calls++
-	s.router.Arrive(s.env, d.CmdArgs[0].Key, &wire.Routed{
+	s.router.Arrive(s.Env, d.CmdArgs[0].Key, &wire.Routed{
 		Call: 1<<40 + s.calls, Key: key[:], BodyKind: wire.BodyKind_BODY_PUBLISH, Path: path,
-		SpentUs: 1000 * uint64(s.number(arg(d, "spent", "10"))), Explain: d.HasArg("explain"),
+		SpentUs: 1000 * uint64(s.Int(envtest.Arg(d, "spent", "10"))), Explain: d.HasArg("explain"),
 		Body: wire.Pack(&wire.Publish{
 			Pointer: envtest.Pointer(server, rec),
-			Server:  envtest.Node(arg(d, "record", server), 1), Salt: uint32(salt), Roots: roots, LeftS: uint32(left),
-			Pulse: envtest.Pulse(arg(d, "record", server), uint32(s.number(arg(d, "token", "0")))),
+			Server:  envtest.Node(envtest.Arg(d, "record", server), 1), Salt: uint32(salt), Roots: roots, LeftS: uint32(left),
+			Pulse: envtest.Pulse(envtest.Arg(d, "record", server), uint32(s.Int(envtest.Arg(d, "token", "0")))),
 		}),
 	})
-}
-
-func (s *harness) hops(d *datadriven.TestData) {
-	for _, a := range d.CmdArgs {
-		if a.Key == "all" {
-			s.router.Default = s.env.ID(a.Vals[0])
-			clear(s.router.Hops)
-			continue
-		}
-		s.router.Hops[s.key(a.Key)] = s.env.ID(a.Vals[0])
-	}
 }
 
 func (s *harness) describeStore() string {
 	var b strings.Builder
 	for _, p := range s.store.Sorted() {
-		fmt.Fprintf(&b, "%s at %s seq=%v %v latency=%v left=%v counts=%v", s.env.Of(p.GUID()), s.env.Of(p.Server.ID),
-			p.Sequence(), p.State, p.Latency, p.Expires().Sub(s.env.Now()), p.Deadline().Sub(s.env.Now()))
+		fmt.Fprintf(&b, "%s at %s seq=%v %v latency=%v left=%v counts=%v", s.Env.Of(p.GUID()), s.Env.Of(p.Server.ID),
+			p.Sequence(), p.State, p.Latency, p.Expires().Sub(s.Env.Now()), p.Deadline().Sub(s.Env.Now()))
 		for _, l := range p.PlacementList() {
-			fmt.Fprintf(&b, " #%d←%s", l.Salt, s.env.Of(l.CurrentBranch().Peer))
+			fmt.Fprintf(&b, " #%d←%s", l.Salt, s.Env.Of(l.CurrentBranch().Peer))
 		}
 		b.WriteString("\n")
 	}
@@ -384,71 +362,16 @@ func (s *harness) describeServed() string {
 	var b strings.Builder
 	for _, o := range s.served.Sorted() {
 		fmt.Fprintf(&b, "%s seq=%v established=%v stands=%v kept=%v\n",
-			s.env.Of(o.GUID), o.Sequence(), o.AnyAck, o.Placed, o.FromLastRun)
+			s.Env.Of(o.GUID), o.Sequence(), o.AnyAck, o.Placed, o.FromLastRun)
 	}
 	return b.String()
 }
 
-func arg(d *datadriven.TestData, name, otherwise string) string {
-	for _, a := range d.CmdArgs {
-		if a.Key == name && len(a.Vals) > 0 {
-			return a.Vals[0]
-		}
-	}
-	return otherwise
-}
-
-func (s *harness) call(d *datadriven.TestData) env.Call { return env.Call(s.number(d.CmdArgs[0].Key)) }
-
-// key reads OBJECT#SALT.
-func (s *harness) key(text string) idspace.ID {
-	name, salt, _ := strings.Cut(text, "#")
-	return idspace.Hex.Salted(s.object(name), int(s.number(salt)), roots)
-}
-
-func (s *harness) request(d *datadriven.TestData) int { return s.router.Last(s.key(d.CmdArgs[0].Key)) }
-
-// app is the application; "\\xff" stands for a name that is no text.
-func (s *harness) app(d *datadriven.TestData) string {
-	return strings.ReplaceAll(arg(d, "app", "app"), `\xff`, "\xff")
-}
-
-func (s *harness) number(text string) int64 {
-	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return n
-}
+func (s *harness) request(d *datadriven.TestData) int { return s.router.Last(s.Key(d.CmdArgs[0].Key)) }
 
 func (s *harness) sequence(text string) (generation, counter uint64) {
 	if _, err := fmt.Sscanf(text, "%d.%d", &generation, &counter); err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	return generation, counter
-}
-
-func (s *harness) duration(text string) time.Duration {
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return d
-}
-
-func (s *harness) deadline(d *datadriven.TestData) (at mono.Time) {
-	if in := arg(d, "deadline", ""); in != "" {
-		return s.env.Now().Add(s.duration(in))
-	}
-	return 0
-}
-
-func (s *harness) refusal(name string) wire.Refusal {
-	for r := range wire.Refusal_name {
-		if wire.Refusal(r).Name() == name {
-			return wire.Refusal(r)
-		}
-	}
-	s.t.Fatalf("no refusal %q", name)
-	return 0
 }

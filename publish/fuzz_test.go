@@ -31,12 +31,12 @@ func FuzzPublish(f *testing.F) {
 			return // the wire codec rejects such keys
 		}
 		s := newHarness(t)
-		s.router.Arrive(s.env, "a", &wire.Routed{
+		s.router.Arrive(s.Env, "a", &wire.Routed{
 			Call: 1, Key: key, BodyKind: wire.BodyKind_BODY_PUBLISH, Body: body, Path: server[:], SpentUs: spent,
 		})
-		s.p.OnPublish(s.env, publishRequest(s))
+		s.p.OnPublish(s.Env, publishRequest(s))
 		for n := 1; n <= min(4, s.router.Requests()); n++ {
-			s.router.Reply(s.env, n, &wire.Routed{
+			s.router.Reply(s.Env, n, &wire.Routed{
 				Body: reply, Refusal: wire.Refusal(why), Limit: wire.Limit(limit), RetryAfterMs: again,
 			}, server)
 		}
@@ -48,5 +48,5 @@ func FuzzPublish(f *testing.F) {
 }
 
 func publishRequest(s *harness) *env.PublishRequest {
-	return &env.PublishRequest{Call: 1, GUID: s.object("x"), App: "app"}
+	return &env.PublishRequest{Call: 1, GUID: s.Object("x"), App: "app"}
 }

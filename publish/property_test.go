@@ -27,29 +27,29 @@ func testCallEndsExactlyOnce(t *testing.T, trusting bool) {
 		canceled := make(map[env.Call]bool)
 		var calls env.Call
 		object := rapid.Custom(func(rt *rapid.T) idspace.ID {
-			return s.object(rapid.SampledFrom([]string{"x", "y", "z"}).Draw(rt, "object"))
+			return s.Object(rapid.SampledFrom([]string{"x", "y", "z"}).Draw(rt, "object"))
 		})
 		deadline := func(rt *rapid.T) int64 { return int64(rapid.IntRange(0, 6).Draw(rt, "deadline")) }
 		actions := map[string]func(*rapid.T){
 			"publish": func(rt *rapid.T) {
 				calls++
-				s.p.OnPublish(s.env, &env.PublishRequest{
+				s.p.OnPublish(s.Env, &env.PublishRequest{
 					Call: calls, GUID: object.Draw(rt, "guid"), App: "app", Explain: rapid.Bool().Draw(rt, "explain"),
-					Deadline: s.env.Now().Add(time.Duration(deadline(rt)) * time.Second),
+					Deadline: s.Env.Now().Add(time.Duration(deadline(rt)) * time.Second),
 				})
 			},
 			"unpublish": func(rt *rapid.T) {
 				calls++
-				s.p.OnUnpublish(s.env, &env.UnpublishRequest{
+				s.p.OnUnpublish(s.Env, &env.UnpublishRequest{
 					Call: calls, GUID: object.Draw(rt, "guid"), App: "app",
-					Deadline: s.env.Now().Add(time.Duration(deadline(rt)) * time.Second),
+					Deadline: s.Env.Now().Add(time.Duration(deadline(rt)) * time.Second),
 				})
 			},
 			"cancel": func(rt *rapid.T) {
 				call := env.Call(rapid.IntRange(1, 20).Draw(rt, "call"))
 				if call <= calls {
 					canceled[call] = true
-					s.p.OnCancel(s.env, call)
+					s.p.OnCancel(s.Env, call)
 				}
 			},
 			"answer": func(rt *rapid.T) { replyAtRandom(rt, s) },
@@ -60,16 +60,16 @@ func testCallEndsExactlyOnce(t *testing.T, trusting bool) {
 				for range roots {
 					m.Roots = append(m.Roots, env.Surrounding{Have: someNodes(rt, s, "have"), Lack: someNodes(rt, s, "lack")})
 				}
-				s.p.OnSurveyed(s.env, m)
+				s.p.OnSurveyed(s.Env, m)
 			},
-			"doubt":   func(rt *rapid.T) { s.implausible[s.env.ID("root")] = rapid.Bool().Draw(rt, "doubt") },
+			"doubt":   func(rt *rapid.T) { s.implausible[s.Env.ID("root")] = rapid.Bool().Draw(rt, "doubt") },
 			"advance": func(rt *rapid.T) { s.advance(time.Duration(rapid.IntRange(1, 3000).Draw(rt, "ms")) * time.Millisecond) },
 			"move": func(rt *rapid.T) {
-				s.router.Default = s.env.ID(rapid.SampledFrom([]string{"me", "n1", "n2"}).Draw(rt, "hop"))
+				s.router.Default = s.Env.ID(rapid.SampledFrom([]string{"me", "n1", "n2"}).Draw(rt, "hop"))
 			},
 			"leave": func(rt *rapid.T) {
 				if rapid.IntRange(0, 5).Draw(rt, "leave") == 0 {
-					s.p.OnWithdraw(s.env)
+					s.p.OnWithdraw(s.Env)
 				}
 			},
 			"return": func(*rapid.T) { s.p.OnActivated() },
@@ -78,8 +78,8 @@ func testCallEndsExactlyOnce(t *testing.T, trusting bool) {
 		rt.Repeat(actions)
 		s.advance(time.Minute)
 		for call := env.Call(1); call <= calls; call++ {
-			if n := s.env.Ended(call); n > 1 || n == 0 && !canceled[call] {
-				rt.Fatalf("call %d ended %d times\n%s", call, n, s.env.Drain())
+			if n := s.Env.Ended(call); n > 1 || n == 0 && !canceled[call] {
+				rt.Fatalf("call %d ended %d times\n%s", call, n, s.Env.Drain())
 			}
 		}
 		if _, jobs := s.p.Outstanding(); jobs != 0 {
@@ -90,18 +90,18 @@ func testCallEndsExactlyOnce(t *testing.T, trusting bool) {
 
 func someNodes(rt *rapid.T, s *harness, label string) (ids []idspace.ID) {
 	for i := range rapid.IntRange(0, 3).Draw(rt, label) {
-		ids = append(ids, s.env.ID(label+string(rune('a'+i))))
+		ids = append(ids, s.Env.ID(label+string(rune('a'+i))))
 	}
 	return ids
 }
 
 func (s *harness) advance(d time.Duration) {
-	s.env.Advance(d, func(k env.TimerKey) {
+	s.Env.Advance(d, func(k env.TimerKey) {
 		if k.Machine == env.Placement {
-			s.placer.OnTimer(s.env, k)
+			s.placer.OnTimer(s.Env, k)
 			return
 		}
-		s.p.OnTimer(s.env, k)
+		s.p.OnTimer(s.Env, k)
 	})
 }
 
@@ -128,8 +128,8 @@ func replyAtRandom(t *rapid.T, s *harness) {
 		m.Refusal = wire.Refusal(rapid.IntRange(1, 11).Draw(t, "refusal"))
 		m.Limit, m.RetryAfterMs = wire.Limit(rapid.Int32().Draw(t, "limit")), rapid.Uint32().Draw(t, "again")
 	case 1:
-		s.router.Lose(s.env, n, wire.Refusal(rapid.IntRange(1, 11).Draw(t, "why")))
+		s.router.Lose(s.Env, n, wire.Refusal(rapid.IntRange(1, 11).Draw(t, "why")))
 		return
 	}
-	s.router.Reply(s.env, n, m, s.env.ID("root"))
+	s.router.Reply(s.Env, n, m, s.Env.ID("root"))
 }

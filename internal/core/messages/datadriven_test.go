@@ -2,7 +2,6 @@ package messages_test
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -48,15 +47,12 @@ import (
 //	outstanding                  print the numbers of sends, inbound messages and timers
 //	advance 1s                   advance virtual time
 func TestDataDriven(t *testing.T) {
-	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := newHarness(t, strings.Contains(path, "forward"))
-		datadriven.RunTest(t, path, s.run)
-	})
+	setup := func(t *testing.T, path string) *harness { return newHarness(t, strings.Contains(path, "forward")) }
+	envtest.RunFiles(t, "testdata/stories", setup, (*harness).run)
 }
 
 type harness struct {
-	t         testing.TB
-	env       *envtest.Env
+	*envtest.Harness
 	router    *routetest.Router
 	served    *pointers.Served
 	store     *pointers.Store
@@ -95,18 +91,18 @@ type neighbors struct {
 func (n neighbors) LikelySince(lived, now mono.Time) bool { return now.Sub(lived) < *n.live }
 
 func newHarness(t testing.TB, forward bool) *harness {
-	s := &harness{t: t, env: envtest.New("me"), served: pointers.NewServed(pointers.Limits{}), links: make(links), suspected: make(map[idspace.ID]bool)}
-	s.store = pointers.New(s.env.Self, pointers.Limits{})
-	cfg := messages.Config{Space: idspace.Hex, Self: s.env.Self, Network: envtest.Network, Sends: 3, Inbound: 3}
+	s := &harness{Harness: envtest.NewHarness(t), served: pointers.NewServed(pointers.Limits{}), links: make(links), suspected: make(map[idspace.ID]bool)}
+	s.store = pointers.New(s.Env.Self, pointers.Limits{})
+	cfg := messages.Config{Space: idspace.Hex, Self: s.Env.Self, Network: envtest.Network, Sends: 3, Inbound: 3}
 	if forward {
 		cfg.Forward = func(u *env.Upcall) bool {
-			s.env.Line("forward? %q from=%s", u.Payload, s.env.Of(u.From))
+			s.Env.Line("forward? %q from=%s", u.Payload, s.Env.Of(u.From))
 			return !s.stop
 		}
 	}
-	s.router = routetest.New(s.env)
-	s.router.Default = s.env.ID("n1")
-	s.router.Hops[s.env.Self] = s.env.Self
+	s.router = routetest.New(s.Env)
+	s.router.Default = s.Env.ID("n1")
+	s.router.Hops[s.Env.Self] = s.Env.Self
 	s.router.Open = func(id idspace.ID) bool { return s.links[id] > 0 && !s.suspected[id] }
 	s.cfg = cfg
 	s.reset(true)
@@ -117,108 +113,81 @@ func newHarness(t testing.TB, forward bool) *harness {
 func (s *harness) reset(trusting bool) {
 	s.cfg.Trusting = trusting
 	if err := s.cfg.Validate(); err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	s.c = messages.New(s.cfg, messages.Deps{Router: s.router, Links: neighbors{s.links, &s.live}, Served: s.served, Store: s.store})
 	s.router.Upcall = s.c
 }
 
 func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
-	s.t = t
+	if s.router.Configure(s.Harness, d) {
+		return s.Env.Drain()
+	}
 	switch d.Cmd {
 	case "send":
 		s.send(d)
 	case "cancel":
-		s.c.OnCancel(s.env, env.Call(s.number(d.CmdArgs[0].Key)))
+		s.c.OnCancel(s.Env, s.Call(d))
 	case "located":
 		s.located(d)
 	case "reply":
 		s.reply(d)
 	case "lost":
-		last := s.router.Last(s.key(d.CmdArgs[0].Key))
+		last := s.router.Last(s.Key(d.CmdArgs[0].Key))
 		if d.HasArg("resent") {
 			s.router.Resend(last)
 		}
-		s.router.Lose(s.env, last, s.refusal(arg(d, "why", "")))
+		s.router.Lose(s.Env, last, s.Refusal(envtest.Arg(d, "why", "")))
 	case "arrive":
 		s.arrive(d)
 	case "handled":
-		s.c.OnHandlerReply(s.env, s.handled(d))
+		s.c.OnHandlerReply(s.Env, s.handled(d))
 	case "hold":
 		s.hold(d)
 	case "met":
 		for _, a := range d.CmdArgs {
-			s.links[s.env.ID(a.Key)] = time.Millisecond
+			s.links[s.Env.ID(a.Key)] = time.Millisecond
 			if len(a.Vals) > 0 {
-				s.links[s.env.ID(a.Key)] = s.duration(a.Vals[0])
+				s.links[s.Env.ID(a.Key)] = s.Duration(a.Vals[0])
 			}
 		}
 	case "live":
-		s.live = s.duration(d.CmdArgs[0].Key)
+		s.live = s.Duration(d.CmdArgs[0].Key)
 	case "silent":
-		s.suspected[s.env.ID(d.CmdArgs[0].Key)] = true
+		s.suspected[s.Env.ID(d.CmdArgs[0].Key)] = true
 	case "doubt":
-		p := s.store.Find(keyOf(s, d.CmdArgs[0].Key), s.env.ID(d.CmdArgs[1].Key))
-		s.store.RankLast(p.Server, s.env.ID(arg(d, "by", "")), s.env.Now())
-	case "near":
-		s.router.Nearby = nil
-		for _, a := range d.CmdArgs {
-			s.router.Nearby = append(s.router.Nearby, s.env.ID(a.Key))
-		}
+		p := s.store.Find(keyOf(s, d.CmdArgs[0].Key), s.Env.ID(d.CmdArgs[1].Key))
+		s.store.RankLast(p.Server, s.Env.ID(envtest.Arg(d, "by", "")), s.Env.Now())
 	case "serve":
 		s.served.Add(keyOf(s, d.CmdArgs[0].Key))
-	case "hop":
-		s.hops(d)
 	case "distrust":
 		s.reset(false)
 	case "verdict":
-		s.c.OnVerdict(s.env, &env.Verdict{Peer: s.env.ID(d.CmdArgs[0].Key), For: env.Messages, Alive: !d.HasArg("dead")})
-	case "full", "room":
-		s.router.Full = d.Cmd == "full"
+		s.c.OnVerdict(s.Env, &env.Verdict{Peer: s.Env.ID(d.CmdArgs[0].Key), For: env.Messages, Alive: !d.HasArg("dead")})
 	case "stop", "pass":
 		s.stop = d.Cmd == "stop"
 	case "advance":
-		s.env.Advance(s.duration(d.CmdArgs[0].Key), func(k env.TimerKey) { s.c.OnTimer(s.env, k) })
+		s.Env.Advance(s.Duration(d.CmdArgs[0].Key), func(k env.TimerKey) { s.c.OnTimer(s.Env, k) })
 	case "outstanding":
 		sends, inbound := s.c.Outstanding()
-		return fmt.Sprintf("sends=%d inbound=%d timers=%d\n", sends, inbound, s.env.Timers())
+		return fmt.Sprintf("sends=%d inbound=%d timers=%d\n", sends, inbound, s.Env.Timers())
 	default:
 		d.Fatalf(t, "no such command")
 	}
-	return s.env.Drain()
+	return s.Env.Drain()
 }
 
 func keyOf(s *harness, object string) pointers.Key {
-	return pointers.Key{GUID: s.env.ID(object), App: "app"}
+	return pointers.Key{GUID: s.Env.ID(object), App: "app"}
 }
 
 func (s *harness) send(d *datadriven.TestData) {
 	m := &env.SendRequest{
-		Call: env.Call(s.number(d.CmdArgs[0].Key)), Key: s.env.ID(d.CmdArgs[1].Key), App: strings.ReplaceAll(arg(d, "app", "app"), `\xff`, "\xff"),
+		Call: s.Call(d), Key: s.Object(d.CmdArgs[1].Key), App: envtest.App(d),
 		Object: d.HasArg("object"), Exact: d.HasArg("exact"), Signed: d.HasArg("signed"), Repeat: d.HasArg("repeat"), Raced: d.HasArg("raced"), Payload: s.payload(d, "hi"),
 	}
-	if in := arg(d, "deadline", ""); in != "" {
-		m.Deadline = s.env.Now().Add(s.duration(in))
-	}
-	s.salts(d.CmdArgs[1].Key)
-	s.c.OnSend(s.env, m)
-}
-
-// salts names the salted keys of an object.
-func (s *harness) salts(object string) {
-	for salt := range 4 {
-		s.env.Call(idspace.Hex.Salted(s.env.ID(object), salt, 4), fmt.Sprintf("%s#%d", object, salt))
-	}
-}
-
-// key reads a node, or OBJECT#SALT.
-func (s *harness) key(text string) idspace.ID {
-	object, salt, salted := strings.Cut(text, "#")
-	if !salted {
-		return s.env.ID(text)
-	}
-	s.salts(object)
-	return idspace.Hex.Salted(s.env.ID(object), int(s.number(salt)), 4)
+	m.Deadline = s.Deadline(d)
+	s.c.OnSend(s.Env, m)
 }
 
 // hold stores pointers with a lifetime of one minute.
@@ -231,26 +200,26 @@ func (s *harness) hold(d *datadriven.TestData) {
 		if len(a.Vals) == 0 || a.Key == "doors" {
 			continue
 		}
-		guid, server := s.env.ID(d.CmdArgs[0].Key), s.env.ID(a.Key)
+		guid, server := s.Env.ID(d.CmdArgs[0].Key), s.Env.ID(a.Key)
 		rec := &wire.BatchRecord{Guid: guid[:], App: "app", Server: server[:], Generation: 1, Counter: 1, LifeS: 75}
 		node := envtest.Node(a.Key, 1)
 		opened, err := node.Node()
 		if err != nil {
-			s.t.Fatal(err)
+			s.T.Fatal(err)
 		}
 		meets := s.store.UpdateServer(server, node, opened)
 		meets.Doors = s.doors(d)
 		signed := envtest.Pointer(a.Key, rec)
 		s.store.Put(pointers.Deposit{
-			Signed: signed, Record: rec, Slice: pointers.NewBatchSlice(signed, rec, nil), Server: meets, From: s.env.ID(a.Vals[0]),
-			Copy: copied, Roots: 4, Latency: time.Duration(i+1) * time.Millisecond, LifeLeft: time.Minute, Deadline: s.env.Now().Add(time.Minute),
-		}, s.env.Now())
+			Signed: signed, Record: rec, Slice: pointers.NewBatchSlice(signed, rec, nil), Server: meets, From: s.Env.ID(a.Vals[0]),
+			Copy: copied, Roots: 4, Latency: time.Duration(i+1) * time.Millisecond, LifeLeft: time.Minute, Deadline: s.Env.Now().Add(time.Minute),
+		}, s.Env.Now())
 	}
 }
 
 // doors packs the argument doors=NODE+NODE as a server's relay neighbors.
 func (s *harness) doors(d *datadriven.TestData) (packed []byte) {
-	for _, door := range wire.IDs(s.path(arg(d, "doors", ""))) {
+	for _, door := range s.IDs(envtest.Arg(d, "doors", "")) {
 		ref := wire.ServerRefTo(door)
 		packed = append(packed, ref[:]...)
 	}
@@ -258,16 +227,10 @@ func (s *harness) doors(d *datadriven.TestData) (packed []byte) {
 }
 
 // path packs the IDs of the nodes in text, which has the form NODE+NODE.
-func (s *harness) path(text string) (packed []byte) {
-	for _, name := range strings.FieldsFunc(text, func(r rune) bool { return r == '+' }) {
-		id := s.env.ID(name)
-		packed = append(packed, id[:]...)
-	}
-	return packed
-}
+func (s *harness) path(text string) []byte { return wire.PackIDs(s.IDs(text)) }
 
 func (s *harness) located(d *datadriven.TestData) {
-	m := &env.Located{Call: env.Call(s.number(d.CmdArgs[0].Key))}
+	m := &env.Located{Call: s.Call(d)}
 	for _, a := range d.CmdArgs[1:] {
 		if a.Key == "status" {
 			m.Status = status(a.Vals[0])
@@ -277,10 +240,10 @@ func (s *harness) located(d *datadriven.TestData) {
 			continue
 		}
 		m.Replicas = append(m.Replicas, env.Replica{
-			Server: s.env.ID(a.Key), RTT: s.duration(a.Vals[0]), Via: wire.IDs(s.path(arg(d, "via", ""))), Doors: s.doors(d),
+			Server: s.Env.ID(a.Key), RTT: s.Duration(a.Vals[0]), Via: s.IDs(envtest.Arg(d, "via", "")), Doors: s.doors(d),
 		})
 	}
-	s.c.OnLocated(s.env, m)
+	s.c.OnLocated(s.Env, m)
 }
 
 func status(name string) env.Status {
@@ -294,48 +257,48 @@ func status(name string) env.Status {
 
 func (s *harness) reply(d *datadriven.TestData) {
 	m := &wire.Routed{Resent: d.HasArg("resent")}
-	if why := arg(d, "refused", ""); why != "" {
-		m.Refusal = s.refusal(why)
+	if why := envtest.Arg(d, "refused", ""); why != "" {
+		m.Refusal = s.Refusal(why)
 	}
 	if d.HasArg("again") {
-		m.RetryAfterMs = uint32(s.duration(arg(d, "again", "")).Milliseconds())
+		m.RetryAfterMs = uint32(s.Duration(envtest.Arg(d, "again", "")).Milliseconds())
 	}
-	m.Body = wire.Pack(&wire.AppReply{Payload: []byte(arg(d, "payload", "yes")), Error: arg(d, "error", "")})
+	m.Body = wire.Pack(&wire.AppReply{Payload: []byte(envtest.Arg(d, "payload", "yes")), Error: envtest.Arg(d, "error", "")})
 	if d.HasArg("garbage") {
 		m.Body = []byte{0xff}
 	}
-	s.router.Reply(s.env, s.router.Last(s.key(d.CmdArgs[0].Key)), m, s.env.ID(arg(d, "by", d.CmdArgs[0].Key)))
+	s.router.Reply(s.Env, s.router.Last(s.Key(d.CmdArgs[0].Key)), m, s.Env.ID(envtest.Arg(d, "by", d.CmdArgs[0].Key)))
 }
 
 func (s *harness) arrive(d *datadriven.TestData) {
-	key, from := s.key(d.CmdArgs[1].Key), s.env.ID(arg(d, "from", "sender"))
+	key, from := s.Key(d.CmdArgs[1].Key), s.Env.ID(envtest.Arg(d, "from", "sender"))
 	s.calls++
 	body := &wire.AppMessage{
-		App: "app", Payload: s.payload(d, "hi"), Via: s.path(arg(d, "via", "")),
-		Race: uint64(s.number(arg(d, "race", "0"))), Here: d.HasArg("here"),
+		App: "app", Payload: s.payload(d, "hi"), Via: s.path(envtest.Arg(d, "via", "")),
+		Race: uint64(s.Int(envtest.Arg(d, "race", "0"))), Here: d.HasArg("here"),
 	}
-	if object := arg(d, "guid", ""); object != "" {
-		guid := s.env.ID(object)
+	if object := envtest.Arg(d, "guid", ""); object != "" {
+		guid := s.Env.ID(object)
 		body.Guid = guid[:]
 	}
 	m := &wire.Routed{
 		Call: 1<<40 + s.calls, Key: key[:], BodyKind: wire.BodyKind_BODY_MESSAGE, Path: from[:], Exact: d.HasArg("exact"), Follow: d.HasArg("follow"),
-		DeadlineMs: uint32(s.duration(arg(d, "deadline", "5s")).Milliseconds()),
+		DeadlineMs: uint32(s.Duration(envtest.Arg(d, "deadline", "5s")).Milliseconds()),
 	}
 	if d.HasArg("signed") {
-		body.Origin = s.origin(m, body, arg(d, "signed", ""))
+		body.Origin = s.origin(m, body, envtest.Arg(d, "signed", ""))
 	}
 	m.Body = wire.Pack(body)
 	if d.HasArg("garbage") {
 		m.Body = []byte{0xff}
 	}
-	s.router.Arrive(s.env, d.CmdArgs[0].Key, m)
+	s.router.Arrive(s.Env, d.CmdArgs[0].Key, m)
 }
 
 // origin returns the signed record that another Carrier produces for m. If wrong names a field, the
 // record is for a message that differs from m in that field.
 func (s *harness) origin(m *wire.Routed, body *wire.AppMessage, wrong string) *wire.SignedRecord {
-	sender := newHarness(s.t, false)
+	sender := newHarness(s.T, false)
 	app, payload, key := body.App, body.Payload, wire.ID(m.Key)
 	switch wrong {
 	case "app":
@@ -343,78 +306,33 @@ func (s *harness) origin(m *wire.Routed, body *wire.AppMessage, wrong string) *w
 	case "payload":
 		payload = []byte("other")
 	case "key":
-		key = s.env.ID("other")
+		key = s.Env.ID("other")
 	}
-	sender.c.OnSend(sender.env, &env.SendRequest{Call: 1, Key: key, App: app, Payload: payload, Signed: true})
+	sender.c.OnSend(sender.Env, &env.SendRequest{Call: 1, Key: key, App: app, Payload: payload, Signed: true})
 	sent := sender.router.Begun(1)
 	if wrong != "call" {
 		m.Call = sent.Call
 	}
 	signed, err := wire.Unpack(sent.Body, new(wire.AppMessage))
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	return signed.Origin
 }
 
 func (s *harness) handled(d *datadriven.TestData) *env.HandlerReply {
 	m := &env.HandlerReply{
-		Ticket: uint64(s.number(d.CmdArgs[0].Key)), Payload: s.payload(d, "yes"), Error: arg(d, "error", ""),
+		Ticket: uint64(s.Int(d.CmdArgs[0].Key)), Payload: s.payload(d, "yes"), Error: envtest.Arg(d, "error", ""),
 	}
-	if why := arg(d, "refused", ""); why != "" {
-		m.Refused = s.refusal(why)
+	if why := envtest.Arg(d, "refused", ""); why != "" {
+		m.Refused = s.Refusal(why)
 	}
 	return m
 }
 
-func (s *harness) hops(d *datadriven.TestData) {
-	for _, a := range d.CmdArgs {
-		if to := s.env.ID(a.Vals[0]); a.Key == "all" {
-			s.router.Default = to
-		} else {
-			s.router.Hops[s.env.ID(a.Key)] = to
-		}
-	}
-}
-
 func (s *harness) payload(d *datadriven.TestData, otherwise string) []byte {
-	if size := arg(d, "size", ""); size != "" {
-		return make([]byte, s.number(size))
+	if size := envtest.Arg(d, "size", ""); size != "" {
+		return make([]byte, s.Int(size))
 	}
-	return []byte(arg(d, "payload", otherwise))
-}
-
-func arg(d *datadriven.TestData, name, otherwise string) string {
-	for _, a := range d.CmdArgs {
-		if a.Key == name && len(a.Vals) > 0 {
-			return a.Vals[0]
-		}
-	}
-	return otherwise
-}
-
-func (s *harness) number(text string) int64 {
-	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return n
-}
-
-func (s *harness) duration(text string) time.Duration {
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return d
-}
-
-func (s *harness) refusal(name string) wire.Refusal {
-	for r := range wire.Refusal_name {
-		if wire.Refusal(r).Name() == name {
-			return wire.Refusal(r)
-		}
-	}
-	s.t.Fatalf("no refusal %q", name)
-	return 0
+	return []byte(envtest.Arg(d, "payload", otherwise))
 }

@@ -14,11 +14,11 @@ import (
 func TestDirectCopyIsMarkedResent(t *testing.T) {
 	s := newHarness(t, false)
 	s.reset(false)
-	server := s.env.ID("s1")
-	s.c.OnSend(s.env, &env.SendRequest{Call: 1, Key: s.env.ID("x"), App: "app", Object: true})
-	s.c.OnLocated(s.env, &env.Located{Call: 1, Replicas: []env.Replica{{Server: server}}})
-	s.env.Advance(1500*time.Millisecond, func(k env.TimerKey) { s.c.OnTimer(s.env, k) })
-	s.c.OnVerdict(s.env, &env.Verdict{Peer: server, For: env.Messages, Alive: true})
+	server := s.Env.ID("s1")
+	s.c.OnSend(s.Env, &env.SendRequest{Call: 1, Key: s.Env.ID("x"), App: "app", Object: true})
+	s.c.OnLocated(s.Env, &env.Located{Call: 1, Replicas: []env.Replica{{Server: server}}})
+	s.Env.Advance(1500*time.Millisecond, func(k env.TimerKey) { s.c.OnTimer(s.Env, k) })
+	s.c.OnVerdict(s.Env, &env.Verdict{Peer: server, For: env.Messages, Alive: true})
 	if n := s.router.Requests(); n != 2 {
 		t.Fatalf("%d copies were sent, want 2", n)
 	}
@@ -32,21 +32,21 @@ func TestDirectCopyIsMarkedResent(t *testing.T) {
 func TestRefusalAffectsOnlyItsAttempt(t *testing.T) {
 	s := newHarness(t, false)
 	s.reset(false)
-	node := s.env.ID("b")
-	s.c.OnSend(s.env, &env.SendRequest{Call: 1, Key: node, App: "app", Exact: true, Repeat: true})
-	s.env.Advance(3*time.Second, func(k env.TimerKey) { s.c.OnTimer(s.env, k) })
-	s.c.OnVerdict(s.env, &env.Verdict{Peer: node, For: env.Messages, Alive: true})
+	node := s.Env.ID("b")
+	s.c.OnSend(s.Env, &env.SendRequest{Call: 1, Key: node, App: "app", Exact: true, Repeat: true})
+	s.Env.Advance(3*time.Second, func(k env.TimerKey) { s.c.OnTimer(s.Env, k) })
+	s.c.OnVerdict(s.Env, &env.Verdict{Peer: node, For: env.Messages, Alive: true})
 	if n := s.router.Requests(); n != 3 || s.router.Begun(2).Call != s.router.Begun(3).Call {
 		t.Fatalf("%d requests were sent, want 3, of which the last two are one call", n)
 	}
 	refuse := func(request int, why wire.Refusal) {
-		s.router.Reply(s.env, request, &wire.Routed{Refusal: why}, s.env.ID("n1"))
+		s.router.Reply(s.Env, request, &wire.Routed{Refusal: why}, s.Env.ID("n1"))
 	}
 	refuse(1, wire.Refusal_REFUSAL_NO_ROUTE)
 	refuse(2, wire.Refusal_REFUSAL_NO_HANDLER)
-	s.env.Drain()
+	s.Env.Drain()
 	refuse(3, wire.Refusal_REFUSAL_NO_HANDLER)
-	if got := s.env.Drain(); !strings.Contains(got, "outcome 1 no handler") {
+	if got := s.Env.Drain(); !strings.Contains(got, "outcome 1 no handler") {
 		t.Errorf("outcome after all attempts were refused = %q, want no handler", got)
 	}
 }

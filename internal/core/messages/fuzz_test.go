@@ -22,19 +22,19 @@ func FuzzMessage(f *testing.F) {
 	)
 	f.Fuzz(func(t *testing.T, request []byte, deadline uint32, reply []byte) {
 		s := newHarness(t, true)
-		from := s.env.ID("sender")
+		from := s.Env.ID("sender")
 		for _, key := range []string{"me", "b"} {
-			at := s.env.ID(key)
-			s.router.Arrive(s.env, key, &wire.Routed{
+			at := s.Env.ID(key)
+			s.router.Arrive(s.Env, key, &wire.Routed{
 				Call: 1, Key: at[:], BodyKind: wire.BodyKind_BODY_MESSAGE, Body: request, Path: from[:], DeadlineMs: deadline,
 				Exact: key == "b", Follow: key == "b",
 			})
 		}
-		s.c.OnSend(s.env, &env.SendRequest{Call: 1, Key: s.env.ID("b"), App: "app"})
-		s.router.Reply(s.env, 1, &wire.Routed{Body: reply}, from)
-		s.env.Advance(10*time.Minute, func(k env.TimerKey) { s.c.OnTimer(s.env, k) })
-		if sends, inbound := s.c.Outstanding(); sends != 0 || inbound != 0 || s.env.Ended(1) != 1 {
-			t.Fatalf("%d sends, %d messages left, ended %d times", sends, inbound, s.env.Ended(1))
+		s.c.OnSend(s.Env, &env.SendRequest{Call: 1, Key: s.Env.ID("b"), App: "app"})
+		s.router.Reply(s.Env, 1, &wire.Routed{Body: reply}, from)
+		s.Env.Advance(10*time.Minute, func(k env.TimerKey) { s.c.OnTimer(s.Env, k) })
+		if sends, inbound := s.c.Outstanding(); sends != 0 || inbound != 0 || s.Env.Ended(1) != 1 {
+			t.Fatalf("%d sends, %d messages left, ended %d times", sends, inbound, s.Env.Ended(1))
 		}
 	})
 }

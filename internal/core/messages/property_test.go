@@ -24,51 +24,51 @@ func testSendEndsExactlyOnce(t *testing.T, trusting bool) {
 		s.served.Add(keyOf(s, "y"))
 		canceled := make(map[env.Call]bool)
 		var calls env.Call
-		pass := func(d time.Duration) { s.env.Advance(d, func(k env.TimerKey) { s.c.OnTimer(s.env, k) }) }
+		pass := func(d time.Duration) { s.Env.Advance(d, func(k env.TimerKey) { s.c.OnTimer(s.Env, k) }) }
 		call := func(rt *rapid.T) env.Call { return env.Call(rapid.IntRange(1, 20).Draw(rt, "call")) }
 		rt.Repeat(map[string]func(*rapid.T){
 			"send": func(rt *rapid.T) {
 				calls++
 				object, again := rapid.Bool().Draw(rt, "object"), rapid.Bool().Draw(rt, "more than once")
-				s.c.OnSend(s.env, &env.SendRequest{
-					Call: calls, Key: s.env.ID(rapid.SampledFrom([]string{"me", "b", "x", "y"}).Draw(rt, "key")), App: "app",
+				s.c.OnSend(s.Env, &env.SendRequest{
+					Call: calls, Key: s.Env.ID(rapid.SampledFrom([]string{"me", "b", "x", "y"}).Draw(rt, "key")), App: "app",
 					Object: object, Raced: object && again, Repeat: !object && again, Exact: rapid.Bool().Draw(rt, "exact"), Signed: rapid.Bool().Draw(rt, "signed"),
-					Deadline: s.env.Now().Add(time.Duration(rapid.IntRange(0, 6).Draw(rt, "deadline")) * time.Second),
+					Deadline: s.Env.Now().Add(time.Duration(rapid.IntRange(0, 6).Draw(rt, "deadline")) * time.Second),
 				})
 			},
 			"located": func(rt *rapid.T) {
 				m := &env.Located{Call: call(rt), Status: rapid.SampledFrom([]env.Status{env.OK, env.OK, env.Absent, env.Unknown}).Draw(rt, "status"), Walked: rapid.Bool().Draw(rt, "walked")}
 				for _, name := range rapid.SliceOfN(rapid.SampledFrom([]string{"me", "s1", "s2", "s3"}), 0, 3).Draw(rt, "servers") {
-					m.Replicas = append(m.Replicas, env.Replica{Server: s.env.ID(name)})
+					m.Replicas = append(m.Replicas, env.Replica{Server: s.Env.ID(name)})
 				}
-				s.c.OnLocated(s.env, m)
+				s.c.OnLocated(s.Env, m)
 			},
 			"cancel": func(rt *rapid.T) {
 				if c := call(rt); c <= calls {
 					canceled[c] = true
-					s.c.OnCancel(s.env, c)
+					s.c.OnCancel(s.Env, c)
 				}
 			},
 			"handled": func(rt *rapid.T) {
-				s.c.OnHandlerReply(s.env, &env.HandlerReply{
+				s.c.OnHandlerReply(s.Env, &env.HandlerReply{
 					Ticket: uint64(rapid.IntRange(1, 20).Draw(rt, "ticket")), Refused: wire.Refusal(rapid.IntRange(0, 4).Draw(rt, "refused")),
 				})
 			},
 			"verdict": func(rt *rapid.T) {
-				peer := s.env.ID(rapid.SampledFrom([]string{"b", "s1", "s2", "s3"}).Draw(rt, "peer"))
-				s.c.OnVerdict(s.env, &env.Verdict{Peer: peer, For: env.Messages, Alive: rapid.Bool().Draw(rt, "alive")})
+				peer := s.Env.ID(rapid.SampledFrom([]string{"b", "s1", "s2", "s3"}).Draw(rt, "peer"))
+				s.c.OnVerdict(s.Env, &env.Verdict{Peer: peer, For: env.Messages, Alive: rapid.Bool().Draw(rt, "alive")})
 			},
 			"answer":  func(rt *rapid.T) { replyAtRandom(rt, s) },
 			"advance": func(rt *rapid.T) { pass(time.Duration(rapid.IntRange(1, 2000).Draw(rt, "ms")) * time.Millisecond) },
 		})
 		pass(time.Minute)
 		for c := env.Call(1); c <= calls; c++ {
-			if n := s.env.Ended(c); n > 1 || n == 0 && !canceled[c] {
-				rt.Fatalf("call %d ended %d times\n%s", c, n, s.env.Drain())
+			if n := s.Env.Ended(c); n > 1 || n == 0 && !canceled[c] {
+				rt.Fatalf("call %d ended %d times\n%s", c, n, s.Env.Drain())
 			}
 		}
-		if sends, inbound := s.c.Outstanding(); sends != 0 || inbound != 0 || s.env.Timers() != 0 {
-			rt.Fatalf("%d sends, %d messages and %d timers are left", sends, inbound, s.env.Timers())
+		if sends, inbound := s.c.Outstanding(); sends != 0 || inbound != 0 || s.Env.Timers() != 0 {
+			rt.Fatalf("%d sends, %d messages and %d timers are left", sends, inbound, s.Env.Timers())
 		}
 	})
 }
@@ -84,8 +84,8 @@ func replyAtRandom(t *rapid.T, s *harness) {
 	case 0, 1:
 		m.Refusal = wire.Refusal(rapid.IntRange(1, 7).Draw(t, "refusal"))
 	case 2:
-		s.router.Lose(s.env, n, wire.Refusal(rapid.IntRange(1, 7).Draw(t, "why")))
+		s.router.Lose(s.Env, n, wire.Refusal(rapid.IntRange(1, 7).Draw(t, "why")))
 		return
 	}
-	s.router.Reply(s.env, n, m, s.env.ID("b"))
+	s.router.Reply(s.Env, n, m, s.Env.ID("b"))
 }
