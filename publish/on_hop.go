@@ -27,8 +27,8 @@ func (p *Publisher) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verd
 	}
 	switch {
 	case result.Kind == pointers.Older:
-		// Reply with the newer stored sequence, so that the server does not assume that its older record
-		// was stored.
+		// Reply with the newer stored sequence, so that the server does not assume that its older
+		// record was stored.
 		p.acknowledge(e, r, result.Pointer.Sequence())
 	case !at.Root:
 		return routing.Continue // forward even if this hop's store is full

@@ -15,7 +15,7 @@ import (
 // record states that this node serves the objects or, if withdrawn is set, no longer does.
 //
 //	begin ──► in flight ──► decided: each object has a quorum, ──► all roots have replied:
-//	              │         or can no longer reach one.             state is deleted
+//	              │         or can no longer reach one.            state is deleted
 //	              │         The caller is notified
 //	              └──► deadline: the caller is notified, and failed objects are withdrawn
 //

@@ -18,7 +18,8 @@ var Circles = [...]time.Duration{15 * time.Millisecond, 60 * time.Millisecond}
 //
 // Servers store copies of their pointers at near nodes, and lookups query them. This works because
 // two nodes that are close to each other and to the same neighbors choose the same near nodes.
-// Suspected neighbors are included, as in Course, so that suspicion does not move the copies.
+// Suspected neighbors are included, as in Tables.Course, so that suspicion does not move the
+// copies.
 func (r *Router) Near(key idspace.ID) (all []idspace.ID) {
 	var nearest [len(Circles)]idspace.ID
 	for i := range nearest {

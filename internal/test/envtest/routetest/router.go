@@ -145,7 +145,8 @@ func (r *Router) lead(e env.Env, m *wire.Routed, from idspace.ID) (on *wire.Rout
 	if !ok {
 		return nil, hop, false
 	}
-	if hop = (surrogate.Hop{To: lead.To, Rule: wire.Rule_RULE_FOLLOW}); lead.To.IsZero() {
+	hop = surrogate.Hop{To: lead.To, Rule: wire.Rule_RULE_FOLLOW}
+	if lead.To.IsZero() {
 		hop = r.Course(lead.Key)
 	}
 	if lead.Key.IsZero() {
