@@ -17,7 +17,7 @@ import (
 // longLifetime is the mean neighbor lifetime at or above which slots keep all their backups.
 const longLifetime = 25 * time.Minute
 
-// adjustSlotSize updates the slot capacity for the current churn. If the capacity has grown, it
+// adjustSlotSize updates the slot capacity for the current churn. If the capacity changes, it
 // looks for candidates to fill the slots.
 func (m *Member) adjustSlotSize(e env.Env) {
 	if !m.tables.Map.Bound(m.perSlot()) {
