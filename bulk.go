@@ -14,77 +14,78 @@ import (
 )
 
 const (
-	// MaxFailures is how many failures a report lists.
+	// MaxFailures is the maximum number of failures listed in a report.
 	MaxFailures = 1000
 )
 
-// PublishReport is the result of PublishObjects.
+// A PublishReport is the result of [Node.PublishObjects].
 type PublishReport struct {
-	Placed int       `json:"placed"` // objects whose roots have acknowledged
-	Failed []Failure `json:"failed"` // the others, at most MaxFailures, in no particular order
-	More   int       `json:"more"`   // failures that are not listed
+	Placed int       `json:"placed"` // objects published successfully
+	Failed []Failure `json:"failed"` // up to MaxFailures failed objects, in no particular order
+	More   int       `json:"more"`   // failed objects not listed in Failed
 	Cost
 }
 
-// Cost is what the node has sent for its published objects during a call. That includes other calls
-// and renewals at the same time, but not what other nodes pass on (docs/scale.md).
+// Cost is the publish traffic that the node sent during a call. It includes concurrent calls and
+// renewals, but not traffic forwarded by other nodes. See docs/scale.md.
 type Cost struct {
 	Messages uint64 `json:"messages"`
 	Bytes    uint64 `json:"bytes"`
 }
 
-// UnpublishReport is the result of UnpublishObjects and Drain.
+// An UnpublishReport is the result of [Node.UnpublishObjects] or [Node.Drain].
 type UnpublishReport struct {
 	Withdrawn int       `json:"withdrawn"`
-	Failed    []Failure `json:"failed"` // as in PublishReport
+	Failed    []Failure `json:"failed"` // Failed and More are as in PublishReport
 	More      int       `json:"more"`
 	Cost
 }
 
-// Failure is an object that could not be published or withdrawn, and the reason.
+// A Failure describes an object that could not be published or withdrawn.
 type Failure struct {
 	GUID   GUID   `json:"guid"`
-	Reason string `json:"reason"` // Err as text
+	Reason string `json:"reason"` // the text of Err
 	Err    error  `json:"-"`
 }
 
-// Progress is how far a PublishObjects or UnpublishObjects is.
+// Progress is the state of a running bulk call. See [OnProgress].
 type Progress struct {
-	Done    int           `json:"done"` // objects that were published or withdrawn
+	Done    int           `json:"done"` // objects published or withdrawn so far
 	Failed  int           `json:"failed"`
 	Elapsed time.Duration `json:"elapsed"`
 }
 
-// BulkOption is an option of PublishObjects, UnpublishObjects and Drain.
+// A BulkOption configures [Node.PublishObjects], [Node.UnpublishObjects] or [Node.Drain].
 type BulkOption func(*bulk)
 
-// OnProgress calls f regularly while the call is under way, and once at its end. f must return
-// soon.
+// OnProgress calls f at the given interval while the call runs, and once more when it ends. f must
+// not block.
 func OnProgress(every time.Duration, f func(Progress)) BulkOption {
 	return func(b *bulk) { b.every, b.progress = every, f }
 }
 
-// OnEach calls f with the result for each object as soon as it is known: nil, or why it has failed.
-// Calls do not overlap, and the next objects wait for f.
+// OnEach calls f with each object's result as soon as it is known; the error is nil on success.
+// Calls of f do not overlap, and a slow f delays the remaining objects.
 func OnEach(f func(GUID, error)) BulkOption {
 	return func(b *bulk) { b.each = f }
 }
 
-// PublishObjects publishes every object of gs. Objects that come soon after each other go in
-// batches of up to 10 000 under one signature. Fewer than 32 go one by one, several at a time. The
-// call takes the next object from gs when there is room for it.
+// PublishObjects publishes every object in gs, as [Node.PublishObject] does. It groups objects that
+// arrive in quick succession into batches of up to 10,000 that share one signature. Groups of fewer
+// than 32 are published individually, several at a time. It pulls from gs only as fast as it can
+// publish.
 //
-// ctx bounds the whole call. A single object has DefaultTimeout. If objects of a batch are late,
-// they are tried again with more time: until ctx ends, or three times if it has no deadline. If a
-// node is busy and says when to try again, the call does.
+// ctx bounds the whole call, and an individual object times out after [DefaultTimeout]. Objects of
+// a batch that time out are retried with a longer timeout: until ctx's deadline or, if ctx has
+// none, for three attempts in total. Retry delays requested by busy nodes are honored.
 //
-// The call gives up the rest if a limit refuses one object after the other, or if nothing of a
-// batch has arrived in all its time. The rest fails with the same error.
+// The call aborts if a limit refuses many objects in a row, or if no object of a batch is
+// acknowledged on the last attempt. The remaining objects then fail with the same error.
 //
-// The report is always valid. The error is not nil if any object failed, or if ctx ended before the
-// last one.
+// The report is valid even if the error is not nil. The error is not nil if any object failed, or
+// if ctx was done before gs was exhausted.
 func (n *Node) PublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID], opts ...BulkOption) (PublishReport, error) {
-	ctx, span := n.beginMany(ctx, "publish objects")
+	ctx, span := n.startBulkSpan(ctx, "publish objects")
 	b, before := newBulk("publish", opts), n.sent()
 	err := b.run(ctx, app, gs, foreach.Operation{
 		One:     n.publishAlone,
@@ -93,30 +94,31 @@ func (n *Node) PublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID],
 		Undo:    n.publisher.UndoPublish,
 	})
 	cost := n.sent().since(before)
-	span.endMany(b.now, cost, err)
+	span.endBulk(b.now, cost, err)
 	return PublishReport{Placed: b.now.Done, Failed: b.failed, More: b.more(), Cost: cost}, err
 }
 
-// UnpublishObjects withdraws every object of gs, as UnpublishObject does. It works like
-// PublishObjects, in batches too, however the objects were published. It does not give up the rest.
+// UnpublishObjects withdraws every object in gs, as [Node.UnpublishObject] does. It batches and
+// retries like [Node.PublishObjects], regardless of how the objects were published, but never
+// aborts early.
 func (n *Node) UnpublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID], opts ...BulkOption) (UnpublishReport, error) {
-	ctx, span := n.beginMany(ctx, "unpublish objects")
+	ctx, span := n.startBulkSpan(ctx, "unpublish objects")
 	b, before := newBulk("unpublish", opts), n.sent()
 	err := b.run(ctx, app, gs, foreach.Operation{
 		One:   func(ctx context.Context, key pointers.Key) error { return n.UnpublishObject(ctx, key.GUID, app) },
 		Batch: n.unpublishBatch,
 	})
 	cost := n.sent().since(before)
-	span.endMany(b.now, cost, err)
+	span.endBulk(b.now, cost, err)
 	return UnpublishReport{Withdrawn: b.now.Done, Failed: b.failed, More: b.more(), Cost: cost}, err
 }
 
-// Drain prepares the node for a shutdown: it withdraws everything that the node publishes, but the
-// node goes on routing for others. So nobody is sent here any more, and the overlay keeps a member.
-// From now on publishing fails with ErrDraining.
+// Drain prepares the node for shutdown by withdrawing everything that it publishes. Lookups stop
+// returning the node, but it remains a member and keeps routing for others. Later attempts to
+// publish fail with [ErrDraining].
 //
-// Unlike UnpublishObject, Drain forgets nothing: with a datastore the node publishes everything
-// again when it is started again. If something has failed, Drain may be called again.
+// Unlike [Node.UnpublishObject], Drain leaves the datastore unchanged, so the node republishes its
+// objects after a restart. Drain may be called again after a failure.
 func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, error) {
 	n.draining.Store(true)
 	n.schedule.Stop()
@@ -127,7 +129,8 @@ func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, 
 	var report UnpublishReport
 	before := n.sent()
 	var err error
-	for done := -1; report.Withdrawn != done && err == nil; { // the next round has what was being published meanwhile
+	// Repeat to catch objects that were being published concurrently.
+	for done := -1; report.Withdrawn != done && err == nil; {
 		done = report.Withdrawn
 		for app, gs := range n.servedByApp() {
 			b := newBulk("drain", opts)
@@ -150,8 +153,8 @@ func (n *Node) servedByApp() map[AppID][]GUID {
 	return all
 }
 
-// mayPublish returns an error if the node drains.
-func (n *Node) mayPublish(g GUID) error {
+// checkNotDraining returns ErrDraining if Drain has been called.
+func (n *Node) checkNotDraining(g GUID) error {
 	if n.draining.Load() {
 		return &OpError{Op: "publish", ID: g, Err: ErrDraining}
 	}
@@ -163,7 +166,7 @@ func (n *Node) publishBatch(ctx context.Context, keys []pointers.Key) map[pointe
 	if err := checkApp("publish", pointers.Key{App: keys[0].App}); err != nil {
 		return n.publisher.FailAll(keys, err)
 	}
-	if err := n.mayPublish(GUID{}); err != nil {
+	if err := n.checkNotDraining(GUID{}); err != nil {
 		return n.publisher.FailAll(keys, err)
 	}
 	n.keepProviding(keys)
@@ -178,9 +181,9 @@ func (n *Node) unpublishBatch(ctx context.Context, keys []pointers.Key) map[poin
 	return n.publisher.UnpublishBatch(ctx, keys)
 }
 
-// sent returns what n has sent for its published objects since it was made.
+// sent returns the total publish traffic that n has sent.
 func (n *Node) sent() Cost {
-	messages, bytes := n.world.Lays()
+	messages, bytes := n.overlay.Lays()
 	return Cost{messages, bytes}
 }
 
@@ -188,11 +191,11 @@ func (c Cost) since(before Cost) Cost {
 	return Cost{c.Messages - before.Messages, c.Bytes - before.Bytes}
 }
 
-// bulk is a call about many objects. It counts and reports the results.
+// bulk collects and reports the results of one bulk call.
 type bulk struct {
 	op       string
 	every    time.Duration
-	progress func(Progress) // nil: nobody wants to know
+	progress func(Progress) // nil without OnProgress
 	each     func(GUID, error)
 	began    time.Time
 
@@ -209,7 +212,7 @@ func newBulk(op string, opts []BulkOption) *bulk {
 	return b
 }
 
-// run does op for every object of gs.
+// run applies op to every object in gs, and returns an error that summarizes the failures.
 func (b *bulk) run(ctx context.Context, app AppID, gs iter.Seq[GUID], op foreach.Operation) error {
 	op.Pace, op.Errors, op.Done = foreach.NewPace(), publishErrors{}, b.add
 	stop := b.reportProgress()
@@ -224,7 +227,7 @@ func (b *bulk) run(ctx context.Context, app AppID, gs iter.Seq[GUID], op foreach
 	return b.err(err)
 }
 
-// reportProgress reports the progress until stop is called, and then once more.
+// reportProgress starts periodic progress reports. stop ends them and sends a final one.
 func (b *bulk) reportProgress() (stop func()) {
 	if b.progress == nil {
 		return func() {}
@@ -258,21 +261,24 @@ func (b *bulk) report() {
 	b.progress(now)
 }
 
-// add notes the result for an object.
+// add records the result of one object.
 func (b *bulk) add(key pointers.Key, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err == nil {
 		b.now.Done++
-	} else if b.now.Failed++; len(b.failed) < MaxFailures {
-		b.failed = append(b.failed, Failure{GUID: key.GUID, Reason: err.Error(), Err: err})
+	} else {
+		b.now.Failed++
+		if len(b.failed) < MaxFailures {
+			b.failed = append(b.failed, Failure{GUID: key.GUID, Reason: err.Error(), Err: err})
+		}
 	}
 	b.each(key.GUID, err)
 }
 
 func (b *bulk) more() int { return b.now.Failed - len(b.failed) }
 
-// err returns the error of the call. stopped is the reason if it has ended early.
+// err returns the error of the whole call. stopped is the reason for an early end, or nil.
 func (b *bulk) err(stopped error) error {
 	if stopped != nil {
 		return &OpError{Op: b.op, Err: stopped}
@@ -285,5 +291,5 @@ func (b *bulk) err(stopped error) error {
 	if errors.As(first, &op) {
 		first = op.Err
 	}
-	return &OpError{Op: b.op, Err: fmt.Errorf("%d of %d objects failed, the first with: %w", b.now.Failed, b.now.Done+b.now.Failed, first)}
+	return &OpError{Op: b.op, Err: fmt.Errorf("%d of %d objects failed, first error: %w", b.now.Failed, b.now.Done+b.now.Failed, first)}
 }

@@ -1,18 +1,19 @@
-// Package tapestry finds objects in a network of peers, without a server. It runs on libp2p.
+// Package tapestry is a decentralized object location and routing overlay for libp2p.
 //
-// Nodes that have a copy of an object publish it. Any node can then find the nearest copy, or send
-// a message to it, from the object's identifier alone. Each node has links to a few dozen others
-// and is responsible for a part of the identifiers. The overlay repairs itself when nodes fail.
+// A node that has a copy of an object publishes it. Given only the object's identifier, any other
+// node can then locate the nearest copy or route a message to it. There is no coordinator: each
+// node keeps links to a few dozen others and is responsible for part of the identifier space, and
+// the overlay repairs itself when nodes fail.
 //
 // # Quick start
 //
-// Attach a node to a libp2p host, join the overlay through any member, publish and locate:
+// Attach a node to a libp2p host, join the overlay through any member, then publish and locate:
 //
 //	host, err := libp2p.New(tapestry.HostOptions(tapestry.DefaultMaxLinks))
 //	node, err := tapestry.New(host, tapestry.WithNetwork("example"))
 //	defer node.Close()
 //
-//	err = node.Join(ctx, seed) // *host.InfoFromHost(other); without a seed: start a new overlay
+//	err = node.Join(ctx, seed) // seed is a member's peer.AddrInfo; omit it to start a new overlay
 //	err = node.WaitReady(ctx)
 //
 //	guid := tapestry.GUIDFromBytes([]byte("report.pdf"))
@@ -21,66 +22,71 @@
 //		fmt.Println(replica.ID, replica.RTT, err)
 //	}
 //
-// # What a node can do
+// # API overview
 //
-//	PublishObject, PublishObjects      say that this node serves an object, or many
-//	UnpublishObject, UnpublishObjects  say that it no longer does
-//	LocateObject                       find the servers of an object, nearest first
-//	RouteToObject                      send a message to the nearest server, and get its reply
-//	RouteToNode, Query                 send a message to a node, or to the node responsible for an ID
-//	OpenStream                         open a stream to the nearest server, for large data
-//	Multicast                          send a message to all nodes, or to all under a prefix
-//	RouteToAll                         send a message to all servers of an object
-//	Gather, Nodes, SetAttribute        ask all nodes, and say what this one is
-//	MergeValue, Register               change a small value from many nodes, or agree on one
-//	Handle                             receive messages and streams
-//	Routing                            use the node where libp2p expects a routing system
-//	PublishFor, Delegate               publish for providers that are not nodes
-//	Explain, Status, Published         see what the node does, and why
-//	Drain, Leave, Close                stop
+//   - Objects: [Node.PublishObject], [Node.UnpublishObject] and [Node.LocateObject]. In bulk:
+//     [Node.PublishObjects] and [Node.UnpublishObjects].
+//   - Request and reply: [Node.RouteToObject] reaches the nearest server of an object,
+//     [Node.RouteToNode] a given node, and [Node.Query] the node responsible for a key.
+//     [Node.Handle] registers the receiver.
+//   - Large transfers: [Node.OpenStream] opens a direct stream to a nearby server.
+//   - One to many: [Node.Multicast] reaches all nodes, and [Node.RouteToAll] all servers of an
+//     object. [Node.Gather] and [Node.Nodes] query all nodes and aggregate the replies.
+//   - Shared state: [Node.MergeValue] is eventually consistent (a CRDT); [Node.Register] is
+//     linearizable and supports leader election.
+//   - libp2p and IPFS: [Node.Routing] implements libp2p's routing interfaces. [Node.PublishFor] and
+//     [Node.Delegate] publish on behalf of providers that are not nodes.
+//   - Diagnostics: [Node.Status], [Node.Explain], [Node.Published], [WithTracerProvider], and
+//     events such as [EvtReady].
+//   - Shutdown: [Node.Drain], [Node.Leave] and [Node.Close].
 //
 // # Objects
 //
-// An object has a [GUID] and belongs to an application, its [AppID]. The same GUID under two AppIDs
-// is two objects. Publishing moves no data: it says that this node serves the object. The node
-// renews what it has published until it is withdrawn, or the node leaves or closes. With a
-// datastore ([WithDatastore]) it publishes everything again after a restart or a crash.
+// An object is identified by a [GUID] and an [AppID]; the same GUID under two AppIDs denotes two
+// objects. A node that publishes an object is one of its servers. Publishing transfers no data: it
+// stores pointers to the server on the paths to the object's roots, the few nodes responsible for
+// its GUID.
+//
+// A node keeps its pointers alive until it withdraws the object, leaves or closes. With
+// [WithDatastore], it also republishes its objects after a restart or crash.
 //
 // # Found, absent or unknown
 //
-// A search has three results. It finds servers. Or the error is [ErrNotFound]: the nodes
-// responsible for the object, its roots, agree that nobody serves it. Or the error is [ErrUnknown]:
-// the roots could not be asked, for example because much of the overlay has just failed. Only
-// ErrNotFound says that the object is absent. If its servers have stopped answering, the error is
-// also a [*SilentError].
+// A lookup has one of three results:
+//
+//   - It yields servers.
+//   - It fails with [ErrNotFound]: the roots agree that the object has no server. If the last
+//     server became unresponsive, the error is also a [*SilentError].
+//   - It fails with [ErrUnknown]: the roots could not be reached, for example just after a large
+//     part of the overlay failed. The object may or may not exist.
 //
 // # Messages
 //
-// RouteToObject and RouteToNode deliver a message at most once. If the node cannot tell whether a
-// message has arrived, the error is [ErrMaybeDelivered]. If a message does no harm twice, send it
-// again. Payloads and replies have at most [MaxPayload] bytes.
+// RouteToObject and RouteToNode deliver a message at most once. If the sender cannot tell whether
+// the message arrived, the error is [ErrMaybeDelivered]; it is safe to retry only if the message is
+// idempotent. Payloads and replies are limited to [MaxPayload] bytes.
 //
 // # Hosts behind NAT
 //
-// A host that others cannot dial takes part as a client ([WithMode]). The node notices that by
-// itself. All methods work, but a client does not forward messages, and others reach it through two
-// members.
+// A node whose host cannot be dialed detects this and participates as a client; see [Mode]. A
+// client can use the whole API, but forwards no traffic for others, and is reached through two
+// members that act as its routers.
 //
 // # Contexts and timeouts
 //
-// If a context has no deadline, a call has [DefaultTimeout]. WaitReady has none, and calls about
-// many objects have as much time as they need. When a context is canceled the call returns at once,
-// but what was under way may still happen.
+// If a context has no deadline, most calls time out after [DefaultTimeout]. The exceptions include
+// WaitReady, which has no timeout, and the bulk calls, which time out per object or batch. A
+// canceled call returns immediately, but requests already in flight may still take effect.
 //
 // # Shutdown
 //
-// When Close returns, no goroutine of the node is left and no handler runs. If New fails, it leaves
-// nothing running either. Call Leave before Close: it hands over what the node stored for others,
-// and its neighbors need not find out that it is gone.
+// Call Leave before Close. Leave hands over the data that the node stores for others, and spares
+// its neighbors from detecting a failure. When Close returns, all goroutines and handlers of the
+// node have finished. A failed [New] also leaves nothing running.
 //
 // # Compatibility
 //
-// Until version 1.0 names may change, with a note in CHANGELOG.md. Nodes speak the protocol
-// /tapestry/NETWORK/1.0.0. docs/protocol.md says how versions and features are negotiated. The JSON
-// of [Status] only gains fields.
+// Before version 1.0 the API may change; CHANGELOG.md lists each change. Nodes speak the libp2p
+// protocol /tapestry/NETWORK/1.0.0, and docs/protocol.md specifies how they negotiate versions and
+// features. The JSON encoding of [Status] only gains fields.
 package tapestry

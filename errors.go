@@ -14,58 +14,63 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The errors of a node's methods, besides those of contexts. They come wrapped in an *OpError. Test
-// for them with errors.Is.
+// Errors returned by a node's methods, in addition to context errors. They are wrapped in an
+// [*OpError]; test for them with [errors.Is].
 var (
-	// ErrNotFound: the object's roots agree that nobody serves it. If its servers have stopped
-	// answering, the error is also a *SilentError.
+	// ErrNotFound means that the object's roots agree that it has no server. If the last server became
+	// unresponsive, the error is also a [*SilentError].
 	ErrNotFound = errors.New("no such object")
-	// ErrUnknown: the object's roots could not be asked, so it may exist or not.
+	// ErrUnknown means that too few of the responsible nodes replied to give a definite result. After
+	// a lookup, the object may or may not exist; after an update, the update may or may not take
+	// effect.
 	ErrUnknown = errors.New("the object's roots could not be asked")
-	// ErrNotJoined: this node is not an active member of an overlay.
+	// ErrNotJoined means that this node is not an active member of an overlay.
 	ErrNotJoined = errors.New("not a member of an overlay")
-	// ErrNoRoute: there is no node to deliver the message to, or not the one that was named.
+	// ErrNoRoute means that a message could not be routed, or that its destination node does not
+	// exist.
 	ErrNoRoute = errors.New("no route")
-	// ErrClosed: this node has been closed.
+	// ErrClosed means that this node has been closed.
 	ErrClosed = errors.New("node closed")
-	// ErrPayloadTooLarge: the payload is larger than MaxPayload; use OpenStream.
+	// ErrPayloadTooLarge means that a payload exceeds its limit, usually [MaxPayload]. Use
+	// [Node.OpenStream] for larger data.
 	ErrPayloadTooLarge = errors.New("payload too large")
-	// ErrBusy: this node or another one has too much to do. Try again later. If it is known when, the
-	// error is also a *BusyError.
+	// ErrBusy means that this node or a peer is overloaded, and the call can be retried later. If a
+	// retry delay is known, the error is also a [*BusyError].
 	ErrBusy = errors.New("busy")
-	// ErrNoHandler: the message has reached a node that has no handler for its AppID.
+	// ErrNoHandler means that the destination node has no handler for the message's [AppID].
 	ErrNoHandler = errors.New("no handler for the application")
-	// ErrMaybeDelivered: no reply came, so the message may have been delivered or not. If it does no
-	// harm twice, send it again.
+	// ErrMaybeDelivered means that no reply arrived, so the message may or may not have been
+	// delivered. It is safe to retry only if the message is idempotent.
 	ErrMaybeDelivered = errors.New("maybe delivered: no reply came")
-	// ErrNoSeeds: the sources of WithSeeds name no node to join through.
+	// ErrNoSeeds means that the sources given to [WithSeeds] returned no node to join through.
 	ErrNoSeeds = bootstrap.ErrNoSeeds
-	// ErrOption: an option has an impossible value.
+	// ErrOption means that an option or argument is invalid.
 	ErrOption = errors.New("invalid option")
-	// ErrDraining: this node publishes nothing after Drain, until it is started again.
+	// ErrDraining means that [Node.Drain] has been called. The node cannot publish until it is
+	// restarted.
 	ErrDraining = errors.New("the node drains: it publishes nothing until it is started again")
-	// ErrLimit: the nodes that would store the object have reached a limit. If they have said which,
-	// the error is also a *LimitError.
+	// ErrLimit means that the nodes that would store the object have reached a limit. If they reported
+	// details, the error is also a [*LimitError].
 	ErrLimit = errors.New("limit reached")
-	// ErrInvalid: a record is not valid, or the nodes that would store it do not accept it.
+	// ErrInvalid means that a record is invalid, or was rejected by the nodes that would store it.
 	ErrInvalid = errors.New("record not accepted")
-	// ErrDatastore: the datastore (WithDatastore) could not be read or written. The call has done
-	// nothing.
+	// ErrDatastore means that the datastore (see [WithDatastore]) could not be read or written. The
+	// call had no effect.
 	ErrDatastore = records.ErrDatastore
 )
 
-// HandlerError is the text of the error that a message's handler has returned at the other node.
+// A HandlerError is the text of an error returned by the remote [Handler] of a message.
 type HandlerError string
 
-// Error returns the text, marked as the handler's.
+// Error returns the text, prefixed with "handler: ".
 func (e HandlerError) Error() string { return "handler: " + string(e) }
 
-// BusyError is an ErrBusy that says when to try again. errors.Is(err, ErrBusy) is true.
+// A BusyError is an [ErrBusy] with a retry delay.
 type BusyError struct {
-	RetryAfter time.Duration // partly random, so that not all callers come back at once
+	RetryAfter time.Duration // includes jitter, so that callers do not all retry together
 }
 
-// Error says when to try again.
+// Error returns a message that includes the retry delay.
 func (e *BusyError) Error() string {
 	return fmt.Sprintf("%v, try again in %v", ErrBusy, e.RetryAfter.Round(time.Millisecond))
 }
@@ -73,21 +78,21 @@ func (e *BusyError) Error() string {
 // Unwrap returns ErrBusy.
 func (e *BusyError) Unwrap() error { return ErrBusy }
 
-// SilentError says that an object's last server has stopped answering without withdrawing the
-// object. If the server comes back, so does the object. errors.Is(err, ErrNotFound) is true. If the
-// server has only just stopped, errors.Is(err, ErrUnknown) is true instead.
+// A SilentError reports that an object's last server became unresponsive without withdrawing the
+// object. The object reappears if the server recovers. The error wraps [ErrNotFound], or
+// [ErrUnknown] if the failure is too recent for all roots to have noticed.
 type SilentError struct {
-	Server ID        // the last one
-	Since  time.Time // when it was last heard of
-	Unsure bool      // there may be other servers: not all roots can tell yet
+	Server ID        // the last known server
+	Since  time.Time // when the server was last seen
+	Unsure bool      // other servers may exist, because not all roots have a definite result yet
 }
 
-// Error names the server, and says since when it is silent.
+// Error returns a message with the server's ID and the time it was last seen.
 func (e *SilentError) Error() string {
 	return fmt.Sprintf("its last server, %s, has not answered since %s", e.Server, e.Since.Format("2006-01-02 15:04:05 MST"))
 }
 
-// Unwrap returns ErrNotFound, or ErrUnknown if Unsure.
+// Unwrap returns ErrUnknown if Unsure is set, and ErrNotFound otherwise.
 func (e *SilentError) Unwrap() error {
 	if e.Unsure {
 		return ErrUnknown
@@ -95,20 +100,20 @@ func (e *SilentError) Unwrap() error {
 	return ErrNotFound
 }
 
-// LimitError is an ErrLimit that names the limits. errors.Is(err, ErrLimit) is true.
+// A LimitError is an [ErrLimit] that lists the limits that were reached.
 type LimitError struct {
 	Refusals   []LimitRefusal
-	RetryAfter time.Duration // when the first of them may have room; 0 if none has said
+	RetryAfter time.Duration // shortest retry delay reported, or 0 if there is none
 }
 
-// LimitRefusal is a node that refused to store the object: one of its roots, or this node itself.
+// A LimitRefusal describes a node that refused to store an object: one of its roots, or this node.
 type LimitRefusal struct {
 	By         ID
-	Limit      string        // in words; "not said which" if the node has another version
-	RetryAfter time.Duration // 0 if it has not said
+	Limit      string        // description of the limit; a placeholder if the node's release does not report it
+	RetryAfter time.Duration // 0 if the node reported none
 }
 
-// Error names the nodes, their limits, and when to try again.
+// Error returns a message with the nodes, their limits and the retry delay.
 func (e *LimitError) Error() string {
 	var b strings.Builder
 	b.WriteString(ErrLimit.Error())
@@ -138,11 +143,11 @@ func limitError(o *env.Outcome) error {
 	return e
 }
 
-// OpError says which operation has failed, and for which object or node.
+// An OpError records the operation that failed, and the object or node that it concerned.
 type OpError struct {
 	Op  string // "join", "publish", "locate", …
 	ID  ID     // the object or node; zero if there is none
-	Err error  // one of the errors above, a context's error, or the cause
+	Err error  // an Err value of this package, a context error, or another cause
 }
 
 // Error returns the operation, the ID if there is one, and the cause.
@@ -151,7 +156,7 @@ func (e *OpError) Error() string {
 	if !e.ID.IsZero() {
 		op += " " + e.ID.String()
 	}
-	// Several errors that were joined stand on lines of their own, which logs take for other entries.
+	// errors.Join separates errors with newlines, which would split a log entry.
 	return fmt.Sprintf("tapestry: %s: %s", op, strings.ReplaceAll(e.Err.Error(), "\n", "; "))
 }
 
@@ -161,7 +166,7 @@ func (e *OpError) Unwrap() error { return e.Err }
 // datastoreError marks err as an ErrDatastore.
 func datastoreError(err error) error { return fmt.Errorf("%w: %w", ErrDatastore, err) }
 
-// checkApp returns an error if the application's name is empty, too long or not text.
+// checkApp returns an error if the AppID is empty, too long or not valid UTF-8.
 func checkApp(op string, key pointers.Key) error {
 	if key.App != "" && key.Valid() {
 		return nil
@@ -170,7 +175,7 @@ func checkApp(op string, key pointers.Key) error {
 		ErrOption, len(key.App), wire.MaxApp)}
 }
 
-// statusErrors has the error for each status of a request to the core.
+// statusErrors maps the status of a failed core request to its error.
 var statusErrors = map[env.Status]error{
 	env.Absent:         ErrNotFound,
 	env.Unknown:        ErrUnknown,
@@ -184,7 +189,7 @@ var statusErrors = map[env.Status]error{
 	env.Invalid:        ErrInvalid,
 }
 
-// outcomeError returns the error for an outcome, nil if it is env.OK.
+// outcomeError returns the error for an outcome, or nil if its status is env.OK.
 func outcomeError(o *env.Outcome) error {
 	if o.Status == env.OK {
 		return nil

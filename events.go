@@ -12,54 +12,57 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 )
 
-// A node emits these events on its host's event bus. Subscribe with pointers to them:
+// A node emits the following events on its host's event bus. Subscribe with pointers to the types:
 //
 //	sub, err := host.EventBus().Subscribe([]any{new(tapestry.EvtReady), new(tapestry.EvtNeighborDead)})
 //
-// They are about nodes that this one has a link to. There is no event when a nearer neighbor
-// replaces another one in the tables: Status lists the neighbors.
+// A neighbor is a node that this node has a link to. No event is emitted when a nearer neighbor
+// replaces another in the routing tables; [Node.Status] lists the current neighbors.
 //
-// A subscriber must read its events. While one does not, the events for all subscribers wait. If
-// there are too many they are lost, and counted in Status.EventsLost. The node itself never waits.
+// Subscribers must keep reading. A stalled subscriber delays events for all subscribers, but never
+// blocks the node: when the queue is full, events are dropped and counted in Status.EventsLost.
 type (
-	// EvtReady: this node is an active member. Later subscribers get the event at once.
+	// EvtReady is emitted when this node becomes an active member. Later subscribers receive it
+	// immediately.
 	EvtReady struct {
 		Network string
 		ID      ID
 	}
-	// EvtNeighborJoined: the neighbor has answered this node's probe and is in its tables now.
+	// EvtNeighborJoined is emitted when a node has responded to a probe and entered the routing
+	// tables.
 	EvtNeighborJoined struct{ NeighborEvent }
-	// EvtNeighborSuspected: the neighbor has not answered in time. Messages avoid it until it answers
-	// or is found dead.
+	// EvtNeighborSuspected is emitted when a neighbor fails to respond in time. Messages are routed
+	// around the neighbor until it responds or is declared dead.
 	EvtNeighborSuspected struct{ NeighborEvent }
-	// EvtNeighborAlive: the neighbor was suspected, and has answered.
+	// EvtNeighborAlive is emitted when a suspected neighbor responds again.
 	EvtNeighborAlive struct{ NeighborEvent }
-	// EvtNeighborDead: the neighbor was suspected, and has answered no further probe.
+	// EvtNeighborDead is emitted when a suspected neighbor has failed all further probes.
 	EvtNeighborDead struct{ NeighborEvent }
-	// EvtNeighborLeft: the neighbor has left the overlay (Node.Leave).
+	// EvtNeighborLeft is emitted when a neighbor leaves the overlay gracefully with [Node.Leave].
 	EvtNeighborLeft struct{ NeighborEvent }
-	// EvtNeighborUnlinked: the neighbor or this node has closed the link to make room for others.
+	// EvtNeighborUnlinked is emitted when either side closes a link to free capacity for other links.
 	EvtNeighborUnlinked struct{ NeighborEvent }
-	// EvtNeighborCutOff: the neighbor does not answer this node, but others say that it is alive.
+	// EvtNeighborCutOff is emitted when a neighbor is unreachable from this node, but other nodes
+	// report it alive.
 	EvtNeighborCutOff struct{ NeighborEvent }
-	// EvtNeighborChanged: the neighbor has sent a newer record. Its Generation grows with each start,
-	// its Version with each change in between.
+	// EvtNeighborChanged is emitted when a neighbor sends a newer node record. Generation increases
+	// with each restart of the neighbor, and Version with each change between restarts.
 	EvtNeighborChanged struct {
 		NeighborEvent
 		Generation, Version uint64
 		Addrs               []multiaddr.Multiaddr
 		Zone                string
 	}
-	// EvtNeighborAttributes: the neighbor says something else about itself (Node.SetAttribute).
-	// Attributes has all that was set and not taken back.
+	// EvtNeighborAttributes is emitted when a neighbor's attributes change; see [Node.SetAttribute].
+	// Attributes holds all attributes that are currently set.
 	EvtNeighborAttributes struct {
 		NeighborEvent
 		Attributes map[string]string
 	}
 )
 
-// NeighborEvent says which neighbor an event is about. Network names the overlay, because a host
-// may have nodes in several.
+// NeighborEvent identifies the neighbor that an event concerns. It includes the network because a
+// host may run nodes in several overlays.
 type NeighborEvent struct {
 	Network string
 	ID      ID
@@ -67,28 +70,28 @@ type NeighborEvent struct {
 }
 
 const (
-	// busQueue is how many events may wait for the bus.
-	busQueue = 256
-	// busPatience is how long Close waits until subscribers have read the last events.
-	busPatience = 500 * time.Millisecond
+	// eventQueueSize is the number of events buffered for the event bus.
+	eventQueueSize = 256
+	// eventFlushTimeout is how long Close waits for subscribers to read the remaining events.
+	eventFlushTimeout = 500 * time.Millisecond
 )
 
 // eventEmitters emit a node's events on the host's bus.
 type eventEmitters struct {
-	byState map[env.NeighborState]event.Emitter
-	ready   event.Emitter
-	says    event.Emitter
-	done    chan struct{} // closed when the last event has been emitted
+	byState    map[env.NeighborState]event.Emitter
+	ready      event.Emitter
+	attributes event.Emitter
+	done       chan struct{} // closed after the last event has been emitted
 }
 
-// newEventEmitters opens the emitters.
+// newEventEmitters opens an emitter for each event type.
 func newEventEmitters(bus event.Bus) (*eventEmitters, error) {
 	b := &eventEmitters{byState: map[env.NeighborState]event.Emitter{}, done: make(chan struct{})}
 	var err error
 	if b.ready, err = bus.Emitter(new(EvtReady), eventbus.Stateful); err != nil {
 		return nil, err
 	}
-	if b.says, err = bus.Emitter(new(EvtNeighborAttributes)); err != nil {
+	if b.attributes, err = bus.Emitter(new(EvtNeighborAttributes)); err != nil {
 		return nil, errors.Join(err, b.ready.Close())
 	}
 	for state, typ := range map[env.NeighborState]any{
@@ -107,30 +110,31 @@ func newEventEmitters(bus event.Bus) (*eventEmitters, error) {
 }
 
 func (b *eventEmitters) close() error {
-	err := errors.Join(b.ready.Close(), b.says.Close())
+	err := errors.Join(b.ready.Close(), b.attributes.Close())
 	for _, e := range b.byState {
 		err = errors.Join(err, e.Close())
 	}
 	return err
 }
 
-// emitEvents emits events until the node closes. It has a goroutine of its own, because a
-// subscriber that does not read blocks it.
+// emitEvents forwards the core's events to the bus until the node closes. It uses its own
+// goroutine, because a stalled subscriber blocks Emit.
 func (n *Node) emitEvents() {
-	events, _ := n.world.Subscribe(busQueue, isPublic)
+	events, _ := n.overlay.Subscribe(eventQueueSize, isPublic)
 	go func() {
 		defer close(n.emitters.done)
 		for ev := range events {
 			switch ev := ev.(type) {
 			case *env.Ready:
-				_ = n.emitters.ready.Emit(EvtReady{n.settings.network, n.id}) // fails only when closed
+				// Emit fails only on a closed emitter.
+				_ = n.emitters.ready.Emit(EvtReady{n.settings.network, n.id})
 			case *env.Described:
-				_ = n.emitters.says.Emit(EvtNeighborAttributes{n.neighborEvent(ev.Peer), mapOf(ev.Pairs)}) // likewise
+				_ = n.emitters.attributes.Emit(EvtNeighborAttributes{n.neighborEvent(ev.Peer), mapOf(ev.Pairs)})
 			case *env.NeighborChanged:
-				_ = n.emitters.byState[ev.State].Emit(n.eventOf(ev)) // likewise
+				_ = n.emitters.byState[ev.State].Emit(n.eventOf(ev))
 			}
 		}
-		_ = n.emitters.close() // fails only the second time
+		_ = n.emitters.close() // Only a second close can fail.
 	}()
 }
 
@@ -144,11 +148,11 @@ func isPublic(ev env.Event) bool {
 }
 
 func (n *Node) neighborEvent(id ID) NeighborEvent {
-	p, _ := n.world.Who(id)
+	p, _ := n.overlay.Who(id)
 	return NeighborEvent{Network: n.settings.network, ID: id, Peer: p}
 }
 
-// mapOf makes a map of names and values by turns.
+// mapOf converts a list of alternating names and values to a map.
 func mapOf(pairs []string) map[string]string {
 	all := make(map[string]string)
 	for pair := range slices.Chunk(pairs, 2) {
@@ -176,22 +180,22 @@ func (n *Node) eventOf(ev *env.NeighborChanged) any {
 		return EvtNeighborCutOff{about}
 	}
 	changed := EvtNeighborChanged{NeighborEvent: about}
-	_, record := n.world.Who(ev.Peer)
+	_, record := n.overlay.Who(ev.Peer)
 	if record != nil {
 		changed.Generation, changed.Version, changed.Zone = record.Generation, record.Version, record.Zone
-		changed.Addrs, _ = addrsOf(record) // those that can be read
+		changed.Addrs, _ = addrsOf(record) // Keep the addresses before the first invalid one.
 	}
 	return changed
 }
 
-// wait waits until the last event has been emitted, at most for busPatience: a subscriber that does
-// not read must not keep the node from closing. The goroutine ends with the subscription in that
-// case.
+// wait waits up to eventFlushTimeout for the last event to be emitted, so that a stalled subscriber
+// cannot block Close. After a timeout, the goroutine of emitEvents exits when that subscription
+// closes.
 func (b *eventEmitters) wait() {
-	patience := time.NewTimer(busPatience)
-	defer patience.Stop()
+	timer := time.NewTimer(eventFlushTimeout)
+	defer timer.Stop()
 	select {
 	case <-b.done:
-	case <-patience.C:
+	case <-timer.C:
 	}
 }

@@ -15,37 +15,37 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Explanation says hop by hop how a search for an object went. There is one path for each root of
-// the object.
+// An Explanation is a hop-by-hop trace of a lookup, with one path for each root of the object.
 type Explanation struct {
 	GUID     GUID
 	App      AppID
-	Answer   string // found, absent or unknown
+	Answer   string // "found", "absent" or "unknown"
 	Replicas []Replica
-	Silent   *SilentError // the last server, if the object is absent because that has stopped answering; else nil
-	Paths    []Path       // how each root was asked
-	// Laid has the paths to the roots on which this node has just published the object again. It is
-	// empty if this node does not serve the object.
+	Silent   *SilentError // set if the object is absent because its last server is unresponsive
+	Paths    []Path       // the lookup's path toward each root
+	// Laid holds the paths along which this node has just republished the object. It is empty if this
+	// node does not serve the object.
 	Laid []Path
 }
 
-// Path is the path of one request.
+// A Path is the route that one request took.
 type Path struct{ Hops []Hop }
 
-// Hop is one node on a path.
+// A Hop is one node on a [Path].
 type Hop struct {
 	Node     ID
-	Rule     string        // why the request went on so: slot, backup, closer; where it ended: root, pointer
-	Level    int           // of the neighbor map, where the next hop was found
-	Digit    int           // at that level
-	Pointers int           // pointers to the object that the node has
-	RTT      time.Duration // of the link to the next hop
-	Held     time.Duration // how long the node had the request
+	Rule     string        // how the next hop was chosen (slot, backup, closer), or why the request ended (root, pointer)
+	Level    int           // neighbor map level of the next hop
+	Digit    int           // neighbor map digit of the next hop
+	Pointers int           // number of pointers to the object stored at the node
+	RTT      time.Duration // round-trip time of the link to the next hop
+	Held     time.Duration // time that the request spent at the node
 }
 
-// Explain searches for g as LocateObject does, and says for each hop why it was chosen, what it had
-// and how long it took. If the object is absent, or its roots could not be asked, that is an answer
-// here and not an error.
+// Explain looks up g like [Node.LocateObject], and reports each hop: why it was chosen, how many
+// pointers it had, and how long it took. An absent object or unreachable roots are reported in
+// Explanation.Answer, not as an error. If this node serves the object, Explain also republishes it
+// to trace the publish paths.
 func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, error) {
 	key := pointers.Key{GUID: g, App: string(app)}
 	if err := checkApp("explain", key); err != nil {
@@ -72,12 +72,13 @@ func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, err
 		x.Replicas = append(x.Replicas, at)
 	}
 	x.Paths = pathsOf(out.Ways)
-	x.Laid, err = n.publishAgain(ctx, key)
+	x.Laid, err = n.tracePublish(ctx, key)
 	return x, err
 }
 
-// publishAgain publishes an object again and returns the paths, if this node serves it.
-func (n *Node) publishAgain(ctx context.Context, key pointers.Key) ([]Path, error) {
+// tracePublish republishes an object and returns the paths taken. It does nothing if this node does
+// not serve the object.
+func (n *Node) tracePublish(ctx context.Context, key pointers.Key) ([]Path, error) {
 	if !n.publisher.Serves(key) {
 		return nil, nil
 	}
@@ -109,7 +110,7 @@ func pathOf(notes []*wire.HopNote) Path {
 
 func micros(us uint64) time.Duration { return time.Duration(us) * time.Microsecond }
 
-// String returns the explanation as text, with a table for each path.
+// String formats the explanation as text, with one table per path.
 func (x Explanation) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s is %s\n", x.GUID, x.Answer)
@@ -136,10 +137,10 @@ func describePaths(b *strings.Builder, what string, paths []Path) {
 	}
 }
 
-// roughly returns a duration with two digits.
+// roughly rounds d to two significant digits, with a resolution of at most a microsecond.
 func roughly(d time.Duration) time.Duration {
 	for unit := time.Microsecond; ; unit *= 10 {
-		if d/100 < unit { // others have told d, and it may be as large as it gets
+		if d/100 < unit { // Divide instead of multiplying: d comes from a peer and could overflow.
 			return d.Round(unit)
 		}
 	}

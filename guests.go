@@ -18,12 +18,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// guestApp is the application by which a node says for whom it publishes an object.
+// guestApp is the reserved application for asking a node which guests provide an object.
 const guestApp AppID = "/tapestry/guest"
 
-// WithGuests has the node publish content for others too, who are no nodes and sign what they have
-// (PublishFor): so many objects at most, of one guest a quarter of them. It needs WithDatastore.
-// The default is none.
+// WithGuests lets the node publish content on behalf of guests: delegated providers, such as Kubo
+// instances, that are not nodes themselves and submit signed records through [Node.PublishFor]. The
+// node accepts up to the given number of objects, at most a quarter of them from one guest. The
+// default is 0. It requires [WithDatastore].
 func WithGuests(objects int) Option {
 	return func(s *settings) error {
 		if objects < 0 {
@@ -34,21 +35,23 @@ func WithGuests(objects int) Option {
 	}
 }
 
-// SignedProvider is what a provider has signed of itself: the payload of a historic PUT
-// /routing/v1/providers (IPIP-526), which names its content, its addresses and for how long that is
-// so, byte for byte.
+// A SignedProvider is a record signed by a provider. Payload holds the exact bytes of the payload
+// of a PUT /routing/v1/providers request (IPIP-526): the provider's content, addresses and validity
+// period.
 type SignedProvider struct {
 	Payload   []byte
 	Signature []byte
 }
 
-// ErrWord: a provider has not signed what is said of it, or it has run out.
-var ErrWord = guests.ErrWord
+// ErrWord means that a provider's record is malformed, is not signed by that provider, or has
+// expired.
+var ErrWord = guests.ErrInvalidRecord
 
-// hasGuests reports whether the node may publish for others.
+// hasGuests reports whether the node may publish on behalf of other providers.
 func (s *settings) hasGuests() bool { return s.guests > 0 || s.delegations }
 
-// openGuests reads the words of guests that the node had before it was started.
+// openGuests creates the guest service and loads its persisted records. It returns nil if the node
+// publishes only for itself.
 func (n *Node) openGuests(ctx context.Context) (*guests.Service, error) {
 	if !n.settings.hasGuests() {
 		return nil, nil
@@ -80,20 +83,22 @@ func (guestsNode) ForEach(ctx context.Context, name string, gs []GUID, op foreac
 	return newBulk(name, nil).run(ctx, ProvidersApp, slices.Values(gs), op)
 }
 
-// PublishFor publishes content for a guest, who has signed that it has it, and goes on until that
-// has run out. Who looks for the content is told of the guest and its addresses, and
-// Routing.FindPeer finds it. ErrWord says that the guest has not signed that,
-// routing.ErrNotSupported that this node has no guests (WithGuests).
+// PublishFor publishes the content listed in a guest's signed record, and keeps it published until
+// the record expires at the returned time. Lookups for the content return the guest and its
+// addresses, and [Routing.FindPeer] finds the guest.
+//
+// The error is [ErrWord] if the record is invalid, and routing.ErrNotSupported if the node was
+// created without [WithGuests].
 func (n *Node) PublishFor(ctx context.Context, p SignedProvider) (until time.Time, err error) {
 	if n.settings.guests == 0 {
 		return until, &OpError{Op: "publish for", Err: routing.ErrNotSupported}
 	}
-	if err := n.mayPublish(GUID{}); err != nil {
+	if err := n.checkNotDraining(GUID{}); err != nil {
 		return until, err
 	}
 	w, err := guests.Open(&wire.GuestWord{Payload: p.Payload, Signature: p.Signature}, time.Now())
 	if err == nil && !w.Delegate.IsZero() {
-		err = fmt.Errorf("%w: it names no content", ErrWord)
+		err = fmt.Errorf("%w: it lists no content", ErrWord)
 	}
 	if err == nil {
 		err = n.guests.Add(ctx, w)
@@ -124,22 +129,24 @@ func (n *Node) handleDelegationQuery(_ context.Context, in p2p.Inbound) ([]byte,
 	return n.guests.DelegationReply(peer.ID(in.Payload)), nil
 }
 
-// guestOf reads what a node has said of a peer, which must have signed it.
-func guestOf(p peer.ID, reply []byte) (peer.AddrInfo, error) {
+// parseGuestReply returns the addresses of the guest p from a node's reply, after verifying p's
+// signature.
+func parseGuestReply(p peer.ID, reply []byte) (peer.AddrInfo, error) {
 	m, err := wire.Unpack(reply, new(wire.GuestReply))
 	if err != nil || len(m.Words) == 0 {
-		return peer.AddrInfo{}, fmt.Errorf("%w: no word of %s", ErrInvalid, p)
+		return peer.AddrInfo{}, fmt.Errorf("%w: no signed record for %s", ErrInvalid, p)
 	}
 	w, err := guests.Open(m.Words[0], time.Now())
 	if err == nil && w.Peer.ID != p {
-		err = fmt.Errorf("%w: it is not of %s", ErrInvalid, p)
+		err = fmt.Errorf("%w: the record is not for %s", ErrInvalid, p)
 	}
 	return w.Peer, err
 }
 
-// behind tells who has an object that a node has published: for others too, if its record says so.
-// Each has signed that.
-func (n *Node) behind(ctx context.Context, r env.Replica, g GUID, app AppID) ([]Replica, error) {
+// providersAt returns the providers of an object that the server r has published. That is r itself,
+// unless r publishes for guests. In that case providersAt queries r, and verifies the guests'
+// records.
+func (n *Node) providersAt(ctx context.Context, r env.Replica, g GUID, app AppID) ([]Replica, error) {
 	at, err := replicaOf(r)
 	switch {
 	case err != nil:
@@ -147,7 +154,7 @@ func (n *Node) behind(ctx context.Context, r env.Replica, g GUID, app AppID) ([]
 	case app != ProvidersApp || !r.Guests:
 		return []Replica{at}, nil
 	}
-	m, err := n.askWho(ctx, r, g)
+	m, err := n.queryProviders(ctx, r, g)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +162,7 @@ func (n *Node) behind(ctx context.Context, r env.Replica, g GUID, app AppID) ([]
 	if m.Self {
 		all = append(all, at)
 	}
-	for _, w := range guests.Named(m.Words, r.Server, g, time.Now()) {
+	for _, w := range guests.Authorized(m.Words, r.Server, g, time.Now()) {
 		guest := at
 		guest.Peer, guest.Zone, guest.Measured = w.Peer, "", false
 		if w.Until.Before(guest.Expires) {
@@ -166,8 +173,8 @@ func (n *Node) behind(ctx context.Context, r env.Replica, g GUID, app AppID) ([]
 	return all, nil
 }
 
-// askWho asks a node that has guests who has an object.
-func (n *Node) askWho(ctx context.Context, r env.Replica, g GUID) (*wire.GuestReply, error) {
+// queryProviders asks r, a server that publishes for guests, for the providers of an object.
+func (n *Node) queryProviders(ctx context.Context, r env.Replica, g GUID) (*wire.GuestReply, error) {
 	if r.Server == n.id && n.guests != nil {
 		return n.guests.Providers(ctx, g), nil
 	}
@@ -184,8 +191,8 @@ func (n *Node) askWho(ctx context.Context, r env.Replica, g GUID) (*wire.GuestRe
 	return m, nil
 }
 
-// WithDelegations lets the node publish for providers that are no nodes (Node.Delegate), such as a
-// Kubo on the same machine. It needs WithDatastore.
+// WithDelegations enables [Node.Delegate], which publishes on behalf of a provider that is not a
+// node, such as a Kubo instance on the same host. It requires [WithDatastore].
 func WithDelegations() Option {
 	return func(s *settings) error {
 		s.delegations = true
@@ -193,9 +200,9 @@ func WithDelegations() Option {
 	}
 }
 
-// Delegation lets this node publish for a provider that is no node. Seekers are sent to the
-// provider, at the addresses that it has signed. Its methods may be called at the same time. It
-// ends with the node.
+// A Delegation publishes content on behalf of a provider that is not a node. Lookups return the
+// provider, with the addresses that it has signed. A Delegation is safe for concurrent use, and
+// does not survive a restart of the node.
 type Delegation struct {
 	node  *Node
 	key   crypto.PubKey
@@ -203,8 +210,9 @@ type Delegation struct {
 	state *guests.Delegation
 }
 
-// Delegate begins to publish for the provider with this key. Nobody is told of the provider before
-// Renew. The error is routing.ErrNotSupported without WithDelegations.
+// Delegate returns the Delegation for the provider with the given key, and creates it if necessary.
+// Lookups do not return the provider until [Delegation.Renew] is called. The error is
+// routing.ErrNotSupported if the node was created without [WithDelegations].
 func (n *Node) Delegate(key crypto.PubKey) (*Delegation, error) {
 	if !n.settings.delegations {
 		return nil, &OpError{Op: "delegate", Err: routing.ErrNotSupported}
@@ -217,17 +225,19 @@ func (n *Node) Delegate(key crypto.PubKey) (*Delegation, error) {
 	return d.(*Delegation), nil
 }
 
-// Payload returns what the provider has to sign, with the key of its peer ID and in the way of
-// `ipfs key sign`. It names the provider's addresses until life is over.
+// Payload returns the bytes that the provider must sign to authorize this node and to advertise
+// addrs for the duration life. The provider signs them with the key of its peer ID, in the manner
+// of `ipfs key sign`.
 func (d *Delegation) Payload(addrs []multiaddr.Multiaddr, life time.Duration) ([]byte, error) {
 	return guests.DelegationPayload(d.key, peer.AddrInfo{ID: d.peer, Addrs: addrs}, d.node.id, time.Now(), life)
 }
 
-// Renew has the provider be named, by a payload that it has signed.
+// Renew installs a signed [Delegation.Payload]. Lookups return the provider until the payload
+// expires.
 func (d *Delegation) Renew(p SignedProvider) error {
 	w, err := guests.Open(&wire.GuestWord{Payload: p.Payload, Signature: p.Signature}, time.Now())
 	if err == nil && (w.Peer.ID != d.peer || w.Delegate != d.node.id) {
-		err = fmt.Errorf("%w: it is not of %s for this node", ErrWord, d.peer)
+		err = fmt.Errorf("%w: it is not a delegation from %s to this node", ErrWord, d.peer)
 	}
 	if err != nil {
 		return &OpError{Op: "delegate", Err: err}
@@ -236,18 +246,19 @@ func (d *Delegation) Renew(p SignedProvider) error {
 	return nil
 }
 
-// Hide stops naming the provider until Renew. Its objects stay published, because it may be back
-// soon.
+// Hide omits the provider from lookups until the next Renew. Its objects stay published, so that a
+// short outage needs no republishing.
 func (d *Delegation) Hide() { d.state.SetRecord(nil) }
 
-// Publish publishes all that the provider has, in the order given, and takes back what is no longer
-// in the list. An empty list takes back everything.
+// Publish sets the provider's complete list of objects. It publishes new objects in the given
+// order, and withdraws objects that are no longer listed. An empty list withdraws everything.
 func (d *Delegation) Publish(ctx context.Context, has []GUID) error {
-	if err := d.node.mayPublish(GUID{}); err != nil {
+	if err := d.node.checkNotDraining(GUID{}); err != nil {
 		return err
 	}
 	return d.state.Publish(ctx, has)
 }
 
-// Missing is how many of the provider's objects are not published, and how many it has.
+// Missing returns the number of the provider's objects that are not published, and its total number
+// of objects.
 func (d *Delegation) Missing() (missing, of int) { return d.state.Missing() }

@@ -14,22 +14,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// ID identifies a node or an object. It has 160 bits and is written as 40 hex digits.
+// An ID identifies a node or an object. It has 160 bits and is written as 40 hex digits.
 type ID = idspace.ID
 
-// GUID identifies an object.
+// A GUID identifies an object.
 type GUID = ID
 
-// AppID names an application. Applications on one overlay never see each other's objects and
-// messages. It has 1 to 128 bytes of text.
+// An AppID names an application, in 1 to 128 bytes of UTF-8. Applications that share an overlay do
+// not see each other's objects or messages.
 type AppID string
 
 // ParseID parses the 40 hex digits of an ID.
 func ParseID(s string) (ID, error) { return idspace.Parse(s) }
 
-// ParseGUID parses the name of an object: a GUID of 40 hex digits, the CID of its content, or the
-// multihash of its content in hex or base58. It also accepts the forms that people copy: in quotes
-// or spaces, as 0x…, /ipfs/CID, ipfs://CID or the URL of a gateway.
+// ParseGUID parses an object identifier: a GUID of 40 hex digits, a CID, or a multihash in hex or
+// base58. It also accepts common pasted forms: surrounding quotes or spaces, a 0x prefix,
+// /ipfs/CID, ipfs://CID and gateway URLs.
 func ParseGUID(s string) (GUID, error) {
 	g, err := parseGUID(s)
 	if err == nil {
@@ -62,9 +62,9 @@ func parseGUID(s string) (GUID, error) {
 	return GUID{}, fmt.Errorf("%q is neither a GUID of 40 hex digits nor a CID nor a multihash", s)
 }
 
-// isBareHash reports whether s is as long as an MD5 or SHA-2 hash in hex. No multihash is, because
-// it begins with its kind. Without this check a few bare hashes would be read as multihashes by
-// chance.
+// isBareHash reports whether s looks like a hex MD5 or SHA-2 digest. The multihashes of these have
+// other lengths, because they start with a type prefix. Without this check, a few bare digests
+// would parse as multihashes by chance.
 func isBareHash(s string) bool {
 	switch len(s) {
 	case 32, 56, 64, 96, 128:
@@ -74,17 +74,17 @@ func isBareHash(s string) bool {
 	return false
 }
 
-// isEmpty reports whether m has no digest, such as "11" in base58.
+// isEmpty reports whether m has an empty digest, as "11" in base58 does.
 func isEmpty(m multihash.Multihash) bool {
 	d, err := multihash.Decode(m)
 	return err != nil || d.Length == 0
 }
 
-// GUIDFromBytes returns the GUID of an object from its name or its content. It is the first 160
-// bits of the SHA-256 of b.
+// GUIDFromBytes derives a GUID from an object's name or content. The GUID is the first 160 bits of
+// the SHA-256 of b.
 func GUIDFromBytes(b []byte) GUID { return idspace.Hash(b) }
 
-// GUIDFromReader is GUIDFromBytes for all that r returns. It needs little memory.
+// GUIDFromReader is like [GUIDFromBytes], but streams its input from r.
 func GUIDFromReader(r io.Reader) (GUID, error) {
 	h := sha256.New()
 	if _, err := io.Copy(h, r); err != nil {
@@ -93,38 +93,39 @@ func GUIDFromReader(r io.Reader) (GUID, error) {
 	return GUID(h.Sum(nil)[:idspace.Size]), nil
 }
 
-// GUIDFromMultihash returns the GUID of the content that has the multihash m.
+// GUIDFromMultihash returns the GUID of the content with the multihash m.
 func GUIDFromMultihash(m multihash.Multihash) GUID { return idspace.Hash(m) }
 
-// NodeIDFromPeer returns the ID of the node on the libp2p host p. It is a hash of the peer ID, so
-// that nobody can freely choose a place in the overlay.
+// NodeIDFromPeer returns the ID of the node that runs on the libp2p host p. The ID is a hash of the
+// peer ID, so a node cannot freely choose its position in the overlay.
 func NodeIDFromPeer(p peer.ID) ID { return idspace.Hash([]byte(p)) }
 
-// Prefix is the first digits of an identifier. It stands for all nodes whose IDs begin with them.
-// The zero Prefix has no digits and stands for all nodes.
+// A Prefix selects the nodes whose IDs begin with a sequence of hex digits. The zero Prefix selects
+// all nodes.
 type Prefix struct {
-	id     ID // its digits, then zeros
+	id     ID // the digits, padded with zeros
 	digits int
 }
 
-// Everybody is the prefix of all nodes.
+// Everybody is the empty prefix, which selects all nodes.
 var Everybody Prefix
 
-// ParsePrefix reads a prefix of at most 40 hex digits. "3f" stands for all nodes whose IDs begin
-// with 3f, and "" for all nodes.
+// ParsePrefix parses up to 40 hex digits. For example, "3f" selects the nodes whose IDs begin with
+// 3f, and "" selects all nodes.
 func ParsePrefix(s string) (Prefix, error) {
-	most := idspace.Hex.Digits()
-	if len(s) > most {
-		return Prefix{}, fmt.Errorf("prefix of %d hex digits, at most %d", len(s), most)
+	limit := idspace.Hex.Digits()
+	if len(s) > limit {
+		return Prefix{}, fmt.Errorf("prefix of %d hex digits, at most %d", len(s), limit)
 	}
-	id, err := ParseID(s + strings.Repeat("0", most-len(s)))
+	id, err := ParseID(s + strings.Repeat("0", limit-len(s)))
 	if err != nil {
-		return Prefix{}, fmt.Errorf("prefix %q: want up to %d hex digits", s, most)
+		return Prefix{}, fmt.Errorf("prefix %q: want up to %d hex digits", s, limit)
 	}
 	return Prefix{id, len(s)}, nil
 }
 
-// PrefixOf returns the first digits of id, from 0 to 40 of them.
+// PrefixOf returns the prefix made of the first digits hex digits of id. digits must be from 0 to
+// 40.
 func PrefixOf(id ID, digits int) (Prefix, error) {
 	if digits < 0 || digits > idspace.Hex.Digits() {
 		return Prefix{}, fmt.Errorf("prefix of %d digits: want 0 to %d", digits, idspace.Hex.Digits())
@@ -135,10 +136,10 @@ func PrefixOf(id ID, digits int) (Prefix, error) {
 // String returns the hex digits of the prefix.
 func (p Prefix) String() string { return p.id.String()[:p.digits] }
 
-// MarshalText is String.
+// MarshalText encodes the prefix as [Prefix.String] does.
 func (p Prefix) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// UnmarshalText is ParsePrefix.
+// UnmarshalText decodes the prefix as [ParsePrefix] does.
 func (p *Prefix) UnmarshalText(b []byte) (err error) {
 	*p, err = ParsePrefix(string(b))
 	return err

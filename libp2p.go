@@ -15,30 +15,31 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 )
 
-// ProvidersApp is the application of what is provided by way of Routing: all who use it in an
-// overlay find each other's content.
+// ProvidersApp is the application under which [Routing] provides and finds content. All users of
+// Routing in an overlay share it.
 const ProvidersApp AppID = "providers"
 
-// Routing is a node as libp2p and what is built on it know a routing system: bitswap, discovery,
-// routed hosts, composed routers. Content is known by its multihash, so that CIDs of either version
-// and any codec meet. Its methods may be called at the same time; the node stays the caller's to
-// close.
+// Routing adapts a [Node] to libp2p's routing interfaces, for use with Bitswap, discovery, routed
+// hosts and composed routers:
 //
 //	node, _ := tapestry.New(host)
 //	discovery := drouting.NewRoutingDiscovery(node.Routing())
 //
-// What was asked for with StartProviding and its like is done in the background; it is one and the
-// same for all Routings of a node.
+// Content is keyed by its multihash, so CIDs that differ only in version or codec are equivalent.
+//
+// A Routing is safe for concurrent use. All Routings of a node share the background queue of
+// [Routing.StartProviding] and related methods. The caller remains responsible for closing the
+// node.
 type Routing struct{ node *Node }
 
 var _ routing.Routing = (*Routing)(nil)
 
-// Routing returns the node as a routing system.
+// Routing returns the node's implementation of libp2p's routing interfaces.
 func (n *Node) Routing() *Routing { return &Routing{n} }
 
-// Provide tells the overlay that this host has the content of c, and goes on telling it until
-// Withdraw, over restarts too if the node has a datastore. Without announce it does nothing:
-// whoever has content need not be told.
+// Provide announces that this host has the content c. The announcement lasts until
+// [Routing.Withdraw], and survives restarts if the node has a datastore. If announce is false,
+// Provide does nothing, because the node keeps no local-only provider records.
 func (r *Routing) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 	if !c.Defined() {
 		return routingError("provide", errUndefined)
@@ -51,7 +52,7 @@ func (r *Routing) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 
 var errUndefined = fmt.Errorf("%w: an undefined CID", ErrOption)
 
-// Withdraw takes back what Provide has told: nobody is sent to this host for it any more.
+// Withdraw undoes [Routing.Provide], so that lookups for c no longer return this host.
 func (r *Routing) Withdraw(ctx context.Context, c cid.Cid) error {
 	if !c.Defined() {
 		return routingError("withdraw", errUndefined)
@@ -59,7 +60,7 @@ func (r *Routing) Withdraw(ctx context.Context, c cid.Cid) error {
 	return r.node.UnpublishObject(ctx, GUIDFromMultihash(c.Hash()), ProvidersApp)
 }
 
-// ProvideMany provides all of these multihashes.
+// ProvideMany is like [Routing.Provide] for many multihashes, which it publishes in batches.
 func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) error {
 	if slices.ContainsFunc(keys, func(k multihash.Multihash) bool { return len(k) == 0 }) {
 		return routingError("provide", errNoKey)
@@ -74,15 +75,16 @@ func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) e
 	return err
 }
 
-// FindProvidersAsync sends who has the content of c, as soon as somebody names them, and closes the
-// channel after count of them, when there is nobody else, the search has failed, or ctx has ended.
-// A count of 0 means all. Of those named at the same time, whoever can answer soonest comes first:
-// a host with a connection takes one round trip, any other three. Answers from near nodes arrive
-// first. With a count, this host comes last, if it has the content itself.
-// The host can dial whoever was named by the peer ID alone.
+// FindProvidersAsync sends the providers of c on the returned channel as they are found. It closes
+// the channel after count providers (0 means no limit), when the lookup ends or fails, or when ctx
+// is done. The providers' addresses are added to the host's peerstore.
 //
-// A provider that has died without a goodbye may be named for up to two minutes. LocateObject
-// measures before it chooses, and names those that answer first.
+// Replies from nearby nodes arrive first. Within a reply, providers are sorted by expected time to
+// a first response: one round trip for a connected host, three for any other. If count is positive
+// and this host is a provider, it is sent last.
+//
+// A provider that crashed may be returned for up to two minutes. In contrast, [Node.LocateObject]
+// measures candidates and returns the responsive ones first.
 func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) <-chan peer.AddrInfo {
 	found := make(chan peer.AddrInfo)
 	if !c.Defined() {
@@ -103,7 +105,7 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 		}
 		for replica, err := range r.node.LocateObject(ctx, GUIDFromMultihash(c.Hash()), ProvidersApp, All()) {
 			if err != nil {
-				break // that there is nobody is no error
+				break // The interface cannot report errors; the caller sees the closed channel.
 			}
 			if replica.ID == r.node.id && count > 0 {
 				own = replica.Peer
@@ -121,16 +123,18 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 	return found
 }
 
-// remember lets the host dial a peer by its ID, as programs for other routing systems expect.
+// remember adds a peer's addresses to the peerstore, so that callers can dial it by ID as they can
+// with other routing systems.
 func (r *Routing) remember(info peer.AddrInfo) {
 	if info.ID != r.node.host.ID() {
 		r.node.host.Peerstore().AddAddrs(info.ID, info.Addrs, peerstore.TempAddrTTL)
 	}
 }
 
-// Bootstrap has the node join the overlay in the background, if it has sources of seeds (WithSeeds)
-// and is no member. It tries until it succeeds or the node closes. Without sources it does nothing:
-// call Join. A member stays one by itself.
+// Bootstrap starts joining the overlay in the background through the sources given to [WithSeeds],
+// and retries until it succeeds or the node closes. It does nothing if the node is already a
+// member, or has no sources; use [Node.Join] in the latter case. A member needs no periodic
+// bootstrapping.
 func (r *Routing) Bootstrap(context.Context) error {
 	n := r.node
 	if len(n.settings.seeds) == 0 || !n.bootstrapping.CompareAndSwap(false, true) {
@@ -147,15 +151,15 @@ func (r *Routing) Bootstrap(context.Context) error {
 // Ready reports whether the node is an active member of an overlay.
 func (r *Routing) Ready() bool { return r.node.Status().Ready }
 
-// routingError is an error of a method of Routing that asks nobody.
+// routingError wraps an error of a Routing method that concerns no particular ID.
 func routingError(op string, err error) error { return &OpError{Op: op, Err: err} }
 
-// StartProviding provides keys in the background, as Provide does, and returns at once. It begins
-// when the node is a member. Keys that are provided already are left alone, unless force is set:
-// then the overlay is told again.
+// StartProviding queues keys to be provided as by [Routing.Provide], and returns immediately. The
+// queue is processed once the node is a member. Keys that are already provided are skipped, unless
+// force is set.
 //
-// What fails is tried again, after a second at first and after a minute at most. A later call about
-// a key replaces an earlier one that is not done yet.
+// Failures are retried with a backoff from one second to one minute. A later call for a key
+// replaces any pending call for that key.
 func (r *Routing) StartProviding(force bool, keys ...multihash.Multihash) error {
 	if force {
 		return r.order(publisher.PublishAgain, keys)
@@ -163,26 +167,26 @@ func (r *Routing) StartProviding(force bool, keys ...multihash.Multihash) error 
 	return r.order(publisher.Publish, keys)
 }
 
-// StopProviding withdraws keys in the background, and returns at once. When that is done, nobody is
-// sent here for them any more. It does not take until a record expires.
+// StopProviding queues keys to be withdrawn, and returns immediately. Lookups stop returning this
+// host as soon as the withdrawal completes, without waiting for a record to expire.
 func (r *Routing) StopProviding(keys ...multihash.Multihash) error {
 	return r.order(publisher.Withdraw, keys)
 }
 
-// ProvideOnce is StartProviding for OnceLife, or until the node ends. The keys are not written
-// down. A key that is provided for longer already stays so.
+// ProvideOnce is like [Routing.StartProviding], but provides the keys only for [OnceLife] or until
+// the node stops, and does not persist them. A key that is already provided permanently stays so.
 func (r *Routing) ProvideOnce(keys ...multihash.Multihash) error {
 	return r.order(publisher.PublishOnce, keys)
 }
 
-// OnceLife is how long ProvideOnce provides a key.
+// OnceLife is how long [Routing.ProvideOnce] provides a key.
 const OnceLife = time.Hour
 
-// Clear forgets the keys that are still to be provided, and returns how many there were. Keys that
-// are provided stay so.
+// Clear drops the keys that are queued to be provided, and returns their number. Keys that are
+// already provided are not affected.
 func (r *Routing) Clear() int { return r.node.schedule.Clear() }
 
-// RefreshSchedule tries again now what has failed.
+// RefreshSchedule immediately retries the queued operations that have failed.
 func (r *Routing) RefreshSchedule() error {
 	if !r.node.schedule.Retry() {
 		return routingError("refresh schedule", ErrClosed)
@@ -190,8 +194,8 @@ func (r *Routing) RefreshSchedule() error {
 	return nil
 }
 
-// Close ends the work of StartProviding, StopProviding and ProvideOnce. Keys that are provided stay
-// so until the node ends. The caller still has to close the node.
+// Close stops the background queue of StartProviding, StopProviding and ProvideOnce. Provided keys
+// stay provided until the node stops. Close does not close the node.
 func (r *Routing) Close() error {
 	r.node.schedule.Stop()
 	return nil

@@ -17,28 +17,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// DefaultReplicas is how many replicas LocateObject yields at most, unless Limit or All is given.
+// DefaultReplicas is the maximum number of replicas that [Node.LocateObject] yields without the
+// option [Limit] or [All].
 const DefaultReplicas = 4
 
-// Replica is one server of an object, as this node sees it.
+// A Replica describes one server of an object.
 type Replica struct {
 	ID ID // the server's node ID
-	// Peer is the server's host, or the guest for whom the server publishes (WithGuests). Its
-	// addresses are those that it has signed.
+	// Peer is the server's host, or the guest that the server publishes for (see [WithGuests]). The
+	// addresses are signed by that peer.
 	Peer     peer.AddrInfo
-	RTT      time.Duration // round trip between this node and the server
-	Measured bool          // RTT was measured just now or on an open link; otherwise it is an estimate
-	Zone     string        // the server's own label (WithZone)
-	// Expires is when others stop naming this server, unless it shows a sign of life before. It is
-	// zero if that is not known.
+	RTT      time.Duration // round-trip time between this node and the server
+	Measured bool          // RTT was measured, during this call or on an open link, rather than estimated
+	Zone     string        // the server's zone label; see WithZone
+	// Expires is when lookups stop returning the server, unless it renews its lease first. It is zero
+	// if unknown.
 	Expires time.Time
 }
 
-// LocateOption changes one call of LocateObject or OpenStream.
-type LocateOption func(*search) error
+// A LocateOption configures [Node.LocateObject] or [Node.OpenStream].
+type LocateOption func(*locateOptions) error
 
-// search holds the values of the LocateOptions of a search.
-type search struct {
+// locateOptions holds the values set by LocateOptions.
+type locateOptions struct {
 	first   bool
 	all     bool
 	fresh   bool
@@ -49,19 +50,19 @@ type search struct {
 	without []ID
 }
 
-// First ends the search with the first answer. That is the fastest, and what it finds is near. But
-// no other answer is waited for, and no replica is measured.
+// First ends the lookup at the first reply. It is the fastest mode and usually finds a nearby
+// server, but it waits for no other replies and measures no round-trip times.
 func First() LocateOption {
-	return func(s *search) error {
+	return func(s *locateOptions) error {
 		s.first = true
 		return nil
 	}
 }
 
-// Limit ends the search with at most this many replicas, from 1 to 16. The default is
-// DefaultReplicas.
+// Limit sets the maximum number of replicas to yield, from 1 to 16. The default is
+// [DefaultReplicas].
 func Limit(replicas int) LocateOption {
-	return func(s *search) error {
+	return func(s *locateOptions) error {
 		if replicas < 1 || replicas > wire.MaxFound {
 			return fmt.Errorf("Limit(%d): want 1 to %d", replicas, wire.MaxFound)
 		}
@@ -70,45 +71,43 @@ func Limit(replicas int) LocateOption {
 	}
 }
 
-// All yields every replica that the asked nodes name, as soon as they name it. Replicas are not
-// measured to sort them: those in one answer come in the order in which they can be reached, by
-// estimate, and answers from nearby nodes arrive first. The search waits for all roots, but the
-// caller may stop when it has enough.
+// All yields every replica that the queried nodes return, as soon as their replies arrive. Replicas
+// are not measured: replies from nearby nodes arrive first, and each reply is sorted by estimated
+// time to reach the server. The lookup waits for all roots, unless the caller stops iterating.
 func All() LocateOption {
-	return func(s *search) error {
+	return func(s *locateOptions) error {
 		s.all, s.limit = true, math.MaxInt
 		return nil
 	}
 }
 
-// Fresh asks the object's roots themselves, and so many of them that at least one knows of each
-// withdrawal. So the search does not find a server whose UnpublishObject returned before it began.
-// It takes longer. If too few roots can be asked, it finds nothing and the error is ErrUnknown.
+// Fresh bypasses the pointers along the way and queries a quorum of the object's roots. The lookup
+// is slower, but never returns a server whose [Node.UnpublishObject] completed before it began. If
+// too few roots reply, it fails with [ErrUnknown].
 func Fresh() LocateOption {
-	return func(s *search) error {
+	return func(s *locateOptions) error {
 		s.fresh = true
 		return nil
 	}
 }
 
-// Prefer yields servers first whose zone (WithZone) begins like label: the more parts they share
-// with it, the earlier they come. Among equals the nearest comes first. An empty label means this
-// node's own zone.
+// Prefer sorts servers by the number of leading components that their zone (see [WithZone]) shares
+// with label, and then by distance. An empty label means this node's zone.
 func Prefer(label string) LocateOption { return inZone(label, false) }
 
-// LocalOnly yields only servers in the zone label or in a part of it: for "eu/frankfurt" also those
-// in "eu/frankfurt/rack7". If there are none, the error is ErrNotFound. An empty label means this
-// node's own zone.
+// LocalOnly yields only servers in the zone label or below it; for example, "eu/frankfurt" includes
+// "eu/frankfurt/rack7". If there are none, the lookup fails with [ErrNotFound]. An empty label
+// means this node's zone.
 func LocalOnly(label string) LocateOption { return inZone(label, true) }
 
 func inZone(label string, local bool) LocateOption {
-	return func(s *search) error {
+	return func(s *locateOptions) error {
 		if label == "" {
 			label = s.home
 		}
 		switch {
 		case label == "":
-			return errors.New("zone: none is named, and this node has none")
+			return errors.New("zone: empty label, and this node has no zone")
 		case len(label) > wire.MaxZone || !utf8.ValidString(label):
 			return fmt.Errorf("zone: %d bytes, at most %d of text allowed", len(label), wire.MaxZone)
 		}
@@ -117,34 +116,35 @@ func inZone(label string, local bool) LocateOption {
 	}
 }
 
-// Without leaves out servers, for example one that has just failed. If the roots know no others,
-// the error is ErrNotFound.
+// Without excludes the given servers, such as one that has just failed. If the roots know no
+// others, the lookup fails with [ErrNotFound].
 func Without(servers ...ID) LocateOption {
-	return func(s *search) error {
+	return func(s *locateOptions) error {
 		s.without = append(s.without, servers...)
 		return nil
 	}
 }
 
-// LocateObject finds the servers of the object g of app and yields them, nearest first. The search
-// begins when the result is ranged over:
+// LocateObject returns an iterator over the servers of the object g of app, nearest first. The
+// lookup starts when the iteration does:
 //
 //	for replica, err := range node.LocateObject(ctx, guid, "files") { … }
 //
-// If the search fails or finds nothing, it yields one error. ErrNotFound means that the roots agree
-// that nobody serves it. The error is also a *SilentError if a server has stopped answering.
-// ErrUnknown means that the roots could not be asked, or a server that publishes for others.
+// If the lookup fails or finds nothing, the iterator yields a single error:
+//   - [ErrNotFound] if the roots agree that the object has no server. The error is also a
+//     [*SilentError] if the last server became unresponsive.
+//   - [ErrUnknown] if the roots, or a server that publishes for guests, could not be reached.
 func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[Replica, error] {
 	return func(yield func(Replica, error) bool) {
-		ctx, cancel := n.limit(ctx) // for all searches together
+		ctx, cancel := withDefaultTimeout(ctx) // One timeout covers all lookups below.
 		defer cancel()
 		f := finder{node: n, object: g, app: app, yield: yield}
-		err := n.search(ctx, g, app, opts, f.offer(ctx))
-		for err == nil && !f.offered { // other servers may have it
-			err = n.search(ctx, g, app, slices.Concat(opts, []LocateOption{Without(f.vain...)}), f.offer(ctx))
+		err := n.lookup(ctx, g, app, opts, f.offer(ctx))
+		for err == nil && !f.offered { // The servers found had no providers left, so look for others.
+			err = n.lookup(ctx, g, app, slices.Concat(opts, []LocateOption{Without(f.exhausted...)}), f.offer(ctx))
 		}
-		if f.silent != nil && errors.Is(err, ErrNotFound) && !errors.As(err, new(*SilentError)) {
-			err = &OpError{Op: "locate", ID: g, Err: fmt.Errorf("%w: %w", ErrUnknown, f.silent)}
+		if f.queryErr != nil && errors.Is(err, ErrNotFound) && !errors.As(err, new(*SilentError)) {
+			err = &OpError{Op: "locate", ID: g, Err: fmt.Errorf("%w: %w", ErrUnknown, f.queryErr)}
 		}
 		if err != nil {
 			yield(Replica{}, err)
@@ -152,39 +152,40 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 	}
 }
 
-// finder yields who has an object: its servers, or those for whom they publish it.
+// A finder yields the providers of an object: its servers, or the guests that they publish for.
 type finder struct {
-	node    *Node
-	object  GUID
-	app     AppID
-	yield   func(Replica, error) bool
-	offered bool  // it has yielded somebody
-	vain    []ID  // servers that have named nobody: those for whom they publish it have gone
-	silent  error // of a server that could not be asked for whom it publishes
+	node      *Node
+	object    GUID
+	app       AppID
+	yield     func(Replica, error) bool
+	offered   bool  // at least one provider has been yielded
+	exhausted []ID  // servers that returned no provider, typically because their guests are gone
+	queryErr  error // error from a server that could not be queried for its guests
 }
 
-// whoPatience is how long a node that publishes for others may take to say who has an object.
-const whoPatience = 2 * time.Second
+// providersTimeout bounds a query for the guests of a server.
+const providersTimeout = 2 * time.Second
 
-// offer returns a function that yields who has the object, by what some servers say. That returns
-// false when the caller has enough. The servers are asked at the same time: several may be silent.
+// offer returns a callback that yields the providers behind the given servers, and returns false
+// when the caller stops iterating. The callback queries the servers concurrently, because several
+// may be unresponsive.
 func (f *finder) offer(ctx context.Context) func(some []env.Replica) bool {
 	return func(some []env.Replica) bool {
-		within, cancel := context.WithTimeout(ctx, whoPatience)
+		within, cancel := context.WithTimeout(ctx, providersTimeout)
 		defer cancel()
-		var asked []func() ([]Replica, error)
+		var waits []func() ([]Replica, error)
 		for _, r := range some {
-			asked = append(asked, f.ask(within, r))
+			waits = append(waits, f.startQuery(within, r))
 		}
 		for i, r := range some {
-			who, err := asked[i]()
+			providers, err := waits[i]()
 			if err != nil {
-				f.silent = err
+				f.queryErr = err
 			}
-			if len(who) == 0 {
-				f.vain = append(f.vain, r.Server)
+			if len(providers) == 0 {
+				f.exhausted = append(f.exhausted, r.Server)
 			}
-			for _, at := range who {
+			for _, at := range providers {
 				f.offered = true
 				if !f.yield(at, nil) {
 					return false
@@ -195,54 +196,55 @@ func (f *finder) offer(ctx context.Context) func(some []env.Replica) bool {
 	}
 }
 
-// ask asks a server who has the object, and returns a function that waits for the answer.
-func (f *finder) ask(ctx context.Context, r env.Replica) func() ([]Replica, error) {
-	if !r.Guests { // it speaks for itself
-		return func() ([]Replica, error) { return f.node.behind(ctx, r, f.object, f.app) }
+// startQuery starts resolving a server to providers, and returns a function that waits for the
+// result.
+func (f *finder) startQuery(ctx context.Context, r env.Replica) func() ([]Replica, error) {
+	if !r.Guests { // The server has no guests, so no network query is needed.
+		return func() ([]Replica, error) { return f.node.providersAt(ctx, r, f.object, f.app) }
 	}
-	var who []Replica
+	var providers []Replica
 	var err error
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		who, err = f.node.behind(ctx, r, f.object, f.app)
+		providers, err = f.node.providersAt(ctx, r, f.object, f.app)
 	}()
 	return func() ([]Replica, error) {
 		<-answered
-		return who, err
+		return providers, err
 	}
 }
 
 // locate returns at least one replica, or an error.
 func (n *Node) locate(ctx context.Context, g GUID, app AppID, opts []LocateOption) (found []env.Replica, err error) {
-	err = n.search(ctx, g, app, opts, func(some []env.Replica) bool {
+	err = n.lookup(ctx, g, app, opts, func(some []env.Replica) bool {
 		found = append(found, some...)
 		return true
 	})
 	return found, err
 }
 
-// search calls tell with the replicas that it finds, each once. It finds at least one or returns an
-// error. It stops when tell returns false.
-func (n *Node) search(ctx context.Context, g GUID, app AppID, opts []LocateOption, tell func([]env.Replica) bool) error {
+// lookup calls report with the replicas that it finds, each once, until report returns false. It
+// finds at least one replica or returns an error.
+func (n *Node) lookup(ctx context.Context, g GUID, app AppID, opts []LocateOption, report func([]env.Replica) bool) error {
 	if err := checkApp("locate", pointers.Key{GUID: g, App: string(app)}); err != nil {
 		return err
 	}
-	s := search{limit: DefaultReplicas, home: n.settings.zone}
+	s := locateOptions{limit: DefaultReplicas, home: n.settings.zone}
 	for _, o := range opts {
 		if err := o(&s); err != nil {
 			return &OpError{Op: "locate", ID: g, Err: fmt.Errorf("%w: %w", ErrOption, err)}
 		}
 	}
-	var told []ID
+	var reported []ID
 	more := true
 	some := func(found []env.Replica) bool {
-		found = slices.DeleteFunc(found, func(r env.Replica) bool { return slices.Contains(told, r.Server) })
-		found = found[:min(len(found), s.limit-len(told))]
+		found = slices.DeleteFunc(found, func(r env.Replica) bool { return slices.Contains(reported, r.Server) })
+		found = found[:min(len(found), s.limit-len(reported))]
 		for _, r := range found {
-			told = append(told, r.Server)
+			reported = append(reported, r.Server)
 		}
-		more = more && tell(found) && len(told) < s.limit
+		more = more && report(found) && len(reported) < s.limit
 		return more
 	}
 	out, err := n.follow(ctx, "locate", g, func(c env.Call, until mono.Time) env.Local {
@@ -254,22 +256,22 @@ func (n *Node) search(ctx context.Context, g GUID, app AppID, opts []LocateOptio
 	return err
 }
 
-// request returns the request to the core for this search.
-func (s *search) request(c env.Call, until mono.Time, g GUID, app AppID) env.Local {
+// request returns the core request for a lookup with these options.
+func (s *locateOptions) request(c env.Call, until mono.Time, g GUID, app AppID) env.Local {
 	return &env.LocateRequest{
 		Call: c, GUID: g, App: string(app), Limit: min(s.limit, wire.MaxFound), First: s.first, All: s.all, Fresh: s.fresh,
 		Zone: s.zone, Local: s.local, Without: s.without, Deadline: until,
 	}
 }
 
-// replicaOf converts r for the caller. If the server's record cannot be read, the caller gets the
-// error: the record's signature is valid, so the server itself has made the mistake.
+// replicaOf converts r to the public type. An unreadable node record is reported to the caller: its
+// signature is valid, so the fault lies with the server itself.
 func replicaOf(r env.Replica) (Replica, error) {
 	at := Replica{ID: r.Server, RTT: r.RTT, Measured: r.Measured}
 	if r.Left > 0 {
 		at.Expires = time.Now().Add(r.Left)
 	}
-	if r.Record == nil { // this node itself
+	if r.Record == nil { // The server is this node.
 		return at, nil
 	}
 	rec, err := r.Record.Node()

@@ -12,49 +12,49 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// Exact says what RouteToNode does if no node has the given ID.
+// Exact selects what [Node.RouteToNode] does if no node has the given ID.
 type Exact bool
 
 // The values of Exact.
 const (
-	Exactly   Exact = true  // only that node may get the message: otherwise the error is ErrNoRoute
-	Surrogate Exact = false // the node responsible for the ID gets the message
+	Exactly   Exact = true  // fail with ErrNoRoute
+	Surrogate Exact = false // deliver to the node responsible for the ID
 )
 
-// Delivery says what became of a message.
+// A Delivery describes a delivered message and holds its reply.
 type Delivery struct {
 	Replica Replica       // the node that handled the message
-	Hops    int           // links of the overlay that the message crossed
-	Path    []ID          // the nodes on the way, from this one to the last
-	RTT     time.Duration // from sending the message to receiving the reply
-	Reply   []byte        // what the handler returned
+	Hops    int           // number of overlay links that the message crossed
+	Path    []ID          // the nodes on the route, starting with this node
+	RTT     time.Duration // time from sending the message to receiving the reply
+	Reply   []byte        // the handler's reply
 }
 
-// SendOption changes one call of RouteToObject.
-type SendOption func(*sending)
+// A SendOption configures [Node.RouteToObject].
+type SendOption func(*sendOptions)
 
-// sending holds the values of the SendOptions of a message.
-type sending struct{ raced bool }
+// sendOptions holds the values set by SendOptions.
+type sendOptions struct{ raced bool }
 
-// Raced sends a copy of the message towards each root of the object at once. Each copy goes to the
-// nearest server that is known on its way, and the first reply counts. No delivery is faster. It
-// is for messages that do no harm twice.
+// Raced sends one copy of the message toward each root of the object concurrently. Each copy goes
+// to the nearest server known along its route, and the first reply wins. This is the fastest way to
+// deliver a message, but the message must be idempotent.
 //
-// In about a quarter of all cases more than one server gets the message. Each gets it once, unless
-// no reply comes for 1.5 s: then it is sent again. The Delivery does not contain the addresses of
-// its server.
-func Raced() SendOption { return func(s *sending) { s.raced = true } }
+// In about a quarter of calls, more than one server receives the message. Each receives it once,
+// unless no reply arrives within 1.5 s and the message is resent. The [Delivery] does not include
+// the server's addresses.
+func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 
-// RouteToObject sends payload to the nearest server of g that handles app, and returns its reply.
+// RouteToObject sends payload to the nearest server of the object g of app, and returns the reply
+// of that server's [Handler].
 //
-// It delivers the message at most once, unless the option Raced is given. If it cannot tell
-// whether the message has arrived, it does not try another replica: the error is
-// ErrMaybeDelivered.
+// The message is delivered at most once, unless [Raced] is given. If RouteToObject cannot tell
+// whether the message arrived, it fails with [ErrMaybeDelivered] instead of trying another server.
 //
-// If the handler returns an error, the caller gets it as a HandlerError, and the Delivery says
-// which node it came from.
+// An error from the handler is returned as a [HandlerError], together with a Delivery that
+// identifies the server.
 func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []byte, opts ...SendOption) (Delivery, error) {
-	var s sending
+	var s sendOptions
 	for _, o := range opts {
 		o(&s)
 	}
@@ -63,34 +63,34 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 	})
 }
 
-// RouteToNode sends payload to the node id and returns its reply. If there is no such node, exact
-// decides: with Surrogate, the node responsible for that ID gets the message. RouteToNode delivers
-// at most once.
+// RouteToNode sends payload to the node id, and returns the reply of its [Handler] for app. If no
+// such node exists, exact determines whether the call fails or the node responsible for id receives
+// the message. The message is delivered at most once.
 func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte, exact Exact) (Delivery, error) {
 	return n.send(ctx, "route to node", &env.SendRequest{Key: id, Exact: bool(exact), App: string(app), Payload: payload})
 }
 
-// Query sends payload to the node responsible for key, its root, and returns the reply.
+// Query sends payload to the root of key, the node responsible for it, and returns the reply.
 //
-// Unlike RouteToNode it sends the message again while no answer comes: first after 1.5 s, then
-// after waits that double each time. Each time it goes to the node that is responsible then. So
-// handlers may see the message more than once, on one node or on several. Use Query for questions,
-// which do no harm twice, and for messages whose repetitions the application can recognize.
+// Unlike [Node.RouteToNode], Query retransmits until a reply arrives: first after 1.5 s, then at
+// doubling intervals. Each attempt goes to the current root, so the message may be handled more
+// than once, on one node or on several. Use Query for idempotent requests, or for messages that the
+// application deduplicates.
 func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
 	return n.send(ctx, "query", &env.SendRequest{Key: key, Repeat: true, App: string(app), Payload: payload})
 }
 
-func (n *Node) send(ctx context.Context, op string, ask *env.SendRequest) (Delivery, error) {
-	if err := checkApp(op, pointers.Key{GUID: ask.Key, App: ask.App}); err != nil {
+func (n *Node) send(ctx context.Context, op string, req *env.SendRequest) (Delivery, error) {
+	if err := checkApp(op, pointers.Key{GUID: req.Key, App: req.App}); err != nil {
 		return Delivery{}, err
 	}
-	if len(ask.Payload) > MaxPayload {
-		return Delivery{}, &OpError{Op: op, ID: ask.Key, Err: ErrPayloadTooLarge}
+	if len(req.Payload) > MaxPayload {
+		return Delivery{}, &OpError{Op: op, ID: req.Key, Err: ErrPayloadTooLarge}
 	}
-	ask.Signed = n.settings.signed
-	ask.Payload = bytes.Clone(ask.Payload) // a canceled call may return before it is sent
-	out, err := n.do(ctx, op, ask.Key, func(c env.Call, until mono.Time) env.Local {
-		request := *ask
+	req.Signed = n.settings.signed
+	req.Payload = bytes.Clone(req.Payload) // A canceled call may return before the payload is sent.
+	out, err := n.do(ctx, op, req.Key, func(c env.Call, until mono.Time) env.Local {
+		request := *req
 		request.Call, request.Deadline = c, until
 		return &request
 	})
@@ -102,69 +102,70 @@ func (n *Node) send(ctx context.Context, op string, ask *env.SendRequest) (Deliv
 		return d, err
 	}
 	if out.Error != "" {
-		return d, &OpError{Op: op, ID: ask.Key, Err: HandlerError(out.Error)}
+		return d, &OpError{Op: op, ID: req.Key, Err: HandlerError(out.Error)}
 	}
 	return d, nil
 }
 
-// Handler receives the messages of an application on a node. Each message has a goroutine of its
-// own. If a handler panics, the sender gets an error and the node goes on.
+// A Handler receives the messages of one application; see [Node.Handle]. Each message is handled in
+// its own goroutine. If the handler panics, the node recovers and the sender gets an error.
 //
-// A Handler may also be a Forwarder and a StreamHandler.
+// A Handler may also implement [Forwarder] and [StreamHandler].
 type Handler interface {
-	// Deliver handles a message and returns the reply, at most MaxPayload bytes. The sender gets an
-	// error as a HandlerError. ctx ends at the sender's deadline, or when the node closes.
+	// Deliver handles a message and returns a reply of up to [MaxPayload] bytes. An error reaches the
+	// sender as a [HandlerError]. ctx is done at the sender's deadline, or when the node closes.
 	Deliver(ctx context.Context, m Message) (reply []byte, err error)
 }
 
-// HandlerFunc is a function as a Handler.
+// HandlerFunc adapts a function to the [Handler] interface.
 type HandlerFunc func(ctx context.Context, m Message) ([]byte, error)
 
 // Deliver calls f.
 func (f HandlerFunc) Deliver(ctx context.Context, m Message) ([]byte, error) { return f(ctx, m) }
 
-// Forwarder is a Handler that also sees messages of its application that only pass through its node
-// (the forward upcall of the Common API). Nobody has checked the sender there: From is only
-// claimed.
+// A Forwarder is a [Handler] that also sees its application's messages as they pass through the
+// node (the forward upcall of the Common API for structured overlays). Message.From is not
+// authenticated at this point.
 type Forwarder interface {
-	// Forward decides whether a message may pass. It must not block, because the whole node waits.
+	// Forward decides whether to forward a message. It must not block, because it stalls the whole
+	// node.
 	Forward(ctx context.Context, m Message) Verdict
 }
 
-// Verdict is the decision of a Forwarder.
+// A Verdict is the decision of a [Forwarder].
 type Verdict uint8
 
-// The verdicts.
+// The values of Verdict.
 const (
-	Pass Verdict = iota // send the message to the next hop
-	Stop                // drop the message: the sender gets ErrNoRoute
+	Pass Verdict = iota // forward the message to the next hop
+	Stop                // drop the message; the sender gets ErrNoRoute
 )
 
-// StreamHandler is a Handler that also serves objects over streams (OpenStream).
+// A StreamHandler is a [Handler] that also accepts streams from [Node.OpenStream].
 type StreamHandler interface {
-	// Stream serves the object g on s, and closes it. ctx ends when the node closes.
+	// Stream serves the object g on s, and must close s. ctx is done when the node closes.
 	Stream(ctx context.Context, g GUID, s network.Stream)
 }
 
-// Message is a message that a Handler receives.
+// A Message is the input to a [Handler].
 type Message struct {
-	From          ID   // the node that sent it
-	Authenticated bool // From has signed the message; otherwise From is only claimed
+	From          ID   // the sender
+	Authenticated bool // the sender signed the message; otherwise From could be forged
 	App           AppID
-	GUID          GUID // the object that the message was sent to; zero if it was sent to a node
-	Key           ID   // the identifier that it was routed to; of a multicast the prefix, then zeros
-	Multicast     bool // the message goes to many nodes (Multicast, RouteToAll), and the sender gets no replies
+	GUID          GUID // the destination object, or zero if the message was sent to a node
+	Key           ID   // the ID that the message was routed to; for a multicast, the prefix padded with zeros
+	Multicast     bool // sent by Multicast or RouteToAll, which discard replies
 	Payload       []byte
 }
 
-// Handle sets the handler for the messages of an application on this node; nil removes it. A node
-// can publish without a handler, but then a message to its objects fails with ErrNoHandler. AppIDs
-// that begin with /tapestry/ are reserved.
+// Handle sets this node's handler for the messages of app. A nil handler removes it. A node can
+// publish objects without a handler, but messages to them then fail with [ErrNoHandler]. AppIDs
+// that begin with "/tapestry/" are reserved.
 func (n *Node) Handle(app AppID, h Handler) {
-	n.world.Handle(string(app), upcalls(h))
+	n.overlay.Handle(string(app), upcalls(h))
 }
 
-// upcalls adapts h to the functions of internal/host/p2p.
+// upcalls converts h to the callbacks of package p2p.
 func upcalls(h Handler) p2p.Handler {
 	if h == nil {
 		return p2p.Handler{}

@@ -17,39 +17,41 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// MulticastReport says how many nodes a multicast has reached.
+// A MulticastReport is the result of [Node.Multicast] or [Node.RouteToAll].
 type MulticastReport struct {
-	Reached int // nodes that got the message, this one included if it is under the prefix
-	Handled int // those of them whose handler returned no error
-	// Failed counts parts of the overlay that did not answer. How many nodes they have is not
-	// known, and some of these may have got the message.
+	Reached int // nodes that received the message, including this node if it is a recipient
+	Handled int // nodes whose handler returned no error
+	// Failed counts the subtrees of the overlay that did not respond, and for RouteToAll also the
+	// individual servers. A subtree has an unknown number of nodes, some of which may have received
+	// the message.
 	Failed int
 }
 
-// Multicast sends payload to all nodes under a prefix, this one included. It returns when all have
-// answered or the deadline has passed.
+// Multicast sends payload to all nodes whose IDs have the prefix to, including this node. It
+// returns when all have responded, or at the deadline.
 //
-// Each node gets the message once, over links that exist already. That takes about as many messages
-// as there are nodes, and as many answers. The report counts the handlers that returned no error,
-// but their replies are not sent back. A node without a handler for app counts as reached. Clients
-// (ModeClient) do not get the message, except this node if it is one.
+// Each node receives the message once, over existing links, at a cost of about one message and one
+// acknowledgement per node. The handlers' replies are discarded; use [Node.Gather] to collect them.
+// A node without a handler for app counts as reached. Clients (see [Mode]) other than the sender do
+// not receive the message.
 func (n *Node) Multicast(ctx context.Context, to Prefix, app AppID, payload []byte) (MulticastReport, error) {
-	out, err := n.spread(ctx, "multicast", to, app, payload)
+	out, err := n.multicast(ctx, "multicast", to, app, payload)
 	if err != nil {
 		return MulticastReport{}, err
 	}
 	return MulticastReport{Reached: out.Spread.Reached, Handled: out.Spread.Handled, Failed: out.Spread.Failed}, nil
 }
 
-// spread sends a message to all nodes under a prefix. If op is "gather", their replies come back.
-func (n *Node) spread(ctx context.Context, op string, to Prefix, app AppID, payload []byte) (*env.Outcome, error) {
+// multicast sends a message to all nodes under a prefix. If op is "gather", the outcome includes
+// their replies.
+func (n *Node) multicast(ctx context.Context, op string, to Prefix, app AppID, payload []byte) (*env.Outcome, error) {
 	if err := checkApp(op, pointers.Key{App: string(app)}); err != nil {
 		return nil, err
 	}
 	if len(payload) > MaxPayload {
 		return nil, &OpError{Op: op, Err: ErrPayloadTooLarge}
 	}
-	payload = bytes.Clone(payload) // a canceled call may return before it is sent
+	payload = bytes.Clone(payload) // A canceled call may return before the payload is sent.
 	return n.do(ctx, op, ID{}, func(c env.Call, until mono.Time) env.Local {
 		return &env.MulticastRequest{
 			Call: c, Prefix: to.id, Digits: to.digits, App: string(app), Payload: payload,
@@ -58,23 +60,25 @@ func (n *Node) spread(ctx context.Context, op string, to Prefix, app AppID, payl
 	})
 }
 
-// MaxPayloadToAll is the most bytes that RouteToAll sends.
+// MaxPayloadToAll is the size limit in bytes of a payload for [Node.RouteToAll].
 const MaxPayloadToAll = MaxPayload - 1024
 
-// RouteToAllTimeout is the longest that RouteToAll takes.
+// RouteToAllTimeout is the maximum duration of a call of [Node.RouteToAll].
 const RouteToAllTimeout = time.Minute
 
-// RouteToAll sends payload to all servers of g that have published it for app, this node included:
-// publishing is subscribing. It returns when all have answered, at the deadline, or after a minute.
+// RouteToAll sends payload to all servers of the object g of app, including this node if it is one.
+// This provides publish-subscribe: a node subscribes to a topic by publishing it as an object.
+// RouteToAll returns when all servers have responded, at ctx's deadline, or after
+// [RouteToAllTimeout].
 //
-// Each server gets the message once. One that does not answer two tries counts as failed, and gets
-// the message later if it comes back within a minute; for up to two minutes, later messages do not
-// wait for it, unless only its handler was slow. Only the report says what became of a message, and
-// there are no replies. Messages may arrive in another order than they were sent.
+// Each server receives the message at most once. Messages are not ordered, and the handlers'
+// replies are discarded. A server that misses two attempts is reported as failed, but still
+// receives the message if it recovers within a minute. For up to two minutes, later calls do not
+// wait for that server, unless only its handler was slow.
 //
-// That takes one message for each server. Of an object with very many servers, some 100 unless
-// WithLimits says otherwise, the overlay does not know all: then the message goes to all nodes, and
-// those that are no servers ignore it.
+// The cost is one message per server. If the object has more servers than its roots store (about
+// 100; see [Limits]), the message is multicast to all nodes instead, and nodes that are not servers
+// ignore it.
 func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte) (MulticastReport, error) {
 	const op = "route to all"
 	if err := checkApp(op, pointers.Key{GUID: g, App: string(app)}); err != nil {
@@ -85,7 +89,7 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 	}
 	ctx, cancel := context.WithTimeout(ctx, RouteToAllTimeout)
 	defer cancel()
-	payload = bytes.Clone(payload) // it may be sent after the call
+	payload = bytes.Clone(payload) // The payload may be resent after the call returns.
 	all, err := n.fanout.Send(ctx, &wire.ServersMessage{Guid: g[:], App: string(app), Payload: payload})
 	switch {
 	case n.isClosed():
@@ -108,7 +112,7 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 	return MulticastReport(all), nil
 }
 
-// The applications of messages to all servers of an object (docs/protocol/extensions.md §7.12).
+// The reserved applications of RouteToAll (docs/protocol/extensions.md §7.12).
 const (
 	serversApp   AppID = "/tapestry/servers"
 	toServersApp AppID = "/tapestry/to-servers"
@@ -140,7 +144,7 @@ func (n fanoutNode) TellServer(ctx context.Context, to ID, m *wire.ServersMessag
 }
 
 func (n fanoutNode) TellPart(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
-	out, err := n.spread(ctx, "gather", Prefix{wire.ID(subtree.Prefix), int(subtree.Digits)}, toServersApp, wire.Pack(m))
+	out, err := n.multicast(ctx, "gather", Prefix{wire.ID(subtree.Prefix), int(subtree.Digits)}, toServersApp, wire.Pack(m))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -149,20 +153,20 @@ func (n fanoutNode) TellPart(ctx context.Context, subtree *wire.Unanswered, m *w
 
 func (fanoutNode) Busy(err error) bool { return errors.Is(err, ErrBusy) }
 
-// Hopeless reports whether this node is not a member, or the peer runs a release that has no
-// handler for RouteToAll.
+// Hopeless reports whether err is permanent: this node is not a member, or the peer's release does
+// not support RouteToAll.
 func (fanoutNode) Hopeless(err error) bool {
 	return errors.Is(err, ErrNotJoined) || errors.Is(err, ErrClosed) || errors.Is(err, ErrNoHandler)
 }
 
-// answerServers lists the servers of an object if this node is a root of it.
-func (n *Node) answerServers(_ context.Context, in p2p.Inbound) ([]byte, error) {
+// handleServersQuery replies with the servers of an object, if this node is one of its roots.
+func (n *Node) handleServersQuery(_ context.Context, in p2p.Inbound) ([]byte, error) {
 	m, err := wire.Unpack(in.Payload, new(wire.ServersRequest))
 	if err != nil {
 		return nil, err
 	}
 	var reply *wire.ServersReply
-	n.world.Inspect(func(core *node.Node) {
+	n.overlay.Inspect(func(core *node.Node) {
 		var root bool
 		if reply, root = fanout.ServersOf(core, in.Key, m); !root {
 			err = ErrNotJoined
@@ -171,8 +175,8 @@ func (n *Node) answerServers(_ context.Context, in p2p.Inbound) ([]byte, error) 
 	return wire.Pack(reply), err
 }
 
-// deliverToServer gives a message to its application if this node serves the object.
-func (n *Node) deliverToServer(ctx context.Context, in p2p.Inbound) ([]byte, error) {
+// handleRouteToAll passes a RouteToAll message to the application, if this node serves the object.
+func (n *Node) handleRouteToAll(ctx context.Context, in p2p.Inbound) ([]byte, error) {
 	m, err := wire.Unpack(in.Payload, new(wire.ServersMessage))
 	if err != nil {
 		return nil, err
@@ -183,95 +187,97 @@ func (n *Node) deliverToServer(ctx context.Context, in p2p.Inbound) ([]byte, err
 	}
 	message := in
 	message.App, message.GUID, message.Key, message.Payload, message.Multicast = m.App, key.GUID, key.GUID, m.Payload, true
-	answer, err := n.fanout.AsServer(ctx, n.id, in.From, m, func(ctx context.Context) error { return n.world.HandOn(ctx, message) })
+	answer, err := n.fanout.AsServer(ctx, n.id, in.From, m, func(ctx context.Context) error { return n.overlay.HandOn(ctx, message) })
 	return wire.Pack(answer), err
 }
 
-// Merger makes one answer of two. The result must not depend on the order in which answers are
-// merged, and must have at most MaxPayload bytes. Package aggregate has mergers for the usual
-// questions.
+// A Merger combines two replies or values into one. Merge must be commutative and associative, and
+// its result must not exceed [MaxPayload] bytes. Package aggregate provides mergers for common
+// cases.
 type Merger interface {
 	Merge(a, b []byte) ([]byte, error)
 }
 
-// HandleMerge sets how this node merges answers to the questions of an application (Gather) and its
-// merged values (MergeValue); nil removes that.
+// HandleMerge sets the Merger that this node uses for app in [Node.Gather] and [Node.MergeValue]. A
+// nil Merger removes it.
 func (n *Node) HandleMerge(app AppID, m Merger) {
 	if m == nil {
-		n.world.HandleMerge(string(app), nil)
+		n.overlay.HandleMerge(string(app), nil)
 		return
 	}
-	n.world.HandleMerge(string(app), m.Merge)
+	n.overlay.HandleMerge(string(app), m.Merge)
 }
 
-// Gathered is what all nodes together have answered.
+// Gathered is the result of [Node.Gather].
 type Gathered struct {
-	Answer  []byte        // the merged answers, nil if there are none
-	Nodes   int           // nodes whose handlers returned no error: their answers are in Answer
-	Reached int           // nodes that got the question
-	Failed  int           // parts of the overlay whose answers are missing
-	Missing []Missing     // the first 64 of these parts
-	Age     time.Duration // how long ago the answers were gathered (MaxAge)
+	Answer  []byte        // the merged replies, or nil if there are none
+	Nodes   int           // nodes whose handler succeeded, and whose replies Answer includes
+	Reached int           // nodes that received the query
+	Failed  int           // subtrees of the overlay that did not respond
+	Missing []Missing     // the first 64 of those subtrees
+	Age     time.Duration // age of a cached result; see MaxAge
 }
 
-// Missing is a part of the overlay whose answers are missing. It may have one node or many.
+// Missing describes a subtree of the overlay that did not respond. It may contain one node or many.
 type Missing struct {
-	Prefix Prefix `json:"prefix"` // of its nodes
+	Prefix Prefix `json:"prefix"` // common ID prefix of the subtree's nodes
 	Reason string `json:"reason"`
 }
 
-// GatherOption is an option of Gather.
+// A GatherOption configures [Node.Gather] or [Node.Nodes].
 type GatherOption func(*gatherOptions)
 
 type gatherOptions struct{ maxAge time.Duration }
 
-// MaxAge lets Gather return what another node has gathered for the same question a moment ago. So
-// many nodes that ask the same cost little more than one.
+// MaxAge allows a cached result for the same query if it is no older than d. The cache is shared
+// across the overlay, so many nodes that make the same query cost little more than one.
 func MaxAge(d time.Duration) GatherOption {
 	return func(o *gatherOptions) { o.maxAge = d }
 }
 
-// Gather asks all nodes under a prefix a question, this one included, and returns one answer. Each
-// node's Handler for app gets the question as a Message, and its reply is the node's answer. An
-// empty reply says nothing, but the node counts.
+// Gather sends a query to all nodes whose IDs have the prefix to, including this node, and returns
+// their merged replies. Each node's [Handler] for app receives question as a message. A node that
+// returns an empty reply is counted, but contributes nothing.
 //
-// Nodes on the way merge the answers of their part of the overlay (HandleMerge), so that a node
-// gets a few answers however many nodes there are. A node without a Merger sends them on as they
-// are, as long as they fit into a message. This node must have one.
+// Replies are merged on the way up the multicast tree, so each node receives only a few, however
+// large the overlay. The calling node must have a [Merger] for app; see [Node.HandleMerge]. An
+// inner node without one forwards the replies unmerged, as long as they fit in a message.
 //
-// Each node is counted at most once. Gather returns when all have answered, or shortly before the
-// deadline. Then some parts may be missing. Nodes of the first release do not answer, and clients
-// (ModeClient) are not asked, except this node if it is one. The nodes are not asked at the same
-// instant.
+// Gather returns when all nodes have replied, or shortly before the deadline with a partial result.
+// Each node is counted at most once. The result is not a consistent snapshot, because nodes are
+// queried at different times. Clients (see [Mode]) other than the caller are not queried, and nodes
+// of the first release do not reply.
 func (n *Node) Gather(ctx context.Context, to Prefix, app AppID, question []byte, opts ...GatherOption) (Gathered, error) {
 	var o gatherOptions
 	for _, opt := range opts {
 		opt(&o)
 	}
-	if n.world.MergerOf(string(app)) == nil {
+	if n.overlay.MergerOf(string(app)) == nil {
 		return Gathered{}, &OpError{Op: "gather", Err: fmt.Errorf("%w: HandleMerge(%q, …) was not called", ErrNoHandler, app)}
 	}
-	ctx, cancel := n.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	if o.maxAge > 0 {
 		deadline, _ := ctx.Deadline()
-		half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2) // the rest is for asking all nodes
-		g, err := n.gathered(half, to, app, question, o.maxAge)
-		if cancel(); err == nil {
+		// Keep half of the time for an uncached query.
+		half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+		g, err := n.gatherCached(half, to, app, question, o.maxAge)
+		cancel()
+		if err == nil {
 			return g, nil
 		}
 	}
 	return n.gather(ctx, to, app, question)
 }
 
-// gather asks the nodes itself.
+// gather queries the nodes directly, without the cache.
 func (n *Node) gather(ctx context.Context, to Prefix, app AppID, question []byte) (Gathered, error) {
-	out, err := n.spread(ctx, "gather", to, app, question)
+	out, err := n.multicast(ctx, "gather", to, app, question)
 	if err != nil {
 		return Gathered{}, err
 	}
 	g := Gathered{Nodes: out.Spread.Handled, Reached: out.Spread.Reached, Failed: out.Spread.Failed, Missing: missingOf(out.Unanswered)}
-	if merge := n.world.MergerOf(string(app)); merge != nil && len(out.Answers) > 0 {
+	if merge := n.overlay.MergerOf(string(app)); merge != nil && len(out.Answers) > 0 {
 		if g.Answer, err = merge(out.Answers); err != nil {
 			return g, &OpError{Op: "gather", Err: err}
 		}
@@ -288,14 +294,15 @@ func missingOf(parts []*wire.Unanswered) (missing []Missing) {
 	return missing
 }
 
-// gatherApp is the application under which the root of a question answers it.
+// gatherApp is the reserved application for cached Gather queries.
 const gatherApp AppID = "/tapestry/gather"
 
-// gatherCacheSize is how many answers a root remembers.
+// gatherCacheSize is the number of Gather results that a node caches.
 const gatherCacheSize = 128
 
-// gathered asks the root of the question, which remembers what it has gathered.
-func (n *Node) gathered(ctx context.Context, to Prefix, app AppID, question []byte, maxAge time.Duration) (Gathered, error) {
+// gatherCached sends a query to the root of the query's hash, which caches the result for all
+// requesters.
+func (n *Node) gatherCached(ctx context.Context, to Prefix, app AppID, question []byte, maxAge time.Duration) (Gathered, error) {
 	m := &wire.GatherRequest{Prefix: to.id[:], Digits: uint32(to.digits), App: string(app), Payload: question}
 	key := idspace.Hash(wire.Pack(m))
 	m.MaxAgeMs = uint64(maxAge.Milliseconds())
@@ -313,8 +320,9 @@ func (n *Node) gathered(ctx context.Context, to Prefix, app AppID, question []by
 	}, nil
 }
 
-// answerGathered answers a question as its root.
-func (n *Node) answerGathered(ctx context.Context, in p2p.Inbound) ([]byte, error) {
+// handleGather serves gatherCached: it replies from the cache, or runs the query and caches the
+// result.
+func (n *Node) handleGather(ctx context.Context, in p2p.Inbound) ([]byte, error) {
 	m, err := wire.Unpack(in.Payload, new(wire.GatherRequest))
 	if err != nil {
 		return nil, err
@@ -322,7 +330,7 @@ func (n *Node) answerGathered(ctx context.Context, in p2p.Inbound) ([]byte, erro
 	maxAge := time.Duration(min(m.MaxAgeMs, uint64(time.Hour/time.Millisecond))) * time.Millisecond
 	m.MaxAgeMs = 0
 	to, err := PrefixOf(ID(m.Prefix), int(m.Digits))
-	if err != nil || n.world.MergerOf(m.App) == nil {
+	if err != nil || n.overlay.MergerOf(m.App) == nil {
 		return nil, errors.Join(err, ErrNoHandler)
 	}
 	g, age, err := n.gatherCache.Get(ctx, idspace.Hash(wire.Pack(m)).String(), maxAge, func(ctx context.Context) (Gathered, error) {

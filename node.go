@@ -24,23 +24,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/publish"
 )
 
-// The loggers of this package: for what is published, and for the node's neighbors. GOLOG_LOG_LEVEL
-// sets their levels.
+// The loggers for publishing and for routing. GOLOG_LOG_LEVEL sets their levels.
 var (
-	logger = log.Logger("tapestry/pub")
-	routes = log.Logger("tapestry/rt")
+	logger        = log.Logger("tapestry/pub")
+	routingLogger = log.Logger("tapestry/rt")
 )
 
-// DefaultTimeout is how long a call may take if its context has no deadline.
+// DefaultTimeout is the timeout of a call whose context has no deadline.
 const DefaultTimeout = 10 * time.Second
 
-// Node is a member of an overlay, attached to a libp2p host. Its methods may be called from several
-// goroutines at once.
+// A Node is a participant in an overlay, attached to a libp2p host. It is safe for concurrent use.
 type Node struct {
 	id       ID
 	host     host.Host
 	settings settings
-	world    *p2p.Node
+	overlay  *p2p.Node
 	emitters *eventEmitters
 	tracing  sync.WaitGroup
 
@@ -58,22 +56,22 @@ type Node struct {
 
 	attributes    attributes
 	delegations   sync.Map    // peer.ID to *Delegation
-	keeps         sync.Map    // by name of a register: whether this node was a member at its last change
-	bootstrapping atomic.Bool // by Routing.Bootstrap
+	isMember      sync.Map    // register name to bool: whether this node was a member at the last change
+	bootstrapping atomic.Bool // Routing.Bootstrap is trying to join
 	draining      atomic.Bool
-	notJoined     atomic.Pointer[error] // why the last Join has failed; nil if it has not
-	ready         chan struct{}         // closed when the node is an active member
+	joinErr       atomic.Pointer[error] // error of the last Join, or nil
+	ready         chan struct{}         // closed when the node becomes an active member
 	readyOnce     sync.Once
 	closed        chan struct{} // closed by Close
 	closeOnce     sync.Once
 	closeErr      error
 }
 
-// New attaches a node to h. The node belongs to no overlay until it has joined (Join), but handlers
-// can be set before. The caller still owns the host, and closes it after the node.
+// New creates a node on the host h. The node belongs to no overlay until [Node.Join] is called, so
+// handlers can be registered first.
 //
-// If New returns an error, nothing that it started is left running. Otherwise Close ends everything
-// that it started.
+// The caller keeps ownership of the host, and must close the node before closing the host. If New
+// fails, it leaves nothing running.
 func New(h host.Host, opts ...Option) (*Node, error) {
 	s, err := collect(opts)
 	if err != nil {
@@ -89,10 +87,10 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 	if n.emitters, err = newEventEmitters(h.EventBus()); err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
-	n.world, err = p2p.New(h, p2p.Config{
+	n.overlay, err = p2p.New(h, p2p.Config{
 		Network: s.network,
 		Zone:    s.zone,
-		Mode:    s.mode.worldMode(),
+		Mode:    s.mode.hostMode(),
 		Guests:  s.hasGuests(),
 		Allow:   s.allow, Admission: s.admission,
 		Tamper: s.tamper,
@@ -101,7 +99,7 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 			Publish: publish.Config{FromLastRun: n.publisher.AwaitingReplay()}, Trusting: s.trusting,
 		},
 		Observe: n.observe,
-		Seeds:   lookUp(s.seeds),
+		Seeds:   combineSources(s.seeds),
 		Store:   s.store,
 	})
 	if err != nil {
@@ -113,17 +111,18 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 	return n, nil
 }
 
-// ID returns this node's identifier in the overlay, which is NodeIDFromPeer of its host.
+// ID returns the node's identifier, which is [NodeIDFromPeer] of its host's peer ID.
 func (n *Node) ID() ID { return n.id }
 
-// Join makes this node a member of an overlay. One reachable seed is enough, from seeds or from the
-// sources given by WithSeeds. Without any seed the node comes back through neighbors that it
-// remembers (WithDatastore), or else starts a new overlay.
+// Join makes the node a member of an overlay. It needs one reachable seed (bootstrap peer), either
+// from seeds or from the sources given to [WithSeeds]. Without any seeds, the node rejoins through
+// the neighbors saved in its datastore or, if it has none, starts a new overlay.
 //
-// Join returns when the overlay has answered. Use WaitReady to wait until this node is responsible
-// for its part of the identifiers. While Routing.Bootstrap has the node join, Join waits for that.
+// Join returns when the overlay has responded. Use [Node.WaitReady] to wait until the node has
+// taken over its part of the identifier space. If [Routing.Bootstrap] is already joining, Join
+// waits for that to succeed.
 func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
-	ctx, cancel := n.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	bootstrapping := n.bootstrapping.Load()
 	err := n.join(ctx, seeds)
@@ -133,22 +132,23 @@ func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
 	return err
 }
 
-// join is Join, and fails with ErrBusy if somebody else has this node join.
+// join implements Join. It fails with ErrBusy if another join is in progress.
 func (n *Node) join(ctx context.Context, seeds []peer.AddrInfo) error {
-	ctx, cancel := n.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
-	s := n.begin(ctx, "join", ID{})
-	_, err := n.ended("join", ID{}, func() (*env.Outcome, error) { return n.world.Join(ctx, seeds) })
-	if n.notJoined.Store(nil); err != nil {
-		n.notJoined.Store(&err)
+	s := n.startSpan(ctx, "join", ID{})
+	_, err := n.complete("join", ID{}, func() (*env.Outcome, error) { return n.overlay.Join(ctx, seeds) })
+	n.joinErr.Store(nil)
+	if err != nil {
+		n.joinErr.Store(&err)
 	}
 	s.end(nil, nil, err)
 	return err
 }
 
-// WaitReady waits until this node is an active member: its neighbors have confirmed it, and it
-// answers for its part of the identifiers. It waits until ctx ends, even if Join has failed,
-// because another Join may succeed.
+// WaitReady blocks until the node is an active member: its neighbors have confirmed it, and it is
+// responsible for its part of the identifier space. A failed Join does not end the wait, because a
+// later Join may succeed. WaitReady has no default timeout.
 func (n *Node) WaitReady(ctx context.Context) error {
 	select {
 	case <-n.ready:
@@ -165,71 +165,70 @@ func (n *Node) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Leave takes this node out of the overlay. It withdraws what the node has published, hands over
-// what it stored for others, and tells its neighbors. It takes no longer than ctx allows. After
-// Leave the node can only be closed.
+// Leave removes the node from the overlay gracefully, within ctx's deadline. It withdraws the
+// node's objects, hands over the data stored for others, and notifies the neighbors. Afterwards the
+// node can only be closed.
 //
-// With a datastore the node publishes its objects again when it is started again. Only
-// UnpublishObject withdraws an object for good.
+// Leave does not remove objects from the datastore, so the node republishes them after a restart.
+// Use [Node.UnpublishObject] to withdraw an object permanently.
 func (n *Node) Leave(ctx context.Context) error {
 	n.stopServices()
-	n.world.Settle()
-	n.world.Remember()
+	n.overlay.Settle()
+	n.overlay.Remember()
 	_, err := n.do(ctx, "leave", ID{}, func(c env.Call, _ mono.Time) env.Local {
 		return &env.LeaveRequest{Call: c}
 	})
 	return err
 }
 
-// Close ends everything that this node does. Calls that are under way return ErrClosed. When Close
-// returns, no goroutine of this node is left and none of its handlers runs. Further calls do
-// nothing and return the same error.
+// Close stops the node. Calls in progress fail with [ErrClosed]. When Close returns, all goroutines
+// and handlers of the node have finished. Further calls of Close return the same result.
 //
-// Close does not tell the overlay. Call Leave first, or the neighbors have to find out by
-// themselves.
+// Close does not notify the overlay. Unless [Node.Leave] is called first, the neighbors treat the
+// node as failed.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
 		close(n.closed)
 		n.stopServices()
-		n.closeErr = n.world.Close()
+		n.closeErr = n.overlay.Close()
 		n.tracing.Wait()
 		n.emitters.wait()
 	})
 	return n.closeErr
 }
 
-// graceMost limits how much earlier than the caller the core gives up. The core's answer says more
-// than that time is up, so it should arrive before the caller's deadline.
-const graceMost = 100 * time.Millisecond
+// maxDeadlineMargin limits how much earlier than the caller's deadline the core times out. The
+// margin lets the core's outcome, which is more informative than a context error, arrive in time.
+const maxDeadlineMargin = 100 * time.Millisecond
 
-// do sends a request to the core and waits for its outcome, at most DefaultTimeout if ctx has no
-// deadline.
+// do submits a request to the core and waits for its outcome. It applies DefaultTimeout and records
+// a tracing span.
 func (n *Node) do(ctx context.Context, op string, id ID, request publisher.Request) (*env.Outcome, error) {
 	return n.follow(ctx, op, id, request, func([]env.Replica) bool { return true })
 }
 
-// follow is do for a search. It calls found with the replicas as they arrive. If found returns
-// false, follow ends without an outcome.
+// follow is like do, but passes intermediate lookup results to found. If found returns false,
+// follow returns without an outcome.
 func (n *Node) follow(ctx context.Context, op string, id ID, request publisher.Request, found func([]env.Replica) bool) (*env.Outcome, error) {
-	ctx, cancel := n.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
-	s := n.begin(ctx, op, id)
-	out, err := n.ended(op, id, func() (*env.Outcome, error) {
-		asked, err := n.ask(ctx, s.followed(request))
+	s := n.startSpan(ctx, op, id)
+	out, err := n.complete(op, id, func() (*env.Outcome, error) {
+		asked, err := n.submit(ctx, s.traced(request))
 		if err != nil {
 			return nil, err
 		}
 		return asked.Follow(ctx, found)
 	})
-	s.end(n.world.When, out, err)
+	s.end(n.overlay.When, out, err)
 	return out, err
 }
 
-// ask sends a request to the core. ctx must have a deadline.
-func (n *Node) ask(ctx context.Context, request publisher.Request) (*p2p.Asked, error) {
+// submit queues a request for the core. ctx must have a deadline.
+func (n *Node) submit(ctx context.Context, request publisher.Request) (*p2p.Asked, error) {
 	deadline, _ := ctx.Deadline()
-	grace := min(graceMost, time.Until(deadline)/10)
-	return n.world.Ask(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-grace)) })
+	grace := min(maxDeadlineMargin, time.Until(deadline)/10)
+	return n.overlay.Ask(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-grace)) })
 }
 
 func (n *Node) isClosed() bool {
@@ -241,16 +240,17 @@ func (n *Node) isClosed() bool {
 	}
 }
 
-func (n *Node) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+// withDefaultTimeout derives a context that has DefaultTimeout, unless ctx has its own deadline.
+func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, DefaultTimeout)
 }
 
-// ended returns the error of a request as an OpError, whether the core could not be asked or the
-// outcome says that the request failed.
-func (n *Node) ended(op string, id ID, run func() (*env.Outcome, error)) (*env.Outcome, error) {
+// complete calls run, unless the node is closed. It converts run's error or unsuccessful outcome to
+// an *OpError.
+func (n *Node) complete(op string, id ID, run func() (*env.Outcome, error)) (*env.Outcome, error) {
 	if n.isClosed() {
 		return nil, &OpError{Op: op, ID: id, Err: ErrClosed}
 	}
@@ -267,17 +267,17 @@ func (n *Node) ended(op string, id ID, run func() (*env.Outcome, error)) (*env.O
 	return out, nil
 }
 
-// observe is called with every event, on the goroutine that runs the core. It must not block.
+// observe receives every event on the core's goroutine. It must not block.
 func (n *Node) observe(ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Ready:
 		n.readyOnce.Do(func() { close(n.ready) })
 		n.presence.Check()
-		routes.Infow("active member", "network", n.settings.network, "node", n.id)
+		routingLogger.Infow("active member", "network", n.settings.network, "node", n.id)
 	case *env.NeighborChanged:
-		routes.Debugw("neighbor", "network", n.settings.network, "node", ev.Peer, "state", ev.State)
+		routingLogger.Debugw("neighbor", "network", n.settings.network, "node", ev.Peer, "state", ev.State)
 	case *env.Behind:
-		logger.Warnw("objects are published again later than they should be", "network", n.settings.network,
+		logger.Warnw("republishing is behind schedule", "network", n.settings.network,
 			"late", ev.Late, "spare", ev.Spare, "objects", ev.Served)
 	}
 }

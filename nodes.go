@@ -16,22 +16,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// nodesApp is the application under which each node says what it is.
+// nodesApp is the reserved application for querying the attributes of nodes.
 const nodesApp AppID = "/tapestry/nodes"
 
-// NodeInfo is a node with what it says about itself.
+// NodeInfo holds a node's ID and its attributes.
 type NodeInfo struct {
 	ID         ID                `json:"id"`
 	Attributes map[string]string `json:"attributes"`
 }
 
-// NodeList has the nodes that have answered, by ID.
+// A NodeList is the result of [Node.Nodes]. Its nodes are sorted by ID.
 type NodeList struct {
 	Nodes   []NodeInfo `json:"nodes"`
-	Missing []Missing  `json:"missing"` // parts of the overlay that have not
+	Missing []Missing  `json:"missing"` // subtrees of the overlay that did not respond
 }
 
-// attributes is what a node says about itself.
+// attributes holds the values set by SetAttribute.
 type attributes struct {
 	mu     sync.Mutex
 	values map[string]string
@@ -39,12 +39,13 @@ type attributes struct {
 
 var attributeName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,31}$`)
 
-// SetAttribute says something about this node that Nodes lists, such as its version, its load or
-// its free disk. An empty value takes that back. Neighbors hear of it within a minute
-// (EvtNeighborAttributes). Every node has the attributes zone (WithZone), if it is set, and mode.
+// SetAttribute sets an attribute of this node, such as its version, load or free disk space. An
+// empty value deletes the attribute. [Node.Nodes] lists the attributes of all nodes, and neighbors
+// receive changes within a minute as [EvtNeighborAttributes]. The attributes "mode" and "zone" (if
+// [WithZone] is used) are built in and cannot be set.
 //
-// A name has up to 32 letters, digits and '_', and a value up to 128 bytes. A node has up to 16
-// attributes.
+// A name consists of up to 32 letters, digits and underscores, and must not start with a digit. A
+// value has up to 128 bytes of UTF-8. A node can set up to 16 attributes.
 func (n *Node) SetAttribute(name, value string) error {
 	a := &n.attributes
 	a.mu.Lock()
@@ -53,11 +54,11 @@ func (n *Node) SetAttribute(name, value string) error {
 	var why string
 	switch {
 	case name == "mode" || name == "zone":
-		why = "every node has this one by itself (WithMode, WithZone)"
+		why = "this attribute is built in (WithMode, WithZone)"
 	case !attributeName.MatchString(name):
 		why = "a name has 1 to 32 letters, digits and '_', and does not begin with a digit"
 	case !utf8.ValidString(value):
-		why = "a value that is not UTF-8"
+		why = "value is not valid UTF-8"
 	case len(value) > wire.MaxAttributeValue:
 		why = fmt.Sprintf("value of %d bytes, at most %d allowed", len(value), wire.MaxAttributeValue)
 	case value != "" && !known && len(a.values) == wire.MaxAttributes:
@@ -69,29 +70,30 @@ func (n *Node) SetAttribute(name, value string) error {
 	if a.values == nil {
 		a.values = make(map[string]string)
 	}
-	if a.values[name] = value; value == "" {
+	a.values[name] = value
+	if value == "" {
 		delete(a.values, name)
 	}
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(a.values)) {
 		pairs = append(pairs, name, a.values[name])
 	}
-	n.world.SetAttributes(pairs)
+	n.overlay.SetAttributes(pairs)
 	return nil
 }
 
-// RenewCertificate replaces the certificate that WithAdmission has set. Others learn the new one at
-// once. If it does not count, the node keeps the old one and returns an error.
+// RenewCertificate replaces the certificate given to [WithAdmission], and announces the new one
+// immediately. If the new certificate is invalid, the node keeps the old one and returns an error.
 func (n *Node) RenewCertificate(certificate string) error {
-	if err := n.world.RenewCertificate(certificate); err != nil {
+	if err := n.overlay.RenewCertificate(certificate); err != nil {
 		return &OpError{Op: "renew certificate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
 	}
 	return nil
 }
 
-// Nodes asks all nodes under a prefix for their attributes (SetAttribute). It works for up to some
-// ten thousand nodes. Of more, Missing names the parts that did not fit, which can be asked for by
-// themselves.
+// Nodes returns the attributes of all nodes whose IDs have the prefix to; see [Node.SetAttribute].
+// The result can hold on the order of ten thousand nodes. Beyond that, NodeList.Missing lists the
+// prefixes that did not fit, which can be queried separately.
 func (n *Node) Nodes(ctx context.Context, to Prefix, opts ...GatherOption) (NodeList, error) {
 	g, err := n.Gather(ctx, to, nodesApp, nil, opts...)
 	list := NodeList{Nodes: []NodeInfo{}, Missing: append([]Missing{}, g.Missing...)}
@@ -101,7 +103,7 @@ func (n *Node) Nodes(ctx context.Context, to Prefix, opts ...GatherOption) (Node
 	for d := json.NewDecoder(bytes.NewReader(g.Answer)); d.More(); {
 		var info NodeInfo
 		if err := d.Decode(&info); err != nil {
-			return list, &OpError{Op: "nodes", Err: fmt.Errorf("an answer that is no list of nodes: %w", err)}
+			return list, &OpError{Op: "nodes", Err: fmt.Errorf("malformed node list: %w", err)}
 		}
 		list.Nodes = append(list.Nodes, info)
 	}
@@ -109,20 +111,20 @@ func (n *Node) Nodes(ctx context.Context, to Prefix, opts ...GatherOption) (Node
 	return list, nil
 }
 
-// handle answers for this node. Answers are JSON values, and all of them one after the other are
-// the merged answer.
+// handle registers the handler and the merger of nodesApp. Each reply is a JSON value, and merging
+// concatenates them.
 func (a *attributes) handle(n *Node) {
-	n.world.Handle(string(nodesApp), p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
+	n.overlay.Handle(string(nodesApp), p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
 		return json.Marshal(NodeInfo{n.id, a.all(n)})
 	}})
-	n.world.HandleMerge(string(nodesApp), func(a, b []byte) ([]byte, error) { return slices.Concat(a, b), nil })
+	n.overlay.HandleMerge(string(nodesApp), func(a, b []byte) ([]byte, error) { return slices.Concat(a, b), nil })
 }
 
 func (a *attributes) all(n *Node) map[string]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	all := map[string]string{"mode": ModeServer.String()}
-	if n.world.IsClient() {
+	if n.overlay.IsClient() {
 		all["mode"] = ModeClient.String()
 	}
 	if n.settings.zone != "" {

@@ -20,27 +20,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// MaxPayload is the size limit of a message's payload, and of its reply: 64 KiB. Use OpenStream for
-// larger data.
+// MaxPayload is the size limit of a message's payload and of its reply: 64 KiB. Use
+// [Node.OpenStream] for larger data.
 const MaxPayload = wire.MaxPayload
 
-// Defaults of the options.
+// Default values of the options.
 const (
 	DefaultNetwork  = "default"
-	DefaultMaxLinks = 160 // links of a node, whichever side wanted them
-	DefaultRoots    = 4   // roots of an object
+	DefaultMaxLinks = 160 // links per node, inbound and outbound together
+	DefaultRoots    = 4   // roots per object
 	DefaultAcks     = 3   // roots that must acknowledge a publish
 )
 
-// RenewalTime is how long before its end a node begins to warn that its certificate runs out
-// (WithAdmission).
+// RenewalTime is how long before its certificate expires a node starts to warn. See
+// [WithAdmission].
 const RenewalTime = records.RenewalTime
 
-// minLinks leaves room, in the smallest overlays, for a leaf set and for the nearest nodes of two
-// levels of the neighbor map. With fewer links a node could not keep its place.
+// minLinks is enough for a leaf set and the nearest nodes of two neighbor map levels in the
+// smallest overlays. With fewer links, a node could not maintain its position in the overlay.
 const minLinks = 16
 
-// settings holds the values of the options.
+// settings holds the values set by Options.
 type settings struct {
 	network     string
 	zone        string
@@ -53,19 +53,19 @@ type settings struct {
 	signed      bool
 	separate    bool
 	tracer      *Tracer
-	spans       trace.TracerProvider // nil: the provider of the process
+	spans       trace.TracerProvider // nil selects the global provider
 	seeds       []SeedSource
 	store       datastore.Batching
 	limits      pointers.Limits
-	validator   record.NamespacedValidator // nil: the default validator
+	validator   record.NamespacedValidator // nil selects defaultValidator
 	allow       func(peer.ID) bool
-	admission   *records.Admission // nil: nobody needs a certificate
+	admission   *records.Admission // nil if certificates are not used
 	trusting    bool
-	tamper      p2p.Tamper // nil, except in tests
+	tamper      p2p.Tamper // set only by tests
 }
 
-// Option changes one setting of a node. If its value is not possible, New returns an error that
-// names the option.
+// An Option configures a node. If its value is invalid, [New] returns an [ErrOption] that names the
+// option.
 type Option func(*settings) error
 
 func collect(opts []Option) (settings, error) {
@@ -80,11 +80,11 @@ func collect(opts []Option) (settings, error) {
 	return s, nil
 }
 
-// WithNetwork sets the name of the overlay. Nodes with different names never exchange a record,
-// even on the same hosts: the name is part of the protocol's ID and of every signed record.
+// WithNetwork sets the name of the overlay. Nodes with different names never exchange records, even
+// on the same hosts, because the name is part of the protocol ID and of every signed record.
 //
 // A name has 1 to 64 characters from a–z, A–Z, 0–9, '.', '_' and '-'. The default is
-// DefaultNetwork.
+// [DefaultNetwork].
 func WithNetwork(name string) Option {
 	return func(s *settings) error {
 		if err := checkName(name, wire.MaxNetwork); err != nil {
@@ -95,15 +95,15 @@ func WithNetwork(name string) Option {
 	}
 }
 
-// WithAllow makes a private overlay. The node speaks only with hosts for which allowed returns
-// true. It accepts no streams from others, does not dial them, and does not take them as neighbors.
-// All nodes of the overlay should allow the same hosts.
+// WithAllow makes the overlay private: the node communicates only with peers for which allowed
+// returns true. It does not dial other peers, accept their streams or make them neighbors. All
+// nodes of the overlay should allow the same peers. WithAllow implies [WithTrustedMembers].
 //
-// allowed is called for every stream, from any goroutine, and must not block. Its answer may
-// change, but links that are open stay open.
+// allowed is called for every stream, from any goroutine, and must not block. Its result may change
+// over time, but existing links stay open.
 //
-// A pre-shared key (libp2p.PrivateNetwork) also keeps strangers out, and does so before they can
-// send anything. But it lets in everybody who has the key.
+// A pre-shared key (libp2p.PrivateNetwork) is an alternative. It rejects unauthorized peers before
+// they can send anything, but admits every holder of the key.
 func WithAllow(allowed func(peer.ID) bool) Option {
 	return func(s *settings) error {
 		if allowed == nil {
@@ -114,20 +114,20 @@ func WithAllow(allowed func(peer.ID) bool) Option {
 	}
 }
 
-// WithAdmission makes an overlay whose members are known. The node speaks only with nodes that have
-// a certificate of one of the operators, and shows its own to them. New returns an error if its own
-// does not count. Operators are named by the peer IDs of their keys. Package admission signs
-// certificates with such a key.
+// WithAdmission restricts the overlay to nodes with a certificate signed by one of the operators,
+// which are identified by the peer IDs of their keys. The node presents certificate to its peers;
+// [New] fails if that certificate is invalid. Package admission signs certificates, and
+// [Node.RenewCertificate] replaces the node's own.
 //
-// revoked says whether a certificate was revoked; nil: none was. It may change its answer, is
-// called from any goroutine, and must not block. When a certificate has run out or is revoked, the
-// links to its node end within some ten seconds. Node.RenewCertificate replaces the node's own.
+// revoked, if not nil, reports whether a certificate has been revoked. It is called from any
+// goroutine and must not block, and its result may change over time. Links to a node close within
+// about ten seconds after its certificate expires or is revoked.
 //
-// Without an operator the node only shows its certificate, and speaks with everybody. That is for
-// overlays that introduce certificates: first all nodes get one, then they are started again with
-// the operators.
+// If operators is empty, the node presents its certificate but accepts all peers. This allows a
+// rolling introduction: first give every node a certificate, then restart each node with the
+// operators.
 //
-// Members may still lie: WithAdmission does not imply WithTrustedMembers.
+// Admitted members may still be malicious, so WithAdmission does not imply [WithTrustedMembers].
 func WithAdmission(operators []peer.ID, certificate string, revoked func(admission.Certificate) bool) Option {
 	return func(s *settings) error {
 		s.admission = &records.Admission{
@@ -137,10 +137,11 @@ func WithAdmission(operators []peer.ID, certificate string, revoked func(admissi
 	}
 }
 
-// WithTrustedMembers has the node believe all members, as [WithAllow] does. Otherwise it checks
-// what they say where a lie would do harm, because a quarter of them may lie together: before it
-// calls an object absent it asks the nodes that should know it, over new connections if need be.
-// Where nobody lies that is slower, and brings nothing.
+// WithTrustedMembers makes the node trust the replies of all members. By default the node tolerates
+// up to a quarter of the members being malicious and colluding, so it verifies replies that could
+// do harm. For example, before it reports an object absent, it queries the responsible nodes
+// directly, over new connections if necessary. If all members are honest, this verification only
+// adds latency.
 func WithTrustedMembers() Option {
 	return func(s *settings) error {
 		s.trusting = true
@@ -148,9 +149,9 @@ func WithTrustedMembers() Option {
 	}
 }
 
-// WithZone labels this node with its location, from the widest part to the narrowest, for example
-// "eu/frankfurt/rack7". A label has at most 128 bytes. Others see it in the node's signed record,
-// and can search by it (Prefer, LocalOnly). The default is no label.
+// WithZone labels the node with its location, from the widest component to the narrowest, such as
+// "eu/frankfurt/rack7". The label has up to 128 bytes, and is part of the node's signed record.
+// Lookups can select servers by zone with [Prefer] and [LocalOnly]. The default is no label.
 func WithZone(label string) Option {
 	return func(s *settings) error {
 		if len(label) > wire.MaxZone {
@@ -161,8 +162,8 @@ func WithZone(label string) Option {
 	}
 }
 
-// WithMaxLinks limits the number of other nodes that this one is linked to, whichever side wanted
-// the link. It is at least 16; the default is DefaultMaxLinks. Give HostOptions the same number.
+// WithMaxLinks limits the number of links to other nodes, inbound and outbound together. The
+// minimum is 16 and the default is [DefaultMaxLinks]. Pass the same number to [HostOptions].
 func WithMaxLinks(links int) Option {
 	return func(s *settings) error {
 		if links < minLinks {
@@ -173,9 +174,9 @@ func WithMaxLinks(links int) Option {
 	}
 }
 
-// WithRoots sets how many roots an object has, and how many of them must acknowledge a publish.
-// There are 1 to 16 roots, and at most as many acknowledgements. All nodes of an overlay must use
-// the same number of roots. The defaults are DefaultRoots and DefaultAcks.
+// WithRoots sets the number of roots per object (1 to 16), and how many of them must acknowledge a
+// publish (1 to roots). All nodes of an overlay must use the same number of roots. The defaults are
+// [DefaultRoots] and [DefaultAcks].
 func WithRoots(roots, acks int) Option {
 	return func(s *settings) error {
 		if roots < 1 || roots > wire.MaxRoots {
@@ -189,8 +190,8 @@ func WithRoots(roots, acks int) Option {
 	}
 }
 
-// WithSignedMessages has this node sign every message that it sends, so that the receiver can rely
-// on Message.From. That costs one signature for each message, and one check at the receiver.
+// WithSignedMessages makes the node sign every message that it sends, so that receivers can trust
+// Message.From. Each message then costs one signature and one verification.
 func WithSignedMessages() Option {
 	return func(s *settings) error {
 		s.signed = true
@@ -198,9 +199,9 @@ func WithSignedMessages() Option {
 	}
 }
 
-// WithSeparatePublishes has PublishObject sign each object by itself, however many are published at
-// the same time. Otherwise those beyond the first 32 wait for 5 ms, and those that come together
-// share signatures and messages.
+// WithSeparatePublishes makes [Node.PublishObject] always publish its object individually. By
+// default, when more than 32 calls are in flight, further calls wait 5 ms and then share a batch,
+// with common signatures and messages.
 func WithSeparatePublishes() Option {
 	return func(s *settings) error {
 		s.separate = true
@@ -208,22 +209,21 @@ func WithSeparatePublishes() Option {
 	}
 }
 
-// WithDatastore has the node remember some things over a restart: its generation, some of its
-// neighbors, and what it publishes. It uses a small part of store, under /tapestry.
+// WithDatastore makes the node persist its state across restarts, including its generation, some of
+// its neighbors and its published objects. All keys are below /tapestry. The caller keeps ownership
+// of store, and must close the node first.
 //
-// When the node is started again with the same key, it comes back through those neighbors, even
-// without seeds. Once it is a member it publishes everything again that was published and not
-// withdrawn. It does so at a limited rate, and Status.Resume shows the progress. Leave and Close do
-// not count as withdrawals. Set handlers before Join, because requests for these objects arrive at
-// once.
+// A node that restarts with the same key can rejoin through its saved neighbors, even without
+// seeds. It then republishes every object that was not withdrawn; Leave and Close do not count as
+// withdrawals. Republishing is rate-limited, and Status.Resume shows its progress. Register
+// handlers before calling Join, because requests for these objects can arrive immediately.
 //
-// The node writes down each publish and each withdrawal before it tells the overlay. If that fails,
-// the call returns ErrDatastore and nothing is sent. If the store has a method Err() error,
-// Status.Troubles shows its error, which should say why nothing can be written now.
+// Each publish and withdrawal is persisted before it is sent. If the write fails, the call returns
+// [ErrDatastore] and sends nothing. If store has a method Err() error that explains why writes are
+// failing, Status.Troubles includes that error.
 //
-// The caller still owns the store, and closes it after the node. Without a store nothing is
-// remembered. Then a node that another process starts again within a second may be taken for its
-// former self.
+// Without a datastore nothing is persisted, and peers may mistake a node that restarts in a new
+// process within a second for its previous run.
 func WithDatastore(store datastore.Batching) Option {
 	return func(s *settings) error {
 		if store == nil {
@@ -234,7 +234,7 @@ func WithDatastore(store datastore.Batching) Option {
 	}
 }
 
-// WithTracer has the node call the functions of t when something happens.
+// WithTracer makes the node report protocol events to the callbacks in t.
 func WithTracer(t Tracer) Option {
 	return func(s *settings) error {
 		s.tracer = &t
@@ -242,9 +242,9 @@ func WithTracer(t Tracer) Option {
 	}
 }
 
-func checkName(name string, most int) error {
-	if name == "" || len(name) > most {
-		return fmt.Errorf("name of %d bytes: want 1 to %d", len(name), most)
+func checkName(name string, limit int) error {
+	if name == "" || len(name) > limit {
+		return fmt.Errorf("name of %d bytes: want 1 to %d", len(name), limit)
 	}
 	for _, c := range []byte(name) {
 		if !nameByte(c) {
@@ -258,18 +258,18 @@ func nameByte(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '.' || c == '_' || c == '-'
 }
 
-// Limits bound what this node stores for others, and how much it publishes itself. Zero means the
-// default.
+// Limits bound the pointers that a node stores for others, and the objects that it publishes. A
+// zero field selects the default.
 //
-// If a pointer does not fit, its server gets ErrLimit. An object may have any number of servers,
-// but others find only ServersPerGUID of them. Status.Store counts both. What one neighbor has sent
-// may not be more than what is left free, so the only neighbor of a node can fill half of the
-// store.
+// A server whose pointer exceeds a limit gets [ErrLimit]. An object may have any number of servers,
+// but a node stores pointers to at most ServersPerGUID of them and evicts the rest. Status.Store
+// counts refusals and evictions. The pointers from one neighbor may not take more space than
+// remains free, so a single neighbor can fill at most half of the store.
 type Limits struct {
 	Pointers        int // pointers stored for others; default 500 000
-	PointerBytes    int // bytes of the signed records of pointers and servers; default 256 MiB
-	PointersPerNode int // pointers of one server; default 100 000
-	ServersPerGUID  int // pointers to one object of one application; default 128, the nearest stay
+	PointerBytes    int // bytes of signed pointer and server records; default 256 MiB
+	PointersPerNode int // pointers to one server; default 100 000
+	ServersPerGUID  int // pointers per object and application, keeping the nearest; default 128
 	Published       int // objects that this node publishes; default 1 000 000
 }
 
@@ -291,17 +291,18 @@ func WithLimits(l Limits) Option {
 	}
 }
 
-// HostOptions prepares a libp2p host for a node with at most maxLinks links. It sets a resource
-// manager with room for them, and a connection manager that does not close them. libp2p's own
-// limits allow 8 connections for each IPv4 address: too few for nodes that share a machine or a
-// gateway. The host also goes on dialing over UDP and IPv6 when that has failed for long, so that
-// the node is back soon after an outage.
+// HostOptions returns the libp2p options for a host that runs a node with up to maxLinks links:
 //
 //	host, err := libp2p.New(tapestry.HostOptions(tapestry.DefaultMaxLinks))
 //
-// A host with other limits works too. Status.Limits counts how often it hits them.
+// It sets a resource manager with capacity for the links, and a connection manager that keeps them
+// open. libp2p's default of 8 connections per IPv4 address is too low for nodes that share a host
+// or a gateway. It also keeps the host dialing UDP and IPv6 addresses after long runs of failures,
+// so that the node recovers quickly from an outage.
+//
+// Hosts with other limits work too; Status.Limits counts how often those limits are hit.
 func HostOptions(maxLinks int) libp2p.Option {
-	// Each host gets managers of its own, because hosts must not share them.
+	// Create the managers inside the option, because hosts must not share them.
 	return func(cfg *libp2p.Config) error {
 		if err := WithMaxLinks(maxLinks)(new(settings)); err != nil {
 			return &OpError{Op: "host options", Err: fmt.Errorf("%w: %w", ErrOption, err)}
@@ -314,18 +315,18 @@ func HostOptions(maxLinks int) libp2p.Option {
 	}
 }
 
-// Mode says how a node takes part in the overlay (WithMode).
+// A Mode is the way in which a node participates in the overlay. See [WithMode].
 //
-// A server is a full member: it forwards messages for others and stores a part of their pointers. A
-// client does neither. It is linked to two servers, its routers, and everything that is sent to it
-// or to its objects arrives through them. All methods work the same for both, with one exception: a
-// node can open a stream to a client only if the two are connected already.
+// In server mode a node is a full member: it forwards messages and stores pointers for others. A
+// client does neither. It keeps links to two members, its routers, which relay all traffic for the
+// client and its objects. The API is the same in both modes, except that a node can open a stream
+// to a client only if the two are already connected.
 type Mode uint8
 
-// The modes.
+// The values of Mode.
 const (
-	// ModeAuto makes the node a server, or a client while the host knows from AutoNAT that others
-	// cannot dial it. A host that does not know, as in a private network, is a server.
+	// ModeAuto selects client mode while AutoNAT reports that the host cannot be dialed, and server
+	// mode otherwise. That includes hosts of unknown reachability, as in a private network.
 	ModeAuto Mode = iota
 	ModeServer
 	ModeClient
@@ -333,7 +334,7 @@ const (
 
 var modes = [...]string{ModeAuto: "auto", ModeServer: "server", ModeClient: "client"}
 
-// String returns auto, server or client.
+// String returns "auto", "server" or "client".
 func (m Mode) String() string {
 	if int(m) < len(modes) {
 		return modes[m]
@@ -341,7 +342,7 @@ func (m Mode) String() string {
 	return fmt.Sprintf("Mode(%d)", m)
 }
 
-// ParseMode reads auto, server or client.
+// ParseMode parses "auto", "server" or "client".
 func ParseMode(text string) (Mode, error) {
 	for m, name := range modes {
 		if text == name {
@@ -351,11 +352,11 @@ func ParseMode(text string) (Mode, error) {
 	return 0, fmt.Errorf("%w: mode %q: want auto, server or client", ErrOption, text)
 }
 
-// WithMode says how the node takes part. The default is ModeAuto.
+// WithMode sets the node's [Mode]. The default is [ModeAuto].
 //
-// A host that cannot be dialed should not be a server, because messages routed through it would
-// hardly ever arrive. Neither should a host that comes and goes within minutes. A client needs a
-// seed: it cannot start an overlay.
+// Use [ModeClient] for a host that cannot be dialed, because messages routed through it would
+// rarely arrive, and for a host that is online only for minutes at a time. A client needs a seed,
+// because it cannot start an overlay.
 func WithMode(m Mode) Option {
 	return func(s *settings) error {
 		if m > ModeClient {
@@ -366,7 +367,7 @@ func WithMode(m Mode) Option {
 	}
 }
 
-// worldMode returns m as internal/host/p2p names it.
-func (m Mode) worldMode() nat.Mode {
+// hostMode converts m to the Mode of package nat.
+func (m Mode) hostMode() nat.Mode {
 	return [...]nat.Mode{ModeAuto: nat.Auto, ModeServer: nat.Server, ModeClient: nat.Client}[m]
 }

@@ -20,18 +20,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// peerApp is the application under which a node answers with the addresses of its host. It is
-// reserved for that.
+// peerApp is the reserved application for querying the addresses of a node's host.
 const peerApp AppID = "/tapestry/peer"
 
-// delegateApp is the application under which a node answers with the addresses of providers for
-// which it publishes. It is not peerApp, because nodes that do not know delegations could not read
-// the answers.
+// delegateApp is the reserved application for querying the addresses of a delegating provider. It
+// is separate from peerApp because releases without delegations cannot parse its replies.
 const delegateApp AppID = "/tapestry/delegate"
 
-// FindPeer finds the addresses of p. It asks p's own node, which signs them. If p is connected to
-// this host, nobody is asked. The error is routing.ErrNotFound if p is neither a member of the
-// overlay nor a client.
+// FindPeer returns the addresses of p. If p is connected to this host, they come from the
+// peerstore. Otherwise FindPeer queries the overlay for addresses signed by p. The error is
+// routing.ErrNotFound if p is not a member, a client or a guest in the overlay.
 func (r *Routing) FindPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
 	info, err := r.findPeer(ctx, p)
 	if err == nil {
@@ -59,8 +57,8 @@ func (r *Routing) findPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error
 	return introduced(p, d.Reply)
 }
 
-// findClient asks the nodes that have published p. It is for clients and guests, because no message
-// can be routed to their identifiers.
+// findClient queries the nodes that have published p's ID as an object. It finds clients and
+// guests, whose IDs are not routable.
 func (r *Routing) findClient(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
 	for _, app := range []AppID{peerApp, delegateApp} {
 		d, err := r.node.RouteToObject(ctx, NodeIDFromPeer(p), app, []byte(p))
@@ -74,14 +72,15 @@ func (r *Routing) findClient(ctx context.Context, p peer.ID) (peer.AddrInfo, err
 	return peer.AddrInfo{}, routing.ErrNotFound
 }
 
-// introduced reads an answer about p, from p's own node or from one that publishes for p.
+// introduced parses and verifies a reply with the addresses of p, which comes from p's own node or
+// from a node that publishes for p.
 func introduced(p peer.ID, reply []byte) (peer.AddrInfo, error) {
-	info, err := ownWord(reply)
+	info, err := parsePeerRecord(reply)
 	if err != nil {
-		info, err = guestOf(p, reply)
+		info, err = parseGuestReply(p, reply)
 	}
 	if err == nil && info.ID != p {
-		err = fmt.Errorf("%w: the record is not of %s", ErrInvalid, p)
+		err = fmt.Errorf("%w: the record is not for %s", ErrInvalid, p)
 	}
 	if err != nil {
 		return peer.AddrInfo{}, routingError("find peer", err)
@@ -89,22 +88,22 @@ func introduced(p peer.ID, reply []byte) (peer.AddrInfo, error) {
 	return info, nil
 }
 
-// ownWord reads the signed addresses that a node sends of its own host.
-func ownWord(reply []byte) (peer.AddrInfo, error) {
+// parsePeerRecord parses and verifies the signed peer record that a node sends for its own host.
+func parsePeerRecord(reply []byte) (peer.AddrInfo, error) {
 	envelope, rec, err := record.ConsumeEnvelope(reply, peer.PeerRecordEnvelopeDomain)
 	if err != nil {
 		return peer.AddrInfo{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	about, ok := rec.(*peer.PeerRecord)
 	if !ok || !about.PeerID.MatchesPublicKey(envelope.PublicKey) {
-		return peer.AddrInfo{}, fmt.Errorf("%w: the record is not of who signed it", ErrInvalid)
+		return peer.AddrInfo{}, fmt.Errorf("%w: the record's peer ID does not match its signer", ErrInvalid)
 	}
 	return peer.AddrInfo{ID: about.PeerID, Addrs: about.Addrs}, nil
 }
 
-// ClosestPeers returns the roots of the content c, in the order of their salts. Each is asked for
-// its addresses, which it signs. There are at most as many as WithRoots says. Roots that do not
-// answer are left out. If none answers, that is an error.
+// ClosestPeers returns the distinct roots of the content c with their signed addresses, in salt
+// order. There are at most as many as set by [WithRoots]. Unresponsive roots are omitted; the call
+// fails only if no root responds.
 func (r *Routing) ClosestPeers(ctx context.Context, c cid.Cid) ([]peer.AddrInfo, error) {
 	if !c.Defined() {
 		return nil, routingError("closest peers", errUndefined)
@@ -115,7 +114,7 @@ func (r *Routing) ClosestPeers(ctx context.Context, c cid.Cid) ([]peer.AddrInfo,
 	for salt := range roots {
 		asked.Go(func() {
 			key := idspace.Hex.Salted(GUIDFromMultihash(c.Hash()), salt, roots)
-			infos[salt], errs[salt] = r.whoAnswers(ctx, key)
+			infos[salt], errs[salt] = r.rootAddrs(ctx, key)
 		})
 	}
 	asked.Wait()
@@ -131,15 +130,15 @@ func (r *Routing) ClosestPeers(ctx context.Context, c cid.Cid) ([]peer.AddrInfo,
 	return closest, nil
 }
 
-// whoAnswers asks the root of key for its addresses.
-func (r *Routing) whoAnswers(ctx context.Context, key ID) (peer.AddrInfo, error) {
+// rootAddrs queries the root of key for its signed addresses.
+func (r *Routing) rootAddrs(ctx context.Context, key ID) (peer.AddrInfo, error) {
 	d, err := r.node.Query(ctx, key, peerApp, nil)
 	if err != nil {
 		return peer.AddrInfo{}, err
 	}
-	info, err := ownWord(d.Reply)
+	info, err := parsePeerRecord(d.Reply)
 	if err == nil && NodeIDFromPeer(info.ID) != d.Replica.ID {
-		err = fmt.Errorf("%w: the record is not of %s, who has sent it", ErrInvalid, d.Replica.ID.Short())
+		err = fmt.Errorf("%w: the record does not belong to its sender %s", ErrInvalid, d.Replica.ID.Short())
 	}
 	if err != nil {
 		return peer.AddrInfo{}, routingError("closest peers", err)
@@ -147,10 +146,10 @@ func (r *Routing) whoAnswers(ctx context.Context, key ID) (peer.AddrInfo, error)
 	return info, nil
 }
 
-// handlePeerQuery is the handler of peerApp. A question names a peer, or nobody. If it names nobody
-// or this host, the answer is this host's signed addresses. If it names a guest of this node, the
-// answer is the guest's. For any other peer the answer is empty: the question ended here because
-// this node is responsible for the peer's ID.
+// handlePeerQuery handles peerApp. The payload is a peer ID, or empty. For an empty payload or this
+// host's ID, the reply is this host's signed peer record. For a guest of this node, it is the
+// guest's record. For any other peer it is empty: the query arrived here only because this node is
+// the root of that peer's ID.
 func (n *Node) handlePeerQuery(_ context.Context, in p2p.Inbound) ([]byte, error) {
 	if len(in.Payload) > 0 && peer.ID(in.Payload) != n.host.ID() {
 		if n.guests == nil {
@@ -160,7 +159,7 @@ func (n *Node) handlePeerQuery(_ context.Context, in p2p.Inbound) ([]byte, error
 	}
 	key := n.host.Peerstore().PrivKey(n.host.ID())
 	if key == nil {
-		return nil, errors.New("the host does not show its key")
+		return nil, errors.New("the host's private key is not in its peerstore")
 	}
 	envelope, err := record.Seal(peer.PeerRecordFromAddrInfo(*host.InfoFromHost(n.host)), key)
 	if err != nil {
@@ -172,7 +171,7 @@ func (n *Node) handlePeerQuery(_ context.Context, in p2p.Inbound) ([]byte, error
 // presenceNode implements publisher.PresenceNode.
 type presenceNode struct{ *Node }
 
-func (n presenceNode) IsClient() bool { return n.world.IsClient() }
+func (n presenceNode) IsClient() bool { return n.overlay.IsClient() }
 
 func (n presenceNode) PublishSelf(ctx context.Context, publish bool) error {
 	key := pointers.Key{GUID: n.id, App: string(peerApp)}
@@ -182,7 +181,7 @@ func (n presenceNode) PublishSelf(ctx context.Context, publish bool) error {
 	return n.publisher.UnpublishVolatile(ctx, "unpublish", key)
 }
 
-// addrInfo reads a node's peer ID and addresses from its record.
+// addrInfo parses the peer ID and addresses in a node record.
 func addrInfo(rec *wire.NodeRecord) (peer.AddrInfo, error) {
 	id, err := peer.IDFromBytes(rec.Peer)
 	if err != nil {
@@ -192,7 +191,7 @@ func addrInfo(rec *wire.NodeRecord) (peer.AddrInfo, error) {
 	return peer.AddrInfo{ID: id, Addrs: addrs}, err
 }
 
-// addrsOf reads the addresses of a record. It stops at the first that is not valid.
+// addrsOf parses the addresses in a node record, up to the first invalid one.
 func addrsOf(rec *wire.NodeRecord) (addrs []multiaddr.Multiaddr, err error) {
 	for _, b := range rec.Addrs {
 		a, err := multiaddr.NewMultiaddrBytes(b)

@@ -13,24 +13,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 )
 
-// PublishObject tells the overlay that this node serves the object g of app. It returns nil when
-// enough roots have acknowledged (WithRoots). The node renews the object until UnpublishObject,
-// Leave or Close. Publishing an object again refreshes it.
+// PublishObject announces that this node serves the object g of app. It returns once enough roots
+// have acknowledged; see [WithRoots]. The object stays published until [Node.UnpublishObject],
+// [Node.Leave] or [Node.Close]. Publishing an object again refreshes it.
 //
-// With a datastore (WithDatastore) the object is written down first. The node publishes it again
-// whenever it is started again, until UnpublishObject.
+// With [WithDatastore], the object is persisted first, and is republished after every restart until
+// UnpublishObject is called.
 //
-// If a limit of other nodes refuses a first publish, the error is ErrLimit, and the object is not
-// published.
+// If other nodes refuse a new object because of their limits, the error is [ErrLimit] and the
+// object is not published.
 //
-// When many goroutines publish at the same time, their objects share signatures and messages, as
-// those of PublishObjects do (WithSeparatePublishes).
+// When many goroutines publish concurrently, their objects are batched as in [Node.PublishObjects].
+// [WithSeparatePublishes] disables this.
 func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
 	key := pointers.Key{GUID: g, App: string(app)}
 	if n.settings.separate {
 		return n.publishAlone(ctx, key)
 	}
-	ctx, cancel := n.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	if shared := n.batcher.Share(key, deadline); shared != nil {
@@ -42,19 +42,19 @@ func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
 	return n.publishAlone(ctx, key)
 }
 
-// keepProviding has objects stay published that ProvideOnce would take back after a while.
+// keepProviding cancels the expiry of any of keys that ProvideOnce has published.
 func (n *Node) keepProviding(keys []pointers.Key) {
 	if keys[0].App == string(ProvidersApp) {
 		n.schedule.Keep(keys)
 	}
 }
 
-// publishAlone publishes an object under a signature of its own.
+// publishAlone publishes an object individually, with its own signature.
 func (n *Node) publishAlone(ctx context.Context, key pointers.Key) error {
 	if err := checkApp("publish", key); err != nil {
 		return err
 	}
-	if err := n.mayPublish(key.GUID); err != nil {
+	if err := n.checkNotDraining(key.GUID); err != nil {
 		return err
 	}
 	n.keepProviding([]pointers.Key{key})
@@ -70,10 +70,10 @@ func (n *Node) publishShared(ctx context.Context, keys []pointers.Key, each func
 	return err
 }
 
-// awaitShared waits until an object was published together with others. If alone is set, it is to
-// be published by itself after all.
+// awaitShared waits for the result of an object in a shared batch. If alone is true, the caller
+// must publish the object individually instead.
 func (n *Node) awaitShared(ctx context.Context, key pointers.Key, shared *publisher.Shared) (alone bool, err error) {
-	s := n.begin(ctx, "publish", key.GUID)
+	s := n.startSpan(ctx, "publish", key.GUID)
 	alone, err = shared.Wait(ctx)
 	if op := (*OpError)(nil); err != nil && !errors.As(err, &op) {
 		err = &OpError{Op: "publish", ID: key.GUID, Err: err}
@@ -83,14 +83,15 @@ func (n *Node) awaitShared(ctx context.Context, key pointers.Key, shared *publis
 }
 
 // UnpublishObject withdraws the object g of app. When it returns nil, the roots and the nodes on
-// the way to them no longer name this node as a server.
+// the current paths to them no longer list this node as a server. Withdrawing an object that is not
+// published does nothing.
 //
-// A node that was on the way when the object was published, and is no longer, may still name this
-// one for two minutes. Among dozens of servers with few failures it may take ten minutes. This node
-// refuses messages to the object meanwhile.
+// A node on an earlier path may keep returning this node for two minutes, or for ten in a low-churn
+// overlay with dozens of servers. Meanwhile this node rejects messages to the object. Lookups with
+// [Fresh] are not affected.
 //
-// Withdrawing what is not published does nothing. With a datastore the withdrawal is written down
-// first, so that the object is not published again after a crash.
+// With [WithDatastore], the withdrawal is persisted first, so the object does not reappear after a
+// crash.
 func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
 	key := pointers.Key{GUID: g, App: string(app)}
 	if err := checkApp("unpublish", key); err != nil {
@@ -99,19 +100,20 @@ func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
 	return n.publisher.Unpublish(ctx, key)
 }
 
-// Published lists the objects that this node serves, each once. After a restart that includes
-// objects that are still to be published again (Status.Resume). Objects that are published or
-// withdrawn while the caller ranges over the list may be in it or not.
+// Published returns an iterator over the objects that this node serves, each once. After a restart
+// it includes the objects that have not been republished yet; see [Resume]. Objects that are
+// published or withdrawn during the iteration may or may not be included.
 func (n *Node) Published() iter.Seq2[GUID, AppID] {
 	return func(yield func(GUID, AppID) bool) {
-		unserved := n.publisher.Overflow() // first, because the core may serve them soon
+		// Take this snapshot first, because the core may start serving these objects.
+		unserved := n.publisher.Overflow()
 		for key := range n.served() {
 			delete(unserved, key)
 			if !yield(key.GUID, AppID(key.App)) {
 				return
 			}
 		}
-		for key := range unserved { // unordered: the caller is promised no order
+		for key := range unserved { // unordered: Published guarantees no order
 			if !yield(key.GUID, AppID(key.App)) {
 				return
 			}
@@ -119,14 +121,14 @@ func (n *Node) Published() iter.Seq2[GUID, AppID] {
 	}
 }
 
-// ownApps are the applications for which a node publishes on its own.
-var ownApps = []AppID{peerApp, delegateApp, registerApp}
+// internalApps are the applications under which a node publishes for its own purposes.
+var internalApps = []AppID{peerApp, delegateApp, registerApp}
 
-// served lists the objects that the core serves for the program.
+// served iterates over the objects that the core serves, except those of internalApps.
 func (n *Node) served() iter.Seq[pointers.Key] {
 	return func(yield func(pointers.Key) bool) {
 		for key := range n.publisher.Served() {
-			if !slices.Contains(ownApps, AppID(key.App)) && !yield(key) {
+			if !slices.Contains(internalApps, AppID(key.App)) && !yield(key) {
 				return
 			}
 		}
@@ -146,7 +148,7 @@ func (n *Node) openPublisher(ctx context.Context) (*publisher.Publisher, error) 
 type publisherNode struct{ *Node }
 
 func (n publisherNode) Submit(ctx context.Context, r publisher.Request) (publisher.Call, error) {
-	call, err := n.ask(ctx, r)
+	call, err := n.submit(ctx, r)
 	if call == nil {
 		return nil, err // Avoid a non-nil interface that holds a nil pointer.
 	}
@@ -154,7 +156,7 @@ func (n publisherNode) Submit(ctx context.Context, r publisher.Request) (publish
 }
 
 func (n publisherNode) Complete(op string, id ID, run func() (*env.Outcome, error)) (*env.Outcome, error) {
-	return n.ended(op, id, run)
+	return n.complete(op, id, run)
 }
 
 func (n publisherNode) Do(ctx context.Context, op string, id ID, r publisher.Request) error {
@@ -162,7 +164,7 @@ func (n publisherNode) Do(ctx context.Context, op string, id ID, r publisher.Req
 	return err
 }
 
-func (n publisherNode) Inspect(f func(*node.Node)) { n.world.Inspect(f) }
+func (n publisherNode) Inspect(f func(*node.Node)) { n.overlay.Inspect(f) }
 
 // publishErrors implements publisher.Errors.
 type publishErrors struct{}

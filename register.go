@@ -16,32 +16,31 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// registerApp is the application under which the members of a register answer. They also publish
-// it, so that others find them.
+// registerApp is the reserved application for register requests. Members also publish their
+// registers under it, so that other nodes can find them.
 const registerApp AppID = "/tapestry/register"
 
-// Register is one value on which a few nodes agree, its members. All changes happen one after the
-// other, and each call sees all that were finished before it, as if there were only one copy. That
-// holds through crashes and partitions. While a majority of the members cannot be reached, there
-// are no answers.
+// A Register is a linearizable value that is replicated on a few nodes, its members. Updates are
+// totally ordered, and each call observes all calls that completed before it, even across crashes
+// and partitions. The register is unavailable while a majority of its members is unreachable.
 //
-// Its methods may be called from several goroutines. Without a deadline they wait until there is an
-// answer. When the deadline is over, errors.Is(err, ErrUnknown) is true: an update may have been
-// made or not. That can come earlier if 64 updates by others were made meanwhile.
+// A Register is safe for concurrent use. Its methods have no default timeout. If the deadline
+// passes, the error matches [ErrUnknown], and an update may or may not have been applied. An update
+// can also end with ErrUnknown earlier, if 64 other updates overtake it while it is retried.
 type Register struct {
 	node *Node
 	name string
 	r    *register.Register
 }
 
-// Register returns the register with a name of 1 to 128 bytes. Members are the 1, 3, 5 or 7 nodes
-// that keep it. They need a datastore (WithDatastore). Callers need not be members.
+// Register opens the register with the given name of 1 to 128 bytes. members are the 1, 3, 5 or 7
+// nodes that store it, each of which needs [WithDatastore]. The caller need not be a member.
 //
-// The first Update creates the register. Until then, every caller must name the same members, and
-// without members the error is ErrNotFound. Later SetMembers may change the members, and Register
-// finds the present ones.
+// The first [Register.Update] creates the register. Until then, all callers must pass the same
+// members, and passing none fails with [ErrNotFound]. Once the register exists, its current members
+// are discovered automatically, including after [Register.SetMembers].
 //
-// A register is never deleted. With an empty value it takes some 200 bytes at each member.
+// A register cannot be deleted. With an empty value, it takes about 200 bytes on each member.
 func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Register, error) {
 	const op = "register"
 	if name == "" || len(name) > wire.MaxValueKey {
@@ -50,7 +49,7 @@ func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Regis
 	if err := checkMembers(members); len(members) > 0 && err != nil {
 		return nil, &OpError{Op: op, Err: err}
 	}
-	r := &Register{n, name, register.New(name, slices.Clone(members), n.askMember, n.spawn)}
+	r := &Register{n, name, register.New(name, slices.Clone(members), n.sendToMember, n.spawn)}
 	found, err := r.find(ctx)
 	switch {
 	case found || len(members) > 0:
@@ -63,14 +62,14 @@ func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Regis
 	return nil, err
 }
 
-// find asks the nodes that publish the register who its members are.
+// find learns the register's members from a node that publishes it.
 func (r *Register) find(ctx context.Context) (found bool, err error) {
 	for server, failed := range r.node.LocateObject(ctx, registerGUID(r.name), registerApp) {
 		if failed != nil {
 			err = failed
 			continue
 		}
-		a, failed := r.node.askMember(ctx, server.ID, &wire.RegisterRequest{Name: r.name})
+		a, failed := r.node.sendToMember(ctx, server.ID, &wire.RegisterRequest{Name: r.name})
 		if failed == nil && a.Record.State != nil {
 			r.r.Learn(a.Record)
 			return true, nil
@@ -91,14 +90,14 @@ func checkMembers(members []ID) error {
 
 func registerGUID(name string) GUID { return GUIDFromBytes([]byte(string(registerApp) + "/" + name)) }
 
-// Read returns the value, and its version, which grows with each update.
+// Read returns the current value and its version, which increases with each update.
 func (r *Register) Read(ctx context.Context) (value []byte, version uint64, err error) {
 	return r.result("read register", func() (*wire.RegisterState, error) { return r.r.Read(ctx) })
 }
 
-// Update changes the value to what f makes of it, at most 48 KiB. f may be called several times,
-// but only the result of one call counts. If f returns an error, nothing is changed. The returned
-// value has the update, and may have later ones.
+// Update atomically replaces the value with the result of f, which is limited to 48 KiB. f may be
+// called several times, but only one result takes effect. If f returns an error, the value is
+// unchanged. The returned value includes the update, and possibly later ones.
 func (r *Register) Update(ctx context.Context, f func(old []byte) ([]byte, error)) (value []byte, version uint64, err error) {
 	return r.result("update register", func() (*wire.RegisterState, error) {
 		return r.r.Update(ctx, func(old []byte) ([]byte, error) {
@@ -111,8 +110,8 @@ func (r *Register) Update(ctx context.Context, f func(old []byte) ([]byte, error
 	})
 }
 
-// SetMembers has other nodes keep the register from now on: 1, 3, 5 or 7. A majority of the old and
-// of the new ones must answer.
+// SetMembers moves the register to a new set of 1, 3, 5 or 7 members. Majorities of both the old
+// and the new members must be reachable.
 func (r *Register) SetMembers(ctx context.Context, members ...ID) error {
 	const op = "set members"
 	if err := checkMembers(members); err != nil {
@@ -126,26 +125,29 @@ func (r *Register) result(op string, do func() (*wire.RegisterState, error)) ([]
 	return bytes.Clone(s.GetValue()), s.GetVersion(), registerError(op, err)
 }
 
-// Leadership is the time in which a node leads.
+// A Leadership is a leader lease acquired by [Register.Lead].
 type Leadership struct{ l *register.Leadership }
 
-// Fence is a number that grows with each leader.
+// Fence returns the fencing token, which increases with each new leader.
 func (l *Leadership) Fence() uint64 { return l.l.Fence() }
 
-// Done is closed when this node no longer leads.
+// Done returns a channel that is closed when this node stops being the leader.
 func (l *Leadership) Done() <-chan struct{} { return l.l.Done() }
 
-// Resign lets another node lead. Done is closed when it returns.
+// Resign releases the lease, so that another node can become the leader. The Done channel is closed
+// by the time Resign returns.
 func (l *Leadership) Resign(ctx context.Context) error {
 	return registerError("resign", l.l.Resign(ctx))
 }
 
-// Lead waits until this node is the leader, or until ctx ends. Then it leads until Resign, or for
-// as long as it can renew its claim, three times in each term. After a leader has died another one
-// leads within two terms. Use the register for nothing else: Update refuses to change it.
+// Lead blocks until this node is elected leader or ctx is done. The node then renews its lease
+// three times per term, and leads until [Leadership.Resign] or until a renewal fails. If a leader
+// crashes, another takes over within two terms. A register used for elections can hold no other
+// value: Update refuses to change it.
 //
-// A leader that was stopped for a while may believe for a moment that it still leads. So send Fence
-// with each order, and have receivers refuse orders with a lower number than they have seen.
+// A leader whose process was paused may briefly act after its lease has expired. To be safe, send
+// [Leadership.Fence] with each command, and have recipients reject tokens lower than the highest
+// that they have seen.
 func (r *Register) Lead(ctx context.Context, term time.Duration) (*Leadership, error) {
 	const op = "lead"
 	if term < 100*time.Millisecond {
@@ -158,11 +160,12 @@ func (r *Register) Lead(ctx context.Context, term time.Duration) (*Leadership, e
 	return &Leadership{l}, nil
 }
 
-// unclear is the error of a register when its members have not answered.
-type unclear struct{ error }
+// indeterminate wraps the error of an update with an unknown outcome, so that it matches
+// ErrUnknown.
+type indeterminate struct{ error }
 
-func (unclear) Is(target error) bool { return target == ErrUnknown }
-func (e unclear) Unwrap() error      { return e.error }
+func (indeterminate) Is(target error) bool { return target == ErrUnknown }
+func (e indeterminate) Unwrap() error      { return e.error }
 
 func registerError(op string, err error) error {
 	switch {
@@ -170,14 +173,14 @@ func registerError(op string, err error) error {
 		return nil
 	case errors.Is(err, register.ErrStopped):
 		err = ErrClosed
-	case errors.Is(err, register.ErrUnclear):
-		err = unclear{err}
+	case errors.Is(err, register.ErrIndeterminate):
+		err = indeterminate{err}
 	}
 	return &OpError{Op: op, Err: err}
 }
 
-// askMember sends a request to a member, until it answers.
-func (n *Node) askMember(ctx context.Context, member ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
+// sendToMember sends a request to a register member, and retransmits until the member replies.
+func (n *Node) sendToMember(ctx context.Context, member ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
 	if member == n.id {
 		return n.answerRegister(ctx, q)
 	}
@@ -191,37 +194,40 @@ func (n *Node) askMember(ctx context.Context, member ID, q *wire.RegisterRequest
 	return wire.Unpack(d.Reply, new(wire.RegisterReply))
 }
 
+// errNoDatastore is matched by its text in remote errors, so the text must not change.
 var errNoDatastore = fmt.Errorf("%w: a member of a register needs a datastore (WithDatastore)", register.ErrUnfit)
 
-// answerRegister answers as a member. It publishes the registers that it keeps.
+// answerRegister handles a request as an acceptor. When this node joins or leaves a register's
+// members, it publishes or withdraws the register in the background.
 func (n *Node) answerRegister(ctx context.Context, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
 	if n.acceptor == nil {
 		return nil, errNoDatastore
 	}
 	a, err := n.acceptor.Answer(ctx, q)
 	if s := q.State; err == nil && s != nil && !a.Refused {
-		keeps := slices.Contains(wire.IDs(append(slices.Clone(s.Members), s.Next...)), n.id)
-		if before, known := n.keeps.Swap(q.Name, keeps); !known || before != keeps {
-			n.spawn(func(ctx context.Context) { n.publishRegister(ctx, q.Name, keeps) })
+		isMember := slices.Contains(wire.IDs(append(slices.Clone(s.Members), s.Next...)), n.id)
+		if before, known := n.isMember.Swap(q.Name, isMember); !known || before != isMember {
+			n.spawn(func(ctx context.Context) { n.publishRegister(ctx, q.Name, isMember) })
 		}
 	}
 	return a, err
 }
 
-// publishRegister lets others find this node as a member, or no longer.
-func (n *Node) publishRegister(ctx context.Context, name string, keeps bool) {
+// publishRegister publishes the named register if this node is a member, and withdraws it
+// otherwise.
+func (n *Node) publishRegister(ctx context.Context, name string, isMember bool) {
 	g := registerGUID(name)
 	known := n.publisher.Serves(pointers.Key{GUID: g, App: string(registerApp)})
 	var err error
 	switch {
-	case keeps && !known:
+	case isMember && !known:
 		err = n.PublishObject(ctx, g, registerApp)
-	case !keeps && known:
+	case !isMember && known:
 		err = n.UnpublishObject(ctx, g, registerApp)
 	}
 	if err != nil && ctx.Err() == nil {
-		n.keeps.Delete(name) // the next change tries again
-		logger.Warnw("others may not find this member of a register", "register", name, "error", err)
+		n.isMember.Delete(name) // Retry on the register's next change.
+		logger.Warnw("cannot publish or withdraw register membership", "register", name, "error", err)
 	}
 }
 

@@ -13,14 +13,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 )
 
-// SeedSource finds nodes through which to join the overlay (WithSeeds). The node asks it at every
-// Join, now and then while it runs, and whenever it has lost all its neighbors, so the answer may
-// change. If Seeds returns both nodes and an error, the nodes are used.
+// A SeedSource finds seeds: bootstrap peers through which a node joins the overlay. See
+// [WithSeeds].
+//
+// The node calls Seeds on every Join, occasionally while it runs, and whenever it loses all its
+// neighbors, so the result may change over time. If Seeds returns both peers and an error, the
+// peers are used.
 type SeedSource interface {
 	Seeds(ctx context.Context) ([]peer.AddrInfo, error)
 }
 
-// The sources that there are.
+// The built-in sources.
 var (
 	_ SeedSource = SeedList(nil)
 	_ SeedSource = SeedAddrs{}
@@ -28,28 +31,28 @@ var (
 	_ SeedSource = SeedFunc(nil)
 )
 
-// SeedList is a fixed list of seeds.
+// A SeedList is a fixed list of seeds.
 type SeedList []peer.AddrInfo
 
 // Seeds returns l.
 func (l SeedList) Seeds(context.Context) ([]peer.AddrInfo, error) { return l, nil }
 
-// SeedFunc is a function as a SeedSource, for example one that asks a registry or a discovery
-// service.
+// SeedFunc adapts a function to the [SeedSource] interface, for example to query a registry or a
+// discovery service.
 type SeedFunc func(ctx context.Context) ([]peer.AddrInfo, error)
 
 // Seeds calls f.
 func (f SeedFunc) Seeds(ctx context.Context) ([]peer.AddrInfo, error) { return f(ctx) }
 
-// Resolver resolves one step of a multiaddr that contains a DNS name. *madns.Resolver of
-// go-multiaddr-dns is one.
+// A Resolver resolves one level of DNS names in a multiaddr. It is implemented by *madns.Resolver
+// from go-multiaddr-dns.
 type Resolver = bootstrap.Resolver
 
-// SeedAddrs finds seeds by their multiaddrs. Each ends in a peer ID, except that a /dnsaddr/NAME
-// needs none: the TXT records of _dnsaddr.NAME list the seeds, or further names that do.
+// SeedAddrs is a [SeedSource] that resolves multiaddrs. Each address must end in a peer ID, except
+// for /dnsaddr/NAME, where the TXT records of _dnsaddr.NAME list the seeds or further names.
 type SeedAddrs struct {
 	Addrs    []multiaddr.Multiaddr
-	Resolver Resolver // nil: the system's DNS. It is called from several goroutines at once
+	Resolver Resolver // nil selects the system's DNS; must be safe for concurrent use
 }
 
 // Seeds resolves the addresses.
@@ -57,27 +60,29 @@ func (s SeedAddrs) Seeds(ctx context.Context) ([]peer.AddrInfo, error) {
 	return bootstrap.Resolve(ctx, s.Resolver, s.Addrs)
 }
 
-// SeedFile finds seeds by the multiaddrs in a file, one on each line, as in SeedAddrs. Lines may
-// be blank, and # begins a comment. The file is read again each time.
+// SeedFile is a [SeedSource] that reads multiaddrs from a file, one per line, and resolves them
+// like [SeedAddrs]. Blank lines are ignored, and # starts a comment. The file is reread on every
+// call.
 type SeedFile struct {
 	Path     string
-	Resolver Resolver // nil: the system's DNS
+	Resolver Resolver // nil selects the system's DNS
 }
 
-// Seeds reads the file and resolves its addresses. An error names the file and the line.
+// Seeds reads the file and resolves its addresses. Parse errors include the file name and line
+// number.
 func (s SeedFile) Seeds(ctx context.Context) ([]peer.AddrInfo, error) {
 	addrs, bad := bootstrap.ReadFile(s.Path)
 	infos, err := bootstrap.Resolve(ctx, s.Resolver, addrs)
 	return infos, errors.Join(bad, err)
 }
 
-// WithSeeds gives the node sources of seeds, besides the seeds given to Join. The node asks all
-// sources at once and joins through the first seed that answers. It also uses them to come back
-// when it has lost all its neighbors.
+// WithSeeds adds sources of seeds, which supplement the seeds passed to [Node.Join]. The node
+// queries all sources concurrently, and joins through the first seed that responds. It also uses
+// the sources to rejoin after losing all its neighbors.
 //
-// If the sources name nobody, Join returns ErrNoSeeds and starts no overlay: otherwise an empty
-// file could split an overlay in two. If they name only this node, and all of them have answered,
-// the node starts a new overlay.
+// If the sources return no seeds, Join fails with [ErrNoSeeds] instead of starting a new overlay,
+// so that an empty file cannot split an overlay in two. If every source responds and the only seed
+// is this node, the node starts a new overlay.
 func WithSeeds(sources ...SeedSource) Option {
 	return func(s *settings) error {
 		s.seeds = append(s.seeds, sources...)
@@ -85,73 +90,74 @@ func WithSeeds(sources ...SeedSource) Option {
 	}
 }
 
-// early is a source that can report seeds before it has finished.
-type early interface {
+// A streamingSource reports seeds as it finds them, before its lookup has finished.
+type streamingSource interface {
 	each(ctx context.Context, found func([]peer.AddrInfo)) error
 }
 
 var (
-	_ early = SeedAddrs{}
-	_ early = SeedFile{}
+	_ streamingSource = SeedAddrs{}
+	_ streamingSource = SeedFile{}
 )
 
 func (s SeedAddrs) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	return silent(bootstrap.Each(ctx, s.Resolver, s.Addrs, found))
+	return markUnanswered(bootstrap.Each(ctx, s.Resolver, s.Addrs, found))
 }
 
 func (s SeedFile) each(ctx context.Context, found func([]peer.AddrInfo)) error {
 	addrs, bad := bootstrap.ReadFile(s.Path)
-	return errors.Join(bad, silent(bootstrap.Each(ctx, s.Resolver, addrs, found)))
+	return errors.Join(bad, markUnanswered(bootstrap.Each(ctx, s.Resolver, addrs, found)))
 }
 
-// unanswered is the error of a source that gave no answer. It may know seeds that it has not
-// named.
+// unanswered wraps the error of a source that failed to respond, and so may know seeds that it did
+// not return.
 type unanswered struct{ error }
 
 // Unwrap returns the cause.
 func (u unanswered) Unwrap() error { return u.error }
 
-// Is marks the error for internal/host/p2p, which then starts no new overlay.
+// Is marks the error for package bootstrap, which then does not start a new overlay.
 func (unanswered) Is(target error) bool { return target == bootstrap.ErrNoResponse }
 
-// silent marks err as unanswered if DNS gave no answer.
-func silent(err error) error {
+// markUnanswered wraps err as unanswered if a DNS query got no response.
+func markUnanswered(err error) error {
 	if errors.Is(err, bootstrap.ErrDNSFailed) {
 		return unanswered{err}
 	}
 	return err
 }
 
-// lookUp returns a source that asks all sources at once, or nil if there are none.
-func lookUp(sources []SeedSource) bootstrap.Source {
+// combineSources returns a source that queries all sources concurrently, or nil if there are none.
+func combineSources(sources []SeedSource) bootstrap.Source {
 	if len(sources) == 0 {
 		return nil
 	}
 	return func(ctx context.Context, found func([]peer.AddrInfo)) error {
 		errs := make([]error, len(sources))
-		var asking sync.WaitGroup
+		var queries sync.WaitGroup
 		for i, s := range sources {
-			asking.Go(func() { errs[i] = ask(ctx, s, found) })
+			queries.Go(func() { errs[i] = querySource(ctx, s, found) })
 		}
-		asking.Wait()
+		queries.Wait()
 		return errors.Join(errs...)
 	}
 }
 
-// ask asks one source. It calls found with the seeds, as early as the source allows.
-func ask(ctx context.Context, s SeedSource, found func([]peer.AddrInfo)) error {
-	if s, ok := s.(early); ok {
+// querySource passes the seeds of one source to found, incrementally if the source supports that.
+func querySource(ctx context.Context, s SeedSource, found func([]peer.AddrInfo)) error {
+	if s, ok := s.(streamingSource); ok {
 		return s.each(ctx, found)
 	}
 	infos, err := s.Seeds(ctx)
-	if found(infos); err == nil || len(infos) > 0 || nobodyThere(err) {
+	found(infos)
+	if err == nil || len(infos) > 0 || isDefinitive(err) {
 		return err
 	}
 	return unanswered{err}
 }
 
-// nobodyThere reports whether err is a clear answer: there is no such name, or no such service.
-func nobodyThere(err error) bool {
+// isDefinitive reports whether err proves that there is no such name or service.
+func isDefinitive(err error) bool {
 	dns := new(net.DNSError)
 	return errors.As(err, &dns) && dns.IsNotFound || errors.Is(err, syscall.ECONNREFUSED)
 }

@@ -54,16 +54,16 @@ func (n *Node) openServices(ctx context.Context) (err error) {
 // startServices registers the services' message handlers and starts their background work.
 func (n *Node) startServices() {
 	handle := func(app AppID, deliver func(context.Context, p2p.Inbound) ([]byte, error)) {
-		n.world.Handle(string(app), p2p.Handler{Deliver: deliver})
+		n.overlay.Handle(string(app), p2p.Handler{Deliver: deliver})
 	}
 	handle(peerApp, n.handlePeerQuery)
 	n.attributes.handle(n)
 	handle(registerApp, n.handleRegister)
-	handle(gatherApp, n.answerGathered)
-	handle(valueApp, n.answerValue)
-	handle(serversApp, n.answerServers)
-	handle(toServersApp, n.deliverToServer)
-	n.world.HandleMerge(string(toServersApp), fanout.MergeAnswers)
+	handle(gatherApp, n.handleGather)
+	handle(valueApp, n.handleValue)
+	handle(serversApp, n.handleServersQuery)
+	handle(toServersApp, n.handleRouteToAll)
+	n.overlay.HandleMerge(string(toServersApp), fanout.MergeAnswers)
 	if n.guests != nil {
 		handle(guestApp, n.handleProvidersQuery)
 		handle(delegateApp, n.handleDelegationQuery)

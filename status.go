@@ -14,84 +14,84 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Status is a snapshot of a node. It is plain data and prints as JSON.
+// Status is a snapshot of a node's state and counters. It is plain data and can be encoded as JSON.
 type Status struct {
 	ID      ID     `json:"id"`
 	Network string `json:"network"`
 	State   string `json:"state"`   // idle, joining, active, client, leaving or closed
-	Mode    string `json:"mode"`    // server or client: what it is, or will be when it joins
-	Routers []ID   `json:"routers"` // of a client: members through which others reach it
-	Clients int    `json:"clients"` // of a server: the clients that it is a router for
-	Ready   bool   `json:"ready"`   // an active member, responsible for its part of the IDs
-	// Troubles lists what is wrong now. Each entry says what is wrong, then ": " and the cause.
+	Mode    string `json:"mode"`    // server or client; before joining, the mode that the node will use
+	Routers []ID   `json:"routers"` // for a client, the members that relay its traffic
+	Clients int    `json:"clients"` // for a server, the number of clients that it is a router for
+	Ready   bool   `json:"ready"`   // the node is an active member, responsible for its part of the ID space
+	// Troubles lists the node's current problems. Each entry has the form "problem: cause".
 	Troubles  []string   `json:"troubles"`
-	Draining  bool       `json:"draining"`   // it publishes nothing until it is started again (Drain)
-	Links     int        `json:"links"`      // links to other nodes, whichever side wanted them
-	MaxLinks  int        `json:"max_links"`  // the limit of Links (WithMaxLinks)
-	MostLinks int        `json:"most_links"` // the most links there have been at once
-	Levels    int        `json:"levels"`     // levels of the neighbor map that have a neighbor
-	LeafSet   []ID       `json:"leaf_set"`   // the nearest nodes on the ring
-	Place     Place      `json:"place"`      // its network coordinate, from measured round trips
+	Draining  bool       `json:"draining"`   // Drain has been called
+	Links     int        `json:"links"`      // current links, inbound and outbound
+	MaxLinks  int        `json:"max_links"`  // limit on Links; see WithMaxLinks
+	MostLinks int        `json:"most_links"` // peak value of Links
+	Levels    int        `json:"levels"`     // non-empty levels of the neighbor map
+	LeafSet   []ID       `json:"leaf_set"`   // the closest nodes on the ID ring
+	Place     Place      `json:"place"`      // network coordinate, derived from measured round-trip times
 	Neighbors []Neighbor `json:"neighbors"`
 	Pointers  int        `json:"pointers"`  // pointers stored for others
-	Store     Store      `json:"store"`     // more numbers about these pointers
+	Store     Store      `json:"store"`     // statistics of the pointer store
 	Published int        `json:"published"` // objects that this node serves
-	// LateS says by how many seconds the most overdue of these objects is late to be published again.
+	// LateS is the longest time, in seconds, by which the renewal of a published object is overdue.
 	LateS   float64 `json:"late_s"`
-	Resume  Resume  `json:"resume"`  // of publishing again what a former run had published
-	Values  Values  `json:"values"`  // values stored for others (Routing.PutValue)
-	Pending int     `json:"pending"` // messages that wait for an acknowledgement
+	Resume  Resume  `json:"resume"`  // progress of republishing after a restart
+	Values  Values  `json:"values"`  // values stored for others; see Routing.PutValue
+	Pending int     `json:"pending"` // messages awaiting an acknowledgement
 
 	Peer  peer.ID  `json:"peer"`
 	Addrs []string `json:"addrs"`
-	// AdmittedUntil is when the node's certificate runs out (WithAdmission).
+	// AdmittedUntil is when the node's certificate expires. See [WithAdmission].
 	AdmittedUntil time.Time `json:"admitted_until,omitzero"`
-	Generation    uint64    `json:"generation"` // grows each time the node is started on the same host
-	Known         int       `json:"known"`      // nodes whose addresses are remembered
-	Calls         int       `json:"calls"`      // calls of this node's methods that wait for an answer
-	Handlers      int       `json:"handlers"`   // messages that handlers work on now
-	Streams       int       `json:"streams"`    // streams that handlers serve now
+	Generation    uint64    `json:"generation"` // increases with each restart of the node
+	Known         int       `json:"known"`      // nodes whose addresses are cached
+	Calls         int       `json:"calls"`      // API calls awaiting a result
+	Handlers      int       `json:"handlers"`   // messages being handled
+	Streams       int       `json:"streams"`    // streams being served
 
-	Dials       uint64 `json:"dials"`        // connections that links asked for
+	Dials       uint64 `json:"dials"`        // dials for overlay links
 	DialsFailed uint64 `json:"dials_failed"` // dials that failed
-	StreamDials uint64 `json:"stream_dials"` // connections that OpenStream asked for
+	StreamDials uint64 `json:"stream_dials"` // dials for OpenStream
 	FramesIn    uint64 `json:"frames_in"`
 	FramesOut   uint64 `json:"frames_out"`
 	BytesIn     uint64 `json:"bytes_in"`
 	BytesOut    uint64 `json:"bytes_out"`
-	LaysOut     uint64 `json:"lays_out"`    // frames that publish or withdraw this node's objects
-	LaysBytes   uint64 `json:"lays_bytes"`  // bytes of these frames
-	EventsLost  uint64 `json:"events_lost"` // events that came too fast for the Tracer
-	// Slowed counts messages that had to wait, to be read or to have their signatures checked,
-	// because one node had sent too many.
+	LaysOut     uint64 `json:"lays_out"`    // frames sent to publish or withdraw this node's objects
+	LaysBytes   uint64 `json:"lays_bytes"`  // total size of the LaysOut frames
+	EventsLost  uint64 `json:"events_lost"` // events dropped because a Tracer or subscriber was too slow
+	// Slowed counts messages whose reading or signature verification was delayed because their sender
+	// exceeded a rate limit.
 	Slowed uint64 `json:"slowed"`
 
-	// DialsFor splits Dials by the message that was to be sent. The node dials nobody to publish,
-	// and nobody to search, except to measure the servers that it has found.
+	// DialsFor breaks Dials down by the type of message that caused the dial. Ordinary publishes and
+	// lookups cause no dials, except to measure the servers found.
 	DialsFor map[string]uint64 `json:"dials_for"`
-	Dropped  map[string]uint64 `json:"dropped"`    // messages given up, by reason
-	Faults   map[string]uint64 `json:"faults"`     // what other nodes did wrong, or were refused for
-	Limits   map[string]uint64 `json:"limits_hit"` // how often each limit of the host was hit
-	// VersionConflicts lists nodes that share no version of the protocol with this one, and says
-	// which side to update.
+	Dropped  map[string]uint64 `json:"dropped"`    // dropped messages, by reason
+	Faults   map[string]uint64 `json:"faults"`     // protocol violations and rejections of peers, by kind
+	Limits   map[string]uint64 `json:"limits_hit"` // number of hits of each resource limit of the host
+	// VersionConflicts lists the peers that have no protocol version in common with this node, and
+	// which side needs an upgrade.
 	VersionConflicts []string `json:"version_conflicts"`
-	// LowHighWater is the high-water mark of the host's connection manager if it is so low that
-	// the manager will close links of the overlay; otherwise 0.
+	// LowHighWater is the high-water mark of the host's connection manager if it is low enough to make
+	// the manager close overlay links, and 0 otherwise.
 	LowHighWater int64 `json:"low_high_water"`
 }
 
-// Store says what a node stores for others, and how often a limit (WithLimits) stood in the way.
+// Store holds statistics about the pointers that a node stores for others. See [Limits].
 type Store struct {
-	Servers int    `json:"servers"` // servers whose pointers are stored
-	Bytes   int    `json:"bytes"`   // bytes of the signed records of pointers and servers
-	Refused uint64 `json:"refused"` // pointers refused because of a limit, since the start
-	Evicted uint64 `json:"evicted"` // pointers that gave way to a nearer server of the same object
-	Expired uint64 `json:"expired"` // pointers that ran out
-	// RefusedFor splits Refused by limit, named as in LimitRefusal.Limit.
+	Servers int    `json:"servers"` // distinct servers with stored pointers
+	Bytes   int    `json:"bytes"`   // bytes of signed pointer and server records
+	Refused uint64 `json:"refused"` // pointers refused because of a limit, since startup
+	Evicted uint64 `json:"evicted"` // pointers evicted in favor of a nearer server of the same object
+	Expired uint64 `json:"expired"` // pointers that expired
+	// RefusedFor breaks Refused down by limit. The keys are the values of LimitRefusal.Limit.
 	RefusedFor map[string]uint64 `json:"refused_for"`
 }
 
-// Values counts the values that a node stores for others (Routing.PutValue).
+// Values holds statistics about the values that a node stores for others. See [Routing.PutValue].
 type Values struct {
 	Count int `json:"count"`
 	Bytes int `json:"bytes"` // bytes of keys and values
@@ -107,32 +107,35 @@ func storeOf(s pointers.Stats) Store {
 	return to
 }
 
-// Place is a network coordinate (Vivaldi). The round trip between two nodes is about the distance
-// between their Ms vectors plus both heights, in milliseconds.
+// A Place is a Vivaldi network coordinate. The estimated round-trip time between two nodes, in
+// milliseconds, is the distance between their Ms vectors plus both heights.
 type Place struct {
 	Ms       []float64 `json:"ms"`
 	HeightMs float64   `json:"height_ms"`
-	// Error is the expected error as a share of the distance; 1.5 before anything was measured.
+	// Error is the expected relative error of such estimates. It is 1.5 before the first measurement.
 	Error float64 `json:"error"`
 }
 
-// Neighbor is one link of a node. Its uses are leaf (a member of the leaf set), sole (the only
-// node of a slot of the neighbor map), spare (one of several nodes of a slot), starved (a
-// candidate for an empty slot that has refused before) and none.
+// A Neighbor describes one link of a node. Mine and Theirs are each one of:
+//   - "leaf": the other node is in the leaf set.
+//   - "sole": it is the only node in its neighbor map slot.
+//   - "spare": it is one of several nodes in its slot.
+//   - "starved": it is a candidate for an empty slot, and has refused a link before.
+//   - "none": the link is not used.
 type Neighbor struct {
 	ID      ID      `json:"id"`
-	RTTMs   float64 `json:"rtt_ms"`  // round trip in milliseconds; 0 if it was never measured
-	Mine    string  `json:"mine"`    // what this node uses the link for
-	Theirs  string  `json:"theirs"`  // what the neighbor uses the link for
-	Level   int     `json:"level"`   // its level in the neighbor map; -1 if it is not in the map
-	Primary bool    `json:"primary"` // it is the nearest node of its slot
-	Leaf    bool    `json:"leaf"`    // it is in the leaf set
-	Suspect bool    `json:"suspect"` // it has not answered lately
+	RTTMs   float64 `json:"rtt_ms"`  // round-trip time in milliseconds, or 0 if not measured
+	Mine    string  `json:"mine"`    // this node's use of the link
+	Theirs  string  `json:"theirs"`  // the neighbor's use of the link
+	Level   int     `json:"level"`   // level in the neighbor map, or -1 if not in the map
+	Primary bool    `json:"primary"` // the neighbor is the nearest node in its slot
+	Leaf    bool    `json:"leaf"`    // the neighbor is in the leaf set
+	Suspect bool    `json:"suspect"` // the neighbor has recently failed to respond
 }
 
-// Status takes a snapshot. It also works after Close.
+// Status returns a snapshot of the node. It may be called after Close.
 func (n *Node) Status() Status {
-	w := n.world.Status()
+	w := n.overlay.Status()
 	s := coreStatus(w.Node)
 	s.Peer, s.Addrs, s.Generation = w.Peer, w.Addrs, w.Generation
 	s.AdmittedUntil = w.AdmittedUntil
@@ -142,15 +145,16 @@ func (n *Node) Status() Status {
 	s.LaysOut, s.LaysBytes = w.LaysOut, w.LaysBytes
 	s.EventsLost, s.Slowed, s.LowHighWater = w.EventsLost, w.Slowed, w.HighWater
 	s.Dropped, s.Faults, s.Limits, s.VersionConflicts = w.Dropped, w.Faults, w.Limits, w.Conflicts
-	if s.Ready { // it may have joined since then
-		n.notJoined.Store(nil)
+	if s.Ready { // The node has joined since the last failed Join, so clear that error.
+		n.joinErr.Store(nil)
 	}
 	s.Resume, s.Draining, s.Troubles = resumeOf(n.publisher.ReplayProgress()), n.draining.Load(), append(n.troubles(), certificateTroubles(w)...)
 	s.Values.Count, s.Values.Bytes = n.values.Store.Stats()
-	if s.Mode = ModeServer.String(); n.world.IsClient() {
+	s.Mode = ModeServer.String()
+	if n.overlay.IsClient() {
 		s.Mode = ModeClient.String()
 	}
-	if n.presence.Shown() {
+	if n.presence.Published() {
 		s.Published--
 	}
 	select {
@@ -161,12 +165,11 @@ func (n *Node) Status() Status {
 	return s
 }
 
-// troubles lists what is wrong with the node. Each entry says what is wrong, then ": " and the
-// cause. The first part names no path and no address, because everybody may read it (/readyz of
-// package delegated).
+// troubles returns entries for Status.Troubles. The part before ": " must not contain paths or
+// addresses, because package delegated serves it to anonymous clients at /readyz.
 func (n *Node) troubles() []string {
 	all := []string{}
-	if err := n.notJoined.Load(); err != nil {
+	if err := n.joinErr.Load(); err != nil {
 		all = append(all, fmt.Sprintf("the last try to join an overlay has failed: %v", *err))
 	}
 	if store, ok := n.settings.store.(interface{ Err() error }); ok {
@@ -177,8 +180,8 @@ func (n *Node) troubles() []string {
 	return all
 }
 
-// certificateTroubles says that others refuse the node's certificate. The word of one node counts
-// only while there are no links to others.
+// certificateTroubles returns the entry for Status.Troubles if the node's certificate has expired
+// or is being rejected. A rejection by one peer is reported only while the node has no links.
 func certificateTroubles(w p2p.Status) []string {
 	switch {
 	case !w.AdmittedUntil.IsZero() && !time.Now().Before(w.AdmittedUntil):
@@ -189,7 +192,7 @@ func certificateTroubles(w p2p.Status) []string {
 	return nil
 }
 
-// coreStatus returns the fields of a Status that the core knows.
+// coreStatus returns a Status with only the fields that come from the core.
 func coreStatus(s node.Status) Status {
 	to := Status{
 		ID: s.ID, Network: s.Network, State: s.Phase, Ready: s.Ready,
@@ -217,22 +220,22 @@ func coreStatus(s node.Status) Status {
 	return to
 }
 
-// useName returns none, spare, sole, starved or leaf.
+// useName returns "none", "spare", "sole", "starved" or "leaf".
 func useName(u wire.Use) string { return strings.ToLower(strings.TrimPrefix(u.String(), "USE_")) }
 
-// Resume says how far a node is with publishing again what it had published before it was started,
-// and with withdrawing what it had no time to withdraw.
+// Resume describes the progress of replaying the datastore's journal after a restart: republishing
+// the node's objects and completing interrupted withdrawals.
 type Resume struct {
-	Done      int    `json:"done"`      // objects
-	Left      int    `json:"left"`      // objects
-	UnderWay  int    `json:"under_way"` // objects of those left
-	Most      int    `json:"most"`      // the most objects that were under way at once
-	Failures  int    `json:"failures"`  // tries that failed; each is repeated
+	Done      int    `json:"done"`      // objects replayed
+	Left      int    `json:"left"`      // objects remaining
+	UnderWay  int    `json:"under_way"` // remaining objects that are in flight
+	Most      int    `json:"most"`      // peak value of UnderWay
+	Failures  int    `json:"failures"`  // failed attempts; each is retried
 	LastError string `json:"last_error,omitempty"`
 }
 
 func resumeOf(p publisher.Progress) Resume {
-	r := Resume{Done: p.Done, Left: p.Left, UnderWay: p.UnderWay, Most: p.MaxUnderWay, Failures: p.Failures}
+	r := Resume{Done: p.Done, Left: p.Left, UnderWay: p.InFlight, Most: p.MaxInFlight, Failures: p.Failures}
 	if p.Last != nil {
 		r.LastError = p.Last.Error()
 	}

@@ -13,23 +13,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 )
 
-// OpenStream opens a direct stream to a near server of g that serves app over streams
-// (StreamHandler). If it cannot reach that one, it tries others. It never returns a stream to this
-// node itself.
+// OpenStream opens a direct libp2p stream to a nearby server of the object g of app. The server's
+// handler must be a [StreamHandler]. If a server is unreachable, OpenStream tries others. It never
+// selects this node.
 //
-// It takes a server from the first answer, which is nearly always the nearest. With Prefer,
-// LocalOnly, Limit, All or Fresh it first searches as LocateObject does, which takes several times
-// as long.
+// By default the server comes from the first lookup reply, which nearly always contains the nearest
+// one. With [Prefer], [LocalOnly], [Limit], [All] or [Fresh], OpenStream first completes a lookup
+// like [Node.LocateObject], which takes several times as long.
 //
-// The server was heard of within the last seconds, or has answered. OpenStream may open a
-// connection, because large data does not travel over the overlay's links.
+// The server is known to have been alive within the last few seconds. OpenStream may dial it,
+// because streams do not use the overlay's links.
 func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...LocateOption) (network.Stream, Replica, error) {
-	ctx, cancel := n.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	opts = slices.Concat(opts, []LocateOption{Without(n.id)})
-	to := opening{node: n, object: g, app: app}
-	var first chan opened
-	if anyWillDo(opts) {
+	to := streamOpener{node: n, object: g, app: app}
+	var first chan openResult
+	if firstReplySuffices(opts) {
 		found, err := n.locate(ctx, g, app, slices.Concat(opts, []LocateOption{First()}))
 		if err != nil {
 			return nil, Replica{}, err
@@ -41,10 +41,10 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 				return o.stream, o.server, nil
 			}
 			first = nil
-		case <-time.After(soon):
+		case <-time.After(hedgeDelay):
 		}
 	}
-	var o opened
+	var o openResult
 	found, err := n.locate(ctx, g, app, opts)
 	if err == nil {
 		o = to.open(ctx, found)
@@ -57,9 +57,10 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 	return o.stream, o.server, o.err
 }
 
-// anyWillDo reports whether a search with these options may end with the first answer.
-func anyWillDo(opts []LocateOption) bool {
-	s := search{home: "any"} // a search that prefers it is one that prefers a zone
+// firstReplySuffices reports whether a lookup with these options may end at the first reply.
+func firstReplySuffices(opts []LocateOption) bool {
+	// The placeholder zone makes Prefer("") and LocalOnly("") set s.zone.
+	s := locateOptions{home: "any"}
 	for _, o := range opts {
 		if o(&s) != nil {
 			return false
@@ -68,28 +69,29 @@ func anyWillDo(opts []LocateOption) bool {
 	return s.zone == "" && s.limit == 0 && !s.fresh
 }
 
-// soon is how long OpenStream waits for the servers of the first answer alone. They were not
-// measured, and may be dead.
-const soon = time.Second
+// hedgeDelay is how long OpenStream tries the servers of the first reply before it starts a full
+// lookup in parallel. Those servers were not measured, and may be dead.
+const hedgeDelay = time.Second
 
-// opening is a call of OpenStream.
-type opening struct {
-	node   *Node
-	object GUID
-	app    AppID
-	sure   bool // it takes only a server that surely lives
+// A streamOpener holds the arguments of one OpenStream call.
+type streamOpener struct {
+	node        *Node
+	object      GUID
+	app         AppID
+	verifyAlive bool // accept only a server that is known to be alive
 }
 
-// opened is a stream to a server, or why there is none.
-type opened struct {
+// An openResult is a stream to a server, or an error.
+type openResult struct {
 	stream network.Stream
 	server Replica
 	err    error
 }
 
-// or returns what a second try has brought, or else what the first one will. A stream too many is
-// closed.
-func (o opened) or(first chan opened) opened {
+// or returns o, the result of the second attempt, if it succeeded; the stream of the first attempt,
+// if any, is then reset. Otherwise it waits for the first attempt, and prefers its success to o's
+// error.
+func (o openResult) or(first chan openResult) openResult {
 	if o.err != nil {
 		if f := <-first; f.err == nil {
 			return f
@@ -104,17 +106,17 @@ func (o opened) or(first chan opened) opened {
 	return o
 }
 
-// begin opens a stream to a server of the first answer in the background.
-func (o opening) begin(ctx context.Context, found []env.Replica) chan opened {
-	o.sure = true
-	first := make(chan opened, 1)
+// begin opens a stream in the background to one of the servers from the first reply.
+func (o streamOpener) begin(ctx context.Context, found []env.Replica) chan openResult {
+	o.verifyAlive = true
+	first := make(chan openResult, 1)
 	go func() { first <- o.open(ctx, found) }()
 	return first
 }
 
-// open opens a stream to the first of these servers that it can reach. Clients come last, because
-// they can hardly be dialed.
-func (o opening) open(ctx context.Context, found []env.Replica) opened {
+// open opens a stream to the first reachable server in found. Clients are tried last, because they
+// can rarely be dialed.
+func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult {
 	slices.SortStableFunc(found, func(a, b env.Replica) int { return cmp.Compare(len(a.Routers), len(b.Routers)) })
 	var failures []error
 	for _, r := range found {
@@ -122,18 +124,19 @@ func (o opening) open(ctx context.Context, found []env.Replica) opened {
 		if err == nil {
 			var s network.Stream
 			if s, err = o.openTo(ctx, r, at.Peer.ID); err == nil {
-				return opened{s, at, nil}
+				return openResult{s, at, nil}
 			}
 		}
 		failures = append(failures, err)
 	}
-	return opened{err: &OpError{Op: "open stream", ID: o.object, Err: errors.Join(failures...)}}
+	return openResult{err: &OpError{Op: "open stream", ID: o.object, Err: errors.Join(failures...)}}
 }
 
-func (o opening) openTo(ctx context.Context, r env.Replica, host peer.ID) (network.Stream, error) {
-	lives := r.Measured || o.node.host.Network().Connectedness(host) != network.Connected // then it has to shake hands
-	s, err := o.node.world.OpenStream(ctx, r.Server, r.Record, string(o.app), o.object)
-	if err != nil || !o.sure || lives {
+func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID) (network.Stream, error) {
+	// Without an existing connection, the handshake proves that the server is alive.
+	alive := r.Measured || o.node.host.Network().Connectedness(host) != network.Connected
+	s, err := o.node.overlay.OpenStream(ctx, r.Server, r.Record, string(o.app), o.object)
+	if err != nil || !o.verifyAlive || alive {
 		return s, err
 	}
 	if err := p2p.Answers(ctx, s); err != nil {
@@ -143,12 +146,13 @@ func (o opening) openTo(ctx context.Context, r env.Replica, host peer.ID) (netwo
 	return s, nil
 }
 
-// OpenStreamTo opens a direct stream to a given node, for the object g of an application that it
-// serves over streams. The node need not have published g: another one may have named it.
+// OpenStreamTo opens a direct stream to the [StreamHandler] of app on a given node, for the object
+// g. The node need not have published g, so it can be one that the application learned of in
+// another way.
 func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g GUID, app AppID) (network.Stream, error) {
-	ctx, cancel := n.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
-	s, err := n.world.OpenStreamTo(ctx, node, string(app), g)
+	s, err := n.overlay.OpenStreamTo(ctx, node, string(app), g)
 	if err != nil {
 		return nil, &OpError{Op: "open stream", ID: NodeIDFromPeer(node.ID), Err: err}
 	}

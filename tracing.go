@@ -14,20 +14,19 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// instrumentation is the name under which OpenTelemetry knows this package's spans.
+// instrumentation is the OpenTelemetry instrumentation scope of this package.
 const instrumentation = "github.com/tapestry-dolr/tapestry"
 
-// WithTracerProvider has p make the node's OpenTelemetry spans. The default is the provider of the
-// process (otel.SetTracerProvider), which records nothing unless the program has set one.
+// WithTracerProvider sets the provider of the node's OpenTelemetry spans. The default is the global
+// provider, which records nothing unless the application has called otel.SetTracerProvider.
 //
-// Each call of a method that asks the overlay is a span, below the span in its context. Under
-// PublishObjects, each object has a span of its own.
+// Each method call that contacts the overlay is a child span of the span in its context. Within
+// PublishObjects, objects that are published individually have spans of their own.
 //
-// A search, a publish and a message also have a span for each node on the way. It says why that
-// node was chosen and how long it held the request. The nodes report this with the answer, so
-// nothing has to be collected from them. A message carries the identity of its span, and the
-// context of its handler continues the trace. A span that is not recorded costs nothing on the
-// way.
+// Lookups, publishes and messages also get one span per hop, which records why the node was chosen
+// and how long it held the request. The hops return this data in the reply, so no collection from
+// other nodes is needed. A message propagates its span context to the context of the remote
+// handler. Spans that are not recorded add no network overhead.
 func WithTracerProvider(p trace.TracerProvider) Option {
 	return func(s *settings) error {
 		if p == nil {
@@ -38,14 +37,14 @@ func WithTracerProvider(p trace.TracerProvider) Option {
 	}
 }
 
-// span is the span of one call.
+// span wraps the span of one API call.
 type span struct {
 	trace.Span
 	tracer trace.Tracer
 }
 
-// begin starts the span of a call.
-func (n *Node) begin(ctx context.Context, op string, id ID) span {
+// startSpan starts the span of an API call.
+func (n *Node) startSpan(ctx context.Context, op string, id ID) span {
 	p := n.settings.spans
 	if p == nil {
 		p = otel.GetTracerProvider()
@@ -58,15 +57,14 @@ func (n *Node) begin(ctx context.Context, op string, id ID) span {
 	return span{s, t}
 }
 
-// beginMany starts the span of a call about many objects, and returns a context for the spans
-// below it.
-func (n *Node) beginMany(ctx context.Context, op string) (context.Context, span) {
-	s := n.begin(ctx, op, ID{})
+// startBulkSpan starts the span of a bulk call, and returns the context for its child spans.
+func (n *Node) startBulkSpan(ctx context.Context, op string) (context.Context, span) {
+	s := n.startSpan(ctx, op, ID{})
 	return trace.ContextWithSpan(ctx, s.Span), s
 }
 
-// endMany ends such a span, with the results of the call.
-func (s span) endMany(p Progress, c Cost, err error) {
+// endBulk ends the span of a bulk call, and records the results as attributes.
+func (s span) endBulk(p Progress, c Cost, err error) {
 	s.SetAttributes(
 		attribute.Int("tapestry.done", p.Done), attribute.Int("tapestry.failed", p.Failed),
 		attribute.Int64("tapestry.messages", int64(c.Messages)), attribute.Int64("tapestry.bytes", int64(c.Bytes)),
@@ -74,8 +72,9 @@ func (s span) endMany(p Progress, c Cost, err error) {
 	s.end(nil, nil, err)
 }
 
-// followed has the nodes on the way report about the request, if the span is recorded.
-func (s span) followed(request func(env.Call, mono.Time) env.Local) func(env.Call, mono.Time) env.Local {
+// traced wraps request so that the nodes on its path report their hops, if the span is being
+// recorded.
+func (s span) traced(request func(env.Call, mono.Time) env.Local) func(env.Call, mono.Time) env.Local {
 	if !s.IsRecording() {
 		return request
 	}
@@ -93,12 +92,12 @@ func (s span) followed(request func(env.Call, mono.Time) env.Local) func(env.Cal
 	}
 }
 
-// end ends the span of a call, with a span below it for each hop. ErrNotFound is an answer, so it
+// end ends the span, and adds a child span for each hop in out. ErrNotFound is a valid result, and
 // does not mark the span as failed.
 func (s span) end(when func(mono.Time) time.Time, out *env.Outcome, err error) {
 	if s.IsRecording() && out != nil {
 		for _, way := range out.Ways {
-			s.way(way.Hops, when(way.Answered))
+			s.addHops(way.Hops, when(way.Answered))
 		}
 	}
 	if err != nil && !errors.Is(err, ErrNotFound) {
@@ -108,34 +107,34 @@ func (s span) end(when func(mono.Time) time.Time, out *env.Outcome, err error) {
 	s.End()
 }
 
-// way makes a span for each hop, each below that of the hop before. It lasts from the arrival of
-// the request at that node until the answer has passed it. Half of a link's round trip counts for
-// the way there, half for the way back.
-func (s span) way(hops []*wire.HopNote, answered time.Time) {
-	came := answered
+// addHops creates nested spans for the hops of one path. Each span lasts from the request's arrival
+// at the node until the reply has passed back through it. Each direction of a link is assumed to
+// take half of the round-trip time.
+func (s span) addHops(hops []*wire.HopNote, answered time.Time) {
+	arrived := answered
 	for _, h := range hops {
-		came = came.Add(-micros(h.RttUs) - micros(h.HeldUs))
+		arrived = arrived.Add(-micros(h.RttUs) - micros(h.HeldUs))
 	}
 	ctx := trace.ContextWithSpan(context.Background(), s.Span)
 	for _, h := range hops {
 		var hop trace.Span
-		ctx, hop = s.tracer.Start(ctx, "tapestry hop", trace.WithTimestamp(came), trace.WithAttributes(
+		ctx, hop = s.tracer.Start(ctx, "tapestry hop", trace.WithTimestamp(arrived), trace.WithAttributes(
 			attribute.Stringer("tapestry.node", wire.ID(h.Node)), attribute.String("tapestry.rule", h.Rule.Name()),
 			attribute.Int("tapestry.level", int(h.Level)), attribute.Int("tapestry.pointers", int(h.Pointers)),
 		))
 		hop.End(trace.WithTimestamp(answered))
-		came = came.Add(micros(h.HeldUs) + micros(h.RttUs)/2)
+		arrived = arrived.Add(micros(h.HeldUs) + micros(h.RttUs)/2)
 		answered = answered.Add(-micros(h.RttUs) / 2)
 	}
 }
 
-// packSpan encodes the identity of a span for a message.
+// packSpan encodes a span context for a message.
 func packSpan(c trace.SpanContext) []byte {
 	id, parent := c.TraceID(), c.SpanID()
 	return append(append(id[:], parent[:]...), byte(c.TraceFlags()))
 }
 
-// withSpan returns the context for the handler of a message that carries a span.
+// withSpan adds the remote span context encoded in packed, if any, to a handler's context.
 func withSpan(ctx context.Context, packed []byte) context.Context {
 	if len(packed) != wire.SpanSize {
 		return ctx
@@ -145,63 +144,64 @@ func withSpan(ctx context.Context, packed []byte) context.Context {
 	}))
 }
 
-// Tracer has functions that a node calls when something happens (WithTracer). Each is optional.
+// A Tracer is a set of optional callbacks for protocol events. See [WithTracer].
 //
-// The node calls them one at a time, in the order of the events, on a goroutine of their own. If
-// they are too slow, events are lost and counted in Status.EventsLost. Close waits for them, so
-// they must return when the node closes.
+// The node calls them one at a time, in event order, from a dedicated goroutine. If they fall
+// behind, events are dropped and counted in Status.EventsLost. Close waits for the callbacks, so
+// they must not block indefinitely.
 type Tracer struct {
-	Ready           func()                      // this node has become an active member
-	NeighborChanged func(peer ID, state string) // state: joined, alive, suspected, dead or left
-	Forwarded       func(TraceHop)              // a request or reply has left for the next hop
-	Arrived         func(TraceArrival)          // a request has ended at this node
-	// Dropped: a message was given up. peer is the node that it came from or was to go to, or zero.
+	Ready           func()                      // this node became an active member
+	NeighborChanged func(peer ID, state string) // state is joined, alive, suspected, dead or left
+	Forwarded       func(TraceHop)              // a request or reply was sent to the next hop
+	Arrived         func(TraceArrival)          // a request ended at this node
+	// Dropped is called when a message is dropped. peer is its source or next hop, or zero.
 	Dropped  func(why string, peer ID)
 	Stored   func(g GUID, server ID)             // a pointer was stored here
 	Removed  func(g GUID, server ID, why string) // a pointer was removed here
-	Measured func(peer ID, rtt time.Duration)    // the round trip to a neighbor was measured
-	// LinkUsed: what both sides use a link for (Neighbor). If keep is set, the host must not close it.
+	Measured func(peer ID, rtt time.Duration)    // a neighbor's round-trip time was measured
+	// LinkUsed reports how both sides use a link; see [Neighbor]. If keep is true, the host must keep
+	// the connection open.
 	LinkUsed func(peer ID, mine, theirs string, keep bool)
 }
 
-// TraceHop is one hop of a request or reply.
+// A TraceHop describes one hop of a request or reply.
 type TraceHop struct {
-	Call   uint64 // identifies the request and its reply, the same at every node
+	Call   uint64 // identifies the request and its reply on all nodes
 	Kind   string // publish, locate, message or join
 	Key    ID
 	To     ID
-	Rule   string // why the node To was chosen, such as slot, backup, closer, root or pointer
+	Rule   string // why To was chosen, such as slot, backup, closer, root or pointer
 	Reply  bool
-	Resent bool // another hop was tried before
+	Resent bool // this is a retry after another next hop failed
 }
 
-// TraceArrival says where and why a request ended.
+// A TraceArrival describes a request that ended at this node.
 type TraceArrival struct {
 	Call uint64
 	Kind string
 	Key  ID
 	Hops int
-	Rule string // root: this node is the root of Key; pointer: it has a pointer to a server
+	Rule string // "root" if this node is the root of Key, "pointer" if it has a pointer to a server
 }
 
-// traceQueue is how many events may wait for the Tracer.
+// traceQueue is the number of events buffered for the Tracer.
 const traceQueue = 4096
 
-// trace calls the functions of t for each event until the node closes.
+// trace passes each event to t until the node closes. t may be nil.
 func (n *Node) trace(t *Tracer) {
 	if t == nil {
 		return
 	}
-	events, _ := n.world.Subscribe(traceQueue, nil)
+	events, _ := n.overlay.Subscribe(traceQueue, nil)
 	n.tracing.Go(func() {
 		for ev := range events {
-			t.tell(ev)
+			t.dispatch(ev)
 		}
 	})
 }
 
-// tell calls the function for one event.
-func (t *Tracer) tell(ev env.Event) {
+// dispatch calls the callback for one event.
+func (t *Tracer) dispatch(ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Ready:
 		call0(t.Ready)

@@ -20,20 +20,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// valueApp is the application under which nodes store values and ask for them (docs/protocol.md
+// valueApp is the reserved application for storing and querying values (docs/protocol/extensions.md
 // §7.7).
 const valueApp AppID = "/tapestry/value"
 
-// WithValidator says which values the node stores for others, and which of two values is better
-// (Routing.PutValue). v[NAME] decides about keys that begin with /NAME/. All nodes of an overlay
-// must use the same validators.
+// WithValidator sets the validators for [Routing.PutValue], which decide whether a value is valid
+// and which of two values is better. v[NAME] handles the keys that begin with /NAME/. All nodes of
+// an overlay must use the same validators.
 //
-// The default accepts IPNS records (ipns) and public keys (pk), as usual in libp2p. With an empty v
-// the node stores no values.
+// The default accepts IPNS records ("ipns") and public keys ("pk"), as is usual in libp2p. With an
+// empty v, the node accepts no such values.
 func WithValidator(v record.NamespacedValidator) Option {
 	return func(s *settings) error {
 		if v == nil {
-			return errors.New("WithValidator(nil): want an empty one for none")
+			return errors.New("WithValidator(nil): use an empty validator to accept no values")
 		}
 		s.validator = v
 		return nil
@@ -45,13 +45,13 @@ func defaultValidator(keys peerstore.KeyBook) record.NamespacedValidator {
 	return record.NamespacedValidator{"pk": record.PublicKeyValidator{}, "ipns": ipns.Validator{KeyBook: keys}}
 }
 
-// PutValue stores value under key, at the key's roots and the nodes that would take their place. It
-// returns when enough roots have acknowledged (WithRoots). They keep the value for 48 hours, or
-// until it is no longer valid. To keep it for longer, put it again.
+// PutValue stores value under key, at the key's roots and their successors. It returns once enough
+// roots have acknowledged; see [WithRoots]. The value is kept for 48 hours or until it becomes
+// invalid; put it again to keep it longer. With routing.Offline, only this node stores the value.
 //
-// A key begins with /NAME/. If the node has no validator of that name (WithValidator), the error is
-// routing.ErrNotSupported. If the value is not valid, or the roots have a better one, the error is
-// ErrInvalid. With routing.Offline only this node stores the value.
+// A key has the form /NAME/…. The error is routing.ErrNotSupported if the node has no validator for
+// NAME (see [WithValidator]), and [ErrInvalid] if the value is invalid or the roots have a better
+// one.
 func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts ...routing.Option) error {
 	k := r.node.values
 	offline, err := checkValueKey(k, "put value", key, opts)
@@ -65,15 +65,15 @@ func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts .
 		return routingError("put value", fmt.Errorf("%w: %w", ErrInvalid, err))
 	}
 	if offline {
-		return putHere(ctx, k, key, value)
+		return putLocal(ctx, k, key, value)
 	}
-	ctx, cancel := r.node.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	switch err := k.Put(ctx, key, value, r.node.settings.acks); {
 	case err == nil:
 		return nil
 	case errors.Is(err, values.ErrOutdated):
-		return routingError("put value", errBetter)
+		return routingError("put value", errOutdated)
 	case errors.Is(err, values.ErrStopped):
 		return routingError("put value", ErrClosed)
 	default:
@@ -81,11 +81,11 @@ func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts .
 	}
 }
 
-var errBetter = fmt.Errorf("%w: %v", ErrInvalid, values.ErrOutdated)
+var errOutdated = fmt.Errorf("%w: %v", ErrInvalid, values.ErrOutdated)
 
-// GetValue returns the best value of key in the answers of more than half of its roots. Of IPNS
-// records the newest is the best. The error is routing.ErrNotFound if the roots have none, and
-// ErrUnknown if too few could be asked. With routing.Offline no other node is asked.
+// GetValue returns the best value of key among the replies of a majority of its roots; for IPNS
+// records, that is the newest. The error is routing.ErrNotFound if the roots have no value, and
+// [ErrUnknown] if too few roots reply. With routing.Offline, only this node's store is consulted.
 func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Option) (best []byte, err error) {
 	err = r.searchValue(ctx, "get value", key, opts, func(value []byte) bool {
 		best = value
@@ -94,9 +94,9 @@ func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Opti
 	return best, err
 }
 
-// SearchValue sends the values of key to a channel as the roots name them, each better than the one
-// before. It closes the channel when it has the best value of more than half of the roots, when
-// there is no value, or when ctx ends.
+// SearchValue is like [Routing.GetValue], but streams the values as they arrive, each better than
+// the previous one. It closes the channel after the best value of a majority of the roots, when no
+// value is found, or when ctx is done.
 func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.Option) (<-chan []byte, error) {
 	if _, err := checkValueKey(r.node.values, "search value", key, opts); err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.O
 	found := make(chan []byte)
 	go func() {
 		defer close(found)
-		// If there is no value, the caller only sees the closed channel, so the error does not matter.
+		// The interface cannot report errors; the caller sees the closed channel.
 		_ = r.searchValue(ctx, "search value", key, opts, func(value []byte) bool {
 			select {
 			case found <- value:
@@ -117,16 +117,15 @@ func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.O
 	return found, nil
 }
 
-// searchValue calls tell with each value of key that is better than those before, until tell
-// returns false.
-func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routing.Option, tell func([]byte) bool) error {
+// searchValue calls yield with successively better values of key, until yield returns false.
+func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routing.Option, yield func([]byte) bool) error {
 	k := r.node.values
 	offline, err := checkValueKey(k, op, key, opts)
 	if err != nil {
 		return err
 	}
 	best, _ := k.Store.Value(key, time.Now())
-	if len(best.Bytes) > 0 && !tell(bytes.Clone(best.Bytes)) {
+	if len(best.Bytes) > 0 && !yield(bytes.Clone(best.Bytes)) {
 		return nil
 	}
 	if offline {
@@ -135,9 +134,9 @@ func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routin
 		}
 		return nil
 	}
-	ctx, cancel := r.node.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
-	switch err := k.Search(ctx, key, best, tell); {
+	switch err := k.Search(ctx, key, best, yield); {
 	case err == nil:
 		return nil
 	case errors.Is(err, values.ErrNotFound):
@@ -149,8 +148,8 @@ func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routin
 	}
 }
 
-// checkValueKey returns an error if the node does not store values under such keys. offline reports
-// whether no other node may be asked.
+// checkValueKey validates the key and options of a value operation, and reports whether
+// routing.Offline is set.
 func checkValueKey(k *values.Service, op, key string, opts []routing.Option) (offline bool, err error) {
 	var o routing.Options
 	if err := o.Apply(opts...); err != nil {
@@ -165,20 +164,20 @@ func checkValueKey(k *values.Service, op, key string, opts []routing.Option) (of
 	return o.Offline, nil
 }
 
-// putHere stores a value at this node only.
-func putHere(ctx context.Context, k *values.Service, key string, value []byte) error {
+// putLocal stores a value on this node only.
+func putLocal(ctx context.Context, k *values.Service, key string, value []byte) error {
 	v, err := k.PutLocal(ctx, key, value)
 	switch {
 	case err != nil:
 		return routingError("put value", err)
 	case !bytes.Equal(v.Bytes, value):
-		return routingError("put value", errBetter)
+		return routingError("put value", errOutdated)
 	}
 	return nil
 }
 
-// answerValue answers a node that asks for a value or sends one to be stored.
-func (n *Node) answerValue(ctx context.Context, in p2p.Inbound) ([]byte, error) {
+// handleValue handles a peer's request to get or store a value.
+func (n *Node) handleValue(ctx context.Context, in p2p.Inbound) ([]byte, error) {
 	m, err := wire.Unpack(in.Payload, new(wire.ValueRequest))
 	if err != nil {
 		return nil, err
@@ -190,41 +189,43 @@ func (n *Node) answerValue(ctx context.Context, in p2p.Inbound) ([]byte, error) 
 	return wire.Pack(reply), nil
 }
 
-// Merged is a value that merges with others.
+// Merged is the result of [Node.MergeValue].
 type Merged struct {
-	Value []byte // nil if there is none
-	// Token stands for all updates in Value. Send it along with a message that is about them, so that
-	// the receiver can ask for a value that has them (After).
+	Value []byte // nil if the key has no value
+	// Token is an opaque version that covers all updates in Value. Send it to another node, which can
+	// pass it to [After] to read a value that includes those updates.
 	Token []byte
 }
 
-// MergeOption is an option of MergeValue.
-type MergeOption func(*merging)
+// A MergeOption configures [Node.MergeValue].
+type MergeOption func(*mergeOptions)
 
-type merging struct{ after []byte }
+type mergeOptions struct{ after []byte }
 
-// After has the value include all that the owner of a token had seen, its own updates among them.
+// After makes MergeValue wait for a value that includes all updates covered by token, a
+// Merged.Token from any node. This provides causal consistency.
 func After(token []byte) MergeOption {
-	return func(m *merging) { m.after = token }
+	return func(m *mergeOptions) { m.after = token }
 }
 
-// MergeValue adds delta to the value of a key, and returns the result. A nil delta only reads.
+// MergeValue merges delta into the eventually consistent value (a state-based CRDT) of key, and
+// returns the result. A nil delta only reads.
 //
-// The value is at the key's roots and the nodes that would take their place, up to 8 KiB of it.
-// Call HandleMerge for app on every node of the overlay, because any of them may become a root.
-// So updates from different nodes, even from two sides of a partition, are all there in the end.
-// Merging a value with itself must not change it, because updates may arrive more than once.
-// Package aggregate has Tally and Entries for this.
+// The value is stored at the key's roots and their successors, and is limited to 8 KiB. Every node
+// of the overlay must call [Node.HandleMerge] for app, because any node may become a root. The
+// [Merger] must also be idempotent, because updates can arrive more than once; Tally and Entries in
+// package aggregate qualify. All updates are eventually merged, even those from different sides of
+// a partition.
 //
-// The call returns when enough roots have answered (WithRoots); otherwise errors.Is(err,
-// ErrUnknown) is true, and the update may arrive later. If there is no room for it, the error is
-// ErrLimit. A read need not see the latest updates of others: use After for those that it must see.
+// MergeValue returns once enough roots have replied; see [WithRoots]. Otherwise the error matches
+// [ErrUnknown], and the update may still take effect. If the update does not fit, the error is
+// [ErrLimit]. A read may miss recent updates by other nodes, unless [After] is used.
 //
-// A value is forgotten 48 hours after its last update. At most 256 writers can update it. A node is
-// a new one after each start, and after it has written to a thousand others.
+// A value expires 48 hours after its last update, and can have up to 256 writers. A node counts as
+// a new writer after each restart, and after it has updated about a thousand other values.
 func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []byte, opts ...MergeOption) (Merged, error) {
 	const op = "merge value"
-	var o merging
+	var o mergeOptions
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -237,13 +238,13 @@ func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []by
 		err = fmt.Errorf("%w: After: no token: %w", ErrOption, err)
 	case len(delta) > wire.MaxMerged:
 		err = fmt.Errorf("%w: %d bytes, at most %d allowed", ErrPayloadTooLarge, len(delta), wire.MaxMerged)
-	case n.world.MergerOf(string(app)) == nil:
+	case n.overlay.MergerOf(string(app)) == nil:
 		err = fmt.Errorf("%w: HandleMerge(%q, …) was not called", ErrNoHandler, app)
 	}
 	if err != nil {
 		return Merged{}, &OpError{Op: op, Err: err}
 	}
-	ctx, cancel := n.limit(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	v, err := n.values.Merge(ctx, string(app), key, delta, after.Clocks, max(n.settings.acks, n.settings.roots/2+1))
 	switch {
@@ -251,7 +252,7 @@ func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []by
 		err = fmt.Errorf("%w: %w", ErrLimit, err)
 		return Merged{}, &OpError{Op: op, Err: err}
 	case errors.Is(err, values.ErrFewRoots):
-		return Merged{}, &OpError{Op: op, Err: unclear{err}}
+		return Merged{}, &OpError{Op: op, Err: indeterminate{err}}
 	case errors.Is(err, context.Canceled) && ctx.Err() == nil:
 		return Merged{}, &OpError{Op: op, Err: ErrClosed}
 	case err != nil:
@@ -266,8 +267,8 @@ func (n *Node) openValues(ctx context.Context) (*values.Service, error) {
 		validator = defaultValidator(n.host.Peerstore())
 	}
 	validator = maps.Clone(validator)
-	// n.world does not exist yet, so the merger is looked up lazily.
-	validator[values.MergeSpace] = values.Merges{Of: func(app string) func([][]byte) ([]byte, error) { return n.world.MergerOf(app) }}
+	// n.overlay does not exist yet, so the merger is looked up lazily.
+	validator[values.MergeSpace] = values.Merges{Of: func(app string) func([][]byte) ([]byte, error) { return n.overlay.MergerOf(app) }}
 	store, err := values.Open(ctx, n.settings.store, n.storeKey("values"), validator, values.DefaultLimits)
 	if err != nil {
 		return nil, datastoreError(err)
@@ -290,18 +291,18 @@ func (n valuesNode) Salted(key string) (salted []ID) {
 
 func (n valuesNode) Roles(keys []ID, successors int) []values.Role {
 	roles, next := make([]values.Role, len(keys)), make([][]ID, len(keys))
-	n.world.Inspect(func(core *node.Node) {
+	n.overlay.Inspect(func(core *node.Node) {
 		for i, key := range keys {
 			next[i], roles[i].Root = core.Answers(key, successors)
 		}
 	})
 	for i, ids := range next {
 		for _, id := range ids {
-			successor := values.Heir{ID: id}
-			if _, rec := n.world.Who(id); rec != nil {
+			successor := values.Successor{ID: id}
+			if _, rec := n.overlay.Who(id); rec != nil {
 				successor.Generation = rec.Generation
 			}
-			roles[i].Heirs = append(roles[i].Heirs, successor)
+			roles[i].Successors = append(roles[i].Successors, successor)
 		}
 	}
 	return roles

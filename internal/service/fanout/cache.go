@@ -9,45 +9,46 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// Cache remembers results for a while. Callers that want the same at the same time share one.
+// A Cache is an LRU cache of computed results. Concurrent callers that want the same key share one
+// computation. Errors are not cached.
 type Cache[T any] struct {
 	group *job.Group
 
 	mu      sync.Mutex
 	results *lru.Cache[string, *result[T]]
-	making  map[string]*result[T]
+	running map[string]*result[T]
 }
 
 type result[T any] struct {
-	done  chan struct{} // closed when the rest is known
+	done  chan struct{} // closed when value and err are set
 	value T
 	err   error
 	began time.Time
 }
 
-// makingTime is how long making a result may take. It does not depend on the first caller, because
-// others may have more time.
-const makingTime = 10 * time.Second
+// computeTimeout bounds a computation. The deadline of the first caller is not used, because later
+// callers may be willing to wait longer.
+const computeTimeout = 10 * time.Second
 
-// NewCache returns an empty Cache, which remembers up to size results. size must be positive.
+// NewCache returns an empty cache of up to size results. size must be positive.
 func NewCache[T any](size int) *Cache[T] {
 	results, err := lru.New[string, *result[T]](size)
 	if err != nil {
 		panic(err)
 	}
-	return &Cache[T]{group: job.NewGroup(), results: results, making: make(map[string]*result[T])}
+	return &Cache[T]{group: job.NewGroup(), results: results, running: make(map[string]*result[T])}
 }
 
 // Stop cancels running computations and waits for them. Later calls of Get start no new ones.
 func (r *Cache[T]) Stop() { r.group.Stop() }
 
-// Get returns the result for a key, and how old it is. If it is older than maxAge, or there is
-// none, it is made.
-func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, how func(context.Context) (T, error)) (value T, age time.Duration, err error) {
-	of := r.begin(key, maxAge, how)
+// Get returns the result for key and its age. It calls compute if there is no result, or if the
+// result is older than maxAge.
+func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, compute func(context.Context) (T, error)) (value T, age time.Duration, err error) {
+	res := r.getOrStart(key, maxAge, compute)
 	select {
-	case <-of.done:
-		return of.value, time.Since(of.began), of.err
+	case <-res.done:
+		return res.value, time.Since(res.began), res.err
 	case <-ctx.Done():
 		return value, 0, ctx.Err()
 	case <-r.group.Done():
@@ -55,42 +56,43 @@ func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, ho
 	}
 }
 
-// begin returns a result that is recent enough, or one that is being made.
-func (r *Cache[T]) begin(key string, maxAge time.Duration, how func(context.Context) (T, error)) *result[T] {
+// getOrStart returns a finished or running computation no older than maxAge, and starts one if
+// necessary.
+func (r *Cache[T]) getOrStart(key string, maxAge time.Duration, compute func(context.Context) (T, error)) *result[T] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known, ok := r.results.Get(key); ok && time.Since(known.began) <= maxAge {
 		return known
 	}
-	if under := r.making[key]; under != nil && time.Since(under.began) <= maxAge {
-		return under
+	if pending := r.running[key]; pending != nil && time.Since(pending.began) <= maxAge {
+		return pending
 	}
-	of := &result[T]{done: make(chan struct{}), began: time.Now()}
-	r.making[key] = of
+	res := &result[T]{done: make(chan struct{}), began: time.Now()}
+	r.running[key] = res
 	r.group.Go(func() {
-		ctx, cancel := context.WithTimeout(r.group.Context(), makingTime)
+		ctx, cancel := context.WithTimeout(r.group.Context(), computeTimeout)
 		defer cancel()
-		of.value, of.err = how(ctx)
+		res.value, res.err = compute(ctx)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.making[key] == of {
-			delete(r.making, key)
+		if r.running[key] == res {
+			delete(r.running, key)
 		}
-		if known, ok := r.results.Peek(key); of.err == nil && (!ok || known.began.Before(of.began)) {
-			r.results.Add(key, of)
+		if known, ok := r.results.Peek(key); res.err == nil && (!ok || known.began.Before(res.began)) {
+			r.results.Add(key, res)
 		}
-		close(of.done)
+		close(res.done)
 	})
-	return of
+	return res
 }
 
-// Find returns the result for a key; done is false if it is still being made. It is not ok if
-// nobody has asked for it.
-func (r *Cache[T]) Find(key string) (value T, done, ok bool) {
+// Peek returns the result for key without computing it. ok reports whether a finished or running
+// computation exists, and done whether it has finished.
+func (r *Cache[T]) Peek(key string) (value T, done, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known, ok := r.results.Peek(key); ok {
 		return known.value, true, true
 	}
-	return value, false, r.making[key] != nil
+	return value, false, r.running[key] != nil
 }

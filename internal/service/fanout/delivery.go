@@ -13,226 +13,230 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// sending is a message on its way to all servers of an object.
-type sending struct {
+// A delivery tracks one message until all servers of its object have received it.
+type delivery struct {
 	Node
-	message   *wire.ServersMessage
-	silent    *silence
-	repairing bool // its sender no longer waits
-	began     time.Time
-	listed    bool // enough roots have said who the servers are
-	servers   map[idspace.ID]*recipient
-	crowded   bool                    // there are more servers than the roots list
-	everybody bool                    // so all nodes are told
-	parts     []*wire.Unanswered      // of the overlay that are to get the message
-	doubtful  []doubt                 // parts that got it and have not answered: they are asked who lacks it
-	unheard   []*wire.Unanswered      // parts that have not said who lacks it, and are asked again
-	troubled  bool                    // there were such parts, or servers that lacked it
-	handled   map[wire.ServerRef]bool // by the servers that have the message: whether their application took it
-	more      Report                  // servers of which only the number is known
-	repairs   int                     // how many of them have begun
+	message      *wire.ServersMessage
+	unresponsive *unresponsiveSet
+	repairing    bool // Send has returned, and the repair loop has taken over
+	began        time.Time
+	listed       bool // a quorum of roots has listed the servers
+	servers      map[idspace.ID]*recipient
+	truncated    bool                    // the object has more servers than the roots list
+	multicast    bool                    // the message is multicast to the whole overlay
+	subtrees     []*wire.Unanswered      // subtrees to send the message to
+	unconfirmed  []unconfirmedSubtree    // subtrees that got the message but did not answer; they are queried
+	unreachable  []*wire.Unanswered      // subtrees that did not answer the query; the repair loop retries them
+	incomplete   bool                    // a subtree did not answer, or a server lacked the message
+	handled      map[wire.ServerRef]bool // for each server that has the message, whether its handler succeeded
+	counted      Report                  // servers that answers counted without identifying them
+	repairs      int                     // number of entries of repairAges that have passed
 }
 
-// Report says what became of a message to all servers of an object.
+// A Report summarizes the delivery of a message.
 type Report struct {
-	Reached int // servers that have got it
-	Handled int // those whose application took it without an error
-	Failed  int // servers, and parts of the overlay, that have not answered
+	Reached int // servers that received the message
+	Handled int // servers whose handler returned no error
+	Failed  int // servers and subtrees that did not answer
 }
 
-// doubt is a part of the overlay that has not answered, or not all of it.
-type doubt struct {
+// An unconfirmedSubtree is a subtree of which some or all nodes have not answered.
+type unconfirmedSubtree struct {
 	*wire.Unanswered
-	before *wire.ServersAnswer // the largest answer so far that does not name its servers; nil: none
+	before *wire.ServersAnswer // largest count-only answer from the subtree so far, or nil
 }
 
-// recipient is a server with a message of its own.
+// A recipient is a server that is sent the message directly, not by multicast.
 type recipient struct {
-	listed   bool // by a root, and not only by itself
-	answered bool // or it cannot take such messages
-	busy     bool // it lives, but it or its application was not done with the message
-	late     bool // the sender waits for it no longer
-	gone     bool // it seems dead, or serves the object no more
+	listed   bool // a root listed the server (as opposed to the server reporting itself)
+	answered bool // the server answered, or does not support RouteToAll
+	busy     bool // the server is alive, but overloaded or still running its handler
+	late     bool // Send no longer waits for the server
+	gone     bool // the server appears dead, or no longer serves the object
 }
 
 func (r *recipient) waits() bool { return !r.answered && !r.gone }
 
-// note takes the answers of the roots if there are enough.
-func (s *sending) note(replies []*wire.ServersReply) {
-	if _, enough := s.Quorum(); len(replies) < enough {
+// applyRootReplies updates the recipients from the roots' replies, if these form a quorum.
+func (d *delivery) applyRootReplies(replies []*wire.ServersReply) {
+	if _, quorum := d.Quorum(); len(replies) < quorum {
 		return
 	}
-	s.listed = true
-	for _, to := range s.servers {
+	d.listed = true
+	for _, to := range d.servers {
 		to.gone = to.listed
 	}
-	s.crowded = slices.ContainsFunc(replies, func(r *wire.ServersReply) bool { return r.More })
-	if s.crowded && !s.everybody {
-		s.everybody, s.parts, s.servers = true, everybody(), make(map[idspace.ID]*recipient)
+	d.truncated = slices.ContainsFunc(replies, func(r *wire.ServersReply) bool { return r.More })
+	if d.truncated && !d.multicast {
+		d.multicast, d.subtrees, d.servers = true, wholeOverlay(), make(map[idspace.ID]*recipient)
 	}
 	for _, r := range replies {
-		s.name(r.Clients, true)
-		if !s.everybody {
-			s.name(r.Members, true)
+		d.addRecipients(r.Clients, true)
+		if !d.multicast {
+			d.addRecipients(r.Members, true)
 		}
 	}
 	for _, r := range replies {
 		for _, id := range wire.IDs(r.Silent) {
-			if s.servers[id] == nil && !s.everybody {
-				s.servers[id] = &recipient{gone: true}
+			if d.servers[id] == nil && !d.multicast {
+				d.servers[id] = &recipient{gone: true}
 			}
 		}
 	}
 }
 
-func everybody() []*wire.Unanswered { return []*wire.Unanswered{{Prefix: make([]byte, idspace.Size)}} }
+func wholeOverlay() []*wire.Unanswered {
+	return []*wire.Unanswered{{Prefix: make([]byte, idspace.Size)}}
+}
 
-// name notes servers that get a message of their own.
-func (s *sending) name(ids []byte, listed bool) {
+// addRecipients adds the servers with the given packed IDs as direct recipients.
+func (d *delivery) addRecipients(ids []byte, listed bool) {
 	for _, id := range wire.IDs(ids) {
-		to := s.servers[id]
+		to := d.servers[id]
 		if to == nil {
-			if len(s.servers) >= wire.MaxServers {
-				continue // a peer may claim anything
+			if len(d.servers) >= wire.MaxServers {
+				continue // Bound the map: the list comes from an untrusted peer.
 			}
 			to = &recipient{listed: listed}
-			s.servers[id] = to
+			d.servers[id] = to
 		}
 		to.gone = false
 	}
 }
 
-// noteLacking notes servers that have said that they lack the message. They are not silent any
-// more.
-func (s *sending) noteLacking(ids []byte) {
+// addLacking adds servers that reported lacking the message as direct recipients. The report also
+// shows that they are responsive.
+func (d *delivery) addLacking(ids []byte) {
 	for _, id := range wire.IDs(ids) {
-		s.silent.note(id, true)
+		d.unresponsive.record(id, true)
 	}
-	s.name(ids, false)
+	d.addRecipients(ids, false)
 }
 
-// serversAtOnce is how many servers, or parts of the overlay, are told at the same time.
-const serversAtOnce = 64
+// maxConcurrentSends is the number of servers and subtrees that are contacted concurrently.
+const maxConcurrentSends = 64
 
-// mostParts is how many parts of the overlay are told apart. Beyond that, a part is told again as a
-// whole: whoever answers for it may claim that any number of smaller ones lack the message.
-const mostParts = 1024
+// maxSubtrees limits the subtrees that are tracked individually, because a malicious node can
+// report any number of them. Above the limit, the enclosing subtree is retried as a whole.
+const maxSubtrees = 1024
 
-// tell sends the message to all that have not answered.
-func (s *sending) tell(ctx context.Context, patience time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// sendPending sends the message to all servers and subtrees that have not received it, and asks the
+// unconfirmed subtrees which of their servers lack it.
+func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var calls errgroup.Group
-	calls.SetLimit(serversAtOnce)
-	var mu sync.Mutex // of parts, doubtful, handled and more
-	parts, doubtful, waiting := s.parts, s.doubtful, maps.Clone(s.servers)
-	maps.DeleteFunc(waiting, func(id idspace.ID, to *recipient) bool { return !to.waits() || !s.repairing && s.silent.has(id) })
-	s.parts, s.doubtful = nil, nil
-	tellPart := func(d doubt, m *wire.ServersMessage) {
+	calls.SetLimit(maxConcurrentSends)
+	var mu sync.Mutex // guards d against the concurrent calls below
+	subtrees, unconfirmed, waiting := d.subtrees, d.unconfirmed, maps.Clone(d.servers)
+	maps.DeleteFunc(waiting, func(id idspace.ID, to *recipient) bool { return !to.waits() || !d.repairing && d.unresponsive.has(id) })
+	d.subtrees, d.unconfirmed = nil, nil
+	sendToSubtree := func(sub unconfirmedSubtree, m *wire.ServersMessage) {
 		calls.Go(func() error {
-			answer, missing, err := s.TellPart(ctx, d.Unanswered, m)
+			answer, missing, err := d.TellPart(ctx, sub.Unanswered, m)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case err == nil && len(answer.Lacking) <= mostLacking-idspace.Size:
-				s.answered(d, answer, missing)
-			case err == nil && reached(answer) > len(answer.Lacking)/idspace.Size: // more lack it than are named
-				s.answered(d, answer, []*wire.Unanswered{d.Unanswered})
-			case errors.Is(err, ErrNobody): // they may only seem dead
-				s.unheard = append(s.unheard, d.Unanswered)
-				if d.before != nil {
-					s.add(d.before)
+			case err == nil && len(answer.Lacking) <= maxLackingBytes-idspace.Size:
+				d.applySubtreeAnswer(sub, answer, missing)
+			case err == nil && reached(answer) > len(answer.Lacking)/idspace.Size:
+				// The list of lacking servers is full, so query the subtree again.
+				d.applySubtreeAnswer(sub, answer, []*wire.Unanswered{sub.Unanswered})
+			case errors.Is(err, ErrNoNodes): // The subtree's nodes may only appear dead.
+				d.unreachable = append(d.unreachable, sub.Unanswered)
+				if sub.before != nil {
+					d.add(sub.before)
 				}
-			case err == nil, s.Busy(err): // hardly anybody has it
-				s.parts = append(s.parts, d.Unanswered)
-			default: // many may have it
-				s.doubtful = append(s.doubtful, d)
+			case err == nil, d.Busy(err): // Few nodes got the message, so send it again.
+				d.subtrees = append(d.subtrees, sub.Unanswered)
+			default: // Many nodes may have the message, so only query them.
+				d.unconfirmed = append(d.unconfirmed, sub)
 			}
 			return nil
 		})
 	}
-	for _, part := range parts {
-		tellPart(doubt{Unanswered: part}, s.message)
+	for _, subtree := range subtrees {
+		sendToSubtree(unconfirmedSubtree{Unanswered: subtree}, d.message)
 	}
-	for _, d := range doubtful {
-		tellPart(d, &wire.ServersMessage{Guid: s.message.Guid, App: s.message.App, Recent: []uint64{s.message.Id}})
+	for _, sub := range unconfirmed {
+		sendToSubtree(sub, &wire.ServersMessage{Guid: d.message.Guid, App: d.message.App, Recent: []uint64{d.message.Id}})
 	}
 	for id, to := range waiting {
 		calls.Go(func() error {
-			answer, err := s.TellServer(ctx, id, s.message)
+			answer, err := d.TellServer(ctx, id, d.message)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil && len(answer.Handled)+len(answer.Failed)+len(answer.Lacking) == 0 {
-				to.gone = true // it serves the object no more, or not yet after a restart
+				to.gone = true // The node no longer serves the object, or has not yet republished it.
 				return nil
 			}
 			switch {
 			case err == nil:
-				s.add(answer)
+				d.add(answer)
 				to.busy = len(answer.Lacking) > 0
 				to.answered = !to.busy
-			case s.Hopeless(err):
-				s.more.Failed++
+			case d.Hopeless(err):
+				d.counted.Failed++
 				to.answered = true
-			case s.Busy(err):
+			case d.Busy(err):
 				to.busy = true
 				return nil
 			default:
 				return nil
 			}
-			s.silent.note(id, true)
+			d.unresponsive.record(id, true)
 			return nil
 		})
 	}
-	calls.Wait() // no call returns an error
+	calls.Wait() // always nil
 }
 
-// reached is how many servers have got the message, by an answer.
+// reached returns the number of servers that, according to a, received the message.
 func reached(a *wire.ServersAnswer) int {
 	return len(wire.ServerRefs(a.Handled)) + len(wire.ServerRefs(a.Failed)) + int(a.MoreHandled) + int(a.MoreFailed)
 }
 
-// answered takes the answer of a part of the overlay, and which parts of it are missing there. If
-// that is the whole part, it will be asked again. Servers that are only counted must not be counted
-// twice then.
-func (s *sending) answered(d doubt, answer *wire.ServersAnswer, missing []*wire.Unanswered) {
-	if len(s.doubtful)+len(missing) > mostParts {
-		missing = []*wire.Unanswered{d.Unanswered}
+// applySubtreeAnswer records the answer of the subtree sub, and the smaller subtrees missing from
+// it. If sub itself is missing, sub is queried again. A count-only answer is then held back, so
+// that its servers are not counted twice.
+func (d *delivery) applySubtreeAnswer(sub unconfirmedSubtree, answer *wire.ServersAnswer, missing []*wire.Unanswered) {
+	if len(d.unconfirmed)+len(missing) > maxSubtrees {
+		missing = []*wire.Unanswered{sub.Unanswered}
 	}
-	s.troubled = s.troubled || len(missing)+len(answer.Lacking) > 0
-	s.noteLacking(answer.Lacking)
-	before := d.before
-	if counted := answer.MoreHandled + answer.MoreFailed; counted == 0 {
-		s.add(answer)
-	} else if counted > before.GetMoreHandled()+before.GetMoreFailed() {
+	d.incomplete = d.incomplete || len(missing)+len(answer.Lacking) > 0
+	d.addLacking(answer.Lacking)
+	before := sub.before
+	if n := answer.MoreHandled + answer.MoreFailed; n == 0 {
+		d.add(answer)
+	} else if n > before.GetMoreHandled()+before.GetMoreFailed() {
 		before = answer
 	}
-	if len(missing) == 1 && missing[0] == d.Unanswered {
-		s.doubtful = append(s.doubtful, doubt{d.Unanswered, before})
+	if len(missing) == 1 && missing[0] == sub.Unanswered {
+		d.unconfirmed = append(d.unconfirmed, unconfirmedSubtree{sub.Unanswered, before})
 		return
 	}
-	for _, part := range missing {
-		s.doubtful = append(s.doubtful, doubt{Unanswered: part})
+	for _, subtree := range missing {
+		d.unconfirmed = append(d.unconfirmed, unconfirmedSubtree{Unanswered: subtree})
 	}
 	if before != nil {
-		s.add(before)
+		d.add(before)
 	}
 }
 
-// nobody reports whether there are no servers, as far as is known.
-func (s *sending) nobody() bool {
-	for _, to := range s.servers {
+// noServers reports whether the object has no known live server.
+func (d *delivery) noServers() bool {
+	for _, to := range d.servers {
 		if !to.gone {
 			return false
 		}
 	}
-	return !s.everybody && len(s.handled) == 0
+	return !d.multicast && len(d.handled) == 0
 }
 
-// unanswered is how many answers may still come.
-func (s *sending) unanswered() int {
-	waits := len(s.parts) + len(s.doubtful)
-	for _, to := range s.servers {
+// unanswered returns the number of servers and subtrees that may still answer.
+func (d *delivery) unanswered() int {
+	waits := len(d.subtrees) + len(d.unconfirmed)
+	for _, to := range d.servers {
 		if to.waits() {
 			waits++
 		}
@@ -240,51 +244,51 @@ func (s *sending) unanswered() int {
 	return waits
 }
 
-// awaited is how many of them the sender waits for.
-func (s *sending) awaited() int {
-	waits := len(s.parts) + len(s.doubtful)
-	for id, to := range s.servers {
-		if to.waits() && !to.late && !s.silent.has(id) {
+// awaited returns the number of servers and subtrees that Send still waits for.
+func (d *delivery) awaited() int {
+	waits := len(d.subtrees) + len(d.unconfirmed)
+	for id, to := range d.servers {
+		if to.waits() && !to.late && !d.unresponsive.has(id) {
 			waits++
 		}
 	}
 	return waits
 }
 
-// giveUp waits no longer for servers that have not answered. They count as silent, unless only
-// their application is slow.
-func (s *sending) giveUp() {
-	for id, to := range s.servers {
+// giveUp stops waiting for the servers that have not answered. It marks them unresponsive, except
+// for those that are known to be alive but busy.
+func (d *delivery) giveUp() {
+	for id, to := range d.servers {
 		to.late = to.waits()
 		if to.late && !to.busy {
-			s.silent.note(id, false)
+			d.unresponsive.record(id, false)
 		}
 	}
 }
 
-// add notes what has become of the message at some servers.
-func (s *sending) add(a *wire.ServersAnswer) {
+// add records the per-server results in an answer.
+func (d *delivery) add(a *wire.ServersAnswer) {
 	for _, server := range wire.ServerRefs(a.Handled) {
-		s.handled[server] = true
+		d.handled[server] = true
 	}
 	for _, server := range wire.ServerRefs(a.Failed) {
-		s.handled[server] = false
+		d.handled[server] = false
 	}
-	s.more.Reached += int(a.MoreHandled) + int(a.MoreFailed)
-	s.more.Handled += int(a.MoreHandled)
+	d.counted.Reached += int(a.MoreHandled) + int(a.MoreFailed)
+	d.counted.Handled += int(a.MoreHandled)
 }
 
-// result counts the servers that have the message, and what has not answered.
-func (s *sending) result() Report {
-	unanswered := s.unanswered()
-	for _, d := range s.doubtful {
-		if d.before != nil {
-			s.add(d.before)
+// result summarizes the delivery so far.
+func (d *delivery) result() Report {
+	unanswered := d.unanswered()
+	for _, sub := range d.unconfirmed {
+		if sub.before != nil {
+			d.add(sub.before)
 		}
 	}
-	all := s.more
+	all := d.counted
 	all.Failed += unanswered
-	for _, handled := range s.handled {
+	for _, handled := range d.handled {
 		all.Reached++
 		if handled {
 			all.Handled++

@@ -12,51 +12,51 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// absent is the messages that some servers may lack which seemed dead: they were cut off, or did
-// not run. They get them if they come back within a minute.
-type absent struct {
-	mu       sync.Mutex
-	sendings []*sending // oldest first
-	added    job.Signal
+// A repairQueue holds messages that some servers may have missed because they were partitioned or
+// down. The servers receive the messages if they recover within a minute.
+type repairQueue struct {
+	mu         sync.Mutex
+	deliveries []*delivery // oldest first
+	added      job.Signal
 }
 
 const (
-	repairEvery = 2 * time.Second // how often it is looked which messages are due
-	repairMost  = 256             // messages; the newest ones are kept
+	repairInterval = 2 * time.Second // how often the queue is checked for due messages
+	maxRepairs     = 256             // queue capacity in messages; the oldest are dropped first
 	// maxConcurrentRepairs is the number of messages that are resent concurrently.
 	maxConcurrentRepairs = 16
-	// repairMostAge is less than messageAge, so that nobody gets a message for the second time.
-	repairMostAge = 90 * time.Second
+	// maxRepairAge is below dedupTTL, so that no server handles a message twice.
+	maxRepairAge = 90 * time.Second
 )
 
-// repairAges is how old a message is when its servers are tried again. If there are more servers
-// than the roots list, all nodes are asked who lacks it: each time if somebody did, or did not
-// answer, otherwise every other time.
+// repairAges are the message ages at which delivery is retried. For a message that was multicast, a
+// retry asks all nodes whether they lack it: at every age if the last attempt was incomplete,
+// otherwise at every second age.
 var repairAges = [...]time.Duration{2 * time.Second, 5 * time.Second, 10 * time.Second, 25 * time.Second, 45 * time.Second, time.Minute}
 
-// add keeps a message unless all servers have it.
-func (a *absent) add(s *sending) {
-	if !s.lacking() {
+// add queues a delivery, unless it needs no repair.
+func (q *repairQueue) add(d *delivery) {
+	if !d.needsRepair() {
 		return
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.sendings = append(a.sendings, s)
-	a.sendings = slices.Delete(a.sendings, 0, max(0, len(a.sendings)-repairMost))
-	a.added.Notify()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.deliveries = append(q.deliveries, d)
+	q.deliveries = slices.Delete(q.deliveries, 0, max(0, len(q.deliveries)-maxRepairs))
+	q.added.Notify()
 }
 
-// lacking reports whether a server may lack the message for which it is worth trying.
-func (s *sending) lacking() bool {
+// needsRepair reports whether a server may still lack the message and retries remain.
+func (d *delivery) needsRepair() bool {
 	switch {
-	case len(s.unheard) > 0:
+	case len(d.unreachable) > 0:
 		return true
-	case s.repairs == len(repairAges):
+	case d.repairs == len(repairAges):
 		return false
-	case s.everybody:
+	case d.multicast:
 		return true
 	}
-	for _, to := range s.servers {
+	for _, to := range d.servers {
 		if !to.answered {
 			return true
 		}
@@ -64,133 +64,134 @@ func (s *sending) lacking() bool {
 	return false
 }
 
-// left lists the messages that are kept, and forgets others.
-func (a *absent) left() []*sending {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.sendings = slices.DeleteFunc(a.sendings, func(s *sending) bool { return !s.lacking() || time.Since(s.began) > repairMostAge })
-	return slices.Clone(a.sendings)
+// prune drops finished and expired deliveries, and returns the remaining ones.
+func (q *repairQueue) prune() []*delivery {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.deliveries = slices.DeleteFunc(q.deliveries, func(d *delivery) bool { return !d.needsRepair() || time.Since(d.began) > maxRepairAge })
+	return slices.Clone(q.deliveries)
 }
 
-// repair sends messages again to servers that may lack them.
-func (k *Service) repair(ctx context.Context) {
+// repair resends queued messages to servers that may lack them, until ctx is done.
+func (s *Service) repair(ctx context.Context) {
 	for {
 		select {
-		case <-k.added:
+		case <-s.repairs.added:
 		case <-ctx.Done():
 			return
 		}
-		for len(k.left()) > 0 && job.Sleep(ctx, repairEvery) {
-			sendings := k.left()
-			k.askWhoLacks(ctx, sendings)
+		for len(s.repairs.prune()) > 0 && job.Sleep(ctx, repairInterval) {
+			deliveries := s.repairs.prune()
+			s.findLacking(ctx, deliveries)
 			var calls errgroup.Group
 			calls.SetLimit(maxConcurrentRepairs)
-			for _, s := range slices.Backward(sendings) { // the latest first
+			for _, d := range slices.Backward(deliveries) { // newest first
 				calls.Go(func() error {
-					s.tellAgain(ctx)
+					d.resend(ctx)
 					return nil
 				})
 			}
-			calls.Wait() // no call returns an error
+			calls.Wait() // always nil
 		}
 	}
 }
 
-// due begins the repairs for which the message is old enough by now. It reports whether there are
-// any, and whether all nodes are to be asked.
-func (s *sending) due() (tell, ask bool) {
-	for s.repairs < len(repairAges) && time.Since(s.began) >= repairAges[s.repairs] {
-		tell, ask = true, ask || s.everybody && (s.troubled || s.repairs%2 == 0)
-		s.repairs++
+// due advances d past the entries of repairAges that it has reached. It reports whether a retry is
+// due, and whether that retry should query all nodes.
+func (d *delivery) due() (retry, queryAll bool) {
+	for d.repairs < len(repairAges) && time.Since(d.began) >= repairAges[d.repairs] {
+		retry, queryAll = true, queryAll || d.multicast && (d.incomplete || d.repairs%2 == 0)
+		d.repairs++
 	}
-	return tell, ask
+	return retry, queryAll
 }
 
-// tellAgain sends the message to servers that are known to lack it. Who does not answer is tried in
-// the next repair.
-func (s *sending) tellAgain(ctx context.Context) {
-	s.parts, s.doubtful = nil, nil
-	s.tell(ctx, firstPatience)
-	for _, to := range s.servers {
+// resend sends the message to the servers known to lack it. Servers that do not answer are skipped
+// until the next retry is due.
+func (d *delivery) resend(ctx context.Context) {
+	d.subtrees, d.unconfirmed = nil, nil
+	d.sendPending(ctx, minRoundTimeout)
+	for _, to := range d.servers {
 		to.gone = !to.answered
 	}
 }
 
-// askWhoLacks finds out which servers are tried now. Where the roots do not list all of them, it
-// asks all nodes, once for each object, and later again those that have not answered.
-func (k *Service) askWhoLacks(ctx context.Context, sendings []*sending) {
+// findLacking selects the servers to retry now. For multicast messages it queries the overlay for
+// servers that lack them, with one query per object. Subtrees that did not answer an earlier query
+// are queried again.
+func (s *Service) findLacking(ctx context.Context, deliveries []*delivery) {
 	type object struct {
 		guid idspace.ID
 		app  string
 	}
-	about, due := make(map[object][]*sending), make(map[object]bool)
-	for _, s := range sendings {
-		tell, ask := s.due()
-		for _, to := range s.servers {
-			to.gone = to.gone && !tell
+	about, due := make(map[object][]*delivery), make(map[object]bool)
+	for _, d := range deliveries {
+		retry, queryAll := d.due()
+		for _, to := range d.servers {
+			to.gone = to.gone && !retry
 		}
-		if s.everybody {
-			o := object{wire.ID(s.message.Guid), s.message.App}
-			about[o] = append(about[o], s)
-			due[o] = due[o] || ask
+		if d.multicast {
+			o := object{wire.ID(d.message.Guid), d.message.App}
+			about[o] = append(about[o], d)
+			due[o] = due[o] || queryAll
 		}
 	}
 	for o, messages := range about {
-		question, parts := &wire.ServersMessage{Guid: o.guid[:], App: o.app}, allUnheard(messages)
+		query, subtrees := &wire.ServersMessage{Guid: o.guid[:], App: o.app}, allUnreachable(messages)
 		if due[o] {
-			parts = append(parts, everybody()...)
+			subtrees = append(subtrees, wholeOverlay()...)
 		}
-		if len(parts) == 0 {
+		if len(subtrees) == 0 {
 			continue
 		}
-		for _, s := range messages {
-			question.Recent = append(question.Recent, s.message.Id)
+		for _, d := range messages {
+			query.Recent = append(query.Recent, d.message.Id)
 		}
-		lacking, unheard := k.askParts(ctx, parts, question)
-		for _, s := range messages {
-			s.troubled, s.unheard = len(lacking)+len(unheard) > 0, unheard
-			s.noteLacking(lacking)
+		lacking, unreachable := s.querySubtrees(ctx, subtrees, query)
+		for _, d := range messages {
+			d.incomplete, d.unreachable = len(lacking)+len(unreachable) > 0, unreachable
+			d.addLacking(lacking)
 		}
 	}
 }
 
-// allUnheard lists the parts of the overlay that have not said who lacks some messages, each once.
-func allUnheard(messages []*sending) (parts []*wire.Unanswered) {
-	type part struct {
+// allUnreachable returns the distinct subtrees that did not answer a query about messages.
+func allUnreachable(messages []*delivery) (subtrees []*wire.Unanswered) {
+	type subtree struct {
 		prefix idspace.ID
 		digits uint32
 	}
-	listed := make(map[part]bool)
-	for _, s := range messages {
-		for _, p := range s.unheard {
-			if at := (part{wire.ID(p.Prefix), p.Digits}); !listed[at] {
-				listed[at], parts = true, append(parts, p)
+	listed := make(map[subtree]bool)
+	for _, d := range messages {
+		for _, p := range d.unreachable {
+			if at := (subtree{wire.ID(p.Prefix), p.Digits}); !listed[at] {
+				listed[at], subtrees = true, append(subtrees, p)
 			}
 		}
 	}
-	return parts
+	return subtrees
 }
 
-// askParts asks the nodes of some parts of the overlay whether they lack a message. It returns
-// those that do, and the parts that have not answered.
-func (k *Service) askParts(ctx context.Context, parts []*wire.Unanswered, question *wire.ServersMessage) (lacking []byte, unheard []*wire.Unanswered) {
-	ctx, cancel := context.WithTimeout(ctx, firstPatience)
+// querySubtrees asks the nodes of the given subtrees whether they lack a message. It returns the
+// packed IDs of the nodes that do, and the subtrees that did not answer.
+func (s *Service) querySubtrees(ctx context.Context, subtrees []*wire.Unanswered, query *wire.ServersMessage) (lacking []byte, unreachable []*wire.Unanswered) {
+	ctx, cancel := context.WithTimeout(ctx, minRoundTimeout)
 	defer cancel()
 	var calls errgroup.Group
-	calls.SetLimit(serversAtOnce)
+	calls.SetLimit(maxConcurrentSends)
 	var mu sync.Mutex
-	for _, part := range parts {
+	for _, subtree := range subtrees {
 		calls.Go(func() error {
-			answer, missing, err := k.node.TellPart(ctx, part, question)
+			answer, missing, err := s.node.TellPart(ctx, subtree, query)
 			mu.Lock()
 			defer mu.Unlock()
-			if err != nil || len(unheard)+len(missing) > mostParts {
-				missing = []*wire.Unanswered{part}
+			if err != nil || len(unreachable)+len(missing) > maxSubtrees {
+				missing = []*wire.Unanswered{subtree}
 			}
-			lacking, unheard = append(lacking, answer.GetLacking()...), append(unheard, missing...)
+			lacking, unreachable = append(lacking, answer.GetLacking()...), append(unreachable, missing...)
 			return nil
 		})
 	}
-	calls.Wait() // no call returns an error
-	return lacking, unheard
+	calls.Wait() // always nil
+	return lacking, unreachable
 }

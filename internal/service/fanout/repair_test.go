@@ -12,24 +12,25 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// hidden is an overlay with more servers than its roots list. One of them seems dead for a while.
-type hidden struct {
+// flakyOverlay is a Node whose object has more servers than the roots list. One server is
+// unreachable for a while.
+type flakyOverlay struct {
 	server idspace.ID
 	until  time.Time
 
 	mu  sync.Mutex
-	got int // how often the server got the message
+	got int // number of times the server received the message
 }
 
-func (*hidden) Quorum() (roots, enough int) { return 1, 1 }
+func (*flakyOverlay) Quorum() (roots, quorum int) { return 1, 1 }
 
-func (*hidden) AskForServers(context.Context, int, *wire.ServersRequest) (*wire.ServersReply, error) {
+func (*flakyOverlay) AskForServers(context.Context, int, *wire.ServersRequest) (*wire.ServersReply, error) {
 	return &wire.ServersReply{More: true}, nil
 }
 
-func (h *hidden) TellServer(_ context.Context, to idspace.ID, _ *wire.ServersMessage) (*wire.ServersAnswer, error) {
+func (h *flakyOverlay) TellServer(_ context.Context, to idspace.ID, _ *wire.ServersMessage) (*wire.ServersAnswer, error) {
 	if to != h.server || time.Now().Before(h.until) {
-		return nil, errors.New("out of reach")
+		return nil, errors.New("unreachable")
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -38,42 +39,42 @@ func (h *hidden) TellServer(_ context.Context, to idspace.ID, _ *wire.ServersMes
 	return &wire.ServersAnswer{Handled: ref[:]}, nil
 }
 
-// TellPart names the server's part as missing once. After that its nodes do not find it, until it
-// says itself that it lacks the message.
-func (h *hidden) TellPart(_ context.Context, part *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
+// TellPart reports the server's subtree as missing for the original message. Queries to that
+// subtree then find no node until the server recovers and reports that it lacks the message.
+func (h *flakyOverlay) TellPart(_ context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
 	case len(m.Recent) == 0:
 		return new(wire.ServersAnswer), []*wire.Unanswered{{Prefix: h.server[:], Digits: 2}}, nil
-	case part.Digits == 0:
+	case subtree.Digits == 0:
 		return new(wire.ServersAnswer), nil, nil
 	case time.Now().Before(h.until):
-		return nil, nil, ErrNobody
+		return nil, nil, ErrNoNodes
 	case h.got > 0:
 		return new(wire.ServersAnswer), nil, nil
 	}
 	return &wire.ServersAnswer{Lacking: h.server[:]}, nil, nil
 }
 
-func (*hidden) Hopeless(error) bool { return false }
-func (*hidden) Busy(error) bool     { return false }
+func (*flakyOverlay) Hopeless(error) bool { return false }
+func (*flakyOverlay) Busy(error) bool     { return false }
 
-// TestAServerThatSeemedDeadGetsTheMessage tells servers of which only a part of the overlay knows.
-func TestAServerThatSeemedDeadGetsTheMessage(t *testing.T) {
+// A server that only a multicast can reach gets the message exactly once after it recovers.
+func TestRepairReachesRecoveredServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &hidden{server: idspace.ID{0xab}, until: time.Now().Add(8 * time.Second)}
+		h := &flakyOverlay{server: idspace.ID{0xab}, until: time.Now().Add(8 * time.Second)}
 		k := NewService(h)
 		k.Start()
 		defer k.Stop()
 		if _, err := k.Send(t.Context(), &wire.ServersMessage{Guid: make([]byte, idspace.Size)}); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(9 * time.Second) // bubble: that of the test
+		time.Sleep(9 * time.Second) // bubble: the test's virtual time
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if h.got != 1 {
-			t.Errorf("the server has got the message %d times", h.got)
+			t.Errorf("server received the message %d times, want 1", h.got)
 		}
 	})
 }

@@ -9,26 +9,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// inquiry asks all roots of an object for its servers.
-type inquiry struct {
-	enough chan struct{} // closed when enough roots have answered, or too few can
-	cancel context.CancelFunc
-	calls  sync.WaitGroup
+// A rootQuery asks all roots of an object for its servers.
+type rootQuery struct {
+	decided chan struct{} // closed when a quorum has replied or has become impossible
+	cancel  context.CancelFunc
+	calls   sync.WaitGroup
 
 	mu      sync.Mutex
 	replies []*wire.ServersReply
 	failed  int
-	err     error // why it is hopeless
+	err     error // permanent error that prevented a quorum
 }
 
-// askRoots begins to ask them. The inquiry must be ended.
-func (s *sending) askRoots(ctx context.Context, patience time.Duration) *inquiry {
-	q := &inquiry{enough: make(chan struct{})}
-	ctx, q.cancel = context.WithTimeout(ctx, patience)
-	roots, enough := s.Quorum()
+// queryRoots starts a rootQuery. The caller must stop it.
+func (d *delivery) queryRoots(ctx context.Context, timeout time.Duration) *rootQuery {
+	q := &rootQuery{decided: make(chan struct{})}
+	ctx, q.cancel = context.WithTimeout(ctx, timeout)
+	roots, quorum := d.Quorum()
 	for salt := range roots {
 		q.calls.Go(func() {
-			r, err := s.AskForServers(ctx, salt, &wire.ServersRequest{Guid: s.message.Guid, App: s.message.App})
+			r, err := d.AskForServers(ctx, salt, &wire.ServersRequest{Guid: d.message.Guid, App: d.message.App})
 			q.mu.Lock()
 			defer q.mu.Unlock()
 			if err == nil {
@@ -36,26 +36,26 @@ func (s *sending) askRoots(ctx context.Context, patience time.Duration) *inquiry
 			} else {
 				q.failed++
 			}
-			if q.failed > roots-enough && err != nil && s.Hopeless(err) {
+			if q.failed > roots-quorum && err != nil && d.Hopeless(err) {
 				q.err = err
 			}
-			if err == nil && len(q.replies) == enough || err != nil && q.failed == roots-enough+1 {
-				close(q.enough)
+			if err == nil && len(q.replies) == quorum || err != nil && q.failed == roots-quorum+1 {
+				close(q.decided)
 			}
 		})
 	}
 	return q
 }
 
-// soFar returns the answers that have come, or why there will be none.
-func (q *inquiry) soFar() ([]*wire.ServersReply, error) {
+// results returns the replies received so far, and the error if the query failed permanently.
+func (q *rootQuery) results() ([]*wire.ServersReply, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return slices.Clone(q.replies), q.err
 }
 
-// end asks no more.
-func (q *inquiry) end() {
+// stop cancels the outstanding requests and waits for them.
+func (q *rootQuery) stop() {
 	q.cancel()
 	q.calls.Wait()
 }

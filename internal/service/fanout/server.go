@@ -12,7 +12,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// ServersOf lists the servers of an object that a node knows as a root of it; not ok if it is none.
+// ServersOf returns the servers of an object that core stores pointers for. ok is false if core is
+// not the root of key.
 func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (reply *wire.ServersReply, ok bool) {
 	if _, root := core.Answers(key, 0); !root {
 		return nil, false
@@ -32,37 +33,39 @@ func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (reply *
 	return reply, true
 }
 
-// AsServer answers a message to all servers of an object, which this node is: it gives it to the
-// application, unless it has come before. Or it says whether it lacks one of the messages that the
-// sender names.
-func (k *Service) AsServer(ctx context.Context, self, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
+// AsServer handles m on a server of its object. It calls handle once per message, and answers
+// duplicates from a cache. If m is a query (m.Recent is set), it only reports whether this node
+// lacks one of the listed messages.
+func (s *Service) AsServer(ctx context.Context, self, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
 	if len(m.Recent) > 0 {
-		return k.recall(self, from, m.Recent), nil
+		return s.answerQuery(self, from, m.Recent), nil
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
 	}
-	answer, _, err := k.done.Get(ctx, nameOf(from, m.Id), messageAge, func(ctx context.Context) (*wire.ServersAnswer, error) {
+	answer, _, err := s.answers.Get(ctx, messageKey(from, m.Id), dedupTTL, func(ctx context.Context) (*wire.ServersAnswer, error) {
 		ref := wire.ServerRefTo(self)
 		if handle(ctx) != nil {
 			return &wire.ServersAnswer{Failed: ref[:]}, nil
 		}
 		return &wire.ServersAnswer{Handled: ref[:]}, nil
 	})
-	if errors.Is(err, context.DeadlineExceeded) { // the sender asks again, and knows that this node lives
+	if errors.Is(err, context.DeadlineExceeded) {
+		// The handler is still running: report that this node is alive, so that the sender retries.
 		return &wire.ServersAnswer{Lacking: self[:]}, nil
 	}
 	return answer, err
 }
 
-// recall says whether one of these messages of a sender has not come here. If it is asked about
-// only one, it repeats the answer.
-func (k *Service) recall(self, from idspace.ID, ids []uint64) (answer *wire.ServersAnswer) {
+// answerQuery reports whether this node lacks any of the messages ids of the sender from. For a
+// single message that was handled, it repeats the original answer.
+func (s *Service) answerQuery(self, from idspace.ID, ids []uint64) (answer *wire.ServersAnswer) {
 	for _, id := range ids {
-		known, done, ok := k.done.Find(nameOf(from, id))
-		if answer = known; !ok || !done && len(ids) == 1 {
+		known, done, ok := s.answers.Peek(messageKey(from, id))
+		answer = known
+		if !ok || !done && len(ids) == 1 {
 			return &wire.ServersAnswer{Lacking: self[:]}
 		}
 	}
@@ -72,21 +75,21 @@ func (k *Service) recall(self, from idspace.ID, ids []uint64) (answer *wire.Serv
 	return answer
 }
 
-// ErrNobody says that no node of a part of the overlay could be found.
-var ErrNobody = errors.New("nobody is known there")
+// ErrNoNodes reports that a multicast found no node in a subtree.
+var ErrNoNodes = errors.New("no known node under this prefix")
 
-// AnswerOf is what a part of the overlay has answered, and which parts of it have not. If these are
-// too many to be named, it is the whole part.
-func AnswerOf(part *wire.Unanswered, o *env.Outcome) (*wire.ServersAnswer, []*wire.Unanswered, error) {
+// AnswerOf merges the answers in the outcome of a multicast to subtree, and returns the smaller
+// subtrees that did not respond. If the outcome could not list them all, it returns subtree itself.
+func AnswerOf(subtree *wire.Unanswered, o *env.Outcome) (*wire.ServersAnswer, []*wire.Unanswered, error) {
 	if o.Spread.Reached+o.Spread.Failed == 0 {
-		return nil, nil, ErrNobody
+		return nil, nil, ErrNoNodes
 	}
 	var all []byte
 	for _, a := range o.Answers {
 		all = mergeAnswers(all, a)
 	}
 	if o.Spread.Failed > len(o.Unanswered) {
-		return readAnswer(all), []*wire.Unanswered{part}, nil
+		return readAnswer(all), []*wire.Unanswered{subtree}, nil
 	}
 	return readAnswer(all), o.Unanswered, nil
 }

@@ -14,79 +14,83 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Service sends messages to all servers of an object, and gives those of others to the
-// applications of this node.
+// A Service sends messages to all servers of an object, and receives such messages for the
+// applications of this node. It is safe for concurrent use.
 type Service struct {
-	group *job.Group
-	node  Node
-	done  *Cache[*wire.ServersAnswer]  // by sender and number of the message
-	last  *lru.Cache[string, audience] // by object
-	silence
-	absent
+	group        *job.Group
+	node         Node
+	answers      *Cache[*wire.ServersAnswer]  // answers already given, by sender and message ID
+	last         *lru.Cache[string, audience] // recipients of the last message to each object
+	unresponsive unresponsiveSet
+	repairs      repairQueue
 }
 
-// Node is what Service needs of its node.
+// Node is a Service's access to the overlay.
 type Node interface {
-	// Quorum is how many roots an object has, and how many of them together know all its servers.
-	Quorum() (roots, enough int)
-	// AskForServers asks a root of an object for its servers.
+	// Quorum returns the number of roots per object, and how many of them must reply for the list of
+	// servers to be complete.
+	Quorum() (roots, quorum int)
+	// AskForServers queries the root for the given salt for an object's servers.
 	AskForServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error)
 	// TellServer sends a message to one server.
 	TellServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error)
-	// TellPart sends it to all nodes of a part of the overlay, and lists the parts that have not
-	// answered. If there is an error, the whole part is to be told again.
-	TellPart(ctx context.Context, part *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error)
-	// Hopeless reports whether an error stays however often a message is sent again.
+	// TellPart multicasts a message to a subtree. It returns the merged answer and the smaller
+	// subtrees that did not respond. After an error the whole subtree must be retried.
+	TellPart(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error)
+	// Hopeless reports whether an error is permanent, so that retrying is useless.
 	Hopeless(error) bool
-	// Busy reports whether somebody had too much to do for a message, be it this node.
+	// Busy reports whether an error means that this node or a peer is overloaded.
 	Busy(error) bool
 }
 
 const (
-	// messagesKept is how many messages are known when they come again, messageAge for how long.
-	messagesKept = 1 << 15
-	messageAge   = 2 * time.Minute
-	// A message that is not answered is sent again after firstPatience, later after up to
-	// mostPatience.
-	firstPatience = 3 * time.Second
-	mostPatience  = 10 * time.Second
+	// A server deduplicates the last dedupSize messages, each for dedupTTL.
+	dedupSize = 1 << 15
+	dedupTTL  = 2 * time.Minute
+	// The timeout of a delivery round starts at minRoundTimeout and doubles up to maxRoundTimeout.
+	minRoundTimeout = 3 * time.Second
+	maxRoundTimeout = 10 * time.Second
 )
 
-// The errors of Send, beside those of the node.
+// Errors returned by Send, in addition to those of the Node.
 var (
 	ErrNoServers = errors.New("the object has no servers")
 	ErrStopped   = errors.New("the node has left")
 )
 
-// NewService returns the job of a node.
+// NewService returns a Service. Call Start to enable repairs.
 func NewService(n Node) *Service {
-	last, err := lru.New[string, audience](audiencesKept)
+	last, err := lru.New[string, audience](maxAudiences)
 	if err != nil {
-		panic(err) // audiencesKept is positive
+		panic(err) // maxAudiences is positive
 	}
-	return &Service{group: job.NewGroup(), node: n, done: NewCache[*wire.ServersAnswer](messagesKept), last: last, absent: absent{added: job.NewSignal()}}
+	return &Service{
+		group: job.NewGroup(), node: n, last: last,
+		answers: NewCache[*wire.ServersAnswer](dedupSize),
+		repairs: repairQueue{added: job.NewSignal()},
+	}
 }
 
 // Start starts the repair loop.
-func (k *Service) Start() { k.group.Go(func() { k.repair(k.group.Context()) }) }
+func (s *Service) Start() { s.group.Go(func() { s.repair(s.group.Context()) }) }
 
 // Stop aborts running calls of Send, and waits for the repair loop and for running handlers.
-func (k *Service) Stop() {
-	k.group.Stop()
-	k.done.Stop()
+func (s *Service) Stop() {
+	s.group.Stop()
+	s.answers.Stop()
 }
 
 const (
-	// mostNamed is how many bytes of references to servers an answer has. Of more servers only their
-	// number is known.
-	mostNamed = 56 << 10
-	// mostLacking is how many bytes of identifiers it has of servers that lack a message. If there
-	// are more, the whole part of the overlay gets the message again.
-	mostLacking = 16 << 10
+	// maxRefBytes limits the server references in a merged answer. Above the limit the answer only
+	// counts the servers.
+	maxRefBytes = 56 << 10
+	// maxLackingBytes limits the IDs of servers that a merged answer lists as lacking the message. If
+	// the list is full, the sender retries the whole subtree.
+	maxLackingBytes = 16 << 10
 )
 
-// MergeAnswers makes one ServersAnswer of two, for nodes on the way. It never fails: one node could
-// spoil the answers of all others.
+// MergeAnswers merges two encoded ServersAnswers at an inner node of the multicast tree. It never
+// fails, because one malformed answer must not invalidate the answers of all other nodes.
 func MergeAnswers(a, b []byte) ([]byte, error) { return mergeAnswers(a, b), nil }
 
 func mergeAnswers(a, b []byte) []byte {
@@ -96,8 +100,8 @@ func mergeAnswers(a, b []byte) []byte {
 		Failed: slices.Concat(x.Failed, y.Failed), MoreFailed: x.MoreFailed + y.MoreFailed,
 		Lacking: slices.Concat(x.Lacking, y.Lacking),
 	}
-	both.Lacking = both.Lacking[:min(len(both.Lacking), mostLacking/idspace.Size*idspace.Size)]
-	if len(both.Handled)+len(both.Failed)+len(both.Lacking) > mostNamed {
+	both.Lacking = both.Lacking[:min(len(both.Lacking), maxLackingBytes/idspace.Size*idspace.Size)]
+	if len(both.Handled)+len(both.Failed)+len(both.Lacking) > maxRefBytes {
 		both.MoreHandled += uint32(len(wire.ServerRefs(both.Handled)))
 		both.MoreFailed += uint32(len(wire.ServerRefs(both.Failed)))
 		both.Handled, both.Failed = nil, nil
@@ -105,7 +109,8 @@ func mergeAnswers(a, b []byte) []byte {
 	return wire.Pack(both)
 }
 
-// readAnswer reads an answer. One that makes no sense is empty: its sender could have said nothing.
+// readAnswer decodes an answer. A malformed answer is treated as empty, which its sender could also
+// have sent.
 func readAnswer(packed []byte) *wire.ServersAnswer {
 	if m, err := wire.Unpack(packed, new(wire.ServersAnswer)); err == nil {
 		return m
@@ -113,82 +118,87 @@ func readAnswer(packed []byte) *wire.ServersAnswer {
 	return new(wire.ServersAnswer)
 }
 
-func nameOf(from idspace.ID, id uint64) string { return from.String() + strconv.FormatUint(id, 16) }
+func messageKey(from idspace.ID, id uint64) string { return from.String() + strconv.FormatUint(id, 16) }
 
-// Send sends a message to all servers of an object. It returns when all have answered, or when ctx
-// ends. It gives up single servers after two tries. They get the message later, as others that seem
-// dead, if they come back within a minute.
-func (k *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, error) {
+// Send sends m to all servers of its object, and returns when all have answered or ctx is done. It
+// stops waiting for a server after two rounds. The repair loop then delivers the message to
+// unresponsive servers that recover within a minute.
+func (s *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(k.group.Context(), cancel)()
+	defer context.AfterFunc(s.group.Context(), cancel)()
 	m.Id = rand.Uint64()
 	object := string(m.Guid) + m.App
-	s := &sending{Node: k.node, silent: &k.silence, message: m, began: time.Now(), servers: make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool)}
-	if last, ok := k.last.Get(object); ok {
-		s.startWith(last)
+	d := &delivery{
+		Node: s.node, unresponsive: &s.unresponsive, message: m, began: time.Now(),
+		servers: make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool),
 	}
-	timeouts := job.Backoff{Min: firstPatience, Max: mostPatience}
+	if last, ok := s.last.Get(object); ok {
+		d.startWith(last)
+	}
+	timeouts := job.Backoff{Min: minRoundTimeout, Max: maxRoundTimeout}
 	for {
-		patience := timeouts.Next()
-		if err := s.try(ctx, patience); err != nil {
+		timeout := timeouts.Next()
+		if err := d.round(ctx, timeout); err != nil {
 			return Report{}, err
 		}
-		if patience > firstPatience {
-			s.giveUp()
+		if timeout > minRoundTimeout {
+			d.giveUp()
 		}
-		if s.listed && s.awaited() == 0 || !job.Sleep(ctx, patience/4) {
+		if d.listed && d.awaited() == 0 || !job.Sleep(ctx, timeout/4) {
 			break
 		}
 	}
 	switch {
-	case k.group.Context().Err() != nil:
+	case s.group.Context().Err() != nil:
 		return Report{}, ErrStopped
-	case !s.listed:
+	case !d.listed:
 		return Report{}, context.DeadlineExceeded
 	}
-	s.repairing = true
-	all := s.result()
-	k.last.Add(object, s.audience())
-	k.add(s)
+	d.repairing = true
+	all := d.result()
+	s.last.Add(object, d.audience())
+	s.repairs.add(d)
 	return all, nil
 }
 
-// try sends the message to all servers that have not answered.
-func (s *sending) try(ctx context.Context, patience time.Duration) error {
-	q := s.askRoots(ctx, patience)
-	defer q.end()
-	s.tell(ctx, patience) // those that are known
-	<-q.enough
-	for range 2 { // the second time for roots that answer late
-		replies, err := q.soFar()
+// round queries the roots, and sends the message to all servers that have not answered yet.
+func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
+	q := d.queryRoots(ctx, timeout)
+	defer q.stop()
+	// Do not wait for the roots before sending to the servers already known.
+	d.sendPending(ctx, timeout)
+	<-q.decided
+	for range 2 { // The second pass picks up roots that replied late.
+		replies, err := q.results()
 		if err != nil {
 			return err
 		}
-		if s.note(replies); s.listed && s.nobody() {
+		d.applyRootReplies(replies)
+		if d.listed && d.noServers() {
 			return ErrNoServers
 		}
-		s.tell(ctx, patience)
+		d.sendPending(ctx, timeout)
 	}
 	return nil
 }
 
-// audience is who has got the last message to an object. The next one goes there at once, while the
-// roots are asked.
+// An audience is the set of recipients of the last message to an object. The next message is sent
+// to them immediately, in parallel with the query to the roots.
 type audience struct {
 	servers   []idspace.ID
-	everybody bool
+	multicast bool
 	at        time.Time
 }
 
 const (
-	audiencesKept = 256
-	audienceAge   = time.Minute
+	maxAudiences = 256
+	audienceTTL  = time.Minute
 )
 
-func (s *sending) audience() audience {
-	a := audience{everybody: s.crowded, at: time.Now()}
-	for id, to := range s.servers {
+func (d *delivery) audience() audience {
+	a := audience{multicast: d.truncated, at: time.Now()}
+	for id, to := range d.servers {
 		if to.answered && !to.gone {
 			a.servers = append(a.servers, id)
 		}
@@ -196,14 +206,15 @@ func (s *sending) audience() audience {
 	return a
 }
 
-func (s *sending) startWith(last audience) {
-	if time.Since(last.at) > audienceAge {
+func (d *delivery) startWith(last audience) {
+	if time.Since(last.at) > audienceTTL {
 		return
 	}
-	if s.everybody = last.everybody; s.everybody {
-		s.parts = everybody()
+	d.multicast = last.multicast
+	if d.multicast {
+		d.subtrees = wholeOverlay()
 	}
 	for _, id := range last.servers {
-		s.servers[id] = &recipient{listed: true}
+		d.servers[id] = &recipient{listed: true}
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// TestNobodySpoilsTheAnswersOfOthers merges answers with some that make no sense.
-func TestNobodySpoilsTheAnswersOfOthers(t *testing.T) {
+// Malformed answers must not affect the valid answers that they are merged with.
+func TestAnswerOfIgnoresMalformedAnswers(t *testing.T) {
 	a, b := wire.ServerRefTo(idspace.ID{1}), wire.ServerRefTo(idspace.ID{2})
 	answers := [][]byte{
 		[]byte("no answer"), wire.Pack(&wire.ServersAnswer{Handled: a[:]}),

@@ -7,25 +7,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// silence has the servers that have not answered lately. The next message does not wait for them.
-// They get it later, if they come back.
-type silence struct {
+// An unresponsiveSet holds the servers that recently failed to answer. Send does not wait for them;
+// the repair loop delivers their messages if they recover.
+type unresponsiveSet struct {
 	mu    sync.Mutex
 	since map[idspace.ID]time.Time
 }
 
-// silenceAge is how long a server is not waited for. By then roots have forgotten a dead one.
-const silenceAge = 2 * time.Minute
+// unresponsiveTTL is how long a server stays in the set. By then the roots have dropped a dead
+// server.
+const unresponsiveTTL = 2 * time.Minute
 
-func (s *silence) has(id idspace.ID) bool {
+func (s *unresponsiveSet) has(id idspace.ID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, ok := s.since[id]
-	return ok && time.Since(at) < silenceAge
+	return ok && time.Since(at) < unresponsiveTTL
 }
 
-// note notes whether a server has answered.
-func (s *silence) note(id idspace.ID, answered bool) {
+// record removes a server from the set if it answered, and adds it otherwise.
+func (s *unresponsiveSet) record(id idspace.ID, answered bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if answered {
@@ -33,7 +34,7 @@ func (s *silence) note(id idspace.ID, answered bool) {
 		return
 	}
 	for old, at := range s.since {
-		if time.Since(at) >= silenceAge {
+		if time.Since(at) >= unresponsiveTTL {
 			delete(s.since, old)
 		}
 	}

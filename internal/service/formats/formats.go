@@ -1,13 +1,12 @@
-// Package formats numbers the layouts of data that is kept over restarts. A program that is too
-// old to read a layout reports that, and changes nothing.
+// Package formats versions the layouts of persistent data, so that an older release refuses data
+// that it cannot read instead of modifying it.
 //
-// A stamp is stored beside the data. It has the format of each part, and the program that first
-// wrote these formats. Data without a stamp comes from the first release, whose formats are all 1.
-// That release does not read stamps. So if it would misread the new layout of a part, that part
-// must also move to another place.
+// A stamp stored next to the data holds the format version of each part, and the release that first
+// wrote those versions. Data without a stamp comes from the first release, in which all versions
+// are 1. That release ignores stamps, so a part whose new layout it would misread must also move to
+// a new location.
 //
-// The package is in layer 7: the root package has a stamp in its datastore, and the daemon has one
-// in its state directory.
+// Layer 7: the root package stamps its datastore, and the daemon stamps its state directory.
 package formats
 
 import (
@@ -22,25 +21,25 @@ import (
 	"github.com/ipfs/go-datastore"
 )
 
-// Parts maps the names of parts to their formats.
+// Parts maps the name of each part to its format version.
 type Parts map[string]int
 
-// ErrNewer says that a newer program has written the data.
+// ErrNewer reports that the data was written by a newer release.
 var ErrNewer = errors.New("written by a newer version")
 
 type stamp struct {
 	Formats Parts  `json:"formats"`
-	Program string `json:"program"` // the program that first wrote these formats
+	Program string `json:"program"` // release that first wrote these versions
 }
 
-// Update compares a stamp with the formats that this program reads. written is nil if there is no
-// stamp yet. Update returns the new stamp, which must be written before any other change, or nil
-// if the old one stays.
+// Update compares the stamp written, which is nil if there is none, with the versions that this
+// release supports. It returns the new stamp, or nil if the old one is current. The caller must
+// persist a new stamp before modifying any data.
 func Update(written []byte, mine Parts, program string) ([]byte, error) {
 	var old stamp
 	if written != nil {
 		if err := json.Unmarshal(written, &old); err != nil {
-			return nil, fmt.Errorf("its formats cannot be read: %w; delete them if no newer version of tapestry has run there", err)
+			return nil, fmt.Errorf("cannot parse the format stamp: %w; delete it if no newer version of tapestry has used this data", err)
 		}
 	}
 	next := stamp{maps.Clone(mine), program}
@@ -50,7 +49,8 @@ func Update(written []byte, mine Parts, program string) ([]byte, error) {
 			return nil, fmt.Errorf("%w: format %d of %s, of which this program, %s, reads up to format %d: run %s or a newer one; nothing was changed",
 				ErrNewer, format, part, program, known, old.Program)
 		} else if !ok {
-			next.Formats[part] = format // the part belongs to a newer program, which will need its format
+			// Preserve the version of a part that only a newer release knows.
+			next.Formats[part] = format
 		}
 	}
 	if maps.Equal(next.Formats, old.Formats) {
@@ -59,7 +59,7 @@ func Update(written []byte, mine Parts, program string) ([]byte, error) {
 	return json.Marshal(next)
 }
 
-// Check calls Update for a stamp in a datastore, and writes the new stamp.
+// Check applies Update to the stamp at the given datastore key, and persists the result.
 func Check(ctx context.Context, store datastore.Datastore, at datastore.Key, mine Parts) error {
 	written, err := store.Get(ctx, at)
 	if err != nil && !errors.Is(err, datastore.ErrNotFound) {
@@ -80,7 +80,7 @@ func Check(ctx context.Context, store datastore.Datastore, at datastore.Key, min
 
 const module = "github.com/tapestry-dolr/tapestry"
 
-// Program names this version of tapestry, as far as the go command has recorded it.
+// Program describes this build of tapestry, using the version or commit in its build information.
 func Program() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

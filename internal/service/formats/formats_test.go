@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
-func TestNewerFormatsAreRefusedAndNothingIsChanged(t *testing.T) {
+func TestUpdateRefusesNewerFormats(t *testing.T) {
 	old, later := formats.Parts{"files": 1, "values": 1}, formats.Parts{"files": 1, "values": 2, "songs": 1}
 	first, err := formats.Update(nil, old, "v1")
 	if err != nil || first == nil {
@@ -33,14 +33,14 @@ func TestNewerFormatsAreRefusedAndNothingIsChanged(t *testing.T) {
 		}
 	}
 
-	// A part that the older program does not know is kept for the newer one.
+	// The stamp keeps the version of a part that the older release does not know.
 	without := formats.Parts{"files": 1, "values": 2}
 	if kept, err := formats.Update(second, without, "v1.9"); err != nil || kept != nil {
 		t.Errorf("without a part: %q, %v", kept, err)
 	}
 }
 
-func TestAStampInADatastore(t *testing.T) {
+func TestCheckStampsDatastore(t *testing.T) {
 	store, at := datastore.NewMapDatastore(), datastore.NewKey("/a/formats")
 	if err := formats.Check(t.Context(), store, at, formats.Parts{"values": 2}); err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ type Delegation struct {
 	stale     []idspace.ID // objects whose withdrawal failed, sorted; guarded by publishMu
 
 	mu      sync.Mutex
-	record  *Word        // nil while the guest is hidden
+	record  *Record      // nil while the guest is hidden
 	objects []idspace.ID // sorted
 }
 
@@ -39,7 +39,7 @@ func (s *Service) Delegation(p peer.ID) *Delegation {
 
 // SetRecord sets the verified record that is returned to requesters. A nil record hides the guest;
 // its objects stay published.
-func (d *Delegation) SetRecord(r *Word) {
+func (d *Delegation) SetRecord(r *Record) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.record = r

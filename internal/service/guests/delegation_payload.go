@@ -12,12 +12,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// signedMessage is the prefix that `ipfs key sign` adds to a message, so that its signatures
-// cannot be used for anything else.
-const signedMessage = "libp2p-key signed message:"
+// signedMessagePrefix is prepended to a message by `ipfs key sign`, so that the signature is not
+// valid for any other purpose.
+const signedMessagePrefix = "libp2p-key signed message:"
 
-// DelegationPayload returns the payload that a guest signs to let a node publish for it. It is valid for
-// life. It must be signed as `ipfs key sign` does, with the key of the guest's peer ID.
+// DelegationPayload returns the payload that a guest signs to authorize the node delegate to
+// publish for it, for the duration life. The guest must sign it in the manner of `ipfs key sign`,
+// with the key of its peer ID.
 func DelegationPayload(by crypto.PubKey, guest peer.AddrInfo, delegate idspace.ID, made time.Time, life time.Duration) ([]byte, error) {
 	p := payload{
 		Timestamp: made.UnixMilli(), AdvisoryTTL: int64(life), ID: guest.ID.String(), Delegate: delegate.String(),
@@ -26,7 +27,8 @@ func DelegationPayload(by crypto.PubKey, guest peer.AddrInfo, delegate idspace.I
 	for _, a := range guest.Addrs {
 		p.Addrs = append(p.Addrs, a.String())
 	}
-	if _, err := guest.ID.ExtractPublicKey(); errors.Is(err, peer.ErrNoPublicKey) { // an RSA key
+	if _, err := guest.ID.ExtractPublicKey(); errors.Is(err, peer.ErrNoPublicKey) {
+		// An RSA peer ID does not embed its key.
 		if p.PublicKey, err = crypto.MarshalPublicKey(by); err != nil {
 			return nil, err
 		}
@@ -47,7 +49,7 @@ func (p *payload) verifyDelegation(by peer.ID, signed *wire.GuestWord) (delegate
 	if err != nil {
 		return delegate, err
 	}
-	if good, err := key.Verify(append([]byte(signedMessage), signed.Payload...), signed.Signature); err != nil || !good {
+	if good, err := key.Verify(append([]byte(signedMessagePrefix), signed.Payload...), signed.Signature); err != nil || !good {
 		return delegate, errors.Join(errors.New("bad signature"), err)
 	}
 	return delegate, nil

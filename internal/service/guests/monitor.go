@@ -81,7 +81,7 @@ func (s *Service) dialNow(ctx context.Context, p peer.ID) {
 }
 
 // dial dials a guest at the addresses of its latest record, and stores the result.
-func (s *Service) dial(ctx context.Context, latest *Word) {
+func (s *Service) dial(ctx context.Context, latest *Record) {
 	target := latest.Dialable(s.cfg.Host.Addrs())
 	everReached, unreachable := s.cfg.Store.Reached(target.ID)
 	if everReached {
@@ -95,7 +95,7 @@ func (s *Service) dial(ctx context.Context, latest *Word) {
 	if ctx.Err() != nil || !ok && len(target.Addrs) == 0 {
 		return // No dial completed, so the failure says nothing about the guest.
 	}
-	changed, err := s.cfg.Store.Answers(ctx, latest, ok)
+	changed, err := s.cfg.Store.SetReachable(ctx, latest, ok)
 	if err != nil {
 		logger.Warnw("cannot persist that a guest was reached", "error", err)
 	}

@@ -82,10 +82,10 @@ func (s *Service) Start() {
 func (s *Service) Stop() { s.group.Stop() }
 
 // Add stores a record that came from Open. Call Publish next.
-func (s *Service) Add(ctx context.Context, r Word) error { return s.cfg.Store.Add(ctx, r) }
+func (s *Service) Add(ctx context.Context, r Record) error { return s.cfg.Store.Add(ctx, r) }
 
 // Publish publishes the objects and the peer ID of a record that was just added.
-func (s *Service) Publish(ctx context.Context, r Word) error {
+func (s *Service) Publish(ctx context.Context, r Record) error {
 	s.dialSoon(r.Peer.ID) // The guest may have new addresses.
 	s.AwaitWithdrawals(r.GUIDs)
 	return s.publish(ctx, r.GUIDs, []peer.ID{r.Peer.ID})

@@ -20,54 +20,54 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// ErrFull says that there is no room for a word, or that its peer has used up its share.
-var ErrFull = errors.New("no room for more objects of guests")
+// ErrFull reports that a record would exceed the store's capacity or its guest's quota.
+var ErrFull = errors.New("guest store is full")
 
-// share is the divisor for one peer's share: a peer may use a quarter of the room.
-const share = 4
+// quotaDivisor limits each guest to a quarter of the store's capacity.
+const quotaDivisor = 4
 
-// bytesEach is how many bytes of words there may be for each object that the store may have. A word
-// about one object takes a few hundred bytes, and less than a hundred more for each address.
-const bytesEach = 2 << 10
+// bytesPerObject is the byte budget for records per object of capacity. A record for one object
+// takes a few hundred bytes, plus less than a hundred per address.
+const bytesPerObject = 2 << 10
 
-// absentAfter is how long a guest may be gone before what it has is withdrawn. If it is back
-// sooner, nothing has to be published again.
+// absentAfter is how long a guest may be unreachable before it counts as absent and its objects are
+// withdrawn. A guest that recovers sooner needs no republishing.
 const absentAfter = 2 * time.Minute
 
-// Store holds words. Its methods may be called from several goroutines.
+// A Store holds the records of guests. It is safe for concurrent use.
 type Store struct {
-	most    int                 // how many objects there may be
-	store   datastore.Batching  // the words on disk; nil: nothing is written to disk
-	reached datastore.Datastore // the peer IDs of guests that this node has reached
+	maxObjects int                 // capacity in objects
+	store      datastore.Batching  // persisted records; nil disables persistence
+	reached    datastore.Datastore // persisted set of the guests that this node has ever reached
 
-	// writing is held by whoever changes the store, mu only while it changes what is in memory: who
-	// looks for a guest does not wait for the disk.
+	// writing serializes all modifications. mu is held only while memory is modified, so readers never
+	// wait for the disk.
 	writing sync.Mutex
 	mu      sync.Mutex
-	words   map[sum]*Word
-	byGUID  map[idspace.ID][]*Word // one word of each peer; the latest word last
+	records map[sum]*Record
+	byGUID  map[idspace.ID][]*Record // one record per guest, most recently added last
 	byPeer  map[peer.ID]*guest
-	total   int // objects of all guests together
-	bytes   int // of all words
+	total   int // sum of the object counts of all guests
+	bytes   int // total size of all records
 }
 
-// guest is what the store knows about one peer.
+// guest is the state of one provider.
 type guest struct {
-	objects int       // an object in several words counts once
-	bytes   int       // of its words
-	latest  *Word     // the word that was signed last: it has the current addresses
-	reached bool      // this node has reached it, now or before a restart
-	gone    bool      // this node has reached it before, but it does not answer any more
-	since   time.Time // when it was found gone
-	absent  bool      // it has been gone for so long that Expire has listed its objects
+	objects     int       // number of distinct objects
+	bytes       int       // total size of the guest's records
+	latest      *Record   // most recently signed record, which has the current addresses
+	reached     bool      // this node has reached the guest, possibly before a restart
+	unreachable bool      // the guest was reached once, but the last check failed
+	since       time.Time // when unreachable last changed
+	absent      bool      // unreachable for absentAfter, and reported by Expire
 }
 
 type sum [sha256.Size]byte
 
-// OpenStore returns a store with the words that were written below prefix before a restart. store
-// may be nil. most is how many objects there may be.
-func OpenStore(ctx context.Context, store datastore.Batching, prefix string, most int) (*Store, error) {
-	s := &Store{most: most, words: make(map[sum]*Word), byGUID: make(map[idspace.ID][]*Word), byPeer: make(map[peer.ID]*guest)}
+// OpenStore returns a Store for up to maxObjects objects, with the records persisted below prefix.
+// If store is nil, nothing is persisted.
+func OpenStore(ctx context.Context, store datastore.Batching, prefix string, maxObjects int) (*Store, error) {
+	s := &Store{maxObjects: maxObjects, records: make(map[sum]*Record), byGUID: make(map[idspace.ID][]*Record), byPeer: make(map[peer.ID]*guest)}
 	if store == nil {
 		return s, nil
 	}
@@ -77,29 +77,31 @@ func OpenStore(ctx context.Context, store datastore.Batching, prefix string, mos
 		return nil, err
 	}
 	defer found.Close()
-	for r := range found.Next() {
-		if r.Error != nil {
-			return nil, r.Error
+	for e := range found.Next() {
+		if e.Error != nil {
+			return nil, e.Error
 		}
 		signed := new(wire.GuestWord)
-		w, err := Word{}, proto.Unmarshal(r.Value, signed)
+		r, err := Record{}, proto.Unmarshal(e.Value, signed)
 		if err == nil {
-			w, err = Open(signed, time.Now())
+			r, err = Open(signed, time.Now())
 		}
-		if err != nil && w.Made.After(time.Now()) { // it counted when it came: the clock is behind now, as after a start without a battery
-			w, err = Open(signed, w.Made)
+		if err != nil && r.Made.After(time.Now()) {
+			// The record was valid when stored, so the clock is behind, as after a boot without an RTC
+			// battery.
+			r, err = Open(signed, r.Made)
 		}
-		if err != nil || !s.room(&w) { // it may have expired
-			if err := s.store.Delete(ctx, datastore.NewKey(r.Key)); err != nil {
+		if err != nil || !s.fitsObjects(&r) { // Typically the record has expired.
+			if err := s.store.Delete(ctx, datastore.NewKey(e.Key)); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		if err := s.erase(ctx, s.keep(&w)); err != nil {
+		if err := s.erase(ctx, s.insert(&r)); err != nil {
 			return nil, err
 		}
 	}
-	for p, g := range s.byPeer { // unordered: each for itself
+	for p, g := range s.byPeer { // unordered: the guests are independent
 		if g.reached, err = s.reached.Has(ctx, datastore.NewKey(p.String())); err != nil {
 			return nil, err
 		}
@@ -107,204 +109,204 @@ func OpenStore(ctx context.Context, store datastore.Batching, prefix string, mos
 	return s, nil
 }
 
-func (w *Word) sum() sum { return sha256.Sum256(w.Signed.Payload) }
+func (r *Record) sum() sum { return sha256.Sum256(r.Signed.Payload) }
 
-func at(of sum) datastore.Key {
+func storeKey(of sum) datastore.Key {
 	return datastore.NewKey(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(of[:]))
 }
 
-// Add stores a word, in place of those that it renews. The word must come from Open.
-func (s *Store) Add(ctx context.Context, w Word) error {
+// Add stores a record, and drops the records that it supersedes. The record must come from Open.
+func (s *Store) Add(ctx context.Context, r Record) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	if s.words[w.sum()] != nil {
+	if s.records[r.sum()] != nil {
 		return nil
 	}
-	if !s.room(&w) || !s.fits(&w) {
+	if !s.fitsObjects(&r) || !s.fitsBytes(&r) {
 		return ErrFull
 	}
 	if s.store != nil {
-		raw, err := proto.Marshal(w.Signed)
+		raw, err := proto.Marshal(r.Signed)
 		if err == nil {
-			err = s.store.Put(ctx, at(w.sum()), raw)
+			err = s.store.Put(ctx, storeKey(r.sum()), raw)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	s.mu.Lock()
-	replaced := s.keep(&w)
-	if by := s.byPeer[w.Peer.ID]; by.latest == &w {
-		by.gone, by.absent = false, false // its new word shows that it is alive
+	replaced := s.insert(&r)
+	if by := s.byPeer[r.Peer.ID]; by.latest == &r {
+		by.unreachable, by.absent = false, false // A new record shows that the guest is alive.
 	}
 	s.mu.Unlock()
 	return s.erase(ctx, replaced)
 }
 
-// erase deletes words from the disk.
-func (s *Store) erase(ctx context.Context, words []*Word) (err error) {
+// erase deletes records from the datastore.
+func (s *Store) erase(ctx context.Context, records []*Record) (err error) {
 	if s.store == nil {
 		return nil
 	}
-	for _, w := range words {
-		err = errors.Join(err, s.store.Delete(ctx, at(w.sum())))
+	for _, r := range records {
+		err = errors.Join(err, s.store.Delete(ctx, storeKey(r.sum())))
 	}
 	return err
 }
 
-// room reports whether there is room for those objects of w that its peer has not named before.
-func (s *Store) room(w *Word) bool {
-	has, more := 0, s.fresh(w)
-	if g := s.byPeer[w.Peer.ID]; g != nil {
+// fitsObjects reports whether the new objects in r fit in the capacity and in the guest's quota.
+func (s *Store) fitsObjects(r *Record) bool {
+	has, more := 0, s.newObjects(r)
+	if g := s.byPeer[r.Peer.ID]; g != nil {
 		has = g.objects
 	}
-	return more == 0 || s.total+more <= s.most && has+more <= max(s.most/share, 1)
+	return more == 0 || s.total+more <= s.maxObjects && has+more <= max(s.maxObjects/quotaDivisor, 1)
 }
 
-// fresh counts the objects of w that its peer has not named before.
-func (s *Store) fresh(w *Word) (n int) {
-	for _, g := range w.GUIDs {
-		if s.wordOf(w.Peer.ID, g) == nil {
+// newObjects counts the objects in r that its guest does not provide yet.
+func (s *Store) newObjects(r *Record) (n int) {
+	for _, g := range r.GUIDs {
+		if s.recordOf(r.Peer.ID, g) == nil {
 			n++
 		}
 	}
 	return n
 }
 
-// fits reports whether there is room for the bytes of w. There is twice as much for words that only
-// renew others: these are deleted afterwards. What is on the disk already stays.
-func (s *Store) fits(w *Word) bool {
-	most, has := max(s.most*bytesEach, share*MaxWord), 0
-	if s.fresh(w) == 0 {
-		most *= 2
+// fitsBytes reports whether r fits in the byte budget and in the guest's quota. The budget is
+// doubled for a pure renewal, because the superseded records are deleted afterwards. OpenStore does
+// not apply this limit to persisted records.
+func (s *Store) fitsBytes(r *Record) bool {
+	budget, has := max(s.maxObjects*bytesPerObject, quotaDivisor*MaxRecordSize), 0
+	if s.newObjects(r) == 0 {
+		budget *= 2
 	}
-	if g := s.byPeer[w.Peer.ID]; g != nil {
+	if g := s.byPeer[r.Peer.ID]; g != nil {
 		has = g.bytes
 	}
-	return s.bytes+w.size() <= most && has+w.size() <= most/share
+	return s.bytes+r.size() <= budget && has+r.size() <= budget/quotaDivisor
 }
 
-func (w *Word) size() int { return len(w.Signed.Payload) }
+func (r *Record) size() int { return len(r.Signed.Payload) }
 
-// count adds the bytes of a word so many times: 1 or -1.
-func (s *Store) count(w *Word, times int) {
-	s.bytes += times * w.size()
-	s.byPeer[w.Peer.ID].bytes += times * w.size()
+// countBytes adds (sign 1) or subtracts (sign -1) the size of r in the byte counters.
+func (s *Store) countBytes(r *Record, sign int) {
+	s.bytes += sign * r.size()
+	s.byPeer[r.Peer.ID].bytes += sign * r.size()
 }
 
-// wordOf returns the word by which a peer has an object, nil if it has not.
-func (s *Store) wordOf(p peer.ID, guid idspace.ID) *Word {
-	for _, w := range s.byGUID[guid] {
-		if w.Peer.ID == p {
-			return w
+// recordOf returns the record through which p provides an object, or nil.
+func (s *Store) recordOf(p peer.ID, guid idspace.ID) *Record {
+	for _, r := range s.byGUID[guid] {
+		if r.Peer.ID == p {
+			return r
 		}
 	}
 	return nil
 }
 
-// keep stores w in memory. It removes the words that are of no use any more, and returns them. w
-// itself is one of them if later words say the same.
-func (s *Store) keep(w *Word) (replaced []*Word) {
-	s.words[w.sum()] = w
-	if s.byPeer[w.Peer.ID] == nil {
-		s.byPeer[w.Peer.ID] = new(guest)
+// insert adds r to the in-memory indexes. It removes and returns the records that have become
+// redundant, which include r itself if other records already cover it.
+func (s *Store) insert(r *Record) (replaced []*Record) {
+	s.records[r.sum()] = r
+	if s.byPeer[r.Peer.ID] == nil {
+		s.byPeer[r.Peer.ID] = new(guest)
 	}
-	by := s.byPeer[w.Peer.ID]
-	s.count(w, 1)
-	doubtful := map[*Word]bool{w: true}
+	by := s.byPeer[r.Peer.ID]
+	s.countBytes(r, 1)
+	candidates := map[*Record]bool{r: true}
 	if by.latest != nil {
-		doubtful[by.latest] = true
+		candidates[by.latest] = true
 	}
-	by.learn(w)
-	for _, g := range w.GUIDs {
-		// If a peer has signed several words about g, the one that expires last counts. The order in
-		// which they are read does not matter.
-		former := s.wordOf(w.Peer.ID, g)
-		if former != nil && former.Until.After(w.Until) {
+	by.learn(r)
+	for _, g := range r.GUIDs {
+		// Among a guest's records for g, the one that expires last wins, regardless of insertion order.
+		former := s.recordOf(r.Peer.ID, g)
+		if former != nil && former.Until.After(r.Until) {
 			continue
 		}
 		if former != nil {
 			s.drop(former, g)
-			doubtful[former] = true
+			candidates[former] = true
 		}
-		s.byGUID[g] = append(s.byGUID[g], w)
+		s.byGUID[g] = append(s.byGUID[g], r)
 		by.objects++
 		s.total++
 	}
-	for o := range doubtful { // unordered: each for itself
+	for o := range candidates { // unordered: the records are independent
 		if !s.used(o) {
-			delete(s.words, o.sum())
-			s.count(o, -1)
+			delete(s.records, o.sum())
+			s.countBytes(o, -1)
 			replaced = append(replaced, o)
 		}
 	}
 	return replaced
 }
 
-// used reports whether a peer has an object by w, or its current addresses.
-func (s *Store) used(w *Word) bool {
-	return s.byPeer[w.Peer.ID].latest == w ||
-		slices.ContainsFunc(w.GUIDs, func(g idspace.ID) bool { return s.wordOf(w.Peer.ID, g) == w })
+// used reports whether r is its guest's latest record, or the winning record for any object.
+func (s *Store) used(r *Record) bool {
+	return s.byPeer[r.Peer.ID].latest == r ||
+		slices.ContainsFunc(r.GUIDs, func(g idspace.ID) bool { return s.recordOf(r.Peer.ID, g) == r })
 }
 
-// drop removes the object guid, which its peer has by w.
-func (s *Store) drop(w *Word, guid idspace.ID) {
-	s.byGUID[guid] = slices.DeleteFunc(s.byGUID[guid], func(o *Word) bool { return o == w })
+// drop removes r from the index of the object guid.
+func (s *Store) drop(r *Record, guid idspace.ID) {
+	s.byGUID[guid] = slices.DeleteFunc(s.byGUID[guid], func(o *Record) bool { return o == r })
 	if len(s.byGUID[guid]) == 0 {
 		delete(s.byGUID, guid)
 	}
-	s.byPeer[w.Peer.ID].objects--
+	s.byPeer[r.Peer.ID].objects--
 	s.total--
 }
 
-// learn takes the addresses of w, unless a later word is known.
-func (g *guest) learn(w *Word) {
-	if g.latest == nil || w.Made.After(g.latest.Made) {
-		g.latest = w
+// learn makes r the guest's latest record, unless a newer one is known.
+func (g *guest) learn(r *Record) {
+	if g.latest == nil || r.Made.After(g.latest.Made) {
+		g.latest = r
 	}
 }
 
-// Of returns the latest words about an object, as many as fit into an answer. If a guest has
-// signed other addresses since, that word is included. Guests that are gone are left out.
-func (s *Store) Of(guid idspace.ID, now time.Time) (words []*wire.GuestWord) {
+// Of returns the most recently added records for an object, as many as fit in a reply. If a guest
+// has since signed different addresses, its latest record is included too. Unreachable guests are
+// omitted.
+func (s *Store) Of(guid idspace.ID, now time.Time) (records []*wire.GuestWord) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, w := range slices.Backward(s.byGUID[guid]) {
-		by := s.byPeer[w.Peer.ID]
-		if !w.Until.After(now) || by.gone {
+	for _, r := range slices.Backward(s.byGUID[guid]) {
+		by := s.byPeer[r.Peer.ID]
+		if !r.Until.After(now) || by.unreachable {
 			continue
 		}
-		with := append(slices.Clone(words), w.Signed)
-		if latest := by.latest; latest != w && latest.Until.After(now) && !slices.EqualFunc(latest.Peer.Addrs, w.Peer.Addrs, multiaddr.Multiaddr.Equal) {
+		with := append(slices.Clone(records), r.Signed)
+		if latest := by.latest; latest != r && latest.Until.After(now) && !slices.EqualFunc(latest.Peer.Addrs, r.Peer.Addrs, multiaddr.Multiaddr.Equal) {
 			with = append(with, latest.Signed)
 		}
 		if len(with) <= wire.MaxGuests && proto.Size(&wire.GuestReply{Words: with}) <= wire.MaxPayload {
-			words = with
+			records = with
 		}
 	}
-	return words
+	return records
 }
 
-// OfPeer returns the word that a peer has signed last. It is nil if there is none, or if the peer
-// is gone.
-func (s *Store) OfPeer(p peer.ID) *Word {
+// OfPeer returns the latest record of p, or nil if p is unknown or unreachable.
+func (s *Store) OfPeer(p peer.ID) *Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g := s.byPeer[p]; g != nil && !g.gone {
+	if g := s.byPeer[p]; g != nil && !g.unreachable {
 		return g.latest
 	}
 	return nil
 }
 
-// Reached reports whether this node has ever reached a guest, and whether the guest is gone since.
-func (s *Store) Reached(p peer.ID) (reached, gone bool) {
+// Reached reports whether this node has ever reached p, and whether p has become unreachable since.
+func (s *Store) Reached(p peer.ID) (reached, unreachable bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.byPeer[p]
-	return g != nil && g.reached, g != nil && g.gone
+	return g != nil && g.reached, g != nil && g.unreachable
 }
 
-// Has reports whether a guest has an object. Absent guests do not count.
+// Has reports whether any guest that is not absent provides an object.
 func (s *Store) Has(guid idspace.ID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -312,11 +314,11 @@ func (s *Store) Has(guid idspace.ID) bool {
 }
 
 func (s *Store) has(guid idspace.ID) bool {
-	return slices.ContainsFunc(s.byGUID[guid], func(w *Word) bool { return !s.byPeer[w.Peer.ID].absent })
+	return slices.ContainsFunc(s.byGUID[guid], func(r *Record) bool { return !s.byPeer[r.Peer.ID].absent })
 }
 
-// Latest returns the word that each guest has signed last. It has the guest's current addresses.
-func (s *Store) Latest() (all []*Word) {
+// Latest returns the latest record of each guest, which has its current addresses.
+func (s *Store) Latest() (all []*Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range slices.Sorted(maps.Keys(s.byPeer)) {
@@ -325,32 +327,33 @@ func (s *Store) Latest() (all []*Word) {
 	return all
 }
 
-// Answers records whether this node could reach a guest at the addresses of its latest word. news
-// says whether that has changed. A guest that could be reached before, and now cannot, is gone.
-// Other nodes may reach a guest that this node has never reached, so the words of such a guest
-// still count.
-func (s *Store) Answers(ctx context.Context, latest *Word, answers bool) (news bool, err error) {
+// SetReachable records the result of dialing a guest at the addresses in latest, and reports
+// whether its state changed. Only a guest that was reached before can become unreachable: a guest
+// that this node has never reached may still be reachable for others.
+func (s *Store) SetReachable(ctx context.Context, latest *Record, reachable bool) (changed bool, err error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	p := latest.Peer.ID
 	g := s.byPeer[p]
-	if g == nil || g.latest != latest && !answers { // it has signed a newer word since
+	if g == nil || g.latest != latest && !reachable {
+		// The guest has expired, or the failed dial used outdated addresses.
 		return false, nil
 	}
-	if answers && !g.reached && s.reached != nil {
+	if reachable && !g.reached && s.reached != nil {
 		err = s.reached.Put(ctx, datastore.NewKey(p.String()), nil)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g.reached = g.reached || answers
-	gone := g.reached && !answers
-	if news = gone != g.gone; news {
-		g.gone, g.since, g.absent = gone, time.Now(), false
+	g.reached = g.reached || reachable
+	unreachable := g.reached && !reachable
+	changed = unreachable != g.unreachable
+	if changed {
+		g.unreachable, g.since, g.absent = unreachable, time.Now(), false
 	}
-	return news, err
+	return changed, err
 }
 
-// GUIDs lists the objects that guests have, in order. Absent guests do not count.
+// GUIDs returns the sorted objects of all guests that are not absent.
 func (s *Store) GUIDs() []idspace.ID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -358,7 +361,7 @@ func (s *Store) GUIDs() []idspace.ID {
 	return slices.DeleteFunc(all, func(g idspace.ID) bool { return !s.has(g) })
 }
 
-// Peers lists the peer IDs of all guests that are not absent, in order.
+// Peers returns the sorted peer IDs of all guests that are not absent.
 func (s *Store) Peers() []peer.ID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -366,9 +369,9 @@ func (s *Store) Peers() []peer.ID {
 	return slices.DeleteFunc(all, func(p peer.ID) bool { return s.byPeer[p].absent })
 }
 
-// Expire removes the words that have expired, and finds the guests that have been gone for so long
-// that they count as absent. unused lists the objects that nobody has any more because of that, and
-// left the guests that are absent or have no word any more.
+// Expire removes expired records, and marks guests that have been unreachable for absentAfter as
+// absent. It returns the objects that thereby lost their last provider, and the guests that became
+// absent or have no record left.
 func (s *Store) Expire(ctx context.Context, now time.Time) (unused []idspace.ID, left []peer.ID, err error) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -381,41 +384,41 @@ func (s *Store) Expire(ctx context.Context, now time.Time) (unused []idspace.ID,
 	return unused, left, errors.Join(err, s.erase(ctx, expired))
 }
 
-// expire does that in memory. It also lists the words that have expired.
-func (s *Store) expire(now time.Time) (unused []idspace.ID, left []peer.ID, expired []*Word) {
+// expire is the in-memory part of Expire. It also returns the expired records.
+func (s *Store) expire(now time.Time) (unused []idspace.ID, left []peer.ID, expired []*Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	leaves := make(map[peer.ID]bool)
-	for p, g := range s.byPeer { // unordered: each for itself
+	for p, g := range s.byPeer { // unordered: the guests are independent
 		if !g.latest.Until.After(now) {
 			g.latest = nil
 		}
-		if g.gone && !g.absent && now.Sub(g.since) >= absentAfter {
+		if g.unreachable && !g.absent && now.Sub(g.since) >= absentAfter {
 			g.absent, leaves[p] = true, true
 		}
 	}
-	for of, w := range s.words { // unordered: unused is sorted
-		alive := w.Until.After(now)
-		if !alive || leaves[w.Peer.ID] {
-			unused = append(unused, w.GUIDs...)
+	for of, r := range s.records { // unordered: unused is sorted below
+		alive := r.Until.After(now)
+		if !alive || leaves[r.Peer.ID] {
+			unused = append(unused, r.GUIDs...)
 		}
 		if alive {
-			s.byPeer[w.Peer.ID].learn(w)
+			s.byPeer[r.Peer.ID].learn(r)
 			continue
 		}
-		delete(s.words, of)
-		s.count(w, -1)
-		expired = append(expired, w)
-		for _, g := range w.GUIDs {
-			if s.wordOf(w.Peer.ID, g) == w {
-				s.drop(w, g)
+		delete(s.records, of)
+		s.countBytes(r, -1)
+		expired = append(expired, r)
+		for _, g := range r.GUIDs {
+			if s.recordOf(r.Peer.ID, g) == r {
+				s.drop(r, g)
 			}
 		}
 	}
 	unused = slices.DeleteFunc(unused, s.has)
 	slices.SortFunc(unused, idspace.Compare)
-	for p, g := range s.byPeer { // unordered: left is sorted
-		if g.latest == nil { // it has no word any more
+	for p, g := range s.byPeer { // unordered: left is sorted below
+		if g.latest == nil { // All of the guest's records have expired.
 			delete(s.byPeer, p)
 			leaves[p] = true
 		}

@@ -24,7 +24,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// signed returns a word of peer i about some content.
+// signed returns a record in which test peer i lists the given content.
 func signed(t testing.TB, i int, made time.Time, life time.Duration, content ...string) *wire.GuestWord {
 	t.Helper()
 	key := p2ptest.Key(5, i)
@@ -52,28 +52,28 @@ func signed(t testing.TB, i int, made time.Time, life time.Duration, content ...
 	return &wire.GuestWord{Payload: text, Signature: signature}
 }
 
-func TestAWordCountsWhileItsPeerSaysSo(t *testing.T) {
+func TestOpenChecksValidity(t *testing.T) {
 	now := time.Now()
 	for name, c := range map[string]struct {
-		word *wire.GuestWord
+		rec  *wire.GuestWord
 		good bool
 	}{
-		"new":                   {signed(t, 1, now, time.Hour, "a"), true},
-		"a little fast":         {signed(t, 1, now.Add(time.Minute), time.Hour, "a"), true},
-		"of tomorrow":           {signed(t, 1, now.Add(24*time.Hour), time.Hour, "a"), false},
-		"run out":               {signed(t, 1, now.Add(-2*time.Hour), time.Hour, "a"), false},
-		"for ever, long ago":    {signed(t, 1, now.Add(-MaxLife), 1<<62, "a"), false},
-		"for less than no time": {signed(t, 1, now, -time.Hour, "a"), false},
-		"of nothing":            {signed(t, 1, now, time.Hour), false},
-		"too long":              {&wire.GuestWord{Payload: make([]byte, MaxWord+1)}, false},
+		"new":                  {signed(t, 1, now, time.Hour, "a"), true},
+		"within clock skew":    {signed(t, 1, now.Add(time.Minute), time.Hour, "a"), true},
+		"signed in the future": {signed(t, 1, now.Add(24*time.Hour), time.Hour, "a"), false},
+		"expired":              {signed(t, 1, now.Add(-2*time.Hour), time.Hour, "a"), false},
+		"older than MaxTTL":    {signed(t, 1, now.Add(-MaxTTL), 1<<62, "a"), false},
+		"negative TTL":         {signed(t, 1, now, -time.Hour, "a"), false},
+		"no content":           {signed(t, 1, now, time.Hour), false},
+		"too long":             {&wire.GuestWord{Payload: make([]byte, MaxRecordSize+1)}, false},
 	} {
-		if _, err := Open(c.word, now); (err == nil) != c.good || err != nil && !errors.Is(err, ErrWord) {
+		if _, err := Open(c.rec, now); (err == nil) != c.good || err != nil && !errors.Is(err, ErrInvalidRecord) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}
 }
 
-// slowDisk writes when somebody lets it.
+// slowDisk blocks each write until the test releases it.
 type slowDisk struct {
 	datastore.Batching
 	writes chan struct{}
@@ -85,48 +85,48 @@ func (d slowDisk) Put(ctx context.Context, k datastore.Key, value []byte) error 
 	return d.Batching.Put(ctx, k, value)
 }
 
-func TestWhoLooksForAGuestDoesNotWaitForTheDisk(t *testing.T) {
+func TestStoreReadsDoNotWaitForDisk(t *testing.T) {
 	disk := slowDisk{dssync.MutexWrap(datastore.NewMapDatastore()), make(chan struct{})}
 	s, err := OpenStore(t.Context(), disk, "/x", 40)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := Open(signed(t, 1, time.Now(), time.Hour, "a"), time.Now())
+	r, err := Open(signed(t, 1, time.Now(), time.Hour, "a"), time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	added := make(chan error)
-	go func() { added <- s.Add(t.Context(), w) }()
+	go func() { added <- s.Add(t.Context(), r) }()
 	<-disk.writes
-	if words := s.Of(w.GUIDs[0], time.Now()); len(words) > 0 || s.Has(w.GUIDs[0]) {
-		t.Error("it is named before it is written down")
+	if records := s.Of(r.GUIDs[0], time.Now()); len(records) > 0 || s.Has(r.GUIDs[0]) {
+		t.Error("record is visible before it is persisted")
 	}
 	disk.writes <- struct{}{}
-	if err := <-added; err != nil || len(s.Of(w.GUIDs[0], time.Now())) != 1 {
-		t.Errorf("it is not named afterwards: %v", err)
+	if err := <-added; err != nil || len(s.Of(r.GUIDs[0], time.Now())) != 1 {
+		t.Errorf("record is not visible after Add: %v", err)
 	}
 }
 
-// The clock is an hour behind when the daemon starts.
-func TestWordsOutliveAClockThatIsBehind(t *testing.T) {
+// The daemon restarts with a clock that is an hour behind.
+func TestStoreKeepsRecordsWhenClockIsBehind(t *testing.T) {
 	under, later := dssync.MutexWrap(datastore.NewMapDatastore()), time.Now().Add(time.Hour)
 	s, err := OpenStore(t.Context(), under, "/x", 40)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := Open(signed(t, 1, later, time.Hour, "a"), later)
+	r, err := Open(signed(t, 1, later, time.Hour, "a"), later)
 	if err == nil {
-		err = s.Add(t.Context(), w)
+		err = s.Add(t.Context(), r)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s, err = OpenStore(t.Context(), under, "/x", 40); err != nil || len(s.Of(w.GUIDs[0], later)) != 1 {
-		t.Errorf("it is gone: %v", err)
+	if s, err = OpenStore(t.Context(), under, "/x", 40); err != nil || len(s.Of(r.GUIDs[0], later)) != 1 {
+		t.Errorf("record lost after reopening: %v", err)
 	}
 }
 
-func TestWordsOutliveTheProcessAndRunOut(t *testing.T) {
+func TestStorePersistsAndExpiresRecords(t *testing.T) {
 	under, now := dssync.MutexWrap(datastore.NewMapDatastore()), time.Now()
 	open := func() *Store {
 		s, err := OpenStore(t.Context(), under, "/x", 40)
@@ -135,33 +135,34 @@ func TestWordsOutliveTheProcessAndRunOut(t *testing.T) {
 		}
 		return s
 	}
-	add := func(s *Store, w *wire.GuestWord) Word {
-		word, err := Open(w, now)
+	add := func(s *Store, r *wire.GuestWord) Record {
+		rec, err := Open(r, now)
 		if err == nil {
-			err = s.Add(t.Context(), word)
+			err = s.Add(t.Context(), rec)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		return word
+		return rec
 	}
 	s := open()
 	add(s, signed(t, 1, now, time.Hour, "a", "b"))
 	add(s, signed(t, 1, now, 2*time.Hour, "a"))
-	w := add(s, signed(t, 2, now, time.Hour, "a"))
-	a := w.GUIDs[0]
+	r := add(s, signed(t, 2, now, time.Hour, "a"))
+	a := r.GUIDs[0]
 	s = open()
-	if got := s.Of(a, now); len(got) != 2 || len(s.GUIDs()) != 2 || len(s.Peers()) != 2 || s.OfPeer(w.Peer.ID) == nil {
-		t.Fatalf("after a restart: %d words, %d objects, %d peers", len(got), len(s.GUIDs()), len(s.Peers()))
+	if got := s.Of(a, now); len(got) != 2 || len(s.GUIDs()) != 2 || len(s.Peers()) != 2 || s.OfPeer(r.Peer.ID) == nil {
+		t.Fatalf("after a restart: %d records, %d objects, %d peers", len(got), len(s.GUIDs()), len(s.Peers()))
 	}
 	gone, left, err := s.Expire(t.Context(), now.Add(90*time.Minute))
-	if err != nil || len(gone) != 1 || gone[0] == a || !slices.Equal(left, []peer.ID{w.Peer.ID}) {
+	if err != nil || len(gone) != 1 || gone[0] == a || !slices.Equal(left, []peer.ID{r.Peer.ID}) {
 		t.Errorf("gone %v, left %v, error %v", gone, left, err)
 	}
-	if s = open(); len(s.GUIDs()) != 1 || s.total != 1 {
+	s = open()
+	if len(s.GUIDs()) != 1 || s.total != 1 {
 		t.Errorf("%d objects left, counted %d", len(s.GUIDs()), s.total)
 	}
-	// Ten objects are the share of one peer.
+	// The quota of one guest is ten objects.
 	var many []string
 	for i := range 10 {
 		many = append(many, string(rune('c'+i)))
@@ -169,13 +170,13 @@ func TestWordsOutliveTheProcessAndRunOut(t *testing.T) {
 	add(s, signed(t, 3, now, time.Hour, many...))
 	one, err := Open(signed(t, 3, now, time.Hour, "z"), now)
 	if err != nil || !errors.Is(s.Add(t.Context(), one), ErrFull) {
-		t.Error("a peer has more than its share")
+		t.Error("guest exceeded its quota")
 	}
 }
 
-// A guest signs its content again before its former word expires, and may group it differently.
-// That needs no more room, even if the guest uses its whole share.
-func TestARenewalReplacesWhatItRenews(t *testing.T) {
+// A guest renews its records before they expire, and may group the objects differently. Renewal
+// needs no extra capacity, even if the guest's quota is used up.
+func TestStoreRenewalReplacesRecords(t *testing.T) {
 	under, now := dssync.MutexWrap(datastore.NewMapDatastore()), time.Now()
 	open := func() *Store {
 		s, err := OpenStore(t.Context(), under, "/x", 16)
@@ -185,28 +186,28 @@ func TestARenewalReplacesWhatItRenews(t *testing.T) {
 		return s
 	}
 	s := open()
-	for i, w := range []*wire.GuestWord{
+	for i, r := range []*wire.GuestWord{
 		signed(t, 1, now, 24*time.Hour, "a", "b", "c", "d"),
 		signed(t, 1, now.Add(time.Second), 24*time.Hour, "d", "a"),
 		signed(t, 1, now.Add(2*time.Second), 24*time.Hour, "b", "c"),
 		signed(t, 1, now.Add(3*time.Second), 24*time.Hour, "a", "b", "c", "d"),
-		signed(t, 1, now, 24*time.Hour, "a", "b", "c", "d"), // somebody sends the first one again
+		signed(t, 1, now, 24*time.Hour, "a", "b", "c", "d"), // a replay of the first record
 	} {
-		word, err := Open(w, now)
+		rec, err := Open(r, now)
 		if err == nil {
-			err = s.Add(t.Context(), word)
+			err = s.Add(t.Context(), rec)
 		}
 		if err != nil {
-			t.Fatalf("word %d: %v", i, err)
+			t.Fatalf("record %d: %v", i, err)
 		}
 	}
 	for _, s := range []*Store{s, open()} {
-		if len(s.words) != 1 || len(s.GUIDs()) != 4 || s.total != 4 {
-			t.Errorf("%d words are left, %d objects, counted %d", len(s.words), len(s.GUIDs()), s.total)
+		if len(s.records) != 1 || len(s.GUIDs()) != 4 || s.total != 4 {
+			t.Errorf("%d records are left, %d objects, counted %d", len(s.records), len(s.GUIDs()), s.total)
 		}
 		more, err := Open(signed(t, 1, now, time.Hour, "e"), now)
 		if err != nil || !errors.Is(s.Add(t.Context(), more), ErrFull) {
-			t.Error("the guest has more than its share")
+			t.Error("guest exceeded its quota")
 		}
 	}
 	for _, c := range []struct {
@@ -221,34 +222,34 @@ func TestARenewalReplacesWhatItRenews(t *testing.T) {
 	}
 }
 
-// If a guest has been gone for minutes, only those of its objects stay published that others have.
-// All come back with the guest.
-func TestAbsentGuestsHaveNothing(t *testing.T) {
+// An absent guest's objects are withdrawn, unless another guest provides them. They are all
+// restored when the guest recovers.
+func TestStoreHidesAbsentGuests(t *testing.T) {
 	s, err := OpenStore(t.Context(), nil, "", 40)
 	if err != nil {
 		t.Fatal(err)
 	}
 	now := time.Now()
-	var words []Word
+	var records []Record
 	for i, content := range [][]string{{"a", "b"}, {"a"}} {
-		w, err := Open(signed(t, i, now, time.Hour, content...), now)
+		r, err := Open(signed(t, i, now, time.Hour, content...), now)
 		if err == nil {
-			err = s.Add(t.Context(), w)
+			err = s.Add(t.Context(), r)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		words = append(words, w)
+		records = append(records, r)
 	}
-	var guest *Word
-	for _, w := range s.Latest() {
-		if w.Peer.ID == words[0].Peer.ID {
-			guest = w
+	var guest *Record
+	for _, r := range s.Latest() {
+		if r.Peer.ID == records[0].Peer.ID {
+			guest = r
 		}
 	}
 	answers := func(yes bool) {
 		t.Helper()
-		if _, err := s.Answers(t.Context(), guest, yes); err != nil {
+		if _, err := s.SetReachable(t.Context(), guest, yes); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -263,15 +264,16 @@ func TestAbsentGuestsHaveNothing(t *testing.T) {
 			t.Errorf("after %v: %v and %v, error %v", c.after, unused, left, err)
 		}
 	}
-	if a := words[1].GUIDs[0]; !slices.Equal(s.GUIDs(), []idspace.ID{a}) || !s.Has(a) || len(s.Peers()) != 1 {
+	if a := records[1].GUIDs[0]; !slices.Equal(s.GUIDs(), []idspace.ID{a}) || !s.Has(a) || len(s.Peers()) != 1 {
 		t.Errorf("%v of %v are left", s.GUIDs(), s.Peers())
 	}
-	if answers(true); len(s.GUIDs()) != 2 || len(s.Peers()) != 2 {
+	answers(true)
+	if len(s.GUIDs()) != 2 || len(s.Peers()) != 2 {
 		t.Errorf("%v of %v are back", s.GUIDs(), s.Peers())
 	}
 }
 
-// delegated returns a word that lets node say what the peer with this key has.
+// delegated returns a record in which the owner of key authorizes node to list its objects.
 func delegated(t testing.TB, key crypto.PrivKey, node idspace.ID, addrs ...string) *wire.GuestWord {
 	t.Helper()
 	id, err := peer.IDFromPrivateKey(key)
@@ -286,64 +288,65 @@ func delegated(t testing.TB, key crypto.PrivKey, node idspace.ID, addrs ...strin
 	if err != nil {
 		t.Fatal(err)
 	}
-	signature, err := key.Sign(append([]byte(signedMessage), payload...))
+	signature, err := key.Sign(append([]byte(signedMessagePrefix), payload...))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &wire.GuestWord{Payload: payload, Signature: signature}
 }
 
-// A delegation is valid for one node only. That is also true for old peer IDs, which do not
-// contain the key.
-func TestDelegationsAreForOneNode(t *testing.T) {
+// A delegation is valid only for the node that it names. This also holds for RSA peer IDs, which do
+// not embed the key.
+func TestDelegationIsBoundToOneNode(t *testing.T) {
 	old, _, err := crypto.GenerateRSAKeyPair(2048, rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
 	node, other, object := idspace.Hash([]byte("node")), idspace.Hash([]byte("other")), idspace.Hash([]byte("object"))
 	for _, key := range []crypto.PrivKey{p2ptest.Key(5, 1), old} {
-		word := delegated(t, key, node, "/ip4/203.0.113.5/tcp/4001")
-		if got := Named([]*wire.GuestWord{word}, node, object, time.Now()); len(got) != 1 || !got[0].Peer.ID.MatchesPrivateKey(key) || len(got[0].Peer.Addrs) != 1 {
-			t.Errorf("named %v", got)
+		rec := delegated(t, key, node, "/ip4/203.0.113.5/tcp/4001")
+		if got := Authorized([]*wire.GuestWord{rec}, node, object, time.Now()); len(got) != 1 || !got[0].Peer.ID.MatchesPrivateKey(key) || len(got[0].Peer.Addrs) != 1 {
+			t.Errorf("authorized %v", got)
 		}
-		if got := Named([]*wire.GuestWord{word}, other, object, time.Now()); len(got) != 0 {
+		if got := Authorized([]*wire.GuestWord{rec}, other, object, time.Now()); len(got) != 0 {
 			t.Errorf("by another node: %v", got)
 		}
-		forged := &wire.GuestWord{Payload: []byte(strings.Replace(string(word.Payload), node.String(), other.String(), 1)), Signature: word.Signature}
-		if _, err := Open(forged, time.Now()); !errors.Is(err, ErrWord) {
-			t.Errorf("changed: error %v", err)
+		forged := &wire.GuestWord{Payload: []byte(strings.Replace(string(rec.Payload), node.String(), other.String(), 1)), Signature: rec.Signature}
+		if _, err := Open(forged, time.Now()); !errors.Is(err, ErrInvalidRecord) {
+			t.Errorf("forged record: error %v", err)
 		}
 	}
 }
 
-// If a peer has too many addresses, those that everybody can dial are kept.
-func TestPublicAddressesStay(t *testing.T) {
+// If a record has too many addresses, the public ones are kept.
+func TestOpenKeepsPublicAddresses(t *testing.T) {
 	var addrs []string
 	for i := range 2 * wire.MaxAddrs {
 		addrs = append(addrs, fmt.Sprintf("/ip4/127.0.0.%d/tcp/4001", i+1), fmt.Sprintf("/ip4/10.0.0.%d/tcp/4001", i+1))
 	}
 	addrs = append(addrs, "/ip4/8.8.8.8/tcp/4001", "/dns4/kubo.example.com/tcp/4001")
-	w, err := Open(delegated(t, p2ptest.Key(5, 1), idspace.Hash(nil), addrs...), time.Now())
-	if err != nil || len(w.Peer.Addrs) != wire.MaxAddrs || w.Peer.Addrs[0].String() != "/ip4/8.8.8.8/tcp/4001" || w.Peer.Addrs[1].String() != "/dns4/kubo.example.com/tcp/4001" {
-		t.Errorf("%v, error %v", w.Peer.Addrs, err)
+	r, err := Open(delegated(t, p2ptest.Key(5, 1), idspace.Hash(nil), addrs...), time.Now())
+	if err != nil || len(r.Peer.Addrs) != wire.MaxAddrs || r.Peer.Addrs[0].String() != "/ip4/8.8.8.8/tcp/4001" || r.Peer.Addrs[1].String() != "/dns4/kubo.example.com/tcp/4001" {
+		t.Errorf("%v, error %v", r.Peer.Addrs, err)
 	}
 }
 
-// Whatever is sent, only peers that have signed a word are named.
-func FuzzWord(f *testing.F) {
-	w := signed(f, 1, time.Now(), time.Hour, "a")
-	f.Add(w.Payload, w.Signature)
+// FuzzRecord checks that Open accepts only records with a valid signature.
+func FuzzRecord(f *testing.F) {
+	r := signed(f, 1, time.Now(), time.Hour, "a")
+	f.Add(r.Payload, r.Signature)
 	f.Add([]byte(`{"ID":""}`), []byte{})
 	f.Fuzz(func(t *testing.T, payload, signature []byte) {
-		word, err := Open(&wire.GuestWord{Payload: payload, Signature: signature}, time.Now())
-		if err == nil && word.Delegate.IsZero() && verify(word.Peer.ID, word.Signed) != nil {
-			t.Fatal("a word without a signature counts")
+		rec, err := Open(&wire.GuestWord{Payload: payload, Signature: signature}, time.Now())
+		if err == nil && rec.Delegate.IsZero() && verify(rec.Peer.ID, rec.Signed) != nil {
+			t.Fatal("accepted a record without a valid signature")
 		}
 	})
 }
 
-// TestWordsWithFewObjectsCannotFillTheMemory, though each may have 32 KiB of addresses.
-func TestWordsWithFewObjectsCannotFillTheMemory(t *testing.T) {
+// Records with one object each must not exhaust memory, even though each may have 32 KiB of
+// addresses.
+func TestStoreLimitsBytes(t *testing.T) {
 	const objects = 100
 	s, err := OpenStore(t.Context(), nil, "", objects)
 	if err != nil {
@@ -351,31 +354,31 @@ func TestWordsWithFewObjectsCannotFillTheMemory(t *testing.T) {
 	}
 	now := time.Now()
 	add := func(peer, object int, bytes int) error {
-		w, err := Open(signed(t, peer, now, time.Hour, fmt.Sprint(object)), now)
+		r, err := Open(signed(t, peer, now, time.Hour, fmt.Sprint(object)), now)
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.Signed.Payload = append(w.Signed.Payload, bytes32K[:bytes]...)
-		return s.Add(t.Context(), w)
+		r.Signed.Payload = append(r.Signed.Payload, padding[:bytes]...)
+		return s.Add(t.Context(), r)
 	}
 	taken := 0
 	for i := range objects {
-		if add(i, i, MaxWord-1024) == nil {
+		if add(i, i, MaxRecordSize-1024) == nil {
 			taken++
 		}
 	}
-	if s.bytes > objects*bytesEach || taken == 0 {
-		t.Errorf("%d large words are taken, %d bytes", taken, s.bytes)
+	if s.bytes > objects*bytesPerObject || taken == 0 {
+		t.Errorf("%d large records accepted, %d bytes", taken, s.bytes)
 	}
 	if _, _, err := s.Expire(t.Context(), now.Add(2*time.Hour)); err != nil || s.bytes != 0 {
-		t.Errorf("%d bytes are counted when there is no word any more, error %v", s.bytes, err)
+		t.Errorf("%d bytes counted after all records expired, error %v", s.bytes, err)
 	}
-	for i := range objects / share {
+	for i := range objects / quotaDivisor {
 		if err := add(1, i, 512); err != nil {
-			t.Errorf("the usual word %d: %v", i, err)
+			t.Errorf("normal-sized record %d: %v", i, err)
 		}
 	}
 }
 
-// bytes32K is what makes a word large.
-var bytes32K [MaxWord]byte
+// padding is appended to make a record large.
+var padding [MaxRecordSize]byte

@@ -7,22 +7,22 @@ import (
 	"github.com/ipfs/go-datastore"
 )
 
-// change is one write: the record at place changes its state. The state None deletes it.
+// A change is a state transition of the record at key. A transition to None deletes the record.
 type change struct {
-	place   datastore.Key
+	key     datastore.Key
 	was, is State
 }
 
-// commitGroup has the writes of one commit. A disk takes as long for many as for one.
+// A commitGroup is a set of changes that share one commit, and therefore one disk sync.
 type commitGroup struct {
 	changes []change
 	done    chan struct{}
-	err     error // once done is closed
+	err     error // valid once done is closed
 }
 
-// commitTogether writes changes to the disk. While a commit is under way, other callers gather: the
-// first of them makes the next commit, for all of them.
-func (j *Journal) commitTogether(ctx context.Context, changes []change) error {
+// groupCommit persists changes. Callers that arrive during a commit join the next group, and the
+// first of them commits it for all.
+func (j *Journal) groupCommit(ctx context.Context, changes []change) error {
 	g, first := j.joinNextCommit(changes)
 	if first {
 		j.commits.Lock()
@@ -30,7 +30,7 @@ func (j *Journal) commitTogether(ctx context.Context, changes []change) error {
 		j.mu.Lock()
 		j.nextCommit = nil
 		j.mu.Unlock()
-		g.err = j.commit(context.WithoutCancel(ctx), g.changes) // other callers depend on it
+		g.err = j.commit(context.WithoutCancel(ctx), g.changes) // Other callers depend on this commit.
 		close(g.done)
 	}
 	<-g.done
@@ -47,34 +47,34 @@ func (j *Journal) joinNextCommit(changes []change) (g *commitGroup, first bool) 
 	return j.nextCommit, first
 }
 
-// commit writes first the tally of the records that changes do not change, then changes.
+// commit first persists a tally that excludes the changed records, then the changes themselves.
 func (j *Journal) commit(ctx context.Context, changes []change) error {
 	before := j.tally.clone()
 	for _, o := range changes {
-		j.tally.exclude(o.place, o.was)
+		j.tally.exclude(o.key, o.was)
 	}
 	if err := j.put(ctx, tallyKey, j.tally.encode()); err != nil {
-		j.tally = before // nothing of changes was tried
+		j.tally = before // No change was attempted.
 		return err
 	}
 	if err := j.apply(ctx, changes); err != nil {
 		return err
 	}
 	for _, o := range changes {
-		j.tally.include(o.place, o.is)
+		j.tally.include(o.key, o.is)
 	}
-	if len(changes) > manyDoubts {
+	if len(changes) > maxUncertain {
 		j.shrinkTally(ctx)
 	}
 	return nil
 }
 
-// manyDoubts is how many keys in doubt may stay in the datastore until the next commit. Each takes
-// some 70 bytes.
-const manyDoubts = 100
+// maxUncertain is the number of uncertain keys that the persisted tally may list until the next
+// commit. Each takes about 70 bytes.
+const maxUncertain = 100
 
-// shrinkTally writes the tally without the keys that are no longer in doubt. If that fails, the old
-// tally is still right, only longer.
+// shrinkTally rewrites the tally without the keys that are no longer uncertain. A failure is
+// harmless: the old tally is larger, but still correct.
 func (j *Journal) shrinkTally(ctx context.Context) { _ = j.put(ctx, tallyKey, j.tally.encode()) }
 
 func (j *Journal) put(ctx context.Context, at datastore.Key, value []byte) error {
@@ -91,9 +91,9 @@ func (j *Journal) apply(ctx context.Context, changes []change) error {
 	}
 	for _, o := range changes {
 		if o.is == None {
-			err = b.Delete(ctx, o.place)
+			err = b.Delete(ctx, o.key)
 		} else {
-			err = b.Put(ctx, o.place, encode(o.place, o.is))
+			err = b.Put(ctx, o.key, encode(o.key, o.is))
 		}
 		if err != nil {
 			return err

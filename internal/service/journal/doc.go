@@ -1,21 +1,21 @@
-// Package journal writes down what a node publishes, before the overlay is told. So a restart loses
-// no object, and brings no withdrawn one back (docs/adr/0018-record-before-publishing.md).
+// Package journal is a write-ahead record of the objects that a node publishes. Each change is
+// persisted before it is sent to the overlay, so a restart neither loses an object nor revives a
+// withdrawn one (docs/adr/0018-record-before-publishing.md).
 //
-// The Journal has one record for each object. Callers Lock an object, change its record, and send
-// the request to the node's core before they unlock it. So the journal and the core see the calls
-// for one object in the same order. Writes of different objects share a commit.
+// The [Journal] has one record per object. A caller locks the record, changes it, and submits its
+// request to the core before unlocking, so the journal and the core see the changes to an object in
+// the same order. Concurrent changes to different objects share a commit.
 //
-// In the datastore everything is below /tapestry/NETWORK/NODE/published:
+// The datastore keys are below /tapestry/NETWORK/NODE/published:
 //
-//	version                 the format, "1"
-//	objects/GUID/APP        APP in base32. The value is a letter, and the CRC-32C of the letter
-//	                        and the key from objects on. The letter is 'p' for published, and
-//	                        'w' for withdrawn but not yet known to the roots
-//	tally                   how many records there are, a hash of all, and which of them were
-//	                        being written
+//	version            the format version, "1"
+//	objects/GUID/APP   one record, with APP in base32. The value is a state byte and the CRC-32C
+//	                   of the key (from /objects on) and that byte. The state is 'p' for
+//	                   published, or 'w' for a withdrawal that the roots have not acknowledged.
+//	tally              the count and checksum of the records, and the keys being written
 //
-// Invariants: an object whose publish was acknowledged stays recorded until a withdrawal is asked
-// for. Its record says that it is withdrawn before the withdrawal is sent.
+// Invariants: an object whose publish was acknowledged stays recorded until its withdrawal is
+// requested. A withdrawal is recorded before it is sent.
 //
-// It is in layer 7: the root package imports it.
+// Layer 7: package publisher imports it.
 package journal

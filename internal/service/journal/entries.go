@@ -12,17 +12,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Entries are the records of some objects, locked for one caller. Each method changes all of them
-// with one commit.
+// Entries is a locked set of records. Each method that modifies them uses a single commit.
 type Entries struct {
 	journal *Journal
 	keys    []pointers.Key
 }
 
-// Lock waits until nobody else has locked any of these objects. The caller must Unlock them.
+// Lock locks the records of keys, and waits for other holders if necessary. The caller must call
+// Unlock.
 func (j *Journal) Lock(keys ...pointers.Key) *Entries {
 	e := &Entries{j, slices.Clone(keys)}
-	slices.SortFunc(e.keys, byKey) // one order for all callers prevents deadlocks
+	slices.SortFunc(e.keys, byKey) // A global lock order prevents deadlocks.
 	e.keys = slices.Compact(e.keys)
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -39,7 +39,7 @@ func byKey(a, b pointers.Key) int {
 	return cmp.Or(idspace.Compare(a.GUID, b.GUID), cmp.Compare(a.App, b.App))
 }
 
-// Unlock lets others lock the objects.
+// Unlock releases the records.
 func (e *Entries) Unlock() {
 	e.journal.mu.Lock()
 	defer e.journal.mu.Unlock()
@@ -49,20 +49,20 @@ func (e *Entries) Unlock() {
 	e.journal.unlocked.Broadcast()
 }
 
-// Only returns the entries of some of the locked objects. Unlock the whole, not this part.
+// Only returns a view of a subset of the locked records. Call Unlock on e, not on the view.
 func (e *Entries) Only(keys []pointers.Key) *Entries { return &Entries{e.journal, keys} }
 
-// State returns what is recorded of the first object. It is for entries of one object.
+// State returns the state of the first record. It is meant for Entries with a single key.
 func (e *Entries) State(ctx context.Context) (State, error) { return e.journal.state(ctx, e.keys[0]) }
 
-// InState lists the objects whose record has this state.
-func (e *Entries) InState(ctx context.Context, as State) (keys []pointers.Key, err error) {
+// InState returns the keys whose records have the given state.
+func (e *Entries) InState(ctx context.Context, want State) (keys []pointers.Key, err error) {
 	for _, key := range e.keys {
-		is, err := e.journal.state(ctx, key)
+		state, err := e.journal.state(ctx, key)
 		if err != nil {
 			return nil, err
 		}
-		if is == as {
+		if state == want {
 			keys = append(keys, key)
 		}
 	}
@@ -71,9 +71,9 @@ func (e *Entries) InState(ctx context.Context, as State) (keys []pointers.Key, e
 
 func (j *Journal) state(ctx context.Context, key pointers.Key) (State, error) {
 	j.mu.Lock()
-	s, sure := j.index.state(key)
+	s, certain := j.index.state(key)
 	j.mu.Unlock()
-	if sure {
+	if certain {
 		return s, nil
 	}
 	at := keyOf(key)
@@ -90,72 +90,74 @@ func (j *Journal) state(ctx context.Context, key pointers.Key) (State, error) {
 	return s, nil
 }
 
-// MarkPublished records the objects as published. New records are unconfirmed until Confirm.
+// MarkPublished records the objects as published. New records are unconfirmed until Confirm is
+// called.
 func (e *Entries) MarkPublished(ctx context.Context) error {
 	changed, failed := e.change(ctx, Published, func(was State) bool { return was != Published })
 	if len(changed) == 0 || failed != nil && e.Only(changed).Remove(ctx) == nil {
-		return failed // a record that was half written does not come back
+		return failed // Nothing changed, or the failed write was rolled back.
 	}
 	e.journal.mu.Lock()
 	defer e.journal.mu.Unlock()
 	for _, key := range changed {
-		e.journal.unconfirmed[key] = true // if they could not be removed now, the caller tries again when it gives them up
+		// After a failed rollback, this lets the caller retry the removal.
+		e.journal.unconfirmed[key] = true
 	}
 	return failed
 }
 
-// MarkWithdrawn records those objects as withdrawn that were recorded as published.
+// MarkWithdrawn changes the records in state Published to Withdrawn.
 func (e *Entries) MarkWithdrawn(ctx context.Context) error {
-	return e.changeFinally(ctx, Withdrawn, func(was State) bool { return was == Published })
+	return e.changeAndConfirm(ctx, Withdrawn, func(was State) bool { return was == Published })
 }
 
 // Remove deletes the records.
 func (e *Entries) Remove(ctx context.Context) error {
-	return e.changeFinally(ctx, None, func(was State) bool { return was != None })
+	return e.changeAndConfirm(ctx, None, func(was State) bool { return was != None })
 }
 
-// changeFinally is change for records that need no confirmation afterwards.
-func (e *Entries) changeFinally(ctx context.Context, is State, changes func(was State) bool) error {
-	_, err := e.change(ctx, is, changes)
+// changeAndConfirm is like change, but also clears the unconfirmed marks on success.
+func (e *Entries) changeAndConfirm(ctx context.Context, to State, applies func(was State) bool) error {
+	_, err := e.change(ctx, to, applies)
 	if err == nil {
 		e.journal.Confirm(e.keys...)
 	}
 	return err
 }
 
-// change gives the state is to the records for which changes returns true, and lists them.
-func (e *Entries) change(ctx context.Context, is State, changes func(was State) bool) (changed []pointers.Key, err error) {
+// change moves each record whose current state satisfies applies to the state to. It returns the
+// keys of those records.
+func (e *Entries) change(ctx context.Context, to State, applies func(was State) bool) (changed []pointers.Key, err error) {
 	var ops []change
 	for _, key := range e.keys {
 		was, err := e.journal.state(ctx, key)
 		if err != nil {
 			return nil, err
 		}
-		if changes(was) {
-			changed, ops = append(changed, key), append(ops, change{keyOf(key), was, is})
+		if applies(was) {
+			changed, ops = append(changed, key), append(ops, change{keyOf(key), was, to})
 		}
 	}
 	if len(ops) == 0 {
 		return nil, nil
 	}
-	err = e.journal.commitTogether(ctx, ops)
+	err = e.journal.groupCommit(ctx, ops)
 	e.journal.mu.Lock()
 	defer e.journal.mu.Unlock()
 	for _, key := range changed {
 		if err == nil {
-			e.journal.index.set(key, is)
+			e.journal.index.set(key, to)
 		} else {
-			e.journal.index.unsure[key] = true
+			e.journal.index.uncertain[key] = true
 		}
 	}
 	if err != nil {
-		err = fmt.Errorf("writing %s: %w", e.journal.prefix.Child(ops[0].place), err)
+		err = fmt.Errorf("writing %s: %w", e.journal.prefix.Child(ops[0].key), err)
 	}
 	return changed, err
 }
 
-// Unconfirmed lists the objects that were recorded for a publish, but that no call has published
-// yet.
+// Unconfirmed returns the keys that were recorded for a publish that has not succeeded yet.
 func (e *Entries) Unconfirmed() (keys []pointers.Key) {
 	e.journal.mu.Lock()
 	defer e.journal.mu.Unlock()
@@ -167,7 +169,7 @@ func (e *Entries) Unconfirmed() (keys []pointers.Key) {
 	return keys
 }
 
-// Confirm keeps the records of objects that have been published.
+// Confirm marks the records of successfully published objects as confirmed.
 func (j *Journal) Confirm(keys ...pointers.Key) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

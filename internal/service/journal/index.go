@@ -5,23 +5,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// index has the state of each record in memory, in some 30 bytes. A lookup in the datastore is
-// expensive: for a missing key, leveldb copies the value of the next key, whatever its size.
+// An index caches the state of every record, in about 30 bytes each. It avoids datastore lookups,
+// which can be expensive: for a missing key, LevelDB copies the value of the next key, however
+// large.
 type index struct {
-	states map[string]map[idspace.ID]State // by application
-	unsure map[pointers.Key]bool           // a write has failed: only the datastore knows the state
+	states    map[string]map[idspace.ID]State // by application
+	uncertain map[pointers.Key]bool           // records whose last write failed; their state must be read from the datastore
 }
 
 func newIndex() index {
 	return index{map[string]map[idspace.ID]State{}, map[pointers.Key]bool{}}
 }
 
-func (x index) state(key pointers.Key) (s State, sure bool) {
-	return x.states[key.App][key.GUID], !x.unsure[key]
+func (x index) state(key pointers.Key) (s State, certain bool) {
+	return x.states[key.App][key.GUID], !x.uncertain[key]
 }
 
 func (x index) set(key pointers.Key, s State) {
-	delete(x.unsure, key)
+	delete(x.uncertain, key)
 	of := x.states[key.App]
 	switch {
 	case s == None:

@@ -14,54 +14,52 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// format is the version of the layout in the datastore.
+// format is the version of the datastore layout.
 const format = "1"
 
 var versionKey = datastore.NewKey("version")
 
-// ErrNewer: the journal has a format that this version cannot read.
+// ErrNewer reports that the journal has a format that this release cannot read.
 var ErrNewer = errors.New("written by a newer version")
 
-// Journal records what a node publishes. Its methods may be called at the same time.
+// A Journal durably records which objects a node publishes. It is safe for concurrent use.
 type Journal struct {
-	store  datastore.Batching // below prefix
+	store  datastore.Batching // namespaced by prefix
 	prefix datastore.Key
 
 	mu       sync.Mutex
-	locked   map[pointers.Key]bool // objects that somebody has locked
-	unlocked *sync.Cond            // something was unlocked
+	locked   map[pointers.Key]bool // keys held by an Entries
+	unlocked *sync.Cond            // broadcast by Unlock
 	index    index
-	// unconfirmed has the objects that were recorded for a publish, but that no call has published
-	// yet. If all these calls fail, the record is removed.
+	// unconfirmed holds the keys recorded for a publish that has not succeeded yet. If every call for
+	// such a key fails, the caller removes the record.
 	unconfirmed map[pointers.Key]bool
-	nextCommit  *commitGroup // the writes that wait for the next commit, nil if there are none
+	nextCommit  *commitGroup // changes waiting for the next commit, or nil
 
 	commits sync.Mutex // held during a commit
 	tally   tally      // guarded by commits
 }
 
-// Open opens the journal of the node self in a network, and returns what is recorded. A record that
-// cannot be read is an error: without it an object could be lost, or a withdrawn one come back, and
-// nobody would notice.
+// Open opens the journal of the node self in a network, and returns its records. An unreadable
+// record is an error, because skipping it could silently lose an object or revive a withdrawn one.
 func Open(ctx context.Context, store datastore.Batching, network string, self idspace.ID) (*Journal, *Records, error) {
 	prefix := datastore.NewKey("/tapestry/" + network + "/" + self.String() + "/published")
 	j := &Journal{
 		store: namespace.Wrap(store, prefix), prefix: prefix,
-		locked: map[pointers.Key]bool{}, index: newIndex(), unconfirmed: map[pointers.Key]bool{}, tally: tally{doubts: map[datastore.Key]bool{}},
+		locked: map[pointers.Key]bool{}, index: newIndex(), unconfirmed: map[pointers.Key]bool{}, tally: tally{uncertain: map[datastore.Key]bool{}},
 	}
 	j.unlocked = sync.NewCond(&j.mu)
 	if err := j.checkVersion(ctx); err != nil {
 		return nil, nil, err
 	}
-	written, unread := j.readTally(ctx)
+	written, tallyErr := j.readTally(ctx)
 	all, found, err := j.load(ctx, written)
-	switch {
-	case err != nil:
-	case unread != nil:
-		err = unread
-	case written != nil:
-		err = j.lost(written.missing(found))
-		if err == nil && len(written.doubts) > manyDoubts {
+	if err == nil {
+		err = tallyErr
+	}
+	if err == nil && written != nil {
+		err = j.withRecoveryHint(written.verify(found))
+		if err == nil && len(written.uncertain) > maxUncertain {
 			j.shrinkTally(ctx)
 		}
 	}
@@ -84,7 +82,7 @@ func (j *Journal) checkVersion(ctx context.Context) error {
 	return nil
 }
 
-// readTally reads the tally that was written last, nil if there is none.
+// readTally returns the persisted tally, or nil if there is none.
 func (j *Journal) readTally(ctx context.Context) (*tally, error) {
 	b, err := j.store.Get(ctx, tallyKey)
 	switch {
@@ -94,37 +92,39 @@ func (j *Journal) readTally(ctx context.Context) (*tally, error) {
 		return nil, fmt.Errorf("reading %s: %w", j.prefix.Child(tallyKey), err)
 	}
 	t, err := decodeTally(b)
-	return t, j.lost(err)
+	return t, j.withRecoveryHint(err)
 }
 
-// lost adds to why what the user can do about missing records.
-func (j *Journal) lost(why error) error {
-	if why == nil {
+// withRecoveryHint wraps a tally error with recovery instructions. It returns nil if err is nil.
+func (j *Journal) withRecoveryHint(err error) error {
+	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%s: the datastore is damaged: %w; restore it, or delete %s to go on with what is left, and publish again what is missing",
-		j.prefix, why, j.prefix.Child(tallyKey))
+	return fmt.Errorf("%s: the datastore is damaged: %w; restore it, or delete %s to continue with the remaining records, and republish the missing objects",
+		j.prefix, err, j.prefix.Child(tallyKey))
 }
 
-// load reads all records, one at a time. found is the tally of those that are in no doubt.
+// load streams all records into the index and the tally. found is the tally of the records that
+// written does not list as uncertain.
 func (j *Journal) load(ctx context.Context, written *tally) (all *Records, found tally, err error) {
 	all, damaged := newRecords(), 0
-	for entry, failed := range datastore.QueryIter(ctx, j.store, query.Query{Prefix: objects}) {
-		if failed != nil {
-			return nil, found, fmt.Errorf("reading %s: %w", j.prefix, failed)
+	for entry, queryErr := range datastore.QueryIter(ctx, j.store, query.Query{Prefix: objects}) {
+		if queryErr != nil {
+			return nil, found, fmt.Errorf("reading %s: %w", j.prefix, queryErr)
 		}
 		at := datastore.NewKey(entry.Key)
-		r, wrong := decode(at, entry.Value)
-		if wrong != nil {
-			if damaged++; damaged == 1 {
-				err = j.damaged(at, wrong)
+		r, decodeErr := decode(at, entry.Value)
+		if decodeErr != nil {
+			damaged++
+			if damaged == 1 {
+				err = j.damaged(at, decodeErr)
 			}
 			continue
 		}
 		all.add(r)
 		j.index.set(r.Key, r.State)
 		j.tally.include(at, r.State)
-		if written == nil || !written.doubts[at] {
+		if written == nil || !written.uncertain[at] {
 			found.include(at, r.State)
 		}
 	}
@@ -134,7 +134,7 @@ func (j *Journal) load(ctx context.Context, written *tally) (all *Records, found
 	return all, found, err
 }
 
-func (j *Journal) damaged(at datastore.Key, why error) error {
-	return fmt.Errorf("record %s is damaged: %w; delete it or restore the datastore, and publish again what is missing",
-		j.prefix.Child(at), why)
+func (j *Journal) damaged(at datastore.Key, err error) error {
+	return fmt.Errorf("record %s is damaged: %w; delete it or restore the datastore, and republish the missing objects",
+		j.prefix.Child(at), err)
 }

@@ -55,7 +55,7 @@ func load(t testing.TB, s datastore.Batching) map[pointers.Key]State {
 		}
 	}
 	if len(found) != all.Len() {
-		t.Fatalf("%d records, %d of them different", all.Len(), len(found))
+		t.Fatalf("%d records, %d distinct", all.Len(), len(found))
 	}
 	return found
 }
@@ -69,9 +69,9 @@ func do(t testing.TB, l *Journal, k pointers.Key, what func(*Entries, context.Co
 	}
 }
 
-// Whatever is asked for in whatever order, a journal that is opened anew says what was
-// asked for last. The slow obvious way is a map.
-func TestTheJournalSaysWhatWasAskedForLast(t *testing.T) {
+// After any sequence of operations, a reopened journal holds the last state requested for each
+// object. A map serves as the model.
+func TestJournalMatchesModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := memory()
 		l, want := open(t, s), map[pointers.Key]State{}
@@ -109,7 +109,7 @@ func TestTheJournalSaysWhatWasAskedForLast(t *testing.T) {
 	})
 }
 
-func TestARecordIsTentativeUntilItIsPlacedOrWithdrawn(t *testing.T) {
+func TestUnconfirmedUntilConfirmedOrWithdrawn(t *testing.T) {
 	l := open(t, memory())
 	unconfirmed := func() bool {
 		entries := l.Lock(key(1))
@@ -119,26 +119,26 @@ func TestARecordIsTentativeUntilItIsPlacedOrWithdrawn(t *testing.T) {
 	do(t, l, key(1), (*Entries).MarkPublished)
 	do(t, l, key(1), (*Entries).MarkPublished)
 	if !unconfirmed() {
-		t.Error("twice asked for, not acknowledged, and not unconfirmed")
+		t.Error("record is confirmed before Confirm")
 	}
 	l.Confirm(key(1))
 	do(t, l, key(1), (*Entries).MarkPublished)
 	if unconfirmed() {
-		t.Error("placed, and unconfirmed again")
+		t.Error("publishing again made a confirmed record unconfirmed")
 	}
 	do(t, l, key(1), (*Entries).MarkWithdrawn)
 	do(t, l, key(1), (*Entries).MarkPublished)
 	if !unconfirmed() {
-		t.Error("published after a withdrawal, and not unconfirmed")
+		t.Error("record published after a withdrawal is confirmed before Confirm")
 	}
 	do(t, l, key(1), (*Entries).MarkWithdrawn)
 	if unconfirmed() || len(l.locked) != 0 {
-		t.Errorf("withdrawn: unconfirmed; %d locks left", len(l.locked))
+		t.Errorf("withdrawn record is unconfirmed, or locks leaked (%d)", len(l.locked))
 	}
 }
 
-// Nodes of one process may share a datastore, and so may networks.
-func TestNodesAndNetworksAreKeptApart(t *testing.T) {
+// Several nodes and several networks may share one datastore.
+func TestOpenSeparatesNodesAndNetworks(t *testing.T) {
 	s := memory()
 	do(t, open(t, s), key(1), (*Entries).MarkPublished)
 	for _, other := range []struct {
@@ -151,7 +151,7 @@ func TestNodesAndNetworksAreKeptApart(t *testing.T) {
 	}
 }
 
-func TestWhatIsDamagedIsNamedWithWhatToDo(t *testing.T) {
+func TestOpenReportsCorruption(t *testing.T) {
 	good := encode(keyOf(key(1)), Published)
 	flipped, strange := slices.Clone(good), encode(keyOf(key(1)), 'x')
 	flipped[2] ^= 4
@@ -162,14 +162,14 @@ func TestWhatIsDamagedIsNamedWithWhatToDo(t *testing.T) {
 	}{
 		"2 bytes, want 5":                     {keyOf(key(1)).String(), good[:2]},
 		"0 bytes, want 5":                     {keyOf(key(1)).String(), nil},
-		"its checksum is wrong":               {keyOf(key(1)).String(), flipped},
+		"checksum mismatch":                   {keyOf(key(1)).String(), flipped},
 		`state 'x', want 'p' or 'w'`:          {keyOf(key(1)).String(), strange},
 		"2 records are damaged, one of them:": {keyOf(key(2)).String(), good},
 		`"2", this program reads "1"`:         {"/version", []byte("2")},
 		"1 bytes, want at least 20":           {"/tally", []byte("x")},
-		"damaged: its checksum is wrong":      {"/tally", make([]byte, 30)},
-		"its GUID":                            {"/objects/xyz/MZUWY", encode(datastore.RawKey("/objects/xyz/MZUWY"), Published)},
-		"its application":                     {"/objects/" + self.String() + "/18", encode(datastore.RawKey("/objects/"+self.String()+"/18"), Published)},
+		"damaged: checksum mismatch":          {"/tally", make([]byte, 30)},
+		"invalid GUID":                        {"/objects/xyz/MZUWY", encode(datastore.RawKey("/objects/xyz/MZUWY"), Published)},
+		"invalid application":                 {"/objects/" + self.String() + "/18", encode(datastore.RawKey("/objects/"+self.String()+"/18"), Published)},
 	} {
 		s := memory()
 		do(t, open(t, s), key(1), (*Entries).MarkPublished)
@@ -183,13 +183,14 @@ func TestWhatIsDamagedIsNamedWithWhatToDo(t *testing.T) {
 		}
 		_, _, err := Open(t.Context(), s, "main", self)
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), below) {
-			t.Errorf("%v does not say %s, and where", err, want)
+			t.Errorf("%v does not contain %q and the key prefix", err, want)
 		}
 	}
 }
 
-// A datastore that leaves out what it cannot read, as leveldb's does, is found out.
-func TestRecordsThatHaveVanishedAreMissed(t *testing.T) {
+// Open detects records that the datastore has silently dropped, as LevelDB does with unreadable
+// ones.
+func TestOpenDetectsMissingRecords(t *testing.T) {
 	below := datastore.NewKey("/tapestry/main/" + self.String() + "/published")
 	s := memory()
 	l := open(t, s)
@@ -211,7 +212,7 @@ func TestRecordsThatHaveVanishedAreMissed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, _, err = Open(t.Context(), s, "main", self); err == nil || !strings.Contains(err.Error(), "the 9 records are not those that were written") {
+	if _, _, err = Open(t.Context(), s, "main", self); err == nil || !strings.Contains(err.Error(), "the 9 records differ from those written") {
 		t.Errorf("%v", err)
 	}
 	if err := s.Delete(t.Context(), below.Child(tallyKey)); err != nil {
@@ -222,16 +223,16 @@ func TestRecordsThatHaveVanishedAreMissed(t *testing.T) {
 	}
 }
 
-// dying is a datastore that writes so many values more, one by one even of a batch, and
-// then none: what a process leaves that is killed.
-type dying struct {
+// crashingStore simulates a killed process: it accepts a fixed number of writes and fails all later
+// ones. Batches are not atomic.
+type crashingStore struct {
 	datastore.Datastore
 	left int
 }
 
 var errKilled = errors.New("killed")
 
-func (d *dying) die() error {
+func (d *crashingStore) die() error {
 	if d.left == 0 {
 		return errKilled
 	}
@@ -239,37 +240,37 @@ func (d *dying) die() error {
 	return nil
 }
 
-func (d *dying) Put(ctx context.Context, k datastore.Key, b []byte) error {
+func (d *crashingStore) Put(ctx context.Context, k datastore.Key, b []byte) error {
 	if err := d.die(); err != nil {
 		return err
 	}
 	return d.Datastore.Put(ctx, k, b)
 }
 
-func (d *dying) Delete(ctx context.Context, k datastore.Key) error {
+func (d *crashingStore) Delete(ctx context.Context, k datastore.Key) error {
 	if err := d.die(); err != nil {
 		return err
 	}
 	return d.Datastore.Delete(ctx, k)
 }
 
-func (d *dying) Batch(context.Context) (datastore.Batch, error) {
+func (d *crashingStore) Batch(context.Context) (datastore.Batch, error) {
 	return datastore.NewBasicBatch(d), nil
 }
 
-// Wherever a process is killed, the next one reads without complaint, and finds what was
-// done; of what was not done it finds either.
-func TestAKillAnywhereLosesNothingThatWasDone(t *testing.T) {
+// After a crash at any write, Open succeeds and finds every completed change. An interrupted change
+// may or may not have been applied.
+func TestCrashAtAnyWriteKeepsCommits(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		disk, ctx := datastore.NewMapDatastore(), context.Background()
 		want := map[pointers.Key]State{}
 		for range rapid.IntRange(1, 4).Draw(rt, "lives") {
-			d := &dying{disk, rapid.IntRange(1, 30).Draw(rt, "writes")}
+			d := &crashingStore{disk, rapid.IntRange(1, 30).Draw(rt, "writes")}
 			l, _, err := Open(ctx, d, "main", self)
 			if err != nil {
 				rt.Fatal(err)
 			}
-			unsure := map[pointers.Key]State{}
+			uncertain := map[pointers.Key]State{}
 			for range rapid.IntRange(0, 8).Draw(rt, "steps") {
 				var together []change
 				states := []State{None, Published, Withdrawn}
@@ -278,23 +279,23 @@ func TestAKillAnywhereLosesNothingThatWasDone(t *testing.T) {
 				}
 				failed := l.commit(ctx, together)
 				for _, o := range together {
-					k := keyAt(o.place)
+					k := keyAt(o.key)
 					if failed == nil {
 						want[k] = o.is
 					} else {
-						unsure[k] = o.is
+						uncertain[k] = o.is
 					}
 				}
 				if failed != nil {
 					break
 				}
 			}
-			found := load(t, &dying{disk, 1})
+			found := load(t, &crashingStore{disk, 1})
 			for i := range 10 {
 				k := key(i)
-				is, doubtful := unsure[k]
-				if found[k] != want[k] && !(doubtful && found[k] == is) {
-					rt.Fatalf("%d is %q, want %q, or %q if it was under way: %v", i, found[k], want[k], is, doubtful)
+				is, interrupted := uncertain[k]
+				if found[k] != want[k] && !(interrupted && found[k] == is) {
+					rt.Fatalf("%d is %q, want %q, or %q if interrupted: %v", i, found[k], want[k], is, interrupted)
 				}
 				want[k] = found[k]
 			}
@@ -310,13 +311,13 @@ func keyAt(at datastore.Key) pointers.Key {
 	return r.Key
 }
 
-// broken is a datastore whose commits fail while it is told so.
+// broken is a datastore whose commits fail while err is set.
 type broken struct {
 	datastore.Batching
 	err     atomic.Pointer[error]
 	commits atomic.Int64
-	half    atomic.Bool   // the next one that fails has an effect nevertheless
-	slow    chan struct{} // a commit takes one of it, if not nil
+	half    atomic.Bool   // the next failing commit is applied nevertheless
+	slow    chan struct{} // if not nil, each commit first receives from it
 }
 
 func (b *broken) Batch(ctx context.Context) (datastore.Batch, error) {
@@ -343,7 +344,7 @@ func (b *brokenBatch) Commit(ctx context.Context) error {
 	return b.Batch.Commit(ctx)
 }
 
-func TestAFailedWriteChangesNothing(t *testing.T) {
+func TestWriteErrorChangesNothing(t *testing.T) {
 	s := &broken{Batching: datastore.NewMapDatastore()}
 	l := open(t, s)
 	do(t, l, key(1), (*Entries).MarkPublished)
@@ -367,13 +368,13 @@ func TestAFailedWriteChangesNothing(t *testing.T) {
 	s.err.Store(nil)
 	do(t, l, key(2), (*Entries).MarkPublished)
 	if got := load(t, s); len(got) != 2 {
-		t.Errorf("with room again: %v", got)
+		t.Errorf("after the disk recovered: %v", got)
 	}
 }
 
-// A record that was written though that failed, and could not be taken back, stays unconfirmed:
-// whoever gives the publish up forgets it.
-func TestWhatCouldNotBeTakenBackIsForgottenLater(t *testing.T) {
+// If a failed write reached the disk and its rollback fails too, the record stays unconfirmed, so
+// that the caller can remove it later.
+func TestWriteErrorWithFailedRollback(t *testing.T) {
 	s := &broken{Batching: datastore.NewMapDatastore()}
 	l := open(t, s)
 	full := errors.New("no space left on device")
@@ -385,7 +386,7 @@ func TestWhatCouldNotBeTakenBackIsForgottenLater(t *testing.T) {
 		t.Errorf("%v, unconfirmed %v", err, entries.Unconfirmed())
 	}
 	if got := load(t, s); got[key(1)] != Published {
-		t.Errorf("before it is given up: %v", got)
+		t.Errorf("before Remove: %v", got)
 	}
 	s.err.Store(nil)
 	if err := entries.Remove(t.Context()); err != nil || len(entries.Unconfirmed()) > 0 || len(load(t, s)) > 0 {
@@ -393,8 +394,8 @@ func TestWhatCouldNotBeTakenBackIsForgottenLater(t *testing.T) {
 	}
 }
 
-// Who comes while a commit is under way shares the next one.
-func TestWritesThatComeTogetherAreCommittedTogether(t *testing.T) {
+// Writes that arrive during a commit share the next commit.
+func TestGroupCommit(t *testing.T) {
 	s := &broken{Batching: dssync.MutexWrap(datastore.NewMapDatastore())}
 	l := open(t, s)
 	s.slow = make(chan struct{})
@@ -410,7 +411,7 @@ func TestWritesThatComeTogetherAreCommittedTogether(t *testing.T) {
 		})
 	}
 	begin(0)
-	for s.commits.Load() == before { // the first is at its commit soon, and stays there
+	for s.commits.Load() == before { // Wait until the first write blocks in its commit.
 		runtime.Gosched()
 	}
 	for i := 1; i < 100; i++ {
@@ -453,19 +454,20 @@ func BenchmarkPublishOnDisk(b *testing.B) {
 	})
 }
 
-// lifeVariable has TestMain publish in the datastore that it names until it is killed.
-const lifeVariable = "PUBLISHED_TEST_LIFE"
+// childEnv names the environment variable that turns the test binary into a child process. Its
+// value is the path of the datastore.
+const childEnv = "PUBLISHED_TEST_LIFE"
 
 func TestMain(m *testing.M) {
-	if path := os.Getenv(lifeVariable); path != "" {
-		live(path)
+	if path := os.Getenv(childEnv); path != "" {
+		runChild(path)
 	}
 	os.Exit(m.Run())
 }
 
-// live publishes object after object and withdraws every third, and prints a line for each
-// that has been written down.
-func live(path string) {
+// runChild publishes objects until it is killed, and withdraws every third. It prints a line after
+// each completed write.
+func runChild(path string) {
 	s, err := leveldb.NewDatastore(path, nil)
 	if err != nil {
 		panic(err)
@@ -492,12 +494,13 @@ func live(path string) {
 	}
 }
 
-// The same with processes that are really killed, and leveldb.
-func TestAKilledProcessHasWrittenDownWhatItSaid(t *testing.T) {
-	path, said := t.TempDir(), map[pointers.Key]State{}
+// A child process that writes to LevelDB is killed repeatedly. Every write that it reported must
+// survive.
+func TestCrashOfProcessKeepsCommits(t *testing.T) {
+	path, reported := t.TempDir(), map[pointers.Key]State{}
 	for life := range 5 {
 		cmd := exec.Command(os.Args[0])
-		cmd.Env = append(os.Environ(), lifeVariable+"="+path)
+		cmd.Env = append(os.Environ(), childEnv+"="+path)
 		cmd.Stderr = os.Stderr
 		out, err := cmd.StdoutPipe()
 		if err := errors.Join(err, cmd.Start()); err != nil {
@@ -513,31 +516,31 @@ func TestAKilledProcessHasWrittenDownWhatItSaid(t *testing.T) {
 			if _, err := fmt.Sscan(lines.Text(), &i, &verb); err != nil {
 				t.Fatal(err)
 			}
-			said[key(i)] = map[string]State{"published": Published, "withdrawn": Withdrawn}[verb]
+			reported[key(i)] = map[string]State{"published": Published, "withdrawn": Withdrawn}[verb]
 		}
 		if err := cmd.Wait(); err == nil {
-			t.Fatal("it ended by itself")
+			t.Fatal("child exited before it was killed")
 		}
-		found, more := leftBehind(t, path), 0
-		for k, state := range said {
+		found, more := loadFromDisk(t, path), 0
+		for k, state := range reported {
 			if found[k] != state && !(state == Published && found[k] == Withdrawn) {
-				t.Errorf("life %d: %v was said to be %q and is %q", life, k, state, found[k])
+				t.Errorf("run %d: %v was reported as %q but is %q", life, k, state, found[k])
 			}
 		}
 		for k, state := range found {
-			if said[k] != state {
-				more++ // written down, and killed before it was said
+			if reported[k] != state {
+				more++ // The child was killed between this write and its report.
 			}
-			said[k] = state
+			reported[k] = state
 		}
 		if more > 1 {
-			t.Errorf("life %d: %d records that nobody was told of", life, more)
+			t.Errorf("run %d: %d unreported records, want at most 1", life, more)
 		}
 	}
-	t.Logf("%d records after 5 kills", len(said))
+	t.Logf("%d records after 5 kills", len(reported))
 }
 
-func leftBehind(t *testing.T, path string) map[pointers.Key]State {
+func loadFromDisk(t *testing.T, path string) map[pointers.Key]State {
 	t.Helper()
 	s, err := leveldb.NewDatastore(path, nil)
 	if err != nil {
@@ -565,10 +568,10 @@ func BenchmarkOpen100000(b *testing.B) {
 	}
 }
 
-// counted is a datastore that counts what it is asked.
+// counted is a datastore that counts reads and records the size of writes.
 type counted struct {
 	*broken
-	reads, bytes atomic.Int64 // bytes of the largest value
+	reads, bytes atomic.Int64 // bytes is the size of the last value put
 }
 
 func (c *counted) Get(ctx context.Context, k datastore.Key) ([]byte, error) {
@@ -581,9 +584,9 @@ func (c *counted) Put(ctx context.Context, k datastore.Key, b []byte) error {
 	return c.broken.Put(ctx, k, b)
 }
 
-// Many objects cost one commit and no lookup, and leave a small tally: a lookup of a key that is
-// not there copies the value behind it.
-func TestManyObjectsAreOneCommitAndNoLookup(t *testing.T) {
+// Changing many objects takes one commit and no reads, and leaves a small tally. The size matters
+// because a LevelDB lookup of a missing key copies the next value.
+func TestBulkChangeIsOneCommit(t *testing.T) {
 	const many = 10_000
 	s := &counted{broken: &broken{Batching: dssync.MutexWrap(datastore.NewMapDatastore())}}
 	l := open(t, s)
@@ -606,7 +609,7 @@ func TestManyObjectsAreOneCommitAndNoLookup(t *testing.T) {
 			t.Errorf("%s: %d reads, %d commits", step.name, r, c)
 		}
 		if last := s.bytes.Load(); last != 20 {
-			t.Errorf("%s: a tally of %d bytes stays", step.name, last)
+			t.Errorf("%s: tally has %d bytes, want 20", step.name, last)
 		}
 		if got := load(t, s); len(got) != step.left {
 			t.Errorf("%s: %d records", step.name, len(got))
@@ -614,13 +617,13 @@ func TestManyObjectsAreOneCommitAndNoLookup(t *testing.T) {
 	}
 }
 
-// A tally that names every object of the last commit, as it was once left behind, is read whole,
-// and replaced by a small one.
-func TestALargeTallyIsReadAndShrinks(t *testing.T) {
+// Older releases left a tally that listed every key of the last commit. Open accepts such a tally
+// and replaces it with a small one.
+func TestOpenShrinksLargeTally(t *testing.T) {
 	s := memory()
 	l := open(t, s)
 	var large tally
-	large.doubts = map[datastore.Key]bool{}
+	large.uncertain = map[datastore.Key]bool{}
 	for i := range 5000 {
 		do(t, l, key(i), (*Entries).MarkPublished)
 		if i >= 1000 {

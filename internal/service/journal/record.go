@@ -14,17 +14,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// State is what the node was last asked to do with an object.
+// A State is the last action that was requested for an object.
 type State byte
 
 // The states of a record.
 const (
 	None      State = 0
 	Published State = 'p'
-	Withdrawn State = 'w' // its roots may not know yet
+	Withdrawn State = 'w' // the roots may not have acknowledged the withdrawal yet
 )
 
-// Record is the journal's entry of one object.
+// A Record is the journal entry of one object.
 type Record struct {
 	pointers.Key
 	State State
@@ -37,12 +37,12 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// keyOf is the datastore key of an object's record, below the journal's prefix.
+// keyOf returns the datastore key of an object's record, relative to the journal's prefix.
 func keyOf(k pointers.Key) datastore.Key {
 	return datastore.RawKey(objects + k.GUID.String() + "/" + appText.EncodeToString([]byte(k.App)))
 }
 
-// encode returns the value of the record at a key.
+// encode returns the stored value of a record: the state, and a checksum of key and state.
 func encode(at datastore.Key, s State) []byte {
 	return binary.BigEndian.AppendUint32([]byte{byte(s)}, checksum(at, s))
 }
@@ -51,7 +51,7 @@ func checksum(at datastore.Key, s State) uint32 {
 	return crc32.Checksum(append(at.Bytes(), byte(s)), castagnoli)
 }
 
-// decode reads the record at a key.
+// decode parses a record from its datastore key and value.
 func decode(at datastore.Key, value []byte) (r Record, err error) {
 	if r.State, err = decodeState(at, value); err != nil {
 		return r, err
@@ -59,10 +59,10 @@ func decode(at datastore.Key, value []byte) (r Record, err error) {
 	guid, app, _ := strings.Cut(strings.TrimPrefix(at.String(), objects), "/")
 	name, err := appText.DecodeString(app)
 	if err != nil {
-		return r, fmt.Errorf("its application: %w", err)
+		return r, fmt.Errorf("invalid application: %w", err)
 	}
 	if r.GUID, err = idspace.Parse(guid); err != nil {
-		return r, fmt.Errorf("its GUID: %w", err)
+		return r, fmt.Errorf("invalid GUID: %w", err)
 	}
 	r.App = string(name)
 	return r, nil
@@ -75,7 +75,7 @@ func decodeState(at datastore.Key, value []byte) (State, error) {
 	s := State(value[0])
 	switch {
 	case binary.BigEndian.Uint32(value[1:]) != checksum(at, s):
-		return None, errors.New("its checksum is wrong")
+		return None, errors.New("checksum mismatch")
 	case s != Published && s != Withdrawn:
 		return None, fmt.Errorf("state %q, want 'p' or 'w'", s)
 	}

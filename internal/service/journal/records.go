@@ -2,17 +2,17 @@ package journal
 
 import "github.com/tapestry-dolr/tapestry/internal/idspace"
 
-// Records are the objects that a journal had recorded when it was opened, by application. There may
-// be millions of them.
+// Records lists, by application, the objects that a journal held when it was opened. There may be
+// millions.
 type Records struct {
 	Published map[string][]idspace.ID
 	Withdrawn map[string][]idspace.ID
 }
 
-// Len is how many there are.
+// Len returns the total number of objects.
 func (r *Records) Len() (count int) {
 	for _, of := range []map[string][]idspace.ID{r.Published, r.Withdrawn} {
-		for _, ids := range of { // unordered: they are counted
+		for _, ids := range of { // unordered: only the sum matters
 			count += len(ids)
 		}
 	}

@@ -13,124 +13,126 @@ import (
 )
 
 const (
-	// singlesAtOnce is how many objects are published by themselves at the same time. That is
-	// quicker than a batch, but each costs a signature and messages of its own.
-	singlesAtOnce = 32
-	// batchWait is how long further ones wait for others that go with them.
-	batchWait = 5 * time.Millisecond
+	// maxSingles is the number of concurrent calls that publish individually. An individual publish
+	// has lower latency than a batch, but costs a signature and messages of its own.
+	maxSingles = 32
+	// batchDelay is how long further calls wait for others to share a batch with.
+	batchDelay = 5 * time.Millisecond
 )
 
-// Batcher has calls that publish one object each share a batch if many of them come at the same
-// time.
+// A Batcher coalesces concurrent single-object publishes into batches once more than maxSingles are
+// in flight. It is safe for concurrent use.
 type Batcher struct {
 	group      *job.Group
 	publishAll PublishFunc
 
 	mu      sync.Mutex
-	singles int                   // calls that publish their objects by themselves now
-	next    map[string]*nextBatch // the calls that wait for others, by application
+	singles int                      // calls that are currently publishing individually
+	next    map[string]*pendingBatch // the batch being collected, per application
 }
 
 // A PublishFunc publishes objects of one application. It calls each with the result of every
 // object, unless it ends early with an error.
 type PublishFunc func(ctx context.Context, keys []pointers.Key, each func(pointers.Key, error)) error
 
-// nextBatch is the calls that will share a batch.
-type nextBatch struct {
-	until  time.Time // the latest of their deadlines
+// A pendingBatch collects the calls that will share a batch.
+type pendingBatch struct {
+	until  time.Time // latest deadline among the calls
 	shared map[pointers.Key]*Shared
 }
 
-// Shared is an object that is published together with others.
+// A Shared is an object that has been added to a batch.
 type Shared struct {
 	by    *Batcher
 	key   pointers.Key
-	calls int           // that wait for it
-	done  chan struct{} // closed when the rest is known
-	alone bool          // it is to be published by itself after all
+	calls int           // number of calls waiting for the result
+	done  chan struct{} // closed when alone and err are set
+	alone bool          // the callers must fall back to publishing individually
 	err   error
 }
 
-// NewBatcher returns the batcher of a node.
+// NewBatcher returns a Batcher that sends its batches with publish.
 func NewBatcher(publish PublishFunc) *Batcher {
-	return &Batcher{group: job.NewGroup(), publishAll: publish, next: make(map[string]*nextBatch)}
+	return &Batcher{group: job.NewGroup(), publishAll: publish, next: make(map[string]*pendingBatch)}
 }
 
 // Stop aborts pending batches and waits for them. Their callers fall back to publishing singly.
-func (g *Batcher) Stop() { g.group.Stop() }
+func (b *Batcher) Stop() { b.group.Stop() }
 
-// Share has an object published in one batch with those of other calls. The call waits until the
-// deadline. Share returns nil if the caller is to publish the object alone, and to call DoneAlone
-// afterwards.
-func (g *Batcher) Share(key pointers.Key, deadline time.Time) *Shared {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.singles < singlesAtOnce || g.group.Context().Err() != nil {
-		g.singles++
+// Share adds an object to the next batch, for a caller that waits until deadline. It returns nil if
+// the load is low or the Batcher has stopped. The caller must then publish the object individually
+// and call DoneAlone.
+func (b *Batcher) Share(key pointers.Key, deadline time.Time) *Shared {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.singles < maxSingles || b.group.Context().Err() != nil {
+		b.singles++
 		return nil
 	}
-	next := g.next[key.App]
+	next := b.next[key.App]
 	if next == nil {
-		next = &nextBatch{shared: make(map[pointers.Key]*Shared)}
-		g.next[key.App] = next
-		g.group.Go(func() {
-			ctx := g.group.Context()
-			job.Sleep(ctx, batchWait)
-			g.publish(ctx, g.take(key.App))
+		next = &pendingBatch{shared: make(map[pointers.Key]*Shared)}
+		b.next[key.App] = next
+		b.group.Go(func() {
+			ctx := b.group.Context()
+			job.Sleep(ctx, batchDelay)
+			b.publish(ctx, b.take(key.App))
 		})
 	}
 	if next.until.Before(deadline) {
 		next.until = deadline
 	}
 	if next.shared[key] == nil {
-		next.shared[key] = &Shared{by: g, key: key, done: make(chan struct{})}
+		next.shared[key] = &Shared{by: b, key: key, done: make(chan struct{})}
 	}
 	next.shared[key].calls++
 	return next.shared[key]
 }
 
-// drop notes that a call no longer waits. If it was the only one, the object is not published,
-// unless its batch is under way.
-func (g *Batcher) drop(s *Shared) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+// drop records that a caller has stopped waiting for s. If no caller is left and the batch has not
+// been sent, the object is removed from the batch.
+func (b *Batcher) drop(s *Shared) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	s.calls--
-	if next := g.next[s.key.App]; s.calls == 0 && next != nil && next.shared[s.key] == s {
+	if next := b.next[s.key.App]; s.calls == 0 && next != nil && next.shared[s.key] == s {
 		delete(next.shared, s.key)
 	}
 }
 
-// DoneAlone ends a call that has published its object alone.
-func (g *Batcher) DoneAlone() { g.count(-1) }
+// DoneAlone reports that an individual publish has finished.
+func (b *Batcher) DoneAlone() { b.count(-1) }
 
-func (g *Batcher) count(by int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.singles += by
+func (b *Batcher) count(by int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.singles += by
 }
 
-// take returns the calls that wait for others. No more can join them.
-func (g *Batcher) take(app string) *nextBatch {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	taken := g.next[app]
-	delete(g.next, app)
+// take removes and returns the pending batch of app, so that no more calls can join it.
+func (b *Batcher) take(app string) *pendingBatch {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	taken := b.next[app]
+	delete(b.next, app)
 	return taken
 }
 
-// publish publishes the objects of some calls, and tells them the results.
-func (g *Batcher) publish(ctx context.Context, calls *nextBatch) {
+// publish sends a batch and delivers the results to the waiting calls. If the batch is too small,
+// the calls fall back to publishing individually.
+func (b *Batcher) publish(ctx context.Context, calls *pendingBatch) {
 	var err error
 	if len(calls.shared) >= foreach.MinBatch {
 		within, cancel := context.WithDeadline(ctx, calls.until)
 		defer cancel()
-		err = g.publishAll(within, slices.SortedFunc(maps.Keys(calls.shared), pointers.Key.Compare), func(key pointers.Key, err error) {
+		err = b.publishAll(within, slices.SortedFunc(maps.Keys(calls.shared), pointers.Key.Compare), func(key pointers.Key, err error) {
 			calls.shared[key].end(err)
 			delete(calls.shared, key)
 		})
 	}
-	for _, s := range calls.shared { // unordered: all get the same
-		s.alone = err == nil || ctx.Err() != nil // then the node knows better why it cannot
+	for _, s := range calls.shared { // unordered: all remaining objects get the same result
+		// After Stop, an individual publish yields the more precise error.
+		s.alone = err == nil || ctx.Err() != nil
 		s.end(err)
 	}
 }
@@ -140,8 +142,8 @@ func (s *Shared) end(err error) {
 	close(s.done)
 }
 
-// Wait returns the result. If alone is set, there is none: the caller is to publish the object by
-// itself after all, and to call DoneAlone afterwards.
+// Wait waits for the object's result. If alone is true there is no result: the caller must publish
+// the object individually and call DoneAlone.
 func (s *Shared) Wait(ctx context.Context) (alone bool, err error) {
 	select {
 	case <-s.done:

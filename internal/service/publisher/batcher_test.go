@@ -15,16 +15,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// slowNode takes a second for each batch. It publishes no object twice.
+// slowNode takes one second per batch, and counts batches and objects.
 type slowNode struct {
-	batches, gathered atomic.Int32
-	fails             error // what becomes of the last object of a batch
-	ends              error // the batch ends with it before anything is published
+	batches, objects atomic.Int32
+	fails            error // result of the last object of each batch
+	ends             error // if set, each batch fails with this error before publishing anything
 }
 
 func (n *slowNode) PublishTogether(ctx context.Context, keys []pointers.Key, each func(pointers.Key, error)) error {
 	n.batches.Add(1)
-	n.gathered.Add(int32(len(keys)))
+	n.objects.Add(int32(len(keys)))
 	if !job.Sleep(ctx, time.Second) {
 		return ctx.Err()
 	}
@@ -41,8 +41,8 @@ func (n *slowNode) PublishTogether(ctx context.Context, keys []pointers.Key, eac
 	return nil
 }
 
-// publishing is many calls at the same time.
-type publishing struct {
+// callers drives concurrent calls of a Batcher and counts their results.
+type callers struct {
 	*Batcher
 	calls sync.WaitGroup
 	alone atomic.Int32
@@ -51,8 +51,9 @@ type publishing struct {
 	errors map[error]int
 }
 
-// publish begins a call for an object. By itself it takes a second, too.
-func (p *publishing) publish(ctx context.Context, number int) {
+// publish starts a call for the object with the given number. An individual publish also takes one
+// second.
+func (p *callers) publish(ctx context.Context, number int) {
 	p.calls.Go(func() {
 		deadline, ok := ctx.Deadline()
 		if !ok {
@@ -69,39 +70,39 @@ func (p *publishing) publish(ctx context.Context, number int) {
 		}
 		defer p.DoneAlone()
 		p.alone.Add(1)
-		time.Sleep(time.Second) // bubble: that of the test
+		time.Sleep(time.Second) // bubble: the test's virtual time
 	})
 }
 
-func TestPublishesThatComeTogetherGoTogether(t *testing.T) {
+func TestBatcherCoalescesConcurrentCalls(t *testing.T) {
 	full, broken := errors.New("full"), errors.New("broken")
 	for name, c := range map[string]struct {
 		calls, batches, alone int
 		node                  *slowNode
 		errors                map[error]int
 	}{
-		"a few":              {20, 0, 20, &slowNode{}, map[error]int{}},
-		"a few more":         {50, 0, 50, &slowNode{}, map[error]int{}},
-		"many":               {5000, 1, 32, &slowNode{}, map[error]int{nil: 4968}},
-		"one is refused":     {500, 1, 32, &slowNode{fails: full}, map[error]int{nil: 467, full: 1}},
-		"the batch is ended": {500, 1, 32, &slowNode{ends: broken}, map[error]int{broken: 468}},
+		"below the limit":     {20, 0, 20, &slowNode{}, map[error]int{}},
+		"too few for a batch": {50, 0, 50, &slowNode{}, map[error]int{}},
+		"many":                {5000, 1, 32, &slowNode{}, map[error]int{nil: 4968}},
+		"one object fails":    {500, 1, 32, &slowNode{fails: full}, map[error]int{nil: 467, full: 1}},
+		"whole batch fails":   {500, 1, 32, &slowNode{ends: broken}, map[error]int{broken: 468}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := &publishing{Batcher: NewBatcher(c.node.PublishTogether), errors: map[error]int{}}
+				p := &callers{Batcher: NewBatcher(c.node.PublishTogether), errors: map[error]int{}}
 				began := time.Now()
 				for i := range c.calls {
 					p.publish(t.Context(), i)
 				}
 				p.calls.Wait()
 				if took := time.Since(began); took > 1100*time.Millisecond {
-					t.Errorf("it took %v", took)
+					t.Errorf("took %v", took)
 				}
 				if int(c.node.batches.Load()) != c.batches || int(p.alone.Load()) != c.alone || fmt.Sprint(p.errors) != fmt.Sprint(c.errors) {
 					t.Errorf("%d batches, %d alone, %v", c.node.batches.Load(), p.alone.Load(), p.errors)
 				}
 				if p.singles != 0 || len(p.next) != 0 {
-					t.Errorf("%d calls are left, and %d batches", p.singles, len(p.next))
+					t.Errorf("%d calls and %d batches still registered", p.singles, len(p.next))
 				}
 				p.Stop()
 			})
@@ -109,13 +110,13 @@ func TestPublishesThatComeTogetherGoTogether(t *testing.T) {
 	}
 }
 
-// Two calls for one object share the result. A caller that has no time left does not wait, and one
-// whose node is stopped goes by itself: that tells it why nothing is published.
-func TestWhoeverWaitsForABatchIsNotHeldUp(t *testing.T) {
+// Two calls for the same object share one result. A call returns at its own deadline, even if the
+// batch takes longer. After Stop, calls fall back to publishing individually.
+func TestBatcherDuplicatesDeadlinesAndStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &slowNode{}
-		p := &publishing{Batcher: NewBatcher(n.PublishTogether), errors: map[error]int{}}
-		hurried, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		p := &callers{Batcher: NewBatcher(n.PublishTogether), errors: map[error]int{}}
+		impatient, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		for i := range 32 {
 			p.publish(t.Context(), i)
@@ -124,20 +125,20 @@ func TestWhoeverWaitsForABatchIsNotHeldUp(t *testing.T) {
 		for i := range 100 {
 			p.publish(t.Context(), 1000+i/2)
 		}
-		p.publish(hurried, 2000)
+		p.publish(impatient, 2000)
 		p.calls.Wait()
-		if n.gathered.Load() != 51 || p.errors[nil] != 100 || p.errors[context.DeadlineExceeded] != 1 {
-			t.Errorf("%d objects gathered, %v", n.gathered.Load(), p.errors)
+		if n.objects.Load() != 51 || p.errors[nil] != 100 || p.errors[context.DeadlineExceeded] != 1 {
+			t.Errorf("%d objects batched, results %v", n.objects.Load(), p.errors)
 		}
 		for i := range 100 {
 			p.publish(t.Context(), i)
 		}
-		time.Sleep(100 * time.Millisecond) // bubble: that of the test
+		time.Sleep(100 * time.Millisecond) // bubble: the test's virtual time
 		p.Stop()
 		p.publish(t.Context(), 3000)
 		p.calls.Wait()
 		if p.alone.Load() != 32+100+1 || p.singles != 0 {
-			t.Errorf("%d went by themselves, %d are left", p.alone.Load(), p.singles)
+			t.Errorf("%d published individually, %d still registered", p.alone.Load(), p.singles)
 		}
 	})
 }

@@ -94,7 +94,7 @@ func (p *Publisher) rollBack(keys ...pointers.Key) error {
 
 // rollbackError reports that the journal record of a failed publish could not be removed.
 func (p *Publisher) rollbackError(key pointers.Key, err error) error {
-	err = fmt.Errorf("%w: the object will be published when the node is started again", err)
+	err = fmt.Errorf("%w: the object will be published after a restart", err)
 	return p.cfg.Errors.Wrap("publish", key.GUID, p.cfg.Errors.Datastore(err))
 }
 

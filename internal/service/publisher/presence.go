@@ -8,24 +8,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
-// Presence lets others find a client by its peer ID. Nobody can route a message to a client's
-// identifier, so the client is published under it like an object.
+// Presence makes a client discoverable by its peer ID. Messages cannot be routed to a client's node
+// ID, so the client publishes that ID as an object.
 type Presence struct {
-	group   *job.Group
-	node    PresenceNode
-	changed job.Signal // the node may have become a client, or a server
-	shown   atomic.Bool
+	group     *job.Group
+	node      PresenceNode
+	changed   job.Signal // notified when the node may have changed its mode
+	published atomic.Bool
 }
 
-// PresenceNode is what Presence needs of its node.
+// PresenceNode is the part of a node that Presence uses.
 type PresenceNode interface {
-	// IsClient reports whether the node is a client now.
+	// IsClient reports whether the node is currently a client.
 	IsClient() bool
-	// PublishSelf publishes the node under its own identifier, or withdraws it.
+	// PublishSelf publishes the node's own ID as an object, or withdraws it.
 	PublishSelf(ctx context.Context, publish bool) error
 }
 
-// NewPresence returns the job of a node.
+// NewPresence returns a Presence that is not yet started.
 func NewPresence(n PresenceNode) *Presence {
 	return &Presence{group: job.NewGroup(), node: n, changed: job.NewSignal()}
 }
@@ -36,11 +36,11 @@ func (p *Presence) Start() { p.group.Go(func() { p.run(p.group.Context()) }) }
 // Stop stops tracking the node's mode. It does not withdraw the node.
 func (p *Presence) Stop() { p.group.Stop() }
 
-// Check looks soon whether the node has become a client or a server.
+// Check schedules a check of the node's mode. It does not block.
 func (p *Presence) Check() { p.changed.Notify() }
 
-// Shown reports whether the node is published as a client.
-func (p *Presence) Shown() bool { return p.shown.Load() }
+// Published reports whether the node's ID is currently published.
+func (p *Presence) Published() bool { return p.published.Load() }
 
 func (p *Presence) run(ctx context.Context) {
 	for {
@@ -55,15 +55,16 @@ func (p *Presence) run(ctx context.Context) {
 	}
 }
 
-// update publishes a client, and withdraws a server that was a client.
+// update publishes the node's ID if the node has become a client, and withdraws the ID if the node
+// has stopped being one.
 func (p *Presence) update(ctx context.Context) error {
 	client := p.node.IsClient()
-	if client == p.shown.Load() {
+	if client == p.published.Load() {
 		return nil
 	}
 	err := p.node.PublishSelf(ctx, client)
 	if err == nil {
-		p.shown.Store(client)
+		p.published.Store(client)
 	}
 	return err
 }

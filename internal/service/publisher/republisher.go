@@ -13,54 +13,56 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
-// maxDelay is the longest that a republisher waits before it begins. So nodes that were started
-// together do not all begin together.
-const maxDelay = time.Second
+// maxStartDelay bounds the random delay before the replay. The jitter spreads the load of nodes
+// that were started together.
+const maxStartDelay = time.Second
 
-// republisher does after a restart what the journal says: it publishes again what was published,
-// and withdraws what was withdrawn in the last moment. It repeats what fails until nothing is left.
+// A republisher replays the journal after a restart. It republishes the published objects and
+// completes interrupted withdrawals, retrying failures until all have succeeded.
 type republisher struct {
 	group     *job.Group
 	node      replayer
 	ready     <-chan struct{}
 	withdrawn *foreach.Pending
-	few, many *foreach.Pending // published, of applications with few objects and with many
+	few, many *foreach.Pending // objects to republish, split by whether their application has enough for a batch
 
 	mu       sync.Mutex
 	progress Progress
 }
 
-// replayer is what a republisher needs of its node.
+// A replayer carries out the requests of a republisher.
 type replayer interface {
-	// replay publishes or withdraws an object again. It does nothing if the journal has another state
-	// by now.
+	// replay publishes or withdraws an object, according to state. It does nothing if the journal
+	// record no longer has that state.
 	replay(ctx context.Context, key pointers.Key, state journal.State) error
-	// replayBatch publishes objects of one application again, as a foreach.Operation.Batch does.
+	// replayBatch republishes objects of one application. Its result is that of
+	// [foreach.Operation.Batch].
 	replayBatch(ctx context.Context, keys []pointers.Key) (left map[pointers.Key]error)
-	// warn is told when something fails for the first time, or after a success.
+	// warn is called for the first failure, and for the first failure after each success.
 	warn(error)
-	// errors explains the errors of the others.
+	// errors classifies the errors of replay and replayBatch.
 	errors() foreach.Errors
 }
 
-// Progress is how far a republisher is.
+// Progress describes the state of the journal replay.
 type Progress struct {
-	Done        int // objects
-	Left        int // objects, with those under way
-	UnderWay    int
-	MaxUnderWay int
-	Failures    int   // tries that failed; each is repeated
-	Last        error // of the last failure since something succeeded, else nil
+	Done        int // objects replayed
+	Left        int // objects remaining, including those in flight
+	InFlight    int
+	MaxInFlight int
+	Failures    int   // failed attempts; each is retried
+	Last        error // latest error, or nil if an attempt has succeeded since
 }
 
-// newRepublisher returns the job of a node that has found these records.
+// newRepublisher returns a republisher for records. It begins once it is started and ready is
+// closed.
 func newRepublisher(n replayer, records *journal.Records, ready <-chan struct{}) *republisher {
 	p := &republisher{group: job.NewGroup(), node: n, ready: ready, withdrawn: new(foreach.Pending), few: new(foreach.Pending), many: new(foreach.Pending)}
 	p.progress.Left = records.Len()
-	for app, ids := range records.Withdrawn { // unordered: the order of publishing is random
+	for app, ids := range records.Withdrawn { // unordered: the replay order is random anyway
 		p.withdrawn.Add(app, ids)
 	}
-	for app, ids := range records.Published { // unordered, too
+	for app, ids := range records.Published { // unordered: the replay order is random anyway
 		if len(ids) < foreach.MinBatch {
 			p.few.Add(app, ids)
 		} else {
@@ -78,14 +80,14 @@ func (p *republisher) start() {
 
 func (p *republisher) stop() { p.group.Stop() }
 
-// Progress returns how far it is.
+// Progress returns a snapshot of the progress.
 func (p *republisher) Progress() Progress {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.progress
 }
 
-// Left lists the published objects that are still to be published again, in no particular order.
+// Left iterates over the objects that remain to be republished, in no particular order.
 func (p *republisher) Left() iter.Seq[pointers.Key] {
 	return func(yield func(pointers.Key) bool) {
 		for _, set := range []*foreach.Pending{p.few, p.many} {
@@ -98,13 +100,14 @@ func (p *republisher) Left() iter.Seq[pointers.Key] {
 	}
 }
 
-// run returns when nothing is left, or ctx has ended and nothing is under way.
+// run replays all records. It returns when they are done, or when ctx is done and no request is in
+// flight.
 func (p *republisher) run(ctx context.Context) {
 	select {
 	case <-p.ready:
 	case <-ctx.Done():
 	}
-	if !job.Sleep(ctx, rand.N(maxDelay)) {
+	if !job.Sleep(ctx, rand.N(maxStartDelay)) {
 		return
 	}
 	op := foreach.Operation{One: p.one, Done: p.finished, Pace: foreach.NewAdaptivePace(), Errors: p.node.errors()}
@@ -115,7 +118,7 @@ func (p *republisher) run(ctx context.Context) {
 		op.Batch = p.batch
 		foreach.RunUntilDone(ctx, op, p.many)
 	})
-	// Withdrawals go first: until they are done, others may look for the objects here.
+	// Withdrawals go first: until they finish, lookups may still return this node for those objects.
 	foreach.RunUntilDone(ctx, op, p.withdrawn, p.few)
 }
 
@@ -134,8 +137,9 @@ func (p *republisher) batch(ctx context.Context, keys []pointers.Key) map[pointe
 	p.begin(len(keys))
 	left := p.node.replayBatch(ctx, keys)
 	var err error
-	for _, why := range left { // unordered: any of them will do
-		if err = why; err != nil {
+	for _, why := range left { // unordered: any error will do
+		if why != nil {
+			err = why
 			break
 		}
 	}
@@ -146,20 +150,21 @@ func (p *republisher) batch(ctx context.Context, keys []pointers.Key) map[pointe
 func (p *republisher) begin(objects int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.progress.UnderWay += objects
-	p.progress.MaxUnderWay = max(p.progress.MaxUnderWay, p.progress.UnderWay)
+	p.progress.InFlight += objects
+	p.progress.MaxInFlight = max(p.progress.MaxInFlight, p.progress.InFlight)
 }
 
-// end notes the result of a try. A failure counts only while the job runs.
+// end records the result of an attempt. Failures caused by stopping the republisher are ignored.
 func (p *republisher) end(objects int, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.progress.UnderWay -= objects
+	p.progress.InFlight -= objects
 	switch {
 	case err == nil:
 		p.progress.Last = nil
 	case p.group.Context().Err() == nil:
-		if p.progress.Failures++; p.progress.Last == nil {
+		p.progress.Failures++
+		if p.progress.Last == nil {
 			p.node.warn(err)
 		}
 		p.progress.Last = err

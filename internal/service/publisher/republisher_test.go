@@ -25,20 +25,20 @@ func (noErrors) Refused(error) bool                 { return false }
 func (noErrors) RetryAfter(error) time.Duration     { return 0 }
 func (noErrors) Of(_ pointers.Key, err error) error { return err }
 
-// overlay is a node whose overlay takes some time, and fails as the test wants.
+// overlay is a fake replayer with configurable latency and failures.
 type overlay struct {
-	takes time.Duration                                 // for an object, or a batch
-	fails func(key pointers.Key, since time.Time) error // nil: never
-	batch func(keys []pointers.Key) map[pointers.Key]error
-	begun time.Time
+	latency time.Duration                                 // latency of one object or one batch
+	fails   func(key pointers.Key, since time.Time) error // nil means that no object fails
+	batch   func(keys []pointers.Key) map[pointers.Key]error
+	begun   time.Time
 
-	mu      sync.Mutex
-	now     int // single objects under way
-	most    int
-	done    []journal.Record
-	batches []int           // their sizes
-	at      []time.Duration // when each single object was begun
-	warned  int
+	mu          sync.Mutex
+	inFlight    int // individual objects in flight
+	maxInFlight int
+	done        []journal.Record
+	batches     []int           // size of each batch
+	at          []time.Duration // start time of each individual attempt
+	warned      int
 }
 
 func (o *overlay) errors() foreach.Errors { return noErrors{} }
@@ -47,14 +47,14 @@ func (o *overlay) warn(error) { o.warned++ }
 
 func (o *overlay) replay(ctx context.Context, key pointers.Key, state journal.State) error {
 	o.mu.Lock()
-	o.now++
-	o.most = max(o.most, o.now)
+	o.inFlight++
+	o.maxInFlight = max(o.maxInFlight, o.inFlight)
 	o.at = append(o.at, time.Since(o.begun))
 	o.mu.Unlock()
-	job.Sleep(ctx, o.takes)
+	job.Sleep(ctx, o.latency)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.now--
+	o.inFlight--
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (o *overlay) replayBatch(ctx context.Context, keys []pointers.Key) map[poin
 	o.batches = append(o.batches, len(keys))
 	o.mu.Unlock()
 	left := make(map[pointers.Key]error)
-	if !job.Sleep(ctx, o.takes) {
+	if !job.Sleep(ctx, o.latency) {
 		for _, key := range keys {
 			left[key] = ctx.Err()
 		}
@@ -91,7 +91,8 @@ func (o *overlay) replayBatch(ctx context.Context, keys []pointers.Key) map[poin
 	return left
 }
 
-// objects returns so many objects, spread over applications with few objects each.
+// few returns count published objects, spread over applications that are each too small for a
+// batch.
 func few(count int) *journal.Records {
 	r := &journal.Records{Published: map[string][]idspace.ID{}, Withdrawn: map[string][]idspace.ID{}}
 	for i := range count {
@@ -101,7 +102,7 @@ func few(count int) *journal.Records {
 	return r
 }
 
-// many returns so many objects of one application.
+// many returns count published objects of one application.
 func many(count int) *journal.Records {
 	r := few(0)
 	for i := range count {
@@ -125,38 +126,38 @@ func finish(o *overlay, records *journal.Records) *republisher {
 	return p
 }
 
-func TestEverythingIsPublishedAgainOnceWithinThePace(t *testing.T) {
+func TestReplayPublishesEachObjectOnceWithinPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &overlay{takes: 100 * time.Millisecond}
+		o := &overlay{latency: 100 * time.Millisecond}
 		p := finish(o, few(2000))
 		s := p.Progress()
-		t.Logf("2000 objects of 100 ms in %v, at most %d at once", time.Since(o.begun), o.most)
-		if s.Done != 2000 || s.Left != 0 || s.Failures != 0 || s.MaxUnderWay != o.most || o.most != 32 || len(slices.Collect(p.Left())) != 0 {
-			t.Errorf("%+v, %d at once", s, o.most)
+		t.Logf("2000 objects of 100 ms in %v, at most %d in flight", time.Since(o.begun), o.maxInFlight)
+		if s.Done != 2000 || s.Left != 0 || s.Failures != 0 || s.MaxInFlight != o.maxInFlight || o.maxInFlight != 32 || len(slices.Collect(p.Left())) != 0 {
+			t.Errorf("%+v, at most %d in flight", s, o.maxInFlight)
 		}
 		seen := map[journal.Record]bool{}
 		for _, record := range o.done {
 			seen[record] = true
 		}
 		if len(seen) != 2000 || len(o.done) != 2000 {
-			t.Errorf("%d published, %d of them different", len(o.done), len(seen))
+			t.Errorf("%d published, %d distinct", len(o.done), len(seen))
 		}
 		early := 0
 		for _, at := range o.at {
-			if at < maxDelay+100*time.Millisecond {
+			if at < maxStartDelay+100*time.Millisecond {
 				early++
 			}
 		}
 		if early > 100 {
-			t.Errorf("%d of 2000 in the first moment", early)
+			t.Errorf("%d of 2000 started right after the start delay", early)
 		}
 	})
 }
 
-func TestFailuresSlowTheRepublisherAndNothingIsGivenUp(t *testing.T) {
+func TestReplayBacksOffDuringOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// For half a minute from the tenth second on nothing arrives.
-		o := &overlay{takes: 100 * time.Millisecond, fails: func(_ pointers.Key, begun time.Time) error {
+		// Every attempt fails from second 10 to second 40.
+		o := &overlay{latency: 100 * time.Millisecond, fails: func(_ pointers.Key, begun time.Time) error {
 			if d := time.Since(begun); d > 10*time.Second && d < 40*time.Second {
 				return errLate
 			}
@@ -169,21 +170,21 @@ func TestFailuresSlowTheRepublisherAndNothingIsGivenUp(t *testing.T) {
 				tries++
 			}
 		}
-		t.Logf("%d tries while nothing arrived, %d failures, done after %v", tries, s.Failures, time.Since(o.begun))
+		t.Logf("%d attempts during the outage, %d failures, done after %v", tries, s.Failures, time.Since(o.begun))
 		if s.Done != 10_000 || s.Failures == 0 || s.Last != nil || o.warned == 0 || o.warned > 2 {
 			t.Errorf("%+v, warned %d times", s, o.warned)
 		}
 		if tries > 100 {
-			t.Errorf("%d tries while nothing arrived", tries)
+			t.Errorf("%d attempts during the outage", tries)
 		}
 	})
 }
 
-// One object that no root accepts delays the others little, and is tried ever more rarely.
-func TestAnObjectThatNobodyAcceptsDoesNotDelayTheOthers(t *testing.T) {
+// An object that always fails is retried with growing backoff, and barely delays the others.
+func TestReplayIsNotDelayedByFailingObject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bad := pointers.Key{GUID: idspace.Hash(fmt.Append(nil, 7)), App: "app 0"}
-		o := &overlay{takes: 100 * time.Millisecond, fails: func(key pointers.Key, _ time.Time) error {
+		o := &overlay{latency: 100 * time.Millisecond, fails: func(key pointers.Key, _ time.Time) error {
 			if key == bad {
 				return errLate
 			}
@@ -207,36 +208,37 @@ func TestAnObjectThatNobodyAcceptsDoesNotDelayTheOthers(t *testing.T) {
 	})
 }
 
-func TestWithdrawalsGoFirst(t *testing.T) {
+func TestReplayWithdrawsFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		records := few(40)
 		for i := range 10 {
 			records.Withdrawn["files"] = append(records.Withdrawn["files"], idspace.Hash(fmt.Append(nil, "withdrawn", i)))
 		}
-		o := &overlay{takes: time.Millisecond}
+		o := &overlay{latency: time.Millisecond}
 		p := open(o, records)
 		if left := slices.Collect(p.Left()); len(left) != 40 {
-			t.Errorf("%d are published", len(left))
+			t.Errorf("%d objects left to republish, want 40", len(left))
 		}
 		p.run(t.Context())
-		for i, record := range o.done { // objects that are under way together end in any order
+		// Concurrent attempts finish in any order, so allow some overlap.
+		for i, record := range o.done {
 			if withdrawn := record.State == journal.Withdrawn; i < 6 && !withdrawn || i >= 14 && withdrawn {
-				t.Fatalf("at %d there is %c", i, record.State)
+				t.Fatalf("record %d has state %c", i, record.State)
 			}
 		}
 	})
 }
 
-func TestAStoppedRepublisherLeavesNothingUnderWay(t *testing.T) {
+func TestReplayStopLeavesNothingInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, records := range []*journal.Records{few(100), many(100)} {
-			o := &overlay{takes: time.Hour}
+			o := &overlay{latency: time.Hour}
 			p := open(o, records)
 			p.start()
 			time.Sleep(10 * time.Second)
 			p.stop()
-			if s := p.Progress(); time.Since(o.begun) != 10*time.Second || o.now != 0 || s.UnderWay != 0 || s.Left != 100 || s.Failures != 0 || o.warned != 0 {
-				t.Errorf("after %v: %+v, %d at the roots", time.Since(o.begun), s, o.now)
+			if s := p.Progress(); time.Since(o.begun) != 10*time.Second || o.inFlight != 0 || s.InFlight != 0 || s.Left != 100 || s.Failures != 0 || o.warned != 0 {
+				t.Errorf("after %v: %+v, %d in flight", time.Since(o.begun), s, o.inFlight)
 			}
 			if left := len(slices.Collect(p.Left())); left != 100 {
 				t.Errorf("%d left", left)
@@ -245,9 +247,9 @@ func TestAStoppedRepublisherLeavesNothingUnderWay(t *testing.T) {
 	})
 }
 
-// Objects that a batch leaves without a reason go by themselves. So do withdrawals, and the objects
-// of applications that have few.
-func TestObjectsOfOneApplicationGoInBatches(t *testing.T) {
+// Large applications are replayed in batches. Three kinds of object are replayed individually:
+// those that a batch returns with a nil error, withdrawals, and those of small applications.
+func TestReplayBatchesLargeApplications(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		records, odd := many(25_000), make(map[idspace.ID]bool)
 		for _, id := range records.Published["files"][:150] {
@@ -258,7 +260,7 @@ func TestObjectsOfOneApplicationGoInBatches(t *testing.T) {
 		}
 		records.Published["few"] = few(31).Published["app 0"]
 		count := records.Len()
-		o := &overlay{takes: 100 * time.Millisecond, batch: func(keys []pointers.Key) map[pointers.Key]error {
+		o := &overlay{latency: 100 * time.Millisecond, batch: func(keys []pointers.Key) map[pointers.Key]error {
 			left := make(map[pointers.Key]error)
 			for _, key := range keys {
 				if odd[key.GUID] {
@@ -273,23 +275,23 @@ func TestObjectsOfOneApplicationGoInBatches(t *testing.T) {
 		for _, record := range o.done {
 			seen[record] = true
 		}
-		if len(seen) != count || len(o.done) != count || s.Done != count || s.Left+s.UnderWay != 0 {
-			t.Errorf("%d published, %d of them different: %+v", len(o.done), len(seen), s)
+		if len(seen) != count || len(o.done) != count || s.Done != count || s.Left+s.InFlight != 0 {
+			t.Errorf("%d published, %d distinct: %+v", len(o.done), len(seen), s)
 		}
-		if s.MaxUnderWay > 2*foreach.BatchSize+32 {
-			t.Errorf("%d under way at once", s.MaxUnderWay)
+		if s.MaxInFlight > 2*foreach.BatchSize+32 {
+			t.Errorf("%d objects in flight", s.MaxInFlight)
 		}
 		if alone := len(o.at); alone != 50+31+len(odd) || len(o.batches) > 16 {
-			t.Errorf("%d went by themselves, and batches of %v", alone, o.batches)
+			t.Errorf("%d replayed individually, batch sizes %v", alone, o.batches)
 		}
 	})
 }
 
-// While the overlay is slow, late objects go in smaller batches. Thousands one by one would keep it
-// slow.
-func TestLateObjectsGoInSmallerBatches(t *testing.T) {
+// Batches that time out are retried as smaller batches. Retrying thousands of objects individually
+// would keep the overlay overloaded.
+func TestReplayShrinksBatchesOnTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &overlay{takes: time.Second, batch: func(keys []pointers.Key) map[pointers.Key]error {
+		o := &overlay{latency: time.Second, batch: func(keys []pointers.Key) map[pointers.Key]error {
 			left := make(map[pointers.Key]error)
 			if len(keys) > 3000 {
 				for _, key := range keys {
@@ -301,7 +303,7 @@ func TestLateObjectsGoInSmallerBatches(t *testing.T) {
 		s := finish(o, many(40_000)).Progress()
 		t.Logf("batches of %v in %v", o.batches, time.Since(o.begun))
 		if s.Done != 40_000 || s.Left != 0 || len(o.at) != 0 || slices.Min(o.batches) < 2500 {
-			t.Errorf("%+v, %d went by themselves, and batches of %v", s, len(o.at), o.batches)
+			t.Errorf("%+v, %d replayed individually, batch sizes %v", s, len(o.at), o.batches)
 		}
 	})
 }

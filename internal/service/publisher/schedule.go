@@ -13,60 +13,61 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
-// Schedule publishes and withdraws objects in the background, and repeats what fails. It has one
-// goroutine, from the first order until it is stopped.
+// A Schedule publishes and withdraws objects in the background, and retries failures with backoff.
+// Its goroutine starts with the first order. It is safe for concurrent use.
 type Schedule struct {
 	group   *job.Group
 	node    ScheduleNode
 	network string
 	ready   <-chan struct{}
-	once    time.Duration
+	onceTTL time.Duration
 	wake    job.Signal
 
 	mu      sync.Mutex
-	begun   bool
+	started bool
 	orders  map[idspace.ID]Order
-	failed  map[idspace.ID]Order // become orders again at retry
-	retry   time.Time
+	failed  map[idspace.ID]Order // orders to requeue at retryAt
+	retryAt time.Time
 	backoff job.Backoff
-	expires map[idspace.ID]time.Time // of objects that are published once
+	expires map[idspace.ID]time.Time // expiry times of the objects published by PublishOnce
 }
 
-// ScheduleNode is what a Schedule needs of its node. Its methods call each with the result for each
-// object.
+// ScheduleNode is the part of a node that a Schedule uses. Methods with an each parameter call it
+// with the result of every object.
 type ScheduleNode interface {
-	// NotProvided lists those of gs that the node does not publish, or publishes only for others. It
-	// may call HasOnce.
+	// NotProvided returns the objects among gs that the node does not publish, or publishes only on
+	// behalf of guests. It may call Schedule.HasOnce.
 	NotProvided(gs []idspace.ID) []idspace.ID
-	// Provide publishes objects, Withdraw withdraws them. Both are written down.
+	// Provide publishes objects and Withdraw withdraws them. Both are journaled.
 	Provide(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
 	Withdraw(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
-	// ProvideVolatile publishes objects without writing them down.
+	// ProvideVolatile publishes objects without journaling them.
 	ProvideVolatile(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
 }
 
-// Order is what is to be done with an object.
+// An Order is the action scheduled for an object.
 type Order uint8
 
-// The orders.
+// The orders of a Schedule.
 const (
-	Publish      Order = iota // unless it is published
-	PublishAgain              // even if it is
-	PublishOnce               // for a while, or until the node ends
+	Publish      Order = iota // publish, unless the object is already published
+	PublishAgain              // publish, even if the object is already published
+	PublishOnce               // publish for a limited time, without journaling
 	Withdraw
 )
 
-// forGood reports whether an object is to be published until it is taken back.
-func (o Order) forGood() bool { return o == Publish || o == PublishAgain }
+// permanent reports whether o publishes an object until it is explicitly withdrawn.
+func (o Order) permanent() bool { return o == Publish || o == PublishAgain }
 
-// maxOrders is how many orders are carried out at once.
+// maxOrders is the number of orders executed in one round.
 const maxOrders = 2 * foreach.BatchSize
 
-// NewSchedule returns the schedule of a node. PublishOnce publishes for the duration once.
-func NewSchedule(n ScheduleNode, network string, once time.Duration, ready <-chan struct{}) *Schedule {
+// NewSchedule returns a Schedule that executes orders once ready is closed. Objects published by
+// PublishOnce are withdrawn after onceTTL. network is used for logging.
+func NewSchedule(n ScheduleNode, network string, onceTTL time.Duration, ready <-chan struct{}) *Schedule {
 	return &Schedule{
 		group: job.NewGroup(), node: n, network: network, ready: ready,
-		once: once, wake: job.NewSignal(), backoff: foreach.NewBackoff(),
+		onceTTL: onceTTL, wake: job.NewSignal(), backoff: foreach.NewBackoff(),
 		orders: make(map[idspace.ID]Order), failed: make(map[idspace.ID]Order), expires: make(map[idspace.ID]time.Time),
 	}
 }
@@ -74,13 +75,13 @@ func NewSchedule(n ScheduleNode, network string, once time.Duration, ready <-cha
 // Stop stops the Schedule and waits for its goroutine. Published objects stay published.
 func (s *Schedule) Stop() { s.group.Stop() }
 
-// Add notes what is to be done with objects. A new order replaces an older one. It reports false if
-// the schedule has been stopped.
+// Add schedules o for the objects gs, replacing their pending orders. It returns false if the
+// Schedule has stopped.
 func (s *Schedule) Add(o Order, gs []idspace.ID) bool {
 	return s.change(func() {
 		for _, g := range gs {
 			if o == PublishOnce && s.willPublish(g) {
-				continue // it will be published for longer
+				continue // The pending order lasts at least as long.
 			}
 			delete(s.failed, g)
 			s.orders[g] = o
@@ -88,17 +89,18 @@ func (s *Schedule) Add(o Order, gs []idspace.ID) bool {
 	})
 }
 
-// willPublish reports whether there is an order to publish an object, be it one that has failed for
-// now.
+// willPublish reports whether g has a queued order to publish it, or a failed order to publish it
+// permanently.
 func (s *Schedule) willPublish(g idspace.ID) bool {
 	if o, ok := s.orders[g]; ok {
 		return o != Withdraw
 	}
 	o, ok := s.failed[g]
-	return ok && o.forGood()
+	return ok && o.permanent()
 }
 
-// Keep notes that objects are published for longer than PublishOnce would.
+// Keep cancels the expiry of objects that PublishOnce published, because they are now being
+// published permanently.
 func (s *Schedule) Keep(keys []pointers.Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,7 +109,7 @@ func (s *Schedule) Keep(keys []pointers.Key) {
 	}
 }
 
-// HasOnce reports whether an object is published for a while.
+// HasOnce reports whether an object is currently published by PublishOnce.
 func (s *Schedule) HasOnce(g idspace.ID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,15 +117,16 @@ func (s *Schedule) HasOnce(g idspace.ID) bool {
 	return has
 }
 
-// Retry tries again now what has failed. It reports false if the schedule has been stopped.
+// Retry requeues the failed orders immediately. It returns false if the Schedule has stopped.
 func (s *Schedule) Retry() bool {
 	return s.change(func() {
-		s.retry = time.Now()
+		s.retryAt = time.Now()
 		s.backoff.Reset()
 	})
 }
 
-// change changes the orders and wakes the goroutine.
+// change calls do under the lock and wakes the goroutine, starting it if necessary. It returns
+// false if the Schedule has stopped.
 func (s *Schedule) change(do func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,15 +134,15 @@ func (s *Schedule) change(do func()) bool {
 		return false
 	}
 	do()
-	if !s.begun {
-		s.begun = true
+	if !s.started {
+		s.started = true
 		s.group.Go(func() { s.run(s.group.Context()) })
 	}
 	s.wake.Notify()
 	return true
 }
 
-// Clear drops all orders to publish, and returns how many there were.
+// Clear drops all pending orders to publish, and returns their number.
 func (s *Schedule) Clear() (cleared int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,7 +162,7 @@ func (s *Schedule) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		orders, next := s.due(time.Now())
 		if len(orders) > 0 {
-			s.carryOut(ctx, orders)
+			s.execute(ctx, orders)
 			continue
 		}
 		later := time.NewTimer(time.Until(next))
@@ -172,18 +175,19 @@ func (s *Schedule) run(ctx context.Context) {
 	}
 }
 
-// due takes out the orders that are due now. If there are none, it returns when to look again.
+// due dequeues up to maxOrders orders that are due at now. It also returns the time of the next
+// retry or expiry.
 func (s *Schedule) due(now time.Time) (orders map[idspace.ID]Order, next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	next = now.Add(s.once)
-	if len(s.failed) > 0 && !s.retry.After(now) {
+	next = now.Add(s.onceTTL)
+	if len(s.failed) > 0 && !s.retryAt.After(now) {
 		maps.Copy(s.orders, s.failed)
 		clear(s.failed)
 	} else if len(s.failed) > 0 {
-		next = s.retry
+		next = s.retryAt
 	}
-	for g, at := range s.expires { // unordered: all that are due are taken
+	for g, at := range s.expires { // unordered: every expired object is queued
 		if _, other := s.orders[g]; !at.After(now) && !other {
 			s.orders[g] = Withdraw
 		} else if at.Before(next) {
@@ -191,7 +195,7 @@ func (s *Schedule) due(now time.Time) (orders map[idspace.ID]Order, next time.Ti
 		}
 	}
 	orders = make(map[idspace.ID]Order)
-	for g, o := range s.orders { // unordered: the others come next
+	for g, o := range s.orders { // unordered: the remaining orders run in the next round
 		if len(orders) == maxOrders {
 			break
 		}
@@ -201,8 +205,8 @@ func (s *Schedule) due(now time.Time) (orders map[idspace.ID]Order, next time.Ti
 	return orders, next
 }
 
-// carryOut carries orders out, and keeps those that fail for later.
-func (s *Schedule) carryOut(ctx context.Context, orders map[idspace.ID]Order) {
+// execute runs orders, and keeps the failed ones for a retry.
+func (s *Schedule) execute(ctx context.Context, orders map[idspace.ID]Order) {
 	byOrder := make(map[Order][]idspace.ID)
 	for _, g := range slices.SortedFunc(maps.Keys(orders), idspace.Compare) {
 		byOrder[orders[g]] = append(byOrder[orders[g]], g)
@@ -224,8 +228,9 @@ func (s *Schedule) carryOut(ctx context.Context, orders map[idspace.ID]Order) {
 	s.keepFailed(orders, failed, err)
 }
 
-// toPublish lists the objects to publish for good and for a while, and notes when the latter
-// expire. It leaves out what the node provides already, unless that is only for a while.
+// toPublish returns the objects to publish permanently and temporarily, and sets the expiry of the
+// temporary ones. Except for PublishAgain, it skips objects that the node already provides
+// permanently.
 func (s *Schedule) toPublish(byOrder map[Order][]idspace.ID) (publish, once []idspace.ID) {
 	missing := make(map[idspace.ID]bool)
 	for _, g := range s.node.NotProvided(slices.Concat(byOrder[Publish], byOrder[PublishOnce])) {
@@ -244,13 +249,13 @@ func (s *Schedule) toPublish(byOrder map[Order][]idspace.ID) (publish, once []id
 		delete(s.expires, g)
 	}
 	for _, g := range once {
-		s.expires[g] = time.Now().Add(s.once)
+		s.expires[g] = time.Now().Add(s.onceTTL)
 	}
 	return slices.Concat(publish, byOrder[PublishAgain]), once
 }
 
-// keepFailed keeps failed orders until the next retry, unless there are newer ones.
-func (s *Schedule) keepFailed(orders map[idspace.ID]Order, failed []idspace.ID, why error) {
+// keepFailed saves the failed orders for the next retry, unless newer orders replace them.
+func (s *Schedule) keepFailed(orders map[idspace.ID]Order, failed []idspace.ID, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(failed) == 0 {
@@ -259,18 +264,18 @@ func (s *Schedule) keepFailed(orders map[idspace.ID]Order, failed []idspace.ID, 
 	}
 	for _, g := range failed {
 		other, newer := s.orders[g]
-		if newer && other == PublishOnce && orders[g].forGood() {
-			delete(s.orders, g) // the one that has failed is for longer
+		if newer && other == PublishOnce && orders[g].permanent() {
+			delete(s.orders, g) // The failed permanent order outranks a newer temporary one.
 			newer = false
 		}
 		if !newer {
 			s.failed[g] = orders[g]
 		}
 	}
-	pause := s.backoff.Next()
-	s.retry = time.Now().Add(pause)
+	delay := s.backoff.Next()
+	s.retryAt = time.Now().Add(delay)
 	if s.group.Context().Err() == nil {
-		logger.Warnw("keys are still to be provided, or taken back",
-			"network", s.network, "keys", len(failed), "again", pause, "error", why)
+		logger.Warnw("cannot provide or withdraw some keys, will retry",
+			"network", s.network, "keys", len(failed), "retry_in", delay, "error", cause)
 	}
 }

@@ -10,28 +10,30 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Disk keeps the records of registers.
+// A Disk persists an acceptor's record for each register.
 type Disk interface {
-	// Load returns the record of a register, nil if there is none.
+	// Load returns the record of a register, or nil if there is none.
 	Load(ctx context.Context, name string) (*wire.RegisterRecord, error)
-	// Full reports whether there is no room for another register.
+	// Full reports whether the maximum number of registers is stored.
 	Full(ctx context.Context) (bool, error)
-	// Save returns when the record is on the disk.
+	// Save stores a record, and returns once it is durable.
 	Save(ctx context.Context, name string, r *wire.RegisterRecord) error
 }
 
-// Acceptor answers as a member of registers. Its methods may be called from several goroutines.
+// An Acceptor is the member side of CASPaxos, for any number of registers. It is safe for
+// concurrent use.
 type Acceptor struct {
 	disk Disk
 	mu   sync.Mutex
 }
 
-var errFull = errors.New("this node can be a member of no more registers")
+var errFull = errors.New("this node stores the maximum number of registers")
 
-// NewAcceptor returns an acceptor that keeps its records on disk.
+// NewAcceptor returns an Acceptor that persists its records on disk.
 func NewAcceptor(disk Disk) *Acceptor { return &Acceptor{disk: disk} }
 
-// Answer answers a request. The same request may come several times.
+// Answer handles a read (no ballot), prepare (ballot) or accept (ballot and state) request. It is
+// idempotent.
 func (a *Acceptor) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -61,13 +63,13 @@ func (a *Acceptor) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.R
 	if err := a.disk.Save(ctx, q.Name, next); err != nil {
 		return nil, err
 	}
-	if q.State != nil { // the caller has it
+	if q.State != nil { // Omit the state from the reply: the proposer already has it.
 		return &wire.RegisterReply{Record: &wire.RegisterRecord{Promised: next.Promised, Accepted: next.Accepted}}, nil
 	}
 	return &wire.RegisterReply{Record: next}, nil
 }
 
-// compare orders ballots. None is the lowest.
+// compare orders ballots. A nil ballot is the lowest.
 func compare(a, b *wire.Ballot) int {
 	return cmp.Or(cmp.Compare(a.GetNumber(), b.GetNumber()), bytes.Compare(a.GetBy(), b.GetBy()))
 }

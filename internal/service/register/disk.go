@@ -12,13 +12,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// datastoreDisk keeps records in a datastore, each as a RegisterRecord under the name in base32.
+// datastoreDisk stores each RegisterRecord under the base32 encoding of the register's name.
 type datastoreDisk struct {
 	store  datastore.Datastore
 	prefix datastore.Key
 }
 
-// OnDatastore returns a disk that keeps its records below a prefix of a datastore.
+// OnDatastore returns a Disk that stores its records below prefix in store.
 func OnDatastore(store datastore.Datastore, prefix string) Disk {
 	return datastoreDisk{store, datastore.NewKey(prefix)}
 }
@@ -27,7 +27,7 @@ func (d datastoreDisk) at(name string) datastore.Key {
 	return d.prefix.ChildString(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString([]byte(name)))
 }
 
-// Load reads a record.
+// Load implements Disk.
 func (d datastoreDisk) Load(ctx context.Context, name string) (*wire.RegisterRecord, error) {
 	b, err := d.store.Get(ctx, d.at(name))
 	if errors.Is(err, datastore.ErrNotFound) {
@@ -43,10 +43,10 @@ func (d datastoreDisk) Load(ctx context.Context, name string) (*wire.RegisterRec
 	return r, nil
 }
 
-// maxRegisters is how many registers a node keeps.
+// maxRegisters is the number of registers that a node can be a member of.
 const maxRegisters = 4096
 
-// Full counts the records.
+// Full implements Disk.
 func (d datastoreDisk) Full(ctx context.Context) (bool, error) {
 	found, err := d.store.Query(ctx, query.Query{Prefix: d.prefix.String(), KeysOnly: true, Limit: maxRegisters})
 	if err != nil {
@@ -56,9 +56,9 @@ func (d datastoreDisk) Full(ctx context.Context) (bool, error) {
 	return len(all) == maxRegisters, err
 }
 
-// Save writes a record, and waits until it is on the disk.
+// Save implements Disk.
 func (d datastoreDisk) Save(ctx context.Context, name string, r *wire.RegisterRecord) error {
-	ctx = context.WithoutCancel(ctx) // half of it would be of no use
+	ctx = context.WithoutCancel(ctx) // Do not let cancellation separate the write from the sync.
 	if err := errors.Join(d.store.Put(ctx, d.at(name), wire.Pack(r)), d.store.Sync(ctx, d.at(name))); err != nil {
 		return fmt.Errorf("writing %s: %w", d.at(name), err)
 	}

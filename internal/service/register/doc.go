@@ -1,25 +1,25 @@
-// Package register keeps values on which a few named members agree (CASPaxos; docs/protocol.md
-// §7.10). The overlay only carries the messages: who is root of what does not matter, since in a
-// partition each half has roots of its own.
+// Package register implements linearizable registers with CASPaxos, and leader election on top of
+// them (docs/protocol/extensions.md §7.10). A register has an explicit set of members. The overlay
+// only carries the messages: roots play no part, because each side of a partition has its own.
 //
-// An Acceptor is a member's memory. A Register is a caller, who need not be a member. To change the
-// value it
+// An [Acceptor] runs on each member. A [Register] is a proposer, and can run on any node. A change
+// has three steps:
 //
-//  1. prepares: a majority of the members promises to refuse lower ballots, and says what it has;
-//  2. changes the value that was accepted under the highest ballot;
-//  3. has a majority accept that, and promise the next ballot at the same time. So the next change
-//     of the same caller needs only this step.
+//  1. Prepare: a majority promises to refuse lower ballots, and returns its accepted states.
+//  2. The proposer edits the state with the highest ballot.
+//  3. Accept: a majority accepts the new state and also promises the next ballot, so that the
+//     proposer's next change can skip the first step.
 //
-// The members are part of the value. A change of the members has two steps: first majorities of the
-// old and of the new members have to agree on it, then the new ones go on alone. Whoever finds
-// other members than it has asked begins again with those.
+// The member set is part of the state, and changes by joint consensus: first majorities of both the
+// old and the new members accept the change, then the new members continue alone. A proposer that
+// discovers a different member set restarts with that set.
 //
-// Each update has a number, and the value remembers the latest. So an update whose fate was unclear
-// is not made twice.
+// Each update has a random ID, and the state lists the most recent IDs, so that an update with an
+// unknown outcome can be retried without being applied twice.
 //
-// Invariants: a member answers only when its disk has what it says; a ballot never has two states;
-// every accepted state was accepted by a majority of the members of the state before it, or is
+// Invariants: a member replies only after persisting its promise or state. A ballot never has two
+// states. Every accepted state is either accepted by a majority of the previous state's members, or
 // replaced.
 //
-// It is in layer 7: the root package imports it.
+// Layer 7: the root package imports it.
 package register

@@ -11,11 +11,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// claim is the value of a register that says who leads.
+// A claim is the value of a register that is used for leader election.
 type claim struct {
-	Leader idspace.ID `json:"leader"` // zero: nobody
-	Fence  uint64     `json:"fence"`  // grows with each leader
-	Beat   uint64     `json:"beat"`   // grows while one leads
+	Leader idspace.ID `json:"leader"` // zero if there is no leader
+	Fence  uint64     `json:"fence"`  // fencing token, incremented by each new leader
+	Beat   uint64     `json:"beat"`   // incremented by each renewal
 }
 
 func parseClaim(value []byte) (c claim, err error) {
@@ -25,34 +25,34 @@ func parseClaim(value []byte) (c claim, err error) {
 	d := json.NewDecoder(bytes.NewReader(value))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&c); err != nil || c.Fence == 0 {
-		return claim{}, errors.New("the register has another value: use one of its own to elect a leader")
+		return claim{}, errors.New("the register holds another value: use a dedicated register for leader election")
 	}
 	return c, nil
 }
 
-// NamesLeader reports whether a value is that of a register by which a leader is elected.
+// NamesLeader reports whether value belongs to a register that is used for leader election.
 func NamesLeader(value []byte) bool {
 	c, err := parseClaim(value)
 	return err == nil && c.Fence > 0
 }
 
-// errTaken says that another node leads.
+// errTaken reports that another node has replaced the expected claim.
 var errTaken = errors.New("another node leads")
 
-// Leadership is the time in which a node leads.
+// A Leadership is a leader lease held by this node.
 type Leadership struct {
 	r      *Register
 	leader idspace.ID
 	fence  uint64
 	term   time.Duration
-	until  time.Time // when it is over unless it is renewed; for one goroutine at a time
+	until  time.Time // expiry of the lease; accessed by one goroutine at a time
 	stop   func()
 	done   chan struct{}
 }
 
-// Lead waits until this node may lead, and then leads for as long as it can renew that. Nobody else
-// leads before term is over, measured from the last renewal: the others have to see the same claim
-// for so long.
+// Lead blocks until this node acquires the leader lease, then renews the lease in the background. A
+// candidate takes over only after it has seen the same claim for a whole term, so no other node
+// leads within a term of the last renewal.
 func (r *Register) Lead(ctx context.Context, self idspace.ID, term time.Duration) (*Leadership, error) {
 	var seen claim
 	var since time.Time
@@ -70,9 +70,9 @@ func (r *Register) Lead(ctx context.Context, self idspace.ID, term time.Duration
 		}
 		if c.Leader.IsZero() || time.Since(since) >= term {
 			l := &Leadership{r: r, leader: self, fence: c.Fence + 1, term: term, done: make(chan struct{})}
-			err := l.replace(ctx, claim{self, l.fence, 0}, func(is claim) bool { return is == c })
+			err := l.replace(ctx, claim{self, l.fence, 0}, func(current claim) bool { return current == c })
 			if err == nil {
-				err = l.lead()
+				err = l.startRenewing()
 			}
 			if err == nil || !errors.Is(err, errTaken) {
 				return l, err
@@ -84,19 +84,19 @@ func (r *Register) Lead(ctx context.Context, self idspace.ID, term time.Duration
 	}
 }
 
-// replace replaces a claim if it is one that may be replaced. The time in which this node leads
-// counts from before the request.
-func (l *Leadership) replace(ctx context.Context, by claim, may func(claim) bool) error {
+// replace sets the claim to next if expected accepts the current claim, and extends the lease. The
+// new term is measured from before the request, so the lease expires here first.
+func (l *Leadership) replace(ctx context.Context, next claim, expected func(claim) bool) error {
 	until := time.Now().Add(l.term)
 	_, err := l.r.Update(ctx, func(value []byte) ([]byte, error) {
-		is, err := parseClaim(value)
-		if err == nil && !may(is) {
+		current, err := parseClaim(value)
+		if err == nil && !expected(current) {
 			err = errTaken
 		}
 		if err != nil {
 			return nil, err
 		}
-		return json.Marshal(by)
+		return json.Marshal(next)
 	})
 	if err == nil {
 		l.until = until
@@ -104,14 +104,16 @@ func (l *Leadership) replace(ctx context.Context, by claim, may func(claim) bool
 	return err
 }
 
-// mine reports whether a claim is this one, however often it was renewed.
-func (l *Leadership) mine(is claim) bool { return is.Leader == l.leader && is.Fence == l.fence }
+// mine reports whether a claim belongs to this lease, ignoring renewals.
+func (l *Leadership) mine(current claim) bool {
+	return current.Leader == l.leader && current.Fence == l.fence
+}
 
-// lead renews the claim until it is lost, or given back.
-func (l *Leadership) lead() error {
+// startRenewing renews the lease in the background until it is lost or resigned.
+func (l *Leadership) startRenewing() error {
 	resigned, resign := context.WithCancel(context.Background())
 	l.stop = resign
-	if !l.r.start(func(ctx context.Context) {
+	if !l.r.spawn(func(ctx context.Context) {
 		defer close(l.done)
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -130,20 +132,20 @@ func (l *Leadership) lead() error {
 	return nil
 }
 
-// Fence is a number that grows with each leader. Whoever gets orders from leaders can refuse those
-// with a lower number than it has seen.
+// Fence returns the fencing token, which increases with each leader. Recipients of a leader's
+// commands can reject tokens lower than the highest that they have seen.
 func (l *Leadership) Fence() uint64 { return l.fence }
 
-// Done is closed when the node no longer leads.
+// Done returns a channel that is closed when the lease ends.
 func (l *Leadership) Done() <-chan struct{} { return l.done }
 
-// Resign lets another node lead at once.
+// Resign releases the lease, so that another node can take over immediately.
 func (l *Leadership) Resign(ctx context.Context) error {
 	l.stop()
 	<-l.done
 	err := l.replace(ctx, claim{Fence: l.fence}, l.mine)
 	if errors.Is(err, errTaken) {
-		return nil // it was over already
+		return nil // The lease had already been lost.
 	}
 	return err
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// candidates are nodes that want to lead, and agree by the first three.
+// candidates is a cluster of five nodes that compete for leadership. The first three are the
+// register's members.
 type candidates struct {
 	*cluster
 	ids   []idspace.ID
@@ -25,11 +26,11 @@ type candidates struct {
 func newCandidates() *candidates {
 	c := new(candidates)
 	c.cluster, c.ids = newCluster(5)
-	c.calm = true
+	c.reliable = true
 	return c
 }
 
-// register returns a caller that is stopped with ctx.
+// register returns a proposer on node i that stops when ctx is done.
 func (c *candidates) register(ctx context.Context, i int) *Register {
 	return New("leader", c.ids[:3], c.from(c.ids[i]), func(f func(context.Context)) bool {
 		if ctx.Err() != nil {
@@ -40,9 +41,9 @@ func (c *candidates) register(ctx context.Context, i int) *Register {
 	})
 }
 
-// TestOneNodeLeadsAtATime kills a leader, and cuts another one off. The next leads within two
-// terms, and never before the last has stopped.
-func TestOneNodeLeadsAtATime(t *testing.T) {
+// One leader is killed, and the next is partitioned. Each successor takes over within two terms,
+// and never before its predecessor has stopped leading.
+func TestLeadIsExclusive(t *testing.T) {
 	const term = 3 * time.Second
 	synctest.Test(t, func(t *testing.T) {
 		c := newCandidates()
@@ -51,10 +52,10 @@ func TestOneNodeLeadsAtATime(t *testing.T) {
 		if err != nil || first.Fence() != 1 {
 			t.Fatalf("%+v, %v", first, err)
 		}
-		time.Sleep(10 * term) // bubble: that of the test
+		time.Sleep(10 * term) // bubble: the test's virtual time
 		select {
 		case <-first.Done():
-			t.Fatal("it has not renewed its claim")
+			t.Fatal("first leader did not renew its lease")
 		default:
 		}
 		kill()
@@ -64,7 +65,7 @@ func TestOneNodeLeadsAtATime(t *testing.T) {
 			t.Fatalf("the second leads after %v: %v", took, err)
 		}
 		c.mu.Lock()
-		c.side[c.ids[1]] = true // it cannot reach the others any more
+		c.side[c.ids[1]] = true // Partition the second leader from the other nodes.
 		c.mu.Unlock()
 		third, err := c.register(t.Context(), 3).Lead(t.Context(), c.ids[3], term)
 		if err != nil || third.Fence() != 3 {
@@ -73,7 +74,7 @@ func TestOneNodeLeadsAtATime(t *testing.T) {
 		select {
 		case <-second.Done():
 		default:
-			t.Error("the second leads still")
+			t.Error("partitioned leader still holds its lease")
 		}
 		began := time.Now()
 		if err := third.Resign(t.Context()); err != nil {
@@ -81,7 +82,7 @@ func TestOneNodeLeadsAtATime(t *testing.T) {
 		}
 		fourth, err := c.register(t.Context(), 4).Lead(t.Context(), c.ids[4], term)
 		if took := time.Since(began); err != nil || fourth.Fence() != 4 || took > term/2 {
-			t.Errorf("the fourth leads %v after the third has given up: %v", took, err)
+			t.Errorf("the fourth leads %v after the third resigned: %v", took, err)
 		}
 		if _, err := c.register(firstCtx, 0).Read(t.Context()); !errors.Is(err, ErrStopped) {
 			t.Errorf("a node that was stopped: %v", err)
@@ -93,13 +94,13 @@ func TestOneNodeLeadsAtATime(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := c.register(t.Context(), 0).Lead(t.Context(), c.ids[0], term); err == nil {
-			t.Error("a register with another value names a leader")
+			t.Error("Lead succeeded on a register that holds another value")
 		}
 		c.calls.Wait()
 	})
 }
 
-func TestRecordsAreKeptInADatastore(t *testing.T) {
+func TestDiskOnDatastore(t *testing.T) {
 	d := OnDatastore(datastore.NewMapDatastore(), "/here")
 	if r, err := d.Load(t.Context(), "a/b"); r != nil || err != nil {
 		t.Errorf("%v, %v", r, err)
@@ -118,9 +119,9 @@ func TestRecordsAreKeptInADatastore(t *testing.T) {
 	}
 	a, ballot := NewAcceptor(d), &wire.Ballot{Number: 4, By: make([]byte, idspace.Size)}
 	if _, err := a.Answer(t.Context(), &wire.RegisterRequest{Name: "one more", Ballot: ballot}); !errors.Is(err, errFull) {
-		t.Errorf("one more than there is room for: %v", err)
+		t.Errorf("new register on a full disk: %v", err)
 	}
 	if r, err := a.Answer(t.Context(), &wire.RegisterRequest{Name: "a/b", Ballot: ballot}); err != nil || r.Refused {
-		t.Errorf("one that is there: %v, %v", r, err)
+		t.Errorf("existing register on a full disk: %v, %v", r, err)
 	}
 }

@@ -14,69 +14,74 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// ErrUnclear says that an update was made or not: too few members have answered in time.
-var ErrUnclear = errors.New("no majority of the members has answered in time")
+// ErrIndeterminate reports that too few members replied in time, so an update may or may not have
+// been applied.
+var ErrIndeterminate = errors.New("timed out waiting for a majority of the members")
 
-// ErrStopped says that this node has been stopped.
+// ErrStopped reports that this node has stopped.
 var ErrStopped = errors.New("this node has been stopped")
 
-// ErrUnfit is the answer of a member that can never keep a register. If too few others are left, a
-// call ends at once with ErrHopeless.
+// ErrUnfit is returned by a node that cannot be a member. Its text must not change: peers match it
+// in remote errors. If the other members cannot form a majority, a call fails immediately with
+// ErrNoQuorum.
 var (
 	ErrUnfit    = errors.New("it can keep no register")
-	ErrHopeless = errors.New("too few members can keep the register")
+	ErrNoQuorum = errors.New("too few members can store the register")
 )
 
-// Ask sends a request to a member, as often as needed, and returns its answer.
-type Ask func(ctx context.Context, member idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error)
+// A SendFunc sends a request to a member, retransmitting as needed, and returns the reply.
+type SendFunc func(ctx context.Context, member idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error)
 
-// Register is a caller of a register. Its methods may be called from several goroutines; changes
-// wait for each other.
+// A Register is the proposer for one register. It is safe for concurrent use; its calls are
+// serialized.
 type Register struct {
-	name  string
-	by    []byte       // random, so that no other caller has the same ballots
-	first []idspace.ID // the members of a register that does not exist yet
-	ask   Ask
-	start Start
-	count func(lists [][]idspace.ID, agreed map[idspace.ID]bool) bool // majorities, but for tests
+	name     string
+	by       []byte       // random proposer ID, which makes ballots unique
+	initial  []idspace.ID // members to use if the register does not exist yet
+	send     SendFunc
+	spawn    SpawnFunc
+	isQuorum func(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool // majorities, unless a test overrides it
 
-	turn    chan struct{}       // held during a change
-	known   *wire.RegisterState // the state with the highest ballot that was seen; nil if none was
-	ballot  *wire.Ballot        // its ballot
-	highest uint64              // the highest number of a ballot that was seen
-	steady  *wire.Ballot        // majorities have promised it for a change of known; nil if none has
-	// agreedOn was such a ballot: when it was promised, majorities had accepted the state.
-	agreedOn *wire.Ballot
+	turn     chan struct{}       // mutex that serializes calls
+	known    *wire.RegisterState // state with the highest ballot seen, or nil
+	ballot   *wire.Ballot        // ballot of known
+	highest  uint64              // highest ballot number seen
+	promised *wire.Ballot        // next ballot, if the last accept round promised it; saves the prepare round
+	// committedBallot is the last ballot taken from promised. While it is in use, known is certain to
+	// have been accepted by a quorum.
+	committedBallot *wire.Ballot
 }
 
-// Start runs a function on a goroutine of its own, with a context that ends when the node is
-// stopped. If it has been stopped, Start returns false.
-type Start func(func(context.Context)) bool
+// A SpawnFunc runs a function in a new goroutine, with a context that is canceled when the node
+// stops. It returns false if the node has already stopped.
+type SpawnFunc func(func(context.Context)) bool
 
-// New returns a caller of a register. If there is no register of this name yet, these are its
-// members.
-func New(name string, members []idspace.ID, ask Ask, start Start) *Register {
-	r := &Register{name: name, by: make([]byte, idspace.Size), first: members, ask: ask, start: start, count: majorities, turn: make(chan struct{}, 1)}
+// New returns a proposer for the named register. members is used only if the register does not
+// exist yet.
+func New(name string, members []idspace.ID, send SendFunc, spawn SpawnFunc) *Register {
+	r := &Register{name: name, by: make([]byte, idspace.Size), initial: members, send: send, spawn: spawn, isQuorum: majorities, turn: make(chan struct{}, 1)}
 	for i := range r.by {
 		r.by[i] = byte(rand.Uint32())
 	}
 	return r
 }
 
-// Read returns the value. It has every update that was finished before.
+// Read returns the current state. It is linearizable: the state includes every update that
+// completed before the call.
 func (r *Register) Read(ctx context.Context) (*wire.RegisterState, error) {
 	if err := r.lock(ctx); err != nil {
 		return nil, err
 	}
 	defer r.unlock()
-	if s := r.glance(ctx); s != nil {
+	if s := r.fastRead(ctx); s != nil {
 		return s, nil
 	}
 	return r.change(ctx, func(s *wire.RegisterState) error { return nil })
 }
 
-// Update changes the value by f, which may be called several times. The returned state has the
-// update, and may have later ones. If the error is ErrUnclear, the update may have been made.
+// Update replaces the value with the result of f, which may be called several times. The returned
+// state includes the update, and possibly later ones. After ErrIndeterminate the update may have
+// been applied.
 func (r *Register) Update(ctx context.Context, f func(old []byte) ([]byte, error)) (*wire.RegisterState, error) {
 	if err := r.lock(ctx); err != nil {
 		return nil, err
@@ -91,7 +96,7 @@ func (r *Register) Update(ctx context.Context, f func(old []byte) ([]byte, error
 	})
 }
 
-// SetMembers has other nodes keep the value from now on.
+// SetMembers replaces the members of the register.
 func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
 	if err := r.lock(ctx); err != nil {
 		return err
@@ -101,7 +106,7 @@ func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
 		s.Next = wire.PackIDs(members)
 		return nil
 	})
-	if err == nil { // every update ends the change of the members that it finds
+	if err == nil { // A second, empty update completes the transition to the new members.
 		_, err = r.update(ctx, func(*wire.RegisterState) error { return nil })
 	}
 	return err
@@ -118,16 +123,18 @@ func (r *Register) lock(ctx context.Context) error {
 
 func (r *Register) unlock() { <-r.turn }
 
-// update is change with a number, so that it is made once however often it is tried.
+// update is like change, but tags the edit with a random ID, so that it is applied at most once
+// across retries.
 func (r *Register) update(ctx context.Context, edit func(*wire.RegisterState) error) (*wire.RegisterState, error) {
 	id := rand.Uint64()
-	var tried uint64 // the version that it would have made
+	var tried uint64 // version that the previous attempt would have created
 	return r.change(ctx, func(s *wire.RegisterState) error {
 		switch {
 		case slices.Contains(s.Recent, id):
-			return errMade
+			return errAlreadyApplied
 		case tried != 0 && s.Version >= tried+wire.MaxRecent:
-			return ErrUnclear // it may have been made, and forgotten
+			// The update may have been applied, and its ID since evicted from Recent.
+			return ErrIndeterminate
 		}
 		if len(s.Next) > 0 {
 			s.Members, s.Next = s.Next, nil
@@ -143,32 +150,34 @@ func (r *Register) update(ctx context.Context, edit func(*wire.RegisterState) er
 	})
 }
 
-// errMade says that an earlier try has made the update after all.
-var errMade = errors.New("made")
+// errAlreadyApplied reports that an earlier attempt applied the update.
+var errAlreadyApplied = errors.New("update already applied")
 
-// change replaces the state by what edit makes of it.
+// change runs CASPaxos rounds until a quorum accepts the state that edit produces.
 func (r *Register) change(ctx context.Context, edit func(*wire.RegisterState) error) (*wire.RegisterState, error) {
 	for try := 0; ; try++ {
-		before, ballot, err := r.current(ctx)
-		if try == 0 && errors.Is(err, ErrHopeless) {
+		before, ballot, err := r.prepare(ctx)
+		if try == 0 && errors.Is(err, ErrNoQuorum) {
 			return nil, err
 		}
-		if err == nil && len(before.Next) > 0 && ballot != r.agreedOn {
-			// The new members may act alone only when a majority of the old ones knows of them.
+		if err == nil && len(before.Next) > 0 && ballot != r.committedBallot {
+			// Commit the pending membership change first: the new members may act alone only once a majority
+			// of the old members has accepted it.
 			if err = r.accept(ctx, ballot, before, before); err == nil {
 				continue
 			}
 		} else if err == nil {
 			after := proto.CloneOf(before)
-			if err := edit(after); errors.Is(err, errMade) {
-				after = before // but it may not be agreed on yet
+			if err := edit(after); errors.Is(err, errAlreadyApplied) {
+				after = before // The state may not be committed yet, so run the accept round anyway.
 			} else if err != nil {
-				// Others may have changed the state that the error is about, unless there is none yet.
-				if r.known == nil || errors.Is(err, ErrUnclear) || r.accept(ctx, ballot, before, before) == nil {
+				// The error may be based on a stale state. Return it only after confirming that state, or if
+				// the register does not exist yet.
+				if r.known == nil || errors.Is(err, ErrIndeterminate) || r.accept(ctx, ballot, before, before) == nil {
 					return nil, err
 				}
-				if !pause(ctx, try) {
-					return nil, fmt.Errorf("%w: %w", ErrUnclear, err)
+				if !backOff(ctx, try) {
+					return nil, fmt.Errorf("%w: %w", ErrIndeterminate, err)
 				}
 				continue
 			}
@@ -179,53 +188,57 @@ func (r *Register) change(ctx context.Context, edit func(*wire.RegisterState) er
 		if errors.Is(err, ErrStopped) {
 			return nil, ErrStopped
 		}
-		if !pause(ctx, try) {
-			return nil, fmt.Errorf("%w: %w", ErrUnclear, err)
+		if !backOff(ctx, try) {
+			return nil, fmt.Errorf("%w: %w", ErrIndeterminate, err)
 		}
 	}
 }
 
-// pause waits before another try. The time is random, so that two callers do not go on being in
-// each other's way. It reports whether there is time for another try.
-func pause(ctx context.Context, try int) bool {
-	return job.Sleep(ctx, rand.N(job.Backoff{Min: 5 * time.Millisecond, Max: 640 * time.Millisecond}.Delay(try))) && ctx.Err() == nil
+// backOff sleeps before a retry, and reports whether ctx is still live. The delay is random, so
+// that competing proposers do not livelock.
+func backOff(ctx context.Context, try int) bool {
+	limit := job.Backoff{Min: 5 * time.Millisecond, Max: 640 * time.Millisecond}.Delay(try)
+	return job.Sleep(ctx, rand.N(limit)) && ctx.Err() == nil
 }
 
-// current returns the state to change, and a ballot that majorities of its members have promised.
-func (r *Register) current(ctx context.Context) (*wire.RegisterState, *wire.Ballot, error) {
-	if b := r.steady; b != nil {
-		r.steady, r.agreedOn = nil, b
+// prepare returns the latest state, and a ballot that a quorum of its members has promised.
+func (r *Register) prepare(ctx context.Context) (*wire.RegisterState, *wire.Ballot, error) {
+	if b := r.promised; b != nil {
+		r.promised, r.committedBallot = nil, b
 		return r.known, b, nil
 	}
 	for {
 		r.highest++
 		ballot := &wire.Ballot{Number: r.highest, By: r.by}
-		asked := r.lists(r.known)
+		asked := r.memberSets(r.known)
 		err := r.poll(ctx, asked, &wire.RegisterRequest{Name: r.name, Ballot: ballot})
+		if !sameSets(asked, r.memberSets(r.known)) || compare(r.ballot, ballot) > 0 {
+			continue // Retry: the members have changed, or a higher ballot has been accepted.
+		}
 		switch {
-		case !sameLists(asked, r.lists(r.known)), compare(r.ballot, ballot) > 0: // others are its members, or another caller was faster
 		case err != nil:
 			return nil, nil, err
 		case r.known == nil:
-			return &wire.RegisterState{Members: wire.PackIDs(r.first)}, ballot, nil
+			return &wire.RegisterState{Members: wire.PackIDs(r.initial)}, ballot, nil
 		default:
 			return r.known, ballot, nil
 		}
 	}
 }
 
-// accept has majorities of the members before and after a change accept it.
+// accept runs the accept round for after, which needs a quorum of the members of both states. The
+// round also obtains a promise for the next ballot.
 func (r *Register) accept(ctx context.Context, ballot *wire.Ballot, before, after *wire.RegisterState) error {
 	next := &wire.Ballot{Number: ballot.Number + 1, By: r.by}
-	err := r.poll(ctx, append(r.lists(before), r.lists(after)...), &wire.RegisterRequest{Name: r.name, Ballot: ballot, State: after, Next: next})
+	err := r.poll(ctx, append(r.memberSets(before), r.memberSets(after)...), &wire.RegisterRequest{Name: r.name, Ballot: ballot, State: after, Next: next})
 	if err == nil {
-		r.known, r.ballot, r.steady, r.highest = after, ballot, next, max(r.highest, next.Number)
+		r.known, r.ballot, r.promised, r.highest = after, ballot, next, max(r.highest, next.Number)
 	}
 	return err
 }
 
-// Learn takes note of what a member has. A state that only a few have accepted may be learned, too:
-// to go on from it is as good as from the one before.
+// Learn updates the proposer's view from a member's record. The state need not be committed: one
+// that only a minority has accepted is as safe a starting point as its predecessor.
 func (r *Register) Learn(m *wire.RegisterRecord) {
 	r.highest = max(r.highest, m.GetPromised().GetNumber())
 	if m.State != nil && compare(m.Accepted, r.ballot) > 0 {
@@ -233,93 +246,97 @@ func (r *Register) Learn(m *wire.RegisterRecord) {
 	}
 }
 
-// lists are the groups of members of which majorities are needed.
-func (r *Register) lists(s *wire.RegisterState) [][]idspace.ID {
+// memberSets returns the sets of members that must each provide a majority for s: two during a
+// membership change, otherwise one.
+func (r *Register) memberSets(s *wire.RegisterState) [][]idspace.ID {
 	switch {
 	case s == nil:
-		return [][]idspace.ID{r.first}
+		return [][]idspace.ID{r.initial}
 	case len(s.Next) == 0:
 		return [][]idspace.ID{wire.IDs(s.Members)}
 	}
 	return [][]idspace.ID{wire.IDs(s.Members), wire.IDs(s.Next)}
 }
 
-func sameLists(a, b [][]idspace.ID) bool {
+func sameSets(a, b [][]idspace.ID) bool {
 	return slices.EqualFunc(a, b, func(x, y []idspace.ID) bool { return slices.Equal(x, y) })
 }
 
-// answer is what a member has said.
-type answer struct {
+// A response is one member's reply or error.
+type response struct {
 	member idspace.ID
 	reply  *wire.RegisterReply
 	err    error
 }
 
-// poll sends a request to all members of some lists. It returns without an error when a majority of
-// each list has agreed.
-func (r *Register) poll(ctx context.Context, lists [][]idspace.ID, q *wire.RegisterRequest) error {
-	answers, waiting := r.send(ctx, lists, q)
-	agreed, others := make(map[idspace.ID]bool), make(map[idspace.ID]bool) // those that are not hopeless
-	for _, member := range slices.Concat(lists...) {
-		others[member] = true
+// poll sends q to all members of sets. It returns nil once a majority of each set has agreed.
+func (r *Register) poll(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest) error {
+	answers, waiting := r.broadcast(ctx, sets, q)
+	// A member is eligible unless it has returned ErrUnfit.
+	agreed, eligible := make(map[idspace.ID]bool), make(map[idspace.ID]bool)
+	for _, member := range slices.Concat(sets...) {
+		eligible[member] = true
 	}
-	var why []error
-	began, enough := time.Now(), (<-chan time.Time)(nil)
+	var errs []error
+	began, giveUp := time.Now(), (<-chan time.Time)(nil)
 	for ; waiting > 0; waiting-- {
 		select {
-		case <-enough:
-			return errors.Join(why...)
+		case <-giveUp:
+			return errors.Join(errs...)
 		case a := <-answers:
 			if a.err != nil {
-				why = append(why, fmt.Errorf("%s: %w", a.member.Short(), a.err))
-				if others[a.member] = !errors.Is(a.err, ErrUnfit); !r.count(lists, others) {
-					return fmt.Errorf("%w: %w", ErrHopeless, errors.Join(why...))
+				errs = append(errs, fmt.Errorf("%s: %w", a.member.Short(), a.err))
+				eligible[a.member] = !errors.Is(a.err, ErrUnfit)
+				if !r.isQuorum(sets, eligible) {
+					return fmt.Errorf("%w: %w", ErrNoQuorum, errors.Join(errs...))
 				}
 				continue
 			}
 			r.Learn(a.reply.Record)
 			if a.reply.Refused {
-				why = append(why, fmt.Errorf("%s: another caller was faster", a.member.Short()))
-				if enough == nil { // silent members are not worth waiting for: the next ballot may win without them
-					enough = time.After(patience(began))
+				errs = append(errs, fmt.Errorf("%s: ballot preempted by another proposer", a.member.Short()))
+				if giveUp == nil {
+					// Do not wait long for unresponsive members: the next ballot may succeed without them.
+					giveUp = time.After(stragglerTimeout(began))
 				}
 				continue
 			}
-			if agreed[a.member] = true; r.count(lists, agreed) {
+			agreed[a.member] = true
+			if r.isQuorum(sets, agreed) {
 				return nil
 			}
 		case <-ctx.Done():
-			return errors.Join(append(why, ctx.Err())...)
+			return errors.Join(append(errs, ctx.Err())...)
 		}
 	}
-	return errors.Join(why...)
+	return errors.Join(errs...)
 }
 
-// send sends a request to each member of some lists once, and returns how many these are. Members
-// that are slow get it too, after the caller has gone on.
-func (r *Register) send(ctx context.Context, lists [][]idspace.ID, q *wire.RegisterRequest) (answers <-chan answer, members int) {
-	all := slices.Concat(lists...)
+// broadcast sends q once to each distinct member of sets, and returns the number of members. The
+// requests continue after the caller returns, so that slow members also receive q.
+func (r *Register) broadcast(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest) (answers <-chan response, members int) {
+	all := slices.Concat(sets...)
 	slices.SortFunc(all, idspace.Compare)
 	all = slices.Compact(all)
-	to := make(chan answer, len(all))
+	to := make(chan response, len(all))
 	for _, member := range all {
-		if !r.start(func(stopped context.Context) {
+		if !r.spawn(func(stopped context.Context) {
 			within, cancel := detached(ctx)
 			defer cancel()
 			defer context.AfterFunc(stopped, cancel)()
-			reply, err := r.ask(within, member, q)
+			reply, err := r.send(within, member, q)
 			if stopped.Err() != nil {
 				err = ErrStopped
 			}
-			to <- answer{member, reply, err}
+			to <- response{member, reply, err}
 		}) {
-			to <- answer{member: member, err: ErrStopped}
+			to <- response{member: member, err: ErrStopped}
 		}
 	}
 	return to, len(all)
 }
 
-// detached has the deadline of ctx, but goes on when that is canceled.
+// detached returns a context that has ctx's deadline but ignores its cancellation.
 func detached(ctx context.Context) (context.Context, context.CancelFunc) {
 	if until, ok := ctx.Deadline(); ok {
 		return context.WithDeadline(context.WithoutCancel(ctx), until)
@@ -327,9 +344,9 @@ func detached(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithCancel(context.WithoutCancel(ctx))
 }
 
-// majorities reports whether a majority of each list has agreed.
-func majorities(lists [][]idspace.ID, agreed map[idspace.ID]bool) bool {
-	for _, list := range lists {
+// majorities reports whether agreed includes a majority of each set.
+func majorities(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool {
+	for _, list := range sets {
 		n := 0
 		for _, member := range list {
 			if agreed[member] {
@@ -343,56 +360,58 @@ func majorities(lists [][]idspace.ID, agreed map[idspace.ID]bool) bool {
 	return true
 }
 
-// glance asks what the members have, without a change. If majorities have accepted the same ballot,
-// that is the value; otherwise it returns nil.
-func (r *Register) glance(ctx context.Context) *wire.RegisterState {
-	lists := r.lists(r.known)
-	answers, waiting := r.send(ctx, lists, &wire.RegisterRequest{Name: r.name})
-	have, heard := make(map[idspace.ID]*wire.RegisterRecord), make(map[idspace.ID]bool)
-	began, enough := time.Now(), (<-chan time.Time)(nil)
+// fastRead reads the members' records without starting a ballot. It returns the state if a quorum
+// has accepted the same ballot, and nil otherwise.
+func (r *Register) fastRead(ctx context.Context) *wire.RegisterState {
+	sets := r.memberSets(r.known)
+	answers, waiting := r.broadcast(ctx, sets, &wire.RegisterRequest{Name: r.name})
+	records, replied := make(map[idspace.ID]*wire.RegisterRecord), make(map[idspace.ID]bool)
+	began, giveUp := time.Now(), (<-chan time.Time)(nil)
 	for ; waiting > 0; waiting-- {
 		select {
 		case a := <-answers:
 			if a.err == nil {
-				have[a.member], heard[a.member] = a.reply.Record, true
+				records[a.member], replied[a.member] = a.reply.Record, true
 			}
-		case <-enough:
+		case <-giveUp:
 			return nil
 		case <-ctx.Done():
 			return nil
 		}
-		if s := r.agreed(have); s != nil {
+		if s := r.committed(records); s != nil {
 			return s
 		}
-		if enough == nil && r.count(lists, heard) { // a change may be under way; the others may be dead
-			enough = time.After(patience(began))
+		if giveUp == nil && r.isQuorum(sets, replied) {
+			// A quorum has replied but disagrees. Wait only briefly, because the other members may be dead.
+			giveUp = time.After(stragglerTimeout(began))
 		}
 	}
 	return nil
 }
 
-// patience is how long to wait for more members when those that have answered do not agree.
-func patience(began time.Time) time.Duration {
+// stragglerTimeout returns how long to wait for further members when the replies so far are
+// inconclusive: twice the time elapsed, and at least 10 ms.
+func stragglerTimeout(began time.Time) time.Duration {
 	return max(2*time.Since(began), 10*time.Millisecond)
 }
 
-// agreed returns the state of which the records show that it was agreed on, nil if there is none.
-func (r *Register) agreed(have map[idspace.ID]*wire.RegisterRecord) *wire.RegisterState {
+// committed returns the newest state in records if a quorum has accepted it, and nil otherwise.
+func (r *Register) committed(records map[idspace.ID]*wire.RegisterRecord) *wire.RegisterState {
 	var latest *wire.RegisterRecord
-	for _, record := range have { // unordered: one is the highest
+	for _, record := range records { // unordered: finds the maximum
 		if latest == nil || compare(record.Accepted, latest.Accepted) > 0 {
 			latest = record
 		}
 	}
 	same := make(map[idspace.ID]bool)
-	for member, record := range have { // unordered: it becomes a map
+	for member, record := range records { // unordered: fills a map
 		same[member] = compare(record.Accepted, latest.Accepted) == 0
 	}
 	switch {
-	case !r.count(r.lists(latest.GetState()), same):
+	case !r.isQuorum(r.memberSets(latest.GetState()), same):
 		return nil
 	case latest.State == nil:
-		return &wire.RegisterState{Members: wire.PackIDs(r.first)}
+		return &wire.RegisterState{Members: wire.PackIDs(r.initial)}
 	}
 	return latest.State
 }

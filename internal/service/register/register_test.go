@@ -19,11 +19,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// disk loses what it has not synced when its node crashes.
+// disk is a Disk that loses unsynced records in a crash.
 type disk struct {
 	mu           sync.Mutex
 	cache, saved *wire.RegisterRecord
-	hasty        bool // it answers before it has synced, and never gets to that
+	skipSync     bool // injected fault: Save never syncs
 }
 
 func (d *disk) Load(context.Context, string) (*wire.RegisterRecord, error) {
@@ -37,7 +37,8 @@ func (*disk) Full(context.Context) (bool, error) { return false, nil }
 func (d *disk) Save(_ context.Context, _ string, r *wire.RegisterRecord) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.cache = proto.CloneOf(r); !d.hasty {
+	d.cache = proto.CloneOf(r)
+	if !d.skipSync {
 		d.saved = d.cache
 	}
 	return nil
@@ -49,12 +50,13 @@ func (d *disk) crash() {
 	d.cache = d.saved
 }
 
-// cluster is some nodes in a network that delays, drops and repeats messages, and falls apart.
+// A cluster is a set of nodes on a network that delays, drops and duplicates messages, and
+// partitions.
 type cluster struct {
-	nodes map[idspace.ID]*node
-	mu    sync.Mutex
-	side  map[idspace.ID]bool // nodes of different sides cannot talk
-	calm  bool                // no message is lost, and none comes twice
+	nodes    map[idspace.ID]*node
+	mu       sync.Mutex
+	side     map[idspace.ID]bool // nodes on different sides cannot communicate
+	reliable bool                // disables message loss and duplication
 }
 
 type node struct {
@@ -76,20 +78,20 @@ func newCluster(nodes int) (c *cluster, ids []idspace.ID) {
 	return c, ids
 }
 
-// from returns how one node asks others.
-func (c *cluster) from(id idspace.ID) Ask {
+// from returns the SendFunc of the node id.
+func (c *cluster) from(id idspace.ID) SendFunc {
 	return func(ctx context.Context, to idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
-		for range 4 { // some come several times
-			time.Sleep(rand.N(30 * time.Millisecond)) // bubble: that of the test
-			if !c.reaches(id, to) || !c.calm && rand.IntN(20) == 0 {
+		for range 4 { // A request may be delivered several times.
+			time.Sleep(rand.N(30 * time.Millisecond)) // bubble: the test's virtual time
+			if !c.reaches(id, to) || !c.reliable && rand.IntN(20) == 0 {
 				return nil, errLost
 			}
 			reply, err := c.nodes[to].acceptor.Answer(ctx, proto.CloneOf(q))
-			if !c.calm && rand.IntN(3) == 0 {
+			if !c.reliable && rand.IntN(3) == 0 {
 				continue
 			}
-			time.Sleep(rand.N(30 * time.Millisecond)) // bubble: that of the test
-			if !c.reaches(id, to) || !c.calm && rand.IntN(20) == 0 {
+			time.Sleep(rand.N(30 * time.Millisecond)) // bubble: the test's virtual time
+			if !c.reaches(id, to) || !c.reliable && rand.IntN(20) == 0 {
 				return nil, errLost
 			}
 			return reply, err
@@ -104,10 +106,11 @@ func (c *cluster) reaches(a, b idspace.ID) bool {
 	return c.side[a] == c.side[b] && !c.nodes[b].down
 }
 
-// trouble crashes and starts nodes, and splits the network, for a while.
-func (c *cluster) trouble(ids []idspace.ID, lasts time.Duration) {
+// injectFaults randomly crashes, restarts and partitions nodes for the given duration, then heals
+// the cluster.
+func (c *cluster) injectFaults(ids []idspace.ID, lasts time.Duration) {
 	for end := time.Now().Add(lasts); time.Now().Before(end); {
-		time.Sleep(rand.N(300 * time.Millisecond)) // bubble: that of the test
+		time.Sleep(rand.N(300 * time.Millisecond)) // bubble: the test's virtual time
 		c.mu.Lock()
 		id := ids[rand.IntN(len(ids))]
 		switch n := c.nodes[id]; rand.IntN(4) {
@@ -125,7 +128,7 @@ func (c *cluster) trouble(ids []idspace.ID, lasts time.Duration) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, n := range c.nodes { // unordered: all get the same
+	for _, n := range c.nodes { // unordered: every node is restarted
 		if n.down {
 			n.disk.crash()
 		}
@@ -134,18 +137,18 @@ func (c *cluster) trouble(ids []idspace.ID, lasts time.Duration) {
 	clear(c.side)
 }
 
-// event is a call that has ended. The value is the list of all updates.
+// An event is a successful call. The register's value is the list of all update numbers.
 type event struct {
 	began, ended time.Time
-	update       uint32 // 0: it was a read
+	update       uint32 // 0 for a read
 	state        *wire.RegisterState
 }
 
-// history is what callers have seen.
+// A history records the results of all calls.
 type history struct {
-	mu      sync.Mutex
-	events  []event
-	unclear map[uint32]bool
+	mu            sync.Mutex
+	events        []event
+	indeterminate map[uint32]bool
 }
 
 func (h *history) add(began time.Time, update uint32, s *wire.RegisterState, err error) {
@@ -154,20 +157,20 @@ func (h *history) add(began time.Time, update uint32, s *wire.RegisterState, err
 	if err == nil {
 		h.events = append(h.events, event{began, time.Now(), update, s})
 	} else if update != 0 {
-		h.unclear[update] = true
+		h.indeterminate[update] = true
 	}
 }
 
-// wrong looks for what one list, to which each update was added at one moment during its call,
-// cannot explain.
-func (h *history) wrong(final []byte) error {
+// check returns an error if the history is not linearizable as an append-only list whose final
+// value is final.
+func (h *history) check(final []byte) error {
 	times := map[uint32]int{}
 	for rest := final; len(rest) > 0; rest = rest[4:] {
 		times[binary.BigEndian.Uint32(rest)]++
 	}
-	for update, n := range times { // unordered: any finding will do
+	for update, n := range times { // unordered: any violation will do
 		if n > 1 {
-			return fmt.Errorf("update %d was made %d times", update, n)
+			return fmt.Errorf("update %d was applied %d times", update, n)
 		}
 	}
 	slices.SortFunc(h.events, func(a, b event) int { return len(a.state.Value) - len(b.state.Value) })
@@ -198,12 +201,12 @@ func contains(list []byte, update uint32) bool {
 	return false
 }
 
-// schedule plays callers that read, update and change the members amid trouble, and returns what is
-// wrong with what they have seen.
-func schedule(t *testing.T, arrange func(*cluster, *Register)) (err error) {
+// runHistory runs concurrent reads, updates and membership changes under injected faults, and
+// checks the resulting history. arrange, if not nil, can plant a bug.
+func runHistory(t *testing.T, arrange func(*cluster, *Register)) (err error) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ids := newCluster(7)
-		h := &history{unclear: map[uint32]bool{}}
+		h := &history{indeterminate: map[uint32]bool{}}
 		var calls sync.WaitGroup
 		caller := func(id idspace.ID) *Register {
 			r := New("r", ids[:3], c.from(id), func(f func(context.Context)) bool {
@@ -238,49 +241,50 @@ func schedule(t *testing.T, arrange func(*cluster, *Register)) (err error) {
 				}
 			})
 		}
-		c.trouble(ids, 5*time.Second)
+		c.injectFaults(ids, 5*time.Second)
 		calls.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		var last *wire.RegisterState
 		if last, err = caller(ids[6]).Read(ctx); err == nil {
-			err = h.wrong(last.Value)
+			err = h.check(last.Value)
 		}
 		calls.Wait()
 	})
 	return err
 }
 
-func TestEveryHistoryIsThatOfOneValue(t *testing.T) {
+func TestRegisterIsLinearizable(t *testing.T) {
 	for range sizetest.Of(50, 200, 10_000) {
-		if err := schedule(t, nil); err != nil {
+		if err := runHistory(t, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// A member that answers before its disk has what it says loses updates. So does a caller that
-// changes the members and asks only the old ones.
-func TestFaultsShowInTheHistory(t *testing.T) {
+// The linearizability check must catch two planted bugs: a member that replies before syncing, and
+// a proposer that consults only the old members during a membership change.
+func TestLinearizabilityCheckCatchesBugs(t *testing.T) {
 	for name, arrange := range map[string]func(*cluster, *Register){
-		"answers before the sync": func(c *cluster, _ *Register) {
-			for _, n := range c.nodes { // unordered: all get the same
+		"reply before sync": func(c *cluster, _ *Register) {
+			for _, n := range c.nodes { // unordered: every disk gets the fault
 				n.disk.mu.Lock()
-				n.disk.hasty = true
+				n.disk.skipSync = true
 				n.disk.mu.Unlock()
 			}
 		},
-		"a majority of the old members": func(_ *cluster, r *Register) {
-			r.count = func(lists [][]idspace.ID, agreed map[idspace.ID]bool) bool { return majorities(lists[:1], agreed) }
+		"old members only": func(_ *cluster, r *Register) {
+			r.isQuorum = func(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool { return majorities(sets[:1], agreed) }
 		},
 	} {
 		found := error(nil)
 		tries := 0
 		for ; found == nil && tries < 5000; tries++ {
-			found = schedule(t, arrange)
+			found = runHistory(t, arrange)
 		}
-		if t.Logf("%s: %v, at try %d", name, found, tries); found == nil {
-			t.Errorf("%s: nobody notices", name)
+		t.Logf("%s: %v, at try %d", name, found, tries)
+		if found == nil {
+			t.Errorf("%s: the bug was not detected", name)
 		}
 	}
 }

@@ -11,42 +11,43 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Merges is the validator of merged values. None of these is better than another: a node that has
-// one and gets another keeps both in one.
+// Merges is the validator for merged values, which are state-based CRDTs with a vector clock. A
+// node that receives a second value for a key merges the two instead of choosing one.
 type Merges struct {
-	// Of returns how the values of an application are merged, nil if this node cannot.
+	// Of returns the merge function of an application, or nil if this node has none.
 	Of func(app string) func(values [][]byte) ([]byte, error)
 }
 
-// MergeSpace is the beginning of the keys of merged values.
+// MergeSpace is the key namespace of merged values.
 const MergeSpace = "merge"
 
-// MergeKey is the key of a merged value.
+// MergeKey returns the store key for an application's merged value.
 func MergeKey(app, key string) string {
 	return "/" + MergeSpace + "/" + idspace.Hash(fmt.Appendf(nil, "%d/%s/%s", len(app), app, key)).String()
 }
 
-// IsMerged reports whether the values of a key merge.
+// IsMerged reports whether key belongs to a merged value.
 func IsMerged(key string) bool { return strings.HasPrefix(key, "/"+MergeSpace+"/") }
 
-// ErrNoRoom says that a merged value has no room for an update.
+// ErrNoRoom reports that an update would exceed the size or writer limit of a merged value. Its
+// text must not change: peers match it in remote errors.
 var ErrNoRoom = errors.New("the merged value has no room for the update")
 
-var errNoMerger = errors.New("this node cannot merge the values of the application")
+var errNoMerger = errors.New("no merger is registered for the application")
 
-// Validate accepts every merged value. After a restart it is asked before the program has said how
-// to merge.
+// Validate checks only the encoding, because it runs after a restart before the application has
+// registered its merge function.
 func (Merges) Validate(_ string, value []byte) error {
 	_, err := wire.Unpack(value, new(wire.MergedValue))
 	return err
 }
 
-// Select is for values of which one is the best. Merged ones have none.
+// Select always fails, because merged values are merged, not ranked.
 func (Merges) Select(string, [][]byte) (int, error) {
-	return 0, errors.New("merged values are not chosen from")
+	return 0, errors.New("merged values cannot be ranked")
 }
 
-// Merge returns a value with everything that is in a and b. a may be empty.
+// Merge returns the merge of the encoded values a and b. a may be empty.
 func (m Merges) Merge(a, b []byte) ([]byte, error) {
 	if len(a) == 0 {
 		if v, err := wire.Unpack(b, new(wire.MergedValue)); err != nil || m.Of(v.App) == nil {
@@ -63,12 +64,13 @@ func (m Merges) Merge(a, b []byte) ([]byte, error) {
 		return nil, err
 	}
 	switch {
-	case Covers(left.Clocks, right.Clocks): // so two nodes agree, even if merging puts things in another order
+	case Covers(left.Clocks, right.Clocks):
+		// Keep a's bytes, so that replicas converge even if merging reorders them.
 		return a, nil
 	case Covers(right.Clocks, left.Clocks):
 		return b, nil
 	case left.App != right.App:
-		return nil, fmt.Errorf("values of %q and %q", left.App, right.App)
+		return nil, fmt.Errorf("cannot merge values of applications %q and %q", left.App, right.App)
 	}
 	both, err := m.both(left, right)
 	if err != nil {
@@ -77,14 +79,14 @@ func (m Merges) Merge(a, b []byte) ([]byte, error) {
 	return wire.Pack(both), nil
 }
 
-// Add returns a value with an update that comes after all that its writer has seen. The clocks of
-// the two do not say so: an update has only what is new.
+// Add merges delta into seen, and advances the clock to by. Merge cannot do this, because it would
+// take the newer clock to mean that delta already includes the writer's earlier updates.
 func (m Merges) Add(seen *wire.MergedValue, delta []byte, by *wire.Clock) (*wire.MergedValue, error) {
 	own := &wire.MergedValue{App: seen.App, Value: delta, Clocks: []*wire.Clock{by}}
 	if len(seen.Clocks) > 0 {
 		return m.both(seen, own)
 	}
-	_, err := m.both(own, own) // others could never merge an update with which this fails
+	_, err := m.both(own, own) // Reject a first update that other nodes could never merge.
 	return own, err
 }
 
@@ -103,7 +105,7 @@ func (m Merges) both(a, b *wire.MergedValue) (both *wire.MergedValue, err error)
 	return both, nil
 }
 
-// Covers reports whether whoever has seen a has seen all that b has.
+// Covers reports whether the vector clock a includes every update in b.
 func Covers(a, b []*wire.Clock) bool {
 	seen := make(map[uint64]uint64, len(a))
 	for _, c := range a {
@@ -112,7 +114,7 @@ func Covers(a, b []*wire.Clock) bool {
 	return !slices.ContainsFunc(b, func(c *wire.Clock) bool { return seen[c.Writer] < c.Count })
 }
 
-// Latest has what a and b have seen together.
+// Latest returns the element-wise maximum of two vector clocks, sorted by writer.
 func Latest(a, b []*wire.Clock) (all []*wire.Clock) {
 	all = slices.Concat(a, b)
 	slices.SortFunc(all, func(x, y *wire.Clock) int {

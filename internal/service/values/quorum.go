@@ -12,7 +12,7 @@ import (
 
 // Errors returned by Put and Search, in addition to the errors of the roots and of the context.
 var (
-	ErrOutdated = errors.New("there is a better value already")
+	ErrOutdated = errors.New("a better value is already stored")
 	ErrNotFound = errors.New("no value for the key")
 	ErrStopped  = errors.New("value service stopped")
 )
@@ -42,7 +42,7 @@ func (s *Service) Put(ctx context.Context, key string, value []byte, acks int) e
 			return nil
 		}
 	}
-	return fmt.Errorf("%d of %d roots have it: %w", stored, roots, errors.Join(errs...))
+	return fmt.Errorf("only %d of %d roots stored the value: %w", stored, roots, errors.Join(errs...))
 }
 
 // Search queries the roots of key, and calls yield with each value that beats best and all earlier

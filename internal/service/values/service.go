@@ -18,16 +18,17 @@ import (
 var logger = log.Logger("tapestry/pub")
 
 const (
-	valueHeirs     = 2                // nodes beside each root that store a value
-	checkValues    = 30 * time.Second // how often a node checks where its values belong
-	checkNewValue  = time.Second      // how soon after it was given one
-	valueTimeout   = 5 * time.Second  // for sending one to another node
-	keysAtOnce     = 64               // about which the core is asked at once
-	sendingsAtOnce = 16
+	numSuccessors      = 2                // successors of each root that also store a value
+	checkInterval      = 30 * time.Second // how often the placement of all values is checked
+	newValueDelay      = time.Second      // delay between storing a new value and replicating it
+	sendTimeout        = 5 * time.Second  // timeout for sending a value to another node
+	inspectChunk       = 64               // keys looked up per call into the core
+	maxConcurrentSends = 16
 )
 
-// Values stores IPNS records and public keys for others. It sends them to the roots of their keys,
-// and to the nodes that would replace these. It also asks others for values.
+// A Service reads and writes values at their roots, and stores values on behalf of other nodes. It
+// replicates each stored value to the root's successors, and hands it over when the root changes.
+// It is safe for concurrent use.
 type Service struct {
 	Store     *Store
 	Validator record.NamespacedValidator
@@ -38,54 +39,55 @@ type Service struct {
 
 	added   job.Signal
 	writers writers
-	sent    map[string]*sentValue // only for the goroutine that checks
+	sent    map[string]*replication // owned by the replication loop
 
 	mu     sync.Mutex
-	asRoot map[idspace.ID]bool // salted keys for which values have come since the last check
+	asRoot map[idspace.ID]bool // salted keys for which this node stored a value since the last check
 }
 
-// Node is what Values needs of its node.
+// Node is a Service's access to the overlay.
 type Node interface {
-	// Network names the overlay, for the log.
+	// Network returns the name of the overlay, for logging.
 	Network() string
-	// Salted returns the keys whose roots store the value of a key.
+	// Salted returns the salted keys of key. The root of each salted key stores the value.
 	Salted(key string) []idspace.ID
-	// Roles returns for each key whether the node is its root, and the next nodes to become it.
-	Roles(keys []idspace.ID, heirs int) []Role
-	// QueryRoot sends a request to the root of a key.
+	// Roles returns this node's role for each salted key, with up to the given number of successors.
+	Roles(keys []idspace.ID, successors int) []Role
+	// QueryRoot sends a request to the root of a salted key, and returns the reply.
 	QueryRoot(ctx context.Context, at idspace.ID, request *wire.ValueRequest) (*wire.ValueReply, error)
-	// SendTo sends a value to a node.
+	// SendTo sends a value to a specific node.
 	SendTo(ctx context.Context, to idspace.ID, request *wire.ValueRequest) error
 }
 
-// Role is what a node is for a key.
+// A Role describes this node's responsibility for a salted key.
 type Role struct {
-	Root  bool
-	Heirs []Heir // of the root
+	Root       bool
+	Successors []Successor // the nodes that take over if the root fails
 }
 
-// Heir is a node in one of its lives: it may have lost everything when it is started again.
-type Heir struct {
+// A Successor identifies one run of a node. It includes the generation, because a restarted node
+// may have lost its values.
+type Successor struct {
 	ID         idspace.ID
 	Generation uint64
 }
 
-// sentValue says where a value was sent since it last changed.
-type sentValue struct {
+// replication records which nodes have received a value since it last changed.
+type replication struct {
 	change uint64
 	begun  time.Time
-	salts  []sentSalt
+	salts  []saltReplication
 }
 
-// offerAgain is how long a merged value counts as sent. A root may have been replaced by a node
-// that has nothing, before this one has noticed.
-const offerAgain = 10 * time.Minute
+// resendInterval is how often a merged value is sent to its roots again. A root may have been
+// replaced by a node without the value, unnoticed by this node.
+const resendInterval = 10 * time.Minute
 
-// sentSalt is the part of it for one salted key.
-type sentSalt struct {
-	root  bool   // this node was the root at the last check
-	heirs []Heir // that have the value
-	next  bool   // so has the root of the next salt
+// saltReplication is the replication state for one salted key.
+type saltReplication struct {
+	root       bool        // this node was the root at the last check
+	successors []Successor // successors that have the value
+	next       bool        // the root of the next salt has the value
 }
 
 // NewService returns a Service for the values in store. ready is closed when the node becomes an
@@ -93,7 +95,7 @@ type sentSalt struct {
 func NewService(n Node, store *Store, v record.NamespacedValidator, ready <-chan struct{}) *Service {
 	return &Service{
 		Store: store, Validator: v, group: job.NewGroup(), node: n, ready: ready,
-		added: job.NewSignal(), writers: newWriters(), sent: make(map[string]*sentValue),
+		added: job.NewSignal(), writers: newWriters(), sent: make(map[string]*replication),
 	}
 }
 
@@ -103,8 +105,9 @@ func (s *Service) Start() { s.group.Go(func() { s.run(s.group.Context()) }) }
 // Stop aborts running queries and waits for the replication loop.
 func (s *Service) Stop() { s.group.Stop() }
 
-// Answer stores the value of a request, or replies with a better one. at is the key that it was
-// routed to, by the neighbor that has sent it.
+// Answer handles a peer's request. It stores the request's value, if any, and replies with the
+// stored value if that differs. at is the salted key that the request was routed to, and by is the
+// neighbor that delivered it.
 func (s *Service) Answer(ctx context.Context, at, by idspace.ID, m *wire.ValueRequest) (*wire.ValueReply, error) {
 	reply, now := new(wire.ValueReply), time.Now()
 	key := string(m.Key)
@@ -127,7 +130,8 @@ func (s *Service) Answer(ctx context.Context, at, by idspace.ID, m *wire.ValueRe
 	return reply, nil
 }
 
-// PutLocal stores a value at this node, and returns the better one of it and the one that was there.
+// PutLocal stores a value on this node only, unless the stored one is better. It returns the value
+// that is stored afterwards.
 func (s *Service) PutLocal(ctx context.Context, key string, value []byte) (Value, error) {
 	v, err := s.Store.Put(ctx, key, Offer{Bytes: value, Put: time.Now()}, time.Now())
 	if err == nil && bytes.Equal(v.Bytes, value) {
@@ -136,8 +140,8 @@ func (s *Service) PutLocal(ctx context.Context, key string, value []byte) (Value
 	return v, err
 }
 
-// noteRoot notes for which salted key a value has come. Other nodes may be its roots before the
-// next check, and get it then.
+// noteRoot records that this node stored a value as the root of at. If the root changes before the
+// next check, that check then hands the value over.
 func (s *Service) noteRoot(at idspace.ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,18 +165,19 @@ func requestOf(key string, v Value) *wire.ValueRequest {
 	return &wire.ValueRequest{Key: []byte(key), Value: v.Bytes, AgeS: age(v, time.Now())}
 }
 
-// run sends values to where they belong.
+// run is the replication loop. It checks all values periodically, and shortly after a new one
+// arrives.
 func (s *Service) run(ctx context.Context) {
 	select {
 	case <-s.ready:
 	case <-ctx.Done():
 	}
 	for ctx.Err() == nil {
-		timer := time.NewTimer(checkValues)
+		timer := time.NewTimer(checkInterval)
 		select {
 		case <-timer.C:
 		case <-s.added:
-			timer.Reset(checkNewValue)
+			timer.Reset(newValueDelay)
 			select {
 			case <-timer.C:
 			case <-ctx.Done():
@@ -184,33 +189,33 @@ func (s *Service) run(ctx context.Context) {
 	}
 }
 
-// checkAll checks all values once.
+// checkAll replicates every stored value to the nodes that should have it but do not.
 func (s *Service) checkAll(ctx context.Context) {
 	asRoot, keys := s.takeRoots(), s.Store.Keys()
 	var sending errgroup.Group
-	sending.SetLimit(sendingsAtOnce)
-	for some := range slices.Chunk(keys, keysAtOnce) {
+	sending.SetLimit(maxConcurrentSends)
+	for some := range slices.Chunk(keys, inspectChunk) {
 		var salted []idspace.ID
 		for _, key := range some {
 			salted = append(salted, s.node.Salted(key)...)
 		}
-		roles, salts := s.node.Roles(salted, valueHeirs), len(salted)/len(some)
+		roles, salts := s.node.Roles(salted, numSuccessors), len(salted)/len(some)
 		for i, key := range some {
 			v, ok := s.Store.Value(key, time.Now())
 			if !ok || ctx.Err() != nil {
 				continue
 			}
-			sent, from, to := s.sentOf(key, v, salts), i*salts, (i+1)*salts
+			sent, from, to := s.replicationOf(key, v, salts), i*salts, (i+1)*salts
 			for salt, at := range salted[from:to] {
 				sent.salts[salt].root = sent.salts[salt].root || asRoot[at]
 			}
 			sending.Go(func() error {
-				s.sendWhereMissing(ctx, key, v, sent, salted[from:to], roles[from:to])
+				s.replicate(ctx, key, v, sent, salted[from:to], roles[from:to])
 				return nil
 			})
 		}
 	}
-	_ = sending.Wait() // what has failed is tried again
+	_ = sending.Wait() // always nil; the next check retries failed sends
 	for key := range s.sent {
 		if _, there := slices.BinarySearch(keys, key); !there {
 			delete(s.sent, key)
@@ -218,31 +223,32 @@ func (s *Service) checkAll(ctx context.Context) {
 	}
 }
 
-// sentOf says where a value was sent. If it has changed, no heir has it yet.
-func (s *Service) sentOf(key string, v Value, salts int) *sentValue {
+// replicationOf returns the replication state of a value, and resets it if the value has changed or
+// is due to be resent.
+func (s *Service) replicationOf(key string, v Value, salts int) *replication {
 	sent := s.sent[key]
 	if sent == nil {
-		sent = &sentValue{change: v.Change, begun: time.Now(), salts: make([]sentSalt, salts)}
+		sent = &replication{change: v.Change, begun: time.Now(), salts: make([]saltReplication, salts)}
 		s.sent[key] = sent
 	}
-	if IsMerged(key) && time.Since(sent.begun) > offerAgain {
+	if IsMerged(key) && time.Since(sent.begun) > resendInterval {
 		sent.begun = time.Now()
 		for i := range sent.salts {
-			sent.salts[i] = sentSalt{root: true}
+			sent.salts[i] = saltReplication{root: true}
 		}
 	}
 	if sent.change != v.Change {
 		sent.change = v.Change
 		for i := range sent.salts {
-			sent.salts[i].heirs, sent.salts[i].next = nil, false
+			sent.salts[i].successors, sent.salts[i].next = nil, false
 		}
 	}
 	return sent
 }
 
-// sendWhereMissing sends a value to the heirs of this node that do not have it. Where this node is
-// no longer the root, it sends the value to the new one.
-func (s *Service) sendWhereMissing(ctx context.Context, key string, v Value, sent *sentValue, salted []idspace.ID, roles []Role) {
+// replicate sends a value to the successors that lack it, for each salt whose root is this node.
+// For a salt whose root this node no longer is, it sends the value to the new root.
+func (s *Service) replicate(ctx context.Context, key string, v Value, sent *replication, salted []idspace.ID, roles []Role) {
 	for i, role := range roles {
 		done := &sent.salts[i]
 		switch {
@@ -251,22 +257,23 @@ func (s *Service) sendWhereMissing(ctx context.Context, key string, v Value, sen
 			if next := nextRoot(roles, i); !done.next && next >= 0 && IsMerged(key) {
 				done.next = s.sendToRoot(ctx, salted[next], key, v)
 			}
-			for _, heir := range role.Heirs {
-				if !slices.Contains(done.heirs, heir) && s.send(ctx, func(ctx context.Context) error {
-					return s.node.SendTo(ctx, heir.ID, requestOf(key, v))
+			for _, successor := range role.Successors {
+				if !slices.Contains(done.successors, successor) && s.send(ctx, func(ctx context.Context) error {
+					return s.node.SendTo(ctx, successor.ID, requestOf(key, v))
 				}) {
-					done.heirs = append(done.heirs, heir)
+					done.successors = append(done.successors, successor)
 				}
 			}
 		case done.root:
-			done.heirs = nil
+			done.successors = nil
 			done.root = !s.sendToRoot(ctx, salted[i], key, v)
 		}
 	}
 }
 
-// nextRoot returns the next salt of which this node is not the root, -1 if there is none. Each root
-// of a merged value gives it to that one. So what a single root has goes around.
+// nextRoot returns the next salt, cyclically, whose root is another node, or -1 if there is none.
+// Each root of a merged value forwards it to that root, so an update that reached one root spreads
+// to all.
 func nextRoot(roles []Role, salt int) int {
 	for i := range len(roles) - 1 {
 		if next := (salt + 1 + i) % len(roles); !roles[next].Root {
@@ -283,13 +290,13 @@ func (s *Service) sendToRoot(ctx context.Context, at idspace.ID, key string, v V
 	})
 }
 
-// send reports whether a value has arrived.
+// send calls f with a timeout and reports whether it succeeded.
 func (s *Service) send(ctx context.Context, f func(context.Context) error) bool {
-	ctx, cancel := context.WithTimeout(ctx, valueTimeout)
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	err := f(ctx)
 	if err != nil && ctx.Err() == nil {
-		logger.Debugw("a value is not where it belongs yet", "network", s.node.Network(), "error", err)
+		logger.Debugw("cannot replicate value, will retry", "network", s.node.Network(), "error", err)
 	}
 	return err == nil
 }

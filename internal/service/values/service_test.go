@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// FuzzValue: whatever a peer sends, every stored value is good under its key.
+// FuzzValue checks that no request can store a value that is invalid for its key.
 func FuzzValue(f *testing.F) {
 	v := record.NamespacedValidator{"pk": record.PublicKeyValidator{}}
 	f.Add([]byte("/pk/x"), []byte("y"), uint32(1))

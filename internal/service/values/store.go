@@ -1,12 +1,3 @@
-// Package values stores values for other nodes. Each value can be checked against its key: IPNS
-// records and public keys (docs/protocol/extensions.md §7.7).
-//
-// Invariants: every value was valid when it arrived, and is the best one that has arrived for its
-// key. All values together stay within Limits. A neighbor may only add values while all of its
-// values together take no more room than is still free. With a datastore, the values survive a
-// restart.
-//
-// Layer 7: imports only idspace; the root package imports it.
 package values
 
 import (
@@ -28,64 +19,64 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Life is how long a value is kept after it was last put.
-const Life = 48 * time.Hour
+// TTL is how long a value is kept after it was last put.
+const TTL = 48 * time.Hour
 
-// Limits bound a store.
+// Limits bound the size of a Store.
 type Limits struct {
 	Values int // number of values
-	Bytes  int // size of the values with their keys
+	Bytes  int // total bytes of keys and values
 }
 
-// DefaultLimits are enough for a few names of each of thousands of nodes.
+// DefaultLimits allow a few IPNS names for each of several thousand nodes.
 var DefaultLimits = Limits{Values: 20_000, Bytes: 32 << 20}
 
-// ErrFull says that there is no room for a value.
-var ErrFull = errors.New("no room for more values")
+// ErrFull reports that storing a value would exceed the limits.
+var ErrFull = errors.New("value store is full")
 
-// Store holds values. Its methods may be called from several goroutines.
+// A Store holds the best value for each key. It is safe for concurrent use.
 type Store struct {
 	validator record.Validator
 	limits    Limits
-	store     datastore.Batching // nil: nothing is written to disk
+	store     datastore.Batching // nil disables persistence
 
-	mu      sync.Mutex
-	byKey   map[string]*Value
-	all     load
-	brought map[idspace.ID]load // what each neighbor has added since this process began
-	change  uint64
+	mu         sync.Mutex
+	byKey      map[string]*Value
+	all        usage
+	byNeighbor map[idspace.ID]usage // usage by the values that each neighbor has added since startup
+	change     uint64
 }
 
-// load is the number and the size of some values.
-type load struct{ values, bytes int }
+// usage is a number of values and their total size.
+type usage struct{ values, bytes int }
 
-func (l load) plus(o load) load  { return load{l.values + o.values, l.bytes + o.bytes} }
-func (l load) minus(o load) load { return load{l.values - o.values, l.bytes - o.bytes} }
+func (l usage) plus(o usage) usage  { return usage{l.values + o.values, l.bytes + o.bytes} }
+func (l usage) minus(o usage) usage { return usage{l.values - o.values, l.bytes - o.bytes} }
 
-// within reports whether l is at most o.
-func (l load) within(o load) bool { return l.values <= o.values && l.bytes <= o.bytes }
+// within reports whether l does not exceed o in either dimension.
+func (l usage) within(o usage) bool { return l.values <= o.values && l.bytes <= o.bytes }
 
-// Value is the value of a key.
+// A Value is a stored value with its metadata.
 type Value struct {
-	Bytes  []byte // must not be changed
+	Bytes  []byte // must not be modified
 	Put    time.Time
-	Change uint64 // a number that no other value of the store has
+	Change uint64 // version number, unique within the Store
 
-	changed time.Time // Put when Change was given
+	changed time.Time // value of Put when Change was assigned
 	by      idspace.ID
 }
 
-// Offer is a value to store.
+// An Offer is a candidate value for Store.Put.
 type Offer struct {
 	Bytes []byte
 	Put   time.Time
-	By    idspace.ID // the neighbor that sent it; zero: this node itself
+	By    idspace.ID // the neighbor that delivered the value, or zero for this node
 }
 
-// Open returns a store with the values that were written below prefix before a restart. store may
-// be nil.
+// Open returns a Store with the values persisted below prefix. If store is nil, nothing is
+// persisted.
 func Open(ctx context.Context, store datastore.Batching, prefix string, v record.Validator, l Limits) (*Store, error) {
-	s := &Store{validator: v, limits: l, byKey: make(map[string]*Value), brought: make(map[idspace.ID]load)}
+	s := &Store{validator: v, limits: l, byKey: make(map[string]*Value), byNeighbor: make(map[idspace.ID]usage)}
 	if store == nil {
 		return s, nil
 	}
@@ -100,22 +91,25 @@ func Open(ctx context.Context, store datastore.Batching, prefix string, v record
 			return nil, r.Error
 		}
 		key, o, err := read(r.Entry)
-		if err != nil || s.room(key, o) != nil { // such a value belongs to others, and other nodes have it as well
+		if err != nil || s.checkCapacity(key, o) != nil {
+			// Dropping the value is safe, because other nodes hold replicas.
 			if err := s.store.Delete(ctx, datastore.NewKey(r.Key)); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		s.keep(key, o)
+		s.insert(key, o)
 	}
 	return s, nil
 }
 
 var encoding = base32.StdEncoding.WithPadding(base32.NoPadding)
 
-func at(key string) datastore.Key { return datastore.NewKey(encoding.EncodeToString([]byte(key))) }
+func storeKey(key string) datastore.Key {
+	return datastore.NewKey(encoding.EncodeToString([]byte(key)))
+}
 
-// pack encodes a value for the datastore: the time when it was put, in Unix seconds, and then its
+// pack encodes a value for the datastore: the time of the put in Unix seconds, followed by the
 // bytes.
 func pack(value []byte, put time.Time) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(put.Unix())), value...)
@@ -132,15 +126,15 @@ func read(e query.Entry) (key string, o Offer, err error) {
 	return string(name), Offer{Bytes: e.Value[8:], Put: time.Unix(int64(binary.BigEndian.Uint64(e.Value)), 0)}, nil
 }
 
-// Put stores a value, if it is better than the one that key has now. It returns the better one. It
-// returns an error if the value is invalid or too old, if there is no room for it, or if it cannot
-// be written to disk.
+// Put stores o if it is better than the current value of key, or merges the two for a merged value.
+// It returns the value that is stored afterwards. It fails if o is invalid or expired, exceeds the
+// limits, or cannot be persisted.
 func (s *Store) Put(ctx context.Context, key string, o Offer, now time.Time) (best Value, err error) {
 	if err := s.validator.Validate(key, o.Bytes); err != nil {
 		return best, err
 	}
-	if now.Sub(o.Put) >= Life {
-		return best, fmt.Errorf("value: it was put %v ago", now.Sub(o.Put))
+	if now.Sub(o.Put) >= TTL {
+		return best, fmt.Errorf("value expired: put %v ago", now.Sub(o.Put))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,18 +149,18 @@ func (s *Store) Put(ctx context.Context, key string, o Offer, now time.Time) (be
 			return *old, nil
 		}
 	}
-	if err := s.room(key, o); err != nil {
+	if err := s.checkCapacity(key, o); err != nil {
 		return best, err
 	}
 	if s.store != nil {
-		if err := s.store.Put(ctx, at(key), pack(o.Bytes, o.Put)); err != nil {
+		if err := s.store.Put(ctx, storeKey(key), pack(o.Bytes, o.Put)); err != nil {
 			return best, err
 		}
 	}
-	return *s.keep(key, o), nil
+	return *s.insert(key, o), nil
 }
 
-// merges returns how the values of a key are merged, if they are.
+// merges returns the Merges validator if key belongs to a merged value.
 func (s *Store) merges(key string) (m Merges, ok bool) {
 	if all, named := s.validator.(record.NamespacedValidator); named && IsMerged(key) {
 		m, ok = all[MergeSpace].(Merges)
@@ -174,8 +168,8 @@ func (s *Store) merges(key string) (m Merges, ok bool) {
 	return m, ok
 }
 
-// mergeWithOld returns an offer with what is stored already. The store is not locked meanwhile,
-// because the application merges.
+// mergeWithOld returns o merged with the stored value. It releases s.mu while the application's
+// merge function runs, and retries if the stored value changed meanwhile.
 func (s *Store) mergeWithOld(m Merges, key string, o Offer, now time.Time) (Offer, error) {
 	for {
 		var change uint64
@@ -202,7 +196,7 @@ func (s *Store) mergeWithOld(m Merges, key string, o Offer, now time.Time) (Offe
 	}
 }
 
-// Better reports whether value is valid for key, and better than another value. than may be empty.
+// Better reports whether value is valid for key and better than the value than, which may be empty.
 func (s *Store) Better(key string, value, than []byte) bool {
 	return s.validator.Validate(key, value) == nil && (len(than) == 0 || s.better(key, value, than))
 }
@@ -212,72 +206,73 @@ func (s *Store) better(key string, value, than []byte) bool {
 	return err == nil && i == 1
 }
 
-func sizeOf(key string, value []byte) load { return load{1, len(key) + len(value)} }
+func sizeOf(key string, value []byte) usage { return usage{1, len(key) + len(value)} }
 
-// room returns an error if there is no room for an offer. The offer may replace the value that key
-// has now.
-func (s *Store) room(key string, o Offer) error {
-	size, free := sizeOf(key, o.Bytes), load{s.limits.Values, s.limits.Bytes}.minus(s.all)
+// checkCapacity returns ErrFull if o does not fit, counting the value that it replaces as free
+// space.
+func (s *Store) checkCapacity(key string, o Offer) error {
+	size, free := sizeOf(key, o.Bytes), usage{s.limits.Values, s.limits.Bytes}.minus(s.all)
 	if old := s.byKey[key]; old != nil {
 		free = free.plus(sizeOf(key, old.Bytes))
-	} else if brought := s.brought[o.By]; !o.By.IsZero() && !brought.plus(size).within(free) {
-		return fmt.Errorf("%w from one neighbor, which has sent %d of %d", ErrFull, brought.values, s.all.values)
+	} else if used := s.byNeighbor[o.By]; !o.By.IsZero() && !used.plus(size).within(free) {
+		return fmt.Errorf("%w for this neighbor, which sent %d of %d values", ErrFull, used.values, s.all.values)
 	}
 	if !size.within(free) {
-		return fmt.Errorf("%w: there are %d, with %d bytes", ErrFull, s.all.values, s.all.bytes)
+		return fmt.Errorf("%w: %d values, %d bytes", ErrFull, s.all.values, s.all.bytes)
 	}
 	return nil
 }
 
-// renewedAfter is how much later than at its last change the same value must be put to count as
-// changed, so that others who keep it hear that it lives longer.
-const renewedAfter = time.Hour
+// renewalThreshold is how long after its last change an identical value must be put again to get a
+// new Change number. The new number triggers replication, which extends the TTL of the replicas.
+const renewalThreshold = time.Hour
 
-// keep stores a value in place of the one that key has now.
-func (s *Store) keep(key string, o Offer) *Value {
+// insert replaces the in-memory value of key with o.
+func (s *Store) insert(key string, o Offer) *Value {
 	if old := s.byKey[key]; old != nil {
 		if bytes.Equal(old.Bytes, o.Bytes) {
-			if o.Put.Sub(old.changed) > renewedAfter {
+			if o.Put.Sub(old.changed) > renewalThreshold {
 				s.change++
 				old.Change, old.changed = s.change, o.Put
 			}
 			old.Put = o.Put
 			return old
 		}
-		s.forget(key, old)
+		s.remove(key, old)
 	}
 	s.change++
 	v := &Value{Bytes: bytes.Clone(o.Bytes), Put: o.Put, Change: s.change, changed: o.Put, by: o.By}
 	s.byKey[key] = v
 	size := sizeOf(key, v.Bytes)
-	s.all, s.brought[v.by] = s.all.plus(size), s.brought[v.by].plus(size)
+	s.all, s.byNeighbor[v.by] = s.all.plus(size), s.byNeighbor[v.by].plus(size)
 	return v
 }
 
-func (s *Store) forget(key string, v *Value) {
+func (s *Store) remove(key string, v *Value) {
 	delete(s.byKey, key)
 	size := sizeOf(key, v.Bytes)
-	if s.all, s.brought[v.by] = s.all.minus(size), s.brought[v.by].minus(size); s.brought[v.by].values == 0 {
-		delete(s.brought, v.by)
+	s.all, s.byNeighbor[v.by] = s.all.minus(size), s.byNeighbor[v.by].minus(size)
+	if s.byNeighbor[v.by].values == 0 {
+		delete(s.byNeighbor, v.by)
 	}
 }
 
-// live returns the value of key if it is still valid, or else nil. It removes a value that is not
-// valid any more.
+// live returns the value of key, or nil if there is none. It deletes a value that has expired or
+// become invalid.
 func (s *Store) live(key string, now time.Time) *Value {
 	v := s.byKey[key]
-	if v == nil || now.Sub(v.Put) < Life && s.validator.Validate(key, v.Bytes) == nil {
+	if v == nil || now.Sub(v.Put) < TTL && s.validator.Validate(key, v.Bytes) == nil {
 		return v
 	}
-	s.forget(key, v)
+	s.remove(key, v)
 	if s.store != nil {
-		// If this fails, the value is found to be expired when it is read again.
-		_ = s.store.Delete(context.Background(), at(key))
+		// If the deletion fails, the value is found to be expired again after a restart.
+		_ = s.store.Delete(context.Background(), storeKey(key))
 	}
 	return nil
 }
 
-// Value returns the value of key.
+// Value returns the current value of key.
 func (s *Store) Value(key string, now time.Time) (v Value, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -287,7 +282,7 @@ func (s *Store) Value(key string, now time.Time) (v Value, ok bool) {
 	return v, false
 }
 
-// Keys lists all keys that have a value, in order.
+// Keys returns the keys of all values, sorted.
 func (s *Store) Keys() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// dated accepts values that begin with a date. A later date is better.
+// dated accepts values that begin with a digit, and prefers the higher digit.
 type dated struct{}
 
 func (dated) Validate(_ string, value []byte) error {
@@ -47,9 +47,9 @@ func open(t interface {
 	return s
 }
 
-// A store behaves like a map that keeps the best value of each key until it expires, and that has
-// limited room. That is true with and without a datastore.
-func TestStoreIsAMapOfTheBest(t *testing.T) {
+// The store is compared with a model: a size-limited map that keeps the best value of each key
+// until it expires. Reopening the store must not change its contents.
+func TestStoreMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		limits := values.Limits{Values: 4, Bytes: 40}
 		disk := dsync.MutexWrap(datastore.NewMapDatastore())
@@ -73,9 +73,9 @@ func TestStoreIsAMapOfTheBest(t *testing.T) {
 				full := size > limits.Bytes || !there && len(model) == limits.Values
 				got, err := s.Put(context.Background(), key, values.Offer{Bytes: []byte(value), Put: put}, now)
 				switch {
-				case value[0] == 'x' || now.Sub(put) >= values.Life:
+				case value[0] == 'x' || now.Sub(put) >= values.TTL:
 					if err == nil {
-						t.Fatalf("%s=%s of %v is kept", key, value, put)
+						t.Fatalf("%s=%s put at %v was accepted", key, value, put)
 					}
 					return
 				case there && (old.value == value && !put.After(old.put) || old.value != value && value[0] <= old.value[0]):
@@ -95,15 +95,16 @@ func TestStoreIsAMapOfTheBest(t *testing.T) {
 			},
 			"time": func(t *rapid.T) {
 				now = now.Add(time.Duration(rapid.IntRange(1, 20).Draw(t, "hours")) * time.Hour)
-				for key := range model { // the upkeep reads every key
+				// The replication loop also reads every key, which evicts expired values.
+				for key := range model {
 					s.Value(key, now)
 				}
 			},
-			"again": func(t *rapid.T) { s = open(t, disk, limits) },
+			"reopen": func(t *rapid.T) { s = open(t, disk, limits) },
 			"": func(t *rapid.T) {
 				size := 0
 				for key, v := range model {
-					if now.Sub(v.put) >= values.Life {
+					if now.Sub(v.put) >= values.TTL {
 						delete(model, key)
 						continue
 					}
@@ -120,8 +121,9 @@ func TestStoreIsAMapOfTheBest(t *testing.T) {
 	})
 }
 
-// A value that is put again within an hour keeps its number. Every other value gets a new one.
-func TestChangesHaveNumbers(t *testing.T) {
+// Putting the same value again within an hour keeps its Change number. A different value gets a new
+// number.
+func TestStoreChangeNumbers(t *testing.T) {
 	s, now := open(t, nil, values.DefaultLimits), time.Unix(1e9, 0)
 	var numbers []uint64
 	for _, value := range []string{"1", "1", "2", "3"} {
@@ -137,9 +139,9 @@ func TestChangesHaveNumbers(t *testing.T) {
 	}
 }
 
-// A value that is put again every half hour counts as changed now and then, too: others who keep it
-// would let it die.
-func TestAValueThatIsOftenRenewedChanges(t *testing.T) {
+// A value that is renewed every half hour must still get a new Change number periodically.
+// Otherwise its replicas would expire.
+func TestStoreRenewalGetsNewChangeNumber(t *testing.T) {
 	s, now := open(t, nil, values.DefaultLimits), time.Unix(1e9, 0)
 	numbers := make(map[uint64]bool)
 	for range 10 {
@@ -151,12 +153,12 @@ func TestAValueThatIsOftenRenewedChanges(t *testing.T) {
 		numbers[v.Change] = true
 	}
 	if len(numbers) != 4 {
-		t.Errorf("%d numbers in five hours", len(numbers))
+		t.Errorf("%d Change numbers in five hours, want 4", len(numbers))
 	}
 }
 
-// Records that are damaged on disk are removed. The others are still there.
-func TestWhatIsDamagedIsForgotten(t *testing.T) {
+// Open deletes corrupt records and keeps the others.
+func TestStoreDropsCorruptRecords(t *testing.T) {
 	disk, now := dsync.MutexWrap(datastore.NewMapDatastore()), time.Unix(1e9, 0)
 	s := open(t, disk, values.DefaultLimits)
 	if _, err := s.Put(t.Context(), "/x/\xff\x00", values.Offer{Bytes: []byte("1"), Put: now}, now); err != nil {
@@ -172,30 +174,28 @@ func TestWhatIsDamagedIsForgotten(t *testing.T) {
 		t.Errorf("%q, %v", v.Bytes, s.Keys())
 	}
 	if has, err := disk.Has(t.Context(), datastore.NewKey("/here/ME")); has || err != nil {
-		t.Errorf("what is damaged is there: %v", err)
+		t.Errorf("corrupt record was not deleted: %v", err)
 	}
 }
 
-// broken is a disk that takes no writes.
+// broken is a datastore whose writes fail.
 type broken struct{ datastore.Batching }
 
 func (broken) Put(context.Context, datastore.Key, []byte) error { return errors.New("disk full") }
 
-// A value that cannot be written to disk is not kept, because the caller would believe that it is
-// safe.
-func TestWhatCannotBeWrittenIsNotKept(t *testing.T) {
+// A value that cannot be persisted is rejected, so that the caller does not assume it is durable.
+func TestStoreRejectsValueOnWriteError(t *testing.T) {
 	s, now := open(t, broken{datastore.NewMapDatastore()}, values.DefaultLimits), time.Unix(1e9, 0)
 	if _, err := s.Put(t.Context(), "key", values.Offer{Bytes: []byte("1"), Put: now}, now); err == nil || !strings.Contains(fmt.Sprint(err), "disk full") {
 		t.Errorf("error %v", err)
 	}
 	if _, ok := s.Value("key", now); ok {
-		t.Error("it is kept")
+		t.Error("value was stored despite the write error")
 	}
 }
 
-// TestOneNeighborDoesNotFillTheStore shows that one neighbor can only use a part of the free room,
-// so that others can still add values.
-func TestOneNeighborDoesNotFillTheStore(t *testing.T) {
+// Each neighbor can use only half of the remaining capacity, so others can still add values.
+func TestStoreLimitsEachNeighbor(t *testing.T) {
 	s, now := open(t, nil, values.Limits{Values: 100, Bytes: 1 << 20}), time.Unix(1e9, 0)
 	for i, want := range []int{50, 25, 13} {
 		brought := 0
@@ -207,19 +207,19 @@ func TestOneNeighborDoesNotFillTheStore(t *testing.T) {
 			}
 		}
 		if brought != want {
-			t.Errorf("neighbor %d has brought %d values, want %d", i, brought, want)
+			t.Errorf("neighbor %d added %d values, want %d", i, brought, want)
 		}
 	}
-	for k := range 12 { // this node itself may use the room that is left
+	for k := range 12 { // The node's own values may use all remaining capacity.
 		if _, err := s.Put(t.Context(), fmt.Sprint("own", k), values.Offer{Bytes: []byte("1"), Put: now}, now); err != nil {
 			t.Error(err)
 		}
 	}
-	later := now.Add(values.Life)
+	later := now.Add(values.TTL)
 	for _, key := range s.Keys() {
 		s.Value(key, later)
 	}
 	if _, err := s.Put(t.Context(), "late", values.Offer{Bytes: []byte("1"), Put: later, By: idspace.ID{1}}, later); err != nil {
-		t.Errorf("when all had run out: %v", err)
+		t.Errorf("after all values expired: %v", err)
 	}
 }

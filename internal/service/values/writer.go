@@ -15,26 +15,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// writers has what this node has written to merged values, with all that it has seen of them. An
-// update always goes with those before it: so a clock can stand for all of them.
+// writers tracks this node's updates to merged values. Each update is sent merged with all earlier
+// updates of the same writer, so one counter in the vector clock covers them all.
 type writers struct {
 	mu    sync.Mutex
 	byKey *lru.Cache[string, *writer]
 }
 
-// writer writes to one value.
+// A writer is this node's state for updating one merged value.
 type writer struct {
-	id    uint64            // random, new after a restart
-	count uint64            // of its latest update
-	calls int               // that are under way
-	seen  *wire.MergedValue // with its updates
-	kept  *wire.MergedValue // what roots had at last
-	// unsure: an update may have arrived at some roots. The clock of a later one would stand for it.
-	unsure bool
+	id        uint64            // random; changes after a restart
+	count     uint64            // counter of the latest update
+	calls     int               // updates in flight
+	seen      *wire.MergedValue // everything this node has seen, including its own updates
+	confirmed *wire.MergedValue // everything that roots have confirmed
+	// indeterminate means that a failed update may have reached some roots. The update cannot be
+	// dropped from seen, because the clock of a later update would claim to include it.
+	indeterminate bool
 }
 
-// maxWriters is how many values a node remembers that it has written to. If it writes to another
-// one again, it does so as a new writer.
+// maxWriters is the number of values for which writer state is kept. After eviction, the node
+// updates the value under a new writer ID.
 const maxWriters = 1024
 
 func newWriters() writers {
@@ -45,14 +46,14 @@ func newWriters() writers {
 	return writers{byKey: byKey}
 }
 
-// write adds an update to what this node has seen of a value, and returns that with the writer.
-// Without an update it only returns what it has seen.
+// write merges delta into this node's view of a value, and returns the writer and the new view. A
+// nil delta returns the view unchanged.
 func (w *writers) write(m Merges, app, key string, delta []byte) (*writer, *wire.MergedValue, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	by, known := w.byKey.Get(key)
 	if !known {
-		by = &writer{id: rand.Uint64(), seen: &wire.MergedValue{App: app}, kept: &wire.MergedValue{App: app}}
+		by = &writer{id: rand.Uint64(), seen: &wire.MergedValue{App: app}, confirmed: &wire.MergedValue{App: app}}
 	}
 	if delta == nil {
 		return by, by.seen, nil
@@ -67,28 +68,28 @@ func (w *writers) write(m Merges, app, key string, delta []byte) (*writer, *wire
 	return by, both, err
 }
 
-// ended notes what has become of an update.
-func (w *writers) ended(m Merges, key string, by *writer, kept *wire.MergedValue, err error) {
+// finish records the result of an update. confirmed is the value that the roots returned.
+func (w *writers) finish(m Merges, key string, by *writer, confirmed *wire.MergedValue, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	by.calls--
 	switch {
 	case err == nil:
-		err = errors.Join(join(m, &by.kept, kept), join(m, &by.seen, kept))
-		by.unsure = by.unsure && !Covers(kept.Clocks, by.seen.Clocks)
-	case errors.Is(err, ErrNoRoom) && !errors.Is(err, errPartly) && by.calls == 0 && !by.unsure:
-		by.seen = by.kept // so that later updates do not carry this one along
+		err = errors.Join(join(m, &by.confirmed, confirmed), join(m, &by.seen, confirmed))
+		by.indeterminate = by.indeterminate && !Covers(confirmed.Clocks, by.seen.Clocks)
+	case errors.Is(err, ErrNoRoom) && !errors.Is(err, errPartial) && by.calls == 0 && !by.indeterminate:
+		by.seen = by.confirmed // Roll back, so that later updates do not carry the rejected one.
 		return
 	case !errors.Is(err, ErrNoRoom):
-		by.unsure = true
+		by.indeterminate = true
 		return
 	}
 	if err != nil {
-		w.byKey.Remove(key) // the next update comes from a new writer
+		w.byKey.Remove(key) // The next update uses a new writer ID.
 	}
 }
 
-// join adds more to a value.
+// join merges more into *to.
 func join(m Merges, to **wire.MergedValue, more *wire.MergedValue) error {
 	if len((*to).Clocks) == 0 {
 		*to = more
@@ -102,38 +103,40 @@ func join(m Merges, to **wire.MergedValue, more *wire.MergedValue) error {
 	return err
 }
 
-// errPartly says that some roots have taken an update, but too few.
-var errPartly = errors.New("some roots have it")
+// errPartial reports that some roots accepted an update, but fewer than the quorum.
+var errPartial = errors.New("accepted by some roots only")
 
-// ErrFewRoots says that too few roots have answered in time. An update may arrive later.
-var ErrFewRoots = errors.New("too few roots have it")
+// ErrFewRoots reports that too few roots replied in time. The update may still take effect.
+var ErrFewRoots = errors.New("too few roots replied")
 
-// Merge adds a change to the merged value of a key, if delta is not nil, and returns what so many
-// roots have, this change included. The result has all that after names.
-func (s *Service) Merge(ctx context.Context, app, key string, delta []byte, after []*wire.Clock, enough int) (*wire.MergedValue, error) {
+// Merge applies delta to the merged value of key, and returns the merge of the values of quorum
+// roots. A nil delta only reads. Merge polls the roots until the result covers the vector clock
+// after.
+func (s *Service) Merge(ctx context.Context, app, key string, delta []byte, after []*wire.Clock, quorum int) (*wire.MergedValue, error) {
 	m, name := s.Validator[MergeSpace].(Merges), MergeKey(app, key)
 	by, sent, err := s.writers.write(m, app, name, delta)
 	if err != nil {
 		return nil, err
 	}
-	all, err := s.mergeWithRoots(ctx, m, name, sent, enough)
+	all, err := s.mergeWithRoots(ctx, m, name, sent, quorum)
 	if delta != nil {
-		s.writers.ended(m, name, by, all, err)
-	} else if errors.Is(err, ErrNoRoom) { // an update that did not arrive is in the way
+		s.writers.finish(m, name, by, all, err)
+	} else if errors.Is(err, ErrNoRoom) {
+		// An earlier failed update does not fit, so read without sending it.
 		sent = &wire.MergedValue{App: app}
-		all, err = s.mergeWithRoots(ctx, m, name, sent, enough)
+		all, err = s.mergeWithRoots(ctx, m, name, sent, quorum)
 	}
 	for err == nil && !Covers(all.Clocks, after) {
 		if !job.Sleep(ctx, 200*time.Millisecond) {
-			return nil, fmt.Errorf("%w: what they have is older than the token", ErrFewRoots)
+			return nil, fmt.Errorf("%w: their value is older than the token", ErrFewRoots)
 		}
-		all, err = s.mergeWithRoots(ctx, m, name, all, enough)
+		all, err = s.mergeWithRoots(ctx, m, name, all, quorum)
 	}
 	return all, err
 }
 
-// mergeWithRoots gives the roots what this node has, and returns that with what they have.
-func (s *Service) mergeWithRoots(ctx context.Context, m Merges, key string, mine *wire.MergedValue, enough int) (*wire.MergedValue, error) {
+// mergeWithRoots sends mine to the roots, and returns it merged with the first quorum replies.
+func (s *Service) mergeWithRoots(ctx context.Context, m Merges, key string, mine *wire.MergedValue, quorum int) (*wire.MergedValue, error) {
 	sent := Value{Put: time.Now()}
 	if len(mine.Clocks) > 0 {
 		sent.Bytes = wire.Pack(mine)
@@ -145,7 +148,7 @@ func (s *Service) mergeWithRoots(ctx context.Context, m Merges, key string, mine
 		select {
 		case a := <-answers:
 			if a.err == nil && len(a.Bytes) == 0 {
-				a.Bytes = sent.Bytes // it has the same now
+				a.Bytes = sent.Bytes // An empty reply means that the root's value equals the one sent.
 			}
 			if a.err == nil && len(a.Bytes) > 0 {
 				all.Bytes, a.err = m.Merge(all.Bytes, a.Bytes)
@@ -160,7 +163,7 @@ func (s *Service) mergeWithRoots(ctx context.Context, m Merges, key string, mine
 		case <-s.group.Done():
 			return nil, context.Canceled
 		}
-		if len(answered) == enough {
+		if len(answered) == quorum {
 			if len(all.Bytes) == 0 {
 				return mine, nil
 			}
@@ -169,9 +172,9 @@ func (s *Service) mergeWithRoots(ctx context.Context, m Merges, key string, mine
 		}
 	}
 	for _, err := range errs {
-		if strings.Contains(err.Error(), ErrNoRoom.Error()) { // so a root has said
+		if strings.Contains(err.Error(), ErrNoRoom.Error()) { // A remote error arrives as text.
 			if len(answered) > 0 {
-				return nil, fmt.Errorf("%w; %w", ErrNoRoom, errPartly)
+				return nil, fmt.Errorf("%w; %w", ErrNoRoom, errPartial)
 			}
 			return nil, ErrNoRoom
 		}

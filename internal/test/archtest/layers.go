@@ -5,35 +5,35 @@ import (
 	"strings"
 )
 
-// Package is a package, or a folder of packages, with the rules for its imports.
+// A Package is a directory tree of packages and the rules for its imports.
 type Package struct {
-	// Path is the folder, relative to the module. "." is the root package. A last element "*" stands
-	// for any one folder. Folders below belong to it too.
+	// Path is the directory relative to the module root, and includes its subdirectories. "." is the
+	// root package alone. A final "*" matches any one directory.
 	Path string
-	// Layer is its layer in docs/architecture.md. A package imports only packages of lower layers.
+	// Layer is the layer in docs/architecture.md. A package may import only lower layers.
 	Layer int
-	// Kind says whether it has a layer.
+	// Kind determines whether the layer rules apply.
 	Kind PackageKind
-	// Only lists everything that it may import of this module. If it is empty, the layers decide.
+	// Only, if not empty, further restricts the imports from this module to the listed paths.
 	Only []string
 }
 
-// PackageKind says how the rules treat a package.
+// A PackageKind determines which import rules apply to a package.
 type PackageKind uint8
 
 // The kinds of package.
 const (
-	Layered  PackageKind = iota // production code, in a layer
-	TestOnly                    // support for tests; production code must not import it
-	Tool                        // a generator or check; it may import everything, and no package imports it
+	Layered  PackageKind = iota // production code, subject to the layer rules
+	TestOnly                    // test support, which production code must not import
+	Tool                        // a generator or checker; it may import anything, but production code must not import it
 )
 
-// TopPure is the highest layer of the core. At or below it there is no goroutine, lock, clock or
-// socket.
+// TopPure is the highest layer of the deterministic core. Packages at or below it must not use
+// goroutines, locks, clocks or sockets.
 const TopPure = 6
 
-// layers is the drawing of docs/architecture.md as a table. Messages of applications have a package
-// of their own (docs/adr/0005-package-for-messages.md).
+// layers encodes the diagram in docs/architecture.md. For why application messages have their own
+// package, see docs/adr/0005-package-for-messages.md.
 var layers = []Package{
 	{Path: "internal/idspace", Layer: 0},
 	{Path: "internal/mono", Layer: 0},
@@ -79,10 +79,11 @@ var layers = []Package{
 	{Path: "internal/test/archtest", Kind: Tool},
 }
 
-// beside lists imports within a layer that are allowed as exceptions. env defines what a state
-// machine can use. That includes messages, leases and the headers of batches, so env imports their
-// packages. batch imports wire because these headers are messages. p2p checks certificates. The
-// services connect the stores of their layer to a node.
+// beside lists the imports that are allowed within a layer:
+//   - env defines what a state machine can use, which includes messages, leases and batch headers.
+//   - batch imports wire, because batch headers are messages.
+//   - The host verifies admission certificates.
+//   - The host and the services use the concurrency primitives in job.
 var beside = map[[2]string]bool{
 	{"internal/env", "internal/wire"}:        true,
 	{"internal/env", "internal/core/batch"}:  true,
@@ -93,8 +94,8 @@ var beside = map[[2]string]bool{
 	{"internal/service", "internal/job"}:     true,
 }
 
-// PackageOf finds the entry for a folder: the one with the longest path. A folder whose name ends
-// in "test" is only for tests.
+// PackageOf returns the entry with the longest path that matches a directory. A directory whose
+// name ends in "test" is test support.
 func PackageOf(folder string) (pkg Package, ok bool) {
 	for _, r := range layers {
 		if within(folder, r.Path) && (!ok || len(r.Path) > len(pkg.Path)) {
@@ -110,7 +111,7 @@ func PackageOf(folder string) (pkg Package, ok bool) {
 	return pkg, ok
 }
 
-// within reports whether folder matches pattern, or is below a folder that does.
+// within reports whether the directory folder, or one of its parents, matches pattern.
 func within(folder, pattern string) bool {
 	if pattern == "." {
 		return folder == "."
@@ -123,10 +124,10 @@ func within(folder, pattern string) bool {
 	return err == nil && match
 }
 
-// Pure reports whether the package belongs to the core.
+// Pure reports whether the package belongs to the deterministic core.
 func (r Package) Pure() bool { return r.Kind == Layered && r.Layer <= TopPure }
 
-// mayImport returns why r must not import to, or "" if it may.
+// mayImport returns the reason why r must not import to, or "" if the import is allowed.
 func (r Package) mayImport(to Package) string {
 	switch {
 	case r.Kind != Layered:

@@ -9,76 +9,79 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 )
 
-// batch is a batch on its way.
+// A batch is the state of one batch across its attempts.
 type batch struct {
 	*run
-	times map[pointers.Key]int // how often the caller has named each object
+	times map[pointers.Key]int // number of times each object occurs in the input
 }
 
-// runBatch does the operation for a batch, as often as that helps. What is left goes by itself.
+// runBatch applies the operation to keys as a batch, and retries the batch while that makes
+// progress. The remaining objects are then processed individually.
 func (r *run) runBatch(ctx context.Context, keys []pointers.Key) {
 	b := batch{r, make(map[pointers.Key]int, len(keys))}
 	left := keys[:0]
 	for _, key := range keys {
-		if b.times[key]++; b.times[key] == 1 {
+		b.times[key]++
+		if b.times[key] == 1 {
 			left = append(left, key)
 		}
 	}
-	var first []pointers.Key
+	var probes []pointers.Key
 	try := 0
-	for ; len(left) >= MinBatch && b.hopeless(left[0]) == nil; try++ {
+	for ; len(left) >= MinBatch && b.abortError(left[0]) == nil; try++ {
 		late, unexplained := b.attempt(ctx, left, try)
-		if len(late) == 0 && try+1 >= batchTries {
+		if len(late) == 0 && try+1 >= batchAttempts {
 			left = unexplained
 			break
 		}
-		first = unexplained[:min(len(unexplained), maxRefusals)]
-		b.oneByOne(first)
-		left = append(late, unexplained[len(first):]...)
+		probes = unexplained[:min(len(unexplained), maxRefusals)]
+		b.oneByOne(probes)
+		left = append(late, unexplained[len(probes):]...)
 	}
-	b.oneByOne(left) // which may be hopeless, or become so
-	if try > 0 && r.Undo != nil && b.hopeless(pointers.Key{}) != nil {
-		r.Undo(ctx, slices.Concat(first, left)) // the first may not have been tried either
+	b.oneByOne(left) // The run may have been aborted, in which case these fail immediately.
+	if try > 0 && r.Undo != nil && b.abortError(pointers.Key{}) != nil {
+		// The probes may not have been tried individually either.
+		r.Undo(ctx, slices.Concat(probes, left))
 	}
 }
 
-// attempt tries a batch once. It returns the objects that were late and are worth another try, and
-// those that have to go by themselves because the reason is not known.
+// attempt runs the batch once. It returns the objects that timed out and should be retried in a
+// batch, and the objects that failed for an unknown reason.
 func (b batch) attempt(ctx context.Context, keys []pointers.Key, try int) (late, unexplained []pointers.Key) {
-	last := try+1 >= batchTries || b.repeated
+	last := try+1 >= batchAttempts || b.repeated
 	if _, bounded := ctx.Deadline(); bounded && !b.repeated {
 		last = false
 	}
-	within, cancel := context.WithTimeout(ctx, TimeFor(len(keys))<<min(try, batchTries-1))
+	within, cancel := context.WithTimeout(ctx, TimeFor(len(keys))<<min(try, batchAttempts-1))
 	defer cancel()
 	left := b.Batch(within, keys)
-	arrived := len(left) < len(keys)
+	progressed := len(left) < len(keys)
 	for _, key := range keys {
-		why, isLeft := left[key]
+		cause, isLeft := left[key]
 		switch {
-		case isLeft && why == nil:
+		case isLeft && cause == nil:
 			unexplained = append(unexplained, key)
-		case errors.Is(why, context.DeadlineExceeded) && !last && ctx.Err() == nil:
+		case errors.Is(cause, context.DeadlineExceeded) && !last && ctx.Err() == nil:
 			late = append(late, key)
 		default:
-			arrived = arrived || !errors.Is(why, context.DeadlineExceeded)
-			b.resultOf(key, why)
+			progressed = progressed || !errors.Is(cause, context.DeadlineExceeded)
+			b.resultOf(key, cause)
 		}
 	}
-	if last && !arrived && len(late)+len(unexplained) == 0 {
-		b.giveUp(left[keys[0]])
+	if last && !progressed && len(late)+len(unexplained) == 0 {
+		b.abort(left[keys[0]])
 	}
 	return late, unexplained
 }
 
-// resultOf tells the result as often as the object was named.
+// resultOf reports the result of key once for each occurrence in the input.
 func (b batch) resultOf(key pointers.Key, err error) {
 	for range b.times[key] {
 		b.result(key, err)
 	}
 }
 
-// oneByOne sends objects by themselves, and waits for them.
+// oneByOne processes keys individually and waits for them.
 func (b batch) oneByOne(keys []pointers.Key) {
 	var waiting sync.WaitGroup
 	for _, key := range keys {

@@ -1,20 +1,18 @@
-// Package foreach does one thing for each of many objects, such as publishing them, and repeats
-// what fails. It is used for calls about many objects, for publishing again after a restart, and
-// for what is provided in the background.
+// Package foreach applies an operation, such as publishing, to many objects, with batching, pacing
+// and retries. It serves the bulk calls of the API, background providing and the journal replay.
 //
-// Objects of one application go in batches of up to BatchSize, two at a time. If an object is left
-// by its batch, the reason decides:
+// Objects of one application are grouped into batches of up to BatchSize, two of which run
+// concurrently. Groups smaller than MinBatch are processed individually, limited by a [Pace]. What
+// happens to an object that a batch leaves unfinished depends on its error:
 //
-//   - It was late: it goes in another batch, with more time.
-//   - The reason is not known: it goes by itself, which tells. If many are left so, the first few
-//     go by themselves, and the others in another batch. Perhaps the first few show that the others
-//     are not worth a try.
-//   - Anything else is the result.
+//   - Timeout: the object is retried in another batch with a longer timeout.
+//   - No error: the cause is unknown, so the object is retried individually to find it. If there
+//     are many such objects, a few serve as probes and the rest go into another batch, unless the
+//     probes abort the run.
+//   - Any other error is the object's result.
 //
-// Fewer than 32 objects go one by one. A Pace bounds how many do at once.
+// [Run] makes one such pass. [RunUntilDone] repeats passes, with backoff and smaller batches, until
+// every object has succeeded.
 //
-// Run tries everything once in this sense. RunUntilDone repeats what has failed, after pauses and
-// in smaller batches, until nothing is left.
-//
-// It is in layer 7: the root package and internal/services import it.
+// Layer 7: the root package and the services import it.
 package foreach

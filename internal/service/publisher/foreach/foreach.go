@@ -11,80 +11,83 @@ import (
 )
 
 const (
-	// BatchSize is how many objects a batch has at most.
+	// BatchSize is the maximum number of objects in a batch.
 	BatchSize = 10_000
-	// MinBatch is how many it has at least: for fewer, proofs cost more than signatures.
+	// MinBatch is the minimum number of objects in a batch. For fewer objects, the inclusion proofs
+	// cost more than individual signatures.
 	MinBatch = 32
-	// batchPause is how long a batch waits for the next object before it is complete.
-	batchPause = 50 * time.Millisecond
-	// batchesAtOnce is how many are under way: one is made while another one travels.
-	batchesAtOnce = 2
-	// batchTries is how often a batch is tried, each time with twice the time.
-	batchTries = 3
-	// batchRate is how many objects a batch is expected to publish per second, after Patience.
+	// flushDelay is how long a partial batch waits for the next object before it is sent.
+	flushDelay = 50 * time.Millisecond
+	// batchWorkers is the number of concurrent batches, so that one is built while another is in
+	// flight.
+	batchWorkers = 2
+	// batchAttempts is the number of attempts per batch. The timeout doubles with each attempt.
+	batchAttempts = 3
+	// batchRate is the expected throughput of a batch in objects per second. See TimeFor.
 	batchRate = 500
-	// maxRefusals is how many objects a limit may refuse in a row before the rest is given up.
+	// maxRefusals is the number of consecutive refusals by a limit after which a run is aborted.
 	maxRefusals = 32
-	// Patience is how long one object may take.
-	Patience = 10 * time.Second
+	// objectTimeout bounds the operation for a single object.
+	objectTimeout = 10 * time.Second
 )
 
-// Operation is what is done for many objects.
+// An Operation is an action to apply to many objects.
 type Operation struct {
-	// One does it for one object.
+	// One applies the action to a single object.
 	One func(context.Context, pointers.Key) error
-	// Batch does it for objects of one application, and returns those that are left. The error of an
-	// object is nil if it is to go by itself. Without Batch all do.
+	// Batch applies the action to objects of one application, and returns the unfinished ones. An
+	// unfinished object maps to its error, or to nil if it should be retried individually. If Batch is
+	// nil, all objects are processed individually.
 	Batch func(context.Context, []pointers.Key) (left map[pointers.Key]error)
-	// Done is told of the result for each object. It is not called concurrently.
+	// Done receives the result of each object. It is never called concurrently.
 	Done func(pointers.Key, error)
-	// GivesUp ends the run early if that is of no use: when a limit refuses one object after the
-	// other, or nothing of a batch arrives in time. The rest fails with the same error.
+	// GivesUp allows aborting a run when a limit refuses maxRefusals objects in a row, or when a whole
+	// batch times out. The remaining objects then fail with the same error.
 	GivesUp bool
-	// Undo, if not nil, is told of objects that were given up after a batch has tried them.
+	// Undo, if not nil, receives the objects that a batch had attempted before the run was aborted.
 	Undo func(context.Context, []pointers.Key)
-	// Pace bounds how many objects go by themselves at once.
+	// Pace limits the number of concurrent calls of One.
 	Pace *Pace
-	// Errors explains the errors of One and Batch.
+	// Errors classifies the errors of One and Batch.
 	Errors Errors
 
-	size     int  // of batches; 0: BatchSize
-	repeated bool // the run is repeated, so that a batch that is late need not be tried again
+	size     int  // maximum batch size; 0 means BatchSize
+	repeated bool // RunUntilDone retries the run, so a timed-out batch is not retried within it
 }
 
-// Errors explains the errors of an operation.
+// Errors classifies the errors of an Operation.
 type Errors interface {
-	// Refused reports whether a limit has refused the object.
+	// Refused reports whether the error means that a storage limit was reached.
 	Refused(error) bool
-	// RetryAfter is when to try again if somebody was busy, 0 if that is not known.
+	// RetryAfter returns the retry delay that a busy node asked for, or 0 if there is none.
 	RetryAfter(error) time.Duration
-	// Of returns an error of many objects as that of one.
+	// Of attributes the error of a whole batch or run to one object.
 	Of(pointers.Key, error) error
 }
 
-// TimeFor is how long a batch of so many objects may take at its first try.
+// TimeFor returns the timeout for the first attempt of a batch with the given number of objects.
 func TimeFor(objects int) time.Duration {
-	return Patience + time.Duration(objects)*time.Second/batchRate
+	return objectTimeout + time.Duration(objects)*time.Second/batchRate
 }
 
-// run is one run of an operation.
+// A run is the state of one call of Run.
 type run struct {
 	Operation
 	alone chan single
 
 	mu      sync.Mutex
-	refused int   // objects in a row that a limit has refused
-	givenUp error // why the rest is not tried; nil if it is
+	refused int   // consecutive objects refused by a limit
+	aborted error // reason for aborting the run, or nil
 }
 
-// single is an object that goes by itself.
+// A single is an object queued for individual processing.
 type single struct {
 	key  pointers.Key
 	done func()
 }
 
-// Run does op for each object. It takes the next object when there is room for it. The error is
-// ctx's, if that has ended before the last object was taken.
+// Run applies op to each key. It pulls keys only as fast as it can process them. It returns ctx's
+// error if ctx is done before the last key is pulled; the results of the objects go to op.Done.
 func Run(ctx context.Context, keys iter.Seq[pointers.Key], op Operation) error {
 	if op.size == 0 {
 		op.size = BatchSize
@@ -98,19 +101,19 @@ func Run(ctx context.Context, keys iter.Seq[pointers.Key], op Operation) error {
 	return err
 }
 
-// runSingles does the operation for objects that go by themselves.
+// runSingles processes the objects queued for individual processing, at the operation's pace.
 func (r *run) runSingles(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for s := range r.alone {
 		number := r.Pace.begin(ctx)
 		running.Go(func() {
-			err := r.hopeless(s.key)
+			err := r.abortError(s.key)
 			if err == nil {
-				err = r.patiently(ctx, s.key)
+				err = r.runOne(ctx, s.key)
 				r.Pace.end(ctx, number, err)
 			} else {
-				r.Pace.skip()
+				r.Pace.release()
 			}
 			r.result(s.key, err)
 			s.done()
@@ -118,7 +121,7 @@ func (r *run) runSingles(ctx context.Context) {
 	}
 }
 
-// feed gives out the objects, to batches if there are any.
+// feed hands keys to the batch workers, or to runSingles if the operation has no Batch.
 func (r *run) feed(ctx context.Context, keys iter.Seq[pointers.Key]) error {
 	if r.Batch == nil {
 		return send(ctx, r.alone, keys, func(key pointers.Key) single { return single{key, func() {}} })
@@ -126,7 +129,7 @@ func (r *run) feed(ctx context.Context, keys iter.Seq[pointers.Key]) error {
 	taken, batches := make(chan pointers.Key, 1024), make(chan []pointers.Key)
 	var workers sync.WaitGroup
 	workers.Go(func() { r.gather(taken, batches) })
-	for range batchesAtOnce {
+	for range batchWorkers {
 		workers.Go(func() {
 			for batch := range batches {
 				r.runBatch(ctx, batch)
@@ -153,11 +156,12 @@ func send[T any](ctx context.Context, to chan<- T, keys iter.Seq[pointers.Key], 
 	return nil
 }
 
-// gather makes batches of objects that come soon after each other and have one application.
+// gather groups consecutive objects of the same application into batches. It flushes a batch when
+// it is full, when the application changes, or after flushDelay without input.
 func (r *run) gather(taken <-chan pointers.Key, batches chan<- []pointers.Key) {
 	defer close(batches)
 	var batch []pointers.Key
-	pause := time.NewTimer(batchPause)
+	pause := time.NewTimer(flushDelay)
 	defer pause.Stop()
 	complete := func() {
 		if len(batch) > 0 {
@@ -175,35 +179,37 @@ func (r *run) gather(taken <-chan pointers.Key, batches chan<- []pointers.Key) {
 			if len(batch) > 0 && batch[0].App != key.App {
 				complete()
 			}
-			if batch = append(batch, key); len(batch) == r.size {
+			batch = append(batch, key)
+			if len(batch) == r.size {
 				complete()
 			}
-			pause.Reset(batchPause)
+			pause.Reset(flushDelay)
 		case <-pause.C:
 			complete()
 		}
 	}
 }
 
-// patiently does the operation for one object. If somebody is busy and says when to try again, it
-// does.
-func (r *run) patiently(ctx context.Context, key pointers.Key) error {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+// runOne applies the operation to one object. If a node is busy and specifies a retry delay that
+// fits in the timeout, runOne waits and retries.
+func (r *run) runOne(ctx context.Context, key pointers.Key) error {
+	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
 	defer cancel()
 	for {
 		err := r.One(ctx, key)
 		if err == nil {
 			return nil
 		}
-		after, deadline := r.Errors.RetryAfter(err), time.Time{}
-		if deadline, _ = ctx.Deadline(); after <= 0 || time.Until(deadline) <= after || !job.Sleep(ctx, after) {
+		after := r.Errors.RetryAfter(err)
+		deadline, _ := ctx.Deadline()
+		if after <= 0 || time.Until(deadline) <= after || !job.Sleep(ctx, after) {
 			return err
 		}
 	}
 }
 
-// result tells the result for one object. It gives up the rest if a limit refuses one after the
-// other.
+// result reports the result of one object, and aborts the run after maxRefusals consecutive
+// refusals.
 func (r *run) result(key pointers.Key, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -211,28 +217,29 @@ func (r *run) result(key pointers.Key, err error) {
 	case err == nil:
 		r.refused = 0
 	case r.Errors.Refused(err):
-		if r.refused++; r.refused == maxRefusals && r.GivesUp {
-			r.givenUp = err
+		r.refused++
+		if r.refused == maxRefusals && r.GivesUp {
+			r.aborted = err
 		}
 	}
 	r.Done(key, err)
 }
 
-// giveUp fails the rest with err.
-func (r *run) giveUp(err error) {
+// abort makes the remaining objects fail with err, if the operation allows aborting.
+func (r *run) abort(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.GivesUp {
-		r.givenUp = err
+		r.aborted = err
 	}
 }
 
-// hopeless is the error of an object that is not tried because the rest was given up; else nil.
-func (r *run) hopeless(key pointers.Key) error {
+// abortError returns the error for key if the run has been aborted, and nil otherwise.
+func (r *run) abortError(key pointers.Key) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.givenUp == nil {
+	if r.aborted == nil {
 		return nil
 	}
-	return r.Errors.Of(key, r.givenUp)
+	return r.Errors.Of(key, r.aborted)
 }

@@ -17,18 +17,18 @@ import (
 
 var errFull = errors.New("full")
 
-// busy is the error of a node that says when to try again.
+// busy is the error of an overloaded node. Its value is the retry delay.
 type busy time.Duration
 
 func (b busy) Error() string { return "busy" }
 
-// of is an error of many objects, said of one.
-type of struct {
+// objectError attributes an error to one object.
+type objectError struct {
 	key pointers.Key
 	error
 }
 
-func (o of) Unwrap() error { return o.error }
+func (o objectError) Unwrap() error { return o.error }
 
 type testErrors struct{}
 
@@ -40,9 +40,9 @@ func (testErrors) RetryAfter(err error) time.Duration {
 	return time.Duration(b)
 }
 
-func (testErrors) Of(key pointers.Key, err error) error { return of{key, err} }
+func (testErrors) Of(key pointers.Key, err error) error { return objectError{key, err} }
 
-// results counts what Done is told.
+// results counts the calls of Operation.Done.
 type results struct {
 	done, failed int
 	last         error
@@ -64,7 +64,7 @@ func keys(count int) (all []pointers.Key) {
 	return all
 }
 
-func leave(keys []pointers.Key, why error) map[pointers.Key]error {
+func failAll(keys []pointers.Key, why error) map[pointers.Key]error {
 	left := make(map[pointers.Key]error)
 	for _, key := range keys {
 		left[key] = why
@@ -72,19 +72,19 @@ func leave(keys []pointers.Key, why error) map[pointers.Key]error {
 	return left
 }
 
-func TestABusyNodeIsAskedAgainWhenItHasSaid(t *testing.T) {
+func TestRunHonorsRetryAfter(t *testing.T) {
 	for name, c := range map[string]struct {
 		answers []error
-		cancel  bool // by the caller, during the first try
+		cancel  bool // the caller cancels during the first attempt
 		tries   int
 		took    time.Duration
 		err     error
 	}{
-		"it does":                 {[]error{busy(2 * time.Second), busy(3 * time.Second), nil}, false, 3, 5 * time.Second, nil},
-		"too late":                {[]error{busy(time.Second), busy(time.Hour)}, false, 2, time.Second, busy(time.Hour)},
-		"it has not said when":    {[]error{busy(0)}, false, 1, 0, busy(0)},
-		"another failure":         {[]error{errFull}, false, 1, 0, errFull},
-		"its caller has given up": {[]error{busy(2 * time.Second)}, true, 1, 0, busy(2 * time.Second)},
+		"succeeds after retries": {[]error{busy(2 * time.Second), busy(3 * time.Second), nil}, false, 3, 5 * time.Second, nil},
+		"delay exceeds timeout":  {[]error{busy(time.Second), busy(time.Hour)}, false, 2, time.Second, busy(time.Hour)},
+		"no delay given":         {[]error{busy(0)}, false, 1, 0, busy(0)},
+		"other error":            {[]error{errFull}, false, 1, 0, errFull},
+		"canceled":               {[]error{busy(2 * time.Second)}, true, 1, 0, busy(2 * time.Second)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -109,18 +109,18 @@ func TestABusyNodeIsAskedAgainWhenItHasSaid(t *testing.T) {
 	}
 }
 
-func TestObjectsOfABatchThatAreLateAreTriedAgainWithMoreTime(t *testing.T) {
+func TestRunRetriesBatchWithLongerTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
-		arrives int // in which try
+		arrives int // number of attempts that time out before one succeeds
 		within  time.Duration
 		done    int
 		took    time.Duration
 	}{
-		"the second time":     {arrives: 1, done: 1000, took: 12 * time.Second},
+		"second attempt":      {arrives: 1, done: 1000, took: 12 * time.Second},
 		"never":               {arrives: 9, done: 500, took: (12 + 22 + 44) * time.Second},
-		"in time":             {arrives: 3, within: time.Hour, done: 1000, took: (12 + 22 + 44) * time.Second},
-		"not in time":         {arrives: 3, within: time.Minute, done: 500, took: time.Minute},
-		"the caller is quick": {arrives: 1, within: time.Second, done: 500, took: time.Second},
+		"within the deadline": {arrives: 3, within: time.Hour, done: 1000, took: (12 + 22 + 44) * time.Second},
+		"after the deadline":  {arrives: 3, within: time.Minute, done: 500, took: time.Minute},
+		"short deadline":      {arrives: 1, within: time.Second, done: 500, took: time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -134,11 +134,12 @@ func TestObjectsOfABatchThatAreLateAreTriedAgainWithMoreTime(t *testing.T) {
 				tries := 0
 				_ = Run(ctx, slices.Values(keys(1000)), Operation{Pace: NewPace(), Errors: testErrors{}, Done: got.add, GivesUp: true,
 					Batch: func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
-						if tries++; tries > c.arrives {
+						tries++
+						if tries > c.arrives {
 							return nil
 						}
 						<-ctx.Done()
-						return leave(keys[max(0, len(keys)-500):], context.DeadlineExceeded)
+						return failAll(keys[max(0, len(keys)-500):], context.DeadlineExceeded)
 					},
 				})
 				took := time.Since(began).Truncate(time.Second)
@@ -150,19 +151,19 @@ func TestObjectsOfABatchThatAreLateAreTriedAgainWithMoreTime(t *testing.T) {
 	}
 }
 
-// If nothing arrives at all, or a limit refuses one object after the other, the rest is not tried
-// and fails with the same error.
-func TestTheRestIsGivenUpIfThereIsNoHope(t *testing.T) {
+// If a whole batch times out, or a limit refuses many objects in a row, the remaining objects fail
+// with the same error without being tried.
+func TestRunAborts(t *testing.T) {
 	for name, c := range map[string]struct {
 		batch   func(context.Context, []pointers.Key) map[pointers.Key]error
 		why     error
 		maxTime time.Duration
 	}{
-		"nobody answers": {func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+		"timeout": {func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
 			<-ctx.Done()
-			return leave(keys, context.DeadlineExceeded)
+			return failAll(keys, context.DeadlineExceeded)
 		}, context.DeadlineExceeded, 7 * 30 * time.Second},
-		"all are full": {func(_ context.Context, keys []pointers.Key) map[pointers.Key]error { return leave(keys, nil) }, errFull, time.Second},
+		"limit reached": {func(_ context.Context, keys []pointers.Key) map[pointers.Key]error { return failAll(keys, nil) }, errFull, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -180,7 +181,7 @@ func TestTheRestIsGivenUpIfThereIsNoHope(t *testing.T) {
 					took > c.maxTime || tries.Load() > 3*maxRefusals {
 					t.Errorf("%+v after %v and %d tries: %v", got, took, tries.Load(), err)
 				}
-				if last := (of{}); !errors.As(got.last, &last) || last.key.GUID.IsZero() {
+				if last := (objectError{}); !errors.As(got.last, &last) || last.key.GUID.IsZero() {
 					t.Errorf("%+v", got.last)
 				}
 			})
@@ -188,8 +189,8 @@ func TestTheRestIsGivenUpIfThereIsNoHope(t *testing.T) {
 	}
 }
 
-// There is room for some objects when a batch begins, and then no more. The rest is undone.
-func TestWhatIsGivenUpLateIsUndone(t *testing.T) {
+// The limit is reached in the middle of a batch. Every object that fails must be passed to Undo.
+func TestRunUndoesAbortedBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var placed atomic.Int32
 		undone := map[pointers.Key]bool{}
@@ -200,7 +201,7 @@ func TestWhatIsGivenUpLateIsUndone(t *testing.T) {
 					failed[key] = true
 				}
 			},
-			Batch: func(_ context.Context, keys []pointers.Key) map[pointers.Key]error { return leave(keys, nil) },
+			Batch: func(_ context.Context, keys []pointers.Key) map[pointers.Key]error { return failAll(keys, nil) },
 			Undo: func(_ context.Context, keys []pointers.Key) {
 				for _, key := range keys {
 					undone[key] = true
@@ -215,19 +216,19 @@ func TestWhatIsGivenUpLateIsUndone(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		for key := range failed { // unordered: all have to be there
+		for key := range failed { // unordered: every key is checked
 			if !undone[key] {
-				t.Fatalf("%d have failed, %d are undone", len(failed), len(undone))
+				t.Fatalf("%d objects failed, but only %d were undone", len(failed), len(undone))
 			}
 		}
 		if len(failed) != 4000 {
-			t.Errorf("%d have failed", len(failed))
+			t.Errorf("%d objects failed, want 4000", len(failed))
 		}
 	})
 }
 
 // Objects of two applications never share a batch.
-func TestABatchHasOneApplication(t *testing.T) {
+func TestRunSplitsBatchesByApplication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := keys(300)
 		for i := range all[:100] {
@@ -242,12 +243,13 @@ func TestABatchHasOneApplication(t *testing.T) {
 				defer mu.Unlock()
 				sizes = append(sizes, len(keys))
 				if keys[0].App != keys[len(keys)-1].App {
-					t.Errorf("a batch of %s and %s", keys[0].App, keys[len(keys)-1].App)
+					t.Errorf("batch mixes applications %s and %s", keys[0].App, keys[len(keys)-1].App)
 				}
 				return nil
 			},
 		})
-		if slices.Sort(sizes); !slices.Equal(sizes, []int{100, 200}) || got.done != 300 {
+		slices.Sort(sizes)
+		if !slices.Equal(sizes, []int{100, 200}) || got.done != 300 {
 			t.Errorf("batches of %v: %+v", sizes, got)
 		}
 	})

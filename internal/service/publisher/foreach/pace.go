@@ -11,48 +11,49 @@ import (
 )
 
 const (
-	// fixedPace hides round trips. With 32, eight servers that publish at once over loopback queue
-	// so long that hops are sent again, and nothing is done sooner.
+	// fixedPace is enough concurrency to hide round trips. With 32, eight servers publishing
+	// concurrently over loopback built up queues that caused retransmissions, and gained no
+	// throughput.
 	fixedPace = 8
-	// An adaptive pace begins low and grows slowly: many nodes may have been started together.
-	firstPace = 4
-	maxPace   = 32
+	// An adaptive pace starts low and grows slowly, because many nodes may have started together.
+	initialPace = 4
+	maxPace     = 32
 )
 
 // NewBackoff returns the backoff between attempts to publish: from a second up to a minute.
 func NewBackoff() job.Backoff { return job.Backoff{Min: time.Second, Max: time.Minute} }
 
-// Pace bounds how many objects go by themselves at once.
+// A Pace limits the number of objects that are processed individually at the same time.
 type Pace struct {
 	adaptive bool
 
-	mu      sync.Mutex
-	changed *sync.Cond
-	open    int
-	window  window.Window
-	next    uint64 // number of the next object that begins
-	blamed  uint64 // failures of objects with lower numbers have had their effect
-	backoff job.Backoff
-	pause   bool // nothing begins until a pause is over
+	mu        sync.Mutex
+	changed   *sync.Cond
+	open      int
+	window    window.Window
+	next      uint64 // sequence number of the next object to begin
+	recovered uint64 // failures of lower sequence numbers have already shrunk the window
+	backoff   job.Backoff
+	pause     bool // begin blocks until the backoff delay has passed
 }
 
-// NewPace returns a fixed pace of 8.
+// NewPace returns a fixed limit of 8.
 func NewPace() *Pace {
 	p := &Pace{window: window.New(fixedPace, fixedPace)}
 	p.changed = sync.NewCond(&p.mu)
 	return p
 }
 
-// NewAdaptivePace returns a pace from 4 to 32. It grows by one per round trip. After a failure it
-// is halved, and nothing begins for a while.
+// NewAdaptivePace returns an AIMD limit that starts at 4 and grows by one per round trip, up to 32.
+// A failure halves the limit and pauses new work for a backoff delay.
 func NewAdaptivePace() *Pace {
-	p := &Pace{adaptive: true, window: window.New(firstPace, maxPace), backoff: NewBackoff()}
+	p := &Pace{adaptive: true, window: window.New(initialPace, maxPace), backoff: NewBackoff()}
 	p.changed = sync.NewCond(&p.mu)
 	p.window.StopDoubling()
 	return p
 }
 
-// begin waits until one more may begin, or ctx ends, and returns its number.
+// begin waits for a free slot or for ctx to be done, and returns the object's sequence number.
 func (p *Pace) begin(ctx context.Context) uint64 {
 	defer context.AfterFunc(ctx, func() {
 		p.mu.Lock()
@@ -69,34 +70,37 @@ func (p *Pace) begin(ctx context.Context) uint64 {
 	return p.next - 1
 }
 
-// skip takes back a begin of an object that was not tried.
-func (p *Pace) skip() {
+// release frees the slot taken by begin, without adapting the limit.
+func (p *Pace) release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.open--
 	p.changed.Broadcast()
 }
 
-// end adapts the pace to the result for the object with this number.
+// end frees the slot of the object with the given sequence number, and adapts the limit to the
+// result.
 func (p *Pace) end(ctx context.Context, number uint64, err error) {
-	defer p.skip()
+	defer p.release()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if !p.adaptive {
+		return
+	}
 	switch {
-	case !p.adaptive:
 	case err == nil:
 		p.window.Came(1)
 		p.backoff.Reset()
-	case number >= p.blamed && ctx.Err() == nil: // objects that were under way together count once
+	case number >= p.recovered && ctx.Err() == nil: // Concurrent failures count as one.
 		p.window.Cut(0.5)
-		p.blamed = p.next
+		p.recovered = p.next
 		p.pause = true
 		mean := p.backoff.Next()
-		time.AfterFunc(mean/2+rand.N(mean), p.goOn)
+		time.AfterFunc(mean/2+rand.N(mean), p.resume)
 	}
 }
 
-func (p *Pace) goOn() {
+func (p *Pace) resume() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.pause = false

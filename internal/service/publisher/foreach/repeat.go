@@ -12,36 +12,36 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// Pending are objects for which something is still to be done. There may be millions: one takes 21
-// bytes. Its methods may be called at the same time, but not Add after the first other call.
+// Pending is a set of objects that await an operation. It takes 21 bytes per object, because there
+// may be millions. It is safe for concurrent use, but all calls of Add must come first.
 type Pending struct {
 	mu    sync.Mutex
 	byApp []*pendingApp
 	left  int
 }
 
-// pendingApp are those of one application.
+// pendingApp holds the pending objects of one application.
 type pendingApp struct {
 	app  string
 	ids  []idspace.ID // sorted
-	done []bool       // for each of ids
+	done []bool       // parallel to ids
 }
 
-// Add takes in objects of an application.
+// Add adds the objects of one application. It sorts and retains ids.
 func (p *Pending) Add(app string, ids []idspace.ID) {
 	slices.SortFunc(ids, idspace.Compare)
 	p.byApp = append(p.byApp, &pendingApp{app, ids, make([]bool, len(ids))})
 	p.left += len(ids)
 }
 
-// Len is how many are left.
+// Len returns the number of unfinished objects.
 func (p *Pending) Len() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.left
 }
 
-// All lists the objects that are left. Nothing ends while the caller ranges over them.
+// All iterates over the unfinished objects. The set is locked during the iteration.
 func (p *Pending) All() iter.Seq[pointers.Key] {
 	return func(yield func(pointers.Key) bool) {
 		p.mu.Lock()
@@ -56,8 +56,8 @@ func (p *Pending) All() iter.Seq[pointers.Key] {
 	}
 }
 
-// shuffled lists the objects that are left in random order, one application after the other. In the
-// order of the identifiers, all would go to the same part of the overlay at once.
+// shuffled iterates over the unfinished objects in random order, grouped by application. In ID
+// order, concurrent requests would all hit the same part of the overlay.
 func (p *Pending) shuffled() iter.Seq[pointers.Key] {
 	return func(yield func(pointers.Key) bool) {
 		for _, a := range rand.Perm(len(p.byApp)) {
@@ -74,7 +74,7 @@ func (p *Pending) shuffled() iter.Seq[pointers.Key] {
 	}
 }
 
-// Has reports whether an object is or was pending.
+// Has reports whether an object was added to the set, finished or not.
 func (p *Pending) Has(key pointers.Key) bool {
 	of, _ := p.find(key)
 	return of != nil
@@ -91,7 +91,7 @@ func (p *Pending) find(key pointers.Key) (of *pendingApp, at int) {
 	return nil, 0
 }
 
-// finish notes that an object is done.
+// finish marks an object as finished.
 func (p *Pending) finish(key pointers.Key) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -101,23 +101,23 @@ func (p *Pending) finish(key pointers.Key) {
 	}
 }
 
-// RunUntilDone does op for all objects of the sets, and repeats what fails until nothing is left or
-// ctx has ended. The first set goes first. While nothing succeeds, the pauses grow and the batches
-// shrink: smaller ones take less time.
+// RunUntilDone applies op to the objects of sets, in the order of the sets, and retries failures
+// until all have succeeded or ctx is done. After a round without progress it backs off longer and
+// halves the batch size, because smaller batches finish sooner.
 func RunUntilDone(ctx context.Context, op Operation, sets ...*Pending) {
-	tellCaller := op.Done
+	report := op.Done
 	op.Done = func(key pointers.Key, err error) {
 		if err == nil {
 			for _, set := range sets {
 				set.finish(key)
 			}
 		}
-		tellCaller(key, err)
+		report(key, err)
 	}
 	op.repeated, op.GivesUp, op.size = true, true, BatchSize
 	backoff := NewBackoff()
 	for before := countAll(sets); before > 0; {
-		_ = Run(ctx, shuffled(sets), op) // what has failed is still pending
+		_ = Run(ctx, shuffled(sets), op) // Failed objects stay pending.
 		after := countAll(sets)
 		if after == 0 || ctx.Err() != nil {
 			return

@@ -8,7 +8,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-func TestAPublicHostDialsNoPrivateAddressForAStranger(t *testing.T) {
+func TestDialableOmitsPrivateAddressesOnPublicHost(t *testing.T) {
 	addrs := func(texts ...string) (all []multiaddr.Multiaddr) {
 		for _, text := range texts {
 			all = append(all, multiaddr.StringCast(text))
@@ -17,15 +17,15 @@ func TestAPublicHostDialsNoPrivateAddressForAStranger(t *testing.T) {
 	}
 	public, private := "/ip4/8.8.4.4/tcp/4001", "/ip4/10.0.0.5/tcp/4001"
 	named := addrs(public, private, "/ip4/127.0.0.1/tcp/22", "/ip4/169.254.169.254/tcp/80", "/ip6/::1/tcp/22", "/ip6/fd00::1/tcp/22", "/dns4/example.com/tcp/22")
-	w := Word{Peer: peer.AddrInfo{ID: "guest", Addrs: named}}
+	r := Record{Peer: peer.AddrInfo{ID: "guest", Addrs: named}}
 	equal := func(a, b []multiaddr.Multiaddr) bool { return slices.EqualFunc(a, b, multiaddr.Multiaddr.Equal) }
-	if got := w.Dialable(addrs(private, public)); !equal(got.Addrs, addrs(public)) || got.ID != "guest" {
+	if got := r.Dialable(addrs(private, public)); !equal(got.Addrs, addrs(public)) || got.ID != "guest" {
 		t.Errorf("a public host dials %v", got)
 	}
-	if got := w.Dialable(addrs(private)); !equal(got.Addrs, named) {
+	if got := r.Dialable(addrs(private)); !equal(got.Addrs, named) {
 		t.Errorf("a private host dials %v", got)
 	}
-	if !equal(w.Peer.Addrs, named) {
-		t.Errorf("others are told of %v", w.Peer.Addrs)
+	if !equal(r.Peer.Addrs, named) {
+		t.Errorf("Dialable modified the record: %v", r.Peer.Addrs)
 	}
 }
