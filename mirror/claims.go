@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // When many machines want a new file at the same time, one of them gets it from the origin. The
@@ -96,7 +97,7 @@ func (s *search) claim(ctx context.Context) bool {
 	}
 	s.claimed = true
 	ctx, s.end = context.WithCancel(ctx)
-	s.start(func() { s.keepClaim(ctx) })
+	s.group.Go(func() { s.keepClaim(ctx) })
 	return true
 }
 
@@ -117,12 +118,7 @@ func (s *search) tell(ctx context.Context, q claiming) (by peer.AddrInfo, err er
 
 // keepClaim repeats the claim until ctx ends.
 func (s *search) keepClaim(ctx context.Context) {
-	for {
-		select {
-		case <-time.After(claimAgain):
-		case <-ctx.Done():
-			return
-		}
+	for job.Sleep(ctx, claimAgain) {
 		s.tell(ctx, claiming{By: *host.InfoFromHost(s.cfg.Host)}) // the next one follows soon
 	}
 }

@@ -211,7 +211,7 @@ func (m *Mirror) open(ctx context.Context, c content) (*blobs.Reader, error) {
 		}
 		m.arriving.Store(c.digest, c.client.host)
 		r, err = m.store.Open(ctx, c.digest)
-		if !m.start(func() {
+		if !m.group.Go(func() {
 			defer m.arriving.CompareAndDelete(c.digest, c.client.host)
 			m.fetch(l, c)
 		}) {

@@ -36,7 +36,7 @@ type source struct {
 // too.
 func (m *Mirror) fetch(l *blobs.Download, c content) {
 	offered := make(chan struct{})
-	if !m.start(func() {
+	if !m.group.Go(func() {
 		defer close(offered)
 		m.offer(c.digest)
 	}) {

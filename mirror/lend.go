@@ -33,7 +33,7 @@ func lendable(q question) bool { return q.header.Get("Authorization") == "" }
 func (m *Mirror) lend(q question) {
 	if d := q.digest(); lendable(q) && !m.lends.has(d, newEnough) {
 		m.lends.note(d)
-		m.start(func() { m.offer(d) })
+		m.group.Go(func() { m.offer(d) })
 	}
 }
 

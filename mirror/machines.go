@@ -13,6 +13,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -56,10 +57,7 @@ func (s *search) next(ctx context.Context) (near *feeder, from source, err error
 		if !errors.Is(err, errBusy) && s.claim(ctx) || time.Now().After(until) {
 			break
 		}
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
-		}
+		job.Sleep(ctx, retryPause)
 	}
 	s.feeding.asksOrigin(s.digest)
 	from, err = s.askOrigin(ctx, s.content, span{from: s.download.Have()})

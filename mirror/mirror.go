@@ -18,6 +18,7 @@ import (
 	"github.com/multiformats/go-multihash"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -94,12 +95,8 @@ type Mirror struct {
 	arriving  sync.Map       // the origin of each file that arrives, by its digest
 	silent    memory[string] // origins that have not answered lately
 
-	ctx  context.Context // ends with the mirror
-	stop context.CancelFunc
-	jobs sync.WaitGroup
-
-	closing sync.RWMutex
-	closed  bool
+	group *job.Group      // the goroutines that Close waits for
+	ctx   context.Context // the context of group
 }
 
 var (
@@ -129,7 +126,8 @@ func New(cfg Config) (*Mirror, error) {
 		silent: newMemory[string](maxSilent, silentTime),
 		cfg:    cfg, node: cfg.Node, origins: newOrigins(cfg.Transport), admitted: newAdmitted(cfg.Remember), shared: shared{folders: cfg.Shared},
 	}
-	m.ctx, m.stop = context.WithCancel(context.Background())
+	m.group = job.NewGroup()
+	m.ctx = m.group.Context()
 	var err error
 	if m.hub, err = url.Parse(cfg.Hub); err != nil || m.hub.Host == "" {
 		return nil, fmt.Errorf("mirror: hub %q: want an address such as %s", cfg.Hub, DefaultHub)
@@ -144,7 +142,7 @@ func New(cfg Config) (*Mirror, error) {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
 	m.node.Handle(App, m)
-	m.start(func() {
+	m.group.Go(func() {
 		m.offerAll()
 		m.share()
 	})
@@ -153,22 +151,8 @@ func New(cfg Config) (*Mirror, error) {
 
 // Close ends all downloads. They go on when the mirror is started again.
 func (m *Mirror) Close() error {
-	m.closing.Lock()
-	m.closed = true
-	m.closing.Unlock()
-	m.stop()
-	m.jobs.Wait()
+	m.group.Stop()
 	return nil
-}
-
-// start runs f in a goroutine that Close waits for. It returns false if the mirror is closed.
-func (m *Mirror) start(f func()) bool {
-	m.closing.RLock()
-	defer m.closing.RUnlock()
-	if !m.closed {
-		m.jobs.Go(f)
-	}
-	return !m.closed
 }
 
 // guid returns the GUID of a file. It is made from its multihash, so that programs that know the

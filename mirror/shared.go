@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -85,9 +86,7 @@ func (m *Mirror) share() {
 		if err = errors.Join(err, offered, withdrawn); err != nil && m.ctx.Err() == nil {
 			logger.Warnw("not all files of other programs are offered to other machines", "error", err)
 		}
-		select {
-		case <-time.After(lookAgain):
-		case <-m.ctx.Done():
+		if !job.Sleep(m.ctx, lookAgain) {
 			return
 		}
 	}

@@ -24,7 +24,7 @@ func (m *Mirror) statesOf(d blobs.Digest, file *blobs.Reader) (*blobs.States, er
 	if before, known, _ := m.states.PeekOrAdd(d, states); known {
 		return before, nil
 	}
-	if !m.start(func() { m.readStates(d, states) }) {
+	if !m.group.Go(func() { m.readStates(d, states) }) {
 		states.End(errClosed)
 	}
 	return states, nil
