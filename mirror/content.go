@@ -243,6 +243,7 @@ func (m *Mirror) sendDirectly(w http.ResponseWriter, r *http.Request, c content)
 	defer got.Body.Close()
 	passHeaders(w.Header(), got.Header)
 	w.Header().Set("Docker-Content-Digest", "sha256:"+c.digest.String())
+	w.Header().Set("Etag", c.etag) // that of a hub's storage server is the Xet hash
 	w.WriteHeader(got.StatusCode)
 	to := &counted{ResponseWriter: w}
 	if got.StatusCode == http.StatusOK && r.Method == http.MethodGet {

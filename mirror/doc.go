@@ -38,7 +38,8 @@
 //
 // The parts:
 //   - requests of clients: registry.go for images, models.go for models, files.go for any other
-//     file; content.go sends what they name;
+//     file; content.go sends what they name; xet.go keeps clients of a hub from bypassing the
+//     mirror;
 //   - origins: origin.go asks them, admitted.go and answers.go remember what they have said,
 //     and lend.go lends it to other machines;
 //   - where the bytes come from: fetch.go, machines.go for other machines, claims.go for the one

@@ -36,6 +36,10 @@ func (m *Mirror) serveModels(w http.ResponseWriter, r *http.Request) {
 	if r.URL.RawQuery != "" {
 		q.at += "?" + r.URL.RawQuery
 	}
+	if xetTokenAPI.MatchString(path) && r.Method != http.MethodPost {
+		m.serveXetToken(w, r, q)
+		return
+	}
 	if modelFile.MatchString(path) && r.Method != http.MethodPost {
 		m.serveModelFile(w, r, q)
 		return
@@ -54,7 +58,15 @@ func (m *Mirror) serveModels(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	passHeaders(w.Header(), said.Header)
-	if next := said.Header.Get("Link"); next != "" { // of a long list
+	if repositoryAPI.MatchString(path) {
+		// Stored responses, and those of other machines, are unmodified, so this happens on every use.
+		var changed bool
+		if said.Body, changed = withoutXetHashes(said.Body); changed || r.Method == http.MethodHead {
+			w.Header().Del("Content-Length")
+			w.Header().Del("Etag")
+		}
+	}
+	if next := w.Header().Get("Link"); next != "" { // of a long list
 		w.Header().Set("Link", strings.ReplaceAll(next, m.hub.String(), "http://"+r.Host+modelsPath))
 	}
 	w.WriteHeader(said.Status)

@@ -113,7 +113,11 @@ var passed = []string{
 
 func passHeaders(to, from http.Header) {
 	for _, name := range passed {
-		if values := from.Values(name); len(values) > 0 {
+		values := from.Values(name)
+		if name == "Link" {
+			values = withoutXetLinks(values)
+		}
+		if len(values) > 0 {
 			to[http.CanonicalHeaderKey(name)] = values
 		}
 	}
