@@ -42,6 +42,8 @@ type question struct {
 	header     http.Header
 	body       []byte
 	redirects  bool // a redirect to another host is an answer, too
+	// valid, if not nil, reports whether a successful response is what was requested.
+	valid func(answer) bool
 }
 
 const (
@@ -130,6 +132,15 @@ func (a *answers) note(q question, said answer) error {
 	return errors.Join(err, written)
 }
 
+// remove deletes the stored response to q.
+func (a *answers) remove(q question) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if err := os.Remove(a.path(q)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		logger.Warnw("cannot delete a response that the origin has revoked", "asked", q.at, "error", err)
+	}
+}
+
 // find returns the last answer.
 func (a *answers) find(q question) (said answer, when time.Time, ok bool) { return a.read(a.path(q)) }
 
@@ -155,6 +166,9 @@ func (m *Mirror) consult(ctx context.Context, q question) (said answer, err erro
 	before, when, known := m.answers.find(q)
 	got, err := m.askSoon(ctx, q, known)
 	if err != nil {
+		if known && denied(err) {
+			m.answers.remove(q)
+		}
 		if !down(err) {
 			return said, err
 		}
@@ -176,10 +190,17 @@ func (m *Mirror) consult(ctx context.Context, q question) (said answer, err erro
 		return said, err
 	case len(said.Body) > maxAnswer:
 		return said, fmt.Errorf("the answer of %s has more than %d bytes", q.at, maxAnswer)
+	case isWebPage(said.Header) && said.Status < 300, q.valid != nil && !q.valid(said):
+		return answer{}, errNotContent // the stored response stays
 	}
+	m.keepAnswer(q, said)
+	return said, nil
+}
+
+// keepAnswer stores an origin's response for outages, and offers it to other machines.
+func (m *Mirror) keepAnswer(q question, said answer) {
 	if err := m.answers.note(q, said); err != nil {
 		logger.Warnw("an answer of an origin is not written down", "asked", q.at, "error", err)
 	}
 	m.lend(q)
-	return said, nil
 }

@@ -21,6 +21,7 @@ type content struct {
 	origin   string // its address there
 	header   http.Header
 	etag     string // what the client takes for the name of the file
+	size     int64  // if not 0, the client may have the file only if it has this size; see grant
 }
 
 // inRepository is a manifest or blob.
@@ -32,6 +33,18 @@ func (m *Mirror) inRepository(repo repository, r *http.Request, kind string, d b
 	return content{
 		digest: d, client: clientOf(repo, r), manifest: kind == "manifests", origin: repo.url(kind + "/sha256:" + d.String()), header: header,
 		etag: `"sha256:` + d.String() + `"`,
+	}
+}
+
+// serveIfAdmitted sends a file to a client if admit returns no error.
+func (m *Mirror) serveIfAdmitted(w http.ResponseWriter, r *http.Request, c content, admit func(context.Context, *content) error) {
+	switch err := admit(r.Context(), &c); {
+	case directly(err):
+		m.sendDirectly(w, r, c)
+	case err != nil:
+		m.refuse(w, r, c.client.host, err)
+	default:
+		m.serveContent(w, r, c)
 	}
 }
 
@@ -78,6 +91,10 @@ func (m *Mirror) openChecked(ctx context.Context, c content) (body *blobs.Reader
 			return nil, err
 		}
 		size, failed := body.Size()
+		if failed == nil && c.size != 0 && size != c.size {
+			m.admitted.grants.Remove(wish{c.client, c.digest, c.manifest})
+			return body, errNotContent
+		}
 		if failed == nil && size <= small && !body.Whole() {
 			_, failed = io.Copy(io.Discard, body)
 		}
@@ -226,7 +243,8 @@ var errElsewhere = errors.New("the file comes from another origin")
 
 // directly reports whether a client has to get a file straight from its origin.
 func directly(err error) bool {
-	return errors.Is(err, blobs.ErrNoRoom) || errors.Is(err, errNoSize) || errors.Is(err, errElsewhere)
+	return errors.Is(err, blobs.ErrNoRoom) || errors.Is(err, errNoSize) || errors.Is(err, errElsewhere) ||
+		errors.Is(err, errUnverified)
 }
 
 // sendDirectly sends a file as the origin sends it.

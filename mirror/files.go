@@ -3,6 +3,7 @@ package mirror
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"net/http"
@@ -38,33 +39,31 @@ func (m *Mirror) serveFile(w http.ResponseWriter, r *http.Request) {
 		digest: d, client: clientOf(repository{from.Host, from.RequestURI()}, r), origin: from.String(), header: authorizationOf(r),
 		etag: `"` + d.String() + `"`,
 	}
-	switch err := m.admitToFile(r.Context(), c); {
-	case directly(err):
-		m.sendDirectly(w, r, c)
-		return
-	case err != nil:
-		m.refuse(w, r, from.Host, err)
-		return
-	}
-	m.serveContent(w, r, c)
+	m.serveIfAdmitted(w, r, c, m.admitToFile)
 }
 
 // admitToFile returns an error if a client may not have a file at its origin, or if the origin has
 // another file there. If the origin does not answer, what it has said before counts.
-func (m *Mirror) admitToFile(ctx context.Context, c content) error {
-	w := wish{c.client, c.digest}
-	if m.admitted.said.has(w, askAgain) {
+//
+// The grant, and c.size, are limited to the size of the origin's file: while a file is still being
+// downloaded, the comparison may be between two copies of a sign-in page.
+func (m *Mirror) admitToFile(ctx context.Context, c *content) error {
+	w := wish{client: c.client, Digest: c.digest}
+	if g, ok := m.admitted.granted(w, askAgain); ok {
+		c.size = g.size
 		return nil
 	}
-	there, err := m.askOrigin(ctx, c, span{})
+	there, err := m.askOrigin(ctx, *c, span{})
 	if err != nil {
-		if down(err) && m.admitted.said.has(w, m.cfg.Remember) {
+		if g, ok := m.admitted.granted(w, m.cfg.Remember); ok && down(err) {
+			c.size = g.size
 			return nil
 		}
+		m.admitted.noteFailure(w, err)
 		return err
 	}
 	defer there.close()
-	body, err := m.open(ctx, c)
+	body, err := m.open(ctx, *c)
 	if err != nil {
 		return err
 	}
@@ -80,9 +79,10 @@ func (m *Mirror) admitToFile(ctx context.Context, c content) error {
 	if _, err := io.ReadFull(body, got); err != nil {
 		return err
 	}
-	if size != there.size || !bytes.Equal(want, got) {
+	if size != there.size || size == 0 && c.digest != sha256.Sum256(nil) || !bytes.Equal(want, got) {
 		return &OriginError{Status: http.StatusNotFound, Text: []byte("the file there has another SHA-256")}
 	}
-	m.admitted.said.note(w)
+	m.admitted.noteGrant(w, size)
+	c.size = size
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -98,7 +99,31 @@ func (e *OriginError) Error() string {
 // down reports whether another try may succeed: the origin could not be asked, or not now.
 func down(err error) bool {
 	var said *OriginError
+	if errors.Is(err, errNotContent) || errors.Is(err, errUnverified) {
+		return false
+	}
 	return !errors.As(err, &said) || said.Status >= 500 || said.Status == http.StatusTooManyRequests
+}
+
+// errTokenServer marks a 401 that is due to an outage of the registry's token server.
+var errTokenServer = errors.New("the token server is unavailable")
+
+// denied reports whether the origin has refused a request, which revokes its earlier responses.
+func denied(err error) bool {
+	var said *OriginError
+	if !errors.As(err, &said) || errors.Is(err, errTokenServer) {
+		return false
+	}
+	return slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusGone}, said.Status)
+}
+
+// isWebPage reports whether a response is a page for people, such as a sign-in or maintenance page.
+// HTML files that a registry or hub stores come with a digest or a commit.
+func isWebPage(header http.Header) bool {
+	media, _, _ := strings.Cut(strings.ToLower(header.Get("Content-Type")), ";")
+	media = strings.TrimSpace(media)
+	return (media == "text/html" || media == "application/xhtml+xml") &&
+		header.Get("Docker-Content-Digest") == "" && header.Get("X-Repo-Commit") == ""
 }
 
 // maxErrorText is how much of an origin's error is passed on, in bytes.
@@ -144,6 +169,9 @@ func (o *origins) ask(ctx context.Context, q question) (*http.Response, error) {
 	}
 	authorization, failed := o.authorization(ctx, q.at, said.Header.Get("WWW-Authenticate"))
 	if failed != nil {
+		if !errors.Is(failed, errNoTokens) && down(failed) {
+			err = fmt.Errorf("%w: %w", errTokenServer, err)
+		}
 		return nil, err
 	}
 	q.header = withAuthorization(q.header, authorization)
@@ -273,6 +301,8 @@ func (o *origins) known(at string) string {
 	return ""
 }
 
+var errNoTokens = errors.New("the registry gives no tokens")
+
 var challengePart = regexp.MustCompile(`([a-z]+)="([^"]*)"`)
 
 const (
@@ -285,7 +315,7 @@ const (
 func (o *origins) authorization(ctx context.Context, at, challenge string) (string, error) {
 	scheme, rest, _ := strings.Cut(challenge, " ")
 	if !strings.EqualFold(scheme, "Bearer") {
-		return "", errors.New("the registry gives no tokens")
+		return "", errNoTokens
 	}
 	parts := url.Values{}
 	for _, part := range challengePart.FindAllStringSubmatch(rest, -1) {

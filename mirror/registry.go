@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"io"
 	"net/http"
 	"regexp"
@@ -43,11 +44,7 @@ func (m *Mirror) serveRegistry(w http.ResponseWriter, r *http.Request) {
 	case kind == "blobs" && isDigest && r.Method == http.MethodHead && !m.has(d):
 		m.pass(w, r, repo, kind+"/"+ref)
 	case kind == "manifests" && isDigest, kind == "blobs" && isDigest:
-		if err := m.admit(r.Context(), repo, r, kind, d); err != nil {
-			m.refuse(w, r, repo.host, err)
-			return
-		}
-		m.serveContent(w, r, m.inRepository(repo, r, kind, d))
+		m.serveIfAdmitted(w, r, m.inRepository(repo, r, kind, d), m.admit)
 	case kind == "manifests" && tagForm.MatchString(ref):
 		if d, err = m.resolve(r.Context(), repo, r, ref); err != nil {
 			m.refuse(w, r, repo.host, err)
@@ -68,21 +65,31 @@ var manifests = []string{
 
 // resolve returns the digest of the manifest that a tag names.
 func (m *Mirror) resolve(ctx context.Context, repo repository, r *http.Request, tag string) (d blobs.Digest, err error) {
-	q := question{method: http.MethodHead, at: repo.url("manifests/" + tag), header: authorizationOf(r)}
-	q.header["Accept"] = manifests
-	said, err := m.consult(ctx, q)
-	hex, ok := strings.CutPrefix(said.Header.Get("Docker-Content-Digest"), "sha256:")
-	if err == nil && !ok { // some registries do not say
-		q.method = http.MethodGet
-		said, err = m.consult(ctx, q)
+	head := question{method: http.MethodHead, at: repo.url("manifests/" + tag), header: authorizationOf(r)}
+	head.header["Accept"] = manifests
+	head.valid = func(said answer) bool {
+		_, ok := contentDigest(said.Header)
+		return ok
+	}
+	said, err := m.consult(ctx, head)
+	responded := errors.Is(err, errNotContent)
+	if err != nil && !responded {
+		return d, err
+	}
+	d, ok := contentDigest(said.Header)
+	if !ok { // some registries do not report the digest
+		get := head
+		get.method, get.valid = http.MethodGet, func(said answer) bool { return mediaType(said.Body) != "" }
+		if said, err = m.consult(ctx, get); err != nil {
+			return d, err
+		}
 		d = sha256.Sum256(said.Body)
-	} else if err == nil {
-		d, err = blobs.ParseDigest(hex)
+		if responded { // during an outage, the tag is looked up by the HEAD request
+			m.keepAnswer(head, answer{Status: http.StatusOK, Header: http.Header{"Docker-Content-Digest": {"sha256:" + d.String()}}})
+		}
 	}
-	if err == nil {
-		m.admitted.said.note(wish{clientOf(repo, r), d})
-	}
-	return d, err
+	m.admitted.noteGrant(wish{clientOf(repo, r), d, true}, 0)
+	return d, nil
 }
 
 // pass has the origin answer.
