@@ -145,22 +145,6 @@ func backContainerd(where, _ string) (string, error) {
 	return remove(where, containerdHosts)
 }
 
-const podmanRegistries = "etc/containers/registries.conf.d/50-tapestry-mirror.conf"
-
-// changePodman has Podman, skopeo and Buildah ask the mirror. They need an entry for each registry.
-func changePodman(where, mirror string, registries []string) (string, error) {
-	var text strings.Builder
-	for _, r := range registries {
-		fmt.Fprintf(&text, "[[registry]]\nprefix = %q\nlocation = %q\n[[registry.mirror]]\nlocation = %q\ninsecure = true\n", r, r, mirror+"/"+r)
-	}
-	path := filepath.Join(where, podmanRegistries)
-	return path, write(path, text.String())
-}
-
-func backPodman(where, _ string) (string, error) {
-	return remove(where, podmanRegistries)
-}
-
 const (
 	dockerSettings = "etc/docker/daemon.json"
 	dockerMirrors  = "registry-mirrors"

@@ -58,7 +58,7 @@ func TestNothingIsLeftOfAMirror(t *testing.T) {
 	}{
 		"containerd":             {"containerd", certs, `[host."http://127.0.0.1:5050"]`},
 		"podman":                 {"podman", nil, "location = \"127.0.0.1:5050/quay.io\""},
-		"podman, with settings":  {"podman", map[string]string{"etc/containers/registries.conf": "x"}, "127.0.0.1:5050/quay.io"},
+		"podman, with settings":  {"podman", map[string]string{"etc/containers/registries.conf": "short-name-mode = 'enforcing'"}, "127.0.0.1:5050/quay.io"},
 		"docker":                 {"docker", nil, `{"registry-mirrors":["http://127.0.0.1:5050"]}`},
 		"docker, with settings":  {"docker", map[string]string{"etc/docker/daemon.json": "{\n  \"debug\": true\n}\n"}, `"http://127.0.0.1:5050"`},
 		"docker, with a mirror":  {"docker", map[string]string{"etc/docker/daemon.json": "{\"registry-mirrors\": [\"https://a\"], \"b\": 1}"}, `"http://127.0.0.1:5050"`},

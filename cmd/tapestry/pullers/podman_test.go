@@ -1,0 +1,150 @@
+package pullers_test
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/BurntSushi/toml"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
+)
+
+const (
+	registriesConf = "etc/containers/registries.conf"
+	dropInDir      = "etc/containers/registries.conf.d/"
+)
+
+func installPodman(t *testing.T, root, registry string) (path string, err error) {
+	t.Helper()
+	p, err := pullers.Find("podman")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p.Install(root, "m:1", []string{registry})
+}
+
+// normalizeTOML returns a form of a TOML document that does not depend on its layout.
+func normalizeTOML(t *testing.T, text string) string {
+	t.Helper()
+	var document map[string]any
+	if err := toml.Unmarshal([]byte(text), &document); err != nil {
+		t.Fatalf("%v in:\n%s", err, text)
+	}
+	return fmt.Sprint(document)
+}
+
+// Podman does not merge the tables of a registry, so the table that Install writes must carry all
+// existing settings. Uninstall restores the previous state.
+func TestPodmanInstallKeepsSettings(t *testing.T) {
+	const (
+		blocked = `registry = [{location = "r.example", blocked = true}]`
+		self    = `prefix = "r.example", location = "r.example"`
+		proxy   = `{location = "m:1/r.example", insecure = true}`
+	)
+	for _, c := range []struct {
+		name, registry string // registry defaults to r.example
+		main           string // registries.conf
+		dropIns        map[string]string
+		want           string // the fields of the written table; empty for no table
+	}{
+		{name: "no settings", want: self + `, mirror = [` + proxy + `]`},
+		{name: "blocked", main: blocked},
+		{name: "blocked by prefix", main: "[[registry]]\nprefix = 'r.example/'\nlocation = 'x.example'\nBlocked = true"},
+		{name: "blocked by wildcard", main: `registry = [{prefix = "*.example", blocked = true}]`},
+		{name: "blocked by shorter prefix", registry: "r.example/team", main: blocked},
+		{name: "blocked in version 1", main: "[registries.insecure]\nregistries = ['r.example']\n[registries.block]\nregistries = ['r.example']"},
+		{name: "blocked in drop-in", main: `registry = [{location = "r.example"}]`, dropIns: map[string]string{"10-a.conf": blocked}},
+		{name: "blocked by first table", main: `registry = [{location = "r.example", blocked = true}, {prefix = "r.example", location = "x.example"}]`},
+		{name: "overridden by later drop-in", dropIns: map[string]string{"90-a.conf": `registry = [{location = "r.example"}]`}},
+		{
+			name: "unblocked in drop-in", main: blocked,
+			dropIns: map[string]string{"10-a.conf": `registry = [{location = "r.example"}]`, "20-a.conf.bak": blocked, "sub/30-a.conf": blocked},
+			want:    self + `, mirror = [` + proxy + `]`,
+		},
+		{
+			name: "other prefixes", main: `registry = [{location = "r.example/bad", blocked = true}, {location = "r.ex", blocked = true}]`,
+			want: self + `, mirror = [` + proxy + `]`,
+		},
+		{
+			name: "insecure and unknown settings", main: `registry = [{location = "r.example", insecure = true, future = "x"}]`,
+			want: self + `, insecure = true, future = "x", mirror = [` + proxy + `]`,
+		},
+		{
+			name: "insecure in version 1", main: "[registries.insecure]\nregistries = ['r.example']",
+			want: self + `, insecure = true, mirror = [` + proxy + `]`,
+		},
+		{
+			name: "wildcard in later drop-in", dropIns: map[string]string{"90-a.conf": `registry = [{prefix = "*.example", insecure = true}]`}, registry: "long.example",
+			want: `prefix = "long.example", location = "long.example", insecure = true, mirror = [{location = "m:1/long.example", insecure = true}]`,
+		},
+		{
+			name: "mirrors",
+			main: "[[registry]]\nlocation = 'r.example'\n[[registry.mirror]]\nlocation = 'a.example/r'\npull-from-mirror = 'digest-only'\n" +
+				"[[registry.mirror]]\nlocation = 'b.example:5000'\ninsecure = true",
+			want: self + `, mirror = [{location = "m:1/a.example/r", insecure = true, pull-from-mirror = "digest-only"},
+				{location = "a.example/r", pull-from-mirror = "digest-only"}, {location = "b.example:5000", insecure = true}, ` + proxy + `]`,
+		},
+		{
+			name: "blocked mirror", main: `registry = [{location = "r.example", mirror = [{location = "a.example"}]}, {location = "a.example/bad", blocked = true}]`,
+			want: self + `, mirror = [{location = "a.example"}, ` + proxy + `]`,
+		},
+		{
+			name: "remapped namespace", registry: "r.example/team",
+			main: `registry = [{prefix = "r.example", location = "x.example/r", mirror-by-digest-only = true, mirror = [{location = "a.example:1"}]}]`,
+			want: `prefix = "r.example/team", location = "x.example/r/team", mirror-by-digest-only = true,` +
+				`mirror = [{location = "a.example:1/team"}, {location = "m:1/x.example/r/team", insecure = true}]`,
+		},
+		{
+			name: "remapped to a port", main: `registry = [{prefix = "r.example", location = "x.example:5000"}]`,
+			want: `prefix = "r.example", location = "x.example:5000"`,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			files := map[string]string{registriesConf: c.main}
+			for name, text := range c.dropIns {
+				files[dropInDir+name] = text
+			}
+			root, want := system(t, files), ""
+			before := contents(t, root)
+			if c.want != "" {
+				want = "registry = [{" + c.want + "}]"
+			}
+			for range 2 { // the second run must not read the first one's file as existing settings
+				path, err := installPodman(t, root, cmp.Or(c.registry, "r.example"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				got, err := os.ReadFile(path)
+				if err != nil || normalizeTOML(t, string(got)) != normalizeTOML(t, want) {
+					t.Fatalf("got %v:\n%s\nwant:\n%s", err, got, want)
+				}
+			}
+			p, _ := pullers.Find("podman")
+			if _, err := p.Uninstall(root, "m:1"); err != nil || contents(t, root) != before {
+				t.Errorf("after Uninstall: %v:\n%s\nwant:\n%s", err, contents(t, root), before)
+			}
+		})
+	}
+}
+
+// Install changes nothing if it cannot read the existing settings, or if the result would break
+// pulls.
+func TestPodmanInstallRejectsInvalidInput(t *testing.T) {
+	for _, c := range []struct{ file, text, registry, want string }{
+		{registriesConf, "[[registry", "r.example", "registries.conf"},
+		{dropInDir + "10-a.conf", "registry = [1]", "r.example", "10-a.conf"},
+		{registriesConf, "", "r.example:5000", "without a scheme, port or wildcard"},
+		{registriesConf, "", "*.example", "without a scheme, port or wildcard"},
+	} {
+		root := system(t, map[string]string{c.file: c.text})
+		before := contents(t, root)
+		if _, err := installPodman(t, root, c.registry); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v: got %v", c, err)
+		}
+		if after := contents(t, root); after != before {
+			t.Errorf("%+v: files changed:\n%s", c, after)
+		}
+	}
+}
