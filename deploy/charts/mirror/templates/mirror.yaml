@@ -1,3 +1,9 @@
+{{- /* Helm reads a number as a float64 from a values file and as an int64 from --set. */ -}}
+{{- $maxBytes := toString .Values.maxBytes }}
+{{- if kindIs "float64" .Values.maxBytes }}{{ $maxBytes = printf "%.0f" .Values.maxBytes }}{{ end }}
+{{- if not (regexMatch "^[1-9][0-9]*$" $maxBytes) }}
+{{- fail (printf "maxBytes: %s: want a positive number of bytes, such as 10737418240" $maxBytes) }}
+{{- end -}}
 # The nodes find each other here, before they are ready, too.
 apiVersion: v1
 kind: Service
@@ -44,7 +50,7 @@ spec:
           image: {{ quote .Values.image }}
           env:
             - {name: TAPESTRY_MIRROR, value: "127.0.0.1:{{ .Values.port }}"}
-            - {name: TAPESTRY_MIRROR_MAX_BYTES, value: "{{ printf "%.0f" .Values.maxBytes }}"}
+            - {name: TAPESTRY_MIRROR_MAX_BYTES, value: {{ quote $maxBytes }}}
             - {name: TAPESTRY_MIRROR_SHARE, value: /containerd/io.containerd.content.v1.content/blobs/sha256}
             {{- if .Values.origins }}
             - {name: TAPESTRY_MIRROR_ORIGIN, value: {{ quote (join "," .Values.origins) }}}
