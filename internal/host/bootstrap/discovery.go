@@ -174,7 +174,7 @@ func (d *discovery) onlySelf() (bool, error) {
 	case d.err != nil && (len(d.found) == 0 || errors.Is(d.err, ErrNoResponse)):
 		return false, fmt.Errorf("%w: %w", ErrNoSeeds, d.err)
 	case len(d.found) == 0 && d.b.cfg.Source != nil:
-		return false, fmt.Errorf("%w: the sources name no node", ErrNoSeeds)
+		return false, fmt.Errorf("%w: the sources list no node", ErrNoSeeds)
 	}
 	return true, nil
 }

@@ -48,8 +48,8 @@ func (b *Bootstrapper) LinkFailed(p peer.ID, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	old, isSeed := e.reasons[id]
-	e.reached = e.reached || isSeed && wasReached(err)
-	if isSeed && (old == "" || !errors.Is(err, swarm.ErrDialBackoff)) && !refusedSince(old, err) {
+	e.reached = e.reached || isSeed && isRemote(err)
+	if isSeed && (old == "" || !errors.Is(err, swarm.ErrDialBackoff)) && !causedByBan(old, err) {
 		e.reasons[id] = fmt.Sprintf("seed %s: %s", p, seedErrorText(err))
 	}
 }
@@ -78,7 +78,7 @@ func (e *seedErrors) summary() (reasons []string, reached bool) {
 	return reasons, e.reached
 }
 
-// errUDP is a likely cause if no seed answers.
+// errUDP is a hint for joins in which no seed responded.
 var errUDP = errors.New("all seeds are named by UDP addresses alone: where UDP is blocked, and through tunnels with a small MTU, " +
 	"name a TCP address of a seed (/tcp/ instead of /udp/)")
 
@@ -111,8 +111,7 @@ func (b *Bootstrapper) explain(err error, d *discovery) error {
 	return err
 }
 
-// onlyUDP reports whether all known addresses of seeds are UDP addresses. The caller holds the
-// lock.
+// onlyUDP reports whether there are seeds, and all of them have UDP addresses and no others.
 func onlyUDP(seeds []peer.AddrInfo) bool {
 	for _, i := range seeds {
 		if len(i.Addrs) == 0 || slices.ContainsFunc(i.Addrs, func(a multiaddr.Multiaddr) bool {
@@ -125,38 +124,40 @@ func onlyUDP(seeds []peer.AddrInfo) bool {
 	return len(seeds) > 0
 }
 
-// seedCannotRead is the reason why a seed has cut this node off. The seed refuses this node for
-// a while after that.
-const seedCannotRead = "it cannot read what this node says: compare tapestry version on both hosts, and update the older one"
+// reasonCannotDecode explains a stream that the seed reset with a protocol violation. The seed then
+// bans this node temporarily.
+const reasonCannotDecode = "it cannot decode this node's messages: compare tapestry version on both hosts, and update the older one"
 
-// refusedSince reports whether err only comes from that refusal. Then the former reason says
-// more.
-func refusedSince(old string, err error) bool {
+// causedByBan reports whether err is merely the ban that follows reasonCannotDecode, in which case
+// the old reason is more informative.
+func causedByBan(old string, err error) bool {
 	var reset *network.StreamError
-	return strings.HasSuffix(old, seedCannotRead) && errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamGated
+	return strings.HasSuffix(old, reasonCannotDecode) && errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamGated
 }
 
-// seedNoNode is the text for two different errors; which of them comes depends on timing.
-const seedNoNode = "it is no node of this network: compare the networks' names"
+// reasonNoNode explains a failed protocol negotiation. Depending on timing, libp2p reports that
+// failure as one of two different errors.
+const reasonNoNode = "it is no node of this network: compare the networks' names"
 
-// seedIsFull is why a seed closes the connection at once.
-const seedIsFull = "its host accepts no more connections: try again in a minute, name more seeds, or open its host with tapestry.HostOptions"
+// reasonSeedFull explains a connection that the seed closed because of its resource limits.
+const reasonSeedFull = "its host accepts no more connections: try again in a minute, name more seeds, or open its host with tapestry.HostOptions"
 
-// wasReached reports whether an error comes from the host at the other end.
-func wasReached(err error) bool {
+// isRemote reports whether err was sent by the remote host, which proves that the host is
+// reachable.
+func isRemote(err error) bool {
 	var conn *network.ConnError
 	var stream *network.StreamError
 	return errors.As(err, &conn) && conn.Remote || errors.As(err, &stream) && stream.Remote
 }
 
-// seedErrorText explains an error in one line, for the user who has named the seed.
+// seedErrorText returns a one-line explanation of a link error for the user.
 func seedErrorText(err error) string {
 	var dial *swarm.DialError
 	var reset *network.StreamError
 	var closed *network.ConnError
 	switch {
 	case errors.As(err, &closed) && closed.Remote && closed.ErrorCode == network.ConnResourceLimitExceeded:
-		return seedIsFull
+		return reasonSeedFull
 	case errors.As(err, &dial) && len(dial.DialErrors) > 0:
 		var all []string
 		for _, e := range dial.DialErrors {
@@ -164,12 +165,13 @@ func seedErrorText(err error) string {
 		}
 		return strings.Join(all, ", ")
 	case errors.As(err, new(multistream.ErrNotSupported[protocol.ID])):
-		return seedNoNode
+		return reasonNoNode
 	case !errors.As(err, &reset) || !reset.Remote:
+		return err.Error()
 	case reset.ErrorCode == network.StreamProtocolNegotiationFailed:
-		return seedNoNode
+		return reasonNoNode
 	case reset.ErrorCode == network.StreamProtocolViolation:
-		return seedCannotRead
+		return reasonCannotDecode
 	case reset.ErrorCode == network.StreamGated:
 		return "it refuses to speak with this node: it may have a list of those that it allows, or want a certificate of an operator"
 	case records.RefusalReason(err) != "":

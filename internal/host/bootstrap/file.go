@@ -11,7 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// Parse reads one seed: a multiaddr with a peer ID, or a /dnsaddr with or without one.
+// Parse parses one seed: a multiaddr with a peer ID, or a /dnsaddr with or without one.
 func Parse(text string) (multiaddr.Multiaddr, error) {
 	a, err := multiaddr.NewMultiaddr(text)
 	if err != nil {
@@ -20,7 +20,7 @@ func Parse(text string) (multiaddr.Multiaddr, error) {
 	return a, Check(a)
 }
 
-// Check returns an error if a cannot be a seed.
+// Check returns an error if a is not a valid seed address.
 func Check(a multiaddr.Multiaddr) error {
 	if dnsName(a) != "" {
 		return nil
@@ -35,9 +35,8 @@ func Check(a multiaddr.Multiaddr) error {
 	return nil
 }
 
-// ReadFile reads the seeds in a file, one per line. Blank lines and comments after a # are
-// skipped. Lines that are no seeds are errors, which name file and line; the other seeds are
-// returned as well.
+// ReadFile reads a file with one seed per line. It skips blank lines and # comments. It returns the
+// valid seeds together with an error that gives the file name and line number of each invalid line.
 func ReadFile(path string) ([]multiaddr.Multiaddr, error) {
 	f, err := os.Open(path)
 	if err != nil {

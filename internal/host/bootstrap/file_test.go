@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestFilesOfSeedsSayWhichLineIsNone(t *testing.T) {
+func TestReadFileReportsInvalidLines(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "seeds")
 	text := "# ours\n\n/ip4/192.0.2.1/udp/1/quic-v1/p2p/" + id(t, 1) + " # the first\r\nnonsense\n/dnsaddr/boot.example\n/ip4/192.0.2.1/tcp/1\n/p2p/" + id(t, 1)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -20,7 +20,7 @@ func TestFilesOfSeedsSayWhichLineIsNone(t *testing.T) {
 	}
 	for _, want := range []string{path + ":4: ", path + ":6: ", "ends in /p2p/ID", path + ":7: ", "want an address"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("%q does not say %q", err, want)
+			t.Errorf("%q does not contain %q", err, want)
 		}
 	}
 	if _, err := ReadFile(path + "none"); !errors.Is(err, os.ErrNotExist) {
@@ -28,7 +28,7 @@ func TestFilesOfSeedsSayWhichLineIsNone(t *testing.T) {
 	}
 }
 
-func TestFilesOfSeedsMayComeFromWindows(t *testing.T) {
+func TestReadFileAcceptsWindowsFormat(t *testing.T) {
 	path, one, two := filepath.Join(t.TempDir(), "seeds"), "/ip4/192.0.2.1/tcp/1/p2p/"+id(t, 1), "/dnsaddr/boot.example"
 	if err := os.WriteFile(path, []byte("\uFEFF\""+one+"\"\r\n"+two+";;\r\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		if again, err := Parse(a.String()); err != nil || !again.Equal(a) {
-			t.Errorf("%q reads as %v, and that as %v: %v", text, a, again, err)
+			t.Errorf("%q parses as %v, but its string form as %v: %v", text, a, again, err)
 		}
 	})
 }

@@ -90,15 +90,15 @@ func (n *fakeNode) join(indexes ...int) error {
 	return err
 }
 
-// seedSource is a source of seeds that notes when it was asked.
-type seedSource struct {
+// fakeSource is a Source that returns a fixed result and records when it is called.
+type fakeSource struct {
 	mu    sync.Mutex
 	infos []peer.AddrInfo
 	err   error
 	times []time.Time
 }
 
-func (s *seedSource) look(_ context.Context, found func([]peer.AddrInfo)) error {
+func (s *fakeSource) lookup(_ context.Context, found func([]peer.AddrInfo)) error {
 	s.mu.Lock()
 	s.times = append(s.times, time.Now())
 	infos, err := s.infos, s.err
@@ -107,26 +107,26 @@ func (s *seedSource) look(_ context.Context, found func([]peer.AddrInfo)) error 
 	return err
 }
 
-// answer sets what the source says from now on.
-func (s *seedSource) answer(infos []peer.AddrInfo, err error) {
+// set changes the result of future calls.
+func (s *fakeSource) set(infos []peer.AddrInfo, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.infos, s.err = infos, err
 }
 
-// asked lists when the source was asked so far.
-func (s *seedSource) asked() []time.Time {
+// calls returns the times of all calls so far.
+func (s *fakeSource) calls() []time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.times)
 }
 
-// slow is a source that answers only when the test tells it to, or ends with the search.
-type slow struct{ answer chan []peer.AddrInfo }
+// slowSource is a Source that blocks until the test sends it seeds or its context is done.
+type slowSource struct{ seeds chan []peer.AddrInfo }
 
-func (s slow) look(ctx context.Context, found func([]peer.AddrInfo)) error {
+func (s slowSource) lookup(ctx context.Context, found func([]peer.AddrInfo)) error {
 	select {
-	case infos := <-s.answer:
+	case infos := <-s.seeds:
 		found(infos)
 		return nil
 	case <-ctx.Done():
@@ -136,8 +136,8 @@ func (s slow) look(ctx context.Context, found func([]peer.AddrInfo)) error {
 
 func TestJoinMergesGivenSeedsAndSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := &seedSource{infos: testPeers(2, 1, 0, 2), err: errors.New("one seed is malformed")}
-		n := startNode(t, source.look)
+		source := &fakeSource{infos: testPeers(2, 1, 0, 2), err: errors.New("one seed is malformed")}
+		n := startNode(t, source.lookup)
 		if err := n.join(1, 3); err != nil {
 			t.Fatal(err)
 		}
@@ -149,17 +149,17 @@ func TestJoinMergesGivenSeedsAndSource(t *testing.T) {
 
 func TestJoinWithEmptySourceCreatesNoOverlay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := new(seedSource)
-		n := startNode(t, source.look)
+		source := new(fakeSource)
+		n := startNode(t, source.lookup)
 		if err := n.join(); !errors.Is(err, ErrNoSeeds) {
 			t.Errorf("empty source: error = %v, want ErrNoSeeds", err)
 		}
 		down := errors.New("no such host")
-		source.answer(nil, down)
+		source.set(nil, down)
 		if err := n.join(); !errors.Is(err, ErrNoSeeds) || !errors.Is(err, down) || n.created {
 			t.Errorf("failing source: error = %v, created = %v", err, n.created)
 		}
-		source.answer(testPeers(0), down)
+		source.set(testPeers(0), down)
 		if err := n.join(); err != nil || !n.created {
 			t.Errorf("source that lists only this node: error = %v, created = %v", err, n.created)
 		}
@@ -168,15 +168,15 @@ func TestJoinWithEmptySourceCreatesNoOverlay(t *testing.T) {
 
 func TestJoinDoesNotWaitForSlowSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := slow{make(chan []peer.AddrInfo)}
-		n, begin := startNode(t, source.look), time.Now()
+		source := slowSource{make(chan []peer.AddrInfo)}
+		n, begin := startNode(t, source.lookup), time.Now()
 		if err := n.join(1); err != nil || time.Since(begin) > time.Second {
 			t.Fatalf("Join returned %v after %v", err, time.Since(begin))
 		}
 		if !slices.Equal(n.joinedVia, testIDs(1)) {
 			t.Errorf("joined via %v, want the given seed", n.joinedVia)
 		}
-		source.answer <- testPeers(2)
+		source.seeds <- testPeers(2)
 		synctest.Wait()
 		if len(n.updates) == 0 || !slices.Equal(<-n.updates, testIDs(1, 2)) {
 			t.Error("a seed found after the join was not passed to the node")
@@ -186,7 +186,7 @@ func TestJoinDoesNotWaitForSlowSource(t *testing.T) {
 
 func TestJoinWithUnresponsiveSourceCreatesNoOverlay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := startNode(t, slow{}.look)
+		n := startNode(t, slowSource{}.lookup)
 		if err := n.join(0); !errors.Is(err, ErrNoSeeds) || n.created {
 			t.Errorf("error = %v, created = %v; want ErrNoSeeds", err, n.created)
 		}

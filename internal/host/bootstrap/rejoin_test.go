@@ -9,13 +9,13 @@ import (
 
 func TestRejoinBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := &seedSource{infos: testPeers(1)}
-		n, lost := startNode(t, source.look), time.Now()
+		source := &fakeSource{infos: testPeers(1)}
+		n, lost := startNode(t, source.lookup), time.Now()
 		n.isolated.Store(true)
 		n.CheckIsolation()
 		// The test ends within 5 minutes, before the earliest periodic refresh.
 		time.Sleep(3 * time.Minute)
-		calls := source.asked()
+		calls := source.calls()
 		// The mean delays are 1, 2, 4, 8, 16, 32, 60, 60 … s, each jittered by a factor of 0.5 to 1.5.
 		if len(calls) < 6 || len(calls) > 12 || calls[0].Sub(lost) > 1500*time.Millisecond || calls[0].Sub(lost) < 500*time.Millisecond {
 			t.Errorf("%d lookups, the first after %v", len(calls), calls[0].Sub(lost))
@@ -28,7 +28,7 @@ func TestRejoinBacksOff(t *testing.T) {
 		}
 		n.isolated.Store(false)
 		time.Sleep(100 * time.Second)
-		if more := len(source.asked()) - len(calls); more != 0 {
+		if more := len(source.calls()) - len(calls); more != 0 {
 			t.Errorf("%d more lookups after the node got a neighbor", more)
 		}
 	})
@@ -36,10 +36,10 @@ func TestRejoinBacksOff(t *testing.T) {
 
 func TestSeedsAreRefreshedPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := &seedSource{infos: testPeers(1)}
-		startNode(t, source.look)
+		source := &fakeSource{infos: testPeers(1)}
+		startNode(t, source.lookup)
 		time.Sleep(time.Hour)
-		if calls := len(source.asked()); calls < 4 || calls > 12 {
+		if calls := len(source.calls()); calls < 4 || calls > 12 {
 			t.Errorf("%d lookups in an hour, want 4 to 12", calls)
 		}
 	})

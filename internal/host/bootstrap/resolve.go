@@ -13,7 +13,7 @@ import (
 	madns "github.com/multiformats/go-multiaddr-dns"
 )
 
-// Resolver resolves the DNS name in an address, one step at a time. *madns.Resolver is one.
+// Resolver resolves one level of the DNS name in an address. *madns.Resolver implements it.
 type Resolver interface {
 	Resolve(ctx context.Context, a multiaddr.Multiaddr) ([]multiaddr.Multiaddr, error)
 }
@@ -21,10 +21,10 @@ type Resolver interface {
 var _ Resolver = (*madns.Resolver)(nil)
 
 const (
-	// maxLevels is how many names in a row may refer to one another. The public bootstrap nodes
-	// of IPFS need two.
+	// maxLevels is the maximum nesting depth of /dnsaddr names. The public IPFS bootstrap nodes need
+	// two levels.
 	maxLevels = 4
-	// maxSeeds is how many addresses one call returns, and how many names it looks up.
+	// maxSeeds bounds both the addresses that one call returns and the names that it looks up.
 	maxSeeds = 256
 )
 
@@ -36,22 +36,22 @@ func dnsName(a multiaddr.Multiaddr) string {
 	return a[0].Value()
 }
 
-// ErrDNSFailed marks the error of a name for which DNS gave no answer: a name server did not reply,
-// refused, or failed. So the name may still have seeds.
-var ErrDNSFailed = errors.New("DNS gave no answer")
+// ErrDNSFailed wraps the error of a lookup in which the name server timed out, refused or failed.
+// Unlike a name that does not exist, such a name may still have seeds.
+var ErrDNSFailed = errors.New("DNS lookup failed")
 
-// Resolve finds the peers behind addrs, in their order. r may be nil for the system's DNS. It is
-// called from several goroutines. The error names every address without a peer; the peers of the
-// others are returned as well.
+// Resolve resolves seed addresses to peers, preserving their order. r is called concurrently; if it
+// is nil, the system's resolver is used. Resolve returns the peers that it found, together with an
+// error that lists every address that yielded none.
 func Resolve(ctx context.Context, r Resolver, addrs []multiaddr.Multiaddr) ([]peer.AddrInfo, error) {
 	w := newDNSLookup(r, func(multiaddr.Multiaddr) {})
 	found, errs := w.resolveAll(ctx, addrs, 0)
 	return peers(slices.Concat(found...)), errors.Join(failures(addrs, found, errs)...)
 }
 
-// Each is Resolve for callers that do not want to wait for slow name servers. It calls found
-// with each address as soon as it is known, one call at a time, and returns after the last. Its
-// error is ErrDNSFailed also if only some addresses may be missing.
+// Each is like Resolve, but passes each address to found as soon as it is resolved, so that a slow
+// name server does not delay the others. Calls of found are serialized. The error also wraps
+// ErrDNSFailed if a name was resolved only in part.
 func Each(ctx context.Context, r Resolver, addrs []multiaddr.Multiaddr, found func([]peer.AddrInfo)) error {
 	w := newDNSLookup(r, func(a multiaddr.Multiaddr) { found(peers([]multiaddr.Multiaddr{a})) })
 	all, errs := w.resolveAll(ctx, addrs, 0)
@@ -64,19 +64,19 @@ func Each(ctx context.Context, r Resolver, addrs []multiaddr.Multiaddr, found fu
 	return errors.Join(bad...)
 }
 
-// failures returns an error for each address behind which no seed was found. If one record of a
-// name works, errors of its other records are left out.
-func failures(addrs []multiaddr.Multiaddr, found [][]multiaddr.Multiaddr, errs []error) (named []error) {
+// failures returns an error for each address that yielded no seed. Errors of a name that yielded at
+// least one seed are ignored.
+func failures(addrs []multiaddr.Multiaddr, found [][]multiaddr.Multiaddr, errs []error) (failed []error) {
 	for i, err := range errs {
 		if err != nil && len(found[i]) == 0 {
-			named = append(named, fmt.Errorf("seed %v: %w", addrs[i], err))
+			failed = append(failed, fmt.Errorf("seed %v: %w", addrs[i], err))
 		}
 	}
-	return named
+	return failed
 }
 
-// peers groups addresses by peer. All of them have passed Check. Their order is kept, because
-// users put the seeds first that they prefer.
+// peers groups addresses, which must have passed Check, by peer. It preserves their order, because
+// users list their preferred seeds first.
 func peers(addrs []multiaddr.Multiaddr) (infos []peer.AddrInfo) {
 	for _, a := range addrs {
 		addr, id := peer.SplitAddr(a)
@@ -93,56 +93,56 @@ func peers(addrs []multiaddr.Multiaddr) (infos []peer.AddrInfo) {
 // dnsLookup is the state of one call of Resolve or Each.
 type dnsLookup struct {
 	resolver Resolver
-	tell     func(multiaddr.Multiaddr)
+	onSeed   func(multiaddr.Multiaddr)
 
-	mu    sync.Mutex
-	asked int // how many names were looked up
-	found int // how many seeds were found
+	mu      sync.Mutex
+	queries int // number of names looked up
+	found   int // number of seeds found
 }
 
-func newDNSLookup(r Resolver, tell func(multiaddr.Multiaddr)) *dnsLookup {
+func newDNSLookup(r Resolver, onSeed func(multiaddr.Multiaddr)) *dnsLookup {
 	if r == nil {
 		r = madns.DefaultResolver
 	}
-	return &dnsLookup{resolver: r, tell: tell}
+	return &dnsLookup{resolver: r, onSeed: onSeed}
 }
 
-// resolveAll  addresses at the same time. It returns the seeds and the error for each.
+// resolveAll resolves addrs concurrently. It returns the seeds and the error for each address.
 func (w *dnsLookup) resolveAll(ctx context.Context, addrs []multiaddr.Multiaddr, level int) ([][]multiaddr.Multiaddr, []error) {
 	found, errs := make([][]multiaddr.Multiaddr, len(addrs)), make([]error, len(addrs))
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, a := range addrs {
 		if dnsName(a) == "" {
 			found[i], errs[i] = w.add(a)
 			continue
 		}
-		asking.Go(func() { found[i], errs[i] = w.resolveName(ctx, a, level) })
+		wg.Go(func() { found[i], errs[i] = w.resolveName(ctx, a, level) })
 	}
-	asking.Wait()
+	wg.Wait()
 	return found, errs
 }
 
-// resolveName finds the seeds behind a /dnsaddr.
+// resolveName resolves one /dnsaddr recursively. level is its nesting depth.
 func (w *dnsLookup) resolveName(ctx context.Context, a multiaddr.Multiaddr, level int) ([]multiaddr.Multiaddr, error) {
-	at := dnsName(a)
+	name := dnsName(a)
 	if level == maxLevels {
-		return nil, fmt.Errorf("%s: more than %d names lead to one another", at, maxLevels)
+		return nil, fmt.Errorf("%s: more than %d names are nested", name, maxLevels)
 	}
-	if !w.mayAsk() {
-		return nil, fmt.Errorf("%s: more than %d names in all", at, maxSeeds)
+	if !w.allowQuery() {
+		return nil, fmt.Errorf("%s: more than %d names in total", name, maxSeeds)
 	}
 	next, err := w.resolver.Resolve(ctx, a)
 	if err != nil {
-		return nil, fmt.Errorf("TXT records of _dnsaddr.%s: %w", at, markDNSFailed(err))
+		return nil, fmt.Errorf("TXT records of _dnsaddr.%s: %w", name, markDNSFailed(err))
 	}
 	if len(next) == 0 {
-		return nil, fmt.Errorf("no TXT record of _dnsaddr.%s names a fitting multiaddr", at)
+		return nil, fmt.Errorf("no TXT record of _dnsaddr.%s lists a matching multiaddr", name)
 	}
 	found, errs := w.resolveAll(ctx, next, level+1)
 	return slices.Concat(found...), errors.Join(errs...)
 }
 
-// markDNSFailed marks err with ErrDNSFailed, unless DNS has answered that there is no such name.
+// markDNSFailed wraps err in ErrDNSFailed, unless err means that the name does not exist.
 func markDNSFailed(err error) error {
 	if dns := new(net.DNSError); errors.As(err, &dns) && dns.IsNotFound {
 		return err
@@ -150,11 +150,11 @@ func markDNSFailed(err error) error {
 	return fmt.Errorf("%w: %w", ErrDNSFailed, err)
 }
 
-func (w *dnsLookup) mayAsk() bool {
+func (w *dnsLookup) allowQuery() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asked++
-	return w.asked <= maxSeeds
+	w.queries++
+	return w.queries <= maxSeeds
 }
 
 func (w *dnsLookup) add(a multiaddr.Multiaddr) ([]multiaddr.Multiaddr, error) {
@@ -167,6 +167,6 @@ func (w *dnsLookup) add(a multiaddr.Multiaddr) ([]multiaddr.Multiaddr, error) {
 		return nil, fmt.Errorf("%v: more than %d seeds", a, maxSeeds)
 	}
 	w.found++
-	w.tell(a)
+	w.onSeed(a)
 	return []multiaddr.Multiaddr{a}, nil
 }

@@ -14,27 +14,27 @@ import (
 	madns "github.com/multiformats/go-multiaddr-dns"
 )
 
-// id returns the ID of the i-th peer of the tests.
+// id returns the peer ID of testPeer(i) as a string.
 func id(t *testing.T, i int) string {
 	t.Helper()
 	return testPeer(i).ID.String()
 }
 
-// zone is a DNS with TXT records. It counts how often it is asked.
+// zone is a fake DNS zone of TXT records that counts its queries.
 type zone struct {
 	txt map[string][]string
 
-	mu    sync.Mutex
-	asked int
+	mu      sync.Mutex
+	queries int
 }
 
 func (z *zone) LookupIPAddr(context.Context, string) ([]net.IPAddr, error) {
-	return nil, errors.New("nobody should ask")
+	return nil, errors.New("unexpected IP lookup")
 }
 
 func (z *zone) LookupTXT(_ context.Context, name string) ([]string, error) {
 	z.mu.Lock()
-	z.asked++
+	z.queries++
 	z.mu.Unlock()
 	if txt, ok := z.txt[name]; ok {
 		return txt, nil
@@ -67,7 +67,7 @@ func resolve(t *testing.T, z *zone, texts ...string) (string, error) {
 	return strings.Join(lines, " "), err
 }
 
-func TestNamesLeadToPeersOverSeveralLevels(t *testing.T) {
+func TestResolveNestedNames(t *testing.T) {
 	one, two := "/ip4/192.0.2.1/tcp/1/p2p/"+id(t, 1), "/dns4/two.example/tcp/2/p2p/"+id(t, 2)
 	z := &zone{txt: map[string][]string{
 		"_dnsaddr.boot.example": {"dnsaddr=/dnsaddr/a.example", "dnsaddr=/dnsaddr/b.example", "v=spf1 -all"},
@@ -86,7 +86,7 @@ func TestNamesLeadToPeersOverSeveralLevels(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeResolvedIsNamedAndTheRestIsThere(t *testing.T) {
+func TestResolveReturnsPartialResults(t *testing.T) {
 	one := "/ip4/192.0.2.1/tcp/1/p2p/" + id(t, 1)
 	z := &zone{txt: map[string][]string{"_dnsaddr.empty.example": {"hello"}, "_dnsaddr.bare.example": {"dnsaddr=/ip4/192.0.2.1/tcp/1"}}}
 	got, err := resolve(t, z, "/dnsaddr/gone.example", one, "/dnsaddr/empty.example", "/dnsaddr/bare.example")
@@ -98,18 +98,18 @@ func TestWhatCannotBeResolvedIsNamedAndTheRestIsThere(t *testing.T) {
 		"no TXT record of _dnsaddr.empty.example", "/ip4/192.0.2.1/tcp/1: want a multiaddr that ends in /p2p/ID",
 	} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("%q does not say %q", err, want)
+			t.Errorf("%q does not contain %q", err, want)
 		}
 	}
 }
 
-func TestRecordsThatLeadInCirclesEnd(t *testing.T) {
+func TestResolveBoundsCyclicRecords(t *testing.T) {
 	z := &zone{txt: map[string][]string{"_dnsaddr.a.example": {"dnsaddr=/dnsaddr/b.example"}, "_dnsaddr.b.example": {"dnsaddr=/dnsaddr/a.example"}}}
 	_, err := resolve(t, z, "/dnsaddr/a.example")
-	if err == nil || !strings.Contains(err.Error(), "more than 4 names") || z.asked != 4 {
-		t.Errorf("asked %d times, %v", z.asked, err)
+	if err == nil || !strings.Contains(err.Error(), "more than 4 names") || z.queries != 4 {
+		t.Errorf("%d DNS queries, error %v", z.queries, err)
 	}
-	// Each name refers to fifty others. The number of lookups stays bounded all the same.
+	// The number of lookups stays bounded even if each name refers to fifty others.
 	wide := &zone{txt: map[string][]string{}}
 	var txt []string
 	for i := range 50 {
@@ -118,15 +118,15 @@ func TestRecordsThatLeadInCirclesEnd(t *testing.T) {
 	for i := range 50 {
 		wide.txt[fmt.Sprintf("_dnsaddr.n%d.example", i)] = txt
 	}
-	if _, err := resolve(t, wide, "/dnsaddr/n0.example"); err == nil || wide.asked > 256 {
-		t.Errorf("asked %d times, %v", wide.asked, err)
+	if _, err := resolve(t, wide, "/dnsaddr/n0.example"); err == nil || wide.queries > 256 {
+		t.Errorf("%d DNS queries, error %v", wide.queries, err)
 	}
 }
 
-// halting is a DNS in which one name server never answers.
-type halting struct{ zone }
+// hangingZone is a zone in which the lookup of one name never completes.
+type hangingZone struct{ zone }
 
-func (h *halting) LookupTXT(ctx context.Context, name string) ([]string, error) {
+func (h *hangingZone) LookupTXT(ctx context.Context, name string) ([]string, error) {
 	if name == "_dnsaddr.silent.example" {
 		<-ctx.Done()
 		return nil, &net.DNSError{Err: "i/o timeout", Name: name, IsTimeout: true}
@@ -134,10 +134,10 @@ func (h *halting) LookupTXT(ctx context.Context, name string) ([]string, error) 
 	return h.zone.LookupTXT(ctx, name)
 }
 
-func TestASilentNameServerHoldsUpNobody(t *testing.T) {
+func TestEachDoesNotWaitForHangingLookup(t *testing.T) {
 	one := "/ip4/192.0.2.1/tcp/1/p2p/" + id(t, 1)
 	two := "/ip4/192.0.2.2/tcp/1/p2p/" + id(t, 2)
-	dns := &halting{zone{txt: map[string][]string{"_dnsaddr.good.example": {"dnsaddr=/dnsaddr/silent.example", "dnsaddr=" + one}}}}
+	dns := &hangingZone{zone{txt: map[string][]string{"_dnsaddr.good.example": {"dnsaddr=/dnsaddr/silent.example", "dnsaddr=" + one}}}}
 	r, err := madns.NewResolver(madns.WithDefaultResolver(dns))
 	if err != nil {
 		t.Fatal(err)
@@ -149,8 +149,9 @@ func TestASilentNameServerHoldsUpNobody(t *testing.T) {
 	defer cancel()
 	found := 0
 	err = Each(ctx, r, addrs, func(infos []peer.AddrInfo) {
-		if found += len(infos); found == 2 {
-			cancel() // both are known while the silent one is still being asked
+		found += len(infos)
+		if found == 2 {
+			cancel() // Both seeds arrived while the hanging lookup was still pending.
 		}
 	})
 	if found != 2 || !errors.Is(err, ErrDNSFailed) {
@@ -158,26 +159,26 @@ func TestASilentNameServerHoldsUpNobody(t *testing.T) {
 	}
 }
 
-func TestANameThatDoesNotExistIsAClearAnswer(t *testing.T) {
+func TestEachDistinguishesNotFoundFromFailure(t *testing.T) {
 	z := &zone{}
 	missing := &net.DNSError{Err: "no such host", IsNotFound: true}
 	for _, c := range []struct {
 		err    error
 		silent bool
 	}{{missing, false}, {fmt.Errorf("lookup: %w", missing), false}, {&net.DNSError{Err: "server misbehaving", IsTemporary: true}, true}, {context.DeadlineExceeded, true}} {
-		err := Each(t.Context(), failing{z, c.err}, []multiaddr.Multiaddr{multiaddr.StringCast("/dnsaddr/a.example")}, func([]peer.AddrInfo) {})
+		err := Each(t.Context(), failingResolver{z, c.err}, []multiaddr.Multiaddr{multiaddr.StringCast("/dnsaddr/a.example")}, func([]peer.AddrInfo) {})
 		if err == nil || errors.Is(err, ErrDNSFailed) != c.silent {
 			t.Errorf("%v: %v", c.err, err)
 		}
 	}
 }
 
-// failing is a resolver that always returns the same error.
-type failing struct {
+// failingResolver is a Resolver that always returns err.
+type failingResolver struct {
 	*zone
 	err error
 }
 
-func (f failing) Resolve(context.Context, multiaddr.Multiaddr) ([]multiaddr.Multiaddr, error) {
+func (f failingResolver) Resolve(context.Context, multiaddr.Multiaddr) ([]multiaddr.Multiaddr, error) {
 	return nil, f.err
 }

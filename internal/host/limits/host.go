@@ -14,39 +14,38 @@ import (
 
 var logger = logging.Logger("tapestry/net")
 
-// HostOptions returns options for a host whose node has at most maxLinks links. They set a
-// resource manager with room for them, and a connection manager that does not trim them.
-// libp2p's own limits allow 8 connections per IPv4 address. That is too few for overlays whose
-// nodes share a machine or a gateway.
+// HostOptions returns libp2p options for a host whose node has at most maxLinks links: a resource
+// manager with enough capacity, and a connection manager that does not trim the links. libp2p's
+// default of 8 connections per IPv4 address is too low for nodes that share a computer or a
+// gateway.
 func HostOptions(maxLinks int) (libp2p.Option, error) {
 	rm, err := ResourceManager(maxLinks)
 	if err != nil {
 		return nil, err
 	}
 	low := max(minHighWater, 2*maxLinks)
-	// Who joins by a seed leaves a connection there. When a thousand machines start together, it must
-	// not stay for libp2p's minute.
+	// Every joining node leaves a connection at its seed. Shorten libp2p's grace period of one minute,
+	// so that a seed can shed these connections when a thousand nodes start together.
 	cm, err := connmgr.NewConnManager(low, low+low/2, connmgr.WithGracePeriod(20*time.Second))
 	if err != nil {
 		rm.Close()
 		return nil, err
 	}
-	return libp2p.ChainOptions(libp2p.ResourceManager(rm), libp2p.ConnectionManager(cm), patientDials, dialsThatGoOn), nil
+	return libp2p.ChainOptions(libp2p.ResourceManager(rm), libp2p.ConnectionManager(cm), staggerDials, disableBlackHoleDetection), nil
 }
 
-// patientDials makes libp2p try the addresses of a peer one after the other. By default it tries
-// the next one after 30 ms on a local network. On a busy machine a handshake takes longer, and a
-// second one slows down both. The user's own options on dialing take precedence, because they
-// come later.
-func patientDials(cfg *libp2p.Config) error {
-	cfg.SwarmOpts = append([]swarm.Option{swarm.WithDialRanker(rankPatiently)}, cfg.SwarmOpts...)
+// staggerDials increases the delay between dials to the local addresses of a peer. libp2p's default
+// is 30 ms, but a handshake takes longer on a busy computer, and a second handshake slows down
+// both. The option is prepended, so that the user's own dial options take precedence.
+func staggerDials(cfg *libp2p.Config) error {
+	cfg.SwarmOpts = append([]swarm.Option{swarm.WithDialRanker(staggeredDialRanker)}, cfg.SwarmOpts...)
 	return nil
 }
 
-// dialsThatGoOn turns off libp2p's search for black holes. After a hundred dials over UDP or IPv6
-// that failed, libp2p lets only every hundredth through. A node that was cut off for hours, and
-// dials a few peers a minute, then needed half an hour to come back.
-func dialsThatGoOn(cfg *libp2p.Config) error {
+// disableBlackHoleDetection turns off libp2p's black hole detection, unless the user has configured
+// it. After 100 failed UDP or IPv6 dials, the detector allows only one dial in 100. A node that was
+// offline for hours and dials a few peers per minute would need half an hour to reconnect.
+func disableBlackHoleDetection(cfg *libp2p.Config) error {
 	if !cfg.CustomUDPBlackHoleSuccessCounter {
 		cfg.UDPBlackHoleSuccessCounter, cfg.CustomUDPBlackHoleSuccessCounter = nil, true
 	}
@@ -56,14 +55,14 @@ func dialsThatGoOn(cfg *libp2p.Config) error {
 	return nil
 }
 
-// localDelay is how long an address on a local network is tried before the next one.
-const localDelay = 600 * time.Millisecond
+// localDialDelay is the delay between dials to a peer's addresses on a private network.
+const localDialDelay = 600 * time.Millisecond
 
-func rankPatiently(addrs []multiaddr.Multiaddr) []network.AddrDelay {
+func staggeredDialRanker(addrs []multiaddr.Multiaddr) []network.AddrDelay {
 	ranked := swarm.DefaultDialRanker(addrs)
 	for i, a := range ranked {
 		if manet.IsPrivateAddr(a.Addr) {
-			ranked[i].Delay = a.Delay * (localDelay / swarm.PrivateTCPDelay)
+			ranked[i].Delay = a.Delay * (localDialDelay / swarm.PrivateTCPDelay)
 		}
 	}
 	return ranked

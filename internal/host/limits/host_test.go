@@ -9,18 +9,17 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// A second handshake with a peer begins only after the first one had time to end on a busy
-// machine.
-func TestAddressesAreTriedOneAfterTheOther(t *testing.T) {
+// A second dial to a peer must leave enough time for the first handshake on a busy computer.
+func TestDialRankerDelays(t *testing.T) {
 	var addrs []multiaddr.Multiaddr
 	for _, a := range []string{"/ip4/127.0.0.1/tcp/1", "/ip4/127.0.0.1/udp/1/quic-v1", "/ip4/8.8.8.8/tcp/1", "/ip4/8.8.8.8/udp/1/quic-v1"} {
 		addrs = append(addrs, multiaddr.StringCast(a))
 	}
 	at := map[string]time.Duration{}
-	for _, a := range rankPatiently(addrs) {
+	for _, a := range staggeredDialRanker(addrs) {
 		at[a.Addr.String()] = a.Delay
 	}
-	if first, second := at["/ip4/127.0.0.1/udp/1/quic-v1"], at["/ip4/127.0.0.1/tcp/1"]; first != 0 || second != localDelay {
+	if first, second := at["/ip4/127.0.0.1/udp/1/quic-v1"], at["/ip4/127.0.0.1/tcp/1"]; first != 0 || second != localDialDelay {
 		t.Errorf("local addresses after %v and %v", first, second)
 	}
 	if first, second := at["/ip4/8.8.8.8/udp/1/quic-v1"], at["/ip4/8.8.8.8/tcp/1"]; first != 0 || second != swarm.PublicTCPDelay {
@@ -28,8 +27,8 @@ func TestAddressesAreTriedOneAfterTheOther(t *testing.T) {
 	}
 }
 
-// HostOptions works together with the user's own options on dialing, and does not replace them.
-func TestTheUsersWordOnDialingCounts(t *testing.T) {
+// HostOptions can be combined with the user's dial options and does not replace them.
+func TestHostOptionsKeepUserDialOptions(t *testing.T) {
 	ours, err := HostOptions(8)
 	if err != nil {
 		t.Fatal(err)

@@ -14,11 +14,11 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// serviceName is the overlay's name in the host's resource manager.
+// serviceName is the overlay's service name in the host's resource manager.
 const serviceName = "tapestry"
 
-// ResourceManager returns libp2p's resource manager with room for a node of at most maxLinks
-// links. It also counts which limits were hit, for Status.
+// ResourceManager returns a libp2p resource manager with capacity for a node of at most maxLinks
+// links. It counts how often each limit is exceeded; see Hits.
 func ResourceManager(maxLinks int) (network.ResourceManager, error) {
 	perIP := 4 * maxLinks
 	subnets := []rcmgr.ConnLimitPerSubnet{{PrefixLength: 32, ConnCount: perIP}}
@@ -30,17 +30,17 @@ func ResourceManager(maxLinks int) (network.ResourceManager, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &limitWatch{ResourceManager: rm, hits: map[string]uint64{}}, nil
+	return &countingManager{ResourceManager: rm, hits: map[string]uint64{}}, nil
 }
 
-// limitConfig scales libp2p's defaults with the machine, as libp2p does. Then it raises limits that
-// are too low for the links.
+// limitConfig returns libp2p's default limits, scaled to this computer and raised where they are
+// too low for maxLinks links.
 func limitConfig(maxLinks int) rcmgr.ConcreteLimitConfig {
 	scaling := rcmgr.DefaultLimits
 	libp2p.SetDefaultServiceLimits(&scaling)
 	base := scaling.AutoScale()
-	// A link is a connection and two streams. An older connection may be left when either side
-	// dials. Candidates and strangers need as many again.
+	// A link needs one connection and two streams, and each side's dial may leave an older connection
+	// behind. Double that for candidates and non-neighbors.
 	conns := max(512, 6*maxLinks)
 	streams := 8 * conns
 	lift := rcmgr.PartialLimitConfig{
@@ -57,7 +57,7 @@ func limitConfig(maxLinks int) rcmgr.ConcreteLimitConfig {
 	return lift.Build(base)
 }
 
-// atLeast raises limits of connections and streams that are lower than these.
+// atLeast returns l with its connection and stream limits raised to at least conns and streams.
 func atLeast(l rcmgr.ResourceLimits, conns, streams int) rcmgr.ResourceLimits {
 	for _, v := range []*rcmgr.LimitVal{&l.Conns, &l.ConnsInbound, &l.ConnsOutbound, &l.FD} {
 		*v = higher(*v, conns)
@@ -68,15 +68,15 @@ func atLeast(l rcmgr.ResourceLimits, conns, streams int) rcmgr.ResourceLimits {
 	return l
 }
 
-func higher(v rcmgr.LimitVal, least int) rcmgr.LimitVal {
+func higher(v rcmgr.LimitVal, floor int) rcmgr.LimitVal {
 	if v == rcmgr.Unlimited {
 		return v
 	}
-	return max(v, rcmgr.LimitVal(least))
+	return max(v, rcmgr.LimitVal(floor))
 }
 
-// connRates limits how fast nodes behind one address may connect: four times maxLinks at once, then
-// an eighth of maxLinks per second, which an overlay needs whose nodes come and go.
+// connRates limits the rate of new connections per IP address. It allows a burst of 4*maxLinks and
+// then maxLinks/8 per second, which is enough for an overlay with churn.
 func connRates(maxLinks int) *rate.Limiter {
 	burst := rate.Limit{RPS: float64(maxLinks) / 8, Burst: 4 * maxLinks}
 	return &rate.Limiter{
@@ -91,28 +91,28 @@ func connRates(maxLinks int) *rate.Limiter {
 	}
 }
 
-// limitWatch counts which limits refuse connections and streams. For those that peers open,
-// nobody else learns of it.
-type limitWatch struct {
+// countingManager is a resource manager that counts rejected connections and streams by limit.
+// Rejections of inbound ones would otherwise be invisible.
+type countingManager struct {
 	network.ResourceManager
 
 	mu   sync.Mutex
 	hits map[string]uint64
 }
 
-func (w *limitWatch) OpenConnection(dir network.Direction, usefd bool, to multiaddr.Multiaddr) (network.ConnManagementScope, error) {
+func (w *countingManager) OpenConnection(dir network.Direction, usefd bool, to multiaddr.Multiaddr) (network.ConnManagementScope, error) {
 	s, err := w.ResourceManager.OpenConnection(dir, usefd, to)
-	w.note(err)
+	w.count(err)
 	return s, err
 }
 
-func (w *limitWatch) OpenStream(p peer.ID, dir network.Direction) (network.StreamManagementScope, error) {
+func (w *countingManager) OpenStream(p peer.ID, dir network.Direction) (network.StreamManagementScope, error) {
 	s, err := w.ResourceManager.OpenStream(p, dir)
-	w.note(err)
+	w.count(err)
 	return s, err
 }
 
-func (w *limitWatch) note(err error) {
+func (w *countingManager) count(err error) {
 	if name := Name(err); name != "" {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -120,9 +120,10 @@ func (w *limitWatch) note(err error) {
 	}
 }
 
-// Hits returns how often each limit of a host was hit, nil if that is unknown.
+// Hits returns how often each limit was exceeded, by Name. It returns nil if rm was not created by
+// ResourceManager.
 func Hits(rm network.ResourceManager) map[string]uint64 {
-	if w, ok := rm.(*limitWatch); ok {
+	if w, ok := rm.(*countingManager); ok {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return maps.Clone(w.hits)
@@ -130,8 +131,8 @@ func Hits(rm network.ResourceManager) map[string]uint64 {
 	return nil
 }
 
-// Name names the limit that has caused err: its scope, and what was used up. It returns ""
-// if err has another cause.
+// Name returns the name of the limit that caused err, such as "peer: outbound stream". It returns
+// "" if err was not caused by a resource limit.
 func Name(err error) string {
 	if err == nil {
 		return ""
@@ -153,7 +154,8 @@ func Name(err error) string {
 	return scopeName(before) + ": memory"
 }
 
-// scopeName returns the kind of the last scope in text, without its owner.
+// scopeName returns the kind of the last resource scope in an error text, without IDs of peers,
+// connections or streams.
 func scopeName(text string) string {
 	scopes := strings.Fields(text)
 	if len(scopes) == 0 {
@@ -177,8 +179,8 @@ func scopeName(text string) string {
 // StreamMemory is the size of the buffers of one stream, in bytes.
 const StreamMemory = 16 << 10
 
-// Reserve counts a stream and the memory of its buffers for the overlay in the host's resource
-// manager.
+// Reserve assigns a stream to the overlay's service in the resource manager, and reserves
+// StreamMemory for it.
 func Reserve(s network.Stream) error {
 	if err := s.Scope().SetService(serviceName); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-func TestALimitIsNamedByItsScope(t *testing.T) {
+func TestName(t *testing.T) {
 	addr := multiaddr.StringCast("/ip4/192.0.2.1/tcp/1")
 	one := rcmgr.PartialLimitConfig{
 		System:      rcmgr.ResourceLimits{Conns: 1, ConnsInbound: 1, Memory: 1 << 20},
@@ -57,14 +57,14 @@ func TestALimitIsNamedByItsScope(t *testing.T) {
 	}
 }
 
-func TestTheResourceManagerHasRoomForTheLinksItWasMadeFor(t *testing.T) {
+func TestResourceManagerFitsMaxLinks(t *testing.T) {
 	const links = 160
 	rm, err := ResourceManager(links)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer rm.Close()
-	addr := multiaddr.StringCast("/ip4/192.0.2.1/udp/1/quic-v1") // all nodes are behind one address
+	addr := multiaddr.StringCast("/ip4/192.0.2.1/udp/1/quic-v1") // All peers share one IP address.
 	for i := range links {
 		p := peer.ID(fmt.Sprint("peer", i))
 		c, err := rm.OpenConnection(network.DirInbound, false, addr)
@@ -91,6 +91,6 @@ func TestTheResourceManagerHasRoomForTheLinksItWasMadeFor(t *testing.T) {
 		rm.OpenConnection(network.DirInbound, false, addr)
 	}
 	if hits := Hits(rm); len(hits) == 0 {
-		t.Error("no limit is noted, though there must be some")
+		t.Error("no exceeded limit was counted")
 	}
 }

@@ -13,53 +13,51 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// checkCost is what the check of one signature counts as processing time. It is a fixed figure,
-// because readers run side by side: the time that one measures depends on the others.
+// checkCost is the processing time charged for one signature check. It is a constant rather than a
+// measurement, because readers verify concurrently and would distort each other's timings.
 const checkCost = 100 * time.Microsecond
 
-// Frame is a message from a peer. It has passed all checks.
+// Frame is a decoded and verified message from a peer.
 type Frame struct {
 	From    idspace.ID
 	Message wire.Message
 	Size    int
 	Flow    *Flow
-	Started bool // the machine has done a part of its work
+	Started bool // the state machine has processed part of the message
 }
 
-// FairQueue has the frames that wait for the loop, in two queues for each peer. The next frame comes
-// from the queue that has used the least processing time lately. So a peer with expensive messages
-// delays another one by the message at which the loop works, and by none that waits
-// (start-time fair queueing, Goyal, Vin and Cheng 1996).
+// FairQueue holds the frames that wait for the event loop, in one FIFO queue per Flow. The next
+// frame comes from the flow that has recently used the least processing time (start-time fair
+// queueing; Goyal, Vin and Cheng 1996). A peer with expensive messages therefore delays other peers
+// by at most the message in progress, never by its backlog.
 //
-// One of the two is for requests, replies and signs of life. These take little time, and somebody
-// waits for them. So they do not wait for ten thousand pointers that the same peer passes on for
-// somebody else.
-//
-// A peer with a full queue is read no further. Its own writes block then, and nothing is lost.
+// Put blocks while a flow is full. The reader then stops reading the peer's stream, so the peer's
+// writes block and no frame is lost.
 type FairQueue struct {
-	maxFrames int        // of all peers together
-	ready     job.Signal // holds a token while frames may wait
+	maxFrames int        // limit for all flows together
+	ready     job.Signal // notified while frames may be queued
 
 	mu      sync.Mutex
-	frames  int // that wait, of all peers
+	frames  int // queued frames of all flows
 	waiting flowHeap
-	// used is the processing time of the peer that was served last. A peer that has been quiet
-	// begins there: it neither pays for long ago, nor has it saved anything.
+	// used is the virtual time: the processing time of the flow that was served last. A flow that was
+	// idle resumes from this value, so it neither pays for old work nor accumulates credit.
 	used time.Duration
 }
 
-// Flow is one peer's share of the loop, for one of its two queues.
+// A Flow is one FIFO queue of frames from one peer, with its own limits and its own account of
+// processing time.
 type Flow struct {
 	maxFrames, maxBytes int
-	freed               job.Signal  // holds a token when a frame is done
-	refused             atomic.Bool // its frames are dropped: the peer is not admitted any more
+	freed               job.Signal  // notified when a frame has been processed
+	refused             atomic.Bool // the peer is no longer admitted; drop its frames
 
-	// inbox.mu guards these.
-	queue         []Frame // those before next are done
+	// The following fields are guarded by FairQueue.mu.
+	queue         []Frame // queue[next:] are the waiting frames
 	next          int
-	frames, bytes int           // that wait, or that the loop works at
-	used          time.Duration // processing time so far, on the scale of inbox.used
-	slot          int           // its index in inbox.waiting
+	frames, bytes int           // waiting or being processed
+	used          time.Duration // processing time so far, on the scale of FairQueue.used
+	slot          int           // index in FairQueue.waiting
 }
 
 // NewFairQueue returns an empty queue with capacity for the given number of frames.
@@ -72,8 +70,9 @@ func NewFlow(frames, bytes int) *Flow {
 	return &Flow{maxFrames: frames, maxBytes: bytes, freed: job.NewSignal()}
 }
 
-// Put adds a frame when there is room for it in the queue of its peer. checks is how many
-// signatures were checked for the peer since its last frame. put returns false if ctx ends first.
+// Put adds a frame to its flow, blocking while the flow is full. checks is the number of signatures
+// verified for the peer since its previous frame; their cost is charged to the flow. Put returns
+// false if ctx is done first.
 func (b *FairQueue) Put(ctx context.Context, a Frame, checks int) bool {
 	for !b.tryPut(a, checks) {
 		select {
@@ -86,8 +85,8 @@ func (b *FairQueue) Put(ctx context.Context, a Frame, checks int) bool {
 	return true
 }
 
-// tryPut adds a frame if there is room. A single frame of a peer always has room, whatever its size
-// and whatever others have sent. So a peer only ever waits for its own frames.
+// tryPut adds a frame unless a limit is reached. An empty flow always accepts one frame of any
+// size, even if the FairQueue is full, so that a peer is only ever blocked by its own frames.
 func (b *FairQueue) tryPut(a Frame, checks int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -98,7 +97,8 @@ func (b *FairQueue) tryPut(a Frame, checks int) bool {
 	s.frames++
 	s.bytes += a.Size
 	b.frames++
-	if s.push(a); len(s.queue) == 1 {
+	s.push(a)
+	if len(s.queue) == 1 {
 		s.used = max(s.used, b.used)
 		heap.Push(&b.waiting, s)
 	}
@@ -109,7 +109,8 @@ func (b *FairQueue) tryPut(a Frame, checks int) bool {
 	return true
 }
 
-// Take removes the next frame. It returns false if none waits.
+// Take removes the next frame. It returns false if no frame is queued. The caller must pass the
+// frame to Done or Requeue.
 func (b *FairQueue) Take() (a Frame, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -117,7 +118,8 @@ func (b *FairQueue) Take() (a Frame, ok bool) {
 		return a, false
 	}
 	s := b.waiting[0]
-	if a = s.pop(); len(s.queue) == 0 {
+	a = s.pop()
+	if len(s.queue) == 0 {
 		heap.Pop(&b.waiting)
 	}
 	b.frames--
@@ -128,7 +130,7 @@ func (b *FairQueue) Take() (a Frame, ok bool) {
 	return a, true
 }
 
-// Done ends the work at a frame, which took so long.
+// Done releases the capacity of a processed frame and charges took to its flow.
 func (b *FairQueue) Done(a Frame, took time.Duration) {
 	s := a.Flow
 	b.mu.Lock()
@@ -142,9 +144,10 @@ func (b *FairQueue) Done(a Frame, took time.Duration) {
 	s.freed.Notify()
 }
 
-// Drain waits until nothing of a share waits any more. It returns false if ctx ends first.
+// Drain blocks until all frames of a flow have been processed. It returns false if ctx is done
+// first.
 func (b *FairQueue) Drain(ctx context.Context, s *Flow) bool {
-	defer s.freed.Notify() // for others who wait for room
+	defer s.freed.Notify() // Pass the wake-up on to a Put that may be blocked.
 	for !b.Idle(s) {
 		select {
 		case <-s.freed:
@@ -155,8 +158,7 @@ func (b *FairQueue) Drain(ctx context.Context, s *Flow) bool {
 	return true
 }
 
-// Requeue puts a frame back whose work took so long and is not done. It comes before the others of its
-// peer.
+// Requeue puts a partly processed frame back at the head of its flow and charges took to the flow.
 func (b *FairQueue) Requeue(a Frame, took time.Duration) {
 	s := a.Flow
 	b.mu.Lock()
@@ -164,7 +166,8 @@ func (b *FairQueue) Requeue(a Frame, took time.Duration) {
 	a.Started = true
 	s.used += took
 	b.frames++
-	if s.unpop(a); len(s.queue) == 1 {
+	s.pushFront(a)
+	if len(s.queue) == 1 {
 		heap.Push(&b.waiting, s)
 	} else {
 		heap.Fix(&b.waiting, s.slot)
@@ -172,14 +175,14 @@ func (b *FairQueue) Requeue(a Frame, took time.Duration) {
 	b.ready.Notify()
 }
 
-// Len returns how many frames wait.
+// Len returns the number of queued frames.
 func (b *FairQueue) Len() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.frames
 }
 
-// Idle reports whether nothing of a peer waits.
+// Idle reports whether a flow has no frame that is queued or being processed.
 func (b *FairQueue) Idle(s *Flow) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -195,7 +198,7 @@ func (s *Flow) SetRefused(refused bool) { s.refused.Store(refused) }
 // Refused reports whether the consumer should drop the flow's frames.
 func (s *Flow) Refused() bool { return s.refused.Load() }
 
-// push adds a frame to the queue. It uses the memory of those that are done.
+// push appends a frame. It reuses the space of popped frames before it grows the slice.
 func (s *Flow) push(a Frame) {
 	if s.next > 0 && len(s.queue) == cap(s.queue) {
 		s.queue = slices.Delete(s.queue, 0, s.next)
@@ -204,17 +207,18 @@ func (s *Flow) push(a Frame) {
 	s.queue = append(s.queue, a)
 }
 
-// pop removes the first frame from the queue, which is emptied when all are done.
+// pop removes the first frame. The flow must not be empty.
 func (s *Flow) pop() (a Frame) {
 	a, s.queue[s.next] = s.queue[s.next], Frame{}
-	if s.next++; s.next == len(s.queue) {
+	s.next++
+	if s.next == len(s.queue) {
 		s.queue, s.next = s.queue[:0], 0
 	}
 	return a
 }
 
-// unpop puts a frame back before all others.
-func (s *Flow) unpop(a Frame) {
+// pushFront inserts a frame at the head of the flow.
+func (s *Flow) pushFront(a Frame) {
 	if s.next == 0 {
 		s.queue = slices.Insert(s.queue, 0, a)
 		return
@@ -223,8 +227,7 @@ func (s *Flow) unpop(a Frame) {
 	s.queue[s.next] = a
 }
 
-// flowHeap has the peers whose frames wait, ordered by the processing time that they have used.
-// It is a heap.
+// flowHeap is a min-heap of the non-empty flows, ordered by processing time used.
 type flowHeap []*Flow
 
 func (q flowHeap) Len() int           { return len(q) }

@@ -15,59 +15,59 @@ func beaconOf(s *Flow, seq, size int) Frame {
 	return Frame{Message: &wire.Beacon{Seq: uint64(seq)}, Size: size, Flow: s}
 }
 
-// hurried returns a context that has ended, so that nothing waits.
-func hurried() context.Context {
+// canceledContext returns a canceled context, with which Put fails instead of blocking.
+func canceledContext() context.Context {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
 	return over
 }
 
-func TestAPeerWaitsForRoomAndNothingIsTooLarge(t *testing.T) {
+func TestFairQueueFlowLimits(t *testing.T) {
 	b, s := NewFairQueue(10), NewFlow(2, 100)
-	put := func(size int) bool { return b.Put(hurried(), beaconOf(s, 0, size), 0) }
+	put := func(size int) bool { return b.Put(canceledContext(), beaconOf(s, 0, size), 0) }
 	finish := func() {
 		a, _ := b.Take()
 		b.Done(a, 0)
 	}
-	if !put(500) { // a single frame may have any size
+	if !put(500) { // An empty flow accepts a frame of any size.
 		t.Fatal("refused")
 	}
 	if put(1) {
-		t.Error("more bytes than there is room for")
+		t.Error("a frame beyond the byte limit was accepted")
 	}
 	finish()
 	for i := range 3 {
 		if put(50-25*i) != (i < 2) {
-			t.Error("two frames have room, and the third has not")
+			t.Error("want two frames accepted and the third rejected")
 		}
 	}
 	finish()
 	finish()
 	if !b.Idle(s) || b.Len() != 0 {
-		t.Error("room was lost")
+		t.Error("capacity was not released")
 	}
 }
 
-// Peers that have filled the inbox together leave room for each other one.
-func TestAFullInboxKeepsNobodyOut(t *testing.T) {
+// Even when other flows have filled the queue, an empty flow accepts one frame.
+func TestFairQueueFullAcceptsIdleFlow(t *testing.T) {
 	b := NewFairQueue(10)
 	for range 3 {
 		s := NewFlow(5, 100)
-		for b.Put(hurried(), beaconOf(s, 0, 1), 0) {
+		for b.Put(canceledContext(), beaconOf(s, 0, 1), 0) {
 		}
 	}
 	quiet := NewFlow(5, 100)
-	if !b.Put(hurried(), beaconOf(quiet, 0, 1), 0) {
-		t.Error("a peer that has sent nothing is kept out")
+	if !b.Put(canceledContext(), beaconOf(quiet, 0, 1), 0) {
+		t.Error("the first frame of an idle flow was rejected")
 	}
-	if b.Put(hurried(), beaconOf(quiet, 0, 1), 0) || b.Len() > 10+3 {
-		t.Errorf("%d frames wait, and there is still room", b.Len())
+	if b.Put(canceledContext(), beaconOf(quiet, 0, 1), 0) || b.Len() > 10+3 {
+		t.Errorf("%d frames are queued and the limit is not enforced", b.Len())
 	}
 }
 
-// Peers that always have a frame waiting get the same time, whatever a frame of each costs. The
-// frames of each come in order.
-func TestPeersGetTheSameTimeWhateverTheirFramesCost(t *testing.T) {
+// Backlogged flows get equal processing time, whatever their frames cost. Each flow's frames are
+// delivered in order.
+func TestFairQueueSharesTimeEqually(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		costs := rapid.SliceOfN(rapid.IntRange(1, 100), 2, 6).Draw(t, "ms")
 		b := NewFairQueue(1000)
@@ -78,7 +78,7 @@ func TestPeersGetTheSameTimeWhateverTheirFramesCost(t *testing.T) {
 		sent := make([]int, len(costs))
 		for range 2000 {
 			for i, s := range shares {
-				for b.Put(hurried(), beaconOf(s, sent[i], 1), 0) {
+				for b.Put(canceledContext(), beaconOf(s, sent[i], 1), 0) {
 					sent[i]++
 				}
 			}
@@ -97,8 +97,8 @@ func TestPeersGetTheSameTimeWhateverTheirFramesCost(t *testing.T) {
 	})
 }
 
-// A peer that was quiet for long has saved no time, and one that was alone owes none.
-func TestOnlyRecentTimeCounts(t *testing.T) {
+// A flow earns no credit while it is idle, and no debt while it is the only active flow.
+func TestFairQueueIgnoresOldUsage(t *testing.T) {
 	b, alone, quiet := NewFairQueue(1000), NewFlow(100, 1000), NewFlow(100, 1000)
 	work := func() *Flow {
 		a, _ := b.Take()
@@ -106,13 +106,13 @@ func TestOnlyRecentTimeCounts(t *testing.T) {
 		return a.Flow
 	}
 	for range 1000 {
-		b.Put(hurried(), beaconOf(alone, 0, 1), 0)
+		b.Put(canceledContext(), beaconOf(alone, 0, 1), 0)
 		work()
 	}
 	turns := map[*Flow]int{}
 	for range 50 {
-		b.Put(hurried(), beaconOf(alone, 0, 1), 0)
-		b.Put(hurried(), beaconOf(quiet, 0, 1), 0)
+		b.Put(canceledContext(), beaconOf(alone, 0, 1), 0)
+		b.Put(canceledContext(), beaconOf(quiet, 0, 1), 0)
 	}
 	for range 20 {
 		turns[work()]++
@@ -122,11 +122,11 @@ func TestOnlyRecentTimeCounts(t *testing.T) {
 	}
 }
 
-func TestCheckedSignaturesCountAsTime(t *testing.T) {
+func TestFairQueueChargesSignatureChecks(t *testing.T) {
 	b, costly, cheap := NewFairQueue(1000), NewFlow(100, 1000), NewFlow(100, 1000)
 	for range 50 {
-		b.Put(hurried(), beaconOf(costly, 0, 1), 9)
-		b.Put(hurried(), beaconOf(cheap, 0, 1), 0)
+		b.Put(canceledContext(), beaconOf(costly, 0, 1), 9)
+		b.Put(canceledContext(), beaconOf(cheap, 0, 1), 0)
 	}
 	turns := map[*Flow]int{}
 	for range 40 {
@@ -139,14 +139,14 @@ func TestCheckedSignaturesCountAsTime(t *testing.T) {
 	}
 }
 
-// A frame whose work is not done comes before the others of its peer, and after those of peers that
+// A requeued frame is taken before the other frames of its flow, but after the frames of flows that
 // have used less time.
-func TestAnUnfinishedFrameGoesOnInItsTurn(t *testing.T) {
+func TestFairQueueRequeueOrder(t *testing.T) {
 	b, busy, quiet := NewFairQueue(100), NewFlow(10, 1000), NewFlow(10, 1000)
-	b.Put(hurried(), beaconOf(busy, 1, 1), 0)
-	b.Put(hurried(), beaconOf(busy, 2, 1), 0)
+	b.Put(canceledContext(), beaconOf(busy, 1, 1), 0)
+	b.Put(canceledContext(), beaconOf(busy, 2, 1), 0)
 	a, _ := b.Take()
-	b.Put(hurried(), beaconOf(quiet, 3, 1), 0)
+	b.Put(canceledContext(), beaconOf(quiet, 3, 1), 0)
 	b.Requeue(a, time.Millisecond)
 	var order []uint64
 	for {
@@ -162,6 +162,6 @@ func TestAnUnfinishedFrameGoesOnInItsTurn(t *testing.T) {
 		b.Done(a, time.Millisecond)
 	}
 	if !slices.Equal(order, []uint64{3, 1, 1, 2}) || !b.Idle(busy) || !b.Idle(quiet) || b.Len() != 0 {
-		t.Errorf("in the order %v, %d are left", order, b.Len())
+		t.Errorf("order %v with %d frames left, want [3 1 1 2] and none", order, b.Len())
 	}
 }

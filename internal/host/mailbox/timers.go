@@ -7,25 +7,25 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// Timers are the machine's named timers, ordered by time, then by when they were set. Only the
-// loop uses them.
+// Timers is a set of named timers, ordered by deadline and then by the order in which they were
+// set. It is not safe for concurrent use.
 type Timers struct {
 	queue   timerHeap
 	byKey   map[env.TimerKey]*timer
-	lastSeq uint64 // number of the timer that was set last
+	lastSeq uint64 // sequence number of the most recently set timer
 }
 
 type timer struct {
 	key  env.TimerKey
 	at   mono.Time
 	seq  uint64
-	slot int // its index in the queue
+	slot int // index in the heap
 }
 
 // NewTimers returns an empty set of timers.
 func NewTimers() *Timers { return &Timers{byKey: map[env.TimerKey]*timer{}} }
 
-// Set sets the timer k. It replaces a former timer of that key.
+// Set schedules timer k for the given time, replacing any timer with the same key.
 func (t *Timers) Set(k env.TimerKey, at mono.Time) {
 	t.lastSeq++
 	if e, ok := t.byKey[k]; ok {
@@ -52,7 +52,7 @@ func (t *Timers) Stop(k env.TimerKey) {
 	}
 }
 
-// Next returns when the earliest timer is due, if there is one.
+// Next returns the earliest deadline. ok is false if no timer is set.
 func (t *Timers) Next() (at mono.Time, ok bool) {
 	if len(t.queue) == 0 {
 		return 0, false
@@ -60,9 +60,9 @@ func (t *Timers) Next() (at mono.Time, ok bool) {
 	return t.queue[0].at, true
 }
 
-// PopDue removes and returns the earliest timer if it is due. Timers with a number above last
-// are left for the next round, so that one that is set again and again for no time at all keeps
-// nobody waiting.
+// PopDue removes and returns the earliest timer if it is due and its sequence number is at most
+// last. The bound keeps a timer that repeatedly resets itself with zero delay from starving the
+// event loop.
 func (t *Timers) PopDue(now mono.Time, last uint64) (k env.TimerKey, ok bool) {
 	if len(t.queue) == 0 || now.Before(t.queue[0].at) || t.queue[0].seq > last {
 		return k, false

@@ -11,10 +11,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// slowTimers is an obvious, slow implementation of timers, to compare with.
-type slowTimers []timer
+// referenceTimers is a naive implementation against which Timers is compared.
+type referenceTimers []timer
 
-func (s slowTimers) due(now mono.Time) (keys []env.TimerKey) {
+func (s referenceTimers) due(now mono.Time) (keys []env.TimerKey) {
 	s = slices.Clone(s)
 	slices.SortStableFunc(s, func(a, b timer) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.seq, b.seq)) })
 	for _, t := range s {
@@ -25,9 +25,9 @@ func (s slowTimers) due(now mono.Time) (keys []env.TimerKey) {
 	return keys
 }
 
-func TestTimersComeAsTheyWereSet(t *testing.T) {
+func TestTimersMatchReference(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		fast, slow := NewTimers(), slowTimers{}
+		fast, slow := NewTimers(), referenceTimers{}
 		forget := func(k env.TimerKey) {
 			slow = slices.DeleteFunc(slow, func(x timer) bool { return x.key == k })
 		}

@@ -8,21 +8,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// An acknowledgement waits a moment for other frames to the same peer: most often for the reply to
-// the request that it acknowledges. All that wait then leave as one frame (docs/protocol.md §6.3).
+// Acknowledgements are delayed briefly, so that they can share a write with other frames to the
+// same peer, usually the reply to the acknowledged request. All delayed acknowledgements of a link
+// are sent as one frame (docs/protocol.md §6.3).
 
-// ackWait is how long an acknowledgement waits at most. Its peer waits 100 ms or more for it.
-const ackWait = time.Millisecond
+// maxAckDelay is the maximum delay of an acknowledgement. The peer's timeout is at least 100 ms.
+const maxAckDelay = time.Millisecond
 
-// heldAcks are the acknowledgements that wait at a link.
-type heldAcks struct {
-	ack    *wire.Ack // nil if none waits
-	first  mono.Time // since when the first one waits
+// delayedAcks accumulates the delayed acknowledgements of one link.
+type delayedAcks struct {
+	ack    *wire.Ack // nil if there are none
+	first  mono.Time // when the first one was delayed
 	latest mono.Time
 }
 
-// hold keeps m back, if it is an acknowledgement that may wait.
-func (l *loop) hold(k *link, m wire.Message, features wire.Feature) bool {
+// delayAck delays m if it is an acknowledgement that may be delayed, and reports whether it did.
+func (l *loop) delayAck(k *link, m wire.Message, features wire.Feature) bool {
 	a, ok := m.(*wire.Ack)
 	if !ok || a.Busy || features&wire.LateAcks == 0 {
 		return false
@@ -30,7 +31,7 @@ func (l *loop) hold(k *link, m wire.Message, features wire.Feature) bool {
 	h := &k.acks
 	if h.ack == nil {
 		h.ack, h.first = new(wire.Ack), l.now
-		l.holding = append(l.holding, k)
+		l.ackLinks = append(l.ackLinks, k)
 	} else {
 		h.ack.Earlier = append(h.ack.Earlier, h.ack.Tx)
 	}
@@ -41,7 +42,7 @@ func (l *loop) hold(k *link, m wire.Message, features wire.Feature) bool {
 	return true
 }
 
-// releaseAcks adds the acknowledgements that wait at a link to its frames.
+// releaseAcks queues the delayed acknowledgements of k as one frame.
 func (l *loop) releaseAcks(k *link) {
 	if a := k.acks.ack; a != nil {
 		a.WaitedUs = uint32(min(l.now.Sub(k.acks.latest), wire.MaxAckWait).Microseconds())
@@ -50,20 +51,20 @@ func (l *loop) releaseAcks(k *link) {
 	}
 }
 
-// releaseDueAcks releases the acknowledgements that have waited long enough, and those of links
-// that have other frames. It sets the alarm for the rest.
+// releaseDueAcks queues the delayed acknowledgements of each link that has reached maxAckDelay or
+// has other frames to write. It sets ackTimer for the remaining links.
 func (l *loop) releaseDueAcks() {
-	if len(l.holding) == 0 {
+	if len(l.ackLinks) == 0 {
 		return
 	}
 	l.now = l.clock.now()
-	l.holding = slices.DeleteFunc(l.holding, func(k *link) bool {
-		if k.toWake || l.now.Sub(k.acks.first) >= ackWait {
+	l.ackLinks = slices.DeleteFunc(l.ackLinks, func(k *link) bool {
+		if k.needsFlush || l.now.Sub(k.acks.first) >= maxAckDelay {
 			l.releaseAcks(k)
 		}
 		return k.acks.ack == nil
 	})
-	if len(l.holding) > 0 && l.ackAlarm == nil { // one that is set is for earlier ones
-		l.ackAlarm = time.After(ackWait - l.now.Sub(l.holding[0].acks.first))
+	if len(l.ackLinks) > 0 && l.ackTimer == nil { // A running timer has an earlier deadline.
+		l.ackTimer = time.After(maxAckDelay - l.now.Sub(l.ackLinks[0].acks.first))
 	}
 }

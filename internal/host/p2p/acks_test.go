@@ -11,20 +11,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// way is how long a packet takes between two sites.
-const way = 5 * time.Millisecond
+// oneWayDelay is the latency between two hosts of the simulated network.
+const oneWayDelay = 5 * time.Millisecond
 
-// linked returns two sites of which the first has a link to the second.
-func linked(t *testing.T) (a, b *site) {
-	_, s := sites(t, 2, p2p.Config{})
+// linked returns two nodes, with an open link from the first to the second.
+func linked(t *testing.T) (a, b *testNode) {
+	_, s := startNodes(t, 2, p2p.Config{})
 	s[0].Act(func(w env.World) { w.SendDial(s[1].ID(), beacon(1)) })
-	time.Sleep(time.Second) // bubble: that of the test
+	time.Sleep(time.Second) // bubble: the calling test's
 	return s[0], s[1]
 }
 
-// acksAfter waits, and returns the acknowledgements that a site has got.
-func acksAfter(d time.Duration, at *site) (all []*wire.Ack) {
-	time.Sleep(d) // bubble: that of the test
+// acksAfter sleeps for d, and returns all acknowledgements that a node has received.
+func acksAfter(d time.Duration, at *testNode) (all []*wire.Ack) {
+	time.Sleep(d) // bubble: the calling test's
 	synctest.Wait()
 	for _, s := range at.got(wire.KindAck) {
 		all = append(all, s.m.(*wire.Ack))
@@ -32,15 +32,15 @@ func acksAfter(d time.Duration, at *site) (all []*wire.Ack) {
 	return all
 }
 
-func TestAcknowledgementsWaitAMillisecondAndLeaveAsOne(t *testing.T) {
+func TestAcksAreDelayedAndCoalesced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := linked(t)
 		for tx := range uint64(3) {
 			a.Act(func(w env.World) { w.Send(b.ID(), &wire.Ack{Tx: 1 + tx}) })
 			time.Sleep(300 * time.Microsecond)
 		}
-		if early := acksAfter(way, b); len(early) != 0 {
-			t.Fatalf("%v did not wait", early)
+		if early := acksAfter(oneWayDelay, b); len(early) != 0 {
+			t.Fatalf("acknowledgements %v were not delayed", early)
 		}
 		got := acksAfter(100*time.Microsecond, b)
 		if len(got) != 1 || got[0].Tx != 3 || !slices.Equal(got[0].Earlier, []uint64{1, 2}) || got[0].WaitedUs != 400 {
@@ -49,14 +49,14 @@ func TestAcknowledgementsWaitAMillisecondAndLeaveAsOne(t *testing.T) {
 	})
 }
 
-func TestAnAcknowledgementLeavesWithAnotherFrame(t *testing.T) {
+func TestAckPiggybacksOnOtherFrame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := linked(t)
 		writes := a.Status().Flushes
 		a.Act(func(w env.World) { w.Send(b.ID(), &wire.Ack{Tx: 1}) })
 		time.Sleep(200 * time.Microsecond)
 		a.Act(func(w env.World) { w.Send(b.ID(), beacon(2)) })
-		if got := acksAfter(way, b); len(got) != 1 || got[0].WaitedUs != 200 {
+		if got := acksAfter(oneWayDelay, b); len(got) != 1 || got[0].WaitedUs != 200 {
 			t.Errorf("got %v", got)
 		}
 		if writes = a.Status().Flushes - writes; writes != 1 {
@@ -65,7 +65,7 @@ func TestAnAcknowledgementLeavesWithAnotherFrame(t *testing.T) {
 	})
 }
 
-func TestManyAcknowledgementsStayWithinTheLimit(t *testing.T) {
+func TestAcksAreSplitAtWireLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const many = 2*wire.MaxEarlier + 10
 		a, b := linked(t)
@@ -84,12 +84,12 @@ func TestManyAcknowledgementsStayWithinTheLimit(t *testing.T) {
 	})
 }
 
-func TestSomeAcknowledgementsDoNotWait(t *testing.T) {
+func TestAcksSentImmediately(t *testing.T) {
 	t.Run("busy", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			a, b := linked(t)
 			a.Act(func(w env.World) { w.Send(b.ID(), &wire.Ack{Tx: 1, Busy: true}) })
-			if got := acksAfter(way, b); len(got) != 1 || !got[0].Busy {
+			if got := acksAfter(oneWayDelay, b); len(got) != 1 || !got[0].Busy {
 				t.Errorf("got %v", got)
 			}
 		})
@@ -107,7 +107,7 @@ func TestSomeAcknowledgementsDoNotWait(t *testing.T) {
 				w.Send(b.ID(), &wire.Ack{Tx: 1})
 				w.Send(b.ID(), &wire.Ack{Tx: 2})
 			})
-			if got := acksAfter(way, b); len(got) != 2 {
+			if got := acksAfter(oneWayDelay, b); len(got) != 2 {
 				t.Errorf("got %v", got)
 			}
 		})

@@ -15,8 +15,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// refusal returns the fault of a peer that is not admitted because of err.
-func refusal(err error) *fault {
+// certificateFault converts an error of records.Certificates.Check to a fault.
+func certificateFault(err error) *fault {
 	switch {
 	case errors.Is(err, admission.ErrMissing):
 		return &fault{faultUncertified, network.StreamGated, err}
@@ -28,20 +28,20 @@ func refusal(err error) *fault {
 	return &fault{faultOperator, records.CodeUntrusted, err}
 }
 
-// refuse returns the fault of a peer whose certificate does not count, or nil if it does. It tells
-// the user who has named the peer as a seed, and the log.
-func (n *Node) refuse(cert *wire.SignedRecord, p peer.ID) error {
+// checkCertificate returns a fault if cert does not admit p. It also logs the rejection, and
+// reports it to the bootstrapper in case p is a seed.
+func (n *Node) checkCertificate(cert *wire.SignedRecord, p peer.ID) error {
 	err := n.certificates.Check(cert, p)
 	if err == nil {
 		return nil
 	}
 	n.bootstrap.Incompatible(p, "this node refuses it: "+err.Error())
 	n.certificates.LogRefused(p, err)
-	return refusal(err)
+	return certificateFault(err)
 }
 
-// RenewCertificate replaces this node's certificate. Neighbors get it at once, because all links
-// are opened anew and begin with the new record.
+// RenewCertificate replaces this node's certificate. It reopens all links, so that neighbors
+// immediately receive the new certificate in a hello.
 func (n *Node) RenewCertificate(text string) error {
 	if n.certificates == nil {
 		return errors.New("this node was started without admission")
@@ -61,23 +61,25 @@ func (n *Node) RenewCertificate(text string) error {
 	return nil
 }
 
-// endRefused ends the links to peers whose certificate has run out or was revoked meanwhile.
-func (l *loop) endRefused() {
+// recheckCertificates disconnects the peers whose certificates have expired or been revoked since
+// their hello.
+func (l *loop) recheckCertificates() {
 	if l.certificates == nil {
 		return
 	}
 	for p, certificate := range l.senders.certificates() {
-		if err := l.refuse(certificate, p); err != nil {
-			l.endLink(p, err)
+		if err := l.checkCertificate(certificate, p); err != nil {
+			l.disconnect(p, err)
 		}
 	}
 }
 
-// resetTime is how long the loop waits for the reset of a stream. That takes longer if the peer
-// reads nothing.
-const resetTime = 5 * time.Millisecond
+// resetTimeout bounds how long the loop waits for a stream reset, which can block if the peer has
+// stopped reading.
+const resetTimeout = 5 * time.Millisecond
 
-// reset resets a stream, before anything else is sent to the peer if that is possible.
+// reset resets a stream. It waits up to resetTimeout, so that the reset normally precedes anything
+// else that is sent to the peer.
 func (l *loop) reset(s network.Stream, code network.StreamErrorCode) {
 	done := make(chan struct{})
 	l.jobs.Go(func() {
@@ -86,15 +88,16 @@ func (l *loop) reset(s network.Stream, code network.StreamErrorCode) {
 	})
 	select {
 	case <-done:
-	case <-time.After(resetTime):
+	case <-time.After(resetTimeout):
 	}
 }
 
-// endLink ends the link to a peer because of a fault, and forgets its addresses.
-func (l *loop) endLink(p peer.ID, why error) {
+// disconnect closes both streams to a peer because of a fault, and removes the peer from the
+// address book.
+func (l *loop) disconnect(p peer.ID, why error) {
 	id, f := records.IDOf(p), new(fault)
 	errors.As(why, &f)
-	l.reportFault(f.why, id)
+	l.reportFault(f.reason, id)
 	if s := l.senders.refuse(p); s != nil {
 		l.reset(s, f.code)
 	}
@@ -103,7 +106,7 @@ func (l *loop) endLink(p peer.ID, why error) {
 	}
 	l.book.Remove(id)
 	l.local(&env.LinkClosed{Peer: id})
-	l.jobs.Go(func() { // others may use the connection
+	l.jobs.Go(func() { // Close the connection later, unless other protocols use it.
 		if job.Sleep(l.jobs.Context(), l.cfg.IdleGrace) {
 			l.conns.closeIdleConns(p)
 		}

@@ -18,28 +18,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// clogged is a host whose peers read nothing: a reset of their streams waits until free is closed.
-type clogged struct {
+// blockingResetHost simulates peers that have stopped reading: resetting an inbound stream blocks
+// until free is closed.
+type blockingResetHost struct {
 	host.Host
 	free chan struct{}
 }
 
-func (h clogged) SetStreamHandler(id protocol.ID, f network.StreamHandler) {
-	h.Host.SetStreamHandler(id, func(s network.Stream) { f(cloggedStream{s, h.free}) })
+func (h blockingResetHost) SetStreamHandler(id protocol.ID, f network.StreamHandler) {
+	h.Host.SetStreamHandler(id, func(s network.Stream) { f(blockingResetStream{s, h.free}) })
 }
 
-type cloggedStream struct {
+type blockingResetStream struct {
 	network.Stream
 	free chan struct{}
 }
 
-func (s cloggedStream) ResetWithError(code network.StreamErrorCode) error {
+func (s blockingResetStream) ResetWithError(code network.StreamErrorCode) error {
 	<-s.free
 	return s.Stream.ResetWithError(code)
 }
 
-// The certificate of a peer is revoked, and the peer reads nothing any more. The node goes on.
-func TestTheLoopDoesNotWaitForARevokedPeer(t *testing.T) {
+// The event loop must keep running when resetting the stream of a revoked peer blocks.
+func TestRevokedPeerDoesNotBlockLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, key := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), p2ptest.Key(99, 0)
 		operator, err := peer.IDFromPrivateKey(key)
@@ -48,8 +49,8 @@ func TestTheLoopDoesNotWaitForARevokedPeer(t *testing.T) {
 		}
 		var revoked atomic.Bool
 		free := make(chan struct{})
-		var s []*site
-		for i, h := range []host.Host{clogged{net.Host(), free}, net.Host()} {
+		var s []*testNode
+		for i, h := range []host.Host{blockingResetHost{net.Host(), free}, net.Host()} {
 			text, err := admission.Certificate{Network: overlay, Peer: h.ID(), Until: time.Now().Add(time.Hour), Serial: uint64(i)}.Sign(key)
 			if err != nil {
 				t.Fatal(err)

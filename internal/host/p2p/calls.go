@@ -11,27 +11,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// calls are the requests whose outcome a caller waits for.
+// calls tracks the pending requests whose callers are waiting for an outcome.
 type calls struct {
 	mu      sync.Mutex
 	waiting map[env.Call]waiter
 }
 
-// waiter has the channels to the caller of a request.
+// waiter holds the channels on which the caller of a request receives results.
 type waiter struct {
-	answer chan *env.Outcome
-	found  chan *env.Found
+	outcome chan *env.Outcome
+	found   chan *env.Found
 }
 
-// maxFound is how often a request may report results that its caller has not read yet. A locate
-// sends at most three questions per root, and reports once per answer.
+// maxFound is the number of unread partial results that are buffered per request. A lookup sends at
+// most three queries per root and reports one partial result per response.
 const maxFound = 64
 
 func newCalls() *calls { return &calls{waiting: map[env.Call]waiter{}} }
 
-// begin registers a new call under 64 random bits.
+// begin registers a new call with a random, non-zero 64-bit ID.
 func (c *calls) begin() (env.Call, waiter) {
-	w := waiter{answer: make(chan *env.Outcome, 1), found: make(chan *env.Found, maxFound)}
+	w := waiter{outcome: make(chan *env.Outcome, 1), found: make(chan *env.Found, maxFound)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
@@ -43,35 +43,35 @@ func (c *calls) begin() (env.Call, waiter) {
 	}
 }
 
-// end forgets a call. It returns the channel to its caller, nil if nobody waits.
+// end unregisters a call. It returns the channel for the outcome, or nil if the call is unknown.
 func (c *calls) end(call env.Call) chan *env.Outcome {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	answer := c.waiting[call].answer
+	outcome := c.waiting[call].outcome
 	delete(c.waiting, call)
-	return answer
+	return outcome
 }
 
-// found reports results to the caller before the request has ended.
+// found passes a partial result to the caller. It never blocks.
 func (c *calls) found(f *env.Found) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	select {
 	case c.waiting[f.Call].found <- f:
-	default: // nobody waits, or the caller does not read
+	default: // The call is unknown, or its buffer is full.
 	}
 }
 
-// Asked is a request that the machines have got, and whose outcome is still to come.
+// Asked is a request that has been submitted to the state machine and has no outcome yet.
 type Asked struct {
 	node   *Node
 	call   env.Call
 	waiter waiter
 }
 
-// Do gives the machines a request and waits for its outcome. The request gets the deadline of
-// ctx, or Config.Timeout from now. When ctx is canceled, Do returns at once and the request is
-// canceled.
+// Do submits a request to the state machine and waits for its outcome. The request's deadline is
+// that of ctx, or Config.Timeout from now if ctx has none. If ctx is canceled, Do cancels the
+// request and returns immediately.
 func (n *Node) Do(ctx context.Context, request func(call env.Call, deadline mono.Time) env.Local) (*env.Outcome, error) {
 	a, err := n.Ask(ctx, request)
 	if err != nil {
@@ -80,8 +80,9 @@ func (n *Node) Do(ctx context.Context, request func(call env.Call, deadline mono
 	return a.Wait(ctx)
 }
 
-// Ask gives the machines a request. Requests that follow after Ask has returned reach them
-// later. The caller must then call Wait or Follow.
+// Ask submits a request to the state machine without waiting for the outcome. Requests submitted
+// after Ask returns are processed after this one. The caller must call Wait or Follow on the
+// result.
 func (n *Node) Ask(ctx context.Context, request func(call env.Call, deadline mono.Time) env.Local) (*Asked, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -90,9 +91,9 @@ func (n *Node) Ask(ctx context.Context, request func(call env.Call, deadline mon
 	if !ok {
 		deadline = time.Now().Add(n.cfg.Timeout)
 	}
-	call, waits := n.calls.begin()
+	call, w := n.calls.begin()
 	if n.mailbox.PutContext(ctx, localTask{request(call, n.clock.of(deadline))}) {
-		return &Asked{n, call, waits}, nil
+		return &Asked{n, call, w}, nil
 	}
 	n.calls.end(call)
 	return nil, cmp.Or(ctx.Err(), ErrClosed)
@@ -103,8 +104,8 @@ func (a *Asked) Wait(ctx context.Context) (*env.Outcome, error) {
 	return a.Follow(ctx, func([]env.Replica) bool { return true })
 }
 
-// Follow waits for the outcome, and calls found with all results that come before it, in the
-// caller's goroutine. If found returns false, Follow cancels the request and returns no outcome.
+// Follow waits for the outcome. Meanwhile it calls found, in the caller's goroutine, with each
+// partial result. If found returns false, Follow cancels the request and returns nil, nil.
 func (a *Asked) Follow(ctx context.Context, found func([]env.Replica) bool) (*env.Outcome, error) {
 	for {
 		select {
@@ -113,13 +114,13 @@ func (a *Asked) Follow(ctx context.Context, found func([]env.Replica) bool) (*en
 				a.cancel()
 				return nil, nil
 			}
-		case out := <-a.waiter.answer:
-			return a.last(out, found), nil
+		case out := <-a.waiter.outcome:
+			return a.drain(out, found), nil
 		case <-ctx.Done():
 			a.cancel()
 			select {
-			case out := <-a.waiter.answer: // at the same moment
-				return a.last(out, found), nil
+			case out := <-a.waiter.outcome: // Prefer an outcome that arrived at the same time.
+				return a.drain(out, found), nil
 			default:
 				return nil, ctx.Err()
 			}
@@ -130,15 +131,15 @@ func (a *Asked) Follow(ctx context.Context, found func([]env.Replica) bool) (*en
 	}
 }
 
-// cancel forgets the call and cancels the request.
+// cancel unregisters the call and cancels the request.
 func (a *Asked) cancel() {
 	a.node.calls.end(a.call)
 	a.node.cancel(a.call)
 }
 
-// last passes on the results that came just before the outcome. It returns the outcome, or nil if
-// found returns false.
-func (a *Asked) last(out *env.Outcome, found func([]env.Replica) bool) *env.Outcome {
+// drain passes the buffered partial results to found. It returns out, or nil if found returns
+// false.
+func (a *Asked) drain(out *env.Outcome, found func([]env.Replica) bool) *env.Outcome {
 	for {
 		select {
 		case some := <-a.waiter.found:
@@ -151,9 +152,8 @@ func (a *Asked) last(out *env.Outcome, found func([]env.Replica) bool) *env.Outc
 	}
 }
 
-// cancel tells the machines that nobody waits for a call any more. They learn it before they get
-// the caller's next request, unless they are so busy that the caller would have to wait for
-// that.
+// cancel notifies the state machine that a call was abandoned, without blocking. The notification
+// precedes the caller's next request unless the mailbox is full.
 func (n *Node) cancel(call env.Call) {
 	l := &env.Cancel{Call: call}
 	if !n.mailbox.TryPut(localTask{l}) {

@@ -13,11 +13,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// request makes a leave request. Any local message will do for the test's machine.
+// request returns an arbitrary request. The fake machine does not care about its type.
 func request(call env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: call} }
 
-// local returns the i-th local message, nil if it has not come yet.
-func (d *double) local(i int) env.Local {
+// local returns the i-th local message received, or nil if there are fewer.
+func (d *fakeMachine) local(i int) env.Local {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if i >= len(d.locals) {
@@ -26,12 +26,12 @@ func (d *double) local(i int) env.Local {
 	return d.locals[i]
 }
 
-func TestDoReturnsTheOutcomeOfItsCall(t *testing.T) {
+func TestDoReturnsOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
+		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		n.onLocal.set(func(w env.World, l env.Local) {
-			w.Deliver(&env.Outcome{Call: 12345}) // nobody waits for this call
+			w.Deliver(&env.Outcome{Call: 12345}) // An unknown call must be ignored.
 			w.Deliver(&env.Outcome{Call: l.(*env.LeaveRequest).Call, Status: env.NoRoute})
 		})
 		var deadline, now mono.Time
@@ -49,8 +49,8 @@ func TestDoReturnsTheOutcomeOfItsCall(t *testing.T) {
 	})
 }
 
-// follow gives a node a request, and tells found what it finds.
-func follow(n *site, request func(env.Call, mono.Time) env.Local, found func([]env.Replica) bool) (*env.Outcome, error) {
+// follow submits a request and passes its partial results to found.
+func follow(n *testNode, request func(env.Call, mono.Time) env.Local, found func([]env.Replica) bool) (*env.Outcome, error) {
 	a, err := n.Ask(context.Background(), request)
 	if err != nil {
 		return nil, err
@@ -58,16 +58,17 @@ func follow(n *site, request func(env.Call, mono.Time) env.Local, found func([]e
 	return a.Follow(context.Background(), found)
 }
 
-// Results come before the outcome. A caller that has enough of them ends the request.
-func TestFollowTellsWhatIsFoundBeforeItReturns(t *testing.T) {
+// Follow reports partial results before the outcome. Returning false from the callback cancels the
+// request.
+func TestFollowReportsPartialResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
+		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		canceled := make(chan env.Call, 1)
 		n.onLocal.set(func(w env.World, l env.Local) {
 			switch l := l.(type) {
 			case *env.LeaveRequest:
-				w.Deliver(&env.Found{Call: 12345, Replicas: make([]env.Replica, 9)}) // nobody waits for it
+				w.Deliver(&env.Found{Call: 12345, Replicas: make([]env.Replica, 9)}) // an unknown call
 				w.Deliver(&env.Found{Call: l.Call, Replicas: make([]env.Replica, 1)})
 				w.Deliver(&env.Found{Call: l.Call, Replicas: make([]env.Replica, 2)})
 				w.Deliver(&env.Outcome{Call: l.Call})
@@ -77,13 +78,13 @@ func TestFollowTellsWhatIsFoundBeforeItReturns(t *testing.T) {
 				canceled <- l.Call
 			}
 		})
-		var told []int
+		var sizes []int
 		out, err := follow(n, request, func(some []env.Replica) bool {
-			told = append(told, len(some))
+			sizes = append(sizes, len(some))
 			return true
 		})
-		if err != nil || out == nil || !slices.Equal(told, []int{1, 2}) {
-			t.Errorf("%v, %v after %v", out, err, told)
+		if err != nil || out == nil || !slices.Equal(sizes, []int{1, 2}) {
+			t.Errorf("%v, %v after %v", out, err, sizes)
 		}
 		var call env.Call
 		out, err = follow(n, func(c env.Call, _ mono.Time) env.Local {
@@ -96,18 +97,18 @@ func TestFollowTellsWhatIsFoundBeforeItReturns(t *testing.T) {
 	})
 }
 
-// A caller may have enough when the outcome has come already. It wants none then: it may be an
-// error.
-func TestFollowReturnsNothingToACallerThatHasEnough(t *testing.T) {
+// If the callback returns false, Follow returns no outcome even if one has already arrived, because
+// that outcome may be a failure.
+func TestFollowStoppedReturnsNoOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
+		_, s := startNodes(t, 1, p2p.Config{})
 		s[0].onLocal.set(func(w env.World, l env.Local) {
 			if l, ok := l.(*env.LeaveRequest); ok {
 				w.Deliver(&env.Found{Call: l.Call, Replicas: make([]env.Replica, 1)})
 				w.Deliver(&env.Outcome{Call: l.Call, Status: env.NoRoute})
 			}
 		})
-		for range 20 { // the two come in any order
+		for range 20 { // Repeat, because Follow's select may see either one first.
 			a, err := s[0].Ask(t.Context(), request)
 			if err != nil {
 				t.Fatal(err)
@@ -120,9 +121,9 @@ func TestFollowReturnsNothingToACallerThatHasEnough(t *testing.T) {
 	})
 }
 
-func TestACanceledCallReturnsAtOnceAndIsForgotten(t *testing.T) {
+func TestDoCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
+		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -133,28 +134,28 @@ func TestACanceledCallReturnsAtOnceAndIsForgotten(t *testing.T) {
 		}
 		synctest.Wait()
 		call := n.local(0).(*env.LeaveRequest).Call
-		if count(n.double, func(c *env.Cancel) bool { return c.Call == call }) != 1 {
-			t.Error("the machines were not told")
+		if count(n.fakeMachine, func(c *env.Cancel) bool { return c.Call == call }) != 1 {
+			t.Error("the state machine received no Cancel")
 		}
 		if n.Status().Calls != 0 {
-			t.Error("the call is still waited for")
+			t.Error("the call is still registered")
 		}
 		if _, err := n.Do(ctx, request); !errors.Is(err, context.DeadlineExceeded) || n.local(2) != nil {
-			t.Error("a call whose context was over reached the machines")
+			t.Error("a call with an expired context reached the state machine")
 		}
 	})
 }
 
-func TestACallDoesNotWaitForABusyLoopLongerThanItsContext(t *testing.T) {
+func TestDoTimesOutOnFullMailbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
+		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		busy := make(chan struct{})
 		n.onLocal.set(func(env.World, env.Local) { <-busy })
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		done := make(chan error)
-		for range 2000 { // more than the mailbox holds
+		for range 2000 { // more than the mailbox's capacity
 			go func() {
 				_, err := n.Do(ctx, request)
 				done <- err

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestOneNodesTimeIsNeverZeroAndConvertsBothWays(t *testing.T) {
+func TestClockConversion(t *testing.T) {
 	c := newClock()
 	if c.now() <= 0 {
 		t.Error("time begins at", c.now())

@@ -18,87 +18,86 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Config configures a node and what runs it. A field that is zero has its default; only Network
-// has none.
+// Config configures a Node. Network is required; all other zero fields select their defaults.
 type Config struct {
-	// Network is the overlay's name: 1 to wire.MaxNetwork bytes without a slash. It is part of
-	// the protocol's ID and of every record, so that two overlays never merge by accident.
+	// Network is the overlay's name: 1 to wire.MaxNetwork bytes without a slash. It is part of the
+	// protocol ID and of every record, so that two overlays cannot merge by accident.
 	Network string
-	// Node configures the machines. New sets Self, Network, Record, Lease, Generation, Forward
-	// and Group.
+	// Node configures the protocol core. New sets its fields Self, Network, Record, Lease, Generation,
+	// Forward and Group.
 	Node node.Config
-	// Allow says with which hosts this node speaks. Streams of others are reset, and none are
-	// opened to them. It is called for every stream, from any goroutine, and must not block. If
-	// nil, all hosts are allowed.
+	// Allow reports whether this node may communicate with a peer. Streams from other peers are reset,
+	// and none are opened to them. Allow is called for every stream, from any goroutine, and must not
+	// block. If nil, all peers are allowed.
 	Allow func(peer.ID) bool
-	// Admission makes the node speak only with peers that have a certificate of an operator. If
-	// nil, nobody needs one.
+	// Admission restricts the node to peers with a certificate from an operator. If nil, no
+	// certificates are required.
 	Admission *records.Admission
-	// Tamper changes what the node hears and says, for tests with nodes that lie. Nil: nothing.
+	// Tamper, if not nil, alters the messages that the node receives and sends. Tests use it to
+	// simulate malicious nodes.
 	Tamper Tamper
-	// Mode says whether the node is a member or a client. If zero, it is Auto.
+	// Mode selects whether the node is a member or a client. The default is nat.Auto.
 	Mode nat.Mode
-	// Guests tells others, in the node's record, that it also publishes for providers that are
-	// no nodes.
+	// Guests advertises in the node's record that the node also publishes for guests: delegated
+	// providers that are not overlay nodes themselves.
 	Guests bool
-	// Zone is a label for where the node runs, such as a/b/c. It is part of the node's record.
+	// Zone is a label for the node's location, such as a/b/c. It is part of the node's record.
 	Zone string
-	// Generation must be higher at every start with the same key, because records of a higher
-	// generation replace older ones. If zero, it is the Unix time of the start in seconds, or
-	// one more than the highest generation that Store or this process remembers.
+	// Generation must increase with every start under the same key, because records of a higher
+	// generation supersede older ones. If zero, it is the start time in Unix seconds, or one more than
+	// the last generation known to Store or to this process if that is higher.
 	Generation uint64
-	// Seeds looks up nodes to join by: at every Join, every ten minutes, and when the node has
-	// lost all its neighbors. If nil, only the nodes given to Join are asked.
+	// Seeds looks up bootstrap peers. It is called at every Join, about every ten minutes, and when
+	// the node has lost all its neighbors. If nil, only the seeds passed to Join are used.
 	Seeds bootstrap.Source
-	// Store keeps the node's generation and some of its neighbors over restarts. The caller
-	// closes it, after the node. If nil, they are forgotten.
+	// Store persists the node's generation and some of its neighbors across restarts. The caller must
+	// close it after closing the node. If nil, nothing is persisted.
 	Store datastore.Datastore
-	// Seed fixes the random numbers of the machines, for tests. If zero, they differ in each
-	// run.
+	// Seed seeds the state machine's random number generator, for tests. If zero, a random seed is
+	// used.
 	Seed uint64
-	// Observe is called with every event, on the loop. It must not block or call the node.
+	// Observe is called on the event loop for every event. It must not block or call the node.
 	Observe func(env.Event)
 
 	// Timeout bounds a request whose context has no deadline. If zero, it is 30 s.
 	Timeout time.Duration
 	// DialTimeout bounds opening one link. If zero, it is 5 s.
 	DialTimeout time.Duration
-	// Dials is how many links may dial at once. If zero, it is 64.
+	// Dials is the maximum number of concurrent dials for links. If zero, it is 64.
 	Dials int
 	// IdleGrace is how long a link that neither end uses stays open. If zero, it is 30 s.
 	IdleGrace time.Duration
 
-	// Mailbox is how many frames may wait for the loop, of all peers together. Beyond it each peer
-	// may have one. If zero, it is 1024.
+	// Mailbox is the maximum number of frames, from all peers together, that are queued for the event
+	// loop. When it is reached, each peer may still queue one frame. If zero, it is 1024.
 	Mailbox int
-	// Credit is how many frames of one peer may wait for the loop. With more its stream is read
-	// no further. It should be well below Mailbox. If zero, it is 128.
+	// Credit is the maximum number of frames from one peer that are queued for the event loop. At the
+	// limit, reading from the peer pauses. It should be well below Mailbox. If zero, it is 128.
 	Credit int
-	// CreditBytes is the same limit in bytes. If zero, it is 1 MiB.
+	// CreditBytes is like Credit, but in bytes. If zero, it is 1 MiB.
 	CreditBytes int
-	// FrameRate is how many frames of one peer are read per second, and how many at once after a
-	// pause. Others wait. If zero, it is 100 000.
+	// FrameRate limits the frames read from one peer per second, and is also the burst size. Excess
+	// frames are delayed. If zero, it is 100 000.
 	FrameRate int
-	// CheckRate is how many signatures of one peer are checked per second, and how many at once
-	// after a pause. With more its stream is read no further until their time comes. If zero, it
-	// is 5000.
+	// CheckRate limits the signatures verified for one peer per second, and is also the burst size.
+	// Above the limit, reading from the peer pauses. If zero, it is 5000.
 	CheckRate int
-	// Backoff is how long a peer that has broken the protocol is refused. If zero, it is 10 s.
+	// Backoff is how long a peer is banned after a protocol violation. If zero, it is 10 s.
 	Backoff time.Duration
-	// QueueFrames is how many frames may wait to be sent to one peer. From half of it on,
-	// messages that only maintain tables are dropped. If zero, it is 1024.
+	// QueueFrames is the capacity of the send queue to one peer, in frames. Table maintenance messages
+	// are dropped once the queue is half full. If zero, it is 1024.
 	QueueFrames int
-	// QueueBytes is the same limit in bytes. If zero, it is 2 MiB.
+	// QueueBytes is like QueueFrames, but in bytes. If zero, it is 2 MiB.
 	QueueBytes int
 
-	// Handlers is how many messages of applications are handled at once. If zero, it is 1024.
+	// Handlers is the maximum number of application messages handled concurrently. If zero, it is
+	// 1024.
 	Handlers int
-	// Bodies is how many direct streams are served at once. If zero, it is 256.
+	// Bodies is the maximum number of direct streams served concurrently. If zero, it is 256.
 	Bodies int
-	// Verified is how many checked records are remembered, so that they are not checked again.
-	// If zero, it is 16 384.
+	// Verified is the size of the cache of verified records. If zero, it is 16 384.
 	Verified int
-	// Book is how many nodes' addresses are remembered. If zero, it is 16 384.
+	// Book is the capacity of the address book, in nodes. If zero, it is 16 384.
 	Book int
 }
 

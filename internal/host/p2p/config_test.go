@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func TestEveryFieldOfConfigHasItsDefaultOrNeedsNone(t *testing.T) {
+func TestConfigDefaults(t *testing.T) {
 	without := []string{"Network", "Node", "Zone", "Generation", "Seeds", "Store", "Seed", "Allow", "Admission", "Tamper", "Observe", "Mode", "Guests"}
 	c := reflect.ValueOf(Config{}.withDefaults())
 	for i := range c.NumField() {
@@ -20,7 +20,7 @@ func TestEveryFieldOfConfigHasItsDefaultOrNeedsNone(t *testing.T) {
 	}
 }
 
-func TestValidateNamesTheField(t *testing.T) {
+func TestConfigValidate(t *testing.T) {
 	negative := reflect.TypeFor[Config]()
 	for i := range negative.NumField() {
 		c := Config{Network: "n"}

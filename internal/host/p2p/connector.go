@@ -34,8 +34,8 @@ type connector struct {
 	dialSlots    chan struct{} // semaphore that bounds concurrent dials
 }
 
-// connect opens a connection for a link if there is none and the link may dial. It reports
-// whether it has opened one.
+// connect dials the peer of k if k may dial and there is no connection. It reports whether it
+// opened a connection.
 func (cn *connector) connect(k *link) (dialed bool, err error) {
 	if k.restarted {
 		cn.closeDeadConns(k.peer, cn.book.Generation(k.id))
@@ -52,7 +52,7 @@ func (cn *connector) connect(k *link) (dialed bool, err error) {
 		return false, context.Canceled
 	}
 	if cn.host.Network().Connectedness(k.peer) == network.Connected {
-		return false, nil // the peer has dialed meanwhile
+		return false, nil // The peer connected while this dial was waiting for a slot.
 	}
 	cn.counts.dials.Add(1)
 	cn.counts.dialsFor.add(k.purpose)
@@ -63,24 +63,24 @@ func (cn *connector) connect(k *link) (dialed bool, err error) {
 	return err == nil, err
 }
 
-var errNotAllowed = errors.New(faultStranger)
+var errNotAllowed = errors.New(faultNotAllowed)
 
-// allows reports whether this node may speak with a host.
+// allows reports whether this node may communicate with p.
 func (c *Config) allows(p peer.ID) bool { return c.Allow == nil || c.Allow(p) }
 
-// checkConn returns the fault for which all streams of a connection are refused, or nil.
+// checkConn returns a fault if all streams on conn must be rejected.
 func (c *Config) checkConn(conn network.Conn) error {
 	switch {
 	case conn.Stat().Limited:
-		return &fault{why: faultRelayed, code: network.StreamGated}
+		return &fault{reason: faultRelayed, code: network.StreamGated}
 	case !c.allows(conn.RemotePeer()):
-		return &fault{why: faultStranger, code: network.StreamGated}
+		return &fault{reason: faultNotAllowed, code: network.StreamGated}
 	}
 	return nil
 }
 
-// dialPeer opens a direct connection to a node. It uses only addresses from the node's own
-// signed record and from the user.
+// dialPeer opens a direct connection to a node. The only addresses that it adds to the peerstore
+// come from the node's own signed record or from the user.
 func (cn *connector) dialPeer(ctx context.Context, id idspace.ID, p peer.ID) error {
 	if !cn.cfg.allows(p) {
 		return fmt.Errorf("dialing %s: %w", id.Short(), errNotAllowed)
@@ -91,8 +91,9 @@ func (cn *connector) dialPeer(ctx context.Context, id idspace.ID, p peer.ID) err
 	ctx = network.WithDialPeerTimeout(ctx, cn.cfg.DialTimeout)
 	c, err := cn.host.Network().DialPeer(ctx, p)
 	if err == nil && c.Stat().Limited {
-		// libp2p returns a relayed connection if there is one, and dials nothing. Only this second
-		// dial is forced: go-libp2p can panic in a forced one while its host is being closed.
+		// libp2p returned an existing relayed connection instead of dialing, so force a direct dial. The
+		// first dial is not forced, because go-libp2p can panic in a forced dial while the host is
+		// closing.
 		c, err = cn.host.Network().DialPeer(network.WithForceDirectDial(ctx, "a link needs a direct connection"), p)
 	}
 	if err != nil {
@@ -104,16 +105,16 @@ func (cn *connector) dialPeer(ctx context.Context, id idspace.ID, p peer.ID) err
 	return nil
 }
 
-// clearDialBackoff lets the host dial a peer again at once, although it has failed lately: the
-// user asks for it now.
+// clearDialBackoff clears libp2p's dial backoff for p, so that a seed is dialed immediately even if
+// recent dials failed.
 func (cn *connector) clearDialBackoff(p peer.ID) {
 	if s, ok := cn.host.Network().(interface{ Backoff() *swarm.DialBackoff }); ok {
 		s.Backoff().Clear(p)
 	}
 }
 
-// openStream opens a stream to a connected peer. If the peer has a stream to this node, it uses
-// the same connection. It never dials and uses no relayed connection.
+// openStream opens a stream to a connected peer, preferring the connection on which the peer sends.
+// It never dials and never uses a relayed connection.
 func (cn *connector) openStream(ctx context.Context, p peer.ID, proto protocol.ID) (s *outStream, err error) {
 	if !cn.cfg.allows(p) {
 		return nil, errNotAllowed
@@ -138,8 +139,8 @@ func (cn *connector) openStream(ctx context.Context, p peer.ID, proto protocol.I
 	return &outStream{Stream: raw, negotiated: multistream.NewMSSelect(raw, proto)}, nil
 }
 
-// closeIdleConns closes this host's outgoing connections to p that have no stream, unless p is
-// protected.
+// closeIdleConns closes the outbound connections to p that have no streams, unless p is protected
+// in the connection manager.
 func (cn *connector) closeIdleConns(p peer.ID) {
 	if cn.host.ConnManager().IsProtected(p, "") {
 		return
@@ -147,16 +148,17 @@ func (cn *connector) closeIdleConns(p peer.ID) {
 	cn.closeUnused(cn.host.Network().ConnsToPeer(p))
 }
 
-// closeSecondConns does so if another of the direct connections to a peer is in use: both hosts
-// have dialed at the same time. QUIC would keep both alive, and each takes memory.
-func (cn *connector) closeSecondConns(conns []network.Conn) {
+// closeDuplicateConns closes the unused connections among conns, provided that a direct one is in
+// use. Duplicates arise when two hosts dial each other simultaneously. QUIC would keep both alive,
+// and each takes memory.
+func (cn *connector) closeDuplicateConns(conns []network.Conn) {
 	if slices.ContainsFunc(conns, func(c network.Conn) bool { return len(c.GetStreams()) > 0 && !c.Stat().Limited }) {
 		cn.closeUnused(conns)
 	}
 }
 
-// closeUnused closes outgoing connections that have had no stream for some time. A young one may be
-// about to get its first.
+// closeUnused closes the outbound connections that have no streams. It spares connections younger
+// than Config.IdleGrace, which may be about to get their first stream.
 func (cn *connector) closeUnused(conns []network.Conn) {
 	for _, c := range conns {
 		if len(c.GetStreams()) == 0 && c.Stat().Direction == network.DirOutbound && time.Since(c.Stat().Opened) > cn.cfg.IdleGrace {
@@ -165,8 +167,8 @@ func (cn *connector) closeUnused(conns []network.Conn) {
 	}
 }
 
-// closeOwnConns closes this host's outgoing connections to p on which there are only links.
-func (cn *connector) closeOwnConns(p peer.ID) {
+// closeLinkOnlyConns closes the outbound connections to p that carry no streams other than links.
+func (cn *connector) closeLinkOnlyConns(p peer.ID) {
 	for _, c := range cn.host.Network().ConnsToPeer(p) {
 		others := slices.ContainsFunc(c.GetStreams(), func(s network.Stream) bool { return s.Protocol() != cn.linkProtocol })
 		if c.Stat().Direction == network.DirOutbound && !others {

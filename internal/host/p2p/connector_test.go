@@ -20,8 +20,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// relayed connects two hosts by a relay, and in no other way.
-func relayed(t *testing.T, from, relay, to host.Host) {
+// connectViaRelay connects two hosts through a relay only.
+func connectViaRelay(t *testing.T, from, relay, to host.Host) {
 	t.Helper()
 	if _, err := client.Reserve(t.Context(), to, *host.InfoFromHost(relay)); err != nil {
 		t.Fatal(err)
@@ -35,18 +35,18 @@ func relayed(t *testing.T, from, relay, to host.Host) {
 	}
 }
 
-func TestARelayedConnectionDoesNotPreventADirectOne(t *testing.T) {
+func TestDialDirectDespiteRelayedConn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		relay := net.Host(libp2p.EnableRelay(), libp2p.EnableRelayService(), libp2p.ForceReachabilityPublic())
 		a, b := net.Host(libp2p.EnableRelay()), net.Host(libp2p.EnableRelay())
-		relayed(t, a, relay, b)
+		connectViaRelay(t, a, relay, b)
 		from, to := start(t, a, p2p.Config{}), start(t, b, p2p.Config{})
 		introduce(from, to)
 		from.Act(func(w env.World) { w.SendDial(to.ID(), beacon(1)) })
 		time.Sleep(10 * time.Second)
 		if got := len(to.got(wire.KindBeacon)); got != 1 {
-			t.Errorf("%d messages came, want 1", got)
+			t.Errorf("%d messages arrived, want 1", got)
 		}
 		if c := a.Network().Connectedness(b.ID()); c != network.Connected {
 			t.Errorf("the hosts are %v, want a direct connection", c)
@@ -56,7 +56,7 @@ func TestARelayedConnectionDoesNotPreventADirectOne(t *testing.T) {
 
 func TestDialsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{Dials: 1, DialTimeout: time.Second})
+		_, s := startNodes(t, 1, p2p.Config{Dials: 1, DialTimeout: time.Second})
 		n := s[0]
 		var ids []idspace.ID
 		for i := range 10 {
@@ -70,10 +70,10 @@ func TestDialsAreBounded(t *testing.T) {
 				w.SendDial(id, beacon(1))
 			}
 		})
-		unreachable := func() int { return count(n.double, func(*env.Unreachable) bool { return true }) }
+		unreachable := func() int { return count(n.fakeMachine, func(*env.Unreachable) bool { return true }) }
 		synctest.Wait()
 		if unreachable() != 2 || n.Status().Dropped["too many dials"] != 2 {
-			t.Errorf("%d refused at once, want 2 of 10", unreachable())
+			t.Errorf("%d dials rejected immediately, want 2 of 10", unreachable())
 		}
 		time.Sleep(1500 * time.Millisecond)
 		if unreachable() != 3 || n.Status().Dials != 2 {
@@ -86,11 +86,11 @@ func TestDialsAreBounded(t *testing.T) {
 	})
 }
 
-func TestAHostAtItsLimitSaysWhich(t *testing.T) {
+func TestDialReportsResourceLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		full := start(t, net.Host(libp2p.ResourceManager(tinyLimits(t))), p2p.Config{})
-		peers := []*site{start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{})}
+		peers := []*testNode{start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{})}
 		introduce(append(peers, full)...)
 		full.Act(func(w env.World) {
 			for _, p := range peers {
@@ -101,8 +101,8 @@ func TestAHostAtItsLimitSaysWhich(t *testing.T) {
 		if st := full.Status(); st.Limits["system: outbound connection"] == 0 {
 			t.Errorf("limits: %v", st.Limits)
 		}
-		if count(full.double, func(*env.Unreachable) bool { return true }) != 1 {
-			t.Error("one of three nodes is unreachable under a limit of two connections")
+		if count(full.fakeMachine, func(*env.Unreachable) bool { return true }) != 1 {
+			t.Error("want exactly one of three nodes to be unreachable with a limit of two connections")
 		}
 	})
 }

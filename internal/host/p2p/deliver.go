@@ -19,38 +19,38 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Inbound is a message of an application that is for this node or passes through it.
+// Inbound is an application message that is addressed to this node or forwarded by it.
 type Inbound struct {
-	From          idspace.ID // its sender
-	By            idspace.ID // the neighbor that passed it on, zero if this node sent it
-	Authenticated bool       // From is proven by a signature, not only claimed
+	From          idspace.ID // the original sender
+	By            idspace.ID // the previous hop; zero if this node is the sender
+	Authenticated bool       // From is proven by a signature
 	App           string
-	GUID          idspace.ID // the object that it was sent to; zero if it was sent to a node
-	Key           idspace.ID // the key that it was routed to
-	Multicast     bool       // it goes to all nodes under a prefix of Key
+	GUID          idspace.ID // the destination object; zero for a message to a node
+	Key           idspace.ID // the routing key
+	Multicast     bool       // the message is for all nodes under a prefix of Key
 	Call          env.Call
-	Span          []byte // the sender's span in a trace (wire.AppMessage)
+	Span          []byte // the sender's tracing span (see wire.AppMessage)
 	Payload       []byte
 }
 
-// Handler is how an application handles messages and streams. Any field may be nil.
+// Handler holds an application's callbacks for messages and streams. Any field may be nil.
 type Handler struct {
-	// Deliver answers a message, in a goroutine of its own. ctx ends at the caller's deadline
-	// and when the node closes. Deliver must return then.
+	// Deliver handles a message and returns the reply. It runs in its own goroutine, and must return
+	// when ctx is done, which happens at the sender's deadline or when the node closes.
 	Deliver func(ctx context.Context, m Inbound) (reply []byte, err error)
-	// Forward is called for messages that pass through this node, which are not authenticated.
-	// If it returns false, the message is dropped. It runs on the loop: it must not block or
+	// Forward is called for each message that this node is about to forward, and returns false to drop
+	// it. The message is not authenticated. Forward runs on the event loop, so it must not block or
 	// call the node.
 	Forward func(m Inbound) bool
-	// Stream serves a direct stream for the body of an object. The stream is closed when Stream
-	// returns, and reset when ctx ends.
+	// Stream serves a direct stream for the content of an object. The stream is closed when Stream
+	// returns, and reset when ctx is done.
 	Stream func(ctx context.Context, guid idspace.ID, s network.Stream)
 }
 
-// Merge makes one answer of two. The order of the answers must not matter.
+// Merge combines two replies into one. The result must not depend on the order of the replies.
 type Merge func(a, b []byte) ([]byte, error)
 
-// apps are the application's handlers.
+// apps is the registry of application handlers.
 type apps struct {
 	counts *counts
 
@@ -58,8 +58,8 @@ type apps struct {
 	handlers map[string]Handler
 	merges   map[string]Merge
 
-	messages chan struct{} // holds a token per message being handled
-	streams  chan struct{} // holds a token per direct stream being served
+	messages chan struct{} // semaphore that bounds concurrent message handlers
+	streams  chan struct{} // semaphore that bounds concurrent stream handlers
 }
 
 func newApps(cfg Config, counts *counts) *apps {
@@ -69,8 +69,7 @@ func newApps(cfg Config, counts *counts) *apps {
 	}
 }
 
-// Handle sets the handler of an application on this node. A Handler without any function removes
-// it.
+// Handle registers the handler of an application. A zero Handler removes it.
 func (n *Node) Handle(app string, h Handler) {
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
@@ -81,8 +80,8 @@ func (n *Node) Handle(app string, h Handler) {
 	n.apps.handlers[app] = h
 }
 
-// HandleMerge sets how answers to an application's questions are merged on this node; nil removes
-// that.
+// HandleMerge registers the function that merges replies to an application's multicast queries. A
+// nil m removes it.
 func (n *Node) HandleMerge(app string, m Merge) {
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
@@ -93,8 +92,8 @@ func (n *Node) HandleMerge(app string, m Merge) {
 	n.apps.merges[app] = m
 }
 
-// MergerOf returns what merges the answers to an application's questions on this node, nil if
-// nothing does.
+// MergerOf returns a function that merges a non-empty list of replies with the application's Merge
+// function, or nil if none is registered.
 func (n *Node) MergerOf(app string) func(answers [][]byte) ([]byte, error) {
 	n.apps.mu.RLock()
 	defer n.apps.mu.RUnlock()
@@ -111,22 +110,24 @@ func (a *apps) handler(app string) Handler {
 	return a.handlers[app]
 }
 
-// forward asks the application whether a message may pass. After a panic it may.
-func (a *apps) forward(u *env.Upcall) (goOn bool) {
+// forward reports whether the application allows a message to be forwarded. If its handler panics,
+// the message is forwarded.
+func (a *apps) forward(u *env.Upcall) (allow bool) {
 	h := a.handler(u.App)
-	goOn = true
+	allow = true
 	if h.Forward != nil {
 		m := inbound(u)
-		m.Payload = bytes.Clone(m.Payload) // it is part of the envelope that goes on
-		panics(u.App, "forward handler panicked", func() { goOn = h.Forward(m) })
+		m.Payload = bytes.Clone(m.Payload) // The original payload is still to be forwarded.
+		panics(u.App, "forward handler panicked", func() { allow = h.Forward(m) })
 	}
-	return goOn
+	return allow
 }
 
-// stops reports whether an application may stop messages that pass.
-func (a *apps) stops(app string) bool { return a.handler(app).Forward != nil }
+// hasForward reports whether an application has a Forward handler, which could drop messages.
+func (a *apps) hasForward(app string) bool { return a.handler(app).Forward != nil }
 
-// panics runs a handler and reports whether it panicked. It logs a panic under the given text.
+// panics runs handler and reports whether it panicked. A panic is recovered and logged with the
+// given text.
 func panics(app, text string, handler func()) (panicked bool) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -142,14 +143,14 @@ func inbound(u *env.Upcall) Inbound {
 	return Inbound{From: u.From, By: u.By, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, Span: u.Span, Payload: u.Payload}
 }
 
-// Deliver passes an outcome to its caller, or a message to its handler.
+// Deliver passes a result to the waiting caller, or a message to its application handler.
 func (l *loop) Deliver(d env.Delivery) {
 	switch d := d.(type) {
 	case *env.Found:
 		l.calls.found(d)
 	case *env.Outcome:
-		if answer := l.calls.end(d.Call); answer != nil {
-			answer <- d
+		if outcome := l.calls.end(d.Call); outcome != nil {
+			outcome <- d
 		}
 	case *env.Upcall:
 		if why := l.startHandler(d); why != wire.Refusal_REFUSAL_NONE {
@@ -158,7 +159,7 @@ func (l *loop) Deliver(d env.Delivery) {
 	}
 }
 
-// startHandler starts the handler of a message, or says why it cannot.
+// startHandler starts a goroutine that handles u. If it cannot, it returns the reason.
 func (l *loop) startHandler(u *env.Upcall) wire.Refusal {
 	handle := l.handlerOf(u)
 	if handle == nil {
@@ -176,8 +177,8 @@ func (l *loop) startHandler(u *env.Upcall) wire.Refusal {
 	return wire.Refusal_REFUSAL_NONE
 }
 
-// handlerOf returns what the application does with a message, or with answers that are to be
-// merged; nil if it cannot do that.
+// handlerOf returns the function that handles u, which is either a message or a list of replies to
+// merge. It returns nil if the application has registered no such function.
 func (l *loop) handlerOf(u *env.Upcall) func(*env.Upcall) ([]byte, error) {
 	if u.Merge != nil {
 		if merge := l.MergerOf(u.App); merge != nil {
@@ -197,12 +198,12 @@ func (l *loop) handlerOf(u *env.Upcall) func(*env.Upcall) ([]byte, error) {
 	return nil
 }
 
-// mergeAll merges answers, two at a time. A panic is an error.
-func (a *apps) mergeAll(app string, merge Merge, answers [][]byte) (merged []byte, err error) {
-	merged = answers[0]
+// mergeAll merges replies pairwise. It converts a panic to an error.
+func (a *apps) mergeAll(app string, merge Merge, replies [][]byte) (merged []byte, err error) {
+	merged = replies[0]
 	if panics(app, "merging panicked", func() {
-		for _, answer := range answers[1:] {
-			if merged, err = merge(merged, answer); err != nil {
+		for _, reply := range replies[1:] {
+			if merged, err = merge(merged, reply); err != nil {
 				return
 			}
 		}
@@ -216,7 +217,7 @@ func (a *apps) mergeAll(app string, merge Merge, answers [][]byte) (merged []byt
 	return merged, nil
 }
 
-// handle runs a handler and sends its reply to the machines.
+// handle runs a handler and passes its reply to the state machine.
 func (n *Node) handle(u *env.Upcall, handle func(*env.Upcall) ([]byte, error)) {
 	reply := &env.HandlerReply{For: u.For, Ticket: u.Ticket}
 	var err error
@@ -226,21 +227,23 @@ func (n *Node) handle(u *env.Upcall, handle func(*env.Upcall) ([]byte, error)) {
 	}
 	if err != nil {
 		text := err.Error()
-		// Protobuf has no form for half a character, and the caller would get no reply at all.
+		// Truncation may split a UTF-8 sequence. Protobuf rejects invalid strings, so the sender would
+		// get no reply at all.
 		reply.Payload, reply.Error = nil, strings.ToValidUTF8(text[:min(len(text), wire.MaxError)], "")
 	}
 	<-n.apps.messages
 	n.post(reply)
 }
 
-// runHandler calls a handler. A panic is an error.
+// runHandler calls a handler with the message's deadline. It converts a panic to an error.
 func (n *Node) runHandler(u *env.Upcall, h Handler, m Inbound) (reply []byte, err error) {
 	ctx, cancel := n.contextUntil(u.Deadline)
 	defer cancel()
 	return n.apps.callHandler(ctx, h, m)
 }
 
-// contextUntil returns a context that ends with the node, and at the deadline unless that is 0.
+// contextUntil returns a context that is done when the node closes or, if deadline is not 0, at the
+// deadline.
 func (n *Node) contextUntil(deadline mono.Time) (context.Context, context.CancelFunc) {
 	if deadline == 0 {
 		return context.WithCancel(n.jobs.Context())
@@ -256,7 +259,8 @@ func (a *apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []b
 	return reply, err
 }
 
-// HandOn gives a message that came in another one to its own application.
+// HandOn delivers a message that was wrapped in another message to its application's handler, and
+// discards the reply.
 func (n *Node) HandOn(ctx context.Context, m Inbound) error {
 	h := n.apps.handler(m.App)
 	if h.Deliver == nil {
@@ -266,8 +270,9 @@ func (n *Node) HandOn(ctx context.Context, m Inbound) error {
 	return err
 }
 
-// authenticate checks that the signature of a message is valid and its sender's. The machines
-// have checked already that it is for this message. Messages may have no signature.
+// authenticate converts u to an Inbound. If the message is signed, it verifies that the signature
+// is valid and belongs to the sender. The state machine has already checked that the signed record
+// matches the message.
 func (a *apps) authenticate(u *env.Upcall) (Inbound, error) {
 	m := inbound(u)
 	if u.Origin == nil {
@@ -279,7 +284,7 @@ func (a *apps) authenticate(u *env.Upcall) (Inbound, error) {
 	}
 	by, err := records.Signer(raw)
 	if err == nil && records.IDOf(by) != u.From {
-		err = errors.New("it is another node's")
+		err = errors.New("signed by another node")
 	}
 	if err != nil {
 		a.counts.faults.add(faultOrigin)

@@ -17,8 +17,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// replies returns the replies of handlers so far.
-func replies(d *double) (all []*env.HandlerReply) {
+// replies returns the handler replies that the fake machine has received.
+func replies(d *fakeMachine) (all []*env.HandlerReply) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, l := range d.locals {
@@ -29,7 +29,7 @@ func replies(d *double) (all []*env.HandlerReply) {
 	return all
 }
 
-func TestAMessageReachesItsHandlerAndTheReplyComesBack(t *testing.T) {
+func TestDeliverAuthenticatesAndReplies(t *testing.T) {
 	key := p2ptest.Key(5, 0)
 	sign := func(u *env.Upcall) *wire.SignedRecord {
 		payload, _ := proto.Marshal(&wire.MessageRecord{Network: overlay, Call: uint64(u.Call), Key: u.Key[:], App: u.App})
@@ -37,7 +37,7 @@ func TestAMessageReachesItsHandlerAndTheReplyComesBack(t *testing.T) {
 	}
 	id, _ := idOfKey(key)
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
+		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		var seen []p2p.Inbound
 		n.Handle("echo", p2p.Handler{Deliver: func(_ context.Context, m p2p.Inbound) ([]byte, error) {
@@ -58,12 +58,12 @@ func TestAMessageReachesItsHandlerAndTheReplyComesBack(t *testing.T) {
 			n.Act(func(w env.World) { w.Deliver(u) })
 			synctest.Wait()
 		}
-		r := replies(n.double)
+		r := replies(n.fakeMachine)
 		if len(r) != 4 || string(r[0].Payload) != "re: claimed" || string(r[1].Payload) != "re: signed" {
 			t.Fatalf("replies: %v", r)
 		}
 		if r[2].Error == "" || r[3].Error == "" || len(seen) != 2 {
-			t.Error("a message with a false signature was delivered")
+			t.Error("a message with an invalid signature was delivered")
 		}
 		if seen[0].Authenticated || !seen[1].Authenticated || seen[1].From != id {
 			t.Errorf("seen: %+v", seen)
@@ -71,9 +71,9 @@ func TestAMessageReachesItsHandlerAndTheReplyComesBack(t *testing.T) {
 	})
 }
 
-func TestWhatAHandlerDoesWrongStaysWithIt(t *testing.T) {
+func TestHandlerFailuresAreContained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{Handlers: 2})
+		_, s := startNodes(t, 1, p2p.Config{Handlers: 2})
 		n := s[0]
 		hold := make(chan struct{})
 		n.Handle("panics", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) { panic("oh") }})
@@ -94,7 +94,7 @@ func TestWhatAHandlerDoesWrongStaysWithIt(t *testing.T) {
 		close(hold)
 		synctest.Wait()
 		byTicket := map[uint64]*env.HandlerReply{}
-		for _, r := range replies(n.double) {
+		for _, r := range replies(n.fakeMachine) {
 			byTicket[r.Ticket] = r
 		}
 		if byTicket[0].Error != "handler panicked" || n.Status().Faults["handler panicked"] != 1 {
@@ -104,13 +104,13 @@ func TestWhatAHandlerDoesWrongStaysWithIt(t *testing.T) {
 			t.Errorf("error of %d bytes", l)
 		}
 		if byTicket[2].Error == "" || byTicket[2].Payload != nil {
-			t.Error("too large a reply went out")
+			t.Error("an oversized reply was sent")
 		}
 		if byTicket[3].Refused != wire.Refusal_REFUSAL_NO_HANDLER {
 			t.Errorf("no handler: %+v", byTicket[3])
 		}
 		if byTicket[6].Refused != wire.Refusal_REFUSAL_BUSY || byTicket[4].Refused != 0 || byTicket[5].Refused != 0 {
-			t.Error("of three messages at once two are handled and the third is refused")
+			t.Error("want two of three concurrent messages handled, and the third refused as busy")
 		}
 		if n.Status().Handlers != 0 {
 			t.Error("handlers are still counted as running")
@@ -118,9 +118,9 @@ func TestWhatAHandlerDoesWrongStaysWithIt(t *testing.T) {
 	})
 }
 
-func TestAHandlersContextEndsWithTheDeadlineAndWithTheNode(t *testing.T) {
+func TestHandlerContextCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
+		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		ended := make(chan error, 2)
 		n.Handle("waits", p2p.Handler{Deliver: func(ctx context.Context, _ p2p.Inbound) ([]byte, error) {
@@ -143,9 +143,9 @@ func TestAHandlersContextEndsWithTheDeadlineAndWithTheNode(t *testing.T) {
 	})
 }
 
-func TestForwardHandlersSeeWhatPassesAndMayStopIt(t *testing.T) {
+func TestForwardHandlerFiltersMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
+		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		n.Handle("gate", p2p.Handler{Forward: func(m p2p.Inbound) bool { return len(m.Payload) < 3 }})
 		n.Handle("panics", p2p.Handler{Forward: func(p2p.Inbound) bool { panic("oh") }})

@@ -19,14 +19,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// maxBodyHello is the largest hello of a direct stream, in bytes.
+// maxBodyHello is the maximum size of the hello of a direct stream, in bytes.
 const maxBodyHello = wire.MaxApp + idspace.Size + wire.MaxRecord + 32
 
-// With these codes a node resets a direct stream that it does not serve. They are our own,
-// beside those of libp2p (docs/protocol/extensions.md §8).
+// Error codes with which a node resets a direct stream. They extend the codes of libp2p
+// (docs/protocol/extensions.md §8).
 const (
-	BodyNoHandler network.StreamErrorCode = 0x7a01 // no application of that name serves streams
-	BodyBusy      network.StreamErrorCode = 0x7a02 // too many streams are being served
+	BodyNoHandler network.StreamErrorCode = 0x7a01 // the application has no stream handler
+	BodyBusy      network.StreamErrorCode = 0x7a02 // Config.Bodies streams are already being served
 	BodyFailed    network.StreamErrorCode = 0x7a03 // the handler panicked
 )
 
@@ -41,10 +41,10 @@ const (
 	faultBodyPanic = "stream handler panicked"
 )
 
-// OpenStream opens a direct stream to an application on a server, for the body of an object
-// (docs/protocol/extensions.md §8). Unlike messages it dials the server if there is no connection.
-// record is the server's node record with its addresses, or nil. If the server has no such
-// application, the stream is reset with BodyNoHandler, which only shows when it is read.
+// OpenStream opens a direct stream to an application on a server, to transfer the content (the
+// "body") of an object (docs/protocol/extensions.md §8). Unlike sending a message, it dials the
+// server if necessary. record is the server's node record, which supplies its addresses, or nil. If
+// the server has no handler for app, reading from the stream fails with BodyNoHandler.
 func (n *Node) OpenStream(ctx context.Context, server idspace.ID, record *wire.SignedRecord, app string, guid idspace.ID) (network.Stream, error) {
 	return n.openBodyStream(ctx, app, guid, func(ctx context.Context) (peer.ID, error) {
 		if record != nil {
@@ -60,7 +60,7 @@ func (n *Node) OpenStream(ctx context.Context, server idspace.ID, record *wire.S
 	})
 }
 
-// OpenStreamTo is OpenStream for a node whose addresses the application knows.
+// OpenStreamTo is like OpenStream, but the caller supplies the server's addresses.
 func (n *Node) OpenStreamTo(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
 	return n.openBodyStream(ctx, app, guid, func(context.Context) (peer.ID, error) {
 		n.host.Peerstore().AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
@@ -68,7 +68,7 @@ func (n *Node) OpenStreamTo(ctx context.Context, server peer.AddrInfo, app strin
 	})
 }
 
-// openBodyStream opens a stream to the peer that find returns.
+// openBodyStream opens a direct stream to the peer that find returns.
 func (n *Node) openBodyStream(ctx context.Context, app string, guid idspace.ID, find func(context.Context) (peer.ID, error)) (network.Stream, error) {
 	if !n.jobs.Enter() {
 		return nil, ErrClosed
@@ -101,8 +101,8 @@ func (n *Node) openBodyStream(ctx context.Context, app string, guid idspace.ID, 
 	return s, nil
 }
 
-// bodyHello makes the hello of a direct stream. It has this node's certificate if the server has
-// one itself: older nodes refuse a hello of that size.
+// bodyHello returns the hello of a direct stream. It includes this node's certificate only if the
+// server has one too, because older versions reject a hello of that size.
 func (n *Node) bodyHello(server idspace.ID, app string, guid idspace.ID) *wire.StreamHello {
 	hello := &wire.StreamHello{App: app, Guid: guid[:]}
 	if n.book.Record(server).GetAdmission() != nil {
@@ -111,11 +111,11 @@ func (n *Node) bodyHello(server idspace.ID, app string, guid idspace.ID) *wire.S
 	return hello
 }
 
-// Answers waits until the server has answered on a stream that OpenStream has returned. An open
-// connection alone does not show that the server lives.
+// Answers waits until the server has accepted a stream returned by OpenStream. This proves that the
+// server is alive, which an open connection does not.
 func Answers(ctx context.Context, s network.Stream) error {
 	ended := context.AfterFunc(ctx, func() { s.Reset() })
-	_, err := s.Read(nil) // reads only the answer to the negotiation
+	_, err := s.Read(nil) // A zero-length read completes the protocol negotiation.
 	if !ended() {
 		return context.Cause(ctx)
 	}
@@ -132,7 +132,7 @@ func writeBodyHello(s io.Writer, hello *wire.StreamHello) error {
 	return err
 }
 
-// readBodyHello reads the hello of a direct stream, and nothing after it.
+// readBodyHello reads the hello of a direct stream without consuming any bytes after it.
 func readBodyHello(s io.Reader) (*wire.StreamHello, error) {
 	size, err := binary.ReadUvarint(oneByte{s})
 	if err != nil {
@@ -187,7 +187,8 @@ func (n *Node) serveBody(s network.Stream) error {
 	}
 	ctx, cancel := context.WithCancel(n.jobs.Context())
 	defer cancel()
-	// Close must not wait for a handler that waits for its peer.
+	// Reset the stream when the node closes, so that Close does not wait for a handler that is blocked
+	// on the peer.
 	defer context.AfterFunc(ctx, func() { s.ResetWithError(network.StreamShutdown) })()
 	s.SetReadDeadline(time.Now().Add(helloTimeout))
 	hello, err := readBodyHello(s)
@@ -195,21 +196,21 @@ func (n *Node) serveBody(s network.Stream) error {
 		return violation(faultBodyHello, err)
 	}
 	s.SetReadDeadline(time.Time{})
-	if err := n.refuse(hello.Admission, s.Conn().RemotePeer()); err != nil {
+	if err := n.checkCertificate(hello.Admission, s.Conn().RemotePeer()); err != nil {
 		return err
 	}
 	h := n.apps.handler(hello.App)
 	if h.Stream == nil {
-		return &fault{why: faultBodyApp, code: BodyNoHandler}
+		return &fault{reason: faultBodyApp, code: BodyNoHandler}
 	}
 	select {
 	case n.apps.streams <- struct{}{}:
 		defer func() { <-n.apps.streams }()
 	default:
-		return &fault{why: faultBodyBusy, code: BodyBusy}
+		return &fault{reason: faultBodyBusy, code: BodyBusy}
 	}
 	if panics(hello.App, "stream handler panicked", func() { h.Stream(ctx, wire.ID(hello.Guid), s) }) {
-		return &fault{why: faultBodyPanic, code: BodyFailed}
+		return &fault{reason: faultBodyPanic, code: BodyFailed}
 	}
 	return nil
 }

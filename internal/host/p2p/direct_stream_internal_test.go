@@ -8,8 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Any input is either read as a valid hello or refused. The bytes after a hello are left in the
-// stream.
+// readBodyHello must either reject its input or return a valid hello, and must not consume the
+// bytes after the hello.
 func FuzzBodyHello(f *testing.F) {
 	var good bytes.Buffer
 	if err := writeBodyHello(&good, &wire.StreamHello{App: "app", Guid: make([]byte, 20)}); err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func TestABodyGoesOverADirectStream(t *testing.T) {
+func TestDirectStreamTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		a, b := start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{})
@@ -62,15 +62,15 @@ func TestABodyGoesOverADirectStream(t *testing.T) {
 		forged.Signature = bytes.Clone(forged.Signature)
 		forged.Signature[0] ^= 1
 		if _, err := a.OpenStream(ctx, b.ID(), forged, "store", guid); err == nil {
-			t.Error("a forged record was taken")
+			t.Error("a forged record was accepted")
 		}
 	})
 }
 
-func TestAMalformedBodyHelloIsRefused(t *testing.T) {
+func TestDirectStreamRejectsMalformedHello(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		short, _ := proto.Marshal(&wire.StreamHello{App: "a", Guid: []byte("short")})
 		for _, b := range [][]byte{{0xff, 0xff, 0x7f}, {2, 0xff, 0xff}, append([]byte{byte(len(short))}, short...)} {
 			stream, err := r.host.NewStream(context.Background(), s[0].host.ID(), p2p.BodyProtocol(overlay))

@@ -6,27 +6,28 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 )
 
-// faultDuplicateKey is counted when a link was lost to another node with the same key.
+// faultDuplicateKey is counted when another node with the same key has displaced a link of this
+// node.
 const faultDuplicateKey = "another node has this one's key"
 
-// isSupplanted reports whether a peer has ended a stream because it got a newer one with this
-// node's key.
+// isSupplanted reports whether err means that the peer reset a stream because it received a newer
+// stream from the same peer ID.
 func isSupplanted(err error) bool {
 	var reset *network.StreamError
 	return errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamSupplanted
 }
 
-// reportDuplicateKey is called when a peer has replaced link k, although this node has opened no
-// other. So another node runs with this node's key, for example on a copy of its machine, and
-// each takes the other's place. Nothing else would tell the operator. A link that is still new
-// proves nothing: the stream before it may have arrived later.
+// reportDuplicateKey is called when the peer has supplanted link k although this node opened no
+// newer stream. That means that another node uses this node's key, for example on a cloned virtual
+// machine, and the two keep displacing each other. Nothing else would alert the operator. Recently
+// opened links are ignored, because an earlier stream of this node may have arrived late.
 func (l *loop) reportDuplicateKey(k *link) {
 	if k.opened == 0 || l.clock.now().Sub(k.opened) < stableAfter {
 		return
 	}
 	l.reportFault(faultDuplicateKey, k.id)
 	l.duplicateKey.Do(func() {
-		logger.Errorw("another node runs with this node's key, and each takes the other's place: stop one of them, delete the key in its "+
-			"state directory, and start it again", "network", l.cfg.Network, "node", l.self, "told_by", k.id)
+		logger.Errorw("another node runs with this node's key, and the two keep displacing each other: stop one of them, delete the key in its "+
+			"state directory, and start it again", "network", l.cfg.Network, "node", l.self, "reported_by", k.id)
 	})
 }

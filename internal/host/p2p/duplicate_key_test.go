@@ -10,9 +10,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func TestWhoseKeyWasCopiedIsTold(t *testing.T) {
+func TestDuplicateKeyIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 2, p2p.Config{Generation: 1})
+		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
 		b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1)) })
 		useLink(b, a, wire.Use_USE_LEAF)

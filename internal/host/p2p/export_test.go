@@ -11,20 +11,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Machine is what a test runs in place of a node.
+// Machine is the interface of the state machine that a Node runs.
 type Machine = machine
 
-// NewWith is New with a machine of the test's.
+// NewWith is like New, but runs m instead of the protocol core.
 func NewWith(h host.Host, cfg Config, m Machine) (*Node, error) {
 	return build(h, cfg, func(*Node) (machine, error) { return m, nil })
 }
 
-// Act runs f as a step of the machine.
+// Act runs f on the loop, as if it were a step of the state machine.
 func (n *Node) Act(f func(w env.World)) {
 	n.loop.inspect(func(l *loop) { l.step(func() { f(l) }) })
 }
 
-// Learn puts a record into the address book without checking it.
+// Learn adds a record to the address book without verifying it.
 func (n *Node) Learn(r *wire.SignedRecord) {
 	rec, err := r.Node()
 	if err != nil {
@@ -33,7 +33,7 @@ func (n *Node) Learn(r *wire.SignedRecord) {
 	n.book.Add(rec)
 }
 
-// LearnRecord does the same with a record that nobody has signed.
+// LearnRecord adds an unsigned record to the address book.
 func (n *Node) LearnRecord(r *wire.NodeRecord) { n.book.Add(r) }
 
 // Seal signs a record.
@@ -45,19 +45,19 @@ func Seal(kind wire.RecordKind, payload []byte, key crypto.PrivKey) *wire.Signed
 	return r
 }
 
-// IDOf is the node ID of a host.
+// IDOf returns the node ID of a host.
 func IDOf(h host.Host) idspace.ID { return records.IDOf(h.ID()) }
 
-// MailboxLen returns how many frames wait for the loop.
+// MailboxLen returns the number of frames queued for the loop.
 func (n *Node) MailboxLen() int { return n.mailbox.Frames.Len() }
 
-// Forward asks the application whether a message may pass, as the machines do.
+// Forward calls the application's Forward handler, as the core would.
 func (n *Node) Forward(u *env.Upcall) bool { return n.apps.forward(u) }
 
-// Group returns the label of the network that a node is in.
+// Group returns the IP group of a node.
 func (n *Node) Group(id idspace.ID, record *wire.SignedRecord) string {
 	return n.conns.group(id, record)
 }
 
-// GroupOf returns the label of an address.
+// GroupOf returns the IP group of an address.
 func GroupOf(addr string) string { return groupOf(multiaddr.StringCast(addr)) }

@@ -2,60 +2,61 @@ package p2p
 
 import "github.com/libp2p/go-libp2p/core/network"
 
-// fault is what a peer did wrong, or why it is not served. Its stream is reset with the code.
+// fault is a protocol violation by a peer, or another reason to reject its stream. The stream is
+// reset with code.
 type fault struct {
-	why   string // a fixed text, by which faults are counted
-	code  network.StreamErrorCode
-	cause error // may be nil
+	reason string // one of the constants below; the key in Status.Faults
+	code   network.StreamErrorCode
+	cause  error // may be nil
 }
 
 func (f *fault) Error() string {
 	if f.cause == nil {
-		return f.why
+		return f.reason
 	}
-	return f.why + ": " + f.cause.Error()
+	return f.reason + ": " + f.cause.Error()
 }
 
 func (f *fault) Unwrap() error { return f.cause }
 
-// The faults. For some of them the peer is refused for a while: see shuns.
+// Reasons for faults. They appear in Status and in metrics. Some also ban the peer; see bansPeer.
 const (
-	faultRelayed   = "relayed connection"
-	faultShunned   = "peer is shunned"
-	faultStranger  = "peer is not allowed"
-	faultStreams   = "too many streams"
-	faultLimit     = "resource limit"
-	faultNoHello   = "no hello first"
-	faultSlowHello = "no hello in time"
-	faultHello     = "hello again"
-	faultForeign   = "foreign network"
-	faultVersion   = "unknown version"
-	faultNoRecord  = "hello without a record"
-	faultRecord    = "record is not the peer's own"
-	faultMalformed = "malformed frame"
-	faultTooLarge  = "frame too large"
-	faultCutOff    = "frame cut off"
-	faultForged    = "bad records"
-	// The certificate of the peer does not admit it.
+	faultRelayed    = "relayed connection"
+	faultBanned     = "peer is shunned"
+	faultNotAllowed = "peer is not allowed"
+	faultStreams    = "too many streams"
+	faultLimit      = "resource limit"
+	faultNoHello    = "no hello first"
+	faultSlowHello  = "no hello in time"
+	faultHello      = "hello again"
+	faultForeign    = "foreign network"
+	faultVersion    = "unknown version"
+	faultNoRecord   = "hello without a record"
+	faultRecord     = "record is not the peer's own"
+	faultMalformed  = "malformed frame"
+	faultTooLarge   = "frame too large"
+	faultCutOff     = "frame cut off"
+	faultForged     = "bad records"
+	// The peer's admission certificate is missing or invalid.
 	faultUncertified = "no certificate"
 	faultExpired     = "certificate has run out"
 	faultRevoked     = "certificate is revoked"
 	faultOperator    = "certificate does not count here"
-	// These cost one message, not the stream.
+	// These faults drop one message but leave the stream open.
 	faultUnknown = "unknown kind"
 	faultBad     = "bad record"
 	faultOrigin  = "signature of a message's origin"
 	faultPanic   = "handler panicked"
 )
 
-// violation is the fault of a peer that breaks the protocol.
-func violation(why string, cause error) *fault {
-	return &fault{why, network.StreamProtocolViolation, cause}
+// violation returns the fault for a protocol violation.
+func violation(reason string, cause error) *fault {
+	return &fault{reason, network.StreamProtocolViolation, cause}
 }
 
-// shuns reports whether the peer is refused for a while.
-func (f *fault) shuns() bool {
-	switch f.why {
+// bansPeer reports whether the fault gets the peer banned for Config.Backoff.
+func (f *fault) bansPeer() bool {
+	switch f.reason {
 	case faultNoHello, faultHello, faultRecord, faultMalformed, faultTooLarge, faultCutOff, faultForged:
 		return true
 	}

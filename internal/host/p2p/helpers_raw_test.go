@@ -23,7 +23,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// overlay is the network's name in tests.
+// overlay is the network name used in tests.
 const overlay = "test"
 
 func connect(t testing.TB, from, to host.Host) {
@@ -33,11 +33,11 @@ func connect(t testing.TB, from, to host.Host) {
 	if err := from.Connect(ctx, peer.AddrInfo{ID: to.ID(), Addrs: to.Addrs()}); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(time.Second) // bubble: identify takes some time
+	time.Sleep(time.Second) // bubble: gives libp2p's identify protocol time to finish
 }
 
-// useLink has a's machine say that it uses its link to b.
-func useLink(a, b *site, u wire.Use) {
+// useLink simulates that a's state machine uses its link to b in the given way.
+func useLink(a, b *testNode, u wire.Use) {
 	a.Act(func(w env.World) { w.Emit(&env.LinkUsed{Peer: b.ID(), Mine: u}) })
 }
 
@@ -49,22 +49,22 @@ func smallConnMgr(t testing.TB) *connmgr.BasicConnMgr {
 	return cm
 }
 
-// raw is a host without a node. It sends a node whatever the test wants.
-type raw struct {
+// rawPeer is a host without a node, from which a test sends arbitrary bytes to a node.
+type rawPeer struct {
 	t    testing.TB
 	host host.Host
 	key  crypto.PrivKey
-	node *site
+	node *testNode
 }
 
-func newRaw(t testing.TB, to *site) *raw {
+func newRawPeer(t testing.TB, to *testNode) *rawPeer {
 	t.Helper()
 	h := to.net.Host()
 	connect(t, h, to.host)
-	return &raw{t, h, h.Peerstore().PrivKey(h.ID()), to}
+	return &rawPeer{t, h, h.Peerstore().PrivKey(h.ID()), to}
 }
 
-func (r *raw) open() network.Stream {
+func (r *rawPeer) open() network.Stream {
 	r.t.Helper()
 	s, err := r.host.NewStream(context.Background(), r.node.host.ID(), p2p.Protocol(overlay))
 	if err != nil {
@@ -73,7 +73,7 @@ func (r *raw) open() network.Stream {
 	return s
 }
 
-func (r *raw) write(s network.Stream, frames ...[]byte) {
+func (r *rawPeer) write(s network.Stream, frames ...[]byte) {
 	r.t.Helper()
 	for _, f := range frames {
 		if _, err := s.Write(f); err != nil {
@@ -83,25 +83,25 @@ func (r *raw) write(s network.Stream, frames ...[]byte) {
 }
 
 // greet opens a stream and sends a valid hello.
-func (r *raw) greet() network.Stream {
+func (r *rawPeer) greet() network.Stream {
 	r.t.Helper()
 	s := r.open()
 	r.write(s, r.hello())
 	return s
 }
 
-func (r *raw) hello() []byte { return frame(r.helloMessage()) }
+func (r *rawPeer) hello() []byte { return frame(r.helloMessage()) }
 
-func (r *raw) helloMessage() *wire.Hello {
+func (r *rawPeer) helloMessage() *wire.Hello {
 	return &wire.Hello{Version: 1, Network: overlay, Record: r.record(overlay)}
 }
 
-// record is the host's own node record.
-func (r *raw) record(network string) *wire.SignedRecord {
+// record returns the peer's own signed node record.
+func (r *rawPeer) record(network string) *wire.SignedRecord {
 	return nodeRecord(network, r.host.ID(), r.key)
 }
 
-// nodeRecord is a record of a peer, signed by key.
+// nodeRecord returns a node record for p, signed with key.
 func nodeRecord(network string, p peer.ID, key crypto.PrivKey) *wire.SignedRecord {
 	payload, err := proto.Marshal(&wire.NodeRecord{Network: network, Peer: []byte(p), Generation: 1, Version: 1})
 	if err != nil {
@@ -110,7 +110,7 @@ func nodeRecord(network string, p peer.ID, key crypto.PrivKey) *wire.SignedRecor
 	return p2p.Seal(wire.NodeKind, payload, key)
 }
 
-// someRecord is the record of a node that does not run.
+// someRecord returns a valid record of a node that is not running.
 func someRecord(i int) *wire.SignedRecord {
 	key := p2ptest.Key(99, i)
 	p, err := peer.IDFromPrivateKey(key)
@@ -128,7 +128,7 @@ func frame(m wire.Message) []byte {
 	return f
 }
 
-// resetCode returns the code with which the other end has reset s, 0 if it has not.
+// resetCode returns the code with which the remote end reset s, or 0 if it did not within 100 ms.
 func resetCode(s network.Stream) network.StreamErrorCode {
 	s.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 	_, err := io.ReadAll(s)
@@ -144,7 +144,7 @@ func idOfKey(key crypto.PrivKey) (idspace.ID, error) {
 	return idspace.Hash([]byte(p)), err
 }
 
-// someRecordAt is the record of a node that does not run, with an address.
+// someRecordAt is like someRecord, but the record lists addr.
 func someRecordAt(i int, addr string) *wire.SignedRecord {
 	key := p2ptest.Key(99, i)
 	p, err := peer.IDFromPrivateKey(key)
@@ -160,7 +160,7 @@ func someRecordAt(i int, addr string) *wire.SignedRecord {
 	return p2p.Seal(wire.NodeKind, payload, key)
 }
 
-// tinyLimits lets a host have two connections.
+// tinyLimits returns a resource manager that allows two connections.
 func tinyLimits(t testing.TB) network.ResourceManager {
 	limits := rcmgr.PartialLimitConfig{System: rcmgr.ResourceLimits{Conns: 2, ConnsOutbound: 2}}
 	rm, err := rcmgr.NewResourceManager(rcmgr.NewFixedLimiter(limits.Build(rcmgr.InfiniteLimits)), rcmgr.WithMetricsDisabled())

@@ -14,21 +14,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// double is a machine that only notes its input.
-type double struct {
-	mu     sync.Mutex
-	steps  []step
-	locals []env.Local
-	rings  []env.TimerKey
-	known  map[idspace.ID]wire.Stamp
+// fakeMachine is a state machine that records its input and calls the hooks that a test has set.
+type fakeMachine struct {
+	mu          sync.Mutex
+	steps       []step
+	locals      []env.Local
+	firedTimers []env.TimerKey
+	known       map[idspace.ID]wire.Stamp
 
-	quiet   atomic.Bool // note no steps
+	quiet   atomic.Bool // if set, messages from peers are not recorded
 	onStep  hook[func(w env.World, from idspace.ID, m wire.Message)]
 	onLocal hook[func(w env.World, l env.Local)]
 	onTimer hook[func(w env.World, k env.TimerKey)]
 }
 
-// hook is a function that a test may set while the loop runs.
+// hook holds a callback that a test may replace while the loop is running.
 type hook[F any] struct{ f atomic.Pointer[F] }
 
 func (h *hook[F]) set(f F) { h.f.Store(&f) }
@@ -38,22 +38,22 @@ type step struct {
 	m    wire.Message
 }
 
-func (d *double) Start(env.World) {}
+func (d *fakeMachine) Start(env.World) {}
 
-// Known returns what the test has set in knows.
-func (d *double) Known(id idspace.ID) wire.Stamp {
+// Known returns the stamp set by setKnown.
+func (d *fakeMachine) Known(id idspace.ID) wire.Stamp {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.known[id]
 }
 
-func (d *double) knows(id idspace.ID, record wire.Stamp) {
+func (d *fakeMachine) setKnown(id idspace.ID, record wire.Stamp) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.known = map[idspace.ID]wire.Stamp{id: record}
 }
 
-func (d *double) Step(w env.World, from idspace.ID, m wire.Message) {
+func (d *fakeMachine) Step(w env.World, from idspace.ID, m wire.Message) {
 	if !d.quiet.Load() {
 		d.mu.Lock()
 		d.steps = append(d.steps, step{from, m})
@@ -64,7 +64,7 @@ func (d *double) Step(w env.World, from idspace.ID, m wire.Message) {
 	}
 }
 
-func (d *double) Local(w env.World, l env.Local) {
+func (d *fakeMachine) Local(w env.World, l env.Local) {
 	d.mu.Lock()
 	d.locals = append(d.locals, l)
 	d.mu.Unlock()
@@ -73,17 +73,17 @@ func (d *double) Local(w env.World, l env.Local) {
 	}
 }
 
-func (d *double) OnTimer(w env.World, k env.TimerKey) {
+func (d *fakeMachine) OnTimer(w env.World, k env.TimerKey) {
 	d.mu.Lock()
-	d.rings = append(d.rings, k)
+	d.firedTimers = append(d.firedTimers, k)
 	d.mu.Unlock()
 	if f := d.onTimer.f.Load(); f != nil && *f != nil {
 		(*f)(w, k)
 	}
 }
 
-// got returns the messages of a kind so far.
-func (d *double) got(kind wire.Kind) (all []step) {
+// got returns the received messages of the given kind.
+func (d *fakeMachine) got(kind wire.Kind) (all []step) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, s := range d.steps {
@@ -94,15 +94,15 @@ func (d *double) got(kind wire.Kind) (all []step) {
 	return all
 }
 
-// seen returns how many messages have come so far.
-func (d *double) seen() int {
+// seen returns the number of messages received.
+func (d *fakeMachine) seen() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return len(d.steps)
 }
 
-// count returns how many local messages so far match.
-func count[L env.Local](d *double, match func(L) bool) (n int) {
+// count returns the number of received local messages of type L that satisfy match.
+func count[L env.Local](d *fakeMachine, match func(L) bool) (n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, l := range d.locals {
@@ -113,16 +113,16 @@ func count[L env.Local](d *double, match func(L) bool) (n int) {
 	return n
 }
 
-// site is a node that runs a double, and its host.
-type site struct {
+// testNode is a Node that runs a fakeMachine, together with its host.
+type testNode struct {
 	*p2p.Node
-	*double
+	*fakeMachine
 	host host.Host
-	net  *p2ptest.Net // nil on loopback
+	net  *p2ptest.Net // nil for a host on the loopback interface
 }
 
-// answerBeacons has a site answer each beacon.
-func (s *site) answerBeacons() {
+// answerBeacons makes the node acknowledge every beacon.
+func (s *testNode) answerBeacons() {
 	s.onStep.set(func(w env.World, from idspace.ID, m wire.Message) {
 		if m, ok := m.(*wire.Beacon); ok {
 			w.Send(from, &wire.BeaconAck{Seq: m.Seq})
@@ -130,25 +130,25 @@ func (s *site) answerBeacons() {
 	})
 }
 
-func start(t testing.TB, h host.Host, cfg p2p.Config) *site {
+func start(t testing.TB, h host.Host, cfg p2p.Config) *testNode {
 	t.Helper()
 	if cfg.Network == "" {
 		cfg.Network = overlay
 	}
-	d := new(double)
+	d := new(fakeMachine)
 	n, err := p2p.NewWith(h, cfg, d)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	return &site{Node: n, double: d, host: h}
+	return &testNode{Node: n, fakeMachine: d, host: h}
 }
 
-// sites starts nodes that know each other's records, on hosts of a simulated network.
-func sites(t testing.TB, count int, cfg p2p.Config) (*p2ptest.Net, []*site) {
+// startNodes starts nodes on a simulated network. Each has the records of all others.
+func startNodes(t testing.TB, count int, cfg p2p.Config) (*p2ptest.Net, []*testNode) {
 	t.Helper()
 	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-	all := make([]*site, count)
+	all := make([]*testNode, count)
 	for i := range all {
 		all[i] = start(t, net.Host(), cfg)
 		all[i].net = net
@@ -157,7 +157,7 @@ func sites(t testing.TB, count int, cfg p2p.Config) (*p2ptest.Net, []*site) {
 	return net, all
 }
 
-func introduce(all ...*site) {
+func introduce(all ...*testNode) {
 	for _, a := range all {
 		for _, b := range all {
 			a.Learn(b.Record())

@@ -28,21 +28,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// village is an overlay of a few nodes, and a stranger that has sent a hello to the first.
-type village struct {
+// hostileOverlay is an overlay of four real nodes, plus a malicious peer that has an open link
+// stream to the first node.
+type hostileOverlay struct {
 	t     *testing.T
 	net   *p2ptest.Net
 	nodes []*p2p.Node
 
-	host host.Host // of the stranger
+	host host.Host // the malicious peer's host
 	id   idspace.ID
 	key  crypto.PrivKey
 	to   network.Stream
 }
 
-// newVillage starts the nodes and the stranger.
-func newVillage(t *testing.T) *village {
-	v := &village{t: t, net: p2ptest.NewNet(t, p2ptest.Config{Seed: 2})}
+// newHostileOverlay starts the nodes, lets the overlay settle, and connects the malicious peer.
+func newHostileOverlay(t *testing.T) *hostileOverlay {
+	v := &hostileOverlay{t: t, net: p2ptest.NewNet(t, p2ptest.Config{Seed: 2})}
 	for i := range 4 {
 		n := member(t, v.net, p2p.Config{})
 		var seeds []peer.AddrInfo
@@ -58,22 +59,22 @@ func newVillage(t *testing.T) *village {
 	if err := v.host.Connect(t.Context(), addrOf(v.nodes[0])); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(30 * time.Second) // bubble: that of the test
+	time.Sleep(30 * time.Second) // bubble: the calling test's
 	var err error
 	if v.to, err = v.host.NewStream(t.Context(), v.nodes[0].Peer(), p2p.Protocol(overlay)); err != nil {
 		t.Fatal(err)
 	}
-	v.says(&wire.Hello{Version: 1, Network: overlay, Record: nodeRecord(overlay, v.host.ID(), v.key)})
+	v.send(&wire.Hello{Version: 1, Network: overlay, Record: nodeRecord(overlay, v.host.ID(), v.key)})
 	return v
 }
 
-func (v *village) says(m wire.Message) {
+func (v *hostileOverlay) send(m wire.Message) {
 	if _, err := v.to.Write(frame(m)); err != nil {
-		v.t.Fatalf("the stranger was cut off: %v", err)
+		v.t.Fatalf("the malicious peer was disconnected: %v", err)
 	}
 }
 
-func (v *village) seal(kind wire.RecordKind, m proto.Message) *wire.SignedRecord {
+func (v *hostileOverlay) seal(kind wire.RecordKind, m proto.Message) *wire.SignedRecord {
 	payload, err := proto.Marshal(m)
 	if err != nil {
 		v.t.Fatal(err)
@@ -81,11 +82,11 @@ func (v *village) seal(kind wire.RecordKind, m proto.Message) *wire.SignedRecord
 	return p2p.Seal(kind, payload, v.key)
 }
 
-// Only requests may be refused as busy. A stranger sends a request whose reply passes through it,
-// and acknowledges the reply as refused. The node keeps running.
-func TestABusyWordForAReplyIsNone(t *testing.T) {
+// Only requests may be acknowledged as busy. A malicious peer routes a reply through itself and
+// acknowledges that reply as busy. The node must not crash.
+func TestHostileBusyAckForReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newVillage(t)
+		v := newHostileOverlay(t)
 		replies := make(chan uint64, 10)
 		v.host.SetStreamHandler(p2p.Protocol(overlay), func(in network.Stream) {
 			for r := bufio.NewReader(in); ; {
@@ -101,23 +102,23 @@ func TestABusyWordForAReplyIsNone(t *testing.T) {
 			}
 		})
 		guid, key := idspace.Hash([]byte("nothing")), v.nodes[0].ID()
-		v.says(&wire.Routed{
+		v.send(&wire.Routed{
 			Call: 7, Tx: 1, Key: key[:], BodyKind: wire.BodyKind_BODY_LOCATE, Path: append(key[:], v.id[:]...), HopsLeft: 30, DeadlineMs: 10_000,
 			Body: wire.Pack(&wire.Locate{Guid: guid[:], App: "app"}),
 		})
-		v.says(&wire.Ack{Tx: <-replies, Busy: true})
+		v.send(&wire.Ack{Tx: <-replies, Busy: true})
 		time.Sleep(time.Second)
 	})
 }
 
-// A stranger sends a join for a node that is a member already, with that node's own record. After
-// hundreds of other records, which push its own out of the address book, it sends one for itself.
-// The node keeps running, and keeps the link.
-func TestNobodyInsertsItself(t *testing.T) {
+// A malicious peer sends a node a join request that carries the node's own record. It then sends
+// hundreds of unrelated records, and a join request for itself. The node must neither crash nor
+// reset the stream.
+func TestHostileJoinRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newVillage(t)
+		v := newHostileOverlay(t)
 		join := func(call uint64, id idspace.ID, r *wire.SignedRecord) {
-			v.says(&wire.Routed{
+			v.send(&wire.Routed{
 				Call: call, Tx: 1, Key: id[:], BodyKind: wire.BodyKind_BODY_JOIN, Path: v.id[:], HopsLeft: 30, DeadlineMs: 3000, Excluded: v.id[:],
 				Body: wire.Pack(&wire.Join{Record: r}),
 			})
@@ -129,7 +130,7 @@ func TestNobodyInsertsItself(t *testing.T) {
 			for k := range wire.MaxRecords {
 				m.Records = append(m.Records, someRecord(wire.MaxRecords*i+k))
 			}
-			v.says(m)
+			v.send(m)
 		}
 		time.Sleep(time.Second)
 		join(2, v.id, nodeRecord(overlay, v.host.ID(), v.key))
@@ -137,11 +138,11 @@ func TestNobodyInsertsItself(t *testing.T) {
 	})
 }
 
-// A server may have batches with different numbers of roots, because it may have been started
-// again with another setting.
-func TestBatchesOfSeveralNumbersOfRootsTravelTogether(t *testing.T) {
+// One deposit may contain batches with different numbers of roots, because their server may have
+// restarted with a different setting.
+func TestDepositWithMixedRootCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newVillage(t)
+		v := newHostileOverlay(t)
 		chain := lease.New([4]uint64{1})
 		anchor, token := chain.Anchor(), chain.Token(0)
 		m := &wire.Deposit{
@@ -166,24 +167,24 @@ func TestBatchesOfSeveralNumbersOfRootsTravelTogether(t *testing.T) {
 			}
 			m.Parts = append(m.Parts, &wire.BatchPart{Header: v.seal(wire.BatchKind, r), LeftS: 3600, Lists: append(make([][]byte, roots-1), last.Prove(all))})
 		}
-		v.says(m)
+		v.send(m)
 		time.Sleep(10 * time.Second)
 		held := 0
 		for _, n := range v.nodes[1:] {
 			held += n.Status().Node.Pointers
 		}
 		if held == 0 {
-			t.Error("nothing of the two batches was passed on")
+			t.Error("no pointer of the two batches was forwarded")
 		}
 	})
 }
 
-// The records in a request are checked, whatever refusal the request carries.
-func TestWhatIsNotSignedWithdrawsNothing(t *testing.T) {
+// A forged withdrawal must be rejected, whatever the value of the request's Refusal field.
+func TestHostileForgedWithdrawal(t *testing.T) {
 	for _, refusal := range []wire.Refusal{wire.Refusal_REFUSAL_NONE, wire.Refusal_REFUSAL_BUSY} {
 		t.Run(refusal.Name(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				v := newVillage(t)
+				v := newHostileOverlay(t)
 				server, guid := v.nodes[1], idspace.Hash([]byte("object"))
 				out, err := server.Do(t.Context(), func(call env.Call, deadline mono.Time) env.Local {
 					return &env.PublishRequest{Call: call, GUID: guid, App: "app", Deadline: deadline}
@@ -205,7 +206,7 @@ func TestWhatIsNotSignedWithdrawsNothing(t *testing.T) {
 				for salt := range uint32(4) {
 					key := idspace.Hex.Salted(guid, int(salt), 4)
 					body.Salt = salt
-					v.to.Write(frame(&wire.Routed{ // an error means that the node has cut the stranger off
+					v.to.Write(frame(&wire.Routed{ // Ignore errors: the node may disconnect the malicious peer.
 						Call: uint64(1000 + salt), Tx: 1, Key: key[:], BodyKind: wire.BodyKind_BODY_PUBLISH, Path: v.id[:], HopsLeft: 30, DeadlineMs: 10_000,
 						Refusal: refusal, Body: wire.Pack(body),
 					}))
@@ -214,7 +215,8 @@ func TestWhatIsNotSignedWithdrawsNothing(t *testing.T) {
 				out, err = v.nodes[3].Do(t.Context(), func(call env.Call, deadline mono.Time) env.Local {
 					return &env.LocateRequest{Call: call, GUID: guid, App: "app", Deadline: deadline}
 				})
-				if must(t, out, err); len(out.Replicas) != 1 {
+				must(t, out, err)
+				if len(out.Replicas) != 1 {
 					t.Errorf("%d replicas are left", len(out.Replicas))
 				}
 			})
@@ -222,20 +224,20 @@ func TestWhatIsNotSignedWithdrawsNothing(t *testing.T) {
 	}
 }
 
-// A neighbor is not cut off for bad messages that a stranger has sent through it.
-func TestWhoPassesOnIsNotBlamed(t *testing.T) {
+// A node must not disconnect an honest neighbor for forwarding a malicious peer's invalid messages.
+func TestHostileMessagesDoNotHarmForwarder(t *testing.T) {
 	junk := []*wire.SignedRecord{{PayloadType: []byte(wire.NodeKind)}}
 	for name, send := range map[string]func(to, from []byte, m *wire.Routed) wire.Message{
 		"a full path": func(_, from []byte, m *wire.Routed) wire.Message {
 			m.Path = bytes.Repeat(from, wire.MaxHops)
 			return m
 		},
-		"a full explanation": func(_, from []byte, m *wire.Routed) wire.Message {
+		"full hop notes": func(_, from []byte, m *wire.Routed) wire.Message {
 			m.Path, m.Explain = from, true
 			m.Notes = slices.Repeat([]*wire.HopNote{{Node: from}}, wire.MaxNotes)
 			return m
 		},
-		"a witness": func(to, _ []byte, _ *wire.Routed) wire.Message {
+		"witness reply": func(to, _ []byte, _ *wire.Routed) wire.Message {
 			return &wire.WitnessReply{Call: 1, Path: to, Named: junk}
 		},
 		"a reply to a join": func(to, _ []byte, m *wire.Routed) wire.Message {
@@ -245,16 +247,16 @@ func TestWhoPassesOnIsNotBlamed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				v := newVillage(t)
+				v := newHostileOverlay(t)
 				to := v.nodes[2].ID()
 				for i := range 20 {
-					v.says(send(to[:], v.id[:], &wire.Routed{
+					v.send(send(to[:], v.id[:], &wire.Routed{
 						Call: uint64(i + 1), Tx: 1, Key: to[:], BodyKind: wire.BodyKind_BODY_MESSAGE, HopsLeft: 5, DeadlineMs: 1000, Exact: true,
 						Body: wire.Pack(&wire.AppMessage{App: "x"}),
 					}))
 					time.Sleep(100 * time.Millisecond)
 					if !slices.Contains(v.nodes[2].Status().Node.LeafSet, v.nodes[0].ID()) {
-						t.Fatalf("after %d messages the messenger is no neighbor any more", i+1)
+						t.Fatalf("the forwarding node was dropped as a neighbor after %d messages", i+1)
 					}
 				}
 			})
@@ -262,15 +264,15 @@ func TestWhoPassesOnIsNotBlamed(t *testing.T) {
 	}
 }
 
-// One neighbor keeps an application's handlers busy. Other neighbors still get an answer.
-func TestOneNeighborDoesNotTakeAllHandlers(t *testing.T) {
+// While one peer floods a slow handler, messages from other neighbors must still be handled.
+func TestHostilePeerCannotExhaustHandlers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newVillage(t)
+		v := newHostileOverlay(t)
 		v.nodes[0].Handle("quick", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) { return nil, nil }})
 		v.nodes[0].Handle("slow", p2p.Handler{Deliver: func(ctx context.Context, _ p2p.Inbound) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }})
 		to := v.nodes[0].ID()
 		for i := range 300 {
-			v.says(&wire.Routed{
+			v.send(&wire.Routed{
 				Call: uint64(i + 1), Tx: 1, Key: to[:], BodyKind: wire.BodyKind_BODY_MESSAGE, Exact: true, Path: v.id[:], HopsLeft: 3, DeadlineMs: 120_000,
 				Body: wire.Pack(&wire.AppMessage{App: "slow"}),
 			})

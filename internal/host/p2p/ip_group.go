@@ -12,10 +12,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// group returns a label for the network that a node is in. The tables prefer neighbors with
-// different labels. The label comes from the address of the node's connection, which the node
-// cannot make up. Without a connection it comes from the first public address in the node's
-// record. Nodes in private networks and on this machine have none.
+// group returns a label for the IP network of a node. The routing tables prefer neighbors from
+// different groups. The label is derived from the remote address of a direct connection, which the
+// node cannot forge, or else from the first public address in its record. Nodes with only private
+// or loopback addresses get "".
 func (cn *connector) group(id idspace.ID, record *wire.SignedRecord) string {
 	if p, ok := cn.book.Peer(id); ok {
 		for _, c := range cn.host.Network().ConnsToPeer(p) {
@@ -40,9 +40,9 @@ func (cn *connector) group(id idspace.ID, record *wire.SignedRecord) string {
 	return ""
 }
 
-// groupOf returns the label of an address. For IPv4 that is the /16, or the /8 if one owner has
-// all of it. For IPv6 it is the autonomous system, or the /32 if that is not known. Names,
-// relayed and private addresses have none.
+// groupOf returns the group of an address. For IPv4 it is the /16, or the /8 if that has a single
+// owner. For IPv6 it is the autonomous system, or the /32 if that is unknown. DNS names, relayed
+// addresses and private addresses get "".
 func groupOf(a multiaddr.Multiaddr) string {
 	if _, err := a.ValueForProtocol(multiaddr.P_CIRCUIT); err == nil || !manet.IsPublicAddr(a) {
 		return ""

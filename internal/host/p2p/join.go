@@ -92,7 +92,7 @@ func (n bootstrapNode) ReleaseSeeds(ids []idspace.ID) {
 	})
 	for _, p := range idle {
 		if !n.host.ConnManager().IsProtected(p, "") {
-			n.conns.closeOwnConns(p)
+			n.conns.closeLinkOnlyConns(p)
 		}
 	}
 }

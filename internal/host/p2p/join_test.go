@@ -23,12 +23,12 @@ import (
 
 func store() datastore.Datastore { return dssync.MutexWrap(datastore.NewMapDatastore()) }
 
-func TestRememberedNeighborsAreVerifiedAndJoinedBy(t *testing.T) {
+func TestJoinViaVerifiedSavedNeighbors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, others := sites(t, 1, p2p.Config{})
+		net, others := startNodes(t, 1, p2p.Config{})
 		h := net.Host()
 		good, forged := someRecordAt(1, "/ip4/1.0.9.1/udp/1/quic-v1"), someRecordAt(2, "/ip4/1.0.9.2/udp/1/quic-v1")
-		foreign := newRaw(t, others[0]).record("other")
+		foreign := newRawPeer(t, others[0]).record("other")
 		forged.Signature[0]++
 		b, err := proto.Marshal(&wire.Records{Records: []*wire.SignedRecord{forged, good, foreign}})
 		s := store()
@@ -53,12 +53,12 @@ func TestRememberedNeighborsAreVerifiedAndJoinedBy(t *testing.T) {
 			t.Fatalf("%v, %v", out, err)
 		}
 		if len(joins) != 2 || len(joins[0].Seeds) != 1 || joins[0].Seeds[0] != want.ID() || len(joins[1].Seeds) != 0 {
-			t.Errorf("want a join by the good neighbor, and a new overlay when it is gone: %v", joins)
+			t.Errorf("want a join via the valid neighbor, then a new overlay: %v", joins)
 		}
 	})
 }
 
-func TestAReturnThatNobodyAnswersLeavesTimeToFound(t *testing.T) {
+func TestJoinCreatesOverlayIfSavedNeighborsAreGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		h := net.Host()
@@ -95,14 +95,14 @@ func TestAReturnThatNobodyAnswersLeavesTimeToFound(t *testing.T) {
 
 func TestLosingLastNeighborTriggersRejoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, peers := sites(t, 2, p2p.Config{})
+		net, peers := startNodes(t, 2, p2p.Config{})
 		n := start(t, net.Host(), p2p.Config{Seeds: func(_ context.Context, found func([]peer.AddrInfo)) error {
 			found([]peer.AddrInfo{*host.InfoFromHost(peers[0].host)})
 			return nil
 		}})
 		introduce(append(peers, n)...)
 		updates := func() int {
-			return count(n.double, func(s *env.Seeds) bool { return slices.Equal(s.IDs, []idspace.ID{peers[0].ID()}) })
+			return count(n.fakeMachine, func(s *env.Seeds) bool { return slices.Equal(s.IDs, []idspace.ID{peers[0].ID()}) })
 		}
 		useLink(n, peers[0], wire.Use_USE_LEAF)
 		useLink(n, peers[1], wire.Use_USE_LEAF)

@@ -15,7 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Why messages to a peer are dropped.
+// Reasons for dropping an outgoing message. They appear in Status.Dropped and in metrics.
 const (
 	noLink        = "no link"
 	noAddress     = "no address"
@@ -29,40 +29,40 @@ const (
 	closing       = "node is closing"
 )
 
-// link is this node's sending side towards one peer: a queue, and a writer that owns the stream.
-// It ends with its stream. The next message makes a new one.
+// link is the outgoing half of the connection to one peer: a send queue and a writer goroutine that
+// owns the stream. A link ends with its stream, and the next message creates a new link.
 type link struct {
 	id          idspace.ID
 	peer        peer.ID
-	queue       *queue
-	removed     chan struct{} // closed by the loop when the link is not needed any more
+	queue       *sendQueue
+	removed     chan struct{} // closed by the loop when the link is no longer needed
 	mayDial     bool          // the writer may open a connection
-	purpose     string        // the message for which it opens one: see purposeOf
+	purpose     string        // the type of message that caused the dial; see purposeOf
 	knownRecord wire.Stamp    // the version of the peer's record that this node has
-	restarted   bool          // the peer was started again: old connections may be dead
-	generation  uint64        // the peer's generation at the other end, 0 if unknown
+	restarted   bool          // the peer has restarted, so existing connections may be dead
+	generation  uint64        // the peer's generation that this link leads to; 0 if unknown
 
-	// Only the loop uses these.
-	toWake            bool         // its writer hears of new frames with the next flush
-	acks              heldAcks     // that wait for other frames
-	reportUnreachable bool         // SendDial has used it: the machine learns if it cannot be opened
-	made              mono.Time    // when it was made
-	opened            mono.Time    // when its stream was opened, 0 before
-	conn              network.Conn // of its stream; nil before that is open
+	// The following fields are used only by the loop.
+	needsFlush        bool        // the next flush must wake the writer
+	acks              delayedAcks // acknowledgements that are not queued yet
+	reportUnreachable bool        // used by SendDial, so a failure to open is reported as env.Unreachable
+	created           mono.Time
+	opened            mono.Time    // when the stream was opened; 0 until then
+	conn              network.Conn // the stream's connection; nil until the stream is open
 	lastUsed          mono.Time    // when a frame was last sent or received
-	former            *link        // the link that this one replaces, until it is known to have ended
+	replaced          *link        // the link that this one replaces, until that link has ended
 }
 
-// link returns the link to a node. It makes one if there is a connection. Otherwise it returns
-// why there is none.
-func (l *loop) link(to idspace.ID) (k *link, why string) {
+// link returns the link to a node, creating it if a connection exists. If there can be no link, it
+// returns the reason for dropping the message.
+func (l *loop) link(to idspace.ID) (k *link, reason string) {
 	old := l.links[to]
-	if old != nil && !l.greetedSinceRestart(old) {
+	if old != nil && !l.helloSinceRestart(old) {
 		return old, ""
 	}
-	waiting := new(queue)
+	waiting := new(sendQueue)
 	if old != nil {
-		old.queue.moveTo(waiting) // it may still dial the former address
+		old.queue.moveTo(waiting) // The old writer may still be dialing the old address.
 		l.remove(old)
 	}
 	p, ok := l.book.Peer(to)
@@ -76,15 +76,16 @@ func (l *loop) link(to idspace.ID) (k *link, why string) {
 	case l.host.Network().Connectedness(p) != network.Connected:
 		return nil, noLink
 	}
-	if k, why = l.newLink(link{id: to, peer: p}); k != nil {
+	k, reason = l.newLink(link{id: to, peer: p})
+	if k != nil {
 		waiting.moveTo(k.queue)
 	}
-	return k, why
+	return k, reason
 }
 
-// dial returns a new link whose writer opens a connection first, in order to send m. If the peer
-// may have been started again, open connections to it are checked first.
-func (l *loop) dial(to idspace.ID, m wire.Message, restarted bool) (k *link, why string) {
+// dial returns a new link whose writer first opens a connection, in order to send m. If restarted
+// is set, the writer probes the existing connections to the peer before it dials.
+func (l *loop) dial(to idspace.ID, m wire.Message, restarted bool) (k *link, reason string) {
 	opening := 0
 	for _, k := range l.links {
 		if k.mayDial && k.opened == 0 {
@@ -98,8 +99,8 @@ func (l *loop) dial(to idspace.ID, m wire.Message, restarted bool) (k *link, why
 	return l.newLink(link{id: to, peer: p, mayDial: true, purpose: purposeOf(m), restarted: restarted})
 }
 
-// purposeOf names the message for which a connection is opened. Status counts dials by it.
-// Publishing and locating never open connections.
+// purposeOf returns the key under which Status.DialsFor counts a dial for m. The counts make it
+// possible to check that publishing and locating do not open connections.
 func purposeOf(m wire.Message) string {
 	if r, ok := m.(*wire.Routed); ok {
 		return m.Kind().String() + " " + r.BodyKind.Name()
@@ -107,14 +108,14 @@ func purposeOf(m wire.Message) string {
 	return m.Kind().String()
 }
 
-// maxOpening is how many links may wait for their connection, including those that are dialing.
+// maxOpening returns the maximum number of links that may be dialing or waiting for a dial slot.
 func maxOpening(dials int) int { return 8 * dials }
 
-// newLink completes a link and starts its writer.
-func (l *loop) newLink(as link) (k *link, why string) {
-	k = &as
-	k.made = l.now
-	k.queue = newQueue(l.cfg.QueueFrames, l.cfg.QueueBytes)
+// newLink initializes a link from the given template and starts its writer.
+func (l *loop) newLink(template link) (k *link, reason string) {
+	k = &template
+	k.created = l.now
+	k.queue = newSendQueue(l.cfg.QueueFrames, l.cfg.QueueBytes)
 	k.removed = make(chan struct{})
 	k.knownRecord = l.machine.Known(k.id)
 	k.generation = l.generationFor(k)
@@ -126,27 +127,26 @@ func (l *loop) newLink(as link) (k *link, why string) {
 	return k, ""
 }
 
-// strangerShares makes room for strangers small. A peer whose link is not in use gets an eighth
-// of the bytes that a neighbor may have waiting. There may be many such peers, which ask and do
-// not read the answers.
-const strangerShares = 8
+// nonNeighborDivisor divides the byte capacity of the send queue to a peer that is not a neighbor.
+// There may be many such peers that send requests and never read the replies.
+const nonNeighborDivisor = 8
 
-// enqueue adds m to the frames that are sent by k with the next flush.
+// enqueue schedules m to be sent on k after the next flush.
 func (l *loop) enqueue(k *link, m wire.Message) {
 	features := wire.Feature(l.book.Record(k.id).GetFeatures())
-	if !l.hold(k, m, features) {
+	if !l.delayAck(k, m, features) {
 		l.addFrame(k, wire.For(features, m))
 	}
 }
 
-// addFrame adds m to the queue of k, if there is room for it.
+// addFrame encodes m into the send queue of k, or drops it if the queue is too full.
 func (l *loop) addFrame(k *link, m wire.Message) {
-	share := 1
+	divisor := 1
 	if _, used := l.uses[k.id]; !used {
-		share = strangerShares
+		divisor = nonNeighborDivisor
 	}
-	if why := k.queue.refuses(m.Kind(), share); why != "" {
-		l.drop(why, k.id)
+	if reason := k.queue.dropReason(m.Kind(), divisor); reason != "" {
+		l.drop(reason, k.id)
 		return
 	}
 	size, err := k.queue.add(m)
@@ -154,9 +154,9 @@ func (l *loop) addFrame(k *link, m wire.Message) {
 		l.drop(tooLarge, k.id)
 		return
 	}
-	if !k.toWake {
-		k.toWake = true
-		l.written = append(l.written, k)
+	if !k.needsFlush {
+		k.needsFlush = true
+		l.toFlush = append(l.toFlush, k)
 	}
 	if l.aboutOwnObjects(m) {
 		l.counts.pointerFrames.Add(1)
@@ -179,45 +179,45 @@ func (l *loop) aboutOwnObjects(m wire.Message) bool {
 	return false
 }
 
-// flush wakes the writers of the frames of the last steps.
+// flush wakes the writers of all links that have had frames queued since the previous flush.
 func (l *loop) flush() {
 	l.releaseDueAcks()
-	for _, k := range l.written {
-		k.toWake = false
+	for _, k := range l.toFlush {
+		k.needsFlush = false
 		k.queue.wake.Notify()
 	}
-	clear(l.written)
-	l.written = l.written[:0]
+	clear(l.toFlush)
+	l.toFlush = l.toFlush[:0]
 }
 
-// linkFailure is what the loop remembers of a peer whose link broke. It does not count once the
-// peer has been started again, because a restart breaks links and a new link may well last.
+// linkFailure is the backoff state for a peer whose links have broken. It applies to one generation
+// of the peer only, because a restart breaks links but says nothing about future ones.
 type linkFailure struct {
-	generation uint64 // the peer's generation at that time
+	generation uint64 // the peer's generation at the time of the failures
 	count      int
-	until      mono.Time // no new link is made before
-	refused    bool      // the host at the other end did not speak this protocol
+	until      mono.Time // no new link is created before this time
+	refused    bool      // the remote host did not support the protocol
 }
 
-// blocks reports whether no new link to the peer may be made now.
+// blocks reports whether the backoff currently forbids a new link.
 func (s linkFailure) blocks(generation uint64, now mono.Time) bool {
 	return s.until > now && s.generation == generation
 }
 
 const (
-	// stableAfter is how long a link has to last to clear former failures.
+	// stableAfter is how long a link must stay open to reset the backoff.
 	stableAfter = 10 * time.Second
-	// maxBackoff is the longest wait before a new link to a peer whose links keep breaking.
+	// maxBackoff is the maximum delay before a new link to a peer whose links keep breaking.
 	maxBackoff = 30 * time.Second
 )
 
-// recordFailure notes that k broke. After the first failure a new link may be made at once. Then
-// the wait doubles each time, from one second.
+// recordFailure records that k broke. After the first failure a new link is allowed immediately.
+// After further failures the delay starts at one second and doubles.
 func (l *loop) recordFailure(k *link, refused bool) {
 	now := l.clock.now()
 	s := l.failures[k.id]
-	if life := l.book.Generation(k.id); s.generation != life || k.opened != 0 && now.Sub(k.opened) >= stableAfter {
-		s = linkFailure{generation: life}
+	if generation := l.book.Generation(k.id); s.generation != generation || k.opened != 0 && now.Sub(k.opened) >= stableAfter {
+		s = linkFailure{generation: generation}
 	}
 	s.refused = refused
 	s.count++
@@ -227,27 +227,27 @@ func (l *loop) recordFailure(k *link, refused bool) {
 	l.failures[k.id] = s
 }
 
-// remove takes k out of use. Its writer sends what is still queued, and ends.
+// remove retires k. Its writer sends the frames that are still queued, and exits.
 func (l *loop) remove(k *link) {
 	l.releaseAcks(k)
 	delete(l.links, k.id)
 	close(k.removed)
-	k.endFormer()
+	k.closeReplaced()
 }
 
-// endFormer ends the link that k replaces.
-func (k *link) endFormer() {
-	if k.former != nil {
-		close(k.former.removed)
-		k.former = nil
+// closeReplaced stops the writer of the link that k replaces, if there is one.
+func (k *link) closeReplaced() {
+	if k.replaced != nil {
+		close(k.replaced.removed)
+		k.replaced = nil
 	}
 }
 
-// openedTask comes from a writer that has opened its stream.
+// openedTask reports that a writer has opened its stream.
 type openedTask struct {
 	link   *link
-	conn   network.Conn // of the stream
-	dialed bool         // the writer has opened the connection, too
+	conn   network.Conn // the stream's connection
+	dialed bool         // the writer also dialed the connection
 }
 
 func (t openedTask) run(l *loop) {
@@ -255,28 +255,28 @@ func (t openedTask) run(l *loop) {
 		l.dialed[t.link.id] = true
 	}
 	if l.links[t.link.id] != t.link {
-		return // another link has taken its place
+		return // The link has been removed or replaced.
 	}
 	t.link.opened, t.link.conn = l.clock.now(), t.conn
 	t.link.lastUsed = t.link.opened
 	l.local(&env.LinkOpened{Peer: t.link.id, Dialed: t.dialed})
 }
 
-// lostTask comes from a writer whose stream broke or did not open.
+// lostTask reports that a writer's stream broke or failed to open.
 type lostTask struct {
 	link       *link
-	answered   bool // the peer had accepted the stream before
-	supplanted bool // the peer has a newer stream with this node's key
-	refused    bool // the host at the other end does not speak this protocol
+	accepted   bool // the peer had accepted the stream
+	supplanted bool // the peer received a newer stream from this node's peer ID
+	refused    bool // the remote host does not support the protocol
 }
 
 func (t lostTask) run(l *loop) {
 	k, current := t.link, l.links[t.link.id]
 	switch {
-	case current != nil && current.former == k:
-		current.former = nil // the peer has ended it
-	case current == k && k.former != nil && !t.answered:
-		l.moveBack(k)
+	case current != nil && current.replaced == k:
+		current.replaced = nil // The peer closed the old stream, completing the migration.
+	case current == k && k.replaced != nil && !t.accepted:
+		l.undoMigration(k)
 		return
 	}
 	for frames, _ := k.queue.load(); frames > 0; frames-- {
@@ -289,21 +289,21 @@ func (t lostTask) run(l *loop) {
 		l.reportDuplicateKey(k)
 	}
 	delete(l.links, k.id)
-	k.endFormer()
+	k.closeReplaced()
 	if k.opened != 0 {
 		l.recordFailure(k, t.refused)
 	}
 	switch {
 	case k.reportUnreachable && k.opened == 0:
-		l.local(&env.Unreachable{Peer: k.id, Since: k.made})
-	case k.reportUnreachable && !t.answered:
+		l.local(&env.Unreachable{Peer: k.id, Since: k.created})
+	case k.reportUnreachable && !t.accepted:
 		l.local(&env.Unreachable{Peer: k.id})
 	default:
 		l.local(&env.LinkClosed{Peer: k.id})
 	}
 }
 
-// disconnectedTask tells that a peer may have no usable connection any more.
+// disconnectedTask reports that the host may have lost its last direct connection to a peer.
 type disconnectedTask struct{ peer peer.ID }
 
 func (t disconnectedTask) run(l *loop) {
@@ -311,9 +311,9 @@ func (t disconnectedTask) run(l *loop) {
 	k, linked := l.links[id]
 	switch {
 	case l.host.Network().Connectedness(t.peer) == network.Connected:
-		return // by another connection. The writer reports what was lost
+		return // Another connection remains. If the stream broke, the writer reports it.
 	case linked && k.opened == 0:
-		return // its writer is about to open a connection, or to find that it cannot
+		return // The writer is still connecting, and will report the result.
 	}
 	delete(l.dialed, id)
 	if linked {
@@ -324,8 +324,7 @@ func (t disconnectedTask) run(l *loop) {
 	}
 }
 
-// streamEndedTask tells that a peer has ended its stream to this node, and has opened no new
-// one.
+// streamEndedTask reports that a peer has closed its stream to this node without opening a new one.
 type streamEndedTask struct{ id idspace.ID }
 
 func (t streamEndedTask) run(l *loop) {
@@ -333,23 +332,23 @@ func (t streamEndedTask) run(l *loop) {
 	if _, used := l.uses[t.id]; used {
 		l.local(&env.LinkClosed{Peer: t.id})
 	} else if linked && k.opened != 0 && l.clock.now().Sub(k.lastUsed) >= l.cfg.IdleGrace/2 {
-		l.remove(k) // it was for answers. The peer closes the connection when it has no stream
+		l.remove(k) // The link only carried replies. Without streams, the peer closes the connection.
 	}
 }
 
-// sweep closes links that nobody uses. Then it closes connections that links have opened and
-// nobody else uses.
+// sweep runs periodically. It closes idle links, migrates links off duplicate connections, expires
+// backoff state, and closes unused connections that links have dialed.
 func (l *loop) sweep() {
 	now := l.clock.now()
 	for id, k := range l.links {
 		switch _, used := l.uses[id]; {
-		case k.opened == 0:
+		case k.opened == 0: // The writer is still connecting.
 		case !used && now.Sub(k.lastUsed) >= l.cfg.IdleGrace:
 			l.remove(k)
-		case now.Sub(k.opened) >= l.cfg.IdleGrace && l.mustMove(k):
-			l.move(k)
+		case now.Sub(k.opened) >= l.cfg.IdleGrace && l.shouldMigrate(k):
+			l.migrate(k)
 		default:
-			k.endFormer()
+			k.closeReplaced()
 		}
 	}
 	for id, s := range l.failures {
@@ -361,10 +360,10 @@ func (l *loop) sweep() {
 		_, linked := l.links[id]
 		_, used := l.uses[id]
 		switch p, known := l.book.Peer(id); {
-		case !known:
+		case !known: // The peer was evicted from the address book.
 		case linked || used:
 			if conns := l.host.Network().ConnsToPeer(p); len(conns) > 1 {
-				l.jobs.Go(func() { l.conns.closeSecondConns(conns) })
+				l.jobs.Go(func() { l.conns.closeDuplicateConns(conns) })
 			}
 		default:
 			l.jobs.Go(func() { l.conns.closeIdleConns(p) })
@@ -373,11 +372,11 @@ func (l *loop) sweep() {
 	l.senders.sweep()
 }
 
-// mustMove reports whether a link has to move to the connection on which the peer sends. If both
-// hosts have dialed at the same time, each sends on the connection that it has opened. Only the one
-// with the lower identifier moves. Then the other connection can be closed. The link must have been
-// idle for a while: the peer loses what it has not read when the new stream begins.
-func (l *loop) mustMove(k *link) bool {
+// shouldMigrate reports whether k should move to the connection on which the peer sends. After a
+// simultaneous dial, each side sends on its own connection. The node with the lower ID migrates, so
+// that one connection can be closed. The link must be idle, because the peer discards unread frames
+// of the old stream when the new one starts.
+func (l *loop) shouldMigrate(k *link) bool {
 	if idspace.Compare(l.self, k.id) > 0 || l.clock.now().Sub(k.lastUsed) < l.cfg.IdleGrace/2 {
 		return false
 	}
@@ -386,19 +385,19 @@ func (l *loop) mustMove(k *link) bool {
 	return frames == 0 && other != nil && other != k.conn
 }
 
-// move replaces a link by one on the connection on which the peer sends. The peer ends the former
-// stream when it reads the hello of the new one. If it ended before, the peer would suspect this
-// node.
-func (l *loop) move(k *link) {
-	if next, _ := l.newLink(link{id: k.id, peer: k.peer, former: k}); next != nil {
-		next.queue.wake.Notify() // sends the hello
+// migrate replaces k with a link on the connection on which the peer sends. The old stream stays
+// open until the peer resets it, on reading the new hello. Closing it earlier would make the peer
+// suspect this node.
+func (l *loop) migrate(k *link) {
+	if next, _ := l.newLink(link{id: k.id, peer: k.peer, replaced: k}); next != nil {
+		next.queue.wake.Notify() // Send the hello even though no frame is queued.
 	}
 }
 
-// moveBack takes the former link into use again, because the peer has refused the new stream.
-func (l *loop) moveBack(k *link) {
-	former := k.former
-	former.opened = l.clock.now() // so that it does not move again at once
-	l.links[k.id] = former
-	k.queue.moveTo(former.queue)
+// undoMigration restores the link that k replaced, after the peer has rejected k's stream.
+func (l *loop) undoMigration(k *link) {
+	old := k.replaced
+	old.opened = l.clock.now() // Postpone the next attempt to migrate.
+	l.links[k.id] = old
+	k.queue.moveTo(old.queue)
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func TestTheStatusSaysWhatConnectionsWereOpenedFor(t *testing.T) {
+func TestDialsAreCountedByPurpose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 3, p2p.Config{})
+		_, s := startNodes(t, 3, p2p.Config{})
 		a := s[0]
 		a.Learn(s[1].Record())
 		a.Learn(s[2].Record())
@@ -27,7 +27,7 @@ func TestTheStatusSaysWhatConnectionsWereOpenedFor(t *testing.T) {
 		publish := &wire.Routed{Key: key[:], BodyKind: wire.BodyKind_BODY_PUBLISH}
 		a.Act(func(w env.World) {
 			w.SendDial(s[1].ID(), beacon(1))
-			w.SendDial(s[1].ID(), publish) // over the same connection
+			w.SendDial(s[1].ID(), publish) // reuses the first connection
 			w.SendDial(s[2].ID(), publish)
 		})
 		time.Sleep(time.Second)
@@ -38,49 +38,49 @@ func TestTheStatusSaysWhatConnectionsWereOpenedFor(t *testing.T) {
 	})
 }
 
-func TestACrashIsNoticed(t *testing.T) {
+func TestLinkDetectsCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 2, p2p.Config{})
+		net, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		useLink(a, b, wire.Use_USE_LEAF)
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
 		time.Sleep(time.Second)
 		net.Crash(1)
 		time.Sleep(time.Minute)
-		if count(a.double, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }) == 0 {
-			t.Error("a dead connection was not told of")
+		if count(a.fakeMachine, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }) == 0 {
+			t.Error("no LinkClosed for a dead connection")
 		}
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
 		time.Sleep(10 * time.Second)
-		if count(a.double, func(u *env.Unreachable) bool { return u.Peer == b.ID() }) != 1 {
-			t.Error("dialing the dead was not told of")
+		if count(a.fakeMachine, func(u *env.Unreachable) bool { return u.Peer == b.ID() }) != 1 {
+			t.Error("the crashed peer was not reported unreachable")
 		}
 	})
 }
 
-func TestANodeThatClosesIsNoticedAtOnce(t *testing.T) {
+func TestLinkDetectsCloseImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		useLink(a, b, wire.Use_USE_LEAF)
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
 		time.Sleep(time.Second)
-		b.Close() // the host and the connection stay
+		b.Close() // The host and its connection stay open.
 		time.Sleep(100 * time.Millisecond)
-		if count(a.double, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }) != 1 {
-			t.Error("not told")
+		if count(a.fakeMachine, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }) != 1 {
+			t.Error("no LinkClosed for a closed node")
 		}
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
 		time.Sleep(100 * time.Millisecond)
-		if count(a.double, func(u *env.Unreachable) bool { return u.Peer == b.ID() }) != 1 {
-			t.Error("a host without the node was not found unreachable")
+		if count(a.fakeMachine, func(u *env.Unreachable) bool { return u.Peer == b.ID() }) != 1 {
+			t.Error("a host without the node was not reported unreachable")
 		}
 	})
 }
 
-func TestALinkThatBreaksAgainAndAgainBacksOff(t *testing.T) {
+func TestLinkBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		var opened atomic.Int32
 		b.Close()
@@ -101,10 +101,10 @@ func TestALinkThatBreaksAgainAndAgainBacksOff(t *testing.T) {
 	})
 }
 
-// Links that broke before a peer was started again do not delay a new link.
-func TestAPeerThatWasStartedAgainIsLinkedAtOnce(t *testing.T) {
+// The backoff from a peer's earlier generation must not delay a link to the restarted peer.
+func TestLinkBackoffResetsOnPeerRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{Generation: 1})
+		_, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
 		b.Close()
 		b.host.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) { s.Reset() })
@@ -119,14 +119,14 @@ func TestAPeerThatWasStartedAgainIsLinkedAtOnce(t *testing.T) {
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
 		time.Sleep(time.Second)
 		if n := len(b.got(wire.KindBeacon)); n != 1 || before == 0 {
-			t.Errorf("%d beacons have come; before, %d were dropped by backing off", n, before)
+			t.Errorf("%d beacons arrived, want 1; %d were dropped during the backoff, want some", n, before)
 		}
 	})
 }
 
-func TestIdleLinksAndTheConnectionsOfProbesAreClosed(t *testing.T) {
+func TestSweepClosesIdleLinksAndConns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 3, p2p.Config{IdleGrace: 30 * time.Second})
+		_, s := startNodes(t, 3, p2p.Config{IdleGrace: 30 * time.Second})
 		a, probed, neighbor := s[0], s[1], s[2]
 		for _, x := range s[1:] {
 			x.onStep.set(func(w env.World, from idspace.ID, m wire.Message) {
@@ -140,7 +140,7 @@ func TestIdleLinksAndTheConnectionsOfProbesAreClosed(t *testing.T) {
 		useLink(neighbor, a, wire.Use_USE_SPARE)
 		time.Sleep(20 * time.Second)
 		if len(a.Status().Links) != 2 {
-			t.Error("a link was closed within its grace")
+			t.Error("a link was closed before IdleGrace")
 		}
 		time.Sleep(70 * time.Second)
 		if c := a.host.Network().Connectedness(probed.host.ID()); c == network.Connected {
@@ -149,21 +149,21 @@ func TestIdleLinksAndTheConnectionsOfProbesAreClosed(t *testing.T) {
 		if c := a.host.Network().Connectedness(neighbor.host.ID()); c != network.Connected {
 			t.Error("the connection of a neighbor was closed")
 		}
-		for _, x := range []*site{a, neighbor} {
+		for _, x := range []*testNode{a, neighbor} {
 			if l := x.Status().Links; len(l) != 1 || !l[0].Out || !l[0].In || !l[0].Used {
 				t.Errorf("links: %+v", l)
 			}
 		}
 		if l := probed.Status().Links; len(l) != 0 {
-			t.Errorf("links of the probed: %+v", l)
+			t.Errorf("links of the probed peer: %+v", l)
 		}
 	})
 }
 
-// twoConnections returns two neighbors that have dialed each other. The link of the first has to
-// move to the connection of the second.
-func twoConnections(t *testing.T) (a, b *site) {
-	_, s := sites(t, 2, p2p.Config{IdleGrace: 30 * time.Second})
+// twoConnections returns two neighbors that have dialed each other simultaneously. Node a has the
+// lower ID, so its link is the one that migrates.
+func twoConnections(t *testing.T) (a, b *testNode) {
+	_, s := startNodes(t, 2, p2p.Config{IdleGrace: 30 * time.Second})
 	a, b = s[0], s[1]
 	if idspace.Compare(a.ID(), b.ID()) > 0 {
 		a, b = b, a
@@ -172,17 +172,17 @@ func twoConnections(t *testing.T) (a, b *site) {
 	useLink(b, a, wire.Use_USE_SPARE)
 	a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
 	b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1)) })
-	time.Sleep(5 * time.Second) // bubble: that of the test
+	time.Sleep(5 * time.Second) // bubble: the calling test's
 	if len(b.host.Network().ConnsToPeer(a.host.ID())) != 2 {
 		t.Fatal("there is no second connection")
 	}
 	return a, b
 }
 
-func TestALinkThatMovesLosesNothing(t *testing.T) {
+func TestLinkMigrationLosesNoFrames(t *testing.T) {
 	for name, c := range map[string]struct {
-		pause time.Duration // between two frames
-		busy  time.Duration // how long the receiver does nothing, now and then
+		pause time.Duration // interval between frames
+		busy  time.Duration // duration of the receiver's occasional stalls
 	}{"many frames": {20 * time.Millisecond, 2 * time.Second}, "few frames": {17 * time.Second, 10 * time.Second}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -197,7 +197,7 @@ func TestALinkThatMovesLosesNothing(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 				if got := len(b.got(wire.KindBeacon)) - 1; got != frames {
-					t.Errorf("%d of %d frames have come; dropped: %v", got, frames, a.Status().Dropped)
+					t.Errorf("%d of %d frames arrived; dropped: %v", got, frames, a.Status().Dropped)
 				}
 				if n := len(b.host.Network().ConnsToPeer(a.host.ID())); n != 1 {
 					t.Errorf("there are %d connections", n)
@@ -207,8 +207,8 @@ func TestALinkThatMovesLosesNothing(t *testing.T) {
 	}
 }
 
-// The peer may have reached a limit for streams. Those that it has go on.
-func TestALinkThatCannotMoveStays(t *testing.T) {
+// If the peer rejects the new stream, for example at its stream limit, the old stream stays in use.
+func TestLinkMigrationRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := twoConnections(t)
 		var refused atomic.Int32
@@ -222,19 +222,19 @@ func TestALinkThatCannotMoveStays(t *testing.T) {
 			time.Sleep(20 * time.Second)
 		}
 		if got := len(b.got(wire.KindBeacon)) - 1; got != frames || refused.Load() == 0 {
-			t.Errorf("%d of %d frames have come, %d streams were refused; dropped: %v", got, frames, refused.Load(), a.Status().Dropped)
+			t.Errorf("%d of %d frames arrived, %d streams were refused; dropped: %v", got, frames, refused.Load(), a.Status().Dropped)
 		}
-		if n := count(a.double, func(*env.LinkClosed) bool { return true }); n > 0 {
-			t.Errorf("the link seemed to be lost %d times", n)
+		if n := count(a.fakeMachine, func(*env.LinkClosed) bool { return true }); n > 0 {
+			t.Errorf("%d LinkClosed events, want 0", n)
 		}
 	})
 }
 
-// Two hosts that dial each other at about the same time have two connections. One of them may carry
-// no stream, or each carries that of one host. After a while they have one.
-func TestASecondConnectionIsClosed(t *testing.T) {
+// Two hosts that dial each other at nearly the same time get two connections. Depending on timing,
+// one connection is unused or each carries one direction. In both cases only one must remain.
+func TestSweepClosesDuplicateConn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 20, p2p.Config{IdleGrace: 30 * time.Second})
+		_, s := startNodes(t, 20, p2p.Config{IdleGrace: 30 * time.Second})
 		unused := func() (count int) {
 			for _, x := range s {
 				for _, c := range x.host.Network().Conns() {
@@ -263,21 +263,21 @@ func TestASecondConnectionIsClosed(t *testing.T) {
 			if n := len(a.host.Network().ConnsToPeer(b.host.ID())); n != 1 {
 				t.Errorf("pair %d has %d connections", i/2, n)
 			}
-			for _, x := range []*site{a, b} {
+			for _, x := range []*testNode{a, b} {
 				if l := x.Status().Links; len(l) != 1 || !l[0].Out || !l[0].In {
 					t.Errorf("pair %d: links %+v", i/2, l)
 				}
-				if count(x.double, func(*env.LinkClosed) bool { return true }) > 0 {
-					t.Errorf("pair %d: a link seemed to be lost", i/2)
+				if count(x.fakeMachine, func(*env.LinkClosed) bool { return true }) > 0 {
+					t.Errorf("pair %d: unexpected LinkClosed", i/2)
 				}
 			}
 		}
 	})
 }
 
-func TestAConnectionThatOthersOpenedIsLeftAlone(t *testing.T) {
+func TestSweepKeepsForeignConn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		connect(t, a.host, b.host)
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
@@ -291,7 +291,7 @@ func TestAConnectionThatOthersOpenedIsLeftAlone(t *testing.T) {
 	})
 }
 
-func TestTwoNetworksOnTheSameHostsDoNotMeet(t *testing.T) {
+func TestNetworksAreIsolated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		h := []host.Host{net.Host(), net.Host()}
@@ -300,21 +300,21 @@ func TestTwoNetworksOnTheSameHostsDoNotMeet(t *testing.T) {
 		introduce(red, blue)
 		red.Act(func(w env.World) { w.SendDial(blue.ID(), beacon(1)) })
 		time.Sleep(time.Second)
-		if count(red.double, func(u *env.Unreachable) bool { return u.Peer == blue.ID() }) != 1 {
-			t.Error("a node of another network was not found unreachable")
+		if count(red.fakeMachine, func(u *env.Unreachable) bool { return u.Peer == blue.ID() }) != 1 {
+			t.Error("a node of another network was not reported unreachable")
 		}
-		for _, x := range []*site{red, blue, both} {
+		for _, x := range []*testNode{red, blue, both} {
 			if n := x.seen(); n != 0 {
-				t.Errorf("%s heard %d messages", x.ID().Short(), n)
+				t.Errorf("%s received %d messages", x.ID().Short(), n)
 			}
 		}
 	})
 }
 
-func TestALinkIsReplacedByANewStream(t *testing.T) {
+func TestNewStreamSupplantsOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		first, second := r.open(), r.open()
 		r.write(first, r.hello())
 		time.Sleep(100 * time.Millisecond)

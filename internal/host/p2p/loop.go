@@ -13,53 +13,53 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// machine is what the loop runs: a node of the core, or another machine in tests.
+// machine is the state machine that the loop runs: a node.Node, or a fake in tests.
 type machine interface {
 	Start(w env.World)
 	Step(w env.World, from idspace.ID, m wire.Message)
 	Local(w env.World, l env.Local)
 	OnTimer(w env.World, k env.TimerKey)
-	// Known returns the generation and version of the record of a node that the machine has.
+	// Known returns the generation and version of the machine's copy of a node's record.
 	Known(id idspace.ID) wire.Stamp
 }
 
-// portioned is a machine that does the work of long messages in portions (node.Node.Begin).
-type portioned interface {
+// chunkedMachine is a state machine that can process an expensive message in several steps (see
+// node.Node.Begin).
+type chunkedMachine interface {
 	Begin(w env.World, from idspace.ID, m wire.Message) (more bool)
 	Continue(w env.World, from idspace.ID) (more bool)
 }
 
 var (
-	_ machine   = (*node.Node)(nil)
-	_ portioned = (*node.Node)(nil)
+	_ machine        = (*node.Node)(nil)
+	_ chunkedMachine = (*node.Node)(nil)
 )
 
-// loop is the state of the one goroutine that runs the machine. It implements env.World. The
-// goroutine waits for nothing but its mailbox and its timers.
+// loop is the event loop: the single goroutine that runs the state machine, and that goroutine's
+// state. It implements env.World. It blocks only on its mailbox and its timers.
 type loop struct {
 	*Node
 	machine machine
 	random  *rand.Rand
-	now     mono.Time // time of the present step
+	now     mono.Time // time of the current step
 	timers  *mailbox.Timers
 
-	links   map[idspace.ID]*link
-	written []*link // links with frames for the next flush
-	holding []*link // links at which acknowledgements wait, the earliest first
-	// ackAlarm ticks when the first of these have waited long enough. It is nil if it is not set.
-	ackAlarm <-chan time.Time
-	// uses has an entry for each peer whose link is in use: what the connection manager was
-	// told.
+	links    map[idspace.ID]*link
+	toFlush  []*link // links whose writers the next flush must wake
+	ackLinks []*link // links with delayed acknowledgements, oldest first
+	// ackTimer fires when the oldest delayed acknowledgement is due. It is nil when not running.
+	ackTimer <-chan time.Time
+	// uses has an entry for each neighbor, that is, each peer whose link either side uses.
 	uses map[idspace.ID]linkUse
-	// failures has the peers whose link broke lately.
+	// failures holds the backoff state of peers whose links broke recently.
 	failures map[idspace.ID]linkFailure
-	// dialed has the peers to which a link has opened the connection. It is closed when neither
-	// the overlay nor others use it.
+	// dialed is the set of peers whose connection was dialed by a link. sweep closes such a connection
+	// when neither the overlay nor another protocol uses it.
 	dialed map[idspace.ID]bool
 
-	duplicateKey sync.Once     // logs that another node has this node's key
-	pending      []env.Local   // local messages that a step caused, for steps of their own
-	done         chan struct{} // closed when the loop has ended
+	duplicateKey sync.Once     // logs a duplicate key only once
+	pending      []env.Local   // local messages caused by a step, to be run as later steps
+	done         chan struct{} // closed when the loop has exited
 }
 
 func newLoop(n *Node, core machine, random *rand.Rand) *loop {
@@ -71,36 +71,36 @@ func newLoop(n *Node, core machine, random *rand.Rand) *loop {
 	}
 }
 
-// run is the loop's goroutine.
+// run runs the event loop until the node closes.
 func (l *loop) run() {
 	defer close(l.done)
-	alarm := time.NewTimer(0)
-	defer alarm.Stop()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
 	sweep := time.NewTicker(l.cfg.IdleGrace / 3)
 	defer sweep.Stop()
 	l.step(func() { l.machine.Start(l) })
 	for {
 		l.flush()
 		if at, ok := l.timers.Next(); ok {
-			alarm.Reset(at.Sub(l.clock.now()))
+			timer.Reset(at.Sub(l.clock.now()))
 		} else {
-			alarm.Stop()
+			timer.Stop()
 		}
 		select {
 		case <-l.jobs.Done():
 			return
 		case <-l.mailbox.Frames.Ready():
-			l.work()
+			l.runBatch()
 		case t := <-l.mailbox.Tasks():
 			t.run(l)
 			l.runPending()
-			l.work()
-		case <-alarm.C:
+			l.runBatch()
+		case <-timer.C:
 			l.runTimers()
-		case <-l.ackAlarm:
-			l.ackAlarm = nil
+		case <-l.ackTimer:
+			l.ackTimer = nil
 		case <-sweep.C:
-			l.endRefused()
+			l.recheckCertificates()
 			l.sweep()
 		case <-l.pendingReady():
 		}
@@ -108,22 +108,22 @@ func (l *loop) run() {
 	}
 }
 
-// step runs f, which calls the machine. Time stands still meanwhile. What the machine has sent goes
-// to the writers with the next flush.
+// step updates the time that the state machine sees, and calls f, which enters the state machine.
+// Messages sent during the step reach the writers at the next flush.
 func (l *loop) step(f func()) {
 	l.now = l.clock.now()
 	f()
 }
 
-// gatherFor bounds how long what a step sends waits for what the next ones send. Many frames that
-// are written together cost far less than one by one.
-const gatherFor = 100 * time.Microsecond
+// maxBatchTime bounds how long the loop runs steps before it flushes their frames. Writing frames
+// in batches is far cheaper than writing them one by one.
+const maxBatchTime = 100 * time.Microsecond
 
-// work does what waits already, for a short time. After each message of a peer comes one task and
-// the timers that are due, because the next message may take long.
-func (l *loop) work() {
+// runBatch processes queued input for up to maxBatchTime. After each message from a peer it runs
+// one task and the due timers, so that expensive messages cannot starve them.
+func (l *loop) runBatch() {
 	l.now = l.clock.now()
-	until := l.now.Add(gatherFor)
+	until := l.now.Add(maxBatchTime)
 	for more := true; more && l.now.Before(until); l.now = l.clock.now() {
 		more = l.receiveNext()
 		select {
@@ -139,14 +139,14 @@ func (l *loop) work() {
 	}
 }
 
-// receiveNext gives the next message of a peer to the machine, and counts the time that it takes
-// as the peer's. It returns false if none waits.
+// receiveNext passes the next queued message to the state machine and charges the processing time
+// to the sender. It returns false if no message is queued.
 func (l *loop) receiveNext() bool {
 	a, ok := l.mailbox.Frames.Take()
 	if !ok {
 		return false
 	}
-	if a.Flow.Refused() && !a.Started { // what is begun is ended
+	if a.Flow.Refused() && !a.Started { // A partly processed message must be finished.
 		l.mailbox.Frames.Done(a, 0)
 		return true
 	}
@@ -157,8 +157,9 @@ func (l *loop) receiveNext() bool {
 		l.dropLinkOfOldHello(a.From, h)
 	}
 	began := l.now
-	more := l.give(a)
-	if took := l.clock.now().Sub(began); more {
+	more := l.dispatch(a)
+	took := l.clock.now().Sub(began)
+	if more {
 		l.mailbox.Frames.Requeue(a, took)
 	} else {
 		l.mailbox.Frames.Done(a, took)
@@ -166,10 +167,9 @@ func (l *loop) receiveNext() bool {
 	return true
 }
 
-// give gives a message to the machine, or has it go on with one. It reports whether there is more
-// to do for it.
-func (l *loop) give(a mailbox.Frame) (more bool) {
-	switch m, ok := l.machine.(portioned); {
+// dispatch starts or continues the processing of a message, and reports whether work remains.
+func (l *loop) dispatch(a mailbox.Frame) (more bool) {
+	switch m, ok := l.machine.(chunkedMachine); {
 	case !ok:
 		l.machine.Step(l, a.From, a.Message)
 		return false
@@ -184,8 +184,7 @@ func (l *loop) local(m env.Local) {
 	l.step(func() { l.machine.Local(l, m) })
 }
 
-// runTimers calls the machine for each timer that is due, but not for those that are set
-// meanwhile.
+// runTimers fires the timers that are due. Timers set during this call wait for the next one.
 func (l *loop) runTimers() {
 	now, last := l.clock.now(), l.timers.LastSeq()
 	for {
@@ -197,8 +196,8 @@ func (l *loop) runTimers() {
 	}
 }
 
-// runPending gives the machine the pending local messages, but not those that they cause: the
-// mailbox has its turn first.
+// runPending passes the pending local messages to the state machine. Any messages that they cause
+// wait for the next call, so that the mailbox is not starved.
 func (l *loop) runPending() {
 	due := l.pending
 	l.pending = nil
@@ -207,8 +206,8 @@ func (l *loop) runPending() {
 	}
 }
 
-// pendingReady returns a closed channel while local messages are pending, so that the loop does
-// not wait.
+// pendingReady returns a closed channel if local messages are pending, so that the loop's select
+// does not block. Otherwise it returns nil.
 func (l *loop) pendingReady() <-chan struct{} {
 	if len(l.pending) == 0 {
 		return nil
@@ -222,7 +221,7 @@ var closedChannel = func() <-chan struct{} {
 	return c
 }()
 
-// inspect runs f on the loop and waits for it. After the loop has ended, it runs f in the
+// inspect runs f on the loop and waits for it to return. If the loop has exited, f runs in the
 // calling goroutine.
 func (l *loop) inspect(f func(*loop)) {
 	t := inspectTask{f, make(chan struct{})}

@@ -14,26 +14,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// One neighbor sends expensive messages as fast as it can. For the others, the time from sending a
-// message to the end of its step less than doubles.
-func TestAFloodOfExpensiveMessagesDelaysOthersLittle(t *testing.T) {
-	calm, calmLocal := latencies(t, false)
+// While one neighbor floods a node with expensive messages, the p99 latency of other neighbors'
+// messages and of local requests must less than double.
+func TestLoopFairnessUnderFlood(t *testing.T) {
+	baseline, baselineLocal := latencies(t, false)
 	flooded, floodedLocal := latencies(t, true)
-	t.Logf("p99 %v without the flood, %v with it; of local requests %v and %v", calm, flooded, calmLocal, floodedLocal)
-	if flooded >= 2*calm {
-		t.Errorf("p99 %v with the flood, %v without", flooded, calm)
+	t.Logf("p99 %v without the flood, %v with it; of local requests %v and %v", baseline, flooded, baselineLocal, floodedLocal)
+	if flooded >= 2*baseline {
+		t.Errorf("p99 %v with the flood, %v without", flooded, baseline)
 	}
-	if floodedLocal >= 2*calmLocal {
-		t.Errorf("p99 of local requests %v with the flood, %v without", floodedLocal, calmLocal)
+	if floodedLocal >= 2*baselineLocal {
+		t.Errorf("p99 of local requests %v with the flood, %v without", floodedLocal, baselineLocal)
 	}
 }
 
-// latencies returns the p99 of the messages that eight neighbors send to a node, and of local
-// requests. Every 50 ms each neighbor sends two messages of 1 ms. One of the flood takes 5 ms.
+// latencies returns the p99 latency, from sending to the end of processing, of messages from eight
+// neighbors and of local requests. Every 50 ms each neighbor sends two messages that take 1 ms to
+// process. A flood message takes 5 ms.
 func latencies(t *testing.T, flood bool) (p99, local time.Duration) {
 	const neighbors, rounds, cheap, expensive = 8, 100, time.Millisecond, 5 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, neighbors+2, p2p.Config{QueueFrames: 1 << 16})
+		_, s := startNodes(t, neighbors+2, p2p.Config{QueueFrames: 1 << 16})
 		node, flooder, others := s[0], s[1], s[2:]
 		for _, x := range s[1:] {
 			x.Act(func(w env.World) { w.SendDial(node.ID(), beacon(0)) })
@@ -88,13 +89,13 @@ func percentile(all []time.Duration, p int) time.Duration {
 	return all[len(all)*p/100]
 }
 
-// A neighbor passes on pointers of others, which take long. Its own requests do not wait for them.
-func TestRequestsDoNotWaitForPointersOfTheSameNeighbor(t *testing.T) {
+// An urgent message must not wait behind expensive pointer messages from the same neighbor.
+func TestLoopUrgentMessagesOvertake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const each = 5 * time.Millisecond
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		node, neighbor := s[0], s[1]
-		var answered atomic.Int64 // in ns since the request was sent
+		var answered atomic.Int64 // latency of the urgent message, in ns
 		var pointers atomic.Int32
 		begin := time.Now()
 		node.onStep.set(func(_ env.World, _ idspace.ID, m wire.Message) {
@@ -114,22 +115,23 @@ func TestRequestsDoNotWaitForPointersOfTheSameNeighbor(t *testing.T) {
 		})
 		time.Sleep(100 * time.Millisecond)
 		neighbor.Act(func(w env.World) { w.Send(node.ID(), &wire.Ack{Tx: uint64(time.Since(begin))}) })
-		time.Sleep(30 * time.Millisecond) // the way takes 5 ms, and the step that is under way as much
+		time.Sleep(30 * time.Millisecond) // covers 5 ms of latency and a running step of 5 ms
 		if waited, before := time.Duration(answered.Load()), pointers.Load(); before > 30 || waited == 0 || waited > 2*each {
-			t.Errorf("answered after %v and %d messages about pointers", waited, before)
+			t.Errorf("processed after %v and %d pointer messages", waited, before)
 		}
 		time.Sleep(time.Second)
 		if n := pointers.Load(); n != 60 {
-			t.Errorf("%d messages about pointers arrived", n)
+			t.Errorf("%d pointer messages arrived", n)
 		}
 	})
 }
 
-// A sign of life that is decided after a goodbye would bring the peer back.
-func TestAGoodbyeIsDecidedLast(t *testing.T) {
+// A Leave must be processed after all earlier beacons, because a later beacon would revive the
+// peer.
+func TestLoopProcessesLeaveLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const many = 40
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		node, neighbor := s[0], s[1]
 		var beacons, before atomic.Int32
 		node.onStep.set(func(_ env.World, _ idspace.ID, m wire.Message) {
@@ -149,19 +151,19 @@ func TestAGoodbyeIsDecidedLast(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		if before.Load() != many {
-			t.Errorf("the goodbye was decided after %d of %d signs of life", before.Load(), many)
+			t.Errorf("Leave was processed after %d of %d beacons", before.Load(), many)
 		}
 	})
 }
 
-func TestAStepSeesOneTimeAndTimersComeInOrder(t *testing.T) {
+func TestLoopTimeAndTimerOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
+		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		key := func(i int) env.TimerKey { return env.TimerKey{Machine: env.Routing, N: uint64(i)} }
 		n.onTimer.set(func(w env.World, k env.TimerKey) {
 			if k.N == 9 {
-				w.SetTimer(k, 0) // due at once, again and again: others must still have their turn
+				w.SetTimer(k, 0) // A timer that is always due must not starve other work.
 			}
 		})
 		n.Act(func(w env.World) {
@@ -174,18 +176,18 @@ func TestAStepSeesOneTimeAndTimersComeInOrder(t *testing.T) {
 			w.SetTimer(key(1), 10*time.Millisecond)
 			w.SetTimer(key(2), 10*time.Millisecond)
 			w.SetTimer(key(4), 10*time.Millisecond)
-			w.SetTimer(key(1), 20*time.Millisecond) // instead of the first
+			w.SetTimer(key(1), 20*time.Millisecond) // replaces the first timer 1
 			w.StopTimer(key(4))
 		})
 		time.Sleep(time.Second)
 		var order []uint64
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		for _, k := range n.rings {
+		for _, k := range n.firedTimers {
 			order = append(order, k.N)
 		}
 		if len(order) != 3 || order[0] != 2 || order[1] != 1 || order[2] != 3 {
-			t.Errorf("timers came as %v, want 2 1 3", order)
+			t.Errorf("timers fired in order %v, want 2 1 3", order)
 		}
 	})
 }

@@ -36,12 +36,11 @@ import (
 
 var logger = logging.Logger("tapestry/net")
 
-// ErrClosed is returned by calls on a closed node, and by calls that were under way when it
-// closed.
+// ErrClosed is returned by calls on a closed node, and by calls that were pending when it closed.
 var ErrClosed = errors.New("node is closed")
 
-// Node runs one overlay node on a libp2p host. Its exported methods may be called from any
-// goroutine but the loop.
+// Node runs one overlay node on a libp2p host. Its exported methods are safe for concurrent use,
+// but must not be called from the event loop.
 type Node struct {
 	cfg          Config
 	host         host.Host
@@ -49,63 +48,63 @@ type Node struct {
 	self         idspace.ID
 	linkProtocol protocol.ID // protocol ID of links
 	bodyProtocol protocol.ID // protocol ID of direct streams
-	core         *node.Node  // nil if a test runs another machine
+	core         *node.Node  // nil if a test runs a fake state machine
 
-	clock        clock
-	jobs         *job.Group
-	mailbox      *mailbox.Mailbox[task]
-	book         *records.Book
-	certificates *records.Certificates
-	verifier     *records.Verifier
-	selfRecord   *records.Self
-	lease        *lease.Chain // tokens of the record that the node starts with
-	senders      *senders
-	bootstrap    *bootstrap.Bootstrapper
-	saved        *records.Store
-	apps         *apps
-	calls        *calls
-	counts       *counts
-	subscribers  *subscribers
-	conns        *connector
-	nat          *nat.Switch
-	overtaken    int // generation raises by overtake; guarded by nat.Exclusive
+	clock            clock
+	jobs             *job.Group
+	mailbox          *mailbox.Mailbox[task]
+	book             *records.Book
+	certificates     *records.Certificates
+	verifier         *records.Verifier
+	selfRecord       *records.Self
+	lease            *lease.Chain // the lease of the node's initial record
+	senders          *senders
+	bootstrap        *bootstrap.Bootstrapper
+	saved            *records.Store
+	apps             *apps
+	calls            *calls
+	counts           *counts
+	subscribers      *subscribers
+	conns            *connector
+	nat              *nat.Switch
+	generationRaises int // number of raiseGeneration calls that took effect; guarded by nat.Exclusive
 
 	conflicts *conflicts
 
-	// loop
-	// Only the loop's goroutine uses the fields of loop. Others call its method inspect.
+	// The fields of loop belong to the loop's goroutine. Other goroutines must use loop.inspect.
 	loop      *loop
-	afterLoop sync.Mutex // guards loop after its goroutine has ended
+	afterLoop sync.Mutex // guards loop after its goroutine has exited
 	events    event.Subscription
 }
 
-// BodyProtocol is the ID of the protocol of direct streams.
+// BodyProtocol returns the protocol ID of direct streams in a network.
 func BodyProtocol(network string) protocol.ID {
 	return protocol.ID("/tapestry/" + network + "/stream/1.0.0")
 }
 
-// New attaches a node to h and starts it. It joins no overlay yet. Everything that it starts
-// ends with Close. The caller closes the host, after the node.
+// New attaches a node to h and starts it, without joining an overlay. The caller must close the
+// node, and then the host.
 func New(h host.Host, cfg Config) (*Node, error) {
 	return build(h, cfg, func(n *Node) (machine, error) {
 		c := n.cfg.Node
 		c.Self, c.Network, c.Generation = n.self, n.cfg.Network, n.cfg.Generation
 		c.Record, c.Lease, c.Forward, c.Group = n.selfRecord.Signed(), n.lease, n.apps.forward, n.conns.group
-		c.Messages.Stops = n.apps.stops
+		c.Messages.Stops = n.apps.hasForward
 		if c.Messages.Inbound == 0 {
-			c.Messages.Inbound = n.cfg.Handlers // the machine shares them among neighbors
+			c.Messages.Inbound = n.cfg.Handlers // The core divides this capacity among the neighbors.
 		}
 		core, err := node.New(c)
-		// The core has these objects now. There may be millions, so keep no second list.
+		// The core has taken over the objects of the previous run. There may be millions, so release this
+		// copy of the list.
 		n.core, n.cfg.Node.Publish.FromLastRun = core, nil
 		if cfg.Tamper != nil && err == nil {
-			return &tampered{core, cfg.Tamper, n.self}, nil
+			return &tamperedMachine{core, cfg.Tamper, n.self}, nil
 		}
 		return core, err
 	})
 }
 
-// build makes a node that runs the machine that newMachine returns.
+// build creates and starts a node that runs the state machine returned by newMachine.
 func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*Node, error) {
 	n, err := prepare(h, cfg)
 	if err != nil {
@@ -134,14 +133,14 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	return n, nil
 }
 
-// prepare makes everything but the machine and the goroutines.
+// prepare creates a node's components, except for the state machine. It starts no goroutines.
 func prepare(h host.Host, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
 	if slices.Contains(h.Mux().Protocols(), Protocol(cfg.Network)) {
-		return nil, fmt.Errorf("the host carries a node of network %q already", cfg.Network)
+		return nil, fmt.Errorf("the host already runs a node of network %q", cfg.Network)
 	}
 	key := h.Peerstore().PrivKey(h.ID())
 	if key == nil {
@@ -181,8 +180,8 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	return n, n.restore(own)
 }
 
-// restore loads what a former run has saved, and signs the first record of this run, with this
-// node's certificate.
+// restore loads the state saved by the previous run, creates the bootstrapper, and signs the first
+// record of this run.
 func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	if n.cfg.Generation == 0 {
 		if n.cfg.Generation, err = n.saved.NextGeneration(n.jobs.Context(), time.Now(), 0); err != nil {
@@ -191,7 +190,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	}
 	neighbors, err := n.saved.LoadNeighbors(n.jobs.Context(), n.verifier)
 	if err != nil {
-		logger.Warnw("the saved neighbors cannot be read", "error", err)
+		logger.Warnw("cannot load the saved neighbors", "error", err)
 	}
 	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors})
 	var anchor []byte
@@ -204,8 +203,8 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	return err
 }
 
-// randomSource returns the source of the machines' random numbers. With a seed other than 0 they
-// are the same in each run.
+// randomSource returns the state machine's source of random numbers. It is deterministic unless
+// fixed is 0.
 func randomSource(fixed uint64) rand.Source {
 	var s [32]byte
 	if fixed != 0 {
@@ -216,8 +215,8 @@ func randomSource(fixed uint64) rand.Source {
 	return rand.NewChaCha8(s)
 }
 
-// watchHost passes events of the host on to the loop. In time, every 17 hours, it renews the lease,
-// and warns if the certificate soon runs out.
+// watchHost handles events of the libp2p host. Every 17 hours, when half of the lease's tokens are
+// used, it also renews the lease and checks whether the certificate is about to expire.
 func (n *Node) watchHost() {
 	renew := time.NewTicker(lease.Length * lease.Period / 2)
 	defer renew.Stop()
@@ -250,30 +249,31 @@ func (n *Node) watchHost() {
 	}
 }
 
-// SetAttributes changes what this node tells neighbors about itself: names and values by turns.
+// SetAttributes sets the attributes that this node advertises to its neighbors. pairs holds
+// alternating names and values.
 func (n *Node) SetAttributes(pairs []string) { n.post(&env.Attributes{Pairs: pairs}) }
 
-// ID is the node's identifier.
+// ID returns the node's identifier.
 func (n *Node) ID() idspace.ID { return n.self }
 
-// Peer is the host's peer ID.
+// Peer returns the host's peer ID.
 func (n *Node) Peer() peer.ID { return n.host.ID() }
 
-// Addrs are the host's addresses at present.
+// Addrs returns the host's current addresses.
 func (n *Node) Addrs() []multiaddr.Multiaddr { return n.host.Addrs() }
 
-// Record is this node's own record at present.
+// Record returns this node's current signed record.
 func (n *Node) Record() *wire.SignedRecord { return n.selfRecord.Signed() }
 
-// Inspect runs look on the loop and waits for it. It must not be called from the loop.
-func (n *Node) Inspect(look func(*node.Node)) {
-	n.loop.inspect(func(*loop) { look(n.core) })
+// Inspect runs f on the event loop and waits for it to return. It must not be called from the loop.
+func (n *Node) Inspect(f func(*node.Node)) {
+	n.loop.inspect(func(*loop) { f(n.core) })
 }
 
-// Close takes the node off its host and waits for all its goroutines. Calls under way end with
-// ErrClosed. The contexts of handlers are canceled. Messages that were sent before are still
-// written, for half a second at most. Close may be called several times, but not from a handler
-// or from Config.Observe.
+// Close detaches the node from its host and waits for its goroutines. Pending calls return
+// ErrClosed, and the contexts of handlers are canceled. Queued messages are still written, for at
+// most half a second. Close is idempotent, but must not be called from a handler or from
+// Config.Observe.
 func (n *Node) Close() error {
 	first := n.jobs.Cancel()
 	if first {
@@ -289,7 +289,7 @@ func (n *Node) Close() error {
 	return nil
 }
 
-// withTimeout returns ctx with Config.Timeout as its deadline if it has none.
+// withTimeout applies Config.Timeout to ctx, unless ctx already has a deadline.
 func (n *Node) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)

@@ -24,7 +24,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// member is a real node on a host of the simulated network.
+// member starts a node with the real protocol core on a new simulated host.
 func member(t testing.TB, net *p2ptest.Net, cfg p2p.Config) *p2p.Node {
 	t.Helper()
 	opt, err := limits.HostOptions(160)
@@ -52,7 +52,7 @@ func must(t testing.TB, out *env.Outcome, err error) *env.Outcome {
 	return out
 }
 
-func TestRealNodesFormAnOverlayAndServeEachOther(t *testing.T) {
+func TestOverlayEndToEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 12
 		ctx := context.Background()
@@ -108,8 +108,9 @@ func TestRealNodesFormAnOverlayAndServeEachOther(t *testing.T) {
 
 var hostMethod = regexp.MustCompile(`internal/host/\w+\.\(`)
 
-// ours returns the stacks of goroutines that run code of this package.
-func ours() (all []string) {
+// hostGoroutines returns the stacks of all goroutines that are running a method of a package in
+// internal/host. A test that calls it must not be parallel.
+func hostGoroutines() (all []string) {
 	buf := make([]byte, 1<<20)
 	for _, g := range strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
 		if hostMethod.MatchString(g) {
@@ -119,16 +120,16 @@ func ours() (all []string) {
 	return all
 }
 
-func TestCloseLeavesNothingRunning(t *testing.T) {
+func TestCloseLeavesNoGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 4, p2p.Config{})
-		n, peer, walled := s[0], s[1], s[2]
+		net, s := startNodes(t, 4, p2p.Config{})
+		n, peer, firewalled := s[0], s[1], s[2]
 		net.Firewall(2)
-		raw := newRaw(t, n)
+		raw := newRawPeer(t, n)
 		half := raw.open()
-		half.Write([]byte{0x80}) // part of a hello
+		half.Write([]byte{0x80}) // an incomplete hello
 		inFrame := raw.greet()
-		inFrame.Write([]byte{200, 1, 2, 3}) // part of a frame
+		inFrame.Write([]byte{200, 1, 2, 3}) // an incomplete frame
 		wait := func(ctx context.Context) { <-ctx.Done() }
 		n.Handle("app", p2p.Handler{
 			Deliver: func(ctx context.Context, _ p2p.Inbound) ([]byte, error) { wait(ctx); return nil, nil },
@@ -142,7 +143,7 @@ func TestCloseLeavesNothingRunning(t *testing.T) {
 		time.Sleep(time.Second)
 		n.Act(func(w env.World) {
 			w.Send(peer.ID(), beacon(1))
-			w.SendDial(walled.ID(), beacon(1)) // still dialing at Close
+			w.SendDial(firewalled.ID(), beacon(1)) // still dialing when Close is called
 			w.SetTimer(env.TimerKey{}, time.Hour)
 			w.Deliver(&env.Upcall{App: "app"})
 		})
@@ -154,7 +155,7 @@ func TestCloseLeavesNothingRunning(t *testing.T) {
 			failed <- err
 		}()
 		synctest.Wait()
-		n.Act(func(w env.World) { w.Send(peer.ID(), beacon(2)) }) // must still be written
+		n.Act(func(w env.World) { w.Send(peer.ID(), beacon(2)) }) // Close must still write this frame.
 		begun := time.Now()
 		if err := n.Close(); err != nil {
 			t.Error(err)
@@ -163,9 +164,9 @@ func TestCloseLeavesNothingRunning(t *testing.T) {
 			t.Errorf("closing took %v", took)
 		}
 		if err := <-failed; !errors.Is(err, p2p.ErrClosed) {
-			t.Errorf("a call under way: %v", err)
+			t.Errorf("pending call: error = %v, want ErrClosed", err)
 		}
-		for range events { // ends because Close has closed the channel
+		for range events { // The loop ends only if Close has closed the channel.
 		}
 		if _, err := io.ReadAll(body); err == nil {
 			t.Error("a direct stream outlived the node")
@@ -177,18 +178,18 @@ func TestCloseLeavesNothingRunning(t *testing.T) {
 		for _, x := range s[1:] {
 			x.Close()
 		}
-		if left := ours(); len(left) > 0 {
+		if left := hostGoroutines(); len(left) > 0 {
 			t.Errorf("%d goroutines left, first:\n%s", len(left), left[0])
 		}
 	})
 }
 
-func TestAClosedNodeRefusesEverythingAndCloseIsIdempotent(t *testing.T) {
+func TestClosedNodeRejectsCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		n := s[0]
-		if _, err := p2p.NewWith(n.host, p2p.Config{Network: overlay}, new(double)); err == nil {
-			t.Error("a host took a second node of the same network")
+		if _, err := p2p.NewWith(n.host, p2p.Config{Network: overlay}, new(fakeMachine)); err == nil {
+			t.Error("a host accepted a second node of the same network")
 		}
 		n.Close()
 		n.Close()
@@ -206,20 +207,20 @@ func TestAClosedNodeRefusesEverythingAndCloseIsIdempotent(t *testing.T) {
 		if _, ok := <-events; ok {
 			t.Error("a subscription to a closed node is open")
 		}
-		// The host can carry another node of the same network.
+		// After Close, the host can run another node of the same network.
 		again := start(t, n.host, p2p.Config{})
 		introduce(again, s[1])
 		s[1].Act(func(w env.World) { w.SendDial(again.ID(), beacon(1)) })
 		time.Sleep(time.Second)
 		if len(again.got(wire.KindBeacon)) != 1 {
-			t.Error("the second node on the host hears nothing")
+			t.Error("the second node on the host received nothing")
 		}
 	})
 }
 
-func TestTheHostMayCloseFirst(t *testing.T) {
+func TestCloseAfterHostClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		s[0].Act(func(w env.World) { w.SendDial(s[1].ID(), beacon(1)) })
 		time.Sleep(time.Second)
 		s[0].host.Close()

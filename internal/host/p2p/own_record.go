@@ -22,27 +22,27 @@ func (n *Node) announce(chain *lease.Chain) {
 	n.post(&env.SelfChanged{Record: n.selfRecord.Signed(), Lease: chain})
 }
 
-// nextGeneration returns a generation above another one. If it cannot be saved, that is logged.
+// nextGeneration returns a generation higher than above. A failure to persist it is only logged.
 func (n *Node) nextGeneration(above uint64) uint64 {
 	generation, err := n.saved.NextGeneration(n.jobs.Context(), time.Now(), above)
 	if err != nil {
-		logger.Warnw("the generation cannot be saved", "network", n.cfg.Network, "error", err)
+		logger.Warnw("cannot save the generation", "network", n.cfg.Network, "error", err)
 	}
 	return max(generation, above+1)
 }
 
-// maxOvertaken is how often a node goes above a higher generation that others have seen. If its
-// clock was set back, once is enough. Two nodes with one key would do it forever.
-const maxOvertaken = 3
+// maxGenerationRaises limits how often raiseGeneration takes effect. One raise is enough after the
+// clock was set back, but two nodes with the same key would outbid each other forever.
+const maxGenerationRaises = 3
 
-// overtake raises this node's generation above former, which peers remember from an earlier run.
-// That happens if the clock was ahead in that run and the saved generation has been lost.
-func (n *Node) overtake(former uint64) {
+// raiseGeneration raises this node's generation above former, which peers remember from an earlier
+// run. That happens if the clock was ahead in that run and the saved generation has been lost.
+func (n *Node) raiseGeneration(former uint64) {
 	n.nat.Exclusive(func() {
-		if n.selfRecord.Stamp().Generation > former || n.overtaken == maxOvertaken {
+		if n.selfRecord.Stamp().Generation > former || n.generationRaises == maxGenerationRaises {
 			return
 		}
-		n.overtaken++
+		n.generationRaises++
 		if !signed(n.selfRecord.SetGeneration(n.nextGeneration(former))) {
 			return
 		}
@@ -52,8 +52,8 @@ func (n *Node) overtake(former uint64) {
 	})
 }
 
-// reopenLinks ends all links. The next messages open new streams, which begin with this node's
-// present record.
+// reopenLinks closes all links. The next message to each peer opens a new stream, which starts with
+// this node's current record.
 func (n *Node) reopenLinks() {
 	n.loop.inspect(func(l *loop) {
 		for _, k := range l.links {

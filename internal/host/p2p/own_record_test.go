@@ -18,7 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-func TestTheRecordFollowsTheHostsAddresses(t *testing.T) {
+func TestOwnRecordTracksHostAddrs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		extra := multiaddr.StringCast("/ip4/192.0.2.9/udp/9/quic-v1")
@@ -40,8 +40,8 @@ func TestTheRecordFollowsTheHostsAddresses(t *testing.T) {
 		if err != nil || len(second.Addrs) != 2 || !second.Newer(first) {
 			t.Errorf("%v, %v", second, err)
 		}
-		if got := count(n.double, func(c *env.SelfChanged) bool { return c.Record == n.Record() }); got != 1 {
-			t.Errorf("the machines were told %d times", got)
+		if got := count(n.fakeMachine, func(c *env.SelfChanged) bool { return c.Record == n.Record() }); got != 1 {
+			t.Errorf("%d SelfChanged messages, want 1", got)
 		}
 	})
 }
@@ -54,7 +54,7 @@ func TestGenerationComesFromDatastore(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg := p2p.Config{Network: "saved", Store: s}
-		if _, err := p2p.NewWith(h, cfg, new(double)); !errors.Is(err, records.ErrDatastore) {
+		if _, err := p2p.NewWith(h, cfg, new(fakeMachine)); !errors.Is(err, records.ErrDatastore) {
 			t.Errorf("corrupt generation: error = %v, want ErrDatastore", err)
 		}
 		last := uint64(time.Now().Unix()) + 1000

@@ -8,40 +8,41 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// queue holds the frames that wait to be sent to one peer. The loop fills it and a writer
-// empties it.
+// sendQueue holds the encoded frames that wait to be sent to one peer. The loop fills it, and the
+// link's writer drains it.
 //
-// From half full on, in frames or in bytes, messages that only maintain tables are dropped. When
-// it is full, all new messages are (docs/protocol.md §3.3). Quick frames (isQuick) do not wait for
-// the others: to send ten thousand pointers takes several round trips.
-type queue struct {
+// Once the queue is half full, in frames or in bytes, table maintenance messages are dropped. When
+// it is full, all new messages are dropped (docs/protocol.md §3.3). Urgent frames (see isUrgent)
+// overtake bulk frames, because sending ten thousand pointers takes several round trips.
+type sendQueue struct {
 	maxFrames, maxBytes int
-	wake                job.Signal // holds one token while there may be something to write
+	wake                job.Signal // notified when there may be frames to write
 
 	mu            sync.Mutex
-	quick, others []batch
+	urgent, bulk  []batch
 	frames, bytes int
 }
 
-// batch has frames for one peer that are written at once.
+// batch is a sequence of encoded frames that are written together.
 type batch struct {
 	data   []byte
 	frames int
 }
 
-// largeBatch is the size from which on a batch gets no more frames. Quick frames wait until the
-// present batch is written.
-const largeBatch = 16 << 10
+// maxBatchSize is the size in bytes at which a batch stops growing. It bounds how long urgent
+// frames wait for a bulk batch that is being written.
+const maxBatchSize = 16 << 10
 
-func newQueue(frames, bytes int) *queue {
-	return &queue{maxFrames: frames, maxBytes: bytes, wake: job.NewSignal()}
+func newSendQueue(frames, bytes int) *sendQueue {
+	return &sendQueue{maxFrames: frames, maxBytes: bytes, wake: job.NewSignal()}
 }
 
-// refuses returns why there is no room for one more message, or "". If several peers share the room
-// for bytes, shares is their number.
-func (q *queue) refuses(kind wire.Kind, shares int) string {
+// dropReason returns why a message of the given kind must be dropped, or "" if it fits. The byte
+// capacity is divided by divisor.
+func (q *sendQueue) dropReason(kind wire.Kind, divisor int) string {
 	frames, bytes := q.load()
-	switch bytes *= shares; {
+	bytes *= divisor
+	switch {
 	case frames >= q.maxFrames || bytes >= q.maxBytes:
 		return queueFull
 	case kind.Maintenance() && (2*frames >= q.maxFrames || 2*bytes >= q.maxBytes):
@@ -50,16 +51,16 @@ func (q *queue) refuses(kind wire.Kind, shares int) string {
 	return ""
 }
 
-// add adds a frame, and returns its size. The writer does not wake up for it.
-func (q *queue) add(m wire.Message) (size int, err error) {
+// add encodes and queues a frame, and returns its size in bytes. It does not wake the writer.
+func (q *sendQueue) add(m wire.Message) (size int, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	lane := &q.others
-	if isQuick(m.Kind()) {
-		lane = &q.quick
+	lane := &q.bulk
+	if isUrgent(m.Kind()) {
+		lane = &q.urgent
 	}
 	last := len(*lane) - 1
-	if last < 0 || len((*lane)[last].data) >= largeBatch {
+	if last < 0 || len((*lane)[last].data) >= maxBatchSize {
 		*lane = append(*lane, batch{data: newBuffer()})
 		last++
 	}
@@ -76,12 +77,13 @@ func (q *queue) add(m wire.Message) (size int, err error) {
 	return size, nil
 }
 
-// next removes and returns what is to be written next: all quick frames, and one batch of others.
-func (q *queue) next() (batches []batch) {
+// next removes and returns the batches to write next: all urgent ones, and one bulk batch.
+func (q *sendQueue) next() (batches []batch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if batches, q.quick = q.quick, nil; len(q.others) > 0 {
-		batches, q.others = append(batches, q.others[0]), slices.Delete(q.others, 0, 1)
+	batches, q.urgent = q.urgent, nil
+	if len(q.bulk) > 0 {
+		batches, q.bulk = append(batches, q.bulk[0]), slices.Delete(q.bulk, 0, 1)
 	}
 	for _, b := range batches {
 		q.frames -= b.frames
@@ -90,29 +92,29 @@ func (q *queue) next() (batches []batch) {
 	return batches
 }
 
-// moveTo moves all frames to a queue that is empty.
-func (q *queue) moveTo(o *queue) {
+// moveTo moves all frames to o, which must be empty.
+func (q *sendQueue) moveTo(o *sendQueue) {
 	q.mu.Lock()
-	quick, others, frames, bytes := q.quick, q.others, q.frames, q.bytes
-	q.quick, q.others, q.frames, q.bytes = nil, nil, 0, 0
+	urgent, bulk, frames, bytes := q.urgent, q.bulk, q.frames, q.bytes
+	q.urgent, q.bulk, q.frames, q.bytes = nil, nil, 0, 0
 	q.mu.Unlock()
 	o.mu.Lock()
-	o.quick, o.others, o.frames, o.bytes = quick, others, frames, bytes
+	o.urgent, o.bulk, o.frames, o.bytes = urgent, bulk, frames, bytes
 	o.mu.Unlock()
 	o.wake.Notify()
 }
 
-// load returns how many frames and bytes wait.
-func (q *queue) load() (frames, bytes int) {
+// load returns the number of queued frames and bytes.
+func (q *sendQueue) load() (frames, bytes int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.frames, q.bytes
 }
 
-// buffers are reused for the bytes of batches.
+// buffers is a pool of byte slices for batches.
 var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// maxReusedBuffer is the largest buffer that is kept for reuse, in bytes.
+// maxReusedBuffer is the capacity in bytes above which a buffer is not reused.
 const maxReusedBuffer = 64 << 10
 
 func newBuffer() []byte { return (*buffers.Get().(*[]byte))[:0] }

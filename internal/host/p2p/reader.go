@@ -18,32 +18,32 @@ import (
 )
 
 const (
-	// helloTimeout is how long a new stream may take for its first frame.
+	// helloTimeout is how long a peer has to send the first frame on a new stream.
 	helloTimeout = 10 * time.Second
-	// readBuffer is how much of a stream is read ahead, in bytes.
+	// readBuffer is the size of a stream's read buffer, in bytes.
 	readBuffer = 1 << 10
-	// maxBadRecords is how many messages with a bad record get a peer cut off and refused for a
-	// while.
+	// maxBadRecords is the number of messages with invalid records after which a peer is disconnected
+	// and banned.
 	maxBadRecords = 5
 )
 
-// reader reads one stream of a peer. It decodes and checks frames, and passes them to the loop
-// in their order.
+// reader reads one inbound stream. It decodes and verifies the frames, and queues them for the
+// loop.
 type reader struct {
 	*Node
 	sender    *sender
 	stream    network.Stream
 	buffered  *bufio.Reader
 	ctx       context.Context
-	cancel    func() // ends ctx and what belongs to it
-	streamErr error  // the error of the stream itself
-	frame     []byte // the last frame; its memory is reused
-	reserved  int    // memory that is reserved for frame, in bytes
+	cancel    func() // cancels ctx without resetting the stream
+	streamErr error  // the last error from the stream, as opposed to a decoding error
+	frame     []byte // the last frame read; the buffer is reused
+	reserved  int    // bytes reserved for frame in the resource manager
 }
 
-// accept serves a stream that a peer has opened. Hundreds of readers wait for their peers, and Go
-// keeps stacks of 4 KiB for them, not 8, if they wait with few and small frames on the stack. So a
-// reader has a goroutine of its own: the one in which libp2p calls accept has used a kilobyte.
+// accept is the libp2p handler for link streams. It starts a new goroutine, because the handler's
+// goroutine has already used a kilobyte of stack. Hundreds of readers are idle at any time, and
+// with a shallow stack each needs 4 KiB instead of 8.
 func (n *Node) accept(s network.Stream) {
 	if !n.jobs.Go(func() { n.read(s) }) {
 		s.ResetWithError(network.StreamShutdown)
@@ -56,7 +56,7 @@ func (n *Node) read(s network.Stream) {
 	}
 }
 
-// newReader returns the reader of a stream, nil if the peer may not send.
+// newReader returns a reader for s. If the peer may not send, it resets s and returns nil.
 func (n *Node) newReader(s network.Stream) *reader {
 	src, err := n.senders.admit(s)
 	if err != nil {
@@ -64,14 +64,14 @@ func (n *Node) newReader(s network.Stream) *reader {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(n.jobs.Context())
-	// A closing node must not wait for a peer's next frame.
+	// Reset the stream when the node closes, to interrupt a blocked read.
 	stop := context.AfterFunc(ctx, func() { s.ResetWithError(network.StreamShutdown) })
 	r := &reader{Node: n, sender: src, stream: s, ctx: ctx, cancel: func() { stop(); cancel() }}
 	r.buffered = bufio.NewReaderSize(r, readBuffer)
 	return r
 }
 
-// end closes the stream. An error means a fault of the peer or a limit of the host.
+// end closes the stream, or resets it if err, a fault of the peer or a resource limit, is not nil.
 func (r *reader) end(err error) {
 	r.cancel()
 	last := r.senders.remove(r.sender, r.stream)
@@ -85,28 +85,27 @@ func (r *reader) end(err error) {
 	}
 }
 
-// rejectStream resets a stream because of err, and counts that. Some faults have the peer
-// refused for a while.
+// rejectStream resets a stream because of err and counts the fault. Some faults also ban the peer.
 func (n *Node) rejectStream(s network.Stream, err error) {
-	f := &fault{why: faultMalformed, code: network.StreamProtocolViolation, cause: err}
+	f := &fault{reason: faultMalformed, code: network.StreamProtocolViolation, cause: err}
 	errors.As(err, &f)
 	s.ResetWithError(f.code)
 	p := s.Conn().RemotePeer()
-	if f.shuns() {
+	if f.bansPeer() {
 		n.senders.bans.Ban(p, n.cfg.Backoff)
 		n.warnUnreadable(p, f)
 	}
 	n.counts.limit(err)
-	n.reportFault(f.why, records.IDOf(p))
+	n.reportFault(f.reason, records.IDOf(p))
 }
 
-// reportFault counts a fault of a peer. It tells observers only if the loop has time.
-func (n *Node) reportFault(why string, peer idspace.ID) {
-	n.counts.faults.add(why)
-	n.mailbox.TryPut(reportTask{&env.Dropped{Why: why, Peer: peer}})
+// reportFault counts a peer's fault. It also notifies observers, unless the mailbox is full.
+func (n *Node) reportFault(reason string, peer idspace.ID) {
+	n.counts.faults.add(reason)
+	n.mailbox.TryPut(reportTask{&env.Dropped{Why: reason, Peer: peer}})
 }
 
-// Read reads from the stream, and keeps its error.
+// Read reads from the stream, and saves any error in streamErr.
 func (r *reader) Read(b []byte) (int, error) {
 	n, err := r.stream.Read(b)
 	if err != nil {
@@ -115,7 +114,8 @@ func (r *reader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// run reads the stream to its end. An error means a fault of the peer or a limit of the host.
+// run reads the stream until it ends. It returns an error for a fault of the peer or an exceeded
+// resource limit, and nil otherwise.
 func (r *reader) run() error {
 	if err := limits.Reserve(r.stream); err != nil {
 		return &fault{faultLimit, network.StreamResourceLimitExceeded, err}
@@ -129,8 +129,9 @@ func (r *reader) run() error {
 		if !r.deliver(m, size) {
 			return nil
 		}
-		r.buffered.Peek(1) // waits here, see accept. An error comes back from next
-		if m, size, err = r.next(); m == nil {
+		r.buffered.Peek(1) // Block here, on a shallow stack (see accept). next reports any error.
+		m, size, err = r.next()
+		if m == nil {
 			return err
 		}
 		if m.Kind() == wire.KindHello {
@@ -139,8 +140,8 @@ func (r *reader) run() error {
 	}
 }
 
-// readHello reads and checks the first frame, which must be a hello. It returns neither hello
-// nor error if the stream has ended before.
+// readHello reads and validates the first frame, which must be a hello. It returns nil, nil if the
+// stream ends first.
 func (r *reader) readHello() (*wire.Hello, error) {
 	r.stream.SetReadDeadline(time.Now().Add(helloTimeout))
 	defer r.stream.SetReadDeadline(time.Time{})
@@ -169,8 +170,8 @@ func (r *reader) readHello() (*wire.Hello, error) {
 	return hello, r.checkHelloRecord(hello)
 }
 
-// checkHelloRecord checks that the record in a hello is the peer's own, and its certificate. A
-// hello may leave the record out if this node has it.
+// checkHelloRecord verifies that the record in a hello is the peer's own and that its certificate
+// is valid. A hello may omit the record if this node already has it.
 func (r *reader) checkHelloRecord(hello *wire.Hello) error {
 	if hello.Record == nil {
 		known := r.book.Record(r.sender.id)
@@ -191,9 +192,9 @@ func (r *reader) checkHelloRecord(hello *wire.Hello) error {
 	return r.admit(rec.Admission)
 }
 
-// admit takes the certificate of the peer, or returns the fault for which the peer is refused.
+// admit checks the peer's certificate, and saves it for periodic rechecks.
 func (r *reader) admit(certificate *wire.SignedRecord) error {
-	if err := r.refuse(certificate, r.sender.peer); err != nil {
+	if err := r.checkCertificate(certificate, r.sender.peer); err != nil {
 		return err
 	}
 	r.senders.setCertificate(r.sender, certificate)
@@ -205,15 +206,15 @@ func isTimeout(err error) bool {
 	return errors.As(err, &t) && t.Timeout()
 }
 
-// next returns the next valid message and its size. It returns neither message nor error if the
-// stream has ended.
+// next returns the next valid message and its size in bytes. The message and the error are both nil
+// if the stream has ended normally.
 func (r *reader) next() (wire.Message, int, error) {
 	for {
 		if err := r.readFrame(); err != nil {
 			return nil, 0, r.faultOf(err)
 		}
 		if err := r.sender.throttle.AwaitFrame(r.ctx); err != nil {
-			return nil, 0, nil // the node is closing
+			return nil, 0, nil // The node is closing.
 		}
 		m, err := wire.Decode(r.frame)
 		if errors.Is(err, wire.ErrUnknown) {
@@ -240,9 +241,9 @@ func (r *reader) next() (wire.Message, int, error) {
 	}
 }
 
-// checkedBySender reports whether an honest peer has checked the records in m before sending it.
-// Replies are passed on unchecked. So a neighbor must not be cut off for a reply that somebody
-// else has forged.
+// checkedBySender reports whether an honest peer would have verified the records in m before
+// sending it. Replies are forwarded unverified, so a forged reply must not be blamed on the
+// neighbor that forwarded it.
 func checkedBySender(m wire.Message) bool {
 	switch m := m.(type) {
 	case *wire.WitnessReply:
@@ -253,7 +254,8 @@ func checkedBySender(m wire.Message) bool {
 	return true
 }
 
-// readFrame reads one frame into r.frame. It reserves memory for large ones.
+// readFrame reads one frame into r.frame. It reserves memory for a large frame in the resource
+// manager.
 func (r *reader) readFrame() (err error) {
 	if cap(r.frame) > maxReusedBuffer {
 		r.frame = nil
@@ -275,7 +277,7 @@ func (r *reader) readFrame() (err error) {
 	return nil
 }
 
-// faultOf returns the peer's fault if reading ended with one, nil if the stream has just ended.
+// faultOf converts a read error to a fault. It returns nil if the stream simply ended.
 func (r *reader) faultOf(err error) error {
 	switch {
 	case errors.As(err, new(*fault)):
@@ -290,21 +292,24 @@ func (r *reader) faultOf(err error) error {
 	return nil
 }
 
-// deliver passes a message to the loop when the peer's queue has room for it. Nothing overtakes a
-// hello, and a goodbye overtakes nothing: a sign of life after it would bring the peer back.
+// deliver queues a message for the loop, blocking while the peer's flow is full. Urgent messages
+// may overtake bulk ones, with two exceptions. A hello is processed before all later messages. A
+// Leave or Unlink is processed after all earlier ones, because a late beacon would revive the peer.
 func (r *reader) deliver(m wire.Message, size int) bool {
-	a := mailbox.Frame{From: r.sender.id, Message: m, Size: size, Flow: r.sender.share}
+	a := mailbox.Frame{From: r.sender.id, Message: m, Size: size, Flow: r.sender.bulk}
 	kind, frames := m.Kind(), r.mailbox.Frames
-	if isQuick(kind) {
-		a.Flow = r.sender.quick
+	if isUrgent(kind) {
+		a.Flow = r.sender.urgent
 	}
-	if (kind == wire.KindLeave || kind == wire.KindUnlink) && !frames.Drain(r.ctx, r.sender.quick) {
+	if (kind == wire.KindLeave || kind == wire.KindUnlink) && !frames.Drain(r.ctx, r.sender.urgent) {
 		return false
 	}
 	return frames.Put(r.ctx, a, r.sender.throttle.TakeChecks()) && (kind != wire.KindHello || frames.Drain(r.ctx, a.Flow))
 }
 
-// isQuick reports whether messages of a kind take little time, while somebody waits for them.
-func isQuick(k wire.Kind) bool {
+// isUrgent reports whether messages of kind k are cheap to process and latency-sensitive: requests,
+// replies, acknowledgements and beacons. They are queued separately, so that they do not wait
+// behind thousands of pointers.
+func isUrgent(k wire.Kind) bool {
 	return k == wire.KindRouted || k == wire.KindAck || k == wire.KindBeacon || k == wire.KindBeaconAck
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// unknownKind is a valid frame of a kind that only a later version knows.
+// unknownKind returns a well-formed frame of a kind that this version does not know.
 func unknownKind() []byte {
 	body := protowire.AppendTag(nil, 1000, protowire.BytesType)
 	body = protowire.AppendBytes(body, []byte("new"))
@@ -28,13 +28,13 @@ func unknownKind() []byte {
 
 func recordsFrame(all ...*wire.SignedRecord) []byte { return frame(&wire.Records{Records: all}) }
 
-// pointer is a record that names server for an object, signed by r.
-func (r *raw) pointer(network string, server idspace.ID) *wire.SignedRecord {
+// pointer returns a pointer record for the given server, signed with r's key.
+func (r *rawPeer) pointer(network string, server idspace.ID) *wire.SignedRecord {
 	guid := idspace.Hash([]byte("object"))
 	return r.header(&wire.BatchRecord{Network: network, Guid: guid[:], App: "a", Server: server[:]})
 }
 
-func (r *raw) header(rec *wire.BatchRecord) *wire.SignedRecord {
+func (r *rawPeer) header(rec *wire.BatchRecord) *wire.SignedRecord {
 	payload, err := proto.Marshal(rec)
 	if err != nil {
 		panic(err)
@@ -42,8 +42,8 @@ func (r *raw) header(rec *wire.BatchRecord) *wire.SignedRecord {
 	return p2p.Seal(wire.BatchKind, payload, r.key)
 }
 
-// publish is a request that carries a pointer.
-func (r *raw) publish(pointer *wire.SignedRecord) []byte {
+// publish returns the frame of a publish request that carries pointer.
+func (r *rawPeer) publish(pointer *wire.SignedRecord) []byte {
 	key := idspace.Hash([]byte("key"))
 	return frame(&wire.Routed{
 		Key: key[:], BodyKind: wire.BodyKind_BODY_PUBLISH,
@@ -51,77 +51,77 @@ func (r *raw) publish(pointer *wire.SignedRecord) []byte {
 	})
 }
 
-// badInput lists what a peer may do wrong. Each costs it its stream.
+// badInput lists protocol violations. Each must get the sender's stream reset.
 var badInput = []struct {
 	name, fault string
 	code        network.StreamErrorCode
-	send        func(r *raw) [][]byte
+	send        func(r *rawPeer) [][]byte
 }{
-	{"no hello", "no hello first", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"no hello", "no hello first", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		return [][]byte{frame(beacon(1))}
 	}},
-	{"garbage instead of a hello", "no hello first", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"garbage instead of a hello", "no hello first", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		return [][]byte{{3, 1, 2, 3}}
 	}},
-	{"hello of another network", "foreign network", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"hello of another network", "foreign network", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		h := r.helloMessage()
 		h.Network = "other"
 		return [][]byte{frame(h)}
 	}},
-	{"hello with a record of another network", "foreign network", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"hello with a record of another network", "foreign network", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		h := r.helloMessage()
 		h.Record = r.record("other")
 		return [][]byte{frame(h)}
 	}},
-	{"hello of another version", "unknown version", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"hello of another version", "unknown version", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		h := r.helloMessage()
 		h.Version = 2
 		return [][]byte{frame(h)}
 	}},
-	{"hello of an unknown peer without a record", "hello without a record", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"hello of an unknown peer without a record", "hello without a record", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		h := r.helloMessage()
 		h.Record = nil
 		return [][]byte{frame(h)}
 	}},
-	{"hello with somebody else's record", "record is not the peer's own", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"hello with another node's record", "record is not the peer's own", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		h := r.helloMessage()
 		h.Record = someRecord(1)
 		return [][]byte{frame(h)}
 	}},
-	{"hello with a record signed by somebody else", "record is not the peer's own", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"hello with a record signed by another node", "record is not the peer's own", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		h := r.helloMessage()
 		h.Record = nodeRecord(overlay, r.host.ID(), p2ptest.Key(99, 1))
 		return [][]byte{frame(h)}
 	}},
-	{"hello twice", "hello again", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"hello twice", "hello again", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		return [][]byte{r.hello(), r.hello()}
 	}},
-	{"malformed frame", "malformed frame", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"malformed frame", "malformed frame", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		return [][]byte{r.hello(), {4, 0xff, 0xff, 0xff, 0xff}}
 	}},
-	{"length that is no number", "malformed frame", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"invalid length prefix", "malformed frame", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		return [][]byte{r.hello(), bytes.Repeat([]byte{0xff}, 11)}
 	}},
-	{"message beyond its limits", "malformed frame", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"message that exceeds its limits", "malformed frame", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		return [][]byte{r.hello(), frame(&wire.LeafSet{Refs: make([]byte, 7)})}
 	}},
-	{"frame too large", "frame too large", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"frame too large", "frame too large", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		return [][]byte{r.hello(), binary.AppendUvarint(nil, wire.MaxFrame+1)}
 	}},
-	{"forged records", "bad records", network.StreamProtocolViolation, func(r *raw) [][]byte {
+	{"forged records", "bad records", network.StreamProtocolViolation, func(r *rawPeer) [][]byte {
 		forged := someRecord(1)
 		forged.Signature[3] ^= 1
 		return append([][]byte{r.hello()}, slices.Repeat([][]byte{recordsFrame(forged)}, 5)...)
 	}},
 }
 
-// Only the peer that sends too much is read more slowly.
-func TestAPeerThatSendsTooMuchIsReadMoreSlowly(t *testing.T) {
+// The frame rate limit slows down only the peer that exceeds it.
+func TestReaderFrameRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{FrameRate: 100})
+		_, s := startNodes(t, 2, p2p.Config{FrameRate: 100})
 		node, good := s[0], s[1]
 		good.Act(func(w env.World) { w.SendDial(node.ID(), beacon(1)) })
-		r := newRaw(t, node)
+		r := newRawPeer(t, node)
 		r.write(r.greet(), bytes.Repeat(frame(beacon(7)), 300))
 		of := func(seq uint64) (n int) {
 			for _, b := range node.got(wire.KindBeacon) {
@@ -133,28 +133,28 @@ func TestAPeerThatSendsTooMuchIsReadMoreSlowly(t *testing.T) {
 		}
 		time.Sleep(500 * time.Millisecond)
 		if got := of(7); got < 100 || got > 200 {
-			t.Errorf("%d read in half a second", got)
+			t.Errorf("%d frames read in 500 ms, want 100 to 200", got)
 		}
 		good.Act(func(w env.World) { w.Send(node.ID(), beacon(3)) })
 		time.Sleep(100 * time.Millisecond)
 		if of(3) != 1 {
-			t.Error("another peer is not heard")
+			t.Error("the other peer's frame was delayed")
 		}
 		time.Sleep(2 * time.Second)
 		if got, st := of(7), node.Status(); got != 300 || len(st.Faults) != 0 || st.Slowed == 0 {
-			t.Errorf("%d read in the end, %v, %d waited", got, st.Faults, st.Slowed)
+			t.Errorf("%d frames read in total, faults %v, %d delayed", got, st.Faults, st.Slowed)
 		}
 	})
 }
 
-func TestBadInputCostsAPeerItsStreamAndNobodyElseAnything(t *testing.T) {
+func TestReaderProtocolViolations(t *testing.T) {
 	for _, bad := range badInput {
 		t.Run(bad.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				_, s := sites(t, 2, p2p.Config{Backoff: 10 * time.Second})
+				_, s := startNodes(t, 2, p2p.Config{Backoff: 10 * time.Second})
 				node, good := s[0], s[1]
 				good.Act(func(w env.World) { w.SendDial(node.ID(), beacon(1)) })
-				r := newRaw(t, node)
+				r := newRawPeer(t, node)
 				stream := r.open()
 				for _, b := range bad.send(r) {
 					stream.Write(b)
@@ -166,13 +166,13 @@ func TestBadInputCostsAPeerItsStreamAndNobodyElseAnything(t *testing.T) {
 				if st.Faults[bad.fault] != 1 {
 					t.Errorf("faults: %v, want %q", st.Faults, bad.fault)
 				}
-				// It is refused for a while. Peers of another network or version are not, nor is one that
-				// could not know that its record has been forgotten.
+				// The peer must be banned, unless an honest peer could cause the fault: by being in another
+				// network, running another version, or omitting a record that this node has evicted.
 				again := r.greet()
 				refused := resetCode(again) == network.StreamGated
 				innocent := []string{"foreign network", "unknown version", "hello without a record"}
 				if refused == slices.Contains(innocent, bad.fault) {
-					t.Errorf("refused again: %v", refused)
+					t.Errorf("banned = %v", refused)
 				}
 				time.Sleep(11 * time.Second)
 				r.write(r.greet(), frame(beacon(2)))
@@ -190,10 +190,10 @@ func TestBadInputCostsAPeerItsStreamAndNobodyElseAnything(t *testing.T) {
 	}
 }
 
-func TestAStreamThatEndsWithinAFrameIsAFaultOneBetweenFramesIsNot(t *testing.T) {
+func TestReaderTruncatedFrame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		whole := r.greet()
 		whole.CloseWrite()
 		time.Sleep(time.Second)
@@ -211,10 +211,10 @@ func TestAStreamThatEndsWithinAFrameIsAFaultOneBetweenFramesIsNot(t *testing.T) 
 	})
 }
 
-func TestAFrameOfUnknownKindIsSkipped(t *testing.T) {
+func TestReaderSkipsUnknownKind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		r.write(r.greet(), unknownKind(), frame(beacon(1)))
 		time.Sleep(time.Second)
 		if len(s[0].got(wire.KindBeacon)) != 1 || s[0].Status().Faults["unknown kind"] != 1 {
@@ -223,36 +223,36 @@ func TestAFrameOfUnknownKindIsSkipped(t *testing.T) {
 	})
 }
 
-func TestAMessageWithABadRecordIsDroppedWhole(t *testing.T) {
+func TestReaderDropsMessageWithInvalidRecord(t *testing.T) {
 	key := p2ptest.Key(99, 1)
 	cases := []struct {
 		name string
-		send func(r *raw) []byte
+		send func(r *rawPeer) []byte
 	}{
-		{"signature", func(r *raw) []byte {
+		{"signature", func(r *rawPeer) []byte {
 			bad := someRecord(2)
 			bad.Signature[0] ^= 1
 			return recordsFrame(someRecord(1), bad)
 		}},
-		{"payload", func(r *raw) []byte {
+		{"payload", func(r *rawPeer) []byte {
 			bad := someRecord(2)
-			bad.Payload = append(bad.Payload, 0x20, 9) // generation 9
+			bad.Payload = append(bad.Payload, 0x20, 9) // appends the field generation = 9
 			return recordsFrame(bad)
 		}},
-		{"another network", func(r *raw) []byte { return recordsFrame(r.record("other")) }},
-		{"signed by another", func(r *raw) []byte { return recordsFrame(nodeRecord(overlay, r.host.ID(), key)) }},
-		{"no key", func(r *raw) []byte {
+		{"another network", func(r *rawPeer) []byte { return recordsFrame(r.record("other")) }},
+		{"signed by another", func(r *rawPeer) []byte { return recordsFrame(nodeRecord(overlay, r.host.ID(), key)) }},
+		{"no key", func(r *rawPeer) []byte {
 			bad := someRecord(2)
 			bad.PublicKey = nil
 			return recordsFrame(bad)
 		}},
-		{"pointer of another server", func(r *raw) []byte {
+		{"pointer of another server", func(r *rawPeer) []byte {
 			return r.publish(r.pointer(overlay, idspace.Hash([]byte("other"))))
 		}},
-		{"pointer of another network", func(r *raw) []byte {
+		{"pointer of another network", func(r *rawPeer) []byte {
 			return r.publish(r.pointer("other", p2p.IDOf(r.host)))
 		}},
-		{"node record in place of a pointer", func(r *raw) []byte {
+		{"node record in place of a pointer", func(r *rawPeer) []byte {
 			bad := r.record(overlay)
 			bad.PayloadType = []byte(wire.BatchKind)
 			return r.publish(bad)
@@ -261,16 +261,16 @@ func TestAMessageWithABadRecordIsDroppedWhole(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				_, s := sites(t, 1, p2p.Config{})
-				r := newRaw(t, s[0])
+				_, s := startNodes(t, 1, p2p.Config{})
+				r := newRawPeer(t, s[0])
 				known := s[0].Status().Known
 				r.write(r.greet(), c.send(r), frame(beacon(1)))
 				time.Sleep(time.Second)
 				if n := len(s[0].got(wire.KindRecords)) + len(s[0].got(wire.KindRouted)); n != 0 {
-					t.Error("the message reached the machine")
+					t.Error("the message reached the state machine")
 				}
 				if len(s[0].got(wire.KindBeacon)) != 1 {
-					t.Error("the link did not survive it")
+					t.Error("the stream was closed")
 				}
 				if s[0].Status().Faults["bad record"] != 1 {
 					t.Errorf("faults: %v", s[0].Status().Faults)
@@ -283,12 +283,12 @@ func TestAMessageWithABadRecordIsDroppedWhole(t *testing.T) {
 	}
 }
 
-// Readers check signatures only. So the header of several objects passes, too; the machine
-// decides where it is allowed.
-func TestABatchOfItsServerPasses(t *testing.T) {
+// The reader only verifies signatures, so it also accepts the header of a multi-object batch. The
+// state machine decides where such a header is allowed.
+func TestReaderAcceptsValidBatchHeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		server := p2p.IDOf(r.host)
 		several := &wire.BatchRecord{Network: overlay, App: "a", Server: server[:], Count: 2, Roots: make([]byte, 20)}
 		r.write(r.greet(), r.publish(r.pointer(overlay, server)), r.publish(r.header(several)))
@@ -299,18 +299,18 @@ func TestABatchOfItsServerPasses(t *testing.T) {
 	})
 }
 
-func TestAPeerThatIsAheadOfTheLoopIsReadNoFurther(t *testing.T) {
+func TestReaderBackpressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const credit, sent = 16, 1000
-		_, s := sites(t, 3, p2p.Config{Credit: credit, QueueFrames: 2 * sent})
-		slow, eager, other := s[0], s[1], s[2]
+		_, s := startNodes(t, 3, p2p.Config{Credit: credit, QueueFrames: 2 * sent})
+		slow, fast, other := s[0], s[1], s[2]
 		for _, x := range s[1:] {
 			x.Act(func(w env.World) { w.SendDial(slow.ID(), beacon(0)) })
 		}
 		time.Sleep(time.Second)
 		busy := make(chan struct{})
 		slow.onStep.set(func(env.World, idspace.ID, wire.Message) { <-busy })
-		eager.Act(func(w env.World) {
+		fast.Act(func(w env.World) {
 			for i := 1; i <= sent; i++ {
 				w.Send(slow.ID(), beacon(i))
 			}
@@ -318,7 +318,7 @@ func TestAPeerThatIsAheadOfTheLoopIsReadNoFurther(t *testing.T) {
 		time.Sleep(time.Second)
 		other.Act(func(w env.World) { w.Send(slow.ID(), beacon(1)) })
 		time.Sleep(time.Second)
-		// The machine has one frame. One frame of the other peer waits beside those of the eager one.
+		// One of the fast peer's credit frames is being processed, and the other peer has queued one.
 		if n := slow.MailboxLen(); n != credit-1+1 {
 			t.Errorf("%d frames in the mailbox, want %d", n, credit)
 		}
@@ -328,9 +328,9 @@ func TestAPeerThatIsAheadOfTheLoopIsReadNoFurther(t *testing.T) {
 		for i, b := range slow.got(wire.KindBeacon) {
 			seq := b.m.(*wire.Beacon).Seq
 			switch {
-			case b.from == eager.ID() && seq != next:
+			case b.from == fast.ID() && seq != next:
 				t.Fatalf("frame %d after %d", seq, next-1)
-			case b.from == eager.ID():
+			case b.from == fast.ID():
 				next++
 			case seq == 1:
 				before = i
@@ -340,41 +340,41 @@ func TestAPeerThatIsAheadOfTheLoopIsReadNoFurther(t *testing.T) {
 			t.Errorf("%d frames of %d arrived", next, sent+1)
 		}
 		if before < 0 || before > 2*credit {
-			t.Errorf("the other peer's frame came as number %d", before)
+			t.Errorf("the other peer's frame arrived at position %d", before)
 		}
 	})
 }
 
-// Checking signatures takes time. Only a peer that sends too many has to wait.
-func TestSignaturesOfOnePeerAreCheckedAtABoundedRate(t *testing.T) {
+// The signature rate limit delays only the peer that exceeds it.
+func TestReaderSignatureRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rate, sent = 100, 400
-		_, s := sites(t, 1, p2p.Config{CheckRate: rate})
-		flooder, other := newRaw(t, s[0]), newRaw(t, s[0])
-		flood, calm := flooder.greet(), other.greet()
+		_, s := startNodes(t, 1, p2p.Config{CheckRate: rate})
+		flooder, other := newRawPeer(t, s[0]), newRawPeer(t, s[0])
+		flood, normal := flooder.greet(), other.greet()
 		for i := range sent {
 			flooder.write(flood, recordsFrame(someRecord(i)))
 		}
 		begin := time.Now()
-		other.write(calm, recordsFrame(someRecord(sent)))
+		other.write(normal, recordsFrame(someRecord(sent)))
 		synctest.Wait()
-		took := map[int]time.Duration{} // by the number of messages that have come
+		took := map[int]time.Duration{} // elapsed time, by number of messages received
 		for len(s[0].got(wire.KindRecords)) < sent+1 && time.Since(begin) < time.Minute {
 			time.Sleep(10 * time.Millisecond)
 			took[len(s[0].got(wire.KindRecords))] = time.Since(begin)
 		}
 		at := slices.IndexFunc(s[0].got(wire.KindRecords), func(got step) bool { return got.from == idOfRaw(t, other) })
-		t.Logf("%d signatures in %v, %d of them waited; the other's came as number %d", sent, took[sent+1], s[0].Status().Slowed, at)
+		t.Logf("%d signatures in %v, %d delayed; the other peer's message arrived at position %d", sent, took[sent+1], s[0].Status().Slowed, at)
 		if took[sent+1] < 2*time.Second || took[sent+1] > 4*time.Second || s[0].Status().Slowed < sent-2*rate {
 			t.Errorf("%d signatures in %v at %d per second", sent, took[sent+1], rate)
 		}
 		if at < 0 || at > 2*rate {
-			t.Errorf("the other's came as number %d", at)
+			t.Errorf("the other peer's message arrived at position %d", at)
 		}
 	})
 }
 
-func idOfRaw(t *testing.T, r *raw) idspace.ID {
+func idOfRaw(t *testing.T, r *rawPeer) idspace.ID {
 	t.Helper()
 	id, err := idOfKey(r.key)
 	if err != nil {
@@ -383,12 +383,12 @@ func idOfRaw(t *testing.T, r *raw) idspace.ID {
 	return id
 }
 
-func TestASilentStreamIsReset(t *testing.T) {
+func TestReaderHelloTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		stream := r.open()
-		stream.Write(nil) // negotiate
+		stream.Write(nil) // negotiates the protocol, but sends no hello
 		time.Sleep(11 * time.Second)
 		if s[0].Status().Faults["no hello in time"] != 1 {
 			t.Errorf("faults: %v", s[0].Status().Faults)
@@ -396,12 +396,12 @@ func TestASilentStreamIsReset(t *testing.T) {
 	})
 }
 
-func TestAPeerHasAFewStreamsAndNoMore(t *testing.T) {
+func TestReaderStreamLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		for range 10 {
-			r.open().Write([]byte{0x80}) // part of a length
+			r.open().Write([]byte{0x80}) // an incomplete length prefix
 		}
 		time.Sleep(time.Second)
 		if n := s[0].Status().Faults["too many streams"]; n != 7 {
@@ -410,7 +410,7 @@ func TestAPeerHasAFewStreamsAndNoMore(t *testing.T) {
 	})
 }
 
-func TestGossipAboutANodeIsEnoughToDialIt(t *testing.T) {
+func TestDialUsesSecondHandRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		a, b, c := start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{})
@@ -418,7 +418,7 @@ func TestGossipAboutANodeIsEnoughToDialIt(t *testing.T) {
 		b.Act(func(w env.World) { w.SendDial(a.ID(), &wire.Records{Records: []*wire.SignedRecord{c.Record()}}) })
 		time.Sleep(time.Second)
 		if len(a.host.Peerstore().Addrs(c.host.ID())) != 0 {
-			t.Error("gossip went into the host's peerstore")
+			t.Error("a second-hand record was added to the host's peerstore")
 		}
 		a.Act(func(w env.World) { w.SendDial(c.ID(), beacon(1)) })
 		time.Sleep(time.Second)
@@ -428,12 +428,12 @@ func TestGossipAboutANodeIsEnoughToDialIt(t *testing.T) {
 	})
 }
 
-// Nodes pass on answers to a locate without checking their records. So a forged one may come
-// from an honest neighbor.
-func TestTheMessengerOfForgedAnswersKeepsItsLink(t *testing.T) {
+// Nodes forward lookup replies without verifying their records, so an honest neighbor may deliver a
+// forged one. It must not be disconnected for that.
+func TestReaderToleratesForgedReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		forged := someRecord(2)
 		forged.Signature[0] ^= 1
 		key := p2p.IDOf(s[0].host)
@@ -448,7 +448,7 @@ func TestTheMessengerOfForgedAnswersKeepsItsLink(t *testing.T) {
 		r.write(link, frame(beacon(1)))
 		time.Sleep(time.Second)
 		if n := len(s[0].got(wire.KindRouted)); n != 0 {
-			t.Errorf("%d forged answers reached the machine", n)
+			t.Errorf("%d forged replies reached the state machine", n)
 		}
 		if len(s[0].got(wire.KindBeacon)) != 1 || s[0].Status().Faults["bad record"] != 20 {
 			t.Errorf("%d beacons, faults %v", len(s[0].got(wire.KindBeacon)), s[0].Status().Faults)

@@ -20,41 +20,40 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A node that crashes and is started again at another address leaves connections behind. To its
-// neighbors they look open until they have been silent for half a minute. libp2p would still use
-// them: messages would be lost, and the node would not be dialed at its new address. A record of
-// a higher generation shows that it was started again.
+// A node that crashes and restarts at another address leaves stale connections behind. Its
+// neighbors consider them open until an idle timeout of 30 s. Until then libp2p would keep using
+// them, losing messages and never dialing the new address. The code in this file detects the
+// restart from a record with a higher generation, and replaces the stale connections.
 
-// generationFor returns the peer's generation to which a new link leads. If a connection is
-// opened for the link, that is the latest known. Otherwise it is the generation of the peer's
-// latest hello.
+// generationFor returns the peer generation that a new link leads to. On an existing connection
+// that is the generation of the peer's latest hello, if there is one. Otherwise it is the latest
+// known generation.
 func (l *loop) generationFor(k *link) uint64 {
-	if life := l.senders.generation(k.peer); life > 0 && !k.mayDial {
-		return life
+	if generation := l.senders.generation(k.peer); generation > 0 && !k.mayDial {
+		return generation
 	}
 	return l.book.Generation(k.id)
 }
 
-// outdated reports whether the peer has been started again since the link was made.
+// outdated reports whether the peer has restarted since k was created.
 func (l *loop) outdated(k *link) bool {
-	life := l.book.Generation(k.id)
+	generation := l.book.Generation(k.id)
 	if k.generation == 0 {
-		k.generation = life
+		k.generation = generation
 	}
-	return life > k.generation
+	return generation > k.generation
 }
 
-// greetedSinceRestart reports whether the link is outdated and the peer has sent a hello since
-// its restart. Then a new link can use the connection of that hello. There is no need to wait
-// until the old connection is found dead.
-func (l *loop) greetedSinceRestart(k *link) bool {
+// helloSinceRestart reports whether k is outdated and the restarted peer has already sent a hello.
+// A new link can then use the hello's connection without waiting for the stale one to time out.
+func (l *loop) helloSinceRestart(k *link) bool {
 	return l.outdated(k) && l.senders.conn(k.peer, l.book.Generation(k.id)) != nil
 }
 
-// leadsToFormerHost reports whether a new link may get a connection to a host that the node has
-// left and that still runs. That is so if the last link broke because the host does not speak
-// this protocol, and the node's record names other addresses.
-func (l *loop) leadsToFormerHost(k *link) bool {
+// leadsToOldHost reports whether k may be using a connection to a host that is still running but no
+// longer runs the node. The signs are that the host rejected the protocol on the previous link, and
+// that the node's record lists other addresses.
+func (l *loop) leadsToOldHost(k *link) bool {
 	return k.opened == 0 && !k.mayDial && l.failures[k.id].refused &&
 		l.senders.conn(k.peer, l.book.Generation(k.id)) == nil &&
 		slices.ContainsFunc(l.host.Network().ConnsToPeer(k.peer), func(c network.Conn) bool {
@@ -62,7 +61,7 @@ func (l *loop) leadsToFormerHost(k *link) bool {
 		})
 }
 
-// isProtocolRefused reports whether a stream broke because the other host does not speak its
+// isProtocolRefused reports whether err means that the remote host does not support the stream's
 // protocol.
 func isProtocolRefused(err error) bool {
 	var reset *network.StreamError
@@ -71,9 +70,9 @@ func isProtocolRefused(err error) bool {
 		errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamProtocolNegotiationFailed
 }
 
-// dropLinkOfOldHello ends the link to a peer whose hello has a lower generation than the latest
-// known. The peer was started again with its clock set back, and the link may lead to its former
-// place.
+// dropLinkOfOldHello removes the link to a peer whose hello has a lower generation than the latest
+// known one. The peer has restarted with its clock set back, and the link may lead to its old
+// address.
 func (l *loop) dropLinkOfOldHello(from idspace.ID, h *wire.Hello) {
 	k := l.links[from]
 	if k == nil || h.Record == nil {
@@ -84,27 +83,27 @@ func (l *loop) dropLinkOfOldHello(from idspace.ID, h *wire.Hello) {
 	}
 }
 
-// closeDeadConns closes connections that do not lead to a peer, which may have been started
-// again. Either nobody answers there, or the host answers and the node has left it for another
-// address. If the peer has sent a hello since, its connection is used, and the others end by
-// themselves.
+// closeDeadConns probes the connections to a peer that may have restarted. It closes a connection
+// if the host does not respond, or if the node has moved from that host to another address. It does
+// nothing if the peer has sent a hello in the given generation: links then use the hello's
+// connection, and stale ones time out.
 func (cn *connector) closeDeadConns(p peer.ID, generation uint64) {
 	if cn.senders.conn(p, generation) != nil {
 		return
 	}
-	patience := probeTimeout
+	timeout := probeTimeout
 	if rtt := cn.host.Peerstore().LatencyEWMA(p); rtt > 0 {
-		patience = min(patience, probeTimeout/10+3*rtt)
+		timeout = min(timeout, probeTimeout/10+3*rtt)
 	}
 	var all sync.WaitGroup
 	for _, c := range cn.host.Network().ConnsToPeer(p) {
 		all.Go(func() {
-			switch cn.probeConn(c, patience) {
-			case probeSilent:
+			switch cn.probeConn(c, timeout) {
+			case probeTimedOut:
 				c.CloseWithError(network.ConnSupplanted)
 			case probeNoNode:
 				if cn.hasMovedFrom(p, c.RemoteMultiaddr()) {
-					cn.host.Peerstore().ClearAddrs(p) // or that host is dialed again
+					cn.host.Peerstore().ClearAddrs(p) // Otherwise libp2p would dial the old host again.
 					c.CloseWithError(network.ConnSupplanted)
 				}
 			}
@@ -113,29 +112,29 @@ func (cn *connector) closeDeadConns(p peer.ID, generation uint64) {
 	all.Wait()
 }
 
-// hasMovedFrom reports whether a peer's latest record names only other addresses than addr. If
-// it names addr, the node there is closed, and others may use the connection to its host.
+// hasMovedFrom reports whether a member's latest record lists addresses, but not addr. If the
+// record does list addr, the node has merely been closed, and other protocols may still use the
+// connection.
 func (cn *connector) hasMovedFrom(p peer.ID, addr multiaddr.Multiaddr) bool {
 	record := cn.book.Record(records.IDOf(p))
 	return !record.GetClient() && len(record.GetAddrs()) > 0 &&
 		!slices.ContainsFunc(record.GetAddrs(), func(raw []byte) bool { return bytes.Equal(raw, addr.Bytes()) })
 }
 
-// probeTimeout is the longest time that a connection has to answer.
+// probeTimeout is the maximum time to wait for the response to a connection probe.
 const probeTimeout = time.Second
 
-// probeResult is how the other end of a connection answers when a stream of this protocol is
-// opened.
+// probeResult is the result of opening a link stream in order to probe a connection.
 type probeResult uint8
 
 const (
-	probeUnclear probeResult = iota // the node answers, or could not be asked
-	probeSilent                     // no answer in time
-	probeNoNode                     // a host answers that has no node of this network
+	probeInconclusive probeResult = iota // the node responded, or the probe failed locally
+	probeTimedOut                        // no response in time
+	probeNoNode                          // the host responded, but runs no node of this network
 )
 
-// probeConn finds out whether a connection still leads to the node. Failures for other reasons,
-// such as the end of this node or a limit of its host, prove nothing.
+// probeConn tests whether a connection still leads to the node. Local failures, such as this node
+// closing or a resource limit, are inconclusive.
 func (cn *connector) probeConn(c network.Conn, within time.Duration) probeResult {
 	ctx, cancel := context.WithTimeout(cn.jobs.Context(), within)
 	defer cancel()
@@ -145,14 +144,14 @@ func (cn *connector) probeConn(c network.Conn, within time.Duration) probeResult
 		s.SetDeadline(time.Now().Add(within))
 		err = multistream.SelectProtoOrFail(cn.linkProtocol, s)
 	}
-	var late net.Error
+	var netErr net.Error
 	switch {
 	case cn.jobs.Context().Err() != nil:
-		return probeUnclear
-	case errors.As(err, &late) && late.Timeout():
-		return probeSilent
+		return probeInconclusive
+	case errors.As(err, &netErr) && netErr.Timeout():
+		return probeTimedOut
 	case isProtocolRefused(err):
 		return probeNoNode
 	}
-	return probeUnclear
+	return probeInconclusive
 }

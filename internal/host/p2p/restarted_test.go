@@ -17,10 +17,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A connection that answers stays open, whatever a record says, because others use it too.
-func TestAConnectionThatAnswersIsNotClosed(t *testing.T) {
+// A connection that responds to the probe stays open even if a record indicates a restart, because
+// other protocols may use it.
+func TestProbeKeepsResponsiveConn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 2, p2p.Config{Generation: 1})
+		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
 		time.Sleep(time.Second)
@@ -32,16 +33,16 @@ func TestAConnectionThatAnswersIsNotClosed(t *testing.T) {
 			t.Errorf("connections before %v, after %v", before, after)
 		}
 		if n := len(b.got(wire.KindBeacon)); n != 2 {
-			t.Errorf("%d beacons of 2 have come", n)
+			t.Errorf("%d beacons arrived, want 2", n)
 		}
 	})
 }
 
-// A node was started again at another address. The connection to the old one is closed, and
-// waiting messages go to the new one.
-func TestWhoWasStartedAgainElsewhereIsDialedThere(t *testing.T) {
+// When a peer has restarted at another address, the stale connection is closed and queued messages
+// go to the new address.
+func TestRestartedPeerIsDialedAtNewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 2, p2p.Config{Generation: 1})
+		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
 		time.Sleep(time.Second)
@@ -51,19 +52,19 @@ func TestWhoWasStartedAgainElsewhereIsDialedThere(t *testing.T) {
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
 		time.Sleep(2 * time.Second)
 		if again.seen() == 0 {
-			t.Error("the beacon has not come")
+			t.Error("the beacon did not arrive")
 		}
-		if n := count(a.double, func(u *env.Unreachable) bool { return true }); n > 0 {
-			t.Errorf("%d times told that it cannot be reached", n)
+		if n := count(a.fakeMachine, func(u *env.Unreachable) bool { return true }); n > 0 {
+			t.Errorf("reported unreachable %d times, want 0", n)
 		}
 	})
 }
 
-// A node has left its host, which still runs with the same key and its connections. The node is
-// dialed at its new address all the same.
-func TestWhoHasLeftAHostThatGoesOnIsDialedWhereItIs(t *testing.T) {
+// A node has moved, but its old host keeps running with the same key and connections. The node must
+// still be dialed at its new address.
+func TestRestartedPeerWithOldHostRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 2, p2p.Config{Generation: 1})
+		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
 		time.Sleep(time.Second)
@@ -71,20 +72,20 @@ func TestWhoHasLeftAHostThatGoesOnIsDialedWhereItIs(t *testing.T) {
 		time.Sleep(time.Second)
 		again := start(t, net.Again(1), p2p.Config{Generation: 2})
 		introduce(a, again)
-		for i := range 2 { // the first message finds out that the node is not there any more
+		for i := range 2 { // The first message only detects that the node has left the old host.
 			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2+i)) })
 			time.Sleep(time.Second)
 		}
 		if again.seen() == 0 {
-			t.Error("no beacon has come")
+			t.Error("no beacon arrived")
 		}
 	})
 }
 
-// A node was closed, but its host still runs. Others may use the connection to it.
-func TestTheConnectionToTheHostOfAClosedNodeStaysOpen(t *testing.T) {
+// When a node is closed but its host keeps running, the connection stays open for other protocols.
+func TestProbeKeepsConnToHostOfClosedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{Generation: 1})
+		_, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
 		if err := a.host.Connect(t.Context(), *host.InfoFromHost(b.host)); err != nil {
 			t.Fatal(err)
@@ -103,12 +104,12 @@ func TestTheConnectionToTheHostOfAClosedNodeStaysOpen(t *testing.T) {
 	})
 }
 
-// A probe closes no connection if it fails on this side: the node closes, or its host has no
-// stream left.
-func TestAConnectionThatCouldNotBeAskedIsNotClosed(t *testing.T) {
-	for name, hinder := range map[string]func(a *site, streams *streamLimit){
-		"the node is closed":      func(a *site, _ *streamLimit) { go a.Close() },
-		"the host has no streams": func(_ *site, streams *streamLimit) { streams.none.Store(true) },
+// A probe that fails locally, because the node is closing or the host is at its stream limit, must
+// not close the connection.
+func TestProbeLocalFailureKeepsConn(t *testing.T) {
+	for name, hinder := range map[string]func(a *testNode, streams *streamLimit){
+		"the node is closed":      func(a *testNode, _ *streamLimit) { go a.Close() },
+		"the host has no streams": func(_ *testNode, streams *streamLimit) { streams.none.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -134,7 +135,7 @@ func TestAConnectionThatCouldNotBeAskedIsNotClosed(t *testing.T) {
 	}
 }
 
-// streamLimit is the resource manager of a host that may open no more streams.
+// streamLimit is a resource manager that rejects all new streams once none is set.
 type streamLimit struct {
 	network.ResourceManager
 	none atomic.Bool
@@ -147,11 +148,11 @@ func (l *streamLimit) OpenStream(p peer.ID, dir network.Direction) (network.Stre
 	return l.ResourceManager.OpenStream(p, dir)
 }
 
-// A node was started again and has sent a hello from its new address. Messages go there, not
-// over the old link.
-func TestWhoHasComeBackIsAnsweredWhereItIs(t *testing.T) {
+// After a restarted peer has sent a hello from its new address, messages use that connection
+// instead of the old link.
+func TestRestartedPeerHelloRedirectsLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 2, p2p.Config{Generation: 1})
+		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
 		time.Sleep(time.Second)
@@ -163,21 +164,21 @@ func TestWhoHasComeBackIsAnsweredWhereItIs(t *testing.T) {
 		a.Act(func(w env.World) { w.Send(b.ID(), beacon(3)) })
 		time.Sleep(time.Second)
 		if n := len(again.got(wire.KindBeacon)); n != 1 {
-			t.Errorf("%d beacons of 1 have come", n)
+			t.Errorf("%d beacons arrived, want 1", n)
 		}
 	})
 }
 
-// A node that was started again has lost the records that it had before.
-func TestANewLifeIsToldTheRecordThatTheFormerOneHad(t *testing.T) {
+// A restarted peer has lost its records, so the hello to it must include this node's record again.
+func TestRestartedPeerGetsRecordAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 2, p2p.Config{Generation: 1})
+		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
 		record, err := a.Record().Node()
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.knows(a.ID(), record.Stamp())
+		b.setKnown(a.ID(), record.Stamp())
 		b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1)) })
 		time.Sleep(time.Second)
 		net.Crash(1)
@@ -186,7 +187,7 @@ func TestANewLifeIsToldTheRecordThatTheFormerOneHad(t *testing.T) {
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
 		time.Sleep(2 * time.Second)
 		if n, faults := len(again.got(wire.KindBeacon)), again.Status().Faults; n != 1 || len(faults) > 0 {
-			t.Errorf("%d beacons of 1 have come, faults %v", n, faults)
+			t.Errorf("%d beacons arrived, want 1, faults %v", n, faults)
 		}
 	})
 }

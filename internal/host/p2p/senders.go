@@ -15,46 +15,46 @@ import (
 )
 
 const (
-	// maxStreams is how many streams one peer may have open: the one in use, one that replaces
-	// it, and one left over from another connection.
+	// maxStreams is the maximum number of inbound link streams per peer: the current one, its
+	// replacement, and one left over from another connection.
 	maxStreams = 3
 )
 
-// senders are the peers that send to this node, and the peers that are refused for a while.
+// senders tracks the peers that have link streams to this node, and the banned peers.
 type senders struct {
 	cfg    *Config
-	inbox  *mailbox.FairQueue
+	frames *mailbox.FairQueue
 	bans   *limits.BanList
-	slowed atomic.Uint64 // frames and signatures that waited because a peer had sent too many
+	slowed atomic.Uint64 // frames and signature checks delayed by rate limits
 
 	mu     sync.Mutex
 	byPeer map[peer.ID]*sender
 }
 
-// sender is a peer that sends to this node: its streams, and its share of this node's time and
-// memory.
+// sender is the inbound state of one peer: its streams, mailbox flows and rate limits.
 type sender struct {
 	peer       peer.ID
 	id         idspace.ID
-	share      *mailbox.Flow // of most messages
-	quick      *mailbox.Flow // of those that isQuick names
+	bulk       *mailbox.Flow // all messages that are not urgent
+	urgent     *mailbox.Flow // see isUrgent
 	throttle   *limits.Throttle
-	badRecords atomic.Int32 // messages with a bad record so far
+	badRecords atomic.Int32 // number of messages with an invalid record
 
-	// senders.mu guards these.
+	// The following fields are guarded by senders.mu.
 	streams    int
-	current    network.Stream // the stream with the latest hello; nil after its end
-	generation uint64         // the peer's generation at its latest hello
-	ourStamp   wire.Stamp     // the version of this node's record that the peer has, by that hello
-	// certificate is that of the peer at its latest hello. The address book may forget it.
+	current    network.Stream // the stream of the latest hello; nil once it has ended
+	generation uint64         // the peer's generation in its latest hello
+	ourStamp   wire.Stamp     // the version of this node's record that the hello reported having
+	// certificate is the peer's certificate as of its latest hello. It is kept here because the
+	// address book may evict the peer's record.
 	certificate *wire.SignedRecord
 }
 
 func newSenders(cfg *Config, b *mailbox.FairQueue) *senders {
-	return &senders{cfg: cfg, inbox: b, byPeer: map[peer.ID]*sender{}, bans: limits.NewBanList()}
+	return &senders{cfg: cfg, frames: b, byPeer: map[peer.ID]*sender{}, bans: limits.NewBanList()}
 }
 
-// admit registers a new stream of a peer, or returns the fault for which it is refused.
+// admit registers a new inbound stream, or returns the fault for which it is rejected.
 func (in *senders) admit(s network.Stream) (*sender, error) {
 	if err := in.cfg.checkConn(s.Conn()); err != nil {
 		return nil, err
@@ -63,42 +63,42 @@ func (in *senders) admit(s network.Stream) (*sender, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.bans.Banned(p) {
-		return nil, &fault{why: faultShunned, code: network.StreamGated}
+		return nil, &fault{reason: faultBanned, code: network.StreamGated}
 	}
 	src, ok := in.byPeer[p]
 	if !ok {
 		src = &sender{
 			peer: p, id: records.IDOf(p),
-			share:    mailbox.NewFlow(in.cfg.Credit, in.cfg.CreditBytes),
-			quick:    mailbox.NewFlow(in.cfg.Credit, in.cfg.CreditBytes),
+			bulk:     mailbox.NewFlow(in.cfg.Credit, in.cfg.CreditBytes),
+			urgent:   mailbox.NewFlow(in.cfg.Credit, in.cfg.CreditBytes),
 			throttle: limits.NewThrottle(in.cfg.FrameRate, in.cfg.CheckRate, &in.slowed),
 		}
 		in.byPeer[p] = src
 	}
 	if src.streams >= maxStreams {
-		return nil, &fault{why: faultStreams, code: network.StreamResourceLimitExceeded}
+		return nil, &fault{reason: faultStreams, code: network.StreamResourceLimitExceeded}
 	}
 	src.streams++
 	return src, nil
 }
 
-// setCurrent makes s the peer's stream after its hello, and resets the former one.
-func (in *senders) setCurrent(src *sender, s network.Stream, life uint64, hasOurs wire.Stamp) {
+// setCurrent makes s the peer's current stream after a valid hello, and resets the previous stream.
+func (in *senders) setCurrent(src *sender, s network.Stream, generation uint64, hasOurs wire.Stamp) {
 	in.mu.Lock()
 	old := src.current
-	src.current, src.generation, src.ourStamp = s, life, hasOurs
-	src.share.SetRefused(false)
-	src.quick.SetRefused(false)
+	src.current, src.generation, src.ourStamp = s, generation, hasOurs
+	src.bulk.SetRefused(false)
+	src.urgent.SetRefused(false)
 	in.mu.Unlock()
 	if old != nil {
 		old.ResetWithError(network.StreamSupplanted)
 	}
 }
 
-// takeOurStamp returns which version of this node's record a peer has, by its latest hello. It
-// returns nothing if the peer was in an earlier generation then, because a restarted peer has
-// lost it. It returns the version only once: if a hello without the record has failed, the next
-// one must bring it.
+// takeOurStamp returns the version of this node's record that p reported having in its latest
+// hello. It returns zero if that hello predates the given generation, because a restarted peer has
+// lost the record. It also returns zero on later calls, so that if a hello without the record
+// fails, the next hello includes it.
 func (in *senders) takeOurStamp(p peer.ID, generation uint64) (has wire.Stamp) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -108,7 +108,7 @@ func (in *senders) takeOurStamp(p peer.ID, generation uint64) (has wire.Stamp) {
 	return has
 }
 
-// generation returns the peer's generation at its latest hello, 0 if that stream has ended.
+// generation returns the generation in p's latest hello, or 0 if that stream has ended.
 func (in *senders) generation(p peer.ID) uint64 {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -118,8 +118,8 @@ func (in *senders) generation(p peer.ID) uint64 {
 	return 0
 }
 
-// conn returns the connection with the peer's latest hello. It is nil if the connection is
-// closed or the hello was of an earlier generation.
+// conn returns the connection that carried p's latest hello. It returns nil if the stream or
+// connection has ended, or if the hello predates the given generation.
 func (in *senders) conn(p peer.ID, generation uint64) network.Conn {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -130,14 +130,14 @@ func (in *senders) conn(p peer.ID, generation uint64) network.Conn {
 	return src.current.Conn()
 }
 
-// setCertificate notes the certificate by which a peer was admitted.
+// setCertificate saves the certificate with which a peer was admitted.
 func (in *senders) setCertificate(src *sender, c *wire.SignedRecord) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	src.certificate = c
 }
 
-// certificates returns the certificate of each peer that has a stream to this node in use.
+// certificates returns the certificate of each peer that has a current stream.
 func (in *senders) certificates() map[peer.ID]*wire.SignedRecord {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -150,8 +150,8 @@ func (in *senders) certificates() map[peer.ID]*wire.SignedRecord {
 	return all
 }
 
-// refuse has the frames of a peer dropped until its next hello. It returns the peer's stream, nil
-// if it has none.
+// refuse makes the loop drop p's frames until its next hello. It returns p's current stream, or
+// nil.
 func (in *senders) refuse(p peer.ID) network.Stream {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -159,12 +159,12 @@ func (in *senders) refuse(p peer.ID) network.Stream {
 	if src == nil {
 		return nil
 	}
-	src.share.SetRefused(true)
-	src.quick.SetRefused(true)
+	src.bulk.SetRefused(true)
+	src.urgent.SetRefused(true)
 	return src.current
 }
 
-// remove takes out a stream that has ended, and reports whether it was the one in use.
+// remove unregisters a stream that has ended, and reports whether it was the current one.
 func (in *senders) remove(src *sender, s network.Stream) (last bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -176,20 +176,20 @@ func (in *senders) remove(src *sender, s network.Stream) (last bool) {
 	return true
 }
 
-// sweep forgets peers that have no stream and no waiting frame. A peer that opens a new stream
-// before that keeps its share and rates.
+// sweep deletes the state of peers that have no streams and no queued frames. A peer that
+// reconnects before the sweep keeps its flows and rate limits.
 func (in *senders) sweep() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for p, src := range in.byPeer {
-		if src.streams == 0 && in.inbox.Idle(src.share) && in.inbox.Idle(src.quick) {
+		if src.streams == 0 && in.frames.Idle(src.bulk) && in.frames.Idle(src.urgent) {
 			delete(in.byPeer, p)
 		}
 	}
 }
 
-// speaking returns the nodes that have a stream to this one in use.
-func (in *senders) speaking() map[idspace.ID]bool {
+// active returns the set of nodes that have a current stream to this node.
+func (in *senders) active() map[idspace.ID]bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	all := map[idspace.ID]bool{}

@@ -9,10 +9,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 )
 
-// relayed is a stream on a relayed connection.
-type relayed struct{ network.Stream }
+// relayedStream is a fake stream on a relayed connection.
+type relayedStream struct{ network.Stream }
 
-func (relayed) Conn() network.Conn { return relayedConn{} }
+func (relayedStream) Conn() network.Conn { return relayedConn{} }
 
 type relayedConn struct{ network.Conn }
 
@@ -20,14 +20,14 @@ func (relayedConn) Stat() network.ConnStats {
 	return network.ConnStats{Stats: network.Stats{Limited: true}}
 }
 
-func TestARelayedConnectionCarriesNoFrames(t *testing.T) {
+func TestRelayedStreamsAreRejected(t *testing.T) {
 	cfg := Config{}.withDefaults()
 	var f *fault
-	if _, err := newSenders(&cfg, mailbox.NewFairQueue(1)).admit(relayed{}); !errors.As(err, &f) || f.why != faultRelayed {
+	if _, err := newSenders(&cfg, mailbox.NewFairQueue(1)).admit(relayedStream{}); !errors.As(err, &f) || f.reason != faultRelayed {
 		t.Errorf("admitted: %v", err)
 	}
 	n := &Node{}
-	if err := n.serveBody(relayed{}); !errors.As(err, &f) || f.why != faultRelayed {
+	if err := n.serveBody(relayedStream{}); !errors.As(err, &f) || f.reason != faultRelayed {
 		t.Errorf("served: %v", err)
 	}
 }

@@ -14,43 +14,43 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Status is a snapshot of a node and of what runs it. It shares no memory with the node.
+// Status is a snapshot of a node and its host. It shares no memory with the node.
 type Status struct {
 	Node       node.Status `json:"node"`
 	Peer       peer.ID     `json:"peer"`
 	Generation uint64      `json:"generation"`
 	Addrs      []string    `json:"addrs"`
 	Links      []Link      `json:"links"`
-	Mailbox    int         `json:"mailbox"`    // frames that wait for the loop
-	Timers     int         `json:"timers"`     // that the machine has set
+	Mailbox    int         `json:"mailbox"`    // frames queued for the event loop
+	Timers     int         `json:"timers"`     // timers set by the state machine
 	Handlers   int         `json:"handlers"`   // application messages being handled
 	Bodies     int         `json:"bodies"`     // direct streams being served
-	Calls      int         `json:"calls"`      // requests that somebody waits for
+	Calls      int         `json:"calls"`      // pending requests
 	Known      int         `json:"known"`      // nodes in the address book
-	HighWater  int64       `json:"high_water"` // of the connection manager; 0 if it is high enough
+	HighWater  int64       `json:"high_water"` // the connection manager's high-water mark if too low, else 0
 
-	Dials       uint64 `json:"dials"`        // connections that links asked for
+	Dials       uint64 `json:"dials"`        // dials for links
 	DialsFailed uint64 `json:"dials_failed"` // dials that failed
-	BodyDials   uint64 `json:"body_dials"`   // connections that OpenStream asked for
+	BodyDials   uint64 `json:"body_dials"`   // dials for direct streams
 	FramesIn    uint64 `json:"frames_in"`
 	FramesOut   uint64 `json:"frames_out"`
 	BytesIn     uint64 `json:"bytes_in"`
 	BytesOut    uint64 `json:"bytes_out"`
 	Flushes     uint64 `json:"flushes"`     // writes to streams
 	LaysOut     uint64 `json:"lays_out"`    // frames that publish or withdraw this node's own objects
-	LaysBytes   uint64 `json:"lays_bytes"`  // bytes of these frames
-	EventsLost  uint64 `json:"events_lost"` // events that subscribers were too slow for
-	Slowed      uint64 `json:"slowed"`      // frames and signatures of peers that had sent too many
+	LaysBytes   uint64 `json:"lays_bytes"`  // total size of the LaysOut frames
+	EventsLost  uint64 `json:"events_lost"` // events dropped because a subscriber's queue was full
+	Slowed      uint64 `json:"slowed"`      // frames and signature checks delayed by rate limits
 
-	DialsFor map[string]uint64 `json:"dials_for"`  // Dials, by the message that was to be sent
+	DialsFor map[string]uint64 `json:"dials_for"`  // Dials, by the type of message that caused them
 	Dropped  map[string]uint64 `json:"dropped"`    // messages dropped, by reason
-	Faults   map[string]uint64 `json:"faults"`     // what peers did wrong, or were refused for
-	Limits   map[string]uint64 `json:"limits_hit"` // how often each limit of the host was hit
+	Faults   map[string]uint64 `json:"faults"`     // protocol violations and rejected streams, by reason
+	Limits   map[string]uint64 `json:"limits_hit"` // how often each resource limit was exceeded
 
-	Conflicts []string `json:"version_conflicts"` // nodes of other versions, and which side to update
+	Conflicts []string `json:"version_conflicts"` // peers with incompatible versions, and which side to update
 
-	AdmittedUntil time.Time `json:"admitted_until,omitzero"` // when this node's certificate runs out
-	Refused       string    `json:"refused,omitempty"`       // why another node has refused it
+	AdmittedUntil time.Time `json:"admitted_until,omitzero"` // expiry time of this node's certificate
+	Refused       string    `json:"refused,omitempty"`       // why a peer rejected this node's certificate
 }
 
 // Link is the state of the link to one peer.
@@ -61,11 +61,11 @@ type Link struct {
 	In      bool       `json:"in"`  // a stream from the peer is open
 	Used    bool       `json:"used"`
 	Protect bool       `json:"protect"`
-	Frames  int        `json:"frames"` // frames that wait to be sent
-	Bytes   int        `json:"bytes"`  // bytes of these frames
+	Frames  int        `json:"frames"` // frames in the send queue
+	Bytes   int        `json:"bytes"`  // bytes in the send queue
 }
 
-// Status takes a snapshot. It must not be called from the loop.
+// Status returns a snapshot of the node. It must not be called from the event loop.
 func (n *Node) Status() Status {
 	s := Status{
 		Peer: n.host.ID(), Generation: n.selfRecord.Stamp().Generation, Addrs: []string{},
@@ -100,15 +100,16 @@ func (n *Node) Status() Status {
 	return s
 }
 
-// Lays returns how many frames have published or withdrawn this node's own objects, and their
-// bytes.
+// Lays returns the number and total size of the frames sent to publish or withdraw this node's own
+// objects.
 func (n *Node) Lays() (frames, bytes uint64) {
 	return n.counts.pointerFrames.Load(), n.counts.pointerBytes.Load()
 }
 
-// status lists the links in either direction, ordered by node ID.
+// status lists the peers that are neighbors or have a stream in either direction, ordered by node
+// ID.
 func (l *loop) status() []Link {
-	in := l.senders.speaking()
+	in := l.senders.active()
 	all := map[idspace.ID]Link{}
 	for id := range in {
 		p, _ := l.peer(id)
@@ -128,9 +129,9 @@ func (l *loop) status() []Link {
 	return slices.SortedFunc(maps.Values(all), func(a, b Link) int { return idspace.Compare(a.ID, b.ID) })
 }
 
-// counts are the node's counters.
+// counts holds the counters reported in Status.
 type counts struct {
-	drops, faults, limits, dialsFor *tally
+	drops, faults, limits, dialsFor *counterMap
 
 	dials, dialsFailed, bodyDials          atomic.Uint64
 	framesIn, framesOut, bytesIn, bytesOut atomic.Uint64
@@ -140,36 +141,37 @@ type counts struct {
 }
 
 func newCounts() *counts {
-	return &counts{drops: newTally(), faults: newTally(), limits: newTally(), dialsFor: newTally()}
+	return &counts{drops: newCounterMap(), faults: newCounterMap(), limits: newCounterMap(), dialsFor: newCounterMap()}
 }
 
-// limit counts err if it is due to a limit of the host. The first time it also logs the limit.
+// limit counts err if a resource limit caused it. The first occurrence of each limit is logged.
 func (c *counts) limit(err error) {
 	name := limits.Name(err)
 	if name != "" && c.limits.add(name) == 1 {
-		logger.Warnw("a limit of the host stands in the way", "limit", name, "error", err)
+		logger.Warnw("a resource limit of the host was exceeded", "limit", name, "error", err)
 	}
 }
 
-// tally counts by reason. The reasons are fixed texts, so there are few.
-type tally struct {
+// counterMap is a set of named counters that is safe for concurrent use. The names are constants,
+// so the map stays small.
+type counterMap struct {
 	mu     sync.Mutex
 	counts map[string]uint64
 }
 
-func newTally() *tally { return &tally{counts: map[string]uint64{}} }
+func newCounterMap() *counterMap { return &counterMap{counts: map[string]uint64{}} }
 
-// add counts one more, and returns the new number.
-func (t *tally) add(what string) uint64 { return t.addN(what, 1) }
+// add increments a counter and returns its new value.
+func (t *counterMap) add(what string) uint64 { return t.addN(what, 1) }
 
-func (t *tally) addN(what string, n uint64) uint64 {
+func (t *counterMap) addN(what string, n uint64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.counts[what] += n
 	return t.counts[what]
 }
 
-func (t *tally) all() map[string]uint64 {
+func (t *counterMap) all() map[string]uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.counts)

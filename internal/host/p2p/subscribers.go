@@ -11,13 +11,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// subscribers are observers that may be slow. Each has a bounded queue. Events that do not fit
-// are counted and lost.
+// subscribers distributes events to observers that may be slow. Each has a bounded queue, and
+// events that do not fit are dropped and counted.
 type subscribers struct {
 	lost atomic.Uint64
 
 	mu     sync.Mutex
-	wanted map[chan env.Event]func(env.Event) bool // which events each subscriber wants
+	wanted map[chan env.Event]func(env.Event) bool // each subscriber's queue and filter
 	closed bool
 }
 
@@ -25,9 +25,8 @@ func newSubscribers() *subscribers {
 	return &subscribers{wanted: map[chan env.Event]func(env.Event) bool{}}
 }
 
-// Subscribe returns a queue of the given length for future events. If want is not nil, the queue
-// gets only events for which it returns true. The channel is closed by stop, and when the node
-// closes.
+// Subscribe returns a channel, buffered to the given length, that receives future events. If want
+// is not nil, it filters the events. The channel is closed by stop, or when the node closes.
 func (n *Node) Subscribe(length int, want func(env.Event) bool) (events <-chan env.Event, stop func()) {
 	c := make(chan env.Event, length)
 	if want == nil {
@@ -43,7 +42,7 @@ func (n *Node) Subscribe(length int, want func(env.Event) bool) (events <-chan e
 	return c, func() { n.subscribers.remove(c) }
 }
 
-// Who returns the peer ID of a node and its latest known record, nil if none is known.
+// Who returns a node's peer ID and latest record from the address book. Each is zero if unknown.
 func (n *Node) Who(id idspace.ID) (peer.ID, *wire.NodeRecord) {
 	p, _ := n.book.Peer(id)
 	return p, n.book.Record(id)

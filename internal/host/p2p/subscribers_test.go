@@ -8,10 +8,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 )
 
-func TestSlowSubscribersLoseEventsAndNobodyElseDoes(t *testing.T) {
+func TestSlowSubscriberDropsEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seen := 0
-		_, s := sites(t, 1, p2p.Config{Observe: func(env.Event) { seen++ }})
+		_, s := startNodes(t, 1, p2p.Config{Observe: func(env.Event) { seen++ }})
 		events, stop := s[0].Subscribe(3, nil)
 		for range 10 {
 			s[0].Act(func(w env.World) { w.Emit(&env.Ready{}) })
@@ -23,7 +23,7 @@ func TestSlowSubscribersLoseEventsAndNobodyElseDoes(t *testing.T) {
 		stop()
 		s[0].Act(func(w env.World) { w.Emit(&env.Ready{}) })
 		if st := s[0].Status(); st.EventsLost != 7 {
-			t.Error("who has stopped still loses events")
+			t.Error("a stopped subscriber still counts lost events")
 		}
 	})
 }

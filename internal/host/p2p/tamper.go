@@ -6,50 +6,55 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Tamper makes a node lie, in tests.
+// Tamper intercepts a node's messages, so that tests can simulate a malicious node.
 type Tamper interface {
-	// Hear returns what the node gets instead of a message, nil for nothing, and what it answers.
+	// Hear intercepts an incoming message. It returns the message to process instead, or nil to drop
+	// it, and any replies to send.
 	Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, answers []wire.Message)
-	// Say returns what the node sends instead of a message, nil for nothing.
+	// Say intercepts an outgoing message. It returns the message to send instead, or nil to drop it.
 	Say(self, to idspace.ID, m wire.Message) wire.Message
 }
 
-// tampered is a machine that lies.
-type tampered struct {
+// tamperedMachine wraps a state machine and passes its messages through a Tamper.
+type tamperedMachine struct {
 	machine
 	tamper Tamper
 	self   idspace.ID
 }
 
-func (t *tampered) Start(w env.World) { t.machine.Start(liar{w, t}) }
+func (t *tamperedMachine) Start(w env.World) { t.machine.Start(tamperedWorld{w, t}) }
 
-func (t *tampered) Step(w env.World, from idspace.ID, m wire.Message) {
+func (t *tamperedMachine) Step(w env.World, from idspace.ID, m wire.Message) {
 	rest, answers := t.tamper.Hear(t.self, from, m)
 	for _, a := range answers {
 		w.Send(from, a)
 	}
 	if rest != nil {
-		t.machine.Step(liar{w, t}, from, rest)
+		t.machine.Step(tamperedWorld{w, t}, from, rest)
 	}
 }
 
-func (t *tampered) Local(w env.World, l env.Local)      { t.machine.Local(liar{w, t}, l) }
-func (t *tampered) OnTimer(w env.World, k env.TimerKey) { t.machine.OnTimer(liar{w, t}, k) }
-
-// liar is the world of a machine that lies.
-type liar struct {
-	env.World
-	*tampered
+func (t *tamperedMachine) Local(w env.World, l env.Local) { t.machine.Local(tamperedWorld{w, t}, l) }
+func (t *tamperedMachine) OnTimer(w env.World, k env.TimerKey) {
+	t.machine.OnTimer(tamperedWorld{w, t}, k)
 }
 
-func (l liar) Send(to idspace.ID, m wire.Message) {
-	if m = l.tamper.Say(l.self, to, m); m != nil {
+// tamperedWorld is the env.World of a tamperedMachine. It intercepts outgoing messages.
+type tamperedWorld struct {
+	env.World
+	*tamperedMachine
+}
+
+func (l tamperedWorld) Send(to idspace.ID, m wire.Message) {
+	m = l.tamper.Say(l.self, to, m)
+	if m != nil {
 		l.World.Send(to, m)
 	}
 }
 
-func (l liar) SendDial(to idspace.ID, m wire.Message) {
-	if m = l.tamper.Say(l.self, to, m); m != nil {
+func (l tamperedWorld) SendDial(to idspace.ID, m wire.Message) {
+	m = l.tamper.Say(l.self, to, m)
+	if m != nil {
 		l.World.SendDial(to, m)
 	}
 }

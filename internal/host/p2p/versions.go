@@ -14,18 +14,18 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// version is the version of the protocol that this code speaks. It is the first number of the
-// protocol's ID, which the hosts negotiate, and Hello.version (docs/protocol.md §9).
+// version is the protocol version that this code implements. It is the major number in the protocol
+// ID, and the value of Hello.version (docs/protocol.md §9).
 const version = 1
 
-// Protocol is the ID of the protocol of links in a network.
+// Protocol returns the protocol ID of link streams in a network.
 func Protocol(network string) protocol.ID { return protocolOf(network, version) }
 
 func protocolOf(network string, version int) protocol.ID {
 	return protocol.ID(fmt.Sprintf("/tapestry/%s/%d.0.0", network, version))
 }
 
-// versionsOf returns the versions of the protocol that a host speaks in a network.
+// versionsOf extracts the versions of a network's link protocol from a host's protocol IDs.
 func versionsOf(network string, protocols []protocol.ID) (all []int) {
 	for _, p := range protocols {
 		number, ok := strings.CutPrefix(string(p), "/tapestry/"+network+"/")
@@ -37,68 +37,68 @@ func versionsOf(network string, protocols []protocol.ID) (all []int) {
 	return all
 }
 
-// maxConflicts is how many peers with another version are remembered.
+// maxConflicts is the number of peers with an incompatible version that are remembered.
 const maxConflicts = 16
 
 // maxUnreadable is the number of peers with undecodable frames that are remembered.
 const maxUnreadable = 4096
 
-// conflicts are the peers with which this node cannot speak, because one side is too old. Each
-// is logged once. After the first maxConflicts, at most one a minute is logged, because anybody
-// can make up any number of peers.
+// conflicts tracks peers whose protocol version is incompatible with this node's. Each is logged
+// once. After the first maxConflicts, logging is limited to once a minute, because an attacker can
+// create any number of peer IDs.
 type conflicts struct {
-	mu     sync.Mutex
-	advice *lru.LRU[peer.ID, string] // which side to update
-	unread *lru.LRU[peer.ID, bool]   // peers that have sent unreadable frames
-	log    rate.Sometimes
+	mu         sync.Mutex
+	advice     *lru.LRU[peer.ID, string] // for each peer, which side to update
+	unreadable *lru.LRU[peer.ID, bool]   // peers that have sent undecodable frames
+	log        rate.Sometimes
 }
 
 func newConflicts() *conflicts {
 	return &conflicts{
-		advice: newLRU[peer.ID, string](maxConflicts), unread: newLRU[peer.ID, bool](maxUnreadable),
+		advice: newLRU[peer.ID, string](maxConflicts), unreadable: newLRU[peer.ID, bool](maxUnreadable),
 		log: rate.Sometimes{First: maxConflicts, Interval: time.Minute},
 	}
 }
 
-// of returns which side to update so that a peer and this node can speak, or "" if no conflict
-// is known.
+// of returns the advice for a peer with an incompatible version, or "" if no conflict is known.
 func (c *conflicts) of(p peer.ID) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	words, _ := c.advice.Get(p)
-	return words
+	advice, _ := c.advice.Get(p)
+	return advice
 }
 
-// add notes a conflict, and reports whether it is new.
-func (c *conflicts) add(p peer.ID, words string) bool {
+// add records a conflict, and reports whether it is new.
+func (c *conflicts) add(p peer.ID, advice string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	old, _ := c.advice.Get(p)
-	c.advice.Add(p, words)
-	return old != words
+	c.advice.Add(p, advice)
+	return old != advice
 }
 
-// remove forgets a peer's conflict, because the versions fit now.
+// remove deletes a peer's conflict.
 func (c *conflicts) remove(p peer.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.advice.Remove(p)
 }
 
-// all returns a line for each peer, in alphabetical order.
+// all returns one line per conflict, sorted.
 func (c *conflicts) all() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	all := []string{}
 	for _, p := range c.advice.Keys() {
-		words, _ := c.advice.Peek(p)
-		all = append(all, fmt.Sprintf("%s: %s", p, words))
+		advice, _ := c.advice.Peek(p)
+		all = append(all, fmt.Sprintf("%s: %s", p, advice))
 	}
 	slices.Sort(all)
 	return all
 }
 
-// identified is called when the host has learned which protocols a peer speaks.
+// identified updates the version conflicts when libp2p's identify protocol has reported the
+// protocols of a peer.
 func (n *Node) identified(p peer.ID, protocols []protocol.ID) {
 	theirs := versionsOf(n.cfg.Network, protocols)
 	if len(theirs) == 0 || slices.Contains(theirs, version) {
@@ -109,48 +109,48 @@ func (n *Node) identified(p peer.ID, protocols []protocol.ID) {
 	n.conflict(p, slices.Max(theirs))
 }
 
-// conflict notes, and logs once, that a peer does not speak this node's version of the protocol.
+// conflict records, and logs once, that p uses the incompatible protocol version theirs.
 func (n *Node) conflict(p peer.ID, theirs int) {
-	words := fmt.Sprintf("it speaks version %d of the protocol, and this node version %d: ", theirs, version)
+	advice := fmt.Sprintf("it speaks version %d of the protocol, and this node version %d: ", theirs, version)
 	if theirs > version {
-		words += "update tapestry on this host"
+		advice += "update tapestry on this host"
 	} else {
-		words += "update tapestry on the other host"
+		advice += "update tapestry on the other host"
 	}
-	if n.conflicts.add(p, words) {
+	if n.conflicts.add(p, advice) {
 		n.conflicts.log.Do(func() {
-			logger.Warnw("a node cannot be spoken with: "+words, "network", n.cfg.Network, "peer", p)
+			logger.Warnw("incompatible node: "+advice, "network", n.cfg.Network, "peer", p)
 		})
 	}
-	n.bootstrap.Incompatible(p, words)
+	n.bootstrap.Incompatible(p, advice)
 }
 
-// linkFailed notes why a link did not open or broke, in case the peer is a seed.
+// linkFailed reports a link error to the components that explain such errors to the user: the
+// bootstrapper, in case the peer is a seed, and the certificate status.
 func (n *Node) linkFailed(k *link, err error) {
 	n.bootstrap.LinkFailed(k.peer, err)
 	n.certificates.NoteRefusal(err)
-	if words := n.conflicts.of(k.peer); words != "" {
-		n.bootstrap.Incompatible(k.peer, words)
+	if advice := n.conflicts.of(k.peer); advice != "" {
+		n.bootstrap.Incompatible(k.peer, advice)
 	}
 }
 
-// warnUnreadable logs once that a peer sends frames that this node cannot read. Mostly the peer
-// runs a build from before the first release. It may also be a fault of either side, or an
-// attack.
+// warnUnreadable logs once per peer that its frames cannot be decoded. The usual cause is a
+// pre-release build on the peer, but it may also be a bug on either side or an attack.
 func (n *Node) warnUnreadable(p peer.ID, f *fault) {
-	if f.why != faultMalformed && f.why != faultNoHello {
+	if f.reason != faultMalformed && f.reason != faultNoHello {
 		return
 	}
 	c := n.conflicts
 	c.mu.Lock()
-	known := c.unread.Contains(p)
-	c.unread.Add(p, true)
+	known := c.unreadable.Contains(p)
+	c.unreadable.Add(p, true)
 	c.mu.Unlock()
 	if known {
 		return
 	}
 	c.log.Do(func() {
-		logger.Warnw("a node sends what this one cannot read: compare tapestry version on both hosts, and update the older one",
+		logger.Warnw("cannot decode the messages of a node: compare tapestry version on both hosts, and update the older one",
 			"network", n.cfg.Network, "peer", p, "error", f)
 	})
 }
@@ -158,7 +158,7 @@ func (n *Node) warnUnreadable(p peer.ID, f *fault) {
 func newLRU[K comparable, V any](size int) *lru.LRU[K, V] {
 	l, err := lru.NewLRU[K, V](size, nil)
 	if err != nil {
-		panic(err) // the size is positive
+		panic(err) // NewLRU fails only for a size below 1.
 	}
 	return l
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// joinError returns the error of a join by a host that lets nobody in.
-func joinError(t *testing.T, n *site, by host.Host) error {
+// joinError tries to join through a host that runs no compatible node, and returns the error.
+func joinError(t *testing.T, n *testNode, by host.Host) error {
 	t.Helper()
-	n.double.onLocal.set(func(w env.World, l env.Local) {
+	n.fakeMachine.onLocal.set(func(w env.World, l env.Local) {
 		if _, ok := l.(*env.JoinRequest); ok {
 			w.SendDial(p2p.IDOf(by), beacon(1))
 		}
@@ -35,9 +35,9 @@ func joinError(t *testing.T, n *site, by host.Host) error {
 	return err
 }
 
-// A node meets another version of the protocol. It learns of it from the protocols of the peer's
-// host, or from its hello.
-func TestAnotherVersionIsToldInWords(t *testing.T) {
+// When identify shows that a seed supports only another protocol version, the join error and the
+// status report which side to update.
+func TestVersionConflictFromIdentify(t *testing.T) {
 	for name, c := range map[string]struct {
 		speaks protocol.ID
 		want   string
@@ -52,13 +52,13 @@ func TestAnotherVersionIsToldInWords(t *testing.T) {
 				other.SetStreamHandler(c.speaks, func(s network.Stream) { s.Reset() })
 				n := start(t, net.Host(), p2p.Config{})
 				if err := joinError(t, n, other); !strings.Contains(err.Error(), "seed "+other.ID().String()+": "+c.want) {
-					t.Errorf("the join says %q, want %q", err, c.want)
+					t.Errorf("Join error = %q, want %q", err, c.want)
 				}
 				if s := n.Status(); len(s.Conflicts) != 1 || !strings.HasSuffix(s.Conflicts[0], c.want) || s.Faults["unknown version"] == 0 {
 					t.Errorf("status: %q, faults %v", s.Conflicts, s.Faults)
 				}
 
-				// Once the peer speaks both versions and connects again, the conflict is gone.
+				// The conflict is cleared when the peer reconnects with support for both versions.
 				other.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) { s.Reset() })
 				other.Network().ClosePeer(n.host.ID())
 				time.Sleep(time.Minute)
@@ -72,10 +72,10 @@ func TestAnotherVersionIsToldInWords(t *testing.T) {
 	}
 }
 
-func TestAHelloOfAnotherVersionIsToldInWords(t *testing.T) {
+func TestVersionConflictFromHello(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		hello := r.helloMessage()
 		hello.Version = 2
 		r.write(r.open(), frame(hello))
@@ -86,9 +86,10 @@ func TestAHelloOfAnotherVersionIsToldInWords(t *testing.T) {
 	})
 }
 
-// This seed ends the stream like a node that cannot read the frames, and then refuses the peer
-// for a while.
-func TestASeedThatCannotReadThisNodeIsToldSo(t *testing.T) {
+// The seed behaves like a node that cannot decode this node's frames: it resets the first stream
+// with a protocol violation, and then bans the peer. The join error must report the violation
+// rather than the ban.
+func TestVersionConflictFromProtocolViolation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		other := net.Host()
@@ -98,16 +99,16 @@ func TestASeedThatCannotReadThisNodeIsToldSo(t *testing.T) {
 			codes = codes[len(codes)-1:]
 		})
 		if err := joinError(t, start(t, net.Host(), p2p.Config{}), other); !strings.Contains(err.Error(), "compare tapestry version on both hosts") {
-			t.Errorf("the join says %q", err)
+			t.Errorf("Join error = %q", err)
 		}
 	})
 }
 
-// A peer sends a message with a value that this version does not know.
-func TestAValueOfALaterVersionCostsNoLink(t *testing.T) {
+// A message with an enum value from a later version is skipped, and the stream stays open.
+func TestVersionUnknownEnumValueIsSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 1, p2p.Config{})
-		r := newRaw(t, s[0])
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
 		r.write(r.greet(), frame(&wire.Beacon{Seq: 1, Use: 77}), frame(beacon(2)))
 		time.Sleep(time.Second)
 		if len(s[0].got(wire.KindBeacon)) != 1 || s[0].Status().Faults["unknown kind"] != 1 {

@@ -16,17 +16,17 @@ import (
 
 var _ env.World = (*loop)(nil)
 
-// Now is the time of the present step.
+// Now returns the time of the current step.
 func (l *loop) Now() mono.Time { return l.now }
 
-// Rand is the source of the machine's random numbers.
+// Rand returns the state machine's random number generator.
 func (l *loop) Rand() *rand.Rand { return l.random }
 
-// Send sends m to a node if there is a connection to it. Otherwise m is dropped.
+// Send sends m to a node over an existing connection. If there is none, m is dropped.
 func (l *loop) Send(to idspace.ID, m wire.Message) {
-	k, why := l.link(to)
+	k, reason := l.link(to)
 	if k == nil {
-		l.drop(why, to)
+		l.drop(reason, to)
 		return
 	}
 	l.enqueue(k, m)
@@ -34,15 +34,15 @@ func (l *loop) Send(to idspace.ID, m wire.Message) {
 
 // SendDial sends m to a node, and dials it if there is no connection.
 func (l *loop) SendDial(to idspace.ID, m wire.Message) {
-	k, why := l.link(to)
-	if k == nil && why == noLink {
-		k, why = l.dial(to, m, false)
-	} else if k != nil && (l.outdated(k) || l.leadsToFormerHost(k)) {
+	k, reason := l.link(to)
+	if k == nil && reason == noLink {
+		k, reason = l.dial(to, m, false)
+	} else if k != nil && (l.outdated(k) || l.leadsToOldHost(k)) {
 		l.remove(k)
-		k, why = l.dial(to, m, true)
+		k, reason = l.dial(to, m, true)
 	}
 	if k == nil {
-		l.drop(why, to)
+		l.drop(reason, to)
 		l.pending = append(l.pending, &env.Unreachable{Peer: to})
 		return
 	}
@@ -54,18 +54,18 @@ func (l *loop) SendDial(to idspace.ID, m wire.Message) {
 func (l *loop) Sign(kind wire.RecordKind, payload []byte) *wire.SignedRecord {
 	r, err := records.Sign(kind, payload, l.key)
 	if err != nil {
-		panic("p2p: signing: " + err.Error()) // our own key and payload are always valid
+		panic("p2p: signing: " + err.Error()) // This node's own key and payloads are always valid.
 	}
 	return r
 }
 
-// SetTimer has the machine called with k after d.
+// SetTimer schedules timer k to fire after d.
 func (l *loop) SetTimer(k env.TimerKey, d time.Duration) { l.timers.Set(k, l.now.Add(d)) }
 
 // StopTimer cancels the timer k.
 func (l *loop) StopTimer(k env.TimerKey) { l.timers.Stop(k) }
 
-// Emit passes an event to all observers. It first acts on events that concern the host.
+// Emit applies an event's effects on the host, if it has any, and passes it to all observers.
 func (l *loop) Emit(ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.LinkUsed:
@@ -77,16 +77,16 @@ func (l *loop) Emit(ev env.Event) {
 	case *env.Routers:
 		l.setRouters(ev.IDs)
 	case *env.Outlived:
-		l.jobs.Go(func() { l.overtake(ev.Generation) })
+		l.jobs.Go(func() { l.raiseGeneration(ev.Generation) })
 	case *env.Dropped:
 		l.counts.drops.add(ev.Why)
 	}
 	l.observe(ev)
 }
 
-// drop counts a message to or from a peer that was dropped, and tells observers.
-func (l *loop) drop(why string, peer idspace.ID) {
-	l.Emit(&env.Dropped{Why: why, Peer: peer})
+// drop counts a dropped message and notifies observers.
+func (l *loop) drop(reason string, peer idspace.ID) {
+	l.Emit(&env.Dropped{Why: reason, Peer: peer})
 }
 
 // linkUse is the priority that the connection manager was last given for a peer.

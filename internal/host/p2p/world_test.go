@@ -17,7 +17,7 @@ import (
 
 func TestFramesFlowBothWays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		b.answerBeacons()
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(7)) })
@@ -35,7 +35,7 @@ func TestFramesFlowBothWays(t *testing.T) {
 			t.Errorf("status: %+v", st)
 		}
 		if st := b.Status(); st.Dials != 0 {
-			t.Errorf("the answer was dialed: %+v", st)
+			t.Errorf("the reply caused a dial: %+v", st)
 		}
 	})
 }
@@ -57,13 +57,13 @@ func TestFramesFlowOverTCP(t *testing.T) {
 	introduce(a, b)
 	a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(9)) })
 	if seq := <-arrived; seq != 9 {
-		t.Errorf("answer to %d", seq)
+		t.Errorf("reply has sequence number %d, want 9", seq)
 	}
 }
 
 func TestSendNeverDials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		a.Act(func(w env.World) { w.Send(b.ID(), beacon(1)) })
 		time.Sleep(10 * time.Second)
@@ -74,7 +74,7 @@ func TestSendNeverDials(t *testing.T) {
 		if st.Dropped["no link"] != 1 {
 			t.Errorf("dropped: %v", st.Dropped)
 		}
-		// It uses a connection that something else has opened.
+		// Send does use a connection that was opened outside the overlay.
 		connect(t, b.host, a.host)
 		a.Act(func(w env.World) { w.Send(b.ID(), beacon(2)) })
 		time.Sleep(time.Second)
@@ -84,24 +84,24 @@ func TestSendNeverDials(t *testing.T) {
 	})
 }
 
-func TestWhoCannotBeDialedIsUnreachable(t *testing.T) {
+func TestSendDialReportsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := sites(t, 3, p2p.Config{DialTimeout: 3 * time.Second})
-		a, walled := s[0], s[1]
+		net, s := startNodes(t, 3, p2p.Config{DialTimeout: 3 * time.Second})
+		a, firewalled := s[0], s[1]
 		net.Firewall(1)
-		stranger := idspace.Hash([]byte("nobody"))
+		unknown := idspace.Hash([]byte("nobody"))
 		a.Act(func(w env.World) {
-			w.SendDial(walled.ID(), beacon(1))
-			w.SendDial(stranger, beacon(1))
+			w.SendDial(firewalled.ID(), beacon(1))
+			w.SendDial(unknown, beacon(1))
 			w.SendDial(a.ID(), beacon(1))
 		})
 		synctest.Wait()
-		if count(a.double, func(u *env.Unreachable) bool { return u.Peer == stranger || u.Peer == a.ID() }) != 2 {
-			t.Error("without an address: not told at once")
+		if count(a.fakeMachine, func(u *env.Unreachable) bool { return u.Peer == unknown || u.Peer == a.ID() }) != 2 {
+			t.Error("without an address: not reported unreachable immediately")
 		}
 		time.Sleep(4 * time.Second)
-		if count(a.double, func(u *env.Unreachable) bool { return u.Peer == walled.ID() }) != 1 {
-			t.Error("behind a firewall: not told after the timeout")
+		if count(a.fakeMachine, func(u *env.Unreachable) bool { return u.Peer == firewalled.ID() }) != 1 {
+			t.Error("behind a firewall: not reported unreachable after the timeout")
 		}
 		if st := a.Status(); st.Dials != 1 || st.DialsFailed != 1 || st.Dropped["link lost"] != 1 {
 			t.Errorf("status: %+v", st)
@@ -109,7 +109,7 @@ func TestWhoCannotBeDialedIsUnreachable(t *testing.T) {
 	})
 }
 
-func TestTheConnectionManagerKnowsWhatLinksAreWorth(t *testing.T) {
+func TestConnManagerPriorities(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opt, err := limits.HostOptions(160)
 		if err != nil {
@@ -140,20 +140,20 @@ func TestTheConnectionManagerKnowsWhatLinksAreWorth(t *testing.T) {
 		}
 		useLink(a, b, wire.Use_USE_NONE)
 		if cm.IsProtected(p, "") || tag() != 0 {
-			t.Error("what was let go is still marked")
+			t.Error("an unused link is still tagged or protected")
 		}
 		if a.Status().HighWater != 0 {
-			t.Error("our own options draw the warning")
+			t.Error("HostOptions triggers the high-water warning")
 		}
 	})
 }
 
-func TestALowHighMarkIsTold(t *testing.T) {
+func TestConnManagerLowHighWaterIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		n := start(t, net.Host(libp2p.ConnectionManager(smallConnMgr(t))), p2p.Config{})
 		if n.Status().HighWater != 40 {
-			t.Errorf("high mark told: %d, want 40", n.Status().HighWater)
+			t.Errorf("HighWater = %d, want 40", n.Status().HighWater)
 		}
 	})
 }

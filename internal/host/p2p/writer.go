@@ -14,32 +14,33 @@ import (
 )
 
 const (
-	// openTimeout bounds opening a stream on an open connection.
+	// openTimeout bounds opening a stream on an existing connection.
 	openTimeout = 5 * time.Second
 	// writeTimeout is how long a peer may take to accept one write.
 	writeTimeout = 15 * time.Second
-	// closeTimeout is how long a closing writer tries to send what still waits.
+	// closeTimeout bounds how long a closing writer spends on its remaining frames.
 	closeTimeout = 500 * time.Millisecond
-	// writeBuffer is how many bytes of waiting batches are gathered into one write.
+	// writeBuffer is the size in bytes of the buffer that coalesces batches into one write.
 	writeBuffer = 8 << 10
 )
 
-// writeBuffers are shared, because hundreds of writers wait while few write.
+// writeBuffers is a pool, because only a few of the hundreds of writers are active at a time.
 var writeBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, writeBuffer) }}
 
-// writer is the goroutine that owns the stream of a link. It opens the stream and writes what is
-// queued.
+// writer owns the outbound stream of a link. Its goroutine opens the stream and writes the queued
+// frames.
 type writer struct {
 	*Node
 	link     *link
 	stream   *outStream
-	hello    []byte        // the first frame, until it is written
-	answered atomic.Bool   // the peer has accepted the protocol
+	hello    []byte        // the encoded hello; nil once written
+	accepted atomic.Bool   // the peer has accepted the protocol
 	broken   chan struct{} // closed when the stream has ended
-	reason   error         // why it has ended; read it after broken is closed
+	reason   error         // why the stream ended; valid once broken is closed
 }
 
-// run is the writer's goroutine.
+// run opens the stream and writes until the link is removed or breaks. It reports failures to the
+// loop.
 func (w *writer) run() {
 	if err := w.open(); err != nil {
 		w.counts.limit(err)
@@ -50,10 +51,10 @@ func (w *writer) run() {
 	if err := w.write(); err != nil {
 		w.stream.Reset()
 		w.linkFailed(w.link, err)
-		w.mailbox.Put(lostTask{link: w.link, answered: w.answered.Load(), supplanted: isSupplanted(err), refused: isProtocolRefused(err)})
+		w.mailbox.Put(lostTask{link: w.link, accepted: w.accepted.Load(), supplanted: isSupplanted(err), refused: isProtocolRefused(err)})
 		return
 	}
-	if w.stream.Conn().IsClosed() { // the loop has heard of it first
+	if w.stream.Conn().IsClosed() { // The loop saw the disconnect first, and removed the link.
 		<-w.broken
 		w.linkFailed(w.link, w.reason)
 		return
@@ -73,33 +74,38 @@ func (w *writer) open() error {
 	if err != nil {
 		return err
 	}
-	if w.hello, err = wire.AppendFrame(nil, w.selfRecord.Hello(version, w.link.knownRecord, w.senders.takeOurStamp(w.link.peer, w.book.Generation(w.link.id)))); err != nil {
+	peerHas := w.senders.takeOurStamp(w.link.peer, w.book.Generation(w.link.id))
+	if w.hello, err = wire.AppendFrame(nil, w.selfRecord.Hello(version, w.link.knownRecord, peerHas)); err != nil {
 		w.stream.Reset()
 		return err
 	}
 	w.broken = make(chan struct{})
 	if !w.jobs.Go(w.watchEnd) {
 		w.stream.Reset()
-		return context.Canceled // the node closes
+		return context.Canceled // The node is closing.
 	}
 	w.mailbox.Put(openedTask{w.link, w.stream.Conn(), dialed})
 	return nil
 }
 
-// watchEnd waits until the peer ends the stream. The peer never sends anything on it.
+// watchEnd waits for the peer to accept the protocol, and then for the stream to end. The peer
+// sends no data on this stream.
 func (w *writer) watchEnd() {
 	defer close(w.broken)
-	if _, w.reason = w.stream.Read(nil); w.reason != nil { // reads only the answer to the negotiation
+	_, w.reason = w.stream.Read(nil) // A zero-length read completes the protocol negotiation.
+	if w.reason != nil {
 		return
 	}
-	w.answered.Store(true)
-	if _, w.reason = io.ReadFull(w.stream, make([]byte, 1)); w.reason == nil { // io.Discard would hold 8 KiB
+	w.accepted.Store(true)
+	// Copying to io.Discard would hold an 8 KiB buffer per link.
+	_, w.reason = io.ReadFull(w.stream, make([]byte, 1))
+	if w.reason == nil {
 		w.reason = io.ErrClosedPipe
 	}
 }
 
-// write sends batches. It returns nil when the link is not needed any more, or the error with
-// which the stream broke.
+// write sends frames as they are queued. It returns nil when the link is removed or the node
+// closes, and an error if the stream breaks.
 func (w *writer) write() error {
 	for {
 		select {
@@ -117,9 +123,9 @@ func (w *writer) write() error {
 	}
 }
 
-// send writes all that is queued, at once if it fits the buffer. It calls until before each
-// batch for the time by which the peer must accept it. There is no limit for all of them
-// together, because more may be queued while it writes.
+// send drains the queue, in a single write if the frames fit the buffer. It calls until for the
+// write deadline of each batch. The deadline is per batch because the queue may be refilled
+// indefinitely while send runs.
 func (w *writer) send(until func() time.Time) error {
 	out := writeBuffers.Get().(*bufio.Writer)
 	out.Reset(w.stream)
@@ -128,7 +134,7 @@ func (w *writer) send(until func() time.Time) error {
 		writeBuffers.Put(out)
 	}()
 	w.stream.SetWriteDeadline(until())
-	out.Write(w.hello) // an error comes back from what follows
+	out.Write(w.hello) // bufio.Writer reports an error on the next Write or Flush.
 	w.hello = nil
 	for batches := w.link.queue.next(); len(batches) > 0; batches = w.link.queue.next() {
 		for i, b := range batches {
@@ -148,15 +154,15 @@ func (w *writer) send(until func() time.Time) error {
 	return out.Flush()
 }
 
-// discard counts batches that could not be written.
+// discard counts the frames of unwritten batches as dropped.
 func (w *writer) discard(batches []batch) {
 	for _, b := range batches {
 		w.counts.drops.addN(linkLost, uint64(b.frames))
 	}
 }
 
-// close sends what is left and ends the stream. It does not wait for the negotiation, which is
-// over by now or will never be.
+// close writes the remaining frames and closes the stream. It does not wait for the protocol
+// negotiation, which has either finished or never will.
 func (w *writer) close() {
 	end := time.Now().Add(closeTimeout)
 	if w.send(func() time.Time { return end }) != nil {
@@ -166,9 +172,9 @@ func (w *writer) close() {
 	w.stream.Stream.Close()
 }
 
-// outStream is a stream that this node has opened. The protocol is negotiated along with the
-// first bytes. Waiting for the peer's answer, or for identify as the host's own NewStream does,
-// would cost each new link another round trip.
+// outStream is an outbound stream that negotiates its protocol lazily, together with the first
+// bytes written. Waiting for the peer's response, or for identify as host.NewStream does, would add
+// a round trip to every new link.
 type outStream struct {
 	network.Stream
 	negotiated io.ReadWriteCloser
@@ -177,15 +183,15 @@ type outStream struct {
 func (s *outStream) Read(b []byte) (int, error)  { return s.negotiated.Read(b) }
 func (s *outStream) Write(b []byte) (int, error) { return s.negotiated.Write(b) }
 
-// Close ends the stream in both directions.
+// Close closes the stream in both directions.
 func (s *outStream) Close() error {
-	// Closing waits for the end of the negotiation, which the peer may delay.
+	// Close waits for the negotiation to finish, so bound how long the peer can delay it.
 	s.SetReadDeadline(time.Now().Add(openTimeout))
 	return s.negotiated.Close()
 }
 
-// CloseWrite tells the peer that nothing more will follow.
+// CloseWrite closes the stream for writing.
 func (s *outStream) CloseWrite() error {
-	s.Write(nil) // sends the negotiation if nothing was written
+	s.Write(nil) // Start the negotiation, in case nothing was written.
 	return s.Stream.CloseWrite()
 }

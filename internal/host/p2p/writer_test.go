@@ -15,12 +15,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func TestAPeerThatReadsNothingFillsItsQueueAndNoOther(t *testing.T) {
+func TestWriterIsolatesStalledPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{QueueFrames: 100})
+		_, s := startNodes(t, 2, p2p.Config{QueueFrames: 100})
 		n, good := s[0], s[1]
-		r := newRaw(t, n)
-		r.host.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) {}) // neither reads nor ends
+		r := newRawPeer(t, n)
+		r.host.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) {}) // never reads or closes
 		n.Learn(r.record(overlay))
 		stuck := p2p.IDOf(r.host)
 		n.Act(func(w env.World) { w.SendDial(good.ID(), beacon(0)) })
@@ -39,22 +39,22 @@ func TestAPeerThatReadsNothingFillsItsQueueAndNoOther(t *testing.T) {
 		}
 		for _, l := range st.Links {
 			if l.ID == stuck && (l.Frames > 100 || l.Bytes > 3<<20) {
-				t.Errorf("%d frames, %d bytes wait for who reads nothing", l.Frames, l.Bytes)
+				t.Errorf("%d frames, %d bytes are queued for the stalled peer", l.Frames, l.Bytes)
 			}
 		}
 		if got := len(good.got(wire.KindBeacon)); got != 301 {
 			t.Errorf("%d frames of 301 reached the other peer", got)
 		}
 		time.Sleep(20 * time.Second)
-		if count(n.double, func(c *env.LinkClosed) bool { return c.Peer == stuck }) != 1 {
-			t.Error("a link on which nothing can be written was kept")
+		if count(n.fakeMachine, func(c *env.LinkClosed) bool { return c.Peer == stuck }) != 1 {
+			t.Error("the link to the stalled peer was not closed")
 		}
 	})
 }
 
-func TestFramesOfOneStepAreOneWriteInOrder(t *testing.T) {
+func TestWriterCoalescesFramesOfOneStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
 		time.Sleep(time.Second)
@@ -79,10 +79,11 @@ func TestFramesOfOneStepAreOneWriteInOrder(t *testing.T) {
 	})
 }
 
-// TestWhatWaitedIsAnsweredInOneWrite has frames wait for a busy node. Each is a step of its own.
-func TestWhatWaitedIsAnsweredInOneWrite(t *testing.T) {
+// Frames accumulate at a busy node, which then handles each in a separate step. The replies must
+// still be coalesced into one write.
+func TestWriterCoalescesAcrossSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 2, p2p.Config{})
+		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		b.answerBeacons()
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
@@ -97,13 +98,14 @@ func TestWhatWaitedIsAnsweredInOneWrite(t *testing.T) {
 		})
 		time.Sleep(2 * time.Second)
 		if writes, answers := b.Status().Flushes-before, len(a.got(wire.KindBeaconAck)); writes != 1 || answers != 51 {
-			t.Errorf("%d writes, %d answers", writes, answers)
+			t.Errorf("%d writes and %d replies, want 1 and 51", writes, answers)
 		}
 	})
 }
 
-// A peer that reads more slowly than others write keeps its link.
-func TestALinkThatIsAlwaysBusyHolds(t *testing.T) {
+// A link whose queue never drains, because the peer reads too slowly, must not hit the write
+// timeout.
+func TestWriterSurvivesPermanentBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		a, b := start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{FrameRate: 90})
@@ -111,23 +113,23 @@ func TestALinkThatIsAlwaysBusyHolds(t *testing.T) {
 		key := b.ID()
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
 		time.Sleep(time.Second)
-		for i := range 6000 { // for a minute, 100 frames per second, of which 90 are read
+		for i := range 6000 { // 100 frames/s for a minute; the peer reads 90/s
 			a.Act(func(w env.World) {
 				w.Send(b.ID(), &wire.Routed{Call: uint64(i), Key: key[:], Body: make([]byte, 20_000)})
 			})
 			time.Sleep(10 * time.Millisecond)
 		}
-		if n := count(a.double, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }); n > 0 {
+		if n := count(a.fakeMachine, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }); n > 0 {
 			t.Errorf("the link was closed %d times", n)
 		}
 	})
 }
 
-// A node that dials has the other's record, so the answering hello leaves it out. If the record
-// has changed meanwhile, the hello has it.
-func TestHelloLeavesOutARecordThatIsKnown(t *testing.T) {
+// A node that already has the current record of the peer that it dials gets a hello without the
+// record in return. If its copy is outdated, the hello includes the record.
+func TestHelloOmitsKnownRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := sites(t, 3, p2p.Config{})
+		_, s := startNodes(t, 3, p2p.Config{})
 		a, b, c := s[0], s[1], s[2]
 		for _, x := range s {
 			x.onStep.set(func(w env.World, from idspace.ID, m wire.Message) {
@@ -140,14 +142,14 @@ func TestHelloLeavesOutARecordThatIsKnown(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.knows(b.ID(), record.Stamp())
+		a.setKnown(b.ID(), record.Stamp())
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
-		c.knows(b.ID(), wire.Stamp{Generation: record.Generation, Version: record.Version - 1})
+		c.setKnown(b.ID(), wire.Stamp{Generation: record.Generation, Version: record.Version - 1})
 		c.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
 		time.Sleep(time.Second)
 		for _, x := range []struct {
-			at   *site
-			from *site
+			at   *testNode
+			from *testNode
 			has  bool
 		}{{b, a, true}, {a, b, false}, {b, c, true}, {c, b, true}} {
 			if acks := x.at.got(wire.KindBeaconAck); x.at != b && len(acks) != 1 {

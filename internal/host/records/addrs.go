@@ -8,11 +8,11 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// bestAddrs returns up to limit addresses of a host, first those that most others can dial.
-// Among addresses of one rank it takes each transport and IP version in turn. So a host with
-// many interfaces does not lose all its addresses of one kind.
+// bestAddrs returns up to limit addresses, the most widely reachable first. Within a rank it
+// alternates between transports and IP versions, so that truncating the list of a host with many
+// interfaces does not drop a whole transport.
 func bestAddrs(addrs []multiaddr.Multiaddr, limit int) []multiaddr.Multiaddr {
-	type place struct {
+	type rankedAddr struct {
 		addr       multiaddr.Multiaddr
 		rank, turn int
 	}
@@ -21,27 +21,27 @@ func bestAddrs(addrs []multiaddr.Multiaddr, limit int) []multiaddr.Multiaddr {
 		protocols string
 	}
 	sorted := slices.SortedFunc(slices.Values(addrs), multiaddr.Multiaddr.Compare)
-	places, turns := make([]place, 0, len(addrs)), map[kind]int{}
+	ranked, turns := make([]rankedAddr, 0, len(addrs)), map[kind]int{}
 	for _, a := range sorted {
 		of := kind{rankOf(a), protocolsOf(a)}
-		places = append(places, place{a, of.rank, turns[of]})
+		ranked = append(ranked, rankedAddr{a, of.rank, turns[of]})
 		turns[of]++
 	}
-	slices.SortStableFunc(places, func(a, b place) int {
+	slices.SortStableFunc(ranked, func(a, b rankedAddr) int {
 		if a.rank != b.rank {
 			return a.rank - b.rank
 		}
 		return a.turn - b.turn
 	})
-	first := make([]multiaddr.Multiaddr, 0, min(len(places), limit))
-	for _, p := range places[:min(len(places), limit)] {
+	first := make([]multiaddr.Multiaddr, 0, min(len(ranked), limit))
+	for _, p := range ranked[:min(len(ranked), limit)] {
 		first = append(first, p.addr)
 	}
 	return first
 }
 
-// rankOf returns 0 for addresses that everybody can dial. Then come private networks, link-local
-// addresses, and loopback. Addresses of relays come last, because links need direct connections.
+// rankOf ranks an address by reachability: public (0), private, link-local, loopback, relayed (4).
+// Relayed addresses come last because links need direct connections.
 func rankOf(a multiaddr.Multiaddr) int {
 	_, err := a.ValueForProtocol(multiaddr.P_CIRCUIT)
 	switch {

@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// addrsOf makes multiaddrs of text.
+// addrsOf parses multiaddrs.
 func addrsOf(texts ...string) (all []multiaddr.Multiaddr) {
 	for _, text := range texts {
 		all = append(all, multiaddr.StringCast(text))
@@ -18,7 +18,7 @@ func addrsOf(texts ...string) (all []multiaddr.Multiaddr) {
 	return all
 }
 
-// manyInterfaces are the addresses of a host with 60 private networks, of two transports each.
+// manyInterfaces returns the addresses of a host on 60 private networks, with two transports each.
 func manyInterfaces() (all []multiaddr.Multiaddr) {
 	for i := range 60 {
 		all = append(all, addrsOf(fmt.Sprintf("/ip4/10.0.%d.1/udp/4160/quic-v1", i), fmt.Sprintf("/ip4/10.0.%d.1/tcp/4160", i))...)
@@ -26,7 +26,7 @@ func manyInterfaces() (all []multiaddr.Multiaddr) {
 	return all
 }
 
-func TestTheRecordKeepsTheAddressesThatMostCanDial(t *testing.T) {
+func TestSetAddrsKeepsMostReachable(t *testing.T) {
 	public := addrsOf("/ip4/203.0.114.7/udp/4160/quic-v1", "/ip4/203.0.114.7/tcp/4160", "/ip6/2a00:1450::7/udp/4160/quic-v1", "/dns4/node.example.com/tcp/4160")
 	rest := addrsOf("/ip4/127.0.0.1/tcp/4160", "/ip6/::1/tcp/4160", "/ip6/fe80::1/tcp/4160",
 		"/ip4/1.2.3.4/tcp/1/p2p/12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA/p2p-circuit")
@@ -54,11 +54,11 @@ func TestTheRecordKeepsTheAddressesThatMostCanDial(t *testing.T) {
 		t.Errorf("%d of 20 private addresses are TCP, want half", tcp)
 	}
 	if changed, err := o.SetAddrs(slices.Concat(public, manyInterfaces(), rest)); err != nil || changed {
-		t.Errorf("another order of the same addresses is a change: %v, %v", changed, err)
+		t.Errorf("reordering the addresses changed the record: %v, %v", changed, err)
 	}
 }
 
-func TestLoopbackComesLast(t *testing.T) {
+func TestBestAddrsOrder(t *testing.T) {
 	got := bestAddrs(addrsOf("/ip4/127.0.0.1/tcp/1", "/ip4/192.168.1.2/tcp/1", "/ip4/8.8.8.8/tcp/1", "/ip6/fe80::1/tcp/1"), 9)
 	want := addrsOf("/ip4/8.8.8.8/tcp/1", "/ip4/192.168.1.2/tcp/1", "/ip6/fe80::1/tcp/1", "/ip4/127.0.0.1/tcp/1")
 	if !slices.EqualFunc(got, want, multiaddr.Multiaddr.Equal) {

@@ -9,19 +9,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Book knows where other nodes can be dialed: from their signed records, and from the
-// user for seeds. Its size is bounded; the entry that was unused for the longest time goes
-// first.
+// Book is an LRU cache of the peer IDs and addresses of other nodes. Addresses come from signed
+// records and, for seeds, from the user.
 //
-// Addresses get into the host's peerstore only when a node is dialed. So records of any number
-// of nodes cannot fill it.
+// The Book is separate from the host's peerstore, which receives addresses only when a node is
+// dialed. A flood of records therefore cannot fill the peerstore.
 type Book struct {
-	self    idspace.ID // needs no entry
+	self    idspace.ID // this node, which is never stored
 	entries *lru.Cache[idspace.ID, bookEntry]
 	seeds   *lru.Cache[idspace.ID, peer.AddrInfo]
 }
 
-// maxSeeds is how many seeds' addresses are kept. Sources may name new ones forever.
+// maxSeeds bounds the number of stored seeds, because sources may keep returning new ones.
 const maxSeeds = 1024
 
 type bookEntry struct {
@@ -45,7 +44,7 @@ func NewBook(self idspace.ID, size int) (*Book, error) {
 // IDOf returns the node ID of a peer (docs/protocol.md §2.1).
 func IDOf(p peer.ID) idspace.ID { return idspace.Hash([]byte(p)) }
 
-// Add adds a verified node record, unless a newer one is known.
+// Add stores a verified node record, unless a newer record of the node is stored.
 func (b *Book) Add(r *wire.NodeRecord) {
 	id := r.ID()
 	if id == b.self {
@@ -57,13 +56,13 @@ func (b *Book) Add(r *wire.NodeRecord) {
 	b.entries.Add(id, bookEntry{peer.ID(r.Peer), r})
 }
 
-// Remove removes what a node's record says. Addresses that the user has given stay.
+// Remove deletes a node's record. Addresses added with AddSeed remain.
 func (b *Book) Remove(id idspace.ID) { b.entries.Remove(id) }
 
-// AddSeed adds addresses that the user has given.
+// AddSeed stores addresses that the user has supplied.
 func (b *Book) AddSeed(info peer.AddrInfo) { b.seeds.Add(IDOf(info.ID), info) }
 
-// Contains reports whether a node's record is in the book.
+// Contains reports whether id is this node or a node whose record is stored.
 func (b *Book) Contains(id idspace.ID) bool { return id == b.self || b.entries.Contains(id) }
 
 // Len returns the number of records in the book.
@@ -98,7 +97,7 @@ func (b *Book) Addrs(id idspace.ID) []multiaddr.Multiaddr {
 	return append(all, recordAddrs(e.record)...)
 }
 
-// recordAddrs returns the addresses in a record that can be read.
+// recordAddrs returns the addresses in a record, skipping those that cannot be parsed.
 func recordAddrs(r *wire.NodeRecord) (all []multiaddr.Multiaddr) {
 	for _, raw := range r.Addrs {
 		if a, err := multiaddr.NewMultiaddrBytes(raw); err == nil {

@@ -11,16 +11,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func TestTheBookKnowsItsOwnerAndGivesItNoPlace(t *testing.T) {
+func TestBookDoesNotStoreSelf(t *testing.T) {
 	_, p := testKey(1)
 	b, _ := NewBook(IDOf(p), 2)
 	b.Add(&wire.NodeRecord{Peer: []byte(p)})
 	if !b.Contains(IDOf(p)) || b.entries.Len() != 0 {
-		t.Errorf("the owner is known: %v; %d entries, want none", b.Contains(IDOf(p)), b.entries.Len())
+		t.Errorf("Contains(self) = %v; %d entries, want none", b.Contains(IDOf(p)), b.entries.Len())
 	}
 }
 
-func TestTheBookKeepsTheNewestRecordAndWhatTheUserSaid(t *testing.T) {
+func TestBookKeepsNewestRecordAndSeedAddrs(t *testing.T) {
 	b, _ := NewBook(idspace.ID{}, 10)
 	_, p := testKey(1)
 	at := func(port int) multiaddr.Multiaddr {
@@ -31,7 +31,8 @@ func TestTheBookKeepsTheNewestRecordAndWhatTheUserSaid(t *testing.T) {
 			Peer: []byte(p), Generation: generation, Version: version, Addrs: [][]byte{at(port).Bytes(), {0xff}},
 		})
 	}
-	if b.AddSeed(peer.AddrInfo{ID: p, Addrs: []multiaddr.Multiaddr{at(1)}}); len(b.Addrs(IDOf(p))) != 1 {
+	b.AddSeed(peer.AddrInfo{ID: p, Addrs: []multiaddr.Multiaddr{at(1)}})
+	if len(b.Addrs(IDOf(p))) != 1 {
 		t.Error("a seed's address is unknown")
 	}
 	learn(2, 1, 21)

@@ -17,45 +17,47 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Admission configures a node of an overlay whose members are known (docs/protocol.md §4.8).
+// Admission configures a node of an overlay that admits only certified members (docs/protocol.md
+// §4.8).
 type Admission struct {
-	// Rules say which certificates count. Without an operator peers need none, and this node only
-	// shows its own. New sets the Network.
+	// Rules define which certificates are valid. If they list no operator, this node presents its own
+	// certificate but requires none from peers. NewCertificates sets Rules.Network.
 	Rules admission.Rules
-	// Certificate is this node's own, as admission.Certificate.Sign returns it.
+	// Certificate is this node's certificate, as returned by admission.Certificate.Sign.
 	Certificate string
 }
 
-// With these codes a node resets a stream because of the peer's certificate. A peer without one
-// gets network.StreamGated, which older nodes can explain, too.
+// Error codes with which a node resets the stream of a peer whose certificate is invalid. A missing
+// certificate is reported as network.StreamGated, which older versions also understand.
 const (
 	CodeExpired   network.StreamErrorCode = 0x7a04
 	CodeRevoked   network.StreamErrorCode = 0x7a05
 	CodeUntrusted network.StreamErrorCode = 0x7a06
 )
 
-// RenewalTime is how long before its end a node begins to warn that its certificate runs out.
+// RenewalTime is how long before its certificate expires a node starts to log warnings.
 const RenewalTime = 14 * 24 * time.Hour
 
-// Certificates checks the certificates of peers. It checks each signature once, and remembers what
-// it has read. A nil *certificates wants none.
+// Certificates holds this node's admission certificate and checks those of peers. It caches parsed
+// certificates, so that each signature is verified once. A nil *Certificates admits every peer.
 type Certificates struct {
 	rules  admission.Rules
 	self   peer.ID
 	opened *lru.Cache[[sha256.Size]byte, openedCertificate]
-	log    rate.Sometimes // of refused peers
+	log    rate.Sometimes // rate limit for LogRefused
 
 	mu      sync.Mutex
 	own     admission.Certificate
-	refused string // why another node has refused it lately, or ""
+	refused string // why a peer last rejected this node's certificate, or ""
 }
 
 type openedCertificate struct {
 	admission.Certificate
-	err error // it cannot be read, or its signature is wrong
+	err error // the certificate is malformed or its signature is invalid
 }
 
-// NewCertificates returns nil if cfg asks for no certificates. It also returns this node's own.
+// NewCertificates returns a checker that caches up to cacheSize certificates, and this node's own
+// decoded certificate. Both are nil if cfg is nil.
 func NewCertificates(cfg *Admission, network string, self peer.ID, cacheSize int) (c *Certificates, own *wire.SignedRecord, err error) {
 	if cfg == nil {
 		return nil, nil, nil
@@ -69,7 +71,8 @@ func NewCertificates(cfg *Admission, network string, self peer.ID, cacheSize int
 	return c, own, err
 }
 
-// Renew takes a certificate as this node's own, if it counts now.
+// Renew validates an encoded certificate and makes it this node's own. It returns the decoded
+// certificate.
 func (c *Certificates) Renew(text string) (*wire.SignedRecord, error) {
 	if text == "" {
 		return nil, fmt.Errorf("%w for this node: have an operator sign one for %v", admission.ErrMissing, c.self)
@@ -91,7 +94,8 @@ func (c *Certificates) Renew(text string) (*wire.SignedRecord, error) {
 	return signed, nil
 }
 
-// Status returns when this node's certificate runs out, and why another node has refused it.
+// Status returns the expiry time of this node's certificate, and the reason if a peer has rejected
+// the certificate.
 func (c *Certificates) Status() (until time.Time, refused string) {
 	if c == nil {
 		return until, ""
@@ -101,7 +105,8 @@ func (c *Certificates) Status() (until time.Time, refused string) {
 	return c.own.Until, c.refused
 }
 
-// NoteRefusal notes why another node has refused this node's certificate, and logs it once.
+// NoteRefusal records whether the stream error err means that a peer rejected this node's
+// certificate. It logs the reason if the reason has changed.
 func (c *Certificates) NoteRefusal(err error) {
 	why := RefusalReason(err)
 	if c == nil || why == "" {
@@ -116,8 +121,8 @@ func (c *Certificates) NoteRefusal(err error) {
 	}
 }
 
-// RefusalReason says why a peer has ended a stream because of this node's certificate. It
-// returns "" if the stream has ended for another reason.
+// RefusalReason returns a text for the user if err is a stream reset by which a peer rejected this
+// node's certificate. Otherwise it returns "".
 func RefusalReason(err error) string {
 	var reset *network.StreamError
 	if !errors.As(err, &reset) || !reset.Remote {
@@ -134,8 +139,8 @@ func RefusalReason(err error) string {
 	return ""
 }
 
-// Check says why a certificate does not admit p now. It returns nil if it does, or if peers need
-// none.
+// Check returns an error if the certificate does not currently admit p. It always returns nil if no
+// certificates are required.
 func (c *Certificates) Check(signed *wire.SignedRecord, p peer.ID) error {
 	if c == nil || len(c.rules.Operators) == 0 {
 		return nil

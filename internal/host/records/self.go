@@ -16,7 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Self is this node's own record. Each change gives it a higher version.
+// Self is this node's own record. Every change increments its version and signs it again.
 type Self struct {
 	key crypto.PrivKey
 
@@ -31,7 +31,7 @@ func NewSelf(key crypto.PrivKey, record *wire.NodeRecord) *Self {
 	return &Self{key: key, record: record}
 }
 
-// SetAddrs signs the record anew if it has other addresses.
+// SetAddrs updates the record's addresses, and reports whether they have changed.
 func (o *Self) SetAddrs(addrs []multiaddr.Multiaddr) (changed bool, err error) {
 	var raw [][]byte
 	for _, a := range bestAddrs(addrs, wire.MaxAddrs) {
@@ -46,7 +46,7 @@ func (o *Self) SetAddrs(addrs []multiaddr.Multiaddr) (changed bool, err error) {
 	return true, o.sign()
 }
 
-// update alters the record and signs it as its next version.
+// update modifies the record and signs it as the next version.
 func (o *Self) update(alter func(r *wire.NodeRecord)) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -107,12 +107,12 @@ func (o *Self) Certificate() *wire.SignedRecord {
 	return o.record.Admission
 }
 
-// sign signs the record as its next version. The caller holds the lock.
+// sign increments the version and signs the record. The caller must hold the lock.
 func (o *Self) sign() error {
 	o.record.Version++
-	said := proto.CloneOf(o.record)
-	said.Peer = nil // others derive it from the key
-	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(said)
+	sent := proto.CloneOf(o.record)
+	sent.Peer = nil // Receivers derive the peer ID from the public key.
+	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(sent)
 	if err != nil {
 		return err
 	}
@@ -120,16 +120,16 @@ func (o *Self) sign() error {
 	return err
 }
 
-// Signed returns the signed record at present.
+// Signed returns the current signed record.
 func (o *Self) Signed() *wire.SignedRecord {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.signed
 }
 
-// Hello makes the first frame of a stream to a peer. known is the version of the peer's record
-// that this node has. has is the version of this node's record that the peer has: if it is the
-// present one, the hello leaves the record out.
+// Hello returns the first frame of a stream to a peer. known is the version of the peer's record
+// that this node has, and has is the version of this node's record that the peer has. The frame
+// omits the record if the peer's copy is current.
 func (o *Self) Hello(version uint32, known, has wire.Stamp) *wire.Hello {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func TestTheOwnRecordChangesWithTheAddressesAlone(t *testing.T) {
+func TestSetAddrsBumpsVersionOnlyOnChange(t *testing.T) {
 	key, p := testKey(1)
 	o := NewSelf(key, &wire.NodeRecord{Network: "n", Peer: []byte(p), Generation: 5})
 	x, y := multiaddr.StringCast("/ip4/192.0.2.1/tcp/1"), multiaddr.StringCast("/ip4/192.0.2.1/tcp/2")

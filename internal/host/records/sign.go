@@ -11,7 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// envelopeRecord is a record in the form that libp2p's signed envelopes need.
+// envelopeRecord adapts a payload to the record interface of libp2p's signed envelopes.
 type envelopeRecord struct {
 	kind    wire.RecordKind
 	payload []byte
@@ -28,7 +28,7 @@ func (r *envelopeRecord) UnmarshalRecord(b []byte) error {
 	return nil
 }
 
-// Sign signs a record with a libp2p envelope.
+// Sign signs a payload in the format of a libp2p signed envelope.
 func Sign(kind wire.RecordKind, payload []byte, key crypto.PrivKey) (*wire.SignedRecord, error) {
 	envelope, err := record.Seal(&envelopeRecord{kind, payload}, key)
 	if err != nil {
@@ -43,17 +43,17 @@ func Sign(kind wire.RecordKind, payload []byte, key crypto.PrivKey) (*wire.Signe
 	return r, proto.Unmarshal(raw, r)
 }
 
-// CheckKey returns an error if other nodes would refuse the key because of its size.
+// CheckKey returns an error if key is too large for other nodes to accept.
 func CheckKey(key crypto.PubKey) error {
 	packed, err := crypto.MarshalPublicKey(key)
 	if err == nil && len(packed) > wire.MaxKey {
-		err = fmt.Errorf("the host's public key has %d bytes, and others take %d at most: use an Ed25519 key, or RSA of 4096 bits", len(packed), wire.MaxKey)
+		err = fmt.Errorf("the host's public key has %d bytes, but other nodes accept at most %d: use an Ed25519 key, or RSA of 4096 bits", len(packed), wire.MaxKey)
 	}
 	return err
 }
 
-// Signer checks the signature of a record, and nothing else. It returns the peer that has
-// signed.
+// Signer verifies the signature of a marshaled record and returns the peer that signed it. It does
+// not validate the payload.
 func Signer(raw []byte) (peer.ID, error) {
 	envelope, err := record.ConsumeTypedEnvelope(raw, new(envelopeRecord))
 	if err != nil {

@@ -24,7 +24,7 @@ func testKey(i byte) (crypto.PrivKey, peer.ID) {
 	return key, p
 }
 
-// constant is a reader of random bytes that are all the same.
+// constant is an io.Reader that repeats one byte, for generating deterministic keys.
 type constant byte
 
 func (c constant) Read(b []byte) (int, error) {
@@ -46,9 +46,9 @@ func signedNode(key crypto.PrivKey, r *wire.NodeRecord) *wire.SignedRecord {
 	return s
 }
 
-// Node records leave out the peer ID, because it follows from the key. libp2p must compute the
-// same one.
-func TestPeerIDsFollowFromPublicKeys(t *testing.T) {
+// Node records omit the peer ID, because it can be derived from the public key. wire.PeerOf must
+// derive the same ID as libp2p.
+func TestPeerIDMatchesLibp2p(t *testing.T) {
 	for _, kind := range []int{crypto.Ed25519, crypto.Secp256k1, crypto.ECDSA, crypto.RSA} {
 		_, public, err := crypto.GenerateKeyPairWithReader(kind, 2048, rand.Reader)
 		if err != nil {
@@ -68,21 +68,21 @@ func TestPeerIDsFollowFromPublicKeys(t *testing.T) {
 	}
 }
 
-// sized is a public key with a given number of bytes.
-type sized struct {
+// sizedKey is a fake public key of a given size in bytes.
+type sizedKey struct {
 	crypto.PubKey
 	bytes int
 }
 
-func (sized) Type() pb.KeyType { return pb.KeyType_RSA }
+func (sizedKey) Type() pb.KeyType { return pb.KeyType_RSA }
 
-func (k sized) Raw() ([]byte, error) { return make([]byte, k.bytes), nil }
+func (k sizedKey) Raw() ([]byte, error) { return make([]byte, k.bytes), nil }
 
-func TestAKeyThatOthersRefuseIsRefusedAtOnce(t *testing.T) {
-	if err := CheckKey(sized{bytes: 550}); err != nil {
+func TestCheckKeyRejectsLargeKeys(t *testing.T) {
+	if err := CheckKey(sizedKey{bytes: 550}); err != nil {
 		t.Errorf("RSA of 4096 bits: %v", err)
 	}
-	if err := CheckKey(sized{bytes: 1062}); err == nil {
-		t.Error("RSA of 8192 bits is taken")
+	if err := CheckKey(sizedKey{bytes: 1062}); err == nil {
+		t.Error("an 8192-bit RSA key was accepted")
 	}
 }

@@ -20,22 +20,22 @@ import (
 
 var logger = logging.Logger("tapestry/net")
 
-// MaxSavedNeighbors is how many neighbors a node saves for the time after a restart.
+// MaxSavedNeighbors is the maximum number of neighbors that are persisted across a restart.
 const MaxSavedNeighbors = 32
 
 // Keys in the datastore, below /tapestry/NETWORK/NODE.
 var (
-	generationKey = datastore.NewKey("generation") // the last one used, 8 bytes, big-endian
-	neighborsKey  = datastore.NewKey("neighbors")  // a Records message
+	generationKey = datastore.NewKey("generation") // last used generation; 8 bytes, big-endian
+	neighborsKey  = datastore.NewKey("neighbors")  // a wire.Records message
 )
 
-// ErrDatastore marks errors of reading or writing Config.Store.
+// ErrDatastore wraps errors from reading or writing the datastore.
 var ErrDatastore = errors.New("datastore")
 
-// Store is what a node remembers of former runs: its generation and some neighbors. Without
-// a datastore it only knows the generations of this process.
+// Store persists a node's generation and some of its neighbors across restarts. Without a datastore
+// it only remembers the generations used within this process.
 type Store struct {
-	store datastore.Datastore // nil if the node has none
+	store datastore.Datastore // nil if the node has no datastore
 	key   string              // network and node ID
 }
 
@@ -48,15 +48,15 @@ func NewStore(store datastore.Datastore, network string, self idspace.ID) *Store
 	return m
 }
 
-// generations holds the last generation of every node of this process. A node that is started
-// twice within a second needs two generations, although they are Unix seconds.
+// generations holds the last generation of every node in this process. Generations are normally
+// Unix seconds, so without this map a node that restarts within a second would reuse one.
 var generations = struct {
 	sync.Mutex
 	last map[string]uint64
 }{last: map[string]uint64{}}
 
-// NextGeneration returns a generation that is higher than all former ones and than above. It is
-// at least the Unix time in seconds. It is saved before anybody else can see it.
+// NextGeneration returns a generation that exceeds above and all earlier generations, and is at
+// least now in Unix seconds. It persists the generation before returning it.
 func (m *Store) NextGeneration(ctx context.Context, now time.Time, above uint64) (uint64, error) {
 	generations.Lock()
 	defer generations.Unlock()
@@ -109,7 +109,7 @@ func (m *Store) LoadNeighbors(ctx context.Context, v *Verifier) (ids []idspace.I
 	return ids, nil
 }
 
-// neighbors returns the saved records of neighbors. The caller has to verify them.
+// neighbors returns the saved neighbor records, unverified.
 func (m *Store) neighbors(ctx context.Context) ([]*wire.SignedRecord, error) {
 	b, err := m.get(ctx, neighborsKey)
 	if err != nil {
@@ -117,13 +117,13 @@ func (m *Store) neighbors(ctx context.Context) ([]*wire.SignedRecord, error) {
 	}
 	all := new(wire.Records)
 	if err := proto.Unmarshal(b, all); err != nil {
-		return nil, fmt.Errorf("remembered neighbors: %w", err)
+		return nil, fmt.Errorf("saved neighbors: %w", err)
 	}
 	return all.Records[:min(len(all.Records), MaxSavedNeighbors)], nil
 }
 
-// SaveNeighbors replaces the saved records. An empty list replaces nothing: a node that has lost
-// all its neighbors will need the former ones.
+// SaveNeighbors replaces the saved neighbor records. An empty list is ignored, because a node that
+// has lost all its neighbors needs the saved ones to rejoin.
 func (m *Store) SaveNeighbors(ctx context.Context, records []*wire.SignedRecord) error {
 	if m.store == nil || len(records) == 0 {
 		return nil
@@ -135,7 +135,7 @@ func (m *Store) SaveNeighbors(ctx context.Context, records []*wire.SignedRecord)
 	return m.put(ctx, neighborsKey, b)
 }
 
-// get returns nil if there is no such key.
+// get returns the value of k, or nil if there is none.
 func (m *Store) get(ctx context.Context, k datastore.Key) ([]byte, error) {
 	if m.store == nil {
 		return nil, nil

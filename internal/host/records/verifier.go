@@ -15,16 +15,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Verifier checks signed records, and remembers which were good. It leaves one processor to the
-// loop, if there are several.
+// Verifier verifies signed records and caches the hashes of valid ones. It runs at most
+// GOMAXPROCS-1 verifications concurrently (but at least one), to leave a CPU for the event loop.
 type Verifier struct {
 	network string
 	slots   chan struct{}
-	// good has the hashes of good records. The value is the node's ID for a node record, else
-	// zero.
-	good *lru.Cache[[sha256.Size]byte, idspace.ID]
-	book *Book
-	// certificates decides whose addresses get into the book.
+	// valid maps the hash of each verified record to the node's ID, or to zero for a batch record.
+	valid *lru.Cache[[sha256.Size]byte, idspace.ID]
+	book  *Book
+	// certificates decides which nodes are added to the book.
 	certificates *Certificates
 }
 
@@ -37,15 +36,15 @@ type Throttle interface {
 // NewVerifier returns a verifier that caches up to size results. It adds a valid node record to b
 // if certificates, which may be nil, admits the node.
 func NewVerifier(network string, size int, b *Book, certificates *Certificates) (*Verifier, error) {
-	good, err := lru.New[[sha256.Size]byte, idspace.ID](size)
+	valid, err := lru.New[[sha256.Size]byte, idspace.ID](size)
 	if err != nil {
 		return nil, err
 	}
-	return &Verifier{network: network, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1)), good: good, book: b, certificates: certificates}, nil
+	return &Verifier{network: network, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1)), valid: valid, book: b, certificates: certificates}, nil
 }
 
-// VerifyMessage checks all records that must be checked before a machine gets m. Good node records go
-// into the address book.
+// VerifyMessage calls Verify for every record in m that must be verified before m reaches the state
+// machine.
 func (v *Verifier) VerifyMessage(ctx context.Context, m wire.Message, by Throttle) error {
 	records, err := wire.Signed(m)
 	if err != nil {
@@ -59,19 +58,20 @@ func (v *Verifier) VerifyMessage(ctx context.Context, m wire.Message, by Throttl
 	return nil
 }
 
-// Verify checks the record of a node or a batch. by is the peer that has sent it; nil means that
-// no peer has, and that no rate applies.
+// Verify checks the signature, signer and network of a node record or batch record. Valid node
+// records are added to the address book. by is the throttle of the peer that sent the record, or
+// nil for no rate limit.
 func (v *Verifier) Verify(ctx context.Context, r *wire.SignedRecord, by Throttle) error {
 	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(r)
 	if err != nil {
 		return err
 	}
 	hash := sha256.Sum256(raw)
-	if id, ok := v.good.Get(hash); ok {
+	if id, ok := v.valid.Get(hash); ok {
 		if id.IsZero() || v.book.Contains(id) {
 			return nil
 		}
-		rec, err := r.Node() // the book has forgotten the node
+		rec, err := r.Node() // The record is valid, but was evicted from the book.
 		if err == nil {
 			v.learn(rec)
 		}
@@ -88,19 +88,19 @@ func (v *Verifier) Verify(ctx context.Context, r *wire.SignedRecord, by Throttle
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	whose, err := Signer(raw)
+	signer, err := Signer(raw)
 	if err != nil {
 		return err
 	}
-	id, err := v.checkSubject(r, whose)
+	id, err := v.checkSubject(r, signer)
 	if err != nil {
 		return err
 	}
-	v.good.Add(hash, id)
+	v.valid.Add(hash, id)
 	return nil
 }
 
-// checkSubject checks that r is about its signer and for this network. For a node record it
+// checkSubject checks that r describes its signer and belongs to this network. For a node record it
 // returns the node's ID.
 func (v *Verifier) checkSubject(r *wire.SignedRecord, by peer.ID) (idspace.ID, error) {
 	switch wire.RecordKind(r.PayloadType) {
@@ -128,16 +128,17 @@ func (v *Verifier) checkSubject(r *wire.SignedRecord, by peer.ID) (idspace.ID, e
 		}
 		return idspace.ID{}, nil
 	}
-	return idspace.ID{}, fmt.Errorf("record of type %q has no place here", r.PayloadType)
+	return idspace.ID{}, fmt.Errorf("unexpected record of type %q", r.PayloadType)
 }
 
-// learn adds a node to the address book if its certificate admits it. Other records pass as well,
-// because the node that has passed them on is not to blame. But this node never dials their nodes.
+// learn adds a node to the address book if its certificate is valid. A record with an invalid
+// certificate is not an error, because the peer that forwarded it is not at fault. Leaving it out
+// of the book ensures that its node is never dialed.
 func (v *Verifier) learn(rec *wire.NodeRecord) {
 	if v.certificates.Check(rec.Admission, peer.ID(rec.Peer)) == nil {
 		v.book.Add(rec)
 	}
 }
 
-// ErrOtherNetwork is the error for records of other networks.
+// ErrOtherNetwork means that a record belongs to a different network.
 var ErrOtherNetwork = errors.New("record of another network")

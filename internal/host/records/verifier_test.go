@@ -8,7 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func TestARecordIsVerifiedOnceAndRemembered(t *testing.T) {
+func TestVerifyCachesValidRecords(t *testing.T) {
 	b, _ := NewBook(idspace.ID{}, 2)
 	v, _ := NewVerifier("n", 10, b, nil)
 	key, p := testKey(1)
@@ -16,47 +16,47 @@ func TestARecordIsVerifiedOnceAndRemembered(t *testing.T) {
 	if err := v.Verify(t.Context(), r, nil); err != nil {
 		t.Fatal(err)
 	}
-	// With every slot taken, only remembered records pass.
+	// Occupy all verification slots, so that only cached records can pass.
 	for range cap(v.slots) {
 		v.slots <- struct{}{}
 	}
-	over, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := v.Verify(over, r, nil); err != nil {
-		t.Error("not remembered:", err)
+	if err := v.Verify(canceled, r, nil); err != nil {
+		t.Error("the record was not cached:", err)
 	}
 	r.Signature[5] ^= 1
-	if err := v.Verify(over, r, nil); err == nil {
-		t.Error("another signature passed as the one remembered")
+	if err := v.Verify(canceled, r, nil); err == nil {
+		t.Error("a record with a different signature hit the cache")
 	}
 	r.Signature[5] ^= 1
-	for i := byte(2); i < 4; i++ { // push its node out of the book
+	for i := byte(2); i < 4; i++ { // Evict the record's node from the book.
 		_, q := testKey(i)
 		b.Add(&wire.NodeRecord{Peer: []byte(q)})
 	}
-	if err := v.Verify(over, r, nil); err != nil || !b.Contains(IDOf(p)) {
-		t.Error("a record that the book has forgotten is not taken up again:", err)
+	if err := v.Verify(canceled, r, nil); err != nil || !b.Contains(IDOf(p)) {
+		t.Error("an evicted record was not added to the book again:", err)
 	}
 }
 
-// Only a client itself names its routers (docs/protocol/membership.md §5.13).
-func TestNobodyNamesTheRoutersOfAnother(t *testing.T) {
+// Only a client itself can set the routers in its record (docs/protocol/membership.md §5.13).
+func TestVerifyRejectsForgedRouters(t *testing.T) {
 	v, _ := NewVerifier("n", 10, must(NewBook(idspace.ID{}, 2)), nil)
 	key, p := testKey(1)
-	liar, _ := testKey(2)
+	attacker, _ := testKey(2)
 	honest := &wire.NodeRecord{Network: "n", Peer: []byte(p), Client: true, Routers: wire.PackIDs([]idspace.ID{{1}})}
 	r := signedNode(key, honest)
 	if err := v.Verify(t.Context(), r, nil); err != nil {
 		t.Fatal(err)
 	}
-	lie := &wire.NodeRecord{Network: "n", Peer: []byte(p), Version: 1, Client: true, Routers: wire.PackIDs([]idspace.ID{{2}})}
-	if v.Verify(t.Context(), signedNode(liar, lie), nil) == nil {
-		t.Error("a record that another node has signed is believed")
+	forged := &wire.NodeRecord{Network: "n", Peer: []byte(p), Version: 1, Client: true, Routers: wire.PackIDs([]idspace.ID{{2}})}
+	if v.Verify(t.Context(), signedNode(attacker, forged), nil) == nil {
+		t.Error("a record signed by another node was accepted")
 	}
-	changed := signedNode(key, lie)
+	changed := signedNode(key, forged)
 	changed.Signature = r.Signature
 	if v.Verify(t.Context(), changed, nil) == nil {
-		t.Error("a record that was changed is believed")
+		t.Error("a modified record was accepted")
 	}
 	if got := v.book.Record(IDOf(p)); string(got.Routers) != string(honest.Routers) {
 		t.Errorf("the routers are %x", got.Routers)
