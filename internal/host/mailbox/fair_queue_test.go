@@ -15,16 +15,16 @@ func beaconOf(s *Flow, seq, size int) Frame {
 	return Frame{Message: &wire.Beacon{Seq: uint64(seq)}, Size: size, Flow: s}
 }
 
-// canceledContext returns a canceled context, with which Put fails instead of blocking.
-func canceledContext() context.Context {
-	over, cancel := context.WithCancel(context.Background())
+// canceled is a canceled context, with which Put fails instead of blocking.
+var canceled = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	return over
-}
+	return ctx
+}()
 
 func TestFairQueueFlowLimits(t *testing.T) {
 	b, s := NewFairQueue(10), NewFlow(2, 100)
-	put := func(size int) bool { return b.Put(canceledContext(), beaconOf(s, 0, size), 0) }
+	put := func(size int) bool { return b.Put(canceled, beaconOf(s, 0, size), 0) }
 	finish := func() {
 		a, _ := b.Take()
 		b.Done(a, 0)
@@ -53,14 +53,14 @@ func TestFairQueueFullAcceptsIdleFlow(t *testing.T) {
 	b := NewFairQueue(10)
 	for range 3 {
 		s := NewFlow(5, 100)
-		for b.Put(canceledContext(), beaconOf(s, 0, 1), 0) {
+		for b.Put(canceled, beaconOf(s, 0, 1), 0) {
 		}
 	}
 	quiet := NewFlow(5, 100)
-	if !b.Put(canceledContext(), beaconOf(quiet, 0, 1), 0) {
+	if !b.Put(canceled, beaconOf(quiet, 0, 1), 0) {
 		t.Error("the first frame of an idle flow was rejected")
 	}
-	if b.Put(canceledContext(), beaconOf(quiet, 0, 1), 0) || b.Len() > 10+3 {
+	if b.Put(canceled, beaconOf(quiet, 0, 1), 0) || b.Len() > 10+3 {
 		t.Errorf("%d frames are queued and the limit is not enforced", b.Len())
 	}
 }
@@ -78,7 +78,7 @@ func TestFairQueueSharesTimeEqually(t *testing.T) {
 		sent := make([]int, len(costs))
 		for range 2000 {
 			for i, s := range shares {
-				for b.Put(canceledContext(), beaconOf(s, sent[i], 1), 0) {
+				for b.Put(canceled, beaconOf(s, sent[i], 1), 0) {
 					sent[i]++
 				}
 			}
@@ -106,13 +106,13 @@ func TestFairQueueIgnoresOldUsage(t *testing.T) {
 		return a.Flow
 	}
 	for range 1000 {
-		b.Put(canceledContext(), beaconOf(alone, 0, 1), 0)
+		b.Put(canceled, beaconOf(alone, 0, 1), 0)
 		work()
 	}
 	turns := map[*Flow]int{}
 	for range 50 {
-		b.Put(canceledContext(), beaconOf(alone, 0, 1), 0)
-		b.Put(canceledContext(), beaconOf(quiet, 0, 1), 0)
+		b.Put(canceled, beaconOf(alone, 0, 1), 0)
+		b.Put(canceled, beaconOf(quiet, 0, 1), 0)
 	}
 	for range 20 {
 		turns[work()]++
@@ -125,8 +125,8 @@ func TestFairQueueIgnoresOldUsage(t *testing.T) {
 func TestFairQueueChargesSignatureChecks(t *testing.T) {
 	b, costly, cheap := NewFairQueue(1000), NewFlow(100, 1000), NewFlow(100, 1000)
 	for range 50 {
-		b.Put(canceledContext(), beaconOf(costly, 0, 1), 9)
-		b.Put(canceledContext(), beaconOf(cheap, 0, 1), 0)
+		b.Put(canceled, beaconOf(costly, 0, 1), 9)
+		b.Put(canceled, beaconOf(cheap, 0, 1), 0)
 	}
 	turns := map[*Flow]int{}
 	for range 40 {
@@ -143,10 +143,10 @@ func TestFairQueueChargesSignatureChecks(t *testing.T) {
 // have used less time.
 func TestFairQueueRequeueOrder(t *testing.T) {
 	b, busy, quiet := NewFairQueue(100), NewFlow(10, 1000), NewFlow(10, 1000)
-	b.Put(canceledContext(), beaconOf(busy, 1, 1), 0)
-	b.Put(canceledContext(), beaconOf(busy, 2, 1), 0)
+	b.Put(canceled, beaconOf(busy, 1, 1), 0)
+	b.Put(canceled, beaconOf(busy, 2, 1), 0)
 	a, _ := b.Take()
-	b.Put(canceledContext(), beaconOf(quiet, 3, 1), 0)
+	b.Put(canceled, beaconOf(quiet, 3, 1), 0)
 	b.Requeue(a, time.Millisecond)
 	var order []uint64
 	for {

@@ -10,10 +10,10 @@ func TestMailboxFullTaskQueue(t *testing.T) {
 			t.Fatalf("task %d was rejected", i)
 		}
 	}
-	if m.TryPut(-1) || m.PutContext(canceledContext(), -1) {
+	if m.TryPut(-1) || m.PutContext(canceled, -1) {
 		t.Error("a full queue accepted a task")
 	}
-	if !m.Frames.Put(canceledContext(), beaconOf(NewFlow(1, 1), 0, 1), 0) {
+	if !m.Frames.Put(canceled, beaconOf(NewFlow(1, 1), 0, 1), 0) {
 		t.Error("a full task queue blocks frames")
 	}
 	close(closed)

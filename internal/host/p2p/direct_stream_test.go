@@ -20,7 +20,7 @@ import (
 
 func TestDirectStreamTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := p2ptest.NewNet(t, p2ptest.Config{})
+		net := p2ptest.NewNet(t, p2ptest.Config{QUIC: true})
 		a, b := start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{})
 		guid := idspace.Hash([]byte("object"))
 		body := bytes.Repeat([]byte("tapestry"), 1<<17) // 1 MiB

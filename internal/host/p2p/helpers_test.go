@@ -147,7 +147,19 @@ func start(t testing.TB, h host.Host, cfg p2p.Config) *testNode {
 // startNodes starts nodes on a simulated network. Each has the records of all others.
 func startNodes(t testing.TB, count int, cfg p2p.Config) (*p2ptest.Net, []*testNode) {
 	t.Helper()
-	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+	return startNodesOn(t, p2ptest.Config{Seed: 1}, count, cfg)
+}
+
+// startQUICNodes is like startNodes, for tests that depend on real QUIC: its idle timeout, flow
+// control, handshake timing or error codes.
+func startQUICNodes(t testing.TB, count int, cfg p2p.Config) (*p2ptest.Net, []*testNode) {
+	t.Helper()
+	return startNodesOn(t, p2ptest.Config{Seed: 1, QUIC: true}, count, cfg)
+}
+
+func startNodesOn(t testing.TB, netCfg p2ptest.Config, count int, cfg p2p.Config) (*p2ptest.Net, []*testNode) {
+	t.Helper()
+	net := p2ptest.NewNet(t, netCfg)
 	all := make([]*testNode, count)
 	for i := range all {
 		all[i] = start(t, net.Host(), cfg)

@@ -85,6 +85,7 @@ func (v *hostileOverlay) seal(kind wire.RecordKind, m proto.Message) *wire.Signe
 // Only requests may be acknowledged as busy. A malicious peer routes a reply through itself and
 // acknowledges that reply as busy. The node must not crash.
 func TestHostileBusyAckForReply(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v := newHostileOverlay(t)
 		replies := make(chan uint64, 10)
@@ -115,6 +116,7 @@ func TestHostileBusyAckForReply(t *testing.T) {
 // hundreds of unrelated records, and a join request for itself. The node must neither crash nor
 // reset the stream.
 func TestHostileJoinRequests(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v := newHostileOverlay(t)
 		join := func(call uint64, id idspace.ID, r *wire.SignedRecord) {
@@ -141,6 +143,7 @@ func TestHostileJoinRequests(t *testing.T) {
 // One deposit may contain batches with different numbers of roots, because their server may have
 // restarted with a different setting.
 func TestDepositWithMixedRootCounts(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v := newHostileOverlay(t)
 		chain := lease.New([4]uint64{1})
@@ -181,6 +184,7 @@ func TestDepositWithMixedRootCounts(t *testing.T) {
 
 // A forged withdrawal must be rejected, whatever the value of the request's Refusal field.
 func TestHostileForgedWithdrawal(t *testing.T) {
+	t.Parallel()
 	for _, refusal := range []wire.Refusal{wire.Refusal_REFUSAL_NONE, wire.Refusal_REFUSAL_BUSY} {
 		t.Run(refusal.Name(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -226,6 +230,7 @@ func TestHostileForgedWithdrawal(t *testing.T) {
 
 // A node must not disconnect an honest neighbor for forwarding a malicious peer's invalid messages.
 func TestHostileMessagesDoNotHarmForwarder(t *testing.T) {
+	t.Parallel()
 	junk := []*wire.SignedRecord{{PayloadType: []byte(wire.NodeKind)}}
 	for name, send := range map[string]func(to, from []byte, m *wire.Routed) wire.Message{
 		"a full path": func(_, from []byte, m *wire.Routed) wire.Message {
@@ -266,6 +271,7 @@ func TestHostileMessagesDoNotHarmForwarder(t *testing.T) {
 
 // While one peer floods a slow handler, messages from other neighbors must still be handled.
 func TestHostilePeerCannotExhaustHandlers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v := newHostileOverlay(t)
 		v.nodes[0].Handle("quick", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) { return nil, nil }})

@@ -40,7 +40,7 @@ func TestDialsAreCountedByPurpose(t *testing.T) {
 
 func TestLinkDetectsCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := startNodes(t, 2, p2p.Config{})
+		net, s := startQUICNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		useLink(a, b, wire.Use_USE_LEAF)
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
@@ -180,6 +180,7 @@ func twoConnections(t *testing.T) (a, b *testNode) {
 }
 
 func TestLinkMigrationLosesNoFrames(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		pause time.Duration // interval between frames
 		busy  time.Duration // duration of the receiver's occasional stalls
@@ -234,7 +235,7 @@ func TestLinkMigrationRejected(t *testing.T) {
 // one connection is unused or each carries one direction. In both cases only one must remain.
 func TestSweepClosesDuplicateConn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := startNodes(t, 20, p2p.Config{IdleGrace: 30 * time.Second})
+		_, s := startQUICNodes(t, 20, p2p.Config{IdleGrace: 30 * time.Second})
 		unused := func() (count int) {
 			for _, x := range s {
 				for _, c := range x.host.Network().Conns() {

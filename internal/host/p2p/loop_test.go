@@ -17,6 +17,7 @@ import (
 // While one neighbor floods a node with expensive messages, the p99 latency of other neighbors'
 // messages and of local requests must less than double.
 func TestLoopFairnessUnderFlood(t *testing.T) {
+	t.Parallel()
 	baseline, baselineLocal := latencies(t, false)
 	flooded, floodedLocal := latencies(t, true)
 	t.Logf("p99 %v without the flood, %v with it; of local requests %v and %v", baseline, flooded, baselineLocal, floodedLocal)

@@ -53,6 +53,7 @@ func must(t testing.TB, out *env.Outcome, err error) *env.Outcome {
 }
 
 func TestOverlayEndToEnd(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 12
 		ctx := context.Background()
@@ -122,7 +123,7 @@ func hostGoroutines() (all []string) {
 
 func TestCloseLeavesNoGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := startNodes(t, 4, p2p.Config{})
+		net, s := startQUICNodes(t, 4, p2p.Config{})
 		n, peer, firewalled := s[0], s[1], s[2]
 		net.Firewall(2)
 		raw := newRawPeer(t, n)

@@ -148,6 +148,7 @@ func TestReaderFrameRateLimit(t *testing.T) {
 }
 
 func TestReaderProtocolViolations(t *testing.T) {
+	t.Parallel()
 	for _, bad := range badInput {
 		t.Run(bad.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -347,6 +348,7 @@ func TestReaderBackpressure(t *testing.T) {
 
 // The signature rate limit delays only the peer that exceeds it.
 func TestReaderSignatureRateLimit(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const rate, sent = 100, 400
 		_, s := startNodes(t, 1, p2p.Config{CheckRate: rate})

@@ -42,7 +42,7 @@ func TestProbeKeepsResponsiveConn(t *testing.T) {
 // go to the new address.
 func TestRestartedPeerIsDialedAtNewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
+		net, s := startQUICNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
 		time.Sleep(time.Second)

@@ -17,7 +17,7 @@ import (
 
 func TestWriterIsolatesStalledPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := startNodes(t, 2, p2p.Config{QueueFrames: 100})
+		_, s := startQUICNodes(t, 2, p2p.Config{QueueFrames: 100})
 		n, good := s[0], s[1]
 		r := newRawPeer(t, n)
 		r.host.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) {}) // never reads or closes
@@ -106,16 +106,18 @@ func TestWriterCoalescesAcrossSteps(t *testing.T) {
 // A link whose queue never drains, because the peer reads too slowly, must not hit the write
 // timeout.
 func TestWriterSurvivesPermanentBacklog(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		a, b := start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{FrameRate: 90})
 		introduce(a, b)
-		key := b.ID()
+		b.quiet.Store(true) // Recording the frames would retain 100 MB.
+		key, body := b.ID(), make([]byte, 20_000)
 		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
 		time.Sleep(time.Second)
 		for i := range 6000 { // 100 frames/s for a minute; the peer reads 90/s
 			a.Act(func(w env.World) {
-				w.Send(b.ID(), &wire.Routed{Call: uint64(i), Key: key[:], Body: make([]byte, 20_000)})
+				w.Send(b.ID(), &wire.Routed{Call: uint64(i), Key: key[:], Body: body})
 			})
 			time.Sleep(10 * time.Millisecond)
 		}
