@@ -31,6 +31,7 @@ func (n *net) oneMachine() {
 // them then move branches to other nodes, and two nodes that both have a message must not wait for
 // each other.
 func TestJoinsPassNodesThatGetNoProcessor(t *testing.T) {
+	t.Parallel()
 	var took []time.Duration
 	for seed := range uint64(8) {
 		n := newNet(t, 100+seed)
@@ -57,6 +58,7 @@ func TestJoinsPassNodesThatGetNoProcessor(t *testing.T) {
 
 // Each living node is counted once, however late it answers.
 func TestMulticastsCountNodesThatGetNoProcessor(t *testing.T) {
+	t.Parallel()
 	for seed, size := range []int{24, 24, 24, 100} {
 		n := newNet(t, 900+uint64(seed))
 		n.overlay(size)

@@ -52,6 +52,7 @@ func (n *net) known(h *host) (by []idspace.ID) {
 // A node that cannot be dialed publishes, is found and is sent to by way of two routers, and
 // is nobody's next hop.
 func TestAClientServesByWayOfItsRouters(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 1)
 	n.overlay(40)
 	c := n.client()
@@ -102,6 +103,7 @@ func (n *net) reaches(c *host, object int) {
 }
 
 func TestAClientOutlivesItsRouters(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 2)
 	n.overlay(30)
 	c := n.client()
@@ -124,6 +126,7 @@ func TestAClientOutlivesItsRouters(t *testing.T) {
 }
 
 func TestWhatAClientTakesBackIsGone(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 3)
 	n.overlay(30)
 	c := n.client()
@@ -141,6 +144,7 @@ func TestWhatAClientTakesBackIsGone(t *testing.T) {
 
 // A router has so many clients at most, and gives them up for neighbors.
 func TestClientsAreBounded(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 4)
 	n.config = func(c *node.Config) { c.Links.Cap = 16 }
 	n.overlay(12)
@@ -173,7 +177,8 @@ func (h *host) clients() (count int) {
 // A client becomes a member, and a member a client; what it publishes is found all the time but for
 // a moment. What it has laid by way of other routers names those for a while.
 func TestAClientBecomesAMemberAndBack(t *testing.T) {
-	for _, seed := range []uint64{5, 33, 41, 46}[:sizetest.Of(1, 4, 4)] {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Regressions[uint64](5, 33, 41, 46), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.overlay(30)
 		c := n.client()
@@ -181,7 +186,7 @@ func TestAClientBecomesAMemberAndBack(t *testing.T) {
 		for _, client := range []bool{false, true, false} {
 			n.change(c, client)
 		}
-	}
+	})
 }
 
 // change has a node leave and join again as a client or a member, and everybody reach it.
@@ -240,7 +245,8 @@ func (h *host) sign(change func(*wire.NodeRecord)) {
 // A client that was cut off looks for its routers again and again, and is reached as soon as one of
 // them has heard from it.
 func TestAClientThatWasAwayIsReachedAgain(t *testing.T) {
-	for seed := uint64(20); seed < sizetest.Of[uint64](21, 22, 24); seed++ {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(20, sizetest.Of(1, 2, 4)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.overlay(25)
 		c := n.client()
@@ -254,13 +260,14 @@ func TestAClientThatWasAwayIsReachedAgain(t *testing.T) {
 			n.run(x.soon)
 			n.reaches(c, 0)
 		}
-	}
+	})
 }
 
 // Wherever the client stands among the others: right after it has come, when a router dies, and
 // long after.
 func TestAClientIsReachedWhereverItStands(t *testing.T) {
-	for seed := uint64(10); seed < sizetest.Of[uint64](11, 14, 16); seed++ {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(10, sizetest.Of(1, 4, 6)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.overlay(25)
 		c := n.client()
@@ -275,5 +282,5 @@ func TestAClientIsReachedWhereverItStands(t *testing.T) {
 		if o := c.unpublish(guid(0)); o.Status != env.OK || len(n.known(c)) > 0 {
 			t.Errorf("seed %d: %v, known by %d", seed, o.Status, len(n.known(c)))
 		}
-	}
+	})
 }

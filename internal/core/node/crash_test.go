@@ -11,6 +11,7 @@ import (
 // to the other, which may have died as well, before that has shown that it lives. So it can still
 // go to the next server.
 func TestAMessageIsNotLostAtAServerThatDiedWithOthers(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(10) {
 		n := newNet(t, 50+seed)
 		n.overlay(4)

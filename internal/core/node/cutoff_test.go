@@ -13,6 +13,7 @@ import (
 // its own tables. It must not say that the roots know of a withdrawal, whether of one object or of
 // many.
 func TestNothingIsTakenBackWhereNobodyHears(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 3)
 	n.overlay(4)
 	n.run(10 * time.Second)

@@ -9,6 +9,7 @@ import (
 
 // Every local message that can be posted has exactly one arm in dispatch.go.
 func TestEveryLocalMessageHasAnArm(t *testing.T) {
+	t.Parallel()
 	read := func(name string) string {
 		b, err := os.ReadFile(name)
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 // TestMulticastReachesEverybodyOnce counts, for prefixes of no, one and two digits, who got
 // the message and how often (JSAC §III-C, acknowledged multicast).
 func TestMulticastReachesEverybodyOnce(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 21)
 	n.overlay(60)
 	n.run(10 * time.Second)
@@ -39,6 +40,7 @@ func TestMulticastReachesEverybodyOnce(t *testing.T) {
 
 // TestMulticastGoesAroundTheDead crashes a tenth of the nodes a moment before.
 func TestMulticastGoesAroundTheDead(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 22)
 	n.overlay(60)
 	n.run(10 * time.Second)
@@ -62,6 +64,7 @@ func TestMulticastGoesAroundTheDead(t *testing.T) {
 // TestNothingIsMissedWhileNodesJoin looks objects up all the time while nodes join, many at
 // once: no answer is wrong.
 func TestNothingIsMissedWhileNodesJoin(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 23)
 	n.overlay(30)
 	n.run(10 * time.Second)
@@ -99,6 +102,7 @@ type joinUnderWay struct {
 
 // TestAJoinSurvivesTheDeathOfItsSurrogate crashes whoever inserts the node half-way.
 func TestAJoinSurvivesTheDeathOfItsSurrogate(t *testing.T) {
+	t.Parallel()
 	for _, after := range []time.Duration{60, 120, 180, 240, 300, 400} {
 		n := newNet(t, 24)
 		n.overlay(20)
@@ -127,6 +131,7 @@ func TestAJoinSurvivesTheDeathOfItsSurrogate(t *testing.T) {
 // TestAJoinThatIsGivenUpLeavesNobodyBehind cancels a join half-way: soon nobody routes to a
 // node that cannot answer, and it can join after all.
 func TestAJoinThatIsGivenUpLeavesNobodyBehind(t *testing.T) {
+	t.Parallel()
 	for _, after := range []time.Duration{30, 60, 90, 120, 140} {
 		n := newNet(t, 26)
 		n.overlay(20)
@@ -156,6 +161,7 @@ func TestAJoinThatIsGivenUpLeavesNobodyBehind(t *testing.T) {
 // TestNothingIsLostWhileNodesLeave lets one node after the other take its leave until one
 // is left, with lookups in between: none fails.
 func TestNothingIsLostWhileNodesLeave(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 25)
 	n.overlay(40)
 	n.run(10 * time.Second)

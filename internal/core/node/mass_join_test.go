@@ -14,10 +14,12 @@ import (
 // all have. More than one slot has only joining nodes in it, who let each other's requests
 // pass; 120 are more than a surrogate inserts at once.
 func TestAnyNumberMayJoinAtOnce(t *testing.T) {
-	for _, c := range []struct {
+	t.Parallel()
+	type scenario struct {
 		size int
 		seed uint64
-	}{{59, 36}, {120, 35}, {59, 39}}[:sizetest.Of(1, 2, 3)] {
+	}
+	for _, c := range sizetest.Regressions(scenario{59, 36}, scenario{120, 35}, scenario{59, 39}) {
 		n := newNet(t, c.seed)
 		n.overlay(1)
 		for i := range 20 {

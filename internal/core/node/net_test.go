@@ -4,6 +4,8 @@ import (
 	"container/heap"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"runtime/debug"
 	"slices"
 	"testing"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 	"google.golang.org/protobuf/proto"
@@ -84,7 +87,7 @@ func (q *eventQueue) Pop() any {
 
 func newNet(t testing.TB, seed uint64) *net {
 	return &net{
-		t: t, rng: rand.New(rand.NewPCG(seed, 1)), now: mono.Time(time.Hour),
+		t: t, rng: rand.New(rand.NewPCG(sizetest.Shift(t, seed), 1)), now: mono.Time(time.Hour),
 		byID: make(map[idspace.ID]*host), config: func(*node.Config) {},
 	}
 }
@@ -120,10 +123,22 @@ func sealed(kind wire.RecordKind, payload []byte, signer []byte) *wire.SignedRec
 	return &wire.SignedRecord{PublicKey: signer, PayloadType: []byte(kind), Payload: payload, Signature: make([]byte, 64)}
 }
 
+// chains holds the lease chain of each host, by host number. A chain is immutable and takes
+// thousands of hashes to build, so all tests share them.
+var chains [128]*lease.Chain
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // these overlays are small, so memory is cheaper than collections
+	for i := range chains {
+		chains[i] = lease.New([4]uint64{uint64(i)})
+	}
+	os.Exit(m.Run())
+}
+
 func (n *net) add() *host {
 	n.t.Helper()
 	peer := fmt.Appendf(nil, "peer-%d-%d", n.rng.Uint32(), len(n.hosts))
-	chain := lease.New([4]uint64{uint64(len(n.hosts))})
+	chain := chains[len(n.hosts)]
 	anchor := chain.Anchor()
 	payload, err := proto.Marshal(&wire.NodeRecord{Network: "test", Peer: peer, Generation: 1, Lease: anchor[:], Client: n.private})
 	if err != nil {

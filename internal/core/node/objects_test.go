@@ -59,6 +59,7 @@ func (h *host) race(g idspace.ID, payload string) *env.Outcome {
 func guid(i int) idspace.ID { return idspace.Hash(fmt.Appendf(nil, "object %d", i)) }
 
 func TestObjectsAreFoundFromEverywhere(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{1, 2, 3, 5, 60} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			n := newNet(t, uint64(size))
@@ -107,6 +108,7 @@ func passedTwice(path []idspace.ID) bool {
 
 // TestRacedMessagesReachEachServerOnce: several servers may get one, none gets it twice.
 func TestRacedMessagesReachEachServerOnce(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 18)
 	n.overlay(60)
 	n.run(10 * time.Second)
@@ -147,6 +149,7 @@ func TestRacedMessagesReachEachServerOnce(t *testing.T) {
 // TestUnpublishedObjectsAreAbsentAtOnce to everybody, those included who have held copies, or have
 // somebody on their way who has.
 func TestUnpublishedObjectsAreAbsentAtOnce(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 11)
 	n.overlay(40)
 	n.run(10 * time.Second)
@@ -175,6 +178,7 @@ func TestUnpublishedObjectsAreAbsentAtOnce(t *testing.T) {
 // TestLookupsAndPublishesDialNobody: only a search for what is not there ends with questions to
 // nodes that are no neighbors.
 func TestLookupsAndPublishesDialNobody(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 12)
 	n.overlay(60)
 	n.run(30 * time.Second)
@@ -196,6 +200,7 @@ func TestLookupsAndPublishesDialNobody(t *testing.T) {
 }
 
 func TestObjectsOutliveTheDeathOfTheirRoots(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 13)
 	n.overlay(60)
 	n.run(10 * time.Second)
@@ -224,6 +229,7 @@ func TestObjectsOutliveTheDeathOfTheirRoots(t *testing.T) {
 }
 
 func TestPointersFollowNodesThatJoin(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 14)
 	n.overlay(20)
 	n.run(5 * time.Second)
@@ -242,6 +248,7 @@ func TestPointersFollowNodesThatJoin(t *testing.T) {
 }
 
 func TestMessagesToNodes(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 15)
 	n.overlay(30)
 	n.run(10 * time.Second)
@@ -265,6 +272,7 @@ func TestMessagesToNodes(t *testing.T) {
 }
 
 func TestAtMostOnceUnderLoss(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 16)
 	n.config = func(c *node.Config) { c.Routing.Lossy = true }
 	n.overlay(30)
@@ -300,6 +308,7 @@ func TestAtMostOnceUnderLoss(t *testing.T) {
 }
 
 func TestExplainNamesEveryHop(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 17)
 	n.overlay(60)
 	n.run(10 * time.Second)
@@ -329,6 +338,7 @@ func TestExplainNamesEveryHop(t *testing.T) {
 // TestReplayedFramesChangeNothing has every frame come a second time, at once or when the
 // first has long been answered.
 func TestReplayedFramesChangeNothing(t *testing.T) {
+	t.Parallel()
 	for _, replay := range []time.Duration{time.Microsecond, 700 * time.Millisecond} {
 		n := newNet(t, 18)
 		n.overlay(20)

@@ -40,6 +40,7 @@ func (h *host) handled(payload string) (times int) {
 // TestAMessageRunsOnceHoweverManyComeAfterIt: a hop sends a copy after 5 s. Until then the server
 // gets ten thousand others a second.
 func TestAMessageRunsOnceHoweverManyComeAfterIt(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 1)
 	n.overlay(3)
 	server, hop, other := n.hosts[0], n.hosts[1], n.hosts[2]
@@ -73,6 +74,7 @@ func (h *host) restart() {
 // TestAMessageRunsOnceThoughItsServerIsStartedAgain: copies of messages that have come before the
 // restart arrive after it. Messages that were never sent before, or since the restart, are handled.
 func TestAMessageRunsOnceThoughItsServerIsStartedAgain(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 1)
 	n.overlay(3)
 	server, hop, other := n.hosts[2], n.hosts[0], n.hosts[1]

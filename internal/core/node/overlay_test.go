@@ -41,6 +41,7 @@ func (n *net) checkHoles() {
 }
 
 func TestOverlaysOfEverySizeAgreeOnRoots(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{1, 2, 3, 4, 10, 17, 40, 100}[:sizetest.Of(7, 8, 8)] {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			n := newNet(t, uint64(size))
@@ -54,9 +55,10 @@ func TestOverlaysOfEverySizeAgreeOnRoots(t *testing.T) {
 
 // With 100 nodes and a cap of 40 some digit has two or three nodes, which have not
 // enough links for the 97 others: holes that only cost a hop remain, those that would
-// make a wrong root must not.
+// make a wrong root must not. These regression seeds produce such overlays.
 func TestCapOfLinksHoldsAndEveryKeyHasOneRoot(t *testing.T) {
-	for _, seed := range []uint64{2, 5, 18}[:sizetest.Of(1, 2, 3)] {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Regressions[uint64](1, 2, 5, 9, 18), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.config = func(c *node.Config) { c.Links.Cap = 40 }
 		n.overlay(100)
@@ -70,10 +72,11 @@ func TestCapOfLinksHoldsAndEveryKeyHasOneRoot(t *testing.T) {
 				t.Errorf("%s had %d links at once", h.id.Short(), s.LinksMost)
 			}
 		}
-	}
+	})
 }
 
 func TestLossDoesNotKillTheLiving(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 3)
 	n.loss = 0.02
 	n.overlay(50)
@@ -89,9 +92,10 @@ func TestLossDoesNotKillTheLiving(t *testing.T) {
 }
 
 func TestManyJoinAtOnceThenManyDie(t *testing.T) {
-	for seed := range sizetest.Of[uint64](1, 4, 90) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { manyJoinThenDie(t, newNet(t, seed)) })
-	}
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(1, 4, 90)), func(t *testing.T, seed uint64) {
+		manyJoinThenDie(t, newNet(t, seed))
+	})
 }
 
 func manyJoinThenDie(t *testing.T, n *net) {
@@ -115,6 +119,7 @@ func manyJoinThenDie(t *testing.T, n *net) {
 }
 
 func TestJoinWithoutALivingSeedEndsInAnError(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 4)
 	h := n.add()
 	o := h.do(2*time.Minute, func(c env.Call) env.Local {
@@ -129,6 +134,7 @@ func TestJoinWithoutALivingSeedEndsInAnError(t *testing.T) {
 }
 
 func TestLeavingIsSeenAtOnce(t *testing.T) {
+	t.Parallel()
 	n := newNet(t, 5)
 	n.overlay(30)
 	n.run(10 * time.Second)

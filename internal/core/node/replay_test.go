@@ -14,6 +14,7 @@ import (
 // TestWhatWasWithdrawnCannotBeBroughtBack: somebody keeps the record of an object for longer than
 // anybody remembers that it was taken back, and publishes it with the newest token of its server.
 func TestWhatWasWithdrawnCannotBeBroughtBack(t *testing.T) {
+	t.Parallel()
 	for name, lasts := range map[string]time.Duration{"in one lease": 3 * time.Hour, "in the next": time.Minute} {
 		t.Run(name, func(t *testing.T) { bringBack(t, lasts) })
 	}

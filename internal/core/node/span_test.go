@@ -32,7 +32,8 @@ func (n *net) uncovered() (incomplete int) {
 // Findings A.9: when half of the nodes die at once leaf sets are filled from the map, and
 // have gaps; nobody says that it covers one.
 func TestCoveredSpansHaveNoGaps(t *testing.T) {
-	for _, seed := range []uint64{1, 2, 3}[:sizetest.Of(1, 2, 3)] {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(1, sizetest.Of(1, 2, 3)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.config = func(c *node.Config) { c.LeafSide = 4 }
 		n.overlay(60)
@@ -51,5 +52,5 @@ func TestCoveredSpansHaveNoGaps(t *testing.T) {
 			t.Errorf("seed %d: %d of 30 nodes have members that nobody vouches for, a minute after the others died", seed, left)
 		}
 		n.check(5)
-	}
+	})
 }

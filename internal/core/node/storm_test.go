@@ -189,7 +189,8 @@ func (s *storm) send(h *host, from idspace.ID) (ok bool) {
 // TestNodesOutliveAStormOfStrangers: whatever they are sent, they go on, send nothing that others
 // would refuse to read, and serve when it is over.
 func TestNodesOutliveAStormOfStrangers(t *testing.T) {
-	for seed := range sizetest.Of[uint64](3, 10, 20) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(3, 10, 20)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.config = func(c *node.Config) { c.Roots = 4 - 2*(len(n.hosts)%2) } // servers need not agree
 		n.storm = newStorm(seed)
@@ -215,7 +216,7 @@ func TestNodesOutliveAStormOfStrangers(t *testing.T) {
 		if published.Status != env.OK || found.Status != env.OK {
 			t.Errorf("seed %d: when it is over, published %v, found %v", seed, published.Status, found.Status)
 		}
-	}
+	})
 }
 
 // work has a node do what gives strangers something to say.

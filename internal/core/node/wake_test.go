@@ -18,6 +18,7 @@ func (n *net) sleep(d time.Duration) {
 
 // What is asked of an overlay whose hosts have just woken up is answered, however long they slept.
 func TestHostsThatWakeUpTogetherAnswerAtOnce(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{2, 3, 12} {
 		for _, nap := range []time.Duration{8 * time.Second, 25 * time.Second, 10 * time.Minute, 3 * time.Hour} {
 			t.Run(fmt.Sprint(size, " ", nap), func(t *testing.T) {
