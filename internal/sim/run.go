@@ -62,7 +62,13 @@ func Run(cfg Config) (report.Report, error) {
 	if err != nil {
 		return report.Report{}, err
 	}
-	return r.play()
+	before := heap()
+	out, err := r.play()
+	if err == nil && r.people.live > 0 {
+		grown := max(0, heap()-before) // r is used below, so the overlay is still reachable
+		out.State.HeapBytesPerNode = grown / float64(r.people.live)
+	}
+	return out, err
 }
 
 // prepare reads the files that the scenario names, and builds a network without nodes.
@@ -175,7 +181,6 @@ func (r *run) trace(from, to *world.Host, m wire.Message) {
 
 // play builds the overlay, measures it, and returns the report.
 func (r *run) play() (report.Report, error) {
-	before := heap()
 	began := time.Now()
 	if err := r.begin(); err != nil {
 		return report.Report{}, err
@@ -200,9 +205,6 @@ func (r *run) play() (report.Report, error) {
 	r.litter.look(r)
 	out.State, out.Litter = r.state(), r.litter.Litter
 	out.Reconciliation = r.follower.report()
-	if live := r.people.live; live > 0 {
-		out.State.HeapBytesPerNode = max(0, heap()-before) / float64(live)
-	}
 	if r.audit != nil {
 		r.audit.judge(r.history)
 		out.Oracles, out.Violations = r.audit.counts, r.audit.texts
