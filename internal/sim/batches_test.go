@@ -10,6 +10,7 @@ import (
 // TestBatchesArriveAndAreFound publishes objects in batches. All are placed and can be found from
 // every node, and they cost fewer bytes than single objects.
 func TestBatchesArriveAndAreFound(t *testing.T) {
+	t.Parallel()
 	cost := make(map[int]float64)
 	for _, size := range []int{50, 800} {
 		c := Default()

@@ -8,6 +8,7 @@ import (
 // TestABusyNodeTakesItsTime: if nodes need time for each event, joins take longer, but all nodes
 // still join.
 func TestABusyNodeTakesItsTime(t *testing.T) {
+	t.Parallel()
 	joins := func(busy time.Duration) float64 {
 		c := Default()
 		c.Nodes, c.Duration, c.Objects, c.Busy = 10, 20*time.Second, 5, busy
@@ -15,13 +16,7 @@ func TestABusyNodeTakesItsTime(t *testing.T) {
 		if err := c.Join.Set("1@1s"); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.Validate(); err != nil {
-			t.Fatal(err)
-		}
-		r, err := Run(c)
-		if err != nil {
-			t.Fatal(err)
-		}
+		r := played(t, c)
 		if r.Joins.Total != 10 {
 			t.Errorf("%v: %d of 10 joined", busy, r.Joins.Total)
 		}

@@ -10,6 +10,7 @@ import (
 )
 
 func TestWhatWouldNeverBeginIsRefused(t *testing.T) {
+	t.Parallel()
 	end := Default().Duration
 	for flag, at := range map[string]func(*Config, time.Duration){
 		"--kill 0.2@1m0s: ":           func(c *Config, at time.Duration) { c.Kill = Moments{{0.2, at}} },
@@ -30,6 +31,7 @@ func TestWhatWouldNeverBeginIsRefused(t *testing.T) {
 }
 
 func TestMoreObjectsThanThereIsRoomForAreRefused(t *testing.T) {
+	t.Parallel()
 	for objects, ok := range map[int]bool{0: true, mostPublished / 4: true, 10_000_000: false, math.MaxInt: false} {
 		c := Default()
 		c.Objects, c.Replicas = objects, 4
@@ -41,6 +43,7 @@ func TestMoreObjectsThanThereIsRoomForAreRefused(t *testing.T) {
 
 // TestOneKindOfHostileNodesIsPlayed: those of the other flags would seem to be there, and behave.
 func TestOneKindOfHostileNodesIsPlayed(t *testing.T) {
+	t.Parallel()
 	c := Default()
 	c.Hostile = Hostile{0.1, hostile.Drop}
 	if err := c.Validate(); err != nil {

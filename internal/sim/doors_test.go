@@ -1,10 +1,10 @@
+//go:build long
+
 package sim
 
 import (
 	"testing"
 	"time"
-
-	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestDoorsBringMessagesSooner sends messages to objects, once with holders that know the doors of
@@ -12,11 +12,15 @@ import (
 // sooner, and costs no more messages.
 func TestDoorsBringMessagesSooner(t *testing.T) {
 	t.Parallel()
+	eachTopology(t, compareDoors)
+}
+
+func compareDoors(t *testing.T, matrix string) {
+	const seeds = 4
 	play := func(without ...string) (raced, once, messages float64) {
-		seeds := float64(runs(4))
 		for seed := range uint64(seeds) {
 			c := Default()
-			c.RTTMatrix, c.Seed, c.Nodes, c.Objects, c.Replicas, c.Warm, c.Fast, c.Without = planetLab(t), seed+1, sizetest.Of(40, 80, 490), sizetest.Of(100, 300, 300), 4, "always", true, without
+			c.RTTMatrix, c.Seed, c.Nodes, c.Objects, c.Replicas, c.Warm, c.Fast, c.Without = matrix, seed+1, 490, 300, 4, "always", true, without
 			c.LookupEvery, c.PublishEvery, c.LocateEvery, c.Duration = 0, 0, 20*time.Millisecond, 20*time.Second
 			l := played(t, c).Locates
 			if l.FoundRatio < 1 {
@@ -29,8 +33,7 @@ func TestDoorsBringMessagesSooner(t *testing.T) {
 	}
 	raced, once, messages := play()
 	racedBare, onceBare, messagesBare := play("doors")
-	sooner := sizetest.Of(1.05, 1.05, 0.97)
-	if raced > sooner*racedBare || once > sooner*onceBare || messages > 1.02*messagesBare {
+	if raced > 0.95*racedBare || once > 0.97*onceBare || messages > 1.02*messagesBare {
 		t.Errorf("raced %.2f for %.2f, at most once %.2f for %.2f, %.1f messages for %.1f",
 			raced, racedBare, once, onceBare, messages, messagesBare)
 	}

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -32,14 +31,12 @@ func (c census) Merge(o census) (both census, err error) {
 	return both, err
 }
 
-// sampled is how many nodes the sample of a census has.
-var sampled = sizetest.Of(20, 20, 200)
-
 // load is what a node answers: some number of its own.
 func load(h *world.Host) float64 { return float64(h.Place()*7919%10_007) + 0.5 }
 
-// census has the nodes answer questions, and merge the answers.
-func (r *run) census(t *testing.T) {
+// census has the nodes answer questions, and merge the answers. An answer includes a random
+// sample of at most sampled nodes.
+func (r *run) census(t *testing.T, sampled int) {
 	random := rand.New(rand.NewPCG(1, 1))
 	r.world.Hooks.Upcall = func(h *world.Host, u *env.Upcall) *env.HandlerReply {
 		answer, err := aggregate.Answer(census{
@@ -108,14 +105,8 @@ func TestACalmOverlayAnswersRightly(t *testing.T) {
 	t.Parallel()
 	c := small(sizetest.Of(100, 300, 1000))
 	c.Objects, c.LookupEvery, c.LocateEvery, c.PublishEvery = 0, 0, 0, 0
-	r, err := prepare(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := r.begin(); err != nil {
-		t.Fatal(err)
-	}
-	r.census(t)
+	r := started(t, c)
+	r.census(t, sizetest.Of(20, 20, 200))
 	truth := r.truth()
 	var times []time.Duration
 	before := r.kinds.kinds[wire.KindMulticast]
@@ -131,90 +122,5 @@ func TestACalmOverlayAnswersRightly(t *testing.T) {
 	t.Logf("%d nodes: %.2f requests for each, the slowest of %d questions took %v", c.Nodes, requests, questions, times[questions-1])
 	if requests > 1.1 || times[questions-1] > 2*time.Second {
 		t.Errorf("%.2f requests for each node; %v", requests, times)
-	}
-}
-
-// TestAnOverlayInChurnAnswersNearlyRightly has sessions of ten minutes. Who is not counted is in a
-// part that the answer names, or has come or gone meanwhile.
-func TestAnOverlayInChurnAnswersNearlyRightly(t *testing.T) {
-	t.Parallel()
-	c := small(sizetest.Of(60, 200, 1000))
-	c.Objects, c.LookupEvery, c.LocateEvery, c.PublishEvery = 0, 0, 0, 0
-	c.Fast, c.SessionMedian, c.Warmup = true, 10*time.Minute, time.Minute
-	r, err := prepare(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := r.begin(); err != nil {
-		t.Fatal(err)
-	}
-	r.warmUp()
-	r.census(t)
-	outcome := r.world.Hooks.Outcome
-	live, counted, unnamed := 0, 0, 0
-	for range 40 {
-		before := len(r.people.active)
-		o, all, took := r.askAll(t, r.people.random())
-		if o == nil {
-			continue
-		}
-		if all.Numbers.Count != o.Spread.Handled || all.Numbers.Count > max(before, len(r.people.active))+3 {
-			t.Errorf("%d answers of %d nodes, %+v", all.Numbers.Count, before, o.Spread)
-		}
-		live, counted = live+before, counted+all.Numbers.Count
-		if len(o.Unanswered) == 0 && all.Numbers.Count < before*98/100 {
-			unnamed++
-		}
-		t.Logf("%d of %d in %v, without %d parts", all.Numbers.Count, before, took, len(o.Unanswered))
-		r.world.Hooks.Outcome = outcome
-		r.world.Run(3 * time.Second)
-	}
-	t.Logf("%.2f %% counted", 100*float64(counted)/float64(live))
-	if 100*counted < 99*live || unnamed > 0 {
-		t.Errorf("%d of %d counted; %d times many were missing, and no part was named", counted, live, unnamed)
-	}
-}
-
-// TestASampleIsEvenAfterHalfOfTheNodesWereReplaced begins to draw as soon as the newcomers are
-// members. Each node must be drawn as often as the others, by a chi-square test at 1 %.
-func TestASampleIsEvenAfterHalfOfTheNodesWereReplaced(t *testing.T) {
-	t.Parallel()
-	c := small(sizetest.Of(40, 100, 1000))
-	c.Objects, c.LookupEvery, c.LocateEvery, c.PublishEvery, c.Fast = 0, 0, 0, 0, true
-	r, err := prepare(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := r.begin(); err != nil {
-		t.Fatal(err)
-	}
-	r.kill(0.5)
-	for range c.Nodes / 2 {
-		r.newcomer()
-		r.world.Run(20 * time.Millisecond)
-	}
-	for len(r.people.active) < c.Nodes {
-		r.world.Run(100 * time.Millisecond)
-	}
-	r.census(t)
-	drawn := make(map[string]int)
-	draws := sizetest.Of(1_000, 2_000, 100_000)
-	for range draws / sampled {
-		_, all, _ := r.askAll(t, r.people.random())
-		for _, name := range all.Sample.Values() {
-			drawn[name]++
-		}
-	}
-	square, mean := 0.0, float64(draws)/float64(c.Nodes)
-	for _, m := range r.people.active {
-		off := float64(drawn[m.host.ID().Short()]) - mean
-		square += off * off / mean
-		delete(drawn, m.host.ID().Short())
-	}
-	free := float64(c.Nodes - 1)
-	limit := free * math.Pow(1-2/(9*free)+2.326*math.Sqrt(2/(9*free)), 3) // the quantile, by Wilson and Hilferty
-	t.Logf("%d draws from %d nodes: chi-square is %.0f, at most %.0f", draws, c.Nodes, square, limit)
-	if square > limit || len(drawn) > 0 {
-		t.Errorf("and these are no members: %v", drawn)
 	}
 }

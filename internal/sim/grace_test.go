@@ -10,6 +10,7 @@ import (
 // TestWhatHasToBeRepairedIsForgivenForAWhile tries everything that can excuse a finding. Nothing
 // may excuse a finding that lasts.
 func TestWhatHasToBeRepairedIsForgivenForAWhile(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		what    string
 		happens func(*run, *member, *member)
@@ -28,13 +29,7 @@ func TestWhatHasToBeRepairedIsForgivenForAWhile(t *testing.T) {
 		t.Run(c.what, func(t *testing.T) {
 			cfg := small(10)
 			cfg.Check = true
-			r, err := prepare(cfg)
-			if err == nil {
-				err = r.begin()
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			r := started(t, cfg)
 			m, missed := r.people.active[0], r.people.active[1]
 			w := whereof{host: m, about: []idspace.ID{missed.host.ID()}, anybody: c.anybody}
 			c.happens(r, m, missed)
@@ -53,6 +48,7 @@ func TestWhatHasToBeRepairedIsForgivenForAWhile(t *testing.T) {
 // TestStalledNodesAreNobodysFault stops a fifth of the nodes for short times, again and again. The
 // oracles find what is missing because of that, and forgive it while the nodes come back soon.
 func TestStalledNodesAreNobodysFault(t *testing.T) {
+	t.Parallel()
 	cfg := small(40)
 	cfg.Check, cfg.Stall, cfg.Duration = true, Stall{0.2, 300 * time.Millisecond, 900 * time.Millisecond}, 40*time.Second
 	demandNoViolation(t, played(t, cfg))

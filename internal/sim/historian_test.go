@@ -47,10 +47,7 @@ func disturbed(seed uint64) Config {
 // told runs a scenario and returns the size of its history and the findings.
 func told(t testing.TB, c Config, arrange func(*run)) (history.Counts, []history.Finding) {
 	t.Helper()
-	r, err := prepare(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	r := prepared(t, c)
 	r.history.strict = true
 	if err := r.begin(); err != nil {
 		t.Fatal(err)
@@ -79,7 +76,8 @@ func demandHistory(t *testing.T, c Config, wrong []history.Finding) {
 func TestHistoriesHold(t *testing.T) {
 	t.Parallel()
 	var sum history.Counts
-	for seed := range runs(9) {
+	seeds := sizetest.Seeds(0, sizetest.Of(1, 2, 9))
+	for _, seed := range seeds {
 		c := disturbed(seed)
 		counts, wrong := told(t, c, nil)
 		demandHistory(t, c, wrong)
@@ -89,7 +87,7 @@ func TestHistoriesHold(t *testing.T) {
 		sum.Absent += counts.Absent
 	}
 	t.Logf("%+v", sum)
-	if n := int(runs(9)); 9*sum.Happened < 2000*n || 9*sum.Found < 10000*n || 9*sum.Absent < 75*n { // of nine seeds
+	if n := len(seeds); 9*sum.Happened < 2000*n || 9*sum.Found < 10000*n || 9*sum.Absent < 75*n { // of nine seeds
 		t.Errorf("too little to be judged by: %+v", sum)
 	}
 }
@@ -111,13 +109,13 @@ func TestWhatWasTakenBackIsNamedToNobody(t *testing.T) {
 // TestHistoriesHoldWhenHalfAreKilled leaves some objects with only one server.
 func TestHistoriesHoldWhenHalfAreKilled(t *testing.T) {
 	t.Parallel()
-	for seed := range runs(3) {
+	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(1, 1, 3)), func(t *testing.T, seed uint64) {
 		c := contested(seed)
 		c.Kill, c.LocateEvery, c.Duration = Moments{{0.5, 10 * time.Second}}, 12*time.Millisecond, 35*time.Second
 		counts, wrong := told(t, c, nil)
 		demandHistory(t, c, wrong)
 		t.Logf("%+v", counts)
-	}
+	})
 }
 
 // killHolders crashes the roots of all salted keys of every object. Then it does so twice more with
@@ -156,12 +154,12 @@ func promoted(seed uint64) Config {
 // and without their heirs, while nodes search.
 func TestAPromotedRootDoesNotDenyWhatItDoesNotKnowYet(t *testing.T) {
 	t.Parallel()
-	for seed := range runs(3) {
+	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(1, 1, 3)), func(t *testing.T, seed uint64) {
 		for _, kill := range []func(*run){killRoots, killHolders} {
 			c := promoted(seed)
 			counts, wrong := told(t, c, func(r *run) { r.world.After(2*time.Second, func() { kill(r) }) })
 			demandHistory(t, c, wrong)
 			t.Logf("%+v", counts)
 		}
-	}
+	})
 }

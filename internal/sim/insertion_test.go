@@ -58,14 +58,14 @@ func TestAThirdJoinsAtOnce(t *testing.T) {
 // it, must not keep it out. If the overlay does not form, the run fails.
 func TestAllJoinThoughSomePairsCannotTalk(t *testing.T) {
 	t.Parallel()
-	for seed := range runs(12) {
+	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(1, 2, 12)), func(t *testing.T, seed uint64) {
 		c := small(sizetest.Of(30, 60, 80))
 		c.Seed, c.Warm, c.Fast, c.Nontransitive = seed, "never", true, 0.023
 		c.Objects, c.LocateEvery, c.PublishEvery, c.LookupEvery, c.Duration = 0, 0, 0, 100*time.Millisecond, 10*time.Second
 		if l := played(t, c).Lookups; l.CompletedRatio < 1 || l.TrueRatio < 0.999 {
 			t.Errorf("seed %d: %+v", seed, l)
 		}
-	}
+	})
 }
 
 // TestManyJoinByOneFounder grows an overlay from one to thirty or sixty nodes within one second.
@@ -74,10 +74,11 @@ func TestAllJoinThoughSomePairsCannotTalk(t *testing.T) {
 // pass, or two nodes that joined within a millisecond had not heard of each other.
 func TestManyJoinByOneFounder(t *testing.T) {
 	t.Parallel()
-	for _, s := range []struct {
+	type scenario struct {
 		joining int
 		seed    uint64
-	}{{30, 8}, {59, 7}, {59, 16}, {59, 18}, {45, 9}}[:sizetest.Of(1, 3, 5)] {
+	}
+	for _, s := range sizetest.Regressions([]scenario{{30, 8}, {59, 6}, {59, 7}, {59, 16}, {59, 18}, {45, 9}}...) {
 		c := small(1)
 		c.Seed, c.Warm, c.Check, c.Objects, c.Replicas = s.seed, "never", true, 20, 1
 		c.Join, c.Duration = Moments{{float64(s.joining), 5 * time.Second}}, 40*time.Second
@@ -107,13 +108,7 @@ func TestMulticastToAThousand(t *testing.T) {
 	t.Parallel()
 	c := small(sizetest.Of(100, 400, 1000))
 	c.Objects, c.LookupEvery, c.LocateEvery, c.PublishEvery = 0, 0, 0, 0
-	r, err := prepare(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := r.begin(); err != nil {
-		t.Fatal(err)
-	}
+	r := started(t, c)
 	got := make(map[*world.Host]int)
 	var outcome *env.Outcome
 	r.world.Hooks.Upcall = func(h *world.Host, u *env.Upcall) *env.HandlerReply {

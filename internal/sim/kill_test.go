@@ -1,6 +1,9 @@
+//go:build long
+
 package sim
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -19,11 +22,11 @@ const (
 // again within the time of the test.
 func TestObjectsOutliveAMassKill(t *testing.T) {
 	t.Parallel()
-	for seed := range runs(2) {
-		c := small(sizetest.Of(60, 120, 400))
+	sizetest.EachSeed(t, sizetest.Seeds(0, 3), func(t *testing.T, seed uint64) {
+		c := small(400)
 		c.Seed, c.Fast, c.Transport, c.Loss = seed, true, "datagram", 0.02
-		c.LookupEvery, c.PublishEvery, c.LocateEvery = 0, 0, sizetest.Of[time.Duration](25_000, 12_500, 3_750)*time.Microsecond
-		c.Objects, c.Duration, c.Kill = sizetest.Of(80, 200, 400), 25*time.Second, Moments{{0.2, 5 * time.Second}}
+		c.LookupEvery, c.PublishEvery, c.LocateEvery = 0, 0, 3750*time.Microsecond
+		c.Objects, c.Duration, c.Kill = 400, 25*time.Second, Moments{{0.2, 5 * time.Second}}
 		r := played(t, c)
 		for _, w := range r.Timeline {
 			t.Logf("from %v s: %.2f %% of %d", w.FromS, 100*w.LivingRatio, w.Asks)
@@ -36,7 +39,7 @@ func TestObjectsOutliveAMassKill(t *testing.T) {
 		if l.LivingMeasuredRatio < livingMeasuredAfterKillToday || l.WrongAbsent > 0 {
 			t.Errorf("%+v", l)
 		}
-	}
+	})
 }
 
 // livingInChurnToday is the share of answers that name a living server, with sessions of ten
@@ -46,9 +49,14 @@ const livingInChurnToday = 0.98
 // TestObjectsAreFoundInChurn has sessions with a median of ten minutes.
 func TestObjectsAreFoundInChurn(t *testing.T) {
 	t.Parallel()
-	c := small(sizetest.Of(30, 70, 200))
+	sizetest.EachSeed(t, sizetest.Seeds(1, 3), objectsInChurn)
+}
+
+func objectsInChurn(t *testing.T, seed uint64) {
+	c := small(200)
+	c.Seed = seed
 	c.Fast, c.Check, c.SessionMedian, c.Duration = true, true, 10*time.Minute, 3*time.Minute
-	c.LookupEvery, c.PublishEvery, c.LocateEvery = 0, time.Second, sizetest.Of[time.Duration](60, 20, 20)*time.Millisecond
+	c.LookupEvery, c.PublishEvery, c.LocateEvery = 0, time.Second, 20*time.Millisecond
 	r := played(t, c)
 	l := r.Locates
 	t.Logf("%.3f %% found, %.3f %% name a server that lives, %.3f %% of the measured; %d wrongly absent", 100*l.FoundRatio,
@@ -58,18 +66,27 @@ func TestObjectsAreFoundInChurn(t *testing.T) {
 	}
 }
 
-// TestTablesAreRightUnderChurn has sessions of ten minutes, and tables so full that nodes refuse
-// links. No slot stays empty, and no dead node stays in a leaf set, for longer than repair may
-// take.
-func TestTablesAreRightUnderChurn(t *testing.T) {
+// TestLookupsOutliveAMassKill: in JSAC Fig. 20 the success of lookups falls to 55 % when a fifth of
+// the nodes is killed at once, and recovers within a minute. Here it stays at 99.5 % or more in
+// every window of five seconds, and at 99 % or more if half of the nodes are killed.
+func TestLookupsOutliveAMassKill(t *testing.T) {
 	t.Parallel()
-	c := Default()
-	c.RTTMatrix, c.Seed, c.Nodes, c.Transport, c.Loss = planetLab(t), 2, sizetest.Of(40, 120, 400), "datagram", 0.02
-	c.Fast, c.Check, c.SessionMedian, c.Warmup, c.Duration = true, true, 10*time.Minute, time.Minute, 4*time.Minute
-	c.Objects, c.PublishEvery, c.LocateEvery, c.LookupEvery = 0, 0, 0, 200*time.Millisecond
-	for oracle, found := range played(t, c).Oracles {
-		if found > 0 {
-			t.Errorf("%d violations of %s", found, oracle)
-		}
+	for share, least := range map[float64]float64{0.2: 0.995, 0.5: 0.99} {
+		t.Run(fmt.Sprint(share), func(t *testing.T) {
+			t.Parallel()
+			sizetest.EachSeed(t, sizetest.Seeds(1, 3), func(t *testing.T, seed uint64) {
+				c := small(400)
+				c.Seed = seed
+				c.Warm, c.Transport, c.Loss, c.Fast = "always", "datagram", 0.02, true
+				c.Objects, c.LocateEvery, c.PublishEvery, c.LookupEvery = 0, 0, 0, 20*time.Millisecond
+				c.Kill, c.Duration = Moments{{share, 5 * time.Second}}, 45*time.Second
+				r := played(t, c)
+				for _, w := range r.Timeline {
+					if w.Lookups < 1000 || w.LookupSuccess < least || w.FromS >= 35 && w.LookupSuccess < 1 {
+						t.Errorf("%+v", w)
+					}
+				}
+			})
+		})
 	}
 }

@@ -1,3 +1,5 @@
+//go:build long
+
 package sim
 
 import (
@@ -12,20 +14,19 @@ import (
 // of an hour: by the last, three times as many members have come as in the first.
 func TestTrafficStaysLevelWhereMembersComeAndGo(t *testing.T) {
 	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(1, 3), trafficOverAnHour)
+}
+
+func trafficOverAnHour(t *testing.T, seed uint64) {
 	for _, end := range []struct {
 		how string
 		of  func(*run, *member)
 	}{{"leave", (*run).takeLeave}, {"crash", (*run).crash}} {
 		c := small(12)
+		c.Seed = seed
 		c.LookupEvery, c.LocateEvery, c.PublishEvery, c.JoinEvery, c.Fast = 0, 0, 0, 20*time.Second, true
-		c.Duration = sizetest.Of(12*time.Minute, 30*time.Minute, time.Hour)
-		r, err := prepare(c)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := r.begin(); err != nil {
-			t.Fatal(err)
-		}
+		c.Duration = time.Hour
+		r := started(t, c)
 		r.publishAll()
 		r.warmUp()
 		var next func()

@@ -1,3 +1,5 @@
+//go:build long
+
 package sim
 
 import (
@@ -7,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestNearestReplicaOnMeasuredDelays searches for objects with four replicas, on measured Internet
-// delays, when the maps have settled. It compares with a prototype that had perfect maps:
+// TestNearestReplica searches for objects with four replicas, when the maps have settled. On the
+// PlanetLab delays, it compares as follows with a prototype that had perfect maps:
 //
 //   - first answers that name the nearest replica: 0.78, with perfect maps 0.79;
 //   - the same after measuring: 0.99, with perfect maps 0.97;
@@ -16,12 +18,18 @@ import (
 //   - stretch of other messages (median/p90): 2.7/6.0, with perfect maps 2.2/3.4.
 //
 // The bounds leave room for chance.
-func TestNearestReplicaOnMeasuredDelays(t *testing.T) {
+func TestNearestReplica(t *testing.T) {
 	t.Parallel()
+	eachTopology(t, func(t *testing.T, matrix string) {
+		sizetest.EachSeed(t, sizetest.Seeds(1, 3), func(t *testing.T, seed uint64) { nearestReplica(t, matrix, seed) })
+	})
+}
+
+func nearestReplica(t *testing.T, matrix string, seed uint64) {
 	c := Default()
-	c.RTTMatrix, c.Nodes, c.Objects, c.Replicas, c.Warm, c.Fast = planetLab(t), sizetest.Of(40, 80, 490), sizetest.Of(100, 300, 300), 4, "never", true
+	c.RTTMatrix, c.Seed, c.Nodes, c.Objects, c.Replicas, c.Warm, c.Fast = matrix, seed, 490, 300, 4, "never", true
 	c.LookupEvery, c.PublishEvery, c.LocateEvery = 0, 0, 20*time.Millisecond
-	c.Warmup, c.Duration = sizetest.Of[time.Duration](1, 1, 4)*time.Minute, sizetest.Of[time.Duration](10, 10, 40)*time.Second
+	c.Warmup, c.Duration = 4*time.Minute, 40*time.Second
 	l := played(t, c).Locates
 	t.Logf("%d searches: nearest %.3f, measured %.3f; raced %.2f/%.2f, at most once %.2f/%.2f; %.1f messages",
 		l.Total, l.NearestRatio, l.NearestMeasuredRatio, l.DeliveryStretch.P50, l.DeliveryStretch.P90,

@@ -1,9 +1,9 @@
+//go:build long
+
 package sim
 
 import (
 	"math"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -12,21 +12,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
-
-// planetLab finds the measured round trips: in $TAPESTRY_DATA, else in the folder
-// shared/data beside the module.
-func planetLab(t *testing.T) string {
-	t.Helper()
-	dir := os.Getenv("TAPESTRY_DATA")
-	if dir == "" {
-		dir = filepath.Join("..", "..", "..", "shared", "data")
-	}
-	path := filepath.Join(dir, "planetlab-490.rtt.csv.gz")
-	if _, err := os.Stat(path); err != nil {
-		t.Skipf("no measured data: %v", err)
-	}
-	return path
-}
 
 // nearness compares an overlay with a perfect one, in which the primary of every slot is the
 // nearest node that exists.
@@ -131,25 +116,25 @@ func (n *nearness) estimates(pairs int) (wrong samples) {
 	return wrong.sorted()
 }
 
-// TestMapsAreNearlyPerfect grows an overlay on measured Internet delays and compares its maps with
-// perfect ones. Five minutes after the last join, routes may be at most a tenth longer. That needs
-// good coordinates, because these decide which nodes a node gets to know.
+// TestMapsAreNearlyPerfect grows an overlay and compares its maps with perfect ones. Five minutes
+// after the last join, routes may be at most a tenth longer. That needs good coordinates, because
+// these decide which nodes a node gets to know.
 func TestMapsAreNearlyPerfect(t *testing.T) {
 	t.Parallel()
+	eachTopology(t, func(t *testing.T, matrix string) {
+		sizetest.EachSeed(t, sizetest.Seeds(1, 3), func(t *testing.T, seed uint64) { compareMaps(t, matrix, seed) })
+	})
+}
+
+func compareMaps(t *testing.T, matrix string, seed uint64) {
 	const wait = 5 * time.Minute
 	c := Default()
-	c.RTTMatrix, c.Nodes, c.Objects, c.Warm, c.Fast = planetLab(t), sizetest.Of(30, 80, 490), 0, "never", true
-	r, err := prepare(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := r.begin(); err != nil {
-		t.Fatal(err)
-	}
+	c.RTTMatrix, c.Seed, c.Nodes, c.Objects, c.Warm, c.Fast = matrix, seed, 490, 0, "never", true
+	r := started(t, c)
 	for _, after := range []time.Duration{0, wait - calm} {
 		r.world.Run(after)
 		n := judge(r)
-		real, perfect, longer := n.stretch(sizetest.Of(2_000, 20_000, 20_000))
+		real, perfect, longer := n.stretch(20_000)
 		wrong := n.estimates(20_000)
 		t.Logf("%v after the last join: primaries %.3f of the perfect round trip, routes %.3f; stretch p50 %.3f of %.3f, mean %.3f of %.3f, p90 %.3f of %.3f; coordinates are off by p50 %.3f, p90 %.3f",
 			calm+after, n.primaries(), longer, real.at(0.5), perfect.at(0.5), real.mean(), perfect.mean(), real.at(0.9), perfect.at(0.9),

@@ -1,3 +1,5 @@
+//go:build long
+
 package sim
 
 import (
@@ -47,10 +49,15 @@ func goodput(r report.Report, from, to time.Duration) (perSecond float64) {
 // the busiest uplinks are full long before the others.
 func TestTwiceTheTrafficThatTheLinksCarry(t *testing.T) {
 	t.Parallel()
-	c := narrow(sizetest.Of(12, 25, 80))
+	sizetest.EachSeed(t, sizetest.Seeds(1, 5), overload)
+}
+
+func overload(t *testing.T, seed uint64) {
+	c := narrow(80)
+	c.Seed = seed
 	most := capacity(t, c)
 	calm := 10 / c.LookupEvery.Seconds()
-	from, to := 10*time.Second, sizetest.Of[time.Duration](70, 70, 310)*time.Second
+	from, to := 10*time.Second, 310*time.Second
 	c.Duration = to + 20*time.Second
 	c.Surge = Surges{{2 * most / calm, from, to}}
 	twice := played(t, c)
@@ -70,4 +77,25 @@ func TestTwiceTheTrafficThatTheLinksCarry(t *testing.T) {
 			t.Errorf("%v s after: %.3f of lookups answered, %.3f refused", w.FromS-to.Seconds(), w.LookupSuccess, w.LookupRefused)
 		}
 	}
+}
+
+// TestALoadThatFitsIsCarried: messages that are late on slow links must not be sent again and again
+// until the links are full of them (Bamboo: no positive feedback). Ten lookups of one key at once
+// need longer than a round trip to leave their root.
+func TestALoadThatFitsIsCarried(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(1, 10), loadThatFits)
+}
+
+func loadThatFits(t *testing.T, seed uint64) {
+	cfg := small(100)
+	cfg.Seed = seed
+	cfg.Warm, cfg.Transport, cfg.Loss, cfg.Bandwidth = "always", "datagram", 0.02, 50e3
+	cfg.Objects, cfg.LocateEvery, cfg.PublishEvery, cfg.LookupEvery = 0, 0, 0, 80*time.Millisecond
+	cfg.Duration = time.Minute
+	r := played(t, cfg)
+	if r.Lookups.CompletedRatio < 0.99 || r.Lookups.TrueRatio < 1 || r.Traffic.BytesPerNodeS > cfg.Bandwidth/8/2 {
+		t.Errorf("lookups %+v\ndetector %+v\n%.0f bytes per node and second", r.Lookups, r.Detector, r.Traffic.BytesPerNodeS)
+	}
+	t.Logf("%.2f %% completed, %.0f bytes per node and second", 100*r.Lookups.CompletedRatio, r.Traffic.BytesPerNodeS)
 }

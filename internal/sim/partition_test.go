@@ -29,10 +29,7 @@ func newHalves(t testing.TB, n int, seed uint64) *halves {
 	t.Helper()
 	c := Default()
 	c.Nodes, c.Seed, c.Check, c.Duration, c.Command = 2*n, seed, true, time.Hour, "go test ./internal/sim"
-	r, err := prepare(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	r := prepared(t, c)
 	return &halves{run: r, t: t, perSide: n}
 }
 
@@ -195,16 +192,16 @@ func TestTheHalvesOfAPartitionBecomeOne(t *testing.T) {
 // only every few minutes, until a neighbor is gone.
 func TestACalmOverlayThatComesApartBecomesOneSoon(t *testing.T) {
 	t.Parallel()
-	for seed := range runs(6) {
-		h := newHalves(t, 7, seed+1)
+	sizetest.EachSeed(t, sizetest.Seeds(1, sizetest.Of(1, 1, 6)), func(t *testing.T, seed uint64) {
+		h := newHalves(t, 7, seed)
 		h.grow(2 * h.perSide)
 		h.publish(10)
 		h.world.Run(10 * time.Minute)
 		h.cut()
 		h.until("each side has given up the other", func() bool { return h.knownAcross() == 0 })
 		h.heal()
-		t.Logf("seed %d: one overlay again after %v", seed+1, h.whole(time.Minute))
-	}
+		t.Logf("one overlay again after %v", h.whole(time.Minute))
+	})
 }
 
 // knownAcross counts the members of leaf sets that are on the other side.
@@ -235,6 +232,7 @@ func TestOverlaysThatFormedApartBecomeOne(t *testing.T) {
 
 // TestFreshNodesThatNameOnlyEachOtherFormOneOverlay, whichever starts first.
 func TestFreshNodesThatNameOnlyEachOtherFormOneOverlay(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(20) {
 		h := newHalves(t, 3, seed+1)
 		var fresh []*member
@@ -264,6 +262,7 @@ func TestFreshNodesThatNameOnlyEachOtherFormOneOverlay(t *testing.T) {
 
 // TestANodeThatLostEverybodyDoesNotSayAbsent: it may itself have been cut off.
 func TestANodeThatLostEverybodyDoesNotSayAbsent(t *testing.T) {
+	t.Parallel()
 	h := newHalves(t, 1, 1)
 	h.cfg.Nodes = 8
 	lone := h.grow(8)[0]
@@ -296,6 +295,7 @@ func (s *status) ended(o *env.Outcome) { s.is = o.Status }
 
 // TestTheLastOfTwoGoesOnServing: if there were only a few others, they may really all have crashed.
 func TestTheLastOfTwoGoesOnServing(t *testing.T) {
+	t.Parallel()
 	for n := 2; n <= 3; n++ {
 		h := newHalves(t, 2, 1)
 		members := h.grow(n)
@@ -352,10 +352,10 @@ func TestANodeThatDidNotRunDropsItsClaims(t *testing.T) {
 // both sides. These scenarios were found by tapestry sim explore.
 func TestAFewCutOffUnderChurnComeBack(t *testing.T) {
 	t.Parallel()
-	for _, seed := range []uint64{155879, 155885, 155887}[:runs(3)] {
+	sizetest.EachSeed(t, sizetest.Regressions[uint64](155879, 155885, 155887), func(t *testing.T, seed uint64) {
 		c := small(15)
 		c.Seed, c.Check, c.Objects, c.SessionMedian, c.Duration = seed, true, 12, 115*time.Second, 200*time.Second
 		c.Partition = Spans{{0.27, time.Second, 6 * time.Second}}
 		demandNoViolation(t, played(t, c))
-	}
+	})
 }

@@ -1,10 +1,10 @@
+//go:build long
+
 package sim
 
 import (
 	"testing"
 	"time"
-
-	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestRepairThatReactsFillsTheLinks: if nodes exchange tables because these have changed, they send
@@ -13,13 +13,13 @@ import (
 // without end, because a full link is no longer taken for a death that needs repair.
 //
 // One run shows little: of 45 runs the least had 2.3 times the bytes, and the mean was 2.9. So
-// several runs are judged together, also under the race detector.
+// several runs are judged together.
 func TestRepairThatReactsFillsTheLinks(t *testing.T) {
 	t.Parallel()
-	seeds := float64(runs(6))
+	const seeds = 9
 	var sent, answered struct{ periodic, reactive float64 }
 	for seed := range uint64(seeds) {
-		c := trusting(small(sizetest.Of(30, 60, 100))) // what nodes do against liars blurs the difference
+		c := trusting(small(100)) // what nodes do against liars blurs the difference
 		c.Seed, c.Transport, c.Bandwidth, c.SessionMedian = seed, "datagram", 33e3, 10*time.Minute
 		c.Kill = Moments{{0.3, 5 * time.Second}}
 		c.Objects, c.LocateEvery, c.PublishEvery, c.LookupEvery = 0, 0, 0, time.Second
@@ -46,7 +46,7 @@ func TestRepairThatReactsFillsTheLinks(t *testing.T) {
 	if sent.reactive < 2.5*sent.periodic {
 		t.Error("reactions send too little to tell")
 	}
-	if answered.reactive > sizetest.Of(0.95, 0.8, 0.8)*answered.periodic {
+	if answered.reactive > 0.8*answered.periodic {
 		t.Error("reactions answer as well")
 	}
 }

@@ -37,13 +37,56 @@ func trusting(c Config) Config {
 	return c
 }
 
-func played(t testing.TB, c Config) report.Report {
+// prepared returns the network of a scenario, without nodes. Its seed is shifted by sizetest.Shift.
+func prepared(t testing.TB, c Config) *run {
 	t.Helper()
-	r, err := Run(c)
+	c.Seed = sizetest.Shift(t, c.Seed)
+	r, err := prepare(c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return r
+}
+
+// started returns the overlay of a scenario, before any object is published.
+func started(t testing.TB, c Config) *run {
+	t.Helper()
+	r := prepared(t, c)
+	if err := r.begin(); err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// played runs a whole scenario and returns its report. Unlike Run it does not measure the heap,
+// which forces garbage collections and is meaningless while other tests run in parallel.
+func played(t testing.TB, c Config) report.Report {
+	t.Helper()
+	if err := c.Validate(); err != nil {
+		t.Fatal(err)
+	}
+	r, err := prepared(t, c).play()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// eachTopology runs test in parallel subtests: on a generated topology, and also on the round-trip
+// times measured on PlanetLab if $TAPESTRY_DATA names the directory that holds them. matrix is the
+// value for Config.RTTMatrix.
+func eachTopology(t *testing.T, test func(t *testing.T, matrix string)) {
+	t.Helper()
+	run := func(name, matrix string) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, matrix)
+		})
+	}
+	run("generated", "")
+	if dir := os.Getenv("TAPESTRY_DATA"); dir != "" {
+		run("planetlab", filepath.Join(dir, "planetlab-490.rtt.csv.gz"))
+	}
 }
 
 func demandNoViolation(t *testing.T, r report.Report) {
@@ -78,7 +121,7 @@ func TestSameSeedSameReport(t *testing.T) {
 		c := small(sizetest.Of(20, 40, 60))
 		c.Seed, c.SessionMedian, c.Check, c.Loss = seed, 40*time.Second, true, 0.01
 		r := played(t, c)
-		r.WallS, r.SettleWallS, r.State.HeapBytesPerNode = 0, 0, 0
+		r.WallS, r.SettleWallS = 0, 0
 		b, err := json.Marshal(r)
 		if err != nil {
 			t.Fatal(err)
@@ -123,7 +166,10 @@ func BenchmarkRun(b *testing.B) {
 				c.Nodes, c.Duration, c.Warm = 1000, 200*time.Second, "always"
 				s.change(&c)
 				debug.SetGCPercent(c.GCPercent())
-				r := played(b, c)
+				r, err := Run(c)
+				if err != nil {
+					b.Fatal(err)
+				}
 				b.ReportMetric(float64(r.Events)/r.WallS, "events/s")
 				b.ReportMetric(r.VirtualS/r.WallS, "virtual-s/s")
 				b.ReportMetric(r.State.HeapBytesPerNode, "B/node")
@@ -185,20 +231,4 @@ func TestEveryDisturbanceRuns(t *testing.T) {
 			}
 		})
 	}
-}
-
-// TestALoadThatFitsIsCarried: messages that are late on slow links must not be sent again and again
-// until the links are full of them (Bamboo: no positive feedback). Ten lookups of one key at once
-// need longer than a round trip to leave their root.
-func TestALoadThatFitsIsCarried(t *testing.T) {
-	t.Parallel()
-	cfg := small(100)
-	cfg.Warm, cfg.Transport, cfg.Loss, cfg.Bandwidth = "always", "datagram", 0.02, 50e3
-	cfg.Objects, cfg.LocateEvery, cfg.PublishEvery, cfg.LookupEvery = 0, 0, 0, 80*time.Millisecond
-	cfg.Duration = time.Minute
-	r := played(t, cfg)
-	if r.Lookups.CompletedRatio < 0.99 || r.Lookups.TrueRatio < 1 || r.Traffic.BytesPerNodeS > cfg.Bandwidth/8/2 {
-		t.Errorf("lookups %+v\ndetector %+v\n%.0f bytes per node and second", r.Lookups, r.Detector, r.Traffic.BytesPerNodeS)
-	}
-	t.Logf("%.2f %% completed, %.0f bytes per node and second", 100*r.Lookups.CompletedRatio, r.Traffic.BytesPerNodeS)
 }

@@ -55,13 +55,7 @@ var news = idspace.Hash([]byte("news"))
 
 func newCrowd(t *testing.T, c Config) *crowd {
 	t.Helper()
-	r, err := prepare(c)
-	if err == nil {
-		err = r.begin()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	r := started(t, c)
 	w := &crowd{run: r, t: t, listeners: make(map[*world.Host]*listener), calls: make(map[env.Call]chan *env.Outcome)}
 	for _, m := range r.people.active {
 		l := &listener{crowd: w, host: m.host, got: make(map[string]int)}

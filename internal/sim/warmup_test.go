@@ -72,6 +72,7 @@ func TestTrafficIsThatOfTheMeasuredPart(t *testing.T) {
 // TestLookupsKeepPaceWithThoseThatAreUp: PaceLookups uses the nodes that are up in the measured
 // part, according to the churn trace.
 func TestLookupsKeepPaceWithThoseThatAreUp(t *testing.T) {
+	t.Parallel()
 	c := small(40)
 	if err := c.PaceLookups(10 * time.Second); err != nil || c.LookupEvery != 2500*time.Millisecond {
 		t.Errorf("%v, %v", c.LookupEvery, err)

@@ -41,13 +41,7 @@ func across(m *member) idspace.ID {
 func askOverHoles(t *testing.T, lose func(wire.Message) bool) stats {
 	c := small(200)
 	c.Objects, c.LookupEvery, c.Duration = 0, time.Hour, 20*time.Second
-	r, err := prepare(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := r.begin(); err != nil {
-		t.Fatal(err)
-	}
+	r := started(t, c)
 	r.world.Hooks.Lose = func(_, _ *world.Host, m wire.Message) bool { return lose(m) }
 	var before stats
 	r.world.After(time.Second, func() {
@@ -78,6 +72,7 @@ func (r *run) askOverHole(m *member, key idspace.ID) {
 }
 
 func TestNobodyAnswersAsRootOverAFalseHole(t *testing.T) {
+	t.Parallel()
 	s := askOverHoles(t, func(wire.Message) bool { return false })
 	t.Logf("%d asked, %d answered, %d by the root", s.asked, s.completed, s.right)
 	if s.completed != s.asked || s.right != s.asked {
@@ -87,6 +82,7 @@ func TestNobodyAnswersAsRootOverAFalseHole(t *testing.T) {
 
 // Two witnesses are asked. If neither answers, no node calls itself the root.
 func TestSilentWitnessesMeanUnknown(t *testing.T) {
+	t.Parallel()
 	s := askOverHoles(t, func(m wire.Message) bool { return m.Kind() == wire.KindWitnessReply })
 	t.Logf("%d asked, %d answered, %d by the root", s.asked, s.completed, s.right)
 	if s.right != s.completed {

@@ -9,19 +9,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/topology"
 )
 
-// measured finds a file of measured data, in $TAPESTRY_DATA or in the folder shared/data beside the
-// module.
+// measured returns the path of a published data set in $TAPESTRY_DATA. The tests in this file check
+// that the data sets load as their sources describe them; topology_test.go tests the loaders.
 func measured(t *testing.T, name string) string {
 	t.Helper()
 	dir := os.Getenv("TAPESTRY_DATA")
 	if dir == "" {
-		dir = filepath.Join("..", "..", "..", "..", "shared", "data")
+		t.Skip("no measured data: TAPESTRY_DATA is not set")
 	}
-	path := filepath.Join(dir, name)
-	if _, err := os.Stat(path); err != nil {
-		t.Skipf("no measured data: %v", err)
-	}
-	return path
+	return filepath.Join(dir, name)
 }
 
 // near reports whether got differs from want, in ms, by less than a hundredth.

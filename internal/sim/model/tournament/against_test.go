@@ -1,3 +1,5 @@
+//go:build long
+
 package tournament_test
 
 import (
@@ -18,8 +20,12 @@ const tripToday = 0.55
 // a server, reach it and get its reply.
 func TestObjectsAreReachedFasterThanByKademlia(t *testing.T) {
 	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(1, 3), againstKademlia)
+}
+
+func againstKademlia(t *testing.T, seed uint64) {
 	c := sim.Default()
-	c.Nodes, c.Warm, c.Fast, c.Duration = sizetest.Of(200, 200, 300), "always", true, 30*time.Second
+	c.Seed, c.Nodes, c.Warm, c.Fast, c.Duration = seed, 300, "always", true, 30*time.Second
 	c.LookupEvery, c.PublishEvery, c.LocateEvery = 0, 0, 20*time.Millisecond
 	ours, err := sim.Run(c)
 	if err != nil {

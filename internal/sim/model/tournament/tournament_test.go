@@ -25,6 +25,7 @@ func scenario(protocol string) sim.Config {
 
 func play(t *testing.T, c sim.Config) report.Report {
 	t.Helper()
+	c.Seed = sizetest.Shift(t, c.Seed)
 	r, err := tournament.Run(c)
 	if err != nil {
 		t.Fatal(err)
@@ -34,6 +35,7 @@ func play(t *testing.T, c sim.Config) report.Report {
 }
 
 func TestQuietWorldSatisfiesEveryRival(t *testing.T) {
+	t.Parallel()
 	for _, p := range rivals.All() {
 		r := play(t, scenario(p.Name))
 		t.Logf("%s: lookups %d, %.0f ms, stretch %.1f; locates %d, first %.0f ms, once %.1f; %.0f B/s, %.0f links; publish %.0f messages",
@@ -56,6 +58,7 @@ func TestQuietWorldSatisfiesEveryRival(t *testing.T) {
 
 // TestSameSeedIsTheSameRun with all kinds of disturbances.
 func TestSameSeedIsTheSameRun(t *testing.T) {
+	t.Parallel()
 	for _, p := range rivals.All() {
 		c := scenario(p.Name)
 		c.Nodes = sizetest.Of(30, 50, c.Nodes)
@@ -76,6 +79,7 @@ func TestSameSeedIsTheSameRun(t *testing.T) {
 
 // TestMassKillShows: requests right after the kill take long, because nodes try dead ones.
 func TestMassKillShows(t *testing.T) {
+	t.Parallel()
 	c := scenario("chord")
 	quiet := play(t, c)
 	c.Kill = sim.Moments{{Share: 0.3, At: 6 * time.Second}}
@@ -89,6 +93,7 @@ func TestMassKillShows(t *testing.T) {
 }
 
 func TestScenarioThatCannotBeIsRefused(t *testing.T) {
+	t.Parallel()
 	c := scenario("napster")
 	if _, err := tournament.Run(c); err == nil || !strings.Contains(err.Error(), "--protocol") {
 		t.Error(err)
@@ -108,6 +113,7 @@ func TestScenarioThatCannotBeIsRefused(t *testing.T) {
 
 // TestLookupsOfTheDeadDoNotCount, because no node waits for the answers.
 func TestLookupsOfTheDeadDoNotCount(t *testing.T) {
+	t.Parallel()
 	c := scenario("chord")
 	c.Kill = sim.Moments{{Share: 0.9, At: 6*time.Second + time.Millisecond}} // just after a lookup
 	r := play(t, c)
@@ -122,6 +128,7 @@ func TestLookupsOfTheDeadDoNotCount(t *testing.T) {
 
 // TestTraceSaysWhoIsUp, except for the infrastructure.
 func TestTraceSaysWhoIsUp(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "trace.csv")
 	var b strings.Builder
 	b.WriteString("node,start_s,end_s\n")
@@ -148,6 +155,7 @@ func TestTraceSaysWhoIsUp(t *testing.T) {
 
 // TestNothingOfTheWarmUpIsCounted, although nodes crash and join in it.
 func TestNothingOfTheWarmUpIsCounted(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "trace.csv")
 	var b strings.Builder
 	b.WriteString("node,start_s,end_s\n")

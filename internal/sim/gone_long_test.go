@@ -1,0 +1,73 @@
+//go:build long
+
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+)
+
+// Bounds for crashed servers of objects that also have living servers. A holder that nobody asks
+// does not check its servers. So the first node that asks may be told of a dead one, as long as a
+// pointer lives.
+const (
+	lateToday   = 0.001              // of answers name a dead server first, after more than 15 s; wanted: 0
+	namedToday  = lease.Life + sweep // the longest that a dead server is named; wanted: 2 min
+	livingToday = 0.99               // of answers name a living server; wanted: 1
+)
+
+// TestACrashedServerIsForgotten crashes one of the four servers of each object, one after another,
+// while nodes go on searching.
+func TestACrashedServerIsForgotten(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(0, 3), func(t *testing.T, seed uint64) {
+		c := small(300)
+		c.Seed, c.Fast, c.LookupEvery, c.PublishEvery, c.LocateEvery = seed, true, 0, 0, 7500*time.Microsecond
+		c.Objects, c.Duration = 15, 110*time.Second
+		r := started(t, c)
+		r.publishAll()
+		for i, o := range r.objects {
+			r.world.After(time.Duration(1+i)*time.Second, func() { r.crash(o.servers[0].member) })
+		}
+		r.warmUp()
+		r.measure()
+		s, g := r.stats, r.stats.leftover
+		t.Logf("named first for up to %v, %d times after more than %v, at all for up to %v; in %d of %d answers, of which %d name one that lives, %d before all others; of %d messages %d came through",
+			g.first, g.late, tolerated, g.named, g.answers, s.asks, s.living, s.livingFirst, s.searched-s.asks, s.found-s.asks)
+		if g.answers == 0 || g.first > namedToday || g.named > namedToday {
+			t.Errorf("%+v", g)
+		}
+		if ratio(g.late, s.asks) > lateToday {
+			t.Errorf("%d of %d answers list a server first that has been dead for more than %v", g.late, s.asks, tolerated)
+		}
+		if ratio(s.living, s.asks) < livingToday || s.asks < int(c.Duration/c.LocateEvery)/2 {
+			t.Errorf("%d of %d answers name a server that lives", s.living, s.asks)
+		}
+	})
+}
+
+// TestTokensAreSeldomWhereAllServeAndHardlyAnybodyDies: refreshing then costs little, and the
+// pointers to the few servers that do die are still gone in time.
+func TestTokensAreSeldomWhereAllServeAndHardlyAnybodyDies(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(1, 2), rareTokens)
+}
+
+func rareTokens(t *testing.T, seed uint64) {
+	c := small(130)
+	c.Seed = seed
+	c.Fast, c.Warmup, c.Duration = true, 7*time.Minute, 11*time.Minute
+	c.Replicas, c.Servers, c.Batch, c.Objects = 1, c.Nodes, 30, 30*c.Nodes
+	c.LookupEvery, c.PublishEvery, c.LocateEvery = 0, 0, 0
+	c.Kill = Moments{{0.03, time.Second}}
+	r := played(t, c)
+	demandNoViolation(t, r)
+	messages := r.Traffic.MessagesByKind["refresh"] * lease.Period.Seconds()
+	t.Logf("%.0f refreshes per node and period, %.0f bytes/s; %+v", messages, r.Traffic.ByKind["refresh"], r.Litter)
+	if messages > 25 || r.Litter.Stale > 0 {
+		t.Errorf("%.0f refreshes, too many; %+v", messages, r.Litter)
+	}
+}

@@ -1,0 +1,54 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+)
+
+// TestWhoeverCannotReachTheRootFindsIt: on the Internet, 2.3 % of the pairs of hosts cannot talk to
+// each other. Nodes that cannot reach a root must not take themselves for the root.
+func TestWhoeverCannotReachTheRootFindsIt(t *testing.T) {
+	t.Parallel()
+	c := small(sizetest.Of(40, 80, 200))
+	c.Warm, c.Fast, c.Check, c.Nontransitive = "never", true, true, 0.023
+	c.Objects, c.LocateEvery, c.PublishEvery, c.LookupEvery = 0, 0, 0, 20*time.Millisecond
+	c.Duration = sizetest.Of(20*time.Second, time.Minute, time.Minute)
+	r := played(t, c)
+	if l := r.Lookups; l.CompletedRatio < 1 || l.TrueRatio < 0.999 || l.ConsistentRatio < 0.999 {
+		t.Errorf("%+v", l)
+	}
+	for oracle, n := range r.Oracles {
+		if n > 0 {
+			t.Errorf("%s: %d violations: %s", oracle, n, r.Violations)
+		}
+	}
+}
+
+// TestLinksThatLoseOneWayAreGoneAround: from some time on, one link in a hundred loses everything
+// in one direction, while its connection stays open. Few neighbors are dropped twice within a
+// minute, and none that had been taken back in between.
+func TestLinksThatLoseOneWayAreGoneAround(t *testing.T) {
+	t.Parallel()
+	deaths, flaps := 0, 0
+	for seed := range sizetest.Of[uint64](1, 2, 9) {
+		c := small(sizetest.Of(40, 80, 200))
+		c.Seed, c.Warm, c.Fast, c.Transport, c.Loss = seed, "never", true, "datagram", 0.02
+		c.OneWay = Spans{{0.01, 5 * time.Second, 4 * time.Minute}}
+		c.Objects, c.LocateEvery, c.PublishEvery, c.LookupEvery = 0, 0, 0, 50*time.Millisecond
+		c.Duration = 2 * time.Minute
+		r := played(t, c)
+		if l := r.Lookups; l.Total < int(c.Duration/c.LookupEvery)*8 || l.TrueRatio < 0.9999 || l.ConsistentRatio < 0.9999 || l.CompletedRatio < 0.999 {
+			t.Errorf("%d lookups, of which %v completed, %v true, %v consistent", l.Total, l.CompletedRatio, l.TrueRatio, l.ConsistentRatio)
+		}
+		if d := r.Detector; d.WellDeaths < 10 || d.Relapses > 0 {
+			t.Errorf("%d neighbors found dead though they live, %d taken back and dropped again within a minute", d.WellDeaths, d.Relapses)
+		}
+		deaths += r.Detector.WellDeaths
+		flaps += r.Detector.Flaps
+	}
+	if sizetest.Long() && 10*flaps > deaths { // a rate over all seeds
+		t.Errorf("%d neighbors found dead though they live, %d twice within a minute", deaths, flaps)
+	}
+}
