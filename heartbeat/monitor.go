@@ -52,12 +52,14 @@ type watch struct {
 	probes   []env.Probe
 
 	// The probe series in progress.
-	seq      uint64       // sequence number of the latest beacon; 0 if no series is in progress
-	tries    int          // number of beacons sent
-	since    mono.Time    // start of the series
-	first    sentBeacon   // first beacon of the series
-	more     []sentBeacon // later beacons; a response to any of them ends the series
-	evidence *evidence    // confirmations and indirect probes; nil if none
+	seq        uint64       // sequence number of the latest beacon; 0 if no series is in progress
+	tries      int          // number of beacons sent
+	since      mono.Time    // start of the series
+	first      sentBeacon   // first beacon of the series
+	more       []sentBeacon // later beacons; a response to any of them ends the series
+	evidence   *evidence    // confirmations and indirect probes; nil if none
+	timeoutDue mono.Time    // when the latest beacon times out
+	lagged     bool         // a timeout of this series fired late (see noteLag)
 
 	due             mono.Time     // time of the next routine beacon
 	sentUse         wire.Use      // link use announced in the latest beacon

@@ -78,7 +78,7 @@ func (m *Monitor) dropBackpointer(e env.Env, l *links.Link) {
 func (m *Monitor) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 	if w := m.watches.Find(x.Peer); w != nil && w.seq != 0 {
 		w.first = sentBeacon{w.seq, e.Now()}
-		e.SetTimer(beaconTimer(x.Peer), m.beaconTimeout(x.Peer, w))
+		w.setTimeout(e, m.beaconTimeout(x.Peer, w))
 	}
 }
 

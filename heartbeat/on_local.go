@@ -168,11 +168,11 @@ func (m *Monitor) OnUnreachable(e env.Env, x *env.Unreachable) {
 	m.suspect(e, x.Peer)
 	switch {
 	case w.tries < m.seriesLength(x.Peer, w):
-		e.SetTimer(beaconTimer(x.Peer), m.cfg.ProbeSpacing)
+		w.setTimeout(e, m.cfg.ProbeSpacing)
 	case w.isReached() || w.evidence == nil || len(w.evidence.indirectProbe.pending) == 0:
 		m.giveUp(e, x.Peer, w)
 	default:
-		e.SetTimer(beaconTimer(x.Peer), m.answerTimeout(w.evidence.indirectProbe.pending))
+		w.setTimeout(e, m.answerTimeout(w.evidence.indirectProbe.pending))
 	}
 }
 

@@ -89,3 +89,33 @@ func TestAttributePushesAreRateLimited(t *testing.T) {
 		t.Errorf("%d attribute events, want 1", l.events)
 	}
 }
+
+// laggingEnv is the Env of a node whose timers fire late.
+type laggingEnv struct {
+	*fixture
+	lag time.Duration
+}
+
+func (e laggingEnv) SetTimer(k env.TimerKey, d time.Duration) { e.fixture.SetTimer(k, d+e.lag) }
+
+// An overloaded node reads responses seconds after they arrived. Its late timers must keep it from
+// declaring a healthy neighbor dead meanwhile, but not from detecting a dead one eventually.
+func TestLateTimersExtendSeries(t *testing.T) {
+	detect := func(lag time.Duration) time.Duration {
+		w := newFixture()
+		id := w.addNeighbor("unread")
+		w.dead[id] = true
+		w.monitor.OnMissed(w, &env.Missed{Peer: id})
+		began := w.Now()
+		for len(w.found) == 0 && w.Now().Sub(began) < time.Hour {
+			w.Advance(step, func(k env.TimerKey) { w.monitor.OnTimer(laggingEnv{w, lag}, k) })
+		}
+		return w.Now().Sub(began)
+	}
+	if took := detect(0); took > 2*time.Second {
+		t.Errorf("with punctual timers, death was declared after %v, want at most 2s", took)
+	}
+	if took := detect(100 * time.Millisecond); took < 5*time.Second || took > time.Minute {
+		t.Errorf("with late timers, death was declared after %v, want 5s to 1m", took)
+	}
+}

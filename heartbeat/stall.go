@@ -25,6 +25,9 @@ const (
 	minReprobeInterval = 10 * time.Second
 	// reprobeSpread is the interval over which reprobe spreads its beacons.
 	reprobeSpread = time.Second
+	// maxTimerLag is how late a beacon's timeout may fire before this node assumes that it is short
+	// of CPU.
+	maxTimerLag = 50 * time.Millisecond
 )
 
 // Awake detects stalls of this node's process. Package node calls it at the start of each step.
@@ -61,5 +64,16 @@ func (m *Monitor) reprobe(e env.Env, selected func(*links.Link) bool) {
 			w.sentTTL = 0 // force a beacon: the backpointer may have expired
 			m.scheduleRoutine(e, l.ID, time.Duration(e.Rand().Int64N(int64(reprobeSpread))))
 		}
+	}
+}
+
+// noteLag checks whether the timeout of a beacon fired late. If so, this node is not keeping up,
+// and the response may be waiting unread in its own socket. It then raises its local health score,
+// and extends the series to maxTries. Late responses raise the score too, but an overloaded node
+// may declare its neighbors dead before it has read the first of them.
+func (m *Monitor) noteLag(e env.Env, w *watch) {
+	if m.cfg.Awareness > 0 && e.Now().Sub(w.timeoutDue) > maxTimerLag {
+		w.lagged = true
+		m.suspected()
 	}
 }

@@ -2,6 +2,7 @@ package p2p
 
 import (
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"time"
 
@@ -187,10 +188,17 @@ func (l *loop) local(m env.Local) {
 // runTimers fires the timers that are due. Timers set during this call wait for the next one.
 func (l *loop) runTimers() {
 	now, last := l.clock.now(), l.timers.LastSeq()
+	yielded := false
 	for {
 		k, ok := l.timers.PopDue(now, last)
 		if !ok {
 			return
+		}
+		if k.Machine == env.Heartbeat && !yielded {
+			// The scheduler favors a goroutine that a timer has woken. Yielding lets the readers
+			// catch up, and shows the failure detector how long the run queue is.
+			runtime.Gosched()
+			yielded = true
 		}
 		l.step(func() { l.machine.OnTimer(l, k) })
 	}
