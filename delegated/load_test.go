@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -15,99 +14,77 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ipfs/go-cid"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-var loadTime = flag.Duration("load", 3*time.Second, "how long TestManyClients asks")
+// loadConfig turns off the rate limit, because all clients of a load test share one address.
+var loadConfig = delegated.Config{Rate: -1, Token: "secret"}
 
-const manyClients = 200
+// A dialer connects to the service under test.
+type dialer func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// patience is how long a test in real time waits for something that must happen.
-const patience = 10 * time.Minute
+func TestManyClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := world(t, 3)
+		checkUnderLoad(t, serve(t, nodes[0], loadConfig).pipes.dial, nodes[1:], 10)
+	})
+}
 
-// loaded starts a small overlay on this machine. It returns the URL of one node's service and
-// some content that is provided.
-func loaded(t *testing.T) (url string, content []cid.Cid) {
-	t.Helper()
-	nodes := nodetest.Overlay(t, p2ptest.Loopback(t, 1, 3, tapestry.HostOptions(tapestry.DefaultMaxLinks)), nil)
+// checkUnderLoad has 200 concurrent clients send the given number of requests each, beside four
+// abusive clients. Every response must list all providers, and the heap must not keep growing.
+func checkUnderLoad(t *testing.T, dial dialer, providers []*tapestry.Node, requests int) {
+	const clients = 200
+	content := provideContent(t, providers)
+	before := heap()
+	var running sync.WaitGroup
+	for name, abuse := range map[string]func(net.Conn) error{"slow": readNothing(content[0]), "half open": sayHalf, "huge": sendHuge, "garbage": sendGarbage} {
+		running.Go(func() {
+			if err := onNewConn(t.Context(), dial, abuse); err != nil {
+				t.Errorf("%s client: %v", name, err)
+			}
+		})
+	}
+	client := &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: clients}}
+	latencies, start := make([]time.Duration, clients*requests), time.Now()
+	for c := range clients {
+		running.Go(func() {
+			for i := range requests {
+				sent := time.Now()
+				if n, err := countProviders(t.Context(), client, content[(c+i)%len(content)], (c+i)%2 == 0); n != len(providers) || err != nil {
+					t.Errorf("got %d providers, %v; want %d", n, err, len(providers))
+					return
+				}
+				latencies[c*requests+i] = time.Since(sent)
+			}
+		})
+	}
+	running.Wait()
+	client.CloseIdleConnections()
+	took, grown := time.Since(start), heap()-before
+	slices.Sort(latencies)
+	t.Logf("%d responses in %v: p50 %v, p99 %v; the heap has grown by %d MiB",
+		len(latencies), took, latencies[len(latencies)/2], latencies[len(latencies)*99/100], grown>>20)
+	if grown > 64<<20 {
+		t.Errorf("the heap has grown by %d MiB", grown>>20)
+	}
+}
+
+// provideContent has every node provide the same 50 CIDs, and returns them.
+func provideContent(t *testing.T, nodes []*tapestry.Node) (content []cid.Cid) {
 	for i := range 50 {
 		content = append(content, named(t, fmt.Sprint("content ", i)))
-		for _, n := range nodes[1:] {
+		for _, n := range nodes {
 			if err := n.Routing().Provide(t.Context(), content[i], true); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	handler, err := delegated.New(nodes[0], delegated.Config{Rate: -1, Token: "secret"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	listener, err := delegated.Listen("127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := delegated.NewServer(handler)
-	stopped := make(chan error)
-	go func() { stopped <- server.Serve(listener) }()
-	t.Cleanup(func() {
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-		<-stopped
-	})
-	return "http://" + listener.Addr().String(), content
-}
-
-// Many clients ask at once, and some of them do harm. The others still get answers, and memory
-// does not keep growing. To run it for a minute: go test ./delegated -run TestManyClients -load
-// 60s -v.
-func TestManyClients(t *testing.T) {
-	url, content := loaded(t)
-	ctx, cancel := context.WithTimeout(t.Context(), *loadTime)
-	defer cancel()
-	before := heap()
-	var bad, good sync.WaitGroup
-	for name, harm := range map[string]func(net.Conn) error{"slow": readNothing(content[0]), "half open": sayHalf, "huge": sendHuge, "garbage": sendGarbage} {
-		bad.Go(func() {
-			if err := harmBy(t.Context(), url, harm); err != nil {
-				t.Errorf("a client that is %s: %v", name, err)
-			}
-		})
-	}
-	times := make([][]time.Duration, manyClients)
-	transport := &http.Transport{MaxIdleConnsPerHost: manyClients}
-	defer transport.CloseIdleConnections()
-	for i := range manyClients {
-		good.Go(func() {
-			times[i] = askOn(t, ctx, &http.Client{Transport: transport}, url, content, i)
-		})
-	}
-	good.Wait()
-	bad.Wait()
-	transport.CloseIdleConnections()
-	grown := heap() - before
-	demandBoth(t, url, content)
-	all := slices.Sorted(func(yield func(time.Duration) bool) {
-		for _, d := range slices.Concat(times...) {
-			if !yield(d) {
-				return
-			}
-		}
-	})
-	if len(all) < manyClients {
-		t.Fatalf("%d answers in %v", len(all), *loadTime)
-	}
-	t.Logf("%d clients, %d answers in %v, %.0f a second: p50 %v, p99 %v; %d KiB of heap more than before",
-		manyClients, len(all), *loadTime, float64(len(all))/loadTime.Seconds(), all[len(all)/2], all[len(all)*99/100], grown>>10)
-	if grown > 64<<20 {
-		t.Errorf("the heap has grown by %d MiB", grown>>20)
-	}
+	return content
 }
 
 // heap returns how many bytes are in use after garbage collection.
@@ -119,46 +96,13 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// askOn asks for one content after the other until ctx ends, and at least once. It returns how
-// long each answer took. On a machine that is this busy, a node may pass for dead, so that an
-// answer lacks one of the two providers.
-func askOn(t *testing.T, ctx context.Context, c *http.Client, url string, content []cid.Cid, i int) (times []time.Duration) {
-	for len(times) == 0 || ctx.Err() == nil {
-		i++
-		began := time.Now()
-		if n, err := countProviders(t, c, url, content[i%len(content)], i%2 == 0); n == 0 || err != nil {
-			t.Errorf("%d providers: %v", n, err)
-			return times
-		}
-		times = append(times, time.Since(began))
-	}
-	return times
-}
-
-// demandBoth waits until both providers of all content are named, now that nothing else is asked.
-func demandBoth(t *testing.T, url string, content []cid.Cid) {
-	t.Helper()
-	late := time.Now().Add(patience)
-	for i := 0; i < len(content); {
-		n, err := countProviders(t, http.DefaultClient, url, content[i], i%2 == 0)
-		switch {
-		case n == 2 && err == nil:
-			i++
-		case err != nil || time.Now().After(late):
-			t.Fatalf("%d providers after the load: %v", n, err)
-		default:
-			<-time.After(100 * time.Millisecond)
-		}
-	}
-}
-
-// countProviders asks who has some content, and returns how many are named.
-func countProviders(t *testing.T, c *http.Client, url string, of cid.Cid, inLines bool) (int, error) {
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/routing/v1/providers/"+of.String(), nil)
+// countProviders returns how many providers the service lists for a CID.
+func countProviders(ctx context.Context, c *http.Client, of cid.Cid, ndjson bool) (int, error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/routing/v1/providers/"+of.String(), nil)
 	if err != nil {
 		return 0, err
 	}
-	if inLines {
+	if ndjson {
 		r.Header.Set("Accept", "application/x-ndjson")
 	}
 	resp, err := c.Do(r)
@@ -172,24 +116,28 @@ func countProviders(t *testing.T, c *http.Client, url string, of cid.Cid, inLine
 	return strings.Count(string(body), `"Schema"`), err
 }
 
-// harmBy runs harm on a connection of its own, which has a deadline.
-func harmBy(ctx context.Context, url string, harm func(net.Conn) error) error {
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", strings.TrimPrefix(url, "http://"))
+// onNewConn runs client on a connection of its own. The deadline only keeps a test from hanging.
+func onNewConn(ctx context.Context, dial dialer, client func(net.Conn) error) error {
+	c, err := dial(ctx, "tcp", "")
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(10 * time.Minute)); err != nil {
 		return err
 	}
-	return harm(c)
+	return client(c)
 }
 
 // readNothing asks for long answers and does not read them.
 func readNothing(content cid.Cid) func(net.Conn) error {
 	return func(c net.Conn) error {
 		for range 100 {
-			if _, err := fmt.Fprintf(c, "GET /routing/v1/providers/%s HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n\r\n", content); err != nil {
+			_, err := fmt.Fprintf(c, "GET /routing/v1/providers/%s HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n\r\n", content)
+			if errors.Is(err, io.ErrClosedPipe) {
+				return nil // a pipe has no buffer: the write blocked until the server hung up
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -245,7 +193,7 @@ func sendGarbage(c net.Conn) error {
 	if _, err := rand.Read(garbage); err != nil {
 		return err
 	}
-	_, _ = c.Write(garbage) // the server may close the connection before the end
+	go c.Write(garbage) // the server may respond and close the connection before the end
 	answer, _ := io.ReadAll(c)
 	if len(answer) > 0 && !strings.HasPrefix(string(answer), "HTTP/1.1 400") && !strings.HasPrefix(string(answer), "HTTP/1.1 431") {
 		return fmt.Errorf("answered with %q", answer)
