@@ -74,7 +74,7 @@ var layers = []Package{
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror"}},
 	{Path: "bench", Layer: 10, Only: []string{".", "internal/test/p2ptest"}},
 	{Path: "release", Layer: 10, Only: []string{}},
-	{Path: "internal/test/integration", Kind: TestOnly},
+	{Path: "internal/test", Kind: TestOnly},
 	{Path: "internal/wire/gen", Kind: Tool},
 	{Path: "internal/test/archtest", Kind: Tool},
 }

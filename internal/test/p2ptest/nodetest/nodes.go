@@ -30,7 +30,7 @@ func SettledOn(t *testing.T, cfg p2ptest.Config, count int, opts ...tapestry.Opt
 	t.Helper()
 	hosts := p2ptest.NewNet(t, cfg).Hosts(count, tapestry.HostOptions(tapestry.DefaultMaxLinks))
 	nodes := Overlay(t, hosts, func(int) []tapestry.Option { return opts })
-	time.Sleep(SettleTime)
+	time.Sleep(SettleTime) // bubble: the caller's
 	return nodes
 }
 
@@ -68,7 +68,7 @@ func WithDisk(t *testing.T, count int, d *Disk, opts ...tapestry.Option) (hosts 
 		seeds := tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})
 		others = append(others, Start(t, h, append(slices.Clone(opts), seeds)...))
 	}
-	time.Sleep(SettleTime)
+	time.Sleep(SettleTime) // bubble: the caller's
 	return hosts, first, others
 }
 
