@@ -86,7 +86,7 @@ func (c *Carrier) endRace(e env.Env, s *send) {
 // race.
 const raceRetryDelay = 250 * time.Millisecond
 
-// replaceNode ends a send that no known server will answer. A raced message that may have been
+// giveUp ends a send that no known server will answer. A raced message that may have been
 // delivered is instead raced again, if its deadline allows.
 func (c *Carrier) giveUp(e env.Env, s *send, status env.Status) {
 	delay := c.Router.Stretched(raceRetryDelay) << s.races

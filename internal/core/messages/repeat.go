@@ -34,7 +34,7 @@ func (c *Carrier) repeatIn(e env.Env, s *send, d time.Duration) {
 	e.SetTimer(repeatTimer(s.Call), d)
 }
 
-// onDuplicate handles the repeat timer of a send: it ends a race, races again, or starts another
+// onRepeat handles the repeat timer of a send: it ends a race, races again, or starts another
 // attempt.
 func (c *Carrier) onRepeat(e env.Env, call env.Call) {
 	s := c.sends[call]
