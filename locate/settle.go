@@ -16,9 +16,6 @@ const (
 	maxDetours = 32
 	// maxParallelDetours is the maximum number of detours in flight.
 	maxParallelDetours = 4
-	// maxFullReplies is the number of close nodes whose reply has a full list of replicas at which a
-	// neighbor search stops early, like an audit.
-	maxFullReplies = minHolders
 )
 
 // neighborSearch is an iterative lookup of this node's own ID, by which a new member finds its true
@@ -58,9 +55,8 @@ func (l *Locator) OnSettle(e env.Env, m *env.Settle) {
 		request: request,
 		// A new member that knows only malicious nodes cannot estimate how close its neighbors
 		// should be, so it requires more responses than other lookups do.
-		closest:       wire.MaxNearest,
-		enoughMatches: maxFullReplies,
-		onResponse:    s.onResponse, onProgress: s.advance, keepOpen: s.awaitsResponses,
+		closest:    wire.MaxNearest,
+		onResponse: s.onResponse, onProgress: s.advance, keepOpen: s.awaitsResponses,
 	})
 	s.key = s.lookup.addKey(e, l.cfg.Self, 0)
 	for _, id := range seeds {
@@ -71,7 +67,6 @@ func (l *Locator) OnSettle(e env.Env, m *env.Settle) {
 
 // onResponse passes the nodes returned by c to the Directory.
 func (s *neighborSearch) onResponse(e env.Env, c *contact, _ *wire.Routed, m *wire.LocateReply) []idspace.ID {
-	c.match = len(m.Replicas) == wire.MaxFound
 	referrals := s.l.Directory.Learn(e, m.Nearest)
 	if len(referrals) > 0 && !slices.Contains(s.referrers, c.id) {
 		s.referrers = append(s.referrers, c.id)
