@@ -1,14 +1,12 @@
-// Package input reads text in the forms in which people, Windows and spreadsheets save it: lists
-// with one entry per line, and tables.
+// Package input parses text that people edit by hand or copy from other programs: lists with one
+// entry per line, files with a single value, JSON, numbers and durations.
 //
-// It recognizes a byte-order mark, UTF-16 with or without a mark, and every kind of line end.
-// Lists may have comments, empty lines, quotes and trailing separators. Tables may have their
-// columns in any order, any usual separator, decimal commas and a title above the header.
+// It accepts a byte-order mark (BOM), UTF-16 with or without a BOM, and all kinds of line ending.
+// Lists may contain comments, blank lines, quotes and trailing separators.
 //
-// Invariants: the package never guesses when text has two meanings. It returns an error that names
-// the file, the line and the value, and says what to write instead. Bytes that are not UTF-8, as
-// in files of older Windows programs, become U+FFFD. They do not matter in a comment or an unused
-// column. In a value they are an error.
+// The package never guesses the meaning of ambiguous text. It returns an error that gives the file,
+// the line, the value and the expected form. Invalid UTF-8, as written by older Windows programs,
+// is decoded as U+FFFD, which is harmless in a comment and an error in a value.
 //
-// Layer 0: imports nothing of the project; every package may import it.
+// Layer 0: imports nothing from this module; every package may import it.
 package input

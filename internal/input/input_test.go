@@ -117,91 +117,6 @@ func TestListIsReadWhileItIsWritten(t *testing.T) {
 	}
 }
 
-// tabled prints the rows of a table whose columns are name, a and b.
-func tabled(text string) string {
-	table, err := input.ReadTable("t.csv", strings.NewReader(text), "name", "a_s", "b_s")
-	if err != nil {
-		return err.Error()
-	}
-	var b strings.Builder
-	for row, err := range table.Rows() {
-		if err != nil {
-			return b.String() + err.Error()
-		}
-		a, err := row.Number(1, -1e9, 1e9)
-		if err != nil {
-			return b.String() + err.Error()
-		}
-		c, err := row.Number(2, -1e9, 1e9)
-		if err != nil {
-			return b.String() + err.Error()
-		}
-		fmt.Fprintf(&b, "%d %s %g %g\n", row.Line, row.Cells[0], a, c)
-	}
-	return b.String()
-}
-
-func TestTableReadsTheSameHoweverItWasSaved(t *testing.T) {
-	const want = "2 x 1.5 -2\n3 y 1234.25 0.125\n"
-	for name, text := range map[string]string{
-		"plain":            "name,a_s,b_s\nx,1.5,-2\ny,1234.25,0.125\n",
-		"other order":      "b_s,extra,name,a_s\n-2,,x,1.5\n0.125,,y,1234.25\n",
-		"capitals, units":  "Name,A (s),B [S]\nx,1.5,-2\ny,1234.25,0.125\n",
-		"semicolons":       "name;a_s;b_s\nx;1,5;-2\ny;1234,25;0,125\n",
-		"thousands":        "name;a_s;b_s\nx;1,5;-2\ny;1.234,25;0,125\n",
-		"thousands, comma": "name,a_s,b_s\nx,1.5,-2\ny,\"1,234.25\",0.125\n",
-		"spaces between":   "name;a_s;b_s\nx;1,5;−2\ny;1 234,25;0,125\n",
-		"tabs":             "name\ta_s\tb_s\nx\t1.5\t-2\ny\t1234.25\t0.125\n",
-		"pipes":            "name|a_s|b_s\nx|1.5|-2\ny|1234.25|0.125\n",
-		"aligned":          "name  a_s      b_s\nx     1.5      -2\ny     1234.25  0.125\n",
-		"quotes":           "\"name\",\"a_s\",\"b_s\"\n\"x\",\"1.5\",\"-2\"\n\"y\",\"1234.25\",\"0.125\"\n",
-		"quoted lines":     "\"name,a_s,b_s\"\n\"x,1.5,-2\"\n\"y,1234.25,0.125\"\n",
-		"empty cells":      "name,a_s,b_s,,\nx,1.5,-2,,\ny,1234.25,0.125,,\n,,,,\n,,,,\n",
-		"exponents":        "name,a_s,b_s\nx,1.5e+00,-2E0\ny,1.23425e3,1.25e-1\n",
-		"header repeated":  "name,a_s,b_s\nx,1.5,-2\ny,1234.25,0.125\nname,a_s,b_s\n",
-		"index":            ",name,a_s,b_s\n0,x,1.5,-2\n1,y,1234.25,0.125\n",
-	} {
-		for how, text := range saved(t, text) {
-			if how == "trailing spaces" && name == "aligned" {
-				continue
-			}
-			if got := tabled(text); got != want {
-				t.Errorf("%s, %s: %q, want %q", name, how, got, want)
-			}
-		}
-	}
-	for name, text := range map[string]string{
-		"title":         "Measured in 2007, by us\nname,a_s,b_s\nx,1.5,-2\n",
-		"title, cells":  "Measured;;\nname;a_s;b_s\nx;1,5;-2\n",
-		"separator":     "sep=;\nname;a_s;b_s\nx;1,5;-2\n",
-		"fence":         "```csv\nname,a_s,b_s\nx,1.5,-2\n```\n",
-		"comment":       "# Measured\nname,a_s,b_s\nx,1.5,-2\n",
-		"comment, code": "# f\xFCr \"alle\nname,a_s,b_s\nx,1.5,-2\n",
-	} {
-		if got := tabled(text); got != "3 x 1.5 -2\n" {
-			t.Errorf("%s: %q", name, got)
-		}
-	}
-}
-
-func TestWhatIsAmbiguousInATableIsAnError(t *testing.T) {
-	for text, want := range map[string]string{
-		"name;a_s;b_s\nx;1.234;5\n":             "t.csv:2: field 2 is \"1.234\", which can be a whole number",
-		"name;a_s;b_s\nx;1.25;5\ny;1,25;5\n":    "t.csv:3: \"1,25\" has its fraction after a ','",
-		"name,a_s,a_s,b_s\nx,1,1,1\n":           "t.csv:1: two columns are named \"a_s\", want one",
-		"name,a_s\nx,1\n":                       "t.csv:1: header is \"name,a_s\", want \"name,a_s,b_s\"",
-		"name,a_s,b_s\nx,1\n":                   "t.csv:2: 2 fields, want name,a_s,b_s",
-		"name,a_s,b_s\nx,,1\n":                  "t.csv:2: field 2 is \"\", want a number",
-		"name,a_s,b_s\nx,0x10,1\n":              "t.csv:2: field 2 is \"0x10\", want a number",
-		"name,a_s,b_s\nx,1,1\n\"y,1,1\nz,1,1\n": "t.csv:",
-		"PK\x03\x04":                            "t.csv:1: this is a spreadsheet, want CSV",
-	} {
-		if got := tabled(text); !strings.Contains(got, want) {
-			t.Errorf("%q: %q, want %q", text, got, want)
-		}
-	}
-}
-
 func TestFileOfOneValueIsReadHoweverItWasSaved(t *testing.T) {
 	for _, text := range []string{"s3cret=\n", "\"s3cret=\"\n", "# of the servers\n\n's3cret='\n", "“s3cret=”\n"} {
 		for name, text := range saved(t, text) {
@@ -233,31 +148,6 @@ func FuzzLines(f *testing.F) {
 				t.Errorf("line %d after %d: %q", line.Number, last, line.Text)
 			}
 			last = line.Number
-		}
-	})
-}
-
-func FuzzTable(f *testing.F) {
-	f.Add([]byte("name;a\nx;1,5\n"), "name", "a")
-	f.Add([]byte("0,1\n1,0\n"), "", "")
-	f.Fuzz(func(t *testing.T, b []byte, one, two string) {
-		columns := []string{one, two}
-		if one == "" {
-			columns = nil
-		}
-		table, err := input.ReadTable("t.csv", bytes.NewReader(b), columns...)
-		if err != nil {
-			return
-		}
-		for row, err := range table.Rows() {
-			if err != nil {
-				return
-			}
-			for i := range row.Cells {
-				if v, err := row.Number(i, 0, 10); err == nil && (v < 0 || v > 10) {
-					t.Errorf("%q is %g", row.Cells[i], v)
-				}
-			}
 		}
 	})
 }

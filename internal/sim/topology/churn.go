@@ -33,7 +33,7 @@ func LoadChurn(path string) ([]Session, error) {
 	return all, err
 }
 
-func readSessions(t *input.Table) (all []Session, err error) {
+func readSessions(t *Table) (all []Session, err error) {
 	upUntil := map[int]time.Duration{}
 	for row, err := range t.Rows() {
 		if err != nil {
@@ -56,7 +56,7 @@ func readSessions(t *input.Table) (all []Session, err error) {
 	return all, nil
 }
 
-func session(row input.Row) (s Session, err error) {
+func session(row Row) (s Session, err error) {
 	node, err := row.Number(0, 0, math.MaxInt32)
 	if err != nil {
 		return s, err

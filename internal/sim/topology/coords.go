@@ -41,7 +41,7 @@ func LoadCoords(path string) (*Coords, error) {
 	return c, nil
 }
 
-func (c *Coords) host(row input.Row) error {
+func (c *Coords) host(row Row) error {
 	next := float64(len(c.points))
 	if node, err := row.Number(0, 0, math.MaxInt32); err != nil {
 		return err

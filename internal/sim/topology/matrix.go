@@ -3,8 +3,6 @@ package topology
 import (
 	"slices"
 	"time"
-
-	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // maxRTT is the largest round trip in ms that a file may contain. More than ten minutes must be a
@@ -42,14 +40,14 @@ func LoadMatrix(path string) (*Matrix, error) {
 // grid is a matrix as it is in the file, maybe with more around it.
 type grid struct {
 	rows   []gridRow
-	end    input.Row // the last row, for errors about the whole file
-	corner bool      // the first field is empty
-	named  bool      // each row begins with the name of the host
+	end    Row  // the last row, for errors about the whole file
+	corner bool // the first field is empty
+	named  bool // each row begins with the name of the host
 }
 
 // gridRow is one row: its round trips in µs, and what errors need to name a field.
 type gridRow struct {
-	at     input.Row
+	at     Row
 	before int // how many fields before the first were ignored
 	rtt    []int32
 }
@@ -62,7 +60,7 @@ func measured(values []int32) bool {
 	return slices.ContainsFunc(values, func(v int32) bool { return v != missing })
 }
 
-func readGrid(t *input.Table) (*grid, error) {
+func readGrid(t *Table) (*grid, error) {
 	g := &grid{end: t.End()}
 	for row, err := range t.Rows() {
 		if err != nil {
@@ -70,7 +68,7 @@ func readGrid(t *input.Table) (*grid, error) {
 		}
 		if first := row.Cells[0]; len(g.rows) == 0 {
 			g.corner = first == ""
-			g.named = !input.IsMissing(first) && !input.IsNumber(first)
+			g.named = !IsMissing(first) && !IsNumber(first)
 		}
 		r := gridRow{at: row}
 		r.at.Cells = nil // they will belong to the next row
@@ -79,7 +77,7 @@ func readGrid(t *input.Table) (*grid, error) {
 		}
 		r.rtt = make([]int32, 0, len(row.Cells)-r.before)
 		for i := r.before; i < len(row.Cells); i++ {
-			if input.IsMissing(row.Cells[i]) {
+			if IsMissing(row.Cells[i]) {
 				r.rtt = append(r.rtt, missing)
 				continue
 			}

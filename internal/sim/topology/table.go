@@ -7,12 +7,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-
-	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // readTable reads the table in the file at path. what says what the file contains, for errors.
-func readTable(path, what string, columns ...string) (*input.Table, error) {
+func readTable(path, what string, columns ...string) (*Table, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", what, err)
@@ -22,7 +20,7 @@ func readTable(path, what string, columns ...string) (*input.Table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s:1: %v, want %s as CSV, plain or gzip", path, err, what)
 	}
-	return input.ReadTable(path, plain, columns...)
+	return ParseTable(path, plain, columns...)
 }
 
 func unzip(f io.Reader) (io.Reader, error) {

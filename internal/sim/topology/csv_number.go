@@ -1,10 +1,12 @@
-package input
+package topology
 
 import (
 	"math"
 	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // number matches a number in any form that spreadsheets and programs write: digits, possibly in
@@ -67,7 +69,7 @@ func (t *Table) findDecimal() error {
 				t.decimal = mark
 			default:
 				return row.Errorf("%s has its fraction after a %q, and numbers before it after a %q: want the same in the whole file",
-					Excerpt(cell), mark, t.decimal)
+					input.Excerpt(cell), mark, t.decimal)
 			}
 		}
 	}
@@ -83,7 +85,7 @@ func (r Row) Number(i int, low, high float64) (float64, error) {
 	decimal := r.table.decimal
 	if decimal == 0 && strings.ContainsAny(cell, ".,") {
 		return 0, r.Errorf("field %d is %s, which can be a whole number or have a fraction: separate the columns by commas, and write the fraction after a point",
-			i+1, Excerpt(cell))
+			i+1, input.Excerpt(cell))
 	}
 	v, err := strconv.ParseFloat(plain(cell, decimal), 64)
 	if err != nil || math.IsNaN(v) || v < low || v > high {
@@ -93,7 +95,7 @@ func (r Row) Number(i int, low, high float64) (float64, error) {
 }
 
 func (r Row) notNumber(i int, low, high float64) error {
-	return r.Errorf("field %d is %s, want a number from %g to %g", i+1, Excerpt(r.Cells[i]), low, high)
+	return r.Errorf("field %d is %s, want a number from %g to %g", i+1, input.Excerpt(r.Cells[i]), low, high)
 }
 
 // plain writes a number in the form that Go parses.

@@ -1,4 +1,4 @@
-package input
+package topology
 
 import (
 	"encoding/csv"
@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // Table is a file of rows and cells, as spreadsheets and programs save it.
@@ -31,11 +33,11 @@ type Row struct {
 	table *Table
 }
 
-// ReadTable reads a table. If columns are given, it looks for a header with those names, in any
+// ParseTable reads a table. If columns are given, it looks for a header with those names, in any
 // order and letter case, and skips other columns. Without columns, each row has all of its cells,
 // and the table begins at the first row of numbers. file is the name of the table in errors.
-func ReadTable(file string, r io.Reader, columns ...string) (*Table, error) {
-	b, err := io.ReadAll(io.LimitReader(NewReader(r), maxTable+1))
+func ParseTable(file string, r io.Reader, columns ...string) (*Table, error) {
+	b, err := io.ReadAll(io.LimitReader(input.NewReader(r), maxTable+1))
 	t := &Table{file: file, text: tidy(string(b)), columns: columns, first: 1}
 	if err != nil {
 		return nil, t.bad(1+strings.Count(t.text, "\n"), "%v, want a whole file", err)
@@ -91,7 +93,7 @@ func (t *Table) begin() error {
 			break
 		}
 	}
-	return t.bad(1, "header is %s, want %q", Excerpt(first), strings.Join(t.columns, ","))
+	return t.bad(1, "header is %s, want %q", input.Excerpt(first), strings.Join(t.columns, ","))
 }
 
 // isFirst reports whether the table begins with record. If columns are named, that is the header,
@@ -211,7 +213,7 @@ func (t *Table) isHeader(row Row) bool {
 
 // tidy removes text that encoding/csv would refuse. It changes no cell.
 func tidy(text string) string {
-	return afterQuote.ReplaceAllString(Unfenced(Visible(text)), "\"\n")
+	return afterQuote.ReplaceAllString(input.Unfenced(input.Visible(text)), "\"\n")
 }
 
 // End returns the end of the table, for errors that concern no single row.
