@@ -1,27 +1,27 @@
-// The live page: it asks for the overlay every two seconds, and shows what has changed.
+// The live page: polls the overlay every two seconds and shows the changes.
 
 import { select } from "d3-selection";
 import { kill, look, publish, search, Search, short, View } from "./overlay";
 import { colorOf, Dot, drawLinks, drawNodes, drawSearch } from "./ring";
 
-const every = 2000; // between two looks, in ms
-const each = 5; // at least, for each node: a look at many costs the daemon more
-const remembered = 60_000; // how long a node that is gone is shown, in ms
+const every = 2000; // minimum polling interval, in ms
+const each = 5; // minimum interval per node, in ms: large overlays cost the daemon more
+const remembered = 60_000; // how long a departed node stays visible, in ms
 
 const element = <T extends HTMLElement>(id: string) => document.getElementById(id) as T;
 const name = element<HTMLInputElement>("name");
 
 let view: View | undefined;
 let shown: Search | undefined;
-let object = ""; // the name that was searched for
+let object = ""; // name of the object last looked up
 let chosen = "";
 const gone = new Map<string, { zone: string; since: number }>();
 const suspects = new Set<string>();
-const silent = new Map<string, number>(); // nodes that may only be silent, and since when
+const silent = new Map<string, number>(); // missing nodes that may just be unresponsive, and since when
 
 const zoneOf = (attributes: Record<string, string> | null) => attributes?.zone ?? "";
 
-// tell adds a line to what happens.
+// tell adds a line to the event log.
 function tell(text: string) {
   const line = select("#events").insert("li", "li");
   line.append("time").text(new Date().toLocaleTimeString());
@@ -29,8 +29,8 @@ function tell(text: string) {
   select("#events").selectAll("li").filter((_, i) => i >= 50).remove();
 }
 
-// notice tells what has changed between two views. While a part of the overlay does not answer,
-// its nodes stay on the page for a while: they may only be silent.
+// notice logs the differences between two views. If part of the overlay does not respond, its
+// nodes stay on the page for a while, because they may still be alive.
 function notice(before: View, now: View) {
   const old = new Map(before.nodes.map((n) => [n.id, n]));
   for (const n of now.nodes) {
@@ -124,8 +124,8 @@ function drawNode(now: View) {
   element("kill").hidden = !now.stage || !node;
 }
 
-// table fills an element with a table. Columns whose names begin with a space have numbers. The
-// last column of words may be broken, the others not.
+// table fills an element with a table. A column whose name starts with a space is numeric. Only
+// the last text column may wrap.
 function table(where: string, columns: string[], rows: string[][]) {
   const long = columns.findLastIndex((c) => !c.startsWith(" "));
   const t = select(where).selectAll("table").data([0]).join("table");
@@ -164,7 +164,7 @@ function drawAnswer(s: Search) {
   box.append("p").attr("class", "legend").text("Red: the way of the search, thin to the other roots. Dashed: straight to the nearest server. Servers have a red rim.");
 }
 
-// attempt does something that may fail, and says why.
+// attempt runs an action and displays its error if it fails.
 async function attempt(what: () => Promise<void>) {
   try {
     await what();
@@ -182,7 +182,7 @@ const find = (wanted: string) => attempt(async () => {
   draw();
 });
 
-// choose shows a node. In a demo that node also looks and searches from then on.
+// choose selects a node. In a demo, later views and lookups start from that node.
 function choose(id: string) {
   chosen = id;
   draw();

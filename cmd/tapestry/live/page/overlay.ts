@@ -1,4 +1,4 @@
-// What the server answers: see live.go.
+// The server's response types; see live.go.
 
 export interface Node {
   id: string;
@@ -49,7 +49,7 @@ async function ask<T>(path: string, options?: RequestInit): Promise<T> {
     try {
       why = JSON.parse(text).error ?? text;
     } catch {
-      // it is no JSON, but a text for people
+      // the body is a plain-text error, not JSON
     }
     throw new Error(why);
   }
@@ -66,5 +66,5 @@ const send = (path: string, what: string) =>
 export const publish = (name: string) => send("publish", name);
 export const kill = (node: string) => send("kill", node);
 
-// short is the beginning of an identifier, as people see it.
+// short abbreviates an identifier for display.
 export const short = (id: string) => id.slice(0, 8);

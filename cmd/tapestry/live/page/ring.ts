@@ -1,4 +1,4 @@
-// The picture: nodes on the ring of identifiers, the links of one of them, and a search.
+// The drawing: the nodes on the identifier ring, one node's links, and a lookup.
 
 import { select } from "d3-selection";
 import { curveBasis, line } from "d3-shape";
@@ -12,16 +12,16 @@ export interface Dot {
 
 type Point = [number, number];
 
-const radius = 470; // of the whole ring
-const most = 150; // nodes that stand side by side; more stand in rows
+const radius = 470; // outer radius of the ring
+const most = 150; // nodes per row; larger overlays use concentric rows
 
 let rows = 1;
 let size = 15; // the radius of a node
-const apart = () => 2 * size + 3; // from row to row
+const apart = () => 2 * size + 3; // distance between rows
 const rim = () => radius - (rows - 1) * apart(); // the radius of the innermost row
 
-// arrange makes room for so many nodes. It returns whether the nodes have moved. They do so seldom:
-// a few more or fewer of them change nothing.
+// arrange sizes the layout for a node count and returns whether the nodes have moved. Small changes
+// in the count keep the layout.
 function arrange(count: number): boolean {
   const before = rows;
   if (count > rows * most * 1.1 || count < (rows - 1) * most * 0.9) {
@@ -31,16 +31,16 @@ function arrange(count: number): boolean {
   return rows !== before;
 }
 
-// spot is where a node stands, or as much nearer to the middle. Its row depends on its identifier.
+// spot returns a node's position, optionally offset inwards. The row depends on the identifier.
 const spot = (id: string, nearer = 0) => place(id, rim() + (parseInt(id.slice(8, 12), 16) % rows) * apart() - nearer);
 
-// place is where an identifier is on the ring. The smallest is at the top.
+// place returns an identifier's position on the ring. Zero is at the top.
 function place(id: string, distance: number): Point {
   const angle = (parseInt(id.slice(0, 8), 16) / 2 ** 32) * 2 * Math.PI;
   return [distance * Math.sin(angle), -distance * Math.cos(angle)];
 }
 
-// chord goes from one point to another, bent to the middle, so that both ways can be seen.
+// chord returns a path between two points, curved inwards so that both directions are visible.
 function chord(from: Point, to: Point, bend = 0.35): string {
   const middle: Point = [((from[0] + to[0]) / 2) * (1 - bend), ((from[1] + to[1]) / 2) * (1 - bend)];
   return line().curve(curveBasis)([from, middle, to]) ?? "";
@@ -56,7 +56,7 @@ const found = ring.append("g").attr("aria-hidden", "true");
 
 const zones: string[] = [];
 
-// colorOf is the class that colors a zone. A zone keeps its color as long as the page is open.
+// colorOf returns a zone's CSS color class. A zone keeps its color as long as the page is open.
 export function colorOf(zone: string): string {
   if (!zones.includes(zone)) {
     zones.push(zone);
@@ -64,8 +64,8 @@ export function colorOf(zone: string): string {
   return `zone${zones.indexOf(zone) % 8}`;
 }
 
-// drawNodes draws the nodes. It returns whether a search has to be drawn again, because they have
-// moved.
+// drawNodes draws the nodes. It returns whether they have moved, in which case the lookup must be
+// redrawn.
 export function drawNodes(dots: Dot[], chosen: string, servers: Set<string>, choose: (id: string) => void): boolean {
   const sorted = [...dots].sort((a, b) => (a.id < b.id ? -1 : 1));
   const moved = arrange(dots.length);
@@ -96,7 +96,7 @@ export function drawNodes(dots: Dot[], chosen: string, servers: Set<string>, cho
       }
       event.preventDefault();
     });
-  all.filter((d) => d.id === chosen).raise(); // nodes may lie on each other
+  all.filter((d) => d.id === chosen).raise(); // nodes may overlap
   all.select("circle").attr("r", (d) => (d.id === chosen ? size * 1.35 : size)).attr("class", (d) => (d.gone ? "" : colorOf(d.zone)));
   return moved;
 }
@@ -106,8 +106,8 @@ export function drawLinks(from: string, all: Link[]) {
     .attr("class", (l) => (l.suspect ? "link suspect" : "link")).attr("d", (l) => chord(spot(from), spot(l.to), 0.15));
 }
 
-// drawSearch draws the way of the first root that has answered with a strong line, and the others
-// with thin ones. The way straight to the nearest server is dashed.
+// drawSearch draws the path to the first root that responded with a thick line and the other paths
+// with thin ones. The direct path to the nearest server is dashed.
 export function drawSearch(s: Search | undefined) {
   found.selectAll("*").remove();
   if (!s) {
