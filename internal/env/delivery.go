@@ -8,26 +8,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Delivery is what leaves a node towards its application: an Outcome or an Upcall.
+// Delivery is a value that a node passes to its application: an Outcome, a Found or an Upcall.
 type Delivery interface{ delivery() }
 
-// Status is how a request ended.
+// Status is the result code of a request.
 type Status uint8
 
-// The ways a request ends.
+// Result codes.
 const (
 	OK             Status = iota
-	Absent                // the roots agree that there is no such object
-	Unknown               // the roots could not be asked
-	NotJoined             // this node is no member
-	NoRoute               // no node to give the message to, or not the one named
-	NoHandler             // no process of that name at the node that the message reached
-	Busy                  // too much under way, here or there
-	TooLarge              // payload beyond wire.MaxPayload
-	TimedOut              // nothing was delivered before the deadline
-	MaybeDelivered        // the message may have been delivered, its reply did not come
-	Limit                 // a limit of the storing node forbids it
-	Invalid               // the nodes asked do not accept this node's record
+	Absent                // the roots agree that the object does not exist
+	Unknown               // the roots could not be queried
+	NotJoined             // this node has not joined an overlay
+	NoRoute               // there is no next hop, or the addressed node was not reached
+	NoHandler             // the destination has no handler for the application
+	Busy                  // this node or a peer has too many requests in flight
+	TooLarge              // the payload exceeds wire.MaxPayload
+	TimedOut              // the deadline passed before anything was delivered
+	MaybeDelivered        // the message may have been delivered, but no reply arrived
+	Limit                 // storing the pointer would exceed a node's limit
+	Invalid               // the queried nodes reject this node's record
 )
 
 var statusNames = [...]string{
@@ -35,10 +35,10 @@ var statusNames = [...]string{
 	"timed out", "maybe delivered", "limit", "invalid",
 }
 
-// String is the status in traces.
+// String returns the name of the status, as used in traces.
 func (s Status) String() string { return statusNames[s] }
 
-// StatusOf translates a peer's refusal into the status that the caller gets.
+// StatusOf converts a peer's refusal code to the status reported to the caller.
 func StatusOf(r wire.Refusal) Status {
 	switch r {
 	case wire.Refusal_REFUSAL_NONE:
@@ -61,92 +61,94 @@ func StatusOf(r wire.Refusal) Status {
 	return NoRoute
 }
 
-// Replica is one server of an object, as a locate has found it.
+// Replica describes one server of an object in the result of a lookup.
 type Replica struct {
 	Server   idspace.ID
-	Record   *wire.SignedRecord // the server's node record, with the addresses to dial
-	RTT      time.Duration      // measured if Measured, else estimated by the pointer's holder
+	Record   *wire.SignedRecord // the server's node record, which has its addresses
+	RTT      time.Duration      // measured if Measured is set, else the pointer holder's estimate
 	Measured bool
-	Left     time.Duration // how long its pointer lasts without another sign of life
-	Via      []idspace.ID  // the way from here to the node that has named it
-	Coord    wire.Coord    // its network coordinate, if known
-	Doors    []byte        // its nearest neighbors, as packed server references, if known
-	Guests   bool          // it also publishes for others, and says for whom
-	Routers  []byte        // if it is a client: packed identifiers of its routers
+	Left     time.Duration // remaining TTL of the pointer, unless a lease token renews it
+	Via      []idspace.ID  // path from this node to the node that returned the pointer
+	Coord    wire.Coord    // the server's network coordinate, if known
+	Doors    []byte        // the server's relay neighbors as packed wire.ServerRefs, if known
+	Guests   bool          // the server also publishes for delegated providers (guests)
+	Routers  []byte        // if the server is a client: the packed IDs of its routers
 }
 
-// Found lists servers that the locate Call has found so far. If it was asked for All, they are
-// delivered before its Outcome, each once.
+// Found reports partial results of a lookup that has LocateRequest.All set. Each server is reported
+// once, before the lookup's Outcome.
 type Found struct {
 	Call     Call
 	Replicas []Replica
 }
 
-// Outcome is the answer to a request of the application.
+// Outcome is the final result of an application's request. Which fields are set depends on the kind
+// of request.
 type Outcome struct {
 	Call      Call
 	Status    Status
-	Replicas  []Replica     // locate
-	Placed    []idspace.ID  // publish: the roots that have acknowledged
-	Missing   []idspace.ID  // publish or withdraw a batch: objects that too few roots have acknowledged
-	Overtaken []idspace.ID  // likewise: objects for which the opposite was requested meanwhile
-	Replica   Replica       // send: the node that has answered
-	Path      []idspace.ID  // send: the nodes that the message passed, first and last included
-	RTT       time.Duration // send: from departure to reply
-	Reply     []byte        // send
-	Error     string        // send: the handler's own error
-	Ways      []Way         // one per root if asked to explain; those that were answered if traced
-	Spread    Spread        // multicast
+	Replicas  []Replica     // locate: the servers found
+	Placed    []idspace.ID  // publish: the roots that acknowledged the pointer
+	Missing   []idspace.ID  // batch publish or withdrawal: objects acknowledged by too few roots
+	Overtaken []idspace.ID  // batch publish or withdrawal: objects superseded by the opposite request
+	Replica   Replica       // send: the node that replied
+	Path      []idspace.ID  // send: the nodes on the message's path, including both ends
+	RTT       time.Duration // send: time from sending the message to receiving the reply
+	Reply     []byte        // send: the payload of the reply
+	Error     string        // send: the error returned by the remote handler
+	Ways      []Way         // route traces: one per root with Explain, one per response with Traced
+	Spread    Spread        // multicast: delivery counts
 
-	Answers    [][]byte           // to a question: the replies, merged where the nodes on the way could
-	Unanswered []*wire.Unanswered // to a question: what Spread.Failed counts, up to a limit
+	Answers    [][]byte           // multicast query: the replies, merged along the way where possible
+	Unanswered []*wire.Unanswered // multicast query: a bounded list of the subtrees in Spread.Failed
 
-	RetryAfter time.Duration // if Status is Busy or Limit: when to try again, 0 if unknown
-	Refused    []Refused     // if Status is Limit: the nodes that have said so, as far as known
-	Silent     Silent        // if Status is Absent or Unknown: a last server that is silent
+	RetryAfter time.Duration // with status Busy or Limit: the delay before a retry, 0 if unknown
+	Refused    []Refused     // with status Limit: the nodes known to have refused the pointer
+	Silent     Silent        // with status Absent or Unknown: the last server, if unresponsive
 }
 
-// Silent is a server that was not heard for some time; zero if there is none.
+// Silent identifies an unresponsive server, and for how long it has been unresponsive. The zero
+// value means that there is no such server.
 type Silent struct {
 	Server idspace.ID
 	For    time.Duration
 }
 
-// Way is the way of a request to the node that has answered it. It has no hops if there was no
-// answer, or the way is not known.
+// Way is the route trace of a request, up to the node that responded. Hops is empty if there was no
+// response or the route is unknown.
 type Way struct {
 	Hops     []*wire.HopNote
-	Answered mono.Time // when the answer came
+	Answered mono.Time // when the response arrived
 }
 
-// Refused is a node that did not store what was published because of a limit: a root of the
-// object, or this node itself.
+// Refused identifies a node that refused to store a pointer because of a limit. The node is a root
+// of the object, or this node itself.
 type Refused struct {
 	By         idspace.ID
 	Limit      LimitKind
-	RetryAfter time.Duration // 0 if that is not known
+	RetryAfter time.Duration // delay before a retry, 0 if unknown
 }
 
-// LimitKind says which limit was reached.
+// LimitKind identifies the storage limit that was reached.
 type LimitKind uint8
 
-// The limits (docs/protocol.md §6.7).
+// Storage limits (docs/protocol.md §6.7).
 const (
-	LimitUnsaid LimitKind = iota // the node has not said which
-	LimitServer                  // pointers of one server
-	LimitObject                  // servers of one object
-	LimitNode                    // pointers at one node
-	LimitBytes                   // bytes of pointers at one node
-	LimitPeer                    // pointers, or bytes of them, that one peer has brought
-	LimitServed                  // objects of one server, at that server
+	LimitUnsaid LimitKind = iota // the node did not specify the limit
+	LimitServer                  // number of pointers to one server
+	LimitObject                  // number of servers of one object
+	LimitNode                    // total number of pointers stored at one node
+	LimitBytes                   // total size of the pointers stored at one node
+	LimitPeer                    // number or size of the pointers received from one peer
+	LimitServed                  // number of objects that this node publishes
 )
 
 var limitNames = [...]string{
-	"not said which", "pointers of one server", "servers of the object", "pointers at one node",
+	"unspecified", "pointers of one server", "servers of the object", "pointers at one node",
 	"bytes of pointers at one node", "pointers brought by one peer", "objects published here",
 }
 
-// LimitOf translates the limit that a peer has named. Unknown ones become LimitUnsaid.
+// LimitOf converts a limit reported by a peer. Unknown values become LimitUnsaid.
 func LimitOf(l wire.Limit) LimitKind {
 	if l < wire.Limit_LIMIT_UNSAID || l > wire.Limit_LIMIT_PEER {
 		return LimitUnsaid
@@ -154,33 +156,33 @@ func LimitOf(l wire.Limit) LimitKind {
 	return LimitKind(l)
 }
 
-// String is the limit as errors name it.
+// String returns the name of the limit, as used in error messages.
 func (k LimitKind) String() string { return limitNames[min(int(k), len(limitNames)-1)] }
 
-// Spread counts what became of a multicast.
+// Spread holds the delivery counts of a multicast.
 type Spread struct {
-	Reached int // nodes that have got it
-	Handled int // those of them whose application has handled it without an error
-	Failed  int // branches of the tree that did not answer in time
+	Reached int // number of nodes that received the multicast
+	Handled int // number of nodes whose handler returned no error
+	Failed  int // number of subtrees that did not respond in time
 }
 
-// Upcall gives a message to the application App. The host answers with a HandlerReply that has the
-// same Ticket.
+// Upcall passes an incoming message to the handler of application App. The host responds with a
+// HandlerReply that has the same Ticket.
 type Upcall struct {
-	For     Machine // the machine that waits for the reply: Messages or Multicast
+	For     Machine // the state machine that awaits the reply: Messages or Multicast
 	Ticket  uint64
 	App     string
-	GUID    idspace.ID // the object that the message was sent to, zero if to a node
-	Key     idspace.ID // the key that it was routed to
+	GUID    idspace.ID // the destination object; zero for a message to a node
+	Key     idspace.ID // the key to which the message was routed
 	Call    Call
-	From    idspace.ID         // the node that claims to have sent it
-	By      idspace.ID         // the neighbor that it came from, zero if it began here
-	Origin  *wire.SignedRecord // the sender's signature, nil if none; the host checks it
+	From    idspace.ID         // the claimed sender
+	By      idspace.ID         // the previous hop; zero if this node is the sender
+	Origin  *wire.SignedRecord // the sender's signature, which the host verifies; nil if unsigned
 	Payload []byte
-	Merge   [][]byte // answers to merge into one instead; the other fields are empty then
-	Span    []byte   // the sender's span, if the message is traced (wire.AppMessage)
-	Race    uint64   // names a raced message, of which other copies may come; 0 if it is not raced
-	// Deadline is until when the sender waits for the answer; zero if unknown.
+	Merge   [][]byte // if set, replies for the application to merge; there is no message then
+	Span    []byte   // the sender's tracing span, if any (see wire.AppMessage)
+	Race    uint64   // ID shared by all copies of a raced message; 0 if not raced
+	// Deadline is when the sender stops waiting for the reply, or zero if unknown.
 	Deadline mono.Time
 }
 

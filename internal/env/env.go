@@ -1,17 +1,17 @@
-// Package env defines what a machine can do and hear.
+// Package env defines the interface between the protocol's state machines and their environment.
 //
-// A machine is a single-threaded state machine. It is called with a message from a peer, with a
-// timer that it has set, or with a Local message: from the application, from the host, or from
-// another machine of the same node (local.go). It acts only through the Env that it gets: it reads
-// the time, sends, sets timers, posts Local messages, gives a Delivery to the application
-// (delivery.go) and emits an Event to observers (event.go). So tests and the simulator can run
-// machines without a network.
+// Each state machine is single-threaded. Its inputs are messages from peers, its own timers, and
+// Local messages from the application, the host or another state machine of the same node
+// (local.go). All its effects go through the Env passed to it: it reads the time, sends messages,
+// sets timers, posts Local messages, passes a Delivery to the application (delivery.go) and emits
+// an Event to observers (event.go). Tests and the simulator can therefore run state machines
+// without a network.
 //
-// Two packages implement World, which is an Env without Post: internal/host/p2p on real hosts, and
-// the simulator. One goroutine at a time uses an Env, and only during the step that it was given
-// to.
+// World, which is Env without Post, has two implementations: internal/host/p2p for real hosts, and
+// the simulator. An Env is not safe for concurrent use, and is valid only during the step (the
+// handling of one input) for which it was passed.
 //
-// Layer 1: imports batch, idspace, mono and wire; every machine imports it.
+// Layer 1: imports batch, idspace, lease, mono and wire; every state machine imports it.
 package env
 
 import (
@@ -23,48 +23,49 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// World is what the host or the simulator provides: all of Env but Post, which package node adds.
+// World is the part of Env that the host or the simulator implements. Package node adds Post.
 type World interface {
-	// Now returns the time of this step. It does not change during a step.
+	// Now returns the current time, which is constant during a step.
 	Now() mono.Time
-	// Rand returns this node's seeded random numbers.
+	// Rand returns this node's seeded random number generator.
 	Rand() *rand.Rand
 
-	// Send sends m over the open link to a node. Without a link m is lost, and counted. The caller
-	// must not change m afterwards. All messages of one step to one peer leave together.
+	// Send sends m to a node over an open link. If there is no link, m is dropped and the drop is
+	// counted. The caller must not modify m afterwards. All messages that one step sends to one peer
+	// are written together.
 	Send(to idspace.ID, m wire.Message)
-	// SendDial is like Send, but opens a link first if there is none. Only joining, probes of
-	// candidates and of servers, and requests by way of a given node use it. If the node cannot be
-	// reached, an Unreachable message follows.
+	// SendDial is like Send, but opens a link if there is none. It is used only for joins, probes of
+	// candidates and servers, and requests with an explicit first hop. If the dial fails, the host
+	// posts Unreachable.
 	SendDial(to idspace.ID, m wire.Message)
 
-	// Deliver gives something to the application: an outcome that it waits for, or a message.
+	// Deliver passes the result of a request, or an incoming message, to the application.
 	Deliver(d Delivery)
-	// Emit tells the host and its observers what has happened. Observers may miss events.
+	// Emit reports an event to the host and its observers. Observers may miss events.
 	Emit(ev Event)
-	// Sign signs a record with this node's key.
+	// Sign signs a record with this node's private key.
 	Sign(kind wire.RecordKind, payload []byte) *wire.SignedRecord
 
-	// SetTimer makes the host call OnTimer with k once, after d. It replaces a timer with the same
-	// key.
+	// SetTimer schedules one call of OnTimer with key k after d. It replaces any pending timer with
+	// the same key.
 	SetTimer(k TimerKey, d time.Duration)
-	// StopTimer removes the timer with key k, if there is one.
+	// StopTimer cancels the timer with key k, if there is one.
 	StopTimer(k TimerKey)
 }
 
-// Env is what a machine uses during one step.
+// Env is the environment of a state machine during one step.
 type Env interface {
 	World
-	// Post gives m to the machines of this node, before the step ends.
+	// Post queues m for the state machines of this node, which handle it before the step ends.
 	Post(m Local)
 }
 
-// Machine names the machine that a timer or an answer is for.
+// Machine identifies the state machine to which a timer or a response is addressed.
 type Machine uint8
 
-// The machines.
+// The state machines of a node. Witness is the hole checker (package holecheck).
 const (
-	Application Machine = iota // no machine: answers go to the application, through Deliver
+	Application Machine = iota // not a state machine: responses go to the application via Deliver
 	Routing
 	Heartbeat
 	Membership
@@ -76,16 +77,16 @@ const (
 	Placement
 )
 
-// TimerKey names a timer. OnTimer gets it as it was set.
+// TimerKey identifies a timer. It is passed back unchanged to OnTimer.
 type TimerKey struct {
-	N       uint64     // a call or sequence number, if the timer is about one
-	Peer    idspace.ID // a neighbor, if the timer is about one
-	Machine Machine    // the machine that has set it
-	What    uint8      // which of its timers
+	N       uint64     // the call ID or sequence number that the timer concerns, if any
+	Peer    idspace.ID // the neighbor that the timer concerns, if any
+	Machine Machine    // the state machine that owns the timer
+	What    uint8      // the kind of timer, defined by the owner
 }
 
-// Jitter draws a duration from 0.5 to 1.5 times mean. So nodes that began a period together do not
-// keep sending together (Bamboo).
+// Jitter returns a uniformly random duration between 0.5 and 1.5 times mean. As in Bamboo, this
+// keeps the periodic tasks of different nodes from staying synchronized.
 func Jitter(e Env, mean time.Duration) time.Duration {
 	return mean/2 + time.Duration(e.Rand().Int64N(int64(mean)+1))
 }

@@ -7,26 +7,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Event tells the host and its observers what a machine has done.
+// Event is a notification from a state machine to the host and its observers.
 type Event interface{ event() }
 
-// The events.
+// Event types.
 type (
-	// LinkUsed: what this node and Peer use their link for. If both use it for nothing, it may be
-	// closed.
+	// LinkUsed reports what this node (Mine) and Peer (Theirs) use their link for. The host may close
+	// a link that neither side uses.
 	LinkUsed struct {
 		Peer         idspace.ID
 		Mine, Theirs wire.Use
 		Protect      bool
 	}
-	// NeighborChanged: the state of a neighbor has changed.
+	// NeighborChanged reports the new state of a neighbor.
 	NeighborChanged struct {
 		Peer  idspace.ID
 		State NeighborState
 	}
-	// Ready: this node has become a member.
+	// Ready reports that this node has become a member.
 	Ready struct{}
-	// Forwarded: a request or reply has left for the next hop.
+	// Forwarded reports that a request or reply was sent to its next hop.
 	Forwarded struct {
 		Call   Call
 		Kind   wire.BodyKind
@@ -34,9 +34,10 @@ type (
 		To     idspace.ID
 		Rule   wire.Rule
 		Reply  bool
-		Resent bool // not the first hop tried
+		Resent bool // this is a retransmission after an earlier next hop failed
 	}
-	// Arrived: a request ends at this node. Rule says whether it is the root, or has a pointer.
+	// Arrived reports that a request ended at this node. Rule tells whether this node is the root or
+	// holds a pointer.
 	Arrived struct {
 		Call Call
 		Kind wire.BodyKind
@@ -44,12 +45,13 @@ type (
 		Hops int
 		Rule wire.Rule
 	}
-	// Dropped: a message or request was given up. Why is one of a few fixed phrases.
+	// Dropped reports that a message or request was discarded. Why is one of a small, fixed set of
+	// strings.
 	Dropped struct {
 		Why  string
-		Peer idspace.ID // the node that it came from or was to go to, zero if none
+		Peer idspace.ID // the source or the intended next hop; zero if there is none
 	}
-	// Stored and Removed: a pointer was stored here, or removed.
+	// Stored and Removed report that a pointer was added to or removed from this node's store.
 	Stored struct {
 		GUID, Server idspace.ID
 	}
@@ -57,35 +59,36 @@ type (
 		GUID, Server idspace.ID
 		Why          string
 	}
-	// Behind: objects are published again too late, the most overdue of them by Late. When nothing
-	// of Spare is left, its pointers expire.
+	// Behind reports that republishing is behind schedule. The most overdue object is late by Late.
+	// Its pointers expire if Late reaches the safety margin Spare.
 	Behind struct {
 		Late, Spare time.Duration
-		Served      int // objects that are published
+		Served      int // number of objects that this node publishes
 	}
-	// Routers: this node is a client of these nodes from now on. The host puts them into its
-	// record.
+	// Routers reports the new set of routers of this node, which is a client. The host adds them to
+	// the node record.
 	Routers struct{ IDs []idspace.ID }
-	// Outlived: other nodes have a record that this one has signed before a restart, with a higher
-	// generation than the present one, which they take for older. The host begins a higher
-	// generation.
+	// Outlived reports that peers hold a record that this node signed before a restart, and whose
+	// generation is higher than the current one. Peers would reject the current records as stale, so
+	// the host must switch to a higher generation.
 	Outlived struct{ Generation uint64 }
-	// Described: a neighbor has said something else about itself: names and values by turns.
+	// Described reports that a neighbor's attributes have changed. Pairs holds alternating names and
+	// values.
 	Described struct {
 		Peer  idspace.ID
 		Pairs []string
 	}
-	// Measured: an RTT sample of a neighbor.
+	// Measured reports an RTT sample for a neighbor.
 	Measured struct {
 		Peer idspace.ID
 		RTT  time.Duration
 	}
 )
 
-// NeighborState is what a node believes of a neighbor.
+// NeighborState is this node's view of the state of a neighbor.
 type NeighborState uint8
 
-// The states of a neighbor.
+// Neighbor states.
 const (
 	NeighborJoined NeighborState = iota
 	NeighborAlive
@@ -93,13 +96,13 @@ const (
 	NeighborDead
 	NeighborLeft
 	NeighborUnlinked
-	NeighborRenewed // its record is a newer one
-	NeighborCutOff  // others reach it, this node does not
+	NeighborRenewed // the neighbor has a newer record
+	NeighborCutOff  // other nodes can reach the neighbor, but this node cannot
 )
 
 var stateNames = [...]string{"joined", "alive", "suspected", "dead", "left", "unlinked", "renewed", "cut off"}
 
-// String is the state in traces.
+// String returns the name of the state, as used in traces.
 func (s NeighborState) String() string { return stateNames[s] }
 
 func (*LinkUsed) event()        {}

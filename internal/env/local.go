@@ -10,79 +10,81 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Local is a message from this node to itself: from the application, from the host, or from one
-// machine to another. No peer can send one. Package node says which machines get which
-// (dispatch.go).
+// Local is a message within one node, sent by the application, the host or a state machine. Peers
+// cannot send Local messages. Package node dispatches them to the state machines (dispatch.go).
 type Local interface{ local() }
 
-// ---- from the host ----
+// Messages from the host.
 
-// Unreachable: a SendDial to Peer could not open a link.
+// Unreachable reports that SendDial could not open a link to Peer.
 type Unreachable struct {
 	Peer  idspace.ID
-	Since mono.Time // nothing that was sent to it since then has left; 0: it may have
+	Since mono.Time // no message sent to Peer since this time was transmitted; 0 if unknown
 }
 
-// LinkOpened: a link to Peer was opened, and the messages that waited for it leave now.
+// LinkOpened reports that a link to Peer is open, and that the messages queued for it are being
+// sent.
 type LinkOpened struct {
 	Peer   idspace.ID
-	Dialed bool // this node has dialed it, at its address
+	Dialed bool // this node dialed Peer, so Peer's address is known to work
 }
 
-// LinkClosed: the connection to Peer has gone.
+// LinkClosed reports that the connection to Peer was closed.
 type LinkClosed struct{ Peer idspace.ID }
 
-// SelfChanged: this node's own record has changed: its addresses, its version or its lease.
+// SelfChanged reports a change in the addresses, version or lease of this node's own record.
 type SelfChanged struct {
 	Record *wire.SignedRecord
-	Lease  *lease.Chain // the lease that the record names, nil if it is the same as before
+	Lease  *lease.Chain // the lease that Record refers to; nil if unchanged
 }
 
-// Attributes: this node says something else about itself: names and values by turns.
+// Attributes sets the attributes that this node advertises to its neighbors. Pairs holds
+// alternating names and values.
 type Attributes struct{ Pairs []string }
 
-// ---- from the application; the answer is an Outcome with the same Call ----
+// Requests from the application. The result of a request is an Outcome with the same Call.
 
-// Call is 64 random bits that name one request and its answer.
+// Call is a random 64-bit ID that matches a request with its response.
 type Call uint64
 
-// JoinRequest: become a member by way of one of Seeds. Without seeds this node starts a new
-// overlay.
+// JoinRequest asks this node to join an overlay via one of Seeds. Without seeds, the node starts a
+// new overlay.
 type JoinRequest struct {
 	Call   Call
 	Seeds  []idspace.ID
-	Client bool // become a client of members instead
-	// More: seeds are still being looked up, and a Seeds message follows. Until then no new
-	// overlay is started.
+	Client bool // join as a client instead of as a member
+	// More means that seed discovery is still running and a Seeds message will follow. The node does
+	// not start a new overlay before then.
 	More bool
 }
 
-// Seeds: the host has looked up nodes again by which an overlay can be joined: those that the user
-// has named, and neighbors remembered from before a restart.
+// Seeds reports new results of the host's seed discovery: the configured bootstrap peers, and the
+// neighbors saved before a restart.
 type Seeds struct {
 	IDs  []idspace.ID
-	More bool // the search goes on, and another Seeds message will name all that are known by then
+	More bool // discovery continues; a later Seeds message will list all seeds found by then
 }
 
-// LeaveRequest: hand over what this node stores, and leave the overlay.
+// LeaveRequest asks this node to hand over the pointers that it stores and leave the overlay.
 type LeaveRequest struct {
 	Call Call
-	// Return: this node joins again at once, as a client instead of a member or the reverse. It
-	// withdraws nothing.
+	// Return means that the node rejoins immediately, to switch between client and member mode. It
+	// does not withdraw its objects.
 	Return bool
 }
 
-// PublishRequest: this node serves GUID for App.
+// PublishRequest publishes this node as a server of object GUID in application App.
 type PublishRequest struct {
 	Call     Call
 	GUID     idspace.ID
 	App      string
 	Deadline mono.Time
-	Explain  bool // wait for all roots, and say which way each request took
-	Traced   bool // say which way the requests took that were answered
+	Explain  bool // wait for all roots, and return the route trace of each request
+	Traced   bool // return the route traces of the requests that got a response
 }
 
-// PublishBatchRequest: this node serves all objects of Part, which is a whole batch, for App.
+// PublishBatchRequest publishes all objects of Part in application App. Part must be a complete
+// batch.
 type PublishBatchRequest struct {
 	Call     Call
 	App      string
@@ -90,8 +92,8 @@ type PublishBatchRequest struct {
 	Deadline mono.Time
 }
 
-// UnpublishBatchRequest: this node serves the objects of Part, which is a whole batch, for App no
-// longer.
+// UnpublishBatchRequest withdraws all objects of Part in application App. Part must be a complete
+// batch.
 type UnpublishBatchRequest struct {
 	Call     Call
 	App      string
@@ -99,7 +101,7 @@ type UnpublishBatchRequest struct {
 	Deadline mono.Time
 }
 
-// UnpublishRequest: this node serves GUID for App no longer.
+// UnpublishRequest withdraws object GUID in application App.
 type UnpublishRequest struct {
 	Call     Call
 	GUID     idspace.ID
@@ -107,45 +109,45 @@ type UnpublishRequest struct {
 	Deadline mono.Time
 }
 
-// LocateRequest: find the servers of GUID for App. The machine For gets a Located message; if For
-// is Application, the application gets an Outcome.
+// LocateRequest looks up the servers of object GUID in application App. The result is posted as
+// Located to the state machine For, or delivered as an Outcome if For is Application.
 type LocateRequest struct {
 	Call       Call
 	For        Machine
 	GUID       idspace.ID
 	App        string
-	Limit      int          // the most replicas to return
-	First      bool         // the first answer will do; otherwise several are gathered and measured
-	All        bool         // deliver every server as soon as it is found, and wait for all roots
-	Fresh      bool         // ask so many roots that one of them knows of every withdrawal
-	Zone       string       // servers in this zone come first
-	Local      bool         // servers in other zones do not count
-	Without    []idspace.ID // servers that do not count
-	ForMessage bool         // a message to a server follows: answers name its doors
-	Explain    bool         // as in PublishRequest
+	Limit      int          // maximum number of replicas to return
+	First      bool         // return the first response instead of collecting several and measuring RTTs
+	All        bool         // deliver each server as soon as it is found, and wait for all roots
+	Fresh      bool         // query enough roots that at least one has seen every withdrawal
+	Zone       string       // sort servers in this zone first
+	Local      bool         // ignore servers outside Zone
+	Without    []idspace.ID // servers to ignore
+	ForMessage bool         // a message to a server follows, so responses include its relay neighbors
+	Explain    bool         // Explain and Traced are as in PublishRequest
 	Traced     bool
 	Deadline   mono.Time
 }
 
-// SendRequest: send Payload to the root of Key or, with Object set, to the nearest server of the
+// SendRequest sends Payload to the root of Key or, if Object is set, to the nearest server of the
 // object Key.
 type SendRequest struct {
 	Call     Call
 	Key      idspace.ID
 	Object   bool
-	Exact    bool // only the node whose identifier is Key may answer
+	Exact    bool // deliver only to the node whose ID equals Key
 	App      string
 	Payload  []byte
 	Signed   bool
-	Repeat   bool   // send it again while no answer comes; it may be delivered more than once
-	Raced    bool   // send copies towards all roots of the object; several servers may get it
-	Routers  []byte // if the node Key is a client: its routers, packed
-	Span     []byte // if it is traced: the caller's span (wire.AppMessage)
+	Repeat   bool   // resend until a reply arrives; the message may be delivered more than once
+	Raced    bool   // send a copy towards each root of the object; several servers may receive it
+	Routers  []byte // if the node Key is a client: the packed IDs of its routers
+	Span     []byte // the caller's tracing span, if any (see wire.AppMessage)
 	Deadline mono.Time
 }
 
-// MulticastRequest: send Payload to every node whose identifier begins with the first Digits
-// digits of Prefix. If it is a Question, the applications' replies are gathered.
+// MulticastRequest sends Payload to every node whose ID begins with the first Digits digits of
+// Prefix. If Question is set, the replies of the handlers are collected.
 type MulticastRequest struct {
 	Question bool
 	Call     Call
@@ -157,242 +159,249 @@ type MulticastRequest struct {
 	Deadline mono.Time
 }
 
-// HandlerReply: the application has handled the message that it got as Ticket.
+// HandlerReply is the application's response to the Upcall with the same Ticket.
 type HandlerReply struct {
-	For     Machine // of the Upcall
+	For     Machine // copied from the Upcall
 	Ticket  uint64
 	Payload []byte
-	Error   string       // the handler's own error, "" if none
-	Refused wire.Refusal // why the message was not handled, if it was not
+	Error   string       // the error returned by the handler; empty on success
+	Refused wire.Refusal // set if the message was refused instead of handled
 }
 
-// Cancel: the caller of Call no longer waits.
+// Cancel reports that the caller no longer waits for the result of Call.
 type Cancel struct{ Call Call }
 
-// ---- from machine to machine ----
+// Messages between state machines.
 
-// Heard: Peer has acknowledged an envelope after RTT. From routing to heartbeat.
+// Heard reports that Peer acknowledged a routed message after RTT. From routing to heartbeat.
 type Heard struct {
 	Peer idspace.ID
 	RTT  time.Duration
 }
 
-// Missed: Peer has not acknowledged an envelope in time. From routing to heartbeat.
+// Missed reports that Peer did not acknowledge a routed message in time. From routing to heartbeat.
 type Missed struct{ Peer idspace.ID }
 
-// Unheard: a neighbor that stores pointers from here has been silent for long. From placement to
-// heartbeat, which probes it.
+// Unheard requests a probe of Peer, a neighbor that stores pointers from this node and has sent
+// nothing for a long time. From placement to heartbeat.
 type Unheard struct{ Peer idspace.ID }
 
-// Probe: find out whether Peer is alive, and whether this node may use it. To heartbeat, which
-// answers with a Verdict.
+// Probe asks heartbeat to check whether Peer is alive and accepts a link for the given use.
+// Heartbeat responds with a Verdict.
 type Probe struct {
 	Peer idspace.ID
-	Use  wire.Use // none: measure the round trip only
-	For  Machine  // the machine that gets the Verdict
+	Use  wire.Use // the intended use of the link; USE_NONE only measures the RTT
+	For  Machine  // the state machine that receives the Verdict
 }
 
-// Verdict answers a Probe. If For is Heartbeat, no machine has asked: an answer came after its
-// series was over.
+// Verdict is the result of a Probe. For is Heartbeat if the result is unsolicited, because the peer
+// responded after the probe had timed out.
 type Verdict struct {
 	Peer    idspace.ID
 	For     Machine
 	Alive   bool
-	Refused bool // it is alive, but it or this node has no room for the link
+	Refused bool // Peer is alive, but Peer or this node is at its link limit
 	RTT     time.Duration
-	Coord   wire.Coord // its network coordinate
-	By      idspace.ID // if not alive: another node that reaches it, zero if none is known
+	Coord   wire.Coord // Peer's network coordinate
+	By      idspace.ID // if not Alive: another node that can reach Peer, or zero if none is known
 }
 
-// Use: this node uses the link to Peer like this from now on. To heartbeat.
+// Use tells heartbeat what this node now uses the link to Peer for.
 type Use struct {
 	Peer       idspace.ID
-	Use        wire.Use // none: no longer
+	Use        wire.Use // USE_NONE if this node no longer uses the link
 	Protect    bool     // the host must not close the connection
-	Generation uint64   // of Peer's record; dead hints name it
+	Generation uint64   // generation of Peer's record, for hints that report Peer as dead
 }
 
-// Hints: a neighbor says that some nodes are dead. From membership to heartbeat, which probes
-// them.
+// Hints passes on a neighbor's report that some nodes are dead. From membership to heartbeat, which
+// probes these nodes.
 type Hints struct {
 	From idspace.ID
-	Refs []byte // short references
-	// Silent: the neighbor does not say so, but has left them out where it names its own
-	// neighbors. It may not know them.
+	Refs []byte // the nodes, as packed short references
+	// Silent means that the hint is only implied: the neighbor omitted the nodes from its own neighbor
+	// list, possibly because it does not know them.
 	Silent bool
 }
 
-// Pointed: Peer has begun to point at this node. From heartbeat to membership: it is a candidate
-// whose link is open already.
+// Pointed reports a new backpointer: Peer has added this node to its tables. From heartbeat to
+// membership, for which Peer is a candidate that already has an open link.
 type Pointed struct{ Peer idspace.ID }
 
-// Up, Suspect and Down are heartbeat's verdicts on a neighbor. To membership.
+// Up, Suspect and Down report a change in the liveness of a neighbor. From heartbeat to membership.
 type (
 	Up      struct{ Peer idspace.ID }
 	Suspect struct{ Peer idspace.ID }
 	Down    struct {
 		Peer  idspace.ID
 		Why   DownReason
-		Heirs []byte     // Left: the replacements that it has named, as short references
-		By    idspace.ID // CutOff: a node that reaches it
+		Heirs []byte     // with reason Left: the replacements that Peer suggested, as short references
+		By    idspace.ID // with reason CutOff: a node that can reach Peer
 	}
 )
 
-// DownReason is why a neighbor can no longer be used.
+// DownReason is the reason why a neighbor can no longer be used.
 type DownReason uint8
 
-// The reasons.
+// Reasons for a Down message.
 const (
-	Dead     DownReason = iota // it did not answer
-	Left                       // it said goodbye
-	Unlinked                   // it or this node had no room for the link
-	CutOff                     // it does not answer this node, but another one
+	Dead     DownReason = iota // the neighbor did not respond to probes
+	Left                       // the neighbor left gracefully
+	Unlinked                   // the neighbor or this node dropped the link because of its link limit
+	CutOff                     // the neighbor responds to another node, but not to this one
 )
 
-// State returns the state that observers see of a neighbor that went for this reason.
+// State returns the NeighborState that observers see for a neighbor removed for reason r.
 func (r DownReason) State() NeighborState {
 	return [...]NeighborState{Dead: NeighborDead, Left: NeighborLeft, Unlinked: NeighborUnlinked, CutOff: NeighborCutOff}[r]
 }
 
-// Changed: the neighbor map, the leaf set or the state of a neighbor has changed. From membership
-// to the machines that depend on them.
+// Changed reports a change in the neighbor map, the leaf set or the state of a neighbor. From
+// membership to the state machines that depend on these tables.
 type Changed struct {
 	Added, Removed []idspace.ID
-	Dead           []idspace.ID // those of Removed that are dead or have left
+	Dead           []idspace.ID // the subset of Removed that died or left
 }
 
-// Named: a witness says that this node belongs into an empty slot of the map. From witness to
-// membership. Judged answers it when the gate has decided. A node that is alive need not be in a
-// table then: it, or this node, may have no room.
-type (
-	Named  struct{ Record *wire.SignedRecord }
-	Judged struct {
-		Peer  idspace.ID
-		Alive bool
-		By    idspace.ID // if it does not answer this node: one that reaches it
-	}
-)
+// Named passes on a candidate for a hole in the neighbor map, as returned by a witness. From
+// holecheck to membership, which probes the candidate and posts the result.
+type Named struct{ Record *wire.SignedRecord }
 
-// Witnessed: more is known about a hole. From witness to routing.
+// Judged is the result of probing a candidate for a hole. A live candidate is not necessarily in a
+// table afterwards, because it or this node may be at its link limit. From membership to holecheck.
+type Judged struct {
+	Peer  idspace.ID
+	Alive bool
+	By    idspace.ID // if Peer does not respond to this node: a node that can reach it
+}
+
+// Witnessed reports that a hole check has made progress, so requests that wait for it can be routed
+// again. From holecheck to routing.
 type Witnessed struct{}
 
-// OutOfReach: Peer lives, but this node cannot reach it. From membership to witness.
+// OutOfReach reports that Peer is alive but unreachable from this node. From membership to
+// holecheck.
 type OutOfReach struct{ Peer idspace.ID }
 
-// Strangers: another overlay was met. Until the two have merged, nothing is known to be absent.
-// From membership to locate and witness.
+// Strangers reports that this overlay is merging with another one. Before Until, no object or node
+// may be reported as absent. From membership to locate and holecheck.
 type Strangers struct{ Until mono.Time }
 
-// Activated: this node is a member now. From membership to routing, placement and publish.
+// Activated reports that this node has become a member. From membership to routing, placement and
+// publish.
 type Activated struct{}
 
-// Drained: the requests that this node has passed on while joining are answered. From routing to
-// membership.
+// Drained reports that all requests that this node forwarded while joining have completed or timed
+// out. From routing to membership.
 type Drained struct{}
 
-// Stalled: this node did not run for a while, so what it believes may be out of date. From
-// heartbeat to membership.
+// Stalled reports that this node's process was paused for the duration For, so its tables may be
+// out of date. From heartbeat to membership.
 type Stalled struct{ For time.Duration }
 
-// Departing: this node has said goodbye, and others must not point at it. From membership to
-// heartbeat.
+// Departing reports that this node has announced its leave, so other nodes must not add it to their
+// tables. From membership to heartbeat.
 type Departing struct{}
 
-// Insert: tell all nodes about a joining one that need to know it. These share the first Digits
-// digits of its ID (JSAC §III-C). From membership to multicast, which answers with Inserted.
+// Insert announces a joining node to all nodes that need it in their tables: those that share the
+// first Digits digits of its ID (JSAC §III-C). From membership to multicast, which responds with
+// Inserted.
 type Insert struct {
 	Node      idspace.ID
 	Digits    int
 	Insertion *wire.Insertion
 }
 
-// Inserted: the multicast for an Insert, of the same Insertion, has ended. It has reached so many
-// nodes, and Failed branches did not answer.
+// Inserted reports that the multicast for the Insert with the same Insertion has ended. Reached is
+// the number of nodes reached, and Failed the number of subtrees that did not respond.
 type Inserted struct {
 	Node            idspace.ID
 	Insertion       *wire.Insertion
 	Reached, Failed int
 }
 
-// Inserting: this node has to know the node of Insertion. From multicast to membership, which
-// answers with an InsertingDone that has the same Spread.
+// Inserting reports that an insertion multicast for a joining node has reached this node. From
+// multicast to membership, which responds with InsertingDone. Spread identifies the multicast in
+// both messages.
 type Inserting struct {
 	Spread    uint64
 	Insertion *wire.Insertion
 }
 
-// InsertingDone: this node points at the new one and has handed over the pointers that belong
-// there, or need not do so. Failed: it has not. From membership to multicast.
+// InsertingDone reports that this node has added the joining node to its tables and handed over the
+// pointers that belong there, or does not need that node. Failed is set if the insertion did not
+// complete. From membership to multicast.
 type InsertingDone struct {
 	Spread uint64
 	Failed bool
 }
 
-// Released: Peer has acknowledged this node's goodbye. From heartbeat to membership.
+// Released reports that Peer has acknowledged this node's Leave message. From heartbeat to
+// membership.
 type Released struct{ Peer idspace.ID }
 
-// Unpinned: all nodes that this one has told about Node have answered. From multicast to
-// membership.
+// Unpinned reports that all nodes to which this node forwarded the insertion of Node have
+// responded, so Node need not stay pinned in the neighbor map. From multicast to membership.
 type Unpinned struct{ Node idspace.ID }
 
-// HandOver: send to To every pointer whose path goes there from here. If To is zero, this node
-// leaves: send each pointer to the node that is next without it. From membership to placement,
-// which answers with HandedOver.
+// HandOver asks placement to send the node To every pointer whose next hop is To. A zero To means
+// that this node is leaving: each pointer then goes to the node that takes over from this one. From
+// membership to placement, which responds with HandedOver.
 type (
 	HandOver struct {
 		To         idspace.ID
-		Generation uint64 // of To's record
+		Generation uint64 // generation of To's record
 	}
 	HandedOver struct{ To idspace.ID }
 )
 
-// Settled: the nodes that store copies of a server's pointer beside its paths have its newest
-// record, or have had enough time. From placement to publish.
+// Settled reports that all off-path copies of a server's pointer have been updated to its newest
+// record, or that the wait for them has timed out. From placement to publish.
 type Settled struct {
 	GUID   idspace.ID
 	App    string
 	Server idspace.ID
 }
 
-// Located answers LocateRequest.
+// Located is the result of a LocateRequest made by a state machine.
 type Located struct {
 	Call     Call
 	Status   Status
 	Replicas []Replica
-	Ways     []Way  // as in Outcome
-	Silent   Silent // as in Outcome
-	Walked   bool   // others have not passed the questions on, or may have lied
+	Ways     []Way  // route traces, as in Outcome
+	Silent   Silent // the object's last server, if it is unresponsive
+	Walked   bool   // an iterative lookup was needed: routed queries were lost or not trusted
 }
 
-// Settle: ask who is next to this node on the ring, By these nodes first. From membership to
-// locate, which has membership learn whom they name.
+// Settle starts an iterative lookup of this node's ring neighbors, beginning with the nodes in By.
+// From membership to locate, which passes the nodes that it discovers back to membership.
 type Settle struct{ By []idspace.ID }
 
-// Survey: look whether the nodes nearest to some salted keys of an object have this node's pointer
-// to it. From publish to locate.
+// Survey starts a placement audit, which checks whether the nodes closest to the given salted keys
+// of an object hold this node's pointer. From publish to locate.
 type Survey struct {
 	GUID   idspace.ID
 	App    string
 	Salts  []int
-	Sample bool // the object stands for all that this node serves
-	Before int  // how often something was missing already
+	Sample bool // the object is a sample that represents all objects of this node
+	Before int  // number of earlier audits that found the pointer missing
 }
 
-// Surveyed answers Survey, to placement and publish.
+// Surveyed is the result of a placement audit (Survey). From locate to placement and publish.
 type Surveyed struct {
 	Survey
-	Roots []Surrounding // by salt; empty if that was not to be looked at, or nobody has answered
+	Roots []Surrounding // indexed by salt; an entry is empty if not audited or no node responded
 }
 
-// Surrounding is which of the nodes nearest to a key have a pointer, and which lack it. If enough
-// have it, nobody is listed as lacking it.
+// Surrounding lists which of the nodes closest to a key hold a pointer and which lack it. Lack is
+// empty if enough nodes hold the pointer.
 type Surrounding struct {
 	Have, Lack []idspace.ID
-	Digits     int // the same nodes are nearest to all keys that begin with so many digits of this one
+	Digits     int // the same nodes are closest to every key that shares this many leading digits
 }
 
-// Withdraw: withdraw everything that this node has published, since it leaves. From membership to
-// publish, which answers with Withdrawn.
+// Withdraw asks publish to withdraw all objects of this node, which is leaving. From membership to
+// publish, which responds with Withdrawn.
 type (
 	Withdraw  struct{}
 	Withdrawn struct{}

@@ -1,10 +1,11 @@
 // Package idspace defines identifiers, their digits and the distances between them (JSAC §III-A).
 //
-// An ID is 160 bits wide. A Space says how its bits are read as Digits: the overlay uses Hex (40
-// digits of radix 16); tests also use radix 4 and 8-bit IDs, whose unused low bits are zero.
+// An ID is 160 bits wide. A Space defines how these bits are split into Digits. The overlay uses
+// Hex (40 digits of radix 16); tests also use radix 4, and 8-bit IDs whose unused low bits are
+// zero.
 //
-// An Index is a hash table of things that have an ID and are thereby Keyed. It takes less memory
-// than a Go map.
+// Index is a hash table of Keyed values that uses less memory than a Go map. Regions maps ID
+// prefixes to values.
 //
 // Layer 0: imports no other package of the project.
 package idspace
@@ -21,7 +22,7 @@ import (
 // Size is the length of an ID in bytes.
 const Size = 20
 
-// ID is a node's or an object's identifier: 160 bits, most significant first.
+// ID is the 160-bit identifier of a node or an object, most significant bit first.
 type ID [Size]byte
 
 // Hash returns the ID of b: the first 160 bits of its SHA-256.
@@ -30,7 +31,7 @@ func Hash(b []byte) ID {
 	return ID(sum[:Size])
 }
 
-// FromBytes reads an ID from exactly Size bytes.
+// FromBytes converts b, which must have exactly Size bytes, to an ID.
 func FromBytes(b []byte) (ID, error) {
 	if len(b) != Size {
 		return ID{}, fmt.Errorf("identifier of %d bytes, want %d", len(b), Size)
@@ -38,7 +39,7 @@ func FromBytes(b []byte) (ID, error) {
 	return ID(b), nil
 }
 
-// Parse reads an ID from its 40 hex digits.
+// Parse parses an ID written as 40 hex digits.
 func Parse(s string) (ID, error) {
 	b, err := hex.DecodeString(s)
 	if err != nil || len(b) != Size {
@@ -47,16 +48,16 @@ func Parse(s string) (ID, error) {
 	return ID(b), nil
 }
 
-// String prints all 40 hex digits.
+// String returns all 40 hex digits.
 func (id ID) String() string { return hex.EncodeToString(id[:]) }
 
-// Short prints the first 8 hex digits, enough to tell nodes apart in a trace.
+// Short returns the first 8 hex digits, which is enough to distinguish nodes in a trace.
 func (id ID) Short() string { return hex.EncodeToString(id[:4]) }
 
-// MarshalText writes an ID as hex digits in JSON and configuration.
+// MarshalText encodes the ID as hex digits, for JSON and configuration files.
 func (id ID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-// UnmarshalText reads what MarshalText wrote.
+// UnmarshalText decodes the format of MarshalText.
 func (id *ID) UnmarshalText(b []byte) (err error) {
 	*id, err = Parse(string(b))
 	return err
@@ -65,11 +66,11 @@ func (id *ID) UnmarshalText(b []byte) (err error) {
 // IsZero reports whether id is the all-zero ID, which stands for "no ID".
 func (id ID) IsZero() bool { return id == ID{} }
 
-// Compare orders IDs as 160-bit numbers.
+// Compare compares two IDs as unsigned 160-bit integers.
 func Compare(a, b ID) int { return bytes.Compare(a[:], b[:]) }
 
-// Clockwise returns the distance on the ring from a clockwise (upward) to b: (b − a) mod 2^160, as
-// a number that Compare orders.
+// Clockwise returns the clockwise distance from a to b on the ring, (b − a) mod 2^160. Distances
+// can be compared with Compare.
 func Clockwise(a, b ID) ID {
 	var d ID
 	low, borrow := bits.Sub64(binary.BigEndian.Uint64(b[12:]), binary.BigEndian.Uint64(a[12:]), 0)
@@ -81,7 +82,7 @@ func Clockwise(a, b ID) ID {
 	return d
 }
 
-// RingDistance returns the distance of two nodes on the ring, whichever way is shorter.
+// RingDistance returns the shorter of the two distances between a and b on the ring.
 func RingDistance(a, b ID) ID {
 	up, down := Clockwise(a, b), Clockwise(b, a)
 	if Compare(down, up) < 0 {

@@ -29,7 +29,7 @@ func spaces(t *testing.T) map[string]idspace.Space {
 	return all
 }
 
-// deltaString is the surrogate distance, computed digit by digit.
+// deltaString is a reference implementation of the surrogate distance, computed digit by digit.
 func deltaString(s idspace.Space, v, k idspace.ID) string {
 	out := make([]byte, s.Digits())
 	for l := range out {
@@ -45,10 +45,10 @@ func TestCloserIsLexicographicDelta(t *testing.T) {
 				a, b, k := anyID(s).Draw(t, "a"), anyID(s).Draw(t, "b"), anyID(s).Draw(t, "k")
 				want := deltaString(s, a, k) < deltaString(s, b, k)
 				if got := s.Closer(a, b, k); got != want {
-					t.Fatalf("Closer = %v, slow form says %v", got, want)
+					t.Fatalf("Closer = %v, want %v", got, want)
 				}
 				if ofA, ofB := s.Delta(&a, &k), s.Delta(&b, &k); ofA < ofB && !want || ofA > ofB && want {
-					t.Fatalf("Delta = %x and %x, slow form says closer: %v", ofA, ofB, want)
+					t.Fatalf("Delta = %x and %x, reference Closer = %v", ofA, ofB, want)
 				}
 			})
 		})
@@ -87,17 +87,17 @@ func TestClockwiseIsSubtractionOnTheRing(t *testing.T) {
 	})
 }
 
-func TestRingDistanceIsTheShorterWay(t *testing.T) {
+func TestRingDistanceIsMinimum(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := anyID(idspace.Hex).Draw(t, "a"), anyID(idspace.Hex).Draw(t, "b")
-		ways := []idspace.ID{idspace.Clockwise(a, b), idspace.Clockwise(b, a)}
-		if d := idspace.RingDistance(a, b); d != slices.MinFunc(ways, idspace.Compare) || d != idspace.RingDistance(b, a) {
-			t.Fatalf("%v and %v are %v apart, the ways are %v", a, b, d, ways)
+		distances := []idspace.ID{idspace.Clockwise(a, b), idspace.Clockwise(b, a)}
+		if d := idspace.RingDistance(a, b); d != slices.MinFunc(distances, idspace.Compare) || d != idspace.RingDistance(b, a) {
+			t.Fatalf("RingDistance(%v, %v) = %v, want the minimum of %v", a, b, d, distances)
 		}
 	})
 }
 
-func TestSaltedKeysStartApart(t *testing.T) {
+func TestSaltedKeysDifferInFirstDigit(t *testing.T) {
 	g := idspace.Hash([]byte("object"))
 	seen := map[idspace.Digit]bool{}
 	for i := range 4 {
@@ -115,21 +115,21 @@ func TestParseRejects(t *testing.T) {
 		}
 	}
 	if _, err := idspace.FromBytes(make([]byte, 19)); err == nil {
-		t.Error("FromBytes took 19 bytes")
+		t.Error("FromBytes accepted 19 bytes")
 	}
 	if _, err := idspace.NewSpace(160, 3); err == nil {
-		t.Error("NewSpace took digits of 3 bits")
+		t.Error("NewSpace accepted digits of 3 bits")
 	}
 }
 
-// An arc contains exactly the IDs with one prefix.
+// The range returned by Arc contains exactly the IDs that have the given prefix.
 func TestArcIsAllIDsWithAPrefix(t *testing.T) {
 	for name, s := range spaces(t) {
 		t.Run(name, func(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) {
 				id, other := anyID(s).Draw(t, "id"), anyID(s).Draw(t, "other")
 				n := rapid.IntRange(0, s.Digits()).Draw(t, "digits")
-				for l := range rapid.IntRange(0, s.Digits()).Draw(t, "alike") {
+				for l := range rapid.IntRange(0, s.Digits()).Draw(t, "shared digits") {
 					other = s.WithDigit(other, l, s.Digit(id, l))
 				}
 				lo, hi := s.Arc(id, n)

@@ -2,35 +2,35 @@ package idspace
 
 import "encoding/binary"
 
-// Keyed is an entry of an Index: a pointer to something whose ID never changes. The zero value
-// (nil) stands for no entry.
+// Keyed is the constraint for the entries of an Index: a pointer to a value whose ID never changes.
+// The zero value (nil) marks a free slot.
 type Keyed interface {
 	comparable
 	Key() *ID
 }
 
-// Index is a hash table of some hundred entries by ID, with open addressing and linear probing. It
-// takes half of the memory of a Go map, and these tables are a large part of a node's memory. A
-// lookup touches half as many cache lines. The zero Index is empty.
+// Index is a hash table keyed by ID, with open addressing and linear probing, meant for a few
+// hundred entries. Such tables make up much of a node's memory, and an Index needs half the memory
+// of a Go map and touches half as many cache lines per lookup. The zero Index is empty.
 //
-// Invariants: at most three quarters of the slots are taken; no free slot stands between an entry
-// and the slot that its ID hashes to.
+// Invariants: the load factor is at most 3/4, and there is no free slot between an entry's home
+// slot and its actual slot.
 type Index[E Keyed] struct {
-	slots []E // their number is a power of two
+	slots []E // the length is a power of two
 	count int
 }
 
-// Len returns how many entries there are.
+// Len returns the number of entries.
 func (x *Index[E]) Len() int { return x.count }
 
-// home returns the slot that an ID with this prefix hashes to. The IDs of neighbors share their
-// first digits, so they are multiplied to spread them.
+// home returns the slot to which an ID with the given 8-byte prefix hashes. The IDs of neighbors
+// share their leading digits, so multiplicative hashing is used to spread them.
 func (x *Index[E]) home(prefix []byte) int {
 	h := binary.LittleEndian.Uint64(prefix) * 0x9e3779b97f4a7c15
 	return int(h>>32) & (len(x.slots) - 1)
 }
 
-// slot returns the slot of id, or the free one where it would go.
+// slot returns the slot that holds id, or the free slot where id would be inserted.
 func (x *Index[E]) slot(id *ID) int {
 	var free E
 	i := x.home(id[:])
@@ -40,7 +40,7 @@ func (x *Index[E]) slot(id *ID) int {
 	return i
 }
 
-// Find returns the entry of id, nil if there is none.
+// Find returns the entry for id, or nil if there is none.
 func (x *Index[E]) Find(id ID) (e E) {
 	if len(x.slots) == 0 {
 		return e
@@ -48,7 +48,7 @@ func (x *Index[E]) Find(id ID) (e E) {
 	return x.slots[x.slot(&id)]
 }
 
-// FindPrefix returns an entry whose ID begins with prefix, nil if there is none.
+// FindPrefix returns an entry whose ID begins with prefix, or nil if there is none.
 func (x *Index[E]) FindPrefix(prefix [8]byte) (e E) {
 	if len(x.slots) == 0 {
 		return e
@@ -80,8 +80,8 @@ func (x *Index[E]) Set(e E) {
 	x.slots[i] = e
 }
 
-// Delete removes the entry of id, and moves up the entries behind it that would not be found
-// otherwise.
+// Delete removes the entry for id. It shifts later entries of the probe sequence back, so that
+// lookups still find them.
 func (x *Index[E]) Delete(id ID) {
 	var free E
 	if len(x.slots) == 0 {

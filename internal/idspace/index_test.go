@@ -11,39 +11,39 @@ type entry struct{ id idspace.ID }
 
 func (e *entry) Key() *idspace.ID { return &e.id }
 
-// TestIndexIsAMap compares an index with a map over a random history. Many of the IDs share a
-// prefix.
-func TestIndexIsAMap(t *testing.T) {
-	named := func(b byte) idspace.ID { return idspace.ID{0: b % 7, 19: b} }
+// TestIndexMatchesMap applies random operations to an Index and to a Go map, and compares them.
+// Many of the IDs share a prefix.
+func TestIndexMatchesMap(t *testing.T) {
+	idOf := func(b byte) idspace.ID { return idspace.ID{0: b % 7, 19: b} }
 	rapid.Check(t, func(t *rapid.T) {
 		var index idspace.Index[*entry]
-		plain := map[byte]*entry{}
+		model := map[byte]*entry{}
 		for range rapid.IntRange(1, 100).Draw(t, "steps") {
-			who := rapid.ByteRange(0, 40).Draw(t, "who")
+			n := rapid.ByteRange(0, 40).Draw(t, "n")
 			if rapid.IntRange(0, 2).Draw(t, "set") > 0 {
-				plain[who] = &entry{named(who)}
-				index.Set(plain[who])
+				model[n] = &entry{idOf(n)}
+				index.Set(model[n])
 			} else {
-				delete(plain, who)
-				index.Delete(named(who))
+				delete(model, n)
+				index.Delete(idOf(n))
 			}
-			if index.Len() != len(plain) {
-				t.Fatalf("%d kept, want %d", index.Len(), len(plain))
+			if index.Len() != len(model) {
+				t.Fatalf("Len = %d, want %d", index.Len(), len(model))
 			}
 			for b := range byte(41) {
-				if got := index.Find(named(b)); got != plain[b] {
-					t.Fatalf("of %d: %v, want %v", b, got, plain[b])
+				if got := index.Find(idOf(b)); got != model[b] {
+					t.Fatalf("Find(%d) = %v, want %v", b, got, model[b])
 				}
 			}
 			for b := range byte(7) {
-				alike := 0
-				for who := range plain { // a count has no order
-					if who%7 == b {
-						alike++
+				matches := 0
+				for n := range model { // counting does not depend on the iteration order
+					if n%7 == b {
+						matches++
 					}
 				}
-				if got := index.FindPrefix([8]byte{b}); (got != nil) != (alike > 0) || got != nil && got.id[0] != b {
-					t.Fatalf("begins with %d: %v, of %d", b, got, alike)
+				if got := index.FindPrefix([8]byte{b}); (got != nil) != (matches > 0) || got != nil && got.id[0] != b {
+					t.Fatalf("FindPrefix(%d) = %v with %d matching entries", b, got, matches)
 				}
 			}
 		}

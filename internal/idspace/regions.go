@@ -2,16 +2,16 @@ package idspace
 
 import "maps"
 
-// Regions has values for regions of the identifier space. A region is all identifiers with the same
-// first digits. The zero value is not usable; see NewRegions.
+// Regions maps regions of the ID space to values, and supports longest-prefix matching. A region is
+// the set of all IDs with a given prefix. Use NewRegions; the zero value is not usable.
 type Regions[V any] struct {
 	space  Space
 	values map[region]V
-	sizes  []int // how many regions there are with so many digits
+	sizes  []int // sizes[n] is the number of regions with a prefix of n digits
 }
 
 type region struct {
-	low    ID // the lowest identifier in it
+	low    ID // the lowest ID in the region
 	digits int
 }
 
@@ -20,21 +20,21 @@ func NewRegions[V any](s Space) *Regions[V] {
 	return &Regions[V]{space: s, values: make(map[region]V), sizes: make([]int, s.Digits()+1)}
 }
 
-func (r *Regions[V]) of(id ID, digits int) region {
+func (r *Regions[V]) regionOf(id ID, digits int) region {
 	low, _ := r.space.Arc(id, digits)
 	return region{low, digits}
 }
 
-// Len is the number of regions.
+// Len returns the number of regions.
 func (r *Regions[V]) Len() int { return len(r.values) }
 
-// Get returns the value of the region that has the first digits of id, so many.
+// Get returns the value of the region whose prefix is id, truncated to the given number of digits.
 func (r *Regions[V]) Get(id ID, digits int) (v V, ok bool) {
-	v, ok = r.values[r.of(id, digits)]
+	v, ok = r.values[r.regionOf(id, digits)]
 	return v, ok
 }
 
-// Find returns the value of the smallest region that has id.
+// Find returns the value of the smallest region that contains id.
 func (r *Regions[V]) Find(id ID) (v V, ok bool) {
 	for digits := len(r.sizes) - 1; digits >= 0 && !ok; digits-- {
 		if r.sizes[digits] > 0 {
@@ -44,9 +44,9 @@ func (r *Regions[V]) Find(id ID) (v V, ok bool) {
 	return v, ok
 }
 
-// Set gives a region a value.
+// Set sets the value of the region whose prefix is id, truncated to the given number of digits.
 func (r *Regions[V]) Set(id ID, digits int, v V) {
-	at := r.of(id, digits)
+	at := r.regionOf(id, digits)
 	if _, known := r.values[at]; !known {
 		r.sizes[digits]++
 	}
@@ -55,20 +55,20 @@ func (r *Regions[V]) Set(id ID, digits int, v V) {
 
 // Delete removes a region.
 func (r *Regions[V]) Delete(id ID, digits int) {
-	at := r.of(id, digits)
+	at := r.regionOf(id, digits)
 	if _, known := r.values[at]; known {
 		r.sizes[digits]--
 		delete(r.values, at)
 	}
 }
 
-// DeleteFunc removes the regions with values for which gone returns true.
-func (r *Regions[V]) DeleteFunc(gone func(V) bool) {
+// DeleteFunc removes every region for whose value del returns true.
+func (r *Regions[V]) DeleteFunc(del func(V) bool) {
 	maps.DeleteFunc(r.values, func(at region, v V) bool {
-		is := gone(v)
-		if is {
+		deleted := del(v)
+		if deleted {
 			r.sizes[at.digits]--
 		}
-		return is
+		return deleted
 	})
 }

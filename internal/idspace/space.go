@@ -6,20 +6,19 @@ import (
 	"math/bits"
 )
 
-// Digit is one symbol of an ID, below the Radix of its Space.
+// Digit is one digit of an ID. It is less than the Radix of its Space.
 type Digit uint8
 
-// Space says how an ID is read as a string of digits. The zero Space is not usable. The overlay
-// uses Hex.
+// Space defines how an ID is split into digits. The zero Space is not usable. The overlay uses Hex.
 type Space struct {
 	digitBits int // bits per digit: 1, 2, 4 or 8, so that no digit straddles a byte
-	digits    int // how many digits an ID has
+	digits    int // number of digits in an ID
 }
 
 // Hex is the overlay's space: 40 digits of radix 16.
 var Hex = Space{digitBits: 4, digits: 2 * Size}
 
-// NewSpace returns the space of IDs of idBits bits in digits of digitBits bits.
+// NewSpace returns a space with IDs of idBits bits and digits of digitBits bits.
 func NewSpace(idBits, digitBits int) (Space, error) {
 	switch {
 	case digitBits != 1 && digitBits != 2 && digitBits != 4 && digitBits != 8:
@@ -30,10 +29,10 @@ func NewSpace(idBits, digitBits int) (Space, error) {
 	return Space{digitBits: digitBits, digits: idBits / digitBits}, nil
 }
 
-// Radix returns how many values a digit has.
+// Radix returns the number of values that a digit can have.
 func (s Space) Radix() int { return 1 << s.digitBits }
 
-// Digits returns how many digits an ID has.
+// Digits returns the number of digits in an ID.
 func (s Space) Digits() int { return s.digits }
 
 // Digit returns digit l of id; l counts from 0 at the most significant end.
@@ -56,7 +55,7 @@ func (s Space) Truncate(id ID) ID {
 	return id
 }
 
-// Arc returns the first and the last ID that begin with the first n digits of id.
+// Arc returns the lowest and the highest ID that begin with the first n digits of id.
 func (s Space) Arc(id ID, n int) (lo, hi ID) {
 	lo, hi = id, id
 	bits := n * s.digitBits
@@ -89,21 +88,21 @@ func (s Space) Closer(a, b, key ID) bool {
 	return (s.Digit(a, l)-k)&mask < (s.Digit(b, l)-k)&mask
 }
 
-// Delta returns the first 64 bits of δ(v,key) as a number. They are enough to compare nearly all
-// nodes by their distance from a key, and cost less than Closer.
+// Delta returns the first 64 bits of the surrogate distance δ(v,key). Comparing these values is
+// cheaper than calling Closer, and is enough to order nearly all nodes.
 func (s Space) Delta(v, key *ID) uint64 {
 	a, b, high := binary.BigEndian.Uint64(v[:]), binary.BigEndian.Uint64(key[:]), highBits[s.digitBits]
-	// This subtracts all digits at once. The highest bit of each digit is set in the minuend, so
-	// that no digit borrows from the next one, and is then corrected.
+	// Subtract all digits in parallel. Setting the top bit of each digit of the minuend prevents
+	// borrows between digits; the final XOR corrects these top bits.
 	return (a | high - b&^high) ^ (a^^b)&high
 }
 
-// highBits has the highest bit of every digit set, by the width of a digit in bits.
+// highBits[n] is a mask of the top bit of every digit, for digits of n bits.
 var highBits = [9]uint64{1: ^uint64(0), 2: 0xaaaaaaaaaaaaaaaa, 4: 0x8888888888888888, 8: 0x8080808080808080}
 
-// Salted returns salted key i of object g, which has so many roots: H(g ‖ i) with its first digit
-// replaced by g[0] + ⌊i·radix/roots⌋, so that the paths to the roots start in different directions
-// (docs/protocol.md §2.7).
+// Salted returns the i-th salted key of object g, which has the given number of roots. The key is
+// H(g ‖ i) with its first digit replaced by g[0] + ⌊i·radix/roots⌋, so that the paths to the roots
+// diverge at the first hop (docs/protocol.md §2.7).
 func (s Space) Salted(g ID, i, roots int) ID {
 	var b [Size + 1]byte
 	b[copy(b[:], g[:])] = byte(i)

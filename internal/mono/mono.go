@@ -1,5 +1,5 @@
-// Package mono defines the time that protocol code uses: a Time counts nanoseconds since a point
-// that the host or the simulator has chosen, and never goes back.
+// Package mono defines the monotonic time that protocol code uses. A Time counts nanoseconds since
+// an epoch chosen by the host or the simulator.
 //
 // Protocol code gets the time from env.Env.Now and never reads a clock. Times of different nodes
 // must not be compared.
@@ -9,17 +9,17 @@ package mono
 
 import "time"
 
-// Time is a point in time, in nanoseconds. The zero Time means "never" where a field says so.
+// Time is a monotonic timestamp in nanoseconds. Some fields use the zero Time to mean "never".
 type Time int64
 
-// Add returns t moved by d.
+// Add returns t+d.
 func (t Time) Add(d time.Duration) Time { return t + Time(d) }
 
-// Sub returns the duration from u to t.
+// Sub returns the duration t-u.
 func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
 
-// Before reports whether t comes before u.
+// Before reports whether t is earlier than u.
 func (t Time) Before(u Time) bool { return t < u }
 
-// String prints t as seconds with microseconds, as traces show it.
+// String formats t as a duration since the epoch, truncated to microseconds, for traces.
 func (t Time) String() string { return time.Duration(t).Truncate(time.Microsecond).String() }

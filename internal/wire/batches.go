@@ -11,7 +11,7 @@ import (
 // rootSize is the size of a trie's root hash in bytes.
 const rootSize = 20
 
-// Batch reads the header of a batch in r. The caller has to check the signature.
+// Batch decodes and validates the batch header in r. The caller must verify the signature.
 func (r *SignedRecord) Batch() (*BatchRecord, error) {
 	rec, err := openRecord(r, BatchKind, new(BatchRecord))
 	if err != nil {
@@ -21,14 +21,15 @@ func (r *SignedRecord) Batch() (*BatchRecord, error) {
 		checkLen("network", len(rec.Network), MaxNetwork), rec.checkObjects())
 }
 
-// checkObjects allows only one way to write which objects a header is for.
+// checkObjects checks that a header identifies its objects in the canonical form: a GUID for a
+// single object, or a count and trie root hashes for several.
 func (r *BatchRecord) checkObjects() error {
 	if err := r.checkSince(); err != nil {
 		return err
 	}
 	switch {
 	case len(r.Guid) > 0 && (r.Count != 0 || len(r.Roots) > 0):
-		return errors.New("batch of one object with a count or roots")
+		return errors.New("single-object batch with a count or roots")
 	case len(r.Guid) > 0:
 		return checkID("guid", r.Guid)
 	case r.Count < 2:
@@ -39,20 +40,22 @@ func (r *BatchRecord) checkObjects() error {
 	return nil
 }
 
-// checkSince demands that a header renews an earlier one, or none.
+// checkSince checks the Since fields. If they are set, the header must be renewable, and they must
+// precede its own sequence number.
 func (r *BatchRecord) checkSince() error {
 	switch {
 	case r.SinceGeneration == 0 && r.SinceCounter == 0:
 		return nil
 	case r.Objects() == 1 || r.Withdrawn:
-		return errors.New("a header that cannot renew another says since when")
+		return errors.New("non-renewable header has a since sequence number")
 	case r.SinceGeneration > r.Generation, r.SinceGeneration == r.Generation && r.SinceCounter >= r.Counter:
-		return fmt.Errorf("header %d.%d since %d.%d", r.Generation, r.Counter, r.SinceGeneration, r.SinceCounter)
+		return fmt.Errorf("header %d.%d renews %d.%d, which is not older", r.Generation, r.Counter, r.SinceGeneration, r.SinceCounter)
 	}
 	return nil
 }
 
-// Since is the sequence of the first header of the batch: its own if it renews none.
+// Since returns the sequence number of the batch's first header. That is r's own sequence number
+// unless r is a renewal.
 func (r *BatchRecord) Since() (generation, counter uint64) {
 	if r.SinceGeneration == 0 && r.SinceCounter == 0 {
 		return r.Generation, r.Counter
@@ -60,7 +63,7 @@ func (r *BatchRecord) Since() (generation, counter uint64) {
 	return r.SinceGeneration, r.SinceCounter
 }
 
-// Objects is how many objects the batch has.
+// Objects returns the number of objects in the batch.
 func (r *BatchRecord) Objects() uint32 {
 	if len(r.Guid) > 0 {
 		return 1
@@ -68,17 +71,17 @@ func (r *BatchRecord) Objects() uint32 {
 	return r.Count
 }
 
-// Salts is how many roots each object of the batch has; zero for a batch of one, whose header does
-// not say it.
+// Salts returns the number of salted keys per object. It returns zero for a single-object batch,
+// whose header does not contain this number.
 func (r *BatchRecord) Salts() int { return len(r.Roots) / rootSize }
 
-// Root is the root hash of the trie of a salt below Salts.
+// Root returns the root hash of the trie for salt, which must be less than Salts.
 func (r *BatchRecord) Root(salt int) [rootSize]byte {
 	return [rootSize]byte(r.Roots[salt*rootSize:])
 }
 
-// Name identifies a batch: all headers that renew it have the same name. It is zero for a batch of
-// one object and for withdrawn objects, which are not renewed (docs/protocol.md §4.7).
+// Name returns a hash that identifies the batch across renewals of its header. It returns zero for
+// single-object batches and withdrawals, which are never renewed (docs/protocol.md §4.7).
 func (r *BatchRecord) Name() Sum {
 	if r.Objects() == 1 || r.Withdrawn {
 		return Sum{}
@@ -90,35 +93,37 @@ func (r *BatchRecord) Name() Sum {
 	return SumOf(binary.BigEndian.AppendUint64(packed, counter))
 }
 
-// A part is unpacked like a body. internal/core/batch checks what its lists prove.
+// BatchPart implements Body so that Unpack can decode it. Package internal/core/batch verifies the
+// proofs in its lists.
 var _ Body = (*BatchPart)(nil)
 
 func (m *BatchPart) check() error {
 	if m == nil || len(m.Lists) > MaxRoots {
-		return fmt.Errorf("part of %d lists", len(m.GetLists()))
+		return fmt.Errorf("batch part with %d lists", len(m.GetLists()))
 	}
 	for _, list := range m.Lists {
-		if err := checkLen("list", len(list), maxList); err != nil {
+		if err := checkLen("list", len(list), maxListSize); err != nil {
 			return err
 		}
 	}
 	return checkRecord(m.Header)
 }
 
-// maxList is the size in bytes of the largest list: MaxItems entries, nearly all of them hashes.
-const maxList = 2 + MaxItems/8 + (MaxItems - 1) + MaxItems*idspace.Size
+// maxListSize is the maximum size in bytes of a list in a BatchPart: MaxItems entries, nearly all
+// of them hashes.
+const maxListSize = 2 + MaxItems/8 + (MaxItems - 1) + MaxItems*idspace.Size
 
-// checkProof checks the size of the proof that one object belongs to a batch.
+// checkProof checks the size and the salt of a proof that one object belongs to a batch.
 func checkProof(list []byte, under uint32) error {
 	if under >= MaxRoots {
-		return fmt.Errorf("proof under salt %d", under)
+		return fmt.Errorf("proof for invalid salt %d", under)
 	}
-	return checkLen("proof", len(list), maxProof)
+	return checkLen("proof", len(list), maxProofSize)
 }
 
-// maxProof is the size in bytes of the longest proof: one object, and a hash for each level of the
-// deepest trie.
+// maxProofSize is the maximum size in bytes of a proof: one object, and one hash for each level of
+// a trie of maximum depth.
 const (
-	deepest  = 8 * idspace.Size
-	maxProof = 2 + (deepest+1+7)/8 + deepest + (deepest+1)*idspace.Size
+	maxTrieDepth = 8 * idspace.Size
+	maxProofSize = 2 + (maxTrieDepth+1+7)/8 + maxTrieDepth + (maxTrieDepth+1)*idspace.Size
 )

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Body is what a Routed envelope carries in its body field.
+// Body is a message that can be carried in the body field of a Routed envelope.
 type Body interface {
 	proto.Message
 	check() error
@@ -21,8 +21,8 @@ var _ = [...]Body{
 	(*ServersRequest)(nil), (*ServersReply)(nil), (*ServersMessage)(nil), (*ServersAnswer)(nil),
 }
 
-// Pack encodes a body. It cannot fail: this program has built the body, and has checked before that
-// its strings are UTF-8.
+// Pack encodes a body. It panics if encoding fails, which is a programming error: the caller must
+// have checked that all strings are valid UTF-8.
 func Pack(b Body) []byte {
 	packed, err := proto.Marshal(b)
 	if err != nil {
@@ -31,7 +31,8 @@ func Pack(b Body) []byte {
 	return packed
 }
 
-// Unpack decodes and checks a body that a peer sent. An AppMessage may refer to packed.
+// Unpack decodes and validates a body received from a peer. The fields of a decoded AppMessage may
+// alias packed.
 func Unpack[B Body](packed []byte, into B) (B, error) {
 	if err := unmarshal(packed, into); err != nil {
 		return into, fmt.Errorf("%T: %w", into, err)
@@ -74,7 +75,7 @@ func (m *Locate) check() error {
 
 func (m *LocateReply) check() error {
 	for _, r := range m.Replicas {
-		if err := errors.Join(checkRecord(r.GetPointer()), checkRecord(r.GetServer()), checkCoord(r.GetCoord()), checkDoors(r.GetDoors()), checkProof(r.GetProof(), r.GetUnder())); err != nil {
+		if err := errors.Join(checkRecord(r.GetPointer()), checkRecord(r.GetServer()), checkCoord(r.GetCoord()), checkRelays(r.GetDoors()), checkProof(r.GetProof(), r.GetUnder())); err != nil {
 			return err
 		}
 	}
@@ -87,7 +88,7 @@ func (m *LocateReply) check() error {
 		}
 	}
 	if len(m.Silent) > 0 {
-		return checkID("silent server", m.Silent)
+		return checkID("unresponsive server", m.Silent)
 	}
 	return nil
 }
@@ -104,7 +105,7 @@ func (m *AppMessage) check() error {
 		}
 	}
 	return errors.Join(
-		checkLen("app", len(m.App), MaxApp), checkLen("payload", len(m.Payload), MaxPayload), checkIDs("way", m.Via, MaxHops),
+		checkLen("app", len(m.App), MaxApp), checkLen("payload", len(m.Payload), MaxPayload), checkIDs("via", m.Via, MaxHops),
 		checkSpan(m.Span),
 	)
 }
@@ -161,7 +162,7 @@ func checkBallot(b *Ballot) error {
 	return checkID("ballot", b.By)
 }
 
-// checkRegister verifies a state, which may be nil.
+// checkRegister validates the state of a register. A nil state is valid.
 func checkRegister(m *RegisterState) error {
 	if m == nil {
 		return nil
@@ -182,7 +183,7 @@ func (m *ServersRequest) check() error {
 }
 
 func (m *ServersReply) check() error {
-	return errors.Join(checkIDs("members", m.Members, MaxServers), checkIDs("clients", m.Clients, MaxServers), checkIDs("silent servers", m.Silent, MaxServers))
+	return errors.Join(checkIDs("members", m.Members, MaxServers), checkIDs("clients", m.Clients, MaxServers), checkIDs("unresponsive servers", m.Silent, MaxServers))
 }
 
 func (m *ServersMessage) check() error {

@@ -11,65 +11,66 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Sum is a sum of hashes, modulo 2^128: a digest of a set that can be kept while it changes.
+// Sum is a sum of hashes modulo 2^128. It serves as an order-independent digest of a set, and can
+// be updated incrementally.
 type Sum struct{ Hi, Lo uint64 }
 
-// SumOf is the hash of packed.
+// SumOf returns the first 128 bits of the SHA-256 of packed.
 func SumOf(packed []byte) Sum {
 	hash := sha256.Sum256(packed)
 	return Sum{Hi: binary.BigEndian.Uint64(hash[:]), Lo: binary.BigEndian.Uint64(hash[8:])}
 }
 
-// Plus adds a hash.
+// Plus returns s+o, which adds an element to the digest.
 func (s Sum) Plus(o Sum) Sum {
 	lo, carry := bits.Add64(s.Lo, o.Lo, 0)
 	hi, _ := bits.Add64(s.Hi, o.Hi, carry)
 	return Sum{hi, lo}
 }
 
-// Minus removes a hash.
+// Minus returns s-o, which removes an element from the digest.
 func (s Sum) Minus(o Sum) Sum {
 	lo, borrow := bits.Sub64(s.Lo, o.Lo, 0)
 	hi, _ := bits.Sub64(s.Hi, o.Hi, borrow)
 	return Sum{hi, lo}
 }
 
-// ServerRef is the first bytes of the ID of a server, or of one of its doors. The receiver knows
-// the whole ID, because it holds the server's pointers or has a link with the node.
+// ServerRef is a prefix of the ID of a server or of one of its relay neighbors. The receiver can
+// resolve it to the full ID, because it holds the server's pointers or has a link to the node.
 type ServerRef [refPrefix]byte
 
-// ServerRefTo abbreviates an identifier.
+// ServerRefTo returns the ServerRef for id.
 func ServerRefTo(id idspace.ID) ServerRef { return ServerRef(id[:refPrefix]) }
 
-// tokenSize is the size of a lease's tokens and of its anchor in bytes (internal/core/lease).
+// tokenSize is the size in bytes of a lease token and of a lease anchor (internal/core/lease).
 const tokenSize = 20
 
-// Branch is what the sender of a Refresh says of one branch: the pointers of a server that
-// it has laid at the receiver as copies of one kind (docs/protocol/objects.md §7.6).
+// Branch is one entry of a Refresh message. It summarizes the pointers of one server and one kind
+// of copy that the sender has stored at the receiver (docs/protocol/objects.md §7.6).
 type Branch struct {
 	Server ServerRef
 	Copy   Copy
-	Index  uint32 // of Token, at most maxIndex
+	Index  uint32 // index of Token in the server's lease, at most maxIndex
 	Token  [tokenSize]byte
-	Age    time.Duration // of the token, in tenths of a second, 3276.7 s at most
-	Seldom bool          // the next token may come only after six periods
-	Coord  Coord         // where the server was when it was made
+	Age    time.Duration // age of Token; encoded in units of 100 ms, up to 3276.7 s
+	Seldom bool          // slow token rate: the next token may take six periods
+	Coord  Coord         // the server's coordinate when it issued Token
 	Count  uint32
 	Sum    Sum
 }
 
 const (
-	BranchSize = refPrefix + 2 + tokenSize + 2 + CoordSize + 4 + 16 // bytes that a branch takes
-	nameSize   = refPrefix + 1
-	printSize  = 8
-	ageUnit    = 100 * time.Millisecond
-	maxAge     = 1<<15 - 1 // in units; the highest bit is Seldom
+	BranchSize      = refPrefix + 2 + tokenSize + 2 + CoordSize + 4 + 16 // encoded size of a Branch in bytes
+	branchNameSize  = refPrefix + 1
+	fingerprintSize = 8
+	ageUnit         = 100 * time.Millisecond
+	maxAge          = 1<<15 - 1 // in ageUnits; the top bit of the field encodes Seldom
 
-	indexBits = 13 // of the two bytes that also hold the kind of copy
+	indexBits = 13 // the other 3 bits of the 16-bit field encode the kind of copy
 	maxIndex  = 1<<indexBits - 1
 )
 
-// AppendBranch appends b's BranchSize bytes to dst.
+// AppendBranch appends the encoding of b, which has BranchSize bytes, to dst.
 func AppendBranch(dst []byte, b Branch) []byte {
 	dst = append(dst, b.Server[:]...)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(b.Copy)<<indexBits|uint16(min(b.Index, maxIndex)))
@@ -85,7 +86,7 @@ func AppendBranch(dst []byte, b Branch) []byte {
 	return binary.BigEndian.AppendUint64(dst, b.Sum.Lo)
 }
 
-// Branches unpacks the branches of a checked message.
+// Branches decodes the packed branches of a validated message.
 func Branches(packed []byte) []Branch {
 	branches := make([]Branch, 0, len(packed)/BranchSize)
 	for ; len(packed) >= BranchSize; packed = packed[BranchSize:] {
@@ -104,39 +105,41 @@ func Branches(packed []byte) []Branch {
 	return branches
 }
 
-// BranchName names a branch between two nodes.
+// BranchName identifies one of the branches that two nodes share.
 type BranchName struct {
 	Server ServerRef
 	Copy   Copy
 }
 
-// AppendBranchName appends n's nine bytes to dst.
+// AppendBranchName appends the 9-byte encoding of n to dst.
 func AppendBranchName(dst []byte, n BranchName) []byte {
 	return append(append(dst, n.Server[:]...), byte(n.Copy))
 }
 
-// BranchNames unpacks the names of a checked message.
+// BranchNames decodes the packed branch names of a validated message.
 func BranchNames(packed []byte) []BranchName {
-	names := make([]BranchName, 0, len(packed)/nameSize)
-	for ; len(packed) >= nameSize; packed = packed[nameSize:] {
+	names := make([]BranchName, 0, len(packed)/branchNameSize)
+	for ; len(packed) >= branchNameSize; packed = packed[branchNameSize:] {
 		names = append(names, BranchName{ServerRef(packed[:refPrefix]), Copy(packed[refPrefix])})
 	}
 	return names
 }
 
-// AppendPrint appends the eight bytes of a print to dst.
-func AppendPrint(dst []byte, print uint64) []byte { return binary.BigEndian.AppendUint64(dst, print) }
+// AppendPrint appends an 8-byte pointer fingerprint to dst.
+func AppendPrint(dst []byte, fingerprint uint64) []byte {
+	return binary.BigEndian.AppendUint64(dst, fingerprint)
+}
 
-// Prints unpacks the prints of a checked message.
+// Prints decodes the packed pointer fingerprints of a validated message.
 func Prints(packed []byte) []uint64 {
-	prints := make([]uint64, 0, len(packed)/printSize)
-	for ; len(packed) >= printSize; packed = packed[printSize:] {
+	prints := make([]uint64, 0, len(packed)/fingerprintSize)
+	for ; len(packed) >= fingerprintSize; packed = packed[fingerprintSize:] {
 		prints = append(prints, binary.BigEndian.Uint64(packed))
 	}
 	return prints
 }
 
-// ServerRefs unpacks the servers of a checked message.
+// ServerRefs decodes the packed server references of a validated message.
 func ServerRefs(packed []byte) []ServerRef {
 	refs := make([]ServerRef, 0, len(packed)/refPrefix)
 	for ; len(packed) >= refPrefix; packed = packed[refPrefix:] {
@@ -145,15 +148,15 @@ func ServerRefs(packed []byte) []ServerRef {
 	return refs
 }
 
-// checkPacked checks a field of items of one size.
-func checkPacked(what string, packed []byte, size, most int) error {
-	if len(packed)%size != 0 || len(packed) > most*size {
-		return fmt.Errorf("%s of %d bytes: want at most %d of %d bytes", what, len(packed), most, size)
+// checkPacked checks that a field consists of at most limit items of size bytes each.
+func checkPacked(what string, packed []byte, size, limit int) error {
+	if len(packed)%size != 0 || len(packed) > limit*size {
+		return fmt.Errorf("%s of %d bytes: want at most %d of %d bytes", what, len(packed), limit, size)
 	}
 	return nil
 }
 
-// checkBranches checks a field of items that begin with the name of a branch.
+// checkBranches checks the length of a field of packed branches, and each branch's kind of copy.
 func checkBranches(packed []byte) error {
 	if err := checkPacked("branches", packed, BranchSize, MaxBranches); err != nil {
 		return err
@@ -167,10 +170,10 @@ func checkBranches(packed []byte) error {
 }
 
 func checkBranchNames(packed []byte) error {
-	if err := checkPacked("branches", packed, nameSize, MaxBranches); err != nil {
+	if err := checkPacked("branches", packed, branchNameSize, MaxBranches); err != nil {
 		return err
 	}
-	for ; len(packed) > 0; packed = packed[nameSize:] {
+	for ; len(packed) > 0; packed = packed[branchNameSize:] {
 		if err := checkCopy(Copy(packed[refPrefix])); err != nil {
 			return err
 		}
@@ -182,10 +185,12 @@ func checkPulse(s *Pulse) error {
 	if len(s.GetToken()) != tokenSize {
 		return fmt.Errorf("token of %d bytes, want %d", len(s.GetToken()), tokenSize)
 	}
-	return errors.Join(checkCoord(s.Coord), checkDoors(s.Doors))
+	return errors.Join(checkCoord(s.Coord), checkRelays(s.Doors))
 }
 
-func checkDoors(packed []byte) error { return checkPacked("doors", packed, refPrefix, MaxDoors) }
+func checkRelays(packed []byte) error {
+	return checkPacked("relay neighbors", packed, refPrefix, MaxDoors)
+}
 
 func checkCopy(c Copy) error {
 	if c < Copy_COPY_PATH || c > Copy_COPY_NEWER {

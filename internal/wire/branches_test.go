@@ -10,12 +10,13 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestBranchesSurvivePacking(t *testing.T) {
+func TestBranchesRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := rapid.SliceOf(anyBranch).Draw(t, "branches")
 		var packed []byte
 		for i, b := range want {
-			if packed = wire.AppendBranch(packed, b); len(packed) != 64*(i+1) {
+			packed = wire.AppendBranch(packed, b)
+			if len(packed) != 64*(i+1) {
 				t.Fatalf("%d branches in %d bytes", i+1, len(packed))
 			}
 		}
@@ -25,7 +26,7 @@ func TestBranchesSurvivePacking(t *testing.T) {
 	})
 }
 
-func TestTheAgeOfATokenIsRoundedToWhatTheWireCanSay(t *testing.T) {
+func TestBranchAgeIsRoundedAndClamped(t *testing.T) {
 	for age, want := range map[time.Duration]time.Duration{
 		-time.Hour:             0,
 		-1:                     0,
@@ -44,12 +45,13 @@ func TestTheAgeOfATokenIsRoundedToWhatTheWireCanSay(t *testing.T) {
 	}
 }
 
-func TestNamesOfBranchesSurvivePacking(t *testing.T) {
+func TestBranchNamesRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := rapid.SliceOf(anyBranchName).Draw(t, "names")
 		var packed []byte
 		for i, n := range want {
-			if packed = wire.AppendBranchName(packed, n); len(packed) != 9*(i+1) {
+			packed = wire.AppendBranchName(packed, n)
+			if len(packed) != 9*(i+1) {
 				t.Fatalf("%d names in %d bytes", i+1, len(packed))
 			}
 		}
@@ -59,7 +61,7 @@ func TestNamesOfBranchesSurvivePacking(t *testing.T) {
 	})
 }
 
-func TestPrintsAndServersSurvivePacking(t *testing.T) {
+func TestFingerprintsAndServerRefsRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		prints, servers := rapid.SliceOf(rapid.Uint64()).Draw(t, "prints"), rapid.SliceOf(anyServerRef).Draw(t, "servers")
 		var packedPrints, packedServers []byte
@@ -78,19 +80,19 @@ func TestPrintsAndServersSurvivePacking(t *testing.T) {
 	})
 }
 
-// A digest of a set can be kept while it changes: in any order, and as if what has gone had never
-// been.
-func TestASumIsOfWhatIsThere(t *testing.T) {
+// A Sum must depend only on the current elements of the set, not on the order of insertions or on
+// elements that were removed.
+func TestSumIsIndependentOfHistory(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		stay, gone := rapid.SliceOf(anySum).Draw(t, "stay"), rapid.SliceOf(anySum).Draw(t, "gone")
+		kept, removed := rapid.SliceOf(anySum).Draw(t, "kept"), rapid.SliceOf(anySum).Draw(t, "removed")
 		var want, sum wire.Sum
-		for _, s := range stay {
+		for _, s := range kept {
 			want = want.Plus(s)
 		}
-		for _, s := range rapid.Permutation(slices.Concat(stay, gone)).Draw(t, "order") {
+		for _, s := range rapid.Permutation(slices.Concat(kept, removed)).Draw(t, "order") {
 			sum = sum.Plus(s)
 		}
-		for _, s := range gone {
+		for _, s := range removed {
 			sum = sum.Minus(s)
 		}
 		if sum != want {
@@ -99,7 +101,7 @@ func TestASumIsOfWhatIsThere(t *testing.T) {
 	})
 }
 
-func TestASumCarriesIntoItsUpperHalf(t *testing.T) {
+func TestSumCarry(t *testing.T) {
 	low, one := wire.Sum{Lo: math.MaxUint64}, wire.Sum{Lo: 1}
 	if got := low.Plus(one); got != (wire.Sum{Hi: 1}) {
 		t.Errorf("plus: %v", got)

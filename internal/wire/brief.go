@@ -9,11 +9,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// A record of objects travels beside the node record of their server. In its short form it leaves
-// out its type, the server, and the public key that both have. A short node record leaves out its
-// type. Who reads a message gets whole records, because signatures and hashes are over these.
+// This file implements short records (feature Brief). An object record is always sent together with
+// its server's node record, so its short form omits the payload type, the server ID and the public
+// key. A short node record omits only the payload type. Decoding restores the full records, because
+// signatures and hashes are computed over the full form.
 
-// For returns m as a node that understands these features should get it.
+// For returns m in the form for a receiver with the given features: with short records if the
+// receiver supports Brief, and with full records otherwise.
 func For(features Feature, m Message) Message {
 	brief := features&Brief != 0
 	switch m := m.(type) {
@@ -23,13 +25,14 @@ func For(features Feature, m Message) Message {
 		}
 	case *Routed:
 		if !brief {
-			return m.whole()
+			return m.expanded()
 		}
 	}
 	return m
 }
 
-// Brief is p with short records. A node that passes it on to an older one writes them out (For).
+// Brief returns a copy of m with short records. A node that forwards it to a peer without the Brief
+// feature expands the records again (see For).
 func (m *Publish) Brief() *Publish {
 	return &Publish{
 		Pointer: m.Pointer.brief(BatchKind, m.Server), Server: m.Server.brief(NodeKind, nil), Salt: m.Salt, Roots: m.Roots,
@@ -42,7 +45,7 @@ func (m *Publish) restore() (short bool) {
 	return m.Pointer.restore(BatchKind, m.Server) || short
 }
 
-// Brief is m with short records.
+// Brief returns a copy of m with short records.
 func (m *LocateReply) Brief() *LocateReply {
 	short := &LocateReply{Silent: m.Silent, SilentS: m.SilentS, Unsure: m.Unsure}
 	for _, r := range m.Replicas {
@@ -68,7 +71,8 @@ func (m *LocateReply) restore() (short bool) {
 	return short
 }
 
-// brief is m with short records. One that only refers to the server's record has their keys.
+// brief returns a copy of m with short records. If m has only a reference in place of the server's
+// record, the object records keep their public keys.
 func (m *Deposit) brief() *Deposit {
 	short := &Deposit{
 		Server: m.Server.brief(NodeKind, nil), Copy: m.Copy, Pulse: m.Pulse, Laid: make([]*Laid, len(m.Laid)), Parts: make([]*BatchPart, len(m.Parts)),
@@ -97,9 +101,9 @@ func (m *Deposit) restore() (short bool) {
 	return short
 }
 
-// whole is m with whole records in its body. It is m itself if they are whole already, or if the
-// body cannot be read.
-func (m *Routed) whole() *Routed {
+// expanded returns a copy of m with full records in its body. It returns m itself if the body has
+// no short records or cannot be decoded.
+func (m *Routed) expanded() *Routed {
 	var b interface {
 		proto.Message
 		shortened
@@ -112,7 +116,7 @@ func (m *Routed) whole() *Routed {
 	default:
 		return m
 	}
-	// Fields that this version does not know stay in b.
+	// Unlike unmarshal, this preserves unknown fields, which must be forwarded.
 	if checkCounts(m.Body, b) != nil || proto.Unmarshal(m.Body, b) != nil || !b.restore() {
 		return m
 	}
@@ -125,8 +129,8 @@ func (m *Routed) whole() *Routed {
 	return whole
 }
 
-// brief is r without what restore can tell. It is r itself if that is not its kind, or if it does
-// not look like a record that this version has written.
+// brief returns a copy of r without the fields that restore can derive. It returns r itself if r is
+// not of the given kind or has no public key.
 func (r *SignedRecord) brief(kind RecordKind, server *SignedRecord) *SignedRecord {
 	if r == nil || RecordKind(r.PayloadType) != kind || len(r.PublicKey) == 0 {
 		return r
@@ -141,11 +145,12 @@ func (r *SignedRecord) brief(kind RecordKind, server *SignedRecord) *SignedRecor
 	return short
 }
 
-// shortened is a message that may have short records. It restores them, and reports whether there
-// was one.
+// shortened is a message that may contain short records. Its restore method expands them in place
+// and reports whether there were any.
 type shortened interface{ restore() (short bool) }
 
-// restore undoes brief, and reports whether r was short. A record with a type is whole.
+// restore undoes brief in place and reports whether r was short. A record is short if it has no
+// payload type.
 func (r *SignedRecord) restore(kind RecordKind, server *SignedRecord) bool {
 	if r == nil || len(r.PayloadType) > 0 {
 		return false
@@ -160,10 +165,11 @@ func (r *SignedRecord) restore(kind RecordKind, server *SignedRecord) bool {
 	return true
 }
 
-// serverField is the number of BatchRecord.server.
+// serverField is the protobuf field number of BatchRecord.server.
 const serverField = 3
 
-// withoutServer is the payload of a BatchRecord without the server, if withServer can put it back.
+// withoutServer removes the server field from an encoded BatchRecord. It returns payload unchanged
+// if withServer could not restore it byte for byte.
 func withoutServer(payload, key []byte) []byte {
 	at, end := findServer(payload)
 	if at == end {
@@ -176,7 +182,8 @@ func withoutServer(payload, key []byte) []byte {
 	return short
 }
 
-// withServer puts the server with this key into the payload of a BatchRecord that names none.
+// withServer inserts the server ID derived from the public key into an encoded BatchRecord, unless
+// the record already has a server field.
 func withServer(payload, key []byte) []byte {
 	at, end := findServer(payload)
 	if at != end {
@@ -188,8 +195,8 @@ func withServer(payload, key []byte) []byte {
 	return append(protowire.AppendBytes(whole, id[:]), payload[at:]...)
 }
 
-// findServer returns where the server is in the payload of a BatchRecord, or twice where it would
-// be.
+// findServer returns the byte range of the server field in an encoded BatchRecord. If the field is
+// missing, it returns the empty range at which to insert it.
 func findServer(payload []byte) (at, end int) {
 	for at < len(payload) {
 		number, _, n := protowire.ConsumeField(payload[at:])

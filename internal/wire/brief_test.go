@@ -10,8 +10,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// ofServer makes the node record of a server and the record of one of its objects.
-func ofServer(key string) (server, pointer *wire.SignedRecord) {
+// serverRecords returns the node record of a server with the given public key, and the record of
+// one of its objects.
+func serverRecords(key string) (server, pointer *wire.SignedRecord) {
 	id := idspace.Hash(wire.PeerOf([]byte(key)))
 	sign := func(kind wire.RecordKind, m proto.Message) *wire.SignedRecord {
 		return &wire.SignedRecord{PublicKey: []byte(key), PayloadType: []byte(kind), Payload: pack(m), Signature: make([]byte, 64)}
@@ -20,9 +21,9 @@ func ofServer(key string) (server, pointer *wire.SignedRecord) {
 		sign(wire.BatchKind, &wire.BatchRecord{Network: "main", App: "app", Server: id[:], Generation: 7, Guid: id20})
 }
 
-func TestShortRecordsAreWholeAgainWhenTheyHaveBeenRead(t *testing.T) {
-	server, pointer := ofServer("a public key of a usual size ........")
-	_, foreign := ofServer("another")
+func TestShortRecordsAreRestoredByDecode(t *testing.T) {
+	server, pointer := serverRecords("a public key of a usual size ........")
+	_, foreign := serverRecords("another")
 	laid := []*wire.Laid{{Pointer: pointer, Roots: 4}, {Pointer: foreign, Salt: 1, Roots: 4}, {Pointer: record, Roots: 4}}
 	parts := []*wire.BatchPart{{Header: pointer}}
 	for name, m := range map[string]*wire.Deposit{
@@ -30,20 +31,21 @@ func TestShortRecordsAreWholeAgainWhenTheyHaveBeenRead(t *testing.T) {
 		"with a reference to it":   {Ref: make([]byte, 8), Pulse: pulse, Laid: laid, Parts: parts},
 	} {
 		short := wire.For(wire.Features, m)
-		got, _ := throughFrame(t, short)
+		got, _ := roundTrip(t, short)
 		equal(t, got, m)
 		if saved := proto.Size(m) - proto.Size(short); saved < 100 {
 			t.Errorf("%s: only %d bytes shorter", name, saved)
 		}
 		if wire.For(0, m) != wire.Message(m) {
-			t.Errorf("%s: an older node gets something else", name)
+			t.Errorf("%s: message was changed for a peer without Brief", name)
 		}
 	}
 }
 
-// TestAnOlderNodeGetsWholeRecordsInBodies: the sender is a newer one, or has only passed them on.
-func TestAnOlderNodeGetsWholeRecordsInBodies(t *testing.T) {
-	server, pointer := ofServer("a public key of a usual size ........")
+// A peer without the Brief feature must receive full records in routed bodies, whether this node
+// created the body or only forwards it.
+func TestShortRecordsAreExpandedForOlderPeers(t *testing.T) {
+	server, pointer := serverRecords("a public key of a usual size ........")
 	publish := &wire.Publish{Pointer: pointer, Server: server, Roots: 4, Pulse: pulse}
 	reply := &wire.LocateReply{Replicas: []*wire.FoundReplica{{Pointer: pointer, Server: server}}, Nearest: []*wire.SignedRecord{server}}
 	for name, m := range map[string]struct{ short, whole *wire.Routed }{
@@ -71,10 +73,10 @@ func TestAnOlderNodeGetsWholeRecordsInBodies(t *testing.T) {
 	}
 }
 
-func TestShorteningLosesNothing(t *testing.T) {
+func TestShortRecordsRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := messages[wire.KindDeposit].Draw(t, "deposit")
-		got, _ := throughFrame(t, wire.For(wire.Features, m))
+		got, _ := roundTrip(t, wire.For(wire.Features, m))
 		equal(t, got, m)
 		p := bodies["Publish"].Draw(t, "publish").(*wire.Publish)
 		gotPublish, err := wire.Unpack(wire.Pack(p.Brief()), new(wire.Publish))

@@ -18,9 +18,9 @@ func checkID(what string, b []byte) error {
 	return nil
 }
 
-func checkIDs(what string, packed []byte, most int) error {
-	if len(packed)%idspace.Size != 0 || len(packed) > most*idspace.Size {
-		return fmt.Errorf("%s of %d bytes: want at most %d identifiers", what, len(packed), most)
+func checkIDs(what string, packed []byte, limit int) error {
+	if len(packed)%idspace.Size != 0 || len(packed) > limit*idspace.Size {
+		return fmt.Errorf("%s of %d bytes: want at most %d identifiers", what, len(packed), limit)
 	}
 	return nil
 }
@@ -39,9 +39,9 @@ func checkDead(packed []byte) error {
 	return nil
 }
 
-func checkLen(what string, n, most int) error {
-	if n > most {
-		return fmt.Errorf("%s of %d bytes, at most %d allowed", what, n, most)
+func checkLen(what string, n, limit int) error {
+	if n > limit {
+		return fmt.Errorf("%s of %d bytes, at most %d allowed", what, n, limit)
 	}
 	return nil
 }
@@ -56,8 +56,9 @@ func checkRecord(r *SignedRecord) error {
 	)
 }
 
-// checkCounts bounds the repeated messages in packed before anything is allocated
-// for them: an empty one takes two bytes on the wire and a hundred in memory.
+// checkCounts limits the number of elements in the repeated fields of an encoded message before it
+// is decoded. An empty element takes two bytes on the wire but about a hundred in memory, so a peer
+// could otherwise cause large allocations.
 func checkCounts(packed []byte, into proto.Message) error {
 	switch into.(type) {
 	case *Records:
@@ -65,13 +66,13 @@ func checkCounts(packed []byte, into proto.Message) error {
 	case *SelfProbeReply:
 		return errors.Join(checkCount("leaves", packed, 1, MaxRecords), checkCount("rows", packed, 2, MaxRecords))
 	case *MulticastAck:
-		return errors.Join(checkCount("answers", packed, 7, MaxAnswers), checkCount("parts without an answer", packed, 8, MaxUnanswered))
+		return errors.Join(checkCount("answers", packed, 7, MaxAnswers), checkCount("unanswered subtrees", packed, 8, MaxUnanswered))
 	case *Join:
-		return checkCount("loans", packed, 2, MaxHops)
+		return checkCount("table rows", packed, 2, MaxHops)
 	case *WitnessReply:
-		return checkCount("named nodes", packed, 3, MaxNamed)
+		return checkCount("candidates", packed, 3, MaxNamed)
 	case *JoinReply:
-		return errors.Join(checkCount("records", packed, 1, MaxRecords), checkCount("loans", packed, 2, MaxHops))
+		return errors.Join(checkCount("records", packed, 1, MaxRecords), checkCount("table rows", packed, 2, MaxHops))
 	case *LocateReply:
 		return checkCount("replicas", packed, 1, MaxFound)
 	case *Routed:
@@ -83,7 +84,7 @@ func checkCounts(packed []byte, into proto.Message) error {
 	case *MergedValue:
 		return checkCount("clocks", packed, 3, MaxClocks)
 	case *GatherReply:
-		return checkCount("parts without an answer", packed, 5, MaxUnanswered)
+		return checkCount("unanswered subtrees", packed, 5, MaxUnanswered)
 	case *GuestReply:
 		return checkCount("guests", packed, 2, MaxGuests)
 	case *NodeRecord:
@@ -92,20 +93,20 @@ func checkCounts(packed []byte, into proto.Message) error {
 	return nil
 }
 
-func checkCount(what string, packed []byte, field protowire.Number, most int) error {
+func checkCount(what string, packed []byte, field protowire.Number, limit int) error {
 	count := 0
 	for len(packed) > 0 {
 		number, _, n := protowire.ConsumeField(packed)
 		if n < 0 {
-			return nil // proto.Unmarshal says what is wrong
+			return nil // malformed input: proto.Unmarshal reports the error
 		}
 		if number == field {
 			count++
 		}
 		packed = packed[n:]
 	}
-	if count > most {
-		return fmt.Errorf("%d %s, at most %d allowed", count, what, most)
+	if count > limit {
+		return fmt.Errorf("%d %s, at most %d allowed", count, what, limit)
 	}
 	return nil
 }
@@ -157,23 +158,23 @@ func (m *Multicast) check() error {
 	switch {
 	case m.Digits > 8*idspace.Size || m.Level > 8*idspace.Size:
 		return fmt.Errorf("prefix of %d digits, level %d", m.Digits, m.Level)
-	case m.Insertion != nil && m.toApplications() != nil || m.Announcement != nil && m.Question != nil:
-		return errors.New("multicast of several things")
+	case m.Insertion != nil && m.appPayload() != nil || m.Announcement != nil && m.Question != nil:
+		return errors.New("multicast with more than one payload")
 	case m.Insertion != nil:
 		return errors.Join(err, checkInsertion(m.Insertion))
-	case m.toApplications() != nil:
-		return errors.Join(err, checkAnnouncement(m.toApplications()))
+	case m.appPayload() != nil:
+		return errors.Join(err, checkAnnouncement(m.appPayload()))
 	}
 	return err
 }
 
-func (m *Multicast) toApplications() *Announcement { return cmp.Or(m.Announcement, m.Question) }
+func (m *Multicast) appPayload() *Announcement { return cmp.Or(m.Announcement, m.Question) }
 
 func checkInsertion(m *Insertion) error {
 	return errors.Join(checkRecord(m.Record), checkLen("holes", len(m.Holes), maxHoles))
 }
 
-// maxHoles is two bytes for each level.
+// maxHoles is the maximum size in bytes of Insertion.Holes: a 16-bit mask for each level.
 const maxHoles = 2 * 8 * idspace.Size
 
 func checkAnnouncement(m *Announcement) error {
@@ -226,7 +227,7 @@ func (m *IndirectAck) check() error {
 
 func (m *Refresh) check() error {
 	return errors.Join(checkBranches(m.Branches), checkPacked("dead servers", m.Dead, refPrefix, MaxBranches),
-		checkPacked("servers asked for", m.Asked, refPrefix, MaxBranches))
+		checkPacked("servers in demand", m.Asked, refPrefix, MaxBranches))
 }
 
 func (m *RefreshReply) check() error {
@@ -234,18 +235,18 @@ func (m *RefreshReply) check() error {
 }
 
 func (m *Listing) check() error {
-	if len(m.Prints) < MaxPrints*printSize && m.High != math.MaxUint64 {
-		return errors.New("listing that goes on and is not full") // each costs a look at the whole branch
+	if len(m.Prints) < MaxPrints*fingerprintSize && m.High != math.MaxUint64 {
+		return errors.New("non-final listing is not full") // each listing costs a scan of the whole branch
 	}
-	return errors.Join(checkID("server", m.Server), checkCopy(m.Copy), checkPulse(m.Pulse), checkPacked("prints", m.Prints, printSize, MaxPrints))
+	return errors.Join(checkID("server", m.Server), checkCopy(m.Copy), checkPulse(m.Pulse), checkPacked("fingerprints", m.Prints, fingerprintSize, MaxPrints))
 }
 
 func (m *Wanted) check() error {
-	return errors.Join(checkID("server", m.Server), checkCopy(m.Copy), checkPacked("prints", m.Prints, printSize, MaxPrints))
+	return errors.Join(checkID("server", m.Server), checkCopy(m.Copy), checkPacked("fingerprints", m.Prints, fingerprintSize, MaxPrints))
 }
 
 func (m *Placed) check() error {
-	return errors.Join(checkPacked("missing", m.Missing, printSize, MaxPrints), checkPacked("refused", m.Refused, printSize, MaxPrints))
+	return errors.Join(checkPacked("missing", m.Missing, fingerprintSize, MaxPrints), checkPacked("refused", m.Refused, fingerprintSize, MaxPrints))
 }
 
 func (m *Deposit) check() error {
@@ -262,7 +263,8 @@ func (m *Deposit) check() error {
 	return errors.Join(m.checkServer(), checkCopy(m.Copy), checkPulse(m.Pulse))
 }
 
-// checkServer demands that a deposit names its server in exactly one way.
+// checkServer checks that a deposit has either its server's record or a reference to the server,
+// but not both.
 func (m *Deposit) checkServer() error {
 	switch {
 	case m.Server == nil && len(m.Ref) != refPrefix:
@@ -297,10 +299,10 @@ func (m *Routed) check() error {
 	case m.HopsLeft > MaxHops:
 		return fmt.Errorf("%d hops left, at most %d allowed", m.HopsLeft, MaxHops)
 	case !m.Reply && m.Refusal != Refusal_REFUSAL_NONE:
-		return errors.New("request that is a refusal")
+		return errors.New("request with a refusal code")
 	}
 	for _, n := range m.Notes {
-		if err := checkID("noted node", n.GetNode()); err != nil {
+		if err := checkID("node in route trace", n.GetNode()); err != nil {
 			return err
 		}
 	}
@@ -314,14 +316,14 @@ func (m *Routed) check() error {
 	)
 }
 
-// checkAttributes checks names and values by turns.
+// checkAttributes checks a list of alternating attribute names and values.
 func checkAttributes(pairs []string) error {
 	if len(pairs)%2 != 0 || len(pairs) > 2*MaxAttributes {
-		return fmt.Errorf("%d names and values of attributes", len(pairs))
+		return fmt.Errorf("invalid number of attribute names and values: %d", len(pairs))
 	}
 	for i, text := range pairs {
-		if most := [...]int{MaxAttributeName, MaxAttributeValue}[i%2]; len(text) > most {
-			return fmt.Errorf("an attribute's name or value has %d bytes, at most %d allowed", len(text), most)
+		if limit := [...]int{MaxAttributeName, MaxAttributeValue}[i%2]; len(text) > limit {
+			return fmt.Errorf("an attribute's name or value has %d bytes, at most %d allowed", len(text), limit)
 		}
 	}
 	return nil

@@ -7,53 +7,54 @@ import (
 	"time"
 )
 
-// Coord is a node's network coordinate as it travels and as it is kept: CoordDims
-// signed components and a height, in units of CoordUnit, then the error in units of
-// coordErrorUnit, each 16 bits (docs/protocol/membership.md §5.8). Whatever the bytes, it is a
-// finite point within bounds; an error of 0 means that the coordinate is not known.
+// Coord is the encoded form of a network coordinate, used both on the wire and in memory
+// (docs/protocol/membership.md §5.8). It consists of 16-bit fields: CoordDims signed components and
+// a height, in units of CoordUnit, and the relative error, in units of coordErrorUnit. Every byte
+// pattern decodes to a finite, bounded point. An error of 0 means that the coordinate is unknown.
 type Coord [CoordSize]byte
 
 const (
-	// CoordDims is how many dimensions a coordinate has beside its height.
+	// CoordDims is the number of dimensions of a coordinate, not counting the height.
 	CoordDims = 4
 	// CoordSize is the size of a coordinate in bytes.
 	CoordSize = 2*CoordDims + 4
-	// CoordUnit is the grain of components and height.
+	// CoordUnit is the resolution of the components and the height.
 	CoordUnit = 20 * time.Microsecond
 
 	coordErrorUnit = 1.0 / (1 << 14)
 )
 
-// Point is a coordinate to calculate with: in seconds of round trip, with a relative error.
+// Point is a decoded network coordinate. Vec and Height are in seconds of RTT, and Error is
+// relative.
 type Point struct {
 	Vec    [CoordDims]float64
 	Height float64
 	Error  float64
 }
 
-// Pack returns p to the nearest unit, within the range of 16 bits.
+// Pack encodes p. Each value is rounded to the nearest unit and clamped to 16 bits.
 func (p Point) Pack() (c Coord) {
 	unit := CoordUnit.Seconds()
 	for i, x := range p.Vec {
-		binary.BigEndian.PutUint16(c[2*i:], uint16(int16(within(x/unit, math.MinInt16, math.MaxInt16))))
+		binary.BigEndian.PutUint16(c[2*i:], uint16(int16(clampRound(x/unit, math.MinInt16, math.MaxInt16))))
 	}
-	binary.BigEndian.PutUint16(c[2*CoordDims:], uint16(within(p.Height/unit, 0, math.MaxUint16)))
-	binary.BigEndian.PutUint16(c[2*CoordDims+2:], uint16(within(p.Error/coordErrorUnit, 1, math.MaxUint16)))
+	binary.BigEndian.PutUint16(c[2*CoordDims:], uint16(clampRound(p.Height/unit, 0, math.MaxUint16)))
+	binary.BigEndian.PutUint16(c[2*CoordDims+2:], uint16(clampRound(p.Error/coordErrorUnit, 1, math.MaxUint16)))
 	return c
 }
 
-// within rounds x and keeps it between low and high; NaN becomes low.
-func within(x, low, high float64) float64 {
+// clampRound clamps x to [low, high] and rounds it. NaN becomes low.
+func clampRound(x, low, high float64) float64 {
 	if !(x > low) {
 		return low
 	}
 	return math.Round(min(x, high))
 }
 
-// Known reports whether c says anything.
+// Known reports whether c holds a coordinate, that is, whether its error is nonzero.
 func (c Coord) Known() bool { return c[2*CoordDims+2]|c[2*CoordDims+3] != 0 }
 
-// Point unpacks c.
+// Point decodes c.
 func (c Coord) Point() (p Point) {
 	unit := CoordUnit.Seconds()
 	for i := range p.Vec {
@@ -64,7 +65,7 @@ func (c Coord) Point() (p Point) {
 	return p
 }
 
-// Distance is the estimated round trip between the nodes at two points.
+// Distance returns the estimated RTT between the nodes at p and q.
 func (p Point) Distance(q Point) time.Duration {
 	sum := 0.0
 	for i := range p.Vec {
@@ -73,13 +74,15 @@ func (p Point) Distance(q Point) time.Duration {
 	return time.Duration((math.Sqrt(sum) + p.Height + q.Height) * float64(time.Second))
 }
 
-// CoordIn reads a checked field that holds one coordinate or none.
+// CoordIn returns the coordinate in a validated field, or the unknown coordinate if the field is
+// empty.
 func CoordIn(field []byte) (c Coord) {
 	copy(c[:], field)
 	return c
 }
 
-// CoordAt reads the i-th of a checked field of coordinates, which may be empty.
+// CoordAt returns the i-th coordinate in a validated field of packed coordinates, or the unknown
+// coordinate if the field is empty.
 func CoordAt(packed []byte, i int) (c Coord) {
 	if at := i * CoordSize; at+CoordSize <= len(packed) {
 		copy(c[:], packed[at:])
@@ -87,7 +90,7 @@ func CoordAt(packed []byte, i int) (c Coord) {
 	return c
 }
 
-// Packed is c as a field that may be left out: nothing if c is not known.
+// Packed returns c as the value of an optional field: nil if c is unknown.
 func (c Coord) Packed() []byte {
 	if !c.Known() {
 		return nil
@@ -102,7 +105,7 @@ func checkCoord(field []byte) error {
 	return nil
 }
 
-// checkCoords demands a coordinate for each of so many nodes, or none at all.
+// checkCoords checks that packed is empty or has exactly one coordinate per node.
 func checkCoords(packed []byte, nodes int) error {
 	if len(packed) != 0 && len(packed) != nodes*CoordSize {
 		return fmt.Errorf("coordinates of %d bytes for %d nodes of %d", len(packed), nodes, CoordSize)

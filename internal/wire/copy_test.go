@@ -8,13 +8,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// A field that a later version of this code adds must not be lost at the first hop.
-func TestACopyOfAnEnvelopeHasEveryField(t *testing.T) {
+// Routed.Copy lists the fields by hand. This test fails if a new field is missing there, because
+// forwarding would drop it.
+func TestRoutedCopyHasEveryField(t *testing.T) {
 	m := &wire.Routed{Notes: []*wire.HopNote{{Level: 1}}}
 	fields := m.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		switch f := fields.Get(i); {
-		case f.IsList():
+		case f.IsList(): // Notes, the only list, is set above
 		case f.Kind() == protoreflect.BytesKind:
 			m.ProtoReflect().Set(f, protoreflect.ValueOfBytes([]byte{byte(i + 1)}))
 		case f.Kind() == protoreflect.BoolKind:

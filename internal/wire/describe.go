@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Describe prints m as one stable line: traces, goldens and the command use it. Coordinates
-// are left out: they change with every beacon and would be on every line.
+// Describe formats m as one line in a stable format, for traces, golden files and the CLI. It omits
+// coordinates, which change with every beacon and would clutter every line.
 func Describe(m Message) string {
 	switch m := m.(type) {
 	case *Hello:
@@ -51,11 +51,11 @@ func Describe(m Message) string {
 	case *Strangers:
 		return fmt.Sprintf("strangers %v", time.Duration(m.LeftMs)*time.Millisecond)
 	case *Witness:
-		return fmt.Sprintf("witness %s/%d hops-left=%d", short(m.Hole), m.Digits, m.HopsLeft)
+		return fmt.Sprintf("witness %s/%d hops-left=%d", shortID(m.Hole), m.Digits, m.HopsLeft)
 	case *WitnessReply:
 		return "witness-reply" + describeRecords(m.Named)
 	case *IndirectProbe:
-		return "indirect-probe of " + short(m.Target)
+		return "indirect-probe of " + shortID(m.Target)
 	case *IndirectAck:
 		return "indirect-ack " + m.Finding.Name()
 	case *Refresh:
@@ -65,7 +65,7 @@ func Describe(m Message) string {
 	case *Listing:
 		return describeListing(m)
 	case *Wanted:
-		return fmt.Sprintf("wanted %s/%s prints=%d", short(m.Server), m.Copy.Name(), len(m.Prints)/printSize)
+		return fmt.Sprintf("wanted %s/%s prints=%d", shortID(m.Server), m.Copy.Name(), len(m.Prints)/fingerprintSize)
 	case *Deposit:
 		server := fmt.Sprintf("of %x", m.Ref)
 		if m.Server != nil {
@@ -80,14 +80,15 @@ func Describe(m Message) string {
 		}
 		return s
 	case *Placed:
-		return fmt.Sprintf("placed missing=%d refused=%d", len(m.Missing)/printSize, len(m.Refused)/printSize)
+		return fmt.Sprintf("placed missing=%d refused=%d", len(m.Missing)/fingerprintSize, len(m.Refused)/fingerprintSize)
 	case *Routed:
 		return describeRouted(m)
 	}
 	return m.Kind().String()
 }
 
-// maxDescribed is how many branches or servers Describe names; a message may have thousands.
+// maxDescribed is the maximum number of branches or servers that Describe lists. A message may have
+// thousands.
 const maxDescribed = 8
 
 func describeRefresh(m *Refresh) string {
@@ -122,10 +123,10 @@ func describeNames(what string, packed []byte) string {
 	}
 	var b strings.Builder
 	b.WriteString(" " + what + ":")
-	for _, name := range BranchNames(packed[:min(len(packed), maxDescribed*nameSize)]) {
+	for _, name := range BranchNames(packed[:min(len(packed), maxDescribed*branchNameSize)]) {
 		fmt.Fprintf(&b, " %x/%s", name.Server[:4], name.Copy.Name())
 	}
-	return b.String() + describeMore(len(packed)/nameSize)
+	return b.String() + describeMore(len(packed)/branchNameSize)
 }
 
 func describeMore(n int) string {
@@ -136,7 +137,7 @@ func describeMore(n int) string {
 }
 
 func describeListing(m *Listing) string {
-	line := fmt.Sprintf("listing %s/%s prints=%d", short(m.Server), m.Copy.Name(), len(m.Prints)/printSize)
+	line := fmt.Sprintf("listing %s/%s prints=%d", shortID(m.Server), m.Copy.Name(), len(m.Prints)/fingerprintSize)
 	if m.Low > 0 || m.High < math.MaxUint64 {
 		line += fmt.Sprintf(" from=%016x to=%016x", m.Low, m.High)
 	}
@@ -157,9 +158,9 @@ func describeMulticast(m *Multicast) string {
 		what += " pinned"
 	}
 	if len(m.Gone) > 0 {
-		what += " gone=" + shorts(m.Gone)
+		what += " gone=" + shortIDs(m.Gone)
 	}
-	return fmt.Sprintf("multicast %s/%d level %d: %s", short(m.Prefix), m.Digits, m.Level, what)
+	return fmt.Sprintf("multicast %s/%d level %d: %s", shortID(m.Prefix), m.Digits, m.Level, what)
 }
 
 func describeMulticastAck(m *MulticastAck) string {
@@ -174,14 +175,14 @@ func describeMulticastAck(m *MulticastAck) string {
 		line += fmt.Sprintf(" answers=%q", m.Answers)
 	}
 	for _, u := range m.Unanswered {
-		line += fmt.Sprintf(" without=%s/%d", short(u.Prefix), u.Digits)
+		line += fmt.Sprintf(" without=%s/%d", shortID(u.Prefix), u.Digits)
 	}
 	return line
 }
 
 func describeRouted(m *Routed) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s %s", m.BodyKind.Name(), short(m.Key))
+	fmt.Fprintf(&b, "%s %s", m.BodyKind.Name(), shortID(m.Key))
 	if m.Reply {
 		b.WriteString(" reply")
 	}
@@ -195,10 +196,10 @@ func describeRouted(m *Routed) string {
 		b.WriteString(" follow")
 	}
 	if len(m.Path) > 0 {
-		b.WriteString(" path=" + shorts(m.Path))
+		b.WriteString(" path=" + shortIDs(m.Path))
 	}
 	if len(m.Excluded) > 0 {
-		b.WriteString(" without=" + shorts(m.Excluded))
+		b.WriteString(" without=" + shortIDs(m.Excluded))
 	}
 	if m.AwaitedMs > 0 {
 		fmt.Fprintf(&b, " awaited=%dms", m.AwaitedMs)
@@ -206,25 +207,25 @@ func describeRouted(m *Routed) string {
 	return b.String()
 }
 
-// Name is the body's name in traces, metrics and answers.
-func (k BodyKind) Name() string { return lastWord(k.String(), "BODY_") }
+// Name returns the short name of the body kind, as used in traces, metrics and API responses.
+func (k BodyKind) Name() string { return enumName(k.String(), "BODY_") }
 
-// Name is the refusal's name in traces and errors.
-func (r Refusal) Name() string { return lastWord(r.String(), "REFUSAL_") }
+// Name returns the short name of the refusal code, as used in traces and errors.
+func (r Refusal) Name() string { return enumName(r.String(), "REFUSAL_") }
 
-// Name is the rule's name in traces and explanations.
-func (r Rule) Name() string { return lastWord(r.String(), "RULE_") }
+// Name returns the short name of the routing rule, as used in traces and route explanations.
+func (r Rule) Name() string { return enumName(r.String(), "RULE_") }
 
-// Name is the finding's name in traces.
-func (f Finding) Name() string { return lastWord(f.String(), "FINDING_") }
+// Name returns the short name of the indirect probe's result, as used in traces.
+func (f Finding) Name() string { return enumName(f.String(), "FINDING_") }
 
-// Name is the name of a kind of copy in traces.
-func (c Copy) Name() string { return lastWord(c.String(), "COPY_") }
+// Name returns the short name of the kind of copy, as used in traces.
+func (c Copy) Name() string { return enumName(c.String(), "COPY_") }
 
-// Name is the name of a use in traces and answers.
-func (u Use) Name() string { return lastWord(u.String(), "USE_") }
+// Name returns the short name of the link use, as used in traces and API responses.
+func (u Use) Name() string { return enumName(u.String(), "USE_") }
 
-func lastWord(s, prefix string) string {
+func enumName(s, prefix string) string {
 	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(s, prefix)), "_", "-")
 }
 
@@ -273,7 +274,7 @@ func describeRecord(r *SignedRecord) string {
 	return fmt.Sprintf("%s/%d.%d", node.ID().Short(), node.Generation, node.Version)
 }
 
-func short(b []byte) string {
+func shortID(b []byte) string {
 	id, err := idspace.FromBytes(b)
 	if err != nil {
 		return "?"
@@ -281,7 +282,7 @@ func short(b []byte) string {
 	return id.Short()
 }
 
-func shorts(packed []byte) string {
+func shortIDs(packed []byte) string {
 	var names []string
 	for _, id := range IDs(packed) {
 		names = append(names, id.Short())

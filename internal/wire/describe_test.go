@@ -14,22 +14,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write testdata anew; commit the change only if you know what caused it")
+var rewrite = flag.Bool("rewrite", false, "regenerate the golden files; review the changes before committing them")
 
-const described = "testdata/describe.txt"
+const describeGolden = "testdata/describe.txt"
 
-func named(name string) idspace.ID { return idspace.Hash([]byte(name)) }
+func idOf(name string) idspace.ID { return idspace.Hash([]byte(name)) }
 
 func refsTo(names ...string) (refs []byte) {
 	for i, name := range names {
-		refs = wire.AppendRef(refs, wire.RefTo(named(name), uint64(i)))
+		refs = wire.AppendRef(refs, wire.RefTo(idOf(name), uint64(i)))
 	}
 	return refs
 }
 
 func ids(names ...string) (packed []byte) {
 	for _, name := range names {
-		id := named(name)
+		id := idOf(name)
 		packed = append(packed, id[:]...)
 	}
 	return packed
@@ -40,22 +40,22 @@ func nodeRecord(name string) *wire.SignedRecord {
 }
 
 func branch(server string, copy wire.Copy, count uint32) []byte {
-	return wire.AppendBranch(nil, wire.Branch{Server: wire.ServerRefTo(named(server)), Copy: copy, Count: count})
+	return wire.AppendBranch(nil, wire.Branch{Server: wire.ServerRefTo(idOf(server)), Copy: copy, Count: count})
 }
 
 func branchName(server string, copy wire.Copy) []byte {
-	return wire.AppendBranchName(nil, wire.BranchName{Server: wire.ServerRefTo(named(server)), Copy: copy})
+	return wire.AppendBranchName(nil, wire.BranchName{Server: wire.ServerRefTo(idOf(server)), Copy: copy})
 }
 
 func refsToServers(names ...string) (refs []byte) {
 	for _, name := range names {
-		ref := wire.ServerRefTo(named(name))
+		ref := wire.ServerRefTo(idOf(name))
 		refs = append(refs, ref[:]...)
 	}
 	return refs
 }
 
-func story() []wire.Message {
+func exampleMessages() []wire.Message {
 	return []wire.Message{
 		&wire.Hello{Version: 1, Network: "main", Record: nodeRecord("ann")},
 		&wire.Hello{Version: 1, Network: "main", Record: signed(wire.BatchKind, nil)},
@@ -112,31 +112,31 @@ func story() []wire.Message {
 	}
 }
 
-func TestEveryMessageIsDescribedInOneStableLine(t *testing.T) {
+func TestDescribeGolden(t *testing.T) {
 	var lines strings.Builder
 	seen := map[wire.Kind]bool{}
-	for _, m := range story() {
+	for _, m := range exampleMessages() {
 		fmt.Fprintln(&lines, wire.Describe(m))
 		seen[m.Kind()] = true
 	}
 	if len(seen) != len(wire.Kinds()) {
-		t.Errorf("the story tells of %d kinds, there are %d", len(seen), len(wire.Kinds()))
+		t.Errorf("the examples cover %d kinds, want %d", len(seen), len(wire.Kinds()))
 	}
 	if *rewrite {
-		if err := os.WriteFile(described, []byte(lines.String()), 0o600); err != nil {
+		if err := os.WriteFile(describeGolden, []byte(lines.String()), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	want, err := os.ReadFile(described)
+	want, err := os.ReadFile(describeGolden)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if lines.String() != string(want) {
-		t.Errorf("%s says\n%s\nnow it is\n%s", described, want, lines.String())
+		t.Errorf("%s: want\n%s\ngot\n%s", describeGolden, want, lines.String())
 	}
 }
 
-func TestNamesOfWordsAreShort(t *testing.T) {
+func TestEnumNames(t *testing.T) {
 	for got, want := range map[string]string{
 		wire.BodyKind_BODY_MESSAGE.Name():      "message",
 		wire.Refusal_REFUSAL_NO_HANDLER.Name(): "no-handler",

@@ -1,29 +1,29 @@
-// Package wire has the messages that nodes exchange, their frames and their limits.
-// docs/protocol.md is the specification, wire.proto the schema.
+// Package wire defines the messages that nodes exchange, their framing and their limits.
+// The specification is docs/protocol.md, and the schema is wire.proto.
 //
-// A frame on a link:
+// A frame on a link has this format:
 //
 //	uvarint length | Frame, a protobuf message with exactly one field
 //
-// The number of that field is the Kind; its bytes are the message. Kinds that a
-// node does not know are skipped and counted, so that later versions may add some.
+// The number of that field is the Kind, and its value is the message. A node counts and skips
+// frames of unknown kinds, so that later versions can add kinds. The main kinds are:
 //
-//	Hello          first frame of a link: version, features, network, own record
-//	Beacon(Ack)    liveness, round-trip time, and what the sender needs the link for
-//	Unlink         ends the link, in both directions
-//	Leave          announced departure
-//	LeafSet, Row   periodic exchange of short references
-//	RecordRequest, Records   full records on demand
-//	Routed, Ack    an envelope on its way to a key, or back; per-hop acknowledgement
+//	Hello                    first frame of a link: version, features, network, sender's record
+//	Beacon, BeaconAck        liveness, RTT, and the sender's use of the link
+//	Unlink                   closes the link in both directions
+//	Leave                    announces a graceful leave
+//	LeafSet, Row             periodic table exchange, as short references
+//	RecordRequest, Records   full node records on demand
+//	Routed, Ack              a request or reply in transit; its per-hop acknowledgement
 //
-// What comes out of Decode has been checked: identifiers have their size, lists
-// their bounds, so that machines may use it as it is. Signatures are not checked
-// here but by the caller (Signed lists what to check).
+// Decode validates the sizes of IDs and the lengths of lists, so state machines can use a decoded
+// message without further checks. It does not verify signatures: the caller must verify the records
+// that Signed returns.
 //
-// Invariants: Decode(AppendFrame(m)) equals m; Decode never panics and never
-// allocates more than a small multiple of its input.
+// Invariants: Decode(AppendFrame(m)) equals m. Decode never panics, and never allocates more than a
+// small multiple of the size of its input.
 //
-// Layer 1: imports idspace alone; env and every machine import it.
+// Layer 1: imports only idspace; env and every state machine import it.
 package wire
 
 //go:generate go run ./gen

@@ -2,5 +2,5 @@ package wire
 
 import "google.golang.org/protobuf/proto"
 
-// ReadInPlace is readInPlace.
+// ReadInPlace exports readInPlace for tests.
 func ReadInPlace(packed []byte, into proto.Message) bool { return readInPlace(packed, into.(inPlace)) }

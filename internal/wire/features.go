@@ -1,20 +1,21 @@
 package wire
 
-// Feature is something that not every node of this version of the protocol understands: a bit of
-// Hello.features and NodeRecord.features (docs/protocol.md §9 has the table).
+// Feature is a set of optional protocol features, as bits of Hello.features and
+// NodeRecord.features. They are listed in docs/protocol.md §9.
 //
-// What a peer may not ignore is sent only to a node whose record Understands it. A new feature
-// is a constant here, a part of Features, and a row of that table; its bit is never used again.
+// Data that a peer cannot safely ignore is sent only to nodes whose record advertises the feature
+// (see Understands). To add a feature, define a constant here, include it in Features, and add it
+// to the table in the specification. Never reuse a bit.
 type Feature uint64
 
-// The features.
+// Optional features.
 const (
-	Brief    Feature = 1 << iota // records without what the message says anyway (brief.go)
-	LateAcks                     // an Ack may wait for other frames, and be for several envelopes
+	Brief    Feature = 1 << iota // short records, which omit redundant fields (brief.go)
+	LateAcks                     // delayed Acks, each of which may acknowledge several envelopes
 )
 
-// Features are all features that this version understands.
+// Features is the set of all features that this version supports.
 const Features = Brief | LateAcks
 
-// Understands reports whether the node of the record understands all of f.
+// Understands reports whether the record advertises all features in f.
 func (r *NodeRecord) Understands(f Feature) bool { return Feature(r.GetFeatures())&f == f }

@@ -8,10 +8,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The features here have no code. A record of the first release has none.
-func TestARecordSaysWhatItsNodeUnderstands(t *testing.T) {
-	const songs, dances = wire.Feature(1) << 40, wire.Feature(1) << 41
-	packed, err := proto.Marshal(&wire.NodeRecord{Network: "main", Features: uint64(songs)})
+// The test uses feature bits that are not assigned. An empty record stands for the first release,
+// which advertises no features.
+func TestNodeRecordUnderstands(t *testing.T) {
+	const supported, unsupported = wire.Feature(1) << 40, wire.Feature(1) << 41
+	packed, err := proto.Marshal(&wire.NodeRecord{Network: "main", Features: uint64(supported)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -19,7 +20,7 @@ func TestARecordSaysWhatItsNodeUnderstands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !r.Understands(songs) || r.Understands(dances) || r.Understands(songs|dances) || new(wire.NodeRecord).Understands(songs) {
+	if !r.Understands(supported) || r.Understands(unsupported) || r.Understands(supported|unsupported) || new(wire.NodeRecord).Understands(supported) {
 		t.Errorf("features %b", r.Features)
 	}
 }

@@ -12,15 +12,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// ErrUnknown is returned by Decode for a well-formed frame if this version does not know its kind,
-// or a value of an enumeration in it (docs/protocol.md §9). Skip the frame, and keep the link.
-var ErrUnknown = errors.New("not known to this version")
+// ErrUnknown is returned by Decode for a well-formed frame with a kind or an enum value that this
+// version does not know (docs/protocol.md §9). The caller should skip the frame and keep the link
+// open.
+var ErrUnknown = errors.New("unknown to this version")
 
-// ErrTooLarge is returned for a frame that announces more than MaxFrame bytes.
-var ErrTooLarge = errors.New("frame larger than the limit")
+// ErrTooLarge is returned for a frame whose length exceeds MaxFrame.
+var ErrTooLarge = errors.New("frame too large")
 
-// AppendFrame appends m's frame, length prefix included, to dst. It gives dst back
-// as it was if m is too large or has a string that is not UTF-8.
+// AppendFrame appends the frame for m, including its length prefix, to dst. If m is too large or
+// contains invalid UTF-8, it returns dst unchanged and an error.
 func AppendFrame(dst []byte, m Message) ([]byte, error) {
 	body := proto.Size(m)
 	tag := protowire.Number(m.Kind())
@@ -38,8 +39,8 @@ func AppendFrame(dst []byte, m Message) ([]byte, error) {
 	return out, nil
 }
 
-// ReadFrame reads one frame's bytes from r, without its length prefix, reusing
-// buf if it is large enough. A stream that ends between frames gives io.EOF.
+// ReadFrame reads one frame from r and returns it without its length prefix. It reuses buf if buf
+// is large enough. It returns io.EOF if the stream ends at a frame boundary.
 func ReadFrame(r *bufio.Reader, buf []byte) ([]byte, error) {
 	n, err := binary.ReadUvarint(r)
 	if err != nil {
@@ -53,13 +54,13 @@ func ReadFrame(r *bufio.Reader, buf []byte) ([]byte, error) {
 	}
 	buf = buf[:n]
 	if _, err := io.ReadFull(r, buf); err != nil {
-		return nil, fmt.Errorf("frame of %d bytes cut off: %w", n, io.ErrUnexpectedEOF)
+		return nil, fmt.Errorf("truncated frame of %d bytes: %w", n, io.ErrUnexpectedEOF)
 	}
 	return buf, nil
 }
 
-// Decode reads and checks the message in a frame without length prefix. The
-// message does not refer to frame.
+// Decode decodes and validates the message in frame, which has no length prefix. The returned
+// message does not alias frame.
 func Decode(frame []byte) (Message, error) {
 	number, typ, n := protowire.ConsumeTag(frame)
 	if n < 0 || typ != protowire.BytesType {
@@ -88,8 +89,8 @@ func Decode(frame []byte) (Message, error) {
 	return msg, nil
 }
 
-// unmarshal reads bytes that a peer sent into a new message. What this version does not know is not
-// kept: nothing here bounds it, and in a record nobody has signed it.
+// unmarshal decodes bytes from a peer into an empty message. It discards unknown fields, because no
+// limit bounds their size, and a record's signature does not cover them.
 func unmarshal(packed []byte, into proto.Message) error {
 	if m, ok := into.(inPlace); ok && readInPlace(packed, m) {
 		return nil

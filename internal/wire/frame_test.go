@@ -25,12 +25,12 @@ func pack(m proto.Message) []byte {
 	return b
 }
 
-// frameOf is a frame of kind k around bytes that need not be a message.
+// frameOf returns a frame of kind k with the given body, which need not be a valid message.
 func frameOf(k wire.Kind, body []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, protowire.Number(k), protowire.BytesType), body)
 }
 
-// fatal is a test of either kind.
+// fatal is the subset of methods that *testing.T and *rapid.T share.
 type fatal interface {
 	Fatal(...any)
 	Fatalf(string, ...any)
@@ -42,7 +42,7 @@ func equal(t fatal, got, want proto.Message) {
 	}
 }
 
-func TestEveryKindHasAMessageAndAName(t *testing.T) {
+func TestKindsMatchSchema(t *testing.T) {
 	fields := (&wire.Frame{}).ProtoReflect().Descriptor().Fields()
 	if len(wire.Kinds()) != fields.Len() {
 		t.Fatalf("%d kinds, %d fields in Frame", len(wire.Kinds()), fields.Len())
@@ -64,7 +64,7 @@ func TestEveryKindHasAMessageAndAName(t *testing.T) {
 	}
 }
 
-func TestOnlyExchangesAreMaintenance(t *testing.T) {
+func TestKindMaintenance(t *testing.T) {
 	for _, k := range wire.Kinds() {
 		want := k == wire.KindLeafSet || k == wire.KindRow || k == wire.KindRecordRequest
 		if k.Maintenance() != want {
@@ -73,12 +73,12 @@ func TestOnlyExchangesAreMaintenance(t *testing.T) {
 	}
 }
 
-func TestEveryMessageSurvivesTheWire(t *testing.T) {
+func TestMessagesRoundTrip(t *testing.T) {
 	for _, k := range wire.Kinds() {
 		t.Run(k.String(), func(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) {
 				m := messages[k].Draw(t, "message")
-				got, rest := throughFrame(t, m)
+				got, rest := roundTrip(t, m)
 				equal(t, got, m)
 				if len(rest) > 0 {
 					t.Fatalf("%d bytes left", len(rest))
@@ -88,8 +88,9 @@ func TestEveryMessageSurvivesTheWire(t *testing.T) {
 	}
 }
 
-// throughFrame writes m, reads it back, and spoils the bytes that it was read from.
-func throughFrame(t fatal, m wire.Message) (got wire.Message, rest []byte) {
+// roundTrip encodes m as a frame and decodes it again. It then zeroes the frame, to expose any
+// aliasing by the decoded message.
+func roundTrip(t fatal, m wire.Message) (got wire.Message, rest []byte) {
 	packed, err := wire.AppendFrame([]byte("before"), m)
 	if err != nil || !bytes.HasPrefix(packed, []byte("before")) {
 		t.Fatalf("frame %q, %v", packed, err)
@@ -107,7 +108,7 @@ func throughFrame(t fatal, m wire.Message) (got wire.Message, rest []byte) {
 	return got, rest
 }
 
-func TestAFrameIsTheSchemaFrame(t *testing.T) {
+func TestFrameMatchesSchemaEncoding(t *testing.T) {
 	packed, err := wire.AppendFrame(nil, &wire.Row{Level: 3, WantReply: true})
 	if err != nil {
 		t.Fatal(err)
@@ -118,7 +119,7 @@ func TestAFrameIsTheSchemaFrame(t *testing.T) {
 	}
 }
 
-func TestManyFramesOfOneStream(t *testing.T) {
+func TestReadFrameSequence(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var stream []byte
 		var sent []wire.Message
@@ -149,7 +150,7 @@ func TestManyFramesOfOneStream(t *testing.T) {
 	})
 }
 
-func TestATruncatedFrameIsAnErrorNeverAMessage(t *testing.T) {
+func TestTruncatedFrameIsRejected(t *testing.T) {
 	packed, err := wire.AppendFrame(nil, messages[wire.KindRouted].Example(7))
 	if err != nil {
 		t.Fatal(err)
@@ -168,7 +169,7 @@ func TestATruncatedFrameIsAnErrorNeverAMessage(t *testing.T) {
 	}
 }
 
-func TestAnUnknownKindIsToldApart(t *testing.T) {
+func TestDecodeDistinguishesUnknownFromMalformed(t *testing.T) {
 	if _, err := wire.Decode(frameOf(77, []byte("later"))); !errors.Is(err, wire.ErrUnknown) {
 		t.Errorf("kind 77: %v", err)
 	}
@@ -187,9 +188,9 @@ func TestAnUnknownKindIsToldApart(t *testing.T) {
 	}
 }
 
-// TestFieldsOfALaterVersionAreNotKept: nothing bounds them, and anybody may add some to a record,
-// for they are not signed.
-func TestFieldsOfALaterVersionAreNotKept(t *testing.T) {
+// Unknown fields must be discarded: their size is unbounded, and any node could add them to a
+// record without invalidating its signature.
+func TestDecodeDiscardsUnknownFields(t *testing.T) {
 	body := protowire.AppendString(protowire.AppendTag(pack(&wire.Ack{Tx: 5}), 99, protowire.BytesType), "later")
 	m, err := wire.Decode(frameOf(wire.KindAck, body))
 	if err != nil {
@@ -200,14 +201,14 @@ func TestFieldsOfALaterVersionAreNotKept(t *testing.T) {
 	}
 }
 
-func TestAnOversizedFrameIsRefusedUnread(t *testing.T) {
+func TestOversizedFrameIsRejected(t *testing.T) {
 	announced := binary.AppendUvarint(nil, wire.MaxFrame+1)
 	if _, err := wire.ReadFrame(bufio.NewReader(bytes.NewReader(announced)), nil); !errors.Is(err, wire.ErrTooLarge) {
 		t.Errorf("announced %d bytes: %v", wire.MaxFrame+1, err)
 	}
 	endless := bytes.Repeat([]byte{0xff}, 20)
 	if _, err := wire.ReadFrame(bufio.NewReader(bytes.NewReader(endless)), nil); err == nil {
-		t.Error("a length without end was read")
+		t.Error("unterminated length prefix was accepted")
 	}
 	m := &wire.Routed{Key: make([]byte, idspace.Size), Body: make([]byte, wire.MaxFrame)}
 	if out, err := wire.AppendFrame([]byte("before"), m); !errors.Is(err, wire.ErrTooLarge) || string(out) != "before" {
@@ -215,12 +216,12 @@ func TestAnOversizedFrameIsRefusedUnread(t *testing.T) {
 	}
 }
 
-func TestAFrameOfTheLargestSizePasses(t *testing.T) {
+func TestMaxSizeFrameIsAccepted(t *testing.T) {
 	part := new(wire.BatchPart)
 	m := &wire.Deposit{Ref: make([]byte, 8), Pulse: &wire.Pulse{Token: make([]byte, 20)}, Parts: []*wire.BatchPart{{Header: new(wire.SignedRecord), Lists: [][]byte{make([]byte, wire.MaxFrame/2)}}, part}}
 	part.Header = new(wire.SignedRecord)
 	for part.Lists = [][]byte{make([]byte, wire.MaxFrame/2-128)}; ; part.Lists[0] = append(part.Lists[0], 0) {
-		if 5+proto.Size(m) == wire.MaxFrame { // with its kind and its length
+		if 5+proto.Size(m) == wire.MaxFrame { // the tag and the length take 5 bytes
 			break
 		}
 	}
@@ -237,7 +238,7 @@ func TestAFrameOfTheLargestSizePasses(t *testing.T) {
 	}
 }
 
-func TestAStringThatIsNotUTF8LeavesTheBatchAsItWas(t *testing.T) {
+func TestAppendFrameKeepsBufferOnInvalidUTF8(t *testing.T) {
 	m := &wire.Hello{Network: "\xff", Record: &wire.SignedRecord{}}
 	if out, err := wire.AppendFrame([]byte("before"), m); err == nil || string(out) != "before" {
 		t.Errorf("appended %q, %v", out, err)
@@ -252,12 +253,13 @@ func TestReadFrameReusesItsBuffer(t *testing.T) {
 	buf := make([]byte, 0, 64)
 	frame, err := wire.ReadFrame(bufio.NewReader(bytes.NewReader(packed)), buf)
 	if err != nil || &frame[0] != &buf[:1][0] {
-		t.Errorf("%v; another buffer", err)
+		t.Errorf("buffer was not reused (error %v)", err)
 	}
 }
 
-// Each of these would take far more memory than it has bytes, if it were believed.
-func TestDecodeAllocatesNoMoreThanASmallMultipleOfItsInput(t *testing.T) {
+// Each input would allocate far more memory than its own size if the decoder did not enforce its
+// limits.
+func TestDecodeAllocationIsBounded(t *testing.T) {
 	empties := func(field protowire.Number) []byte {
 		one := protowire.AppendBytes(protowire.AppendTag(nil, field, protowire.BytesType), nil)
 		return bytes.Repeat(one, wire.MaxFrame/len(one)-16)

@@ -10,15 +10,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// seeds is how many drawn examples each fuzz target begins with.
+// seeds is the number of generated examples in the seed corpus of each fuzz target.
 const seeds = 4
 
-// again demands that a message that was taken survives the wire a second time, and
-// that whatever is asked of it can be answered.
-func again(t *testing.T, m wire.Message) {
+// checkAccepted checks that a message accepted by Decode survives another round trip, and that
+// Describe and Signed can handle it.
+func checkAccepted(t *testing.T, m wire.Message) {
 	packed, err := wire.AppendFrame(nil, m)
 	if err != nil {
-		t.Fatalf("taken, but not encoded again: %v", err)
+		t.Fatalf("cannot encode an accepted message: %v", err)
 	}
 	frame, err := wire.ReadFrame(bufio.NewReader(bytes.NewReader(packed)), nil)
 	if err != nil {
@@ -26,22 +26,23 @@ func again(t *testing.T, m wire.Message) {
 	}
 	got, err := wire.Decode(frame)
 	if err != nil {
-		t.Fatalf("taken, but not a second time: %v", err)
+		t.Fatalf("cannot decode the re-encoded message: %v", err)
 	}
 	equal(t, got, m)
 	if line := wire.Describe(m); line == "" || line != wire.Describe(got) || strings.ContainsAny(line, "\r\n") {
 		t.Fatalf("described as %q", line)
 	}
 	if records, err := wire.Signed(m); err == nil {
-		open(t, records...)
+		openAsEveryKind(t, records...)
 	}
 }
 
-// open opens records as every kind; only panics are wrong.
-func open(t *testing.T, records ...*wire.SignedRecord) {
+// openAsEveryKind decodes each record as every record kind. Errors are expected; only a panic fails
+// the test.
+func openAsEveryKind(t *testing.T, records ...*wire.SignedRecord) {
 	for _, r := range records {
 		if r == nil {
-			t.Fatal("a record to check that is none")
+			t.Fatal("Signed returned a nil record")
 		}
 		for _, as := range openers {
 			_, _ = as(r)
@@ -49,7 +50,7 @@ func open(t *testing.T, records ...*wire.SignedRecord) {
 	}
 }
 
-// fuzzKind feeds the body of a frame of kind k.
+// fuzzKind fuzzes Decode with frames of kind k.
 func fuzzKind(f *testing.F, k wire.Kind) {
 	for i := range seeds {
 		f.Add(pack(messages[k].Example(i)))
@@ -60,11 +61,11 @@ func fuzzKind(f *testing.F, k wire.Kind) {
 			return
 		}
 		if m.Kind() != k {
-			t.Fatalf("a %v came out as %v", k, m.Kind())
+			t.Fatalf("%v decoded as %v", k, m.Kind())
 		}
-		// Longer than a frame may be: ReadFrame would not have let it pass.
+		// Skip oversized bodies, which ReadFrame would have rejected.
 		if len(body) < wire.MaxFrame-16 {
-			again(t, m)
+			checkAccepted(t, m)
 		}
 	})
 }
@@ -96,7 +97,7 @@ func FuzzWanted(f *testing.F)       { fuzzKind(f, wire.KindWanted) }
 func FuzzDeposit(f *testing.F)      { fuzzKind(f, wire.KindDeposit) }
 func FuzzPlaced(f *testing.F)       { fuzzKind(f, wire.KindPlaced) }
 
-// fuzzBody feeds a body of the named type, as Unpack and as Signed see it.
+// fuzzBody fuzzes Unpack and Signed with routed bodies of the named type.
 func fuzzBody(f *testing.F, name string) {
 	for i := range seeds {
 		f.Add(pack(bodies[name].Example(i)))
@@ -106,7 +107,7 @@ func fuzzBody(f *testing.F, name string) {
 	f.Fuzz(func(t *testing.T, packed []byte) {
 		routed := &wire.Routed{Key: id20, BodyKind: kind, Body: packed, Reply: strings.HasSuffix(name, "Reply")}
 		if records, err := wire.Signed(routed); err == nil {
-			open(t, records...)
+			openAsEveryKind(t, records...)
 		}
 		b, err := wire.Unpack(packed, empty(bodies[name].Example(0)))
 		if err != nil {
@@ -114,7 +115,7 @@ func fuzzBody(f *testing.F, name string) {
 		}
 		got, err := wire.Unpack(wire.Pack(b), empty(b))
 		if err != nil {
-			t.Fatalf("taken, but not a second time: %v", err)
+			t.Fatalf("cannot decode the re-encoded message: %v", err)
 		}
 		equal(t, got, b)
 	})
@@ -145,7 +146,7 @@ func FuzzGuestReply(f *testing.F)      { fuzzBody(f, "GuestReply") }
 func FuzzAppMessage(f *testing.F)      { fuzzBody(f, "AppMessage") }
 func FuzzAppReply(f *testing.F)        { fuzzBody(f, "AppReply") }
 
-// fuzzRecord feeds the payload of a record of one kind.
+// fuzzRecord fuzzes the decoder for record payloads of the given kind.
 func fuzzRecord(f *testing.F, kind wire.RecordKind, example func(seed int) proto.Message) {
 	for i := range seeds {
 		f.Add(pack(example(i)))
@@ -157,7 +158,7 @@ func fuzzRecord(f *testing.F, kind wire.RecordKind, example func(seed int) proto
 		}
 		got, err := openers[kind](signed(kind, m))
 		if err != nil {
-			t.Fatalf("opened, but not a second time: %v", err)
+			t.Fatalf("cannot decode the re-encoded record: %v", err)
 		}
 		equal(t, got, m)
 	})
@@ -186,7 +187,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(frameOf(77, []byte("later")))
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		if m, err := wire.Decode(frame); err == nil && len(frame) < wire.MaxFrame-16 {
-			again(t, m)
+			checkAccepted(t, m)
 		}
 	})
 }
@@ -209,11 +210,12 @@ func FuzzReadFrame(f *testing.F) {
 			if err != nil {
 				return
 			}
-			if read += 1 + len(frame); read > len(stream) || len(frame) > wire.MaxFrame {
+			read += 1 + len(frame)
+			if read > len(stream) || len(frame) > wire.MaxFrame {
 				t.Fatalf("%d bytes read of %d", read, len(stream))
 			}
 			if m, err := wire.Decode(frame); err == nil {
-				again(t, m)
+				checkAccepted(t, m)
 			}
 			buf = frame
 		}

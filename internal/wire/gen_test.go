@@ -10,20 +10,21 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Generators of valid messages: whatever they draw must survive the wire.
+// This file has generators of valid messages. Every generated value must survive encoding and
+// decoding.
 
 func bytesUpTo(n int) *rapid.Generator[[]byte] { return rapid.SliceOfN(rapid.Byte(), 0, n) }
 
 func bytesOf(n int) *rapid.Generator[[]byte] { return rapid.SliceOfN(rapid.Byte(), n, n) }
 
-func text(most int) *rapid.Generator[string] { return rapid.StringN(-1, -1, most) }
+func text(limit int) *rapid.Generator[string] { return rapid.StringN(-1, -1, limit) }
 
 var anyID = bytesOf(idspace.Size)
 
-// packed draws up to most items of size bytes each, in one field.
-func packed(size, most int) *rapid.Generator[[]byte] {
+// packed generates a field of up to limit items of size bytes each.
+func packed(size, limit int) *rapid.Generator[[]byte] {
 	return rapid.Custom(func(t *rapid.T) []byte {
-		n := rapid.IntRange(0, most).Draw(t, "items")
+		n := rapid.IntRange(0, limit).Draw(t, "items")
 		return bytesOf(n*size).Draw(t, "packed")
 	})
 }
@@ -35,7 +36,7 @@ var anyRefs = rapid.Custom(func(t *rapid.T) (refs []byte) {
 	return refs
 })
 
-// anyCoords draws coordinates of so many nodes, or none.
+// anyCoords generates either one coordinate per node or no coordinates.
 func anyCoords(t *rapid.T, nodes int) []byte {
 	if rapid.Bool().Draw(t, "no coordinates") {
 		return nil
@@ -101,7 +102,7 @@ var anyCertificate = rapid.Custom(func(t *rapid.T) *wire.SignedRecord {
 	}
 })
 
-// anyBatch draws a header of one object, or of several.
+// anyBatch generates a batch header for one object or for several.
 var anyBatch = rapid.Custom(func(t *rapid.T) *wire.BatchRecord {
 	r := &wire.BatchRecord{
 		Network:    text(wire.MaxNetwork).Draw(t, "network"),
@@ -176,7 +177,7 @@ var anyRouted = rapid.Custom(func(t *rapid.T) wire.Message {
 	return m
 })
 
-// messages draws a valid message of every kind.
+// messages has a generator of valid messages for every kind.
 var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 	wire.KindHello: rapid.Custom(func(t *rapid.T) wire.Message {
 		return &wire.Hello{
@@ -381,7 +382,7 @@ var anySum = rapid.Custom(func(t *rapid.T) wire.Sum {
 	return wire.Sum{Hi: rapid.Uint64().Draw(t, "high"), Lo: rapid.Uint64().Draw(t, "low")}
 })
 
-// anyBranch draws a branch whose token has an age that the wire can say.
+// anyBranch generates a branch whose token age can be encoded without rounding.
 var anyBranch = rapid.Custom(func(t *rapid.T) wire.Branch {
 	return wire.Branch{
 		Server: anyServerRef.Draw(t, "server"), Copy: enum[wire.Copy](wire.Copy_name).Draw(t, "copy"),
@@ -407,7 +408,7 @@ var anyLoans = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) *wire.Loan {
 	return &wire.Loan{Lender: anyRecord.Draw(t, "lender"), Refs: anyRefs.Draw(t, "refs")}
 }), 0, 3)
 
-// bodies draws a valid body of every type; the key is the name of its fuzz target.
+// bodies has a generator of valid bodies for every body type, keyed by the type's name.
 var bodies = map[string]*rapid.Generator[wire.Body]{
 	"Join": rapid.Custom(func(t *rapid.T) wire.Body {
 		return &wire.Join{Record: anyRecord.Draw(t, "record"), Lent: anyLoans.Draw(t, "lent")}
@@ -448,7 +449,7 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 	}),
 	"LocateReply": rapid.Custom(func(t *rapid.T) wire.Body {
 		m := new(wire.LocateReply)
-		if rapid.Bool().Draw(t, "somebody has gone silent") {
+		if rapid.Bool().Draw(t, "unresponsive server") {
 			m.Silent, m.SilentS = anyID.Draw(t, "silent"), rapid.Uint32().Draw(t, "for")
 		}
 		m.Replicas = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) *wire.FoundReplica {

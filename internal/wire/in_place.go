@@ -6,36 +6,39 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Every hop reads an envelope and the message in it. Package proto would copy each of their fields,
-// the payload too. So these two are read here, and their fields refer to the bytes that were read.
-// Only what is usual is read so. Package proto gets all else, and says what is wrong with it.
+// This file implements zero-copy decoding of Routed and AppMessage, which every hop decodes.
+// Package proto would copy each field, including the payload; here the fields alias the input. Only
+// the common fields are handled. Any other input falls back to package proto, which also reports
+// the errors.
 
-// inPlace is a message that can be read without copies.
+// inPlace is a message that supports zero-copy decoding.
 type inPlace interface {
-	// take sets a field. It returns false if it leaves that field to package proto.
-	take(f field) bool
+	// setField stores f in the message. It returns false if f requires the fallback to package proto.
+	setField(f field) bool
 	Reset()
 }
 
 // field is one field of an encoded message.
 type field struct {
-	tag    uint64 // its number and its wire type
-	number uint64 // its value, if it is a number
-	bytes  []byte // its value, if it is not
+	tag    uint64 // field number and wire type
+	number uint64 // the value of a numeric field
+	bytes  []byte // the value of a length-delimited field
 }
 
-// The tag of a field is its number times eight, plus one of these.
+// Protobuf wire types. A field's tag is its field number shifted left by 3, ORed with its wire
+// type.
 const (
 	asVarint  = uint64(protowire.VarintType)
 	asFixed64 = uint64(protowire.Fixed64Type)
 	asBytes   = uint64(protowire.BytesType)
 )
 
-// readInPlace reads a message into an empty one. If it returns false, that is empty again.
+// readInPlace decodes packed into an empty message without copying. On failure it resets the
+// message and returns false.
 func readInPlace(packed []byte, into inPlace) bool {
 	for len(packed) > 0 {
 		f, size := readField(packed)
-		if size < 0 || !into.take(f) {
+		if size < 0 || !into.setField(f) {
 			into.Reset()
 			return false
 		}
@@ -44,7 +47,8 @@ func readInPlace(packed []byte, into inPlace) bool {
 	return true
 }
 
-// readField reads the first field, and returns its size. That is below zero if it cannot be read.
+// readField decodes the first field of packed and returns its size in bytes. The size is negative
+// if the field is malformed or has an unsupported wire type.
 func readField(packed []byte) (f field, size int) {
 	if f.tag, size = protowire.ConsumeVarint(packed); size < 0 {
 		return f, size
@@ -57,7 +61,7 @@ func readField(packed []byte) (f field, size int) {
 		f.number, value = protowire.ConsumeFixed64(packed[size:])
 	case asBytes:
 		f.bytes, value = protowire.ConsumeBytes(packed[size:])
-		f.bytes = f.bytes[:len(f.bytes):len(f.bytes)] // append must not write into the next field
+		f.bytes = f.bytes[:len(f.bytes):len(f.bytes)] // cap it, so that append cannot overwrite the next field
 	}
 	if value < 0 {
 		return f, value
@@ -65,7 +69,7 @@ func readField(packed []byte) (f field, size int) {
 	return f, size + value
 }
 
-func (m *Routed) take(f field) bool {
+func (m *Routed) setField(f field) bool {
 	switch f.tag {
 	case 1<<3 | asFixed64:
 		m.Call = f.number
@@ -99,7 +103,7 @@ func (m *Routed) take(f field) bool {
 	return true
 }
 
-func (m *AppMessage) take(f field) bool {
+func (m *AppMessage) setField(f field) bool {
 	switch f.tag {
 	case 1<<3 | asBytes:
 		m.App = string(f.bytes)

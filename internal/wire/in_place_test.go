@@ -8,24 +8,25 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-func usualEnvelope() *wire.Routed {
+func typicalEnvelope() *wire.Routed {
 	return &wire.Routed{
-		Call: 1, Tx: 2, Key: id20, BodyKind: wire.BodyKind_BODY_MESSAGE, Body: wire.Pack(usualMessage()), Path: id20, HopsLeft: 3,
+		Call: 1, Tx: 2, Key: id20, BodyKind: wire.BodyKind_BODY_MESSAGE, Body: wire.Pack(typicalMessage()), Path: id20, HopsLeft: 3,
 		DeadlineMs: 4, Exact: true, Reply: true, Trail: id20, SpentUs: 5, Follow: true,
 	}
 }
 
-func usualMessage() *wire.AppMessage {
+func typicalMessage() *wire.AppMessage {
 	return &wire.AppMessage{App: "files", Guid: id20, Payload: []byte("hello"), Via: id20, Race: 6, Here: true, LifeMs: 7}
 }
 
-// Whatever is read in place is read as package proto reads it.
+// FuzzInPlace checks that whenever zero-copy decoding succeeds, its result equals that of package
+// proto.
 func FuzzInPlace(f *testing.F) {
-	f.Add(pack(usualEnvelope()))
-	f.Add(pack(usualMessage()))
-	f.Add([]byte("\x0a\x01\xff"))                         // a name that is not UTF-8
-	f.Add([]byte("\x1a\x01a\x1a\x00"))                    // a field twice
-	f.Add([]byte("\x48\x80\x80\x80\x80\x10\xb8\x00\x02")) // more than 32 bits, and a tag with a byte too many
+	f.Add(pack(typicalEnvelope()))
+	f.Add(pack(typicalMessage()))
+	f.Add([]byte("\x0a\x01\xff"))                         // an application name that is not valid UTF-8
+	f.Add([]byte("\x1a\x01a\x1a\x00"))                    // the same field twice
+	f.Add([]byte("\x48\x80\x80\x80\x80\x10\xb8\x00\x02")) // a uint32 overflow, and an overlong tag
 	for i := range seeds {
 		f.Add(pack(messages[wire.KindRouted].Example(i)))
 		f.Add(pack(bodies["AppMessage"].Example(i)))
@@ -45,19 +46,19 @@ func FuzzInPlace(f *testing.F) {
 	})
 }
 
-func TestUsualMessagesAreReadInPlace(t *testing.T) {
-	if !wire.ReadInPlace(pack(usualEnvelope()), new(wire.Routed)) || !wire.ReadInPlace(pack(usualMessage()), new(wire.AppMessage)) {
-		t.Error("package proto has to read them")
+func TestInPlaceHandlesTypicalMessages(t *testing.T) {
+	if !wire.ReadInPlace(pack(typicalEnvelope()), new(wire.Routed)) || !wire.ReadInPlace(pack(typicalMessage()), new(wire.AppMessage)) {
+		t.Error("typical messages were not decoded in place")
 	}
 }
 
-func TestAnEnvelopeHasBytesOfItsOwn(t *testing.T) {
-	frame := frameOf(wire.KindRouted, pack(usualEnvelope()))
+func TestDecodeDoesNotAliasFrame(t *testing.T) {
+	frame := frameOf(wire.KindRouted, pack(typicalEnvelope()))
 	m, err := wire.Decode(frame)
 	if err != nil {
 		t.Fatal(err)
 	}
 	clear(frame)
 	_ = append(m.(*wire.Routed).Path, bytes.Repeat([]byte{0xff}, 12)...)
-	equal(t, m, usualEnvelope())
+	equal(t, m, typicalEnvelope())
 }

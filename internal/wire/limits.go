@@ -2,60 +2,61 @@ package wire
 
 import "time"
 
-// Limits of what a peer may send (docs/protocol.md §3.2). A message beyond one is refused whole.
+// Limits on messages from peers (docs/protocol.md §3.2). A message that exceeds any limit is
+// rejected entirely.
 const (
-	MaxFrame    = 256 << 10  // bytes of a frame, its length prefix aside
-	MaxBody     = 248 << 10  // bytes of the body of a routed envelope, which grows on its way
-	MaxPayload  = 64 << 10   // bytes of an application's payload, or of its reply
-	MaxValueKey = 128        // bytes of the key of a value
-	MaxValue    = 12 << 10   // bytes of a value: an IPNS record has 10 KiB at most
+	MaxFrame    = 256 << 10  // bytes in a frame, excluding the length prefix
+	MaxBody     = 248 << 10  // bytes in a Routed body; leaves room for the envelope to grow en route
+	MaxPayload  = 64 << 10   // bytes in an application's payload or reply
+	MaxValueKey = 128        // bytes in the key of a value
+	MaxValue    = 12 << 10   // bytes in a value; an IPNS record has at most 10 KiB
 	MaxHops     = 32         // nodes on the path of a routed envelope
-	MaxEarlier  = 256        // envelopes that one acknowledgement names beside the latest
-	MaxNotes    = 64         // lines in its explanation
+	MaxEarlier  = 256        // envelopes that one Ack acknowledges in addition to the latest
+	MaxNotes    = 64         // entries in the route trace of an envelope
 	MaxRefs     = 256        // short references in one message
-	MaxDead     = 8          // short references to the dead in one message
+	MaxDead     = 8          // short references to dead nodes in one message
 	MaxRecords  = 64         // signed records in one message
-	MaxRecord   = 4 << 10    // bytes of one signed record
-	MaxKey      = 600        // bytes of the public key in it: RSA of 4096 bits; more costs too much to check
+	MaxRecord   = 4 << 10    // bytes in one signed record
+	MaxKey      = 600        // bytes in a public key; fits RSA-4096, larger keys are too slow to verify
 	MaxAddrs    = 24         // addresses in a node record
-	MaxApp      = 128        // bytes of an application's name
-	MaxNetwork  = 64         // bytes of a network's name
-	MaxZone     = 128        // bytes of a zone label
-	SpanSize    = 16 + 8 + 1 // bytes of a span's name: its trace, itself, flags
-	MaxError    = 1 << 10    // bytes of an application's error text
-	MaxExclude  = 4          // nodes that a routed envelope asks to ignore
+	MaxApp      = 128        // bytes in an application name
+	MaxNetwork  = 64         // bytes in a network name
+	MaxZone     = 128        // bytes in a zone label
+	SpanSize    = 16 + 8 + 1 // bytes in a tracing span context: trace ID, span ID, flags
+	MaxError    = 1 << 10    // bytes in an application's error text
+	MaxExclude  = 4          // nodes that a routed envelope excludes from routing
 	MaxRoots    = 16         // salts of an object
-	MaxGuests   = 16         // guests in one answer
+	MaxGuests   = 16         // delegated providers (guests) in one response
 	MaxRouters  = 4          // routers of a client
-	MaxFound    = 16         // replicas in one answer
-	MaxNearest  = 8          // nodes nearest to the key that one answer names
+	MaxFound    = 16         // replicas in one lookup response
+	MaxNearest  = 8          // nodes closest to the key in one lookup response
 
-	MaxBranches = 2048  // branches in one message, or names of such
-	MaxPrints   = 8192  // prints of pointers in one message
-	MaxLaid     = 256   // pointers in one deposit, beside those in parts
-	MaxParts    = 64    // parts of batches in one deposit
-	MaxDoors    = 8     // neighbors of a server by which it is reached
-	MaxItems    = 12288 // objects and hashes in one list of a batch; so many fit into a frame
+	MaxBranches = 2048  // branches or branch names in one message
+	MaxPrints   = 8192  // pointer fingerprints in one message
+	MaxLaid     = 256   // individual pointers in one deposit, excluding those in batch parts
+	MaxParts    = 64    // batch parts in one deposit
+	MaxDoors    = 8     // relay neighbors of a server
+	MaxItems    = 12288 // objects and hashes in one list of a batch; sized to fit in a frame
 
-	MaxAnswers    = 64        // unmerged answers in one message
-	MaxAnswerSize = 128 << 10 // bytes of all of them
-	MaxUnanswered = 64        // parts without an answer that one message names
-	MaxMerged     = 8 << 10   // bytes of a merged value, without its clocks
-	MaxClocks     = 256       // its writers
+	MaxAnswers    = 64        // unmerged replies in one MulticastAck
+	MaxAnswerSize = 128 << 10 // total bytes of the replies in one MulticastAck
+	MaxUnanswered = 64        // unresponsive subtrees listed in one message
+	MaxMerged     = 8 << 10   // bytes in a merged value, excluding its clocks
+	MaxClocks     = 256       // clocks (one per writer) in a merged value
 	MaxMembers    = 7         // members of a register
-	MaxRecent     = 64        // updates that a register remembers
-	MaxRegister   = 48 << 10  // bytes of its value
-	MaxServers    = 1024      // servers that one answer names, and messages that one question does
-	MaxGone       = 16        // dead nodes that one multicast names
+	MaxRecent     = 64        // recent update IDs in the state of a register
+	MaxRegister   = 48 << 10  // bytes in the value of a register
+	MaxServers    = 1024      // servers in one ServersReply, and message IDs in one ServersMessage
+	MaxGone       = 16        // dead nodes listed in one multicast
 
 	MaxAttributes     = 16  // attributes of a node
-	MaxAttributeName  = 32  // bytes
-	MaxAttributeValue = 128 // bytes
+	MaxAttributeName  = 32  // bytes in an attribute name
+	MaxAttributeValue = 128 // bytes in an attribute value
 
-	MaxWitnesses = 3 // nodes that a question about a hole visits
-	MaxNamed     = 4 // nodes in the answer to it
+	MaxWitnesses = 3 // nodes that a hole check query visits
+	MaxNamed     = 4 // candidates in the reply to a hole check query
 )
 
-// MaxAckWait is the most that counts of the time for which a peer says that it has kept an
-// acknowledgement back. So it cannot seem much nearer than it is.
+// MaxAckWait caps the acknowledgement delay that a peer may report. The delay is subtracted from
+// RTT samples, so without a cap a peer could appear much closer than it is.
 const MaxAckWait = 4 * time.Millisecond

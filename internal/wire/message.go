@@ -4,10 +4,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Kind tells the messages of a link apart; it is the number of the field in Frame.
+// Kind identifies the type of a link message. Its value is the message's field number in Frame.
 type Kind uint8
 
-// The kinds, in the order of wire.proto.
+// Message kinds, in the order of wire.proto.
 const (
 	KindHello Kind = iota + 1
 	KindBeacon
@@ -38,11 +38,11 @@ const (
 	kindEnd
 )
 
-// Message is what a link carries, and what a machine's Step gets.
+// Message is a message that can be sent over a link and passed to a node's Step method.
 type Message interface {
 	proto.Message
 	Kind() Kind
-	// check returns what is wrong with a message that parsed, nil if nothing.
+	// check validates a decoded message against the protocol's limits.
 	check() error
 }
 
@@ -137,7 +137,7 @@ func New(k Kind) Message {
 	return nil
 }
 
-// Kinds lists every kind, in order.
+// Kinds returns all message kinds in order.
 func Kinds() []Kind {
 	all := make([]Kind, 0, kindEnd-1)
 	for k := KindHello; k < kindEnd; k++ {
@@ -157,7 +157,7 @@ var kindNames = [...]string{
 	KindDeposit: "deposit", KindPlaced: "placed",
 }
 
-// String is the kind's name in traces and counters.
+// String returns the name of the kind, as used in traces and counters.
 func (k Kind) String() string {
 	if k < KindHello || k >= kindEnd {
 		return "unknown"
@@ -165,11 +165,11 @@ func (k Kind) String() string {
 	return kindNames[k]
 }
 
-// Maintenance reports whether messages of this kind only keep tables healthy and
-// so are the first that a full queue sheds (docs/protocol.md §3.3).
+// Maintenance reports whether messages of this kind serve only table maintenance. A full queue
+// sheds such messages first (docs/protocol.md §3.3).
 func (k Kind) Maintenance() bool { return k == KindLeafSet || k == KindRow || k == KindRecordRequest }
 
-// Copy returns a new envelope with the fields of m. It shares their contents.
+// Copy returns a shallow copy of m.
 func (m *Routed) Copy() *Routed {
 	return &Routed{
 		Call: m.Call, Tx: m.Tx, Key: m.Key, BodyKind: m.BodyKind, Body: m.Body, Path: m.Path,

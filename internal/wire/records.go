@@ -9,27 +9,28 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// RecordKind tells signed records apart; it is the envelope's payload type.
+// RecordKind identifies the type of a signed record. It is the payload type of the libp2p envelope.
 type RecordKind string
 
-// The kinds of signed records that the overlay defines.
+// Kinds of signed records.
 const (
 	NodeKind   RecordKind = "/tapestry/node"
 	BatchKind  RecordKind = "/tapestry/batch"
 	OriginKind RecordKind = "/tapestry/origin"
-	// AdmissionKind is the kind of certificates. An operator signs them, and not the node.
+	// AdmissionKind is the kind of admission certificates, which are signed by an operator rather than
+	// by the node.
 	AdmissionKind RecordKind = "/tapestry/admission"
 )
 
 // Domain is the envelope domain under which records of every kind are signed.
 const Domain = "tapestry"
 
-// Size is how many bytes r counts for, of MaxRecord at most.
+// Size returns the size of r in bytes, as counted against MaxRecord.
 func (r *SignedRecord) Size() int {
 	return len(r.GetPublicKey()) + len(r.GetPayloadType()) + len(r.GetPayload()) + len(r.GetSignature())
 }
 
-// Node reads the node record in r. The caller has to check the signature.
+// Node decodes and validates the node record in r. The caller must verify the signature.
 func (r *SignedRecord) Node() (*NodeRecord, error) {
 	rec, err := openRecord(r, NodeKind, new(NodeRecord))
 	if err != nil {
@@ -53,8 +54,8 @@ func (r *SignedRecord) Node() (*NodeRecord, error) {
 	return rec, checkLen("network", len(rec.Network), MaxNetwork)
 }
 
-// Pointer reads the record of a single object in r: the header of a batch of one. The caller has to
-// check the signature.
+// Pointer decodes and validates the record of a single object, which is the header of a
+// single-object batch. The caller must verify the signature.
 func (r *SignedRecord) Pointer() (*BatchRecord, error) {
 	rec, err := r.Batch()
 	if err == nil && rec.Objects() != 1 {
@@ -63,7 +64,8 @@ func (r *SignedRecord) Pointer() (*BatchRecord, error) {
 	return rec, err
 }
 
-// Origin reads the record by which the sender of a message signed it.
+// Origin decodes and validates the record that authenticates the sender of a message. The caller
+// must verify the signature.
 func (r *SignedRecord) Origin() (*MessageRecord, error) {
 	rec, err := openRecord(r, OriginKind, new(MessageRecord))
 	if err != nil {
@@ -72,7 +74,8 @@ func (r *SignedRecord) Origin() (*MessageRecord, error) {
 	return rec, errors.Join(checkID("key", rec.Key), checkLen("app", len(rec.App), MaxApp))
 }
 
-// Admission reads the certificate in r. The caller has to check the signature.
+// Admission decodes and validates the admission certificate in r. The caller must verify the
+// signature.
 func (r *SignedRecord) Admission() (*AdmissionRecord, error) {
 	rec, err := openRecord(r, AdmissionKind, new(AdmissionRecord))
 	if err != nil {
@@ -91,28 +94,28 @@ func openRecord[R proto.Message](r *SignedRecord, kind RecordKind, into R) (R, e
 	return into, nil
 }
 
-// ID is the node's identifier: the hash of its peer ID.
+// ID returns the node's ID, which is the hash of its peer ID.
 func (r *NodeRecord) ID() idspace.ID { return idspace.Hash(r.Peer) }
 
-// Stamp identifies one of a node's records; zero stands for none.
+// Stamp identifies one version of a node's record. The zero Stamp means "no record".
 type Stamp struct{ Generation, Version uint64 }
 
-// Stamp is the stamp of r.
+// Stamp returns the generation and version of r.
 func (r *NodeRecord) Stamp() Stamp { return Stamp{r.Generation, r.Version} }
 
-// Before reports whether a record of stamp t replaces one of s: by generation, then version.
+// Before reports whether s is older than t, comparing generations first and then versions.
 func (s Stamp) Before(t Stamp) bool {
 	return s.Generation < t.Generation || s.Generation == t.Generation && s.Version < t.Version
 }
 
-// Known says which record of the receiver the sender of a hello has.
+// Known returns the stamp of the receiver's record that the sender of the Hello already has.
 func (m *Hello) Known() Stamp { return Stamp{m.KnownGeneration, m.KnownVersion} }
 
-// Newer reports whether r replaces old.
+// Newer reports whether r supersedes old.
 func (r *NodeRecord) Newer(old *NodeRecord) bool { return old.Stamp().Before(r.Stamp()) }
 
-// Signed lists the records in m whose signatures must be checked before a machine
-// may see m. It fails if the body of m does not parse.
+// Signed returns the records in m whose signatures must be verified before m is passed to a state
+// machine. It returns an error if the body of m cannot be decoded.
 func Signed(m Message) ([]*SignedRecord, error) {
 	switch m := m.(type) {
 	case *Hello:
@@ -149,8 +152,8 @@ func signedInDeposit(m *Deposit) []*SignedRecord {
 	return records
 }
 
-// signedInMulticast lists the record of the joining node. Who signed an announcement is
-// checked when it is handed to the application, like other messages.
+// signedInMulticast returns the record of the joining node in an insertion multicast. The signature
+// of an application multicast is verified later, on delivery, as for other application messages.
 func signedInMulticast(m *Multicast) []*SignedRecord {
 	if m.Insertion == nil {
 		return nil
@@ -178,7 +181,7 @@ func signedInBody(m *Routed) ([]*SignedRecord, error) {
 		b, err := Unpack(m.Body, new(Publish))
 		return []*SignedRecord{b.GetPointer(), b.GetServer()}, err
 	case m.BodyKind == BodyKind_BODY_LOCATE && m.Reply && len(m.Path) == 0:
-		return signedInAnswer(m)
+		return signedInLocateReply(m)
 	}
 	return nil, nil
 }
@@ -190,9 +193,9 @@ func lenders(loans []*Loan) (records []*SignedRecord) {
 	return records
 }
 
-// signedInAnswer lists the records of an answer that has reached its asker; the
-// nodes that only pass it on need not check it.
-func signedInAnswer(m *Routed) ([]*SignedRecord, error) {
+// signedInLocateReply returns the records in a lookup response. Only the requester verifies them;
+// forwarding nodes do not.
+func signedInLocateReply(m *Routed) ([]*SignedRecord, error) {
 	b, err := Unpack(m.Body, new(LocateReply))
 	if err != nil {
 		return nil, err

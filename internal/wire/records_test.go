@@ -17,7 +17,7 @@ func signed(kind wire.RecordKind, m proto.Message) *wire.SignedRecord {
 	return &wire.SignedRecord{PayloadType: []byte(kind), Payload: pack(m), Signature: []byte("signature")}
 }
 
-// openers opens a record as each kind.
+// openers maps each record kind to its decoder.
 var openers = map[wire.RecordKind]func(*wire.SignedRecord) (proto.Message, error){
 	wire.NodeKind:      func(r *wire.SignedRecord) (proto.Message, error) { return r.Node() },
 	wire.OriginKind:    func(r *wire.SignedRecord) (proto.Message, error) { return r.Origin() },
@@ -25,7 +25,7 @@ var openers = map[wire.RecordKind]func(*wire.SignedRecord) (proto.Message, error
 	wire.AdmissionKind: func(r *wire.SignedRecord) (proto.Message, error) { return r.Admission() },
 }
 
-func TestRecordsOpenAsTheirKindAlone(t *testing.T) {
+func TestRecordsDecodeOnlyAsTheirKind(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		for kind, m := range map[wire.RecordKind]proto.Message{
 			wire.NodeKind: anyNode.Draw(t, "node"), wire.OriginKind: anyOrigin.Draw(t, "origin"),
@@ -44,7 +44,7 @@ func TestRecordsOpenAsTheirKindAlone(t *testing.T) {
 	})
 }
 
-func TestMalformedRecordsDoNotOpen(t *testing.T) {
+func TestMalformedRecordsAreRejected(t *testing.T) {
 	long := strings.Repeat("x", 2000)
 	bad := map[string]*wire.SignedRecord{
 		"node without a key":          {PayloadType: []byte(wire.NodeKind)},
@@ -59,26 +59,26 @@ func TestMalformedRecordsDoNotOpen(t *testing.T) {
 		"batch without a server":      signed(wire.BatchKind, &wire.BatchRecord{Count: 2, Roots: id20}),
 		"batch of a long app":         signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: id20, App: long}),
 		"batch of a long network":     signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: id20, Network: long}),
-		"batch of nothing":            signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Roots: id20}),
+		"batch without a count":       signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Roots: id20}),
 		"batch without a root":        signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2}),
 		"batch with half a root":      signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: make([]byte, 30)}),
 		"batch with many roots":       signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: make([]byte, 20*wire.MaxRoots+20)}),
-		"batch since later":           signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: id20, Generation: 2, Counter: 3, SinceGeneration: 2, SinceCounter: 3}),
-		"batch since the next life":   signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: id20, Generation: 2, Counter: 3, SinceGeneration: 3}),
-		"tombstones since":            signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: id20, Generation: 2, Withdrawn: true, SinceGeneration: 1}),
-		"one object since":            signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Guid: id20, Generation: 2, SinceGeneration: 1}),
-		"batch of neither":            signed(wire.BatchKind, &wire.BatchRecord{Server: id20}),
+		"batch renewing itself":       signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: id20, Generation: 2, Counter: 3, SinceGeneration: 2, SinceCounter: 3}),
+		"batch renewing a later one":  signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: id20, Generation: 2, Counter: 3, SinceGeneration: 3}),
+		"renewed tombstones":          signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 2, Roots: id20, Generation: 2, Withdrawn: true, SinceGeneration: 1}),
+		"renewed single object":       signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Guid: id20, Generation: 2, SinceGeneration: 1}),
+		"batch without guid or count": signed(wire.BatchKind, &wire.BatchRecord{Server: id20}),
 		"one object by its root":      signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Count: 1, Roots: id20}),
 		"one object and a count":      signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Guid: id20, Count: 1}),
 		"one object and a root":       signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Guid: id20, Roots: id20}),
 		"one object of many":          signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Guid: id20, Count: 2, Roots: id20}),
 		"one object by half a guid":   signed(wire.BatchKind, &wire.BatchRecord{Server: id20, Guid: id20[:10]}),
 		"one object without a server": signed(wire.BatchKind, &wire.BatchRecord{Guid: id20}),
-		"batch that is no record":     {PayloadType: []byte(wire.BatchKind), Payload: []byte{0xff}},
+		"batch with a bad payload":    {PayloadType: []byte(wire.BatchKind), Payload: []byte{0xff}},
 		"origin without a key":        signed(wire.OriginKind, &wire.MessageRecord{}),
 		"origin of a long app":        signed(wire.OriginKind, &wire.MessageRecord{Key: id20, App: long}),
-		"node that is no record":      {PayloadType: []byte(wire.NodeKind), Payload: []byte{0xff}},
-		"origin that is no record":    {PayloadType: []byte(wire.OriginKind), Payload: []byte{0xff}},
+		"node with a bad payload":     {PayloadType: []byte(wire.NodeKind), Payload: []byte{0xff}},
+		"origin with a bad payload":   {PayloadType: []byte(wire.OriginKind), Payload: []byte{0xff}},
 		"record of a foreign overlay": {PayloadType: []byte("/libp2p/peer-record")},
 		"no record at all":            nil,
 	}
@@ -91,7 +91,8 @@ func TestMalformedRecordsDoNotOpen(t *testing.T) {
 	}
 }
 
-// RFC 0002 gives the envelope's fields their numbers; ours must be readable as one.
+// SignedRecord must use the field numbers of a libp2p signed envelope (RFC 0002), so that libp2p
+// can decode it.
 func TestSignedRecordIsALibp2pEnvelope(t *testing.T) {
 	r := &wire.SignedRecord{PublicKey: []byte("k"), PayloadType: []byte("t"), Payload: []byte("p"), Signature: []byte("s")}
 	var envelope []byte
@@ -117,8 +118,9 @@ func TestNewerIsByGenerationThenVersion(t *testing.T) {
 	}
 }
 
-// What is held under a header goes on under one that says the same, later, and under no other.
-func TestABatchKeepsItsNameWhenItsHeaderIsSignedAnew(t *testing.T) {
+// Pointers stored under a header carry over to a later header with the same Name. So a renewal must
+// keep the Name, and any other change of the batch must alter it.
+func TestBatchNameIsStableAcrossRenewals(t *testing.T) {
 	old := &wire.BatchRecord{
 		Network: "main", App: "files", Server: id20, Generation: 3, Counter: 5, LifeS: 60, Count: 2, Roots: make([]byte, 40),
 	}
@@ -126,30 +128,31 @@ func TestABatchKeepsItsNameWhenItsHeaderIsSignedAnew(t *testing.T) {
 		change func(*wire.BatchRecord)
 		same   bool
 	}{
-		"signed anew":     {func(r *wire.BatchRecord) { r.Counter, r.SinceGeneration, r.SinceCounter = 9, 3, 5 }, true},
-		"in another life": {func(r *wire.BatchRecord) { r.Generation, r.SinceGeneration, r.SinceCounter = 4, 3, 5 }, true},
-		"published anew":  {func(r *wire.BatchRecord) { r.Counter = 9 }, false},
-		"anew, of others": {func(r *wire.BatchRecord) { r.Counter, r.SinceGeneration, r.SinceCounter = 9, 3, 6 }, false},
-		"another life":    {func(r *wire.BatchRecord) { r.LifeS = 900 }, true},
-		"another app":     {func(r *wire.BatchRecord) { r.App = "mail" }, false},
-		"more objects":    {func(r *wire.BatchRecord) { r.Count++ }, false},
-		"fewer salts":     {func(r *wire.BatchRecord) { r.Roots = r.Roots[:20] }, false},
-		"another root":    {func(r *wire.BatchRecord) { r.Roots[39] ^= 1 }, false},
-		"taken back":      {func(r *wire.BatchRecord) { r.Withdrawn = true }, false},
+		"renewed":                  {func(r *wire.BatchRecord) { r.Counter, r.SinceGeneration, r.SinceCounter = 9, 3, 5 }, true},
+		"renewed after a restart":  {func(r *wire.BatchRecord) { r.Generation, r.SinceGeneration, r.SinceCounter = 4, 3, 5 }, true},
+		"published again":          {func(r *wire.BatchRecord) { r.Counter = 9 }, false},
+		"renewal of another batch": {func(r *wire.BatchRecord) { r.Counter, r.SinceGeneration, r.SinceCounter = 9, 3, 6 }, false},
+		"different TTL":            {func(r *wire.BatchRecord) { r.LifeS = 900 }, true},
+		"another app":              {func(r *wire.BatchRecord) { r.App = "mail" }, false},
+		"more objects":             {func(r *wire.BatchRecord) { r.Count++ }, false},
+		"fewer salts":              {func(r *wire.BatchRecord) { r.Roots = r.Roots[:20] }, false},
+		"another root":             {func(r *wire.BatchRecord) { r.Roots[39] ^= 1 }, false},
+		"withdrawn":                {func(r *wire.BatchRecord) { r.Withdrawn = true }, false},
 	} {
 		r := proto.Clone(old).(*wire.BatchRecord)
-		if c.change(r); (r.Name() == old.Name()) != c.same {
-			t.Errorf("%s: the same name: %v", name, !c.same)
+		c.change(r)
+		if (r.Name() == old.Name()) != c.same {
+			t.Errorf("%s: same name = %v", name, !c.same)
 		}
 	}
 	one := &wire.BatchRecord{App: "files", Server: id20, Guid: id20}
 	gone := &wire.BatchRecord{App: "files", Server: id20, Count: 2, Roots: id20, Withdrawn: true}
 	if one.Name() != (wire.Sum{}) || gone.Name() != (wire.Sum{}) || old.Name() == (wire.Sum{}) {
-		t.Error("what is not renewed has a name, or what is has none")
+		t.Error("Name must be nonzero exactly for renewable batches")
 	}
 }
 
-func TestAPointerIsABatchOfOne(t *testing.T) {
+func TestPointerAcceptsOnlySingleObjectBatch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rec := anyBatch.Draw(t, "batch")
 		got, err := signed(wire.BatchKind, rec).Pointer()
@@ -165,14 +168,14 @@ func TestAPointerIsABatchOfOne(t *testing.T) {
 	}
 }
 
-func TestAHeaderSaysOfHowManyObjectsItIs(t *testing.T) {
+func TestBatchObjectCount(t *testing.T) {
 	one, many := &wire.BatchRecord{Server: id20, Guid: id20}, &wire.BatchRecord{Server: id20, Count: 2, Roots: id20}
 	if one.Objects() != 1 || one.Salts() != 0 || many.Objects() != 2 {
 		t.Errorf("%d and %d objects, %d salts", one.Objects(), many.Objects(), one.Salts())
 	}
 }
 
-func TestTheRootsOfAHeaderGoBySalt(t *testing.T) {
+func TestBatchRootBySalt(t *testing.T) {
 	one, two := bytes.Repeat([]byte{1}, 20), bytes.Repeat([]byte{2}, 20)
 	r := &wire.BatchRecord{Roots: slices.Concat(one, two)}
 	if r.Salts() != 2 || r.Root(0) != [20]byte(one) || r.Root(1) != [20]byte(two) {
@@ -180,13 +183,13 @@ func TestTheRootsOfAHeaderGoBySalt(t *testing.T) {
 	}
 }
 
-func TestANodesIDIsTheHashOfItsPeerID(t *testing.T) {
+func TestNodeIDIsHashOfPeerID(t *testing.T) {
 	if (&wire.NodeRecord{Peer: []byte("peer")}).ID() != idspace.Hash([]byte("peer")) {
-		t.Error("another ID")
+		t.Error("ID is not the hash of the peer ID")
 	}
 }
 
-func TestSignedListsEveryRecordThatAMachineWouldBelieve(t *testing.T) {
+func TestSignedListsRecordsToVerify(t *testing.T) {
 	a, b, c, d := signed("a", nil), signed("b", nil), signed("c", nil), signed("d", nil)
 	routed := func(kind wire.BodyKind, body wire.Body, change func(*wire.Routed)) *wire.Routed {
 		m := &wire.Routed{Key: id20, BodyKind: kind, Body: wire.Pack(body)}
@@ -199,22 +202,22 @@ func TestSignedListsEveryRecordThatAMachineWouldBelieve(t *testing.T) {
 		m    wire.Message
 		want []*wire.SignedRecord
 	}{
-		"hello":            {&wire.Hello{Record: a}, []*wire.SignedRecord{a}},
-		"records":          {&wire.Records{Records: []*wire.SignedRecord{a, b}}, []*wire.SignedRecord{a, b}},
-		"beacon":           {&wire.Beacon{}, nil},
-		"join":             {routed(wire.BodyKind_BODY_JOIN, &wire.Join{Record: a}, request), []*wire.SignedRecord{a}},
-		"join reply":       {routed(wire.BodyKind_BODY_JOIN, &wire.JoinReply{Records: []*wire.SignedRecord{a, b}}, reply), []*wire.SignedRecord{a, b}},
-		"self-probe":       {routed(wire.BodyKind_BODY_SELF_PROBE, &wire.SelfProbe{Record: a}, request), []*wire.SignedRecord{a}},
-		"self-probe reply": {routed(wire.BodyKind_BODY_SELF_PROBE, &wire.SelfProbeReply{Leaves: []*wire.SignedRecord{a}, Rows: []*wire.SignedRecord{b}}, reply), []*wire.SignedRecord{a, b}},
-		"publish":          {routed(wire.BodyKind_BODY_PUBLISH, &wire.Publish{Pointer: a, Server: b, Roots: 1, Pulse: pulse}, request), []*wire.SignedRecord{a, b}},
-		"publish reply":    {routed(wire.BodyKind_BODY_PUBLISH, &wire.PublishReply{}, reply), nil},
-		"locate":           {routed(wire.BodyKind_BODY_LOCATE, &wire.Locate{Guid: id20}, request), nil},
-		"answer":           {routed(wire.BodyKind_BODY_LOCATE, answer, reply), []*wire.SignedRecord{a, b, c, d}},
-		"passing answer":   {routed(wire.BodyKind_BODY_LOCATE, answer, func(m *wire.Routed) { m.Reply, m.Path = true, id20 }), nil},
-		"refusal":          {routed(wire.BodyKind_BODY_LOCATE, answer, func(m *wire.Routed) { m.Reply, m.Refusal = true, wire.Refusal_REFUSAL_BUSY }), nil},
-		"deposit":          {&wire.Deposit{Server: a, Laid: []*wire.Laid{{Pointer: b}, {Pointer: c}}, Parts: []*wire.BatchPart{{Header: d}}}, []*wire.SignedRecord{a, b, c, d}},
-		"bare deposit":     {&wire.Deposit{Server: a}, []*wire.SignedRecord{a}},
-		"message":          {routed(wire.BodyKind_BODY_MESSAGE, &wire.AppMessage{}, request), nil},
+		"hello":                   {&wire.Hello{Record: a}, []*wire.SignedRecord{a}},
+		"records":                 {&wire.Records{Records: []*wire.SignedRecord{a, b}}, []*wire.SignedRecord{a, b}},
+		"beacon":                  {&wire.Beacon{}, nil},
+		"join":                    {routed(wire.BodyKind_BODY_JOIN, &wire.Join{Record: a}, request), []*wire.SignedRecord{a}},
+		"join reply":              {routed(wire.BodyKind_BODY_JOIN, &wire.JoinReply{Records: []*wire.SignedRecord{a, b}}, reply), []*wire.SignedRecord{a, b}},
+		"self-probe":              {routed(wire.BodyKind_BODY_SELF_PROBE, &wire.SelfProbe{Record: a}, request), []*wire.SignedRecord{a}},
+		"self-probe reply":        {routed(wire.BodyKind_BODY_SELF_PROBE, &wire.SelfProbeReply{Leaves: []*wire.SignedRecord{a}, Rows: []*wire.SignedRecord{b}}, reply), []*wire.SignedRecord{a, b}},
+		"publish":                 {routed(wire.BodyKind_BODY_PUBLISH, &wire.Publish{Pointer: a, Server: b, Roots: 1, Pulse: pulse}, request), []*wire.SignedRecord{a, b}},
+		"publish reply":           {routed(wire.BodyKind_BODY_PUBLISH, &wire.PublishReply{}, reply), nil},
+		"locate":                  {routed(wire.BodyKind_BODY_LOCATE, &wire.Locate{Guid: id20}, request), nil},
+		"locate reply":            {routed(wire.BodyKind_BODY_LOCATE, answer, reply), []*wire.SignedRecord{a, b, c, d}},
+		"locate reply in transit": {routed(wire.BodyKind_BODY_LOCATE, answer, func(m *wire.Routed) { m.Reply, m.Path = true, id20 }), nil},
+		"refusal":                 {routed(wire.BodyKind_BODY_LOCATE, answer, func(m *wire.Routed) { m.Reply, m.Refusal = true, wire.Refusal_REFUSAL_BUSY }), nil},
+		"deposit":                 {&wire.Deposit{Server: a, Laid: []*wire.Laid{{Pointer: b}, {Pointer: c}}, Parts: []*wire.BatchPart{{Header: d}}}, []*wire.SignedRecord{a, b, c, d}},
+		"bare deposit":            {&wire.Deposit{Server: a}, []*wire.SignedRecord{a}},
+		"message":                 {routed(wire.BodyKind_BODY_MESSAGE, &wire.AppMessage{}, request), nil},
 	} {
 		got, err := wire.Signed(test.m)
 		if err != nil || !slices.EqualFunc(got, test.want, func(a, b *wire.SignedRecord) bool { return proto.Equal(a, b) }) {
@@ -223,7 +226,7 @@ func TestSignedListsEveryRecordThatAMachineWouldBelieve(t *testing.T) {
 	}
 }
 
-func TestSignedReportsABodyThatDoesNotParse(t *testing.T) {
+func TestSignedRejectsMalformedBody(t *testing.T) {
 	for _, m := range []*wire.Routed{
 		{BodyKind: wire.BodyKind_BODY_JOIN}, {BodyKind: wire.BodyKind_BODY_JOIN, Reply: true},
 		{BodyKind: wire.BodyKind_BODY_SELF_PROBE}, {BodyKind: wire.BodyKind_BODY_SELF_PROBE, Reply: true},

@@ -7,9 +7,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Ref is a short reference to a node: enough to recognise one that is known, and
-// to see where in the tables an unknown one would go. Eight bytes of
-// ID leave 2^-64 for a mix-up, which the full record then corrects.
+// Ref is a short reference to a node. It suffices to recognize a known node, and to find the place
+// of an unknown node in the tables. Two IDs share the 8-byte prefix with probability 2^-64; the
+// full record resolves such a collision.
 type Ref struct {
 	Prefix     [refPrefix]byte // first bytes of the ID
 	Generation uint16          // low bits of the node's generation, compared for equality only
@@ -17,7 +17,7 @@ type Ref struct {
 
 const (
 	refPrefix = 8
-	// RefSize is how many bytes a short reference takes.
+	// RefSize is the encoded size of a Ref in bytes.
 	RefSize = refPrefix + 2
 )
 
@@ -29,23 +29,23 @@ func RefTo(id idspace.ID, generation uint64) Ref {
 // Matches reports whether id begins with r's prefix.
 func (r Ref) Matches(id idspace.ID) bool { return r.Prefix == [refPrefix]byte(id[:refPrefix]) }
 
-// Guess returns r's prefix, filled up with zeros. That is enough to find the node's
-// place in the tables, but it is not the node's ID.
+// Guess returns r's prefix padded with zeros. The result determines the node's place in the tables,
+// but is not its real ID.
 func (r Ref) Guess() (id idspace.ID) {
 	copy(id[:], r.Prefix[:])
 	return id
 }
 
-// AppendRef appends r's ten bytes to dst.
+// AppendRef appends the 10-byte encoding of r to dst.
 func AppendRef(dst []byte, r Ref) []byte {
 	dst = append(dst, r.Prefix[:]...)
 	return binary.BigEndian.AppendUint16(dst, r.Generation)
 }
 
-// CountRefs is how many short references are packed.
+// CountRefs returns the number of short references in packed.
 func CountRefs(packed []byte) int { return len(packed) / RefSize }
 
-// Refs lists the short references of a checked message, with their indexes.
+// Refs iterates over the packed short references of a validated message, with their indexes.
 func Refs(packed []byte) iter.Seq2[int, Ref] {
 	return func(yield func(int, Ref) bool) {
 		for i := range CountRefs(packed) {
@@ -57,8 +57,8 @@ func Refs(packed []byte) iter.Seq2[int, Ref] {
 	}
 }
 
-// Digest is a number for a set of packed short references, whatever their order: the
-// sum of their FNV-1a hashes, never 0 (docs/protocol/membership.md §5.5).
+// Digest returns an order-independent checksum of packed short references: the sum of their FNV-1a
+// hashes. It never returns 0 (docs/protocol/membership.md §5.5).
 func Digest(packed []byte) uint32 {
 	sum := uint32(0)
 	for ; len(packed) >= RefSize; packed = packed[RefSize:] {
@@ -71,17 +71,16 @@ func Digest(packed []byte) uint32 {
 	return max(sum, 1)
 }
 
-// Whole reports whether m lists all nodes that its digest covers, and not the digest
-// alone.
+// Whole reports whether m carries the full list of nodes, rather than only its digest.
 func (m *LeafSet) Whole() bool { return m.Digest == 0 || m.Digest == Digest(m.Refs) }
 
-// Whole is described at LeafSet.
+// Whole reports whether m carries the full list of nodes, rather than only its digest.
 func (m *Row) Whole() bool { return m.Digest == 0 || m.Digest == Digest(m.Refs) }
 
-// ID reads a checked 20-byte field.
+// ID converts a validated 20-byte field to an ID.
 func ID(b []byte) idspace.ID { return idspace.ID(b) }
 
-// IDs unpacks the IDs of a path.
+// IDs decodes a field of packed IDs, such as a path.
 func IDs(packed []byte) []idspace.ID {
 	ids := make([]idspace.ID, 0, len(packed)/idspace.Size)
 	for ; len(packed) >= idspace.Size; packed = packed[idspace.Size:] {

@@ -7,20 +7,20 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestADigestDoesNotDependOnTheOrder(t *testing.T) {
+func TestDigestIsOrderIndependent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		refs := rapid.SliceOf(anyRef).Draw(t, "refs")
-		var forth, back []byte
+		var forward, back []byte
 		for i := range refs {
-			forth, back = wire.AppendRef(forth, refs[i]), wire.AppendRef(back, refs[len(refs)-1-i])
+			forward, back = wire.AppendRef(forward, refs[i]), wire.AppendRef(back, refs[len(refs)-1-i])
 		}
-		if a, b := wire.Digest(forth), wire.Digest(back); a != b || a == 0 {
-			t.Fatalf("%d one way, %d the other", a, b)
+		if a, b := wire.Digest(forward), wire.Digest(back); a != b || a == 0 {
+			t.Fatalf("digest is %d, but %d in reverse order", a, b)
 		}
 	})
 }
 
-func TestADigestTellsSetsApart(t *testing.T) {
+func TestDigestDistinguishesSets(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		refs, more := anyRefs.Draw(t, "refs"), anyRef.Draw(t, "one more")
 		if a := wire.Digest(refs); a == wire.Digest(wire.AppendRef(refs, more)) && len(refs) > 0 {
@@ -29,7 +29,7 @@ func TestADigestTellsSetsApart(t *testing.T) {
 	})
 }
 
-func TestAListIsWholeUnlessItsDigestIsOfAnother(t *testing.T) {
+func TestWholeComparesDigest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		refs := anyRefs.Draw(t, "refs")
 		d := wire.Digest(refs)
@@ -37,7 +37,7 @@ func TestAListIsWholeUnlessItsDigestIsOfAnother(t *testing.T) {
 			t.Fatal("a list with its own digest is not whole")
 		}
 		if !(&wire.LeafSet{Refs: refs}).Whole() || !(&wire.Row{Refs: refs}).Whole() {
-			t.Fatal("a list of a sender that knows no digests is not whole")
+			t.Fatal("a list without a digest is not whole")
 		}
 		if (&wire.LeafSet{Digest: d ^ 8}).Whole() || (&wire.Row{Digest: d ^ 8}).Whole() {
 			t.Fatal("a digest alone is whole")

@@ -14,16 +14,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// These files have what the first release (commit 925132a) sends: its schema, and a message of each
-// kind, packed by its own code and as that code reads it. They must never be written anew. A change
-// that fails here cuts off the nodes of that release (docs/protocol.md §9).
+// These golden files record the wire format of the first release (commit 925132a): its schema, and
+// one message of each kind as encoded and decoded by that release. Never regenerate them. A change
+// that fails these tests breaks compatibility with nodes of that release (docs/protocol.md §9).
 const (
 	firstSchema   = "testdata/first-schema.txt"
 	firstMessages = "testdata/first-messages.txt"
 )
 
-// TestTheSchemaOnlyGrows looks for every field and value of the first release in today's schema.
-func TestTheSchemaOnlyGrows(t *testing.T) {
+// TestSchemaKeepsReleasedFields checks that every field and enum value of the first release is
+// still in the schema.
+func TestSchemaKeepsReleasedFields(t *testing.T) {
 	today := schema()
 	for line := range strings.Lines(readFile(t, firstSchema)) {
 		if line = strings.TrimSuffix(line, "\n"); !slices.Contains(today, line) {
@@ -32,8 +33,9 @@ func TestTheSchemaOnlyGrows(t *testing.T) {
 	}
 }
 
-// The test reads each message of the first release, and packs it again.
-func TestMessagesOfTheFirstReleaseAreReadAndWrittenAlike(t *testing.T) {
+// Each message of the first release must decode to the same fields, and encode to the same bytes,
+// as it did in that release.
+func TestFirstReleaseMessagesRoundTrip(t *testing.T) {
 	lines := strings.Split(strings.TrimSuffix(readFile(t, firstMessages), "\n"), "\n")
 	seen := map[string]bool{}
 	for ; len(lines) >= 2; lines = lines[2:] {
@@ -43,12 +45,12 @@ func TestMessagesOfTheFirstReleaseAreReadAndWrittenAlike(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m, again, err := reread(name, packed)
+		m, again, err := reencode(name, packed)
 		if err != nil {
 			t.Errorf("%s cannot be read: %v", name, err)
 			continue
 		}
-		if got := "\t" + said(m); got != lines[1] {
+		if got := "\t" + dumpFields(m); got != lines[1] {
 			t.Errorf("%s is read as\n%s\nand was\n%s", name, got, lines[1])
 		}
 		if hex.EncodeToString(again) != digits {
@@ -71,11 +73,12 @@ func readFile(t *testing.T, name string) string {
 	return string(b)
 }
 
-// reread reads a frame without its length, or what a frame carries, and packs it again.
-func reread(name string, packed []byte) (m proto.Message, again []byte, err error) {
+// reencode decodes packed and encodes it again. Depending on name, packed is a record payload, a
+// routed body, a StreamHello or a frame without its length prefix.
+func reencode(name string, packed []byte) (m proto.Message, again []byte, err error) {
 	switch name {
 	case "NodeRecord", "BatchRecord", "MessageRecord":
-		return rereadRecord(name, packed)
+		return reencodeRecord(name, packed)
 	case "StreamHello":
 		m = new(wire.StreamHello)
 		err = proto.Unmarshal(packed, m)
@@ -95,7 +98,7 @@ func reread(name string, packed []byte) (m proto.Message, again []byte, err erro
 	return frame, again[len(again)-len(packed):], err
 }
 
-func rereadRecord(name string, payload []byte) (m proto.Message, again []byte, err error) {
+func reencodeRecord(name string, payload []byte) (m proto.Message, again []byte, err error) {
 	r := &wire.SignedRecord{PublicKey: []byte("key"), Payload: payload}
 	switch name {
 	case "NodeRecord":
@@ -124,7 +127,7 @@ func newBody(name string) wire.Body {
 	return nil
 }
 
-// schema lists every field and value of wire.proto, a line each.
+// schema returns one line for every field and enum value in wire.proto.
 func schema() (lines []string) {
 	file := new(wire.Frame).ProtoReflect().Descriptor().ParentFile()
 	for i := range file.Messages().Len() {
@@ -156,9 +159,9 @@ func refsIn(packed []byte) (refs []wire.Ref) {
 	return refs
 }
 
-// said prints the set fields of a message by number, and the contents of some that are packed by
-// hand.
-func said(m proto.Message) string {
+// dumpFields formats the populated fields of m by field number, followed by the decoded contents of
+// some fields that have a custom encoding.
+func dumpFields(m proto.Message) string {
 	var b strings.Builder
 	printFields(&b, m.ProtoReflect())
 	switch m := m.(type) {

@@ -1,7 +1,7 @@
-// Command gen compiles wire.proto into wire.pb.go with nothing but Go modules:
-// protocompile parses, the module's own protoc-gen-go (go tool) generates.
+// Command gen compiles wire.proto into wire.pb.go without needing protoc: protocompile parses the
+// schema, and the protoc-gen-go version pinned in go.mod generates the code.
 //
-// Run by go generate in internal/wire; CI runs it and demands an unchanged tree.
+// It is run by go generate in internal/wire. CI runs it too, and fails if the output changes.
 package main
 
 import (
@@ -46,12 +46,12 @@ func run(ctx context.Context) error {
 	}
 	plugin := exec.CommandContext(ctx, "go", "tool", "protoc-gen-go")
 	plugin.Stdin, plugin.Stderr = bytes.NewReader(request), os.Stderr
-	answer, err := plugin.Output()
+	output, err := plugin.Output()
 	if err != nil {
 		return fmt.Errorf("protoc-gen-go: %w", err)
 	}
 	var response pluginpb.CodeGeneratorResponse
-	if err := proto.Unmarshal(answer, &response); err != nil {
+	if err := proto.Unmarshal(output, &response); err != nil {
 		return err
 	}
 	if response.Error != nil {
