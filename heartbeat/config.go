@@ -14,7 +14,7 @@ type Config struct {
 	Fastest, Slowest time.Duration
 	// Stale is the target fraction of neighbors that are dead but not yet detected, assuming one
 	// beacon per period and no death hints from peers. Together with the failure rate it determines
-	// the period. The default is 0.15 (docs/adr/0028-less-where-neighbors-do-not-last.md).
+	// the period. The default is 0.15 (docs/adr/0028-maintenance-under-churn.md).
 	Stale float64
 	// DeathProbes is the number of unanswered beacons after which a suspect is declared dead. The
 	// default is 4; a value of 3 caused false positives even in a stable overlay.

@@ -16,13 +16,13 @@
 //   - A node that suspects several neighbors in quick succession alerts the rest (alarm.go).
 //   - A node that is slow itself lengthens its timeouts (health.go).
 //   - The beacon period adapts to the failure rate, and other traffic substitutes for beacons
-//     (tune.go, docs/adr/0009-beacons-tune-themselves.md). A new node starts from its neighbors'
+//     (tune.go, docs/adr/0009-adaptive-beacons.md). A new node starts from its neighbors'
 //     periods (newcomer.go).
 //   - A node whose process stalled detects the stall and contacts its neighbors before they drop it
-//     (stall.go, docs/adr/0013-a-node-that-did-not-run.md).
+//     (stall.go, docs/adr/0013-stalled-nodes.md).
 //
 // Unlike in JSAC, every beacon states what its sender uses the link for, so that a node at its link
-// limit can refuse the least useful links (docs/adr/0006-links-have-uses.md).
+// limit can refuse the least useful links (docs/adr/0006-link-limit.md).
 //
 // Invariants: every series ends in Up, Down or a Verdict (a probe result); the number of links
 // never exceeds the limit.

@@ -19,7 +19,7 @@
 //   - While this node is joining, members reply in its place (joining.go).
 //   - A congestion window limits the application requests that originate here (pace.go). Those of
 //     other nodes are rejected while this node's uplink is congested (busy.go,
-//     docs/adr/0021-turned-away-where-it-begins.md). Each neighbor has a quota (quota.go).
+//     docs/adr/0021-load-shedding-at-the-origin.md). Each neighbor has a quota (quota.go).
 //
 // Invariants:
 //   - Unless it follows a route hint, a request is forwarded only to nodes with a smaller surrogate

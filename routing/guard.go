@@ -11,7 +11,7 @@ import (
 
 // Guard performs the hole check. Before this node replies as root, the Guard verifies that the
 // empty slots (holes) which the route skipped really have no live node
-// (docs/adr/0012-holes-are-witnessed.md).
+// (docs/adr/0012-hole-checks.md).
 type Guard interface {
 	// Judge returns the state of the holes on the route to key. For HolesRelayed, by is the relay that
 	// can reach the node in the hole. Excluded nodes are treated as nonexistent.

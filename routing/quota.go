@@ -6,7 +6,7 @@ import (
 )
 
 // Per-neighbor quota: one neighbor may have at most as many waiting envelopes as the router has
-// free entries (docs/adr/0022-share-of-one-neighbor.md). A request is charged to the neighbor that
+// free entries (docs/adr/0022-per-neighbor-quota.md). A request is charged to the neighbor that
 // sent it, and a reply to the neighbor that will receive it.
 
 // hasQuota reports whether one more waiting envelope may be charged to owner.

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A join over slow links can take half a minute (docs/adr/0030-more-time-for-joins.md).
+// A join over slow links can take half a minute (docs/adr/0030-join-timeouts.md).
 func TestRetryJoinDoublesTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -2,7 +2,7 @@
 // time (RTT), and whether the neighbor is suspected. A Table holds a node's links and limits their
 // number.
 //
-// Link uses are ordered: spare < sole < starved < leaf (docs/adr/0006-links-have-uses.md). A link's
+// Link uses are ordered: spare < sole < starved < leaf (docs/adr/0006-link-limit.md). A link's
 // Worth is the higher of its two sides' uses. When the table is full, a new link evicts one of
 // strictly lower worth. A link that the neighbor uses is a backpointer (JSAC §III-B). Backpointers
 // are soft state: they expire unless beacons renew them.

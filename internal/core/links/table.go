@@ -141,7 +141,7 @@ func (t *Table) SetLongLifetime(d time.Duration) {
 }
 
 // shortLifetime is the Lifetime below which backups are not worth their cost, because a backup dies
-// about as soon as the neighbor that it replaces (docs/adr/0014-backups-where-neighbors-last.md).
+// about as soon as the neighbor that it replaces (docs/adr/0014-slot-size-under-churn.md).
 const shortLifetime = 5 * time.Minute
 
 // ShortLived reports whether churn is high: the estimated Lifetime is below shortLifetime.

@@ -14,7 +14,7 @@ import (
 // A client is a node that cannot be dialed or is only briefly online (docs/protocol/membership.md
 // §5.13). It appears in no other node's tables. Its own neighbor map holds just a few members, its
 // routers, which relay all traffic to and from the client
-// (docs/adr/0029-clients-are-servers-of-their-own.md). A router is probed like any candidate and
+// (docs/adr/0029-clients.md). A router is probed like any candidate and
 // may refuse the link.
 
 const (

@@ -12,7 +12,7 @@ import (
 // but its link must be opened, monitored and timed out once per neighbor lifetime. That cost is
 // negligible in a stable overlay. With two-minute lifetimes, however, backups cause half of all
 // traffic, and routing can avoid a suspect without them
-// (docs/adr/0014-backups-where-neighbors-last.md).
+// (docs/adr/0014-slot-size-under-churn.md).
 
 // longLifetime is the mean neighbor lifetime at or above which slots keep all their backups.
 const longLifetime = 25 * time.Minute

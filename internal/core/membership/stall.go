@@ -19,7 +19,7 @@ const (
 
 // OnStalled stops this node from answering as root after its process was paused. In the meantime,
 // other nodes may have taken over its keys or joined next to it. It resumes once its closest ring
-// neighbors have responded or been found dead (docs/adr/0013-a-node-that-did-not-run.md).
+// neighbors have responded or been found dead (docs/adr/0013-stalled-nodes.md).
 func (m *Member) OnStalled(e env.Env, _ *env.Stalled) {
 	if m.tables.Phase != surrogate.Active {
 		return // joins and leaves have their own timeouts

@@ -54,7 +54,7 @@ func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refus
 
 // hasRoomFor reports whether the application may get one more message from the given neighbor. A
 // neighbor may occupy at most as many inbound entries as are still free
-// (docs/adr/0022-share-of-one-neighbor.md).
+// (docs/adr/0022-per-neighbor-quota.md).
 func (c *Carrier) hasRoomFor(from idspace.ID) bool {
 	free := c.cfg.Inbound - len(c.inbound)
 	return free > 0 && (from == c.cfg.Self || c.perPeer[from] < free)

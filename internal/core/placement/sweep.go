@@ -178,7 +178,7 @@ func (pl *Placer) placeAgain(e env.Env, p *pointers.Pointer) {
 // copy: every holder has either received the withdrawal or, if it was cut off, let the pointer
 // expire. An old tombstone stays in place to block replayed records, but is not sent to nodes that
 // join later. If such a node receives a replayed record, it forwards it to its successors, which
-// hold the tombstone (docs/adr/0033-newcomers-get-no-old-tombstones.md).
+// hold the tombstone (docs/adr/0033-tombstone-handover.md).
 func (pl *Placer) isOldTombstone(e env.Env, p *pointers.Pointer) bool {
 	return p.State == pointers.Withdrawn && p.Header().Age(e.Now()) > lease.PointerLife(p.Server.Seldom())+lease.Life
 }
