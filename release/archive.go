@@ -13,22 +13,23 @@ import (
 	"time"
 )
 
-// file is a file of an archive.
+// file is an entry of an archive.
 type file struct {
 	name string
 	mode int64
 	data []byte
 }
 
-// writeArchive packs a program with its texts: as a zip file for Windows, else as tar.gz.
-func writeArchive(out string, p *program, t *texts) error {
-	licenses, err := t.licenses(p)
+// writeArchive packs a binary with the README and licenses: as zip for Windows, otherwise as
+// tar.gz.
+func writeArchive(out string, p *binary, a *assets) error {
+	licenses, err := a.licenses(p)
 	if err != nil {
 		return err
 	}
 	files := []file{{"THIRD-PARTY-LICENSES", 0o644, licenses}}
 	for _, name := range []string{"LICENSE-MIT", "LICENSE-APACHE", "README.md"} {
-		data, err := os.ReadFile(filepath.Join(t.source, name))
+		data, err := os.ReadFile(filepath.Join(a.source, name))
 		if err != nil {
 			return err
 		}
@@ -39,8 +40,8 @@ func writeArchive(out string, p *program, t *texts) error {
 		return err
 	}
 	files = append(files, file{filepath.Base(p.path), 0o755, data})
-	name := fmt.Sprintf("tapestry-%s-%s-%s", p.version, p.system, p.chip)
-	if p.system == "windows" {
+	name := fmt.Sprintf("tapestry-%s-%s-%s", p.version, p.goos, p.goarch)
+	if p.goos == "windows" {
 		return create(filepath.Join(out, name+".zip"), func(w io.Writer) error { return writeZip(w, name, files, p.date) })
 	}
 	return create(filepath.Join(out, name+".tar.gz"), func(w io.Writer) error { return writeTar(w, name, files, p.date) })
@@ -75,8 +76,8 @@ func writeZip(w io.Writer, dir string, files []file, date time.Time) error {
 }
 
 func writeTar(w io.Writer, dir string, files []file, date time.Time) error {
-	packed := gzip.NewWriter(w)
-	t := tar.NewWriter(packed)
+	zipped := gzip.NewWriter(w)
+	t := tar.NewWriter(zipped)
 	for _, f := range files {
 		h := &tar.Header{Name: dir + "/" + f.name, Mode: f.mode, Size: int64(len(f.data)), ModTime: date.UTC()}
 		if err := t.WriteHeader(h); err != nil {
@@ -89,13 +90,13 @@ func writeTar(w io.Writer, dir string, files []file, date time.Time) error {
 	if err := t.Close(); err != nil {
 		return err
 	}
-	return packed.Close()
+	return zipped.Close()
 }
 
-// sums is the file with the checksums.
-const sums = "SHA256SUMS"
+// checksumFile is the name of the checksum file.
+const checksumFile = "SHA256SUMS"
 
-// writeChecksums writes the SHA-256 of each file, as sha256sum reads them.
+// writeChecksums writes the SHA-256 of each file in out, in the format of sha256sum.
 func writeChecksums(out string) error {
 	files, err := os.ReadDir(out)
 	if err != nil {
@@ -103,7 +104,7 @@ func writeChecksums(out string) error {
 	}
 	var lines strings.Builder
 	for _, f := range files {
-		if f.Name() == sums {
+		if f.Name() == checksumFile {
 			continue
 		}
 		data, err := os.ReadFile(filepath.Join(out, f.Name()))
@@ -112,5 +113,5 @@ func writeChecksums(out string) error {
 		}
 		fmt.Fprintf(&lines, "%x  %s\n", sha256.Sum256(data), f.Name())
 	}
-	return os.WriteFile(filepath.Join(out, sums), []byte(lines.String()), 0o644)
+	return os.WriteFile(filepath.Join(out, checksumFile), []byte(lines.String()), 0o644)
 }

@@ -11,21 +11,21 @@ import (
 	"time"
 )
 
-// program is a program that was built for one platform.
-type program struct {
+// binary is the tapestry command built for one platform.
+type binary struct {
 	path         string
-	system, chip string
-	version      string // such as 1.2.3, without a v
-	date         time.Time
-	modules      []string // with their versions, as path@version
+	goos, goarch string
+	version      string    // such as 1.2.3, without a v
+	date         time.Time // of the commit
+	modules      []string  // dependencies, as path@version
 }
 
-// compile builds the command, which the go command marks with the commit.
-func compile(source, dir, platform string, tags ...string) (*program, error) {
-	p := new(program)
-	p.system, p.chip, _ = strings.Cut(platform, "/")
+// compile builds the command into dir. The go command embeds the commit in the binary.
+func compile(source, dir, platform string, tags ...string) (*binary, error) {
+	p := new(binary)
+	p.goos, p.goarch, _ = strings.Cut(platform, "/")
 	name := "tapestry"
-	if p.system == "windows" {
+	if p.goos == "windows" {
 		name += ".exe"
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -38,15 +38,15 @@ func compile(source, dir, platform string, tags ...string) (*program, error) {
 	p.path = filepath.Join(dir, name)
 	build := exec.Command("go", "build", "-trimpath", "-buildvcs=true", "-tags", strings.Join(tags, ","), "-ldflags", "-s -w", "-o", p.path, "./cmd/tapestry")
 	build.Dir = source
-	build.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+p.system, "GOARCH="+p.chip)
+	build.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+p.goos, "GOARCH="+p.goarch)
 	if text, err := build.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("%s: %w\n%s", build, err, text)
 	}
-	return p, p.describe()
+	return p, p.readBuildInfo()
 }
 
-// describe reads from the program what it was built from.
-func (p *program) describe() error {
+// readBuildInfo sets the version, date and modules from the binary's embedded build information.
+func (p *binary) readBuildInfo() error {
 	info, err := buildinfo.ReadFile(p.path)
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (p *program) describe() error {
 		}
 	}
 	if p.date.IsZero() {
-		return errors.New("the program does not say from which commit it is: build it in a checkout made by git")
+		return errors.New("binary has no VCS information: build it in a git checkout")
 	}
 	for _, m := range info.Deps {
 		if m.Replace != nil {

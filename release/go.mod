@@ -2,7 +2,7 @@ module github.com/tapestry-dolr/tapestry/release
 
 go 1.26.4
 
-// The module is for packaging alone, so that nobody who imports tapestry gets what makes packages.
+// This is a separate module so that importers of tapestry do not depend on the packaging tools.
 require github.com/goreleaser/nfpm/v2 v2.48.0
 
 require (

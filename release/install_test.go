@@ -14,15 +14,15 @@ import (
 
 const path = "github.com/tapestry-dolr/tapestry"
 
-// TestTheGoCommandInstallsIt installs the command, and builds a program that imports the module:
-// once from a module zip, as from a proxy, and once from a git repository.
-func TestTheGoCommandInstallsIt(t *testing.T) {
+// The go command can install the binary and import the module, both from a module proxy and from a
+// git repository.
+func TestGoInstall(t *testing.T) {
 	commit := strings.TrimSpace(output(t, exec.Command("git", "rev-parse", "HEAD")))
 	top := strings.TrimSpace(output(t, exec.Command("git", "rev-parse", "--show-toplevel")))
 	t.Run("zip", func(t *testing.T) {
 		version := "v0.0.1-zip" + commit[:12]
 		proxy := strings.TrimSpace(output(t, exec.Command("go", "env", "GOPROXY")))
-		installAndImport(t, version, "GOPROXY=file://"+filepath.ToSlash(proxyWith(t, top, version))+","+proxy, "GONOSUMDB="+path)
+		installAndImport(t, version, "GOPROXY=file://"+filepath.ToSlash(newFileProxy(t, top, version))+","+proxy, "GONOSUMDB="+path)
 	})
 	t.Run("git", func(t *testing.T) {
 		installAndImport(t, commit, "GOPRIVATE="+path,
@@ -39,8 +39,8 @@ func output(t *testing.T, cmd *exec.Cmd) string {
 	return string(text)
 }
 
-// proxyWith makes a folder that serves the last commit as a module proxy does.
-func proxyWith(t *testing.T, top, version string) string {
+// newFileProxy returns a directory that serves HEAD as the given version, for GOPROXY=file://.
+func newFileProxy(t *testing.T, top, version string) string {
 	t.Helper()
 	proxy := t.TempDir()
 	dir := filepath.Join(proxy, path, "@v")
@@ -78,7 +78,7 @@ func installAndImport(t *testing.T, version string, variables ...string) {
 	}
 	run("go", "install", path+"/cmd/tapestry@"+version)
 	if text := run(filepath.Join(dir, "tapestry"), "version"); !strings.Contains(text, strings.TrimPrefix(version, "v")[:12]) {
-		t.Errorf("version %s says:\n%s", version, text)
+		t.Errorf("version %s printed:\n%s", version, text)
 	}
 	program := `package main
 
@@ -96,6 +96,6 @@ func main() { fmt.Println(tapestry.GUIDFromBytes([]byte("hello\n"))) }
 	run("go", "mod", "init", "example.com/importer")
 	run("go", "get", path+"@"+version)
 	if text := run("go", "run", "."); !strings.HasPrefix(text, "5891b5b5") {
-		t.Errorf("the program says %s", text)
+		t.Errorf("the importing program printed %s", text)
 	}
 }

@@ -1,9 +1,9 @@
-// Command release builds what people install: programs for Linux, macOS and Windows, packages for
-// Debian and Red Hat, and their checksums. It runs in a checkout, by
+// Command release builds the release artifacts: binaries for Linux, macOS and Windows, packages for
+// Debian and Red Hat, and their checksums. Run it in a git checkout with
 //
 //	make release
 //
-// The same commit gives the same bytes, with the same version of Go.
+// Builds are reproducible: the same commit and Go version yield the same bytes.
 package main
 
 import (
@@ -18,8 +18,8 @@ import (
 )
 
 func main() {
-	out := flag.String("o", "../dist", "the `folder` for the files; those of an earlier release are replaced")
-	source := flag.String("source", "..", "the `folder` of the checkout")
+	out := flag.String("o", "../dist", "the output `directory`; an earlier release in it is replaced")
+	source := flag.String("source", "..", "the `directory` of the checkout")
 	only := flag.String("only", "", "the `platforms` to build for, such as linux/amd64,darwin/arm64 (default all)")
 	flag.Parse()
 	wanted := platforms
@@ -32,14 +32,14 @@ func main() {
 	}
 }
 
-// platforms are those for which there are programs.
+// platforms lists the supported GOOS/GOARCH pairs.
 var platforms = []string{"linux/amd64", "linux/arm64", "darwin/amd64", "darwin/arm64", "windows/amd64"}
 
-// release makes all files for some platforms.
+// release writes the artifacts for the wanted platforms to the directory out.
 func release(source, out string, wanted []string) error {
 	for _, p := range wanted {
 		if !slices.Contains(platforms, p) {
-			return fmt.Errorf("there is no program for %q, only for %s", p, strings.Join(platforms, ", "))
+			return fmt.Errorf("unsupported platform %q: want one of %s", p, strings.Join(platforms, ", "))
 		}
 	}
 	work, err := os.MkdirTemp("", "release")
@@ -47,30 +47,31 @@ func release(source, out string, wanted []string) error {
 		return err
 	}
 	defer os.RemoveAll(work)
-	if err := emptyFolder(out); err != nil {
+	if err := resetOutputDir(out); err != nil {
 		return err
 	}
-	texts, err := newTexts(source, work)
+	extra, err := newAssets(source, work)
 	if err != nil {
 		return err
 	}
 	for _, p := range wanted {
 		fmt.Println(p)
-		if err := forPlatform(source, work, out, p, texts); err != nil {
+		if err := buildPlatform(source, work, out, p, extra); err != nil {
 			return fmt.Errorf("%s: %w", p, err)
 		}
 	}
 	return writeChecksums(out)
 }
 
-// emptyFolder empties the folder for the files. It deletes nothing but an earlier release.
-func emptyFolder(out string) error {
+// resetOutputDir empties the output directory. It fails if the directory holds anything other than
+// an earlier release, which it recognizes by the checksum file.
+func resetOutputDir(out string) error {
 	files, err := os.ReadDir(out)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if _, err := os.Stat(filepath.Join(out, sums)); err != nil && len(files) > 0 {
-		return fmt.Errorf("%s has other files: name an empty folder", out)
+	if _, err := os.Stat(filepath.Join(out, checksumFile)); err != nil && len(files) > 0 {
+		return fmt.Errorf("%s is not empty and holds no earlier release", out)
 	}
 	if err := os.RemoveAll(out); err != nil {
 		return err
@@ -78,26 +79,27 @@ func emptyFolder(out string) error {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(out, sums), nil, 0o644) // so that one that was cut off is replaced, too
+	// Create the checksum file now, so that the next run also replaces an interrupted release.
+	return os.WriteFile(filepath.Join(out, checksumFile), nil, 0o644)
 }
 
-// forPlatform makes the files for one platform: an archive with the full program, and for Linux
-// packages with the small one.
-func forPlatform(source, work, out, platform string, t *texts) error {
+// buildPlatform writes the artifacts of one platform: an archive with the full binary and, for
+// Linux, packages with the slim binary.
+func buildPlatform(source, work, out, platform string, a *assets) error {
 	full, err := compile(source, filepath.Join(work, platform, "full"), platform)
 	if err != nil {
 		return err
 	}
-	if err := writeArchive(out, full, t); err != nil {
+	if err := writeArchive(out, full, a); err != nil {
 		return err
 	}
-	if full.system != "linux" {
+	if full.goos != "linux" {
 		return nil
 	}
-	// What grpcnotrace leaves out has the linker keep much that nothing uses.
+	// grpcnotrace removes gRPC's tracing, which makes the linker keep much unused code.
 	slim, err := compile(source, filepath.Join(work, platform, "slim"), platform, "slim", "grpcnotrace")
 	if err != nil {
 		return err
 	}
-	return writePackages(out, slim, t)
+	return writePackages(out, slim, a)
 }

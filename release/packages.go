@@ -14,16 +14,16 @@ import (
 	_ "github.com/goreleaser/nfpm/v2/rpm"
 )
 
-// writePackages makes the packages for Debian and Red Hat.
-func writePackages(out string, p *program, t *texts) error {
-	contents, err := installed(p, t)
+// writePackages writes the .deb and .rpm packages.
+func writePackages(out string, p *binary, a *assets) error {
+	contents, err := packageContents(p, a)
 	if err != nil {
 		return err
 	}
-	script := func(name string) string { return filepath.Join(t.source, "release", "scripts", name) }
+	script := func(name string) string { return filepath.Join(a.source, "release", "scripts", name) }
 	for _, kind := range []string{"deb", "rpm"} {
 		info := nfpm.WithDefaults(&nfpm.Info{
-			Name: "tapestry", Arch: p.chip, Platform: "linux", Version: p.version, MTime: p.date,
+			Name: "tapestry", Arch: p.goarch, Platform: "linux", Version: p.version, MTime: p.date,
 			Section: "net", Priority: "optional", Maintainer: "The tapestry authors <tapestry@localhost>",
 			Description: "find the nearest copy of anything, without a server\n" +
 				"A node of an overlay that knows who has what. It finds the nearest server of a file\n" +
@@ -50,52 +50,53 @@ func writePackages(out string, p *program, t *texts) error {
 	return nil
 }
 
-// installed lists the files of a package. Those that are made for it lie beside the program.
-func installed(p *program, t *texts) (files.Contents, error) {
+// packageContents lists the files of a package. It writes the generated ones next to the binary.
+func packageContents(p *binary, a *assets) (files.Contents, error) {
 	var all files.Contents
 	add := func(from, to string, mode os.FileMode) {
 		all = append(all, &files.Content{Source: from, Destination: to, FileInfo: &files.ContentFileInfo{Mode: mode, MTime: p.date, Owner: "root", Group: "root"}})
 	}
-	made := func(name, to string, data []byte) error {
+	addGenerated := func(name, to string, data []byte) error {
 		path := filepath.Join(filepath.Dir(p.path), name)
 		add(path, to, 0o644)
 		return os.WriteFile(path, data, 0o644)
 	}
 	add(p.path, "/usr/bin/tapestry", 0o755)
-	unit, err := os.ReadFile(filepath.Join(t.source, "deploy", "tapestry.service"))
+	unit, err := os.ReadFile(filepath.Join(a.source, "deploy", "tapestry.service"))
 	if err != nil {
 		return nil, err
 	}
-	if err := made("tapestry.service", "/usr/lib/systemd/system/tapestry.service", bytes.ReplaceAll(unit, []byte("/usr/local/bin"), []byte("/usr/bin"))); err != nil {
+	if err := addGenerated("tapestry.service", "/usr/lib/systemd/system/tapestry.service", bytes.ReplaceAll(unit, []byte("/usr/local/bin"), []byte("/usr/bin"))); err != nil {
 		return nil, err
 	}
-	pages, err := os.ReadDir(t.man)
+	pages, err := os.ReadDir(a.man)
 	if err != nil {
 		return nil, err
 	}
 	for _, page := range pages {
-		text, err := os.ReadFile(filepath.Join(t.man, page.Name()))
+		text, err := os.ReadFile(filepath.Join(a.man, page.Name()))
 		if err != nil {
 			return nil, err
 		}
-		if err := made(page.Name()+".gz", "/usr/share/man/man1/"+page.Name()+".gz", compressed(text)); err != nil {
+		if err := addGenerated(page.Name()+".gz", "/usr/share/man/man1/"+page.Name()+".gz", compressed(text)); err != nil {
 			return nil, err
 		}
 	}
-	add(t.shells["bash"], "/usr/share/bash-completion/completions/tapestry", 0o644)
-	add(t.shells["zsh"], "/usr/share/zsh/site-functions/_tapestry", 0o644)
-	add(t.shells["fish"], "/usr/share/fish/vendor_completions.d/tapestry.fish", 0o644)
+	add(a.shells["bash"], "/usr/share/bash-completion/completions/tapestry", 0o644)
+	add(a.shells["zsh"], "/usr/share/zsh/site-functions/_tapestry", 0o644)
+	add(a.shells["fish"], "/usr/share/fish/vendor_completions.d/tapestry.fish", 0o644)
 	for _, name := range []string{"LICENSE-MIT", "LICENSE-APACHE"} {
-		add(filepath.Join(t.source, name), "/usr/share/doc/tapestry/"+name, 0o644)
+		add(filepath.Join(a.source, name), "/usr/share/doc/tapestry/"+name, 0o644)
 	}
-	licenses, err := t.licenses(p)
+	licenses, err := a.licenses(p)
 	if err != nil {
 		return nil, err
 	}
-	return all, made("licenses.gz", "/usr/share/doc/tapestry/THIRD-PARTY-LICENSES.gz", compressed(licenses))
+	return all, addGenerated("licenses.gz", "/usr/share/doc/tapestry/THIRD-PARTY-LICENSES.gz", compressed(licenses))
 }
 
-// compressed packs bytes without a name or time, so that the same ones always give the same.
+// compressed returns data in gzip format, without a file name or timestamp so that the result is
+// reproducible.
 func compressed(data []byte) []byte {
 	var b bytes.Buffer
 	w, _ := gzip.NewWriterLevel(&b, gzip.BestCompression)

@@ -15,9 +15,8 @@ import (
 	"github.com/blakesmith/ar"
 )
 
-// TestAPackageIsInstalledAndRuns builds a package, unpacks it into an empty root, and runs the
-// program's main job there: nothing else is needed. A second build gives the same bytes.
-func TestAPackageIsInstalledAndRuns(t *testing.T) {
+// The package is reproducible, and its binary runs the demo in an otherwise empty root directory.
+func TestPackageIsReproducibleAndSelfContained(t *testing.T) {
 	platform := "linux/" + runtime.GOARCH
 	first, second := t.TempDir(), t.TempDir()
 	for _, out := range []string{first, second} {
@@ -30,7 +29,7 @@ func TestAPackageIsInstalledAndRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	if again, _ := os.ReadFile(filepath.Join(second, "SHA256SUMS")); !bytes.Equal(sums, again) || bytes.Count(sums, []byte("\n")) != 3 {
-		t.Errorf("the first build gave\n%sthe second\n%s", sums, again)
+		t.Errorf("first build:\n%ssecond build:\n%s", sums, again)
 	}
 	packages, err := filepath.Glob(filepath.Join(first, "*.deb"))
 	if err != nil || len(packages) != 1 {
@@ -47,48 +46,48 @@ func TestAPackageIsInstalledAndRuns(t *testing.T) {
 		}
 	}
 	if s, err := os.Stat(filepath.Join(root, "usr/bin/tapestry")); err != nil || s.Size() >= 40_000_000 {
-		t.Errorf("the program: %v, %v; less than 40 MB wanted", s, err)
+		t.Errorf("binary: %v, %v; want less than 40 MB", s, err)
 	}
 	unit, _ := os.ReadFile(filepath.Join(root, "usr/lib/systemd/system/tapestry.service"))
 	if !bytes.Contains(unit, []byte("ExecStart=/usr/bin/tapestry daemon")) || bytes.Contains(unit, []byte("/usr/local")) {
-		t.Errorf("the service:\n%s", unit)
+		t.Errorf("unit file:\n%s", unit)
 	}
 	if err := os.MkdirAll(filepath.Join(root, "tmp"), 0o777); err != nil {
 		t.Fatal(err)
 	}
-	run := alone(t, root, "/usr/bin/tapestry", "demo", "--nodes", "6", "--dir", "/usr/share/man/man1")
+	run := inChroot(t, root, "/usr/bin/tapestry", "demo", "--nodes", "6", "--dir", "/usr/share/man/man1")
 	text, err := run.CombinedOutput()
 	if err != nil || !strings.Contains(string(text), "Everything was found and verified") {
 		t.Errorf("%s: %v\n%s", run, err, text)
 	}
-	text, err = alone(t, root, "/usr/bin/tapestry", "sim").CombinedOutput()
+	text, err = inChroot(t, root, "/usr/bin/tapestry", "sim").CombinedOutput()
 	if err == nil || !strings.Contains(string(text), "go install") {
-		t.Errorf("a command that it lacks: %v\n%s", err, text)
+		t.Errorf("subcommand missing from the slim build: %v\n%s", err, text)
 	}
 }
 
-func TestOnlyAnEarlierReleaseIsReplaced(t *testing.T) {
+func TestResetOutputDirKeepsUnrelatedFiles(t *testing.T) {
 	out := t.TempDir()
-	mine := filepath.Join(out, "mine")
-	if err := os.WriteFile(mine, nil, 0o600); err != nil {
+	unrelated := filepath.Join(out, "unrelated")
+	if err := os.WriteFile(unrelated, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := emptyFolder(out); err == nil {
-		t.Error("a folder with other files was emptied")
+	if err := resetOutputDir(out); err == nil {
+		t.Error("a directory with unrelated files was emptied")
 	}
-	if _, err := os.Stat(mine); err != nil {
+	if _, err := os.Stat(unrelated); err != nil {
 		t.Error(err)
 	}
-	if err := os.WriteFile(filepath.Join(out, sums), nil, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(out, checksumFile), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := emptyFolder(out); err != nil {
+	if err := resetOutputDir(out); err != nil {
 		t.Error(err)
 	}
 }
 
-// alone has a command see a folder as the whole file system.
-func alone(t *testing.T, root string, command ...string) *exec.Cmd {
+// inChroot returns a command that runs with root as its root directory.
+func inChroot(t *testing.T, root string, command ...string) *exec.Cmd {
 	t.Helper()
 	if os.Getuid() == 0 {
 		return exec.Command("chroot", append([]string{root}, command...)...)
@@ -96,7 +95,7 @@ func alone(t *testing.T, root string, command ...string) *exec.Cmd {
 	return exec.Command("unshare", append([]string{"--map-root-user", "--root", root}, command...)...)
 }
 
-// unpack does what dpkg does with the files of a package.
+// unpack extracts the files of a .deb package into root.
 func unpack(t *testing.T, name, root string) {
 	t.Helper()
 	f, err := os.Open(name)
@@ -107,7 +106,7 @@ func unpack(t *testing.T, name, root string) {
 	for parts := ar.NewReader(f); ; {
 		h, err := parts.Next()
 		if err != nil {
-			t.Fatalf("%s has no files: %v", name, err)
+			t.Fatalf("%s has no data archive: %v", name, err)
 		}
 		if !strings.HasPrefix(h.Name, "data.tar.gz") {
 			continue

@@ -13,53 +13,53 @@ import (
 	"strings"
 )
 
-// texts are the files that go along with a program, the same for every platform.
-type texts struct {
+// assets are the platform-independent files that ship with a binary.
+type assets struct {
 	source string
-	man    string            // the folder with the manual pages
-	shells map[string]string // where the completions for each shell are
+	man    string            // directory of the man pages
+	shells map[string]string // path of the completion script, by shell
 }
 
-// newTexts has the program write its manual pages and completions. They come from its help.
-func newTexts(source, work string) (*texts, error) {
-	here, err := compile(source, filepath.Join(work, "here"), runtime.GOOS+"/"+runtime.GOARCH)
+// newAssets builds a native binary and runs it to generate the man pages and shell completions.
+func newAssets(source, work string) (*assets, error) {
+	native, err := compile(source, filepath.Join(work, "native"), runtime.GOOS+"/"+runtime.GOARCH)
 	if err != nil {
 		return nil, err
 	}
-	t := &texts{source: source, man: filepath.Join(work, "man"), shells: map[string]string{}}
-	pages := exec.Command(here.path, "man", t.man)
-	pages.Env = append(os.Environ(), fmt.Sprint("SOURCE_DATE_EPOCH=", here.date.Unix()))
+	a := &assets{source: source, man: filepath.Join(work, "man"), shells: map[string]string{}}
+	pages := exec.Command(native.path, "man", a.man)
+	pages.Env = append(os.Environ(), fmt.Sprint("SOURCE_DATE_EPOCH=", native.date.Unix()))
 	if text, err := pages.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("%s: %w\n%s", pages, err, text)
 	}
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		script, err := exec.Command(here.path, "completion", shell).Output()
+		script, err := exec.Command(native.path, "completion", shell).Output()
 		if err != nil {
 			return nil, fmt.Errorf("completion for %s: %w", shell, err)
 		}
-		t.shells[shell] = filepath.Join(work, shell)
-		if err := os.WriteFile(t.shells[shell], script, 0o644); err != nil {
+		a.shells[shell] = filepath.Join(work, shell)
+		if err := os.WriteFile(a.shells[shell], script, 0o644); err != nil {
 			return nil, err
 		}
 	}
-	return t, nil
+	return a, nil
 }
 
-// licenseName matches the files of a module that have its terms.
+// licenseName matches the names of a module's license files.
 var licenseName = regexp.MustCompile(`(?i)^(licen[sc]e|copying|notice|patents)`)
 
-// licenses returns what the authors of a program's parts allow, each module with its own text.
-func (t *texts) licenses(p *program) ([]byte, error) {
+// licenses returns the license texts of all modules that a binary contains.
+func (a *assets) licenses(p *binary) ([]byte, error) {
 	var all bytes.Buffer
-	fmt.Fprintf(&all, "tapestry %s has parts by others. Here are their names and terms.\n", p.version)
+	fmt.Fprintf(&all, "tapestry %s includes the following third-party software, under the licenses below.\n", p.version)
 	modules := slices.Sorted(slices.Values(p.modules))
 	list := exec.Command("go", append([]string{"list", "-m", "-f", "{{.Dir}}"}, withoutVersions(modules)...)...)
-	list.Dir = t.source
-	folders, err := list.Output()
+	list.Dir = a.source
+	dirs, err := list.Output()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", list, err)
 	}
-	for i, dir := range strings.Split(strings.TrimSpace(string(folders)), "\n") {
+	for i, dir := range strings.Split(strings.TrimSpace(string(dirs)), "\n") {
 		if err := appendLicenses(&all, modules[i], dir); err != nil {
 			return nil, err
 		}
@@ -92,7 +92,7 @@ func appendLicenses(all *bytes.Buffer, module, dir string) error {
 		return nil
 	})
 	if err == nil && found == 0 {
-		return fmt.Errorf("%s has no file with its license", module)
+		return fmt.Errorf("%s has no license file", module)
 	}
 	return err
 }
