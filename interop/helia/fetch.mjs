@@ -1,5 +1,5 @@
-// What programs of IPFS in JavaScript see of a tapestry daemon and a content store: whether the client of the Delegated
-// Routing V1 API reads providers and peers, and whether Helia gets a file by what it says.
+// Checks that the JavaScript client of the Delegated Routing V1 API can read a daemon's provider and
+// peer records, and that Helia can use them to fetch a file from a content store.
 //
 //     node fetch.mjs URL ROOT SERVER NAME SHA256
 import assert from 'node:assert/strict'
@@ -18,7 +18,7 @@ import { yamux } from '@libp2p/yamux'
 import { createHeliaLight } from 'helia'
 import { CID } from 'multiformats/cid'
 
-// The client cancels the body of a stream that somebody reads when it has enough, which is an error that it does not catch.
+// When the client has enough results, it cancels a locked response stream and does not catch the error.
 process.on('unhandledRejection', (e) => { if (e?.code !== 'ERR_INVALID_STATE') throw e })
 
 const [url, root, server, name, sha256] = process.argv.slice(2)
@@ -35,9 +35,9 @@ const providers = await all(client.getProviders(cid))
 assert.equal(providers.length, 1)
 assert.equal(typeof providers[0].tapestry.rttMs, 'number')
 assert.equal((await all(client.getPeers(peer))).length, 1)
-const nobody = CID.parse('bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku')
-assert.equal((await all(client.getProviders(nobody))).length, 0)
-console.log('client: providers and peers are read')
+const unpublished = CID.parse('bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku')
+assert.equal((await all(client.getProviders(unpublished))).length, 0)
+console.log('client: read provider and peer records')
 
 const helia = withBitswap(withLibp2pLight(createHeliaLight(), {
   transports: [tcp()], connectionEncrypters: [noise()], streamMuxers: [yamux()], services: { identify: identify() }
@@ -51,6 +51,6 @@ for await (const part of unixfs(helia).cat(cid, { path: name, signal: AbortSigna
   bytes += part.length
 }
 assert.equal(hash.digest('hex'), sha256)
-console.log(`helia: ${bytes} bytes of ${name} came, and are right`)
+console.log(`helia: fetched and verified ${bytes} bytes of ${name}`)
 await helia.stop()
 process.exit(0)

@@ -2,8 +2,9 @@ module github.com/tapestry-dolr/tapestry/interop/kubo
 
 go 1.26.5
 
-// The module is for the test alone, so that nobody who imports tapestry gets Kubo. Kubo's own go.mod replaces go-libp2p by a fork that
-// fits newer versions of quic-go and webtransport-go; replacements do not count here, and go-libp2p 0.51 fits them.
+// This is a separate module so that importers of tapestry do not depend on Kubo. Kubo's go.mod
+// replaces go-libp2p with a fork that supports newer versions of quic-go and webtransport-go. That
+// replacement does not apply here, so go-libp2p 0.51, which supports them too, is required instead.
 tool github.com/ipfs/kubo/cmd/ipfs
 
 require (

@@ -1,4 +1,4 @@
-// Gets a model by a mirror: node fetch.mjs MIRROR FOLDER prints where it is.
+// Downloads a model through a mirror and prints its directory: node fetch.mjs MIRROR_URL CACHE_DIR
 import { snapshotDownload } from "@huggingface/hub";
 
 console.debug = () => {};

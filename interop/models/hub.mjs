@@ -1,5 +1,6 @@
-// A hub with one model, which answers as the Hugging Face Hub does: node hub.mjs WEIGHTS prints its address. Large files are on another
-// host, and clients that know the hub's own storage protocol are led there.
+// A stand-in for the Hugging Face Hub with one model: node hub.mjs WEIGHTS prints its URL, and then a
+// line for each download of the weights. They are on a separate storage server. The hub advertises Xet
+// but issues no tokens, so a client fails if the mirror does not hide Xet.
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -23,19 +24,22 @@ function send(request, response, data, headers) {
 	response.end(request.method === "HEAD" ? undefined : part);
 }
 
-const storage = createServer((request, response) => send(request, response, weights, {}));
+const storage = createServer((request, response) => {
+	console.log(`storage ${request.method}`);
+	send(request, response, weights, {});
+});
 storage.listen(0, "127.0.0.1", () => {
 	const hub = createServer((request, response) => {
 		const json = (value) => send(request, response, Buffer.from(JSON.stringify(value)), { "Content-Type": "application/json" });
 		const { pathname } = new URL(request.url, "http://hub");
 		if (pathname.startsWith("/api/models/team/model/paths-info/")) {
-			let asked = "";
-			request.on("data", (part) => (asked += part));
-			request.on("end", () => json(files.filter((f) => JSON.parse(asked).paths.includes(f.path)).map((f) => ({ ...f, lastCommit: { id: commit, title: "all", date: "2026-01-01T00:00:00Z" } }))));
+			let body = "";
+			request.on("data", (part) => (body += part));
+			request.on("end", () => json(files.filter((f) => JSON.parse(body).paths.includes(f.path)).map((f) => ({ ...f, lastCommit: { id: commit, title: "all", date: "2026-01-01T00:00:00Z" } }))));
 		} else if (pathname.startsWith("/api/models/team/model/tree/")) {
 			json(files);
-		} else if (pathname.startsWith("/api/models/team/model")) {
-			json({ _id: "1", id: "team/model", sha: commit, private: false, gated: false, downloads: 0, likes: 0, lastModified: "2026-01-01T00:00:00Z" });
+		} else if (/^\/api\/models\/team\/model($|\/revision\/)/.test(pathname)) {
+			json({ _id: "1", id: "team/model", sha: commit, siblings: files.map((f) => ({ rfilename: f.path })), private: false, gated: false, downloads: 0, likes: 0, lastModified: "2026-01-01T00:00:00Z" });
 		} else if (pathname.endsWith("/config.json")) {
 			send(request, response, config, { ETag: `"${"1".repeat(40)}"`, "X-Repo-Commit": commit });
 		} else if (pathname.endsWith("/weights.bin")) {

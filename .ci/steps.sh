@@ -1,0 +1,86 @@
+# The step runner of .ci/run and .ci/long. They define a function step_NAME for each step, list the
+# default steps in $steps, and call run_steps.
+# shellcheck shell=bash
+. .ci/lib.sh
+
+steps=()
+keep_going=false # whether the remaining steps run after one has failed
+export SHARED_BIN=$scratch/bin
+: >"$scratch/results"
+
+# go_test ARG… runs go test, and records its output for the summary.
+go_test() { run go test "$@" 2>&1 | tee -a "$scratch/results"; }
+
+# packages_importing REGEXP PATTERN… lists the packages that import a matching path, in their code or
+# tests.
+packages_importing() {
+	go list -f '{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}} ' "${@:2}" |
+		awk -v imports=" ($1) " '$0 ~ imports { print $1 }'
+}
+
+# race FLAG… -- PATTERN… tests packages with the race detector.
+#
+# Packages that use synctest bubbles run with -cpu 1. All timers of a bubble share one context of the
+# race detector, and two threads that fire them concurrently corrupt it (golang.org/issue/78156,
+# SIGSEGV in __tsan::SlotLock). The detector does not need parallel threads to find a race, and the go
+# command still runs several packages at a time.
+race() {
+	local flags=(-race -tags invariants -timeout 30m) serial parallel
+	while [ "$1" != -- ]; do
+		flags+=("$1")
+		shift
+	done
+	shift
+	go list "$@" >"$scratch/race-all"
+	[ -s "$scratch/race-all" ] || fail "no packages match $*"
+	packages_importing 'testing/synctest|[^ ]*/internal/test/(p2ptest|integration)[^ ]*' "$@" >"$scratch/race-serial"
+	mapfile -t serial <"$scratch/race-serial"
+	mapfile -t parallel < <(grep -vxFf "$scratch/race-serial" "$scratch/race-all")
+	[ ${#serial[@]} -eq 0 ] || go_test "${flags[@]}" -cpu 1 "${serial[@]}"
+	[ ${#parallel[@]} -eq 0 ] || go_test "${flags[@]}" "${parallel[@]}"
+}
+
+# tree_state prints the state of the working tree. Comparing it before and after a step detects
+# changes even if the tree was not clean.
+tree_state() { git status --porcelain; git diff; }
+
+step_clean() { tree_state | diff "$scratch/start" - || fail 'the checks modified the working tree'; }
+
+# The real Python client of the Hugging Face Hub, and the real Helm. Both come from conda-forge.
+step_hf() { run interop/hf/run; }
+step_helm() { run interop/helm/run; }
+
+# run_steps [STEP…] runs the given steps, or the default ones, and prints a summary.
+run_steps() {
+	local step status began outcome summary=() passed=0 failed=0 not_run=0
+	tree_state >"$scratch/start"
+	[ $# -eq 0 ] || steps=("$@")
+	for step in "${steps[@]}"; do
+		declare -F "step_$step" >/dev/null && continue
+		echo "unknown step $step; the steps are: $(declare -F | sed -n 's/^declare -f step_//p' | xargs)" >&2
+		exit 2
+	done
+	for step in "${steps[@]}"; do
+		printf '\n== %s\n' "$step"
+		began=$SECONDS
+		set +e # a subshell in a condition would ignore errexit
+		(set -e; "step_$step")
+		status=$?
+		set -e
+		if [ $status -eq 0 ]; then
+			outcome=ok passed=$((passed + 1))
+		elif [ $status -eq $skipped ] && [ "${CI-}" != true ]; then
+			outcome=SKIPPED not_run=$((not_run + 1))
+		else
+			outcome=FAILED failed=$((failed + 1))
+		fi
+		summary+=("$(printf '%-16s %-8s %5d s' "$step" $outcome $((SECONDS - began)))")
+		echo "== $step $outcome, $((SECONDS - began)) s"
+		[ $failed -eq 0 ] || $keep_going || break
+	done
+	printf '\n== summary\n'
+	grep -E '^(\$ .*go test|ok|FAIL|--- FAIL|panic:)' "$scratch/results" || true
+	printf '%s\n' "${summary[@]}"
+	echo "== $passed of ${#steps[@]} steps passed, $failed failed, $not_run skipped, in $SECONDS s"
+	[ $failed -eq 0 ]
+}
