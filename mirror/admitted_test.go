@@ -45,9 +45,9 @@ func demandRefused(t *testing.T, what string, w *httptest.ResponseRecorder, priv
 	}
 }
 
-// During an outage, a manifest vouches for its own parts but not for other digests that it contains.
-// The private layer was pulled on another machine, so the mirror under test has only the manifest to
-// go by.
+// During an outage, a manifest vouches for its own parts but not for other digests that it
+// contains. The private layer was pulled on another machine, so the mirror under test has only the
+// manifest to go by.
 func TestOutageServesOnlyPartsOfManifests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 1000)

@@ -16,9 +16,9 @@ import (
 )
 
 // Podman, skopeo and Buildah read registries.conf, and then the drop-in files in lexical order
-// (containers-registries.conf(5)). They do not merge [[registry]] tables: a later table replaces one
-// with the same prefix, and only the table with the longest matching prefix applies to an image. So
-// each table written here has to repeat the settings of the table that it hides.
+// (containers-registries.conf(5)). They do not merge [[registry]] tables: a later table replaces
+// one with the same prefix, and only the table with the longest matching prefix applies to an
+// image. So each table written here has to repeat the settings of the table that it hides.
 const (
 	podmanSettings   = "etc/containers/registries.conf"
 	podmanDropIns    = "etc/containers/registries.conf.d"
@@ -132,8 +132,8 @@ func (all registryTables) blocksPartOf(location string) bool {
 	return all.lookup(location).blocked()
 }
 
-// mirrored returns the table for name: its existing settings, with each source of images preceded by
-// the same source through the mirror. The order of the sources is kept, so the mirror does not
+// mirrored returns the table for name: its existing settings, with each source of images preceded
+// by the same source through the mirror. The order of the sources is kept, so the mirror does not
 // bypass a company's own mirror or a remapped location.
 func (all registryTables) mirrored(name, mirror string) table {
 	old := all.lookup(name)
