@@ -139,7 +139,7 @@ func (s *model) fits(d put, freed *modelPointer) bool {
 	if freed != nil {
 		count, bytes, places = count-1, bytes-freed.size, places-1
 	}
-	left, leftBytes, leftPlaces := s.limits.PerNode-count, s.limits.Bytes-bytes, 4*s.limits.PerNode-places
+	left, leftBytes, leftPlaces := s.limits.PerNode-count, s.limits.Bytes-bytes, placesPerPointer*s.limits.PerNode-places
 	needed := d.size()
 	if !s.known()[d.server] {
 		needed += sizeOfServer(d.server)
@@ -475,10 +475,10 @@ func (s *model) admitsDeposit(held *modelPointer, d put) bool {
 				on++
 			}
 		}
-		fits := places+mine < 4*s.limits.PerNode
+		fits := places+mine < placesPerPointer*s.limits.PerNode
 		if d.withdrawn {
 			_, _, places = s.sum((*modelPointer).withdrawn)
-			fits = places < 4*s.limits.PerNode
+			fits = places < placesPerPointer*s.limits.PerNode
 		}
 		fits = held.places[d.place()] || on < wire.MaxRoots && fits
 		return fits && s.hasBytesFor(held, d) && (!s.revives(held, d) || s.admitsRevival(held, d))
@@ -501,7 +501,7 @@ func (s *model) admitsRevival(held *modelPointer, d put) bool {
 			places++
 		}
 	}
-	return places < 4*s.limits.PerNode && s.admits(d)
+	return places < placesPerPointer*s.limits.PerNode && s.admits(d)
 }
 
 // objectFull reports whether the object of d has the maximum number of servers.
@@ -706,3 +706,6 @@ func (s *model) next() (at mono.Time, ok bool) {
 	}
 	return at, ok
 }
+
+// placesPerPointer is the store's limit on the average number of placements per pointer.
+const placesPerPointer = 8

@@ -42,10 +42,12 @@ type hostileOverlay struct {
 }
 
 // newHostileOverlay starts the nodes, lets the overlay settle, and connects the malicious peer.
-func newHostileOverlay(t *testing.T) *hostileOverlay {
+func newHostileOverlay(t *testing.T) *hostileOverlay { return newHostileOverlayWith(t, p2p.Config{}) }
+
+func newHostileOverlayWith(t *testing.T, cfg p2p.Config) *hostileOverlay {
 	v := &hostileOverlay{t: t, net: p2ptest.NewNet(t, p2ptest.Config{Seed: 2})}
 	for i := range 4 {
-		n := member(t, v.net, p2p.Config{})
+		n := member(t, v.net, cfg)
 		var seeds []peer.AddrInfo
 		if i > 0 {
 			seeds = append(seeds, addrOf(v.nodes[0]))
@@ -113,12 +115,12 @@ func TestHostileBusyAckForReply(t *testing.T) {
 }
 
 // A malicious peer sends a node a join request that carries the node's own record. It then sends
-// hundreds of unrelated records, and a join request for itself. The node must neither crash nor
-// reset the stream.
+// enough unrelated records to evict its own from the address book, and a join request for itself.
+// The node must neither crash nor reset the stream.
 func TestHostileJoinRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		v := newHostileOverlay(t)
+		v := newHostileOverlayWith(t, p2p.Config{Book: 256})
 		join := func(call uint64, id idspace.ID, r *wire.SignedRecord) {
 			v.send(&wire.Routed{
 				Call: call, Tx: 1, Key: id[:], BodyKind: wire.BodyKind_BODY_JOIN, Path: v.id[:], HopsLeft: 30, DeadlineMs: 3000, Excluded: v.id[:],

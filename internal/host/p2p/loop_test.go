@@ -162,11 +162,6 @@ func TestLoopTimeAndTimerOrder(t *testing.T) {
 		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		key := func(i int) env.TimerKey { return env.TimerKey{Machine: env.Routing, N: uint64(i)} }
-		n.onTimer.set(func(w env.World, k env.TimerKey) {
-			if k.N == 9 {
-				w.SetTimer(k, 0) // A timer that is always due must not starve other work.
-			}
-		})
 		n.Act(func(w env.World) {
 			before := w.Now()
 			time.Sleep(time.Millisecond)
@@ -190,5 +185,25 @@ func TestLoopTimeAndTimerOrder(t *testing.T) {
 		if len(order) != 3 || order[0] != 2 || order[1] != 1 || order[2] != 3 {
 			t.Errorf("timers fired in order %v, want 2 1 3", order)
 		}
+	})
+}
+
+// The second Act returns only if the loop runs tasks between the firings of the timer.
+func TestLoopIsNotStarvedByTimer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := startNodes(t, 1, p2p.Config{})
+		n, key, fired := s[0], env.TimerKey{Machine: env.Routing}, make(chan struct{}, 1)
+		n.onTimer.set(func(w env.World, k env.TimerKey) {
+			w.SetTimer(k, 0)
+			select {
+			case fired <- struct{}{}:
+			default:
+			}
+		})
+		n.Act(func(w env.World) { w.SetTimer(key, 0) })
+		for range 3 {
+			<-fired
+		}
+		n.Act(func(w env.World) { w.StopTimer(key) })
 	})
 }
