@@ -59,7 +59,6 @@ type watch struct {
 	more       []sentBeacon // later beacons; a response to any of them ends the series
 	evidence   *evidence    // confirmations and indirect probes; nil if none
 	timeoutDue mono.Time    // when the latest beacon times out
-	lagged     bool         // a timeout of this series fired late (see noteLag)
 
 	due             mono.Time     // time of the next routine beacon
 	sentUse         wire.Use      // link use announced in the latest beacon

@@ -57,7 +57,7 @@ func (m *Monitor) interval(l *links.Link) time.Duration {
 // sendBeacon sends the next beacon of a series and starts its timeout.
 func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 	if w.seq == 0 {
-		w.since, w.first, w.more, w.lagged = e.Now(), sentBeacon{}, nil, false
+		w.since, w.first, w.more = e.Now(), sentBeacon{}, nil
 	}
 	w.seq = e.Rand().Uint64() | 1
 	w.tries++
@@ -167,7 +167,7 @@ func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 	m.noteLag(e, w)
 	m.suspect(e, id)
 	length := m.seriesLength(id, w)
-	if w.tries >= length && !m.isLate(e, id, w) && (!w.lagged || w.tries >= maxTries) {
+	if w.tries >= length && !m.isLate(e, id, w) && !m.isLagging(e, w) {
 		m.giveUp(e, id, w)
 		return
 	}
@@ -181,7 +181,7 @@ const (
 	// lateWindow is how recently an unresponsive peer must have sent some other message to count as
 	// late rather than dead. It exceeds the time that a message sent before a crash can be in flight.
 	lateWindow = 4 * time.Second
-	// maxTries limits the series if the peer is late or this node lags. After this many unanswered
+	// maxTries limits the series for a peer that is late. After this many unanswered
 	// beacons, the link is assumed to drop all packets towards the peer.
 	maxTries = 10
 )

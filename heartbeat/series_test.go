@@ -115,7 +115,27 @@ func TestLateTimersExtendSeries(t *testing.T) {
 	if took := detect(0); took > 2*time.Second {
 		t.Errorf("with punctual timers, death was declared after %v, want at most 2s", took)
 	}
-	if took := detect(100 * time.Millisecond); took < 5*time.Second || took > time.Minute {
-		t.Errorf("with late timers, death was declared after %v, want 5s to 1m", took)
+	if took := detect(100 * time.Millisecond); took < 5*time.Second || took > 30*time.Second {
+		t.Errorf("with late timers, death was declared after %v, want 5s to 30s", took)
+	}
+}
+
+// A pause that delays the timeouts of many series raises the local health score only once.
+func TestLateTimersCountOncePerPause(t *testing.T) {
+	w := newFixture()
+	healthy := w.addNeighbor("healthy")
+	before := w.links.Timeout(healthy)
+	for _, name := range []string{"a", "b", "c", "d"} {
+		id := w.addNeighbor(name)
+		w.dead[id] = true
+		w.monitor.OnMissed(w, &env.Missed{Peer: id})
+	}
+	var overdue []env.TimerKey
+	w.Advance(900*time.Millisecond, func(k env.TimerKey) { overdue = append(overdue, k) })
+	for _, k := range overdue {
+		w.monitor.OnTimer(w, k)
+	}
+	if after := w.links.Timeout(healthy); after != 2*before {
+		t.Errorf("timeout after one pause = %v, want %v", after, 2*before)
 	}
 }

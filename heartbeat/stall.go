@@ -15,6 +15,7 @@ type activity struct {
 	lastStep    mono.Time // time of the last step; zero before Start
 	sweepDue    mono.Time
 	lastReprobe mono.Time // time of the last call to reprobe; 0 if never
+	lastLag     mono.Time // when the timeout of a beacon last fired late; 0 if never
 }
 
 const (
@@ -28,6 +29,10 @@ const (
 	// maxTimerLag is how late a beacon's timeout may fire before this node assumes that it is short
 	// of CPU.
 	maxTimerLag = 50 * time.Millisecond
+	// lagRecovery is how long after a late timeout this node may still have unread responses.
+	lagRecovery = time.Second
+	// maxLaggedSeries is the age of a series beyond which lag no longer extends it.
+	maxLaggedSeries = 10 * time.Second
 )
 
 // Awake detects stalls of this node's process. Package node calls it at the start of each step.
@@ -67,13 +72,20 @@ func (m *Monitor) reprobe(e env.Env, selected func(*links.Link) bool) {
 	}
 }
 
-// noteLag checks whether the timeout of a beacon fired late. If so, this node is not keeping up,
-// and the response may be waiting unread in its own socket. It then raises its local health score,
-// and extends the series to maxTries. Late responses raise the score too, but an overloaded node
-// may declare its neighbors dead before it has read the first of them.
+// noteLag checks whether the timeout of a beacon fired late. If so, this node is short of CPU, and
+// raises its local health score. Late responses raise the score too, but an overloaded node may
+// declare its neighbors dead before it has read the first of them. One pause counts once, however
+// many timeouts it has delayed.
 func (m *Monitor) noteLag(e env.Env, w *watch) {
-	if m.cfg.Awareness > 0 && e.Now().Sub(w.timeoutDue) > maxTimerLag {
-		w.lagged = true
+	if m.cfg.Awareness > 0 && e.Now().Sub(w.timeoutDue) > maxTimerLag && m.activity.lastLag < w.timeoutDue {
+		m.activity.lastLag = e.Now()
 		m.suspected()
 	}
+}
+
+// isLagging reports whether the series of w must continue because this node has just lagged, so
+// that a response may be waiting unread in its own socket.
+func (m *Monitor) isLagging(e env.Env, w *watch) bool {
+	lag := m.activity.lastLag
+	return w.since < lag && e.Now().Sub(lag) < lagRecovery && e.Now().Sub(w.since) < maxLaggedSeries
 }
