@@ -109,7 +109,7 @@ type LimitError struct {
 // A LimitRefusal describes a node that refused to store an object: one of its roots, or this node.
 type LimitRefusal struct {
 	By         ID
-	Limit      string        // description of the limit; a placeholder if the node's release does not report it
+	Limit      string        // description of the limit, or "not said which" if the node does not report it
 	RetryAfter time.Duration // 0 if the node reported none
 }
 

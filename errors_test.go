@@ -40,7 +40,7 @@ func TestLimitErrorsSayWhoseLimitAndWhenToTryAgain(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	want := "tapestry: publish: limit reached: by ab000000 (pointers of one server), by cd000000 (bytes of pointers at one node)," +
-		" by ef000000 (unspecified); try again in 30s"
+		" by ef000000 (not said which); try again in 30s"
 	if err.Error() != want {
 		t.Errorf("it reads %q, want %q", err, want)
 	}

@@ -144,7 +144,7 @@ const (
 )
 
 var limitNames = [...]string{
-	"unspecified", "pointers of one server", "servers of the object", "pointers at one node",
+	"not said which", "pointers of one server", "servers of the object", "pointers at one node",
 	"bytes of pointers at one node", "pointers brought by one peer", "objects published here",
 }
 

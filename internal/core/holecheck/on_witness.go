@@ -60,7 +60,7 @@ func (a *Checker) OnWitnessReply(e env.Env, from idspace.ID, m *wire.WitnessRepl
 	for _, record := range m.Named {
 		node, err := record.Node()
 		if err != nil || !a.tables.Inside(q.hole, node.ID()) {
-			e.Emit(&env.Dropped{Why: "witness: reported node is outside the hole", Peer: from})
+			e.Emit(&env.Dropped{Why: "witness: names somebody else", Peer: from})
 			continue
 		}
 		// Skip nodes that are already in the map. If the slot has any, the request excludes them, and the

@@ -103,7 +103,7 @@ func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 	}
 	left = p.merge.grant(e.Now(), left)
 	if left == 0 {
-		e.Emit(&env.Dropped{Why: "merge notice exceeds the rate limit", Peer: from})
+		e.Emit(&env.Dropped{Why: "strangers too often", Peer: from})
 		return
 	}
 	p.openMergeWindow(e, left)
