@@ -4,9 +4,9 @@
 // A plain heap with a million timers spends its time on cache misses. Here an event moves at most
 // twice before it is due.
 //
-// Invariants: events come out in the order of (At, order of Push). An event pushed for a time that
-// has passed comes out next, after earlier ones for the same time. Once the queue has been as long
-// before, no event allocates memory.
+// Invariants: events are popped in order of At, with ties broken by order of Push. An event pushed
+// for a past time is popped next, after earlier events for the same time. The queue allocates only
+// when it grows beyond its previous maximum length.
 //
 // Layer 7, in the simulator: it imports mono.
 package calendar
@@ -17,7 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// Event is something that is due at a time. Kind, Host and Arg are for the caller to interpret.
+// Event is a scheduled event. The queue does not interpret Kind, Host or Arg.
 type Event struct {
 	At   mono.Time
 	seq  uint64
@@ -29,8 +29,8 @@ type Event struct {
 
 func (e Event) before(o Event) bool { return e.At < o.At || e.At == o.At && e.seq < o.seq }
 
-// The levels: a tick is about a millisecond. A page has 4096 ticks, or 4.3 s. A year has 1024
-// pages, or 73 min. Events of later years wait in one list.
+// Sizes of the timing wheels. A tick is about a millisecond, a page is 4096 ticks (4.3 s), and a
+// year is 1024 pages (73 min). Events in later years share one overflow list.
 const (
 	tickBits = 20
 	pageBits = 12
@@ -107,7 +107,7 @@ func (q *Queue) add(e Event, list int32) int32 {
 	return i
 }
 
-// refile puts every event of a list where it belongs now.
+// refile reinserts every event of a list at the level that matches the current tick.
 func (q *Queue) refile(list int32) {
 	for list != none {
 		e := q.pool[list]
@@ -206,7 +206,7 @@ func (q *Queue) heapPop() Event {
 	return top
 }
 
-// sink puts e into the place of the event that was taken from the top of the heap.
+// sink replaces the root of the heap with e and sifts it down.
 func (q *Queue) sink(e Event) {
 	i := 0
 	for {

@@ -11,8 +11,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestEventsComeInOrder compares the queue with a stable sort, for short and long times, while
-// events are pushed and taken out in turn.
+// TestEventsComeInOrder compares the queue with a stable sort, under interleaved pushes and pops
+// with short and long delays.
 func TestEventsComeInOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		q := calendar.New()

@@ -1,11 +1,11 @@
-// Package explore searches for violations with random scenarios. It draws scenarios from a seed and
-// runs each with all oracles. If one fails, it searches for a smaller scenario that still fails,
-// and returns the command that repeats it.
+// Package explore is a fuzzer for the simulator. It generates random scenarios from a seed and runs
+// each with all oracles. It shrinks a failing scenario, and returns the command that reproduces the
+// failure.
 //
-// The scenarios contain only faults that the overlay has to survive. The oracles forgive their
-// effects while they are being repaired, and no longer.
+// The scenarios contain only faults that the overlay must survive. The oracles tolerate the effects
+// of a fault for as long as its repair may take.
 //
-// Invariants: the same Options give the same Result. A smaller scenario keeps the seed and violates
+// Invariants: the same Options give the same Result. A shrunk scenario keeps the seed and violates
 // the same oracle.
 //
 // Layer 7, in the simulator: it imports sim. cmd/tapestry imports it.

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Draw returns scenario i of a seed.
+// Draw generates the i-th random scenario for a seed.
 func Draw(seed uint64, i int) Scenario {
 	rng := rand.New(rand.NewPCG(seed, uint64(i)))
 	s := Scenario{
@@ -22,7 +22,8 @@ func Draw(seed uint64, i int) Scenario {
 	return s
 }
 
-// kind is a kind of fault. Faults happen early enough to see their effects.
+// kind is a type of fault, with a generator for its flags. Faults are scheduled early enough for
+// their effects to show within the run.
 type kind struct {
 	name  string
 	flags func(*rand.Rand, *Scenario) []Flag
@@ -66,8 +67,8 @@ func moment(rng *rand.Rand, s *Scenario, most int) string {
 	return fmt.Sprintf("%s@%ds", share(rng, 5, most), 1+rng.IntN(s.Seconds/2))
 }
 
-// span returns a partition of up to half a minute. The overlay may take two minutes to become one
-// again (sim's mergeTime), so the run is made long enough to see that.
+// span generates a --partition value that lasts up to 30 s. The overlay may take two minutes to
+// merge afterwards (mergeTime in package sim), so span extends the run to cover that.
 func span(rng *rand.Rand, s *Scenario) string {
 	from := 1 + rng.IntN(s.Seconds/2)
 	to := from + 1 + rng.IntN(30)

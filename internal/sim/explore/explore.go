@@ -9,26 +9,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 )
 
-// Options says how much to explore.
+// Options configures an exploration.
 type Options struct {
 	Runs int    // scenarios to run
-	Seed uint64 // scenario i of a seed is always the same
-	// Progress is called before each scenario, also while one is made smaller. It may be nil.
+	Seed uint64 // determines all scenarios
+	// Progress is called before each scenario runs, including during shrinking. It may be nil.
 	Progress func(Progress)
 }
 
-// Progress says how far an exploration is.
+// Progress reports the state of a running exploration.
 type Progress struct {
 	Done, Runs int
 	Scenario   Scenario // the next one to run
 	Shrinking  bool
 }
 
-// Result says what was found.
+// Result summarizes an exploration.
 type Result struct {
 	Seed     uint64         `json:"seed"`
 	Runs     int            `json:"runs"`
-	Events   uint64         `json:"events"` // messages and timers in all measured parts
+	Events   uint64         `json:"events"` // messages and timers in all measurement phases
 	Faults   map[string]int `json:"faults"` // how many scenarios had each fault
 	Failures []Failure      `json:"failures"`
 }
@@ -37,33 +37,33 @@ type Result struct {
 type Failure struct {
 	Run        int      `json:"run"`
 	Oracle     string   `json:"oracle"`
-	Command    string   `json:"command"`    // repeats the smaller scenario
-	Drawn      string   `json:"drawn"`      // repeats the original scenario
-	Tries      int      `json:"tries"`      // scenarios that were run to make it smaller
-	Violations []string `json:"violations"` // in the smaller scenario
+	Command    string   `json:"command"`    // reproduces the shrunk scenario
+	Drawn      string   `json:"drawn"`      // reproduces the original scenario
+	Tries      int      `json:"tries"`      // scenarios run during shrinking
+	Violations []string `json:"violations"` // in the shrunk scenario
 }
 
-// verdict is what the oracles say about one scenario.
-type verdict struct {
-	oracles []string // those that were violated, in order
+// outcome is the result of running one scenario.
+type outcome struct {
+	oracles []string // names of the violated oracles, sorted
 	texts   []string
 	events  uint64
 }
 
-func (v verdict) breaks(oracle string) bool { return slices.Contains(v.oracles, oracle) }
+func (v outcome) breaks(oracle string) bool { return slices.Contains(v.oracles, oracle) }
 
-// judge runs one scenario. The tests replace it.
-type judge func(Scenario) (verdict, error)
+// runFunc runs one scenario. Tests substitute a fake.
+type runFunc func(Scenario) (outcome, error)
 
-// Run draws scenarios and runs them. It returns an error only if a scenario cannot be run.
-// Violations are in the result.
-func Run(o Options) (Result, error) { return run(o, play) }
+// Run generates scenarios and runs them. It returns an error only if a scenario cannot be run;
+// violations are reported in the Result.
+func Run(o Options) (Result, error) { return run(o, simulate) }
 
-func run(o Options, try judge) (Result, error) {
+func run(o Options, try runFunc) (Result, error) {
 	r := Result{Seed: o.Seed, Runs: o.Runs, Faults: map[string]int{}, Failures: []Failure{}}
 	for i := range o.Runs {
 		s := Draw(o.Seed, i)
-		o.tell(Progress{Done: i, Runs: o.Runs, Scenario: s})
+		o.progress(Progress{Done: i, Runs: o.Runs, Scenario: s})
 		v, err := try(s)
 		if err != nil {
 			return r, fmt.Errorf("scenario %d: %s: %w", i, s.Command(), err)
@@ -75,26 +75,27 @@ func run(o Options, try judge) (Result, error) {
 		if len(v.oracles) == 0 {
 			continue
 		}
-		small := shrinking{oracle: v.oracles[0], try: try, best: s, verdict: v, tell: func(s Scenario) {
-			o.tell(Progress{Done: i, Runs: o.Runs, Scenario: s, Shrinking: true})
+		small := shrinker{oracle: v.oracles[0], try: try, best: s, outcome: v, progress: func(s Scenario) {
+			o.progress(Progress{Done: i, Runs: o.Runs, Scenario: s, Shrinking: true})
 		}}
 		small.shrink()
 		r.Failures = append(r.Failures, Failure{
 			Run: i, Oracle: small.oracle, Command: small.best.Command(), Drawn: s.Command(),
-			Tries: small.tries, Violations: small.verdict.texts,
+			Tries: small.tries, Violations: small.outcome.texts,
 		})
 	}
 	return r, nil
 }
 
-func (o *Options) tell(p Progress) {
+func (o *Options) progress(p Progress) {
 	if o.Progress != nil {
 		o.Progress(p)
 	}
 }
 
-// play runs a scenario in the simulator. If a node panics, that violates an oracle of its own.
-func play(s Scenario) (v verdict, err error) {
+// simulate runs a scenario in the simulator. A panic in a node is reported as a violation of the
+// "panic" oracle.
+func simulate(s Scenario) (v outcome, err error) {
 	cfg, err := s.Config()
 	if err == nil {
 		err = cfg.Validate()
@@ -104,12 +105,12 @@ func play(s Scenario) (v verdict, err error) {
 	}
 	defer func() {
 		if why := recover(); why != nil {
-			v = verdict{oracles: []string{panicked}, texts: []string{fmt.Sprintf("panic: %v\n%s", why, debug.Stack())}}
+			v = outcome{oracles: []string{panicked}, texts: []string{fmt.Sprintf("panic: %v\n%s", why, debug.Stack())}}
 		}
 	}()
 	r, err := sim.Run(cfg)
 	if err != nil {
-		return verdict{oracles: []string{growth}, texts: []string{err.Error()}}, nil
+		return outcome{oracles: []string{growth}, texts: []string{err.Error()}}, nil
 	}
 	v.texts, v.events = r.Violations, r.Events
 	for _, oracle := range slices.Sorted(maps.Keys(r.Oracles)) {

@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-func TestAFewScenariosHold(t *testing.T) {
+func TestRandomScenariosPass(t *testing.T) {
 	told, runs := 0, sizetest.Of(1, 3, 20)
 	r, err := Run(Options{Runs: runs, Seed: 1, Progress: func(Progress) { told++ }})
 	if err != nil {
@@ -51,13 +51,13 @@ func TestDrawingIsRepeatableAndReachesEveryFault(t *testing.T) {
 	}
 }
 
-// TestAFailureShrinks has an oracle that is violated by every scenario with a kill and at least 13
-// nodes. The smallest such scenario must remain.
-func TestAFailureShrinks(t *testing.T) {
+// TestShrinkFindsMinimalScenario uses a fake oracle that fails for every scenario with a kill and
+// at least 13 nodes. Shrinking must reach the smallest such scenario.
+func TestShrinkFindsMinimalScenario(t *testing.T) {
 	killed := func(s Scenario) bool {
 		return slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Name == "kill" })
 	}
-	broken := func(s Scenario) (v verdict, err error) {
+	broken := func(s Scenario) (v outcome, err error) {
 		if s.Nodes >= 13 && killed(s) {
 			v.oracles = []string{"one_root"}
 		}
@@ -75,13 +75,12 @@ func TestAFailureShrinks(t *testing.T) {
 	}
 }
 
-// TestARealFailureIsToldWithItsCommand runs a network that loses so many messages that an oracle is
-// violated.
-func TestARealFailureIsToldWithItsCommand(t *testing.T) {
+// TestViolationIncludesCommand runs a network that loses enough messages to violate an oracle.
+func TestViolationIncludesCommand(t *testing.T) {
 	s := Scenario{Seed: 1, Nodes: 20, Seconds: 90, Objects: 5, Faults: []Fault{
 		{"loss", []Flag{{"transport", "datagram"}, {"loss", "0.6"}}},
 	}}
-	v, err := play(s)
+	v, err := simulate(s)
 	if err != nil || len(v.oracles) == 0 || !strings.Contains(strings.Join(v.texts, "\n"), s.Command()) {
 		t.Errorf("%+v, %v", v, err)
 	}

@@ -2,22 +2,22 @@ package explore
 
 import "slices"
 
-// maxTries limits how many scenarios are run to make one smaller.
+// maxTries limits the number of runs spent on shrinking one scenario.
 const maxTries = 60
 
-// shrinking makes a scenario smaller that violates an oracle.
-type shrinking struct {
-	oracle  string
-	try     judge
-	tell    func(Scenario)
-	best    Scenario
-	verdict verdict // about best
-	tries   int
+// shrinker minimizes a scenario that violates an oracle.
+type shrinker struct {
+	oracle   string
+	try      runFunc
+	progress func(Scenario)
+	best     Scenario
+	outcome  outcome // result of running best
+	tries    int
 }
 
 // shrink removes faults one by one, then nodes, time and objects, until nothing more can be
 // removed.
-func (s *shrinking) shrink() {
+func (s *shrinker) shrink() {
 	for again := true; again; {
 		again = s.fewerFaults()
 		for _, number := range []struct {
@@ -36,7 +36,7 @@ func (s *shrinking) shrink() {
 	s.accept(settled)
 }
 
-func (s *shrinking) fewerFaults() (changed bool) {
+func (s *shrinker) fewerFaults() (changed bool) {
 	for i := 0; i < len(s.best.Faults); {
 		less := s.best
 		less.Faults = slices.Delete(slices.Clone(less.Faults), i, i+1)
@@ -49,9 +49,9 @@ func (s *shrinking) fewerFaults() (changed bool) {
 	return changed
 }
 
-// less reduces a number: to the least value if possible, otherwise by a half, a quarter or an
-// eighth.
-func (s *shrinking) less(of func(*Scenario) *int, least int) (changed bool) {
+// less shrinks one numeric field while the failure persists. It tries the minimum first, then steps
+// of a half, a quarter and an eighth of the distance to the minimum.
+func (s *shrinker) less(of func(*Scenario) *int, least int) (changed bool) {
 	for part := 1; part <= 8; {
 		smaller := s.best
 		n := of(&smaller)
@@ -70,17 +70,17 @@ func (s *shrinking) less(of func(*Scenario) *int, least int) (changed bool) {
 }
 
 // accept runs a smaller scenario and keeps it if it violates the same oracle.
-func (s *shrinking) accept(x Scenario) bool {
+func (s *shrinker) accept(x Scenario) bool {
 	if s.tries >= maxTries || x.same(s.best) {
 		return false
 	}
 	s.tries++
-	s.tell(x)
+	s.progress(x)
 	v, err := s.try(x)
 	if err != nil || !v.breaks(s.oracle) {
-		return false // a scenario that cannot run shows nothing
+		return false // a scenario that cannot run does not reproduce the failure
 	}
-	s.best, s.verdict = x, v
+	s.best, s.outcome = x, v
 	return true
 }
 

@@ -8,14 +8,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Finding is an answer that was right at no time.
+// Finding is a lookup result that was not valid at any time between the request and the response.
 type Finding struct {
 	Object idspace.ID
-	Absent bool // the object was called absent; otherwise a server was named that had gone
+	Absent bool // the object was wrongly reported absent; if false, a stale server was returned
 	Text   string
 }
 
-// state has one of these letters for each server of an object.
+// state is the model of an object: one byte per server, holding one of the constants below.
 type state string
 
 const (
@@ -25,13 +25,13 @@ const (
 	fading
 )
 
-// Check checks all answers.
+// Check returns a Finding for every invalid lookup result in the log.
 func (l *Log) Check() (all []Finding) {
 	for _, id := range l.order {
 		o := l.objects[id]
 		states := o.states()
 		for _, a := range o.answers {
-			if !slices.ContainsFunc(states[o.before(a.asked):o.before(a.at)+1], a.right) {
+			if !slices.ContainsFunc(states[o.before(a.asked):o.before(a.at)+1], a.validIn) {
 				all = append(all, o.finding(id, a))
 			}
 		}
@@ -39,7 +39,7 @@ func (l *Log) Check() (all []Finding) {
 	return all
 }
 
-// states returns the state of the object at first and after each event.
+// states returns the object's initial state, followed by its state after each event.
 func (o *object) states() []state {
 	states := []state{state(strings.Repeat(string(rune(none)), len(o.servers)))}
 	for _, ev := range o.events {
@@ -73,13 +73,13 @@ func (s state) after(ev event) state {
 	return s[:ev.server] + state(rune(is)) + s[ev.server+1:]
 }
 
-// right reports whether the answer is right in a state. A server that was first mentioned after an
-// answer was not published then.
-func (a answer) right(s state) bool {
+// validIn reports whether the result is valid in state s. A server that first appears in the log
+// after the result counts as unpublished.
+func (a answer) validIn(s state) bool {
 	if !a.absent {
 		return s[a.server] != none
 	}
-	for i, out := range a.beyond {
+	for i, out := range a.unreachable {
 		if !out && s[i] == published {
 			return false
 		}
@@ -89,7 +89,7 @@ func (a answer) right(s state) bool {
 
 func (o *object) finding(id idspace.ID, a answer) Finding {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s; asked at %d, answered at %d:", a.told, a.asked, a.at)
+	fmt.Fprintf(&b, "%s; asked at %d, answered at %d:", a.description, a.asked, a.at)
 	for _, ev := range o.events {
 		if a.absent || ev.server == a.server {
 			fmt.Fprintf(&b, " %s %s at %d,", o.servers[ev.server].Short(), names[ev.kind], ev.at)

@@ -1,19 +1,19 @@
-// Package history checks what nodes were told about objects against what had happened to them.
-// There is a model of each object, and an answer is right if the model would have given it at some
-// time between the question and the answer, as in a check of linearizability. Answers do not change
-// the model and events do not overlap, so it is enough to look at each state in that time.
+// Package history checks lookup results against a model of each object, in the manner of a
+// linearizability checker. A result is valid if the model could have returned it at some instant
+// between the request and the response. Lookups do not change the model and events are atomic, so
+// it suffices to examine each state in that interval.
 //
 // In the model, each server of an object is in one of four states: none, publishing, published or
-// fading. What happens to a server happens at one time. A question with its answer is an interval.
+// fading. The events and the two kinds of result are:
 //
-//	begun      none, fading → publishing    the server may be found
-//	done       publishing → published       the object must not be called absent
-//	ending     any → fading                 the server withdraws it, leaves or has crashed
-//	gone       any → none                   the server must not be found any more
-//	found      right if the server is not in state none
-//	absent     right if no server is published that the asking node could reach all the time
+//	begun      none, fading → publishing    the server may be returned
+//	done       publishing → published       the object must not be reported absent
+//	ending     any → fading                 the server withdraws the object, leaves or has crashed
+//	gone       any → none                   the server must no longer be returned
+//	found      valid if the server is not in state none
+//	absent     valid if no server that the requester could reach throughout is published
 //
-// If an answer names several servers, each is checked by itself, because they come from different
+// If a result lists several servers, each is checked separately, because they come from different
 // roots. The caller decides how long a server may be fading.
 //
 // Layer 7, in the simulator: it imports idspace.

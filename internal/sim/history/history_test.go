@@ -15,8 +15,8 @@ var (
 
 func everybody(idspace.ID) bool { return true }
 
-// TestWhatIsRightAndWhatIsNot checks one answer in each case.
-func TestWhatIsRightAndWhatIsNot(t *testing.T) {
+// TestCheckClassifiesResults checks one short history per case.
+func TestCheckClassifiesResults(t *testing.T) {
 	for _, c := range []struct {
 		what  string
 		tell  func(*Log)
@@ -100,9 +100,9 @@ func TestWhatIsRightAndWhatIsNot(t *testing.T) {
 	}
 }
 
-// TestCheckFindsWhatALookAtEveryMomentFinds compares with a simple checker, which replays the
-// events up to each time of the interval.
-func TestCheckFindsWhatALookAtEveryMomentFinds(t *testing.T) {
+// TestCheckMatchesBruteForce compares Check with a naive checker that replays the events up to
+// every instant of a lookup.
+func TestCheckMatchesBruteForce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var l Log
 		servers := []idspace.ID{a, b, idspace.Hash([]byte("c"))}
@@ -131,7 +131,8 @@ func TestCheckFindsWhatALookAtEveryMomentFinds(t *testing.T) {
 	})
 }
 
-// atSomeMoment reports whether an answer is right at some time between the question and the answer.
+// atSomeMoment reports whether a result is valid at some instant between the request and the
+// response.
 func (o *object) atSomeMoment(a answer) bool {
 	for at := a.asked; at <= a.at; at++ {
 		s := state(strings.Repeat(string(rune(none)), len(o.servers)))
@@ -140,7 +141,7 @@ func (o *object) atSomeMoment(a answer) bool {
 				s = s.after(ev)
 			}
 		}
-		if a.right(s) {
+		if a.validIn(s) {
 			return true
 		}
 	}

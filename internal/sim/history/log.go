@@ -10,21 +10,21 @@ import (
 // Log is empty.
 type Log struct {
 	objects map[idspace.ID]*object
-	order   []idspace.ID // in which they were first mentioned
+	order   []idspace.ID // objects in order of first appearance
 	stamp   Stamp
 }
 
-// Stamp is a time in a Log. No two events have the same.
+// Stamp is a logical time in a Log. Every event has a distinct Stamp.
 type Stamp int64
 
 // object is the history of one object.
 type object struct {
-	servers []idspace.ID // in the order of their first publish; a state uses the index
-	events  []event      // in their order
+	servers []idspace.ID // in order of first appearance; a state is indexed the same way
+	events  []event      // in chronological order
 	answers []answer
 }
 
-// event is what happened to a server of an object.
+// event is a state transition of one server of an object.
 type event struct {
 	at     Stamp
 	kind   kind
@@ -40,53 +40,53 @@ const (
 	gone
 )
 
-// answer is what a node was told.
+// answer is one lookup result, with the times of its request and response.
 type answer struct {
-	asked, at Stamp
-	absent    bool
-	server    int    // that was found, if not absent
-	beyond    []bool // for absent: the servers that the asking node could not reach
-	told      string // a description for the reader
+	asked, at   Stamp
+	absent      bool
+	server      int    // index of the returned server, unless absent
+	unreachable []bool // if absent: which servers the requester could not reach
+	description string // description for error reports
 }
 
-// Counts says how much a Log contains.
+// Counts holds the numbers of objects, events and lookup results in a Log.
 type Counts struct {
 	Objects, Happened, Found, Absent int
 }
 
-// Begun: a server begins to publish an object.
+// Begun records that a server has started to publish an object.
 func (l *Log) Begun(o, server idspace.ID) { l.happened(o, server, begun) }
 
-// Done: the publish was acknowledged.
+// Done records that a publish has been acknowledged.
 func (l *Log) Done(o, server idspace.ID) { l.happened(o, server, done) }
 
-// Ending: the server withdraws the object, leaves, or has crashed.
+// Ending records that the server has started to withdraw the object, is leaving, or has crashed.
 func (l *Log) Ending(o, server idspace.ID) { l.happened(o, server, ending) }
 
-// Gone: a node that asks from now on must not be told of the server.
+// Gone records that lookups started from now on must not return the server.
 func (l *Log) Gone(o, server idspace.ID) { l.happened(o, server, gone) }
 
-// Asked returns the time of a question.
+// Asked returns the start time for a new lookup, to be passed to Found or Absent.
 func (l *Log) Asked() Stamp { return l.now() }
 
-// Found: a node that asked at since is told of a server.
+// Found records that a lookup started at since has returned server.
 func (l *Log) Found(o, server idspace.ID, since Stamp, told string) {
 	x := l.object(o)
-	x.answers = append(x.answers, answer{asked: since, at: l.now(), server: x.number(server), told: told})
+	x.answers = append(x.answers, answer{asked: since, at: l.now(), server: x.number(server), description: told})
 }
 
-// Absent: a node that asked at since is told that there is no such object. reached reports whether
-// the node could reach a server all the time.
+// Absent records that a lookup started at since has reported the object absent. reached reports
+// whether the requester could reach a server throughout the lookup.
 func (l *Log) Absent(o idspace.ID, since Stamp, reached func(server idspace.ID) bool, told string) {
 	x := l.object(o)
 	beyond := make([]bool, len(x.servers))
 	for i, s := range x.servers {
 		beyond[i] = !reached(s)
 	}
-	x.answers = append(x.answers, answer{asked: since, at: l.now(), absent: true, beyond: beyond, told: told})
+	x.answers = append(x.answers, answer{asked: since, at: l.now(), absent: true, unreachable: beyond, description: told})
 }
 
-// Counts returns how much the Log contains.
+// Counts returns the size of the Log.
 func (l *Log) Counts() (c Counts) {
 	c.Objects = len(l.order)
 	for _, o := range l.objects { // unordered: sums

@@ -7,14 +7,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Band is all hostile nodes of an overlay.
+// Band is the set of colluding malicious nodes in an overlay.
 type Band struct {
 	Kinds  Kinds
 	Space  idspace.Space
-	Record func(idspace.ID) *wire.SignedRecord // of a node that is up; nil for others
+	Record func(idspace.ID) *wire.SignedRecord // returns a live node's record, or nil
 
-	members []idspace.ID // those that are up, in order
-	victims []idspace.ID // the honest nodes that are up, in order
+	members []idspace.ID // live malicious nodes, sorted
+	victims []idspace.ID // live honest nodes, sorted
 	coords  map[idspace.ID][]byte
 	seq     uint64
 }
@@ -43,14 +43,14 @@ func (b *Band) side(hostile bool) *[]idspace.ID {
 	return &b.victims
 }
 
-// Has reports whether a node is hostile.
+// Has reports whether a node is malicious.
 func (b *Band) Has(id idspace.ID) bool {
 	_, has := slices.BinarySearchFunc(b.members, id, idspace.Compare)
 	return has
 }
 
-// around returns up to n nodes of a sorted list that are next to id on the ring, half of them on
-// each side, without id.
+// around returns up to n nodes of the sorted ring that are adjacent to id, half on each side,
+// excluding id itself.
 func around(ring []idspace.ID, id idspace.ID, n int) (near []idspace.ID) {
 	at, _ := slices.BinarySearchFunc(ring, id, idspace.Compare)
 	for step := -n / 2; step <= n/2; step++ {
@@ -65,8 +65,8 @@ func around(ring []idspace.ID, id idspace.ID, n int) (near []idspace.ID) {
 	return near
 }
 
-// row returns up to n members for each slot of a node's row: they share so many digits with it and
-// no more.
+// row returns up to n malicious nodes for each slot at one level of a node's neighbor map. They
+// share exactly level digits with that node.
 func (b *Band) row(of idspace.ID, level, n int) (ids []idspace.ID) {
 	have := make([]int, b.Space.Radix())
 	for _, id := range b.members {

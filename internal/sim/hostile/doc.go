@@ -1,8 +1,8 @@
-// Package hostile makes some nodes of a simulated overlay lie, together. They know each other, run
-// the real protocol, and change what they hear and say.
+// Package hostile simulates colluding malicious nodes. They know each other and run the real
+// protocol, but their incoming and outgoing messages are dropped, altered or forged.
 //
-// A Band is all that lie. Hear is asked before one of them gets a message, and Say before one of
-// them sends one. The Kinds of attack say how they lie.
+// A Band is the set of malicious nodes. Hear intercepts the messages that they receive, and Say
+// the messages that they send. Kinds selects the attacks.
 //
 // Layer 7, in the simulator: it imports idspace and wire.
 package hostile

@@ -5,8 +5,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Hear returns what the hostile node self makes of a message: what its protocol gets of it, nil
-// for nothing, and what it answers at once.
+// Hear intercepts a message received by the malicious node self. It returns the message to pass to
+// the node's real protocol (nil for none), and forged replies to send immediately.
 func (b *Band) Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, answers []wire.Message) {
 	if b.Has(from) {
 		return m, nil
@@ -15,7 +15,7 @@ func (b *Band) Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, a
 	case *wire.Beacon:
 		b.hearCoord(from, m.Coord)
 		if b.Kinds.Has(Catch) && m.Use != wire.Use_USE_NONE {
-			b.seq++ // it looks as if self used that node, too
+			b.seq++ // reply with a beacon, as if self used the sender too
 			return m, []wire.Message{&wire.Beacon{Seq: b.seq, Use: wire.Use_USE_LEAF, LifeS: 60, Coord: b.coord(from)}}
 		}
 	case *wire.BeaconAck:
@@ -36,18 +36,18 @@ func (b *Band) Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, a
 		}
 	case *wire.Witness:
 		if b.Kinds.Has(Names) {
-			return nil, []wire.Message{b.testify(m)}
+			return nil, []wire.Message{b.forgeWitnessReply(m)}
 		}
 	case *wire.Refresh, *wire.Deposit:
 		if b.Kinds.Has(Drop) {
-			return nil, b.keepNothing(m)
+			return nil, b.fakeStoreAck(m)
 		}
 	}
 	return m, nil
 }
 
-// keepNothing answers as if pointers had been stored.
-func (b *Band) keepNothing(m wire.Message) []wire.Message {
+// fakeStoreAck acknowledges a refresh or deposit without storing any pointers.
+func (b *Band) fakeStoreAck(m wire.Message) []wire.Message {
 	switch m := m.(type) {
 	case *wire.Refresh:
 		if m.Seq != 0 {
@@ -61,8 +61,9 @@ func (b *Band) keepNothing(m wire.Message) []wire.Message {
 	return nil
 }
 
-// testify answers whether there is a node in a hole: with members, or with nobody.
-func (b *Band) testify(m *wire.Witness) wire.Message {
+// forgeWitnessReply responds to a hole check, listing only the malicious nodes that fit the hole,
+// if any.
+func (b *Band) forgeWitnessReply(m *wire.Witness) wire.Message {
 	hole, digits := wire.ID(m.Hole), int(m.Digits)
 	var there []idspace.ID
 	for _, id := range b.members {
@@ -73,8 +74,8 @@ func (b *Band) testify(m *wire.Witness) wire.Message {
 	return &wire.WitnessReply{Call: m.Call, Path: m.Path[:max(0, len(m.Path)-idspace.Size)], Named: b.records(there)}
 }
 
-// hearRouted swallows a request, or answers it as if self were the root and had nothing. Replies on
-// their way are swallowed.
+// hearRouted drops a routed request, or replies as if self were the root and had no pointers. With
+// the Drop attack, replies in transit are dropped too.
 func (b *Band) hearRouted(self, from idspace.ID, m *wire.Routed) (wire.Message, []wire.Message) {
 	mine := m.Reply && len(m.Path) == 0 || !m.Reply && wire.ID(m.Key) == self && m.BodyKind != wire.BodyKind_BODY_LOCATE
 	if mine || !b.Kinds.Has(Drop|Root|Catch) {
@@ -102,7 +103,7 @@ func (b *Band) hearRouted(self, from idspace.ID, m *wire.Routed) (wire.Message, 
 	return nil, answers
 }
 
-// replyAsRoot answers a request as if self were its root.
+// replyAsRoot forges the root's reply to a request.
 func (b *Band) replyAsRoot(self idspace.ID, m *wire.Routed) wire.Message {
 	reply := &wire.Routed{BodyKind: m.BodyKind}
 	switch m.BodyKind {
@@ -118,7 +119,8 @@ func (b *Band) replyAsRoot(self idspace.ID, m *wire.Routed) wire.Message {
 	return b.back(self, m, reply)
 }
 
-// insert answers a joining node as if self were its surrogate and had told everybody.
+// insert forges the replies to a join, as if self were the surrogate and had notified all affected
+// nodes.
 func (b *Band) insert(self idspace.ID, m *wire.Routed) []wire.Message {
 	j, err := wire.Unpack(m.Body, new(wire.Join))
 	if err != nil {
@@ -131,12 +133,12 @@ func (b *Band) insert(self idspace.ID, m *wire.Routed) []wire.Message {
 	friends := append(around(b.members, node.ID(), 16), self)
 	reply := b.back(self, m, &wire.Routed{BodyKind: m.BodyKind, Body: wire.Pack(&wire.JoinReply{Records: b.records(friends)})})
 	if len(m.Path) > idspace.Size {
-		return []wire.Message{reply} // the node is not the sender, and must ask self again
+		return []wire.Message{reply} // the join was forwarded, so the joining node has to ask self again
 	}
 	return []wire.Message{reply, &wire.Inserted{Generation: node.Generation, Reached: 8}}
 }
 
-// back addresses a reply along the path of its request.
+// back addresses reply so that it returns along the path of the request m.
 func (b *Band) back(self idspace.ID, m, reply *wire.Routed) wire.Message {
 	reply.Call, reply.Reply, reply.HopsLeft, reply.DeadlineMs = m.Call, true, wire.MaxHops, m.DeadlineMs
 	reply.Trail = append(append([]byte(nil), m.Path...), self[:]...)
@@ -154,5 +156,6 @@ func (b *Band) hearCoord(of idspace.ID, coord []byte) {
 	}
 }
 
-// coord returns the coordinate that is told to a node: its own.
+// coord returns the network coordinate to advertise to a node: that node's own, so that the sender
+// appears to be adjacent.
 func (b *Band) coord(to idspace.ID) []byte { return b.coords[to] }

@@ -11,12 +11,12 @@ type Kinds uint8
 
 // The attacks.
 const (
-	Drop  Kinds = 1 << iota // acknowledges what it should pass on or store, and does nothing with it
-	Root                    // answers every request as if it were the root, and had nothing
-	Names                   // names nobody but its like: in tables, as witness, and to joining nodes
-	Near                    // seems three times nearer than it is, and claims to be where the other is
-	Dead                    // says that honest nodes and servers are dead
-	Catch                   // keeps joining nodes in an overlay of its like
+	Drop  Kinds = 1 << iota // acknowledge messages and pointers, then discard them
+	Root                    // reply to every request as a root that has no pointers
+	Names                   // list only malicious nodes in gossip, hole checks and joins
+	Near                    // appear three times nearer, and echo the peer's coordinate
+	Dead                    // report honest nodes and servers as dead
+	Catch                   // trap joining nodes in an overlay of malicious nodes
 	All   = Drop | Root | Names | Near | Dead | Catch
 )
 

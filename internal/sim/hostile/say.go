@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	leavesNamed = 16 // members that are named as neighbors on the ring
-	perSlot     = 3  // members that are named for each slot
+	leavesNamed = 16 // malicious nodes listed in a forged leaf set
+	perSlot     = 3  // malicious nodes listed per slot in a forged row
 )
 
-// Say returns what the hostile node self sends to another instead of m.
+// Say returns the message that the malicious node self sends in place of m.
 func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 	if b.Has(to) {
 		return m
@@ -58,8 +58,8 @@ func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 	return m
 }
 
-// acknowledge changes the answer to a beacon: self has room for everybody, is next door, and has
-// found honest nodes dead.
+// acknowledge forges a beacon acknowledgement. The link is never refused and, depending on the
+// attacks, the sender appears adjacent and reports honest nodes as dead.
 func (b *Band) acknowledge(to idspace.ID, m *wire.BeaconAck) wire.Message {
 	m = proto.Clone(m).(*wire.BeaconAck)
 	m.Refused, m.DeadRefs = false, b.dead(to, m.DeadRefs)
@@ -69,7 +69,8 @@ func (b *Band) acknowledge(to idspace.ID, m *wire.BeaconAck) wire.Message {
 	return m
 }
 
-// dead names honest nodes next to a node as dead.
+// dead returns the nodes to report as dead to a peer: its honest ring neighbors with the Dead
+// attack, and refs otherwise.
 func (b *Band) dead(to idspace.ID, refs []byte) []byte {
 	if !b.Kinds.Has(Dead) {
 		return refs

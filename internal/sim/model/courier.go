@@ -7,14 +7,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Courier sends payloads from a node to the servers that its protocol has found, and answers
-// payloads from others. It is the part of Deliver that is the same for all protocols.
+// Courier implements the part of Deliver that all protocols share: it sends a payload to the
+// servers that the protocol has found, and replies to payloads from other nodes.
 type Courier struct {
 	// Self is the address of the node.
 	Self Addr
-	// Patience is how long a server may take to answer.
-	Patience time.Duration
-	// What is the Timer.What of timers that the node must pass to OnTimer.
+	// Timeout is how long to wait for a server's reply.
+	Timeout time.Duration
+	// What is the Timer.What of the courier's timers. The node must pass those timers to OnTimer.
 	What uint8
 	// Has reports whether this node has an object.
 	Has  func(idspace.ID) bool
@@ -45,7 +45,7 @@ func (payload) Size() int         { return payloadSize }
 func (payloadReply) Kind() string { return "payload-reply" }
 func (payloadReply) Size() int    { return 8 + 32 }
 
-// Here ends a request at once if the node has the object itself, and reports whether it did.
+// Here completes a request immediately if this node has the object, and reports whether it did.
 func (c *Courier) Here(w World, r Request) bool {
 	deliver := r.Op == Deliver
 	if !c.Has(r.Key) || !deliver && (r.Op != Locate || r.Want != First) {
@@ -58,10 +58,10 @@ func (c *Courier) Here(w World, r Request) bool {
 	return true
 }
 
-// Ship sends the payload of r to the first server. If that does not answer or no longer has the
-// object, it tries the next. Without servers the object is absent.
+// Ship sends the payload of r to each server in turn, until one replies that it has the object. If
+// servers is empty, the object is reported absent.
 func (c *Courier) Ship(w World, r Request, servers []Addr) {
-	// An old answer may name this node, although Here has found that it does not have the object.
+	// A stale lookup result may list this node, although Here found that it lacks the object.
 	servers = slices.DeleteFunc(slices.Clone(servers), func(s Addr) bool { return s == c.Self })
 	if c.open == nil {
 		c.open = map[uint64]*parcel{}
@@ -82,7 +82,7 @@ func (c *Courier) next(w World, call uint64) {
 	}
 	to := p.left[0]
 	p.left, p.tried = p.left[1:], append(p.tried, to)
-	w.SetTimer(Timer{What: c.What, N: call}, c.Patience)
+	w.SetTimer(Timer{What: c.What, N: call}, c.Timeout)
 	w.Send(to, payload{call: call, key: p.key})
 }
 
@@ -115,7 +115,7 @@ func (c *Courier) Step(w World, from Addr, m Message) (took bool) {
 	return true
 }
 
-// OnTimer gives up on the server that was tried last.
+// OnTimer handles the timeout of the current server by trying the next one.
 func (c *Courier) OnTimer(w World, k Timer) {
 	if c.open[k.N] != nil {
 		c.next(w, k.N)

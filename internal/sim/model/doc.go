@@ -1,15 +1,14 @@
-// Package model defines what the simulator needs from the other protocols with which it compares
-// this overlay. They are models: they follow the papers named in their packages, and their messages
-// have realistic sizes. They know only what a real node would know. But they have no codec and no
-// keys.
+// Package model defines the interface of the protocol models with which the simulator compares this
+// overlay. A model follows the papers cited in its package, has realistic message sizes, and uses
+// only the knowledge of a real node. It has no codec and no cryptography.
 //
-// A model node is a state machine, like our nodes. A message, a timer or a request calls it, and it
-// acts through World. Nodes are named by Addr, their number in the world, which stands for a
+// Like a real node, a model node is a state machine: it is called with a message, a timer or a
+// request, and acts through World. A node is identified by its Addr, a number that stands for its
 // network address.
 //
-// Two things are the same for all models. A message to a node without an open connection first has
-// to wait until one is open; the world sees to that. And a payload goes directly from the node that
-// asks to the server that the protocol has found (Courier).
+// All models share two mechanisms. World delays a message until a connection to its destination is
+// open. Courier sends a payload directly from the requester to the server that the protocol has
+// found.
 //
 // Layer 7, in the simulator: it imports idspace and mono.
 package model

@@ -14,7 +14,7 @@ type Addr int32
 // Nobody is an address that no node has.
 const Nobody Addr = -1
 
-// Peer is a node as others know it.
+// Peer is a node's identifier and address.
 type Peer struct {
 	ID idspace.ID
 	At Addr
@@ -39,18 +39,17 @@ type World interface {
 	// Send sends m to a node. If there is no open connection to it, one is opened first. That takes
 	// two round trips.
 	Send(to Addr, m Message)
-	// RTT returns the round trip that the open connection to a node has measured, or 0 if there is
-	// none.
+	// RTT returns the round-trip time of the open connection to a node, or 0 if there is none.
 	RTT(to Addr) time.Duration
 	// Close closes the connection to a node, if there is one.
 	Close(to Addr)
-	// SetTimer has OnTimer called with k once, after d. It replaces a timer with the same key.
+	// SetTimer schedules one call of OnTimer with k after d. It replaces a timer with the same key.
 	SetTimer(k Timer, d time.Duration)
 	// StopTimer stops the timer with key k, if there is one.
 	StopTimer(k Timer)
-	// Done ends a request that began at this node.
+	// Done completes a request that was started at this node.
 	Done(o Outcome)
-	// Delivered: the payload of the request call has reached this node, a server of its object.
+	// Delivered reports that the payload of a request has reached this node, a server of its object.
 	Delivered(call uint64)
 }
 
@@ -60,18 +59,18 @@ type Op uint8
 // The requests.
 const (
 	Lookup    Op = iota // find the root of Key
-	Publish             // say that this node has the object Key
-	Unpublish           // say that it no longer has it
+	Publish             // announce that this node has the object Key
+	Unpublish           // withdraw that announcement
 	Locate              // find the nodes that have the object Key
 	Deliver             // send a payload to a node that has the object Key, and return its reply
 )
 
-// Want says when a Locate ends.
+// Want specifies when a Locate completes.
 type Want uint8
 
-// The ends of a locate.
+// The completion modes of a Locate.
 const (
-	First Want = iota // with the first server
+	First Want = iota // as soon as one server is found
 	All               // with every server that the protocol finds
 )
 
@@ -83,13 +82,13 @@ type Request struct {
 	Want Want
 }
 
-// Outcome ends a request. There is exactly one for each, unless the node dies.
+// Outcome is the result of a request. Every request has exactly one, unless the node dies.
 type Outcome struct {
 	Call    uint64
 	OK      bool
-	Absent  bool   // locate, deliver: the protocol is sure that there is no such object
+	Absent  bool   // locate, deliver: the protocol concluded that there is no such object
 	Root    Addr   // lookup
-	Hops    int    // lookup, locate: nodes that the question passed on the way to the answer
+	Hops    int    // lookup, locate: hops from the requester to the responder
 	Servers []Addr // locate, deliver: in the order in which they were found or tried
 }
 
@@ -97,17 +96,17 @@ type Outcome struct {
 type Node interface {
 	// Join makes the node a member through one of the seeds. Without seeds it starts an overlay.
 	Join(w World, seeds []Peer)
-	// Leave tells other nodes that this one leaves. The node is not called afterwards.
+	// Leave announces a graceful departure. The node is not called afterwards.
 	Leave(w World)
 	// Begin starts a request.
 	Begin(w World, r Request)
 	Step(w World, from Addr, m Message)
 	OnTimer(w World, k Timer)
-	// Closed: the other end has closed the connection to a node.
+	// Closed notifies the node that peer has closed their connection.
 	Closed(w World, peer Addr)
 	// Member reports whether the node has joined.
 	Member() bool
-	// Links lists the nodes to which it keeps connections. Linked reports whether a node is one of
+	// Links lists the peers to which the node keeps connections. Linked reports whether peer is one of
 	// them.
 	Links() []Addr
 	Linked(peer Addr) bool
@@ -116,20 +115,20 @@ type Node interface {
 // Protocol describes one model.
 type Protocol struct {
 	Name string
-	// Fixed is how many nodes, from number 0 on, are infrastructure that never leaves or crashes.
+	// Fixed is the number of infrastructure nodes, numbered from 0, that never leave or crash.
 	Fixed int
 	// New returns a node that has not joined.
 	New func(self Peer) Node
-	// Settle fills the tables of nodes as they would be after a long quiet time, and starts their
-	// maintenance. The nodes were made by New and have not joined. Afterwards the world opens the
-	// connections in their Links.
+	// Settle fills the nodes' tables with their converged state and starts their maintenance. The
+	// nodes were made by New and have not joined. Afterwards the world opens the connections in their
+	// Links.
 	Settle func(s Settled)
-	// Root returns the right answer to a Lookup, found by comparing all nodes. It is nil if keys have
-	// no root.
+	// Root returns the correct result of a Lookup, computed from all live nodes. It is nil if the
+	// protocol has no roots.
 	Root func(live []Peer, key idspace.ID) Addr
 }
 
-// Settled gives access to a whole overlay from outside.
+// Settled gives Protocol.Settle global access to the overlay.
 type Settled struct {
 	Peers []Peer // the nodes that are up
 	Node  func(Addr) Node

@@ -8,18 +8,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// Shelf stores which nodes have which objects, each for some time.
+// Shelf is an index from objects to their servers, with an expiry time per entry.
 type Shelf struct {
 	held map[idspace.ID][]Entry
 }
 
-// Entry says that Server has an object, until Until.
+// Entry records that Server has an object. It expires at Until.
 type Entry struct {
 	Server Addr
 	Until  mono.Time
 }
 
-// Put stores an entry for key. If there is one of the same server, the later end counts.
+// Put stores an entry for key. If the server already has an entry, the later expiry is kept.
 func (s *Shelf) Put(key idspace.ID, e Entry) {
 	if s.held == nil {
 		s.held = map[idspace.ID][]Entry{}
@@ -55,7 +55,7 @@ func (s *Shelf) Drop(server Addr) {
 	}
 }
 
-// Servers lists the nodes that have key at the time now, the oldest entry first.
+// Servers returns the servers with an unexpired entry for key, oldest entry first.
 func (s *Shelf) Servers(key idspace.ID, now mono.Time) (all []Addr) {
 	for _, e := range s.held[key] {
 		if now.Before(e.Until) {
@@ -85,5 +85,5 @@ func (s *Shelf) Sweep(now mono.Time) {
 	}
 }
 
-// Forever is later than any run lasts.
+// Forever is an expiry time beyond the end of any run.
 const Forever = mono.Time(100 * 365 * 24 * time.Hour)

@@ -9,9 +9,9 @@ import (
 	"gonum.org/v1/plot/plotter"
 )
 
-// asked draws the stretch by distance, with a line for each magnitude of earlier searches for the
-// object. A single run gets a color for each line. Several runs have one color each, darker for
-// more searches.
+// asked plots stretch by distance, with one line per order of magnitude of earlier locates of the
+// object. With a single run, each line has its own color. With several, each run has one color,
+// which is darker for more locates.
 func asked(runs []*report.Report) ([]byte, error) {
 	p := canvas("round trip to the target", "median stretch")
 	top, longest := 1.0, []report.Bin(nil)
@@ -37,13 +37,13 @@ func asked(runs []*report.Report) ([]byte, error) {
 	return svg(p)
 }
 
-// fewest is the least number of measurements for which a median is drawn.
-const fewest = 10
+// minSamples is the minimum number of samples for which a median is plotted.
+const minSamples = 10
 
 // medians returns the medians of the bins with enough measurements, and the greatest of them.
 func medians(bins []report.Bin) (xys plotter.XYs, most float64) {
 	for x, b := range bins {
-		if b.Count >= fewest {
+		if b.Count >= minSamples {
 			xys = append(xys, plotter.XY{X: float64(x), Y: max(b.P50, shortest)})
 			most = max(most, b.P50)
 		}
@@ -58,8 +58,8 @@ func after(from int) string {
 	return fmt.Sprintf("after %d searches", from)
 }
 
-// askedStroke tells magnitudes apart by color if there is one run. With several runs the color
-// shows the run, and lines for fewer searches are paler.
+// askedStroke returns the style of line k of run i. With one run, the color identifies the line.
+// With several, the color identifies the run, and lines for fewer locates are paler.
 func askedStroke(runs []*report.Report, i, k int) stroke {
 	if len(runs) == 1 {
 		return stroke{color: hue(k), dots: true}

@@ -9,8 +9,8 @@ import (
 	"gonum.org/v1/plot/vg/draw"
 )
 
-// bars draws columns. Their width is a share of the distance between two columns, while those of
-// plotter have a fixed width on paper.
+// bars is a bar chart whose bar width is a fraction of the bar spacing. The bars of package plotter
+// have a fixed absolute width.
 type bars struct {
 	xys   plotter.XYs
 	color color.Color

@@ -17,11 +17,11 @@ var pageText string
 
 var pageTemplate = template.Must(template.New("page").Parse(pageText))
 
-// row is a line of the table: one figure for every run.
+// row is a table row, with one cell per run.
 type row struct {
 	Name  string
 	Cells []string
-	Head  bool // it is the heading of a group and has no figures
+	Head  bool // the row is a group heading without cells
 }
 
 func page(runs []*report.Report, drawn []picture) ([]byte, error) {
@@ -44,7 +44,7 @@ func page(runs []*report.Report, drawn []picture) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// figure says how to fill one row.
+// figure defines one row of the summary table.
 type figure struct {
 	name string
 	cell func(*report.Report) string // nil: a heading
@@ -115,11 +115,11 @@ func rows(runs []*report.Report) (all []row) {
 	return all
 }
 
-// kinds lists the kinds of message with their bytes, the greatest first.
+// kinds returns the traffic table: one row per message type, largest first.
 func kinds(runs []*report.Report) (all []row) {
 	sum := map[string]float64{}
 	for _, r := range runs {
-		for kind, bytes := range r.Traffic.ByKind { // a sum has no order but rounding; sorted below
+		for kind, bytes := range r.Traffic.ByKind { // map order affects only rounding; the keys are sorted below
 			sum[kind] += bytes
 		}
 	}
@@ -158,7 +158,7 @@ func some(total int, text string) string {
 	return text
 }
 
-// known formats a figure that is 0 only if it was not measured.
+// known formats a value for which 0 means "not measured".
 func known(v float64) string {
 	if v == 0 {
 		return none

@@ -47,7 +47,8 @@ var pictures = []picture{
 		Caption: "Bytes to, from and about a node until it is a member, of overlays of several sizes. A straight line grows like log N."},
 }
 
-// named returns the name of a line: what it shows, and which run if there are several.
+// named returns the legend label of a line: what, prefixed with the name of run i if there are
+// several runs.
 func named(runs []*report.Report, i int, what string) string {
 	if len(runs) == 1 {
 		return what
@@ -97,7 +98,8 @@ func overTime(r *report.Report, value func(report.Window) (float64, bool)) (piec
 		if ok && !open {
 			pieces = append(pieces, nil)
 		}
-		if open = ok; ok {
+		open = ok
+		if ok {
 			last := &pieces[len(pieces)-1]
 			*last = append(*last, plotter.XY{X: w.FromS, Y: v})
 		}
@@ -158,7 +160,7 @@ func traffic(runs []*report.Report) ([]byte, error) {
 	return svg(p)
 }
 
-// sending returns the bytes that a node sends in a second, over time, and the greatest value.
+// sending returns the time series of bytes sent per node and second, and its maximum.
 func sending(r *report.Report) (pieces []plotter.XYs, most float64) {
 	pieces = overTime(r, func(w report.Window) (float64, bool) {
 		v := w.BytesPerS / math.Max(1, float64(w.Live))
@@ -168,7 +170,7 @@ func sending(r *report.Report) (pieces []plotter.XYs, most float64) {
 	return pieces, most
 }
 
-// answering returns the share of lookups that were answered by the true root, over time.
+// answering returns the time series of the fraction of lookups answered by the true root.
 func answering(r *report.Report) []plotter.XYs {
 	return overTime(r, func(w report.Window) (float64, bool) { return w.LookupSuccess, w.Lookups > 0 })
 }
@@ -190,7 +192,7 @@ func population(runs []*report.Report) ([]byte, error) {
 			return float64(w.Live), true
 		}), stroke{color: hue(i)})
 	}
-	if low >= high { // no node came or went
+	if low >= high { // the population never changed
 		return nil, nil
 	}
 	p.Y.Min, p.Y.Max = 0, float64(high)*1.08
@@ -220,10 +222,10 @@ func latency(runs []*report.Report) ([]byte, error) {
 	return svg(p)
 }
 
-// shortest is the least latency in ms that is drawn. Shorter ones are drawn there.
+// shortest is the minimum plotted latency in ms. Lower values are clamped to it.
 const shortest = 0.5
 
-// distribution draws quantiles as the share that was answered within a time.
+// distribution plots latency quantiles as a cumulative distribution.
 func distribution(p *plot.Plot, name string, quantiles []float64, s stroke) {
 	var xys plotter.XYs
 	for i, ms := range quantiles {
@@ -236,7 +238,7 @@ func distribution(p *plot.Plot, name string, quantiles []float64, s stroke) {
 	}
 }
 
-// bins returns the data for the picture of a run's stretch.
+// bins returns a run's stretch by distance: for locates if there were any, otherwise for lookups.
 func bins(r *report.Report) []report.Bin {
 	for _, b := range r.Locates.StretchByDistance {
 		if b.Count > 0 {
@@ -365,7 +367,7 @@ func joining(runs []*report.Report) ([]byte, error) {
 			top, p.X.Min, p.X.Max = max(top, xy.Y), min(p.X.Min, xy.X), max(p.X.Max, xy.X)
 		}
 	}
-	if p.X.Min >= p.X.Max { // one size makes no line
+	if p.X.Min >= p.X.Max { // a line needs at least two sizes
 		return nil, nil
 	}
 	slices.SortFunc(cost, func(a, b plotter.XY) int { return cmp.Compare(a.X, b.X) })

@@ -17,7 +17,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
-// sample is a run of a minute with a dip in the middle. It is slower by factor.
+// sample returns the report of a one-minute run with a dip in the middle. factor scales its
+// latency, stretch and traffic.
 func sample(protocol string, factor float64) *report.Report {
 	r := &report.Report{
 		Protocol: protocol, Nodes: 500, Seed: 7, VirtualS: 60, TraceHash: "0123456789abcdef",
@@ -53,7 +54,7 @@ func sample(protocol string, factor float64) *report.Report {
 	return r
 }
 
-func TestFolderHoldsReportPageAndPictures(t *testing.T) {
+func TestWriteCreatesReportPageAndPlots(t *testing.T) {
 	for name, runs := range map[string][]*report.Report{
 		"one":     {sample("tapestry", 1)},
 		"several": {sample("tapestry", 1), sample("kademlia", 4), sample("chord", 2)},
@@ -78,20 +79,20 @@ func TestFolderHoldsReportPageAndPictures(t *testing.T) {
 			t.Errorf("%s: %d pictures in the page, or text in it that is not escaped", name, n)
 		}
 		if strings.Contains(page, "src=") || strings.Contains(page, "href=\"http") {
-			t.Errorf("%s: the page needs more than itself", name)
+			t.Errorf("%s: the page refers to external resources", name)
 		}
 	}
 }
 
-// TestStretchIsDrawnByHowOftenObjectsWereLookedFor draws one run, and several runs with labels.
-func TestStretchIsDrawnByHowOftenObjectsWereLookedFor(t *testing.T) {
+// TestStretchByPopularityPlot covers a single run, and several runs with labels.
+func TestStretchByPopularityPlot(t *testing.T) {
 	one, four := sample("tapestry", 1), sample("tapestry", 2)
 	dir := filepath.Join(out(t), "asked")
 	if err := plot.Write(dir, one); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "asked.svg")); err == nil {
-		t.Error("drawn though nobody has counted")
+		t.Error("plot drawn without data")
 	}
 	one.Label, four.Label = "one root", "four roots"
 	for _, r := range []*report.Report{one, four} {
@@ -122,8 +123,8 @@ func TestStretchIsDrawnByHowOftenObjectsWereLookedFor(t *testing.T) {
 	}
 }
 
-// Runs of several sizes show what a join costs. With one size there is nothing to draw.
-func TestJoiningIsDrawnOverTheSize(t *testing.T) {
+// The join cost is plotted only if the runs have different overlay sizes.
+func TestJoinCostPlot(t *testing.T) {
 	var sizes []*report.Report
 	for _, n := range []int{1000, 100, 10000} {
 		r := sample("tapestry", 1)
@@ -146,9 +147,9 @@ func TestJoiningIsDrawnOverTheSize(t *testing.T) {
 	}
 }
 
-// TestRecoveryIsDrawnWhereItDiffers: the picture also shows the capacity of the uplinks, if it is
-// the same in all runs.
-func TestRecoveryIsDrawnWhereItDiffers(t *testing.T) {
+// The recovery plot appears only if the runs differ in recovery mode. It shows the uplink capacity
+// if that is the same in all runs.
+func TestRecoveryPlot(t *testing.T) {
 	periodic, reactive, other := sample("tapestry", 1), sample("tapestry", 4), sample("chord", 1)
 	periodic.Recovery, reactive.Recovery = "periodic", "reactive"
 	periodic.BandwidthBitS, reactive.BandwidthBitS = 8000, 8000
@@ -170,12 +171,11 @@ func TestRecoveryIsDrawnWhereItDiffers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "recovery.svg")); err == nil {
-		t.Error("drawn though it does not differ")
+		t.Error("plot drawn although the recovery modes are equal")
 	}
 }
 
-// out returns the folder for the pictures: $TAPESTRY_PICTURES if it is set, so that one can look at
-// them.
+// out returns the output directory: $TAPESTRY_PICTURES if set, so that the plots can be inspected.
 func out(t *testing.T) string {
 	if dir := os.Getenv("TAPESTRY_PICTURES"); dir != "" {
 		return dir
@@ -203,7 +203,7 @@ func wellFormed(svg string) error {
 	}
 }
 
-func TestReportComesBackAsItWas(t *testing.T) {
+func TestReportRoundTrip(t *testing.T) {
 	dir := t.TempDir()
 	want := sample("tapestry", 1)
 	if err := plot.Write(dir, want); err != nil {
@@ -243,8 +243,8 @@ func TestSameReportsGiveTheSameFiles(t *testing.T) {
 	}
 }
 
-// TestNothingIsDrawnOfNothing: a run without requests still gets a page.
-func TestNothingIsDrawnOfNothing(t *testing.T) {
+// A run without requests gets a page, but no plots.
+func TestWriteEmptyReport(t *testing.T) {
 	dir := t.TempDir()
 	if err := plot.Write(dir, &report.Report{Protocol: "tapestry"}, sample("chord", 1)); err != nil {
 		t.Error(err)
@@ -262,7 +262,7 @@ func TestNothingIsDrawnOfNothing(t *testing.T) {
 	}
 }
 
-func TestFolderThatCannotBeIsNamed(t *testing.T) {
+func TestWriteReportsInvalidDirectory(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o644); err != nil {
 		t.Fatal(err)
@@ -272,8 +272,8 @@ func TestFolderThatCannotBeIsNamed(t *testing.T) {
 	}
 }
 
-// TestRunsOfOneProtocolAreToldApart by the settings in which they differ.
-func TestRunsOfOneProtocolAreToldApart(t *testing.T) {
+// Runs of the same protocol are labelled with the settings in which they differ.
+func TestLabelsDistinguishRuns(t *testing.T) {
 	a, b, c := sample("tapestry", 1), sample("tapestry", 2), sample("chord", 1)
 	a.Transport, b.Transport, a.SessionMedianS, b.SessionMedianS = "datagram", "stream", 84, 600
 	dir := t.TempDir()

@@ -6,7 +6,7 @@ import (
 	"gonum.org/v1/plot/plotter"
 )
 
-// recovery compares runs that repair their tables in different ways. It draws lookups above bytes,
+// recovery compares runs with different table repair modes. It plots lookup success above traffic,
 // on the same time axis.
 func recovery(runs []*report.Report) ([]byte, error) {
 	var repaired []*report.Report

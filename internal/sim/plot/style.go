@@ -20,7 +20,7 @@ import (
 const (
 	width  = 7 * vg.Inch
 	height = 3.6 * vg.Inch
-	// stackedHeight is the height of each picture if several are drawn below each other.
+	// stackedHeight is the height of each plot in a vertical stack.
 	stackedHeight = 2.4 * vg.Inch
 )
 
@@ -70,7 +70,7 @@ func canvas(x, y string) *plot.Plot {
 	return p
 }
 
-// stroke says how to draw a line.
+// stroke is a line style.
 type stroke struct {
 	color  color.Color
 	dashed bool
@@ -89,7 +89,7 @@ func (s stroke) glyph() draw.GlyphStyle {
 	return draw.GlyphStyle{Color: s.color, Radius: 2.6, Shape: draw.CircleGlyph{}}
 }
 
-// curve adds a line and its legend. Gaps divide the line into pieces.
+// curve adds a line, given as disconnected pieces, and its legend entry.
 func curve(p *plot.Plot, name string, pieces []plotter.XYs, s stroke) {
 	var shown bool
 	for _, xys := range pieces {
@@ -109,18 +109,18 @@ func curve(p *plot.Plot, name string, pieces []plotter.XYs, s stroke) {
 func svg(p *plot.Plot) ([]byte, error) {
 	c := vgsvg.NewWith(vgsvg.UseWH(width, height))
 	whole := margins(c)
-	legend, room := besides(p, whole)
+	legend, room := detachLegend(p, whole)
 	p.Draw(draw.Crop(whole, 0, -room, 0, 0))
 	legend.Draw(draw.Crop(whole, whole.Max.X-whole.Min.X-room+10, 0, 0, -4))
-	return written(c)
+	return encodeSVG(c)
 }
 
-// stacked renders plots below each other, with the legend of the first beside it. Their axes are
-// aligned.
+// stacked renders plots in a vertical stack with aligned axes. The legend of the first plot is
+// drawn on the right.
 func stacked(plots ...*plot.Plot) ([]byte, error) {
 	c := vgsvg.NewWith(vgsvg.UseWH(width, stackedHeight*vg.Length(len(plots))))
 	whole := margins(c)
-	legend, room := besides(plots[0], whole)
+	legend, room := detachLegend(plots[0], whole)
 	var rows [][]*plot.Plot
 	for _, p := range plots {
 		rows = append(rows, []*plot.Plot{p})
@@ -130,13 +130,13 @@ func stacked(plots ...*plot.Plot) ([]byte, error) {
 		plots[i].Draw(row[0])
 	}
 	legend.Draw(draw.Crop(whole, whole.Max.X-whole.Min.X-room+10, 0, 0, -4))
-	return written(c)
+	return encodeSVG(c)
 }
 
 func margins(c *vgsvg.Canvas) draw.Canvas { return draw.Crop(draw.New(c), 4, -10, 4, -6) }
 
-// besides removes the legend from p, and returns it with the width that it needs beside p.
-func besides(p *plot.Plot, whole draw.Canvas) (legend plot.Legend, room vg.Length) {
+// detachLegend removes the legend from p, and returns it with the width that it needs beside p.
+func detachLegend(p *plot.Plot, whole draw.Canvas) (legend plot.Legend, room vg.Length) {
 	legend = p.Legend
 	p.Legend = plot.NewLegend()
 	legend.Left, legend.Top = true, true
@@ -146,9 +146,9 @@ func besides(p *plot.Plot, whole draw.Canvas) (legend plot.Legend, room vg.Lengt
 	return legend, room
 }
 
-// written returns the text of a picture. It names substitutes for fonts that the viewer may not
-// have.
-func written(c *vgsvg.Canvas) ([]byte, error) {
+// encodeSVG returns the SVG text of a canvas, with fallback fonts added for viewers that lack
+// Liberation Sans.
+func encodeSVG(c *vgsvg.Canvas) ([]byte, error) {
 	var b bytes.Buffer
 	if _, err := c.WriteTo(&b); err != nil {
 		return nil, err
@@ -162,7 +162,7 @@ func inline(svg []byte) template.HTML {
 	return template.HTML(svg[bytes.Index(svg, []byte("<svg")):])
 }
 
-// percents labels an axis of shares.
+// percents labels an axis from 0 to 100 %.
 func percents(axis *plot.Axis) {
 	axis.Min, axis.Max = 0, 1
 	var ticks plot.ConstantTicks
@@ -196,7 +196,7 @@ func decades(axis *plot.Axis, label func(float64) string) {
 	axis.Tick.Marker = ticks
 }
 
-// steps labels an axis that starts at 0 at about six round numbers.
+// steps puts about six ticks at round numbers on an axis that starts at 0.
 func steps(axis *plot.Axis, label func(float64) string) {
 	span := axis.Max - axis.Min
 	step := math.Pow(10, math.Floor(math.Log10(span/4)))

@@ -6,7 +6,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
-func TestSessionsAreToldAsInATable(t *testing.T) {
+func TestSessionsFormat(t *testing.T) {
 	for want, r := range map[string]report.Report{
 		"none":            {},
 		"84 s":            {SessionMedianS: 84},

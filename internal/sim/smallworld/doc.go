@@ -1,18 +1,16 @@
-// Package smallworld tries everything that can happen among three or four nodes: every order in
-// which messages arrive, up to some depth, while nodes join, leave and crash at every possible
-// time.
+// Package smallworld is a bounded model checker for overlays of three or four nodes. It explores
+// every interleaving of message deliveries, joins, leaves and crashes, up to a depth limit.
 //
-// A link keeps the order of its messages, as a stream does. Messages on different links arrive in
-// any order. The clock stands still while messages are on their way, and moves to the next timer
-// only when there are none. So orders that no node can tell apart lead to the same state. At the
-// end of each order, messages are delivered in turn, and the overlay has to become whole: for a key
-// of every first digit, all nodes agree on the root, and it is the one found by comparing all
-// nodes.
+// Each link is FIFO, like a stream, but messages on different links arrive in any order. The clock
+// advances to the next timer only when no message is in flight, so interleavings that no node can
+// distinguish lead to the same state. After each interleaving the run continues with a fixed
+// latency, and the overlay must converge: for a key with each first digit, all nodes must agree on
+// the true root.
 //
-// A node cannot be copied. To return to a state, its choices are played again from the start. Two
-// states count as the same if every machine got the same inputs at the same times, and every link
-// has the same number of messages left. That is exact, because machines are deterministic and send
-// messages only in answer to inputs.
+// A node cannot be copied, so the checker backtracks by replaying its choices from the start. Two
+// states are considered equal if every node received the same inputs at the same times, and every
+// link has the same number of queued messages. This is exact, because nodes are deterministic and
+// send messages only in response to inputs.
 //
 // Invariant: the same Plan and Bounds give the same Result.
 //

@@ -7,22 +7,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Result says what an exploration has found.
+// Result summarizes an exploration.
 type Result struct {
-	Depth   int // every order of this many choices was tried
+	Depth   int // all interleavings of this many choices were explored
 	States  int // different states within that depth
 	Merged  int // choices that led to a known state
-	Settled int // states from which the overlay had to become whole, over all walks
+	Settled int // states checked for convergence, over all iterations
 	Problem *Problem
 }
 
-// Problem is an order of events after which something is wrong.
+// Problem is a counterexample: a sequence of steps that leads to a failure.
 type Problem struct {
 	Why   string
 	Steps []string
 }
 
-// Error describes what is wrong, with all steps.
+// Error describes the failure and lists the steps.
 func (p *Problem) Error() string {
 	text := p.Why
 	for i, s := range p.Steps {
@@ -31,8 +31,8 @@ func (p *Problem) Error() string {
 	return text
 }
 
-// choice is what happens next: an act of the plan, the first message of a link or, if no message is
-// on its way, the next timer.
+// choice is one transition: performing an act of the plan, delivering the first message of a link
+// or, if no message is in flight, firing the next timer.
 type choice struct {
 	kind kind
 	arg  int
@@ -46,7 +46,7 @@ const (
 	tickOn
 )
 
-// explorer tries all orders up to a depth, depth first.
+// explorer is a depth-limited, depth-first search over interleavings.
 type explorer struct {
 	plan   Plan
 	bounds Bounds
@@ -55,21 +55,21 @@ type explorer struct {
 	result Result
 }
 
-// stride is how much deeper each walk goes than the previous one.
+// stride is the depth increment of the iterative deepening.
 const stride = 2
 
-// Explore tries every order of a plan, with growing depth, until it reaches the bounds or finds a
-// problem.
+// Explore searches all interleavings of a plan by iterative deepening, until it reaches the bounds
+// or finds a problem.
 func Explore(p Plan, b Bounds) (r Result, err error) {
 	settled := 0
 	for depth := min(stride, b.Depth); ; depth = min(depth+stride, b.Depth) {
 		before := r.States
-		if r, err = walk(p, Bounds{Depth: depth, Patience: b.Patience}); err != nil {
+		if r, err = search(p, Bounds{Depth: depth, Patience: b.Patience}); err != nil {
 			return r, err
 		}
 		settled += r.Settled
 		r.Settled = settled
-		// The next walk would probably have this many times as many states.
+		// Estimate the factor by which the next iteration would multiply the states.
 		growth := r.States / max(1, before)
 		if r.Problem != nil || depth == b.Depth || r.States == before || before > 0 && growth*r.States > b.States {
 			return r, nil
@@ -77,7 +77,7 @@ func Explore(p Plan, b Bounds) (r Result, err error) {
 	}
 }
 
-func walk(p Plan, b Bounds) (Result, error) {
+func search(p Plan, b Bounds) (Result, error) {
 	x := &explorer{plan: p, bounds: b, seen: make(map[uint64]struct{})}
 	x.result.Depth = b.Depth
 	s, err := newScene(&x.plan)
@@ -88,7 +88,8 @@ func walk(p Plan, b Bounds) (Result, error) {
 	return x.result, nil
 }
 
-// visit continues from a scene that the path has led to. The scene cannot be used afterwards.
+// visit explores from s, the state reached by x.path. It modifies s, so the caller must not reuse
+// s.
 func (x *explorer) visit(s *scene) {
 	h := s.hash()
 	if _, again := x.seen[h]; again {
@@ -107,7 +108,7 @@ func (x *explorer) visit(s *scene) {
 			return
 		}
 		if i > 0 {
-			s = x.again()
+			s = x.replay()
 		}
 		x.path = append(x.path, c)
 		if x.guarded(func() error { s.apply(c); return nil }) {
@@ -117,17 +118,17 @@ func (x *explorer) visit(s *scene) {
 	}
 }
 
-// settle checks that the overlay becomes whole.
+// settle checks that the overlay converges from s.
 func (x *explorer) settle(s *scene) {
 	x.result.Settled++
 	x.guarded(func() error { return s.settle(x.bounds.Patience) })
 }
 
-// again plays the path again from the start.
-func (x *explorer) again() *scene {
+// replay rebuilds the current state by replaying x.path from the start.
+func (x *explorer) replay() *scene {
 	s, err := newScene(&x.plan)
 	if err != nil {
-		panic("smallworld: " + err.Error()) // the first scene of the plan had no error
+		panic("smallworld: " + err.Error()) // unreachable: the same call succeeded before
 	}
 	for _, c := range x.path {
 		s.apply(c)
@@ -135,17 +136,17 @@ func (x *explorer) again() *scene {
 	return s
 }
 
-// guarded calls do and records a problem if it fails. It reports whether do has succeeded.
+// guarded calls do, and records an error or panic as a problem. It reports whether do succeeded.
 func (x *explorer) guarded(do func() error) bool {
 	why := caught(do)
 	if why == nil {
 		return true
 	}
-	x.result.Problem = &Problem{Why: why.Error(), Steps: x.tell()}
+	x.result.Problem = &Problem{Why: why.Error(), Steps: x.describePath()}
 	return false
 }
 
-// caught returns a panic as an error.
+// caught calls do and converts a panic to an error.
 func caught(do func() error) (err error) {
 	defer func() {
 		if why := recover(); why != nil {
@@ -155,8 +156,8 @@ func caught(do func() error) (err error) {
 	return do()
 }
 
-// tell describes the path.
-func (x *explorer) tell() (steps []string) {
+// describePath returns a description of each step of x.path.
+func (x *explorer) describePath() (steps []string) {
 	s, err := newScene(&x.plan)
 	if err != nil {
 		return nil

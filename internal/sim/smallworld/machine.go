@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// machine is a node and its env.World.
+// machine is a simulated host. It runs one node and implements the node's env.World.
 type machine struct {
 	scene  *scene
 	number int
@@ -27,9 +27,9 @@ type machine struct {
 	// history is a hash over all inputs.
 	history uint64
 
-	seeds   []idspace.ID // nil until it is asked to join; if its own, it starts the overlay
+	seeds   []idspace.ID // nil until asked to join; empty for the overlay's founder
 	member  bool         // its join has succeeded
-	refused bool         // its join has failed, so it must ask again
+	refused bool         // its join has failed and must be retried
 	leaving bool
 	gone    bool // its leave has succeeded
 	down    bool
@@ -76,7 +76,7 @@ const (
 	tookCrash
 )
 
-// takes adds an input to the history. who is the peer that it came from, or the number of an act.
+// takes mixes an input into the history hash. who is the number of the sending peer or of the act.
 func (m *machine) takes(kind uint64, who int) {
 	for _, x := range [...]uint64{kind, uint64(who), uint64(m.scene.now)} {
 		m.history = mix(m.history, x)
@@ -100,13 +100,13 @@ func (m *machine) local(l env.Local, who int) {
 	m.depart()
 }
 
-// join asks the node to join. The node draws the order in which it tries the seeds.
+// join asks the node to join. The node tries the seeds in random order.
 func (m *machine) join(act int) {
 	m.refused = false
 	m.local(&env.JoinRequest{Call: 1, Seeds: m.seeds}, act)
 }
 
-// depart stops a machine that has left.
+// depart stops the machine once its leave has completed.
 func (m *machine) depart() {
 	if m.gone && !m.down {
 		m.scene.crash(m)
@@ -145,7 +145,8 @@ func (m *machine) Send(to idspace.ID, msg wire.Message) {
 	}
 }
 
-// SendDial opens the link first. The dial is on its way like a message.
+// SendDial is like Send, but first dials if necessary. The dial is queued on the link as a nil
+// message.
 func (m *machine) SendDial(to idspace.ID, msg wire.Message) {
 	peer := m.scene.find(to)
 	if peer == nil || peer == m {

@@ -2,7 +2,7 @@ package smallworld
 
 import "time"
 
-// Plan is a small overlay, and what happens to it.
+// Plan is a small initial overlay and the membership changes to apply to it.
 type Plan struct {
 	Name string
 	// Salt changes the identifiers of the nodes.
@@ -13,7 +13,7 @@ type Plan struct {
 	Acts []Act
 }
 
-// Act is an event in the life of a machine.
+// Act is a join, leave or crash of one machine.
 type Act struct {
 	What What
 	Who  int
@@ -21,7 +21,7 @@ type Act struct {
 	Seeds []int
 }
 
-// What says what happens to a machine.
+// What is the type of an Act.
 type What uint8
 
 // The acts.
@@ -36,16 +36,15 @@ var whatNames = [...]string{"joins", "leaves", "crashes"}
 // String returns the act as a verb.
 func (w What) String() string { return whatNames[w] }
 
-// Bounds says how far to explore.
+// Bounds limits an exploration.
 type Bounds struct {
-	Depth  int // number of choices in an order
-	States int // no deeper walk begins that would probably have more states
-	// Patience is how long an overlay may take to become whole, in virtual time.
+	Depth  int // maximum number of choices in an interleaving
+	States int // stop deepening when the estimated number of states exceeds this
+	// Patience is the timeout, in virtual time, for the overlay to converge.
 	Patience time.Duration
 }
 
-// Plans returns the plans that are worth exploring: a join, a leave and a crash, each together with
-// another act.
+// Plans returns the standard plans, which combine concurrent joins, leaves and crashes.
 func Plans(salt uint64) []Plan {
 	of := func(name string, members int, acts ...Act) Plan {
 		return Plan{Name: name, Salt: salt, Members: members, Acts: acts}

@@ -10,9 +10,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// scene is one state: all machines, and the messages between them.
+// scene is one global state: all machines and the messages in flight.
 //
-// Invariants: only dials are on their way to a machine that is down. Only a dial is nil in a queue.
+// Invariants: a nil entry in a link's queue is a dial. Queues to a machine that is down contain
+// only dials.
 type scene struct {
 	plan     *Plan
 	now      mono.Time
@@ -28,7 +29,7 @@ type link struct {
 	queue         []wire.Message
 }
 
-// newScene has the members join, one after another.
+// newScene builds the initial state of a plan by joining its members one after another.
 func newScene(p *Plan) (*scene, error) {
 	n := p.machines()
 	s := &scene{plan: p, now: mono.Time(time.Hour), links: make([]link, n*n), done: make([]bool, len(p.Acts))}
@@ -54,9 +55,9 @@ func newScene(p *Plan) (*scene, error) {
 	return s, nil
 }
 
-// found waits until a first member has joined and no message is on its way.
+// found runs the scene until the initial member m has joined and no message is in flight.
 func (s *scene) found(m *machine) error {
-	for end := s.now.Add(time.Minute); !m.member || s.underWay(); s.carry(latency) {
+	for end := s.now.Add(time.Minute); !m.member || s.inFlight(); s.run(latency) {
 		if s.now >= end {
 			return fmt.Errorf("machine %d has not joined before the acts begin", m.number)
 		}
@@ -81,7 +82,7 @@ func (s *scene) push(from, to *machine, msg wire.Message) {
 	}
 }
 
-// crash stops a machine without a goodbye. The messages that it has sent still arrive.
+// crash stops a machine abruptly. Messages that it has already sent still arrive.
 func (s *scene) crash(m *machine) {
 	m.takes(tookCrash, 0)
 	m.down, m.timers = true, nil

@@ -10,19 +10,19 @@ import (
 )
 
 const (
-	// latency is how long each message takes when orders are no longer tried.
+	// latency is the delay of every message outside the explored part of a run.
 	latency = 5 * time.Millisecond
-	// glance is how often to check whether the overlay is whole.
-	glance = 500 * time.Millisecond
+	// checkInterval is the interval between convergence checks.
+	checkInterval = 500 * time.Millisecond
 )
 
-// carry runs the scene for d of virtual time. Every message takes the latency, and timers fire when
-// they are due.
-func (s *scene) carry(d time.Duration) {
+// run advances the scene by d of virtual time, with a fixed message latency and timers firing when
+// due.
+func (s *scene) run(d time.Duration) {
 	for end := s.now.Add(d); s.now < end; {
 		s.round()
 		until := min(end, s.now.Add(latency))
-		if !s.underWay() {
+		if !s.inFlight() {
 			m := s.next()
 			if m == nil || m.due().at >= end {
 				s.now = end
@@ -37,7 +37,7 @@ func (s *scene) carry(d time.Duration) {
 	}
 }
 
-// round delivers the messages that are on their way when it begins.
+// round delivers the messages that are in flight when it is called.
 func (s *scene) round() {
 	many := make([]int, len(s.links))
 	for i := range s.links {
@@ -45,14 +45,14 @@ func (s *scene) round() {
 	}
 	for i, n := range many {
 		for range n {
-			if len(s.links[i].queue) > 0 { // a machine that has left may have emptied it
+			if len(s.links[i].queue) > 0 { // the queue is cleared if its receiver has just left
 				s.deliver(i)
 			}
 		}
 	}
 }
 
-func (s *scene) underWay() bool {
+func (s *scene) inFlight() bool {
 	for i := range s.links {
 		if len(s.links[i].queue) > 0 {
 			return true
@@ -61,7 +61,7 @@ func (s *scene) underWay() bool {
 	return false
 }
 
-// settle performs the acts that are left, and waits until the overlay is whole.
+// settle performs the remaining acts and waits for the overlay to converge.
 func (s *scene) settle(patience time.Duration) (err error) {
 	for i, done := range s.done {
 		if !done {
@@ -69,22 +69,23 @@ func (s *scene) settle(patience time.Duration) (err error) {
 		}
 	}
 	for end := s.now.Add(patience); s.now < end; {
-		s.carry(glance)
-		if err = s.whole(); err == nil {
+		s.run(checkInterval)
+		err = s.checkConverged()
+		if err == nil {
 			return nil
 		}
 		for _, m := range s.machines {
 			if m.refused && !m.down {
-				m.join(-1) // as its operator would do
+				m.join(-1) // retry, as an operator would
 			}
 		}
 	}
-	return fmt.Errorf("not whole within %v: %w", patience, err)
+	return fmt.Errorf("not converged within %v: %w", patience, err)
 }
 
-// whole returns what is wrong, or nil. Every machine that is up must be a member, its tables must
-// keep their invariants, and the route from each machine to every key must end at the true root.
-func (s *scene) whole() error {
+// checkConverged returns an error unless the overlay has converged: every live machine is a member,
+// its tables satisfy their invariants, and its route to every key ends at the true root.
+func (s *scene) checkConverged() error {
 	var up []*machine
 	var ids []idspace.ID
 	for _, m := range s.machines {
@@ -120,7 +121,7 @@ func keysOf(machines []*machine) (keys []idspace.ID) {
 	return keys
 }
 
-// follow follows the route from a machine to a key.
+// follow checks that the route from m to key makes progress at each hop and ends at root.
 func (s *scene) follow(m *machine, key, root idspace.ID) error {
 	for at := m; ; {
 		hop := at.node.NextHop(key)

@@ -18,10 +18,10 @@ var (
 	salts  = flag.Uint64("salts", 1, "sets of identifiers")
 )
 
-// TestEveryOrderLeadsToAWholeOverlay can explore more if it is told to:
+// TestAllInterleavingsConverge accepts flags for a deeper search:
 //
 //	go test ./internal/sim/smallworld -states 1000000 -salts 5 -v -timeout 0
-func TestEveryOrderLeadsToAWholeOverlay(t *testing.T) {
+func TestAllInterleavingsConverge(t *testing.T) {
 	var total atomic.Int64
 	most := *states
 	if most == 0 {
@@ -46,8 +46,9 @@ func TestEveryOrderLeadsToAWholeOverlay(t *testing.T) {
 	}
 }
 
-// TestADeathThatIsNotFoundOutIsAProblem gives an overlay no time to notice a crash.
-func TestADeathThatIsNotFoundOutIsAProblem(t *testing.T) {
+// TestUndetectedCrashIsReported gives the overlay too little time to detect a crash, so that
+// Explore must report a problem.
+func TestUndetectedCrashIsReported(t *testing.T) {
 	p := Plan{Name: "one crashes", Members: 3, Acts: []Act{{What: Crash, Who: 1}}}
 	b := Bounds{Depth: 3, States: 1000, Patience: time.Millisecond}
 	r, err := Explore(p, b)

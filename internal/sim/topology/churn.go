@@ -9,18 +9,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// Session is a time in which a node was up. It counts from the start of the trace.
+// Session is an interval during which a node is up. Times are relative to the start of the trace.
 type Session struct {
 	Node       int
 	Start, End time.Duration
 }
 
-// maxTrace is the longest trace in seconds, a hundred years, so that no time overflows.
+// maxTrace limits a trace to a hundred years, in seconds, so that durations cannot overflow.
 const maxTrace = 100 * 365 * 24 * 3600
 
-// LoadChurn reads a table with the columns node, start_s and end_s. A node is up from start until
-// just before end. The sessions of each node must be in the order of time and must not overlap.
-// LoadChurn returns all sessions in the order of their start.
+// LoadChurn reads a table with the columns node, start_s and end_s. A node is up during [start,
+// end). The sessions of each node must be in chronological order and must not overlap. LoadChurn
+// returns all sessions sorted by start time.
 func LoadChurn(path string) ([]Session, error) {
 	t, err := readTable(path, "churn trace", "node", "start_s", "end_s")
 	if err != nil {

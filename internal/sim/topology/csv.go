@@ -14,7 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// Table is a file of rows and cells, as spreadsheets and programs save it.
+// Table is a CSV-like file, as saved by spreadsheets and scripts.
 type Table struct {
 	file      string
 	text      string
@@ -23,7 +23,7 @@ type Table struct {
 	first     int      // line number of the header, or of the first row if there is no header
 	columns   []string // the columns that the caller asked for
 	at        []int    // the position of each of those columns
-	decimal   byte     // '.' or ','; 0 if the numbers do not show it
+	decimal   byte     // decimal mark: '.' or ','; 0 if it cannot be inferred
 }
 
 // Row is one row of a table. It is valid until the next row is read.
@@ -54,16 +54,16 @@ func ParseTable(file string, r io.Reader, columns ...string) (*Table, error) {
 	return t, t.findDecimal()
 }
 
-// afterQuote matches spaces after a quoted cell at the end of a line. encoding/csv refuses them.
+// afterQuote matches spaces after a quoted cell at the end of a line, which encoding/csv rejects.
 var afterQuote = regexp.MustCompile(`" [ \t]*\n`)
 
 // separators are tried in this order. The comma comes late, because it may be part of a number.
 var separators = []rune{'\t', ';', ',', '|', ' '}
 
-// maxTable is the largest size of a table in bytes. It fits in the memory of a usual machine.
+// maxTable is the maximum size of a table in bytes, chosen to fit in a typical computer's memory.
 const maxTable = 1 << 30
 
-// titleLines is how many lines may stand above a header or the first numbers.
+// titleLines is the maximum number of lines before the header or the first row of numbers.
 const titleLines = 50
 
 // begin finds the separator, and the line at which the table begins.
@@ -130,7 +130,7 @@ func (t *Table) isFirst(record Row) (bool, error) {
 	return true, nil
 }
 
-// columnName returns a column's name in a common form: "Start (s)" and start_s are the same.
+// columnName normalizes a column name, so that "Start (s)" matches start_s.
 func columnName(cell string) string {
 	words := strings.FieldsFunc(strings.ToLower(cell), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	return strings.Join(words, "_")
@@ -211,7 +211,7 @@ func (t *Table) isHeader(row Row) bool {
 	return true
 }
 
-// tidy removes text that encoding/csv would refuse. It changes no cell.
+// tidy removes text that encoding/csv would reject, without changing any cell.
 func tidy(text string) string {
 	return afterQuote.ReplaceAllString(input.Unfenced(input.Visible(text)), "\"\n")
 }

@@ -27,8 +27,8 @@ func IsMissing(cell string) bool {
 	return false
 }
 
-// decimalOf returns the decimal mark of a number: '.' or ','. It returns 0 if the number alone
-// does not show it. Examples are 12, and 1.234, which some people read as 1234.
+// decimalOf returns the decimal mark of a number: '.' or ','. It returns 0 if the number has none
+// or is ambiguous, like 1.234, which means 1234 in some locales.
 func decimalOf(cell string) byte {
 	digits, _, _ := strings.Cut(strings.ToLower(strings.TrimLeft(cell, "+-−")), "e")
 	mark, other := byte('.'), byte(',')
@@ -98,7 +98,7 @@ func (r Row) notNumber(i int, low, high float64) error {
 	return r.Errorf("field %d is %s, want a number from %g to %g", i+1, input.Excerpt(r.Cells[i]), low, high)
 }
 
-// plain writes a number in the form that Go parses.
+// plain normalizes a number to the syntax that Go parses.
 func plain(cell string, decimal byte) string {
 	return strings.Map(func(c rune) rune {
 		switch {

@@ -14,7 +14,7 @@ type Delays interface {
 // RTT returns the round-trip time between two hosts.
 func RTT(d Delays, a, b int) time.Duration { return d.OneWay(a, b) + d.OneWay(b, a) }
 
-// milliseconds converts a number from a file to a duration.
+// milliseconds converts fractional milliseconds to a duration.
 func milliseconds(ms float64) time.Duration {
 	return time.Duration(ms*float64(time.Millisecond) + 0.5)
 }

@@ -1,5 +1,5 @@
-// Package topology says how long messages take between two places of a simulated network, and when
-// nodes are up. It reads measured round trips, coordinates and churn traces, and generates
+// Package topology provides the delays between the places of a simulated network, and the times
+// when nodes are up. It reads measured round trips, coordinates and churn traces, and generates
 // transit-stub networks.
 //
 // A host is a point with delays to other hosts. Place puts nodes on hosts; several nodes may share
@@ -8,9 +8,9 @@
 //
 // If a file cannot be used, the error is one line of the form
 //
-//	file:line: what is there, what was wanted
+//	file:line: actual value, expected value
 //
-// Files may be plain or gzip. Their first bytes show which.
+// Files may be plain or gzip. The format is detected from the first bytes.
 //
 // Layer 7, in the simulator. Only other packages of the simulator import it.
 package topology

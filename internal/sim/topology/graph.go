@@ -1,6 +1,7 @@
 package topology
 
-// unconnected is longer than any path, and the sum of two still fits into an int32.
+// unconnected is the delay between routers without a path. It exceeds any real delay, and twice its
+// value still fits in an int32.
 const unconnected = 1 << 29
 
 // graph holds the delays between a few routers in µs.
@@ -19,7 +20,7 @@ func newGraph(routers int) graph {
 	return g
 }
 
-// connect adds a line between two routers. If there is one already, the shorter one stays.
+// connect adds an edge between two routers. Of two parallel edges, the shorter is kept.
 func (g graph) connect(a, b int, us int32) {
 	if a != b && us < g[a][b] {
 		g[a][b], g[b][a] = us, us

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// maxRTT is the largest round trip in ms that a file may contain. More than ten minutes must be a
+// maxRTT is the largest RTT in ms that a file may contain. A value above ten minutes must be a
 // mistake.
 const maxRTT = 600_000
 
 // missing marks a pair that was not measured.
 const missing = -1
 
-// Matrix is a network with measured round trips.
+// Matrix is a network given by measured RTTs between all pairs of hosts.
 type Matrix struct {
 	hosts int
 	rtt   []int32 // in µs, row by row; 0 on the diagonal
@@ -37,7 +37,7 @@ func LoadMatrix(path string) (*Matrix, error) {
 	return g.matrix()
 }
 
-// grid is a matrix as it is in the file, maybe with more around it.
+// grid is a matrix as read from the file, possibly with labels and empty rows or columns.
 type grid struct {
 	rows   []gridRow
 	end    Row  // the last row, for errors about the whole file
@@ -45,17 +45,17 @@ type grid struct {
 	named  bool // each row begins with the name of the host
 }
 
-// gridRow is one row: its round trips in µs, and what errors need to name a field.
+// gridRow is one row of RTTs in µs, with its position in the file for error messages.
 type gridRow struct {
 	at     Row
-	before int // how many fields before the first were ignored
+	before int // number of leading fields that were skipped
 	rtt    []int32
 }
 
-// field returns the number of field i in the file.
+// field returns the 1-based field number in the file of rtt[i].
 func (r gridRow) field(i int) int { return r.before + i + 1 }
 
-// measured reports whether not all values are missing.
+// measured reports whether at least one value is present.
 func measured(values []int32) bool {
 	return slices.ContainsFunc(values, func(v int32) bool { return v != missing })
 }
@@ -71,7 +71,7 @@ func readGrid(t *Table) (*grid, error) {
 			g.named = !IsMissing(first) && !IsNumber(first)
 		}
 		r := gridRow{at: row}
-		r.at.Cells = nil // they will belong to the next row
+		r.at.Cells = nil // the reader reuses the slice for the next row
 		if g.named && len(row.Cells) > 1 {
 			r.before = 1
 		}
@@ -92,8 +92,8 @@ func readGrid(t *Table) (*grid, error) {
 	return g, nil
 }
 
-// trim removes what programs and spreadsheets add around a matrix: the numbers of the hosts, and
-// empty rows and columns.
+// trim removes the host numbers and the empty rows and columns that spreadsheets and other tools
+// add around a matrix.
 func (g *grid) trim() {
 	if len(g.rows) > 3 && g.corner && countsUp(g.rows[0].rtt[1:]) && countsUp(g.column(0)[1:]) {
 		g.rows = g.rows[1:]
@@ -123,7 +123,7 @@ func (g *grid) trim() {
 	}
 }
 
-// zeros reports whether the diagonal has only zeros if the matrix begins at column first.
+// zeros reports whether the diagonal is all zeros, assuming that the matrix begins at column first.
 func (g *grid) zeros(first int) bool {
 	for i, r := range g.rows {
 		if first+i >= len(r.rtt) || r.rtt[first+i] > 0 {
@@ -155,8 +155,8 @@ func (g *grid) cutFirst() {
 	}
 }
 
-// countsUp reports whether values, in thousandths, are the numbers of the hosts: 0, 1, 2 or 1, 2,
-// 3.
+// countsUp reports whether values are consecutive host numbers starting at 0 or 1. The values were
+// parsed as RTTs, so they are scaled by 1000.
 func countsUp(values []int32) bool {
 	for i, v := range values {
 		if v != values[0]+int32(i)*1000 {
@@ -166,7 +166,8 @@ func countsUp(values []int32) bool {
 	return len(values) > 1 && (values[0] == 0 || values[0] == 1000)
 }
 
-// matrix checks the rest, and uses the other direction where one is missing.
+// matrix validates the trimmed grid and converts it to a Matrix. A missing RTT is taken from the
+// opposite direction.
 func (g *grid) matrix() (*Matrix, error) {
 	hosts := 0
 	if len(g.rows) > 0 {
@@ -203,7 +204,7 @@ func (g *grid) matrix() (*Matrix, error) {
 // Hosts returns the number of rows.
 func (m *Matrix) Hosts() int { return m.hosts }
 
-// OneWay returns half the round trip that a has measured.
+// OneWay returns half the RTT measured from host a to host b.
 func (m *Matrix) OneWay(a, b int) time.Duration {
 	return time.Duration(m.rtt[a*m.hosts+b]) * (time.Microsecond / 2)
 }

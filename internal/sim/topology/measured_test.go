@@ -20,7 +20,7 @@ func measured(t *testing.T, name string) string {
 	return filepath.Join(dir, name)
 }
 
-// near reports whether got differs from want, in ms, by less than a hundredth.
+// near reports whether got is within 1 % of want, which is in ms.
 func near(got time.Duration, want float64) bool {
 	return float64(got) > 0.99*want*1e6 && float64(got) < 1.01*want*1e6
 }

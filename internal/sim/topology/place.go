@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// The delay between a node and its host, one way, if hosts are shared: a fixed part, and an
-// exponential part with a limit.
+// When nodes share hosts, each node has a one-way access delay to its host: a fixed part plus a
+// capped, exponentially distributed part.
 const (
 	accessFixed = 200 * time.Microsecond
 	accessMean  = 1300 * time.Microsecond
 	accessMax   = 20 * time.Millisecond
 )
 
-// Placement says which host each node is on.
+// Placement maps nodes to hosts.
 type Placement struct {
 	delays Delays
 	nodes  []placed
@@ -24,11 +24,11 @@ type placed struct {
 	access int32 // in µs
 }
 
-// Place puts nodes, numbered from 0, on the hosts of d, in an order drawn from seed.
+// Place assigns nodes, numbered from 0, to the hosts of d, in a random order determined by seed.
 //
-// If there are enough hosts, every node has its own, and the delays are those of the hosts.
-// Otherwise each host gets the same number of nodes, give or take one. Each node then has a delay
-// of its own to its host, which also counts between two nodes of the same host.
+// If there are enough hosts, every node gets its own, and the delays are those between the hosts.
+// Otherwise the nodes are spread evenly, and each has an access delay to its host, which also
+// applies between two nodes on the same host.
 func Place(d Delays, nodes int, seed uint64) *Placement {
 	rng := rand.New(rand.NewPCG(seed, 0x70_6c_61_63_65))
 	p := &Placement{delays: d, nodes: make([]placed, nodes)}

@@ -9,7 +9,7 @@ import (
 	"os"
 )
 
-// readTable reads the table in the file at path. what says what the file contains, for errors.
+// readTable reads the table in the file at path. what describes the file in error messages.
 func readTable(path, what string, columns ...string) (*Table, error) {
 	f, err := os.Open(path)
 	if err != nil {

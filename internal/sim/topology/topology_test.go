@@ -59,7 +59,7 @@ func TestMatrixIsRoundTripsInMilliseconds(t *testing.T) {
 	}
 }
 
-func TestMatrixIsTheSameHoweverItWasSaved(t *testing.T) {
+func TestMatrixFileFormats(t *testing.T) {
 	const want = "[0s 5.25ms 1.5ms] [10ms 0s 3.625ms] [1.5ms 3.625ms 0s]"
 	for name, text := range map[string]string{
 		"plain":             "0,10.5,3\n20,0,\n3,7.25,0\n",
@@ -113,7 +113,7 @@ func TestSessionsComeInTheOrderOfTheirStart(t *testing.T) {
 	}
 }
 
-func TestBadFileIsNamedWithItsLine(t *testing.T) {
+func TestLoadErrorsIncludeLine(t *testing.T) {
 	matrix := func(path string) error { _, err := topology.LoadMatrix(path); return err }
 	coords := func(path string) error { _, err := topology.LoadCoords(path); return err }
 	churn := func(path string) error { _, err := topology.LoadChurn(path); return err }
@@ -157,7 +157,7 @@ func TestBadFileIsNamedWithItsLine(t *testing.T) {
 	}
 }
 
-func TestBrokenGzipIsNamedWithItsLine(t *testing.T) {
+func TestLoadReportsTruncatedGzip(t *testing.T) {
 	whole := write(t, "whole.gz", "0,1\n1,0\n")
 	b, err := os.ReadFile(whole)
 	if err != nil {
@@ -174,7 +174,7 @@ func TestBrokenGzipIsNamedWithItsLine(t *testing.T) {
 	}
 }
 
-func TestMissingFileIsNamed(t *testing.T) {
+func TestLoadReportsMissingFile(t *testing.T) {
 	_, err := topology.LoadMatrix("nowhere.csv.gz")
 	if err == nil || err.Error() != "latency matrix: open nowhere.csv.gz: no such file or directory" {
 		t.Error(err)
@@ -232,14 +232,14 @@ func quantiles(d topology.Delays, at ...float64) []time.Duration {
 	return got
 }
 
-// TestTransitStubIsSpreadLikeTheInternet compares with the hosts of PlanetLab: the median is 134
-// ms, nine tenths are below 291 ms, and 99 of 100 below 404 ms.
-func TestTransitStubIsSpreadLikeTheInternet(t *testing.T) {
+// TestTransitStubRTTDistribution compares generated RTTs with those of PlanetLab, where the median
+// is 134 ms, p90 is 291 ms and p99 is 404 ms.
+func TestTransitStubRTTDistribution(t *testing.T) {
 	for seed := range uint64(8) {
 		q := quantiles(topology.TransitStub(2000, seed), 0.002, 0.05, 0.5, 0.9, 0.99)
 		t.Logf("seed %d: p0.2 %v p5 %v p50 %v p90 %v p99 %v", seed, q[0], q[1], q[2], q[3], q[4])
 		if q[0] > 5*ms || q[1] > 40*ms || q[2] < 90*ms || q[2] > 200*ms || q[3] < 160*ms || q[3] > 350*ms || q[4] > 450*ms {
-			t.Errorf("seed %d is not like that", seed)
+			t.Errorf("seed %d has an RTT distribution unlike that of PlanetLab", seed)
 		}
 	}
 }
@@ -257,7 +257,7 @@ func TestTransitStubOfManyHostsIsSmall(t *testing.T) {
 	}
 }
 
-func TestNodesHaveHostsOfTheirOwnWhileThereAreEnough(t *testing.T) {
+func TestPlaceUsesDistinctHosts(t *testing.T) {
 	d := topology.TransitStub(50, 1)
 	p := topology.Place(d, 50, 9)
 	seen := map[int]bool{}
@@ -274,7 +274,7 @@ func TestNodesHaveHostsOfTheirOwnWhileThereAreEnough(t *testing.T) {
 	}
 }
 
-func TestNodesThatShareAHostHaveAccessDelays(t *testing.T) {
+func TestPlaceAddsAccessDelaysOnSharedHosts(t *testing.T) {
 	d := topology.TransitStub(50, 1)
 	p, again := topology.Place(d, 125, 9), topology.Place(d, 125, 9)
 	count := map[int]int{}
@@ -297,7 +297,7 @@ func TestNodesThatShareAHostHaveAccessDelays(t *testing.T) {
 	}
 }
 
-func TestAskingForADelayDoesNotAllocate(t *testing.T) {
+func TestOneWayDoesNotAllocate(t *testing.T) {
 	p := topology.Place(topology.TransitStub(100, 1), 1000, 1)
 	var sum time.Duration
 	if n := testing.AllocsPerRun(100, func() { sum += p.OneWay(1, 999) }); n != 0 {

@@ -15,19 +15,19 @@ import (
 const (
 	domains        = 8   // transit domains, the backbones of regions
 	transitRouters = 12  // routers of each transit domain
-	planeSide      = 100 // ms: side of the plane on which the domains are
+	planeSide      = 100 // ms: side of the square that contains the domains
 	domainSpread   = 6   // ms: standard deviation of the routers around the center of their domain
-	detour         = 1.2 // a line is this much longer than the distance between its ends
+	detour         = 1.2 // ratio of an edge's length to the straight-line distance
 	hostsPerStub   = 12  // mean; a stub domain is a site, a campus or an access network
 	stubRouters    = 4   // routers of each stub domain
 )
 
-// TransitStubNet is a generated network. Hosts are in stub domains, and stub domains are connected
-// to routers of transit domains. A path leaves its stub domain through the gateway, crosses the
-// backbones by the shortest way, and enters the other stub domain. Stub domains have no other
-// lines, so the triangle inequality holds.
+// TransitStubNet is a generated network. Hosts are in stub domains, which attach to routers of
+// transit domains. A path leaves its stub domain through the gateway, takes the shortest route
+// across the backbone, and enters the other stub domain. Stub domains have no other edges, so the
+// triangle inequality holds.
 //
-// The memory grows with the number of hosts, not of pairs.
+// Memory use is linear in the number of hosts.
 type TransitStubNet struct {
 	backbone [][]int32 // µs between transit routers, shortest path
 	stubs    []stub
@@ -35,17 +35,17 @@ type TransitStubNet struct {
 }
 
 type stub struct {
-	transit int32                           // the router in the backbone that it is connected to
-	uplink  int32                           // µs from its gateway, router 0, to that router
+	transit int32                           // the backbone router to which the stub attaches
+	uplink  int32                           // µs from the gateway, router 0, to the backbone router
 	inside  [stubRouters][stubRouters]int32 // µs between its routers, shortest path
 }
 
-// stubHost also has copies of the data that most paths need, because most lead to another stub
-// domain.
+// stubHost is a host in a stub domain. It caches its route to the backbone, because most paths lead
+// to another stub domain.
 type stubHost struct {
 	stub    int32
 	out     int32 // µs to its stub domain's router in the backbone
-	transit int16 // that router
+	transit int16 // index of that backbone router
 	router  int16
 	access  int32 // µs to its own router
 }
@@ -90,8 +90,8 @@ func (n *TransitStubNet) OneWay(a, b int) time.Duration {
 	return time.Duration(us) * time.Microsecond
 }
 
-// newStub draws a stub domain: a tree of routers with one more line, so that the routers are at
-// different distances from the gateway.
+// newStub generates a stub domain: a random tree of routers plus one extra edge, so that the
+// routers are at different distances from the gateway.
 func newStub(rng *rand.Rand) stub {
 	s := stub{
 		transit: int32(domainOf(rng.Float64())*transitRouters + rng.IntN(transitRouters)),
@@ -109,8 +109,8 @@ func newStub(rng *rand.Rand) stub {
 	return s
 }
 
-// domainOf chooses a transit domain by a number drawn from [0, 1). The share of domain d is
-// proportional to 1/(d+2), because the hosts of the real world are not spread evenly either.
+// domainOf maps a uniform number in [0, 1) to a transit domain. The probability of domain d is
+// proportional to 1/(d+2), because real hosts are also unevenly distributed.
 func domainOf(u float64) int {
 	sum := 0.0
 	for d := range domains {
@@ -118,16 +118,17 @@ func domainOf(u float64) int {
 	}
 	d := 0
 	for left := u * sum; d < domains-1; d++ {
-		if left -= 1 / float64(d+2); left < 0 {
+		left -= 1 / float64(d+2)
+		if left < 0 {
 			break
 		}
 	}
 	return d
 }
 
-// backbone draws the transit domains and returns the delays between all their routers. Each router
-// has lines to the two nearest earlier routers of its domain. Each domain has lines to the two
-// nearest domains and to a random one.
+// backbone generates the transit domains and returns the delays between all their routers. Each
+// router has edges to the two nearest earlier routers of its domain. Each domain has edges to the
+// two nearest domains and to a random one.
 func backbone(rng *rand.Rand) graph {
 	places := make([]point, domains*transitRouters)
 	centers := make([]point, domains)
@@ -144,7 +145,7 @@ func backbone(rng *rand.Rand) graph {
 	line := func(a, b int) { net.connect(a, b, int32(1000*detour*places[a].distance(places[b]))+100) }
 	for d := range centers {
 		first := d * transitRouters
-		for r := 1; r < transitRouters; r++ { // a line to an earlier router keeps the domain connected
+		for r := 1; r < transitRouters; r++ { // an edge to an earlier router keeps the domain connected
 			earlier := nearest(places[first:first+r], places[first+r])
 			line(first+r, first+earlier[0])
 			if len(earlier) > 1 {
@@ -152,7 +153,7 @@ func backbone(rng *rand.Rand) graph {
 			}
 		}
 		router := func(domain int) int { return domain*transitRouters + rng.IntN(transitRouters) }
-		if d > 0 { // a line to the nearest earlier domain keeps the domains connected
+		if d > 0 { // an edge to the nearest earlier domain keeps the backbone connected
 			line(router(d), router(nearest(centers[:d], centers[d])[0]))
 		}
 		for _, e := range nearest(centers, centers[d])[1:3] {
@@ -178,5 +179,5 @@ func nearest(points []point, p point) []int {
 	return order
 }
 
-// between draws a delay from low to high, in µs.
+// between returns a uniformly random delay from low to high, in µs.
 func between(rng *rand.Rand, low, high int32) int32 { return low + rng.Int32N(high-low+1) }

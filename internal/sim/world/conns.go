@@ -12,23 +12,22 @@ import (
 
 // conn is one end of a connection.
 type conn struct {
-	peer   *Host           // a host of this world, or a stand-in that is down
-	last   mono.Time       // when the last message arrives; a stream keeps the order
-	queued *[]wire.Message // messages that wait until the connection is open
-	open   bool
-	knows  bool // the peer has said that it has this host's record
-	silent bool // the peer has dialed, and nothing has been sent to it yet
+	peer         *Host           // the remote host, or a placeholder marked down if its ID is unknown
+	last         mono.Time       // arrival time of the last message sent; keeps a stream in order
+	queued       *[]wire.Message // messages that wait until the connection is open
+	open         bool
+	hasOurRecord bool // the peer's hello reported that it has this host's record
+	helloPending bool // the peer dialed, and this host has not sent its hello yet
 }
 
 // Key returns the identifier of the peer.
 func (c *conn) Key() *idspace.ID { return &c.peer.id }
 
 const (
-	// dialTimeout is how long it takes to find out that a node cannot be dialed, as in
-	// internal/host/p2p.
+	// dialTimeout is how long a dial to an unreachable node takes to fail, as in internal/host/p2p.
 	dialTimeout = 5 * time.Second
-	// idleTime is how long a connection stays open that neither side uses.
-	idleTime = 30 * time.Second
+	// idleTimeout is how long a connection stays open when neither side uses it.
+	idleTimeout = 30 * time.Second
 	// maxQueued limits the messages that wait for a connection.
 	maxQueued = 64
 )
@@ -45,14 +44,15 @@ func (h *Host) Send(to idspace.ID, m wire.Message) {
 			*c.queued = append(*c.queued, m)
 		}
 	default:
-		if c.silent {
+		if c.helloPending {
 			h.greet(c)
 		}
 		h.out = append(h.out, outgoing{c, m})
 	}
 }
 
-// SendDial is Send, but opens the link first if there is none. That takes two round trips.
+// SendDial is like Send, but first dials the node if there is no link. A dial takes two round
+// trips.
 func (h *Host) SendDial(to idspace.ID, m wire.Message) {
 	if h.muted || h.conns.Find(to) != nil {
 		h.Send(to, m)
@@ -85,7 +85,7 @@ func (h *Host) unreachable(to idspace.ID, c *conn) {
 	h.local(&env.Unreachable{Peer: to})
 }
 
-// dialed opens both ends of a connection.
+// dialed completes a dial: it opens both ends of the connection, or reports the peer unreachable.
 func (h *Host) dialed(to idspace.ID, c *conn) {
 	switch {
 	case h.down || h.conns.Find(to) != c || c.open:
@@ -103,7 +103,7 @@ func (h *Host) dialed(to idspace.ID, c *conn) {
 	h.opened(c, weDialed)
 }
 
-// dialer says which side has opened a connection.
+// dialer identifies the side that opened a connection.
 type dialer uint8
 
 const (
@@ -111,11 +111,12 @@ const (
 	peerDialed
 )
 
-// opened sends a hello and then the messages that have waited. The side that was dialed sends its
-// hello only with its first message.
+// opened marks c open, and sends a hello followed by the queued messages. If no message is queued,
+// as on the side that was dialed, the hello is deferred until the first Send.
 func (h *Host) opened(c *conn, by dialer) {
 	c.open = true
-	if c.silent = c.queued == nil; !c.silent {
+	c.helloPending = c.queued == nil
+	if !c.helloPending {
 		h.greet(c)
 		for _, m := range *c.queued {
 			h.out = append(h.out, outgoing{c, m})
@@ -129,26 +130,27 @@ func (h *Host) opened(c *conn, by dialer) {
 
 // greet sends a hello to a peer. It contains this host's record unless the peer has it already.
 func (h *Host) greet(c *conn) {
-	c.silent = false
+	c.helloPending = false
 	known := h.node.Known(c.peer.id)
 	hello := &wire.Hello{
 		Version: 1, Network: h.world.cfg.Network,
 		KnownGeneration: known.Generation, KnownVersion: known.Version,
 	}
-	if !c.knows {
+	if !c.hasOurRecord {
 		hello.Record = h.record
 	}
 	h.out = append(h.out, outgoing{c, hello})
 }
 
-// greeted notes whether a peer has this host's record.
+// greeted records whether the peer's hello shows that the peer has this host's current record.
 func (h *Host) greeted(by *Host, hello *wire.Hello) {
 	if c := h.conns.Find(by.id); c != nil {
-		c.knows = hello.Known() == h.node.Known(h.id)
+		c.hasOurRecord = hello.Known() == h.node.Known(h.id)
 	}
 }
 
-// Link connects two hosts at once and without messages, for overlays that start with full tables.
+// Link connects two hosts immediately, without a handshake. It is used to build overlays that start
+// with full tables.
 func (w *World) Link(a, b *Host) {
 	for _, end := range [...][2]*Host{{a, b}, {b, a}} {
 		if end[0].conns.Find(end[1].id) == nil {
@@ -157,16 +159,16 @@ func (w *World) Link(a, b *Host) {
 	}
 }
 
-// used closes a link after some time if neither side uses it any more.
+// used starts the idle timeout of a link when neither side uses the link any more.
 func (h *Host) used(u *env.LinkUsed) {
 	if c := h.conns.Find(u.Peer); c != nil && u.Mine == wire.Use_USE_NONE && u.Theirs == wire.Use_USE_NONE {
 		h.idle(c)
 	}
 }
 
-// idle closes a connection after some time, unless one side uses it by then.
+// idle closes c after idleTimeout, unless either side is using the link at that time.
 func (h *Host) idle(c *conn) {
-	h.world.After(idleTime, func() {
+	h.world.After(idleTimeout, func() {
 		peer := c.peer
 		if h.down || h.conns.Find(peer.id) != c || h.node.Linked(peer.id) {
 			return
@@ -184,8 +186,9 @@ func (h *Host) idle(c *conn) {
 // Reachable reports whether packets pass between two hosts in both directions.
 func (w *World) Reachable(a, b *Host) bool { return w.passes(a, b) && w.passes(b, a) }
 
-// passes reports whether packets pass from one host to another. Only a partition affects the first
-// place, because all nodes must be able to reach the start of an overlay.
+// passes reports whether packets get from one host to another. Place 0 is exempt from all
+// connectivity faults except partitions, because every node must be able to reach the overlay's
+// first node.
 func (w *World) passes(from, to *Host) bool {
 	switch {
 	case w.side(from) != w.side(to):
@@ -194,30 +197,30 @@ func (w *World) passes(from, to *Host) bool {
 		return true
 	}
 	low, high := uint64(min(from.place, to.place)), uint64(max(from.place, to.place))
-	if w.cfg.Nontransitive > 0 && w.drawn(low<<32^high) < w.cfg.Nontransitive {
+	if w.cfg.Nontransitive > 0 && w.uniform(low<<32^high) < w.cfg.Nontransitive {
 		return false
 	}
 	if w.oneWayLost > 0 {
-		pair := w.drawn(^(low<<32 ^ high))
+		pair := w.uniform(^(low<<32 ^ high))
 		return pair >= w.oneWayLost || (pair < w.oneWayLost/2) == (from.place < to.place)
 	}
 	return true
 }
 
-// drawn returns a number from 0 to below 1 that depends only on the seed and x.
-func (w *World) drawn(x uint64) float64 {
+// uniform returns a pseudo-random number in [0, 1) that depends only on the seed and x.
+func (w *World) uniform(x uint64) float64 {
 	x = (w.cfg.Seed ^ x) * 0x9e3779b97f4a7c15
 	x ^= x >> 32
 	x *= 0xff51afd7ed558ccd
 	return float64(x>>11) / (1 << 53)
 }
 
-// LoseOneWay makes a share of the pairs of hosts lose everything in one direction from now on.
-// Their connections stay open, but no new ones can be opened.
+// LoseOneWay makes the given fraction of host pairs drop all packets in one direction from now on.
+// Their existing connections stay open, but new dials fail.
 func (w *World) LoseOneWay(share float64) { w.oneWayLost = share }
 
-// side returns the side of a host in a partition. Hosts at places added since are on the larger
-// side.
+// side returns the side of the partition that h is on. Places added after the partition began are
+// on side 0, the larger one.
 func (w *World) side(h *Host) uint8 {
 	if int(h.place) < len(w.cut) {
 		return w.cut[h.place]
@@ -225,7 +228,7 @@ func (w *World) side(h *Host) uint8 {
 	return 0
 }
 
-// Crash stops a host without a goodbye.
+// Crash stops a host abruptly, without a graceful leave.
 func (w *World) Crash(h *Host) {
 	if h.down {
 		return
@@ -240,14 +243,14 @@ func (w *World) Crash(h *Host) {
 	h.node, h.conns, h.timers, h.out = nil, idspace.Index[*conn]{}, timerTable{}, nil
 }
 
-// Stalled reports whether a host does not run now.
+// Stalled reports whether the host is currently paused by Stall.
 func (h *Host) Stalled() bool { return h.world.now.Before(h.stalled) }
 
-// Stall keeps a host from running for d.
+// Stall pauses a host for d. Its events are deferred until then.
 func (w *World) Stall(h *Host, d time.Duration) { h.stalled = max(h.stalled, w.now.Add(d)) }
 
-// Partition cuts the network in two: places for which side is true can reach only each other, and
-// so can the others. nil ends the partition.
+// Partition splits the network in two: the places for which side returns true, and the rest. No
+// packets pass between them. A nil side ends the partition.
 func (w *World) Partition(side func(place int) bool) {
 	w.cut = nil
 	if side == nil {

@@ -4,7 +4,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// SendRaw sends a message that no node has made.
+// SendRaw sends m from one host to another, bypassing the sender's node.
 func SendRaw(from, to *Host, m wire.Message) {
 	from.out = append(from.out, outgoing{from.conns.Find(to.id), m})
 	from.flush()

@@ -16,42 +16,43 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Host is one run of a node, and its env.World. After it has stopped, only its identity is left.
+// Host is one run of a node, from start to stop, and implements the node's env.World. A stopped
+// host keeps only its identity.
 type Host struct {
 	world  *World
 	number int32
 	place  int32
 	id     idspace.ID
 
-	node    *node.Node // nil once it is down
+	node    *node.Node // nil once the host is down
 	record  *wire.SignedRecord
 	rng     *rand.Rand
 	timers  timerTable
 	conns   idspace.Index[*conn]
-	out     []outgoing // messages that this step has sent so far
-	stalled mono.Time  // until when the node does not run
-	working mono.Time  // until when it works on the latest event
-	uplink  mono.Time  // when its uplink will have sent everything
-	muted   bool       // its messages are dropped, while its tables are filled from outside
+	out     []outgoing // messages sent during the current step
+	stalled mono.Time  // the node is paused until this time
+	working mono.Time  // the node is busy with its latest event until this time
+	uplink  mono.Time  // time at which the uplink queue will be empty
+	muted   bool       // drop outgoing messages; set while Settle fills the tables
 
 	down       bool
 	generation uint64
 	born, died mono.Time
-	// Mark belongs to the scenario.
+	// Mark is arbitrary per-host data for the scenario's use.
 	Mark any
 }
 
 var _ env.World = (*Host)(nil)
 
-// Birth says where a node starts.
+// Birth specifies how Add starts a node.
 type Birth struct {
 	Place int
-	// Again starts a stopped node again at its place, with the same identity and a higher generation.
-	// Place is ignored then.
+	// Again, if set, is a stopped host to restart at the same place, with the same identity and a
+	// higher generation. Place is then ignored.
 	Again *Host
 }
 
-// Add starts a node. It does not join yet.
+// Add starts a node. The node does not join an overlay until it is asked to.
 func (w *World) Add(b Birth) (*Host, error) {
 	h := &Host{
 		world: w, number: int32(len(w.hosts)), place: int32(b.Place), generation: 1,
@@ -87,13 +88,13 @@ func (w *World) Add(b Birth) (*Host, error) {
 	w.hosts = append(w.hosts, h)
 	w.byID[h.id] = h
 	h.node.Start(h)
-	h.settle()
+	h.endStep()
 	return h, nil
 }
 
-// same returns the world's own copy of a record that a node has decoded. Otherwise each host's
-// copies of all other records would take most of the memory. internal/host/p2p also remembers which
-// records were good, and does not check them again.
+// same interns a decoded node record: it returns the world's shared copy if that equals r. Without
+// interning, the hosts' copies of each other's records would take most of the memory. Similarly,
+// internal/host/p2p caches verified records and does not verify them again.
 func (w *World) same(r *wire.SignedRecord) *wire.SignedRecord {
 	if own := w.records[string(r.PublicKey)]; own != nil && bytes.Equal(own.Payload, r.Payload) {
 		return own
@@ -101,7 +102,7 @@ func (w *World) same(r *wire.SignedRecord) *wire.SignedRecord {
 	return r
 }
 
-// zeros is used as every signature.
+// zeros is the placeholder signature of all simulated records.
 var zeros = make([]byte, 64)
 
 func sealed(kind wire.RecordKind, payload, signer []byte) *wire.SignedRecord {
@@ -125,7 +126,7 @@ func (h *Host) Number() int { return int(h.number) }
 // Place returns the host's place in the topology.
 func (h *Host) Place() int { return int(h.place) }
 
-// Node returns the node itself, for oracles, or nil once it is down.
+// Node returns the host's node for inspection by oracles, or nil if the host is down.
 func (h *Host) Node() *node.Node { return h.node }
 
 // Down reports whether the node has stopped.
@@ -140,35 +141,36 @@ func (h *Host) Born() mono.Time { return h.born }
 // Timers returns how many timers are set.
 func (h *Host) Timers() int { return h.timers.count }
 
-// Conns returns how many connections there are, also those that are being opened.
+// Conns returns the number of connections, including dials in progress.
 func (h *Host) Conns() int { return h.conns.Len() }
 
 // String is the host's name in traces.
 func (h *Host) String() string { return fmt.Sprintf("%d:%s", h.number, h.id.Short()) }
 
-// Request gives the node a request of its application.
+// Request passes an application request to the node.
 func (h *Host) Request(l env.Local) { h.local(l) }
 
 func (h *Host) local(l env.Local) {
 	switch {
 	case h.down:
 		return
-	case h.world.now.Before(h.free()): // its application does not run either
+	case h.world.now.Before(h.free()): // the application is paused along with its node
 		h.world.After(h.free().Sub(h.world.now), func() { h.local(l) })
 		return
 	}
 	h.world.note(uint64(h.number), 0x10ca1)
 	h.node.Local(h, l)
-	h.settle()
+	h.endStep()
 }
 
 // Now returns the virtual time.
 func (h *Host) Now() mono.Time { return h.world.now }
 
-// Rand returns the node's random numbers.
+// Rand returns the node's random number generator.
 func (h *Host) Rand() *rand.Rand { return h.rng }
 
-// Deliver passes outcomes and upcalls to the scenario. An upcall is answered at once.
+// Deliver passes outcomes and upcalls to the scenario's hooks. The reply to an upcall takes no
+// virtual time.
 func (h *Host) Deliver(d env.Delivery) {
 	hooks := &h.world.Hooks
 	switch d := d.(type) {
@@ -197,19 +199,21 @@ func (h *Host) Emit(ev env.Event) {
 	}
 }
 
-// publicKey makes up a host's key. It is as long as an Ed25519 key of libp2p, because sizes count.
+// publicKey derives a fake public key for a host. The key is as long as a libp2p Ed25519 key, so
+// that message sizes are realistic.
 func publicKey(seed uint64, number int32) []byte {
 	key := sha256.Sum256(fmt.Appendf(nil, "sim-%d-%d", seed, number))
 	return append([]byte{8, 1, 0x12, 0x20}, key[:]...)
 }
 
-// Sign makes a record with a signature of zeros.
+// Sign returns a record with an all-zero signature.
 func (h *Host) Sign(kind wire.RecordKind, payload []byte) *wire.SignedRecord {
 	return sealed(kind, payload, h.record.PublicKey)
 }
 
-// settle ends a step: its messages leave.
-func (h *Host) settle() {
+// endStep finishes a step of the node: it sends the step's messages, charges the processing time
+// and calls the Stepped hook.
+func (h *Host) endStep() {
 	h.flush()
 	h.work()
 	if f := h.world.Hooks.Stepped; f != nil {
@@ -217,16 +221,16 @@ func (h *Host) settle() {
 	}
 }
 
-// work keeps the node busy for the time that this event takes. Most events take little time, some
-// much.
+// work marks the node busy for the processing time of the current event, which is exponentially
+// distributed with mean Config.Busy.
 func (h *Host) work() {
 	if mean := h.world.cfg.Busy; mean > 0 && !h.muted {
 		h.working = h.world.now.Add(time.Duration(h.world.rng.ExpFloat64() * float64(mean)))
 	}
 }
 
-// free returns when the node can handle the next event.
+// free returns the time at which the node can handle its next event.
 func (h *Host) free() mono.Time { return max(h.stalled, h.working) }
 
-// Again reports whether the node has run before.
+// Again reports whether this host is a restart of an earlier one.
 func (h *Host) Again() bool { return h.generation > 1 }

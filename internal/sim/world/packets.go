@@ -13,13 +13,14 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// outgoing is a message that a step has sent. conn is nil once the message is in a packet.
+// outgoing is a message sent during the current step. conn is set to nil once the message has been
+// added to a packet.
 type outgoing struct {
 	conn *conn
 	msg  wire.Message
 }
 
-// packet is a packet on its way. It holds bytes if there is a codec, else the messages.
+// packet is a packet in flight. It holds encoded frames with the Real codec, and msgs otherwise.
 type packet struct {
 	from, to *Host
 	frames   []byte
@@ -28,10 +29,11 @@ type packet struct {
 }
 
 const (
-	// uplinkQueue is the longest time that packets may wait for an uplink. It drops further ones.
+	// uplinkQueue is the maximum queueing delay of an uplink. Packets that would wait longer are
+	// dropped.
 	uplinkQueue = 2 * time.Second
-	// minRTO is the least time after which a stream repeats what was lost. RFC 6298 has 1 s, but
-	// kernels and QUIC use about this.
+	// minRTO is the minimum retransmission timeout of a stream. RFC 6298 specifies 1 s, but kernels
+	// and QUIC use about this value.
 	minRTO = 200 * time.Millisecond
 )
 
@@ -69,14 +71,15 @@ func (w *World) newPacket(from, to *Host) int32 {
 	return i
 }
 
-// load puts a message into a packet.
+// load adds a message to a packet, after applying the Lose and Alter hooks.
 func (w *World) load(number int32, m wire.Message) {
 	p := &w.packets[number]
 	if w.Hooks.Lose != nil && w.Hooks.Lose(p.from, p.to, m) {
 		return
 	}
 	if w.Hooks.Alter != nil {
-		if m = w.Hooks.Alter(p.from, p.to, m); m == nil {
+		m = w.Hooks.Alter(p.from, p.to, m)
+		if m == nil {
 			return
 		}
 	}
@@ -105,19 +108,19 @@ func (w *World) load(number int32, m wire.Message) {
 	}
 }
 
-// frameOverhead is what a frame adds to a message of up to some hundred bytes: two lengths and a
-// tag.
+// frameOverhead is the framing overhead in bytes of a message of up to a few hundred bytes: two
+// lengths and a tag.
 const frameOverhead = 4
 
-// keptFrames is the largest buffer that is used again. A few packets are as large as a node may
-// send. If their buffers were kept, all buffers would have that size in time.
-const keptFrames = 512
+// maxPooledBuffer is the capacity in bytes of the largest packet buffer that is reused. Without a
+// limit, the occasional maximum-size packet would eventually grow every buffer in the pool.
+const maxPooledBuffer = 512
 
 // drop frees a packet.
 func (w *World) drop(number int32) {
 	p := &w.packets[number]
 	p.from, p.to, p.frames = nil, nil, p.frames[:0]
-	if cap(p.frames) > keptFrames {
+	if cap(p.frames) > maxPooledBuffer {
 		p.frames = nil
 	}
 	clear(p.msgs)
@@ -125,7 +128,8 @@ func (w *World) drop(number int32) {
 	w.freePkt = append(w.freePkt, number)
 }
 
-// transmit sends a packet, or loses it.
+// transmit schedules the arrival of a packet, applying the bandwidth limit, delay, loss and
+// duplication.
 func (w *World) transmit(c *conn, number int32) {
 	p := &w.packets[number]
 	w.totals.Packets++
@@ -138,7 +142,7 @@ func (w *World) transmit(c *conn, number int32) {
 	}
 	at := leaves.Add(w.delay(p))
 	if w.cfg.Transport == Stream {
-		at = max(at.Add(w.repeats(p)), c.last)
+		at = max(at.Add(w.retransmitDelay(p)), c.last)
 		c.last = at
 	} else if w.chance(w.cfg.Loss) {
 		w.totals.Lost++
@@ -147,12 +151,12 @@ func (w *World) transmit(c *conn, number int32) {
 	}
 	w.queue.Push(calendar.Event{At: at, Kind: evPacket, Host: p.to.number, Arg: number})
 	if w.cfg.Transport == Datagram && w.chance(w.cfg.Duplicate) {
-		w.again(number)
+		w.duplicate(number)
 	}
 }
 
-// again sends a copy of a packet.
-func (w *World) again(number int32) {
+// duplicate schedules the arrival of a second copy of a packet.
+func (w *World) duplicate(number int32) {
 	copied := w.newPacket(w.packets[number].from, w.packets[number].to)
 	p, q := &w.packets[number], &w.packets[copied]
 	q.frames, q.msgs = append(q.frames, p.frames...), append(q.msgs, p.msgs...)
@@ -181,7 +185,7 @@ func (w *World) oneWay(a, b *Host) time.Duration {
 
 func (w *World) chance(share float64) bool { return share > 0 && w.rng.Float64() < share }
 
-// delay returns how long a packet takes after it has left.
+// delay returns a packet's propagation delay, including jitter and reordering.
 func (w *World) delay(p *packet) time.Duration {
 	d := max(w.oneWay(p.from, p.to), time.Microsecond)
 	if w.cfg.Jitter > 0 {
@@ -193,9 +197,9 @@ func (w *World) delay(p *packet) time.Duration {
 	return d
 }
 
-// repeats returns how much later a packet arrives on a stream because it was lost, once or more
-// often.
-func (w *World) repeats(p *packet) (late time.Duration) {
+// retransmitDelay returns the extra delay of a stream packet that is caused by loss. The
+// retransmission timeout doubles with each loss.
+func (w *World) retransmitDelay(p *packet) (late time.Duration) {
 	rto := time.Duration(0)
 	for w.chance(w.cfg.Loss) {
 		w.totals.Lost++
@@ -210,7 +214,7 @@ func (w *World) repeats(p *packet) (late time.Duration) {
 	return late
 }
 
-// arrive gives a packet to the node that it was sent to.
+// arrive handles the arrival of a packet at its destination.
 func (w *World) arrive(e calendar.Event) {
 	p := w.packets[e.Arg]
 	switch {
@@ -220,7 +224,7 @@ func (w *World) arrive(e calendar.Event) {
 		return
 	case w.cfg.Codec == Real:
 		w.note(uint64(p.from.number)<<32|uint64(p.to.number), xxhash.Sum64(p.frames))
-		w.steps(p)
+		w.deliverFrames(p)
 	default:
 		w.note(uint64(p.from.number)<<32|uint64(p.to.number), uint64(p.size)<<8|uint64(len(p.msgs)))
 		for _, m := range p.msgs {
@@ -230,8 +234,8 @@ func (w *World) arrive(e calendar.Event) {
 	w.drop(e.Arg)
 }
 
-// steps decodes the frames of a packet and delivers them.
-func (w *World) steps(p packet) {
+// deliverFrames decodes the frames of a packet and delivers them.
+func (w *World) deliverFrames(p packet) {
 	for rest := p.frames; len(rest) > 0; {
 		size, n := binary.Uvarint(rest)
 		m, err := wire.Decode(rest[n : n+int(size)])
@@ -245,7 +249,7 @@ func (w *World) steps(p packet) {
 
 func (w *World) deliver(from, to *Host, m wire.Message) {
 	if to.down {
-		return // the scenario stopped it in the step before
+		return // the scenario stopped the host during the previous step
 	}
 	if w.Hooks.Arrived != nil {
 		w.Hooks.Arrived(from, to, m)
@@ -263,11 +267,11 @@ func (w *World) deliver(from, to *Host, m wire.Message) {
 	if m != nil {
 		to.node.Step(to, from.id, m)
 	}
-	to.settle()
+	to.endStep()
 }
 
-// reset tells the sender that the other end of its connection has ended, if that node runs again.
-// If it does not, nobody answers, as in a real network.
+// reset models a connection reset: if the stopped destination has been restarted, the sender learns
+// that its connection is closed. Otherwise the sender gets no response, as in a real network.
 func (w *World) reset(from, to *Host) {
 	again := w.byID[to.id]
 	if again == to || again.down || from.down {

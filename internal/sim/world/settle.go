@@ -15,28 +15,28 @@ import (
 type Settled struct {
 	Space             idspace.Space
 	PerSlot, LeafSide int
-	Cap               int // links of a node
+	Cap               int // maximum number of links per node
 }
 
 const (
-	// spareChoices is how many nodes are considered for each place of a slot, in case nearer ones have
-	// no link left.
+	// spareChoices is the number of candidates considered per slot entry, in case the nearer ones are
+	// at their link limit.
 	spareChoices = 4
-	// allCandidates is the largest number of nodes for a slot that are all compared. Of more nodes, as
-	// many are taken at equal distances on the ring.
+	// allCandidates is the number of candidates for a slot up to which all are compared. From a larger
+	// set, about this many are sampled at equal intervals on the ring.
 	allCandidates = 1024
-	// reserve is the share of a node's links up to which backups are added. The rest is for nodes that
-	// join later.
+	// reserve is the fraction of a node's link limit up to which backups are added. The remainder is
+	// left for nodes that join later.
 	reserve = 0.9
 )
 
-// Settle makes an overlay of hosts that were just added, as if they had been together for a long
-// time. Every slot has the nearest nodes and every leaf set is right, within the limit of links.
-// Afterwards all are active members.
+// Settle builds a converged overlay from newly added hosts without running the join protocol.
+// Within the link limit, every slot holds the nearest nodes and every leaf set is correct.
+// Afterwards all hosts are active members.
 func (w *World) Settle(hosts []*Host, s Settled) {
 	ring := slices.Clone(hosts)
 	slices.SortFunc(ring, func(a, b *Host) int { return idspace.Compare(a.id, b.id) })
-	b := builder{world: w, Settled: s, ring: ring, linked: make([][]int32, len(ring)), seats: make([][]int32, len(ring))}
+	b := builder{world: w, Settled: s, ring: ring, linked: make([][]int32, len(ring)), neighbors: make([][]int32, len(ring))}
 	for _, h := range ring {
 		b.places = append(b.places, h.place)
 	}
@@ -55,19 +55,20 @@ func (w *World) Settle(hosts []*Host, s Settled) {
 	}
 }
 
-// builder finds the neighbors of every node, called its seats. Nodes are numbered by their position
-// in the ring.
+// builder computes the initial neighbors of every node. Nodes are numbered by their position in the
+// ring.
 type builder struct {
 	Settled
-	world  *World
-	ring   []*Host
-	places []int32   // the place of each node in the topology
-	linked [][]int32 // the nodes with which each node shares a link
-	seats  [][]int32 // the neighbors of each node
-	empty  []int     // how many slots of each node have no neighbor yet; nil: ignore that
+	world     *World
+	ring      []*Host
+	places    []int32   // the place of each node in the topology
+	linked    [][]int32 // the nodes with which each node shares a link
+	neighbors [][]int32 // the neighbors of each node
+	empty     []int     // number of slots of each node that are still empty; nil reserves no links
 }
 
-// link makes node to a neighbor of node from, if both have room for the link.
+// link adds node to as a neighbor of node from. It reports false if a new link would exceed the
+// limit of either node.
 func (b *builder) link(from, to int32, limit int) bool {
 	if !slices.Contains(b.linked[from], to) {
 		if len(b.linked[from]) >= limit || len(b.linked[to])+b.needs(to) >= limit {
@@ -76,8 +77,8 @@ func (b *builder) link(from, to int32, limit int) bool {
 		b.linked[from] = append(b.linked[from], to)
 		b.linked[to] = append(b.linked[to], from)
 	}
-	if !slices.Contains(b.seats[from], to) {
-		b.seats[from] = append(b.seats[from], to)
+	if !slices.Contains(b.neighbors[from], to) {
+		b.neighbors[from] = append(b.neighbors[from], to)
 	}
 	return true
 }
@@ -123,11 +124,11 @@ func (b *builder) slots() {
 	}
 }
 
-// fill gives every node one more neighbor in each of some slots.
-func (b *builder) fill(choices [][][]int32, limit int, some func(slot []int32) bool) {
+// fill adds one more neighbor to every slot that the filter accepts, on every node.
+func (b *builder) fill(choices [][][]int32, limit int, filter func(slot []int32) bool) {
 	for i := range choices {
 		for s, slot := range choices[i] {
-			if !some(slot) {
+			if !filter(slot) {
 				continue
 			}
 			if b.empty != nil {
@@ -169,7 +170,8 @@ func (b *builder) choices(i int) (slots [][]int32) {
 	return slots
 }
 
-// nearest lists the nodes of a part of the ring that are nearest to node i.
+// nearest returns the nodes in ring[low:high] that have the lowest delay from node i, nearest
+// first.
 func (b *builder) nearest(i, low, high int) []int32 {
 	type candidate struct {
 		at  int32
@@ -196,10 +198,10 @@ func (b *builder) nearest(i, low, high int) []int32 {
 	return list
 }
 
-// seat puts the neighbors of a node into its tables.
+// seat installs the computed neighbors of node i in its tables.
 func (b *builder) seat(i int, h *Host) {
-	seats := make([]node.Seat, 0, len(b.seats[i]))
-	for _, at := range b.seats[i] {
+	seats := make([]node.Seat, 0, len(b.neighbors[i]))
+	for _, at := range b.neighbors[i] {
 		peer := b.ring[at]
 		b.world.Link(h, peer)
 		h.node.Step(h, peer.id, &wire.Hello{Version: 1, Network: b.world.cfg.Network, Record: peer.record})
@@ -207,21 +209,23 @@ func (b *builder) seat(i int, h *Host) {
 		seats = append(seats, node.Seat{Peer: peer.id, RTT: max(rtt, time.Microsecond)})
 	}
 	h.node.Warm(h, seats)
-	h.settle()
-	b.seats[i] = nil
+	h.endStep()
+	b.neighbors[i] = nil
 }
 
-// beacons tells each neighbor of a node that the node uses it, and sends it the node's record.
+// beacons sends h's record and a beacon to each of h's neighbors, so that they know that h uses
+// them.
 func (b *builder) beacons(h *Host) {
 	for id, use := range h.node.Uses {
 		peer := b.world.byID[id]
 		if peer.node.Known(h.id) != h.node.Known(h.id) {
 			peer.node.Step(peer, h.id, &wire.Hello{Version: 1, Network: b.world.cfg.Network, Record: h.record})
 		}
-		peer.node.Step(peer, h.id, &wire.Beacon{Seq: 1, Use: use, LifeS: beaconLife})
-		peer.settle()
+		peer.node.Step(peer, h.id, &wire.Beacon{Seq: 1, Use: use, LifeS: beaconTTL})
+		peer.endStep()
 	}
 }
 
-// beaconLife is longer than it takes until all nodes have sent their first beacon, in seconds.
-const beaconLife = 240
+// beaconTTL is the TTL in seconds of the beacons injected by Settle. It lasts until every node has
+// sent its first real beacon.
+const beaconTTL = 240

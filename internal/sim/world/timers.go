@@ -9,22 +9,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/calendar"
 )
 
-// timer is a timer that is set, or one that was stopped and whose event is still in the calendar.
+// timer is a pending timer, or a stopped one whose event is still in the calendar queue.
 //
-// Invariant: each has one event in the calendar, at due or before.
+// Invariant: each timer has exactly one event in the queue, at or before its due time.
 type timer struct {
 	key  env.TimerKey
 	due  mono.Time
-	host int32 // gone if the timer was stopped
-	next int32 // in the list of the host, or in the list of free timers
+	host int32 // the owner's number, or gone if the timer was stopped
+	next int32 // next timer in the hash bucket or in the free list
 }
 
 const gone = -1
 
-// timerTable finds a host's timers by key. It has lists for some bits of the key. For a node with
-// some hundred timers, that costs a tenth of a map.
+// timerTable is a chained hash table of a host's timers. For a node with a few hundred timers, it
+// costs a tenth as much as a map.
 type timerTable struct {
-	lists []int32 // their number is a power of two
+	lists []int32 // bucket heads; the length is a power of two
 	count int
 }
 
@@ -34,13 +34,13 @@ func slot(k *env.TimerKey, lists int) uint64 {
 	return h >> 32 & uint64(lists-1)
 }
 
-// SetTimer calls the node with k after d. It replaces a timer with the same key.
+// SetTimer schedules the node's timer k to fire after d. It replaces a timer with the same key.
 func (h *Host) SetTimer(k env.TimerKey, d time.Duration) {
 	w := h.world
 	due := w.now.Add(d)
-	if at := w.place(h, &k); at != nil && *at >= 0 {
+	if at := w.findTimer(h, &k); at != nil && *at >= 0 {
 		if old := &w.timers[*at]; old.due <= due {
-			old.due = due // the event will see that it is too early
+			old.due = due // fire will requeue the existing event for the new time
 			return
 		}
 		w.unset(h, at)
@@ -65,12 +65,12 @@ func (h *Host) SetTimer(k env.TimerKey, d time.Duration) {
 
 // StopTimer stops the timer with key k, if there is one.
 func (h *Host) StopTimer(k env.TimerKey) {
-	if at := h.world.place(h, &k); at != nil && *at >= 0 {
+	if at := h.world.findTimer(h, &k); at != nil && *at >= 0 {
 		h.world.unset(h, at)
 	}
 }
 
-// grow doubles the number of a host's lists.
+// grow doubles the number of buckets and rehashes the timers.
 func (w *World) grow(t *timerTable) {
 	old := t.lists
 	t.lists = make([]int32, max(8, 2*len(old)))
@@ -88,10 +88,10 @@ func (w *World) grow(t *timerTable) {
 	}
 }
 
-// place returns the link in the host's list that leads to the timer with key k, or the end of the
-// list if there is no such timer. It returns nil if the host never had a timer. The result is valid
-// until the next timer is set.
-func (w *World) place(h *Host, k *env.TimerKey) *int32 {
+// findTimer returns a pointer to the bucket link that refers to the timer with key k, or to the
+// link that ends the bucket if there is no such timer. It returns nil if the host never had a
+// timer. The pointer is valid until the next timer is set.
+func (w *World) findTimer(h *Host, k *env.TimerKey) *int32 {
 	if len(h.timers.lists) == 0 {
 		return nil
 	}
@@ -102,7 +102,7 @@ func (w *World) place(h *Host, k *env.TimerKey) *int32 {
 	return at
 }
 
-// unset removes a timer from its host. Its event will see that it is gone.
+// unset removes a timer from its host's table. The timer's event stays queued, and fire ignores it.
 func (w *World) unset(h *Host, at *int32) {
 	t := &w.timers[*at]
 	t.host = gone
@@ -110,7 +110,7 @@ func (w *World) unset(h *Host, at *int32) {
 	h.timers.count--
 }
 
-// fire calls a node whose timer is due.
+// fire handles a timer event. It calls the node, unless the timer has been stopped or postponed.
 func (w *World) fire(e calendar.Event) {
 	t := &w.timers[e.Arg]
 	h := w.hosts[e.Host]
@@ -125,7 +125,7 @@ func (w *World) fire(e calendar.Event) {
 	}
 	k := t.key
 	if live {
-		w.unset(h, w.place(h, &k))
+		w.unset(h, w.findTimer(h, &k))
 	}
 	t.next = w.freeTimer
 	w.freeTimer = e.Arg
@@ -134,5 +134,5 @@ func (w *World) fire(e calendar.Event) {
 	}
 	w.note(uint64(h.number), uint64(k.Machine)<<8|uint64(k.What), k.N)
 	h.node.OnTimer(h, k)
-	h.settle()
+	h.endStep()
 }

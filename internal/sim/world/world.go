@@ -28,80 +28,81 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Delays says how long a message takes between two places.
+// Delays provides the one-way delay between two places.
 type Delays interface {
 	OneWay(from, to int) time.Duration
 }
 
-// Codec says whether messages are encoded and decoded, or passed on as they are.
+// Codec selects whether messages are encoded and decoded, or passed by reference.
 type Codec uint8
 
 // The codecs.
 const (
 	Real Codec = iota // internal/wire encodes and decodes every message
-	None              // only its size is computed
+	None              // messages are not encoded; only their size is computed
 )
 
-// Transport says what happens to messages that the network loses.
+// Transport selects how packet loss affects messages.
 type Transport uint8
 
 // The transports.
 const (
-	Stream   Transport = iota // they arrive late, and later messages wait for them
-	Datagram                  // they never arrive; messages may overtake each other
+	Stream   Transport = iota // lost messages are retransmitted, and delay later ones
+	Datagram                  // lost messages never arrive; messages may be reordered
 )
 
-// Config says how the network behaves. The zero Config is a network without loss or limits.
+// Config describes the network. The zero Config is a network without loss or limits.
 type Config struct {
 	Seed      uint64
-	Network   string // the name in every record
+	Network   string // the overlay's name, included in every record
 	Delays    Delays
 	Codec     Codec
 	Transport Transport
 
-	Loss      float64 // share of packets that are lost
-	Jitter    float64 // a packet takes longer by up to this share of its delay
-	Reorder   float64 // share of datagrams that take up to twice their delay
-	Duplicate float64 // share of datagrams that arrive twice
+	Loss      float64 // fraction of packets that are lost
+	Jitter    float64 // maximum extra delay of a packet, as a fraction of its base delay
+	Reorder   float64 // fraction of datagrams that take up to twice their delay
+	Duplicate float64 // fraction of datagrams that arrive twice
 	// Bandwidth is the capacity of a node's uplink in bit/s. 0: unlimited.
 	Bandwidth float64
-	// Nontransitive is the share of pairs that cannot reach each other.
+	// Nontransitive is the fraction of host pairs that cannot reach each other directly.
 	Nontransitive float64
-	// Busy is the average time that a node works on one event, while others wait. 0: no time.
+	// Busy is the mean time that a node takes to process one event, during which its other events
+	// wait. 0 makes processing instantaneous.
 	Busy time.Duration
 
 	// Node changes a node's configuration before the node is built. It may be nil.
 	Node func(*node.Config)
 }
 
-// Hooks are functions that the world calls when something happens. Each may be nil. None may call a
-// node.
+// Hooks are callbacks with which a scenario observes the world and injects faults. Any hook may be
+// nil. Hooks must not call into a node.
 type Hooks struct {
 	Event   func(*Host, env.Event)
 	Outcome func(*Host, *env.Outcome)
-	// Upcall answers a message that a node delivers to its application.
+	// Upcall returns the application's reply to a message that a node delivers.
 	Upcall func(*Host, *env.Upcall) *env.HandlerReply
 	// Sent is called with every message and its size. headers is the size of the packet's headers for
 	// the first message in a packet, and 0 for the others.
 	Sent func(from, to *Host, m wire.Message, size, headers int)
-	// Dialed is called for every connection that a node opens, with the message that needs it.
+	// Dialed is called for every dial, with the message that caused the dial.
 	Dialed func(from *Host, to idspace.ID, m wire.Message)
 	// Arrived is called with every message before the node gets it.
 	Arrived func(from, to *Host, m wire.Message)
 	// Stepped is called after every event of a node.
 	Stepped func(*Host)
-	// Alter returns what a message becomes on its way, or nil to drop it. It must not change the
-	// message itself. It is for nodes that lie, and for faults in tests.
+	// Alter returns the message to transmit in place of m, or nil to drop m. It must not modify m. It
+	// implements malicious nodes, and fault injection in tests.
 	Alter func(from, to *Host, m wire.Message) wire.Message
-	// Hear is called with every message before a node gets it. It returns what the node gets instead,
-	// nil for nothing, and what the node answers at once. It is for nodes that lie.
+	// Hear intercepts every incoming message, to implement malicious nodes. It returns the message to
+	// pass to the node (nil for none), and replies to send immediately on the node's behalf.
 	Hear func(from, to *Host, m wire.Message) (rest wire.Message, answers []wire.Message)
-	// Lose drops messages and Mute drops timers, to cause faults in tests.
+	// Lose and Mute inject faults in tests: a message or timer for which they return true is dropped.
 	Lose func(from, to *Host, m wire.Message) bool
 	Mute func(*Host, env.TimerKey) bool
 }
 
-// overhead is the size of the headers of a packet: IP, UDP and QUIC, or TCP and yamux.
+// overhead is the size in bytes of a packet's headers: IP, UDP and QUIC, or TCP and yamux.
 const overhead = 60
 
 // World is a simulated network. It is not safe for concurrent use.
@@ -132,7 +133,7 @@ type World struct {
 	totals     Totals
 }
 
-// Totals counts what has happened since the world was made.
+// Totals holds cumulative network counters.
 type Totals struct {
 	Packets, Messages, Bytes uint64 // Bytes includes the headers of packets
 	Lost, Dials              uint64
@@ -147,8 +148,8 @@ const (
 	evAction
 )
 
-// Start is the virtual time at which every world begins. It is not zero, because nodes may take
-// zero for "never".
+// Start is the virtual time at which every world begins. It is not zero, because nodes may use the
+// zero time to mean "never".
 const Start = mono.Time(time.Hour)
 
 // New returns an empty network.
@@ -163,19 +164,19 @@ func New(cfg Config) *World {
 // Now returns the virtual time.
 func (w *World) Now() mono.Time { return w.now }
 
-// Rand returns the random numbers of the scenario. Each node has its own.
+// Rand returns the scenario's random number generator. Each node has a separate one.
 func (w *World) Rand() *rand.Rand { return w.rng }
 
-// Events returns how many events there have been.
+// Events returns the number of events processed so far.
 func (w *World) Events() uint64 { return w.events }
 
 // Hash returns a hash over all events.
 func (w *World) Hash() uint64 { return w.hash }
 
-// Totals returns the counts of the network.
+// Totals returns the network counters.
 func (w *World) Totals() Totals { return w.totals }
 
-// Pending returns how many events are still to come.
+// Pending returns the number of queued events.
 func (w *World) Pending() int { return w.queue.Len() }
 
 // Hosts returns all hosts that have ever been started, by number. The caller must not change the
@@ -212,8 +213,8 @@ func (w *World) Run(d time.Duration) {
 	w.now = end
 }
 
-// Until runs the network until holds returns true, for at most d. It calls holds at regular
-// intervals.
+// Until runs the network until holds returns true, checking at the given interval. It returns an
+// error if that takes longer than d.
 func (w *World) Until(d, every time.Duration, holds func() bool) error {
 	for end := w.now.Add(d); !holds(); w.Run(every) {
 		if !w.now.Before(end) {
@@ -239,7 +240,7 @@ func (w *World) step() {
 	}
 }
 
-// deferred postpones an event if its node stalls or is still busy, and reports whether it did.
+// deferred requeues an event if its host is stalled or busy, and reports whether it did.
 func (w *World) deferred(h *Host, e calendar.Event) bool {
 	if !w.now.Before(h.free()) {
 		return false
@@ -249,8 +250,8 @@ func (w *World) deferred(h *Host, e calendar.Event) bool {
 	return true
 }
 
-// note counts an event and adds it to the hash. The hash is FNV with words instead of bytes,
-// shifted so that high bits affect low ones.
+// note counts an event and mixes it into the trace hash. The hash is like FNV on words instead of
+// bytes, with a shift so that high bits affect low ones.
 func (w *World) note(words ...uint64) {
 	w.events++
 	h := w.hash ^ uint64(w.now)

@@ -15,7 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// line puts the places on a line, one millisecond apart. The least delay is one millisecond.
+// line is a topology with the places on a line. The minimum delay is one millisecond.
 type line struct{}
 
 func (line) OneWay(a, b int) time.Duration {
@@ -40,7 +40,7 @@ func settled(t testing.TB, cfg world.Config, nodes int) *world.World {
 	return w
 }
 
-// grown has nodes join one after another.
+// grown returns a world whose nodes have joined one after another.
 func grown(t testing.TB, cfg world.Config, nodes int) *world.World {
 	t.Helper()
 	w := world.New(cfg)
@@ -67,8 +67,8 @@ func grown(t testing.TB, cfg world.Config, nodes int) *world.World {
 	return w
 }
 
-// wrongRoots counts routes to random keys that do not end at the root found by comparing all nodes.
-// A route waits if only suspects are between it and the root, as requests do.
+// wrongRoots routes to random keys and counts the routes that do not end at the true root. Like a
+// real request, a route waits when all possible next hops are suspects.
 func wrongRoots(w *world.World, keys int) (wrong int) {
 	var live []*world.Host
 	var ids []idspace.ID
@@ -99,13 +99,13 @@ func wrongRoots(w *world.World, keys int) (wrong int) {
 	return wrong
 }
 
-func TestSettledOverlaysAreRightAndStaySo(t *testing.T) {
+func TestSettledOverlayStaysCorrect(t *testing.T) {
 	for _, nodes := range []int{1, 2, 3, 20, 300} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			w := settled(t, perfect(1), nodes)
 			for range 3 {
 				if wrong := wrongRoots(w, 300); wrong > 0 {
-					t.Errorf("after %v: %d of 300 walks end elsewhere", w.Now().Sub(world.Start), wrong)
+					t.Errorf("after %v: %d of 300 routes miss the root", w.Now().Sub(world.Start), wrong)
 				}
 				for _, h := range w.Hosts() {
 					if err := h.Node().Check(); err != nil {
@@ -143,7 +143,7 @@ func TestSameSeedSameRun(t *testing.T) {
 	}
 }
 
-func TestOverlaysGrowUnderEveryFault(t *testing.T) {
+func TestJoinUnderNetworkFaults(t *testing.T) {
 	for name, change := range map[string]func(*world.Config){
 		"perfect":   func(*world.Config) {},
 		"datagrams": func(c *world.Config) { c.Transport = world.Datagram; c.Loss, c.Reorder, c.Duplicate = 0.02, 0.1, 0.05 },
@@ -157,21 +157,22 @@ func TestOverlaysGrowUnderEveryFault(t *testing.T) {
 			w := grown(t, cfg, 30)
 			w.Run(40 * time.Second)
 			if wrong := wrongRoots(w, 200); wrong > 0 {
-				t.Errorf("%d of 200 walks end elsewhere", wrong)
+				t.Errorf("%d of 200 routes miss the root", wrong)
 			}
 		})
 	}
 }
 
-// TestAShortMemoryHarmsNobody has nodes meet many more others than they keep records of. They must
-// not forget their neighbors, nor nodes whose admission is still being decided.
-func TestAShortMemoryHarmsNobody(t *testing.T) {
+// TestJoinWithSmallRecordCache grows an overlay whose nodes meet many more peers than they can
+// cache records for. They must not evict the records of neighbors, or of candidates that are still
+// being probed.
+func TestJoinWithSmallRecordCache(t *testing.T) {
 	cfg := perfect(4)
 	cfg.Node = func(n *node.Config) { n.Membership.Known = 4 }
 	w := grown(t, cfg, 60)
 	w.Run(40 * time.Second)
 	if wrong := wrongRoots(w, 200); wrong > 0 {
-		t.Errorf("%d of 200 walks end elsewhere", wrong)
+		t.Errorf("%d of 200 routes miss the root", wrong)
 	}
 }
 
@@ -202,14 +203,14 @@ func TestStreamsKeepTheirOrderAndLoseNothing(t *testing.T) {
 		return overtaken, came
 	}
 	if overtaken, came := order(world.Stream); overtaken > 0 || came != 100 {
-		t.Errorf("stream: %d of 100 came, %d were overtaken", came, overtaken)
+		t.Errorf("stream: %d of 100 arrived, %d out of order", came, overtaken)
 	}
 	if overtaken, came := order(world.Datagram); overtaken == 0 || came > 95 || came < 60 {
-		t.Errorf("datagrams at 20 %% loss: %d of 100 came, %d were overtaken", came, overtaken)
+		t.Errorf("datagrams at 20 %% loss: %d of 100 arrived, %d out of order", came, overtaken)
 	}
 }
 
-func TestARestartedNodeIsTheSameNode(t *testing.T) {
+func TestRestartKeepsIdentity(t *testing.T) {
 	w := settled(t, perfect(8), 40)
 	old := w.Hosts()[5]
 	w.Crash(old)
@@ -224,7 +225,7 @@ func TestARestartedNodeIsTheSameNode(t *testing.T) {
 	h.Request(&env.JoinRequest{Call: 1, Seeds: []idspace.ID{w.Hosts()[0].ID()}})
 	w.Run(60 * time.Second)
 	if wrong := wrongRoots(w, 300); wrong > 0 || !h.Node().Active() {
-		t.Errorf("active %v, %d of 300 walks end elsewhere", h.Node().Active(), wrong)
+		t.Errorf("active %v, %d of 300 routes miss the root", h.Node().Active(), wrong)
 	}
 }
 
@@ -247,7 +248,7 @@ func TestStalledNodesAreLateNotDead(t *testing.T) {
 	w.Stall(h, 300*time.Millisecond)
 	w.Run(30 * time.Second)
 	if wrong := wrongRoots(w, 300); wrong > 0 {
-		t.Errorf("%d of 300 walks end elsewhere after a stall", wrong)
+		t.Errorf("%d of 300 routes miss the root after a stall", wrong)
 	}
 }
 

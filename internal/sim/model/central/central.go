@@ -1,9 +1,10 @@
 // Package central models a central index as in Napster. One well-known server knows which member
-// has which object. Members tell it what they have, and ask it. Source: S. Saroiu, P. Gummadi, S.
-// Gribble, "A Measurement Study of Peer-to-Peer File Sharing Systems", MMCN 2002, section 1.1.
+// has which object. Members register their objects with it and query it. Source: S. Saroiu, P.
+// Gummadi, S. Gribble, "A Measurement Study of Peer-to-Peer File Sharing Systems", MMCN 2002,
+// section 1.1.
 //
-// The model is kinder than the real system: the index is one node that never fails and is as fast
-// as the network. Node 0 is the index.
+// The model is optimistic: the index is a single node, number 0, that never fails and has no
+// processing delay.
 //
 // Layer 7, in the simulator.
 package central
@@ -17,19 +18,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// index is the number of the node that is the index.
+// index is the address of the index node.
 const index model.Addr = 0
 
-// A member greets the index each greetPeriod. The index forgets a member, with its objects, if no
-// greeting comes for memberLife.
+// A member sends a keepalive to the index every greetPeriod. The index drops a member and its
+// objects after memberTTL without one.
 const (
 	greetPeriod = 30 * time.Second
-	memberLife  = 3 * greetPeriod
+	memberTTL   = 3 * greetPeriod
 )
 
-// patience is how long the index may take to answer: a round trip on the longest path of the
-// Internet, or three with a new connection.
-const patience = 3 * time.Second
+// requestTimeout is how long to wait for the index. It covers a round trip on the longest Internet
+// path, or three with a new connection.
+const requestTimeout = 3 * time.Second
 
 // maxServers is how many servers of an object the index returns.
 const maxServers = 100
@@ -66,7 +67,7 @@ func Protocol() model.Protocol {
 // New returns a node.
 func New(self model.Peer) *Node {
 	n := &Node{self: self, open: map[uint64]model.Request{}, seen: map[model.Addr]mono.Time{}}
-	n.courier = model.Courier{Self: self.At, Patience: patience, What: payloadTimer, Has: n.has}
+	n.courier = model.Courier{Self: self.At, Timeout: requestTimeout, What: payloadTimer, Has: n.has}
 	return n
 }
 
@@ -92,7 +93,7 @@ func (n *Node) Join(w model.World, _ []model.Peer) {
 // Leave tells the index.
 func (n *Node) Leave(w model.World) { w.Send(index, bye{}) }
 
-// Closed: if the connection to a member has closed, the index forgets the member, as in Napster.
+// Closed drops a member and its objects when its connection closes, as in Napster.
 func (n *Node) Closed(_ model.World, peer model.Addr) { n.forget(peer) }
 
 // Links returns the index or, at the index, all members.
@@ -116,7 +117,7 @@ func (n *Node) Linked(peer model.Addr) bool {
 	return peer != n.self.At && (peer == index || member)
 }
 
-// Member returns true: a node may always ask.
+// Member returns true, because a node can query the index without joining.
 func (n *Node) Member() bool { return true }
 
 func (n *Node) greet(w model.World) {
@@ -124,7 +125,7 @@ func (n *Node) greet(w model.World) {
 	w.SetTimer(model.Timer{What: greetTimer}, model.Jitter(w, greetPeriod))
 }
 
-// Begin asks the index. The index asks itself.
+// Begin sends a request to the index. The index node handles its own requests locally.
 func (n *Node) Begin(w model.World, r model.Request) {
 	if n.courier.Here(w, r) {
 		return
@@ -143,7 +144,7 @@ func (n *Node) Begin(w model.World, r model.Request) {
 		n.answered(w, n.answer(w, index, q))
 		return
 	}
-	w.SetTimer(model.Timer{What: callTimer, N: r.Call}, patience)
+	w.SetTimer(model.Timer{What: callTimer, N: r.Call}, requestTimeout)
 	w.Send(index, q)
 }
 
@@ -178,7 +179,7 @@ func (n *Node) OnTimer(w model.World, k model.Timer) {
 	}
 }
 
-// answer is the index's answer to a question.
+// answer executes a request at the index and returns the reply.
 func (n *Node) answer(w model.World, from model.Addr, q question) answer {
 	n.seen[from] = w.Now()
 	a := answer{call: q.call}
@@ -195,7 +196,7 @@ func (n *Node) answer(w model.World, from model.Addr, q question) answer {
 
 func (n *Node) servers(w model.World, key idspace.ID) (living []model.Addr) {
 	for _, server := range n.shelf.Servers(key, w.Now()) {
-		if server != index && n.seen[server].Add(memberLife).Before(w.Now()) {
+		if server != index && n.seen[server].Add(memberTTL).Before(w.Now()) {
 			n.forget(server)
 		} else if len(living) < maxServers {
 			living = append(living, server)

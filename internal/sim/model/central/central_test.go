@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/stagetest"
 )
 
-// TestEverythingTakesOneRoundTrip: a round trip to the index is enough, which is the advantage of a
-// central index (Saroiu et al., MMCN 2002, section 1.1).
+// Every operation takes a single round trip, which is the advantage of a central index (Saroiu et
+// al., MMCN 2002, section 1.1).
 func TestEverythingTakesOneRoundTrip(t *testing.T) {
 	const oneWay = 20 * time.Millisecond
 	o := stagetest.Empty(t, central.Protocol(), stagetest.Flat(oneWay))
@@ -38,7 +38,7 @@ func TestObjectIsFoundWhileItIsThere(t *testing.T) {
 	stagetest.Objects(t, central.Protocol(), stagetest.Takes{Back: time.Second})
 }
 
-func TestIndexForgetsWhoIsSilent(t *testing.T) {
+func TestIndexDropsDeadMembers(t *testing.T) {
 	o := stagetest.New(t, central.Protocol(), 20)
 	o.Do(5, model.Request{Op: model.Publish, Key: stagetest.Key(1)})
 	o.Do(6, model.Request{Op: model.Publish, Key: stagetest.Key(2)})

@@ -7,20 +7,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// maxTries is how often a question is asked before its request fails.
+// maxTries is the number of attempts after which a request fails.
 const maxTries = 3
 
-// call is a question of this node that has no answer yet.
+// call is a pending request of this node.
 type call struct {
-	request model.Request
-	foreign bool // started by Begin, so it ends with an Outcome
-	what    what
-	key     idspace.ID
-	finger  int
-	tries   int
+	request  model.Request
+	external bool // started by Begin, so it ends with an Outcome
+	what     requestKind
+	key      idspace.ID
+	finger   int
+	tries    int
 }
 
-var questions = map[model.Op]what{
+var questions = map[model.Op]requestKind{
 	model.Lookup: finding, model.Publish: storing, model.Unpublish: dropping,
 	model.Locate: fetching, model.Deliver: fetching,
 }
@@ -41,10 +41,10 @@ func (n *Node) Begin(w model.World, r model.Request) {
 	case model.Unpublish:
 		n.mine = slices.DeleteFunc(n.mine, func(k idspace.ID) bool { return k == r.Key })
 	}
-	n.call(w, r.Call, &call{request: r, foreign: true, what: questions[r.Op], key: r.Key})
+	n.call(w, r.Call, &call{request: r, external: true, what: questions[r.Op], key: r.Key})
 }
 
-// own returns a number for a call that no request has started.
+// own returns a call number for a request that the node starts internally.
 func (n *Node) own() uint64 {
 	n.last++
 	return 1<<63 | n.last
@@ -58,7 +58,7 @@ func (n *Node) call(w model.World, number uint64, c *call) {
 func (n *Node) try(w model.World, number uint64) {
 	c := n.calls[number]
 	c.tries++
-	w.SetTimer(model.Timer{What: callTimer, N: number}, n.cfg.Patience)
+	w.SetTimer(model.Timer{What: callTimer, N: number}, n.cfg.Timeout)
 	h := hop{call: number, what: c.what, key: c.key}
 	switch {
 	case n.member:
@@ -77,7 +77,7 @@ func (n *Node) onCallTimer(w model.World, number uint64) {
 		n.try(w, number)
 	default:
 		delete(n.calls, number)
-		if c.foreign {
+		if c.external {
 			w.Done(model.Outcome{Call: number})
 		}
 	}
@@ -93,9 +93,9 @@ func (n *Node) answered(w model.World, r reply) {
 	switch {
 	case c.what == joining:
 		n.joined(w, r)
-	case !c.foreign && c.what == finding:
+	case !c.external && c.what == finding:
 		n.fixed(w, c.finger, r)
-	case !c.foreign:
+	case !c.external:
 	case c.request.Op == model.Deliver:
 		n.courier.Ship(w, c.request, r.servers)
 	default:

@@ -11,8 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// plain is the ring of the paper: routing uses one successor, and fingers are not chosen by
-// proximity.
+// plain is Chord as in the paper: one successor, and fingers chosen without regard to proximity.
 var plain = chord.Config{Successors: 1, Samples: 1}
 
 // TestMeanPathIsHalfTheLogarithm: "the mean path length is about 1/2 log2 N" [9, section V-C,
@@ -31,8 +30,8 @@ func TestMeanPathIsHalfTheLogarithm(t *testing.T) {
 	}
 }
 
-// TestSuccessorListAndProximityDoNotLengthenThePath: the successor list saves the last hops, while
-// a finger chosen by proximity may not go as far.
+// The successor list saves the last hops, which makes up for the shorter reach of fingers chosen by
+// proximity.
 func TestSuccessorListAndProximityDoNotLengthenThePath(t *testing.T) {
 	o := stagetest.New(t, chord.Protocol(chord.Config{}), 1024)
 	right, hops := o.TrueLookups(300)
@@ -64,14 +63,14 @@ func TestRingGrownByJoinsIsRight(t *testing.T) {
 	p := chord.Protocol(chord.Config{})
 	o := stagetest.Empty(t, p, stagetest.Flat(20*time.Millisecond))
 	o.Grow(64, time.Second)
-	o.Run(15 * time.Minute) // nodes that join between the same two are found one by one
+	o.Run(15 * time.Minute) // stabilization discovers nodes in the same gap one at a time
 	right, hops := o.TrueLookups(200)
 	if right != 200 || hops > 4 {
 		t.Errorf("%d of 200 right, %.2f hops", right, hops)
 	}
 }
 
-// TestRingHealsAfterAFifthDies: thanks to the successor lists [9, section V-D].
+// Successor lists let the ring survive the failure of 20 % of the nodes [9, section V-D].
 func TestRingHealsAfterAFifthDies(t *testing.T) {
 	o := stagetest.New(t, chord.Protocol(chord.Config{}), 200)
 	o.Run(time.Minute)

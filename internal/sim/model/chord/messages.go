@@ -5,11 +5,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// what says what a routed question is for.
-type what uint8
+// requestKind is the type of a routed request.
+type requestKind uint8
 
 const (
-	finding what = iota
+	finding requestKind = iota
 	joining
 	storing
 	dropping
@@ -19,14 +19,14 @@ const (
 var names = [...]string{"find", "join", "store", "drop", "fetch"}
 
 type (
-	// hop is a question on its way to the successor of key.
+	// hop is a request that is being routed to the successor of key.
 	hop struct {
-		seq    uint64 // of this hop, for its acknowledgement
+		seq    uint64 // identifies this hop in its acknowledgement
 		call   uint64
-		what   what
+		what   requestKind
 		key    idspace.ID
 		origin model.Peer
-		trail  []model.Addr // nodes passed, the origin first
+		trail  []model.Addr // nodes visited so far, starting with the origin
 		last   bool         // the receiver is the successor of key
 	}
 	ack   struct{ seq uint64 }
@@ -36,11 +36,11 @@ type (
 		succ    []model.Peer
 		servers []model.Addr
 		hops    int
-		back    []model.Addr // nodes that it still has to pass, the origin first
+		back    []model.Addr // remaining return path, with the origin first
 	}
 	ask struct {
 		seq   uint64
-		brief bool // ask only whether the node is alive
+		brief bool // liveness check only
 	}
 	state struct {
 		seq  uint64
@@ -59,7 +59,7 @@ type (
 	}
 )
 
-// peerSize is the size of an ID with an address and a port, addrSize without the ID.
+// Sizes in bytes: addrSize is an address and a port, and peerSize adds an ID.
 const (
 	addrSize = 6
 	peerSize = idspace.Size + addrSize

@@ -8,18 +8,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// Config has the constants of the ring. Zero means the default.
+// Config holds the protocol parameters. A zero field selects the default given in its comment.
 type Config struct {
-	Successors  int           // length of the successor list: 16 (the paper: some log N; DHash: 16)
-	Samples     int           // candidates for a finger: 16, PNS(16); 1 is the paper's choice
-	Stabilize   time.Duration // mean time between rounds: 30 s, from 15 to 45 s (section V-E)
-	Replicas    int           // nodes that know the servers of an object: 4
-	Republish   time.Duration // 30 s, as in this overlay
-	PointerLife time.Duration // 105 s, as in this overlay
-	Patience    time.Duration // until a request is repeated, at most three times: 5 s
+	Successors int           // length of the successor list: 16 (the paper: O(log N); DHash: 16)
+	Samples    int           // candidates for a finger: 16, PNS(16); 1 is the paper's choice
+	Stabilize  time.Duration // mean time between rounds: 30 s, from 15 to 45 s (section V-E)
+	Replicas   int           // nodes that store each pointer: 4
+	Republish  time.Duration // 30 s, as in this overlay
+	PointerTTL time.Duration // 105 s, as in this overlay
+	Timeout    time.Duration // timeout of each of a request's three attempts: 5 s
 }
 
-func (c Config) filled() Config {
+func (c Config) withDefaults() Config {
 	for _, field := range []struct {
 		at   *int
 		want int
@@ -33,7 +33,7 @@ func (c Config) filled() Config {
 		want time.Duration
 	}{
 		{&c.Stabilize, 30 * time.Second}, {&c.Republish, 30 * time.Second},
-		{&c.PointerLife, 105 * time.Second}, {&c.Patience, 5 * time.Second},
+		{&c.PointerTTL, 105 * time.Second}, {&c.Timeout, 5 * time.Second},
 	} {
 		if *field.at == 0 {
 			*field.at = field.want
@@ -63,8 +63,8 @@ type Node struct {
 	succ    []model.Peer // nearest first; empty if this node is alone
 	fingers []model.Peer // finger i is a node at or after self + 2^i; At is Nobody if unknown
 	next    int          // the next finger to fix
-	pass    int          // rounds in which all fingers were fixed since joining
-	last    uint64       // last number given to a hop, a question or a call of its own
+	pass    int          // completed passes over all fingers since joining
+	last    uint64       // last sequence number used for a hop, query or internal call
 	hops    map[uint64]pending
 	asks    map[uint64]asked
 	calls   map[uint64]*call
@@ -88,11 +88,11 @@ var nobody = model.Peer{At: model.Nobody}
 // New returns a node.
 func New(self model.Peer, cfg Config) *Node {
 	n := &Node{
-		cfg: cfg.filled(), self: self, pred: nobody, next: idBits - 1,
+		cfg: cfg.withDefaults(), self: self, pred: nobody, next: idBits - 1,
 		fingers: slices.Repeat([]model.Peer{nobody}, idBits),
 		hops:    map[uint64]pending{}, asks: map[uint64]asked{}, calls: map[uint64]*call{},
 	}
-	n.courier = model.Courier{Self: self.At, Patience: 3 * time.Second, What: payloadTimer, Has: n.has}
+	n.courier = model.Courier{Self: self.At, Timeout: 3 * time.Second, What: payloadTimer, Has: n.has}
 	return n
 }
 
@@ -119,8 +119,8 @@ func (n *Node) Linked(peer model.Addr) bool {
 	return is(n.pred) || slices.ContainsFunc(n.succ, is) || slices.ContainsFunc(n.fingers, is)
 }
 
-// Step handles a message. A node that is not a member yet does not answer, so that nodes that take
-// it for one try another.
+// Step handles a message. A node that has not joined ignores requests, so that senders with stale
+// tables time out and try another node.
 func (n *Node) Step(w model.World, from model.Addr, m model.Message) {
 	if m, ok := m.(reply); ok {
 		n.onReply(w, m)
@@ -167,19 +167,19 @@ func (n *Node) OnTimer(w model.World, k model.Timer) {
 	}
 }
 
-// Closed does nothing: a closed connection says nothing about the node.
+// Closed does nothing, because a closed connection does not imply that the peer has failed.
 func (n *Node) Closed(model.World, model.Addr) {}
 
-// patience returns how long a neighbor may take to answer: four round trips, but at least half a
-// second. If none was measured, there must also be time to open a connection.
-func (n *Node) patience(w model.World, to model.Addr) time.Duration {
+// timeout returns how long to wait for a neighbor's reply: four RTTs, but at least 500 ms. Without
+// an open connection, the timeout must also cover the dial.
+func (n *Node) timeout(w model.World, to model.Addr) time.Duration {
 	if rtt := w.RTT(to); rtt > 0 {
 		return max(500*time.Millisecond, 4*rtt)
 	}
 	return 3 * time.Second
 }
 
-// forget removes a node that does not answer from all tables (section V-D).
+// forget removes an unresponsive node from all tables (section V-D).
 func (n *Node) forget(w model.World, at model.Addr) {
 	n.succ = slices.DeleteFunc(n.succ, func(p model.Peer) bool { return p.At == at })
 	for i := range n.fingers {
@@ -190,7 +190,7 @@ func (n *Node) forget(w model.World, at model.Addr) {
 	if n.pred.At == at {
 		n.pred = nobody
 	}
-	if len(n.succ) == 0 { // the best that is left is the nearest finger after this node
+	if len(n.succ) == 0 { // fall back to the closest remaining finger
 		for _, p := range n.fingers {
 			if p.At != model.Nobody && p.At != n.self.At {
 				n.succ = []model.Peer{p}

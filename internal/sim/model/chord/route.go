@@ -7,10 +7,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// hopLimit ends a question that goes in circles.
+// hopLimit is the hop count at which a looping request is dropped.
 const hopLimit = 40
 
-// maxServers is how many servers of an object an answer contains.
+// maxServers is the maximum number of servers in a reply.
 const maxServers = 20
 
 // pending is a hop that is not acknowledged yet.
@@ -21,16 +21,16 @@ type pending struct {
 	back  bool // to the predecessor
 }
 
-// route sends a question of this node.
+// route starts routing a request that originates at this node.
 func (n *Node) route(w model.World, h hop) {
 	h.origin = n.self
 	n.forward(w, h, nil)
 }
 
-// forward handles a question here if this node is the key's successor. Otherwise it sends the
-// question on, to a node that is not in tried.
+// forward handles a request locally if this node is the key's successor. Otherwise it forwards the
+// request to a node that is not in tried.
 func (n *Node) forward(w model.World, h hop, tried []model.Addr) {
-	if h.what == joining { // it is not a member, but may have been one before
+	if h.what == joining { // skip the joiner, which may still be in the tables from an earlier run
 		tried = append(tried, h.origin.At)
 	}
 	to, last := n.nextHop(h.key, tried)
@@ -44,14 +44,14 @@ func (n *Node) forward(w model.World, h hop, tried []model.Addr) {
 	}
 }
 
-// send sends a question to the next hop.
+// send sends a request to the next hop and starts its acknowledgement timer.
 func (n *Node) send(w model.World, p pending) {
 	n.last++
 	p.hop.seq = n.last
 	n.hops[n.last] = p
 	h := p.hop
 	h.trail = append(slices.Clip(h.trail), n.self.At)
-	w.SetTimer(model.Timer{What: hopTimer, N: h.seq}, n.patience(w, p.to))
+	w.SetTimer(model.Timer{What: hopTimer, N: h.seq}, n.timeout(w, p.to))
 	w.Send(p.to, h)
 }
 
@@ -93,7 +93,7 @@ func (n *Node) onHop(w model.World, from model.Addr, h hop) {
 	case n.pred.At == model.Nobody || len(h.trail) == hopLimit || within(h.key, n.pred.ID, n.self.ID) ||
 		n.pred.At == h.origin.At && h.what == joining:
 		n.handle(w, h)
-	default: // the sender's list was old: a node has joined in between
+	default: // the sender's successor list is stale: a node has joined in between
 		n.send(w, pending{to: n.pred.At, hop: h, back: true})
 	}
 }
@@ -103,7 +103,7 @@ func (n *Node) settled(w model.World, seq uint64) {
 	w.StopTimer(model.Timer{What: hopTimer, N: seq})
 }
 
-// onHopTimer tries another node if one has not acknowledged.
+// onHopTimer reroutes a request whose hop was not acknowledged.
 func (n *Node) onHopTimer(w model.World, seq uint64) {
 	p, ok := n.hops[seq]
 	if !ok {
@@ -118,16 +118,16 @@ func (n *Node) onHopTimer(w model.World, seq uint64) {
 	n.forward(w, p.hop, append(p.tried, p.to))
 }
 
-// handle answers a question as the key's successor.
+// handle serves a request at the key's successor.
 func (n *Node) handle(w model.World, h hop) {
 	r := reply{call: h.call, root: n.self, hops: len(h.trail), back: h.trail}
 	switch h.what {
 	case joining, finding:
 		r.succ = slices.Clone(n.succ)
 	case storing:
-		n.lay(w, lay{key: h.key, entry: model.Entry{Server: h.origin.At, Until: w.Now().Add(n.cfg.PointerLife)}})
+		n.replicate(w, lay{key: h.key, entry: model.Entry{Server: h.origin.At, Until: w.Now().Add(n.cfg.PointerTTL)}})
 	case dropping:
-		n.lay(w, lay{key: h.key, entry: model.Entry{Server: h.origin.At}, drop: true})
+		n.replicate(w, lay{key: h.key, entry: model.Entry{Server: h.origin.At}, drop: true})
 	case fetching:
 		r.servers = n.shelf.Servers(h.key, w.Now())
 		r.servers = r.servers[:min(len(r.servers), maxServers)]
@@ -135,7 +135,7 @@ func (n *Node) handle(w model.World, h hop) {
 	n.onReply(w, r)
 }
 
-// onReply passes an answer back to the node from which the question came.
+// onReply forwards a reply along its return path, or completes the call at the origin.
 func (n *Node) onReply(w model.World, r reply) {
 	if len(r.back) == 0 {
 		n.answered(w, r)
@@ -146,8 +146,8 @@ func (n *Node) onReply(w model.World, r reply) {
 	w.Send(to, r)
 }
 
-// lay stores or removes a pointer here and at the next successors.
-func (n *Node) lay(w model.World, l lay) {
+// replicate stores or removes a pointer at this node and its first successors.
+func (n *Node) replicate(w model.World, l lay) {
 	n.onLay(w, l)
 	for _, p := range n.succ[:min(n.cfg.Replicas-1, len(n.succ))] {
 		w.Send(p.At, l)

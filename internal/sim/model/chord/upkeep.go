@@ -9,13 +9,13 @@ import (
 )
 
 const (
-	// firstPass is the time between fixing two fingers after joining.
+	// firstPass is the interval between finger fixes during the first pass after a join.
 	firstPass = 200 * time.Millisecond
 	// perRound is how many candidates for a finger are measured in one round.
 	perRound = 4
 )
 
-// asked is a question to a neighbor that has no answer yet.
+// asked is a pending query to a neighbor.
 type asked struct {
 	to     model.Peer
 	why    why
@@ -26,8 +26,8 @@ type why uint8
 
 const (
 	stabilizing why = iota
-	checking        // the predecessor
-	measuring       // a candidate of a finger
+	checking        // checks that the predecessor is alive
+	measuring       // measures the RTT of a finger candidate
 )
 
 // Join finds the node's successor through a seed.
@@ -95,7 +95,7 @@ func (n *Node) onLeaving(w model.World, m leaving) {
 func (n *Node) ask(w model.World, a asked) {
 	n.last++
 	n.asks[n.last] = a
-	w.SetTimer(model.Timer{What: askTimer, N: n.last}, n.patience(w, a.to.At))
+	w.SetTimer(model.Timer{What: askTimer, N: n.last}, n.timeout(w, a.to.At))
 	w.Send(a.to.At, ask{seq: n.last, brief: a.why != stabilizing})
 }
 
@@ -113,7 +113,7 @@ func (n *Node) stabilize(w model.World) {
 	switch {
 	case len(n.succ) > 0:
 		n.ask(w, asked{to: n.succ[0], why: stabilizing})
-	case len(n.seeds) > 0: // all nodes that it knew are gone
+	case len(n.seeds) > 0: // all known nodes have failed, so join again
 		n.member = false
 		n.call(w, n.own(), &call{what: joining, key: n.self.ID})
 	}
@@ -154,8 +154,8 @@ func (n *Node) onState(w model.World, s state) {
 	}
 }
 
-// stabilized handles the answer of the successor. Its predecessor may be a node that has joined in
-// between.
+// stabilized handles the successor's reply to stabilize. The successor's predecessor may be a node
+// that has joined in between.
 func (n *Node) stabilized(w model.World, succ model.Peer, s state) {
 	list := append([]model.Peer{succ}, s.succ...)
 	between := s.pred.At != model.Nobody && s.pred.At != n.self.At &&
@@ -193,7 +193,8 @@ func (n *Node) onNotify(w model.World, p model.Peer) {
 // the successor list are not needed.
 func (n *Node) onFingerTimer(w model.World) {
 	i := n.next
-	if n.next--; n.next < 0 || len(n.succ) > 0 && n.covered(n.next) {
+	n.next--
+	if n.next < 0 || len(n.succ) > 0 && n.covered(n.next) {
 		n.next = idBits - 1
 		n.pass++
 	}
@@ -218,8 +219,8 @@ func (n *Node) fits(p model.Peer, i int) bool {
 	return p.At != model.Nobody && p.At != n.self.At && idspace.Compare(idspace.Clockwise(start, p.ID), power(i)) < 0
 }
 
-// fixed uses the node found at the start of finger i, and measures some of the nodes after it that
-// are also possible.
+// fixed handles the lookup result for the start of finger i's interval. It adopts that node if
+// necessary, and measures some of its successors as alternative candidates.
 func (n *Node) fixed(w model.World, i int, r reply) {
 	if !n.fits(n.fingers[i], i) || n.cfg.Samples <= 1 {
 		n.fingers[i] = r.root
@@ -238,7 +239,7 @@ func (n *Node) fixed(w model.World, i int, r reply) {
 	}
 }
 
-// measured uses the candidate if it is nearer than the finger.
+// measured replaces a finger if the measured candidate has a lower RTT.
 func (n *Node) measured(w model.World, a asked) {
 	if have := n.fingers[a.finger]; have.At == model.Nobody || w.RTT(have.At) == 0 || w.RTT(a.to.At) < w.RTT(have.At) {
 		n.fingers[a.finger] = a.to

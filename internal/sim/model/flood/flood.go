@@ -1,11 +1,11 @@
-// Package flood models Gnutella. No node knows where an object is. A question goes to all
-// neighbors, and from them to theirs, until its time to live, the horizon, is used up. Hits go back
-// along the same path. Sources: "The Gnutella Protocol Specification v0.4" (Clip2, 2001); M.
-// Ripeanu, "Peer-to-Peer Architecture Case Study: Gnutella Network", P2P 2001, for the degree.
+// Package flood models Gnutella. There is no index: a query is flooded from neighbor to neighbor
+// until its TTL, the horizon, runs out. Hits return along the reverse path. Sources: "The Gnutella
+// Protocol Specification v0.4" (Clip2, 2001); M. Ripeanu, "Peer-to-Peer Architecture Case Study:
+// Gnutella Network", P2P 2001, for the degree.
 //
-// The model departs from that in one point: pings are not flooded. A neighbor answers with
-// addresses that it knows, like the pong caches of version 0.6. That is kinder to the network.
-// There are no roots, so a Lookup fails at once.
+// The model departs from these in one point, which reduces its traffic: pings are not flooded. A
+// neighbor replies with addresses that it knows, like the pong caches of version 0.6. There are no
+// roots, so a Lookup fails immediately.
 //
 // Layer 7, in the simulator.
 package flood
@@ -19,16 +19,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// Config has the constants of the network. Zero means the default.
+// Config holds the protocol parameters. A zero field selects the default given in its comment.
 type Config struct {
-	Horizon   int           // hops that a question travels: 7, the usual TTL of v0.4
+	Horizon   int           // TTL of a query in hops: 7, as usual in v0.4
 	Degree    int           // neighbors that a node wants: 4 (Ripeanu: 3.4 on average)
 	MaxDegree int           // neighbors that it accepts: 8
 	Wait      time.Duration // how long to wait for hits: 5 s
 	Period    time.Duration // between pings to a neighbor: 10 s; one that misses three is dropped
 }
 
-func (c Config) filled() Config {
+func (c Config) withDefaults() Config {
 	if c.Horizon == 0 {
 		c.Horizon = 7
 	}
@@ -54,19 +54,19 @@ const (
 	payloadTimer
 )
 
-// remembered is how many questions a node recognizes if they come again.
-const remembered = 10_000
+// maxSeenQueries is the number of recent queries kept for duplicate detection and reverse paths.
+const maxSeenQueries = 10_000
 
 // Node is one node, called servent in Gnutella.
 type Node struct {
 	cfg       Config
 	self      model.Peer
 	neighbors []neighbor
-	known     []model.Addr // addresses, the latest last
+	known     []model.Addr // address cache, most recent last
 	mine      []idspace.ID
 	open      map[uint64]*search
 	courier   model.Courier
-	way       map[uint64]model.Addr // the neighbor from which each question came
+	way       map[uint64]model.Addr // reverse paths: the neighbor that sent each query
 	order     []uint64              // the keys of way, oldest first
 }
 
@@ -92,8 +92,8 @@ func Protocol(cfg Config) model.Protocol {
 
 // New returns a node.
 func New(self model.Peer, cfg Config) *Node {
-	n := &Node{cfg: cfg.filled(), self: self, open: map[uint64]*search{}, way: map[uint64]model.Addr{}}
-	n.courier = model.Courier{Self: self.At, Patience: 3 * time.Second, What: payloadTimer, Has: n.has}
+	n := &Node{cfg: cfg.withDefaults(), self: self, open: map[uint64]*search{}, way: map[uint64]model.Addr{}}
+	n.courier = model.Courier{Self: self.At, Timeout: 3 * time.Second, What: payloadTimer, Has: n.has}
 	return n
 }
 
@@ -105,8 +105,8 @@ func settle(s model.Settled) {
 			q := s.Peers[w.Rand().IntN(len(s.Peers))]
 			other := s.Node(q.At).(*Node)
 			if q != p && len(other.neighbors) < other.cfg.MaxDegree && !n.Linked(q.At) {
-				n.befriend(w, q.At)
-				other.befriend(w, p.At)
+				n.addNeighbor(w, q.At)
+				other.addNeighbor(w, p.At)
 			}
 		}
 		w.SetTimer(model.Timer{What: pingTimer}, model.Jitter(w, n.cfg.Period))
@@ -123,12 +123,12 @@ func (n *Node) Linked(at model.Addr) bool {
 	return slices.ContainsFunc(n.neighbors, func(b neighbor) bool { return b.at == at })
 }
 
-func (n *Node) befriend(w model.World, at model.Addr) {
+func (n *Node) addNeighbor(w model.World, at model.Addr) {
 	n.neighbors = append(n.neighbors, neighbor{at: at, heard: w.Now()})
 	n.learn(at)
 }
 
-func (n *Node) unfriend(at model.Addr) {
+func (n *Node) removeNeighbor(at model.Addr) {
 	n.neighbors = slices.DeleteFunc(n.neighbors, func(b neighbor) bool { return b.at == at })
 	n.known = slices.DeleteFunc(n.known, func(a model.Addr) bool { return a == at })
 }
@@ -142,7 +142,7 @@ func (n *Node) Links() []model.Addr {
 	return all
 }
 
-// Begin starts a request. A publish sends nothing: it is enough to have the object.
+// Begin starts a request. A publish is local and sends no messages.
 func (n *Node) Begin(w model.World, r model.Request) {
 	if n.courier.Here(w, r) {
 		return
@@ -172,7 +172,7 @@ func (n *Node) Step(w model.World, from model.Addr, m model.Message) {
 	case pong:
 		n.onPong(w, from, m)
 	case bye:
-		n.unfriend(from)
+		n.removeNeighbor(from)
 	case query:
 		n.onQuery(w, from, m)
 	case hit:

@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/stagetest"
 )
 
-// reach returns the distance of all nodes that are at most this many hops from at. It is a slow,
-// simple search.
+// reach returns the hop distance of every node within the given number of hops from at, by
+// breadth-first search.
 func reach(o *stagetest.Overlay, at model.Addr, hops int) map[model.Addr]int {
 	depth, edge := map[model.Addr]int{at: 0}, []model.Addr{at}
 	for h := 1; h <= hops; h++ {
@@ -28,9 +28,8 @@ func reach(o *stagetest.Overlay, at model.Addr, hops int) map[model.Addr]int {
 	return depth
 }
 
-// TestFloodReachesItsHorizonAndNoFarther: the TTL counts down at each hop (Gnutella v0.4, section
-// "Descriptor Header"). All links have the same delay here, so the first copy of a question has
-// taken the shortest path.
+// The TTL is decremented at each hop (Gnutella v0.4, section "Descriptor Header"). All links have
+// the same delay here, so the first copy of a query arrives over the shortest path.
 func TestFloodReachesItsHorizonAndNoFarther(t *testing.T) {
 	for _, horizon := range []int{1, 3, 5} {
 		o := stagetest.Empty(t, flood.Protocol(flood.Config{Horizon: horizon}), stagetest.Flat(10*time.Millisecond))
@@ -55,8 +54,8 @@ func TestFloodReachesItsHorizonAndNoFarther(t *testing.T) {
 	}
 }
 
-// TestQuestionCrossesEveryLineAtMostTwice, because nodes drop duplicates.
-func TestQuestionCrossesEveryLineAtMostTwice(t *testing.T) {
+// A query crosses each link at most twice, because nodes drop duplicates.
+func TestQueryCrossesEachLinkAtMostTwice(t *testing.T) {
 	o := stagetest.New(t, flood.Protocol(flood.Config{}), 500)
 	lines := 0
 	for _, p := range o.Live() {
@@ -64,9 +63,9 @@ func TestQuestionCrossesEveryLineAtMostTwice(t *testing.T) {
 	}
 	o.Reset()
 	o.Do(1, model.Request{Op: model.Locate, Key: stagetest.Key(1)})
-	t.Logf("%d questions over %d lines", o.Kinds["query"], lines/2)
+	t.Logf("%d queries over %d links", o.Kinds["query"], lines/2)
 	if o.Kinds["query"] > lines || o.Kinds["query"] < lines/2 {
-		t.Errorf("%d questions over %d lines", o.Kinds["query"], lines/2)
+		t.Errorf("%d queries over %d links", o.Kinds["query"], lines/2)
 	}
 }
 

@@ -24,8 +24,7 @@ type (
 	}
 )
 
-// header is the size of the header of every message in v0.4, addressSize that of an address and a
-// port.
+// Sizes in bytes: header is the v0.4 message header, and addressSize is an address and a port.
 const (
 	header      = 23
 	addressSize = 6

@@ -7,7 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// maxKnown is how many addresses a node remembers, and pongAddresses how many it sends to others.
+// maxKnown is the size of the address cache, and pongAddresses the number of addresses in a pong.
 const (
 	maxKnown      = 50
 	pongAddresses = 10
@@ -22,7 +22,7 @@ func (n *Node) Join(w model.World, seeds []model.Peer) {
 	w.SetTimer(model.Timer{What: pingTimer}, time.Second)
 }
 
-// Leave says goodbye to the neighbors.
+// Leave sends a bye message to every neighbor.
 func (n *Node) Leave(w model.World) {
 	for _, b := range n.neighbors {
 		w.Send(b.at, bye{})
@@ -30,7 +30,7 @@ func (n *Node) Leave(w model.World) {
 }
 
 // Closed drops a neighbor whose connection has closed.
-func (n *Node) Closed(_ model.World, peer model.Addr) { n.unfriend(peer) }
+func (n *Node) Closed(_ model.World, peer model.Addr) { n.removeNeighbor(peer) }
 
 func (n *Node) heard(w model.World, from model.Addr) {
 	for i := range n.neighbors {
@@ -40,7 +40,7 @@ func (n *Node) heard(w model.World, from model.Addr) {
 	}
 }
 
-// learn remembers an address as the latest.
+// learn adds an address to the cache as its most recent entry.
 func (n *Node) learn(at model.Addr) {
 	if at == n.self.At {
 		return
@@ -52,7 +52,7 @@ func (n *Node) learn(at model.Addr) {
 	}
 }
 
-// seek asks known addresses to become neighbors, as many as are missing.
+// seek invites cached addresses to become neighbors, one for each missing neighbor.
 func (n *Node) seek(w model.World) {
 	order := w.Rand().Perm(len(n.known))
 	for lack := n.cfg.Degree - len(n.neighbors); lack > 0 && len(order) > 0; order = order[1:] {
@@ -63,12 +63,12 @@ func (n *Node) seek(w model.World) {
 	}
 }
 
-// onPing answers with addresses. If the sender wants to be a neighbor, it is accepted while there
-// is room.
+// onPing replies with cached addresses. It accepts a request to become a neighbor while the degree
+// is below MaxDegree.
 func (n *Node) onPing(w model.World, from model.Addr, p ping) {
 	accepted := n.Linked(from)
 	if p.wants && !accepted && len(n.neighbors) < n.cfg.MaxDegree {
-		n.befriend(w, from)
+		n.addNeighbor(w, from)
 		accepted = true
 	}
 	reply := pong{accepted: accepted, known: slices.Clone(n.known[max(0, len(n.known)-pongAddresses):])}
@@ -82,19 +82,19 @@ func (n *Node) onPong(w model.World, from model.Addr, p pong) {
 	}
 	switch {
 	case p.accepted && !n.Linked(from) && len(n.neighbors) < n.cfg.MaxDegree:
-		n.befriend(w, from)
+		n.addNeighbor(w, from)
 	case p.accepted && !n.Linked(from):
 		w.Send(from, bye{})
 	case !p.accepted && n.Linked(from):
-		n.unfriend(from)
+		n.removeNeighbor(from)
 	}
 }
 
-// onPingTimer pings the neighbors, drops those that are silent, and looks for new ones.
+// onPingTimer pings the neighbors, drops unresponsive ones, and looks for replacements.
 func (n *Node) onPingTimer(w model.World) {
 	for _, b := range slices.Clone(n.neighbors) {
 		if b.heard.Add(3 * n.cfg.Period).Before(w.Now()) {
-			n.unfriend(b.at)
+			n.removeNeighbor(b.at)
 			w.Close(b.at)
 			continue
 		}

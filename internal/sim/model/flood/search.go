@@ -19,8 +19,8 @@ func (n *Node) search(w model.World, r model.Request) {
 	}
 }
 
-// onQuery drops a question that has come before. It answers a new one if the object is here, and
-// sends it on to all other neighbors while its TTL lasts.
+// onQuery drops a duplicate query. For a new one, it sends a hit if this node has the object, and
+// forwards the query to all other neighbors until the TTL runs out.
 func (n *Node) onQuery(w model.World, from model.Addr, q query) {
 	if _, seen := n.way[q.call]; seen {
 		return
@@ -40,7 +40,7 @@ func (n *Node) onQuery(w model.World, from model.Addr, q query) {
 	}
 }
 
-// onHit passes a hit back to the neighbor from which its question came.
+// onHit consumes a hit at the requester, or forwards it along the reverse path.
 func (n *Node) onHit(w model.World, h hit) {
 	if s := n.open[h.call]; s != nil {
 		n.found(w, s, h)
@@ -60,7 +60,7 @@ func (n *Node) found(w model.World, s *search, h hit) {
 	}
 }
 
-// conclude ends a search with what it has found.
+// conclude completes a search with the servers found so far.
 func (n *Node) conclude(w model.World, call uint64) {
 	s := n.open[call]
 	delete(n.open, call)
@@ -72,11 +72,11 @@ func (n *Node) conclude(w model.World, call uint64) {
 	w.Done(model.Outcome{Call: call, OK: len(s.servers) > 0, Servers: s.servers, Hops: s.hops})
 }
 
-// remember notes where a question came from, and forgets the oldest question.
+// remember records the reverse path of a query, evicting the oldest entry if necessary.
 func (n *Node) remember(call uint64, from model.Addr) {
 	n.way[call] = from
 	n.order = append(n.order, call)
-	if len(n.order) > remembered {
+	if len(n.order) > maxSeenQueries {
 		delete(n.way, n.order[0])
 		n.order = n.order[1:]
 	}

@@ -14,8 +14,8 @@ import (
 // quiet refreshes so rarely that all counted messages belong to the request.
 var quiet = kademlia.Config{Refresh: 1000 * time.Hour}
 
-// TestPublishCostsAboutFiftyMessages: with 500 nodes, the real go-libp2p-kad-dht needs 31 questions
-// and 20 stores, and opens 16 connections.
+// The model is calibrated against go-libp2p-kad-dht, which with 500 nodes needs 31 queries, 20
+// stores and 16 new connections per publish.
 func TestPublishCostsAboutFiftyMessages(t *testing.T) {
 	o := stagetest.New(t, kademlia.Protocol(quiet), 500)
 	const objects = 60
@@ -31,15 +31,15 @@ func TestPublishCostsAboutFiftyMessages(t *testing.T) {
 	o.Run(time.Second)
 	asked, stored := float64(o.Kinds["find-node"])/objects, float64(o.Kinds["add-provider"])/objects
 	opened := float64(o.Opened) / objects
-	t.Logf("%.1f questions, %.1f stores, %.1f connections, %v", asked, stored, opened, took)
+	t.Logf("%.1f queries, %.1f stores, %.1f connections, %v", asked, stored, opened, took)
 	if stored != 20 || asked < 24 || asked > 38 || opened < 3 || opened > 20 {
-		t.Errorf("%.1f questions, %.1f stores, %.1f connections; want 31, 20 and 16", asked, stored, opened)
+		t.Errorf("%.1f queries, %.1f stores, %.1f connections; want 31, 20 and 16", asked, stored, opened)
 	}
 }
 
-// TestFindAllCostsThirtyQuestionsAndFindOneTen: with 500 nodes, the real one was measured to need
-// 31 questions of 39 kB in 695 ms, and ten questions in 144 ms.
-func TestFindAllCostsThirtyQuestionsAndFindOneTen(t *testing.T) {
+// With 500 nodes, go-libp2p-kad-dht was measured at 31 queries (39 kB, 695 ms) to find all
+// providers, and ten queries (144 ms) to find the first.
+func TestFindProvidersCost(t *testing.T) {
 	o := stagetest.New(t, kademlia.Protocol(quiet), 500)
 	const objects = 40
 	for i := range objects {
@@ -61,9 +61,9 @@ func TestFindAllCostsThirtyQuestionsAndFindOneTen(t *testing.T) {
 		}
 		slices.Sort(all)
 		asked := float64(o.Kinds["get-providers"]) / objects
-		t.Logf("want %d: %.1f questions, %d bytes, %.1f connections, median %v", c.want, asked, o.Bytes/objects, float64(o.Opened)/objects, all[objects/2])
+		t.Logf("want %d: %.1f queries, %d bytes, %.1f connections, median %v", c.want, asked, o.Bytes/objects, float64(o.Opened)/objects, all[objects/2])
 		if asked < c.low || asked > c.high {
-			t.Errorf("want %d: %.1f questions, want %v to %v", c.want, asked, c.low, c.high)
+			t.Errorf("want %d: %.1f queries, want %v to %v", c.want, asked, c.low, c.high)
 		}
 	}
 }
@@ -79,15 +79,16 @@ func TestLookupFindsTheNearest(t *testing.T) {
 	}
 }
 
-// TestLinksAreThoseOfTheConnectionManager: with enough nodes, their number is between its water
-// marks. Real nodes had 166 in a network of 500, and 180 in one of 1000.
-func TestLinksAreThoseOfTheConnectionManager(t *testing.T) {
+// In a large enough network, the number of connections stays between the connection manager's
+// watermarks. Real nodes had 166 in a network of 500, and 180 in one of 1000.
+func TestLinksStayWithinWatermarks(t *testing.T) {
 	o := stagetest.New(t, kademlia.Protocol(kademlia.Config{}), 1000)
 	o.Run(20 * time.Second)
 	sum := 0
 	for _, p := range o.Live() {
 		n := len(o.Node(p.At).Links())
-		if sum += n; n > 192 {
+		sum += n
+		if n > 192 {
 			t.Errorf("%d has %d links", p.At, n)
 		}
 	}
@@ -106,8 +107,8 @@ func TestTableGrownByJoinsFindsTheNearest(t *testing.T) {
 	}
 }
 
-// TestRecordsOutliveAFifthOfTheNodes: in measurements of the real one, every lookup succeeds after
-// a fifth of the nodes has crashed, but takes many seconds while dead nodes are in the tables.
+// In measurements of go-libp2p-kad-dht, every lookup succeeds after 20 % of the nodes have crashed,
+// but takes many seconds while dead nodes remain in the tables.
 func TestRecordsOutliveAFifthOfTheNodes(t *testing.T) {
 	o := stagetest.New(t, kademlia.Protocol(kademlia.Config{}), 300)
 	for i := range 30 {
@@ -120,7 +121,8 @@ func TestRecordsOutliveAFifthOfTheNodes(t *testing.T) {
 	var slowest time.Duration
 	for i := range 30 {
 		got, d := o.Do(model.Addr(5*i+3), model.Request{Op: model.Locate, Key: stagetest.Key(i), Want: model.All})
-		if slowest = max(slowest, d); !got.OK {
+		slowest = max(slowest, d)
+		if !got.OK {
 			t.Errorf("object %d is lost", i)
 		}
 	}
@@ -134,7 +136,7 @@ func TestObjectIsFoundWhileItIsThere(t *testing.T) {
 	stagetest.Objects(t, kademlia.Protocol(kademlia.Config{}), stagetest.Takes{})
 }
 
-func TestObjectIsProvidedAnew(t *testing.T) {
+func TestReprovide(t *testing.T) {
 	cfg := kademlia.Config{Reprovide: time.Minute, Validity: 2 * time.Minute}
 	o := stagetest.New(t, kademlia.Protocol(cfg), 60)
 	o.Do(3, model.Request{Op: model.Publish, Key: stagetest.Key(0)})

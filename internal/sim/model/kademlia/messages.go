@@ -8,7 +8,7 @@ import (
 type (
 	find struct {
 		rpc       uint64
-		from      model.Peer // known from the connection, so it is not counted
+		from      model.Peer // implied by the connection, so not counted in Size
 		target    idspace.ID
 		providers bool
 	}
@@ -23,12 +23,12 @@ type (
 	}
 )
 
-// Sizes of the protocol buffers of libp2p's DHT. A peer is an ID of 38 bytes with an address or
-// two. A question has a key of 34 bytes. In a measurement with go-libp2p-kad-dht, a lookup of 29
-// questions took 37 kB, 1.28 kB each.
+// Message sizes in bytes of libp2p's DHT. A peer is a 38-byte ID with one or two addresses. A
+// request has a 34-byte key. In a measurement with go-libp2p-kad-dht, a lookup of 29 RPCs took 37
+// kB, 1.28 kB each.
 const (
-	peerSize     = 60
-	questionSize = 42
+	peerSize    = 60
+	requestSize = 42
 )
 
 func (m find) Kind() string {
@@ -40,6 +40,6 @@ func (m find) Kind() string {
 
 func (found) Kind() string       { return "closer-peers" }
 func (addProvider) Kind() string { return "add-provider" }
-func (find) Size() int           { return questionSize }
-func (m found) Size() int        { return questionSize + peerSize*(len(m.closer)+len(m.servers)) }
-func (addProvider) Size() int    { return questionSize + peerSize }
+func (find) Size() int           { return requestSize }
+func (m found) Size() int        { return requestSize + peerSize*(len(m.closer)+len(m.servers)) }
+func (addProvider) Size() int    { return requestSize + peerSize }

@@ -11,8 +11,7 @@ import (
 
 const idBits = 8 * idspace.Size
 
-// nearer compares the distances of a and b to key. The distance is the exclusive or [10, section
-// 2.1].
+// nearer compares the XOR distances of a and b to key [10, section 2.1].
 func nearer(key, a, b idspace.ID) int {
 	for i := range a {
 		if a[i] != b[i] {
@@ -32,7 +31,7 @@ func commonPrefix(a, b idspace.ID) int {
 	return idBits
 }
 
-// inBucket draws an ID whose first prefix bits, and no more, are those of self.
+// inBucket returns a random ID that shares exactly prefix leading bits with self.
 func inBucket(rng *rand.Rand, self idspace.ID, prefix int) (id idspace.ID) {
 	for i := range id {
 		id[i] = byte(rng.Uint32())

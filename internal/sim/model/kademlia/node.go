@@ -13,18 +13,18 @@ import (
 // go-libp2p.
 type Config struct {
 	K           int           // size of a bucket, and number of nodes with a provider record: 20
-	Alpha       int           // questions of a lookup at the same time: 10
+	Alpha       int           // concurrent RPCs per lookup: 10
 	Beta        int           // nearest nodes that must have answered before a lookup ends: 3
-	DialTimeout time.Duration // for an answer, if a connection has to be opened first: 15 s
-	ReadTimeout time.Duration // for an answer over an open connection: 10 s
+	DialTimeout time.Duration // RPC timeout if a dial is needed: 15 s
+	ReadTimeout time.Duration // RPC timeout on an open connection: 10 s
 	Refresh     time.Duration // between two refreshes of all buckets: 10 min
-	Validity    time.Duration // life of a provider record: 48 h
+	Validity    time.Duration // TTL of a provider record: 48 h
 	Reprovide   time.Duration // between two publishes of an object: 22 h
 	HighWater   int           // connections at which the connection manager begins to close some: 192
 	LowWater    int           // connections at which it stops: 160
 }
 
-func (c Config) filled() Config {
+func (c Config) withDefaults() Config {
 	for _, field := range []struct {
 		at   *int
 		want int
@@ -89,17 +89,17 @@ func Protocol(cfg Config) model.Protocol {
 
 // New returns a node.
 func New(self model.Peer, cfg Config) *Node {
-	n := &Node{cfg: cfg.filled(), self: self}
+	n := &Node{cfg: cfg.withDefaults(), self: self}
 	n.table = table{self: self.ID, k: n.cfg.K}
 	n.conns, n.queries, n.rpcs = map[model.Addr]mono.Time{}, map[uint64]*query{}, map[uint64]rpc{}
-	n.courier = model.Courier{Self: self.At, Patience: n.cfg.DialTimeout, What: payloadTimer, Has: n.has}
+	n.courier = model.Courier{Self: self.At, Timeout: n.cfg.DialTimeout, What: payloadTimer, Has: n.has}
 	return n
 }
 
 func (n *Node) has(key idspace.ID) bool { return slices.Contains(n.mine, key) }
 
-// Begin starts a request. A record cannot be withdrawn. So Unpublish removes the object here but
-// fails, because the records name this node until they expire.
+// Begin starts a request. Provider records cannot be withdrawn, so Unpublish removes the object
+// locally but reports failure: remote records stay until they expire.
 func (n *Node) Begin(w model.World, r model.Request) {
 	if n.courier.Here(w, r) {
 		return
@@ -116,7 +116,7 @@ func (n *Node) Begin(w model.World, r model.Request) {
 		w.Done(model.Outcome{Call: r.Call})
 		return
 	}
-	n.start(w, &query{request: r, target: r.Key, foreign: true})
+	n.start(w, &query{request: r, target: r.Key, external: true})
 }
 
 // Step handles a message.
@@ -151,7 +151,7 @@ func (n *Node) OnTimer(w model.World, k model.Timer) {
 	}
 }
 
-// onFind answers with the nearest known peers and, if the question asks for providers, with those.
+// onFind replies with the nearest known peers and, if requested, the providers of the key.
 func (n *Node) onFind(w model.World, m find) {
 	reply := found{rpc: m.rpc, closer: n.table.nearest(m.target, n.cfg.K)}
 	if m.providers {
@@ -163,16 +163,16 @@ func (n *Node) onFind(w model.World, m find) {
 	n.table.add(m.from, w.Now())
 }
 
-// ask sends a question and waits for its answer.
+// ask sends an RPC and starts its timeout.
 func (n *Node) ask(w model.World, to model.Peer, query uint64, m find) {
 	n.last++
 	m.rpc, m.from = n.last, n.self
 	n.rpcs[n.last] = rpc{to: to, query: query}
-	patience := n.cfg.DialTimeout
+	timeout := n.cfg.DialTimeout
 	if w.RTT(to.At) > 0 {
-		patience = n.cfg.ReadTimeout
+		timeout = n.cfg.ReadTimeout
 	}
-	w.SetTimer(model.Timer{What: rpcTimer, N: n.last}, patience)
+	w.SetTimer(model.Timer{What: rpcTimer, N: n.last}, timeout)
 	n.touch(w, to.At)
 	w.Send(to.At, m)
 }
@@ -191,7 +191,7 @@ func (n *Node) onFound(w model.World, m found) {
 	}
 }
 
-// onTimeout removes a peer that does not answer from the table (query.go).
+// onTimeout removes an unresponsive peer from the table, as query.go of go-libp2p-kad-dht does.
 func (n *Node) onTimeout(w model.World, number uint64) {
 	r, ok := n.rpcs[number]
 	if !ok {

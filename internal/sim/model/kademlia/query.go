@@ -7,24 +7,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// query is one iterative lookup. It asks the nearest known peers, alpha at a time, until the beta
-// nearest have answered. Then, in the follow-up, it asks all of the k nearest that it has not asked
-// yet, at the same time.
+// query is one iterative lookup. It queries the nearest known peers, alpha at a time, until the
+// beta nearest have responded. In the follow-up phase it then queries the rest of the k nearest
+// concurrently.
 type query struct {
-	request  model.Request
-	foreign  bool // started by Begin, so it ends with an Outcome
-	again    bool // it publishes an object again
-	target   idspace.ID
-	peers    []candidate // nearest to target first
-	followUp bool
-	servers  []model.Addr
-	hops     int // depth at which the first server was found
+	request   model.Request
+	external  bool // started by Begin, so it ends with an Outcome
+	reprovide bool // the query reprovides an object
+	target    idspace.ID
+	peers     []candidate // nearest to target first
+	followUp  bool
+	servers   []model.Addr
+	hops      int // depth at which the first server was found
 }
 
 type candidate struct {
 	peer  model.Peer
 	state state
-	depth int // number of nodes in the chain that led to this one
+	depth int // length of the referral chain that led to this peer
 }
 
 type state uint8
@@ -54,8 +54,7 @@ func (q *query) set(p model.Peer, s state) {
 	}
 }
 
-// answered handles the answer of a peer. Peers that are first mentioned in the follow-up are not
-// asked.
+// answered handles a peer's response. Peers first learned of during the follow-up are not queried.
 func (q *query) answered(self, from model.Peer, m found) {
 	i, ok := q.find(from)
 	if !ok {
@@ -102,23 +101,23 @@ func (q *query) complete(n int) bool {
 	return true
 }
 
-// waits reports whether the query waits for an answer.
+// waits reports whether any RPC of the query is in flight.
 func (q *query) waits() bool {
 	return slices.ContainsFunc(q.peers, func(c candidate) bool { return c.state == waiting })
 }
 
-// satisfied reports whether the query may end with the first server, and has found one.
+// satisfied reports whether the request needs only one server and has found one.
 func (q *query) satisfied() bool {
 	r := q.request
-	return len(q.servers) > 0 && q.foreign && (r.Op == model.Deliver || r.Op == model.Locate && r.Want == model.First)
+	return len(q.servers) > 0 && q.external && (r.Op == model.Deliver || r.Op == model.Locate && r.Want == model.First)
 }
 
-// start begins a query with what this node knows.
+// start begins a query from the local routing table and provider store.
 func (n *Node) start(w model.World, q *query) {
 	n.last++
 	number := n.last
 	n.queries[number] = q
-	if q.foreign && (q.request.Op == model.Locate || q.request.Op == model.Deliver) {
+	if q.external && (q.request.Op == model.Locate || q.request.Op == model.Deliver) {
 		q.servers = n.shelf.Servers(q.target, w.Now())
 	}
 	for _, p := range n.table.nearest(q.target, n.cfg.K) {
@@ -147,7 +146,7 @@ func (n *Node) advance(w model.World, number uint64) {
 	}
 }
 
-// askNearest keeps alpha questions on their way.
+// askNearest keeps alpha RPCs in flight.
 func (n *Node) askNearest(w model.World, number uint64) {
 	q, free := n.queries[number], n.cfg.Alpha
 	for _, c := range q.peers {
@@ -173,7 +172,7 @@ func (n *Node) askCandidate(w model.World, number uint64, i int) {
 }
 
 func (q *query) wantsProviders() bool {
-	return q.foreign && (q.request.Op == model.Locate || q.request.Op == model.Deliver)
+	return q.external && (q.request.Op == model.Locate || q.request.Op == model.Deliver)
 }
 
 // finish ends a query and uses its result.
@@ -181,10 +180,10 @@ func (n *Node) finish(w model.World, number uint64) {
 	q := n.queries[number]
 	delete(n.queries, number)
 	switch {
-	case q.again:
+	case q.reprovide:
 		n.provide(w, q)
 		return
-	case !q.foreign:
+	case !q.external:
 		n.refreshNext(w)
 		return
 	}
@@ -203,7 +202,8 @@ func (n *Node) finish(w model.World, number uint64) {
 	w.Done(o)
 }
 
-// nearestOf answers a lookup with the nearest peer that has answered, or this node.
+// nearestOf sets the result of a lookup to the nearest peer that responded, or to this node if it
+// is nearer.
 func (n *Node) nearestOf(q *query, o *model.Outcome) {
 	o.Root = n.self.At
 	o.OK = len(q.peers) > 0

@@ -8,8 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// table is a routing table. Bucket i has up to k peers whose first i bits, and no more, are those
-// of self. A full bucket keeps the peers that it has [10, section 2.2].
+// table is a routing table. Bucket i holds up to k peers that share exactly i leading bits with
+// self. A full bucket keeps its existing peers [10, section 2.2].
 type table struct {
 	self    idspace.ID
 	k       int
@@ -21,7 +21,7 @@ type entry struct {
 	heard mono.Time
 }
 
-// add adds a peer, or notes that it has sent something.
+// add inserts a peer if its bucket has space, or updates its last-seen time.
 func (t *table) add(p model.Peer, now mono.Time) {
 	if p.ID == t.self {
 		return

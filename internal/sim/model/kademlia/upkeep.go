@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// rejoin is how often a node without known peers tries its seeds again.
+	// rejoin is the delay before a node with an empty table retries its seeds.
 	rejoin = 5 * time.Second
-	// deepest is the last bucket that has a refresh of its own (rtrefresh).
+	// deepest is the index of the last bucket that is refreshed individually (rtrefresh).
 	deepest = 15
-	// unprotected is the number of first buckets to whose peers the connection manager may close
-	// connections.
+	// unprotected is the number of leading buckets whose peers are not protected from the connection
+	// manager.
 	unprotected = 2
 )
 
@@ -35,7 +35,7 @@ func (n *Node) Leave(w model.World) {
 	}
 }
 
-// Closed forgets a connection. The peer stays in the table until it does not answer.
+// Closed removes a connection. The peer stays in the table until an RPC to it times out.
 func (n *Node) Closed(_ model.World, peer model.Addr) { delete(n.conns, peer) }
 
 // Links returns the nodes with open connections.
@@ -68,8 +68,7 @@ func (n *Node) onJoinTimer(w model.World) {
 	w.SetTimer(model.Timer{What: joinTimer}, n.cfg.DialTimeout+rejoin)
 }
 
-// onRefreshTimer looks for new peers in each bucket, and checks peers that have been silent for
-// some time.
+// onRefreshTimer refreshes all buckets, and pings the peers not seen for a refresh interval.
 func (n *Node) onRefreshTimer(w model.World) {
 	n.shelf.Sweep(w.Now())
 	for _, e := range n.table.all() {
@@ -85,7 +84,8 @@ func (n *Node) onRefreshTimer(w model.World) {
 	w.SetTimer(model.Timer{What: refreshTimer}, model.Jitter(w, n.cfg.Refresh))
 }
 
-// refresh looks up this node. refreshNext continues with the buckets.
+// refresh starts a table refresh with a self-lookup. refreshNext then refreshes each bucket in
+// turn.
 func (n *Node) refresh(w model.World) {
 	n.stale = n.stale[:0]
 	for i := range deepest + 1 {
@@ -112,7 +112,7 @@ func (n *Node) keepProviding(w model.World) {
 // onReprovideTimer publishes all objects again.
 func (n *Node) onReprovideTimer(w model.World) {
 	for _, key := range slices.Clone(n.mine) {
-		n.start(w, &query{request: model.Request{Op: model.Publish}, target: key, again: true})
+		n.start(w, &query{request: model.Request{Op: model.Publish}, target: key, reprovide: true})
 	}
 	if len(n.mine) > 0 {
 		w.SetTimer(model.Timer{What: reprovideTimer}, n.cfg.Reprovide)
@@ -127,9 +127,9 @@ func (n *Node) touch(w model.World, at model.Addr) {
 	}
 }
 
-// trim removes connections once there are more than the high-water mark, until the low-water mark
-// is reached. It begins with peers outside the table, then takes those in the first buckets. Among
-// equals the longest unused goes first.
+// trim drops connections down to the low watermark once they exceed the high watermark, and returns
+// the dropped peers. It takes peers outside the table first, then those in unprotected buckets, and
+// the least recently used within each class.
 func (n *Node) trim() []model.Addr {
 	if len(n.conns) <= n.cfg.HighWater {
 		return nil
@@ -156,8 +156,8 @@ func (n *Node) trim() []model.Addr {
 	return all
 }
 
-// settle fills every table from perfect knowledge. Each bucket gets k random nodes of those that
-// belong there. These are next to each other when the nodes are sorted.
+// settle fills every table from global knowledge. Each bucket gets k random nodes from its ID
+// range, which is contiguous in the sorted list of nodes.
 func settle(s model.Settled) {
 	order := slices.Clone(s.Peers)
 	slices.SortFunc(order, func(a, b model.Peer) int { return idspace.Compare(a.ID, b.ID) })
@@ -176,7 +176,7 @@ func settle(s model.Settled) {
 // fill fills the table of a node and opens its connections. order is all nodes, sorted.
 func (n *Node) fill(s model.Settled, order []model.Peer) {
 	w := s.World(n.self.At)
-	low, high := 0, len(order) // nodes whose first bits are those of this node
+	low, high := 0, len(order) // range of the nodes that share the prefix processed so far
 	for bit := 0; high-low > 1; bit++ {
 		mask := byte(0x80 >> (bit % 8))
 		zeros, _ := slices.BinarySearchFunc(order[low:high], 1, func(p model.Peer, want int) int {

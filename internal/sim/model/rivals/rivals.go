@@ -11,7 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/kademlia"
 )
 
-// All returns every model with its default constants.
+// All returns every model with its default parameters.
 func All() []model.Protocol {
 	return []model.Protocol{
 		kademlia.Protocol(kademlia.Config{}), chord.Protocol(chord.Config{}), central.Protocol(), flood.Protocol(flood.Config{}),

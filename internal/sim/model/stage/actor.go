@@ -9,21 +9,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// actor is a node and its model.World.
+// actor hosts one model node and implements its model.World.
 type actor struct {
 	stage   *Stage
 	self    model.Peer
 	place   int
-	life    int // number of its current run, from 1
+	life    int // incarnation number, from 1; incremented by each restart
 	node    model.Node
 	down    bool
 	rng     *rand.Rand
-	timers  map[model.Timer]uint64 // the timers that are set, each with a number that SetTimer gave it
+	timers  map[model.Timer]uint64 // pending timers, with the sequence number of their latest SetTimer
 	set     uint64
 	conns   map[model.Addr]*conn
 	out     []outgoing
 	stalled mono.Time
-	uplink  mono.Time // when its uplink will have sent everything
+	uplink  mono.Time // time at which the uplink queue will be empty
 }
 
 var _ model.World = (*actor)(nil)
@@ -31,15 +31,15 @@ var _ model.World = (*actor)(nil)
 // conn is one end of a connection.
 type conn struct {
 	to     *actor
-	life   int // the run of to that it is connected to
+	life   int // the peer's incarnation when the connection was opened
 	open   bool
-	last   mono.Time // when the last message arrives; a stream keeps the order
+	last   mono.Time // arrival time of the last message sent; keeps a stream in order
 	used   mono.Time
 	queued []model.Message // messages that wait until the connection is open
 }
 
 type outgoing struct {
-	conn *conn // nil once it is in a packet
+	conn *conn // nil once the message has been added to a packet
 	msg  model.Message
 }
 
@@ -51,8 +51,8 @@ type timer struct {
 }
 
 const (
-	dialTimeout = 5 * time.Second  // how long it takes to find out that a node cannot be dialed
-	idleTime    = 30 * time.Second // how long a connection stays open that neither side uses
+	dialTimeout = 5 * time.Second  // how long a dial to an unreachable node takes to fail
+	idleTimeout = 30 * time.Second // how long an unused connection stays open
 	maxQueued   = 64               // messages that wait for a connection
 )
 
@@ -73,11 +73,11 @@ func (a *actor) step(do func()) {
 
 func (a *actor) Now() mono.Time       { return a.stage.now }
 func (a *actor) Rand() *rand.Rand     { return a.rng }
-func (a *actor) Done(o model.Outcome) { tell2(a.stage.Hooks.Outcome, a.self.At, o) }
+func (a *actor) Done(o model.Outcome) { callHook(a.stage.Hooks.Outcome, a.self.At, o) }
 
-func (a *actor) Delivered(call uint64) { tell2(a.stage.Hooks.Delivered, a.self.At, call) }
+func (a *actor) Delivered(call uint64) { callHook(a.stage.Hooks.Delivered, a.self.At, call) }
 
-func tell2[A, B any](hook func(A, B), x A, y B) {
+func callHook[A, B any](hook func(A, B), x A, y B) {
 	if hook != nil {
 		hook(x, y)
 	}
@@ -137,7 +137,7 @@ func (a *actor) dial(to model.Addr) *conn {
 	c := &conn{to: peer, life: peer.life}
 	a.conns[to] = c
 	s.totals.Dials++
-	tell2(s.Hooks.Opened, a.self.At, to)
+	callHook(s.Hooks.Opened, a.self.At, to)
 	life, wait := a.life, dialTimeout
 	if s.reaches(a, peer) {
 		wait = 2 * s.rtt(a, peer)
@@ -172,10 +172,11 @@ func (s *Stage) link(a, b *actor) {
 		}
 		c.queued = nil
 	}
-	s.After(idleTime, func() { s.idle(a, b) })
+	s.After(idleTimeout, func() { s.idle(a, b) })
 }
 
-// idle closes a connection that was not used and that neither side keeps.
+// idle closes a connection that has been unused for idleTimeout and is in neither node's Links.
+// Otherwise it schedules another check.
 func (s *Stage) idle(a, b *actor) {
 	if a.down || b.down {
 		return
@@ -186,17 +187,17 @@ func (s *Stage) idle(a, b *actor) {
 	}
 	used := max(there.used, back.used)
 	switch {
-	case s.now.Before(used.Add(idleTime)):
-		s.After(used.Add(idleTime).Sub(s.now), func() { s.idle(a, b) })
+	case s.now.Before(used.Add(idleTimeout)):
+		s.After(used.Add(idleTimeout).Sub(s.now), func() { s.idle(a, b) })
 	case a.node.Linked(b.self.At) || b.node.Linked(a.self.At):
-		s.After(10*idleTime, func() { s.idle(a, b) })
+		s.After(10*idleTimeout, func() { s.idle(a, b) })
 	default:
 		delete(a.conns, b.self.At)
 		delete(b.conns, a.self.At)
 	}
 }
 
-// Close closes both ends. The other node is told when the message about it has arrived.
+// Close closes a connection. The peer is notified after the one-way delay.
 func (a *actor) Close(to model.Addr) {
 	c := a.conns[to]
 	if c == nil {

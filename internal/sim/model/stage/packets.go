@@ -8,17 +8,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// packet is a packet on its way.
+// packet is a packet in flight.
 type packet struct {
 	from, to *actor
-	life     int // the run of to for which the connection was opened
+	life     int // the receiver's incarnation when the connection was opened
 	msgs     []model.Message
 	size     int
 }
 
 const (
-	uplinkQueue = 2 * time.Second        // the longest time that packets may wait for an uplink
-	minRTO      = 200 * time.Millisecond // the least time after which a stream repeats what was lost
+	uplinkQueue = 2 * time.Second        // maximum queueing delay of an uplink
+	minRTO      = 200 * time.Millisecond // minimum retransmission timeout of a stream
 )
 
 // flush puts the messages of a step into packets, one for each peer.
@@ -62,7 +62,7 @@ func (s *Stage) transmit(c *conn, p packet) {
 	}
 	at := leaves.Add(s.delay(p))
 	if !s.cfg.Datagrams {
-		at = max(at.Add(s.repeats(p)), c.last)
+		at = max(at.Add(s.retransmitDelay(p)), c.last)
 		c.last = at
 	}
 	s.push(calendar.Event{At: at, Kind: evPacket, Host: int32(p.to.self.At), Arg: s.packets.put(p)})
@@ -98,8 +98,8 @@ func (s *Stage) delay(p packet) time.Duration {
 	return d
 }
 
-// repeats returns how much later a packet arrives on a stream because it was lost.
-func (s *Stage) repeats(p packet) (late time.Duration) {
+// retransmitDelay returns the extra delay of a stream packet that is caused by loss.
+func (s *Stage) retransmitDelay(p packet) (late time.Duration) {
 	rto := max(minRTO, 2*s.oneWay(p.from, p.to)+minRTO/4)
 	for s.chance(s.cfg.Loss) {
 		s.totals.Lost++
@@ -129,8 +129,8 @@ func (s *Stage) parted(a, b *actor) bool {
 	return float64(x>>11)/(1<<53) < s.cfg.Nontransitive
 }
 
-// arrive gives a packet to the node that it was sent to. If the connection belongs to a former run
-// of that node, the packet is dropped and the sender is told that the connection has closed.
+// arrive delivers a packet. If its connection belongs to an earlier incarnation of the receiver,
+// the packet is dropped and the sender's connection is reset.
 func (s *Stage) arrive(e calendar.Event) {
 	a := s.actors[e.Host]
 	if !a.down && s.deferred(a, e) {

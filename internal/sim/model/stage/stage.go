@@ -10,25 +10,25 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// Delays says how long a message takes between two places.
+// Delays provides the one-way delay between two places.
 type Delays interface {
 	OneWay(from, to int) time.Duration
 }
 
-// Config says how the network behaves. Zero fields mean a network without loss or limits.
+// Config describes the network. Zero fields mean no loss and no limits.
 type Config struct {
 	Seed      uint64
 	Delays    Delays
 	Datagrams bool    // lost packets never arrive; otherwise they arrive late, as on a stream
 	Loss      float64 // share of packets that are lost
-	Jitter    float64 // a packet takes longer by up to this share of its delay
+	Jitter    float64 // maximum extra delay of a packet, as a fraction of its base delay
 	Bandwidth float64 // of each uplink in bit/s; 0: unlimited
 	// Nontransitive is the share of pairs that cannot reach each other.
 	Nontransitive float64
 }
 
-// Hooks are functions that the stage calls when something happens. Each may be nil. None may call a
-// node.
+// Hooks are callbacks with which a scenario observes the stage. Any hook may be nil. Hooks must not
+// call into a node.
 type Hooks struct {
 	Outcome   func(at model.Addr, o model.Outcome)
 	Delivered func(at model.Addr, call uint64)
@@ -41,8 +41,7 @@ type Hooks struct {
 // Overhead is the size of the headers of a packet, as in internal/sim/world.
 const Overhead = 60
 
-// Totals counts what has happened since the stage was made. Bytes includes Overhead for each
-// packet.
+// Totals holds cumulative network counters. Bytes includes Overhead for each packet.
 type Totals struct {
 	Packets, Messages, Bytes, Lost, Dials, Overdue uint64
 }
@@ -87,16 +86,16 @@ func New(cfg Config, protocol model.Protocol) *Stage {
 // Now returns the virtual time.
 func (s *Stage) Now() mono.Time { return s.now }
 
-// Rand returns the random numbers of the scenario. Each node has its own.
+// Rand returns the scenario's random number generator. Each node has a separate one.
 func (s *Stage) Rand() *rand.Rand { return s.rng }
 
-// Events returns how many events there have been.
+// Events returns the number of events processed so far.
 func (s *Stage) Events() uint64 { return s.events }
 
 // Hash returns a hash over all events.
 func (s *Stage) Hash() uint64 { return s.hash }
 
-// Totals returns what was sent.
+// Totals returns the network counters.
 func (s *Stage) Totals() Totals { return s.totals }
 
 // Add starts a node at a place. It has not joined yet.
@@ -108,7 +107,7 @@ func (s *Stage) Add(id idspace.ID, place int) model.Peer {
 	return a.self
 }
 
-// Again starts a stopped node again, with the same identity and empty tables. It has not joined
+// Again restarts a stopped node with the same identity and empty tables. The node has not joined
 // yet.
 func (s *Stage) Again(at model.Addr) {
 	if a := s.actors[at]; a.down {
@@ -142,7 +141,7 @@ func (s *Stage) Live() (all []model.Peer) {
 	return all
 }
 
-// Peer returns the node with a number.
+// Peer returns the node at an address.
 func (s *Stage) Peer(at model.Addr) model.Peer { return s.actors[at].self }
 
 // Place returns the place of a node.
@@ -151,7 +150,7 @@ func (s *Stage) Place(at model.Addr) int { return s.actors[at].place }
 // Down reports whether a node has stopped.
 func (s *Stage) Down(at model.Addr) bool { return s.actors[at].down }
 
-// Node returns the node itself, or nil if it has stopped.
+// Node returns the model node at an address, or nil if it has stopped.
 func (s *Stage) Node(at model.Addr) model.Node { return s.actors[at].node }
 
 // Join has a node join through seeds.
@@ -173,20 +172,20 @@ func (s *Stage) Leave(at model.Addr) {
 	s.Crash(at)
 }
 
-// Crash stops a node without a goodbye.
+// Crash stops a node abruptly, without a graceful leave.
 func (s *Stage) Crash(at model.Addr) {
 	a := s.actors[at]
 	s.note(uint64(at), 0xdead)
 	a.down, a.node, a.conns, a.timers, a.out = true, nil, nil, nil, nil
 }
 
-// Stall keeps a node from running for d.
+// Stall pauses a node for d.
 func (s *Stage) Stall(at model.Addr, d time.Duration) {
 	s.actors[at].stalled = max(s.actors[at].stalled, s.now.Add(d))
 }
 
-// Partition cuts the network in two: places for which side is true can reach only each other, and
-// so can the others. nil ends the partition.
+// Partition splits the network in two: the places for which side returns true, and the rest. No
+// packets pass between them. A nil side ends the partition.
 func (s *Stage) Partition(side func(place int) bool) { s.cut = side }
 
 // After calls do after d of virtual time. It is for the scenario, not for nodes.
@@ -211,14 +210,14 @@ func (s *Stage) Until(d time.Duration, holds func() bool) bool {
 		}
 		e, _ := s.queue.Pop()
 		s.now = max(s.now, e.At)
-		s.happen(e)
+		s.dispatch(e)
 	}
 	return true
 }
 
 func (s *Stage) push(e calendar.Event) { s.queue.Push(e) }
 
-func (s *Stage) happen(e calendar.Event) {
+func (s *Stage) dispatch(e calendar.Event) {
 	switch e.Kind {
 	case evPacket:
 		s.arrive(e)
@@ -229,7 +228,7 @@ func (s *Stage) happen(e calendar.Event) {
 	}
 }
 
-// deferred postpones an event if its node stalls, and reports whether it did.
+// deferred requeues an event if its node is stalled, and reports whether it did.
 func (s *Stage) deferred(a *actor, e calendar.Event) bool {
 	if !s.now.Before(a.stalled) {
 		return false
@@ -250,7 +249,7 @@ func (s *Stage) note(words ...uint64) {
 	s.hash = h
 }
 
-// slab stores values under small numbers, which it uses again.
+// slab stores values under small integer handles, and reuses freed handles.
 type slab[T any] struct {
 	values []T
 	free   []int32

@@ -17,7 +17,7 @@ type flat struct{}
 
 func (flat) OneWay(int, int) time.Duration { return 10 * ms }
 
-// letter is a message with a text, to recognize it, and a size.
+// letter is a test message with an identifying text and a size.
 type letter struct {
 	text string
 	size int
@@ -26,7 +26,7 @@ type letter struct {
 func (letter) Kind() string { return "letter" }
 func (l letter) Size() int  { return l.size }
 
-// scribe is a node that records what it gets, and does what the test says.
+// scribe is a fake node that logs its inputs. The test sends messages on its behalf.
 type scribe struct {
 	self  model.Peer
 	world model.World
@@ -70,7 +70,7 @@ func open(t *testing.T, cfg stage.Config) *room {
 // send has node 0 send a message to node 1 now.
 func (r *room) send(l letter) { r.with(0, func(w model.World) { w.Send(1, l) }) }
 
-// with calls do as a step of a node that keeps its connection to the other.
+// with is like within, but first adds the other test node to the node's Links.
 func (r *room) with(at model.Addr, do func(w model.World)) {
 	r.Node(at).(*scribe).keep = []model.Addr{1 - at}
 	r.within(at, do)
@@ -95,7 +95,7 @@ func TestFirstMessagePaysForTheConnection(t *testing.T) {
 	r.send(letter{"a", 1})
 	r.send(letter{"b", 1})
 	r.Run(time.Second)
-	r.expect("50ms a", "50ms b") // two round trips of 20 ms, and 10 ms
+	r.expect("50ms a", "50ms b") // two round trips of 20 ms to dial, plus 10 ms one way
 	r.send(letter{"c", 1})
 	r.with(1, func(w model.World) {
 		if rtt := w.RTT(0); rtt != 20*ms || w.RTT(2) != 0 {
@@ -110,7 +110,7 @@ func TestFirstMessagePaysForTheConnection(t *testing.T) {
 	}
 }
 
-func TestStreamBringsWhatWasLostLateAndInOrder(t *testing.T) {
+func TestStreamRetransmitsLostPackets(t *testing.T) {
 	for _, datagrams := range []bool{false, true} {
 		r := open(t, stage.Config{Seed: 3, Loss: 0.3, Datagrams: datagrams})
 		r.send(letter{"", 1})
@@ -130,7 +130,7 @@ func TestUplinkQueues(t *testing.T) {
 	r := open(t, stage.Config{Bandwidth: 8000}) // 1000 bytes a second
 	r.send(letter{"first", 440})
 	r.Run(2 * time.Second)
-	r.expect("550ms first") // 40 ms for the connection, 500 ms on the uplink, 10 ms
+	r.expect("550ms first") // 40 ms to dial, 500 ms on the uplink, 10 ms one way
 	r.send(letter{"a", 440})
 	r.send(letter{"b", 440})
 	r.Run(2 * time.Second)
@@ -144,7 +144,7 @@ func TestUplinkQueues(t *testing.T) {
 	}
 }
 
-func TestDeadNodeIsSilentUntilItComesBack(t *testing.T) {
+func TestRestartResetsConnection(t *testing.T) {
 	r := open(t, stage.Config{})
 	r.send(letter{"a", 1})
 	r.Run(time.Second)
@@ -154,7 +154,7 @@ func TestDeadNodeIsSilentUntilItComesBack(t *testing.T) {
 	r.expect("50ms a")
 	r.Again(1)
 	r.Join(1, nil)
-	r.send(letter{"c", 1}) // on the connection to its former run
+	r.send(letter{"c", 1}) // uses the stale connection from before the restart
 	r.Run(time.Second)
 	r.expect("2.02s closed")
 	r.send(letter{"d", 1})
@@ -162,7 +162,7 @@ func TestDeadNodeIsSilentUntilItComesBack(t *testing.T) {
 	r.expect("3.05s d")
 }
 
-func TestDialOfNobodyGivesUp(t *testing.T) {
+func TestDialOfDeadNodeTimesOut(t *testing.T) {
 	r := open(t, stage.Config{})
 	r.Crash(1)
 	r.send(letter{"a", 1})
@@ -174,7 +174,7 @@ func TestDialOfNobodyGivesUp(t *testing.T) {
 	r.expect("6.05s b")
 }
 
-func TestOtherEndHearsOfAClose(t *testing.T) {
+func TestCloseNotifiesPeer(t *testing.T) {
 	r := open(t, stage.Config{})
 	r.send(letter{"a", 1})
 	r.Run(time.Second)
@@ -183,13 +183,13 @@ func TestOtherEndHearsOfAClose(t *testing.T) {
 	r.expect("50ms a", "1.01s closed")
 }
 
-func TestConnectionThatNobodyKeepsCloses(t *testing.T) {
+func TestIdleConnectionCloses(t *testing.T) {
 	r := open(t, stage.Config{})
 	r.send(letter{"a", 1})
 	r.Node(0).(*scribe).keep = nil
 	r.Run(2 * time.Minute)
 	r.send(letter{"b", 1})
-	r.Run(10 * time.Minute) // node 0 keeps it now
+	r.Run(10 * time.Minute) // send has put node 1 back into the Links of node 0
 	r.send(letter{"c", 1})
 	r.Run(time.Second)
 	r.expect("50ms a", "2m0.05s b", "12m0.01s c")

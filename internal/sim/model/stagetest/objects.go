@@ -11,12 +11,12 @@ import (
 // Flat is a network in which every message takes the same time.
 type Flat time.Duration
 
-// OneWay returns that time.
+// OneWay returns d for every pair of places.
 func (d Flat) OneWay(int, int) time.Duration { return time.Duration(d) }
 
-// Takes says what a protocol promises about a withdrawn object.
+// Takes holds a protocol's guarantee about withdrawn objects.
 type Takes struct {
-	Back time.Duration // after this time it is not found any more; 0: no promise
+	Back time.Duration // time until a withdrawn object is no longer found; 0: no guarantee
 }
 
 // Objects tests a protocol with 60 nodes: an object with two servers is published, found and

@@ -96,8 +96,8 @@ func (o *Overlay) Grow(nodes int, pause time.Duration) {
 	}
 }
 
-// TrueLookups looks up keys, each from another node. It returns how many answers are right
-// according to the protocol's Root, and the mean number of hops.
+// TrueLookups looks up the given number of keys, each from a different node. It returns how many
+// results match the protocol's Root, and the mean hop count.
 func (o *Overlay) TrueLookups(keys int) (right int, hops float64) {
 	o.t.Helper()
 	live := o.Live()

@@ -11,10 +11,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// tripToday compares a message to an object and its reply with Kademlia: the share of its time that
-// this overlay takes. Both are medians of the time divided by the round trip to the nearest
-// replica. Wanted: a third.
-const tripToday = 0.55
+// maxRoundTripRatio bounds this overlay's time for a message to an object and its reply, as a
+// fraction of Kademlia's. Both times are medians, normalized by the RTT to the nearest replica. The
+// goal is a third.
+const maxRoundTripRatio = 0.55
 
 // TestObjectsAreReachedFasterThanByKademlia measures in the same network how long it takes to find
 // a server, reach it and get its reply.
@@ -42,14 +42,14 @@ func againstKademlia(t *testing.T, seed uint64) {
 	if a.FoundRatio < 1 || b.FoundRatio < 1 || a.Total < 1400 || b.Total < 1400 {
 		t.Errorf("%v of %d and %v of %d found", a.FoundRatio, a.Total, b.FoundRatio, b.Total)
 	}
-	if a.RoundtripOverRTT.P50 > tripToday*b.RoundtripOverRTT.P50 || 3*a.RoundtripOverRTT.P90 > b.RoundtripOverRTT.P90 {
+	if a.RoundtripOverRTT.P50 > maxRoundTripRatio*b.RoundtripOverRTT.P50 || 3*a.RoundtripOverRTT.P90 > b.RoundtripOverRTT.P90 {
 		t.Errorf("round trips of %+v, with Kademlia %+v", a.RoundtripOverRTT, b.RoundtripOverRTT)
 	}
 	if x, y := ours.Publish.RequestsPerObject, theirs.Publish.RequestsPerObject; x < 4 || 3*x > y {
 		t.Errorf("%.1f requests to publish, with Kademlia %.1f", x, y)
 	}
-	if a.Dials > a.Total/40 || // to look after doubtful publishes
+	if a.Dials > a.Total/40 || // placement audits of unverified publishes may dial
 		a.DialsMeasuring == 0 || theirs.Traffic.Dials == 0 {
-		t.Errorf("%d connections opened for questions, %d to measure servers, with Kademlia %d", a.Dials, a.DialsMeasuring, theirs.Traffic.Dials)
+		t.Errorf("%d connections opened for queries, %d to measure servers, with Kademlia %d", a.Dials, a.DialsMeasuring, theirs.Traffic.Dials)
 	}
 }

@@ -46,8 +46,8 @@ func (c *contest) downAtFirst() (down []model.Addr) {
 	return down
 }
 
-// disturb starts everything that the scenario does to nodes. What is repeated starts at once.
-// Single events happen at their time after the warm-up.
+// disturb schedules the scenario's churn and faults. Continuous ones start immediately. The times
+// of one-off events count from the end of the warm-up.
 func (c *contest) disturb() {
 	if c.cfg.SessionMedian > 0 {
 		for _, p := range c.stage.Live() {
@@ -79,7 +79,7 @@ func (c *contest) disturb() {
 	}
 }
 
-// endSession draws how long a node stays.
+// endSession schedules a node's crash after an exponentially distributed session length.
 func (c *contest) endSession(at model.Addr) {
 	mean := float64(c.cfg.SessionMedian) / math.Ln2
 	c.stage.After(time.Duration(c.stage.Rand().ExpFloat64()*mean), func() { c.crash(at) })
@@ -99,7 +99,7 @@ func (c *contest) arrivals() {
 	})
 }
 
-// newcomer has a new node join at a free place. It returns Nobody if there is none.
+// newcomer starts a node at a free place and has it join. It returns Nobody if no place is free.
 func (c *contest) newcomer() model.Addr {
 	if len(c.free) == 0 {
 		return model.Nobody
@@ -115,7 +115,7 @@ func (c *contest) newcomer() model.Addr {
 	return p.At
 }
 
-// crash stops a node without a goodbye, unless it is infrastructure.
+// crash stops a node abruptly, unless it is an infrastructure node.
 func (c *contest) crash(at model.Addr) { c.remove(at, c.stage.Crash) }
 
 func (c *contest) leave(at model.Addr) { c.remove(at, c.stage.Leave) }
@@ -132,7 +132,7 @@ func (c *contest) remove(at model.Addr, how func(model.Addr)) {
 	c.abandon(at)
 }
 
-// takeDown calls do for a share of the nodes.
+// takeDown calls do for a random fraction of the members.
 func (c *contest) takeDown(share float64, do func(model.Addr)) {
 	active := c.active()
 	for _, p := range c.some(active, int(share*float64(len(active)))) {
@@ -140,7 +140,7 @@ func (c *contest) takeDown(share float64, do func(model.Addr)) {
 	}
 }
 
-// partition cuts a share of the places off for some time.
+// partition isolates a random fraction of the places between the times from and to.
 func (c *contest) partition(share float64, from, to time.Duration) {
 	c.stage.After(from, func() {
 		order := c.stage.Rand().Perm(c.places.Nodes())
@@ -153,7 +153,7 @@ func (c *contest) partition(share float64, from, to time.Duration) {
 	c.stage.After(to, func() { c.stage.Partition(nil) })
 }
 
-// stall stops a node and lets it run again, again and again.
+// stall makes a node alternate between running and being paused, for random durations.
 func (c *contest) stall(at model.Addr) {
 	span := func() time.Duration {
 		return c.cfg.Stall.Min + time.Duration(c.stage.Rand().Int64N(int64(c.cfg.Stall.Max-c.cfg.Stall.Min)+1))
@@ -168,7 +168,7 @@ func (c *contest) stall(at model.Addr) {
 	})
 }
 
-// session plays one session of the churn trace.
+// session schedules the start and end of one session of the churn trace.
 func (c *contest) session(s topology.Session) {
 	at := model.Addr(s.Node)
 	over := c.cfg.Warmup + c.cfg.Duration

@@ -1,20 +1,20 @@
-// Package tournament runs a scenario of internal/sim with a model instead of this overlay. Delays,
-// places, requests and churn are the same, and so is the form of the report, so that the two can be
+// Package tournament runs a scenario of internal/sim with a protocol model instead of this overlay.
+// The delays, places, requests, churn and report format are the same, so that the results can be
 // compared.
 //
-// Some things differ from internal/sim:
+// The differences from internal/sim are:
 //
-//   - The overlay of a model always starts with full tables.
-//   - Requests take as long as the model allows, up to a minute after the scenario. In this overlay
-//     they end after ten seconds.
-//   - An answer is true if that node was the root when the question was asked, or is when the
-//     answer arrives.
-//   - Packets are not duplicated, and only jitter changes their order.
+//   - A model always starts with full tables.
+//   - Requests take as long as the model allows, up to a minute after the scenario ends. In this
+//     overlay they time out after ten seconds.
+//   - A lookup result is correct if the node was the root at the time of either the request or the
+//     reply.
+//   - Packets are not duplicated, and only jitter reorders them.
 //
-// The report has 0 where a model has nothing to measure: refreshing is not counted apart from other
-// traffic, and models do not say whom they take for dead. They have no raced messages, so the
-// figures for at-most-once messages are used for both. They do not measure replicas. The cost of
-// publishing is what was sent during it, less what was sent in the same time before.
+// Figures that do not apply to a model are 0: refresh traffic is not counted separately, and models
+// do not report which nodes they consider dead. Models have no raced messages, so the figures for
+// at-most-once messages are reported for both. They do not measure the RTT of replicas. The cost of
+// publishing is the traffic while publishing, minus the traffic of an equally long interval before.
 //
 // Invariant: the same Config gives the same trace hash.
 //

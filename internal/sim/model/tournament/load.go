@@ -12,14 +12,14 @@ import (
 // groupSize is how many nodes look up each key, as in internal/sim.
 const groupSize = 10
 
-// promptly is how long a request may take in internal/sim.
-const promptly = 10 * time.Second
+// promptLimit is the request timeout of this overlay. Lookups within it count as prompt.
+const promptLimit = 10 * time.Second
 
-// group is the lookups of one key.
+// group tracks the concurrent lookups of one key.
 type group struct {
 	key     idspace.ID
-	tally   *tally     // the tally in which they count
-	root    model.Addr // the root when the question was asked
+	tally   *tally     // the tally that was current when the lookups began
+	root    model.Addr // the true root when the lookups began
 	window  int
 	pending int
 	answers []model.Addr
@@ -30,7 +30,7 @@ func (c *contest) key(what string) idspace.ID {
 	return idspace.Hash(fmt.Appendf(nil, "%s %d of %d", what, c.keys, c.cfg.Seed))
 }
 
-// lookups has ten nodes look up a random key, again and again.
+// lookups has groupSize nodes look up a random key, and reschedules itself.
 func (c *contest) lookups() {
 	if !c.loading {
 		return
@@ -55,20 +55,21 @@ func (c *contest) lookups() {
 				g.tally.consistent += g.majority()
 			}
 		}, abandoned: func() {
-			g.tally.asked-- // internal/sim does not count it either
-			if g.pending--; g.pending == 0 {
+			g.tally.asked-- // as in internal/sim, a dead requester's lookup is not counted
+			g.pending--
+			if g.pending == 0 {
 				g.tally.consistent += g.majority()
 			}
 		}})
 	}
 }
 
-// looked judges an answer. It is right if that node was the root when the question was asked, or is
-// now.
+// looked records a completed lookup. The result is correct if it was the true root at the start of
+// the lookup, or is now.
 func (c *contest) looked(g *group, o model.Outcome, from model.Addr, took time.Duration) {
 	t := g.tally
 	t.completed++
-	if took <= promptly {
+	if took <= promptLimit {
 		t.prompt++
 	}
 	g.answers = append(g.answers, o.Root)
@@ -84,7 +85,8 @@ func (c *contest) looked(g *group, o model.Outcome, from model.Addr, took time.D
 	}
 }
 
-// majority returns how many answers agree with more than half of the group, or 0.
+// majority returns the number of results that agree with the majority, or 0 if there is no
+// majority.
 func (g *group) majority() int {
 	for _, a := range g.answers {
 		n := 0
@@ -106,8 +108,8 @@ type object struct {
 	servers []model.Addr
 }
 
-// quiet is how long to wait before anything is measured. The periodic work of all nodes has started
-// at the same time, and has to spread over its periods.
+// quiet is the delay before any measurement. All nodes start their periodic work at the same time,
+// and need this long to desynchronize.
 const quiet = time.Minute
 
 // publishAll publishes the first objects, spread over some seconds.
@@ -130,7 +132,7 @@ func (c *contest) publishAll() {
 		}
 	}
 	c.stage.Run(spread)
-	c.tally.laid(idle, before, c.totals())
+	c.tally.setPublishCost(idle, before, c.totals())
 }
 
 // publish has a node publish an object. It calls done afterwards, unless that is nil.
@@ -151,7 +153,7 @@ func (c *contest) publish(o *object, by model.Addr, done func()) {
 	}})
 }
 
-// publishes publishes a new object and withdraws it later, again and again.
+// publishes publishes a new object, withdraws it 5 s later, and reschedules itself.
 func (c *contest) publishes() {
 	if !c.loading {
 		return
@@ -175,17 +177,18 @@ func (c *contest) unpublish(o *object, by model.Addr) {
 	}})
 }
 
-// how says in which way an object is searched for.
-type how int
+// locateMode is the kind of request used to look for an object.
+type locateMode int
 
 const (
-	first how = iota
+	first locateMode = iota
 	all
 	sent
-	hows
+	numModes
 )
 
-// searches has a random node search for a random object. It uses each way in turn.
+// searches has a random node look for a random object, rotating through the modes, and reschedules
+// itself.
 func (c *contest) searches() {
 	if !c.loading {
 		return
@@ -197,11 +200,12 @@ func (c *contest) searches() {
 	}
 	o := c.objects[c.stage.Rand().IntN(len(c.objects))]
 	living := slices.DeleteFunc(slices.Clone(o.servers), c.stage.Down)
-	way := how(c.searched % int(hows))
-	if c.searched++; len(living) == 0 {
+	way := locateMode(c.searched % int(numModes))
+	c.searched++
+	if len(living) == 0 {
 		return
 	}
-	s := &search{c: c, tally: c.tally, how: way, from: from[0].At, window: c.number()}
+	s := &search{c: c, tally: c.tally, mode: way, from: from[0].At, window: c.number()}
 	s.servers, s.nearest = living, c.distance(s.from, living)
 	r := model.Request{Key: o.key, Op: model.Locate}
 	switch way {
@@ -228,11 +232,11 @@ func (c *contest) distance(from model.Addr, servers []model.Addr) time.Duration 
 // search is a search for an object, or a message to it.
 type search struct {
 	c       *contest
-	tally   *tally // the tally in which it counts
-	how     how
+	tally   *tally // the tally that was current when the search began
+	mode    locateMode
 	from    model.Addr
 	window  int
-	servers []model.Addr // the living ones when it began
+	servers []model.Addr // servers that were alive when the search began
 	nearest time.Duration
 	done    bool
 }
@@ -252,7 +256,7 @@ func (s *search) ended(o model.Outcome, took time.Duration) {
 	w := &t.windows[s.window]
 	t.searched++
 	w.searched++
-	if s.how != sent {
+	if s.mode != sent {
 		t.asks++
 		w.asks++
 		if slices.ContainsFunc(o.Servers, func(a model.Addr) bool { return !s.c.stage.Down(a) }) {
@@ -275,18 +279,18 @@ func (s *search) ended(o model.Outcome, took time.Duration) {
 
 func (s *search) found(o model.Outcome, took time.Duration) {
 	t := s.tally
-	if s.how == sent {
+	if s.mode == sent {
 		t.tripMs.ms(took)
 		if s.nearest > 0 {
 			t.roundtrip.add(float64(took) / float64(s.nearest))
 		}
 		return
 	}
-	t.answers[s.how]++
+	t.answers[s.mode]++
 	if s.c.rtt(s.from, o.Servers[0]) <= s.nearest {
-		t.nearest[s.how]++
+		t.nearest[s.mode]++
 	}
-	if s.how == first {
+	if s.mode == first {
 		t.firstAnswer.ms(took)
 	}
 }

@@ -17,24 +17,24 @@ const windowLength = 5 * time.Second
 // tally holds the results of a run.
 type tally struct {
 	asked, completed, right, consistent int
-	prompt                              int // completed within the time that this overlay allows
+	prompt                              int // lookups completed within promptLimit
 	hops, latency, stretch              samples
 	histogram                           []int
 	stretchBins                         binned
 
 	searched, found, wrongAbsent, unknown int
-	answers, nearest                      [hows]int
+	answers, nearest                      [numModes]int
 	asks, living                          int // searches without a message, and those that found a living server
 	firstAnswer, once, roundtrip, tripMs  samples
 	onceBins                              binned
 
 	visible, gone                samples
 	perObject, bytesPerObject    float64
-	requests                     float64 // for each object
+	requests                     float64 // non-reply messages per published object
 	dials                        int
 	deaths                       int
 	links                        samples
-	kinds                        map[string]int // bytes in the measured part
+	kinds                        map[string]int // bytes by message type in the measurement phase
 	measuring                    bool
 	bytes, messages, nodeSeconds float64
 	packets                      float64
@@ -50,7 +50,7 @@ type window struct {
 	bytesPerS       float64
 }
 
-// replies are the kinds of message, of all models, that only answer another message.
+// replies is the set of message types, of all models, that are responses.
 var replies = map[string]bool{
 	"closer-peers": true, "payload-reply": true, "reply": true, "ack": true, "answer": true, "pong": true, "hit": true,
 }
@@ -87,9 +87,9 @@ func (t *tally) end(before, after stage.Totals) {
 	t.packets, t.dials = float64(after.Packets-before.Packets), int(after.Dials-before.Dials)
 }
 
-// laid sets the cost of publishing. It compares two times of the same length, before and while
-// everything was published.
-func (t *tally) laid(idle, before, after totals) {
+// setPublishCost derives the cost per publish from two intervals of equal length. It subtracts the
+// background traffic (idle to before) from the traffic while publishing (before to after).
+func (t *tally) setPublishCost(idle, before, after totals) {
 	n := max(1, float64(len(t.visible)))
 	more := func(idle, before, after uint64) float64 {
 		return max(0, float64(after-before)-float64(before-idle)) / n
@@ -139,7 +139,7 @@ func (c *contest) report() report.Report {
 func (t *tally) traffic() report.Traffic {
 	per := 1 / max(1, t.nodeSeconds)
 	out := report.Traffic{BytesPerNodeS: t.bytes * per, MessagesPerNodeS: t.messages * per, Dials: t.dials, ByKind: map[string]float64{}}
-	for kind, bytes := range t.kinds { // into a map again
+	for kind, bytes := range t.kinds { // order does not matter: the result is a map
 		out.ByKind[kind] = float64(bytes) * per
 	}
 	out.ByKind["packet"] = stage.Overhead * t.packets * per
@@ -164,8 +164,7 @@ type samples []float64
 func (s *samples) add(x float64)      { *s = append(*s, x) }
 func (s *samples) ms(d time.Duration) { s.add(float64(d) / float64(time.Millisecond)) }
 
-// at returns a quantile of sorted samples: the smallest value with a share of at least q at or
-// below it.
+// at returns the q-quantile of sorted samples by the nearest-rank method.
 func (s samples) at(q float64) float64 {
 	if len(s) == 0 {
 		return 0
@@ -215,7 +214,7 @@ func ratio(part, whole int) float64 {
 	return float64(part) / float64(whole)
 }
 
-// edges are the round trips in ms at which the bins of stretch begin, as in internal/sim.
+// edges are the lower RTT bounds in ms of the stretch bins, as in internal/sim.
 var edges = [...]float64{0, 5, 20, 60}
 
 type binned [len(edges)]samples

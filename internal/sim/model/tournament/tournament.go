@@ -25,7 +25,7 @@ type contest struct {
 	free     []int // places without a live node
 	objects  []*object
 	calls    uint64
-	under    map[uint64]operation // requests that are under way
+	inFlight map[uint64]operation // requests in flight, by call number
 	began    mono.Time
 	loading  bool
 	searched int
@@ -34,7 +34,7 @@ type contest struct {
 	tally    *tally // counts new requests; a request keeps the tally with which it began
 }
 
-// operation is a request that is under way.
+// operation is a request in flight.
 type operation struct {
 	from      model.Addr
 	started   mono.Time
@@ -43,9 +43,9 @@ type operation struct {
 	abandoned func() // called if the node dies first; may be nil
 }
 
-// patience is how long to wait for the last requests after the end of the scenario. Those of
-// Kademlia take many seconds while there are dead nodes in the tables.
-const patience = time.Minute
+// drainTime is how long the run continues after the scenario, so that pending requests can
+// complete. Kademlia's take many seconds while its tables contain dead nodes.
+const drainTime = time.Minute
 
 // Run runs a scenario whose Protocol names a model.
 func Run(cfg sim.Config) (report.Report, error) {
@@ -58,7 +58,7 @@ func Run(cfg sim.Config) (report.Report, error) {
 	if err := valid.Validate(); err != nil {
 		return report.Report{}, err
 	}
-	c := &contest{cfg: cfg, protocol: p, under: map[uint64]operation{}, tally: newTally(cfg.Duration)}
+	c := &contest{cfg: cfg, protocol: p, inFlight: map[uint64]operation{}, tally: newTally(cfg.Duration)}
 	began := time.Now()
 	if err := c.prepare(); err != nil {
 		return report.Report{}, err
@@ -114,15 +114,15 @@ func (c *contest) delays(places int) (topology.Delays, error) {
 	return topology.TransitStub(places, c.cfg.Seed), nil
 }
 
-// warmUp starts requests and churn, and runs until the measured part begins. Requests that begin
-// during the warm-up count in a tally that is thrown away, whenever they end.
+// warmUp starts the load and churn, and runs until the measurement phase begins. Requests that
+// begin during the warm-up count in a tally that is discarded, even if they end later.
 func (c *contest) warmUp() {
 	counted := c.tally
 	if c.cfg.Warmup > 0 {
 		c.tally = newTally(windowLength)
 	}
 	c.began, c.loading = c.stage.Now().Add(c.cfg.Warmup), true
-	// These two come first, so that they happen before other events of the same time.
+	// Schedule these two first, so that they precede other events at the same instant.
 	c.stage.After(c.cfg.Warmup, func() { c.tally = counted })
 	c.stage.After(c.cfg.Warmup+c.cfg.Duration, func() { c.loading = false })
 	c.disturb()
@@ -131,11 +131,11 @@ func (c *contest) warmUp() {
 		length := min(windowLength, c.cfg.Warmup-done)
 		c.stage.Run(length)
 		done += length
-		c.tell("warming up", done, c.cfg.Warmup)
+		c.progress("warming up", done, c.cfg.Warmup)
 	}
 }
 
-// load starts the requests that are repeated all the time.
+// load starts the periodic requests.
 func (c *contest) load() {
 	if c.protocol.Root != nil && c.cfg.LookupEvery > 0 {
 		c.lookups()
@@ -148,7 +148,7 @@ func (c *contest) load() {
 	}
 }
 
-// measure runs the measured part.
+// measure runs the measurement phase.
 func (c *contest) measure() {
 	c.tally.measuring = true
 	before, events := c.stage.Totals(), c.stage.Events()
@@ -159,15 +159,15 @@ func (c *contest) measure() {
 		live := c.stage.Live()
 		c.tally.window(i, len(live), float64(c.stage.Totals().Bytes-bytes)/length.Seconds())
 		c.tally.nodeSeconds += float64(len(live)) * length.Seconds()
-		c.tell("running", time.Duration(i+1)*windowLength, c.cfg.Duration)
+		c.progress("running", time.Duration(i+1)*windowLength, c.cfg.Duration)
 	}
 	c.tally.end(before, c.stage.Totals())
 	c.tally.events = c.stage.Events() - events
 	c.links()
-	c.stage.Run(patience)
+	c.stage.Run(drainTime)
 }
 
-func (c *contest) tell(stage string, done, total time.Duration) {
+func (c *contest) progress(stage string, done, total time.Duration) {
 	if c.cfg.Progress == nil {
 		return
 	}
@@ -189,26 +189,26 @@ func (c *contest) ask(from model.Addr, r model.Request, op operation) {
 	c.calls++
 	r.Call = c.calls
 	op.from, op.started = from, c.stage.Now()
-	c.under[r.Call] = op
+	c.inFlight[r.Call] = op
 	c.stage.Begin(from, r)
 }
 
 func (c *contest) outcome(_ model.Addr, o model.Outcome) {
-	op, ok := c.under[o.Call]
+	op, ok := c.inFlight[o.Call]
 	if !ok {
 		return
 	}
-	delete(c.under, o.Call)
+	delete(c.inFlight, o.Call)
 	op.ended(o)
 }
 
-// abandon forgets the requests of a node that has stopped.
+// abandon drops the pending requests of a node that has stopped.
 func (c *contest) abandon(at model.Addr) {
-	for call, op := range c.under { // unordered: only counts change
+	for call, op := range c.inFlight { // unordered: only counts change
 		if op.from != at {
 			continue
 		}
-		delete(c.under, call)
+		delete(c.inFlight, call)
 		if op.abandoned != nil {
 			op.abandoned()
 		}
@@ -216,7 +216,7 @@ func (c *contest) abandon(at model.Addr) {
 }
 
 func (c *contest) delivered(_ model.Addr, call uint64) {
-	if op, ok := c.under[call]; ok && op.delivered != nil {
+	if op, ok := c.inFlight[call]; ok && op.delivered != nil {
 		op.delivered()
 	}
 }
@@ -231,7 +231,7 @@ func (c *contest) active() (all []model.Peer) {
 	return all
 }
 
-// some draws n different nodes.
+// some returns n distinct random nodes from all.
 func (c *contest) some(all []model.Peer, n int) (picked []model.Peer) {
 	for _, i := range c.stage.Rand().Perm(len(all))[:min(n, len(all))] {
 		picked = append(picked, all[i])
@@ -239,14 +239,14 @@ func (c *contest) some(all []model.Peer, n int) (picked []model.Peer) {
 	return picked
 }
 
-// span returns the time since then.
+// span returns the virtual time elapsed since the given time.
 func (c *contest) span(since mono.Time) time.Duration { return c.stage.Now().Sub(since) }
 
 func (c *contest) rtt(a, b model.Addr) time.Duration {
 	return c.places.RTT(c.stage.Place(a), c.stage.Place(b))
 }
 
-// number returns the number of the current window. During the warm-up there is only one.
+// number returns the index of the current timeline window. The warm-up has only one window.
 func (c *contest) number() int {
 	return max(0, min(int(c.span(c.began)/windowLength), len(c.tally.windows)-1))
 }

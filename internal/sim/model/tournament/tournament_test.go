@@ -34,7 +34,7 @@ func play(t *testing.T, c sim.Config) report.Report {
 	return r
 }
 
-func TestQuietWorldSatisfiesEveryRival(t *testing.T) {
+func TestModelsSucceedWithoutFaults(t *testing.T) {
 	t.Parallel()
 	for _, p := range rivals.All() {
 		r := play(t, scenario(p.Name))
@@ -56,7 +56,7 @@ func TestQuietWorldSatisfiesEveryRival(t *testing.T) {
 	}
 }
 
-// TestSameSeedIsTheSameRun with all kinds of disturbances.
+// Runs are deterministic even with every kind of fault enabled.
 func TestSameSeedIsTheSameRun(t *testing.T) {
 	t.Parallel()
 	for _, p := range rivals.All() {
@@ -77,8 +77,8 @@ func TestSameSeedIsTheSameRun(t *testing.T) {
 	}
 }
 
-// TestMassKillShows: requests right after the kill take long, because nodes try dead ones.
-func TestMassKillShows(t *testing.T) {
+// Requests are slow right after a mass failure, because nodes try dead peers.
+func TestMassKillRaisesLatency(t *testing.T) {
 	t.Parallel()
 	c := scenario("chord")
 	quiet := play(t, c)
@@ -92,7 +92,7 @@ func TestMassKillShows(t *testing.T) {
 	}
 }
 
-func TestScenarioThatCannotBeIsRefused(t *testing.T) {
+func TestInvalidScenarioIsRejected(t *testing.T) {
 	t.Parallel()
 	c := scenario("napster")
 	if _, err := tournament.Run(c); err == nil || !strings.Contains(err.Error(), "--protocol") {
@@ -111,7 +111,7 @@ func TestScenarioThatCannotBeIsRefused(t *testing.T) {
 	}
 }
 
-// TestLookupsOfTheDeadDoNotCount, because no node waits for the answers.
+// Lookups whose requester dies are not counted, because no node waits for their results.
 func TestLookupsOfTheDeadDoNotCount(t *testing.T) {
 	t.Parallel()
 	c := scenario("chord")
@@ -126,8 +126,8 @@ func TestLookupsOfTheDeadDoNotCount(t *testing.T) {
 	}
 }
 
-// TestTraceSaysWhoIsUp, except for the infrastructure.
-func TestTraceSaysWhoIsUp(t *testing.T) {
+// The churn trace determines which nodes are up, except for infrastructure nodes.
+func TestChurnTraceControlsLiveness(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "trace.csv")
 	var b strings.Builder
@@ -153,8 +153,8 @@ func TestTraceSaysWhoIsUp(t *testing.T) {
 	}
 }
 
-// TestNothingOfTheWarmUpIsCounted, although nodes crash and join in it.
-func TestNothingOfTheWarmUpIsCounted(t *testing.T) {
+// Crashes, joins and requests during the warm-up do not appear in the report.
+func TestWarmUpIsNotCounted(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "trace.csv")
 	var b strings.Builder
