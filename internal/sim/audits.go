@@ -12,7 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/leafset"
 )
 
-// roots checks that a node takes itself for the root of a key if and only if it is.
+// roots checks that a node considers itself the root of a key if and only if it is the true root.
 func (a *auditor) roots(m *member) {
 	id := m.host.ID()
 	for _, key := range a.keys {
@@ -20,16 +20,16 @@ func (a *auditor) roots(m *member) {
 		hop := m.host.Node().NextHop(key)
 		claims := hop.Rule == wire.Rule_RULE_ROOT
 		if claims && id != root && !m.leaving && !a.relays(m, root) {
-			a.found(finding{oneRoot, m.host.Number(), key}, whereof{host: m, about: []idspace.ID{root}},
+			a.found(finding{oneRoot, m.host.Number(), key}, involved{host: m, about: []idspace.ID{root}},
 				fmt.Sprintf("takes itself for the root of %s, which is %s", key.Short(), root.Short()))
 		} else if !claims && id == root {
-			a.found(finding{oneRoot, m.host.Number(), key}, whereof{host: m, about: []idspace.ID{hop.To}},
+			a.found(finding{oneRoot, m.host.Number(), key}, involved{host: m, about: []idspace.ID{hop.To}},
 				fmt.Sprintf("is the root of %s and would go on to %s", key.Short(), hop.To.Short()))
 		}
 	}
 }
 
-// holes checks that no slot is empty for which a node exists.
+// holes checks that a slot is empty only if no reachable member fits it.
 func (a *auditor) holes(m *member) {
 	space, id, nodes := idspace.Hex, m.host.ID(), a.run.people.ring
 	table := m.host.Node().Tables().Map
@@ -42,7 +42,7 @@ func (a *auditor) holes(m *member) {
 			there := slices.DeleteFunc(slices.Clone(withDigit(space, nodes, level, d)), func(id idspace.ID) bool { return !a.inReach(m, id) })
 			if len(there) > 0 {
 				slot := space.WithDigit(id, level, d)
-				a.found(finding{falseHole, m.host.Number(), slot}, whereof{host: m, about: there},
+				a.found(finding{falseHole, m.host.Number(), slot}, involved{host: m, about: there},
 					fmt.Sprintf("slot %d/%x is empty, %s is there", level, d, there[0].Short()))
 			}
 		}
@@ -50,7 +50,7 @@ func (a *auditor) holes(m *member) {
 	}
 }
 
-// leaves checks that a leaf set contains the next nodes on the ring and no dead nodes.
+// leaves checks that a leaf set contains both immediate ring neighbors and no dead nodes.
 func (a *auditor) leaves(m *member) {
 	nodes, set := a.run.people.ring, m.host.Node().Tables().Leaves
 	if m.leaving {
@@ -63,19 +63,19 @@ func (a *auditor) leaves(m *member) {
 	}
 	for _, id := range set.All() {
 		if h := a.run.world.Host(id); h == nil || h.Down() {
-			a.found(finding{ring, m.host.Number(), id}, whereof{host: m, about: []idspace.ID{id}}, fmt.Sprintf("keeps %s in its leaf set, which is down", id.Short()))
+			a.found(finding{ring, m.host.Number(), id}, involved{host: m, about: []idspace.ID{id}}, fmt.Sprintf("keeps %s in its leaf set, which is down", id.Short()))
 		}
 	}
 }
 
-// relays reports whether node m knows that it cannot reach root. It then sends requests for that
-// root through another node.
+// relays reports whether m knows that it cannot reach root directly, and so relays requests for
+// that root through another node.
 func (a *auditor) relays(m *member, root idspace.ID) bool {
 	return !a.inReach(m, root) && slices.Contains(m.host.Node().Tables().Away, root)
 }
 
-// inReach reports whether the network lets node m reach another. A node need not have a node in its
-// tables that it cannot reach.
+// inReach reports whether m is expected to be able to reach the node id. Unreachable nodes may be
+// missing from m's tables.
 func (a *auditor) inReach(m *member, id idspace.ID) bool {
 	h := a.run.world.Host(id)
 	return h == nil || a.run.parted || a.run.world.Reachable(m.host, h)
@@ -83,37 +83,37 @@ func (a *auditor) inReach(m *member, id idspace.ID) bool {
 
 func (a *auditor) adjacent(m *member, set *leafset.Set, id idspace.ID) {
 	if !set.Has(id) && a.inReach(m, id) {
-		a.found(finding{ring, m.host.Number(), id}, whereof{host: m, about: []idspace.ID{id}}, fmt.Sprintf("%s is next on the ring and not in its leaf set", id.Short()))
+		a.found(finding{ring, m.host.Number(), id}, involved{host: m, about: []idspace.ID{id}}, fmt.Sprintf("%s is next on the ring and not in its leaf set", id.Short()))
 	}
 }
 
 const (
-	// sweep is how long after the deadline a holder may still keep a pointer.
-	sweep = 5 * time.Second
+	// sweepDelay is how long a holder may keep an expired pointer before deleting it.
+	sweepDelay = 5 * time.Second
 )
 
-// pointers checks that no pointer is kept after its own deadline, and none for longer than a lease
-// after its server has stopped or has withdrawn the object.
+// pointers checks that no pointer outlives its deadline, and that no pointer stays live for longer
+// than the pointer TTL after its server has stopped or withdrawn the object.
 func (a *auditor) pointers(m *member) {
 	if m.host.Stalled() {
-		return // it cannot forget anything now
+		return // a stalled node cannot delete expired pointers
 	}
 	store, now := m.host.Node().Pointers(), a.run.world.Now()
 	for p := range store.All() {
 		f := finding{outlived, m.host.Number(), p.GUID()}
-		if late := now.Sub(p.Deadline()); late > sweep {
+		if late := now.Sub(p.Deadline()); late > sweepDelay {
 			a.violation(f, fmt.Sprintf("keeps a pointer to %s of %s %v after its end", p.GUID().Short(), p.Server.ID.Short(), late))
 			continue
 		}
-		if since, over := a.run.over(p.GUID(), p.Server.ID); over && p.State == pointers.Live && since > lease.PointerLife(p.Server.SlowAfter > 0)+sweep {
+		if since, over := a.run.goneFor(p.GUID(), p.Server.ID); over && p.State == pointers.Live && since > lease.PointerLife(p.Server.SlowAfter > 0)+sweepDelay {
 			a.violation(f, fmt.Sprintf("keeps a pointer to %s of %s, which has been down, or has served it no more, for %v",
 				p.GUID().Short(), p.Server.ID.Short(), since))
 		}
 	}
 }
 
-// bounds checks that the numbers of links, timers, connections and waiting envelopes are within
-// their bounds.
+// bounds checks a node's numbers of links, timers, connections and pending routed messages against
+// their limits.
 func (a *auditor) bounds(m *member) {
 	s := m.host.Node().Status(m.host.Now())
 	for _, b := range []struct {
@@ -129,8 +129,8 @@ func (a *auditor) bounds(m *member) {
 	}
 }
 
-// objects checks that the path from some nodes to at least one root of an object passes a pointer
-// to a living server.
+// objects checks, for a sample of objects and requesters, that the path to at least one root of the
+// object passes a pointer to a live server.
 func (a *auditor) objects(nodes []*member) {
 	objects := a.run.objects
 	if len(objects) == 0 || len(nodes) == 0 {
@@ -148,7 +148,7 @@ func (a *auditor) objects(nodes []*member) {
 		for k := range 3 {
 			from := nodes[(i*7+k*len(nodes)/3)%len(nodes)]
 			if !a.reaches(from, o) {
-				a.found(finding{locatable, from.host.Number(), o.guid}, whereof{anybody: true},
+				a.found(finding{locatable, from.host.Number(), o.guid}, involved{anybody: true},
 					fmt.Sprintf("no path from here to a root of %s has a pointer to any of its %d servers", o.guid.Short(), len(o.living())))
 			}
 		}
@@ -158,7 +158,7 @@ func (a *auditor) objects(nodes []*member) {
 // salts is how many roots an object has by default.
 const salts = 4
 
-// reaches follows the paths that a search would take.
+// reaches reports whether a lookup of o by from would find a pointer to a live server.
 func (a *auditor) reaches(from *member, o *object) bool {
 	for salt := range a.run.cfg.Roots {
 		key := idspace.Hex.Salted(o.guid, salt, a.run.cfg.Roots)

@@ -14,8 +14,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Hostile is the share of nodes that lie together, and how. They do not search for objects and
-// serve none.
+// Hostile is the value of --hostile: the fraction of nodes that are malicious and collude, and
+// their attacks. Malicious nodes neither look up nor serve objects.
 type Hostile struct {
 	Share float64
 	Kinds hostile.Kinds
@@ -47,8 +47,8 @@ func (h *Hostile) String() string {
 // Type names the flag's argument.
 func (*Hostile) Type() string { return "SHARE:KINDS" }
 
-// hostileAt reports whether the nodes at a place are hostile. The numbers of places are mixed, so
-// that any range of them has its share.
+// hostileAt reports whether nodes at a place are malicious. The place number is hashed, so that
+// every range of places contains about the configured fraction.
 func (c *Config) hostileAt(place int) bool {
 	x := (uint64(place) + c.Seed*1_000_003) * 0x9e3779b97f4a7c15
 	x ^= x >> 32
@@ -56,16 +56,17 @@ func (c *Config) hostileAt(place int) bool {
 	return float64(x>>11)/(1<<53) < c.Hostile.Share
 }
 
-// apparent makes hostile nodes look nearer to honest ones than they are.
+// apparent is a topology that shortens the delays between malicious and honest nodes, to implement
+// the Near attack.
 type apparent struct {
 	*topology.Placement
 	hostile func(place int) bool
 }
 
-// nearer is how many times nearer they look.
+// nearer is the factor by which apparent shortens a delay.
 const nearer = 3
 
-// OneWay returns how long a message takes, as it seems.
+// OneWay returns the one-way delay, shortened if exactly one of the two places is malicious.
 func (a apparent) OneWay(from, to int) time.Duration {
 	d := a.Placement.OneWay(from, to)
 	if a.hostile(from) != a.hostile(to) {
@@ -74,8 +75,8 @@ func (a apparent) OneWay(from, to int) time.Duration {
 	return d
 }
 
-// rally makes the hostile nodes lie.
-func (r *run) rally() {
+// installAttacks hooks the messages of the malicious nodes into a hostile.Band.
+func (r *run) installAttacks() {
 	if r.cfg.Hostile.Share == 0 {
 		return
 	}
@@ -94,7 +95,7 @@ func (r *run) rally() {
 	}
 }
 
-// seen tells the band who is up.
+// seen notifies the band of malicious nodes that a node has started or stopped.
 func (r *run) seen(h *world.Host, up bool) {
 	switch {
 	case r.band == nil:
@@ -105,21 +106,22 @@ func (r *run) seen(h *world.Host, up bool) {
 	}
 }
 
-// isHonest reports whether a node neither lies nor ignores the objects of others.
+// isHonest reports whether a node is unaffected by --hostile, --deny and --drop-objects.
 func (r *run) isHonest(h *world.Host) bool {
-	return !r.cfg.hostileAt(h.Place()) && r.cfg.manner(h.ID()) == honest
+	return !r.cfg.hostileAt(h.Place()) && r.cfg.behavior(h.ID()) == honest
 }
 
-// isWorthy reports whether a node is a seed that an operator would name: it does not lie, and is in
-// the real overlay.
-func (r *run) isWorthy(h *world.Host) bool {
+// isTrustedSeed reports whether an operator would choose h as a seed: h is honest, and is connected
+// to the honest nodes rather than trapped among malicious ones.
+func (r *run) isTrustedSeed(h *world.Host) bool {
 	return r.band == nil || r.isHonest(h) && (r.world.Now() < world.Start.Add(settleTime) || r.amongHonest(of(h)))
 }
 
-// settleTime is how long after its join a node must be known to its neighbors.
+// settleTime is the time after a join by which a node's ring neighbors must know it.
 const settleTime = 30 * time.Second
 
-// watchJoin looks, some time after a node has joined, whether it is in the real overlay.
+// watchJoin checks, settleTime after an honest node has joined, whether it is connected to the
+// other honest nodes.
 func (r *run) watchJoin(m *member) {
 	if r.band == nil || !r.isHonest(m.host) {
 		return
@@ -136,9 +138,9 @@ func (r *run) watchJoin(m *member) {
 	})
 }
 
-// amongHonest reports whether a node and the next honest ones on either side know each other. Those
-// that have just joined are not looked at. If so many of them have come between two nodes that
-// their leaf sets have no room for each other, they need not know each other.
+// amongHonest reports whether m and its nearest honest ring neighbors are in each other's leaf
+// sets. Nodes that joined less than settleTime ago are skipped. A pair is exempt if so many nodes
+// lie between them that their leaf sets have no space for each other.
 func (r *run) amongHonest(m *member) bool {
 	ring := slices.DeleteFunc(slices.Clone(r.people.ring), func(id idspace.ID) bool {
 		h := r.world.Host(id)

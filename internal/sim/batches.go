@@ -11,26 +11,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// With --batch, the first objects are published in batches of that size, by --servers nodes. Each
-// batch is published by --replicas of them, and each server publishes one batch after the other.
+// With --batch, the initial objects are published in batches of that size by --servers nodes. Each
+// batch is published by --replicas of these servers, and each server publishes its batches
+// sequentially.
 
-// batchDeadline is how long a batch may take. It has many objects, and links are shared.
-const batchDeadline = 60 * time.Second
+// batchTimeout is the time allowed for publishing one batch. It is generous because a batch has
+// many objects and shares its links with other batches.
+const batchTimeout = 60 * time.Second
 
 // batches holds the results of publishing the batches.
 type batches struct {
 	objects, missing int // over all servers
 	took             samples
-	path, copies     count // deposits along paths, and deposits of copies beside them
-	rest             count // messages that confirm or answer deposits
+	path, copies     count // deposits along publish paths, and deposits of additional copies
+	rest             count // acknowledgements and other replies to deposits
 }
 
-// add counts a message if it is about pointers.
+// add counts m if it is part of the pointer placement protocol.
 func (b *batches) add(m wire.Message, size int) {
 	to := &b.rest
 	switch m := m.(type) {
 	case *wire.Deposit:
-		if to = &b.path; m.Copy != wire.Copy_COPY_PATH {
+		to = &b.path
+		if m.Copy != wire.Copy_COPY_PATH {
 			to = &b.copies
 		}
 	case *wire.Refresh, *wire.RefreshReply, *wire.Placed, *wire.Listing, *wire.Wanted:
@@ -87,8 +90,7 @@ func (r *run) batch(objects []*object) *batch.Part {
 	return part
 }
 
-// inTurn calls the functions of a queue one after the other. Each gets a function that starts the
-// next.
+// inTurn runs asynchronous steps sequentially. Each step calls then when it has finished.
 func inTurn(queue []func(then func())) {
 	if len(queue) > 0 {
 		queue[0](func() { inTurn(queue[1:]) })
@@ -125,7 +127,7 @@ func (r *run) publishBatch(objects []*object, part *batch.Part, by *member, then
 		then()
 	}
 	r.ask(by, p, func(call env.Call) env.Local {
-		return &env.PublishBatchRequest{Call: call, App: app, Part: part, Deadline: r.world.Now().Add(batchDeadline)}
+		return &env.PublishBatchRequest{Call: call, App: app, Part: part, Deadline: r.world.Now().Add(batchTimeout)}
 	})
 }
 

@@ -7,9 +7,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestBatchesArriveAndAreFound publishes objects in batches. All are placed and can be found from
-// every node, and they cost fewer bytes than single objects.
-func TestBatchesArriveAndAreFound(t *testing.T) {
+// TestBatchPublish checks that all objects of a batch are placed and found, and that larger batches
+// cost fewer bytes per object.
+func TestBatchPublish(t *testing.T) {
 	t.Parallel()
 	cost := make(map[int]float64)
 	for _, size := range []int{50, 800} {
@@ -29,9 +29,9 @@ func TestBatchesArriveAndAreFound(t *testing.T) {
 	}
 }
 
-// TestABatchAfterOthersTakesNoMoreMessages has one server publish many batches, one after the
-// other. They have more pointers than may be on their way at the same time.
-func TestABatchAfterOthersTakesNoMoreMessages(t *testing.T) {
+// TestBatchCostDoesNotGrowWithSequence has one server publish several batches in a row, with more
+// pointers in total than may be in flight at once. The messages per object must not increase.
+func TestBatchCostDoesNotGrowWithSequence(t *testing.T) {
 	t.Parallel()
 	cost := make(map[int]float64)
 	few := sizetest.Of(500, 2_000, 5_000)

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// TestABusyNodeTakesItsTime: if nodes need time for each event, joins take longer, but all nodes
-// still join.
-func TestABusyNodeTakesItsTime(t *testing.T) {
+// A processing delay per event makes joins slower, but all nodes still join.
+func TestJoinWithBusyNodes(t *testing.T) {
 	t.Parallel()
 	joins := func(busy time.Duration) float64 {
 		c := Default()

@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 )
 
-// disturb starts everything that the scenario does to nodes. What is repeated starts at once.
-// Single events happen at their time after the warm-up.
+// disturb schedules the scenario's churn and faults. Continuous ones start immediately. The times
+// of one-off events count from the end of the warm-up.
 func (r *run) disturb() {
 	r.follow()
 	if r.cfg.SessionMedian > 0 {
@@ -48,8 +48,8 @@ func (r *run) disturb() {
 	}
 }
 
-// endSession draws how long a node stays. Sessions are exponential, so the rest of a session has
-// the same distribution as a whole one.
+// endSession schedules m's crash after a random session length. The distribution is exponential,
+// hence memoryless, so it also applies to a node that is already running.
 func (r *run) endSession(m *member) {
 	mean := float64(r.cfg.SessionMedian) / math.Ln2
 	r.world.After(time.Duration(r.world.Rand().ExpFloat64()*mean), func() { r.crash(m) })
@@ -82,13 +82,13 @@ func (r *run) newcomer() *member {
 func (r *run) enter(b world.Birth) *member {
 	m, err := r.people.birth(b)
 	if err != nil {
-		panic("sim: " + err.Error()) // the same configuration was good for the first nodes
+		panic("sim: " + err.Error()) // unreachable: the initial nodes started with the same configuration
 	}
 	r.people.join(m, r.joinCall())
 	return m
 }
 
-// crash stops a node without a goodbye.
+// crash stops a node abruptly and records its death.
 func (r *run) crash(m *member) {
 	if m.host.Down() {
 		return
@@ -98,7 +98,7 @@ func (r *run) crash(m *member) {
 	r.end(m)
 }
 
-// end stops a node. Its lookups that are under way are not counted.
+// end stops a node, and removes its pending lookups from the statistics.
 func (r *run) end(m *member) {
 	for call, op := range r.operations { // unordered: only counts change
 		if l, ok := op.(*lookup); ok && l.from == m {
@@ -109,7 +109,7 @@ func (r *run) end(m *member) {
 	r.people.crash(m)
 }
 
-// kill crashes a share of the nodes at once.
+// kill crashes the given fraction of the members simultaneously.
 func (r *run) kill(share float64) {
 	n := int(share * float64(len(r.people.active)))
 	for _, m := range r.some(n) {
@@ -117,7 +117,7 @@ func (r *run) kill(share float64) {
 	}
 }
 
-// leave has a share of the nodes leave.
+// leave makes the given fraction of the members leave gracefully.
 func (r *run) leave(share float64) {
 	for _, m := range r.some(int(share * float64(len(r.people.active)))) {
 		r.takeLeave(m)
@@ -127,10 +127,10 @@ func (r *run) leave(share float64) {
 func (r *run) takeLeave(m *member) {
 	r.people.depart(m)
 	r.history.stops(m)
-	r.ask(m, &parting{r, m}, func(call env.Call) env.Local { return &env.LeaveRequest{Call: call} })
+	r.ask(m, &leaveOp{r, m}, func(call env.Call) env.Local { return &env.LeaveRequest{Call: call} })
 }
 
-// leaveOneByOne has one node leave, and later the next one.
+// leaveOneByOne makes one node leave, and reschedules itself after LeaveEvery.
 func (r *run) leaveOneByOne() {
 	if staying := r.people.staying(); r.loading && len(staying) > 1 {
 		r.takeLeave(staying[len(staying)-1])
@@ -138,26 +138,26 @@ func (r *run) leaveOneByOne() {
 	}
 }
 
-// parting is the leave of one node.
-type parting struct {
+// leaveOp is a pending graceful leave. The host stops when it completes.
+type leaveOp struct {
 	run    *run
 	member *member
 }
 
-func (*parting) arrived(*member) {}
+func (*leaveOp) arrived(*member) {}
 
-func (p *parting) ended(*env.Outcome) {
+func (p *leaveOp) ended(*env.Outcome) {
 	p.run.world.After(0, func() { p.run.end(p.member) })
 }
 
-// massJoin has new nodes join at once. Their number is a share of the number of first nodes.
+// massJoin starts share × Config.Nodes new nodes, which join simultaneously.
 func (r *run) massJoin(share float64) {
 	for range int(share * float64(r.cfg.Nodes)) {
 		r.newcomer()
 	}
 }
 
-// partition cuts a share of the places off for some time.
+// partition schedules the isolation of a random fraction of the places during p.
 func (r *run) partition(p Span) {
 	r.world.After(r.cfg.Warmup+p.From, func() {
 		order := r.world.Rand().Perm(r.places.Nodes())
@@ -167,20 +167,20 @@ func (r *run) partition(p Span) {
 		}
 		side := func(place int) bool { return off[place] }
 		r.world.Partition(side)
-		r.history.parts(side)
+		r.history.partitioned(side)
 		r.people.changed = r.world.Now()
 		r.parted = true
 	})
 	r.world.After(r.cfg.Warmup+p.To, func() {
 		r.world.Partition(nil)
 		r.people.changed, r.people.healed = r.world.Now(), r.world.Now()
-		r.history.mends()
+		r.history.partitionHealed()
 		r.parted = false
 	})
 }
 
-// loseOneWay makes the links between a share of the pairs lose everything in one direction, for
-// some time.
+// loseOneWay schedules total packet loss in one direction for a fraction of the host pairs during
+// p.
 func (r *run) loseOneWay(p Span) {
 	lose := func(at time.Duration, share float64) {
 		r.world.After(r.cfg.Warmup+at, func() {
@@ -192,7 +192,7 @@ func (r *run) loseOneWay(p Span) {
 	lose(p.To, 0)
 }
 
-// stalls makes a share of the nodes stop again and again.
+// stalls makes a fraction of the nodes alternate between running and being paused.
 func (r *run) stalls() {
 	for _, m := range r.some(int(r.cfg.Stall.Share * float64(len(r.people.active)))) {
 		m.slow = true
@@ -218,8 +218,8 @@ func (r *run) stall(m *member) {
 	})
 }
 
-// session plays one session of the churn trace. Each node number of the trace is always the same
-// node.
+// session schedules the start and end of one session of the churn trace. A node keeps its identity
+// across its sessions.
 func (r *run) session(s topology.Session) {
 	begin, over := r.virtual(s.Start), r.cfg.Warmup+r.cfg.Duration
 	if begin > 0 && begin < over {
@@ -241,8 +241,8 @@ func (r *run) session(s topology.Session) {
 	}
 }
 
-// PaceLookups sets LookupEvery so that each node looks up one key in each period, for the average
-// number of nodes that are up in the measured part.
+// PaceLookups sets LookupEvery so that every node makes one lookup per interval each, based on the
+// mean number of live nodes during the measurement phase.
 func (c *Config) PaceLookups(each time.Duration) error {
 	live, err := c.meanLive()
 	c.LookupEvery = time.Duration(float64(groupSize*each) / max(1, live)).Round(time.Microsecond)
@@ -266,7 +266,7 @@ func (c *Config) meanLive() (float64, error) {
 	return up / (to - from), nil
 }
 
-// virtual converts a time of the churn trace to the time after the overlay has settled.
+// virtual converts a churn trace time to virtual time since the start of the warm-up.
 func (r *run) virtual(t time.Duration) time.Duration {
 	return time.Duration(float64(t) / r.cfg.ChurnSpeedup)
 }

@@ -7,10 +7,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestTablesAreRightUnderChurn has sessions of ten minutes, and tables so full that nodes refuse
-// links. No slot stays empty, and no dead node stays in a leaf set, for longer than repair may
-// take.
-func TestTablesAreRightUnderChurn(t *testing.T) {
+// TestChurnKeepsTablesCorrect uses ten-minute sessions, and tables so full that nodes refuse links.
+// False holes and dead leaf set entries must be repaired within the grace period.
+func TestChurnKeepsTablesCorrect(t *testing.T) {
 	t.Parallel()
 	eachTopology(t, tablesUnderChurn)
 }

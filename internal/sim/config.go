@@ -14,16 +14,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Config describes a scenario. All times are virtual. They count from the start of the measured
-// part, which begins when the overlay has settled and the warm-up is over.
+// Config describes a scenario. All times are virtual, and count from the start of the measurement
+// phase, which follows the overlay's construction and the warm-up.
 type Config struct {
 	Protocol string // "tapestry"
 	Nodes    int
 	Seed     uint64
 	Duration time.Duration
-	// Warmup is how long requests, sessions, stalls, and single joins and leaves go on before the
-	// measured part. The report does not count them, but the oracles check the nodes meanwhile. The
-	// default is 0: all this starts with the measured part.
+	// Warmup is how long requests, churn and stalls run before the measurement phase. The report
+	// excludes this time, but the oracles are already active. With the default of 0, the load starts
+	// with the measurement phase.
 	Warmup time.Duration
 
 	RTTMatrix string // file; see topology.LoadMatrix
@@ -38,49 +38,51 @@ type Config struct {
 	Bandwidth     float64 // bit/s of each uplink; 0: unlimited
 	Nontransitive float64
 	Stall         Stall
-	Busy          time.Duration // average time that a node needs for one event
-	// Deny and DropObjects are the shares of nodes that are hostile to objects (see manner).
+	Busy          time.Duration // mean time that a node takes to process one event
+	// Deny and DropObjects are the fractions of nodes that deny or drop object requests (see
+	// behavior).
 	Deny, DropObjects float64
 	Hostile           Hostile
 
-	SessionMedian time.Duration // 0: no node comes or goes
+	SessionMedian time.Duration // median session length; 0: no churn
 	ChurnTrace    string        // file; see topology.LoadChurn
 	ChurnSpeedup  float64
 	Kill, Join    Moments
 	Leave         Moments
 	Partition     Spans
-	OneWay        Spans         // a share of the pairs of nodes loses everything in one direction
+	OneWay        Spans         // a fraction of the node pairs loses all packets in one direction
 	JoinEvery     time.Duration // time between single joins; 0: none
 	LeaveEvery    time.Duration // time between single leaves, until one node is left; 0: none
 
 	LookupEvery  time.Duration // time between keys, each looked up by ten nodes; 0: no lookups
-	Surge        Surges        // times with more lookups
+	Surge        Surges        // periods with an increased lookup rate
 	LocateEvery  time.Duration
 	PublishEvery time.Duration // time between objects that are published, and withdrawn 5 s later
-	ShuffleEvery time.Duration // time between changes of who serves an object; 0: none
+	ShuffleEvery time.Duration // time between changes of an object's servers; 0: none
 	Objects      int
 	Replicas     int
-	Batch        int // objects in a batch when the first objects are published; 0: no batches
+	Batch        int // batch size for publishing the initial objects; 0: no batches
 	Servers      int // nodes that publish batches
 
-	Roots    int // roots of an object
-	MaxLinks int // links of a node
+	Roots    int // roots per object
+	MaxLinks int // link limit per node
 	Without  Without
 
-	// Recovery is "periodic" or "reactive". With "reactive", nodes exchange tables because these have
-	// changed, to show the effect of that (see membership.Reactive).
+	// Recovery is "periodic" or "reactive". With "reactive", nodes gossip their tables whenever they
+	// change, to show the cost of doing so (see membership.Reactive).
 	Recovery string
 
 	Warm  string // start with full tables: "auto" (above 2 000 nodes), "always" or "never"
 	Check bool   // the oracles check the nodes every 5 s
 	Fast  bool   // messages are not encoded
-	// Reconcile follows every pointer from the first of Kill, Leave and Join on (see follower).
+	// Reconcile tracks the repair of every pointer, starting at the earliest Kill, Leave or Join (see
+	// follower).
 	Reconcile bool
 
 	// Command is the command line that repeats the run. It is shown in the report and with violations.
 	Command string
-	// CPUProfile and MemProfile are files for profiles of the measured part, in the format of
-	// runtime/pprof. Empty means none.
+	// CPUProfile and MemProfile, if set, are files that receive pprof profiles of the measurement
+	// phase.
 	CPUProfile, MemProfile string
 	// Trace gets a line for every message. It may be nil.
 	Trace io.Writer
@@ -88,12 +90,12 @@ type Config struct {
 	Progress func(Progress)
 }
 
-// Progress says how far a run is.
+// Progress reports the state of a running simulation.
 type Progress struct {
 	Stage       string        // "growing", "publishing", "warming up" or "running"
-	Done, Total time.Duration // of the warm-up while it lasts, then of the measured part
+	Done, Total time.Duration // virtual time within the current stage
 	Live        int
-	Success     float64 // share of true answers among the lookups so far
+	Success     float64 // fraction of the lookups so far that reached the true root
 }
 
 // Default returns the scenario that `tapestry sim` runs without flags.
@@ -106,32 +108,32 @@ func Default() Config {
 	}
 }
 
-// Blank returns a report with the scenario only, before there are results.
+// Blank returns a report that describes the scenario and has no results yet.
 func (c *Config) Blank() report.Report {
 	r := report.Report{
 		Protocol: c.Protocol, Nodes: c.Nodes, Seed: c.Seed, Command: c.Command, Transport: c.Transport,
 		SessionMedianS: c.SessionMedian.Seconds(), ChurnTrace: c.ChurnTrace, BandwidthBitS: c.Bandwidth,
 		WarmupS: c.Warmup.Seconds(), VirtualS: c.Duration.Seconds(), Oracles: map[string]int{},
 	}
-	if c.Protocol == Default().Protocol { // a model repairs itself in its own way
+	if c.Protocol == Default().Protocol { // Recovery does not apply to the models
 		r.Recovery = c.Recovery
 	}
 	return r
 }
 
-// warmAbove is the number of nodes above which an overlay starts with full tables by default. One
-// with hostile nodes always does.
+// warmAbove is the node count above which an overlay starts with full tables by default. An overlay
+// with malicious nodes does so at any size.
 const warmAbove = 2000
 
 func (c *Config) warm() bool {
 	return c.Warm == "always" || c.Warm == "auto" && (c.Nodes > warmAbove || c.Hostile.Share > 0)
 }
 
-// leafSide returns the size of one side of a leaf set. It leaves links for the neighbor map, by the
-// same rule as in a node.
+// leafSide returns the size of one side of a leaf set. Like a real node, it shrinks the leaf set
+// under a low link limit, to leave links for the neighbor map.
 func (c *Config) leafSide() int { return min(8, max(2, c.MaxLinks/10)) }
 
-// Validate returns an error that names the flag whose value makes no sense.
+// Validate checks the configuration. Its error names the flag with the invalid value.
 func (c *Config) Validate() error {
 	shares := []struct {
 		flag  string
@@ -167,7 +169,8 @@ func (c *Config) Validate() error {
 	return c.validateNames()
 }
 
-// validateMoments refuses events that would begin after the run. They may last longer than the run.
+// validateMoments rejects events that would start after the end of the run. An event may end after
+// it.
 func (c *Config) validateMoments() error {
 	late := func(flag string, what fmt.Stringer, at time.Duration) error {
 		if at < c.Duration {
@@ -198,9 +201,9 @@ func (c *Config) validateMoments() error {
 	return errors.Join(errs...)
 }
 
-// mostPublished limits the replicas that a run begins with, over all objects. Each takes some kB in
-// the nodes that have pointers to it, and some milliseconds to publish.
-const mostPublished = 1_000_000
+// maxPublished limits the total number of initial replicas. Each one takes a few kB for its
+// pointers, and a few milliseconds to publish.
+const maxPublished = 1_000_000
 
 func (c *Config) validateShape() error {
 	switch {
@@ -216,8 +219,8 @@ func (c *Config) validateShape() error {
 		return fmt.Errorf("--max-links %d: want at least 8", c.MaxLinks)
 	case c.Objects < 0 || c.Replicas < 1:
 		return fmt.Errorf("--objects %d --replicas %d: want no objects or more, with a replica each", c.Objects, c.Replicas)
-	case c.Objects > mostPublished/c.Replicas:
-		return fmt.Errorf("--objects %d --replicas %d: want at most %d replicas in all: more take days, and more memory than there is", c.Objects, c.Replicas, mostPublished)
+	case c.Objects > maxPublished/c.Replicas:
+		return fmt.Errorf("--objects %d --replicas %d: want at most %d replicas in all: more take days, and more memory than there is", c.Objects, c.Replicas, maxPublished)
 	case c.Servers < 1:
 		return fmt.Errorf("--servers %d: want one or more", c.Servers)
 	case c.Batch < 0 || c.Batch == 1 || c.Batch > wire.MaxItems:
@@ -255,17 +258,17 @@ func (c *Config) validateNames() error {
 	return nil
 }
 
-// FileError says that a file named by the scenario cannot be used.
+// FileError reports that one of the scenario's input files cannot be loaded.
 type FileError struct{ error }
 
-// NewFileError wraps err in a FileError. It is for internal/sim/model/tournament, which plays
-// scenarios in another way.
+// NewFileError wraps err in a FileError. It is exported for internal/sim/model/tournament, which
+// loads the same files.
 func NewFileError(err error) *FileError { return &FileError{err} }
 
 // Unwrap returns the cause.
 func (e *FileError) Unwrap() error { return e.error }
 
-// Moment is an event that happens to a share of the nodes at one time.
+// Moment is a one-off event that affects a fraction of the nodes.
 type Moment struct {
 	Share float64
 	At    time.Duration
@@ -298,7 +301,7 @@ func (m *Moments) String() string {
 // Type names the flag's argument.
 func (*Moments) Type() string { return "FRACTION@T" }
 
-// Span is a condition that holds for a share of the nodes during some time.
+// Span is a fault that affects a fraction of the nodes during an interval.
 type Span struct {
 	Share    float64
 	From, To time.Duration
@@ -333,8 +336,8 @@ func (s *Spans) String() string {
 // Type names the flag's argument.
 func (*Spans) Type() string { return "FRACTION@T1-T2" }
 
-// Stall makes a share of the nodes stop for Min to Max, run for as long, and stop again, as on a
-// machine that is overloaded.
+// Stall makes a fraction of the nodes alternate between running and being paused, as on an
+// overloaded computer. Each phase has a random duration from Min to Max.
 type Stall struct {
 	Share    float64
 	Min, Max time.Duration

@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/hostile"
 )
 
-func TestWhatWouldNeverBeginIsRefused(t *testing.T) {
+func TestValidateRejectsEventsAfterEnd(t *testing.T) {
 	t.Parallel()
 	end := Default().Duration
 	for flag, at := range map[string]func(*Config, time.Duration){
@@ -21,18 +21,20 @@ func TestWhatWouldNeverBeginIsRefused(t *testing.T) {
 		"--surge 2@1m0s-2m0s: ":       func(c *Config, at time.Duration) { c.Surge = Surges{{2, at, 2 * end}} },
 	} {
 		c := Default()
-		if at(&c, end); c.Validate() == nil || !strings.HasPrefix(c.Validate().Error(), flag) {
+		at(&c, end)
+		if c.Validate() == nil || !strings.HasPrefix(c.Validate().Error(), flag) {
 			t.Errorf("%v, want %s", c.Validate(), flag)
 		}
-		if at(&c, end-1); c.Validate() != nil {
+		at(&c, end-1)
+		if c.Validate() != nil {
 			t.Errorf("%s: %v", flag, c.Validate())
 		}
 	}
 }
 
-func TestMoreObjectsThanThereIsRoomForAreRefused(t *testing.T) {
+func TestValidateRejectsTooManyObjects(t *testing.T) {
 	t.Parallel()
-	for objects, ok := range map[int]bool{0: true, mostPublished / 4: true, 10_000_000: false, math.MaxInt: false} {
+	for objects, ok := range map[int]bool{0: true, maxPublished / 4: true, 10_000_000: false, math.MaxInt: false} {
 		c := Default()
 		c.Objects, c.Replicas = objects, 4
 		if err := c.Validate(); (err == nil) != ok || !ok && !strings.Contains(err.Error(), "at most 1000000 replicas") {
@@ -41,15 +43,17 @@ func TestMoreObjectsThanThereIsRoomForAreRefused(t *testing.T) {
 	}
 }
 
-// TestOneKindOfHostileNodesIsPlayed: those of the other flags would seem to be there, and behave.
-func TestOneKindOfHostileNodesIsPlayed(t *testing.T) {
+// --hostile cannot be combined with --deny, because the denying nodes would silently behave
+// honestly.
+func TestValidateRejectsMixedAttacks(t *testing.T) {
 	t.Parallel()
 	c := Default()
 	c.Hostile = Hostile{0.1, hostile.Drop}
 	if err := c.Validate(); err != nil {
 		t.Error(err)
 	}
-	if c.Deny = 0.1; c.Validate() == nil {
+	c.Deny = 0.1
+	if c.Validate() == nil {
 		t.Error("--deny is ignored")
 	}
 }

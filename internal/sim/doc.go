@@ -1,18 +1,18 @@
-// Package sim simulates an overlay of thousands of nodes on virtual time. It sends requests,
-// crashes and restarts nodes, and compares every answer with what is true at that moment. The nodes
-// run the same code as on real hosts.
+// Package sim simulates an overlay of thousands of nodes in virtual time. It sends requests,
+// crashes and restarts nodes, and compares every result with the ground truth at that moment. The
+// nodes run the same code as on real hosts.
 //
-// This package is the scenario: how the overlay starts, which nodes come and go, what they are
-// asked, and the oracles, which see all nodes at once. Other packages below this one do the rest:
-// world is the network, calendar its event queue, topology the source of delays and sessions,
-// report the results as data, and plot their pictures.
+// This package implements the scenario: the overlay's construction, churn, request load, and the
+// oracles, which check invariants with a global view of all nodes. Its subpackages provide the
+// network (world), the event queue (calendar), delays and churn traces (topology), the results
+// (report) and their plots (plot).
 //
-// A lookup is judged in two ways. It is true if the node that answered was the root among the
-// active nodes at that moment, found by comparing them all. It is consistent if most of the ten
-// nodes that asked at the same time got the same answer (Bamboo's test [4]).
+// A lookup is evaluated in two ways. It is true if the responder was the root among all active
+// nodes at that moment. It is consistent if it agrees with the majority of the ten nodes that
+// looked up the same key concurrently (Bamboo's test [4]).
 //
-// Invariants: the same Config gives the same trace hash on every machine. The oracles and the
-// judging of answers change nothing in the run.
+// Invariants: the same Config gives the same trace hash on every computer. The oracles and the
+// evaluation of results do not affect the run.
 //
 // Layer 7: it imports internal/core/node and packages below it, but not internal/host/p2p.
 // cmd/tapestry imports it.

@@ -1,6 +1,7 @@
 //go:build !invariants
 
-// The tests change tables from outside. With -tags invariants a node would stop at the first fault.
+// These tests corrupt routing tables directly. With -tags invariants, a node would panic at the
+// first fault.
 
 package sim
 
@@ -26,8 +27,8 @@ func (r *run) again(every time.Duration, do func()) {
 	})
 }
 
-// TestOraclesCatchFaults causes a fault for each oracle. The oracle must find it and name it, and
-// the text must say how to repeat the run.
+// TestOraclesCatchFaults injects one fault per case. The expected oracles must report it, and the
+// report must include the command that reproduces the run.
 func TestOraclesCatchFaults(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -39,7 +40,7 @@ func TestOraclesCatchFaults(t *testing.T) {
 	}{
 		{"next hop ignores level 1", sizetest.Of(100, 250, 250), []string{oneRoot, falseHole}, 8 * time.Second, ignoreLevelOne},
 		{"a dead node is revived by gossip", 40, []string{ring}, 70 * time.Second, reviveTheDead},
-		{"deaths are believed on hearsay", 40, []string{locatable, wrongAbsent}, 20 * time.Second, buryEverybody},
+		{"second-hand death reports are trusted", 40, []string{locatable, wrongAbsent}, 20 * time.Second, hideAllPointers},
 		{"a pointer never expires", 40, []string{outlived}, 2 * time.Minute, neverExpire},
 		{"a slot holds a node of another digit", 40, []string{shrink}, 20 * time.Second, misfile},
 		{"a request leaves a timer behind", 40, []string{bounded}, 20 * time.Second, leakTimers},
@@ -60,7 +61,7 @@ func TestOraclesCatchFaults(t *testing.T) {
 			text := strings.Join(r.audit.texts, "\n")
 			for _, want := range append(c.caught, "again with: tapestry sim", " at ") {
 				if !strings.Contains(text, want) {
-					t.Errorf("%q is not told:\n%s", want, text)
+					t.Errorf("%q is missing from the report:\n%s", want, text)
 				}
 			}
 		})
@@ -89,7 +90,7 @@ func reviveTheDead(r *run) {
 	})
 }
 
-func buryEverybody(r *run) {
+func hideAllPointers(r *run) {
 	r.again(50*time.Millisecond, func() {
 		for _, m := range r.people.active {
 			for _, server := range r.people.ring {
@@ -103,7 +104,7 @@ func neverExpire(r *run) {
 	r.world.Hooks.Mute = func(_ *world.Host, k env.TimerKey) bool { return k.Machine == env.Placement }
 }
 
-// misfile puts the same node into every slot of the first level of a node.
+// misfile overwrites all level 0 entries of one node's neighbor map with the same neighbor.
 func misfile(r *run) {
 	table := r.people.active[0].host.Node().Tables().Map
 	other := table.Row(0)[0].ID

@@ -10,9 +10,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestASampleIsEvenAfterHalfOfTheNodesWereReplaced begins to draw as soon as the newcomers are
-// members. Each node must be drawn as often as the others, by a chi-square test at 1 %.
-func TestASampleIsEvenAfterHalfOfTheNodesWereReplaced(t *testing.T) {
+// TestGatherSampleIsUniformAfterChurn replaces half of the nodes, and starts sampling as soon as
+// the new ones have joined. The samples must pass a chi-square test for uniformity at the 1 %
+// level.
+func TestGatherSampleIsUniformAfterChurn(t *testing.T) {
 	t.Parallel()
 	const sampled = 200
 	c := small(1000)
@@ -42,16 +43,16 @@ func TestASampleIsEvenAfterHalfOfTheNodesWereReplaced(t *testing.T) {
 		delete(drawn, m.host.ID().Short())
 	}
 	free := float64(c.Nodes - 1)
-	limit := free * math.Pow(1-2/(9*free)+2.326*math.Sqrt(2/(9*free)), 3) // the quantile, by Wilson and Hilferty
+	limit := free * math.Pow(1-2/(9*free)+2.326*math.Sqrt(2/(9*free)), 3) // 99 % quantile (Wilson–Hilferty)
 	t.Logf("%d draws from %d nodes: chi-square is %.0f, at most %.0f", draws, c.Nodes, square, limit)
 	if square > limit || len(drawn) > 0 {
-		t.Errorf("and these are no members: %v", drawn)
+		t.Errorf("chi-square %.0f, want at most %.0f; sampled non-members: %v", square, limit, drawn)
 	}
 }
 
-// TestAnOverlayInChurnAnswersNearlyRightly has sessions of ten minutes. Who is not counted is in a
-// part that the answer names, or has come or gone meanwhile.
-func TestAnOverlayInChurnAnswersNearlyRightly(t *testing.T) {
+// TestGatherUnderChurn uses ten-minute sessions. A node may be missing from the result only if its
+// subtree is reported as unanswered, or if it joined or left during the query.
+func TestGatherUnderChurn(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, 2), gatherInChurn)
 }

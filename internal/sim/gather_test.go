@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// census is a node's answer, or that of many.
+// census is the response of one node, or the merged responses of many.
 type census struct {
 	Numbers aggregate.Numbers `json:"numbers"`
 	Top     aggregate.Top     `json:"top"`
@@ -31,11 +31,11 @@ func (c census) Merge(o census) (both census, err error) {
 	return both, err
 }
 
-// load is what a node answers: some number of its own.
+// load is the value that a node reports: an arbitrary number derived from its place.
 func load(h *world.Host) float64 { return float64(h.Place()*7919%10_007) + 0.5 }
 
-// census has the nodes answer questions, and merge the answers. An answer includes a random
-// sample of at most sampled nodes.
+// census installs a handler on all nodes that responds to queries and merges responses. A response
+// includes a random sample of at most sampled nodes.
 func (r *run) census(t *testing.T, sampled int) {
 	random := rand.New(rand.NewPCG(1, 1))
 	r.world.Hooks.Upcall = func(h *world.Host, u *env.Upcall) *env.HandlerReply {
@@ -64,8 +64,8 @@ func mergeAll(answers [][]byte) (all []byte, err error) {
 	return all, nil
 }
 
-// askAll has a node ask all, and returns the answer and how long it took. There is no outcome if
-// the node crashes.
+// askAll queries all nodes, and returns the merged result and the time taken. The outcome is nil if
+// the requester crashes.
 func (r *run) askAll(t *testing.T, from *member) (o *env.Outcome, all census, took time.Duration) {
 	t.Helper()
 	r.world.Hooks.Outcome = func(_ *world.Host, got *env.Outcome) {
@@ -100,8 +100,8 @@ func (r *run) truth() (all census) {
 	return all
 }
 
-// TestACalmOverlayAnswersRightly asks for a count, a sum and the ten largest numbers.
-func TestACalmOverlayAnswersRightly(t *testing.T) {
+// TestGatherIsExactWithoutChurn queries a count, a sum and the ten largest values.
+func TestGatherIsExactWithoutChurn(t *testing.T) {
 	t.Parallel()
 	c := small(sizetest.Of(100, 300, 1000))
 	c.Objects, c.LookupEvery, c.LocateEvery, c.PublishEvery = 0, 0, 0, 0
@@ -113,7 +113,8 @@ func TestACalmOverlayAnswersRightly(t *testing.T) {
 	const questions = 20
 	for range questions {
 		_, all, took := r.askAll(t, r.people.random())
-		if times = append(times, took); all.Numbers != truth.Numbers || !slices.Equal(all.Top.Items, truth.Top.Items) {
+		times = append(times, took)
+		if all.Numbers != truth.Numbers || !slices.Equal(all.Top.Items, truth.Top.Items) {
 			t.Errorf("%+v, want %+v", all, truth)
 		}
 	}

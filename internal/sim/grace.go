@@ -7,27 +7,26 @@ import (
 )
 
 const (
-	// graceTime is how long the periodic repair may take: an exchange of rows with each neighbor of a
+	// graceTime is how long periodic repair may take: an exchange of rows with each neighbor of a
 	// level (10 s), a beacon and its probes, and one renewal of the objects.
 	graceTime = 50 * time.Second
-	// mergeTime is how long two parts of an overlay may take to become one again after each has taken
-	// the other for dead. Each asks a lost node or a seed once a minute.
+	// mergeTime is how long the two sides of a healed partition may take to merge after declaring each
+	// other dead. Nodes contact a lost peer or a seed once a minute.
 	mergeTime = 2 * time.Minute
 )
 
-// whereof says which nodes have to repair something before a finding can disappear.
-type whereof struct {
+// involved identifies the nodes whose recent disturbance may excuse a finding.
+type involved struct {
 	host  *member
-	about []idspace.ID // nodes that are missing in host's tables, or should not be in them
-	// anybody is set if the finding is about a path through the overlay, which can lead through any
-	// node.
+	about []idspace.ID // nodes that are wrongly missing from, or present in, host's tables
+	// anybody is set if the finding concerns a path through the overlay, which may involve any node.
 	anybody bool
 }
 
-// forgiven reports whether a finding of this age does not count yet. That is so while it is younger
-// than the repair may take, and something has happened lately that needs repair. A finding that
-// lasts longer always counts.
-func (a *auditor) forgiven(w whereof, age time.Duration) bool {
+// forgiven reports whether a finding of the given age is tolerated because a repair may be in
+// progress. That requires a recent membership change or disturbance, and an age below graceTime.
+// All findings are tolerated for mergeTime after a partition.
+func (a *auditor) forgiven(w involved, age time.Duration) bool {
 	p := &a.run.people
 	now := p.world.Now()
 	lately := func(m *member) bool { return m != nil && m.upset != 0 && now.Sub(m.upset) <= graceTime }
@@ -51,8 +50,8 @@ func (a *auditor) forgiven(w whereof, age time.Duration) bool {
 	return false
 }
 
-// disturb notes that a node has stalled, or that one of two living nodes took the other for dead.
-// Their own tables and those of others then take a while to be complete again.
+// disturb records that the given nodes have stalled or were involved in a false death. Routing
+// tables may then be incomplete for up to graceTime.
 func (p *population) disturb(all ...*member) {
 	p.upset = p.world.Now()
 	for _, m := range all {
@@ -60,8 +59,8 @@ func (p *population) disturb(all ...*member) {
 	}
 }
 
-// steady reports whether a server can be expected to be found: it has not stalled lately, nobody
-// took it for dead, and no partition has ended lately.
+// steady reports whether lookups can be expected to find the server m: it has not recently stalled
+// or been declared dead, and no partition has recently healed.
 func (p *population) steady(m *member) bool {
 	now := p.world.Now()
 	return (m.upset == 0 || now.Sub(m.upset) > graceTime) && (p.healed == 0 || now.Sub(p.healed) > mergeTime)

@@ -13,32 +13,31 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// historian records what happens to objects and what nodes are told about them, to be judged at the
-// end. A nil historian records nothing.
+// historian records publishes, withdrawals and lookup results in a history.Log, which is checked at
+// the end of the run. A nil historian records nothing.
 type historian struct {
 	run *run
 	log history.Log
-	// tenures is indexed by object and server. of lists the tenures of each server in the order in
-	// which they began.
+	// tenures is keyed by object and server. of lists each server's tenures in order of their start.
 	tenures map[[2]idspace.ID]*tenure
 	of      map[*member][]*tenure
-	// cut gives the side of each place in the last partition, and mended says when it ended.
+	// cut gives the side of each place in the latest partition, and healed is when that partition
+	// ended.
 	cut    func(place int) bool
-	mended mono.Time
-	// strict allows no excuse for a wrong "absent", except that a partition has just ended; see
-	// reached.
+	healed mono.Time
+	// strict tolerates a wrong "absent" only just after a partition has healed; see asking.reached.
 	strict bool
 }
 
-// tenure is the time in which a server serves an object, from its publish until it is gone.
+// tenure is the period during which a server serves an object.
 type tenure struct {
 	object, server idspace.ID
 	ending         bool
-	turn           int // how often it was published or began to end
+	turn           int // incremented by each publish and end; invalidates a scheduled Gone
 }
 
-// meetTime is how long the two sides of a partition may not know each other after it has ended.
-// Until then, an object that is only on the other side is absent.
+// meetTime is how long the two sides of a healed partition may take to find each other. Until then,
+// an object that exists only on the other side may be reported absent.
 const meetTime = 15 * time.Second
 
 func newHistorian(r *run) *historian {
@@ -56,7 +55,7 @@ func (h *historian) tenure(o *object, by *member) *tenure {
 	return t
 }
 
-// begun: a node begins to publish an object.
+// begun records that a node has started to publish an object.
 func (h *historian) begun(o *object, by *member) {
 	if h == nil {
 		return
@@ -67,7 +66,7 @@ func (h *historian) begun(o *object, by *member) {
 	h.log.Begun(t.object, t.server)
 }
 
-// done: the node has published it.
+// done records that a publish has succeeded.
 func (h *historian) done(o *object, by *member) {
 	if h == nil {
 		return
@@ -77,14 +76,15 @@ func (h *historian) done(o *object, by *member) {
 	}
 }
 
-// withdrawing: a node begins to withdraw an object.
+// withdrawing records that a node has started to withdraw an object.
 func (h *historian) withdrawing(o *object, by *member) {
 	if h != nil {
 		h.end(h.tenure(o, by))
 	}
 }
 
-// withdrawn: this number of roots has acknowledged the withdrawal.
+// withdrawn records that a withdrawal was acknowledged by the given number of roots. If all roots
+// did so in a fault-free run, the server must not be returned from now on.
 func (h *historian) withdrawn(o *object, by *member, roots int) {
 	if h == nil {
 		return
@@ -94,7 +94,7 @@ func (h *historian) withdrawn(o *object, by *member, roots int) {
 	}
 }
 
-// stops: a node leaves or has crashed.
+// stops ends all tenures of a node that is leaving or has crashed.
 func (h *historian) stops(m *member) {
 	if h == nil {
 		return
@@ -106,7 +106,8 @@ func (h *historian) stops(m *member) {
 	}
 }
 
-// end begins the time in which a server may still be found though it no longer serves the object.
+// end starts the grace period during which lookups may still return a server that no longer serves
+// the object.
 func (h *historian) end(t *tenure) {
 	t.ending = true
 	t.turn++
@@ -114,16 +115,15 @@ func (h *historian) end(t *tenure) {
 	h.gone(t, h.goneLate(t.server))
 }
 
-// goneLate is how long an object may be found on a server that no longer serves it: the life of a
-// pointer, and the delay with which a holder may forget it. It applies to crashed servers, and to
-// withdrawals while messages are lost or nodes come and go. Otherwise nobody may be told of the
-// server after the withdrawal.
+// goneLate returns how long lookups may return a server that no longer serves an object: the
+// pointer TTL plus sweepDelay. This applies to crashed servers, and to withdrawals under loss or
+// churn. In a fault-free run, an acknowledged withdrawal takes effect immediately.
 func (h *historian) goneLate(server idspace.ID) time.Duration {
 	sv := h.run.world.Host(server).Node().Pointers().Server(wire.ServerRefTo(server))
-	return lease.PointerLife(sv != nil && sv.SlowAfter > 0) + sweep
+	return lease.PointerLife(sv != nil && sv.SlowAfter > 0) + sweepDelay
 }
 
-// gone notes after some time that t has ended, unless the object has been published again by then.
+// gone logs the end of t after the given delay, unless the object is published again first.
 func (h *historian) gone(t *tenure, in time.Duration) {
 	turn := t.turn
 	h.run.world.After(in, func() {
@@ -133,20 +133,20 @@ func (h *historian) gone(t *tenure, in time.Duration) {
 	})
 }
 
-// parts and mends mark the start and the end of a partition.
-func (h *historian) parts(side func(place int) bool) {
+// partitioned and partitionHealed record the start and the end of a partition.
+func (h *historian) partitioned(side func(place int) bool) {
 	if h != nil {
 		h.cut = side
 	}
 }
 
-func (h *historian) mends() {
+func (h *historian) partitionHealed() {
 	if h != nil {
-		h.mended = h.run.world.Now()
+		h.healed = h.run.world.Now()
 	}
 }
 
-// asking is a search that is under way.
+// asking is a pending lookup whose result will be recorded in the history.
 type asking struct {
 	by     *historian
 	object *object
@@ -155,7 +155,7 @@ type asking struct {
 	at     mono.Time
 }
 
-// asks begins a search. It returns nil if nothing is recorded.
+// asks records the start of a lookup. It returns nil if h is nil.
 func (h *historian) asks(o *object, from *member) *asking {
 	if h == nil {
 		return nil
@@ -163,7 +163,7 @@ func (h *historian) asks(o *object, from *member) *asking {
 	return &asking{h, o, from, h.log.Asked(), h.run.world.Now()}
 }
 
-// answered records the answer.
+// answered records the lookup's result.
 func (a *asking) answered(o *env.Outcome) {
 	if a == nil {
 		return
@@ -180,9 +180,9 @@ func (a *asking) answered(o *env.Outcome) {
 	}
 }
 
-// reached reports whether the asking node could find the server all the time. The network must
-// connect them, and a partition between them must have ended long enough ago. Unless everything is
-// judged strictly, nobody may have had a reason lately to take the server for dead.
+// reached reports whether the requester should have been able to find the server throughout the
+// lookup. The two must be connected, and any partition between them must have healed long enough
+// ago. Unless the historian is strict, the server must also not have been disturbed recently.
 func (a *asking) reached(server idspace.ID) bool {
 	h := a.by
 	host := h.run.world.Host(server)
@@ -193,35 +193,36 @@ func (a *asking) reached(server idspace.ID) bool {
 	if h.strict {
 		since = a.at.Add(-meetTime)
 	}
-	if h.cut != nil && since <= h.mended && h.cut(host.Place()) != h.cut(a.from.host.Place()) {
+	if h.cut != nil && since <= h.healed && h.cut(host.Place()) != h.cut(a.from.host.Place()) {
 		return false
 	}
 	return h.strict || h.run.people.steady(of(host))
 }
 
-// glance is a search that the statistics do not count.
-type glance struct{ *asking }
+// uncountedSearch is a lookup that is recorded in the history but not in the statistics.
+type uncountedSearch struct{ *asking }
 
-func (glance) arrived(*member)        {}
-func (g glance) ended(o *env.Outcome) { g.answered(o) }
-func (r *run) glance(o *object, from *member) {
+func (uncountedSearch) arrived(*member)        {}
+func (g uncountedSearch) ended(o *env.Outcome) { g.answered(o) }
+func (r *run) searchUncounted(o *object, from *member) {
 	if r.history == nil {
 		return
 	}
-	g := glance{r.history.asks(o, from)}
+	g := uncountedSearch{r.history.asks(o, from)}
 	r.ask(from, g, func(call env.Call) env.Local {
 		return &env.LocateRequest{Call: call, GUID: o.guid, App: app, Limit: 4, First: r.searched%2 == 0, Deadline: r.world.Now().Add(deadline)}
 	})
 }
 
-// quiet reports whether no message is lost and no node comes, goes, stalls, is busy or is cut off.
+// quiet reports whether the scenario is free of loss, churn, stalls, processing delays and
+// partitions.
 func (c *Config) quiet() bool {
 	calm := c.Loss+c.Nontransitive+c.Bandwidth+c.Stall.Share+c.Busy.Seconds() == 0
 	return calm && c.SessionMedian+c.JoinEvery+c.LeaveEvery == 0 && c.ChurnTrace == "" &&
 		len(c.Kill)+len(c.Join)+len(c.Leave)+len(c.Partition)+len(c.OneWay) == 0
 }
 
-// shuffles has nodes begin or cease to serve one of the objects, again and again.
+// shuffles makes a random node start or stop serving a random object, and reschedules itself.
 func (r *run) shuffles() {
 	if !r.loading {
 		return
@@ -241,10 +242,11 @@ func (r *run) shuffles() {
 	}
 }
 
-// judge counts what is wrong in the history.
-func (a *auditor) judge(h *historian) {
+// checkHistory counts every invalid lookup result in the history as a violation.
+func (a *auditor) checkHistory(h *historian) {
 	for _, f := range h.log.Check() {
-		if a.counts[historic]++; a.counts[historic] <= textsPerOracle {
+		a.counts[historic]++
+		if a.counts[historic] <= textsPerOracle {
 			a.texts = append(a.texts, fmt.Sprintf("%s: %s\n    again with: %s", historic, f.Text, a.run.cfg.Command))
 		}
 	}

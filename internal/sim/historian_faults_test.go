@@ -1,6 +1,6 @@
 //go:build !invariants
 
-// The tests hide pointers from outside. With -tags invariants a node would stop at the first fault.
+// These tests hide pointers directly. With -tags invariants, a node would panic at the first fault.
 
 package sim
 
@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestTheHistoryCatchesFaults causes faults. The history must show each of them.
-func TestTheHistoryCatchesFaults(t *testing.T) {
+// TestHistoryCatchesFaults injects one fault per case, which the history checker must detect.
+func TestHistoryCatchesFaults(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		fault   string
@@ -22,17 +22,17 @@ func TestTheHistoryCatchesFaults(t *testing.T) {
 		arrange func(*run)
 		absent  bool // the finding must be a wrong "absent"
 	}{
-		{"a root says absent as soon as it is one", trusting(promoted(1)), func(r *run) {
+		{"a new root reports absent immediately", trusting(promoted(1)), func(r *run) {
 			r.world.Hooks.Alter = neverUnsure
 			r.world.After(2*time.Second, func() { killHolders(r) })
 		}, true},
-		{"holders say that they hold nothing", contested(1), func(r *run) { r.world.Hooks.Alter = denyAll }, true},
-		{"a tombstone is passed on as a pointer", contested(1), func(r *run) { r.world.Hooks.Alter = raise }, false},
-		{"deaths are believed on hearsay", contested(1), buryEverybody, true},
+		{"holders deny their pointers", contested(1), func(r *run) { r.world.Hooks.Alter = denyAll }, true},
+		{"a tombstone is passed on as a pointer", contested(1), func(r *run) { r.world.Hooks.Alter = reviveTombstones }, false},
+		{"second-hand death reports are trusted", contested(1), hideAllPointers, true},
 	} {
 		t.Run(c.fault, func(t *testing.T) {
 			c.cfg.Duration = 20 * time.Second
-			_, wrong := told(t, c.cfg, c.arrange)
+			_, wrong := checkedHistory(t, c.cfg, c.arrange)
 			n := 0
 			for _, f := range wrong {
 				if f.Absent == c.absent {
@@ -47,7 +47,7 @@ func TestTheHistoryCatchesFaults(t *testing.T) {
 	}
 }
 
-// neverUnsure makes roots that do not know yet answer "absent".
+// neverUnsure turns a new root's "indeterminate" reply into "absent".
 func neverUnsure(_, _ *world.Host, m wire.Message) wire.Message {
 	reply, ok := m.(*wire.Routed)
 	if !ok || !reply.Reply || reply.Refusal != wire.Refusal_REFUSAL_UNSURE {
@@ -56,7 +56,7 @@ func neverUnsure(_, _ *world.Host, m wire.Message) wire.Message {
 	return denial(reply)
 }
 
-// denyAll replaces each answer that names a server by "there is none".
+// denyAll turns every successful lookup reply into "absent".
 func denyAll(_, _ *world.Host, m wire.Message) wire.Message {
 	reply, ok := m.(*wire.Routed)
 	if !ok || !reply.Reply || reply.BodyKind != wire.BodyKind_BODY_LOCATE || reply.Refusal != wire.Refusal_REFUSAL_NONE {
@@ -65,9 +65,8 @@ func denyAll(_, _ *world.Host, m wire.Message) wire.Message {
 	return denial(reply)
 }
 
-// raise turns tombstones that a node passes on back into the pointers that they replaced, with the
-// same sequence number.
-func raise(from, _ *world.Host, m wire.Message) wire.Message {
+// reviveTombstones turns forwarded tombstones into live pointers with the same sequence number.
+func reviveTombstones(from, _ *world.Host, m wire.Message) wire.Message {
 	r, ok := m.(*wire.Routed)
 	if !ok || r.Reply || r.BodyKind != wire.BodyKind_BODY_PUBLISH {
 		return m
@@ -83,7 +82,7 @@ func raise(from, _ *world.Host, m wire.Message) wire.Message {
 	record.Withdrawn = false
 	p.Pointer = proto.Clone(p.Pointer).(*wire.SignedRecord)
 	if p.Pointer.Payload, err = proto.Marshal(record); err != nil {
-		panic(err) // it was read from bytes
+		panic(err) // unreachable: the record was just decoded
 	}
 	raised := proto.Clone(r).(*wire.Routed)
 	raised.Body = wire.Pack(p)

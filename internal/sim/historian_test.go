@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// contested is a scenario with few objects. Nodes begin and cease to serve them all the time, and
-// all nodes search for them.
+// contested returns a scenario with few objects, whose servers change constantly while all nodes
+// look them up.
 func contested(seed uint64) Config {
 	c := small(sizetest.Of(40, 70, 100) + int(seed%5)*25)
 	c.Seed, c.Check, c.Fast, c.Duration = seed, true, true, 110*time.Second
@@ -21,7 +21,7 @@ func contested(seed uint64) Config {
 	return c
 }
 
-// disturbed adds one or two random disturbances to contested, and none for every sixth seed.
+// disturbed adds one or two random faults to contested. Every sixth seed has none.
 func disturbed(seed uint64) Config {
 	c, rng := contested(seed), rand.New(rand.NewPCG(seed, 1))
 	at := func() time.Duration { return time.Duration(5+rng.IntN(20)) * time.Second }
@@ -44,8 +44,8 @@ func disturbed(seed uint64) Config {
 	return c
 }
 
-// told runs a scenario and returns the size of its history and the findings.
-func told(t testing.TB, c Config, arrange func(*run)) (history.Counts, []history.Finding) {
+// checkedHistory runs a scenario and returns the size of its history and the invalid results in it.
+func checkedHistory(t testing.TB, c Config, arrange func(*run)) (history.Counts, []history.Finding) {
 	t.Helper()
 	r := prepared(t, c)
 	r.history.strict = true
@@ -61,7 +61,7 @@ func told(t testing.TB, c Config, arrange func(*run)) (history.Counts, []history
 	return r.history.log.Counts(), r.history.log.Check()
 }
 
-// demandHistory fails for every answer that was true at no time.
+// demandHistory reports each invalid lookup result as a test error.
 func demandHistory(t *testing.T, c Config, wrong []history.Finding) {
 	t.Helper()
 	for _, f := range wrong {
@@ -71,15 +71,15 @@ func demandHistory(t *testing.T, c Config, wrong []history.Finding) {
 }
 
 // TestHistoriesHold runs scenarios with loss, crashes, churn, leaves, joins and partitions. No
-// object is called absent that the asking node could reach. No server is found that has withdrawn
-// the object or crashed too long ago.
+// lookup may report a reachable object as absent, or return a server that withdrew the object or
+// crashed too long ago.
 func TestHistoriesHold(t *testing.T) {
 	t.Parallel()
 	var sum history.Counts
 	seeds := sizetest.Seeds(0, sizetest.Of(1, 2, 9))
 	for _, seed := range seeds {
 		c := disturbed(seed)
-		counts, wrong := told(t, c, nil)
+		counts, wrong := checkedHistory(t, c, nil)
 		demandHistory(t, c, wrong)
 		sum.Objects += counts.Objects
 		sum.Happened += counts.Happened
@@ -87,22 +87,22 @@ func TestHistoriesHold(t *testing.T) {
 		sum.Absent += counts.Absent
 	}
 	t.Logf("%+v", sum)
-	if n := len(seeds); 9*sum.Happened < 2000*n || 9*sum.Found < 10000*n || 9*sum.Absent < 75*n { // of nine seeds
-		t.Errorf("too little to be judged by: %+v", sum)
+	if n := len(seeds); 9*sum.Happened < 2000*n || 9*sum.Found < 10000*n || 9*sum.Absent < 75*n { // the minimums are given per nine seeds
+		t.Errorf("history too small to be meaningful: %+v", sum)
 	}
 }
 
-// TestWhatWasTakenBackIsNamedToNobody: without losses, no search that begins after a withdrawal
-// finds that server. Nodes begin and cease to serve all the time, and there is always a search
-// under way.
-func TestWhatWasTakenBackIsNamedToNobody(t *testing.T) {
+// Without packet loss, a lookup that starts after a withdrawal never returns the withdrawn server.
+// Servers change constantly, and lookups are always in flight.
+func TestWithdrawnServerIsNeverReturned(t *testing.T) {
 	t.Parallel()
 	c := contested(1)
 	c.LocateEvery, c.ShuffleEvery, c.Duration = 2*time.Millisecond, 100*time.Millisecond, sizetest.Of[time.Duration](8, 20, 20)*time.Second
-	counts, wrong := told(t, c, nil)
+	counts, wrong := checkedHistory(t, c, nil)
 	demandHistory(t, c, wrong)
-	if t.Logf("%+v", counts); counts.Happened < 20*int(c.Duration/time.Second) || counts.Found < 500*int(c.Duration/time.Second) {
-		t.Errorf("too little to be judged by: %+v", counts)
+	t.Logf("%+v", counts)
+	if counts.Happened < 20*int(c.Duration/time.Second) || counts.Found < 500*int(c.Duration/time.Second) {
+		t.Errorf("history too small to be meaningful: %+v", counts)
 	}
 }
 
@@ -112,14 +112,14 @@ func TestHistoriesHoldWhenHalfAreKilled(t *testing.T) {
 	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(1, 1, 3)), func(t *testing.T, seed uint64) {
 		c := contested(seed)
 		c.Kill, c.LocateEvery, c.Duration = Moments{{0.5, 10 * time.Second}}, 12*time.Millisecond, 35*time.Second
-		counts, wrong := told(t, c, nil)
+		counts, wrong := checkedHistory(t, c, nil)
 		demandHistory(t, c, wrong)
 		t.Logf("%+v", counts)
 	})
 }
 
-// killHolders crashes the roots of all salted keys of every object. Then it does so twice more with
-// the nodes that have become the roots: the heirs, which hold copies.
+// killHolders crashes the roots of every object three times over, which also removes the two
+// successors that hold copies.
 func killHolders(r *run) {
 	for range 3 {
 		killRoots(r)
@@ -142,7 +142,8 @@ func killRoots(r *run) {
 	}
 }
 
-// promoted is a scenario in which many nodes become roots at once, before they have pointers.
+// promoted returns a scenario for tests in which many nodes become roots before they have the
+// pointers.
 func promoted(seed uint64) Config {
 	c := contested(seed)
 	c.Nodes, c.Objects, c.Replicas, c.ShuffleEvery = sizetest.Of(100, 200, 200), 8, 1, 0
@@ -150,14 +151,14 @@ func promoted(seed uint64) Config {
 	return c
 }
 
-// TestAPromotedRootDoesNotDenyWhatItDoesNotKnowYet crashes all roots of each object at once, with
-// and without their heirs, while nodes search.
-func TestAPromotedRootDoesNotDenyWhatItDoesNotKnowYet(t *testing.T) {
+// TestPromotedRootDoesNotReportAbsent crashes all roots of each object simultaneously, with and
+// without their successors, while lookups continue.
+func TestPromotedRootDoesNotReportAbsent(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(1, 1, 3)), func(t *testing.T, seed uint64) {
 		for _, kill := range []func(*run){killRoots, killHolders} {
 			c := promoted(seed)
-			counts, wrong := told(t, c, func(r *run) { r.world.After(2*time.Second, func() { kill(r) }) })
+			counts, wrong := checkedHistory(t, c, func(r *run) { r.world.After(2*time.Second, func() { kill(r) }) })
 			demandHistory(t, c, wrong)
 			t.Logf("%+v", counts)
 		}

@@ -11,10 +11,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// outcome ends the operation to which a node's outcome belongs.
+// outcome completes the operation that matches a node's outcome.
 func (r *run) outcome(h *world.Host, o *env.Outcome) {
 	if m := of(h); o.Call == m.joining && o.Status != env.OK {
-		// It could not join. In the churn trace the same node may start again later.
+		// The join has failed, so stop the node. A churn trace may restart it later.
 		if r.late(m) {
 			r.stats.joins.failed++
 		}
@@ -27,7 +27,7 @@ func (r *run) outcome(h *world.Host, o *env.Outcome) {
 	}
 }
 
-// upcall handles a message that has arrived at an application. It replies at once.
+// upcall records the arrival of an application message, and replies immediately.
 func (r *run) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
 	if op := r.operationOf(u.Payload); op != nil {
 		op.arrived(of(h))
@@ -42,7 +42,7 @@ func (r *run) event(h *world.Host, ev env.Event) {
 		r.joined(of(h))
 		r.people.activate(of(h))
 	case *env.NeighborChanged:
-		r.judgement(h, ev)
+		r.neighborChanged(h, ev)
 	case *env.Forwarded:
 		r.forwarded(ev)
 	}
@@ -51,15 +51,15 @@ func (r *run) event(h *world.Host, ev env.Event) {
 	}
 }
 
-// forwarded counts the envelopes of searches.
+// forwarded counts the routed messages of object lookups.
 func (r *run) forwarded(ev *env.Forwarded) {
 	if ev.Kind == wire.BodyKind_BODY_LOCATE && r.loading {
 		r.stats.located++
 	}
 }
 
-// dialed counts connections that are opened to search for an object: to carry a question, an answer
-// or a message to a server, or to measure the distance of a server.
+// dialed counts the dials caused by object lookups. Dials that carry a request, reply or message
+// are counted separately from those that measure a server's RTT.
 func (r *run) dialed(h *world.Host, to idspace.ID, m wire.Message) {
 	if !r.loading {
 		return
@@ -76,19 +76,20 @@ func (r *run) dialed(h *world.Host, to idspace.ID, m wire.Message) {
 	}
 }
 
-// measures reports whether node m is searching, with measurements, for an object that to serves.
+// measures reports whether m has a pending measured lookup for an object served by the node to.
 func (r *run) measures(m *member, to idspace.ID) bool {
-	for _, op := range r.operations { // unordered: any will do
+	for _, op := range r.operations { // unordered: any match gives the same result
 		s, ok := op.(*search)
-		if ok && s.how == measured && s.from == m && slices.ContainsFunc(s.servers, func(x server) bool { return x.member.host.ID() == to }) {
+		if ok && s.mode == measured && s.from == m && slices.ContainsFunc(s.servers, func(x server) bool { return x.member.host.ID() == to }) {
 			return true
 		}
 	}
 	return false
 }
 
-// judgement compares a node's opinion of a neighbor with the truth.
-func (r *run) judgement(h *world.Host, ev *env.NeighborChanged) {
+// neighborChanged updates the failure detector statistics by comparing a node's view of a neighbor
+// with the ground truth.
+func (r *run) neighborChanged(h *world.Host, ev *env.NeighborChanged) {
 	if ev.State == env.NeighborJoined {
 		r.returned(h, ev.Peer)
 	}
@@ -113,7 +114,7 @@ func (r *run) judgement(h *world.Host, ev *env.NeighborChanged) {
 	case peer.Down() || r.parted:
 	case ev.State == env.NeighborDead:
 		r.people.disturb(of(h), of(peer))
-		if !of(peer).slow && !r.reborn(peer) {
+		if !of(peer).slow && !r.recentlyRestarted(peer) {
 			r.stats.wellDeaths++
 		}
 		if r.toBlame(h, peer) {
@@ -124,13 +125,13 @@ func (r *run) judgement(h *world.Host, ev *env.NeighborChanged) {
 	}
 }
 
-// flapSpan is the least time between two times that a node drops the same living neighbor, if only
-// a link between them is bad.
+// flapSpan is the window for counting flaps. A bad link alone should not make a node drop the same
+// live neighbor twice within it.
 const flapSpan = time.Minute
 
-// flapped counts cases in which a node drops the same living neighbor twice within flapSpan. They
-// count even if only the other node used the link in between. relapses counts those in which the
-// node had taken it as a neighbor again.
+// flapped records that h has dropped the live neighbor peer. A second drop within flapSpan is a
+// flap, even if only peer used the link in between. A flap is also a relapse if h had readmitted
+// peer as a neighbor.
 func (r *run) flapped(h, peer *world.Host) {
 	pair, now := pairOf(h, peer), r.world.Now()
 	if last, known := r.dropped[pair]; known && now.Sub(last.at) < flapSpan && r.loading {
@@ -142,7 +143,7 @@ func (r *run) flapped(h, peer *world.Host) {
 	r.dropped[pair] = drop{at: now}
 }
 
-// returned notes that a node has taken back a neighbor that it had dropped.
+// returned records that h has readmitted a neighbor that it had dropped.
 func (r *run) returned(h *world.Host, id idspace.ID) {
 	peer := r.world.Host(id)
 	if peer == nil {
@@ -154,7 +155,7 @@ func (r *run) returned(h *world.Host, id idspace.ID) {
 	}
 }
 
-// drop says when a node dropped a neighbor, and whether it has taken it back since.
+// drop records when a node dropped a neighbor, and whether it has readmitted the neighbor since.
 type drop struct {
 	at   mono.Time
 	back bool
@@ -162,15 +163,17 @@ type drop struct {
 
 func pairOf(a, b *world.Host) [2]int { return [2]int{a.Number(), b.Number()} }
 
-// toBlame reports whether the failure detector was wrong without an excuse. It has one if either
-// side stalls, or if the neighbor was started again lately: then its former run may be meant.
+// toBlame reports whether a false suspicion or death counts against the failure detector. It does
+// not if either node stalls, or if the peer has recently restarted, because the report may then
+// refer to the peer's previous run.
 func (r *run) toBlame(h, peer *world.Host) bool {
-	return !r.reborn(peer) && !of(peer).slow && !of(h).slow
+	return !r.recentlyRestarted(peer) && !of(peer).slow && !of(h).slow
 }
 
-func (r *run) reborn(peer *world.Host) bool {
-	return peer.Again() && r.world.Now().Sub(peer.Born()) < rebirth
+func (r *run) recentlyRestarted(peer *world.Host) bool {
+	return peer.Again() && r.world.Now().Sub(peer.Born()) < restartGrace
 }
 
-// rebirth is how long after a restart other nodes may still find out that the former run has died.
-const rebirth = time.Minute
+// restartGrace is how long after a restart other nodes may still detect the death of the previous
+// run.
+const restartGrace = time.Minute

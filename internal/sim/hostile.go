@@ -11,22 +11,22 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// manner is how a node treats the objects of others. In all other respects every node follows the
-// protocol. Hostile nodes do not search for objects and serve none.
-type manner int
+// behavior is how a node treats requests for other nodes' objects (--deny, --drop-objects). In all
+// other respects every node follows the protocol. Misbehaving nodes neither look up nor serve
+// objects.
+type behavior int
 
 const (
-	honest manner = iota
-	// A denying node answers every search that ends at it, as root or because it has pointers, with
-	// "there is nothing".
+	honest behavior = iota
+	// A denying node replies "not found" to every lookup that it answers, whether as root or as a
+	// holder of pointers.
 	denying
-	// A dropping node acknowledges the publishes and searches that reach it, but does nothing with
-	// them.
+	// A dropping node acknowledges publishes and lookups, and then discards them.
 	dropping
 )
 
-// manner returns the manner of a node, which never changes.
-func (c *Config) manner(id idspace.ID) manner {
+// behavior returns a node's behavior, which is a fixed function of its ID.
+func (c *Config) behavior(id idspace.ID) behavior {
 	switch x := float64(binary.BigEndian.Uint32(id[idspace.Size-4:])) / (1 << 32); {
 	case x < c.Deny:
 		return denying
@@ -36,24 +36,24 @@ func (c *Config) manner(id idspace.ID) manner {
 	return honest
 }
 
-// hostility changes the messages from and to hostile nodes.
+// hostility is the Alter hook that implements denying and dropping nodes.
 func (c *Config) hostility(from, to *world.Host, m wire.Message) wire.Message {
 	r, ok := m.(*wire.Routed)
 	if !ok || r.BodyKind != wire.BodyKind_BODY_LOCATE && r.BodyKind != wire.BodyKind_BODY_PUBLISH {
 		return m
 	}
-	if c.manner(to.ID()) == dropping {
+	if c.behavior(to.ID()) == dropping {
 		return swallowed(r, to.ID())
 	}
 	id := from.ID()
-	if c.manner(id) == denying && r.Reply && r.BodyKind == wire.BodyKind_BODY_LOCATE && bytes.HasSuffix(r.Trail, id[:]) {
+	if c.behavior(id) == denying && r.Reply && r.BodyKind == wire.BodyKind_BODY_LOCATE && bytes.HasSuffix(r.Trail, id[:]) {
 		return denial(r)
 	}
 	return m
 }
 
-// swallowed returns a message that a node acknowledges and then ignores: a reply to itself, for a
-// call that it does not know.
+// swallowed turns r into a message that the node by will acknowledge and then ignore: a reply
+// addressed to itself, for an unknown call.
 func swallowed(r *wire.Routed, by idspace.ID) *wire.Routed {
 	return &wire.Routed{
 		Call: r.Call, Tx: r.Tx, Key: by[:], BodyKind: r.BodyKind, HopsLeft: r.HopsLeft, DeadlineMs: r.DeadlineMs,
@@ -68,7 +68,7 @@ func denial(r *wire.Routed) *wire.Routed {
 	return d
 }
 
-// honest draws n different members that are honest.
+// honest returns up to n distinct random honest members.
 func (r *run) honest(n int) []*member {
 	if r.cfg.Deny+r.cfg.DropObjects+r.cfg.Hostile.Share == 0 {
 		return r.some(n)
@@ -78,7 +78,7 @@ func (r *run) honest(n int) []*member {
 	return all[:min(n, len(all))]
 }
 
-// anybody draws an honest member to search or to serve, or nil if there is none.
+// anybody returns a random honest member to act as requester or server, or nil if there is none.
 func (r *run) anybody() *member {
 	if r.cfg.Deny+r.cfg.DropObjects+r.cfg.Hostile.Share == 0 {
 		return r.people.random()

@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// amongTheHostile runs an overlay with hostile nodes. The others search for objects that have one
-// server each.
+// amongTheHostile runs a scenario in which honest nodes look up objects that have one server each.
+// change adds the malicious nodes.
 func amongTheHostile(t *testing.T, change func(*Config)) report.Report {
 	t.Helper()
 	c := small(300)
@@ -25,9 +25,8 @@ func amongTheHostile(t *testing.T, change func(*Config)) report.Report {
 	return r
 }
 
-// TestObjectsAreFoundAmongNodesThatDeny: a tenth of the nodes answers every search with "there is
-// nothing".
-func TestObjectsAreFoundAmongNodesThatDeny(t *testing.T) {
+// A tenth of the nodes replies "not found" to every lookup.
+func TestHostileNodesDenyObjects(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(0, 3), func(t *testing.T, seed uint64) {
 		r := amongTheHostile(t, func(c *Config) { c.Deny, c.Seed = 0.1, seed })
@@ -36,14 +35,14 @@ func TestObjectsAreFoundAmongNodesThatDeny(t *testing.T) {
 		}
 		r = amongTheHostile(t, func(c *Config) { c.Deny, c.Seed = 0.9, seed })
 		if r.Locates.FoundRatio > 0.9 || r.Locates.WrongAbsent == 0 {
-			t.Errorf("nine in ten deny, and yet: %+v", r.Locates)
+			t.Errorf("control: lookups succeed although 90 %% of the nodes deny: %+v", r.Locates)
 		}
 	})
 }
 
-// TestObjectsAreFoundAmongNodesThatDropThem: a tenth of the nodes ignores publishes and searches. A
-// publish succeeds only if three of its four paths have no such node.
-func TestObjectsAreFoundAmongNodesThatDropThem(t *testing.T) {
+// A tenth of the nodes discards publishes and lookups. A publish succeeds only if three of its four
+// paths avoid such nodes.
+func TestHostileNodesDropRequests(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, 3), amongDroppingNodes)
 }
@@ -57,13 +56,13 @@ func amongDroppingNodes(t *testing.T, seed uint64) {
 		t.Errorf("%d suspicions of nodes that acknowledge what they drop", r.Detector.FalseSuspicions)
 	}
 	if r := amongTheHostile(t, func(c *Config) { c.DropObjects, c.Seed = 0.6, seed }); r.Publish.PlacedRatio > 0.5 {
-		t.Errorf("six in ten drop everything, and yet: %+v", r.Publish)
+		t.Errorf("control: publishes succeed although 60 %% of the nodes drop: %+v", r.Publish)
 	}
 }
 
-// TestObjectsAreReachedAmongNodesThatLieTogether: a quarter of the nodes lies in every way. The
-// control is the same scenario, with the same seed, without the defenses.
-func TestObjectsAreReachedAmongNodesThatLieTogether(t *testing.T) {
+// A quarter of the nodes colludes, using all attacks. The control is the same scenario, with the
+// same seed, without the defenses.
+func TestHostileNodesCollude(t *testing.T) {
 	t.Parallel()
 	play := func(seed uint64, without ...string) report.Report {
 		return amongTheHostile(t, func(c *Config) {
@@ -92,9 +91,9 @@ func TestObjectsAreReachedAmongNodesThatLieTogether(t *testing.T) {
 	}
 }
 
-// TestBatchesAreFoundAmongNodesThatLieTogether: liars drop their part of a batch, and acknowledge
-// it. Its server finds out what is missing.
-func TestBatchesAreFoundAmongNodesThatLieTogether(t *testing.T) {
+// Malicious nodes acknowledge their part of a batch and discard it. The server must detect the
+// missing pointers.
+func TestHostileNodesDropBatches(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, 5), func(t *testing.T, seed uint64) {
 		for _, size := range []int{500, 20} {

@@ -26,8 +26,8 @@ func demandFlawless(t *testing.T, r report.Report) {
 	}
 }
 
-// TestNodesJoinOneByOne grows an overlay from one node, by one node a second, while requests go on.
-func TestNodesJoinOneByOne(t *testing.T) {
+// TestJoinOneByOne grows an overlay from one node, by one node per second, under request load.
+func TestJoinOneByOne(t *testing.T) {
 	t.Parallel()
 	c := small(1)
 	c.Warm, c.Check, c.Objects, c.Replicas = "never", true, 20, 1
@@ -40,9 +40,8 @@ func TestNodesJoinOneByOne(t *testing.T) {
 	}
 }
 
-// TestAThirdJoinsAtOnce is the hardest case of JSAC Fig. 18: 30 % more nodes join within one
-// second.
-func TestAThirdJoinsAtOnce(t *testing.T) {
+// TestJoinBurst is the hardest case of JSAC Fig. 18: 30 % more nodes join within one second.
+func TestJoinBurst(t *testing.T) {
 	t.Parallel()
 	c := small(sizetest.Of(30, 60, 200))
 	c.Check, c.Duration = true, 70*time.Second
@@ -54,9 +53,9 @@ func TestAThirdJoinsAtOnce(t *testing.T) {
 	}
 }
 
-// TestAllJoinThoughSomePairsCannotTalk: a node that needs to know a joining node, but cannot reach
-// it, must not keep it out. If the overlay does not form, the run fails.
-func TestAllJoinThoughSomePairsCannotTalk(t *testing.T) {
+// A member that should learn of a joining node but cannot reach it must not block the join. The run
+// fails if the overlay does not form.
+func TestJoinWithNontransitiveNetwork(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(1, 2, 12)), func(t *testing.T, seed uint64) {
 		c := small(sizetest.Of(30, 60, 80))
@@ -68,11 +67,11 @@ func TestAllJoinThoughSomePairsCannotTalk(t *testing.T) {
 	})
 }
 
-// TestManyJoinByOneFounder grows an overlay from one to thirty or sixty nodes within one second.
-// Whole slots then have only joining nodes in them, and their joins must not wait for each other.
-// These scenarios once had lookups that ended at a wrong root: several joining nodes had let them
-// pass, or two nodes that joined within a millisecond had not heard of each other.
-func TestManyJoinByOneFounder(t *testing.T) {
+// TestJoinManyThroughOneSeed grows an overlay from one node to 30 to 60 within one second. Entire
+// slots then contain only joining nodes, whose joins must not wait for each other. In these
+// regression seeds, lookups once ended at a wrong root: either several joining nodes had passed
+// them on, or two nodes that joined within a millisecond had not learned of each other.
+func TestJoinManyThroughOneSeed(t *testing.T) {
 	t.Parallel()
 	type scenario struct {
 		joining int
@@ -90,8 +89,8 @@ func TestManyJoinByOneFounder(t *testing.T) {
 	}
 }
 
-// TestNodesLeaveOneByOne has one node a second leave, until one is left.
-func TestNodesLeaveOneByOne(t *testing.T) {
+// TestLeaveOneByOne makes one node leave per second, until one is left.
+func TestLeaveOneByOne(t *testing.T) {
 	t.Parallel()
 	c := small(sizetest.Of(20, 40, 60))
 	c.Check, c.LeaveEvery, c.Duration = true, time.Second, time.Duration(c.Nodes+10)*time.Second
@@ -102,9 +101,9 @@ func TestNodesLeaveOneByOne(t *testing.T) {
 	}
 }
 
-// TestMulticastToAThousand counts the messages of a multicast to all nodes. Each node gets it once,
-// with one message and two acknowledgements for each.
-func TestMulticastToAThousand(t *testing.T) {
+// TestMulticastCost counts the messages of a multicast to all nodes. Each node must receive it
+// exactly once, at a cost of about one message and two acknowledgements.
+func TestMulticastCost(t *testing.T) {
 	t.Parallel()
 	c := small(sizetest.Of(100, 400, 1000))
 	c.Objects, c.LookupEvery, c.LocateEvery, c.PublishEvery = 0, 0, 0, 0
@@ -122,7 +121,7 @@ func TestMulticastToAThousand(t *testing.T) {
 	if outcome == nil || outcome.Spread != (env.Spread{Reached: c.Nodes, Handled: c.Nodes}) {
 		t.Fatalf("outcome %+v", outcome)
 	}
-	for h, n := range got { // of any of them
+	for h, n := range got { // order does not matter
 		if n != 1 {
 			t.Errorf("%v has it %d times", h, n)
 		}

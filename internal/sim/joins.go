@@ -6,18 +6,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// joins says what it cost nodes to become members.
+// joins holds the duration and traffic of joins.
 type joins struct {
 	failed int
-	// watched counts the honest nodes that were looked at some time after they had joined, and real
-	// those that the honest nodes next to them knew.
+	// watched counts the honest nodes checked by watchJoin, and real those that were connected to
+	// their honest ring neighbors.
 	watched, real int
 	time          samples
 	bytes         samples
 }
 
-// sent counts a message by its kind. It also charges it to a joining node if it is from, to or
-// about one.
+// sent counts a message by type. If the message is from, to or about a joining node, its size is
+// also added to the cost of that join.
 func (r *run) sent(from, to *world.Host, m wire.Message, size, headers int) {
 	r.kinds.add(m, size)
 	if b := r.stats.batches; b != nil {
@@ -70,10 +70,10 @@ func (r *run) joined(m *member) {
 	}
 }
 
-// late reports whether a node was started in the measured part.
+// late reports whether a node was started after the warm-up.
 func (r *run) late(m *member) bool { return !m.host.Born().Before(r.began) }
 
-// joinOneByOne has one node join, and later the next one.
+// joinOneByOne starts one new node, and reschedules itself after JoinEvery.
 func (r *run) joinOneByOne() {
 	if r.loading && r.newcomer() != nil {
 		r.world.After(r.cfg.JoinEvery, r.joinOneByOne)

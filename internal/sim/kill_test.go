@@ -10,17 +10,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// Bounds for the time after a fifth of the nodes has crashed at once: the share of answers that
-// name a living server, in each window of five seconds. A first answer may come from a node that
-// knows only dead servers. Wanted: 0.99 from the first window on.
+// Lower bounds on the fraction of lookup results that include a live server, after a fifth of the
+// nodes has crashed. The first bound applies to each five-second window; it is low because a first
+// response may come from a node that knows only dead servers. The goal is 0.99 in every window.
 const (
-	livingAfterKillToday         = 0.93
-	livingMeasuredAfterKillToday = 0.99 // over all windows
+	minLiveAfterKill     = 0.93
+	minMeasuredAfterKill = 0.99 // measured mode, over all windows
 )
 
-// TestObjectsOutliveAMassKill searches for objects that have a living server. No server publishes
-// again within the time of the test.
-func TestObjectsOutliveAMassKill(t *testing.T) {
+// TestMassKillKeepsObjectsLocatable looks up objects that still have a live server. The test ends
+// before any server republishes.
+func TestMassKillKeepsObjectsLocatable(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(0, 3), func(t *testing.T, seed uint64) {
 		c := small(400)
@@ -30,21 +30,21 @@ func TestObjectsOutliveAMassKill(t *testing.T) {
 		r := played(t, c)
 		for _, w := range r.Timeline {
 			t.Logf("from %v s: %.2f %% of %d", w.FromS, 100*w.LivingRatio, w.Asks)
-			if w.Asks < int(2*time.Second/c.LocateEvery) || w.LivingRatio < livingAfterKillToday || w.FromS < 5 && w.LivingRatio < 0.99 {
+			if w.Asks < int(2*time.Second/c.LocateEvery) || w.LivingRatio < minLiveAfterKill || w.FromS < 5 && w.LivingRatio < 0.99 {
 				t.Errorf("%+v", w)
 			}
 		}
 		l := r.Locates
 		t.Logf("measured answers: %.2f %%; %d wrongly absent", 100*l.LivingMeasuredRatio, l.WrongAbsent)
-		if l.LivingMeasuredRatio < livingMeasuredAfterKillToday || l.WrongAbsent > 0 {
+		if l.LivingMeasuredRatio < minMeasuredAfterKill || l.WrongAbsent > 0 {
 			t.Errorf("%+v", l)
 		}
 	})
 }
 
-// livingInChurnToday is the share of answers that name a living server, with sessions of ten
-// minutes. Wanted: 0.999.
-const livingInChurnToday = 0.98
+// minLiveInChurn is the lower bound on the fraction of lookup results that include a live server,
+// with ten-minute sessions. The goal is 0.999.
+const minLiveInChurn = 0.98
 
 // TestObjectsAreFoundInChurn has sessions with a median of ten minutes.
 func TestObjectsAreFoundInChurn(t *testing.T) {
@@ -61,15 +61,15 @@ func objectsInChurn(t *testing.T, seed uint64) {
 	l := r.Locates
 	t.Logf("%.3f %% found, %.3f %% name a server that lives, %.3f %% of the measured; %d wrongly absent", 100*l.FoundRatio,
 		100*l.LivingRatio, 100*l.LivingMeasuredRatio, l.WrongAbsent)
-	if l.Total < int(c.Duration/c.LocateEvery)*8/9 || l.LivingRatio < livingInChurnToday || l.WrongAbsent > 0 || r.Oracles[historic] > 0 {
+	if l.Total < int(c.Duration/c.LocateEvery)*8/9 || l.LivingRatio < minLiveInChurn || l.WrongAbsent > 0 || r.Oracles[historic] > 0 {
 		t.Errorf("%+v, %v", l, r.Oracles)
 	}
 }
 
-// TestLookupsOutliveAMassKill: in JSAC Fig. 20 the success of lookups falls to 55 % when a fifth of
-// the nodes is killed at once, and recovers within a minute. Here it stays at 99.5 % or more in
-// every window of five seconds, and at 99 % or more if half of the nodes are killed.
-func TestLookupsOutliveAMassKill(t *testing.T) {
+// In JSAC Fig. 20, lookup success falls to 55 % when a fifth of the nodes is killed at once, and
+// recovers within a minute. Here it must stay at 99.5 % or more in every five-second window, and at
+// 99 % or more if half of the nodes are killed.
+func TestMassKillKeepsLookupsCorrect(t *testing.T) {
 	t.Parallel()
 	for share, least := range map[float64]float64{0.2: 0.995, 0.5: 0.99} {
 		t.Run(fmt.Sprint(share), func(t *testing.T) {

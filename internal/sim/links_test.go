@@ -7,9 +7,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestWhoeverCannotReachTheRootFindsIt: on the Internet, 2.3 % of the pairs of hosts cannot talk to
-// each other. Nodes that cannot reach a root must not take themselves for the root.
-func TestWhoeverCannotReachTheRootFindsIt(t *testing.T) {
+// On the Internet, 2.3 % of host pairs cannot reach each other directly. A node that cannot reach a
+// root must not consider itself the root.
+func TestLookupWithNontransitiveNetwork(t *testing.T) {
 	t.Parallel()
 	c := small(sizetest.Of(40, 80, 200))
 	c.Warm, c.Fast, c.Check, c.Nontransitive = "never", true, true, 0.023
@@ -26,10 +26,10 @@ func TestWhoeverCannotReachTheRootFindsIt(t *testing.T) {
 	}
 }
 
-// TestLinksThatLoseOneWayAreGoneAround: from some time on, one link in a hundred loses everything
-// in one direction, while its connection stays open. Few neighbors are dropped twice within a
-// minute, and none that had been taken back in between.
-func TestLinksThatLoseOneWayAreGoneAround(t *testing.T) {
+// After 5 s, 1 % of the links lose all packets in one direction, while their connections stay open.
+// Lookups must route around them. Few neighbors may be dropped twice within a minute, and none that
+// was readmitted in between.
+func TestLookupWithOneWayLoss(t *testing.T) {
 	t.Parallel()
 	deaths, flaps := 0, 0
 	for seed := range sizetest.Of[uint64](1, 2, 9) {
@@ -43,12 +43,12 @@ func TestLinksThatLoseOneWayAreGoneAround(t *testing.T) {
 			t.Errorf("%d lookups, of which %v completed, %v true, %v consistent", l.Total, l.CompletedRatio, l.TrueRatio, l.ConsistentRatio)
 		}
 		if d := r.Detector; d.WellDeaths < 10 || d.Relapses > 0 {
-			t.Errorf("%d neighbors found dead though they live, %d taken back and dropped again within a minute", d.WellDeaths, d.Relapses)
+			t.Errorf("%d live neighbors declared dead, %d readmitted and dropped again within a minute", d.WellDeaths, d.Relapses)
 		}
 		deaths += r.Detector.WellDeaths
 		flaps += r.Detector.Flaps
 	}
-	if sizetest.Long() && 10*flaps > deaths { // a rate over all seeds
-		t.Errorf("%d neighbors found dead though they live, %d twice within a minute", deaths, flaps)
+	if sizetest.Long() && 10*flaps > deaths { // the bound is statistical, so it needs all seeds
+		t.Errorf("%d live neighbors declared dead, %d twice within a minute", deaths, flaps)
 	}
 }

@@ -12,19 +12,19 @@ import (
 
 // operation is a request that the scenario has made to a node.
 type operation interface {
-	// arrived: the message has reached the application of a node.
+	// arrived is called when the request's message reaches an application.
 	arrived(at *member)
-	// ended: the node that asked has its outcome. It is not called if that node died before.
+	// ended is called with the requester's outcome. It is not called if the requester dies first.
 	ended(o *env.Outcome)
 }
 
-// app is the application of all messages and objects.
+// app is the application name used for all messages and objects.
 const app = "sim"
 
-// deadline is how long a request may take.
+// deadline is the timeout of every request.
 const deadline = 10 * time.Second
 
-// ask makes a request to a node, with a call of its own, for an operation.
+// ask registers op under a new call number and submits its request to m.
 func (r *run) ask(m *member, op operation, request func(env.Call) env.Local) {
 	r.calls++
 	call := env.Call(r.calls)
@@ -32,7 +32,7 @@ func (r *run) ask(m *member, op operation, request func(env.Call) env.Local) {
 	m.host.Request(request(call))
 }
 
-// payload returns the payload of a message, which names its operation.
+// payload encodes a call number, so that the receiver of a message can find its operation.
 func payload(call env.Call) []byte { return binary.BigEndian.AppendUint64(nil, uint64(call)) }
 
 func (r *run) operationOf(payload []byte) operation {
@@ -45,13 +45,13 @@ func (r *run) operationOf(payload []byte) operation {
 // group is ten lookups of the same key at the same time.
 type group struct {
 	key     idspace.ID
-	stats   *stats // the stats in which they count
+	stats   *stats // the stats that were current when the lookups began
 	window  int
 	pending int
 	answers []answer
 }
 
-// answer is a lookup that has completed.
+// answer is the node that responded to a lookup, and whether it was the true root.
 type answer struct {
 	by   idspace.ID
 	true bool
@@ -59,17 +59,17 @@ type answer struct {
 
 // lookup is one lookup of a group.
 type lookup struct {
-	run      *run
-	group    *group
-	from     *member
-	started  mono.Time
-	verdicts []answer // for each node that has answered, judged when it did
+	run        *run
+	group      *group
+	from       *member
+	started    mono.Time
+	responders []answer // one per node that the request reached, evaluated on arrival
 }
 
 // groupSize is how many nodes look up each key (Bamboo's test).
 const groupSize = 10
 
-// lookups has ten nodes look up a random key, again and again.
+// lookups has groupSize nodes look up a random key, and reschedules itself.
 func (r *run) lookups() {
 	if !r.loading {
 		return
@@ -91,7 +91,7 @@ func (r *run) lookups() {
 	}
 }
 
-// some draws n different active members.
+// some returns up to n distinct random members that are not leaving.
 func (r *run) some(n int) []*member {
 	active := r.people.staying()
 	picked := make([]*member, 0, n)
@@ -105,16 +105,16 @@ func (r *run) some(n int) []*member {
 	return picked
 }
 
-// arrived judges the node that answers, at that moment. A leaving node may answer until it has
-// left, and so may the node that takes its place.
+// arrived records whether the responding node is the true root at this moment. While a root is
+// leaving, both it and its successor count as correct.
 func (l *lookup) arrived(at *member) {
 	stays, id := l.run.people.rootToStay(l.group.key), at.host.ID()
-	l.verdicts = append(l.verdicts, answer{id, id == stays || idspace.Hex.Closer(id, stays, l.group.key)})
+	l.responders = append(l.responders, answer{id, id == stays || idspace.Hex.Closer(id, stays, l.group.key)})
 }
 
-// verdict reports whether a node was the root when it answered.
-func (l *lookup) verdict(by idspace.ID) bool {
-	for _, v := range l.verdicts {
+// wasRoot reports whether a node was the true root when it responded.
+func (l *lookup) wasRoot(by idspace.ID) bool {
+	for _, v := range l.responders {
 		if v.by == by {
 			return v.true
 		}
@@ -132,7 +132,7 @@ func (l *lookup) ended(o *env.Outcome) {
 	}
 	if o.Status == env.OK && len(o.Path) > 0 {
 		by := o.Path[len(o.Path)-1]
-		right := l.verdict(by)
+		right := l.wasRoot(by)
 		l.group.answers = append(l.group.answers, answer{by, right})
 		s.completed++
 		if right {
@@ -166,7 +166,8 @@ func (s *stats) measure(l *lookup, o *env.Outcome, by idspace.ID) {
 	}
 }
 
-// majority returns how many answers agree with more than half of the group, or 0.
+// majority returns the number of results that agree with the majority, or 0 if there is no
+// majority.
 func (g *group) majority() int {
 	for _, a := range g.answers {
 		n := 0
@@ -189,7 +190,8 @@ func (r *run) abandoned(op operation) {
 		return
 	}
 	l.group.stats.asked--
-	if l.group.pending--; l.group.pending == 0 {
+	l.group.pending--
+	if l.group.pending == 0 {
 		l.group.stats.consistent += l.group.majority()
 	}
 }

@@ -9,33 +9,33 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// moves counts the pointers that deposits bring. The bytes of a deposit are divided equally among
-// its pointers.
+// moves counts the pointers transferred by deposits. The bytes of a deposit are divided equally
+// among its pointers.
 type moves struct {
 	world *world.World
 	sent  count
-	again count // pointers that were on the branch already, or on their way to it
-	first map[berth]cargo
-	order []berth // in the order of their first deposits
+	again count // duplicates: pointers already on the branch, or in flight to it
+	first map[branchKey]transfer
+	order []branchKey // the keys of first, in insertion order
 }
 
-// berth identifies a pointer on a branch.
-type berth struct {
-	way
+// branchKey identifies a pointer on the branch from one node to another.
+type branchKey struct {
+	pathKey
 	from, to idspace.ID
 	copy     wire.Copy
 }
 
-// cargo is what it cost to store a pointer there for the first time.
-type cargo struct {
+// transfer describes the first deposit of a pointer on a branch.
+type transfer struct {
 	bytes float64
-	fresh bool // the node had no pointer to that object of that server
+	fresh bool // the receiver had no pointer for this object and server
 }
 
-func newMoves(w *world.World) *moves { return &moves{world: w, first: make(map[berth]cargo)} }
+func newMoves(w *world.World) *moves { return &moves{world: w, first: make(map[branchKey]transfer)} }
 
-// add counts a deposit. It ignores withdrawals, and newer records that go back, because these store
-// no pointers.
+// add counts a deposit. It ignores withdrawals and COPY_NEWER replies, because neither places a new
+// pointer.
 func (m *moves) add(from, to *world.Host, d *wire.Deposit, size int) {
 	if d.Copy == wire.Copy_COPY_NEWER {
 		return
@@ -48,12 +48,12 @@ func (m *moves) add(from, to *world.Host, d *wire.Deposit, size int) {
 	m.sent.bytes += uint64(size)
 	share := float64(size) / float64(max(len(ways), 1))
 	for _, w := range ways {
-		m.lay(berth{w, from.ID(), to.ID(), d.Copy}, cargo{bytes: share, fresh: w.at(to) == nil})
+		m.record(branchKey{w, from.ID(), to.ID(), d.Copy}, transfer{bytes: share, fresh: w.at(to) == nil})
 	}
 }
 
-func (m *moves) lay(b berth, c cargo) {
-	if _, known := m.first[b]; known || m.lies(b) {
+func (m *moves) record(b branchKey, c transfer) {
+	if _, known := m.first[b]; known || m.stored(b) {
 		m.again.messages++
 		m.again.bytes += uint64(c.bytes)
 		return
@@ -62,22 +62,22 @@ func (m *moves) lay(b berth, c cargo) {
 	m.order = append(m.order, b)
 }
 
-// lies reports whether a pointer is still where it was stored.
-func (m *moves) lies(b berth) bool {
+// stored reports whether the receiver currently holds the pointer on branch b.
+func (m *moves) stored(b branchKey) bool {
 	p := b.at(m.world.Host(b.to))
 	return p != nil && b.on(p) != nil
 }
 
-// at returns the pointer at a node, or nil if the node has none or is down.
-func (w *way) at(h *world.Host) *pointers.Pointer {
+// at returns h's pointer for this object and server, or nil if h has none or is down.
+func (w *pathKey) at(h *world.Host) *pointers.Pointer {
 	if h == nil || h.Down() {
 		return nil
 	}
 	return h.Node().Pointers().Find(pointers.Key{GUID: w.guid, App: app}, w.server)
 }
 
-// on returns the branch b of a pointer, or nil if the pointer did not come along b.
-func (b *berth) on(p *pointers.Pointer) *pointers.Branch {
+// on returns the incoming branch of p that matches b, or nil if there is none.
+func (b *branchKey) on(p *pointers.Pointer) *pointers.Branch {
 	for _, l := range p.PlacementList() {
 		if on := l.CurrentBranch(); !on.Out && on.Peer == b.from && on.Copy == b.copy && l.Salt == b.salt && l.Roots == b.roots {
 			return on
@@ -87,15 +87,15 @@ func (b *berth) on(p *pointers.Pointer) *pointers.Branch {
 }
 
 // contents lists the pointers in a deposit, and reports whether they are withdrawals.
-func contents(d *wire.Deposit) (ways []way, withdrawn bool) {
+func contents(d *wire.Deposit) (ways []pathKey, withdrawn bool) {
 	add := func(rec *wire.BatchRecord, guid idspace.ID, salt, roots int) {
 		withdrawn = withdrawn || rec.Withdrawn
-		ways = append(ways, way{guid, wire.ID(rec.Server), salt, roots})
+		ways = append(ways, pathKey{guid, wire.ID(rec.Server), salt, roots})
 	}
 	for _, l := range d.Laid {
 		rec, err := l.Pointer.Batch()
 		if err != nil {
-			continue // its receiver reports the error as well
+			continue // the receiving node reports this error
 		}
 		if one, err := pointers.OpenSingle(idspace.Hex, l.Pointer, rec, l.Under, l.Proof); err == nil {
 			add(rec, one.Key().GUID, int(l.Salt), int(l.Roots))
@@ -115,14 +115,14 @@ func contents(d *wire.Deposit) (ways []way, withdrawn bool) {
 	return ways, withdrawn
 }
 
-// report says how many of the pointers are still where they were stored.
+// report classifies the transferred pointers by whether they are still stored.
 func (m *moves) report() *report.Reconciliation {
 	out := &report.Reconciliation{
 		Deposits: int(m.sent.messages), DepositBytes: float64(m.sent.bytes), Again: int(m.again.messages), AgainBytes: float64(m.again.bytes),
 	}
 	for _, b := range m.order {
 		c := m.first[b]
-		if !m.lies(b) {
+		if !m.stored(b) {
 			out.Passing++
 			out.PassingBytes += c.bytes
 			continue

@@ -25,7 +25,7 @@ type slot struct {
 	digit idspace.Digit
 }
 
-func judge(r *run) *nearness {
+func newNearness(r *run) *nearness {
 	n := &nearness{run: r, best: make(map[*world.Host]map[slot]*world.Host)}
 	for _, m := range r.people.active {
 		near := make(map[slot]*world.Host)
@@ -44,7 +44,8 @@ func judge(r *run) *nearness {
 	return n
 }
 
-// perfect returns the nearest node for a slot, and primary the node that is there.
+// perfect returns the nearest existing node for a slot, and primary returns the slot's actual
+// primary.
 func (n *nearness) perfect(at *world.Host, s slot) *world.Host { return n.best[at][s] }
 
 func (n *nearness) primary(at *world.Host, s slot) *world.Host {
@@ -54,7 +55,7 @@ func (n *nearness) primary(at *world.Host, s slot) *world.Host {
 	return nil
 }
 
-// primaries returns the mean round trip to all primaries, divided by that to the perfect ones.
+// primaries returns the mean RTT to all primaries, divided by the mean RTT to the ideal ones.
 func (n *nearness) primaries() float64 {
 	var have, want time.Duration
 	for at, slots := range n.best {
@@ -68,7 +69,7 @@ func (n *nearness) primaries() float64 {
 	return float64(have) / float64(want)
 }
 
-// walk returns how long a message to key is under way, there and back, if next chooses the hops.
+// walk returns the sum of the hop RTTs on the route to key, with next choosing each hop.
 func (n *nearness) walk(at *world.Host, key idspace.ID, next func(*world.Host, slot) *world.Host) (sum time.Duration) {
 	for level := 0; level < idspace.Hex.Digits(); level++ {
 		own := idspace.Hex.Digit(at.ID(), level)
@@ -83,8 +84,8 @@ func (n *nearness) walk(at *world.Host, key idspace.ID, next func(*world.Host, s
 	return sum
 }
 
-// stretch compares random routes with the round trip to the key's root, for the real maps and for
-// perfect ones. longer is the total time with real maps divided by that with perfect ones.
+// stretch returns the stretch of random routes with the actual neighbor maps and with perfect ones.
+// longer is the ratio of their total latencies.
 func (n *nearness) stretch(routes int) (real, perfect samples, longer float64) {
 	var ours, best time.Duration
 	for i := range routes {
@@ -101,7 +102,8 @@ func (n *nearness) stretch(routes int) (real, perfect samples, longer float64) {
 	return real.sorted(), perfect.sorted(), float64(ours) / float64(best)
 }
 
-// estimates returns the relative errors of the distances that coordinates give for random pairs.
+// estimates returns the relative errors of the RTTs estimated from network coordinates, for random
+// pairs of nodes.
 func (n *nearness) estimates(pairs int) (wrong samples) {
 	places := make(map[*world.Host]wire.Point, len(n.people.active))
 	for _, m := range n.people.active {
@@ -116,9 +118,9 @@ func (n *nearness) estimates(pairs int) (wrong samples) {
 	return wrong.sorted()
 }
 
-// TestMapsAreNearlyPerfect grows an overlay and compares its maps with perfect ones. Five minutes
-// after the last join, routes may be at most a tenth longer. That needs good coordinates, because
-// these decide which nodes a node gets to know.
+// TestMapsAreNearlyPerfect grows an overlay and compares its neighbor maps with perfect ones. Five
+// minutes after the last join, routes may be at most 10 % longer. This requires accurate network
+// coordinates, which determine the candidates that a node learns of.
 func TestMapsAreNearlyPerfect(t *testing.T) {
 	t.Parallel()
 	eachTopology(t, func(t *testing.T, matrix string) {
@@ -131,13 +133,13 @@ func compareMaps(t *testing.T, matrix string, seed uint64) {
 	c := Default()
 	c.RTTMatrix, c.Seed, c.Nodes, c.Objects, c.Warm, c.Fast = matrix, seed, 490, 0, "never", true
 	r := started(t, c)
-	for _, after := range []time.Duration{0, wait - calm} {
+	for _, after := range []time.Duration{0, wait - convergeDelay} {
 		r.world.Run(after)
-		n := judge(r)
+		n := newNearness(r)
 		real, perfect, longer := n.stretch(20_000)
 		wrong := n.estimates(20_000)
 		t.Logf("%v after the last join: primaries %.3f of the perfect round trip, routes %.3f; stretch p50 %.3f of %.3f, mean %.3f of %.3f, p90 %.3f of %.3f; coordinates are off by p50 %.3f, p90 %.3f",
-			calm+after, n.primaries(), longer, real.at(0.5), perfect.at(0.5), real.mean(), perfect.mean(), real.at(0.9), perfect.at(0.9),
+			convergeDelay+after, n.primaries(), longer, real.at(0.5), perfect.at(0.5), real.mean(), perfect.mean(), real.at(0.9), perfect.at(0.9),
 			wrong.at(0.5), wrong.at(0.9))
 		if after == 0 {
 			continue

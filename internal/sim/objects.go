@@ -14,11 +14,11 @@ import (
 // object is an object that nodes have published.
 type object struct {
 	guid    idspace.ID
-	servers []server // the nodes that have published it, in that order, dead ones included
-	asked   int      // how often it was searched for
+	servers []server // in order of publication, including dead nodes
+	asked   int      // number of lookups so far
 }
 
-// server is a node that serves an object, and the time when enough roots had acknowledged that.
+// server is a node that serves an object, and the time at which its publish was acknowledged.
 type server struct {
 	member *member
 	since  mono.Time
@@ -41,7 +41,7 @@ func (r *run) guid() idspace.ID {
 	return idspace.Hash(fmt.Appendf(nil, "object %d of %d", r.guids, r.cfg.Seed))
 }
 
-// publishing is a publish or a withdrawal that is under way.
+// publishing is a pending publish or withdrawal.
 type publishing struct {
 	started mono.Time
 	done    func(o *env.Outcome) // called at the end; may be nil
@@ -76,7 +76,7 @@ func (r *run) publish(o *object, by *member, done func(*publishing, *env.Outcome
 	})
 }
 
-// publishAll publishes the first objects, spread over some seconds.
+// publishAll publishes the initial objects at random times within a short interval.
 func (r *run) publishAll() {
 	spread := time.Duration(r.cfg.Objects) * time.Millisecond
 	st := r.stats
@@ -97,7 +97,7 @@ func (r *run) publishAll() {
 	}
 	total := spread + 3*time.Second
 	for past := time.Duration(0); past < total; past += time.Second {
-		r.tell("publishing", past, total)
+		r.progress("publishing", past, total)
 		r.world.Run(min(time.Second, total-past))
 	}
 	st.laid = r.kinds
@@ -106,7 +106,7 @@ func (r *run) publishAll() {
 	}
 }
 
-// publishes publishes a new object and withdraws it later, again and again.
+// publishes publishes a new object, withdraws it 5 s later, and reschedules itself.
 func (r *run) publishes() {
 	if !r.loading {
 		return
@@ -144,15 +144,15 @@ func (r *run) unpublish(o *object, by *member) {
 	})
 }
 
-// search is a search for an object, or a message to it.
+// search is a pending lookup of an object, or a message to it.
 type search struct {
 	run     *run
-	stats   *stats // the stats in which it counts
-	how     how
-	before  int // how often the object was searched for before
+	stats   *stats // the stats that were current when the search began
+	mode    locateMode
+	before  int // number of earlier lookups of the object
 	object  *object
 	from    *member
-	servers []server // the living ones when the search began
+	servers []server // servers that were alive when the search began
 	nearest time.Duration
 	window  int
 	started mono.Time
@@ -160,18 +160,19 @@ type search struct {
 	reached bool // the message has arrived
 }
 
-// how says in which way an object is searched for.
-type how int
+// locateMode is the kind of request used to look for an object.
+type locateMode int
 
 const (
-	first how = iota // the first answer is enough
+	first locateMode = iota // complete with the first response
 	measured
 	sent // a message, delivered at most once
 	raced
-	hows
+	numModes
 )
 
-// searches has a random node search for a random object. It uses each way in turn.
+// searches has a random node look for a random object, rotating through the modes, and reschedules
+// itself.
 func (r *run) searches() {
 	if !r.loading {
 		return
@@ -182,10 +183,10 @@ func (r *run) searches() {
 		return
 	}
 	o := r.objects[r.world.Rand().IntN(len(r.objects))]
-	s := &search{run: r, stats: r.stats, how: how(r.searched % int(hows)), object: o, from: from, servers: o.living(), window: r.window(), started: r.world.Now()}
+	s := &search{run: r, stats: r.stats, mode: locateMode(r.searched % int(numModes)), object: o, from: from, servers: o.living(), window: r.window(), started: r.world.Now()}
 	r.searched++
 	if len(s.servers) == 0 {
-		r.glance(o, from)
+		r.searchUncounted(o, from)
 		return
 	}
 	s.asking, s.before = r.history.asks(o, from), o.asked
@@ -196,13 +197,13 @@ func (r *run) searches() {
 
 func (s *search) request(call env.Call) env.Local {
 	until := s.run.world.Now().Add(deadline)
-	if s.how == sent || s.how == raced {
-		return &env.SendRequest{Call: call, Key: s.object.guid, Object: true, Raced: s.how == raced, App: app, Payload: payload(call), Deadline: until}
+	if s.mode == sent || s.mode == raced {
+		return &env.SendRequest{Call: call, Key: s.object.guid, Object: true, Raced: s.mode == raced, App: app, Payload: payload(call), Deadline: until}
 	}
-	return &env.LocateRequest{Call: call, GUID: s.object.guid, App: app, Limit: 4, First: s.how == first, Deadline: until}
+	return &env.LocateRequest{Call: call, GUID: s.object.guid, App: app, Limit: 4, First: s.mode == first, Deadline: until}
 }
 
-// distance returns the round trip to the nearest of some servers.
+// distance returns the RTT from a node to the nearest of the given servers.
 func (r *run) distance(from *member, servers []server) time.Duration {
 	near := time.Duration(1<<63 - 1)
 	for _, s := range servers {
@@ -211,7 +212,7 @@ func (r *run) distance(from *member, servers []server) time.Duration {
 	return near
 }
 
-// arrived notes that the message has arrived. Of a raced message the first copy counts.
+// arrived records the delivery stretch. Only the first copy of a raced message counts.
 func (s *search) arrived(*member) {
 	if s.reached {
 		return
@@ -221,7 +222,7 @@ func (s *search) arrived(*member) {
 		return
 	}
 	x := float64(2*s.run.world.Now().Sub(s.started)) / float64(s.nearest)
-	if s.how == sent {
+	if s.mode == sent {
 		s.stats.once.add(x)
 		return
 	}
@@ -238,16 +239,16 @@ func (s *search) ended(o *env.Outcome) {
 		return
 	}
 	st.searched++
-	st.tried[s.how]++
+	st.tried[s.mode]++
 	w.searched++
 	s.useful(o)
-	if s.how != raced {
+	if s.mode != raced {
 		st.locating++
 	}
 	switch o.Status {
 	case env.OK:
 		st.found++
-		st.reached[s.how]++
+		st.reached[s.mode]++
 		w.found++
 		s.found(o)
 	case env.Absent:
@@ -260,16 +261,16 @@ func (s *search) ended(o *env.Outcome) {
 	}
 }
 
-// orphaned reports whether no server is left of those that were living when the search began. Each
-// has stopped, begun to leave, or withdrawn the object.
+// orphaned reports whether every server that was alive at the start of the search has since
+// stopped, begun to leave, or withdrawn the object.
 func (s *search) orphaned() bool { return !slices.ContainsFunc(s.servers, s.serves) }
 
 func (s *search) serves(x server) bool {
 	return !x.member.host.Down() && !x.member.leaving && slices.Contains(s.object.servers, x)
 }
 
-// known reports whether the search should have found a server. It must have served the object since
-// the search began, be reachable, and not have been disturbed lately.
+// known reports whether the search should have succeeded: some server has served the object
+// throughout, is reachable, and has not been disturbed recently.
 func (s *search) known() bool {
 	return slices.ContainsFunc(s.servers, func(x server) bool {
 		return s.serves(x) && s.run.people.steady(x.member) &&
@@ -279,11 +280,11 @@ func (s *search) known() bool {
 
 func (s *search) found(o *env.Outcome) {
 	st, took := s.stats, s.run.world.Now().Sub(s.started)
-	if s.how == sent || s.how == raced {
-		if s.how == sent {
+	if s.mode == sent || s.mode == raced {
+		if s.mode == sent {
 			st.tripMs.ms(took)
 		}
-		if s.how == sent && s.nearest > 0 {
+		if s.mode == sent && s.nearest > 0 {
 			st.roundtrip.add(float64(took) / float64(s.nearest))
 		}
 		return
@@ -293,11 +294,11 @@ func (s *search) found(o *env.Outcome) {
 	if h := s.run.world.Host(o.Replicas[0].Server); h != nil {
 		nearest = s.run.rtt(s.from.host, h) <= s.nearest
 	}
-	st.answers[s.how]++
+	st.answers[s.mode]++
 	if nearest {
-		st.nearest[s.how]++
+		st.nearest[s.mode]++
 	}
-	if s.how == measured {
+	if s.mode == measured {
 		return
 	}
 	st.firstAnswer.ms(took)

@@ -13,57 +13,57 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The oracles. Each sees all nodes at once. A finding that the overlay can repair counts if it is
-// still there after graceTime.
+// The names of the oracles, which check invariants with a global view of all nodes. A finding that
+// the overlay can repair becomes a violation only if it persists for graceTime.
 const (
 	oneRoot     = "one_root"         // a node is wrong about whether it is the root of a key
 	falseHole   = "false_hole"       // a slot is empty though a node for it exists
-	ring        = "ring"             // a leaf set lacks a next neighbor, or has a dead node
-	locatable   = "locatable"        // no path from some node leads to a pointer to a served object
-	wrongAbsent = "wrong_absent"     // an object with a living server was called absent
+	ring        = "ring"             // a leaf set lacks a ring neighbor, or has a dead node
+	locatable   = "locatable"        // a node's paths to the roots of an object have no live pointer
+	wrongAbsent = "wrong_absent"     // an object with a live server was reported absent
 	outlived    = "outlived_pointer" // a pointer is kept for too long
 	shrink      = "distance_shrinks" // a request went to a node that is no closer to its key
-	bounded     = "bounded_state"    // a node keeps more than it may
-	historic    = "history"          // an answer about an object was never true since the question
+	bounded     = "bounded_state"    // a node exceeds a resource limit
+	historic    = "history"          // a lookup result was never valid during the lookup
 )
 
 var oracles = [...]string{oneRoot, falseHole, ring, locatable, wrongAbsent, outlived, shrink, bounded, historic}
 
 const (
-	auditEvery = 5 * time.Second
+	auditInterval = 5 * time.Second
 	// auditKeys, auditObjects and auditNodes are how many keys, objects and nodes each audit checks.
 	auditKeys, auditObjects, auditNodes = 16, 40, 1000
 	// textsPerOracle is how many violations of each oracle are described in full.
 	textsPerOracle = 3
 	// maxTimers is far more than the links, objects and requests of a scenario need.
 	maxTimers = 20_000
-	// lastEvents is how many events are kept to explain a violation, and toldEvents how many are
-	// shown.
-	lastEvents, toldEvents = 4096, 8
+	// lastEvents is the number of recent events kept to explain a violation, and shownEvents the
+	// number printed with it.
+	lastEvents, shownEvents = 4096, 8
 )
 
-// finding identifies something wrong, so that the next audit can recognize it.
+// finding identifies an inconsistency, so that successive audits can track its age.
 type finding struct {
 	oracle string
-	host   int // the number of the node that is wrong
+	host   int // number of the host with the inconsistency
 	about  idspace.ID
 }
 
-// auditor looks for violations. It keeps the texts of the first ones of each oracle.
+// auditor runs the oracles. It counts all violations and describes the first few of each oracle.
 type auditor struct {
 	run    *run
 	keys   []idspace.ID
 	counts map[string]int
 	texts  []string
-	// since says when each finding of the last audit was first made. now collects those of the current
-	// one.
+	// since maps each finding of the previous audit to the time when it first appeared. now collects
+	// the same for the current audit.
 	since, now map[finding]mono.Time
-	last       []happened // the last events, in a ring buffer
+	last       []loggedEvent // the last events, in a ring buffer
 	next       int
-	strict     bool // count every finding at once
+	strict     bool // count every finding as a violation, without a grace period
 }
 
-type happened struct {
+type loggedEvent struct {
 	at   mono.Time
 	host *world.Host
 	what env.Event
@@ -80,7 +80,7 @@ func newAuditor(r *run) *auditor {
 	return a
 }
 
-// begin checks everything, again and again until the measured part is over.
+// begin runs one audit, and reschedules itself until the measurement phase ends.
 func (a *auditor) begin() {
 	a.now = make(map[finding]mono.Time)
 	nodes := a.sample()
@@ -92,15 +92,14 @@ func (a *auditor) begin() {
 		a.bounds(m)
 	}
 	a.objects(nodes)
-	a.run.litter.look(a.run)
+	a.run.litter.update(a.run)
 	a.since = a.now
 	if a.run.loading {
-		a.run.world.After(auditEvery, a.begin)
+		a.run.world.After(auditInterval, a.begin)
 	}
 }
 
-// sample returns the nodes to check: all of them, or a part of a large overlay that differs each
-// time.
+// sample returns the nodes to audit: all members or, in a large overlay, a varying subset.
 func (a *auditor) sample() []*member {
 	active := a.run.people.active
 	if len(active) <= auditNodes {
@@ -114,9 +113,9 @@ func (a *auditor) sample() []*member {
 	return some
 }
 
-// found records a finding. It counts if it lasts, or at once if there was nothing to repair
-// (forgiven). During a partition no finding counts.
-func (a *auditor) found(f finding, w whereof, detail string) {
+// found records a finding, and counts it as a violation unless forgiven tolerates it. Findings
+// during a partition are ignored.
+func (a *auditor) found(f finding, w involved, detail string) {
 	if a.run.parted {
 		return
 	}
@@ -147,7 +146,7 @@ func (a *auditor) violation(f finding, detail string) {
 	a.texts = append(a.texts, b.String())
 }
 
-// recent lists the last events at the node of a finding, or at the node that the finding is about.
+// recent returns the latest events at the finding's host and at the node that it concerns.
 func (a *auditor) recent(f finding) (lines []string) {
 	for i := range a.last {
 		h := a.last[(a.next-1-i+2*len(a.last))%len(a.last)]
@@ -156,7 +155,7 @@ func (a *auditor) recent(f finding) (lines []string) {
 		}
 		name := strings.TrimPrefix(fmt.Sprintf("%T", h.what), "*env.")
 		lines = append(lines, fmt.Sprintf("%v %v %s %s", h.at.Sub(a.run.began), h.host, name, describe(h.what)))
-		if len(lines) == toldEvents {
+		if len(lines) == shownEvents {
 			break
 		}
 	}
@@ -182,11 +181,12 @@ func describe(ev env.Event) string {
 	return ""
 }
 
-// event keeps an event, and checks those that can show a violation themselves.
+// event adds an event to the ring buffer, and checks that a forwarded request gets closer to its
+// key.
 func (a *auditor) event(h *world.Host, ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Measured, *env.LinkUsed:
-		return // too many of them, and they explain little
+		return // too frequent, and of little diagnostic value
 	case *env.Forwarded:
 		if !ev.Reply && ev.Rule != wire.Rule_RULE_NONE && ev.Rule != wire.Rule_RULE_RELAY && ev.Rule != wire.Rule_RULE_FOLLOW && !idspace.Hex.Closer(ev.To, h.ID(), ev.Key) {
 			a.violation(finding{shrink, h.Number(), ev.To}, fmt.Sprintf("%s for %s goes to %s, which is no closer",
@@ -194,14 +194,14 @@ func (a *auditor) event(h *world.Host, ev env.Event) {
 		}
 	}
 	if len(a.last) < lastEvents {
-		a.last = append(a.last, happened{})
+		a.last = append(a.last, loggedEvent{})
 	}
 	a.next %= lastEvents
-	a.last[a.next] = happened{a.run.world.Now(), h, ev}
+	a.last[a.next] = loggedEvent{a.run.world.Now(), h, ev}
 	a.next++
 }
 
-// absent records that a search was told "absent" though the object has a server.
+// absent records a violation for a lookup that reported a served object as absent.
 func (a *auditor) absent(s *search) {
 	a.violation(finding{wrongAbsent, s.from.host.Number(), s.object.guid},
 		fmt.Sprintf("%s is called absent, %d servers are up", s.object.guid.Short(), len(s.object.living())))

@@ -11,15 +11,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// halves is a network with two sides that cannot reach each other, or could not for some time.
+// halves is a test network with two sides that can be partitioned and healed.
 type halves struct {
 	*run
 	t       testing.TB
 	perSide int
 	healed  mono.Time
 	found   int
-	// wrong and elsewhere say when, after healing, an object was called absent that has a server: on
-	// the asking node's own side, or only on the other side.
+	// wrong and elsewhere list the times, relative to healing, at which a served object was reported
+	// absent. In wrong, a server was on the requester's side; in elsewhere, only on the other side.
 	wrong     []time.Duration
 	elsewhere []time.Duration
 }
@@ -57,7 +57,7 @@ func (h *halves) grow(n int) (members []*member) {
 			newcomers = append(newcomers, m)
 		}
 		if h.parted {
-			h.cut() // so that the newcomers are cut off too
+			h.cut() // extend the partition to the new nodes
 		}
 		for _, m := range newcomers {
 			var names []idspace.ID
@@ -69,7 +69,7 @@ func (h *halves) grow(n int) (members []*member) {
 		members = append(members, newcomers...)
 		h.until("all join", func() bool { return len(h.people.active) == others+len(members) })
 	}
-	h.world.Run(calm)
+	h.world.Run(convergeDelay)
 	return members
 }
 
@@ -80,7 +80,7 @@ func (h *halves) join(m *member, seeds []idspace.ID) {
 
 func (h *halves) until(what string, holds func() bool) {
 	h.t.Helper()
-	if err := h.world.Until(joinPatience, 50*time.Millisecond, holds); err != nil {
+	if err := h.world.Until(joinTimeout, 50*time.Millisecond, holds); err != nil {
 		h.t.Fatalf("%s: %v", what, err)
 	}
 }
@@ -91,7 +91,7 @@ func (h *halves) publish(objects int) {
 	h.publishAll()
 }
 
-// faults counts what is wrong with the tables of all nodes now.
+// faults returns the current number of wrong roots, false holes and leaf set errors in the overlay.
 func (h *halves) faults() (count int) {
 	a := newAuditor(h.run)
 	a.strict, a.now = true, map[finding]mono.Time{}
@@ -103,7 +103,7 @@ func (h *halves) faults() (count int) {
 	return a.counts[oneRoot] + a.counts[falseHole] + a.counts[ring]
 }
 
-// search runs the network for a time while random nodes search for random objects.
+// search runs the network for d while random nodes look up random objects.
 func (h *halves) search(d time.Duration) {
 	for end := h.world.Now().Add(d); h.world.Now() < end; h.world.Run(20 * time.Millisecond) {
 		j := &judged{h, h.people.random(), h.objects[h.world.Rand().IntN(len(h.objects))]}
@@ -113,7 +113,7 @@ func (h *halves) search(d time.Duration) {
 	}
 }
 
-// judged is one such search.
+// judged is one lookup started by halves.search.
 type judged struct {
 	*halves
 	from   *member
@@ -137,8 +137,8 @@ func (j *judged) ended(o *env.Outcome) {
 	}
 }
 
-// whole runs the network until no table has a fault, and returns how long that took.
-func (h *halves) whole(most time.Duration) time.Duration {
+// converge runs the network until no table has a fault, and returns how long that took.
+func (h *halves) converge(most time.Duration) time.Duration {
 	h.t.Helper()
 	began := h.world.Now()
 	for {
@@ -154,12 +154,12 @@ func (h *halves) whole(most time.Duration) time.Duration {
 	}
 }
 
-// demandObjects fails if an object with a living server is not found. It also fails if one was
-// called absent although its server was on the asking node's side all the time, or later than the
-// time that the two sides may take to learn of each other.
+// demandObjects checks that all objects are found once the overlay has merged. It also fails if an
+// object was reported absent despite a server on the requester's side, or later than met after
+// healing.
 func (h *halves) demandObjects(met time.Duration) {
 	h.t.Helper()
-	h.search(40 * time.Second) // one renewal, and the searches before it
+	h.search(40 * time.Second) // covers one renewal of the pointers
 	h.world.Run(deadline)
 	h.found = 0
 	h.search(5 * time.Second)
@@ -175,8 +175,8 @@ func (h *halves) demandObjects(met time.Duration) {
 	}
 }
 
-// TestTheHalvesOfAPartitionBecomeOne again, after each side has taken the other for dead.
-func TestTheHalvesOfAPartitionBecomeOne(t *testing.T) {
+// The two sides of a partition merge after healing, although each has declared the other dead.
+func TestPartitionMerges(t *testing.T) {
 	t.Parallel()
 	h := newHalves(t, sizetest.Of(8, 24, 100), 1)
 	h.grow(2 * h.perSide)
@@ -184,13 +184,13 @@ func TestTheHalvesOfAPartitionBecomeOne(t *testing.T) {
 	h.cut()
 	h.search(sizetest.Of(90*time.Second, 2*time.Minute, 5*time.Minute))
 	h.heal()
-	t.Logf("one overlay of %d again after %v", 2*h.perSide, h.whole(30*time.Second))
+	t.Logf("one overlay of %d again after %v", 2*h.perSide, h.converge(30*time.Second))
 	h.demandObjects(15 * time.Second)
 }
 
-// TestACalmOverlayThatComesApartBecomesOneSoon: in a calm overlay, nodes look for unknown nodes
-// only every few minutes, until a neighbor is gone.
-func TestACalmOverlayThatComesApartBecomesOneSoon(t *testing.T) {
+// In a stable overlay, nodes search for unknown nodes only every few minutes. The loss of a
+// neighbor must speed this up, so that a healed partition merges quickly.
+func TestPartitionOfStableOverlayMergesQuickly(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, sizetest.Of(1, 1, 6)), func(t *testing.T, seed uint64) {
 		h := newHalves(t, 7, seed)
@@ -200,7 +200,7 @@ func TestACalmOverlayThatComesApartBecomesOneSoon(t *testing.T) {
 		h.cut()
 		h.until("each side has given up the other", func() bool { return h.knownAcross() == 0 })
 		h.heal()
-		t.Logf("one overlay again after %v", h.whole(time.Minute))
+		t.Logf("one overlay again after %v", h.converge(time.Minute))
 	})
 }
 
@@ -216,9 +216,9 @@ func (h *halves) knownAcross() (count int) {
 	return count
 }
 
-// TestOverlaysThatFormedApartBecomeOne when one node of the first is told of one node of the
-// second.
-func TestOverlaysThatFormedApartBecomeOne(t *testing.T) {
+// Two overlays that formed separately merge when one node of the second gets a node of the first as
+// its seed.
+func TestMergeSeparateOverlays(t *testing.T) {
 	t.Parallel()
 	h := newHalves(t, sizetest.Of(18, 30, 200), 1)
 	h.cut()
@@ -226,12 +226,12 @@ func TestOverlaysThatFormedApartBecomeOne(t *testing.T) {
 	h.publish(100)
 	h.heal()
 	b[17].host.Request(&env.Seeds{IDs: []idspace.ID{a[0].host.ID()}})
-	t.Logf("one overlay of %d after %v", 2*h.perSide, h.whole(3*time.Minute))
+	t.Logf("one overlay of %d after %v", 2*h.perSide, h.converge(3*time.Minute))
 	h.demandObjects(15 * time.Second)
 }
 
-// TestFreshNodesThatNameOnlyEachOtherFormOneOverlay, whichever starts first.
-func TestFreshNodesThatNameOnlyEachOtherFormOneOverlay(t *testing.T) {
+// New nodes whose seeds are only each other form a single overlay, whichever starts first.
+func TestBootstrapFromMutualSeeds(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
 		h := newHalves(t, 3, seed+1)
@@ -247,7 +247,7 @@ func TestFreshNodesThatNameOnlyEachOtherFormOneOverlay(t *testing.T) {
 		for i, m := range fresh {
 			names := slices.DeleteFunc(slices.Clone(ids), func(id idspace.ID) bool { return id == m.host.ID() })
 			if seed%2 == 1 {
-				names = []idspace.ID{ids[(i+1)%3]} // each names the next one, in a ring
+				names = []idspace.ID{ids[(i+1)%3]} // each node's only seed is the next one, in a cycle
 			}
 			h.join(m, names)
 			h.world.Run(time.Duration(h.world.Rand().Int64N(int64(4 * time.Second))))
@@ -260,8 +260,9 @@ func TestFreshNodesThatNameOnlyEachOtherFormOneOverlay(t *testing.T) {
 	}
 }
 
-// TestANodeThatLostEverybodyDoesNotSayAbsent: it may itself have been cut off.
-func TestANodeThatLostEverybodyDoesNotSayAbsent(t *testing.T) {
+// A node that has just lost all neighbors must not report objects as absent, because it may itself
+// be cut off.
+func TestIsolatedNodeDoesNotReportAbsent(t *testing.T) {
 	t.Parallel()
 	h := newHalves(t, 1, 1)
 	h.cfg.Nodes = 8
@@ -281,7 +282,7 @@ func TestANodeThatLostEverybodyDoesNotSayAbsent(t *testing.T) {
 	}
 	h.world.Run(time.Minute)
 	if got := ask(); got != env.Absent {
-		t.Errorf("with nobody to be found for a minute: %v", got)
+		t.Errorf("after a minute without peers: %v", got)
 	}
 	h.heal()
 	h.until("one overlay", func() bool { return h.faults() == 0 })
@@ -293,8 +294,9 @@ type status struct{ is env.Status }
 func (*status) arrived(*member)        {}
 func (s *status) ended(o *env.Outcome) { s.is = o.Status }
 
-// TestTheLastOfTwoGoesOnServing: if there were only a few others, they may really all have crashed.
-func TestTheLastOfTwoGoesOnServing(t *testing.T) {
+// The last survivor of two or three nodes keeps serving: with so few peers, it is plausible that
+// all of them have crashed.
+func TestLastSurvivorKeepsServing(t *testing.T) {
 	t.Parallel()
 	for n := 2; n <= 3; n++ {
 		h := newHalves(t, 2, 1)
@@ -313,9 +315,9 @@ func TestTheLastOfTwoGoesOnServing(t *testing.T) {
 	}
 }
 
-// TestANodeThatDidNotRunDropsItsClaims: while a node did not run, the others have taken it for
-// dead, and another node may have taken its place.
-func TestANodeThatDidNotRunDropsItsClaims(t *testing.T) {
+// After a long stall, a node must not act as root immediately: the others have declared it dead,
+// and a successor may have taken over its keys.
+func TestStalledNodeStopsActingAsRoot(t *testing.T) {
 	t.Parallel()
 	h := newHalves(t, 20, 1)
 	members := h.grow(40)
@@ -337,7 +339,7 @@ func TestANodeThatDidNotRunDropsItsClaims(t *testing.T) {
 	}
 	h.world.Run(1200 * time.Millisecond)
 	if sleeper.host.Node().Status(sleeper.host.Now()).Ready {
-		t.Error("it answers as root as soon as it runs again")
+		t.Error("node acts as root immediately after its stall")
 	}
 	woke := h.world.Now()
 	h.until("it answers as root", func() bool { return sleeper.host.Node().Status(sleeper.host.Now()).Ready })
@@ -348,9 +350,9 @@ func TestANodeThatDidNotRunDropsItsClaims(t *testing.T) {
 	t.Logf("one overlay %v after it woke", h.world.Now().Sub(woke))
 }
 
-// TestAFewCutOffUnderChurnComeBack: nodes that really die make the lists of lost nodes longer on
-// both sides. These scenarios were found by tapestry sim explore.
-func TestAFewCutOffUnderChurnComeBack(t *testing.T) {
+// A small group that is cut off under churn must merge again, although real deaths lengthen the
+// lists of lost nodes on both sides. These regression seeds were found by tapestry sim explore.
+func TestPartitionUnderChurnMerges(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Regressions[uint64](155879, 155885, 155887), func(t *testing.T, seed uint64) {
 		c := small(15)

@@ -11,23 +11,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 )
 
-// member is what the scenario knows about a host. It is the host's Mark.
+// member is the scenario's state for one host. It is stored in Host.Mark.
 type member struct {
 	host    *world.Host
 	at      int       // index in population.active; -1 if it is not an active member
 	since   mono.Time // when it became an active member
 	joining env.Call
 	leaving bool
-	slow    bool      // it stalls now and then
+	slow    bool      // the node stalls periodically
 	upset   mono.Time // when it was last disturbed (population.disturb); 0: never
 	bytes   int       // bytes sent for its join, until it is a member
 }
 
 func of(h *world.Host) *member { return h.Mark.(*member) }
 
-// population knows which nodes are up, and which places are free for new ones.
+// population tracks the live nodes and the places that are free for new ones.
 //
-// Invariants: ring holds the IDs of active, in order. departing counts the nodes of active that are
+// Invariants: ring holds the IDs of active, sorted. departing counts the nodes in active that are
 // leaving. Free places have no live host.
 type population struct {
 	world     *world.World
@@ -36,14 +36,14 @@ type population struct {
 	departing int
 	live      int // hosts that are up, whether members or not
 	free      []int
-	// gathering is set while many nodes become members at once. The ring is not in order then.
+	// gathering is set during a bulk activation, while ring is temporarily unsorted.
 	gathering bool
-	// changed is when a node last joined, began to leave, stopped, or was cut off. upset is when a
-	// node was last disturbed, and healed when a partition last ended. 0 means never.
+	// changed is the time of the latest join, leave, crash or connectivity change. upset is the time
+	// of the latest disturbance, and healed the end of the latest partition. 0 means never.
 	changed, upset, healed mono.Time
 
-	seen   func(h *world.Host, up bool) // told when a node starts and stops
-	worthy func(h *world.Host) bool     // whether it can be the one seed that does not lie
+	seen    func(h *world.Host, up bool) // called when a node starts or stops
+	trusted func(h *world.Host) bool     // reports whether h may be a joining node's trusted seed
 }
 
 // birth starts a node.
@@ -59,7 +59,7 @@ func (p *population) birth(b world.Birth) (*member, error) {
 	return m, nil
 }
 
-// place returns a random free place and takes it.
+// place removes a random place from the free list and returns it.
 func (p *population) place() (int, error) {
 	if len(p.free) == 0 {
 		return 0, fmt.Errorf("no place left for another node: %d are up", p.live)
@@ -72,7 +72,7 @@ func (p *population) place() (int, error) {
 	return place, nil
 }
 
-// take takes a given free place.
+// take removes the given place from the free list.
 func (p *population) take(place int) {
 	if len(p.free) > 0 && p.free[0] == place { // always the case for the first nodes
 		p.free = p.free[1:]
@@ -100,7 +100,7 @@ func (p *population) activate(m *member) {
 	p.changed = p.world.Now()
 }
 
-// gather calls do, which makes many nodes members at once, and then sorts the ring.
+// gather runs do, which activates many nodes, and sorts the ring once afterwards.
 func (p *population) gather(do func()) {
 	p.gathering = true
 	do()
@@ -133,7 +133,7 @@ func (p *population) depart(m *member) {
 	m.leaving, p.changed = true, p.world.Now()
 }
 
-// crash stops a node without a goodbye.
+// crash stops a node abruptly and frees its place.
 func (p *population) crash(m *member) {
 	if m.host.Down() {
 		return
@@ -154,7 +154,7 @@ func (p *population) random() *member {
 	return staying[p.world.Rand().IntN(len(staying))]
 }
 
-// seeds is how many members a new node knows.
+// seeds is the number of bootstrap peers given to a new node.
 const seeds = 2
 
 // join has a node join through its seeds. The first node starts the overlay.
@@ -163,13 +163,13 @@ func (p *population) join(m *member, call env.Call) {
 	m.host.Request(&env.JoinRequest{Call: call, Seeds: p.seedsOf(m)})
 }
 
-// seedsOf draws the seeds of a node. An operator gives seeds that can be reached, and knows one of
-// them well.
+// seedsOf picks random seeds for m. As an operator would, it prefers reachable nodes, and a trusted
+// node as the first seed.
 func (p *population) seedsOf(m *member) (ids []idspace.ID) {
 	for i := range min(seeds, len(p.active)) {
 		seed := p.random()
 		for range 20 {
-			if p.world.Reachable(m.host, seed.host) && (i > 0 || p.worthy(seed.host)) {
+			if p.world.Reachable(m.host, seed.host) && (i > 0 || p.trusted(seed.host)) {
 				break
 			}
 			seed = p.random()
@@ -205,8 +205,8 @@ func (p *population) staying() []*member {
 	return slices.DeleteFunc(slices.Clone(p.active), func(m *member) bool { return m.leaving })
 }
 
-// rootOf is surrogate.Root for sorted IDs. At each level it keeps the IDs with the first digit that
-// any of them has, counting up from the key's digit.
+// rootOf is surrogate.Root for sorted IDs. At each level it narrows the IDs to those with the key's
+// digit or, if there are none, with the next higher digit that occurs.
 func rootOf(space idspace.Space, ring []idspace.ID, key idspace.ID) idspace.ID {
 	for level := 0; len(ring) > 1; level++ {
 		for step := range space.Radix() {
@@ -223,8 +223,8 @@ func rootOf(space idspace.Space, ring []idspace.ID, key idspace.ID) idspace.ID {
 	return ring[0]
 }
 
-// withDigit returns the part of a ring whose IDs have the digit d at a level. The IDs must be the
-// same up to that level.
+// withDigit returns the IDs in the sorted ring that have digit d at the given level. All IDs must
+// share the digits before that level.
 func withDigit(space idspace.Space, ring []idspace.ID, level int, d idspace.Digit) []idspace.ID {
 	low := sort.Search(len(ring), func(i int) bool { return space.Digit(ring[i], level) >= d })
 	high := low + sort.Search(len(ring)-low, func(i int) bool { return space.Digit(ring[low+i], level) > d })

@@ -7,8 +7,8 @@ import (
 	"runtime/pprof"
 )
 
-// profiled runs the measured part and writes the profiles that the scenario wants. The heap profile
-// is taken at the end, while all nodes still exist.
+// profiled runs do and writes the configured profiles. The heap profile is taken right after do,
+// while all nodes still exist.
 func (r *run) profiled(do func()) (err error) {
 	if r.cfg.CPUProfile != "" {
 		f, err := os.Create(r.cfg.CPUProfile)
@@ -31,6 +31,6 @@ func (r *run) profiled(do func()) (err error) {
 	if err != nil {
 		return err
 	}
-	runtime.GC() // otherwise garbage since the last collection would count
+	runtime.GC() // exclude garbage from the profile
 	return errors.Join(pprof.Lookup("heap").WriteTo(f, 0), f.Close())
 }

@@ -12,52 +12,51 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// With --reconcile, every pointer of a living server is followed from the time at which nodes are
-// first killed, leave or join. A pointer is *whole* if two things hold. The path from its server,
-// by the tables of the nodes on it, leads to the true root of its key. And every node on the path
-// holds the pointer, on a branch from the node before.
+// With --reconcile, every pointer of a live server is tracked from the first kill, leave or join
+// on. A pointer is "whole" if the routing path from its server ends at the true root of its key,
+// and every node on that path has received the pointer from the previous node.
 
-// glanceEvery is how often all pointers are looked at. So the times in the report are too long, by
-// this much at most.
-const glanceEvery = 100 * time.Millisecond
+// pollInterval is the interval at which all pointers are checked. The reported times may be too
+// long by up to this interval.
+const pollInterval = 100 * time.Millisecond
 
-// follower follows pointers and counts what is sent for them. A nil follower does nothing.
+// follower tracks the repair of pointers and its traffic. A nil follower does nothing.
 type follower struct {
 	run      *run
 	pointers []*followed
-	last     mono.Time // the previous glance
+	last     mono.Time // time of the previous poll
 	moves    *moves    // nil until shortly before the first event
 
-	broken                      int
-	tables, whole, total, heirs samples
+	broken                           int
+	tables, whole, total, successors samples
 }
 
 // followed is the pointer of a server to an object under one salt.
 type followed struct {
-	way
+	pathKey
 	key    idspace.ID
 	member *member
 	truth
-	path  spell
-	heirs spell
+	path   outage
+	copies outage
 }
 
-// truth says where a path should end, by perfect knowledge.
+// truth is the correct placement of a pointer, computed from global knowledge.
 type truth struct {
-	asOf   mono.Time
-	ends   [2]idspace.ID // the root among all active members, and among those that are not leaving
-	heirTo []idspace.ID  // the next two roots if the root leaves, in order
+	asOf       mono.Time
+	ends       [2]idspace.ID // the root among all active members, and among those that are not leaving
+	successors []idspace.ID  // the root's two successors, in order
 }
 
-// spell is a time in which a pointer is not where it should be.
-type spell struct {
-	steady bool      // the pointer was seen where it should be
-	began  mono.Time // 0: the pointer is where it should be
-	clear  mono.Time // since when its path has led to the root again
+// outage tracks a period during which a pointer is misplaced.
+type outage struct {
+	steady bool      // the pointer has been seen correctly placed
+	began  mono.Time // start of the outage; 0 if there is none
+	clear  mono.Time // last time at which the path did not lead to the root
 }
 
-// firstMoment returns when nodes are first killed, leave or join, counted from the start of the
-// measured part.
+// firstMoment returns the time of the earliest kill, leave or join, relative to the start of the
+// measurement phase.
 func (c *Config) firstMoment() (at time.Duration, ok bool) {
 	for _, m := range slices.Concat(c.Kill, c.Leave, c.Join) {
 		if !ok || m.At < at {
@@ -67,8 +66,8 @@ func (c *Config) firstMoment() (at time.Duration, ok bool) {
 	return at, ok
 }
 
-// follow starts to follow all pointers at that time. It must be called before the events of that
-// time are planned.
+// follow schedules pointer tracking to start just before firstMoment. It must be called before the
+// kills, leaves and joins are scheduled.
 func (r *run) follow() {
 	at, ok := r.cfg.firstMoment()
 	if !r.cfg.Reconcile || !ok {
@@ -76,11 +75,11 @@ func (r *run) follow() {
 	}
 	f, from := &follower{run: r}, r.cfg.Warmup+at
 	r.follower = f
-	r.world.After(max(0, from-glanceEvery), func() {
+	r.world.After(max(0, from-pollInterval), func() {
 		f.moves = newMoves(r.world)
 		f.gather()
-		f.glance()
-		r.world.After(min(from, glanceEvery), func() {
+		f.poll()
+		r.world.After(min(from, pollInterval), func() {
 			f.last = r.world.Now()
 			f.again()
 		})
@@ -92,8 +91,8 @@ func (f *follower) gather() {
 	for _, o := range f.run.objects {
 		for _, s := range o.servers {
 			for salt := range f.run.cfg.Roots {
-				w := way{o.guid, s.member.host.ID(), salt, f.run.cfg.Roots}
-				f.pointers = append(f.pointers, &followed{way: w, key: idspace.Hex.Salted(w.guid, w.salt, w.roots), member: s.member})
+				w := pathKey{o.guid, s.member.host.ID(), salt, f.run.cfg.Roots}
+				f.pointers = append(f.pointers, &followed{pathKey: w, key: idspace.Hex.Salted(w.guid, w.salt, w.roots), member: s.member})
 			}
 		}
 	}
@@ -101,48 +100,48 @@ func (f *follower) gather() {
 
 func (f *follower) again() {
 	if f.run.loading {
-		f.glance()
-		f.run.world.After(glanceEvery, f.again)
+		f.poll()
+		f.run.world.After(pollInterval, f.again)
 	}
 }
 
-// glance looks at all pointers.
-func (f *follower) glance() {
+// poll checks the placement of all tracked pointers.
+func (f *follower) poll() {
 	f.pointers = slices.DeleteFunc(f.pointers, func(p *followed) bool { return p.member.host.Down() || p.member.leaving })
 	for _, p := range f.pointers {
 		p.learn(&f.run.people, p.key)
 		leads, held, root := f.trace(p)
-		f.judge(p, leads, held)
-		f.judgeHeirs(p, held && f.inherited(p, root))
+		f.updatePath(p, leads, held)
+		f.updateSuccessors(p, held && f.inherited(p, root))
 	}
 	f.last = f.run.world.Now()
 }
 
-// learn updates the truth if nodes have come or gone.
+// learn recomputes t if the membership has changed.
 func (t *truth) learn(p *population, key idspace.ID) {
 	if t.asOf > p.changed {
 		return
 	}
-	t.asOf, t.ends, t.heirTo = p.world.Now(), [2]idspace.ID{p.root(key), p.rootToStay(key)}, nil
+	t.asOf, t.ends, t.successors = p.world.Now(), [2]idspace.ID{p.root(key), p.rootToStay(key)}, nil
 	staying := p.stayingRing()
-	for left := t.ends[1]; len(t.heirTo) < 2 && len(staying) > 1; {
+	for left := t.ends[1]; len(t.successors) < 2 && len(staying) > 1; {
 		at, _ := slices.BinarySearchFunc(staying, left, idspace.Compare)
 		staying = slices.Delete(slices.Clone(staying), at, at+1)
 		left = rootOf(idspace.Hex, staying, key)
-		t.heirTo = append(t.heirTo, left)
+		t.successors = append(t.successors, left)
 	}
 }
 
-// judge records whether the path of a pointer leads to the root, and whether all nodes on it hold
-// the pointer.
-func (f *follower) judge(p *followed, leads, held bool) {
+// updatePath starts or ends the outage of a pointer's path. leads reports whether the path ends at
+// the true root, and held whether the pointer is whole.
+func (f *follower) updatePath(p *followed, leads, held bool) {
 	s, now := &p.path, f.run.world.Now()
 	switch {
 	case held && s.began != 0:
 		f.tables.add(s.clear.Sub(s.began).Seconds())
 		f.whole.add(now.Sub(s.clear).Seconds())
 		f.total.add(now.Sub(s.began).Seconds())
-		*s = spell{steady: true}
+		*s = outage{steady: true}
 	case held:
 		s.steady = true
 	case s.steady && s.began == 0:
@@ -154,13 +153,13 @@ func (f *follower) judge(p *followed, leads, held bool) {
 	}
 }
 
-// judgeHeirs records whether the heirs of the root hold their copies.
-func (f *follower) judgeHeirs(p *followed, held bool) {
-	s := &p.heirs
+// updateSuccessors starts or ends the outage of the copies at the root's successors.
+func (f *follower) updateSuccessors(p *followed, held bool) {
+	s := &p.copies
 	switch {
 	case held && s.began != 0:
-		f.heirs.add(f.run.world.Now().Sub(s.began).Seconds())
-		*s = spell{steady: true}
+		f.successors.add(f.run.world.Now().Sub(s.began).Seconds())
+		*s = outage{steady: true}
 	case held:
 		s.steady = true
 	case s.steady && s.began == 0:
@@ -182,7 +181,8 @@ func (f *follower) trace(p *followed) (leads, held bool, root *world.Host) {
 			return led, led && held, h
 		}
 		from = h.ID()
-		if h = w.Host(hop.To); h == nil || h.Down() {
+		h = w.Host(hop.To)
+		if h == nil || h.Down() {
 			return false, false, nil
 		}
 	}
@@ -195,14 +195,14 @@ func (f *follower) holds(at *world.Host, p *followed, from idspace.ID, copy wire
 	if held == nil || held.State != pointers.Live {
 		return false
 	}
-	b := berth{p.way, from, at.ID(), copy}
+	b := branchKey{p.pathKey, from, at.ID(), copy}
 	on := b.on(held)
 	return on != nil && on.Deadline() > f.run.world.Now()
 }
 
-// inherited reports whether the heirs of the root hold the pointer on a branch from it.
+// inherited reports whether the root's successors hold copies of the pointer from the root.
 func (f *follower) inherited(p *followed, root *world.Host) bool {
-	return !slices.ContainsFunc(p.heirTo, func(id idspace.ID) bool {
+	return !slices.ContainsFunc(p.successors, func(id idspace.ID) bool {
 		return id != root.ID() && !f.holds(f.run.world.Host(id), p, root.ID(), wire.Copy_COPY_HEIR)
 	})
 }
@@ -221,7 +221,7 @@ func (f *follower) report() *report.Reconciliation {
 	}
 	out := f.moves.report()
 	out.Followed, out.Broken = len(f.pointers), f.broken
-	out.TablesS, out.WholeS, out.TotalS, out.HeirsS = f.tables.ends(), f.whole.ends(), f.total.ends(), f.heirs.ends()
+	out.TablesS, out.WholeS, out.TotalS, out.HeirsS = f.tables.ends(), f.whole.ends(), f.total.ends(), f.successors.ends()
 	out.TotalMaxS = f.total.sorted().at(1)
 	for _, p := range f.pointers {
 		if p.path.began != 0 {

@@ -9,7 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// reconciling is an overlay in which a tenth of the nodes is replaced.
+// reconciling returns a scenario with pointer tracking in which 10 % more nodes join. Callers add
+// the departures.
 func reconciling(nodes int) Config {
 	c := small(nodes)
 	c.Fast, c.Reconcile, c.Objects, c.Replicas, c.Duration = true, true, 2*nodes, 1, 100*time.Second
@@ -18,8 +19,9 @@ func reconciling(nodes int) Config {
 	return c
 }
 
-// TestWhatIsMissingIsSeen loses all deposits after the nodes were replaced.
-func TestWhatIsMissingIsSeen(t *testing.T) {
+// TestReconcileReportsMissingPointers drops all deposits after nodes are replaced. The report must
+// show pointers that were never repaired.
+func TestReconcileReportsMissingPointers(t *testing.T) {
 	t.Parallel()
 	c := reconciling(sizetest.Of(20, 30, 60))
 	c.Kill, c.Duration = c.Join, 40*time.Second

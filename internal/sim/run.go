@@ -27,22 +27,23 @@ type run struct {
 	operations map[env.Call]operation
 	calls      uint64
 
-	litter   litter
+	litter   pointerCensus
 	objects  []*object
 	ended    map[[2]idspace.ID]mono.Time // when a withdrawal was acknowledged, by object and server
 	guids    int
 	searched int
 
 	sessions []topology.Session
-	byTrace  map[int]*member // by a node's number in the churn trace: its latest run
+	byTrace  map[int]*member // latest run of each node, by its number in the churn trace
 
-	loading bool            // requests are still made, and nodes still join
-	parted  bool            // a partition is in force
-	dropped map[[2]int]drop // when a host last dropped a living neighbor, by both numbers
-	began   mono.Time       // when the measured part begins; set when the warm-up begins
+	loading bool            // the scenario is still generating requests and joins
+	parted  bool            // the network is partitioned
+	dropped map[[2]int]drop // latest drop of a live neighbor, by pair of host numbers
+	began   mono.Time       // start of the measurement phase; set before the warm-up
 	stats   *stats          // counts new requests; a request keeps the stats with which it began
 	kinds   traffic         // since the start of the simulation
-	// Counts of the network: measured at the end of the measured part, the others during it.
+	// measured is a snapshot of kinds at the end of the measurement phase. packets, bytes and dials
+	// count that phase only.
 	measured              traffic
 	packets, bytes, dials uint64
 
@@ -65,7 +66,7 @@ func Run(cfg Config) (report.Report, error) {
 	before := heap()
 	out, err := r.play()
 	if err == nil && r.people.live > 0 {
-		grown := max(0, heap()-before) // r is used below, so the overlay is still reachable
+		grown := max(0, heap()-before) // the use of r below keeps the overlay from being collected
 		out.State.HeapBytesPerNode = grown / float64(r.people.live)
 	}
 	return out, err
@@ -100,11 +101,11 @@ func prepare(cfg Config) (*run, error) {
 	if cfg.Deny+cfg.DropObjects > 0 {
 		r.world.Hooks.Alter = r.cfg.hostility
 	}
-	r.rally()
+	r.installAttacks()
 	if cfg.Trace != nil {
 		r.world.Hooks.Arrived = r.trace
 	}
-	r.people = population{world: r.world, seen: r.seen, worthy: r.isWorthy}
+	r.people = population{world: r.world, seen: r.seen, trusted: r.isTrustedSeed}
 	for place := range places {
 		r.people.free = append(r.people.free, place)
 	}
@@ -175,7 +176,7 @@ func (c *Config) node(n *node.Config) {
 }
 
 func (r *run) trace(from, to *world.Host, m wire.Message) {
-	// An error cuts the trace short, but the run goes on.
+	// Ignore write errors: they truncate the trace but must not stop the run.
 	_, _ = fmt.Fprintf(r.cfg.Trace, "%v %v > %v %s\n", r.world.Now().Sub(world.Start), from, to, wire.Describe(m))
 }
 
@@ -185,7 +186,7 @@ func (r *run) play() (report.Report, error) {
 	if err := r.begin(); err != nil {
 		return report.Report{}, err
 	}
-	r.tell("publishing", 0, r.cfg.Duration)
+	r.progress("publishing", 0, r.cfg.Duration)
 	if r.cfg.Batch > 0 {
 		r.publishBatches()
 	} else {
@@ -202,11 +203,11 @@ func (r *run) play() (report.Report, error) {
 	out.WallS, out.SettleWallS = wall.Seconds(), settled.Sub(began).Seconds()
 	out.Events = r.stats.events - events
 	out.TraceHash = fmt.Sprintf("%016x", r.world.Hash())
-	r.litter.look(r)
+	r.litter.update(r)
 	out.State, out.Litter = r.state(), r.litter.Litter
 	out.Reconciliation = r.follower.report()
 	if r.audit != nil {
-		r.audit.judge(r.history)
+		r.audit.checkHistory(r.history)
 		out.Oracles, out.Violations = r.audit.counts, r.audit.texts
 	}
 	return out, nil
@@ -229,7 +230,7 @@ func (r *run) begin() error {
 	return r.grow(births)
 }
 
-// firstBirths returns the places of the first nodes.
+// firstBirths returns the places of the initial nodes.
 func (r *run) firstBirths() (places []int) {
 	if len(r.sessions) == 0 {
 		for place := range r.cfg.Nodes {
@@ -253,7 +254,7 @@ func (r *run) born(place int) (*member, error) {
 	return m, err
 }
 
-// settle fills the tables of all nodes at once, from perfect knowledge.
+// settle starts the initial nodes and fills their tables from global knowledge.
 func (r *run) settle(places []int) error {
 	for _, place := range places {
 		if _, err := r.born(place); err != nil {
@@ -263,19 +264,19 @@ func (r *run) settle(places []int) error {
 	r.people.gather(func() {
 		r.world.Settle(r.world.Hosts(), world.Settled{Space: idspace.Hex, PerSlot: 3, LeafSide: r.cfg.leafSide(), Cap: r.cfg.MaxLinks})
 	})
-	for _, m := range r.people.active { // nodes that join get their seeds then
+	for _, m := range r.people.active { // provide the seeds that a join would have supplied
 		m.host.Request(&env.Seeds{IDs: r.people.seedsOf(m)})
 	}
-	r.people.changed = 0 // the oracles forgive nothing: no node has just joined
+	r.people.changed = 0 // no join has happened, so the oracles allow no grace period
 	r.world.Run(5 * time.Second)
 	return nil
 }
 
 const (
-	// joinPatience is how long a batch of nodes may take to join.
-	joinPatience = 2 * time.Minute
-	// calm is how long the tables have to fill after the last join.
-	calm = 40 * time.Second
+	// joinTimeout is how long a batch of nodes may take to join.
+	joinTimeout = 2 * time.Minute
+	// convergeDelay is the time allowed after the last join for the tables to fill.
+	convergeDelay = 40 * time.Second
 )
 
 // grow has the nodes join in batches. Each batch has a quarter as many nodes as have joined
@@ -292,23 +293,23 @@ func (r *run) grow(places []int) error {
 		}
 		next += len(batch)
 		joined := func() bool { return len(r.people.active) == next }
-		if err := r.world.Until(joinPatience, 50*time.Millisecond, joined); err != nil {
+		if err := r.world.Until(joinTimeout, 50*time.Millisecond, joined); err != nil {
 			return fmt.Errorf("%d of %d nodes have joined: %w", len(r.people.active), next, err)
 		}
-		r.tell("growing", time.Duration(float64(r.cfg.Duration)*float64(next)/float64(len(places))), r.cfg.Duration)
+		r.progress("growing", time.Duration(float64(r.cfg.Duration)*float64(next)/float64(len(places))), r.cfg.Duration)
 	}
-	r.world.Run(calm)
+	r.world.Run(convergeDelay)
 	return nil
 }
 
-// joinCall returns a call that belongs to no operation.
+// joinCall returns a new call number that is not registered with an operation.
 func (r *run) joinCall() env.Call {
 	r.calls++
 	return env.Call(r.calls)
 }
 
-// warmUp starts requests and churn, and runs until the measured part begins. Requests that begin
-// during the warm-up count in stats that are thrown away, whenever they end.
+// warmUp starts the load and churn, and runs until the measurement phase begins. Requests that
+// begin during the warm-up count in stats that are discarded, even if they end later.
 func (r *run) warmUp() {
 	counted := r.stats
 	if r.cfg.Warmup > 0 {
@@ -324,12 +325,12 @@ func (r *run) warmUp() {
 		length := min(windowLength, r.cfg.Warmup-done)
 		r.world.Run(length)
 		done += length
-		r.tell("warming up", done, r.cfg.Warmup)
+		r.progress("warming up", done, r.cfg.Warmup)
 	}
 	r.stats = counted
 }
 
-// measure runs the part of the simulation that the report is about.
+// measure runs the measurement phase.
 func (r *run) measure() {
 	clock := time.Now()
 	before := r.world.Totals()
@@ -342,7 +343,7 @@ func (r *run) measure() {
 		w.live = r.people.live // at the start of the window
 		r.world.Run(min(windowLength, r.cfg.Duration-time.Duration(i)*windowLength))
 		w.length = r.world.Totals().Bytes - from
-		r.tell("running", time.Duration(i+1)*windowLength, r.cfg.Duration)
+		r.progress("running", time.Duration(i+1)*windowLength, r.cfg.Duration)
 	}
 	after := r.world.Totals()
 	r.measured, r.packets, r.bytes = r.kinds, after.Packets-before.Packets, after.Bytes-before.Bytes
@@ -350,10 +351,10 @@ func (r *run) measure() {
 	r.stats.events = r.world.Events()
 	r.stats.wall = time.Since(clock)
 	r.loading = false
-	r.world.Run(deadline + time.Second) // until the last requests have ended
+	r.world.Run(deadline + time.Second) // let the pending requests complete
 }
 
-// load starts the requests that are repeated all the time.
+// load starts the periodic requests.
 func (r *run) load() {
 	for _, l := range []struct {
 		every time.Duration
@@ -365,7 +366,7 @@ func (r *run) load() {
 	}
 }
 
-func (r *run) tell(stage string, done, total time.Duration) {
+func (r *run) progress(stage string, done, total time.Duration) {
 	if r.cfg.Progress != nil {
 		r.cfg.Progress(Progress{
 			Stage: stage, Done: min(done, total), Total: total, Live: r.people.live,

@@ -17,8 +17,7 @@ func (s *samples) ms(d time.Duration) { s.add(milliseconds(d)) }
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// at returns a quantile of sorted samples: the smallest value with a share of at least q at or
-// below it.
+// at returns the q-quantile of sorted samples by the nearest-rank method.
 func (s samples) at(q float64) float64 {
 	if len(s) == 0 {
 		return 0
@@ -75,10 +74,10 @@ func ratio(part, whole int) float64 {
 	return float64(part) / float64(whole)
 }
 
-// edges are the round trips at which the bins of stretch begin.
+// edges are the lower RTT bounds of the stretch bins.
 var edges = [...]time.Duration{0, 5 * time.Millisecond, 20 * time.Millisecond, 60 * time.Millisecond}
 
-// binned holds measurements by distance.
+// binned holds measurements in bins by RTT.
 type binned [len(edges)]samples
 
 func (b *binned) add(rtt time.Duration, x float64) {
@@ -89,10 +88,10 @@ func (b *binned) add(rtt time.Duration, x float64) {
 	b[i].add(x)
 }
 
-// all returns the measurements of all distances.
+// all returns the measurements of all bins.
 func (b *binned) all() (s samples) { return slices.Concat(b[:]...) }
 
-// magnitude returns the number of digits of n after the first, at most 3.
+// magnitude returns the decimal order of magnitude of n, from 0 to 3.
 func magnitude(n int) (m int) {
 	for ; n >= 10 && m < magnitudes-1; n /= 10 {
 		m++
@@ -100,7 +99,7 @@ func magnitude(n int) (m int) {
 	return m
 }
 
-// magnitudes is the number of groups: from 0, from 10, from 100 and from 1 000 on.
+// magnitudes is the number of results of magnitude, for 0–9, 10–99, 100–999 and 1000 or more.
 const magnitudes = 4
 
 func (b *binned) report() (bins []report.Bin) {

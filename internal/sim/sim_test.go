@@ -31,7 +31,7 @@ func small(nodes int) Config {
 	return c
 }
 
-// trusting has the nodes believe each other.
+// trusting disables the defenses against malicious nodes.
 func trusting(c Config) Config {
 	c.Without = Without{"walks", "surveys", "straight", "drawn"}
 	return c
@@ -96,7 +96,7 @@ func demandNoViolation(t *testing.T, r report.Report) {
 	}
 }
 
-func TestACalmOverlayIsRight(t *testing.T) {
+func TestStableOverlayIsCorrect(t *testing.T) {
 	t.Parallel()
 	for _, warm := range []string{"always", "never"} {
 		c := small(sizetest.Of(40, 100, 150))
@@ -178,7 +178,7 @@ func BenchmarkRun(b *testing.B) {
 	}
 }
 
-// TestEveryDisturbanceRuns runs a scenario for each kind of disturbance. The report must show its
+// TestEveryDisturbanceRuns runs a scenario for each kind of fault. The report must show the fault's
 // effect, and the overlay must survive it.
 func TestEveryDisturbanceRuns(t *testing.T) {
 	t.Parallel()
@@ -211,13 +211,14 @@ func TestEveryDisturbanceRuns(t *testing.T) {
 		{"stall", func(c *Config) { c.Stall = Stall{0.2, 2 * time.Second, 4 * time.Second} },
 			func(r report.Report) bool { return r.Lookups.CompletedRatio < 1 || r.Lookups.LatencyMs.P99 > 500 }},
 		{"bandwidth", func(c *Config) { c.Bandwidth = 80e3 },
-			// Beacons that are late on full links look like deaths. What nodes do about deaths must
-			// not fill the links further: that was the lesson of 2003. Here all objects are
-			// published at once, which fills the links for some seconds.
+			// Beacons delayed on saturated links look like node failures. The reaction to them must not add
+			// load, or the overlay collapses, as the designs of 2003 did. Here all objects are published at
+			// once, which saturates the links for a few seconds.
 			func(r report.Report) bool { return r.Lookups.LatencyMs.P50 > 500 && r.Lookups.TrueRatio > 0.9 }},
 		{"starved", func(c *Config) { c.Bandwidth = 20e3 },
-			// The load alone is more than the links can carry. Few lookups succeed, but these do not
-			// end at any node. (Before pushes had a window, a quarter completed, nearly all wrong.)
+			// The request load alone exceeds the link capacity. Few lookups complete, but some must still
+			// reach the true root. (Without a congestion window for pushes, a quarter completed, nearly all
+			// at a wrong root.)
 			func(r report.Report) bool { return r.Lookups.TrueRatio*r.Lookups.CompletedRatio > 0.04 }},
 		{"nontransitive", func(c *Config) { c.Nontransitive, c.Warm = 0.02, "never" },
 			func(r report.Report) bool { return r.Lookups.CompletedRatio > 0.9 }},

@@ -7,7 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// traffic counts messages and bytes by kind, and envelopes by their content.
+// traffic counts messages and bytes by message type, and routed messages by body type.
 type traffic struct {
 	kinds  [wire.KindPlaced + 1]count
 	bodies [wire.BodyKind_BODY_SELF_PROBE + 1]count
@@ -31,7 +31,7 @@ func (t *traffic) add(m wire.Message, size int) {
 
 func (c count) minus(o count) count { return count{c.messages - o.messages, c.bytes - o.bytes} }
 
-// stats holds the results of the measured part.
+// stats holds the results of the measurement phase.
 type stats struct {
 	asked, completed, right, consistent int
 	refused                             int // lookups refused because the overlay was busy
@@ -40,17 +40,17 @@ type stats struct {
 	stretchBins                         binned
 
 	searched, found, wrongAbsent, unknown int
-	answers, nearest                      [hows]int
-	tried, reached                        [hows]int
-	asksMeasured, livingMeasured          int // the part of asks and living that was measured
+	answers, nearest                      [numModes]int
+	tried, reached                        [numModes]int
+	asksMeasured, livingMeasured          int // asks and living, for measured mode only
 	asks, living, livingFirst             int // searches without a message; see search.useful
 	firstAnswer, raced, once, roundtrip   samples
 	tripMs                                samples // the round trips in milliseconds
 	dials, dialsMeasuring                 int     // see run.dialed
 	racedBins                             binned
 	askedBins                             [magnitudes]binned // stretch by earlier searches
-	leftover                              gone
-	located, locating                     int // envelopes of searches, and these searches
+	leftover                              staleStats
+	located, locating                     int // routed messages of lookups, and the number of those lookups
 
 	published, pointersLaid int
 	batches                 *batches // nil except while batches are published
@@ -58,7 +58,7 @@ type stats struct {
 	offered, placed         int // publishes that began, and those that enough roots acknowledged
 	visible, gone           samples
 	began, laid             traffic // before and after the first objects were published
-	from                    traffic // at the start of the measured part
+	from                    traffic // at the start of the measurement phase
 
 	deaths, falseDeaths, falseSuspicions, flaps, relapses int
 	wellDeaths                                            int // false deaths of nodes without stalls
@@ -66,11 +66,11 @@ type stats struct {
 
 	joins   joins
 	windows []window
-	events  uint64        // events of the world at the end of the measured part
-	wall    time.Duration // real time that the measured part took
+	events  uint64        // the world's event count at the end of the measurement phase
+	wall    time.Duration // real time taken by the measurement phase
 }
 
-// window holds the results of five seconds.
+// window holds the results of one interval of the timeline.
 type window struct {
 	live            int
 	judged, right   int
@@ -90,7 +90,7 @@ func newStats(d time.Duration) *stats {
 	return &stats{windows: make([]window, (d+windowLength-1)/windowLength)}
 }
 
-// window returns the number of the current window. During the warm-up there is only one.
+// window returns the index of the current timeline window. The warm-up has only one window.
 func (r *run) window() int {
 	return max(0, min(int(r.world.Now().Sub(r.began)/windowLength), len(r.stats.windows)-1))
 }
@@ -134,8 +134,7 @@ func (r *run) report() report.Report {
 	return out
 }
 
-// byAsked returns stretch by how often an object was searched for before, where something was
-// measured.
+// byAsked returns the stretch by number of earlier lookups of the object, omitting empty groups.
 func (s *stats) byAsked() (all []report.Asked) {
 	from := 0
 	for i := range s.askedBins {
@@ -182,7 +181,8 @@ func (r *run) trafficReport() report.Traffic {
 	t := report.Traffic{ByKind: map[string]float64{}, MessagesByKind: map[string]float64{}}
 	messages := uint64(0)
 	note := func(name string, c count) {
-		if messages += c.messages; c.messages > 0 {
+		messages += c.messages
+		if c.messages > 0 {
 			t.ByKind[name] = float64(c.bytes) / per
 			t.MessagesByKind[name] = float64(c.messages) / per
 		}
@@ -199,7 +199,7 @@ func (r *run) trafficReport() report.Traffic {
 	return t
 }
 
-// nodeSeconds returns how long all nodes together were up in the measured part, in seconds.
+// nodeSeconds returns the total uptime of all nodes during the measurement phase, in seconds.
 func (r *run) nodeSeconds() float64 {
 	total := 0.0
 	for i, w := range r.stats.windows {

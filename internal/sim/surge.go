@@ -44,7 +44,7 @@ func (s *Surges) String() string {
 // Type names the flag's argument.
 func (*Surges) Type() string { return "FACTOR@T1-T2" }
 
-// lookupEvery returns the time until the next key is looked up.
+// lookupEvery returns the current interval between lookups, taking surges into account.
 func (r *run) lookupEvery() time.Duration {
 	every := float64(r.cfg.LookupEvery)
 	for _, s := range r.cfg.Surge {

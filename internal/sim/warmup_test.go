@@ -27,9 +27,9 @@ func earlyTrace(t *testing.T) string {
 	return path
 }
 
-// TestNothingOfTheWarmUpIsCounted: nodes crash two seconds before the measured part, so their
-// neighbors find out during it. Other nodes are killed in the measured part.
-func TestNothingOfTheWarmUpIsCounted(t *testing.T) {
+// Nodes crash two seconds before the measurement phase, so their deaths are detected during it, but
+// must not be counted. Nodes killed during the measurement phase must be counted.
+func TestWarmUpIsNotCounted(t *testing.T) {
 	t.Parallel()
 	c := small(40)
 	c.Warmup, c.ChurnTrace, c.Check = 30*time.Second, earlyTrace(t), true
@@ -51,9 +51,8 @@ func TestNothingOfTheWarmUpIsCounted(t *testing.T) {
 	}
 }
 
-// TestTrafficIsThatOfTheMeasuredPart: an overlay with a steady load has the same traffic with a
-// warm-up as without.
-func TestTrafficIsThatOfTheMeasuredPart(t *testing.T) {
+// Under a steady load, the reported traffic is about the same with and without a warm-up.
+func TestWarmUpTrafficIsExcluded(t *testing.T) {
 	t.Parallel()
 	c := small(40)
 	c.Objects = 0
@@ -69,9 +68,8 @@ func TestTrafficIsThatOfTheMeasuredPart(t *testing.T) {
 	}
 }
 
-// TestLookupsKeepPaceWithThoseThatAreUp: PaceLookups uses the nodes that are up in the measured
-// part, according to the churn trace.
-func TestLookupsKeepPaceWithThoseThatAreUp(t *testing.T) {
+// PaceLookups uses the number of nodes that the churn trace has up during the measurement phase.
+func TestPaceLookups(t *testing.T) {
 	t.Parallel()
 	c := small(40)
 	if err := c.PaceLookups(10 * time.Second); err != nil || c.LookupEvery != 2500*time.Millisecond {

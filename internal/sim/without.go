@@ -9,27 +9,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 )
 
-// Without names parts of a node to switch off, to measure what each contributes:
-//
+// Without lists node features to disable, to measure what each contributes:
 //   - awareness, confirmations, telling: the three parts of Lifeguard in the failure detector;
-//   - helpers: other nodes are asked whether they reach a silent neighbor;
-//   - stalls: a node notices when it has not run;
-//   - copies: copies of pointers at heirs and backups;
-//   - walks: a search that has found nothing goes on from node to node;
-//   - surveys: a server looks whether its pointers are at their roots;
-//   - straight: messages go straight to their node where others may have dropped them;
-//   - drawn: nodes remembered by identifier alone;
+//   - helpers: indirect probes of an unresponsive neighbor;
+//   - stalls: a node's detection of its own stalls;
+//   - copies: copies of pointers at successors and backups;
+//   - walks: iterative lookups after a lookup has found nothing;
+//   - surveys: placement audits;
+//   - straight: the direct fallback for messages that may have been dropped;
+//   - drawn: sampled peers;
 //   - near: the near nodes of objects;
-//   - doors: a server names neighbors through which it can be reached.
+//   - doors: relay neighbors.
 type Without []string
 
-// parts says how to switch off each part.
+// parts maps each feature name to the function that disables it.
 var parts = map[string]func(*node.Config){
 	"awareness":     func(c *node.Config) { c.Heartbeat.Awareness = -1 },
 	"confirmations": func(c *node.Config) { c.Heartbeat.Confirmations = -1 },
 	"telling":       func(c *node.Config) { c.Heartbeat.Untold = true },
 	"helpers":       func(c *node.Config) { c.Heartbeat.Helpers = -1 },
-	"caching":       func(*node.Config) {}, // no longer does anything, but older scenarios name it
+	"caching":       func(*node.Config) {}, // no effect; accepted for compatibility with older scenarios
 	"copies":        func(c *node.Config) { c.Placement.NoCopies = true },
 	"doors":         func(c *node.Config) { c.Placement.NoDoors = true },
 	"near":          func(c *node.Config) { c.Routing.Alone = true },

@@ -10,13 +10,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// strayToday is how long a pointer may stay at a node through which no path of its server leads any
-// more. It expires there.
-const strayToday = lease.Life + sweep
+// maxStrayTime is how long a pointer may remain at a node that is no longer on its publish path.
+// Such a pointer is removed by expiry.
+const maxStrayTime = lease.Life + sweepDelay
 
-// TestPointersAreTidyAfterNodesWereReplaced crashes nodes and starts as many new ones. After the
-// life of a pointer, none is left that points to a dead server or is on no path.
-func TestPointersAreTidyAfterNodesWereReplaced(t *testing.T) {
+// TestStalePointersExpireAfterChurn crashes nodes and starts as many new ones. No stale or stray
+// pointer may last longer than the pointer TTL.
+func TestStalePointersExpireAfterChurn(t *testing.T) {
 	t.Parallel()
 	for _, share := range []float64{0.1, 0.01}[:sizetest.Of(1, 1, 2)] {
 		c := small(sizetest.Of(30, 80, 300))
@@ -30,14 +30,15 @@ func TestPointersAreTidyAfterNodesWereReplaced(t *testing.T) {
 			}
 		}
 		t.Logf("%v replaced: %+v", share, r.Litter)
-		if l := r.Litter; l.Stale > 0 || l.StrayMaxS > strayToday.Seconds() || l.StrayMaxS == 0 || l.Pointers < 15*c.Objects {
+		if l := r.Litter; l.Stale > 0 || l.StrayMaxS > maxStrayTime.Seconds() || l.StrayMaxS == 0 || l.Pointers < 15*c.Objects {
 			t.Errorf("%+v", l)
 		}
 	}
 }
 
-// TestNothingIsAstrayInACalmOverlay also checks that a stray pointer made on purpose is found.
-func TestNothingIsAstrayInACalmOverlay(t *testing.T) {
+// A stable overlay has no stale or stray pointers. As a control, the test then causes both kinds
+// and checks that they are counted.
+func TestStrayPointerCount(t *testing.T) {
 	t.Parallel()
 	c := small(sizetest.Of(60, 100, 150))
 	c.Check, c.Fast = true, true
@@ -50,17 +51,19 @@ func TestNothingIsAstrayInACalmOverlay(t *testing.T) {
 		r.crash(m)
 	}
 	for range 60 {
-		if r.world.Run(time.Second); r.litter.Stray == 0 {
-			r.litter.look(r)
+		r.world.Run(time.Second)
+		if r.litter.Stray == 0 {
+			r.litter.update(r)
 		}
 	}
 	t.Logf("%+v", r.litter.Litter)
 	if r.litter.Stray == 0 {
-		t.Errorf("nodes of the ways are gone: %+v", r.litter.Litter)
+		t.Errorf("no stray pointers after nodes on their paths crashed: %+v", r.litter.Litter)
 	}
 	r.world.Hooks.Mute = func(_ *world.Host, k env.TimerKey) bool { return k.Machine == env.Placement }
-	r.world.Run(lease.Life + 2*sweep)
-	if r.litter.look(r); r.litter.Stale == 0 {
-		t.Errorf("nothing expires: %+v", r.litter.Litter)
+	r.world.Run(lease.Life + 2*sweepDelay)
+	r.litter.update(r)
+	if r.litter.Stale == 0 {
+		t.Errorf("no stale pointers although expiry is disabled: %+v", r.litter.Litter)
 	}
 }

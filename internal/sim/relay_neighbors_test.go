@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// TestDoorsBringMessagesSooner sends messages to objects, once with holders that know the doors of
-// the servers and once without (docs/adr/0026). With doors the slowest tenth arrives clearly
-// sooner, and costs no more messages.
-func TestDoorsBringMessagesSooner(t *testing.T) {
+// TestRelayNeighborsReduceStretch sends messages to objects with and without relay neighbors
+// (docs/adr/0026). Relay neighbors must clearly lower the p90 stretch without costing more
+// messages.
+func TestRelayNeighborsReduceStretch(t *testing.T) {
 	t.Parallel()
-	eachTopology(t, compareDoors)
+	eachTopology(t, compareRelayNeighbors)
 }
 
-func compareDoors(t *testing.T, matrix string) {
+func compareRelayNeighbors(t *testing.T, matrix string) {
 	const seeds = 4
 	play := func(without ...string) (raced, once, messages float64) {
 		for seed := range uint64(seeds) {

@@ -1,6 +1,7 @@
 //go:build !invariants
 
-// The tests empty slots from outside. With -tags invariants a node would stop at the first hole.
+// These tests empty slots directly. With -tags invariants, a node would panic at the first false
+// hole.
 
 package sim
 
@@ -16,8 +17,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// forget empties the slots of m's map through which a route to key would leave it. It reports
-// whether m now takes itself for the root.
+// forget empties the slots of m's neighbor map that a route to key could use. It reports whether m
+// now considers itself the root of key.
 func forget(m *member, key idspace.ID) bool {
 	tables := m.host.Node().Tables()
 	level := idspace.Hex.CommonPrefix(tables.Self, key)
@@ -29,15 +30,15 @@ func forget(m *member, key idspace.ID) bool {
 	return tables.Next(key, surrogate.Skip{}).Rule == wire.Rule_RULE_ROOT
 }
 
-// across returns m's identifier with another first digit, half around the ring.
+// across returns m's identifier with the first digit changed to the far side of the ring.
 func across(m *member) idspace.ID {
 	self := m.host.ID()
 	return idspace.Hex.WithDigit(self, 0, (idspace.Hex.Digit(self, 0)+7)&15)
 }
 
-// askOverHoles empties slots at many nodes that should not be empty. It asks each of them, at the
-// same time, for a key in such a slot, for which it would wrongly call itself the root. lose picks
-// messages that are lost.
+// askOverHoles creates false holes at many nodes. Each node that would wrongly consider itself the
+// root then looks up a key in its hole, all at the same time. Messages for which lose returns true
+// are dropped.
 func askOverHoles(t *testing.T, lose func(wire.Message) bool) stats {
 	c := small(200)
 	c.Objects, c.LookupEvery, c.Duration = 0, time.Hour, 20*time.Second
@@ -71,7 +72,7 @@ func (r *run) askOverHole(m *member, key idspace.ID) {
 	})
 }
 
-func TestNobodyAnswersAsRootOverAFalseHole(t *testing.T) {
+func TestHoleCheckPreventsWrongRoot(t *testing.T) {
 	t.Parallel()
 	s := askOverHoles(t, func(wire.Message) bool { return false })
 	t.Logf("%d asked, %d answered, %d by the root", s.asked, s.completed, s.right)
@@ -80,8 +81,8 @@ func TestNobodyAnswersAsRootOverAFalseHole(t *testing.T) {
 	}
 }
 
-// Two witnesses are asked. If neither answers, no node calls itself the root.
-func TestSilentWitnessesMeanUnknown(t *testing.T) {
+// A hole check queries two witnesses. If neither responds, the node must not act as root.
+func TestHoleCheckWithUnresponsiveWitnesses(t *testing.T) {
 	t.Parallel()
 	s := askOverHoles(t, func(m wire.Message) bool { return m.Kind() == wire.KindWitnessReply })
 	t.Logf("%d asked, %d answered, %d by the root", s.asked, s.completed, s.right)
@@ -90,9 +91,9 @@ func TestSilentWitnessesMeanUnknown(t *testing.T) {
 	}
 }
 
-// In a settled overlay, nearly all empty slots are known to be empty: they lie in the range that
-// the leaf set covers, or were found empty before.
-func TestASettledOverlayNeedsHardlyAWitness(t *testing.T) {
+// A converged overlay needs almost no hole checks: nearly every empty slot is within the range that
+// the leaf set covers, or has been verified before.
+func TestHoleChecksAreRareWhenConverged(t *testing.T) {
 	t.Parallel()
 	for _, warm := range []string{"always", "never"} {
 		c := small(sizetest.Of(30, 60, 200))

@@ -9,10 +9,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestTrafficStaysLevelWhereMembersComeAndGo: members come with a new identity each time, and leave
-// or crash. The others must not dial them for ever. The test compares the first and the last third
-// of an hour: by the last, three times as many members have come as in the first.
-func TestTrafficStaysLevelWhereMembersComeAndGo(t *testing.T) {
+// Members keep joining with new identities and then leave or crash. The remaining nodes must
+// eventually stop dialing them, or traffic would grow with the number of former members. The test
+// compares the first and the last third of an hour.
+func TestTrafficStaysConstantUnderChurn(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, 3), trafficOverAnHour)
 }

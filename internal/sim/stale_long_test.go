@@ -10,18 +10,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// Bounds for crashed servers of objects that also have living servers. A holder that nobody asks
-// does not check its servers. So the first node that asks may be told of a dead one, as long as a
-// pointer lives.
+// Bounds on stale results for objects that have both crashed and live servers. A holder checks its
+// servers only when it is queried, so the first requester may get a dead server at any time within
+// the pointer TTL.
 const (
-	lateToday   = 0.001              // of answers name a dead server first, after more than 15 s; wanted: 0
-	namedToday  = lease.Life + sweep // the longest that a dead server is named; wanted: 2 min
-	livingToday = 0.99               // of answers name a living server; wanted: 1
+	maxLateRatio = 0.001                   // results led by a server dead for over 15 s; goal: 0
+	maxStaleTime = lease.Life + sweepDelay // how long a dead server may be listed; goal: 2 min
+	minLiveRatio = 0.99                    // results that include a live server; goal: 1
 )
 
-// TestACrashedServerIsForgotten crashes one of the four servers of each object, one after another,
-// while nodes go on searching.
-func TestACrashedServerIsForgotten(t *testing.T) {
+// TestCrashedServerLeavesResults crashes one of the four servers of each object, one per second,
+// while lookups continue.
+func TestCrashedServerLeavesResults(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(0, 3), func(t *testing.T, seed uint64) {
 		c := small(300)
@@ -36,22 +36,22 @@ func TestACrashedServerIsForgotten(t *testing.T) {
 		r.measure()
 		s, g := r.stats, r.stats.leftover
 		t.Logf("named first for up to %v, %d times after more than %v, at all for up to %v; in %d of %d answers, of which %d name one that lives, %d before all others; of %d messages %d came through",
-			g.first, g.late, tolerated, g.named, g.answers, s.asks, s.living, s.livingFirst, s.searched-s.asks, s.found-s.asks)
-		if g.answers == 0 || g.first > namedToday || g.named > namedToday {
+			g.first, g.late, staleLimit, g.named, g.answers, s.asks, s.living, s.livingFirst, s.searched-s.asks, s.found-s.asks)
+		if g.answers == 0 || g.first > maxStaleTime || g.named > maxStaleTime {
 			t.Errorf("%+v", g)
 		}
-		if ratio(g.late, s.asks) > lateToday {
-			t.Errorf("%d of %d answers list a server first that has been dead for more than %v", g.late, s.asks, tolerated)
+		if ratio(g.late, s.asks) > maxLateRatio {
+			t.Errorf("%d of %d answers list a server first that has been dead for more than %v", g.late, s.asks, staleLimit)
 		}
-		if ratio(s.living, s.asks) < livingToday || s.asks < int(c.Duration/c.LocateEvery)/2 {
+		if ratio(s.living, s.asks) < minLiveRatio || s.asks < int(c.Duration/c.LocateEvery)/2 {
 			t.Errorf("%d of %d answers name a server that lives", s.living, s.asks)
 		}
 	})
 }
 
-// TestTokensAreSeldomWhereAllServeAndHardlyAnybodyDies: refreshing then costs little, and the
-// pointers to the few servers that do die are still gone in time.
-func TestTokensAreSeldomWhereAllServeAndHardlyAnybodyDies(t *testing.T) {
+// When all nodes are servers and few die, lease tokens are sent at the slow rate. Refresh traffic
+// must then be low, and the pointers of the dead servers must still expire in time.
+func TestLeaseSlowRateInStableOverlay(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, 2), rareTokens)
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// story is a small overlay that a text file controls. Its nodes are called n0, n1 and so on. An
-// object can have any word as its name.
-type story struct {
+// script is a small overlay driven by a data-driven test. Its nodes are named n0, n1 and so on, and
+// an object's name is any word.
+type script struct {
 	*run
 	t       *testing.T
 	out     strings.Builder
@@ -25,8 +25,8 @@ type story struct {
 	verbose bool // print every message
 }
 
-// TestStories runs the stories in testdata. go test ./internal/sim -rewrite writes what the overlay
-// does now into them. The commands:
+// TestDataDriven runs the scripts in testdata. go test ./internal/sim -rewrite updates their
+// expected output. The commands are:
 //
 //	world [seed=N] [loss=P] [transport=T] an empty network
 //	add-nodes N                           N nodes join, one after another
@@ -34,21 +34,21 @@ type story struct {
 //	kill|leave|restart NODE…              nodes crash, leave, or start again
 //	partition N                           the first N nodes can reach only each other
 //	heal                                  all nodes can reach all others
-//	stall NODE DURATION                   a node does not run for some time
+//	stall NODE DURATION                   pause a node
 //	publish|unpublish|locate|send NODE OBJECT
 //	lookup NODE KEY                       find the root of a word's hash
 //	advance DURATION [messages]           let time pass; messages: print every message
 //	check                                 the oracles check everything
 //	tables NODE                           print a node's leaf set and neighbor map
 //
-// The output shows which nodes become members, which nodes take others for dead, and the outcome of
+// The output shows which nodes become members, which nodes declare others dead, and the outcome of
 // every request.
-func TestStories(t *testing.T) {
+func TestDataDriven(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		var s *story
+		var s *script
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd == "world" {
-				s = newStory(t, d)
+				s = newScript(t, d)
 				return ""
 			}
 			s.t = t
@@ -61,7 +61,7 @@ func TestStories(t *testing.T) {
 	})
 }
 
-func newStory(t *testing.T, d *datadriven.TestData) *story {
+func newScript(t *testing.T, d *datadriven.TestData) *script {
 	cfg := small(32)
 	var seed int
 	d.MaybeScanArgs(t, "seed", &seed)
@@ -74,11 +74,11 @@ func newStory(t *testing.T, d *datadriven.TestData) *story {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &story{run: r, t: t, named: make(map[string]*object)}
+	s := &script{run: r, t: t, named: make(map[string]*object)}
 	r.began = r.world.Now()
 	r.world.Hooks.Event = func(h *world.Host, ev env.Event) {
 		r.event(h, ev)
-		s.tell(h, ev)
+		s.logEvent(h, ev)
 	}
 	r.world.Hooks.Arrived = func(from, to *world.Host, m wire.Message) {
 		if s.verbose {
@@ -90,12 +90,12 @@ func newStory(t *testing.T, d *datadriven.TestData) *story {
 
 func name(h *world.Host) string { return fmt.Sprintf("n%d", h.Place()) }
 
-func (s *story) line(format string, args ...any) {
+func (s *script) line(format string, args ...any) {
 	at := s.world.Now().Sub(s.began).Truncate(time.Millisecond)
 	fmt.Fprintf(&s.out, "%v %s\n", at, fmt.Sprintf(format, args...))
 }
 
-func (s *story) tell(h *world.Host, ev env.Event) {
+func (s *script) logEvent(h *world.Host, ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Ready:
 		s.line("%s is a member", name(h))
@@ -106,14 +106,14 @@ func (s *story) tell(h *world.Host, ev env.Event) {
 	}
 }
 
-func (s *story) nameOf(id idspace.ID) string {
+func (s *script) nameOf(id idspace.ID) string {
 	if h := s.world.Host(id); h != nil {
 		return name(h)
 	}
 	return id.Short()
 }
 
-func (s *story) names(ids []idspace.ID) string {
+func (s *script) names(ids []idspace.ID) string {
 	var all []string
 	for _, id := range ids {
 		all = append(all, s.nameOf(id))
@@ -122,7 +122,7 @@ func (s *story) names(ids []idspace.ID) string {
 }
 
 // member finds the latest run of a node.
-func (s *story) member(name string) *member {
+func (s *script) member(name string) *member {
 	for _, h := range slices.Backward(s.world.Hosts()) {
 		if "n"+strconv.Itoa(h.Place()) == name {
 			return of(h)
@@ -132,7 +132,7 @@ func (s *story) member(name string) *member {
 	return nil
 }
 
-func (s *story) do(d *datadriven.TestData) error {
+func (s *script) do(d *datadriven.TestData) error {
 	args := make([]string, len(d.CmdArgs))
 	for i, a := range d.CmdArgs {
 		args[i] = a.Key
@@ -144,7 +144,7 @@ func (s *story) do(d *datadriven.TestData) error {
 		return s.addFresh(args[0])
 	case "kill", "leave", "restart":
 		for _, node := range args {
-			s.fate(d.Cmd, s.member(node))
+			s.changeMembership(d.Cmd, s.member(node))
 		}
 	case "partition":
 		n, err := strconv.Atoi(args[0])
@@ -166,7 +166,7 @@ func (s *story) do(d *datadriven.TestData) error {
 	return nil
 }
 
-func (s *story) addNodes(count string) error {
+func (s *script) addNodes(count string) error {
 	n, err := strconv.Atoi(count)
 	for range n {
 		m, err := s.born(s.people.free[0])
@@ -174,14 +174,14 @@ func (s *story) addNodes(count string) error {
 			return err
 		}
 		s.people.join(m, s.joinCall())
-		if err := s.world.Until(joinPatience, 10*time.Millisecond, func() bool { return m.at >= 0 }); err != nil {
+		if err := s.world.Until(joinTimeout, 10*time.Millisecond, func() bool { return m.at >= 0 }); err != nil {
 			return err
 		}
 	}
 	return err
 }
 
-func (s *story) addFresh(count string) error {
+func (s *script) addFresh(count string) error {
 	n, err := strconv.Atoi(count)
 	if err != nil {
 		return err
@@ -199,23 +199,23 @@ func (s *story) addFresh(count string) error {
 		m.joining = s.joinCall()
 		m.host.Request(&env.JoinRequest{Call: m.joining, Seeds: ids})
 	}
-	return s.world.Until(joinPatience, 10*time.Millisecond, func() bool { return len(s.people.active) == n })
+	return s.world.Until(joinTimeout, 10*time.Millisecond, func() bool { return len(s.people.active) == n })
 }
 
-func (s *story) fate(what string, m *member) {
+func (s *script) changeMembership(what string, m *member) {
 	switch what {
 	case "kill":
 		s.crash(m)
 	case "leave":
 		s.people.depart(m)
-		s.ask(m, &parting{s.run, m}, func(call env.Call) env.Local { return &env.LeaveRequest{Call: call} })
+		s.ask(m, &leaveOp{s.run, m}, func(call env.Call) env.Local { return &env.LeaveRequest{Call: call} })
 	case "restart":
 		s.people.take(m.host.Place())
 		s.enter(world.Birth{Again: m.host})
 	}
 }
 
-func (s *story) wait(what string, args []string) error {
+func (s *script) wait(what string, args []string) error {
 	d, err := time.ParseDuration(args[len(args)-1])
 	if what == "stall" {
 		s.world.Stall(s.member(args[0]).host, d)
@@ -230,8 +230,8 @@ func (s *story) wait(what string, args []string) error {
 	return err
 }
 
-// check has the oracles check everything, and forgives nothing.
-func (s *story) check() {
+// check runs all oracles without a grace period.
+func (s *script) check() {
 	s.audit.strict = true
 	before := len(s.audit.texts)
 	clear(s.audit.counts)
@@ -251,7 +251,7 @@ func (s *story) check() {
 	}
 }
 
-func (s *story) tables(m *member) {
+func (s *script) tables(m *member) {
 	t := m.host.Node().Tables()
 	s.line("leaf set: %s", s.names(t.Leaves.All()))
 	for level := range t.Map.Levels() {
@@ -263,16 +263,16 @@ func (s *story) tables(m *member) {
 	}
 }
 
-// heard is an operation of a story. It prints its outcome.
-type heard struct {
-	s    *story
+// scriptOp is a request made by a data-driven test. It prints its outcome.
+type scriptOp struct {
+	s    *script
 	what string
 	done func(*env.Outcome)
 }
 
-func (h *heard) arrived(at *member) { h.s.line("%s arrives at %s", h.what, name(at.host)) }
+func (h *scriptOp) arrived(at *member) { h.s.line("%s arrives at %s", h.what, name(at.host)) }
 
-func (h *heard) ended(o *env.Outcome) {
+func (h *scriptOp) ended(o *env.Outcome) {
 	text := o.Status.String()
 	var servers []idspace.ID
 	for _, r := range o.Replicas {
@@ -292,12 +292,12 @@ func (h *heard) ended(o *env.Outcome) {
 	}
 }
 
-func (s *story) request(verb string, args []string) error {
+func (s *script) request(verb string, args []string) error {
 	if len(args) != 2 {
 		return fmt.Errorf("%s: want a node and a word", verb)
 	}
 	m, guid := s.member(args[0]), idspace.Hash([]byte(args[1]))
-	h := &heard{s: s, what: fmt.Sprintf("%s %s %s", args[0], verb, args[1])}
+	h := &scriptOp{s: s, what: fmt.Sprintf("%s %s %s", args[0], verb, args[1])}
 	o := s.named[args[1]]
 	if o == nil {
 		o = &object{guid: guid}

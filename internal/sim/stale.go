@@ -13,21 +13,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// gone says how long searches still named servers that were gone.
-type gone struct {
-	answers      int           // answers that named such a server
-	late         int           // those that named it first, longer than tolerated after it had gone
-	first, named time.Duration // the longest time after it had gone: named first, and named at all
+// staleStats measures how long lookups keep returning stale servers, which have crashed or
+// withdrawn the object.
+type staleStats struct {
+	answers      int           // results that included a stale server
+	late         int           // results led by a server that had been stale for more than staleLimit
+	first, named time.Duration // maximum staleness of the first server, and of any listed server
 }
 
-// tolerated is how long after its crash a server may still be named first.
-const tolerated = 15 * time.Second
+// staleLimit is how long after its crash a server may still be listed first.
+const staleLimit = 15 * time.Second
 
-// note counts an answer.
-func (g *gone) note(r *run, o *object, replicas []env.Replica) {
+// note records the stale servers in one lookup result.
+func (g *staleStats) note(r *run, o *object, replicas []env.Replica) {
 	over := false
 	for i, x := range replicas {
-		since, ended := r.over(o.guid, x.Server)
+		since, ended := r.goneFor(o.guid, x.Server)
 		if !ended {
 			continue
 		}
@@ -35,7 +36,7 @@ func (g *gone) note(r *run, o *object, replicas []env.Replica) {
 		g.named = max(g.named, since)
 		if i == 0 {
 			g.first = max(g.first, since)
-			if since > tolerated {
+			if since > staleLimit {
 				g.late++
 			}
 		}
@@ -45,9 +46,9 @@ func (g *gone) note(r *run, o *object, replicas []env.Replica) {
 	}
 }
 
-// over returns how long ago a server crashed, or withdrew an object with an acknowledgement. It
-// returns false if the server still serves it.
-func (r *run) over(guid, server idspace.ID) (time.Duration, bool) {
+// goneFor returns how long ago a server crashed or completed its withdrawal of an object. It
+// returns false if neither has happened.
+func (r *run) goneFor(guid, server idspace.ID) (time.Duration, bool) {
 	if at, ok := r.ended[[2]idspace.ID{guid, server}]; ok {
 		return r.world.Now().Sub(at), true
 	}
@@ -57,37 +58,37 @@ func (r *run) over(guid, server idspace.ID) (time.Duration, bool) {
 	return 0, false
 }
 
-func (g *gone) report() report.Gone {
+func (g *staleStats) report() report.Gone {
 	return report.Gone{Answers: g.answers, FirstLate: g.late, FirstMaxS: g.first.Seconds(), NamedMaxS: g.named.Seconds()}
 }
 
-// litter counts the pointers at living nodes. It is updated again and again, to see how long
-// pointers stay where they are not needed.
-type litter struct {
+// pointerCensus counts the pointers at live nodes. It is updated periodically, to measure how long
+// unneeded pointers remain.
+type pointerCensus struct {
 	report.Litter
-	astray map[spot]mono.Time // since when each stray pointer was seen
+	astray map[spot]mono.Time // when each stray pointer was first seen
 }
 
 // spot identifies a pointer at a node.
 type spot struct{ at, guid, server idspace.ID }
 
-// way identifies the path from a server to one root of an object.
-type way struct {
+// pathKey identifies the path from a server to one root of an object.
+type pathKey struct {
 	guid, server idspace.ID
 	salt, roots  int
 }
 
-// look counts the pointers at living nodes: all of them; stale ones, whose server has been gone for
-// longer than a pointer lives; and stray ones, through whose node no path from the server to a root
-// leads any more.
-func (l *litter) look(r *run) {
-	before, paths := l.astray, make(map[way]map[idspace.ID]bool)
+// update recounts the pointers at live nodes. A pointer is stale if its server has been gone for
+// longer than the pointer TTL. It is stray if its holder is no longer on the path from the server
+// to the root.
+func (l *pointerCensus) update(r *run) {
+	before, paths := l.astray, make(map[pathKey]map[idspace.ID]bool)
 	l.Pointers, l.Stale, l.Stray, l.astray = 0, 0, 0, make(map[spot]mono.Time)
 	for _, m := range r.people.active {
 		for p := range m.host.Node().Pointers().All() {
 			l.Pointers++
-			if since, over := r.over(p.GUID(), p.Server.ID); over {
-				if p.State == pointers.Live && since > lease.PointerLife(p.Server.SlowAfter > 0)+sweep {
+			if since, over := r.goneFor(p.GUID(), p.Server.ID); over {
+				if p.State == pointers.Live && since > lease.PointerLife(p.Server.SlowAfter > 0)+sweepDelay {
 					l.Stale++
 				}
 			} else if p.State == pointers.Live && r.strays(m, p, paths) {
@@ -97,7 +98,7 @@ func (l *litter) look(r *run) {
 	}
 }
 
-func (l *litter) stray(now mono.Time, at spot, before map[spot]mono.Time) {
+func (l *pointerCensus) stray(now mono.Time, at spot, before map[spot]mono.Time) {
 	since, known := before[at]
 	if !known {
 		since = now
@@ -108,16 +109,16 @@ func (l *litter) stray(now mono.Time, at spot, before map[spot]mono.Time) {
 }
 
 // strays reports whether a pointer is at a node that is no longer on the path of its server.
-func (r *run) strays(at *member, p *pointers.Pointer, paths map[way]map[idspace.ID]bool) bool {
+func (r *run) strays(at *member, p *pointers.Pointer, paths map[pathKey]map[idspace.ID]bool) bool {
 	for _, l := range p.PlacementList() {
 		b := l.CurrentBranch()
 		if b.Out || b.Copy != wire.Copy_COPY_PATH || b.Deadline() <= r.world.Now() {
 			continue
 		}
-		w := way{p.GUID(), p.Server.ID, l.Salt, l.Roots}
+		w := pathKey{p.GUID(), p.Server.ID, l.Salt, l.Roots}
 		on, known := paths[w]
 		if !known {
-			on = r.walk(w)
+			on = r.publishPath(w)
 			paths[w] = on
 		}
 		if on != nil && !on[at.host.ID()] {
@@ -127,9 +128,9 @@ func (r *run) strays(at *member, p *pointers.Pointer, paths map[way]map[idspace.
 	return false
 }
 
-// walk returns the nodes on the path from a server to a root, as a publish would take it now. It
-// returns nil if a node on it is down, because a publish would then go around that node.
-func (r *run) walk(w way) map[idspace.ID]bool {
+// publishPath returns the nodes on the current path from a server to a root. It returns nil if one
+// of them is down, because a publish would then be rerouted.
+func (r *run) publishPath(w pathKey) map[idspace.ID]bool {
 	on := map[idspace.ID]bool{w.server: true}
 	key := idspace.Hex.Salted(w.guid, w.salt, w.roots)
 	for h := r.world.Host(w.server); len(on) <= wire.MaxHops; {
@@ -151,25 +152,26 @@ func (r *run) ends(o *object, by *member, at mono.Time) {
 	r.ended[[2]idspace.ID{o.guid, by.host.ID()}] = at
 }
 
-// useful counts a search without a message, by whether it names a living server.
+// useful counts a completed locate and whether its result includes a live server. Searches that
+// carry a message are ignored.
 func (s *search) useful(o *env.Outcome) {
-	if s.how == sent || s.how == raced || s.orphaned() {
+	if s.mode == sent || s.mode == raced || s.orphaned() {
 		return
 	}
 	st, w := s.stats, &s.stats.windows[s.window]
 	st.asks++
-	if s.how == measured {
+	if s.mode == measured {
 		st.asksMeasured++
 	}
 	w.asks++
 	lives := func(x env.Replica) bool {
-		_, over := s.run.over(s.object.guid, x.Server)
+		_, over := s.run.goneFor(s.object.guid, x.Server)
 		return !over
 	}
 	if slices.ContainsFunc(o.Replicas, lives) {
 		st.living++
 		w.living++
-		if s.how == measured {
+		if s.mode == measured {
 			st.livingMeasured++
 		}
 	}
