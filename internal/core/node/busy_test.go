@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// stalls makes every host stop now and then, for 100 to 500 ms and a fifth of the time, as on an
-// overloaded machine.
+// stalls pauses every host at random for 100 to 500 ms, a fifth of the time in total, as on an
+// overloaded computer.
 func (n *net) stalls() {
 	for _, h := range n.hosts {
 		if n.rng.IntN(15) == 0 {
@@ -20,17 +20,17 @@ func (n *net) stalls() {
 	n.at(100*time.Millisecond, n.stalls)
 }
 
-// oneMachine puts all hosts in one place.
+// oneMachine moves all hosts to the same place, which minimizes their delays.
 func (n *net) oneMachine() {
 	for _, h := range n.hosts {
 		h.x, h.y = n.hosts[0].x, n.hosts[0].y
 	}
 }
 
-// Nodes join one after the other while all of them stop now and then. The multicasts that announce
-// them then move branches to other nodes, and two nodes that both have a message must not wait for
-// each other.
-func TestJoinsPassNodesThatGetNoProcessor(t *testing.T) {
+// Nodes join one after another while all nodes stall at random. The multicasts that announce the
+// joins then reassign branches to other nodes, and two nodes that both have the message must not
+// deadlock waiting for each other.
+func TestJoinWithStalledNodes(t *testing.T) {
 	t.Parallel()
 	var took []time.Duration
 	for seed := range uint64(8) {
@@ -56,8 +56,8 @@ func TestJoinsPassNodesThatGetNoProcessor(t *testing.T) {
 	}
 }
 
-// Each living node is counted once, however late it answers.
-func TestMulticastsCountNodesThatGetNoProcessor(t *testing.T) {
+// A multicast counts each live node exactly once, however late the node responds.
+func TestMulticastWithStalledNodes(t *testing.T) {
 	t.Parallel()
 	for seed, size := range []int{24, 24, 24, 100} {
 		n := newNet(t, 900+uint64(seed))

@@ -14,7 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// client adds a host that nobody can dial, and lets it be a client by way of the first one.
+// client adds a host that cannot be dialed, and joins it as a client with the first host as its
+// seed.
 func (n *net) client() *host {
 	n.t.Helper()
 	n.private = true
@@ -29,7 +30,7 @@ func (n *net) client() *host {
 	return h
 }
 
-// routers are whom a client uses.
+// routers returns the routers that the client h uses.
 func (h *host) routers() (ids []idspace.ID) {
 	for _, nb := range h.node.Status(h.Now()).Neighbors {
 		if nb.Mine != wire.Use_USE_NONE {
@@ -39,7 +40,7 @@ func (h *host) routers() (ids []idspace.ID) {
 	return ids
 }
 
-// known lists the hosts in whose tables h is.
+// known returns the hosts that have h in their routing tables.
 func (n *net) known(h *host) (by []idspace.ID) {
 	for _, other := range n.hosts {
 		if t := other.node.Tables(); t.Map.Has(h.id) || t.Leaves.Has(h.id) {
@@ -49,9 +50,9 @@ func (n *net) known(h *host) (by []idspace.ID) {
 	return by
 }
 
-// A node that cannot be dialed publishes, is found and is sent to by way of two routers, and
-// is nobody's next hop.
-func TestAClientServesByWayOfItsRouters(t *testing.T) {
+// A node that cannot be dialed publishes, is found and receives messages through two routers. It is
+// in no routing table.
+func TestClientServesThroughRouters(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 1)
 	n.overlay(40)
@@ -82,11 +83,11 @@ func TestAClientServesByWayOfItsRouters(t *testing.T) {
 		t.Fatalf("%d routers", len(got))
 	}
 	if !slices.Equal(n.known(c), nil) {
-		t.Error("somebody knows the client now")
+		t.Error("the client is in a routing table")
 	}
 }
 
-// reaches demands that an object of a client is found and sent to from everywhere.
+// reaches checks that every live node can send to the client's object, both at most once and raced.
 func (n *net) reaches(c *host, object int) {
 	n.t.Helper()
 	for _, h := range n.hosts {
@@ -102,7 +103,7 @@ func (n *net) reaches(c *host, object int) {
 	}
 }
 
-func TestAClientOutlivesItsRouters(t *testing.T) {
+func TestClientSurvivesRouterCrashes(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 2)
 	n.overlay(30)
@@ -118,14 +119,14 @@ func TestAClientOutlivesItsRouters(t *testing.T) {
 			t.Fatalf("%d routers", len(got))
 		}
 	}
-	for _, r := range c.routers() { // both at once
+	for _, r := range c.routers() { // crash both routers simultaneously
 		n.byID[r].crash()
 	}
 	n.run(time.Minute)
 	n.reaches(c, 0)
 }
 
-func TestWhatAClientTakesBackIsGone(t *testing.T) {
+func TestClientWithdraw(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 3)
 	n.overlay(30)
@@ -142,7 +143,7 @@ func TestWhatAClientTakesBackIsGone(t *testing.T) {
 	}
 }
 
-// A router has so many clients at most, and gives them up for neighbors.
+// A router limits its number of clients, and drops clients in favor of neighbors.
 func TestClientsAreBounded(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 4)
@@ -174,9 +175,10 @@ func (h *host) clients() (count int) {
 	return count
 }
 
-// A client becomes a member, and a member a client; what it publishes is found all the time but for
-// a moment. What it has laid by way of other routers names those for a while.
-func TestAClientBecomesAMemberAndBack(t *testing.T) {
+// A node switches between client and member mode, and its object must be reachable again shortly
+// after each switch. Pointers published through former routers still refer to those routers for a
+// while.
+func TestClientModeSwitch(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Regressions[uint64](5, 33, 41, 46), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
@@ -189,7 +191,7 @@ func TestAClientBecomesAMemberAndBack(t *testing.T) {
 	})
 }
 
-// change has a node leave and join again as a client or a member, and everybody reach it.
+// change makes c leave and rejoin as a client or a member, and checks that all nodes can reach it.
 func (n *net) change(c *host, client bool) {
 	n.t.Helper()
 	o := c.do(15*time.Second, func(call env.Call) env.Local { return &env.LeaveRequest{Call: call, Return: true} })
@@ -212,7 +214,8 @@ func (n *net) change(c *host, client bool) {
 	}
 }
 
-// renew gives the host another generation and lease, and has it introduce itself anew.
+// renew gives the host a new generation and lease, and closes its links so that it sends new
+// hellos.
 func (h *host) renew(client bool) {
 	chain := lease.New([4]uint64{h.rng.Uint64()})
 	anchor := chain.Anchor()
@@ -226,7 +229,7 @@ func (h *host) renew(client bool) {
 	}
 }
 
-// sign changes the host's record.
+// sign applies change to the host's node record and installs the new version.
 func (h *host) sign(change func(*wire.NodeRecord)) {
 	rec, err := h.record.Node()
 	if err != nil {
@@ -242,9 +245,9 @@ func (h *host) sign(change func(*wire.NodeRecord)) {
 	h.local(&env.SelfChanged{Record: h.record})
 }
 
-// A client that was cut off looks for its routers again and again, and is reached as soon as one of
-// them has heard from it.
-func TestAClientThatWasAwayIsReachedAgain(t *testing.T) {
+// A client that was cut off keeps redialing its routers, and is reachable again as soon as one of
+// them hears from it.
+func TestClientReconnectsAfterOutage(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(20, sizetest.Of(1, 2, 4)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
@@ -254,7 +257,7 @@ func TestAClientThatWasAwayIsReachedAgain(t *testing.T) {
 		for _, x := range []struct{ away, soon time.Duration }{{10 * time.Second, 8 * time.Second}, {time.Minute, 8 * time.Second}, {5 * time.Minute, 16 * time.Second}} {
 			c.away = true
 			for end := n.now.Add(x.away); n.now < end; n.run(time.Second) {
-				n.hosts[n.rng.IntN(25)].locate(guid(0)) // so that somebody notices
+				n.hosts[n.rng.IntN(25)].locate(guid(0)) // traffic lets the overlay detect the absence
 			}
 			c.away = false
 			n.run(x.soon)
@@ -263,9 +266,9 @@ func TestAClientThatWasAwayIsReachedAgain(t *testing.T) {
 	})
 }
 
-// Wherever the client stands among the others: right after it has come, when a router dies, and
-// long after.
-func TestAClientIsReachedWhereverItStands(t *testing.T) {
+// For any position of its ID, a client is reachable right after joining, after a router has died,
+// and minutes later.
+func TestClientIsReachableAtAnyPosition(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(10, sizetest.Of(1, 4, 6)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)

@@ -9,10 +9,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// TestNothingIsTakenBackWhereNobodyHears: a node that has lost everybody is the root of all keys by
-// its own tables. It must not say that the roots know of a withdrawal, whether of one object or of
-// many.
-func TestNothingIsTakenBackWhereNobodyHears(t *testing.T) {
+// A node that has lost all neighbors is the root of every key according to its own tables. It must
+// not report a withdrawal, single or batched, as acknowledged by the roots.
+func TestWithdrawFailsWhileIsolated(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 3)
 	n.overlay(4)
@@ -49,7 +48,7 @@ func TestNothingIsTakenBackWhereNobodyHears(t *testing.T) {
 	if o := server.unpublish(guid(100)); o.Status != env.TimedOut {
 		t.Errorf("of one: %v", o.Status)
 	}
-	n.until(2*time.Minute, "trust", ready) // it has found nobody, and is an overlay of its own now
+	n.until(2*time.Minute, "trust", ready) // having found no peer, it now forms its own overlay
 	if o := withdraw(); o.Status != env.OK || len(o.Missing) > 0 {
 		t.Errorf("alone: %v, %d missing", o.Status, len(o.Missing))
 	}

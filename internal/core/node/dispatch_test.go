@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Every local message that can be posted has exactly one arm in dispatch.go.
-func TestEveryLocalMessageHasAnArm(t *testing.T) {
+// Every type of local message has exactly one case in dispatch.go.
+func TestDispatchCoversLocalMessages(t *testing.T) {
 	t.Parallel()
 	read := func(name string) string {
 		b, err := os.ReadFile(name)
@@ -21,7 +21,7 @@ func TestEveryLocalMessageHasAnArm(t *testing.T) {
 	all := regexp.MustCompile(`(?m)^func \(\*(\w+)\) local\(\)`).FindAllStringSubmatch(read("../../env/local.go"), -1)
 	for _, m := range all {
 		if n := strings.Count(dispatch, "case *env."+m[1]+":"); n != 1 {
-			t.Errorf("%s has %d arms", m[1], n)
+			t.Errorf("%s has %d cases", m[1], n)
 		}
 	}
 	if len(all) < 40 {

@@ -8,9 +8,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// TestMulticastReachesEverybodyOnce counts, for prefixes of no, one and two digits, who got
-// the message and how often (JSAC §III-C, acknowledged multicast).
-func TestMulticastReachesEverybodyOnce(t *testing.T) {
+// TestMulticastReachesEachNodeOnce multicasts to prefixes of zero, one and two digits. Exactly the
+// nodes under the prefix must receive the message, once each (JSAC §III-C, acknowledged multicast).
+func TestMulticastReachesEachNodeOnce(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 21)
 	n.overlay(60)
@@ -38,8 +38,8 @@ func TestMulticastReachesEverybodyOnce(t *testing.T) {
 	}
 }
 
-// TestMulticastGoesAroundTheDead crashes a tenth of the nodes a moment before.
-func TestMulticastGoesAroundTheDead(t *testing.T) {
+// TestMulticastRoutesAroundDeadNodes crashes a tenth of the nodes just before the multicast.
+func TestMulticastRoutesAroundDeadNodes(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 22)
 	n.overlay(60)
@@ -61,9 +61,8 @@ func TestMulticastGoesAroundTheDead(t *testing.T) {
 	}
 }
 
-// TestNothingIsMissedWhileNodesJoin looks objects up all the time while nodes join, many at
-// once: no answer is wrong.
-func TestNothingIsMissedWhileNodesJoin(t *testing.T) {
+// Every lookup must succeed while many nodes join concurrently.
+func TestLocateDuringJoins(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 23)
 	n.overlay(30)
@@ -71,12 +70,12 @@ func TestNothingIsMissedWhileNodesJoin(t *testing.T) {
 	for i := range 60 {
 		n.hosts[i%30].publish(guid(i))
 	}
-	var joins []*joinUnderWay
+	var joins []*pendingJoin
 	for range 15 {
 		h := n.add()
 		call := env.Call(h.rng.Uint64())
 		h.node.Local(h, &env.JoinRequest{Call: call, Seeds: []idspace.ID{n.hosts[n.rng.IntN(30)].id}})
-		joins = append(joins, &joinUnderWay{h, call})
+		joins = append(joins, &pendingJoin{h, call})
 	}
 	for range 60 {
 		for i := range 6 {
@@ -91,17 +90,18 @@ func TestNothingIsMissedWhileNodesJoin(t *testing.T) {
 		}
 	}
 	if wrong, _ := n.wrongRoots(500); wrong > 0 {
-		t.Errorf("%d of 500 walks end at a wrong root", wrong)
+		t.Errorf("%d of 500 routes end at a wrong root", wrong)
 	}
 }
 
-type joinUnderWay struct {
+type pendingJoin struct {
 	host *host
 	call env.Call
 }
 
-// TestAJoinSurvivesTheDeathOfItsSurrogate crashes whoever inserts the node half-way.
-func TestAJoinSurvivesTheDeathOfItsSurrogate(t *testing.T) {
+// TestJoinSurvivesSurrogateCrash crashes the joining node's surrogate at several points during the
+// join.
+func TestJoinSurvivesSurrogateCrash(t *testing.T) {
 	t.Parallel()
 	for _, after := range []time.Duration{60, 120, 180, 240, 300, 400} {
 		n := newNet(t, 24)
@@ -123,14 +123,14 @@ func TestAJoinSurvivesTheDeathOfItsSurrogate(t *testing.T) {
 		}
 		n.run(10 * time.Second)
 		if wrong, _ := n.wrongRoots(200); wrong > 0 {
-			t.Errorf("after %d ms: %d of 200 walks end at a wrong root", after, wrong)
+			t.Errorf("after %d ms: %d of 200 routes end at a wrong root", after, wrong)
 		}
 	}
 }
 
-// TestAJoinThatIsGivenUpLeavesNobodyBehind cancels a join half-way: soon nobody routes to a
-// node that cannot answer, and it can join after all.
-func TestAJoinThatIsGivenUpLeavesNobodyBehind(t *testing.T) {
+// TestJoinCancel cancels a join at several points. The node must soon be gone from all tables, and
+// be able to join later.
+func TestJoinCancel(t *testing.T) {
 	t.Parallel()
 	for _, after := range []time.Duration{30, 60, 90, 120, 140} {
 		n := newNet(t, 26)
@@ -147,26 +147,26 @@ func TestAJoinThatIsGivenUpLeavesNobodyBehind(t *testing.T) {
 		n.run(5 * time.Second)
 		for _, o := range n.hosts {
 			if s := o.node.Tables(); s.Map.Has(h.id) || s.Leaves.Has(h.id) || o == h && s.Leaves.Len() > 0 {
-				t.Errorf("after %d ms: %s still holds it, or it the others", after, o.id.Short())
+				t.Errorf("after %d ms: %s is still linked with the cancelled node", after, o.id.Short())
 			}
 		}
 		n.join(h)
 		n.run(30 * time.Second)
 		if wrong, _ := n.wrongRoots(200); wrong > 0 {
-			t.Errorf("after %d ms: %d of 200 walks end at a wrong root", after, wrong)
+			t.Errorf("after %d ms: %d of 200 routes end at a wrong root", after, wrong)
 		}
 	}
 }
 
-// TestNothingIsLostWhileNodesLeave lets one node after the other take its leave until one
-// is left, with lookups in between: none fails.
-func TestNothingIsLostWhileNodesLeave(t *testing.T) {
+// Nodes leave gracefully, one after another, until one is left. Every lookup in between must
+// succeed.
+func TestLocateDuringLeaves(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 25)
 	n.overlay(40)
 	n.run(10 * time.Second)
 	for i := range 20 {
-		n.hosts[0].publish(guid(i)) // it stays
+		n.hosts[0].publish(guid(i)) // host 0 never leaves
 	}
 	for i := 39; i > 0; i-- {
 		h := n.hosts[i]

@@ -9,11 +9,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestAnyNumberMayJoinAtOnce has many nodes join within one moment by way of the only member:
-// while they do, what it has published is found by all who have become members, and soon
-// all have. More than one slot has only joining nodes in it, who let each other's requests
-// pass; 120 are more than a surrogate inserts at once.
-func TestAnyNumberMayJoinAtOnce(t *testing.T) {
+// TestJoinManyConcurrently has many nodes join simultaneously through the only member. All must
+// join soon, and each must find that member's objects as soon as it has joined. Several slots
+// contain only joining nodes, which pass each other's requests on. 120 joins are more than a
+// surrogate handles concurrently.
+func TestJoinManyConcurrently(t *testing.T) {
 	t.Parallel()
 	type scenario struct {
 		size int
@@ -34,25 +34,25 @@ func TestAnyNumberMayJoinAtOnce(t *testing.T) {
 			t.Errorf("%d nodes, seed %d: %d have not joined after %v", c.size, c.seed, n.stillJoining(joins), took)
 		}
 		if wrong, _ := n.wrongRoots(200); wrong > 0 {
-			t.Errorf("%d nodes, seed %d: %d of 200 walks end at a wrong root", c.size, c.seed, wrong)
+			t.Errorf("%d nodes, seed %d: %d of 200 routes end at a wrong root", c.size, c.seed, wrong)
 		}
 	}
 }
 
-// joinAtOnce has so many nodes begin to join by way of the first.
-func (n *net) joinAtOnce(size int) (joins []*joinUnderWay) {
+// joinAtOnce starts size new nodes, which all begin to join through the first host.
+func (n *net) joinAtOnce(size int) (joins []*pendingJoin) {
 	for range size {
 		h := n.add()
 		call := env.Call(h.rng.Uint64())
 		h.node.Local(h, &env.JoinRequest{Call: call, Seeds: []idspace.ID{n.hosts[0].id}})
-		joins = append(joins, &joinUnderWay{h, call})
+		joins = append(joins, &pendingJoin{h, call})
 	}
 	return joins
 }
 
-// stillJoining counts those who are no members yet. Those who are look for what the first node
-// has published, and must find it.
-func (n *net) stillJoining(joins []*joinUnderWay) (left int) {
+// stillJoining returns the number of pending joins. It also checks that some of the nodes that have
+// joined can find the first host's objects.
+func (n *net) stillJoining(joins []*pendingJoin) (left int) {
 	n.t.Helper()
 	var members []*host
 	for _, j := range joins {

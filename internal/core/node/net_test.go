@@ -21,9 +21,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// net is a world of many nodes on virtual time, small enough to read: every message
-// is encoded, takes the pair's delay and is decoded; nothing is lost unless a node is
-// down. Links open in two round trips, and only by SendDial.
+// net is a minimal network simulator in virtual time. Every message is encoded, delayed and
+// decoded. By default, messages are lost only if the receiver is down. Links are opened only by
+// SendDial, which takes two round trips.
 type net struct {
 	t      testing.TB
 	now    mono.Time
@@ -35,10 +35,10 @@ type net struct {
 	config func(*node.Config)
 	dials  int
 	loss   float64
-	replay time.Duration // if not 0, every frame comes again after it
-	storm  *storm        // of strangers, nil if there are none
+	replay time.Duration // if not 0, every frame is delivered again after this delay
+	storm  *storm        // the message fuzzer; nil if unused
 
-	private bool // hosts that are added are clients, whom nobody can dial
+	private bool // new hosts are clients and cannot be dialed
 
 	forwards []env.Forwarded
 }
@@ -58,9 +58,9 @@ type host struct {
 	reply     func(*env.Upcall) *env.HandlerReply
 	dropped   map[string]int
 	down      bool
-	away      bool // nothing comes from it or to it, but it runs
+	away      bool // the host runs, but is cut off from the network
 	private   bool
-	stalled   mono.Time // until when it does not run: what comes waits
+	stalled   mono.Time // the host is paused until this time; its inputs wait
 	x, y      float64
 	delivered int
 }
@@ -97,7 +97,7 @@ func (n *net) at(d time.Duration, do func()) {
 	heap.Push(&n.queue, event{at: n.now.Add(d), seq: n.seq, do: do})
 }
 
-// run lets d of virtual time pass.
+// run advances virtual time by d.
 func (n *net) run(d time.Duration) {
 	end := n.now.Add(d)
 	for len(n.queue) > 0 && !end.Before(n.queue[0].at) {
@@ -108,7 +108,7 @@ func (n *net) run(d time.Duration) {
 	n.now = end
 }
 
-// until lets time pass until the condition holds, at most d.
+// until runs the network until holds returns true, and fails the test if that takes longer than d.
 func (n *net) until(d time.Duration, what string, holds func() bool) {
 	n.t.Helper()
 	for end := n.now.Add(d); !holds(); {
@@ -202,7 +202,7 @@ func (h *host) do(d time.Duration, request func(env.Call) env.Local) *env.Outcom
 	return h.outcomes[call]
 }
 
-// all makes a request of every host at this moment, and waits for their outcomes.
+// all submits a request to every host simultaneously, and waits for the outcomes.
 func (n *net) all(request func(env.Call, *host) env.Local) (outcomes []*env.Outcome) {
 	n.t.Helper()
 	calls := make(map[*host]env.Call)
@@ -219,7 +219,7 @@ func (n *net) all(request func(env.Call, *host) env.Local) (outcomes []*env.Outc
 	return outcomes
 }
 
-// crash takes a host off the net without a word.
+// crash stops a host without notifying any other.
 func (h *host) crash() { h.down = true }
 
 // ---- env.World ----
@@ -274,7 +274,7 @@ func (h *host) SendDial(to idspace.ID, m wire.Message) {
 		h.transmit(other, m)
 		return
 	}
-	if m.Kind() != wire.KindBeacon { // which the gate sends, whatever is asked
+	if m.Kind() != wire.KindBeacon { // the probe queue dials with beacons, independently of requests
 		h.net.dials++
 	}
 	if other == nil || other.down || other.private || h.away || other.away {
@@ -302,7 +302,8 @@ func (h *host) local(l env.Local) {
 	}
 }
 
-// later puts off what a host that has no processor now is to do, and reports whether it had to.
+// later defers do until the host's stall ends. It reports false, and does nothing, if the host is
+// not stalled.
 func (h *host) later(do func()) bool {
 	if !h.net.now.Before(h.stalled) {
 		return false
@@ -357,7 +358,7 @@ func (h *host) SetTimer(k env.TimerKey, d time.Duration) {
 
 func (h *host) StopTimer(k env.TimerKey) { delete(h.timers, k) }
 
-// ---- what all nodes together know ----
+// ---- checks with a global view ----
 
 func (n *net) alive() (ids []idspace.ID) {
 	for _, h := range n.hosts {
@@ -368,7 +369,7 @@ func (n *net) alive() (ids []idspace.ID) {
 	return ids
 }
 
-// walk follows next hops from h to the node that believes to be the root of key.
+// walk follows next hops from h to the node that considers itself the root of key.
 func (n *net) walk(h *host, key idspace.ID) (root idspace.ID, hops int) {
 	for ; hops <= wire.MaxHops; hops++ {
 		next := h.node.NextHop(key)
@@ -383,7 +384,8 @@ func (n *net) walk(h *host, key idspace.ID) (root idspace.ID, hops int) {
 	return idspace.ID{}, hops
 }
 
-// wrongRoots counts walks of random keys from random nodes that miss the brute-force root.
+// wrongRoots routes random keys from random nodes. It returns how many routes miss the true root,
+// and the largest hop count.
 func (n *net) wrongRoots(keys int) (wrong, mostHops int) {
 	ids := n.alive()
 	for range keys {

@@ -96,7 +96,7 @@ func TestObjectsAreFoundFromEverywhere(t *testing.T) {
 	}
 }
 
-// passedTwice reports whether somebody is on a path twice.
+// passedTwice reports whether a path contains a node twice.
 func passedTwice(path []idspace.ID) bool {
 	for i, id := range path {
 		if slices.Contains(path[:i], id) {
@@ -106,7 +106,7 @@ func passedTwice(path []idspace.ID) bool {
 	return false
 }
 
-// TestRacedMessagesReachEachServerOnce: several servers may get one, none gets it twice.
+// A raced message may reach several servers, but no server twice.
 func TestRacedMessagesReachEachServerOnce(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 18)
@@ -142,12 +142,12 @@ func TestRacedMessagesReachEachServerOnce(t *testing.T) {
 		}
 	}
 	if several == 0 {
-		t.Error("no message was raced to more than one server: the test says nothing")
+		t.Error("no message was raced to more than one server: the test is vacuous")
 	}
 }
 
-// TestUnpublishedObjectsAreAbsentAtOnce to everybody, those included who have held copies, or have
-// somebody on their way who has.
+// Once a withdrawal completes, the object is absent for all nodes, including those that held copies
+// of the pointer and those whose lookups pass such a holder.
 func TestUnpublishedObjectsAreAbsentAtOnce(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 11)
@@ -175,9 +175,9 @@ func TestUnpublishedObjectsAreAbsentAtOnce(t *testing.T) {
 	}
 }
 
-// TestLookupsAndPublishesDialNobody: only a search for what is not there ends with questions to
-// nodes that are no neighbors.
-func TestLookupsAndPublishesDialNobody(t *testing.T) {
+// Publishes and successful lookups open no connections. Only a lookup of an absent object queries
+// non-neighbors.
+func TestLookupsAndPublishesDoNotDial(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 12)
 	n.overlay(60)
@@ -199,7 +199,7 @@ func TestLookupsAndPublishesDialNobody(t *testing.T) {
 	}
 }
 
-func TestObjectsOutliveTheDeathOfTheirRoots(t *testing.T) {
+func TestObjectsSurviveRootCrashes(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 13)
 	n.overlay(60)
@@ -212,7 +212,7 @@ func TestObjectsOutliveTheDeathOfTheirRoots(t *testing.T) {
 	for range 12 {
 		n.hosts[n.rng.IntN(60)].crash()
 	}
-	n.run(45 * time.Second) // one period of re-laying and half a one of jitter
+	n.run(45 * time.Second) // one renewal period, plus half a period of jitter
 	for i, server := range servers {
 		client := n.hosts[n.rng.IntN(60)]
 		for client.down {
@@ -307,7 +307,7 @@ func TestAtMostOnceUnderLoss(t *testing.T) {
 	}
 }
 
-func TestExplainNamesEveryHop(t *testing.T) {
+func TestExplainListsEveryHop(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 17)
 	n.overlay(60)
@@ -323,7 +323,7 @@ func TestExplainNamesEveryHop(t *testing.T) {
 	for _, way := range o.Ways {
 		path := way.Hops
 		if len(path) == 0 {
-			continue // that root's answer came too late to be waited for
+			continue // the lookup completed before this root replied
 		}
 		if wire.ID(path[0].Node) != h.id {
 			t.Errorf("the explanation begins at %x", path[0].Node[:4])
@@ -335,8 +335,8 @@ func TestExplainNamesEveryHop(t *testing.T) {
 	}
 }
 
-// TestReplayedFramesChangeNothing has every frame come a second time, at once or when the
-// first has long been answered.
+// TestReplayedFramesChangeNothing delivers every frame twice: either immediately, or long after the
+// original has been answered.
 func TestReplayedFramesChangeNothing(t *testing.T) {
 	t.Parallel()
 	for _, replay := range []time.Duration{time.Microsecond, 700 * time.Millisecond} {

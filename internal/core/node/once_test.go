@@ -9,15 +9,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// handed is a message as a hop hands it over. Its sender has given it 10 s.
+// handed describes an application message as it arrives from the last hop. Its total lifetime is 10
+// s.
 type handed struct {
 	call    uint64
 	payload string
 	age     time.Duration
-	again   bool // the hop has sent it before
+	again   bool // the message is a retransmission
 }
 
-// hand gives a message to the node that it is for.
+// hand injects a message from h into its destination node.
 func (h *host) hand(to *host, m handed) {
 	const life = 10 * time.Second
 	to.node.Step(to, h.id, &wire.Routed{
@@ -27,7 +28,7 @@ func (h *host) hand(to *host, m handed) {
 	})
 }
 
-// handled returns how often the application of h has had a message.
+// handled returns how often h's application has received the payload.
 func (h *host) handled(payload string) (times int) {
 	for _, u := range h.upcalls {
 		if string(u.Payload) == payload {
@@ -37,9 +38,9 @@ func (h *host) handled(payload string) (times int) {
 	return times
 }
 
-// TestAMessageRunsOnceHoweverManyComeAfterIt: a hop sends a copy after 5 s. Until then the server
-// gets ten thousand others a second.
-func TestAMessageRunsOnceHoweverManyComeAfterIt(t *testing.T) {
+// A message is delivered once even if a copy arrives 5 s later, and the server receives 10 000
+// other messages per second in between.
+func TestAtMostOnceUnderHighLoad(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 1)
 	n.overlay(3)
@@ -56,7 +57,7 @@ func TestAMessageRunsOnceHoweverManyComeAfterIt(t *testing.T) {
 	}
 }
 
-// restart ends a node and starts it again on the same host.
+// restart replaces the host's node with a new generation, and has it join.
 func (h *host) restart() {
 	h.net.t.Helper()
 	h.sign(func(r *wire.NodeRecord) { r.Generation++ })
@@ -71,9 +72,10 @@ func (h *host) restart() {
 	h.net.join(h)
 }
 
-// TestAMessageRunsOnceThoughItsServerIsStartedAgain: copies of messages that have come before the
-// restart arrive after it. Messages that were never sent before, or since the restart, are handled.
-func TestAMessageRunsOnceThoughItsServerIsStartedAgain(t *testing.T) {
+// A copy of a message that was delivered before a restart must not be delivered again after it.
+// First transmissions, and retransmissions of messages first sent after the restart, must be
+// delivered.
+func TestAtMostOnceAcrossRestart(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 1)
 	n.overlay(3)

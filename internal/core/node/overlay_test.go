@@ -11,12 +11,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// check demands that the tables of every living node hold and that every walk of 500
-// random keys ends at the brute-force root, within most hops.
+// check verifies the table invariants of every live node, and that routes to 500 random keys reach
+// the true root within the given number of hops.
 func (n *net) check(most int) {
 	n.t.Helper()
 	if wrong, hops := n.wrongRoots(500); wrong > 0 || hops > most {
-		n.t.Errorf("%d nodes: %d of 500 walks miss the root, longest %d hops, want 0 and at most %d", len(n.alive()), wrong, hops, most)
+		n.t.Errorf("%d nodes: %d of 500 routes miss the root, longest %d hops, want 0 and at most %d", len(n.alive()), wrong, hops, most)
 	}
 	for _, h := range n.hosts {
 		if h.down {
@@ -28,7 +28,7 @@ func (n *net) check(most int) {
 	}
 }
 
-// checkHoles demands that nobody has a hole that a living node would fill.
+// checkHoles verifies that no node has an empty slot that a live node could fill.
 func (n *net) checkHoles() {
 	n.t.Helper()
 	for _, h := range n.hosts {
@@ -53,10 +53,10 @@ func TestOverlaysOfEverySizeAgreeOnRoots(t *testing.T) {
 	}
 }
 
-// With 100 nodes and a cap of 40 some digit has two or three nodes, which have not
-// enough links for the 97 others: holes that only cost a hop remain, those that would
-// make a wrong root must not. These regression seeds produce such overlays.
-func TestCapOfLinksHoldsAndEveryKeyHasOneRoot(t *testing.T) {
+// With 100 nodes and a limit of 40 links, some first digit has only two or three nodes, which have
+// too few links for the other 97. False holes that only cost an extra hop may remain, but none that
+// causes a wrong root. These regression seeds produce such overlays.
+func TestLinkLimitKeepsRootsUnique(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Regressions[uint64](1, 2, 5, 9, 18), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
@@ -75,7 +75,7 @@ func TestCapOfLinksHoldsAndEveryKeyHasOneRoot(t *testing.T) {
 	})
 }
 
-func TestLossDoesNotKillTheLiving(t *testing.T) {
+func TestLossCausesNoFalseDeaths(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 3)
 	n.loss = 0.02
@@ -118,7 +118,7 @@ func manyJoinThenDie(t *testing.T, n *net) {
 	n.check(5)
 }
 
-func TestJoinWithoutALivingSeedEndsInAnError(t *testing.T) {
+func TestJoinFailsWithoutLiveSeed(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 4)
 	h := n.add()
@@ -129,11 +129,11 @@ func TestJoinWithoutALivingSeedEndsInAnError(t *testing.T) {
 		t.Errorf("outcome %v %q", o.Status, o.Error)
 	}
 	n.overlay(1)
-	n.join(h) // and it can be tried again
+	n.join(h) // the failed join can be retried
 	n.check(1)
 }
 
-func TestLeavingIsSeenAtOnce(t *testing.T) {
+func TestLeaveTakesEffectImmediately(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 5)
 	n.overlay(30)

@@ -11,23 +11,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// TestWhatWasWithdrawnCannotBeBroughtBack: somebody keeps the record of an object for longer than
-// anybody remembers that it was taken back, and publishes it with the newest token of its server.
-func TestWhatWasWithdrawnCannotBeBroughtBack(t *testing.T) {
+// An attacker keeps an object's signed record until the tombstones of its withdrawal have expired,
+// and replays it with the server's newest lease token. The object must stay absent.
+func TestReplayCannotReviveWithdrawnObject(t *testing.T) {
 	t.Parallel()
 	for name, lasts := range map[string]time.Duration{"in one lease": 3 * time.Hour, "in the next": time.Minute} {
 		t.Run(name, func(t *testing.T) { bringBack(t, lasts) })
 	}
 }
 
-// bringBack tries, three hours later; the server begins another lease so long after it was
-// withdrawn.
+// bringBack replays a record three hours after its withdrawal. If lasts is shorter than that, the
+// server starts a new lease lasts after the withdrawal.
 func bringBack(t *testing.T, lasts time.Duration) {
 	n := newNet(t, 1)
 	n.overlay(10)
 	server, gone, stays := n.hosts[3], idspace.Hash([]byte("x")), idspace.Hash([]byte("y"))
 	for _, guid := range []idspace.ID{stays, gone} {
-		n.run(4 * time.Hour) // so that the next lease will not have had as many tokens
+		n.run(4 * time.Hour) // so that the old lease has a higher token index than the next one
 		server.do(20*time.Second, func(c env.Call) env.Local { return &env.PublishRequest{Call: c, GUID: guid, App: "app"} })
 	}
 	find := func(guid idspace.ID) (held *pointers.Pointer) {

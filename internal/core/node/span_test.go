@@ -8,8 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// uncovered demands that nobody lives on a covered span who is no member of it, and counts
-// the nodes with members beyond their span.
+// uncovered checks that every live node within a leaf set's covered span is in that leaf set. It
+// returns the number of leaf sets that have members beyond their covered span.
 func (n *net) uncovered() (incomplete int) {
 	n.t.Helper()
 	for _, h := range n.hosts {
@@ -22,15 +22,15 @@ func (n *net) uncovered() (incomplete int) {
 		}
 		for _, id := range n.alive() {
 			if id != h.id && leaves.Covered(id, id) && !leaves.Has(id) {
-				n.t.Errorf("%s does not know %s, who lives on its covered span: %v", h.id.Short(), id.Short(), leaves)
+				n.t.Errorf("%s does not know %s, which is within its covered span: %v", h.id.Short(), id.Short(), leaves)
 			}
 		}
 	}
 	return incomplete
 }
 
-// Findings A.9: when half of the nodes die at once leaf sets are filled from the map, and
-// have gaps; nobody says that it covers one.
+// When half of the nodes die at once, leaf sets are refilled from the neighbor map and have gaps.
+// No leaf set may claim to cover such a gap.
 func TestCoveredSpansHaveNoGaps(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, sizetest.Of(1, 2, 3)), func(t *testing.T, seed uint64) {
@@ -39,7 +39,7 @@ func TestCoveredSpansHaveNoGaps(t *testing.T) {
 		n.overlay(60)
 		n.run(30 * time.Second)
 		if left := n.uncovered(); left > 0 {
-			t.Errorf("seed %d: %d of 60 nodes have members that nobody vouches for", seed, left)
+			t.Errorf("seed %d: %d of 60 nodes have leaf set members beyond the covered span", seed, left)
 		}
 		for i, h := range n.hosts {
 			h.down = i%2 == 0
@@ -49,7 +49,7 @@ func TestCoveredSpansHaveNoGaps(t *testing.T) {
 			n.uncovered()
 		}
 		if left := n.uncovered(); left > 0 {
-			t.Errorf("seed %d: %d of 30 nodes have members that nobody vouches for, a minute after the others died", seed, left)
+			t.Errorf("seed %d: %d of 30 nodes have leaf set members beyond the covered span, a minute after the others died", seed, left)
 		}
 		n.check(5)
 	})

@@ -17,22 +17,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// storm is strangers who send an overlay again what its nodes have said, changed: with parts of
-// other messages in their place. So they know what is under way, and what would be an answer to it.
-// What they cannot do is sign for others: records stay whole.
+// storm is a mutation fuzzer. It records the overlay's messages, splices in parts of other
+// messages, and sends the result from non-neighbors. It therefore knows the pending requests and
+// can forge plausible replies. It cannot forge signatures, so signed records are left intact.
 type storm struct {
 	*rand.Rand
 	said    []wire.Message
 	parts   map[protoreflect.FullName][]protoreflect.Message
-	bytes   map[int][][]byte // by length: identifiers, tokens
-	numbers []uint64         // of calls, transmissions, questions
+	bytes   map[int][][]byte // byte strings seen, such as IDs and tokens, by length
+	numbers []uint64         // call, transmission and query numbers seen
 }
 
 func newStorm(seed uint64) *storm {
 	return &storm{Rand: rand.New(rand.NewPCG(seed, 3)), parts: make(map[protoreflect.FullName][]protoreflect.Message), bytes: make(map[int][][]byte)}
 }
 
-// keep adds x to what is known, in the place of something else if that is much.
+// keep adds x to a corpus of at most 500 entries, replacing a random one if the corpus is full.
 func keep[T any](s *storm, all []T, x T) []T {
 	if len(all) < 500 {
 		return append(all, x)
@@ -48,7 +48,7 @@ func pick[T any](s *storm, all []T) (x T) {
 	return x
 }
 
-// bodies are what an envelope has in it, for requests and replies.
+// bodies maps each kind of routed message to the body types of its request and its reply.
 var bodies = map[wire.BodyKind][2]wire.Body{
 	wire.BodyKind_BODY_JOIN:       {new(wire.Join), new(wire.JoinReply)},
 	wire.BodyKind_BODY_PUBLISH:    {new(wire.Publish), new(wire.PublishReply)},
@@ -73,7 +73,7 @@ func bodyOf(m *wire.Routed) wire.Body {
 	return body
 }
 
-// see remembers what a node has said.
+// see adds a message and its parts to the corpus.
 func (s *storm) see(m wire.Message) {
 	if s == nil {
 		return
@@ -108,7 +108,7 @@ func (s *storm) learn(m protoreflect.Message) {
 	})
 }
 
-// change changes some fields of a message, or of those in it.
+// change mutates up to two random fields of a message, possibly in nested messages.
 func (s *storm) change(m protoreflect.Message) {
 	if _, signed := m.Interface().(*wire.SignedRecord); signed {
 		return
@@ -153,7 +153,7 @@ func (s *storm) scalar(f protoreflect.FieldDescriptor, old protoreflect.Value) p
 	return old
 }
 
-// message is the next that a stranger sends.
+// message returns the next mutated message.
 func (s *storm) message(from idspace.ID) wire.Message {
 	m := proto.Clone(pick(s, s.said)).(wire.Message)
 	s.change(m.ProtoReflect())
@@ -165,13 +165,13 @@ func (s *storm) message(from idspace.ID) wire.Message {
 		s.change(body.ProtoReflect())
 		r.Body = wire.Pack(body)
 	}
-	if !r.Reply && s.IntN(8) > 0 && len(r.Path) < wire.MaxHops*idspace.Size { // or it is dropped at once
+	if !r.Reply && s.IntN(8) > 0 && len(r.Path) < wire.MaxHops*idspace.Size { // a request must end its path with its sender
 		r.Path = append(r.Path, from[:]...)
 	}
 	return m
 }
 
-// send has a stranger send it; not ok if every node refuses to read that.
+// send delivers a mutated message to h. It reports false if the codec rejects the message.
 func (s *storm) send(h *host, from idspace.ID) (ok bool) {
 	frame, err := wire.AppendFrame(nil, s.message(from))
 	if err != nil {
@@ -186,13 +186,13 @@ func (s *storm) send(h *host, from idspace.ID) (ok bool) {
 	return err == nil
 }
 
-// TestNodesOutliveAStormOfStrangers: whatever they are sent, they go on, send nothing that others
-// would refuse to read, and serve when it is over.
-func TestNodesOutliveAStormOfStrangers(t *testing.T) {
+// Nodes must survive mutated messages, never send an invalid message themselves, and work normally
+// afterwards.
+func TestMutatedMessagesAreHarmless(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(3, 10, 20)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
-		n.config = func(c *node.Config) { c.Roots = 4 - 2*(len(n.hosts)%2) } // servers need not agree
+		n.config = func(c *node.Config) { c.Roots = 4 - 2*(len(n.hosts)%2) } // servers may use different numbers of roots
 		n.storm = newStorm(seed)
 		n.overlay(12)
 		passed := 0
@@ -207,7 +207,7 @@ func TestNodesOutliveAStormOfStrangers(t *testing.T) {
 			n.run(time.Duration(n.storm.IntN(60)) * time.Millisecond)
 		}
 		if passed < 1000 {
-			t.Errorf("seed %d: only %d messages were worth reading", seed, passed)
+			t.Errorf("seed %d: only %d messages passed the codec", seed, passed)
 		}
 		n.run(5 * time.Minute)
 		guid := idspace.Hash([]byte("after it"))
@@ -219,7 +219,7 @@ func TestNodesOutliveAStormOfStrangers(t *testing.T) {
 	})
 }
 
-// work has a node do what gives strangers something to say.
+// work starts a random request at h, to generate messages for the corpus.
 func (s *storm) work(h *host) {
 	call, key := env.Call(s.Uint64()), pick(s, h.net.hosts).id
 	guid := idspace.Hash(fmt.Append(nil, s.IntN(20)))

@@ -8,7 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 )
 
-// sleep stops all hosts for a while, as virtual machines that are suspended together.
+// sleep pauses all hosts for d, like virtual machines that are suspended together.
 func (n *net) sleep(d time.Duration) {
 	for _, h := range n.hosts {
 		h.stalled = n.now.Add(d)
@@ -16,8 +16,8 @@ func (n *net) sleep(d time.Duration) {
 	n.run(d)
 }
 
-// What is asked of an overlay whose hosts have just woken up is answered, however long they slept.
-func TestHostsThatWakeUpTogetherAnswerAtOnce(t *testing.T) {
+// Requests succeed right after all hosts have resumed, however long they were suspended.
+func TestResumeAfterSuspend(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{2, 3, 12} {
 		for _, nap := range []time.Duration{8 * time.Second, 25 * time.Second, 10 * time.Minute, 3 * time.Hour} {
