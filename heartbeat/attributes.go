@@ -10,9 +10,9 @@ import (
 )
 
 // attributes are the key-value pairs that a node advertises about itself. Changes are pushed to the
-// peers that have the node in their tables. Every beacon response also carries the current edition,
-// so a new neighbor, or one that missed a push, can request the pairs. Nodes without attributes
-// cause no extra traffic.
+// peers that have the node in their tables. Every beacon response also carries the edition, a
+// version number of the pairs, so that a peer that is new or missed a push knows to request them.
+// Nodes without attributes cause no extra traffic.
 type attributes struct {
 	edition     uint32   // random version, renewed on each change; 0 if there are no pairs
 	pairs       []string // alternating keys and values
@@ -43,7 +43,7 @@ func (m *Monitor) OnAttributes(e env.Env, x *env.Attributes) {
 	e.SetTimer(env.TimerKey{Machine: env.Heartbeat, What: timerAttributes}, wait)
 }
 
-// pushAttributes sends this node's attributes to every peer that has it in its tables.
+// pushAttributes sends this node's attributes to every peer that has this node in its tables.
 func (m *Monitor) pushAttributes(e env.Env) {
 	a := &m.attributes
 	a.pushPending, a.lastPush = false, e.Now()
@@ -54,9 +54,9 @@ func (m *Monitor) pushAttributes(e env.Env) {
 	}
 }
 
-// onAttributePush handles an unsolicited attribute update. Updates are rate-limited per neighbor,
-// so that one neighbor cannot flood the event stream. A dropped update is fetched after the next
-// beacon.
+// onAttributePush handles attributes that a neighbor has sent unasked. Updates are rate-limited per
+// neighbor, so that one neighbor cannot flood the event stream. If an update is dropped, the next
+// beacon response reveals the change, and this node requests the attributes then.
 func (m *Monitor) onAttributePush(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 	w := m.watches.Find(from)
 	if w == nil || m.use(from) == wire.Use_USE_NONE || w.lastPush != 0 && e.Now().Sub(w.lastPush) < attributePushInterval/2 {
@@ -71,9 +71,10 @@ func storeAttributes(e env.Env, w *watch, a *wire.BeaconAck) {
 	e.Emit(&env.Described{Peer: w.id, Pairs: a.Attributes})
 }
 
-// noteAttributes handles the attribute fields of a beacon response. It stores the attributes if it
-// requested them, and requests them if the edition is new. A neighbor that always reports a new
-// edition causes at most one extra beacon per routine beacon.
+// noteAttributes handles the attribute fields of a neighbor's beacon response. If this node had
+// requested the attributes, it stores them. Otherwise, if their edition (version) has changed, it
+// sends another beacon to request them. A neighbor that always reports a new edition thus causes at
+// most one extra beacon per routine beacon.
 func (m *Monitor) noteAttributes(e env.Env, from idspace.ID, w *watch, a *wire.BeaconAck) {
 	switch {
 	case w.wantsAttributes:

@@ -12,26 +12,28 @@ type Config struct {
 	// average, a leaf set member gets a beacon every ¾ period and any other neighbor every two
 	// periods. The defaults are 5 s and 60 s.
 	Fastest, Slowest time.Duration
-	// Stale is the target fraction of neighbors that are dead but not yet detected, assuming one
-	// beacon per period and no death hints from peers. Together with the failure rate it determines
-	// the period. The default is 0.15 (docs/adr/0028-maintenance-under-churn.md).
+	// Stale is the target fraction of neighbors that are dead but not yet detected. The beacon period
+	// is chosen to meet this target at the current failure rate, assuming one beacon per period and no
+	// death hints from peers. The default is 0.15 (docs/adr/0028-maintenance-under-churn.md).
 	Stale float64
 	// DeathProbes is the number of unanswered beacons after which a suspect is declared dead. The
 	// default is 4; a value of 3 caused false positives even in a stable overlay.
 	DeathProbes int
 	// ProbeSpacing is the minimum interval between the beacons to a suspect. The default is 150 ms.
 	ProbeSpacing time.Duration
-	// Awareness is the maximum local health score (Lifeguard). Timeouts are multiplied by 1 + score,
-	// and the score rises when responses arrive late. The default is 7; a negative value disables the
-	// scaling.
+	// Awareness is the maximum of Lifeguard's local health score, which rises when responses arrive
+	// late and so indicates that this node is slow. Timeouts are multiplied by 1 + score. The default
+	// is 7; a negative value disables the scaling.
 	Awareness int
-	// Confirmations is the number of peers that must confirm a suspect's death for the probe series to
-	// shrink to its minimum of two beacons. Fewer confirmations shorten the series logarithmically
-	// (Lifeguard). The default is 2; a negative value ignores confirmations.
+	// Confirmations controls how much peers' reports speed up declaring a suspect dead. Once this many
+	// peers have reported the suspect dead, two unanswered beacons are enough. Fewer reports reduce
+	// the number of beacons less, on a logarithmic scale (Lifeguard). The default is 2; a negative
+	// value ignores the reports.
 	Confirmations int
-	// Helpers is the number of neighbors asked for an indirect probe (SWIM) before a leaf set member
-	// or the only node of a slot is declared dead. The default is 3; a negative value disables
-	// indirect probes.
+	// Helpers is the number of neighbors that are asked to probe a suspect on this node's behalf
+	// before the suspect is declared dead (SWIM's indirect probes). This applies only to a suspect
+	// that is in the leaf set or is the only node of a slot. The default is 3; a negative value
+	// disables indirect probes.
 	Helpers int
 	// Untold disables Lifeguard's buddy system, which tells a suspect that it is suspected.
 	Untold bool
@@ -41,8 +43,9 @@ type Config struct {
 	// GateProbes is the number of beacons sent to a candidate for the routing tables before its probe
 	// fails. The default is 3.
 	GateProbes int
-	// GateSpacing is the maximum interval between the beacons to a candidate, including the time to
-	// dial. The interval is shorter if all known RTTs are low. The default is 1500 ms.
+	// GateSpacing is the maximum interval between the beacons to a candidate for the routing tables,
+	// including the time to dial. The interval is shorter if the RTTs to the existing neighbors are
+	// low. The default is 1500 ms.
 	GateSpacing time.Duration
 }
 

@@ -7,7 +7,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// evidence collects the confirmations and indirect probes about a peer during one series.
+// evidence holds the state that involves other nodes while one peer is being probed: their reports
+// that the peer is dead, and the indirect probes requested from them or by them.
 type evidence struct {
 	confirmed []idspace.ID // nodes that have reported the peer dead
 	indirectProbe
@@ -22,12 +23,12 @@ func (w *watch) ensureEvidence() *evidence {
 	return w.evidence
 }
 
-// minProbes is the minimum number of unanswered beacons before a peer is declared dead. Even with
-// confirmations one is not enough, because a single beacon may be lost.
+// minProbes is the minimum number of unanswered beacons before a peer is declared dead. One is not
+// enough, even if other nodes report the peer dead, because a single beacon may be lost.
 const minProbes = 2
 
-// confirm records that node by has found neighbor id dead. The confirmation counts only while this
-// node has a series to id in progress.
+// confirm records that node by has found neighbor id dead. The report counts only while this node
+// is itself waiting for id to respond to a beacon.
 func (m *Monitor) confirm(id, by idspace.ID) {
 	w := m.watches.Find(id)
 	if w == nil || w.seq == 0 || len(w.probes) > 0 {
@@ -38,8 +39,9 @@ func (m *Monitor) confirm(id, by idspace.ID) {
 	}
 }
 
-// shortened reduces the series length probes according to the number of confirmations. Each
-// additional confirmation has less effect (Lifeguard's suspicion timeout, measured in beacons).
+// shortened returns how many unanswered beacons are needed to declare w's peer dead. The number
+// starts at probes and falls with each node that has reported the peer dead. Each further report
+// has less effect (Lifeguard's suspicion timeout, measured in beacons).
 func (m *Monitor) shortened(probes int, w *watch) int {
 	if w.evidence == nil || len(w.evidence.confirmed) == 0 {
 		return probes

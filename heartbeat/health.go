@@ -16,11 +16,13 @@ type health struct {
 	timely          int // consecutive responses that arrived in time
 }
 
-// timelyPerRecovery is the number of consecutive timely responses that lowers the score by one. One
-// is not enough, because close neighbors respond in time even when distant ones do not.
+// timelyPerRecovery is the number of consecutive timely responses that lowers the local health
+// score by one. A single response is not enough, because close neighbors respond in time even when
+// distant ones do not.
 const timelyPerRecovery = 4
 
-// answered updates the score for a response that took rtt, given the expected timeout.
+// answered updates the health score for a response that took rtt. The response is late if rtt
+// exceeds timeout.
 func (h *health) answered(rtt, timeout time.Duration) {
 	if rtt > timeout {
 		h.suspected()
@@ -35,14 +37,15 @@ func (h *health) answered(rtt, timeout time.Duration) {
 // suspected raises the score after a sign that this node is slow, such as a neighbor suspecting it.
 func (h *health) suspected() { h.score, h.timely = min(h.score+1, h.maxScore), 0 }
 
-// answered updates local health from a neighbor's response time. The score scales all link
-// timeouts, including those of routing.
+// answered updates the local health score after neighbor id has responded within rtt. The score
+// scales all link timeouts, including those that routing uses.
 func (m *Monitor) answered(id idspace.ID, rtt time.Duration) {
 	m.health.answered(rtt, m.probeTimeout(id))
 	m.links.SetStretch(m.health.score)
 }
 
-// suspected updates local health after a neighbor has reported that it suspects this node.
+// suspected raises the local health score, and with it all timeouts, after a sign that this node is
+// slow: a neighbor suspects this node, or a timer fired late.
 func (m *Monitor) suspected() {
 	m.health.suspected()
 	m.links.SetStretch(m.health.score)

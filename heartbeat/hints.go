@@ -10,16 +10,19 @@ import (
 )
 
 const (
-	// minUnscheduledInterval is the minimum interval between unscheduled probes of one neighbor.
+	// minUnscheduledInterval is the minimum interval between two extra probes of one neighbor, such as
+	// those caused by a peer's hint that the neighbor is dead.
 	minUnscheduledInterval = 10 * time.Second
-	// recentlyHeard suppresses unscheduled probes of a neighbor that sent a message within this time.
-	// A death hint must then be wrong, because failure detection takes longer.
+	// recentlyHeard is how long after a neighbor's last message it gets no extra probe. During this
+	// time, a peer's hint that the neighbor is dead must be wrong, because detecting a failure takes
+	// longer.
 	recentlyHeard = time.Second
 )
 
-// OnHints probes the neighbors that a peer suggests are dead. The peer either reported them dead
-// or, if h.Silent is set, omitted them from a list that should contain them. An omission does not
-// count as a confirmation.
+// OnHints probes the neighbors that a peer suggests are dead. Normally the peer has reported them
+// dead, which also reduces the number of beacons needed to confirm each death. If h.Silent is set,
+// the peer has merely omitted them from a list that should contain them, and the full number of
+// beacons is needed.
 func (m *Monitor) OnHints(e env.Env, h *env.Hints) {
 	if !h.Silent {
 		m.onDeadHints(e, h.From, h.Refs)
@@ -32,8 +35,9 @@ func (m *Monitor) OnHints(e env.Env, h *env.Hints) {
 	}
 }
 
-// onDeadHints probes the neighbors that peer from has found dead, and counts its report as a
-// confirmation. A hint alone never removes a neighbor.
+// onDeadHints probes the neighbors that peer from has reported dead. The report reduces the number
+// of unanswered beacons needed to declare each of them dead, but never removes a neighbor by
+// itself.
 func (m *Monitor) onDeadHints(e env.Env, from idspace.ID, dead []byte) {
 	m.reported.deaths = m.reported.deaths || len(dead) > 0
 	for _, r := range wire.Refs(dead) {
@@ -44,8 +48,8 @@ func (m *Monitor) onDeadHints(e env.Env, from idspace.ID, dead []byte) {
 	}
 }
 
-// probeNow starts an unscheduled series to a neighbor, unless the neighbor has just sent a message
-// or was recently probed this way.
+// probeNow sends a neighbor a beacon ahead of schedule. It does nothing if the neighbor has just
+// sent a message, is already being probed, or recently got such a beacon.
 func (m *Monitor) probeNow(e env.Env, l *links.Link) {
 	now := e.Now()
 	if l.Mine == wire.Use_USE_NONE || now.Sub(l.Heard) < recentlyHeard {
@@ -59,9 +63,10 @@ func (m *Monitor) probeNow(e env.Env, l *links.Link) {
 	m.sendBeacon(e, l.ID, w)
 }
 
-// sampleSize is the number of random neighbors probed after two deaths in quick succession in a
-// stable overlay, which may indicate a mass failure. If more than one neighbor in sampleSize has
-// died, each detected death leads to another, long before the beacon period adapts.
+// sampleSize is the number of random neighbors to probe when a mass failure is possible: two
+// neighbors have died in quick succession in a stable overlay. If the fraction of dead neighbors
+// exceeds 1/sampleSize, a sample tends to find another death, which triggers another sample. The
+// dead are thus found long before the beacon period adapts.
 const sampleSize = 8
 
 // probeSample probes up to sampleSize random neighbors.

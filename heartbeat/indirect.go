@@ -10,20 +10,22 @@ import (
 )
 
 // Connectivity is not transitive: a peer that does not respond to this node may be alive and
-// respond to others. Declaring it dead would cause a wrong root if it is in the leaf set or is the
-// only node of a slot. So together with the last beacon to such a peer, this node asks some
-// neighbors, the helpers, to probe the peer (SWIM's indirect probes; docs/protocol/membership.md
-// §5.12).
+// respond to others. If such a peer is in the leaf set or is the only node of a slot, declaring it
+// dead would make the wrong node act as root for its keys. So together with the last beacon to the
+// peer, this node asks some neighbors, the helpers, to probe the peer too (SWIM's indirect probes;
+// docs/protocol/membership.md §5.12).
 
-// indirectProbe is an outgoing request that helpers probe an unresponsive peer.
+// indirectProbe is this node's request to some neighbors, the helpers, to probe an unresponsive
+// peer on its behalf.
 type indirectProbe struct {
 	seq       uint64       // sequence number of the request; 0 if there is none
 	pending   []idspace.ID // helpers that have not replied yet
 	reachedBy idspace.ID   // a helper that reached the peer; zero if none has
 }
 
-// probeIndirectly asks helpers to probe an essential peer, unless another node has already reached
-// the peer or confirmed its death.
+// probeIndirectly asks some neighbors to probe the unresponsive peer id on this node's behalf. It
+// does so only if correct routing depends on id, and no other node has yet reached id or reported
+// it dead.
 func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 	if !m.isEssential(id, w) || w.isReached() || w.evidence != nil && len(w.evidence.confirmed) > 0 {
 		return
@@ -41,7 +43,7 @@ func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 	}
 }
 
-// isReached reports whether a helper has found the peer alive.
+// isReached reports whether an indirect probe through a neighbor has found w's peer alive.
 func (w *watch) isReached() bool { return w.evidence != nil && !w.evidence.reachedBy.IsZero() }
 
 // isEssential reports whether routing correctness depends on peer id: it is in the leaf set, is the
@@ -53,9 +55,9 @@ func (m *Monitor) isEssential(id idspace.ID, w *watch) bool {
 	return slices.ContainsFunc(w.probes, func(p env.Probe) bool { return p.Use >= wire.Use_USE_SOLE })
 }
 
-// helpers returns the neighbors closest to id on the ring, which are the most likely to have a link
-// to it. Under high churn one helper is enough, because nearly all unresponsive peers are then
-// dead.
+// helpers chooses the neighbors that will probe peer id on this node's behalf. It picks those
+// closest to id on the ring, which are the most likely to have a link to id. Under high churn one
+// helper is enough, because nearly all unresponsive peers are then dead.
 func (m *Monitor) helpers(id idspace.ID) (ids []idspace.ID) {
 	limit := m.cfg.Helpers
 	if m.links.ShortLived() {
@@ -82,9 +84,9 @@ func (m *Monitor) helpers(id idspace.ID) (ids []idspace.ID) {
 	return ids
 }
 
-// helperTimeout returns the extra wait after the last beacon of a series, which allows for the
-// additional hop of indirect probes. Candidates get no extra wait, because their timeout is already
-// long.
+// helperTimeout returns the time to add to a beacon's timeout while indirect probes are pending, to
+// allow for their extra hop. It returns 0 for a candidate for the routing tables, whose timeout is
+// already long.
 func (m *Monitor) helperTimeout(w *watch) time.Duration {
 	if w.evidence == nil || len(w.probes) > 0 {
 		return 0
@@ -100,8 +102,8 @@ func (m *Monitor) answerTimeout(helpers []idspace.ID) (longest time.Duration) {
 	return longest
 }
 
-// giveUp ends a series that got no response. The peer is reported as cut off if a helper reached
-// it, and as dead otherwise.
+// giveUp stops probing peer id, which has responded to no beacon. It posts Down with the reason
+// CutOff if an indirect probe reached the peer, and with the reason Dead otherwise.
 func (m *Monitor) giveUp(e env.Env, id idspace.ID, w *watch) {
 	if w.isReached() {
 		m.down(e, id, env.Down{Why: env.CutOff, By: w.evidence.reachedBy})
@@ -110,11 +112,11 @@ func (m *Monitor) giveUp(e env.Env, id idspace.ID, w *watch) {
 	m.down(e, id, env.Down{Why: env.Dead})
 }
 
-// OnIndirectAck handles a helper's reply to an indirect probe.
+// OnIndirectAck handles the reply of a neighbor that this node asked to probe an unresponsive peer.
 func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck) {
 	id, open := m.indirectTargets[a.Seq]
 	if !open {
-		return // the series has already ended
+		return // this node has already stopped probing the peer
 	}
 	w := m.watches.Find(id)
 	d := w.evidence
@@ -149,8 +151,9 @@ type requester struct {
 // maxRequesters limits the pending indirect probe requests for one target.
 const maxRequesters = 16
 
-// OnIndirectProbe probes a neighbor on behalf of another peer. It never dials the target: without a
-// link, it replies immediately with what it already knows.
+// OnIndirectProbe handles a peer's request to probe p.Target on the peer's behalf. This node never
+// dials the target. If it has no link to the target, it replies immediately: "dead" if it recently
+// found the target dead, and "unknown" otherwise.
 func (m *Monitor) OnIndirectProbe(e env.Env, from idspace.ID, p *wire.IndirectProbe) {
 	id, answer := wire.ID(p.Target), wire.Finding_FINDING_UNKNOWN
 	if l := m.links.Link(id); l != nil && l.Mutual() != wire.Use_USE_NONE && id != from && m.links.Linked(from) {
@@ -169,8 +172,8 @@ func (m *Monitor) OnIndirectProbe(e env.Env, from idspace.ID, p *wire.IndirectPr
 	e.Send(from, &wire.IndirectAck{Seq: p.Seq, Finding: answer})
 }
 
-// answerRequesters sends the result of a series to the peers that requested an indirect probe, and
-// discards the series' evidence.
+// answerRequesters sends found, the outcome of probing w's peer, to the nodes that asked this node
+// for an indirect probe of that peer. It then clears w.evidence.
 func (m *Monitor) answerRequesters(e env.Env, w *watch, found wire.Finding) {
 	if w.evidence == nil {
 		return

@@ -25,10 +25,10 @@ type Monitor struct {
 	links   *links.Table
 	watches idspace.Index[*watch] // one entry per link or probed peer
 	// open reports whether peers may add this node to their tables. It is true from the start of the
-	// join until the Leave messages are sent, which includes the pointer handover in phase
-	// surrogate.Leaving.
+	// join until this node sends its Leave messages. It is thus still true while a leaving node
+	// transfers its pointers (phase surrogate.Leaving).
 	open   bool
-	client bool // this node is a client, so it refuses backpointers even while open
+	client bool // this node is a client, which peers must never add to their tables
 
 	attributes attributes // this node's own attributes
 
@@ -40,7 +40,7 @@ type Monitor struct {
 	reported        reported
 	indirectTargets map[uint64]idspace.ID // target of each indirect probe in flight, by sequence number
 	period          time.Duration         // current beacon period
-	paced           time.Duration         // longest period since retune last rescheduled beacons
+	paced           time.Duration         // longest period since retune last moved beacons forward
 }
 
 // watch is the beacon state that this node keeps for one peer.
@@ -51,13 +51,14 @@ type watch struct {
 	greeting bool
 	probes   []env.Probe
 
-	// The probe series in progress.
+	// The following fields describe the current probe series: the beacons sent to the peer since its
+	// last response.
 	seq        uint64       // sequence number of the latest beacon; 0 if no series is in progress
 	tries      int          // number of beacons sent
 	since      mono.Time    // start of the series
 	first      sentBeacon   // first beacon of the series
 	more       []sentBeacon // later beacons; a response to any of them ends the series
-	evidence   *evidence    // confirmations and indirect probes; nil if none
+	evidence   *evidence    // other nodes' reports and indirect probes; nil if none
 	timeoutDue mono.Time    // when the latest beacon times out
 
 	due             mono.Time     // time of the next routine beacon
@@ -66,7 +67,7 @@ type watch struct {
 	measured        mono.Time     // time of the last RTT measurement; 0 if never
 	lastUnscheduled mono.Time     // time of the last unscheduled probe; 0 if never
 
-	edition         uint32    // last known edition of the peer's attributes
+	edition         uint32    // last known version of the peer's attributes
 	wantsAttributes bool      // beacons request the peer's attributes
 	lastPush        mono.Time // time of the peer's last unsolicited attribute update; 0 if never
 }
@@ -80,8 +81,8 @@ type sentBeacon struct {
 	at  mono.Time
 }
 
-// sentAt returns the send time of beacon seq. ok is false if that beacon is not part of the current
-// series.
+// sentAt returns the send time of the beacon with sequence number seq. ok is false unless this node
+// is still waiting for a response to that beacon.
 func (w *watch) sentAt(seq uint64) (at mono.Time, ok bool) {
 	if w == nil || w.seq == 0 {
 		return 0, false
@@ -111,9 +112,9 @@ func (m *Monitor) Start(e env.Env) {
 	m.scheduleSweep(e)
 }
 
-// OnJoin starts accepting backpointers, unless this node joins as a client. It also closes links
-// that only the peer used: these remain from an earlier membership, and the peers were told that
-// this node left.
+// OnJoin is called when this node starts joining. From then on peers may add this node to their
+// tables, unless it is a client. OnJoin also closes the links that only the peer uses. Such links
+// remain from before this node last left the overlay, and their peers have been told that it left.
 func (m *Monitor) OnJoin(e env.Env, j *env.JoinRequest) {
 	m.open, m.client = true, j.Client
 	for _, l := range slices.Clone(m.links.All()) {
@@ -124,7 +125,8 @@ func (m *Monitor) OnJoin(e env.Env, j *env.JoinRequest) {
 	}
 }
 
-// OnDeparting stops routine beacons and refuses further backpointers.
+// OnDeparting is called when this node leaves the overlay. It stops routine beacons, and from then
+// on peers may not add this node to their tables.
 func (m *Monitor) OnDeparting() { m.open = false }
 
 // Open reports whether this node has started joining and not yet departed. Only then can peers add

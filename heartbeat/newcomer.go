@@ -10,11 +10,11 @@ import (
 )
 
 // A new node has observed too little to estimate the failure rate, so it starts from its neighbors'
-// estimates. It infers them from their beacons: the requested backpointer TTL is ttlPeriods times
-// the sender's period, which in turn follows from the sender's failure rate.
+// estimates. Their beacons reveal these estimates: each beacon requests a backpointer TTL of
+// ttlPeriods times the sender's beacon period, and the period follows from the failure rate.
 
-// reported is the neighbors' view of the failure rate. A new node relies on it until the node has
-// enough observations of its own.
+// reported is what the neighbors' beacons reveal about the failure rate in the overlay. A new node
+// relies on this information until it has enough observations of its own.
 type reported struct {
 	// period is the median beacon period of the peers that have this node in their tables. It is 0 if
 	// there are no such peers or the value is not in use.
@@ -22,15 +22,15 @@ type reported struct {
 	deaths bool // a neighbor has reported a dead node
 }
 
-// updateReported recomputes m.reported from the neighbors' beacons, or clears it once this node has
-// observed for long enough.
+// updateReported recomputes m.reported, the neighbors' view of the failure rate, from their
+// beacons. It clears m.reported once this node has run long enough to rely on its own observations.
 func (m *Monitor) updateReported(now mono.Time) {
 	if m.failures.watched(now) > m.cfg.Slowest {
 		m.reported = reported{}
 		return
 	}
 	if !m.reported.deaths {
-		return // without deaths, short periods may only mean that the neighbors are new too
+		return // if no node has died, short periods may only mean that the neighbors are new too
 	}
 	var periods []time.Duration
 	for _, l := range m.links.All() {
@@ -44,8 +44,9 @@ func (m *Monitor) updateReported(now mono.Time) {
 	}
 }
 
-// retuneNewcomer retunes the period when a node that has just joined gains a backpointer. Until its
-// first retune, a new node uses the fastest period.
+// retuneNewcomer is called when a peer has added this node to its tables. If this node has only
+// just joined, it recomputes its beacon period now, from the periods of its peers. Otherwise a new
+// node would use the fastest period until the next sweep.
 func (m *Monitor) retuneNewcomer(e env.Env) {
 	if m.failures.watched(e.Now()) < m.cfg.Fastest {
 		m.retune(e)

@@ -12,7 +12,8 @@ import (
 // maxBackpointerTTL limits the backpointer lifetime that a peer's beacon can request.
 const maxBackpointerTTL = 10 * time.Minute
 
-// OnBeacon responds to a beacon, and renews or refuses the backpointer that it requests.
+// OnBeacon responds to a peer's beacon. If the beacon says that the peer has this node in its
+// tables, this node records or renews that fact (the backpointer), or refuses the link.
 func (m *Monitor) OnBeacon(e env.Env, from idspace.ID, b *wire.Beacon) {
 	refused := !m.accept(e, from, b)
 	// Trust the Suspected flag only from neighbors in this node's tables.
@@ -30,12 +31,12 @@ func (m *Monitor) OnBeacon(e env.Env, from idspace.ID, b *wire.Beacon) {
 	m.links.HintsSent(from)
 }
 
-// accept updates the sender's backpointer from beacon b. It returns false if this node refuses the
-// requested use.
+// accept records how the sender of beacon b uses its link to this node, and for how long that
+// record (the backpointer) is valid. It returns false if this node refuses the link.
 func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 	use := b.Use
 	if b.Client {
-		use = min(use, wire.Use_USE_SPARE) // client links are evicted first
+		use = min(use, wire.Use_USE_SPARE) // lowest priority, so that client links are evicted first
 	}
 	if use == wire.Use_USE_NONE {
 		if l := m.links.Link(from); l != nil && l.Theirs != wire.Use_USE_NONE {
@@ -60,8 +61,8 @@ func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 		m.retuneNewcomer(e)
 		e.Post(&env.Pointed{Peer: from})
 	case b.Client && before == wire.Use_USE_NONE:
-		// Probe the client: messages are sent only to peers with a measured RTT, and the client may have
-		// been declared dead earlier.
+		// Probe the new client, for two reasons: messages are sent only to peers with a measured RTT, and
+		// this node may have declared the client dead earlier.
 		m.OnProbe(e, &env.Probe{Peer: from, For: env.Placement})
 	}
 	return true
@@ -73,8 +74,9 @@ func (m *Monitor) dropBackpointer(e env.Env, l *links.Link) {
 	m.useChanged(e, l.ID)
 }
 
-// OnLinkOpened resets the send time and timeout of a beacon that was waiting for the dial.
-// Otherwise the RTT sample would include the two round trips of the handshake.
+// OnLinkOpened handles a new connection. If a beacon was waiting for the connection, its send time
+// and timeout are reset. Otherwise the RTT sample would include the two round trips of the
+// handshake.
 func (m *Monitor) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 	if w := m.watches.Find(x.Peer); w != nil && w.seq != 0 {
 		w.first = sentBeacon{w.seq, e.Now()}
@@ -82,9 +84,10 @@ func (m *Monitor) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 	}
 }
 
-// OnBeaconAck handles the response to a beacon and ends its series. Each beacon has a unique
-// sequence number, so a late response is matched to the right send time. A message with sequence
-// number 0 is an unsolicited alarm or attribute update.
+// OnBeaconAck handles the response to a beacon, which shows that the peer is alive and ends the
+// retries. Each beacon has a unique sequence number, so even a late response is matched to the
+// right send time. A message with sequence number 0 is not a response, but an alarm or an attribute
+// update.
 func (m *Monitor) OnBeaconAck(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 	switch {
 	case a.Seq == 0 && a.Alarm:
@@ -97,15 +100,15 @@ func (m *Monitor) OnBeaconAck(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 	w := m.watches.Find(from)
 	sent, ok := w.sentAt(a.Seq)
 	if !ok {
-		// The series has already ended. Report the peer as alive, since it may have been declared dead in
-		// the meantime.
+		// This node has stopped waiting for this response, and may have declared the peer dead. Tell the
+		// other state machines that the peer is alive.
 		e.Post(&env.Verdict{Peer: from, For: env.Heartbeat, Alive: true})
 		return
 	}
 	m.onDeadHints(e, from, a.DeadRefs)
 	rtt := e.Now().Sub(sent)
-	// Take RTT samples only from the first and the latest beacon. Responses to the ones in between
-	// waited in the same queue and add no information.
+	// Take RTT samples only from the first beacon and the latest retry. The responses to the retries
+	// in between were delayed by the same queue and add no information.
 	if a.Seq == w.seq || a.Seq == w.first.seq {
 		m.answered(from, rtt)
 		m.links.Answered(from, rtt, e.Now())

@@ -7,8 +7,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnProbe checks whether a peer is alive and, if p.Use is set, requests a link for that use. The
-// result is posted as a Verdict. Every candidate for the routing tables is probed this way.
+// OnProbe handles another state machine's request to check whether p.Peer is alive. If p.Use is
+// set, it also requests a link for that use. The result is posted as a Verdict. Every node is
+// probed this way before it enters the routing tables.
 func (m *Monitor) OnProbe(e env.Env, p *env.Probe) {
 	if p.Use != wire.Use_USE_NONE {
 		if !m.makeRoom(e, p.Peer, p.Use, links.Ours) {
@@ -23,13 +24,13 @@ func (m *Monitor) OnProbe(e env.Env, p *env.Probe) {
 	if w.seq == 0 {
 		w.tries = 0
 	} else if p.Use == wire.Use_USE_NONE {
-		return // the series in progress will produce the result
+		return // a beacon is already in flight, and will produce the result
 	}
 	m.sendBeacon(e, p.Peer, w)
 }
 
 // makeRoom reports whether a link to peer id fits within the link limit. If necessary, it closes a
-// link of lower worth.
+// less important link to make room.
 func (m *Monitor) makeRoom(e env.Env, id idspace.ID, use wire.Use, by links.Side) bool {
 	victim, ok := m.links.RoomFor(id, use, by)
 	if victim != nil {
@@ -39,8 +40,8 @@ func (m *Monitor) makeRoom(e env.Env, id idspace.ID, use wire.Use, by links.Side
 	return ok
 }
 
-// OnUse records membership's new use for a neighbor's link. USE_NONE means that the neighbor has
-// left the tables.
+// OnUse is called when package membership has changed a neighbor's role in the tables, and records
+// the role as the link's use. USE_NONE means that the neighbor has left the tables.
 func (m *Monitor) OnUse(e env.Env, u *env.Use) {
 	l := m.links.Link(u.Peer)
 	if l == nil {
@@ -75,9 +76,10 @@ func (m *Monitor) startWatching(e env.Env, id idspace.ID) {
 	m.scheduleRoutine(e, id, env.Jitter(e, m.period))
 }
 
-// greet starts a new series to a neighbor that has restarted. The neighbor has lost its
-// backpointers, and may need this one to complete its join, so only a response to a beacon ends the
-// series. Earlier beacons do not count, because they may have gone to the old process.
+// greet sends beacons to a neighbor that has restarted, until the neighbor responds to one. The
+// neighbor has forgotten that it is in this node's tables, and may need to know that to complete
+// its join. Only beacons carry this information, so other traffic does not stop the retries.
+// Earlier beacons do not count, because they may have gone to the old process.
 func (m *Monitor) greet(e env.Env, id idspace.ID) {
 	w := m.watch(id)
 	w.tries, w.sentTTL, w.greeting = 0, 0, true
@@ -157,9 +159,9 @@ func (m *Monitor) suspectAndProbe(e env.Env, id idspace.ID) {
 	}
 }
 
-// OnUnreachable treats a failed dial as an unanswered beacon. A dial can fail immediately, for
-// example if a firewall rejects it. At the end of the series the Monitor therefore still waits for
-// pending indirect probes, which may reach the peer.
+// OnUnreachable handles a failed dial, which counts as an unanswered beacon. A dial can fail
+// immediately, for example if a firewall rejects it. So after the last attempt, the Monitor still
+// waits for pending indirect probes, which may reach the peer.
 func (m *Monitor) OnUnreachable(e env.Env, x *env.Unreachable) {
 	w := m.watches.Find(x.Peer)
 	if w == nil || w.seq == 0 {
@@ -176,13 +178,14 @@ func (m *Monitor) OnUnreachable(e env.Env, x *env.Unreachable) {
 	}
 }
 
-// scheduleSweep sets the timer for the next sweep.
+// scheduleSweep sets the timer for the next call to sweep.
 func (m *Monitor) scheduleSweep(e env.Env) {
 	m.activity.sweepDue = e.Now().Add(m.cfg.Fastest)
 	e.SetTimer(env.TimerKey{Machine: env.Heartbeat, What: timerSweep}, m.cfg.Fastest)
 }
 
-// sweep retunes the beacon period and drops expired backpointers.
+// sweep runs periodically. It adapts the beacon period to the failure rate and drops expired
+// backpointers.
 func (m *Monitor) sweep(e env.Env) {
 	m.scheduleSweep(e)
 	m.retune(e)

@@ -85,7 +85,8 @@ func advance(a, b *side, d time.Duration) {
 	b.Drain()
 }
 
-// One beacon and its response prove both sides alive and renew both backpointers.
+// When two nodes have each other in their tables, one beacon and its response prove both of them
+// alive and renew both backpointers. The pair therefore needs only about one beacon per period.
 func TestBeaconRenewsBothSides(t *testing.T) {
 	a, b := newSide("ann", 0), newSide("bob", 0)
 	a.begin(b)
@@ -104,7 +105,8 @@ func TestBeaconRenewsBothSides(t *testing.T) {
 	}
 }
 
-// Backpointers are renewed in time even when the two sides have different, growing periods.
+// Backpointers are renewed before they expire, even if the two nodes have different beacon periods
+// and those periods are growing.
 func TestBackpointerSurvivesDifferentPeriods(t *testing.T) {
 	for _, fastest := range []time.Duration{time.Second, 5 * time.Second, 20 * time.Second, 60 * time.Second} {
 		a, b := newSide("ann", fastest), newSide("bob", 0)
@@ -118,8 +120,8 @@ func TestBackpointerSurvivesDifferentPeriods(t *testing.T) {
 	}
 }
 
-// A neighbor outside the leaf set gets few beacons. While the period grows, the gap between beacons
-// must never exceed the backpointer TTL announced earlier.
+// A neighbor outside the leaf set gets few beacons. While the beacon period grows, the gap between
+// two beacons must never exceed the backpointer TTL that the first of them announced.
 func TestBackpointerSurvivesGrowingPeriod(t *testing.T) {
 	for i := range 100 {
 		a, b := newSide("ann", 0), newSide("bob", 0)

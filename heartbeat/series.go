@@ -14,12 +14,13 @@ import (
 // declared dead after enough timeouts. Every routine beacon starts a series, which continues only
 // if that beacon times out.
 
-// firstSuspectedBeacon is the first beacon of a series that tells the receiver that it is
-// suspected. Packet loss may explain one missed response, but rarely two.
+// firstSuspectedBeacon is the position, among consecutive beacons without a response, of the first
+// beacon that tells the peer that it is suspected. Packet loss may explain one missed response, but
+// rarely two.
 const firstSuspectedBeacon = 3
 
-// onRoutine sends a routine beacon, unless a series is in progress or recent traffic makes the
-// beacon unnecessary.
+// onRoutine sends the periodic beacon to neighbor id. It skips the beacon if an earlier one is
+// still unanswered, or if recent traffic has shown that the neighbor is alive.
 func (m *Monitor) onRoutine(e env.Env, id idspace.ID) {
 	l := m.links.Link(id)
 	if l == nil || l.Mine == wire.Use_USE_NONE || !m.open {
@@ -37,13 +38,13 @@ func (m *Monitor) onRoutine(e env.Env, id idspace.ID) {
 	}
 }
 
-// interval returns the mean interval between routine beacons on link l.
-//
-// A neighbor that is only in the map gets few beacons, because a message routed through it detects
-// its failure and takes another route. Leaf set members get more: a dead one leads to a wrong root,
-// and only beacons can detect a node that died right after joining. A client uses a short fixed
-// interval, because a router that has declared the client dead cannot dial it and relays nothing
-// until the next beacon.
+// interval returns the mean interval between routine beacons on link l. There are three cases:
+//   - A neighbor that is only in the neighbor map gets few beacons. If it is dead, the next message
+//     routed through it detects the failure and takes another route.
+//   - A leaf set member gets more beacons. A dead one makes routing choose the wrong root, and only
+//     beacons can detect a node that died right after joining.
+//   - A client sends beacons at a short fixed interval. A router that has declared the client dead
+//     cannot dial it, and relays nothing for it until the next beacon.
 func (m *Monitor) interval(l *links.Link) time.Duration {
 	switch {
 	case m.client:
@@ -54,7 +55,7 @@ func (m *Monitor) interval(l *links.Link) time.Duration {
 	return m.period * 3 / 4
 }
 
-// sendBeacon sends the next beacon of a series and starts its timeout.
+// sendBeacon sends a beacon to peer id, either a first one or a retry, and starts its timeout.
 func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 	if w.seq == 0 {
 		w.since, w.first, w.more = e.Now(), sentBeacon{}, nil
@@ -97,7 +98,7 @@ func (m *Monitor) use(id idspace.ID) wire.Use {
 	return wire.Use_USE_NONE
 }
 
-// beaconTimeout returns how long to wait for the response to the latest beacon of a series.
+// beaconTimeout returns how long to wait for peer id's response to the latest beacon.
 func (m *Monitor) beaconTimeout(id idspace.ID, w *watch) time.Duration {
 	if _, known := m.links.RTT(id); !known && len(w.probes) > 0 {
 		return m.dialTimeout()
@@ -105,20 +106,22 @@ func (m *Monitor) beaconTimeout(id idspace.ID, w *watch) time.Duration {
 	return m.links.Stretched(m.beaconSpacing(id, w))
 }
 
-// maxRetryTimeout limits the base timeout of a retry, and maxSpacing limits the timeout after
-// exponential backoff. The limits are needed because one late response on a slow uplink can raise a
-// neighbor's timeout to seconds, for minutes.
+// maxRetryTimeout limits the timeout of a retried beacon before exponential backoff, and maxSpacing
+// limits it after backoff. Without these limits, one late response on a slow uplink could slow down
+// failure detection for minutes, by raising the neighbor's timeout to several seconds.
 const (
 	maxRetryTimeout = time.Second
 	maxSpacing      = 2 * time.Second
 )
 
-// beaconSpacing returns the timeout of the latest beacon, before scaling by local health.
+// beaconSpacing returns the timeout of the latest beacon to peer id, before scaling by the local
+// health score.
 //
-// Timeouts double with each retry if the result is not urgent, so that a one-second queue on the
-// peer's uplink does not get the peer declared dead. The result is urgent for a leaf set member,
-// for the only node of a slot, and if a peer or another state machine is waiting for it. In those
-// cases only the extra beacons to a peer that is still sending back off.
+// Normally the timeout doubles with each retry, so that a one-second queue on the peer's uplink
+// does not get the peer declared dead. The timeout stays constant if the result is urgent: the peer
+// is in the leaf set or is the only node of a slot, or another node or state machine is waiting for
+// the result. Even then it doubles for retries beyond seriesLength, such as those to a peer that is
+// still sending other messages.
 func (m *Monitor) beaconSpacing(id idspace.ID, w *watch) time.Duration {
 	timeout := m.probeTimeout(id)
 	if w.tries > 1 {
@@ -135,9 +138,10 @@ func (m *Monitor) beaconSpacing(id idspace.ID, w *watch) time.Duration {
 // minRTTSamples is the number of measured neighbors needed to estimate the RTT of an unknown node.
 const minRTTSamples = 8
 
-// dialTimeout returns how long to wait for an unmeasured node to be dialed and respond: three times
-// the 90th percentile of the neighbors' RTTs, scaled by local health. The timeout is kept short
-// because requests may be waiting for the result, to avoid answering as a wrong root.
+// dialTimeout returns how long to wait for a node with an unknown RTT to be dialed and to respond.
+// The timeout is three times the 90th percentile of the neighbors' RTTs, scaled by the local health
+// score. It is kept short because requests may be on hold until this node knows whether it is their
+// root.
 func (m *Monitor) dialTimeout() time.Duration {
 	known := make([]time.Duration, 0, m.links.Count())
 	for _, l := range m.links.All() {
@@ -157,8 +161,8 @@ func (m *Monitor) probeTimeout(id idspace.ID) time.Duration {
 	return max(m.links.ProbeTimeout(id), m.cfg.ProbeSpacing)
 }
 
-// onBeaconTimeout handles an unanswered beacon. It sends the next beacon of the series, or ends the
-// series if enough have timed out.
+// onBeaconTimeout handles an unanswered beacon. It sends another beacon, or gives up on the peer if
+// enough beacons have timed out.
 func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 	w := m.watches.Find(id)
 	if w == nil || w.seq == 0 {
@@ -178,24 +182,27 @@ func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 }
 
 const (
-	// lateWindow is how recently an unresponsive peer must have sent some other message to count as
-	// late rather than dead. It exceeds the time that a message sent before a crash can be in flight.
+	// lateWindow is how recently a peer that ignores beacons must have sent another message to count
+	// as slow rather than dead. The window is long enough to cover the time that a message sent just
+	// before a crash can be in flight.
 	lateWindow = 4 * time.Second
-	// maxTries limits the series for a peer that is late. After this many unanswered
-	// beacons, the link is assumed to drop all packets towards the peer.
+	// maxTries limits the number of beacons to a peer that does not respond but still sends other
+	// messages. After this many, the link is assumed to drop all packets towards the peer.
 	maxTries = 10
 )
 
-// isLate reports whether a peer that has not responded to beacons is still sending other messages,
-// so that its series should be extended.
+// isLate reports whether a peer that has not responded to beacons is still sending other messages.
+// Such a peer gets more beacons before it is declared dead.
 func (m *Monitor) isLate(e env.Env, id idspace.ID, w *watch) bool {
 	l := m.links.Link(id)
 	return l != nil && len(w.probes) == 0 && w.tries < maxTries && w.since.Before(l.Heard) && e.Now().Sub(l.Heard) < lateWindow
 }
 
-// seriesLength returns the number of unanswered beacons that ends a series. For a neighbor this is
-// DeathProbes plus the routine beacon that raised the suspicion, reduced by confirmations. For a
-// candidate it is GateProbes, plus one if a helper has reached the candidate.
+// seriesLength returns the number of unanswered beacons after which this node gives up on peer id.
+//
+// For a neighbor, it is DeathProbes plus the one beacon that raised the suspicion; reports from
+// other nodes that id is dead reduce it. For a candidate for the routing tables, it is GateProbes,
+// plus one if an indirect probe has reached the candidate.
 func (m *Monitor) seriesLength(id idspace.ID, w *watch) int {
 	if l := m.links.Link(id); l != nil && l.Mutual() != wire.Use_USE_NONE {
 		return m.shortened(m.cfg.DeathProbes+1, w)
@@ -219,7 +226,7 @@ func (m *Monitor) suspect(e env.Env, id idspace.ID) {
 	e.Post(&env.Suspect{Peer: id})
 }
 
-// alive ends a series after the peer has responded.
+// alive stops probing peer id, which has responded, and clears any suspicion of it.
 func (m *Monitor) alive(e env.Env, id idspace.ID, w *watch) {
 	w.seq, w.tries, w.closed = 0, 0, false
 	m.answerRequesters(e, w, wire.Finding_FINDING_ALIVE)
@@ -236,8 +243,8 @@ func (m *Monitor) clearSuspicion(e env.Env, id idspace.ID) {
 	}
 }
 
-// down handles a peer that has died, left or unlinked. It closes the link, posts Down, and answers
-// all pending probes about the peer.
+// down handles a peer that has died, left or closed its link. It closes the link and posts Down. It
+// also sends the result to all nodes and state machines that are waiting for a probe of the peer.
 func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 	w := m.watches.Find(id)
 	known := false
@@ -271,15 +278,17 @@ func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 	m.forgetIdle(e, id)
 }
 
-// isUnproven reports whether a failed series is inconclusive, because the link may work in only one
-// direction. This applies only to peers outside this node's tables: those that are still sending,
-// and those that are still connected and were not probed indirectly.
+// isUnproven reports whether the peer of link l may be alive although it responded to no beacon,
+// because the link may work in only one direction. This applies only to a peer outside this node's
+// tables, in two cases: the peer is still sending messages, or it is still connected and was not
+// probed indirectly.
 func (m *Monitor) isUnproven(l *links.Link, w *watch) bool {
 	return l.Mine == wire.Use_USE_NONE && (stillSends(l, w) || !w.closed && !m.isEssential(l.ID, w))
 }
 
-// endUnproven ends an inconclusive series without declaring the peer dead. A peer that is still
-// sending keeps its backpointer. Otherwise the link is closed until the peer's next beacon.
+// endUnproven gives up on a peer that responded to no beacon but may be alive, without declaring it
+// dead. If the peer is still sending messages, its link stays open. Otherwise the link is closed
+// until the peer's next beacon.
 func (m *Monitor) endUnproven(e env.Env, l *links.Link, w *watch) {
 	if stillSends(l, w) {
 		l.Asked = wire.Use_USE_NONE
@@ -288,7 +297,8 @@ func (m *Monitor) endUnproven(e env.Env, l *links.Link, w *watch) {
 	m.closeLink(e, l.ID)
 }
 
-// stillSends reports whether a peer with a backpointer has sent any message since the series began.
+// stillSends reports whether the peer of link l has this node in its tables and has sent any
+// message since this node began probing it.
 func stillSends(l *links.Link, w *watch) bool {
 	return l.Theirs != wire.Use_USE_NONE && !l.Heard.Before(w.since)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A node that its neighbors suspect lengthens its own timeouts (Lifeguard §IV-A), including those
-// that routing uses.
+// When its neighbors suspect it, a node concludes that it is slow and lengthens its own timeouts
+// (Lifeguard §IV-A). This includes the timeouts that routing uses.
 func TestHealthScalesTimeouts(t *testing.T) {
 	w := newFixture()
 	other, third := w.addNeighbor("other"), w.addNeighbor("third")
@@ -27,8 +27,8 @@ func TestHealthScalesTimeouts(t *testing.T) {
 	}
 }
 
-// A response to any beacon of a series ends the suspicion, not just a response to the latest,
-// because on a slow uplink all responses are late.
+// A suspect gets several beacons in a row. A response to any of them, not just the latest, must end
+// the suspicion, because on a slow uplink all responses are late.
 func TestSuspicionEndsOnAnyResponse(t *testing.T) {
 	for late := range 4 {
 		w := newFixture()
@@ -76,8 +76,8 @@ func (l *attributeCounter) Emit(ev env.Event) {
 	}
 }
 
-// A burst of attribute pushes from one neighbor emits a single event, so that it cannot crowd out
-// events about other neighbors.
+// A burst of attribute updates from one neighbor emits a single event, so that this neighbor cannot
+// crowd out events about the others.
 func TestAttributePushesAreRateLimited(t *testing.T) {
 	l := &attributeCounter{fixture: newFixture()}
 	id := l.addNeighbor("talker")
@@ -98,8 +98,9 @@ type laggingEnv struct {
 
 func (e laggingEnv) SetTimer(k env.TimerKey, d time.Duration) { e.fixture.SetTimer(k, d+e.lag) }
 
-// An overloaded node reads responses seconds after they arrived. Its late timers must keep it from
-// declaring a healthy neighbor dead meanwhile, but not from detecting a dead one eventually.
+// An overloaded node may read a response seconds after it arrived. When the node's timers fire
+// late, it must therefore wait longer before declaring a neighbor dead. It must still detect a dead
+// neighbor eventually.
 func TestLateTimersExtendSeries(t *testing.T) {
 	detect := func(lag time.Duration) time.Duration {
 		w := newFixture()
@@ -120,7 +121,8 @@ func TestLateTimersExtendSeries(t *testing.T) {
 	}
 }
 
-// A pause that delays the timeouts of many series raises the local health score only once.
+// One pause of the process can delay the beacon timeouts of many neighbors. It must raise the local
+// health score only once.
 func TestLateTimersCountOncePerPause(t *testing.T) {
 	w := newFixture()
 	healthy := w.addNeighbor("healthy")

@@ -21,17 +21,19 @@ type activity struct {
 const (
 	// maxSweepDelay is how late the sweep timer may fire before this node assumes that it stalled.
 	maxSweepDelay = time.Second
-	// minReprobeInterval rate-limits the reprobes caused by late sweeps, so that an overloaded node
-	// does not get even more work.
+	// minReprobeInterval is the minimum interval between two rounds of extra beacons caused by a late
+	// sweep timer. It keeps an overloaded node from getting even more work.
 	minReprobeInterval = 10 * time.Second
 	// reprobeSpread is the interval over which reprobe spreads its beacons.
 	reprobeSpread = time.Second
 	// maxTimerLag is how late a beacon's timeout may fire before this node assumes that it is short
 	// of CPU.
 	maxTimerLag = 50 * time.Millisecond
-	// lagRecovery is how long after a late timeout this node may still have unread responses.
+	// lagRecovery is how long after a timer fired late this node assumes that responses may still be
+	// waiting unread in its socket.
 	lagRecovery = time.Second
-	// maxLaggedSeries is the age of a series beyond which lag no longer extends it.
+	// maxLaggedSeries limits how long late timers can delay declaring a peer dead, counted from the
+	// first unanswered beacon.
 	maxLaggedSeries = 10 * time.Second
 )
 
@@ -55,8 +57,9 @@ func (m *Monitor) Awake(e env.Env) {
 	}
 }
 
-// reprobe schedules prompt beacons on the selected links. It also restarts every series in
-// progress, because responses may have been missed during the stall.
+// reprobe contacts neighbors after this node's process has stalled. It schedules a beacon within
+// reprobeSpread on each selected link. For peers that were already being probed, it restarts the
+// count of unanswered beacons, because their responses may have been missed during the stall.
 func (m *Monitor) reprobe(e env.Env, selected func(*links.Link) bool) {
 	m.activity.lastReprobe = e.Now()
 	for _, l := range m.links.All() {
@@ -72,10 +75,10 @@ func (m *Monitor) reprobe(e env.Env, selected func(*links.Link) bool) {
 	}
 }
 
-// noteLag checks whether the timeout of a beacon fired late. If so, this node is short of CPU, and
-// raises its local health score. Late responses raise the score too, but an overloaded node may
-// declare its neighbors dead before it has read the first of them. One pause counts once, however
-// many timeouts it has delayed.
+// noteLag raises the local health score if the timeout of a beacon fired late, which shows that
+// this node is short of CPU. Late responses raise the score too, but that is not enough: an
+// overloaded node could declare its neighbors dead before reading any response. One pause raises
+// the score only once, however many timeouts it delayed.
 func (m *Monitor) noteLag(e env.Env, w *watch) {
 	if m.cfg.Awareness > 0 && e.Now().Sub(w.timeoutDue) > maxTimerLag && m.activity.lastLag < w.timeoutDue {
 		m.activity.lastLag = e.Now()
@@ -83,8 +86,8 @@ func (m *Monitor) noteLag(e env.Env, w *watch) {
 	}
 }
 
-// isLagging reports whether the series of w must continue because this node has just lagged, so
-// that a response may be waiting unread in its own socket.
+// isLagging reports whether it is too early to declare w's peer dead because this node was just
+// short of CPU. The peer's response may be waiting unread in this node's socket.
 func (m *Monitor) isLagging(e env.Env, w *watch) bool {
 	lag := m.activity.lastLag
 	return w.since < lag && e.Now().Sub(lag) < lagRecovery && e.Now().Sub(w.since) < maxLaggedSeries

@@ -34,8 +34,9 @@ func (f *failures) add(now mono.Time) {
 	f.at = append(f.at, now)
 }
 
-// sudden reports whether a failure at time now follows the previous one in less than half the
-// expected interval, given the number of neighbors and their mean lifetime.
+// sudden reports whether a neighbor's failure at time now came unusually soon after the previous
+// failure: in less than half the expected interval. The expected interval is the mean neighbor
+// lifetime divided by the number of neighbors.
 func (f *failures) sudden(now mono.Time, lifetime time.Duration, neighbors int) bool {
 	return len(f.at) > 0 && now.Sub(f.at[len(f.at)-1]) < lifetime/time.Duration(2*max(neighbors, 1))
 }
@@ -49,12 +50,13 @@ func (f *failures) watched(now mono.Time) time.Duration {
 }
 
 // rate estimates the failures per second per neighbor. It counts the recorded failures plus a
-// hypothetical one now, so the estimate decays while nothing fails. lifetime, if nonzero, is the
-// mean neighbor lifetime that peers report; it serves as a prior for that extra failure.
+// hypothetical one now, so that the estimate decays while nothing fails. lifetime, if nonzero, is
+// the mean neighbor lifetime according to the peers. It serves as a prior: the observation time is
+// extended by the expected wait for one failure.
 //
 // The long-term average would hide the onset of churn, so the rate of the most recent failures is
-// used instead if it is clearly higher. The margin is needed because the maximum of many estimates
-// is biased upwards.
+// used instead if it is clearly higher. A margin is required because that recent rate is the
+// maximum of several estimates, and so is biased upwards.
 func (f *failures) rate(now mono.Time, neighbors int, lifetime time.Duration) float64 {
 	span := f.watched(now) + lifetime/time.Duration(max(neighbors, 1))
 	if len(f.at) == maxFailures {
@@ -75,8 +77,9 @@ func (f *failures) rate(now mono.Time, neighbors int, lifetime time.Duration) fl
 // replace it.
 const clearlyHigher = 2
 
-// minRecent returns the minimum number of failures from which to compute a recent rate. Small
-// samples overestimate the rate, but a node with few neighbors never sees large ones.
+// minRecent returns the minimum number of failures from which a recent failure rate may be
+// computed. Few failures overestimate the rate. The minimum is nevertheless lower for a node with
+// few neighbors, which never sees many failures.
 func minRecent(neighbors int) int { return min(max(neighbors/16, 3), 6) }
 
 func perSecond(n int, span time.Duration) float64 {
@@ -88,9 +91,11 @@ func (m *Monitor) failureRate(now mono.Time, neighbors int) float64 {
 	return m.failures.rate(now, neighbors, m.lifetimeAt(m.reported.period))
 }
 
-// targetPeriod returns the beacon period for the current failure rate. The period is at most this
-// node's observation time or the period that its neighbors report, whichever is longer, because a
-// new node has no evidence that the overlay is stable.
+// targetPeriod returns the beacon period for the current failure rate.
+//
+// A new node has no evidence that the overlay is stable, so its period grows only gradually. The
+// period does not exceed the time for which the node has had neighbors. If those neighbors use a
+// longer period, their period is the limit instead.
 func (m *Monitor) targetPeriod(now mono.Time, neighbors int) time.Duration {
 	longest := max(m.failures.watched(now), m.reported.period)
 	if longest == 0 {
@@ -100,8 +105,8 @@ func (m *Monitor) targetPeriod(now mono.Time, neighbors int) time.Duration {
 	return min(max(time.Duration(seconds*float64(time.Second)), m.cfg.Fastest), m.cfg.Slowest)
 }
 
-// minWatched is the observation time needed to estimate the neighbor lifetime. Before that, most
-// failures have not been detected yet.
+// minWatched is how long this node must have had neighbors before it estimates their mean lifetime.
+// Before that, most failures have not been detected yet.
 const minWatched = 30 * time.Second
 
 // maxLifetime caps the estimated neighbor lifetime.
@@ -166,12 +171,13 @@ func (m *Monitor) routineSoon(e env.Env, id idspace.ID) {
 // ttlPeriods is the backpointer TTL that a beacon requests, in beacon periods.
 const ttlPeriods = 4
 
-// postponement returns how long a routine beacon can be postponed because of other traffic from the
-// neighbor. The beacon is due if the result is not positive.
+// postponement returns how long the routine beacon on link l can be postponed because other
+// messages have arrived from the neighbor. If the result is not positive, the beacon is due now.
 //
-// Any received message is a response or gets one, so traffic also renews this node's backpointer at
-// the neighbor. That suffices only if the neighbor knows the current link use and its TTL outlasts
-// the delay. A beacon is also needed occasionally to measure the RTT.
+// Every message from the neighbor either responds to this node or gets a response. Such traffic
+// therefore also renews the neighbor's record that it is in this node's tables (the backpointer). A
+// beacon is still needed to announce a changed link use, to announce a longer TTL for the
+// backpointer, and occasionally to measure the RTT.
 func (m *Monitor) postponement(e env.Env, l *links.Link, w *watch) time.Duration {
 	now := e.Now()
 	switch {
@@ -180,6 +186,7 @@ func (m *Monitor) postponement(e env.Env, l *links.Link, w *watch) time.Duration
 	case w.measured == 0 || now.Sub(w.measured) > ttlPeriods*m.period:
 		return 0
 	}
-	// Cap the delay by the announced TTL, since the period may have grown after the last beacon.
+	// Do not wait longer than the backpointer TTL in the last beacon allows. The beacon period may
+	// have grown since that beacon was sent.
 	return l.Heard.Add(min(env.Jitter(e, m.interval(l)), w.sentTTL*3/4)).Sub(now)
 }

@@ -132,12 +132,13 @@ func TestPeriodGrowsWithoutFailures(t *testing.T) {
 	}
 }
 
-// reportDeath delivers a death hint from neighbor by.
+// reportDeath delivers a report from neighbor by that some other node is dead.
 func (w *fixture) reportDeath(by idspace.ID) {
 	w.monitor.OnHints(w, &env.Hints{From: by, Refs: wire.AppendRef(nil, wire.RefTo(w.ID("dead"), 0))})
 }
 
-// addBackpointers delivers a beacon with the given backpointer TTL from each of ids.
+// addBackpointers makes each node in ids add the Monitor's node to its tables, by delivering a
+// beacon from it. The beacons request the given backpointer TTL.
 func (w *fixture) addBackpointers(ids []idspace.ID, ttl time.Duration) {
 	for _, id := range ids {
 		w.monitor.OnBeacon(w, id, &wire.Beacon{Seq: 1, Use: wire.Use_USE_SOLE, LifeS: uint32(ttl / time.Second)})
@@ -180,8 +181,8 @@ func TestNewcomerInfersLifetime(t *testing.T) {
 	}
 }
 
-// Neighbors that are only in the map get fewer beacons, because routing detects their failure and
-// avoids them.
+// Neighbors outside the leaf set get fewer beacons than leaf set members. If such a neighbor fails,
+// the next message routed through it detects the failure and takes another route.
 func TestBeaconRateByLinkUse(t *testing.T) {
 	count := func(use wire.Use) float64 {
 		w := newFixture()
@@ -199,7 +200,8 @@ func TestBeaconRateByLinkUse(t *testing.T) {
 	}
 }
 
-// churn kills and replaces one random neighbor at each interval every, for a total time of d.
+// churn simulates churn for the duration d. Once per interval every, it kills a random neighbor and
+// adds a new one.
 func (w *fixture) churn(ids []idspace.ID, every, d time.Duration) {
 	for i := 0; d > 0; d -= every {
 		at := int(w.Rand().Int64N(int64(len(ids))))
@@ -225,8 +227,8 @@ func TestPeriodFollowsFailureRate(t *testing.T) {
 		ids := w.addNeighbors(100)
 		w.advance(3 * time.Minute)
 
-		// Each neighbor fails once in 120 s, so T = 2·0.15/(1/120 s) = 36 s. This corresponds to a median
-		// session time of 84 s.
+		// The mean neighbor lifetime is 120 s, which corresponds to a median session time of 84 s. The
+		// expected beacon period is 2 · Config.Stale · lifetime = 2 · 0.15 · 120 s = 36 s.
 		w.churn(ids, 1200*time.Millisecond, 2*time.Minute)
 		periods += w.period
 		for id := range w.dead {
@@ -247,8 +249,8 @@ func TestPeriodFollowsFailureRate(t *testing.T) {
 	}
 }
 
-// Thirty of 100 neighbors die at the same time. After the first few are detected, the remaining
-// beacons are moved forward, but spread out to avoid a burst.
+// Thirty of 100 neighbors die at the same time. After detecting the first few deaths, the Monitor
+// must send its beacons to the other neighbors early, but spread out to avoid a burst.
 func TestMassFailureDetectedWithoutBurst(t *testing.T) {
 	for _, use := range []wire.Use{wire.Use_USE_LEAF, wire.Use_USE_SOLE} {
 		w := newFixture()

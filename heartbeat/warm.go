@@ -17,9 +17,9 @@ func (m *Monitor) Warm() {
 	m.links.SetLongLifetime(time.Hour)
 }
 
-// WarmLink opens a link with the given RTT without contacting the peer. In the same step,
-// membership must set the link's use and the simulator must set up the peer's side. The link table
-// must have room for the link.
+// WarmLink opens a link with the given RTT without contacting the peer, so that a simulation can
+// start with a complete overlay. The link table must have room for the link. In the same simulation
+// step, package membership must set the link's use, and the simulator must set up the peer's end.
 func (m *Monitor) WarmLink(id idspace.ID, rtt time.Duration) {
 	m.watch(id).sentTTL = ttlPeriods * m.period
 	l := m.links.Open(id)
