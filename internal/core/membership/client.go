@@ -13,9 +13,8 @@ import (
 
 // A client is a node that cannot be dialed or is only briefly online (docs/protocol/membership.md
 // §5.13). It appears in no other node's tables. Its own neighbor map holds just a few members, its
-// routers, which relay all traffic to and from the client
-// (docs/adr/0029-clients.md). A router is probed like any candidate and
-// may refuse the link.
+// routers, which relay all traffic to and from the client (docs/adr/0029-clients.md). A member must
+// respond to a probe before it becomes a router, and may refuse the role.
 
 const (
 	// routers is the number of routers per client. With two, the client survives the loss of one.
@@ -31,9 +30,11 @@ func (m *Member) becomeClient(e env.Env) {
 }
 
 // findRouters looks for routers if this client has too few, or has joined recently and may find
-// closer ones. It considers the known nodes and asks one router for more; without a router, it
-// probes the seeds. A client without routers was probably disconnected and is unreachable, so it
-// also retries the nodes that it found dead, at a shorter interval.
+// closer ones. It probes nodes that it already knows and asks one router for more nodes. If it has
+// no router to ask, it probes the seeds.
+//
+// A client without routers is unreachable and has probably lost its own connectivity. Such a client
+// therefore searches more often, and also retries the nodes that it had found dead.
 func (m *Member) findRouters(e env.Env) {
 	m.schedule(e, timerRow, m.cfg.RowPeriod)
 	if m.partition.hasNoNeighbors() {
@@ -64,8 +65,9 @@ func (m *Member) findRouters(e env.Env) {
 	}
 }
 
-// requestCandidates asks a member for its first row, which lists nodes close to it, and for its
-// leaf set, which is nonempty even in a very small overlay.
+// requestCandidates asks the given member for nodes that could serve as this client's routers. It
+// requests two lists: the first row of the member's neighbor map, whose nodes are close to the
+// member, and the member's leaf set, which is nonempty even in a very small overlay.
 func (m *Member) requestCandidates(e env.Env, to idspace.ID) {
 	m.sendRow(e, to, rowToSend{ask: true})
 	m.sendLeaves(e, to, stepRequest)
@@ -97,9 +99,10 @@ func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use) {
 	}
 }
 
-// nearerRouter reports whether a member with the given RTT should become a router: either a router
-// is missing, or the member is a third closer than the farthest router. The margin is large because
-// changing routers costs one message per published object.
+// nearerRouter reports whether a member with the given RTT should become one of this client's
+// routers. That is the case if a router is missing, or if rtt is below two thirds of the farthest
+// router's RTT. The margin is large because changing routers costs one message per published
+// object.
 func (m *Member) nearerRouter(rtt time.Duration) bool {
 	return m.tables.Map.Len() < routers || rtt < m.farthest().RTT*2/3
 }
@@ -113,7 +116,7 @@ func (m *Member) farthest() neighbormap.Neighbor {
 // nodes can reach the client.
 func (m *Member) advertiseRouters(e env.Env) {
 	ids := m.partition.neighbors()
-	if len(ids) <= routers && !slices.Equal(ids, m.advertisedRouters) { // a surplus router is about to be dropped
+	if len(ids) <= routers && !slices.Equal(ids, m.advertisedRouters) { // if there are more, one is about to be dropped
 		m.advertisedRouters = ids
 		e.Emit(&env.Routers{IDs: ids})
 	}

@@ -9,37 +9,42 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// To save bandwidth, an exchange sends only a digest if the receiver already has the list
-// (docs/protocol/membership.md §5.5). Each message carries two digests: "digest" for the sender's
-// list, and "have" for the receiver's list as the sender last processed it in full. A lost message
-// in either direction is therefore detected at the next exchange. After losing a neighbor, a node
-// sends have = 0, so that peers resend their lists of candidates.
+// Neighbors periodically exchange lists of nodes: their leaf sets and rows of their neighbor maps.
+// To save bandwidth, a list that the receiver already has is replaced by its digest, a checksum
+// (docs/protocol/membership.md §5.5). Each message carries two digests:
+//   - Digest identifies the sender's current list.
+//   - Have identifies the version of the receiver's list that the sender last processed in full.
+//
+// A lost message in either direction is therefore detected at the next exchange. After losing a
+// neighbor, a node sends Have = 0, so that its peers resend their lists and it finds a replacement.
 
 // listKind identifies an exchanged list: the leaf set or a row of the neighbor map.
 type listKind uint8
 
 const (
 	leafList listKind = iota
-	rowList           // the row whose level is the prefix length shared with the peer
+	rowList           // the row at level CommonPrefix(this node, peer)
 	listKinds
 )
 
-// exchangeState tracks the periodic exchanges of one kind of list.
+// exchangeState tracks this node's periodic exchanges of one kind of list (leaf set or row) with
+// its neighbors.
 type exchangeState struct {
 	changed    mono.Time  // when a neighbor was last added or removed
 	losses     uint32     // neighbors lost, not counting those replaced by a better one
 	partner    idspace.ID // peer whose reply to the last exchange is pending; zero if none
 	digestOnly bool       // the last exchange sent only the digest
 	unanswered int        // consecutive exchanges that got no reply
-	withEdge   bool       // the last exchange was with the node at the edge of the covered span
+	withEdge   bool       // the last partner was the farthest node of the covered span
 }
 
-// stableAfter is how long a table must stay unchanged to count as stable. By then the exchange
-// interval has doubled.
+// stableAfter is how long a routing table must stay unchanged to count as stable. After this time,
+// the interval between table exchanges is twice its base value; see stretch.
 const stableAfter = 20 * time.Second
 
-// stretch lengthens period according to how long the table has been unchanged or how many exchanges
-// went unanswered, up to maxFactor times period.
+// stretch returns the interval until the next table exchange. The interval starts at period and
+// grows the longer the table stays unchanged, or the more exchanges go unanswered. It is at most
+// maxFactor times period.
 func (u *exchangeState) stretch(now mono.Time, period time.Duration, maxFactor int) time.Duration {
 	quiet := period + time.Duration(float64(period)*float64(now.Sub(u.changed))/float64(stableAfter))
 	return min(max(quiet, period*time.Duration(1+u.unanswered)), period*time.Duration(maxFactor))
@@ -49,12 +54,13 @@ func (u *exchangeState) stretch(now mono.Time, period time.Duration, maxFactor i
 type digestPair struct {
 	mine   uint32 // digest of this node's list as the peer has it; 0 if the peer has none
 	theirs uint32 // digest of the peer's list that this node fully processed; 0 if none
-	losses uint32 // exchangeState.losses at the time that theirs was set
+	losses uint32 // exchangeState.losses when the field theirs was last set
 	refs   []byte // the peer's last full leaf set; see handleSpanClaim
 }
 
-// digestsWith returns the digest state for a peer, creating it if necessary. It returns nil for a
-// peer without a link, so that such peers cannot consume memory.
+// digestsWith returns the digests of list l that this node has exchanged with peer, creating the
+// entry if necessary. It returns nil for a peer without a link, so that such peers cannot consume
+// memory.
 func (m *Member) digestsWith(peer idspace.ID, l listKind) *digestPair {
 	if !m.links.Linked(peer) {
 		return nil
@@ -76,7 +82,7 @@ func (m *Member) forgetDigests() {
 	}
 }
 
-// exchangeStep distinguishes the request of an exchange from its reply.
+// exchangeStep says whether a message is the request or the reply in a table exchange.
 type exchangeStep uint8
 
 const (
@@ -84,7 +90,8 @@ const (
 	stepRequest              // the receiver must reply with its own list
 )
 
-// listContent is a list in wire format: packed short references and their coordinates.
+// listContent is a list of nodes in wire format: their packed short references and their network
+// coordinates.
 type listContent struct{ refs, coords []byte }
 
 // outgoingList describes a list about to be sent: its receiver, its kind and the exchange step.
@@ -94,12 +101,13 @@ type outgoingList struct {
 	step exchangeStep
 }
 
-// fullListOdds makes one request in this many ask for the full list even though this node has it.
-// Nodes that were of no use when the list arrived may be useful now.
+// fullListOdds sets how often this node requests a peer's full list although it already has the
+// list: in one of every fullListOdds table exchanges, on average. Nodes that were of no use when
+// the list first arrived may be useful now.
 const fullListOdds = 16
 
-// abridge empties l if the receiver already has that list. It returns the values for the message's
-// Digest and Have fields.
+// abridge saves bandwidth by emptying the node list l if the receiver already has it. It returns
+// the values for the message's Digest and Have fields.
 func (m *Member) abridge(e env.Env, d outgoingList, l *listContent) (digest, have uint32) {
 	digest = wire.Digest(l.refs)
 	s := m.digestsWith(d.to, d.list)
@@ -120,8 +128,8 @@ func (m *Member) abridge(e env.Env, d outgoingList, l *listContent) (digest, hav
 	return digest, have
 }
 
-// beginExchange records the partner of a new exchange and updates the count of consecutive
-// unanswered exchanges.
+// beginExchange records that this node is starting a table exchange with the given peer. If the
+// previous exchange got no reply, that exchange is counted as unanswered.
 func (m *Member) beginExchange(l listKind, to idspace.ID) {
 	u := &m.exchanges[l]
 	if u.partner.IsZero() {
@@ -132,16 +140,17 @@ func (m *Member) beginExchange(l listKind, to idspace.ID) {
 	u.partner = to
 }
 
-// incomingList describes a received list, for updateDigests.
+// incomingList describes a leaf set or row received from a peer, for updateDigests.
 type incomingList struct {
 	from         idspace.ID
 	list         listKind
 	digest, have uint32
-	complete     bool // the full list was sent, and no record had to be requested
+	complete     bool // the full list arrived, and no node record had to be requested
 }
 
-// updateDigests updates the digest state from a received list. It returns true if this node's last
-// request carried only a digest and the reply shows that the peer lacks that list.
+// updateDigests records, from a received message, which version of each other's list this node and
+// the sender have. It returns true if the sender needs this node's full list: this node's last
+// request carried only a digest, and the reply shows that the sender does not have that version.
 func (m *Member) updateDigests(a incomingList) (lacking bool) {
 	u := &m.exchanges[a.list]
 	s := m.digestsWith(a.from, a.list)

@@ -45,8 +45,8 @@ func (c *exchangeFixture) addNeighbor(name string) {
 	c.leaves, c.rows = nil, nil
 }
 
-// exchange delivers a leaf set request from peer that lists the named nodes and has the given Have
-// digest. It returns the member's reply.
+// exchange delivers a LeafSet request from peer to the member under test, and returns the member's
+// reply. The request lists the named nodes, and its Have field is set to have.
 func (c *exchangeFixture) exchange(peer string, have uint32, names ...string) *wire.LeafSet {
 	var refs []byte
 	for _, name := range names {
@@ -84,8 +84,8 @@ func TestDigestLostListIsResent(t *testing.T) {
 	}
 }
 
-// If the reply to a digest-only request shows that the peer lacks the list, the requester sends the
-// full list, once.
+// A node that sent only the digest of its leaf set may learn from the reply that the peer does not
+// have the list. The node must then send the full list, exactly once.
 func TestDigestMismatchSendsFullList(t *testing.T) {
 	c := newExchangeFixture(t, "amy")
 	amy := c.ID("amy")
@@ -106,8 +106,8 @@ func TestDigestMismatchSendsFullList(t *testing.T) {
 	}
 }
 
-// After losing a neighbor, a node sends Have = 0 to get the peer's candidates again, even if the
-// peer's list is unchanged.
+// After losing a neighbor, a node needs a replacement. It sends Have = 0 to make the peer resend
+// its leaf set, even if that leaf set is unchanged.
 func TestDigestResetAfterNeighborLoss(t *testing.T) {
 	c := newExchangeFixture(t, "amy", "bob", "cid")
 	own := c.exchange("amy", 0, "bob").Digest
@@ -124,8 +124,9 @@ func TestDigestResetAfterNeighborLoss(t *testing.T) {
 	}
 }
 
-// A list is not acknowledged in Have while records requested for it are outstanding, because the
-// request or its reply may be lost.
+// If a peer's list contains unknown nodes, the receiver requests their records. Until the records
+// arrive, the receiver must not acknowledge the list in Have, because the request or its reply may
+// be lost.
 func TestDigestWaitsForRecords(t *testing.T) {
 	c := newExchangeFixture(t, "amy")
 	if a := c.exchange("amy", 0, "stranger"); a.Have != 0 {
@@ -165,7 +166,8 @@ func TestDigestStateOnlyForLinkedPeers(t *testing.T) {
 	}
 }
 
-// The 4 s exchange interval grows up to 12 s while the table is stable or replies are missing.
+// The interval between table exchanges grows from 4 s up to 12 s while the table stays unchanged or
+// exchanges go unanswered.
 func TestExchangeIntervalStretch(t *testing.T) {
 	const period = 4 * time.Second
 	now := mono.Time(time.Hour)

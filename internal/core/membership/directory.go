@@ -10,25 +10,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// knownNode is the directory entry of one node, which may or may not be a neighbor.
+// knownNode is everything that this node knows about another node, which need not be a neighbor. It
+// is an entry of the directory.
 type knownNode struct {
 	id                idspace.ID
 	coord             wire.Coord // last reported network coordinate
 	record            *wire.SignedRecord
-	stamp             wire.Stamp // copy of the record's stamp, to avoid decoding the record
+	stamp             wire.Stamp // the record's generation and version, cached to avoid decoding
 	ignoredUntil      mono.Time  // the node is not probed before this time
 	distanceUpdatedAt mono.Time  // when coord was reported or rttUs was measured
 	lastSeen          mono.Time  // for a sampled peer: when it was sampled or last responded
 	lastReported      mono.Time  // when the node or a peer last reported the node alive
 	group             *string    // label of the node's IP network; nil until first needed
-	inserted          uint64     // generation at the node's last insertion; 0 if none
-	ignoredUse        wire.Use   // ignoredUntil applies only to uses up to this one
+	inserted          uint64     // generation in which this node last inserted it; 0 if never
+	ignoredUse        wire.Use   // highest link use to which ignoredUntil applies
 	rttUs             uint32     // probed RTT in microseconds; 0 if unmeasured or coord is newer
 	retained          bool       // exempt from eviction: a neighbor, being probed, or this node
 	client            bool       // the node is a client, so it must not enter a table
-	sampled           bool       // the node is its slot's sampled peer, so exempt from eviction
+	sampled           bool       // the node is the sampled peer of its slot; exempt from eviction
 	gone              bool       // the node was found dead or has left; see markGone
-	refusals          uint8      // links refused by either side since the node was last admitted
+	refusals          uint8      // link requests refused since the node last entered the tables
 }
 
 // Key returns the node's ID, for idspace.Index.
@@ -43,8 +44,8 @@ type directory struct {
 	size     int
 	byID     idspace.Index[*knownNode]
 	order    []*knownNode
-	same     func(*wire.SignedRecord) *wire.SignedRecord // interns records; see Deps.Same
-	renewals int                                         // records replaced by a newer version
+	same     func(*wire.SignedRecord) *wire.SignedRecord // deduplicates records; see Deps.Same
+	renewals int                                         // number of records replaced by a newer version
 }
 
 func newDirectory(size int, same func(*wire.SignedRecord) *wire.SignedRecord) *directory {
@@ -56,8 +57,8 @@ func (b *directory) find(id idspace.ID) *knownNode { return b.byID.Find(id) }
 // resolve returns the node that the short reference r refers to, or nil if it is unknown.
 func (b *directory) resolve(r wire.Ref) *knownNode { return b.byID.FindPrefix(r.Prefix) }
 
-// learn stores record unless a newer one is cached, and returns the node's ID. The host must have
-// verified the signature.
+// learn stores a node record, unless a newer record of that node is cached, and returns the node's
+// ID. The host must already have verified the record's signature.
 func (b *directory) learn(record *wire.SignedRecord) (idspace.ID, error) {
 	node, err := record.Node()
 	if err != nil {
@@ -102,8 +103,8 @@ func (b *directory) evictOldest() {
 	}
 }
 
-// retain exempts a node from eviction until release is called. Neighbors and candidates that are
-// being probed are retained.
+// retain keeps node id in the directory until release is called. It is used for neighbors and for
+// nodes that are being probed.
 func (b *directory) retain(id idspace.ID) {
 	if p := b.find(id); p != nil {
 		p.retained = true
@@ -120,29 +121,32 @@ func (b *directory) release(id idspace.ID) {
 // ignoreUntil suppresses probes of node id, for any use, until the given time.
 func (b *directory) ignoreUntil(id idspace.ID, until mono.Time) { b.ignoreForUse(id, anyUse, until) }
 
-// ignoreForUse suppresses probes of node id until the given time, unless the node is needed for a
-// higher use than the given one. It also clears the node's gone mark.
+// ignoreForUse suppresses probes of node id until the given time. The node is still probed if it is
+// needed for a more important link use than use. ignoreForUse also clears the mark that the node is
+// dead or has left.
 func (b *directory) ignoreForUse(id idspace.ID, use wire.Use, until mono.Time) {
 	if p := b.find(id); p != nil {
 		p.gone, p.ignoredUntil, p.ignoredUse = false, until, use
 	}
 }
 
-// anyUse is the highest link use, so ignoring a node for anyUse ignores it for every use.
+// anyUse is the most important link use. Passing it to ignoreForUse suppresses all probes of a
+// node.
 const anyUse = wire.Use_USE_LEAF
 
-// ignored reports whether probes of p for the given use are currently suppressed. A higher use
-// overrides the suppression: a node that refused a spare link is probed again as soon as it is the
-// only candidate for its slot, because it will close another link to accept that use.
+// ignored reports whether this node must currently not probe p to request a link with the given
+// use. A more important use overrides the suppression. For example, a node that refused to be a
+// backup is probed again as soon as it could fill an empty slot, because it will close another link
+// to accept that role.
 func (p *knownNode) ignored(now mono.Time, use wire.Use) bool {
 	return now.Before(p.ignoredUntil) && use <= p.ignoredUse
 }
 
-// maxRefusals limits how many times the backoff after a refusal doubles.
+// maxRefusals limits how many times the backoff delay doubles when a link is refused repeatedly.
 const maxRefusals = 5
 
-// backOff ignores node id for a jittered delay after either side refused a link for the given use.
-// The mean delay doubles with each refusal.
+// backOff suspends probes of node id after a link for the given use was refused, by that node or by
+// this one. The delay is random around mean, and doubles with each further refusal.
 func (b *directory) backOff(e env.Env, id idspace.ID, use wire.Use, mean time.Duration) {
 	if p := b.find(id); p != nil {
 		if use > p.ignoredUse {

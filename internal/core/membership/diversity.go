@@ -7,15 +7,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/neighbormap"
 )
 
-// IP diversity limits Sybil attacks: the owner of one network can run thousands of nodes there and
-// pick favorable IDs (compare peerdiversity in go-libp2p-kbucket). So in a full slot, or a full
-// side of the leaf set, one IP group may displace other groups only up to its quota. Beyond the
-// quota, a node can replace only a node of its own group.
+// A quota per IP network (a "group") limits Sybil attacks, in which the owner of one network runs
+// thousands of nodes and picks favorable IDs (compare peerdiversity in go-libp2p-kbucket). The
+// quota applies to each full slot and each full side of the leaf set. Once a group has reached its
+// quota there, a new node of that group can replace only another node of the same group.
 //
 // Free positions are open to any node, so an empty slot still means that no matching node exists.
-// The quota has no effect if all nodes are in one group or in none.
+// The quota has no effect if all nodes are in one group, or if no node has a group.
 
-// groupQuota returns how many of size positions one IP group may take by displacing other groups.
+// groupQuota returns how many entries one IP network may gain by evicting nodes of other networks,
+// in a slot or leaf set side that holds size entries.
 func groupQuota(size int) int { return max(2, size/2) }
 
 // groupOf returns the label of a node's IP network, or "" if the node is unknown or has none.
@@ -48,9 +49,10 @@ func (m *Member) updateGroup(id idspace.ID) {
 	}
 }
 
-// evictionIndex returns the index of the entry to evict if id enters a full slot or leaf set side.
-// rivals holds the current entries, closest first. The result is the farthest entry or, if id's
-// group has reached its quota, the farthest entry of that group.
+// evictionIndex chooses the entry to evict if node id enters a full slot or a full side of the leaf
+// set. rivals holds the current entries, closest first, and the result is an index into rivals.
+// Normally the farthest entry is evicted. If id's IP network has reached its quota, the farthest
+// entry of that network is evicted instead.
 func (m *Member) evictionIndex(id idspace.ID, rivals []idspace.ID) (at int) {
 	last := len(rivals) - 1
 	if m.group == nil || m.groupOf(id) == "" {
@@ -68,7 +70,8 @@ func (m *Member) evictionIndex(id idspace.ID, rivals []idspace.ID) (at int) {
 	return farthest
 }
 
-// wantsLeaf reports whether id would enter the leaf set, given the IP group quota.
+// wantsLeaf reports whether the leaf set would accept node id, taking the quota per IP network into
+// account.
 func (m *Member) wantsLeaf(id idspace.ID) bool {
 	if m.tables.Client || !m.tables.Leaves.Wants(id) {
 		return false
@@ -100,8 +103,8 @@ func (m *Member) enterLeaves(id idspace.ID) bool {
 	return ok
 }
 
-// wantsSlot reports whether id would enter the neighbor map with the given RTT, given the IP group
-// quota.
+// wantsSlot reports whether the neighbor map would accept node id with the given RTT, taking the
+// quota per IP network into account.
 func (m *Member) wantsSlot(id idspace.ID, rtt time.Duration) bool {
 	if !m.tables.Map.Wants(id, rtt) {
 		return false
@@ -110,8 +113,8 @@ func (m *Member) wantsSlot(id idspace.ID, rtt time.Duration) bool {
 	return !contested || rival.YieldsTo(rtt)
 }
 
-// rival returns the neighbor to evict if id enters its slot. contested is false if the slot has
-// room or IP groups are disabled.
+// rival returns the neighbor that node id would evict from its slot in the neighbor map. contested
+// is false if the slot has room, or if the quota per IP network is disabled.
 func (m *Member) rival(id idspace.ID) (n neighbormap.Neighbor, contested bool) {
 	slot := m.tables.Map.Contest(id)
 	if m.group == nil || len(slot) == 0 {

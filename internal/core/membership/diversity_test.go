@@ -26,8 +26,8 @@ const (
 	slotSize = 3
 )
 
-// diversityFixture is a member whose candidates come from several IP networks. The part of a node's
-// name before the first dot is its network.
+// diversityFixture is a member that learns of nodes from several IP networks. A test node's name
+// starts with its network: "net3.node" is in network "net3".
 type diversityFixture struct {
 	*envtest.Env
 	member *membership.Member
@@ -61,7 +61,7 @@ func newDiversityFixture(t testing.TB, group func(name string) string) *diversit
 		t.Fatal(err)
 	}
 	c.member = m
-	c.links.SetLifetime(time.Hour) // long lifetimes let slots keep backups
+	c.links.SetLifetime(time.Hour) // simulate low churn, so that slots keep backups
 	m.OnJoin(c, &env.JoinRequest{Call: 1})
 	return c
 }
@@ -72,7 +72,7 @@ func (c *diversityFixture) arrive(name string, rtt time.Duration) {
 	c.links.Open(id).Mine = wire.Use_USE_LEAF
 	c.links.Sample(id, rtt)
 	c.member.OnHello(c, id, &wire.Hello{Record: membership.RecordOf(name)})
-	for range 2 { // a candidate for a full slot is probed twice: to measure it, then to admit it
+	for range 2 { // two probes: one to measure the RTT, one to request the link
 		c.member.OnVerdict(c, &env.Verdict{Peer: id, For: env.Membership, Alive: true, RTT: rtt})
 	}
 	c.Drain()
@@ -130,7 +130,8 @@ func TestDiversityLimitsOneNetwork(t *testing.T) {
 	if crowded < 10 {
 		t.Errorf("only %d full slots hold an honest node, want at least 10", crowded)
 	}
-	// The attacker's quota in the leaf set goes to its nodes that are closest on the ring.
+	// The attacker's half of the leaf set must consist of those attacker nodes that are closest on the
+	// ring.
 	slices.SortFunc(evil, func(a, b idspace.ID) int {
 		return idspace.Compare(idspace.Clockwise(c.Self, a), idspace.Clockwise(c.Self, b))
 	})
@@ -158,8 +159,8 @@ func (c *diversityFixture) others(id idspace.ID, evil []idspace.ID) (n int) {
 	return n
 }
 
-// If all nodes share one network label or have none, the tables equal those built without labels.
-// With any labels, no node is kept out of an empty slot.
+// The quota per IP network must not change the tables if all nodes are in one network, or if no
+// node has a network label. Whatever the labels, the quota never keeps a node out of an empty slot.
 func TestDiversityHasNoEffectWithoutChoice(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		one := newDiversityFixture(t, func(string) string { return "one" })
@@ -187,8 +188,9 @@ func TestDiversityHasNoEffectWithoutChoice(t *testing.T) {
 	})
 }
 
-// When churn rises, the slot capacity drops below the number of entries. Each closer candidate must
-// then replace exactly one entry, and heartbeat must be told of the change.
+// When churn rises, the slot capacity is reduced, so a slot may hold more entries than its
+// capacity. A closer node must then replace exactly one entry, and package heartbeat must be told
+// of the change.
 func TestSlotCapacityReductionKeepsEntries(t *testing.T) {
 	c := newDiversityFixture(t, networkOf)
 	rng := rand.New(rand.NewPCG(2, 2))

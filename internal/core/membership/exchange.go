@@ -36,9 +36,9 @@ func (m *Member) sendLeaves(e env.Env, to idspace.ID, why exchangeStep) {
 	})
 }
 
-// exchangeRow performs the periodic maintenance of the neighbor map. It applies the latest
-// measurements, probes promising candidates, and then exchanges a row with a random neighbor,
-// preferring low levels.
+// exchangeRow performs the periodic maintenance of the neighbor map. It re-sorts the slots by the
+// latest RTTs and probes nodes that might improve the map. It then exchanges one row of the map
+// with a random neighbor, preferring rows of low levels.
 func (m *Member) exchangeRow(e env.Env) {
 	if m.tables.Phase == surrogate.Client {
 		m.findRouters(e)
@@ -48,7 +48,7 @@ func (m *Member) exchangeRow(e env.Env) {
 	m.remeasure(e)
 	m.forgetDigests()
 	if m.considerKnown(e) {
-		m.exchanges[rowList].changed = e.Now() // keep exchanges frequent while a table has a gap
+		m.exchanges[rowList].changed = e.Now() // exchange often while a table has a gap to fill
 	}
 	m.schedule(e, timerRow, m.cfg.RowPeriod)
 	stable := m.mapIsStable(e)
@@ -71,16 +71,17 @@ func (m *Member) exchangeRow(e env.Env) {
 	}
 }
 
-// mapIsStable reports whether the neighbor map has been unchanged for stableAfter. Rows carry
-// coordinates only then: coordinates make up more than half of a row's bytes and only fine-tune the
-// map, which is not worth the cost under churn.
+// mapIsStable reports whether the neighbor map has been unchanged for stableAfter. Row messages
+// include network coordinates only while the map is stable. Coordinates make up more than half of
+// such a message and only fine-tune the map, so they are not worth their cost under churn.
 func (m *Member) mapIsStable(e env.Env) bool {
 	return e.Now().Sub(m.exchanges[rowList].changed) > stableAfter
 }
 
-// preferKnownRows usually (7 times in 8) restricts row to the neighbors whose own row this node has
-// already received. With a hundred neighbors, a uniform choice would rarely repeat a partner, so
-// digests would save nothing. In a stable overlay, new partners have little to add.
+// preferKnownRows narrows the choice of partner for a row exchange, to save bandwidth. Seven times
+// in eight, it returns only those neighbors in row whose own row this node already has, so that the
+// exchange needs just a digest. A uniform choice among a hundred neighbors would rarely repeat a
+// partner. Little is lost, because in a stable overlay a new partner reports few new nodes.
 func (m *Member) preferKnownRows(e env.Env, row []neighbormap.Neighbor) []neighbormap.Neighbor {
 	known := slices.DeleteFunc(slices.Clone(row), func(n neighbormap.Neighbor) bool {
 		s := m.digests[n.ID]
@@ -105,10 +106,14 @@ func (m *Member) remeasure(e env.Env) {
 	}
 }
 
-// considerKnown considers the peers that have this node in their tables, since their links already
-// exist. For holes and the leaf set it considers every known node, because a candidate that once
-// refused may have capacity again and may never be reported again. It returns true if a hole or the
-// leaf set has a viable candidate.
+// considerKnown looks for new table entries among the nodes that this node already knows:
+//   - For any free position, it tries the peers that have this node in their tables, because their
+//     links already exist.
+//   - For empty slots and the leaf set, it tries every known node. A node that once refused a link
+//     may have capacity now, and no peer may ever report it again.
+//
+// It returns true if some node that could fill an empty slot or enter the leaf set is worth
+// probing.
 func (m *Member) considerKnown(e env.Env) (lacking bool) {
 	for _, l := range m.links.All() {
 		if l.Mine == wire.Use_USE_NONE && l.Theirs != wire.Use_USE_NONE {
@@ -124,8 +129,10 @@ func (m *Member) considerKnown(e env.Env) (lacking bool) {
 	return lacking
 }
 
-// exploreKnown probes a stale sampled peer or, failing that, explores a random non-neighbor from
-// the directory. A stable overlay exchanges only digests, so peers do not report these nodes again.
+// exploreKnown probes one node from the directory. It prefers a sampled peer whose liveness check
+// is due. Otherwise it may measure a random non-neighbor, in case that node is closer than a
+// neighbor. The directory is the only source of such nodes in a stable overlay, where peers
+// exchange only digests.
 func (m *Member) exploreKnown(e env.Env) {
 	if m.measureOne(e, m.staleSampledPeers(e)) || !m.explorationDue(e) {
 		return
@@ -180,9 +187,9 @@ func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	})
 }
 
-// unbiased returns the nodes that are appended to a row regardless of their RTT: the sampled peers
-// of that level, and the immediate ring neighbors. Distant nodes would otherwise never learn of
-// them.
+// unbiased returns the extra nodes that a Row message lists regardless of their RTT: the sampled
+// peers of the row's level, and this node's immediate ring neighbors. A row otherwise lists only
+// low-latency neighbors, so distant nodes would never learn of these nodes.
 func (m *Member) unbiased(e env.Env, level int) []idspace.ID {
 	if m.cfg.NoDrawn {
 		return nil
@@ -200,15 +207,16 @@ func (m *Member) leafRefs() []byte {
 }
 
 const (
-	// ageDivisor sets a new member's exchange interval: the time since its join, divided by this.
+	// ageDivisor sets a new member's interval between table exchanges. The interval is the time since
+	// the join divided by ageDivisor.
 	ageDivisor = 4
 	// mapBuildTime is roughly how long a new member needs to find the closest nodes for its map.
 	mapBuildTime = 5 * time.Minute
 )
 
-// schedule sets the timer for the next exchange. The interval is short during a merge and right
-// after the join, and grows with the node's age. It grows further while the tables are stable or
-// exchanges go unanswered.
+// schedule sets timer what, for the next leaf set or row exchange. period is the base interval. The
+// actual interval is shorter right after the join and while two overlays merge. It is longer while
+// the tables are stable or exchanges go unanswered.
 func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
 	soonest := period / time.Duration(m.cfg.Eager)
 	switch age := e.Now().Sub(m.activated); {
@@ -236,8 +244,8 @@ func (m *Member) randomOf(e env.Env, among []neighbormap.Neighbor) (idspace.ID, 
 	return alive[e.Rand().IntN(len(alive))].ID, true
 }
 
-// OnLeafSet handles a peer's leaf set: the listed nodes become candidates, and this node replies
-// with its own leaf set if needed.
+// OnLeafSet handles a peer's leaf set. The listed nodes become candidates for this node's tables.
+// This node replies with its own leaf set if the peer requested it or turns out not to have it.
 func (m *Member) OnLeafSet(e env.Env, from idspace.ID, s *wire.LeafSet) {
 	open := m.handleRefs(e, from, s.Refs, s.Coords)
 	m.handleSpanClaim(e, from, s)
@@ -249,8 +257,8 @@ func (m *Member) OnLeafSet(e env.Env, from idspace.ID, s *wire.LeafSet) {
 	}
 }
 
-// OnRow handles a row of a peer's neighbor map: the listed nodes become candidates, and this node
-// replies with its own row if needed.
+// OnRow handles a row of a peer's neighbor map. The listed nodes become candidates for this node's
+// tables. This node replies with its own row if the peer requested it or turns out not to have it.
 func (m *Member) OnRow(e env.Env, from idspace.ID, r *wire.Row) {
 	m.noteOtherJoiners(from)
 	open := m.handleRefs(e, from, r.Refs, r.Coords)
@@ -271,10 +279,12 @@ func (m *Member) passHints(e env.Env, from idspace.ID, dead []byte) {
 	}
 }
 
-// handleRefs processes the packed node references that a peer sent. A known node is probed if a
-// table has room for it; one of the remaining known nodes may get an exploration probe. For an
-// unknown node, handleRefs requests the record if the node would be useful, judging by its ID and
-// coordinate. It reports whether it requested any records.
+// handleRefs looks for new table entries among the nodes that peer from has listed in packed:
+//   - A known node is probed if a table has room for it.
+//   - Of the other known nodes, one may be probed in case it is closer than a neighbor.
+//   - For an unknown node that looks useful by its ID or coordinate, the record is requested.
+//
+// handleRefs reports whether it requested any records.
 func (m *Member) handleRefs(e env.Env, from idspace.ID, packed, coords []byte) (asked bool) {
 	m.consider(e, from)
 	var unknown []byte
@@ -316,8 +326,8 @@ func (m *Member) OnRecordRequest(e env.Env, from idspace.ID, q *wire.RecordReque
 	e.Send(from, &wire.Records{Records: records, Coords: coords})
 }
 
-// OnRecords stores node records and considers the nodes as candidates. The host has verified the
-// signatures.
+// OnRecords stores node records received from a peer, and probes the nodes that could enter the
+// tables. The host has already verified the signatures.
 func (m *Member) OnRecords(e env.Env, from idspace.ID, r *wire.Records) {
 	m.learnAt(e, r.Records, r.Coords)
 }
@@ -340,8 +350,8 @@ func (m *Member) OnHello(e env.Env, from idspace.ID, h *wire.Hello) {
 
 func (m *Member) learn(e env.Env, records []*wire.SignedRecord) { m.learnAt(e, records, nil) }
 
-// learnAt stores records with their coordinates and considers the nodes as candidates. It ranks all
-// of them first, so that the best candidates are probed first.
+// learnAt stores node records and their network coordinates. It then probes the nodes that could
+// enter the tables, best first.
 func (m *Member) learnAt(e env.Env, records []*wire.SignedRecord, coords []byte) {
 	candidates := make([]*knownNode, 0, len(records))
 	for i, record := range records {

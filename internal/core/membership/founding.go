@@ -10,30 +10,30 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// foundingClaim tracks whether this node should found the overlay. When new nodes list each other
-// as seeds and none is a member yet, the reachable node with the smallest ID founds the overlay and
-// the others join it (docs/protocol/membership.md §5.7).
+// foundingClaim tracks whether this node should found (start) a new overlay. New nodes may list
+// each other as seeds while none of them is a member yet. The reachable node with the smallest ID
+// then founds the overlay, and the others join it (docs/protocol/membership.md §5.7).
 type foundingClaim struct {
 	call  env.Call  // the join that the claim belongs to
-	since mono.Time // since when this node's ID is smaller than every refuser's; 0 if it is not
-	turn  int       // joinAttempt.turn when since was set
+	since mono.Time // since when all refusals came from nodes with larger IDs; else 0
+	turn  int       // number of join attempts at time since
 }
 
-// foundingDelay is how long this node must have had the smallest ID before it founds an overlay.
-// Two nodes that do not know of each other may both found one; the overlays later merge like any
-// partition.
+// foundingDelay is how long this node must have had the smallest ID among the joining nodes before
+// it founds an overlay. Two nodes that do not know of each other may each found an overlay. The two
+// overlays later merge, as after a partition.
 const foundingDelay = 3 * time.Second
 
-// quickRounds is the number of initial rounds with a shortened retry delay after a seed that has
-// not joined either. The short delay speeds up founding, since the founder must first try every
-// seed. Later rounds use the normal delay, so that waiting for slow DNS does not exhaust the
-// rounds.
+// quickRounds is the number of initial rounds through the seed list that use a short retry delay
+// when a seed refuses because it has not joined either. The short delay speeds up founding an
+// overlay, since the founder must first try every seed. Later rounds use the normal delay, so that
+// waiting for slow DNS does not use up all rounds.
 const quickRounds = 5
 
-// joinRefused handles a refused join request by scheduling an attempt through the next seed. It
-// founds the overlay instead if this node has had the smallest ID for a full round of seeds. Only
-// the first refusal of a request counts, so that a seed cannot delay the next attempt by repeating
-// its refusal.
+// joinRefused handles the refusal of this node's join request. Normally it schedules an attempt
+// through the next seed. If for a whole round of seeds only non-members with larger IDs have
+// answered, this node founds the overlay instead. Repeated refusals of one request are ignored, so
+// that a seed cannot keep delaying the next attempt.
 func (m *Member) joinRefused(e env.Env, r *wire.Routed) {
 	if m.join.stage != seeking {
 		return

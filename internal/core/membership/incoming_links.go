@@ -9,20 +9,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// incomingLinks avoids duplicate connections during concurrent joins.
+// incomingLinks is the state with which a joining node avoids duplicate connections.
 //
-// Every recipient of the insertion multicast dials the joiner. If the joiner dialed them too, each
-// pair would do two handshakes while the hosts are already busy. So if other nodes are joining as
-// well, the joiner waits to be dialed until the multicast ends. A node that joins alone does not
-// wait: both sides dial, and the first connection wins.
+// A multicast announces the joining node, and every recipient dials it. If the joining node dialed
+// the recipients too, each pair would do two handshakes, which is costly when many nodes join at
+// once. During concurrent joins, a node therefore waits to be dialed until the multicast ends. A
+// node that joins alone does not wait: both sides dial, and the first connection wins.
 type incomingLinks struct {
 	surrogate idspace.ID          // initiator of the multicast; zero if this node is not waiting
 	opened    map[idspace.ID]bool // nodes that have opened a link to this node
-	expected  []idspace.ID        // candidates that are expected to dial but have not yet
+	expected  []idspace.ID        // nodes that should dial this node but have not yet
 }
 
-// otherJoiners returns the other nodes that this node is still inserting and that the multicast for
-// joiner will reach.
+// otherJoiners returns the nodes that are joining at the same time as joiner, as far as this node
+// takes part in their insertion. It includes only nodes that will receive the multicast that
+// announces joiner.
 func (m *Member) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
 	for id, i := range m.inserting { // the result is sorted below
 		if id != joiner && m.multicastReaches(id, joiner) && (i.stage != partDone || i.asSurrogate && i.result == nil) {
@@ -33,8 +34,8 @@ func (m *Member) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
 	return ids[:min(len(ids), maxFillers)]
 }
 
-// multicastReaches reports whether id is a recipient of the multicast that this node would start
-// for joiner.
+// multicastReaches reports whether node id would receive the multicast if this node announced the
+// joining node joiner.
 func (m *Member) multicastReaches(id, joiner idspace.ID) bool {
 	s := m.tables.Space
 	return s.CommonPrefix(id, joiner) >= s.CommonPrefix(m.tables.Self, joiner)
@@ -51,8 +52,9 @@ func (m *Member) reportOtherJoiners(e env.Env, joiner idspace.ID) {
 	}
 }
 
-// noteOtherJoiners interprets an early Row message as the surrogate's notice of concurrent joins.
-// No other node has a reason to send a Row to a joiner at this stage.
+// noteOtherJoiners is called for every Row message. A Row that arrives early in this node's join is
+// the surrogate's notice that other nodes are joining too; no other node has a reason to send one
+// then. This node then waits to be dialed instead of dialing (see incomingLinks).
 func (m *Member) noteOtherJoiners(from idspace.ID) {
 	j := &m.join
 	if m.tables.Phase == surrogate.Joining && !j.late && !j.inserted && (j.surrogate.IsZero() || j.surrogate == from) && !slices.Contains(j.insertedBy, from) {
@@ -60,8 +62,9 @@ func (m *Member) noteOtherJoiners(from idspace.ID) {
 	}
 }
 
-// expectsLinkFrom reports whether candidate id is expected to dial this joining node. If so, it
-// records the candidate for expectLinksOf to reconsider.
+// expectsLinkFrom reports whether node id is expected to dial this joining node, so that this node
+// need not dial it. If so, id is remembered, and expectLinksOf probes it later if it has not
+// dialed.
 func (m *Member) expectsLinkFrom(id idspace.ID) bool {
 	c, s, self := &m.incoming, m.tables.Space, m.tables.Self
 	if c.surrogate.IsZero() || c.opened[id] || s.CommonPrefix(self, id) < s.CommonPrefix(self, c.surrogate) {
@@ -89,9 +92,10 @@ func (m *Member) noteLinkFrom(from idspace.ID) {
 	c.expected = slices.DeleteFunc(c.expected, func(id idspace.ID) bool { return id == from })
 }
 
-// expectLinksOf updates which surrogate's multicast this node expects incoming links from. A zero
-// ID ends the wait. The expected candidates are then reconsidered, so that this node probes the
-// ones that will not dial it. expectLinksOf does nothing if this node is not waiting.
+// expectLinksOf makes this joining node wait to be dialed by the recipients of the given
+// surrogate's multicast, rather than those of an earlier surrogate's. A zero ID ends the wait.
+// Nodes that are no longer expected to dial are probed instead. expectLinksOf does nothing unless
+// this node is already waiting.
 func (m *Member) expectLinksOf(e env.Env, surrogate idspace.ID) {
 	c := &m.incoming
 	if c.surrogate.IsZero() {

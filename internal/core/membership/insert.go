@@ -11,13 +11,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// insertion is this node's state for one joining node, the joiner (JSAC §III-C;
-// docs/protocol/membership.md §5.7).
+// insertion is this node's state for adding one joining node, the joiner, to the overlay (JSAC
+// §III-C; docs/protocol/membership.md §5.7).
 //
-// The surrogate probes the joiner, sends it the surrogate's tables and starts the multicast. Every
-// recipient of the multicast, including the surrogate, probes the joiner, adds it to its tables and
-// hands over the pointers that the joiner is now root for. From then on other nodes route to the
-// joiner, which forwards their requests until it is a member.
+// The surrogate, which is the current root of the joiner's ID, probes the joiner, transfers its own
+// tables to the joiner, and announces the joiner by multicast. Every recipient, including the
+// surrogate, then does its part: it probes the joiner, adds the joiner to its tables, and hands
+// over the pointers that the joiner is now root for. From then on other nodes route to the joiner,
+// which forwards their requests until it is a member.
 type insertion struct {
 	generation  uint64
 	record      *wire.SignedRecord
@@ -25,7 +26,7 @@ type insertion struct {
 	holes       []byte          // this node's empty slots when it sent its tables to the joiner
 	announced   *wire.Insertion // body of the multicast; nil until the multicast starts
 	result      *wire.Inserted  // result of the multicast; nil until the multicast ends
-	calls       []uint64        // multicasts waiting for this node to finish its part
+	calls       []uint64        // IDs of the multicasts that wait for this node to finish its part
 	stage       insertStage
 	probed      bool // this insertion has started a probe of the joiner
 }
@@ -34,12 +35,13 @@ type insertStage uint8
 
 const (
 	probing     insertStage = iota // waiting for the result of probing the joiner
-	handingOver                    // placement is handing pointers over to the joiner
+	handingOver                    // package placement is transferring pointers to the joiner
 	partDone                       // this node has finished its part of the insertion
 )
 
-// insertionTTL is how long a joiner stays pinned and its insertion state is kept. Work that is
-// still in progress extends it; see insertionTimeout.
+// insertionTTL is how long this node keeps the insertion state for a joining node, and keeps that
+// node pinned in the neighbor map. Work that is still in progress extends the time; see
+// insertionTimeout.
 const insertionTTL = 5 * time.Second
 
 var (
@@ -47,9 +49,10 @@ var (
 	errWrongRecord = errors.New("record of another node")
 )
 
-// OnHop handles a join request that is routed through this node. The root of the joiner's ID
-// inserts the joiner. Any other member appends a row of its neighbor map, which helps the joiner
-// find low-latency neighbors; the entries needed for correct routing come from the root.
+// OnHop handles a join request that is routed through this node. If this node is the root of the
+// joining node's ID, it inserts that node into the overlay. Otherwise it appends one row of its
+// neighbor map to the request. These rows only help the joining node find low-latency neighbors;
+// the entries needed for correct routing come from the root.
 func (m *Member) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
 	b, id, err := m.readJoin(e, r)
 	if err != nil {
@@ -97,9 +100,9 @@ func (m *Member) readJoin(e env.Env, r *wire.Routed) (*wire.Join, idspace.ID, er
 	return b, id, err
 }
 
-// insert starts the insertion of joiner id, with this node as the surrogate. For a repeated request
-// it only resends the result, if there is one. If the joiner has restarted with a new generation,
-// the insertion starts over.
+// insert starts adding the joining node id to the overlay, with this node as its surrogate. If the
+// join request is a repeat, insert only resends the result, if there is one yet. If the node has
+// restarted with a new generation, the insertion starts over.
 func (m *Member) insert(e env.Env, id idspace.ID) {
 	generation := m.known.find(id).stamp.Generation
 	if i := m.inserting[id]; i != nil && i.asSurrogate && i.generation == generation {
@@ -135,7 +138,8 @@ func (m *Member) trackInsertion(e env.Env, id idspace.ID) *insertion {
 	return i
 }
 
-// hasRoom reports whether this node is already inserting id or has the capacity to do so.
+// hasRoom reports whether this node can take part in the insertion of the joining node id: either
+// it already does, or it is below its limits on insertions.
 func (m *Member) hasRoom(id idspace.ID) bool {
 	return m.inserting[id] != nil || len(m.inserting) < rememberedInsertions*m.cfg.Insertions && !m.atInsertionLimit(id)
 }
@@ -157,16 +161,17 @@ func (m *Member) atInsertionLimit(id idspace.ID) bool {
 }
 
 const (
-	// minConcurrentGroups limits one IP network to this fraction (1/n) of Config.Insertions, so that
-	// at least this many networks can insert nodes concurrently.
+	// minConcurrentGroups is the number of IP networks whose nodes can always join concurrently. One
+	// network may use at most Config.Insertions/minConcurrentGroups of the concurrent insertions.
 	minConcurrentGroups = 8
-	// rememberedInsertions times Config.Insertions limits the stored insertion states, including the
-	// finished ones.
+	// rememberedInsertions limits the stored insertion states, including those of finished insertions,
+	// to rememberedInsertions × Config.Insertions.
 	rememberedInsertions = 8
 )
 
-// probeJoiner probes a joiner, requesting the highest link use that applies. It does not rely on a
-// probe started before the insertion, which may have gone to the joiner's old address.
+// probeJoiner probes a joining node and requests a link to it. If a probe of the node was already
+// running before this insertion began, probeJoiner still starts a new one, because the earlier
+// probe may have gone to the node's old address.
 func (m *Member) probeJoiner(e env.Env, id idspace.ID, i *insertion) {
 	i.stage = probing
 	if _, busy := m.candidates.probing[id]; busy && i.probed {
@@ -180,8 +185,9 @@ func (m *Member) probeJoiner(e env.Env, id idspace.ID, i *insertion) {
 	m.probe(e, id, use)
 }
 
-// OnLinkOpened starts the multicast for a joiner as soon as this node, its surrogate, has dialed
-// it. A successful dial verifies the joiner's address one round trip sooner than the probe does.
+// OnLinkOpened handles a new connection. If this node has just dialed a joining node for which it
+// is the surrogate, it starts the multicast that announces that node. The dial has verified the
+// node's address, so waiting for the probe result would only cost another round trip.
 func (m *Member) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 	if i := m.inserting[x.Peer]; i != nil && x.Dialed && i.asSurrogate && i.announced == nil {
 		m.startMulticast(e, x.Peer, i)
@@ -206,10 +212,12 @@ func (m *Member) OnInserting(e env.Env, x *env.Inserting) {
 	}
 }
 
-// closerThanSurrogate reports whether this node shares a longer prefix with the joiner than the
-// surrogate does. The length of holes, two bytes per level, gives the surrogate's prefix length.
-// This can happen only if the surrogate is not the root (docs/protocol/membership.md §5.7), in
-// which case the surrogate knows no nodes with the longer prefix.
+// closerThanSurrogate reports whether this node's ID shares a longer prefix with the joining node's
+// ID than the surrogate's ID does. The surrogate's prefix length follows from the length of holes,
+// which has two bytes per level.
+//
+// The result can be true only if the surrogate is not the true root of the joining node's ID
+// (docs/protocol/membership.md §5.7). Such a surrogate knows no nodes with the longer prefix.
 func (m *Member) closerThanSurrogate(joiner idspace.ID, holes []byte) bool {
 	return len(holes) > 0 && 2*m.tables.Space.CommonPrefix(m.tables.Self, joiner) >= len(holes)
 }
@@ -228,7 +236,7 @@ func (m *Member) addJoiner(e env.Env, id idspace.ID, x *env.Inserting) {
 		m.finishPart(e, id, joinerKnown)
 	case i.stage == handingOver:
 	case m.inTable(id):
-		if m.known.find(id).inserted == i.generation { // a retried join: remind the joiner of the link
+		if m.known.find(id).inserted == i.generation { // retried join: a probe re-announces the link
 			e.Post(&env.Probe{Peer: id, For: env.Heartbeat})
 		}
 		m.handOver(e, id, i) // the joiner may have restarted and lost its pointers
@@ -239,14 +247,16 @@ func (m *Member) addJoiner(e env.Env, id idspace.ID, x *env.Inserting) {
 	}
 }
 
-// continueInsertion advances the insertion of v.Peer, if there is one, after a probe result.
+// continueInsertion takes the next step in inserting the joining node v.Peer, now that its probe
+// result v has arrived. It does nothing if v.Peer is not being inserted.
 func (m *Member) continueInsertion(e env.Env, v *env.Verdict) {
 	i := m.inserting[v.Peer]
 	if i == nil {
 		return
 	}
-	// Another surrogate's multicast may have moved the insertion past the probing stage. If this node
-	// is also a surrogate, it must still start its own multicast, which the joiner awaits.
+	// A joining node that retries can have two surrogates, and the other one's multicast may already
+	// have moved the insertion past the probing stage. If this node is a surrogate too, it must still
+	// start its own multicast, because the joining node waits for the result.
 	if toSpread := i.asSurrogate && i.announced == nil; i.stage != probing && !toSpread {
 		return
 	}
@@ -261,9 +271,10 @@ func (m *Member) continueInsertion(e env.Env, v *env.Verdict) {
 	}
 }
 
-// handOver starts handing pointers over to a joiner that has entered the tables. If either side had
-// no capacity for the link, the insertion fails only if this node would be a wrong root without the
-// joiner. Otherwise the missing entry costs just one extra hop.
+// handOver starts transferring pointers to the joining node id, if that node has entered the
+// tables. It may not have, because one side had no capacity for the link. The insertion then fails
+// only if this node would wrongly act as root for id's keys. Otherwise the missing entry costs just
+// one extra hop.
 func (m *Member) handOver(e env.Env, id idspace.ID, i *insertion) {
 	switch {
 	case m.inTable(id):
@@ -276,18 +287,20 @@ func (m *Member) handOver(e env.Env, id idspace.ID, i *insertion) {
 	}
 }
 
-// startMulticast announces a joiner whose address is verified. The multicast lists the slots that
-// were empty when the tables were sent to the joiner, so that recipients also report nodes that
-// have joined since.
+// startMulticast announces the joining node id, whose address has been verified, to the nodes that
+// need to know it. The multicast lists the slots that were empty when this node sent its tables to
+// id. Recipients can then tell id about nodes for those slots, including nodes that have joined
+// since.
 func (m *Member) startMulticast(e env.Env, id idspace.ID, i *insertion) {
 	level := m.tables.Space.CommonPrefix(m.tables.Self, id)
 	i.announced = &wire.Insertion{Record: i.record, Holes: i.holes}
 	e.Post(&env.Insert{Node: id, Digits: level, Insertion: i.announced})
 }
 
-// OnSpread reports the result of the multicast to the joiner, which retries its join if some node
-// was missed. The result is dropped if the joiner has restarted, because the joiner then waits for
-// the multicast for its new generation.
+// OnSpread handles the end of the multicast that announced a joining node, and sends the result to
+// that node. The node retries its join if the multicast missed a recipient. If the node has
+// restarted in the meantime, the result is dropped, because the node now waits for a newer
+// multicast.
 func (m *Member) OnSpread(e env.Env, x *env.Inserted) {
 	i := m.inserting[x.Node]
 	if i == nil || i.announced != x.Insertion {
@@ -302,8 +315,9 @@ func (m *Member) OnSpread(e env.Env, x *env.Inserted) {
 
 func (m *Member) sendInserted(e env.Env, id idspace.ID, i *insertion) { e.SendDial(id, i.result) }
 
-// joinerState is the outcome of this node's part of an insertion. joinerKnown means success: the
-// joiner is in the tables or is not needed there.
+// joinerState is the outcome of this node's part in inserting a joining node. joinerKnown means
+// success: the joining node is in this node's tables or is not needed there. joinerUnknown means
+// failure.
 type joinerState uint8
 
 const (
@@ -311,8 +325,8 @@ const (
 	joinerUnknown
 )
 
-// finishPart completes this node's part of an insertion and reports the outcome to the waiting
-// multicasts.
+// finishPart ends this node's part in inserting the joining node id. It reports the outcome to
+// every multicast that announced id and is waiting for this node's acknowledgement.
 func (m *Member) finishPart(e env.Env, id idspace.ID, how joinerState) {
 	i := m.inserting[id]
 	if i == nil {
@@ -325,8 +339,9 @@ func (m *Member) finishPart(e env.Env, id idspace.ID, how joinerState) {
 	i.calls = nil
 }
 
-// OnHandedOver continues after placement has handed pointers over. h.To is the joiner that received
-// them, or zero if this node is leaving.
+// OnHandedOver is called when package placement has finished transferring pointers. If h.To is set,
+// the pointers went to that joining node, and this node's part in its insertion is complete. If
+// h.To is zero, this node is leaving and can now send its Leave messages.
 func (m *Member) OnHandedOver(e env.Env, h *env.HandedOver) {
 	if h.To.IsZero() {
 		m.sendLeave(e)
@@ -337,12 +352,14 @@ func (m *Member) OnHandedOver(e env.Env, h *env.HandedOver) {
 	}
 }
 
-// OnUnpinned unpins a joiner, so that it is no longer reported to concurrent joiners.
+// OnUnpinned removes a joining node's pin from the neighbor map. While pinned, the node is reported
+// to other nodes that join at the same time.
 func (m *Member) OnUnpinned(u *env.Unpinned) { m.tables.Map.Unpin(u.Node) }
 
-// insertionTimeout deletes an expired insertion, or renews it while a probe, handover or multicast
-// is in progress; each of these has its own timeout. Deleting it early would restart the insertion
-// at every retry by the joiner, so a large handover or a slow probe could never finish.
+// insertionTimeout deletes the insertion state of the joining node id when its TTL expires. If a
+// probe, pointer transfer or multicast is still in progress, it renews the TTL instead; each of
+// these has its own timeout. Otherwise every retry of the join would restart the insertion, and a
+// large transfer or a slow probe could never finish.
 func (m *Member) insertionTimeout(e env.Env, id idspace.ID) {
 	i := m.inserting[id]
 	_, beingProbed := m.candidates.probing[id]
@@ -353,7 +370,8 @@ func (m *Member) insertionTimeout(e env.Env, id idspace.ID) {
 	m.forgetInsertion(e, id)
 }
 
-// forgetInsertion deletes the insertion state of joiner id. An unfinished part counts as failed.
+// forgetInsertion deletes the insertion state of the joining node id. If this node has not finished
+// its part in the insertion, it reports a failure.
 func (m *Member) forgetInsertion(e env.Env, id idspace.ID) {
 	if i := m.inserting[id]; i != nil {
 		if i.stage != partDone {

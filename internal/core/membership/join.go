@@ -27,8 +27,8 @@ const (
 	// incomplete: the insertion multicast missed some nodes that need to know this node. The next seed
 	// is tried after a short delay.
 	incomplete
-	// draining: this node is inserted. It holds new requests until the requests that it forwarded to
-	// members have been answered.
+	// draining: this node is inserted and about to become a member. It holds back new requests until
+	// the requests that it has forwarded to members are answered.
 	draining
 )
 
@@ -45,20 +45,21 @@ type joinAttempt struct {
 	slow         int          // attempts that timed out although the seed was alive
 	request      uint64       // call ID of the join request in flight; 0 if none
 	surrogate    idspace.ID   // the node that inserts this one; zero until its reply arrives
-	unreachable  []idspace.ID // surrogates that failed to insert this node; requests exclude them
-	former       []idspace.ID // surrogates of earlier attempts, whose Inserted is still accepted
-	insertedBy   []idspace.ID // senders of an Inserted that arrived before the surrogate's reply
+	unreachable  []idspace.ID // surrogates that failed to insert this node, to be avoided
+	former       []idspace.ID // earlier attempts' surrogates, whose success reports still count
+	insertedBy   []idspace.ID // nodes whose success report arrived before the join reply
 	failure      string       // why this attempt has not succeeded, for the error message
 
 	// notJoinedRefusals counts the attempts that reached only nodes that are still joining. These
 	// attempts do not count towards JoinRounds, so only the caller's deadline ends such a join.
 	notJoinedRefusals int
-	// inserted is set once a surrogate reports that all nodes that need to know this node have added
-	// it and handed over its pointers. Later attempts keep the flag, because they do not undo the
-	// insertion.
+	// inserted is set once a surrogate reports success: every node that needs to know this node has
+	// added it to its tables and transferred the pointers that this node is now root for. Later
+	// attempts keep the flag, because they do not undo the insertion.
 	inserted bool
-	// late is set a third of the join timeout after the surrogate's reply. From then on the join stops
-	// waiting for unresponsive candidates. Later attempts keep the flag if inserted is set.
+	// late is set when a third of the join timeout has passed since the surrogate's reply. From then
+	// on, the join no longer waits for prospective ring neighbors that have not responded. Later
+	// attempts keep the flag if inserted is set.
 	late bool
 }
 
@@ -70,8 +71,8 @@ func (j *joinAttempt) advance(s joinStage) {
 	}
 }
 
-// finishedJoin records the last successful join. If the caller canceled just as the join succeeded,
-// the caller's retry is told of that success rather than rejected.
+// finishedJoin records the last successful join, in case the caller canceled the join just as it
+// succeeded. If that caller then retries, it gets a success rather than an "already joined" error.
 type finishedJoin struct {
 	call       env.Call
 	as         surrogate.Phase
@@ -133,10 +134,10 @@ func (m *Member) askSeed(e env.Env) {
 		failure: "no reply to the join request",
 	}
 	if m.join.turn == 2 && !m.tables.Client {
-		e.Post(&env.Settle{By: m.join.seeds}) // search for more seeds: a node on the path may be dropping requests
+		e.Post(&env.Settle{By: m.join.seeds}) // find more seeds: a node on the path may drop requests
 	}
 	if m.tables.Client {
-		m.seeksRouters = true // if the seed is full, try the nodes that it knows
+		m.seeksRouters = true // if the seed has no capacity, try the nodes that it knows
 		m.probe(e, m.seed(), wire.Use_USE_SOLE)
 	} else {
 		m.probe(e, m.seed(), wire.Use_USE_NONE)
@@ -145,11 +146,13 @@ func (m *Member) askSeed(e env.Env) {
 	m.setJoinTimer(e)
 }
 
-// excludeIfUnreached excludes surrogate id from further join requests, and reports whether it did.
-// It excludes a surrogate that has never responded to this node directly, which is faster than
-// confirming that the surrogate is unreachable. It also excludes one that replied but did not
-// complete the insertion, since it may be malicious. If the surrogate was merely slow, its Inserted
-// message is still accepted later.
+// excludeIfUnreached makes later join requests avoid surrogate id if it seems unable to insert this
+// node, and reports whether it excluded id. There are two such cases:
+//   - id has never responded to this node directly. Excluding it is faster than confirming that it
+//     is unreachable.
+//   - id replied but did not complete the insertion, so it may be malicious.
+//
+// If id was merely slow, its Inserted message is still accepted later.
 func (m *Member) excludeIfUnreached(id idspace.ID) bool {
 	_, reached := m.links.RTT(id)
 	if reached && (m.join.stage != inserting || m.join.inserted) || len(m.join.unreachable) == maxUnreachableSurrogates || slices.Contains(m.join.unreachable, id) {
@@ -174,15 +177,15 @@ func (m *Member) addSeeds(s *env.Seeds) {
 	m.join.turn, m.join.notJoinedRefusals, m.foundingClaim = now+1, 0, foundingClaim{}
 }
 
-// maxUnreachableSurrogates limits how many failed surrogates a join request excludes. Usually such
-// a surrogate and this node cannot reach each other, and the next node on the ring inserts this
-// node instead. At the limit the exclusion list is full, so the first member to receive the
-// request, the seed, performs the insertion.
+// maxUnreachableSurrogates limits how many failed surrogates a join request asks routing to avoid.
+// A surrogate usually fails because it and the joining node cannot reach each other; the next node
+// on the ring then takes its place. Once the limit is reached, the seed itself performs the
+// insertion, as the first member to receive the request.
 const maxUnreachableSurrogates = wire.MaxExclude - 1
 
 // sendJoinRequest routes the join request through the current seed, in the same packet as the probe
-// of the seed. Only the join timer moves on from an unresponsive seed, so that a dead seed is not
-// retried in a tight loop.
+// of that seed. If the seed does not respond, the next attempt waits for the join timer, so that
+// dead seeds are not retried in a tight loop.
 func (m *Member) sendJoinRequest(e env.Env) {
 	own := m.known.find(m.tables.Self)
 	m.join.request = e.Rand().Uint64()
@@ -209,15 +212,15 @@ func (m *Member) setJoinTimer(e env.Env) {
 // maxDoublings limits how many times attemptTimeout doubles.
 const maxDoublings = 2
 
-// attemptTimeout returns how long to wait for the reply to a join request. It doubles after each
-// timeout with a live seed: a join transfers kilobytes of records, so fast retries would keep
-// congested links congested.
+// attemptTimeout returns how long to wait for the reply to a join request. The timeout doubles
+// whenever an attempt times out although its seed is alive, which suggests congestion. A join
+// transfers kilobytes of records, so fast retries would prolong the congestion.
 func (m *Member) attemptTimeout() time.Duration {
 	return m.cfg.JoinTimeout << min(m.join.slow, maxDoublings)
 }
 
 // isSeed reports whether id is the seed of the current join attempt and the surrogate has not
-// replied yet. Until that reply, the seed is not a candidate for the tables.
+// replied yet. Until that reply, the seed must not be added to the tables.
 func (m *Member) isSeed(id idspace.ID) bool {
 	return m.tables.Phase == surrogate.Joining && !m.tables.Client && m.join.surrogate.IsZero() && m.join.turn > 0 && id == m.seed()
 }
@@ -265,9 +268,10 @@ func (m *Member) OnReply(e env.Env, r *wire.Routed) {
 	m.joinProgress(e)
 }
 
-// requestRowRecords handles a row that a node on the join path added to the reply. It asks that
-// node for the records of the unknown entries that would fill a hole or enter the leaf set. The
-// surrogate is skipped, because it sends its records unasked.
+// requestRowRecords handles l, a neighbor map row that a node on the join request's path has
+// contributed. If the row lists unknown nodes that could fill an empty slot or enter the leaf set,
+// their records are requested from the row's sender. Nothing is requested from the surrogate, which
+// sends its records anyway.
 func (m *Member) requestRowRecords(e env.Env, l *wire.Loan) {
 	source, err := m.note(e, l.Lender)
 	if err != nil {
@@ -334,8 +338,9 @@ func (m *Member) joinTimeout(e env.Env) {
 	}
 }
 
-// joinProgress starts draining once this node is inserted and its closest ring neighbors have added
-// it to their tables.
+// joinProgress starts the last stage of the join, draining, once two conditions hold: a surrogate
+// has reported the insertion complete, and the closest ring neighbors have added this node to their
+// tables.
 func (m *Member) joinProgress(e env.Env) {
 	if m.tables.Phase != surrogate.Joining || m.join.stage == draining || !m.join.inserted {
 		return
@@ -348,17 +353,19 @@ func (m *Member) joinProgress(e env.Env) {
 	m.router.Hold(e)
 }
 
-// OnDrained completes the join. All forwarded requests have been answered, so no other node can
-// still answer as root for a key that this node now owns.
+// OnDrained completes the join. It is called when all requests that this node forwarded while
+// joining have been answered. From then on, no other node can answer as root for a key that this
+// node owns.
 func (m *Member) OnDrained(e env.Env) {
 	if m.tables.Phase == surrogate.Joining && m.join.stage == draining {
 		m.activate(e)
 	}
 }
 
-// ringConfirmed reports whether this node's closest ring neighbors have added it to their tables.
-// Pending candidates count as ring neighbors too, but only until the attempt is late, because
-// confirming that a candidate is dead takes too long.
+// ringConfirmed reports whether the closest ring neighbors have added this node to their tables. At
+// first it also waits for closer nodes that are not in the leaf set yet because their probes are
+// pending. It stops waiting for those once join.late is set, because confirming that a node is dead
+// takes too long.
 func (m *Member) ringConfirmed() bool {
 	nearest := leafset.New(m.tables.Self, confirmers)
 	for _, id := range m.tables.Leaves.All() {
@@ -384,8 +391,9 @@ func (m *Member) ringConfirmed() bool {
 	return true
 }
 
-// confirmers is the number of ring neighbors on each side that must add this node to their tables
-// before it becomes a member. Waiting for all sixteen made joins 2.5 times slower.
+// confirmers is the number of ring neighbors on each side that must have added a joining node to
+// their tables before that node becomes a member. Waiting for the whole leaf set of sixteen made
+// joins 2.5 times slower.
 const confirmers = 2
 
 // activate makes this node a member: it may now answer as root, and periodic exchanges start.
@@ -416,8 +424,9 @@ func (m *Member) finishJoin(e env.Env, as surrogate.Phase) {
 	m.join = joinAttempt{}
 }
 
-// OnCancel aborts the join if call is its pending call. If that join has already succeeded,
-// OnCancel records that the caller missed the result.
+// OnCancel handles the cancellation of an application's call. If the call is the join in progress,
+// the join is aborted. If the call is a join that has already succeeded, OnCancel records that the
+// caller missed the result.
 func (m *Member) OnCancel(e env.Env, call env.Call) {
 	switch {
 	case m.tables.Phase == surrogate.Joining && m.join.call == call:
@@ -427,8 +436,8 @@ func (m *Member) OnCancel(e env.Env, call env.Call) {
 	}
 }
 
-// abandon rolls back a failed join. It unlinks from all peers so that they stop routing to this
-// node, which cannot answer. It sends Unlink rather than Leave, because it may join again.
+// abandon rolls back a failed join. It closes all links, so that peers stop routing requests to
+// this node. The peers get an Unlink rather than a Leave message, because this node may join again.
 func (m *Member) abandon(e env.Env) {
 	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerJoin})
 	m.router.Defer(e, m.seed()) // forward held and future requests to the seed

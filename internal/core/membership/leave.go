@@ -49,8 +49,8 @@ type departure struct {
 	unacknowledged []idspace.ID // peers yet to acknowledge the Leave; nil until it is sent
 }
 
-// OnWithdrawn continues a graceful leave with the pointer handover, once all of this node's objects
-// are withdrawn.
+// OnWithdrawn is called during a graceful leave when all of this node's objects have been
+// withdrawn. It starts the next step, the transfer of pointers to the successors.
 func (m *Member) OnWithdrawn(e env.Env) {
 	if m.tables.Phase.IsLeaving() && m.departure.unacknowledged == nil {
 		e.Post(&env.HandOver{})
@@ -78,9 +78,9 @@ func (m *Member) sendLeave(e env.Env) {
 // maxReplacements limits the nodes that a Leave message lists in addition to the leaf set.
 const maxReplacements = 4
 
-// replacements returns references to the nodes that could replace this node in the tables of peer
-// to: this node's leaf set, and neighbors that share a longer prefix with this node than the peer
-// does.
+// replacements returns references to the nodes that the given peer could use in place of this
+// leaving node. These are this node's leaf set, and a few neighbors whose IDs share a longer prefix
+// with this node's ID than the peer's ID does.
 func (m *Member) replacements(to idspace.ID) []byte {
 	refs := m.leafRefs()
 	level, named := m.tables.Space.CommonPrefix(m.tables.Self, to)+1, 0

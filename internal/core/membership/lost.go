@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// lostNode is a former neighbor that failed without a graceful leave. The cause may have been a
-// network partition, so this node probes it periodically.
+// lostNode is a former neighbor that disappeared without a graceful leave. The cause may have been
+// a network partition, so the lost node is probed periodically.
 type lostNode struct {
 	id     idspace.ID
 	record *wire.SignedRecord // kept here because the directory may evict it
@@ -53,8 +53,9 @@ func (l *lostList) countSince(now mono.Time, d time.Duration) (count int) {
 	return count
 }
 
-// maxRetriedLost is how many of the most recently lost neighbors become candidates again without
-// being reported by a peer. A very small overlay may have no peer left to report them.
+// maxRetriedLost is how many of the most recently lost neighbors this node tries to add to its
+// tables again on its own initiative. Other dead nodes are retried only if a peer reports them, but
+// a very small overlay may have no peer left to do so.
 const maxRetriedLost = 4
 
 // lostRecently reports whether id is among the last maxRetriedLost lost neighbors.
@@ -62,8 +63,8 @@ func (l lostList) lostRecently(id idspace.ID) bool {
 	return slices.ContainsFunc(l[max(0, len(l)-maxRetriedLost):], func(n lostNode) bool { return n.id == id })
 }
 
-// next returns the node with the fewest probes, preferring the most recently lost on a tie. It
-// returns nil if the list is empty.
+// next returns the lost node to probe next: the one that has been probed least often or, on a tie,
+// was lost most recently. It returns nil if the list is empty.
 func (l *lostList) next() *lostNode {
 	var best *lostNode
 	for i := range *l {
@@ -74,26 +75,26 @@ func (l *lostList) next() *lostNode {
 	return best
 }
 
-// markGone records that a node was found dead or has left. Second-hand reports of the node are
-// ignored until the given time; after that, a new report makes it a candidate again (see
-// goneAndUnreported). Direct evidence clears the mark immediately: a probe response, a newer
-// record, or a link that the node opens.
+// markGone records that node id was found dead or has left. Until the given time, the node is not
+// probed even if peers still list it. After that time, a peer's report makes it eligible for a
+// probe again (see goneAndUnreported). Direct evidence that the node is alive clears the mark
+// immediately: a probe response, a newer record, or a link that the node opens.
 func (b *directory) markGone(id idspace.ID, until mono.Time) {
 	if p := b.find(id); p != nil {
 		p.gone, p.ignoredUntil, p.ignoredUse = true, max(p.ignoredUntil, until), anyUse
 	}
 }
 
-// clearGone removes a node's gone mark and treats the node as just reported alive.
+// clearGone undoes markGone, and treats node id as if a peer had just reported it alive.
 func (b *directory) clearGone(id idspace.ID, now mono.Time) {
 	if p := b.find(id); p != nil && p.gone {
 		p.gone, p.ignoredUntil, p.lastReported = false, 0, now
 	}
 }
 
-// OnMet handles a probe result that membership was not waiting for: another state machine requested
-// the probe, or the response came late. A responding node that was considered dead or unreachable
-// becomes a candidate again.
+// OnMet handles a probe result that this package was not waiting for: another state machine
+// requested the probe, or the response came late. If a node that was considered dead or unreachable
+// has responded, it may enter the tables again.
 func (m *Member) OnMet(e env.Env, v *env.Verdict) {
 	p := m.known.find(v.Peer)
 	if _, away := m.unreachable[v.Peer]; v.Alive && p != nil && (p.gone || away) {
@@ -102,17 +103,17 @@ func (m *Member) OnMet(e env.Env, v *env.Verdict) {
 	}
 }
 
-// clearAllGone removes every gone mark. It is called after a partition, when the nodes found dead
-// may only have been unreachable.
+// clearAllGone undoes markGone for every node. It is called after a partition, because the nodes
+// that were found dead may only have been unreachable.
 func (b *directory) clearAllGone(now mono.Time) {
 	for _, p := range b.order {
 		b.clearGone(p.id, now)
 	}
 }
 
-// onDown handles the loss of a neighbor. A failed neighbor is added to the lost list, and
-// second-hand reports of it are ignored for a while. If this node has just lost all of several
-// neighbors, it considers itself isolated.
+// onDown handles the loss of a neighbor. A failed neighbor is added to the lost list, and peers'
+// reports that it is alive are ignored for a while. If this node has no neighbors left and lost
+// several of them recently, it considers itself isolated.
 func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 	switch d.Why {
 	case env.Left:
@@ -129,7 +130,7 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 	if node != nil {
 		p.lost.add(lostNode{id: d.Peer, record: node.record, at: e.Now()}, p.cfg.Lost)
 		if p.postponed && p.m.tables.Phase == surrogate.Active {
-			p.schedule(e) // only once per probe, or steady churn would keep deferring the probe
+			p.schedule(e) // shorten the interval just once, or churn would keep resetting the timer
 		}
 	}
 	if p.m.tables.Phase == surrogate.Client && p.hasNoNeighbors() {
@@ -144,18 +145,18 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 	}
 }
 
-// minLostForIsolation is how many neighbors a node must have recently lost before it attributes
-// empty tables to its own isolation. Fewer losses are plausible as crashes: in an overlay of three
-// nodes, two may well fail.
+// minLostForIsolation is how many neighbors a node with empty tables must have lost recently to
+// conclude that it is itself cut off from the network. With fewer losses, the neighbors may really
+// have crashed: in an overlay of three nodes, two may well fail.
 const minLostForIsolation = 3
 
 func (p *partitionHealer) hasNoNeighbors() bool {
 	return len(p.m.tables.Leaves.All()) == 0 && len(p.m.tables.Map.All()) == 0
 }
 
-// becomeIsolated stops this node from answering as root, because it is more likely to be
-// disconnected than to be the only survivor. It also schedules an early self-probe to find the
-// other nodes (docs/protocol/membership.md §5.10).
+// becomeIsolated handles the loss of all neighbors. This node is more likely to be disconnected
+// than to be the only survivor, so it stops answering as root. It also schedules an early
+// self-probe to find the other nodes again (docs/protocol/membership.md §5.10).
 func (p *partitionHealer) becomeIsolated(e env.Env) {
 	p.isolated = true
 	p.m.router.Doubt()
@@ -173,12 +174,13 @@ func (p *partitionHealer) endIsolation(e env.Env) {
 	}
 }
 
-// admitted handles a node's admission to the tables. During a merge the node may belong to the
-// other overlay, so a self-probe through it can find this node's position there.
+// admitted is called when node id has entered the tables. While two overlays merge, id may belong
+// to the other overlay. This node then routes a self-probe through id, to find its own ring
+// neighbors in that overlay.
 func (p *partitionHealer) admitted(e env.Env, id idspace.ID) {
 	p.lost.drop(id)
 	p.endIsolation(e)
 	if now := e.Now(); p.merging(now) && now.Sub(p.overlayFoundAt) > p.cfg.Doubt && now.Sub(p.sent) > p.cfg.Doubt/10 {
-		p.probeExcludingSelf(e, id) // exclude this node, because id already knows it
+		p.probeExcludingSelf(e, id) // otherwise id would route the probe straight back
 	}
 }

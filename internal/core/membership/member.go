@@ -19,19 +19,20 @@ type Config struct {
 	// LeafPeriod is the mean interval between leaf set exchanges, each with one random ring neighbor.
 	// The default is 4 s, as in Bamboo.
 	LeafPeriod time.Duration
-	// RowPeriod is the mean interval between row exchanges, each with one random neighbor. It doubles
-	// once the node has been a member for five minutes. The default is 10 s, as for Bamboo's near
-	// table.
+	// RowPeriod is the mean interval at which this node exchanges a row of its neighbor map with one
+	// random neighbor. The interval doubles once the node has been a member for five minutes. The
+	// default is 10 s, as for Bamboo's near table.
 	RowPeriod time.Duration
 	// Stretch is the maximum factor by which LeafPeriod and RowPeriod grow while the tables are stable
 	// or exchanges go unanswered. The default is 3.
 	Stretch int
-	// Eager divides LeafPeriod and RowPeriod right after a join, so that the tables fill quickly. The
-	// periods then grow back and reach their full length after EagerFor at the latest. The defaults
-	// are 8 and 30 s.
+	// Eager is the factor by which LeafPeriod and RowPeriod are shortened right after a join, so that
+	// the tables fill quickly. The periods then grow, and reach their full length after EagerFor at
+	// the latest. The defaults are 8 and 30 s.
 	Eager    int
 	EagerFor time.Duration
-	// Probes is the maximum number of candidates that are probed concurrently. The default is 16.
+	// Probes is the maximum number of candidates for the routing tables that are probed concurrently.
+	// The default is 16.
 	Probes int
 	// Known is the maximum number of cached records of non-neighbors. The default is 512.
 	Known int
@@ -40,20 +41,20 @@ type Config struct {
 	// before the join fails. The defaults are 3 s and 10.
 	JoinTimeout time.Duration
 	JoinRounds  int
-	// Refused is how long a candidate is ignored after either side refused the link for lack of
-	// capacity. Forgotten is how long a candidate is ignored after it was found dead. The defaults are
-	// 15 s and 60 s.
+	// Refused is how long this node waits before probing a node again after a link between them was
+	// refused for lack of capacity. Forgotten is the same wait after the node was found dead. The
+	// defaults are 15 s and 60 s.
 	Refused, Forgotten time.Duration
-	// Sample is the minimum interval between exploration probes, which measure a random candidate for
-	// a full slot in case it is closer than a neighbor. The default is 20 s, as for Bamboo's far
-	// table.
+	// Sample is the minimum interval between exploration probes. Such a probe measures the RTT to a
+	// random non-neighbor, in case that node is closer than a neighbor in the same slot of the
+	// neighbor map. The default is 20 s, as for Bamboo's far table.
 	Sample time.Duration
-	// Resample is how long a candidate's measured RTT stays valid and takes precedence over the
-	// estimate from its network coordinate. The default is 10 min.
+	// Resample is how long the RTT measured to a non-neighbor stays valid. During this time it is used
+	// instead of the estimate from network coordinates. The default is 10 min.
 	Resample time.Duration
-	// Improve is the number of candidates probed per RowPeriod because their coordinates place them
-	// clearly closer than a neighbor. While the neighbor map is changing, only one is probed. The
-	// default is 4.
+	// Improve limits how many non-neighbors are probed per RowPeriod because their network coordinates
+	// suggest that they are clearly closer than a neighbor. While the neighbor map is changing, the
+	// limit is one. The default is 4.
 	Improve int
 	// Insertions is the maximum number of joining nodes inserted concurrently. The default is 64.
 	Insertions int
@@ -126,10 +127,10 @@ type Member struct {
 	group  func(idspace.ID, *wire.SignedRecord) string
 
 	lastJoin            finishedJoin
-	secret              uint64       // key of sampleRank; 0 until first needed
+	secret              uint64       // random hash key for choosing sampled peers; 0 until needed
 	sampled             sampledPeers // one sampled peer per slot, regardless of RTT
-	positionChecks      int          // position checks scheduled since the join
-	positionCheckVia    []idspace.ID // nodes at which position checks start
+	positionChecks      int          // lookups of this node's ring position scheduled since the join
+	positionCheckVia    []idspace.ID // nodes at which those lookups start
 	foundRingNeighbors  bool         // a lookup found unknown ring neighbors since the last check
 	activated           mono.Time
 	known               *directory
@@ -148,7 +149,7 @@ type Member struct {
 	recheckShortenedAt  mono.Time     // when recheckInterval last decreased
 	lastExploration     mono.Time     // time of the last exploration probe
 	lastRefill          mono.Time     // time of the last row request for an emptied slot
-	offeredLosses       uint32        // leaf set loss count at the last refill from the map
+	offeredLosses       uint32        // leaf set losses when offerAcross last refilled the leaf set
 	exchanges           [listKinds]exchangeState
 	seeksRouters        bool                                  // this node is a client and is looking for routers
 	advertisedRouters   []idspace.ID                          // routers listed in this client's record
@@ -161,8 +162,8 @@ type Deps struct {
 	Links  *links.Table
 	Router *routing.Router
 	Own    *wire.SignedRecord // this node's signed record
-	// Same interns records: it returns a shared copy equal to its argument, to save memory. If Same is
-	// nil, records are stored as received.
+	// Same deduplicates records to save memory: it returns a shared copy that equals its argument. If
+	// Same is nil, records are stored as received.
 	Same func(*wire.SignedRecord) *wire.SignedRecord
 	// Group returns the label of the IP network that a node belongs to. If Group is nil, the
 	// per-network limits of diversity.go do not apply.
@@ -214,8 +215,8 @@ func (m *Member) Known(id idspace.ID) wire.Stamp {
 	return wire.Stamp{}
 }
 
-// OnSelf stores this node's new record. If the generation has changed during a join, the join
-// restarts, because the inserting nodes identify a joiner by its generation.
+// OnSelf stores a new version of this node's own record. If the record's generation changes during
+// a join, the join restarts, because other nodes tie an insertion to the joining node's generation.
 func (m *Member) OnSelf(e env.Env, s *env.SelfChanged) {
 	before := m.Known(m.tables.Self).Generation
 	if err := m.setOwn(s.Record); err != nil {

@@ -11,12 +11,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// mergeWindow is the period during which two overlays merge. Roots change before their pointers
-// arrive, so no node may report an object as absent during the window (docs/protocol/membership.md
-// §5.10).
+// mergeWindow is the period during which two overlays merge. During a merge, a node can become the
+// root of a key before it has received that key's pointers. So no node may report an object as
+// absent until the window ends (docs/protocol/membership.md §5.10).
 type mergeWindow struct {
 	until  mono.Time
-	budget time.Duration // window time that peers may still add in this budget period
+	budget time.Duration // how much longer peers may keep the window open in this period
 	since  mono.Time     // start of the current budget period
 }
 
@@ -27,8 +27,9 @@ const (
 	mergeBudgetPeriod = 10 * time.Minute
 )
 
-// grant charges the budget for a merge window that a peer requests. It returns claimed, or 0 if the
-// remaining budget is too small.
+// grant decides whether a peer may keep the merge window open for the duration claimed, counted
+// from now. If the budget covers the extension, grant deducts it and returns claimed. Otherwise it
+// returns 0.
 func (d *mergeWindow) grant(now mono.Time, claimed time.Duration) time.Duration {
 	if d.since == 0 || now.Sub(d.since) > mergeBudgetPeriod {
 		d.since, d.budget = now, mergeBudget
@@ -41,9 +42,9 @@ func (d *mergeWindow) grant(now mono.Time, claimed time.Duration) time.Duration 
 	return claimed
 }
 
-// beginMerge starts merging with a newly discovered overlay. It opens the merge window, notifies
-// all neighbors and retries the lost nodes. The other overlay's nodes must respond to a probe like
-// any candidate.
+// beginMerge starts merging with a newly discovered overlay, some of whose nodes are given in
+// records. It opens the merge window, notifies all neighbors, and probes the recently lost
+// neighbors again. As always, a node enters the tables only after it has responded to a probe.
 func (p *partitionHealer) beginMerge(e env.Env, records []*wire.SignedRecord) {
 	p.openMergeWindow(e, p.cfg.Doubt)
 	for _, record := range records {
@@ -54,8 +55,8 @@ func (p *partitionHealer) beginMerge(e env.Env, records []*wire.SignedRecord) {
 	p.announceMerge(e, p.neighbors())
 }
 
-// openMergeWindow opens or extends the merge window to last at least span from now, and makes all
-// nodes that were found dead candidates again.
+// openMergeWindow opens or extends the merge window to last at least span from now. Nodes that were
+// found dead may have been on the other side of the partition, so they may be probed again.
 func (p *partitionHealer) openMergeWindow(e env.Env, span time.Duration) {
 	p.merge.until = max(p.merge.until, e.Now().Add(span))
 	e.Post(&env.Strangers{Until: p.merge.until})
@@ -65,7 +66,8 @@ func (p *partitionHealer) openMergeWindow(e env.Env, span time.Duration) {
 		p.m.known.clearGone(p.lost[i].id, e.Now())
 		p.m.consider(e, p.lost[i].id)
 	}
-	// Reschedule the exchanges at the faster merge rate, to spread the other overlay's nodes.
+	// Table exchanges are more frequent during a merge, so that the two overlays learn of each other's
+	// nodes quickly. Reschedule them at that rate.
 	p.m.schedule(e, timerLeaf, p.m.cfg.LeafPeriod)
 	p.m.schedule(e, timerRow, p.m.cfg.RowPeriod)
 }
@@ -92,14 +94,15 @@ func (p *partitionHealer) announceMerge(e env.Env, peers []idspace.ID) {
 	}
 }
 
-// OnStrangers handles a neighbor's notice that another overlay was found. This node opens its merge
-// window and floods the notice with the remaining time, so that both overlays stop reporting
-// absence before any root changes. It also schedules an early self-probe.
+// OnStrangers handles a Strangers message, a neighbor's notice that another overlay was found. This
+// node opens its merge window, during which it reports no object as absent, and schedules an early
+// self-probe. It also forwards the notice to its other neighbors, so that all nodes of both
+// overlays open their windows before any root changes.
 func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 	p := m.partition
 	left := min(time.Duration(s.LeftMs)*time.Millisecond, p.cfg.Doubt)
 	if m.tables.Phase != surrogate.Active || e.Now().Add(left).Sub(max(p.merge.until, e.Now())) < p.cfg.Doubt/2 {
-		return // not a member, or the notice would barely extend the window
+		return // this node is not a member, or the notice barely extends the window
 	}
 	left = p.merge.grant(e.Now(), left)
 	if left == 0 {

@@ -12,8 +12,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Nearest returns up to limit known members, in order of increasing surrogate distance to key. The
-// result may include this node if it is a member.
+// Nearest returns up to limit known members that are closest to key, best candidate for key's root
+// first (by surrogate distance). The result may include this node if it is a member.
 func (m *Member) Nearest(key idspace.ID, limit int) []idspace.ID {
 	var near []idspace.ID
 	farthest := uint64(math.MaxUint64) // distance of the last entry once the result is full
@@ -35,8 +35,9 @@ func (m *Member) Nearest(key idspace.ID, limit int) []idspace.ID {
 	return near
 }
 
-// Learn stores node records returned by an iterative lookup. It returns the IDs of the nodes that
-// are neither clients nor known to be dead. During a join, the first of them also becomes a seed.
+// Learn stores the node records that an iterative lookup returned. It returns the IDs of those
+// nodes that are neither clients nor known to be dead. If this node is still joining, it also adds
+// the first returned node to its seeds.
 func (m *Member) Learn(e env.Env, named []*wire.SignedRecord) (ids []idspace.ID) {
 	for _, r := range named {
 		id, err := m.note(e, r)
@@ -57,9 +58,9 @@ func (m *Member) Learn(e env.Env, named []*wire.SignedRecord) (ids []idspace.ID)
 // enoughSeeds is the number of seeds at which a joiner stops adding seeds from lookup results.
 const enoughSeeds = 16
 
-// Spacing estimates the mean distance between adjacent nodes on the ring from the leaf set, in
-// units of 2^-64 of the ring. A client has no leaf set, so it uses the number of known members,
-// which is a lower bound on the overlay's size.
+// Spacing estimates the mean distance between adjacent nodes on the ring, in units of 2^-64 of the
+// ring. A member derives the estimate from its leaf set. A client has no leaf set, so it derives
+// the estimate from the number of members that it knows, a lower bound on the overlay's size.
 func (m *Member) Spacing() float64 {
 	leaves := m.tables.Leaves
 	up, down := leaves.CW(), leaves.CCW()
@@ -88,12 +89,13 @@ func (m *Member) isMember(p *knownNode) bool {
 	return !p.client && !p.gone && (p.id != m.tables.Self || m.tables.Phase == surrogate.Active)
 }
 
-// positionCheckDelays are the delays before the repeated position checks after a join. A check is
-// repeated only if the previous one found unknown ring neighbors.
+// positionCheckDelays are the delays before the second and third call to checkPosition after a
+// join. Each of these calls happens only if the previous check found unknown ring neighbors.
 var positionCheckDelays = [...]time.Duration{15 * time.Second, time.Minute}
 
-// checkPosition starts an iterative lookup for this node's ring neighbors at the nodes in by. This
-// guards against a malicious seed, which may have introduced only its accomplices.
+// checkPosition verifies that this node knows its true ring neighbors. It looks them up with an
+// iterative lookup that starts at the nodes in by. This guards against a malicious seed, which may
+// have introduced this node only to other malicious nodes.
 func (m *Member) checkPosition(e env.Env, by []idspace.ID) {
 	if len(by) == 0 {
 		return // this node founded the overlay, so there is nothing to verify
@@ -107,7 +109,8 @@ func (m *Member) checkPosition(e env.Env, by []idspace.ID) {
 }
 
 // maxRootDistance is the largest plausible distance between a key and its root, as a multiple of
-// Spacing. A true root exceeds it for about one key in 200.
+// the mean distance between adjacent nodes (see Spacing). The true root is farther away than this
+// for about one key in 200.
 const maxRootDistance = 5.3
 
 // Doubts reports whether root is probably not the true root of key: either this node knows a live

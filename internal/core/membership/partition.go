@@ -16,20 +16,23 @@ import (
 // PartitionConfig configures the detection and healing of partitions (Bamboo; FreePastry;
 // docs/protocol/membership.md §5.10).
 type PartitionConfig struct {
-	// Period is the mean interval between self-probes. The interval is four times longer if the map is
-	// stable, no neighbor is lost, and the overlay is larger than the leaf set. The default is 60 s.
+	// Period is the mean interval between self-probes, the requests that a node routes to its own ID
+	// to detect a partition. The interval is four times as long when nothing suggests a partition: the
+	// neighbor map is stable, no neighbor failed recently, and the overlay is larger than the leaf
+	// set. The default is 60 s.
 	Period time.Duration
-	// Eager replaces Period while this node is isolated, and for EagerFor after it has founded an
-	// overlay or discovered another one. A normal join does not start this phase, because the join
-	// request acts as a self-probe. The defaults are 5 s and 1 min.
+	// Eager is a shorter interval that replaces Period while this node is isolated. It also applies
+	// for the duration EagerFor after this node has founded an overlay or discovered another one. It
+	// does not apply after a normal join, because the join request acts as a self-probe. The defaults
+	// are 5 s and 1 min.
 	Eager, EagerFor time.Duration
 	// Lost is the maximum number of failed neighbors to remember, and LostFor is how long each is
 	// remembered. The defaults are 20 and 90 min.
 	Lost    int
 	LostFor time.Duration
-	// Buried is how long second-hand reports of a dead neighbor are ignored. By then the peers have
-	// detected the failure too, so a later report suggests that the neighbor was only briefly
-	// unreachable. The default is 1 min.
+	// Buried is how long this node ignores peers' reports that a dead neighbor is alive. After this
+	// time the peers have detected the failure too, so a new report suggests that the neighbor was
+	// only briefly unreachable. The default is 1 min.
 	Buried time.Duration
 	// Alone is how long an isolated node, one that has lost all its neighbors, waits for a neighbor
 	// before it answers as root again. The default is 60 s.
@@ -64,8 +67,8 @@ type partitionHealer struct {
 	lost  lostList
 
 	turn        int        // number of self-probes started
-	postponed   bool       // the next self-probe uses the long idle interval
-	candidate   idspace.ID // first hop of the next self-probe, while it is being probed; else zero
+	postponed   bool       // the next self-probe was delayed by idleFactor
+	candidate   idspace.ID // intended first hop, while its liveness is checked; else zero
 	call        uint64     // call ID of the self-probe in flight
 	sent        mono.Time  // when the last self-probe was sent
 	viaNeighbor bool       // the self-probe's first hop was a neighbor
@@ -89,8 +92,9 @@ func newPartition(m *Member, cfg PartitionConfig) *partitionHealer {
 // SelfProbes returns the handler for routed requests of kind BODY_SELF_PROBE.
 func (m *Member) SelfProbes() routing.Upcall { return m.partition }
 
-// OnSeeds replaces the list of seeds. A joining node tries the new seeds next. A member schedules
-// an early self-probe if there is a new seed or it has no neighbors.
+// OnSeeds replaces the list of seeds. If this node is joining, it tries the new seeds next. If it
+// is a member that has gained a seed or has no neighbors, it schedules an early self-probe to check
+// for a partition.
 func (m *Member) OnSeeds(e env.Env, s *env.Seeds) {
 	p := m.partition
 	known := p.seeds
@@ -133,7 +137,7 @@ func (p *partitionHealer) schedule(e env.Env) {
 	case p.isolated || e.Now() < p.eagerUntil:
 		period = p.cfg.Eager
 	case len(p.lost) == 0 && p.m.mapIsStable(e) && !p.m.tables.Leaves.Wraps():
-		period *= idleFactor // large, stable overlay: many other nodes probe as well
+		period *= idleFactor // in a large, stable overlay, other nodes' probes suffice
 	}
 	p.probeIn(e, period)
 }
@@ -144,8 +148,8 @@ func (p *partitionHealer) probeIn(e env.Env, in time.Duration) {
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerProbe}, env.Jitter(e, in))
 }
 
-// startProbe begins a self-probe by choosing its first hop and checking that the hop is alive.
-// onProbeResult then sends the request.
+// startProbe begins a self-probe, which checks for a partition. It chooses the first hop and checks
+// that the hop is alive. Once the hop has responded, onProbeResult sends the self-probe.
 func (p *partitionHealer) startProbe(e env.Env) {
 	if p.m.tables.Phase != surrogate.Active {
 		return
@@ -195,9 +199,9 @@ func (p *partitionHealer) restoreRecord(e env.Env, n *lostNode) {
 	}
 }
 
-// onProbeResult inspects every probe result, and sends the self-probe once its first hop has
-// responded. It returns true if the probe served only this purpose, so that the result needs no
-// further handling.
+// onProbeResult is called with every liveness probe result. If v shows that the intended first hop
+// of a self-probe is alive, it sends the self-probe. It returns true if the liveness probe had no
+// other purpose, so that the caller need not handle v further.
 func (p *partitionHealer) onProbeResult(e env.Env, v *env.Verdict, use wire.Use) bool {
 	if v.Alive {
 		p.m.known.clearGone(v.Peer, e.Now())

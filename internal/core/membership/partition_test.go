@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Whatever windows a malicious peer requests, and whenever it does, the merge window is open for at
-// most two minutes in ten.
+// A malicious peer can request merge windows of any length at any time. The window must still be
+// open for at most two minutes in every ten.
 func TestMergeWindowBudget(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var d mergeWindow

@@ -11,20 +11,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// probeQueue tracks the candidates for the tables. A candidate is admitted only after it has
-// responded to a probe, which package heartbeat sends.
+// probeQueue tracks the candidates: nodes that could enter the routing tables. A candidate enters
+// only after it has responded to a probe, which package heartbeat sends.
 type probeQueue struct {
-	probing      map[idspace.ID]wire.Use // candidates being probed, with the intended use of each
+	probing      map[idspace.ID]wire.Use // candidates being probed, and the link use requested
 	queue        []idspace.ID            // candidates waiting to be probed
-	forHoleCheck map[idspace.ID]bool     // probed candidates whose result a hole check waits for
+	forHoleCheck map[idspace.ID]bool     // candidates whose probe result package holecheck awaits
 }
 
-// maxQueued limits the candidates waiting to be probed. Further candidates are dropped; later
-// exchanges will report them again.
+// maxQueued limits the number of candidates for the routing tables that wait to be probed. Further
+// candidates are dropped; peers will report them again in later table exchanges.
 const maxQueued = 256
 
-// want returns the link use that node id would have if admitted, or USE_NONE if no table has room
-// for it. The node's RTT is not considered.
+// want returns the role (link use) that node id would have in the tables: leaf set member, only
+// node of a slot, or backup. It returns USE_NONE if no table has room for id. The node's RTT is not
+// taken into account.
 func (m *Member) want(id idspace.ID) wire.Use {
 	switch {
 	case id == m.tables.Self || m.tables.Client && (!m.seeksRouters || m.tables.Map.Has(id)):
@@ -41,7 +42,8 @@ func (m *Member) want(id idspace.ID) wire.Use {
 	return wire.Use_USE_NONE
 }
 
-// consider probes a known node, or queues it for a probe, if a table has room for it.
+// consider starts adding node id to the tables, if the node is known and a table has room for it.
+// The first step is a probe, which is queued if too many probes are running.
 func (m *Member) consider(e env.Env, id idspace.ID) {
 	p := m.known.find(id)
 	if p == nil || p.client || m.notWorthProbing(e, p, m.want(id)) || m.tables.Phase == surrogate.Idle || m.tables.Phase.IsLeaving() {
@@ -68,14 +70,14 @@ func (m *Member) consider(e env.Env, id idspace.ID) {
 	m.probe(e, id, use)
 }
 
-// maxPerHole is the number of candidates probed concurrently for one empty slot. It is more than
-// one because the first candidate may be dead.
+// maxPerHole is the number of nodes that are probed concurrently to fill one empty slot. It is more
+// than one because the first node may be dead.
 const maxPerHole = 2
 
-// enoughProbing reports whether the candidates already being probed would fill id's slot, which
-// makes probing id pointless. A skipped candidate is reconsidered if the others are dead (see
-// fillSlot) or a peer reports it again. There is no limit if this node would be a wrong root
-// without id, because requests are then waiting for the probes.
+// enoughProbing reports whether probing id is unnecessary because enough other nodes are already
+// being probed for the same slot. id gets another chance if those nodes are dead (see fillSlot) or
+// a peer reports id again. The result is always false if this node would wrongly act as root for
+// id's keys, because requests are then waiting for the slot to be filled.
 func (m *Member) enoughProbing(id idspace.ID) bool {
 	want, room := m.want(id), 0
 	switch want {
@@ -101,8 +103,8 @@ func (m *Member) enoughProbing(id idspace.ID) bool {
 	return false
 }
 
-// urgentFactor divides the backoff after a refusal if this node would be a wrong root without the
-// refusing node.
+// urgentFactor is the factor by which the backoff after a refused link is shortened if the link is
+// urgent. It is urgent if this node would otherwise wrongly act as root for the other node's keys.
 const urgentFactor = 15
 
 // wouldBeWrongRoot reports whether, without id in its map, this node would wrongly act as root for
@@ -129,24 +131,25 @@ func (m *Member) enqueue(id idspace.ID) {
 
 func (m *Member) probe(e env.Env, id idspace.ID, use wire.Use) {
 	if _, away := m.unreachable[id]; away {
-		use = max(use, wire.Use_USE_SOLE) // makes heartbeat probe indirectly too; id may still be unreachable
+		use = max(use, wire.Use_USE_SOLE) // requests indirect probes too, as id may still be unreachable
 	}
 	m.candidates.probing[id] = use
-	m.known.retain(id) // admission will need the record
+	m.known.retain(id) // the record is needed to add the node to the tables
 	e.Post(&env.Probe{Peer: id, Use: use, For: env.Membership})
 }
 
-// explorationDue reports whether it is time for an exploration probe. Probing an unlinked node
-// costs a handshake and rarely improves a good map, so the interval grows sixfold after each probe,
-// up to Config.Resample. A change to the map resets the interval.
+// explorationDue reports whether it is time to measure another random non-neighbor (see explore).
+// Such a probe costs a handshake and rarely improves a good neighbor map. While the map is
+// unchanged, the interval therefore grows sixfold after each probe, up to Config.Resample. A change
+// to the map resets the interval.
 func (m *Member) explorationDue(e env.Env) bool {
 	settled := m.lastExploration.Sub(m.exchanges[rowList].changed)
 	return m.lastExploration == 0 || e.Now().Sub(m.lastExploration) >= max(m.cfg.Sample, min(5*settled, m.cfg.Resample))
 }
 
-// explore sends an exploration probe if one is due: it measures a random candidate, which replaces
-// a neighbor if it is clearly closer (Bamboo's far table). The choice deliberately ignores network
-// coordinates.
+// explore measures the RTT to a random node of among, if such a probe is due. The node replaces a
+// neighbor if it turns out to be clearly closer (Bamboo's far table). The random choice
+// deliberately ignores network coordinates, which may be false.
 func (m *Member) explore(e env.Env, among []*knownNode) {
 	if m.explorationDue(e) && m.measureOne(e, among) {
 		m.lastExploration = e.Now()
@@ -169,8 +172,8 @@ func (m *Member) measureOne(e env.Env, among []*knownNode) bool {
 	return len(among) > 0
 }
 
-// OnVerdict handles the result of a probe that membership requested. Depending on the result, the
-// candidate is admitted to the tables or ignored for a while.
+// OnVerdict handles the result (a Verdict) of a probe that this package requested. Depending on the
+// result, the probed node enters the tables or is ignored for a while.
 func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
 	use, asked := m.candidates.probing[v.Peer]
 	delete(m.candidates.probing, v.Peer)
@@ -179,7 +182,7 @@ func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
 		p.lastSeen = e.Now()
 	}
 	if asked && !m.isNeighbor(v.Peer) {
-		m.known.release(v.Peer) // retained again if the candidate is admitted
+		m.known.release(v.Peer) // retained again if the node enters the tables
 	}
 	if asked {
 		m.applyProbeResult(e, v, use)
@@ -227,15 +230,16 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 	}
 }
 
-// onMeasured handles the result of a measurement-only probe. If the candidate is clearly closer
-// than a neighbor in its slot, onMeasured probes it again to request a link.
+// onMeasured handles the result of a probe that only measured a node's RTT. If the node is clearly
+// closer than a neighbor in its slot, a second probe requests a link, so that the node can replace
+// that neighbor.
 func (m *Member) onMeasured(e env.Env, v *env.Verdict) {
 	if m.wantsSlot(v.Peer, roundRTT(v.RTT)) && !m.tables.Map.Has(v.Peer) {
 		m.probe(e, v.Peer, wire.Use_USE_SPARE)
 	}
 }
 
-// admit adds a candidate that responded to its probe to the tables that have room for it.
+// admit adds node v.Peer, which has responded to its probe, to each table that has room for it.
 func (m *Member) admit(e env.Env, v *env.Verdict) {
 	p := m.known.find(v.Peer)
 	if p == nil || p.client || !m.offerToTables(v.Peer, v.RTT) {
@@ -258,7 +262,8 @@ func (m *Member) offerToTables(id idspace.ID, rtt time.Duration) bool {
 	return m.tables.Map.Has(id) || m.tables.Leaves.Has(id)
 }
 
-// probeQueued starts probes for queued candidates, best first, up to the concurrency limit.
+// probeQueued starts probes for the queued candidates for the tables, best first, until the limit
+// on concurrent probes is reached.
 func (m *Member) probeQueued(e env.Env) {
 	if len(m.candidates.queue) == 0 || len(m.candidates.probing) >= m.cfg.Probes {
 		return

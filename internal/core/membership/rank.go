@@ -11,13 +11,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Network coordinates decide only the order in which candidates are probed
-// (docs/adr/0010-network-coordinates.md). They are unverified, so admission depends on the measured
-// RTT. Occasional random probes (see explore) ensure that a false coordinate cannot hide a close
-// node forever.
+// Network coordinates decide only the order in which candidates for the tables are probed
+// (docs/adr/0010-network-coordinates.md). Coordinates are unverified, so only the measured RTT
+// decides whether a node enters the neighbor map. Occasional random probes (see explore) ensure
+// that a false coordinate cannot hide a close node forever.
 
-// noteReportedCoord records that a peer reported p, with coordinate c. The coordinate is ignored if
-// this node has recently measured the RTT to p. p may be nil.
+// noteReportedCoord records that a peer has listed node p as alive, with network coordinate c. The
+// coordinate is ignored if this node has recently measured the RTT to p. p may be nil.
 func (m *Member) noteReportedCoord(e env.Env, p *knownNode, c wire.Coord) {
 	if p == nil {
 		return
@@ -28,7 +28,8 @@ func (m *Member) noteReportedCoord(e env.Env, p *knownNode, c wire.Coord) {
 	}
 }
 
-// noteMeasured records the RTT and the self-reported coordinate from a successful probe.
+// noteMeasured records the RTT that a successful probe measured, and the network coordinate that
+// the probed node sent in its response.
 func (m *Member) noteMeasured(e env.Env, v *env.Verdict) {
 	p := m.known.find(v.Peer)
 	if p == nil || !v.Alive || v.Refused {
@@ -46,8 +47,9 @@ func (m *Member) measuredRecently(e env.Env, p *knownNode) bool {
 	return p.rttUs > 0 && e.Now().Sub(p.distanceUpdatedAt) < m.cfg.Resample
 }
 
-// coord returns the best known coordinate of p. A linked peer's own report is preferred, because it
-// is newer than second-hand ones.
+// coord returns the best known network coordinate of p. If p has a link to this node, the
+// coordinate that p itself sent is preferred, because it is newer than any that other peers passed
+// on.
 func (m *Member) coord(p *knownNode) wire.Coord {
 	if p.id == m.tables.Self {
 		return wire.CoordIn(m.links.Coord())
@@ -82,7 +84,7 @@ func (m *Member) distance(e env.Env, p *knownNode) time.Duration {
 	return unknownRTT
 }
 
-// priority is the sort key that decides which candidate is probed first.
+// priority is the sort key that decides which candidate for the tables is probed first.
 type priority struct {
 	use      wire.Use
 	ring     idspace.ID // ring distance for a leaf set candidate; otherwise zero
@@ -97,9 +99,9 @@ func (m *Member) priorityOf(e env.Env, p *knownNode) priority {
 	return has
 }
 
-// compare orders candidates by use, highest first, then by ring distance, then by RTT. Ring
-// distance matters for leaf set candidates because a joiner has room for all of them but waits only
-// for the closest.
+// compare orders candidates for the tables: most important link use first, then smallest ring
+// distance, then lowest RTT. Ring distance applies only to leaf set candidates. It speeds up joins:
+// a joining node has room for all of them, but completes its join once the closest have responded.
 func (a priority) compare(b priority) int {
 	return cmp.Or(cmp.Compare(b.use, a.use), idspace.Compare(a.ring, b.ring), cmp.Compare(a.distance, b.distance))
 }
@@ -113,8 +115,8 @@ func (m *Member) rank(e env.Env, candidates []*knownNode) {
 	slices.SortStableFunc(candidates, func(a, b *knownNode) int { return priorities[a].compare(priorities[b]) })
 }
 
-// firstInQueue returns the index of the best candidate in the probe queue, or -1 if none is still
-// wanted. uses[i] is the intended use of the i-th queued candidate.
+// firstInQueue returns the index of the queued node to probe next, or -1 if the tables no longer
+// have room for any queued node. uses[i] is the link use that the i-th queued node would have.
 func (m *Member) firstInQueue(e env.Env, uses []wire.Use) int {
 	at, best := -1, priority{distance: unknownRTT}
 	for i, id := range m.candidates.queue {
@@ -129,8 +131,9 @@ func (m *Member) firstInQueue(e env.Env, uses []wire.Use) int {
 	return at
 }
 
-// improve probes the known nodes whose coordinates promise the largest RTT gain over a current
-// neighbor in a full slot. Under churn it probes only one or two nodes per call.
+// improve tries to lower the RTTs in the neighbor map. It probes the known nodes that, judging by
+// their network coordinates, would save the most by replacing a neighbor in a full slot. Under
+// churn it probes only one or two nodes per call.
 func (m *Member) improve(e env.Env) {
 	limit := m.cfg.Improve
 	switch {
@@ -146,7 +149,8 @@ func (m *Member) improve(e env.Env) {
 	}
 }
 
-// bestGains returns up to limit known nodes with the largest RTT gain, best first.
+// bestGains returns up to limit known nodes that would lower the RTTs in the neighbor map the most
+// (see gainOf), best first.
 func (m *Member) bestGains(e env.Env, limit int) (best []idspace.ID) {
 	var gains []time.Duration // gains[i] is the gain of best[i]
 	for _, p := range m.known.order {
@@ -164,13 +168,13 @@ func (m *Member) bestGains(e env.Env, limit int) (best []idspace.ID) {
 	return best
 }
 
-// gainOf estimates the RTT saved by admitting p to its slot: the saving over the farthest entry
-// plus the saving over the primary, which carries most traffic. It returns 0 unless p is a
-// non-neighbor that is clearly closer.
+// gainOf estimates how much RTT this node would save by adding p to its full slot. The gain is the
+// sum of two savings: over the slot's farthest entry, and over the slot's primary, which carries
+// most traffic. The gain is 0 if p is already a neighbor or is not clearly closer than an entry.
 func (m *Member) gainOf(e env.Env, p *knownNode) time.Duration {
 	slot := m.tables.Map.Contest(p.id)
 	if len(slot) == 0 || m.notWorthProbing(e, p, wire.Use_USE_SPARE) {
-		return 0 // the slot has room, which consider handles, or p is not worth a probe
+		return 0 // the slot is not full (see consider), or p is not worth a probe
 	}
 	far := m.distance(e, p)
 	if far == unknownRTT || !m.wantsSlot(p.id, far) || m.tables.Leaves.Has(p.id) {
@@ -182,8 +186,9 @@ func (m *Member) gainOf(e env.Env, p *knownNode) time.Duration {
 	return slot[len(slot)-1].RTT - far + max(0, slot[0].RTT-far)
 }
 
-// seemsNearer reports whether coordinate c places an unknown node clearly closer than a neighbor in
-// its slot. guess is the node's ID as far as its short reference reveals it.
+// seemsNearer reports whether an unknown node at network coordinate c appears to be clearly closer
+// than a neighbor in the slot that the node belongs in. guess is the node's ID, of which only the
+// prefix is known.
 func (m *Member) seemsNearer(guess idspace.ID, c wire.Coord) bool {
 	far, ok := m.links.Estimate(c)
 	return ok && m.wantsSlot(guess, far)

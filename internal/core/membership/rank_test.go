@@ -25,7 +25,7 @@ type rankFixture struct {
 	member *membership.Member
 	tables *surrogate.Tables
 	links  *links.Table
-	others []string // names of the candidates for the full slot
+	others []string // names of further nodes that belong in the full slot
 	probed []string
 	asked  []string // names of the nodes whose records were requested
 }
@@ -106,8 +106,9 @@ func at(far time.Duration) wire.Coord {
 	return wire.Point{Vec: [wire.CoordDims]float64{0, 0, far.Seconds()}, Error: 0.1}.Pack()
 }
 
-// deliver fills m, a Records or Row message, with the first len(far) candidates and delivers it.
-// far[i] is the distance of candidate i by its coordinate; 0 means no coordinate.
+// deliver lists the first len(far) nodes of s.others in m, a Records or Row message, and delivers m
+// to the member. far[i] is the RTT that the network coordinate of node i implies; 0 means that the
+// node has no coordinate.
 func (s *rankFixture) deliver(m wire.Message, far ...time.Duration) {
 	var refs, coords []byte
 	var records []*wire.SignedRecord
@@ -144,8 +145,8 @@ func (s *rankFixture) expect(t *testing.T, what string, got []string, candidates
 
 const ms = time.Millisecond
 
-// Among candidates of equal use, the closest by coordinate is probed first, and candidates without
-// a coordinate are probed last.
+// Among nodes that would have the same role in the tables, the node that is closest by network
+// coordinate is probed first. Nodes without a coordinate are probed last.
 func TestRankProbesClosestFirst(t *testing.T) {
 	s := newRankFixture(t, func(c *membership.Config) { c.Probes = 1 })
 	for _, n := range s.tables.Map.Slot(0, idspace.Hex.Digit(s.ID(s.others[0]), 0)) {
@@ -158,9 +159,9 @@ func TestRankProbesClosestFirst(t *testing.T) {
 	s.expect(t, "probed", s.probed, 2, 3, 0, 1)
 }
 
-// Even if the slot is full, the member requests the record of an unknown node whose coordinate puts
-// it at less than 0.9 times a neighbor's distance. It also requests the record of the slot's
-// sampled peer, regardless of distance.
+// When a peer lists unknown nodes for a full slot, the member requests only some of their records.
+// It requests a node's record if the node's coordinate implies less than 0.9 times a neighbor's
+// RTT, or if the node would become the slot's sampled peer.
 func TestRankRequestsRecordsOfCloseNodes(t *testing.T) {
 	s := newRankFixture(t, func(*membership.Config) {})
 	s.deliver(&wire.Row{}, 0, 0, 0, 0)
@@ -171,8 +172,8 @@ func TestRankRequestsRecordsOfCloseNodes(t *testing.T) {
 	s.expect(t, "probed", s.probed)
 }
 
-// Each row exchange probes the known node that is closest by coordinate. The measured RTT then
-// overrides the coordinate until the measurement expires.
+// At each periodic row exchange, the member probes the non-neighbor that is closest by network
+// coordinate. The measured RTT then overrides the coordinate until the measurement expires.
 func TestImproveProbesBestCandidate(t *testing.T) {
 	s := newRankFixture(t, func(*membership.Config) {})
 	rows := func() {

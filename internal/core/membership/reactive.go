@@ -20,8 +20,9 @@ const (
 	//
 	// When the leaf set changes, it is sent to all its members, which reply with their own. When the
 	// map loses an entry, each primary in that row is asked for its row. Periodic exchanges are as
-	// rare as in FreePastry. On congested links this causes a positive feedback cycle: slow neighbors
-	// look dead, and the repair traffic adds to the congestion ([4], on reactive recovery).
+	// rare as in FreePastry. On congested links, reactive recovery causes a positive feedback cycle:
+	// slow neighbors look dead, and the repair traffic adds to the congestion ([4], on reactive
+	// recovery).
 	Reactive
 )
 
@@ -38,7 +39,8 @@ func (c Config) reactiveDefaults() Config {
 	return c
 }
 
-// reactToLoss starts the exchanges of reactive recovery after a neighbor is lost.
+// reactToLoss exchanges tables with other neighbors immediately after a neighbor is lost. It does
+// so only in Reactive recovery.
 func (m *Member) reactToLoss(e env.Env, l loss) {
 	if m.cfg.Recovery != Reactive || m.tables.Phase != surrogate.Active {
 		return
@@ -57,7 +59,8 @@ type loss struct {
 	inMap, inLeaves bool
 }
 
-// reactToEntry starts the exchanges of reactive recovery if id has entered the leaf set.
+// reactToEntry exchanges leaf sets with all ring neighbors if the new neighbor id has entered the
+// leaf set. It does so only in Reactive recovery.
 func (m *Member) reactToEntry(e env.Env, id idspace.ID) {
 	if m.cfg.Recovery == Reactive && m.tables.Phase == surrogate.Active && m.tables.Leaves.Has(id) {
 		m.broadcastLeaves(e)
@@ -71,7 +74,8 @@ func (m *Member) broadcastLeaves(e env.Env) {
 	}
 }
 
-// askRow exchanges rows with the primary of each slot in the row that contained node gone.
+// askRow looks for a replacement for the lost neighbor gone. It exchanges rows with the primary of
+// every slot in the row that contained that neighbor.
 func (m *Member) askRow(e env.Env, gone idspace.ID) {
 	level := m.tables.Space.CommonPrefix(m.tables.Self, gone)
 	for _, n := range m.tables.Map.Row(level) {

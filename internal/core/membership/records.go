@@ -8,9 +8,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// noteSelf handles a received record that this node signed itself. A higher generation than the
-// current one comes from an earlier run whose clock was ahead. Peers that hold such a record reject
-// the current one, so noteSelf asks the host to raise the generation.
+// noteSelf handles a copy of this node's own record that a peer has sent. If the copy has a higher
+// generation than the current record, it comes from an earlier run whose clock was ahead. Peers
+// that hold the copy would reject the current record, so noteSelf asks the host to raise the
+// generation.
 func (m *Member) noteSelf(e env.Env, record *wire.SignedRecord, own wire.Stamp) (idspace.ID, error) {
 	node, err := record.Node()
 	if err != nil {
@@ -22,17 +23,18 @@ func (m *Member) noteSelf(e env.Env, record *wire.SignedRecord, own wire.Stamp) 
 	return m.tables.Self, nil
 }
 
-// checkGeneration requests the peer's copy of this node's record if the peer claims to know a
-// higher generation. The claim alone is not trusted; the record is proof, because only this node
-// can sign it.
+// checkGeneration handles a peer's claim, in its Hello, to have a record of this node with a higher
+// generation than the current one. The claim alone is not trusted, so this node requests that
+// record. The record is proof, because only this node can have signed it.
 func (m *Member) checkGeneration(e env.Env, from idspace.ID, h *wire.Hello) {
 	if own := m.known.find(m.tables.Self).stamp.Generation; h.KnownGeneration > own {
 		e.Send(from, &wire.RecordRequest{Refs: wire.AppendRef(nil, wire.RefTo(m.tables.Self, h.KnownGeneration))})
 	}
 }
 
-// note stores a record that the host has verified and returns the node's ID. It emits an event if a
-// neighbor's record was replaced, which means that the neighbor restarted or changed its addresses.
+// note stores a node record whose signature the host has verified, and returns the node's ID. If
+// the record replaces a neighbor's older record, the neighbor has restarted or changed its
+// addresses, and note emits a NeighborChanged event.
 func (m *Member) note(e env.Env, record *wire.SignedRecord) (idspace.ID, error) {
 	if own := m.known.find(m.tables.Self); bytes.Equal(record.PublicKey, own.record.PublicKey) {
 		return m.noteSelf(e, record, own.stamp)

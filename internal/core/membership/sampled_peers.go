@@ -8,14 +8,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Peer sampling defends against malicious nodes that fill the neighbor map by appearing close. For
-// each slot this node keeps the record of one extra node, the sampled peer, which is chosen by ID
-// alone and needs no link. Sampled peers are included in row exchanges, and are queried when this
-// node distrusts its neighbors (the iterative lookups of package locate).
+// Peer sampling defends against malicious nodes that take over the neighbor map by appearing to
+// have low RTTs. For each slot this node keeps the record of one extra node, the sampled peer,
+// which is chosen by ID alone and needs no link. Sampled peers are included in row exchanges. The
+// iterative lookups of package locate query them when this node distrusts its neighbors.
 //
-// The sampled peer of a slot is the reported node with the lowest hash of its ID under a secret
-// key. An attacker therefore gains nothing by reporting a node often, and cannot choose a winning
-// ID.
+// Of all nodes that peers report for a slot, the sampled peer is the one whose ID has the lowest
+// hash under a secret key. An attacker therefore gains nothing by reporting a node often, and
+// cannot choose a winning ID.
 
 // slotAt identifies a slot of the neighbor map.
 type slotAt struct {
@@ -23,8 +23,8 @@ type slotAt struct {
 	digit idspace.Digit
 }
 
-// sampledLevels is the number of levels that have sampled peers. The leaf set covers the deeper
-// levels.
+// sampledLevels is the number of neighbor map levels, counted from level 0, that have sampled
+// peers. Nodes of deeper levels are close enough on the ring to be in the leaf set.
 const sampledLevels = 6
 
 // sampledPeers holds the sampled peer of each slot. Levels are allocated on first use.
@@ -47,7 +47,8 @@ func (m *Member) slotOf(id idspace.ID) (slotAt, bool) {
 	return slotAt{level, m.tables.Space.Digit(id, level)}, true
 }
 
-// sampleRank returns a keyed hash of the first 8 bytes of id. The lowest rank in a slot wins.
+// sampleRank returns a keyed hash of the first 8 bytes of id. Of the nodes that belong in a slot,
+// the one with the lowest hash becomes the slot's sampled peer.
 func (m *Member) sampleRank(id idspace.ID) uint64 {
 	x := binary.BigEndian.Uint64(id[:]) ^ m.secret
 	x *= 0x9e3779b97f4a7c15
@@ -67,7 +68,8 @@ func (m *Member) wouldSample(id idspace.ID) bool {
 	return current == nil || current.gone || current.client || m.sampleRank(id) < m.sampleRank(current.id)
 }
 
-// samplePeer makes p the sampled peer of its slot if p has the lowest rank so far.
+// samplePeer makes p the sampled peer of its slot if the slot has none, or if p has a lower
+// sampleRank than the current one.
 func (m *Member) samplePeer(e env.Env, p *knownNode) {
 	if m.secret == 0 {
 		m.secret = e.Rand().Uint64() | 1
@@ -97,9 +99,9 @@ func (m *Member) PutBack(id idspace.ID) {
 	m.sampled[at.level][at.digit] = nil
 }
 
-// sampledAt returns the sampled peers of a level, in digit order. It first discards the peers that
-// are gone, have become clients, or have not responded for a long time; otherwise their references
-// would circulate forever.
+// sampledAt returns the sampled peers of one level of the neighbor map, in digit order. It first
+// discards sampled peers that have died, left or become clients, or have not responded for a long
+// time. Otherwise row exchanges would keep passing on references to such nodes forever.
 func (m *Member) sampledAt(e env.Env, level int) []idspace.ID {
 	if m.links.ShortLived() {
 		return nil
@@ -130,9 +132,10 @@ const (
 )
 
 // recheckInterval returns how long after its last response a sampled peer is probed again. A probe
-// costs a handshake, so the interval is long when churn is low. recheckInterval also records when
-// the interval shrinks, so that sampledAt discards no peer before the peer could be probed at the
-// new rate.
+// costs a handshake, so the interval is long when churn is low.
+//
+// Whenever the interval shrinks, the time is recorded in recheckShortenedAt. This keeps sampledAt
+// from discarding peers as unresponsive before they could be probed at the new rate.
 func (m *Member) recheckInterval(e env.Env) time.Duration {
 	after := min(max(m.links.LongLifetime()/rechecksPerLifetime, minRecheckInterval), maxRecheckInterval)
 	if after < m.lastRecheckInterval {

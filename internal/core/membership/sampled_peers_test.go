@@ -11,17 +11,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// sampleInOrder creates a member, reports the numbered nodes to it in the given order, and returns
-// its sampled peers at level 0.
+// sampleInOrder creates a member and gives it the records of the numbered test nodes, in the given
+// order. It returns the member and the sampled peers that the member chose for level 0.
 func sampleInOrder(t *testing.T, order []int) (*fixture, []idspace.ID) {
 	v := newFixture(t, 4, 3)
 	for _, i := range order {
-		v.member.learn(v, []*wire.SignedRecord{RecordOf(string(rune('a'+i)))})
+		v.member.learn(v, []*wire.SignedRecord{RecordOf(string(rune('a' + i)))})
 	}
 	return v, v.member.sampledAt(v, 0)
 }
 
-// The choice of sampled peers depends neither on the order nor on the frequency of reports.
+// The choice of sampled peers depends neither on the order in which a member learns of nodes, nor
+// on how often it hears of each.
 func TestSamplingIgnoresReportOrderAndFrequency(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	v, want := sampleInOrder(t, rng.Perm(300))
@@ -35,7 +36,8 @@ func TestSamplingIgnoresReportOrderAndFrequency(t *testing.T) {
 	}
 }
 
-// A dead sampled peer is no longer advertised, and its slot is open to another node.
+// A dead sampled peer is no longer listed in Row messages, and another node can be sampled in its
+// place.
 func TestSamplingDropsDeadPeers(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.member.known.markGone(drawn[0], v.Now().Add(time.Minute))
@@ -67,7 +69,8 @@ func TestSampledPeersSurviveEviction(t *testing.T) {
 	}
 }
 
-// A sampled peer that is also a neighbor never becomes stale, even without probes.
+// A sampled peer that is also a neighbor needs no liveness probes and is never discarded as
+// unresponsive, because heartbeat monitors it.
 func TestSampledNeighborsNeverExpire(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.member.tables.Leaves.Insert(drawn[0])
@@ -82,7 +85,8 @@ func TestSampledNeighborsNeverExpire(t *testing.T) {
 	}
 }
 
-// Exploration continues with other nodes while all stale sampled peers are in backoff.
+// Sampled peers that are due for a liveness probe take priority over random exploration probes. If
+// all of them are in backoff, a random node must be probed instead.
 func TestSampledPeersDoNotBlockExploration(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.Advance(minRecheckInterval+time.Second, func(env.TimerKey) {})
@@ -96,7 +100,7 @@ func TestSampledPeersDoNotBlockExploration(t *testing.T) {
 	}
 }
 
-// A sampled peer that becomes a client is no longer advertised.
+// A sampled peer that becomes a client is no longer listed in Row messages.
 func TestSamplingDropsClients(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.member.known.find(drawn[0]).client = true

@@ -20,8 +20,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// recordingEnv is a test Env that also records the call IDs of outgoing requests and the started
-// insertion multicasts, so that test scripts can respond to them.
+// recordingEnv is a test Env that also records the call IDs of outgoing requests, and the
+// multicasts that announce joining nodes. Test scripts need both to simulate replies.
 type recordingEnv struct {
 	*envtest.Env
 	joinCall, probeCall uint64
@@ -35,8 +35,8 @@ func (w *recordingEnv) Post(m env.Local) {
 	w.Env.Post(m)
 }
 
-// multicastResult builds the result of the latest insertion multicast for node id or, if former is
-// set, of the previous one.
+// multicastResult builds the result of the latest multicast that announced the joining node id. If
+// former is set, it builds the result of the multicast before that one.
 func (w *recordingEnv) multicastResult(id idspace.ID, former bool, failed int) *env.Inserted {
 	for _, i := range w.insertions {
 		if i.Node == id && !former {

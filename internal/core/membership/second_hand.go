@@ -6,11 +6,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Second-hand reports that a node is alive expire. With two-minute lifetimes, a node last reported
-// half a minute ago is almost certainly dead, and probing a dead node costs five more packets than
-// probing a live one. Skipping a live node is harmless, because the next exchange reports it again.
+// Under high churn, a peer's report that a node is alive expires quickly. With two-minute
+// lifetimes, a node that no peer has listed for half a minute is almost certainly dead, and probing
+// a dead node costs five more packets than probing a live one. Wrongly skipping a live node is
+// harmless, because the next table exchange lists it again.
 
-// reportTTLDivisor sets how long a report stays valid: the mean neighbor lifetime divided by this.
+// reportTTLDivisor sets how long a peer's report that a node is alive stays valid. The TTL is the
+// mean neighbor lifetime divided by reportTTLDivisor.
 const reportTTLDivisor = 4
 
 // noteReported records that node id was just reported alive, by itself or by a peer.
@@ -27,15 +29,16 @@ func (m *Member) reportExpired(e env.Env, p *knownNode) bool {
 	return life > 0 && life < longLifetime && e.Now().Sub(p.lastReported) > life/reportTTLDivisor
 }
 
-// goneAndUnreported reports whether p has left or died, and no peer has reported it since its
-// ignore period ended. Without this check, nodes would keep dialing every former member.
+// goneAndUnreported reports whether p has left or died, and no peer has listed it as alive since
+// p.ignoredUntil. The most recently lost neighbors are exempt. Without this check, nodes would keep
+// dialing every former member.
 func (m *Member) goneAndUnreported(p *knownNode) bool {
 	return p.gone && p.lastReported < p.ignoredUntil && !m.partition.lost.lostRecently(p.id)
 }
 
-// notWorthProbing reports whether to skip probing p for the given use: p is in backoff, is gone, or
-// is probably dead. A probably dead node is still probed if this node would be a wrong root without
-// it.
+// notWorthProbing reports whether to skip probing p for a link with the given use. A node is
+// skipped if it is in backoff, has died or left, or has not been reported alive recently. The last
+// reason does not apply if this node would wrongly act as root for p's keys without p in its map.
 func (m *Member) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
 	return p.ignored(e.Now(), use) || m.goneAndUnreported(p) || m.reportExpired(e, p) && (use != wire.Use_USE_SOLE || !m.wouldBeWrongRoot(p.id))
 }

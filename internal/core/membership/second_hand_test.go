@@ -16,14 +16,16 @@ func (c *exchangeFixture) addRecord(name string) idspace.ID {
 	return c.ID(name)
 }
 
-// probes considers node id as a candidate and reports whether a probe started.
+// probes offers node id to the member's tables, and reports whether the member started a probe of
+// the node.
 func (c *exchangeFixture) probes(id idspace.ID) bool {
 	c.member.consider(c, id)
 	_, asked := c.member.candidates.probing[id]
 	return asked
 }
 
-// Under high churn, a node that has not been reported recently is not probed.
+// Under high churn, a node that no peer has recently reported alive is probably dead, and is not
+// probed.
 func TestReportsExpireUnderChurn(t *testing.T) {
 	for _, x := range []struct {
 		life, ago time.Duration
@@ -50,7 +52,8 @@ func TestReportsExpireUnderChurn(t *testing.T) {
 	}
 }
 
-// A node whose report has expired is still probed if this node would be a wrong root without it.
+// A node that no peer has recently reported alive is normally not probed. It must be probed anyway
+// if the member would otherwise wrongly act as root for that node's keys.
 func TestExpiredReportProbedIfRootDependsOnIt(t *testing.T) {
 	c := newExchangeFixture(t)
 	var names []string

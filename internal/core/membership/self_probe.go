@@ -14,7 +14,8 @@ import (
 // returns to the sender, both nodes are in the same overlay. If a different node answers as root,
 // that node is in another overlay or has incomplete tables.
 
-// probeOwnID sends a self-probe through via, a node that has just responded to a probe.
+// probeOwnID routes a self-probe to this node's own ID. The first hop is via, which has just been
+// found alive.
 func (p *partitionHealer) probeOwnID(e env.Env, via idspace.ID) { p.send(e, via, p.m.tables.Self, nil) }
 
 // probeExcludingSelf sends a self-probe through via that is routed as if this node did not exist.
@@ -31,23 +32,24 @@ func (p *partitionHealer) send(e env.Env, via, key idspace.ID, excluded []byte) 
 	}, via)
 }
 
-// probeReturned handles a self-probe that has returned to this node. A direct return from a
-// non-neighbor proves little, because that node may know this one only from having just been
-// dialed. In that case the self-probe is repeated with this node excluded.
+// probeReturned handles a self-probe that has been routed back to this node, which normally means
+// that there is no partition. However, a non-neighbor that returns the probe directly may know this
+// node only because this node has just dialed it. In that case the self-probe is repeated, routed
+// as if this node did not exist.
 func (p *partitionHealer) probeReturned(e env.Env, r *wire.Routed) {
 	path := wire.IDs(r.Path)
 	switch {
 	case p.call == 0 || r.Call != p.call:
 	case len(p.unconfirmed) > 0:
 		p.call = 0
-		p.mergeWith(e, p.unconfirmed, path) // the other side can reach this node's neighbor only via this node
+		p.mergeWith(e, p.unconfirmed, path) // confirms the partition; see probeNeighborID
 	case len(path) == 2 && !p.withoutSelf && !p.viaNeighbor:
 		p.probeExcludingSelf(e, path[1])
 	}
 }
 
-// OnHop handles a routed self-probe. The root of the key replies, unless the root is the sender
-// itself, in which case the probe has returned.
+// OnHop handles a self-probe that is routed through this node. If this node sent the probe, the
+// probe has returned. Otherwise this node replies if it is the root of the probe's key.
 func (p *partitionHealer) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
 	b, err := wire.Unpack(r.Body, new(wire.SelfProbe))
 	if err != nil {
@@ -80,8 +82,9 @@ func (p *partitionHealer) reply(requester idspace.ID) *wire.SelfProbeReply {
 	return p.neighborhood(requester)
 }
 
-// neighborhood returns the records that the requester needs to merge into this overlay: this node,
-// its leaf set, and the primary of each slot from the deepest level up.
+// neighborhood returns the node records that a requester from another overlay needs in order to
+// merge with this one. They are the records of this node, of its leaf set, and of the primary of
+// each slot, deepest level first.
 func (p *partitionHealer) neighborhood(requester idspace.ID) *wire.SelfProbeReply {
 	reply := new(wire.SelfProbeReply)
 	var all recordBudget
@@ -107,9 +110,10 @@ func (p *partitionHealer) neighborhood(requester idspace.ID) *wire.SelfProbeRepl
 	return reply
 }
 
-// OnReply handles the reply to a self-probe, which lists the neighbors of the node that answered as
-// root. In a single overlay, that root and this node share most ring neighbors. If most of them are
-// not in this node's tables, the root may be in another overlay.
+// OnReply handles the reply to a self-probe. The reply comes from another node that considers
+// itself the root of the probe's key, and lists that node's neighbors. If both nodes are in the
+// same overlay, they share most ring neighbors. So if most of the listed ring neighbors are missing
+// from this node's tables, the other node may be in another overlay.
 func (p *partitionHealer) OnReply(e env.Env, r *wire.Routed) {
 	if p.call == 0 || r.Call != p.call || r.Refusal != wire.Refusal_REFUSAL_NONE || p.m.tables.Phase != surrogate.Active {
 		return
@@ -131,8 +135,8 @@ func (p *partitionHealer) OnReply(e env.Env, r *wire.Routed) {
 	}
 }
 
-// mergeWith starts merging with the overlay that records describe. path is the route of the
-// self-probe; path[1], the first hop, is in that overlay.
+// mergeWith starts merging with another overlay, some of whose nodes are given in records. path is
+// the route of the self-probe that found the overlay; path[1], the first hop, is one of its nodes.
 func (p *partitionHealer) mergeWith(e env.Env, records []*wire.SignedRecord, path []idspace.ID) {
 	p.overlayFoundAt, p.eagerUntil, p.unconfirmed = e.Now(), e.Now().Add(p.cfg.EagerFor), nil
 	p.beginMerge(e, records)
@@ -142,13 +146,15 @@ func (p *partitionHealer) mergeWith(e env.Env, records []*wire.SignedRecord, pat
 	p.m.learn(e, records)
 }
 
-// probeNeighborID double-checks an apparent partition by routing a second probe through the same
-// first hop, addressed to a ring neighbor's ID. It returns false if there is no suitable neighbor.
+// probeNeighborID double-checks an apparent partition. It routes a second probe through the same
+// first hop, this time to the ID of one of this node's ring neighbors. It returns false if there is
+// no suitable neighbor.
 //
-// The check is needed because a probe that excludes this node may reach a distant root in the same
-// overlay, if this node is the only one in some slot. The partition is confirmed if the second
-// probe also reaches a root with unknown neighbors. It is also confirmed if the probe returns
-// through this node, which the other side may know only because this node dialed it.
+// The first probe was routed as if this node did not exist. If this node is the only one in some
+// slot, such a probe can end at a distant root in the same overlay, which looks like a partition.
+// The partition is confirmed if the second probe:
+//   - also ends at a root whose neighbors are unknown here, or
+//   - is routed back through this node, which the first hop may know only from being dialed by it.
 func (p *partitionHealer) probeNeighborID(e env.Env, trail []idspace.ID) bool {
 	for _, id := range p.m.tables.Leaves.All() {
 		if len(trail) > 1 && id != trail[1] && !p.m.tables.Leaves.Suspected(id) {

@@ -8,17 +8,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 )
 
-// The number of backups per slot depends on churn. A backup saves a detour when the primary dies,
-// but its link must be opened, monitored and timed out once per neighbor lifetime. That cost is
-// negligible in a stable overlay. With two-minute lifetimes, however, backups cause half of all
-// traffic, and routing can avoid a suspect without them
-// (docs/adr/0014-slot-size-under-churn.md).
+// The number of backups per slot depends on churn. A backup saves a detour when the slot's primary
+// dies. Its cost is one link that must be opened, monitored and eventually timed out, and this cost
+// recurs each time the backup dies. That is negligible in a stable overlay. With two-minute
+// lifetimes, however, backups cause half of all traffic, and routing can avoid a suspect without
+// them (docs/adr/0014-slot-size-under-churn.md).
 
 // longLifetime is the mean neighbor lifetime at or above which slots keep all their backups.
 const longLifetime = 25 * time.Minute
 
-// adjustSlotSize updates the slot capacity for the current churn. If the capacity changes, it
-// looks for candidates to fill the slots.
+// adjustSlotSize adapts the number of nodes per slot to the current churn. If the number changes,
+// it probes known nodes to fill any free positions.
 func (m *Member) adjustSlotSize(e env.Env) {
 	if !m.tables.Map.Bound(m.perSlot()) {
 		return

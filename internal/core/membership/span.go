@@ -12,12 +12,14 @@ import (
 )
 
 // The covered span is the arc of the ring around this node in which it knows every node
-// (docs/protocol/membership.md §5.5). Each leaf set message states how far the sender's span
-// reaches, and only these claims extend the receiver's span. A node that entered the leaf set from
-// the map or by joining does not extend the span until a member's claim lists it.
+// (docs/protocol/membership.md §5.5). Each LeafSet message includes a claim, which states how far
+// the sender's own span reaches. Only such claims extend the receiver's span. A node that enters
+// the leaf set in another way, from the neighbor map or by joining, does not extend the span until
+// some member's claim lists it.
 
-// spanClaim returns the extent of the covered span in wire format: for each side, one more than the
-// number of ring neighbors covered. Both values are 0 if this node is not a member.
+// spanClaim returns the Up and Down fields for a LeafSet message. They state how many ring
+// neighbors on each side lie in the covered span, the arc in which this node knows every node. Each
+// count is sent plus one, because 0 means that the sender is not a member.
 func (m *Member) spanClaim() (up, down uint32) {
 	if m.tables.Phase != surrogate.Active {
 		return 0, 0
@@ -26,8 +28,9 @@ func (m *Member) spanClaim() (up, down uint32) {
 	return uint32(u) + 1, uint32(d) + 1
 }
 
-// handleSpanClaim updates the covered span from the claim in a leaf set message. If the message has
-// only a digest, the claim applies to the sender's last full list.
+// handleSpanClaim updates the covered span, the arc of the ring in which this node knows every
+// node. It uses the sender's claim, in msg, to know every node in an arc of its own. If msg carries
+// only a digest, the claim refers to the last full leaf set from that sender.
 func (m *Member) handleSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) {
 	refs := msg.Refs
 	if s := m.digestsWith(from, leafList); s != nil {
@@ -43,19 +46,20 @@ func (m *Member) handleSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) 
 	c.Reach(int(msg.Up-1), int(msg.Down-1), m.tables.Self)
 	c.Named = slices.DeleteFunc(c.Named, func(id idspace.ID) bool { return !m.inTable(id) && m.foundDeadRecently(e, id) })
 	m.expireUnreachable(e)
-	c.Named = append(c.Named, m.tables.Away...) // unreachable nodes are alive, even if the sender omits them
+	c.Named = append(c.Named, m.tables.Away...) // these are alive, even if the sender omits them
 	m.tables.Leaves.Vouch(c)
 	m.probeOmitted(e, c)
 	for _, id := range c.Named {
 		if id != m.tables.Self && !m.tables.Leaves.Has(id) {
-			m.tables.Leaves.Doubt(id) // end the span before id until a probe admits id to the leaf set
+			m.tables.Leaves.Doubt(id) // end the covered span before id, until id is in the leaf set
 		}
 	}
 }
 
-// probeOmitted asks heartbeat to probe the ring neighbors that lie within the claimed span but are
-// missing from the claim. The sender may have detected their failure first, since beacons are
-// infrequent, or it may just not know them yet.
+// probeOmitted checks ring neighbors that a peer seems to have dropped. In c, the peer claims to
+// list every node in an arc of the ring. If one of this node's ring neighbors lies in that arc but
+// is not listed, heartbeat is asked to probe it. The peer may have detected the neighbor's failure
+// first, since beacons are infrequent, or may just not know the neighbor yet.
 func (m *Member) probeOmitted(e env.Env, c *leafset.Claim) {
 	var refs []byte
 	for _, id := range m.tables.Leaves.All() {
@@ -68,8 +72,8 @@ func (m *Member) probeOmitted(e env.Env, c *leafset.Claim) {
 	}
 }
 
-// resolveRefs converts packed short references to IDs. For an unknown node, only the ID's prefix is
-// correct.
+// resolveRefs converts packed short references to node IDs. A short reference holds only a prefix
+// of the ID, so for a node that is not in the directory, only that prefix of the result is correct.
 func (m *Member) resolveRefs(e env.Env, refs []byte) []idspace.ID {
 	ids := make([]idspace.ID, 0, wire.CountRefs(refs))
 	for _, r := range wire.Refs(refs) {
@@ -83,9 +87,10 @@ func (m *Member) resolveRefs(e env.Env, refs []byte) []idspace.ID {
 	return ids
 }
 
-// leafPartner chooses the partner for a leaf set exchange, normally at random. While the covered
-// span is shorter than the leaf set, every second exchange goes to the node at the span's edge,
-// which can extend the span.
+// leafPartner chooses the ring neighbor for the next leaf set exchange, normally at random. The
+// choice differs while the covered span (the arc in which this node knows every node) ends before
+// the end of the leaf set. Every second exchange then goes to the last node in the span, whose
+// reply can extend the span.
 func (m *Member) leafPartner(e env.Env, leaves []neighbormap.Neighbor) (idspace.ID, bool) {
 	l, last := m.tables.Leaves, &m.exchanges[leafList]
 	last.withEdge = !last.withEdge && !l.Complete() && !l.Suspected(l.Edge())
@@ -101,8 +106,10 @@ func (m *Member) foundDeadRecently(e env.Env, id idspace.ID) bool {
 	return p != nil && p.gone && e.Now().Before(p.ignoredUntil)
 }
 
-// OnNamed checks the liveness of a node that a witness reported in a hole check. Unless the result
-// is already known, it probes the node, even if the tables have no room for it.
+// OnNamed is called by package holecheck when a witness has named a node that belongs in one of
+// this node's empty slots. OnNamed finds out whether the node is alive and posts the answer as
+// Judged. Unless the answer is already known, it probes the node, even if the tables have no room
+// for it.
 func (m *Member) OnNamed(e env.Env, n *env.Named) {
 	id, err := m.note(e, n.Record)
 	_, probed := m.candidates.probing[id]

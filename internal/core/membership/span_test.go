@@ -20,7 +20,8 @@ func (c *exchangeFixture) ring() []string {
 	return names
 }
 
-// claims returns a LeafSet message that lists the named nodes and claims the span (up, down).
+// claims returns a LeafSet message that lists the named nodes. up and down state how far on each
+// side the sender claims to know every node; see spanClaim for the encoding.
 func (c *exchangeFixture) claims(up, down uint32, names ...string) *wire.LeafSet {
 	s := &wire.LeafSet{Up: up, Down: down}
 	for _, name := range names {
@@ -37,8 +38,8 @@ func (c *exchangeFixture) digestOnly(up, down uint32, names ...string) *wire.Lea
 	return s
 }
 
-// newGap returns a member that knows the first, second and fourth node clockwise, but not the
-// third.
+// newGap returns a member with a gap in its leaf set, and the names of the next four nodes
+// clockwise. The member knows the first, second and fourth node, but not the third.
 func newGap(t *testing.T) (c *exchangeFixture, first, second, third, fourth string) {
 	c = newExchangeFixture(t)
 	ring := c.ring()
@@ -123,8 +124,8 @@ func TestHoleCheckCandidatesAreProbed(t *testing.T) {
 	}
 }
 
-// A ring neighbor that lies within a peer's claimed span but is missing from the peer's list gets
-// probed, even though no peer reported it dead.
+// A peer claims to list every node in an arc of the ring, but omits one of the member's ring
+// neighbors in that arc. The member must probe the neighbor, even though no peer reported it dead.
 func TestSpanClaimOmissionTriggersProbe(t *testing.T) {
 	c := newExchangeFixture(t)
 	ring := c.ring()
@@ -160,7 +161,8 @@ func TestSpanClaimOmissionTriggersProbe(t *testing.T) {
 	}
 }
 
-// A node that was considered dead or unreachable becomes a candidate again when it responds late.
+// A node that was considered dead or unreachable is probed for the tables again if its response
+// arrives late.
 func TestLateResponseRestoresCandidate(t *testing.T) {
 	for _, by := range []string{"-", "amy"} {
 		l := &postRecorder{fixture: newFixture(t, 4, 3)}
@@ -183,10 +185,12 @@ func TestLateResponseRestoresCandidate(t *testing.T) {
 	}
 }
 
-// A neighbor that also cannot reach an unreachable node claims that its part of the ring is empty.
-// The covered span must not grow past the node, or this node would act as root for its keys. The
-// node is forgotten after ten minutes without confirmation that it is alive; since peers do not
-// report dead nodes, no probe would detect its death.
+// The third node on the ring is alive, but neither the member nor the second node can reach it. The
+// second node therefore claims that this part of the ring is empty. The member's covered span must
+// still end before the third node, or the member would act as root for that node's keys.
+//
+// After ten minutes without a sign of life, the member forgets the third node and the span grows.
+// This expiry is needed because peers do not list dead nodes, so no probe would detect the death.
 func TestUnreachableNodeLimitsSpan(t *testing.T) {
 	c, first, second, third, fourth := newGap(t)
 	c.member.markUnreachable(c, c.ID(third), c.ID(fourth))
@@ -203,8 +207,8 @@ func TestUnreachableNodeLimitsSpan(t *testing.T) {
 	}
 }
 
-// One probe in which no neighbor reaches an unreachable node may be due to packet loss. The node
-// counts as dead only after the second such probe.
+// A node that the member cannot reach directly is probed through neighbors. If no neighbor reaches
+// it, the cause may be packet loss, so the node counts as dead only after a second failed probe.
 func TestUnreachableNodeGetsSecondProbe(t *testing.T) {
 	c := newExchangeFixture(t)
 	for _, name := range []string{"amy", "bob"} {

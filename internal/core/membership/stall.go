@@ -17,9 +17,10 @@ const (
 	minStallRecovery = time.Second
 )
 
-// OnStalled stops this node from answering as root after its process was paused. In the meantime,
-// other nodes may have taken over its keys or joined next to it. It resumes once its closest ring
-// neighbors have responded or been found dead (docs/adr/0013-stalled-nodes.md).
+// OnStalled is called when this node's process resumes after a long pause. During the pause, other
+// nodes may have taken over this node's keys or joined next to it. So this node stops answering as
+// root until its closest ring neighbors have responded or been found dead
+// (docs/adr/0013-stalled-nodes.md).
 func (m *Member) OnStalled(e env.Env, _ *env.Stalled) {
 	if m.tables.Phase != surrogate.Active {
 		return // joins and leaves have their own timeouts
@@ -32,8 +33,9 @@ func (m *Member) OnStalled(e env.Env, _ *env.Stalled) {
 	}
 }
 
-// checkStallRecovery ends the recovery from a stall once the closest ring neighbors have responded
-// or JoinTimeout has passed. Otherwise it schedules another check.
+// checkStallRecovery lets this node answer as root again after a process pause, once the closest
+// ring neighbors have responded or JoinTimeout has passed. Until then it keeps scheduling another
+// check.
 func (m *Member) checkStallRecovery(e env.Env) {
 	since := e.Now().Sub(m.wokeAt)
 	heard := since >= minStallRecovery && m.heardSince(m.wokeAt)
@@ -45,7 +47,8 @@ func (m *Member) checkStallRecovery(e env.Env) {
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerStalled}, stallCheckInterval)
 }
 
-// heardSince reports whether each of the closest ring neighbors has sent a message since then.
+// heardSince reports whether each of the closest ring neighbors has sent a message at or after time
+// then.
 func (m *Member) heardSince(then mono.Time) bool {
 	nearest := leafset.New(m.tables.Self, confirmers)
 	for _, id := range m.tables.Leaves.All() {

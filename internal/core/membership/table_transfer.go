@@ -9,11 +9,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A joiner fills its tables from three sources:
-//   - Each node on the path of the join request adds one row.
+// A joining node fills its tables from three sources:
+//   - Each node on the path of the join request contributes one row of its neighbor map.
 //   - The surrogate sends its closest ring neighbors in the reply, and the rest of its tables
 //     later.
-//   - Recipients of the insertion multicast report nodes that fill the joiner's holes.
+//   - Recipients of the multicast that announces the node report nodes for its empty slots.
 
 // maxRecordBytes limits the total size of the records in one message. A count limit is not enough,
 // because any node may sign a record of the maximum size.
@@ -31,8 +31,8 @@ func (p *recordBudget) add(r *wire.SignedRecord) bool {
 	return true
 }
 
-// rowFor returns the row of this node's map that joiner can use: the row whose level is the length
-// of their common prefix.
+// rowFor returns the row of this node's neighbor map that is useful to the joining node joiner. The
+// row's level is the length of the prefix that the two nodes' IDs share.
 func (m *Member) rowFor(joiner idspace.ID) *wire.Loan {
 	l := &wire.Loan{Lender: m.known.find(m.tables.Self).record}
 	for _, n := range m.tables.Map.Row(m.tables.Space.CommonPrefix(m.tables.Self, joiner)) {
@@ -43,8 +43,9 @@ func (m *Member) rowFor(joiner idspace.ID) *wire.Loan {
 	return l
 }
 
-// leavesInReply is the number of ring neighbors per side that a join reply includes. The joiner can
-// then dial them while the surrogate is still dialing the joiner.
+// leavesInReply is the number of ring neighbors per side that the surrogate includes in its reply
+// to a join request. The joining node can then start dialing these neighbors before the rest of the
+// tables arrive.
 const leavesInReply = 4
 
 // recordsForReply returns the records for a join reply: this node's own and those of its closest
@@ -59,9 +60,10 @@ func (m *Member) recordsForReply(joiner idspace.ID) []*wire.SignedRecord {
 	return records
 }
 
-// leavesForReply returns the ring neighbors to include in a join reply. During concurrent joins it
-// omits the ones that will dial the joiner; their records follow once the joiner knows not to dial
-// them (see incomingLinks).
+// leavesForReply returns the ring neighbors to include in the reply to joiner's join request. If
+// other nodes are joining too, it omits the neighbors that will dial joiner themselves, to avoid
+// duplicate connections. Their records are sent later, once joiner knows not to dial them (see
+// incomingLinks).
 func (m *Member) leavesForReply(joiner idspace.ID) []idspace.ID {
 	nearest := m.tables.Leaves.Nearest(leavesInReply)
 	if len(m.otherJoiners(joiner)) == 0 {
@@ -70,8 +72,9 @@ func (m *Member) leavesForReply(joiner idspace.ID) []idspace.ID {
 	return slices.DeleteFunc(nearest, func(id idspace.ID) bool { return m.multicastReaches(id, joiner) })
 }
 
-// recordsAfterReply returns the records to send after the join reply, most important first: the
-// rest of the leaf set, the primary of each slot from the deepest level up, and then the backups.
+// recordsAfterReply returns the node records that the surrogate sends to joiner after the join
+// reply. The most important come first: the rest of the leaf set, then the primary of each slot
+// (deepest level first), then the backups.
 func (m *Member) recordsAfterReply(joiner idspace.ID) (records []*wire.SignedRecord) {
 	ids := m.tables.Leaves.All()
 	var spares []idspace.ID
@@ -100,8 +103,9 @@ func (m *Member) recordsAfterReply(joiner idspace.ID) (records []*wire.SignedRec
 	return records
 }
 
-// holes returns a 16-bit mask of this node's empty slots for each level from 0 to level. The joiner
-// has the same holes, and recipients of the multicast may be able to fill them.
+// holes returns one 16-bit mask of this node's empty slots for each level from 0 to level. A
+// joining node that copies this node's tables has the same empty slots. The masks go into the
+// multicast that announces the node, so that recipients can report nodes for those slots.
 func (m *Member) holes(level int) (masks []byte) {
 	s := m.tables.Space
 	for l := range level + 1 {
@@ -116,10 +120,13 @@ func (m *Member) holes(level int) (masks []byte) {
 	return masks
 }
 
-// sendFillers sends a joiner the neighbors that would fill its holes (the watch list of P2PSIM),
-// and the concurrent joiners that share at least as long a prefix with it as this node does. All
-// slots at levels deeper than holes describes count as empty, because the surrogate knows no nodes
-// there.
+// sendFillers tells the joining node joiner about nodes that it may be missing:
+//   - neighbors that fit one of its empty slots (the watch list of P2PSIM);
+//   - other joining nodes whose IDs share at least as long a prefix with joiner as this node's
+//     does.
+//
+// holes holds one bit mask of empty slots per level. At levels beyond the last mask, every slot
+// counts as empty, because the surrogate knows no nodes there.
 func (m *Member) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
 	s := m.tables.Space
 	var refs []byte

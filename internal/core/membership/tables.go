@@ -12,9 +12,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// announceChanges must be called after every change to the neighbor map or the leaf set. It offers
-// each table's entries to the other table, reports changed link uses to heartbeat, and posts c to
-// the other state machines.
+// announceChanges must be called after every change to the neighbor map or the leaf set. It first
+// fills free positions in each table with entries of the other. It then tells heartbeat which links
+// have changed their use, and posts c to the other state machines.
 func (m *Member) announceChanges(e env.Env, c *env.Changed) {
 	moved := m.moved(e)
 	m.offerAcross()
@@ -87,9 +87,10 @@ func (m *Member) moved(e env.Env) []idspace.ID {
 	return append(leaves, entries...)
 }
 
-// offerAcross offers the leaf set's members to the neighbor map. If the leaf set has lost a member,
-// it also offers the map's entries to the leaf set. Reusing a neighbor is free, because its link
-// already exists. (New map entries were already offered to the leaf set by offerToTables.)
+// offerAcross fills free positions in each table with nodes from the other table, which is cheap
+// because their links already exist. Leaf set members are always offered to the neighbor map. Map
+// entries are offered to the leaf set only after it has lost a member, because offerToTables
+// already offered each of them when it was added.
 func (m *Member) offerAcross() {
 	for _, id := range m.tables.Leaves.All() {
 		if !m.tables.Map.Has(id) {
@@ -168,8 +169,8 @@ func (m *Member) useOf(id idspace.ID) env.Use {
 	return u
 }
 
-// OnPointed handles a peer that has added this node to its tables. The peer becomes a candidate,
-// because using it needs no additional link.
+// OnPointed is called when a peer has added this node to its tables. The peer becomes a candidate
+// for this node's tables in turn, because using it needs no additional link.
 func (m *Member) OnPointed(e env.Env, p *env.Pointed) {
 	m.known.ignoreUntil(p.Peer, 0)
 	m.noteReported(e, p.Peer)
@@ -210,7 +211,7 @@ func (m *Member) OnDown(e env.Env, d *env.Down) {
 	if lives {
 		inLeaves = m.tables.Leaves.Remove(d.Peer)
 	} else {
-		inLeaves = m.tables.Leaves.Bury(d.Peer) // unlike Remove, Bury does not shrink the covered span
+		inLeaves = m.tables.Leaves.Bury(d.Peer) // unlike Remove, keeps the arc known to be complete
 	}
 	if inMap || inLeaves {
 		c.Removed = []idspace.ID{d.Peer}
@@ -236,8 +237,9 @@ func (m *Member) OnDown(e env.Env, d *env.Down) {
 	m.reactToLoss(e, loss{of: d.Peer, inMap: inMap, inLeaves: inLeaves})
 }
 
-// refill looks for a replacement in the slot that node gone has left empty. It considers the known
-// nodes, and sends a rate-limited row request to one neighbor of the same level.
+// refill looks for a new node for the slot that the lost neighbor gone has left empty. It probes
+// the known nodes that fit the slot. Subject to a rate limit, it also asks one neighbor of the same
+// level for its row.
 func (m *Member) refill(e env.Env, gone idspace.ID) {
 	m.fillSlot(e, gone)
 	if m.lastRefill != 0 && e.Now().Sub(m.lastRefill) < m.cfg.LeafPeriod/4 {
@@ -250,7 +252,7 @@ func (m *Member) refill(e env.Env, gone idspace.ID) {
 	}
 }
 
-// fillSlot considers every known node that fits the slot of node dead, if the slot is empty.
+// fillSlot probes the known nodes that could take the place of node dead, if its slot is now empty.
 func (m *Member) fillSlot(e env.Env, dead idspace.ID) {
 	for _, p := range m.known.order {
 		if p.id != dead && m.tables.Map.FillsHole(p.id) && m.sameSlot(p.id, dead) {

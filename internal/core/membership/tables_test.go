@@ -114,8 +114,9 @@ func (v *fixture) release() {
 	v.Drain()
 }
 
-// announceChanges inspects only the nodes that moved. The uses that it reports must equal a full
-// recomputation.
+// announceChanges updates the link uses that it reports to heartbeat incrementally, by inspecting
+// only the nodes whose position changed. The result must equal a full recomputation from the
+// tables.
 func TestReportedUsesMatchTables(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v := newFixture(t, rapid.IntRange(1, 4).Draw(t, "side"), rapid.IntRange(1, 3).Draw(t, "slot"))

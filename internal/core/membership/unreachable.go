@@ -9,9 +9,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// unreachableNode is a live node that other nodes can reach but this node cannot; connectivity is
-// not transitive (docs/adr/0015-links-are-not-transitive.md). It is neither in the tables nor
-// marked gone. Requests for which it may be the root are relayed through a node that can reach it.
+// unreachableNode is a live node that other nodes can reach but this node cannot
+// (docs/adr/0015-links-are-not-transitive.md). Such a node is not in the tables, but does not count
+// as dead either. If it may be the root of a request's key, the request is relayed through a
+// neighbor that can reach it.
 type unreachableNode struct {
 	reachedBy     idspace.ID // a neighbor that can reach the node
 	generation    uint64     // the node's generation at confirmedAt
@@ -28,8 +29,8 @@ const (
 )
 
 // markUnreachable records that node id is alive but reachable only through node by, and suspends
-// probes of id for over a minute. The delay is long because each failed probe also closes any link
-// that id has opened to this node.
+// probes of id for over a minute. The pause is long because a failed probe does harm: it also
+// closes any link that id has opened to this node.
 func (m *Member) markUnreachable(e env.Env, id, by idspace.ID) {
 	until := e.Now().Add(m.cfg.Forgotten + env.Jitter(e, m.cfg.Forgotten/4))
 	m.known.ignoreUntil(id, until)
@@ -48,11 +49,13 @@ func (m *Member) markUnreachable(e env.Env, id, by idspace.ID) {
 	}
 }
 
-// retryBeforeDeath handles a failed probe, direct and indirect, of a node marked unreachable. It
-// returns true if the node should still count as alive until one more probe. The retry is needed
-// because a candidate's probe asks few neighbors and does not wait for them, so a single lost
-// packet would look like a failure. Meanwhile, hole checks query the neighbor that last reached the
-// node.
+// retryBeforeDeath is called when a probe of node id has failed, both directly and through
+// neighbors. It returns true if id should count as alive until one more probe has failed. Only
+// nodes marked as unreachable get this retry.
+//
+// The retry is needed because the probe of a non-neighbor goes through only a few neighbors and
+// does not wait for their replies, so a single lost packet would look like a death. Until the
+// retry, hole checks query the neighbor that last reached id.
 func (m *Member) retryBeforeDeath(e env.Env, id idspace.ID) bool {
 	a, ok := m.unreachable[id]
 	if !ok || a.nobodyReached && !e.Now().Before(a.retryAt) {
@@ -74,8 +77,9 @@ func (m *Member) clearUnreachable(id idspace.ID) {
 	}
 }
 
-// expireUnreachable drops the unreachable nodes that no neighbor has reached for unreachableTTL.
-// Expiry is needed because peers stop reporting a dead node, so no probe would detect its death.
+// expireUnreachable forgets the unreachable nodes that no neighbor has reached for unreachableTTL.
+// Without expiry, such a node would be tracked forever after its death: peers stop listing a dead
+// node, so it would never be probed again.
 func (m *Member) expireUnreachable(e env.Env) {
 	for _, id := range slices.Clone(m.tables.Away) {
 		if e.Now().Sub(m.unreachable[id].confirmedAt) > unreachableTTL {
@@ -93,7 +97,8 @@ func (m *Member) Reaches(id idspace.ID) (by idspace.ID) {
 	return by
 }
 
-// freshRelay is like Reaches, but returns the zero ID once node id is due for another probe.
+// freshRelay returns a neighbor that can reach the unreachable node id, like Reaches. It returns
+// the zero ID if that information is old enough that id is due for another probe.
 func (m *Member) freshRelay(e env.Env, id idspace.ID) (by idspace.ID) {
 	if e.Now().Before(m.unreachable[id].retryAt) {
 		return m.Reaches(id)

@@ -16,8 +16,8 @@ type Seat struct {
 }
 
 // Warm makes this node a member without a join, so that a simulation can start with a complete
-// overlay. Each seat that fits is admitted to the tables without a probe. The caller must already
-// have opened the links and supplied the records.
+// overlay. The nodes in seats enter the tables without a probe, as far as there is room. The caller
+// must already have opened the links to these nodes and supplied their records.
 func (m *Member) Warm(e env.Env, seats []Seat) {
 	m.tables.Map.Grow(len(seats))
 	m.reportedUses = slices.Grow(m.reportedUses, len(seats))
