@@ -13,8 +13,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Checker is the hole check state machine. It queries witnesses, and acts as a witness for other
-// nodes. It is not safe for concurrent use.
+// Checker verifies that empty slots of the neighbor map (holes) are really empty, by querying other
+// nodes (witnesses). It also acts as a witness for other nodes. It is not safe for concurrent use.
 type Checker struct {
 	cfg     Config
 	tables  *surrogate.Tables
@@ -24,15 +24,16 @@ type Checker struct {
 	holes   []surrogate.Hole
 }
 
-// check is the state of the check of one hole, and later its cached result.
+// check is the verification that one slot of the neighbor map is really empty. After it finishes,
+// it holds the cached result.
 type check struct {
 	hole      surrogate.Hole
 	state     state
 	until     mono.Time     // expiry of the result
 	call      uint64        // call ID of the query to the latest witness
 	witnesses []idspace.ID  // witnesses queried so far, in order
-	pending   []idspace.ID  // reported nodes whose probes are still pending
-	live      []idspace.ID  // reported nodes that turned out to be alive
+	pending   []idspace.ID  // nodes listed by the witness whose probes are pending
+	live      []idspace.ID  // nodes listed by the witness that turned out to be alive
 	via       relay         // route to an unreachable node in the hole; zero if none
 	emptyTTL  time.Duration // TTL of the last "empty" result
 }
@@ -40,8 +41,8 @@ type check struct {
 // relay pairs a node that this node cannot reach (id) with a neighbor that can reach it (by).
 type relay struct{ id, by idspace.ID }
 
-// state is the progress or result of a check. The values from empty on are results, which stay
-// valid until check.until.
+// state is the progress or the result of a check. querying and probing mean that the check is in
+// progress. All other values are results, which stay valid until check.until.
 type state uint8
 
 const (
@@ -49,22 +50,25 @@ const (
 	probing                    // probing the nodes that the witness reported
 	empty                      // the hole contains no node
 	indeterminate              // no witness gave a usable reply
-	occupied                   // the hole contains a live node that was not admitted to the map
+	occupied                   // the hole contains a live node that could not be added to the map
 	relayed                    // the hole contains a live node that is reachable only through a relay
 )
 
 var _ routing.Guard = (*Checker)(nil)
 
-// New returns a Checker for the given tables. record returns a node's signed record, or nil if the
-// node is unknown. reaches returns a neighbor that can reach the given node of tables.Away, or the
-// zero ID. cfg must be valid.
+// New returns a Checker for the given tables. cfg must be valid.
+//
+// The function record must return a node's signed record, or nil if the node is unknown. The
+// function reaches is called for nodes that this node cannot reach directly (tables.Away). It must
+// return a neighbor that can reach the node, or the zero ID.
 func New(cfg Config, tables *surrogate.Tables, record func(idspace.ID) *wire.SignedRecord, reaches func(idspace.ID) idspace.ID) *Checker {
 	return &Checker{cfg: cfg, tables: tables, record: record, reaches: reaches}
 }
 
-// Judge implements routing.Guard. It returns the worst status among the holes on the route to key,
-// and a relay if a hole contains an unreachable node. It starts checks for holes without a valid
-// result.
+// Judge implements routing.Guard. The router calls it before answering as the root of key, to learn
+// whether the empty slots (holes) that routing skipped are really empty. Judge returns the least
+// favorable status among these holes, and starts a check for each hole without a valid result. If a
+// hole contains a node that this node cannot reach, by is a neighbor that can relay to that node.
 func (a *Checker) Judge(e env.Env, key idspace.ID, excluded []idspace.ID) (worst routing.Holes, by idspace.ID) {
 	a.holes = a.tables.Holes(a.holes[:0], key, excluded)
 	for _, h := range a.holes {
@@ -108,9 +112,9 @@ func (a *Checker) status(e env.Env, h surrogate.Hole) routing.Holes {
 	return routing.HolesUnknown
 }
 
-// hasOnly reports whether every live node in the hole is in excluded, so that the hole is
-// effectively empty for that request. It returns false if the witness reported the maximum number
-// of nodes, because the hole may then contain more.
+// hasOnly reports whether the check found only nodes that a request excludes from routing, so that
+// the hole is empty as far as that request is concerned. It returns false if the witness listed the
+// maximum number of nodes, because the hole may then contain more.
 func (q *check) hasOnly(excluded []idspace.ID) bool {
 	other := func(id idspace.ID) bool { return !slices.Contains(excluded, id) }
 	return q != nil && q.state >= occupied && len(q.live) < wire.MaxNamed && !slices.ContainsFunc(q.live, other)
@@ -140,9 +144,10 @@ const (
 	never            = mono.Time(math.MaxInt64)
 )
 
-// nextWitness returns a witness that has not been queried yet. If the hole contains a known
-// unreachable node, the neighbor that can reach it is preferred, because other witnesses may not
-// reach it either. Otherwise the witness is the known node closest to the hole.
+// nextWitness chooses the next node to ask whether q's hole is empty, skipping nodes that were
+// already asked. Normally it is the known node closest to the hole. If the hole is known to contain
+// a node that this node cannot reach, a neighbor that can reach that node is preferred, because
+// other witnesses may be unable to reach it too.
 func (a *Checker) nextWitness(q *check, lo, hi idspace.ID) (idspace.ID, bool) {
 	for _, id := range a.tables.Away {
 		if by := a.reaches(id); a.tables.Inside(q.hole, id) && !by.IsZero() && !slices.Contains(q.witnesses, by) {
@@ -152,7 +157,8 @@ func (a *Checker) nextWitness(q *check, lo, hi idspace.ID) (idspace.ID, bool) {
 	return a.tables.Nearest(lo, hi, q.witnesses)
 }
 
-// query sends the check's query to the next witness, or finishes the check if no witness is left.
+// query asks the next witness whether q's hole is empty. If no witness is left, it finishes the
+// check.
 func (a *Checker) query(e env.Env, q *check) {
 	lo, hi := a.tables.Arc(q.hole)
 	to, ok := a.nextWitness(q, lo, hi)
@@ -176,7 +182,8 @@ func (q *check) timer() env.TimerKey {
 	return env.TimerKey{Machine: env.Witness, What: timerCheck, N: q.call}
 }
 
-// finish caches result s for a check, and tells the router to retry the requests that were waiting.
+// finish caches s as the result of check q. It posts Witnessed, which makes the router retry the
+// requests that were waiting for the result.
 func (a *Checker) finish(e env.Env, q *check, s state) {
 	e.StopTimer(q.timer())
 	q.state, q.pending = s, nil
@@ -192,7 +199,9 @@ func (a *Checker) finish(e env.Env, q *check, s state) {
 	e.Post(&env.Witnessed{})
 }
 
-// OnTimer handles the timeout of a witness, or of the probes of the nodes that it reported.
+// OnTimer handles the timeout of a check. If the witness has not replied, the next witness is
+// queried. If the nodes that the witness listed are still being probed, the result is
+// indeterminate.
 func (a *Checker) OnTimer(e env.Env, k env.TimerKey) {
 	for _, q := range a.checks {
 		switch {
@@ -205,8 +214,9 @@ func (a *Checker) OnTimer(e env.Env, k env.TimerKey) {
 	}
 }
 
-// OnChanged handles a change of the tables. It invalidates or shortens the cached results at the
-// affected levels. If the current witness of a check was removed, the next witness is queried.
+// OnChanged is called when nodes have entered or left the routing tables. It discards or shortens
+// the cached results at those nodes' levels of the neighbor map. If a check is waiting for a
+// witness that was removed, the next witness is queried.
 func (a *Checker) OnChanged(e env.Env, c *env.Changed) {
 	for _, id := range c.Added {
 		a.invalidate(e, id)
@@ -225,8 +235,9 @@ func (a *Checker) OnChanged(e env.Env, c *env.Changed) {
 	}
 }
 
-// invalidate discards the check for the slot of node id, which has joined or left. Other "empty"
-// results at that level expire after at most Config.Empty, and their TTL is reset.
+// invalidate discards the check for the slot of node id, which has joined or left. The change makes
+// the other "empty" results at the same level less trustworthy. They now expire within
+// Config.Empty, and their TTL is reset to that initial value.
 func (a *Checker) invalidate(e env.Env, id idspace.ID) {
 	level := a.tables.Space.CommonPrefix(a.tables.Self, id)
 	a.checks = slices.DeleteFunc(a.checks, func(q *check) bool {
@@ -245,12 +256,12 @@ func (a *Checker) invalidate(e env.Env, id idspace.ID) {
 	})
 }
 
-// OnOutOfReach discards the result for the slot of an unreachable node. The slot may have been
-// found empty before that node joined.
+// OnOutOfReach is called when a live node turns out to be unreachable from this node. It discards
+// the cached result for that node's slot, which may have been found empty before the node joined.
 func (a *Checker) OnOutOfReach(e env.Env, x *env.OutOfReach) { a.invalidate(e, x.Peer) }
 
-// OnStrangers discards all "empty" results, because a newly discovered overlay may have nodes in
-// those holes.
+// OnStrangers is called when another overlay has been discovered. It discards all "empty" results,
+// because that overlay may have nodes for those slots.
 func (a *Checker) OnStrangers() {
 	a.checks = slices.DeleteFunc(a.checks, func(q *check) bool { return q.state == empty })
 }

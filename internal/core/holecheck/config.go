@@ -12,16 +12,18 @@ type Config struct {
 	// Patience is the timeout for a witness's reply, including any forwarding of the query. The
 	// default is 750 ms.
 	Patience time.Duration
-	// Witnesses is the number of witnesses queried in sequence before the result is indeterminate. The
-	// default is 2.
+	// Witnesses is the number of witnesses that are queried, one after another, before a check gives
+	// up with an indeterminate result. The default is 2.
 	Witnesses int
 	// Judging is the timeout for probing the nodes that a witness has reported. The default is 5 s.
 	Judging time.Duration
-	// Again is the TTL of an indeterminate result, and of the result that the hole contains a live
-	// node that was not admitted to the map. The default is 1 s.
+	// Again is how soon a hole may be checked again after an unsatisfactory result: either no witness
+	// gave a usable reply, or the hole contains a live node that could not be added to the neighbor
+	// map. The default is 1 s.
 	Again time.Duration
-	// Relayed is how long requests are relayed to an unreachable node before its hole is checked
-	// again. That is long enough for the node's neighbors to detect its failure. The default is 5 s.
+	// Relayed applies when a hole contains a node that this node can reach only through a relay. It is
+	// how long requests are relayed before the hole is checked again. If the node fails, its neighbors
+	// detect that within this time. The default is 5 s.
 	Relayed time.Duration
 	// Empty is the initial TTL of an "empty" result. The TTL doubles, up to Longest, each time the
 	// hole is found empty again, and is reset when the map changes at the hole's level. The defaults

@@ -9,8 +9,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// OnWitness answers a neighbor's query with the known nodes in the hole. If this node knows none
-// and the hole is outside its covered span, it forwards the query to a node closer to the hole.
+// OnWitness handles a neighbor's query whether any node exists in a hole, a range of IDs for which
+// the requester knows no node. This node replies with the nodes that it knows in the range. If it
+// knows none, and its leaf set does not prove the range empty, it forwards the query to a node
+// closer to the range.
 func (a *Checker) OnWitness(e env.Env, from idspace.ID, m *wire.Witness) {
 	path := wire.IDs(m.Path)
 	if len(path) == 0 || path[len(path)-1] != from || int(m.Digits) > a.tables.Space.Digits() {
@@ -44,8 +46,9 @@ func sendBack(e env.Env, m *wire.WitnessReply) {
 	e.Send(idspace.ID(m.Path[rest:]), &wire.WitnessReply{Call: m.Call, Path: m.Path[:rest], Named: m.Named})
 }
 
-// OnWitnessReply forwards a witness's reply towards the requester. At the requester, it asks
-// membership to probe the reported nodes.
+// OnWitnessReply handles a witness's reply, which lists the nodes that the witness knows in a hole.
+// If another node sent the query, the reply is forwarded towards that node. If this node sent the
+// query, it asks package membership to probe the listed nodes.
 func (a *Checker) OnWitnessReply(e env.Env, from idspace.ID, m *wire.WitnessReply) {
 	if len(m.Path) > 0 {
 		sendBack(e, m)
@@ -63,8 +66,8 @@ func (a *Checker) OnWitnessReply(e env.Env, from idspace.ID, m *wire.WitnessRepl
 			e.Emit(&env.Dropped{Why: "witness: names somebody else", Peer: from})
 			continue
 		}
-		// Skip nodes that are already in the map. If the slot has any, the request excludes them, and the
-		// check is looking for other nodes.
+		// Skip nodes that are already in the neighbor map. A slot with entries counts as a hole only if
+		// the request excludes those entries, so the check is looking for other nodes.
 		if !a.tables.Map.Has(node.ID()) {
 			q.pending, records = append(q.pending, node.ID()), append(records, record)
 		}
@@ -80,9 +83,9 @@ func (a *Checker) OnWitnessReply(e env.Env, from idspace.ID, m *wire.WitnessRepl
 	}
 }
 
-// OnJudged handles the probe result for a node that a witness reported. Once all reported nodes are
-// probed, the check finishes if any of them is alive. Otherwise the next witness is queried,
-// because a witness that lists only dead nodes is out of date and may have missed live ones.
+// OnJudged handles the probe result for a node that a witness listed. Once all listed nodes have
+// been probed, the check finishes if any of them is alive. If all are dead, the witness is out of
+// date and may have missed live nodes, so the next witness is queried.
 func (a *Checker) OnJudged(e env.Env, j *env.Judged) {
 	for _, q := range a.checks {
 		at := slices.Index(q.pending, j.Peer)
