@@ -16,8 +16,8 @@ type Config struct {
 	// FirstTimeout is the timeout for a neighbor whose RTT is neither measured nor estimated. The
 	// default is 500 ms.
 	FirstTimeout time.Duration
-	// GuessMin and GuessMax limit the timeout that is estimated from network coordinates before the
-	// first RTT sample. The defaults are 300 ms and 1 s.
+	// GuessMin and GuessMax are the lower and upper limit of the timeout for a neighbor without an RTT
+	// sample. That timeout is estimated from network coordinates. The defaults are 300 ms and 1 s.
 	GuessMin, GuessMax time.Duration
 	// Slack is added to every timeout to allow for scheduling delays at both ends. The default is 10
 	// ms, as in Bamboo.

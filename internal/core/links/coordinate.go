@@ -10,13 +10,15 @@ import (
 )
 
 // Network coordinates (Vivaldi) place each node at a point such that the distance between two
-// points approximates the RTT between the nodes. Every beacon response moves this node slightly
-// towards or away from the responder. Coordinates are used to rank candidates before probing them,
-// and to estimate a timeout before the first RTT sample. They never admit a node to a table.
+// points approximates the RTT between the nodes. A point also has a height, which models the node's
+// access link, and an error, which says how unreliable the point is. Every beacon response moves
+// this node slightly towards or away from the responder. Coordinates decide which candidates for
+// the routing tables are probed first, and give a timeout before the first RTT sample. They never
+// admit a node to a table.
 //
 // A malicious peer can report a false coordinate with a tiny error, which would move this node far.
-// So a coordinate is used only together with an RTT that this node measured, and the constants
-// below limit its effect.
+// So a peer's coordinate moves this node only together with an RTT that this node measured, and the
+// constants below limit the move.
 const (
 	startRadius    = 0.005 // maximum initial distance from the origin, in seconds
 	minPeerError   = 0.1   // lower limit applied to a peer's reported error
@@ -74,8 +76,9 @@ func (t *Table) SetCoord(id idspace.ID, c wire.Coord) {
 	}
 }
 
-// ObserveAnswer updates the coordinates from a beacon response that carried coordinate c and took
-// rtt. To filter out delay spikes, rtt is capped at the link's smoothed RTT.
+// ObserveAnswer handles a beacon response from neighbor id that carried the neighbor's coordinate c
+// and took rtt. It stores c and updates this node's own coordinate. To filter out delay spikes, rtt
+// is capped at the link's smoothed RTT.
 func (t *Table) ObserveAnswer(id idspace.ID, c wire.Coord, rtt time.Duration) {
 	t.SetCoord(id, c)
 	if smooth, ok := t.RTT(id); ok {
@@ -100,9 +103,9 @@ func (t *Table) Observe(c wire.Coord, rtt time.Duration) {
 	t.moveTo(step(own, pulled(own, other, max(rtt, time.Microsecond).Seconds())))
 }
 
-// pulled returns the result of one Vivaldi update (with heights) for a node at own that measured
-// rtt seconds to a node at other. The node moves along the line between the two points. It moves
-// farther if its own error is large relative to the other node's.
+// pulled performs one Vivaldi update (with heights) and returns the new coordinate. The node at own
+// has measured an RTT of rtt seconds to the node at other, and moves along the line between the two
+// points. The larger own.Error is compared with other.Error, the farther it moves.
 func pulled(own, other wire.Point, rtt float64) wire.Point {
 	flat := flatDistance(own, other)
 	far := time.Duration((flat + own.Height + other.Height) * float64(time.Second)).Seconds() // rounded to ns
@@ -117,7 +120,9 @@ func pulled(own, other wire.Point, rtt float64) wire.Point {
 	return own
 }
 
-// step limits a move to maxMove and maxErrorStep, applies gravity, and returns the resulting point.
+// step limits one update of this node's coordinate, given the old point (from) and the proposed
+// point (to). It caps the move at maxMove and the increase in error at maxErrorStep, applies
+// gravity, and returns the resulting point.
 func step(from, to wire.Point) wire.Point {
 	share := 1.0
 	if far := flatDistance(from, to); far > maxMove {

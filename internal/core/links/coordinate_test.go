@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// plane is a simulated network. The RTT between two nodes is their distance in a 200 ms square plus
-// each node's access link delay.
+// plane is a simulated network whose nodes lie in a square with sides of 200 ms. The RTT between
+// two nodes is their distance plus each node's access link delay.
 type plane struct {
 	rng    *rand.Rand
 	x, y   []float64
@@ -39,8 +39,8 @@ func (p *plane) rtt(a, b int) time.Duration {
 	return time.Duration(d * float64(time.Second))
 }
 
-// run performs the given number of rounds, in each of which every node measures one of 32 peers.
-// claims returns the coordinate that a node reports.
+// run performs the given number of rounds. In each round, every node measures the RTT to one of its
+// 32 peers and updates its own coordinate. claims returns the coordinate that a peer reports.
 func (p *plane) run(rounds int, claims func(node int) wire.Coord) {
 	for range rounds {
 		for i, n := range p.nodes {
@@ -236,9 +236,9 @@ func TestTimeoutEstimatedBeforeFirstSample(t *testing.T) {
 	}
 }
 
-// One update must match serf/coordinate, which uses the same constants. For serf, all points get an
-// extra dimension with a constant value. That keeps them away from the origin, where serf would
-// pick a random direction.
+// A coordinate update must give the same result as the library serf/coordinate, which uses the same
+// constants. The points passed to serf get an extra dimension with a constant value. That keeps
+// them away from the origin, where serf would pick a random direction.
 func TestCoordinateUpdateMatchesSerf(t *testing.T) {
 	config := coordinate.DefaultConfig()
 	config.Dimensionality, config.AdjustmentWindowSize, config.LatencyFilterSize = wire.CoordDims+1, 0, 1

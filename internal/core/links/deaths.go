@@ -15,14 +15,16 @@ import (
 // found dead. A receiver that has such a node in its tables verifies the hint with its own probe.
 
 const (
-	// deathTTL is how long a death is included in hints.
+	// deathTTL is how long this node keeps telling neighbors about a node that it found dead.
 	deathTTL = time.Minute
 	// maxDeaths is the maximum number of recent deaths kept.
 	maxDeaths = 32
-	// minCloseness is the closeness at which the receiver of a hint probably has the dead node in its
-	// tables. Among more distant nodes, it has only a few out of very many.
+	// minCloseness is how close on the ring (see closeness) a dead node must be to a hint's receiver
+	// for the hint to be worth sending. The receiver probably has such a close node in its tables,
+	// whereas it has only a few of the many more distant nodes.
 	minCloseness = 4
-	// minHints is the number of deaths that a message includes regardless of closeness.
+	// minHints is the number of dead nodes that a message lists even if they are not close to the
+	// receiver.
 	minHints = 2
 )
 
@@ -43,16 +45,18 @@ func (t *Table) AddDeath(l *Link, now mono.Time) {
 	t.recent = append(t.recent, death{wire.RefTo(l.ID, l.Generation), now, t.deaths})
 }
 
-// cautionWindow is how long after a suspicion or an alarm the other neighbors count as unverified,
-// unless they send a message.
+// cautionWindow is how long this node stays cautious after it suspected a neighbor or got a
+// mass-failure alarm. During this time, every neighbor counts as possibly dead until it sends a
+// message.
 const cautionWindow = time.Minute
 
 // NoteSilence records that a neighbor has become unresponsive. Other neighbors may have failed with
 // it; see Doubtful.
 func (t *Table) NoteSilence(now mono.Time) { t.lastSuspicion = now }
 
-// Doubtful reports whether neighbor id is unverified: another neighbor recently became
-// unresponsive, and id has sent nothing since.
+// Doubtful reports whether neighbor id may have failed together with another neighbor. That is the
+// case if some neighbor became unresponsive recently, or there was an alarm, and id has sent
+// nothing since.
 func (t *Table) Doubtful(id idspace.ID, now mono.Time) bool {
 	l := t.Link(id)
 	return l != nil && t.lastSuspicion != 0 && now.Sub(t.lastSuspicion) < cautionWindow && l.Heard.Before(t.lastSuspicion)
@@ -61,11 +65,11 @@ func (t *Table) Doubtful(id idspace.ID, now mono.Time) bool {
 // NoteAlarm records an alarm, which signals that many nodes may have failed together.
 func (t *Table) NoteAlarm(now mono.Time) { t.lastSuspicion, t.alarm = now, now }
 
-// Alarmed reports whether there was an alarm within the last cautionWindow.
+// Alarmed reports whether there was a mass-failure alarm within the last cautionWindow.
 func (t *Table) Alarmed(now mono.Time) bool { return t.alarm != 0 && now.Sub(t.alarm) < cautionWindow }
 
-// UnheardSinceAlarm reports whether there was a recent alarm and neighbor id has sent nothing
-// since.
+// UnheardSinceAlarm reports whether there was a recent mass-failure alarm and neighbor id has sent
+// nothing since.
 func (t *Table) UnheardSinceAlarm(id idspace.ID, now mono.Time) bool {
 	if !t.Alarmed(now) {
 		return false
@@ -74,8 +78,8 @@ func (t *Table) UnheardSinceAlarm(id idspace.ID, now mono.Time) bool {
 	return l != nil && l.Heard.Before(t.alarm)
 }
 
-// MostlyLost reports whether the neighbors found dead within the last d are at least as many as the
-// remaining links.
+// MostlyLost reports whether this node has lost at least half of its neighbors within the last d:
+// it found at least as many dead as it still has links.
 func (t *Table) MostlyLost(d time.Duration, now mono.Time) bool {
 	lost := 0
 	for _, x := range t.recent {
@@ -96,7 +100,8 @@ func (t *Table) FoundDead(id idspace.ID, now mono.Time) bool {
 	return slices.ContainsFunc(t.recent, func(d death) bool { return d.ref.Matches(id) && now.Sub(d.at) <= deathTTL })
 }
 
-// HintsSent records that receiver has been sent the hints for all deaths so far.
+// HintsSent records that receiver has been told of all dead nodes so far, so that Hints does not
+// return them again.
 func (t *Table) HintsSent(receiver idspace.ID) {
 	if l := t.Link(receiver); l != nil {
 		l.deathsReported = t.deaths
@@ -132,9 +137,10 @@ func (t *Table) appendUnreported(list []death, receiver idspace.ID, now mono.Tim
 	return list
 }
 
-// closeness returns the number of leading zero bits in the ring distance between r and id. This is
-// at least the length of their common prefix in bits, and is also high for ring neighbors whose
-// first digits differ.
+// closeness measures how close node r is to id on the ring; a higher value means closer. It is the
+// number of leading zero bits in their ring distance. That number is at least the length of their
+// common prefix in bits. Unlike the prefix length, it is also high for adjacent IDs whose first
+// digits differ.
 func closeness(r wire.Ref, id idspace.ID) int {
 	a, b := binary.BigEndian.Uint64(r.Prefix[:]), binary.BigEndian.Uint64(id[:])
 	return bits.LeadingZeros64(min(a-b, b-a))

@@ -31,8 +31,8 @@ import (
 type Link struct {
 	ID             idspace.ID
 	Mine           wire.Use      // this node's use of the link
-	Asked          wire.Use      // use that this node has requested and that is still pending
-	Theirs         wire.Use      // the neighbor's use; any use but none makes the link a backpointer
+	Asked          wire.Use      // use that this node has requested but not yet established
+	Theirs         wire.Use      // the neighbor's use; if set, the link is a backpointer
 	Coord          wire.Coord    // the neighbor's network coordinate, if it has sent one
 	Protect        bool          // the host must not close the connection
 	backoff        uint8         // timeout doublings since the last RTT sample
@@ -56,9 +56,12 @@ func (l *Link) Key() *idspace.ID { return &l.ID }
 // RTT returns the smoothed round-trip time, or false if it has not been measured.
 func (l *Link) RTT() (time.Duration, bool) { return l.srtt, l.srtt > 0 }
 
-// Worth returns the link's eviction priority: the highest use that either side has or has
-// requested. A leaf use by the neighbor alone counts only as sole. Leaf sets are symmetric, so such
-// a use is out of date: closer nodes have joined, and the neighbor has not reported the change yet.
+// Worth returns how important the link is; when the table is full, the link of lowest worth is
+// evicted. The worth is the highest use that either side has or has requested.
+//
+// If the neighbor has this node in its leaf set but not vice versa, the neighbor's use counts only
+// as USE_SOLE. Leaf sets are symmetric, so that use is out of date: closer nodes have joined, and
+// the neighbor has not reported the change yet.
 func (l *Link) Worth() wire.Use {
 	mine, theirs := max(l.Mine, l.Asked), l.Theirs
 	if theirs == wire.Use_USE_LEAF && mine != wire.Use_USE_LEAF {
@@ -79,8 +82,8 @@ const (
 	Theirs
 )
 
-// Mutual returns the higher of the two sides' granted uses. Unlike Worth, it ignores pending
-// requests.
+// Mutual returns the higher of this node's and the neighbor's use of the link. Despite the name,
+// one side using the link is enough. Unlike Worth, Mutual ignores pending requests.
 func (l *Link) Mutual() wire.Use { return max(l.Mine, l.Theirs) }
 
 // timing estimates the RTT of a link with Jacobson's algorithm.
@@ -95,8 +98,8 @@ func (l *Link) sample(rtt time.Duration) {
 	l.timing.sample(max(rtt, time.Microsecond))
 }
 
-// minRTTDrift lets the minimum RTT adapt to a permanently longer route: each larger sample raises
-// it by 1/minRTTDrift of the difference.
+// minRTTDrift lets a link's minimum RTT adapt to a permanently longer route. Each sample above the
+// minimum raises the minimum by 1/minRTTDrift of the difference.
 const minRTTDrift = 64
 
 func (t *timing) sample(rtt time.Duration) {

@@ -14,8 +14,9 @@ import (
 
 func id(b byte) idspace.ID { return idspace.ID{0: b} }
 
-// Timeouts follow Jacobson's algorithm with Bamboo's constants: four times the first sample, and
-// later srtt + 4·rttvar, each plus slack.
+// Timeouts follow Jacobson's algorithm with Bamboo's constants. After the first RTT sample, the
+// timeout is four times that sample; later it is srtt + 4·rttvar. Config.Slack is added in both
+// cases.
 func TestTimeoutFollowsJacobson(t *testing.T) {
 	table := links.New(links.Config{}.WithDefaults())
 	if got := table.Timeout(id(1)); got != 500*time.Millisecond {
@@ -95,8 +96,9 @@ func outranked(l *links.Link, use wire.Use) bool {
 	return max(l.Mine, l.Asked) < use && (l.Theirs < use || oneSided && use > wire.Use_USE_SOLE)
 }
 
-// evictable returns the links that a request from side by may evict. Once half of the links are
-// used only by neighbors, a neighbor's request may evict only those.
+// evictable returns the links that may be evicted for a new link that side by requests. Once half
+// of the table consists of links that only the neighbor uses, a neighbor's request may evict only
+// such links.
 func evictable(table *links.Table, by links.Side) []*links.Link {
 	theirs := slices.DeleteFunc(slices.Clone(table.All()), func(l *links.Link) bool { return l.Mine != wire.Use_USE_NONE })
 	if by == links.Ours || 2*len(theirs) < table.Cap() {

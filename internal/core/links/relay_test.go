@@ -11,8 +11,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A neighbor qualifies as a relay only if both sides use the link. Otherwise one side may not know
-// the RTT, or whether the other is alive.
+// Doors returns the closest neighbors that can relay messages to this node. A neighbor qualifies
+// only if both nodes have each other in their tables. Otherwise one of them may not know the RTT,
+// or whether the other is alive.
 func TestRelayNeighborsAreClosestMutualLinks(t *testing.T) {
 	table := links.New(links.Config{}.WithDefaults())
 	open := func(name string, ms int, mine, theirs wire.Use, suspect bool) wire.ServerRef {

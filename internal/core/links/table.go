@@ -95,15 +95,16 @@ func (t *Table) Timeout(id idspace.ID) time.Duration {
 	return t.cfg.FirstTimeout
 }
 
-// SetStretch multiplies all timeouts by 1+more. Heartbeat passes its local health score
-// (Lifeguard), so that a slow node waits longer for its peers.
+// SetStretch multiplies all timeouts by 1+more. Package heartbeat passes its local health score
+// (Lifeguard), which rises when this node is slow, so that a slow node waits longer for its peers.
 func (t *Table) SetStretch(more int) { t.stretch = more }
 
 // Stretched returns the timeout d scaled by the factor set with SetStretch.
 func (t *Table) Stretched(d time.Duration) time.Duration { return d * time.Duration(1+t.stretch) }
 
-// ProbeTimeout is like Timeout, but without exponential backoff and without scaling by local
-// health. Backoff would delay the detection of dead neighbors too much.
+// ProbeTimeout returns how long to wait for id's response to a beacon. It is like Timeout, but
+// without the SetStretch factor and without exponential backoff. Backoff would delay the detection
+// of dead neighbors too much.
 func (t *Table) ProbeTimeout(id idspace.ID) time.Duration {
 	l := t.Link(id)
 	switch {
@@ -115,8 +116,9 @@ func (t *Table) ProbeTimeout(id idspace.ID) time.Duration {
 	return t.withQueue(l.timeout(&t.cfg), l.minRTT)
 }
 
-// withQueue raises a link's timeout, if necessary, to its minimum RTT plus the queueing delay
-// recently seen across all links. A single link has too few samples to track a growing queue.
+// withQueue raises timeout, if necessary, to cover a link's minimum RTT plus the current queueing
+// delay. The delay is estimated across all links, because a single link has too few samples to
+// track a growing queue.
 func (t *Table) withQueue(timeout, minRTT time.Duration) time.Duration {
 	return min(max(timeout, minRTT+t.uplink.upperBound()+t.cfg.Slack), t.cfg.MaxTimeout)
 }
@@ -140,15 +142,16 @@ func (t *Table) SetLongLifetime(d time.Duration) {
 	t.longLifetime, t.lifetime = d, min(d, time.Hour)
 }
 
-// shortLifetime is the Lifetime below which backups are not worth their cost, because a backup dies
-// about as soon as the neighbor that it replaces (docs/adr/0014-slot-size-under-churn.md).
+// shortLifetime is the mean neighbor lifetime below which churn counts as high. Backups in the
+// neighbor map are then not worth their cost, because a backup dies about as soon as the neighbor
+// that it would replace (docs/adr/0014-slot-size-under-churn.md).
 const shortLifetime = 5 * time.Minute
 
 // ShortLived reports whether churn is high: the estimated Lifetime is below shortLifetime.
 func (t *Table) ShortLived() bool { return t.lifetime > 0 && t.lifetime < shortLifetime }
 
-// LikelyAlive reports whether id is an unsuspected neighbor with a measured RTT whose last message
-// is recent enough for LikelySince.
+// LikelyAlive reports whether neighbor id is very probably alive: it is not suspected, its RTT has
+// been measured, and its last message is recent (see LikelySince).
 func (t *Table) LikelyAlive(id idspace.ID, now mono.Time) bool {
 	l := t.Link(id)
 	return l != nil && l.srtt > 0 && !l.Suspect && t.LikelySince(l.Heard, now)
@@ -160,9 +163,10 @@ func (t *Table) LikelySince(lived, now mono.Time) bool {
 	return t.lifetime == 0 || now.Sub(lived) <= t.lifetime/100
 }
 
-// Doors returns packed references to this node's relay neighbors: up to limit neighbors with the
-// lowest RTT, closest first. Only links that both sides use qualify, because only then do both ends
-// monitor the RTT and each other's liveness.
+// Doors returns packed references to this node's relay neighbors, through which other nodes can
+// reach it in two hops. They are up to limit neighbors with the lowest RTT, closest first. Only
+// links that both sides use qualify, because only then do both ends monitor the RTT and each
+// other's liveness.
 func (t *Table) Doors(limit int) (packed []byte) {
 	both := slices.DeleteFunc(slices.Clone(t.all), func(l *Link) bool {
 		return l.Mine == wire.Use_USE_NONE || l.Theirs == wire.Use_USE_NONE || l.Suspect || l.srtt == 0
@@ -198,9 +202,11 @@ func (t *Table) BackOff(id idspace.ID) {
 	}
 }
 
-// RoomFor reports whether the table can hold a link to id with the given use, which side by
-// requests. If the table is full, victim is the link to evict. Once half of the links are used only
-// by neighbors, a neighbor's request can evict only such links.
+// RoomFor reports whether the table can hold a link to id with the given use. by says whether this
+// node or the neighbor requests the link. If the table is full, victim is the link to evict first.
+//
+// Neighbors cannot crowd out this node's own links: once half of the table consists of links that
+// only the neighbor uses, a neighbor's request can evict only such links.
 func (t *Table) RoomFor(id idspace.ID, use wire.Use, by Side) (victim *Link, ok bool) {
 	if len(t.all) < t.cfg.Cap || t.Linked(id) {
 		return nil, true

@@ -8,10 +8,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// uplink estimates the queueing delay of this node's outgoing messages. A response that takes
-// longer than its link's minimum RTT was queued at one end or the other. Recent responses mostly
-// come from different neighbors, so if even the fastest of them were delayed, the queue is at this
-// node.
+// uplink estimates how long this node's outgoing messages wait in a queue before they are sent. If
+// a response takes longer than its link's minimum RTT, a message was queued at one end or the
+// other. Recent responses mostly come from different neighbors. So if even the fastest of them were
+// delayed, the queue must be at this node.
 type uplink struct {
 	waits [uplinkWaits]wait // ring buffer of the latest samples
 	next  int
@@ -42,8 +42,9 @@ func (u *uplink) add(delay time.Duration, now mono.Time) {
 // upperBound returns a queueing delay that few responses exceed: the mean plus four deviations.
 func (u *uplink) upperBound() time.Duration { return u.mean + 4*u.spread }
 
-// delay returns the second smallest recent sample, or 0 if there are too few recent samples. The
-// smallest is ignored because one link's minimum RTT may be inaccurate.
+// delay estimates the current queueing delay as the second smallest recent sample. It returns 0 if
+// there are too few recent samples. The smallest sample is ignored because one link's minimum RTT
+// may be inaccurate.
 func (u *uplink) delay(now mono.Time) time.Duration {
 	var delays [uplinkWaits]time.Duration
 	for i, w := range u.waits {

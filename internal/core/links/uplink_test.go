@@ -21,8 +21,8 @@ func neighbors(n byte, now mono.Time) *links.Table {
 	return table
 }
 
-// An uplink delay is reported only if nearly all recent responses were late. If some are fast, the
-// delay is at the neighbors.
+// UplinkDelay is nonzero only if nearly all recent responses were late. If some responses are fast,
+// the late ones were delayed at the neighbors, not at this node.
 func TestUplinkDelayUsesFastestResponses(t *testing.T) {
 	now := mono.Time(time.Hour)
 	table := neighbors(10, now)
