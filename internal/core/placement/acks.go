@@ -11,16 +11,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The publisher of a batch needs to know when the roots have stored it, but a batch travels in
-// deposits, not in a routed request that a root could answer. A deposit may therefore request an
-// acknowledgement (wire.Placed). The receiver acknowledges once all its next hops have done so; a
-// root acknowledges for itself. Each hop's timeout is shorter than the previous hop's. Pointers
-// that are unacknowledged at the timeout are reported as missing.
+// The publisher of a batch needs to know when the roots have stored the batch. A batch travels hop
+// by hop in Deposit messages, so there is no routed request that a root could answer. Instead, a
+// Deposit may request an acknowledgement (wire.Placed). A root acknowledges for itself; any other
+// node acknowledges once all its next hops have. Each hop's timeout is shorter than the previous
+// hop's. Pointers that are unacknowledged at the timeout are reported to the previous hop as
+// missing.
 
 // owedAck is an acknowledgement that this node owes to a neighbor or to the local publisher.
 type owedAck struct {
 	ackKey
-	outstanding int       // unresolved pointers, plus one until the whole deposit is processed
+	outstanding int       // pointers with no outcome yet, plus 1 until the deposit is stored
 	missing     []byte    // fingerprints of pointers not known to have reached their roots
 	refused     []byte    // fingerprints of pointers that a node on the path refused
 	deadline    mono.Time // when the requester stops waiting
@@ -32,7 +33,8 @@ type ackKey struct {
 	id uint64
 }
 
-// ackItem is one pointer, under one salt, that an owed acknowledgement covers.
+// ackItem links an owed acknowledgement to one pointer, under one salt, whose outcome the
+// acknowledgement will report.
 type ackItem struct {
 	ack *owedAck
 	path
@@ -55,12 +57,12 @@ type expectedAck struct {
 	deadline mono.Time
 }
 
-// covers reports whether send x is still waiting for acknowledgement a.
+// covers reports whether the pointer sent as x is still waiting for the acknowledgement a.
 func (a *expectedAck) covers(x *pendingSend) bool { return x.ack != nil && x.ackID == a.id }
 
-// beginAck registers a request for an acknowledgement. The caller must call releaseAck after it has
-// processed all pointers of the deposit. beginAck returns nil for a duplicate request, because only
-// the first request is answered.
+// beginAck records that this node owes an acknowledgement for a deposit. It returns nil for a
+// duplicate request, because only the first is answered. The caller must call releaseAck after
+// processing all pointers of the deposit.
 func (pl *Placer) beginAck(to idspace.ID, id uint64, until mono.Time) *owedAck {
 	key := ackKey{to, id}
 	if pl.owed[key] != nil {
@@ -83,15 +85,15 @@ func (pl *Placer) releaseAck(e env.Env, ack *owedAck) {
 	}
 }
 
-// await adds a locally stored pointer to the acknowledgement a.ack, which then waits for the
-// pointer's outcome.
+// await makes the acknowledgement a.ack wait until it is known whether the stored pointer a.p has
+// reached its root.
 func (pl *Placer) await(e env.Env, a ackItem) {
 	a.ack.outstanding++
 	pl.awaitNextHop(e, a)
 }
 
-// awaitNextHop sends the pointer to its next hop, whose acknowledgement determines the outcome. If
-// the pointer has no next hop, the outcome is determined locally.
+// awaitNextHop queues the pointer for its next hop, whose acknowledgement will tell whether the
+// pointer reached its root. If there is no next hop, this node decides the outcome itself.
 func (pl *Placer) awaitNextHop(e env.Env, a ackItem) {
 	if next, ok := pl.nextHopPlacement(a.path); ok {
 		pl.resolveSend(e, pl.pendingAt(next), lost) // the new request supersedes any earlier one
@@ -115,7 +117,7 @@ func (pl *Placer) awaitNextHop(e env.Env, a ackItem) {
 	}
 }
 
-// ackWithoutPointer records the outcome of a pointer that this node did not store.
+// ackWithoutPointer records in ack the outcome of the deposit d, which this node did not store.
 func (pl *Placer) ackWithoutPointer(e env.Env, ack *owedAck, d pointers.Deposit, result outcome) {
 	switch {
 	case ack.to == pl.cfg.Self:
@@ -125,8 +127,9 @@ func (pl *Placer) ackWithoutPointer(e env.Env, ack *owedAck, d pointers.Deposit,
 	}
 }
 
-// resolveOutcome records the outcome of a locally stored pointer. A withdrawal counts as arrived
-// only after the holders of off-path copies have confirmed it, so it may have to wait for them.
+// resolveOutcome records in a.ack whether a stored pointer has reached its root. A withdrawal
+// counts as arrived only after the holders of off-path copies have confirmed it too, so the outcome
+// may be recorded later.
 func (pl *Placer) resolveOutcome(e env.Env, a ackItem, result outcome) {
 	if result == arrived && a.p.State == pointers.Withdrawn {
 		if w := pl.waitForCopies(e, a.p); w != nil {
@@ -140,7 +143,7 @@ func (pl *Placer) resolveOutcome(e env.Env, a ackItem, result outcome) {
 // addToAck records the final outcome of a pointer in the acknowledgement that covers it.
 func (pl *Placer) addToAck(e env.Env, a ackItem, result outcome) {
 	if result == refused && a.p.State == pointers.Withdrawn {
-		// A node that refuses a tombstone holds no pointer to withdraw.
+		// A node refuses a tombstone only if it has no pointer to withdraw, which counts as success.
 		result = arrived
 	}
 	switch ack := a.ack; {
@@ -154,8 +157,8 @@ func (pl *Placer) addToAck(e env.Env, a ackItem, result outcome) {
 	pl.releaseAck(e, a.ack)
 }
 
-// resolveSend records the outcome of a forwarded pointer. It does nothing if x is nil or no
-// acknowledgement is waiting for it.
+// resolveSend records the outcome of a forwarded pointer in the acknowledgement that waits for it.
+// If x is nil or no acknowledgement is waiting, resolveSend does nothing.
 func (pl *Placer) resolveSend(e env.Env, x *pendingSend, result outcome) {
 	if x == nil || x.ack == nil {
 		return
@@ -177,8 +180,9 @@ func (pl *Placer) onMissing(e env.Env, x *pendingSend) {
 	pl.resolveSend(e, x, lost)
 }
 
-// requestAck sets the acknowledgement request in deposit m if an owed acknowledgement is waiting
-// for any of its pointers. Pointers whose requester has too little time left count as lost.
+// requestAck makes the deposit m request an acknowledgement if this node owes one for any pointer
+// in m. A pointer counts as lost if the previous hop's timeout leaves too little time to wait for
+// the next hop.
 func (pl *Placer) requestAck(e env.Env, to idspace.ID, m *wire.Deposit, sends []*pendingSend) {
 	a := &expectedAck{peer: to}
 	wait := ackTimeout
@@ -217,7 +221,8 @@ const (
 	maxAckTimeout = time.Minute
 )
 
-// OnPlaced handles an acknowledgement from a neighbor.
+// OnPlaced handles a Placed message: a next hop's acknowledgement of a deposit, which lists the
+// pointers that did not reach their roots.
 func (pl *Placer) OnPlaced(e env.Env, from idspace.ID, m *wire.Placed) {
 	i := slices.IndexFunc(pl.expected, func(a *expectedAck) bool { return a.id == m.Ask && a.peer == from })
 	if i < 0 {
@@ -249,8 +254,8 @@ func (pl *Placer) OnPlaced(e env.Env, from idspace.ID, m *wire.Placed) {
 	pl.flush(e)
 }
 
-// onAckTimeouts retries the pointers that were deferred because this node was isolated, and times
-// out overdue acknowledgements.
+// onAckTimeouts times out the acknowledgements that next hops have not sent in time. It also
+// retries the pointers whose outcome was deferred because this node was isolated.
 func (pl *Placer) onAckTimeouts(e env.Env) {
 	deferred := pl.deferredAcks
 	pl.deferredAcks = nil

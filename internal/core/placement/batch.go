@@ -12,26 +12,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Batches do not travel in routed requests. The server is the first node on every path, so it
-// stores the pointers locally and forwards them in deposits, as any holder does when a next hop
-// changes.
+// Batches do not travel in routed requests. The server is the first node on the path to every root,
+// so it stores the pointers locally. It then forwards them in Deposit messages, just as any holder
+// does when a next hop changes.
 
 // Publisher is the component that publishes this node's objects. The Placer calls it synchronously,
 // so its methods must not call back into the Placer.
 type Publisher interface {
 	// OnSought is called when a lookup for key reaches this node.
 	OnSought(e env.Env, key pointers.Key)
-	// OnPlaced is called once for each object and salt of a batch. placed reports whether the root is
-	// known to have stored the pointer.
+	// OnPlaced reports the outcome of publishing a batch, once for each object and salt. placed is
+	// true if the root for that salt is known to have stored the pointer.
 	OnPlaced(e env.Env, batch uint64, guid idspace.ID, placed bool)
 }
 
 // SetPublisher registers the Publisher that receives the Placer's callbacks.
 func (pl *Placer) SetPublisher(p Publisher) { pl.publisher = p }
 
-// Serve places the objects of a batch that this node has signed, one chunk at a time. Pointers that
-// do not reach their roots are retried until the given time. Each outcome is reported to
-// Publisher.OnPlaced with the batch ID id.
+// Serve starts sending the pointers of this node's own signed batch toward their roots, one chunk
+// at a time. Pointers that do not reach their roots are retried until the given time. Each outcome
+// is reported to Publisher.OnPlaced, with id as the batch ID.
 func (pl *Placer) Serve(e env.Env, id uint64, signed *wire.SignedRecord, part *batch.Part, until mono.Time) {
 	rec, err := signed.Batch()
 	if err != nil {
@@ -53,12 +53,14 @@ const (
 	// batchChunkDelay is the delay between two chunks of a batch, which lets other events run.
 	batchChunkDelay = 2 * time.Millisecond
 	batchChunkSize  = 1024 // pointers per chunk
-	// maxCoalescedChunks is the number of chunks that are queued before any is sent, so that the salts
-	// of a batch share messages. It is enough for 10,000 objects under four salts.
+	// maxCoalescedChunks is the maximum number of chunks that are queued before sending starts.
+	// Waiting lets the pointers for all salts of a batch share messages. The limit is enough for
+	// 10,000 objects under four salts.
 	maxCoalescedChunks = 40
 )
 
-// onBatches places the next chunk of this node's own batches.
+// onBatches handles timerBatches: it stores the next chunk of this node's own batches and queues
+// the pointers for sending.
 func (pl *Placer) onBatches(e env.Env) {
 	pl.coalescing = true
 	pl.placeBatchChunk(e)
@@ -73,7 +75,8 @@ func (pl *Placer) onBatches(e env.Env) {
 	}
 }
 
-// releaseCoalesced unblocks the send queues that were held back to coalesce pointers.
+// releaseCoalesced unblocks the send queues that were held back so that more pointers could share a
+// message.
 func (pl *Placer) releaseCoalesced() {
 	pl.coalescedChunks = 0
 	for _, h := range pl.holders {
@@ -91,8 +94,8 @@ func (pl *Placer) placeBatchChunk(e env.Env) {
 		d := &a.slices[0]
 		d.Server = own
 		d.LifeLeft = pl.remainingTTL(*d, d.Record.LifeS)
-		// The batch has a fresh sequence number, so the store cannot hold a newer record and a.newer
-		// stays empty.
+		// The batch was just signed, so the store cannot hold a newer record. a.newer therefore stays
+		// empty and need not be sent.
 		left -= pl.storeFromSlice(e, a, left)
 		if len(a.slices) == 0 {
 			pl.batches = pl.batches[1:]

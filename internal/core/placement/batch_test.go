@@ -99,8 +99,8 @@ func TestBatchWithdrawalAckCoversAllCopies(t *testing.T) {
 }
 
 // TestBatchWithdrawalStaysBatched checks that withdrawing a batch takes at most 5% more bytes than
-// publishing it. It would take more if nodes forwarded each tombstone singly as soon as it arrived
-// on one path.
+// publishing it. The test fails if nodes forward tombstones one by one instead of in batches, as
+// soon as the withdrawal arrives on any one path.
 func TestBatchWithdrawalStaysBatched(t *testing.T) {
 	n, objects := newDozenNodeNet(t)
 	var took [2]int
@@ -125,8 +125,9 @@ func requireNoLiveCopy(t *testing.T, n *net, key pointers.Key, server idspace.ID
 	}
 }
 
-// TestBatchRenewalSendsOnlyHeader re-signs a batch. All holders must have the new header within a
-// second, and it must cross each link at most once, without any objects.
+// TestBatchRenewalSendsOnlyHeader renews a batch by re-signing its header. All holders must have
+// the new header within a second. The header must cross each link at most once, without any
+// objects.
 func TestBatchRenewalSendsOnlyHeader(t *testing.T) {
 	n, objects := newDozenNodeNet(t)
 	h := n.hosts[0]
@@ -298,8 +299,9 @@ func TestBatchReportsUnreachableRoots(t *testing.T) {
 	n.requireAllAcked(n.hosts[0])
 }
 
-// TestPackSplitsScatteredPointers packs every fifth object of a large batch. Each needs its own
-// proof hashes, so the result must be split into several parts of at most MaxPart bytes.
+// TestPackSplitsScatteredPointers encodes the pointers of every fifth object of a large batch.
+// Non-adjacent objects cannot share proof hashes, so the encoding is large and must be split into
+// parts of at most MaxPart bytes.
 func TestPackSplitsScatteredPointers(t *testing.T) {
 	n := newNet(t, idspace.Hex, 3)
 	n.skipChecks = true

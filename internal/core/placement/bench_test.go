@@ -49,8 +49,9 @@ func newLoadedHarness(b *testing.B, servers, perServer int) (s *harness, chains 
 	return s, chains, ids
 }
 
-// BenchmarkRefresh measures the cost of one lease period for a holder with pointers of 1,000
-// servers. One neighbor sends all lease tokens; each is verified and forwarded.
+// BenchmarkRefresh measures the work per lease period of a node that holds pointers of 1,000
+// servers. One neighbor sends all the servers' lease tokens, and the node verifies and forwards
+// each.
 func BenchmarkRefresh(b *testing.B) {
 	s, chains, ids := newLoadedHarness(b, 1000, 4)
 	index := uint32(0)
@@ -81,7 +82,8 @@ func BenchmarkRefresh(b *testing.B) {
 // timerExpire mirrors the unexported constant in package placement.
 const timerExpire = 3
 
-// BenchmarkSweep measures a sweep over 100,000 pointers whose next hops have not changed.
+// BenchmarkSweep measures the pass that rechecks every pointer's next hop after a routing table
+// change. There are 100,000 pointers, and none has to move.
 func BenchmarkSweep(b *testing.B) {
 	s, _, _ := newLoadedHarness(b, 100, 1000)
 	s.Advance(time.Second, func(k env.TimerKey) { s.placer.OnTimer(discardEnv{s}, k) })

@@ -15,18 +15,19 @@ const (
 	// chunkSize is the number of pointers stored or dropped in one chunk. It bounds how long messages
 	// from other neighbors have to wait.
 	chunkSize = 32
-	// withdrawalCost is the cost of withdrawing a pointer, relative to storing a new one.
+	// withdrawalCost is the number of new pointers that take as long to store as one withdrawal. It
+	// makes chunks of withdrawals smaller.
 	withdrawalCost = 4
-	// proofBytesPerPointer is the amount of batch proof that takes as long to verify as one pointer
-	// takes to store.
+	// proofBytesPerPointer is the number of bytes of a batch's membership proof that count as one
+	// pointer toward chunkSize. Verifying them takes about as long as storing a pointer.
 	proofBytesPerPointer = 512
 )
 
 // chunkedTask performs one chunk of work per call, and reports whether more remains.
 type chunkedTask func(e env.Env) (more bool)
 
-// runChunked runs the first chunk of a task caused by a message from a neighbor; Continue runs the
-// rest. If that neighbor already has unfinished tasks, the whole task is queued behind them.
+// runChunked runs the first chunk of the work that a neighbor's message causes; Continue runs the
+// rest. If earlier work for that neighbor is unfinished, the whole task is queued behind that work.
 func (pl *Placer) runChunked(e env.Env, from idspace.ID, task chunkedTask) {
 	if len(pl.unfinished[from]) > 0 || task(e) {
 		pl.unfinished[from] = append(pl.unfinished[from], task)
@@ -52,22 +53,22 @@ func (pl *Placer) Continue(e env.Env, from idspace.ID) {
 
 // incomingDeposit tracks the progress of a deposit that is stored in chunks.
 type incomingDeposit struct {
-	pointers.Deposit // template with the server and the sender
+	pointers.Deposit // the fields common to all its pointers: server and sender
 	singles          []*wire.Laid
 	parts            []*wire.BatchPart
-	slices           []pointers.Deposit // remaining slices of the part opened last
-	index            int32              // next item of slices[0]
+	slices           []pointers.Deposit // batch slices that are verified but not yet stored
+	index            int32              // index of the next object to store in slices[0]
 
 	ack   *owedAck
 	newer *bundle
 }
 
-// storeChunk stores the next chunk of a deposit. The resulting sends are held back until the whole
-// deposit is stored.
+// storeChunk stores the next chunk of a deposit's pointers. They are not forwarded until the whole
+// deposit is stored, so that they share messages.
 func (pl *Placer) storeChunk(e env.Env, a *incomingDeposit) (more bool) {
 	if current := pl.Store.Server(wire.ServerRefTo(a.Server.ID)); current != nil && current != a.Server {
-		// The server's entry was deleted and recreated between two chunks. Discard the rest of the
-		// deposit; the next digest comparison recovers it.
+		// The store deleted and recreated its entry for the server since the last chunk, so a.Server is
+		// stale. Discard the rest of the deposit; the next digest comparison recovers it.
 		a.singles, a.parts, a.slices = nil, nil, nil
 	}
 	pl.coalescing = true
@@ -94,8 +95,9 @@ func (pl *Placer) storeChunk(e env.Env, a *incomingDeposit) (more bool) {
 	return true
 }
 
-// storeFromSlice stores objects from the current slice of a, up to a cost of budget, and returns
-// the cost spent. It advances to the next slice when the current one is exhausted.
+// storeFromSlice stores the next objects of a.slices[0] until budget is used up, and returns the
+// amount used. A pointer costs 1 and a withdrawal withdrawalCost. If the slice has no objects left,
+// storeFromSlice advances to the next slice.
 func (pl *Placer) storeFromSlice(e env.Env, a *incomingDeposit, budget int) int {
 	d, cost := a.slices[0], 1
 	if d.Record.Withdrawn {
@@ -112,8 +114,8 @@ func (pl *Placer) storeFromSlice(e env.Env, a *incomingDeposit, budget int) int 
 	return 0
 }
 
-// openPart verifies a batch part, accepts its header and appends its slices to a. A part without
-// objects only renews the header.
+// openPart verifies the header and proofs of a received part of a batch, and queues its objects in
+// a.slices for storing. A part without objects only renews the stored header.
 func (pl *Placer) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart) {
 	d := a.Deposit
 	rec, err := pl.readHeader(part.Header, d.Server)
@@ -141,8 +143,9 @@ func (pl *Placer) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart) 
 	}
 }
 
-// finishDeposit completes a fully stored deposit: it releases the acknowledgement, returns newer
-// records to the sender and unblocks the coalesced sends.
+// finishDeposit runs after all pointers of a deposit are stored. It lets the acknowledgement
+// complete, sends the sender any records that were newer locally, and starts forwarding the
+// pointers.
 func (pl *Placer) finishDeposit(e env.Env, a *incomingDeposit) {
 	if a.ack != nil {
 		pl.releaseAck(e, a.ack)

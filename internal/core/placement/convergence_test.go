@@ -15,7 +15,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// chaosNet is a test network that is driven by random actions and faults drawn by rapid.
+// chaosNet is a test network on which the property-testing library rapid performs random actions
+// and injects random faults.
 type chaosNet struct {
 	*net
 	joined  int
@@ -223,8 +224,8 @@ func (n *net) requireAllAcked(h *host) {
 	}
 }
 
-// requireIdle checks that the last two lease periods had only Refresh messages that needed no
-// reply, about two per period on each link.
+// requireIdle checks the traffic of the last two lease periods. It must consist only of Refresh
+// messages that needed no reply, about two per period on each link.
 func (n *chaosNet) requireIdle(t *rapid.T) {
 	for what, count := range n.sent { // unordered: any failure may be reported
 		switch what {

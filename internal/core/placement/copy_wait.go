@@ -10,9 +10,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// copyWait waits until the holders of a pointer's off-path copies have confirmed its newest record.
-// The wait times out after the longest link timeout among these holders, or after copyTimeout if
-// that is shorter.
+// copyWait delays the completion of a withdrawal until all holders of off-path copies of the
+// pointer have confirmed the new record. Its timeout is the longest link timeout among these
+// holders, capped at copyTimeout.
 type copyWait struct {
 	p           *pointers.Pointer
 	unconfirmed pointers.Placement // a copy that was unconfirmed at the last check
@@ -22,8 +22,8 @@ type copyWait struct {
 }
 
 // Settled reports whether all holders of off-path copies have confirmed the newest record of p. If
-// they have not, env.Settled is posted when they have or when the wait times out. This lets a
-// withdrawal complete only once no node returns the object in lookups.
+// not, env.Settled is posted later, when they have confirmed or the wait times out. A withdrawal
+// uses this so that it does not complete while some node still returns the object in lookups.
 func (pl *Placer) Settled(e env.Env, p *pointers.Pointer) bool {
 	w := pl.waitForCopies(e, p)
 	if w != nil {
@@ -32,8 +32,8 @@ func (pl *Placer) Settled(e env.Env, p *pointers.Pointer) bool {
 	return w == nil
 }
 
-// waitForCopies starts or returns the wait for the off-path copies of p. It returns nil if all
-// copies are confirmed.
+// waitForCopies returns the copyWait for p, creating it if necessary. It returns nil if the holders
+// of all off-path copies of p have already confirmed them.
 func (pl *Placer) waitForCopies(e env.Env, p *pointers.Pointer) *copyWait {
 	var timeout time.Duration
 	var unconfirmed pointers.Placement
@@ -54,8 +54,9 @@ func (pl *Placer) waitForCopies(e env.Env, p *pointers.Pointer) *copyWait {
 	return w
 }
 
-// unconfirmed reports whether l is an off-path copy, or a copy on a former path, that its holder
-// has not yet confirmed. Copies at suspected holders are ignored.
+// unconfirmed reports whether a withdrawal must still wait for the neighbor that holds the copy l.
+// Only off-path copies and copies at former next hops are waited for, and only if the neighbor is
+// not suspected of having failed.
 func (pl *Placer) unconfirmed(l pointers.Placement) bool {
 	b := l.CurrentBranch()
 	if b == nil || !b.Out || b.Copy == wire.Copy_COPY_PATH && !pl.removing(l) || pl.Links.Suspect(b.Peer) {
@@ -83,8 +84,9 @@ func (pl *Placer) endCopyWaits(e env.Env) {
 	})
 }
 
-// waitsForCopy reports whether w still has an unconfirmed copy. It first checks the copy found last
-// time, because every confirmation rechecks all waits and there may be ten thousand of them.
+// waitsForCopy reports whether any copy of w.p is still unconfirmed. As a shortcut, it first checks
+// the copy that was unconfirmed last time. Speed matters because every confirmation rechecks all
+// waits, and there may be ten thousand.
 func (pl *Placer) waitsForCopy(w *copyWait) bool {
 	if pl.unconfirmed(w.unconfirmed) {
 		return true

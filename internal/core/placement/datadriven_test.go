@@ -214,7 +214,7 @@ func (s *harness) runMessageCommand(d *datadriven.TestData) {
 	}
 }
 
-// Construction of incoming messages.
+// The following methods build incoming messages from test commands.
 
 func (s *harness) arrive(d *datadriven.TestData, from idspace.ID) {
 	guid, salt := s.ID(d.CmdArgs[0].Key), int(number(s.t, d, "salt", 0))
@@ -353,7 +353,7 @@ func (s *harness) pulse(d *datadriven.TestData, server string) *wire.Pulse {
 	return pulse
 }
 
-// Output of the store's contents.
+// The following methods print the store's contents to the test output.
 
 func (s *harness) describeStore() {
 	for _, p := range s.store.Sorted() {
@@ -375,7 +375,7 @@ func (s *harness) describeStore() {
 	s.Line("pointers=%d servers=%d refused=%d evicted=%d expired=%d", stats.Pointers, stats.Servers, stats.Refused, stats.Evicted, stats.Expired)
 }
 
-// Parsing of command arguments.
+// The following helpers parse the arguments of test commands.
 
 func arg(d *datadriven.TestData, name, def string) string {
 	for _, a := range d.CmdArgs {

@@ -69,7 +69,8 @@ func (pl *Placer) OnDeposit(e env.Env, from idspace.ID, m *wire.Deposit) {
 	sv, until, err := pl.resolveServer(e, m.Server, from, m.Pulse)
 	switch {
 	case err != nil && m.Copy != wire.Copy_COPY_NEWER && sv != nil && known != nil && sv.Record == known:
-		// The sender's node record may predate a restart of the server, so send it the local one.
+		// The token failed to verify against the local node record. The server may have restarted without
+		// the sender knowing, so send the sender the local record.
 		e.Send(from, pl.fullDeposit(e, sv, wire.Copy_COPY_NEWER))
 		return
 	case err != nil:
@@ -81,9 +82,9 @@ func (pl *Placer) OnDeposit(e env.Env, from idspace.ID, m *wire.Deposit) {
 	pl.acceptDeposit(e, m, pointers.Deposit{Server: sv, Deadline: until, From: from, Copy: m.Copy})
 }
 
-// onDepositByRef handles a deposit that carries a short reference instead of the server's node
-// record, because the sender has sent the record before. If the record is missing locally, the
-// deposit is dropped; the next digest then mismatches, and the sender resends the record.
+// onDepositByRef handles a deposit that names its server by a short reference, because the sender
+// has already sent the full node record. If this node does not have the record, the deposit is
+// dropped. The sender's next digest then mismatches, which makes it resend the record.
 func (pl *Placer) onDepositByRef(e env.Env, from idspace.ID, m *wire.Deposit) {
 	sv := pl.Store.Server(wire.ServerRef(m.Ref))
 	if sv == nil {
@@ -101,8 +102,8 @@ func (pl *Placer) onDepositByRef(e env.Env, from idspace.ID, m *wire.Deposit) {
 	pl.acceptDeposit(e, m, pointers.Deposit{Server: sv, Deadline: until, From: from, Copy: m.Copy})
 }
 
-// acceptDeposit stores the pointers of m; d identifies their server and the sender. If this node
-// holds newer records for any of them, it returns those to the sender.
+// acceptDeposit stores the pointers in m; d identifies their server and the sender. Where this node
+// already has a newer record, it sends that record back to the sender.
 func (pl *Placer) acceptDeposit(e env.Env, m *wire.Deposit, d pointers.Deposit) {
 	pl.beforeDeposit(d.From)
 	newer := &bundle{server: d.Server, copy: wire.Copy_COPY_NEWER}
@@ -136,7 +137,8 @@ func (pl *Placer) acceptSingle(e env.Env, d pointers.Deposit, l *wire.Laid, ack 
 }
 
 // accept stores and forwards one pointer. ack is the acknowledgement that the sender requested, or
-// nil. If the local record is newer, it is added to the bundle newer for return to the sender.
+// nil. If the stored record is newer than d, the stored record is added to newer, which is later
+// sent back to the sender.
 func (pl *Placer) accept(e env.Env, d pointers.Deposit, ack *owedAck, newer *bundle) {
 	if d.Copy == wire.Copy_COPY_NEWER {
 		pl.acceptNewer(e, d)
@@ -169,8 +171,8 @@ func (pl *Placer) accept(e env.Env, d pointers.Deposit, ack *owedAck, newer *bun
 	}
 }
 
-// acceptNewer replaces the record of a stored pointer with the newer one that a neighbor has
-// returned, and propagates it.
+// acceptNewer handles a record that a neighbor sent back because this node's was outdated. It
+// updates the stored pointer and sends the record to the pointer's other holders.
 func (pl *Placer) acceptNewer(e env.Env, d pointers.Deposit) {
 	p, ok := pl.Store.Renew(d, e.Now())
 	if !ok {
@@ -222,8 +224,9 @@ func (pl *Placer) emitResult(e env.Env, d pointers.Deposit, result pointers.Resu
 	}
 }
 
-// resolveServer returns the server for a signed node record and verifies the accompanying lease
-// token. until is the time at which the server's pointers expire unless a newer token arrives.
+// resolveServer returns the store's entry for the server with the given node record, and verifies
+// the server's lease token in pulse. until is the time at which the server's pointers expire unless
+// a newer token arrives.
 func (pl *Placer) resolveServer(e env.Env, signed *wire.SignedRecord, from idspace.ID, pulse *wire.Pulse) (sv *pointers.Server, until mono.Time, err error) {
 	node, err := signed.Node()
 	if err != nil {
@@ -251,9 +254,9 @@ func (pl *Placer) resolveServer(e env.Env, signed *wire.SignedRecord, from idspa
 	return sv, until, nil
 }
 
-// selfCopyDeadline returns the deadline for pointers to this node that a neighbor stores here. They
-// need a finite deadline because this node may hold them as the neighbor's successor, and can lose
-// that role without being notified.
+// selfCopyDeadline returns the deadline for this node's own pointers when a neighbor sends them
+// back here. That happens when the neighbor is a root and this node is its successor. Such copies
+// must expire, because this node can stop being the successor without being notified.
 func (pl *Placer) selfCopyDeadline(e env.Env) mono.Time {
 	return e.Now().Add(lease.PointerLife(pl.own.longTTL))
 }
@@ -270,8 +273,8 @@ func (pl *Placer) knownRecord(m *wire.Deposit) *wire.SignedRecord {
 	return nil
 }
 
-// readHeader decodes the header of a batch, which may contain a single object, and checks that it
-// belongs to this network and to the given server.
+// readHeader decodes a signed batch header and checks that it belongs to this network and to the
+// given server. A single object counts as a batch of one.
 func (pl *Placer) readHeader(signed *wire.SignedRecord, server *pointers.Server) (*wire.BatchRecord, error) {
 	rec, err := signed.Batch()
 	switch {
@@ -285,15 +288,16 @@ func (pl *Placer) readHeader(signed *wire.SignedRecord, server *pointers.Server)
 	return rec, nil
 }
 
-// remainingTTL returns the remaining lifetime of the record in d. It is the sender's claim of leftS
-// seconds, capped by the record's own lifetime minus its age, and by maxRecordTTL.
+// remainingTTL returns the remaining lifetime of the record in d. The sender claims leftS seconds.
+// The claim is capped by maxRecordTTL, and by the record's signed lifetime minus its minimum age.
 func (pl *Placer) remainingTTL(d pointers.Deposit, leftS uint32) time.Duration {
 	return min(inSeconds(leftS), inSeconds(d.Record.LifeS)-minAge(d), maxRecordTTL)
 }
 
-// minAge returns a lower bound on the age of the record in d, derived from the number of lease
-// tokens that its server has revealed since signing it. The token ages that neighbors report are
-// not trusted here. An old record therefore cannot be replayed at a node that knows a newer token.
+// minAge returns a lower bound on the age of the record in d, so that a replayed old record cannot
+// pass as fresh. The bound comes from the number of lease tokens that the server has revealed since
+// signing the record. It does not rely on the token ages that neighbors report, which could be
+// false.
 func minAge(d pointers.Deposit) time.Duration {
 	newest, _, ok := d.Server.Lease.Newest()
 	next := d.Record.Token + 1
@@ -319,8 +323,8 @@ func (pl *Placer) latencyTo(p *pointers.Pointer) time.Duration {
 	return p.Latency
 }
 
-// latencyVia estimates the latency to a server that neighbor from reports to be us microseconds
-// away.
+// latencyVia estimates this node's latency to a server. It adds the RTT to the neighbor from and
+// that neighbor's reported latency to the server, us, in microseconds.
 func (pl *Placer) latencyVia(from idspace.ID, us uint64) time.Duration {
 	rtt, _ := pl.Links.RTT(from)
 	return rtt + time.Duration(min(us, maxLatency))*time.Microsecond

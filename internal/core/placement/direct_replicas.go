@@ -20,21 +20,23 @@ import (
 // them whenever it has a message for them.
 type directReplicaSet struct {
 	nodes   []idspace.ID
-	expires mono.Time // expiry time, unless another audit renews the set
+	expires mono.Time // when the set is deleted, unless another audit renews it
 }
 
 const (
-	// directReplicaTTL is longer than the interval at which an object is republished and audited.
+	// directReplicaTTL is how long a direct replica is kept after the last audit. It is longer than
+	// the interval at which an object is republished and audited.
 	directReplicaTTL = 40 * time.Minute
 	// maxDirectReplicaSets limits the number of keys and key prefixes that have direct replicas.
 	maxDirectReplicaSets = 1024
-	// removalGrace is how long a former direct replica is still dialed, so that it learns of its
-	// removal.
+	// removalGrace is how long this node keeps dialing a former direct replica, to tell it to drop the
+	// pointers.
 	removalGrace = 2 * time.Minute
 )
 
-// OnSurveyed handles the result of a placement audit of one of this node's objects. It stores the
-// pointer directly at the nodes that should hold it but do not.
+// OnSurveyed handles the result of a placement audit (env.Surveyed), which checks whether the right
+// nodes hold the pointer of one of this node's objects. It sends the pointer directly to the nodes
+// that lack it.
 func (pl *Placer) OnSurveyed(e env.Env, m *env.Surveyed) {
 	p := pl.Store.Find(pointers.Key{GUID: m.GUID, App: m.App}, pl.cfg.Self)
 	if p == nil || p.State != pointers.Live {
@@ -53,9 +55,9 @@ func (pl *Placer) OnSurveyed(e env.Env, m *env.Surveyed) {
 	pl.flush(e)
 }
 
-// setDirectReplicas updates the direct replicas from audit result r: it keeps those that hold the
-// pointer and adds the nodes that lack it. The set applies to all keys that share their first
-// digits digits with the key of the path.
+// setDirectReplicas updates the direct replicas for the path's key from the audit result r.
+// Existing replicas stay if they hold the pointer, and nodes that lack the pointer are added. The
+// result applies to every key with the same prefix; digits is the length of that prefix.
 func (pl *Placer) setDirectReplicas(e env.Env, on path, digits int, r env.Surrounding) {
 	key := pl.key(on)
 	before, known := pl.directReplicas.Get(key, digits)
@@ -80,14 +82,15 @@ func (pl *Placer) setDirectReplicas(e env.Env, on path, digits int, r env.Surrou
 	switch {
 	case slices.Equal(before.nodes, nodes):
 	case digits < pl.cfg.Space.Digits():
-		// A prefix covers many pointers, so revisit all of them.
+		// The change affects all keys with this prefix, so recompute where every pointer belongs.
 		pl.sweepAll(e)
 	default:
 		pl.place(e, on)
 	}
 }
 
-// HasOutposts reports whether this node has direct replicas for key.
+// HasOutposts reports whether this node has direct replicas ("outposts") for key: nodes to which it
+// sends its pointer directly because an audit found the pointer missing there.
 func (pl *Placer) HasOutposts(key idspace.ID) bool {
 	_, has := pl.directReplicas.Find(key)
 	return has

@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// TestDirectReplicasExpire checks that direct replicas are deleted when no audit renews them, even
-// though the store becomes empty.
+// TestDirectReplicasExpire publishes an object and gives it direct replicas. After three hours with
+// no further audit, both the pointer and the direct replicas must be gone.
 func TestDirectReplicasExpire(t *testing.T) {
 	s := newHarness(t, pointers.Limits{}, placement.Config{})
 	s.addNeighbor(s.ID("a"), time.Millisecond)

@@ -110,8 +110,8 @@ func (p *transitNode) advance(t *testing.T, d time.Duration) string {
 	return p.env.Drain()
 }
 
-// When a server stops sending lease tokens, its pointers expire. The outgoing branch is deleted
-// too, and the next hop is notified even if no other digest is due.
+// When a server stops sending lease tokens, its pointers expire. The node must also forget that it
+// forwarded them, and tell the next hop to drop them even if no other digest is due.
 func TestExpiryRemovesUnresponsiveServer(t *testing.T) {
 	p := newTransitNode(t)
 	p.receivePointer("upstream", wire.Copy_COPY_PATH)
@@ -131,8 +131,8 @@ func TestExpiryRemovesUnresponsiveServer(t *testing.T) {
 	}
 }
 
-// A token that announces the slow rate keeps a pointer alive for the long TTL, and the announcement
-// is forwarded to the next hop.
+// A lease token can announce that the server will issue tokens at the slow rate. Such a token must
+// keep a pointer alive for a longer TTL, and the announcement must reach the next hop.
 func TestSlowTokenRateExtendsTTL(t *testing.T) {
 	p := newTransitNode(t)
 	p.slowRate = true
@@ -153,7 +153,8 @@ func TestSlowTokenRateExtendsTTL(t *testing.T) {
 	}
 }
 
-// A neighbor that misreports the token rate affects only the branch that it has stored here itself.
+// If a neighbor lies about how often a server issues lease tokens, only the deadline of the
+// pointers from that neighbor is affected.
 func TestFalseTokenRateAffectsOnlySendersBranch(t *testing.T) {
 	for _, truth := range []bool{true, false} {
 		p := newTransitNode(t)
@@ -176,8 +177,8 @@ func TestFalseTokenRateAffectsOnlySendersBranch(t *testing.T) {
 	}
 }
 
-// Token indexes restart at 0 with a new lease. The first token must still count as new and be
-// forwarded.
+// Token indexes restart at 0 when a server starts a new lease. Despite its lower index, the first
+// token must count as new and be forwarded to the next hop.
 func TestNewLeaseTokenIsForwarded(t *testing.T) {
 	p := newTransitNode(t)
 	p.receivePointer("upstream", wire.Copy_COPY_PATH)
@@ -197,8 +198,8 @@ func TestNewLeaseTokenIsForwarded(t *testing.T) {
 	}
 }
 
-// A pointer whose path branch expires may stay as a successor copy. It is then no longer forwarded
-// along the path.
+// A node receives a pointer twice: from the previous hop on the path, and as a root's successor.
+// When the copy from the previous hop expires, the node keeps the pointer but stops forwarding it.
 func TestSuccessorCopyIsNotForwarded(t *testing.T) {
 	p := newTransitNode(t)
 	p.receivePointer("upstream", wire.Copy_COPY_PATH)
@@ -219,9 +220,9 @@ func TestSuccessorCopyIsNotForwarded(t *testing.T) {
 	}
 }
 
-// The clock of a suspended server stops, so its tokens look old to nodes that remember its lease.
-// Once a node has deleted the server's entry, it must accept the tokens as fresh. Otherwise the
-// server could not publish again until its next lease.
+// A server's clock stops while its computer is suspended. After it wakes, its lease tokens look old
+// to nodes that remember the lease. A node that has since forgotten the server must accept the
+// tokens as fresh. Otherwise the server could not publish again until its next lease.
 func TestSuspendedServerCanRepublish(t *testing.T) {
 	const asleep = 10 * time.Minute
 	p := newTransitNode(t)
@@ -237,9 +238,9 @@ func TestSuspendedServerCanRepublish(t *testing.T) {
 	}
 }
 
-// A node that has no pointers of a server, because they were lost or have expired, must request
-// them when it receives a digest. Requesting only the node record would not help, because the store
-// does not keep a record without pointers.
+// A node receives a digest for a server whose pointers it has lost or let expire. It must report a
+// mismatch, so that the pointers are resent. Requesting only the server's node record would not
+// help, because the store does not keep a node record without pointers.
 func TestDigestOfUnknownServerRequestsPointers(t *testing.T) {
 	p := newTransitNode(t)
 	pulse, name := p.pulse(), wire.BranchName{Server: wire.ServerRefTo(p.server), Copy: wire.Copy_COPY_PATH}

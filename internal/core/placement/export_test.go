@@ -12,8 +12,9 @@ import (
 // HolderCount returns the number of neighbors at which this node stores pointers.
 func (pl *Placer) HolderCount() int { return len(pl.holders) }
 
-// CheckHolders verifies that no holder or branch is listed twice, that each branch is an outgoing
-// one to its holder, and that a timer is set for every digest or confirmation that is due.
+// CheckHolders verifies the per-neighbor send state. No holder or branch may be listed twice, and
+// each branch must be an outgoing branch to the holder that lists it. A timer must be set for every
+// pending digest or confirmation.
 func (pl *Placer) CheckHolders() error {
 	for i, h := range pl.holders {
 		if i > 0 && h.peer == pl.holders[i-1].peer {
@@ -70,8 +71,8 @@ func (pl *Placer) Expected() map[uint64]idspace.ID {
 	return expected
 }
 
-// CheckAcks verifies that the outstanding count of each owed acknowledgement equals the number of
-// its pointers that are queued or waiting, and that no idle pendingSend is retained.
+// CheckAcks verifies the acknowledgement bookkeeping. Each owed acknowledgement must count exactly
+// the pointers that it still waits for, and no unused pendingSend may remain.
 func (pl *Placer) CheckAcks() error {
 	left := make(map[*owedAck]int)
 	seen := make(map[*pendingSend]bool)
@@ -154,7 +155,7 @@ type Plan struct{ plan }
 // PlanFor returns the plan for another server's pointer with the given salted key.
 func (pl *Placer) PlanFor(key idspace.ID) Plan { return Plan{pl.planFor(nil, idspace.ID{1}, key, 0)} }
 
-// To returns the neighbors that the plan assigns the given kind of copy.
+// To returns the neighbors to which the plan sends the given kind of copy.
 func (p Plan) To(copy wire.Copy) (ids []idspace.ID) {
 	for _, to := range p.onward {
 		if to.Copy == copy {

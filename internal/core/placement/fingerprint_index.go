@@ -8,9 +8,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// fingerprintIndex looks up the pointers and headers of one branch by fingerprint. It is cached
-// because a large branch spans many Listing and Wanted messages. Rehashing the branch for each
-// message kept a node with 300,000 pointers so busy that no other node could join through it.
+// fingerprintIndex finds the pointers and batch headers of one branch by their fingerprints (64-bit
+// hashes). The index is cached because resynchronizing a large branch takes many Listing and Wanted
+// messages. Without the cache, a node with 300,000 pointers was so busy hashing that no other node
+// could join through it.
 type fingerprintIndex struct {
 	branch *pointers.Branch
 	// count and sum are the digest of the branch at the time sorted was built.
@@ -26,8 +27,8 @@ type indexEntry struct {
 	fingerprint uint64
 }
 
-// maxIndexes is the number of cached indexes; each is kept for at most one lease period. More than
-// one is needed because several neighbors may synchronize their branches concurrently.
+// maxIndexes is the maximum number of cached fingerprint indexes. Several are needed because
+// neighbors may resynchronize concurrently. The cache is cleared once per lease period.
 const maxIndexes = 4
 
 // currentIndex returns an up-to-date index of b, or an empty index if b is nil. The index is valid
@@ -56,9 +57,9 @@ func (pl *Placer) currentIndex(b *pointers.Branch) *fingerprintIndex {
 	return x
 }
 
-// listedIndex returns the cached index from which b was last listed, even if the branch has changed
-// since: pointers added later were not listed, so the peer cannot request them. Without a cached
-// index it builds one.
+// listedIndex returns the index for answering a peer's request for pointers from a listing of b. A
+// cached index is used even if b has changed since, because the peer can request only pointers that
+// were listed. If none is cached, listedIndex builds one.
 func (pl *Placer) listedIndex(b *pointers.Branch) *fingerprintIndex {
 	if i := slices.IndexFunc(pl.indexes, func(x *fingerprintIndex) bool { return x.branch == b }); i >= 0 {
 		return pl.indexes[i]
@@ -96,8 +97,8 @@ func (x *fingerprintIndex) unlisted(low, high uint64, listed []uint64) (unlisted
 	return unlisted
 }
 
-// keepAfterDrops marks the index as current after pointers were removed from the branch. It needs
-// no rebuild, because find and unlisted skip removed pointers.
+// keepAfterDrops marks the index as up to date after pointers were removed from its branch. No
+// rebuild is needed, because the methods find and unlisted skip removed pointers.
 func (x *fingerprintIndex) keepAfterDrops() {
 	if x.branch != nil {
 		x.count, x.sum = x.branch.Digest()

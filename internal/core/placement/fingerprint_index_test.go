@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A branch whose listing spans several messages is hashed only once, and its index is freed after a
-// lease period.
+// When a neighbor's list of fingerprints spans several messages, the receiver hashes its own
+// pointers only once. The cached index is freed after a lease period.
 func TestFingerprintIndexIsCached(t *testing.T) {
 	p := newTransitNode(t)
 	p.receivePointer("upstream", wire.Copy_COPY_PATH)

@@ -7,13 +7,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// If the store has no capacity for some pointers of a branch, the digests at its two ends never
-// match, and the ends would resynchronize forever. This node therefore reports such a branch as
-// matching for fullBranchTTL, and only then requests the missing pointers again. An explicit
-// confirmation request (Refresh.Seq != 0) is exempt: it gets the result of the real comparison.
+// If the store is too full for some of the pointers that a neighbor sends, the two nodes' digests
+// never match, and they would resynchronize forever. To prevent this, this node pretends for
+// fullBranchTTL that the digests match, and only then requests the missing pointers again. An
+// explicit confirmation request (Refresh.Seq != 0) still gets the result of the real comparison.
 
-// fullBranch identifies an incoming branch on which a pointer was refused for lack of capacity. The
-// store may hold no pointer of the branch at all.
+// fullBranch identifies an incoming branch (sender, server and kind of copy) on which this node
+// refused a pointer for lack of capacity. It is not a *pointers.Branch, because none exists if
+// every pointer was refused.
 type fullBranch struct {
 	from idspace.ID
 	wire.BranchName

@@ -105,7 +105,8 @@ func renewedBatchDeposit(s *harness) *wire.Deposit {
 	return m
 }
 
-// validDigest returns the matching digest that neighbor b would send for its branch of server.
+// validDigest returns a digest that matches the pointers of server that neighbor b has stored at
+// the Placer.
 func validDigest(s *harness, server string, kind wire.Copy) wire.Branch {
 	b := wire.Branch{Server: wire.ServerRefTo(s.ID(server)), Copy: kind, Index: 2, Token: chainOf(server, 1).Token(2), Count: 9}
 	if sv := s.store.Server(b.Server); sv != nil {
@@ -180,8 +181,8 @@ func (s *harness) requireBounded(t *testing.T) {
 	}
 }
 
-// maxLines bounds the lines of recorded output that three messages and five minutes of timers may
-// produce.
+// maxLines is the most lines of test output that one fuzz input may cause. Each input is three
+// messages followed by five minutes of timers.
 const maxLines = 500
 
 func FuzzRefresh(f *testing.F) {
@@ -321,8 +322,9 @@ func FuzzPlaced(f *testing.F) {
 	})
 }
 
-// TestRefreshLimitsInvalidTokens sends a Refresh full of invalid lease tokens followed by a valid
-// one. The valid token must be rejected unchecked, although it is accepted when sent alone.
+// TestRefreshLimitsInvalidTokens sends one Refresh with many invalid lease tokens and then a valid
+// one. The Placer must stop verifying and reject the valid token too. The same token must be
+// accepted when sent alone.
 func TestRefreshLimitsInvalidTokens(t *testing.T) {
 	s := newFuzzHarness(t)
 	var packed []byte

@@ -14,17 +14,18 @@ import (
 type handOver struct {
 	to         idspace.ID // the joining node; zero if this node is leaving
 	generation uint64     // of the joining node; increases with each restart
-	repeated   bool       // this generation has already received a complete hand-over
+	repeated   bool       // the node was already sent everything since its last restart
 	cursor     pointers.Cursor
 	deadline   mono.Time
 }
 
-// OnHandOver sends a joining node the pointers that now belong there, or sends this node's pointers
-// to its successors when it leaves (JSAC §III-C). It posts env.HandedOver when all pointers are
-// confirmed, or after handOverTimeout.
+// OnHandOver sends a joining node the pointers that now belong there. If this node is leaving, it
+// sends its pointers to its successors instead (JSAC §III-C). It posts env.HandedOver when all
+// pointers are confirmed, or after handOverTimeout.
 //
-// Pointers that the node has received before are resent, because a restarted node has lost them.
-// This happens only once per generation, because any node can claim to be joining again.
+// A joining node may have restarted and lost the pointers that it was sent before, so these are
+// resent. Any node can claim to be joining again, so they are resent only once per generation of
+// that node.
 func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 	i := slices.IndexFunc(pl.handOvers, func(h *handOver) bool { return h.to == m.To })
 	if i < 0 {
@@ -53,8 +54,8 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 	pl.endHandOvers(e)
 }
 
-// handOverChunk visits the next chunk of the store and queues the pointers that belong at the
-// target of h.
+// handOverChunk visits the next chunk of stored pointers, and queues those that the hand-over h
+// must transfer.
 func (pl *Placer) handOverChunk(e env.Env, h *handOver) {
 	for budget := sweepChunkSize; budget > 0; budget-- {
 		p := pl.Store.Next(&h.cursor)
@@ -93,7 +94,8 @@ func (pl *Placer) endHandOvers(e env.Env) {
 	}
 }
 
-// isBusy reports whether any pointers for the target of h are still queued or unconfirmed.
+// isBusy reports whether the hand-over h still has queued or unconfirmed pointers. If this node is
+// leaving, the pointers for all neighbors count.
 func (pl *Placer) isBusy(h *handOver) bool {
 	return slices.ContainsFunc(pl.holders, func(to *holder) bool {
 		return (to.peer == h.to || h.to.IsZero()) && (len(to.queue) > 0 || to.flight != nil)

@@ -9,12 +9,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A server re-signs the header of a batch before it expires. The objects are not resent: only the
-// new header crosses each link that has carried pointers of the batch. A node that misses the
-// header detects this through a digest mismatch (docs/protocol.md §4.7).
+// A server renews a batch by re-signing its header before the header expires. The objects are not
+// resent: only the new header is forwarded to the holders of the batch's pointers. A holder that
+// misses the new header finds out through a digest mismatch (docs/protocol.md §4.7).
 
-// pendingHeader is a renewed header that is queued for a neighbor. It is sent only if the branch
-// still has pointers of the batch by then.
+// pendingHeader is a renewed batch header that is queued for a neighbor. It is skipped if, at send
+// time, the neighbor should no longer hold any pointer of the batch.
 type pendingHeader struct {
 	*pointers.Header
 	branch *pointers.Branch
@@ -33,9 +33,9 @@ func (pl *Placer) Renew(e env.Env, signed *wire.SignedRecord, rec *wire.BatchRec
 	return true
 }
 
-// acceptHeader stores and propagates the header of d if it is newer than the stored header of the
-// same batch. If it is older, the stored header is added to the bundle newer for return to the
-// sender.
+// acceptHeader compares the received batch header in d with the stored header of the same batch. A
+// newer header is stored and forwarded. If the received header is older, the stored one is added to
+// newer, which is later sent back to the sender.
 func (pl *Placer) acceptHeader(e env.Env, d pointers.Deposit, newer *bundle) {
 	h := d.Server.Header(d.Record)
 	if h == nil || d.Server.ID == pl.cfg.Self {
@@ -53,8 +53,8 @@ func (pl *Placer) acceptHeader(e env.Env, d pointers.Deposit, newer *bundle) {
 	}
 }
 
-// sendHeader queues h once for each neighbor to which this node has sent pointers of the batch,
-// skipping the neighbor except.
+// sendHeader queues h once for each neighbor, other than except, that holds pointers of h's batch
+// from this node.
 func (pl *Placer) sendHeader(h *pointers.Header, except idspace.ID) {
 	for _, b := range oneBranchPerPeer(h.Server(), func(b *pointers.Branch) bool { return b.Peer != except && b.Has(h) }) {
 		pl.enqueueHeader(h, b)

@@ -15,17 +15,19 @@ import (
 // pointers.
 type holder struct {
 	peer idspace.ID
-	// branches are the outgoing branches to peer. An empty branch stays until peer has been notified.
+	// branches are the sets of pointers that this node has stored at peer, one per server and kind of
+	// copy. An empty branch stays until peer has been told that it is empty.
 	branches []*pointers.Branch
 	queue    []*pendingSend
-	// sendAfter is the earliest time to send the queue; forever holds it until releaseCoalesced.
+	// sendAfter is the earliest time at which queue may be sent. The value forever blocks the queue
+	// until releaseCoalesced is called.
 	sendAfter   mono.Time
 	headers     []pendingHeader // renewed headers, sent ahead of the queue
 	flight      *flight         // the unconfirmed sends; nil if there are none
 	lastRefresh mono.Time       // when digests were last sent
 	nextRefresh mono.Time       // when digests are due next
-	deadServers []byte          // packed references of the servers to report as dead
-	// handOverGeneration is the generation of peer that last received a complete hand-over.
+	deadServers []byte          // packed IDs of servers to report to peer as dead
+	// handOverGeneration is the generation that peer had when a hand-over to it last completed.
 	handOverGeneration uint64
 	// mismatchPending is set if peer reported a digest mismatch while sends were outstanding. Digests
 	// are resent once the sends are confirmed.
@@ -71,8 +73,8 @@ func oneBranchPerPeer(sv *pointers.Server, match func(*pointers.Branch) bool) (l
 	return list
 }
 
-// enqueue queues a pointer for sending to the peer of placement l. It is sent with the next flush,
-// unless a batch is being coalesced.
+// enqueue queues the pointer of l for the neighbor at which l places it. The next flush sends the
+// pointer, unless sends are being held back until a whole batch is stored.
 func (pl *Placer) enqueue(l pointers.Placement) {
 	b := l.CurrentBranch()
 	if b == nil || !b.Out {
@@ -88,9 +90,10 @@ func (pl *Placer) enqueue(l pointers.Placement) {
 	h.add(pl.ensurePending(l), false)
 }
 
-// enqueueLater is like enqueue, but delays the send by up to coalesceDelay. A server often
-// publishes several objects together, and off-path copies are not urgent. The delay also saves
-// sending a copy that belongs elsewhere by then, which is common while the routing tables fill.
+// enqueueLater is like enqueue, but delays the send by up to coalesceDelay. It is used for off-path
+// copies, which are not urgent. The delay lets objects that are published together share a message.
+// It also avoids sending a copy whose destination changes meanwhile, which is common while the
+// routing tables fill.
 func (pl *Placer) enqueueLater(e env.Env, l pointers.Placement) {
 	b := l.CurrentBranch()
 	if b == nil || !b.Out {
@@ -113,9 +116,9 @@ func (h *holder) add(x *pendingSend, neverSent bool) {
 	}
 }
 
-// flush sends as many queued pointers as the windows allow, and any pending death reports. It also
-// schedules a refresh for each branch that has become empty, because such a branch is deleted only
-// after its peer has been notified.
+// flush sends each neighbor as many queued pointers as the flow-control windows allow, and any
+// pending reports of dead servers. It also schedules a digest for each outgoing branch that has
+// become empty, so that the neighbor drops its copies and the branch can be deleted.
 func (pl *Placer) flush(e env.Env) {
 	e = pl.withDialing(e)
 	for _, h := range pl.holders {
@@ -137,9 +140,9 @@ func (pl *Placer) mayFlush(e env.Env, h *holder) bool {
 	return (len(h.queue) > 0 && h.sendAfter <= e.Now() || len(h.headers) > 0) && pl.capacity(h) >= pl.minCapacity(h)
 }
 
-// scheduleRefresh schedules sending digests to h half a lease period after the previous ones, or
-// three times as long if the server uses the slow token rate. The delay lets the updates of several
-// servers share a message.
+// scheduleRefresh schedules the next digests to h for half a lease period after the previous ones.
+// The wait is three times as long for a server that issues lease tokens at the slow rate. Waiting
+// lets the digests of several servers share a message.
 func (pl *Placer) scheduleRefresh(e env.Env, h *holder, slowRate bool) {
 	wait := lease.Period / 2
 	if slowRate {
@@ -160,9 +163,9 @@ func (pl *Placer) refreshBy(e env.Env, h *holder, at mono.Time) {
 	pl.arm(e, timerHolders, h.nextRefresh)
 }
 
-// refreshAll schedules sending the digests of all branches of h, changed or not. The holder may
-// have lost the branches: it is rejoining, or this node is a client that was cut off from that
-// router for minutes.
+// refreshAll schedules sending h the digests of all its branches, changed or not. It is used when h
+// may have lost its pointers. That happens if h is rejoining, or if h is a router from which this
+// client was cut off for minutes.
 func (pl *Placer) refreshAll(e env.Env, h *holder) {
 	for _, b := range h.branches {
 		b.Changed = true
@@ -199,9 +202,9 @@ func (pl *Placer) onHolders(e env.Env) {
 	pl.endCopyWaits(e)
 }
 
-// sendDigests sends h the digest of every branch that needs a refresh, and deletes empty branches.
-// It skips branches that have queued pointers, because their digests cannot match until those are
-// sent.
+// sendDigests sends h a digest for each branch whose contents or lease token have changed. A branch
+// with queued pointers is skipped, because the digest cannot match until they are sent. An empty
+// branch is deleted once its digest is sent.
 func (pl *Placer) sendDigests(e env.Env, h *holder) {
 	h.lastRefresh, h.nextRefresh = e.Now(), forever
 	if link := pl.Links.Link(h.peer); link != nil && len(h.branches) > 0 && e.Now().Sub(link.Heard) > holderIdleTimeout {
@@ -227,16 +230,17 @@ func (pl *Placer) sendDigests(e env.Env, h *holder) {
 	}
 }
 
-// holderIdleTimeout is how long a holder may be idle before a liveness check is requested. Matching
-// digests get no reply, so a dead holder would otherwise go unnoticed while its pointers are
-// unreachable.
+// holderIdleTimeout is how long this node may hear nothing from a holder before it asks for a
+// liveness check (env.Unheard). Holders do not reply to matching digests, so a holder's death could
+// otherwise go unnoticed and leave its pointers unreachable.
 const holderIdleTimeout = lease.Period * 3 / 2
 
 // maxDigestBytes limits the branch digests in one Refresh to half of what the wire format allows.
 const maxDigestBytes = wire.MaxBranches * wire.BranchSize / 2
 
-// needsRefresh reports whether the peer of b has yet to be sent the branch's current digest or the
-// server's newest lease token. A non-empty branch whose token has expired needs no refresh.
+// needsRefresh reports whether a digest of b must be sent to its peer: b is empty, b has changed,
+// or the server has a new lease token. Once the server's newest token has expired, only the digest
+// of an empty branch is sent.
 func (pl *Placer) needsRefresh(e env.Env, b *pointers.Branch) bool {
 	index, _, ok := b.Server.Lease.Newest()
 	if b.Len() == 0 {

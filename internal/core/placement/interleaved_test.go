@@ -14,7 +14,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Each branch is hashed only once even if the listings of two neighbors are interleaved.
+// When two neighbors' Listing messages are interleaved, the pointers from each neighbor are still
+// hashed only once.
 func TestFingerprintIndexWithInterleavedListings(t *testing.T) {
 	p := newTransitNode(t)
 	hashed := map[string]any{}

@@ -23,8 +23,8 @@ func (a placedCounter) OnPlaced(_ env.Env, _ uint64, guid idspace.ID, placed boo
 	}
 }
 
-// An isolated node is the root of every key according to its own tables. It must not report a batch
-// as placed until it knows that it really is the only node.
+// An isolated node is the root of every key according to its own routing tables. It must not tell
+// the publisher that a batch has reached its roots until it knows that no other node exists.
 func TestBatchNotAcknowledgedWhileIsolated(t *testing.T) {
 	s, placed, isolated := newHarness(t, pointers.Limits{}, placement.Config{}), make(placedCounter), true
 	s.placer.SetPublisher(placed)

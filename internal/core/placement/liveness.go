@@ -11,18 +11,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Heartbeats alone detect a dead server too slowly for lookups: in a low-churn overlay they are up
-// to a minute apart, and a node gets none from a peer that does not use it as a neighbor. A server
-// is therefore monitored while it is in demand. A holder that returns the server in a lookup
-// reports this to the upstream neighbors that sent it the pointers, and they forward the report.
-// The report stops at a node that received the pointers directly from the server, or that has no
-// upstream neighbor left. That node probes the server if the server has been idle.
+// Heartbeats alone detect a dead server too slowly for lookups. In a low-churn overlay they are up
+// to a minute apart, and a peer sends them only to its own neighbors. A server is therefore also
+// probed while lookups are returning it ("in demand").
+//
+// A holder that returns the server in a lookup sends a demand report upstream, to the neighbors
+// that sent it the server's pointers. They forward the report in the same way. It stops at a node
+// that got the pointers directly from the server, or that has no upstream neighbor left. That node
+// probes the server unless it has heard from the server recently.
 
-// demandInterval is the minimum interval between two demand reports for the same server.
+// demandInterval is the minimum interval between two reports to upstream neighbors that lookups are
+// returning the same server.
 const demandInterval = 3 * time.Second
 
-// Asked records that sv was returned in a lookup response. It reports the demand upstream, or
-// probes the server if there is no upstream neighbor.
+// Asked records that a lookup returned the server sv, so that its liveness gets checked. It
+// notifies the neighbors that sent this node the server's pointers. If there are none, or the
+// server sent the pointers itself, this node probes the server.
 func (pl *Placer) Asked(e env.Env, sv *pointers.Server) {
 	if sv.ID == pl.cfg.Self || !sv.Alive() || sv.SaidDead() || sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval {
 		return
@@ -38,9 +42,9 @@ func (pl *Placer) Asked(e env.Env, sv *pointers.Server) {
 	}
 }
 
-// upstreamPeers returns the linked neighbors that sent this node pointers of sv along a path or, if
-// this node is on no path, as off-path copies. It returns nil if the server itself is one of the
-// senders.
+// upstreamPeers returns the connected neighbors that sent this node pointers of sv. Senders of
+// off-path copies count only if no pointer of sv arrived along a path. The result is nil if the
+// server itself is one of the counted senders.
 func (pl *Placer) upstreamPeers(sv *pointers.Server) (peers []idspace.ID) {
 	onPath := slices.ContainsFunc(sv.Branches(), func(b *pointers.Branch) bool { return !b.Out && b.Copy == wire.Copy_COPY_PATH })
 	for _, b := range sv.Branches() {
@@ -75,7 +79,8 @@ func (pl *Placer) Sought(e env.Env, key pointers.Key) {
 	}
 }
 
-// OnVerdict handles the result of a liveness probe of a server.
+// OnVerdict handles the result (env.Verdict) of a liveness probe of a server: it hides or restores
+// the server's pointers.
 func (pl *Placer) OnVerdict(e env.Env, v *env.Verdict) {
 	switch sv := pl.Store.Server(wire.ServerRefTo(v.Peer)); {
 	case v.Alive && sv != nil && sv.ID == v.Peer:
@@ -105,7 +110,8 @@ func (pl *Placer) markAlive(e env.Env, sv *pointers.Server, at mono.Time) {
 		e.Emit(&env.Stored{GUID: p.GUID(), Server: sv.ID})
 	}
 	if len(revived) > 0 {
-		// Sweeps skip hidden pointers, so these may now be at the wrong neighbors.
+		// While the pointers were hidden, they were not moved after routing table changes. Recompute
+		// where they belong.
 		pl.sweepAll(e)
 	}
 }
@@ -124,10 +130,10 @@ func (pl *Placer) reportDead(sv *pointers.Server) {
 // maxDeadReports is the maximum number of servers that one message reports as dead.
 const maxDeadReports = 256
 
-// onReportedDead handles an upstream neighbor's report that a server is dead: the server is ranked
-// last in lookups, and the report is forwarded. Reports are unsigned, so the server's next lease
-// token overrides them. After two refuted reports about a server, the neighbor's further reports
-// about it are ignored.
+// onReportedDead handles an upstream neighbor's report that a server is dead. It ranks the server
+// last in lookups and forwards the report to the downstream holders. Reports are unsigned, so the
+// server's next lease token overrides them. A neighbor that was wrong twice about a server is no
+// longer believed about that server.
 func (pl *Placer) onReportedDead(e env.Env, from idspace.ID, ref wire.ServerRef) {
 	sv := pl.Store.Server(ref)
 	if sv != nil && sv.ReceivedFrom(from) && pl.Store.RankLast(sv, from, e.Now()) {

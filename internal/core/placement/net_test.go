@@ -329,7 +329,7 @@ func (h *host) Post(l env.Local) {
 		return
 	}
 	if _, ok := l.(*env.Unheard); ok {
-		return // this network has no heartbeats to check the peer
+		return // a request for a liveness check; this network has no heartbeats
 	}
 	m, ok := l.(*env.HandedOver)
 	if !ok {

@@ -26,12 +26,12 @@ type bundle struct {
 type item struct {
 	path
 	send  *pendingSend         // nil for a newer record that is returned to the sender
-	slice *pointers.BatchSlice // the slice that proves the pointer; unused for singles
+	slice *pointers.BatchSlice // the batch slice with the pointer's proof; unused for singles
 	index int32                // the pointer's index in slice
 }
 
-// part holds pointers of one batch, indexed by salt. All items under one salt come from the same
-// batch slice.
+// part holds the pointers of one batch in a bundle, indexed by salt. All pointers under one salt
+// come from the same pointers.BatchSlice, so that one proof covers them.
 type part struct {
 	header *pointers.Header
 	salts  [][]item
@@ -49,9 +49,9 @@ func (b *bundle) add(x *pendingSend, on path) {
 	*items = append(*items, i)
 }
 
-// partFor returns the part to which pointers of slice belong: the part that already has some of
-// them, or else a part with the same header and no items under the slice's salt. It creates a part
-// if neither exists.
+// partFor returns the part of b to which a pointer from slice must be added. It prefers the part
+// that already has pointers from slice. Its second choice is a part of the same batch with no
+// pointers under the slice's salt. Otherwise it creates a part.
 func (b *bundle) partFor(slice *pointers.BatchSlice, header *pointers.Header) *part {
 	var free *part
 	for _, p := range b.parts {
@@ -74,11 +74,11 @@ func (b *bundle) partFor(slice *pointers.BatchSlice, header *pointers.Header) *p
 }
 
 const (
-	// maxDeposit is the size in bytes at which a Deposit message is closed. The last pointer or part
-	// added may exceed it.
+	// maxDeposit is the size in bytes at which a Deposit message is sent and a new one begun. The last
+	// pointer or batch part added may take the message over this size.
 	maxDeposit = wire.MaxFrame / 4
-	// maxPart is the maximum size in bytes of a part with several pointers. Parts can get large
-	// because pointers that are scattered over a big slice need many proof hashes.
+	// maxPart is the maximum encoded size in bytes of a batch part with several pointers. A part can
+	// get large because pointers that are scattered over a big batch need many proof hashes.
 	maxPart = wire.MaxFrame / 2
 )
 
@@ -125,8 +125,8 @@ func (pl *Placer) sendDeposit(e env.Env, to idspace.ID, m *wire.Deposit, sends [
 	e.Send(to, m)
 }
 
-// withHeaders returns the parts of b, plus an empty part for each renewed header that none of them
-// carries.
+// withHeaders returns the parts of b, plus a header-only part for each renewed header that is not
+// already in one of them.
 func (b *bundle) withHeaders() []*part {
 	parts := b.parts
 	for _, h := range b.headers {
@@ -219,8 +219,9 @@ func (pl *Placer) packPart(e env.Env, p *part) *wire.BatchPart {
 	return packed
 }
 
-// shortDeposit returns an empty Deposit for the branch on. It omits the server's node record and
-// relay neighbors if the peer is known to have them. If on is nil, nothing is omitted.
+// shortDeposit is like fullDeposit, but omits the server's node record and relay neighbors if the
+// receiver is known to have them. on is the outgoing branch to the receiver; if it is nil, nothing
+// is omitted.
 func (pl *Placer) shortDeposit(e env.Env, sv *pointers.Server, copy wire.Copy, on *pointers.Branch) *wire.Deposit {
 	m := pl.fullDeposit(e, sv, copy)
 	if on == nil {
@@ -243,8 +244,8 @@ func (pl *Placer) fullDeposit(e env.Env, sv *pointers.Server, copy wire.Copy) *w
 	return &wire.Deposit{Server: sv.Record, Copy: copy, Pulse: pl.pulseOf(e, sv)}
 }
 
-// sendRecord sends the node record of sv to each neighbor to which this node has sent pointers of
-// sv, skipping the neighbor except.
+// sendRecord sends the node record of sv to each neighbor, other than except, that holds pointers
+// of sv from this node.
 func (pl *Placer) sendRecord(e env.Env, sv *pointers.Server, except idspace.ID) {
 	for _, b := range oneBranchPerPeer(sv, func(b *pointers.Branch) bool { return b.Peer != except }) {
 		e.Send(b.Peer, pl.fullDeposit(e, sv, wire.Copy_COPY_PATH))

@@ -5,8 +5,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// pendingSend is the transient state of a placement that is queued for sending, awaits an
-// acknowledgement, or is scheduled for removal. Most placements have none.
+// pendingSend is the transient state of one pointer at one neighbor (a Placement). It exists only
+// while the pointer is queued for that neighbor, awaits its acknowledgement, or is scheduled for
+// removal from it.
 type pendingSend struct {
 	pointers.Placement
 	queued bool // whether it is in the holder's send queue
@@ -14,7 +15,7 @@ type pendingSend struct {
 	// removal while it is still queued, the send is skipped.
 	neverSent bool
 	removeAt  mono.Time    // when the placement will be removed; 0 if it stays
-	ack       *owedAck     // the owed acknowledgement that depends on this send, or nil
+	ack       *owedAck     // the acknowledgement that waits for this send, or nil
 	ackID     uint64       // ID of the expectedAck that covers this send; 0 until requested
 	next      *pendingSend // the next pendingSend of the same pointer
 }
@@ -61,7 +62,8 @@ func (pl *Placer) releaseIfIdle(x *pendingSend) {
 	}
 }
 
-// removing reports whether placement l is scheduled for removal.
+// removing reports whether the pointer of l is scheduled for removal from the neighbor that holds
+// it.
 func (pl *Placer) removing(l pointers.Placement) bool {
 	if len(pl.removals) == 0 {
 		return false
@@ -70,8 +72,8 @@ func (pl *Placer) removing(l pointers.Placement) bool {
 	return x != nil && x.removeAt != 0
 }
 
-// nextHopPlacement returns the placement of a pointer at the current next hop of its path. ok is
-// false if the pointer has not been forwarded.
+// nextHopPlacement returns the Placement that records the pointer's copy at the current next hop of
+// the path. ok is false if the pointer has not been forwarded.
 func (pl *Placer) nextHopPlacement(on path) (l pointers.Placement, ok bool) {
 	for l = range on.p.NextHops(on.salt, on.roots) {
 		if !pl.removing(l) {

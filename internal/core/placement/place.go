@@ -17,10 +17,10 @@ func (pl *Placer) place(e env.Env, on path) {
 	}
 }
 
-// placeRequested is like place for a pointer that arrived in a routed request, which the caller
-// forwards to next. A deposit goes to the path's next hop only if that differs from next. If the
-// record is new to this node, it is also sent to the holders that the server's requests do not
-// reach: those with off-path copies and those on former paths.
+// placeRequested is like place, for a pointer that arrived in a routed publish request. The caller
+// forwards that request to next, so the path's next hop needs a Deposit only if it differs from
+// next. If isNew is set, the record is also sent to the holders that routed requests do not reach:
+// former next hops and holders of off-path copies.
 func (pl *Placer) placeRequested(e env.Env, on path, next idspace.ID, isNew bool) {
 	if l, fresh := pl.applyPlan(e, on, pl.planOf(on)); l.Pointer != nil {
 		if fresh || isNew {
@@ -40,9 +40,9 @@ func (pl *Placer) placeRequested(e env.Env, on path, next idspace.ID, isNew bool
 	}
 }
 
-// resendRecord queues the new record of p for the neighbors that hold p. For a batched pointer, it
-// skips salts whose proof has yet to arrive along their own path. sendProven sends those later,
-// together with the rest of the batch.
+// resendRecord queues the new record of p for the neighbors that hold p. A batched pointer needs a
+// separate proof for each salt, which arrives along that salt's path. Salts whose proof has not
+// arrived yet are skipped; sendProven sends them later, together with the rest of the batch.
 func (pl *Placer) resendRecord(p *pointers.Pointer) {
 	for l := range p.Placements() {
 		if slice, _ := p.SliceForSalt(l.Salt); slice != nil || p.IsSingle() || !p.OnPath(l.Salt, l.Roots) {
@@ -51,8 +51,8 @@ func (pl *Placer) resendRecord(p *pointers.Pointer) {
 	}
 }
 
-// sendProven queues a pointer for its placements on one path, after the proof for that path's salt
-// has arrived.
+// sendProven is called when a batched pointer's proof for the path's salt has arrived. It queues
+// the pointer for the neighbors that hold it under that salt.
 func (pl *Placer) sendProven(on path) {
 	for l := range on.p.Placements() {
 		if pathOf(l) == on {
@@ -61,10 +61,12 @@ func (pl *Placer) sendProven(on path) {
 	}
 }
 
-// applyPlan adds the placements that plan w requires on a path, and schedules the removal of all
-// others. New off-path copies are queued with a delay. The placement at the next hop is returned
-// for the caller to send, and fresh reports whether it is new. It is zero if the path ends at this
-// node or leads to the server.
+// applyPlan makes the pointer's destinations on a path match the plan w. It adds the missing
+// destinations, queues new off-path copies with a delay, and schedules the removal of copies that w
+// does not list.
+//
+// The caller must send the pointer to the next hop. next is the placement there, and fresh reports
+// whether it is new. next is zero if the path ends at this node or the next hop is the server.
 func (pl *Placer) applyPlan(e env.Env, on path, w plan) (next pointers.Placement, fresh bool) {
 	for _, to := range w.onward {
 		switch l, isNew := pl.assign(on, to); {
@@ -86,8 +88,8 @@ func (pl *Placer) applyPlan(e env.Env, on path, w plan) (next pointers.Placement
 	return next, fresh
 }
 
-// assign adds an outgoing placement, or cancels the scheduled removal of an existing one. fresh
-// reports whether the placement is new.
+// assign records that the pointer belongs at the destination to, and cancels any scheduled removal
+// from there. fresh reports whether the destination is new.
 func (pl *Placer) assign(on path, to pointers.Destination) (l pointers.Placement, fresh bool) {
 	l, fresh = pl.Store.AddOutgoing(on.p, to.Peer, to.Copy, on.salt, on.roots)
 	if pl.removing(l) {
@@ -101,9 +103,9 @@ func (pl *Placer) assign(on path, to pointers.Destination) (l pointers.Placement
 	return l, fresh
 }
 
-// removeLater schedules the removal of placement l after removalDelay. The delay gives the new next
-// hop time to extend the path, and lets requests in flight complete. An acknowledgement that was
-// waiting for the old next hop now waits for the new one.
+// removeLater schedules the removal of a pointer from the neighbor of l after removalDelay. The
+// delay gives the new next hop time to forward the pointer, and lets requests in flight complete.
+// An acknowledgement that was waiting for the old next hop now waits for the new one.
 func (pl *Placer) removeLater(e env.Env, l pointers.Placement) {
 	x := pl.ensurePending(l)
 	if x.removeAt != 0 {
@@ -118,8 +120,8 @@ func (pl *Placer) removeLater(e env.Env, l pointers.Placement) {
 	}
 }
 
-// onRemovals removes the placements whose removalDelay has passed. Their holders learn of the
-// removal from the next digest.
+// onRemovals carries out the removals that removeLater scheduled and that are now due. Each
+// affected neighbor learns from the next digest that it should drop the pointer.
 func (pl *Placer) onRemovals(e env.Env) {
 	n := 0
 	for ; n < len(pl.removals) && pl.removals[n].removeAt <= e.Now(); n++ {
@@ -140,8 +142,8 @@ func (pl *Placer) onRemovals(e env.Env) {
 	}
 }
 
-// leavePath schedules the removal of a pointer's outgoing placements on a path, unless the pointer
-// still has an incoming placement on that path.
+// leavePath schedules the removal of the copies that this node forwarded on a path. It does nothing
+// if a previous hop on that path still stores the pointer at this node.
 func (pl *Placer) leavePath(e env.Env, on path) {
 	if !on.p.OnPath(on.salt, on.roots) {
 		pl.applyPlan(e, on, plan{})

@@ -16,7 +16,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Router selects the low-latency neighbors that receive near copies of this node's pointers.
+// Router selects the near nodes: the low-latency neighbors that get an extra copy of this node's
+// own pointers.
 type Router interface {
 	Near(key idspace.ID) []idspace.ID
 	// Surroundings returns a value that changes whenever the results of Near may change.
@@ -29,8 +30,9 @@ type Deps struct {
 	Tables *surrogate.Tables
 	Links  *links.Table
 	Store  *pointers.Store
-	// Unsure reports whether this node has lost contact with all its peers, in which case its routing
-	// tables wrongly make it the root of every key. A nil function means never.
+	// Unsure reports whether this node is isolated, that is, has lost contact with all its peers. Its
+	// routing tables then wrongly make it the root of every key. If Unsure is nil, the node never
+	// counts as isolated.
 	Unsure func() bool
 	// Network returns a label for the IP network of a node, or "" if the network is unknown. A nil
 	// function means that all networks are unknown.
@@ -49,11 +51,11 @@ type Placer struct {
 	// State for sending pointers.
 	holders         []*holder // sorted by peer ID
 	window          window.Window
-	inFlight        int                                // total weight of all unconfirmed sends
+	inFlight        int                                // sum of flight.weight over all holders
 	pending         map[*pointers.Pointer]*pendingSend // head of each pointer's list of pending sends
 	removals        []*pendingSend                     // scheduled removals, oldest first; canceled if removeAt is 0
 	coalescing      bool                               // hold back queued pointers until more of the batch is stored
-	coalescedChunks int                                // chunks of own batches that are being held back
+	coalescedChunks int                                // chunks of own batches awaiting a send
 
 	// unfinished holds the remaining work for messages that are processed in chunks, by sender.
 	unfinished map[idspace.ID][]chunkedTask
@@ -62,12 +64,14 @@ type Placer struct {
 	indexes  []*fingerprintIndex // cache, most recently used first
 	owed     map[ackKey]*owedAck
 	expected []*expectedAck
-	// deferredAcks are pointers whose path ends here only because this node is isolated.
+	// deferredAcks are pointers that this node cannot acknowledge yet: it appears to be their root
+	// only because it is isolated.
 	deferredAcks []ackItem
 	copyWaits    []*copyWait
 	copyWaitOf   map[*pointers.Pointer]*copyWait // index into copyWaits
 	batches      []*incomingDeposit              // own batches that are being placed, oldest first
-	// full maps each branch that hit a store limit to the time until which it is reported as matching.
+	// full lists the incoming branches on which a store limit refused a pointer. Until the given time,
+	// this node pretends that their digests match (see full.go).
 	full map[fullBranch]mono.Time
 
 	// State for reacting to routing table changes.
@@ -76,7 +80,8 @@ type Placer struct {
 	directReplicas *idspace.Regions[directReplicaSet] // by salted key or key prefix
 	dialUntil      map[idspace.ID]mono.Time           // until when each direct replica may be dialed
 	onward         []pointers.Destination             // scratch buffer of planOf
-	// frozen disables sweeps while this node is leaving or has left.
+	// frozen is set while this node is leaving or has left. Routing table changes then no longer move
+	// pointers.
 	frozen bool
 }
 
@@ -86,7 +91,7 @@ const (
 	timerHolders               // send due digests, retry confirmation requests
 	timerSweep                 // process the next chunk of a sweep or hand-over
 	timerExpire                // remove expired pointers
-	timerRemovals              // remove placements after removalDelay
+	timerRemovals              // remove pointers from former holders
 	timerCheck                 // check once per lease period for changed next hops
 	timerBatches               // place the next chunk of an own batch
 	timerAcks                  // time out acknowledgements
@@ -145,8 +150,8 @@ func (pl *Placer) arm(e env.Env, what uint8, at mono.Time) {
 	e.SetTimer(env.TimerKey{Machine: env.Placement, What: what}, at.Sub(e.Now()))
 }
 
-// onCheck runs once per lease period. It starts a sweep if next hops have changed, and frees caches
-// and expired entries.
+// onCheck runs once per lease period. If next hops have changed, it starts a sweep to move the
+// pointers. It also frees caches and expired entries.
 func (pl *Placer) onCheck(e env.Env) {
 	pl.sweepIfChanged(e)
 	pl.armCheck(e)
@@ -185,8 +190,8 @@ func (pl *Placer) armExpiry(e env.Env, wait time.Duration) {
 	}
 }
 
-// OnSelf installs this node's new node record and sends it to all neighbors that hold pointers to
-// this node, so that lookups do not return stale addresses.
+// OnSelf installs this node's new node record. It sends the record to all neighbors that hold
+// pointers to this node, so that lookups do not return stale addresses.
 func (pl *Placer) OnSelf(e env.Env, m *env.SelfChanged) {
 	pl.cfg.Record = m.Record
 	if m.Lease != nil {

@@ -25,11 +25,11 @@ func (pl *Placer) key(on path) idspace.ID {
 	return pl.cfg.Space.Salted(on.p.GUID(), on.salt, on.roots)
 }
 
-// plan lists the neighbors at which a pointer belongs, under one salt. It is the only source of
-// placement decisions.
+// plan lists the neighbors to which this node should send a pointer, under one salt. All decisions
+// on where pointers go are made by computing a plan.
 type plan struct {
-	// blocked is set if all candidates for the next hop are suspected. Existing path and successor
-	// copies then stay where they are.
+	// blocked is set if every possible next hop is suspected of having failed. The copies already at a
+	// next hop or at successors then stay where they are.
 	blocked bool
 	isRoot  bool                   // the path ends at this node
 	onward  []pointers.Destination // the next hop, if any, comes first
@@ -76,8 +76,8 @@ func (pl *Placer) planOf(on path) plan {
 	return w
 }
 
-// backups returns up to backupCopies alternatives to the first hop, from the same routing table
-// slot.
+// backups returns the neighbors that would replace the first hop if it failed: up to backupCopies
+// other nodes from the same routing table slot.
 func (pl *Placer) backups(hop surrogate.Hop) (ids []idspace.ID) {
 	var slot []neighbormap.Neighbor
 	switch hop.Rule {
@@ -94,9 +94,10 @@ func (pl *Placer) backups(hop surrogate.Hop) (ids []idspace.ID) {
 	return ids
 }
 
-// acceptSlice stores the objects at the given indexes of d.Slice. The objects of a slice are sorted
-// by key, and the next hop depends on a key's leading digits, so they fall into contiguous ranges
-// that share a plan. The new pointers of each range are stored in bulk, and the others one by one.
+// acceptSlice stores and forwards the objects at the given indexes of d.Slice. The objects are
+// sorted by key, and the next hop depends on a key's leading digits, so consecutive objects usually
+// have the same destinations. Within each such run, new pointers are stored in bulk and the others
+// one by one.
 func (pl *Placer) acceptSlice(e env.Env, d pointers.Deposit, items []int32, ack *owedAck, newer *bundle) {
 	if d.Copy == wire.Copy_COPY_NEWER || d.Server.ID == pl.cfg.Self && d.From != pl.cfg.Self {
 		pl.acceptEach(e, d, items, ack, newer)
@@ -127,7 +128,8 @@ func (pl *Placer) acceptEach(e env.Env, d pointers.Deposit, items []int32, ack *
 	}
 }
 
-// ranges splits items, which are indexes into d.Slice, into contiguous runs that share a plan.
+// ranges splits items, which are indexes into d.Slice, into runs of consecutive objects with the
+// same destinations. It yields each run with its plan.
 func (pl *Placer) ranges(d pointers.Deposit, items []int32) iter.Seq2[[]int32, plan] {
 	return func(yield func([]int32, plan) bool) {
 		var w plan
@@ -151,7 +153,7 @@ func (pl *Placer) ranges(d pointers.Deposit, items []int32) iter.Seq2[[]int32, p
 	}
 }
 
-// forwardNew queues a newly stored pointer for all its outgoing placements under the salt of d.
+// forwardNew queues the newly stored pointer p for all its destinations under the salt of d.
 func (pl *Placer) forwardNew(e env.Env, d pointers.Deposit, p *pointers.Pointer, ack *owedAck) {
 	if p.State == pointers.Live && p.StoredFrom(d.Slice) {
 		e.Emit(&env.Stored{GUID: p.GUID(), Server: p.Server.ID})

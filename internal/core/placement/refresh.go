@@ -11,9 +11,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnRefresh compares a neighbor's digests with the branches that it has stored here. A branch with
-// a matching digest and a valid lease token gets a later deadline; the others are reported in the
-// reply. OnRefresh also handles the demand and death reports in the message.
+// OnRefresh compares a neighbor's digests with the pointers that the neighbor has stored here. If a
+// branch's digest matches and its lease token is valid, its pointers get a later deadline. The
+// reply names all other branches. The message may also list servers that lookups have returned
+// (Asked) or that are dead (Dead).
 func (pl *Placer) OnRefresh(e env.Env, from idspace.ID, m *wire.Refresh) {
 	reply := &wire.RefreshReply{Seq: m.Seq}
 	badTokens := 0
@@ -38,8 +39,9 @@ func (pl *Placer) OnRefresh(e env.Env, from idspace.ID, m *wire.Refresh) {
 	pl.flush(e)
 }
 
-// onDemand handles a neighbor's report that it returned these servers in lookups. It forwards the
-// report for live servers, and replies with the dead ones.
+// onDemand handles a downstream neighbor's report that it returned these servers in lookups. For
+// live servers, the report is forwarded toward the server. Servers that are believed dead are
+// reported back to the neighbor.
 func (pl *Placer) onDemand(e env.Env, from idspace.ID, servers []wire.ServerRef) {
 	var dead []byte
 	for _, ref := range servers {
@@ -60,10 +62,10 @@ func (pl *Placer) onDemand(e env.Env, from idspace.ID, servers []wire.ServerRef)
 // tokens are rejected unchecked. Each check costs up to lease.MaxHashesUnsigned hashes.
 const maxBadTokens = 64
 
-// compareDigest compares the digest b from a neighbor with the local end of the branch, and extends
-// the branch's deadline if they match. If full is set, the branch counts as matching whatever it
-// lacks. tokenOK is false if the lease token is invalid, or if it needs checking and mayCheck is
-// false.
+// compareDigest compares a neighbor's digest b with the digest of the pointers stored here, and
+// extends their deadline if the two match. If full is set, the store had no space for some of the
+// pointers, so a mismatch is ignored. tokenOK is false if the lease token in b is invalid, or if it
+// would have to be verified and mayCheck is false.
 func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full, mayCheck bool) (match, tokenOK bool) {
 	sv := pl.Store.Server(b.Server)
 	var held *pointers.Branch
@@ -100,8 +102,8 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 	return true, true
 }
 
-// drop removes an incoming placement that the sender no longer has. The pointer is deleted if this
-// was its last incoming placement.
+// drop removes the incoming placement l, because its sender no longer stores the pointer at this
+// node. The pointer itself is deleted if it has no other incoming placement.
 func (pl *Placer) drop(e env.Env, l pointers.Placement) {
 	if pl.Store.ExpirePlacement(l, e.Now()) {
 		e.Emit(&env.Removed{GUID: l.GUID(), Server: l.Server.ID, Why: "moved"})
@@ -110,9 +112,9 @@ func (pl *Placer) drop(e env.Env, l pointers.Placement) {
 	pl.leavePath(e, pathOf(l))
 }
 
-// OnRefreshReply handles a holder's reply to digests. It confirms the sends in flight, which frees
-// window capacity, and starts resynchronizing the branches that the holder reports as mismatched or
-// stale.
+// OnRefreshReply handles a holder's reply to this node's digests. The reply confirms the pointers
+// in flight, which frees window capacity. It also names the branches whose digest mismatched
+// (Differ) or whose lease token was rejected (Stale); these are resynchronized.
 func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshReply) {
 	h := pl.findHolder(from)
 	if h == nil {
@@ -150,8 +152,9 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 	pl.endCopyWaits(e)
 }
 
-// mismatchedBranches resolves the branch names that a neighbor reported as mismatched. For names
-// without a local branch, it sends the neighbor an empty digest, so that it drops its end.
+// mismatchedBranches returns the outgoing branches for which a neighbor reported a digest mismatch.
+// If this node no longer has one of the named branches, it sends an empty digest, which makes the
+// neighbor drop that branch's pointers.
 func (pl *Placer) mismatchedBranches(e env.Env, from idspace.ID, names []byte) (differ []*pointers.Branch) {
 	var empty []byte
 	for _, name := range wire.BranchNames(names) {
@@ -179,20 +182,22 @@ func (pl *Placer) branchTo(peer idspace.ID, name wire.BranchName) *pointers.Bran
 	return nil
 }
 
-// maxListings limits how often a branch is listed within half a lease period. It bounds the cost of
-// a neighbor whose digest never matches because it is full or malicious.
+// maxListings is how many times per half lease period this node sends the fingerprint list of one
+// branch. It bounds the work caused by a neighbor that is full or malicious, and so always reports
+// a mismatch.
 const maxListings = 4
 
-// allowListing rate-limits the listings and node records that a neighbor can trigger for b. If the
-// limit is exceeded, it returns false and leaves the repair to the next digest.
+// allowListing reports whether this node may answer another mismatch report for b with a
+// fingerprint list or a node record. If the rate limit is exceeded, it marks b as changed, so that
+// the next digest retries the repair.
 func (pl *Placer) allowListing(e env.Env, b *pointers.Branch) bool {
 	allowed := countListing(e, b, maxListings)
 	b.Changed = b.Changed || !allowed
 	return allowed
 }
 
-// countListing counts a listing of b, and reports whether the count for the current half lease
-// period is within limit.
+// countListing counts one more exchange of b's fingerprint list. It reports whether there have been
+// at most limit exchanges in the current half lease period.
 func countListing(e env.Env, b *pointers.Branch, limit int) bool {
 	if now := e.Now(); b.Listings == 0 || now >= b.ListingsSince.Add(lease.Period/2) {
 		b.Listings, b.ListingsSince = 0, now
@@ -202,16 +207,19 @@ func countListing(e env.Env, b *pointers.Branch, limit int) bool {
 }
 
 const (
-	// largeBranch is the pointer count at which listing a branch takes milliseconds.
+	// largeBranch is the number of pointers from which a branch counts as large: listing its
+	// fingerprints takes milliseconds.
 	largeBranch = 4096
-	// maxListingDelay limits how long the listing of a large, constantly changing branch is deferred.
+	// maxListingDelay limits how long deferListing postpones the repair of a large branch that keeps
+	// changing.
 	maxListingDelay = 2 * lease.Period
 )
 
-// deferListing reports whether to postpone the listing of a large mismatched branch. The mismatch
-// may be transient: the server may be withdrawing objects, and the holder may have received more of
-// the withdrawals than this node. The digest is resent instead, until a mismatch is reported for an
-// unchanged digest or maxListingDelay has passed.
+// deferListing reports whether to postpone sending the fingerprint list of a large branch after a
+// digest mismatch. The list is expensive, and the mismatch may be transient: during a mass
+// withdrawal, the holder may have received more of the withdrawals than this node. So the digest is
+// resent first. The list is sent once the same digest has mismatched twice, or after
+// maxListingDelay.
 func (pl *Placer) deferListing(e env.Env, h *holder, b *pointers.Branch) bool {
 	if b.Len() < largeBranch {
 		return false
@@ -230,9 +238,9 @@ func (pl *Placer) deferListing(e env.Env, h *holder, b *pointers.Branch) bool {
 	return true
 }
 
-// sendListings sends a listing of each mismatched branch, followed by a confirmation request. The
-// holder handles messages in order, so before it replies it has requested the missing pointers and
-// dropped the extra ones.
+// sendListings sends h the fingerprint list of each mismatched branch, followed by a confirmation
+// request. The holder handles messages in order. By the time it confirms, it has therefore
+// requested the missing pointers and dropped the extra ones.
 func (pl *Placer) sendListings(e env.Env, h *holder, differ []*pointers.Branch) {
 	slices.SortFunc(differ, compareBranches)
 	differ = slices.DeleteFunc(slices.Compact(differ), func(b *pointers.Branch) bool { return pl.deferListing(e, h, b) || !pl.allowListing(e, b) })
@@ -271,8 +279,8 @@ func (pl *Placer) sendListing(e env.Env, b *pointers.Branch) {
 	}
 }
 
-// OnListing reconciles an incoming branch with the sender's listing: it drops the pointers that are
-// not listed, and requests the listed ones that are missing.
+// OnListing handles a neighbor's list of the pointers that it expects this node to hold. It drops
+// that branch's pointers that are not listed, and requests the listed ones that are missing.
 func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 	wanted := &wire.Wanted{Server: m.Server, Copy: m.Copy}
 	sv := pl.Store.Server(wire.ServerRefTo(wire.ID(m.Server)))
@@ -282,8 +290,8 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 		return
 	}
 	b := sv.Branch(from, m.Copy, false)
-	// Accept twice the sender's limit, because the rate-limit intervals of the two nodes are not
-	// aligned.
+	// Rate-limit the listings. Allow twice the sender's limit, because the two nodes' rate-limit
+	// intervals are not aligned.
 	if b != nil && m.High == math.MaxUint64 && !countListing(e, b, 2*maxListings) {
 		return
 	}

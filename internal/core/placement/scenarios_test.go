@@ -57,8 +57,9 @@ func TestPlacementRecoversFromRootDeath(t *testing.T) {
 	n.requireConverged(t)
 }
 
-// publishAndWithdraw publishes and withdraws an object. It returns a root that has successor
-// copies, and its tombstone, as soon as the withdrawal has reached that root.
+// publishAndWithdraw publishes and then withdraws an object. It picks a root that has copied the
+// pointer to its successors, and waits until the withdrawal reaches that root. It returns the root
+// and the tombstone stored there.
 func publishAndWithdraw(t *testing.T, n *net, object string) (root *host, p *pointers.Pointer) {
 	t.Helper()
 	n.hosts[0].publish(object, false)
@@ -86,8 +87,8 @@ func publishAndWithdraw(t *testing.T, n *net, object string) (root *host, p *poi
 	return nil, nil
 }
 
-// TestSettledWaitsForCopies checks that a withdrawal settles only after all holders of off-path
-// copies have confirmed it, and that env.Settled is posted once.
+// TestSettledWaitsForCopies checks that a withdrawal completes (Placer.Settled) only after all
+// holders of off-path copies have confirmed it, and that env.Settled is posted once.
 func TestSettledWaitsForCopies(t *testing.T) {
 	n := newThreeNodeNet(t)
 	root, p := publishAndWithdraw(t, n, "o")
@@ -111,8 +112,8 @@ func TestSettledWaitsForCopies(t *testing.T) {
 	}
 }
 
-// TestSettledTimesOut checks that a withdrawal settles even if the holders of off-path copies never
-// respond.
+// TestSettledTimesOut checks that a withdrawal completes (Placer.Settled) even if the holders of
+// off-path copies never respond.
 func TestSettledTimesOut(t *testing.T) {
 	n := newThreeNodeNet(t)
 	root, p := publishAndWithdraw(t, n, "o")
@@ -173,8 +174,9 @@ func TestRestartedServerIgnoresOldPointers(t *testing.T) {
 	n.requireConverged(t)
 }
 
-// TestExpiryPropagatesDownstream cuts a server off from a first hop. When the pointers expire at
-// that hop, the downstream nodes must drop them promptly, not after another full TTL.
+// TestExpiryPropagatesDownstream cuts the link from a server to one of its first hops. When the
+// pointers expire at that hop, the nodes further along the path must drop them promptly, not after
+// another full TTL.
 func TestExpiryPropagatesDownstream(t *testing.T) {
 	n := newThreeNodeNet(t)
 	for i := range 40 {
@@ -192,8 +194,9 @@ func TestExpiryPropagatesDownstream(t *testing.T) {
 	}
 }
 
-// TestHiddenPointersMoveWhenServerReturns joins a node after the others have wrongly declared a
-// server dead. The server's pointers must still end up at the right nodes.
+// TestHiddenPointersMoveWhenServerReturns adds a node while the others wrongly believe that a
+// server is dead, and so hide its pointers. Once the server proves to be alive, its pointers must
+// move to the right nodes.
 func TestHiddenPointersMoveWhenServerReturns(t *testing.T) {
 	n := newThreeNodeNet(t)
 	for i := range 8 {
@@ -240,7 +243,7 @@ func TestPointersFollowRTTChanges(t *testing.T) {
 }
 
 // TestDigestRepairsLostDeposit drops a deposit and its confirmation requests, so that the receiver
-// does not even know the server. The next digest must repair this.
+// has never heard of the server. The next periodic digest must cause the pointers to be resent.
 func TestDigestRepairsLostDeposit(t *testing.T) {
 	n := newThreeNodeNet(t)
 	n.loss = 1
@@ -277,8 +280,8 @@ func TestFullHoldersBoundResyncTraffic(t *testing.T) {
 	}
 }
 
-// TestListingsAreRateLimited makes a neighbor report every branch as mismatched, over and over. The
-// number of responses must stay bounded.
+// TestListingsAreRateLimited makes a neighbor report digest mismatches over and over. The number of
+// messages sent in response must stay bounded.
 func TestListingsAreRateLimited(t *testing.T) {
 	n := newThreeNodeNet(t)
 	for i := range 20 {
@@ -307,8 +310,9 @@ func TestListingsAreRateLimited(t *testing.T) {
 	}
 }
 
-// TestConflictingNodeRecordsDoNotLoop gives two holders node records with the same generation but
-// different leases. The holders must not return the records to each other forever.
+// TestConflictingNodeRecordsDoNotLoop gives two holders different node records of one server, with
+// the same generation but different leases. The holders must not keep correcting each other
+// forever.
 func TestConflictingNodeRecordsDoNotLoop(t *testing.T) {
 	n := newThreeNodeNet(t)
 	other := lease.New([4]uint64{9}).Anchor()
@@ -328,8 +332,8 @@ func TestConflictingNodeRecordsDoNotLoop(t *testing.T) {
 	}
 }
 
-// TestWantedIsServedOncePerListing makes a neighbor request all pointers twenty times. Only the
-// request that follows a listing may be served.
+// TestWantedIsServedOncePerListing makes a neighbor request all pointers twenty times, in Wanted
+// messages. Only a request that answers a Listing message may be served.
 func TestWantedIsServedOncePerListing(t *testing.T) {
 	n := newThreeNodeNet(t)
 	for i := range 15 {
@@ -358,7 +362,7 @@ func TestWantedIsServedOncePerListing(t *testing.T) {
 }
 
 // TestDepositLimitsSaltsPerPointer deposits one pointer under every combination of salt and root
-// count. The store must keep only wire.MaxRoots placements.
+// count. The store must accept only wire.MaxRoots of the combinations.
 func TestDepositLimitsSaltsPerPointer(t *testing.T) {
 	s := newHarness(t, pointers.Limits{}, placement.Config{})
 	m := validDeposit(s, "s", "x", 1)
@@ -375,8 +379,8 @@ func TestDepositLimitsSaltsPerPointer(t *testing.T) {
 	}
 }
 
-// TestListingSplitsLargeBranch drops all deposits of 5,000 objects. The branch needs several
-// Listing messages, and must be repaired within three lease periods.
+// TestListingSplitsLargeBranch drops all deposits of 5,000 objects. The list of their fingerprints
+// needs several Listing messages. The lost pointers must be resent within three lease periods.
 func TestListingSplitsLargeBranch(t *testing.T) {
 	n := newNet(t, idspace.Hex, 1)
 	n.skipChecks, n.loss = true, 1
@@ -399,9 +403,9 @@ func TestListingSplitsLargeBranch(t *testing.T) {
 	}
 }
 
-// TestListingDeferredWhileLargeBranchChanges reports a mismatch for a large branch while objects
-// are being withdrawn from it. The server must resend the digest, and list the branch only once the
-// digest has stopped changing.
+// TestListingDeferredWhileLargeBranchChanges reports a digest mismatch for thousands of pointers
+// while the server is withdrawing some of them. The server must first resend the digest, and send
+// the expensive fingerprint list only once the digest has stopped changing.
 func TestListingDeferredWhileLargeBranchChanges(t *testing.T) {
 	n := newNet(t, idspace.Hex, 1)
 	n.skipChecks = true
@@ -426,9 +430,10 @@ func TestListingDeferredWhileLargeBranchChanges(t *testing.T) {
 	n.requireConverged(t)
 }
 
-// TestNewcomersGetNoOldTombstones withdraws objects long before and shortly before a node joins.
-// The new node must receive only the recent tombstones, whose live copies might survive at a
-// partitioned holder. An old record replayed to it must not come back to life.
+// TestNewcomersGetNoOldTombstones withdraws some objects long before a node joins, and others
+// shortly before. The new node must receive only the recent tombstones, because only those objects
+// could still be live at a partitioned holder. Replaying an old record to the new node must not
+// revive the object.
 func TestNewcomersGetNoOldTombstones(t *testing.T) {
 	n := newThreeNodeNet(t)
 	publishThenWithdraw := func(name string) {

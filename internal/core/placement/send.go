@@ -15,16 +15,17 @@ import (
 // flight tracks the pointers that were sent to a holder and are not yet confirmed.
 type flight struct {
 	seq         uint64 // ID of the latest confirmation request
-	weight      int    // share of the windows in use; see sendable
+	weight      int    // flow-control window capacity in use; see sendable
 	branches    []*pointers.Branch
 	digestsSent []*pointers.Branch // the branches whose digests were in the latest request
 	retryAt     mono.Time          // when the request is repeated
 	retries     int
 }
 
-// Bounds of the congestion window, which limits the unconfirmed pointers to all neighbors together.
-// Routing tables change most when links are congested. Sending and retrying all resulting pointer
-// moves at once would make more neighbors look dead, and so cause further changes.
+// Bounds of the congestion window, which limits the total number of unconfirmed pointers to all
+// neighbors. The window prevents a feedback loop. Congestion makes neighbors look dead, which
+// changes the routing tables and so moves pointers. Sending all of those at once would make the
+// congestion worse.
 const (
 	initialWindow = 32
 	maxWindow     = 2048
@@ -39,19 +40,20 @@ func (pl *Placer) capacity(h *holder) int {
 	return free
 }
 
-// minCapacity returns the smallest window capacity that is worth a message to h. Without this
-// threshold, a long queue would be sent a few pointers per confirmation. The threshold is always
-// met once everything in flight is confirmed.
+// minCapacity returns how much window capacity must be free before this node sends to h. Without
+// this threshold, a long queue would drain in many small messages, one per confirmation. The
+// threshold is always met once everything in flight is confirmed.
 func (pl *Placer) minCapacity(h *holder) int {
 	return max(1, min(len(h.queue)/batchedPerSingle, pl.cfg.Window/2, int(pl.window.Size())/4))
 }
 
-// batchedPerSingle is the number of batched pointers that take as many bytes as one single pointer.
+// batchedPerSingle is the number of pointers in a batch that take as many bytes on the wire as one
+// pointer sent on its own.
 const batchedPerSingle = 8
 
-// sendable returns how many queued pointers fit in the window along with the given number of
-// headers, and the total weight of both. A header or single pointer weighs 1, as do
-// batchedPerSingle batched pointers.
+// sendable returns how many queued pointers of h fit in the window after the given number of batch
+// headers. weight is the window capacity that the headers and pointers use together. A header or an
+// unbatched pointer uses 1, and a batched pointer 1/batchedPerSingle.
 func (pl *Placer) sendable(h *holder, headers int) (n, weight int) {
 	free, singles, batched := pl.capacity(h), headers, 0
 	weight = headers
@@ -97,8 +99,8 @@ func (pl *Placer) sendQueued(e env.Env, h *holder) {
 	pl.awaitConfirmation(e, h, branches, weight)
 }
 
-// awaitConfirmation adds branches to the flight of h, and requests a confirmation of the whole
-// flight.
+// awaitConfirmation records that the pointers just sent to h on the given branches are unconfirmed.
+// It then asks h to confirm everything that is in flight.
 func (pl *Placer) awaitConfirmation(e env.Env, h *holder, branches []*pointers.Branch, weight int) {
 	if h.flight == nil {
 		h.flight = &flight{}
@@ -111,12 +113,13 @@ func (pl *Placer) awaitConfirmation(e env.Env, h *holder, branches []*pointers.B
 	pl.requestConfirm(e, h)
 }
 
-// maxUnconfirmedCopies is the largest number of off-path copies that are sent without a
-// confirmation request.
+// maxUnconfirmedCopies is the largest number of off-path copies that may be sent at once without
+// asking the receiver to confirm them.
 const maxUnconfirmedCopies = 16
 
-// mayWaitForDigest reports whether chunk needs no prompt confirmation. This is the case if it
-// consists of only a few off-path copies, with no withdrawals and no pending acknowledgements.
+// mayWaitForDigest reports whether chunk can be sent without a confirmation request, leaving the
+// next periodic digest to detect any loss. This holds for a few off-path copies, provided that none
+// is a withdrawal or awaits an acknowledgement.
 func mayWaitForDigest(chunk []*pendingSend) bool {
 	return len(chunk) <= maxUnconfirmedCopies && !slices.ContainsFunc(chunk, func(x *pendingSend) bool {
 		b := x.CurrentBranch()
@@ -124,9 +127,9 @@ func mayWaitForDigest(chunk []*pendingSend) bool {
 	})
 }
 
-// leaveToDigest relies on the next digests, within half a lease period, to detect whether the sends
-// on these branches were lost. Loss is rare and matching digests get no reply, so this is cheaper
-// than a confirmation.
+// leaveToDigest schedules digests of the given branches within half a lease period, in place of a
+// confirmation request. The digests detect any pointers that were lost. This is cheaper than a
+// confirmation, because loss is rare and matching digests get no reply.
 func (pl *Placer) leaveToDigest(e env.Env, h *holder, branches []*pointers.Branch) {
 	for _, b := range branches {
 		b.Known, b.Changed = b.Sent, true
@@ -134,9 +137,9 @@ func (pl *Placer) leaveToDigest(e env.Env, h *holder, branches []*pointers.Branc
 	pl.refreshBy(e, h, e.Now().Add(lease.Period/2))
 }
 
-// confirmCopies requests an immediate confirmation of all sends that were left to the next digest.
-// It is called when this node leaves, because its successors are about to answer lookups in its
-// place.
+// confirmCopies asks the holders to confirm now all pointers that were sent without a confirmation
+// request. It is called when this node leaves, because its successors are about to answer lookups
+// in its place.
 func (pl *Placer) confirmCopies(e env.Env) {
 	for _, h := range pl.holders {
 		var unconfirmed []*pointers.Branch
@@ -151,8 +154,9 @@ func (pl *Placer) confirmCopies(e env.Env) {
 	}
 }
 
-// sendChunk sends the given pointers and headers to a neighbor, skipping those that have expired or
-// left their branch since they were queued. It returns the branches on which it sent anything.
+// sendChunk sends the given pointers and batch headers to a neighbor. It skips those that have
+// expired, or no longer belong at that neighbor, since they were queued. It returns the branches on
+// which it sent anything.
 func (pl *Placer) sendChunk(e env.Env, to idspace.ID, chunk []*pendingSend, headers []pendingHeader) (branches []*pointers.Branch) {
 	bundles := make(map[*pointers.Branch]*bundle)
 	bundleOf := func(b *pointers.Branch) *bundle {
@@ -167,7 +171,7 @@ func (pl *Placer) sendChunk(e env.Env, to idspace.ID, chunk []*pendingSend, head
 		x.queued = false
 		pl.releaseIfIdle(x)
 		b.Unsent--
-		// The peer never received this copy, so the removal needs no delay.
+		// This copy is scheduled for removal but was never sent, so remove it now instead of sending it.
 		if x.neverSent && x.removeAt != 0 && x.CurrentBranch() == b {
 			pl.Store.RemovePlacement(x.Placement)
 		}
@@ -200,10 +204,11 @@ func (pl *Placer) secondsUntil(e env.Env, until mono.Time) uint32 {
 	return uint32(max(until.Sub(e.Now())/time.Second, 0))
 }
 
-// requestConfirm sends h the digests of the branches in flight and requests a reply. Two kinds of
-// branches are omitted. A branch with queued pointers would mismatch; for it, the reply only shows
-// that the earlier deposits were processed. A deleted branch may have been replaced by a new one
-// with the same name.
+// requestConfirm asks h to confirm the pointers in flight, by sending the digests of their branches
+// and requesting a reply. Two kinds of branches get no digest:
+//   - A branch with pointers still queued, because its digest would mismatch. The reply then shows
+//     only that h has processed the earlier deposits.
+//   - A deleted branch, because a new branch may now have the same name.
 func (pl *Placer) requestConfirm(e env.Env, h *holder) {
 	f := h.flight
 	f.seq = e.Rand().Uint64() | 1
@@ -221,10 +226,10 @@ func (pl *Placer) requestConfirm(e env.Env, h *holder) {
 	pl.arm(e, timerHolders, f.retryAt)
 }
 
-// retryConfirm repeats a confirmation request that has timed out. After maxConfirmAttempts it
-// leaves the repair to the next digest, within one lease period. The first timeout halves the
-// congestion window and releases the flight's share of it, so that an unresponsive neighbor does
-// not block sends to others.
+// retryConfirm repeats a confirmation request that has timed out. After maxConfirmAttempts it gives
+// up, and the next digest detects any loss within a lease period. The first timeout halves the
+// congestion window. It also frees the capacity that the unconfirmed pointers use, so that an
+// unresponsive neighbor does not block sends to others.
 func (pl *Placer) retryConfirm(e env.Env, h *holder) {
 	f := h.flight
 	f.retries++
@@ -244,8 +249,8 @@ func (pl *Placer) retryConfirm(e env.Env, h *holder) {
 	h.flight = nil
 }
 
-// onConfirmed ends the flight of h. The congestion window grows only if the first request was
-// answered, because the reply to a retry is no evidence of spare capacity.
+// onConfirmed records that h has confirmed all pointers in flight. The congestion window grows only
+// if no retry was needed, because a reply to a retry is no evidence of spare capacity.
 func (pl *Placer) onConfirmed(h *holder) {
 	f := h.flight
 	pl.inFlight -= f.weight
@@ -253,7 +258,8 @@ func (pl *Placer) onConfirmed(h *holder) {
 		pl.window.Came(f.weight)
 	}
 	h.flight = nil
-	// OnRefreshReply resets Known afterwards for the mismatched branches.
+	// Assume that the holder now has the node records and relay neighbors that were sent.
+	// OnRefreshReply undoes this for branches whose digests mismatched.
 	for _, b := range f.digestsSent {
 		b.Known = b.Sent
 	}

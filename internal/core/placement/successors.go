@@ -6,8 +6,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// spareSuccessors is the number of extra candidates, beyond successorCopies, that are considered
-// for IP network diversity.
+// spareSuccessors is the number of further successors, beyond the first successorCopies, among
+// which a root looks for one in a different IP network.
 const spareSuccessors = 2
 
 // successors returns the nodes at which the root of key stores copies: the nodes that would become

@@ -11,12 +11,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The two successors of a key are in different IP networks if a suitable node is among the four
-// candidates.
+// A root copies a pointer to two successors in different IP networks, if the first four successors
+// include such a pair.
 func TestSuccessorsSpanIPNetworks(t *testing.T) {
 	const none, one, two = "", "198.51", "203.0"
 	for name, c := range map[string]struct {
-		networks [4]string // of the four candidates, nearest to the key first
+		networks [4]string // IP networks of the first four successors, in order
 		want     [2]int
 	}{
 		"unknown networks": {[4]string{none, none, two, two}, [2]int{0, 1}},

@@ -23,18 +23,21 @@ type sweep struct {
 type tableState struct {
 	version uint64
 	client  bool
-	// near identifies the set of near nodes. It is zero if this node has no pointers of its own, or if
-	// they were placed under different sets.
+	// near identifies the near nodes that got copies of this node's own pointers. It is zero if there
+	// are no such pointers, or if the near nodes changed between two publications.
 	near idspace.ID
 }
 
-// unknownState differs from every real state. Assigning it forces a full sweep.
+// unknownState differs from every real tableState. Assigning it to sweep.state forces the next
+// check to sweep all pointers.
 var unknownState = tableState{version: math.MaxUint64}
 
 // OnChanged handles a routing table change. It hides the pointers of servers that were found dead,
-// notifies their holders, and moves the pointers whose next hop has changed. Suspicion alone moves
-// no pointers. A dead server that becomes a neighbor again is marked alive immediately, because its
-// next lease token may be half a minute away.
+// notifies the holders of those pointers, and moves the pointers whose next hop has changed.
+// Pointers do not move if a neighbor is merely suspected.
+//
+// A dead server that becomes a neighbor again is marked alive immediately, because its next lease
+// token may be half a minute away.
 func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 	for _, dead := range m.Dead {
 		pl.markDead(e, dead)
@@ -56,14 +59,15 @@ func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 	pl.flush(e)
 }
 
-// OnActivated is called when this node becomes a member of the overlay. It starts a full sweep.
+// OnActivated is called when this node becomes a member of the overlay. It starts a sweep that
+// recomputes where every stored pointer belongs.
 func (pl *Placer) OnActivated(e env.Env) {
 	pl.frozen = false
 	pl.sweepAll(e)
 }
 
-// state returns the current table state. The set of near nodes matters only if this node publishes,
-// because only its own pointers are copied there.
+// state returns a summary of the current routing tables. It includes the near nodes only if this
+// node publishes objects, because near nodes get copies only of this node's own pointers.
 func (pl *Placer) state() tableState {
 	s := tableState{version: pl.Tables.Turns(), client: pl.Tables.Client}
 	if pl.Store.Server(wire.ServerRefTo(pl.cfg.Self)) != nil {
@@ -86,9 +90,10 @@ func (pl *Placer) sweepIfChanged(e env.Env) {
 	}
 }
 
-// beforeDeposit updates the table state of the last sweep before pointers are stored. The new
-// pointers are placed according to the current tables, so they should not cause a sweep by
-// themselves.
+// beforeDeposit avoids a needless sweep when the first pointers, or this node's first own pointers,
+// are about to be stored. They will be sent according to the current routing tables, so it records
+// those tables as already swept. If own pointers were sent to different near nodes earlier, it
+// makes sure that a sweep follows.
 func (pl *Placer) beforeDeposit(from idspace.ID) {
 	if pl.Store.Len() == 0 {
 		pl.sweep.state = pl.state()
@@ -104,8 +109,8 @@ func (pl *Placer) beforeDeposit(from idspace.ID) {
 	}
 }
 
-// startSweep starts a sweep after sweepDelay. If a sweep is already running, the new one follows
-// it, because restarting on every change might never reach the end of the store.
+// startSweep starts a sweep after sweepDelay. If a sweep is already running, the new one starts
+// after it. Restarting on every routing table change might never reach the end of the store.
 func (pl *Placer) startSweep(e env.Env) {
 	if pl.frozen {
 		return
@@ -123,7 +128,8 @@ func (pl *Placer) beginSweep() {
 	before := pl.sweep.state
 	pl.sweep = sweep{cursor: pl.Store.NewCursor(), state: pl.state()}
 	before.near = pl.sweep.state.near
-	// Near-only sweeps are common: a node that publishes much connects to many new peers.
+	// If only the near nodes changed, a cheaper sweep is enough. This is common, because a node that
+	// publishes many objects connects to many new peers.
 	pl.sweep.nearOnly = before == pl.sweep.state
 }
 
@@ -150,7 +156,7 @@ func (pl *Placer) onSweep(e env.Env) {
 	pl.endHandOvers(e)
 }
 
-// placeAgain recomputes the placements of p on all its paths.
+// placeAgain recomputes the destinations of p on each path on which this node received it.
 func (pl *Placer) placeAgain(e env.Env, p *pointers.Pointer) {
 	if p.State == pointers.Dead {
 		return // markAlive starts another sweep if the server returns
@@ -161,7 +167,8 @@ func (pl *Placer) placeAgain(e env.Env, p *pointers.Pointer) {
 		return
 	}
 	if pl.Tables.Client && p.Server.ID != pl.cfg.Self {
-		// This client stored the pointer while it was a member; other nodes now hold it.
+		// This node stored the pointer while it was a member. It is now a client, so other nodes are
+		// responsible for the pointer.
 		return
 	}
 	old := pl.isOldTombstone(e, p)
@@ -175,16 +182,18 @@ func (pl *Placer) placeAgain(e env.Env, p *pointers.Pointer) {
 }
 
 // isOldTombstone reports whether p was withdrawn so long ago that no node can still hold a live
-// copy: every holder has either received the withdrawal or, if it was cut off, let the pointer
-// expire. An old tombstone stays in place to block replayed records, but is not sent to nodes that
-// join later. If such a node receives a replayed record, it forwards it to its successors, which
-// hold the tombstone (docs/adr/0033-tombstone-handover.md).
+// copy. By then, every holder has received the withdrawal or let the pointer expire.
+//
+// An old tombstone is kept to block replays of the withdrawn record, but is not sent to nodes that
+// join later. Such a node forwards a replayed record to its successors, which still hold the
+// tombstone (docs/adr/0033-tombstone-handover.md).
 func (pl *Placer) isOldTombstone(e env.Env, p *pointers.Pointer) bool {
 	return p.State == pointers.Withdrawn && p.Header().Age(e.Now()) > lease.PointerLife(p.Server.Seldom())+lease.Life
 }
 
-// needsNoMove reports whether an old tombstone can keep its placements on a path. It can if a
-// neighbor that received it from this node is still linked, or if it was never forwarded.
+// needsNoMove reports whether an old tombstone can stay where it is after the path's next hop has
+// changed. It can stay if this node never forwarded it, or if a neighbor to which it was forwarded
+// is still connected.
 func (pl *Placer) needsNoMove(on path) bool {
 	none := true
 	for l := range on.p.Placements() {
@@ -198,7 +207,8 @@ func (pl *Placer) needsNoMove(on path) bool {
 	return none
 }
 
-// placeNear updates the near copies of p if p is one of this node's own pointers.
+// placeNear updates which near nodes hold a copy of p. It does nothing unless p is one of this
+// node's own pointers.
 func (pl *Placer) placeNear(e env.Env, p *pointers.Pointer) {
 	if p.Server.ID != pl.cfg.Self {
 		return

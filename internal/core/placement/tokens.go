@@ -16,20 +16,20 @@ import (
 // ownLease is the lease state that this node advertises as a server.
 type ownLease struct {
 	start    mono.Time // when token 0 was revealed; 0 if the lease has not started
-	longTTL  bool      // tokens announce the long pointer TTL of the slow rate
+	longTTL  bool      // tokens tell holders to use the slow rate's longer pointer TTL
 	slowRate bool      // only one in lease.Seldom tokens is revealed
 	relays   []byte    // packed references of this node's relay neighbors
 	relaysAt mono.Time // when relays was last computed; 0 if never
 
-	// Cache of the newest token, which takes dozens of hashes to compute and is in use for a whole
-	// lease period.
+	// The remaining fields cache the newest token, which takes dozens of hashes to compute and is used
+	// for a whole lease period.
 	chain *lease.Chain
 	index uint32
 	token lease.Token
 }
 
-// Pulse returns this node's newest lease token, with its coordinates and relay neighbors. The first
-// call starts the lease.
+// Pulse returns the message that proves that this node is alive: its newest lease token, together
+// with its network coordinates and relay neighbors. The first call starts the lease.
 func (pl *Placer) Pulse(now mono.Time) *wire.Pulse {
 	if pl.cfg.Lease == nil {
 		return &wire.Pulse{Token: make([]byte, lease.Size)}
@@ -61,7 +61,7 @@ func (pl *Placer) Date(now mono.Time, rec *wire.BatchRecord) {
 	}
 }
 
-// leaseID returns the short ID of a lease: the first four bytes of its anchor.
+// leaseID returns the short ID of a lease: the first four bytes of the anchor of its hash chain.
 func leaseID(anchor lease.Token) uint32 { return binary.BigEndian.Uint32(anchor[:]) }
 
 // relays returns packed references to this node's relay neighbors, through which others can reach
@@ -98,8 +98,8 @@ func (pl *Placer) pulseOf(e env.Env, sv *pointers.Server) *wire.Pulse {
 	}
 }
 
-// tokenAge returns the age of the newest lease token of sv, based on the lowest age that any
-// neighbor has reported.
+// tokenAge returns the time since sv issued its newest lease token. For another server it is an
+// estimate, based on the lowest age that any neighbor has reported.
 func (pl *Placer) tokenAge(e env.Env, sv *pointers.Server) time.Duration {
 	if sv.ID == pl.cfg.Self {
 		return time.Duration(pl.Pulse(e.Now()).AgeMs) * time.Millisecond
@@ -136,15 +136,17 @@ func (pl *Placer) onToken(e env.Env) {
 	}
 }
 
-// minStableLifetime is the neighbor lifetime from which the overlay is stable enough for the slow
-// token rate. The few servers that die are then detected by their neighbors, which send death
-// reports.
+// minStableLifetime is the mean neighbor lifetime at or above which a server may issue lease tokens
+// at the slow rate. In so stable an overlay few servers die, and their neighbors' death reports
+// make up for the slower expiry of pointers.
 const minStableLifetime = time.Hour
 
-// chooseRate selects the token rate, once every lease.Seldom periods. The slow rate pays off in a
-// stable overlay with many servers, where each node receives the tokens of all of them. The slow
-// rate is announced one round before it takes effect. Otherwise a holder that missed a single
-// announcement would drop the pointers while waiting for the next token.
+// chooseRate decides, once every lease.Seldom periods, whether this node issues lease tokens at the
+// normal or the slow rate. The slow rate saves traffic in a stable overlay with many servers, where
+// each node receives the tokens of all of them.
+//
+// The node announces the slow rate for lease.Seldom periods before it slows down. Otherwise a
+// holder that missed a single announcement would let the pointers expire before the next token.
 func (pl *Placer) chooseRate(e env.Env) {
 	own := &pl.own
 	if e.Now().Sub(own.start)/lease.Period%lease.Seldom == 0 {
@@ -163,10 +165,12 @@ func (pl *Placer) armToken(e env.Env) {
 	}
 }
 
-// acceptToken verifies a lease token of sv with at most maxHashes hashes, and returns the deadline
-// that the token grants to the server's pointers. The deadline follows from the token's age: the
-// larger of the sender's claim and the local estimate. A token newer than the known one is
-// scheduled for forwarding. A token also overrides any death report that predates it.
+// acceptToken verifies a lease token of sv with at most maxHashes hashes. It returns the time until
+// which the token keeps the server's pointers alive, counted from when the token was issued. Of the
+// sender's claimed issue time and the local estimate, the earlier is used.
+//
+// A new token is scheduled for forwarding to the downstream holders. A token also overrides any
+// report of the server's death that predates it.
 func (pl *Placer) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, maxHashes uint32) (until mono.Time, ok bool) {
 	anchor, ok := sv.Anchor()
 	if !ok {
