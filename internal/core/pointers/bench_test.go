@@ -76,7 +76,7 @@ func BenchmarkPutNew(b *testing.B) {
 	for done := 0; done < b.N; done += benchPointers {
 		b.StopTimer()
 		s := pointers.New(idspace.ID{}, pointers.Limits{})
-		// The old slices still refer to the previous store.
+		// Discard the batch slices of the last iteration, which still refer to its store.
 		for i := range deposits {
 			deposits[i].Slice = nil
 		}
@@ -119,7 +119,7 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// BenchmarkExpire measures expiring the branches of one server after another.
+// BenchmarkExpire measures expiring pointers, one server after another.
 func BenchmarkExpire(b *testing.B) {
 	b.ReportAllocs()
 	for done := 0; done < b.N; done += benchPointers {

@@ -10,13 +10,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Branch is the set of one server's pointers that a neighbor has stored at this node (incoming), or
-// that this node has stored at a neighbor (outgoing), as one kind of copy. A server's branches form
-// a tree from the server to the roots of its objects. The two ends of a branch compare digests of
-// its contents.
+// Branch is the set of one server's pointers that passed between this node and one neighbor, as one
+// kind of copy. On an incoming branch, the neighbor has stored the pointers at this node. On an
+// outgoing branch, this node has stored them at the neighbor. Both nodes keep a digest of the set
+// and compare the digests to detect loss. Across the overlay, a server's branches form a tree from
+// the server to the roots of its objects.
 //
-// Deadlines are kept per incoming branch, not per server. Otherwise a holder would keep stale
-// pointers for as long as it held any other object of the same server.
+// Each incoming branch has its own deadline. With one deadline per server, a holder would keep
+// stale pointers for as long as it held any other object of that server.
 type Branch struct {
 	timed // entry in Store.deadlines; used only for incoming branches
 
@@ -30,20 +31,21 @@ type Branch struct {
 	SentToken     uint32 // 1 + index of the last lease token sent to Peer
 	Changed       bool   // the digest has changed since it was last sent
 	Unsent        int    // number of pointers queued for Peer
-	Listings      int    // number of listings since ListingsSince, for rate limiting
+	Listings      int    // fingerprint lists exchanged since ListingsSince, for rate limiting
 	ListingsSince mono.Time
-	MismatchSince mono.Time  // when the listing of a large branch was first deferred
+	MismatchSince mono.Time  // when the repair of this large branch was first postponed
 	MismatchSum   wire.Sum   // the local digest at the last reported mismatch
 	OpenListings  int        // Listing messages that Peer may still answer with Wanted
 	Known, Sent   ServerInfo // what Peer is known to have, and what was last sent to it
 
 	groups  []branchEntry   // unordered; indexed by group.onBranch
-	headers map[*Header]int // number of groups per renewable header
+	headers map[*Header]int // number of groups under each renewable batch header
 	len     int             // number of pointers, counted once per salt
 	sum     wire.Sum
 }
 
-// branchEntry refers to a group on a branch; place is the branch's index in group.places.
+// branchEntry is an element of Branch.groups: a group of pointers that is on the branch, and the
+// index in group.places that refers back to the branch.
 type branchEntry struct {
 	*group
 	place int
@@ -59,11 +61,11 @@ type ServerInfo struct {
 // Deadline returns the time at which the pointers of an incoming branch expire.
 func (b *Branch) Deadline() mono.Time { return b.at }
 
-// Digest returns the number of placements on b and the sum of their hashes. Both ends of a
-// synchronized branch have the same digest.
+// Digest returns the checksum of b: the number of pointers, counted once per salt, and the sum of
+// their hashes. If the neighbor is in sync, it computes the same digest.
 func (b *Branch) Digest() (count uint32, sum wire.Sum) { return uint32(b.len), b.sum }
 
-// Len returns the number of placements on b. A pointer counts once for each of its salts.
+// Len returns the number of pointers on b. A pointer counts once for each of its salts.
 func (b *Branch) Len() int { return b.len }
 
 // Any returns an arbitrary placement on b, which must not be empty.
@@ -85,7 +87,8 @@ func (b *Branch) All() iter.Seq[Placement] {
 	}
 }
 
-// Has reports whether b has any pointers under the renewable header h.
+// Has reports whether b has any pointers of the batch with header h. It is always false for a
+// header that is not renewable.
 func (b *Branch) Has(h *Header) bool { return b.headers[h] > 0 }
 
 // Headers iterates over the renewable headers of the pointers on b, in unspecified order.
@@ -98,8 +101,9 @@ func (b *Branch) changeDigest(sum wire.Sum) {
 	b.Changed = b.Changed || b.Out
 }
 
-// countGroup adds delta (1 or -1) to the number of groups that b has under header h. A renewable
-// header contributes its term to the digest while that number is positive.
+// countGroup adds delta (1 or -1) to the number of pointer groups on b that belong to the batch
+// with header h. The header's hash is part of b's digest while that number is positive. Headers
+// that are not renewable are ignored.
 func (b *Branch) countGroup(h *Header, delta int) {
 	if !h.renewable() {
 		return
@@ -131,7 +135,8 @@ func (s *Store) branch(sv *Server, peer idspace.ID, copy wire.Copy, out bool) *B
 	return b
 }
 
-// deleteBranch deletes an empty branch, and its server's entry if nothing else refers to it.
+// deleteBranch deletes the empty branch b. It also deletes b.Server from the store if that server
+// has no pointers or branches left.
 func (s *Store) deleteBranch(b *Branch) {
 	s.deadlines.remove(b)
 	sv := b.Server

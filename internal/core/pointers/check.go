@@ -59,8 +59,9 @@ func (s *Store) checkPointers() error {
 	return nil
 }
 
-// checkPointer verifies that p is the only pointer for its key and server, that it is not live if
-// its server is dead, and that each of its placements is in the entry for that salt.
+// checkPointer verifies that p is the only pointer for its key and server, and is not live if its
+// server is dead. It also verifies that each placement of p is stored in the sliceEntry for the
+// placement's salt.
 func (s *Store) checkPointer(p *Pointer) error {
 	if s.Find(p.Key(), p.Server.ID) != p || s.servers[prefix(p.Server.ID)] != p.Server || p.numIncoming() == 0 {
 		return fmt.Errorf("pointers: %v is misplaced", p)
@@ -105,7 +106,8 @@ func (s *Store) checkServers() error {
 	return nil
 }
 
-// check verifies the digest, the group indexes and the scheduling of b.
+// check verifies the digest of b, the indexes that link b and its groups, and that only an incoming
+// branch has a deadline scheduled.
 func (b *Branch) check() error {
 	var sum wire.Sum
 	headers := make(map[*Header]int)

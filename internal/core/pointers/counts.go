@@ -11,7 +11,7 @@ import (
 type load struct {
 	pointers int
 	bytes    int // size of their records and proofs, and of their servers' node records
-	places   int // number of incoming placements
+	places   int // incoming placements: one per pointer, branch and salt
 }
 
 // plus returns l + times*o.
@@ -31,8 +31,8 @@ type tally struct {
 	bytes      int  // all pointers, and the node records of other servers
 	others     load // other servers' pointers, excluding tombstones
 	tombstones load // other servers' tombstones
-	// peers breaks others down by sending neighbor. A pointer with several senders is charged in full
-	// to each.
+	// peers is the part of the field others that each neighbor has sent. A pointer with several
+	// senders is charged in full to each.
 	peers map[idspace.ID]load
 }
 
@@ -79,8 +79,8 @@ func (t *tally) charge(peer idspace.ID, by load, times int) {
 	}
 }
 
-// count adds (times = 1) or subtracts (times = -1) p in the store's tally and in its server's
-// counters.
+// count updates the store's tally and the server's counters for p. times is 1 to add p and -1 to
+// subtract it.
 func (s *Store) count(p *Pointer, times int) {
 	s.tally.pointer(p, times)
 	p.Server.held += times
@@ -89,7 +89,8 @@ func (s *Store) count(p *Pointer, times int) {
 	}
 }
 
-// countNew accounts for the pointers and proofs that PutMany has added from d.
+// countNew updates the capacity accounting after PutMany has stored pointers from d. added is the
+// capacity that they use.
 func (s *Store) countNew(d Deposit, added load) {
 	s.bytes += added.bytes
 	d.Server.held += added.pointers
@@ -99,7 +100,7 @@ func (s *Store) countNew(d Deposit, added load) {
 	}
 }
 
-// senders returns the neighbors from which sv has an incoming branch.
+// senders returns the neighbors that have stored pointers of sv at this node.
 func (sv *Server) senders() (peers []idspace.ID) {
 	for _, b := range sv.branches {
 		if !b.Out && !slices.Contains(peers, b.Peer) {
@@ -112,7 +113,8 @@ func (sv *Server) senders() (peers []idspace.ID) {
 // size returns the size of the server's node record in bytes.
 func (sv *Server) size() int { return sv.Record.Size() }
 
-// updateRecord replaces the node record of sv, unless a larger record would exceed the byte limit.
+// updateRecord replaces the node record of sv. It keeps the old record if the new one is larger and
+// would take the store over Limits.Bytes.
 func (s *Store) updateRecord(sv *Server, signed *wire.SignedRecord, node *wire.NodeRecord) {
 	known := s.servers[prefix(sv.ID)] == sv
 	if grows := signed.Size() - sv.size(); known && sv.ID != s.self && grows > 0 && s.others.bytes+grows > s.limits.Bytes {

@@ -44,8 +44,8 @@ func TestRankLastUntilRefuted(t *testing.T) {
 	}
 }
 
-// The number of tracked reporters is bounded. When the limit is reached, only reporters that no
-// longer have a branch of the server are discarded.
+// The store tracks a bounded number of neighbors that have reported a server dead. At the limit, it
+// forgets only neighbors that no longer store any of that server's pointers here.
 func TestDeathReportsAreBounded(t *testing.T) {
 	s := pointers.New(named("s0"), pointers.Limits{})
 	d := longLived("x", "s")
@@ -76,7 +76,7 @@ func TestDeathReportsAreBounded(t *testing.T) {
 			t.Errorf("the refutations of %s were discarded", by)
 		}
 	}
-	// Half of the reporters lose their branch.
+	// Remove the pointers that half of the reporting neighbors sent.
 	for i := range 8 {
 		s.RemovePlacement(sv.Branch(named(fmt.Sprint("stays", i)), wire.Copy_COPY_PATH, false).Any())
 	}

@@ -11,22 +11,22 @@ import (
 )
 
 // An object may have more servers than Limits.PerObject allows, so a new pointer may evict another.
-// Pointers to dead servers are evicted first, so that they cannot crowd out all live ones. Beyond
-// that, the policy prefers servers that are near this node and servers that are far from each
+// Pointers to dead servers are evicted first, so that they cannot crowd out all live ones. Among
+// live servers, the policy keeps those near this node. It also keeps servers that are far from each
 // other, because requesters may be anywhere:
 //   - The stored pointers and the new one are sorted by latency. The nearer half is always kept,
-//     whatever coordinates the servers claim.
+//     whatever network coordinates the servers claim.
 //   - In the farther half, the pointer whose server is closest to another server is evicted. If
 //     coordinates are unknown, the farthest is evicted.
 //
-// To resist flooding, a neighbor can evict only pointers that it sent itself, or that came from
-// neighbors that sent more pointers of the object.
+// To resist flooding, a neighbor's new pointer can evict only pointers from the same neighbor, or
+// from neighbors that have sent more pointers for the object than it has.
 
 // candidate is a pointer that is considered for eviction. A nil Pointer stands for the new deposit.
 type candidate struct {
 	*Pointer
 	latency time.Duration
-	located bool // whether the server's coordinates, at, are known
+	located bool // whether the field at holds the server's network coordinates
 	at      wire.Point
 }
 
@@ -58,8 +58,8 @@ func (s *Store) leastUseful(live []*Pointer, d Deposit) (victim *Pointer) {
 	return victim
 }
 
-// deadVictim selects a pointer to a dead server that the neighbor from may evict, preferring the
-// farthest. It returns nil if there is none.
+// deadVictim selects a pointer to a dead server, to be evicted in favor of a new pointer sent by
+// from. It prefers the farthest server, and returns nil if from may evict none.
 func (s *Store) deadVictim(list []*Pointer, from idspace.ID) *Pointer {
 	evictable := evictableBy(list, from)
 	for _, p := range slices.Backward(list) {
@@ -70,8 +70,8 @@ func (s *Store) deadVictim(list []*Pointer, from idspace.ID) *Pointer {
 	return nil
 }
 
-// nearestOther returns the coordinate distance from the server of all[i] to the nearest other
-// candidate, or zero if the coordinates of all[i] are unknown.
+// nearestOther returns the distance, in network coordinates, from the server of all[i] to the
+// nearest other server in all. It returns zero if the coordinates of all[i] are unknown.
 func nearestOther(all []candidate, i int) time.Duration {
 	if !all[i].located {
 		return 0
@@ -85,9 +85,10 @@ func nearestOther(all []candidate, i int) time.Duration {
 	return least
 }
 
-// evictableBy returns a predicate for the pointers of one object that the neighbor from may evict.
-// A pointer qualifies if all its senders have sent more pointers of the object than that neighbor,
-// or if the neighbor is itself the sender with the fewest.
+// evictableBy returns a function that reports whether a new pointer sent by from may evict p, one
+// of an object's pointers in live. It counts how many of those pointers each neighbor has sent. p
+// may be evicted if each of its senders has a higher count than from. An equal count is enough if
+// from is itself a sender of p.
 func evictableBy(live []*Pointer, from idspace.ID) func(*Pointer) bool {
 	sent := make(map[idspace.ID]int)
 	for _, p := range live {

@@ -10,8 +10,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// NextExpiry returns the earliest branch deadline or record expiry in the store. ok is false if the
-// store is empty.
+// NextExpiry returns the earliest time at which Expire has work to do: when a record expires, or
+// when a branch expires for lack of lease tokens. ok is false if the store is empty.
 func (s *Store) NextExpiry() (at mono.Time, ok bool) {
 	if h, some := s.expiries.first(); some {
 		at, ok = h.at, true
@@ -23,7 +23,7 @@ func (s *Store) NextExpiry() (at mono.Time, ok bool) {
 }
 
 // NextDeadline returns the earliest time at which an incoming branch expires for lack of lease
-// tokens. ok is false unless that time is earlier than before.
+// tokens. ok is false if no branch expires earlier than the argument before.
 func (s *Store) NextDeadline(before mono.Time) (at mono.Time, ok bool) {
 	b, ok := s.deadlines.first()
 	if !ok || b.at >= before {
@@ -32,9 +32,9 @@ func (s *Store) NextDeadline(before mono.Time) (at mono.Time, ok bool) {
 	return b.at, true
 }
 
-// Expire processes up to limit expirations: it removes placements from branches whose deadline has
-// passed, and deletes pointers whose record has expired. It returns the deleted pointers, and the
-// removed placements of pointers that remain on other branches.
+// Expire removes pointers from incoming branches whose deadline has passed, and deletes pointers
+// whose record has expired. It stops after limit removals. deleted lists the pointers that are gone
+// from the store. removed lists the expired placements of pointers that remain on other branches.
 func (s *Store) Expire(now mono.Time, limit int) (deleted []*Pointer, removed []Placement) {
 	for ; limit > 0; limit-- {
 		b, ok := s.deadlines.first()
@@ -61,9 +61,9 @@ func (s *Store) Expire(now mono.Time, limit int) (deleted []*Pointer, removed []
 	return deleted, removed
 }
 
-// ExpirePlacement removes a placement that is no longer refreshed, and reports whether this deleted
-// the pointer. If so, and the server is unresponsive, the store records it as the object's last
-// server (see LastServer).
+// ExpirePlacement removes a pointer from an incoming branch because the sender no longer refreshes
+// it. It reports whether the pointer was deleted as a result. If the deleted pointer's server is
+// unresponsive, the store remembers that server for LastServer.
 func (s *Store) ExpirePlacement(l Placement, now mono.Time) (deleted bool) {
 	until, since := l.Expires(), s.unresponsiveSince(l.Server, now)
 	if !s.RemovePlacement(l) {
@@ -92,19 +92,20 @@ func (s UnresponsiveServer) after(o UnresponsiveServer) bool {
 	return cmp.Or(cmp.Compare(s.Since, o.Since), bytes.Compare(s.Server[:], o.Server[:])) > 0
 }
 
-// lastServers records the last server of each object whose pointer expired because the server
-// became unresponsive. Entries are kept in two generations. When the newer generation is full or an
-// hour old (the lifetime of a record), the older one is discarded as a whole.
+// lastServers remembers the server of each object whose pointer expired because that server became
+// unresponsive. To expire entries cheaply, it keeps them in two maps, called generations. When the
+// newer generation is full or an hour old (the lifetime of a record), the older one is discarded
+// and a new one started.
 type lastServers struct{ newer, older lastServerGeneration }
 
-// lastServerGeneration is one generation of lastServers.
+// lastServerGeneration holds the entries that were added to lastServers during one interval.
 type lastServerGeneration struct {
 	start   mono.Time
 	servers []UnresponsiveServer
 	objects map[uint64]lastServerEntry // by key hash
 }
 
-// lastServerEntry is the entry for one object in a lastServerGeneration.
+// lastServerEntry names the unresponsive server of one object, in a lastServerGeneration.
 type lastServerEntry struct {
 	server uint32 // index into the generation's servers
 	until  uint32 // record expiry, in seconds since the generation's start
@@ -148,8 +149,8 @@ func (s *lastServers) remove(hash uint64, server idspace.ID) {
 	}
 }
 
-// unresponsiveSince returns the time since which sv is known to be unresponsive, or zero if it is
-// not.
+// unresponsiveSince returns the time at which sv became unresponsive, or zero if sv is not known to
+// be unresponsive.
 func (s *Store) unresponsiveSince(sv *Server, now mono.Time) mono.Time {
 	switch {
 	case sv.ID == s.self:
@@ -164,8 +165,8 @@ func (s *Store) unresponsiveSince(sv *Server, now mono.Time) mono.Time {
 	return 0
 }
 
-// LastServer returns the most recently active of the unresponsive servers of key. Only servers
-// whose record is neither withdrawn nor expired are considered.
+// LastServer returns the server of key that became unresponsive most recently, so that a failed
+// lookup can say who last had the object. It ignores servers whose record is withdrawn or expired.
 func (s *Store) LastServer(key Key, now mono.Time) (last UnresponsiveServer, ok bool) {
 	hash := s.objects.hash(key)
 	last, ok = s.lastServers.find(hash, now)

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// group holds the pointers of a batch slice that differ only in their GUID: they have the same
-// state, latency and placements. When one of these changes for a pointer, it moves to another
-// group.
+// group saves memory by storing once the data that many pointers have in common. It holds the
+// pointers of one BatchSlice that have the same state, latency and placements. When any of these
+// changes for a pointer, the pointer moves to another group.
 type group struct {
 	shared
 	Server *Server
@@ -17,18 +17,18 @@ type group struct {
 	pointers []*Pointer // unordered; indexed by sliceEntry.inGroup
 	onBranch []int32    // for each of places, this group's index in Branch.groups
 	inSlice  int32      // this group's index in BatchSlice.groups
-	movedTo  *group     // cached target of the last move; the next is usually the same
+	movedTo  *group     // cache: the group to which a pointer last moved from this one
 }
 
-// shared is the data that the pointers of a group have in common. State and Latency are meaningful
-// only in the group of a pointer's first entry.
+// shared is the data that the pointers of a group have in common. A pointer with proofs for several
+// salts is in several groups; its State and Latency are those in the group of its first sliceEntry.
 type shared struct {
 	State   State
 	Latency time.Duration // to the server; measured, or summed along the path
 	places  []place       // in insertion order
 }
 
-// place is a branch and a salt under which a pointer is on that branch.
+// place says where a pointer came from or was sent to: the branch, and the salt of the path.
 type place struct {
 	branch      *Branch
 	Salt, Roots int
@@ -52,7 +52,7 @@ func (t *BatchSlice) groupWith(guess **group, server *Server, c shared) *group {
 		c.places = append([]place(nil), c.places...)
 		g = &group{shared: c, Server: server, slice: t, onBranch: make([]int32, len(c.places))}
 	}
-	// A slice with a single object has no use for the cache.
+	// Cache the group for the slice's next pointer, unless the slice has only one object.
 	if t.objects > 1 {
 		*guess = g
 	}
@@ -99,9 +99,9 @@ func swapRemove[T any](list []T, at int) (rest []T, moved T) {
 	return list[:last], moved
 }
 
-// maxIdleCapacity is the largest pointer capacity that an empty group retains. Most empty groups
-// are intermediate ones that each new pointer passes through, so keeping a small array avoids
-// reallocations.
+// maxIdleCapacity is the largest capacity of group.pointers that is kept when a group becomes
+// empty. Many groups empty and refill constantly, because each new pointer passes through them as
+// its placements are added. Keeping a small array avoids reallocations.
 const maxIdleCapacity = 8
 
 // link registers g with its slice and its branches. It is called when g gets its first pointer.

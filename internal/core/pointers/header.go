@@ -13,15 +13,15 @@ import (
 // server periodically re-signs the header, and a renewal sends only the header, not the objects
 // (docs/protocol.md §4.7). Headers of single objects and of withdrawals are never renewed.
 type Header struct {
-	timed // entry in Store.expiries, due when the record expires
+	timed // entry in Store.expiries; holds the record's expiry time
 
 	Signed   *wire.SignedRecord
-	Sequence Sequence // sequence of the batch's objects; unchanged by renewals
-	Version  Sequence // sequence of this header; increases with each renewal
+	Sequence Sequence // orders the objects' records; unchanged by renewals
+	Version  Sequence // orders the batch's headers; increases with each renewal
 
 	server *Server
 	life   time.Duration // lifetime, counted from the time of signing
-	name   wire.Sum      // the batch's name; zero if the header is not renewable
+	name   wire.Sum      // hash that identifies the batch; zero if not renewable
 	slices []*BatchSlice // slices with stored pointers; unordered, indexed by BatchSlice.inHeader
 }
 
@@ -44,11 +44,12 @@ func (h *Header) Age(now mono.Time) time.Duration { return h.life - h.at.Sub(now
 
 func (h *Header) renewable() bool { return h.name != (wire.Sum{}) }
 
-// Fingerprint identifies the header in listings. A renewal changes it, but not the fingerprints of
-// the batch's pointers.
+// Fingerprint returns the hash that identifies the header when two nodes compare lists of their
+// pointers. Renewing the header changes this fingerprint, but not those of the batch's pointers.
 func (h *Header) Fingerprint() uint64 { return h.term().Hi }
 
-// term returns the hash that h contributes to the digest of each branch with pointers of its batch.
+// term returns the hash of h. It is added to the digest of every branch that has pointers of h's
+// batch.
 func (h *Header) term() wire.Sum {
 	packed := binary.BigEndian.AppendUint64(make([]byte, 0, 32), h.name.Hi)
 	packed = binary.BigEndian.AppendUint64(packed, h.name.Lo)
@@ -56,8 +57,8 @@ func (h *Header) term() wire.Sum {
 	return wire.SumOf(binary.BigEndian.AppendUint64(packed, h.Version.Counter))
 }
 
-// termOf returns the hash that a pointer of the batch, under the given salt, contributes to the
-// digest of a branch.
+// termOf returns the hash of one pointer of h's batch, under the given salt. It is added to the
+// digest of every branch that has the pointer.
 func (h *Header) termOf(key Key, salt, roots int) wire.Sum {
 	hi, lo := h.name.Hi, h.name.Lo
 	if !h.renewable() {
@@ -86,8 +87,8 @@ func (s *Store) RenewHeader(h *Header, signed *wire.SignedRecord, record *wire.B
 	s.expiries.set(h, max(h.at, until)) // a neighbor must not be able to shorten the lifetime
 }
 
-// findHeader sets d.header to the newest known header of the deposit's batch. If the deposit's own
-// header is newer than the stored one, it renews the stored one.
+// findHeader sets d.header to the newest known header of the deposit's batch. If the deposit
+// carries a newer header than the stored one, the stored header is renewed first.
 func (s *Store) findHeader(d *Deposit, now mono.Time) {
 	d.header = d.Server.headers[d.Slice.name]
 	if d.header == nil && d.Slice.held > 0 {
@@ -101,7 +102,7 @@ func (s *Store) findHeader(d *Deposit, now mono.Time) {
 	}
 }
 
-// anyPointer returns an arbitrary pointer under h.
+// anyPointer returns an arbitrary stored pointer of h's batch.
 func (h *Header) anyPointer() *Pointer {
 	groups := h.slices[len(h.slices)-1].groups
 	pointers := groups[len(groups)-1].pointers
@@ -116,8 +117,8 @@ func (h *Header) check() error {
 	return nil
 }
 
-// lastTerm caches the most recently computed digest term. A pointer that arrives on a path is
-// usually forwarded on the same path, which needs the same term again.
+// lastTerm caches the most recently computed hash of a pointer for a branch digest. A pointer that
+// is received is usually forwarded next, and the outgoing branch needs the same hash.
 type lastTerm struct {
 	*Pointer
 	header      *Header
@@ -125,7 +126,8 @@ type lastTerm struct {
 	term        wire.Sum
 }
 
-// term returns the digest term of p under the given salt, using the cache s.lastTerm.
+// term returns the hash that p, under the given salt, adds to a branch digest. The result is cached
+// in s.lastTerm.
 func (s *Store) term(p *Pointer, salt, roots int) wire.Sum {
 	if l := &s.lastTerm; l.Pointer != p || l.header != p.slice.header || l.salt != salt || l.roots != roots {
 		*l = lastTerm{p, p.slice.header, salt, roots, p.term(salt, roots)}
@@ -135,5 +137,6 @@ func (s *Store) term(p *Pointer, salt, roots int) wire.Sum {
 
 func (p *Pointer) term(salt, roots int) wire.Sum { return p.slice.header.termOf(p.Key(), salt, roots) }
 
-// FingerprintForSalt returns the fingerprint that identifies p, under the given salt, in listings.
+// FingerprintForSalt returns the hash that identifies p, under the given salt, when two nodes
+// compare lists of their pointers.
 func (p *Pointer) FingerprintForSalt(salt, roots int) uint64 { return p.term(salt, roots).Hi }

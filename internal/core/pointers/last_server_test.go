@@ -11,8 +11,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// TestLastServer checks that an unresponsive server is reported as an object's last server until
-// the record would have expired, unless that server sends a newer record.
+// TestLastServer checks that Store.LastServer still names an unresponsive server after its pointer
+// has expired. It must do so until the pointer's record would have expired, or until the server
+// sends a newer record.
 func TestLastServer(t *testing.T) {
 	const until, ends = mono.Time(time.Minute), mono.Time(time.Hour)
 	for name, c := range map[string]struct {
@@ -70,7 +71,8 @@ func TestLastServerIgnoresMovedPointer(t *testing.T) {
 	}
 }
 
-// TestLastServersAreBounded checks that only the most recent entries are kept.
+// TestLastServersAreBounded checks that the store remembers the servers of only the most recently
+// expired pointers.
 func TestLastServersAreBounded(t *testing.T) {
 	const limit = 10
 	s := pointers.New(named("s0"), pointers.Limits{PerNode: limit})

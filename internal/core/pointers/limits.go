@@ -12,10 +12,10 @@ import (
 // only against Served. Tombstones are counted separately (see tombstones.go). A zero field selects
 // the default.
 //
-// There is also an implicit limit per neighbor: its pointers may not use more capacity than remains
-// free. A single neighbor can thus fill half of the store, two neighbors a third each, and a
-// neighbor that has sent little always finds space. This works without knowing the number of
-// neighbors. The limit applies only to new pointers, not to stored ones or their renewal.
+// There is also an implicit limit per neighbor: the pointers from one neighbor may not use more
+// capacity than remains free. One neighbor alone can thus fill half of the store, and two neighbors
+// a third each. A neighbor that has sent little always finds space, however many neighbors there
+// are. This limit applies only to new pointers, not to the renewal of stored ones.
 type Limits struct {
 	PerServer int // pointers per server; default 100,000
 	PerObject int // pointers per object and application; default 128
@@ -46,9 +46,9 @@ func (l *Limits) settings() []setting.Setting {
 	}
 }
 
-// placesPerPointer is the allowed average number of incoming placements per pointer. It
-// accommodates a two-node overlay, where the only neighbor sends each object under four salts, and
-// some again as near copies.
+// placesPerPointer limits how many times a pointer may be stored here on average, counting each
+// sender, kind of copy and salt. It is sized for a two-node overlay: the only neighbor sends each
+// object under four salts, and some objects again as near copies.
 const placesPerPointer = 8
 
 // total returns the maximum load of other servers' pointers.
@@ -90,13 +90,13 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 	}
 	limit, ok = s.hasCapacity(d, load{1, evict.size(), 1})
 	if limit == wire.Limit_LIMIT_PEER && evict.firstIncomingFrom(d.From) != (Placement{}) {
-		ok = true // the sender replaces its own pointer, so its share does not grow
+		ok = true // the sender replaces its own pointer, so it uses no more capacity
 	}
 	return evict, limit, ok
 }
 
-// hasCapacity reports whether the new pointer d fits once the load freed has been released. If ok
-// is false, limit is the reason.
+// hasCapacity reports whether the store has space for the new pointer d. freed is the capacity that
+// a planned eviction will release. If ok is false, limit is the reason.
 func (s *Store) hasCapacity(d Deposit, freed load) (limit wire.Limit, ok bool) {
 	needed := load{1, d.size(), 1}
 	if s.servers[prefix(d.Server.ID)] != d.Server {
@@ -160,8 +160,9 @@ func (s *Store) hasBytesFor(p *Pointer, d Deposit) bool {
 	return d.Server.ID == s.self || d.Record.Withdrawn || s.others.bytes+more <= s.limits.Bytes
 }
 
-// admitsRenewal reports whether the limits allow d to replace p, which has a lower sequence. If p
-// is a tombstone, d counts as a new pointer and may evict another pointer of the object.
+// admitsRenewal reports whether the limits allow the newer record d to replace that of p. If p is a
+// tombstone, d counts as a new pointer. evict is then the object's pointer that must be removed to
+// make space, if any.
 func (s *Store) admitsRenewal(p *Pointer, d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 	if d.Server.ID == s.self || d.Record.Withdrawn || p.State != Withdrawn {
 		return nil, 0, true

@@ -112,8 +112,8 @@ func TestLimitPerNeighbor(t *testing.T) {
 	mustPut(t, s, d, 0, pointers.Renewed)
 }
 
-// A flooding neighbor cannot evict the servers that other neighbors have sent, however low a
-// latency it claims for its own.
+// A neighbor that floods an object with fake servers cannot evict the pointers that other neighbors
+// have sent, even by claiming very low latencies.
 func TestEvictionResistsFlooding(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{PerObject: 16})
 	for i := range 8 {
@@ -182,8 +182,8 @@ func TestLimitsExemptOwnObjects(t *testing.T) {
 	mustPut(t, s, longLived("y", "s1"), 0, pointers.Full)
 }
 
-// Salts are not signed, so any node can deposit one record under all of them. The number of
-// placements must stay bounded.
+// The salt is not covered by the signature, so any node can deposit one record under every possible
+// salt. The number of stored placements must stay bounded.
 func TestLimitPlacements(t *testing.T) {
 	const limit = 8 * 100
 	s := pointers.New(idspace.ID{}, pointers.Limits{PerNode: 100})
@@ -216,7 +216,7 @@ func TestLimitPlacements(t *testing.T) {
 	}
 }
 
-// A hidden pointer, which lookups would not return, must not evict a live one.
+// A new pointer to a dead server, which lookups would not return, must not evict a live pointer.
 func TestEvictionNotCausedByDeadServer(t *testing.T) {
 	s := pointers.New(named("s0"), pointers.Limits{PerObject: 1})
 	far, near := longLived("x", "far"), longLived("x", "near")
@@ -231,7 +231,8 @@ func TestEvictionNotCausedByDeadServer(t *testing.T) {
 	}
 }
 
-// If two server IDs share a short reference, the second server is refused and evicts nothing.
+// If two server IDs have the same truncated form (wire.ServerRef), the second server's pointer is
+// refused and evicts nothing.
 func TestServerRefCollision(t *testing.T) {
 	s := pointers.New(named("s0"), pointers.Limits{PerObject: 1})
 	far := longLived("x", "far")

@@ -34,9 +34,9 @@ func (s *Store) Live(key Key, now mono.Time, limit int) []*Pointer {
 	return live[:min(len(live), limit)]
 }
 
-// Servers returns the live and the dead servers of key. more reports that the number of pointers
-// for key is close to Limits.PerObject, so the object may have further servers that were refused or
-// evicted.
+// Servers returns the live and the dead servers of key. more is true if the lists may be
+// incomplete: the number of pointers for key is close to Limits.PerObject, so others may have been
+// refused or evicted.
 func (s *Store) Servers(key Key) (live, dead []*Server, more bool) {
 	all := s.pointersOf(key)
 	for _, p := range all {
@@ -56,7 +56,7 @@ func (s *Store) Tombstones(key Key, now mono.Time, limit int) []*Pointer {
 	return withdrawn[:min(len(withdrawn), limit)]
 }
 
-// Len returns the number of pointers, including tombstones and hidden pointers.
+// Len returns the number of pointers, including tombstones and pointers to dead servers.
 func (s *Store) Len() int { return s.objects.len }
 
 // Cursor is a position in an iteration over all pointers. The iteration visits Store.slices from
@@ -73,8 +73,9 @@ func (s *Store) NewCursor() Cursor { return Cursor{slices: len(s.slices)} }
 func (c Cursor) Done() bool { return c.slices == 0 && len(c.left) == 0 }
 
 // Next advances c and returns the next pointer, or nil at the end. The store may be modified
-// between calls. A deleted slice is replaced by the last slice, which has already been visited, so
-// the iteration never misses a pointer that stays in the store. It may miss new pointers.
+// between calls. The iteration may then miss new pointers, but never one that stays in the store.
+// This holds because it runs backward through Store.slices, and a deletion moves only the last
+// element, which has already been visited.
 func (s *Store) Next(c *Cursor) *Pointer {
 	for {
 		for n := len(c.left) - 1; n >= 0; n-- {
@@ -113,7 +114,7 @@ func (s *Store) Sorted() []*Pointer {
 
 // Stats summarizes the contents of a Store.
 type Stats struct {
-	Pointers int // including tombstones and hidden pointers
+	Pointers int // including tombstones and pointers to dead servers
 	Servers  int // excluding servers that have only tombstones
 	Bytes    int // size of all pointer records and of other servers' node records
 	Counts

@@ -32,7 +32,7 @@ type modelPointer struct {
 	guid, app, server string
 	sequence, version uint64
 	size              int          // bytes charged for the record and proofs
-	proven            map[int]bool // keyed by 1 + each salt with a proof; empty for a batch of one
+	proven            map[int]bool // has the key salt+1 for each salt with a proof
 	renewable         bool         // whether its header is renewable
 	state             pointers.State
 	tombstoneOrder    int // for a tombstone: its position in creation order
@@ -132,8 +132,8 @@ func (s *model) peerLoad(peer string) (pointers, bytes, places int) {
 	return pointers, bytes, places
 }
 
-// fits reports whether the new pointer d is within the node-wide and per-neighbor limits, once the
-// pointer freed (if not nil) is evicted.
+// fits reports whether the new pointer d is within the node-wide and per-neighbor limits. freed is
+// the pointer that would be evicted first, or nil.
 func (s *model) fits(d put, freed *modelPointer) bool {
 	count, bytes, places := s.othersLoad()
 	if freed != nil {
@@ -178,7 +178,8 @@ func (s *model) countFrom(live []*modelPointer, peer string) (n int) {
 	return n
 }
 
-// evictable reports whether the neighbor by may evict p, one of the object's pointers in live.
+// evictable reports whether a new pointer from the neighbor named by may evict p. live lists the
+// pointers of p's object.
 func (s *model) evictable(live []*modelPointer, p *modelPointer, by string) bool {
 	least := len(live) + 1
 	for l := range p.places {
@@ -257,7 +258,7 @@ func nameOf(app string, sequence uint64) []byte {
 	return sum[:16]
 }
 
-// hash returns the term that p contributes to the digest of a branch for placement l.
+// hash returns the hash that p, at placement l, adds to a branch digest.
 func (p *modelPointer) hash(l place) wire.Sum {
 	guid, of := named(p.guid), packed(p.sequence)
 	if p.renewable {
@@ -266,8 +267,8 @@ func (p *modelPointer) hash(l place) wire.Sum {
 	return hashed(guid[:], of, []byte{byte(l.salt), byte(l.roots)}, []byte(p.app))
 }
 
-// tidy deletes pointers without incoming placements, and all state of unknown servers. It runs
-// after every operation.
+// tidy runs after every operation. It deletes the pointers that have no sender left, and the state
+// of servers that have no pointers or branches left.
 func (s *model) tidy() {
 	s.list = slices.DeleteFunc(s.list, func(p *modelPointer) bool { return !p.hasIncoming() })
 	s.tidyBranches()
@@ -385,7 +386,8 @@ func (s *model) age(p *modelPointer) int {
 	return p.tombstoneOrder
 }
 
-// batch returns the stored pointers that share a renewable header with d.
+// batch returns the stored pointers of the same batch as d. It returns nil if the batch's header is
+// not renewable.
 func (s *model) batch(d put) (all []*modelPointer) {
 	for _, p := range s.list {
 		if p.renewable && d.renewable() && p.server == d.server && p.app == d.app && p.sequence == d.sequence {
@@ -460,8 +462,9 @@ func (s *model) hasBytesFor(p *modelPointer, d put) bool {
 	return d.sequence <= p.sequence || bytes-p.size+d.size() <= s.limits.Bytes
 }
 
-// admitsDeposit applies the limits to d, evicting a pointer if that is allowed. held is the stored
-// pointer for the same key and server, or nil; it needs only one more placement.
+// admitsDeposit reports whether the limits admit d, and evicts a pointer if that is allowed. held
+// is the stored pointer for the same key and server, or nil. If there is one, d needs space only
+// for one more placement.
 func (s *model) admitsDeposit(held *modelPointer, d put) bool {
 	_, _, places := s.othersLoad()
 	_, _, mine := s.peerLoad(d.from)
@@ -486,14 +489,14 @@ func (s *model) admitsDeposit(held *modelPointer, d put) bool {
 	return s.admits(d)
 }
 
-// revives reports whether d replaces the tombstone held with a live pointer, which counts as a new
-// pointer.
+// revives reports whether held is a tombstone that d replaces with a live pointer. The limits then
+// treat d as a new pointer.
 func (s *model) revives(held *modelPointer, d put) bool {
 	return held.withdrawn() && !d.withdrawn && d.server != s.self && d.sequence > held.sequence
 }
 
-// admitsRevival reports whether the limits admit d in place of the tombstone held, including the
-// tombstone's placements.
+// admitsRevival reports whether the limits allow the live pointer d to replace the tombstone held.
+// The tombstone's placements then count against the limits for live pointers.
 func (s *model) admitsRevival(held *modelPointer, d put) bool {
 	_, _, places := s.othersLoad()
 	for l := range held.places {
@@ -542,7 +545,7 @@ func (s *model) admits(d put) bool {
 	slices.SortStableFunc(live, func(a, b *modelPointer) int { return cmp.Compare(a.latency, b.latency) })
 	for i := len(live); i >= (len(live)+1)/2; i-- {
 		if i == 0 || live[i-1].latency <= mono.Time(max(d.latency, 0)) {
-			return false // d itself is the farthest evictable candidate
+			return false // the new pointer d is the farthest, so it is refused
 		}
 		if farthest := live[i-1]; farthest.server != s.self && s.evictable(all, farthest, d.from) {
 			if !s.fits(d, farthest) {

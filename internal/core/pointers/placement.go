@@ -8,7 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Placement is the presence of a pointer on one branch under one salt.
+// Placement records that a pointer was received from, or sent to, one neighbor under one salt. The
+// neighbor and the direction are those of its Branch.
 type Placement struct {
 	*Pointer
 	place
@@ -25,11 +26,13 @@ func (l Placement) CurrentBranch() *Branch {
 	return l.branch
 }
 
-// Fingerprint identifies l in listings. It is a hash of the object, the application, the salt, and
-// the batch name or, if the header is not renewable, the sequence.
+// Fingerprint returns the hash that identifies l when two nodes compare lists of their pointers. It
+// covers the object, the application, the salt and the batch's name. If the batch header is not
+// renewable, the sequence takes the place of the name.
 func (l Placement) Fingerprint() uint64 { return l.FingerprintForSalt(l.Salt, l.Roots) }
 
-// Placements iterates over the placements of p. They must not be modified during the iteration.
+// Placements iterates over the placements of p: where it came from and where it was sent. The
+// placements must not be modified during the iteration.
 func (p *Pointer) Placements() iter.Seq[Placement] {
 	return func(yield func(Placement) bool) {
 		for e := &p.sliceEntry; e != nil; e = p.after(e) {
@@ -90,8 +93,8 @@ func (p *Pointer) senders() (peers []idspace.ID) {
 	return peers
 }
 
-// NextHops iterates over the outgoing placements of p on the path for salt. A former next hop is
-// included until its placement is removed.
+// NextHops iterates over the placements that record where p was forwarded on the path to the root
+// for salt. A former next hop is included until its placement is removed.
 func (p *Pointer) NextHops(salt, roots int) iter.Seq[Placement] {
 	return func(yield func(Placement) bool) {
 		for l := range p.Placements() {
@@ -102,7 +105,8 @@ func (p *Pointer) NextHops(salt, roots int) iter.Seq[Placement] {
 	}
 }
 
-// OnPath reports whether p has an incoming placement on the path for salt.
+// OnPath reports whether this node received p as a hop on the path to the root for salt, rather
+// than only as an off-path copy.
 func (p *Pointer) OnPath(salt, roots int) bool {
 	for l := range p.incoming() {
 		if l.onPath(salt, roots) {
@@ -154,8 +158,9 @@ func (s *Store) addToDigest(l Placement) {
 	l.branch.changeDigest(l.branch.sum.Plus(s.term(l.Pointer, l.Salt, l.Roots)))
 }
 
-// removeFromDigest subtracts l from the length and digest of its branch. If the branch becomes
-// empty, an incoming one is deleted and an outgoing one is queued for Emptied.
+// removeFromDigest subtracts l from the length and digest of its branch. An incoming branch that
+// becomes empty is deleted. An outgoing branch that becomes empty is kept, and the next call of
+// Emptied returns it.
 func (s *Store) removeFromDigest(l Placement) {
 	b := l.branch
 	b.len--
@@ -169,8 +174,8 @@ func (s *Store) removeFromDigest(l Placement) {
 	}
 }
 
-// RemovePlacement removes l. If l was the last incoming placement, the pointer is deleted and
-// deleted is true.
+// RemovePlacement removes the pointer of l from the branch of l. If that was the pointer's last
+// incoming placement, the pointer itself is deleted and deleted is true.
 func (s *Store) RemovePlacement(l Placement) (deleted bool) {
 	b := l.CurrentBranch()
 	switch {

@@ -35,8 +35,9 @@ func (k Key) String() string { return k.GUID.Short() + "/" + k.App }
 // increases with each restart, then by a counter.
 type Sequence struct{ Generation, Counter uint64 }
 
-// SequenceOf returns the sequence of the objects under r. Renewing the header does not change it,
-// so a renewal cannot override the later withdrawal of an object in the batch.
+// SequenceOf returns the sequence at which the objects of batch r were published. Renewing the
+// header does not change this sequence, so a renewal cannot override the later withdrawal of an
+// object in the batch.
 func SequenceOf(r *wire.BatchRecord) Sequence {
 	generation, counter := r.Since()
 	return Sequence{generation, counter}
@@ -72,8 +73,9 @@ func (s State) String() string { return stateNames[s] }
 // millions of pointers, so the data that several have in common is stored once, in their group.
 type Pointer struct{ sliceEntry }
 
-// sliceEntry is a pointer's position in a batch slice. A pointer has one entry for each salt for
-// which it has a proof; this node's own objects have several.
+// sliceEntry is a pointer's position in the BatchSlice that proves its membership in a batch. Each
+// salt has a separate proof, so a pointer may have several entries. This is usual for this node's
+// own objects.
 type sliceEntry struct {
 	*group
 	index   uint16 // index in the slice; less than wire.MaxItems
@@ -113,12 +115,12 @@ func (p *Pointer) live(now mono.Time) bool { return p.State == Live && p.Deadlin
 // IsSingle reports whether p belongs to a batch of one, and so needs no proof.
 func (p *Pointer) IsSingle() bool { return p.slice.list == nil }
 
-// StoredFrom reports whether slice is the one from which p was first stored, as opposed to one that
-// only added a proof.
+// StoredFrom reports whether p was created from slice. It is false for a slice that only added a
+// proof for another salt.
 func (p *Pointer) StoredFrom(slice *BatchSlice) bool { return p.slice == slice }
 
-// SliceForSalt returns the slice that proves p under salt, and the index of p in it. The slice is
-// nil if p has no proof for that salt.
+// SliceForSalt returns the BatchSlice that holds the batch membership proof of p for salt, and the
+// index of p in that slice. The slice is nil if p has no proof for that salt.
 func (p *Pointer) SliceForSalt(salt int) (slice *BatchSlice, index int32) {
 	if e := p.entryFor(salt); e.slice.proves(salt) {
 		return e.slice, int32(e.index)
@@ -135,7 +137,7 @@ func (p *Pointer) Proof() (list []byte, salt int) {
 	return p.slice.list.Prove([]int32{int32(p.index)}), p.slice.Salt()
 }
 
-// size returns the bytes of records and proofs that are charged for p.
+// size returns the number of bytes that the record and proofs of p count toward Limits.Bytes.
 func (p *Pointer) size() (n int) {
 	for e := range p.entries() {
 		n += e.slice.bytesEach
@@ -159,8 +161,8 @@ func (p *Pointer) after(e *sliceEntry) *sliceEntry {
 	return &p.Server.moreEntries[e.next-1]
 }
 
-// entryFor returns the entry whose group holds the placements of p under salt. That is the entry
-// with a proof for salt if there is one, and otherwise the first entry.
+// entryFor returns the sliceEntry through which the placements of p for salt are stored: the entry
+// with a proof for salt or, if there is none, the first entry.
 func (p *Pointer) entryFor(salt int) *sliceEntry {
 	for e := range p.entries() {
 		if e.slice.proves(salt) {
@@ -214,8 +216,8 @@ func (p *Pointer) clearEntries() (left []sliceEntry) {
 	return left
 }
 
-// detach gives a deleted pointer a private slice and group. Callers that still hold the pointer can
-// then read its key and state even after the original slice has been compacted.
+// detach copies the key and state of a deleted pointer out of its shared slice and group. Callers
+// that still hold the pointer can then read them even after the shared slice has been compacted.
 func (p *Pointer) detach() {
 	if t := p.slice; t.list != nil {
 		own := &BatchSlice{

@@ -13,9 +13,12 @@ type Destination struct {
 }
 
 // PutMany is the bulk fast path for new pointers. It stores the objects at the given indexes of
-// d.Slice and adds outgoing placements for onward, like calling Put and AddOutgoing for each. It
-// returns one pointer per index. An element is nil if the caller must use Put instead: because the
-// pointer is already stored, a limit is close, or the batch is a withdrawal.
+// d.Slice, and records that they are forwarded to the destinations in onward. This is equivalent to
+// calling Put and AddOutgoing for each object.
+//
+// The result has one element per index. An element is nil if the caller must use Put for that
+// object instead: the pointer is already stored, the store is close to a limit, or the batch is a
+// withdrawal.
 func (s *Store) PutMany(d Deposit, indexes []int32, onward []Destination, now mono.Time) []*Pointer {
 	stored := make([]*Pointer, len(indexes))
 	if d.Slice.name == (wire.Sum{}) || d.LifeLeft <= 0 || d.Deadline <= now || !s.hasCapacityFor(d, len(indexes)) {
@@ -79,8 +82,9 @@ func (s *Store) addsOnlySalt(p *Pointer, d Deposit, now mono.Time) bool {
 	return slice == nil && d.Slice.Salt() == d.Salt && p.Latency == 0 && d.Latency <= 0
 }
 
-// hasCapacityFor conservatively reports whether n pointers like d fit. Each counts twice against
-// the per-neighbor limit, because it both raises the sender's load and reduces the free capacity.
+// hasCapacityFor reports whether n more pointers like d are certain to fit. Each pointer counts
+// twice in the check, because the sender may use no more capacity than remains free, and a new
+// pointer both raises its use and lowers what is free.
 func (s *Store) hasCapacityFor(d Deposit, n int) bool {
 	if other := s.servers[prefix(d.Server.ID)]; other != nil && other != d.Server {
 		return false
@@ -90,8 +94,8 @@ func (s *Store) hasCapacityFor(d Deposit, n int) bool {
 		d.Server.withoutTombstones()+n <= s.limits.PerServer && s.peers[d.From].plus(needed, 2).within(s.free())
 }
 
-// groupFor returns the group for pointers that arrive on the branch of d and are forwarded to
-// onward.
+// groupFor returns the group for new pointers that are received like d and forwarded to the
+// destinations in onward.
 func (s *Store) groupFor(d Deposit, onward []Destination) *group {
 	s.addServer(d.Server)
 	c := shared{State: d.state(), Latency: max(d.Latency, 0), places: []place{s.source(d)}}

@@ -17,7 +17,7 @@ import (
 type put struct {
 	guid, app, server string
 	sequence          uint64
-	renewed           uint64 // header version minus sequence, for a renewable batch
+	renewed           uint64 // number of header renewals, for a renewable batch
 	withdrawn         bool
 	left, latency     time.Duration
 	from              string
@@ -29,7 +29,8 @@ type put struct {
 	originalSize      int // if not 0, its size before the model merged in a newer header
 }
 
-// batched lists the objects of the batch that all batched test deposits belong to.
+// batched lists the objects of the test batch. Every test deposit with a batch proof belongs to
+// this batch.
 var batched = []string{"x", "y", "b1", "b2", "b3", "b4", "b5", "b6", "b7"}
 
 const batchRoots = 3

@@ -18,7 +18,7 @@ import (
 type Object struct {
 	GUID        idspace.ID
 	AnyAck      bool // at least one root has acknowledged the object
-	Placed      bool // the required number of roots have acknowledged one of its records
+	Placed      bool // enough roots have acknowledged it for a publish to succeed
 	FromLastRun bool // published before a restart, so it is kept even if publishing fails
 	batch       *Batch
 }
@@ -44,7 +44,7 @@ type Batch struct {
 	Record   *wire.BatchRecord // nil for an individually signed object
 	Sequence Sequence          // of the last signed record; zero if there is none
 
-	objects []*Object // may include objects that have left; empty if there is no header
+	objects []*Object // may include objects that have moved to another batch
 	count   int       // number of objects that are still in the batch
 }
 
@@ -166,7 +166,7 @@ func (s *Served) Remove(key Key) {
 	}
 }
 
-// PutUnder moves o into b, which must be a batch with a header.
+// PutUnder moves o into the batch b, which must not be the batch of unsigned objects.
 func (s *Served) PutUnder(o *Object, b *Batch) {
 	s.move(o, b)
 	if b.objects == nil {
@@ -175,8 +175,8 @@ func (s *Served) PutUnder(o *Object, b *Batch) {
 	b.objects = append(b.objects, o)
 }
 
-// SignAlone moves o into a batch of its own, unless it already has one, and returns that batch. The
-// new batch inherits the renewal time of the old one.
+// SignAlone prepares o for being signed individually: it moves o into a batch of its own, unless o
+// is already in one, and returns that batch. A new batch inherits the renewal time of the old one.
 func (s *Served) SignAlone(o *Object) *Batch {
 	from := o.batch
 	if from.Record == nil && from != s.unsigned[from.App] {
@@ -190,8 +190,8 @@ func (s *Served) SignAlone(o *Object) *Batch {
 	return b
 }
 
-// TakeOut moves up to limit objects from b back to the unsigned batch and returns them, so that
-// they can be published under a new header.
+// TakeOut removes up to limit objects from b and returns them. They count as unsigned again, so
+// that they can be published under a new header.
 func (s *Served) TakeOut(b *Batch, limit int) (taken []*Object) {
 	for len(taken) < limit && len(b.objects) > 0 {
 		o := b.objects[0]

@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// servedModel pairs a Served with a naive model of it. The model numbers the headers, and tracks
-// each object's header and each header's renewal time.
+// servedModel pairs a Served with a naive model of it. The model identifies each batch by a header
+// number. It tracks the batch of each object and the renewal time of each batch.
 type servedModel struct {
 	*pointers.Served
 	under   map[pointers.Key]int // header number of each object; 0 if unsigned

@@ -18,14 +18,14 @@ type Server struct {
 	SlowAfter        uint32     // 1 + index of the newest token that announced the slow rate, or 0
 	Coord            wire.Coord // network coordinates as of its newest token, if known
 	Doors            []byte     // packed references to the relay neighbors that it advertises
-	DemandReportedAt mono.Time  // when package placement last reported demand for the server
+	DemandReportedAt mono.Time  // when upstream nodes were last told that a lookup returned it
 
 	node           *wire.NodeRecord // decoded Record
 	hiddenSince    mono.Time        // when it was found dead; zero if it has been seen alive since
 	reportedDeadAt mono.Time        // when a neighbor reported it dead; zero if seen alive since
 	deathReports   []deathReport    // one per reporting neighbor, at most maxDeathReports
 	held           int              // number of stored pointers
-	tombstones     int              // how many of those are tombstones
+	tombstones     int              // number of stored pointers that are tombstones
 	moreEntries    []sliceEntry     // pool for all but the first entry of each pointer
 	freeEntry      int32            // head of the pool's free list, encoded like sliceEntry.next
 	branches       []*Branch
@@ -40,18 +40,17 @@ type deathReport struct {
 }
 
 const (
-	// maxDeathReports limits the number of neighbors whose reports about one server are tracked. At
-	// the limit, the entries of neighbors that no longer have a branch of the server here are
-	// discarded.
+	// maxDeathReports limits the number of neighbors whose death reports about one server are tracked.
+	// At the limit, neighbors that no longer store any of the server's pointers here are forgotten.
 	maxDeathReports = 16
-	// maxRefuted is the number of refuted reports after which a neighbor's reports about a server are
-	// ignored.
+	// maxRefuted is how often a neighbor may wrongly report a server dead. After that, its reports
+	// about that server are ignored.
 	maxRefuted = 2
 )
 
 // UpdateServer returns the Server for id, and updates its node record if the given one is newer.
-// The store keeps a Server only once it holds a pointer of it; until then, each call returns a new
-// one.
+// The store retains a Server only while it has pointers or branches for that server. For any other
+// id, each call returns a new Server.
 func (s *Store) UpdateServer(id idspace.ID, signed *wire.SignedRecord, node *wire.NodeRecord) *Server {
 	sv := s.servers[prefix(id)]
 	if sv == nil || sv.ID != id {
@@ -68,8 +67,9 @@ func (s *Store) Server(ref wire.ServerRef) *Server { return s.servers[ref] }
 
 func prefix(id idspace.ID) wire.ServerRef { return wire.ServerRefTo(id) }
 
-// Seldom reports whether the server uses the slow token rate. An announcement of the slow rate
-// stays in effect for lease.Seldom tokens, even if a neighbor forwards one of these without it.
+// Seldom reports whether the server issues lease tokens at the slow rate. Once a token has
+// announced the slow rate, Seldom stays true for the next lease.Seldom token indexes, even if a
+// neighbor strips the announcement from those tokens.
 func (sv *Server) Seldom() bool {
 	index, _, _ := sv.Lease.Newest()
 	return sv.SlowAfter > 0 && index+1 <= sv.SlowAfter+lease.Seldom
@@ -111,12 +111,13 @@ func (sv *Server) Branch(peer idspace.ID, copy wire.Copy, out bool) *Branch {
 	return nil
 }
 
-// ReceivedFrom reports whether the server has an incoming branch from peer.
+// ReceivedFrom reports whether peer has stored pointers of the server at this node.
 func (sv *Server) ReceivedFrom(peer idspace.ID) bool {
 	return slices.ContainsFunc(sv.branches, func(b *Branch) bool { return b.Peer == peer && !b.Out })
 }
 
-// SentTo reports whether the server has an outgoing branch to peer.
+// SentTo reports whether this node has sent peer pointers of the server, that is, has an outgoing
+// branch to peer.
 func (sv *Server) SentTo(peer idspace.ID) bool {
 	return slices.ContainsFunc(sv.branches, func(b *Branch) bool { return b.Peer == peer && b.Out })
 }
@@ -140,8 +141,8 @@ func (s *Store) HidePointers(server idspace.ID, now mono.Time) []*Pointer {
 	return s.changeState(sv, Live, Dead)
 }
 
-// RankLast records a report from the neighbor by that sv is dead, so that lookups return sv after
-// all other servers. It returns true if the report is accepted and sv was not already reported
+// RankLast records that a neighbor, by, has reported sv dead. Lookups then return sv after all
+// other servers. RankLast returns true if the report is accepted and sv was not already reported
 // dead.
 func (s *Store) RankLast(sv *Server, by idspace.ID, now mono.Time) bool {
 	if sv.ID == s.self || !sv.acceptDeathReport(by) || sv.SaidDead() {
@@ -171,8 +172,9 @@ func (sv *Server) acceptDeathReport(by idspace.ID) bool {
 	return a.open
 }
 
-// RestorePointers records that sv was alive at the time aliveAt. This overrides any earlier death
-// report or detection. It returns the hidden pointers that have become live again.
+// RestorePointers records that sv was alive at the time aliveAt. This undoes RankLast and
+// HidePointers if they were called before that time. It returns the pointers that have changed from
+// Dead back to Live.
 func (s *Store) RestorePointers(sv *Server, aliveAt mono.Time) []*Pointer {
 	if sv.SaidDead() && aliveAt > sv.reportedDeadAt {
 		s.changes++
@@ -203,7 +205,7 @@ func (s *Store) changeState(sv *Server, from, to State) (changed []*Pointer) {
 		}
 	}
 	for _, p := range changed {
-		// All pointers of a group change together, so none has to move.
+		// A group's pointers share one server and state, so change the group in place.
 		p.group.State = to
 	}
 	return changed

@@ -12,8 +12,9 @@ import (
 )
 
 // BatchSlice is the part of a batch that arrived in one message, under one salt. Its pointers share
-// the header and the list that proves their membership in the batch. The list is immutable; when
-// only a few of its pointers are still stored, Store.Compact replaces the slice with a smaller one.
+// the batch header and a list of GUIDs and hashes that proves their membership in the batch. The
+// list is immutable. When only a few of the pointers are still stored, Store.Compact replaces the
+// slice with a smaller one.
 type BatchSlice struct {
 	Roots int // number of salts of the batch
 
@@ -27,7 +28,7 @@ type BatchSlice struct {
 
 	held      int      // number of its pointers that are stored
 	groups    []*group // the groups of those pointers
-	lastGroup *group   // cached group of the last new pointer; the next is usually the same
+	lastGroup *group   // cache: the group to which the last new pointer was added
 	inStore   int32    // index in Store.slices
 	inHeader  int32    // index in Header.slices
 }
@@ -46,9 +47,9 @@ func NewBatchSlice(signed *wire.SignedRecord, record *wire.BatchRecord, list *ba
 	return t
 }
 
-// OpenSingle builds the Deposit for a pointer that was sent on its own. If the batch has several
-// objects, proof must prove exactly one of them under salt. The caller is responsible for verifying
-// the header's signature.
+// OpenSingle verifies a pointer that was sent on its own, and returns a Deposit for it. If the
+// pointer belongs to a batch of several objects, proof must be a membership proof, under salt, for
+// exactly one object. The caller must verify the header's signature.
 func OpenSingle(space idspace.Space, signed *wire.SignedRecord, record *wire.BatchRecord, salt uint32, proof []byte) (d Deposit, err error) {
 	list, err := batch.OpenSingle(space, record, int(salt), proof)
 	if err != nil {
@@ -58,13 +59,14 @@ func OpenSingle(space idspace.Space, signed *wire.SignedRecord, record *wire.Bat
 	return Deposit{Signed: signed, Record: record, Slice: slice, Index: slice.Indexes(0, 1)[0]}, nil
 }
 
-// Salt returns the salt under which the slice proves its objects.
+// Salt returns the salt to which the slice's membership proofs apply.
 func (t *BatchSlice) Salt() int { return t.list.Salt() }
 
 // proves reports whether the slice has proofs for salt.
 func (t *BatchSlice) proves(salt int) bool { return t.list != nil && t.list.Salt() == salt }
 
-// Len returns the number of items in the slice: objects, and hashes of omitted subtrees.
+// Len returns the number of items in the slice. An item is an object, or a Merkle tree hash that
+// stands for objects of the batch that are not in the slice.
 func (t *BatchSlice) Len() int {
 	if t.list == nil {
 		return 1
@@ -109,10 +111,12 @@ func (t *BatchSlice) Indexes(from int32, limit int) (indexes []int32) {
 	return indexes
 }
 
-// Prove returns an encoded list that proves exactly the objects at the given ascending indexes.
+// Prove returns an encoded proof that the objects at the given indexes belong to the batch. The
+// indexes must be ascending.
 func (t *BatchSlice) Prove(indexes []int32) []byte { return t.list.Prove(indexes) }
 
-// appendTo appends the stored pointers whose first entry is in t.
+// appendTo appends the stored pointers of t to all. A pointer that is in several slices is appended
+// only for its first, so that an iteration over all slices visits it once.
 func (t *BatchSlice) appendTo(all []*Pointer) []*Pointer {
 	for _, g := range t.groups {
 		for _, p := range g.pointers {
@@ -124,8 +128,8 @@ func (t *BatchSlice) appendTo(all []*Pointer) []*Pointer {
 	return all
 }
 
-// hold counts one more stored pointer of t. The first one registers t with the store and with
-// header h, and h with its server.
+// hold increments the number of stored pointers of t. For the first pointer, it also registers t
+// with the store and with the header h, and registers h with its server.
 func (s *Store) hold(t *BatchSlice, h *Header) {
 	t.held++
 	if t.held > 1 {
@@ -141,12 +145,12 @@ func (s *Store) hold(t *BatchSlice, h *Header) {
 	}
 }
 
-// release counts one fewer stored pointer of t. The last one unregisters t, and also its header if
-// that has no other slices.
+// release decrements the number of stored pointers of t. At zero it unregisters t, and also the
+// header of t if that header has no other slices.
 func (s *Store) release(t *BatchSlice) {
 	t.held--
 	if t.held > 0 {
-		// Compaction rehashes the list, so wait until only a quarter is left.
+		// Compaction is expensive, so wait until at most a quarter of the objects are still stored.
 		if 4*t.held <= t.objects {
 			s.Compact(t)
 		}

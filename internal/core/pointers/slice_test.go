@@ -8,7 +8,8 @@ import (
 )
 
 // TestSliceShrinksAsPointersAreRemoved removes the pointers of a batch one by one. The remaining
-// ones must keep valid proofs, and the slice must stay within five items per remaining pointer.
+// pointers must keep valid proofs, and their BatchSlice must be compacted to at most five items
+// (GUIDs or hashes) per pointer.
 func TestSliceShrinksAsPointersAreRemoved(t *testing.T) {
 	const objects = 300
 	s := pointers.New(named("s0"), pointers.Limits{})

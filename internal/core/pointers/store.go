@@ -30,7 +30,7 @@ type Store struct {
 type Counts struct {
 	Refused uint64                            // deposits refused because of a limit
 	Because [wire.Limit_LIMIT_PEER + 1]uint64 // Refused, broken down by limit
-	Evicted uint64                            // pointers evicted by another server's
+	Evicted uint64                            // pointers evicted to make space for another server's
 	Expired uint64
 }
 
@@ -56,7 +56,7 @@ type Deposit struct {
 	From        idspace.ID    // the sender; this node itself for its own objects
 	Latency     time.Duration // to the server; a negative value keeps the known latency
 	LifeLeft    time.Duration // remaining lifetime of the record
-	Deadline    mono.Time     // branch deadline granted by the accompanying lease token
+	Deadline    mono.Time     // when the accompanying lease token stops keeping the pointer alive
 
 	header *Header // set by findHeader
 }
@@ -64,10 +64,10 @@ type Deposit struct {
 // Key returns the key of the deposited object.
 func (d Deposit) Key() Key { return Key{GUID: d.Slice.GUID(d.Index), App: d.Record.App} }
 
-// size returns the bytes of records and proofs that are charged for the pointer.
+// size returns the number of bytes that the pointer's record and proof count toward Limits.Bytes.
 func (d Deposit) size() int { return d.Slice.bytesEach }
 
-// Fingerprint returns the fingerprint that would identify the deposited pointer in listings.
+// Fingerprint returns the value that Placement.Fingerprint would have if the pointer were stored.
 func (d Deposit) Fingerprint() uint64 {
 	return newHeader(d.Server, d.Signed, d.Record).termOf(d.Key(), d.Salt, d.Roots).Hi
 }
@@ -87,7 +87,7 @@ func (d Deposit) state() State {
 type Result struct {
 	Kind    ResultKind
 	Pointer *Pointer // the stored pointer for this key and server, or nil
-	Fresh   bool     // the placement on the sender's branch, under this salt, is new
+	Fresh   bool     // the pointer was not yet on the sender's branch under this salt
 	Evicted *Pointer // the pointer that was evicted to make space, or nil
 	State   State    // the pointer's state after the deposit
 	Was     State    // for Same and Renewed: the state before the deposit
@@ -202,8 +202,8 @@ func (s *Store) full(limit wire.Limit) Result {
 	return Result{Kind: Full, Limit: limit}
 }
 
-// receive adds p to the incoming branch of d and extends that branch's deadline. fresh reports
-// whether the placement is new.
+// receive records that the sender of d has stored p at this node, and extends the deadline of the
+// sender's branch. fresh is false if p was already on that branch under the same salt.
 func (s *Store) receive(p *Pointer, d Deposit) (fresh bool) {
 	from := s.source(d)
 	fresh = !p.isAt(from)
@@ -216,7 +216,8 @@ func (s *Store) receive(p *Pointer, d Deposit) (fresh bool) {
 	return fresh
 }
 
-// source returns the incoming branch and salt of d, creating the branch if necessary.
+// source returns where d came from: its incoming branch and its salt. It creates the branch if
+// necessary.
 func (s *Store) source(d Deposit) place {
 	s.changes++
 	return place{s.branch(d.Server, d.From, d.Copy, false), d.Salt, d.Roots}
@@ -230,8 +231,9 @@ func (s *Store) setDeadline(b *Branch, until mono.Time) {
 	}
 }
 
-// Renew replaces the record of a stored pointer with the newer one in d. Unlike Put, it adds no
-// placement for the sender and never evicts. ok reports whether the record was replaced.
+// Renew replaces the record of a stored pointer with the newer one in d. Unlike Put, it does not
+// record d.From as a sender of the pointer, and never evicts. ok reports whether the record was
+// replaced.
 func (s *Store) Renew(d Deposit, now mono.Time) (p *Pointer, ok bool) {
 	p = s.Find(d.Key(), d.Server.ID)
 	if p == nil || d.LifeLeft <= 0 {
@@ -268,8 +270,8 @@ func (s *Store) renew(p *Pointer, d Deposit, now mono.Time) {
 	s.count(p, 1)
 }
 
-// setRecord attaches p, which must have no entries, to the slice and header of d, in the group
-// whose shared data is c.
+// setRecord gives p the record in d, by adding p to the group of d.Slice whose shared data is c. p
+// must not be in any slice yet.
 func (s *Store) setRecord(p *Pointer, d Deposit, now mono.Time, c shared) {
 	c.State = d.state()
 	s.hold(d.Slice, d.header)
@@ -281,8 +283,8 @@ func (s *Store) setRecord(p *Pointer, d Deposit, now mono.Time, c shared) {
 	}
 }
 
-// lacksProof reports whether d carries the same record as p, with a proof for a salt that p has no
-// proof for.
+// lacksProof reports whether d would add a batch membership proof to p: d carries the same record,
+// and a proof for a salt for which p has none.
 func (p *Pointer) lacksProof(d Deposit) bool {
 	if d.Slice.list == nil || p.slice.list == nil {
 		return false
@@ -291,8 +293,8 @@ func (p *Pointer) lacksProof(d Deposit) bool {
 	return slice == nil && (d.header == p.Header() || d.Slice.held == 0 && bytes.Equal(d.header.Signed.Payload, p.Record().Payload))
 }
 
-// addProof adds an entry to p for the proof in d, and moves the placements under that proof's salt
-// to the new entry.
+// addProof attaches the batch membership proof in d to p, as a new sliceEntry. The placements of p
+// under the proof's salt move to the new entry.
 func (s *Store) addProof(p *Pointer, d Deposit) {
 	s.count(p, -1)
 	s.hold(d.Slice, p.Header())

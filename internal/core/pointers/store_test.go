@@ -509,7 +509,8 @@ func TestForgetBranchKeepsNonEmptyBranch(t *testing.T) {
 	}
 }
 
-// Emptied reports an outgoing branch however it became empty, so that its peer can be notified.
+// Store.Emptied must return an outgoing branch whatever caused it to become empty, so that the
+// neighbor can be notified.
 func TestEmptiedReportsEveryCause(t *testing.T) {
 	for name, c := range map[string]struct {
 		d   put
@@ -575,9 +576,10 @@ func TestCursorSurvivesDeletions(t *testing.T) {
 	}
 }
 
-// TestEvictionKeepsNearAndDiverseServers offers ten near servers, a distant cluster of ten, and one
-// isolated distant server. In either order, the store must keep the nearest, the isolated one, and
-// at least one of the cluster.
+// TestEvictionKeepsNearAndDiverseServers stores pointers to more servers than one object may have:
+// ten near servers, a distant cluster of ten, and one isolated distant server. In both insertion
+// orders, the store must keep the nearest server, the isolated one, and at least one of the
+// cluster.
 func TestEvictionKeepsNearAndDiverseServers(t *testing.T) {
 	type server struct {
 		name    string

@@ -8,10 +8,10 @@ import (
 	"slices"
 )
 
-// table is a hash table of pointers by key. It exists to save memory: with a million pointers it
-// needs 14 bytes per pointer, where a Go map needs 38 and the pointer itself 50. It uses extendible
-// hashing: a segment that grows too large is split, so no insertion ever has to copy the whole
-// table.
+// table is a hash table of pointers by key. It exists to save memory: with a million pointers, its
+// overhead is 14 bytes per pointer, where a Go map's is 38. (A pointer itself takes 50 bytes.) It
+// uses extendible hashing: a segment that grows too large is split, so no insertion ever has to
+// copy the whole table.
 //
 // The hash function is randomly seeded, so an attacker cannot choose colliding keys. The resulting
 // order of pointers is never visible outside this package.
@@ -148,9 +148,9 @@ func (t *table) remove(o *Pointer) {
 	}
 }
 
-// rehash resizes segment p, which contains hash, to fit its pointers. A large segment is split
-// instead, unless it is far larger than the average: then most of its pointers have the same key,
-// and a split would not separate them.
+// rehash resizes segment p to fit its pointers, or splits it if it is large. hash is any hash that
+// maps to p. A segment that is far larger than the average is never split, because most of its
+// pointers then have the same key and a split would not separate them.
 func (t *table) rehash(p *segment, hash uint64) {
 	type hashed struct {
 		hash uint64

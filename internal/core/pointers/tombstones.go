@@ -15,7 +15,8 @@ type queuedTombstone struct {
 	sequence Sequence
 }
 
-// isCurrent reports whether the pointer is still stored as the same tombstone.
+// isCurrent reports whether this queue entry is still valid: its tombstone has been neither deleted
+// nor replaced by a newer record.
 func (t queuedTombstone) isCurrent() bool {
 	return t.slice.held > 0 && t.State == Withdrawn && t.Sequence() == t.sequence
 }
@@ -35,8 +36,9 @@ func (s *Store) admitsTombstone(d Deposit) bool {
 	return fits && ofObject < s.limits.PerObject && d.Server.tombstones < s.limits.PerServer && s.tombstones.pointers < s.limits.PerNode
 }
 
-// limitTombstones deletes the oldest tombstones if there are too many. It deletes an eighth of the
-// limit at a time, because every deletion round makes neighbors resynchronize their branches.
+// limitTombstones deletes the oldest tombstones if there are too many. It deletes down to 7/8 of
+// the limit, so that it runs rarely: every round of deletions makes neighbors resynchronize with
+// this node.
 func (s *Store) limitTombstones() {
 	if limit := s.limits.PerNode; s.tombstones.pointers > limit || s.tombstones.bytes > s.limits.Bytes/2 {
 		for s.tombstones.pointers > 1 && (s.tombstones.pointers > limit*7/8 || s.tombstones.bytes > s.limits.Bytes*7/16) {
@@ -50,8 +52,8 @@ func (s *Store) limitTombstones() {
 	s.trimTombstones()
 }
 
-// trimTombstones removes the stale entries from s.oldTombstones once they make up more than half of
-// it.
+// trimTombstones removes the entries of deleted or replaced tombstones from s.oldTombstones, once
+// such entries make up more than half of the list.
 func (s *Store) trimTombstones() {
 	if len(s.oldTombstones) > 2*s.tombstones.pointers+maxIdleCapacity {
 		s.oldTombstones = slices.DeleteFunc(s.oldTombstones, func(t queuedTombstone) bool { return !t.isCurrent() })
