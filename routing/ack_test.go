@@ -25,7 +25,7 @@ func (s *rttRecorder) Post(l env.Local) {
 func TestAckCoversSeveralEnvelopes(t *testing.T) {
 	for waited, want := range map[uint32]time.Duration{
 		700:    9300 * time.Microsecond,
-		90_000: 10*time.Millisecond - wire.MaxAckWait, // the claimed delay is capped
+		90_000: 10*time.Millisecond - wire.MaxAckWait, // the router caps the reported ack delay
 	} {
 		r, m, from := populatedRouter(t, 1000, links.New(links.Config{}.WithDefaults()))
 		e := &rttRecorder{sink: sink{rng: rand.New(rand.NewPCG(1, 1))}}

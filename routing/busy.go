@@ -7,13 +7,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Load shedding: a node whose uplink is congested rejects application requests from other nodes. It
-// sets Busy in the acknowledgement, which costs almost nothing, and keeps forwarding the requests
-// that it has already accepted. The sender still has the rejected request and tries another node of
-// the same slot. If there is none, the sender refuses the request as busy, so that the origin
-// lowers its send rate.
+// Load shedding: a node whose uplink is congested rejects new application requests from other
+// nodes, by setting Busy in the acknowledgement. This costs almost nothing. Requests that the node
+// has already accepted are still forwarded.
+//
+// The sender still has the rejected request, and tries another node in the same routing table slot.
+// If there is none, the sender returns a busy refusal to the request's origin, which then lowers
+// its send rate.
 
-// maxUplinkDelay is the uplink queuing delay above which this node sheds requests.
+// maxUplinkDelay is the uplink queuing delay above which this node rejects requests as busy.
 const maxUplinkDelay = 500 * time.Millisecond
 
 // shouldShed reports whether this node rejects the incoming envelope m as busy.

@@ -60,7 +60,7 @@ type transmission struct {
 	sent mono.Time
 }
 
-// servedCall is a request that was consumed or refused at this node.
+// servedCall records a request that this node handled or refused instead of forwarding it.
 type servedCall struct {
 	reply   *wire.Routed  // nil until the reply is sent, and after its eviction
 	note    *wire.HopNote // this node's entry in the route trace; nil unless Explain is set
@@ -74,8 +74,8 @@ type callCache struct {
 	bytes   int           // total size of the cached reply bodies
 }
 
-// maxReplyBytes limits the total size of the cached reply bodies. A duplicate request gets no reply
-// if the original reply exceeded this limit or has been evicted.
+// maxReplyBytes limits the total size of the cached reply bodies. If a reply is larger than this or
+// has been evicted, duplicates of its request go unanswered.
 const maxReplyBytes = 16 << 20
 
 func newCallCache(size int) *callCache {

@@ -9,7 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestCallCacheKeepsNewest checks the call cache against a model that lists all calls.
+// TestCallCacheKeepsNewest adds random calls to the cache. The cache must stay within its size, and
+// must keep each of the newest calls until the call is older than maxEnvelopeTTL.
 func TestCallCacheKeepsNewest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		size := rapid.IntRange(1, 20).Draw(t, "size")
@@ -55,7 +56,7 @@ func TestCallCacheLimitsReplyBytes(t *testing.T) {
 			t.Fatalf("after %d replies: %d cached with %d bytes, byte counter is %d", id+1, answered, bytes, c.bytes)
 		}
 	}
-	for now, id := now.Add(2*maxEnvelopeTTL), uint64(0); id < capacity; id++ { // evict all calls with unanswered ones
+	for now, id := now.Add(2*maxEnvelopeTTL), uint64(0); id < capacity; id++ { // replace all entries with calls that have no reply
 		c.add(1<<32+id, now)
 	}
 	c.storeReply(c.find(1<<32), &wire.Routed{})

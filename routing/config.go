@@ -8,11 +8,13 @@ import (
 
 // Config holds the limits and timeouts of a Router.
 type Config struct {
-	// Pending is the maximum number of envelopes waiting for an acknowledgement or a probe result.
-	// Beyond it, requests are refused and replies are dropped. A single neighbor may occupy at most as
-	// many entries as are still free. If zero, 8192.
+	// Pending is the maximum number of envelopes that may wait in the router, for example for an
+	// acknowledgement or a probe result. At this limit, requests are refused and replies are dropped.
+	// To leave room for others, one neighbor may use only as many entries as remain free. If zero,
+	// 8192.
 	Pending int
-	// Calls is the maximum number of locally consumed calls whose replies are cached. If zero, 8192.
+	// Calls is the maximum number of requests served by this node that are cached, with their replies,
+	// in order to answer duplicates. If zero, 8192.
 	Calls int
 	// Dial is the timeout for the first hop of RouteVia, including the dial. If zero, 3 s.
 	Dial time.Duration
@@ -21,11 +23,11 @@ type Config struct {
 	// Park is the interval at which parked envelopes (those without a usable next hop) are retried. If
 	// zero, 200 ms.
 	Park time.Duration
-	// Settle is the delay between a change of the routing tables and the retry of parked envelopes.
-	// Changes within this delay share one retry. If zero, 10 ms.
+	// Settle is how long after a change of the routing tables the router retries the envelopes that
+	// had no usable next hop. Changes within this delay share one retry. If zero, 10 ms.
 	Settle time.Duration
-	// Pass is how long a joining node delays becoming a member while it waits for the reply to a
-	// request that it forwarded to a member. If zero, 1.5 s.
+	// Pass is the longest time that a joining node waits for the reply to a request that it has
+	// forwarded to a member. The node does not become a member while it waits. If zero, 1.5 s.
 	Pass time.Duration
 	// Lossy indicates that links can lose messages even while both ends are up. If it is set, all
 	// replies are acknowledged.

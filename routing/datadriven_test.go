@@ -31,7 +31,8 @@ func (w *recordingEnv) Send(to idspace.ID, m wire.Message) {
 	w.Env.Send(to, m)
 }
 
-// fakeUpcall is a Leader that logs its calls. Test commands control its behavior.
+// fakeUpcall is a routing.Leader (an upcall that also gives route hints) that logs its calls. Test
+// commands control its behavior.
 type fakeUpcall struct {
 	*harness
 	consume bool // OnHop consumes requests
@@ -75,7 +76,8 @@ type harness struct {
 	by     idspace.ID // the relay that Judge returns
 }
 
-// Judge returns the result set by the last "holes" command, for every key.
+// Judge implements routing.Guard. For every key it returns the hole check result that the last
+// "holes" command set.
 func (s *harness) Judge(_ env.Env, key idspace.ID, _ []idspace.ID) (routing.Holes, idspace.ID) {
 	s.Line("judge %s: %s", s.Of(key), [...]string{"empty", "relayed", "asked", "unknown"}[s.holes])
 	return s.holes, s.by

@@ -13,8 +13,9 @@ import (
 // empty slots (holes) which the route skipped really have no live node
 // (docs/adr/0012-hole-checks.md).
 type Guard interface {
-	// Judge returns the state of the holes on the route to key. For HolesRelayed, by is the relay that
-	// can reach the node in the hole. Excluded nodes are treated as nonexistent.
+	// Judge checks the empty slots (holes) on the route to key, ignoring the excluded nodes. If found
+	// is HolesRelayed, a live node belongs in one of the slots, and by is a relay that can reach that
+	// node.
 	Judge(e env.Env, key idspace.ID, excluded []idspace.ID) (found Holes, by idspace.ID)
 }
 
@@ -26,8 +27,8 @@ type Holes uint8
 const (
 	HolesEmpty   Holes = iota // the holes have no live node
 	HolesRelayed              // a hole has a live node that is reachable only through a relay
-	HolesAsked                // a witness was queried; env.Witnessed is posted when it responds
-	HolesUnknown              // no witness could give a definite response
+	HolesAsked                // a query to another node is pending; env.Witnessed signals the response
+	HolesUnknown              // none of the queried nodes could give a definite response
 )
 
 // SetGuard sets the Guard that is consulted before this node replies as root. Package node calls it
@@ -42,9 +43,11 @@ type rootCheck struct {
 }
 
 // checkRoot decides whether this node may reply to m as root now. A member is always the root of
-// its own ID. A node in the unsure state (see Doubt) still serves self-probes, in which a node
-// looks up its own ID. Self-probes must pass the hole check too: after a reply from a false root,
-// the requester would mistake that root's neighbors for nodes of another overlay.
+// its own ID.
+//
+// While Doubt is in effect, this node refuses requests for other keys, except self-probes (lookups
+// by a node of its own ID). Self-probes must still pass the hole check. If the wrong root replied
+// to one, the requester would conclude that this root's neighbors belong to another overlay.
 func (r *Router) checkRoot(e env.Env, m *wire.Routed) rootCheck {
 	const unsure = wire.Refusal_REFUSAL_UNSURE
 	switch {
@@ -90,9 +93,9 @@ func (r *Router) proceedAsRoot(e env.Env, p *decision) bool {
 	return true
 }
 
-// copyForRelay returns the copy of m to send to the relay o.relay, which can reach the true root.
-// The copy excludes this node from routing. The result is nil if there is no link to the relay, or
-// if this node cannot be added to m.Excluded.
+// copyForRelay returns the copy of m to send to o.relay, a node that can reach the true root. The
+// copy lists this node in Excluded, so that it is not routed back here. The result is nil if there
+// is no link to the relay, or if m.Excluded is full or already lists this node.
 func (r *Router) copyForRelay(m *wire.Routed, o rootCheck) *wire.Routed {
 	excluded := wire.IDs(m.Excluded)
 	if o.relay.IsZero() || !r.links.Linked(o.relay) || len(excluded) == wire.MaxExclude || slices.Contains(excluded, r.tables.Self) {
@@ -108,6 +111,6 @@ func (r *Router) excludingSelf(m *wire.Routed) *wire.Routed {
 	return out
 }
 
-// OnWitnessed retries the parked envelopes, because a completed hole check may have determined
-// their root.
+// OnWitnessed handles env.Witnessed, which signals that a hole check has completed. It retries all
+// envelopes that wait for a next hop, because the check may have determined their root.
 func (r *Router) OnWitnessed(e env.Env) { r.unpark(e) }

@@ -9,9 +9,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Leader is an Upcall that can provide a route hint (a Lead): a better next hop than the root rule
-// gives. Hints come from pointers, which record the server of an object and the neighbor through
-// which that server is reached.
+// Leader is an Upcall that can suggest a better next hop than routing by key would choose. Such a
+// route hint (a Lead) comes from a stored pointer, which names the server of an object and the
+// neighbor through which that server is reached.
 type Leader interface {
 	Upcall
 	// Lead returns a route hint for m; ok is false if there is none. The function open reports whether
@@ -21,10 +21,11 @@ type Leader interface {
 
 // Lead is a route hint for a request.
 type Lead struct {
-	To  idspace.ID // next hop, accepted by open; if zero, route by surrogate distance
+	To  idspace.ID // next hop, for which open must be true; if zero, route by key as usual
 	Key idspace.ID // new destination node of the request; if zero, the key is unchanged
-	// Routers holds the concatenated IDs of the routers of node Key, if that node is a client. The
-	// request is routed through them when no hint leads to the client.
+	// Routers is set if node Key is a client, which cannot be dialed. It holds the concatenated IDs of
+	// the members through which the client is reached. The request is routed to these members when no
+	// hint leads to the client.
 	Routers []byte
 }
 

@@ -13,15 +13,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// joining is the state for handling other nodes' requests before this node is a member. In the
-// first phase the router forwards these requests to members (proxies). In the second phase it holds
-// them until this node is a member, so that a key never has two roots at the same time
-// (docs/adr/0008-insertion.md).
+// joining is the state for handling other nodes' requests before this node is a member
+// (docs/adr/0008-insertion.md). In the first phase, the router forwards the requests to members,
+// called proxies. In the second phase, it queues the requests until this node is a member, so that
+// a key never has two roots at the same time.
 type joining struct {
-	// proxies are the members that reply in place of this node, best first. The last is the seed.
+	// proxies are the members that reply in place of this node, best first. The last one is the seed
+	// (the bootstrap peer).
 	proxies []idspace.ID
-	// proxied maps each call that was forwarded to a proxy and still awaits its reply to the time at
-	// which this node stops waiting.
+	// proxied holds the calls that were forwarded to a proxy and have no reply yet. The value is the
+	// time at which this node stops waiting for the reply.
 	proxied map[uint64]mono.Time
 	holding bool // second phase: incoming requests are queued in held
 	held    []heldRequest
@@ -33,17 +34,17 @@ type heldRequest struct {
 	since mono.Time
 }
 
-// Defer makes this node forward other nodes' requests to a proxy until it is a member. The proxy is
-// the first of the given members that has responded to this node before. The last given member must
-// be the seed, which is known to have responded.
+// Defer makes this node, while it is joining, forward other nodes' requests to a member (a proxy).
+// The router uses the first node in the list that has ever responded to this node. The list must
+// end with the seed (the bootstrap peer), which is known to have responded.
 func (r *Router) Defer(e env.Env, to ...idspace.ID) {
 	r.joining.proxies = to
 	r.release(e)
 }
 
-// Hold makes this node queue other nodes' requests until it is a member. The router posts
-// env.Drained once every request that it forwarded to a proxy has been answered by the previous
-// root or has timed out.
+// Hold makes this joining node queue other nodes' requests until it is a member, instead of
+// forwarding them to a proxy. The router posts env.Drained once all requests forwarded earlier have
+// been answered or have timed out.
 func (r *Router) Hold(e env.Env) {
 	r.joining.holding = true
 	r.checkDrained(e)
@@ -63,15 +64,16 @@ func (r *Router) checkDrained(e env.Env) {
 	}
 }
 
-// OnActivated allows this node to reply as root, and processes the held requests.
+// OnActivated is called when this node becomes a member and may reply as root. It routes the
+// requests that were queued during the join.
 func (r *Router) OnActivated(e env.Env) {
 	clear(r.joining.proxied)
 	e.StopTimer(env.TimerKey{Machine: env.Routing, What: timerProxied})
 	r.release(e)
 }
 
-// release routes the held requests. It filters duplicates again, because copies of one request may
-// have arrived over different paths.
+// release routes the requests that were queued during the join. It filters duplicates again,
+// because copies of one request may have arrived over different paths.
 func (r *Router) release(e env.Env) {
 	held := r.joining.held
 	r.joining.holding, r.joining.held = false, nil
@@ -83,7 +85,7 @@ func (r *Router) release(e env.Env) {
 	}
 }
 
-// aged returns the request with the time spent on hold subtracted from its timeouts.
+// aged returns a copy of the request whose timeouts are reduced by the time it spent in the queue.
 func (h heldRequest) aged(now mono.Time) inbound {
 	v := h.inbound
 	v.msg = v.msg.Copy()
@@ -108,7 +110,8 @@ func (r *Router) trackProxied(e env.Env, m *wire.Routed) {
 	}
 }
 
-// untrackProxied stops waiting for the reply m if its request was forwarded to a proxy.
+// untrackProxied records that the reply m has arrived, if this node forwarded the request to a
+// proxy.
 func (r *Router) untrackProxied(e env.Env, m *wire.Routed) {
 	if r.isProxied(m.Call) {
 		delete(r.joining.proxied, m.Call)
@@ -116,9 +119,9 @@ func (r *Router) untrackProxied(e env.Env, m *wire.Routed) {
 	}
 }
 
-// shouldHold reports whether to queue a request until this node is a member. A request that other
-// joining nodes have proxied is not held, because those nodes wait only a limited time for its
-// reply. The exception is a request whose exclusion list is full.
+// shouldHold reports whether to queue request v until this node is a member. A request that other
+// joining nodes have already forwarded (they are listed in Excluded) is not queued, because those
+// nodes wait only a limited time for the reply. It is queued anyway if Excluded is full.
 func (r *Router) shouldHold(v inbound) bool {
 	if !r.joining.holding || v.from == r.tables.Self || r.isProxied(v.msg.Call) || !r.hasQuota(v.from) {
 		return false
@@ -127,9 +130,9 @@ func (r *Router) shouldHold(v inbound) bool {
 	return excluded == 0 || excluded == wire.MaxExclude
 }
 
-// shouldProxy reports whether this node, not yet a member, forwards another node's request m
-// instead of serving it. Without proxying, two nodes that join concurrently would wait for each
-// other.
+// shouldProxy reports whether this node is still joining and must forward another node's request m
+// instead of serving it. Without such forwarding, two nodes that join concurrently would wait for
+// each other.
 func (r *Router) shouldProxy(m *wire.Routed, from idspace.ID) bool {
 	return !r.Active() && from != r.tables.Self && len(r.joining.proxies) > 0 && !slices.Contains(wire.IDs(m.Excluded), r.tables.Self)
 }
@@ -155,21 +158,21 @@ func (r *Router) viaProxy(m *wire.Routed) (out *wire.Routed, hop surrogate.Hop, 
 	return out, r.proxy(out, nil), true
 }
 
-// proxyWaitExpired reports whether the joining nodes that proxied m may have stopped waiting for
-// its reply and become members. One of them may then be the root. The margin of 100 ms covers
-// unmeasured delays.
+// proxyWaitExpired reports whether the joining nodes that forwarded m may have stopped waiting for
+// the reply. Such a node may have become a member since, and may now be the root of m. The margin
+// of 100 ms covers unmeasured delays.
 func proxyWaitExpired(m *wire.Routed) bool { return m.AwaitedMs > 0 && m.AwaitedMs < 100 }
 
-// ByWayOfMembers reports whether m is a join request whose exclusion list is full of the joining
-// nodes that it has passed. The next member that receives m inserts the new node, even if that
-// member is not the root.
+// ByWayOfMembers reports whether m is a join request that has passed through so many other joining
+// nodes that m.Excluded is full. Such a request no longer needs to reach its root: the next member
+// that receives it inserts the new node.
 func ByWayOfMembers(m *wire.Routed) bool {
 	return m.BodyKind == wire.BodyKind_BODY_JOIN && len(m.Excluded) == wire.MaxExclude*idspace.Size
 }
 
-// proxy returns the hop to a member that replies in place of this node. It prefers the configured
-// proxies, and falls back to the nodes with the next smallest surrogate distance to the key. If no
-// member is usable, the hop is RULE_ROOT and the caller must refuse m.
+// proxy returns the hop to a member that replies in place of this joining node. It prefers the
+// members passed to Defer, and falls back to the nodes that would be the key's root without this
+// node. If no member is usable, the hop is RULE_ROOT and the caller must refuse m.
 func (r *Router) proxy(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
 	excluded := wire.IDs(m.Excluded)
 	successors := r.tables.Heirs(wire.ID(m.Key), wire.MaxExclude+1)

@@ -7,19 +7,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Circles are the upper RTT bounds of the tiers from which near nodes are chosen: the local area
-// and the same region of the world (docs/adr/0024-near-nodes.md). All nodes must use the same
-// values.
+// Circles are the upper bounds of the two RTT tiers: the local area, and the same region of the
+// world. Router.Near chooses one node from each tier (docs/adr/0024-near-nodes.md). All nodes must
+// use the same values.
 var Circles = [...]time.Duration{15 * time.Millisecond, 60 * time.Millisecond}
 
-// Near returns the near nodes of key. For each RTT tier, the near node is the node with the
-// smallest surrogate distance to key among this node and the neighbors whose measured RTT is in the
-// tier. The result omits this node and duplicates.
+// Near returns the near nodes of key: at most one nearby neighbor for each RTT tier (see Circles).
+// Among this node and the neighbors in a tier, it chooses the one with the smallest surrogate
+// distance to key. The result omits this node and duplicates.
 //
-// Servers store copies of their pointers at near nodes, and lookups query them. This works because
-// two nodes that are close to each other and to the same neighbors choose the same near nodes.
-// Suspected neighbors are included, as in Tables.Course, so that suspicion does not move the
-// copies.
+// Servers store copies of their pointers at near nodes, and lookups query near nodes. This works
+// because a server and a requester that are close together, with the same neighbors nearby, choose
+// the same near nodes. As in Tables.Course, neighbors suspected of failure are included, so that a
+// suspicion alone does not move the copies.
 func (r *Router) Near(key idspace.ID) (all []idspace.ID) {
 	var nearest [len(Circles)]idspace.ID
 	for i := range nearest {

@@ -33,9 +33,9 @@ const (
 	// with each round trip to the first hop.
 	initialWindow = 8
 	maxWindow     = 8192
-	// busyFactor is the multiplicative decrease applied on a busy signal. The window is first capped
-	// at twice the number of requests in flight. That cap is at least minWindowCap, because when few
-	// requests are in flight, other senders have probably caused the overload.
+	// busyFactor multiplies the window on a busy signal. Before that, the window is capped at twice
+	// the number of requests in flight. The cap is never below minWindowCap: if this node has few
+	// requests in flight, other senders have probably caused the overload.
 	busyFactor   = 0.7
 	minWindowCap = initialWindow
 	// inFlightTTL is how long an unanswered request counts as in flight before it is presumed lost.
@@ -46,7 +46,7 @@ const (
 	// waited longer than this.
 	maxQueueWait = time.Second
 	maxQueue     = 1024
-	// queueInterval is how often the queue is polled while no replies arrive.
+	// queueInterval is how often the pacer tries to send queued requests while no replies arrive.
 	queueInterval = 50 * time.Millisecond
 )
 
@@ -90,8 +90,8 @@ func (p *pacer) expire(now mono.Time) {
 	}
 }
 
-// onReply records the reply to a request, however late. It grows the window only after slow start;
-// during slow start the first hop's acknowledgement has already done so.
+// onReply records the reply to a request, even a late one. It grows the window, except during slow
+// start, when the window grows on the first hop's acknowledgement instead.
 func (p *pacer) onReply(call uint64, now mono.Time) {
 	if p.window.Steady() {
 		p.grow(now)
@@ -107,8 +107,8 @@ func (p *pacer) grow(now mono.Time) {
 	}
 }
 
-// onBusy records that a node refused call as busy. The window shrinks only once for all requests
-// that were in flight at the same time.
+// onBusy shrinks the window because a node refused call as busy. A call sent before the last
+// decrease does not shrink the window again, so a burst of refusals counts only once.
 func (p *pacer) onBusy(call uint64, now mono.Time) {
 	if sent, ok := p.inFlight[call]; ok && (p.lastBusy == 0 || sent > p.lastBusy) {
 		p.shrink(now)
@@ -129,7 +129,8 @@ func (p *pacer) shrink(now mono.Time) {
 	p.lastBusy = now
 }
 
-// paceReply reports to the pacer the reply to, or refusal of, a request that originated here.
+// paceReply updates the congestion window when a request that originated here is answered or
+// refused.
 func (r *Router) paceReply(e env.Env, m *wire.Routed, why wire.Refusal) {
 	if !isPaced(m.BodyKind) {
 		return
@@ -179,7 +180,8 @@ func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
 	return true
 }
 
-// refuseQueued reports to the request's upcall that t was refused as busy and never sent.
+// refuseQueued tells the state machine that originated request t that it was refused as busy and
+// never sent.
 func (r *Router) refuseQueued(e env.Env, t *transit) {
 	r.upcalls[t.in.BodyKind].OnLost(e, t.in, wire.Refusal_REFUSAL_BUSY)
 }

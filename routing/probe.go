@@ -9,12 +9,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Liveness probes: once a message has been sent to a server that turns out to be dead, the origin
-// cannot know whether it was delivered, so it cannot try another server. Therefore, shortly after a
-// neighbor has failed, the last hop probes a server that it has not heard from since the failure,
-// and only then sends the message. This costs one extra round trip, for the first message only.
-// After an alarm (see links.Table.NoteAlarm) every hop probes its next hop, because a hop that does
-// not acknowledge a message may still have forwarded it.
+// Liveness probes: if a message is sent to a server that turns out to be dead, the origin cannot
+// know whether it was delivered, and so cannot try another server. To avoid this, the router probes
+// before it sends in two cases:
+//   - A neighbor has failed recently. The last hop then probes the server, unless it has heard from
+//     the server since that failure. This costs one extra round trip, for the first message only.
+//   - An alarm was raised (see links.Table.NoteAlarm). Every hop then probes its next hop, because
+//     a hop that does not acknowledge a message may still have forwarded it.
 
 // probeWait is an envelope that waits for the result of a liveness probe of its next hop.
 type probeWait struct {
@@ -38,9 +39,9 @@ func (r *Router) probeBeforeSend(e env.Env, t *transit, hop surrogate.Hop) {
 	e.Post(&env.Probe{Peer: hop.To, Use: wire.Use_USE_NONE, For: env.Routing})
 }
 
-// OnVerdict handles the result of a liveness probe. Envelopes waiting for the probed peer are sent
-// if it is alive, and rerouted otherwise. A rerouted message has not been transmitted yet, so its
-// origin may still try another server.
+// OnVerdict handles v, the result of a liveness probe. Envelopes waiting for the probed peer are
+// sent if the peer is alive, and rerouted otherwise. A rerouted message has not been transmitted
+// yet, so its origin may still try another server.
 func (r *Router) OnVerdict(e env.Env, v *env.Verdict) {
 	waiting := r.awaitingProbe
 	r.awaitingProbe = nil

@@ -51,8 +51,9 @@ func TestLivenessProbeBeforeMessage(t *testing.T) {
 	}
 }
 
-// The message was never sent to the dead hop, so it must not be marked as Resent: a refusal still
-// proves that it was not delivered.
+// A message whose next hop fails the liveness probe is rerouted. It was never sent to the dead hop,
+// so it must not be marked as Resent. A later refusal then still proves that the message was not
+// delivered.
 func TestLivenessProbeFailureReroutesMessage(t *testing.T) {
 	p, hop := sendAfterFailure((*links.Table).NoteAlarm, time.Second, "405")
 	dead, other := digits("41"), digits("42")

@@ -5,17 +5,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Per-neighbor quota: one neighbor may have at most as many waiting envelopes as the router has
-// free entries (docs/adr/0022-per-neighbor-quota.md). A request is charged to the neighbor that
-// sent it, and a reply to the neighbor that will receive it.
+// Per-neighbor quota: to keep one neighbor from filling the router, a neighbor may have only as
+// many waiting envelopes as the router has free entries (docs/adr/0022-per-neighbor-quota.md). A
+// request counts against the neighbor that sent it. A reply counts against the neighbor that will
+// receive it.
 
-// hasQuota reports whether one more waiting envelope may be charged to owner.
+// hasQuota reports whether the quota of the neighbor owner allows one more waiting envelope.
 func (r *Router) hasQuota(owner idspace.ID) bool {
 	free := r.cfg.Pending - r.Pending()
 	return free > 0 && (owner == r.tables.Self || r.waiting[owner] < free)
 }
 
-// charge adds delta to the number of waiting envelopes charged to owner.
+// charge adds delta to the number of waiting envelopes that count against owner's quota.
 func (r *Router) charge(owner idspace.ID, delta int) {
 	r.waiting[owner] += delta
 	if r.waiting[owner] == 0 {
@@ -23,8 +24,9 @@ func (r *Router) charge(owner idspace.ID, delta int) {
 	}
 }
 
-// ownerOf returns the node to which a waiting reply is charged: the next node on its path. A sender
-// can put any ID there, so if that node is not a neighbor, the sender is charged instead.
+// ownerOf returns the node whose quota a waiting reply counts against. This is normally the next
+// node on the reply's path. The sender could have put any ID in the path, so if the next node is
+// not a neighbor, the sender's quota is used instead.
 func (r *Router) ownerOf(reply *wire.Routed, from idspace.ID) idspace.ID {
 	next := idspace.ID(reply.Path[len(reply.Path)-idspace.Size:])
 	if from != r.tables.Self && !r.links.Linked(next) {

@@ -80,7 +80,7 @@ func (r *Router) sendBack(e env.Env, reply, request *wire.Routed) {
 	if len(request.Path) > 0 {
 		out.Key = request.Path[:idspace.Size] // the origin: the routing target if the path is broken
 	}
-	// The reply need not outlive the request's deadline, when the origin stops waiting.
+	// The origin stops waiting at the request's deadline, so the reply expires then at the latest.
 	out.DeadlineMs = min(request.DeadlineMs, uint32(r.cfg.Life/time.Millisecond))
 	origin := wire.ID(out.Key)
 	if reply.Refusal != wire.Refusal_REFUSAL_NONE || !r.canReplyDirectly(request) || !r.hasQuota(origin) {
@@ -92,11 +92,13 @@ func (r *Router) sendBack(e env.Env, reply, request *wire.Routed) {
 	r.send(e, t, surrogate.Hop{To: origin})
 }
 
-// canReplyDirectly reports whether the reply to request may skip the reverse path and go directly
-// to the origin. The origin must be a neighbor whose RTT does not exceed that of the request's
-// path. The reverse path is required if a joining node on it is waiting for the reply. The caller
-// also uses the reverse path for refusals, because a hop that sent the request twice must mark them
-// as Resent.
+// canReplyDirectly reports whether the reply to request may go directly to the origin instead of
+// retracing the request's path. The origin must be a neighbor, and the direct link must be no
+// slower than that path. The reply must retrace the path if a joining node on the path is waiting
+// for it.
+//
+// The caller never sends refusals directly, because a hop that sent the request twice must mark the
+// refusal as Resent.
 func (r *Router) canReplyDirectly(request *wire.Routed) bool {
 	switch request.BodyKind {
 	case wire.BodyKind_BODY_PUBLISH, wire.BodyKind_BODY_LOCATE, wire.BodyKind_BODY_MESSAGE:
@@ -112,13 +114,14 @@ func (r *Router) canReplyDirectly(request *wire.Routed) bool {
 	return linked && !r.links.Suspect(origin) && rtt <= spent && spent < congestedPathRTT
 }
 
-// congestedPathRTT is the path RTT at which links are assumed to be congested. The RTT to the
-// origin may have been measured before the congestion began, so it is then ignored.
+// congestedPathRTT is the total RTT of a request's path at which the network is assumed to be
+// congested. The reply is then not sent directly to the origin, because the RTT of the direct link
+// may have been measured before the congestion began.
 const congestedPathRTT = time.Second
 
-// onReply delivers a reply to its upcall if the call originated here, and forwards it otherwise. If
-// this node sent the request more than once, a refusal is marked as Resent, because another copy
-// may have been delivered.
+// onReply passes a reply to the local state machine if the request originated here, and otherwise
+// forwards the reply toward the origin. If this node sent the request more than once, a refusal is
+// marked as Resent, because another copy of the request may have been delivered.
 func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID) {
 	if m.Refusal != wire.Refusal_REFUSAL_NONE && !m.Resent && r.resent.find(m.Call) != nil {
 		m = m.Copy()
@@ -143,9 +146,9 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID) {
 	}
 }
 
-// sendReply sends a reply to the last node on its path that is neither suspected nor already tried.
-// If no such node remains, it routes the reply to the origin's ID. It modifies t.msg, so the caller
-// must pass a copy that has not been sent.
+// sendReply forwards a reply back along its path, skipping nodes that are suspected of failure or
+// were already tried. If no node of the path remains, it routes the reply to the origin's ID. It
+// modifies t.msg, so the caller must pass a copy that has not been sent.
 func (r *Router) sendReply(e env.Env, t *transit) {
 	rest := t.msg.Path
 	if t.path != nil { // the direct reply was not acknowledged; fall back to the reverse path

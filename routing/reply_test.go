@@ -20,7 +20,7 @@ import (
 type testNetwork struct {
 	nodes       map[idspace.ID]*testNode
 	undelivered map[idspace.ID][]*wire.Routed
-	intercept   func(to idspace.ID, m *wire.Routed) bool // optional; selects more envelopes to intercept
+	intercept   func(to idspace.ID, m *wire.Routed) bool // optional; true diverts m to undelivered
 }
 
 // testNode is a router in a testNetwork, together with its Env and upcall.
@@ -141,7 +141,7 @@ func TestRefusalOfResentMessageIsMarked(t *testing.T) {
 }
 
 // A joining node forwards a request to a member that is closer to the key. Once that member has
-// replied, Hold must report Drained without waiting.
+// replied, no forwarded request is outstanding, so Hold must post env.Drained immediately.
 func TestJoiningNodeDrainsOnProxiedReply(t *testing.T) {
 	p := &testNetwork{nodes: map[idspace.ID]*testNode{}, undelivered: map[idspace.ID][]*wire.Routed{}}
 	joining := p.addNode("8", "a", "9")
@@ -162,9 +162,9 @@ func TestJoiningNodeDrainsOnProxiedReply(t *testing.T) {
 	t.Errorf("Drained was delayed by %v", waited)
 }
 
-// The origin is alive and sends a request through node b1, but the root has not heard from it on
-// their direct link for 20 s, and that link drops everything. The reply must fall back to the
-// reverse path.
+// The origin sends a request to the root through node b1. The direct link between root and origin
+// drops everything and has been idle for 20 s. The root's direct reply is lost, so the root must
+// fall back to replying through b1.
 func TestDirectReplyFallsBackToPath(t *testing.T) {
 	p := &testNetwork{nodes: map[idspace.ID]*testNode{}, undelivered: map[idspace.ID][]*wire.Routed{}}
 	root := p.addNode("9", "a", "b1").activate()

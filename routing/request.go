@@ -16,9 +16,9 @@ func (r *Router) Route(e env.Env, m *wire.Routed) {
 	r.RouteAround(e, m, nil)
 }
 
-// RouteAround is like Route, for retrying an unanswered request. It avoids the first hops in tried
-// if another neighbor is closer to the key than this node. It returns the chosen first hop, or zero
-// if there is none yet.
+// RouteAround is like Route, but is meant for retrying an unanswered request. It avoids the first
+// hops listed in tried, provided that some other neighbor also makes progress toward the key. It
+// returns the chosen first hop, or zero if there is none yet.
 func (r *Router) RouteAround(e env.Env, m *wire.Routed, tried []idspace.ID) (first idspace.ID) {
 	r.initRequest(m)
 	first = r.nextHopAround(m, tried).To
@@ -70,14 +70,16 @@ func (r *Router) OnRouted(e env.Env, from idspace.ID, m *wire.Routed) {
 		r.arrived.add(key, e.Now())
 		r.decide(e, inbound{msg: m, from: from})
 	case !r.Active() && ByWayOfMembers(m) && slices.Contains(wire.IDs(m.Path), r.tables.Self):
-		r.refuse(e, m, from, wire.Refusal_REFUSAL_NOT_JOINED) // it looped without reaching a member
+		r.refuse(e, m, from, wire.Refusal_REFUSAL_NOT_JOINED) // the join request has looped back
 	}
 }
 
-// dedupKey returns the key by which duplicates of a request are detected. A request may
-// legitimately revisit a node in a different routing state, so the key depends on the number of
-// excluded nodes, the number of remaining routers, whether a hint has redirected the request
-// (Exact), and whether it is following hints (Follow).
+// dedupKey returns the key by which duplicates of a request are detected. The call number alone is
+// not enough, because a request may legitimately revisit a node after its routing state has
+// changed. The key therefore also depends on:
+//   - the lengths of m.Excluded and m.Routers
+//   - whether a route hint has redirected the request (Exact)
+//   - whether the request is following route hints (Follow)
 func dedupKey(m *wire.Routed) uint64 {
 	key := m.Call + uint64(len(m.Excluded))
 	if m.Exact {
@@ -180,7 +182,8 @@ func (r *Router) runUpcall(e env.Env, u Upcall, p *decision) bool {
 	return verdict == Consumed
 }
 
-// recordConsumed caches a call that was consumed here, so that its upcall never sees a duplicate.
+// recordConsumed remembers a request that the local upcall has consumed, so that duplicates of the
+// request are not passed to the upcall.
 func (r *Router) recordConsumed(e env.Env, p *decision) {
 	rule := wire.Rule_RULE_POINTER
 	if p.hop.Rule == wire.Rule_RULE_ROOT {
@@ -248,8 +251,9 @@ func (r *Router) nextHopAround(m *wire.Routed, tried []idspace.ID) surrogate.Hop
 	return usual
 }
 
-// target returns the ID toward which m is routed from here: its key, or, if m is addressed to a
-// client of another node, that client's first remaining router.
+// target returns the ID toward which this node routes m. This is normally m.Key. If the destination
+// is a client that is reached through other nodes, the target is the first of those nodes in
+// m.Routers.
 func (r *Router) target(m *wire.Routed) idspace.ID {
 	if key := wire.ID(m.Key); len(m.Routers) == 0 || key == r.tables.Self || r.links.IsClient(key) {
 		return key
@@ -257,9 +261,10 @@ func (r *Router) target(m *wire.Routed) idspace.ID {
 	return idspace.ID(m.Routers[:idspace.Size])
 }
 
-// skipStaleRouters removes from a request for a client the leading routers whose route ends at this
-// node: these routers have left or no longer serve the client. The target is then the next router,
-// and finally the client's own ID, since the client may have become a member.
+// skipStaleRouters handles a request for a client, which is reached through the nodes in m.Routers.
+// If the route to the first of them ends at this node, that router has left or no longer serves the
+// client. It is then removed from the list, and the next one is checked. Once the list is empty,
+// the request is routed to the client's own ID, since the client may have become a member.
 func (r *Router) skipStaleRouters(m *wire.Routed) *wire.Routed {
 	for to := r.target(m); to != wire.ID(m.Key) && r.nextHop(m, nil).Rule == wire.Rule_RULE_ROOT; to = r.target(m) {
 		m = m.Copy()

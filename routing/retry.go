@@ -29,8 +29,9 @@ func (r *Router) onTimeout(e env.Env, tx uint64, t *transit) {
 	r.resend(e, t)
 }
 
-// resend retransmits an envelope through a different next hop. The previous next hop may still have
-// received it, so a refusal of this call no longer proves that it was not delivered.
+// resend retransmits an envelope through a different next hop and marks it as Resent. The previous
+// next hop may have received the envelope too, so a refusal no longer proves that the request was
+// not delivered.
 func (r *Router) resend(e env.Env, t *transit) {
 	t.tried = append(t.tried, t.to)
 	t.msg = t.msg.Copy() // the previous copy may still be in a send queue
@@ -40,7 +41,8 @@ func (r *Router) resend(e env.Env, t *transit) {
 }
 
 // OnChanged handles a change of the routing tables. Envelopes that await an acknowledgement from a
-// removed neighbor are rerouted immediately. Parked envelopes are retried after Config.Settle.
+// removed neighbor are rerouted immediately. Envelopes that had no usable next hop are retried
+// after Config.Settle.
 func (r *Router) OnChanged(e env.Env, c *env.Changed) {
 	if len(r.parked) > 0 {
 		r.unparkIn(e, r.cfg.Settle)
@@ -86,9 +88,9 @@ func (r *Router) OnUnreachable(e env.Env, u *env.Unreachable) {
 	}
 }
 
-// maxMaintenanceMisses is the number of acknowledgement timeouts at one node after which a
-// maintenance envelope is dropped. Its origin retries with backoff; retrying at every hop as well
-// would worsen congestion.
+// maxMaintenanceMisses is the number of acknowledgement timeouts after which a node drops a
+// maintenance envelope (a publish request or a self-probe). The envelope's origin retries with
+// backoff; retrying at every hop as well would worsen congestion.
 const maxMaintenanceMisses = 2
 
 func isMaintenance(k wire.BodyKind) bool {

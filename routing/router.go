@@ -21,7 +21,7 @@ type Router struct {
 	upcalls [wire.BodyKind_BODY_SELF_PROBE + 1]Upcall
 	guard   Guard // if nil, this node replies as root without a hole check
 
-	unsure  bool // this node must not reply as root although it is a member; see Doubt
+	unsure  bool // the tables may be stale, so do not reply as root; see Doubt
 	joining joining
 
 	lastTx        uint64
@@ -29,7 +29,7 @@ type Router struct {
 	parked        []*transit          // envelopes without a usable next hop, oldest first
 	awaitingProbe []probeWait         // envelopes awaiting a liveness probe of their next hop
 	waiting       map[idspace.ID]int  // number of waiting envelopes charged to each neighbor; see hasQuota
-	unparkAt      mono.Time           // time of the next retry of parked envelopes; 0 if none is scheduled
+	unparkAt      mono.Time           // when the envelopes in parked are next retried; 0 if not scheduled
 	pacer         pacer               // limits the requests that originate here
 	budget        retryBudget         // limits retransmissions
 
@@ -43,8 +43,8 @@ type Router struct {
 // The router's timers.
 const (
 	timerHop     uint8 = iota // the acknowledgement of transmission N has timed out
-	timerPark                 // retry the parked envelopes
-	timerPace                 // poll the pacer's queue
+	timerPark                 // retry the envelopes that had no usable next hop
+	timerPace                 // send requests that wait for room in the congestion window
 	timerProxied              // the oldest request forwarded to a proxy has timed out
 )
 
@@ -101,7 +101,8 @@ func (r *Router) Pending() int {
 	return len(r.pending) + len(r.parked) + len(r.awaitingProbe) + len(r.joining.held) + len(r.pacer.queue)
 }
 
-// Stretched returns the timeout d, lengthened while this node itself is slow.
+// Stretched returns the timeout d, lengthened while this node itself is slow, so that local delays
+// are not mistaken for failures of other nodes.
 func (r *Router) Stretched(d time.Duration) time.Duration { return r.links.Stretched(d) }
 
 // Next returns the next hop from this node toward key.

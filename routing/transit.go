@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// transit is the state of an envelope that this node is forwarding: awaiting an acknowledgement,
-// parked, or queued by the pacer.
+// transit is the state of an envelope that this node is forwarding. The envelope is waiting for an
+// acknowledgement, for a usable next hop, or for room in the congestion window.
 type transit struct {
 	msg         *wire.Routed  // the outgoing envelope; transmit sets its transmission number
 	in          *wire.Routed  // the request as received; nil for replies
@@ -29,12 +29,12 @@ type transit struct {
 
 	to     idspace.ID // the hop whose acknowledgement is awaited
 	sent   mono.Time
-	tried  []idspace.ID // next hops that failed since the envelope was last parked
+	tried  []idspace.ID // next hops that have failed; reset by Router.park
 	misses int          // total number of acknowledgement timeouts
 }
 
-// forward sends a request to its next hop, or holds it until a next hop and window space are
-// available.
+// forward sends a request to its next hop. If there is no usable next hop or the congestion window
+// is full, the request waits.
 func (r *Router) forward(e env.Env, p decision) {
 	if !r.hasQuota(p.from) {
 		drop(e, "router full", p.from)
@@ -180,7 +180,7 @@ func (r *Router) reroute(e env.Env, t *transit) {
 	case !e.Now().Before(t.deadline):
 		drop(e, "deadline", t.from)
 		if t.from == r.tables.Self && !t.msg.Reply && !t.msg.Resent {
-			r.refuse(e, t.msg, t.from, wire.Refusal_REFUSAL_NO_ROUTE) // it was never sent
+			r.refuse(e, t.msg, t.from, wire.Refusal_REFUSAL_NO_ROUTE) // the request was never sent
 		}
 	case t.msg.Reply:
 		r.sendReply(e, t)
@@ -250,7 +250,8 @@ func (r *Router) park(e env.Env, t *transit) {
 	r.unparkIn(e, r.cfg.Park)
 }
 
-// unparkIn schedules a retry of the parked envelopes, unless an earlier one is already scheduled.
+// unparkIn schedules a retry of the envelopes that have no usable next hop, unless an earlier retry
+// is already scheduled.
 func (r *Router) unparkIn(e env.Env, in time.Duration) {
 	at := e.Now().Add(in)
 	if r.unparkAt == 0 || at < r.unparkAt {
@@ -259,7 +260,7 @@ func (r *Router) unparkIn(e env.Env, in time.Duration) {
 	}
 }
 
-// unpark retries all parked envelopes.
+// unpark retries all envelopes that had no usable next hop.
 func (r *Router) unpark(e env.Env) {
 	parked := r.parked
 	r.parked, r.unparkAt = nil, 0

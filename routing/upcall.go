@@ -10,7 +10,7 @@ import (
 // Verdict is an Upcall's decision about a request.
 type Verdict uint8
 
-// The verdicts.
+// The decisions that Upcall.OnHop can return.
 const (
 	Continue Verdict = iota // forward the request; at the root, refuse it as unserved
 	Consumed                // the upcall replies to the request, now or later
