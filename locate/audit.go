@@ -10,12 +10,12 @@ import (
 )
 
 // minHolders is the number of nodes closest to a key that must hold a server's pointer for an audit
-// to pass. An honest root and its two successors all hold it.
+// to pass. Normally three nodes hold it: the root and the root's two successors.
 const minHolders = 2
 
-// audit is a placement audit: an iterative lookup that checks whether the nodes closest to an
-// object's keys hold this node's own pointer. Package publish requests audits, both for single
-// objects and for samples of a batch.
+// audit checks that this node's own pointer to an object is really stored. It runs an iterative
+// lookup that asks the nodes closest to the object's keys whether they hold the pointer. Package
+// publish requests these placement audits, both for single objects and for samples of a batch.
 type audit struct {
 	l      *Locator
 	survey env.Survey
@@ -23,8 +23,9 @@ type audit struct {
 	lookup *iterativeLookup // nil if the audit was skipped
 }
 
-// OnSurvey starts a placement audit of the salts listed in m, and posts the result as env.Surveyed.
-// The result is empty if too many iterative lookups are running.
+// OnSurvey starts the placement audit that m requests: a check that the nodes closest to the
+// object's keys hold this node's pointer. Only the keys for m.Salts are checked. The result is
+// posted as env.Surveyed, and is empty if too many iterative lookups are running.
 func (l *Locator) OnSurvey(e env.Env, m *env.Survey) {
 	a := &audit{l: l, survey: *m}
 	request := l.startTask(e, a.finish)
@@ -48,8 +49,8 @@ func (l *Locator) OnSurvey(e env.Env, m *env.Survey) {
 	a.advance(e)
 }
 
-// onResponse records whether node c holds this node's pointer. A full reply counts too, because the
-// object may have so many servers that the pointer did not fit.
+// onResponse records whether node c holds this node's pointer. A reply with the maximum number of
+// replicas counts as yes, because the pointer may just not have fit in the reply.
 func (a *audit) onResponse(_ env.Env, c *contact, _ *wire.Routed, m *wire.LocateReply) []idspace.ID {
 	c.match = len(m.Replicas) == wire.MaxFound || slices.ContainsFunc(m.Replicas, a.isOwnPointer)
 	return a.l.memberIDs(m.Nearest)
@@ -85,14 +86,15 @@ func (a *audit) finish(e env.Env) {
 	e.Post(m)
 }
 
-// summarize lists in r which of the nodes closest to k's key hold the pointer, and, unless enough
-// do, which lack it. It lowers r.Digits to the length of the key prefix for which the result holds.
+// summarize stores the audit result for one key in r. r.Have lists the queried nodes that hold the
+// pointer. If there are fewer than minHolders, r.Lack lists the closest nodes without it. The
+// result also applies to other keys that share the first r.Digits digits with this key.
 func (a *audit) summarize(k *keyLookup, r *env.Surrounding) {
 	rank := 0
 	for _, id := range k.candidates {
 		if !a.lookup.unresponsive[id] {
 			rank++
-			if rank == defaultClosest { // later candidates share no longer prefix with the key
+			if rank == defaultClosest { // no farther node shares a longer prefix with the key
 				r.Digits = min(r.Digits, a.l.cfg.Space.CommonPrefix(id, k.key)+1)
 			}
 		}

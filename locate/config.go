@@ -15,12 +15,12 @@ type Config struct {
 	Self    idspace.ID    // required
 	Network string        // required; records of other networks are rejected
 
-	Roots int // salted roots per object; must match publish.Config; default 4
-	Acks  int // acknowledgements per publish; must match publish.Config; default 3, at most Roots
+	Roots int // number of roots per object; must match publish.Config; default 4
+	Acks  int // roots that must confirm a publish, as in publish.Config; default 3, at most Roots
 
 	Gather  time.Duration // time to wait for nearer servers after the first reply; default 70 ms
-	Measure int           // number of replicas whose RTT is probed; default 3
-	Silence time.Duration // idle time after which a neighbor is probed again; default 6 s
+	Measure int           // number of found servers whose RTT is probed; default 3
+	Silence time.Duration // a neighbor not heard from for this long is probed; default 6 s
 	Probe   time.Duration // timeout of a probe or iterative query; default 1 s
 	Retry   time.Duration // timeout before a root is queried again; default 1.5 s
 	Tries   int           // queries per root before the lookup proceeds without it; default 3
@@ -72,6 +72,7 @@ func (c *Config) settings() []setting.Setting {
 	}
 }
 
-// absentQuorum returns the number of roots that must have no pointer for an object to count as
-// absent: a majority, and more than the number of roots that a successful publish can miss.
+// absentQuorum returns the number of roots that must report "no pointer" before an object counts as
+// absent. The quorum is a majority of the roots. It also exceeds Roots-Acks, the number of roots
+// that may lack the pointer after a successful publish.
 func (c Config) absentQuorum() int { return max(c.Roots/2+1, c.Roots-c.Acks+1) }

@@ -78,7 +78,7 @@ type harness struct {
 type links struct {
 	self   idspace.ID
 	rtts   map[idspace.ID]time.Duration
-	silent map[idspace.ID]mono.Time // when a node became unresponsive; others were always just heard
+	silent map[idspace.ID]mono.Time // last contact with unresponsive nodes; all others count as heard just now
 	now    func() mono.Time
 	places map[idspace.ID]wire.Coord
 }
@@ -109,10 +109,10 @@ func (l *links) Where(id idspace.ID) (c wire.Coord) {
 
 func (l *links) place(id idspace.ID) wire.Coord { return l.places[id] }
 
-// Asked logs that a server was returned to a requester.
+// Asked implements locate.Placement. It logs the server that the Locator returned in a lookup.
 func (s *harness) Asked(_ env.Env, sv *pointers.Server) { s.Env.Line("asked for %s", s.Env.Of(sv.ID)) }
 
-// Sought does nothing, because this node publishes nothing.
+// Sought implements locate.Placement. It does nothing, because the test node publishes nothing.
 func (s *harness) Sought(env.Env, pointers.Key) {}
 
 func newHarness(t testing.TB) *harness {
@@ -228,7 +228,7 @@ func (s *harness) reply(d *datadriven.TestData) {
 		body.Replicas = append(body.Replicas, s.found(name, server, s.Duration(rtt), envtest.Arg(d, "bad", "")))
 	}
 	names := strings.FieldsFunc(envtest.Arg(d, "names", ""), func(r rune) bool { return r == '+' })
-	if by := envtest.Arg(d, "by", ""); by != "" && !d.HasArg("old") { // nodes list themselves, except in the first release
+	if by := envtest.Arg(d, "by", ""); by != "" && !d.HasArg("old") { // a responder lists itself, unless it runs the first release
 		names = append(names, by)
 	}
 	for _, name := range names {
@@ -251,7 +251,8 @@ func (s *harness) reply(d *datadriven.TestData) {
 	s.router.Reply(s.Env, s.request(d), m, s.Env.ID(envtest.Arg(d, "by", "root")))
 }
 
-// found builds a replica for a reply. A nonempty bad selects a defect or variant.
+// found builds a replica for a lookup reply. If bad is not empty, it names a defect to build in;
+// the exception is "batched", which gives a valid replica from a batch.
 func (s *harness) found(object, server string, rtt time.Duration, bad string) *wire.FoundReplica {
 	if bad == "object" {
 		object = "another"
@@ -344,8 +345,8 @@ func (s *harness) request(d *datadriven.TestData) int {
 	return s.router.Last(s.Key(d.CmdArgs[0].Key))
 }
 
-// down reports nodes as dead or departed. It first checks that each node is nearer to or farther
-// from the key than this node, as the test claims.
+// down tells the Locator that nodes have died or left. The test command states whether each node is
+// nearer to a key than this node, or farther; down first checks that this is true.
 func (s *harness) down(d *datadriven.TestData) {
 	for _, a := range d.CmdArgs {
 		id, why := s.Env.ID(a.Key), env.Dead

@@ -43,13 +43,15 @@ func (l *Locator) decode(key pointers.Key, f *wire.FoundReplica) (o decodedRepli
 	return o, err
 }
 
-// claimedRTT returns the RTT that a reply claims for a replica, capped at a sane maximum.
+// claimedRTT returns the RTT that the responder reports for replica f. The value is untrusted, so
+// it is capped.
 func claimedRTT(f *wire.FoundReplica) time.Duration {
 	return time.Duration(min(f.RttUs, 2*maxSpent)) * time.Microsecond
 }
 
-// claimedTTL returns the remaining lifetime that a reply claims for a replica, capped at the
-// lifetime of a lease token.
+// claimedTTL returns the remaining lifetime that the responder reports for replica f. The value is
+// untrusted, so it is capped at lease.Life, the longest time for which a server's proof of liveness
+// is valid.
 func claimedTTL(f *wire.FoundReplica) time.Duration {
 	return min(time.Duration(f.LeftS)*time.Second, lease.Life)
 }

@@ -42,7 +42,7 @@ func (d *directory) Learn(_ env.Env, named []*wire.SignedRecord) (ids []idspace.
 
 func (d *directory) PutBack(id idspace.ID) { d.env.Line("put back %s", d.env.Of(id)) }
 
-// Doubts reports true for nodes whose names start with "liar".
+// Doubts treats every node whose name starts with "liar" as a fake root.
 func (d *directory) Doubts(_ env.Env, root, _ idspace.ID) bool {
 	return strings.HasPrefix(d.env.Of(root), "liar")
 }

@@ -72,9 +72,12 @@ func (l *Locator) serverCoord(p *pointers.Pointer) wire.Coord {
 	return p.Server.Coord
 }
 
-// estimateRTT estimates the RTT from the requester to p's server. It uses the link RTT if this node
-// is the requester, otherwise network coordinates, and as a last resort the RTT of the path through
-// this node. Bounding the coordinate estimate by the RTTs to this node made it worse, because
+// estimateRTT estimates the RTT from the requester to p's server. In order of preference, it uses:
+//   - the measured link RTT, if this node is the requester
+//   - the distance between the network coordinates of requester and server
+//   - the RTT of the path from the requester through this node to the server
+//
+// The path RTT is not used to bound the coordinate estimate. That made the estimate worse, because
 // Internet latencies often violate the triangle inequality.
 func (l *Locator) estimateRTT(p *pointers.Pointer, server wire.Coord, by requester) time.Duration {
 	here := l.latency(p)

@@ -10,8 +10,8 @@ import (
 // object lookup that has found no server falls back to an iterative lookup of all salted keys,
 // which either finds a pointer or confirms that the object is absent.
 
-// startOrContinueFallback advances the iterative fallback of a, starting it if necessary. It
-// reports whether the fallback is still in progress.
+// startOrContinueFallback advances the iterative lookup that the object lookup a falls back to, and
+// starts it if necessary. It reports whether the iterative lookup is still in progress.
 func (l *Locator) startOrContinueFallback(e env.Env, a *lookup) bool {
 	if a.Fresh || a.Deadline <= e.Now() {
 		return false
@@ -26,7 +26,8 @@ func (l *Locator) startOrContinueFallback(e env.Env, a *lookup) bool {
 	return a.phase != finished && !l.fallbackDone(a)
 }
 
-// startFallback creates the iterative lookup of a, with one key for each salt, in salt order.
+// startFallback creates the iterative lookup that the object lookup a falls back to. It adds the
+// object's salted keys, in salt order.
 func (l *Locator) startFallback(e env.Env, a *lookup) {
 	a.fallback = l.newIterativeLookup(iterativeConfig{
 		request: &a.LocateRequest,
@@ -53,8 +54,9 @@ func (a *lookup) fallbackParallelism() int {
 	return 1
 }
 
-// onEmptyRoot handles a root's reply that has no pointer. If the sender is plausibly the true root,
-// the object is probably absent, and the fallback starts without waiting for the other roots.
+// onEmptyRoot handles a reply in which a root reports no pointer. If the sender's ID is close
+// enough to the key to be the true root, the object is probably absent. The iterative lookup that
+// confirms this then starts without waiting for the other roots.
 func (l *Locator) onEmptyRoot(e env.Env, a *lookup, salt int) {
 	if l.cfg.Trusting || a.phase != racing || len(a.found) > 0 {
 		return
@@ -68,7 +70,8 @@ func (l *Locator) onEmptyRoot(e env.Env, a *lookup, salt int) {
 	}
 }
 
-// onFallbackResponse adds the replicas in the response of node c to the results of a.
+// onFallbackResponse handles the response of node c to an iterative query, and adds the replicas in
+// the response to the lookup's results.
 func (l *Locator) onFallbackResponse(e env.Env, a *lookup, c *contact, r *wire.Routed, m *wire.LocateReply) {
 	empty, _ := l.addReplicas(e, a, m, via(r), true)
 	c.unsure = c.unsure || !empty // only an empty response is evidence of absence
@@ -79,8 +82,9 @@ func (l *Locator) onFallbackResponse(e env.Env, a *lookup, c *contact, r *wire.R
 	}
 }
 
-// onFallbackProgress advances the fallback of a. Once the fallback is done, the lookup ends if
-// there is a quorum for "absent". Otherwise it waits for the roots that have not replied.
+// onFallbackProgress sends the next queries of the iterative fallback lookup. Once the fallback is
+// done, the object lookup ends if a quorum of its keys has no pointer. Otherwise the object lookup
+// waits for the roots that have not replied.
 func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
 	a.fallback.advance(e)
 	if a.phase != racing || !l.fallbackDone(a) {
@@ -93,9 +97,12 @@ func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
 	}
 }
 
-// fallbackDone reports whether the fallback of a has queried enough nodes. Normally all keys must
-// be done. The very last response often comes from a distant node that must be dialed, so it is not
-// awaited if there is a quorum without it and the root of its key has reported no pointer.
+// fallbackDone reports whether the iterative fallback lookup has heard from enough nodes. Normally
+// the search must be complete for all keys.
+//
+// The very last response is often slow, because it comes from a distant node that must be dialed.
+// That response is not awaited if a quorum already says "absent" and the root of the remaining key
+// has reported no pointer.
 func (l *Locator) fallbackDone(a *lookup) bool {
 	open := 0
 	for _, k := range a.fallback.keys {
@@ -110,9 +117,9 @@ func (l *Locator) fallbackDone(a *lookup) bool {
 	return open == 0 || len(a.dead) == 0 && a.votes() >= l.cfg.absentQuorum()
 }
 
-// fallbackIsReliable reports whether a has a fallback whose votes replace those of the roots. Nodes
-// of the first release return no other nodes, so an iterative lookup makes no progress where they
-// are the majority.
+// fallbackIsReliable reports whether an iterative fallback lookup has started and its results can
+// replace the roots' replies. This requires that most responders listed other nodes to query. Nodes
+// that run the first release do not, so the iterative lookup makes no progress among them.
 func (a *lookup) fallbackIsReliable() bool {
 	if a.fallback == nil {
 		return false
@@ -131,8 +138,9 @@ func (a *lookup) fallbackIsReliable() bool {
 	return current > legacy
 }
 
-// fallbackVotes counts the keys whose closest nodes conclusively have no pointer. A key does not
-// count if this node is its root and is unsure, for example after losing all its neighbors.
+// fallbackVotes counts the keys for which the iterative lookup has shown that the closest nodes
+// have no pointer. A key does not count if this node is its root but may be missing pointers, for
+// example after losing all its neighbors.
 func (a *lookup) fallbackVotes() (n int) {
 	for _, k := range a.fallback.keys {
 		if root := a.roots[k.salt]; k.conclusive && !(root.isSelf && root.unsure) {
@@ -142,8 +150,9 @@ func (a *lookup) fallbackVotes() (n int) {
 	return n
 }
 
-// corroboratedVotes counts the plausible roots that have no pointer and for whose key at least one
-// other node has responded to the fallback. These votes hold even if many nodes were unresponsive.
+// corroboratedVotes counts the roots whose "no pointer" reply is credible even if many other nodes
+// were unresponsive. The root's ID must be plausibly close to its key, and at least one remote node
+// must have responded to the iterative lookup of that key.
 func (l *Locator) corroboratedVotes(e env.Env, a *lookup) (n int) {
 	if a.fallback == nil {
 		return 0

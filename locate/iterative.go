@@ -17,9 +17,9 @@ type Directory interface {
 	Record(id idspace.ID) *wire.SignedRecord
 	// Learn adds the node records that a peer has returned, and returns the IDs of these nodes.
 	Learn(e env.Env, named []*wire.SignedRecord) []idspace.ID
-	// Doubts reports whether the node root is implausible as the root of key.
+	// Doubts reports whether the node root is too far from key to be believed as the key's root.
 	Doubts(e env.Env, root, key idspace.ID) bool
-	// PutBack reports that a node did not respond in time.
+	// PutBack tells the Directory that node id did not respond to a query in time.
 	PutBack(id idspace.ID)
 	// Spacing returns the mean distance between adjacent nodes, in units of 2^-64 of the ring.
 	Spacing() float64
@@ -29,16 +29,18 @@ const (
 	// defaultClosest is the usual number of nodes closest to a key that must respond: the root, its
 	// two successors, and one more.
 	defaultClosest = 4
-	// maxQueries is the maximum number of candidates queried for one key.
+	// maxQueries is the maximum number of nodes that an iterative lookup queries for one key.
 	maxQueries = 12
-	// maxCandidates is the maximum number of candidates kept for one key.
+	// maxCandidates is the maximum length of the list of closest known nodes for one key.
 	maxCandidates = 32
 	// maxSpread is the greatest plausible distance from a key to its fourth-closest node, as a
-	// multiple of the mean node spacing. Among all nodes, one key in twenty exceeds it. Among a
-	// colluding quarter of the nodes, almost every key does.
+	// multiple of the mean distance between adjacent nodes. With honest responses, one key in twenty
+	// exceeds this limit. If a quarter of the nodes collude and return only each other, almost every
+	// key exceeds it.
 	maxSpread = 7.75
-	// maxIterative is the number of running iterative lookups at which optional ones are skipped,
-	// because each of them opens connections. Further object lookups trust the roots' replies.
+	// maxIterative limits the number of concurrent iterative lookups, because each of them opens
+	// connections. At the limit, audits are skipped, and object lookups rely on the roots' replies
+	// alone.
 	maxIterative = 64
 )
 
@@ -70,8 +72,8 @@ type iterativeConfig struct {
 	// nodes are marked with contact.match.
 	enoughMatches int
 
-	// onResponse handles the response r, with decoded body m, from the node c. It may set c.match
-	// and c.unsure, and may close the lookup. It returns the nodes to add as candidates.
+	// onResponse handles the response r, with decoded body m, from the node c. It may set c.match and
+	// c.unsure, and may close the lookup. It returns further nodes that the lookup may query.
 	onResponse func(e env.Env, c *contact, r *wire.Routed, m *wire.LocateReply) []idspace.ID
 	// onProgress is called after each response and each timeout. It should call advance, and then
 	// check whether the lookup is done.
@@ -89,13 +91,13 @@ type iterativeConfig struct {
 type keyLookup struct {
 	key        idspace.ID
 	salt       int                     // sent with each query
-	candidates []idspace.ID            // sorted by distance to key, closest first
+	candidates []idspace.ID            // known nodes near key, closest first
 	contacts   map[idspace.ID]*contact // the nodes queried so far, and this node
 	queries    int                     // number of queries counted against maxQueries
 
 	done       bool
 	almostDone bool // exactly one more response is needed
-	conclusive bool // the closest nodes were found, and the closest responder is not unsure
+	conclusive bool // the closest nodes were found, and the closest responder is sure of its answer
 }
 
 // contact is the state of the latest query to one node about one key.
@@ -103,8 +105,8 @@ type contact struct {
 	id         idspace.ID
 	responded  bool
 	unsure     bool         // the node may have missed a pointer
-	listsNodes bool         // the response lists nodes, which those of the first release do not
-	referrals  []idspace.ID // the candidates taken from the response, closest first
+	listsNodes bool         // the response lists nodes; false for nodes that run the first release
+	referrals  []idspace.ID // the nodes listed in the response, closest first
 	match      bool         // the response counts toward iterativeConfig.enoughMatches
 }
 
@@ -124,7 +126,8 @@ func (l *Locator) newIterativeLookup(cfg iterativeConfig) *iterativeLookup {
 	return &iterativeLookup{iterativeConfig: cfg, l: l, unresponsive: make(map[idspace.ID]bool)}
 }
 
-// addKey adds a key to search for. This node counts as having responded already.
+// addKey adds a key to search for. This node never queries itself, so it is recorded as having
+// responded.
 func (it *iterativeLookup) addKey(e env.Env, key idspace.ID, salt int) *keyLookup {
 	l := it.l
 	self := &contact{id: l.cfg.Self, responded: true, listsNodes: true, unsure: l.mayMissPointers(e, key[:])}
@@ -168,8 +171,9 @@ func (it *iterativeLookup) advance(e env.Env) {
 	}
 }
 
-// nextCandidate returns the closest candidate of k that should be queried now, if there is one.
-// Otherwise k is waiting for responses, or nextCandidate marks it as done.
+// nextCandidate returns the next node to query for k: the closest one not queried yet. If ok is
+// false, no query should be sent now. Either k is waiting for responses, or it needs no more, in
+// which case nextCandidate calls finishKey.
 func (it *iterativeLookup) nextCandidate(k *keyLookup) (next idspace.ID, ok bool) {
 	parallelism := 1
 	if it.parallelism != nil {
@@ -209,15 +213,16 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup) (next idspace.ID, ok bool
 		}
 	}
 	if inFlight == 0 {
-		// No candidate is left. Unless most of the overlay has responded, this node is partitioned
-		// or the responders have withheld nodes.
+		// No node is left to query, yet too few close nodes have responded. The result counts only if
+		// most of the overlay has responded. Otherwise this node is cut off by a partition, or the
+		// responders have concealed closer nodes.
 		it.finishKey(k, it.isMajority(responded))
 	}
 	return next, false
 }
 
-// finishKey marks k as done, unless the owner keeps it open. foundClosest tells whether the
-// responders can be taken for the nodes closest to the key.
+// finishKey marks k as done, unless the keepOpen callback prevents it. foundClosest tells whether
+// the nodes that responded are believed to be the ones closest to the key.
 func (it *iterativeLookup) finishKey(k *keyLookup, foundClosest bool) {
 	if it.keepOpen != nil && it.keepOpen() {
 		return
@@ -225,8 +230,8 @@ func (it *iterativeLookup) finishKey(k *keyLookup, foundClosest bool) {
 	k.done, k.conclusive = true, foundClosest && !k.closestIsUnsure()
 }
 
-// closestIsUnsure reports whether the closest responder may have missed a pointer. It also returns
-// true if no candidate has responded.
+// closestIsUnsure reports whether the responder closest to the key may be missing pointers, so that
+// its "no pointer" proves nothing. It also returns true if no node has responded.
 func (k *keyLookup) closestIsUnsure() bool {
 	for _, id := range k.candidates {
 		if c := k.contacts[id]; c != nil && c.responded {
@@ -247,8 +252,9 @@ func (it *iterativeLookup) isMajority(n int) bool {
 	return float64(n)*it.l.Directory.Spacing() > math.Pow(2, 63)
 }
 
-// query asks the node to for its pointers and for the nodes closest to target, which is normally
-// k.key. The response is recorded in k. The owner may call query to contact additional nodes.
+// query asks a node for its pointers to the object, and for the nodes it knows closest to target,
+// which is normally k.key. The response is recorded in k. Code that runs an iterative lookup may
+// also call query directly, to contact additional nodes.
 func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID) {
 	l, call := it.l, env.Call(e.Rand().Uint64())
 	k.contacts[to] = &contact{id: to}
@@ -287,7 +293,8 @@ func (q iterativeQuery) onTimeout(e env.Env) {
 	it.onProgress(e)
 }
 
-// addCandidates merges ids into the candidates of k, and keeps the closest maxCandidates.
+// addCandidates merges ids into k's sorted list of nodes to query, and keeps the maxCandidates
+// nodes closest to the key.
 func (it *iterativeLookup) addCandidates(k *keyLookup, ids []idspace.ID) {
 	byDistance := func(a, b idspace.ID) int {
 		switch {

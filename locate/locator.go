@@ -38,9 +38,11 @@ type Deps struct {
 	Directory Directory
 }
 
-// Placement is notified of lookups. Asked reports a server that was returned to a requester, so
-// that its liveness can be checked. Sought reports an object that is being looked up, so that it
-// can be republished early after a restart.
+// Placement is notified of the lookups that this node sees:
+//   - Asked receives a server that was returned to a requester, so that the server's liveness can
+//     be checked.
+//   - Sought receives the object being looked up. If this node served the object before a restart,
+//     it can then republish the object early.
 type Placement interface {
 	Asked(e env.Env, sv *pointers.Server)
 	Sought(e env.Env, key pointers.Key)
@@ -57,7 +59,7 @@ type Locator struct {
 	probes  map[idspace.ID][]*lookup // lookups awaiting an RTT probe of each server, oldest first
 
 	iterating        int                         // number of running iterative lookups
-	iterativeQueries map[env.Call]iterativeQuery // their queries in flight
+	iterativeQueries map[env.Call]iterativeQuery // queries in flight of the iterative lookups
 	tasks            map[env.Call]func(env.Env)  // running audits and neighbor searches; see startTask
 
 	dead         []death   // neighbors that died within GiveUp, oldest first; at most maxDead
@@ -78,7 +80,7 @@ type lookup struct {
 	otherTraces   []env.Way        // route traces of replies from nodes other than roots
 	unresponsive  env.Silent       // a server that was found but failed its probe
 	dead          []idspace.ID     // all servers that failed their probes
-	likelyAbsent  bool             // a plausible root has reported that it has no pointer
+	likelyAbsent  bool             // a credible root has reported that it has no pointer
 	fallback      *iterativeLookup // nil unless the lookup has fallen back to an iterative one
 
 	tombstones map[idspace.ID]pointers.Sequence // highest tombstone sequence seen for each server
@@ -101,15 +103,15 @@ type rootState struct {
 	tries        int
 	answered     bool
 	by           idspace.ID // the node that replied
-	rootOnly     bool       // only the root may reply, because a hop knew only excluded servers
+	rootOnly     bool       // ask the root itself; an earlier hop knew only excluded servers
 	congested    bool       // the last query was refused locally because of congestion
 	empty        bool       // the reply had no usable pointer: a vote for "absent"
-	unsure       bool       // the last query was refused with REFUSAL_UNSURE
+	unsure       bool       // the root could not tell if the object exists (REFUSAL_UNSURE)
 	isSelf       bool       // this node is the root
 	unresponsive env.Silent
 	trace        env.Way
-	// listed holds the servers in the reply, including withdrawn ones, if the reply was full and may
-	// have been truncated. Otherwise it is nil.
+	// listed holds the servers in the root's reply, including withdrawn ones. It is set only if the
+	// reply had the maximum number of replicas, and so may have omitted some servers.
 	listed []idspace.ID
 }
 
@@ -117,7 +119,7 @@ type rootState struct {
 type query struct {
 	lookup *lookup
 	salt   int
-	near   bool // sent to a near node, whose reply is not a vote
+	near   bool // sent to a nearby neighbor, whose empty reply does not count toward "absent"
 }
 
 // replica is a server found by a lookup.
@@ -128,7 +130,7 @@ type replica struct {
 	reportedDead bool // one of the server's neighbors has reported it dead
 	match        int  // number of leading zone labels shared with the requested zone
 	isNeighbor   bool // the server is a neighbor with a known link RTT
-	linked       bool // the server is a neighbor and is not suspected
+	linked       bool // the server is a neighbor and is not suspected of failure
 	probing      bool // an RTT probe is in flight
 	dead         bool // the RTT probe failed
 	streamed     bool // already streamed to the caller
@@ -159,9 +161,9 @@ func New(cfg Config, deps Deps) *Locator {
 	}
 }
 
-// OnStrangers handles the discovery of another overlay. While the two overlays merge, roots change
-// immediately but pointers follow later, so this node reports "unknown" instead of "absent" until
-// s.Until.
+// OnStrangers handles the discovery of nodes of another overlay, with which this overlay will
+// merge. During the merge, keys get new roots immediately, but the pointers reach those roots
+// later. Until s.Until, lookups therefore report "unknown" instead of "absent".
 func (l *Locator) OnStrangers(s *env.Strangers) { l.mergingUntil = max(l.mergingUntil, s.Until) }
 
 // Outstanding returns the numbers of running lookups, queries in flight, and servers being probed.
@@ -169,12 +171,12 @@ func (l *Locator) Outstanding() (asks, calls, probes int) {
 	return l.running(), len(l.queries) + len(l.iterativeQueries), len(l.probes)
 }
 
-// running returns the number of lookups and tasks, which together are limited by Config.Asks.
+// running returns the number of running object lookups, audits and neighbor searches. Config.Asks
+// limits this total.
 func (l *Locator) running() int { return len(l.lookups) + len(l.tasks) }
 
-// startTask registers work that this node starts on its own behalf, and returns a request with a
-// new call number and the default deadline. onDeadline is called at that deadline, unless endTask
-// was called before.
+// startTask registers an audit or a neighbor search, and returns a request with a new call number
+// and the default deadline. onDeadline is called at that deadline, unless endTask is called first.
 func (l *Locator) startTask(e env.Env, onDeadline func(env.Env)) *env.LocateRequest {
 	request := &env.LocateRequest{Call: env.Call(e.Rand().Uint64()), Deadline: e.Now().Add(l.cfg.GiveUp)}
 	l.tasks[request.Call] = onDeadline

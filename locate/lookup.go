@@ -43,8 +43,9 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 	}
 }
 
-// onGatherTimer has two uses. In the gathering phase, it ends the wait for nearer servers. If no
-// server has been found yet, the roots are slow to respond, and it starts an iterative lookup.
+// onGatherTimer handles timerGather, which has two uses. In the gathering phase, the timer ends the
+// wait for nearer servers. If no server has been found yet, the timer means that the roots are slow
+// to respond, and an iterative lookup starts.
 func (l *Locator) onGatherTimer(e env.Env, a *lookup) {
 	switch {
 	case a.phase == gathering:
@@ -89,9 +90,10 @@ func (l *Locator) onServerFound(e env.Env, a *lookup) {
 	}
 }
 
-// evaluate checks whether the replies so far decide a lookup, and if so measures the servers or
-// ends it. It normally waits until every root has replied or was queried Config.Tries times. A
-// Fresh lookup stops waiting once it has a confirmed server.
+// evaluate checks whether a lookup has enough replies, and if so probes the servers found or ends
+// the lookup. Normally each root must have replied or have been queried Config.Tries times. A
+// lookup with Fresh set proceeds as soon as enough roots have confirmed one server (see
+// isConfirmed).
 func (l *Locator) evaluate(e env.Env, a *lookup) {
 	if a.phase != racing && a.phase != gathering {
 		return
@@ -123,9 +125,10 @@ func (l *Locator) isAbsent(e env.Env, a *lookup) bool {
 }
 
 // retryIsUseless reports whether querying the roots again would yield nothing new in the next few
-// seconds. All roots must have replied, with no pointer or as unsure. In addition, either the
-// object's last server is known to be unresponsive, or this node has no neighbors and is every root
-// itself.
+// seconds. This is the case if every root has reported no pointer or refused as unsure, and one of
+// the following holds:
+//   - The object's last server is known to be unresponsive.
+//   - This node has no neighbors, and so is the root of every key.
 func (l *Locator) retryIsUseless(a *lookup) bool {
 	alone := a.For == env.Application // a lookup for a message keeps waiting for a server
 	for _, at := range a.roots {
@@ -163,9 +166,9 @@ func (l *Locator) measure(e env.Env, a *lookup) {
 	}
 }
 
-// fillKnownRTT copies the RTT of the link to r's server into r, if there is a link. A neighbor not
-// heard from for Config.Silence may be dead, so its RTT is used but not marked as measured, which
-// makes it eligible for a probe.
+// fillKnownRTT copies the RTT of the link to r's server into r, if there is a link. If the server
+// has not been heard from for Config.Silence, it may be dead. The RTT is then not marked as
+// measured, so that the server may still be probed.
 func (l *Locator) fillKnownRTT(e env.Env, r *replica) {
 	if r.Server == l.cfg.Self {
 		r.RTT, r.Measured = 0, true
@@ -175,9 +178,9 @@ func (l *Locator) fillKnownRTT(e env.Env, r *replica) {
 	}
 }
 
-// selectProbes chooses the replicas to probe: by estimated RTT, up to Config.Measure neighbors and
-// as many non-neighbors. It skips a replica that is clearly farther than a measured one whose zone
-// matches at least as well.
+// selectProbes chooses the replicas whose RTT to probe, lowest estimated RTT first. It takes up to
+// Config.Measure neighbors and up to Config.Measure other servers. It skips a replica if another
+// one, with an equal or better zone match, is already measured and clearly nearer.
 func (l *Locator) selectProbes(a *lookup) (probe []*replica) {
 	known := func(match int) time.Duration {
 		least := time.Duration(math.MaxInt64)
@@ -200,8 +203,9 @@ func (l *Locator) selectProbes(a *lookup) (probe []*replica) {
 	return probe
 }
 
-// estimateMargin is the factor by which a replica's estimated RTT must exceed a measured RTT to
-// rule the replica out. The margin is wide because one estimate in ten is off by a third.
+// estimateMargin decides which replicas are too far away to be worth a probe: those whose estimated
+// RTT exceeds the best measured RTT by this factor. The margin is wide because one estimate in ten
+// is off by a third.
 const estimateMargin = 3
 
 // byRTT orders replicas like compareReplicas, but treats measured and estimated RTTs alike.
@@ -211,7 +215,7 @@ func byRTT(x, y *replica) int {
 	return compareReplicas(&a, &b)
 }
 
-// OnVerdict handles the result of an RTT probe.
+// OnVerdict passes v, the result of an RTT probe of a server, to the lookups that wait for it.
 func (l *Locator) OnVerdict(e env.Env, v *env.Verdict) {
 	waiting := l.probes[v.Peer]
 	delete(l.probes, v.Peer)
@@ -261,14 +265,16 @@ func (l *Locator) conclude(e env.Env, a *lookup) {
 	if !hadPointer && len(a.dead) == 0 && l.isAbsent(e, a) && l.mergingUntil <= e.Now() {
 		l.end(e, a, env.Absent)
 	} else {
-		// A pointer outweighs any number of votes: an object whose server is unreachable is not absent.
+		// The object cannot be declared absent. In particular, one pointer to an unreachable server
+		// outweighs any number of roots that have no pointer.
 		l.end(e, a, env.Unknown)
 	}
 }
 
-// isConfirmed reports whether replica r may be returned. A Fresh lookup needs replies from more
-// than Roots-Acks roots, so that at least one of them would know of a withdrawal. A root whose
-// reply was full and omitted r's server does not count.
+// isConfirmed reports whether replica r may be returned to the caller. This is always true unless
+// the lookup has Fresh set. Such a lookup needs replies from more than Roots-Acks roots, so that at
+// least one of them would know if r had been withdrawn. A reply does not count if it may have been
+// truncated and does not list r's server.
 func (l *Locator) isConfirmed(a *lookup, r *replica) bool {
 	confirmations := 0
 	for _, at := range a.roots {
@@ -279,8 +285,8 @@ func (l *Locator) isConfirmed(a *lookup, r *replica) bool {
 	return !a.Fresh || confirmations+l.cfg.Acks > l.cfg.Roots
 }
 
-// dropWithdrawn removes the replicas for which a tombstone with the same or a higher sequence was
-// seen.
+// dropWithdrawn removes the replicas that their servers have withdrawn: those for which the lookup
+// has seen a tombstone with the same or a higher sequence number.
 func (a *lookup) dropWithdrawn() {
 	a.found = slices.DeleteFunc(a.found, func(r *replica) bool {
 		at, withdrawn := a.tombstones[r.Server]
@@ -302,10 +308,12 @@ func (a *lookup) votes() (n int) {
 	return n
 }
 
-// unresponsiveServer returns the unresponsive last server of an object without live servers, or the
-// zero value. That is a server whose probe failed, or else the one that the roots heard from most
-// recently. More than Roots-Acks roots must report such a server, so that a withdrawal would be
-// known to at least one of them.
+// unresponsiveServer explains a lookup that found no live server: it returns the object's last
+// known server, which has stopped responding, or the zero value.
+//
+// A server that failed this lookup's probe takes precedence. Otherwise the result is the most
+// recently active of the servers that the roots report as unresponsive. More than Roots-Acks roots
+// must report one, so that at least one of them would know if the object had been withdrawn.
 func (l *Locator) unresponsiveServer(a *lookup) (last env.Silent) {
 	if !a.unresponsive.Server.IsZero() {
 		return a.unresponsive
@@ -390,8 +398,8 @@ func (l *Locator) streamReplicas(e env.Env, a *lookup) {
 	}
 }
 
-// report passes the result of a lookup to the application or to the local state machine that
-// started it. With First set, an application's replicas are sorted by expected time to the first
+// report passes the result of a lookup to its caller, which is the application or a local state
+// machine. If an application has set First, the replicas are sorted by expected time to the first
 // response.
 func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 	order := compareReplicas

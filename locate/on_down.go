@@ -7,7 +7,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// maxDead is the number of dead neighbors that are tracked. It exceeds a node's number of links.
+// maxDead is the maximum number of recently dead neighbors that the Locator remembers. It is larger
+// than the number of neighbors that a node has.
 const maxDead = 256
 
 // death records when a neighbor was declared dead.
@@ -29,9 +30,10 @@ func (l *Locator) OnDown(e env.Env, d *env.Down) {
 }
 
 // mayMissPointers reports whether this node, as the root of key, may lack pointers and so must not
-// report an object as absent. This holds while two overlays merge. It also holds for Config.GiveUp
-// after a node closer to key has died, because servers send their pointers here only after they
-// have detected that death too.
+// report an object as absent. There are two cases:
+//   - Two overlays are merging.
+//   - A neighbor closer to key has died within the last Config.GiveUp. Servers send their pointers
+//     here only after they too have detected the death.
 func (l *Locator) mayMissPointers(e env.Env, key []byte) bool {
 	if e.Now() < l.mergingUntil {
 		return true

@@ -93,9 +93,9 @@ func (l *Locator) addNearest(r *wire.Routed, m *wire.Locate, reply *wire.LocateR
 	}
 }
 
-// addUnresponsive adds the object's last server to a reply without replicas, if that server has
-// become unresponsive. The server's zone is no longer known, so it is omitted for requests
-// restricted to a zone.
+// addUnresponsive tells the requester, in a reply without replicas, that the object's last server
+// has stopped responding, if that is the case. It adds nothing if the request is restricted to a
+// zone, because the server's zone is no longer known.
 func (l *Locator) addUnresponsive(e env.Env, key pointers.Key, m *wire.Locate, reply *wire.LocateReply) {
 	if len(reply.Replicas) > 0 || m.Local {
 		return
@@ -122,12 +122,13 @@ func (l *Locator) heardSince(server idspace.ID, since mono.Time) bool {
 	return ok && at > since
 }
 
-// noLiveServer reports whether live is empty or has only servers reported dead, which sort last.
-// The request is then forwarded, because later hops may know a live server.
+// noLiveServer reports whether live is empty or lists only servers that a neighbor has reported
+// dead. Such servers sort last, so checking the first entry is enough. A request is forwarded in
+// this case, because later hops may know a live server.
 func noLiveServer(live []offer) bool { return len(live) == 0 || live[0].Server.SaidDead() }
 
-// notifyAsked reports the best-ranked server to package placement, which checks that it is alive.
-// The requester is likely to choose that server.
+// notifyAsked asks package placement to check that the best-ranked server is alive, because the
+// requester is likely to choose that server.
 func (l *Locator) notifyAsked(e env.Env, live []offer) {
 	if len(live) > 0 && live[0].State == pointers.Live {
 		l.Placement.Asked(e, live[0].Server)
@@ -143,8 +144,9 @@ func (l *Locator) withTombstones(e env.Env, key pointers.Key, live []offer) []of
 	return live
 }
 
-// newReply builds a lookup reply from live. If the requester is about to send a message (m.Cached),
-// the reply includes each server's relay neighbors (Doors).
+// newReply builds a lookup reply from the pointers in live. If the requester is about to send a
+// message (m.Cached), the reply also includes each server's Doors: close neighbors of the server
+// that can relay messages to it.
 func newReply(live []offer, m *wire.Locate, now mono.Time) *wire.LocateReply {
 	reply := new(wire.LocateReply)
 	for i := range live {

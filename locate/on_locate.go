@@ -48,8 +48,9 @@ func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 	}
 }
 
-// fallbackDelay is the time within which the first reply almost always arrives. Without a reply by
-// then, malicious nodes may have dropped the queries, and an iterative lookup starts.
+// fallbackDelay is how long a lookup waits for its first server before it starts an iterative
+// lookup. The first reply almost always arrives sooner, so a longer wait suggests that malicious
+// nodes have dropped the queries.
 const fallbackDelay = 600 * time.Millisecond
 
 // checkLocalStore adds the pointers stored at this node to a lookup's results.
@@ -101,12 +102,13 @@ func (l *Locator) saltedKey(guid idspace.ID, salt int) idspace.ID {
 	return l.cfg.Space.Salted(guid, salt, l.cfg.Roots)
 }
 
-// nearSalt is the salt whose key selects the near nodes of an object.
+// nearSalt selects which of an object's salted keys is used to choose the nearby neighbors to query
+// (see Router.Near).
 const nearSalt = 0
 
 // queryNear queries the near nodes: the neighbors at which a nearby server would have stored its
-// pointer. These queries are not retried. Near nodes are not roots, so an empty reply is not a vote
-// for "absent".
+// pointer. These queries are not retried. Near nodes are not roots, so their empty replies are not
+// evidence that the object is absent.
 func (l *Locator) queryNear(e env.Env, a *lookup) {
 	key := l.saltedKey(a.GUID, nearSalt)
 	for _, near := range l.Router.Near(key) {
@@ -120,9 +122,10 @@ func (l *Locator) queryNear(e env.Env, a *lookup) {
 	}
 }
 
-// queryLimit returns the number of replicas to request in each query. The responder's ranking is
-// only an estimate, so the limit is at least the number of replicas that are probed. It is raised
-// by the number of excluded servers, which could otherwise fill the reply.
+// queryLimit returns the number of replicas to request in each query. The responder ranks replicas
+// only by estimated RTT, so the query asks for at least as many as this node will probe. It asks
+// for one more for each server that the caller excludes, since those could otherwise fill the
+// reply.
 func (l *Locator) queryLimit(req *env.LocateRequest) int {
 	n := req.Limit
 	if !req.First {

@@ -12,8 +12,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnReply handles the reply to a query: a list of replicas, an empty list (a vote for "absent"), or
-// a refusal.
+// OnReply handles the reply to a lookup query. The reply is a list of replicas, an empty list
+// (which counts toward declaring the object absent), or a refusal.
 func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	if q, ok := l.iterativeQueries[env.Call(r.Call)]; ok {
 		if m, ok := unpackReply(e, r); ok {
@@ -30,7 +30,7 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	}
 	m, ok := unpackReply(e, r)
 	if !ok {
-		return // a refusal is not a vote; the root is queried again on timeout
+		return // a refusal does not prove absence; the root is queried again on timeout
 	}
 	a := q.lookup
 	empty, askRoot := l.addReplicas(e, a, m, via(r), a.Fresh || a.roots[q.salt].rootOnly)
@@ -75,12 +75,14 @@ func unpackReply(e env.Env, r *wire.Routed) (m *wire.LocateReply, ok bool) {
 	return m, true
 }
 
-// addReplicas adds the replicas of reply m to a lookup. direct is set if the reply comes from the
-// very node that was queried, not from a hop on the way.
+// addReplicas adds the replicas of reply m to a lookup. direct tells whether the reply comes from
+// the queried node itself rather than from a hop on the way.
 //
-// empty reports that the reply has no usable server; invalid replicas prevent this, and so does a
-// full reply of excluded servers. askRoot reports that a hop listed only excluded servers, so the
-// root, which may know others, must be queried.
+// empty is true if the reply shows that the responder knows no usable server. It is false if the
+// reply has invalid replicas, or is filled to its limit with servers that the caller excludes.
+//
+// askRoot is true if a hop on the way listed only excluded servers. The root may know others, and
+// must be queried.
 func (l *Locator) addReplicas(e env.Env, a *lookup, m *wire.LocateReply, via []idspace.ID, direct bool) (empty, askRoot bool) {
 	live, excluded := len(m.Replicas), 0
 	for _, f := range m.Replicas {
@@ -97,7 +99,8 @@ func (l *Locator) addReplicas(e env.Env, a *lookup, m *wire.LocateReply, via []i
 	return live == 0 && excluded < wire.MaxFound, live == 0 && excluded > 0 && !direct
 }
 
-// serversIfFull returns the servers listed in m if the reply is full, and nil otherwise.
+// serversIfFull returns the servers listed in m if m has the maximum number of replicas, and so may
+// have been truncated. Otherwise it returns nil.
 func serversIfFull(m *wire.LocateReply) (named []idspace.ID) {
 	if len(m.Replicas) < wire.MaxFound {
 		return nil
@@ -120,8 +123,9 @@ func (l *Locator) onUnsure(e env.Env, q query, own bool) {
 	l.evaluate(e, q.lookup)
 }
 
-// unresponsiveIn returns the unresponsive server reported in m, unless this node has heard from
-// that server since.
+// unresponsiveIn returns the server that reply m reports as unresponsive. It returns the zero value
+// if there is none, or if this node has heard from that server more recently than the responder
+// has.
 func (l *Locator) unresponsiveIn(e env.Env, m *wire.LocateReply) env.Silent {
 	if len(m.Silent) == 0 {
 		return env.Silent{}
@@ -133,7 +137,7 @@ func (l *Locator) unresponsiveIn(e env.Env, m *wire.LocateReply) env.Silent {
 	return s
 }
 
-// hasLiveServer reports whether the lookup has found a server that is not reported dead.
+// hasLiveServer reports whether the lookup has found a server that no node has reported dead.
 func (a *lookup) hasLiveServer() bool {
 	return slices.ContainsFunc(a.found, func(r *replica) bool { return !r.reportedDead })
 }

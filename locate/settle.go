@@ -10,20 +10,22 @@ import (
 )
 
 const (
-	// maxSeeds is the maximum number of nodes that a neighbor search queries initially.
+	// maxSeeds is the maximum number of nodes that a search for ring neighbors queries initially.
 	maxSeeds = 8
-	// maxDetours is the maximum number of detours in one neighbor search.
+	// maxDetours is the maximum number of detours in one search. A detour is a query to a more distant
+	// node, made when the closest nodes seem to be malicious.
 	maxDetours = 32
-	// maxParallelDetours is the maximum number of detours in flight.
+	// maxParallelDetours is the maximum number of detour queries in flight.
 	maxParallelDetours = 4
 )
 
 // neighborSearch is an iterative lookup of this node's own ID, by which a new member finds its true
 // ring neighbors. The nodes that it discovers reach package membership through Directory.Learn.
 //
-// If a malicious node has admitted the new member, all of its initial neighbors may be malicious,
-// and querying only the closest known nodes would never reach an honest one. So the search also
-// queries the seeds, and makes detours: queries to nodes that are farther away.
+// If a malicious node has admitted the new member, all of the member's initial neighbors may be
+// malicious. Querying only the closest known nodes would then never reach an honest one. So the
+// search also queries a given set of starting nodes (seeds), and makes detours: queries to nodes
+// that are farther away.
 type neighborSearch struct {
 	l      *Locator
 	call   env.Call
@@ -31,12 +33,12 @@ type neighborSearch struct {
 	key    *keyLookup // the only key of lookup
 
 	seeds     []idspace.ID // the nodes queried initially
-	referrers []idspace.ID // the nodes that have returned other nodes, in order of response
-	detours   []idspace.ID // the nodes queried as detours
+	referrers []idspace.ID // responders that listed other nodes, in order of response
+	detours   []idspace.ID // more distant nodes that were queried; see sendDetours
 }
 
-// OnSettle starts a search for this node's ring neighbors, seeded with up to maxSeeds of the nodes
-// in m.By.
+// OnSettle starts a search for this node's ring neighbors. The search begins by querying the nodes
+// in m.By, or a random maxSeeds of them if there are more.
 func (l *Locator) OnSettle(e env.Env, m *env.Settle) {
 	if l.cfg.Trusting {
 		return
@@ -88,15 +90,17 @@ func (s *neighborSearch) finish(e env.Env) {
 	s.lookup.close(e)
 }
 
-// awaitsResponses reports whether a detour is in flight or a seed has not responded. Seeds are
-// awaited until the deadline, because even a late response may reveal honest nodes.
+// awaitsResponses reports whether the search must still wait for one of its initial nodes (seeds),
+// or for a query to a more distant node (a detour). Seeds are awaited until the deadline, because
+// even a late response may reveal honest nodes.
 func (s *neighborSearch) awaitsResponses() bool {
 	return s.detoursInFlight() > 0 ||
 		slices.ContainsFunc(s.seeds, func(id idspace.ID) bool { return !s.key.contacts[id].responded })
 }
 
-// sendDetours queries more distant nodes while the closest ones look suspicious. It first tries the
-// referrals that were not queried yet. Then it queries random referrers about random keys.
+// sendDetours queries more distant nodes for as long as the closest ones seem to be malicious. It
+// first queries nodes that were listed in earlier responses. When none is left, it asks random
+// earlier responders for the nodes near random keys.
 func (s *neighborSearch) sendDetours(e env.Env) {
 	for s.lookup.running() && len(s.referrers) > 0 && len(s.detours) < maxDetours &&
 		s.detoursInFlight() < maxParallelDetours && s.closestAreSuspicious() {
@@ -105,7 +109,7 @@ func (s *neighborSearch) sendDetours(e env.Env) {
 		if !ok {
 			id = s.referrers[e.Rand().IntN(len(s.referrers))]
 			if !s.key.contacts[id].responded {
-				return // a repeated query to this referrer is still unanswered
+				return // this node has not answered its previous query yet
 			}
 			binary.BigEndian.PutUint64(target[:], e.Rand().Uint64())
 		}
@@ -132,8 +136,9 @@ func (s *neighborSearch) closestAreSuspicious() bool {
 	return unhelpful > helpful+1
 }
 
-// nextReferral returns a referral that was not queried yet. It takes the referrers in turn: the
-// closest referral of each, then the second closest of each, and so on.
+// nextReferral returns a node that some responder has listed and that was not queried yet. It takes
+// the responders in turn: first the closest node from each one's list, then the second closest, and
+// so on.
 func (s *neighborSearch) nextReferral() (idspace.ID, bool) {
 	for rank := range wire.MaxNearest {
 		for _, referrer := range s.referrers {
@@ -146,7 +151,7 @@ func (s *neighborSearch) nextReferral() (idspace.ID, bool) {
 	return idspace.ID{}, false
 }
 
-// detoursInFlight counts the detours that have neither been answered nor timed out.
+// detoursInFlight counts the queries of sendDetours that have neither been answered nor timed out.
 func (s *neighborSearch) detoursInFlight() (n int) {
 	for _, id := range s.detours {
 		if !s.key.contacts[id].responded && !s.lookup.unresponsive[id] {
