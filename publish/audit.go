@@ -11,19 +11,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// Placement audits: any node on the path can forge a root's acknowledgement. So if an
-// acknowledgement is late or comes from an implausible root, this node checks directly whether the
-// nodes closest to the keys hold its pointer. Package placement stores the pointer where it is
-// missing.
+// Placement audits: any node on the path of a publish request can forge the root's acknowledgement.
+// An acknowledgement is suspicious if it is late, or if its sender is too far from the key to be
+// the root. This node then asks the nodes closest to the key directly whether they hold its
+// pointer. Package placement stores the pointer where it is missing.
 
 const (
-	auditDelay      = 3 * time.Second // mean delay after a publish, so that successors have their copies
+	auditDelay      = 3 * time.Second // mean wait after a publish, so that roots have replicated the pointer
 	auditRetryDelay = time.Minute     // mean delay before a failed audit is repeated
 	auditInterval   = 50 * time.Millisecond
-	recheckDelay    = time.Second // delay while a caller waits, or before auditing the other keys
+	recheckDelay    = time.Second // delay of a repeat audit that is urgent; see OnSurveyed
 
-	// minHolders is the number of nodes closest to a key that must hold the pointer for an audit to
-	// count as the root's acknowledgement.
+	// minHolders is the number of nodes closest to a key that an audit must find holding the pointer.
+	// Such an audit result substitutes for the root's acknowledgement.
 	minHolders = 2
 )
 
@@ -41,12 +41,12 @@ const maxAuditDoublings = 5
 
 // Directory estimates from the density of node IDs which nodes are plausible roots.
 type Directory interface {
-	// Doubts reports whether the node root is implausible as the root of key.
+	// Doubts reports whether the node root is too far from key to be believed as the key's root.
 	Doubts(e env.Env, root, key idspace.ID) bool
 }
 
-// auditImplausibleRoots schedules an audit of those keys of pub that were acknowledged by an
-// implausible root.
+// auditImplausibleRoots schedules an audit of each key of pub whose acknowledgement came from a
+// node that is too far from the key to be its root.
 func (p *Publisher) auditImplausibleRoots(e env.Env, pub *publication) {
 	if p.cfg.Trusting || pub.withdrawn {
 		return
@@ -78,8 +78,8 @@ func (p *Publisher) auditUnansweredRoots(e env.Env, pub *publication) {
 	p.scheduleAudit(e, scheduledAudit{key: pub.key(pub.objects[0]), salts: salts}, 0)
 }
 
-// scheduleAudit schedules the audit l after the given delay. An audit already scheduled for the
-// same object is merged with it, keeping the earlier time.
+// scheduleAudit schedules the audit l after the given delay. If an audit of the same object is
+// already scheduled, the two are merged and run at the earlier time.
 func (p *Publisher) scheduleAudit(e env.Env, l scheduledAudit, in time.Duration) {
 	l.due = e.Now().Add(in)
 	if i := slices.IndexFunc(p.audits, func(o scheduledAudit) bool { return o.key == l.key }); i >= 0 {
@@ -118,9 +118,10 @@ func (p *Publisher) onAuditTimer(e env.Env) {
 	p.armAudit(e)
 }
 
-// OnSurveyed handles the result of a placement audit. It credits the roots whose pointer is held by
-// enough nodes. It schedules another audit if a pointer was missing (package placement stores it in
-// the meantime), or if no node responded for a key.
+// OnSurveyed handles the result of a placement audit, which checks that the nodes closest to an
+// object's keys hold this node's pointer. If enough nodes near a key hold it, that key's root
+// counts as having acknowledged. The audit is repeated later if a pointer was missing (package
+// placement stores it in the meantime), or if no node responded for some key.
 func (p *Publisher) OnSurveyed(e env.Env, m *env.Surveyed) {
 	missing := slices.ContainsFunc(m.Roots, func(r env.Surrounding) bool { return len(r.Lack) > 0 })
 	if missing {
@@ -139,7 +140,7 @@ func (p *Publisher) OnSurveyed(e env.Env, m *env.Surveyed) {
 	switch {
 	case pub != nil && len(pub.waiters) > 0:
 		p.scheduleAudit(e, scheduledAudit{key: key}, recheckDelay)
-	case missing && len(m.Salts) < p.cfg.Roots: // one bad key makes the others suspect
+	case missing && len(m.Salts) < p.cfg.Roots: // a pointer was missing, so audit the other keys too
 		p.scheduleAudit(e, scheduledAudit{key: key}, recheckDelay)
 	case missing || unanswered || pub != nil:
 		p.scheduleAudit(e, scheduledAudit{key: key, failures: min(m.Before+1, maxAuditDoublings)}, (auditRetryDelay/2+p.random(e, auditRetryDelay))<<m.Before)

@@ -21,9 +21,11 @@ const (
 	maxBatches     = 4    // number of batches in flight at which rebuilding is postponed
 )
 
-// beginBatch signs a record for many objects and passes it to package placement. It supersedes the
-// running single-object publications of the opposite kind (publish versus withdraw). One of the
-// same kind continues, and raises its sequence if it encounters the batch's higher one.
+// beginBatch signs one record for many objects and passes it to package placement.
+//
+// An object may also have a single-object publication running. If one is a publish and the other a
+// withdrawal, the batch cancels the single-object publication. Otherwise the single-object
+// publication continues, and takes a higher sequence number if it meets the batch's record.
 func (p *Publisher) beginBatch(e env.Env, pub *publication, part *batch.Part, until mono.Time) *pointers.Batch {
 	p.begin(pub)
 	rec := p.record(pub)
@@ -79,8 +81,9 @@ func (p *Publisher) onBatches(e env.Env) {
 	}
 }
 
-// addFailures lists in o the objects of a batch that too few roots acknowledged (Missing), and
-// those that a later opposite operation has superseded (Overtaken).
+// addFailures fills in the failed objects of a batch in the outcome o. o.Missing lists the objects
+// that too few roots acknowledged. o.Overtaken lists the objects for which a later call has
+// reversed this publish or withdrawal.
 func (p *Publisher) addFailures(pub *publication, o *env.Outcome) {
 	o.Missing = p.missing(pub)
 	for _, guid := range pub.objects {

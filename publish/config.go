@@ -25,8 +25,8 @@ type Config struct {
 	// immediately, and their pointers are renewed when they are republished.
 	FromLastRun iter.Seq[pointers.Key] // optional
 
-	Roots int // salted roots per object; default 4
-	Acks  int // acknowledgements required for success; default 3, at most Roots
+	Roots int // number of roots per object, one for each salted key; default 4
+	Acks  int // roots that must acknowledge for success; default 3, at most Roots
 
 	Period   time.Duration // mean interval at which an object is republished; default 30 min
 	Life     time.Duration // lifetime of a signed record, in whole seconds; default 1 h

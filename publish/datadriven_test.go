@@ -76,12 +76,13 @@ type harness struct {
 	implausible implausibleRoots
 }
 
-// implausibleRoots is a fake publish.Directory: the set of nodes that are implausible as any root.
+// implausibleRoots is a fake publish.Directory. Doubts returns true for the nodes in the set,
+// whatever the key.
 type implausibleRoots map[idspace.ID]bool
 
 func (d implausibleRoots) Doubts(_ env.Env, root, _ idspace.ID) bool { return d[root] }
 
-// surveyed delivers the result of a placement audit.
+// surveyed runs the "surveyed" command, which gives the Publisher the result of a placement audit.
 func (s *harness) surveyed(d *datadriven.TestData) {
 	m := &env.Surveyed{Survey: env.Survey{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
 	for _, a := range d.CmdArgs[1:] {
@@ -169,7 +170,8 @@ func (c fakePlacement) Renew(e env.Env, _ *wire.SignedRecord, rec *wire.BatchRec
 
 func (c fakePlacement) Settled(env.Env, *pointers.Pointer) bool { return !*c.unsettled }
 
-// noNearNodes is a router for the Placer that has no near nodes.
+// noNearNodes is a stub router for the Placer. Near returns no nodes, so that no pointers are
+// copied to nearby neighbors.
 type noNearNodes struct{}
 
 func (noNearNodes) Near(idspace.ID) []idspace.ID    { return nil }

@@ -27,8 +27,8 @@ func (p *Publisher) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verd
 	}
 	switch {
 	case result.Kind == pointers.Older:
-		// Reply with the newer stored sequence, so that the server does not assume that its older
-		// record was stored.
+		// This node already stores a newer record. Reply with its sequence number, so that the server
+		// does not assume that the older record was stored.
 		p.acknowledge(e, r, result.Pointer.Sequence())
 	case !at.Root:
 		return routing.Continue // forward even if this hop's store is full
@@ -47,9 +47,10 @@ func (p *Publisher) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verd
 	return routing.Consumed
 }
 
-// estimateRetryAfter estimates when the store will have capacity for a refused pointer, or returns
-// 0 if that is unknown. Pointers expire only if their server has become unresponsive. The result is
-// jittered, so that refused servers do not all retry together.
+// estimateRetryAfter estimates when the store will have room for a refused pointer, or returns 0 if
+// that is unknown. The estimate is the next time that a pointer expires, which happens only if its
+// server has become unresponsive. The result is jittered, so that refused servers do not all retry
+// together.
 func (p *Publisher) estimateRetryAfter(e env.Env, limit wire.Limit) time.Duration {
 	at, ok := p.Store.NextDeadline(e.Now().Add(lease.Life - 2*lease.Period))
 	if !ok || limit == wire.Limit_LIMIT_SERVER || limit == wire.Limit_LIMIT_OBJECT {
@@ -59,21 +60,21 @@ func (p *Publisher) estimateRetryAfter(e env.Env, limit wire.Limit) time.Duratio
 	return wait + p.random(e, wait/2)
 }
 
-// heldWithdrawal is a withdrawal request whose acknowledgement this root delays until the holders
-// of the pointer's copies have the tombstone. Until then a lookup could still find one of the
-// copies.
+// heldWithdrawal is a withdrawal request that this root has not acknowledged yet. The root waits
+// until the nodes that store copies of the pointer have received the tombstone. Until then, a
+// lookup could still find one of the copies.
 type heldWithdrawal struct {
 	request *wire.Routed
 	pointer *pointers.Pointer
 }
 
-// maxHeld limits the number of held withdrawals. Beyond it, withdrawals are acknowledged
-// immediately.
+// maxHeld is the maximum number of withdrawal requests whose acknowledgement this root delays (see
+// heldWithdrawal). Further withdrawals are acknowledged immediately.
 const maxHeld = 1024
 
-// OnSettled handles the news that all holders of a pointer's copies have its tombstone. It
-// acknowledges the held requests for that pointer. If the withdrawal is this node's own, it may now
-// be complete.
+// OnSettled is called when every node that stored a copy of a withdrawn pointer has received the
+// tombstone. It sends the acknowledgements that this root has delayed for that pointer. If this
+// node itself withdrew the object, the withdrawal may now be complete.
 func (p *Publisher) OnSettled(e env.Env, m *env.Settled) {
 	key := pointers.Key{GUID: m.GUID, App: m.App}
 	var settled []heldWithdrawal
@@ -99,8 +100,9 @@ func (p *Publisher) acknowledge(e env.Env, r *wire.Routed, held pointers.Sequenc
 	}), wire.Refusal_REFUSAL_NONE)
 }
 
-// deposit passes the pointer in a publish request to package placement. When the message arrived,
-// the host verified the signatures of both records, and that the pointer's signer is its server.
+// deposit passes the pointer in a publish request to package placement. It checks no signatures. On
+// arrival, the host has already verified the pointer and the server's node record, and that the
+// server itself signed the pointer.
 func (p *Publisher) deposit(e env.Env, r *wire.Routed, at routing.At) (pointers.Result, error) {
 	m, err := wire.Unpack(r.Body, new(wire.Publish))
 	if err != nil {

@@ -9,9 +9,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// OnPublish starts serving an object and publishes it (JSAC §III-A: PublishObject). If the first
-// publication fails, the object is withdrawn again, unless one root has acknowledged it and the
-// others may just be slow.
+// OnPublish starts serving an object and publishes it (JSAC §III-A: PublishObject). If the object's
+// first publication fails, the object is withdrawn again. It stays served, however, if at least one
+// root has acknowledged and the other roots may just be slow.
 func (p *Publisher) OnPublish(e env.Env, m *env.PublishRequest) {
 	key := pointers.Key{GUID: m.GUID, App: m.App}
 	if !p.checkCall(e, m.Call, key) {
@@ -42,8 +42,8 @@ func (p *Publisher) OnUnpublish(e env.Env, m *env.UnpublishRequest) {
 }
 
 // OnPublishBatch starts serving the objects of a batch and publishes them. The outcome lists the
-// objects that too few roots acknowledged. These are still served until the deadline, so that the
-// caller can republish them individually.
+// objects that too few roots acknowledged. Those objects stay served until the deadline, so that
+// the caller can republish them individually.
 func (p *Publisher) OnPublishBatch(e env.Env, m *env.PublishBatchRequest) {
 	pub := &publication{app: m.App, objects: objectsOf(m.Part)}
 	fresh := 0
@@ -79,7 +79,7 @@ func (p *Publisher) OnUnpublishBatch(e env.Env, m *env.UnpublishBatchRequest) {
 	}
 	joined := p.checkMember(e, m.Call)
 	p.beginBatch(e, pub, m.Part, p.deadline(e, m.Deadline))
-	if joined { // otherwise the call has failed; the roots learn after a rejoin
+	if joined { // if not, the call has failed; the roots get the tombstones after a rejoin
 		p.awaitBatch(e, pub, m.Call, m.Deadline)
 	}
 }

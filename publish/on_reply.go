@@ -50,9 +50,9 @@ func (pub *publication) recordReply(e env.Env, salt int, r *wire.Routed) {
 	if trail := wire.IDs(r.Trail); len(trail) > 0 {
 		at.id = trail[len(trail)-1]
 	}
-	// Two limit refusals count as success. A root that has no space for a tombstone has no pointer to
-	// withdraw. A root that already has enough servers for the object keeps it findable without this
-	// server.
+	// A refusal because of a limit counts as a failure, with two exceptions:
+	//   - For a withdrawal: a root without space for the tombstone has no pointer to withdraw.
+	//   - For LIMIT_OBJECT: the root already has enough servers, so the object can be found anyway.
 	if r.Refusal == wire.Refusal_REFUSAL_LIMIT && !pub.withdrawn && r.Limit != wire.Limit_LIMIT_OBJECT {
 		at.refused, at.limit = true, env.LimitOf(r.Limit)
 		at.retryAfter = min(time.Duration(r.RetryAfterMs)*time.Millisecond, maxRetryAfter)
@@ -62,15 +62,17 @@ func (pub *publication) recordReply(e env.Env, salt int, r *wire.Routed) {
 // maxRetryAfter caps the retry delay that a peer can impose on a publisher.
 const maxRetryAfter = time.Hour
 
-// A node restarted with its clock set back may find that roots hold higher sequences of its own. A
-// root's claim is not signed, so claims beyond these bounds are rejected. Otherwise a malicious
-// root could exhaust the sequence space.
+// A root may claim to hold a record of this node with a higher sequence number than the current
+// one. This happens after a restart with the clock set back, and this node then raises its sequence
+// number. The claim is not signed, so it is ignored if it exceeds these bounds. Otherwise a
+// malicious root could exhaust the sequence numbers.
 const (
 	maxGenerationAhead = 10 * 365 * 24 * 3600 // ten years; generations are counted in seconds
 	maxCounter         = 1 << 48
 )
 
-// republishAbove restarts a publication with a sequence above held, which a root claims to store.
+// republishAbove restarts a publication with a sequence number above held. A root has claimed that
+// it already stores a record with the sequence number held.
 func (p *Publisher) republishAbove(e env.Env, a attempt, held pointers.Sequence) {
 	pub := a.pub
 	if pub.raised == maxRaises || held.Generation > p.cfg.Generation+maxGenerationAhead || held.Counter > maxCounter {
@@ -108,9 +110,9 @@ func (p *Publisher) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	}
 }
 
-// copiesSettled reports whether pub need not wait for the holders of this node's off-path pointer
-// copies. Only a withdrawal waits, until they have its tombstone. A leaving node has no time to
-// wait.
+// copiesSettled reports whether pub may complete without waiting for the nodes that store extra
+// copies of its pointer, off the paths to the roots. A withdrawal must wait until these nodes have
+// the tombstone, unless this node is leaving and has no time to wait. A publish never waits.
 func (p *Publisher) copiesSettled(e env.Env, pub *publication) bool {
 	if !pub.withdrawn || pub.settled || pub.leave != nil {
 		return true
@@ -144,8 +146,9 @@ func (s *single) fillOutcome(w *waiter, o *env.Outcome) {
 	}
 }
 
-// refusals lists the roots that refused because of a limit. A node that is the root for several
-// salts is listed once per limit, with its shortest retry delay.
+// refusals lists the roots that refused because of a limit. One node may be the root of several of
+// the object's keys. Such a node is listed once per limit, with the shortest retry delay that it
+// gave.
 func (s *single) refusals() (all []env.Refused) {
 	for _, at := range s.roots {
 		if !at.refused {

@@ -6,9 +6,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// OnSought handles a lookup, seen at this node, for an object that was published before a restart
-// and has not been republished yet. It republishes the object early. This costs one signature and
-// no requests, because package placement forwards the pointers.
+// OnSought is called when this node sees a lookup for key. If the object was published before a
+// restart and has not been republished yet, OnSought republishes it now. This costs one signature
+// and no requests, because package placement forwards the pointers.
 func (p *Publisher) OnSought(e env.Env, key pointers.Key) {
 	o := p.Served.Find(key)
 	if o == nil || o.Signed() || p.leaving != nil || p.left {
@@ -18,5 +18,5 @@ func (p *Publisher) OnSought(e env.Env, key pointers.Key) {
 	p.begin(pub)
 	p.Served.SignAlone(o).Sequence = pub.sequence
 	p.signSingle(e, pub)
-	_ = p.storeLocally(e, pub) // fails only without a lease, when nothing can be published anyway
+	_ = p.storeLocally(e, pub) // fails only if this node has no lease, and so cannot publish at all
 }

@@ -7,14 +7,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// The Publisher's timers. Those before timerKinds have one instance each, managed by arm.
+// The Publisher's timers. Each kind listed before timerKinds has a single timer, which is set with
+// arm. The kinds after it have one timer per call or request.
 const (
 	timerRepublish     uint8 = iota // an object is due for republishing
 	timerLeaveChunk                 // withdraw the next chunk of objects during a graceful leave
 	timerLeaveDeadline              // stop waiting for the roots during a graceful leave
 	timerBatches                    // evaluate the batches in flight
 	timerAudit                      // a placement audit is due
-	timerSample                     // a sample audit of a batch is due
+	timerSample                     // audit the next randomly sampled objects of a batch
 	timerKinds
 
 	timerDeadline // the deadline of call N has passed

@@ -29,7 +29,7 @@ func (p *Publisher) OnWithdraw(e env.Env) {
 	}
 	for _, o := range p.Served.Sorted() {
 		if !o.Signed() {
-			p.Served.Remove(o.Key()) // not published in this run, so no tombstone is needed
+			p.Served.Remove(o.Key()) // not republished since the restart, so no tombstone is needed
 			continue
 		}
 		p.leaving.keys = append(p.leaving.keys, o.Key())
@@ -92,8 +92,9 @@ func (p *Publisher) withdrawBatch(e env.Env, f *leaveState) bool {
 	return true
 }
 
-// countWithdrawn updates a graceful leave after pub was acknowledged by all roots or abandoned. It
-// does nothing if pub is not part of the leave.
+// countWithdrawn records that the withdrawal pub has ended, because all roots acknowledged it or it
+// was abandoned. The graceful leave finishes with the last of its withdrawals. countWithdrawn does
+// nothing if pub is not part of a graceful leave.
 func (p *Publisher) countWithdrawn(e env.Env, pub *publication) {
 	f := pub.leave
 	if f == nil || f != p.leaving {

@@ -92,8 +92,8 @@ func (p *Publisher) count(pub *publication, i int32, placed bool) {
 	}
 }
 
-// evaluate notifies the waiters of pub if its result is decided, and deletes pub once all roots
-// have replied.
+// evaluate notifies the callers waiting for pub once its result is known, and deletes pub once all
+// roots have replied.
 func (p *Publisher) evaluate(e env.Env, pub *publication) {
 	all := pub.unanswered == 0
 	if all && pub.single != nil && !p.copiesSettled(e, pub) {
@@ -122,8 +122,8 @@ func (p *Publisher) evaluate(e env.Env, pub *publication) {
 	}
 }
 
-// status returns the result of a decided publication. A batch always succeeds as a whole; its
-// outcome lists the objects that failed.
+// status returns the result of a publication that has enough replies to succeed or fail. For a
+// batch the result is always OK, and the outcome lists the individual objects that failed.
 func (p *Publisher) status(pub *publication) env.Status {
 	if pub.single != nil && pub.tallies[0].placed < p.cfg.Acks {
 		return env.Limit
@@ -131,8 +131,8 @@ func (p *Publisher) status(pub *publication) env.Status {
 	return env.OK
 }
 
-// missing lists the objects of pub that too few roots have acknowledged, except those superseded by
-// a later opposite operation.
+// missing lists the objects of pub that too few roots have acknowledged. It omits an object if a
+// later call has reversed pub's publish or withdrawal of that object.
 func (p *Publisher) missing(pub *publication) (missing []idspace.ID) {
 	for i, guid := range pub.objects {
 		if pub.tallies[i].placed < p.cfg.Acks && p.Served.Has(pub.key(guid)) != pub.withdrawn {
@@ -146,8 +146,8 @@ func (pub *publication) key(guid idspace.ID) pointers.Key {
 	return pointers.Key{GUID: guid, App: pub.app}
 }
 
-// rollBack withdraws the objects of a failed publication that too few roots have acknowledged,
-// because the callers were told that it failed. It does nothing while other callers still wait.
+// rollBack undoes a publish whose callers were told that it failed: it withdraws the objects that
+// too few roots have acknowledged. It does nothing while other callers still wait for pub.
 func (p *Publisher) rollBack(e env.Env, pub *publication, why env.Status) {
 	if pub.withdrawn || len(pub.waiters) > 0 || p.leaving != nil {
 		return
@@ -168,15 +168,17 @@ func (p *Publisher) rollBack(e env.Env, pub *publication, why env.Status) {
 	}
 }
 
-// survivesFailure reports whether o stays served although its publication failed with status why.
-// It does if it was published successfully before, in this run or an earlier one. It also does if
-// one root has acknowledged it, since others may follow, unless they refused because of a limit.
+// survivesFailure reports whether object o stays served although its publication failed with status
+// why. The object stays served in two cases:
+//   - It was published successfully before, possibly before a restart.
+//   - At least one root has acknowledged it, so others may follow. This does not apply if the
+//     publication failed because of a limit.
 func survivesFailure(o *pointers.Object, why env.Status) bool {
 	return o.FromLastRun || o.Placed || o.AnyAck && why != env.Limit
 }
 
-// supersede ends the publication old because a newer one replaces it, and fails its remaining
-// waiters.
+// supersede ends the publication old because a newer one replaces it. The calls that still wait for
+// old fail.
 func (p *Publisher) supersede(e env.Env, old *publication) {
 	why := env.Busy
 	if p.leaving != nil {

@@ -48,8 +48,8 @@ type Publisher struct {
 	cfg Config
 	Deps
 
-	last          pointers.Sequence // the last sequence used; never decreases
-	minGeneration uint64            // batches of a lower generation are rebuilt instead of renewed
+	last          pointers.Sequence // the last sequence number used; never decreases
+	minGeneration uint64            // older batches need a new record; see renewOne
 	singles       map[pointers.Key]*publication
 	batches       map[uint64]*publication // keyed by sequence counter
 	waiters       map[env.Call]*waiter
@@ -59,14 +59,15 @@ type Publisher struct {
 	audits    []scheduledAudit // scheduled audits, sorted by due time; at most one per object
 	nextAudit mono.Time        // earliest start of the next audit
 
-	samplings       []*sampling // batches to be sampled, oldest first
+	samplings       []*sampling // batches whose objects await a sample audit, oldest first
 	samplesInFlight int         // sample audits in flight
 	extraSamples    int         // additional samples to take because audits found pointers missing
 
 	warned  mono.Time // time of the last warning that republishing is behind
 	leaving *leaveState
-	// left is set from the withdrawal of all objects until this node rejoins. It does not duplicate
-	// surrogate.Phase, because a node that leaves only briefly withdraws nothing.
+	// left is true from the end of a graceful leave, which withdraws all objects, until this node
+	// rejoins. It cannot be derived from surrogate.Phase, because a node that leaves only briefly
+	// keeps its objects published.
 	left  bool
 	armed [timerKinds]mono.Time
 }
@@ -98,9 +99,9 @@ func (p *Publisher) Outstanding() (publications, calls int) {
 	return len(p.singles) + len(p.batches), len(p.waiters)
 }
 
-// OnSelf handles a change of this node's record. A higher generation means that the node has
-// learned of an earlier run with a higher generation, whose records other nodes consider newer. All
-// objects are then republished under the new generation.
+// OnSelf handles a change of this node's signed record. The generation in the record rises if this
+// node learns that it used a higher generation before its restart. Other nodes would consider the
+// pointers from that earlier run newer, so all objects are republished under the new generation.
 func (p *Publisher) OnSelf(e env.Env, m *env.SelfChanged) {
 	p.cfg.Record = m.Record
 	node, err := m.Record.Node()
@@ -120,8 +121,8 @@ func (p *Publisher) OnSelf(e env.Env, m *env.SelfChanged) {
 	}
 }
 
-// raiseSequence ensures that the next sequence is above s. It never lowers the counter, because the
-// counter identifies the batches in flight.
+// raiseSequence ensures that the next sequence number is above s. It never lowers the counter, even
+// if the generation rises, because batches in flight are identified by their counter alone.
 func (p *Publisher) raiseSequence(s pointers.Sequence) {
 	p.last = pointers.Sequence{Generation: s.Generation, Counter: max(s.Counter, p.last.Counter)}
 }

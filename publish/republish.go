@@ -10,9 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Served objects are republished with a new signature before the old record expires. If many are
-// due at the same time, the number in flight is limited, to avoid congesting the links of this node
-// and of the roots. The others are delayed, which operators can observe through Late.
+// Served objects are republished with a new signature before the old record expires. The number of
+// publications in flight is limited, to avoid congesting the links of this node and of the roots.
+// If more objects are due, they are delayed. Operators can observe the delay through
+// Publisher.Late.
 
 // schedule schedules the objects of b for republishing after the given delay.
 func (p *Publisher) schedule(e env.Env, b *pointers.Batch, in time.Duration) {
@@ -22,7 +23,7 @@ func (p *Publisher) schedule(e env.Env, b *pointers.Batch, in time.Duration) {
 }
 
 const (
-	chunkInterval   = 10 * time.Millisecond  // delay between two chunks of a long task
+	chunkInterval   = 10 * time.Millisecond  // pause between steps of work that is split across event loop turns
 	windowFullDelay = 100 * time.Millisecond // delay when too many publications are in flight
 )
 
@@ -68,8 +69,9 @@ func (p *Publisher) nextPeriod(e env.Env) time.Duration {
 // messages.
 const maxRenewals = 4
 
-// renew re-signs the record of the batch due, and of other batches that are due soon. Only the
-// records are sent, not the objects. It reports whether due could be renewed.
+// renew signs a new record for the batch that is due, and for a few other batches that will be due
+// soon. Only the records are sent, not the objects. The result reports whether the first batch
+// could be renewed.
 func (p *Publisher) renew(e env.Env, due *pointers.Batch) bool {
 	in := p.nextPeriod(e)
 	if !p.renewOne(e, due, in) {
@@ -84,11 +86,11 @@ func (p *Publisher) renew(e env.Env, due *pointers.Batch) bool {
 	return true
 }
 
-// renewOne re-signs the record of b, and reports whether that was possible. Objects withdrawn from
-// the batch stay withdrawn, because their tombstones have higher sequences than the batch's
-// original one.
+// renewOne signs a new record for batch b, and reports whether that was possible. Objects that were
+// withdrawn from the batch stay withdrawn: their tombstones are compared with the batch's original
+// sequence number, which is lower.
 func (p *Publisher) renewOne(e env.Env, b *pointers.Batch, in time.Duration) bool {
-	if b.Record == nil || b.Sequence.Generation < p.minGeneration { // an earlier run may have newer records for b
+	if b.Record == nil || b.Sequence.Generation < p.minGeneration { // records from before a restart may supersede b
 		return false
 	}
 	rec := proto.CloneOf(b.Record)
@@ -104,8 +106,8 @@ func (p *Publisher) renewOne(e env.Env, b *pointers.Batch, in time.Duration) boo
 	return true
 }
 
-// rebuild republishes the objects of due batches that cannot be renewed, as one new batch. It
-// returns false if too many batches are in flight.
+// rebuild collects the objects of batches that are due but cannot be renewed, and republishes them
+// as one new batch. It returns false if too many batches are in flight.
 func (p *Publisher) rebuild(e env.Env, first *pointers.Batch) bool {
 	if len(p.batches) >= maxBatches {
 		return false
@@ -139,7 +141,7 @@ func (p *Publisher) Late(now mono.Time) time.Duration {
 }
 
 const (
-	warnDivisor  = 4 // warn when the delay exceeds a quarter of Life minus Period
+	warnDivisor  = 4 // warn when Late exceeds (Life - Period) / warnDivisor
 	warnInterval = time.Minute
 )
 

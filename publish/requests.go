@@ -13,15 +13,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// single is the extra state of a single-object publication. One request per salted key is routed to
-// that key's root. It stores a pointer at every node on its path, and is retried until the root
-// replies.
+// single is the extra state of a single-object publication. One request is routed to each of the
+// object's roots. Each request stores a pointer at every node on its path, and is retried until the
+// root replies.
 type single struct {
 	signed  *wire.SignedRecord
 	until   mono.Time   // no request is retried after this time
 	roots   []rootState // indexed by salt
-	raised  int         // number of restarts because a root held a higher sequence
-	settled bool        // the holders of off-path copies have confirmed the withdrawal
+	raised  int         // number of restarts because a root held a higher sequence number
+	settled bool        // all nodes with extra copies of the pointer have the tombstone
 	// audited is set once an audit was scheduled because a root timed out.
 	audited bool
 }
@@ -35,12 +35,12 @@ type rootState struct {
 	limit      env.LimitKind // if refused: the limit that was exceeded
 	retryAfter time.Duration // if refused: the suggested retry delay; 0 if none was given
 	// invalid is set if the root refused the record as invalid. The request is still retried, because
-	// this node may have a new address or lease token by then.
+	// the retry may carry a newer address or lease token of this node, and so be accepted.
 	invalid bool
 }
 
-// maxRaises limits how often a publication restarts with a higher sequence, so that a root that
-// always claims a higher one cannot keep this node busy.
+// maxRaises limits how often a publication restarts with a higher sequence number. Without the
+// limit, a root could keep this node busy by always claiming to hold a higher number.
 const maxRaises = 3
 
 // beginSingle signs a new record for one object and sends it to all roots. It replaces any running
@@ -77,8 +77,8 @@ func (p *Publisher) beginSingle(e env.Env, key pointers.Key, pub *publication) {
 	}
 }
 
-// replace supersedes old with pub. The waiters of old move to pub if both publish or both withdraw;
-// otherwise they fail.
+// replace ends the publication old in favor of pub. If both are publishes or both are withdrawals,
+// the calls waiting for old now wait for pub. Otherwise those calls fail.
 func (p *Publisher) replace(e env.Env, pub, old *publication) {
 	if pub.leave == nil {
 		pub.leave = old.leave
@@ -96,16 +96,17 @@ func (p *Publisher) signSingle(e env.Env, pub *publication) {
 	pub.signed = p.sign(e, rec)
 }
 
-// keepTombstone stores the tombstone of a withdrawal locally, unless a request has already done so.
-// No request is routed while this node is disconnected or not a member. The local tombstone then
-// reaches the holders of the object's pointers once they are reachable again.
+// keepTombstone stores the tombstone of a withdrawal in the local store, unless routing a request
+// has already put it there. This matters while this node is disconnected or not a member, when no
+// requests are routed. The local tombstone is then passed to the nodes that store the object's
+// pointers once they are reachable again.
 func (p *Publisher) keepTombstone(e env.Env, pub *publication) {
 	mine := p.Store.Find(pub.key(pub.objects[0]), p.cfg.Self)
 	if mine != nil && !pub.sequence.Above(mine.Sequence()) {
 		return
 	}
 	if err := p.storeLocally(e, pub); err != nil {
-		panic(fmt.Sprintf("publish: storing a local tombstone: %v", err)) // cannot happen: it was just signed
+		panic(fmt.Sprintf("publish: storing a local tombstone: %v", err)) // cannot happen: this node just signed the record
 	}
 }
 
@@ -190,7 +191,8 @@ func (p *Publisher) onRetry(e env.Env, call env.Call) {
 	p.request(e, a)
 }
 
-// needsReply reports whether the publication of a is still running and lacks the reply of a's root.
+// needsReply reports whether the reply to attempt a is still needed: the publication is still
+// running, and this root has not replied yet.
 func (p *Publisher) needsReply(a attempt) bool {
 	return p.singles[a.pub.key(a.pub.objects[0])] == a.pub && !a.pub.roots[a.salt].answered
 }

@@ -10,10 +10,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// A malicious node on the path can drop its part of a batch and still acknowledge it. So this node
-// audits a random sample of each batch at the nodes closest to the sampled keys. If a pointer is
-// missing, package placement stores all pointers that belong at those nodes directly. The sample
-// then grows, because a node that has dropped one pointer has probably dropped others.
+// Sample audits: a malicious node on the path can drop its part of a batch and still acknowledge
+// it. So this node picks a random sample of each batch, and checks that the nodes closest to the
+// sampled keys hold the pointers. If a pointer is missing, package placement sends these nodes all
+// the pointers that they should hold. More samples are then taken, because a node that has dropped
+// one pointer has probably dropped others.
 
 const (
 	objectsPerSample   = 16 // initial sampling rate: one object in this many
@@ -28,13 +29,13 @@ type sampling struct {
 	batch   *pointers.Batch
 	due     mono.Time
 	objects []idspace.ID           // shuffled; nil until sampling starts
-	next    int                    // cursor over all objects under salt 0, then salt 1, and so on
-	samples int                    // remaining initial samples, taken even if nothing is missing
-	covered *idspace.Regions[bool] // key regions that completed audits have covered
+	next    int                    // position in the list of all objects with salt 0, then salt 1, and so on
+	samples int                    // remaining samples to take even if no pointer is missing
+	covered *idspace.Regions[bool] // key prefixes that completed audits have already checked
 }
 
-// sampleLater schedules the sampling of batch b in a few seconds, when the roots' successors have
-// received their copies.
+// sampleLater schedules an audit of a random sample of batch b. The audit starts after a few
+// seconds, so that the roots have had time to replicate the pointers.
 func (p *Publisher) sampleLater(e env.Env, b *pointers.Batch) {
 	if p.cfg.Trusting || slices.ContainsFunc(p.samplings, func(s *sampling) bool { return s.batch == b }) {
 		return
@@ -84,8 +85,8 @@ func (p *Publisher) beginSampling(e env.Env, s *sampling) {
 	s.covered = idspace.NewRegions[bool](p.cfg.Space)
 }
 
-// sample audits the next object and salt of s, unless an earlier audit has covered that key or no
-// more samples are needed.
+// sample starts an audit of the next key (an object and a salt) of s. It skips the key if an
+// earlier audit has already checked that part of the key space, or if no more samples are needed.
 func (p *Publisher) sample(e env.Env, s *sampling) {
 	key, salt := pointers.Key{GUID: s.objects[s.next%len(s.objects)], App: s.batch.App}, s.next/len(s.objects)
 	s.next++
@@ -96,7 +97,7 @@ func (p *Publisher) sample(e env.Env, s *sampling) {
 	switch {
 	case s.samples > 0:
 		s.samples--
-	case p.Placement.HasOutposts(at): // direct replicas are dropped unless an audit shows that they are needed
+	case p.Placement.HasOutposts(at): // always audit: direct replicas expire unless an audit shows a need for them
 	case p.extraSamples > 0:
 		p.extraSamples--
 	default:
@@ -106,7 +107,8 @@ func (p *Publisher) sample(e env.Env, s *sampling) {
 	e.Post(&env.Survey{GUID: key.GUID, App: key.App, Salts: []int{salt}, Sample: true})
 }
 
-// onSampled records the key region that a sample audit has covered, and continues sampling.
+// onSampled handles the result of a sample audit. It records the key prefix for which the result
+// holds, so that other keys with this prefix are skipped, and continues sampling.
 func (p *Publisher) onSampled(e env.Env, m *env.Surveyed) {
 	p.samplesInFlight--
 	salt := m.Salts[0]

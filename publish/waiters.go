@@ -54,9 +54,9 @@ func (p *Publisher) batchWaiters() (all []*waiter) {
 	return all
 }
 
-// shortenDeadlines limits how long the callers of a withdrawal that has reached its quorum wait for
-// the remaining roots. They wait at all because a lookup could still find the object at those
-// roots.
+// shortenDeadlines is called when a withdrawal has reached its quorum. The callers keep waiting for
+// the remaining roots, because a lookup could still find the object there. This function limits
+// that wait to twice Config.Retry.
 func (p *Publisher) shortenDeadlines(e env.Env, pub *publication) {
 	for _, w := range pub.waiters {
 		if soon := e.Now().Add(2 * p.cfg.Retry); soon < w.deadline {
@@ -66,7 +66,8 @@ func (p *Publisher) shortenDeadlines(e env.Env, pub *publication) {
 	}
 }
 
-// end delivers the outcome to a waiter. After a failure it also rolls the publication back.
+// end delivers the outcome to the waiting call w. After a failure, it also withdraws the objects
+// that could not be published.
 func (p *Publisher) end(e env.Env, w *waiter, status env.Status) {
 	p.release(e, w)
 	o := &env.Outcome{Call: w.call, Status: status}
@@ -104,7 +105,8 @@ func (p *Publisher) onDeadline(e env.Env, call env.Call) {
 	p.end(e, w, status)
 }
 
-// OnCancel abandons a call without an outcome, and rolls its publication back as after a timeout.
+// OnCancel abandons a call without delivering an outcome. As after a timeout, objects that could
+// not be published are withdrawn.
 func (p *Publisher) OnCancel(e env.Env, call env.Call) {
 	if w := p.waiters[call]; w != nil {
 		p.release(e, w)
