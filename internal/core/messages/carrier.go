@@ -51,10 +51,10 @@ type Carrier struct {
 	Deps
 
 	sends       map[env.Call]*send
-	calls       map[env.Call]*send // keyed by the routed call of each attempt
+	calls       map[env.Call]*send // the send to which each attempt belongs, by call number
 	inbound     map[uint64]inbound // messages being handled by the application, by ticket
 	perPeer     map[idspace.ID]int // number of inbound messages per neighbor; no zero entries
-	ticket      uint64             // the last ticket issued
+	ticket      uint64             // the last number (ticket) assigned to an inbound message
 	seen        seenSet
 	serverCache *lru.LRU[pointers.Key, cachedServer]
 }
@@ -73,7 +73,7 @@ type send struct {
 	env.SendRequest
 	replicas      []env.Replica // servers not tried yet, best first
 	tried         []env.Replica
-	rounds        int          // number of lookups started or, with Repeat, of attempts
+	rounds        int          // number of lookups so far; if Repeat is set, number of attempts
 	last          wire.Refusal // the refusal of the last attempt
 	unresponsive  env.Silent   // unresponsive server reported by the last lookup
 	indeterminate bool         // a refused attempt may have been delivered anyway
@@ -86,14 +86,14 @@ type send struct {
 	to      env.Replica // the server of the latest attempt
 	traces  []env.Way   // route traces collected so far, if the send is traced
 
-	direct    bool       // dial the server directly, because hops may drop the message
+	direct    bool       // dial the server, because intermediate nodes may drop the message
 	probing   bool       // the destination is being probed because no reply has come
-	verifying hopRefusal // a hop's refusal, pending while the destination is probed
-	verified  bool       // a refusal has been verified already; this happens only once
+	verifying hopRefusal // an intermediate node's refusal, while it is being double-checked
+	verified  bool       // a refusal was double-checked; this is done only once per send
 
-	racing    bool         // race copies are in flight, and no lookup has started
-	races     int          // number of times that the race was restarted
-	earlier   []attempt    // earlier attempts and race copies that may still get a reply
+	racing    bool         // copies were sent to all roots (see race.go), and no lookup has started
+	races     int          // number of times that the copies were sent again
+	earlier   []attempt    // earlier attempts and parallel copies that may still get a reply
 	firstHops []idspace.ID // first hops used by the attempts toward Key
 	due       mono.Time    // when the message is next repeated
 }
@@ -107,17 +107,18 @@ type attempt struct {
 	copyIndeterminate bool   // one copy was refused, but may have been delivered anyway
 }
 
-// hasTried reports whether the message was already sent to r. A client with different routers than
-// before counts as untried, because it may now be reachable.
+// hasTried reports whether the message was already sent to server r. If r is a client and the
+// members through which it is reached (r.Routers) have changed, it counts as untried, because it
+// may now be reachable.
 func (s *send) hasTried(r env.Replica) bool {
 	return slices.ContainsFunc(s.tried, func(t env.Replica) bool { return t.Server == r.Server && bytes.Equal(t.Routers, r.Routers) })
 }
 
-// mayBeDelivered reports whether an attempt is still unanswered, or was refused without proof that
-// it was not delivered.
+// mayBeDelivered reports whether the message may have reached a handler. This is so if an attempt
+// is still unanswered, or if an attempt was refused but a copy of it may have been delivered.
 func (s *send) mayBeDelivered() bool { return s.indeterminate || s.call != 0 || len(s.earlier) > 0 }
 
-// isCopy reports whether call is one of the copies of a raced message.
+// isCopy reports whether call is one of the parallel copies of a message with Raced set.
 func (s *send) isCopy(call env.Call) bool {
 	return s.Raced && slices.ContainsFunc(s.earlier, func(a attempt) bool { return a.call == call })
 }
@@ -125,7 +126,8 @@ func (s *send) isCopy(call env.Call) bool {
 // traced reports whether the caller wants route traces for the message.
 func (s *send) traced() bool { return len(s.Span) > 0 }
 
-// The Carrier's timers. TimerKey.N is the call number of a send or, for timerInbound, a ticket.
+// The Carrier's timers. TimerKey.N is the call number of a send. For timerInbound it is the ticket
+// of a received message instead.
 const (
 	timerSend uint8 = iota
 	timerInbound

@@ -17,14 +17,14 @@ type Config struct {
 	Roots   int           // salted roots per object; must match publish.Config; default 4
 
 	Sends    int           // maximum number of concurrent sends; default 1024
-	Inbound  int           // maximum number of messages being handled; default 1024
+	Inbound  int           // maximum number of received messages awaiting a reply; default 1024
 	Replicas int           // number of servers requested by the first lookup; default 4
 	Rounds   int           // maximum number of lookups per message; default 3
-	Taken    int           // message IDs kept for duplicate detection; default 1048576
+	Taken    int           // number of message IDs kept to detect duplicates; default 1048576
 	GiveUp   time.Duration // timeout of a message that has no deadline; default 10 s
 	MaxLife  time.Duration // maximum time for handling a message; default 2 min
 
-	Trusting bool // assume that no member is malicious, and do not verify refusals
+	Trusting bool // assume that no member is malicious, and believe every refusal
 
 	// Forward, if set, is called for each message in transit through this node. If it returns false,
 	// the message is refused. It runs on the event loop and must not block.

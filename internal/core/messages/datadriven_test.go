@@ -57,7 +57,7 @@ type harness struct {
 	served    *pointers.Served
 	store     *pointers.Store
 	links     links
-	suspected map[idspace.ID]bool // neighbors that the router suspects
+	suspected map[idspace.ID]bool // neighbors that the router suspects of failure
 	live      time.Duration       // how long a node counts as likely alive after contact
 	c         *messages.Carrier
 	calls     uint64
@@ -82,7 +82,8 @@ func (l links) ByPrefix(r wire.ServerRef) (id idspace.ID, ok bool) {
 	return id, false
 }
 
-// neighbors extends links with a configurable time for which a node counts as likely alive.
+// neighbors is the fake messages.Links of the tests. It extends links with a configurable time for
+// which a node counts as likely alive after the last contact.
 type neighbors struct {
 	links
 	live *time.Duration
@@ -217,7 +218,8 @@ func (s *harness) hold(d *datadriven.TestData) {
 	}
 }
 
-// doors packs the argument doors=NODE+NODE as a server's relay neighbors.
+// doors parses the test argument doors=NODE+NODE, and returns these nodes in the packed format of a
+// server's Doors (the neighbors that can relay messages to the server).
 func (s *harness) doors(d *datadriven.TestData) (packed []byte) {
 	for _, door := range s.IDs(envtest.Arg(d, "doors", "")) {
 		ref := wire.ServerRefTo(door)
@@ -295,8 +297,8 @@ func (s *harness) arrive(d *datadriven.TestData) {
 	s.router.Arrive(s.Env, d.CmdArgs[0].Key, m)
 }
 
-// origin returns the signed record that another Carrier produces for m. If wrong names a field, the
-// record is for a message that differs from m in that field.
+// origin returns the signed record with which a sender authenticates message m. If wrong names a
+// field, the record is signed for a message that differs from m in that field.
 func (s *harness) origin(m *wire.Routed, body *wire.AppMessage, wrong string) *wire.SignedRecord {
 	sender := newHarness(s.T, false)
 	app, payload, key := body.App, body.Payload, wire.ID(m.Key)

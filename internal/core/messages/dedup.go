@@ -11,33 +11,37 @@ import (
 
 // Duplicate detection: a hop that gets no acknowledgement retransmits a message, and the copy may
 // arrive long after the original was delivered. So this node keeps the IDs of received messages for
-// longer than a copy can be in transit. After a restart, or if high load has forced it to evict IDs
-// early, it cannot tell whether an old message is a duplicate. It then refuses old retransmitted
-// messages, and their senders are told that they may have been delivered.
-
-// seenSet holds the IDs of the messages received by this node, in two generations. The ID is the
-// race number of a raced message, and the call number otherwise.
+// longer than a copy can be in transit.
 //
-// Invariant: latest and older together contain every message received after since, and each has at
-// most size entries.
+// Old IDs are lost in a restart, or evicted early under high load. This node then cannot tell
+// whether an old retransmitted message is a duplicate, and refuses it. The sender is told that the
+// message may have been delivered.
+
+// seenSet holds the IDs of the messages that this node has received, to detect duplicates. It keeps
+// two generations of IDs, so that old ones can be discarded in bulk. A message's ID is its call
+// number, or AppMessage.Race if the message was sent as several parallel copies.
+//
+// Invariant: the maps latest and older together contain every message received after the time
+// since, and each map has at most size entries.
 type seenSet struct {
 	size          int
 	latest, older map[messageID]struct{}
-	began         mono.Time // when the generation latest was started
+	began         mono.Time // when the map latest was started
 	since         mono.Time
 }
 
-// messageID is a call or race number as a byte array. A map needs 13 to 20 bytes per entry with
-// this key type, and 24 to 36 with uint64.
+// messageID is the 64-bit ID of a message. It is a byte array to save memory: a map needs 13 to 20
+// bytes per entry with this key type, but 24 to 36 bytes with uint64.
 type messageID [8]byte
 
 const (
 	// maxTransitTime is the longest time for which a copy of a message can be in transit.
 	maxTransitTime = 2*time.Minute + transitMargin
-	// transitMargin allows for time on the wire. Hops subtract from a message's deadline only the time
-	// for which they hold it.
+	// transitMargin allows for the time that a message spends on the wire. A message's remaining
+	// lifetime does not reflect this time, because each hop subtracts only its own holding time.
 	transitMargin = time.Second
-	// maxIdleEntries is the number of IDs that an idle node may keep indefinitely (up to 160 kB).
+	// maxIdleEntries is the number of message IDs at which a timer is started to discard them. Fewer
+	// IDs take at most 160 kB, and an idle node may keep them indefinitely.
 	maxIdleEntries = 8192
 )
 
@@ -65,8 +69,8 @@ func (t *seenSet) add(e env.Env, id uint64) bool {
 	return true
 }
 
-// rotate discards the older generation and starts a new one. If IDs remain, it schedules the next
-// rotation for when no copies of those messages can arrive any more.
+// rotate discards the older generation of IDs and starts a new one. If any IDs remain, it schedules
+// another rotation after maxTransitTime, when duplicates of their messages can no longer arrive.
 func (t *seenSet) rotate(e env.Env) {
 	t.older, t.latest = t.latest, nil
 	t.since, t.began = t.began, e.Now()
@@ -75,12 +79,13 @@ func (t *seenSet) rotate(e env.Env) {
 	}
 }
 
-// Start must be called once, before any message arrives. It records that messages received before
-// now, in an earlier run, are unknown.
+// Start must be called once, before any message arrives. It records the start time for duplicate
+// detection, which knows nothing of the messages received before a restart.
 func (c *Carrier) Start(e env.Env) { c.seen.since, c.seen.began = e.Now(), e.Now() }
 
-// mayBeDuplicate reports whether r, which is not in the seen set, may nevertheless have been
-// delivered here: it is a retransmission, and was first sent before the period that the set covers.
+// mayBeDuplicate reports whether r may have been delivered here before, although its ID is not in
+// c.seen. This is possible if r is a retransmission and the original is older than the period that
+// c.seen covers.
 func (c *Carrier) mayBeDuplicate(e env.Env, r *wire.Routed) bool {
 	if !r.Resent {
 		return false

@@ -10,9 +10,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 )
 
-// At the peak rate of 50 000 messages per second, the seen set still covers the last 10 s, the
-// default message timeout. It uses at most 24 bytes per message, and is freed when the node is
-// idle.
+// At the peak rate of 50 000 messages per second, the set of received message IDs must still cover
+// the last 10 s, which is the default message timeout. The set must use at most 24 bytes per
+// message, and must be freed when the node is idle.
 func TestSeenSetAtPeakRate(t *testing.T) {
 	const rate, seconds = 50_000, 30
 	e := envtest.New("me")

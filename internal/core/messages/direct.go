@@ -19,8 +19,9 @@ func directTimer(call env.Call) env.TimerKey {
 	return env.TimerKey{Machine: env.Messages, What: timerDirect, N: uint64(call)}
 }
 
-// tryDirect sends the current attempt directly to node if hops are known to be dropping requests
-// (s.direct), and reports whether it did. Otherwise it starts the timer for the direct fallback.
+// tryDirect dials node and sends it the current attempt if s.direct is set, that is, if
+// intermediate nodes are thought to drop messages. It reports whether it sent the attempt. If
+// s.direct is not set, it starts the timer after which an unanswered message is sent directly.
 func (c *Carrier) tryDirect(e env.Env, s *send, node idspace.ID) bool {
 	if c.cfg.Trusting || !s.hasDestination() || node == c.cfg.Self || len(s.to.Routers) > 0 {
 		return false
@@ -33,17 +34,18 @@ func (c *Carrier) tryDirect(e env.Env, s *send, node idspace.ID) bool {
 	return false
 }
 
-// sendCopy sends another copy of the current attempt directly to its destination. resent marks that
-// the first copy may have been delivered, which a restarted destination could not know otherwise.
+// sendCopy sends another copy of the current attempt directly to its destination. resent must be
+// true if the first copy may have been delivered. Without this mark, a destination that has
+// restarted in between could deliver the message twice.
 func (c *Carrier) sendCopy(e env.Env, s *send, resent bool) {
 	again := c.envelope(e, s, s.destination())
 	again.Resent = resent
 	c.Router.RouteVia(e, again, s.destination())
 }
 
-// onReplyTimeout probes the destination of an unanswered message before a direct copy is sent. A
-// copy sent to a dead node would make delivery indeterminate, and then no other server could be
-// tried.
+// onReplyTimeout handles a message that has had no reply for a while. It probes the destination,
+// and a second copy is sent directly only if the probe succeeds. If a copy went to a dead node,
+// this node could not know whether it was delivered, and so could not try another server.
 func (c *Carrier) onReplyTimeout(e env.Env, call env.Call) {
 	s := c.sends[call]
 	switch {
@@ -56,8 +58,8 @@ func (c *Carrier) onReplyTimeout(e env.Env, call env.Call) {
 	}
 }
 
-// sendSecondCopy sends a direct copy of an unanswered message whose destination has passed its
-// probe.
+// sendSecondCopy sends a copy of an unanswered message directly to its destination, after a probe
+// has shown that the destination is alive.
 func (c *Carrier) sendSecondCopy(e env.Env, s *send) {
 	s.probing = false
 	if s.call != 0 && !s.twoCopies && c.Router.HasRoom(e) {
@@ -77,22 +79,22 @@ func (s *send) destination() idspace.ID {
 	return s.Key
 }
 
-// verifyTimeout is how long a destination has to respond to a probe after another node has refused
-// a message for it.
+// verifyTimeout is the timeout of the probe that checks whether a message's destination is alive,
+// after an intermediate node has refused the message.
 const verifyTimeout = time.Second
 
 // mayIntercept reports whether intermediate nodes may refuse the messages of app through
 // Config.Forward. A hop's refusal may then be intentional.
 func (c *Carrier) mayIntercept(app string) bool { return c.cfg.Stops != nil && c.cfg.Stops(app) }
 
-// hopRefusal is the refusal of an attempt by a node other than its destination.
+// hopRefusal records that an intermediate node, not the destination, has refused an attempt.
 type hopRefusal struct {
 	call             env.Call
 	wasIndeterminate bool // the value of send.indeterminate before this refusal
 }
 
-// shouldVerify reports whether to probe the destination before accepting another node's refusal of
-// the message.
+// shouldVerify reports whether to double-check an intermediate node's refusal of the message, by
+// probing the destination. The node that refused may be malicious.
 func (c *Carrier) shouldVerify(s *send, why wire.Refusal) bool {
 	switch {
 	case c.cfg.Trusting || s.verified || !s.Object || s.destination() == c.cfg.Self || len(s.to.Routers) > 0:
@@ -103,8 +105,8 @@ func (c *Carrier) shouldVerify(s *send, why wire.Refusal) bool {
 	return len(s.replicas) == 0 || s.indeterminate // otherwise it is cheaper to try the next server
 }
 
-// verifyRefusal probes the destination of a message that another node has refused. If the probe or
-// the send times out, the refusal is accepted.
+// verifyRefusal double-checks an intermediate node's refusal by probing the message's destination.
+// If the probe or the whole send times out, the refusal is believed.
 func (c *Carrier) verifyRefusal(e env.Env, s *send, why wire.Refusal, r hopRefusal) {
 	s.last, s.verifying, s.verified = why, r, true
 	e.StopTimer(directTimer(s.Call))
@@ -116,7 +118,8 @@ func verifyTimer(call env.Call) env.TimerKey {
 	return env.TimerKey{Machine: env.Messages, What: timerVerify, N: uint64(call)}
 }
 
-// OnVerdict handles a probe result, and continues the sends that were waiting for it.
+// OnVerdict handles v, the result of a liveness probe, and continues the sends whose destination
+// was being probed.
 func (c *Carrier) OnVerdict(e env.Env, v *env.Verdict) {
 	for _, call := range slices.Sorted(maps.Keys(c.sends)) {
 		s := c.sends[call]
@@ -132,8 +135,9 @@ func (c *Carrier) OnVerdict(e env.Env, v *env.Verdict) {
 	}
 }
 
-// bypassRefusal sends a refused message directly to its destination, which has passed its probe. It
-// reuses the call number, so that the reply also settles whether the message was delivered before.
+// bypassRefusal sends a message that an intermediate node has refused directly to its destination,
+// which a probe has shown to be alive. The call number is reused, so the destination recognizes the
+// message if an earlier copy did arrive.
 func (c *Carrier) bypassRefusal(e env.Env, s *send) {
 	r := s.verifying
 	s.verifying = hopRefusal{}
@@ -144,7 +148,8 @@ func (c *Carrier) bypassRefusal(e env.Env, s *send) {
 	c.sendCopy(e, s, indeterminate)
 }
 
-// acceptRefusal accepts a hop's pending refusal, because the destination has not passed its probe.
+// acceptRefusal treats an intermediate node's refusal as genuine, because the destination did not
+// respond to the probe that was to double-check it.
 func (c *Carrier) acceptRefusal(e env.Env, s *send) {
 	if s == nil || s.verifying.call == 0 {
 		return

@@ -9,8 +9,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The server may have delivered the first copy and then restarted. It can refuse the second copy
-// only if that copy is marked as Resent.
+// If a message gets no reply, a second copy is sent directly to the server. That copy must be
+// marked as Resent. The server may have delivered the first copy and then restarted, and only the
+// mark lets it refuse the duplicate.
 func TestDirectCopyIsMarkedResent(t *testing.T) {
 	s := newHarness(t, false)
 	s.reset(false)
@@ -27,8 +28,8 @@ func TestDirectCopyIsMarkedResent(t *testing.T) {
 	}
 }
 
-// A repeated message has two attempts, and the second has two copies in flight. The refusal of the
-// first attempt must not be counted against those copies.
+// A message with Repeat set is attempted twice, and the second attempt has two copies in flight.
+// The refusal of the first attempt must not be mistaken for the refusal of one of those copies.
 func TestRefusalAffectsOnlyItsAttempt(t *testing.T) {
 	s := newHarness(t, false)
 	s.reset(false)

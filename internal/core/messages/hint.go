@@ -14,10 +14,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// Lead returns a route hint for the message r (docs/adr/0020-messages-follow-pointers.md):
+// Lead implements routing.Leader. It suggests a better next hop for the message r than routing by
+// key would choose (docs/adr/0020-messages-follow-pointers.md):
 //   - A message to an object takes the shortest known route to its server.
 //   - A raced message, which any server may handle, is redirected to the nearest server.
-//   - A message of a built-in application to a node uses a direct link if there is one. Messages of
+//   - A built-in application's message to a node uses a direct link if there is one. Messages of
 //     other applications do not, because intermediate nodes may want to intercept them.
 func (c *Carrier) Lead(e env.Env, r *wire.Routed, open func(idspace.ID) bool) (lead routing.Lead, ok bool) {
 	m, err := wire.Unpack(r.Body, new(wire.AppMessage))
@@ -55,8 +56,8 @@ func (c *Carrier) Lead(e env.Env, r *wire.Routed, open func(idspace.ID) bool) (l
 // builtinAppPrefix is the name prefix of the overlay's built-in applications.
 const builtinAppPrefix = "/tapestry/"
 
-// hintToNearest returns a hint that redirects a raced message to the server with the shortest route
-// from this node.
+// hintToNearest returns a route hint for a raced message, which any server of the object may
+// handle. The hint redirects the message to the server with the shortest route from this node.
 func (c *Carrier) hintToNearest(e env.Env, r *wire.Routed, key pointers.Key, open func(idspace.ID) bool) (lead routing.Lead, ok bool) {
 	live := c.Store.Live(key, e.Now(), maxServers)
 	var routes []route
@@ -81,15 +82,16 @@ func (c *Carrier) recordOf(e env.Env, key pointers.Key, server idspace.ID) *wire
 	return nil
 }
 
-// maxServers is the number of nearest servers among which a raced message's destination is chosen.
+// maxServers is the number of nearest servers whose routes hintToNearest compares.
 const maxServers = 8
 
 // route is a candidate route from this node to a server.
 type route struct {
 	server idspace.ID
 	first  idspace.ID // the next hop
-	// fromRoot is set if first is a root that copied the pointer to this node, its successor. That
-	// root's own route to the server may lead back through this node.
+	// fromRoot is set if the next hop is a root that has replicated the pointer to this node as a
+	// backup. Such routes are used last, because the root's own route to the server may lead back
+	// through this node.
 	fromRoot bool
 	rtt      time.Duration // RTT to first, plus the estimated RTT from there to the server
 }
@@ -105,8 +107,8 @@ func compareRoutes(a, b route) int {
 	return cmp.Or(cmp.Compare(a.rtt, b.rtt), idspace.Compare(a.first, b.first), idspace.Compare(a.server, b.server))
 }
 
-// storedRoutes returns the routes to the servers of the given pointers. It skips servers that are
-// reported dead, unless all are.
+// storedRoutes returns the routes to the servers of the given pointers. It skips the servers that a
+// neighbor has reported dead, unless no other server is left.
 func (c *Carrier) storedRoutes(e env.Env, live []*pointers.Pointer, open func(idspace.ID) bool) (all []route) {
 	for _, p := range live {
 		if p.Server.SaidDead() && !live[0].Server.SaidDead() {
@@ -117,13 +119,14 @@ func (c *Carrier) storedRoutes(e env.Env, live []*pointers.Pointer, open func(id
 	return all
 }
 
-// routes returns the routes to server. p is its locally stored pointer, or nil. A direct link, if
-// usable, is the only route. Otherwise the routes lead through the server's relay neighbors, and
-// through the neighbors from which the pointer came.
+// routes returns the possible routes to server. p is the locally stored pointer to the server, or
+// nil. If the direct link is usable, it is the only route. Otherwise the routes lead through the
+// server's close neighbors that relay for it (Doors), and through the neighbors from which the
+// pointer came.
 //
-// The direct link is used only if the server is likely alive, because an unacknowledged message
-// leaves the caller unsure whether it was delivered. Routing by surrogate distance instead reaches
-// nodes that would know of the server's death.
+// The direct link is used only if the server is likely alive. If a dead server failed to
+// acknowledge the message, the caller could not know whether it was delivered. Normal routing by
+// key is safer then, because it passes nodes that would know of the server's death.
 func (c *Carrier) routes(e env.Env, server idspace.ID, p *pointers.Pointer, open func(idspace.ID) bool) (all []route) {
 	if c.Links.LikelyAlive(server, e.Now()) && open(server) {
 		rtt, _ := c.Links.RTT(server)
@@ -146,8 +149,9 @@ func (c *Carrier) routes(e env.Env, server idspace.ID, p *pointers.Pointer, open
 	return all
 }
 
-// usableRelays returns those of a server's relay neighbors (packed Doors) that are also neighbors
-// of this node, likely alive, and accepted by open.
+// usableRelays returns the nodes through which this node can reach a server in two hops. packed
+// lists the neighbors that relay for the server (its Doors). A relay is usable if it is also a
+// neighbor of this node, is likely alive, and open returns true for it.
 func (c *Carrier) usableRelays(e env.Env, packed []byte, open func(idspace.ID) bool) (all []idspace.ID) {
 	for _, r := range wire.ServerRefs(packed) {
 		if relay, ok := c.Links.ByPrefix(r); ok && c.Links.LikelyAlive(relay, e.Now()) && open(relay) {
@@ -157,9 +161,9 @@ func (c *Carrier) usableRelays(e env.Env, packed []byte, open func(idspace.ID) b
 	return all
 }
 
-// routeVia returns the route to server through the neighbor first. coord is used as the server's
-// coordinates unless the server is a neighbor. If coordinates give no estimate of the RTT from
-// first to the server, fallbackRTT is used.
+// routeVia returns the route to server through the neighbor first. The RTT from that neighbor to
+// the server is estimated from network coordinates, or is fallbackRTT if they give no estimate.
+// coord supplies the server's coordinates unless the server is a neighbor of this node.
 func (c *Carrier) routeVia(first, server idspace.ID, coord wire.Coord, fallbackRTT time.Duration) route {
 	at := c.Links.Where(server)
 	if !at.Known() {
@@ -173,9 +177,9 @@ func (c *Carrier) routeVia(first, server idspace.ID, coord wire.Coord, fallbackR
 	return route{server: server, first: first, rtt: rtt + rest}
 }
 
-// lookupRoutes returns the routes to a server that were learned from the lookup reply. One follows
-// trail, the path to the node that replied. At the message's origin, others lead through the
-// server's relay neighbors.
+// lookupRoutes returns the routes to a server that the sender learned from its lookup. One route
+// follows trail, the path that the lookup took to the node that replied. If this node is the
+// sender, further routes lead through the neighbors that relay for the server (Doors).
 func (c *Carrier) lookupRoutes(e env.Env, r *wire.Routed, trail []idspace.ID, open func(idspace.ID) bool) (all []route) {
 	server, s := wire.ID(r.Key), c.calls[env.Call(r.Call)]
 	var to env.Replica
@@ -191,8 +195,9 @@ func (c *Carrier) lookupRoutes(e env.Env, r *wire.Routed, trail []idspace.ID, op
 	return all
 }
 
-// lastUsable returns the farthest node after this one on trail that open accepts. ok is false
-// unless this node is on the trail or is the message's origin.
+// lastUsable picks a next hop that skips ahead on the path trail as far as possible: the last node
+// after this one for which open returns true. ok is false if there is no such node, or if this node
+// is neither on the trail nor the message's origin.
 func (c *Carrier) lastUsable(r *wire.Routed, trail []idspace.ID, open func(idspace.ID) bool) (to idspace.ID, ok bool) {
 	at := slices.Index(trail, c.cfg.Self)
 	if at < 0 && len(r.Path) > 0 {

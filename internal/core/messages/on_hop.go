@@ -35,7 +35,8 @@ func (c *Carrier) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 }
 
 // checkDelivery returns the reason to refuse a message that ends at this node, or REFUSAL_NONE if
-// it may be delivered. An accepted raced message is recorded as seen.
+// the message may be delivered. If it accepts one of several parallel copies (u.Race is set), it
+// records the ID that the copies share, so that the others are refused.
 func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refusal {
 	switch {
 	case c.mayBeDuplicate(e, in.request):
@@ -52,17 +53,17 @@ func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refus
 	return wire.Refusal_REFUSAL_NONE
 }
 
-// hasRoomFor reports whether the application may get one more message from the given neighbor. A
-// neighbor may occupy at most as many inbound entries as are still free
+// hasRoomFor reports whether the application may be given one more message from the given neighbor.
+// To leave room for others, one neighbor may use only as many inbound entries as remain free
 // (docs/adr/0022-per-neighbor-quota.md).
 func (c *Carrier) hasRoomFor(from idspace.ID) bool {
 	free := c.cfg.Inbound - len(c.inbound)
 	return free > 0 && (from == c.cfg.Self || c.perPeer[from] < free)
 }
 
-// endsHere reports whether this node is the final hop of a message, which is normally the root of
-// its key. A raced message also ends at any server of its object, and at a near node, which must
-// not forward it.
+// endsHere reports whether this node is the final hop of a message. Normally that is the root of
+// the message's key. A raced message (see race.go) also ends at any server of its object. A copy
+// with Here set was sent to one nearby neighbor only, and ends there.
 func (c *Carrier) endsHere(r *wire.Routed, at routing.At) bool {
 	if at.Root || r.Exact {
 		return at.Root
@@ -90,8 +91,8 @@ func (c *Carrier) startHandler(e env.Env, u *env.Upcall, in inbound) {
 	e.Deliver(u)
 }
 
-// removeInbound stops waiting for the application's reply to ticket. It returns the ticket's
-// request, or nil if the ticket is unknown.
+// removeInbound stops waiting for the application's reply to the received message with the given
+// ticket. It returns that message, or nil if the ticket is unknown.
 func (c *Carrier) removeInbound(e env.Env, ticket uint64) *wire.Routed {
 	in, ok := c.inbound[ticket]
 	if !ok {
@@ -168,7 +169,7 @@ func (c *Carrier) checkOrigin(r *wire.Routed, m *wire.AppMessage) error {
 		return err
 	}
 	call, key := r.Call, r.Key
-	if m.Race != 0 { // all copies of a raced message share one signature
+	if m.Race != 0 { // parallel copies share one signature, which covers Race and Guid
 		call, key = m.Race, m.Guid
 	}
 	if rec.Network != c.cfg.Network || rec.Call != call || !bytes.Equal(rec.Key, key) ||

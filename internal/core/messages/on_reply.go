@@ -12,8 +12,8 @@ import (
 // maxRetryAfter caps the retry delay that a peer can impose on a caller.
 const maxRetryAfter = time.Minute
 
-// OnReply handles the application's reply to an attempt, or a refusal. After a refusal that proves
-// non-delivery, the next server is tried.
+// OnReply handles the reply to a message that this node has sent, or its refusal. If a refusal
+// proves that the message was not delivered, the next server is tried.
 func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 	call := env.Call(r.Call)
 	s := c.calls[call]
@@ -59,9 +59,9 @@ func (s *send) failOneCopy(failed *wire.Routed) bool {
 	return true
 }
 
-// dropAttempt removes an attempt that was refused or could not be sent. If indeterminate is set,
-// the attempt may have been delivered anyway, and the send stays marked so whatever happens to
-// other attempts.
+// dropAttempt removes an attempt that was refused or could not be sent. indeterminate means that
+// the attempt may have been delivered anyway. The send then counts as possibly delivered, even if
+// all its other attempts are refused.
 func (c *Carrier) dropAttempt(s *send, call env.Call, indeterminate bool) {
 	delete(c.calls, call)
 	s.earlier = slices.DeleteFunc(s.earlier, func(a attempt) bool { return a.call == call })
@@ -96,10 +96,11 @@ func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed) {
 	e.Deliver(o)
 }
 
-// refusedByServer reports whether the destination itself has definitively refused the message. That
-// proves non-delivery, because a node delivers no copy of a call that it has refused. Another
-// node's refusal says nothing about copies that took other paths. Neither does the refusal of a
-// restarted destination, which no longer knows what it delivered before.
+// refusedByServer reports whether the destination itself has definitively refused the message. This
+// proves that the message was not delivered, because a node that has refused a call delivers no
+// copy of it. Two kinds of refusal prove nothing:
+//   - An intermediate node's refusal, because other copies may have taken other paths.
+//   - A refusal by a destination that has restarted and no longer knows what it delivered before.
 func refusedByServer(s *send, r *wire.Routed) bool {
 	return r.Refusal != wire.Refusal_REFUSAL_UNSURE && r.Refusal != wire.Refusal_REFUSAL_NOT_JOINED && isFromServer(s, r)
 }

@@ -54,8 +54,9 @@ func sendTimer(call env.Call) env.TimerKey {
 	return env.TimerKey{Machine: env.Messages, What: timerSend, N: uint64(call)}
 }
 
-// locate starts a lookup of the object's servers. The first round takes the first reply. Later
-// rounds, which run after all those servers have refused, request every server that the roots know.
+// locate starts a lookup of the object's servers. The first lookup for a message returns as soon as
+// any node replies with servers. Further lookups run only if all those servers have refused the
+// message, and ask for every server that the roots know.
 func (c *Carrier) locate(e env.Env, s *send) {
 	s.rounds++
 	m := &env.LocateRequest{
@@ -110,8 +111,8 @@ func (c *Carrier) endWithoutServer(e env.Env, s *send, found env.Status) {
 	}
 }
 
-// statusOf maps a refusal to the status for the caller. REFUSAL_STALE becomes Unknown, because
-// other servers may still have the object.
+// statusOf maps a refusal to the status for the caller. REFUSAL_STALE (this server no longer has
+// the object) becomes Unknown, because other servers may still have it.
 func statusOf(r wire.Refusal) env.Status {
 	if r == wire.Refusal_REFUSAL_STALE {
 		return env.Unknown
@@ -139,9 +140,9 @@ func (c *Carrier) tryServer(e env.Env, s *send, r env.Replica) {
 	c.try(e, s, r.Server)
 }
 
-// try starts a new attempt toward key. A repeated attempt avoids the earlier first hops, because a
-// node on those paths may be dropping the message. The send may end synchronously, so the caller
-// must not use s afterwards.
+// try starts a new attempt to deliver the message to key. A repeated attempt avoids the first hops
+// of earlier attempts, because a node on their paths may be dropping the message. The send may end
+// before try returns, so the caller must not use s afterwards.
 func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 	s.attempt = attempt{call: env.Call(e.Rand().Uint64()), routed: e.Now(), lifeMs: s.leftMs(e)}
 	c.calls[s.call], s.probing = s, false

@@ -8,19 +8,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A raced message is sent without a prior lookup. One copy goes toward each root of the object, and
-// one to each near node. On each path, the first node with pointers redirects its copy to the
-// nearest server that it knows. Several servers may therefore receive the message. Each delivers it
-// once, and the first reply wins.
+// A raced message (SendRequest.Raced) is sent as several parallel copies, without a prior lookup.
+// One copy goes toward each root of the object, and one to each nearby neighbor that Router.Near
+// selects. On each path, the first node with pointers redirects the copy to the nearest server that
+// it knows. Several servers may therefore receive the message. Each delivers it once, and the first
+// reply wins.
 //
-// If all copies are refused or time out, the message is sent the ordinary way. If that gets no
-// reply either, it is raced again until its deadline, since the caller has allowed duplicates.
+// If all copies are refused or time out, the message is sent the ordinary way, after a lookup. If
+// that gets no reply either, the race is repeated until the deadline, since the caller has allowed
+// duplicates.
 
-// nearSalt is the salt whose key selects the near nodes of an object.
+// nearSalt selects which of an object's salted keys is used to choose the nearby neighbors that get
+// a copy (see Router.Near).
 const nearSalt = 0
 
-// race sends the copies of a raced message. If this node stores a pointer to the object, it sends
-// only one copy, because all copies would take the same route.
+// race sends a message as parallel copies toward all roots of its object, without a lookup. If this
+// node stores a pointer to the object, it sends only one copy, because all copies would take the
+// same route.
 func (c *Carrier) race(e env.Env, s *send) {
 	s.racing = true
 	body := &wire.AppMessage{App: s.App, Guid: s.Key[:], Payload: s.Payload, Span: s.Span, Race: e.Rand().Uint64() | 1}
@@ -38,8 +42,8 @@ func (c *Carrier) race(e env.Env, s *send) {
 	}
 }
 
-// raceToNear sends a copy to each near node, marked with Here so that it is not forwarded toward a
-// root.
+// raceToNear sends a copy of the message to each nearby neighbor that may store a pointer to the
+// object. These copies have Here set, so that the neighbor does not forward them toward a root.
 func (c *Carrier) raceToNear(e env.Env, s *send, body *wire.AppMessage) {
 	body.Here = true
 	for _, near := range c.Router.Near(c.cfg.Space.Salted(s.Key, nearSalt, c.cfg.Roots)) {
@@ -50,10 +54,11 @@ func (c *Carrier) raceToNear(e env.Env, s *send, body *wire.AppMessage) {
 	body.Here = false
 }
 
-// isRacing reports whether s is still racing. A synchronous reply may have ended the race.
+// isRacing reports whether further parallel copies of s should be sent. The router may deliver a
+// reply before Route returns, so an earlier copy may already have ended the race.
 func (c *Carrier) isRacing(s *send) bool { return s.racing && c.sends[s.Call] == s }
 
-// newCopy registers and returns another copy of a raced message, with its own call number.
+// newCopy registers and returns another parallel copy of a message, with its own call number.
 func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int) *wire.Routed {
 	call := env.Call(e.Rand().Uint64())
 	s.earlier = append(s.earlier, attempt{call: call, routed: e.Now(), lifeMs: s.leftMs(e)})
@@ -65,9 +70,11 @@ func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int) *
 	}
 }
 
-// copyFailed handles a race copy that was refused or could not be sent. Once the last copy has
-// failed, the send continues with a lookup. Even a server's refusal of a resent copy does not prove
-// non-delivery, because the original may have been redirected to another server.
+// copyFailed handles a parallel copy of a message that was refused or could not be sent. Once the
+// last copy has failed, the send continues with a lookup.
+//
+// A retransmitted copy counts as possibly delivered even if a server has refused it, because its
+// first transmission may have been redirected to a different server.
 func (c *Carrier) copyFailed(e env.Env, s *send, r *wire.Routed) {
 	c.dropAttempt(s, env.Call(r.Call), r.Resent)
 	if len(s.earlier) == 0 && s.racing {
@@ -75,19 +82,21 @@ func (c *Carrier) copyFailed(e env.Env, s *send, r *wire.Routed) {
 	}
 }
 
-// endRace stops racing and starts a lookup, to send the message the ordinary way.
+// endRace starts a lookup, to send the message the ordinary way after its parallel copies have
+// failed or timed out.
 func (c *Carrier) endRace(e env.Env, s *send) {
 	s.racing, s.direct = false, !c.cfg.Trusting && len(s.earlier) > 0
 	e.StopTimer(repeatTimer(s.Call))
 	c.locate(e, s)
 }
 
-// raceRetryDelay is the delay before the second race of a message. It doubles with each further
-// race.
+// raceRetryDelay is the delay before the parallel copies of an unanswered message are sent a second
+// time. The delay doubles with each further round.
 const raceRetryDelay = 250 * time.Millisecond
 
-// giveUp ends a send that no known server will answer. A raced message that may have been
-// delivered is instead raced again, if its deadline allows.
+// giveUp ends a send because no known server will answer it. The exception is a message that has
+// Raced set and may have been delivered: its parallel copies are sent again, if the deadline
+// allows.
 func (c *Carrier) giveUp(e env.Env, s *send, status env.Status) {
 	delay := c.Router.Stretched(raceRetryDelay) << s.races
 	if !s.Raced || !s.mayBeDelivered() || e.Now().Add(delay) >= s.Deadline {

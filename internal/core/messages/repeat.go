@@ -8,13 +8,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A message with Repeat set may be delivered more than once, and is resent until a reply arrives.
-// This covers the death of the receiver before it replies, or of a node on the reply's path. Each
-// attempt takes a different first hop if possible, and is a separate call that is delivered at most
-// once. The first reply to any attempt wins.
+// A message with Repeat set is resent until a reply arrives, and so may be delivered more than
+// once. Resending helps if the receiver dies before it replies, or if a node on the reply's path
+// dies. Each attempt takes a different first hop if possible. Each is a separate call, and is
+// itself delivered at most once. The first reply to any attempt wins.
 
-// repeatDelay is the timeout of the first attempt. It doubles with each attempt, because more
-// messages would only worsen congestion. It is also lengthened while this node itself is slow.
+// repeatDelay is how long the first attempt waits for a reply before the message is sent again. The
+// delay doubles with each attempt, because more messages would only worsen congestion. It is also
+// lengthened while this node itself is slow.
 const repeatDelay = 1500 * time.Millisecond
 
 func repeatTimer(call env.Call) env.TimerKey {
@@ -34,8 +35,9 @@ func (c *Carrier) repeatIn(e env.Env, s *send, d time.Duration) {
 	e.SetTimer(repeatTimer(s.Call), d)
 }
 
-// onRepeat handles the repeat timer of a send: it ends a race, races again, or starts another
-// attempt.
+// onRepeat handles the repeat timer of an unanswered send. If parallel copies are in flight (see
+// race.go), the send falls back to a lookup. Otherwise the message is sent again, as parallel
+// copies if Raced is set.
 func (c *Carrier) onRepeat(e env.Env, call env.Call) {
 	s := c.sends[call]
 	switch {
@@ -55,14 +57,16 @@ func (c *Carrier) onRepeat(e env.Env, call env.Call) {
 	}
 }
 
-// repeatAfterRefusal reports whether s continues after a refusal because the message will be
-// repeated. It postpones the next attempt by the retry delay that a busy node has suggested.
+// repeatAfterRefusal reports whether s will be sent again despite a refusal, because Repeat is set
+// and the refusal is temporary. If so, it postpones the next attempt by the retry delay that a busy
+// node has suggested.
 func (c *Carrier) repeatAfterRefusal(e env.Env, s *send, why wire.Refusal) bool {
 	if !s.Repeat || isFinal(why) {
 		return false
 	}
 	s.last = why
-	// Wait at most half of the remaining time, so that a malicious node cannot use it all up.
+	// Wait at most half of the time left until the deadline. Otherwise a malicious node could prevent
+	// further attempts by suggesting a long delay.
 	if delay := min(cmp.Or(s.retryAfter, c.Router.RetryAfter(e)), s.Deadline.Sub(e.Now())/2); e.Now().Add(delay) > s.due {
 		c.repeatIn(e, s, delay)
 	}

@@ -15,7 +15,8 @@ import (
 const (
 	// maxCachedServers is the number of objects in the server cache.
 	maxCachedServers = 256
-	// serverCacheTTL is how long after a lookup its server is reused. A nearer one may appear.
+	// serverCacheTTL is how long the server found by a lookup is reused. It is short because a nearer
+	// server may appear.
 	serverCacheTTL = 30 * time.Second
 )
 
