@@ -16,24 +16,24 @@ type branch struct {
 	kind         branchKind
 	level        int           // for slotBranch: the level of the slot
 	digit        idspace.Digit // for slotBranch: the digit of the slot
-	late         bool          // tracks a slow or presumed-dead node that has been replaced
+	late         bool          // only tracks a replaced node, which may still respond
 	to           idspace.ID    // the node responsible for the branch; zero while there is none
 	tried        []idspace.ID  // nodes that did not respond
 	slow         idspace.ID    // the last node that timed out and may still respond; or zero
-	alone        []idspace.ID  // nodes that could not forward the message, or refused it
+	alone        []idspace.ID  // nodes that refused the message or could not forward it
 	state        branchState
-	refillChecks int  // number of times that the branch had no candidate node
-	polled       bool // a progress poll is unanswered
+	refillChecks int  // times that the slot was found empty; see awaitRefill
+	polled       bool // the node was asked for its progress and has not answered
 	refused      bool // a node has refused the branch
 	failed       bool // the subtree is already counted as failed
 
-	counted   bool // the node's final acknowledgement counted at least one node
+	counted   bool // the node's final acknowledgement reported at least one node reached
 	elsewhere bool // the node reports its counts to a different parent
 
-	// The remaining fields describe a node that was declared dead.
-	lost     bool // it has not responded since; a response reopens the branch
-	acked    bool // it had acknowledged receipt of the message
-	replaced bool // another node was asked to count its subtree
+	// The remaining fields apply if the node responsible for the branch was declared dead.
+	lost     bool // the node has not responded since; a response reopens the branch
+	acked    bool // the node had acknowledged receipt of the message
+	replaced bool // another node was asked to count the dead node's subtree
 }
 
 // sameSubtree reports whether b and o cover the same nodes.
@@ -44,9 +44,9 @@ func (b *branch) sameSubtree(o *branch) bool {
 type branchKind uint8
 
 const (
-	slotBranch   branchKind = iota // to one node of a slot, which forwards the message
-	pinnedBranch                   // to a joining node, which does not forward it
-	onwardBranch                   // toward the prefix, from a client or a node outside the prefix
+	slotBranch   branchKind = iota // to one node of a routing table slot, which forwards the message
+	pinnedBranch                   // to a joining node, which does not forward the message
+	onwardBranch                   // toward the target prefix, from a client or a node outside it
 )
 
 type branchState uint8
@@ -57,9 +57,10 @@ const (
 	done                        // the subtree is complete, or no node can take it
 )
 
-// openBranches returns the branches of a member: one for each nonempty slot in the levels that s
-// covers, and one for each pinned node that needs a copy. A slot whose last node has just died is
-// included, because another node may fill it.
+// openBranches returns the branches (child subtrees) to which this node forwards s. There is one
+// for each nonempty routing table slot in the levels that s covers, and one for each joining node
+// that needs a copy. A slot whose last node has just died gets a branch too, because another node
+// may fill the slot.
 func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	m, space := c.Tables.Map, c.Tables.Space
 	open := func(level int, d idspace.Digit) {
@@ -89,17 +90,19 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	return branches
 }
 
-// mustCopyTo reports whether this node must send an insertion to the pinned node id. Nodes that
-// join concurrently must learn of each other (P2PSIM; Hildrum et al. §4.4). A member sends the copy
-// only if the pinned node belongs in one of the levels that s covers. If every member sent a copy
-// to every pinned node, a burst of joins would flood the joining nodes.
+// mustCopyTo reports whether this node must send a copy of s to the joining (pinned) node id. This
+// is needed if s announces another joining node, because nodes that join concurrently must learn of
+// each other (P2PSIM; Hildrum et al. §4.4).
+//
+// A member sends the copy only if id belongs in one of the routing table levels that s covers. If
+// every member sent a copy to every joining node, a burst of joins would flood the joining nodes.
 func (c *Caster) mustCopyTo(s *multicastState, id idspace.ID) bool {
 	return s.msg.Insertion != nil && !s.inserts(id) && id != s.from &&
 		c.Tables.Space.CommonPrefix(id, c.cfg.Self) >= s.level
 }
 
-// assign sends branch b to the next candidate node. Without a candidate, it waits for one or closes
-// the branch.
+// assign chooses a node to be responsible for the subtree b, and sends it the multicast. If no node
+// is available, assign schedules a retry, or closes b if none can be expected.
 func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 	if b.to != (idspace.ID{}) {
 		e.StopTimer(branchTimer(s, b))
@@ -119,7 +122,7 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 		return
 	}
 	b.to, b.state, b.polled = to, sent, false
-	if to.IsZero() { // wait for the suspects to be probed, or for the slot to be refilled
+	if to.IsZero() { // wait for a suspected node to recover, or for the slot to be refilled
 		b.tried = nil
 		e.SetTimer(branchTimer(s, b), c.cfg.Again)
 		return
@@ -128,8 +131,9 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 	e.SetTimer(branchTimer(s, b), c.Links.Timeout(to))
 }
 
-// mayHaveMore reports whether the subtree of b may contain nodes although this node knows none.
-// Except at the deepest level of the map, a slot usually covers several nodes.
+// mayHaveMore reports whether the subtree b may contain nodes although this node knows of none.
+// Except at the deepest level of the routing table, a slot's subtree usually has more nodes than
+// the slot lists.
 func (c *Caster) mayHaveMore(s *multicastState, b *branch) bool {
 	switch {
 	case b.late:
@@ -140,9 +144,9 @@ func (c *Caster) mayHaveMore(s *multicastState, b *branch) bool {
 	return b.kind == slotBranch && b.level+1 < c.Tables.Map.Levels()
 }
 
-// awaitSlow adds a separate branch for the slow node of b when b is reassigned to other. The slow
-// node may have received and forwarded the message after all, and the nodes that it reached first
-// report only to it.
+// awaitSlow keeps waiting for the node that timed out on branch b, after b is reassigned to the
+// node other. It adds a separate branch for the slow node. That node may have forwarded the message
+// after all, and the nodes that it reached first report their counts only to it.
 func (c *Caster) awaitSlow(e env.Env, s *multicastState, b *branch, other idspace.ID) {
 	if !b.slow.IsZero() && b.slow != other {
 		l := &branch{kind: b.kind, level: b.level, digit: b.digit, late: true, to: b.slow}
@@ -152,8 +156,8 @@ func (c *Caster) awaitSlow(e env.Env, s *multicastState, b *branch, other idspac
 	b.slow = idspace.ID{}
 }
 
-// branchTimer returns the timer key of b. It includes the branch's node, so branches without a node
-// share one timer.
+// branchTimer returns the timer key of b. The key includes the ID of the node assigned to b, so all
+// branches that have no node share one timer.
 func branchTimer(s *multicastState, b *branch) env.TimerKey {
 	return env.TimerKey{Machine: env.Multicast, What: timerBranch, N: s.key, Peer: b.to}
 }
@@ -179,9 +183,9 @@ func (c *Caster) sendBranch(e env.Env, s *multicastState, b *branch) {
 	e.Send(b.to, m)
 }
 
-// childTimeout returns the part of the remaining time left that a child gets, so that its counts
-// return before this node's deadline. A query reserves more time, because even partial replies are
-// useful and their message may need a retransmission.
+// childTimeout returns the timeout to give a child. left is the time until this node's deadline.
+// The child gets less, so that its counts arrive in time. A query keeps a larger margin, because
+// even partial replies are useful, and the message that carries them may need a retransmission.
 func (c *Caster) childTimeout(s *multicastState, to idspace.ID, left time.Duration) time.Duration {
 	if s.msg.Question == nil {
 		return left - left/8
@@ -194,12 +198,12 @@ func (c *Caster) childTimeout(s *multicastState, to idspace.ID, left time.Durati
 func (c *Caster) next(s *multicastState, b *branch) (to idspace.ID, retry bool) {
 	switch {
 	case b.late:
-		return idspace.ID{}, false // another node has taken over its slot
+		return idspace.ID{}, false // the subtree already has a replacement node
 	case b.kind == pinnedBranch:
 		if len(b.tried) == 0 {
 			return b.to, true
 		}
-		return idspace.ID{}, false // not a member yet: its surrogates tell it about the joining node
+		return idspace.ID{}, false // still joining; it learns of the new node from its surrogates
 	case b.kind == onwardBranch:
 		hop := c.Tables.Next(wire.ID(s.msg.Prefix), surrogate.Skip{Tried: b.tried, Excluded: append(s.excluded(b), wire.IDs(s.gone)...)})
 		if hop.Rule == wire.Rule_RULE_ROOT { // this node knows no other node under the prefix
@@ -210,9 +214,9 @@ func (c *Caster) next(s *multicastState, b *branch) (to idspace.ID, retry bool) 
 	return c.nextOfSlot(s, b)
 }
 
-// nextOfSlot chooses the node for a slot branch, like next. It prefers members over joining nodes,
-// which get a copy of every insertion anyway and know few nodes of the subtree. It skips nodes that
-// an ancestor has declared dead.
+// nextOfSlot chooses the node for branch b from a routing table slot; the results are as for next.
+// It prefers members, because joining nodes know few nodes of the subtree and get their own copy of
+// every insertion anyway. It skips nodes that an ancestor in the multicast tree has declared dead.
 func (c *Caster) nextOfSlot(s *multicastState, b *branch) (to idspace.ID, retry bool) {
 	var spare idspace.ID
 	excluded, gone := s.excluded(b), wire.IDs(s.gone)
@@ -239,29 +243,31 @@ func (c *Caster) nextOfSlot(s *multicastState, b *branch) (to idspace.ID, retry 
 	return spare, retry
 }
 
-// awaitRefill counts one check of an emptied slot, and reports whether to keep waiting for a
-// replacement node.
+// awaitRefill is called each time that the routing table slot of b is found empty. It reports
+// whether to keep waiting for a new node to fill the slot.
 func (b *branch) awaitRefill() bool {
 	b.refillChecks++
 	return b.refillChecks <= maxRefillChecks
 }
 
-// maxRefillChecks is how often a slot that has lost its last node is checked for a replacement,
-// which takes a moment to find.
+// maxRefillChecks is how many times a branch checks whether its emptied routing table slot has a
+// new node. Table repair needs a moment to find one.
 const maxRefillChecks = 5
 
-// coveredBySlowNode reports whether s is an insertion that a slow node is already forwarding within
-// the slot of b. There is then no need to wait for the slot's suspected nodes. An announcement does
-// wait, because it counts the nodes reached.
+// coveredBySlowNode reports whether branch b needs no other node, because a node that timed out
+// earlier has since acknowledged the message and is forwarding it. This applies only to insertions
+// (multicasts that announce a joining node). An application's multicast must count the nodes
+// reached, so it still waits for the slot's suspected nodes.
 func (s *multicastState) coveredBySlowNode(b *branch) bool {
 	return s.msg.Insertion != nil && slices.ContainsFunc(s.branches, func(l *branch) bool {
 		return l.late && l.state != sent && !l.lost && l.sameSubtree(b)
 	})
 }
 
-// excluded returns the nodes that must not be chosen for b. These are the nodes that responded only
-// for themselves, and the nodes that already have a separate branch (slow or pinned at the time),
-// which would send a single response for both branches.
+// excluded returns the nodes that must not be chosen for branch b:
+//   - Nodes that have refused the message or could not forward it.
+//   - Slow or joining nodes that already have a branch of their own. Such a node would send a
+//     single response for both branches.
 func (s *multicastState) excluded(b *branch) []idspace.ID {
 	ids := slices.Clone(b.alone)
 	for _, o := range s.branches {
@@ -272,13 +278,13 @@ func (s *multicastState) excluded(b *branch) []idspace.ID {
 	return ids
 }
 
-// inserts reports whether s announces the insertion of node id. That node itself gets no copy.
+// inserts reports whether s announces that node id is joining. That node itself gets no copy.
 func (s *multicastState) inserts(id idspace.ID) bool {
 	return s.msg.Insertion != nil && id == wire.ID(s.msg.Prefix)
 }
 
-// branchTimeout handles the timer of branch b. It polls a node that has acknowledged receipt, and
-// replaces a node that has not.
+// branchTimeout handles the timer of branch b. If the branch's node has acknowledged receipt of the
+// message, it is asked for its progress. Otherwise it is replaced by another node.
 func (c *Caster) branchTimeout(e env.Env, s *multicastState, b *branch) {
 	switch {
 	case b.to.IsZero():
@@ -295,9 +301,9 @@ func (c *Caster) branchTimeout(e env.Env, s *multicastState, b *branch) {
 	}
 }
 
-// replaceNode reassigns b because its node was declared dead (gone) or did not acknowledge in time.
-// The old node is still tracked, because a node that stalls for a second can be declared dead and
-// then respond.
+// replaceNode gives branch b to another node, because the current one was declared dead (gone is
+// true) or did not acknowledge in time. A response from the old node is still accepted, because a
+// node that stalls for a second can be declared dead and then respond.
 func (c *Caster) replaceNode(e env.Env, s *multicastState, b *branch, gone bool) {
 	b.tried = append(b.tried, b.to)
 	switch {
@@ -311,8 +317,8 @@ func (c *Caster) replaceNode(e env.Env, s *multicastState, b *branch, gone bool)
 	c.assign(e, s, b)
 }
 
-// poll asks the node of b for its progress. It dials the node if that is no longer in the neighbor
-// map, because the link may be closed.
+// poll asks the node responsible for branch b for its progress. If that node is no longer in the
+// neighbor map, the link may be closed, so the node is dialed.
 func (c *Caster) poll(e env.Env, s *multicastState, b *branch) {
 	send := e.Send
 	if !c.Tables.Map.Has(b.to) {

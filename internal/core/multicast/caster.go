@@ -15,7 +15,7 @@ import (
 
 // The Caster's timers. TimerKey.N is the key of a multicastState.
 const (
-	timerBranch uint8 = iota // the branch at TimerKey.Peer has timed out
+	timerBranch uint8 = iota // the child node TimerKey.Peer has not responded in time
 	timerEnd                 // the deadline of the multicast has passed
 	timerOpen                // the neighbor map is now filled, so the multicast can be forwarded
 )
@@ -58,25 +58,25 @@ type multicastState struct {
 	call         uint64
 	key          uint64 // the call number; random for a subtree that was taken over
 	msg          *wire.Multicast
-	level, below int          // the message is forwarded in the map levels [level, below)
+	level, below int          // the message is forwarded in routing table levels [level, below)
 	from         idspace.ID   // the parent, which gets the counts; Self at the origin
 	fromDied     bool         // the parent was declared dead
-	otherSenders []idspace.ID // later senders; they are notified only of local completion
+	otherSenders []idspace.ID // senders of duplicates; they get no counts (see onDuplicate)
 	appCall      env.Call     // the application's call; 0 for insertions and remote origins
 	deadline     mono.Time
 	branches     []*branch
-	ticket       uint64 // ticket of the local upcall; 0 if there is none
-	localDone    bool   // the application or membership has finished handling it here
+	ticket       uint64 // identifies the pending call to the application; 0 if none
+	localDone    bool   // this node's own handling of the message is complete
 	postponed    bool   // forwarding is postponed until the neighbor map is filled
 	ended        bool
 	sum          wire.MulticastAck // the counts so far
 	replies      replySet          // the replies so far, if the multicast is a query
 
-	// The remaining fields support takeovers; see takeover.go.
-	gone      []byte            // packed IDs of dead nodes that had this subtree before
+	// The remaining fields are used when nodes take over the subtrees of dead nodes; see takeover.go.
+	gone      []byte            // packed IDs of dead nodes that were responsible for this subtree
 	takenOver []*multicastState // subtrees taken over from dead nodes
 	inherited []*multicastState // states whose counts are added to this one's
-	into      *multicastState   // the state that inherits these counts; nil if they go to from
+	into      *multicastState   // the state to which these counts are added; if nil, the parent
 }
 
 // newState returns the initial state for the multicast m received from the given node.
@@ -87,7 +87,8 @@ func (c *Caster) newState(e env.Env, from idspace.ID, m *wire.Multicast) *multic
 	}
 }
 
-// appMessage returns the announcement or query that s carries, or nil if s is an insertion.
+// appMessage returns the application's announcement or query that s carries. It returns nil if s
+// announces a joining node instead.
 func (s *multicastState) appMessage() *wire.Announcement {
 	return cmp.Or(s.msg.Announcement, s.msg.Question)
 }
@@ -129,22 +130,25 @@ func (c *Caster) OnTimer(e env.Env, k env.TimerKey) {
 // filled only during the following Config.Fill.
 func (c *Caster) OnActivated(e env.Env) { c.filledAt = e.Now().Add(c.cfg.Fill) }
 
-// OnChanged immediately reassigns the branches of removed neighbors.
+// OnChanged handles a change of the routing tables. Subtrees for which a removed neighbor was
+// responsible are immediately reassigned to other nodes.
 func (c *Caster) OnChanged(e env.Env, m *env.Changed) {
 	for _, id := range m.Removed {
 		c.reassignFrom(e, id, slices.Contains(m.Dead, id))
 	}
 }
 
-// OnUnreachable reassigns the branches of a former neighbor that can no longer be dialed.
+// OnUnreachable handles a former neighbor that can no longer be dialed. The subtrees for which it
+// was responsible are reassigned to other nodes.
 func (c *Caster) OnUnreachable(e env.Env, u *env.Unreachable) {
 	if !c.Tables.Map.Has(u.Peer) {
 		c.reassignFrom(e, u.Peer, true)
 	}
 }
 
-// reassignFrom reassigns the branches of node id in all multicasts. gone is set if the node is
-// dead. Otherwise it was only displaced from the tables by another neighbor, and may still respond.
+// reassignFrom gives the subtrees for which node id is responsible to other nodes, in all
+// multicasts. gone is true if the node is dead. Otherwise the node was only displaced from the
+// routing table by another neighbor, and may still respond.
 func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 	for _, call := range slices.Clone(c.order) {
 		s := c.multicasts[call]

@@ -16,12 +16,15 @@ type Config struct {
 	// Life is the timeout of a multicast without a deadline, and the maximum that a peer may request.
 	// If zero, 10 s.
 	Life time.Duration
-	// Poll is the interval at which an acknowledged branch is polled for progress. If zero, 1 s.
+	// Poll is the interval at which a child that has acknowledged the message is asked for its
+	// progress. If zero, 1 s.
 	Poll time.Duration
-	// Again is the retry interval for a slot whose nodes are all suspected. If zero, 200 ms.
+	// Again is the retry interval for forwarding to a routing table slot whose nodes are all suspected
+	// of failure. If zero, 200 ms.
 	Again time.Duration
-	// Fill is the time that a new member needs to fill its neighbor map. Until then it forwards only
-	// insertions, because it would miss parts of the overlay. If zero, 1 s.
+	// Fill is the time that a new member needs to fill its neighbor map. Until then, the member
+	// postpones forwarding applications' multicasts, because it would miss parts of the overlay.
+	// Announcements of joining nodes are not postponed. If zero, 1 s.
 	Fill time.Duration
 	// Calls is the maximum number of running and recently ended multicasts that are kept. PerPeer is
 	// the maximum number of running multicasts from one neighbor. If zero, 1024 and 64.

@@ -9,13 +9,14 @@ import (
 
 // close marks branch b as done and stops its timer.
 func (c *Caster) close(e env.Env, s *multicastState, b *branch) {
-	if !b.to.IsZero() { // the timer for branches without a node is shared
+	if !b.to.IsZero() { // branches without a node share a timer, which must keep running
 		e.StopTimer(branchTimer(s, b))
 	}
 	b.state = done
 }
 
-// finish ends s if its local handling, all its branches and the merging of replies are complete.
+// finish ends the multicast s at this node if nothing is outstanding: the message has been handled
+// locally, all subtrees have reported, and the replies are merged.
 func (c *Caster) finish(e env.Env, s *multicastState) {
 	if s.ended || !s.localDone || s.postponed || slices.ContainsFunc(s.branches, s.waitsFor) {
 		return
@@ -25,15 +26,17 @@ func (c *Caster) finish(e env.Env, s *multicastState) {
 	}
 }
 
-// waitsFor reports whether s must wait for branch b before it ends. An announcement counts the
-// nodes reached, so it waits for slow nodes until they respond or are declared dead. An insertion
-// waits for a slow node only once that node has acknowledged receipt.
+// waitsFor reports whether s must wait for branch b before it ends. The kinds of multicast differ
+// for a node that has timed out and was replaced. An application's multicast counts the nodes
+// reached, so it waits until that node responds or is declared dead. An insertion (the announcement
+// of a joining node) waits only if that node has acknowledged receipt.
 func (s *multicastState) waitsFor(b *branch) bool {
 	return b.state == received || b.state == sent && (!b.late || s.msg.Insertion == nil)
 }
 
-// expire handles the deadline of s, and counts all open branches as failed. For a query it first
-// fires early, to leave time for merging the replies received so far.
+// expire handles the deadline of s, and counts the subtrees that have not reported as failed. For a
+// query, expire is first called shortly before the deadline, to leave time for merging the replies
+// received so far.
 func (c *Caster) expire(e env.Env, s *multicastState) {
 	for _, b := range s.branches {
 		if s.waitsFor(b) {
@@ -102,7 +105,8 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 	s.msg = &wire.Multicast{} // free the payload; the state is kept to detect duplicates
 }
 
-// sendSum sends the final counts to the parent, and notifies the other senders of completion.
+// sendSum sends the final counts to the parent. Other nodes that sent this node the same multicast
+// are told only that it is complete.
 func (c *Caster) sendSum(e env.Env, s *multicastState) {
 	c.countPeer(s.from, -1)
 	e.Send(s.from, c.finalAck(s))
@@ -112,7 +116,8 @@ func (c *Caster) sendSum(e env.Env, s *multicastState) {
 	}
 }
 
-// ackOtherSenders reports completion, without counts, to the senders other than the parent.
+// ackOtherSenders tells the nodes that sent duplicates of the multicast that it is complete here.
+// They get no counts; only the parent does.
 func (c *Caster) ackOtherSenders(e env.Env, s *multicastState) {
 	for _, id := range s.otherSenders {
 		e.Send(id, &wire.MulticastAck{Call: s.call, Done: true, Alone: s.sum.Alone})

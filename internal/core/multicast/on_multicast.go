@@ -56,13 +56,14 @@ func (c *Caster) timeFor(m *wire.Multicast) time.Duration {
 	return min(time.Duration(m.DeadlineMs)*time.Millisecond, c.cfg.Life)
 }
 
-// onDuplicate handles a multicast that this node has seen before: a poll, a second copy, or a
-// request to take over a dead node's subtree.
+// onDuplicate handles a multicast that this node has seen before: a poll for progress, a second
+// copy, or a request to take over a dead node's subtree.
 //
 // The parent (the first sender) is told the progress, and finally the counts. Other senders learn
-// only that local handling is complete, and get no counts. If they waited for this node's branches
-// too, two nodes with branches to each other would deadlock until the deadline. That can happen
-// when a late acknowledgement gives the message to two nodes of one slot.
+// only that this node has handled the message itself, and get no counts. If they also waited for
+// this node's subtree, two nodes that forward to each other would deadlock until the deadline. Such
+// a cycle can arise when an acknowledgement is late, so that the message is sent to two nodes of
+// the same slot.
 func (c *Caster) onDuplicate(e env.Env, own *multicastState, from idspace.ID, m *wire.Multicast) {
 	s := own.partFor(from)
 	if len(m.Gone) > 0 && c.takeOver(e, own, from, m) {
@@ -83,10 +84,10 @@ func (c *Caster) onDuplicate(e env.Env, own *multicastState, from idspace.ID, m 
 	}
 }
 
-// maxOtherSenders limits how many senders besides the parent are notified of completion.
+// maxOtherSenders limits how many senders of duplicates are told when a multicast is complete here.
 const maxOtherSenders = 16
 
-// begin starts the local handling of s and sends it to its branches.
+// begin handles the multicast s locally, and forwards it to this node's children in the tree.
 func (c *Caster) begin(e env.Env, s *multicastState) {
 	left := s.deadline.Sub(e.Now())
 	if s.msg.Question != nil {
@@ -95,11 +96,12 @@ func (c *Caster) begin(e env.Env, s *multicastState) {
 	e.SetTimer(endTimer(s), left)
 	switch {
 	case s.level >= s.below:
-		// A takeover with no levels to cover only collects the counts that it inherits.
+		// This node has taken over a dead node's subtree, but has already forwarded the message in all of
+		// its levels. It only collects the counts.
 	case !c.isTarget(s.msg):
 		s.localDone = true
 		s.branches = []*branch{{kind: onwardBranch}}
-	case c.Tables.Client: // a client knows only its routers
+	case c.Tables.Client: // a client knows only a few members, so one of them spreads the message
 		c.startLocal(e, s)
 		s.branches = []*branch{{kind: onwardBranch}}
 	case s.msg.Pinned:
@@ -136,8 +138,8 @@ func (c *Caster) isTarget(m *wire.Multicast) bool {
 	return c.Tables.Space.CommonPrefix(c.cfg.Self, wire.ID(m.Prefix)) >= int(m.Digits)
 }
 
-// startLocal passes the message to package membership or to the application. It does nothing for a
-// subtree that was taken over, because the message was already handled here.
+// startLocal passes the message to package membership or to the application. It does nothing if s
+// is a subtree taken over from a dead node, because this node has then handled the message before.
 func (c *Caster) startLocal(e env.Env, s *multicastState) {
 	if s.localDone {
 		return
@@ -155,14 +157,16 @@ func (c *Caster) startLocal(e env.Env, s *multicastState) {
 	})
 }
 
-// newTicket registers and returns a ticket for an upcall to the application on behalf of s.
+// newTicket returns a new ticket for a call to the application, and registers it for s. The
+// application's reply carries the ticket.
 func (c *Caster) newTicket(s *multicastState) uint64 {
 	c.lastTicket++
 	c.tickets[c.lastTicket] = s
 	return c.lastTicket
 }
 
-// OnInsertingDone completes the local handling of an insertion.
+// OnInsertingDone is called when package membership has handled a multicast that announces a
+// joining node.
 func (c *Caster) OnInsertingDone(e env.Env, d *env.InsertingDone) {
 	s := c.multicasts[d.Spread]
 	if s == nil || s.ended || s.localDone {
@@ -176,16 +180,16 @@ func (c *Caster) OnInsertingDone(e env.Env, d *env.InsertingDone) {
 	c.finishLocal(e, s)
 }
 
-// finishLocal records that this node has handled the message, and notifies the senders other than
-// the parent, which wait only for that.
+// finishLocal records that this node has handled the message. It notifies the nodes that sent
+// duplicates, which do not wait for this node's subtree.
 func (c *Caster) finishLocal(e env.Env, s *multicastState) {
 	s.localDone = true
 	c.finish(e, s)
 	c.ackOtherSenders(e, s)
 }
 
-// OnHandlerReply handles the application's reply to an upcall: either the local handling of an
-// announcement or query, or the result of merging replies.
+// OnHandlerReply handles a reply from the application. The application has either handled an
+// announcement or a query, or merged the replies to a query.
 func (c *Caster) OnHandlerReply(e env.Env, r *env.HandlerReply) {
 	s := c.tickets[r.Ticket]
 	delete(c.tickets, r.Ticket)

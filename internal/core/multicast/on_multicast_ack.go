@@ -20,7 +20,7 @@ func (c *Caster) OnMulticastAck(e env.Env, from idspace.ID, a *wire.MulticastAck
 		return
 	}
 	b.lost, b.polled = false, false
-	b.to, b.slow = from, idspace.ID{} // a slow node that responds before it is replaced keeps the branch
+	b.to, b.slow = from, idspace.ID{} // a slow node keeps its branch if it is not replaced yet
 	if a.Done {
 		c.onFinalAck(e, s, b, a)
 		return
@@ -29,8 +29,9 @@ func (c *Caster) OnMulticastAck(e env.Env, from idspace.ID, a *wire.MulticastAck
 	e.SetTimer(branchTimer(s, b), c.cfg.Poll)
 }
 
-// branchOf returns the branch to which a response from node id belongs, and the branch's state. It
-// prefers an open branch to one whose node was declared dead.
+// branchOf returns the branch to which a response from node id belongs, and the multicastState that
+// contains the branch. It prefers a branch that is still waiting to one whose node was declared
+// dead.
 func (s *multicastState) branchOf(id idspace.ID) (*multicastState, *branch) {
 	for _, match := range []func(*branch) bool{
 		func(b *branch) bool { return b.state != done && (b.to == id || b.slow == id) },
@@ -45,13 +46,13 @@ func (s *multicastState) branchOf(id idspace.ID) (*multicastState, *branch) {
 	return nil, nil
 }
 
-// onFinalAck handles the final acknowledgement a for branch b.
+// onFinalAck handles a, the acknowledgement in which the child for branch b reports its result.
 func (c *Caster) onFinalAck(e env.Env, s *multicastState, b *branch, a *wire.MulticastAck) {
 	restarted := b.state == received && declines(a) // the node has restarted and lost the message
 	switch {
 	case restarted && s.msg.Insertion == nil:
 		c.replaceNode(e, s, b, true)
-	case b.late && a.Reached == 0 && len(a.Unanswered) == 0: // never received, or counted elsewhere
+	case b.late && a.Reached == 0 && len(a.Unanswered) == 0: // no copy received, or counted by another parent
 		c.close(e, s, b)
 	case declines(a) && s.msg.Question != nil:
 		b.alone, b.tried, b.refused = append(b.alone, b.to), append(b.tried, b.to), true
@@ -62,14 +63,15 @@ func (c *Caster) onFinalAck(e env.Env, s *multicastState, b *branch, a *wire.Mul
 	c.finish(e, s)
 }
 
-// declines reports whether a is a refusal of the multicast. The node is overloaded, or runs an
-// older version without queries. Another node may then take the branch.
+// declines reports whether a child's acknowledgement a is a refusal of the multicast. The child is
+// overloaded, or runs an older version that does not support queries. Its subtree may then be given
+// to another node.
 func declines(a *wire.MulticastAck) bool {
 	return a.Reached == 0 && a.Failed > 0 && len(a.Unanswered) == 0
 }
 
-// count adds the counts and replies in a to s. If the node could not forward the message (a.Alone),
-// the rest of its subtree is reassigned to another node.
+// count adds the counts and replies in a child's final acknowledgement a to s. If the child could
+// not forward the message (a.Alone), the rest of its subtree is reassigned to another node.
 func (c *Caster) count(e env.Env, s *multicastState, b *branch, a *wire.MulticastAck) {
 	if b.replaced {
 		a = c.withoutSubtree(s, b, a)

@@ -59,7 +59,8 @@ func (c *Caster) sign(e env.Env, m *wire.Multicast, a *wire.Announcement) *wire.
 	return e.Sign(wire.OriginKind, payload)
 }
 
-// OnInsert starts the multicast that announces a joining node. This node is its surrogate.
+// OnInsert starts the multicast that announces a joining node. It is called at that node's
+// surrogate, the current root of its ID.
 func (c *Caster) OnInsert(e env.Env, r *env.Insert) {
 	m := &wire.Multicast{
 		Call: e.Rand().Uint64(), Prefix: r.Node[:], Digits: uint32(r.Digits), Level: uint32(r.Digits), Insertion: r.Insertion,

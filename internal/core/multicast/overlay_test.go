@@ -46,13 +46,13 @@ type member struct {
 	sent   map[idspace.ID]mono.Time // arrival time of the last message to each peer, to keep FIFO order
 	got    int                      // number of deliveries to the application
 	down   bool
-	lost   map[idspace.ID]bool // peers that miss the multicasts in flight when this node crashes
+	lost   map[idspace.ID]bool // peers that never get the multicasts in flight at the crash
 }
 
 // newOverlay returns a random overlay of count members, with perSlot neighbors in each slot.
 func newOverlay(seed uint64, count, perSlot int) *overlay {
 	o := &overlay{rng: rand.New(rand.NewPCG(seed, 1)), now: mono.Time(time.Second)}
-	for _, n := range o.rng.Perm(27)[:count] { // IDs are three digits with three values each, so subtrees are large
+	for _, n := range o.rng.Perm(27)[:count] { // 27 IDs: three digits with three values each, for large subtrees
 		digits := []byte{0x1, 0x8, 0xa}
 		id := idspace.ID{digits[n/9]<<4 | digits[n/3%3], digits[n%3] << 4}
 		m := &member{Env: envtest.New("me"), o: o, number: byte(len(o.members)), sent: map[idspace.ID]mono.Time{}, lost: map[idspace.ID]bool{}}
@@ -183,8 +183,8 @@ func (m *member) Deliver(d env.Delivery) {
 
 // TestMulticastAccountsForAllNodesDespiteCrashes multicasts to all nodes, or to a prefix, while up
 // to two of twenty nodes crash. Each survivor must be counted exactly once or be in a subtree
-// reported as failed. One run in a thousand may miss a node, because a node that is first slow and
-// then crashes can hide its subtree.
+// reported as failed. The test tolerates a missed node in one run per thousand: if a node is first
+// slow and then crashes, its subtree may be neither counted nor reported as failed.
 func TestMulticastAccountsForAllNodesDespiteCrashes(t *testing.T) {
 	t.Parallel()
 	runs := sizetest.Of(500, 1500, 30_000)

@@ -19,9 +19,9 @@ import (
 type replySet struct {
 	unmerged   [][]byte // replies not merged yet
 	merging    [][]byte // replies that the application is merging
-	ticket     uint64   // ticket of the running merge; 0 if there is none
+	ticket     uint64   // identifies the application's running merge; 0 if there is none
 	skipMerge  bool     // forward the replies without merging
-	failed     string   // if set, why all replies of this subtree are lost
+	failed     string   // if not empty, the reason why all replies of this subtree were lost
 	unanswered []*wire.Unanswered
 }
 
@@ -29,12 +29,12 @@ type replySet struct {
 // remaining ones.
 const maxUnmergedBytes = 2 * wire.MaxAnswerSize
 
-// mergeReserve returns the part of a query's remaining time that is reserved for merging. Replies
-// are not awaited during this time.
+// mergeReserve returns how long before its deadline a query stops waiting for replies, so that the
+// replies received can still be merged. left is the time remaining.
 func mergeReserve(left time.Duration) time.Duration { return left / 16 }
 
-// addReplies adds replies to the query s, skipping empty ones. It ignores replies that a peer sends
-// for a multicast that is not a query, because no application could merge them.
+// addReplies adds replies to the query s, skipping empty ones. If s is not a query, a peer should
+// not have sent replies. They are then ignored, because no application could merge them.
 func (c *Caster) addReplies(e env.Env, s *multicastState, more ...[]byte) {
 	if s.msg.Question == nil {
 		return
@@ -86,7 +86,8 @@ func (c *Caster) onMerged(e env.Env, s *multicastState, r *env.HandlerReply) {
 	c.finish(e, s)
 }
 
-// failBranch counts the subtree of b as failed, unless another branch for that subtree already was.
+// failBranch counts the subtree of branch b as failed. A subtree is counted only once, even if it
+// has several branches.
 func (c *Caster) failBranch(s *multicastState, b *branch, why string) {
 	if slices.ContainsFunc(s.branches, func(l *branch) bool { return l.failed && l.sameSubtree(b) }) {
 		return
@@ -116,8 +117,9 @@ func (a *replySet) addUnanswered(prefix idspace.ID, digits int, why string) {
 	}
 }
 
-// finalizeReplies prepares the replies to a query for the parent. If they cannot be sent, it
-// discards them and reports this node's whole subtree as unanswered.
+// finalizeReplies checks that the collected replies to a query can be sent to the parent. If they
+// are too large or merging has failed, it discards them and reports this node's whole subtree as
+// unanswered.
 func (c *Caster) finalizeReplies(s *multicastState) {
 	a := &s.replies
 	if a.ticket != 0 {

@@ -8,21 +8,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Takeover: when a node dies, the counts of its subtree are lost. Its parent sends the message to
-// another node of the same slot, with the IDs of the dead nodes, and that node spreads it through
-// the subtree again. A node there may already have the message:
+// Takeover: when a node dies, the counts of its subtree are lost. The dead node's parent then sends
+// the message to another node of the same slot, together with the IDs of the dead nodes. That node
+// spreads the message through the subtree again. A node that already has the message reacts as
+// follows:
 //   - If its parent is one of the dead nodes, it reports its counts to the new sender instead.
-//   - Otherwise it keeps reporting to its parent. It also forwards the message in the levels that
-//     it did not cover before, because a node there may have had a dead parent.
+//   - Otherwise it keeps reporting to its parent. It also forwards the message in the routing table
+//     levels that it did not cover before, because a node there may have lost its parent.
 //
-// If no node replaces a dead one, its subtree counts as failed.
+// If no node replaces a dead one, the dead node's subtree counts as failed.
 
 // maxTakenOver is the maximum number of subtrees of one multicast that a node takes over.
 const maxTakenOver = 32
 
 // takeOver handles a request m to take over a dead node's subtree, at a node that already has the
-// message. It reports whether it has responded to m. If not, live nodes already count everything
-// that m covers.
+// message. It reports whether it has responded to m. It returns false if there is nothing to take
+// over, because all nodes that m covers already report to live parents.
 func (c *Caster) takeOver(e env.Env, own *multicastState, from idspace.ID, m *wire.Multicast) bool {
 	s := c.newState(e, from, m)
 	s.localDone, s.below = true, own.level
@@ -52,7 +53,8 @@ func (c *Caster) takeOver(e env.Env, own *multicastState, from idspace.ID, m *wi
 	return true
 }
 
-// inherit adds the counts and replies of p to p.into, the state that has replaced p's parent.
+// inherit adds the counts and replies of p, whose parent has died, to p.into. That state reports
+// them to the node that has replaced the dead parent.
 func (c *Caster) inherit(e env.Env, p *multicastState) {
 	if s := p.into; !s.ended {
 		sums := c.finalAck(p)
@@ -62,12 +64,14 @@ func (c *Caster) inherit(e env.Env, p *multicastState) {
 	}
 }
 
-// parts returns all of this node's states for a multicast: s itself, then the subtrees taken over.
+// parts returns all of this node's states for a multicast: s itself, followed by one state for each
+// subtree taken over from a dead node.
 func (s *multicastState) parts() []*multicastState {
 	return append([]*multicastState{s}, s.takenOver...)
 }
 
-// partFor returns the newest state that reports its counts to node id, or nil if there is none.
+// partFor returns the newest of this node's states for the multicast (see parts) whose parent is
+// node id, or nil if there is none.
 func (s *multicastState) partFor(id idspace.ID) *multicastState {
 	for _, p := range slices.Backward(s.parts()) {
 		if p.from == id && p.into == nil {
@@ -77,8 +81,9 @@ func (s *multicastState) partFor(id idspace.ID) *multicastState {
 	return nil
 }
 
-// recordDead adds a branch that tracks the dead node id, which had the subtree of b and was in the
-// state was.
+// recordDead records that node id has died while responsible for the subtree of b. It adds a closed
+// branch for the node, so that a late response can still be matched. was is the state of the node's
+// branch when it died.
 func (s *multicastState) recordDead(b *branch, id idspace.ID, was branchState) {
 	s.branches = append(s.branches, &branch{
 		kind: b.kind, level: b.level, digit: b.digit, late: true, to: id, state: done, lost: true, acked: was == received,
@@ -90,9 +95,9 @@ func (s *multicastState) hasDead(b *branch) bool {
 	return slices.ContainsFunc(s.branches, func(l *branch) bool { return l.lost && l.sameSubtree(b) })
 }
 
-// deadPredecessors returns the packed IDs of the dead nodes that had the subtree of b before. It
-// marks their branches as replaced, so that a late response from one of them counts only for that
-// node.
+// deadPredecessors returns the packed IDs of the dead nodes that were responsible for the subtree
+// of b. It also marks their branches as replaced. If such a node responds after all, only the node
+// itself is then counted, not its subtree.
 func (c *Caster) deadPredecessors(s *multicastState, b *branch) []byte {
 	gone := slices.Clone(s.gone)
 	for _, l := range s.branches {
@@ -103,9 +108,10 @@ func (c *Caster) deadPredecessors(s *multicastState, b *branch) []byte {
 	return gone
 }
 
-// withoutSubtree reduces the late response a of a replaced node to that node alone, because its
-// subtree now reports to the replacement. For a query, the node's own reply cannot be separated
-// from the merged ones, so the node is listed as unanswered.
+// withoutSubtree handles the late acknowledgement a from a node that was declared dead and
+// replaced. It returns counts for that node alone, because the node's subtree now reports to the
+// replacement. For a query, the node's own reply cannot be separated from the merged replies, so
+// the node is listed as unanswered.
 func (c *Caster) withoutSubtree(s *multicastState, b *branch, a *wire.MulticastAck) *wire.MulticastAck {
 	if s.msg.Question != nil {
 		s.fail(b.to, c.Tables.Space.Digits(), "node was declared dead")
@@ -114,8 +120,9 @@ func (c *Caster) withoutSubtree(s *multicastState, b *branch, a *wire.MulticastA
 	return &wire.MulticastAck{Reached: 1, Handled: a.Handled / max(a.Reached, 1)}
 }
 
-// failDead counts as failed the subtrees of dead nodes that no replacement has covered. Insertions
-// do not track such subtrees.
+// failDead counts the subtree of each dead node as failed, unless a replacement node has covered
+// it. It does nothing for insertions (announcements of joining nodes), which do not track such
+// subtrees.
 func (c *Caster) failDead(s *multicastState) {
 	if s.msg.Insertion != nil {
 		return
@@ -145,5 +152,6 @@ func (s *multicastState) isCovered(dead *branch) bool {
 	return counted || !elsewhere
 }
 
-// orphaned reports whether the parent of s has died and no other node has claimed its counts.
+// orphaned reports whether the parent of s has died and no replacement has asked for the counts of
+// s.
 func (s *multicastState) orphaned() bool { return s.fromDied && s.into == nil }
