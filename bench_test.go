@@ -12,7 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// loopback starts so many nodes on hosts of this machine.
+// loopback starts an overlay of count nodes that use TCP on the loopback interface.
 func loopback(b *testing.B, count int) []*tapestry.Node {
 	b.Helper()
 	var hosts []host.Host
@@ -27,8 +27,8 @@ func loopback(b *testing.B, count int) []*tapestry.Node {
 	return nodetest.Overlay(b, hosts, nil)
 }
 
-// BenchmarkPublishBatch has one of eight nodes publish 20 000 objects at a time and take them back,
-// and says of how many a second has it known by their roots.
+// BenchmarkPublishBatch measures how many objects per second one of eight nodes can publish and
+// withdraw, in calls of 20,000 objects.
 func BenchmarkPublishBatch(b *testing.B) {
 	const objects = 20_000
 	nodes := loopback(b, 8)

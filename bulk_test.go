@@ -15,15 +15,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// Whoever publishes many and takes many back sees each as it is done, and how far it is; what one
-// call has published another adds to.
-func TestManyObjectsArePublishedAndTakenBackOneByOne(t *testing.T) {
+// PublishObjects and UnpublishObjects report each object to OnEach, and their progress to
+// OnProgress. A second call adds to the objects that the first one published.
+func TestBulkCallsReportEachObjectAndProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 3), nodetest.GUIDs(120)
 		seen := map[tapestry.GUID]int{}
 		var steps []tapestry.Progress
 		each := tapestry.OnEach(func(g tapestry.GUID, err error) {
-			if seen[g]++; err != nil {
+			seen[g]++
+			if err != nil {
 				t.Errorf("%s: %v", g.Short(), err)
 			}
 		})
@@ -60,9 +61,9 @@ func TestManyObjectsArePublishedAndTakenBackOneByOne(t *testing.T) {
 	})
 }
 
-// What is taken back together goes as a batch, whatever it was published with: nobody names any of
-// it as soon as the call returns, and its server has sent fewer messages than objects.
-func TestManyAreTakenBackTogether(t *testing.T) {
+// UnpublishObjects sends one batch, regardless of how the objects were published. The server sends
+// fewer messages than there are objects, and no lookup finds them once the call returns.
+func TestUnpublishObjectsSendsOneBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 8), nodetest.GUIDs(2000)
 		for part := range slices.Chunk(all, 1000) {
@@ -73,7 +74,7 @@ func TestManyAreTakenBackTogether(t *testing.T) {
 		if err := nodes[0].PublishObject(t.Context(), all[700], app); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(3 * time.Second) // bubble: what lies beside the paths has arrived, too
+		time.Sleep(3 * time.Second) // let the pointer copies off the publish paths arrive
 		began := time.Now()
 		u, err := nodes[0].UnpublishObjects(t.Context(), app, slices.Values(all[500:1500]))
 		if err != nil || u.Withdrawn != 1000 {
@@ -89,27 +90,28 @@ func TestManyAreTakenBackTogether(t *testing.T) {
 				t.Fatalf("object %d: %v, %v", i, ids, err)
 			}
 		}
-		if t.Logf("%+v, %v", u.Cost, took); u.Messages == 0 || u.Messages > 300 || u.Bytes < 100_000 || u.Bytes > 1_000_000 || took > 2*time.Second {
-			t.Error("that is little, or much")
+		t.Logf("%+v, %v", u.Cost, took)
+		if u.Messages == 0 || u.Messages > 300 || u.Bytes < 100_000 || u.Bytes > 1_000_000 || took > 2*time.Second {
+			t.Error("want 1 to 300 messages and 100 kB to 1 MB, within 2 s")
 		}
 		if u, err = nodes[0].UnpublishObjects(t.Context(), app, slices.Values(all[:5])); err != nil || u.Messages < 5 || u.Messages > 5*30 || u.Bytes < 5*300 {
-			t.Errorf("a few, one by one: %+v, %v", u, err)
+			t.Errorf("five objects, withdrawn individually: %+v, %v", u, err)
 		}
 	})
 }
 
 func byDone(a, b tapestry.Progress) int { return a.Done - b.Done }
 
-// A report lists so many failures, counts the others, and keeps what was done when the caller
-// has enough.
-func TestAReportOfManyFailuresStaysSmall(t *testing.T) {
+// A report lists at most MaxFailures failures and counts the rest. The report of a canceled call
+// includes the objects that were already published.
+func TestBulkReportAfterCancelOrManyFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 2), nodetest.GUIDs(tapestry.MaxFailures+50)
 		ctx, cancel := context.WithCancel(t.Context())
 		half := func(yield func(tapestry.GUID) bool) {
 			for i, g := range all[:40] {
 				if i == 20 {
-					time.Sleep(time.Second) // of the bubble's: those before are done
+					time.Sleep(time.Second) // let the first 20 objects finish
 					cancel()
 				}
 				if !yield(g) {
@@ -129,10 +131,10 @@ func TestAReportOfManyFailuresStaysSmall(t *testing.T) {
 	})
 }
 
-// TestABatchOutlivesItsRecord has real hosts serve two batches for more than the hour that a record
-// lives. One of them is renewed by its header, the other one, of which something was taken back, as
-// what is left of it; a single node does so, too.
-func TestABatchOutlivesItsRecord(t *testing.T) {
+// Two batches stay published beyond the one-hour TTL of their records, even in an overlay of one
+// node. The intact batch is renewed by its header. The other batch, from which one object was
+// withdrawn, is renewed with its remaining objects.
+func TestBatchIsRenewedBeforeItExpires(t *testing.T) {
 	for _, count := range []int{1, 4} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, all := nodetest.Settled(t, count), nodetest.GUIDs(80)
@@ -146,7 +148,7 @@ func TestABatchOutlivesItsRecord(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range 4 {
-				time.Sleep(20 * time.Minute) // bubble: that of the test
+				time.Sleep(20 * time.Minute)
 				for i, g := range all {
 					ids, err := nodetest.Replicas(t, nodes[i%count], g, tapestry.First())
 					if g == gone && !errors.Is(err, tapestry.ErrNotFound) || g != gone && (err != nil || len(ids) != 1) {

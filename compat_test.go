@@ -25,17 +25,18 @@ import (
 )
 
 // testdata/first-release is the state directory of a daemon of the first release (commit 925132a).
-// It publishes two files and 40 objects, and has withdrawn one. It also has a neighbor, an IPNS
-// record and the signed word of a guest. It must never be written anew.
+// The daemon published two files and 40 objects, and withdrew one object. The state also holds a
+// neighbor, an IPNS record and a guest's signed provider record. Never regenerate the directory.
 const (
-	firstSeed  = 925132     // of the host's key
-	firstWhen  = 1797775900 // soon after that daemon ended: guests' words run out
+	firstSeed  = 925132     // seed of the host's key
+	firstWhen  = 1797775900 // Unix time soon after the daemon stopped, before the guest expires
 	firstName  = "k51qzi5uqu5dk0akjt2ll2wtahm29twq40963zhsqr754au7cjyb1fvonp3dwf"
 	firstGuest = "12D3KooWL9TN9WMhXwVsLBCuKvtA1QA1SRmsrGpAWNtkpHBgbQnr"
 )
 
-// The test starts a node with that state, and has another node look for all of it.
-func TestTheStateOfTheFirstReleaseServesEverythingAgain(t *testing.T) {
+// A node starts from the state of the first release, and a second node finds everything in that
+// state.
+func TestDatastoreOfFirstReleaseIsRestored(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "first-release", "datastore"))); err != nil {
 		t.Fatal(err)
@@ -48,7 +49,7 @@ func TestTheStateOfTheFirstReleaseServesEverythingAgain(t *testing.T) {
 		}
 		t.Cleanup(func() {
 			store.Close()
-			time.Sleep(2 * time.Second) // goleveldb has a goroutine that ends a little later
+			time.Sleep(2 * time.Second) // wait for a goleveldb goroutine that outlives Close
 		})
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: firstSeed})
 		again, other := net.Host(), net.Host()
@@ -88,7 +89,7 @@ func TestTheStateOfTheFirstReleaseServesEverythingAgain(t *testing.T) {
 	})
 }
 
-// checkPublished has other look for all that n publishes.
+// checkPublished checks that other locates every object that n publishes.
 func checkPublished(t *testing.T, n, other *tapestry.Node) {
 	t.Helper()
 	apps := map[tapestry.AppID]int{}
@@ -110,8 +111,9 @@ func checkPublished(t *testing.T, n, other *tapestry.Node) {
 	}
 }
 
-// The datastore here has values in the format of a later version.
-func TestADatastoreOfANewerVersionIsRefused(t *testing.T) {
+// New refuses a datastore whose format stamp is from a later version, and leaves the stamp
+// unchanged.
+func TestDatastoreOfNewerVersionIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, store := p2ptest.NewNet(t, p2ptest.Config{}).Host(), nodetest.NewDisk()
 		at := datastore.NewKey("/tapestry/" + tapestry.DefaultNetwork + "/" + tapestry.NodeIDFromPeer(h.ID()).String() + "/formats")
@@ -124,7 +126,7 @@ func TestADatastoreOfANewerVersionIsRefused(t *testing.T) {
 			t.Errorf("%v, %v", n, err)
 		}
 		if after, err := store.Get(t.Context(), at); err != nil || !bytes.Equal(after, stamp) {
-			t.Errorf("the stamp is %q, %v", after, err)
+			t.Errorf("format stamp changed to %q, %v", after, err)
 		}
 	})
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// The program of the first page runs as it stands there.
-func TestTheProgramOfTheFirstPageRuns(t *testing.T) {
+// The program in docs/start.md compiles and runs unmodified.
+func TestDocsStartProgramRuns(t *testing.T) {
 	page, err := os.ReadFile("docs/start.md")
 	if err != nil {
 		t.Fatal(err)
@@ -23,8 +23,8 @@ func TestTheProgramOfTheFirstPageRuns(t *testing.T) {
 	if err := os.WriteFile(file, []byte(program+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	said, err := exec.Command("go", "run", file).CombinedOutput()
-	if err != nil || string(said) != "hello world\n" {
-		t.Errorf("it says %q: %v", said, err)
+	output, err := exec.Command("go", "run", file).CombinedOutput()
+	if err != nil || string(output) != "hello world\n" {
+		t.Errorf("output %q, error %v; want hello world", output, err)
 	}
 }

@@ -8,28 +8,28 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 )
 
-func TestBusyErrorsSayWhenToTryAgain(t *testing.T) {
+func TestBusyErrorIncludesRetryAfter(t *testing.T) {
 	err := error(&OpError{Op: "send", Err: outcomeError(&env.Outcome{Status: env.Busy, RetryAfter: 1200 * time.Millisecond})})
 	var busy *BusyError
 	if !errors.Is(err, ErrBusy) || !errors.As(err, &busy) || busy.RetryAfter != 1200*time.Millisecond {
 		t.Errorf("%v", err)
 	}
 	if want := "tapestry: send: busy, try again in 1.2s"; err.Error() != want {
-		t.Errorf("it reads %q, want %q", err, want)
+		t.Errorf("got %q, want %q", err, want)
 	}
 	if err := outcomeError(&env.Outcome{Status: env.Busy}); err != ErrBusy {
-		t.Errorf("without a time: %v", err)
+		t.Errorf("without RetryAfter: %v", err)
 	}
 }
 
-func TestErrorsSayWhatTheCoreSaid(t *testing.T) {
+func TestOutcomeErrorIncludesCoreMessage(t *testing.T) {
 	err := outcomeError(&env.Outcome{Status: env.Busy, Error: "already joined or joining"})
 	if !errors.Is(err, ErrBusy) || err.Error() != "busy: already joined or joining" {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestLimitErrorsSayWhoseLimitAndWhenToTryAgain(t *testing.T) {
+func TestLimitErrorListsRefusalsAndRetryAfter(t *testing.T) {
 	err := error(&OpError{Op: "publish", Err: outcomeError(&env.Outcome{Status: env.Limit, Refused: []env.Refused{
 		{By: ID{0xab}, Limit: env.LimitServer, RetryAfter: 40 * time.Second},
 		{By: ID{0xcd}, Limit: env.LimitBytes, RetryAfter: 30 * time.Second},
@@ -42,9 +42,9 @@ func TestLimitErrorsSayWhoseLimitAndWhenToTryAgain(t *testing.T) {
 	want := "tapestry: publish: limit reached: by ab000000 (pointers of one server), by cd000000 (bytes of pointers at one node)," +
 		" by ef000000 (not said which); try again in 30s"
 	if err.Error() != want {
-		t.Errorf("it reads %q, want %q", err, want)
+		t.Errorf("got %q, want %q", err, want)
 	}
 	if err := outcomeError(&env.Outcome{Status: env.Limit}); err != ErrLimit {
-		t.Errorf("nothing said: %v", err)
+		t.Errorf("without refusals: %v", err)
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// every kind of event of a node.
-var every = []any{
+// allEvents lists every event type that a node emits.
+var allEvents = []any{
 	new(tapestry.EvtReady), new(tapestry.EvtNeighborJoined), new(tapestry.EvtNeighborSuspected),
 	new(tapestry.EvtNeighborAlive), new(tapestry.EvtNeighborDead), new(tapestry.EvtNeighborLeft),
 	new(tapestry.EvtNeighborUnlinked), new(tapestry.EvtNeighborChanged), new(tapestry.EvtNeighborAttributes),
@@ -26,15 +26,16 @@ var every = []any{
 
 func subscribe(t *testing.T, h host.Host, buffer int) event.Subscription {
 	t.Helper()
-	sub, err := h.EventBus().Subscribe(every, eventbus.BufSize(buffer))
+	sub, err := h.EventBus().Subscribe(allEvents, eventbus.BufSize(buffer))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return sub
 }
 
-// told is what has come by now: kinds of events, and whom they are about.
-func told(sub event.Subscription, names map[tapestry.ID]string) (all []string) {
+// drainEvents returns a description of each event received so far: its type and the name of the
+// node that it concerns.
+func drainEvents(sub event.Subscription, names map[tapestry.ID]string) (all []string) {
 	for {
 		synctest.Wait()
 		select {
@@ -50,7 +51,7 @@ func describe(ev any, names map[tapestry.ID]string) string {
 	kind := strings.ToLower(strings.TrimPrefix(strings.TrimPrefix(fmt.Sprintf("%T", ev), "tapestry.Evt"), "Neighbor"))
 	about := func(e tapestry.NeighborEvent) string {
 		if e.Network != tapestry.DefaultNetwork || tapestry.NodeIDFromPeer(e.Peer) != e.ID {
-			return fmt.Sprintf("%s of a stranger: %+v", kind, e)
+			return fmt.Sprintf("%s with wrong network or ID: %+v", kind, e)
 		}
 		return kind + " " + names[e.ID]
 	}
@@ -77,7 +78,7 @@ func describe(ev any, names map[tapestry.ID]string) string {
 	return fmt.Sprintf("%T", ev)
 }
 
-func TestEventsTellWhatBecomesOfNeighbors(t *testing.T) {
+func TestEventsReportNeighborLifecycle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(3)
@@ -89,7 +90,7 @@ func TestEventsTellWhatBecomesOfNeighbors(t *testing.T) {
 		defer sub.Close()
 		expect := func(when string, want ...string) {
 			t.Helper()
-			got := told(sub, names)
+			got := drainEvents(sub, names)
 			for _, w := range want {
 				if !slices.Contains(got, w) {
 					t.Errorf("%s: %q is not among %q", when, w, got)
@@ -108,22 +109,22 @@ func TestEventsTellWhatBecomesOfNeighbors(t *testing.T) {
 		suspected := false
 		for cut := time.Now(); !suspected && time.Since(cut) < 2*time.Minute; {
 			time.Sleep(100 * time.Millisecond)
-			suspected = slices.Contains(told(sub, names), "suspected b")
+			suspected = slices.Contains(drainEvents(sub, names), "suspected b")
 		}
 		if !suspected {
-			t.Error("cut off: nobody suspected b")
+			t.Error("b was not suspected after its link was cut")
 		}
 		sim.Heal(1, 0)
 		sim.Heal(0, 1)
 		time.Sleep(nodetest.SettleTime)
-		if got := told(sub, names); !slices.Contains(got, "alive b") && !slices.Contains(got, "joined b") {
-			t.Errorf("healed: %q: neither alive again nor found again", got)
+		if got := drainEvents(sub, names); !slices.Contains(got, "alive b") && !slices.Contains(got, "joined b") {
+			t.Errorf("healed: %q: want b alive or joined", got)
 		}
 
 		b.Close()
 		nodetest.Start(t, hosts[1], seeds, tapestry.WithZone("new"))
 		time.Sleep(nodetest.SettleTime)
-		expect("started again", "changed b zone=new addrs=1")
+		expect("restarted", "changed b zone=new addrs=1")
 		if err := c.Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -135,29 +136,29 @@ func TestEventsTellWhatBecomesOfNeighbors(t *testing.T) {
 	})
 }
 
-func TestWhoSubscribesLateHearsThatTheNodeIsReady(t *testing.T) {
+func TestEventsReplayReadyToLateSubscriber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
 		n := nodetest.Start(t, h)
 		time.Sleep(time.Second)
 		sub := subscribe(t, h, 8)
 		defer sub.Close()
-		if got := told(sub, map[tapestry.ID]string{n.ID(): "me"}); !slices.Equal(got, []string{"ready me"}) {
+		if got := drainEvents(sub, map[tapestry.ID]string{n.ID(): "me"}); !slices.Equal(got, []string{"ready me"}) {
 			t.Errorf("%q", got)
 		}
 	})
 }
 
-// A subscriber that never reads neither stops the node nor keeps it from closing; its
-// events are counted as lost.
-func TestASubscriberThatDoesNotReadHoldsNobodyUp(t *testing.T) {
+// A subscriber that never reads blocks neither the node nor Close. The dropped events are counted
+// in Status.EventsLost.
+func TestEventsAreDroppedForBlockedSubscriber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(2)
 		sub := subscribe(t, hosts[0], 1)
 		n := nodetest.Start(t, hosts[0])
 		seeds := tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})
-		for range 150 { // each joins and leaves, not so fast that its link has to back off
+		for range 150 { // overflow the event queue, slowly enough to avoid link backoff
 			other := nodetest.Start(t, hosts[1], seeds)
 			time.Sleep(12 * time.Second)
 			if err := other.Leave(t.Context()); err != nil {
@@ -176,7 +177,7 @@ func TestASubscriberThatDoesNotReadHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-func TestNeighborsHearWhatANodeSaysAboutItself(t *testing.T) {
+func TestEventsReportNeighborAttributes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(3)
 		sub := subscribe(t, hosts[0], 64)
@@ -189,34 +190,34 @@ func TestNeighborsHearWhatANodeSaysAboutItself(t *testing.T) {
 		nodetest.Start(t, hosts[0])
 		b := nodetest.Start(t, hosts[1], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 		names := map[tapestry.ID]string{b.ID(): "b"}
-		hears := func(want string) {
+		expectAttributes := func(want string) {
 			t.Helper()
 			time.Sleep(5 * time.Minute)
-			var said []string
-			for _, ev := range told(sub, names) {
+			var got []string
+			for _, ev := range drainEvents(sub, names) {
 				if strings.HasPrefix(ev, "attributes") {
-					said = append(said, ev)
+					got = append(got, ev)
 				}
 			}
-			if !slices.Equal(said, []string{"attributes b " + want}) {
-				t.Errorf("%q, want %s once", said, want)
+			if !slices.Equal(got, []string{"attributes b " + want}) {
+				t.Errorf("%q, want %s once", got, want)
 			}
 		}
 		set(b, "load", "0.5")
 		set(b, "version", "1.2")
-		hears("map[load:0.5 version:1.2]")
+		expectAttributes("map[load:0.5 version:1.2]")
 		set(b, "load", "")
-		hears("map[version:1.2]")
+		expectAttributes("map[version:1.2]")
 		set(b, "version", "")
-		hears("map[]")
+		expectAttributes("map[]")
 		b.Close()
 		b = nodetest.Start(t, hosts[1], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 		set(b, "load", "0")
-		hears("map[load:0]")
+		expectAttributes("map[load:0]")
 
 		sub.Close()
 		sub = subscribe(t, hosts[2], 64)
 		nodetest.Start(t, hosts[2], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
-		hears("map[load:0]") // a newcomer asks
+		expectAttributes("map[load:0]") // a new neighbor requests the current attributes
 	})
 }

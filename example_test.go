@@ -18,7 +18,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/aggregate"
 )
 
-// member makes a node on a host of its own, joined by a seed if one is given.
+// member starts a node on a new host. The node joins through the given seeds, or founds an overlay
+// if there are none.
 func member(ctx context.Context, seed ...peer.AddrInfo) (*tapestry.Node, peer.AddrInfo) {
 	h, err := libp2p.New(
 		libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"),
@@ -43,7 +44,7 @@ func member(ctx context.Context, seed ...peer.AddrInfo) (*tapestry.Node, peer.Ad
 	return n, *host.InfoFromHost(h)
 }
 
-// pair makes an overlay of two nodes.
+// pair starts an overlay of two nodes.
 func pair() (server, client *tapestry.Node, done func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	server, seed := member(ctx)
@@ -51,7 +52,7 @@ func pair() (server, client *tapestry.Node, done func()) {
 	return server, client, cancel
 }
 
-// A node is attached to a libp2p host and joins by any member.
+// Attach a node to a libp2p host and start a new overlay.
 func ExampleNew() {
 	ctx := context.Background()
 	h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"),
@@ -65,7 +66,7 @@ func ExampleNew() {
 		log.Fatal(err)
 	}
 	defer n.Close()
-	if err := n.Join(ctx); err != nil { // without seeds: the first node of an overlay
+	if err := n.Join(ctx); err != nil { // without seeds, Join founds a new overlay
 		log.Fatal(err)
 	}
 	if err := n.WaitReady(ctx); err != nil {
@@ -75,7 +76,7 @@ func ExampleNew() {
 	// Output: active true
 }
 
-// A message to everybody, or to all nodes whose ID begins alike.
+// Multicast sends a message to all nodes, or to the nodes with a given ID prefix.
 func ExampleNode_Multicast() {
 	server, client, done := pair()
 	defer done()
@@ -90,7 +91,7 @@ func ExampleNode_Multicast() {
 	// 2 1 <nil>
 }
 
-// Whoever has published an object gets its messages.
+// RouteToAll delivers a message to every node that has published the object.
 func ExampleNode_RouteToAll() {
 	server, client, done := pair()
 	defer done()
@@ -109,7 +110,7 @@ func ExampleNode_RouteToAll() {
 	// 1 1 <nil>
 }
 
-// How many nodes there are, and how loaded.
+// Count the nodes of the overlay and compute their mean load.
 func ExampleNode_Gather() {
 	server, client, done := pair()
 	defer done()
@@ -198,7 +199,7 @@ func ExampleNode_UnpublishObject() {
 	// Output: true
 }
 
-// Whatever wants a libp2p routing system can have the node for it.
+// Routing lets the node serve as a libp2p routing system.
 func ExampleNode_Routing() {
 	server, client, done := pair()
 	defer done()
@@ -246,7 +247,7 @@ func ExampleNode_LocateObject() {
 	// Output: the nearest is itself: true
 }
 
-// A handler answers the messages that are routed to the objects its node serves.
+// The message is delivered to the handler of a node that has published the object.
 func ExampleNode_RouteToObject() {
 	server, client, done := pair()
 	defer done()
@@ -279,7 +280,7 @@ func ExampleNode_RouteToNode() {
 	}
 	fmt.Println(string(delivery.Reply))
 
-	// No node has this ID. With Surrogate the node that answers for it would get the message.
+	// No node has this ID. With Surrogate, the ID's root would receive the message.
 	_, err = client.RouteToNode(ctx, tapestry.ID{1}, "clock", nil, tapestry.Exactly)
 	fmt.Println(errors.Is(err, tapestry.ErrNoRoute))
 	// Output:
@@ -287,7 +288,7 @@ func ExampleNode_RouteToNode() {
 	// true
 }
 
-// A question may be asked twice: whoever answers for the key by then, answers.
+// Query may retry a request, so the handler should be idempotent. The key's current root replies.
 func ExampleNode_Query() {
 	server, client, done := pair()
 	defer done()
@@ -319,7 +320,7 @@ func ExampleNode_Handle() {
 	// Output: true handler: odd
 }
 
-// library serves bodies over streams, which have no size limit.
+// library serves object contents over streams, which have no size limit.
 type library struct{}
 
 func (library) Deliver(context.Context, tapestry.Message) ([]byte, error) {

@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-func TestAnExplanationReadsAsATable(t *testing.T) {
+func TestExplanationString(t *testing.T) {
 	hop := tapestry.Hop{Node: tapestry.ID{0xab}, Rule: "slot", Level: 1, Digit: 10, Pointers: 2, RTT: 5432 * time.Microsecond}
 	x := tapestry.Explanation{
 		GUID: tapestry.GUID{0xcd}, App: "app", Answer: "found",
@@ -30,7 +30,7 @@ NODE  RULE  SLOT  POINTERS  LINK  HELD
 	if got := x.String(); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	x.Paths[0].Hops[0].Held = math.MaxInt64 // a lie
+	x.Paths[0].Hops[0].Held = math.MaxInt64 // a malicious node can report any duration
 	if got := x.String(); !strings.Contains(got, "2555555h") {
 		t.Errorf("a very long time: %s", got)
 	}

@@ -15,17 +15,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// A node begins to provide what it publishes for another provider, before or while that one takes
-// it back. The node's own content stays published, however few or many objects are taken back.
-func TestWhatTheNodeHasIsNotTakenBackForAnother(t *testing.T) {
+// A node starts providing content that it already publishes for a delegated provider, before or
+// while that provider withdraws the content. The node's own publication must survive, whether the
+// withdrawal is sent per object or as a batch.
+func TestDelegatedWithdrawalKeepsOwnContent(t *testing.T) {
 	for _, others := range []int{0, 50} {
 		t.Run(fmt.Sprintf("%d others", others), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { takeBackForAnother(t, others) })
+			synctest.Test(t, func(t *testing.T) { testDelegatedWithdrawal(t, others) })
 		})
 	}
 }
 
-func takeBackForAnother(t *testing.T, others int) {
+func testDelegatedWithdrawal(t *testing.T, others int) {
 	hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks))
 	nodes := nodetest.Overlay(t, hosts, func(int) []tapestry.Option {
 		return []tapestry.Option{tapestry.WithDatastore(nodetest.NewDisk()), tapestry.WithDelegations()}
@@ -41,7 +42,7 @@ func takeBackForAnother(t *testing.T, others int) {
 		"ProvideOnce":    func(c cid.Cid) error { return own.ProvideOnce(c.Hash()) },
 	}
 	content := make(map[string]cid.Cid)
-	has := nodetest.NamedGUIDs("other", others)
+	guestObjects := nodetest.NamedGUIDs("other", others)
 	for how := range provide {
 		for _, when := range []time.Duration{-1000, 0, 3, 10} {
 			name := fmt.Sprintf("%s %+d ms", how, when)
@@ -50,7 +51,7 @@ func takeBackForAnother(t *testing.T, others int) {
 				t.Fatal(err)
 			}
 			content[name] = cid.NewCidV1(cid.Raw, hash)
-			has = append(has, tapestry.GUIDFromMultihash(hash))
+			guestObjects = append(guestObjects, tapestry.GUIDFromMultihash(hash))
 			time.AfterFunc(time.Minute+when*time.Millisecond, func() {
 				if err := provide[how](content[name]); err != nil {
 					t.Errorf("%s: %v", name, err)
@@ -59,14 +60,14 @@ func takeBackForAnother(t *testing.T, others int) {
 		}
 	}
 	began := time.Now()
-	if err := guest.Publish(t.Context(), has); err != nil {
+	if err := guest.Publish(t.Context(), guestObjects); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(time.Until(began.Add(time.Minute))) // bubble: that of the test
+	time.Sleep(time.Until(began.Add(time.Minute))) // bubble: virtual time of the calling test
 	if err := guest.Publish(t.Context(), nil); err != nil {
 		t.Error(err)
 	}
-	time.Sleep(10 * time.Second) // bubble: that of the test
+	time.Sleep(10 * time.Second) // bubble: virtual time of the calling test
 	for name, c := range content {
 		var found []peer.ID
 		for info := range nodes[0].Routing().FindProvidersAsync(t.Context(), c, 0) {

@@ -22,19 +22,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// overheard has the records of all nodes that have said hello to a hostile one.
-type overheard struct {
-	mu sync.Mutex
-	of map[idspace.ID]*wire.SignedRecord
+// recordCache holds the signed records that the malicious nodes have seen in Hello messages.
+type recordCache struct {
+	mu   sync.Mutex
+	byID map[idspace.ID]*wire.SignedRecord
 }
 
-func (r *overheard) get(id idspace.ID) *wire.SignedRecord {
+func (r *recordCache) get(id idspace.ID) *wire.SignedRecord {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.of[id]
+	return r.byID[id]
 }
 
-func (r *overheard) note(m wire.Message) {
+func (r *recordCache) note(m wire.Message) {
 	h, ok := m.(*wire.Hello)
 	if !ok || h.Record == nil {
 		return
@@ -42,42 +42,42 @@ func (r *overheard) note(m wire.Message) {
 	if node, err := h.Record.Node(); err == nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.of[node.ID()] = h.Record
+		r.byID[node.ID()] = h.Record
 	}
 }
 
-// liar is a hostile node.
-type liar struct {
+// maliciousNode tampers with the messages of a node, and collects records for its attacks.
+type maliciousNode struct {
 	*hostile.Band
-	known *overheard
+	known *recordCache
 }
 
-func (l liar) Hear(self, from idspace.ID, m wire.Message) (wire.Message, []wire.Message) {
+func (l maliciousNode) Hear(self, from idspace.ID, m wire.Message) (wire.Message, []wire.Message) {
 	l.known.note(m)
 	return l.Band.Hear(self, from, m)
 }
 
-func (l liar) Say(self, to idspace.ID, m wire.Message) wire.Message {
+func (l maliciousNode) Say(self, to idspace.ID, m wire.Message) wire.Message {
 	l.known.note(m)
 	return l.Band.Say(self, to, m)
 }
 
-// amongLiars starts an overlay of real hosts. Every fourth lies, and knows the others that do. Each
-// node joins by the first one, which is honest, and by the one before it. It returns the honest
-// ones.
-func amongLiars(t *testing.T, count int) (honest []*tapestry.Node) {
+// startHostileOverlay starts an overlay in which every fourth node is malicious, and returns the
+// honest nodes. The malicious nodes collude. Each node joins through the first node, which is
+// honest, and through the node started before it.
+func startHostileOverlay(t *testing.T, count int) (honest []*tapestry.Node) {
 	t.Helper()
 	hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(count, tapestry.HostOptions(tapestry.DefaultMaxLinks))
-	known := &overheard{of: map[idspace.ID]*wire.SignedRecord{}}
-	lies := func(i int) bool { return i%4 == 2 }
+	known := &recordCache{byID: map[idspace.ID]*wire.SignedRecord{}}
+	isMalicious := func(i int) bool { return i%4 == 2 }
 	for i, h := range hosts {
 		var opts []tapestry.Option
-		if lies(i) {
+		if isMalicious(i) {
 			band := &hostile.Band{Kinds: hostile.All, Space: idspace.Hex, Record: known.get}
 			for j, other := range hosts {
-				band.Add(idspace.ID(tapestry.NodeIDFromPeer(other.ID())), lies(j))
+				band.Add(idspace.ID(tapestry.NodeIDFromPeer(other.ID())), isMalicious(j))
 			}
-			opts = append(opts, tapestry.WithTamper(liar{band, known}))
+			opts = append(opts, tapestry.WithTamper(maliciousNode{band, known}))
 		}
 		n, err := tapestry.New(h, opts...)
 		if err != nil {
@@ -88,26 +88,26 @@ func amongLiars(t *testing.T, count int) (honest []*tapestry.Node) {
 		if i > 0 {
 			seeds = []peer.AddrInfo{*host.InfoFromHost(hosts[0]), *host.InfoFromHost(hosts[i-1])}
 		}
-		// If two liars in a row are asked to bring it in, that takes longer than a call's usual ten
-		// seconds.
+		// A join that is handled by two malicious nodes in a row takes longer than the default timeout of
+		// ten seconds.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		err = n.Join(ctx, seeds...)
 		cancel()
 		if err != nil {
 			t.Fatalf("node %d: %v", i, err)
 		}
-		if !lies(i) {
+		if !isMalicious(i) {
 			honest = append(honest, n)
 		}
 	}
 	return honest
 }
 
-// TestObjectsAreReachedAmongLiars: a quarter of the hosts lies in every way that the simulator
-// knows.
-func TestObjectsAreReachedAmongLiars(t *testing.T) {
+// At least 98 % of publishes, lookups and messages succeed while a quarter of the nodes run every
+// attack of package hostile.
+func TestHostileOverlayStillDelivers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		honest := amongLiars(t, sizetest.Of(24, 40, 60))
+		honest := startHostileOverlay(t, sizetest.Of(24, 40, 60))
 		nodetest.Echoes(honest)
 		time.Sleep(2 * time.Minute)
 		object := func(i int) tapestry.GUID { return tapestry.GUIDFromBytes([]byte(fmt.Sprint("object ", i))) }
@@ -120,11 +120,11 @@ func TestObjectsAreReachedAmongLiars(t *testing.T) {
 			}
 		}
 		time.Sleep(10 * time.Second)
-		var located, delivered, asked int
+		var located, delivered, attempts int
 		for i, n := range honest {
 			for step := range 4 {
 				at := (i + 7*step + 1) % len(honest)
-				asked++
+				attempts++
 				if ids, err := nodetest.Replicas(t, n, object(at)); err == nil && slices.Contains(ids, honest[at].ID()) {
 					located++
 				} else {
@@ -137,9 +137,9 @@ func TestObjectsAreReachedAmongLiars(t *testing.T) {
 				}
 			}
 		}
-		t.Logf("%d of %d published; of %d, %d located and %d delivered", published, len(honest), asked, located, delivered)
-		if 100*published < 98*len(honest) || 100*located < 98*asked || 100*delivered < 98*asked {
-			t.Error("too few")
+		t.Logf("%d of %d published; of %d, %d located and %d delivered", published, len(honest), attempts, located, delivered)
+		if 100*published < 98*len(honest) || 100*located < 98*attempts || 100*delivered < 98*attempts {
+			t.Error("want at least 98 % of each")
 		}
 	})
 }

@@ -17,7 +17,7 @@ const (
 	someID  = "00112233445566778899aabbccddeeff00112233"
 )
 
-func TestIdentifiersAreReadAsPeopleCopyThem(t *testing.T) {
+func TestParseGUIDAcceptsPastedForms(t *testing.T) {
 	for text, want := range map[string]string{
 		" " + someID + "\n": someID, "0x" + someID: someID, `"` + someID + `"`: someID, strings.ToUpper(someID): someID,
 		"/ipfs/" + someCID: someCID, "ipfs://" + someCID: someCID, "ipfs://" + someCID + "/": someCID, "'" + someCID + "',": someCID,
@@ -33,7 +33,7 @@ func TestIdentifiersAreReadAsPeopleCopyThem(t *testing.T) {
 	}
 }
 
-func TestOtherTextNamesNoObject(t *testing.T) {
+func TestParseGUIDRejectsInvalidText(t *testing.T) {
 	for _, text := range []string{
 		"", " ", "11", "0000", "nothing", "/ipfs/", "/ipfs/" + someCID + "/readme", "ipfs://" + someCID + "/readme", "https://example.com/" + someCID,
 		someCID + " " + someOld, someID[1:], "/ipns/" + someCID,
@@ -44,8 +44,9 @@ func TestOtherTextNamesNoObject(t *testing.T) {
 	}
 }
 
-// Each of these hashes would be taken for a multihash once in about 256 times.
-func TestBareHashesAreNoMultihashes(t *testing.T) {
+// ParseGUID rejects bare hex digests, although about 1 in 256 of them is also a well-formed
+// multihash.
+func TestParseGUIDRejectsBareDigests(t *testing.T) {
 	for i := range 20_000 {
 		b := fmt.Append(nil, i)
 		for _, sum := range []string{

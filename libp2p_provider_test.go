@@ -17,7 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// provider is what Kubo asks of whoever provides for it.
+// provider is the interface that Kubo requires of a content provider system.
 type provider interface {
 	StartProviding(force bool, keys ...multihash.Multihash) error
 	StopProviding(keys ...multihash.Multihash) error
@@ -32,13 +32,13 @@ var _ provider = (*tapestry.Routing)(nil)
 func keys(t *testing.T, from, to int) (all []multihash.Multihash) {
 	t.Helper()
 	for i := from; i < to; i++ {
-		all = append(all, hashed(t, fmt.Sprint("key ", i)))
+		all = append(all, hashContent(t, fmt.Sprint("key ", i)))
 	}
 	return all
 }
 
-// provided is how many of some keys are found by n.
-func provided(t *testing.T, n *tapestry.Node, keys []multihash.Multihash) (found int) {
+// countProvided returns the total number of providers that n finds for keys.
+func countProvided(t *testing.T, n *tapestry.Node, keys []multihash.Multihash) (found int) {
 	t.Helper()
 	for _, k := range keys {
 		found += len(providers(t.Context(), n.Routing(), cid.NewCidV0(k), 0))
@@ -46,43 +46,43 @@ func provided(t *testing.T, n *tapestry.Node, keys []multihash.Multihash) (found
 	return found
 }
 
-const soon = 2 * time.Second
+const provideDelay = 2 * time.Second
 
-func TestKeysAreProvidedInTheBackground(t *testing.T) {
+func TestStartProvidingIsAsynchronous(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 4), keys(t, 0, 100)
 		r, began := nodes[0].Routing(), time.Now()
 		if err := errors.Join(r.StartProviding(false, all...), r.StopProviding(all[90:]...)); err != nil || time.Since(began) > 0 {
 			t.Fatalf("after %v: %v", time.Since(began), err)
 		}
-		time.Sleep(soon) // bubble: that of the test
-		if n := provided(t, nodes[1], all); n != 90 {
-			t.Errorf("%d are found", n)
+		time.Sleep(provideDelay)
+		if n := countProvided(t, nodes[1], all); n != 90 {
+			t.Errorf("%d keys found", n)
 		}
 		before := nodes[0].Status().LaysOut
 		if err := r.StartProviding(false, all[:90]...); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(soon)
+		time.Sleep(provideDelay)
 		if after := nodes[0].Status().LaysOut; after != before {
-			t.Errorf("%d messages for what is provided already", after-before)
+			t.Errorf("%d messages sent for keys that were already provided", after-before)
 		}
 		if err := errors.Join(r.StartProviding(true, all[:1]...), r.StopProviding(all[10:90]...)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(soon)
+		time.Sleep(provideDelay)
 		if after := nodes[0].Status().LaysOut; after == before {
-			t.Error("nobody was told anew")
+			t.Error("a forced StartProviding sent no messages")
 		}
-		if n, listed := provided(t, nodes[2], all), len(maps.Collect(nodes[0].Published())); n != 10 || listed != 10 {
-			t.Errorf("%d are found, %d listed", n, listed)
+		if n, listed := countProvided(t, nodes[2], all), len(maps.Collect(nodes[0].Published())); n != 10 || listed != 10 {
+			t.Errorf("%d keys found, %d published", n, listed)
 		}
 	})
 }
 
-// What is provided once ends after a while, unless it is asked for for good, and is not written
-// down.
-func TestWhatIsProvidedOnceEnds(t *testing.T) {
+// Keys passed to ProvideOnce are not persisted. They expire after OnceLife, unless StartProviding
+// makes them permanent or ProvideOnce extends them.
+func TestProvideOnceExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), keys(t, 0, 60)
 		_, first, others := nodetest.WithDisk(t, 3, d)
@@ -90,27 +90,27 @@ func TestWhatIsProvidedOnceEnds(t *testing.T) {
 		if err := errors.Join(r.StartProviding(false, all[0]), r.ProvideOnce(all...)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(soon) // bubble: that of the test
-		if n, recorded := provided(t, others[0], all), len(d.Records(t)); n != 60 || recorded != 1 {
-			t.Errorf("%d are found, %d recorded", n, recorded)
+		time.Sleep(provideDelay)
+		if n, recorded := countProvided(t, others[0], all), len(d.Records(t)); n != 60 || recorded != 1 {
+			t.Errorf("%d keys found, %d journaled", n, recorded)
 		}
 		time.Sleep(tapestry.OnceLife / 2)
 		if err := errors.Join(r.StartProviding(false, all[1]), r.ProvideOnce(all[2])); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(tapestry.OnceLife/2 + soon)
-		if n, recorded := provided(t, others[0], all), len(d.Records(t)); n != 3 || recorded != 2 {
-			t.Errorf("an hour later %d are found, %d recorded", n, recorded)
+		time.Sleep(tapestry.OnceLife/2 + provideDelay)
+		if n, recorded := countProvided(t, others[0], all), len(d.Records(t)); n != 3 || recorded != 2 {
+			t.Errorf("an hour later %d keys found, %d journaled", n, recorded)
 		}
 		time.Sleep(tapestry.OnceLife / 2)
-		if n := provided(t, others[0], all); n != 2 {
-			t.Errorf("and then %d", n)
+		if n := countProvided(t, others[0], all); n != 2 {
+			t.Errorf("after the extension expired: %d keys found, want 2", n)
 		}
 	})
 }
 
-// A key that could not be provided for good is not provided for an hour instead.
-func TestProvidingOnceEndsNothing(t *testing.T) {
+// ProvideOnce does not put an expiry on a key whose StartProviding is still being retried.
+func TestProvideOnceKeepsPendingPermanentKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), keys(t, 0, 1)
 		_, first, others := nodetest.WithDisk(t, 3, d)
@@ -119,20 +119,20 @@ func TestProvidingOnceEndsNothing(t *testing.T) {
 		if err := r.StartProviding(false, all[0]); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(soon) // bubble: that of the test
+		time.Sleep(provideDelay)
 		if err := r.ProvideOnce(all[0]); err != nil {
 			t.Fatal(err)
 		}
 		d.Full.Store(false)
-		time.Sleep(tapestry.OnceLife + soon)
-		if n, recorded := provided(t, others[0], all), len(d.Records(t)); n != 1 || recorded != 1 {
-			t.Errorf("%d are found, %d recorded", n, recorded)
+		time.Sleep(tapestry.OnceLife + provideDelay)
+		if n, recorded := countProvided(t, others[0], all), len(d.Records(t)); n != 1 || recorded != 1 {
+			t.Errorf("%d keys found, %d journaled", n, recorded)
 		}
 	})
 }
 
-// Nothing is lost while nobody can be told; what waits can be cleared.
-func TestKeysWaitForTheOverlay(t *testing.T) {
+// Keys stay queued until the node has joined, and Clear empties the queue.
+func TestStartProvidingQueuesUntilJoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, all := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), keys(t, 0, 50)
 		seed := net.Host()
@@ -142,7 +142,7 @@ func TestKeysWaitForTheOverlay(t *testing.T) {
 		if err := errors.Join(r.StartProviding(false, all[:20]...), r.ProvideOnce(all[20:30]...), r.StopProviding(all[0])); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(soon) // bubble: that of the test
+		time.Sleep(provideDelay)
 		if n := r.Clear(); n != 29 {
 			t.Errorf("%d cleared", n)
 		}
@@ -152,24 +152,24 @@ func TestKeysWaitForTheOverlay(t *testing.T) {
 		if err := nodetest.JoinAndWait(t.Context(), late, *host.InfoFromHost(seed)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(soon)
-		if n := provided(t, late, all); n != 20 {
-			t.Errorf("%d are found", n)
+		time.Sleep(provideDelay)
+		if n := countProvided(t, late, all); n != 20 {
+			t.Errorf("%d keys found", n)
 		}
 	})
 }
 
-// What could not be provided is tried again, and at once if that is asked for.
-func TestKeysThatFailAreTriedAgain(t *testing.T) {
+// Keys that could not be provided are retried periodically, and immediately after RefreshSchedule.
+func TestStartProvidingRetriesFailedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 3, tapestry.WithLimits(tapestry.Limits{Published: 10})), keys(t, 0, 15)
 		r := nodes[0].Routing()
 		if err := r.StartProviding(false, all...); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Minute) // bubble: it is tried once a minute by now
-		if n := provided(t, nodes[1], all); n != 10 {
-			t.Fatalf("%d are found", n)
+		time.Sleep(10 * time.Minute) // the retry interval grows to one minute
+		if n := countProvided(t, nodes[1], all); n != 10 {
+			t.Fatalf("%d keys found", n)
 		}
 		for _, k := range all {
 			if len(providers(t.Context(), nodes[1].Routing(), cid.NewCidV0(k), 0)) == 1 {
@@ -178,18 +178,18 @@ func TestKeysThatFailAreTriedAgain(t *testing.T) {
 				}
 			}
 		}
-		time.Sleep(soon)
+		time.Sleep(provideDelay)
 		if err := r.RefreshSchedule(); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(soon)
-		if n := provided(t, nodes[1], all); n != 5 {
-			t.Errorf("%d are found when there is room", n)
+		time.Sleep(provideDelay)
+		if n := countProvided(t, nodes[1], all); n != 5 {
+			t.Errorf("%d keys found after capacity was freed, want 5", n)
 		}
 	})
 }
 
-func TestProvidingEndsWithTheNode(t *testing.T) {
+func TestProviderMethodsFailAfterClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 2), keys(t, 0, 3)
 		closed, gone := nodes[0].Routing(), nodes[1].Routing()
@@ -206,12 +206,12 @@ func TestProvidingEndsWithTheNode(t *testing.T) {
 			}
 		}
 		if err := closed.Provide(t.Context(), cid.NewCidV0(all[0]), true); err != nil {
-			t.Errorf("the node goes on: %v", err)
+			t.Errorf("Provide after Routing.Close: %v", err)
 		}
 	})
 }
 
-func TestAKeyIsAMultihash(t *testing.T) {
+func TestStartProvidingRejectsEmptyKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if err := newNode(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()).Routing().StartProviding(false, keys(t, 0, 1)[0], nil); !errors.Is(err, tapestry.ErrOption) {
 			t.Errorf("%v", err)
@@ -219,7 +219,7 @@ func TestAKeyIsAMultihash(t *testing.T) {
 	})
 }
 
-// newNode has joined nothing yet.
+// newNode returns a node that has not joined an overlay.
 func newNode(t *testing.T, h host.Host) *tapestry.Node {
 	t.Helper()
 	n, err := tapestry.New(h)

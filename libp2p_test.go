@@ -22,8 +22,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// hashed is the multihash of some content.
-func hashed(t *testing.T, content string) multihash.Multihash {
+// hashContent returns the SHA-256 multihash of content.
+func hashContent(t *testing.T, content string) multihash.Multihash {
 	t.Helper()
 	m, err := multihash.Sum([]byte(content), multihash.SHA2_256, -1)
 	if err != nil {
@@ -42,11 +42,11 @@ func providers(ctx context.Context, r *tapestry.Routing, c cid.Cid, count int) (
 
 func peerOf(n *tapestry.Node) peer.ID { return n.Status().Peer }
 
-// What is provided under a CID is found under every other of the same multihash, as many providers
-// as are asked for, and not any more when it is withdrawn.
-func TestContentIsFoundByItsMultihash(t *testing.T) {
+// Content provided under one CID is found under any CID with the same multihash. A lookup returns
+// at most the requested number of providers, and omits providers that have withdrawn.
+func TestFindProvidersMatchesByMultihash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, m := nodetest.Settled(t, 5), hashed(t, "content")
+		nodes, m := nodetest.Settled(t, 5), hashContent(t, "content")
 		zero, raw := cid.NewCidV0(m), cid.NewCidV1(cid.Raw, m)
 		for _, n := range nodes[:3] {
 			if err := n.Routing().Provide(t.Context(), zero, true); err != nil {
@@ -54,35 +54,37 @@ func TestContentIsFoundByItsMultihash(t *testing.T) {
 			}
 		}
 		if err := nodes[3].Routing().Provide(t.Context(), raw, false); err != nil {
-			t.Fatal(err) // nobody is told
+			t.Fatal(err) // with announce=false, nothing is published
 		}
-		asker, all := nodes[4].Routing(), []peer.ID{peerOf(nodes[0]), peerOf(nodes[1]), peerOf(nodes[2])}
+		requester, all := nodes[4].Routing(), []peer.ID{peerOf(nodes[0]), peerOf(nodes[1]), peerOf(nodes[2])}
 		slices.Sort(all)
 		for _, count := range []int{0, 3, 16, 100} {
-			got := providers(t.Context(), asker, raw, count)
-			if slices.Sort(got); !slices.Equal(got, all) {
-				t.Errorf("%d asked for: %v, want %v", count, got, all)
+			got := providers(t.Context(), requester, raw, count)
+			slices.Sort(got)
+			if !slices.Equal(got, all) {
+				t.Errorf("count %d: %v, want %v", count, got, all)
 			}
 		}
-		if got := providers(t.Context(), asker, zero, 2); len(got) != 2 || got[0] == got[1] {
-			t.Errorf("two asked for: %v", got)
+		if got := providers(t.Context(), requester, zero, 2); len(got) != 2 || got[0] == got[1] {
+			t.Errorf("count 2: %v", got)
 		}
 		if err := nodes[0].Routing().Withdraw(t.Context(), raw); err != nil {
 			t.Fatal(err)
 		}
-		if got := providers(t.Context(), asker, zero, 0); len(got) != 2 || slices.Contains(got, peerOf(nodes[0])) {
-			t.Errorf("one has withdrawn: %v", got)
+		if got := providers(t.Context(), requester, zero, 0); len(got) != 2 || slices.Contains(got, peerOf(nodes[0])) {
+			t.Errorf("after one provider withdrew: %v", got)
 		}
-		if got := providers(t.Context(), asker, cid.NewCidV0(hashed(t, "nobody's")), 0); len(got) != 0 {
-			t.Errorf("nobody's: %v", got)
+		if got := providers(t.Context(), requester, cid.NewCidV0(hashContent(t, "nobody's")), 0); len(got) != 0 {
+			t.Errorf("unknown content: %v", got)
 		}
 	})
 }
 
-// The channel is closed whatever happens, and who does not read on is not waited for.
-func TestTheChannelOfProvidersIsAlwaysClosed(t *testing.T) {
+// FindProvidersAsync closes its channel in every case, and does not block on a caller that cancels
+// and stops reading.
+func TestFindProvidersAlwaysClosesChannel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, c := nodetest.Settled(t, 3), cid.NewCidV0(hashed(t, "content"))
+		nodes, c := nodetest.Settled(t, 3), cid.NewCidV0(hashContent(t, "content"))
 		for _, n := range nodes {
 			if err := n.Routing().Provide(t.Context(), c, true); err != nil {
 				t.Fatal(err)
@@ -91,13 +93,13 @@ func TestTheChannelOfProvidersIsAlwaysClosed(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		found := nodes[2].Routing().FindProvidersAsync(ctx, c, 0)
 		<-found
-		cancel() // and nobody reads: the bubble finds a goroutine that stays
+		cancel() // synctest reports the sending goroutine if it leaks
 		synctest.Wait()
-		for range found { // ends, or the test hangs
-			t.Error("a provider after the caller has had enough")
+		for range found { // the test hangs here if the channel is never closed
+			t.Error("received a provider after cancel")
 		}
 		if got := providers(ctx, nodes[2].Routing(), c, 0); len(got) != 0 {
-			t.Errorf("asked when it was over: %v", got)
+			t.Errorf("with a canceled context: %v", got)
 		}
 		if got := providers(t.Context(), nodes[2].Routing(), cid.Undef, 0); len(got) != 0 {
 			t.Errorf("an undefined CID: %v", got)
@@ -109,13 +111,13 @@ func TestTheChannelOfProvidersIsAlwaysClosed(t *testing.T) {
 	})
 }
 
-// Many are provided at once; discovery, which other parts of libp2p use, works by the same.
-func TestDiscoveryWorksByTheOverlay(t *testing.T) {
+// ProvideMany publishes all its keys, and libp2p's routing discovery works on top of Routing.
+func TestProvideManyAndRoutingDiscovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 4)
 		var many []multihash.Multihash
 		for i := range 50 {
-			many = append(many, hashed(t, fmt.Sprint(i)))
+			many = append(many, hashContent(t, fmt.Sprint(i)))
 		}
 		if err := nodes[0].Routing().ProvideMany(t.Context(), many); err != nil {
 			t.Fatal(err)
@@ -137,8 +139,8 @@ func TestDiscoveryWorksByTheOverlay(t *testing.T) {
 	})
 }
 
-// A peer is found by its own node, which signs where it is, whether it is connected or not.
-func TestAPeerIsFoundByItsOwnNode(t *testing.T) {
+// FindPeer returns the addresses of every member, whether or not the caller has a link to it.
+func TestFindPeerWithAndWithoutLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 28, tapestry.WithMaxLinks(20))
 		far := 0
@@ -151,28 +153,30 @@ func TestAPeerIsFoundByItsOwnNode(t *testing.T) {
 				t.Errorf("%v: %v", info, err)
 			}
 		}
-		if t.Logf("%d of 27 have no link with it", far); far == 0 {
-			t.Error("all have a link with it")
+		t.Logf("%d of 27 nodes have no link to node 0", far)
+		if far == 0 {
+			t.Error("all nodes are linked to node 0, want some without a link")
 		}
 		self, err := nodes[0].Routing().FindPeer(t.Context(), peerOf(nodes[0]))
 		if err != nil || self.ID != peerOf(nodes[0]) || len(self.Addrs) == 0 {
 			t.Errorf("itself: %v, %v", self, err)
 		}
-		stranger, err := peer.IDFromPrivateKey(p2ptest.Key(9, 9))
+		unknown, err := peer.IDFromPrivateKey(p2ptest.Key(9, 9))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if info, err := nodes[0].Routing().FindPeer(t.Context(), stranger); !errors.Is(err, routing.ErrNotFound) {
-			t.Errorf("a stranger: %v, %v", info, err)
+		if info, err := nodes[0].Routing().FindPeer(t.Context(), unknown); !errors.Is(err, routing.ErrNotFound) {
+			t.Errorf("unknown peer: %v, %v", info, err)
 		}
 		if _, err := nodes[0].Routing().FindPeer(t.Context(), ""); !errors.Is(err, tapestry.ErrOption) {
-			t.Errorf("nobody: %v", err)
+			t.Errorf("empty peer ID: %v", err)
 		}
 	})
 }
 
-// What a routing system for libp2p says when it is asked for what it does not do, or too early.
-func TestWhatRoutingDoesNotDo(t *testing.T) {
+// Routing returns the documented errors for unsupported keys, invalid arguments and calls before
+// the node has joined.
+func TestRoutingErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		n, err := tapestry.New(net.Host())
@@ -180,7 +184,7 @@ func TestWhatRoutingDoesNotDo(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer n.Close()
-		r, c := n.Routing(), cid.NewCidV0(hashed(t, "content"))
+		r, c := n.Routing(), cid.NewCidV0(hashContent(t, "content"))
 		_, get := r.GetValue(t.Context(), "/else/x")
 		_, search := r.SearchValue(t.Context(), "/else/x")
 		for name, err := range map[string]error{"put": r.PutValue(t.Context(), "/else/x", nil), "get": get, "search": search} {
@@ -191,7 +195,7 @@ func TestWhatRoutingDoesNotDo(t *testing.T) {
 		if err := r.Bootstrap(t.Context()); err != nil || r.Ready() {
 			t.Errorf("bootstrap: %v; ready: %v", err, r.Ready())
 		}
-		name, rec := naming(t, 1, 1)
+		name, rec := ipnsRecord(t, 1, 1)
 		_, get = r.GetValue(t.Context(), name)
 		for name, err := range map[string]error{
 			"put value": r.PutValue(t.Context(), name, rec), "get value": get,
@@ -204,17 +208,18 @@ func TestWhatRoutingDoesNotDo(t *testing.T) {
 		}
 		for name, err := range map[string]error{"provide": r.Provide(t.Context(), cid.Undef, true), "withdraw": r.Withdraw(t.Context(), cid.Undef)} {
 			if !errors.Is(err, tapestry.ErrOption) {
-				t.Errorf("%s of nothing: %v", name, err)
+				t.Errorf("%s of an undefined CID: %v", name, err)
 			}
 		}
 		if err := nodetest.JoinAndWait(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second) // bubble: that of the test
+		time.Sleep(time.Second)
 		if !r.Ready() {
 			t.Error("not ready")
 		}
-		if n.Close(); r.Ready() {
+		n.Close()
+		if r.Ready() {
 			t.Error("ready when closed")
 		}
 	})
@@ -227,12 +232,12 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// TestProgramsForOtherRoutingSystemsWork does what programs do that were written for kad-dht.
-func TestProgramsForOtherRoutingSystemsWork(t *testing.T) {
+// Routing supports the call sequences of programs that were written for kad-dht.
+func TestRoutingSupportsKadDHTUsage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(4)
 		nodetest.Start(t, hosts[0])
-		c, all := cid.NewCidV0(hashed(t, "content")), []*tapestry.Routing(nil)
+		c, all := cid.NewCidV0(hashContent(t, "content")), []*tapestry.Routing(nil)
 		for i, h := range hosts[1:] {
 			n, err := tapestry.New(h, tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 			if err != nil {
@@ -245,7 +250,7 @@ func TestProgramsForOtherRoutingSystemsWork(t *testing.T) {
 			if i == 1 {
 				synctest.Wait() // until the node is joining
 			}
-			if i > 0 { // whoever joins as well does no harm
+			if i > 0 { // a redundant Join after Bootstrap is harmless
 				if err := n.Join(t.Context()); err != nil {
 					t.Error(err)
 				}
@@ -262,7 +267,7 @@ func TestProgramsForOtherRoutingSystemsWork(t *testing.T) {
 			for count := range 4 {
 				got := providers(t.Context(), r, c, count)
 				if own := slices.Index(got, hosts[i+1].ID()); count > 0 && (len(got) != count || own >= 0 && own != 2) || count == 0 && len(got) != 3 {
-					t.Errorf("%d wanted: %d named, this host is number %d", count, len(got), own)
+					t.Errorf("count %d: got %d providers, own host at index %d", count, len(got), own)
 				}
 			}
 		}
@@ -272,16 +277,17 @@ func TestProgramsForOtherRoutingSystemsWork(t *testing.T) {
 			"peer":      func() { all[0].FindPeer(t.Context(), provider) },
 		} {
 			store.ClearAddrs(provider)
-			if search(); len(store.Addrs(provider)) == 0 {
+			search()
+			if len(store.Addrs(provider)) == 0 {
 				t.Errorf("find %s: the host does not know the address", name)
 			}
 		}
 	})
 }
 
-func TestWhatIsProvidedForGoodOutlivesProvideOnce(t *testing.T) {
+func TestProvideOverridesProvideOnceExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, m := nodetest.Settled(t, 3), hashed(t, "content")
+		nodes, m := nodetest.Settled(t, 3), hashContent(t, "content")
 		c := cid.NewCidV0(m)
 		if err := nodes[0].Routing().ProvideOnce(m); err != nil {
 			t.Fatal(err)

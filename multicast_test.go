@@ -14,7 +14,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestAPrefixIsItsDigits(t *testing.T) {
+func TestPrefixParseFormatAndCovers(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var id tapestry.ID
 		copy(id[:], rapid.SliceOfN(rapid.Byte(), len(id), len(id)).Draw(t, "id"))
@@ -24,7 +24,7 @@ func TestAPrefixIsItsDigits(t *testing.T) {
 			t.Fatalf("%v, %v", p, err)
 		}
 		if again, err := tapestry.ParsePrefix(strings.ToUpper(p.String())); err != nil || again != p {
-			t.Fatalf("%v reads as %v, %v", p, again, err)
+			t.Fatalf("%v parses as %v, %v", p, again, err)
 		}
 		var other tapestry.ID
 		copy(other[:], rapid.SliceOfN(rapid.Byte(), len(id), len(id)).Draw(t, "other"))
@@ -34,23 +34,23 @@ func TestAPrefixIsItsDigits(t *testing.T) {
 	})
 	for _, bad := range []string{"xyz", "3-", strings.Repeat("0", 41)} {
 		if _, err := tapestry.ParsePrefix(bad); err == nil {
-			t.Errorf("%q is no prefix", bad)
+			t.Errorf("ParsePrefix(%q) succeeded, want an error", bad)
 		}
 	}
 	for _, digits := range []int{-1, 41} {
 		if _, err := tapestry.PrefixOf(tapestry.ID{}, digits); err == nil {
-			t.Errorf("%d digits are no prefix", digits)
+			t.Errorf("PrefixOf with %d digits succeeded, want an error", digits)
 		}
 	}
 	if !tapestry.Everybody.Covers(tapestry.ID{1}) || tapestry.Everybody.String() != "" {
-		t.Error("everybody is not everybody")
+		t.Error("Everybody must be the empty prefix and cover every ID")
 	}
 }
 
-func TestAMulticastReachesEveryNodeUnderThePrefixOnce(t *testing.T) {
+func TestMulticastReachesEachNodeUnderPrefixOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 6)
-		handlers := nodetest.Echoes(nodes[1:]) // the first node handles nothing
+		handlers := nodetest.Echoes(nodes[1:]) // the first node has no handler
 		for _, to := range []tapestry.Prefix{tapestry.Everybody, prefixOf(t, nodes[0], 1), prefixOf(t, nodes[3], 1), prefixOf(t, nodes[5], 40)} {
 			for i, from := range nodes {
 				before := make([]int, len(handlers))
@@ -90,7 +90,7 @@ func prefixOf(t *testing.T, n *tapestry.Node, digits int) tapestry.Prefix {
 	return p
 }
 
-func TestAMulticastSaysWhatWentWrong(t *testing.T) {
+func TestMulticastErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 3)
 		nodetest.Echoes(nodes)
@@ -102,7 +102,7 @@ func TestAMulticastSaysWhatWentWrong(t *testing.T) {
 			t.Errorf("no application: %v", err)
 		}
 		if _, err := n.Multicast(t.Context(), tapestry.Everybody, app, make([]byte, tapestry.MaxPayload+1)); !errors.Is(err, tapestry.ErrPayloadTooLarge) {
-			t.Errorf("too much: %v", err)
+			t.Errorf("oversized payload: %v", err)
 		}
 		nodes[2].Handle(app, tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
 			<-ctx.Done()
@@ -111,7 +111,7 @@ func TestAMulticastSaysWhatWentWrong(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		if r, err := n.Multicast(ctx, tapestry.Everybody, app, nil); err != nil || r.Handled != 2 {
-			t.Errorf("a handler that takes for ever: %+v, %v", r, err)
+			t.Errorf("a handler that hangs: %+v, %v", r, err)
 		}
 	})
 }

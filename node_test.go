@@ -21,15 +21,17 @@ import (
 
 const app = nodetest.App
 
-func TestOverlaysOfOneTwoAndThreeNodesDoEverything(t *testing.T) {
+func TestOperationsInTinyOverlays(t *testing.T) {
 	for count := 1; count <= 3; count++ {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { doEverything(t, nodetest.SettledOn(t, p2ptest.Config{Seed: 1, QUIC: true}, count)) })
+			synctest.Test(t, func(t *testing.T) {
+				exerciseOperations(t, nodetest.SettledOn(t, p2ptest.Config{Seed: 1, QUIC: true}, count))
+			})
 		})
 	}
 }
 
-func doEverything(t *testing.T, nodes []*tapestry.Node) {
+func exerciseOperations(t *testing.T, nodes []*tapestry.Node) {
 	nodetest.Echoes(nodes)
 	server, g := nodes[0], tapestry.GUIDFromBytes([]byte("object"))
 	if err := server.PublishObject(t.Context(), g, app); err != nil {
@@ -94,23 +96,23 @@ func doEverything(t *testing.T, nodes []*tapestry.Node) {
 	}
 }
 
-// TestWhatIsTakenBackWhileItsBatchIsUnderWayStaysSo: the batch says that of the object, and does
-// not publish it again.
-func TestWhatIsTakenBackWhileItsBatchIsUnderWayStaysSo(t *testing.T) {
+// An object is withdrawn while the batch that publishes it is in flight. The batch reports the
+// object as failed and does not publish it again.
+func TestUnpublishDuringBatchPublish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, many := nodetest.Settled(t, 3), nodetest.GUIDs(60)
-		taken := make(chan error)
+		withdrawn := make(chan error)
 		go func() {
 			for !nodes[0].Status().Ready || nodes[0].Status().Published == 0 {
 				time.Sleep(time.Millisecond)
 			}
-			taken <- nodes[0].UnpublishObject(t.Context(), many[7], app)
+			withdrawn <- nodes[0].UnpublishObject(t.Context(), many[7], app)
 		}()
 		r, err := nodes[0].PublishObjects(t.Context(), app, slices.Values(many))
 		if !errors.Is(err, tapestry.ErrBusy) || r.Placed != len(many)-1 || len(r.Failed) != 1 || r.Failed[0].GUID != many[7] {
 			t.Errorf("%+v, %v", r, err)
 		}
-		if err := <-taken; err != nil {
+		if err := <-withdrawn; err != nil {
 			t.Error(err)
 		}
 		if ids, err := nodetest.Replicas(t, nodes[1], many[7]); !errors.Is(err, tapestry.ErrNotFound) {
@@ -132,7 +134,7 @@ func checkStream(t *testing.T, n *tapestry.Node, g tapestry.GUID, from tapestry.
 	}
 }
 
-func TestEveryVerbSaysWhyItFails(t *testing.T) {
+func TestOperationsReturnOpErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 2)
 		nodetest.Echoes(nodes[1:])
@@ -148,9 +150,9 @@ func TestEveryVerbSaysWhyItFails(t *testing.T) {
 			_, err := n.RouteToObject(ctx, g, a, []byte(payload))
 			return err
 		}
-		_, noStream := nodetest.Replicas(t, n, tapestry.GUID{1})
+		_, notFound := nodetest.Replicas(t, n, tapestry.GUID{1})
 		for name, test := range map[string]struct{ got, want error }{
-			"absent":      {noStream, tapestry.ErrNotFound},
+			"absent":      {notFound, tapestry.ErrNotFound},
 			"other app":   {object("other", "x"), tapestry.ErrNotFound},
 			"no node":     {route(tapestry.ID{1}, app, "x", tapestry.Exactly), tapestry.ErrNoRoute},
 			"no handler":  {route(nodes[1].ID(), "other", "x", tapestry.Exactly), tapestry.ErrNoHandler},
@@ -175,8 +177,8 @@ func TestEveryVerbSaysWhyItFails(t *testing.T) {
 	})
 }
 
-// verbs are all that ask the overlay something.
-func verbs(n *tapestry.Node) map[string]func(context.Context) error {
+// operations returns one call of each method of n that needs the overlay, by name.
+func operations(n *tapestry.Node) map[string]func(context.Context) error {
 	g := tapestry.GUIDFromBytes([]byte("object"))
 	return map[string]func(context.Context) error{
 		"publish":   func(ctx context.Context) error { return n.PublishObject(ctx, g, app) },
@@ -208,20 +210,20 @@ func verbs(n *tapestry.Node) map[string]func(context.Context) error {
 	}
 }
 
-func TestWithoutAnOverlayVerbsSayNotJoined(t *testing.T) {
+func TestOperationsFailBeforeJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, err := tapestry.New(p2ptest.NewNet(t, p2ptest.Config{}).Host())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer n.Close()
-		for name, verb := range verbs(n) {
+		for name, call := range operations(n) {
 			want := tapestry.ErrNotJoined
 			if name == "wait ready" {
 				want = context.DeadlineExceeded
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			if err := verb(ctx); !errors.Is(err, want) {
+			if err := call(ctx); !errors.Is(err, want) {
 				t.Errorf("%s: %v, want %v", name, err, want)
 			}
 			cancel()
@@ -229,17 +231,17 @@ func TestWithoutAnOverlayVerbsSayNotJoined(t *testing.T) {
 	})
 }
 
-func TestACanceledContextReturnsAtOnceAndFreesWhatItHeld(t *testing.T) {
+func TestOperationsWithCanceledContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := nodetest.Settled(t, 2)[1]
-		for name, verb := range verbs(n) {
+		for name, call := range operations(n) {
 			if name == "wait ready" {
-				continue // it is ready, and says so
+				continue // WaitReady succeeds immediately on a ready node
 			}
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			begin := time.Now()
-			if err := verb(ctx); !errors.Is(err, context.Canceled) {
+			if err := call(ctx); !errors.Is(err, context.Canceled) {
 				t.Errorf("%s: %v", name, err)
 			}
 			if took := time.Since(begin); took != 0 {
@@ -248,30 +250,30 @@ func TestACanceledContextReturnsAtOnceAndFreesWhatItHeld(t *testing.T) {
 		}
 		synctest.Wait()
 		if s := n.Status(); s.Calls != 0 {
-			t.Errorf("%d calls are kept", s.Calls)
+			t.Errorf("%d calls leaked", s.Calls)
 		}
 	})
 }
 
-func TestVerbsUnderWayEndWhenTheyAreCanceled(t *testing.T) {
+func TestOperationsCanceledInFlightLeakNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := nodetest.Settled(t, 3)[2]
-		for name, verb := range verbs(n) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond) // a link takes 5
-			verb(ctx)                                                         // with or without success: it returns
+		for name, call := range operations(n) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond) // link latency is 5 ms
+			call(ctx)                                                         // the result is irrelevant
 			if name != "wait ready" && ctx.Err() == nil && name != "unpublish" {
-				t.Logf("%s was done before its time", name)
+				t.Logf("%s finished before its deadline", name)
 			}
 			cancel()
 		}
 		time.Sleep(time.Minute)
 		if s := n.Status(); s.Calls != 0 || s.Pending != 0 {
-			t.Errorf("%d calls and %d envelopes are kept", s.Calls, s.Pending)
+			t.Errorf("%d calls and %d envelopes leaked", s.Calls, s.Pending)
 		}
 	})
 }
 
-func TestCloseEndsEverythingAndTwiceIsOnce(t *testing.T) {
+func TestCloseAbortsOperationsAndIsIdempotent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.SettledOn(t, p2ptest.Config{Seed: 1, QUIC: true}, 2, tapestry.WithTracer(tapestry.Tracer{Ready: func() {}}))
 		n := nodes[1]
@@ -281,22 +283,22 @@ func TestCloseEndsEverythingAndTwiceIsOnce(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}))
-		under := make(chan error)
+		inFlight := make(chan error)
 		go func() {
-			under <- nodetest.ErrorOf(n.RouteToNode(t.Context(), nodes[0].ID(), app, nil, tapestry.Exactly))
+			inFlight <- nodetest.ErrorOf(n.RouteToNode(t.Context(), nodes[0].ID(), app, nil, tapestry.Exactly))
 		}()
 		<-blocked
 		if err := errors.Join(n.Close(), n.Close()); err != nil {
 			t.Error(err)
 		}
-		if err := <-under; !errors.Is(err, tapestry.ErrClosed) {
-			t.Errorf("a verb under way: %v", err)
+		if err := <-inFlight; !errors.Is(err, tapestry.ErrClosed) {
+			t.Errorf("operation in flight: %v", err)
 		}
-		for name, verb := range verbs(n) {
+		for name, call := range operations(n) {
 			if name == "wait ready" {
-				continue // it was ready
+				continue // WaitReady succeeds because the node was once ready
 			}
-			if err := verb(t.Context()); !errors.Is(err, tapestry.ErrClosed) {
+			if err := call(t.Context()); !errors.Is(err, tapestry.ErrClosed) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
@@ -306,7 +308,7 @@ func TestCloseEndsEverythingAndTwiceIsOnce(t *testing.T) {
 	})
 }
 
-func TestLeavingTakesBackWhatWasPublished(t *testing.T) {
+func TestLeaveWithdrawsObjects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g, many := nodetest.Settled(t, 3), tapestry.GUIDFromBytes([]byte("object")), nodetest.GUIDs(sizetest.Of(300, 1000, 2000))
 		if err := nodes[2].PublishObject(t.Context(), g, app); err != nil {
@@ -331,7 +333,7 @@ func TestLeavingTakesBackWhatWasPublished(t *testing.T) {
 	})
 }
 
-func TestPublishObjectsReportsWhatBecameOfEach(t *testing.T) {
+func TestPublishObjectsReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 3)
 		var guids []tapestry.GUID
@@ -360,7 +362,7 @@ func TestPublishObjectsReportsWhatBecameOfEach(t *testing.T) {
 	})
 }
 
-func TestReplicasComeNearestFirstAndAsAskedFor(t *testing.T) {
+func TestLocateOrdersAndFiltersReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g := nodetest.Settled(t, 5), tapestry.GUIDFromBytes([]byte("object"))
 		for _, n := range nodes[:4] {
@@ -394,7 +396,7 @@ func TestReplicasComeNearestFirstAndAsAskedFor(t *testing.T) {
 	})
 }
 
-func TestASignedMessageIsAuthenticatedAndAnUnsignedIsNot(t *testing.T) {
+func TestMessageIsAuthenticatedOnlyIfSigned(t *testing.T) {
 	for _, signed := range []string{"signed", "unsigned"} {
 		synctest.Test(t, func(t *testing.T) {
 			var opts []tapestry.Option
@@ -423,19 +425,20 @@ func TestASignedMessageIsAuthenticatedAndAnUnsignedIsNot(t *testing.T) {
 	}
 }
 
-// TestAQueryOutlivesWhoWasAsked: who answers for the key when it is asked again, answers.
-func TestAQueryOutlivesWhoWasAsked(t *testing.T) {
+// If the root of a key stops while it handles a query, the query is retried and the new root
+// replies.
+func TestQueryRetriesAtNewRoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 6)
 		nodetest.Echoes(nodes)
-		asked := make(chan struct{})
+		queried := make(chan struct{})
 		nodes[3].Handle(app, tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
-			close(asked)
+			close(queried)
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}))
 		go func() {
-			<-asked
+			<-queried
 			nodes[3].Close()
 		}()
 		d, err := nodes[0].Query(t.Context(), nodes[3].ID(), app, []byte("who"))
@@ -445,22 +448,24 @@ func TestAQueryOutlivesWhoWasAsked(t *testing.T) {
 	})
 }
 
-// gate is a handler that lets nothing pass.
-type gate struct{ nodetest.Echo }
+// stopForwarder is a handler that stops every message that its node would forward.
+type stopForwarder struct{ nodetest.Echo }
 
-func (*gate) Forward(context.Context, tapestry.Message) tapestry.Verdict { return tapestry.Stop }
+func (*stopForwarder) Forward(context.Context, tapestry.Message) tapestry.Verdict {
+	return tapestry.Stop
+}
 
-func TestAForwarderCanStopWhatPassesThrough(t *testing.T) {
+func TestForwarderStopsMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 28)
 		nodetest.Echoes(nodes)
-		target, middle := detour(t, nodes)
+		target, middle := findRelayedRoute(t, nodes)
 		send := func() (tapestry.Delivery, error) {
 			return nodes[0].RouteToNode(t.Context(), target, app, []byte("hello"), tapestry.Exactly)
 		}
-		middle.Handle(app, &gate{})
+		middle.Handle(app, &stopForwarder{})
 		if d, err := send(); !errors.Is(err, tapestry.ErrNoRoute) {
-			t.Errorf("stopped on its way: %+v, %v", d, err)
+			t.Errorf("with a stopping forwarder: %+v, %v", d, err)
 		}
 		middle.Handle(app, nil)
 		if _, err := send(); err != nil {
@@ -469,8 +474,9 @@ func TestAForwarderCanStopWhatPassesThrough(t *testing.T) {
 	})
 }
 
-// detour finds a node that the first reaches through another, and that other.
-func detour(t *testing.T, nodes []*tapestry.Node) (target tapestry.ID, middle *tapestry.Node) {
+// findRelayedRoute returns a node that nodes[0] reaches in more than one hop, and the first
+// intermediate node on that route.
+func findRelayedRoute(t *testing.T, nodes []*tapestry.Node) (target tapestry.ID, middle *tapestry.Node) {
 	t.Helper()
 	for _, to := range nodes {
 		d, err := nodes[0].RouteToNode(t.Context(), to.ID(), app, nil, tapestry.Exactly)
@@ -486,7 +492,7 @@ func detour(t *testing.T, nodes []*tapestry.Node) (target tapestry.ID, middle *t
 	return target, nil
 }
 
-func TestTheTracerSeesWhatHappens(t *testing.T) {
+func TestTracerHooksAreCalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		seen := map[string]int{}
@@ -505,7 +511,7 @@ func TestTheTracerSeesWhatHappens(t *testing.T) {
 			Measured:        func(tapestry.ID, time.Duration) { see("measured") },
 			LinkUsed:        func(tapestry.ID, string, string, bool) { see("link") },
 		}))
-		doEverything(t, nodes)
+		exerciseOperations(t, nodes)
 		synctest.Wait()
 		mu.Lock()
 		defer mu.Unlock()
@@ -517,15 +523,16 @@ func TestTheTracerSeesWhatHappens(t *testing.T) {
 	})
 }
 
-// TestAZoneMustBeNamed: an empty one is this node's own, and this node may have none.
-func TestAZoneMustBeNamed(t *testing.T) {
+// Zone options reject invalid zone names. The empty name means the node's own zone, so it is
+// invalid on a node without a zone.
+func TestLocateZoneOptions(t *testing.T) {
 	g := tapestry.GUIDFromBytes([]byte("object"))
 	synctest.Test(t, func(t *testing.T) {
 		n := nodetest.Settled(t, 1)[0]
 		for name, o := range map[string]tapestry.LocateOption{
 			"none":      tapestry.Prefer(""),
 			"too long":  tapestry.LocalOnly(strings.Repeat("z", 1000)),
-			"no string": tapestry.Prefer("\xff"),
+			"not UTF-8": tapestry.Prefer("\xff"),
 		} {
 			if _, err := nodetest.Replicas(t, n, g, o); !errors.Is(err, tapestry.ErrOption) {
 				t.Errorf("%s: %v", name, err)
@@ -543,7 +550,7 @@ func TestAZoneMustBeNamed(t *testing.T) {
 			}
 		}
 		if ids, err := nodetest.Replicas(t, n, g, tapestry.LocalOnly("us")); !errors.Is(err, tapestry.ErrNotFound) {
-			t.Errorf("elsewhere: %v, %v", ids, err)
+			t.Errorf("other zone: %v, %v", ids, err)
 		}
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-func TestImpossibleOptionsAreNamed(t *testing.T) {
+func TestOptionErrorsIdentifyTheOption(t *testing.T) {
 	for want, o := range map[string]tapestry.Option{
 		`WithNetwork("")`:        tapestry.WithNetwork(""),
 		`WithNetwork("a/b")`:     tapestry.WithNetwork("a/b"),
@@ -30,19 +30,19 @@ func TestImpossibleOptionsAreNamed(t *testing.T) {
 	} {
 		_, err := tapestry.New(nil, o)
 		if !errors.Is(err, tapestry.ErrOption) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v does not name %s", err, want)
+			t.Errorf("error %q does not mention %s", err, want)
 		}
 	}
 	_, err := tapestry.New(nil, tapestry.WithMaxLinks(1), tapestry.WithNetwork(""))
 	if err == nil || !strings.Contains(err.Error(), "WithMaxLinks") || !strings.Contains(err.Error(), "WithNetwork") {
-		t.Errorf("%v does not name both", err)
+		t.Errorf("error %q does not mention both options", err)
 	}
 	if _, err := libp2p.New(tapestry.HostOptions(3)); !errors.Is(err, tapestry.ErrOption) {
 		t.Errorf("HostOptions(3): %v", err)
 	}
 }
 
-func TestOptionsReachTheNode(t *testing.T) {
+func TestOptionsAreApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, err := tapestry.New(p2ptest.NewNet(t, p2ptest.Config{}).Host(),
 			tapestry.WithNetwork("mine"), tapestry.WithMaxLinks(50), tapestry.WithRoots(2, 1), tapestry.WithZone("a/b"))
@@ -62,7 +62,7 @@ func TestOptionsReachTheNode(t *testing.T) {
 	})
 }
 
-func TestStatusPrintsAsJSON(t *testing.T) {
+func TestStatusJSONRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := json.Marshal(nodetest.Settled(t, 2)[0].Status())
 		if err != nil {
@@ -75,7 +75,7 @@ func TestStatusPrintsAsJSON(t *testing.T) {
 	})
 }
 
-func TestIDsOfTheSameThingAreTheSame(t *testing.T) {
+func TestGUIDConstructorsAgree(t *testing.T) {
 	data := []byte("some content")
 	sum, err := multihash.Sum(data, multihash.SHA2_256, -1)
 	if err != nil {
@@ -86,19 +86,19 @@ func TestIDsOfTheSameThingAreTheSame(t *testing.T) {
 		t.Errorf("%s from a reader, %s from bytes, %v", g, tapestry.GUIDFromBytes(data), err)
 	}
 	if tapestry.GUIDFromMultihash(sum) != tapestry.GUIDFromBytes(sum) {
-		t.Error("a multihash is named by its bytes")
+		t.Error("the GUID of a multihash differs from the GUID of its bytes")
 	}
 	if back, err := tapestry.ParseID(g.String()); err != nil || back != g {
 		t.Errorf("%s parses as %s, %v", g, back, err)
 	}
 }
 
-func TestOpErrorSaysWhatFailedForWhat(t *testing.T) {
+func TestOpErrorString(t *testing.T) {
 	err := error(&tapestry.OpError{Op: "locate", ID: tapestry.ID{0xab}, Err: tapestry.ErrNotFound})
 	if want := "tapestry: locate ab" + strings.Repeat("0", 38) + ": no such object"; err.Error() != want {
 		t.Errorf("%v, want %s", err, want)
 	}
 	if (&tapestry.OpError{Op: "join", Err: tapestry.ErrClosed}).Error() != "tapestry: join: node closed" {
-		t.Error("an ID that is none is printed")
+		t.Error("the error text includes a zero ID")
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// about is what the owner of key says of the host p.
-func about(t testing.TB, key int, p peer.ID) []byte {
+// signedPeerRecord returns a peer record for p that is signed with test key number key.
+func signedPeerRecord(t testing.TB, key int, p peer.ID) []byte {
 	t.Helper()
 	info := peer.AddrInfo{ID: p, Addrs: []multiaddr.Multiaddr{multiaddr.StringCast("/ip4/192.0.2.1/udp/1/quic-v1")}}
 	envelope, err := record.Seal(peer.PeerRecordFromAddrInfo(info), p2ptest.Key(1, key))
@@ -25,7 +25,7 @@ func about(t testing.TB, key int, p peer.ID) []byte {
 	return reply
 }
 
-func hostOf(t testing.TB, key int) peer.ID {
+func peerIDOf(t testing.TB, key int) peer.ID {
 	t.Helper()
 	p, err := peer.IDFromPrivateKey(p2ptest.Key(1, key))
 	if err != nil {
@@ -34,15 +34,15 @@ func hostOf(t testing.TB, key int) peer.ID {
 	return p
 }
 
-// A node speaks for its own host alone, and signs what it says.
-func TestWhatAnotherSaysOfAPeerIsNotTaken(t *testing.T) {
-	p, other := hostOf(t, 1), hostOf(t, 2)
-	if info, err := introduced(p, about(t, 1, p)); err != nil || info.ID != p || len(info.Addrs) != 1 {
-		t.Errorf("its own word: %v, %v", info, err)
+// A peer record is accepted only if it describes the requested peer and is signed by that peer.
+func TestPeerReplyMustBeSignedByThePeer(t *testing.T) {
+	p, other := peerIDOf(t, 1), peerIDOf(t, 2)
+	if info, err := introduced(p, signedPeerRecord(t, 1, p)); err != nil || info.ID != p || len(info.Addrs) != 1 {
+		t.Errorf("self-signed record: %v, %v", info, err)
 	}
 	for name, reply := range map[string][]byte{
-		"signed by another": about(t, 2, p), "of another": about(t, 1, other), "of another by that": about(t, 2, other),
-		"nothing": nil, "cut": about(t, 1, p)[:40],
+		"signed by another": signedPeerRecord(t, 2, p), "of another": signedPeerRecord(t, 1, other), "of and signed by another": signedPeerRecord(t, 2, other),
+		"nothing": nil, "truncated": signedPeerRecord(t, 1, p)[:40],
 	} {
 		if info, err := introduced(p, reply); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: %v, %v", name, info, err)
@@ -50,11 +50,11 @@ func TestWhatAnotherSaysOfAPeerIsNotTaken(t *testing.T) {
 	}
 }
 
-// FuzzIntroduced: whatever a peer answers, what is taken is signed by the peer that was asked for.
-func FuzzIntroduced(f *testing.F) {
-	p := hostOf(f, 1)
-	f.Add(about(f, 1, p))
-	f.Add(about(f, 2, p))
+// Any reply that parses must be signed by the requested peer.
+func FuzzParsePeerReply(f *testing.F) {
+	p := peerIDOf(f, 1)
+	f.Add(signedPeerRecord(f, 1, p))
+	f.Add(signedPeerRecord(f, 2, p))
 	f.Fuzz(func(t *testing.T, reply []byte) {
 		info, err := introduced(p, reply)
 		if err != nil {

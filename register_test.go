@@ -25,9 +25,9 @@ func increment(old []byte) ([]byte, error) {
 	return []byte(strconv.Itoa(n + 1)), nil
 }
 
-// TestNodesAgreeOnAValue counts up from all nodes at once, while two of five members die, and after
-// others have taken their place.
-func TestNodesAgreeOnAValue(t *testing.T) {
+// Nodes increment a register concurrently: with all five members up, after two members crash, and
+// after the members are replaced. No increment is lost or applied twice.
+func TestRegisterSurvivesCrashesAndReconfiguration(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 10 * time.Millisecond }})
@@ -59,7 +59,7 @@ func TestNodesAgreeOnAValue(t *testing.T) {
 		net.Crash(3)
 		net.Crash(4)
 		count(nodes[5:8], members...)
-		count(nodes[8:10]) // they find the members
+		count(nodes[8:10]) // without a member list, Register looks the members up
 		r, err := nodes[10].Register(t.Context(), "count")
 		if err != nil {
 			t.Fatal(err)
@@ -90,7 +90,7 @@ func TestNodesAgreeOnAValue(t *testing.T) {
 	})
 }
 
-func TestAnotherNodeLeadsWhenALeaderDies(t *testing.T) {
+func TestRegisterLeaderFailover(t *testing.T) {
 	t.Parallel()
 	const term = 2 * time.Second
 	synctest.Test(t, func(t *testing.T) {
@@ -113,7 +113,7 @@ func TestAnotherNodeLeadsWhenALeaderDies(t *testing.T) {
 		began := time.Now()
 		second := lead(nodes[1])
 		if took := time.Since(began); took > 2*term || second.Fence() <= first.Fence() {
-			t.Errorf("the next leads after %v, with fence %d after %d", took, second.Fence(), first.Fence())
+			t.Errorf("the next leader took over after %v, with fence %d after %d", took, second.Fence(), first.Fence())
 		}
 		<-first.Done()
 		if err := nodes[1].Close(); err != nil {
@@ -123,23 +123,24 @@ func TestAnotherNodeLeadsWhenALeaderDies(t *testing.T) {
 	})
 }
 
-// TestARegisterSaysAtOnceWhatIsWrong has calls without a deadline of their own.
-func TestARegisterSaysAtOnceWhatIsWrong(t *testing.T) {
+// Misuse of a register fails within five seconds with a one-line explanation, even if the context
+// has no deadline.
+func TestRegisterMisuseFailsFast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := net.Hosts(3)
 		nodes := nodetest.Greeters(t, hosts, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
-		without := nodetest.Start(t, net.Host(), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
-		apart, err := tapestry.New(net.Host())
+		noDatastore := nodetest.Start(t, net.Host(), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
+		notJoined, err := tapestry.New(net.Host())
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer apart.Close()
+		defer notJoined.Close()
 		began := time.Now()
-		says := func(err error, words string) {
+		expectError := func(err error, want string) {
 			t.Helper()
-			if err == nil || !strings.Contains(err.Error(), words) || strings.Contains(err.Error(), "\n") || time.Since(began) > 5*time.Second {
-				t.Errorf("after %v: %v; want: %s", time.Since(began), err, words)
+			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") || time.Since(began) > 5*time.Second {
+				t.Errorf("after %v: %v; want: %s", time.Since(began), err, want)
 			}
 			began = time.Now()
 		}
@@ -151,9 +152,9 @@ func TestARegisterSaysAtOnceWhatIsWrong(t *testing.T) {
 			_, _, err = r.Update(t.Context(), increment)
 			return err
 		}
-		says(update(nodes[0], "none"), `there is no register "none" yet`)
-		says(update(nodes[0], "new", without.ID()), "needs a datastore")
-		says(update(apart, "new", nodes[0].ID()), tapestry.ErrNotJoined.Error())
+		expectError(update(nodes[0], "none"), `there is no register "none" yet`)
+		expectError(update(nodes[0], "new", noDatastore.ID()), "needs a datastore")
+		expectError(update(notJoined, "new", nodes[0].ID()), tapestry.ErrNotJoined.Error())
 
 		leader, err := nodes[0].Register(t.Context(), "leader", nodes[1].ID())
 		if err != nil {
@@ -163,7 +164,7 @@ func TestARegisterSaysAtOnceWhatIsWrong(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		says(update(nodes[2], "leader", nodes[1].ID()), "elects a leader")
+		expectError(update(nodes[2], "leader", nodes[1].ID()), "elects a leader")
 		if err := leading.Resign(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -178,8 +179,9 @@ func TestARegisterSaysAtOnceWhatIsWrong(t *testing.T) {
 	})
 }
 
-// TestCallersCompeteWhileAMemberIsDead has a majority of two, which must both agree.
-func TestCallersCompeteWhileAMemberIsDead(t *testing.T) {
+// Concurrent updates make progress when one of three members is dead, so that each update needs
+// both remaining members.
+func TestRegisterContentionWithDeadMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 10 * time.Millisecond }})
 		nodes := nodetest.Greeters(t, net.Hosts(6), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
@@ -209,8 +211,8 @@ func TestCallersCompeteWhileAMemberIsDead(t *testing.T) {
 	})
 }
 
-// TestAConditionSeesTheLatestValue has a caller that knows an old value by heart.
-func TestAConditionSeesTheLatestValue(t *testing.T) {
+// An update function that rejects the caller's stale cached value is run again on the latest value.
+func TestRegisterConditionSeesLatestValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(3), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		var callers []*tapestry.Register

@@ -27,8 +27,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// full are the multiaddrs of a host with its peer ID.
-func full(t *testing.T, h host.Host) []multiaddr.Multiaddr {
+// p2pAddrs returns the multiaddrs of h, each with the peer ID appended.
+func p2pAddrs(t *testing.T, h host.Host) []multiaddr.Multiaddr {
 	t.Helper()
 	all, err := peer.AddrInfoToP2pAddrs(host.InfoFromHost(h))
 	if err != nil {
@@ -37,21 +37,21 @@ func full(t *testing.T, h host.Host) []multiaddr.Multiaddr {
 	return all
 }
 
-// records is a DNS of TXT records.
-type records map[string][]string
+// fakeDNS resolves TXT records from a map.
+type fakeDNS map[string][]string
 
-func (records) LookupIPAddr(context.Context, string) ([]net.IPAddr, error) {
-	return nil, errors.New("nobody should ask")
+func (fakeDNS) LookupIPAddr(context.Context, string) ([]net.IPAddr, error) {
+	return nil, errors.New("unexpected IP address lookup")
 }
 
-func (r records) LookupTXT(_ context.Context, name string) ([]string, error) {
+func (r fakeDNS) LookupTXT(_ context.Context, name string) ([]string, error) {
 	if txt, ok := r[name]; ok {
 		return txt, nil
 	}
 	return nil, fmt.Errorf("lookup %s: no such host", name)
 }
 
-func (r records) resolver(t *testing.T) tapestry.Resolver {
+func (r fakeDNS) resolver(t *testing.T) tapestry.Resolver {
 	t.Helper()
 	to, err := madns.NewResolver(madns.WithDefaultResolver(r))
 	if err != nil {
@@ -60,13 +60,13 @@ func (r records) resolver(t *testing.T) tapestry.Resolver {
 	return to
 }
 
-func TestEverySourceOfSeedsLeadsIntoTheOverlay(t *testing.T) {
+func TestJoinThroughEachSeedSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		first := sim.Host()
 		nodetest.Start(t, first)
-		at := full(t, first)
-		dns := records{
+		at := p2pAddrs(t, first)
+		dns := fakeDNS{
 			"_dnsaddr.boot.example": {"dnsaddr=/dnsaddr/eu.example"},
 			"_dnsaddr.eu.example":   {"dnsaddr=" + at[0].String()},
 		}.resolver(t)
@@ -90,7 +90,7 @@ func TestEverySourceOfSeedsLeadsIntoTheOverlay(t *testing.T) {
 	})
 }
 
-func TestSeedsThatCannotBeFoundAreNamed(t *testing.T) {
+func TestJoinReportsUnresolvableSeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		path := filepath.Join(t.TempDir(), "seeds")
@@ -98,7 +98,7 @@ func TestSeedsThatCannotBeFoundAreNamed(t *testing.T) {
 			t.Fatal(err)
 		}
 		n, err := tapestry.New(sim.Host(), tapestry.WithSeeds(
-			tapestry.SeedAddrs{Addrs: []multiaddr.Multiaddr{multiaddr.StringCast("/dnsaddr/gone.example")}, Resolver: records{}.resolver(t)},
+			tapestry.SeedAddrs{Addrs: []multiaddr.Multiaddr{multiaddr.StringCast("/dnsaddr/gone.example")}, Resolver: fakeDNS{}.resolver(t)},
 			tapestry.SeedFile{Path: path},
 		))
 		if err != nil {
@@ -110,13 +110,14 @@ func TestSeedsThatCannotBeFoundAreNamed(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 		if s := n.Status(); len(s.Troubles) != 1 || !strings.Contains(s.Troubles[0], "_dnsaddr.gone.example") {
-			t.Errorf("its status says %q", s.Troubles)
+			t.Errorf("Status.Troubles = %q", s.Troubles)
 		}
 	})
 }
 
-// A node that lost everybody comes back by a seed that was not there when it joined.
-func TestWhoHasLostEverybodyComesBackByASeed(t *testing.T) {
+// A node that has lost all its neighbors rejoins through a seed that its seed source returns only
+// later.
+func TestRejoinThroughSeedAfterIsolation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(3)
@@ -140,9 +141,9 @@ func TestWhoHasLostEverybodyComesBackByASeed(t *testing.T) {
 	})
 }
 
-// A node that is started again finds back without any seed, and is a new generation even
-// within the second.
-func TestARestartedNodeComesBackByItsRememberedNeighbors(t *testing.T) {
+// A restarted node rejoins through its persisted neighbors, without seeds. Its generation increases
+// even if it restarts within the same second.
+func TestRejoinThroughPersistedNeighbors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(4)
@@ -163,7 +164,7 @@ func TestARestartedNodeComesBackByItsRememberedNeighbors(t *testing.T) {
 			t.Errorf("links %d, generation %d after %d", s.Links, s.Generation, generation)
 		}
 		time.Sleep(nodetest.SettleTime)
-		// Whoever left comes back as well: what it remembers is from before.
+		// A node also rejoins after Leave, using the neighbors that it persisted earlier.
 		if err := errors.Join(again.Leave(t.Context()), again.Close()); err != nil {
 			t.Fatal(err)
 		}
@@ -176,13 +177,13 @@ func TestARestartedNodeComesBackByItsRememberedNeighbors(t *testing.T) {
 	})
 }
 
-// DNS may be out of order when a whole site starts again: the neighbors of before are enough.
-func TestARestartedNodeComesBackWhileDNSIsOutOfOrder(t *testing.T) {
+// DNS may be down when a whole site restarts. The persisted neighbors are enough to rejoin.
+func TestRejoinDuringDNSOutage(t *testing.T) {
 	for name, dns := range map[string]tapestry.SeedFunc{
 		"refuses": func(context.Context) ([]peer.AddrInfo, error) {
 			return nil, &net.DNSError{Err: "server misbehaving", IsTemporary: true}
 		},
-		"is silent": func(ctx context.Context) ([]peer.AddrInfo, error) {
+		"hangs": func(ctx context.Context) ([]peer.AddrInfo, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		},
@@ -206,7 +207,7 @@ func TestARestartedNodeComesBackWhileDNSIsOutOfOrder(t *testing.T) {
 	}
 }
 
-func TestADatastoreOfNobodyLeftDoesNotKeepANodeFromFounding(t *testing.T) {
+func TestJoinFoundsOverlayIfPersistedNeighborsAreDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(2)
@@ -224,8 +225,9 @@ func TestADatastoreOfNobodyLeftDoesNotKeepANodeFromFounding(t *testing.T) {
 	})
 }
 
-// A host with libp2p's own limits takes 80 connections on a machine with 2 GiB.
-func TestWhoIsTurnedAwayByAFullSeedIsToldSo(t *testing.T) {
+// Join explains the failure when a seed has reached its connection limit. With libp2p's default
+// limits, a host with 2 GiB of memory accepts only 80 connections.
+func TestJoinReportsSeedConnectionLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		limits := rcmgr.PartialLimitConfig{System: rcmgr.ResourceLimits{ConnsInbound: 2}}.Build(rcmgr.DefaultLimits.AutoScale())
 		full, err := rcmgr.NewResourceManager(rcmgr.NewFixedLimiter(limits), rcmgr.WithMetricsDisabled())
@@ -250,7 +252,7 @@ func TestWhoIsTurnedAwayByAFullSeedIsToldSo(t *testing.T) {
 	})
 }
 
-func TestASeedIsNotLeftWithAConnectionForEachNewcomer(t *testing.T) {
+func TestJoinConnectionsDoNotAccumulateAtSeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const hosts, links = 28, 16
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})

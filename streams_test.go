@@ -16,8 +16,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// served makes an overlay in which some nodes serve one object over streams.
-func served(t *testing.T, size int, servers ...int) (*p2ptest.Net, []*tapestry.Node, tapestry.GUID) {
+// startStreamOverlay starts an overlay of size nodes, in which the nodes with the given indexes
+// serve one object over streams.
+func startStreamOverlay(t *testing.T, size int, servers ...int) (*p2ptest.Net, []*tapestry.Node, tapestry.GUID) {
 	t.Helper()
 	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, QUIC: true, Latency: func(int, int) time.Duration { return 20 * time.Millisecond }})
 	nodes := nodetest.Overlay(t, net.Hosts(size), nil)
@@ -28,13 +29,13 @@ func served(t *testing.T, size int, servers ...int) (*p2ptest.Net, []*tapestry.N
 			t.Fatal(err)
 		}
 	}
-	time.Sleep(time.Minute) // bubble: that of the test
+	time.Sleep(time.Minute) // bubble: virtual time of the calling test
 	return net, nodes, g
 }
 
-func TestOpenStreamDoesNotWaitForMoreAnswersThanOne(t *testing.T) {
+func TestOpenStreamUsesFirstReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, nodes, g := served(t, 12, 1, 2, 3)
+		_, nodes, g := startStreamOverlay(t, 12, 1, 2, 3)
 		for i, n := range nodes {
 			began := time.Now()
 			s, _, err := n.OpenStream(t.Context(), g, app)
@@ -42,7 +43,8 @@ func TestOpenStreamDoesNotWaitForMoreAnswersThanOne(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.Reset()
-			// Round trips of 40 ms: to find a server, and to connect or to have an answer.
+			// Allow two round trips of 40 ms: one to locate a server, and one to connect to it or receive
+			// its reply.
 			if took := time.Since(began); took > 100*time.Millisecond {
 				t.Errorf("node %d: %v", i, took)
 			}
@@ -50,11 +52,11 @@ func TestOpenStreamDoesNotWaitForMoreAnswersThanOne(t *testing.T) {
 	})
 }
 
-// TestOpenStreamPassesDeadServers: they were heard of some seconds ago, connections to them are
-// open, and the overlay still names them.
-func TestOpenStreamPassesDeadServers(t *testing.T) {
+// OpenStream skips servers that crashed seconds ago, although their connections are still open and
+// lookups still return them.
+func TestOpenStreamSkipsDeadServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, nodes, g := served(t, 12, 1, 2, 3)
+		net, nodes, g := startStreamOverlay(t, 12, 1, 2, 3)
 		net.Crash(1)
 		net.Crash(2)
 		time.Sleep(7 * time.Second)
@@ -79,48 +81,48 @@ func TestOpenStreamPassesDeadServers(t *testing.T) {
 	})
 }
 
-// stranger makes an overlay of six nodes in which node 1 alone serves an object, and a client that
-// has no connection to it. A packet between these two takes far.
-func stranger(t *testing.T, far time.Duration, serve tapestry.Handler) (server, client host.Host, asker *tapestry.Node, g tapestry.GUID) {
+// startUnconnectedClient starts an overlay of six nodes in which only node 1 serves an object, and
+// a client that has no connection to node 1. far is the one-way latency between the two.
+func startUnconnectedClient(t *testing.T, far time.Duration, serve tapestry.Handler) (server, client host.Host, requester *tapestry.Node, g tapestry.GUID) {
 	t.Helper()
-	const serving, asking = 1, 6
+	const serving, requesting = 1, 6
 	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, QUIC: true, Latency: func(from, to int) time.Duration {
-		if from == serving && to == asking || from == asking && to == serving {
+		if from == serving && to == requesting || from == requesting && to == serving {
 			return far
 		}
 		return 5 * time.Millisecond
 	}})
-	hosts := net.Hosts(asking + 1)
-	nodes := nodetest.Overlay(t, hosts[:asking], nil)
+	hosts := net.Hosts(requesting + 1)
+	nodes := nodetest.Overlay(t, hosts[:requesting], nil)
 	nodes[serving].Handle(app, serve)
 	g = tapestry.GUIDFromBytes([]byte("object"))
 	if err := nodes[serving].PublishObject(t.Context(), g, app); err != nil {
 		t.Fatal(err)
 	}
-	asker, err := tapestry.New(hosts[asking], tapestry.WithMode(tapestry.ModeClient))
+	requester, err := tapestry.New(hosts[requesting], tapestry.WithMode(tapestry.ModeClient))
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { asker.Close() })
-	if err := asker.Join(t.Context(), *host.InfoFromHost(hosts[0])); err != nil {
+	t.Cleanup(func() { requester.Close() })
+	if err := requester.Join(t.Context(), *host.InfoFromHost(hosts[0])); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(time.Minute) // bubble: that of the test
-	if hosts[asking].Network().Connectedness(hosts[serving].ID()) == network.Connected {
+	time.Sleep(time.Minute) // bubble: virtual time of the calling test
+	if hosts[requesting].Network().Connectedness(hosts[serving].ID()) == network.Connected {
 		t.Fatal("the client is connected to the server")
 	}
-	return hosts[serving], hosts[asking], asker, g
+	return hosts[serving], hosts[requesting], requester, g
 }
 
-// TestOpenStreamReachesTheOnlyServerInTime: connecting takes 1.2 s, and the caller has 2 s. There
-// is no other server for which it would be worth giving up the first one after a second.
-func TestOpenStreamReachesTheOnlyServerInTime(t *testing.T) {
+// Connecting takes 1.2 s and the caller allows 2 s. OpenStream must not abandon the server after
+// one second, because there is no other server to try.
+func TestOpenStreamWaitsForSlowOnlyServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, _, asker, g := stranger(t, 600*time.Millisecond, &nodetest.Echo{})
+		_, _, requester, g := startUnconnectedClient(t, 600*time.Millisecond, &nodetest.Echo{})
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		began := time.Now()
-		s, _, err := asker.OpenStream(ctx, g, app)
+		s, _, err := requester.OpenStream(ctx, g, app)
 		if err != nil {
 			t.Fatalf("after %v: %v", time.Since(began), err)
 		}
@@ -132,17 +134,17 @@ func TestOpenStreamReachesTheOnlyServerInTime(t *testing.T) {
 	})
 }
 
-// TestOpenStreamLeavesNoStreamBehind: the server resets each stream at once, because its
-// application serves none.
-func TestOpenStreamLeavesNoStreamBehind(t *testing.T) {
+// OpenStream leaks no streams when the server resets each one because its handler does not accept
+// streams.
+func TestOpenStreamLeaksNoStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		deliver := tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return nil, nil })
-		server, client, asker, g := stranger(t, 100*time.Millisecond, deliver)
+		server, client, requester, g := startUnconnectedClient(t, 100*time.Millisecond, deliver)
 		if err := client.Connect(t.Context(), *host.InfoFromHost(server)); err != nil {
 			t.Fatal(err)
 		}
 		for range 20 {
-			if s, _, err := asker.OpenStream(t.Context(), g, app); err == nil {
+			if s, _, err := requester.OpenStream(t.Context(), g, app); err == nil {
 				s.Reset()
 			}
 		}
@@ -156,7 +158,7 @@ func TestOpenStreamLeavesNoStreamBehind(t *testing.T) {
 			}
 		}
 		if left > 0 {
-			t.Errorf("%d direct streams are left", left)
+			t.Errorf("%d direct streams leaked", left)
 		}
 	})
 }

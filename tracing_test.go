@@ -17,16 +17,16 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// traced is an overlay whose nodes write their spans into one recorder, and whose last node serves
-// an object. What its handler was sent for is told to handled.
-func traced(t *testing.T, handled func(trace.SpanContext)) ([]*tapestry.Node, *tracetest.SpanRecorder, trace.Tracer) {
+// startTracedOverlay starts an overlay whose nodes share one span recorder. The last node serves
+// object, and its handler passes the span context of each message to handled.
+func startTracedOverlay(t *testing.T, handled func(trace.SpanContext)) ([]*tapestry.Node, *tracetest.SpanRecorder, trace.Tracer) {
 	recorder := tracetest.NewSpanRecorder()
 	provider := sdk.NewTracerProvider(sdk.WithSpanProcessor(recorder), sdk.WithSampler(sdk.ParentBased(sdk.NeverSample())))
 	nodes := nodetest.Settled(t, 12, tapestry.WithTracerProvider(provider))
 	server := nodes[len(nodes)-1]
 	server.Handle(app, tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
 		handled(trace.SpanContextFromContext(ctx))
-		time.Sleep(work) // bubble: that of the test
+		time.Sleep(handlerDelay) // bubble: virtual time of the calling test
 		return nil, nil
 	}))
 	if err := server.PublishObject(t.Context(), object, app); err != nil {
@@ -37,46 +37,47 @@ func traced(t *testing.T, handled func(trace.SpanContext)) ([]*tapestry.Node, *t
 
 var object = tapestry.GUIDFromBytes([]byte("traced"))
 
-// work is how long the handler takes.
-const work = 3 * time.Second
+// handlerDelay is how long the traced handler takes.
+const handlerDelay = 3 * time.Second
 
-func TestAMessageIsTracedHopByHop(t *testing.T) {
+func TestTracingRecordsMessageHops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var at trace.SpanContext
-		nodes, recorder, tracer := traced(t, func(s trace.SpanContext) { at = s })
+		nodes, recorder, tracer := startTracedOverlay(t, func(s trace.SpanContext) { at = s })
 		ctx, caller := tracer.Start(t.Context(), "caller")
 		d, err := nodes[0].RouteToObject(ctx, object, app, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		spans := recorder.Ended()
-		verb := spans[len(spans)-1]
-		if verb.Name() != "tapestry route to object" || verb.Parent().SpanID() != caller.SpanContext().SpanID() {
-			t.Fatalf("last span %q below %v, the caller is %v", verb.Name(), verb.Parent().SpanID(), caller.SpanContext().SpanID())
+		operation := spans[len(spans)-1]
+		if operation.Name() != "tapestry route to object" || operation.Parent().SpanID() != caller.SpanContext().SpanID() {
+			t.Fatalf("last span %q below %v, the caller is %v", operation.Name(), operation.Parent().SpanID(), caller.SpanContext().SpanID())
 		}
-		if at.TraceID() != caller.SpanContext().TraceID() || at.SpanID() != verb.SpanContext().SpanID() || !at.IsRemote() || !at.IsSampled() {
+		if at.TraceID() != caller.SpanContext().TraceID() || at.SpanID() != operation.SpanContext().SpanID() || !at.IsRemote() || !at.IsSampled() {
 			t.Errorf("the handler was called for %+v", at)
 		}
-		if got := lastWay(t, spans); !slices.Equal(got, d.Path) {
+		if got := lastHopChain(t, spans); !slices.Equal(got, d.Path) {
 			t.Errorf("hops %v, the message went %v", got, d.Path)
 		}
-		if last := spans[len(spans)-2]; last.EndTime().Sub(last.StartTime()) != work {
-			t.Errorf("the last hop took %v, its handler %v", last.EndTime().Sub(last.StartTime()), work)
+		if last := spans[len(spans)-2]; last.EndTime().Sub(last.StartTime()) != handlerDelay {
+			t.Errorf("the last hop took %v, its handler %v", last.EndTime().Sub(last.StartTime()), handlerDelay)
 		}
 	})
 }
 
-// lastWay lists the nodes of the last chain of hops, and checks that each is within the one before.
-func lastWay(t *testing.T, spans []sdk.ReadOnlySpan) (nodes []tapestry.ID) {
-	verb := spans[len(spans)-1]
+// lastHopChain returns the nodes of the last chain of hop spans. It checks that each hop span is
+// nested in the previous one.
+func lastHopChain(t *testing.T, spans []sdk.ReadOnlySpan) (nodes []tapestry.ID) {
+	operation := spans[len(spans)-1]
 	var up sdk.ReadOnlySpan
 	for _, s := range spans[:len(spans)-1] {
 		if s.Name() != "tapestry hop" {
 			t.Errorf("a span %q", s.Name())
 			continue
 		}
-		if s.Parent().SpanID() == verb.SpanContext().SpanID() {
-			nodes, up = nil, verb
+		if s.Parent().SpanID() == operation.SpanContext().SpanID() {
+			nodes, up = nil, operation
 		}
 		if s.Parent().SpanID() != up.SpanContext().SpanID() || s.StartTime().Before(up.StartTime()) || s.EndTime().After(up.EndTime()) || s.EndTime().Before(s.StartTime()) {
 			t.Errorf("a hop from %v to %v, not within the one before, from %v to %v", s.StartTime(), s.EndTime(), up.StartTime(), up.EndTime())
@@ -90,20 +91,20 @@ func lastWay(t *testing.T, spans []sdk.ReadOnlySpan) (nodes []tapestry.ID) {
 	return nodes
 }
 
-func TestEverySearchIsASpanWithItsHops(t *testing.T) {
+func TestTracingRecordsLocateAndPublish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, recorder, tracer := traced(t, func(trace.SpanContext) {})
+		nodes, recorder, tracer := startTracedOverlay(t, func(trace.SpanContext) {})
 		ctx, caller := tracer.Start(t.Context(), "caller")
 		defer caller.End()
 		for range nodes[0].LocateObject(ctx, object, app) {
 		}
-		if spans := recorder.Ended(); spans[len(spans)-1].Name() != "tapestry locate" || len(lastWay(t, spans)) == 0 {
+		if spans := recorder.Ended(); spans[len(spans)-1].Name() != "tapestry locate" || len(lastHopChain(t, spans)) == 0 {
 			t.Errorf("%d spans, the last %q", len(spans), spans[len(spans)-1].Name())
 		}
 		recorder.Reset()
 		for _, err := range nodes[0].LocateObject(ctx, tapestry.GUIDFromBytes(nil), app) {
 			if s := recorder.Ended(); err == nil || s[len(s)-1].Status().Code != codes.Unset {
-				t.Errorf("that there is nothing: %v, %v", err, s[len(s)-1].Status())
+				t.Errorf("span of a lookup without result: %v, %v", err, s[len(s)-1].Status())
 			}
 		}
 		over, cancel := context.WithCancel(ctx)
@@ -117,15 +118,15 @@ func TestEverySearchIsASpanWithItsHops(t *testing.T) {
 		if err := nodes[0].PublishObject(ctx, object, app); err != nil {
 			t.Fatal(err)
 		}
-		if spans := recorder.Ended(); spans[len(spans)-1].Name() != "tapestry publish" || len(lastWay(t, spans)) == 0 {
+		if spans := recorder.Ended(); spans[len(spans)-1].Name() != "tapestry publish" || len(lastHopChain(t, spans)) == 0 {
 			t.Errorf("%d spans of a publish", len(spans))
 		}
 	})
 }
 
-func TestManyObjectsAreOneSpan(t *testing.T) {
+func TestTracingRecordsBulkCallAsParentSpan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, recorder, tracer := traced(t, func(trace.SpanContext) {})
+		nodes, recorder, tracer := startTracedOverlay(t, func(trace.SpanContext) {})
 		ctx, caller := tracer.Start(t.Context(), "caller")
 		defer caller.End()
 		objects := []tapestry.GUID{object, tapestry.GUIDFromBytes([]byte("another"))}
@@ -154,9 +155,9 @@ func TestManyObjectsAreOneSpan(t *testing.T) {
 	})
 }
 
-func TestAJoinIsASpan(t *testing.T) {
+func TestTracingRecordsJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, recorder, tracer := traced(t, func(trace.SpanContext) {})
+		nodes, recorder, tracer := startTracedOverlay(t, func(trace.SpanContext) {})
 		ctx, caller := tracer.Start(t.Context(), "caller")
 		defer caller.End()
 		err := nodes[0].Join(ctx)
@@ -166,10 +167,10 @@ func TestAJoinIsASpan(t *testing.T) {
 	})
 }
 
-func TestWhatIsNotRecordedIsNotTraced(t *testing.T) {
+func TestTracingSkipsUnsampledCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at := trace.SpanContext{}.WithRemote(true)
-		nodes, recorder, _ := traced(t, func(s trace.SpanContext) { at = s })
+		nodes, recorder, _ := startTracedOverlay(t, func(s trace.SpanContext) { at = s })
 		if _, err := nodes[0].RouteToObject(t.Context(), object, app, nil); err != nil {
 			t.Fatal(err)
 		}

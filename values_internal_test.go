@@ -6,7 +6,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// RootsOf are the roots of a value, as n sees them.
+// RootsOf returns the roots of the value with the given key, as seen from n.
 func RootsOf(n *Node, key string) (roots []ID) {
 	for _, salted := range (valuesNode{n}).Salted(key) {
 		d, err := n.Query(context.Background(), salted, peerApp, nil)
@@ -17,7 +17,7 @@ func RootsOf(n *Node, key string) (roots []ID) {
 	return roots
 }
 
-// RootsWith is how many roots of a value have it.
+// RootsWith returns how many roots store the value with the given key.
 func RootsWith(n *Node, key string) (with int) {
 	at := valuesNode{n}
 	for _, salted := range at.Salted(key) {

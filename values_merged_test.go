@@ -25,7 +25,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// merge adds something to a value, if it is not nil, and returns the result.
+// merge merges change into the value with the given key, and returns the result and its token. If
+// change is nil, merge only reads.
 func merge[T aggregate.Mergeable[T]](t *testing.T, n *tapestry.Node, key string, change *T, opts ...tapestry.MergeOption) (T, []byte) {
 	t.Helper()
 	var delta []byte
@@ -46,9 +47,9 @@ func merge[T aggregate.Mergeable[T]](t *testing.T, n *tapestry.Node, key string,
 	return value, m.Token
 }
 
-// TestAllChangesOfAValueAreThereInTheEnd counts from all nodes, also while the overlay is split in
-// two, and after some nodes have died.
-func TestAllChangesOfAValueAreThereInTheEnd(t *testing.T) {
+// All nodes update a counter, before and during a network partition. Every node sees all updates
+// after the partition heals and three nodes crash.
+func TestMergeValueConvergesAfterPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 16
@@ -58,7 +59,7 @@ func TestAllChangesOfAValueAreThereInTheEnd(t *testing.T) {
 			n.HandleMerge("stats", aggregate.Merger[aggregate.Tally]{})
 		}
 		if none, _ := merge[aggregate.Tally](t, nodes[3], "visits", nil); none.Total() != 0 {
-			t.Errorf("before anybody has counted: %v", none)
+			t.Errorf("before the first update: %v", none)
 		}
 		count := func(nodes []*tapestry.Node, to int64) {
 			var calls sync.WaitGroup
@@ -85,15 +86,15 @@ func TestAllChangesOfAValueAreThereInTheEnd(t *testing.T) {
 			}
 		}
 		cut(net.Cut)
-		time.Sleep(time.Minute) // bubble: that of the test
+		time.Sleep(time.Minute)
 		count(nodes[:hosts/2], 5)
 		count(nodes[hosts/2:], 7)
 		cut(net.Heal)
-		time.Sleep(2 * time.Minute) // bubble: that of the test
+		time.Sleep(2 * time.Minute)
 		for _, dead := range []int{1, 6, 11} {
 			net.Crash(dead)
 		}
-		time.Sleep(time.Minute) // bubble: that of the test
+		time.Sleep(time.Minute)
 		for i, n := range nodes {
 			if i == 1 || i == 6 || i == 11 {
 				continue
@@ -106,16 +107,16 @@ func TestAllChangesOfAValueAreThereInTheEnd(t *testing.T) {
 			t.Errorf("without a merger: %v", err)
 		}
 		if _, err := nodes[0].MergeValue(t.Context(), "visits", "stats", nil, tapestry.After([]byte("?"))); !errors.Is(err, tapestry.ErrOption) {
-			t.Errorf("with no token: %v", err)
+			t.Errorf("with an invalid token: %v", err)
 		}
 		if err := nodes[0].Routing().PutValue(t.Context(), "/merge/x", []byte("x")); err == nil {
-			t.Error("a merged value was put as another")
+			t.Error("PutValue accepted a key in the merge namespace")
 		}
 	})
 }
 
-// TestUpdatesOfOneNodeAddUp changes a value that nobody else writes to.
-func TestUpdatesOfOneNodeAddUp(t *testing.T) {
+// Successive updates from a single writer accumulate.
+func TestMergeValueWithSingleWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(5))
 		for _, n := range nodes {
@@ -136,8 +137,8 @@ func TestUpdatesOfOneNodeAddUp(t *testing.T) {
 	})
 }
 
-// TestAnUpdateWithoutRoomHarmsNoOther fills a value, and has one node add too much.
-func TestAnUpdateWithoutRoomHarmsNoOther(t *testing.T) {
+// An update that would exceed a value's size limit is refused, and does not block later updates.
+func TestMergeValueRefusesOversizedUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(5))
@@ -155,7 +156,7 @@ func TestAnUpdateWithoutRoomHarmsNoOther(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := put(nodes[1], "too large", 3000); !errors.Is(err, tapestry.ErrLimit) {
-			t.Errorf("without room: %v", err)
+			t.Errorf("oversized update: %v", err)
 		}
 		cut := func(do func(from, to int)) {
 			for i := range 4 {
@@ -165,12 +166,12 @@ func TestAnUpdateWithoutRoomHarmsNoOther(t *testing.T) {
 		}
 		cut(net.Cut)
 		if err := put(nodes[4], "too large and alone", 3000); err == nil {
-			t.Error("nobody had it")
+			t.Error("an update succeeded on an isolated node")
 		}
 		cut(net.Heal)
-		time.Sleep(time.Minute) // bubble: that of the test
+		time.Sleep(time.Minute)
 		merge[aggregate.Entries](t, nodes[4], "settings", nil)
-		put(nodes[4], "4", 10) // may still have the former one with it
+		put(nodes[4], "4", 10) // may fail because it still includes the oversized update
 		for i, n := range nodes {
 			if err := put(n, fmt.Sprint(i), 10); err != nil {
 				t.Errorf("node %d: %v", i, err)
@@ -182,8 +183,9 @@ func TestAnUpdateWithoutRoomHarmsNoOther(t *testing.T) {
 	})
 }
 
-// TestNewcomersTakeOverWhatWasWrittenAMomentBefore writes while a node is alone.
-func TestNewcomersTakeOverWhatWasWrittenAMomentBefore(t *testing.T) {
+// Values that the only node of an overlay has just written survive when other nodes join and become
+// their roots.
+func TestMergeValueSurvivesJoinsAfterWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(6)
 		first := nodetest.Start(t, hosts[0])
@@ -201,7 +203,7 @@ func TestNewcomersTakeOverWhatWasWrittenAMomentBefore(t *testing.T) {
 			})
 		}
 		joins.Wait()
-		time.Sleep(time.Minute) // bubble: that of the test
+		time.Sleep(time.Minute)
 		missing := 0
 		for i := range keys {
 			if tally, _ := merge[aggregate.Tally](t, nodes[5], fmt.Sprint(i), nil); tally.Total() != 1 {
@@ -214,44 +216,44 @@ func TestNewcomersTakeOverWhatWasWrittenAMomentBefore(t *testing.T) {
 	})
 }
 
-// troubled is a host of an overlay that falls apart and is started again.
-type troubled struct {
+// restartableNode is a node whose datastore survives restarts on new hosts.
+type restartableNode struct {
 	*tapestry.Node
 	host  host.Host
-	at    int // in the network
+	at    int // index of the host in the simulated network
 	disk  datastore.Batching
-	count int64 // of what it has added
+	count int64 // this node's counter in the merged value
 }
 
-// TestValuesMergeThroughTrouble changes a value from hosts that are started again, in a network
-// that falls apart. Whoever gets a token along with a message sees what its sender saw.
-func TestValuesMergeThroughTrouble(t *testing.T) {
+// Nodes update a value during random restarts and partitions. A node that passes another node's
+// token to After sees every update that the other node saw. All nodes converge in the end.
+func TestMergeValueUnderRandomFaults(t *testing.T) {
 	t.Parallel()
 	for seed := range sizetest.Of[uint64](1, 2, 1000) {
 		synctest.Test(t, func(t *testing.T) {
 			const hosts = 8
 			rng := rand.New(rand.NewPCG(seed, 0))
 			net := p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: func(int, int) time.Duration { return 20 * time.Millisecond }})
-			var all []*troubled
-			start := func(h *troubled, seeds ...peer.AddrInfo) {
+			var all []*restartableNode
+			start := func(h *restartableNode, seeds ...peer.AddrInfo) {
 				var err error
 				if h.Node, err = tapestry.New(h.host, tapestry.WithDatastore(h.disk)); err != nil {
 					t.Fatal(err)
 				}
 				t.Cleanup(func() { h.Node.Close() })
 				h.HandleMerge("stats", aggregate.Merger[aggregate.Tally]{})
-				for h.Join(t.Context(), seeds...) != nil { // it may be cut off
+				for h.Join(t.Context(), seeds...) != nil { // retry, because the host may be partitioned off
 					if t.Context().Err() != nil {
 						return
 					}
 				}
 			}
 			for i := range hosts {
-				h := &troubled{host: net.Host(), at: i, disk: dssync.MutexWrap(datastore.NewMapDatastore())}
+				h := &restartableNode{host: net.Host(), at: i, disk: dssync.MutexWrap(datastore.NewMapDatastore())}
 				all = append(all, h)
 				start(h, *host.InfoFromHost(all[0].host))
 			}
-			time.Sleep(10 * time.Second) // bubble: that of the test
+			time.Sleep(10 * time.Second)
 			seen, token := aggregate.Tally{}, []byte(nil)
 			acknowledged := aggregate.Tally{}
 			side, started := make([]bool, hosts), hosts
@@ -284,7 +286,7 @@ func TestValuesMergeThroughTrouble(t *testing.T) {
 					net.Crash(h.at)
 					h.Node.Close()
 					h.host.Close()
-					time.Sleep(time.Duration(rng.Int64N(20e9))) // bubble: that of the test
+					time.Sleep(time.Duration(rng.Int64N(20e9)))
 					cut(net.Heal)
 					clear(side)
 					h.host, h.at = net.Again(i), started
@@ -303,28 +305,28 @@ func TestValuesMergeThroughTrouble(t *testing.T) {
 					m, err := h.MergeValue(ctx, "visits", "stats", delta, tapestry.After(token))
 					cancel()
 					if err != nil {
-						continue // it is cut off from most roots, or from what the token stands for
+						continue // most roots, or the updates that the token covers, are unreachable
 					}
 					value, err := aggregate.Read[aggregate.Tally](m.Value)
 					if err != nil {
 						t.Fatal(err)
 					}
-					for who, count := range seen {
-						if value[who] < count {
-							t.Errorf("seed %d: %s sees %d of %s after a message from one who had seen %d", seed, name, value[who], who, count)
+					for writer, count := range seen {
+						if value[writer] < count {
+							t.Errorf("seed %d: %s sees %d of %s with a token from a node that saw %d", seed, name, value[writer], writer, count)
 						}
 					}
 					acknowledged[name] = h.count
 					seen, token = value, m.Token
 				}
-				time.Sleep(time.Duration(rng.Int64N(20e9))) // bubble: that of the test
+				time.Sleep(time.Duration(rng.Int64N(20e9)))
 			}
 			cut(net.Heal)
-			time.Sleep(time.Minute) // bubble: that of the test
-			for _, h := range all { // what has reached no root when it was added goes there now
+			time.Sleep(time.Minute)
+			for _, h := range all { // a read also sends the node's updates that have not reached a root yet
 				merge[aggregate.Tally](t, h.Node, "visits", nil)
 			}
-			time.Sleep(time.Minute) // bubble: that of the test
+			time.Sleep(time.Minute)
 			first, _ := merge[aggregate.Tally](t, all[0].Node, "visits", nil)
 			for _, h := range all {
 				value, _ := merge[aggregate.Tally](t, h.Node, "visits", nil)
@@ -332,9 +334,9 @@ func TestValuesMergeThroughTrouble(t *testing.T) {
 					t.Errorf("seed %d: %v and %v", seed, first, value)
 				}
 			}
-			for who, count := range acknowledged {
-				if first[who] < count {
-					t.Errorf("seed %d: %d of %s in the end, %d were acknowledged", seed, first[who], who, count)
+			for writer, count := range acknowledged {
+				if first[writer] < count {
+					t.Errorf("seed %d: %d of %s in the end, %d were acknowledged", seed, first[writer], writer, count)
 				}
 			}
 		})

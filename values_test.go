@@ -25,8 +25,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// naming is an IPNS record of the owner of a key, and the name under which it is put.
-func naming(t testing.TB, key int, sequence uint64) (name string, rec []byte) {
+// ipnsRecord returns an IPNS record that is signed with test key number key, and its routing key.
+func ipnsRecord(t testing.TB, key int, sequence uint64) (name string, rec []byte) {
 	t.Helper()
 	owner := p2ptest.Key(7, key)
 	id, err := peer.IDFromPrivateKey(owner)
@@ -47,14 +47,14 @@ func naming(t testing.TB, key int, sequence uint64) (name string, rec []byte) {
 	return string(ipns.NameFromPeer(id).RoutingKey()), rec
 }
 
-// The newest good record of a name is what everybody gets, and nothing replaces it that is older,
-// bad or another's.
-func TestTheNewestValueWins(t *testing.T) {
+// Every node reads the newest valid record of a name. Older, malformed and wrongly signed records
+// are rejected.
+func TestValueNewestRecordWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 8)
-		name, first := naming(t, 1, 1)
-		_, second := naming(t, 1, 2)
-		_, others := naming(t, 2, 9)
+		name, first := ipnsRecord(t, 1, 1)
+		_, second := ipnsRecord(t, 1, 2)
+		_, others := ipnsRecord(t, 2, 9)
 		at := func(i int) *tapestry.Routing { return nodes[i].Routing() }
 		get := func(i int) []byte {
 			t.Helper()
@@ -78,7 +78,7 @@ func TestTheNewestValueWins(t *testing.T) {
 				t.Errorf("node %d got %x, want the second", i, got)
 			}
 		}
-		for what, value := range map[string][]byte{"the first again": first, "another's": others, "garbage": []byte("x"), "nothing": nil, "much": make([]byte, 13<<10)} {
+		for what, value := range map[string][]byte{"the first again": first, "wrong signer": others, "garbage": []byte("x"), "nothing": nil, "too large": make([]byte, 13<<10)} {
 			if err := at(4).PutValue(t.Context(), name, value); !errors.Is(err, tapestry.ErrInvalid) {
 				t.Errorf("%s: %v", what, err)
 			}
@@ -100,20 +100,21 @@ func TestTheNewestValueWins(t *testing.T) {
 	})
 }
 
-// What there is not, or is not kept, is said as libp2p wants it said.
-func TestValuesThatThereAreNot(t *testing.T) {
+// Missing values and unsupported namespaces return the errors that libp2p's routing interface
+// specifies.
+func TestValueMissingOrUnsupported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.Settled(t, 3)[0].Routing()
-		name, rec := naming(t, 1, 1)
+		name, rec := ipnsRecord(t, 1, 1)
 		if _, err := r.GetValue(t.Context(), name); !errors.Is(err, routing.ErrNotFound) {
-			t.Errorf("nobody's: %v", err)
+			t.Errorf("missing value: %v", err)
 		}
 		found, err := r.SearchValue(t.Context(), name)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if v, ok := <-found; ok {
-			t.Errorf("nobody's: %x", v)
+			t.Errorf("missing value: %x", v)
 		}
 		for _, key := range []string{"/else/x", "x", ""} {
 			if err := r.PutValue(t.Context(), key, rec); !errors.Is(err, routing.ErrNotSupported) {
@@ -127,23 +128,23 @@ func TestValuesThatThereAreNot(t *testing.T) {
 			}
 		}
 		if err := r.PutValue(t.Context(), name, rec, routing.Offline); err != nil {
-			t.Errorf("here alone: %v", err)
+			t.Errorf("offline: %v", err)
 		}
 		if got, err := r.GetValue(t.Context(), name, routing.Offline); err != nil || !bytes.Equal(got, rec) {
-			t.Errorf("here alone: %x, %v", got, err)
+			t.Errorf("offline: %x, %v", got, err)
 		}
 	})
 }
 
-// When all roots of a value crash at once, those that come after them have it.
-func TestValuesOutliveTheirRoots(t *testing.T) {
+// When all roots of a value crash at the same time, their successors still serve the value.
+func TestValueSurvivesLossOfAllRoots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 14)
-		name, rec := naming(t, 1, 1)
+		name, rec := ipnsRecord(t, 1, 1)
 		if err := nodes[0].Routing().PutValue(t.Context(), name, rec); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Second) // bubble: the heirs are given it
+		time.Sleep(10 * time.Second) // let the roots replicate the value to their successors
 		with := 0
 		for _, n := range nodes {
 			if v := n.Status().Values; v.Count == 1 && v.Bytes == len(name)+len(rec) {
@@ -151,7 +152,7 @@ func TestValuesOutliveTheirRoots(t *testing.T) {
 			}
 		}
 		if with < 3 || with > 12 {
-			t.Errorf("%d nodes have it, want roots and two heirs of each", with)
+			t.Errorf("%d nodes store the value, want the roots and two successors of each", with)
 		}
 		var crashed []*tapestry.Node
 		for _, n := range nodes {
@@ -167,7 +168,7 @@ func TestValuesOutliveTheirRoots(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(2 * time.Minute) // bubble: that of the test
+		time.Sleep(2 * time.Minute)
 		for i, n := range nodes {
 			if slices.Contains(crashed, n) {
 				continue
@@ -179,8 +180,9 @@ func TestValuesOutliveTheirRoots(t *testing.T) {
 	})
 }
 
-// A value moves to those that become its roots, and stays when the former ones are no more.
-func TestValuesMoveToNewRoots(t *testing.T) {
+// A value is handed over to joining nodes that become its roots, and survives the shutdown of the
+// former roots.
+func TestValueMovesToNewRoots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 3})
 		var nodes []*tapestry.Node
@@ -201,37 +203,37 @@ func TestValuesMoveToNewRoots(t *testing.T) {
 			}
 		}
 		join(2)
-		name, rec := naming(t, 1, 1)
+		name, rec := ipnsRecord(t, 1, 1)
 		if err := nodes[0].Routing().PutValue(t.Context(), name, rec); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(5 * time.Second) // bubble: that of the test
+		time.Sleep(5 * time.Second)
 		join(10)
-		time.Sleep(90 * time.Second) // bubble: that of the test
+		time.Sleep(90 * time.Second)
 		if with := tapestry.RootsWith(nodes[5], name); with != tapestry.DefaultRoots {
-			t.Errorf("%d roots have it", with)
+			t.Errorf("%d roots store the value, want all", with)
 		}
 		for _, n := range nodes[:2] {
 			if err := n.Close(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(2 * time.Minute) // bubble: that of the test
+		time.Sleep(2 * time.Minute)
 		if got, err := nodes[11].Routing().GetValue(t.Context(), name); err != nil || !bytes.Equal(got, rec) {
 			t.Errorf("%x, %v", got, err)
 		}
 	})
 }
 
-// With a datastore a value is there again when the node is, even if it was the only one.
-func TestValuesAreWrittenDown(t *testing.T) {
+// A node with a datastore restores its values after a restart, even if it is the only node.
+func TestValueIsPersisted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := dsync.MutexWrap(datastore.NewMapDatastore())
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-		name, rec := naming(t, 1, 1)
-		for life := range 2 {
+		name, rec := ipnsRecord(t, 1, 1)
+		for run := range 2 {
 			var h host.Host
-			if life == 0 {
+			if run == 0 {
 				h = network.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks))
 			} else {
 				h = network.Again(0, tapestry.HostOptions(tapestry.DefaultMaxLinks))
@@ -243,7 +245,7 @@ func TestValuesAreWrittenDown(t *testing.T) {
 			if err := nodetest.JoinAndWait(t.Context(), n); err != nil {
 				t.Fatal(err)
 			}
-			if life == 0 {
+			if run == 0 {
 				err = n.Routing().PutValue(t.Context(), name, rec)
 			} else {
 				var got []byte
@@ -258,11 +260,11 @@ func TestValuesAreWrittenDown(t *testing.T) {
 	})
 }
 
-// A node without validators keeps nothing, and says so.
-func TestNodesWithoutValidators(t *testing.T) {
+// PutValue returns ErrNotSupported on a node without validators.
+func TestValueNeedsValidator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.Settled(t, 2, tapestry.WithValidator(record.NamespacedValidator{}))[0].Routing()
-		name, rec := naming(t, 1, 1)
+		name, rec := ipnsRecord(t, 1, 1)
 		if err := r.PutValue(t.Context(), name, rec); !errors.Is(err, routing.ErrNotSupported) {
 			t.Errorf("error %v", err)
 		}

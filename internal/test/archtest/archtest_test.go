@@ -32,18 +32,18 @@ func TestModule(t *testing.T) {
 	}
 }
 
-// TestRulesBite runs the rules over the small module of each story in testdata. They must find
-// exactly what the last file of the story lists, with one "rule path:line" on each line. Warnings
-// count as findings here.
-func TestRulesBite(t *testing.T) {
-	stories, err := filepath.Glob(filepath.Join("testdata", "*.txtar"))
+// TestRulesReportViolations runs the rules over the small module in each testdata archive. The
+// findings, including warnings, must match the archive's file "findings", which has one "rule
+// path:line" per line.
+func TestRulesReportViolations(t *testing.T) {
+	archives, err := filepath.Glob(filepath.Join("testdata", "*.txtar"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	bitten := map[string]bool{}
-	for _, story := range stories {
-		t.Run(filepath.Base(story), func(t *testing.T) {
-			dir, want := unpack(t, story)
+	violated := map[string]bool{}
+	for _, file := range archives {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			dir, want := unpack(t, file)
 			tree, err := archtest.Load(dir)
 			if err != nil {
 				t.Fatal(err)
@@ -55,7 +55,7 @@ func TestRulesBite(t *testing.T) {
 			var got []string
 			for _, f := range all {
 				t.Log(f)
-				bitten[f.Rule] = true
+				violated[f.Rule] = true
 				got = append(got, f.Rule+" "+f.Path+":"+strconv.Itoa(f.Line))
 			}
 			slices.Sort(got)
@@ -65,17 +65,17 @@ func TestRulesBite(t *testing.T) {
 		})
 	}
 	for _, rule := range archtest.Rules() {
-		if !bitten[rule.Name] {
-			t.Errorf("no story breaks rule %s", rule.Name)
+		if !violated[rule.Name] {
+			t.Errorf("no testdata archive violates rule %s", rule.Name)
 		}
 	}
 }
 
-// unpack writes the files of a story into a new folder. The last file, named findings, is the
-// expected result. A line "//... N" stands for N empty comments.
-func unpack(t *testing.T, story string) (dir string, findings []string) {
+// unpack writes the files of an archive to a temporary directory, and returns the expected findings
+// from the file "findings". A line "//... N" expands to N empty comment lines.
+func unpack(t *testing.T, file string) (dir string, findings []string) {
 	t.Helper()
-	archive, err := txtar.ParseFile(story)
+	archive, err := txtar.ParseFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func unpack(t *testing.T, story string) (dir string, findings []string) {
 	slices.Sort(findings)
 	delete(files, "findings")
 	for name, data := range files {
-		data = lengthen(data)
+		data = expandPadding(data)
 		path := filepath.Join(dir, filepath.FromSlash(name))
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
@@ -100,16 +100,16 @@ func unpack(t *testing.T, story string) (dir string, findings []string) {
 	return dir, findings
 }
 
-var more = regexp.MustCompile(`(?m)^\t*//\.\.\. (\d+)\n`)
+var padding = regexp.MustCompile(`(?m)^\t*//\.\.\. (\d+)\n`)
 
-func lengthen(data string) string {
-	return more.ReplaceAllStringFunc(data, func(line string) string {
-		n, _ := strconv.Atoi(more.FindStringSubmatch(line)[1])
+func expandPadding(data string) string {
+	return padding.ReplaceAllStringFunc(data, func(line string) string {
+		n, _ := strconv.Atoi(padding.FindStringSubmatch(line)[1])
 		return strings.Repeat("//\n", n)
 	})
 }
 
-func TestEveryLayerIsInTheTable(t *testing.T) {
+func TestPackageOf(t *testing.T) {
 	for folder, want := range map[string]int{
 		"internal/mono": 0, "internal/wire": 1, "leafset": 2, "surrogate": 3, "routing": 4, "internal/core/messages": 5,
 		"internal/core/node": 6, "internal/host/p2p": 7, ".": 8, "delegated": 9, "cmd/tapestry": 10, "cmd/tapestry/control": 10, "examples/nearest-replica": 10,
@@ -120,7 +120,7 @@ func TestEveryLayerIsInTheTable(t *testing.T) {
 	}
 	for _, folder := range []string{"internal/test/envtest", "internal/host/p2p/hosttest"} {
 		if pkg, _ := archtest.PackageOf(folder); pkg.Kind != archtest.TestOnly {
-			t.Errorf("%s: %+v; want a package for tests", folder, pkg)
+			t.Errorf("%s: %+v; want a test support package", folder, pkg)
 		}
 	}
 	if pkg, ok := archtest.PackageOf("internal/somewhere"); ok {

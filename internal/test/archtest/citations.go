@@ -13,13 +13,12 @@ var (
 	citation = regexp.MustCompile(`docs/([\w/.-]+\.md)(?: §(\d+(?:\.\d+)*))?`)
 	heading  = regexp.MustCompile(`^#+ (\d+(?:\.\d+)*)\.? `)
 	link     = regexp.MustCompile(`\]\(([^)\s#]+)(?:#[^)\s]*)?\)`)
-	// codeRow is a row of a table that names functions of a file.
+	// codeRow matches a Markdown table row that links to a Go file and lists functions in it.
 	codeRow = regexp.MustCompile("^\\| \\[[^]]+\\]\\(([^)]+\\.go)\\) \\| (`\\w+`(?:, `\\w+`)*) \\|")
 )
 
-// citations: if a comment names a document, the document exists, and has the section that the
-// comment names. A relative link in a document leads to a file. If a table names functions beside
-// such a link, the file has them.
+// citations checks that cited documents and sections exist, that relative links in documents point
+// to existing files, and that functions listed in a table beside such a link exist in that file.
 func citations(t *Tree) (found []Finding) {
 	sections := map[string]map[string]bool{}
 	for _, text := range t.Texts {
@@ -87,7 +86,8 @@ func (t *Tree) textCitations(sections map[string]map[string]bool, text *Text) (f
 	return found
 }
 
-// missingFunctions lists which of the named functions a file does not have.
+// missingFunctions returns the functions in the comma-separated list names that file does not
+// declare.
 func (t *Tree) missingFunctions(file, names string) (missing []string) {
 	has := map[string]bool{}
 	for _, d := range t.Folders {

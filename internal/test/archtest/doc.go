@@ -1,17 +1,15 @@
-// Package archtest checks the rules of this project that a program can check (CONTRIBUTING.md). It
-// runs as a test. The rules say which package may import which, what the core must not use, how
-// long a function may be, that every folder has a package documentation, and that every citation
-// leads somewhere.
+// Package archtest enforces the project conventions in CONTRIBUTING.md that can be checked
+// automatically. These include the import layers, the purity of the core, size limits, package
+// documentation and valid citations.
 //
 // A Rule examines a Tree and returns Findings. TestModule runs all rules over this module.
-// TestRulesBite runs them over small modules in testdata that break them, to prove that the checks
-// work.
+// TestRulesReportViolations runs them over small modules in testdata that violate them, to prove
+// that the checks work.
 //
-// Two kinds of comment allow an exception, on their own line or the line below. Each must give a
-// reason:
+// Two marker comments allow an exception on the same line or the next. Each must give a reason:
 //
-//	// unordered: why the order of this map cannot be seen
-//	// bubble: why this sleep passes on virtual time
+//	// unordered: why the iteration order of this map is unobservable
+//	// bubble: why this sleep runs in virtual time
 //
-// It has no layer, because no package imports it.
+// The package has no layer, because no other package imports it.
 package archtest

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// packageDocs: each folder has exactly one package documentation. That of a package in the core
-// names its layer.
+// packageDocs checks that each package has exactly one package comment, and that the comment of a
+// core package states its layer.
 func packageDocs(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		var documented []*File
@@ -26,9 +26,9 @@ func packageDocs(t *Tree) (found []Finding) {
 		switch {
 		case first == nil:
 		case len(documented) == 0:
-			found = append(found, t.find(first, first.Name, "folder %s has no package doc", d.Path))
+			found = append(found, t.find(first, first.Name, "directory %s has no package doc", d.Path))
 		case len(documented) > 1:
-			found = append(found, t.find(documented[1], documented[1].Doc, "folder %s has a second package doc", d.Path))
+			found = append(found, t.find(documented[1], documented[1].Doc, "directory %s has a second package doc", d.Path))
 		default:
 			found = append(found, t.packageDoc(d, documented[0])...)
 		}
@@ -45,55 +45,55 @@ func (t *Tree) packageDoc(d *Folder, f *File) (found []Finding) {
 		found = append(found, t.find(f, f.Doc, "package doc does not begin with %q", begin))
 	}
 	if layer := fmt.Sprintf("Layer %d", d.Package.Layer); d.Package.Pure() && !hasWord(text, layer) {
-		found = append(found, t.find(f, f.Doc, "package doc does not say %q", layer))
+		found = append(found, t.find(f, f.Doc, "package doc does not contain %q", layer))
 	}
 	return found
 }
 
-// exportedDocs: every exported name of layers 0 to 8 has a comment, or its group has one. A method
-// that only implements an interface is documented there.
+// exportedDocs checks that every exported name in layers 0 to 8, or its declaration group, has a
+// comment. Methods that implement an interface are exempt, because the interface documents them.
 func exportedDocs(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		if d.Package.Kind != Layered || d.Package.Layer > 8 {
 			continue
 		}
-		promised := promisedMethods(d)
+		inInterface := interfaceMethods(d)
 		for _, f := range d.Files {
 			if f.Test || f.Generated {
 				continue
 			}
 			for _, decl := range f.Decls {
-				found = append(found, t.undocumented(f, decl, promised)...)
+				found = append(found, t.undocumented(f, decl, inInterface)...)
 			}
 		}
 	}
 	return found
 }
 
-// promisedMethods returns the methods that an interface in the folder declares, and those whose
-// meaning the standard library defines.
-func promisedMethods(d *Folder) map[string]bool {
-	promised := map[string]bool{"Error": true, "Unwrap": true, "Is": true, "Len": true, "Less": true, "Swap": true}
+// interfaceMethods returns the names of the methods that the package's interfaces declare, and of
+// well-known methods of standard library interfaces.
+func interfaceMethods(d *Folder) map[string]bool {
+	inInterface := map[string]bool{"Error": true, "Unwrap": true, "Is": true, "Len": true, "Less": true, "Swap": true}
 	for _, f := range d.Files {
 		ast.Inspect(f.File, func(n ast.Node) bool {
 			if i, ok := n.(*ast.InterfaceType); ok {
 				for _, m := range i.Methods.List {
 					for _, name := range m.Names {
-						promised[name.Name] = true
+						inInterface[name.Name] = true
 					}
 				}
 			}
 			return true
 		})
 	}
-	return promised
+	return inInterface
 }
 
-func (t *Tree) undocumented(f *File, decl ast.Decl, promised map[string]bool) (found []Finding) {
+func (t *Tree) undocumented(f *File, decl ast.Decl, inInterface map[string]bool) (found []Finding) {
 	switch decl := decl.(type) {
 	case *ast.FuncDecl:
 		method := decl.Recv != nil
-		if method && (promised[decl.Name.Name] || !ast.IsExported(receiver(decl))) {
+		if method && (inInterface[decl.Name.Name] || !ast.IsExported(receiver(decl))) {
 			return nil
 		}
 		if decl.Name.IsExported() && decl.Doc == nil {
@@ -132,7 +132,7 @@ func exportedBare(decl *ast.GenDecl, spec ast.Spec) string {
 	return ""
 }
 
-// receiver returns the name of a method's type.
+// receiver returns the name of a method's receiver type.
 func receiver(decl *ast.FuncDecl) string {
 	e := decl.Recv.List[0].Type
 	for {

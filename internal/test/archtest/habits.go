@@ -9,32 +9,33 @@ import (
 	"unicode"
 )
 
-// vague matches folder names that do not say what the package is for.
-var vague = regexp.MustCompile(`^(util|utils|common|helper|helpers|misc|manager|managers|handler|handlers|types|models)$`)
+// vagueName matches directory names that do not describe a package's purpose.
+var vagueName = regexp.MustCompile(`^(util|utils|common|helper|helpers|misc|manager|managers|handler|handlers|types|models)$`)
 
-// given lists names that interfaces of other modules require: routing.ValueStore of libp2p,
-// DelegatedRouter of boxo, and go-datastore.
-var given = []string{"GetValue", "GetIPNS", "GetClosestPeers", "GetSize"}
+// allowedGetters lists method names that external interfaces require: libp2p's routing.ValueStore,
+// boxo's DelegatedRouter, and go-datastore.
+var allowedGetters = []string{"GetValue", "GetIPNS", "GetClosestPeers", "GetSize"}
 
-// naming: packages have no vague names, and functions no prefix Get.
+// naming checks that no package has a vague name, and that no function name starts with Get.
 func naming(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
-		if name := path.Base(d.Path); vague.MatchString(name) {
-			found = append(found, t.find(d.Files[0], d.Files[0].Name, "folder named %s", name))
+		if name := path.Base(d.Path); vagueName.MatchString(name) {
+			found = append(found, t.find(d.Files[0], d.Files[0].Name, "directory name %s is too vague", name))
 		}
 	}
 	t.production(func(_ *Folder, f *File) {
 		for _, fn := range functions(f) {
 			rest, get := strings.CutPrefix(fn.Name.Name, "Get")
-			if get && !slices.Contains(given, fn.Name.Name) && rest != "" && unicode.IsUpper(rune(rest[0])) {
-				found = append(found, t.find(f, fn, "%s: leave Get away", fn.Name.Name))
+			if get && !slices.Contains(allowedGetters, fn.Name.Name) && rest != "" && unicode.IsUpper(rune(rest[0])) {
+				found = append(found, t.find(f, fn, "%s: omit the Get prefix", fn.Name.Name))
 			}
 		}
 	})
 	return found
 }
 
-// errorTexts: an error text is in lower case, and says what happened instead of "failed to".
+// errorTexts checks that error strings start in lower case, have no final period or newline, and
+// avoid "failed to".
 func errorTexts(t *Tree) (found []Finding) {
 	t.production(func(_ *Folder, f *File) {
 		names := f.names()
@@ -48,7 +49,7 @@ func errorTexts(t *Tree) (found []Finding) {
 				return true
 			}
 			if lit, ok := call.Args[0].(*ast.BasicLit); ok && badError(unquote(lit)) {
-				found = append(found, t.find(f, call, "error text %s", lit.Value))
+				found = append(found, t.find(f, call, "error string %s: use lower case, no final punctuation and no \"failed to\"", lit.Value))
 			}
 			return true
 		})
@@ -56,15 +57,16 @@ func errorTexts(t *Tree) (found []Finding) {
 	return found
 }
 
-// capital matches a text that begins like a sentence. It may begin with a Go name.
-var capital = regexp.MustCompile(`^[A-Z][a-z]+[ ,.]`)
+// capitalized matches a string that starts with a capitalized word. It does not match a mixed-case
+// Go name.
+var capitalized = regexp.MustCompile(`^[A-Z][a-z]+[ ,.]`)
 
 func badError(text string) bool {
-	return capital.MatchString(text) || strings.Contains(text, "failed to") || strings.HasSuffix(text, ".") || strings.HasSuffix(text, "\n")
+	return capitalized.MatchString(text) || strings.Contains(text, "failed to") || strings.HasSuffix(text, ".") || strings.HasSuffix(text, "\n")
 }
 
-// tests: a test sleeps only in a synctest bubble, and a function that is called from a bubble says
-// so. No test is skipped, unless measured data is missing.
+// tests checks that tests sleep only inside a synctest bubble; a sleep in a helper needs a "bubble"
+// marker. It also checks that tests skip only when measured data is missing.
 func tests(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		for _, f := range d.Files {
@@ -115,8 +117,8 @@ func skips(call *ast.CallExpr) bool {
 	return true
 }
 
-// fuzzed: every type with a check method in internal/wire has a fuzz test named after it. These are
-// the messages of a link and the bodies of an envelope.
+// fuzzed checks that every type with a check method in internal/wire has a fuzz test named after
+// it. These types are the link messages and the envelope bodies.
 func fuzzed(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		if d.Path != "internal/wire" {
@@ -133,18 +135,18 @@ func fuzzed(t *Tree) (found []Finding) {
 				if fn.Name.Name != "check" || fn.Recv == nil || have["Fuzz"+receiver(fn)] {
 					continue
 				}
-				found = append(found, t.find(f, fn, "no Fuzz%s", receiver(fn)))
+				found = append(found, t.find(f, fn, "missing fuzz test Fuzz%s", receiver(fn)))
 			}
 		}
 	}
 	return found
 }
 
-// unfinishedWord matches marks of unfinished work. They are written in two parts, so that this file
-// does not contain them.
+// unfinishedWord matches markers of unfinished work. Each marker is split in two, so that a search
+// for it does not find this file.
 var unfinishedWord = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|XX` + `X|HA` + `CK)\b`)
 
-// unfinished: no comment leaves something for later.
+// unfinished checks that no comment or text file contains a marker of unfinished work.
 func unfinished(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		for _, f := range d.Files {
@@ -167,7 +169,7 @@ func unfinished(t *Tree) (found []Finding) {
 	return found
 }
 
-// hasWord reports whether text contains word, without a letter or digit beside it.
+// hasWord reports whether text contains word as a whole word.
 func hasWord(text, word string) bool {
 	return regexp.MustCompile(`\b` + regexp.QuoteMeta(word) + `\b`).MatchString(text)
 }

@@ -2,13 +2,13 @@ package archtest
 
 import "fmt"
 
-// imports: a package imports only packages of lower layers. A folder that is missing in the table
-// is a finding too, so that every new package gets a layer.
+// imports checks that each package imports only packages of lower layers. It also reports packages
+// that are missing from the layer table, so that every new package gets a layer.
 func imports(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		if !d.Known {
 			found = append(found, Finding{Path: d.Files[0].Path, Line: 1,
-				Text: fmt.Sprintf("folder %s has no layer: give it one in internal/test/archtest/layers.go", d.Path)})
+				Text: fmt.Sprintf("directory %s has no layer: add it to internal/test/archtest/layers.go", d.Path)})
 		}
 	}
 	t.production(func(d *Folder, f *File) {
@@ -26,7 +26,7 @@ func imports(t *Tree) (found []Finding) {
 	return found
 }
 
-// goMod: go.mod replaces no module, so that users get what we test.
+// goMod checks that go.mod has no replace directive, so that users build the tested dependencies.
 func goMod(t *Tree) (found []Finding) {
 	for _, text := range t.Texts {
 		if text.Path != "go.mod" {
@@ -34,7 +34,7 @@ func goMod(t *Tree) (found []Finding) {
 		}
 		for i, line := range text.Lines {
 			if hasWord(line, "replace") {
-				found = append(found, Finding{Path: text.Path, Line: i + 1, Text: "replace"})
+				found = append(found, Finding{Path: text.Path, Line: i + 1, Text: "replace directive"})
 			}
 		}
 	}

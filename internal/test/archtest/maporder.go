@@ -10,9 +10,9 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// mapOrder: the core does not range over maps, nor use the iterators of package maps, because the
-// same seed must give the same run. Exceptions are results that are sorted at once, and lines that
-// say why the order cannot be seen.
+// mapOrder checks that the core does not iterate over maps, with range or with the iterators of
+// package maps, because the same seed must produce the same run. Iterators that are passed directly
+// to slices.Sorted or slices.SortedFunc are exempt, as are lines with an "unordered" marker.
 func mapOrder(t *Tree) (found []Finding) {
 	files := map[string]*File{}
 	var patterns []string
@@ -21,7 +21,8 @@ func mapOrder(t *Tree) (found []Finding) {
 			return
 		}
 		name := filepath.Join(t.Dir, filepath.FromSlash(f.Path))
-		if files[name] = f; len(patterns) == 0 || patterns[len(patterns)-1] != "./"+d.Path {
+		files[name] = f
+		if len(patterns) == 0 || patterns[len(patterns)-1] != "./"+d.Path {
 			patterns = append(patterns, "./"+d.Path)
 		}
 	})
@@ -50,15 +51,15 @@ func mapOrder(t *Tree) (found []Finding) {
 	return found
 }
 
-// unordered checks one file, with the types that the type checker found.
+// unordered reports the unordered map iterations in one type-checked file.
 func (t *Tree) unordered(f *File, syntax *ast.File, info *types.Info) (found []Finding) {
 	names := f.names()
-	inOrder := map[ast.Node]bool{} // calls whose result is sorted at once
+	inOrder := map[ast.Node]bool{} // calls whose result is sorted immediately
 	ast.Inspect(syntax, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.RangeStmt:
 			if n.Key != nil && isMap(info.TypeOf(n.X)) && !t.marked(f, n, "unordered") {
-				found = append(found, t.find(f, n, "ranges over a map: sort its keys, or say // unordered: why it does not matter"))
+				found = append(found, t.find(f, n, "ranges over a map: sort its keys, or add // unordered: <reason>"))
 			}
 		case *ast.CallExpr:
 			imported, name := calledFrom(names, n.Fun)
@@ -66,7 +67,7 @@ func (t *Tree) unordered(f *File, syntax *ast.File, info *types.Info) (found []F
 				inOrder[n.Args[0]] = true
 			}
 			if imported == "maps" && isIterator(name) && !inOrder[n] && !t.marked(f, n, "unordered") {
-				found = append(found, t.find(f, n, "maps.%s in no order: sort it, or say // unordered: why it does not matter", name))
+				found = append(found, t.find(f, n, "maps.%s is unordered: sort the result, or add // unordered: <reason>", name))
 			}
 		}
 		return true

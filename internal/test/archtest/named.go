@@ -8,11 +8,11 @@ import (
 
 var firstWord = regexp.MustCompile(`^\w+`)
 
-// namedComments: the comment of a function or a type begins with its name, so that a new name
-// without a new comment is noticed.
+// namedComments checks that the doc comment of a function or type starts with its name. This
+// catches comments that were not updated after a rename.
 func namedComments(t *Tree) (found []Finding) {
 	t.production(func(_ *Folder, f *File) {
-		say := func(doc *ast.CommentGroup, name string) {
+		check := func(doc *ast.CommentGroup, name string) {
 			if doc == nil {
 				return
 			}
@@ -23,13 +23,13 @@ func namedComments(t *Tree) (found []Finding) {
 		for _, decl := range f.Decls {
 			switch decl := decl.(type) {
 			case *ast.FuncDecl:
-				say(decl.Doc, decl.Name.Name)
+				check(decl.Doc, decl.Name.Name)
 			case *ast.GenDecl:
 				for _, spec := range decl.Specs {
 					if s, ok := spec.(*ast.TypeSpec); ok && s.Doc != nil {
-						say(s.Doc, s.Name.Name)
+						check(s.Doc, s.Name.Name)
 					} else if ok && len(decl.Specs) == 1 {
-						say(decl.Doc, s.Name.Name)
+						check(decl.Doc, s.Name.Name)
 					}
 				}
 			}

@@ -6,37 +6,38 @@ import (
 	"strings"
 )
 
-// closedImports lists packages that the core must not import, nor packages below them. The host
-// does what they are for.
-var closedImports = []string{
+// forbiddenImports lists the packages that the core must not import, including their subpackages.
+// I/O and concurrency belong to the host.
+var forbiddenImports = []string{
 	"context", "crypto/rand", "github.com/libp2p", "io/ioutil", "log", "math/rand", "net", "os",
 	"runtime", "sync", "syscall", "testing",
 }
 
-// open lists exceptions below closedImports. The core may use the methods of a *rand.Rand that it
-// gets from env, but not the functions of the package.
-var open = map[string]bool{"math/rand/v2": true}
+// allowedImports lists exceptions to forbiddenImports. The core may use the *rand.Rand that env
+// provides, but not the global generator.
+var allowedImports = map[string]bool{"math/rand/v2": true}
 
-// closedNames lists functions that the core must not call, although it may import their packages.
-var closedNames = map[string][]string{
+// forbiddenNames lists functions that the core must not call, although it may import their
+// packages.
+var forbiddenNames = map[string][]string{
 	"time": {"Now", "After", "Sleep", "NewTimer", "NewTicker", "Tick", "AfterFunc", "Since", "Until"},
 }
 
-// seeded lists names of math/rand/v2 that do not use global randomness.
-var seeded = map[string]bool{
+// seededRandNames lists the names in math/rand/v2 that do not use the global generator.
+var seededRandNames = map[string]bool{
 	"Rand": true, "Source": true, "PCG": true, "ChaCha8": true, "Zipf": true,
 	"New": true, "NewPCG": true, "NewChaCha8": true, "NewZipf": true,
 }
 
-// purity: the core has no goroutine, channel, select, lock, context, wall clock, global randomness,
-// socket, file or libp2p.
+// purity checks that the core uses no goroutines, channels, select, locks, contexts, wall clock,
+// global randomness, sockets, files or libp2p.
 func purity(t *Tree) (found []Finding) {
 	t.production(func(d *Folder, f *File) {
 		if !d.Package.Pure() {
 			return
 		}
 		for _, spec := range f.Imports {
-			if imported := unquote(spec.Path); closed(imported) {
+			if imported := unquote(spec.Path); isForbidden(imported) {
 				found = append(found, t.find(f, spec, "imports %s", imported))
 			}
 		}
@@ -51,11 +52,11 @@ func purity(t *Tree) (found []Finding) {
 	return found
 }
 
-func closed(imported string) bool {
-	if open[imported] {
+func isForbidden(imported string) bool {
+	if allowedImports[imported] {
 		return false
 	}
-	for _, c := range closedImports {
+	for _, c := range forbiddenImports {
 		if imported == c || strings.HasPrefix(imported, c+"/") {
 			return true
 		}
@@ -84,7 +85,7 @@ func impure(names map[string]string, n ast.Node) string {
 }
 
 func impureName(imported, name string) string {
-	if contains(closedNames[imported], name) || imported == "math/rand/v2" && !seeded[name] {
+	if contains(forbiddenNames[imported], name) || imported == "math/rand/v2" && !seededRandNames[name] {
 		return imported + "." + name
 	}
 	return ""

@@ -1,12 +1,12 @@
 package archtest
 
-// Rule is one rule of this project.
+// Rule is a project convention that can be checked automatically.
 type Rule struct {
 	Name  string
 	check func(*Tree) []Finding
 }
 
-// Rules lists the rules. A finding of one of them fails the test.
+// Rules returns all rules. Any finding of a rule fails TestModule.
 func Rules() []Rule {
 	return []Rule{
 		{"imports", imports},

@@ -6,9 +6,8 @@ import (
 	"slices"
 )
 
-// Limits for functions and files. Code that exceeds them tends to mix the handling of messages with
-// the state. A function or file that is too long fails the test. The other two limits only cause
-// warnings.
+// Size limits for functions and files. Code that exceeds them tends to mix message handling with
+// state management. The two line limits fail the test; the other two only cause warnings.
 const (
 	maxFunction   = 80
 	maxFile       = 600
@@ -16,7 +15,7 @@ const (
 	maxParams     = 4
 )
 
-// sizes: no function and no file is too long, except in tests.
+// sizes checks that no function or file outside tests exceeds its line limit.
 func sizes(t *Tree) (found []Finding) {
 	t.production(func(_ *Folder, f *File) {
 		if f.Lines > maxFile {
@@ -31,7 +30,7 @@ func sizes(t *Tree) (found []Finding) {
 	return found
 }
 
-// Warnings lists code that should be looked at, but does not fail the test.
+// Warnings returns findings that deserve review but do not fail the test.
 func Warnings(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		for _, f := range d.Files {
@@ -68,14 +67,14 @@ func (t *Tree) warnings(f *File, fn *ast.FuncDecl) (found []Finding) {
 	}
 	for _, p := range fn.Type.Params.List {
 		if typ, ok := p.Type.(*ast.Ident); ok && typ.Name == "bool" {
-			found = append(found, t.find(f, fn, "%s takes a bool: name its two meanings by a type", name))
+			found = append(found, t.find(f, fn, "%s takes a bool: consider a named type", name))
 		}
 	}
 	return found
 }
 
-// Quantiles returns the median and the 95th percentile of the lengths of functions, and their
-// number. It ignores tests and generated code.
+// Quantiles returns the median and 95th percentile of function length in lines, and the number of
+// functions. It ignores tests and generated code.
 func Quantiles(t *Tree) (median, p95, count int) {
 	var all []int
 	t.production(func(_ *Folder, f *File) {
@@ -102,7 +101,7 @@ func functions(f *File) (all []*ast.FuncDecl) {
 // length returns the number of lines of a function, without its comment.
 func (t *Tree) length(fn *ast.FuncDecl) int { return t.line(fn.End()) - t.line(fn.Type.Func) + 1 }
 
-// complexity returns 1 plus the number of branches, && and ||.
+// complexity returns the cyclomatic complexity of fn: 1 plus the number of branches, && and ||.
 func complexity(fn *ast.FuncDecl) int {
 	n := 1
 	ast.Inspect(fn, func(node ast.Node) bool {

@@ -15,21 +15,21 @@ import (
 	"strings"
 )
 
-// Tree is a module as the rules see it: all Go files, parsed, whatever their build tags, and all
-// text files.
+// Tree is the input of the rules: all text files of a module and all its parsed Go files,
+// regardless of build tags.
 type Tree struct {
-	Dir     string // the folder of the module
+	Dir     string // the module's root directory
 	Module  string // the module's path, from go.mod
 	Folders []*Folder
 	Texts   []*Text
 	fset    *token.FileSet
 }
 
-// Folder is one folder with Go files.
+// Folder is a directory that contains Go files.
 type Folder struct {
 	Path    string // relative to the module; "." is the root
 	Package Package
-	Known   bool // Package is in the table
+	Known   bool // whether the layer table lists the package
 	Files   []*File
 }
 
@@ -38,9 +38,9 @@ type File struct {
 	*ast.File
 	Path      string // relative to the module
 	Lines     int
-	Test      bool // _test.go, or in a package for tests
+	Test      bool // a _test.go file, or any file of a test support package
 	Generated bool
-	marks     map[int]string // by line: the comment on it or right above it
+	marks     map[int]string // by line number, the comments on that line or directly above it
 }
 
 // Text is a text file: documentation, a script or a schema.
@@ -49,7 +49,7 @@ type Text struct {
 	Lines []string
 }
 
-// Finding is a place where a rule is broken.
+// Finding is a violation of a rule at a source line.
 type Finding struct {
 	Rule string
 	Path string
@@ -68,7 +68,7 @@ func Load(dir string) (*Tree, error) {
 	}
 	module := regexp.MustCompile(`(?m)^module\s+(\S+)`).FindSubmatch(gomod)
 	if module == nil {
-		return nil, fmt.Errorf("%s: go.mod names no module", dir)
+		return nil, fmt.Errorf("%s: go.mod has no module directive", dir)
 	}
 	t := &Tree{Dir: dir, Module: string(module[1]), fset: token.NewFileSet()}
 	err = filepath.WalkDir(dir, t.visit)
@@ -151,7 +151,7 @@ func (t *Tree) folder(rel string) *Folder {
 	return f
 }
 
-// production calls do with every file that is neither test nor generated.
+// production calls do for every file that is neither a test nor generated.
 func (t *Tree) production(do func(*Folder, *File)) {
 	for _, d := range t.Folders {
 		for _, f := range d.Files {
@@ -164,7 +164,7 @@ func (t *Tree) production(do func(*Folder, *File)) {
 
 func (t *Tree) line(p token.Pos) int { return t.fset.Position(p).Line }
 
-// find returns a finding at a node. Check adds the name of the rule.
+// find returns a finding at the position of an AST node. Rule.Check fills in the rule name.
 func (t *Tree) find(f *File, at ast.Node, format string, args ...any) Finding {
 	return Finding{Path: f.Path, Line: t.line(at.Pos()), Text: fmt.Sprintf(format, args...)}
 }
@@ -175,7 +175,7 @@ func (t *Tree) marked(f *File, at ast.Node, word string) bool {
 	return found && strings.TrimSpace(reason) != ""
 }
 
-// local returns the folder of an imported package, if it belongs to this module.
+// local returns the directory of an imported package, if the package belongs to this module.
 func (t *Tree) local(imported string) (folder string, ok bool) {
 	if imported == t.Module {
 		return ".", true
@@ -183,7 +183,7 @@ func (t *Tree) local(imported string) (folder string, ok bool) {
 	return strings.CutPrefix(imported, t.Module+"/")
 }
 
-// names returns the paths of f's imports by the names that f uses for them.
+// names maps the local name of each of f's imports to its import path.
 func (f *File) names() map[string]string {
 	all := map[string]string{}
 	for _, spec := range f.Imports {
@@ -208,7 +208,8 @@ func unquote(lit *ast.BasicLit) string {
 	return s
 }
 
-// calledFrom returns the import path and the name if e selects something from a package, or "", "".
+// calledFrom returns the import path and the name if e is a qualified identifier, and empty strings
+// otherwise.
 func calledFrom(names map[string]string, e ast.Expr) (imported, name string) {
 	sel, ok := e.(*ast.SelectorExpr)
 	if !ok {

@@ -7,11 +7,11 @@ import (
 	"unicode/utf8"
 )
 
-// maxColumns is the greatest width of a line of comment. A tab counts as one column.
+// maxColumns is the maximum width of a comment line. A tab counts as one column.
 const maxColumns = 100
 
-// width: comments on their own lines are narrow enough to read beside the code. Indented text in
-// them, such as a command or a drawing, may be wider.
+// width checks that full-line comments are at most maxColumns wide. Indented text in a comment,
+// such as a command or a diagram, may be wider.
 func width(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		for _, f := range d.Files {
@@ -20,11 +20,11 @@ func width(t *Tree) (found []Finding) {
 			}
 			source, err := os.ReadFile(filepath.Join(t.Dir, filepath.FromSlash(f.Path)))
 			if err != nil {
-				continue // it was parsed a moment ago
+				continue // unlikely, because Load has just parsed the file
 			}
 			for i, line := range strings.Split(string(source), "\n") {
 				if prose(line) && utf8.RuneCountInString(line) > maxColumns {
-					found = append(found, Finding{Path: f.Path, Line: i + 1, Text: "a line of comment is wider than 100 columns"})
+					found = append(found, Finding{Path: f.Path, Line: i + 1, Text: "comment line is wider than 100 columns"})
 				}
 			}
 		}
@@ -32,5 +32,5 @@ func width(t *Tree) (found []Finding) {
 	return found
 }
 
-// prose reports whether a line of code is a comment with plain text.
+// prose reports whether a source line is a full-line comment that is not preformatted.
 func prose(line string) bool { return strings.HasPrefix(strings.TrimLeft(line, "\t "), "// ") }

@@ -8,14 +8,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 )
 
-// Key returns Ed25519 key number i of a seed. It is always the same.
+// Key returns a deterministic Ed25519 key, derived from seed and the index i.
 func Key(seed uint64, i int) crypto.PrivKey {
 	material := binary.BigEndian.AppendUint64([]byte("p2ptest"), seed)
 	material = binary.BigEndian.AppendUint64(material, uint64(i))
 	sum := sha256.Sum256(material)
 	key, err := crypto.UnmarshalEd25519PrivateKey(ed25519.NewKeyFromSeed(sum[:]))
 	if err != nil {
-		panic(err) // cannot happen: an Ed25519 key of the right size
+		panic(err) // unreachable: the key always has the right size
 	}
 	return key
 }

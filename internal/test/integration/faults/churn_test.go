@@ -22,61 +22,61 @@ import (
 )
 
 const (
-	churnMedian = 2 * time.Minute // median session; the mean is 173 s
+	churnMedian = 2 * time.Minute // median session length; the mean is 173 s
 	churnTick   = 250 * time.Millisecond
-	// churnServers is how many places serve each shared object.
+	// churnServers is the number of nodes that serve each shared object.
 	churnServers = 3
-	// churnPatience is how long a search may take: the time that users have who set no deadline.
-	churnPatience = 10 * time.Second
+	// churnLookupTimeout equals the default timeout of a call without a deadline.
+	churnLookupTimeout = 10 * time.Second
 )
 
-// churnTime is one mean session or two.
+// churnTime is the duration of the churn phase, between about one and two mean sessions.
 var churnTime = sizetest.Of[time.Duration](2, 3, 6) * time.Minute
 
-// churn is an overlay whose hosts crash at any time and are replaced at once.
+// churn is an overlay whose hosts crash at random and are replaced immediately.
 type churn struct {
 	*overlay
-	net    *p2ptest.Net
-	places []*life        // the host at each place, whether it is a member already or not
-	work   sync.WaitGroup // joins, publishes and searches that are under way
+	net      *p2ptest.Net
+	sessions []*session     // the current session at each position, including those still joining
+	work     sync.WaitGroup // joins, publishes and lookups in flight
 
 	mu      sync.Mutex
-	members []*life
-	servers map[idspace.ID][]*life // living servers of objects whose roots have acknowledged
+	members []*session
+	servers map[idspace.ID][]*session // per object, the live servers whose publish was acknowledged
 	dead    map[idspace.ID]bool
-	answers map[string]int // number of searches by result
+	results map[string]int // number of lookups by result
 }
 
-// life is the time of one host at a place, until it crashes. Its node serves an object of its own,
-// and one that other places serve too.
-type life struct {
-	index   int // of its host
+// session is the lifetime of one host, from its start to its crash. Its node serves one unique
+// object and one shared object.
+type session struct {
+	index   int // index of the host in the simulated network
 	node    *p2p.Node
 	objects [2]idspace.ID
 }
 
 func newChurn(t *testing.T, seed uint64, hosts int) *churn {
 	return &churn{
-		overlay: &overlay{t: t, rng: rand.New(rand.NewPCG(seed, 7))},
-		net:     p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: latency(seed, 10*hosts)}),
-		places:  make([]*life, hosts),
-		servers: map[idspace.ID][]*life{},
-		dead:    map[idspace.ID]bool{},
-		answers: map[string]int{},
+		overlay:  &overlay{t: t, rng: rand.New(rand.NewPCG(seed, 7))},
+		net:      p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: latency(seed, 10*hosts)}),
+		sessions: make([]*session, hosts),
+		servers:  map[idspace.ID][]*session{},
+		dead:     map[idspace.ID]bool{},
+		results:  map[string]int{},
 	}
 }
 
-// enter has a new host join through some members, while everything else goes on.
-func (c *churn) enter(place int) {
+// startSession starts a new host at the given position. Its node joins in the background.
+func (c *churn) startSession(position int) {
 	i := len(c.nodes)
-	shared := 1_000_000 + place%(len(c.places)/churnServers)
-	l := &life{index: i, node: c.add(c.net.Host(hostOptions(c.t)), p2p.Config{}), objects: [2]idspace.ID{guid(i), guid(shared)}}
-	c.places[place] = l
+	shared := 1_000_000 + position%(len(c.sessions)/churnServers)
+	l := &session{index: i, node: c.add(c.net.Host(hostOptions(c.t)), p2p.Config{}), objects: [2]idspace.ID{guid(i), guid(shared)}}
+	c.sessions[position] = l
 	seeds := c.seeds()
-	c.work.Go(func() { c.begin(l, seeds) })
+	c.work.Go(func() { c.joinAndPublish(l, seeds) })
 }
 
-// seeds returns up to three members. They may crash before they are asked.
+// seeds returns up to three random members. They may crash before they are contacted.
 func (c *churn) seeds() (infos []peer.AddrInfo) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,27 +86,27 @@ func (c *churn) seeds() (infos []peer.AddrInfo) {
 	return infos
 }
 
-// begin has l join and publish its objects.
-func (c *churn) begin(l *life, seeds []peer.AddrInfo) {
+// joinAndPublish joins the node of l to the overlay and publishes its objects.
+func (c *churn) joinAndPublish(l *session, seeds []peer.AddrInfo) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
 	defer cancel()
 	out, err := l.node.Join(ctx, seeds)
-	if !c.ended("join", out, err) {
+	if !c.succeeded("join", out, err) {
 		return
 	}
 	for _, g := range l.objects {
 		out, err := l.node.Do(ctx, func(call env.Call, d mono.Time) env.Local {
 			return &env.PublishRequest{Call: call, GUID: g, App: app, Deadline: d}
 		})
-		if c.ended("publish", out, err) {
-			c.change(func() { c.servers[g] = append(c.servers[g], l) }, l)
+		if c.succeeded("publish", out, err) {
+			c.ifAlive(func() { c.servers[g] = append(c.servers[g], l) }, l)
 		}
 	}
-	c.change(func() { c.members = append(c.members, l) }, l)
+	c.ifAlive(func() { c.members = append(c.members, l) }, l)
 }
 
-// change calls f unless l has crashed.
-func (c *churn) change(f func(), l *life) {
+// ifAlive calls f with the lock held, unless l has crashed.
+func (c *churn) ifAlive(f func(), l *session) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.dead[l.node.ID()] {
@@ -114,8 +114,9 @@ func (c *churn) change(f func(), l *life) {
 	}
 }
 
-// ended reports whether a call has succeeded. It may fail only because of a crash.
-func (c *churn) ended(what string, out *env.Outcome, err error) bool {
+// succeeded reports whether a call succeeded. Any failure other than the caller's own crash fails
+// the test.
+func (c *churn) succeeded(what string, out *env.Outcome, err error) bool {
 	if err == nil && out.Status == env.OK {
 		return true
 	}
@@ -125,10 +126,10 @@ func (c *churn) ended(what string, out *env.Outcome, err error) bool {
 	return false
 }
 
-// crash stops the host at a place without a goodbye.
-func (c *churn) crash(place int) {
-	l := c.places[place]
-	same := func(o *life) bool { return o == l }
+// crash stops the host at the given position without a graceful leave.
+func (c *churn) crash(position int) {
+	l := c.sessions[position]
+	same := func(o *session) bool { return o == l }
 	c.mu.Lock()
 	c.dead[l.node.ID()] = true
 	c.members = slices.DeleteFunc(c.members, same)
@@ -138,14 +139,14 @@ func (c *churn) crash(place int) {
 	c.mu.Unlock()
 	c.net.Crash(l.index)
 	host := c.hosts[l.index]
-	c.work.Go(func() { // no other node gets its messages
+	c.work.Go(func() { // the network already drops all packets of this host
 		l.node.Close()
 		host.Close()
 	})
 }
 
-// look has a random member search for a random object that others serve.
-func (c *churn) look() {
+// startLookup makes a random member look up a random object that only other nodes serve.
+func (c *churn) startLookup() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	from := c.members[c.rng.IntN(len(c.members))]
@@ -155,82 +156,82 @@ func (c *churn) look() {
 		return
 	}
 	c.work.Go(func() {
-		ctx, cancel := context.WithTimeout(c.t.Context(), churnPatience)
+		ctx, cancel := context.WithTimeout(c.t.Context(), churnLookupTimeout)
 		defer cancel()
 		out, err := from.node.Do(ctx, func(call env.Call, d mono.Time) env.Local {
 			return &env.LocateRequest{Call: call, GUID: g, App: app, Limit: 4, Deadline: d}
 		})
-		c.judge(servers, out, err)
+		c.recordResult(servers, out, err)
 	})
 }
 
-// A search has found a living server if its answer names one, even after dead ones.
+// A lookup counts as successful if it returns a live server, even if dead servers are listed first.
 const (
-	livingFirst = "a living server first"
-	livingLater = "a living server after dead ones"
+	liveFirst = "live server first"
+	liveLater = "live server after dead ones"
 )
 
-// judge counts the result of a search. It ignores the search if the asking node has crashed, or all
-// servers that there were when it began.
-func (c *churn) judge(servers []*life, out *env.Outcome, err error) {
+// recordResult counts the result of a lookup. It ignores the lookup if the requester has crashed,
+// or if all servers that existed at its start have crashed.
+func (c *churn) recordResult(servers []*session, out *env.Outcome, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	alive := func(l *life) bool { return !c.dead[l.node.ID()] }
+	alive := func(l *session) bool { return !c.dead[l.node.ID()] }
 	found := func(r env.Replica) bool { return !c.dead[r.Server] }
+	if errors.Is(err, p2p.ErrClosed) || !slices.ContainsFunc(servers, alive) {
+		return
+	}
 	switch {
-	case errors.Is(err, p2p.ErrClosed) || !slices.ContainsFunc(servers, alive):
 	case err != nil:
-		c.answers[err.Error()]++
+		c.results[err.Error()]++
 	case out.Status != env.OK:
-		c.answers[out.Status.String()]++
+		c.results[out.Status.String()]++
 	case found(out.Replicas[0]):
-		c.answers[livingFirst]++
+		c.results[liveFirst]++
 	case slices.ContainsFunc(out.Replicas, found):
-		c.answers[livingLater]++
+		c.results[liveLater]++
 	default:
-		c.answers["dead servers alone"]++
+		c.results["only dead servers"]++
 	}
 }
 
-// TestLocatesUnderChurn: half of the hosts crash within any 2 minutes, and each is replaced at once
-// by a new one. At least 98 % of the searches for objects with a living server find one. A server
-// counts once its publish has been acknowledged. All joins and publishes succeed, unless a crash
-// interrupts them.
-func TestLocatesUnderChurn(t *testing.T) {
+// Half of the hosts crash in any two minutes, and each is replaced immediately. At least 98 % of
+// the lookups for objects with a live server must find one. A server counts once its publish has
+// been acknowledged. All joins and publishes must succeed, unless the node itself crashes.
+func TestLocateUnderChurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := sizetest.Of(15, 24, 60)
 		c := newChurn(t, 7, hosts)
-		for place := range c.places {
-			c.enter(place)
+		for position := range c.sessions {
+			c.startSession(position)
 			c.work.Wait()
 		}
 		c.run()
-		asked := 0
-		for _, n := range c.answers {
-			asked += n
+		lookups := 0
+		for _, n := range c.results {
+			lookups += n
 		}
-		found := c.answers[livingFirst] + c.answers[livingLater]
-		t.Logf("%d hosts, %d crashes in %v: %d of %d locates found a living server (%.2f %%): %v",
-			hosts, len(c.dead), churnTime, found, asked, 100*float64(found)/float64(asked), c.answers)
-		if len(c.dead) < hosts/3 || asked < int(churnTime/time.Second)*5/2 || 100*found < 98*asked {
-			t.Error("want a third as many crashes as hosts, 5 locates in 2 s, and 98 % of them found")
+		found := c.results[liveFirst] + c.results[liveLater]
+		t.Logf("%d hosts, %d crashes in %v: %d of %d lookups found a live server (%.2f %%): %v",
+			hosts, len(c.dead), churnTime, found, lookups, 100*float64(found)/float64(lookups), c.results)
+		if len(c.dead) < hosts/3 || lookups < int(churnTime/time.Second)*5/2 || 100*found < 98*lookups {
+			t.Error("want crashes of at least a third of the hosts, 2.5 lookups per second, and 98 % successful")
 		}
 	})
 }
 
-// TestManyHostsJoinAtOnce has all hosts but one join through that one at about the same time. Soon
-// all are members, and what they publish meanwhile is acknowledged. With this seed, three of them
-// are each other's roots. The nodes that handle their joins know that there is a node where each of
-// them belongs.
-func TestManyHostsJoinAtOnce(t *testing.T) {
+// All hosts join concurrently through the first one. Within 15 seconds all must be members and have
+// their publishes acknowledged. With this random seed, three of the joining nodes are each other's
+// roots, and the members that handle their joins already know of a node at each one's position.
+func TestJoinManyHostsConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := sizetest.Of(16, 40, 60)
 		c := newChurn(t, 8, hosts)
-		c.enter(0)
+		c.startSession(0)
 		c.work.Wait()
 		began := time.Now()
-		for place := range c.places[1:] {
-			c.enter(place + 1)
+		for position := range c.sessions[1:] {
+			c.startSession(position + 1)
 		}
 		c.work.Wait()
 		within := time.Since(began)
@@ -252,17 +253,17 @@ func TestManyHostsJoinAtOnce(t *testing.T) {
 	})
 }
 
-// run replaces hosts while members search for what others serve.
+// run crashes and replaces random hosts for churnTime, and starts up to one lookup per tick.
 func (c *churn) run() {
 	survives := math.Exp2(-churnTick.Seconds() / churnMedian.Seconds())
-	for begin := time.Now(); time.Since(begin) < churnTime; time.Sleep(churnTick) { // bubble: that of the test
-		for place := range c.places {
+	for begin := time.Now(); time.Since(begin) < churnTime; time.Sleep(churnTick) { // bubble: virtual time of the calling test
+		for position := range c.sessions {
 			if c.rng.Float64() > survives {
-				c.crash(place)
-				c.enter(place)
+				c.crash(position)
+				c.startSession(position)
 			}
 		}
-		c.look()
+		c.startLookup()
 	}
 	c.work.Wait()
 }

@@ -14,8 +14,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// TestThreeFreshHostsThatNameEachOtherFormOneOverlay, although no host is told to be the first.
-func TestThreeFreshHostsThatNameEachOtherFormOneOverlay(t *testing.T) {
+// Three new hosts that list each other as seeds form one overlay, although none is configured as
+// the founder.
+func TestJoinMutualSeedsFormOneOverlay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		o := &overlay{t: t}
@@ -51,7 +52,7 @@ func TestThreeFreshHostsThatNameEachOtherFormOneOverlay(t *testing.T) {
 		for i := range o.nodes {
 			for k := range o.nodes {
 				if out := o.locate(i, guid(k)); out.Status != env.OK {
-					t.Errorf("what %d published, %d finds: %v", k, i, out.Status)
+					t.Errorf("object of node %d, located from node %d: %v", k, i, out.Status)
 				}
 			}
 		}

@@ -18,24 +18,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// TestThreeHostsOfWhichTwoCannotTalk: the third can talk to both, as where two networks share a
-// server. All join in time, whatever their identifiers, and everybody reaches everybody. The two
-// may lose each other's packets, or refuse each other's connections at once.
-func TestThreeHostsOfWhichTwoCannotTalk(t *testing.T) {
+// Hosts 1 and 2 cannot reach each other, but both reach host 0, as when two networks share a
+// server. For any node IDs, all three must join in time and deliver messages to each other. The
+// broken path either drops packets or refuses connections.
+func TestNonTransitiveThreeHosts(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(40) {
 		refuse := seed%2 == 0
 		t.Run(fmt.Sprintf("%d refuse=%v", seed/2, refuse), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net := p2ptest.NewNet(t, p2ptest.Config{Seed: seed/2 + 1})
-				barriers := [3]*barrier{{}, {}, {}}
+				gaters := [3]*peerGater{{}, {}, {}}
 				var hosts []host.Host
-				for _, g := range barriers {
+				for _, g := range gaters {
 					hosts = append(hosts, net.Host(libp2p.ConnectionGater(g)))
 				}
 				if refuse {
-					barriers[1].shut.Store(hosts[2].ID())
-					barriers[2].shut.Store(hosts[1].ID())
+					gaters[1].blocked.Store(hosts[2].ID())
+					gaters[2].blocked.Store(hosts[1].ID())
 				} else {
 					net.Cut(1, 2)
 					net.Cut(2, 1)
@@ -54,9 +54,9 @@ func TestThreeHostsOfWhichTwoCannotTalk(t *testing.T) {
 	}
 }
 
-// TestObjectsAreFoundAcrossNetworksThatShareAHost: most hosts cannot talk to each other, only to
-// the first one.
-func TestObjectsAreFoundAcrossNetworksThatShareAHost(t *testing.T) {
+// Objects are reachable when most hosts cannot connect to each other, but all can connect to the
+// first.
+func TestNonTransitiveNetworksSharingOneHost(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct {
 		name  string
@@ -82,13 +82,13 @@ func TestObjectsAreFoundAcrossNetworksThatShareAHost(t *testing.T) {
 	}
 }
 
-// barrier keeps a host from connecting to another one.
-type barrier struct{ shut atomic.Value }
+// peerGater is a connection gater that blocks one peer.
+type peerGater struct{ blocked atomic.Value }
 
-func (g *barrier) InterceptPeerDial(p peer.ID) bool                  { return g.shut.Load() != p }
-func (*barrier) InterceptAddrDial(peer.ID, multiaddr.Multiaddr) bool { return true }
-func (*barrier) InterceptAccept(network.ConnMultiaddrs) bool         { return true }
-func (g *barrier) InterceptSecured(_ network.Direction, p peer.ID, _ network.ConnMultiaddrs) bool {
-	return g.shut.Load() != p
+func (g *peerGater) InterceptPeerDial(p peer.ID) bool                  { return g.blocked.Load() != p }
+func (*peerGater) InterceptAddrDial(peer.ID, multiaddr.Multiaddr) bool { return true }
+func (*peerGater) InterceptAccept(network.ConnMultiaddrs) bool         { return true }
+func (g *peerGater) InterceptSecured(_ network.Direction, p peer.ID, _ network.ConnMultiaddrs) bool {
+	return g.blocked.Load() != p
 }
-func (*barrier) InterceptUpgraded(network.Conn) (bool, control.DisconnectReason) { return true, 0 }
+func (*peerGater) InterceptUpgraded(network.Conn) (bool, control.DisconnectReason) { return true, 0 }

@@ -24,16 +24,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// overlay is a number of real hosts with a node on each.
+// overlay is a set of libp2p hosts with one node on each.
 type overlay struct {
 	t     testing.TB
 	rng   *rand.Rand
 	hosts []host.Host
 	nodes []*p2p.Node
-	slow  time.Duration // additional time for each request, in tests on real time
+	slow  time.Duration // added to each request's timeout, for tests that run in real time
 }
 
-// app is the application for which the tests publish. It sends back what it gets.
+// app is the application that the tests publish under. Its handler echoes the payload.
 const app = "echo"
 
 func (o *overlay) add(h host.Host, cfg p2p.Config) *p2p.Node {
@@ -64,14 +64,14 @@ func (o *overlay) join(i int) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second+o.slow)
 	defer cancel()
 	if out, err := o.nodes[i].Join(ctx, seeds); err != nil || out.Status != env.OK {
-		o.t.Fatalf("join of node %d: %v %v\nits world: %s\nthe seed's: %s", i, out, err, brief(o.nodes[i]), brief(o.nodes[0]))
+		o.t.Fatalf("join of node %d: %v %v\nnode status: %s\nseed status: %s", i, out, err, summary(o.nodes[i]), summary(o.nodes[0]))
 	}
 }
 
-// brief returns what a node's status says about why something did not work.
-func brief(n *p2p.Node) string {
+// summary formats the parts of a node's status that help to diagnose a failure.
+func summary(n *p2p.Node) string {
 	s := n.Status()
-	return fmt.Sprintf("%s, %d links, %d nodes known, %d of %d dials failed, for %v, %d frames in, %d out, %d wait, dropped %v, faults %v, limits %v",
+	return fmt.Sprintf("%s, %d links, %d nodes known, %d of %d dials failed, for %v, %d frames in, %d out, %d queued, dropped %v, faults %v, limits %v",
 		s.Node.Phase, s.Node.Links, s.Known, s.DialsFailed, s.Dials, s.DialsFor, s.FramesIn, s.FramesOut, s.Mailbox, s.Dropped, s.Faults, s.Limits)
 }
 
@@ -124,8 +124,8 @@ func (o *overlay) ids() (ids []idspace.ID) {
 	return ids
 }
 
-// checkPath fails unless a message took at most 5 hops, got closer to its key with each, and ended
-// at the key's true root.
+// checkPath checks that a message took at most five hops, got closer to its key with each hop, and
+// ended at the key's true root.
 func (o *overlay) checkPath(key idspace.ID, path []idspace.ID) {
 	o.t.Helper()
 	if len(path) == 0 || len(path)-1 > 5 {
@@ -142,21 +142,21 @@ func (o *overlay) checkPath(key idspace.ID, path []idspace.ID) {
 	}
 }
 
-// checkRoots fails unless the roots that have acknowledged an object are its true ones.
+// checkRoots checks that only true roots of g acknowledged its publish.
 func (o *overlay) checkRoots(g idspace.ID, placed []idspace.ID) {
 	o.t.Helper()
-	true4 := map[idspace.ID]bool{}
+	trueRoots := map[idspace.ID]bool{}
 	for salt := range 4 {
-		true4[surrogate.Root(idspace.Hex, o.ids(), idspace.Hex.Salted(g, salt, 4))] = true
+		trueRoots[surrogate.Root(idspace.Hex, o.ids(), idspace.Hex.Salted(g, salt, 4))] = true
 	}
 	for _, id := range placed {
-		if !true4[id] {
+		if !trueRoots[id] {
 			o.t.Errorf("%s was placed at %s, which is none of its roots", g.Short(), id.Short())
 		}
 	}
 }
 
-// holes lists slots that are empty although there is a node for them.
+// holes lists the false holes: routing table slots that are empty although a matching node exists.
 func (o *overlay) holes() (all []string) {
 	ids := o.ids()
 	for i, h := range o.nodes {
@@ -171,16 +171,16 @@ func (o *overlay) holes() (all []string) {
 	return all
 }
 
-// settle waits, in real time, until no map has such a slot.
-func (o *overlay) settle(most time.Duration) {
+// settle waits, in real time, until no routing table has a false hole.
+func (o *overlay) settle(timeout time.Duration) {
 	o.t.Helper()
-	tick, end := time.NewTicker(200*time.Millisecond), time.After(most)
+	tick, end := time.NewTicker(200*time.Millisecond), time.After(timeout)
 	defer tick.Stop()
 	for len(o.holes()) > 0 {
 		select {
 		case <-tick.C:
 		case <-end:
-			o.t.Fatalf("false holes after %v: %v", most, o.holes())
+			o.t.Fatalf("false holes after %v: %v", timeout, o.holes())
 		}
 	}
 }
@@ -196,14 +196,14 @@ func (o *overlay) dials() map[string]uint64 {
 	return all
 }
 
-// upkeep lists why connections may be opened while nodes only publish and search. Beacons measure
-// nodes that coordinates show to be nearer. The other messages follow when such a node is accepted
-// as a neighbor, or are the probe for a node's own ID.
-var upkeep = []string{"beacon", "record-request", "routed self-probe"}
+// maintenanceDials lists the dial reasons that are allowed while nodes only publish and look up.
+// Beacons probe nodes that network coordinates predict to be nearer, and a record request follows
+// when such a node becomes a neighbor. A self-probe is routed to the node's own ID.
+var maintenanceDials = []string{"beacon", "record-request", "routed self-probe"}
 
-// exercise publishes objects from random nodes, finds each from several others, sends messages to
-// them, and routes to random keys. No connection may be opened for any of this.
-func (o *overlay) exercise(objects, askers int) {
+// exercise publishes objects from random nodes, looks each up from several nodes, sends a message
+// to each, and routes to random keys. None of these operations may open a connection.
+func (o *overlay) exercise(objects, requesters int) {
 	o.t.Helper()
 	servers := make([]int, objects)
 	before := o.dials()
@@ -216,7 +216,7 @@ func (o *overlay) exercise(objects, askers int) {
 		o.checkRoots(guid(i), out.Placed)
 	}
 	for i, server := range servers {
-		for range askers {
+		for range requesters {
 			out := o.locate(o.rng.IntN(len(o.nodes)), guid(i))
 			if out.Status != env.OK || out.Replicas[0].Server != o.nodes[server].ID() {
 				o.t.Errorf("locate of object %d: %v", i, out.Status)
@@ -234,20 +234,22 @@ func (o *overlay) exercise(objects, askers int) {
 	}
 	meanwhile := map[string]uint64{}
 	for what, n := range o.dials() {
-		if n -= before[what]; n > 0 {
+		n -= before[what]
+		if n > 0 {
 			meanwhile[what] = n
-			if !slices.Contains(upkeep, what) {
+			if !slices.Contains(maintenanceDials, what) {
 				o.t.Errorf("%d dials for %s", n, what)
 			}
 		}
 	}
-	o.t.Logf("%d nodes, %d objects, %d locates; dials meanwhile: %v", len(o.nodes), objects, objects*askers, meanwhile)
+	o.t.Logf("%d nodes, %d objects, %d locates; dials meanwhile: %v", len(o.nodes), objects, objects*requesters, meanwhile)
 	if out := o.locate(0, guid(-1)); out.Status != env.Absent {
-		o.t.Errorf("locate of nothing: %v", out.Status)
+		o.t.Errorf("locate of an unpublished object: %v", out.Status)
 	}
 }
 
-// latency returns the latency between hosts at random points in a square: 1 to about 60 ms one way.
+// latency returns a latency model that places the hosts at random points in a square. One-way
+// latencies range from 1 ms to about 60 ms.
 func latency(seed uint64, hosts int) func(from, to int) time.Duration {
 	r := rand.New(rand.NewPCG(seed, 9))
 	x, y := make([]float64, hosts), make([]float64, hosts)
@@ -260,13 +262,13 @@ func latency(seed uint64, hosts int) func(from, to int) time.Duration {
 	}
 }
 
-// simulated has real QUIC hosts on a simulated network form an overlay.
+// simulated starts an overlay of size nodes on a simulated network.
 func simulated(t *testing.T, size int, cfg p2p.Config) (*p2ptest.Net, *overlay) {
 	t.Helper()
 	return simulatedOn(t, p2ptest.Config{}, size, cfg)
 }
 
-// simulatedOn is simulated on a network with the given transport settings.
+// simulatedOn is like simulated, with the given transport settings.
 func simulatedOn(t *testing.T, network p2ptest.Config, size int, cfg p2p.Config) (*p2ptest.Net, *overlay) {
 	t.Helper()
 	network.Seed, network.Latency = uint64(size), latency(uint64(size), size)
@@ -279,7 +281,7 @@ func simulatedOn(t *testing.T, network p2ptest.Config, size int, cfg p2p.Config)
 	return net, o
 }
 
-// hostOptions gives a host the resource and connection managers that users are advised to have.
+// hostOptions returns the resource and connection managers that are recommended to users.
 func hostOptions(t testing.TB) libp2p.Option {
 	t.Helper()
 	o, err := limits.HostOptions(160)
@@ -289,18 +291,18 @@ func hostOptions(t testing.TB) libp2p.Option {
 	return o
 }
 
-// settled stops nodes from measuring unnecessary candidates at random. So there are few reasons to
-// open connections once the tables are full.
-func settled() p2p.Config {
+// noSampling returns a configuration that disables random peer sampling, so that nodes rarely dial
+// once their tables are full.
+func noSampling() p2p.Config {
 	var cfg p2p.Config
 	cfg.Node.Membership.Sample = 24 * time.Hour
 	return cfg
 }
 
-func TestManyHosts(t *testing.T) {
+func TestOverlayOfManyHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		size := sizetest.Of(16, 32, 100)
-		_, o := simulated(t, size, settled())
+		_, o := simulated(t, size, noSampling())
 		time.Sleep(time.Minute)
 		o.exercise(2*size, 3)
 		if holes := o.holes(); len(holes) > 0 {
@@ -316,9 +318,9 @@ func TestManyHosts(t *testing.T) {
 	})
 }
 
-func TestManyHostsWithFewLinks(t *testing.T) {
+func TestOverlayRespectsLinkLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg := settled()
+		cfg := noSampling()
 		cfg.Node.Links.Cap = 40
 		size := sizetest.Of(16, 32, 100)
 		_, o := simulated(t, size, cfg)
@@ -336,7 +338,7 @@ func TestManyHostsWithFewLinks(t *testing.T) {
 	})
 }
 
-func TestSmallOverlays(t *testing.T) {
+func TestOverlayOfFewHosts(t *testing.T) {
 	for size := 1; size <= 3; size++ {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -359,22 +361,22 @@ func TestSmallOverlays(t *testing.T) {
 	}
 }
 
-// TestTCPHostsOnLoopback runs on real time. It waits as long as a test may take.
-func TestTCPHostsOnLoopback(t *testing.T) {
-	const patience = time.Hour
+// This test runs in real time, so its timeouts are long enough for an overloaded computer.
+func TestOverlayOnLoopbackTCP(t *testing.T) {
+	const timeout = time.Hour
 	size := sizetest.Of(8, 16, 100)
-	o := &overlay{t: t, rng: rand.New(rand.NewPCG(1, 3)), slow: patience}
+	o := &overlay{t: t, rng: rand.New(rand.NewPCG(1, 3)), slow: timeout}
 	for i := range size {
-		o.add(p2ptest.Loopback(t, uint64(i), 1, hostOptions(t))[0], settled())
+		o.add(p2ptest.Loopback(t, uint64(i), 1, hostOptions(t))[0], noSampling())
 		o.join(i)
 	}
-	o.settle(patience)
+	o.settle(timeout)
 	o.exercise(size/2, 2)
 }
 
-// TestTwoNetworksOnTheSameHostsNeverMeet runs two overlays on the same three hosts. No record of
-// one may appear in the other, neither in answer to a question nor in a table.
-func TestTwoNetworksOnTheSameHostsNeverMeet(t *testing.T) {
+// Two overlays with different network names share hosts. Neither may see the other's objects or
+// nodes.
+func TestNetworksOnSharedHostsAreIsolated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 5})
 		red := &overlay{t: t, rng: rand.New(rand.NewPCG(1, 1))}
@@ -383,7 +385,7 @@ func TestTwoNetworksOnTheSameHostsNeverMeet(t *testing.T) {
 			h := net.Host(hostOptions(t))
 			red.add(h, p2p.Config{Network: "red"})
 			red.join(i)
-			if i > 0 { // the first host is not in blue, and knows nothing of it
+			if i > 0 { // the first host runs only the red network
 				blue.add(h, p2p.Config{Network: "blue"})
 				blue.join(i - 1)
 			}
@@ -402,12 +404,12 @@ func TestTwoNetworksOnTheSameHostsNeverMeet(t *testing.T) {
 	})
 }
 
-// TestCrashedServersAreForgotten crashes hosts without a goodbye. Objects with living servers are
-// found. Once the life of a pointer is over, no search names a dead server. Nodes that are not
-// neighbors of a dead server learn of its death only then.
-func TestCrashedServersAreForgotten(t *testing.T) {
+// A quarter of the hosts crash. Objects that still have a live server are found throughout. Only
+// its neighbors detect a server's death, so lookups may return a dead server first until its
+// pointers expire, but not afterwards.
+func TestLocateAfterServerCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, o := simulated(t, 24, settled())
+		net, o := simulated(t, 24, noSampling())
 		time.Sleep(30 * time.Second)
 		for i := range 24 {
 			o.publish(i, guid(i))
@@ -422,7 +424,7 @@ func TestCrashedServersAreForgotten(t *testing.T) {
 			for i := range 24 {
 				out := o.locate(2, guid(i))
 				if out.Status != env.OK {
-					t.Errorf("%s, object %d has a living server: %v", when, i, out.Status)
+					t.Errorf("%s, object %d has a live server: %v", when, i, out.Status)
 				} else if dead[out.Replicas[0].Server] {
 					stale++
 				}
@@ -430,16 +432,16 @@ func TestCrashedServersAreForgotten(t *testing.T) {
 			return stale
 		}
 		time.Sleep(10 * time.Second)
-		t.Logf("10 s after 6 of 24 servers died, %d of 24 lookups named a dead one first", found("10 s after the crash"))
+		t.Logf("10 s after 6 of 24 servers died, %d of 24 lookups returned a dead one first", found("10 s after the crash"))
 		time.Sleep(70 * time.Second)
 		if stale := found("80 s after the crash"); stale > 0 {
-			t.Errorf("%d of 24 lookups name a dead server first 80 s after it died", stale)
+			t.Errorf("%d of 24 lookups return a dead server first 80 s after it died", stale)
 		}
 	})
 }
 
-// TestLossOnTheWire runs an overlay whose links lose 2 % of the packets.
-func TestLossOnTheWire(t *testing.T) {
+// Publishes, lookups and messages succeed when the network drops 2 % of the packets.
+func TestOverlayWithPacketLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, o := simulatedOn(t, p2ptest.Config{QUIC: true}, 16, p2p.Config{})
 		net.SetLoss(0.02)

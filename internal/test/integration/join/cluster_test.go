@@ -19,14 +19,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// cluster is hosts that name each other as their seeds.
+// cluster is a set of hosts that list each other as seeds.
 type cluster struct {
 	net    *p2ptest.Net
 	stores []datastore.Batching
 	nodes  []*tapestry.Node
 }
 
-// start starts a node on each host. They join a fraction of a second after each other.
+// start starts a node on each host. The joins begin 137 ms apart.
 func (c *cluster) start(t *testing.T, hosts []host.Host) {
 	t.Helper()
 	var all sync.WaitGroup
@@ -45,7 +45,7 @@ func (c *cluster) start(t *testing.T, hosts []host.Host) {
 			}
 		}
 		all.Go(func() {
-			time.Sleep(time.Duration(i) * 137 * time.Millisecond) // bubble: that of the test
+			time.Sleep(time.Duration(i) * 137 * time.Millisecond) // bubble: virtual time of the calling test
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
 			if err := n.Join(ctx, others...); err != nil {
@@ -56,9 +56,9 @@ func (c *cluster) start(t *testing.T, hosts []host.Host) {
 	all.Wait()
 }
 
-// TestAClusterWhoseHostsNameEachOther starts all hosts at about the same time: when the cluster is
-// new, and after a power cut. No host is a member before the others.
-func TestAClusterWhoseHostsNameEachOther(t *testing.T) {
+// All hosts of a cluster start at about the same time, so none of the seeds is a member yet. This
+// happens twice: when the cluster is new, and after a power failure.
+func TestJoinClusterColdStart(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{2, 5, 9, 16}[:sizetest.Of(3, 4, 4)] {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
@@ -99,9 +99,9 @@ func TestAClusterWhoseHostsNameEachOther(t *testing.T) {
 	}
 }
 
-// TestAHostThatComesBackElsewhereIsAMemberSoon: as in a rolling update, it leaves and is started
-// again at another address. Others may just be dialing the former one.
-func TestAHostThatComesBackElsewhereIsAMemberSoon(t *testing.T) {
+// A node leaves and restarts at another address, as in a rolling update. It must rejoin within two
+// seconds, although other nodes may still be dialing its old address.
+func TestRejoinAtNewAddressAfterLeave(t *testing.T) {
 	t.Parallel()
 	for seed := range sizetest.Of[uint64](6, 12, 24) {
 		synctest.Test(t, func(t *testing.T) {

@@ -13,10 +13,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// A node is closed and started on another host with the same key, while the former host goes on.
-// Its neighbors are still connected to that one. They find the node where it is, so that the first
-// attempt to join is enough.
-func TestANodeJoinsWhileItsFormerHostGoesOn(t *testing.T) {
+// A node is closed and restarted on a new host with the same key, while the old host keeps running
+// and stays connected to the neighbors. The neighbors must use the new address, so that the first
+// join attempt succeeds.
+func TestRejoinWhileOldHostStillRuns(t *testing.T) {
 	for seed := range 12 {
 		synctest.Test(t, func(t *testing.T) {
 			network := p2ptest.NewNet(t, p2ptest.Config{Seed: uint64(seed + 1)})
@@ -41,12 +41,12 @@ func TestANodeJoinsWhileItsFormerHostGoesOn(t *testing.T) {
 					seeds = []peer.AddrInfo{*host.InfoFromHost(h)}
 				}
 			}
-			time.Sleep(nodetest.SettleTime) // bubble: that of the test
+			time.Sleep(nodetest.SettleTime)
 			nodes[1].Close()
 			began := time.Now()
 			start(network.Again(1, tapestry.HostOptions(tapestry.DefaultMaxLinks)))
-			if took := time.Since(began); took >= 3*time.Second { // the time of one attempt
-				t.Errorf("keys %d: it was ready after %v", seed+1, took)
+			if took := time.Since(began); took >= 3*time.Second { // the timeout of one join attempt
+				t.Errorf("seed %d: ready after %v", seed+1, took)
 			}
 		})
 	}

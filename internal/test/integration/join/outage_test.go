@@ -12,8 +12,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// A node whose network was down for hours has its neighbors again within two minutes.
-func TestANodeIsBackSoonAfterALongOutage(t *testing.T) {
+// After a network outage of four hours, a node regains all its neighbors within two minutes.
+func TestRejoinAfterLongOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 5
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 3, QUIC: true})
@@ -27,12 +27,12 @@ func TestANodeIsBackSoonAfterALongOutage(t *testing.T) {
 			net.Cut(0, i)
 			net.Cut(i, 0)
 		}
-		time.Sleep(4 * time.Hour) // bubble: that of the test
+		time.Sleep(4 * time.Hour)
 		for i := 1; i < size; i++ {
 			net.Heal(0, i)
 			net.Heal(i, 0)
 		}
-		time.Sleep(2 * time.Minute) // bubble: that of the test
+		time.Sleep(2 * time.Minute)
 		if got := len(first.Status().Neighbors); got != size-1 {
 			t.Errorf("%d neighbors, want %d", got, size-1)
 		}

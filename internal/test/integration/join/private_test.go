@@ -16,19 +16,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// A private overlay lets in whom it allows, and speaks with nobody else; it may change its mind.
-func TestPrivateOverlays(t *testing.T) {
+// A private overlay admits only the peers that WithAllow accepts, and does not dial other peers. A
+// peer that is allowed later can then join.
+func TestPrivateOverlayAdmitsOnlyAllowedPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := network.Hosts(4, tapestry.HostOptions(tapestry.DefaultMaxLinks))
-		stranger := hosts[3].ID()
+		outsider := hosts[3].ID()
 		var welcome atomic.Bool
-		allowed := tapestry.WithAllow(func(p peer.ID) bool { return p != stranger || welcome.Load() })
+		allowed := tapestry.WithAllow(func(p peer.ID) bool { return p != outsider || welcome.Load() })
 		var nodes []*tapestry.Node
 		for i, h := range hosts {
 			opts := []tapestry.Option{allowed}
 			if i == 3 {
-				opts = nil // it speaks with everybody
+				opts = nil // the outsider itself allows all peers
 			}
 			n, err := tapestry.New(h, opts...)
 			if err != nil {
@@ -47,27 +48,27 @@ func TestPrivateOverlays(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := join(3, seed); err == nil {
-			t.Error("a stranger is a member")
+			t.Error("a disallowed peer joined")
 		}
 		if s := nodes[0].Status(); s.Faults["peer is not allowed"] == 0 || s.Links != 2 {
 			t.Errorf("faults %v, %d links", s.Faults, s.Links)
 		}
 		dials := nodes[1].Status().Dials
-		if _, err := nodes[1].Routing().FindPeer(t.Context(), stranger); err == nil {
-			t.Error("a stranger is found")
+		if _, err := nodes[1].Routing().FindPeer(t.Context(), outsider); err == nil {
+			t.Error("FindPeer found a disallowed peer")
 		}
 		if now := nodes[1].Status().Dials; now != dials {
 			t.Errorf("%d connections were dialed", now-dials)
 		}
 		welcome.Store(true)
-		time.Sleep(time.Minute) // bubble: that of the test
+		time.Sleep(time.Minute)
 		if err := join(3, seed); err != nil {
-			t.Errorf("who is no stranger any more: %v", err)
+			t.Errorf("join after the peer was allowed: %v", err)
 		}
 	})
 }
 
-func TestPrivateOverlaysNeedARule(t *testing.T) {
+func TestPrivateOverlayRejectsNilFilter(t *testing.T) {
 	if _, err := tapestry.New(p2ptest.Loopback(t, 1, 1)[0], tapestry.WithAllow(nil)); !errors.Is(err, tapestry.ErrOption) {
 		t.Errorf("error %v", err)
 	}

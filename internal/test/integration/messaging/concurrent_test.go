@@ -12,9 +12,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// Many messages come by way of one neighbor and are handled side by side. None is refused, although
-// the handler takes its time.
-func TestOneNeighborBringsHundredsOfMessages(t *testing.T) {
+// Hundreds of messages from one neighbor are handled concurrently. None is refused, although the
+// handler is slow.
+func TestRouteToNodeHandlesMessagesConcurrently(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Overlay(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(2), nil)

@@ -13,9 +13,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestAFarServerIsFoundWhenTheNearOneIsLeftOut: a search ends soon after the first answers. If all
-// of these are of servers that the caller leaves out, others may still exist.
-func TestAFarServerIsFoundWhenTheNearOneIsLeftOut(t *testing.T) {
+// A lookup normally ends soon after the first replies. If the caller excludes every server in those
+// replies, the lookup must continue and find the other servers.
+func TestLocateFindsFarServerIfNearIsExcluded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{
@@ -38,9 +38,9 @@ func TestAFarServerIsFoundWhenTheNearOneIsLeftOut(t *testing.T) {
 	})
 }
 
-// TestAFarServerAnswersWhenTheNearOneRefuses: the far one is only known to the roots, which answer
-// later.
-func TestAFarServerAnswersWhenTheNearOneRefuses(t *testing.T) {
+// If the nearest server has no handler, the message fails over to a far server. Only the roots know
+// that server, and their replies arrive later.
+func TestRouteToObjectFailsOverToFarServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{

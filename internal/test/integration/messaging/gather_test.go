@@ -19,12 +19,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// asked counts the questions that handlers have got.
-type asked struct{ atomic.Int32 }
+// pollCounter counts the calls of the poll handlers.
+type pollCounter struct{ atomic.Int32 }
 
-// pollees has every node answer with its number. The first ones have no merger, as if they ran
-// another program, and the very first has no handler either.
-func (a *asked) pollees(nodes []*tapestry.Node, without int) {
+// handlePolls makes every node reply to a poll with its index. Nodes with an index below without
+// get no merger, as if they ran another application. If without is positive, node 0 gets no handler
+// either.
+func (a *pollCounter) handlePolls(nodes []*tapestry.Node, without int) {
 	for i, n := range nodes {
 		n.Handle("poll", nil)
 		n.HandleMerge("poll", nil)
@@ -53,13 +54,13 @@ func poll(t *testing.T, from *tapestry.Node, to tapestry.Prefix, opts ...tapestr
 	return g, numbers
 }
 
-func TestAllNodesGiveOneAnswer(t *testing.T) {
+func TestGatherMergesAllReplies(t *testing.T) {
 	t.Parallel()
 	hosts := sizetest.Of(14, 30, 30)
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(hosts))
 		for _, without := range []int{0, 8} {
-			new(asked).pollees(nodes, without)
+			new(pollCounter).handlePolls(nodes, without)
 			answer := hosts - min(without, 1)
 			g, all := poll(t, nodes[hosts-1], tapestry.Everybody)
 			if want := (aggregate.Numbers{Count: answer, Sum: float64(hosts * (hosts - 1) / 2), Min: float64(hosts - answer), Max: float64(hosts - 1)}); all != want {
@@ -85,18 +86,18 @@ func TestAllNodesGiveOneAnswer(t *testing.T) {
 	})
 }
 
-// A merger that fails, panics or hangs costs the part of the overlay whose answers it had.
-func TestAMergerThatFailsCostsItsOwnPart(t *testing.T) {
+// If a merger fails, panics, hangs or returns too much, only the replies of its subtree are lost.
+func TestGatherMergerFailureLosesOnlyItsSubtree(t *testing.T) {
 	t.Parallel()
 	hosts := sizetest.Of(16, 24, 40)
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(hosts))
-		new(asked).pollees(nodes, 0)
+		new(pollCounter).handlePolls(nodes, 0)
 		for how, merge := range map[string]func() ([]byte, error){
 			"it will not": func() ([]byte, error) { return nil, errors.New("it will not") },
 			"panicked":    func() ([]byte, error) { panic("as you wish") },
 			"in time": func() ([]byte, error) {
-				time.Sleep(time.Minute) // bubble: that of the test
+				time.Sleep(time.Minute)
 				return nil, nil
 			},
 			"at most 65536": func() ([]byte, error) { return make([]byte, tapestry.MaxPayload+1), nil },
@@ -114,7 +115,7 @@ func TestAMergerThatFailsCostsItsOwnPart(t *testing.T) {
 				}
 			}
 			if _, err := nodes[0].Gather(t.Context(), tapestry.Everybody, "poll", nil); err == nil && how != "in time" && how != "at most 65536" {
-				t.Errorf("%s: its own question was answered", how)
+				t.Errorf("%s: Gather succeeded on a node with a failing merger", how)
 			}
 		}
 	})
@@ -124,13 +125,13 @@ type mergeFunc func(a, b []byte) ([]byte, error)
 
 func (f mergeFunc) Merge(a, b []byte) ([]byte, error) { return f(a, b) }
 
-func TestManyWhoAskTheSameCostLittleMoreThanOne(t *testing.T) {
+func TestGatherMaxAgeSharesCachedReplies(t *testing.T) {
 	t.Parallel()
 	hosts := sizetest.Of(14, 30, 30)
 	synctest.Test(t, func(t *testing.T) {
-		var a asked
+		var a pollCounter
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(hosts))
-		a.pollees(nodes, 0)
+		a.handlePolls(nodes, 0)
 		for _, n := range nodes {
 			if g, all := poll(t, n, tapestry.Everybody, tapestry.MaxAge(time.Minute)); all.Count != hosts || g.Age > 2*time.Second {
 				t.Errorf("%+v", g)
@@ -139,9 +140,9 @@ func TestManyWhoAskTheSameCostLittleMoreThanOne(t *testing.T) {
 		if int(a.Load()) != hosts {
 			t.Errorf("%d nodes have answered %d times", hosts, a.Load())
 		}
-		time.Sleep(2 * time.Minute) // bubble: that of the test
+		time.Sleep(2 * time.Minute)
 		if g, _ := poll(t, nodes[3], tapestry.Everybody, tapestry.MaxAge(time.Minute)); g.Age > 2*time.Second || int(a.Load()) != 2*hosts {
-			t.Errorf("after a while: %+v, %d answers", g, a.Load())
+			t.Errorf("after MaxAge: %+v, %d answers", g, a.Load())
 		}
 		if _, err := nodes[3].Gather(t.Context(), tapestry.Everybody, "other", nil); !errors.Is(err, tapestry.ErrNoHandler) {
 			t.Errorf("without a merger: %v", err)
@@ -149,20 +150,20 @@ func TestManyWhoAskTheSameCostLittleMoreThanOne(t *testing.T) {
 	})
 }
 
-// TestANodeThatDiesCostsOnlyItself has nodes vanish that have passed the question on, and were to
-// bring back the answers of others.
-func TestANodeThatDiesCostsOnlyItself(t *testing.T) {
+// A node crashes after it has forwarded the request, and before it returns its subtree's replies.
+// Only its own reply may be missing from the result.
+func TestGatherSurvivesForwarderCrash(t *testing.T) {
 	t.Parallel()
 	hosts := sizetest.Of(20, 30, 40)
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(hosts))
-		time.Sleep(nodetest.SettleTime) // bubble: that of the test
-		new(asked).pollees(nodes, 0)
+		time.Sleep(nodetest.SettleTime)
+		new(pollCounter).handlePolls(nodes, 0)
 		live := hosts
 		for _, i := range []int{3, 8, 13} {
 			nodes[i].Handle("poll", tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {
-				time.Sleep(100 * time.Millisecond) // bubble: that of the test
+				time.Sleep(100 * time.Millisecond)
 				net.Crash(i)
 				return nil, nil
 			}))
@@ -180,8 +181,9 @@ func TestANodeThatDiesCostsOnlyItself(t *testing.T) {
 	})
 }
 
-// A client knows two members only. One of them has to ask all others for it.
-func TestAClientReachesAllMembers(t *testing.T) {
+// A client is linked only to its two routers, so one of them must forward its request to all
+// members.
+func TestGatherAndMulticastFromClient(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const members = 12
@@ -192,7 +194,7 @@ func TestAClientReachesAllMembers(t *testing.T) {
 			tapestry.WithMode(tapestry.ModeClient), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})))
 		nodetest.Echoes(nodes)
 		time.Sleep(nodetest.SettleTime)
-		new(asked).pollees(nodes, 0)
+		new(pollCounter).handlePolls(nodes, 0)
 		g, all := poll(t, nodes[members], tapestry.Everybody)
 		if all.Count != members+1 || g.Reached != members+1 || g.Failed+len(g.Missing) > 0 {
 			t.Errorf("%d of %d nodes have answered the client: %+v", all.Count, members+1, g)
@@ -202,16 +204,16 @@ func TestAClientReachesAllMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, one := poll(t, nodes[members], under); one.Count != 1 || one.Sum != 5 {
-			t.Errorf("the question to one member was answered by %+v", one)
+			t.Errorf("Gather for one member returned %+v", one)
 		}
 		r, err := nodes[members].Multicast(t.Context(), tapestry.Everybody, app, nil)
 		if want := (tapestry.MulticastReport{Reached: members + 1, Handled: members + 1}); err != nil || r != want {
-			t.Errorf("its message reached %+v, error %v", r, err)
+			t.Errorf("Multicast from the client: %+v, error %v", r, err)
 		}
 	})
 }
 
-func TestNodesSayWhatTheyAre(t *testing.T) {
+func TestNodesListsAttributes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(12), tapestry.WithZone("eu"))

@@ -17,7 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// subscribers counts how often each node has got each message.
+// subscribers counts how many times each node has received each message.
 type subscribers struct {
 	mu  sync.Mutex
 	got map[string]map[int]int
@@ -48,7 +48,8 @@ func publishNews(t *testing.T, nodes []*tapestry.Node, g tapestry.GUID, servers 
 	return s
 }
 
-// check reports whether each of the first nodes has got a message once, and nobody else.
+// check checks that each of the first servers nodes has received text exactly once, and that no
+// other node has received it.
 func (s *subscribers) check(t *testing.T, text string, servers int) {
 	t.Helper()
 	s.mu.Lock()
@@ -63,8 +64,8 @@ func (s *subscribers) check(t *testing.T, text string, servers int) {
 	}
 }
 
-// TestAllServersGetAMessageOnce has more servers than the roots list in half of the cases.
-func TestAllServersGetAMessageOnce(t *testing.T) {
+// Each server receives a message exactly once, whether or not the roots can list all servers.
+func TestRouteToAllDeliversExactlyOnce(t *testing.T) {
 	t.Parallel()
 	hosts := sizetest.Of(14, 24, 24)
 	for _, listed := range []int{0, 4} {
@@ -73,7 +74,7 @@ func TestAllServersGetAMessageOnce(t *testing.T) {
 			for _, servers := range []int{1, 3, hosts - 4} {
 				g := tapestry.GUIDFromBytes(fmt.Appendf(nil, "news of %d servers", servers))
 				if r, err := nodes[3].RouteToAll(t.Context(), g, "news", nil); !errors.Is(err, tapestry.ErrNotFound) {
-					t.Errorf("nobody has it: %+v, %v", r, err)
+					t.Errorf("without servers: %+v, %v", r, err)
 				}
 				s := publishNews(t, nodes, g, servers)
 				for from, text := range map[int]string{0: "from a server", hosts - 1: "from another node"} {
@@ -88,9 +89,9 @@ func TestAllServersGetAMessageOnce(t *testing.T) {
 	}
 }
 
-// TestAllServersGetAMessageOverABadNetwork loses a fifth of the packets, and cuts off a quarter of
-// the hosts for some seconds while the message is on its way.
-func TestAllServersGetAMessageOverABadNetwork(t *testing.T) {
+// Each server receives every message exactly once, although the network drops 20 % of the packets
+// and a quarter of the hosts are disconnected for five seconds during delivery.
+func TestRouteToAllWithPacketLossAndOutages(t *testing.T) {
 	t.Parallel()
 	hosts := sizetest.Of(14, 24, 300)
 	servers := hosts - 4
@@ -121,14 +122,14 @@ func TestAllServersGetAMessageOverABadNetwork(t *testing.T) {
 				texts = append(texts, text)
 				if i%3 == 0 {
 					around(net.Cut)
-					time.AfterFunc(5*time.Second, func() { around(net.Heal) }) // bubble: that of the test
+					time.AfterFunc(5*time.Second, func() { around(net.Heal) })
 				}
 				r, err := nodes[hosts-1].RouteToAll(t.Context(), g, "news", []byte(text))
-				if err != nil || r.Handled < servers*3/5 { // the others get it later
+				if err != nil || r.Handled < servers*3/5 { // the remaining servers receive it after the call returns
 					t.Errorf("%+v, %v", r, err)
 				}
 			}
-			time.Sleep(time.Minute) // bubble: that of the test
+			time.Sleep(time.Minute)
 			for _, text := range texts {
 				s.check(t, text, servers)
 			}
@@ -136,8 +137,9 @@ func TestAllServersGetAMessageOverABadNetwork(t *testing.T) {
 	}
 }
 
-// TestTheReportSaysWhoHasHandledAMessage has handlers that fail, panic and hang, and none at all.
-func TestTheReportSaysWhoHasHandledAMessage(t *testing.T) {
+// The report counts servers whose handler fails, panics, hangs or is missing as reached but not
+// handled.
+func TestRouteToAllReport(t *testing.T) {
 	t.Parallel()
 	for _, listed := range []int{0, 2} {
 		synctest.Test(t, func(t *testing.T) {
@@ -173,8 +175,9 @@ func TestTheReportSaysWhoHasHandledAMessage(t *testing.T) {
 	}
 }
 
-// TestADeadServerHoldsNobodyUp sends messages for as long as the roots name a server that has died.
-func TestADeadServerHoldsNobodyUp(t *testing.T) {
+// A crashed server delays only the first message, although the roots keep listing it until its
+// pointers expire.
+func TestRouteToAllWithDeadServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(8))
@@ -193,8 +196,8 @@ func TestADeadServerHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-// slowServer returns nodes of which the first four serve an object. The application of the second
-// does nothing until slow is closed.
+// slowServer starts an overlay whose first four nodes serve an object. The handler of node 1 blocks
+// until slow is closed.
 func slowServer(t *testing.T) (nodes []*tapestry.Node, g tapestry.GUID, slow chan struct{}) {
 	t.Helper()
 	nodes, g, slow = nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(6)), tapestry.GUIDFromBytes([]byte("news")), make(chan struct{})
@@ -206,9 +209,9 @@ func slowServer(t *testing.T) (nodes []*tapestry.Node, g tapestry.GUID, slow cha
 	return nodes, g, slow
 }
 
-// TestAServerWithTooMuchToDoIsNotTakenForDead: it refuses messages while its application has
-// hundreds of them in hand.
-func TestAServerWithTooMuchToDoIsNotTakenForDead(t *testing.T) {
+// A server refuses messages while its handler has hundreds pending. The sender must not treat it as
+// dead, and must reach it as soon as the backlog clears.
+func TestRouteToAllWithOverloadedServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g, slow := slowServer(t)
 		var calls sync.WaitGroup
@@ -219,7 +222,7 @@ func TestAServerWithTooMuchToDoIsNotTakenForDead(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(time.Second) // bubble: that of the test
+		time.Sleep(time.Second)
 		if r, err := nodes[5].RouteToAll(t.Context(), g, "news", []byte("one too many")); err != nil || r.Failed != 1 {
 			t.Errorf("while it is busy: %+v, %v", r, err)
 		}
@@ -234,9 +237,9 @@ func TestAServerWithTooMuchToDoIsNotTakenForDead(t *testing.T) {
 	})
 }
 
-// TestASlowServerGetsTheNextMessageAtOnce: its application takes longer for a message than the
-// sender waits. That does not mean that the server is dead.
-func TestASlowServerGetsTheNextMessageAtOnce(t *testing.T) {
+// A server's handler takes longer than the sender's timeout. The sender must not treat the server
+// as dead, and must deliver the next message without delay.
+func TestRouteToAllWithSlowServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g, slow := slowServer(t)
 		want := tapestry.MulticastReport{Reached: 3, Handled: 3, Failed: 1}

@@ -16,15 +16,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// TestOneNodeIsAWholeOverlay uses the services for a cluster on a single node, with time and
-// without.
-func TestOneNodeIsAWholeOverlay(t *testing.T) {
+// Every cluster service works in an overlay of one node, and fails if its context is canceled.
+func TestServicesOnSingleNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(1), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		n, g := nodes[0], nodetest.GUIDs(1)[0]
-		new(asked).pollees(nodes, 0)
+		new(pollCounter).handlePolls(nodes, 0)
 		n.HandleMerge("stats", aggregate.Merger[aggregate.Tally]{})
 		publishNews(t, nodes, g, 1)
 		canceled, cancel := context.WithCancel(t.Context())

@@ -16,9 +16,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestOpenStreamDoesNotSayNotFoundWhenTheRootsCannotBeAsked: a node that serves the object itself
-// has just lost all others, one of which serves it too.
-func TestOpenStreamDoesNotSayNotFoundWhenTheRootsCannotBeAsked(t *testing.T) {
+// Two nodes serve an object, and one of them is disconnected from the overlay. Its lookups for
+// other servers cannot reach the roots, so they must fail with ErrUnknown, not ErrNotFound.
+func TestOpenStreamWithUnreachableRoots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(8))
@@ -44,9 +44,10 @@ func TestOpenStreamDoesNotSayNotFoundWhenTheRootsCannotBeAsked(t *testing.T) {
 	})
 }
 
-// TestOthersAreFoundBehindServersThatDoNotCount: nodes on the way to the roots know only the
-// nearest server. The caller leaves that out, or it has published for a provider that has gone.
-func TestOthersAreFoundBehindServersThatDoNotCount(t *testing.T) {
+// The nodes on the path to the root know only the nearest server. A lookup must still find the far
+// server when the nearest one is unusable, either because the caller excludes it or because its
+// delegated provider is gone.
+func TestLocateContinuesPastUnusableServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{
 			Seed: 1, Latency: func(int, int) time.Duration { return 50 * time.Millisecond },
@@ -89,8 +90,8 @@ func TestOthersAreFoundBehindServersThatDoNotCount(t *testing.T) {
 	})
 }
 
-// Several nodes may be given the same options at the same time.
-func TestOpenStreamDoesNotChangeTheCallersOptions(t *testing.T) {
+// OpenStream must not append to the caller's option slice, which concurrent calls may share.
+func TestOpenStreamDoesNotModifyOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts := make([]tapestry.LocateOption, 2)
 		opts[0] = tapestry.First()
@@ -101,9 +102,10 @@ func TestOpenStreamDoesNotChangeTheCallersOptions(t *testing.T) {
 	})
 }
 
-// TestAProviderBehindASilentServerIsNotAbsent: a server that publishes for others has just crashed.
-// The roots still name it, but nobody can be asked for whom it has published the object.
-func TestAProviderBehindASilentServerIsNotAbsent(t *testing.T) {
+// A server that publishes for a delegated provider has just crashed. The roots still list the
+// server, but it cannot be queried for its providers, so the lookup must fail with ErrUnknown, not
+// ErrNotFound.
+func TestLocateProviderOfUnresponsiveServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(6), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithDelegations())
@@ -124,9 +126,9 @@ func TestAProviderBehindASilentServerIsNotAbsent(t *testing.T) {
 	})
 }
 
-// TestSilentServersAreAskedAtTheSameTime: five servers that publish for others have just crashed.
-// One lives.
-func TestSilentServersAreAskedAtTheSameTime(t *testing.T) {
+// Five of six servers that publish for delegated providers have just crashed. A lookup must query
+// them concurrently, so that their timeouts do not add up.
+func TestLocateQueriesUnresponsiveServersConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(10), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithDelegations())

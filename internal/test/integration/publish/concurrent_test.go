@@ -17,16 +17,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// TestManyGoroutinesPublishAtOnce: their objects share signatures and messages. When each had its
-// own, many of 3000 objects were not published in time.
-func TestManyGoroutinesPublishAtOnce(t *testing.T) {
+// Concurrent PublishObject calls share signatures and messages. Without this batching, many of 3000
+// concurrent publishes time out.
+func TestPublishConcurrently(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		opt     tapestry.Option
 		objects int
 	}{
-		"together":       {tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), sizetest.Of(1000, 3000, 3000)},
-		"each by itself": {tapestry.WithSeparatePublishes(), 200},
+		"batched":  {tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), sizetest.Of(1000, 3000, 3000)},
+		"separate": {tapestry.WithSeparatePublishes(), 200},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// A node that drains is sent to for nothing, and is a member as before; when it is started again it
-// serves what it served.
-func TestADrainedNodeRoutesAndServesNothing(t *testing.T) {
+// A drained node withdraws all its objects but remains a member. After a restart it serves the
+// objects again.
+func TestDrainWithdrawsObjectsAndKeepsMembership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		disk := dsync.MutexWrap(datastore.NewMapDatastore())
@@ -48,8 +48,8 @@ func TestADrainedNodeRoutesAndServesNothing(t *testing.T) {
 				seeds = []peer.AddrInfo{*host.InfoFromHost(h)}
 			}
 		}
-		time.Sleep(nodetest.SettleTime) // bubble: that of the test
-		asker, drained := nodes[4], nodes[1]
+		time.Sleep(nodetest.SettleTime)
+		requester, drained := nodes[4], nodes[1]
 		many := nodetest.NamedGUIDs("many", 100)
 		if _, err := drained.PublishObjects(t.Context(), app, slices.Values(many)); err != nil {
 			t.Fatal(err)
@@ -68,7 +68,7 @@ func TestADrainedNodeRoutesAndServesNothing(t *testing.T) {
 			t.Fatalf("%+v, %v", report, err)
 		}
 		for _, g := range many {
-			if ids, err := nodetest.Replicas(t, asker, g); !errors.Is(err, tapestry.ErrNotFound) {
+			if ids, err := nodetest.Replicas(t, requester, g); !errors.Is(err, tapestry.ErrNotFound) {
 				t.Fatalf("%v is found at %v: %v", g, ids, err)
 			}
 		}
@@ -79,7 +79,7 @@ func TestADrainedNodeRoutesAndServesNothing(t *testing.T) {
 			t.Errorf("publishing many: %v", err)
 		}
 		if ids, err := nodetest.Replicas(t, drained, others); err != nil || len(ids) != 1 {
-			t.Errorf("it finds others' at %v: %v", ids, err)
+			t.Errorf("lookup from the drained node: %v, %v", ids, err)
 		}
 		if s := drained.Status(); !s.Ready || s.Links != links {
 			t.Errorf("ready %v, %d links, had %d", s.Ready, s.Links, links)
@@ -88,9 +88,9 @@ func TestADrainedNodeRoutesAndServesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		start(network.Again(1, tapestry.HostOptions(tapestry.DefaultMaxLinks)), tapestry.WithDatastore(disk))
-		time.Sleep(nodetest.SettleTime) // bubble: that of the test
+		time.Sleep(nodetest.SettleTime)
 		for _, g := range many {
-			if ids, err := nodetest.Replicas(t, asker, g); err != nil || len(ids) != 1 {
+			if ids, err := nodetest.Replicas(t, requester, g); err != nil || len(ids) != 1 {
 				t.Fatalf("%v is found at %v after the restart: %v", g, ids, err)
 			}
 		}

@@ -26,7 +26,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// flooder is a peer that makes servers up, and lays their pointers at a node.
+// flooder is a malicious peer that invents servers and deposits their pointers at one node.
 type flooder struct {
 	t     *testing.T
 	to    network.Stream
@@ -34,7 +34,7 @@ type flooder struct {
 	made  int
 }
 
-// newFlooder links a bare host to a node.
+// newFlooder opens a link from a host without a node to the node on the host to.
 func newFlooder(t *testing.T, from, to host.Host) *flooder {
 	t.Helper()
 	f := &flooder{t: t, chain: lease.New([4]uint64{1, 2, 3, 4})}
@@ -62,7 +62,7 @@ func (f *flooder) send(m wire.Message) {
 	}
 }
 
-// payload is what a record says, as libp2p seals it.
+// payload is a marshaled record, in the form that libp2p's record.Seal requires.
 type payload struct {
 	kind  wire.RecordKind
 	bytes []byte
@@ -71,7 +71,7 @@ type payload struct {
 func (*payload) Domain() string                   { return wire.Domain }
 func (p *payload) Codec() []byte                  { return []byte(p.kind) }
 func (p *payload) MarshalRecord() ([]byte, error) { return p.bytes, nil }
-func (p *payload) UnmarshalRecord([]byte) error   { return errors.New("only sealed here") }
+func (p *payload) UnmarshalRecord([]byte) error   { return errors.New("unmarshaling is not supported") }
 
 func (f *flooder) seal(key crypto.PrivKey, kind wire.RecordKind, m proto.Message) *wire.SignedRecord {
 	f.t.Helper()
@@ -106,9 +106,9 @@ func (f *flooder) node(key crypto.PrivKey) *wire.SignedRecord {
 	})
 }
 
-// lay makes servers up, each with a pointer to an object of its own, and every other one with one
-// to an object of somebody else.
-func (f *flooder) lay(count int, other tapestry.GUID) {
+// deposit sends pointers from count invented servers. Half of them point to new objects, and the
+// other half to the object other.
+func (f *flooder) deposit(count int, other tapestry.GUID) {
 	f.t.Helper()
 	token := f.chain.Token(0)
 	for range count {
@@ -137,23 +137,23 @@ func (f *flooder) lay(count int, other tapestry.GUID) {
 	}
 }
 
-// heap is what the process keeps, in bytes.
-func heap() int {
+// liveHeapBytes runs the garbage collector and returns the size of the live heap.
+func liveHeapBytes() int {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int(m.HeapAlloc)
 }
 
-// A peer that lays the pointers of servers that it has made up, as fast as it can and each of them
-// valid, fills its share of a node and no more: what others have laid there stays, what they lay
-// now is taken in, and the node does not grow.
-func TestAFloodOfPointersTakesNobodysPlace(t *testing.T) {
+// A peer floods a node with validly signed pointers of invented servers. It may fill only its own
+// share of the store: existing pointers stay, new pointers of honest nodes are accepted, and the
+// store stops growing.
+func TestPointerFloodEvictsNoHonestPointers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const most, servers = 400, 16
+		const limit, servers = 400, 16
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := net.Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks))
-		limits := tapestry.WithLimits(tapestry.Limits{Pointers: most, ServersPerGUID: servers})
+		limits := tapestry.WithLimits(tapestry.Limits{Pointers: limit, ServersPerGUID: servers})
 		honest := nodetest.Start(t, hosts[0], limits)
 		victim := nodetest.Start(t, hosts[1], limits, tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 		time.Sleep(nodetest.SettleTime)
@@ -165,16 +165,16 @@ func TestAFloodOfPointersTakesNobodysPlace(t *testing.T) {
 		f := newFlooder(t, hosts[2], hosts[1])
 		size := 0
 		for round := range 4 {
-			f.lay(1000, before[0])
+			f.deposit(1000, before[0])
 			time.Sleep(5 * time.Second)
 			if r, err := honest.PublishObjects(t.Context(), app, slices.Values(during[10*round:10*round+10])); err != nil {
 				t.Errorf("round %d: %d placed: %v", round, r.Placed, err)
 			}
 			s := victim.Status()
-			kept := heap()
-			t.Logf("%d servers made up: %d pointers of %d servers, %d bytes, refused %v, %d pushed out, heap %d kB",
+			kept := liveHeapBytes()
+			t.Logf("%d invented servers: %d pointers of %d servers, %d bytes, refused %v, %d evicted, heap %d kB",
 				f.made, s.Pointers, s.Store.Servers, s.Store.Bytes, s.Store.RefusedFor, s.Store.Evicted, kept>>10)
-			if s.Pointers > most {
+			if s.Pointers > limit {
 				t.Errorf("%d pointers", s.Pointers)
 			}
 			if round > 0 && s.Store.Bytes > size+size/2 {

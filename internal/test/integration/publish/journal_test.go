@@ -19,19 +19,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// resumed waits until n has published again what it had.
-func resumed(t *testing.T, n *tapestry.Node) (tapestry.Resume, time.Duration) {
+// waitResumed waits until n has replayed its journal, for at most ten minutes. It returns the
+// replay status and the time waited.
+func waitResumed(t *testing.T, n *tapestry.Node) (tapestry.Resume, time.Duration) {
 	t.Helper()
 	begin := time.Now()
 	for n.Status().Resume.Left > 0 && time.Since(begin) < 10*time.Minute {
-		time.Sleep(10 * time.Millisecond) // bubble: that of the test
+		time.Sleep(10 * time.Millisecond) // bubble: virtual time of the calling test
 	}
 	return n.Status().Resume, time.Since(begin)
 }
 
-// A node that was killed publishes again what it had published, as a batch, and not what it had
-// withdrawn.
-func TestAKilledNodePublishesAgainWhatItHad(t *testing.T) {
+// After a crash, a node republishes its objects as a batch, except those that it had withdrawn.
+func TestJournalRepublishesAfterCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		many := sizetest.Of(100, 500, 500)
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(many+1)
@@ -45,12 +45,12 @@ func TestAKilledNodePublishesAgainWhatItHad(t *testing.T) {
 		}
 		after := d.Snapshot(t)
 		first.Close()
-		time.Sleep(2 * time.Minute) // pointers of the former life are no more
+		time.Sleep(2 * time.Minute) // let the pointers of the previous run expire
 		again := nodetest.Start(t, hosts[0], tapestry.WithDatastore(after), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[1])}))
 		if s := again.Status().Resume; s.Left != many {
 			t.Fatalf("after the start: %+v", s)
 		}
-		s, took := resumed(t, again)
+		s, took := waitResumed(t, again)
 		t.Logf("%d objects in %v, at most %d at once, %d failures", many, took, s.Most, s.Failures)
 		if s.Done != many || took > 2*time.Second || s.Failures != 0 || again.Status().Published != many {
 			t.Errorf("%+v, %d published", s, again.Status().Published)
@@ -61,14 +61,14 @@ func TestAKilledNodePublishesAgainWhatItHad(t *testing.T) {
 			}
 		}
 		if ids, err := nodetest.Replicas(t, others[0], gone); !errors.Is(err, tapestry.ErrNotFound) {
-			t.Errorf("what was withdrawn: %v, %v", ids, err)
+			t.Errorf("withdrawn object: %v, %v", ids, err)
 		}
 	})
 }
 
-// Withdrawals of a batch that the roots had no time to learn of are told them by the next life,
-// each or together.
-func TestWithdrawalsOfABatchOutliveAKill(t *testing.T) {
+// A node crashes after it has journaled a batch of withdrawals, and before the roots have
+// acknowledged them. It must complete the withdrawals after the restart.
+func TestJournalReplaysBatchWithdrawal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(100)
 		hosts, first, others := nodetest.WithDisk(t, 4, d)
@@ -83,7 +83,7 @@ func TestWithdrawalsOfABatchOutliveAKill(t *testing.T) {
 		}()
 		withdrawn := func(r string) bool { return strings.HasSuffix(r, "w") }
 		for !slices.ContainsFunc(d.Records(t), withdrawn) {
-			time.Sleep(time.Millisecond) // bubble: that of the test
+			time.Sleep(time.Millisecond)
 			synctest.Wait()
 		}
 		cancel()
@@ -96,7 +96,7 @@ func TestWithdrawalsOfABatchOutliveAKill(t *testing.T) {
 		}
 		first.Close()
 		again := nodetest.Start(t, hosts[0], tapestry.WithDatastore(killed), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[1])}))
-		if s, _ := resumed(t, again); s.Done != 100 || again.Status().Published != 40 {
+		if s, _ := waitResumed(t, again); s.Done != 100 || again.Status().Published != 40 {
 			t.Errorf("%+v, %d published", s, again.Status().Published)
 		}
 		for _, g := range all[:60] {
@@ -105,27 +105,28 @@ func TestWithdrawalsOfABatchOutliveAKill(t *testing.T) {
 			}
 		}
 		if got := killed.Records(t); len(got) != 40 {
-			t.Errorf("still recorded: %v", got)
+			t.Errorf("still journaled: %v", got)
 		}
 	})
 }
 
-// A withdrawal that the roots had no time to learn of is told them by the next life.
-func TestAWithdrawalOutlivesAKill(t *testing.T) {
+// A node crashes after it has journaled a withdrawal, and before the roots have acknowledged it.
+// The node must complete the withdrawal after the restart.
+func TestJournalReplaysWithdrawal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, g := nodetest.NewDisk(), nodetest.GUIDs(1)[0]
 		hosts, first, others := nodetest.WithDisk(t, 4, d)
 		if err := first.PublishObject(t.Context(), g, app); err != nil {
 			t.Fatal(err)
 		}
-		// Killed between what is written down and what is sent.
+		// A call that is canceled before it starts must not be journaled.
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := first.UnpublishObject(ctx, g, app); !errors.Is(err, context.Canceled) {
 			t.Fatal(err)
 		}
 		if got := d.Records(t); !slices.Equal(got, []string{g.Short() + " p"}) {
-			t.Errorf("a withdrawal that was not begun is recorded: %v", got)
+			t.Errorf("a withdrawal that never started was journaled: %v", got)
 		}
 		var killed *nodetest.Disk
 		unpublished := make(chan error, 1)
@@ -141,24 +142,24 @@ func TestAWithdrawalOutlivesAKill(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := d.Records(t); len(got) != 0 {
-			t.Errorf("known to all roots and still recorded: %v", got)
+			t.Errorf("still journaled after all roots acknowledged: %v", got)
 		}
 		first.Close()
 		again := nodetest.Start(t, hosts[0], tapestry.WithDatastore(killed), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[1])}))
-		if s, _ := resumed(t, again); s.Done != 1 || again.Status().Published != 0 {
+		if s, _ := waitResumed(t, again); s.Done != 1 || again.Status().Published != 0 {
 			t.Errorf("%+v, %d published", s, again.Status().Published)
 		}
 		if ids, err := nodetest.Replicas(t, others[0], g); !errors.Is(err, tapestry.ErrNotFound) {
 			t.Errorf("%v, %v", ids, err)
 		}
 		if got := killed.Records(t); len(got) != 0 {
-			t.Errorf("still recorded: %v", got)
+			t.Errorf("still journaled: %v", got)
 		}
 	})
 }
 
-// Leaving takes back what was published, but not for good.
-func TestWhoLeftPublishesAgainWhenItIsBack(t *testing.T) {
+// Leave withdraws the node's objects but keeps them in the journal, so a restart republishes them.
+func TestJournalRepublishesAfterLeave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, g := nodetest.NewDisk(), nodetest.GUIDs(1)[0]
 		hosts, first, others := nodetest.WithDisk(t, 3, d)
@@ -167,7 +168,7 @@ func TestWhoLeftPublishesAgainWhenItIsBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		if ids, err := nodetest.Replicas(t, others[0], g); err == nil {
-			t.Errorf("it has left and is found: %v", ids)
+			t.Errorf("object found after Leave: %v", ids)
 		}
 		again := nodetest.Start(t, hosts[0], tapestry.WithDatastore(d))
 		var published []tapestry.GUID
@@ -177,14 +178,14 @@ func TestWhoLeftPublishesAgainWhenItIsBack(t *testing.T) {
 		if !slices.Equal(published, []tapestry.GUID{g}) {
 			t.Errorf("published: %v", published)
 		}
-		resumed(t, again)
+		waitResumed(t, again)
 		if ids, err := nodetest.Replicas(t, others[1], g); err != nil || len(ids) != 1 {
 			t.Errorf("%v, %v", ids, err)
 		}
 	})
 }
 
-func TestADiskThatIsFullFailsTheVerbAndLosesNothing(t *testing.T) {
+func TestJournalOnFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(2)
 		hosts, first, others := nodetest.WithDisk(t, 3, d)
@@ -206,10 +207,10 @@ func TestADiskThatIsFullFailsTheVerbAndLosesNothing(t *testing.T) {
 		}
 		u, err := first.UnpublishObjects(t.Context(), app, slices.Values(nodetest.GUIDs(60)))
 		if !errors.Is(err, tapestry.ErrDatastore) || u.Withdrawn != 0 || len(u.Failed) != 60 || !errors.Is(u.Failed[59].Err, nodetest.ErrDiskFull) {
-			t.Errorf("a batch taken back: %+v, %v", u, err)
+			t.Errorf("batch withdrawal: %+v, %v", u, err)
 		}
 		if err := first.PublishObject(t.Context(), all[0], app); err != nil {
-			t.Errorf("what is written down already needs no room: %v", err)
+			t.Errorf("republishing a journaled object on a full disk: %v", err)
 		}
 		if s := first.Status(); s.Published != 1 {
 			t.Errorf("%d published", s.Published)
@@ -222,13 +223,13 @@ func TestADiskThatIsFullFailsTheVerbAndLosesNothing(t *testing.T) {
 		}
 		first.Close()
 		if _, err := tapestry.New(hosts[0], tapestry.WithDatastore(d)); !errors.Is(err, tapestry.ErrDatastore) || !errors.Is(err, nodetest.ErrDiskFull) {
-			t.Errorf("a start that cannot be remembered: %v", err)
+			t.Errorf("New on a full disk: %v", err)
 		}
 	})
 }
 
-// What could not be published is not published by the next life either.
-func TestAPublishThatFailsIsNotRecorded(t *testing.T) {
+// A failed publish leaves no journal entry, so a restart does not publish the object.
+func TestJournalOmitsFailedPublish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, g := nodetest.NewDisk(), nodetest.GUIDs(1)[0]
 		h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
@@ -251,14 +252,14 @@ func TestAPublishThatFailsIsNotRecorded(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 		if u, err := n.UnpublishObjects(t.Context(), app, slices.Values(nodetest.GUIDs(60))); !errors.Is(err, tapestry.ErrNotJoined) || u.Withdrawn != 0 {
-			t.Errorf("a batch taken back: %+v, %v", u, err)
+			t.Errorf("batch withdrawal: %+v, %v", u, err)
 		}
 	})
 }
 
-// Two callers publish the same objects at the same time, and neither has the time that it takes.
-// Only what is served nevertheless stays written down, whoever ends first.
-func TestTwoPublishesThatFailLeaveNoRecord(t *testing.T) {
+// Two callers publish the same objects concurrently, and both time out. The journal must list
+// exactly the objects that ended up being served.
+func TestJournalOmitsConcurrentFailedPublishes(t *testing.T) {
 	all := nodetest.GUIDs(40)
 	each := func(ctx context.Context, n *tapestry.Node) {
 		for _, g := range all[:10] {
@@ -269,18 +270,18 @@ func TestTwoPublishesThatFailLeaveNoRecord(t *testing.T) {
 		go n.PublishObjects(ctx, app, slices.Values(all))
 	}
 	for name, callers := range map[string][2]func(context.Context, *tapestry.Node){
-		"each and each": {each, each}, "each and together": {each, together}, "together and each": {together, each},
+		"single and single": {each, each}, "single and batch": {each, together}, "batch and single": {together, each},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d := nodetest.NewDisk()
 				_, first, _ := nodetest.WithDisk(t, 12, d)
 				for i, publish := range callers {
-					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i+2)*time.Millisecond) // a message takes 5 ms
+					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i+2)*time.Millisecond) // link latency is 5 ms
 					defer cancel()
 					publish(ctx, first)
 				}
-				time.Sleep(time.Minute) // bubble: that of the test
+				time.Sleep(time.Minute)
 				var served []string
 				for g := range first.Published() {
 					served = append(served, g.Short()+" p")
@@ -294,7 +295,7 @@ func TestTwoPublishesThatFailLeaveNoRecord(t *testing.T) {
 	}
 }
 
-func TestADamagedRecordIsNamed(t *testing.T) {
+func TestJournalReportsCorruptEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, g := nodetest.NewDisk(), nodetest.GUIDs(1)[0]
 		hosts, first, _ := nodetest.WithDisk(t, 1, d)
@@ -311,22 +312,23 @@ func TestADamagedRecordIsNamed(t *testing.T) {
 		_, err := tapestry.New(hosts[0], tapestry.WithDatastore(d))
 		for _, want := range []string{"datastore: ", "/tapestry/default/" + first.ID().String() + "/published/objects/" + g.String(), "3 bytes, want 5", "delete it"} {
 			if !errors.Is(err, tapestry.ErrDatastore) || !strings.Contains(err.Error(), want) {
-				t.Errorf("%v does not say %s", err, want)
+				t.Errorf("error %q does not contain %q", err, want)
 			}
 		}
 	})
 }
 
-// Whoever asks for both at once gets either, but the record and the core agree.
-func TestRecordAndCoreAgreeWhoeverAsks(t *testing.T) {
+// Concurrent publishes and withdrawals of an object may leave it in either state, but the journal
+// and the core must agree on that state.
+func TestJournalMatchesCoreAfterConcurrentCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(40)
 		_, first, _ := nodetest.WithDisk(t, 3, d)
 		done := make(chan struct{})
-		asks := 0
+		calls := 0
 		for i, g := range all {
 			for turn := range 6 {
-				asks++
+				calls++
 				go func() {
 					defer func() { done <- struct{}{} }()
 					time.Sleep(time.Duration((turn*7+i)%5) * time.Millisecond)
@@ -339,7 +341,7 @@ func TestRecordAndCoreAgreeWhoeverAsks(t *testing.T) {
 			}
 		}
 		for turn := range 5 {
-			asks++
+			calls++
 			go func() {
 				defer func() { done <- struct{}{} }()
 				time.Sleep(time.Duration(turn) * time.Millisecond)
@@ -350,7 +352,7 @@ func TestRecordAndCoreAgreeWhoeverAsks(t *testing.T) {
 				}
 			}()
 		}
-		for range asks {
+		for range calls {
 			<-done
 		}
 		var want []string

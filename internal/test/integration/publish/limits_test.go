@@ -13,11 +13,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// Nodes that are full refuse, say so to the publisher, and count it; what they hold stays.
-func TestFullNodesRefuseAndCountIt(t *testing.T) {
+// A node that has reached a limit refuses new pointers, tells the publisher which limit it is, and
+// counts the refusal. It evicts nothing.
+func TestLimitRefusalsAreReportedAndCounted(t *testing.T) {
 	for name, full := range map[string]struct {
-		limits tapestry.Limits
-		says   string
+		limits    tapestry.Limits
+		wantLimit string
 	}{
 		"pointers":         {tapestry.Limits{Pointers: 4}, "pointers brought by one peer"},
 		"bytes":            {tapestry.Limits{PointerBytes: 450}, "bytes of pointers at one node"},
@@ -43,7 +44,7 @@ func TestFullNodesRefuseAndCountIt(t *testing.T) {
 						t.Fatalf("%v", f.Err)
 					}
 					at := limit.Refusals[0]
-					if at.By != by || at.Limit != full.says || at.RetryAfter != 0 { // nobody knows when there will be room
+					if at.By != by || at.Limit != full.wantLimit || at.RetryAfter != 0 { // no retry time is known
 						t.Errorf("%v", f.Err)
 					}
 				}
@@ -58,8 +59,8 @@ func TestFullNodesRefuseAndCountIt(t *testing.T) {
 	}
 }
 
-// A batch for which there is no room ends when that is known, and its objects say why.
-func TestABatchThatMeetsALimitEndsSoon(t *testing.T) {
+// A batch that exceeds a limit fails with a LimitError, without waiting for a timeout.
+func TestLimitFailsBatchQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 2, tapestry.WithLimits(tapestry.Limits{PointersPerNode: 100})), nodetest.GUIDs(400)
 		began := time.Now()
@@ -74,8 +75,9 @@ func TestABatchThatMeetsALimitEndsSoon(t *testing.T) {
 	})
 }
 
-// Of the servers of one object the nearest are kept; who gave way is counted.
-func TestNearServersTakeThePlaceOfFarOnes(t *testing.T) {
+// A node keeps at most ServersPerGUID servers of an object, and counts those that it refuses or
+// evicts.
+func TestLimitOfServersPerGUID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g := nodetest.Settled(t, 5, tapestry.WithLimits(tapestry.Limits{ServersPerGUID: 2})), nodetest.GUIDs(1)[0]
 		refused, evicted := uint64(0), uint64(0)
@@ -87,20 +89,20 @@ func TestNearServersTakeThePlaceOfFarOnes(t *testing.T) {
 		for _, n := range nodes {
 			s := n.Status().Store
 			refused, evicted = refused+s.Refused, evicted+s.Evicted
-			if s.Servers > 3 { // two, and itself
+			if s.Servers > 3 { // the limit of two, plus the node itself
 				t.Errorf("%d servers of one object", s.Servers)
 			}
 		}
 		if refused+evicted == 0 {
-			t.Error("five servers, room for two, and nothing was refused or given up")
+			t.Error("five servers with a limit of two, but none was refused or evicted")
 		}
-		t.Logf("%d refused, %d given up", refused, evicted)
+		t.Logf("%d refused, %d evicted", refused, evicted)
 	})
 }
 
-// Who publishes more than others keep of one server is told so soon, and which limit it is; the
-// rest is not sent to be refused, too.
-func TestAGuestWithTooMuchIsToldSoon(t *testing.T) {
+// A delegated provider that exceeds the per-server pointer limit gets ErrLimit quickly. The call
+// aborts and does not send the remaining objects.
+func TestLimitAbortsDelegatedPublish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit, count = 1000, 12_000
 		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 10 * time.Millisecond }}).Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks))
@@ -120,9 +122,9 @@ func TestAGuestWithTooMuchIsToldSoon(t *testing.T) {
 	})
 }
 
-func TestWhoPublishesTooMuchIsToldSoon(t *testing.T) {
+func TestLimitAbortsPublishObjects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const limit, count = 1000, 12_000 // two batches at once
+		const limit, count = 1000, 12_000 // enough for two concurrent batches
 		d := nodetest.NewDisk()
 		_, first, _ := nodetest.WithDisk(t, 3, d, tapestry.WithLimits(tapestry.Limits{PointersPerNode: limit}))
 		all, began := nodetest.GUIDs(count), time.Now()
@@ -139,13 +141,14 @@ func TestWhoPublishesTooMuchIsToldSoon(t *testing.T) {
 			t.Errorf("%d placed, %d failed and %d more, %d bytes, after %v", r.Placed, len(r.Failed), r.More, r.Bytes, took)
 		}
 		if s, kept := first.Status(), d.Records(t); s.Published != limit+r.Placed || len(kept) != s.Published {
-			t.Errorf("%d are published, %d written down", s.Published, len(kept))
+			t.Errorf("%d are published, %d journaled", s.Published, len(kept))
 		}
 	})
 }
 
-// TestANewServerIsFoundWhereTheOldOnesAreDead has nodes that name one server of an object.
-func TestANewServerIsFoundWhereTheOldOnesAreDead(t *testing.T) {
+// Nodes keep only one server per object. After that server crashes, its pointers must not block the
+// pointers of a new server.
+func TestLimitOfServersIgnoresDeadServers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
@@ -160,7 +163,7 @@ func TestANewServerIsFoundWhereTheOldOnesAreDead(t *testing.T) {
 		}
 		publish(nodes[1])
 		net.Crash(1)
-		time.Sleep(45 * time.Second) // bubble: that of the test
+		time.Sleep(45 * time.Second)
 		publish(nodes[2])
 		for i, n := range nodes {
 			if s := n.Status().Store; s.Refused > 0 {

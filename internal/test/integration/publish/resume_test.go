@@ -16,9 +16,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// A publish for which too few roots have room is none: its object is not served, and not written
-// down for the next life, though one root has acknowledged it.
-func TestAPublishThatALimitEndsLeavesNothing(t *testing.T) {
+// A publish fails if too few roots have capacity for it. The object is then neither served nor
+// journaled, even if one root has acknowledged it.
+func TestResumeOmitsPublishRefusedByLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := nodetest.NewDisk()
 		_, first, _ := nodetest.WithDisk(t, 2, d, tapestry.WithLimits(tapestry.Limits{Pointers: 2}))
@@ -28,14 +28,14 @@ func TestAPublishThatALimitEndsLeavesNothing(t *testing.T) {
 		}
 		t.Logf("%d placed, %d failed", r.Placed, len(r.Failed))
 		if s, got := first.Status(), d.Records(t); s.Published != r.Placed || len(got) != r.Placed {
-			t.Errorf("%d placed, %d published, %d written down", r.Placed, s.Published, len(got))
+			t.Errorf("%d placed, %d published, %d journaled", r.Placed, s.Published, len(got))
 		}
 	})
 }
 
-// What was published before is served from the start: a message that follows a pointer of the
-// former life is not turned away, and who asks here is told.
-func TestWhatWasPublishedBeforeIsServedBeforeItsTurn(t *testing.T) {
+// A restarted node serves its journaled objects before it has republished them. It accepts messages
+// that follow pointers of its previous run, and its own lookups find the objects.
+func TestResumeServesObjectsBeforeRepublish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(300)
 		hosts, first, others := nodetest.WithDisk(t, 8, d)
@@ -64,26 +64,26 @@ func TestWhatWasPublishedBeforeIsServedBeforeItsTurn(t *testing.T) {
 			switch _, err := others[i%7].RouteToObject(t.Context(), g, app, []byte("x")); {
 			case err == nil:
 				through++
-			case !errors.Is(err, tapestry.ErrNotFound): // nobody knows of the former life any more
+			case !errors.Is(err, tapestry.ErrNotFound): // ErrNotFound is fine: the old pointer may be gone
 				t.Errorf("a message to object %d: %v", i, err)
 			}
 			if ids, err := nodetest.Replicas(t, again, g, tapestry.First()); err != nil || !slices.Equal(ids, []tapestry.ID{again.ID()}) {
-				t.Errorf("object %d, asked here: %v, %v", i, ids, err)
+				t.Errorf("object %d, local lookup: %v, %v", i, ids, err)
 			}
 		}
-		t.Logf("%d objects asked for before the first had its turn; %d messages came through", early, through)
+		t.Logf("%d objects tried before the first was republished; %d messages delivered", early, through)
 		if through == 0 {
-			t.Error("no message came through")
+			t.Error("no message was delivered")
 		}
 	})
 }
 
-// A resumed object for which there is no room is served meanwhile, published again and again, and
-// placed when there is room; it is never withdrawn.
-func TestAResumedObjectWaitsForRoom(t *testing.T) {
+// If other nodes have no capacity for a journaled object after a restart, the node keeps serving
+// the object and retries until the publish succeeds. It never withdraws the object.
+func TestResumeRetriesUntilCapacityIsFree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// A node lets one neighbor bring no more than it leaves free: 10 pointers, if there are none yet.
-		// So 5 are left for the next one, which has 8.
+		// A neighbor may use at most half of a node's remaining capacity: 10 of 20 pointers for the first
+		// neighbor. That leaves 5 for the restarted node, which needs 8.
 		const limit, served = 20, 8
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(3*limit)
 		hosts, first, others := nodetest.WithDisk(t, 5, d, tapestry.WithLimits(tapestry.Limits{Pointers: limit}))
@@ -92,8 +92,8 @@ func TestAResumedObjectWaitsForRoom(t *testing.T) {
 			t.Fatal(err)
 		}
 		first.Close()
-		time.Sleep(2 * time.Minute)      // pointers of the former life are no more
-		for _, g := range all[served:] { // somebody else takes the room
+		time.Sleep(2 * time.Minute)      // let the pointers of the previous run expire
+		for _, g := range all[served:] { // another node uses up the capacity
 			if err := others[3].PublishObject(t.Context(), g, app); err != nil && !errors.Is(err, tapestry.ErrLimit) {
 				t.Fatal(err)
 			}
@@ -113,11 +113,11 @@ func TestAResumedObjectWaitsForRoom(t *testing.T) {
 		}
 		s := again.Status().Resume
 		if s.Left == 0 || s.Failures == 0 || withdrawn.Load() > 0 {
-			t.Errorf("while there is no room: %+v, taken back: %d", s, withdrawn.Load())
+			t.Errorf("without capacity: %+v, %d withdrawn", s, withdrawn.Load())
 		}
 		others[3].Close()
-		after, took := resumed(t, again)
-		t.Logf("%d failures in a minute, all placed %v after the other is gone", s.Failures, took)
+		after, took := waitResumed(t, again)
+		t.Logf("%d failures in a minute, all placed %v after the other publisher closed", s.Failures, took)
 		if after.Done != served {
 			t.Errorf("%+v", after)
 		}
@@ -129,9 +129,9 @@ func TestAResumedObjectWaitsForRoom(t *testing.T) {
 	})
 }
 
-// A node that is stopped and started again at other addresses, again and again within seconds, is a
-// member soon each time, and what it serves is found.
-func TestRestartsInQuickSuccessionAreNotHeldAgainstANode(t *testing.T) {
+// A node restarts at a new address six times within seconds. Each time it must rejoin quickly, and
+// its objects must be found again.
+func TestResumeAfterRapidRestarts(t *testing.T) {
 	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 1))
@@ -151,14 +151,14 @@ func TestRestartsInQuickSuccessionAreNotHeldAgainstANode(t *testing.T) {
 				at = net.Again(0)
 				began := time.Now()
 				first = nodetest.Start(t, at, tapestry.WithDatastore(d), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(other)}))
-				for i := 0; i < len(all) && time.Since(began) < 2*againSoon; {
+				for i := 0; i < len(all) && time.Since(began) < 2*republishTimeout; {
 					if ids, err := nodetest.Replicas(t, second, all[i], tapestry.First()); err == nil && len(ids) == 1 {
 						i++
 						continue
 					}
 					time.Sleep(100 * time.Millisecond)
 				}
-				if took := time.Since(began); took > againSoon {
+				if took := time.Since(began); took > republishTimeout {
 					t.Errorf("seed %d: everything is found %v after the start", seed, took)
 				}
 			}
@@ -166,6 +166,5 @@ func TestRestartsInQuickSuccessionAreNotHeldAgainstANode(t *testing.T) {
 	}
 }
 
-// againSoon is how long it may take until everything is found again that a node serves which was
-// started again: to join, and to publish a window at a time.
-const againSoon = 5 * time.Second
+// republishTimeout is how long a restarted node may take to rejoin and republish all its objects.
+const republishTimeout = 5 * time.Second

@@ -16,15 +16,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// Withdrawn objects take up no room: a node can publish and withdraw, again and again, more than it
-// may publish at once.
-func TestWithdrawnObjectsCountAgainstNoLimit(t *testing.T) {
+// Withdrawn objects do not count against the pointer limit, so over time a node can publish many
+// more objects than the limit.
+func TestWithdrawalFreesCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const most, rounds = 100, 10
-		_, first, others := nodetest.WithDisk(t, 5, nodetest.NewDisk(), tapestry.WithLimits(tapestry.Limits{PointersPerNode: most}))
+		const limit, rounds = 100, 10
+		_, first, others := nodetest.WithDisk(t, 5, nodetest.NewDisk(), tapestry.WithLimits(tapestry.Limits{PointersPerNode: limit}))
 		for round := range rounds {
 			var all []tapestry.GUID
-			for i := range most * 4 / 5 {
+			for i := range limit * 4 / 5 {
 				all = append(all, tapestry.GUIDFromBytes(fmt.Appendf(nil, "%d of round %d", i, round)))
 			}
 			if r, err := first.PublishObjects(t.Context(), app, slices.Values(all)); err != nil {
@@ -47,17 +47,17 @@ func TestWithdrawnObjectsCountAgainstNoLimit(t *testing.T) {
 	})
 }
 
-// An object is withdrawn while the network is down. It is withdrawn everywhere soon after the
-// network is back, also if the node was started again in between.
-func TestAWithdrawalReachesTheOverlayWhenTheNetworkIsBack(t *testing.T) {
+// Objects are withdrawn during a network outage. The withdrawals must reach all nodes soon after
+// the outage ends, even if the server restarted in between.
+func TestWithdrawalPropagatesAfterOutage(t *testing.T) {
 	for _, again := range []bool{false, true} {
-		t.Run(fmt.Sprintf("started again: %v", again), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { withdrawCutOff(t, again) })
+		t.Run(fmt.Sprintf("restart=%v", again), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testWithdrawalDuringOutage(t, again) })
 		})
 	}
 }
 
-func withdrawCutOff(t *testing.T, again bool) {
+func testWithdrawalDuringOutage(t *testing.T, again bool) {
 	const size = 6
 	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 	hosts := net.Hosts(size, tapestry.HostOptions(tapestry.DefaultMaxLinks))
@@ -81,13 +81,13 @@ func withdrawCutOff(t *testing.T, again bool) {
 		}
 	}
 	cut(net.Cut)
-	time.Sleep(20 * time.Second) // bubble: that of the test
+	time.Sleep(20 * time.Second) // bubble: virtual time of the calling test
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 	defer cancel()
 	if err := first.UnpublishObject(ctx, alone, app); err == nil {
-		t.Error("it was withdrawn, though nobody could be told")
+		t.Error("the withdrawal succeeded although no root was reachable")
 	}
-	// As a batch they may count as withdrawn: the node is the root of everything that it knows of.
+	// The batch may succeed, because the isolated node considers itself the root of every key.
 	_, _ = first.UnpublishObjects(t.Context(), app, slices.Values(together))
 	if again {
 		first.Close()
@@ -96,20 +96,21 @@ func withdrawCutOff(t *testing.T, again bool) {
 	if again {
 		first = nodetest.Start(t, hosts[0], tapestry.WithDatastore(d), seeds(1))
 	}
-	time.Sleep(90 * time.Second) // bubble: that of the test
+	time.Sleep(90 * time.Second) // bubble: virtual time of the calling test
 	for i, g := range append(slices.Clone(together), alone) {
 		if ids, err := nodetest.Replicas(t, others[i%len(others)], g, tapestry.Fresh()); len(ids) > 0 || err != nil && !errors.Is(err, tapestry.ErrNotFound) {
 			t.Errorf("object %d is found: %v, %v", i, ids, err)
 		}
 	}
 	if ids, err := nodetest.Replicas(t, others[0], stays); err != nil || !slices.Equal(ids, []tapestry.ID{first.ID()}) {
-		t.Errorf("what was not withdrawn: %v, %v", ids, err)
+		t.Errorf("object that was not withdrawn: %v, %v", ids, err)
 	}
 }
 
-// A node that is cut off for more than a minute takes itself for the whole overlay. What it
-// withdraws then is withdrawn from all others as soon as it comes back, even after a restart.
-func TestAWithdrawalOutlivesTheRestartOfANodeThatWasAlone(t *testing.T) {
+// A node that is isolated for more than a minute considers itself the whole overlay, so its
+// withdrawals succeed locally. They must still reach the other nodes when it rejoins, even after a
+// restart.
+func TestWithdrawalWhileIsolatedSurvivesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 5
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 3})
@@ -128,7 +129,7 @@ func TestAWithdrawalOutlivesTheRestartOfANodeThatWasAlone(t *testing.T) {
 			net.Cut(0, i)
 			net.Cut(i, 0)
 		}
-		time.Sleep(80 * time.Second) // bubble: that of the test
+		time.Sleep(80 * time.Second)
 		if _, err := first.UnpublishObjects(t.Context(), app, slices.Values(all)); err != nil {
 			t.Fatal(err)
 		}
@@ -138,7 +139,7 @@ func TestAWithdrawalOutlivesTheRestartOfANodeThatWasAlone(t *testing.T) {
 			net.Heal(i, 0)
 		}
 		nodetest.Start(t, hosts[0], tapestry.WithDatastore(d), seed)
-		time.Sleep(5 * time.Second) // bubble: that of the test
+		time.Sleep(5 * time.Second)
 		for i, g := range all {
 			if ids, err := nodetest.Replicas(t, others[i%len(others)], g); len(ids) > 0 || !errors.Is(err, tapestry.ErrNotFound) {
 				t.Errorf("object %d is found: %v, %v", i, ids, err)

@@ -13,7 +13,7 @@ import (
 	dssync "github.com/ipfs/go-datastore/sync"
 )
 
-// Disk is an in-memory datastore that can be full and can be snapshotted.
+// Disk is an in-memory datastore that supports snapshots and can simulate a full disk.
 type Disk struct {
 	datastore.Batching
 	Full atomic.Bool // makes writes fail
@@ -36,8 +36,8 @@ func (d *Disk) Batch(context.Context) (datastore.Batch, error) {
 	return datastore.NewBasicBatch(d), nil
 }
 
-// Records lists the journal's entries, each as the start of its key and the first byte of its
-// value.
+// Records returns the journal's entries in sorted order. Each is the object's short GUID, a space,
+// and "p" if the object is published or "w" if it is being withdrawn.
 func (d *Disk) Records(t *testing.T) (all []string) {
 	t.Helper()
 	for e, err := range datastore.QueryIter(t.Context(), d, query.Query{}) {
@@ -52,8 +52,8 @@ func (d *Disk) Records(t *testing.T) (all []string) {
 	return all
 }
 
-// Snapshot returns a copy of the disk: what a process that is killed now would find when it
-// restarts.
+// Snapshot returns a copy of the disk, which is the state that a process killed now would restart
+// with.
 func (d *Disk) Snapshot(t *testing.T) *Disk {
 	t.Helper()
 	to := NewDisk()

@@ -15,7 +15,7 @@ import (
 // App is the application that tests publish under.
 const App tapestry.AppID = "test"
 
-// SettleTime is how long it takes until all nodes of a small overlay know each other.
+// SettleTime is the time that all nodes of a small overlay need to discover each other.
 const SettleTime = 20 * time.Second
 
 // Settled starts an overlay of count nodes on a new simulated network and waits for SettleTime. It
@@ -30,7 +30,7 @@ func SettledOn(t *testing.T, cfg p2ptest.Config, count int, opts ...tapestry.Opt
 	t.Helper()
 	hosts := p2ptest.NewNet(t, cfg).Hosts(count, tapestry.HostOptions(tapestry.DefaultMaxLinks))
 	nodes := Overlay(t, hosts, func(int) []tapestry.Option { return opts })
-	time.Sleep(SettleTime) // bubble: the caller's
+	time.Sleep(SettleTime) // bubble: virtual time of the calling test
 	return nodes
 }
 
@@ -68,7 +68,7 @@ func WithDisk(t *testing.T, count int, d *Disk, opts ...tapestry.Option) (hosts 
 		seeds := tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})
 		others = append(others, Start(t, h, append(slices.Clone(opts), seeds)...))
 	}
-	time.Sleep(SettleTime) // bubble: the caller's
+	time.Sleep(SettleTime) // bubble: virtual time of the calling test
 	return hosts, first, others
 }
 

@@ -1,5 +1,4 @@
-// Package nodetest makes small overlays of nodes, for tests of programs that use them. The hosts
-// come from p2ptest.
+// Package nodetest starts small overlays of tapestry nodes for tests. The hosts come from p2ptest.
 //
 // Only tests may import it.
 package nodetest
