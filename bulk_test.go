@@ -3,15 +3,15 @@ package tapestry_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
-
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
@@ -158,4 +158,33 @@ func TestBatchIsRenewedBeforeItExpires(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPublishObjectsReport(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := nodetest.Settled(t, 3)
+		var guids []tapestry.GUID
+		for i := range 200 {
+			guids = append(guids, tapestry.GUIDFromBytes(fmt.Append(nil, i)))
+		}
+		report, err := nodes[0].PublishObjects(t.Context(), app, slices.Values(guids))
+		if err != nil || report.Placed != len(guids) || len(report.Failed) != 0 {
+			t.Fatalf("%d placed, %d failed, %v", report.Placed, len(report.Failed), err)
+		}
+		for g, a := range nodes[0].Published() {
+			if i := slices.Index(guids, g); i < 0 || a != app {
+				t.Errorf("%s for %s is published", g, a)
+			} else {
+				guids = slices.Delete(guids, i, i+1)
+			}
+		}
+		if len(guids) != 0 {
+			t.Errorf("%d objects are not published", len(guids))
+		}
+		nodes[1].Close()
+		report, err = nodes[1].PublishObjects(t.Context(), app, slices.Values([]tapestry.GUID{{1}, {2}}))
+		if !errors.Is(err, tapestry.ErrClosed) || report.Placed != 0 || len(report.Failed) != 2 || report.Failed[0].Reason == "" {
+			t.Errorf("%+v, %v", report, err)
+		}
+	})
 }

@@ -2,6 +2,7 @@ package tapestry
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,5 +47,15 @@ func TestLimitErrorListsRefusalsAndRetryAfter(t *testing.T) {
 	}
 	if err := outcomeError(&env.Outcome{Status: env.Limit}); err != ErrLimit {
 		t.Errorf("without refusals: %v", err)
+	}
+}
+
+func TestOpErrorString(t *testing.T) {
+	err := error(&OpError{Op: "locate", ID: ID{0xab}, Err: ErrNotFound})
+	if want := "tapestry: locate ab" + strings.Repeat("0", 38) + ": no such object"; err.Error() != want {
+		t.Errorf("%v, want %s", err, want)
+	}
+	if (&OpError{Op: "join", Err: ErrClosed}).Error() != "tapestry: join: node closed" {
+		t.Error("the error text includes a zero ID")
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
 )
 
@@ -56,5 +58,23 @@ func TestParseGUIDRejectsBareDigests(t *testing.T) {
 				t.Fatalf("%s: %v", sum, err)
 			}
 		}
+	}
+}
+
+func TestGUIDConstructorsAgree(t *testing.T) {
+	data := []byte("some content")
+	sum, err := multihash.Sum(data, multihash.SHA2_256, -1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	g, err := tapestry.GUIDFromReader(strings.NewReader(string(data)))
+	if err != nil || g != tapestry.GUIDFromBytes(data) {
+		t.Errorf("%s from a reader, %s from bytes, %v", g, tapestry.GUIDFromBytes(data), err)
+	}
+	if tapestry.GUIDFromMultihash(sum) != tapestry.GUIDFromBytes(sum) {
+		t.Error("the GUID of a multihash differs from the GUID of its bytes")
+	}
+	if back, err := tapestry.ParseID(g.String()); err != nil || back != g {
+		t.Errorf("%s parses as %s, %v", g, back, err)
 	}
 }

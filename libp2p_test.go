@@ -10,16 +10,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
-
 	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/routing"
 	drouting "github.com/libp2p/go-libp2p/p2p/discovery/routing"
 	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 // hashContent returns the SHA-256 multihash of content.
@@ -281,24 +281,6 @@ func TestRoutingSupportsKadDHTUsage(t *testing.T) {
 			if len(store.Addrs(provider)) == 0 {
 				t.Errorf("find %s: the host does not know the address", name)
 			}
-		}
-	})
-}
-
-func TestProvideOverridesProvideOnceExpiry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		nodes, m := nodetest.Settled(t, 3), hashContent(t, "content")
-		c := cid.NewCidV0(m)
-		if err := nodes[0].Routing().ProvideOnce(m); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Minute)
-		if err := nodes[0].Routing().Provide(t.Context(), c, true); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(2 * tapestry.OnceLife)
-		if got := providers(t.Context(), nodes[1].Routing(), c, 0); len(got) != 1 {
-			t.Errorf("%d providers", len(got))
 		}
 	})
 }

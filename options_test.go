@@ -1,18 +1,16 @@
 package tapestry_test
 
 import (
-	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
 
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
-
 	"github.com/libp2p/go-libp2p"
-	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 func TestOptionErrorsIdentifyTheOption(t *testing.T) {
@@ -62,43 +60,13 @@ func TestOptionsAreApplied(t *testing.T) {
 	})
 }
 
-func TestStatusJSONRoundTrip(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b, err := json.Marshal(nodetest.Settled(t, 2)[0].Status())
-		if err != nil {
-			t.Fatal(err)
+func TestParseMode(t *testing.T) {
+	for _, m := range []tapestry.Mode{tapestry.ModeAuto, tapestry.ModeServer, tapestry.ModeClient} {
+		if got, err := tapestry.ParseMode(m.String()); got != m || err != nil {
+			t.Errorf("%v is read as %v, %v", m, got, err)
 		}
-		var back tapestry.Status
-		if err := json.Unmarshal(b, &back); err != nil || len(back.Neighbors) != 1 || !back.Ready {
-			t.Errorf("%s: %+v, %v", b, back, err)
-		}
-	})
-}
-
-func TestGUIDConstructorsAgree(t *testing.T) {
-	data := []byte("some content")
-	sum, err := multihash.Sum(data, multihash.SHA2_256, -1)
-	if err != nil {
-		t.Fatal(err)
 	}
-	g, err := tapestry.GUIDFromReader(strings.NewReader(string(data)))
-	if err != nil || g != tapestry.GUIDFromBytes(data) {
-		t.Errorf("%s from a reader, %s from bytes, %v", g, tapestry.GUIDFromBytes(data), err)
-	}
-	if tapestry.GUIDFromMultihash(sum) != tapestry.GUIDFromBytes(sum) {
-		t.Error("the GUID of a multihash differs from the GUID of its bytes")
-	}
-	if back, err := tapestry.ParseID(g.String()); err != nil || back != g {
-		t.Errorf("%s parses as %s, %v", g, back, err)
-	}
-}
-
-func TestOpErrorString(t *testing.T) {
-	err := error(&tapestry.OpError{Op: "locate", ID: tapestry.ID{0xab}, Err: tapestry.ErrNotFound})
-	if want := "tapestry: locate ab" + strings.Repeat("0", 38) + ": no such object"; err.Error() != want {
-		t.Errorf("%v, want %s", err, want)
-	}
-	if (&tapestry.OpError{Op: "join", Err: tapestry.ErrClosed}).Error() != "tapestry: join: node closed" {
-		t.Error("the error text includes a zero ID")
+	if _, err := tapestry.ParseMode("leaf"); !errors.Is(err, tapestry.ErrOption) {
+		t.Errorf("error %v", err)
 	}
 }

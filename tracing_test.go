@@ -3,18 +3,19 @@ package tapestry_test
 import (
 	"context"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
-
-	"github.com/tapestry-dolr/tapestry"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 // startTracedOverlay starts an overlay whose nodes share one span recorder. The last node serves
@@ -176,6 +177,37 @@ func TestTracingSkipsUnsampledCalls(t *testing.T) {
 		}
 		if len(recorder.Ended()) > 0 || !at.Equal(trace.SpanContext{}) {
 			t.Errorf("%d spans; the handler was called for %+v", len(recorder.Ended()), at)
+		}
+	})
+}
+
+func TestTracerHooksAreCalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		seen := map[string]int{}
+		see := func(what string) {
+			mu.Lock()
+			defer mu.Unlock()
+			seen[what]++
+		}
+		nodes := nodetest.Settled(t, 3, tapestry.WithTracer(tapestry.Tracer{
+			Ready:           func() { see("ready") },
+			NeighborChanged: func(tapestry.ID, string) { see("neighbor") },
+			Forwarded:       func(h tapestry.TraceHop) { see("forwarded " + h.Kind) },
+			Arrived:         func(a tapestry.TraceArrival) { see("arrived " + a.Kind) },
+			Stored:          func(tapestry.GUID, tapestry.ID) { see("stored") },
+			Removed:         func(tapestry.GUID, tapestry.ID, string) { see("removed") },
+			Measured:        func(tapestry.ID, time.Duration) { see("measured") },
+			LinkUsed:        func(tapestry.ID, string, string, bool) { see("link") },
+		}))
+		exerciseOperations(t, nodes)
+		synctest.Wait()
+		mu.Lock()
+		defer mu.Unlock()
+		for _, what := range []string{"ready", "forwarded publish", "arrived locate", "stored", "measured", "link"} {
+			if seen[what] == 0 {
+				t.Errorf("%q was not seen: %v", what, seen)
+			}
 		}
 	})
 }

@@ -9,15 +9,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
-
 	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 // firewalledOverlay is an overlay whose last host is behind a firewall.
@@ -193,15 +193,4 @@ func TestClientNeedsSeeds(t *testing.T) {
 			t.Errorf("error %v", err)
 		}
 	})
-}
-
-func TestParseMode(t *testing.T) {
-	for _, m := range []tapestry.Mode{tapestry.ModeAuto, tapestry.ModeServer, tapestry.ModeClient} {
-		if got, err := tapestry.ParseMode(m.String()); got != m || err != nil {
-			t.Errorf("%v is read as %v, %v", m, got, err)
-		}
-	}
-	if _, err := tapestry.ParseMode("leaf"); !errors.Is(err, tapestry.ErrOption) {
-		t.Errorf("error %v", err)
-	}
 }

@@ -1,0 +1,79 @@
+package tapestry_test
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+)
+
+func TestLocateOrdersAndFiltersReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, g := nodetest.Settled(t, 5), tapestry.GUIDFromBytes([]byte("object"))
+		for _, n := range nodes[:4] {
+			if err := n.PublishObject(t.Context(), g, app); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n, last := nodes[4], time.Duration(0)
+		var all []tapestry.ID
+		for r, err := range n.LocateObject(t.Context(), g, app, tapestry.All()) {
+			if err != nil || r.RTT < last && r.Measured {
+				t.Errorf("%+v after %v, %v", r, last, err)
+			}
+			last, all = r.RTT, append(all, r.ID)
+		}
+		if len(all) != 4 {
+			t.Fatalf("found %d of 4", len(all))
+		}
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.Limit(2)); err != nil || len(ids) != 2 {
+			t.Errorf("limit 2: %v, %v", ids, err)
+		}
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.Without(all[:3]...)); err != nil || !slices.Equal(ids, all[3:]) {
+			t.Errorf("without three: %v, %v", ids, err)
+		}
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.Without(all...)); !errors.Is(err, tapestry.ErrNotFound) {
+			t.Errorf("without all: %v, %v", ids, err)
+		}
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.First()); err != nil || len(ids) == 0 {
+			t.Errorf("first: %v, %v", ids, err)
+		}
+	})
+}
+
+// Zone options reject invalid zone names. The empty name means the node's own zone, so it is
+// invalid on a node without a zone.
+func TestLocateZoneOptions(t *testing.T) {
+	g := tapestry.GUIDFromBytes([]byte("object"))
+	synctest.Test(t, func(t *testing.T) {
+		n := nodetest.Settled(t, 1)[0]
+		for name, o := range map[string]tapestry.LocateOption{
+			"none":      tapestry.Prefer(""),
+			"too long":  tapestry.LocalOnly(strings.Repeat("z", 1000)),
+			"not UTF-8": tapestry.Prefer("\xff"),
+		} {
+			if _, err := nodetest.Replicas(t, n, g, o); !errors.Is(err, tapestry.ErrOption) {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		n := nodetest.Settled(t, 1, tapestry.WithZone("eu/ber"))[0]
+		if err := n.PublishObject(t.Context(), g, app); err != nil {
+			t.Fatal(err)
+		}
+		for _, o := range []tapestry.LocateOption{tapestry.LocalOnly(""), tapestry.LocalOnly("eu"), tapestry.Fresh()} {
+			if ids, err := nodetest.Replicas(t, n, g, o); err != nil || len(ids) != 1 {
+				t.Errorf("%v, %v", ids, err)
+			}
+		}
+		if ids, err := nodetest.Replicas(t, n, g, tapestry.LocalOnly("us")); !errors.Is(err, tapestry.ErrNotFound) {
+			t.Errorf("other zone: %v, %v", ids, err)
+		}
+	})
+}
