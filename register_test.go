@@ -175,7 +175,7 @@ func TestRegisterMisuseFailsFast(t *testing.T) {
 		if err == nil {
 			_, err = value.Lead(t.Context(), time.Minute)
 		}
-		nodetest.ErrorContains(err, "another value")
+		expectError(err, "another value")
 	})
 }
 
