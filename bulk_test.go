@@ -18,6 +18,7 @@ import (
 // PublishObjects and UnpublishObjects report each object to OnEach, and their progress to
 // OnProgress. A second call adds to the objects that the first one published.
 func TestBulkCallsReportEachObjectAndProgress(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 3), nodetest.GUIDs(120)
 		seen := map[tapestry.GUID]int{}
@@ -64,6 +65,7 @@ func TestBulkCallsReportEachObjectAndProgress(t *testing.T) {
 // UnpublishObjects sends one batch, regardless of how the objects were published. The server sends
 // fewer messages than there are objects, and no lookup finds them once the call returns.
 func TestUnpublishObjectsSendsOneBatch(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 8), nodetest.GUIDs(2000)
 		for part := range slices.Chunk(all, 1000) {
@@ -105,6 +107,7 @@ func byDone(a, b tapestry.Progress) int { return a.Done - b.Done }
 // A report lists at most MaxFailures failures and counts the rest. The report of a canceled call
 // includes the objects that were already published.
 func TestBulkReportAfterCancelOrManyFailures(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 2), nodetest.GUIDs(tapestry.MaxFailures+50)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -135,6 +138,7 @@ func TestBulkReportAfterCancelOrManyFailures(t *testing.T) {
 // node. The intact batch is renewed by its header. The other batch, from which one object was
 // withdrawn, is renewed with its remaining objects.
 func TestBatchIsRenewedBeforeItExpires(t *testing.T) {
+	t.Parallel()
 	for _, count := range []int{1, 4} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, all := nodetest.Settled(t, count), nodetest.GUIDs(80)
@@ -161,6 +165,7 @@ func TestBatchIsRenewedBeforeItExpires(t *testing.T) {
 }
 
 func TestPublishObjectsReport(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 3)
 		var guids []tapestry.GUID

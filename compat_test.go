@@ -37,6 +37,7 @@ const (
 // A node starts from the state of the first release, and a second node finds everything in that
 // state.
 func TestDatastoreOfFirstReleaseIsRestored(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", "first-release", "datastore"))); err != nil {
 		t.Fatal(err)
@@ -114,6 +115,7 @@ func checkPublished(t *testing.T, n, other *tapestry.Node) {
 // New refuses a datastore whose format stamp is from a later version, and leaves the stamp
 // unchanged.
 func TestDatastoreOfNewerVersionIsRefused(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h, store := p2ptest.NewNet(t, p2ptest.Config{}).Host(), nodetest.NewDisk()
 		at := datastore.NewKey("/tapestry/" + tapestry.DefaultNetwork + "/" + tapestry.NodeIDFromPeer(h.ID()).String() + "/formats")

@@ -1,6 +1,8 @@
 package tapestry_test
 
 import (
+	"encoding/json"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,6 +12,7 @@ import (
 
 // The program in docs/start.md compiles and runs unmodified.
 func TestDocsStartProgramRuns(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("docs/start.md")
 	if err != nil {
 		t.Fatal(err)
@@ -19,11 +22,16 @@ func TestDocsStartProgramRuns(t *testing.T) {
 	if !found {
 		t.Fatal("docs/start.md has no program")
 	}
-	file := filepath.Join(t.TempDir(), "main.go")
-	if err := os.WriteFile(file, []byte(program+"\n"), 0o600); err != nil {
+	// The -overlay flag gives the program the same path in every run, so that go run can reuse the
+	// cached executable.
+	const path = "docs/start.go"
+	dir := t.TempDir()
+	file, overlay := filepath.Join(dir, "main.go"), filepath.Join(dir, "overlay.json")
+	replace := must(json.Marshal(map[string]any{"Replace": map[string]string{path: file}}))
+	if err := errors.Join(os.WriteFile(file, []byte(program+"\n"), 0o600), os.WriteFile(overlay, replace, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	output, err := exec.Command("go", "run", file).CombinedOutput()
+	output, err := exec.Command("go", "run", "-overlay", overlay, path).CombinedOutput()
 	if err != nil || string(output) != "hello world\n" {
 		t.Errorf("output %q, error %v; want hello world", output, err)
 	}

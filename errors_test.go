@@ -10,6 +10,7 @@ import (
 )
 
 func TestBusyErrorIncludesRetryAfter(t *testing.T) {
+	t.Parallel()
 	err := error(&OpError{Op: "send", Err: outcomeError(&env.Outcome{Status: env.Busy, RetryAfter: 1200 * time.Millisecond})})
 	var busy *BusyError
 	if !errors.Is(err, ErrBusy) || !errors.As(err, &busy) || busy.RetryAfter != 1200*time.Millisecond {
@@ -24,6 +25,7 @@ func TestBusyErrorIncludesRetryAfter(t *testing.T) {
 }
 
 func TestOutcomeErrorIncludesCoreMessage(t *testing.T) {
+	t.Parallel()
 	err := outcomeError(&env.Outcome{Status: env.Busy, Error: "already joined or joining"})
 	if !errors.Is(err, ErrBusy) || err.Error() != "busy: already joined or joining" {
 		t.Errorf("%v", err)
@@ -31,6 +33,7 @@ func TestOutcomeErrorIncludesCoreMessage(t *testing.T) {
 }
 
 func TestLimitErrorListsRefusalsAndRetryAfter(t *testing.T) {
+	t.Parallel()
 	err := error(&OpError{Op: "publish", Err: outcomeError(&env.Outcome{Status: env.Limit, Refused: []env.Refused{
 		{By: ID{0xab}, Limit: env.LimitServer, RetryAfter: 40 * time.Second},
 		{By: ID{0xcd}, Limit: env.LimitBytes, RetryAfter: 30 * time.Second},
@@ -51,6 +54,7 @@ func TestLimitErrorListsRefusalsAndRetryAfter(t *testing.T) {
 }
 
 func TestOpErrorString(t *testing.T) {
+	t.Parallel()
 	err := error(&OpError{Op: "locate", ID: ID{0xab}, Err: ErrNotFound})
 	if want := "tapestry: locate ab" + strings.Repeat("0", 38) + ": no such object"; err.Error() != want {
 		t.Errorf("%v, want %s", err, want)

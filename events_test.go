@@ -79,6 +79,7 @@ func describe(ev any, names map[tapestry.ID]string) string {
 }
 
 func TestEventsReportNeighborLifecycle(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(3)
@@ -137,6 +138,7 @@ func TestEventsReportNeighborLifecycle(t *testing.T) {
 }
 
 func TestEventsReplayReadyToLateSubscriber(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
 		n := nodetest.Start(t, h)
@@ -152,6 +154,7 @@ func TestEventsReplayReadyToLateSubscriber(t *testing.T) {
 // A subscriber that never reads blocks neither the node nor Close. The dropped events are counted
 // in Status.EventsLost.
 func TestEventsAreDroppedForBlockedSubscriber(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(2)
@@ -178,6 +181,7 @@ func TestEventsAreDroppedForBlockedSubscriber(t *testing.T) {
 }
 
 func TestEventsReportNeighborAttributes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(3)
 		sub := subscribe(t, hosts[0], 64)

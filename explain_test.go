@@ -10,6 +10,7 @@ import (
 )
 
 func TestExplanationString(t *testing.T) {
+	t.Parallel()
 	hop := tapestry.Hop{Node: tapestry.ID{0xab}, Rule: "slot", Level: 1, Digit: 10, Pointers: 2, RTT: 5432 * time.Microsecond}
 	x := tapestry.Explanation{
 		GUID: tapestry.GUID{0xcd}, App: "app", Answer: "found",

@@ -19,6 +19,7 @@ import (
 // while that provider withdraws the content. The node's own publication must survive, whether the
 // withdrawal is sent per object or as a batch.
 func TestDelegatedWithdrawalKeepsOwnContent(t *testing.T) {
+	t.Parallel()
 	for _, others := range []int{0, 50} {
 		t.Run(fmt.Sprintf("%d others", others), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testDelegatedWithdrawal(t, others) })

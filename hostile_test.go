@@ -106,6 +106,7 @@ func startHostileOverlay(t *testing.T, count int) (honest []*tapestry.Node) {
 // At least 98 % of publishes, lookups and messages succeed while a quarter of the nodes run every
 // attack of package hostile.
 func TestHostileOverlayStillDelivers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		honest := startHostileOverlay(t, sizetest.Of(24, 40, 60))
 		nodetest.Echoes(honest)

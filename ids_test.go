@@ -20,6 +20,7 @@ const (
 )
 
 func TestParseGUIDAcceptsPastedForms(t *testing.T) {
+	t.Parallel()
 	for text, want := range map[string]string{
 		" " + someID + "\n": someID, "0x" + someID: someID, `"` + someID + `"`: someID, strings.ToUpper(someID): someID,
 		"/ipfs/" + someCID: someCID, "ipfs://" + someCID: someCID, "ipfs://" + someCID + "/": someCID, "'" + someCID + "',": someCID,
@@ -36,6 +37,7 @@ func TestParseGUIDAcceptsPastedForms(t *testing.T) {
 }
 
 func TestParseGUIDRejectsInvalidText(t *testing.T) {
+	t.Parallel()
 	for _, text := range []string{
 		"", " ", "11", "0000", "nothing", "/ipfs/", "/ipfs/" + someCID + "/readme", "ipfs://" + someCID + "/readme", "https://example.com/" + someCID,
 		someCID + " " + someOld, someID[1:], "/ipns/" + someCID,
@@ -49,6 +51,7 @@ func TestParseGUIDRejectsInvalidText(t *testing.T) {
 // ParseGUID rejects bare hex digests, although about 1 in 256 of them is also a well-formed
 // multihash.
 func TestParseGUIDRejectsBareDigests(t *testing.T) {
+	t.Parallel()
 	for i := range 20_000 {
 		b := fmt.Append(nil, i)
 		for _, sum := range []string{
@@ -62,6 +65,7 @@ func TestParseGUIDRejectsBareDigests(t *testing.T) {
 }
 
 func TestGUIDConstructorsAgree(t *testing.T) {
+	t.Parallel()
 	data := []byte("some content")
 	sum, err := multihash.Sum(data, multihash.SHA2_256, -1)
 	if err != nil {

@@ -49,6 +49,7 @@ func countProvided(t *testing.T, n *tapestry.Node, keys []multihash.Multihash) (
 const provideDelay = 2 * time.Second
 
 func TestStartProvidingIsAsynchronous(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 4), keys(t, 0, 100)
 		r, began := nodes[0].Routing(), time.Now()
@@ -83,6 +84,7 @@ func TestStartProvidingIsAsynchronous(t *testing.T) {
 // Keys passed to ProvideOnce are not persisted. They expire after OnceLife, unless StartProviding
 // makes them permanent or ProvideOnce extends them.
 func TestProvideOnceExpires(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), keys(t, 0, 60)
 		_, first, others := nodetest.WithDisk(t, 3, d)
@@ -111,6 +113,7 @@ func TestProvideOnceExpires(t *testing.T) {
 
 // ProvideOnce does not put an expiry on a key whose StartProviding is still being retried.
 func TestProvideOnceKeepsPendingPermanentKey(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), keys(t, 0, 1)
 		_, first, others := nodetest.WithDisk(t, 3, d)
@@ -133,6 +136,7 @@ func TestProvideOnceKeepsPendingPermanentKey(t *testing.T) {
 
 // Keys stay queued until the node has joined, and Clear empties the queue.
 func TestStartProvidingQueuesUntilJoined(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, all := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), keys(t, 0, 50)
 		seed := net.Host()
@@ -161,6 +165,7 @@ func TestStartProvidingQueuesUntilJoined(t *testing.T) {
 
 // Keys that could not be provided are retried periodically, and immediately after RefreshSchedule.
 func TestStartProvidingRetriesFailedKeys(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 3, tapestry.WithLimits(tapestry.Limits{Published: 10})), keys(t, 0, 15)
 		r := nodes[0].Routing()
@@ -190,6 +195,7 @@ func TestStartProvidingRetriesFailedKeys(t *testing.T) {
 }
 
 func TestProviderMethodsFailAfterClose(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 2), keys(t, 0, 3)
 		closed, gone := nodes[0].Routing(), nodes[1].Routing()
@@ -212,6 +218,7 @@ func TestProviderMethodsFailAfterClose(t *testing.T) {
 }
 
 func TestStartProvidingRejectsEmptyKey(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		if err := newNode(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()).Routing().StartProviding(false, keys(t, 0, 1)[0], nil); !errors.Is(err, tapestry.ErrOption) {
 			t.Errorf("%v", err)
@@ -231,6 +238,7 @@ func newNode(t *testing.T, h host.Host) *tapestry.Node {
 }
 
 func TestProvideOverridesProvideOnceExpiry(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, m := nodetest.Settled(t, 3), hashContent(t, "content")
 		c := cid.NewCidV0(m)

@@ -45,6 +45,7 @@ func peerOf(n *tapestry.Node) peer.ID { return n.Status().Peer }
 // Content provided under one CID is found under any CID with the same multihash. A lookup returns
 // at most the requested number of providers, and omits providers that have withdrawn.
 func TestFindProvidersMatchesByMultihash(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, m := nodetest.Settled(t, 5), hashContent(t, "content")
 		zero, raw := cid.NewCidV0(m), cid.NewCidV1(cid.Raw, m)
@@ -83,6 +84,7 @@ func TestFindProvidersMatchesByMultihash(t *testing.T) {
 // FindProvidersAsync closes its channel in every case, and does not block on a caller that cancels
 // and stops reading.
 func TestFindProvidersAlwaysClosesChannel(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, c := nodetest.Settled(t, 3), cid.NewCidV0(hashContent(t, "content"))
 		for _, n := range nodes {
@@ -113,6 +115,7 @@ func TestFindProvidersAlwaysClosesChannel(t *testing.T) {
 
 // ProvideMany publishes all its keys, and libp2p's routing discovery works on top of Routing.
 func TestProvideManyAndRoutingDiscovery(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 4)
 		var many []multihash.Multihash
@@ -141,6 +144,7 @@ func TestProvideManyAndRoutingDiscovery(t *testing.T) {
 
 // FindPeer returns the addresses of every member, whether or not the caller has a link to it.
 func TestFindPeerWithAndWithoutLink(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 28, tapestry.WithMaxLinks(20))
 		far := 0
@@ -177,6 +181,7 @@ func TestFindPeerWithAndWithoutLink(t *testing.T) {
 // Routing returns the documented errors for unsupported keys, invalid arguments and calls before
 // the node has joined.
 func TestRoutingErrors(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		n, err := tapestry.New(net.Host())
@@ -234,6 +239,7 @@ func must[T any](v T, err error) T {
 
 // Routing supports the call sequences of programs that were written for kad-dht.
 func TestRoutingSupportsKadDHTUsage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(4)
 		nodetest.Start(t, hosts[0])

@@ -13,6 +13,7 @@ import (
 )
 
 func TestLocateOrdersAndFiltersReplicas(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g := nodetest.Settled(t, 5), tapestry.GUIDFromBytes([]byte("object"))
 		for _, n := range nodes[:4] {
@@ -49,6 +50,7 @@ func TestLocateOrdersAndFiltersReplicas(t *testing.T) {
 // Zone options reject invalid zone names. The empty name means the node's own zone, so it is
 // invalid on a node without a zone.
 func TestLocateZoneOptions(t *testing.T) {
+	t.Parallel()
 	g := tapestry.GUIDFromBytes([]byte("object"))
 	synctest.Test(t, func(t *testing.T) {
 		n := nodetest.Settled(t, 1)[0]

@@ -13,6 +13,7 @@ import (
 )
 
 func TestMessageIsAuthenticatedOnlyIfSigned(t *testing.T) {
+	t.Parallel()
 	for _, signed := range []string{"signed", "unsigned"} {
 		synctest.Test(t, func(t *testing.T) {
 			var opts []tapestry.Option
@@ -44,6 +45,7 @@ func TestMessageIsAuthenticatedOnlyIfSigned(t *testing.T) {
 // If the root of a key stops while it handles a query, the query is retried and the new root
 // replies.
 func TestQueryRetriesAtNewRoot(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 6)
 		nodetest.Echoes(nodes)
@@ -72,6 +74,7 @@ func (*stopForwarder) Forward(context.Context, tapestry.Message) tapestry.Verdic
 }
 
 func TestForwarderStopsMessage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 28)
 		nodetest.Echoes(nodes)

@@ -15,6 +15,7 @@ import (
 )
 
 func TestPrefixParseFormatAndCovers(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		var id tapestry.ID
 		copy(id[:], rapid.SliceOfN(rapid.Byte(), len(id), len(id)).Draw(t, "id"))
@@ -48,6 +49,7 @@ func TestPrefixParseFormatAndCovers(t *testing.T) {
 }
 
 func TestMulticastReachesEachNodeUnderPrefixOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 6)
 		handlers := nodetest.Echoes(nodes[1:]) // the first node has no handler
@@ -91,6 +93,7 @@ func prefixOf(t *testing.T, n *tapestry.Node, digits int) tapestry.Prefix {
 }
 
 func TestMulticastErrors(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 3)
 		nodetest.Echoes(nodes)

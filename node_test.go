@@ -20,6 +20,7 @@ import (
 const app = nodetest.App
 
 func TestOperationsInTinyOverlays(t *testing.T) {
+	t.Parallel()
 	for count := 1; count <= 3; count++ {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -108,6 +109,7 @@ func checkStream(t *testing.T, n *tapestry.Node, g tapestry.GUID, from tapestry.
 }
 
 func TestOperationsReturnOpErrors(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 2)
 		nodetest.Echoes(nodes[1:])
@@ -184,6 +186,7 @@ func operations(n *tapestry.Node) map[string]func(context.Context) error {
 }
 
 func TestOperationsFailBeforeJoin(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, err := tapestry.New(p2ptest.NewNet(t, p2ptest.Config{}).Host())
 		if err != nil {
@@ -205,6 +208,7 @@ func TestOperationsFailBeforeJoin(t *testing.T) {
 }
 
 func TestOperationsWithCanceledContext(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := nodetest.Settled(t, 2)[1]
 		for name, call := range operations(n) {
@@ -229,6 +233,7 @@ func TestOperationsWithCanceledContext(t *testing.T) {
 }
 
 func TestOperationsCanceledInFlightLeakNothing(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := nodetest.Settled(t, 3)[2]
 		for name, call := range operations(n) {
@@ -247,6 +252,7 @@ func TestOperationsCanceledInFlightLeakNothing(t *testing.T) {
 }
 
 func TestCloseAbortsOperationsAndIsIdempotent(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.SettledOn(t, p2ptest.Config{Seed: 1, QUIC: true}, 2, tapestry.WithTracer(tapestry.Tracer{Ready: func() {}}))
 		n := nodes[1]
@@ -282,6 +288,7 @@ func TestCloseAbortsOperationsAndIsIdempotent(t *testing.T) {
 }
 
 func TestLeaveWithdrawsObjects(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g, many := nodetest.Settled(t, 3), tapestry.GUIDFromBytes([]byte("object")), nodetest.GUIDs(sizetest.Of(300, 1000, 2000))
 		if err := nodes[2].PublishObject(t.Context(), g, app); err != nil {

@@ -14,6 +14,7 @@ import (
 )
 
 func TestOptionErrorsIdentifyTheOption(t *testing.T) {
+	t.Parallel()
 	for want, o := range map[string]tapestry.Option{
 		`WithNetwork("")`:        tapestry.WithNetwork(""),
 		`WithNetwork("a/b")`:     tapestry.WithNetwork("a/b"),
@@ -41,6 +42,7 @@ func TestOptionErrorsIdentifyTheOption(t *testing.T) {
 }
 
 func TestOptionsAreApplied(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, err := tapestry.New(p2ptest.NewNet(t, p2ptest.Config{}).Host(),
 			tapestry.WithNetwork("mine"), tapestry.WithMaxLinks(50), tapestry.WithRoots(2, 1), tapestry.WithZone("a/b"))
@@ -61,6 +63,7 @@ func TestOptionsAreApplied(t *testing.T) {
 }
 
 func TestParseMode(t *testing.T) {
+	t.Parallel()
 	for _, m := range []tapestry.Mode{tapestry.ModeAuto, tapestry.ModeServer, tapestry.ModeClient} {
 		if got, err := tapestry.ParseMode(m.String()); got != m || err != nil {
 			t.Errorf("%v is read as %v, %v", m, got, err)

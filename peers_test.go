@@ -36,6 +36,7 @@ func peerIDOf(t testing.TB, key int) peer.ID {
 
 // A peer record is accepted only if it describes the requested peer and is signed by that peer.
 func TestPeerReplyMustBeSignedByThePeer(t *testing.T) {
+	t.Parallel()
 	p, other := peerIDOf(t, 1), peerIDOf(t, 2)
 	if info, err := introduced(p, signedPeerRecord(t, 1, p)); err != nil || info.ID != p || len(info.Addrs) != 1 {
 		t.Errorf("self-signed record: %v, %v", info, err)

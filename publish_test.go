@@ -14,6 +14,7 @@ import (
 // An object is withdrawn while the batch that publishes it is in flight. The batch reports the
 // object as failed and does not publish it again.
 func TestUnpublishDuringBatchPublish(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, many := nodetest.Settled(t, 3), nodetest.GUIDs(60)
 		withdrawn := make(chan error)

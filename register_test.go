@@ -126,6 +126,7 @@ func TestRegisterLeaderFailover(t *testing.T) {
 // Misuse of a register fails within five seconds with a one-line explanation, even if the context
 // has no deadline.
 func TestRegisterMisuseFailsFast(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := net.Hosts(3)
@@ -182,6 +183,7 @@ func TestRegisterMisuseFailsFast(t *testing.T) {
 // Concurrent updates make progress when one of three members is dead, so that each update needs
 // both remaining members.
 func TestRegisterContentionWithDeadMember(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 10 * time.Millisecond }})
 		nodes := nodetest.Greeters(t, net.Hosts(6), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
@@ -213,6 +215,7 @@ func TestRegisterContentionWithDeadMember(t *testing.T) {
 
 // An update function that rejects the caller's stale cached value is run again on the latest value.
 func TestRegisterConditionSeesLatestValue(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(3), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		var callers []*tapestry.Register

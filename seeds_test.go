@@ -61,6 +61,7 @@ func (r fakeDNS) resolver(t *testing.T) tapestry.Resolver {
 }
 
 func TestJoinThroughEachSeedSource(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		first := sim.Host()
@@ -91,6 +92,7 @@ func TestJoinThroughEachSeedSource(t *testing.T) {
 }
 
 func TestJoinReportsUnresolvableSeeds(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		path := filepath.Join(t.TempDir(), "seeds")
@@ -118,6 +120,7 @@ func TestJoinReportsUnresolvableSeeds(t *testing.T) {
 // A node that has lost all its neighbors rejoins through a seed that its seed source returns only
 // later.
 func TestRejoinThroughSeedAfterIsolation(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(3)
@@ -144,6 +147,7 @@ func TestRejoinThroughSeedAfterIsolation(t *testing.T) {
 // A restarted node rejoins through its persisted neighbors, without seeds. Its generation increases
 // even if it restarts within the same second.
 func TestRejoinThroughPersistedNeighbors(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(4)
@@ -179,6 +183,7 @@ func TestRejoinThroughPersistedNeighbors(t *testing.T) {
 
 // DNS may be down when a whole site restarts. The persisted neighbors are enough to rejoin.
 func TestRejoinDuringDNSOutage(t *testing.T) {
+	t.Parallel()
 	for name, dns := range map[string]tapestry.SeedFunc{
 		"refuses": func(context.Context) ([]peer.AddrInfo, error) {
 			return nil, &net.DNSError{Err: "server misbehaving", IsTemporary: true}
@@ -208,6 +213,7 @@ func TestRejoinDuringDNSOutage(t *testing.T) {
 }
 
 func TestJoinFoundsOverlayIfPersistedNeighborsAreDead(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := sim.Hosts(2)
@@ -228,6 +234,7 @@ func TestJoinFoundsOverlayIfPersistedNeighborsAreDead(t *testing.T) {
 // Join explains the failure when a seed has reached its connection limit. With libp2p's default
 // limits, a host with 2 GiB of memory accepts only 80 connections.
 func TestJoinReportsSeedConnectionLimit(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		limits := rcmgr.PartialLimitConfig{System: rcmgr.ResourceLimits{ConnsInbound: 2}}.Build(rcmgr.DefaultLimits.AutoScale())
 		full, err := rcmgr.NewResourceManager(rcmgr.NewFixedLimiter(limits), rcmgr.WithMetricsDisabled())
@@ -253,6 +260,7 @@ func TestJoinReportsSeedConnectionLimit(t *testing.T) {
 }
 
 func TestJoinConnectionsDoNotAccumulateAtSeed(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const hosts, links = 28, 16
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})

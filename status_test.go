@@ -10,6 +10,7 @@ import (
 )
 
 func TestStatusJSONRoundTrip(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b, err := json.Marshal(nodetest.Settled(t, 2)[0].Status())
 		if err != nil {

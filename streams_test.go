@@ -34,6 +34,7 @@ func startStreamOverlay(t *testing.T, size int, servers ...int) (*p2ptest.Net, [
 }
 
 func TestOpenStreamUsesFirstReply(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes, g := startStreamOverlay(t, 12, 1, 2, 3)
 		for i, n := range nodes {
@@ -55,6 +56,7 @@ func TestOpenStreamUsesFirstReply(t *testing.T) {
 // OpenStream skips servers that crashed seconds ago, although their connections are still open and
 // lookups still return them.
 func TestOpenStreamSkipsDeadServers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, nodes, g := startStreamOverlay(t, 12, 1, 2, 3)
 		net.Crash(1)
@@ -117,6 +119,7 @@ func startUnconnectedClient(t *testing.T, far time.Duration, serve tapestry.Hand
 // Connecting takes 1.2 s and the caller allows 2 s. OpenStream must not abandon the server after
 // one second, because there is no other server to try.
 func TestOpenStreamWaitsForSlowOnlyServer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, _, requester, g := startUnconnectedClient(t, 600*time.Millisecond, &nodetest.Echo{})
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -137,6 +140,7 @@ func TestOpenStreamWaitsForSlowOnlyServer(t *testing.T) {
 // OpenStream leaks no streams when the server resets each one because its handler does not accept
 // streams.
 func TestOpenStreamLeaksNoStreams(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		deliver := tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return nil, nil })
 		server, client, requester, g := startUnconnectedClient(t, 100*time.Millisecond, deliver)

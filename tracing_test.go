@@ -20,10 +20,10 @@ import (
 
 // startTracedOverlay starts an overlay whose nodes share one span recorder. The last node serves
 // object, and its handler passes the span context of each message to handled.
-func startTracedOverlay(t *testing.T, handled func(trace.SpanContext)) ([]*tapestry.Node, *tracetest.SpanRecorder, trace.Tracer) {
+func startTracedOverlay(t *testing.T, size int, handled func(trace.SpanContext)) ([]*tapestry.Node, *tracetest.SpanRecorder, trace.Tracer) {
 	recorder := tracetest.NewSpanRecorder()
 	provider := sdk.NewTracerProvider(sdk.WithSpanProcessor(recorder), sdk.WithSampler(sdk.ParentBased(sdk.NeverSample())))
-	nodes := nodetest.Settled(t, 12, tapestry.WithTracerProvider(provider))
+	nodes := nodetest.Settled(t, size, tapestry.WithTracerProvider(provider))
 	server := nodes[len(nodes)-1]
 	server.Handle(app, tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
 		handled(trace.SpanContextFromContext(ctx))
@@ -42,9 +42,10 @@ var object = tapestry.GUIDFromBytes([]byte("traced"))
 const handlerDelay = 3 * time.Second
 
 func TestTracingRecordsMessageHops(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var at trace.SpanContext
-		nodes, recorder, tracer := startTracedOverlay(t, func(s trace.SpanContext) { at = s })
+		nodes, recorder, tracer := startTracedOverlay(t, 12, func(s trace.SpanContext) { at = s })
 		ctx, caller := tracer.Start(t.Context(), "caller")
 		d, err := nodes[0].RouteToObject(ctx, object, app, nil)
 		if err != nil {
@@ -93,8 +94,9 @@ func lastHopChain(t *testing.T, spans []sdk.ReadOnlySpan) (nodes []tapestry.ID) 
 }
 
 func TestTracingRecordsLocateAndPublish(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		nodes, recorder, tracer := startTracedOverlay(t, func(trace.SpanContext) {})
+		nodes, recorder, tracer := startTracedOverlay(t, 12, func(trace.SpanContext) {})
 		ctx, caller := tracer.Start(t.Context(), "caller")
 		defer caller.End()
 		for range nodes[0].LocateObject(ctx, object, app) {
@@ -126,8 +128,9 @@ func TestTracingRecordsLocateAndPublish(t *testing.T) {
 }
 
 func TestTracingRecordsBulkCallAsParentSpan(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		nodes, recorder, tracer := startTracedOverlay(t, func(trace.SpanContext) {})
+		nodes, recorder, tracer := startTracedOverlay(t, 3, func(trace.SpanContext) {})
 		ctx, caller := tracer.Start(t.Context(), "caller")
 		defer caller.End()
 		objects := []tapestry.GUID{object, tapestry.GUIDFromBytes([]byte("another"))}
@@ -157,8 +160,9 @@ func TestTracingRecordsBulkCallAsParentSpan(t *testing.T) {
 }
 
 func TestTracingRecordsJoin(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		nodes, recorder, tracer := startTracedOverlay(t, func(trace.SpanContext) {})
+		nodes, recorder, tracer := startTracedOverlay(t, 2, func(trace.SpanContext) {})
 		ctx, caller := tracer.Start(t.Context(), "caller")
 		defer caller.End()
 		err := nodes[0].Join(ctx)
@@ -169,9 +173,10 @@ func TestTracingRecordsJoin(t *testing.T) {
 }
 
 func TestTracingSkipsUnsampledCalls(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		at := trace.SpanContext{}.WithRemote(true)
-		nodes, recorder, _ := startTracedOverlay(t, func(s trace.SpanContext) { at = s })
+		nodes, recorder, _ := startTracedOverlay(t, 12, func(s trace.SpanContext) { at = s })
 		if _, err := nodes[0].RouteToObject(t.Context(), object, app, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -182,6 +187,7 @@ func TestTracingSkipsUnsampledCalls(t *testing.T) {
 }
 
 func TestTracerHooksAreCalled(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		seen := map[string]int{}

@@ -117,6 +117,7 @@ func TestMergeValueConvergesAfterPartition(t *testing.T) {
 
 // Successive updates from a single writer accumulate.
 func TestMergeValueWithSingleWriter(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(5))
 		for _, n := range nodes {
@@ -139,6 +140,7 @@ func TestMergeValueWithSingleWriter(t *testing.T) {
 
 // An update that would exceed a value's size limit is refused, and does not block later updates.
 func TestMergeValueRefusesOversizedUpdate(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(5))
@@ -186,6 +188,7 @@ func TestMergeValueRefusesOversizedUpdate(t *testing.T) {
 // Values that the only node of an overlay has just written survive when other nodes join and become
 // their roots.
 func TestMergeValueSurvivesJoinsAfterWrite(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(6)
 		first := nodetest.Start(t, hosts[0])

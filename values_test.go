@@ -50,6 +50,7 @@ func ipnsRecord(t testing.TB, key int, sequence uint64) (name string, rec []byte
 // Every node reads the newest valid record of a name. Older, malformed and wrongly signed records
 // are rejected.
 func TestValueNewestRecordWins(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 8)
 		name, first := ipnsRecord(t, 1, 1)
@@ -103,6 +104,7 @@ func TestValueNewestRecordWins(t *testing.T) {
 // Missing values and unsupported namespaces return the errors that libp2p's routing interface
 // specifies.
 func TestValueMissingOrUnsupported(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.Settled(t, 3)[0].Routing()
 		name, rec := ipnsRecord(t, 1, 1)
@@ -138,6 +140,7 @@ func TestValueMissingOrUnsupported(t *testing.T) {
 
 // When all roots of a value crash at the same time, their successors still serve the value.
 func TestValueSurvivesLossOfAllRoots(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Settled(t, 14)
 		name, rec := ipnsRecord(t, 1, 1)
@@ -183,6 +186,7 @@ func TestValueSurvivesLossOfAllRoots(t *testing.T) {
 // A value is handed over to joining nodes that become its roots, and survives the shutdown of the
 // former roots.
 func TestValueMovesToNewRoots(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 3})
 		var nodes []*tapestry.Node
@@ -227,6 +231,7 @@ func TestValueMovesToNewRoots(t *testing.T) {
 
 // A node with a datastore restores its values after a restart, even if it is the only node.
 func TestValueIsPersisted(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		disk := dsync.MutexWrap(datastore.NewMapDatastore())
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
@@ -262,6 +267,7 @@ func TestValueIsPersisted(t *testing.T) {
 
 // PutValue returns ErrNotSupported on a node without validators.
 func TestValueNeedsValidator(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := nodetest.Settled(t, 2, tapestry.WithValidator(record.NamespacedValidator{}))[0].Routing()
 		name, rec := ipnsRecord(t, 1, 1)

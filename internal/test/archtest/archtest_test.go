@@ -14,6 +14,7 @@ import (
 )
 
 func TestModule(t *testing.T) {
+	t.Parallel()
 	tree, err := archtest.Load(filepath.Join("..", "..", ".."))
 	if err != nil {
 		t.Fatal(err)
@@ -36,6 +37,7 @@ func TestModule(t *testing.T) {
 // findings, including warnings, must match the archive's file "findings", which has one "rule
 // path:line" per line.
 func TestRulesReportViolations(t *testing.T) {
+	t.Parallel()
 	archives, err := filepath.Glob(filepath.Join("testdata", "*.txtar"))
 	if err != nil {
 		t.Fatal(err)
@@ -110,6 +112,7 @@ func expandPadding(data string) string {
 }
 
 func TestPackageOf(t *testing.T) {
+	t.Parallel()
 	for folder, want := range map[string]int{
 		"internal/mono": 0, "internal/wire": 1, "leafset": 2, "surrogate": 3, "routing": 4, "internal/core/messages": 5,
 		"internal/core/node": 6, "internal/host/p2p": 7, ".": 8, "delegated": 9, "cmd/tapestry": 10, "cmd/tapestry/control": 10, "examples/nearest-replica": 10,

@@ -199,6 +199,7 @@ func (c *churn) recordResult(servers []*session, out *env.Outcome, err error) {
 // the lookups for objects with a live server must find one. A server counts once its publish has
 // been acknowledged. All joins and publishes must succeed, unless the node itself crashes.
 func TestLocateUnderChurn(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hosts := sizetest.Of(15, 24, 60)
 		c := newChurn(t, 7, hosts)
@@ -224,6 +225,7 @@ func TestLocateUnderChurn(t *testing.T) {
 // their publishes acknowledged. With this random seed, three of the joining nodes are each other's
 // roots, and the members that handle their joins already know of a node at each one's position.
 func TestJoinManyHostsConcurrently(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hosts := sizetest.Of(16, 40, 60)
 		c := newChurn(t, 8, hosts)

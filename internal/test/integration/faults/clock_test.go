@@ -16,6 +16,7 @@ import (
 // A node restarts with its old key but no stored state. Its previous run had a clock that was
 // ahead, and therefore a higher generation. Other nodes still hold that run's record and pointers.
 func TestRejoinAfterClockWasAhead(t *testing.T) {
+	t.Parallel()
 	for _, pause := range []time.Duration{0, time.Minute, 20 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			const size = 6

@@ -17,6 +17,7 @@ import (
 // Three new hosts that list each other as seeds form one overlay, although none is configured as
 // the founder.
 func TestJoinMutualSeedsFormOneOverlay(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		o := &overlay{t: t}

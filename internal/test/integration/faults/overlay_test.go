@@ -300,6 +300,7 @@ func noSampling() p2p.Config {
 }
 
 func TestOverlayOfManyHosts(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		size := sizetest.Of(16, 32, 100)
 		_, o := simulated(t, size, noSampling())
@@ -319,6 +320,7 @@ func TestOverlayOfManyHosts(t *testing.T) {
 }
 
 func TestOverlayRespectsLinkLimit(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cfg := noSampling()
 		cfg.Node.Links.Cap = 40
@@ -339,6 +341,7 @@ func TestOverlayRespectsLinkLimit(t *testing.T) {
 }
 
 func TestOverlayOfFewHosts(t *testing.T) {
+	t.Parallel()
 	for size := 1; size <= 3; size++ {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -363,6 +366,7 @@ func TestOverlayOfFewHosts(t *testing.T) {
 
 // This test runs in real time, so its timeouts are long enough for an overloaded computer.
 func TestOverlayOnLoopbackTCP(t *testing.T) {
+	t.Parallel()
 	const timeout = time.Hour
 	size := sizetest.Of(8, 16, 100)
 	o := &overlay{t: t, rng: rand.New(rand.NewPCG(1, 3)), slow: timeout}
@@ -377,6 +381,7 @@ func TestOverlayOnLoopbackTCP(t *testing.T) {
 // Two overlays with different network names share hosts. Neither may see the other's objects or
 // nodes.
 func TestNetworksOnSharedHostsAreIsolated(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 5})
 		red := &overlay{t: t, rng: rand.New(rand.NewPCG(1, 1))}
@@ -408,6 +413,7 @@ func TestNetworksOnSharedHostsAreIsolated(t *testing.T) {
 // its neighbors detect a server's death, so lookups may return a dead server first until its
 // pointers expire, but not afterwards.
 func TestLocateAfterServerCrashes(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, o := simulated(t, 24, noSampling())
 		time.Sleep(30 * time.Second)
@@ -442,6 +448,7 @@ func TestLocateAfterServerCrashes(t *testing.T) {
 
 // Publishes, lookups and messages succeed when the network drops 2 % of the packets.
 func TestOverlayWithPacketLoss(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, o := simulatedOn(t, p2ptest.Config{QUIC: true}, 16, p2p.Config{})
 		net.SetLoss(0.02)

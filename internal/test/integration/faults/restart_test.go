@@ -17,6 +17,7 @@ import (
 // must rejoin quickly, although its neighbors consider their connections to the old address open
 // for another 30 seconds.
 func TestRejoinAtNewAddressAfterCrash(t *testing.T) {
+	t.Parallel()
 	for _, pause := range []time.Duration{0, time.Second, 5 * time.Second, 7 * time.Second, 10 * time.Second, 15 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			const size = 6

@@ -17,6 +17,7 @@ import (
 // and stays connected to the neighbors. The neighbors must use the new address, so that the first
 // join attempt succeeds.
 func TestRejoinWhileOldHostStillRuns(t *testing.T) {
+	t.Parallel()
 	for seed := range 12 {
 		synctest.Test(t, func(t *testing.T) {
 			network := p2ptest.NewNet(t, p2ptest.Config{Seed: uint64(seed + 1)})

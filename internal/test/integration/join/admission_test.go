@@ -79,6 +79,7 @@ func (a *authority) join(node int) error {
 }
 
 func TestCertificateIsRequiredToJoin(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const year = 365 * 24 * time.Hour
 		a := newAuthority(t, 6)
@@ -111,6 +112,7 @@ func TestCertificateIsRequiredToJoin(t *testing.T) {
 // A node that requires certificates refuses to join through a seed without one, and reports the
 // reason.
 func TestCertificateIsRequiredOfSeed(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 2)
 		a.addNode()
@@ -125,6 +127,7 @@ func TestCertificateIsRequiredOfSeed(t *testing.T) {
 }
 
 func TestCertificateExpiryAndRevocationCloseLinks(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 4)
 		for i, ttl := range []time.Duration{1000 * time.Hour, 1000 * time.Hour, time.Hour, 1000 * time.Hour} {
@@ -159,6 +162,7 @@ func TestCertificateExpiryAndRevocationCloseLinks(t *testing.T) {
 
 // A node that renews its certificate before expiry keeps its links and objects.
 func TestCertificateRenewalKeepsLinks(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 3)
 		for i := range 3 {
@@ -191,6 +195,7 @@ func TestCertificateRenewalKeepsLinks(t *testing.T) {
 
 // Each direct stream presents a certificate, because the server may have no link to the requester.
 func TestCertificateIsRequiredForStreams(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 2)
 		for i := range 2 {
@@ -224,6 +229,7 @@ func TestCertificateIsRequiredForStreams(t *testing.T) {
 }
 
 func TestCertificateIsValidatedByNew(t *testing.T) {
+	t.Parallel()
 	hosts := p2ptest.Loopback(t, 1, 2)
 	a := &authority{t: t, key: p2ptest.Key(99, 0), hosts: hosts}
 	a.id, _ = peer.IDFromPrivateKey(a.key)
@@ -244,6 +250,7 @@ func TestCertificateIsValidatedByNew(t *testing.T) {
 // Nodes that present certificates without requiring them interoperate both with nodes that require
 // certificates and with nodes that have none. This allows a gradual rollout.
 func TestCertificateGradualRollout(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 3)
 		a.addNode(tapestry.WithAdmission(nil, a.certificate(0, time.Hour), nil))

@@ -89,6 +89,7 @@ func (o *firewalledOverlay) inTables(id tapestry.ID) bool {
 // A client behind a firewall can publish, receive and send messages, survive the crash of a router,
 // and withdraw. It never appears in the routing tables of members.
 func TestClientBehindFirewall(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newFirewalledOverlay(t, 12, tapestry.ModeClient)
 		client, g, theirs := o.nodes[12], tapestry.GUIDFromBytes([]byte("mine")), tapestry.GUIDFromBytes([]byte("theirs"))
@@ -144,6 +145,7 @@ func setReachability(t *testing.T, h host.Host, r network.Reachability) {
 // In ModeAuto, a node starts as a server and then follows its host's reachability. Its objects stay
 // published across mode changes.
 func TestModeAutoFollowsReachability(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newFirewalledOverlay(t, 8, tapestry.ModeAuto)
 		for i, n := range o.nodes {
@@ -183,6 +185,7 @@ func TestModeAutoFollowsReachability(t *testing.T) {
 }
 
 func TestClientNeedsSeeds(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, err := tapestry.New(p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host(), tapestry.WithMode(tapestry.ModeClient))
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 
 // After a network outage of four hours, a node regains all its neighbors within two minutes.
 func TestRejoinAfterLongOutage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 5
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 3, QUIC: true})

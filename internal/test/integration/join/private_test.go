@@ -19,6 +19,7 @@ import (
 // A private overlay admits only the peers that WithAllow accepts, and does not dial other peers. A
 // peer that is allowed later can then join.
 func TestPrivateOverlayAdmitsOnlyAllowedPeers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := network.Hosts(4, tapestry.HostOptions(tapestry.DefaultMaxLinks))
@@ -69,6 +70,7 @@ func TestPrivateOverlayAdmitsOnlyAllowedPeers(t *testing.T) {
 }
 
 func TestPrivateOverlayRejectsNilFilter(t *testing.T) {
+	t.Parallel()
 	if _, err := tapestry.New(p2ptest.Loopback(t, 1, 1)[0], tapestry.WithAllow(nil)); !errors.Is(err, tapestry.ErrOption) {
 		t.Errorf("error %v", err)
 	}

@@ -93,11 +93,13 @@ func TestGatherMergerFailureLosesOnlyItsSubtree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(hosts))
 		new(pollCounter).handlePolls(nodes, 0)
+		hang, release := context.WithCancel(t.Context())
+		defer release()
 		for how, merge := range map[string]func() ([]byte, error){
 			"it will not": func() ([]byte, error) { return nil, errors.New("it will not") },
 			"panicked":    func() ([]byte, error) { panic("as you wish") },
 			"in time": func() ([]byte, error) {
-				time.Sleep(time.Minute)
+				<-hang.Done()
 				return nil, nil
 			},
 			"at most 65536": func() ([]byte, error) { return make([]byte, tapestry.MaxPayload+1), nil },
@@ -106,6 +108,9 @@ func TestGatherMergerFailureLosesOnlyItsSubtree(t *testing.T) {
 				n.HandleMerge("poll", mergeFunc(func([]byte, []byte) ([]byte, error) { return merge() }))
 			}
 			g, all := poll(t, nodes[hosts-1], tapestry.Everybody)
+			if how == "in time" {
+				release()
+			}
 			if g.Nodes != all.Count || g.Nodes == hosts || g.Nodes < hosts/4 || len(g.Missing) == 0 || g.Failed != len(g.Missing) {
 				t.Errorf("%s: %d answers, %+v", how, all.Count, g)
 			}
@@ -125,23 +130,25 @@ type mergeFunc func(a, b []byte) ([]byte, error)
 
 func (f mergeFunc) Merge(a, b []byte) ([]byte, error) { return f(a, b) }
 
+// With MaxAge, each handler runs once for all requesters, and again only after MaxAge has passed.
 func TestGatherMaxAgeSharesCachedReplies(t *testing.T) {
 	t.Parallel()
+	const maxAge = 5 * time.Second
 	hosts := sizetest.Of(14, 30, 30)
 	synctest.Test(t, func(t *testing.T) {
 		var a pollCounter
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(hosts))
 		a.handlePolls(nodes, 0)
 		for _, n := range nodes {
-			if g, all := poll(t, n, tapestry.Everybody, tapestry.MaxAge(time.Minute)); all.Count != hosts || g.Age > 2*time.Second {
+			if g, all := poll(t, n, tapestry.Everybody, tapestry.MaxAge(maxAge)); all.Count != hosts || g.Age > 2*time.Second {
 				t.Errorf("%+v", g)
 			}
 		}
 		if int(a.Load()) != hosts {
 			t.Errorf("%d nodes have answered %d times", hosts, a.Load())
 		}
-		time.Sleep(2 * time.Minute)
-		if g, _ := poll(t, nodes[3], tapestry.Everybody, tapestry.MaxAge(time.Minute)); g.Age > 2*time.Second || int(a.Load()) != 2*hosts {
+		time.Sleep(2 * maxAge)
+		if g, _ := poll(t, nodes[3], tapestry.Everybody, tapestry.MaxAge(maxAge)); g.Age > 2*time.Second || int(a.Load()) != 2*hosts {
 			t.Errorf("after MaxAge: %+v, %d answers", g, a.Load())
 		}
 		if _, err := nodes[3].Gather(t.Context(), tapestry.Everybody, "other", nil); !errors.Is(err, tapestry.ErrNoHandler) {

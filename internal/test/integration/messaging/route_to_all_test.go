@@ -178,6 +178,7 @@ func TestRouteToAllReport(t *testing.T) {
 // A crashed server delays only the first message, although the roots keep listing it until its
 // pointers expire.
 func TestRouteToAllWithDeadServer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(8))
@@ -212,6 +213,7 @@ func slowServer(t *testing.T) (nodes []*tapestry.Node, g tapestry.GUID, slow cha
 // A server refuses messages while its handler has hundreds pending. The sender must not treat it as
 // dead, and must reach it as soon as the backlog clears.
 func TestRouteToAllWithOverloadedServer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g, slow := slowServer(t)
 		var calls sync.WaitGroup
@@ -240,6 +242,7 @@ func TestRouteToAllWithOverloadedServer(t *testing.T) {
 // A server's handler takes longer than the sender's timeout. The sender must not treat the server
 // as dead, and must deliver the next message without delay.
 func TestRouteToAllWithSlowServer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g, slow := slowServer(t)
 		want := tapestry.MulticastReport{Reached: 3, Handled: 3, Failed: 1}

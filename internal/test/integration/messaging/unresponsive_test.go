@@ -19,6 +19,7 @@ import (
 // Two nodes serve an object, and one of them is disconnected from the overlay. Its lookups for
 // other servers cannot reach the roots, so they must fail with ErrUnknown, not ErrNotFound.
 func TestOpenStreamWithUnreachableRoots(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(8))
@@ -48,6 +49,7 @@ func TestOpenStreamWithUnreachableRoots(t *testing.T) {
 // server when the nearest one is unusable, either because the caller excludes it or because its
 // delegated provider is gone.
 func TestLocateContinuesPastUnusableServers(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{
 			Seed: 1, Latency: func(int, int) time.Duration { return 50 * time.Millisecond },
@@ -92,6 +94,7 @@ func TestLocateContinuesPastUnusableServers(t *testing.T) {
 
 // OpenStream must not append to the caller's option slice, which concurrent calls may share.
 func TestOpenStreamDoesNotModifyOptions(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		opts := make([]tapestry.LocateOption, 2)
 		opts[0] = tapestry.First()
@@ -106,6 +109,7 @@ func TestOpenStreamDoesNotModifyOptions(t *testing.T) {
 // server, but it cannot be queried for its providers, so the lookup must fail with ErrUnknown, not
 // ErrNotFound.
 func TestLocateProviderOfUnresponsiveServer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(6), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithDelegations())
@@ -129,6 +133,7 @@ func TestLocateProviderOfUnresponsiveServer(t *testing.T) {
 // Five of six servers that publish for delegated providers have just crashed. A lookup must query
 // them concurrently, so that their timeouts do not add up.
 func TestLocateQueriesUnresponsiveServersConcurrently(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Greeters(t, net.Hosts(10), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithDelegations())

@@ -20,6 +20,7 @@ import (
 // A drained node withdraws all its objects but remains a member. After a restart it serves the
 // objects again.
 func TestDrainWithdrawsObjectsAndKeepsMembership(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		disk := dsync.MutexWrap(datastore.NewMapDatastore())

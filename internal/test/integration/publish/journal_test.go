@@ -32,6 +32,7 @@ func waitResumed(t *testing.T, n *tapestry.Node) (tapestry.Resume, time.Duration
 
 // After a crash, a node republishes its objects as a batch, except those that it had withdrawn.
 func TestJournalRepublishesAfterCrash(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		many := sizetest.Of(100, 500, 500)
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(many+1)
@@ -69,6 +70,7 @@ func TestJournalRepublishesAfterCrash(t *testing.T) {
 // A node crashes after it has journaled a batch of withdrawals, and before the roots have
 // acknowledged them. It must complete the withdrawals after the restart.
 func TestJournalReplaysBatchWithdrawal(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(100)
 		hosts, first, others := nodetest.WithDisk(t, 4, d)
@@ -113,6 +115,7 @@ func TestJournalReplaysBatchWithdrawal(t *testing.T) {
 // A node crashes after it has journaled a withdrawal, and before the roots have acknowledged it.
 // The node must complete the withdrawal after the restart.
 func TestJournalReplaysWithdrawal(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, g := nodetest.NewDisk(), nodetest.GUIDs(1)[0]
 		hosts, first, others := nodetest.WithDisk(t, 4, d)
@@ -160,6 +163,7 @@ func TestJournalReplaysWithdrawal(t *testing.T) {
 
 // Leave withdraws the node's objects but keeps them in the journal, so a restart republishes them.
 func TestJournalRepublishesAfterLeave(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, g := nodetest.NewDisk(), nodetest.GUIDs(1)[0]
 		hosts, first, others := nodetest.WithDisk(t, 3, d)
@@ -186,6 +190,7 @@ func TestJournalRepublishesAfterLeave(t *testing.T) {
 }
 
 func TestJournalOnFullDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(2)
 		hosts, first, others := nodetest.WithDisk(t, 3, d)
@@ -230,6 +235,7 @@ func TestJournalOnFullDisk(t *testing.T) {
 
 // A failed publish leaves no journal entry, so a restart does not publish the object.
 func TestJournalOmitsFailedPublish(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, g := nodetest.NewDisk(), nodetest.GUIDs(1)[0]
 		h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
@@ -260,6 +266,7 @@ func TestJournalOmitsFailedPublish(t *testing.T) {
 // Two callers publish the same objects concurrently, and both time out. The journal must list
 // exactly the objects that ended up being served.
 func TestJournalOmitsConcurrentFailedPublishes(t *testing.T) {
+	t.Parallel()
 	all := nodetest.GUIDs(40)
 	each := func(ctx context.Context, n *tapestry.Node) {
 		for _, g := range all[:10] {
@@ -296,6 +303,7 @@ func TestJournalOmitsConcurrentFailedPublishes(t *testing.T) {
 }
 
 func TestJournalReportsCorruptEntry(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, g := nodetest.NewDisk(), nodetest.GUIDs(1)[0]
 		hosts, first, _ := nodetest.WithDisk(t, 1, d)
@@ -321,6 +329,7 @@ func TestJournalReportsCorruptEntry(t *testing.T) {
 // Concurrent publishes and withdrawals of an object may leave it in either state, but the journal
 // and the core must agree on that state.
 func TestJournalMatchesCoreAfterConcurrentCalls(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(40)
 		_, first, _ := nodetest.WithDisk(t, 3, d)

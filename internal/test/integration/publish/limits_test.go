@@ -16,6 +16,7 @@ import (
 // A node that has reached a limit refuses new pointers, tells the publisher which limit it is, and
 // counts the refusal. It evicts nothing.
 func TestLimitRefusalsAreReportedAndCounted(t *testing.T) {
+	t.Parallel()
 	for name, full := range map[string]struct {
 		limits    tapestry.Limits
 		wantLimit string
@@ -61,6 +62,7 @@ func TestLimitRefusalsAreReportedAndCounted(t *testing.T) {
 
 // A batch that exceeds a limit fails with a LimitError, without waiting for a timeout.
 func TestLimitFailsBatchQuickly(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, all := nodetest.Settled(t, 2, tapestry.WithLimits(tapestry.Limits{PointersPerNode: 100})), nodetest.GUIDs(400)
 		began := time.Now()
@@ -78,6 +80,7 @@ func TestLimitFailsBatchQuickly(t *testing.T) {
 // A node keeps at most ServersPerGUID servers of an object, and counts those that it refuses or
 // evicts.
 func TestLimitOfServersPerGUID(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes, g := nodetest.Settled(t, 5, tapestry.WithLimits(tapestry.Limits{ServersPerGUID: 2})), nodetest.GUIDs(1)[0]
 		refused, evicted := uint64(0), uint64(0)
@@ -103,6 +106,7 @@ func TestLimitOfServersPerGUID(t *testing.T) {
 // A delegated provider that exceeds the per-server pointer limit gets ErrLimit quickly. The call
 // aborts and does not send the remaining objects.
 func TestLimitAbortsDelegatedPublish(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit, count = 1000, 12_000
 		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 10 * time.Millisecond }}).Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks))
@@ -123,6 +127,7 @@ func TestLimitAbortsDelegatedPublish(t *testing.T) {
 }
 
 func TestLimitAbortsPublishObjects(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit, count = 1000, 12_000 // enough for two concurrent batches
 		d := nodetest.NewDisk()

@@ -19,6 +19,7 @@ import (
 // A publish fails if too few roots have capacity for it. The object is then neither served nor
 // journaled, even if one root has acknowledged it.
 func TestResumeOmitsPublishRefusedByLimit(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := nodetest.NewDisk()
 		_, first, _ := nodetest.WithDisk(t, 2, d, tapestry.WithLimits(tapestry.Limits{Pointers: 2}))
@@ -36,6 +37,7 @@ func TestResumeOmitsPublishRefusedByLimit(t *testing.T) {
 // A restarted node serves its journaled objects before it has republished them. It accepts messages
 // that follow pointers of its previous run, and its own lookups find the objects.
 func TestResumeServesObjectsBeforeRepublish(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d, all := nodetest.NewDisk(), nodetest.GUIDs(300)
 		hosts, first, others := nodetest.WithDisk(t, 8, d)
@@ -81,6 +83,7 @@ func TestResumeServesObjectsBeforeRepublish(t *testing.T) {
 // If other nodes have no capacity for a journaled object after a restart, the node keeps serving
 // the object and retries until the publish succeeds. It never withdraws the object.
 func TestResumeRetriesUntilCapacityIsFree(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		// A neighbor may use at most half of a node's remaining capacity: 10 of 20 pointers for the first
 		// neighbor. That leaves 5 for the restarted node, which needs 8.
@@ -132,6 +135,7 @@ func TestResumeRetriesUntilCapacityIsFree(t *testing.T) {
 // A node restarts at a new address six times within seconds. Each time it must rejoin quickly, and
 // its objects must be found again.
 func TestResumeAfterRapidRestarts(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(10) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 1))

@@ -19,6 +19,7 @@ import (
 // Withdrawn objects do not count against the pointer limit, so over time a node can publish many
 // more objects than the limit.
 func TestWithdrawalFreesCapacity(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit, rounds = 100, 10
 		_, first, others := nodetest.WithDisk(t, 5, nodetest.NewDisk(), tapestry.WithLimits(tapestry.Limits{PointersPerNode: limit}))
@@ -50,6 +51,7 @@ func TestWithdrawalFreesCapacity(t *testing.T) {
 // Objects are withdrawn during a network outage. The withdrawals must reach all nodes soon after
 // the outage ends, even if the server restarted in between.
 func TestWithdrawalPropagatesAfterOutage(t *testing.T) {
+	t.Parallel()
 	for _, again := range []bool{false, true} {
 		t.Run(fmt.Sprintf("restart=%v", again), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testWithdrawalDuringOutage(t, again) })
@@ -111,6 +113,7 @@ func testWithdrawalDuringOutage(t *testing.T, again bool) {
 // withdrawals succeed locally. They must still reach the other nodes when it rejoins, even after a
 // restart.
 func TestWithdrawalWhileIsolatedSurvivesRestart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 5
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 3})
