@@ -5,9 +5,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// nextRouter returns a client's next hop: its usable router with the smallest δ to key, so that the
-// paths to an object's roots diverge at the first hop. If no router is usable, the result is Wait.
-// A client is the root only of its own ID.
+// nextRouter returns the next hop for a client. Of the client's usable routers, it picks the one
+// with the smallest surrogate distance δ to key, so that the paths to an object's roots diverge at
+// the first hop. If no router is usable, the Hop has Wait set. A client is the root only of its own
+// ID.
 func (t *Tables) nextRouter(key idspace.ID, skip Skip) Hop {
 	if key == t.Self {
 		return Hop{To: t.Self, Rule: wire.Rule_RULE_ROOT}

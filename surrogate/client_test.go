@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A client sends each request to its router with the smallest δ, and is the root only of its own
-// ID.
+// A client sends each request to the router with the smallest surrogate distance δ to the key. The
+// client is the root only of its own ID.
 func TestClientRoutesToClosestRouter(t *testing.T) {
 	checkScenarios(t, func(t *rapid.T, s *scenario) {
 		s.tables.Client = true

@@ -14,8 +14,8 @@ type candidate struct {
 	usability usability  // best usability among the nodes offered
 }
 
-// offer makes id the candidate if it is usable and closer to key than the current candidate, if
-// any.
+// offer makes id the best next hop so far, if id is usable and closer to key than the previous
+// best.
 func (c *candidate) offer(space idspace.Space, key, id idspace.ID, v usability) {
 	if v == usable && (c.usability != usable || space.Closer(id, c.id, key)) {
 		c.id = id
@@ -23,7 +23,7 @@ func (c *candidate) offer(space idspace.Space, key, id idspace.ID, v usability) 
 	c.usability = max(c.usability, v)
 }
 
-// hop returns a Hop to the candidate, or a waiting Hop if no usable node was offered.
+// hop returns a Hop to the best node found. If no usable node was offered, the Hop has Wait set.
 func (c *candidate) hop(level int, d idspace.Digit) Hop {
 	if c.usability != usable {
 		return Hop{Level: level, Digit: d, Wait: true}
@@ -31,12 +31,13 @@ func (c *candidate) hop(level int, d idspace.Digit) Hop {
 	return Hop{To: c.id, Rule: wire.Rule_RULE_CLOSER, Level: level, Digit: d}
 }
 
-// detour returns the next hop when the slot at blocked has no usable node. It picks the usable node
-// with the smallest δ among those closer to key than Self. If there is none, the route waits until
-// heartbeat has cleared or removed the suspects.
+// detour returns the next hop when the preferred slot, at position blocked, has no usable node. It
+// picks the usable node that is closest to key, provided that the node is closer than Self. If
+// there is none, the request must wait until heartbeat probes have cleared or removed the suspected
+// nodes.
 func (t *Tables) detour(key idspace.ID, skip *Skip, blocked cursor) Hop {
 	best := candidate{usability: unusable}
-	// Slots are visited in order of δ, so the first slot with a usable node has the closest one.
+	// Slots are visited in order of distance to key, so stop at the first slot with a usable node.
 	for c := blocked; best.usability != usable; {
 		slot := t.nextSlot(key, &c)
 		if slot == nil {
@@ -51,8 +52,8 @@ func (t *Tables) detour(key idspace.ID, skip *Skip, blocked cursor) Hop {
 }
 
 // rootOrLeaf returns the next hop when all slots closer to key than Self are empty. Self is then
-// the root, unless a leaf set member has a smaller δ. That can happen only while the member is
-// missing from its slot in the map.
+// the root, unless a leaf set member is closer to key. Such a member exists only while it is
+// missing from the neighbor map.
 func (t *Tables) rootOrLeaf(key idspace.ID, skip *Skip) Hop {
 	level := max(t.Map.Levels()-1, 0)
 	digit := t.Space.Digit(t.Self, level)
@@ -64,8 +65,9 @@ func (t *Tables) rootOrLeaf(key idspace.ID, skip *Skip) Hop {
 	return best.hop(level, digit)
 }
 
-// offerLeaves offers best each leaf set member with a smaller δ than Self. Such a member must have
-// the prefix that Self and key share, so a cheap mask comparison rules out most members first.
+// offerLeaves calls best.offer for each leaf set member that is closer to key than Self. Such a
+// member must start with the common prefix of Self and key, so a cheap mask comparison rules out
+// most members first.
 func (t *Tables) offerLeaves(key idspace.ID, skip *Skip, best *candidate) {
 	bitsPerDigit := bits.TrailingZeros(uint(t.Space.Radix()))
 	mask := ^(^uint64(0) >> (bitsPerDigit * t.Space.CommonPrefix(key, t.Self)))

@@ -13,9 +13,11 @@ type Hole struct {
 	Digit idspace.Digit
 }
 
-// Holes appends the empty slots that a route to key skips at this node and that might contain an
-// unknown node. It omits slots within the covered span of the leaf set, and levels at which no node
-// is known. A slot that has only excluded nodes counts as a hole, because it may contain others.
+// Holes appends to holes the empty slots that a route to key skips at this node. An unknown node in
+// such a slot would be closer to key. A slot with only excluded nodes counts as empty.
+//
+// Holes omits the slots whose ID range the leaf set is known to cover completely (see
+// leafset.Set.Covered), and the levels at which no node is known.
 func (t *Tables) Holes(holes []Hole, key idspace.ID, excluded []idspace.ID) []Hole {
 	mask := idspace.Digit(t.Space.Radix() - 1)
 	for l := range t.levels() {
@@ -36,7 +38,8 @@ func (t *Tables) occupied(level int, d idspace.Digit, excluded []idspace.ID) boo
 	})
 }
 
-// levels returns the number of levels up to the deepest one with a known node, counting t.Away.
+// levels returns the number of map levels up to the deepest one with a known node. The unreachable
+// nodes in t.Away count as known.
 func (t *Tables) levels() int {
 	n := t.Map.Levels()
 	for _, id := range t.Away {

@@ -13,8 +13,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// partialTables returns the tables of a random node that knows a random subset of nodes. One
-// truthful claim has extended its covered span.
+// partialTables returns the tables of a random node that knows a random subset of nodes. The
+// covered span of its leaf set (the arc without unknown nodes) is extended by one truthful peer
+// claim.
 func partialTables(t *rapid.T, space idspace.Space, nodes []idspace.ID) *surrogate.Tables {
 	self := rapid.SampledFrom(nodes).Draw(t, "self")
 	known := rapid.SliceOfDistinct(rapid.SampledFrom(nodes), rapid.ID[idspace.ID]).Draw(t, "known")
@@ -27,8 +28,8 @@ func partialTables(t *rapid.T, space idspace.Space, nodes []idspace.ID) *surroga
 	return tables
 }
 
-// If a node wrongly considers itself the root, Holes must return the slot of the true root, unless
-// the node knows no other node at that level.
+// A node with incomplete tables may wrongly consider itself the root. Holes must then return the
+// slot in which the true root belongs, unless the node knows no other node at that slot's level.
 func TestHolesIncludesSlotOfTrueRoot(t *testing.T) {
 	for _, digitBits := range []int{2, 4} {
 		space, wrongRoots := newSpace(t, 8, digitBits), 0

@@ -43,8 +43,8 @@ func randomIDs(r *rand.Rand, n int) []idspace.ID {
 	return ids
 }
 
-// buildTables returns the tables of node self after all of nodes were offered to them with random
-// RTTs.
+// buildTables returns the routing tables of node self. It tries to insert each of nodes, with a
+// random RTT.
 func buildTables(space idspace.Space, self idspace.ID, nodes []idspace.ID, r *rand.Rand) *surrogate.Tables {
 	t := &surrogate.Tables{
 		Space: space, Self: self,
@@ -89,7 +89,7 @@ type fataler interface {
 }
 
 // route follows Next from start until a node reports itself as root, and returns that node and the
-// number of hops. It fails the test if a hop does not reduce δ.
+// number of hops. It fails the test if a hop does not reduce the surrogate distance δ to key.
 func (n *network) route(t fataler, start, key idspace.ID, skip surrogate.Skip) (root idspace.ID, hops int) {
 	t.Helper()
 	at := start

@@ -64,8 +64,8 @@ func (s *reference) slot(level int, d idspace.Digit) []idspace.ID {
 	return ids
 }
 
-// next picks from the first nonempty slot in order of δ, or takes a detour if that slot has no
-// usable node.
+// next is the reference for Tables.Next. It picks a node from the nonempty slot closest to key. If
+// that slot has no usable node, it picks another node that is closer to key than self.
 func (s *reference) next(key idspace.ID) surrogate.Hop {
 	last := 0
 	for _, n := range s.inMap {
@@ -97,7 +97,7 @@ func (s *reference) next(key idspace.ID) surrogate.Hop {
 	return surrogate.Hop{To: s.self, Rule: wire.Rule_RULE_ROOT, Level: last, Digit: s.space.Digit(s.self, last)}
 }
 
-// nearer returns all known nodes that have a smaller δ than self and are not excluded.
+// nearer returns all known nodes that are closer to key than self and are not excluded.
 func (s *reference) nearer(key idspace.ID) (ids []idspace.ID) {
 	mine := deltaString(s.space, s.self, key)
 	for _, n := range s.inMap {
@@ -138,8 +138,8 @@ func drawScenario(t *rapid.T, space idspace.Space) *scenario {
 	nodes, r := tinyNodes.Draw(t, "nodes"), source.Draw(t, "rtt")
 	s := &scenario{nodes: nodes[1:], key: idspace.ID{rapid.Byte().Draw(t, "key")}}
 	s.tables = buildTables(space, nodes[0], s.nodes, r)
-	// Remove random entries. Membership never leaves a hole that a leaf set member could fill, but
-	// Next must be correct even then.
+	// Remove random entries from the map. In a real node, package membership would refill an empty
+	// slot from the leaf set, but Next must be correct even without that.
 	for _, id := range subset(t, s.nodes, "not in map") {
 		s.tables.Map.Remove(id)
 	}
@@ -170,8 +170,8 @@ func TestNextMatchesReference(t *testing.T) {
 	})
 }
 
-// For any tables, the next hop reduces δ and is not excluded, tried or suspected. A node never
-// reports itself as root while it knows a closer node.
+// For any tables, the next hop is closer to the key and is not excluded, tried or suspected. A node
+// never reports itself as root while it knows a closer node.
 func TestNextKeepsItsInvariants(t *testing.T) {
 	checkScenarios(t, func(t *rapid.T, s *scenario) {
 		hop := s.tables.Next(s.key, s.skip)
@@ -357,8 +357,9 @@ func BenchmarkNextHop(b *testing.B) {
 	}
 }
 
-// Course and Heirs must not change while Turns is unchanged. In particular, neither suspicion nor
-// an RTT update that keeps a slot's order affects them.
+// Callers cache the results of Course and Heirs (the successors), so these must not change while
+// the change counter Turns stays the same. In particular, they must not depend on suspicion, or on
+// an RTT update that keeps a slot's order.
 func TestCoursesAndHeirsFollowTurns(t *testing.T) {
 	checkScenarios(t, func(t *rapid.T, s *scenario) {
 		type result struct {

@@ -11,7 +11,7 @@ const (
 	Joining               // a join is in progress
 	Active                // a full member
 	Client                // not a member, but connected through members that act as its routers
-	Leaving               // handing over its pointers; still answers requests
+	Leaving               // handing its pointers to other nodes; still answers requests
 	GivingUp              // leaving before its join completed; has never answered as root
 	phases                // number of phases
 )

@@ -6,9 +6,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Root returns the root of key among nodes: the node with the smallest δ, or the zero ID if nodes
-// is empty. It compares all nodes, so it can serve as a reference for the hop-by-hop result of
-// Next.
+// Root returns the root of key among nodes: the node with the smallest surrogate distance δ to key.
+// It returns the zero ID if nodes is empty. Root compares all nodes, so it can serve as a reference
+// for the hop-by-hop result of Next.
 func Root(space idspace.Space, nodes []idspace.ID, key idspace.ID) idspace.ID {
 	var root idspace.ID
 	for i, id := range nodes {
@@ -19,8 +19,9 @@ func Root(space idspace.Space, nodes []idspace.ID, key idspace.ID) idspace.ID {
 	return root
 }
 
-// Heirs returns the successors of Self for key: up to k known nodes, including suspects, that
-// follow Self in order of δ. If Self is the root of key and fails, they become root in this order.
+// Heirs returns up to k successors of Self for key: the known nodes that are next closest to key
+// after Self, including suspects. If Self is the root of key and fails, they become root in this
+// order.
 func (t *Tables) Heirs(key idspace.ID, k int) []idspace.ID {
 	if k <= 0 {
 		return nil
@@ -51,8 +52,8 @@ func (t *Tables) Heirs(key idspace.ID, k int) []idspace.ID {
 			consider(&side[i])
 		}
 	}
-	// A node that shares a longer prefix with Self follows it more closely. So search from the deepest
-	// level up, and stop once k successors from deeper levels are found.
+	// The closest successors share the longest prefix with Self. So search the map from the deepest
+	// level up, and stop once the deeper levels have supplied k successors.
 	for level := t.Map.Levels() - 1; level >= 0 && (len(successors) < k || t.Space.CommonPrefix(t.Self, successors[k-1]) <= level); level-- {
 		for d := range t.Space.Radix() {
 			slot := t.Map.Slot(level, idspace.Digit(d))

@@ -145,8 +145,8 @@ func TestPaper_IIIA_HopsAreAboutLog16OfN(t *testing.T) {
 	}
 }
 
-// JSAC §III-B: when a root fails, its keys map to another node. Heirs must predict these successors
-// in order.
+// JSAC §III-B: when a root fails, its keys map to a successor. Heirs must list the successors in
+// the order in which they become root.
 func TestPaper_IIIB_HeirsBecomeRootInTheirOrder(t *testing.T) {
 	for _, digitBits := range []int{2, 4} {
 		space := newSpace(t, 8, digitBits)

@@ -15,7 +15,7 @@ type Hop struct {
 	Rule  wire.Rule     // the rule that selected To; RULE_NONE if Wait is set
 	Level int           // level of the slot that determined the hop
 	Digit idspace.Digit // digit of the slot that determined the hop
-	Wait  bool          // all closer nodes are suspected or tried: hold the request
+	Wait  bool          // hold the request: all closer nodes are suspected or were tried
 }
 
 // Skip lists nodes that must not be chosen as the next hop.
@@ -32,8 +32,8 @@ type Tables struct {
 	Self   idspace.ID
 	Map    *neighbormap.Map
 	Leaves *leafset.Set
-	// Away lists nodes that are alive but that this node cannot reach. They are in neither table, and
-	// their empty slots count as holes that must be checked.
+	// Away lists nodes that are alive but unreachable from this node. They are in neither Map nor
+	// Leaves. If such a node belongs in an empty slot, Holes reports that slot for a hole check.
 	Away []idspace.ID
 	// Phase is this node's stage in the membership lifecycle.
 	Phase Phase
@@ -42,10 +42,10 @@ type Tables struct {
 	Client bool
 }
 
-// Next returns the next hop towards key (JSAC Fig. 3, NEXTHOP). It finds the first nonempty slot in
-// order of δ and picks its primary, or else one of its backups, or else any usable node with a
-// smaller δ than Self. Self is the root if neither the map nor the leaf set has a node with a
-// smaller δ.
+// Next returns the next hop towards key (JSAC Fig. 3, NEXTHOP). It finds the nonempty slot that is
+// closest to key by surrogate distance δ, and picks the slot's first usable node. If the slot has
+// none, it picks any usable node that is closer to key than Self. Self is the root if neither the
+// map nor the leaf set has a closer node.
 func (t *Tables) Next(key idspace.ID, skip Skip) Hop {
 	if t.Client {
 		return t.nextRouter(key, skip)
@@ -71,8 +71,8 @@ func (t *Tables) Next(key idspace.ID, skip Skip) Hop {
 	}
 }
 
-// Course is like Next, but ignores suspicion. Pointer placement uses it, because suspicion is
-// transient and must not make pointers move.
+// Course is like Next, but treats suspected nodes as usable. It determines the path along which
+// object pointers are stored: suspicion is transient and must not make pointers move.
 func (t *Tables) Course(key idspace.ID) Hop {
 	if t.Client {
 		return t.nextRouter(key, Skip{ignoreSuspicion: true})
@@ -88,16 +88,16 @@ func (t *Tables) Course(key idspace.ID) Hop {
 // be cached while the counter is unchanged.
 func (t *Tables) Turns() uint64 { return t.Map.Turns() + t.Leaves.Turns() }
 
-// cursor iterates over the slots of a neighbor map in order of δ.
+// cursor iterates over the slots of a neighbor map in order of surrogate distance to a key.
 type cursor struct {
 	level  int
 	digit  idspace.Digit // digit of the current slot
 	offset idspace.Digit // distance from the key's digit to the next slot's digit
 }
 
-// nextSlot advances c to the next nonempty slot and returns it, or nil if there is none. At each
-// level it scans from the key's digit up to Self's digit, because the nodes in later slots have a
-// larger δ than Self.
+// nextSlot advances c to the next nonempty slot and returns that slot, or nil if there is none. At
+// each level it scans from the key's digit up to Self's digit. The nodes in later slots are farther
+// from key than Self.
 func (t *Tables) nextSlot(key idspace.ID, c *cursor) []neighbormap.Neighbor {
 	mask := idspace.Digit(t.Space.Radix() - 1)
 	for c.level < t.Map.Levels() {
@@ -119,7 +119,7 @@ type usability uint8
 
 const (
 	absent   usability = iota // excluded or nonexistent
-	unusable                  // suspected or already tried; may still be the way to the root
+	unusable                  // suspected or already tried, but may still be alive
 	usable
 )
 
