@@ -21,8 +21,8 @@ func (m *Map) Wants(id idspace.ID, rtt time.Duration) bool {
 func (m *Map) Grow(n int) { m.all = slices.Grow(m.all, n) }
 
 // Insert adds n to its slot. It fails if n is already present (see Update), or if the slot is full
-// and n is not clearly closer than the farthest entry. evicted is the ID of the entry that n
-// replaced, or zero.
+// and n's RTT is not more than 10% below the slot's highest RTT. evicted is the ID of the entry
+// that n replaced, or zero.
 func (m *Map) Insert(n Neighbor) (evicted idspace.ID, ok bool) {
 	if !m.Wants(n.ID, n.RTT) {
 		return idspace.ID{}, false

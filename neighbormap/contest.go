@@ -6,9 +6,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Contest returns the entries that id would compete with: those of its slot, in order of RTT, if
-// the slot is full. It returns nil if the slot has room or already contains id. The caller must not
-// retain or modify the slice.
+// Contest returns the entries that id would compete with for a place in its slot, in order of RTT.
+// It returns nil if the slot has room or already contains id. The caller must not retain or modify
+// the slice.
 func (m *Map) Contest(id idspace.ID) []Neighbor {
 	slot, at := m.find(id)
 	if at >= 0 || len(slot) < m.bound {
@@ -23,5 +23,5 @@ func (m *Map) Room(id idspace.ID) int {
 	return max(m.bound-len(slot), 0)
 }
 
-// YieldsTo reports whether a node with the given RTT is close enough to replace n.
+// YieldsTo reports whether rtt is far enough below n's RTT for a node with that RTT to replace n.
 func (n Neighbor) YieldsTo(rtt time.Duration) bool { return clearlyNearer(rtt, n.RTT) }

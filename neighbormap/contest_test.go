@@ -9,8 +9,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// If Contest returns nil for a new node, Insert succeeds without an eviction. Otherwise Insert
-// evicts the slot's farthest entry exactly if YieldsTo is true for that entry.
+// Contest and YieldsTo must predict the result of Insert. If Contest returns nil for a new node,
+// Insert succeeds without an eviction. Otherwise Insert evicts the slot's last entry if and only if
+// YieldsTo is true for that entry.
 func TestContestPredictsInsert(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		draw := rapid.Custom(func(t *rapid.T) neighbormap.Neighbor {

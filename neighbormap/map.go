@@ -14,7 +14,7 @@ type State uint8
 // The states of a neighbor.
 const (
 	Alive   State = iota
-	Suspect       // missed an acknowledgement; routing avoids it until probes clear or remove it
+	Suspect       // missed an acknowledgement; avoided until probes show it alive or dead
 )
 
 // Neighbor is one entry of the map.
@@ -31,8 +31,8 @@ type Map struct {
 	perSlot int
 	bound   int // current slot capacity; see Bound
 
-	// all holds the neighbors ordered by level, then digit, then compare. ends[i] is the offset in all
-	// at which slot i ends and slot i+1 begins.
+	// all holds the neighbors of all slots, ordered by level, digit and RTT. ends[i] is the offset in
+	// all at which slot i ends and slot i+1 begins.
 	//
 	// Invariant: slot d of level l holds at most perSlot nodes, which share exactly l digits with self
 	// and continue with digit d. The slot for self's own digit is therefore empty. The deepest level
@@ -40,10 +40,10 @@ type Map struct {
 	all  []Neighbor
 	ends []uint16
 
-	pins    []idspace.ID // sorted by ID; see Pin
-	moved   []idspace.ID // see Moved
-	turns   uint64       // see Turns
-	changes uint64       // see Changes
+	pins    []idspace.ID // nodes that are joining the overlay, sorted by ID
+	moved   []idspace.ID // nodes to be returned by the next call of Moved
+	turns   uint64       // counts additions, removals and slot reorderings
+	changes uint64       // counts the changes that Check must inspect
 }
 
 // New returns an empty map for node self. Each slot holds up to perSlot nodes: a primary and

@@ -6,9 +6,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Moved returns the nodes whose position may have changed since the previous call: those that were
-// added or removed, and the other entries of every changed slot. Each appears once, in unspecified
-// order.
+// Moved returns the nodes whose position in the map may have changed since the previous call. These
+// are the added and removed nodes, and the other entries of every changed slot. Each appears once,
+// in unspecified order.
 func (m *Map) Moved() []idspace.ID {
 	moved := m.moved
 	m.moved = nil
@@ -19,7 +19,8 @@ func (m *Map) Moved() []idspace.ID {
 // reordered.
 func (m *Map) Turns() uint64 { return m.turns }
 
-// noteMoved records all entries of a changed slot for Moved.
+// noteMoved records that a slot has changed, so that the next call of Moved returns all its
+// entries.
 func (m *Map) noteMoved(slot []Neighbor) {
 	m.turns++
 	for i := range slot {

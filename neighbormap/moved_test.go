@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// position is everything that Map's methods reveal about a node's role in its slot.
+// position is a node's role in its slot, as reported by Map.Has, Map.Sole and Map.Primary.
 type position struct {
 	has, sole, primary bool
 	level              int

@@ -6,8 +6,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Pin records that node id is being inserted into the overlay, whether or not it is in the map yet.
-// Nodes that join concurrently must be told of pinned nodes (Hildrum et al. §4, pinned pointers).
+// Pin records that node id is joining the overlay, whether or not it is in the map yet. Other nodes
+// that join at the same time must be told about pinned nodes (Hildrum et al. §4, pinned pointers).
 func (m *Map) Pin(id idspace.ID) {
 	if i, pinned := slices.BinarySearchFunc(m.pins, id, idspace.Compare); !pinned {
 		m.pins = slices.Insert(m.pins, i, id)
