@@ -8,8 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// clockwise and counterclockwise compare two nodes by their ring distance from self in that
-// direction.
+// clockwise compares two nodes by their clockwise ring distance from self. The method
+// counterclockwise does the same for the other direction.
 func (s *Set) clockwise(a, b idspace.ID) int {
 	return idspace.Compare(idspace.Clockwise(s.self, a), idspace.Clockwise(s.self, b))
 }
@@ -33,7 +33,7 @@ func (s *Set) Insert(id idspace.ID) (evicted []idspace.ID, ok bool) {
 	}
 	before, up, down := s.All(), s.end(s.cw, s.up), s.end(s.ccw, s.down)
 	s.arrange(append(append(make([]idspace.ID, 0, len(before)+1), before...), id))
-	s.setSpan(up, down) // keep the span's endpoints; a new member between them is covered
+	s.setSpan(up, down) // keep the ends of the covered span where they were
 	s.noteMoved(id)
 	for _, member := range before {
 		if !s.Has(member) {
@@ -46,14 +46,15 @@ func (s *Set) Insert(id idspace.ID) (evicted []idspace.ID, ok bool) {
 }
 
 // Remove removes a node that may still be alive, and reports whether it was a member. The covered
-// span is cut off before the node. A member of the other side may fill the free position.
+// span must not contain a live non-member, so it is shortened to end before the node. A member of
+// the other side may fill the free position.
 func (s *Set) Remove(id idspace.ID) bool {
 	s.Doubt(id)
 	return s.Bury(id)
 }
 
-// Bury removes a dead node and reports whether it was a member. Unlike Remove, it does not cut off
-// the covered span, because no live node goes missing.
+// Bury removes a dead node and reports whether it was a member. Unlike Remove, it does not shorten
+// the covered span, because every live node on the span is still a member.
 func (s *Set) Bury(id idspace.ID) bool {
 	if !s.Has(id) {
 		return false

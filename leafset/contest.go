@@ -6,8 +6,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Contest describes a full side of the leaf set that a new node would enter, evicting the side's
-// farthest member.
+// Contest describes where a new node would be inserted on a full side of the leaf set. The
+// insertion would evict the farthest member of that side.
 type Contest struct {
 	Side []idspace.ID // current members, closest first; must not be retained or modified
 	At   int          // index in Side that the new node would take

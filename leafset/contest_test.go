@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Insert must put a node on the sides and at the indexes that Contests returns, evicting the
-// farthest member of each.
+// Contests must predict the result of Insert: the sides that a new node enters and its index on
+// each. Insert must evict the farthest member of each such side.
 func TestContestsPredictInsert(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		draw := rapid.Custom(func(t *rapid.T) idspace.ID { return idspace.ID{rapid.Byte().Draw(t, "id")} })

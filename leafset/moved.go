@@ -17,7 +17,7 @@ func (s *Set) Moved() []idspace.ID {
 // Turns returns a counter that increases whenever a member is added or removed.
 func (s *Set) Turns() uint64 { return s.turns }
 
-// noteMoved records for Moved that id was added or removed.
+// noteMoved records that id was added or removed, so that the next call of Moved returns it.
 func (s *Set) noteMoved(id idspace.ID) {
 	if !slices.Contains(s.moved, id) {
 		s.moved = append(s.moved, id)

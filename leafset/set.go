@@ -12,7 +12,7 @@ type State uint8
 // The states of a member.
 const (
 	Alive   State = iota
-	Suspect       // missed an acknowledgement; routing avoids it until probes clear or remove it
+	Suspect       // missed an acknowledgement; avoided until probes show it alive or dead
 )
 
 // Set is one node's leaf set. It is not safe for concurrent use.
@@ -23,15 +23,15 @@ type Set struct {
 	// cw and ccw hold the perSide closest members clockwise and counterclockwise, closest first. Every
 	// member is on at least one side.
 	cw, ccw []idspace.ID
-	// The covered span consists of cw[:up] and ccw[:down]. No other live node lies between its ends;
-	// see Vouch.
+	// up and down count the members on the covered span, which are cw[:up] and ccw[:down]. The covered
+	// span is the arc around self that is known to contain no other live node; see Vouch.
 	up, down int
 	// suspects lists the suspected members, without duplicates.
 	suspects []idspace.ID
 
-	moved   []idspace.ID // see Moved
-	turns   uint64       // see Turns
-	changes uint64       // see Changes
+	moved   []idspace.ID // nodes to be returned by the next call of Moved
+	turns   uint64       // counts additions and removals of members
+	changes uint64       // counts the changes that Check must inspect
 }
 
 // New returns an empty leaf set for node self, with room for perSide members on each side. It

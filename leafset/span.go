@@ -11,7 +11,8 @@ import (
 // not extend the span, because an unknown node may lie between two members that were learned from
 // different sources. Only peers' claims about their own spans extend it.
 
-// Claim is a peer's statement of its own covered span.
+// Claim is a peer's statement that it knows every live node on an arc around itself, its covered
+// span.
 type Claim struct {
 	Of idspace.ID // the peer that makes the claim
 	// Up and Down are the clockwise and counterclockwise ends of the peer's span. An end equals Of if
@@ -20,7 +21,8 @@ type Claim struct {
 	Named    []idspace.ID // every live node on the span except Of; may include other nodes
 }
 
-// Vouch extends the covered span, one member at a time, across each gap that c shows to be empty.
+// Vouch uses the peer's claim c to extend the covered span, the arc on which every live node is a
+// member. The span grows to the next member as long as c shows that no node lies in between.
 func (s *Set) Vouch(c *Claim) {
 	for s.up < len(s.cw) && c.empty(s.end(s.cw, s.up), s.cw[s.up]) {
 		s.up++
@@ -32,8 +34,8 @@ func (s *Set) Vouch(c *Claim) {
 	}
 }
 
-// end returns the end of the span on one side, given the number of that side's members that are
-// covered.
+// end returns the ID at which the covered span ends on one side. members is the number of that
+// side's members that lie on the span.
 func (s *Set) end(side []idspace.ID, members int) idspace.ID {
 	if members == 0 {
 		return s.self
@@ -41,7 +43,8 @@ func (s *Set) end(side []idspace.ID, members int) idspace.ID {
 	return side[members-1]
 }
 
-// empty reports whether c shows that there is no node strictly between a and b, going clockwise.
+// empty reports whether the claim shows that no node lies strictly between a and b, going
+// clockwise.
 func (c *Claim) empty(a, b idspace.ID) bool {
 	if !onArc(c.Down, c.Of, a, b) && !onArc(c.Of, c.Up, a, b) {
 		return false
@@ -68,7 +71,8 @@ func onArc(lo, hi, a, b idspace.ID) bool {
 	return idspace.Compare(toA, toB) <= 0 && idspace.Compare(toB, length) <= 0
 }
 
-// Doubt cuts off the covered span before id, because id may be a live node that is not a member.
+// Doubt shortens the covered span to end before id. The span must contain no live node that is not
+// a member, and id may be such a node.
 func (s *Set) Doubt(id idspace.ID) {
 	for s.up > 0 && s.clockwise(s.cw[s.up-1], id) >= 0 {
 		s.up--
@@ -94,9 +98,9 @@ func (s *Set) Span() (up, down int) { return s.up, s.down }
 // Complete reports whether every member is on the covered span.
 func (s *Set) Complete() bool { return s.up == len(s.cw) && s.down == len(s.ccw) }
 
-// Edge returns the member to ask in order to extend the covered span. It is the last covered member
-// on the shorter incomplete side, or that side's first member if none is covered. The set must not
-// be Complete.
+// Edge returns the member to query in order to extend the covered span. Of the sides that are not
+// fully covered, it takes the one with fewer covered members. It returns the last covered member of
+// that side, or the first member if none is covered. The set must not be Complete.
 func (s *Set) Edge() idspace.ID {
 	side, members := s.cw, s.up
 	if s.up == len(s.cw) || s.down < s.up && s.down < len(s.ccw) {
@@ -117,8 +121,8 @@ func (s *Set) coversRing() bool {
 	return s.up > 0 && s.down > 0 && s.clockwise(s.cw[s.up-1], s.ccw[s.down-1]) >= 0
 }
 
-// setSpan sets the covered span to the members from self clockwise to up and counterclockwise to
-// down, inclusive.
+// setSpan sets the ends of the covered span. The span then includes the members clockwise as far as
+// the ID up, and counterclockwise as far as the ID down.
 func (s *Set) setSpan(up, down idspace.ID) {
 	s.up, s.down = 0, 0
 	for s.up < len(s.cw) && s.clockwise(s.cw[s.up], up) <= 0 {
@@ -137,9 +141,11 @@ func (s *Set) checkSpan() error {
 	return nil
 }
 
-// Reach sets c.Up and c.Down from counts: the span covers the first up nodes of c.Named clockwise
-// from c.Of, and the first down nodes counterclockwise. Even a peer with an empty span knows its
-// adjacent nodes, so if receiver is adjacent to c.Of, the claim always covers the gap between them.
+// Reach sets the ends of the claimed span, c.Up and c.Down, from node counts. The span covers the
+// first up nodes of c.Named clockwise from c.Of, and the first down nodes counterclockwise.
+//
+// Every peer knows its two adjacent nodes on the ring. So if receiver is adjacent to c.Of, the
+// claim covers the gap between them even if the count is zero.
 func (c *Claim) Reach(up, down int, receiver idspace.ID) {
 	all := slices.Clone(c.Named)
 	slices.SortFunc(all, func(a, b idspace.ID) int {

@@ -9,7 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// model is a ring of 256 IDs with the true set of live nodes, and the leaf set of the node at home.
+// model is a ring of 256 IDs. It holds the true set of live nodes, and the leaf set under test,
+// which belongs to the node with ID home.
 type model struct {
 	set   *leafset.Set
 	alive [256]bool
@@ -33,8 +34,8 @@ func (w *model) randomPeer(t *rapid.T) (int, bool) {
 	return rapid.SampledFrom(all).Draw(t, "who"), true
 }
 
-// claim returns a truthful claim by node of that covers up IDs clockwise and down IDs
-// counterclockwise.
+// claim returns a truthful Claim by the node with ID "of". The claimed span extends over "up" IDs
+// clockwise and "down" IDs counterclockwise.
 func (w *model) claim(of, up, down int) *leafset.Claim {
 	c := &leafset.Claim{Of: place(of), Up: place(of), Down: place(of)}
 	for i := 1; i <= up; i++ {
@@ -70,8 +71,8 @@ func (w *model) covered(t *rapid.T) (all []int) {
 	return all
 }
 
-// Every live node on the covered span is a member, provided that new nodes are announced, only dead
-// nodes are buried, and claims are truthful.
+// Every live node on the covered span must be a member. The test assumes that the set is told of
+// every new node, that Bury is called only for dead nodes, and that peers' claims are truthful.
 func TestSpanContainsOnlyMembers(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &model{set: leafset.New(place(home), rapid.IntRange(1, 5).Draw(t, "side"))}
@@ -124,7 +125,7 @@ func TestSpanContainsOnlyMembers(t *testing.T) {
 	})
 }
 
-// Truthful claims that span the whole ring extend the covered span over all members.
+// If peers' truthful claims span the whole ring, the covered span must grow to include all members.
 func TestSpanCompletedByClaims(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &model{set: leafset.New(place(home), rapid.IntRange(1, 4).Draw(t, "side"))}
@@ -143,7 +144,7 @@ func TestSpanCompletedByClaims(t *testing.T) {
 	})
 }
 
-// Only claims extend the covered span; adding members does not.
+// Only a peer's Claim extends the covered span; adding members does not.
 func TestSpanGrowsOnlyByClaims(t *testing.T) {
 	s := leafset.New(place(home), 2)
 	for _, n := range []int{90, 95, 105, 110} {
@@ -182,7 +183,8 @@ func TestSpanGrowsOnlyByClaims(t *testing.T) {
 	}
 }
 
-// A claim denies the unlisted nodes on its span, and no node outside its span.
+// Claim.Denies must be true for a node that lies on the claimed span but is not listed, and false
+// for every node outside the span.
 func TestClaimDeniesUnlistedNodes(t *testing.T) {
 	around := &leafset.Claim{Of: place(100), Up: place(110), Down: place(95), Named: []idspace.ID{place(95), place(104), place(110), place(120)}}
 	edge := &leafset.Claim{Of: place(100), Up: place(100), Down: place(100)}
