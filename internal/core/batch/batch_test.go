@@ -177,8 +177,8 @@ func TestPruneMatchesReference(t *testing.T) {
 	})
 }
 
-// Pruning at each hop gives the same lists as pruning once, whether or not the part is encoded and
-// decoded in between.
+// Pruning a batch in several steps, as successive hops do, must give the same lists as pruning it
+// once. This holds whether or not the part is encoded and decoded between the steps.
 func TestPruneComposes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := anyFixture(t)
@@ -209,7 +209,8 @@ func TestPruneComposes(t *testing.T) {
 	})
 }
 
-// A batch of one has its GUID in the header, so it needs no lists and Open rejects any.
+// The header of a single-object batch contains the GUID, so the batch needs no proof lists. Open
+// must reject any list for it.
 func TestBatchOfOneHasNoLists(t *testing.T) {
 	guid, roots := numbered(1)[0], 5
 	whole := built(t, 1, roots)
@@ -457,8 +458,9 @@ func TestOpenRejectsMismatchedHeader(t *testing.T) {
 	}
 }
 
-// Each part has exactly one valid encoding. Open must reject all others, even those with the
-// correct root hash, such as the root alone or two sibling hashes in place of their parent.
+// Each part has exactly one valid encoding. Open must reject all others, even if they yield the
+// correct root hash. Examples are a list of only the root hash, and two sibling hashes in place of
+// their parent's hash.
 func TestOpenRejectsNonCanonicalEncoding(t *testing.T) {
 	guids := []idspace.ID{{0x00}, {0x40}, {0x80}, {0xc0}}
 	p, err := batch.BuildUnsalted(guids, 1)
@@ -498,8 +500,8 @@ func TestOpenRejectsNonCanonicalEncoding(t *testing.T) {
 	}
 }
 
-// Open's allocations are proportional to the input size, whatever counts the list or the header
-// claim.
+// Open must allocate memory in proportion to its input size, even if the list or the header claims
+// a huge item count.
 func TestOpenAllocationIsBounded(t *testing.T) {
 	whole := built(t, 5000, 1)
 	long := whole.Lists()[0]

@@ -34,8 +34,8 @@ func BenchmarkBuild(b *testing.B) {
 	perLeaf(b, benchObjects)
 }
 
-// BenchmarkOpen measures opening a whole batch, as a server's first hop might, and ten objects with
-// adjacent keys, as a root would.
+// BenchmarkOpen measures Open for a whole batch, which a server's first hop might receive, and for
+// ten objects with adjacent keys, which a root would receive.
 func BenchmarkOpen(b *testing.B) {
 	whole := built(b, benchObjects, 1)
 	header, stored := header(whole), whole.Compact()[0]
@@ -67,8 +67,8 @@ func BenchmarkCompact(b *testing.B) {
 	perLeaf(b, benchObjects)
 }
 
-// BenchmarkCut measures proving a sixteenth of a batch for one next hop, with adjacent keys (the
-// usual case at a server) and with scattered keys.
+// BenchmarkCut measures building the proof for one next hop, which gets a sixteenth of a batch. The
+// keys are either adjacent (the usual case at a server) or scattered.
 func BenchmarkCut(b *testing.B) {
 	stored := built(b, benchObjects, 1).Compact()[0]
 	for name, places := range map[string]func(i int) int{

@@ -12,19 +12,20 @@ import (
 // CompactList is the stored form of a Part under one salt: the packed list plus cached hashes of
 // its large subtrees. It can look up and prove any of its objects without unpacking the list.
 type CompactList struct {
-	// data is the packed list followed by one joint byte per item. If shared is set, it contains only
-	// the joints.
+	// data is the packed list, followed by one byte per item for its joint: the key bit at which the
+	// trie branches between the previous item and this one. If shared is set, data contains only the
+	// joints.
 	data   []byte
-	cached []subtreeRoot // subtrees of at least minCachedItems items, sorted by span.compare
+	cached []subtreeRoot // hashes of the large subtrees, sorted by span.compare
 	shared *sharedGUIDs  // set if the GUIDs are stored in another salt's list
 	key    keyFunc
 	items  int32
-	kinds  uint8 // offset of the kind bitmap in data
+	kinds  uint8 // offset in data of the bitmap that tells hashes from objects
 	salt   uint8
 }
 
-// sharedGUIDs lets the list of a complete batch refer to the GUIDs in another salt's list, so that
-// they are stored only once.
+// sharedGUIDs saves memory for a complete batch, whose lists contain the same GUIDs under every
+// salt. One list stores the GUIDs, and the others refer to it.
 type sharedGUIDs struct {
 	list  *CompactList // the list that stores the GUIDs
 	order []uint16     // for each item, its index in that list
@@ -45,8 +46,8 @@ type subtreeRoot struct {
 	hash hash
 }
 
-// minCachedItems is the smallest subtree whose hash is cached. Smaller subtrees are rehashed for
-// each proof.
+// minCachedItems is the number of items that a subtree needs for its hash to be cached. Smaller
+// subtrees are rehashed for each proof.
 const minCachedItems = 16
 
 // Compact returns the stored form of p, indexed by salt. An element is nil if p has no objects
@@ -79,12 +80,12 @@ func (p *Part) guidIndexes() map[idspace.ID]uint16 {
 	return indexes
 }
 
-// shareable reports whether l contains a whole batch of several objects whose indexes fit in a
-// uint16.
+// shareable reports whether l can share its GUIDs with another salt's list. For that, l must
+// contain a whole batch of several objects, and its indexes must fit in a uint16.
 func (l list) shareable() bool { return 1 < len(l) && len(l) <= math.MaxUint16 && l.whole() }
 
-// order returns the index that indexes assigns to each object of l. It returns nil unless l and
-// indexes contain the same objects.
+// order looks up each object of l in indexes, and returns the results in list order. It returns nil
+// unless l and indexes contain the same objects.
 func (l list) order(indexes map[idspace.ID]uint16) []uint16 {
 	if len(l) != len(indexes) {
 		return nil
@@ -138,7 +139,7 @@ func (r *CompactList) Bytes() int {
 	return bytes
 }
 
-// Sizes in bytes of a CompactList without its slices' contents, and of a subtreeRoot.
+// Sizes in bytes, for estimating memory use. listSize excludes the contents of the list's slices.
 const (
 	listSize        = 72
 	subtreeRootSize = 12 + idspace.Size
@@ -155,9 +156,9 @@ func (r *CompactList) GUID(i int) (guid idspace.ID, ok bool) {
 
 func (r *CompactList) joint(i int32) uint8 { return r.data[len(r.data)-r.Len()+int(i)] }
 
-// Prove returns a packed list that proves exactly the objects at the given ascending indexes. It
-// returns nil for a batch of one. The cost depends on the size of the result, not of the whole
-// list.
+// Prove returns a packed list that proves that the objects at the given ascending indexes belong to
+// the batch. It returns nil for a single-object batch, which needs no proof. The cost depends on
+// the size of the result, not on the size of r.
 func (r *CompactList) Prove(indexes []int32) []byte {
 	var buf [2 * minCachedItems]piece // a proof of one object usually fits, avoiding a heap allocation
 	pieces := r.prune(buf[:0], indexes)
@@ -203,8 +204,8 @@ type piece struct {
 	leaf bool
 }
 
-// prune returns the pieces that remain if only the objects at the given indexes are kept. It uses
-// buf, which must be empty, if the result fits.
+// prune returns the items of the list that keeps only the objects at the given indexes. The result
+// is stored in buf if it fits; buf must be empty.
 func (r *CompactList) prune(buf []piece, indexes []int32) []piece {
 	return r.pruneSubtree(slices.Grow(buf, min(2*len(indexes)+minCachedItems, r.Len())), span{0, r.items}, indexes)
 }
@@ -233,8 +234,9 @@ func (r *CompactList) value(p piece) idspace.ID {
 	return guid
 }
 
-// rootOf returns the root node of subtree s, which precedes the item with the smallest joint. The
-// hash field is set only for cached subtrees.
+// rootOf returns the root node of subtree s. The root is the inner node that branches on the
+// earliest key bit, that is, has the smallest joint. The hash field is set only for cached
+// subtrees.
 func (r *CompactList) rootOf(s span) subtreeRoot {
 	if s.len() >= minCachedItems {
 		at, _ := slices.BinarySearchFunc(r.cached, s, func(t subtreeRoot, s span) int { return t.compare(s) })

@@ -9,9 +9,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// fuzzOpen opens a fuzzed list against the root hash computed from the list itself, so that only
-// its structure can be wrong. Open must agree with the reference decoder, and an accepted list must
-// re-encode to the same bytes.
+// fuzzOpen fuzzes Open with packed lists. It computes the header's root hash from the fuzzed list,
+// so that only the list's structure can be wrong. Open must agree with the reference decoder, and
+// an accepted list must re-encode to the same bytes.
 func fuzzOpen(f *testing.F, key func(idspace.ID) idspace.ID, open func(*wire.BatchRecord, []byte) (*batch.Part, error)) {
 	f.Fuzz(func(t *testing.T, packed []byte, count uint32) {
 		// The reference decoder is too slow for larger inputs.

@@ -11,9 +11,9 @@ import (
 // hash is the hash of a trie leaf or inner node.
 type hash [idspace.Size]byte
 
-// list is a pruned trie in flattened form: its objects, and one hash for each subtree without
-// objects, in key order. Each inner node lies between two adjacent items, so no child pointers are
-// needed.
+// list is a pruned Merkle trie in flattened form. Its items, in key order, are the remaining
+// objects and one hash for each subtree whose objects were all pruned. Each inner node lies between
+// two adjacent items, so no child pointers are needed.
 //
 // Invariant after a successful fold: a subtree without objects is a single item.
 type list []item
@@ -65,9 +65,9 @@ func hashNode(joint uint8, left, right hash) hash {
 	return hash(idspace.Hash(b[:]))
 }
 
-// postOrder calls join for each inner node, children first, with the indexes of the first items of
-// its left and right subtrees. The joints on the stack are strictly increasing, which limits its
-// depth to keyBits+1.
+// postOrder calls join for each inner node of the trie, children first. The arguments are the
+// indexes of the first items of the node's left and right subtrees. The stack needs at most
+// keyBits+1 entries, because their branching bits (joints) are strictly increasing.
 func (l list) postOrder(join func(left, right int)) {
 	var stack [keyBits + 1]int
 	n := 0
@@ -87,8 +87,8 @@ func (l list) postOrder(join func(left, right int)) {
 // subtree summarizes a subtree during fold.
 type subtree struct {
 	hash hash
-	// anyLeaf is the index of any object in the subtree, or -1 if it has none. All its objects have
-	// the same key bits before joint.
+	// anyLeaf is the index of any object in the subtree, or -1 if there is none. One object can stand
+	// for all, because their keys are equal up to the bit joint.
 	anyLeaf int32
 	joint   uint8 // branching bit of its root node; keyBits for a single item
 }

@@ -77,7 +77,8 @@ func (t *refTrie) objects() []object {
 	return append(t.left.objects(), t.right.objects()...)
 }
 
-// refItem is a list item together with its joint with the previous item.
+// refItem is a list item. Its joint is the key bit at which the trie branches between the previous
+// item and this one.
 type refItem struct {
 	guid  *idspace.ID // nil if the item is a subtree hash
 	hash  []byte
@@ -212,8 +213,9 @@ func firstDifference(a, b idspace.ID) int {
 	return -1
 }
 
-// refFold returns the root hash of the subtree formed by items, whose parent branches on bit above.
-// If the items do not form a valid trie, it returns an error but still computes the hash.
+// refFold returns the root hash of the subtree formed by items. The argument above is the bit on
+// which the subtree's parent branches. If the items do not form a valid trie, refFold returns an
+// error but still computes the hash.
 func refFold(items []refItem, above int, key func(guid idspace.ID) idspace.ID) (root []byte, err error) {
 	if len(items) == 1 {
 		if items[0].guid == nil {
@@ -238,8 +240,8 @@ func refFold(items []refItem, above int, key func(guid idspace.ID) idspace.ID) (
 	return root, errors.Join(errLeft, errRight, refCheckSplit(items, middle, key))
 }
 
-// refCheckSplit checks that all keys agree before the joint of items[middle], and that this bit is
-// 0 for the items before middle and 1 for the rest.
+// refCheckSplit checks the trie node that splits items at middle. All keys must be equal before the
+// node's branching bit. That bit must be 0 in items[:middle] and 1 in items[middle:].
 func refCheckSplit(items []refItem, middle int, key func(guid idspace.ID) idspace.ID) error {
 	b := items[middle].joint
 	common := map[string]bool{}

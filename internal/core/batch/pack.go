@@ -19,7 +19,8 @@ import (
 // The joint between two adjacent objects is omitted, because it follows from their keys. A batch of
 // one has no lists.
 
-// packer writes the count, kinds and joints of a packed list. The caller appends the items.
+// packer writes the first three sections of the packed list format: the item count, the kind bitmap
+// and the joints (branching bits). The caller appends the items.
 type packer struct {
 	data      []byte
 	kinds     int // offset of the kind bitmap in data
@@ -33,8 +34,9 @@ func newPacker(b []byte, items int) packer {
 	return packer{data: append(b, make([]byte, kindBytes(items))...), kinds: len(b)}
 }
 
-// add writes the kind of the next item and, if the format requires it, its joint with the previous
-// item.
+// add records in the kind bitmap whether the next item is an object (leaf) or a hash. It also
+// writes the item's joint, unless the item is the first or both it and the previous item are
+// objects.
 func (p *packer) add(leaf bool, joint uint8) {
 	if !leaf {
 		p.data[p.kinds+p.added/8] |= 0x80 >> (p.added % 8)
@@ -111,7 +113,8 @@ func readKinds(packed []byte) (l list, joints int, rest []byte, err error) {
 	return l, joints, rest, nil
 }
 
-// readJoints decodes the explicit joints into l, and returns the remaining bytes.
+// readJoints decodes into l the joints (branching bits) that are stored in the packed list, and
+// returns the remaining bytes.
 func (l list) readJoints(rest []byte) []byte {
 	for i := 1; i < len(l); i++ {
 		if !l[i-1].leaf || !l[i].leaf {
@@ -121,8 +124,8 @@ func (l list) readJoints(rest []byte) []byte {
 	return rest
 }
 
-// readItems decodes the items into l, derives the joints between adjacent objects, and checks the
-// key order.
+// readItems decodes the GUIDs and hashes into l and checks the key order. It computes the joint
+// (branching bit) between two adjacent objects from their keys.
 func (l list) readItems(rest []byte, key func(guid idspace.ID) idspace.ID) error {
 	for i := range l {
 		l[i].value = idspace.ID(rest[i*idspace.Size:])

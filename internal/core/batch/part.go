@@ -13,8 +13,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Part is a subset of a batch's objects, under some of their salts, with the proof that they belong
-// to the batch. A Part is immutable.
+// Part is a subset of a batch's objects, with the proof that they belong to the batch. An object
+// may be included under only some of its salts. A Part is immutable.
 type Part struct {
 	key        keyFunc
 	commitment commitment
@@ -43,8 +43,8 @@ func salted(space idspace.Space, roots int) keyFunc {
 	return func(salt int, guid idspace.ID) idspace.ID { return space.Salted(guid, salt, roots) }
 }
 
-// Build returns a whole batch of the given objects, each of which is published under roots salts.
-// The GUIDs must be distinct.
+// Build returns a Part that contains the whole batch of the given objects. roots is the number of
+// salts, and so of root nodes, per object. The GUIDs must be distinct.
 func Build(space idspace.Space, guids []idspace.ID, roots int) (*Part, error) {
 	return build(salted(space, roots), guids, roots)
 }

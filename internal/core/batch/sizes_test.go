@@ -20,8 +20,8 @@ type plane struct {
 	known []slots
 }
 
-// slots is a node's routing table: the primary neighbor by level and digit, or the node itself for
-// a hole. It is nil until computed.
+// slots is a node's routing table, indexed by level and digit. An entry is the primary neighbor, or
+// the node itself if the slot is empty. The table is nil until computed.
 type slots [][16]int
 
 func newPlane(nodes int) *plane {
