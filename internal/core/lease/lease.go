@@ -27,17 +27,17 @@ const (
 	// Period is the interval at which a server reveals tokens.
 	Period = 30 * time.Second
 	// Life is how long a pointer stays valid after its server's newest token was issued. Three more
-	// tokens are due within this time, so it tolerates some loss.
+	// tokens are due within this time, so the pointer survives the loss of two.
 	Life = 105 * time.Second
-	// Seldom is the number of periods between two tokens at the slow rate, which a server uses if its
-	// neighbors rarely fail.
+	// Seldom is the number of periods between two tokens at the slow rate. A server uses the slow rate
+	// if its neighbors rarely fail.
 	Seldom = 6
 	// Length is the number of tokens in a chain, which is enough for 34 hours.
 	Length = 4096
 	// Size is the size of a token in bytes.
 	Size = 20
-	// MaxHashesUnsigned limits the hashes spent on verifying a token that is not accompanied by a
-	// signed node record.
+	// MaxHashesUnsigned is the maximum number of hashes computed to verify a token that arrives
+	// without a signed node record.
 	MaxHashesUnsigned = 64
 )
 
@@ -101,7 +101,8 @@ func (c *Chain) Token(i uint32) Token {
 	return t
 }
 
-// Seen is a holder's view of a server's lease. The zero value has seen no tokens.
+// Seen tracks the lease tokens that a pointer holder has received from one server. The zero value
+// has seen no tokens.
 type Seen struct {
 	anchor Token
 	token  Token
@@ -110,10 +111,12 @@ type Seen struct {
 	known  bool
 }
 
-// Accept verifies that t is token i of the lease with the given anchor, using at most maxHashes
-// hashes. It stores the token if it is the newest so far, and returns an upper bound on the time at
-// which it was issued. A valid token with a different anchor replaces the previous lease, so the
-// caller must have checked that this anchor comes from a newer node record.
+// Accept verifies that t is token i of the lease with the given anchor, computing at most maxHashes
+// hashes. It stores t if t is the newest token so far, and returns the latest time at which t can
+// have been issued.
+//
+// A valid token with a different anchor replaces the previous lease. The caller must therefore have
+// checked that such an anchor comes from a newer node record.
 func (s *Seen) Accept(anchor Token, i uint32, t Token, now mono.Time, maxHashes uint32) (issued mono.Time, ok bool) {
 	from := *s
 	if !s.known || s.anchor != anchor {

@@ -168,8 +168,9 @@ func TestAcceptEstimatesIssueTime(t *testing.T) {
 	}
 }
 
-// An attacker replays a dead server's old tokens, one per period. A holder that received the last
-// token on time must still assign each its true issue time, so that no pointer lives longer.
+// An attacker replays a dead server's old tokens, one per period. A pointer holder that received
+// the server's last token on time must still compute the true issue time of each replayed token.
+// The replay then extends no pointer's lifetime.
 func TestReplayDoesNotExtendLease(t *testing.T) {
 	const last = 40
 	death := at(last * lease.Period)
@@ -188,8 +189,9 @@ func TestReplayDoesNotExtendLease(t *testing.T) {
 	}
 }
 
-// A holder that is new to the lease cannot tell that replayed tokens are old. The first token that
-// is further ahead in the chain corrects the issue times of all earlier ones.
+// A pointer holder that has not seen the lease before cannot tell that replayed tokens are old.
+// Once it receives a token from further along the chain, it must correct the issue times of all
+// earlier tokens.
 func TestReplayIsCorrectedByNewerToken(t *testing.T) {
 	var s lease.Seen
 	for i := uint32(0); i < 10; i++ {
