@@ -24,7 +24,7 @@ const (
 	NoHandler             // the destination has no handler for the application
 	Busy                  // this node or a peer has too many requests in flight
 	TooLarge              // the payload exceeds wire.MaxPayload
-	TimedOut              // the deadline passed before anything was delivered
+	TimedOut              // the deadline passed before the message was delivered
 	MaybeDelivered        // the message may have been delivered, but no reply arrived
 	Limit                 // storing the pointer would exceed a node's limit
 	Invalid               // the queried nodes reject this node's record
@@ -67,11 +67,11 @@ type Replica struct {
 	Record   *wire.SignedRecord // the server's node record, which has its addresses
 	RTT      time.Duration      // measured if Measured is set, else the pointer holder's estimate
 	Measured bool
-	Left     time.Duration // remaining TTL of the pointer, unless a lease token renews it
+	Left     time.Duration // time until the pointer expires, unless a lease token renews it
 	Via      []idspace.ID  // path from this node to the node that returned the pointer
 	Coord    wire.Coord    // the server's network coordinate, if known
 	Doors    []byte        // the server's relay neighbors as packed wire.ServerRefs, if known
-	Guests   bool          // the server also publishes for delegated providers (guests)
+	Guests   bool          // the server also publishes for non-member peers such as Kubo
 	Routers  []byte        // if the server is a client: the packed IDs of its routers
 }
 
@@ -90,21 +90,21 @@ type Outcome struct {
 	Replicas  []Replica     // locate: the servers found
 	Placed    []idspace.ID  // publish: the roots that acknowledged the pointer
 	Missing   []idspace.ID  // batch publish or withdrawal: objects acknowledged by too few roots
-	Overtaken []idspace.ID  // batch publish or withdrawal: objects superseded by the opposite request
+	Overtaken []idspace.ID  // batch: objects since withdrawn (for a publish) or published
 	Replica   Replica       // send: the node that replied
 	Path      []idspace.ID  // send: the nodes on the message's path, including both ends
 	RTT       time.Duration // send: time from sending the message to receiving the reply
 	Reply     []byte        // send: the payload of the reply
 	Error     string        // send: the error returned by the remote handler
 	Ways      []Way         // route traces: one per root with Explain, one per response with Traced
-	Spread    Spread        // multicast: delivery counts
+	Spread    Spread        // multicast: how many nodes were reached
 
-	Answers    [][]byte           // multicast query: the replies, merged along the way where possible
-	Unanswered []*wire.Unanswered // multicast query: a bounded list of the subtrees in Spread.Failed
+	Answers    [][]byte           // multicast query: the replies, merged en route where possible
+	Unanswered []*wire.Unanswered // multicast query: some of the subtrees that did not respond
 
 	RetryAfter time.Duration // with status Busy or Limit: the delay before a retry, 0 if unknown
 	Refused    []Refused     // with status Limit: the nodes known to have refused the pointer
-	Silent     Silent        // with status Absent or Unknown: the last server, if unresponsive
+	Silent     Silent        // with Absent or Unknown: the object's last server, if unresponsive
 }
 
 // Silent identifies an unresponsive server, and for how long it has been unresponsive. The zero
@@ -114,8 +114,8 @@ type Silent struct {
 	For    time.Duration
 }
 
-// Way is the route trace of a request, up to the node that responded. Hops is empty if there was no
-// response or the route is unknown.
+// Way is the route trace of a request: its hops up to the node that responded. Hops is empty if
+// there was no response or the route is unknown.
 type Way struct {
 	Hops     []*wire.HopNote
 	Answered mono.Time // when the response arrived
@@ -179,9 +179,9 @@ type Upcall struct {
 	By      idspace.ID         // the previous hop; zero if this node is the sender
 	Origin  *wire.SignedRecord // the sender's signature, which the host verifies; nil if unsigned
 	Payload []byte
-	Merge   [][]byte // if set, replies for the application to merge; there is no message then
+	Merge   [][]byte // if set, there is no message; the handler must merge these replies
 	Span    []byte   // the sender's tracing span, if any (see wire.AppMessage)
-	Race    uint64   // ID shared by all copies of a raced message; 0 if not raced
+	Race    uint64   // ID shared by the copies of a message sent with Raced; otherwise 0
 	// Deadline is when the sender stops waiting for the reply, or zero if unknown.
 	Deadline mono.Time
 }

@@ -23,9 +23,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// World is the part of Env that the host or the simulator implements. Package node adds Post.
+// World is the part of Env that the host or the simulator implements. Package node adds the Post
+// method to make a full Env.
 type World interface {
-	// Now returns the current time, which is constant during a step.
+	// Now returns the current time. It does not advance during a step (the handling of one input).
 	Now() mono.Time
 	// Rand returns this node's seeded random number generator.
 	Rand() *rand.Rand
@@ -34,9 +35,9 @@ type World interface {
 	// counted. The caller must not modify m afterwards. All messages that one step sends to one peer
 	// are written together.
 	Send(to idspace.ID, m wire.Message)
-	// SendDial is like Send, but opens a link if there is none. It is used only for joins, probes of
-	// candidates and servers, and requests with an explicit first hop. If the dial fails, the host
-	// posts Unreachable.
+	// SendDial is like Send, but opens a link if there is none. It is used only for joins, for probes
+	// of servers and of candidates for the routing tables, and for requests with an explicit first
+	// hop. If the dial fails, the host posts Unreachable.
 	SendDial(to idspace.ID, m wire.Message)
 
 	// Deliver passes the result of a request, or an incoming message, to the application.

@@ -77,7 +77,7 @@ func TestLimitOf(t *testing.T) {
 			t.Errorf("%s maps to %v", name, env.LimitOf(l))
 		}
 	}
-	for _, later := range []wire.Limit{-1, 6, 256, 1 << 30} { // 6 is LimitServed, which is local only
+	for _, later := range []wire.Limit{-1, 6, 256, 1 << 30} { // 6 equals LimitServed, which peers never send
 		if got := env.LimitOf(later); got != env.LimitUnsaid {
 			t.Errorf("unknown limit %d maps to %v", later, got)
 		}

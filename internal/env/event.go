@@ -12,8 +12,8 @@ type Event interface{ event() }
 
 // Event types.
 type (
-	// LinkUsed reports what this node (Mine) and Peer (Theirs) use their link for. The host may close
-	// a link that neither side uses.
+	// LinkUsed reports how each side uses the link to Peer, for example for its leaf set. Mine is this
+	// node's use, and Theirs is Peer's. The host may close a link that neither side uses.
 	LinkUsed struct {
 		Peer         idspace.ID
 		Mine, Theirs wire.Use
@@ -36,8 +36,8 @@ type (
 		Reply  bool
 		Resent bool // this is a retransmission after an earlier next hop failed
 	}
-	// Arrived reports that a request ended at this node. Rule tells whether this node is the root or
-	// holds a pointer.
+	// Arrived reports that a request ended at this node. Rule tells why: this node is the root of Key,
+	// or holds a pointer for it.
 	Arrived struct {
 		Call Call
 		Kind wire.BodyKind
@@ -59,18 +59,19 @@ type (
 		GUID, Server idspace.ID
 		Why          string
 	}
-	// Behind reports that republishing is behind schedule. The most overdue object is late by Late.
-	// Its pointers expire if Late reaches the safety margin Spare.
+	// Behind reports that the periodic republishing of this node's objects is behind schedule. Late is
+	// the delay of the most overdue object. That object's pointers expire if Late reaches the safety
+	// margin Spare.
 	Behind struct {
 		Late, Spare time.Duration
 		Served      int // number of objects that this node publishes
 	}
-	// Routers reports the new set of routers of this node, which is a client. The host adds them to
+	// Routers reports that this node, a client, has a new set of routers. The host adds their IDs to
 	// the node record.
 	Routers struct{ IDs []idspace.ID }
-	// Outlived reports that peers hold a record that this node signed before a restart, and whose
-	// generation is higher than the current one. Peers would reject the current records as stale, so
-	// the host must switch to a higher generation.
+	// Outlived reports that peers still hold a record of this node from before a restart, with a
+	// higher generation than the current one. They would reject this node's current records as stale,
+	// so the host must switch to a higher generation.
 	Outlived struct{ Generation uint64 }
 	// Described reports that a neighbor's attributes have changed. Pairs holds alternating names and
 	// values.

@@ -19,7 +19,7 @@ type Local interface{ local() }
 // Unreachable reports that SendDial could not open a link to Peer.
 type Unreachable struct {
 	Peer  idspace.ID
-	Since mono.Time // no message sent to Peer since this time was transmitted; 0 if unknown
+	Since mono.Time // messages sent to Peer since this time were all dropped; 0 if unknown
 }
 
 // LinkOpened reports that a link to Peer is open, and that the messages queued for it are being
@@ -53,8 +53,8 @@ type JoinRequest struct {
 	Call   Call
 	Seeds  []idspace.ID
 	Client bool // join as a client instead of as a member
-	// More means that seed discovery is still running and a Seeds message will follow. The node does
-	// not start a new overlay before then.
+	// More means that the host is still discovering seeds and will report them in a Seeds message. The
+	// node does not start a new overlay before that message.
 	More bool
 }
 
@@ -68,8 +68,8 @@ type Seeds struct {
 // LeaveRequest asks this node to hand over the pointers that it stores and leave the overlay.
 type LeaveRequest struct {
 	Call Call
-	// Return means that the node rejoins immediately, to switch between client and member mode. It
-	// does not withdraw its objects.
+	// Return means that the node will rejoin immediately, to switch between client and member mode. In
+	// that case the node does not withdraw its objects.
 	Return bool
 }
 
@@ -109,8 +109,8 @@ type UnpublishRequest struct {
 	Deadline mono.Time
 }
 
-// LocateRequest looks up the servers of object GUID in application App. The result is posted as
-// Located to the state machine For, or delivered as an Outcome if For is Application.
+// LocateRequest looks up the servers of object GUID in application App. For names the requester. A
+// state machine receives the result as Located, and the application receives it as an Outcome.
 type LocateRequest struct {
 	Call       Call
 	For        Machine
@@ -119,11 +119,11 @@ type LocateRequest struct {
 	Limit      int          // maximum number of replicas to return
 	First      bool         // return the first response instead of collecting several and measuring RTTs
 	All        bool         // deliver each server as soon as it is found, and wait for all roots
-	Fresh      bool         // query enough roots that at least one has seen every withdrawal
+	Fresh      bool         // query enough roots to be sure to see any completed withdrawal
 	Zone       string       // sort servers in this zone first
 	Local      bool         // ignore servers outside Zone
 	Without    []idspace.ID // servers to ignore
-	ForMessage bool         // a message to a server follows, so responses include its relay neighbors
+	ForMessage bool         // the lookup precedes a send; also return the servers' relay neighbors
 	Explain    bool         // Explain and Traced are as in PublishRequest
 	Traced     bool
 	Deadline   mono.Time
@@ -173,17 +173,18 @@ type Cancel struct{ Call Call }
 
 // Messages between state machines.
 
-// Heard reports that Peer acknowledged a routed message after RTT. From routing to heartbeat.
+// Heard is sent by routing to heartbeat when Peer has acknowledged a routed message. RTT is the
+// time that the acknowledgement took.
 type Heard struct {
 	Peer idspace.ID
 	RTT  time.Duration
 }
 
-// Missed reports that Peer did not acknowledge a routed message in time. From routing to heartbeat.
+// Missed is sent by routing to heartbeat when Peer has not acknowledged a routed message in time.
 type Missed struct{ Peer idspace.ID }
 
-// Unheard requests a probe of Peer, a neighbor that stores pointers from this node and has sent
-// nothing for a long time. From placement to heartbeat.
+// Unheard is sent by placement to ask heartbeat to probe Peer. Peer is a neighbor that stores
+// pointers for this node but has sent nothing for a long time.
 type Unheard struct{ Peer idspace.ID }
 
 // Probe asks heartbeat to check whether Peer is alive and accepts a link for the given use.
@@ -194,8 +195,8 @@ type Probe struct {
 	For  Machine  // the state machine that receives the Verdict
 }
 
-// Verdict is the result of a Probe. For is Heartbeat if the result is unsolicited, because the peer
-// responded after the probe had timed out.
+// Verdict is the result of a Probe. If Peer responds after the probe has timed out, heartbeat posts
+// an unsolicited Verdict with For set to Heartbeat.
 type Verdict struct {
 	Peer    idspace.ID
 	For     Machine
@@ -206,29 +207,30 @@ type Verdict struct {
 	By      idspace.ID // if not Alive: another node that can reach Peer, or zero if none is known
 }
 
-// Use tells heartbeat what this node now uses the link to Peer for.
+// Use tells heartbeat that this node's use of the link to Peer has changed, for example because
+// Peer has entered the leaf set.
 type Use struct {
 	Peer       idspace.ID
 	Use        wire.Use // USE_NONE if this node no longer uses the link
 	Protect    bool     // the host must not close the connection
-	Generation uint64   // generation of Peer's record, for hints that report Peer as dead
+	Generation uint64   // generation of Peer's record, included in reports of Peer's death
 }
 
-// Hints passes on a neighbor's report that some nodes are dead. From membership to heartbeat, which
-// probes these nodes.
+// Hints is sent by membership to heartbeat when the neighbor From reports some nodes as dead.
+// Heartbeat then probes those nodes.
 type Hints struct {
 	From idspace.ID
 	Refs []byte // the nodes, as packed short references
-	// Silent means that the hint is only implied: the neighbor omitted the nodes from its own neighbor
-	// list, possibly because it does not know them.
+	// Silent means that the neighbor did not report the nodes as dead, but only omitted them from its
+	// leaf set. It may simply not know them.
 	Silent bool
 }
 
-// Pointed reports a new backpointer: Peer has added this node to its tables. From heartbeat to
-// membership, for which Peer is a candidate that already has an open link.
+// Pointed is sent by heartbeat to membership when Peer has added this node to its routing tables.
+// Membership then considers Peer for this node's own tables, since a link is already open.
 type Pointed struct{ Peer idspace.ID }
 
-// Up, Suspect and Down report a change in the liveness of a neighbor. From heartbeat to membership.
+// Up, Suspect and Down are sent by heartbeat to membership when a neighbor's liveness changes.
 type (
 	Up      struct{ Peer idspace.ID }
 	Suspect struct{ Peer idspace.ID }
@@ -256,97 +258,99 @@ func (r DownReason) State() NeighborState {
 	return [...]NeighborState{Dead: NeighborDead, Left: NeighborLeft, Unlinked: NeighborUnlinked, CutOff: NeighborCutOff}[r]
 }
 
-// Changed reports a change in the neighbor map, the leaf set or the state of a neighbor. From
-// membership to the state machines that depend on these tables.
+// Changed reports a change in the neighbor map, the leaf set or the state of a neighbor. Membership
+// sends it to the state machines that depend on these tables.
 type Changed struct {
 	Added, Removed []idspace.ID
 	Dead           []idspace.ID // the subset of Removed that died or left
 }
 
-// Named passes on a candidate for a hole in the neighbor map, as returned by a witness. From
-// holecheck to membership, which probes the candidate and posts the result.
+// Named is sent by holecheck to membership when a queried node has named a candidate for an empty
+// slot of the neighbor map. Membership probes the candidate and responds with Judged.
 type Named struct{ Record *wire.SignedRecord }
 
-// Judged is the result of probing a candidate for a hole. A live candidate is not necessarily in a
-// table afterwards, because it or this node may be at its link limit. From membership to holecheck.
+// Judged is sent by membership to holecheck with the result of probing a candidate for an empty
+// slot of the neighbor map. Even a live candidate may not be added to the tables, because the
+// candidate or this node may be at its link limit.
 type Judged struct {
 	Peer  idspace.ID
 	Alive bool
 	By    idspace.ID // if Peer does not respond to this node: a node that can reach it
 }
 
-// Witnessed reports that a hole check has made progress, so requests that wait for it can be routed
-// again. From holecheck to routing.
+// Witnessed is sent by holecheck to routing when a hole check (a query to "witness" nodes whether a
+// slot is really empty) has made progress. Routing then retries the requests that were waiting for
+// the check.
 type Witnessed struct{}
 
-// OutOfReach reports that Peer is alive but unreachable from this node. From membership to
-// holecheck.
+// OutOfReach is sent by membership to holecheck when Peer is alive but unreachable from this node.
 type OutOfReach struct{ Peer idspace.ID }
 
-// Strangers reports that this overlay is merging with another one. Before Until, no object or node
-// may be reported as absent. From membership to locate and holecheck.
+// Strangers is sent by membership to locate and holecheck when this overlay starts to merge with
+// another one. They must not report any object or node as absent before the time Until.
 type Strangers struct{ Until mono.Time }
 
-// Activated reports that this node has become a member. From membership to routing, placement and
-// publish.
+// Activated is sent by membership to routing, placement, publish and multicast when this node has
+// become a member.
 type Activated struct{}
 
-// Drained reports that all requests that this node forwarded while joining have completed or timed
-// out. From routing to membership.
+// Drained is sent by routing to membership once every request that this node forwarded while
+// joining has completed or timed out.
 type Drained struct{}
 
-// Stalled reports that this node's process was paused for the duration For, so its tables may be
-// out of date. From heartbeat to membership.
+// Stalled is sent by heartbeat to membership when this node's process was paused for the duration
+// For. The routing tables may then be out of date.
 type Stalled struct{ For time.Duration }
 
-// Departing reports that this node has announced its leave, so other nodes must not add it to their
-// tables. From membership to heartbeat.
+// Departing is sent by membership to heartbeat once this node has announced that it is leaving.
+// From then on, other nodes must not add this node to their tables.
 type Departing struct{}
 
-// Insert announces a joining node to all nodes that need it in their tables: those that share the
-// first Digits digits of its ID (JSAC §III-C). From membership to multicast, which responds with
-// Inserted.
+// Insert is sent by membership to ask multicast to announce the joining node Node. The announcement
+// goes to all nodes that share the first Digits digits of its ID, because they need it in their
+// tables (JSAC §III-C). Multicast responds with Inserted.
 type Insert struct {
 	Node      idspace.ID
 	Digits    int
 	Insertion *wire.Insertion
 }
 
-// Inserted reports that the multicast for the Insert with the same Insertion has ended. Reached is
-// the number of nodes reached, and Failed the number of subtrees that did not respond.
+// Inserted is the response to the Insert with the same Insertion: the multicast that announces the
+// joining node has ended. Reached is the number of nodes reached, and Failed the number of subtrees
+// that did not respond.
 type Inserted struct {
 	Node            idspace.ID
 	Insertion       *wire.Insertion
 	Reached, Failed int
 }
 
-// Inserting reports that an insertion multicast for a joining node has reached this node. From
-// multicast to membership, which responds with InsertingDone. Spread identifies the multicast in
-// both messages.
+// Inserting is sent by multicast to membership when the announcement of a joining node has reached
+// this node. Membership responds with InsertingDone. Spread identifies the multicast in both
+// messages.
 type Inserting struct {
 	Spread    uint64
 	Insertion *wire.Insertion
 }
 
-// InsertingDone reports that this node has added the joining node to its tables and handed over the
-// pointers that belong there, or does not need that node. Failed is set if the insertion did not
-// complete. From membership to multicast.
+// InsertingDone is membership's response to Inserting. Either this node has added the joining node
+// to its tables and sent it the pointers that it must store, or this node does not need the joining
+// node. Failed is set if the insertion did not complete.
 type InsertingDone struct {
 	Spread uint64
 	Failed bool
 }
 
-// Released reports that Peer has acknowledged this node's Leave message. From heartbeat to
-// membership.
+// Released is sent by heartbeat to membership when Peer has acknowledged this node's Leave message.
 type Released struct{ Peer idspace.ID }
 
-// Unpinned reports that all nodes to which this node forwarded the insertion of Node have
-// responded, so Node need not stay pinned in the neighbor map. From multicast to membership.
+// Unpinned is sent by multicast to membership once all nodes to which this node forwarded the
+// announcement of the joining node Node have responded. The neighbor map then no longer needs to
+// mark Node as joining (see neighbormap.Map.Pin).
 type Unpinned struct{ Node idspace.ID }
 
-// HandOver asks placement to send the node To every pointer whose next hop is To. A zero To means
-// that this node is leaving: each pointer then goes to the node that takes over from this one. From
-// membership to placement, which responds with HandedOver.
+// HandOver is sent by membership to ask placement to transfer pointers to the node To: every
+// pointer whose next hop is To. If To is zero, this node is leaving, and each pointer goes to the
+// node that replaces this one on the pointer's path. Placement responds with HandedOver.
 type (
 	HandOver struct {
 		To         idspace.ID
@@ -355,8 +359,9 @@ type (
 	HandedOver struct{ To idspace.ID }
 )
 
-// Settled reports that all off-path copies of a server's pointer have been updated to its newest
-// record, or that the wait for them has timed out. From placement to publish.
+// Settled is sent by placement to publish once the extra copies of a pointer (those not on the path
+// to the root) have been updated to the server's newest record. It is also sent if the wait for
+// those updates times out.
 type Settled struct {
 	GUID   idspace.ID
 	App    string
@@ -370,38 +375,40 @@ type Located struct {
 	Replicas []Replica
 	Ways     []Way  // route traces, as in Outcome
 	Silent   Silent // the object's last server, if it is unresponsive
-	Walked   bool   // an iterative lookup was needed: routed queries were lost or not trusted
+	Walked   bool   // routed queries were lost or not trusted; an iterative lookup was used
 }
 
-// Settle starts an iterative lookup of this node's ring neighbors, beginning with the nodes in By.
-// From membership to locate, which passes the nodes that it discovers back to membership.
+// Settle is sent by membership to ask locate for an iterative lookup of this node's ring neighbors,
+// starting at the nodes in By. Locate passes the nodes that it discovers back to membership.
 type Settle struct{ By []idspace.ID }
 
-// Survey starts a placement audit, which checks whether the nodes closest to the given salted keys
-// of an object hold this node's pointer. From publish to locate.
+// Survey is sent by publish to ask locate for a placement audit of one of this node's objects. For
+// each of Salts, the audit checks whether the nodes closest to the salted key hold the pointer.
 type Survey struct {
 	GUID   idspace.ID
 	App    string
 	Salts  []int
-	Sample bool // the object is a sample that represents all objects of this node
+	Sample bool // the object was picked as a spot check for all of this node's objects
 	Before int  // number of earlier audits that found the pointer missing
 }
 
-// Surveyed is the result of a placement audit (Survey). From locate to placement and publish.
+// Surveyed is the result of the placement audit that a Survey requested. Locate sends it to
+// placement and publish.
 type Surveyed struct {
 	Survey
 	Roots []Surrounding // indexed by salt; an entry is empty if not audited or no node responded
 }
 
-// Surrounding lists which of the nodes closest to a key hold a pointer and which lack it. Lack is
-// empty if enough nodes hold the pointer.
+// Surrounding is the placement audit's result for one key. Of the nodes closest to the key, Have
+// lists those that hold the pointer, and Lack those that do not. Lack is empty if enough nodes hold
+// the pointer.
 type Surrounding struct {
 	Have, Lack []idspace.ID
-	Digits     int // the same nodes are closest to every key that shares this many leading digits
+	Digits     int // the result applies to all keys with this many leading digits in common
 }
 
-// Withdraw asks publish to withdraw all objects of this node, which is leaving. From membership to
-// publish, which responds with Withdrawn.
+// Withdraw is sent by membership when this node is leaving. It asks publish to withdraw all of the
+// node's objects. Publish responds with Withdrawn.
 type (
 	Withdraw  struct{}
 	Withdrawn struct{}
