@@ -40,8 +40,9 @@ func (r *BatchRecord) checkObjects() error {
 	return nil
 }
 
-// checkSince checks the Since fields. If they are set, the header must be renewable, and they must
-// precede its own sequence number.
+// checkSince validates SinceGeneration and SinceCounter, which a renewed header sets to the
+// sequence number of the batch's first header. That number must be lower than the header's own.
+// Single-object batches and withdrawals are never renewed, and must not set these fields.
 func (r *BatchRecord) checkSince() error {
 	switch {
 	case r.SinceGeneration == 0 && r.SinceCounter == 0:
@@ -109,8 +110,8 @@ func (m *BatchPart) check() error {
 	return checkRecord(m.Header)
 }
 
-// maxListSize is the maximum size in bytes of a list in a BatchPart: MaxItems entries, nearly all
-// of them hashes.
+// maxListSize is the maximum size in bytes of a list in a BatchPart. The worst case is a list of
+// MaxItems entries that are nearly all hashes.
 const maxListSize = 2 + MaxItems/8 + (MaxItems - 1) + MaxItems*idspace.Size
 
 // checkProof checks the size and the salt of a proof that one object belongs to a batch.

@@ -35,8 +35,9 @@ func (s Sum) Minus(o Sum) Sum {
 	return Sum{hi, lo}
 }
 
-// ServerRef is a prefix of the ID of a server or of one of its relay neighbors. The receiver can
-// resolve it to the full ID, because it holds the server's pointers or has a link to the node.
+// ServerRef is a short prefix of the ID of a server, or of a neighbor that relays to a server. The
+// receiver can resolve the prefix to the full ID, because it holds the server's pointers or has a
+// link to the node.
 type ServerRef [refPrefix]byte
 
 // ServerRefTo returns the ServerRef for id.
@@ -45,16 +46,17 @@ func ServerRefTo(id idspace.ID) ServerRef { return ServerRef(id[:refPrefix]) }
 // tokenSize is the size in bytes of a lease token and of a lease anchor (internal/core/lease).
 const tokenSize = 20
 
-// Branch is one entry of a Refresh message. It summarizes the pointers of one server and one kind
-// of copy that the sender has stored at the receiver (docs/protocol/objects.md §7.6).
+// Branch is one entry of a Refresh message. It summarizes a set of pointers that the sender has
+// stored at the receiver: those with the same server and the same kind of copy, such as path or
+// backup (docs/protocol/objects.md §7.6).
 type Branch struct {
 	Server ServerRef
 	Copy   Copy
 	Index  uint32 // index of Token in the server's lease, at most maxIndex
 	Token  [tokenSize]byte
 	Age    time.Duration // age of Token; encoded in units of 100 ms, up to 3276.7 s
-	Seldom bool          // slow token rate: the next token may take six periods
-	Coord  Coord         // the server's coordinate when it issued Token
+	Seldom bool          // the server issues a lease token only every sixth period
+	Coord  Coord         // the server's network coordinate when it issued Token
 	Count  uint32
 	Sum    Sum
 }
@@ -66,7 +68,7 @@ const (
 	ageUnit         = 100 * time.Millisecond
 	maxAge          = 1<<15 - 1 // in ageUnits; the top bit of the field encodes Seldom
 
-	indexBits = 13 // the other 3 bits of the 16-bit field encode the kind of copy
+	indexBits = 13 // Branch.Index shares a 16-bit field with Branch.Copy, which has 3 bits
 	maxIndex  = 1<<indexBits - 1
 )
 
@@ -105,7 +107,8 @@ func Branches(packed []byte) []Branch {
 	return branches
 }
 
-// BranchName identifies one of the branches that two nodes share.
+// BranchName identifies a Branch: the pointers with one server and one kind of copy that a node has
+// stored at a neighbor.
 type BranchName struct {
 	Server ServerRef
 	Copy   Copy
@@ -156,7 +159,8 @@ func checkPacked(what string, packed []byte, size, limit int) error {
 	return nil
 }
 
-// checkBranches checks the length of a field of packed branches, and each branch's kind of copy.
+// checkBranches validates a field of packed Branch entries: its length, and the Copy value of each
+// entry.
 func checkBranches(packed []byte) error {
 	if err := checkPacked("branches", packed, BranchSize, MaxBranches); err != nil {
 		return err

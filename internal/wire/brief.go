@@ -14,8 +14,8 @@ import (
 // key. A short node record omits only the payload type. Decoding restores the full records, because
 // signatures and hashes are computed over the full form.
 
-// For returns m in the form for a receiver with the given features: with short records if the
-// receiver supports Brief, and with full records otherwise.
+// For returns m in the form to send to a peer with the given features. If the peer supports the
+// Brief feature, signed records may be short, without redundant fields. Otherwise they are full.
 func For(features Feature, m Message) Message {
 	brief := features&Brief != 0
 	switch m := m.(type) {
@@ -31,8 +31,9 @@ func For(features Feature, m Message) Message {
 	return m
 }
 
-// Brief returns a copy of m with short records. A node that forwards it to a peer without the Brief
-// feature expands the records again (see For).
+// Brief returns a copy of m whose signed records are short: they omit the fields that the receiver
+// can derive. A node that forwards the message to a peer without the Brief feature restores those
+// fields (see For).
 func (m *Publish) Brief() *Publish {
 	return &Publish{
 		Pointer: m.Pointer.brief(BatchKind, m.Server), Server: m.Server.brief(NodeKind, nil), Salt: m.Salt, Roots: m.Roots,
@@ -45,7 +46,7 @@ func (m *Publish) restore() (short bool) {
 	return m.Pointer.restore(BatchKind, m.Server) || short
 }
 
-// Brief returns a copy of m with short records.
+// Brief returns a copy of m whose signed records omit the fields that the receiver can derive.
 func (m *LocateReply) Brief() *LocateReply {
 	short := &LocateReply{Silent: m.Silent, SilentS: m.SilentS, Unsure: m.Unsure}
 	for _, r := range m.Replicas {
@@ -71,8 +72,8 @@ func (m *LocateReply) restore() (short bool) {
 	return short
 }
 
-// brief returns a copy of m with short records. If m has only a reference in place of the server's
-// record, the object records keep their public keys.
+// brief returns a copy of m whose signed records omit the fields that the receiver can derive. If m
+// does not include the server's node record, the object records keep their public keys.
 func (m *Deposit) brief() *Deposit {
 	short := &Deposit{
 		Server: m.Server.brief(NodeKind, nil), Copy: m.Copy, Pulse: m.Pulse, Laid: make([]*Laid, len(m.Laid)), Parts: make([]*BatchPart, len(m.Parts)),
@@ -101,8 +102,9 @@ func (m *Deposit) restore() (short bool) {
 	return short
 }
 
-// expanded returns a copy of m with full records in its body. It returns m itself if the body has
-// no short records or cannot be decoded.
+// expanded returns a copy of m in which the body's short records are restored to their full form,
+// for a peer without the Brief feature. It returns m itself if the body has no short records or
+// cannot be decoded.
 func (m *Routed) expanded() *Routed {
 	var b interface {
 		proto.Message
@@ -116,7 +118,8 @@ func (m *Routed) expanded() *Routed {
 	default:
 		return m
 	}
-	// Unlike unmarshal, this preserves unknown fields, which must be forwarded.
+	// Use proto.Unmarshal, because this package's unmarshal discards unknown fields. A forwarding node
+	// must preserve them.
 	if checkCounts(m.Body, b) != nil || proto.Unmarshal(m.Body, b) != nil || !b.restore() {
 		return m
 	}
@@ -145,12 +148,12 @@ func (r *SignedRecord) brief(kind RecordKind, server *SignedRecord) *SignedRecor
 	return short
 }
 
-// shortened is a message that may contain short records. Its restore method expands them in place
-// and reports whether there were any.
+// shortened is a message that may contain short records, which omit redundant fields. Its restore
+// method fills in those fields in place, and reports whether any record was short.
 type shortened interface{ restore() (short bool) }
 
-// restore undoes brief in place and reports whether r was short. A record is short if it has no
-// payload type.
+// restore fills in the fields of r that brief omitted, and reports whether r was short. A record is
+// short if it has no payload type.
 func (r *SignedRecord) restore(kind RecordKind, server *SignedRecord) bool {
 	if r == nil || len(r.PayloadType) > 0 {
 		return false

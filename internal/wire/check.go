@@ -236,7 +236,7 @@ func (m *RefreshReply) check() error {
 
 func (m *Listing) check() error {
 	if len(m.Prints) < MaxPrints*fingerprintSize && m.High != math.MaxUint64 {
-		return errors.New("non-final listing is not full") // each listing costs a scan of the whole branch
+		return errors.New("non-final listing is not full") // each listing makes the receiver scan the server's pointers
 	}
 	return errors.Join(checkID("server", m.Server), checkCopy(m.Copy), checkPulse(m.Pulse), checkPacked("fingerprints", m.Prints, fingerprintSize, MaxPrints))
 }
@@ -263,8 +263,8 @@ func (m *Deposit) check() error {
 	return errors.Join(m.checkServer(), checkCopy(m.Copy), checkPulse(m.Pulse))
 }
 
-// checkServer checks that a deposit has either its server's record or a reference to the server,
-// but not both.
+// checkServer checks that a Deposit identifies its server in exactly one way: by a signed record or
+// by a short reference.
 func (m *Deposit) checkServer() error {
 	switch {
 	case m.Server == nil && len(m.Ref) != refPrefix:

@@ -8,9 +8,12 @@ import (
 )
 
 // Coord is the encoded form of a network coordinate, used both on the wire and in memory
-// (docs/protocol/membership.md §5.8). It consists of 16-bit fields: CoordDims signed components and
-// a height, in units of CoordUnit, and the relative error, in units of coordErrorUnit. Every byte
-// pattern decodes to a finite, bounded point. An error of 0 means that the coordinate is unknown.
+// (docs/protocol/membership.md §5.8). It consists of these 16-bit fields:
+//   - CoordDims signed components, in units of CoordUnit;
+//   - the height, in units of CoordUnit;
+//   - the relative error, in units of coordErrorUnit, or 0 if the coordinate is unknown.
+//
+// Every byte pattern decodes to a finite, bounded point.
 type Coord [CoordSize]byte
 
 const (
@@ -24,8 +27,8 @@ const (
 	coordErrorUnit = 1.0 / (1 << 14)
 )
 
-// Point is a decoded network coordinate. Vec and Height are in seconds of RTT, and Error is
-// relative.
+// Point is a decoded network coordinate. Vec and Height are in seconds of RTT. Error is the
+// relative error of the RTT estimates.
 type Point struct {
 	Vec    [CoordDims]float64
 	Height float64
@@ -90,7 +93,7 @@ func CoordAt(packed []byte, i int) (c Coord) {
 	return c
 }
 
-// Packed returns c as the value of an optional field: nil if c is unknown.
+// Packed returns the bytes of c for an optional message field, or nil if c is unknown.
 func (c Coord) Packed() []byte {
 	if !c.Known() {
 		return nil

@@ -87,8 +87,8 @@ func Describe(m Message) string {
 	return m.Kind().String()
 }
 
-// maxDescribed is the maximum number of branches or servers that Describe lists. A message may have
-// thousands.
+// maxDescribed is the maximum number of entries that Describe prints for a list of branches or
+// servers. Such a list may have thousands of entries.
 const maxDescribed = 8
 
 func describeRefresh(m *Refresh) string {
@@ -219,7 +219,8 @@ func (r Rule) Name() string { return enumName(r.String(), "RULE_") }
 // Name returns the short name of the indirect probe's result, as used in traces.
 func (f Finding) Name() string { return enumName(f.String(), "FINDING_") }
 
-// Name returns the short name of the kind of copy, as used in traces.
+// Name returns the short name of the kind of pointer copy, such as "path" or "backup", as used in
+// traces.
 func (c Copy) Name() string { return enumName(c.String(), "COPY_") }
 
 // Name returns the short name of the link use, as used in traces and API responses.

@@ -3,9 +3,9 @@ package wire
 // Feature is a set of optional protocol features, as bits of Hello.features and
 // NodeRecord.features. They are listed in docs/protocol.md §9.
 //
-// Data that a peer cannot safely ignore is sent only to nodes whose record advertises the feature
-// (see Understands). To add a feature, define a constant here, include it in Features, and add it
-// to the table in the specification. Never reuse a bit.
+// If a feature adds data that an older peer cannot safely ignore, that data is sent only to nodes
+// whose record advertises the feature (see Understands). To add a feature, define a constant here,
+// include it in Features, and add it to the table in the specification. Never reuse a bit.
 type Feature uint64
 
 // Optional features.

@@ -8,8 +8,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The test uses feature bits that are not assigned. An empty record stands for the first release,
-// which advertises no features.
+// Understands must be true only for the features that a node record advertises. The test uses
+// unassigned feature bits. An empty record stands for the first release, which advertises no
+// features.
 func TestNodeRecordUnderstands(t *testing.T) {
 	const supported, unsupported = wire.Feature(1) << 40, wire.Feature(1) << 41
 	packed, err := proto.Marshal(&wire.NodeRecord{Network: "main", Features: uint64(supported)})

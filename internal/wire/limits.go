@@ -31,19 +31,19 @@ const (
 	MaxFound    = 16         // replicas in one lookup response
 	MaxNearest  = 8          // nodes closest to the key in one lookup response
 
-	MaxBranches = 2048  // branches or branch names in one message
+	MaxBranches = 2048  // pointer-set summaries (Branch) or their names in one message
 	MaxPrints   = 8192  // pointer fingerprints in one message
-	MaxLaid     = 256   // individual pointers in one deposit, excluding those in batch parts
-	MaxParts    = 64    // batch parts in one deposit
+	MaxLaid     = 256   // pointers in one Deposit message, excluding those in batch parts
+	MaxParts    = 64    // batch parts in one Deposit message
 	MaxDoors    = 8     // relay neighbors of a server
 	MaxItems    = 12288 // objects and hashes in one list of a batch; sized to fit in a frame
 
 	MaxAnswers    = 64        // unmerged replies in one MulticastAck
 	MaxAnswerSize = 128 << 10 // total bytes of the replies in one MulticastAck
 	MaxUnanswered = 64        // unresponsive subtrees listed in one message
-	MaxMerged     = 8 << 10   // bytes in a merged value, excluding its clocks
-	MaxClocks     = 256       // clocks (one per writer) in a merged value
-	MaxMembers    = 7         // members of a register
+	MaxMerged     = 8 << 10   // bytes in a MergedValue, excluding its clocks
+	MaxClocks     = 256       // clocks (one per writer) in a MergedValue
+	MaxMembers    = 7         // nodes that replicate one register
 	MaxRecent     = 64        // recent update IDs in the state of a register
 	MaxRegister   = 48 << 10  // bytes in the value of a register
 	MaxServers    = 1024      // servers in one ServersReply, and message IDs in one ServersMessage
@@ -54,9 +54,10 @@ const (
 	MaxAttributeValue = 128 // bytes in an attribute value
 
 	MaxWitnesses = 3 // nodes that a hole check query visits
-	MaxNamed     = 4 // candidates in the reply to a hole check query
+	MaxNamed     = 4 // nodes named in the reply to a hole check query
 )
 
-// MaxAckWait caps the acknowledgement delay that a peer may report. The delay is subtracted from
-// RTT samples, so without a cap a peer could appear much closer than it is.
+// MaxAckWait is the longest time for which a peer may claim to have delayed an acknowledgement.
+// That delay is subtracted from RTT samples, so without a limit a peer could appear much closer
+// than it is.
 const MaxAckWait = 4 * time.Millisecond

@@ -108,7 +108,7 @@ func (s Stamp) Before(t Stamp) bool {
 	return s.Generation < t.Generation || s.Generation == t.Generation && s.Version < t.Version
 }
 
-// Known returns the stamp of the receiver's record that the sender of the Hello already has.
+// Known returns the version of the receiver's node record that the sender of the Hello has cached.
 func (m *Hello) Known() Stamp { return Stamp{m.KnownGeneration, m.KnownVersion} }
 
 // Newer reports whether r supersedes old.
@@ -152,8 +152,9 @@ func signedInDeposit(m *Deposit) []*SignedRecord {
 	return records
 }
 
-// signedInMulticast returns the record of the joining node in an insertion multicast. The signature
-// of an application multicast is verified later, on delivery, as for other application messages.
+// signedInMulticast returns the joining node's record if m announces a join, and nil otherwise. The
+// signature of an application's multicast is verified later, on delivery, like that of any
+// application message.
 func signedInMulticast(m *Multicast) []*SignedRecord {
 	if m.Insertion == nil {
 		return nil

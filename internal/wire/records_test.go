@@ -118,8 +118,8 @@ func TestNewerIsByGenerationThenVersion(t *testing.T) {
 	}
 }
 
-// Pointers stored under a header carry over to a later header with the same Name. So a renewal must
-// keep the Name, and any other change of the batch must alter it.
+// A new batch header renews the stored pointers of an older header with the same Name. So renewing
+// a header must keep its Name, and any other change to the batch must change the Name.
 func TestBatchNameIsStableAcrossRenewals(t *testing.T) {
 	old := &wire.BatchRecord{
 		Network: "main", App: "files", Server: id20, Generation: 3, Counter: 5, LifeS: 60, Count: 2, Roots: make([]byte, 40),

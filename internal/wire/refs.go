@@ -7,9 +7,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Ref is a short reference to a node. It suffices to recognize a known node, and to find the place
-// of an unknown node in the tables. Two IDs share the 8-byte prefix with probability 2^-64; the
-// full record resolves such a collision.
+// Ref is a short reference to a node, with an 8-byte prefix of its ID. The prefix suffices to
+// recognize a known node, and to tell where an unknown node belongs in the routing tables. Two IDs
+// share a prefix with probability 2^-64; their full records then tell them apart.
 type Ref struct {
 	Prefix     [refPrefix]byte // first bytes of the ID
 	Generation uint16          // low bits of the node's generation, compared for equality only
@@ -29,8 +29,8 @@ func RefTo(id idspace.ID, generation uint64) Ref {
 // Matches reports whether id begins with r's prefix.
 func (r Ref) Matches(id idspace.ID) bool { return r.Prefix == [refPrefix]byte(id[:refPrefix]) }
 
-// Guess returns r's prefix padded with zeros. The result determines the node's place in the tables,
-// but is not its real ID.
+// Guess returns an approximate ID: r's prefix padded with zeros. It suffices to tell where the node
+// belongs in the routing tables.
 func (r Ref) Guess() (id idspace.ID) {
 	copy(id[:], r.Prefix[:])
 	return id
