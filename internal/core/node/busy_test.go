@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// stalls pauses every host at random for 100 to 500 ms, a fifth of the time in total, as on an
-// overloaded computer.
+// stalls starts pausing hosts at random, to simulate an overloaded computer. Each pause lasts 100
+// to 500 ms, and each host is paused for about a fifth of the time.
 func (n *net) stalls() {
 	for _, h := range n.hosts {
 		if n.rng.IntN(15) == 0 {
@@ -20,16 +20,17 @@ func (n *net) stalls() {
 	n.at(100*time.Millisecond, n.stalls)
 }
 
-// oneMachine moves all hosts to the same place, which minimizes their delays.
+// oneMachine gives all hosts the same position, so that the network delays between them are
+// minimal.
 func (n *net) oneMachine() {
 	for _, h := range n.hosts {
 		h.x, h.y = n.hosts[0].x, n.hosts[0].y
 	}
 }
 
-// Nodes join one after another while all nodes stall at random. The multicasts that announce the
-// joins then reassign branches to other nodes, and two nodes that both have the message must not
-// deadlock waiting for each other.
+// Nodes join one after another while all nodes stall at random. The multicast that announces a join
+// then reassigns a stalled node's subtree to another node. Two nodes that both have the message
+// must not deadlock waiting for each other.
 func TestJoinWithStalledNodes(t *testing.T) {
 	t.Parallel()
 	var took []time.Duration

@@ -20,8 +20,8 @@ const (
 	// fullCheckInterval is the number of steps between checks of all tables, changed or not. These
 	// checks catch changes that a table failed to count.
 	fullCheckInterval = 64
-	// Checking a table with more than largeTable entries after every change would dominate the run
-	// time. For each entriesPerChange entries above that size, one more change may go unchecked.
+	// Checking a large table after every change would dominate the run time. A table with more than
+	// largeTable entries may therefore skip one check per entriesPerChange additional entries.
 	largeTable       = 256
 	entriesPerChange = 64
 )
@@ -75,7 +75,8 @@ func must(err error) {
 	}
 }
 
-// mapLinks is a table that checks that every node in the neighbor map has a link.
+// mapLinks implements the table interface for one invariant: every node in the neighbor map has a
+// link.
 type mapLinks struct{ n *Node }
 
 // Changes counts the events that can leave a map entry without a link.

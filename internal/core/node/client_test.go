@@ -50,8 +50,8 @@ func (n *net) known(h *host) (by []idspace.ID) {
 	return by
 }
 
-// A node that cannot be dialed publishes, is found and receives messages through two routers. It is
-// in no routing table.
+// A client, which cannot be dialed, uses two routers. Through them it must be able to publish
+// objects, be located and receive messages. It must not appear in any routing table.
 func TestClientServesThroughRouters(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 1)
@@ -87,7 +87,8 @@ func TestClientServesThroughRouters(t *testing.T) {
 	}
 }
 
-// reaches checks that every live node can send to the client's object, both at most once and raced.
+// reaches checks that every live node can send a message to an object of the client c. It tries
+// both modes: at-most-once, and raced (one copy towards each root).
 func (n *net) reaches(c *host, object int) {
 	n.t.Helper()
 	for _, h := range n.hosts {
@@ -176,7 +177,7 @@ func (h *host) clients() (count int) {
 }
 
 // A node switches between client and member mode, and its object must be reachable again shortly
-// after each switch. Pointers published through former routers still refer to those routers for a
+// after each switch. This must hold although its old pointers still name its former routers for a
 // while.
 func TestClientModeSwitch(t *testing.T) {
 	t.Parallel()
@@ -214,8 +215,8 @@ func (n *net) change(c *host, client bool) {
 	}
 }
 
-// renew gives the host a new generation and lease, and closes its links so that it sends new
-// hellos.
+// renew gives the host a new generation and lease. It closes the host's links, so that peers get
+// the new record in a Hello when the links are reopened.
 func (h *host) renew(client bool) {
 	chain := lease.New([4]uint64{h.rng.Uint64()})
 	anchor := chain.Anchor()
@@ -245,8 +246,8 @@ func (h *host) sign(change func(*wire.NodeRecord)) {
 	h.local(&env.SelfChanged{Record: h.record})
 }
 
-// A client that was cut off keeps redialing its routers, and is reachable again as soon as one of
-// them hears from it.
+// A client that was cut off from the network keeps redialing its routers. It must be reachable
+// again as soon as it has reconnected to one router.
 func TestClientReconnectsAfterOutage(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(20, sizetest.Of(1, 2, 4)), func(t *testing.T, seed uint64) {
@@ -266,8 +267,8 @@ func TestClientReconnectsAfterOutage(t *testing.T) {
 	})
 }
 
-// For any position of its ID, a client is reachable right after joining, after a router has died,
-// and minutes later.
+// Wherever a client's ID lies on the ring, the client must be reachable right after joining, after
+// one of its routers has died, and minutes later.
 func TestClientIsReachableAtAnyPosition(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(10, sizetest.Of(1, 4, 6)), func(t *testing.T, seed uint64) {

@@ -32,15 +32,16 @@ type Config struct {
 	Record *wire.SignedRecord
 	// Generation increases with every restart. It is at least the start time in Unix seconds.
 	Generation uint64
-	// Lease is the hash chain of lease tokens whose anchor is in Record. A node without one cannot
-	// publish.
+	// Lease is the hash chain from which this node reveals tokens to prove that it is alive. Record
+	// contains the chain's anchor. If Lease is nil, the node cannot publish.
 	Lease *lease.Chain
 
 	// PerSlot is the capacity of a neighbor map slot: the primary plus its backups. The default is 3,
 	// as in JSAC.
 	PerSlot int
-	// LeafSide is the number of leaf set members on each side of the ring. The default is 8, limited
-	// to a tenth of Links.Cap so that enough links remain for the neighbor map.
+	// LeafSide is the number of leaf set members on each side of the ring. The default is 8, or a
+	// tenth of Links.Cap (but at least 2) if that is smaller. This leaves enough links for the
+	// neighbor map.
 	LeafSide int
 	// Roots is the number of roots per object, one for each salt. The default is 4.
 	Roots int
@@ -53,8 +54,8 @@ type Config struct {
 	// Forward is called for each application message routed through this node, and returns false to
 	// stop the message. If Forward is nil, all messages are forwarded.
 	Forward func(*env.Upcall) bool
-	// Group returns the label of a node's IP network, or "" if it is unknown. The tables limit the
-	// entries per network. If Group is nil, there is no such limit.
+	// Group returns a label for a node's IP network, or "" if the network is unknown. The routing
+	// tables limit the number of entries with the same label. If Group is nil, there is no such limit.
 	Group func(idspace.ID, *wire.SignedRecord) string
 
 	// Same interns records: it returns a shared copy equal to its argument, so that the nodes of a

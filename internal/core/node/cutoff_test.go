@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// A node that has lost all neighbors is the root of every key according to its own tables. It must
-// not report a withdrawal, single or batched, as acknowledged by the roots.
+// A node that has lost all neighbors considers itself the root of every key. When it withdraws an
+// object or a batch, it must still not report that the roots have acknowledged the withdrawal.
 func TestWithdrawFailsWhileIsolated(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 3)

@@ -10,9 +10,9 @@ import (
 )
 
 // TestJoinManyConcurrently has many nodes join simultaneously through the only member. All must
-// join soon, and each must find that member's objects as soon as it has joined. Several slots
-// contain only joining nodes, which pass each other's requests on. 120 joins are more than a
-// surrogate handles concurrently.
+// join soon, and each must find that member's objects as soon as it has joined. Several routing
+// table slots then contain only joining nodes, which must forward each other's requests. The case
+// with 120 nodes exceeds the number of joins that one member handles at a time.
 func TestJoinManyConcurrently(t *testing.T) {
 	t.Parallel()
 	type scenario struct {

@@ -274,7 +274,7 @@ func (h *host) SendDial(to idspace.ID, m wire.Message) {
 		h.transmit(other, m)
 		return
 	}
-	if m.Kind() != wire.KindBeacon { // the probe queue dials with beacons, independently of requests
+	if m.Kind() != wire.KindBeacon { // don't count probes of table candidates, which dial with beacons
 		h.net.dials++
 	}
 	if other == nil || other.down || other.private || h.away || other.away {
@@ -302,8 +302,8 @@ func (h *host) local(l env.Local) {
 	}
 }
 
-// later defers do until the host's stall ends. It reports false, and does nothing, if the host is
-// not stalled.
+// later postpones the function do until the host's stall ends, and returns true. If the host is not
+// stalled, later returns false without calling do.
 func (h *host) later(do func()) bool {
 	if !h.net.now.Before(h.stalled) {
 		return false

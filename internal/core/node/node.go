@@ -110,9 +110,9 @@ func (n *Node) Step(w env.World, from idspace.ID, m wire.Message) {
 	}
 }
 
-// Begin is like Step, but processes a long message in chunks, so that the host can do other work in
-// between. If more is true, the host must call Continue until it returns false, and until then must
-// deliver no other pointer-related message from that peer.
+// Begin is like Step, but processes only the first chunk of a long message, so that the host can do
+// other work between chunks. If more is true, the host must call Continue until Continue returns
+// false. In the meantime it must not deliver another pointer-related message from the same peer.
 func (n *Node) Begin(w env.World, from idspace.ID, m wire.Message) (more bool) {
 	defer n.endStep(n.beginStep(w))
 	earlier := n.placement.Unfinished(from)
@@ -121,7 +121,8 @@ func (n *Node) Begin(w env.World, from idspace.ID, m wire.Message) (more bool) {
 	return !earlier && n.placement.Unfinished(from)
 }
 
-// Continue processes the next chunk of the message from the given peer that Begin started.
+// Continue processes the next chunk of a long message that was passed to Begin. from is the
+// message's sender.
 func (n *Node) Continue(w env.World, from idspace.ID) (more bool) {
 	defer n.endStep(n.beginStep(w))
 	n.placement.Continue(&n.env, from)

@@ -106,7 +106,8 @@ func passedTwice(path []idspace.ID) bool {
 	return false
 }
 
-// A raced message may reach several servers, but no server twice.
+// A raced message is sent as one copy towards each root of the object. It may reach several
+// servers, but must not reach any server twice.
 func TestRacedMessagesReachEachServerOnce(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 18)
@@ -146,8 +147,8 @@ func TestRacedMessagesReachEachServerOnce(t *testing.T) {
 	}
 }
 
-// Once a withdrawal completes, the object is absent for all nodes, including those that held copies
-// of the pointer and those whose lookups pass such a holder.
+// Once a withdrawal completes, every node's lookup must report the object as absent. This includes
+// nodes that held a copy of the pointer, and nodes whose lookups are routed through such a holder.
 func TestUnpublishedObjectsAreAbsentAtOnce(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 11)

@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// handed describes an application message as it arrives from the last hop. Its total lifetime is 10
-// s.
+// handed describes an application message that a test injects into its destination, as if from the
+// last hop. The message's total lifetime is 10 s.
 type handed struct {
 	call    uint64
 	payload string
@@ -38,8 +38,8 @@ func (h *host) handled(payload string) (times int) {
 	return times
 }
 
-// A message is delivered once even if a copy arrives 5 s later, and the server receives 10 000
-// other messages per second in between.
+// A message must be delivered only once, even if a duplicate arrives 5 s later and the server
+// receives 10 000 other messages per second in between.
 func TestAtMostOnceUnderHighLoad(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 1)
@@ -72,9 +72,9 @@ func (h *host) restart() {
 	h.net.join(h)
 }
 
-// A copy of a message that was delivered before a restart must not be delivered again after it.
-// First transmissions, and retransmissions of messages first sent after the restart, must be
-// delivered.
+// If a message was delivered before the receiver restarted, a retransmission must not be delivered
+// after the restart. The receiver must still deliver first transmissions, and retransmissions of
+// messages that were first sent after the restart.
 func TestAtMostOnceAcrossRestart(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 1)

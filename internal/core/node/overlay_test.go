@@ -53,9 +53,10 @@ func TestOverlaysOfEverySizeAgreeOnRoots(t *testing.T) {
 	}
 }
 
-// With 100 nodes and a limit of 40 links, some first digit has only two or three nodes, which have
-// too few links for the other 97. False holes that only cost an extra hop may remain, but none that
-// causes a wrong root. These regression seeds produce such overlays.
+// With 100 nodes and a limit of 40 links each, only two or three nodes may share some first digit.
+// They have too few links to be in the tables of the other 97, so some slots stay empty although a
+// matching node exists. Such a slot may cost an extra hop, but must not lead to a wrong root. The
+// listed seeds produce such overlays.
 func TestLinkLimitKeepsRootsUnique(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Regressions[uint64](1, 2, 5, 9, 18), func(t *testing.T, seed uint64) {

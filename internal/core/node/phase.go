@@ -6,11 +6,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// checkPhase returns an error if heartbeat's or publish's state contradicts the membership phase.
+// checkPhase returns an error if the state of the heartbeat or publish state machine contradicts
+// the membership phase.
 //
-// These two keep their own state because it does not change together with the phase. Heartbeat
-// accepts backpointers from the start of a join until the Leave messages are sent. Publish rejects
-// new objects from the withdrawal of its objects until the next join.
+// Both keep a flag of their own, because the flag does not change at the same moment as the phase.
+// Heartbeat lets peers add this node to their tables from the start of a join until the Leave
+// messages are sent. Publish rejects new objects from the time it withdraws all objects until the
+// next join.
 func (n *Node) checkPhase() error {
 	phase := n.tables.Phase
 	switch {

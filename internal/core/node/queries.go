@@ -15,10 +15,11 @@ func (n *Node) Active() bool { return n.router.Active() }
 // Linked reports whether this node has a link to node id, used by either side.
 func (n *Node) Linked(id idspace.ID) bool { return n.links.Linked(id) }
 
-// Known returns the stamp of the cached record of node id, or the zero stamp if there is none.
+// Known returns the generation and version of the cached record of node id, or the zero Stamp if no
+// record is cached.
 func (n *Node) Known(id idspace.ID) wire.Stamp { return n.membership.Known(id) }
 
-// Uses yields each neighbor in this node's tables, with the use of its link.
+// Uses yields each neighbor in this node's routing tables, and what this node uses the link for.
 func (n *Node) Uses(yield func(idspace.ID, wire.Use) bool) {
 	for _, l := range n.links.All() {
 		if l.Mine != wire.Use_USE_NONE && !yield(l.ID, l.Mine) {
@@ -60,7 +61,8 @@ func (n *Node) Published(from pointers.Key, limit int) (keys []pointers.Key) {
 // Publishes reports whether this node publishes the object identified by key.
 func (n *Node) Publishes(key pointers.Key) bool { return n.served.Has(key) }
 
-// Stands reports whether enough roots have acknowledged the publish of key since this node started.
+// Stands reports whether the object identified by key is published: enough of its roots have
+// acknowledged the pointer since this node started.
 func (n *Node) Stands(key pointers.Key) bool {
 	o := n.served.Find(key)
 	return o != nil && o.Placed
@@ -73,8 +75,9 @@ func (n *Node) MayBeCutOff(d time.Duration) bool {
 }
 
 // Neighborhood returns the records of up to limit neighbors through which this node could rejoin
-// after a restart. The closest ring neighbors come first, then the map's primaries from level 0 up,
-// which are spread across the overlay, then the rest of the leaf set.
+// after a restart. The closest ring neighbors come first. Next come the first nodes of the map's
+// slots, from level 0 up, because they are spread across the overlay. The rest of the leaf set
+// comes last.
 func (n *Node) Neighborhood(limit int) (records []*wire.SignedRecord) {
 	seen := map[idspace.ID]bool{}
 	add := func(id idspace.ID) {

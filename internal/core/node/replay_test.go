@@ -11,8 +11,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// An attacker keeps an object's signed record until the tombstones of its withdrawal have expired,
-// and replays it with the server's newest lease token. The object must stay absent.
+// An attacker saves an object's signed record. After the object is withdrawn and its tombstones
+// have expired, the attacker replays the record with the server's newest lease token. The object
+// must stay absent.
 func TestReplayCannotReviveWithdrawnObject(t *testing.T) {
 	t.Parallel()
 	for name, lasts := range map[string]time.Duration{"in one lease": 3 * time.Hour, "in the next": time.Minute} {
@@ -20,14 +21,15 @@ func TestReplayCannotReviveWithdrawnObject(t *testing.T) {
 	}
 }
 
-// bringBack replays a record three hours after its withdrawal. If lasts is shorter than that, the
-// server starts a new lease lasts after the withdrawal.
+// bringBack replays an object's record three hours after the object was withdrawn. lasts is the
+// time from the withdrawal until the server starts a new lease. If it is three hours or more, the
+// lease does not change.
 func bringBack(t *testing.T, lasts time.Duration) {
 	n := newNet(t, 1)
 	n.overlay(10)
 	server, gone, stays := n.hosts[3], idspace.Hash([]byte("x")), idspace.Hash([]byte("y"))
 	for _, guid := range []idspace.ID{stays, gone} {
-		n.run(4 * time.Hour) // so that the old lease has a higher token index than the next one
+		n.run(4 * time.Hour) // age the old lease, so that its token index exceeds the next lease's
 		server.do(20*time.Second, func(c env.Call) env.Local { return &env.PublishRequest{Call: c, GUID: guid, App: "app"} })
 	}
 	find := func(guid idspace.ID) (held *pointers.Pointer) {

@@ -8,8 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// uncovered checks that every live node within a leaf set's covered span is in that leaf set. It
-// returns the number of leaf sets that have members beyond their covered span.
+// uncovered checks each leaf set's covered span, the arc on which the set claims to contain every
+// live node. It returns the number of leaf sets that have members outside their covered span.
 func (n *net) uncovered() (incomplete int) {
 	n.t.Helper()
 	for _, h := range n.hosts {
@@ -29,8 +29,9 @@ func (n *net) uncovered() (incomplete int) {
 	return incomplete
 }
 
-// When half of the nodes die at once, leaf sets are refilled from the neighbor map and have gaps.
-// No leaf set may claim to cover such a gap.
+// When half of the nodes die at once, leaf sets are refilled from the neighbor map and miss some
+// live nodes. A leaf set's covered span, which it claims to be complete, must not include a missed
+// node.
 func TestCoveredSpansHaveNoGaps(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, sizetest.Of(1, 2, 3)), func(t *testing.T, seed uint64) {

@@ -27,7 +27,7 @@ type Status struct {
 	Store     pointers.Stats
 	Served    int           // number of objects that this node publishes
 	Late      time.Duration // delay of the most overdue republish
-	Pending   int           // routed messages awaiting an acknowledgement, a probe or capacity
+	Pending   int           // routed messages that wait for an ack, a probe or send capacity
 }
 
 // Neighbor describes one link in a Status.
@@ -53,7 +53,7 @@ func (n *Node) Status(now mono.Time) Status {
 		Pointers: n.store.Len(), Store: n.store.Stats(), Served: n.served.Len(), Late: n.publish.Late(now), Pending: n.router.Pending(),
 	}
 	for _, l := range n.links.All() {
-		if l.Mutual() != wire.Use_USE_NONE { // skip candidates whose probe is still pending
+		if l.Mutual() != wire.Use_USE_NONE { // skip links that neither side uses yet, such as pending probes
 			s.Neighbors = append(s.Neighbors, n.neighbor(l.ID, l.Mine, l.Theirs))
 		}
 	}

@@ -18,8 +18,9 @@ import (
 )
 
 // storm is a mutation fuzzer. It records the overlay's messages, splices in parts of other
-// messages, and sends the result from non-neighbors. It therefore knows the pending requests and
-// can forge plausible replies. It cannot forge signatures, so signed records are left intact.
+// messages, and sends the result from non-neighbors. Because it sees all traffic, it can forge
+// plausible replies to pending requests. It cannot forge signatures, so it leaves signed records
+// intact.
 type storm struct {
 	*rand.Rand
 	said    []wire.Message

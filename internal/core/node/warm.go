@@ -8,9 +8,10 @@ import (
 // Seat is an initial neighbor and its RTT, for Warm.
 type Seat = membership.Seat
 
-// Warm makes this node a member without a join, and adds each seat that fits to its tables. Before
-// the call, the simulator must deliver each seat's Hello. Afterwards, it must deliver a Beacon from
-// every node that has this node in its tables.
+// Warm makes this node a member without running the join protocol, so that a simulation can start
+// with a complete overlay. seats lists the initial neighbors; those that fit are added to the
+// tables. Before the call, the simulator must deliver a Hello from each of them. Afterwards, it
+// must deliver a Beacon from every node that has this node in its tables.
 func (n *Node) Warm(w env.World, seats []Seat) {
 	defer n.endStep(n.beginStep(w))
 	n.heartbeat.Warm()
