@@ -182,9 +182,8 @@ func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 }
 
 const (
-	// lateWindow is how recently a peer that ignores beacons must have sent another message to count
-	// as slow rather than dead. The window is long enough to cover the time that a message sent just
-	// before a crash can be in flight.
+	// lateWindow separates slow peers from dead ones. A peer that does not respond to beacons counts
+	// as slow while its latest other message is younger than this.
 	lateWindow = 4 * time.Second
 	// maxTries limits the number of beacons to a peer that does not respond but still sends other
 	// messages. After this many, the link is assumed to drop all packets towards the peer.

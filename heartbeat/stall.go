@@ -29,8 +29,8 @@ const (
 	// maxTimerLag is how late a beacon's timeout may fire before this node assumes that it is short
 	// of CPU.
 	maxTimerLag = 50 * time.Millisecond
-	// lagRecovery is how long after a timer fired late this node assumes that responses may still be
-	// waiting unread in its socket.
+	// lagRecovery is the grace period after a late timer. During it, this node assumes that responses
+	// may still be waiting unread in its socket.
 	lagRecovery = time.Second
 	// maxLaggedSeries limits how long late timers can delay declaring a peer dead, counted from the
 	// first unanswered beacon.

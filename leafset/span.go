@@ -91,8 +91,9 @@ func (s *Set) VouchAll() {
 	s.changes++
 }
 
-// Span returns the number of members on the covered span, clockwise and counterclockwise. These are
-// always the closest members of each side.
+// Span returns how many members lie on the covered span, clockwise and counterclockwise. The
+// covered span is the arc around this node in which no node is missing from the set, so it always
+// contains the closest members of each side.
 func (s *Set) Span() (up, down int) { return s.up, s.down }
 
 // Complete reports whether every member is on the covered span.

@@ -6,7 +6,7 @@
 // an object is delivered at most once. A lookup finds the nearest servers, and the message is
 // addressed to one of them by its exact ID. The next server is tried only after a refusal that
 // proves non-delivery. After a timeout, the caller is told that the message may have been
-// delivered. On its way to the server, the message follows pointers as in the paper (hint.go). The
+// delivered. Hops use their pointers only to find a short route to the chosen server (hint.go). The
 // server detects and ignores duplicates (dedup.go). If a hop appears to drop the message, the
 // sender contacts the server directly (direct.go).
 //
@@ -21,5 +21,5 @@
 // The router may deliver a reply before Route returns. So after routing a message, a method must
 // check that its send still exists before using it.
 //
-// Layer 5: imports routing's Upcall and pointers; package node wires it.
+// Layer 5: imports packages routing and pointers; package node wires it.
 package messages

@@ -140,9 +140,10 @@ func (pl *Placer) mayFlush(e env.Env, h *holder) bool {
 	return (len(h.queue) > 0 && h.sendAfter <= e.Now() || len(h.headers) > 0) && pl.capacity(h) >= pl.minCapacity(h)
 }
 
-// scheduleRefresh schedules the next digests to h for half a lease period after the previous ones.
-// The wait is three times as long for a server that issues lease tokens at the slow rate. Waiting
-// lets the digests of several servers share a message.
+// scheduleRefresh schedules the next digests to the holder h. They are due half a lease period
+// after the previous ones, so that the digests of several servers share a message. The wait is
+// three times as long if slowRate is set, that is, if the pointers' server renews its lease at the
+// slow rate of a low-churn overlay.
 func (pl *Placer) scheduleRefresh(e env.Env, h *holder, slowRate bool) {
 	wait := lease.Period / 2
 	if slowRate {

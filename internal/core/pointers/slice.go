@@ -47,9 +47,9 @@ func NewBatchSlice(signed *wire.SignedRecord, record *wire.BatchRecord, list *ba
 	return t
 }
 
-// OpenSingle verifies a pointer that was sent on its own, and returns a Deposit for it. If the
-// pointer belongs to a batch of several objects, proof must be a membership proof, under salt, for
-// exactly one object. The caller must verify the header's signature.
+// OpenSingle verifies one pointer that arrived outside a Deposit message, and returns a Deposit for
+// it. If the signed record covers several objects, proof must show that exactly one object belongs
+// to the record's Merkle tree for the given salt. The caller must verify the signature of signed.
 func OpenSingle(space idspace.Space, signed *wire.SignedRecord, record *wire.BatchRecord, salt uint32, proof []byte) (d Deposit, err error) {
 	list, err := batch.OpenSingle(space, record, int(salt), proof)
 	if err != nil {
