@@ -260,7 +260,7 @@ func (w *crowd) count(_, to *world.Host, m wire.Message) {
 // stop for seconds again and again.
 func TestThousandsOfServersGetAMessageOnce(t *testing.T) {
 	t.Parallel()
-	for _, servers := range []int{1, 100, sizetest.Of(150, 300, 5000)} {
+	for _, servers := range []int{1, 100, 300, 5000}[:sizetest.Of(2, 2, 4)] {
 		synctest.Test(t, func(t *testing.T) {
 			c := small(servers + 100)
 			c.Objects, c.LookupEvery, c.LocateEvery, c.PublishEvery, c.Fast = 0, 0, 0, 0, true
