@@ -34,7 +34,7 @@ func TestRepairThatReactsFillsTheLinks(t *testing.T) {
 		if a := periodic.Lookups.CompletedRatio; a < 0.85 {
 			t.Errorf("seed %d: %.3f of lookups answered", seed, a)
 		}
-		if a, b := periodic.Detector.FalseDeaths, reactive.Detector.FalseDeaths; a > 10 || b > 10 {
+		if a, b := periodic.Detector.FalseDeaths, reactive.Detector.FalseDeaths; a > maxFalseDeaths || b > maxFalseDeaths {
 			t.Errorf("seed %d: %d false deaths, %d with reactions", seed, a, b)
 		}
 		if periodic.Recovery != "periodic" || reactive.Recovery != "reactive" {
