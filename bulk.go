@@ -183,7 +183,7 @@ func (n *Node) unpublishBatch(ctx context.Context, keys []pointers.Key) map[poin
 
 // sent returns the total publish traffic that n has sent.
 func (n *Node) sent() Cost {
-	messages, bytes := n.overlay.Lays()
+	messages, bytes := n.overlay.PointerTraffic()
 	return Cost{messages, bytes}
 }
 

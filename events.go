@@ -128,7 +128,7 @@ func (n *Node) emitEvents() {
 			case *env.Ready:
 				// Emit fails only on a closed emitter.
 				_ = n.emitters.ready.Emit(EvtReady{n.settings.network, n.id})
-			case *env.Described:
+			case *env.AttributesChanged:
 				_ = n.emitters.attributes.Emit(EvtNeighborAttributes{n.neighborEvent(ev.Peer), mapOf(ev.Pairs)})
 			case *env.NeighborChanged:
 				_ = n.emitters.byState[ev.State].Emit(n.eventOf(ev))
@@ -141,14 +141,14 @@ func (n *Node) emitEvents() {
 // isPublic reports whether an event is emitted on the bus.
 func isPublic(ev env.Event) bool {
 	switch ev.(type) {
-	case *env.Ready, *env.NeighborChanged, *env.Described:
+	case *env.Ready, *env.NeighborChanged, *env.AttributesChanged:
 		return true
 	}
 	return false
 }
 
 func (n *Node) neighborEvent(id ID) NeighborEvent {
-	p, _ := n.overlay.Who(id)
+	p, _ := n.overlay.PeerInfo(id)
 	return NeighborEvent{Network: n.settings.network, ID: id, Peer: p}
 }
 
@@ -180,7 +180,7 @@ func (n *Node) eventOf(ev *env.NeighborChanged) any {
 		return EvtNeighborCutOff{about}
 	}
 	changed := EvtNeighborChanged{NeighborEvent: about}
-	_, record := n.overlay.Who(ev.Peer)
+	_, record := n.overlay.PeerInfo(ev.Peer)
 	if record != nil {
 		changed.Generation, changed.Version, changed.Zone = record.Generation, record.Version, record.Zone
 		changed.Addrs, _ = addrsOf(record) // Keep the addresses before the first invalid one.

@@ -127,7 +127,7 @@ func (n fanoutNode) Quorum() (roots, quorum int) {
 	return n.settings.roots, n.settings.roots - n.settings.acks + 1
 }
 
-func (n fanoutNode) AskForServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error) {
+func (n fanoutNode) QueryServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error) {
 	d, err := n.Query(ctx, idspace.Hex.Salted(wire.ID(m.Guid), salt, n.settings.roots), serversApp, wire.Pack(m))
 	if err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func (n fanoutNode) AskForServers(ctx context.Context, salt int, m *wire.Servers
 	return wire.Unpack(d.Reply, new(wire.ServersReply))
 }
 
-func (n fanoutNode) TellServer(ctx context.Context, to ID, m *wire.ServersMessage) (*wire.ServersAnswer, error) {
+func (n fanoutNode) SendToServer(ctx context.Context, to ID, m *wire.ServersMessage) (*wire.ServersAnswer, error) {
 	d, err := n.RouteToNode(ctx, to, toServersApp, wire.Pack(m), Exactly)
 	if err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func (n fanoutNode) TellServer(ctx context.Context, to ID, m *wire.ServersMessag
 	return wire.Unpack(d.Reply, new(wire.ServersAnswer))
 }
 
-func (n fanoutNode) TellPart(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
+func (n fanoutNode) SendToSubtree(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
 	out, err := n.multicast(ctx, "gather", Prefix{wire.ID(subtree.Prefix), int(subtree.Digits)}, toServersApp, wire.Pack(m))
 	if err != nil {
 		return nil, nil, err
@@ -153,9 +153,9 @@ func (n fanoutNode) TellPart(ctx context.Context, subtree *wire.Unanswered, m *w
 
 func (fanoutNode) Busy(err error) bool { return errors.Is(err, ErrBusy) }
 
-// Hopeless reports whether err is permanent: this node is not a member, or the peer's release does
+// Permanent reports whether err is permanent: this node is not a member, or the peer's release does
 // not support RouteToAll.
-func (fanoutNode) Hopeless(err error) bool {
+func (fanoutNode) Permanent(err error) bool {
 	return errors.Is(err, ErrNotJoined) || errors.Is(err, ErrClosed) || errors.Is(err, ErrNoHandler)
 }
 
@@ -187,7 +187,7 @@ func (n *Node) handleRouteToAll(ctx context.Context, in p2p.Inbound) ([]byte, er
 	}
 	message := in
 	message.App, message.GUID, message.Key, message.Payload, message.Multicast = m.App, key.GUID, key.GUID, m.Payload, true
-	answer, err := n.fanout.AsServer(ctx, n.id, in.From, m, func(ctx context.Context) error { return n.overlay.HandOn(ctx, message) })
+	answer, err := n.fanout.Receive(ctx, n.id, in.From, m, func(ctx context.Context) error { return n.overlay.DeliverNested(ctx, message) })
 	return wire.Pack(answer), err
 }
 

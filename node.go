@@ -173,8 +173,8 @@ func (n *Node) WaitReady(ctx context.Context) error {
 // Use [Node.UnpublishObject] to withdraw an object permanently.
 func (n *Node) Leave(ctx context.Context) error {
 	n.stopServices()
-	n.overlay.Settle()
-	n.overlay.Remember()
+	n.overlay.FreezeMode()
+	n.overlay.SaveNeighbors()
 	_, err := n.do(ctx, "leave", ID{}, func(c env.Call, _ mono.Time) env.Local {
 		return &env.LeaveRequest{Call: c}
 	})
@@ -220,15 +220,15 @@ func (n *Node) follow(ctx context.Context, op string, id ID, request publisher.R
 		}
 		return asked.Follow(ctx, found)
 	})
-	s.end(n.overlay.When, out, err)
+	s.end(n.overlay.WallTime, out, err)
 	return out, err
 }
 
 // submit queues a request for the core. ctx must have a deadline.
-func (n *Node) submit(ctx context.Context, request publisher.Request) (*p2p.Asked, error) {
+func (n *Node) submit(ctx context.Context, request publisher.Request) (*p2p.Pending, error) {
 	deadline, _ := ctx.Deadline()
 	grace := min(maxDeadlineMargin, time.Until(deadline)/10)
-	return n.overlay.Ask(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-grace)) })
+	return n.overlay.Submit(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-grace)) })
 }
 
 func (n *Node) isClosed() bool {
@@ -276,7 +276,7 @@ func (n *Node) observe(ev env.Event) {
 		routingLogger.Infow("active member", "network", n.settings.network, "node", n.id)
 	case *env.NeighborChanged:
 		routingLogger.Debugw("neighbor", "network", n.settings.network, "node", ev.Peer, "state", ev.State)
-	case *env.Behind:
+	case *env.RepublishLag:
 		logger.Warnw("republishing is behind schedule", "network", n.settings.network,
 			"late", ev.Late, "spare", ev.Spare, "objects", ev.Served)
 	}

@@ -54,7 +54,7 @@ func (r *Routing) findPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error
 	case err != nil:
 		return peer.AddrInfo{}, err
 	}
-	return introduced(p, d.Reply)
+	return parsePeerReply(p, d.Reply)
 }
 
 // findClient queries the nodes that have published p's ID as an object. It finds clients and
@@ -63,7 +63,7 @@ func (r *Routing) findClient(ctx context.Context, p peer.ID) (peer.AddrInfo, err
 	for _, app := range []AppID{peerApp, delegateApp} {
 		d, err := r.node.RouteToObject(ctx, NodeIDFromPeer(p), app, []byte(p))
 		if err == nil && len(d.Reply) > 0 {
-			return introduced(p, d.Reply)
+			return parsePeerReply(p, d.Reply)
 		}
 		if err != nil && !errors.Is(err, ErrNotFound) {
 			return peer.AddrInfo{}, err
@@ -72,9 +72,9 @@ func (r *Routing) findClient(ctx context.Context, p peer.ID) (peer.AddrInfo, err
 	return peer.AddrInfo{}, routing.ErrNotFound
 }
 
-// introduced parses and verifies a reply with the addresses of p, which comes from p's own node or
-// from a node that publishes for p.
-func introduced(p peer.ID, reply []byte) (peer.AddrInfo, error) {
+// parsePeerReply parses and verifies a reply with the addresses of p, which comes from p's own node
+// or from a node that publishes for p.
+func parsePeerReply(p peer.ID, reply []byte) (peer.AddrInfo, error) {
 	info, err := parsePeerRecord(reply)
 	if err != nil {
 		info, err = parseGuestReply(p, reply)

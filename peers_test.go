@@ -38,14 +38,14 @@ func peerIDOf(t testing.TB, key int) peer.ID {
 func TestPeerReplyMustBeSignedByThePeer(t *testing.T) {
 	t.Parallel()
 	p, other := peerIDOf(t, 1), peerIDOf(t, 2)
-	if info, err := introduced(p, signedPeerRecord(t, 1, p)); err != nil || info.ID != p || len(info.Addrs) != 1 {
+	if info, err := parsePeerReply(p, signedPeerRecord(t, 1, p)); err != nil || info.ID != p || len(info.Addrs) != 1 {
 		t.Errorf("self-signed record: %v, %v", info, err)
 	}
 	for name, reply := range map[string][]byte{
 		"signed by another": signedPeerRecord(t, 2, p), "of another": signedPeerRecord(t, 1, other), "of and signed by another": signedPeerRecord(t, 2, other),
 		"nothing": nil, "truncated": signedPeerRecord(t, 1, p)[:40],
 	} {
-		if info, err := introduced(p, reply); !errors.Is(err, ErrInvalid) {
+		if info, err := parsePeerReply(p, reply); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: %v, %v", name, info, err)
 		}
 	}
@@ -57,7 +57,7 @@ func FuzzParsePeerReply(f *testing.F) {
 	f.Add(signedPeerRecord(f, 1, p))
 	f.Add(signedPeerRecord(f, 2, p))
 	f.Fuzz(func(t *testing.T, reply []byte) {
-		info, err := introduced(p, reply)
+		info, err := parsePeerReply(p, reply)
 		if err != nil {
 			return
 		}

@@ -99,7 +99,7 @@ type Values struct {
 
 func storeOf(s pointers.Stats) Store {
 	to := Store{s.Servers, s.Bytes, s.Refused, s.Evicted, s.Expired, map[string]uint64{}}
-	for limit, times := range s.Because {
+	for limit, times := range s.RefusedByLimit {
 		if times > 0 {
 			to.RefusedFor[env.LimitOf(wire.Limit(limit)).String()] = times
 		}

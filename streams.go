@@ -139,7 +139,7 @@ func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID) (
 	if err != nil || !o.verifyAlive || alive {
 		return s, err
 	}
-	if err := p2p.Answers(ctx, s); err != nil {
+	if err := p2p.AwaitAccepted(ctx, s); err != nil {
 		s.Reset()
 		return nil, err
 	}

@@ -299,7 +299,7 @@ func (n valuesNode) Roles(keys []ID, successors int) []values.Role {
 	for i, ids := range next {
 		for _, id := range ids {
 			successor := values.Successor{ID: id}
-			if _, rec := n.overlay.Who(id); rec != nil {
+			if _, rec := n.overlay.PeerInfo(id); rec != nil {
 				successor.Generation = rec.Generation
 			}
 			roles[i].Successors = append(roles[i].Successors, successor)

@@ -68,7 +68,7 @@ func (m *Monitor) onAttributePush(e env.Env, from idspace.ID, a *wire.BeaconAck)
 
 func storeAttributes(e env.Env, w *watch, a *wire.BeaconAck) {
 	w.edition = a.AttributesEdition
-	e.Emit(&env.Described{Peer: w.id, Pairs: a.Attributes})
+	e.Emit(&env.AttributesChanged{Peer: w.id, Pairs: a.Attributes})
 }
 
 // noteAttributes handles the attribute fields of a neighbor's beacon response. If this node had

@@ -59,7 +59,7 @@ func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 	switch {
 	case !b.Client && !pointed:
 		m.retuneNewcomer(e)
-		e.Post(&env.Pointed{Peer: from})
+		e.Post(&env.BackpointerAdded{Peer: from})
 	case b.Client && before == wire.Use_USE_NONE:
 		// Probe the new client, for two reasons: messages are sent only to peers with a measured RTT, and
 		// this node may have declared the client dead earlier.
@@ -145,7 +145,7 @@ func (m *Monitor) refused(e env.Env, id idspace.ID, w *watch) {
 func (m *Monitor) OnUnlink(e env.Env, from idspace.ID) {
 	switch {
 	case !m.open:
-		e.Post(&env.Released{Peer: from}) // the Unlink acknowledges this node's Leave
+		e.Post(&env.LeaveAcked{Peer: from}) // the Unlink acknowledges this node's Leave
 	case m.links.Linked(from):
 		m.down(e, from, env.Down{Why: env.Unlinked})
 	}

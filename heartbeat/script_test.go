@@ -70,7 +70,7 @@ type script struct {
 //	links                               print the link table
 //	doubts                              print which peers need a liveness probe before a send
 func TestDataDriven(t *testing.T) {
-	envtest.Tell(t, "testdata", newScript, (*script).runAndCheck)
+	envtest.RunScenarios(t, "testdata", newScript, (*script).runAndCheck)
 }
 
 func newScript(t *testing.T, d *datadriven.TestData) *script {

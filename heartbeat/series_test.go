@@ -71,7 +71,7 @@ type attributeCounter struct {
 }
 
 func (l *attributeCounter) Emit(ev env.Event) {
-	if _, ok := ev.(*env.Described); ok {
+	if _, ok := ev.(*env.AttributesChanged); ok {
 		l.events++
 	}
 }

@@ -267,7 +267,7 @@ func (s *harness) found(object, server string, rtt time.Duration, bad string) *w
 	var proof []byte
 	switch bad {
 	case "many":
-		rec = envtest.Many(rec)
+		rec = envtest.UnprovableBatch(rec)
 	case "batched", "proof":
 		rec, proof = envtest.Batch(rec, 2, 4)
 	}
@@ -327,7 +327,7 @@ func (s *harness) hold(d *datadriven.TestData) {
 		server := s.store.UpdateServer(s.Env.ID(a.Key), f.Server, node)
 		server.Coord = s.links.place(server.ID)
 		for range s.Int(envtest.Arg(d, "doors", "0")) {
-			server.Doors = append(server.Doors, make([]byte, 8)...)
+			server.Relays = append(server.Relays, make([]byte, 8)...)
 		}
 		s.store.Put(pointers.Deposit{
 			Signed: f.Pointer, Record: rec, Slice: pointers.NewBatchSlice(f.Pointer, rec, nil), Server: server, From: server.ID, Roots: roots,

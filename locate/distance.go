@@ -54,7 +54,7 @@ func (l *Locator) rank(stored []*pointers.Pointer, by requester, limit int) []of
 
 // deadRank is a sort key that puts servers reported dead by a neighbor last.
 func deadRank(o offer) int {
-	if o.Server.SaidDead() {
+	if o.Server.ReportedDead() {
 		return 1
 	}
 	return 0

@@ -427,7 +427,7 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 		}
 		e.Deliver(o)
 	} else {
-		e.Post(&env.Located{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Walked: a.fallback != nil})
+		e.Post(&env.Located{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Iterative: a.fallback != nil})
 	}
 }
 

@@ -125,7 +125,7 @@ func (l *Locator) heardSince(server idspace.ID, since mono.Time) bool {
 // noLiveServer reports whether live is empty or lists only servers that a neighbor has reported
 // dead. Such servers sort last, so checking the first entry is enough. A request is forwarded in
 // this case, because later hops may know a live server.
-func noLiveServer(live []offer) bool { return len(live) == 0 || live[0].Server.SaidDead() }
+func noLiveServer(live []offer) bool { return len(live) == 0 || live[0].Server.ReportedDead() }
 
 // notifyAsked asks package placement to check that the best-ranked server is alive, because the
 // requester is likely to choose that server.
@@ -145,14 +145,14 @@ func (l *Locator) withTombstones(e env.Env, key pointers.Key, live []offer) []of
 }
 
 // newReply builds a lookup reply from the pointers in live. If the requester is about to send a
-// message (m.Cached), the reply also includes each server's Doors: close neighbors of the server
+// message (m.Cached), the reply also includes each server's relays: close neighbors of the server
 // that can relay messages to it.
 func newReply(live []offer, m *wire.Locate, now mono.Time) *wire.LocateReply {
 	reply := new(wire.LocateReply)
 	for i := range live {
 		f := live[i].toWire(now)
 		if m.Cached {
-			f.Doors = live[i].Server.Doors
+			f.Doors = live[i].Server.Relays
 		}
 		reply.Replicas = append(reply.Replicas, f)
 	}
@@ -164,7 +164,7 @@ func (o *offer) toWire(now mono.Time) *wire.FoundReplica {
 	proof, under := o.Proof()
 	return &wire.FoundReplica{
 		Pointer: o.Record(), Proof: proof, Under: uint32(under), Server: o.Server.Record, Coord: o.coord.Packed(), RttUs: uint64(o.rtt.Microseconds()),
-		Doubted: o.Server.SaidDead(), LeftS: uint32(max(0, o.Deadline().Sub(now)) / time.Second),
+		Doubted: o.Server.ReportedDead(), LeftS: uint32(max(0, o.Deadline().Sub(now)) / time.Second),
 	}
 }
 

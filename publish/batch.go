@@ -41,7 +41,7 @@ func (p *Publisher) beginBatch(e env.Env, pub *publication, part *batch.Part, un
 		}
 		if o := p.Served.Find(key); o != nil && !pub.withdrawn {
 			pub.tallies[i].object = o
-			p.Served.PutUnder(o, served)
+			p.Served.MoveToBatch(o, served)
 		}
 	}
 	p.batches[pub.sequence.Counter] = pub
@@ -82,13 +82,13 @@ func (p *Publisher) onBatches(e env.Env) {
 }
 
 // addFailures fills in the failed objects of a batch in the outcome o. o.Missing lists the objects
-// that too few roots acknowledged. o.Overtaken lists the objects for which a later call has
+// that too few roots acknowledged. o.Superseded lists the objects for which a later call has
 // reversed this publish or withdrawal.
 func (p *Publisher) addFailures(pub *publication, o *env.Outcome) {
 	o.Missing = p.missing(pub)
 	for _, guid := range pub.objects {
 		if p.Served.Has(pub.key(guid)) == pub.withdrawn {
-			o.Overtaken = append(o.Overtaken, guid)
+			o.Superseded = append(o.Superseded, guid)
 		}
 	}
 }

@@ -332,7 +332,7 @@ func (s *harness) arrive(d *datadriven.TestData) {
 		LifeS: uint32(s.Int(envtest.Arg(d, "life", "3600"))),
 	}
 	if d.HasArg("many") {
-		rec = envtest.Many(rec)
+		rec = envtest.UnprovableBatch(rec)
 	}
 	s.calls++
 	s.router.Arrive(s.Env, d.CmdArgs[0].Key, &wire.Routed{

@@ -55,7 +55,7 @@ func (p *Publisher) OnPublishBatch(e env.Env, m *env.PublishBatchRequest) {
 	if !p.checkCall(e, m.Call, pointers.Key{App: m.App}) || !p.checkMember(e, m.Call) {
 		return
 	}
-	if p.Served.Room() < fresh {
+	if p.Served.Remaining() < fresh {
 		p.refuseOverLimit(e, m.Call)
 		return
 	}

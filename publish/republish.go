@@ -151,5 +151,5 @@ func (p *Publisher) warn(e env.Env) {
 		return
 	}
 	p.warned = e.Now()
-	e.Emit(&env.Behind{Late: late, Spare: spare, Served: p.Served.Len()})
+	e.Emit(&env.RepublishLag{Late: late, Spare: spare, Served: p.Served.Len()})
 }

@@ -109,13 +109,13 @@ func (s *harness) Judge(_ env.Env, key idspace.ID, _ []idspace.ID) (routing.Hole
 //	consume yes|no                set whether the upcall consumes requests
 //	advance DURATION              advance virtual time
 func TestDataDriven(t *testing.T) {
-	envtest.Tell(t, "testdata", newHarness, (*harness).run)
+	envtest.RunScenarios(t, "testdata", newHarness, (*harness).run)
 }
 
 func newHarness(_ *testing.T, d *datadriven.TestData) *harness {
 	s := &harness{recordingEnv: &recordingEnv{Env: envtest.New("me"), sent: make(map[idspace.ID]*wire.Routed)}}
 	self := digits("8")
-	s.Call(self, "me")
+	s.SetName(self, "me")
 	s.tables = &surrogate.Tables{
 		Space: idspace.Hex, Self: self, Map: neighbormap.New(idspace.Hex, self, 3), Leaves: leafset.New(self, 8),
 	}
@@ -146,7 +146,7 @@ func (s *harness) named(prefix string) idspace.ID {
 		return s.tables.Self
 	}
 	id := digits(prefix)
-	s.Call(id, prefix)
+	s.SetName(id, prefix)
 	return id
 }
 

@@ -66,14 +66,14 @@ func (p *pacer) hasRoom(now mono.Time) bool {
 		p.window.Restart(initialWindow)
 	}
 	p.expire(now)
-	return p.window.Room(len(p.inFlight)) > 0
+	return p.window.Available(len(p.inFlight)) > 0
 }
 
 // onSent records that a request was sent.
 func (p *pacer) onSent(call uint64, now mono.Time) {
 	p.inFlight[call] = now
 	p.order = append(p.order, stampedID{call, now})
-	if p.window.Room(2*len(p.inFlight)) == 0 {
+	if p.window.Available(2*len(p.inFlight)) == 0 {
 		p.lastUsed = now
 	}
 }
@@ -103,7 +103,7 @@ func (p *pacer) onReply(call uint64, now mono.Time) {
 // window was recently in use, because an underused window says nothing about spare capacity.
 func (p *pacer) grow(now mono.Time) {
 	if p.lastUsed != 0 && now.Sub(p.lastUsed) < inFlightTTL {
-		p.window.Came(1)
+		p.window.Acked(1)
 	}
 }
 

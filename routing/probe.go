@@ -39,9 +39,9 @@ func (r *Router) probeBeforeSend(e env.Env, t *transit, hop surrogate.Hop) {
 	e.Post(&env.Probe{Peer: hop.To, Use: wire.Use_USE_NONE, For: env.Routing})
 }
 
-// OnVerdict handles v, the result of a liveness probe. Envelopes waiting for the probed peer are
-// sent if the peer is alive, and rerouted otherwise. A rerouted message has not been transmitted
-// yet, so its origin may still try another server.
+// OnVerdict handles v, the result of a liveness probe. Envelopes waiting for the probed peer
+// are sent if the peer is alive, and rerouted otherwise. A rerouted message has not been
+// transmitted yet, so its origin may still try another server.
 func (r *Router) OnVerdict(e env.Env, v *env.Verdict) {
 	waiting := r.awaitingProbe
 	r.awaitingProbe = nil

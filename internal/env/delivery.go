@@ -85,19 +85,19 @@ type Found struct {
 // Outcome is the final result of an application's request. Which fields are set depends on the kind
 // of request.
 type Outcome struct {
-	Call      Call
-	Status    Status
-	Replicas  []Replica     // locate: the servers found
-	Placed    []idspace.ID  // publish: the roots that acknowledged the pointer
-	Missing   []idspace.ID  // batch publish or withdrawal: objects acknowledged by too few roots
-	Overtaken []idspace.ID  // batch: objects since withdrawn (for a publish) or published
-	Replica   Replica       // send: the node that replied
-	Path      []idspace.ID  // send: the nodes on the message's path, including both ends
-	RTT       time.Duration // send: time from sending the message to receiving the reply
-	Reply     []byte        // send: the payload of the reply
-	Error     string        // send: the error returned by the remote handler
-	Ways      []Way         // route traces: one per root with Explain, one per response with Traced
-	Spread    Spread        // multicast: how many nodes were reached
+	Call       Call
+	Status     Status
+	Replicas   []Replica     // locate: the servers found
+	Placed     []idspace.ID  // publish: the roots that acknowledged the pointer
+	Missing    []idspace.ID  // batch publish or withdrawal: objects acknowledged by too few roots
+	Superseded []idspace.ID  // batch: objects since withdrawn (for a publish) or published
+	Replica    Replica       // send: the node that replied
+	Path       []idspace.ID  // send: the nodes on the message's path, including both ends
+	RTT        time.Duration // send: time from sending the message to receiving the reply
+	Reply      []byte        // send: the payload of the reply
+	Error      string        // send: the error returned by the remote handler
+	Ways       []Way         // route traces: one per root with Explain, one per response with Traced
+	Spread     Spread        // multicast: how many nodes were reached
 
 	Answers    [][]byte           // multicast query: the replies, merged en route where possible
 	Unanswered []*wire.Unanswered // multicast query: some of the subtrees that did not respond
@@ -176,7 +176,7 @@ type Upcall struct {
 	Key     idspace.ID // the key to which the message was routed
 	Call    Call
 	From    idspace.ID         // the claimed sender
-	By      idspace.ID         // the previous hop; zero if this node is the sender
+	PrevHop idspace.ID         // the previous hop; zero if this node is the sender
 	Origin  *wire.SignedRecord // the sender's signature, which the host verifies; nil if unsigned
 	Payload []byte
 	Merge   [][]byte // if set, there is no message; the handler must merge these replies

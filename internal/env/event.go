@@ -59,23 +59,23 @@ type (
 		GUID, Server idspace.ID
 		Why          string
 	}
-	// Behind reports that the periodic republishing of this node's objects is behind schedule. Late is
-	// the delay of the most overdue object. That object's pointers expire if Late reaches the safety
-	// margin Spare.
-	Behind struct {
+	// RepublishLag reports that the periodic republishing of this node's objects is behind schedule.
+	// Late is the delay of the most overdue object. That object's pointers expire if Late reaches the
+	// safety margin Spare.
+	RepublishLag struct {
 		Late, Spare time.Duration
 		Served      int // number of objects that this node publishes
 	}
 	// Routers reports that this node, a client, has a new set of routers. The host adds their IDs to
 	// the node record.
 	Routers struct{ IDs []idspace.ID }
-	// Outlived reports that peers still hold a record of this node from before a restart, with a
-	// higher generation than the current one. They would reject this node's current records as stale,
-	// so the host must switch to a higher generation.
-	Outlived struct{ Generation uint64 }
-	// Described reports that a neighbor's attributes have changed. Pairs holds alternating names and
-	// values.
-	Described struct {
+	// StaleGeneration reports that peers still hold a record of this node from before a restart, with
+	// a higher generation than the current one. They would reject this node's current records as
+	// stale, so the host must switch to a higher generation.
+	StaleGeneration struct{ Generation uint64 }
+	// AttributesChanged reports that a neighbor's attributes have changed. Pairs holds alternating
+	// names and values.
+	AttributesChanged struct {
 		Peer  idspace.ID
 		Pairs []string
 	}
@@ -106,16 +106,16 @@ var stateNames = [...]string{"joined", "alive", "suspected", "dead", "left", "un
 // String returns the name of the state, as used in traces.
 func (s NeighborState) String() string { return stateNames[s] }
 
-func (*LinkUsed) event()        {}
-func (*NeighborChanged) event() {}
-func (*Ready) event()           {}
-func (*Forwarded) event()       {}
-func (*Arrived) event()         {}
-func (*Dropped) event()         {}
-func (*Stored) event()          {}
-func (*Removed) event()         {}
-func (*Behind) event()          {}
-func (*Routers) event()         {}
-func (*Outlived) event()        {}
-func (*Measured) event()        {}
-func (*Described) event()       {}
+func (*LinkUsed) event()          {}
+func (*NeighborChanged) event()   {}
+func (*Ready) event()             {}
+func (*Forwarded) event()         {}
+func (*Arrived) event()           {}
+func (*Dropped) event()           {}
+func (*Stored) event()            {}
+func (*Removed) event()           {}
+func (*RepublishLag) event()      {}
+func (*Routers) event()           {}
+func (*StaleGeneration) event()   {}
+func (*Measured) event()          {}
+func (*AttributesChanged) event() {}

@@ -226,9 +226,9 @@ type Hints struct {
 	Silent bool
 }
 
-// Pointed is sent by heartbeat to membership when Peer has added this node to its routing tables.
-// Membership then considers Peer for this node's own tables, since a link is already open.
-type Pointed struct{ Peer idspace.ID }
+// BackpointerAdded is sent by heartbeat to membership when Peer has added this node to its routing
+// tables. Membership then considers Peer for this node's own tables, since a link is already open.
+type BackpointerAdded struct{ Peer idspace.ID }
 
 // Up, Suspect and Down are sent by heartbeat to membership when a neighbor's liveness changes.
 type (
@@ -265,14 +265,15 @@ type Changed struct {
 	Dead           []idspace.ID // the subset of Removed that died or left
 }
 
-// Named is sent by holecheck to membership when a queried node has named a candidate for an empty
-// slot of the neighbor map. Membership probes the candidate and responds with Judged.
-type Named struct{ Record *wire.SignedRecord }
+// HoleCandidate is sent by holecheck to membership when a queried node has named a candidate for an
+// empty slot of the neighbor map. Membership probes the candidate and responds with
+// HoleCandidateResult.
+type HoleCandidate struct{ Record *wire.SignedRecord }
 
-// Judged is sent by membership to holecheck with the result of probing a candidate for an empty
-// slot of the neighbor map. Even a live candidate may not be added to the tables, because the
-// candidate or this node may be at its link limit.
-type Judged struct {
+// HoleCandidateResult is sent by membership to holecheck with the result of probing a candidate for
+// an empty slot of the neighbor map. Even a live candidate may not be added to the tables, because
+// the candidate or this node may be at its link limit.
+type HoleCandidateResult struct {
 	Peer  idspace.ID
 	Alive bool
 	By    idspace.ID // if Peer does not respond to this node: a node that can reach it
@@ -340,8 +341,9 @@ type InsertingDone struct {
 	Failed bool
 }
 
-// Released is sent by heartbeat to membership when Peer has acknowledged this node's Leave message.
-type Released struct{ Peer idspace.ID }
+// LeaveAcked is sent by heartbeat to membership when Peer has acknowledged this node's Leave
+// message.
+type LeaveAcked struct{ Peer idspace.ID }
 
 // Unpinned is sent by multicast to membership once all nodes to which this node forwarded the
 // announcement of the joining node Node have responded. The neighbor map then no longer needs to
@@ -370,12 +372,12 @@ type Settled struct {
 
 // Located is the result of a LocateRequest made by a state machine.
 type Located struct {
-	Call     Call
-	Status   Status
-	Replicas []Replica
-	Ways     []Way  // route traces, as in Outcome
-	Silent   Silent // the object's last server, if it is unresponsive
-	Walked   bool   // routed queries were lost or not trusted; an iterative lookup was used
+	Call      Call
+	Status    Status
+	Replicas  []Replica
+	Ways      []Way  // route traces, as in Outcome
+	Silent    Silent // the object's last server, if it is unresponsive
+	Iterative bool   // routed queries were lost or not trusted; an iterative lookup was used
 }
 
 // Settle is sent by membership to ask locate for an iterative lookup of this node's ring neighbors,
@@ -437,7 +439,7 @@ func (*Probe) local()                 {}
 func (*Verdict) local()               {}
 func (*Use) local()                   {}
 func (*Hints) local()                 {}
-func (*Pointed) local()               {}
+func (*BackpointerAdded) local()      {}
 func (*Up) local()                    {}
 func (*Suspect) local()               {}
 func (*Down) local()                  {}
@@ -445,8 +447,8 @@ func (*Changed) local()               {}
 func (*Strangers) local()             {}
 func (*OutOfReach) local()            {}
 func (*Stalled) local()               {}
-func (*Named) local()                 {}
-func (*Judged) local()                {}
+func (*HoleCandidate) local()         {}
+func (*HoleCandidateResult) local()   {}
 func (*Witnessed) local()             {}
 func (*Activated) local()             {}
 func (*Drained) local()               {}
@@ -461,7 +463,7 @@ func (*Inserted) local()              {}
 func (*Inserting) local()             {}
 func (*InsertingDone) local()         {}
 func (*Unpinned) local()              {}
-func (*Released) local()              {}
+func (*LeaveAcked) local()            {}
 func (*HandOver) local()              {}
 func (*HandedOver) local()            {}
 func (*Settled) local()               {}

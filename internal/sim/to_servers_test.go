@@ -154,7 +154,7 @@ func (l *listener) send(ctx context.Context, r env.SendRequest) ([]byte, error) 
 
 func (*listener) Quorum() (roots, enough int) { return 4, 2 }
 
-func (l *listener) AskForServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error) {
+func (l *listener) QueryServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error) {
 	reply, err := l.send(ctx, env.SendRequest{Key: idspace.Hex.Salted(news, salt, 4), Repeat: true, App: askServers, Payload: wire.Pack(m)})
 	if err != nil {
 		return nil, err
@@ -162,7 +162,7 @@ func (l *listener) AskForServers(ctx context.Context, salt int, m *wire.ServersR
 	return wire.Unpack(reply, new(wire.ServersReply))
 }
 
-func (l *listener) TellServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error) {
+func (l *listener) SendToServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error) {
 	reply, err := l.send(ctx, env.SendRequest{Key: to, Exact: true, App: toServers, Payload: wire.Pack(m)})
 	if err != nil {
 		return nil, err
@@ -170,7 +170,7 @@ func (l *listener) TellServer(ctx context.Context, to idspace.ID, m *wire.Server
 	return wire.Unpack(reply, new(wire.ServersAnswer))
 }
 
-func (l *listener) TellPart(ctx context.Context, part *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
+func (l *listener) SendToSubtree(ctx context.Context, part *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
 	o, err := l.ask(ctx, func(c env.Call, until mono.Time) env.Local {
 		return &env.MulticastRequest{
 			Call: c, Deadline: until, Question: true, App: toServers, Payload: wire.Pack(m), Prefix: wire.ID(part.Prefix), Digits: int(part.Digits),
@@ -182,8 +182,8 @@ func (l *listener) TellPart(ctx context.Context, part *wire.Unanswered, m *wire.
 	return fanout.AnswerOf(part, o)
 }
 
-func (*listener) Hopeless(error) bool { return false }
-func (*listener) Busy(err error) bool { return errors.Is(err, errStatus(env.Busy)) }
+func (*listener) Permanent(error) bool { return false }
+func (*listener) Busy(err error) bool  { return errors.Is(err, errStatus(env.Busy)) }
 
 // upcall answers a message as the root package does.
 func (w *crowd) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
@@ -214,7 +214,7 @@ func (w *crowd) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), left)
 		defer cancel()
-		answer, err := l.AsServer(ctx, h.ID(), u.From, m, func(context.Context) error {
+		answer, err := l.Receive(ctx, h.ID(), u.From, m, func(context.Context) error {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			l.got[string(m.Payload)]++

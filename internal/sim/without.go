@@ -30,7 +30,7 @@ var parts = map[string]func(*node.Config){
 	"helpers":       func(c *node.Config) { c.Heartbeat.Helpers = -1 },
 	"caching":       func(*node.Config) {}, // no effect; accepted for compatibility with older scenarios
 	"copies":        func(c *node.Config) { c.Placement.NoCopies = true },
-	"doors":         func(c *node.Config) { c.Placement.NoDoors = true },
+	"doors":         func(c *node.Config) { c.Placement.NoRelays = true },
 	"near":          func(c *node.Config) { c.Routing.Alone = true },
 	"walks":         func(c *node.Config) { c.Locate.Trusting = true },
 	"surveys":       func(c *node.Config) { c.Publish.Trusting = true },

@@ -174,7 +174,7 @@ func (a *Checker) query(e env.Env, q *check) {
 			Call: q.call, Hole: lo[:], Digits: uint32(q.hole.Level + 1), HopsLeft: wire.MaxWitnesses - 1,
 			Path: a.tables.Self[:],
 		})
-		e.SetTimer(q.timer(), a.cfg.Patience)
+		e.SetTimer(q.timer(), a.cfg.WitnessTimeout)
 	}
 }
 
@@ -187,7 +187,7 @@ func (q *check) timer() env.TimerKey {
 func (a *Checker) finish(e env.Env, q *check, s state) {
 	e.StopTimer(q.timer())
 	q.state, q.pending = s, nil
-	ttl := a.cfg.Again
+	ttl := a.cfg.RetryInterval
 	switch s {
 	case empty:
 		q.emptyTTL = min(max(2*q.emptyTTL, a.cfg.Empty), a.cfg.Longest)

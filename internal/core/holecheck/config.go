@@ -9,18 +9,19 @@ import (
 
 // Config holds the timeouts and limits of a Checker.
 type Config struct {
-	// Patience is the timeout for a witness's reply, including any forwarding of the query. The
+	// WitnessTimeout is the timeout for a witness's reply, including any forwarding of the query. The
 	// default is 750 ms.
-	Patience time.Duration
+	WitnessTimeout time.Duration
 	// Witnesses is the number of witnesses that are queried, one after another, before a check gives
 	// up with an indeterminate result. The default is 2.
 	Witnesses int
-	// Judging is the timeout for probing the nodes that a witness has reported. The default is 5 s.
-	Judging time.Duration
-	// Again is how soon a hole may be checked again after an unsatisfactory result: either no witness
-	// gave a usable reply, or the hole contains a live node that could not be added to the neighbor
-	// map. The default is 1 s.
-	Again time.Duration
+	// ProbeTimeout is the timeout for probing the nodes that a witness has reported. The default is 5
+	// s.
+	ProbeTimeout time.Duration
+	// RetryInterval is how soon a hole may be checked again after an unsatisfactory result: either no
+	// witness gave a usable reply, or the hole contains a live node that could not be added to the
+	// neighbor map. The default is 1 s.
+	RetryInterval time.Duration
 	// Relayed applies when a hole contains a node that this node can reach only through a relay. It is
 	// how long requests are relayed before the hole is checked again. If the node fails, its neighbors
 	// detect that within this time. The default is 5 s.
@@ -52,10 +53,10 @@ func (c Config) Validate() error {
 
 func (c *Config) settings() []setting.Setting {
 	return []setting.Setting{
-		setting.Of("Patience", &c.Patience, 750*time.Millisecond),
+		setting.Of("WitnessTimeout", &c.WitnessTimeout, 750*time.Millisecond),
 		setting.Of("Witnesses", &c.Witnesses, 2),
-		setting.Of("Judging", &c.Judging, 5*time.Second),
-		setting.Of("Again", &c.Again, time.Second),
+		setting.Of("ProbeTimeout", &c.ProbeTimeout, 5*time.Second),
+		setting.Of("RetryInterval", &c.RetryInterval, time.Second),
 		setting.Of("Relayed", &c.Relayed, 5*time.Second),
 		setting.Of("Empty", &c.Empty, 30*time.Second),
 		setting.Of("Longest", &c.Longest, 8*time.Minute),

@@ -77,16 +77,16 @@ func (a *Checker) OnWitnessReply(e env.Env, from idspace.ID, m *wire.WitnessRepl
 		return
 	}
 	q.state = probing
-	e.SetTimer(q.timer(), a.cfg.Judging)
+	e.SetTimer(q.timer(), a.cfg.ProbeTimeout)
 	for _, record := range records {
-		e.Post(&env.Named{Record: record})
+		e.Post(&env.HoleCandidate{Record: record})
 	}
 }
 
 // OnJudged handles the probe result for a node that a witness listed. Once all listed nodes have
 // been probed, the check finishes if any of them is alive. If all are dead, the witness is out of
 // date and may have missed live nodes, so the next witness is queried.
-func (a *Checker) OnJudged(e env.Env, j *env.Judged) {
+func (a *Checker) OnJudged(e env.Env, j *env.HoleCandidateResult) {
 	for _, q := range a.checks {
 		at := slices.Index(q.pending, j.Peer)
 		if q.state != probing || at < 0 {

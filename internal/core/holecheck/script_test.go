@@ -48,13 +48,13 @@ func (s *script) Send(to idspace.ID, m wire.Message) {
 //	strangers                         another overlay is discovered
 //	advance DURATION                  advance the clock and fire timers
 func TestDataDriven(t *testing.T) {
-	envtest.Tell(t, "testdata/stories", newScript, (*script).run)
+	envtest.RunScenarios(t, "testdata/stories", newScript, (*script).run)
 }
 
 func newScript(t *testing.T, d *datadriven.TestData) *script {
 	s := &script{Env: envtest.New("me")}
 	s.Self = s.named("8")
-	s.Names.Call(s.Self, "me")
+	s.Names.SetName(s.Self, "me")
 	s.tables = &surrogate.Tables{
 		Space: idspace.Hex, Self: s.Self, Map: neighbormap.New(idspace.Hex, s.Self, 3), Leaves: leafset.New(s.Self, 1),
 	}
@@ -82,7 +82,7 @@ func (s *script) named(name string) idspace.ID {
 	if err != nil {
 		return s.ID(name)
 	}
-	s.Names.Call(id, name)
+	s.Names.SetName(id, name)
 	return id
 }
 
@@ -115,7 +115,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) {
 	case "reply", "back", "question":
 		s.message(d)
 	case "judged":
-		judged := &env.Judged{Peer: s.named(arg(0)), Alive: arg(1) == "alive"}
+		judged := &env.HoleCandidateResult{Peer: s.named(arg(0)), Alive: arg(1) == "alive"}
 		if arg(1) == "by" {
 			judged.Alive, judged.By = true, s.named(arg(2))
 		}

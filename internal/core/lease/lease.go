@@ -29,9 +29,9 @@ const (
 	// Life is how long a pointer stays valid after its server's newest token was issued. Three more
 	// tokens are due within this time, so the pointer survives the loss of two.
 	Life = 105 * time.Second
-	// Seldom is the number of periods between two tokens at the slow rate. A server uses the slow rate
-	// if its neighbors rarely fail.
-	Seldom = 6
+	// SlowRatePeriods is the number of periods between two tokens at the slow rate. A server uses the
+	// slow rate if its neighbors rarely fail.
+	SlowRatePeriods = 6
 	// Length is the number of tokens in a chain, which is enough for 34 hours.
 	Length = 4096
 	// Size is the size of a token in bytes.
@@ -45,7 +45,7 @@ const (
 // seldom reports whether the server uses the slow token rate.
 func PointerLife(seldom bool) time.Duration {
 	if seldom {
-		return Seldom * Life
+		return SlowRatePeriods * Life
 	}
 	return Life
 }

@@ -204,7 +204,7 @@ func TestSlotCapacityReductionKeepsEntries(t *testing.T) {
 		id, rtt := c.ID(name), time.Duration(1+rng.IntN(80))*time.Millisecond
 		c.links.Open(id).Mine = wire.Use_USE_SPARE
 		c.links.Sample(id, rtt)
-		c.member.OnNamed(c, &env.Named{Record: membership.RecordOf(name)})
+		c.member.OnNamed(c, &env.HoleCandidate{Record: membership.RecordOf(name)})
 		c.member.OnVerdict(c, &env.Verdict{Peer: id, For: env.Membership, Alive: true, RTT: rtt})
 		c.Drain()
 		if err := c.member.Check(); err != nil {

@@ -96,7 +96,7 @@ func (m *Member) replacements(to idspace.ID) []byte {
 }
 
 // OnReleased records that a peer has acknowledged the Leave message.
-func (m *Member) OnReleased(e env.Env, r *env.Released) {
+func (m *Member) OnReleased(e env.Env, r *env.LeaveAcked) {
 	i := slices.Index(m.departure.unacknowledged, r.Peer)
 	if !m.tables.Phase.IsLeaving() || i < 0 {
 		return

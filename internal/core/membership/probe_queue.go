@@ -172,8 +172,8 @@ func (m *Member) measureOne(e env.Env, among []*knownNode) bool {
 	return len(among) > 0
 }
 
-// OnVerdict handles the result (a Verdict) of a probe that this package requested. Depending on the
-// result, the probed node enters the tables or is ignored for a while.
+// OnVerdict handles the result (a Verdict) of a probe that this package requested. Depending on
+// the result, the probed node enters the tables or is ignored for a while.
 func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
 	use, asked := m.candidates.probing[v.Peer]
 	delete(m.candidates.probing, v.Peer)

@@ -92,11 +92,11 @@ func (s *rankFixture) fillTables() {
 	}
 	seats = append(seats, s.others[:3]...)
 	s.others = s.others[3:]
-	var all []membership.Seat
+	var all []membership.InitialNeighbor
 	for _, name := range seats {
 		s.member.OnHello(s, s.ID(name), &wire.Hello{Record: envtest.Node(name, 1)})
 		s.links.Open(s.ID(name)).Mine = wire.Use_USE_LEAF
-		all = append(all, membership.Seat{Peer: s.ID(name), RTT: 100 * time.Millisecond})
+		all = append(all, membership.InitialNeighbor{Peer: s.ID(name), RTT: 100 * time.Millisecond})
 	}
 	s.member.Warm(s, all)
 }

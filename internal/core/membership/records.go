@@ -18,7 +18,7 @@ func (m *Member) noteSelf(e env.Env, record *wire.SignedRecord, own wire.Stamp) 
 		return idspace.ID{}, err
 	}
 	if node.Generation > own.Generation {
-		e.Emit(&env.Outlived{Generation: node.Generation})
+		e.Emit(&env.StaleGeneration{Generation: node.Generation})
 	}
 	return m.tables.Self, nil
 }

@@ -106,7 +106,7 @@ type script struct {
 //	leaf-set|row|records|ask NAME refs=NAMES      a message arrives from NAME
 //	advance DURATION | tables                     advance the clock; print the tables
 func TestDataDriven(t *testing.T) {
-	envtest.Tell(t, "testdata/stories", newScript, (*script).run)
+	envtest.RunScenarios(t, "testdata/stories", newScript, (*script).run)
 }
 
 func newScript(t *testing.T, d *datadriven.TestData) *script {
@@ -250,7 +250,7 @@ func (s *script) runInsertion(t *testing.T, d *datadriven.TestData, name string)
 	case "stalled":
 		m.OnStalled(w, &env.Stalled{For: 20 * time.Second})
 	case "released":
-		m.OnReleased(w, &env.Released{Peer: id})
+		m.OnReleased(w, &env.LeaveAcked{Peer: id})
 	default:
 		return false
 	}
@@ -323,7 +323,7 @@ func (s *script) runPeerCommand(t *testing.T, d *datadriven.TestData, peer idspa
 		if d.HasArg("use") {
 			s.links.Open(peer).Theirs = wire.Use_USE_LEAF
 		}
-		m.OnPointed(w, &env.Pointed{Peer: peer})
+		m.OnPointed(w, &env.BackpointerAdded{Peer: peer})
 	case "met":
 		m.OnMet(w, &env.Verdict{Peer: peer, For: env.Locate, Alive: true})
 	case "heard":

@@ -110,18 +110,18 @@ func (m *Member) foundDeadRecently(e env.Env, id idspace.ID) bool {
 // this node's empty slots. OnNamed finds out whether the node is alive and posts the answer as
 // Judged. Unless the answer is already known, it probes the node, even if the tables have no room
 // for it.
-func (m *Member) OnNamed(e env.Env, n *env.Named) {
+func (m *Member) OnNamed(e env.Env, n *env.HoleCandidate) {
 	id, err := m.note(e, n.Record)
 	_, probed := m.candidates.probing[id]
 	switch {
 	case err != nil:
 		e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
 	case m.inTable(id):
-		e.Post(&env.Judged{Peer: id, Alive: true})
+		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true})
 	case m.foundDeadRecently(e, id) || m.tables.Phase != surrogate.Active:
-		e.Post(&env.Judged{Peer: id})
+		e.Post(&env.HoleCandidateResult{Peer: id})
 	case m.freshRelay(e, id) != idspace.ID{}:
-		e.Post(&env.Judged{Peer: id, Alive: true, By: m.freshRelay(e, id)})
+		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true, By: m.freshRelay(e, id)})
 	case probed:
 		m.candidates.forHoleCheck[id] = true
 	default:
@@ -138,6 +138,6 @@ func (m *Member) notifyHoleCheck(e env.Env, v *env.Verdict) {
 		if by.IsZero() {
 			by = m.freshRelay(e, v.Peer)
 		}
-		e.Post(&env.Judged{Peer: v.Peer, Alive: v.Alive || !by.IsZero(), By: by})
+		e.Post(&env.HoleCandidateResult{Peer: v.Peer, Alive: v.Alive || !by.IsZero(), By: by})
 	}
 }

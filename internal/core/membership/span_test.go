@@ -85,7 +85,7 @@ func TestSpanFollowsLeafSetClaims(t *testing.T) {
 type postRecorder struct {
 	*fixture
 	probed []idspace.ID
-	judged []env.Judged
+	judged []env.HoleCandidateResult
 	hints  []*env.Hints
 }
 
@@ -93,7 +93,7 @@ func (l *postRecorder) Post(m env.Local) {
 	switch m := m.(type) {
 	case *env.Probe:
 		l.probed = append(l.probed, m.Peer)
-	case *env.Judged:
+	case *env.HoleCandidateResult:
 		l.judged = append(l.judged, *m)
 	case *env.Hints:
 		l.hints = append(l.hints, m)
@@ -104,8 +104,8 @@ func (l *postRecorder) Post(m env.Local) {
 func TestHoleCheckCandidatesAreProbed(t *testing.T) {
 	l := &postRecorder{fixture: newFixture(t, 4, 3)}
 	for _, name := range []string{"amy", "bob"} {
-		l.member.OnNamed(l, &env.Named{Record: envtest.Node(name, 1)})
-		l.member.OnNamed(l, &env.Named{Record: envtest.Node(name, 1)})
+		l.member.OnNamed(l, &env.HoleCandidate{Record: envtest.Node(name, 1)})
+		l.member.OnNamed(l, &env.HoleCandidate{Record: envtest.Node(name, 1)})
 	}
 	if len(l.probed) != 2 || len(l.judged) > 0 {
 		t.Fatalf("probed %v, judged %v", l.probed, l.judged)
@@ -113,9 +113,9 @@ func TestHoleCheckCandidatesAreProbed(t *testing.T) {
 	l.links.Open(l.ID("amy"))
 	l.member.OnVerdict(l, &env.Verdict{Peer: l.ID("amy"), For: env.Membership, Alive: true, RTT: time.Millisecond})
 	l.member.OnVerdict(l, &env.Verdict{Peer: l.ID("bob"), For: env.Membership})
-	l.member.OnNamed(l, &env.Named{Record: envtest.Node("amy", 1)})
-	l.member.OnNamed(l, &env.Named{Record: envtest.Node("bob", 1)})
-	want := []env.Judged{{Peer: l.ID("amy"), Alive: true}, {Peer: l.ID("bob")}, {Peer: l.ID("amy"), Alive: true}, {Peer: l.ID("bob")}}
+	l.member.OnNamed(l, &env.HoleCandidate{Record: envtest.Node("amy", 1)})
+	l.member.OnNamed(l, &env.HoleCandidate{Record: envtest.Node("bob", 1)})
+	want := []env.HoleCandidateResult{{Peer: l.ID("amy"), Alive: true}, {Peer: l.ID("bob")}, {Peer: l.ID("amy"), Alive: true}, {Peer: l.ID("bob")}}
 	if !slices.Equal(l.judged, want) || len(l.probed) != 2 {
 		t.Errorf("judged %v, want %v; probed %v", l.judged, want, l.probed)
 	}
@@ -167,7 +167,7 @@ func TestLateResponseRestoresCandidate(t *testing.T) {
 	for _, by := range []string{"-", "amy"} {
 		l := &postRecorder{fixture: newFixture(t, 4, 3)}
 		for _, name := range []string{"amy", "bob"} {
-			l.member.OnNamed(l, &env.Named{Record: envtest.Node(name, 1)})
+			l.member.OnNamed(l, &env.HoleCandidate{Record: envtest.Node(name, 1)})
 		}
 		bob, silent := l.ID("bob"), &env.Verdict{Peer: l.ID("bob"), For: env.Membership, By: l.ID(by)}
 		l.links.Open(l.ID("amy"))

@@ -171,7 +171,7 @@ func (m *Member) useOf(id idspace.ID) env.Use {
 
 // OnPointed is called when a peer has added this node to its tables. The peer becomes a candidate
 // for this node's tables in turn, because using it needs no additional link.
-func (m *Member) OnPointed(e env.Env, p *env.Pointed) {
+func (m *Member) OnPointed(e env.Env, p *env.BackpointerAdded) {
 	m.known.ignoreUntil(p.Peer, 0)
 	m.noteReported(e, p.Peer)
 	m.consider(e, p.Peer)

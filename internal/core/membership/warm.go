@@ -9,8 +9,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Seat is an initial neighbor and its RTT, for a simulation that starts with filled tables.
-type Seat struct {
+// InitialNeighbor is an initial neighbor and its RTT, for a simulation that starts with filled
+// tables.
+type InitialNeighbor struct {
 	Peer idspace.ID
 	RTT  time.Duration
 }
@@ -18,7 +19,7 @@ type Seat struct {
 // Warm makes this node a member without a join, so that a simulation can start with a complete
 // overlay. The nodes in seats enter the tables without a probe, as far as there is room. The caller
 // must already have opened the links to these nodes and supplied their records.
-func (m *Member) Warm(e env.Env, seats []Seat) {
+func (m *Member) Warm(e env.Env, seats []InitialNeighbor) {
 	m.tables.Map.Grow(len(seats))
 	m.reportedUses = slices.Grow(m.reportedUses, len(seats))
 	for _, s := range seats {

@@ -209,7 +209,7 @@ func (s *harness) hold(d *datadriven.TestData) {
 			s.T.Fatal(err)
 		}
 		meets := s.store.UpdateServer(server, node, opened)
-		meets.Doors = s.doors(d)
+		meets.Relays = s.doors(d)
 		signed := envtest.Pointer(a.Key, rec)
 		s.store.Put(pointers.Deposit{
 			Signed: signed, Record: rec, Slice: pointers.NewBatchSlice(signed, rec, nil), Server: meets, From: s.Env.ID(a.Vals[0]),
@@ -219,7 +219,7 @@ func (s *harness) hold(d *datadriven.TestData) {
 }
 
 // doors parses the test argument doors=NODE+NODE, and returns these nodes in the packed format of a
-// server's Doors (the neighbors that can relay messages to the server).
+// server's relays (the neighbors that can relay messages to the server).
 func (s *harness) doors(d *datadriven.TestData) (packed []byte) {
 	for _, door := range s.IDs(envtest.Arg(d, "doors", "")) {
 		ref := wire.ServerRefTo(door)

@@ -118,8 +118,8 @@ func verifyTimer(call env.Call) env.TimerKey {
 	return env.TimerKey{Machine: env.Messages, What: timerVerify, N: uint64(call)}
 }
 
-// OnVerdict handles v, the result of a liveness probe, and continues the sends whose destination
-// was being probed.
+// OnVerdict handles v, the result of a liveness probe, and continues the sends whose
+// destination was being probed.
 func (c *Carrier) OnVerdict(e env.Env, v *env.Verdict) {
 	for _, call := range slices.Sorted(maps.Keys(c.sends)) {
 		s := c.sends[call]

@@ -111,7 +111,7 @@ func compareRoutes(a, b route) int {
 // neighbor has reported dead, unless no other server is left.
 func (c *Carrier) storedRoutes(e env.Env, live []*pointers.Pointer, open func(idspace.ID) bool) (all []route) {
 	for _, p := range live {
-		if p.Server.SaidDead() && !live[0].Server.SaidDead() {
+		if p.Server.ReportedDead() && !live[0].Server.ReportedDead() {
 			break
 		}
 		all = append(all, c.routes(e, p.Server.ID, p, open)...)
@@ -135,7 +135,7 @@ func (c *Carrier) routes(e env.Env, server idspace.ID, p *pointers.Pointer, open
 	if p == nil || p.State != pointers.Live {
 		return nil
 	}
-	for _, relay := range c.usableRelays(e, p.Server.Doors, open) {
+	for _, relay := range c.usableRelays(e, p.Server.Relays, open) {
 		all = append(all, c.routeVia(relay, server, p.Server.Coord, p.Latency))
 	}
 	for l := range p.Placements() {
@@ -150,7 +150,7 @@ func (c *Carrier) routes(e env.Env, server idspace.ID, p *pointers.Pointer, open
 }
 
 // usableRelays returns the nodes through which this node can reach a server in two hops. packed
-// lists the neighbors that relay for the server (its Doors). A relay is usable if it is also a
+// lists the neighbors that relay for the server. A relay is usable if it is also a
 // neighbor of this node, is likely alive, and open returns true for it.
 func (c *Carrier) usableRelays(e env.Env, packed []byte, open func(idspace.ID) bool) (all []idspace.ID) {
 	for _, r := range wire.ServerRefs(packed) {

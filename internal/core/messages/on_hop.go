@@ -142,7 +142,7 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Race: m.Race,
 	}
 	if at.From != c.cfg.Self {
-		u.By = at.From
+		u.PrevHop = at.From
 	}
 	if len(m.Guid) > 0 {
 		u.GUID = wire.ID(m.Guid)

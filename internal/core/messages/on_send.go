@@ -81,7 +81,7 @@ func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
 		c.endWithoutServer(e, s, m.Status)
 		return
 	}
-	s.located, s.direct = e.Now(), s.direct || m.Walked
+	s.located, s.direct = e.Now(), s.direct || m.Iterative
 	for _, r := range m.Replicas {
 		if !s.hasTried(r) {
 			s.replicas = append(s.replicas, r)

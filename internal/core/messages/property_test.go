@@ -37,7 +37,7 @@ func testSendEndsExactlyOnce(t *testing.T, trusting bool) {
 				})
 			},
 			"located": func(rt *rapid.T) {
-				m := &env.Located{Call: call(rt), Status: rapid.SampledFrom([]env.Status{env.OK, env.OK, env.Absent, env.Unknown}).Draw(rt, "status"), Walked: rapid.Bool().Draw(rt, "walked")}
+				m := &env.Located{Call: call(rt), Status: rapid.SampledFrom([]env.Status{env.OK, env.OK, env.Absent, env.Unknown}).Draw(rt, "status"), Iterative: rapid.Bool().Draw(rt, "walked")}
 				for _, name := range rapid.SliceOfN(rapid.SampledFrom([]string{"me", "s1", "s2", "s3"}), 0, 3).Draw(rt, "servers") {
 					m.Replicas = append(m.Replicas, env.Replica{Server: s.Env.ID(name)})
 				}

@@ -64,7 +64,7 @@ func (s *harness) noteCall(m wire.Message) {
 //	joined                          this node becomes a member
 //	advance DURATION                advance virtual time
 func TestDataDriven(t *testing.T) {
-	envtest.Tell(t, "testdata/stories", newHarness, (*harness).run)
+	envtest.RunScenarios(t, "testdata/stories", newHarness, (*harness).run)
 }
 
 func newHarness(t *testing.T, d *datadriven.TestData) *harness {
@@ -92,7 +92,7 @@ func (s *harness) named(prefix string) idspace.ID {
 	if err != nil {
 		panic(err)
 	}
-	s.Call(idspace.ID(b), prefix)
+	s.SetName(idspace.ID(b), prefix)
 	return idspace.ID(b)
 }
 

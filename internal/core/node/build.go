@@ -23,7 +23,7 @@ func (n *Node) build() (err error) {
 	if err != nil {
 		return err
 	}
-	below := placement.Deps{Router: n.router, Tables: n.tables, Links: n.links, Store: n.store, Unsure: n.router.Unsure}
+	below := placement.Deps{Router: n.router, Tables: n.tables, Links: n.links, Store: n.store, Isolated: n.router.Unsure}
 	if n.cfg.Group != nil {
 		below.Network = n.membership.Network
 	}

@@ -147,7 +147,7 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 		n.heartbeat.OnHints(e, l)
 	case *env.Verdict:
 		n.probeResult(e, l)
-	case *env.Pointed:
+	case *env.BackpointerAdded:
 		n.membership.OnPointed(e, l)
 	case *env.Up:
 		n.membership.OnUp(e, l)
@@ -163,9 +163,9 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 		n.multicast.OnChanged(e, l)
 	case *env.Stalled:
 		n.membership.OnStalled(e, l)
-	case *env.Named:
+	case *env.HoleCandidate:
 		n.membership.OnNamed(e, l)
-	case *env.Judged:
+	case *env.HoleCandidateResult:
 		n.holeCheck.OnJudged(e, l)
 	case *env.Witnessed:
 		n.router.OnWitnessed(e)
@@ -216,7 +216,7 @@ func (n *Node) aboutMembership(e env.Env, l env.Local) bool {
 		n.publish.OnSettled(e, l)
 	case *env.Drained:
 		n.membership.OnDrained(e)
-	case *env.Released:
+	case *env.LeaveAcked:
 		n.membership.OnReleased(e, l)
 	case *env.Departing:
 		n.heartbeat.OnDeparting()

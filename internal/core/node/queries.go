@@ -61,9 +61,9 @@ func (n *Node) Published(from pointers.Key, limit int) (keys []pointers.Key) {
 // Publishes reports whether this node publishes the object identified by key.
 func (n *Node) Publishes(key pointers.Key) bool { return n.served.Has(key) }
 
-// Stands reports whether the object identified by key is published: enough of its roots have
+// IsPlaced reports whether the object identified by key is published: enough of its roots have
 // acknowledged the pointer since this node started.
-func (n *Node) Stands(key pointers.Key) bool {
+func (n *Node) IsPlaced(key pointers.Key) bool {
 	o := n.served.Find(key)
 	return o != nil && o.Placed
 }

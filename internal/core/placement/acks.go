@@ -106,7 +106,7 @@ func (pl *Placer) awaitNextHop(e env.Env, a ackItem) {
 	switch {
 	case hop.Wait || hop.To != pl.cfg.Self:
 		pl.resolveOutcome(e, a, lost)
-	case pl.Unsure == nil || !pl.Unsure():
+	case pl.Isolated == nil || !pl.Isolated():
 		pl.resolveOutcome(e, a, arrived)
 	case e.Now() < a.ack.deadline:
 		// This node is isolated, so it is probably not the real root. Check again later.

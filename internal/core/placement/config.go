@@ -26,7 +26,7 @@ type Config struct {
 	// its lease tokens less often (see chooseRate). The default is 32.
 	ManyServers int
 
-	NoDoors  bool // for experiments: advertise no relay neighbors
+	NoRelays bool // for experiments: advertise no relay neighbors
 	NoCopies bool // for experiments: store no copies at successors or backups
 }
 

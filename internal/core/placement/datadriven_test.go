@@ -60,7 +60,7 @@ import (
 // [network=NAME] [life=3600] [left=3600] [generation=1] [record=NODE]. Lease tokens accept
 // [token=0] [forged] [age=0s].
 func TestDataDriven(t *testing.T) {
-	envtest.Tell(t, "testdata/stories", newHarnessFromArgs, func(s *harness, t *testing.T, d *datadriven.TestData) { s.run(t, d) })
+	envtest.RunScenarios(t, "testdata/stories", newHarnessFromArgs, func(s *harness, t *testing.T, d *datadriven.TestData) { s.run(t, d) })
 }
 
 // harness drives a single Placer and records its output.
@@ -124,7 +124,7 @@ func (s *harness) do(d *datadriven.TestData) {
 	case "hand-over":
 		s.placer.OnHandOver(s, &env.HandOver{To: s.ID(d.CmdArgs[0].Key), Generation: uint64(number(s.t, d, "life", 1))})
 	case "returned":
-		s.placer.Asked(s, s.store.Server(wire.ServerRefTo(s.ID(d.CmdArgs[0].Key))))
+		s.placer.NoteDemand(s, s.store.Server(wire.ServerRefTo(s.ID(d.CmdArgs[0].Key))))
 	case "self":
 		version, _ := strconv.ParseUint(d.CmdArgs[0].Key, 10, 64)
 		s.placer.OnSelf(s, &env.SelfChanged{Record: nodeRecord("me", 1, version)})
@@ -322,7 +322,7 @@ func (s *harness) pointer(d *datadriven.TestData, server string, guid idspace.ID
 		s.t.Fatal(err)
 	}
 	if d.HasArg("many") {
-		rec = envtest.Many(rec)
+		rec = envtest.UnprovableBatch(rec)
 	}
 	return envtest.Pointer(server, rec)
 }

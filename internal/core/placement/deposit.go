@@ -235,7 +235,7 @@ func (pl *Placer) resolveServer(e env.Env, signed *wire.SignedRecord, from idspa
 	id := pl.cfg.Space.Truncate(node.ID())
 	if id == pl.cfg.Self && from != pl.cfg.Self {
 		if own, err := pl.cfg.Record.Node(); err == nil && node.Generation > own.Generation {
-			e.Emit(&env.Outlived{Generation: node.Generation})
+			e.Emit(&env.StaleGeneration{Generation: node.Generation})
 		}
 	}
 	switch {

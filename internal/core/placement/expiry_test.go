@@ -137,8 +137,8 @@ func TestSlowTokenRateExtendsTTL(t *testing.T) {
 	p := newTransitNode(t)
 	p.slowRate = true
 	p.receivePointer("upstream", wire.Copy_COPY_PATH)
-	const long = lease.Seldom * lease.Life
-	p.advance(t, lease.Seldom*lease.Period)
+	const long = lease.SlowRatePeriods * lease.Life
+	p.advance(t, lease.SlowRatePeriods*lease.Period)
 	p.receiveDigest("upstream", wire.Copy_COPY_PATH)
 	if out := p.advance(t, 2*lease.Period); !strings.Contains(out, "seldom") {
 		t.Errorf("next hop was not notified:\n%s", out)

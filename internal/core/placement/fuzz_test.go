@@ -84,10 +84,10 @@ func validBatchDeposit(s *harness) *wire.Deposit {
 		if salt >= 2 {
 			objects = objects[:1]
 		}
-		two[salt] = envtest.Cut(run, objects...)
+		two[salt] = envtest.Proof(run, objects...)
 	}
 	m.Parts = []*wire.BatchPart{{Header: header, Lists: two, LeftS: recordS}}
-	m.Laid = []*wire.Laid{{Pointer: header, Proof: envtest.Cut(part.Compact()[1], s.ID("z")), Under: 1, Salt: 3, Roots: roots, LeftS: recordS}}
+	m.Laid = []*wire.Laid{{Pointer: header, Proof: envtest.Proof(part.Compact()[1], s.ID("z")), Under: 1, Salt: 3, Roots: roots, LeftS: recordS}}
 	return m
 }
 

@@ -247,7 +247,7 @@ func (pl *Placer) needsRefresh(e env.Env, b *pointers.Branch) bool {
 	if b.Len() == 0 {
 		return true
 	}
-	return ok && pl.tokenAge(e, b.Server) < lease.PointerLife(b.Server.Seldom()) && (b.Changed || b.SentToken != index+1)
+	return ok && pl.tokenAge(e, b.Server) < lease.PointerLife(b.Server.SlowRate()) && (b.Changed || b.SentToken != index+1)
 }
 
 // appendDigest appends the wire encoding of b's digest to packed, and marks the digest as sent.
@@ -257,6 +257,6 @@ func (pl *Placer) appendDigest(e env.Env, packed []byte, b *pointers.Branch) []b
 	count, sum := b.Digest()
 	return wire.AppendBranch(packed, wire.Branch{
 		Server: wire.ServerRefTo(b.Server.ID), Copy: b.Copy, Count: count, Sum: sum, Index: index, Token: token,
-		Age: pl.tokenAge(e, b.Server), Seldom: b.Server.Seldom(), Coord: pl.coordOf(b.Server),
+		Age: pl.tokenAge(e, b.Server), Seldom: b.Server.SlowRate(), Coord: pl.coordOf(b.Server),
 	})
 }

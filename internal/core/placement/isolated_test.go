@@ -28,7 +28,7 @@ func (a placedCounter) OnPlaced(_ env.Env, _ uint64, guid idspace.ID, placed boo
 func TestBatchNotAcknowledgedWhileIsolated(t *testing.T) {
 	s, placed, isolated := newHarness(t, pointers.Limits{}, placement.Config{}), make(placedCounter), true
 	s.placer.SetPublisher(placed)
-	s.placer.Unsure = func() bool { return isolated }
+	s.placer.Isolated = func() bool { return isolated }
 	guids := []idspace.ID{s.ID("x"), s.ID("y")}
 	part, err := batch.Build(idspace.Hex, guids, roots)
 	if err != nil {

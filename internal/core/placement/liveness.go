@@ -24,11 +24,11 @@ import (
 // returning the same server.
 const demandInterval = 3 * time.Second
 
-// Asked records that a lookup returned the server sv, so that its liveness gets checked. It
+// NoteDemand records that a lookup returned the server sv, so that its liveness gets checked. It
 // notifies the neighbors that sent this node the server's pointers. If there are none, or the
 // server sent the pointers itself, this node probes the server.
-func (pl *Placer) Asked(e env.Env, sv *pointers.Server) {
-	if sv.ID == pl.cfg.Self || !sv.Alive() || sv.SaidDead() || sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval {
+func (pl *Placer) NoteDemand(e env.Env, sv *pointers.Server) {
+	if sv.ID == pl.cfg.Self || !sv.Alive() || sv.ReportedDead() || sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval {
 		return
 	}
 	sv.DemandReportedAt = e.Now()
@@ -71,16 +71,16 @@ func (pl *Placer) probe(e env.Env, sv *pointers.Server) {
 	e.Post(&env.Probe{Peer: sv.ID, Use: wire.Use_USE_NONE, For: env.Placement})
 }
 
-// Sought notifies the publisher that a lookup for key has reached this node, which may serve the
-// object without having published it yet.
-func (pl *Placer) Sought(e env.Env, key pointers.Key) {
+// NoteLookup notifies the publisher that a lookup for key has reached this node, which may serve
+// the object without having published it yet.
+func (pl *Placer) NoteLookup(e env.Env, key pointers.Key) {
 	if pl.publisher != nil {
 		pl.publisher.OnSought(e, key)
 	}
 }
 
-// OnVerdict handles the result (env.Verdict) of a liveness probe of a server: it hides or restores
-// the server's pointers.
+// OnVerdict handles the result (env.Verdict) of a liveness probe of a server: it hides or
+// restores the server's pointers.
 func (pl *Placer) OnVerdict(e env.Env, v *env.Verdict) {
 	switch sv := pl.Store.Server(wire.ServerRefTo(v.Peer)); {
 	case v.Alive && sv != nil && sv.ID == v.Peer:

@@ -209,7 +209,7 @@ var _ env.Env = (*host)(nil)
 // add starts a node without inserting it into the other nodes' tables.
 func (n *net) add(name string, generation uint64) *host {
 	h := &host{net: n, number: len(n.hosts), name: name, id: n.space.Truncate(n.names.ID(name)), generation: generation}
-	n.names.Call(h.id, name)
+	n.names.SetName(h.id, name)
 	h.nodeTables = newNodeTables(n.space, h.id, n.limits)
 	h.timers, h.pendingHandOvers, h.served = make(map[env.TimerKey]uint64), make(map[idspace.ID]int), make(map[pointers.Key]*servedObject)
 	h.rng = rand.New(rand.NewPCG(uint64(h.number), generation))

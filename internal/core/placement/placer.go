@@ -30,10 +30,10 @@ type Deps struct {
 	Tables *surrogate.Tables
 	Links  *links.Table
 	Store  *pointers.Store
-	// Unsure reports whether this node is isolated, that is, has lost contact with all its peers. Its
-	// routing tables then wrongly make it the root of every key. If Unsure is nil, the node never
-	// counts as isolated.
-	Unsure func() bool
+	// Isolated reports whether this node is isolated, that is, has lost contact with all its peers.
+	// Its routing tables then wrongly make it the root of every key. If Isolated is nil, the node
+	// never counts as isolated.
+	Isolated func() bool
 	// Network returns a label for the IP network of a node, or "" if the network is unknown. A nil
 	// function means that all networks are unknown.
 	Network func(idspace.ID) string

@@ -47,8 +47,8 @@ func (pl *Placer) onDemand(e env.Env, from idspace.ID, servers []wire.ServerRef)
 	for _, ref := range servers {
 		switch sv := pl.Store.Server(ref); {
 		case sv == nil || !sv.SentTo(from):
-		case sv.Alive() && !sv.SaidDead():
-			pl.Asked(e, sv)
+		case sv.Alive() && !sv.ReportedDead():
+			pl.NoteDemand(e, sv)
 		default:
 			dead = append(dead, ref[:]...)
 		}

@@ -33,7 +33,7 @@ const (
 
 // capacity returns how many more pointers the global and per-holder windows allow to be sent to h.
 func (pl *Placer) capacity(h *holder) int {
-	free := min(pl.cfg.Window, pl.window.Room(pl.inFlight))
+	free := min(pl.cfg.Window, pl.window.Available(pl.inFlight))
 	if h.flight != nil {
 		free = min(free, pl.cfg.Window-h.flight.weight)
 	}
@@ -255,7 +255,7 @@ func (pl *Placer) onConfirmed(h *holder) {
 	f := h.flight
 	pl.inFlight -= f.weight
 	if f.retries == 0 {
-		pl.window.Came(f.weight)
+		pl.window.Acked(f.weight)
 	}
 	h.flight = nil
 	// Assume that the holder now has the node records and relay neighbors that were sent.

@@ -188,7 +188,7 @@ func (pl *Placer) placeAgain(e env.Env, p *pointers.Pointer) {
 // join later. Such a node forwards a replayed record to its successors, which still hold the
 // tombstone (docs/adr/0033-tombstone-handover.md).
 func (pl *Placer) isOldTombstone(e env.Env, p *pointers.Pointer) bool {
-	return p.State == pointers.Withdrawn && p.Header().Age(e.Now()) > lease.PointerLife(p.Server.Seldom())+lease.Life
+	return p.State == pointers.Withdrawn && p.Header().Age(e.Now()) > lease.PointerLife(p.Server.SlowRate())+lease.Life
 }
 
 // needsNoMove reports whether an old tombstone can stay where it is after the path's next hop has

@@ -17,7 +17,7 @@ import (
 type ownLease struct {
 	start    mono.Time // when token 0 was revealed; 0 if the lease has not started
 	longTTL  bool      // tokens tell holders to use the slow rate's longer pointer TTL
-	slowRate bool      // only one in lease.Seldom tokens is revealed
+	slowRate bool      // only one in lease.SlowRatePeriods tokens is revealed
 	relays   []byte    // packed references of this node's relay neighbors
 	relaysAt mono.Time // when relays was last computed; 0 if never
 
@@ -41,7 +41,7 @@ func (pl *Placer) Pulse(now mono.Time) *wire.Pulse {
 	elapsed := now.Sub(own.start)
 	index := uint32(elapsed / lease.Period)
 	if own.slowRate {
-		index -= index % lease.Seldom
+		index -= index % lease.SlowRatePeriods
 	}
 	if own.chain != pl.cfg.Lease || own.index != index {
 		own.chain, own.index, own.token = pl.cfg.Lease, index, pl.cfg.Lease.Token(index)
@@ -53,9 +53,9 @@ func (pl *Placer) Pulse(now mono.Time) *wire.Pulse {
 	}
 }
 
-// Date stamps rec with this node's lease ID and current token index, from which holders derive the
+// Stamp stamps rec with this node's lease ID and current token index, from which holders derive the
 // record's age. Call it before signing rec.
-func (pl *Placer) Date(now mono.Time, rec *wire.BatchRecord) {
+func (pl *Placer) Stamp(now mono.Time, rec *wire.BatchRecord) {
 	if pl.cfg.Lease != nil {
 		rec.Token, rec.Lease = pl.Pulse(now).Index, leaseID(pl.cfg.Lease.Anchor())
 	}
@@ -70,7 +70,7 @@ func leaseID(anchor lease.Token) uint32 { return binary.BigEndian.Uint32(anchor[
 func (pl *Placer) relays(now mono.Time) []byte {
 	own := &pl.own
 	switch {
-	case pl.cfg.NoDoors:
+	case pl.cfg.NoRelays:
 		return nil
 	case own.relaysAt != 0 && now.Sub(own.relaysAt) < lease.Period:
 		return own.relays
@@ -94,7 +94,7 @@ func (pl *Placer) pulseOf(e env.Env, sv *pointers.Server) *wire.Pulse {
 	index, token, _ := sv.Lease.Newest()
 	return &wire.Pulse{
 		Index: index, Token: token[:], AgeMs: uint32(pl.tokenAge(e, sv).Milliseconds()),
-		Seldom: sv.Seldom(), Coord: sv.Coord.Packed(), Doors: sv.Doors,
+		Seldom: sv.SlowRate(), Coord: sv.Coord.Packed(), Doors: sv.Relays,
 	}
 }
 
@@ -141,15 +141,16 @@ func (pl *Placer) onToken(e env.Env) {
 // make up for the slower expiry of pointers.
 const minStableLifetime = time.Hour
 
-// chooseRate decides, once every lease.Seldom periods, whether this node issues lease tokens at the
-// normal or the slow rate. The slow rate saves traffic in a stable overlay with many servers, where
-// each node receives the tokens of all of them.
+// chooseRate decides, once every lease.SlowRatePeriods periods, whether this node issues lease
+// tokens at the normal or the slow rate. The slow rate saves traffic in a stable overlay with many
+// servers, where each node receives the tokens of all of them.
 //
-// The node announces the slow rate for lease.Seldom periods before it slows down. Otherwise a
-// holder that missed a single announcement would let the pointers expire before the next token.
+// The node announces the slow rate for lease.SlowRatePeriods periods before it slows down.
+// Otherwise a holder that missed a single announcement would let the pointers expire before the
+// next token.
 func (pl *Placer) chooseRate(e env.Env) {
 	own := &pl.own
-	if e.Now().Sub(own.start)/lease.Period%lease.Seldom == 0 {
+	if e.Now().Sub(own.start)/lease.Period%lease.SlowRatePeriods == 0 {
 		slow := pl.Links.Lifetime() >= minStableLifetime && pl.Store.Stats().Servers >= pl.cfg.ManyServers
 		own.longTTL, own.slowRate = slow, slow && own.longTTL
 	}
@@ -158,7 +159,7 @@ func (pl *Placer) chooseRate(e env.Env) {
 func (pl *Placer) armToken(e env.Env) {
 	pulse, after := pl.Pulse(e.Now()), uint32(1)
 	if pl.own.slowRate {
-		after = lease.Seldom
+		after = lease.SlowRatePeriods
 	}
 	if pl.own.start != 0 {
 		pl.arm(e, timerToken, pl.own.start.Add(time.Duration(pulse.Index+after)*lease.Period))
@@ -185,16 +186,16 @@ func (pl *Placer) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, max
 	if coord := wire.CoordIn(p.Coord); coord.Known() && (newLease || p.Index >= before || !sv.Coord.Known()) {
 		sv.Coord = coord
 	}
-	if len(p.Doors) > 0 && (newLease || p.Index >= before) && !bytes.Equal(sv.Doors, p.Doors) {
+	if len(p.Doors) > 0 && (newLease || p.Index >= before) && !bytes.Equal(sv.Relays, p.Doors) {
 		// Clone the bytes; retaining p.Doors would make every Pulse escape to the heap.
-		sv.Doors = bytes.Clone(p.Doors)
+		sv.Relays = bytes.Clone(p.Doors)
 	}
 	issued = min(issued, e.Now().Add(-time.Duration(p.AgeMs)*time.Millisecond))
 	noteToken(sv, p, issued, newLease)
 	if newLease || p.Index > before {
 		for _, b := range sv.Branches() {
 			if b.Out {
-				pl.scheduleRefresh(e, pl.holder(b.Peer), sv.Seldom())
+				pl.scheduleRefresh(e, pl.holder(b.Peer), sv.SlowRate())
 			}
 		}
 	}

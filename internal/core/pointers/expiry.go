@@ -157,9 +157,9 @@ func (s *Store) unresponsiveSince(sv *Server, now mono.Time) mono.Time {
 		return 0
 	case !sv.Alive():
 		return sv.hiddenSince
-	case sv.SaidDead():
+	case sv.ReportedDead():
 		return sv.reportedDeadAt
-	case sv.TokenIssuedAt != 0 && now.Sub(sv.TokenIssuedAt) >= lease.PointerLife(sv.Seldom()):
+	case sv.TokenIssuedAt != 0 && now.Sub(sv.TokenIssuedAt) >= lease.PointerLife(sv.SlowRate()):
 		return sv.TokenIssuedAt
 	}
 	return 0

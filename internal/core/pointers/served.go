@@ -114,8 +114,8 @@ func (s *Served) Find(key Key) *Object {
 // Len returns the number of served objects.
 func (s *Served) Len() int { return s.objects.Len() }
 
-// Room returns how many more objects can be added.
-func (s *Served) Room() int { return s.limit - s.Len() }
+// Remaining returns how many more objects can be added.
+func (s *Served) Remaining() int { return s.limit - s.Len() }
 
 // From iterates over the objects in key order, starting at key. The set must not be modified during
 // the iteration.
@@ -134,7 +134,7 @@ func (s *Served) Sorted() []*Object {
 // object is new and the set is full.
 func (s *Served) Add(key Key) *Object {
 	o := s.Find(key)
-	if o == nil && s.Room() > 0 {
+	if o == nil && s.Remaining() > 0 {
 		o = &Object{GUID: key.GUID}
 		s.move(o, s.withoutHeader(key.App))
 		s.objects.Set(newTreeItem(o))
@@ -166,8 +166,8 @@ func (s *Served) Remove(key Key) {
 	}
 }
 
-// PutUnder moves o into the batch b, which must not be the batch of unsigned objects.
-func (s *Served) PutUnder(o *Object, b *Batch) {
+// MoveToBatch moves o into the batch b, which must not be the batch of unsigned objects.
+func (s *Served) MoveToBatch(o *Object, b *Batch) {
 	s.move(o, b)
 	if b.objects == nil {
 		b.objects = make([]*Object, 0, max(int(b.Record.GetCount()), 1))
@@ -186,7 +186,7 @@ func (s *Served) SignAlone(o *Object) *Batch {
 	if from.pos != 0 {
 		s.renewals.set(b, from.at)
 	}
-	s.PutUnder(o, b)
+	s.MoveToBatch(o, b)
 	return b
 }
 

@@ -61,9 +61,9 @@ func assignBatches(s *pointers.Served, size int) {
 			under = s.SignAlone(o)
 		case i%size == 0:
 			under = &pointers.Batch{App: "files", Record: &wire.BatchRecord{Count: uint32(size)}}
-			s.PutUnder(o, under)
+			s.MoveToBatch(o, under)
 		default:
-			s.PutUnder(o, under)
+			s.MoveToBatch(o, under)
 		}
 		if i%size == 0 {
 			s.Schedule(under, mono.Time(i))

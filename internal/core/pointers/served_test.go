@@ -127,7 +127,7 @@ func (m *servedModel) batch(t *rapid.T) {
 	for _, k := range keys {
 		k.App = b.App
 		if o := m.add(t, k); o != nil {
-			m.PutUnder(o, b)
+			m.MoveToBatch(o, b)
 			b.Record.Count++
 			m.move(k, m.last+1)
 		}
@@ -180,7 +180,7 @@ func (m *servedModel) compare(t *rapid.T) {
 			t.Fatalf("%v is under %v, want header %d", o.Key(), o.Batch(), h)
 		}
 	}
-	if !slices.Equal(keys, sorted) || m.Len() != len(sorted) || m.Room() != maxServed-len(sorted) {
+	if !slices.Equal(keys, sorted) || m.Len() != len(sorted) || m.Remaining() != maxServed-len(sorted) {
 		t.Fatalf("%v of %d are served, want %v", keys, m.Len(), sorted)
 	}
 	first := m.Next()

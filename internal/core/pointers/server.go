@@ -17,7 +17,7 @@ type Server struct {
 	TokenIssuedAt    mono.Time  // estimated time at which its newest lease token was issued
 	SlowAfter        uint32     // 1 + index of the newest token that announced the slow rate, or 0
 	Coord            wire.Coord // network coordinates as of its newest token, if known
-	Doors            []byte     // packed references to the relay neighbors that it advertises
+	Relays           []byte     // packed references to the relay neighbors that it advertises
 	DemandReportedAt mono.Time  // when upstream nodes were last told that a lookup returned it
 
 	node           *wire.NodeRecord // decoded Record
@@ -67,12 +67,12 @@ func (s *Store) Server(ref wire.ServerRef) *Server { return s.servers[ref] }
 
 func prefix(id idspace.ID) wire.ServerRef { return wire.ServerRefTo(id) }
 
-// Seldom reports whether the server issues lease tokens at the slow rate. Once a token has
-// announced the slow rate, Seldom stays true for the next lease.Seldom token indexes, even if a
-// neighbor strips the announcement from those tokens.
-func (sv *Server) Seldom() bool {
+// SlowRate reports whether the server issues lease tokens at the slow rate. Once a token has
+// announced the slow rate, SlowRate stays true for the next lease.SlowRatePeriods token indexes,
+// even if a neighbor strips the announcement from those tokens.
+func (sv *Server) SlowRate() bool {
 	index, _, _ := sv.Lease.Newest()
-	return sv.SlowAfter > 0 && index+1 <= sv.SlowAfter+lease.Seldom
+	return sv.SlowAfter > 0 && index+1 <= sv.SlowAfter+lease.SlowRatePeriods
 }
 
 // withoutTombstones returns the number of pointers that count against Limits.PerServer.
@@ -126,9 +126,9 @@ func (sv *Server) SentTo(peer idspace.ID) bool {
 // it alive since.
 func (sv *Server) Alive() bool { return sv.hiddenSince == 0 }
 
-// SaidDead reports whether a neighbor has reported the server dead, and the report has not been
+// ReportedDead reports whether a neighbor has reported the server dead, and the report has not been
 // refuted.
-func (sv *Server) SaidDead() bool { return sv.reportedDeadAt != 0 }
+func (sv *Server) ReportedDead() bool { return sv.reportedDeadAt != 0 }
 
 // HidePointers marks a server as dead, changes its live pointers to the Dead state and returns
 // them.
@@ -145,7 +145,7 @@ func (s *Store) HidePointers(server idspace.ID, now mono.Time) []*Pointer {
 // other servers. RankLast returns true if the report is accepted and sv was not already reported
 // dead.
 func (s *Store) RankLast(sv *Server, by idspace.ID, now mono.Time) bool {
-	if sv.ID == s.self || !sv.acceptDeathReport(by) || sv.SaidDead() {
+	if sv.ID == s.self || !sv.acceptDeathReport(by) || sv.ReportedDead() {
 		return false
 	}
 	s.changes++
@@ -176,7 +176,7 @@ func (sv *Server) acceptDeathReport(by idspace.ID) bool {
 // HidePointers if they were called before that time. It returns the pointers that have changed from
 // Dead back to Live.
 func (s *Store) RestorePointers(sv *Server, aliveAt mono.Time) []*Pointer {
-	if sv.SaidDead() && aliveAt > sv.reportedDeadAt {
+	if sv.ReportedDead() && aliveAt > sv.reportedDeadAt {
 		s.changes++
 		sv.reportedDeadAt = 0
 		for i := range sv.deathReports {

@@ -28,10 +28,10 @@ type Store struct {
 
 // Counts holds the cumulative event counters of a Store.
 type Counts struct {
-	Refused uint64                            // deposits refused because of a limit
-	Because [wire.Limit_LIMIT_PEER + 1]uint64 // Refused, broken down by limit
-	Evicted uint64                            // pointers evicted to make space for another server's
-	Expired uint64
+	Refused        uint64                            // deposits refused because of a limit
+	RefusedByLimit [wire.Limit_LIMIT_PEER + 1]uint64 // Refused, broken down by limit
+	Evicted        uint64                            // pointers evicted to make space for another server's
+	Expired        uint64
 }
 
 // New returns an empty store for the node self.
@@ -198,7 +198,7 @@ func (s *Store) evict(p *Pointer) {
 // full counts a deposit that was refused because of limit, and returns its Result.
 func (s *Store) full(limit wire.Limit) Result {
 	s.counts.Refused++
-	s.counts.Because[limit]++
+	s.counts.RefusedByLimit[limit]++
 	return Result{Kind: Full, Limit: limit}
 }
 

@@ -25,8 +25,8 @@ func New(initial, maxSize int) Window {
 	return Window{size: float64(initial), maxSize: float64(maxSize)}
 }
 
-// Room returns how many more units may be sent while inFlight are outstanding.
-func (w *Window) Room(inFlight int) int { return max(int(w.size)-inFlight, 0) }
+// Available returns how many more units may be sent while inFlight are outstanding.
+func (w *Window) Available(inFlight int) int { return max(int(w.size)-inFlight, 0) }
 
 // Size returns the window size. The fractional part is the progress toward the next increment.
 func (w *Window) Size() float64 { return w.size }
@@ -35,8 +35,8 @@ func (w *Window) Size() float64 { return w.size }
 // trip.
 func (w *Window) Steady() bool { return w.steady }
 
-// Came records that n units were acknowledged, and grows the window.
-func (w *Window) Came(n int) {
+// Acked records that n units were acknowledged, and grows the window.
+func (w *Window) Acked(n int) {
 	growth := float64(n)
 	if w.steady {
 		growth /= w.size
@@ -47,14 +47,14 @@ func (w *Window) Came(n int) {
 // Cut handles a loss: it multiplies the window size by factor and ends slow start.
 func (w *Window) Cut(factor float64) {
 	w.size = max(factor*w.size, 1)
-	w.StopDoubling()
+	w.EndSlowStart()
 }
 
 // Limit reduces the window size to n if it is larger. n must be at least 1.
 func (w *Window) Limit(n int) { w.size = min(w.size, float64(n)) }
 
-// StopDoubling ends slow start without shrinking the window.
-func (w *Window) StopDoubling() { w.steady = true }
+// EndSlowStart ends slow start without shrinking the window.
+func (w *Window) EndSlowStart() { w.steady = true }
 
 // Restart re-enters slow start, with a size of at least initial. Use it when the last loss is too
 // old to say anything about the current capacity.

@@ -62,8 +62,8 @@ func (c *calls) found(f *env.Found) {
 	}
 }
 
-// Asked is a request that has been submitted to the state machine and has no outcome yet.
-type Asked struct {
+// Pending is a request that has been submitted to the state machine and has no outcome yet.
+type Pending struct {
 	node   *Node
 	call   env.Call
 	waiter waiter
@@ -73,17 +73,17 @@ type Asked struct {
 // that of ctx, or Config.Timeout from now if ctx has none. If ctx is canceled, Do cancels the
 // request and returns immediately.
 func (n *Node) Do(ctx context.Context, request func(call env.Call, deadline mono.Time) env.Local) (*env.Outcome, error) {
-	a, err := n.Ask(ctx, request)
+	a, err := n.Submit(ctx, request)
 	if err != nil {
 		return nil, err
 	}
 	return a.Wait(ctx)
 }
 
-// Ask submits a request to the state machine without waiting for the outcome. Requests submitted
-// after Ask returns are processed after this one. The caller must call Wait or Follow on the
+// Submit submits a request to the state machine without waiting for the outcome. Requests submitted
+// after Submit returns are processed after this one. The caller must call Wait or Follow on the
 // result.
-func (n *Node) Ask(ctx context.Context, request func(call env.Call, deadline mono.Time) env.Local) (*Asked, error) {
+func (n *Node) Submit(ctx context.Context, request func(call env.Call, deadline mono.Time) env.Local) (*Pending, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -93,20 +93,20 @@ func (n *Node) Ask(ctx context.Context, request func(call env.Call, deadline mon
 	}
 	call, w := n.calls.begin()
 	if n.mailbox.PutContext(ctx, localTask{request(call, n.clock.of(deadline))}) {
-		return &Asked{n, call, w}, nil
+		return &Pending{n, call, w}, nil
 	}
 	n.calls.end(call)
 	return nil, cmp.Or(ctx.Err(), ErrClosed)
 }
 
 // Wait waits for the outcome.
-func (a *Asked) Wait(ctx context.Context) (*env.Outcome, error) {
+func (a *Pending) Wait(ctx context.Context) (*env.Outcome, error) {
 	return a.Follow(ctx, func([]env.Replica) bool { return true })
 }
 
 // Follow waits for the outcome. Meanwhile it calls found, in the caller's goroutine, with each
 // partial result. If found returns false, Follow cancels the request and returns nil, nil.
-func (a *Asked) Follow(ctx context.Context, found func([]env.Replica) bool) (*env.Outcome, error) {
+func (a *Pending) Follow(ctx context.Context, found func([]env.Replica) bool) (*env.Outcome, error) {
 	for {
 		select {
 		case some := <-a.waiter.found:
@@ -132,14 +132,14 @@ func (a *Asked) Follow(ctx context.Context, found func([]env.Replica) bool) (*en
 }
 
 // cancel unregisters the call and cancels the request.
-func (a *Asked) cancel() {
+func (a *Pending) cancel() {
 	a.node.calls.end(a.call)
 	a.node.cancel(a.call)
 }
 
 // drain passes the buffered partial results to found. It returns out, or nil if found returns
 // false.
-func (a *Asked) drain(out *env.Outcome, found func([]env.Replica) bool) *env.Outcome {
+func (a *Pending) drain(out *env.Outcome, found func([]env.Replica) bool) *env.Outcome {
 	for {
 		select {
 		case some := <-a.waiter.found:

@@ -51,7 +51,7 @@ func TestDoReturnsOutcome(t *testing.T) {
 
 // follow submits a request and passes its partial results to found.
 func follow(n *testNode, request func(env.Call, mono.Time) env.Local, found func([]env.Replica) bool) (*env.Outcome, error) {
-	a, err := n.Ask(context.Background(), request)
+	a, err := n.Submit(context.Background(), request)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func TestFollowStoppedReturnsNoOutcome(t *testing.T) {
 			}
 		})
 		for range 20 { // Repeat, because Follow's select may see either one first.
-			a, err := s[0].Ask(t.Context(), request)
+			a, err := s[0].Submit(t.Context(), request)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -16,8 +16,8 @@ func (c clock) now() mono.Time { return mono.Time(time.Since(c.start)) }
 // of converts wall-clock time to the node's monotonic time.
 func (c clock) of(t time.Time) mono.Time { return mono.Time(t.Sub(c.start)) }
 
-// When converts the node's monotonic time to wall-clock time.
-func (n *Node) When(t mono.Time) time.Time { return n.clock.at(t) }
+// WallTime converts the node's monotonic time to wall-clock time.
+func (n *Node) WallTime(t mono.Time) time.Time { return n.clock.at(t) }
 
 // at converts the node's monotonic time to wall-clock time.
 func (c clock) at(t mono.Time) time.Time { return c.start.Add(time.Duration(t)) }

@@ -140,7 +140,7 @@ func panics(app, text string, handler func()) (panicked bool) {
 }
 
 func inbound(u *env.Upcall) Inbound {
-	return Inbound{From: u.From, By: u.By, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, Span: u.Span, Payload: u.Payload}
+	return Inbound{From: u.From, By: u.PrevHop, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, Span: u.Span, Payload: u.Payload}
 }
 
 // Deliver passes a result to the waiting caller, or a message to its application handler.
@@ -259,9 +259,9 @@ func (a *apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []b
 	return reply, err
 }
 
-// HandOn delivers a message that was wrapped in another message to its application's handler, and
-// discards the reply.
-func (n *Node) HandOn(ctx context.Context, m Inbound) error {
+// DeliverNested delivers a message that was wrapped in another message to its application's
+// handler, and discards the reply.
+func (n *Node) DeliverNested(ctx context.Context, m Inbound) error {
 	h := n.apps.handler(m.App)
 	if h.Deliver == nil {
 		return fmt.Errorf("no handler for %q", m.App)

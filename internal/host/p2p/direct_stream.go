@@ -111,9 +111,9 @@ func (n *Node) bodyHello(server idspace.ID, app string, guid idspace.ID) *wire.S
 	return hello
 }
 
-// Answers waits until the server has accepted a stream returned by OpenStream. This proves that the
-// server is alive, which an open connection does not.
-func Answers(ctx context.Context, s network.Stream) error {
+// AwaitAccepted waits until the server has accepted a stream returned by OpenStream. This proves
+// that the server is alive, which an open connection does not.
+func AwaitAccepted(ctx context.Context, s network.Stream) error {
 	ended := context.AfterFunc(ctx, func() { s.Reset() })
 	_, err := s.Read(nil) // A zero-length read completes the protocol negotiation.
 	if !ended() {

@@ -32,9 +32,9 @@ func (n *Node) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, e
 	return n.bootstrap.Join(ctx, given)
 }
 
-// Remember saves the neighbors through which this node can rejoin after a restart. Close also calls
-// it. A node that leaves the overlay must call it first, while it still has neighbors.
-func (n *Node) Remember() {
+// SaveNeighbors saves the neighbors through which this node can rejoin after a restart. Close also
+// calls it. A node that leaves the overlay must call it first, while it still has neighbors.
+func (n *Node) SaveNeighbors() {
 	if n.core == nil || n.cfg.Store == nil {
 		return
 	}
@@ -58,7 +58,7 @@ func (n bootstrapNode) AddAddrs(seed peer.AddrInfo) {
 
 // StartJoin implements bootstrap.Node.
 func (n bootstrapNode) StartJoin(ctx context.Context, seeds *env.Seeds) (func(context.Context) (*env.Outcome, error), error) {
-	pending, err := n.Ask(ctx, func(call env.Call, _ mono.Time) env.Local {
+	pending, err := n.Submit(ctx, func(call env.Call, _ mono.Time) env.Local {
 		return &env.JoinRequest{Call: call, Seeds: seeds.IDs, More: seeds.More, Client: n.IsClient()}
 	})
 	if err != nil {
@@ -104,4 +104,4 @@ func (n bootstrapNode) Isolated() (isolated bool) {
 }
 
 // SaveNeighbors implements bootstrap.Node.
-func (n bootstrapNode) SaveNeighbors() { n.Node.Remember() }
+func (n bootstrapNode) SaveNeighbors() { n.Node.SaveNeighbors() }

@@ -9,8 +9,8 @@ import (
 // IsClient reports whether the node is a client, or will be one when it joins.
 func (n *Node) IsClient() bool { return n.selfRecord.IsClient() }
 
-// Settle stops all changes between member and client mode. Call it before leaving the overlay.
-func (n *Node) Settle() { n.nat.Stop() }
+// FreezeMode stops all changes between member and client mode. Call it before leaving the overlay.
+func (n *Node) FreezeMode() { n.nat.Stop() }
 
 // natNode adapts a Node to nat.Node.
 type natNode struct{ *Node }

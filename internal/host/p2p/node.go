@@ -283,7 +283,7 @@ func (n *Node) Close() error {
 	}
 	n.jobs.Stop()
 	if first {
-		n.Remember()
+		n.SaveNeighbors()
 	}
 	n.subscribers.close()
 	return nil

@@ -86,7 +86,7 @@ func (n *Node) Status() Status {
 	for _, a := range n.host.Addrs() {
 		s.Addrs = append(s.Addrs, a.String())
 	}
-	s.LaysOut, s.LaysBytes = n.Lays()
+	s.LaysOut, s.LaysBytes = n.PointerTraffic()
 	n.calls.mu.Lock()
 	s.Calls = len(n.calls.waiting)
 	n.calls.mu.Unlock()
@@ -100,9 +100,9 @@ func (n *Node) Status() Status {
 	return s
 }
 
-// Lays returns the number and total size of the frames sent to publish or withdraw this node's own
-// objects.
-func (n *Node) Lays() (frames, bytes uint64) {
+// PointerTraffic returns the number and total size of the frames sent to publish or withdraw this
+// node's own objects.
+func (n *Node) PointerTraffic() (frames, bytes uint64) {
 	return n.counts.pointerFrames.Load(), n.counts.pointerBytes.Load()
 }
 

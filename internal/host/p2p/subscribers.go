@@ -42,8 +42,9 @@ func (n *Node) Subscribe(length int, want func(env.Event) bool) (events <-chan e
 	return c, func() { n.subscribers.remove(c) }
 }
 
-// Who returns a node's peer ID and latest record from the address book. Each is zero if unknown.
-func (n *Node) Who(id idspace.ID) (peer.ID, *wire.NodeRecord) {
+// PeerInfo returns a node's peer ID and latest record from the address book. Each is zero if
+// unknown.
+func (n *Node) PeerInfo(id idspace.ID) (peer.ID, *wire.NodeRecord) {
 	p, _ := n.book.Peer(id)
 	return p, n.book.Record(id)
 }

@@ -76,7 +76,7 @@ func (l *loop) Emit(ev env.Event) {
 		}
 	case *env.Routers:
 		l.setRouters(ev.IDs)
-	case *env.Outlived:
+	case *env.StaleGeneration:
 		l.jobs.Go(func() { l.raiseGeneration(ev.Generation) })
 	case *env.Dropped:
 		l.counts.drops.add(ev.Why)

@@ -133,7 +133,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 	d.subtrees, d.unconfirmed = nil, nil
 	sendToSubtree := func(sub unconfirmedSubtree, m *wire.ServersMessage) {
 		calls.Go(func() error {
-			answer, missing, err := d.TellPart(ctx, sub.Unanswered, m)
+			answer, missing, err := d.SendToSubtree(ctx, sub.Unanswered, m)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -163,7 +163,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 	}
 	for id, to := range waiting {
 		calls.Go(func() error {
-			answer, err := d.TellServer(ctx, id, d.message)
+			answer, err := d.SendToServer(ctx, id, d.message)
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil && len(answer.Handled)+len(answer.Failed)+len(answer.Lacking) == 0 {
@@ -175,7 +175,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 				d.add(answer)
 				to.busy = len(answer.Lacking) > 0
 				to.answered = !to.busy
-			case d.Hopeless(err):
+			case d.Permanent(err):
 				d.counted.Failed++
 				to.answered = true
 			case d.Busy(err):

@@ -182,7 +182,7 @@ func (s *Service) querySubtrees(ctx context.Context, subtrees []*wire.Unanswered
 	var mu sync.Mutex
 	for _, subtree := range subtrees {
 		calls.Go(func() error {
-			answer, missing, err := s.node.TellPart(ctx, subtree, query)
+			answer, missing, err := s.node.SendToSubtree(ctx, subtree, query)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil || len(unreachable)+len(missing) > maxSubtrees {

@@ -24,11 +24,11 @@ type flakyOverlay struct {
 
 func (*flakyOverlay) Quorum() (roots, quorum int) { return 1, 1 }
 
-func (*flakyOverlay) AskForServers(context.Context, int, *wire.ServersRequest) (*wire.ServersReply, error) {
+func (*flakyOverlay) QueryServers(context.Context, int, *wire.ServersRequest) (*wire.ServersReply, error) {
 	return &wire.ServersReply{More: true}, nil
 }
 
-func (h *flakyOverlay) TellServer(_ context.Context, to idspace.ID, _ *wire.ServersMessage) (*wire.ServersAnswer, error) {
+func (h *flakyOverlay) SendToServer(_ context.Context, to idspace.ID, _ *wire.ServersMessage) (*wire.ServersAnswer, error) {
 	if to != h.server || time.Now().Before(h.until) {
 		return nil, errors.New("unreachable")
 	}
@@ -39,9 +39,9 @@ func (h *flakyOverlay) TellServer(_ context.Context, to idspace.ID, _ *wire.Serv
 	return &wire.ServersAnswer{Handled: ref[:]}, nil
 }
 
-// TellPart reports the server's subtree as missing for the original message. Queries to that
+// SendToSubtree reports the server's subtree as missing for the original message. Queries to that
 // subtree then find no node until the server recovers and reports that it lacks the message.
-func (h *flakyOverlay) TellPart(_ context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
+func (h *flakyOverlay) SendToSubtree(_ context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
@@ -57,8 +57,8 @@ func (h *flakyOverlay) TellPart(_ context.Context, subtree *wire.Unanswered, m *
 	return &wire.ServersAnswer{Lacking: h.server[:]}, nil, nil
 }
 
-func (*flakyOverlay) Hopeless(error) bool { return false }
-func (*flakyOverlay) Busy(error) bool     { return false }
+func (*flakyOverlay) Permanent(error) bool { return false }
+func (*flakyOverlay) Busy(error) bool      { return false }
 
 // A server that only a multicast can reach gets the message exactly once after it recovers.
 func TestRepairReachesRecoveredServer(t *testing.T) {

@@ -28,7 +28,7 @@ func (d *delivery) queryRoots(ctx context.Context, timeout time.Duration) *rootQ
 	roots, quorum := d.Quorum()
 	for salt := range roots {
 		q.calls.Go(func() {
-			r, err := d.AskForServers(ctx, salt, &wire.ServersRequest{Guid: d.message.Guid, App: d.message.App})
+			r, err := d.QueryServers(ctx, salt, &wire.ServersRequest{Guid: d.message.Guid, App: d.message.App})
 			q.mu.Lock()
 			defer q.mu.Unlock()
 			if err == nil {
@@ -36,7 +36,7 @@ func (d *delivery) queryRoots(ctx context.Context, timeout time.Duration) *rootQ
 			} else {
 				q.failed++
 			}
-			if q.failed > roots-quorum && err != nil && d.Hopeless(err) {
+			if q.failed > roots-quorum && err != nil && d.Permanent(err) {
 				q.err = err
 			}
 			if err == nil && len(q.replies) == quorum || err != nil && q.failed == roots-quorum+1 {

@@ -33,10 +33,10 @@ func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (reply *
 	return reply, true
 }
 
-// AsServer handles m on a server of its object. It calls handle once per message, and answers
+// Receive handles m on a server of its object. It calls handle once per message, and answers
 // duplicates from a cache. If m is a query (m.Recent is set), it only reports whether this node
 // lacks one of the listed messages.
-func (s *Service) AsServer(ctx context.Context, self, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
+func (s *Service) Receive(ctx context.Context, self, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
 	if len(m.Recent) > 0 {
 		return s.answerQuery(self, from, m.Recent), nil
 	}

@@ -30,15 +30,15 @@ type Node interface {
 	// Quorum returns the number of roots per object, and how many of them must reply for the list of
 	// servers to be complete.
 	Quorum() (roots, quorum int)
-	// AskForServers queries the root for the given salt for an object's servers.
-	AskForServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error)
-	// TellServer sends a message to one server.
-	TellServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error)
-	// TellPart multicasts a message to a subtree. It returns the merged answer and the smaller
+	// QueryServers queries the root for the given salt for an object's servers.
+	QueryServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error)
+	// SendToServer sends a message to one server.
+	SendToServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error)
+	// SendToSubtree multicasts a message to a subtree. It returns the merged answer and the smaller
 	// subtrees that did not respond. After an error the whole subtree must be retried.
-	TellPart(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error)
-	// Hopeless reports whether an error is permanent, so that retrying is useless.
-	Hopeless(error) bool
+	SendToSubtree(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error)
+	// Permanent reports whether an error is permanent, so that retrying is useless.
+	Permanent(error) bool
 	// Busy reports whether an error means that this node or a peer is overloaded.
 	Busy(error) bool
 }

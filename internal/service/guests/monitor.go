@@ -103,7 +103,7 @@ func (s *Service) dial(ctx context.Context, latest *Record) {
 		s.recovered.Notify()
 	}
 	if changed {
-		logger.Infow("guest reachability changed", "network", s.cfg.Network, "peer", target.ID, "reachable", ok)
+		logger.Infow("guest reachability changed", "network", s.cfg.Network, "peer", target.ID, "answers", ok)
 	}
 }
 

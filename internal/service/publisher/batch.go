@@ -146,7 +146,7 @@ func (p *Publisher) unfinished(op string, keys []pointers.Key, out *env.Outcome,
 		app := keys[0].App
 		busy := p.cfg.Errors.Wrap(op, idspace.ID{}, p.cfg.Errors.Outcome(&env.Outcome{Status: env.Busy}))
 		failed := p.FailAll(Keys(app, out.Missing), err)
-		maps.Copy(failed, p.FailAll(Keys(app, out.Overtaken), busy))
+		maps.Copy(failed, p.FailAll(Keys(app, out.Superseded), busy))
 		return failed
 	}
 	return p.FailAll(keys, err)

@@ -17,7 +17,7 @@ import (
 const (
 	// stalePointerTTL is how long after a restart a holder may still store a pointer from the previous
 	// run: the lifetime of the last lease token plus one period for the holder to notice the expiry.
-	stalePointerTTL = lease.Seldom*lease.Life + lease.Period
+	stalePointerTTL = lease.SlowRatePeriods*lease.Life + lease.Period
 	// removeTimeout bounds the removal of journal records.
 	removeTimeout = 5 * time.Second
 )

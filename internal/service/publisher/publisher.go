@@ -200,7 +200,7 @@ func (p *Publisher) SplitServed(keys []pointers.Key) (served, unserved []pointer
 func (p *Publisher) unacknowledged(keys []pointers.Key) (pending []pointers.Key) {
 	p.node.Inspect(func(core *node.Node) {
 		for _, key := range keys {
-			if !core.Stands(key) {
+			if !core.IsPlaced(key) {
 				pending = append(pending, key)
 			}
 		}

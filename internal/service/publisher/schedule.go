@@ -276,6 +276,6 @@ func (s *Schedule) keepFailed(orders map[idspace.ID]Order, failed []idspace.ID, 
 	s.retryAt = time.Now().Add(delay)
 	if s.group.Context().Err() == nil {
 		logger.Warnw("cannot provide or withdraw some keys, will retry",
-			"network", s.network, "keys", len(failed), "retry_in", delay, "error", cause)
+			"network", s.network, "keys", len(failed), "again", delay, "error", cause)
 	}
 }

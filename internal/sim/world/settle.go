@@ -200,13 +200,13 @@ func (b *builder) nearest(i, low, high int) []int32 {
 
 // seat installs the computed neighbors of node i in its tables.
 func (b *builder) seat(i int, h *Host) {
-	seats := make([]node.Seat, 0, len(b.neighbors[i]))
+	seats := make([]node.InitialNeighbor, 0, len(b.neighbors[i]))
 	for _, at := range b.neighbors[i] {
 		peer := b.ring[at]
 		b.world.Link(h, peer)
 		h.node.Step(h, peer.id, &wire.Hello{Version: 1, Network: b.world.cfg.Network, Record: peer.record})
 		rtt := b.world.oneWay(h, peer) + b.world.oneWay(peer, h)
-		seats = append(seats, node.Seat{Peer: peer.id, RTT: max(rtt, time.Microsecond)})
+		seats = append(seats, node.InitialNeighbor{Peer: peer.id, RTT: max(rtt, time.Microsecond)})
 	}
 	h.node.Warm(h, seats)
 	h.endStep()

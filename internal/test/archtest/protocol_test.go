@@ -180,11 +180,11 @@ func TestProtocolConstants(t *testing.T) {
 		"measurements: maximum per row exchange, TTL":                               {m.Improve, m.Resample},
 		"retry interval of a parked envelope":                                       {r.Park},
 		"default request deadline":                                                  {r.Life},
-		"lease: period, token validity, tokens; periods per token at the slow rate": {lease.Period, lease.Life, lease.Length, lease.Seldom},
+		"lease: period, token validity, tokens; periods per token at the slow rate": {lease.Period, lease.Life, lease.Length, lease.SlowRatePeriods},
 		"cached calls": {r.Calls},
-		"hole check: witness timeout, witnesses, retry interval": {w.Patience, w.Witnesses, w.Again},
+		"hole check: witness timeout, witnesses, retry interval": {w.WitnessTimeout, w.Witnesses, w.RetryInterval},
 		"TTL of an empty hole: initial, maximum":                 {w.Empty, w.Longest},
-		"timeout for probing the nodes that a witness reports":   {w.Judging},
+		"timeout for probing the nodes that a witness reports":   {w.ProbeTimeout},
 	} {
 		want := strings.ReplaceAll(strings.Trim(fmt.Sprint(values), "[]"), " ", ", ")
 		if row := fmt.Sprintf("\n| %s | %s |", name, want); !strings.Contains(text, row) {
@@ -307,9 +307,9 @@ func batches(t *testing.T, say func(string, any), key crypto.PrivKey, server ids
 	for salt, run := range whole.Compact() {
 		root := rec.Root(salt)
 		say(fmt.Sprintf("root of salt %d", salt), root[:])
-		say(fmt.Sprintf("list of salt %d", salt), envtest.Cut(run, guids...))
+		say(fmt.Sprintf("list of salt %d", salt), envtest.Proof(run, guids...))
 	}
-	say("list of salt 0, a and c", envtest.Cut(whole.Compact()[0], guids[0], guids[2]))
+	say("list of salt 0, a and c", envtest.Proof(whole.Compact()[0], guids[0], guids[2]))
 }
 
 // header prints the payload and the signature of a batch's header, and returns it without its key.

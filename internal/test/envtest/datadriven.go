@@ -15,10 +15,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Tell runs the data-driven test files under dir, each of which may contain several scenarios. The
-// command "new" calls begin to start a scenario. All other commands are passed to run, and their
-// output is what the scenario's Drain returns.
-func Tell[S interface{ Drain() string }](t *testing.T, dir string,
+// RunScenarios runs the data-driven test files under dir, each of which may contain several
+// scenarios. The command "new" calls begin to start a scenario. All other commands are passed to
+// run, and their output is what the scenario's Drain returns.
+func RunScenarios[S interface{ Drain() string }](t *testing.T, dir string,
 	begin func(*testing.T, *datadriven.TestData) S, run func(S, *testing.T, *datadriven.TestData),
 ) {
 	datadriven.Walk(t, dir, func(t *testing.T, path string) {
@@ -136,7 +136,7 @@ func (h *Harness) IDs(text string) (ids []idspace.ID) {
 func (h *Harness) Object(name string) idspace.ID {
 	guid := h.Env.ID(name)
 	for salt := range Roots {
-		h.Env.Call(idspace.Hex.Salted(guid, salt, Roots), fmt.Sprintf("%s#%d", name, salt))
+		h.Env.SetName(idspace.Hex.Salted(guid, salt, Roots), fmt.Sprintf("%s#%d", name, salt))
 	}
 	return guid
 }

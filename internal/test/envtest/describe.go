@@ -52,9 +52,9 @@ func (e *Env) describeInsertion(m env.Local) string {
 		return fmt.Sprintf("inserting #%d", m.Spread)
 	case *env.InsertingDone:
 		return fmt.Sprintf("inserting-done #%d failed=%v", m.Spread, m.Failed)
-	case *env.Named:
+	case *env.HoleCandidate:
 		return "named " + wire.Describe(&wire.Records{Records: []*wire.SignedRecord{m.Record}})
-	case *env.Judged:
+	case *env.HoleCandidateResult:
 		return fmt.Sprintf("judged %s alive=%v", e.Of(m.Peer), m.Alive)
 	case *env.Witnessed:
 		return "witnessed"
@@ -66,7 +66,7 @@ func (e *Env) describeInsertion(m env.Local) string {
 		return "hand-over to " + e.Of(m.To)
 	case *env.HandedOver:
 		return "handed-over to " + e.Of(m.To)
-	case *env.Released:
+	case *env.LeaveAcked:
 		return "released " + e.Of(m.Peer)
 	}
 	return fmt.Sprintf("%T", m)
@@ -95,7 +95,7 @@ func (e *Env) describeLiveness(m env.Local) string {
 // describeNeighborhood formats the remaining local messages of routing, heartbeat and membership.
 func (e *Env) describeNeighborhood(m env.Local) string {
 	switch m := m.(type) {
-	case *env.Pointed:
+	case *env.BackpointerAdded:
 		return "pointed " + e.Of(m.Peer)
 	case *env.Use:
 		return fmt.Sprintf("use %s %s protect=%v", e.Of(m.Peer), m.Use.Name(), m.Protect)
@@ -142,8 +142,8 @@ func (e *Env) describeOutcome(o *env.Outcome) string {
 	if len(o.Missing) > 0 {
 		fmt.Fprintf(&b, " missing=%d", len(o.Missing))
 	}
-	if len(o.Overtaken) > 0 {
-		fmt.Fprintf(&b, " overtaken=%d", len(o.Overtaken))
+	if len(o.Superseded) > 0 {
+		fmt.Fprintf(&b, " overtaken=%d", len(o.Superseded))
 	}
 	if len(o.Placed) > 0 {
 		b.WriteString(" placed=" + e.List(o.Placed))
@@ -208,7 +208,7 @@ func (e *Env) describeEvent(ev env.Event) string {
 	switch ev := ev.(type) {
 	case *env.Stored:
 		return fmt.Sprintf("stored %s at %s", e.Of(ev.GUID), e.Of(ev.Server))
-	case *env.Behind:
+	case *env.RepublishLag:
 		return fmt.Sprintf("behind by %v of %v with %d objects", ev.Late, ev.Spare, ev.Served)
 	case *env.Routers:
 		return fmt.Sprintf("client of %d", len(ev.IDs))

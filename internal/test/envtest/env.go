@@ -55,8 +55,8 @@ func (n Names) ID(name string) idspace.ID {
 	return id
 }
 
-// Call registers name as the name of id.
-func (n Names) Call(id idspace.ID, name string) { n[id] = name }
+// SetName registers name as the name of id.
+func (n Names) SetName(id idspace.ID, name string) { n[id] = name }
 
 // Of returns the name of id, or its leading digits if it has no name.
 func (n Names) Of(id idspace.ID) string {

@@ -52,9 +52,9 @@ func Pulse(name string, index uint32) *wire.Pulse {
 	return &wire.Pulse{Index: index, Token: token[:]}
 }
 
-// Many converts a single-object record into the header of a two-object batch, for which no valid
-// proofs exist.
-func Many(one *wire.BatchRecord) *wire.BatchRecord {
+// UnprovableBatch converts a single-object record into the header of a two-object batch, for which
+// no valid proofs exist.
+func UnprovableBatch(one *wire.BatchRecord) *wire.BatchRecord {
 	many := proto.Clone(one).(*wire.BatchRecord)
 	many.Guid, many.Count, many.Roots = nil, 2, make([]byte, 4*20)
 	return many
@@ -73,11 +73,11 @@ func Batch(one *wire.BatchRecord, salt, roots int) (header *wire.BatchRecord, pr
 	}
 	header = proto.Clone(one).(*wire.BatchRecord)
 	part.Commit(header)
-	return header, Cut(part.Compact()[salt], guids[0])
+	return header, Proof(part.Compact()[salt], guids[0])
 }
 
-// Cut returns the proof that the given objects are members of a batch.
-func Cut(run *batch.CompactList, guids ...idspace.ID) []byte {
+// Proof returns the proof that the given objects are members of a batch.
+func Proof(run *batch.CompactList, guids ...idspace.ID) []byte {
 	var places []int32
 	for i := range run.Len() {
 		if guid, ok := run.GUID(i); ok && slices.Contains(guids, guid) {

@@ -49,7 +49,7 @@ func NewPace() *Pace {
 func NewAdaptivePace() *Pace {
 	p := &Pace{adaptive: true, window: window.New(initialPace, maxPace), backoff: NewBackoff()}
 	p.changed = sync.NewCond(&p.mu)
-	p.window.StopDoubling()
+	p.window.EndSlowStart()
 	return p
 }
 
@@ -62,7 +62,7 @@ func (p *Pace) begin(ctx context.Context) uint64 {
 	})()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for ctx.Err() == nil && (p.pause || p.window.Room(p.open) == 0) {
+	for ctx.Err() == nil && (p.pause || p.window.Available(p.open) == 0) {
 		p.changed.Wait()
 	}
 	p.open++
@@ -89,7 +89,7 @@ func (p *Pace) end(ctx context.Context, number uint64, err error) {
 	}
 	switch {
 	case err == nil:
-		p.window.Came(1)
+		p.window.Acked(1)
 		p.backoff.Reset()
 	case number >= p.recovered && ctx.Err() == nil: // Concurrent failures count as one.
 		p.window.Cut(0.5)
