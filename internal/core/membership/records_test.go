@@ -11,7 +11,7 @@ import (
 // A peer may claim that this node once had a higher generation. The node raises its generation only
 // if it sees a record of that generation with its own signature.
 func TestGenerationRaisedOnlyByOwnRecord(t *testing.T) {
-	const raised = "*env.Outlived"
+	const raised = "*env.StaleGeneration"
 	c := newExchangeFixture(t, "amy")
 	amy := c.ID("amy")
 	c.Drain()
