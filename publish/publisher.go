@@ -30,7 +30,7 @@ type Placement interface {
 	Pulse(now mono.Time) *wire.Pulse
 	Date(now mono.Time, rec *wire.BatchRecord)
 	Settled(e env.Env, p *pointers.Pointer) bool
-	HasDirectReplicas(key idspace.ID) bool
+	HasOutposts(key idspace.ID) bool
 }
 
 // Deps holds the dependencies of a Publisher.

@@ -97,7 +97,7 @@ func (p *Publisher) sample(e env.Env, s *sampling) {
 	switch {
 	case s.samples > 0:
 		s.samples--
-	case p.Placement.HasDirectReplicas(at): // always audit: direct replicas expire unless an audit shows a need for them
+	case p.Placement.HasOutposts(at): // always audit: direct replicas expire unless an audit shows a need for them
 	case p.extraSamples > 0:
 		p.extraSamples--
 	default:

@@ -124,7 +124,7 @@ func (s *harness) do(d *datadriven.TestData) {
 	case "hand-over":
 		s.placer.OnHandOver(s, &env.HandOver{To: s.ID(d.CmdArgs[0].Key), Generation: uint64(number(s.t, d, "life", 1))})
 	case "returned":
-		s.placer.NoteDemand(s, s.store.Server(wire.ServerRefTo(s.ID(d.CmdArgs[0].Key))))
+		s.placer.Asked(s, s.store.Server(wire.ServerRefTo(s.ID(d.CmdArgs[0].Key))))
 	case "self":
 		version, _ := strconv.ParseUint(d.CmdArgs[0].Key, 10, 64)
 		s.placer.OnSelf(s, &env.SelfChanged{Record: nodeRecord("me", 1, version)})

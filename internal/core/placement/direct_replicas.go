@@ -89,9 +89,9 @@ func (pl *Placer) setDirectReplicas(e env.Env, on path, digits int, r env.Surrou
 	}
 }
 
-// HasDirectReplicas reports whether this node has direct replicas for key: nodes to
+// HasOutposts reports whether this node has direct replicas for key: nodes to
 // which it sends its pointer directly because an audit found the pointer missing there.
-func (pl *Placer) HasDirectReplicas(key idspace.ID) bool {
+func (pl *Placer) HasOutposts(key idspace.ID) bool {
 	_, has := pl.directReplicas.Find(key)
 	return has
 }

@@ -24,10 +24,10 @@ import (
 // returning the same server.
 const demandInterval = 3 * time.Second
 
-// NoteDemand records that a lookup returned the server sv, so that its liveness gets checked. It
+// Asked records that a lookup returned the server sv, so that its liveness gets checked. It
 // notifies the neighbors that sent this node the server's pointers. If there are none, or the
 // server sent the pointers itself, this node probes the server.
-func (pl *Placer) NoteDemand(e env.Env, sv *pointers.Server) {
+func (pl *Placer) Asked(e env.Env, sv *pointers.Server) {
 	if sv.ID == pl.cfg.Self || !sv.Alive() || sv.ReportedDead() || sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval {
 		return
 	}
@@ -71,9 +71,9 @@ func (pl *Placer) probe(e env.Env, sv *pointers.Server) {
 	e.Post(&env.Probe{Peer: sv.ID, Use: wire.Use_USE_NONE, For: env.Placement})
 }
 
-// NoteLookup notifies the publisher that a lookup for key has reached this node, which may serve
+// Sought notifies the publisher that a lookup for key has reached this node, which may serve
 // the object without having published it yet.
-func (pl *Placer) NoteLookup(e env.Env, key pointers.Key) {
+func (pl *Placer) Sought(e env.Env, key pointers.Key) {
 	if pl.publisher != nil {
 		pl.publisher.OnSought(e, key)
 	}

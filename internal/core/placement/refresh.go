@@ -48,7 +48,7 @@ func (pl *Placer) onDemand(e env.Env, from idspace.ID, servers []wire.ServerRef)
 		switch sv := pl.Store.Server(ref); {
 		case sv == nil || !sv.SentTo(from):
 		case sv.Alive() && !sv.ReportedDead():
-			pl.NoteDemand(e, sv)
+			pl.Asked(e, sv)
 		default:
 			dead = append(dead, ref[:]...)
 		}

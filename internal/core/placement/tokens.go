@@ -53,9 +53,9 @@ func (pl *Placer) Pulse(now mono.Time) *wire.Pulse {
 	}
 }
 
-// Stamp stamps rec with this node's lease ID and current token index, from which holders derive the
+// Date stamps rec with this node's lease ID and current token index, from which holders derive the
 // record's age. Call it before signing rec.
-func (pl *Placer) Stamp(now mono.Time, rec *wire.BatchRecord) {
+func (pl *Placer) Date(now mono.Time, rec *wire.BatchRecord) {
 	if pl.cfg.Lease != nil {
 		rec.Token, rec.Lease = pl.Pulse(now).Index, leaseID(pl.cfg.Lease.Anchor())
 	}
