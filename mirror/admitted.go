@@ -102,9 +102,9 @@ func (a *admitted) noteGrant(w wish, size int64) {
 }
 
 // noteFailure records that the origin responded to w with err, so that an outage does not undo a
-// refusal.
+// refusal. A 401 that is due to an unavailable token server is no refusal.
 func (a *admitted) noteFailure(w wish, err error) {
-	if !down(err) {
+	if !down(err) && !errors.Is(err, errTokenServer) {
 		a.refused.note(w)
 	}
 	if denied(err) {

@@ -140,6 +140,31 @@ func TestOutageDoesNotRestoreRevokedAccess(t *testing.T) {
 	})
 }
 
+// A 401 while the token server is down is no refusal, so it must not block a layer during a later
+// outage of the registry.
+func TestTokenServerOutageIsNoRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, data := &troubled{registry: newRegistry()}, layer(1, 1000)
+		manifest, blob := origin.image("app", "latest", data)
+		all := cluster(t, 2, origin.registry, func(_ int, cfg *mirror.Config) { cfg.Transport = origin })
+		demand(t, "neighbor", all[0].get("/v2/app/blobs/"+blob), data)
+		time.Sleep(time.Second) // bubble: that of the test
+		demand(t, "manifest", all[1].get("/v2/app/manifests/latest"), origin.files["/v2/app/manifests/"+manifest])
+
+		origin.trouble = func(q *http.Request, got *http.Response) (*http.Response, error) {
+			got.StatusCode = http.StatusServiceUnavailable
+			if q.URL.Host != "auth.example" {
+				got.StatusCode = http.StatusUnauthorized
+				got.Header.Set("WWW-Authenticate", `Bearer realm="https://auth.example/token"`)
+			}
+			return got, nil
+		}
+		all[1].get("/v2/app/blobs/" + blob)
+		origin.trouble = nil
+		origin.outage(func() { demand(t, "outage", all[1].get("/v2/app/blobs/"+blob), data) })
+	})
+}
+
 // page is a successful response that is not the requested content.
 type page struct {
 	status, size int
