@@ -29,6 +29,9 @@ const (
 // wildcard or a capital letter there makes the name invalid, and with it every pull that matches.
 var mirrorable = regexp.MustCompile(`^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+)(/[a-z0-9._-]+)*$`)
 
+// ErrRegistryName reports a registry name that Podman cannot pull through the mirror.
+var ErrRegistryName = errors.New("want a lower-case host name without a scheme, port or wildcard, such as quay.io")
+
 // changePodman makes Podman, skopeo and Buildah pull through the mirror, with one table for each
 // registry.
 func changePodman(where, mirror string, registries []string) (string, error) {
@@ -39,21 +42,27 @@ func changePodman(where, mirror string, registries []string) (string, error) {
 	path := filepath.Join(where, podmanRegistries)
 	var text strings.Builder
 	text.WriteString("# It repeats settings from other files, and overrides them. After changing those, install again.\n")
+	insecureAt := map[string]bool{} // the insecure setting of the tables written so far, by location
 	for _, name := range registries {
 		if !mirrorable.MatchString(name) {
-			return "", fmt.Errorf("registry %q: want a lower-case host name without a scheme, port or wildcard, such as quay.io", name)
+			return "", fmt.Errorf("registry %q: %w", name, ErrRegistryName)
 		}
-		old := existing.lookup(name)
+		old, mirrored := existing.lookup(name), existing.mirrored(name, mirror)
+		location, insecure := mirrored.name("location"), mirrored["insecure"] == true
+		other, shared := insecureAt[location]
 		switch {
 		case old.blocked():
 			fmt.Fprintf(&text, "\n# %s is not mirrored: %q blocks it.\n", name, old.file)
 		case old.prefix == name && old.later:
 			fmt.Fprintf(&text, "\n# %s is not mirrored: %q overrides this file.\n", name, old.file)
+		case shared && other != insecure: // Podman would reject the file, and with it every pull
+			fmt.Fprintf(&text, "\n# %s is not mirrored: a table above has its location %q with another value of insecure.\n", name, location)
 		default:
+			insecureAt[location] = insecure
 			encoder := toml.NewEncoder(&text)
 			encoder.Indent = ""
 			text.WriteString("\n")
-			if err := encoder.Encode(table{"registry": []table{existing.mirrored(name, mirror)}}); err != nil {
+			if err := encoder.Encode(table{"registry": []table{mirrored}}); err != nil {
 				return "", fmt.Errorf("%s: %w", old.file, err)
 			}
 		}

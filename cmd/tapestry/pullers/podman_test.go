@@ -148,3 +148,22 @@ func TestPodmanInstallRejectsInvalidInput(t *testing.T) {
 		}
 	}
 }
+
+// Podman rejects a file in which two tables have the same location and differ in insecure, and then
+// pulls nothing at all.
+func TestPodmanInstallAvoidsConflictingTables(t *testing.T) {
+	root := system(t, map[string]string{registriesConf: `registry = [
+		{prefix = "a.example", location = "r.example", insecure = true},
+		{prefix = "b.example", location = "r.example", insecure = true}]`})
+	p, _ := pullers.Find("podman")
+	path, err := p.Install(root, "m:1", []string{"a.example", "r.example", "b.example"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const rest = `location = "r.example", insecure = true, mirror = [{location = "m:1/r.example", insecure = true}]`
+	const want = `registry = [{prefix = "a.example", ` + rest + `}, {prefix = "b.example", ` + rest + `}]`
+	got, err := os.ReadFile(path)
+	if err != nil || normalizeTOML(t, string(got)) != normalizeTOML(t, want) || !strings.Contains(string(got), "# r.example is not mirrored") {
+		t.Errorf("got %v:\n%s\nwant a comment on r.example, and:\n%s", err, got, want)
+	}
+}
