@@ -11,23 +11,23 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// NewReader returns the text of r in UTF-8, without a byte-order mark, and with \n at the end of
-// each line. It returns the text that has arrived, without waiting for more.
+// NewReader returns a reader that decodes r to UTF-8, drops the BOM and converts line endings to
+// . It streams: a read returns the text received so far without waiting for more.
 func NewReader(r io.Reader) io.Reader {
 	b := bufio.NewReader(r)
-	return transform.NewReader(b, transform.Chain(encodingOf(b).NewDecoder(), &lineEnds{}))
+	return transform.NewReader(b, transform.Chain(detectEncoding(b).NewDecoder(), &newlineNormalizer{}))
 }
 
-// newByteReader returns the text of r in UTF-8, without a byte-order mark. It keeps the line ends,
-// because signed text must not change.
+// newByteReader returns a reader that decodes r to UTF-8 and drops the BOM. It preserves line
+// endings, because changing them would invalidate a signature over the text.
 func newByteReader(r io.Reader) io.Reader {
 	b := bufio.NewReader(r)
-	return transform.NewReader(b, encodingOf(b).NewDecoder())
+	return transform.NewReader(b, detectEncoding(b).NewDecoder())
 }
 
-// encodingOf finds out how the text that begins in b is encoded.
-func encodingOf(b *bufio.Reader) encoding.Encoding {
-	// If Peek fails, the same error occurs when the text is read.
+// detectEncoding determines the text encoding from the first bytes of b, without consuming them.
+func detectEncoding(b *bufio.Reader) encoding.Encoding {
+	// A Peek error can be ignored, because the next read returns it again.
 	_, _ = b.Peek(4)
 	start, _ := b.Peek(b.Buffered())
 	switch {
@@ -40,8 +40,8 @@ func encodingOf(b *bufio.Reader) encoding.Encoding {
 	case bytes.HasPrefix(start, []byte{0xFE, 0xFF}):
 		return unicode.UTF16(unicode.BigEndian, unicode.ExpectBOM)
 	}
-	// UTF-16 without a mark has a zero byte in each Latin letter, digit and line end. UTF-8 text has
-	// no zeros.
+	// In UTF-16 without a BOM, every ASCII character has a zero byte, and the position of that byte
+	// gives the byte order. UTF-8 text has no zero bytes.
 	var zeros [2]int
 	for i, c := range start {
 		if c == 0 {
@@ -57,25 +57,27 @@ func encodingOf(b *bufio.Reader) encoding.Encoding {
 	return unicode.UTF8BOM
 }
 
-// lineEnds writes \n for \r\n, which Windows uses, and for \r, which old Macs used.
-type lineEnds struct{ afterReturn bool }
+// newlineNormalizer is a transform.Transformer that converts \r
+// (Windows) and \r (classic Mac OS) to
+// .
+type newlineNormalizer struct{ afterCR bool }
 
-// Reset begins a new text.
-func (l *lineEnds) Reset() { l.afterReturn = false }
+// Reset implements transform.Transformer.
+func (l *newlineNormalizer) Reset() { l.afterCR = false }
 
-// Transform copies src to dst.
-func (l *lineEnds) Transform(dst, src []byte, _ bool) (written, read int, err error) {
+// Transform implements transform.Transformer.
+func (l *newlineNormalizer) Transform(dst, src []byte, _ bool) (written, read int, err error) {
 	for _, c := range src {
-		if c == '\n' && l.afterReturn {
-			l.afterReturn = false
+		if c == '\n' && l.afterCR {
+			l.afterCR = false
 			read++
 			continue
 		}
 		if written == len(dst) {
 			return written, read, transform.ErrShortDst
 		}
-		l.afterReturn = c == '\r'
-		if l.afterReturn {
+		l.afterCR = c == '\r'
+		if l.afterCR {
 			c = '\n'
 		}
 		dst[written] = c

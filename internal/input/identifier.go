@@ -2,15 +2,15 @@ package input
 
 import "strings"
 
-// Identifier finds the identifier in text that was copied from somewhere. It knows the forms 0x…,
-// /ipfs/CID, ipfs://CID, a gateway's URL, and a line of "ipfs pin ls", with anything around it
-// that Clean removes. It returns other text cleaned. It does not check the identifier.
+// Identifier extracts an identifier from pasted text. It recognizes 0x…, /ipfs/CID, ipfs://CID,
+// gateway URLs and output lines of "ipfs pin ls". Any other text is returned after Clean. The
+// identifier is not validated.
 func Identifier(text string) string {
 	s := Clean(text)
-	if first, rest, ok := strings.Cut(s, " "); ok && isPinned(strings.TrimSpace(rest)) {
+	if first, rest, ok := strings.Cut(s, " "); ok && isPinSuffix(strings.TrimSpace(rest)) {
 		s = first
 	}
-	if at, ok := afterGateway(s); ok {
+	if at, ok := cidFromURL(s); ok {
 		s = at
 	}
 	for _, prefix := range []string{"/ipfs/", "ipfs/", "/ipld/", "0x", "0X"} {
@@ -21,15 +21,15 @@ func Identifier(text string) string {
 	return s
 }
 
-// isPinned reports whether rest is what "ipfs pin ls" prints after a CID: the type of the pin, and
-// sometimes its name.
-func isPinned(rest string) bool {
+// isPinSuffix reports whether rest is the text that "ipfs pin ls" prints after a CID: the pin type,
+// optionally followed by the pin's name.
+func isPinSuffix(rest string) bool {
 	kind, _, _ := strings.Cut(rest, " ")
 	return kind == "recursive" || kind == "direct" || kind == "indirect"
 }
 
-// afterGateway returns the CID in a URL, with the rest of the path.
-func afterGateway(s string) (at string, ok bool) {
+// cidFromURL returns the CID in an ipfs:// or gateway URL, followed by the rest of the path.
+func cidFromURL(s string) (at string, ok bool) {
 	scheme, rest, ok := strings.Cut(s, "://")
 	if !ok {
 		return "", false

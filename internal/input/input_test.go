@@ -16,8 +16,8 @@ import (
 	"golang.org/x/text/encoding/unicode/utf32"
 )
 
-// saved returns the same text in the forms in which programs save it.
-func saved(t *testing.T, text string) map[string]string {
+// savedForms returns text in various encodings and with various line endings, by name.
+func savedForms(t *testing.T, text string) map[string]string {
 	t.Helper()
 	all := map[string]string{
 		"plain": text, "mark": "\uFEFF" + text, "windows": strings.ReplaceAll(text, "\n", "\r\n"), "old mac": strings.ReplaceAll(text, "\n", "\r"),
@@ -40,8 +40,8 @@ func saved(t *testing.T, text string) map[string]string {
 	return all
 }
 
-// listed prints the entries and errors of a list.
-func listed(r io.Reader) string {
+// formatList parses a list, and formats its entries and errors one per line.
+func formatList(r io.Reader) string {
 	var b strings.Builder
 	for line, err := range input.Lines("list", r) {
 		if err != nil {
@@ -53,36 +53,36 @@ func listed(r io.Reader) string {
 	return b.String()
 }
 
-func TestListReadsTheSameHoweverItWasSaved(t *testing.T) {
+func TestLinesEncodings(t *testing.T) {
 	const text = "№ 1: # ours\n\nfirst\n\"second\"  # its comment\n  'third',\n\u00A0fourth;;;\n“fifth”\nsi\u200Bxth\n\t\n"
 	const want = "1 № 1:\n3 first\n4 second\n5 third\n6 fourth\n7 fifth\n8 sixth\n"
-	for name, text := range saved(t, text) {
+	for name, text := range savedForms(t, text) {
 		for how, r := range map[string]io.Reader{
-			"at once": strings.NewReader(text), "byte by byte": iotest.OneByteReader(strings.NewReader(text)),
+			"all at once": strings.NewReader(text), "byte by byte": iotest.OneByteReader(strings.NewReader(text)),
 		} {
-			if got := listed(r); got != want {
+			if got := formatList(r); got != want {
 				t.Errorf("%s, %s: %q, want %q", name, how, got, want)
 			}
 		}
 	}
 }
 
-func TestOnlyTheBadLinesOfAListAreMissing(t *testing.T) {
+func TestLinesContinuesAfterInvalidLine(t *testing.T) {
 	latin, err := charmap.Windows1252.NewEncoder().String("a # für alle\nmünchen\nb\n")
 	if err != nil {
 		t.Fatal(err)
 	}
 	const why = "list:2: \"m\uFFFDnchen\" has characters that are not UTF-8: save the file as UTF-8\n"
-	if got, want := listed(strings.NewReader(latin)), "1 a\n"+why+"3 b\n"; got != want {
+	if got, want := formatList(strings.NewReader(latin)), "1 a\n"+why+"3 b\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	long := "a\n" + strings.Repeat("b ", input.MaxLine) + "\nc\n"
-	if got, want := listed(strings.NewReader(long)), "1 a\nlist:2: the line is longer than 64 KiB: want one entry in each line\n3 c\n"; got != want {
+	if got, want := formatList(strings.NewReader(long)), "1 a\nlist:2: the line is longer than 64 KiB: want one entry in each line\n3 c\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-func TestListEndsWithAnErrorOfReading(t *testing.T) {
+func TestLinesStopsAtReadError(t *testing.T) {
 	broken := errors.New("broken")
 	var last error
 	for _, err := range input.Lines("list", io.MultiReader(strings.NewReader("aaa\nb"), iotest.ErrReader(broken))) {
@@ -93,8 +93,8 @@ func TestListEndsWithAnErrorOfReading(t *testing.T) {
 	}
 }
 
-// A line can be read before the next one is written.
-func TestListIsReadWhileItIsWritten(t *testing.T) {
+// Lines yields each line as soon as it is complete, without waiting for further input.
+func TestLinesStreamsInput(t *testing.T) {
 	r, w := io.Pipe()
 	got := make(chan string)
 	go func() {
@@ -117,9 +117,9 @@ func TestListIsReadWhileItIsWritten(t *testing.T) {
 	}
 }
 
-func TestFileOfOneValueIsReadHoweverItWasSaved(t *testing.T) {
+func TestValue(t *testing.T) {
 	for _, text := range []string{"s3cret=\n", "\"s3cret=\"\n", "# of the servers\n\n's3cret='\n", "“s3cret=”\n"} {
-		for name, text := range saved(t, text) {
+		for name, text := range savedForms(t, text) {
 			if got, err := input.Value("token", strings.NewReader(text)); err != nil || got != "s3cret=" {
 				t.Errorf("%q, %s: %q, %v", text, name, got, err)
 			}

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// JSON decodes a single JSON value, in any encoding that this package knows. If an object has the
-// same name twice, that is an error, because one of the values would be lost. If strict is true,
-// unknown names are errors as well.
+// JSON decodes a single JSON value in any text encoding that this package supports. A duplicate key
+// in an object is an error, because one of its values would be lost silently. If strict is true,
+// unknown keys are errors too.
 func JSON(r io.Reader, into any, strict bool) error {
 	text, err := io.ReadAll(newByteReader(r))
 	if err != nil {
@@ -25,14 +25,14 @@ func JSON(r io.Reader, into any, strict bool) error {
 		return err
 	}
 	if len(bytes.TrimSpace(text[d.InputOffset():])) > 0 {
-		return errors.New("something comes after the first value")
+		return errors.New("unexpected data after the JSON value")
 	}
-	return once(json.NewDecoder(bytes.NewReader(text)))
+	return checkDuplicateKeys(json.NewDecoder(bytes.NewReader(text)))
 }
 
-// once returns an error if an object in the next value has the same name twice. As in
-// encoding/json, upper and lower case are the same.
-func once(d *json.Decoder) error {
+// checkDuplicateKeys returns an error if any object in the decoder's next value has a duplicate
+// key. Keys are compared case-insensitively, as in encoding/json.
+func checkDuplicateKeys(d *json.Decoder) error {
 	start, err := d.Token()
 	if err != nil {
 		return err
@@ -50,11 +50,11 @@ func once(d *json.Decoder) error {
 			}
 			name, _ := token.(string)
 			if names[strings.ToLower(name)] {
-				return fmt.Errorf("%q is there twice", name)
+				return fmt.Errorf("duplicate key %q", name)
 			}
 			names[strings.ToLower(name)] = true
 		}
-		if err := once(d); err != nil {
+		if err := checkDuplicateKeys(d); err != nil {
 			return err
 		}
 	}

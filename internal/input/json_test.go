@@ -7,15 +7,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-func TestJSONLosesNothing(t *testing.T) {
+func TestJSONRejectsDuplicateKeysAndTrailingData(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"a": 1, "b": [{"a": 2}, {"a": 3}]}`:      "",
 		"\uFEFF{\"a\": 1}\r\n":                     "",
-		`{"a": 1, "a": 2}`:                         `"a" is there twice`,
-		`{"a": 1, "A": 2}`:                         `"A" is there twice`,
-		`{"a": 1, "b": [{"c": {"d": 1, "d": 1}}]}`: `"d" is there twice`,
-		`{"a": 1} {"a": 2}`:                        "something comes after the first value",
-		`{"a": 1}x`:                                "something comes after the first value",
+		`{"a": 1, "a": 2}`:                         `duplicate key "a"`,
+		`{"a": 1, "A": 2}`:                         `duplicate key "A"`,
+		`{"a": 1, "b": [{"c": {"d": 1, "d": 1}}]}`: `duplicate key "d"`,
+		`{"a": 1} {"a": 2}`:                        "unexpected data after the JSON value",
+		`{"a": 1}x`:                                "unexpected data after the JSON value",
 		`{"a": 1, "c": 2}`:                         "unknown field",
 		`{"a": 1`:                                  "unexpected EOF",
 		"":                                         "EOF",

@@ -12,25 +12,25 @@ import (
 	"unicode/utf8"
 )
 
-// MaxLine is the largest size of a line in a list, in bytes.
+// MaxLine is the maximum length of a line in a list, in bytes.
 const MaxLine = 64 << 10
 
-// ErrLine is the error for a single unusable line. The lines after it can still be read.
+// ErrLine marks an error that affects only one line. The following lines can still be read.
 var ErrLine = errors.New("unusable line")
 
 // Line is an entry of a list.
 type Line struct {
 	File   string
 	Number int
-	Text   string // without the comment, quotes and other things that Clean removes
+	Text   string // the line without its comment, after Clean
 }
 
 // Wrap adds the file and the line number to err.
 func (l Line) Wrap(err error) error { return fmt.Errorf("%s:%d: %w", l.File, l.Number, err) }
 
-// Lines returns the entries of a list with one entry per line. Empty lines and comments, which
-// begin with #, are skipped. An error that is ErrLine concerns only the line that is returned with
-// it. Any other error ends the list. file is the name of the list in errors.
+// Lines iterates over a list with one entry per line, skipping blank lines and # comments. An error
+// that matches ErrLine applies only to the line yielded with it; any other error ends the
+// iteration. file is the name used in error messages.
 func Lines(file string, r io.Reader) iter.Seq2[Line, error] {
 	return func(yield func(Line, error) bool) {
 		b := bufio.NewReaderSize(NewReader(r), MaxLine)
@@ -38,18 +38,14 @@ func Lines(file string, r io.Reader) iter.Seq2[Line, error] {
 			text, long, err := readLine(b)
 			entry := at
 			entry.Text = Clean(withoutComment(Unfenced(text)))
-			switch {
-			case entry.Text == "":
-			case long:
+			if entry.Text != "" && long {
 				why := lineError(fmt.Sprintf("the line is longer than %d KiB: want one entry in each line", MaxLine>>10))
 				entry.Text = Excerpt(entry.Text)
 				if !yield(entry, entry.Wrap(why)) {
 					return
 				}
-			default:
-				if !yield(entry, entry.check()) {
-					return
-				}
+			} else if entry.Text != "" && !yield(entry, entry.check()) {
+				return
 			}
 			if err != nil {
 				if err != io.EOF {
@@ -61,8 +57,8 @@ func Lines(file string, r io.Reader) iter.Seq2[Line, error] {
 	}
 }
 
-// readLine reads the next line. If the line is too long, it returns the first MaxLine bytes. err
-// is the error that ended the line, or nil if it ended normally.
+// readLine reads the next line. If the line is too long, it returns the first MaxLine bytes and
+// discards the rest. err is nil if the line ended with a newline.
 func readLine(b *bufio.Reader) (text string, long bool, err error) {
 	slice, err := b.ReadSlice('\n')
 	text = string(slice)
@@ -78,12 +74,12 @@ func withoutComment(text string) string {
 	return text
 }
 
-// lineError is an ErrLine with its own text.
+// lineError is an error that matches ErrLine but has its own message.
 type lineError string
 
 func (e lineError) Error() string { return string(e) }
 
-// Is reports that the error is an ErrLine.
+// Is makes errors.Is(e, ErrLine) true.
 func (e lineError) Is(target error) bool { return target == ErrLine }
 
 func (l Line) check() error {
@@ -93,7 +89,8 @@ func (l Line) check() error {
 	return nil
 }
 
-// Unreadable says why text from NewReader cannot be a value. It returns nil if it can.
+// Unreadable returns an error if text, as decoded by NewReader, contained invalid UTF-8 or zero
+// bytes.
 func Unreadable(text string) error {
 	switch {
 	case strings.ContainsRune(text, utf8.RuneError):
@@ -104,16 +101,16 @@ func Unreadable(text string) error {
 	return nil
 }
 
-// Clean removes what surrounds an entry that was copied from a document, a program or a
+// Clean trims the characters that surround an entry pasted from a document, source code or a
 // spreadsheet: spaces, quotes, and the commas and semicolons of empty cells. It also removes
-// invisible characters everywhere in the text.
+// invisible characters anywhere in the text.
 func Clean(text string) string {
 	return strings.TrimFunc(Visible(text), func(r rune) bool {
 		return unicode.IsSpace(r) || strings.ContainsRune(",;\"'`´“”„‟‘’‚‛«»‹›", r)
 	})
 }
 
-// Visible removes characters without width, such as a byte-order mark or a soft hyphen.
+// Visible returns text without zero-width characters, such as a BOM or a soft hyphen.
 func Visible(text string) string {
 	return strings.Map(func(r rune) rune {
 		switch r {
@@ -124,19 +121,19 @@ func Visible(text string) string {
 	}, text)
 }
 
-// fences matches the lines around code that was copied from a chat or a document.
-var fences = regexp.MustCompile("(?m)^```.*$")
+// codeFence matches the Markdown fence lines around text pasted from a chat or a document.
+var codeFence = regexp.MustCompile("(?m)^```.*$")
 
-// Unfenced empties lines that begin with ```.
-func Unfenced(text string) string { return fences.ReplaceAllString(text, "") }
+// Unfenced blanks lines that begin with ```, which preserves line numbers.
+func Unfenced(text string) string { return codeFence.ReplaceAllString(text, "") }
 
-// Excerpt quotes a value for an error message, and cuts it to fit in a line.
+// Excerpt quotes a value for an error message, truncated to fit on one line.
 func Excerpt(text string) string {
-	const most = 60
-	if len(text) <= most {
+	const maxLen = 60
+	if len(text) <= maxLen {
 		return fmt.Sprintf("%q", text)
 	}
-	cut := most
+	cut := maxLen
 	for cut > 0 && !utf8.RuneStart(text[cut]) {
 		cut--
 	}

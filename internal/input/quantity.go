@@ -8,16 +8,15 @@ import (
 	"time"
 )
 
-// whole matches a whole number in decimal digits, possibly in groups: 500_000.
-var whole = regexp.MustCompile(`^[-+]?\d+(_\d+)*$`)
+// integerPattern matches a decimal integer, optionally with underscores: 500_000.
+var integerPattern = regexp.MustCompile(`^[-+]?\d+(_\d+)*$`)
 
-// Whole returns a whole number without leading zeros, so that every parser reads it the same way.
-// People read 0120 as 120, but Go and YAML read it as octal. Anything but decimal digits is an
-// error.
+// Whole validates a decimal integer and returns it without leading zeros or underscores, so that
+// all parsers agree on its value: people read 0120 as 120, but Go and YAML read it as octal.
 func Whole(text string) (string, error) {
 	text = strings.TrimSpace(text)
-	if !whole.MatchString(text) {
-		return "", fmt.Errorf("%q is no whole number: want decimal digits alone, such as 160", text)
+	if !integerPattern.MatchString(text) {
+		return "", fmt.Errorf("%q is not an integer: want only decimal digits, such as 160", text)
 	}
 	digits := strings.ReplaceAll(strings.TrimPrefix(text, "+"), "_", "")
 	sign := ""
@@ -30,25 +29,25 @@ func Whole(text string) (string, error) {
 	return sign + digits, nil
 }
 
-// Fraction parses a number that may have a fraction.
+// Fraction parses a finite decimal floating-point number.
 func Fraction(text string) (float64, error) {
 	text = strings.TrimSpace(text)
 	v, err := strconv.ParseFloat(text, 64)
-	if err != nil || strings.ContainsAny(text, "xXpPnNiI_") { // ParseFloat also accepts hexadecimal numbers, NaN and infinity
-		return 0, fmt.Errorf("%q is no number: want one such as 12 or 0.5", text)
+	if err != nil || strings.ContainsAny(text, "xXpPnNiI_") { // ParseFloat would accept hex, NaN and Inf
+		return 0, fmt.Errorf("%q is not a number: want a value such as 12 or 0.5", text)
 	}
 	return v, nil
 }
 
-// days matches a duration that begins with days.
-var days = regexp.MustCompile(`^([-+]?)(\d+(?:\.\d*)?)d(.*)$`)
+// daysPattern matches a duration that begins with a number of days.
+var daysPattern = regexp.MustCompile(`^([-+]?)(\d+(?:\.\d*)?)d(.*)$`)
 
 // Duration parses a duration as time.ParseDuration does, but also accepts days: 1d, 1d12h.
 func Duration(text string) (time.Duration, error) {
 	bare := strings.Join(strings.Fields(text), "")
 	var before time.Duration
 	sign := ""
-	if m := days.FindStringSubmatch(bare); m != nil {
+	if m := daysPattern.FindStringSubmatch(bare); m != nil {
 		n, err := strconv.ParseFloat(m[2], 64)
 		if err != nil || n > 36500 {
 			return 0, fmt.Errorf("%q is longer than a hundred years", text)
@@ -60,9 +59,10 @@ func Duration(text string) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(bare)
 	if err != nil || before > 0 && d < 0 {
-		return 0, fmt.Errorf("%q is no duration: want one such as 30s, 5m, 1h30m or 1d", text)
+		return 0, fmt.Errorf("%q is not a duration: want a value such as 30s, 5m, 1h30m or 1d", text)
 	}
-	if d += before; sign == "-" {
+	d += before
+	if sign == "-" {
 		d = -d
 	}
 	return d, nil

@@ -7,7 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-func TestNumbersAreWholeAndDecimal(t *testing.T) {
+func TestNumbersMustBeDecimal(t *testing.T) {
 	for text, want := range map[string]string{"120": "120", "0120": "120", "-007": "-7", "+5": "5", "000": "0", "-0": "0", "500_000": "500000", " 9 ": "9"} {
 		if got, err := input.Whole(text); err != nil || got != want {
 			t.Errorf("%q: %q, %v, want %s", text, got, err, want)
@@ -30,7 +30,7 @@ func TestNumbersAreWholeAndDecimal(t *testing.T) {
 	}
 }
 
-func TestDurationsMayHaveDays(t *testing.T) {
+func TestDurationAcceptsDays(t *testing.T) {
 	const day = 24 * time.Hour
 	for text, want := range map[string]time.Duration{
 		"1d": day, "1d12h": 36 * time.Hour, "1.5d": 36 * time.Hour, "-1d1h": -25 * time.Hour, "30 s": 30 * time.Second, "0": 0, "1h30m": 90 * time.Minute, "100ms": 100 * time.Millisecond,

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Value reads a file with one value, such as a token. The value is the only line, without the
-// spaces and quotes around it. Empty lines, and lines that begin with #, are skipped.
+// Value reads a file that contains a single value, such as a token, and strips spaces and quotes
+// from around it. Blank lines and lines that begin with # are skipped.
 func Value(file string, r io.Reader) (string, error) {
 	b, err := io.ReadAll(io.LimitReader(NewReader(r), MaxLine))
 	if err != nil {
@@ -17,24 +17,28 @@ func Value(file string, r io.Reader) (string, error) {
 	number := 0
 	for line := range strings.Lines(string(b)) {
 		number++
-		switch line = Unquote(line); {
-		case line == "":
+		line = Unquote(line)
+		if line == "" {
+			continue
+		}
+		switch {
 		case line[0] == '#':
 			comment += line
 		case value != "":
-			return "", fmt.Errorf("%s:%d: a second value, want one in the whole file", file, number)
+			return "", fmt.Errorf("%s:%d: a second value, want only one in the file", file, number)
 		default:
 			value = line
 		}
 	}
 	if value == "" && !strings.ContainsAny(comment, " \t") {
-		value = comment // a single word after # is more likely a value than a comment
+		value = comment // a lone "#word" is more likely a value than a comment
 	}
 	if value == "" {
 		return "", fmt.Errorf("%s is empty", file)
 	}
 	if err := Unreadable(value); err != nil {
-		return "", fmt.Errorf("%s: it has characters that are not UTF-8: save it as UTF-8", file) // the value may be secret, so the error does not show it
+		// err quotes the value, which may be a secret.
+		return "", fmt.Errorf("%s has characters that are not UTF-8: save the file as UTF-8", file)
 	}
 	return value, nil
 }

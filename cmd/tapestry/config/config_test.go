@@ -182,7 +182,7 @@ func TestInvalidValueErrorNamesSetting(t *testing.T) {
 		"network: [":                 config.FileName,
 		"listen: [here]":             "listen",
 		"seed: [/ip4/1.2.3.4/tcp/1]": "seed",
-		"max_links: 120.9":           `max_links: "120.9" is no whole number`,
+		"max_links: 120.9":           `max_links: "120.9" is not an integer`,
 		"max_links: 0x50":            "max_links",
 		"http_rate: 0,5":             "http_rate",
 		"network: a\n---\nzone: b":   config.FileName + ":3: a second document",

@@ -14,70 +14,74 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// Table is a CSV-like file, as saved by spreadsheets and scripts.
+// A Table is a parsed CSV-like file, as saved by a spreadsheet or a script. Columns may be in any
+// order. All common separators, decimal commas and title lines above the header are accepted.
 type Table struct {
 	file      string
 	text      string
 	separator rune
-	quoted    bool     // each whole line is in quotes
-	first     int      // line number of the header, or of the first row if there is no header
-	columns   []string // the columns that the caller asked for
-	at        []int    // the position of each of those columns
-	decimal   byte     // decimal mark: '.' or ','; 0 if it cannot be inferred
+	quoted    bool     // each line is enclosed in quotes as a whole
+	firstLine int      // line number of the header, or of the first row if there is no header
+	columns   []string // names of the requested columns
+	indexes   []int    // index of each requested column in the file
+	decimal   byte     // decimal mark, '.' or ','; 0 if the numbers are ambiguous
 }
 
 // Row is one row of a table. It is valid until the next row is read.
 type Row struct {
 	Line  int
-	Cells []string // in the order in which the caller named the columns
+	Cells []string // in the order of the requested columns
 	table *Table
 }
 
 // ParseTable reads a table. If columns are given, it looks for a header with those names, in any
-// order and letter case, and skips other columns. Without columns, each row has all of its cells,
-// and the table begins at the first row of numbers. file is the name of the table in errors.
+// order and letter case, and ignores other columns. Otherwise rows contain all cells, and the table
+// starts at the first row of numbers. file is the name used in error messages.
 func ParseTable(file string, r io.Reader, columns ...string) (*Table, error) {
-	b, err := io.ReadAll(io.LimitReader(input.NewReader(r), maxTable+1))
-	t := &Table{file: file, text: tidy(string(b)), columns: columns, first: 1}
+	b, err := io.ReadAll(io.LimitReader(input.NewReader(r), maxTableSize+1))
+	t := &Table{file: file, text: sanitize(string(b)), columns: columns, firstLine: 1}
 	if err != nil {
-		return nil, t.bad(1+strings.Count(t.text, "\n"), "%v, want a whole file", err)
+		return nil, t.errorAt(1+strings.Count(t.text, "\n"), "%v, want a whole file", err)
 	}
-	if len(b) > maxTable {
-		return nil, t.bad(1, "the table is larger than %d MiB", maxTable>>20)
+	if len(b) > maxTableSize {
+		return nil, t.errorAt(1, "the table is larger than %d MiB", maxTableSize>>20)
 	}
 	if strings.HasPrefix(t.text, "PK\x03\x04") || strings.HasPrefix(t.text, "\uFFFD\uFFFD\x11\uFFFD") {
-		return nil, t.bad(1, "this is a spreadsheet, want CSV: save it as \"CSV UTF-8\"")
+		return nil, t.errorAt(1, "this is a spreadsheet, want CSV: save it as \"CSV UTF-8\"")
 	}
-	if err := t.begin(); err != nil {
+	if err := t.findStart(); err != nil {
 		return nil, err
 	}
-	return t, t.findDecimal()
+	return t, t.detectDecimalMark()
 }
 
-// afterQuote matches spaces after a quoted cell at the end of a line, which encoding/csv rejects.
+// afterQuote matches trailing spaces after a line's last quoted cell, which encoding/csv rejects.
 var afterQuote = regexp.MustCompile(`" [ \t]*\n`)
 
-// separators are tried in this order. The comma comes late, because it may be part of a number.
+// separators are tried in this order. The comma follows tab and semicolon, because it may also be a
+// decimal mark.
 var separators = []rune{'\t', ';', ',', '|', ' '}
 
-// maxTable is the maximum size of a table in bytes, chosen to fit in a typical computer's memory.
-const maxTable = 1 << 30
+// maxTableSize is the maximum size of a table in bytes, chosen to fit in a typical computer's
+// memory.
+const maxTableSize = 1 << 30
 
-// titleLines is the maximum number of lines before the header or the first row of numbers.
-const titleLines = 50
+// maxTitleLines is the maximum number of lines searched for the header or the first row of numbers.
+const maxTitleLines = 50
 
-// begin finds the separator, and the line at which the table begins.
-func (t *Table) begin() error {
+// findStart detects the separator and the line on which the table starts.
+func (t *Table) findStart() error {
 	for _, quoted := range []bool{false, true} {
 		for _, separator := range separators {
 			t.separator, t.quoted = separator, quoted
 			seen := 0
 			for record, err := range t.records() {
-				if seen++; err != nil || seen > titleLines {
+				seen++
+				if err != nil || seen > maxTitleLines {
 					break
 				}
-				if found, err := t.isFirst(record); found || err != nil {
-					t.first = record.Line
+				if found, err := t.isFirstRow(record); found || err != nil {
+					t.firstLine = record.Line
 					return err
 				}
 			}
@@ -85,7 +89,7 @@ func (t *Table) begin() error {
 	}
 	t.separator, t.quoted = ',', false
 	if len(t.columns) == 0 {
-		return nil // the caller reports what is wrong with the rows
+		return nil // the caller reports the invalid rows
 	}
 	first := ""
 	for line := range strings.Lines(t.text) {
@@ -93,31 +97,31 @@ func (t *Table) begin() error {
 			break
 		}
 	}
-	return t.bad(1, "header is %s, want %q", input.Excerpt(first), strings.Join(t.columns, ","))
+	return t.errorAt(1, "header is %s, want %q", input.Excerpt(first), strings.Join(t.columns, ","))
 }
 
-// isFirst reports whether the table begins with record. If columns are named, that is the header,
-// otherwise the first row of numbers.
-func (t *Table) isFirst(record Row) (bool, error) {
+// isFirstRow reports whether record starts the table: the header if columns were requested,
+// otherwise a row of numbers.
+func (t *Table) isFirstRow(record Row) (bool, error) {
 	if len(t.columns) == 0 {
 		numbers, others := 0, 0
 		for i, cell := range record.Cells {
 			if IsNumber(cell) {
 				numbers++
-			} else if i > 0 && !IsMissing(cell) { // a row may begin with a name
+			} else if i > 0 && !IsMissing(cell) { // the first cell may be a row label
 				others++
 			}
 		}
 		return numbers > others && len(record.Cells) > 1, nil
 	}
-	t.at = nil
+	t.indexes = nil
 	for _, want := range t.columns {
 		at := -1
 		for i, cell := range record.Cells {
 			switch {
 			case columnName(cell) != columnName(want):
 			case at >= 0:
-				return false, t.bad(record.Line, "two columns are named %q, want one", want)
+				return false, t.errorAt(record.Line, "two columns are named %q, want one", want)
 			default:
 				at = i
 			}
@@ -125,23 +129,23 @@ func (t *Table) isFirst(record Row) (bool, error) {
 		if at < 0 {
 			return false, nil
 		}
-		t.at = append(t.at, at)
+		t.indexes = append(t.indexes, at)
 	}
 	return true, nil
 }
 
-// columnName normalizes a column name, so that "Start (s)" matches start_s.
+// columnName normalizes a column name, so that "Start (s)" and "start_s" compare equal.
 func columnName(cell string) string {
 	words := strings.FieldsFunc(strings.ToLower(cell), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	return strings.Join(words, "_")
 }
 
-// records returns all rows from line first on, with all their cells. Empty lines, and lines that
-// begin with #, are skipped. Rows of empty cells are not.
+// records iterates over all rows from firstLine on, with all their cells. It skips blank lines and
+// lines that begin with #, but not rows of empty cells.
 func (t *Table) records() iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		text, skipped := t.text, 0
-		for ; skipped < t.first-1; skipped++ {
+		for ; skipped < t.firstLine-1; skipped++ {
 			_, text, _ = strings.Cut(text, "\n")
 		}
 		r := csv.NewReader(strings.NewReader(text))
@@ -152,9 +156,9 @@ func (t *Table) records() iter.Seq2[Row, error] {
 			if errors.Is(err, io.EOF) {
 				return
 			}
-			var wrong *csv.ParseError
-			if errors.As(err, &wrong) {
-				yield(Row{}, t.bad(skipped+wrong.Line, "%v", wrong.Err))
+			var parseErr *csv.ParseError
+			if errors.As(err, &parseErr) {
+				yield(Row{}, t.errorAt(skipped+parseErr.Line, "%v", parseErr.Err))
 				return
 			}
 			line, _ := r.FieldPos(0)
@@ -171,8 +175,8 @@ func (t *Table) records() iter.Seq2[Row, error] {
 	}
 }
 
-// Rows returns the rows below the header. In a table with named columns, it skips rows of empty
-// cells and repeated headers. An error ends the table.
+// Rows iterates over the data rows. If columns were requested, it skips rows of empty cells and
+// repeated headers. An error ends the iteration.
 func (t *Table) Rows() iter.Seq2[Row, error] {
 	if len(t.columns) == 0 {
 		return t.records()
@@ -187,9 +191,9 @@ func (t *Table) Rows() iter.Seq2[Row, error] {
 			if row.Blank() || t.isHeader(row) {
 				continue
 			}
-			for i, at := range t.at {
+			for i, at := range t.indexes {
 				if at >= len(row.Cells) {
-					yield(row, t.bad(row.Line, "%d fields, want %s", len(row.Cells), strings.Join(t.columns, ",")))
+					yield(row, t.errorAt(row.Line, "%d fields, want %s", len(row.Cells), strings.Join(t.columns, ",")))
 					return
 				}
 				picked[i] = row.Cells[at]
@@ -203,7 +207,7 @@ func (t *Table) Rows() iter.Seq2[Row, error] {
 }
 
 func (t *Table) isHeader(row Row) bool {
-	for i, at := range t.at {
+	for i, at := range t.indexes {
 		if at >= len(row.Cells) || columnName(row.Cells[at]) != columnName(t.columns[i]) {
 			return false
 		}
@@ -211,12 +215,13 @@ func (t *Table) isHeader(row Row) bool {
 	return true
 }
 
-// tidy removes text that encoding/csv would reject, without changing any cell.
-func tidy(text string) string {
+// sanitize removes invisible characters, code fences and trailing spaces that encoding/csv would
+// reject.
+func sanitize(text string) string {
 	return afterQuote.ReplaceAllString(input.Unfenced(input.Visible(text)), "\"\n")
 }
 
-// End returns the end of the table, for errors that concern no single row.
+// End returns an empty row after the last line, for reporting errors about the whole table.
 func (t *Table) End() Row {
 	lines := strings.Count(t.text, "\n")
 	if !strings.HasSuffix(t.text, "\n") && t.text != "" {
@@ -230,9 +235,11 @@ func (r Row) Blank() bool {
 	return !slices.ContainsFunc(r.Cells, func(cell string) bool { return cell != "" })
 }
 
-// Errorf returns an error that names the file and the line of the row.
-func (r Row) Errorf(format string, args ...any) error { return r.table.bad(r.Line, format, args...) }
+// Errorf returns an error prefixed with the row's file name and line number.
+func (r Row) Errorf(format string, args ...any) error {
+	return r.table.errorAt(r.Line, format, args...)
+}
 
-func (t *Table) bad(line int, format string, args ...any) error {
+func (t *Table) errorAt(line int, format string, args ...any) error {
 	return fmt.Errorf("%s:%d: %s", t.file, line, fmt.Sprintf(format, args...))
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// number matches a number in any form that spreadsheets and programs write: digits, possibly in
-// groups of three, with an optional sign, fraction and exponent.
-var number = regexp.MustCompile(`^[-+−]?(\d+([.,]\d*)?|[.,]\d+|[1-9]\d{0,2}(` +
+// numberPattern matches the number formats of spreadsheets in common locales: digits, possibly with
+// thousands separators, and an optional sign, fraction and exponent.
+var numberPattern = regexp.MustCompile(`^[-+−]?(\d+([.,]\d*)?|[.,]\d+|[1-9]\d{0,2}(` +
 	`([ \x{A0}\x{2009}\x{202F}'’]\d{3})+([.,]\d+)?|(\.\d{3})+(,\d+)?|(,\d{3})+(\.\d+)?))([eE][-+]?\d+)?$`)
 
 // IsNumber reports whether a cell holds a number.
-func IsNumber(cell string) bool { return number.MatchString(cell) }
+func IsNumber(cell string) bool { return numberPattern.MatchString(cell) }
 
-// IsMissing reports whether a cell is empty, or has a text that R, NumPy, pandas or a spreadsheet
-// writes for a missing value.
+// IsMissing reports whether a cell is empty or holds a missing-value marker of R, NumPy, pandas or
+// a spreadsheet.
 func IsMissing(cell string) bool {
 	switch strings.ToLower(cell) {
 	case "", "na", "nan", "n/a", "#n/a", "null", "none", "-":
@@ -27,9 +27,9 @@ func IsMissing(cell string) bool {
 	return false
 }
 
-// decimalOf returns the decimal mark of a number: '.' or ','. It returns 0 if the number has none
-// or is ambiguous, like 1.234, which means 1234 in some locales.
-func decimalOf(cell string) byte {
+// decimalMark returns the decimal mark that a number implies, '.' or ','. It returns 0 if the
+// number has none (12) or is ambiguous (1.234 means 1234 in some locales).
+func decimalMark(cell string) byte {
 	digits, _, _ := strings.Cut(strings.ToLower(strings.TrimLeft(cell, "+-−")), "e")
 	mark, other := byte('.'), byte(',')
 	if strings.LastIndexByte(digits, ',') > strings.LastIndexByte(digits, '.') {
@@ -40,35 +40,35 @@ func decimalOf(cell string) byte {
 	case last < 0:
 		return 0
 	case strings.Count(digits, string(mark)) > 1:
-		return other // 1.234.567
+		return other // a repeated mark separates thousands: 1.234.567
 	case strings.ContainsAny(digits, string(other)+" \u00A0\u2009\u202F'’"):
-		return mark // 1.234,5
+		return mark // the decimal mark follows the thousands separator: 1.234,5
 	case len(digits)-last-1 != 3 || last == 0 || last > 3 || digits[0] == '0':
 		return mark
 	}
 	return 0
 }
 
-// findDecimal finds the decimal mark that the table's numbers use.
-func (t *Table) findDecimal() error {
+// detectDecimalMark sets t.decimal from the table's numbers. Mixing both marks is an error.
+func (t *Table) detectDecimalMark() error {
 	if t.separator == ',' && !t.quoted && !strings.Contains(t.text, `"`) {
-		t.decimal = '.' // a comma always ends a cell
+		t.decimal = '.' // an unquoted comma cannot be a decimal mark here
 		return nil
 	}
 	for row, err := range t.Rows() {
 		if err != nil {
-			return nil // the caller gets the same error when it reads the rows
+			return nil // the caller gets the same error from Rows
 		}
 		for _, cell := range row.Cells {
 			if !IsNumber(cell) {
 				continue
 			}
-			switch mark := decimalOf(cell); {
+			switch mark := decimalMark(cell); {
 			case mark == 0 || mark == t.decimal:
 			case t.decimal == 0:
 				t.decimal = mark
 			default:
-				return row.Errorf("%s has its fraction after a %q, and numbers before it after a %q: want the same in the whole file",
+				return row.Errorf("%s has the decimal mark %q, but earlier numbers have %q: want the same in the whole file",
 					input.Excerpt(cell), mark, t.decimal)
 			}
 		}
@@ -76,7 +76,7 @@ func (t *Table) findDecimal() error {
 	return nil
 }
 
-// Number returns cell i as a number. It must be between low and high.
+// Number parses cell i as a number between low and high, inclusive.
 func (r Row) Number(i int, low, high float64) (float64, error) {
 	cell := r.Cells[i]
 	if !IsNumber(cell) {
@@ -87,7 +87,7 @@ func (r Row) Number(i int, low, high float64) (float64, error) {
 		return 0, r.Errorf("field %d is %s, which can be a whole number or have a fraction: separate the columns by commas, and write the fraction after a point",
 			i+1, input.Excerpt(cell))
 	}
-	v, err := strconv.ParseFloat(plain(cell, decimal), 64)
+	v, err := strconv.ParseFloat(canonicalNumber(cell, decimal), 64)
 	if err != nil || math.IsNaN(v) || v < low || v > high {
 		return 0, r.notNumber(i, low, high)
 	}
@@ -98,8 +98,8 @@ func (r Row) notNumber(i int, low, high float64) error {
 	return r.Errorf("field %d is %s, want a number from %g to %g", i+1, input.Excerpt(r.Cells[i]), low, high)
 }
 
-// plain normalizes a number to the syntax that Go parses.
-func plain(cell string, decimal byte) string {
+// canonicalNumber converts a number to the format of strconv.ParseFloat.
+func canonicalNumber(cell string, decimal byte) string {
 	return strings.Map(func(c rune) rune {
 		switch {
 		case c == rune(decimal):

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/text/encoding/unicode/utf32"
 )
 
-// saved returns the same text in the forms in which programs save it.
-func saved(t *testing.T, text string) map[string]string {
+// savedForms returns text in various encodings and with various line endings, by name.
+func savedForms(t *testing.T, text string) map[string]string {
 	t.Helper()
 	all := map[string]string{
 		"plain": text, "mark": "\uFEFF" + text, "windows": strings.ReplaceAll(text, "\n", "\r\n"), "old mac": strings.ReplaceAll(text, "\n", "\r"),
@@ -36,8 +36,9 @@ func saved(t *testing.T, text string) map[string]string {
 	return all
 }
 
-// tabled prints the rows of a table whose columns are name, a and b.
-func tabled(text string) string {
+// formatTable parses a table with the columns name, a_s and b_s, and formats its rows and the first
+// error.
+func formatTable(text string) string {
 	table, err := topology.ParseTable("t.csv", strings.NewReader(text), "name", "a_s", "b_s")
 	if err != nil {
 		return err.Error()
@@ -60,7 +61,7 @@ func tabled(text string) string {
 	return b.String()
 }
 
-func TestTableReadsTheSameHoweverItWasSaved(t *testing.T) {
+func TestParseTableFormats(t *testing.T) {
 	const want = "2 x 1.5 -2\n3 y 1234.25 0.125\n"
 	for name, text := range map[string]string{
 		"plain":            "name,a_s,b_s\nx,1.5,-2\ny,1234.25,0.125\n",
@@ -80,11 +81,11 @@ func TestTableReadsTheSameHoweverItWasSaved(t *testing.T) {
 		"header repeated":  "name,a_s,b_s\nx,1.5,-2\ny,1234.25,0.125\nname,a_s,b_s\n",
 		"index":            ",name,a_s,b_s\n0,x,1.5,-2\n1,y,1234.25,0.125\n",
 	} {
-		for how, text := range saved(t, text) {
+		for how, text := range savedForms(t, text) {
 			if how == "trailing spaces" && name == "aligned" {
 				continue
 			}
-			if got := tabled(text); got != want {
+			if got := formatTable(text); got != want {
 				t.Errorf("%s, %s: %q, want %q", name, how, got, want)
 			}
 		}
@@ -97,16 +98,16 @@ func TestTableReadsTheSameHoweverItWasSaved(t *testing.T) {
 		"comment":       "# Measured\nname,a_s,b_s\nx,1.5,-2\n",
 		"comment, code": "# f\xFCr \"alle\nname,a_s,b_s\nx,1.5,-2\n",
 	} {
-		if got := tabled(text); got != "3 x 1.5 -2\n" {
+		if got := formatTable(text); got != "3 x 1.5 -2\n" {
 			t.Errorf("%s: %q", name, got)
 		}
 	}
 }
 
-func TestWhatIsAmbiguousInATableIsAnError(t *testing.T) {
+func TestParseTableRejectsAmbiguousInput(t *testing.T) {
 	for text, want := range map[string]string{
 		"name;a_s;b_s\nx;1.234;5\n":             "t.csv:2: field 2 is \"1.234\", which can be a whole number",
-		"name;a_s;b_s\nx;1.25;5\ny;1,25;5\n":    "t.csv:3: \"1,25\" has its fraction after a ','",
+		"name;a_s;b_s\nx;1.25;5\ny;1,25;5\n":    "t.csv:3: \"1,25\" has the decimal mark ','",
 		"name,a_s,a_s,b_s\nx,1,1,1\n":           "t.csv:1: two columns are named \"a_s\", want one",
 		"name,a_s\nx,1\n":                       "t.csv:1: header is \"name,a_s\", want \"name,a_s,b_s\"",
 		"name,a_s,b_s\nx,1\n":                   "t.csv:2: 2 fields, want name,a_s,b_s",
@@ -115,7 +116,7 @@ func TestWhatIsAmbiguousInATableIsAnError(t *testing.T) {
 		"name,a_s,b_s\nx,1,1\n\"y,1,1\nz,1,1\n": "t.csv:",
 		"PK\x03\x04":                            "t.csv:1: this is a spreadsheet, want CSV",
 	} {
-		if got := tabled(text); !strings.Contains(got, want) {
+		if got := formatTable(text); !strings.Contains(got, want) {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
 	}
