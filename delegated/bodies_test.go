@@ -13,28 +13,29 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// Programs on Windows save requests with a byte-order mark, and people type them in many ways.
-func TestRequestsAreReadHoweverTheyWereWritten(t *testing.T) {
+// The service accepts the variations that occur in practice, such as the byte-order marks that
+// Windows programs write and quotes around pasted values.
+func TestRequestFormatVariants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := serve(t, world(t, 1)[0], delegated.Config{Token: "secret"})
-		guid, content := tapestry.GUIDFromBytes([]byte("thing")), named(t, "content")
+		s := serve(t, newOverlay(t, 1)[0], delegated.Config{Token: "secret"})
+		guid, content := tapestry.GUIDFromBytes([]byte("thing")), cidOf(t, "content")
 		plain := fmt.Sprintf("{\"objects\": [%q, \"/ipfs/%s\"]}\n", guid, content)
 		utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(strings.ReplaceAll(plain, "\n", "\r\n"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for name, q := range map[string][2]string{
-			"plain": {plain, "Bearer secret"}, "a mark": {"\uFEFF" + plain, "Bearer secret"}, "UTF-16": {utf16, "Bearer secret"},
+			"plain": {plain, "Bearer secret"}, "BOM": {"\uFEFF" + plain, "Bearer secret"}, "UTF-16": {utf16, "Bearer secret"},
 			"lower case": {plain, "bearer secret"}, "quotes": {plain, `Bearer "secret"`}, "spaces": {plain, "Bearer  secret "},
-			"a token file with a mark": {plain, "Bearer \uFEFFsecret"},
+			"token with BOM": {plain, "Bearer \uFEFFsecret"},
 		} {
-			if r := s.ask(http.MethodPost, "/tapestry/v1/objects", q[0], "Authorization: "+q[1]); r.status != http.StatusOK || !strings.Contains(r.body, `"done":2`) {
+			if r := s.request(http.MethodPost, "/tapestry/v1/objects", q[0], "Authorization: "+q[1]); r.status != http.StatusOK || !strings.Contains(r.body, `"done":2`) {
 				t.Errorf("%s: %d %s", name, r.status, r.body)
 			}
 		}
 		for name, body := range map[string]string{"a second line": plain + plain, "more": plain + "x",
-			"two lists": strings.Replace(plain, "{", `{"objects": ["`+guid.String()+`"], `, 1)} {
-			r := s.ask(http.MethodPost, "/tapestry/v1/objects", body, "Authorization: Bearer secret")
+			"duplicate key": strings.Replace(plain, "{", `{"objects": ["`+guid.String()+`"], `, 1)} {
+			r := s.request(http.MethodPost, "/tapestry/v1/objects", body, "Authorization: Bearer secret")
 			if r.status != http.StatusBadRequest {
 				t.Errorf("%s: %d %s", name, r.status, r.body)
 			}
@@ -47,10 +48,11 @@ func TestRequestsAreReadHoweverTheyWereWritten(t *testing.T) {
 	})
 }
 
-// Clients send bodies that do not come to an end. Others can still ask.
-func TestSlowBodiesLeaveRoomForOthers(t *testing.T) {
+// Requests whose bodies never end may occupy only half of the request slots, so other requests are
+// still served.
+func TestSlowBodiesDoNotStarveOtherRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := serve(t, world(t, 1)[0], delegated.Config{Token: "secret", Requests: 4})
+		s := serve(t, newOverlay(t, 1)[0], delegated.Config{Token: "secret", Requests: 4})
 		answers := make(chan int)
 		for range 4 {
 			body, end := io.Pipe()

@@ -20,26 +20,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// nobody is the ID of a host that does not exist.
-var nobody = peer.ID("\x00\x24\x08\x01\x12\x20aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa")
+// unknownPeer is the ID of a host that does not exist.
+var unknownPeer = peer.ID("\x00\x24\x08\x01\x12\x20aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa")
 
-// router is an implementation of libp2p's routing interfaces. What it does not support is
-// routing.ErrNotSupported, or gives an empty result.
+// router is a routing.Routing under test. Unsupported operations must return
+// routing.ErrNotSupported or an empty result.
 type router struct {
 	routing.Routing
-	finds  bool // it belongs to an overlay
-	counts bool // FindProvidersAsync sends no more than it was asked for
+	inOverlay   bool // backed by the overlay, so lookups can succeed
+	honorsCount bool // FindProvidersAsync honors its count argument
 }
 
-// nameRecord returns an IPNS record and its routing key.
-func nameRecord(t *testing.T, sequence uint64) (key string, rec []byte) {
+// ipnsRecord returns a signed IPNS record and its routing key.
+func ipnsRecord(t *testing.T, sequence uint64) (key string, rec []byte) {
 	t.Helper()
 	owner := p2ptest.Key(7, 1)
 	id, err := peer.IDFromPrivateKey(owner)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := ipns.NewRecord(owner, path.FromCid(named(t, "content")), sequence, time.Now().Add(time.Hour), time.Minute)
+	r, err := ipns.NewRecord(owner, path.FromCid(cidOf(t, "content")), sequence, time.Now().Add(time.Hour), time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,23 +49,24 @@ func nameRecord(t *testing.T, sequence uint64) (key string, rec []byte) {
 	return string(ipns.NameFromPeer(id).RoutingKey()), rec
 }
 
-// within fails if f takes longer than a call that asks no other node.
-func within(t *testing.T, what string, f func()) {
+// checkPrompt fails the test if f takes more than 100 ms of virtual time.
+func checkPrompt(t *testing.T, what string, f func()) {
 	t.Helper()
 	began := time.Now()
-	if f(); time.Since(began) > 100*time.Millisecond {
+	f()
+	if time.Since(began) > 100*time.Millisecond {
 		t.Errorf("%s took %v", what, time.Since(began))
 	}
 }
 
-// The contract of libp2p's routing interfaces holds for the node's own router, for boxo's client
-// of our service, and for a router that knows nothing.
-func TestRoutersKeepTheContract(t *testing.T) {
+// Checks the contract of libp2p's routing interfaces for the node's Routing (directly and
+// composed), for boxo's client of the HTTP service, and for the null router.
+func TestRoutingContract(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 6)
+		nodes := newOverlay(t, 6)
 		c := serve(t, nodes[5], delegated.Config{}).boxo()
 		over := contentrouter.NewContentRoutingClient(c)
-		content := named(t, "content")
+		content := cidOf(t, "content")
 		var servers []peer.ID
 		for _, n := range nodes[1:5] {
 			if err := n.Routing().Provide(t.Context(), content, true); err != nil {
@@ -84,7 +85,7 @@ func TestRoutersKeepTheContract(t *testing.T) {
 			checkProviders(t, name, r, servers)
 			checkPeers(t, name, r, peerOf(nodes[2]))
 			checkMissing(t, name, r)
-			within(t, name+": Bootstrap", func() {
+			checkPrompt(t, name+": Bootstrap", func() {
 				if err := r.Bootstrap(t.Context()); err != nil {
 					t.Errorf("%s: Bootstrap: %v", name, err)
 				}
@@ -98,18 +99,18 @@ func TestRoutersKeepTheContract(t *testing.T) {
 	})
 }
 
-// checkProviders checks that the channel has no more results than were asked for. It must be
-// closed always, also if the context is canceled or nobody reads.
+// checkProviders checks that FindProvidersAsync returns the expected providers, honors its count,
+// and always closes its channel, even if the context is canceled while results are unread.
 func checkProviders(t *testing.T, name string, r router, want []peer.ID) {
 	t.Helper()
-	content := named(t, "content")
+	content := cidOf(t, "content")
 	var none []peer.ID
-	if !r.finds {
+	if !r.inOverlay {
 		want = none
 	}
 	collect := func(ctx context.Context, count int) (ids []peer.ID) {
 		for info := range r.FindProvidersAsync(ctx, content, count) {
-			if r.finds && len(info.Addrs) == 0 {
+			if r.inOverlay && len(info.Addrs) == 0 {
 				t.Errorf("%s: %v without addresses", name, info.ID)
 			}
 			ids = append(ids, info.ID)
@@ -118,25 +119,25 @@ func checkProviders(t *testing.T, name string, r router, want []peer.ID) {
 	}
 	for _, count := range []int{0, 4, 100} {
 		if got := sorted(collect(t.Context(), count)); !slices.Equal(got, want) {
-			t.Errorf("%s: %d providers asked for: %v, want %v", name, count, got, want)
+			t.Errorf("%s: count %d: %v, want %v", name, count, got, want)
 		}
 	}
-	if got := collect(t.Context(), 2); r.counts && len(got) != min(2, len(want)) {
-		t.Errorf("%s: two asked for: %v", name, got)
+	if got := collect(t.Context(), 2); r.honorsCount && len(got) != min(2, len(want)) {
+		t.Errorf("%s: count 2: %v", name, got)
 	}
-	for range r.FindProvidersAsync(t.Context(), named(t, "nobody's"), 0) {
-		t.Errorf("%s: somebody provides nobody's content", name)
+	for range r.FindProvidersAsync(t.Context(), cidOf(t, "unpublished"), 0) {
+		t.Errorf("%s: found a provider of unpublished content", name)
 	}
-	ended, end := context.WithCancel(t.Context())
-	end()
-	within(t, name+": providers with a context that has ended", func() { collect(ended, 0) })
-	ctx, end := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	checkPrompt(t, name+": providers with a canceled context", func() { collect(canceled, 0) })
+	ctx, cancel := context.WithCancel(t.Context())
 	found := r.FindProvidersAsync(ctx, content, 0)
-	synctest.Wait() // the router waits for a reader
-	end()
-	for range found { // ends when the channel is closed
+	synctest.Wait() // let the router block on sending a result
+	cancel()
+	for range found { // hangs unless the channel is closed
 	}
-	if err := r.Provide(t.Context(), named(t, "kept quiet"), false); err != nil && !errors.Is(err, routing.ErrNotSupported) {
+	if err := r.Provide(t.Context(), cidOf(t, "not announced"), false); err != nil && !errors.Is(err, routing.ErrNotSupported) {
 		t.Errorf("%s: Provide without announcing: %v", name, err)
 	}
 }
@@ -144,59 +145,59 @@ func checkProviders(t *testing.T, name string, r router, want []peer.ID) {
 func checkPeers(t *testing.T, name string, r router, member peer.ID) {
 	t.Helper()
 	info, err := r.FindPeer(t.Context(), member)
-	if r.finds && (err != nil || info.ID != member || len(info.Addrs) == 0) || !r.finds && !errors.Is(err, routing.ErrNotFound) {
+	if r.inOverlay && (err != nil || info.ID != member || len(info.Addrs) == 0) || !r.inOverlay && !errors.Is(err, routing.ErrNotFound) {
 		t.Errorf("%s: a member: %v, %v", name, info, err)
 	}
-	if info, err := r.FindPeer(t.Context(), nobody); !errors.Is(err, routing.ErrNotFound) {
-		t.Errorf("%s: nobody: %v, %v", name, info, err)
+	if info, err := r.FindPeer(t.Context(), unknownPeer); !errors.Is(err, routing.ErrNotFound) {
+		t.Errorf("%s: unknown peer: %v, %v", name, info, err)
 	}
-	ended, end := context.WithCancel(t.Context())
-	end()
-	within(t, name+": a peer with a context that has ended", func() {
-		if _, err := r.FindPeer(ended, nobody); err == nil {
-			t.Errorf("%s: no error though the context has ended", name)
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	checkPrompt(t, name+": a peer with a canceled context", func() {
+		if _, err := r.FindPeer(canceled, unknownPeer); err == nil {
+			t.Errorf("%s: no error for a canceled context", name)
 		}
 	})
 }
 
-// checkMissing checks calls without a result: ErrNotFound or an empty channel for what does not
-// exist, ErrNotSupported for kinds that are not stored.
+// checkMissing checks that a missing value yields ErrNotFound or an empty channel, and that an
+// unknown key namespace yields ErrNotSupported.
 func checkMissing(t *testing.T, name string, r router) {
 	t.Helper()
-	missing := string(ipns.NameFromPeer(nobody).RoutingKey())
+	missing := string(ipns.NameFromPeer(unknownPeer).RoutingKey())
 	if v, err := r.GetValue(t.Context(), missing); !errors.Is(err, routing.ErrNotFound) {
-		t.Errorf("%s: nobody's name: %x, %v", name, v, err)
+		t.Errorf("%s: missing name: %x, %v", name, v, err)
 	}
 	found, err := r.SearchValue(t.Context(), missing)
 	if err == nil {
 		for v := range found {
-			t.Errorf("%s: nobody's name: %x", name, v)
+			t.Errorf("%s: missing name: %x", name, v)
 		}
 	} else if !errors.Is(err, routing.ErrNotFound) {
 		t.Errorf("%s: searching: %v", name, err)
 	}
 	if err := r.PutValue(t.Context(), "/else/x", []byte("x")); !errors.Is(err, routing.ErrNotSupported) {
-		t.Errorf("%s: a kind that nobody keeps: %v", name, err)
+		t.Errorf("%s: unknown namespace: %v", name, err)
 	}
 }
 
-// checkValues checks that all routers of the overlay get a value that one of them has put, and
-// that an older one does not replace it.
+// checkValues stores a record through routers[by]. It checks that all routers of the overlay return
+// that record, and that an older or invalid record does not replace it.
 func checkValues(t *testing.T, by string, routers map[string]router, sequence uint64) {
 	t.Helper()
-	key, rec := nameRecord(t, sequence)
+	key, rec := ipnsRecord(t, sequence)
 	if err := routers[by].PutValue(t.Context(), key, rec); err != nil {
 		t.Errorf("%s: putting a record: %v", by, err)
 	}
-	_, older := nameRecord(t, sequence-1)
+	_, older := ipnsRecord(t, sequence-1)
 	if err := routers[by].PutValue(t.Context(), key, older); err == nil {
 		t.Errorf("%s: an older record replaces a newer one", by)
 	}
 	if err := routers[by].PutValue(t.Context(), key, []byte("garbage")); err == nil {
-		t.Errorf("%s: garbage is a record", by)
+		t.Errorf("%s: PutValue accepted garbage", by)
 	}
 	for name, r := range routers {
-		if !r.finds {
+		if !r.inOverlay {
 			continue
 		}
 		if got, err := r.GetValue(t.Context(), key); err != nil || !bytes.Equal(got, rec) {
@@ -217,37 +218,37 @@ func checkValues(t *testing.T, by string, routers map[string]router, sequence ui
 	}
 }
 
-// An IPNS record and a missing one have the headers of the specification.
-func TestNamesHaveTheHeadsOfTheSpecification(t *testing.T) {
+// Responses for existing and missing IPNS records have the headers that the specification requires.
+func TestIPNSResponseHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 4)
+		nodes := newOverlay(t, 4)
 		s := serve(t, nodes[3], delegated.Config{})
-		key, rec := nameRecord(t, 1)
+		key, rec := ipnsRecord(t, 1)
 		name, err := ipns.NameFromRoutingKey([]byte(key))
 		if err != nil {
 			t.Fatal(err)
 		}
 		at := "/routing/v1/ipns/" + name.String()
-		if r := s.get(at); r.status != 200 || !strings.HasPrefix(r.head.Get("Content-Type"), "text/plain") {
-			t.Errorf("before it is put: %d %v", r.status, r.head)
-		} else if age, _ := whole(t, r); age != 15 {
-			t.Errorf("before it is put: %v", r.head)
+		if r := s.get(at); r.status != 200 || !strings.HasPrefix(r.header.Get("Content-Type"), "text/plain") {
+			t.Errorf("before it is put: %d %v", r.status, r.header)
+		} else if age, _ := cacheTimes(t, r); age != 15 {
+			t.Errorf("before it is put: %v", r.header)
 		}
-		if r := s.ask("PUT", at, string(rec), "Content-Type: application/vnd.ipfs.ipns-record"); r.status != 200 {
+		if r := s.request("PUT", at, string(rec), "Content-Type: application/vnd.ipfs.ipns-record"); r.status != 200 {
 			t.Fatalf("put: %d %s", r.status, r.body)
 		}
 		for what, r := range map[string]reply{
-			"garbage": s.ask("PUT", at, "garbage", "Content-Type: application/vnd.ipfs.ipns-record"), "another type": s.ask("PUT", at, string(rec), "Content-Type: text/plain"),
-			"another's name": s.ask("PUT", "/routing/v1/ipns/"+ipns.NameFromPeer(peerOf(nodes[0])).String(), string(rec), "Content-Type: application/vnd.ipfs.ipns-record"),
+			"garbage": s.request("PUT", at, "garbage", "Content-Type: application/vnd.ipfs.ipns-record"), "another type": s.request("PUT", at, string(rec), "Content-Type: text/plain"),
+			"another's name": s.request("PUT", "/routing/v1/ipns/"+ipns.NameFromPeer(peerOf(nodes[0])).String(), string(rec), "Content-Type: application/vnd.ipfs.ipns-record"),
 		} {
 			if r.status < 400 || r.status >= 500 {
 				t.Errorf("%s: %d %s", what, r.status, r.body)
 			}
 		}
 		r := s.get(at)
-		if r.status != 200 || r.body != string(rec) || r.head.Get("Etag") == "" || r.head.Get("Expires") == "" ||
-			r.head.Get("Content-Type") != "application/vnd.ipfs.ipns-record" || !strings.HasPrefix(r.head.Get("Cache-Control"), "public, max-age=60,") {
-			t.Errorf("%d %v", r.status, r.head)
+		if r.status != 200 || r.body != string(rec) || r.header.Get("Etag") == "" || r.header.Get("Expires") == "" ||
+			r.header.Get("Content-Type") != "application/vnd.ipfs.ipns-record" || !strings.HasPrefix(r.header.Get("Cache-Control"), "public, max-age=60,") {
+			t.Errorf("%d %v", r.status, r.header)
 		}
 		if r := s.get(at, "Accept: application/json"); r.status != 406 {
 			t.Errorf("as JSON: %d %s", r.status, r.body)

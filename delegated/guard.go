@@ -11,81 +11,82 @@ import (
 )
 
 const (
-	burst      = 4      // how many seconds' worth of requests a client may make at once
-	maxClients = 10_000 // how many clients' rates are remembered
+	burstSeconds = 4      // a client's burst size, in seconds of its request rate
+	maxClients   = 10_000 // number of clients whose rate limiters are cached
 )
 
-// guard limits the requests of each client per second, the requests under way, and the size and the
-// time of bodies.
+// guard wraps h with limits on each client's request rate, on the number of requests in flight, and
+// on the size and read time of request bodies.
 func guard(h http.Handler, cfg Config) (http.Handler, error) {
 	clients, err := lru.New[netip.Prefix, *rate.Limiter](maxClients)
 	if err != nil {
 		return nil, err
 	}
-	places := make(chan struct{}, cfg.Requests)
-	bodies := make(chan struct{}, max(1, cfg.Requests/2)) // who sends one slowly leaves room for others
+	requestSlots := make(chan struct{}, cfg.Requests)
+	bodySlots := make(chan struct{}, max(1, cfg.Requests/2)) // slow uploads can take only half the slots
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if cfg.Rate > 0 && !limiterOf(clients, clientOf(r), cfg.Rate).Allow() {
-			refuseForNow(w, http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cfg.Rate))
+			rejectTemporarily(w, http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cfg.Rate))
 			return
 		}
-		needed := []chan struct{}{places}
+		needed := []chan struct{}{requestSlots}
 		if r.ContentLength != 0 {
-			needed = append(needed, bodies)
+			needed = append(needed, bodySlots)
 		}
-		for _, at := range needed {
+		for _, slots := range needed {
 			select {
-			case at <- struct{}{}:
-				defer func() { <-at }()
+			case slots <- struct{}{}:
+				defer func() { <-slots }()
 			default:
-				refuseForNow(w, http.StatusServiceUnavailable, fmt.Sprintf("%d requests are under way", cap(at)))
+				rejectTemporarily(w, http.StatusServiceUnavailable, fmt.Sprintf("too many concurrent requests (limit %d)", cap(slots)))
 				return
 			}
 		}
 		limited := withBodyLimits(w, r)
 		h.ServeHTTP(w, limited)
-		r.Pattern = limited.Pattern // traces name requests by it
+		r.Pattern = limited.Pattern // tracing middleware names spans after the pattern
 	}), nil
 }
 
-// withBodyLimits returns a copy of r whose body has a limited size, and readTime to arrive unless
-// the server has a limit of its own. r itself stays as it is: the server must recognize its body to
-// answer refused requests without waiting for the rest of it.
+// withBodyLimits returns a copy of r whose body is limited to maxBody bytes and must arrive within
+// readTimeout, unless the server has its own read timeout. r is not modified: net/http needs to see
+// the original body in order to reject a request without waiting for the rest of that body.
 func withBodyLimits(w http.ResponseWriter, r *http.Request) *http.Request {
 	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
 	if ok && server.ReadTimeout <= 0 && r.ContentLength != 0 {
-		// The server ends the limit when the body has arrived. Some writers have no deadlines.
-		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(readTime))
+		// net/http clears the deadline once the body has been read. The error is ignored because some
+		// writers do not support deadlines.
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(readTimeout))
 	}
 	r = r.WithContext(r.Context())
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 	return r
 }
 
-// limiterOf returns the limiter of one client. If a client's first two requests come at the same
-// time, each may get its own, once.
+// limiterOf returns a client's rate limiter, creating it if necessary. A new client's concurrent
+// first requests may each create one; this race is harmless.
 func limiterOf(clients *lru.Cache[netip.Prefix, *rate.Limiter], client netip.Prefix, perSecond float64) *rate.Limiter {
 	l, ok := clients.Get(client)
 	if !ok {
-		l = rate.NewLimiter(rate.Limit(perSecond), max(1, int(burst*perSecond)))
+		l = rate.NewLimiter(rate.Limit(perSecond), max(1, int(burstSeconds*perSecond)))
 		clients.Add(client, l)
 	}
 	return l
 }
 
-// refuseForNow refuses a request that the client may try again after a second.
-func refuseForNow(w http.ResponseWriter, status int, why string) {
-	retryAfter(w.Header(), time.Second)
+// rejectTemporarily rejects a request and tells the client to retry after a second.
+func rejectTemporarily(w http.ResponseWriter, status int, why string) {
+	setRetryAfter(w.Header(), time.Second)
 	w.Header().Set("Access-Control-Allow-Origin", "*")
 	w.Header().Set("Cache-Control", "no-store")
 	http.Error(w, why, status)
 }
 
-// clientOf returns the client whose limits a request counts for.
+// clientOf returns the key under which a request's sender is rate-limited.
 func clientOf(r *http.Request) netip.Prefix { return networkOf(r.RemoteAddr) }
 
-// networkOf returns the addresses that count as one client: a single IPv4 address, or 64 bits of
-// an IPv6 address. All addresses that cannot be read count as one client.
+// networkOf returns the address range that is treated as one client: a single IPv4 address or an
+// IPv6 /64. All unparsable addresses map to the zero Prefix.
 func networkOf(hostPort string) netip.Prefix {
 	at, err := netip.ParseAddrPort(hostPort)
 	if err != nil {

@@ -13,20 +13,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// signedRecord is one provider in a historic PUT /routing/v1/providers (IPIP-526), as Kubo's custom
-// routers send it. Payload keeps every byte as it came, because other nodes check its signature.
+// signedRecord is one provider record in the legacy PUT /routing/v1/providers request (IPIP-526),
+// which Kubo's custom routers send. Payload is kept verbatim, because other nodes verify its
+// signature.
 type signedRecord struct {
 	Schema    string
 	Protocol  string
-	Signature multibased
+	Signature multibaseBytes
 	Payload   json.RawMessage
 }
 
-// multibased are bytes that are multibase text in JSON.
-type multibased []byte
+// multibaseBytes is a byte slice that is encoded in JSON as a multibase string.
+type multibaseBytes []byte
 
 // UnmarshalJSON decodes multibase text.
-func (m *multibased) UnmarshalJSON(b []byte) error {
+func (m *multibaseBytes) UnmarshalJSON(b []byte) error {
 	var text string
 	if err := json.Unmarshal(b, &text); err != nil {
 		return err
@@ -36,18 +37,18 @@ func (m *multibased) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// provideResult says how long a provider stays published.
+// provideResult tells a provider how long its record stays published.
 type provideResult struct {
 	Schema      string
 	Protocol    string
-	AdvisoryTTL time.Duration // in nanoseconds, as boxo reads it
+	AdvisoryTTL time.Duration // in nanoseconds, the unit that boxo expects
 }
 
-// provide publishes for providers that have signed what they have. They need no token, because
-// they can only publish for themselves.
+// provide returns the handler that publishes signed records for delegated providers (guests). It
+// requires no bearer token, because the signature lets a provider publish only for itself.
 func provide(n *tapestry.Node) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if err := mayProvide(r.Context(), n); err != nil {
+		if err := checkGuestsEnabled(r.Context(), n); err != nil {
 			writeError(w, err)
 			return
 		}
@@ -77,10 +78,11 @@ func provide(n *tapestry.Node) http.HandlerFunc {
 	}
 }
 
-// mayProvide returns an error if the node publishes for no provider at all.
-func mayProvide(ctx context.Context, n *tapestry.Node) error {
+// checkGuestsEnabled returns an error if the node currently accepts no delegated providers. It
+// submits an empty record, so that a request can be rejected before its body is read.
+func checkGuestsEnabled(ctx context.Context, n *tapestry.Node) error {
 	_, err := n.PublishFor(ctx, tapestry.SignedProvider{})
-	if errors.Is(err, tapestry.ErrWord) { // only the signature is missing
+	if errors.Is(err, tapestry.ErrWord) { // only the empty record was rejected
 		return nil
 	}
 	return err

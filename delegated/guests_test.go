@@ -28,9 +28,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// guest is boxo's client of a service, with an identity of its own. Kubo publishes in this way
-// through a custom router.
-func guest(t *testing.T, s *service, i int, addr string) (*client.Client, peer.AddrInfo) {
+// newGuest returns a delegated provider: a boxo client that signs its records with its own key, as
+// Kubo does when it publishes through a custom router.
+func newGuest(t *testing.T, s *service, i int, addr string) (*client.Client, peer.AddrInfo) {
 	t.Helper()
 	key := p2ptest.Key(77, i)
 	id, err := peer.IDFromPrivateKey(key)
@@ -41,8 +41,9 @@ func guest(t *testing.T, s *service, i int, addr string) (*client.Client, peer.A
 	return s.boxo(client.WithIdentity(key), client.WithProviderInfo(id, info.Addrs)), info
 }
 
-// who lists the providers of content and their addresses, as a node finds them.
-func who(t *testing.T, n *tapestry.Node, content cid.Cid) (all []string) {
+// findProviders looks up content from node n, and returns the providers with their addresses as
+// sorted strings.
+func findProviders(t *testing.T, n *tapestry.Node, content cid.Cid) (all []string) {
 	t.Helper()
 	for info := range n.Routing().FindProvidersAsync(t.Context(), content, 0) {
 		all = append(all, info.String())
@@ -51,7 +52,7 @@ func who(t *testing.T, n *tapestry.Node, content cid.Cid) (all []string) {
 	return all
 }
 
-func providers(infos ...peer.AddrInfo) (all []string) {
+func providerStrings(infos ...peer.AddrInfo) (all []string) {
 	for _, info := range infos {
 		all = append(all, info.String())
 	}
@@ -59,77 +60,77 @@ func providers(infos ...peer.AddrInfo) (all []string) {
 	return all
 }
 
-// What Kubo puts is published under Kubo's own ID. All nodes find it with its addresses until it
-// expires.
-func TestWhatOthersHaveSignedIsPublishedForThem(t *testing.T) {
+// Records that a delegated provider submits are published under the provider's own peer ID. Other
+// nodes find the provider and its addresses until the records expire.
+func TestGuestLifecycle(t *testing.T) {
 	for _, mode := range []tapestry.Mode{tapestry.ModeServer, tapestry.ModeClient} {
-		t.Run(mode.String(), func(t *testing.T) { publishesForOthers(t, mode) })
+		t.Run(mode.String(), func(t *testing.T) { testGuestLifecycle(t, mode) })
 	}
 }
 
-func publishesForOthers(t *testing.T, mode tapestry.Mode) {
+func testGuestLifecycle(t *testing.T, mode tapestry.Mode) {
 	synctest.Test(t, func(t *testing.T) {
 		store := dssync.MutexWrap(datastore.NewMapDatastore())
-		nodes := world(t, 5, tapestry.WithDatastore(store), tapestry.WithGuests(40), tapestry.WithMode(mode))
+		nodes := newOverlay(t, 5, tapestry.WithDatastore(store), tapestry.WithGuests(40), tapestry.WithMode(mode))
 		agent, other := nodes[4], nodes[1]
 		s := serve(t, agent, delegated.Config{})
-		one, first := guest(t, s, 1, "/ip4/203.0.113.5/tcp/4001")
-		two, second := guest(t, s, 2, "/ip4/203.0.113.6/tcp/4001")
-		shared, alone := named(t, "shared"), named(t, "alone")
+		one, first := newGuest(t, s, 1, "/ip4/203.0.113.5/tcp/4001")
+		two, second := newGuest(t, s, 2, "/ip4/203.0.113.6/tcp/4001")
+		shared, alone := cidOf(t, "shared"), cidOf(t, "alone")
 		if ttl, err := one.ProvideBitswap(t.Context(), []cid.Cid{shared, alone}, time.Hour); err != nil || ttl <= 59*time.Minute || ttl > time.Hour {
 			t.Fatalf("for %v, error %v", ttl, err)
 		}
 		if _, err := two.ProvideBitswap(t.Context(), []cid.Cid{shared}, 24*time.Hour); err != nil {
 			t.Fatal(err)
 		}
-		if got := who(t, other, alone); !slices.Equal(got, providers(first)) {
+		if got := findProviders(t, other, alone); !slices.Equal(got, providerStrings(first)) {
 			t.Errorf("found %v", got)
 		}
-		if got := who(t, other, shared); !slices.Equal(got, providers(first, second)) {
+		if got := findProviders(t, other, shared); !slices.Equal(got, providerStrings(first, second)) {
 			t.Errorf("found %v", got)
 		}
 		if info, err := other.Routing().FindPeer(t.Context(), first.ID); err != nil || info.String() != first.String() {
 			t.Errorf("peer %v, error %v", info, err)
 		}
-		// The node itself provides it as well, and then stops.
+		// The node also provides the content itself. Withdrawing that must not affect the guest's record.
 		if err := agent.Routing().Provide(t.Context(), alone, true); err != nil {
 			t.Fatal(err)
 		}
-		if got := who(t, other, alone); len(got) != 2 {
+		if got := findProviders(t, other, alone); len(got) != 2 {
 			t.Errorf("found %v", got)
 		}
 		if err := agent.Routing().Withdraw(t.Context(), alone); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * time.Minute) // bubble: that of the test
-		if got := who(t, other, alone); !slices.Equal(got, providers(first)) {
-			t.Errorf("after the node has taken its own back: %v", got)
+		time.Sleep(2 * time.Minute) // bubble: virtual time
+		if got := findProviders(t, other, alone); !slices.Equal(got, providerStrings(first)) {
+			t.Errorf("after the node withdrew its own record: %v", got)
 		}
-		time.Sleep(time.Hour) // bubble: that of the test
-		if got := who(t, other, alone); len(got) != 0 {
-			t.Errorf("what has run out is found: %v", got)
+		time.Sleep(time.Hour) // bubble: the first guest's records expire
+		if got := findProviders(t, other, alone); len(got) != 0 {
+			t.Errorf("found an expired record: %v", got)
 		}
-		if got := who(t, other, shared); !slices.Equal(got, providers(second)) {
+		if got := findProviders(t, other, shared); !slices.Equal(got, providerStrings(second)) {
 			t.Errorf("found %v", got)
 		}
 		if _, err := other.Routing().FindPeer(t.Context(), first.ID); !errors.Is(err, routing.ErrNotFound) {
-			t.Errorf("a guest that has gone: error %v", err)
+			t.Errorf("expired guest: error %v", err)
 		}
 		if _, err := agent.Drain(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * time.Minute) // bubble: that of the test
-		if got := who(t, other, shared); len(got) != 0 {
-			t.Errorf("a node that drains still publishes for %v", got)
+		time.Sleep(2 * time.Minute) // bubble: virtual time
+		if got := findProviders(t, other, shared); len(got) != 0 {
+			t.Errorf("a draining node still publishes for %v", got)
 		}
 	})
 }
 
-const put = "/routing/v1/providers/"
+const providePath = "/routing/v1/providers/"
 
-func TestNobodyPublishesInAnothersName(t *testing.T) {
+func TestGuestRecordsAreVerified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 2, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40))
+		nodes := newOverlay(t, 2, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40))
 		s := serve(t, nodes[1], delegated.Config{})
 		body := ""
 		seen := client.WithHTTPClient(&http.Client{Transport: recorder{s.Client.Transport, &body}})
@@ -139,7 +140,7 @@ func TestNobodyPublishesInAnothersName(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := s.boxo(client.WithIdentity(key), client.WithProviderInfo(id, nil), seen)
-		if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{named(t, "mine")}, time.Hour); err != nil {
+		if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{cidOf(t, "mine")}, time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		victim := peerOf(nodes[0]).String()
@@ -147,37 +148,37 @@ func TestNobodyPublishesInAnothersName(t *testing.T) {
 			body   string
 			status int
 		}{
-			"as it was":       {body, http.StatusOK},
-			"of another peer": {strings.Replace(body, id.String(), victim, 1), http.StatusForbidden},
-			"other content":   {strings.Replace(body, named(t, "mine").String(), named(t, "yours").String(), 1), http.StatusForbidden},
-			"not signed":      {strings.Replace(body, `"Signature":"m`, `"Signature":"mAA`, 1), http.StatusForbidden},
-			"of no schema":    {strings.Replace(body, `"Schema":"bitswap"`, `"Schema":"else"`, 1), http.StatusBadRequest},
-			"garbage":         {"{", http.StatusBadRequest},
-			"with a mark":     {"\uFEFF" + body + "\r\n", http.StatusOK},
-			"two lists":       {strings.Replace(body, "{", `{"Providers":[],`, 1), http.StatusBadRequest},
+			"unmodified":     {body, http.StatusOK},
+			"other peer ID":  {strings.Replace(body, id.String(), victim, 1), http.StatusForbidden},
+			"other content":  {strings.Replace(body, cidOf(t, "mine").String(), cidOf(t, "yours").String(), 1), http.StatusForbidden},
+			"bad signature":  {strings.Replace(body, `"Signature":"m`, `"Signature":"mAA`, 1), http.StatusForbidden},
+			"unknown schema": {strings.Replace(body, `"Schema":"bitswap"`, `"Schema":"else"`, 1), http.StatusBadRequest},
+			"garbage":        {"{", http.StatusBadRequest},
+			"BOM":            {"\uFEFF" + body + "\r\n", http.StatusOK},
+			"duplicate key":  {strings.Replace(body, "{", `{"Providers":[],`, 1), http.StatusBadRequest},
 		} {
-			if r := s.ask("PUT", put, c.body); r.status != c.status {
+			if r := s.request("PUT", providePath, c.body); r.status != c.status {
 				t.Errorf("%s: %d %s", name, r.status, r.body)
 			}
 		}
-		time.Sleep(2 * time.Hour) // bubble: that of the test
-		if r := s.ask("PUT", put, body); r.status != http.StatusForbidden {
-			t.Errorf("what has run out: %d %s", r.status, r.body)
+		time.Sleep(2 * time.Hour) // bubble: the signed record expires
+		if r := s.request("PUT", providePath, body); r.status != http.StatusForbidden {
+			t.Errorf("expired record: %d %s", r.status, r.body)
 		}
-		if r := serve(t, nodes[0], delegated.Config{}).ask("PUT", put, body); r.status != http.StatusNotImplemented {
+		if r := serve(t, nodes[0], delegated.Config{}).request("PUT", providePath, body); r.status != http.StatusNotImplemented {
 			t.Errorf("a node without guests: %d %s", r.status, r.body)
 		}
 	})
 }
 
-// Guests get a quarter of the room. A refused one is told when to try again. What a guest has may
-// be renewed all the same.
-func TestGuestsAreBounded(t *testing.T) {
+// One delegated provider may use a quarter of the node's capacity for guest records. Further
+// records are rejected with status 503, but existing ones can still be renewed.
+func TestGuestQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 2, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(8))
+		nodes := newOverlay(t, 2, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(8))
 		s := serve(t, nodes[1], delegated.Config{})
-		c, _ := guest(t, s, 1, "/ip4/203.0.113.5/tcp/4001")
-		some := []cid.Cid{named(t, "a"), named(t, "b"), named(t, "c")}
+		c, _ := newGuest(t, s, 1, "/ip4/203.0.113.5/tcp/4001")
+		some := []cid.Cid{cidOf(t, "a"), cidOf(t, "b"), cidOf(t, "c")}
 		if _, err := c.ProvideBitswap(t.Context(), some[:2], time.Hour); err != nil {
 			t.Error(err)
 		}
@@ -190,9 +191,9 @@ func TestGuestsAreBounded(t *testing.T) {
 	})
 }
 
-// Results have a guest's latest address, also for older content. Guests that have gone are left
-// out.
-func TestGuestsAreNamedWhereTheyAre(t *testing.T) {
+// Lookups return a delegated provider's latest address, even for content that it published from an
+// earlier address. Providers that have disconnected are omitted.
+func TestGuestAddressIsCurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Overlay(t, network.Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks)), func(int) []tapestry.Option {
@@ -205,29 +206,29 @@ func TestGuestsAreNamedWhereTheyAre(t *testing.T) {
 			if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{content}, 24*time.Hour); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(time.Second) // bubble: that of the test
+			time.Sleep(time.Second) // bubble: virtual time
 		}
 		expect := func(when string, content cid.Cid, want ...peer.AddrInfo) {
 			t.Helper()
-			for _, asker := range []*tapestry.Node{nodes[1], nodes[2]} {
-				if got := who(t, asker, content); !slices.Equal(got, providers(want...)) {
+			for _, requester := range []*tapestry.Node{nodes[1], nodes[2]} {
+				if got := findProviders(t, requester, content); !slices.Equal(got, providerStrings(want...)) {
 					t.Errorf("%s: found %v, want %v", when, got, want)
 				}
 			}
 		}
-		early, late := named(t, "early"), named(t, "late")
+		early, late := cidOf(t, "early"), cidOf(t, "late")
 		first := network.Host()
 		provides(first, early)
 		expect("there", early, *host.InfoFromHost(first))
-		time.Sleep(time.Hour) // bubble: that of the test
+		time.Sleep(time.Hour) // bubble: virtual time
 		expect("there for an hour", early, *host.InfoFromHost(first))
 		if err := first.Close(); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(20 * time.Second) // bubble: that of the test
+		time.Sleep(20 * time.Second) // bubble: virtual time
 		expect("gone", early)
 		if _, err := nodes[1].Routing().FindPeer(t.Context(), first.ID()); err == nil {
-			t.Error("a guest that has gone is found")
+			t.Error("FindPeer found a disconnected guest")
 		}
 		second := network.Again(3)
 		provides(second, late)
@@ -236,17 +237,18 @@ func TestGuestsAreNamedWhereTheyAre(t *testing.T) {
 	})
 }
 
-// A guest that stops is left out within seconds, however many other guests cannot be reached. One
-// that is back is named again as soon as it says so, however long it was away.
-func TestGuestsComeAndGoWhileOthersAreSilent(t *testing.T) {
+// A delegated provider that becomes unreachable is omitted from results within seconds, regardless
+// of how many other providers are unreachable. It is listed again as soon as it publishes again,
+// however long it was away.
+func TestGuestLivenessWithManyUnreachableGuests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		silent := sizetest.Of(40, 150, 150)
+		unreachable := sizetest.Of(40, 150, 150)
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		hosts := network.Hosts(2, tapestry.HostOptions(tapestry.DefaultMaxLinks))
 		nodes := nodetest.Overlay(t, hosts, func(int) []tapestry.Option {
-			return []tapestry.Option{tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(2 * silent)}
+			return []tapestry.Option{tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(2 * unreachable)}
 		})
-		s, there, h := serve(t, nodes[1], delegated.Config{Rate: -1}), named(t, "there"), network.Host()
+		s, there, h := serve(t, nodes[1], delegated.Config{Rate: -1}), cidOf(t, "there"), network.Host()
 		provide := func(c *client.Client, content cid.Cid) {
 			t.Helper()
 			if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{content}, 24*time.Hour); err != nil {
@@ -255,14 +257,14 @@ func TestGuestsComeAndGoWhileOthersAreSilent(t *testing.T) {
 		}
 		c := s.boxo(client.WithIdentity(h.Peerstore().PrivKey(h.ID())), client.WithProviderInfo(h.ID(), h.Addrs()))
 		provide(c, there)
-		for i := range silent {
-			c, _ := guest(t, s, i, fmt.Sprintf("/ip4/203.0.113.%d/udp/%d/quic-v1", i%250+1, 4000+i))
-			provide(c, named(t, fmt.Sprint(i)))
+		for i := range unreachable {
+			c, _ := newGuest(t, s, i, fmt.Sprintf("/ip4/203.0.113.%d/udp/%d/quic-v1", i%250+1, 4000+i))
+			provide(c, cidOf(t, fmt.Sprint(i)))
 		}
 		expect := func(after time.Duration, want ...peer.AddrInfo) {
 			t.Helper()
-			time.Sleep(after) // bubble: that of the test
-			if got := who(t, nodes[0], there); !slices.Equal(got, providers(want...)) {
+			time.Sleep(after) // bubble: virtual time
+			if got := findProviders(t, nodes[0], there); !slices.Equal(got, providerStrings(want...)) {
 				t.Errorf("found %v, want %v", got, want)
 			}
 		}
@@ -284,10 +286,10 @@ func TestGuestsComeAndGoWhileOthersAreSilent(t *testing.T) {
 	})
 }
 
-// What a guest has is taken back when the guest has been gone for some minutes. Else a search that
-// ends with the nearest server would find nobody, though there are other providers. It is published
-// again when the guest is back.
-func TestWhatAnAbsentGuestHasIsTakenBack(t *testing.T) {
+// A node withdraws the objects of a delegated provider that has been unreachable for some minutes,
+// and republishes them when the provider returns. Otherwise a lookup that stops at the nearest
+// server would return no provider, although others exist.
+func TestGuestObjectsWithdrawnWhileUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(a, b int) time.Duration {
 			return time.Duration(2+max(a-b, b-a)) * time.Millisecond
@@ -295,7 +297,7 @@ func TestWhatAnAbsentGuestHasIsTakenBack(t *testing.T) {
 		nodes := nodetest.Overlay(t, network.Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks)), func(int) []tapestry.Option {
 			return []tapestry.Option{tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40)}
 		})
-		content := named(t, "content")
+		content := cidOf(t, "content")
 		var guests []peer.AddrInfo
 		for _, n := range nodes[1:] {
 			h := network.Host()
@@ -308,8 +310,8 @@ func TestWhatAnAbsentGuestHasIsTakenBack(t *testing.T) {
 		s := serve(t, nodes[0], delegated.Config{})
 		expect := func(after time.Duration, nearest int, want ...peer.AddrInfo) {
 			t.Helper()
-			time.Sleep(after) // bubble: that of the test
-			if got := who(t, nodes[0], content); !slices.Equal(got, providers(want...)) {
+			time.Sleep(after) // bubble: virtual time
+			if got := findProviders(t, nodes[0], content); !slices.Equal(got, providerStrings(want...)) {
 				t.Errorf("found %v, want %v", got, want)
 			}
 			if r := s.get("/tapestry/v1/objects/" + content.String() + "?limit=1"); r.status != http.StatusOK || !strings.Contains(r.body, guests[nearest].ID.String()) {
@@ -326,7 +328,7 @@ func TestWhatAnAbsentGuestHasIsTakenBack(t *testing.T) {
 	})
 }
 
-// recorder keeps the last request.
+// recorder is a RoundTripper that saves the body of the last request.
 type recorder struct {
 	http.RoundTripper
 	body *string

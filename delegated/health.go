@@ -10,44 +10,44 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// Readiness is the answer of /readyz.
+// Readiness is the response of /readyz.
 type Readiness struct {
 	Ready   bool     `json:"ready"`
 	State   string   `json:"state"`   // as in tapestry.Status
-	Reasons []string `json:"reasons"` // why it is not ready; /readyz leaves out the causes
+	Reasons []string `json:"reasons"` // why the node is not ready; /readyz omits error details
 }
 
-// FullReadiness answers like /readyz, and includes the causes: the errors in tapestry.Status.
-// They contain paths of the machine and addresses of seeds. So only the node's operators should
-// reach this handler.
-func FullReadiness(n *tapestry.Node) http.Handler { return &readiness{node: n, causes: true} }
+// FullReadiness returns a handler like /readyz that also includes the error details from
+// tapestry.Status. These contain local paths and seed addresses, so expose the handler only to the
+// node's operators.
+func FullReadiness(n *tapestry.Node) http.Handler { return &readiness{node: n, details: true} }
 
-// readyAge is how long an answer is reused. So frequent requests cost the node nothing.
-const readyAge = 200 * time.Millisecond
+// readinessTTL is how long a Readiness is cached, so that frequent checks do not load the node.
+const readinessTTL = 200 * time.Millisecond
 
-// readiness reports whether a node does its part in the overlay.
+// readiness is the handler that reports whether a node is an active, healthy member of its overlay.
 type readiness struct {
-	node   *tapestry.Node
-	causes bool // include the causes of troubles
+	node    *tapestry.Node
+	details bool // include the error details of Status.Troubles
 
-	mu   sync.Mutex
-	at   time.Time
-	last Readiness
+	mu      sync.Mutex
+	updated time.Time
+	last    Readiness
 }
 
-func (r *readiness) now() Readiness {
+func (r *readiness) current() Readiness {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now := time.Now(); now.Sub(r.at) >= readyAge {
+	if now := time.Now(); now.Sub(r.updated) >= readinessTTL {
 		s := r.node.Status()
-		r.at, r.last = now, Readiness{Ready: s.Ready, State: s.State, Reasons: []string{}}
+		r.updated, r.last = now, Readiness{Ready: s.Ready, State: s.State, Reasons: []string{}}
 		if !s.Ready {
-			r.last.Reasons = append(r.last.Reasons, "the node is no active member of an overlay: it is "+s.State)
+			r.last.Reasons = append(r.last.Reasons, "the node is not an active member of an overlay: it is "+s.State)
 		}
 		r.last.Ready = s.Ready && len(s.Troubles) == 0
 		for _, trouble := range s.Troubles {
-			if what, _, _ := strings.Cut(trouble, ": "); !r.causes {
-				trouble = what
+			if summary, _, _ := strings.Cut(trouble, ": "); !r.details {
+				trouble = summary
 			}
 			r.last.Reasons = append(r.last.Reasons, trouble)
 		}
@@ -56,12 +56,12 @@ func (r *readiness) now() Readiness {
 }
 
 func (r *readiness) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	now, status := r.now(), http.StatusOK
+	now, status := r.current(), http.StatusOK
 	if !now.Ready {
 		status = http.StatusServiceUnavailable
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(now) // as in tell
+	_ = json.NewEncoder(w).Encode(now) // fails only if the client has disconnected
 }

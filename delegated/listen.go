@@ -10,11 +10,12 @@ import (
 
 // Limits limits how many connections a listener keeps open.
 type Limits struct {
-	// Connections is how many connections may be open at once. More have to wait. 0 is 1024.
+	// Connections is the maximum number of open connections. Further connections wait to be accepted.
+	// Zero means 1024.
 	Connections int
-	// PerClient is how many of them one client may have. More are closed at once. A client is an
-	// IPv4 address or an IPv6 network of 64 bits. 0 is a quarter of Connections. A negative
-	// number is no limit. Use that behind a proxy, where all clients have one address.
+	// PerClient is the maximum number of open connections per client (an IPv4 address or an IPv6 /64).
+	// Further connections are closed immediately. Zero means a quarter of Connections. A negative
+	// value disables the limit; use that behind a proxy, where all clients share one address.
 	PerClient int
 }
 
@@ -34,7 +35,7 @@ func (m Limits) Listen(addr string) (net.Listener, error) {
 		return nil, err
 	}
 	if m.PerClient > 0 {
-		l = &perClientListener{Listener: l, each: m.PerClient, of: map[netip.Prefix]int{}}
+		l = &perClientListener{Listener: l, limit: m.PerClient, open: map[netip.Prefix]int{}}
 	}
 	return netutil.LimitListener(l, m.Connections), nil
 }
@@ -42,10 +43,10 @@ func (m Limits) Listen(addr string) (net.Listener, error) {
 // perClientListener is a listener that limits the connections of each client.
 type perClientListener struct {
 	net.Listener
-	each int // how many connections one client may have
+	limit int // maximum open connections per client
 
-	mu sync.Mutex
-	of map[netip.Prefix]int // open connections of each client
+	mu   sync.Mutex
+	open map[netip.Prefix]int // number of open connections per client
 }
 
 // Accept returns the next connection from a client that is below its limit.
@@ -57,7 +58,7 @@ func (s *perClientListener) Accept() (net.Conn, error) {
 		}
 		client := networkOf(c.RemoteAddr().String())
 		if s.acquire(client) {
-			return &countedConn{Conn: c, closed: func() { s.release(client) }}, nil
+			return &countedConn{Conn: c, onClose: func() { s.release(client) }}, nil
 		}
 		c.Close()
 	}
@@ -66,30 +67,31 @@ func (s *perClientListener) Accept() (net.Conn, error) {
 func (s *perClientListener) acquire(client netip.Prefix) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.of[client] >= s.each {
+	if s.open[client] >= s.limit {
 		return false
 	}
-	s.of[client]++
+	s.open[client]++
 	return true
 }
 
 func (s *perClientListener) release(client netip.Prefix) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.of[client]--; s.of[client] == 0 {
-		delete(s.of, client)
+	s.open[client]--
+	if s.open[client] == 0 {
+		delete(s.open, client)
 	}
 }
 
-// countedConn is a connection that calls closed once when it is closed.
+// countedConn is a connection that calls onClose the first time it is closed.
 type countedConn struct {
 	net.Conn
-	once   sync.Once
-	closed func()
+	once    sync.Once
+	onClose func()
 }
 
 func (c *countedConn) Close() error {
 	err := c.Conn.Close()
-	c.once.Do(c.closed)
+	c.once.Do(c.onClose)
 	return err
 }

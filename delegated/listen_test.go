@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// A client at its limit gets no other connection until it has closed one.
-func TestNoClientHasAllConnections(t *testing.T) {
+// A client at its connection limit cannot open another connection until it closes one.
+func TestListenLimitsConnectionsPerClient(t *testing.T) {
 	l, err := Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	accepted := make(chan net.Conn, 2*maxConnsEach)
+	accepted := make(chan net.Conn, 2*maxConnsPerClient)
 	go func() {
 		for {
 			c, err := l.Accept()
@@ -35,7 +35,7 @@ func TestNoClientHasAllConnections(t *testing.T) {
 		return c
 	}
 	var far []net.Conn
-	for range maxConnsEach {
+	for range maxConnsPerClient {
 		dial()
 		far = append(far, <-accepted)
 	}
@@ -44,16 +44,16 @@ func TestNoClientHasAllConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := more.Read(make([]byte, 1)); !errors.Is(err, io.EOF) && !isReset(err) {
-		t.Errorf("one too many: %v, want it closed", err)
+		t.Errorf("connection over the limit: %v, want it closed", err)
 	}
 	far[0].Close()
-	far[0].Close() // closing twice must count once
+	far[0].Close() // a second Close must not free a second slot
 	dial()
 	select {
 	case c := <-accepted:
 		far[0] = c
 	case <-time.After(10 * time.Minute):
-		t.Error("there is no room after one was closed")
+		t.Error("no connection was accepted after one was closed")
 	}
 	dial()
 	select {
@@ -66,14 +66,14 @@ func TestNoClientHasAllConnections(t *testing.T) {
 	}
 }
 
-// Behind a proxy all clients have one address, the proxy's.
-func TestBehindAProxyOneClientMayHaveAllConnections(t *testing.T) {
-	l, err := Limits{Connections: maxConnsEach + 10, PerClient: -1}.Listen("127.0.0.1:0")
+// With the per-client limit disabled, as behind a proxy, one address may use all connections.
+func TestListenWithoutPerClientLimit(t *testing.T) {
+	l, err := Limits{Connections: maxConnsPerClient + 10, PerClient: -1}.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	for range maxConnsEach + 10 {
+	for range maxConnsPerClient + 10 {
 		c, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {
 			t.Fatal(err)

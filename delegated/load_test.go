@@ -30,8 +30,8 @@ type dialer func(ctx context.Context, network, addr string) (net.Conn, error)
 
 func TestManyClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 3)
-		checkUnderLoad(t, serve(t, nodes[0], loadConfig).pipes.dial, nodes[1:], 10)
+		nodes := newOverlay(t, 3)
+		checkUnderLoad(t, serve(t, nodes[0], loadConfig).listener.dial, nodes[1:], 10)
 	})
 }
 
@@ -40,9 +40,9 @@ func TestManyClients(t *testing.T) {
 func checkUnderLoad(t *testing.T, dial dialer, providers []*tapestry.Node, requests int) {
 	const clients = 200
 	content := provideContent(t, providers)
-	before := heap()
+	before := heapInUse()
 	var running sync.WaitGroup
-	for name, abuse := range map[string]func(net.Conn) error{"slow": readNothing(content[0]), "half open": sayHalf, "huge": sendHuge, "garbage": sendGarbage} {
+	for name, abuse := range map[string]func(net.Conn) error{"slow": readNothing(content[0]), "half open": sendPartialHeader, "huge": sendHuge, "garbage": sendGarbage} {
 		running.Go(func() {
 			if err := onNewConn(t.Context(), dial, abuse); err != nil {
 				t.Errorf("%s client: %v", name, err)
@@ -65,7 +65,7 @@ func checkUnderLoad(t *testing.T, dial dialer, providers []*tapestry.Node, reque
 	}
 	running.Wait()
 	client.CloseIdleConnections()
-	took, grown := time.Since(start), heap()-before
+	took, grown := time.Since(start), heapInUse()-before
 	slices.Sort(latencies)
 	t.Logf("%d responses in %v: p50 %v, p99 %v; the heap has grown by %d MiB",
 		len(latencies), took, latencies[len(latencies)/2], latencies[len(latencies)*99/100], grown>>20)
@@ -77,7 +77,7 @@ func checkUnderLoad(t *testing.T, dial dialer, providers []*tapestry.Node, reque
 // provideContent has every node provide the same 50 CIDs, and returns them.
 func provideContent(t *testing.T, nodes []*tapestry.Node) (content []cid.Cid) {
 	for i := range 50 {
-		content = append(content, named(t, fmt.Sprint("content ", i)))
+		content = append(content, cidOf(t, fmt.Sprint("content ", i)))
 		for _, n := range nodes {
 			if err := n.Routing().Provide(t.Context(), content[i], true); err != nil {
 				t.Fatal(err)
@@ -87,11 +87,11 @@ func provideContent(t *testing.T, nodes []*tapestry.Node) (content []cid.Cid) {
 	return content
 }
 
-// heap returns how many bytes are in use after garbage collection.
-func heap() int64 {
+// heapInUse returns the size of the live heap in bytes.
+func heapInUse() int64 {
 	var m runtime.MemStats
 	runtime.GC()
-	runtime.GC() // pools keep their contents for one more collection
+	runtime.GC() // sync.Pool contents survive one collection
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
 }
@@ -129,7 +129,7 @@ func onNewConn(ctx context.Context, dial dialer, client func(net.Conn) error) er
 	return client(c)
 }
 
-// readNothing asks for long answers and does not read them.
+// readNothing returns a client that sends many requests and never reads the responses.
 func readNothing(content cid.Cid) func(net.Conn) error {
 	return func(c net.Conn) error {
 		for range 100 {
@@ -145,16 +145,16 @@ func readNothing(content cid.Cid) func(net.Conn) error {
 	}
 }
 
-// sayHalf sends half of a header. The server must close the connection.
-func sayHalf(c net.Conn) error {
+// sendPartialHeader sends an incomplete request header. The server must close the connection.
+func sendPartialHeader(c net.Conn) error {
 	if _, err := io.WriteString(c, "GET /routing/v1/providers/x HTTP/1.1\r\nHost:"); err != nil {
 		return err
 	}
 	_, err := io.ReadAll(c)
-	return err // a deadline means that the server has not closed the connection
+	return err // a timeout here means that the server kept the connection open
 }
 
-// sendHuge sends an endless body. The server must refuse it after a small part.
+// sendHuge sends a body of 1 TiB. The server must reject it after reading a small part.
 func sendHuge(c net.Conn) error {
 	const size = 1 << 40
 	_, err := fmt.Fprintf(c, "POST /tapestry/v1/objects HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer secret\r\nContent-Length: %d\r\n\r\n{\"app\":\"", size)

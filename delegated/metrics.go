@@ -11,15 +11,15 @@ import (
 	"github.com/slok/go-http-metrics/middleware/std"
 )
 
-// metricsPrefix is the prefix of the metrics of boxo's server. This package counts them itself,
-// because that server does not see all requests, nor the final status.
+// metricsPrefix is the metric name prefix that boxo's server uses. This package records the same
+// metrics itself, because boxo's server sees neither all requests nor their final status.
 const metricsPrefix = "delegated_routing_server"
 
 // meter counts and times requests by handler, method and status.
 type meter struct{ middleware.Middleware }
 
-// newMeter registers the metrics. Like boxo, it puts a number into their names for a second
-// service in the same registry.
+// newMeter registers the metrics with r. If another service has already registered them, it appends
+// a number to the prefix, as boxo does.
 func newMeter(r prometheus.Registerer) (meter, error) {
 	for i := 1; ; i++ {
 		prefix := metricsPrefix
@@ -40,18 +40,18 @@ func newMeter(r prometheus.Registerer) (meter, error) {
 	}
 }
 
-// measure measures h's requests under the given path.
+// measure wraps h to record its requests, with path as the handler label.
 func (m meter) measure(path string, h http.Handler) http.Handler {
 	return std.Handler(path, m.Middleware, h)
 }
 
-// safeRegisterer is a Registerer that keeps an error instead of panicking.
+// safeRegisterer is a Registerer whose MustRegister stores the error instead of panicking.
 type safeRegisterer struct {
 	prometheus.Registerer
 	err error
 }
 
-// MustRegister registers collectors up to the first error.
+// MustRegister registers the collectors, stopping at the first error.
 func (a *safeRegisterer) MustRegister(all ...prometheus.Collector) {
 	for _, c := range all {
 		if a.err == nil {

@@ -18,8 +18,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/delegated"
 )
 
-// counted lists how often each answer was given: "METHOD path status: times".
-func counted(t *testing.T, r *prometheus.Registry) (all []string) {
+// requestCounts returns the request counts in r as sorted lines of the form "METHOD path status:
+// count".
+func requestCounts(t *testing.T, r *prometheus.Registry) (all []string) {
 	t.Helper()
 	families, err := r.Gather()
 	if err != nil {
@@ -41,18 +42,18 @@ func counted(t *testing.T, r *prometheus.Registry) (all []string) {
 	return all
 }
 
-// The metrics count every request of Delegated Routing V1, with the status that the client got.
-func TestMetricsCountWhatClientsGet(t *testing.T) {
+// The metrics count every Delegated Routing V1 request under the status that the client received.
+func TestMetricsCountFinalStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 3, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40))
+		nodes := newOverlay(t, 3, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40))
 		registry := prometheus.NewRegistry()
 		s := serve(t, nodes[2], delegated.Config{Registry: registry})
-		c, _ := guest(t, s, 1, "/ip4/203.0.113.5/tcp/4001")
+		c, _ := newGuest(t, s, 1, "/ip4/203.0.113.5/tcp/4001")
 		//lint:ignore SA1019 it is what Kubo's custom routers send
-		if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{named(t, "a")}, time.Hour); err != nil {
+		if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{cidOf(t, "a")}, time.Hour); err != nil {
 			t.Fatal(err)
 		}
-		key, rec := nameRecord(t, 1)
+		key, rec := ipnsRecord(t, 1)
 		own, err := ipns.NameFromRoutingKey([]byte(key))
 		if err != nil {
 			t.Fatal(err)
@@ -61,21 +62,21 @@ func TestMetricsCountWhatClientsGet(t *testing.T) {
 		another := ipns.NameFromPeer(peerOf(nodes[0])).String()
 		want := map[string]int{}
 		for _, q := range []struct{ method, path, handler, body string }{
-			{"PUT", put, put, "{"},
+			{"PUT", providePath, providePath, "{"},
 			{"PUT", "/routing/v1/ipns/" + own.String(), "/routing/v1/ipns/{cid}", string(rec)},
 			{"PUT", "/routing/v1/ipns/" + another, "/routing/v1/ipns/{cid}", string(rec)},
 			{"GET", "/routing/v1/ipns/" + another, "/routing/v1/ipns/{cid}", ""},
-			{"GET", "/routing/v1/providers/" + named(t, "a").String(), "/routing/v1/providers/{cid}", ""},
-			{"GET", "/routing/v1/peers/" + nobody.String(), "/routing/v1/peers/{peer-id}", ""},
+			{"GET", "/routing/v1/providers/" + cidOf(t, "a").String(), "/routing/v1/providers/{cid}", ""},
+			{"GET", "/routing/v1/peers/" + unknownPeer.String(), "/routing/v1/peers/{peer-id}", ""},
 		} {
-			r := s.ask(q.method, q.path, q.body, record)
+			r := s.request(q.method, q.path, q.body, record)
 			if r.status >= 500 {
 				t.Errorf("%s %s: %d %s", q.method, q.path, r.status, r.body)
 			}
 			want[fmt.Sprintf("%s %s %d: 1", q.method, q.handler, r.status)]++
 		}
 		want["PUT /routing/v1/providers/ 200: 1"]++
-		if got := counted(t, registry); !slices.Equal(got, slices.Sorted(maps.Keys(want))) {
+		if got := requestCounts(t, registry); !slices.Equal(got, slices.Sorted(maps.Keys(want))) {
 			t.Errorf("counted\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(slices.Sorted(maps.Keys(want)), "\n"))
 		}
 		if _, err := delegated.New(nodes[2], delegated.Config{Registry: registry}); err != nil {

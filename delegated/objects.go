@@ -18,13 +18,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// objects serves /tapestry/v1/objects, for the objects of any application.
+// objects serves /tapestry/v1/objects, which locates, publishes and withdraws objects of any
+// application.
 type objects struct {
 	node *tapestry.Node
 	cfg  Config
 }
 
-// ObjectsRequest asks the node to publish objects, or to withdraw them.
+// ObjectsRequest is the body of a request to publish or withdraw objects.
 type ObjectsRequest struct {
 	App     tapestry.AppID `json:"app"`     // default: tapestry.ProvidersApp
 	Objects []string       `json:"objects"` // GUIDs, CIDs or multihashes, at most MaxObjects
@@ -32,13 +33,13 @@ type ObjectsRequest struct {
 
 // ObjectsReply is the result of an ObjectsRequest.
 type ObjectsReply struct {
-	Done   int       `json:"done"` // how many objects were published or withdrawn
+	Done   int       `json:"done"` // number of objects published or withdrawn
 	Failed []Failure `json:"failed"`
-	More   int       `json:"more"` // how many more have failed
+	More   int       `json:"more"` // number of failures omitted from Failed
 	tapestry.Cost
 }
 
-// Failure is an object that was not published or not withdrawn, and why.
+// Failure reports why an object could not be published or withdrawn.
 type Failure struct {
 	Object string `json:"object"`
 	Reason string `json:"reason"`
@@ -50,7 +51,7 @@ type ReplicasReply struct {
 	Replicas []Replica     `json:"replicas"`
 }
 
-// Replica is a server of an object, as the node sees it.
+// Replica describes a server of an object, as seen from this node.
 type Replica struct {
 	ID    tapestry.ID `json:"id"`
 	Peer  string      `json:"peer"`
@@ -58,28 +59,30 @@ type Replica struct {
 	proximity
 }
 
-// write handles requests that need the token. do publishes or withdraws the objects.
+// write returns a handler that checks the bearer token and then calls do to publish or withdraw the
+// requested objects.
 func (o *objects) write(do func(context.Context, tapestry.AppID, []tapestry.GUID, tapestry.BulkOption) (ObjectsReply, []tapestry.Failure, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if status, why := o.mayWrite(r); status != 0 {
+		if status, why := o.authorize(r); status != 0 {
 			if status == http.StatusUnauthorized {
 				w.Header().Set("WWW-Authenticate", "Bearer")
 			}
 			http.Error(w, why, status)
 			return
 		}
-		late := time.Now().Add(publishTime)
-		ctx, cancel := context.WithDeadline(r.Context(), late)
+		deadline := time.Now().Add(publishTimeout)
+		ctx, cancel := context.WithDeadline(r.Context(), deadline)
 		defer cancel()
-		// The server's limit for slow clients would be too short here. Some writers have no deadlines.
-		_ = http.NewResponseController(w).SetWriteDeadline(late.Add(writeTime))
+		// Extend the server's write timeout, which is too short for a bulk operation. The error is
+		// ignored because some writers do not support deadlines.
+		_ = http.NewResponseController(w).SetWriteDeadline(deadline.Add(writeTimeout))
 		q, guids, names, err := readObjects(r)
 		if err != nil {
 			writeError(w, err)
 			return
 		}
 		if slices.Contains(o.cfg.Except, q.App) {
-			http.Error(w, fmt.Sprintf("the application %s is not published over HTTP", q.App), http.StatusForbidden)
+			http.Error(w, fmt.Sprintf("objects of application %s cannot be published over HTTP", q.App), http.StatusForbidden)
 			return
 		}
 		tried := make(map[tapestry.GUID]bool, len(guids))
@@ -88,11 +91,12 @@ func (o *objects) write(do func(context.Context, tapestry.AppID, []tapestry.GUID
 			writeError(w, err)
 			return
 		}
-		writeJSON(w, reply.with(append(failed, untried(guids, tried, err)...), names))
+		writeJSON(w, reply.withFailures(append(failed, untried(guids, tried, err)...), names))
 	}
 }
 
-// untried returns a failure for each object that was not tried because of err.
+// untried returns a failure for each object that was not attempted because err aborted the
+// operation.
 func untried(guids []tapestry.GUID, tried map[tapestry.GUID]bool, err error) (failed []tapestry.Failure) {
 	for _, g := range guids {
 		if err != nil && !tried[g] {
@@ -102,9 +106,9 @@ func untried(guids []tapestry.GUID, tried map[tapestry.GUID]bool, err error) (fa
 	return failed
 }
 
-// with returns r with the objects that have failed, under the names that the client gave them.
-// It lists at most tapestry.MaxFailures.
-func (r ObjectsReply) with(failed []tapestry.Failure, names map[tapestry.GUID]string) ObjectsReply {
+// withFailures returns r with the failures added, each under the object name from the request. It
+// lists at most tapestry.MaxFailures and counts the rest in More.
+func (r ObjectsReply) withFailures(failed []tapestry.Failure, names map[tapestry.GUID]string) ObjectsReply {
 	listed := min(len(failed), tapestry.MaxFailures)
 	r.Failed, r.More = []Failure{}, r.More+len(failed)-listed
 	for _, f := range failed[:listed] {
@@ -116,30 +120,31 @@ func (r ObjectsReply) with(failed []tapestry.Failure, names map[tapestry.GUID]st
 	return r
 }
 
-// mayWrite checks the token of a request. It returns status 0 if the request may publish.
-func (o *objects) mayWrite(r *http.Request) (status int, why string) {
+// authorize checks the request's bearer token. It returns status 0 if the request is authorized,
+// and otherwise an HTTP status and a message.
+func (o *objects) authorize(r *http.Request) (status int, why string) {
 	token := o.cfg.CurrentToken()
 	if token == "" {
-		return http.StatusForbidden, "nobody can publish over HTTP here: the service was given no token"
+		return http.StatusForbidden, "publishing over HTTP is disabled: no token is configured"
 	}
-	scheme, shown, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ")
-	// Clients that send the contents of a file may send its quotes or byte-order mark, too.
-	if !strings.EqualFold(scheme, "Bearer") || !sameToken(shown, token) && !sameToken(input.Unquote(shown), token) {
-		return http.StatusUnauthorized, "want the header Authorization: Bearer and the token of this service"
+	scheme, presented, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ")
+	// A client that reads the token from a file may include the file's quotes or byte-order mark.
+	if !strings.EqualFold(scheme, "Bearer") || !sameToken(presented, token) && !sameToken(input.Unquote(presented), token) {
+		return http.StatusUnauthorized, "missing or invalid token: want the header Authorization: Bearer TOKEN"
 	}
 	return 0, ""
 }
 
-// sameToken compares in constant time, so that clients cannot guess a token bit by bit.
-func sameToken(shown, token string) bool {
-	have, want := sha256.Sum256([]byte(shown)), sha256.Sum256([]byte(token))
+// sameToken compares two tokens in constant time, to prevent timing attacks.
+func sameToken(presented, token string) bool {
+	have, want := sha256.Sum256([]byte(presented)), sha256.Sum256([]byte(token))
 	return subtle.ConstantTimeCompare(have[:], want[:]) == 1
 }
 
 // errRequest marks the errors of invalid requests.
 var errRequest = errors.New("request")
 
-var errSlowBody = errors.New("the body of the request did not arrive in time")
+var errSlowBody = errors.New("timed out reading the request body")
 
 func readObjects(r *http.Request) (q ObjectsRequest, guids []tapestry.GUID, names map[tapestry.GUID]string, err error) {
 	if err := input.JSON(r.Body, &q, true); err != nil {
@@ -147,9 +152,9 @@ func readObjects(r *http.Request) (q ObjectsRequest, guids []tapestry.GUID, name
 	}
 	switch {
 	case len(q.Objects) == 0:
-		return q, nil, nil, fmt.Errorf("%w: objects: none is named", errRequest)
+		return q, nil, nil, fmt.Errorf("%w: objects: the list is empty", errRequest)
 	case len(q.Objects) > MaxObjects:
-		return q, nil, nil, fmt.Errorf("%w: objects: %d, at most %d at once", errRequest, len(q.Objects), MaxObjects)
+		return q, nil, nil, fmt.Errorf("%w: objects: %d, at most %d per request", errRequest, len(q.Objects), MaxObjects)
 	case q.App == "":
 		q.App = tapestry.ProvidersApp
 	}
@@ -159,7 +164,7 @@ func readObjects(r *http.Request) (q ObjectsRequest, guids []tapestry.GUID, name
 		if err != nil {
 			return q, nil, nil, fmt.Errorf("%w: objects[%d]: %w", errRequest, i, err)
 		}
-		if _, twice := names[g]; !twice {
+		if _, duplicate := names[g]; !duplicate {
 			guids = append(guids, g)
 			names[g] = name
 		}
@@ -177,7 +182,8 @@ func (o *objects) withdraw(ctx context.Context, app tapestry.AppID, gs []tapestr
 	return ObjectsReply{Done: r.Withdrawn, More: r.More, Cost: r.Cost}, r.Failed, err
 }
 
-// locate lists the servers of an object. Options are ?app=NAME&limit=N&zone=LABEL&local=true.
+// locate responds with the servers of an object. The query parameters are app=NAME, limit=N,
+// zone=LABEL and local=true.
 func (o *objects) locate(w http.ResponseWriter, r *http.Request) {
 	query, app := r.URL.Query(), tapestry.ProvidersApp
 	if query.Has("app") {
@@ -193,15 +199,15 @@ func (o *objects) locate(w http.ResponseWriter, r *http.Request) {
 		writeError(w, fmt.Errorf("%w: %w", errRequest, err))
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), routingTime)
+	ctx, cancel := context.WithTimeout(r.Context(), routingTimeout)
 	defer cancel()
-	reply, v := ReplicasReply{GUID: g, Replicas: []Replica{}}, new(answerInfo)
+	reply, v := ReplicasReply{GUID: g, Replicas: []Replica{}}, new(resultInfo)
 	for replica, err := range o.node.LocateObject(ctx, g, app, opts...) {
 		if err != nil {
 			writeError(w, err)
 			return
 		}
-		v.found(replica.Expires)
+		v.add(replica.Expires)
 		reply.Replicas = append(reply.Replicas, replicaOf(replica))
 	}
 	w.Header().Set("Cache-Control", cacheControl(time.Until(v.expires)))
@@ -212,7 +218,7 @@ func locateOptions(query url.Values) (opts []tapestry.LocateOption, err error) {
 	if text := query.Get("limit"); text != "" {
 		limit, err := strconv.Atoi(text)
 		if err != nil {
-			return nil, fmt.Errorf("limit: %q is no number", text)
+			return nil, fmt.Errorf("limit: %q is not a number", text)
 		}
 		opts = append(opts, tapestry.Limit(limit))
 	}
@@ -239,7 +245,7 @@ func replicaOf(r tapestry.Replica) Replica {
 	return to
 }
 
-// writeError answers a request that has failed.
+// writeError writes the error response for err.
 func writeError(w http.ResponseWriter, err error) {
 	status, retry := statusOf(err)
 	var large *http.MaxBytesError
@@ -251,13 +257,13 @@ func writeError(w http.ResponseWriter, err error) {
 	case errors.Is(err, errRequest):
 		status = http.StatusBadRequest
 	}
-	retryAfter(w.Header(), retry)
+	setRetryAfter(w.Header(), retry)
 	w.Header().Set("Cache-Control", "no-store")
 	http.Error(w, publicError(err).Error(), status)
 }
 
 func writeJSON(w http.ResponseWriter, a any) {
 	w.Header().Set("Content-Type", "application/json")
-	// An error means that the client has closed its connection, and nobody is left to tell.
+	// Encode fails only if the client has disconnected, so the error is ignored.
 	_ = json.NewEncoder(w).Encode(a)
 }

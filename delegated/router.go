@@ -17,10 +17,11 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// peerAge is how long a peer's own record may be cached. No lease says when it ends.
-const peerAge = time.Minute
+// peerTTL is how long clients may cache a peer's addresses. It is fixed because peer records,
+// unlike provider records, have no lease.
+const peerTTL = time.Minute
 
-// router answers the questions of boxo's server from a node.
+// router adapts a node to the DelegatedRouter interface of boxo's server.
 type router struct {
 	locate  func(ctx context.Context, g tapestry.GUID, app tapestry.AppID, opts ...tapestry.LocateOption) iter.Seq2[tapestry.Replica, error]
 	routing *tapestry.Routing
@@ -28,12 +29,13 @@ type router struct {
 
 var _ server.DelegatedRouter = (*router)(nil)
 
-// FindProviders returns servers as soon as the overlay names them.
+// FindProviders streams the servers of c as the lookup finds them.
 func (r *router) FindProviders(ctx context.Context, c cid.Cid, _ int) (results.ResultIter[types.Record], error) {
 	next, stop := iter.Pull2(r.locate(ctx, tapestry.GUIDFromMultihash(c.Hash()), tapestry.ProvidersApp, tapestry.All()))
-	p := &providers{next: next, stop: stop, answerInfo: answerInfoOf(ctx)}
-	// Wait for the first result: before anything is sent, an error can still set the status.
-	if p.ahead = p.Next(); !p.ahead {
+	p := &providerIter{next: next, stop: stop, info: resultInfoFrom(ctx)}
+	// Wait for the first result, so that an early error can still determine the HTTP status.
+	p.ahead = p.Next()
+	if !p.ahead {
 		stop()
 		return results.FromSlice[results.Result[types.Record]](nil), nil
 	}
@@ -44,16 +46,16 @@ func (r *router) FindProviders(ctx context.Context, c cid.Cid, _ int) (results.R
 	return p, nil
 }
 
-// providers are the results of one search. The search goes on as they are read.
-type providers struct {
-	next       func() (tapestry.Replica, error, bool)
-	stop       func()
-	answerInfo *answerInfo
-	current    results.Result[types.Record]
-	ahead      bool // current is the result of a Next that is still to come
+// providerIter iterates over the results of one lookup. The lookup advances as results are read.
+type providerIter struct {
+	next    func() (tapestry.Replica, error, bool)
+	stop    func()
+	info    *resultInfo
+	current results.Result[types.Record]
+	ahead   bool // current was read ahead; the next call of Next returns it
 }
 
-func (p *providers) Next() bool {
+func (p *providerIter) Next() bool {
 	if p.ahead {
 		p.ahead = false
 		return true
@@ -63,26 +65,26 @@ func (p *providers) Next() bool {
 	case !ok || errors.Is(err, tapestry.ErrNotFound):
 		return false
 	case err != nil:
-		p.current = results.Result[types.Record]{Err: p.answerInfo.failed(err)}
+		p.current = results.Result[types.Record]{Err: p.info.fail(err)}
 	default:
-		p.answerInfo.found(replica.Expires)
+		p.info.add(replica.Expires)
 		p.current = results.Result[types.Record]{Val: recordOf(replica)}
 	}
 	return true
 }
 
-func (p *providers) Val() results.Result[types.Record] { return p.current }
+func (p *providerIter) Val() results.Result[types.Record] { return p.current }
 
-func (p *providers) Close() error {
+func (p *providerIter) Close() error {
 	p.stop()
 	return nil
 }
 
-// proximity is the field tapestry of a peer record, which the standard does not have.
+// proximity is the non-standard "tapestry" field of a peer record.
 type proximity struct {
-	RTTMs    float64    `json:"rttMs"`          // round trip time from this node
-	Measured bool       `json:"measured"`       // measured, not estimated
-	Zone     string     `json:"zone,omitempty"` // as the server says
+	RTTMs    float64    `json:"rttMs"`          // round-trip time from this node
+	Measured bool       `json:"measured"`       // false if RTTMs is an estimate
+	Zone     string     `json:"zone,omitempty"` // as reported by the server
 	Expires  *time.Time `json:"expires,omitempty"`
 }
 
@@ -97,14 +99,14 @@ func proximityOf(r tapestry.Replica) proximity {
 
 func recordOf(r tapestry.Replica) *types.PeerRecord {
 	rec := peerRecord(r.Peer)
-	if text, err := json.Marshal(proximityOf(r)); err == nil { // it always can
+	if text, err := json.Marshal(proximityOf(r)); err == nil { // cannot fail
 		rec.Extra = map[string]json.RawMessage{"tapestry": text}
 	}
 	return rec
 }
 
-// peerRecord makes a record of a peer. It has no protocols, because nobody has said which ones
-// the peer offers.
+// peerRecord converts p to a peer record. Protocols is left empty, because the overlay does not
+// know which transfer protocols a peer supports.
 func peerRecord(p peer.AddrInfo) *types.PeerRecord {
 	rec := &types.PeerRecord{Schema: types.SchemaPeer, ID: &p.ID, Addrs: []types.Multiaddr{}}
 	for _, a := range p.Addrs {
@@ -113,11 +115,11 @@ func peerRecord(p peer.AddrInfo) *types.PeerRecord {
 	return rec
 }
 
-// FindPeers returns what a member of the overlay says about itself.
+// FindPeers returns the addresses that peer p advertises in the overlay.
 func (r *router) FindPeers(ctx context.Context, p peer.ID, _ int) (results.ResultIter[*types.PeerRecord], error) {
 	info, err := r.routing.FindPeer(ctx, p)
 	if err != nil {
-		return nil, answerInfoOf(ctx).failed(err)
+		return nil, resultInfoFrom(ctx).fail(err)
 	}
 	return peersFound(ctx, info), nil
 }
@@ -126,7 +128,7 @@ func (r *router) FindPeers(ctx context.Context, p peer.ID, _ int) (results.Resul
 func (r *router) GetClosestPeers(ctx context.Context, key cid.Cid) (results.ResultIter[*types.PeerRecord], error) {
 	closest, err := r.routing.ClosestPeers(ctx, key)
 	if err != nil {
-		return nil, answerInfoOf(ctx).failed(err)
+		return nil, resultInfoFrom(ctx).fail(err)
 	}
 	return peersFound(ctx, closest...), nil
 }
@@ -134,7 +136,7 @@ func (r *router) GetClosestPeers(ctx context.Context, key cid.Cid) (results.Resu
 func peersFound(ctx context.Context, infos ...peer.AddrInfo) results.ResultIter[*types.PeerRecord] {
 	var found []results.Result[*types.PeerRecord]
 	for _, info := range infos {
-		answerInfoOf(ctx).found(time.Now().Add(peerAge))
+		resultInfoFrom(ctx).add(time.Now().Add(peerTTL))
 		found = append(found, results.Result[*types.PeerRecord]{Val: peerRecord(info)})
 	}
 	return results.FromSlice(found)
@@ -144,7 +146,7 @@ func peersFound(ctx context.Context, infos ...peer.AddrInfo) results.ResultIter[
 func (r *router) GetIPNS(ctx context.Context, name ipns.Name) (*ipns.Record, error) {
 	raw, err := r.routing.GetValue(ctx, string(name.RoutingKey()))
 	if err != nil {
-		return nil, answerInfoOf(ctx).failed(err)
+		return nil, resultInfoFrom(ctx).fail(err)
 	}
 	return ipns.UnmarshalRecord(raw)
 }
@@ -155,12 +157,13 @@ func (r *router) PutIPNS(ctx context.Context, name ipns.Name, record *ipns.Recor
 	if err == nil {
 		err = r.routing.PutValue(ctx, string(name.RoutingKey()), raw)
 	}
-	return answerInfoOf(ctx).failed(err)
+	return resultInfoFrom(ctx).fail(err)
 }
 
-// ProvideBitswap is never called: provide takes such requests, and keeps what was signed.
+// ProvideBitswap is never called: the provide handler serves these requests itself, because it
+// needs the signed payload verbatim.
 //
-//lint:ignore SA1019 boxo's interface demands it
+//lint:ignore SA1019 required by boxo's interface
 func (r *router) ProvideBitswap(ctx context.Context, _ *server.BitswapWriteProvideRequest) (time.Duration, error) {
-	return 0, answerInfoOf(ctx).failed(routing.ErrNotSupported)
+	return 0, resultInfoFrom(ctx).fail(routing.ErrNotSupported)
 }

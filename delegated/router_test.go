@@ -22,20 +22,21 @@ import (
 
 const someCID = "/routing/v1/providers/bafkreidcd7frenco2m6ch7mny63wztgztv3q6fctaffgowkro6kljre5ei"
 
-// search is an overlay that names a number of servers, and then returns err if it is not nil.
-type search struct {
+// fakeLookup is a stub for LocateObject. It yields the given number of servers, each expiring after
+// ttl, and then err if that is not nil.
+type fakeLookup struct {
 	servers int
-	left    time.Duration
+	ttl     time.Duration
 	err     error
-	asked   int // how many servers were asked for
+	yielded int // number of servers yielded so far
 }
 
-func (s *search) locate(context.Context, tapestry.GUID, tapestry.AppID, ...tapestry.LocateOption) iter.Seq2[tapestry.Replica, error] {
+func (s *fakeLookup) locate(context.Context, tapestry.GUID, tapestry.AppID, ...tapestry.LocateOption) iter.Seq2[tapestry.Replica, error] {
 	return func(yield func(tapestry.Replica, error) bool) {
 		for i := range s.servers {
-			s.asked++
-			r := tapestry.Replica{Peer: peer.AddrInfo{ID: peer.ID("\x00\x01" + string(rune('a'+i%26)))}, Expires: time.Now().Add(s.left)}
-			if s.left == 0 {
+			s.yielded++
+			r := tapestry.Replica{Peer: peer.AddrInfo{ID: peer.ID("\x00\x01" + string(rune('a'+i%26)))}, Expires: time.Now().Add(s.ttl)}
+			if s.ttl == 0 {
 				r.Expires = time.Time{}
 			}
 			if !yield(r, nil) {
@@ -48,8 +49,8 @@ func (s *search) locate(context.Context, tapestry.GUID, tapestry.AppID, ...tapes
 	}
 }
 
-func (s *search) ask(form string) *httptest.ResponseRecorder {
-	h := withAnswerInfo(server.Handler(&router{locate: s.locate}, server.WithRecordsLimit(MaxRecords),
+func (s *fakeLookup) get(form string) *httptest.ResponseRecorder {
+	h := withResultInfo(server.Handler(&router{locate: s.locate}, server.WithRecordsLimit(MaxRecords),
 		server.WithStreamingRecordsLimit(MaxStreamed), server.WithPrometheusRegistry(prometheus.NewRegistry())), http.StatusUnprocessableEntity)
 	r := httptest.NewRequest(http.MethodGet, someCID, nil)
 	r.Header.Set("Accept", form)
@@ -58,24 +59,24 @@ func (s *search) ask(form string) *httptest.ResponseRecorder {
 	return w
 }
 
-// An answer has room for a limited number of servers. Then the search ends.
-func TestAnswersEndWhenTheyAreFull(t *testing.T) {
-	for form, most := range map[string]int{"application/json": MaxRecords, "application/x-ndjson": MaxStreamed} {
-		s := &search{servers: 5000, left: time.Minute}
-		w := s.ask(form)
-		if got := strings.Count(w.Body.String(), `"Schema"`); got != most || s.asked > most+1 {
-			t.Errorf("%s: %d records of %d looked for, want %d", form, got, s.asked, most)
+// A response holds a limited number of records, and the lookup stops when that limit is reached.
+func TestProvidersRecordLimit(t *testing.T) {
+	for form, limit := range map[string]int{"application/json": MaxRecords, "application/x-ndjson": MaxStreamed} {
+		s := &fakeLookup{servers: 5000, ttl: time.Minute}
+		w := s.get(form)
+		if got := strings.Count(w.Body.String(), `"Schema"`); got != limit || s.yielded > limit+1 {
+			t.Errorf("%s: %d records of %d yielded, want %d", form, got, s.yielded, limit)
 		}
-		s.servers = most - 1
-		if got := strings.Count(s.ask(form).Body.String(), `"Schema"`); got != most-1 {
-			t.Errorf("%s: %d records of %d", form, got, most-1)
+		s.servers = limit - 1
+		if got := strings.Count(s.get(form).Body.String(), `"Schema"`); got != limit-1 {
+			t.Errorf("%s: %d records of %d", form, got, limit-1)
 		}
 	}
 }
 
-// A search that fails before its first result returns the error. One that fails later returns
-// what it has found.
-func TestASearchThatFails(t *testing.T) {
+// A lookup that fails before its first result produces an error status. A lookup that fails later
+// returns the results found so far.
+func TestProvidersLookupErrors(t *testing.T) {
 	for _, test := range []struct {
 		err    error
 		status int
@@ -87,20 +88,20 @@ func TestASearchThatFails(t *testing.T) {
 		{errors.New("x"), 500, ""},
 	} {
 		for _, form := range []string{"application/json", "application/x-ndjson"} {
-			w := (&search{err: &tapestry.OpError{Op: "locate", Err: test.err}}).ask(form)
+			w := (&fakeLookup{err: &tapestry.OpError{Op: "locate", Err: test.err}}).get(form)
 			if w.Code != test.status || w.Header().Get("Retry-After") != test.retry {
 				t.Errorf("%v as %s: %d, Retry-After %q", test.err, form, w.Code, w.Header().Get("Retry-After"))
 			}
 		}
 	}
-	w := (&search{servers: 3, left: time.Minute, err: tapestry.ErrUnknown}).ask("application/x-ndjson")
+	w := (&fakeLookup{servers: 3, ttl: time.Minute, err: tapestry.ErrUnknown}).get("application/x-ndjson")
 	if w.Code != 200 || strings.Count(w.Body.String(), `"Schema"`) != 3 {
 		t.Errorf("after three were found: %d %s", w.Code, w.Body)
 	}
 }
 
-// An answer may be cached until the first of its leases ends, and no longer.
-func TestWhatMayBeCached(t *testing.T) {
+// A response may be cached only until the earliest lease of its records expires.
+func TestProvidersCacheControl(t *testing.T) {
 	for left, want := range map[time.Duration]string{
 		105*time.Second + 900*time.Millisecond: "public, max-age=90, stale-while-revalidate=15, stale-if-error=15",
 		10*time.Second + 900*time.Millisecond:  "public, max-age=5, stale-while-revalidate=5, stale-if-error=5",
@@ -108,14 +109,14 @@ func TestWhatMayBeCached(t *testing.T) {
 		0:                                      "no-cache",
 	} {
 		for _, form := range []string{"application/json", "application/x-ndjson"} {
-			if got := (&search{servers: 2, left: left}).ask(form).Header().Get("Cache-Control"); got != want {
+			if got := (&fakeLookup{servers: 2, ttl: left}).get(form).Header().Get("Cache-Control"); got != want {
 				t.Errorf("%v left, as %s: %s, want %s", left, form, got, want)
 			}
 		}
 	}
 }
 
-func TestClientsAreToldApartByTheirNetworks(t *testing.T) {
+func TestClientOfGroupsAddressesByPrefix(t *testing.T) {
 	of := func(addr string) string {
 		return clientOf(&http.Request{RemoteAddr: addr}).String()
 	}
@@ -129,8 +130,8 @@ func TestClientsAreToldApartByTheirNetworks(t *testing.T) {
 	}
 }
 
-// Each record is sent as soon as it is known, whether compressed or not.
-func TestRecordsComeAsTheyAreKnown(t *testing.T) {
+// Each record is flushed to the client as soon as it is found, with or without compression.
+func TestProvidersAreStreamed(t *testing.T) {
 	compress, err := httpcompression.DefaultAdapter(httpcompression.MinSize(0))
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +147,7 @@ func TestRecordsComeAsTheyAreKnown(t *testing.T) {
 				}
 			}
 		}
-		s := httptest.NewServer(compress(withAnswerInfo(server.Handler(&router{locate: slow}, server.WithPrometheusRegistry(prometheus.NewRegistry())), http.StatusUnprocessableEntity)))
+		s := httptest.NewServer(compress(withResultInfo(server.Handler(&router{locate: slow}, server.WithPrometheusRegistry(prometheus.NewRegistry())), http.StatusUnprocessableEntity)))
 		r, err := http.NewRequest(http.MethodGet, s.URL+someCID, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -167,7 +168,7 @@ func TestRecordsComeAsTheyAreKnown(t *testing.T) {
 		if !lines.Scan() || !strings.Contains(lines.Text(), "Schema") {
 			t.Fatalf("%s: %q, %v", encoding, lines.Text(), lines.Err())
 		}
-		close(more) // the client has read the first record before the search goes on
+		close(more) // the first record has arrived, so let the lookup continue
 		if !lines.Scan() || lines.Scan() || lines.Err() != nil {
 			t.Errorf("%s: %q, %v", encoding, lines.Text(), lines.Err())
 		}

@@ -10,22 +10,22 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// The media types of a list of records, whole or as a stream.
+// Media types for a list of records: one JSON document, or a stream of newline-delimited JSON.
 const (
 	typeJSON   = "application/json"
 	typeNDJSON = "application/x-ndjson"
 )
 
-// routingV1 serves Delegated Routing V1 with boxo's server, and corrects where that differs from
-// the specification.
+// routingV1 returns the handler for Delegated Routing V1. It wraps boxo's server, and corrects that
+// server's deviations from the specification.
 func routingV1(n *tapestry.Node, metered meter) http.Handler {
 	boxo := server.Handler(&router{n.LocateObject, n.Routing()},
 		server.WithRecordsLimit(MaxRecords), server.WithStreamingRecordsLimit(MaxStreamed),
-		server.WithRoutingTimeout(routingTime), server.WithPrometheusRegistry(prometheus.NewRegistry()))
-	records, names, provider := asJSON(withAnswerInfo(boxo, http.StatusUnprocessableEntity)), withAnswerInfo(boxo, http.StatusBadRequest), provide(n)
+		server.WithRoutingTimeout(routingTimeout), server.WithPrometheusRegistry(prometheus.NewRegistry()))
+	records, names, provider := asJSON(withResultInfo(boxo, http.StatusUnprocessableEntity)), withResultInfo(boxo, http.StatusBadRequest), provide(n)
 	mux := http.NewServeMux()
 	for _, route := range []struct {
-		path, metered string // metered: the path as boxo's metrics name it
+		path, metered string // metered is the handler label in boxo's metrics
 		methods       map[string]http.Handler
 	}{
 		{"/routing/v1/providers/{cid}", "/routing/v1/providers/{cid}", map[string]http.Handler{http.MethodGet: records}},
@@ -34,19 +34,19 @@ func routingV1(n *tapestry.Node, metered meter) http.Handler {
 		{"/routing/v1/ipns/{name}", "/routing/v1/ipns/{cid}", map[string]http.Handler{http.MethodGet: names, http.MethodPut: names}},
 		{"/routing/v1/providers", "/routing/v1/providers/", map[string]http.Handler{http.MethodPut: provider}},
 		{"/routing/v1/providers/{$}", "/routing/v1/providers/", map[string]http.Handler{http.MethodPut: provider}},
-		{"/routing/v1/peers", "/routing/v1/peers/", nil}, // the specification has a PUT
+		{"/routing/v1/peers", "/routing/v1/peers/", nil}, // the specification's PUT is not implemented
 		{"/routing/v1/peers/{$}", "/routing/v1/peers/", nil},
 	} {
 		mux.Handle(route.path, metered.measure(route.metered, byMethod(route.methods)))
 	}
 	mux.HandleFunc("/routing/v1/", func(w http.ResponseWriter, r *http.Request) {
-		http.Error(w, r.URL.Path+" is no path of Delegated Routing V1", http.StatusBadRequest)
+		http.Error(w, r.URL.Path+" is not a path of Delegated Routing V1", http.StatusBadRequest)
 	})
 	return anyOrigin(mux)
 }
 
-// byMethod serves one path. HEAD is a GET without the body. A method that the path does not have
-// gets 501, as the specification demands, and not 405.
+// byMethod dispatches the requests for one path by HTTP method, treating HEAD as GET. An
+// unsupported method gets status 501 rather than 405, as the specification requires.
 func byMethod(methods map[string]http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		method := r.Method
@@ -66,8 +66,8 @@ func byMethod(methods map[string]http.Handler) http.Handler {
 	})
 }
 
-// asJSON answers with JSON unless the client asks for a stream. boxo's server would refuse other
-// media types.
+// asJSON rewrites the Accept header to JSON unless the client accepts NDJSON. Otherwise boxo's
+// server would reject clients that list only other media types.
 func asJSON(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		accept := typeJSON
@@ -80,17 +80,17 @@ func asJSON(h http.Handler) http.Handler {
 	})
 }
 
-// anyOrigin lets web pages of every origin read the answers. The headers are those of the
-// specification. Each answer has them, so that caches can share answers between pages.
+// anyOrigin adds the CORS headers of the specification, which allow any origin. They are set on
+// every response, so that caches can share responses between origins.
 func anyOrigin(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		head := w.Header()
-		head.Set("Access-Control-Allow-Origin", "*")
-		head.Set("Access-Control-Allow-Methods", "GET, PUT, OPTIONS")
-		head.Set("Access-Control-Expose-Headers", "Etag, Retry-After")
+		header := w.Header()
+		header.Set("Access-Control-Allow-Origin", "*")
+		header.Set("Access-Control-Allow-Methods", "GET, PUT, OPTIONS")
+		header.Set("Access-Control-Expose-Headers", "Etag, Retry-After")
 		if r.Method == http.MethodOptions {
-			head.Set("Access-Control-Allow-Headers", "*")
-			head.Set("Access-Control-Max-Age", "86400")
+			header.Set("Access-Control-Allow-Headers", "*")
+			header.Set("Access-Control-Max-Age", "86400")
 			w.WriteHeader(http.StatusNoContent)
 			return
 		}

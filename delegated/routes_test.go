@@ -9,16 +9,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/delegated"
 )
 
-// https://specs.ipfs.tech/routing/http-routing-v1/ and its IPIP-476 and IPIP-513.
-func TestStatusCodesAreThoseOfTheSpecification(t *testing.T) {
+// The expected status codes come from https://specs.ipfs.tech/routing/http-routing-v1/, IPIP-476
+// and IPIP-513.
+func TestStatusCodesFollowSpecification(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := world(t, 1)[0]
+		n := newOverlay(t, 1)[0]
 		s := serve(t, n, delegated.Config{})
-		content, me := named(t, "content").String(), peerOf(n).String()
+		content, me := cidOf(t, "content").String(), peerOf(n).String()
 		for _, test := range []struct {
-			method, path, head string
-			status             int
-			kind               string
+			method, path, header string
+			status               int
+			kind                 string
 		}{
 			{"GET", "/providers/" + content, "", 200, "application/json"},
 			{"HEAD", "/providers/" + content, "", 200, "application/json"},
@@ -41,15 +42,15 @@ func TestStatusCodesAreThoseOfTheSpecification(t *testing.T) {
 			{"POST", "/else", "", 400, "text/plain"},
 			{"OPTIONS", "/providers/" + content, "", 204, ""},
 		} {
-			if test.head == "" {
-				test.head = "Accept: */*"
+			if test.header == "" {
+				test.header = "Accept: */*"
 			}
-			r := s.ask(test.method, "/routing/v1"+test.path, "", test.head)
-			if r.status != test.status || !strings.HasPrefix(r.head.Get("Content-Type"), test.kind) {
-				t.Errorf("%s %s, %s: %d %v, want %d and %s", test.method, test.path, test.head, r.status, r.head, test.status, test.kind)
+			r := s.request(test.method, "/routing/v1"+test.path, "", test.header)
+			if r.status != test.status || !strings.HasPrefix(r.header.Get("Content-Type"), test.kind) {
+				t.Errorf("%s %s, %s: %d %v, want %d and %s", test.method, test.path, test.header, r.status, r.header, test.status, test.kind)
 			}
-			if r.head.Get("Access-Control-Allow-Origin") != "*" || r.head.Get("Access-Control-Allow-Methods") != "GET, PUT, OPTIONS" {
-				t.Errorf("%s %s: a page of another origin cannot read it: %v", test.method, test.path, r.head)
+			if r.header.Get("Access-Control-Allow-Origin") != "*" || r.header.Get("Access-Control-Allow-Methods") != "GET, PUT, OPTIONS" {
+				t.Errorf("%s %s: missing CORS headers: %v", test.method, test.path, r.header)
 			}
 			if test.method == http.MethodHead && r.body != "" {
 				t.Errorf("HEAD %s has the body %q", test.path, r.body)
@@ -58,14 +59,14 @@ func TestStatusCodesAreThoseOfTheSpecification(t *testing.T) {
 	})
 }
 
-// A program that traces its requests adds headers. Its browser first asks whether it may.
-func TestAPageMaySendHeadsOfItsOwn(t *testing.T) {
+// The CORS preflight allows custom request headers, such as those that tracing libraries add.
+func TestCORSAllowsCustomHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := serve(t, world(t, 1)[0], delegated.Config{})
-		r := s.ask(http.MethodOptions, "/routing/v1/providers/"+named(t, "content").String(), "",
+		s := serve(t, newOverlay(t, 1)[0], delegated.Config{})
+		r := s.request(http.MethodOptions, "/routing/v1/providers/"+cidOf(t, "content").String(), "",
 			"Origin: https://example.org", "Access-Control-Request-Method: GET", "Access-Control-Request-Headers: traceparent")
-		if r.status != http.StatusNoContent || r.head.Get("Access-Control-Allow-Headers") != "*" {
-			t.Errorf("%d %v", r.status, r.head)
+		if r.status != http.StatusNoContent || r.header.Get("Access-Control-Allow-Headers") != "*" {
+			t.Errorf("%d %v", r.status, r.header)
 		}
 	})
 }

@@ -18,29 +18,30 @@ import (
 )
 
 const (
-	seedTime = 3 * time.Second // how long the services may take to answer
-	maxSeeds = 16              // how many addresses of a name are asked
-	maxNode  = 64 << 10        // largest answer, in bytes
+	seedTimeout     = 3 * time.Second // timeout for the DNS lookup and all requests together
+	maxSeeds        = 16              // maximum number of addresses queried per host name
+	maxNodeResponse = 64 << 10        // maximum size of a response, in bytes
 )
 
-// Node is the answer of /tapestry/v1/node: the node's ID, and where it can be dialed.
+// Node is the response of /tapestry/v1/node: the node's ID, addresses and state.
 type Node struct {
 	ID    tapestry.ID   `json:"id"`
 	Peer  peer.AddrInfo `json:"peer"`
 	State string        `json:"state"` // as in tapestry.Status
 }
 
-// Seeds finds nodes to join by at the addresses of their services (NewServer). It asks all
-// addresses of the name in its URL, for example those of the pods of a headless service. It
-// needs no peer IDs. So it relies on DNS and the network for who the nodes are.
+// Seeds is a tapestry.SeedSource that discovers bootstrap peers through their HTTP services (see
+// NewServer). It queries every address that the URL's host name resolves to, for example the pods
+// of a Kubernetes headless service. No peer IDs are configured, so it trusts DNS and the network to
+// identify the nodes.
 //
 //	tapestry.WithSeeds(delegated.Seeds{URL: "http://tapestry.default.svc:8190"})
 type Seeds struct {
-	// URL has a scheme and a host, and a port if it is not the scheme's default.
+	// URL is the address of the services, as scheme://host[:port].
 	URL string
-	// Lookup returns the addresses of a name. If nil, the system's DNS is used.
+	// Lookup resolves a host name. If nil, the system resolver is used.
 	Lookup func(ctx context.Context, host string) ([]string, error)
-	// Client sends the requests. If nil, Seeds uses its own.
+	// Client sends the requests. If nil, a client without keep-alives is used.
 	Client *http.Client
 }
 
@@ -58,12 +59,13 @@ func (s Seeds) Check() error {
 	return nil
 }
 
-// Seeds asks all addresses at once. The error names those that did not answer.
+// Seeds queries all addresses concurrently. It returns the peers that responded, together with the
+// errors of the other addresses.
 func (s Seeds) Seeds(ctx context.Context) (found []peer.AddrInfo, err error) {
 	if err := s.Check(); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, seedTime)
+	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
 	defer cancel()
 	u, err := url.Parse(s.URL)
 	if err != nil {
@@ -78,20 +80,20 @@ func (s Seeds) Seeds(ctx context.Context) (found []peer.AddrInfo, err error) {
 		return nil, err
 	}
 	addrs = addrs[:min(len(addrs), maxSeeds)]
-	type answer struct {
+	type result struct {
 		info peer.AddrInfo
 		err  error
 	}
-	answers := make(chan answer, len(addrs))
+	results := make(chan result, len(addrs))
 	for _, addr := range addrs {
 		go func() {
-			info, err := s.ask(ctx, u, addr)
-			answers <- answer{info, err}
+			info, err := s.fetchNode(ctx, u, addr)
+			results <- result{info, err}
 		}()
 	}
 	var errs []error
 	for range addrs {
-		if a := <-answers; a.err != nil {
+		if a := <-results; a.err != nil {
 			errs = append(errs, a.err)
 		} else {
 			found = append(found, a.info)
@@ -100,15 +102,16 @@ func (s Seeds) Seeds(ctx context.Context) (found []peer.AddrInfo, err error) {
 	return found, errors.Join(errs...)
 }
 
-// ask asks the service at one address for its node.
-func (s Seeds) ask(ctx context.Context, u *url.URL, addr string) (peer.AddrInfo, error) {
+// fetchNode requests /tapestry/v1/node from the service at addr.
+func (s Seeds) fetchNode(ctx context.Context, u *url.URL, addr string) (peer.AddrInfo, error) {
 	client := s.Client
 	if client == nil {
-		// Certificates are for the name, not for its address.
+		// Verify the TLS certificate against the host name, not against the resolved address.
 		client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{ServerName: u.Hostname()}}}
 	}
 	at := *u
-	if at.Host = addr; u.Port() != "" {
+	at.Host = addr
+	if u.Port() != "" {
 		at.Host = net.JoinHostPort(addr, u.Port())
 	} else if net.ParseIP(addr).To4() == nil {
 		at.Host = "[" + addr + "]"
@@ -128,11 +131,11 @@ func (s Seeds) ask(ctx context.Context, u *url.URL, addr string) (peer.AddrInfo,
 		return peer.AddrInfo{}, fmt.Errorf("%v: %s", &at, resp.Status)
 	}
 	var n Node
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxNode)).Decode(&n); err != nil {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxNodeResponse)).Decode(&n); err != nil {
 		return peer.AddrInfo{}, fmt.Errorf("%v: %w", &at, err)
 	}
 	if err := n.Peer.ID.Validate(); err != nil || len(n.Peer.Addrs) == 0 {
-		return peer.AddrInfo{}, fmt.Errorf("%v: it names no peer, or no address", &at)
+		return peer.AddrInfo{}, fmt.Errorf("%v: response has no peer ID or no address", &at)
 	}
 	return n.Peer, nil
 }
@@ -143,7 +146,7 @@ func describeNode(n *tapestry.Node) http.HandlerFunc {
 		s := n.Status()
 		me := Node{ID: s.ID, State: s.State, Peer: peer.AddrInfo{ID: s.Peer}}
 		for _, text := range s.Addrs {
-			if a, err := multiaddr.NewMultiaddr(text); err == nil { // addresses of the host are always valid
+			if a, err := multiaddr.NewMultiaddr(text); err == nil { // the host's own addresses always parse
 				me.Peer.Addrs = append(me.Peer.Addrs, a)
 			}
 		}

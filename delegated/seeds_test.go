@@ -15,15 +15,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/delegated"
 )
 
-// A name may stand for many services. Those that answer are seeds. The error names the others.
-func TestServicesAreSeeds(t *testing.T) {
+// A host name may resolve to several services. Seeds returns the nodes that respond, and an error
+// for the other addresses.
+func TestSeedsQueriesAllAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 2)
+		nodes := newOverlay(t, 2)
 		one, two := serve(t, nodes[0], delegated.Config{}), serve(t, nodes[1], delegated.Config{})
 		at := map[string]*service{"192.0.2.1:8190": one, "[2001:db8::2]:8190": two}
 		transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if s := at[addr]; s != nil {
-				return s.pipes.dial(ctx, network, addr)
+				return s.listener.dial(ctx, network, addr)
 			}
 			return nil, errors.New(addr + " does not answer")
 		}}
@@ -54,19 +55,19 @@ func TestServicesAreSeeds(t *testing.T) {
 	})
 }
 
-func TestSeedsThatLeadNowhere(t *testing.T) {
-	for text, says := range map[string]string{
+func TestSeedsErrors(t *testing.T) {
+	for text, wantText := range map[string]string{
 		"http://": "want http", "ftp://x": "want http", "http://x/path": "want http", "http://x?y": "want http", "http://x:port": "invalid port",
 	} {
-		if err := (delegated.Seeds{URL: text}).Check(); err == nil || !strings.Contains(err.Error(), says) {
+		if err := (delegated.Seeds{URL: text}).Check(); err == nil || !strings.Contains(err.Error(), wantText) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
-	for body, says := range map[string]string{"": "EOF", "{}": "names no peer", `{"peer":{"ID":"x"}}`: "peer", strings.Repeat(" ", 1<<20): "EOF"} {
+	for body, wantText := range map[string]string{"": "EOF", "{}": "no peer ID", `{"peer":{"ID":"x"}}`: "peer", strings.Repeat(" ", 1<<20): "EOF"} {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(body)) }))
 		found, err := delegated.Seeds{URL: s.URL}.Seeds(t.Context())
 		s.Close()
-		if len(found) != 0 || err == nil || !strings.Contains(err.Error(), says) {
+		if len(found) != 0 || err == nil || !strings.Contains(err.Error(), wantText) {
 			t.Errorf("%.20q: %v, %v", body, found, err)
 		}
 	}

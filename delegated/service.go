@@ -12,55 +12,55 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// Defaults of a Config, and limits that cannot be changed.
+// Config defaults and fixed limits.
 const (
-	DefaultRate     = 100     // requests per second of one client
-	DefaultRequests = 512     // under way at once
-	MaxRecords      = 100     // records in an answer of JSON
-	MaxStreamed     = 1000    // records in an answer of NDJSON
-	MaxObjects      = 20_000  // objects in one request
-	maxBody         = 4 << 20 // largest body of a request, in bytes
-	maxHeader       = 16 << 10
-	maxConns        = 1024
-	maxConnsEach    = maxConns / 4 // of one client
+	DefaultRate       = 100     // requests per second per client
+	DefaultRequests   = 512     // concurrent requests
+	MaxRecords        = 100     // records in a JSON response
+	MaxStreamed       = 1000    // records in an NDJSON response
+	MaxObjects        = 20_000  // objects in one request
+	maxBody           = 4 << 20 // size of a request body, in bytes
+	maxHeader         = 16 << 10
+	maxConns          = 1024
+	maxConnsPerClient = maxConns / 4 // default connection limit per client
 
-	routingTime = 25 * time.Second // until an answer begins, and until it ends
-	publishTime = 5 * time.Minute  // to publish or withdraw all objects of a request
-	headerTime  = 5 * time.Second
-	readTime    = 30 * time.Second
-	writeTime   = time.Minute
-	idleTime    = 2 * time.Minute
+	routingTimeout = 25 * time.Second // limits a lookup, including the streaming of its results
+	publishTimeout = 5 * time.Minute  // limits publishing or withdrawing the objects of a request
+	headerTimeout  = 5 * time.Second
+	readTimeout    = 30 * time.Second
+	writeTimeout   = time.Minute
+	idleTimeout    = 2 * time.Minute
 )
 
-// Config configures a service. The zero value answers everybody's questions, and lets nobody
-// publish.
+// Config configures a service. The zero value serves lookups to all clients and rejects publish
+// requests.
 type Config struct {
-	// Token is the token that clients must send to publish (Authorization: Bearer). If empty,
-	// nobody can publish.
+	// Token is the bearer token that clients must send in the Authorization header to publish or
+	// withdraw objects. If it is empty, all such requests are rejected.
 	Token string
-	// CurrentToken returns the present token, for services whose token changes while they run.
-	// It is called for each request to publish. If nil, Token is used.
+	// CurrentToken returns the bearer token, and allows it to be rotated at run time. It is called for
+	// each publish or withdraw request. If nil, Token is used.
 	CurrentToken func() string
-	// Except lists applications for which nobody can publish over HTTP.
+	// Except lists applications whose objects cannot be published or withdrawn over HTTP.
 	Except []tapestry.AppID
-	// Rate is how many requests per second one client may make, and four times as many at once.
-	// A client is an IPv4 address or an IPv6 network of 64 bits. 0 is DefaultRate. A negative
-	// number is no limit. Use that behind a proxy that has its own.
+	// Rate is the maximum number of requests per second per client (an IPv4 address or an IPv6 /64).
+	// Bursts of four times that number are allowed. Zero means DefaultRate. A negative value disables
+	// the limit; use that behind a proxy that does its own rate limiting.
 	Rate float64
-	// Requests is how many requests of all clients may be under way at once. 0 is
+	// Requests is the maximum number of concurrent requests from all clients. Zero means
 	// DefaultRequests.
 	Requests int
-	// Names reads the name of an application's object in a URL. If nil, tapestry.ParseGUID reads
-	// the names of all applications.
+	// Names converts an object name in a URL to a GUID. If nil, tapestry.ParseGUID is used for all
+	// applications.
 	Names func(app tapestry.AppID, name string) (tapestry.GUID, error)
-	// Registry gets the metrics of Delegated Routing V1. If nil, there are none.
+	// Registry receives the Delegated Routing V1 metrics. If nil, no metrics are exported.
 	Registry prometheus.Registerer
 }
 
 // New returns a handler that serves n.
 func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	if cfg.Requests < 0 {
-		return nil, fmt.Errorf("%w: delegated: %d requests at once", tapestry.ErrOption, cfg.Requests)
+		return nil, fmt.Errorf("%w: delegated: Requests is %d, want 0 or more", tapestry.ErrOption, cfg.Requests)
 	}
 	if cfg.Requests == 0 {
 		cfg.Requests = DefaultRequests
@@ -77,7 +77,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	if cfg.Registry == nil {
 		cfg.Registry = prometheus.NewRegistry()
 	}
-	// Compress small answers as well: with a minimal size, streams would wait for more data.
+	// Compress responses of any size: a minimum size would make streams buffer their first records.
 	compress, err := httpcompression.DefaultAdapter(httpcompression.MinSize(0))
 	if err != nil {
 		return nil, fmt.Errorf("delegated: compression: %w", err)
@@ -97,7 +97,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	if err != nil {
 		return nil, fmt.Errorf("delegated: %w", err)
 	}
-	// Health checks must get an answer also when the service is busy.
+	// Health checks bypass the limits, so that they succeed while the service is overloaded.
 	outer := http.NewServeMux()
 	outer.Handle("/", guarded)
 	outer.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
@@ -105,17 +105,17 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	return outer, nil
 }
 
-// NewServer returns a server for h that limits the time and the size of requests, so that slow
-// or malicious clients do little harm. Get its connections from Listen.
+// NewServer returns a server for h with timeouts and a header size limit, as protection against
+// slow or malicious clients. Use it with a listener from Listen.
 func NewServer(h http.Handler) *http.Server {
 	return &http.Server{
-		Handler: h, ReadHeaderTimeout: headerTime, ReadTimeout: readTime, WriteTimeout: writeTime, IdleTimeout: idleTime,
+		Handler: h, ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader,
 	}
 }
 
-// statusOf returns the HTTP status for an error of the node, and when to try again. That is 0 if
-// trying again is no use or the time is unknown.
+// statusOf maps an error of the node to an HTTP status and a Retry-After delay. The delay is 0 if a
+// retry is pointless or the right delay is unknown.
 func statusOf(err error) (status int, retry time.Duration) {
 	var busy *tapestry.BusyError
 	var limit *tapestry.LimitError
@@ -124,8 +124,8 @@ func statusOf(err error) (status int, retry time.Duration) {
 	case errors.As(err, &busy):
 		return http.StatusServiceUnavailable, max(busy.RetryAfter, time.Second)
 	case errors.As(err, &limit):
-		return http.StatusServiceUnavailable, limit.RetryAfter // 0 if nobody knows when there will be room
-	case errors.As(err, &silent): // the object is there again when its server is
+		return http.StatusServiceUnavailable, limit.RetryAfter // 0 if unknown
+	case errors.As(err, &silent): // the object is unavailable until its server returns
 		return http.StatusServiceUnavailable, 0
 	case errors.Is(err, tapestry.ErrUnknown), errors.Is(err, tapestry.ErrNotJoined), errors.Is(err, tapestry.ErrBusy),
 		errors.Is(err, tapestry.ErrClosed), errors.Is(err, tapestry.ErrDraining):

@@ -18,11 +18,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// secretPath stands for what only the operator may see.
+// secretPath is a local path that only the operator may see.
 const secretPath = "/home/alice/state"
 
-// A node that cannot join tells everybody so. Only its operators learn the cause.
-func TestReadinessHidesCausesFromThePublic(t *testing.T) {
+// /readyz reports that a join has failed, but only FullReadiness reveals the underlying error.
+func TestReadinessHidesErrorDetails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
 		n, err := tapestry.New(h, tapestry.WithSeeds(tapestry.SeedFile{Path: secretPath}))
@@ -31,7 +31,7 @@ func TestReadinessHidesCausesFromThePublic(t *testing.T) {
 		}
 		defer n.Close()
 		if err := n.Join(t.Context()); err == nil {
-			t.Fatal("it has joined")
+			t.Fatal("Join succeeded without a seed file")
 		}
 		r := serve(t, n, delegated.Config{}).get("/readyz")
 		if r.status != http.StatusServiceUnavailable || strings.Contains(r.body, secretPath) || !strings.Contains(r.body, "join an overlay has failed") {
@@ -45,7 +45,7 @@ func TestReadinessHidesCausesFromThePublic(t *testing.T) {
 	})
 }
 
-// A client learns that the datastore has failed, but not where it is.
+// An error response reports a datastore failure without revealing the datastore's path.
 func TestErrorsHidePathsFromClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var broken atomic.Bool
@@ -55,14 +55,14 @@ func TestErrorsHidePathsFromClients(t *testing.T) {
 			}
 			return nil
 		})
-		n := world(t, 1, tapestry.WithDatastore(store))[0]
+		n := newOverlay(t, 1, tapestry.WithDatastore(store))[0]
 		s := serve(t, n, delegated.Config{Token: "sesame"})
 		broken.Store(true)
-		r := s.ask(http.MethodPost, "/tapestry/v1/objects", `{"objects": ["`+named(t, "x").String()+`"]}`, "Authorization: Bearer sesame")
+		r := s.request(http.MethodPost, "/tapestry/v1/objects", `{"objects": ["`+cidOf(t, "x").String()+`"]}`, "Authorization: Bearer sesame")
 		if strings.Contains(r.body, secretPath) || !strings.Contains(r.body, "datastore") {
 			t.Errorf("%d %s", r.status, r.body)
 		}
 		broken.Store(false)
-		time.Sleep(time.Minute) // bubble: that of the test
+		time.Sleep(time.Minute) // bubble: virtual time
 	})
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/delegated"
 )
 
-// An object whose only server does not answer is not absent: it is there again when the server is.
-// Nobody is told to fetch content from that server.
-func TestAnObjectOfASilentServerIsUnavailable(t *testing.T) {
+// An object whose only server is unresponsive is reported as unavailable (503), not as absent,
+// because the server may return. The server is not listed as a provider.
+func TestLocateWithUnresponsiveServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := world(t, 5)
-		s, content := serve(t, nodes[0], delegated.Config{}), named(t, "content")
+		nodes := newOverlay(t, 5)
+		s, content := serve(t, nodes[0], delegated.Config{}), cidOf(t, "content")
 		guid := tapestry.GUIDFromMultihash(content.Hash())
 		if err := nodes[3].PublishObject(t.Context(), guid, tapestry.ProvidersApp); err != nil {
 			t.Fatal(err)
@@ -27,7 +27,7 @@ func TestAnObjectOfASilentServerIsUnavailable(t *testing.T) {
 		if err := nodes[3].Close(); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(5 * time.Minute) // bubble: its pointers are forgotten
+		time.Sleep(5 * time.Minute) // bubble: the server's pointers expire
 		r := s.get("/tapestry/v1/objects/" + content.String())
 		if r.status != http.StatusServiceUnavailable || !strings.Contains(r.body, nodes[3].ID().String()) {
 			t.Errorf("its server is gone: %d %s", r.status, r.body)

@@ -7,8 +7,8 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// A client asks for many objects in little time. It learns for each whether it was published.
-func TestWhatThereIsNoTimeForHasFailed(t *testing.T) {
+// If a bulk request times out, the reply still accounts for every object as done or failed.
+func TestObjectsReplyCountsUntriedAsFailed(t *testing.T) {
 	const asked, done, failures = 5000, 1200, 1500
 	var guids []tapestry.GUID
 	names, tried := map[tapestry.GUID]string{}, map[tapestry.GUID]bool{}
@@ -21,7 +21,7 @@ func TestWhatThereIsNoTimeForHasFailed(t *testing.T) {
 		}
 	}
 	r := ObjectsReply{Done: done, More: failures - len(failed)}
-	r = r.with(append(failed, untried(guids, tried, context.DeadlineExceeded)...), names)
+	r = r.withFailures(append(failed, untried(guids, tried, context.DeadlineExceeded)...), names)
 	if r.Done+len(r.Failed)+r.More != asked || len(r.Failed) != tapestry.MaxFailures {
 		t.Errorf("%d done, %d failed and %d more, of %d", r.Done, len(r.Failed), r.More, asked)
 	}

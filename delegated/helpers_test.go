@@ -20,9 +20,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// world makes an overlay on a simulated network. Each node has a zone of its own, and the last
-// node has more options. The test must run in a bubble.
-func world(t *testing.T, count int, more ...tapestry.Option) []*tapestry.Node {
+// newOverlay starts an overlay of count nodes on a simulated network. Each node has its own zone,
+// and the options in more apply only to the last node. It must be called in a synctest bubble.
+func newOverlay(t *testing.T, count int, more ...tapestry.Option) []*tapestry.Node {
 	t.Helper()
 	network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 	nodes := nodetest.Overlay(t, network.Hosts(count, tapestry.HostOptions(tapestry.DefaultMaxLinks)), func(i int) []tapestry.Option {
@@ -32,19 +32,19 @@ func world(t *testing.T, count int, more ...tapestry.Option) []*tapestry.Node {
 		}
 		return opts
 	})
-	time.Sleep(20 * time.Second) // bubble: that of the test
+	time.Sleep(20 * time.Second) // bubble: the caller's; lets the overlay stabilize
 	return nodes
 }
 
-// pipes is a listener for connections within the process. Unlike with sockets, a bubble's time
-// goes on.
-type pipes struct {
+// pipeListener is an in-memory net.Listener. A goroutine blocked on a real socket would keep the
+// virtual clock of a synctest bubble from advancing.
+type pipeListener struct {
 	conns chan net.Conn
 	done  chan struct{}
 	once  sync.Once
 }
 
-func (p *pipes) Accept() (net.Conn, error) {
+func (p *pipeListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-p.conns:
 		return c, nil
@@ -53,14 +53,14 @@ func (p *pipes) Accept() (net.Conn, error) {
 	}
 }
 
-func (p *pipes) Close() error {
+func (p *pipeListener) Close() error {
 	p.once.Do(func() { close(p.done) })
 	return nil
 }
 
-func (p *pipes) Addr() net.Addr { return &net.IPAddr{} }
+func (p *pipeListener) Addr() net.Addr { return &net.IPAddr{} }
 
-func (p *pipes) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+func (p *pipeListener) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	near, far := net.Pipe()
 	select {
 	case p.conns <- far:
@@ -72,23 +72,24 @@ func (p *pipes) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	}
 }
 
-// service is a node's HTTP service and a client of it.
+// service is an HTTP client connected to the service of one node.
 type service struct {
 	t *testing.T
 	*http.Client
-	pipes *pipes
+	listener *pipeListener
 }
 
 const base = "http://tapestry.test"
 
-// serve serves a node on a server of NewServer, which change may change.
+// serve starts the HTTP service of n. The functions in change may modify the server before it
+// starts.
 func serve(t *testing.T, n *tapestry.Node, cfg delegated.Config, change ...func(*http.Server)) *service {
 	t.Helper()
 	handler, err := delegated.New(n, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &pipes{conns: make(chan net.Conn), done: make(chan struct{})}
+	p := &pipeListener{conns: make(chan net.Conn), done: make(chan struct{})}
 	server := delegated.NewServer(handler)
 	for _, f := range change {
 		f(server)
@@ -105,12 +106,12 @@ func serve(t *testing.T, n *tapestry.Node, cfg delegated.Config, change ...func(
 			t.Error(err)
 		}
 		<-stopped
-		time.Sleep(time.Second) // bubble: a server waits so long before it closes refused connections
+		time.Sleep(time.Second) // bubble: net/http lingers before closing a rejected connection
 	})
 	return &service{t, &http.Client{Transport: transport}, p}
 }
 
-// boxo returns boxo's client of the service.
+// boxo returns boxo's Delegated Routing client, connected to the service.
 func (s *service) boxo(opts ...client.Option) *client.Client {
 	s.t.Helper()
 	c, err := client.New(base, append([]client.Option{client.WithHTTPClient(s.Client)}, opts...)...)
@@ -120,21 +121,21 @@ func (s *service) boxo(opts ...client.Option) *client.Client {
 	return c
 }
 
-// reply is an answer with its whole body.
+// reply is an HTTP response whose body has been read.
 type reply struct {
 	status int
-	head   http.Header
+	header http.Header
 	body   string
 }
 
-// ask sends a request with some headers, each as "Name: value".
-func (s *service) ask(method, path, body string, heads ...string) reply {
+// request sends a request and reads the response. Each header has the form "Name: value".
+func (s *service) request(method, path, body string, headers ...string) reply {
 	s.t.Helper()
 	r, err := http.NewRequestWithContext(s.t.Context(), method, base+path, strings.NewReader(body))
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	for _, h := range heads {
+	for _, h := range headers {
 		name, value, _ := strings.Cut(h, ": ")
 		r.Header.Set(name, value)
 	}
@@ -150,13 +151,13 @@ func (s *service) ask(method, path, body string, heads ...string) reply {
 	return reply{resp.StatusCode, resp.Header, string(b)}
 }
 
-func (s *service) get(path string, heads ...string) reply {
+func (s *service) get(path string, headers ...string) reply {
 	s.t.Helper()
-	return s.ask(http.MethodGet, path, "", heads...)
+	return s.request(http.MethodGet, path, "", headers...)
 }
 
-// named returns the CID of some content.
-func named(t testing.TB, content string) cid.Cid {
+// cidOf returns the CID of content.
+func cidOf(t testing.TB, content string) cid.Cid {
 	t.Helper()
 	m, err := multihash.Sum([]byte(content), multihash.SHA2_256, -1)
 	if err != nil {
