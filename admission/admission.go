@@ -1,15 +1,16 @@
-// Package admission has the certificates of overlays whose members are known. An operator signs one
-// for each member. It names the overlay, the member's peer ID, and the time until which it counts
-// (docs/protocol.md §4.8).
+// Package admission implements the certificates of overlays with restricted membership. An operator
+// signs one certificate for each member. It contains the overlay's name, the member's peer ID and
+// an expiry time (docs/protocol.md §4.8).
 //
 //	text, err := admission.Certificate{
 //		Network: "default", Peer: member, Until: time.Now().AddDate(1, 0, 0), Serial: admission.NewSerial(),
 //	}.Sign(operator)
 //
-// A member shows its certificate to others by tapestry.WithAdmission, and checks theirs. A signed
-// certificate is no secret: only the host with that peer ID can use it. The operator's key is one.
+// With tapestry.WithAdmission, a node presents its certificate to its peers and verifies theirs. A
+// signed certificate is not secret, because only the host with that peer ID can use it. The
+// operator's private key must be kept secret.
 //
-// Layer 7: internal/host/p2p checks certificates with it.
+// Layer 7: the packages in internal/host use it to verify certificates.
 package admission
 
 import (
@@ -28,25 +29,27 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Why a certificate does not admit a node.
+// Errors for a missing or unacceptable certificate. ErrForeign means that the certificate was
+// issued for another peer or overlay, or by an untrusted operator.
 var (
 	ErrMissing = errors.New("no certificate of an operator")
-	ErrExpired = errors.New("the certificate has run out")
+	ErrExpired = errors.New("the certificate has expired")
 	ErrRevoked = errors.New("the certificate is revoked")
-	ErrForeign = errors.New("the certificate does not count here")
+	ErrForeign = errors.New("the certificate is not valid here")
 )
 
-// Certificate says that a node may take part in an overlay.
+// A Certificate authorizes one node to join one overlay.
 type Certificate struct {
 	Network string    // the overlay's name
-	Peer    peer.ID   // the node's host
-	Until   time.Time // when it runs out, to the second
-	Serial  uint64    // by which it can be revoked
-	// Operator has signed it. Sign ignores the field, and Parse sets it.
+	Peer    peer.ID   // the peer ID of the node's host
+	Until   time.Time // the expiry time, with a precision of one second
+	Serial  uint64    // identifies the certificate for revocation
+	// Operator is the signer's peer ID. Parse sets it, and Sign ignores it.
 	Operator peer.ID
 }
 
-// NewSerial returns a random number for a certificate. It fits into a number of JSON.
+// NewSerial returns a random nonzero serial number. It has 53 bits, so that JSON parsers that use
+// floating point preserve it.
 func NewSerial() uint64 {
 	var b [8]byte
 	rand.Read(b[:]) // never fails
@@ -64,7 +67,7 @@ func (c Certificate) Sign(operator crypto.PrivKey) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	envelope, err := record.Seal(&sealed{payload}, operator)
+	envelope, err := record.Seal(&envelopeRecord{payload}, operator)
 	if err != nil {
 		return "", err
 	}
@@ -85,8 +88,8 @@ func (c Certificate) validate() error {
 	return nil
 }
 
-// Parse reads a signed certificate and checks its signature. Whether it admits anybody is for Rules
-// to say.
+// Parse decodes a signed certificate and verifies its signature. Use Rules.Check to decide whether
+// the certificate admits a node.
 func Parse(text string) (Certificate, error) {
 	r, err := Decode(text)
 	if err != nil {
@@ -95,7 +98,7 @@ func Parse(text string) (Certificate, error) {
 	return Open(r)
 }
 
-// Decode reads the text of a signed certificate, without a look at what it says.
+// Decode converts the text form of a certificate to a signed record, without verifying it.
 func Decode(text string) (*wire.SignedRecord, error) {
 	raw, err := base64.RawURLEncoding.DecodeString(strings.TrimSpace(text))
 	r := new(wire.SignedRecord)
@@ -103,12 +106,12 @@ func Decode(text string) (*wire.SignedRecord, error) {
 		err = proto.Unmarshal(raw, r)
 	}
 	if err != nil || len(raw) == 0 {
-		return nil, errors.New("no certificate: want the line that tapestry admit prints")
+		return nil, errors.New("invalid certificate: want the line that tapestry admit prints")
 	}
 	return r, nil
 }
 
-// Open checks the signature of a certificate and reads it.
+// Open verifies the signature of a signed record and returns the certificate in it.
 func Open(r *wire.SignedRecord) (Certificate, error) {
 	a, err := r.Admission()
 	if err != nil {
@@ -118,7 +121,7 @@ func Open(r *wire.SignedRecord) (Certificate, error) {
 	if err != nil {
 		return Certificate{}, err
 	}
-	envelope, err := record.ConsumeTypedEnvelope(raw, new(sealed))
+	envelope, err := record.ConsumeTypedEnvelope(raw, new(envelopeRecord))
 	if err != nil {
 		return Certificate{}, fmt.Errorf("certificate: %w", err)
 	}
@@ -128,16 +131,17 @@ func Open(r *wire.SignedRecord) (Certificate, error) {
 	}, err
 }
 
-// sealed is the payload of a certificate in the form that libp2p's signed envelopes need.
-type sealed struct{ payload []byte }
+// envelopeRecord adapts a certificate's payload to the record.Record interface of libp2p's signed
+// envelopes.
+type envelopeRecord struct{ payload []byte }
 
-var _ record.Record = (*sealed)(nil)
+var _ record.Record = (*envelopeRecord)(nil)
 
-func (*sealed) Domain() string                   { return wire.Domain }
-func (*sealed) Codec() []byte                    { return []byte(wire.AdmissionKind) }
-func (s *sealed) MarshalRecord() ([]byte, error) { return s.payload, nil }
+func (*envelopeRecord) Domain() string                   { return wire.Domain }
+func (*envelopeRecord) Codec() []byte                    { return []byte(wire.AdmissionKind) }
+func (s *envelopeRecord) MarshalRecord() ([]byte, error) { return s.payload, nil }
 
-func (s *sealed) UnmarshalRecord(b []byte) error {
+func (s *envelopeRecord) UnmarshalRecord(b []byte) error {
 	s.payload = b
 	return nil
 }

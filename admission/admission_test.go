@@ -22,7 +22,7 @@ func identity(t *testing.T, i int) (crypto.PrivKey, peer.ID) {
 	return key, id
 }
 
-func TestACertificateAdmitsOneNodeToOneNetworkForATime(t *testing.T) {
+func TestRulesCheck(t *testing.T) {
 	key, operator := identity(t, 0)
 	_, node := identity(t, 1)
 	now := time.Unix(1_800_000_000, 0)
@@ -37,8 +37,8 @@ func TestACertificateAdmitsOneNodeToOneNetworkForATime(t *testing.T) {
 	rules := admission.Rules{Network: "main", Operators: []peer.ID{operator}}
 	other := rules
 	other.Network = "other"
-	nobody := rules
-	nobody.Operators = []peer.ID{node}
+	untrusted := rules
+	untrusted.Operators = []peer.ID{node}
 	revoked := rules
 	revoked.Revoked = func(c admission.Certificate) bool { return c.Serial == 7 }
 	for name, x := range map[string]struct {
@@ -48,10 +48,10 @@ func TestACertificateAdmitsOneNodeToOneNetworkForATime(t *testing.T) {
 		want  error
 	}{
 		"valid":            {rules, node, now, nil},
-		"of another node":  {rules, operator, now, admission.ErrForeign},
+		"another node":     {rules, operator, now, admission.ErrForeign},
 		"another network":  {other, node, now, admission.ErrForeign},
-		"another operator": {nobody, node, now, admission.ErrForeign},
-		"run out":          {rules, node, now.Add(time.Hour), admission.ErrExpired},
+		"another operator": {untrusted, node, now, admission.ErrForeign},
+		"expired":          {rules, node, now.Add(time.Hour), admission.ErrExpired},
 		"revoked":          {revoked, node, now, admission.ErrRevoked},
 	} {
 		if err := x.rules.Check(c, x.node, x.now); !errors.Is(err, x.want) {
@@ -60,7 +60,7 @@ func TestACertificateAdmitsOneNodeToOneNetworkForATime(t *testing.T) {
 	}
 }
 
-func TestAChangedCertificateIsNone(t *testing.T) {
+func TestParseRejectsModifiedCertificate(t *testing.T) {
 	key, node := identity(t, 0)
 	text, err := admission.Certificate{Network: "main", Peer: node, Until: time.Now()}.Sign(key)
 	if err != nil {
@@ -68,27 +68,25 @@ func TestAChangedCertificateIsNone(t *testing.T) {
 	}
 	for i := range text {
 		changed := []byte(text)
-		if changed[i]++; changed[i] == text[i] {
-			continue
-		}
-		if c, err := admission.Parse(string(changed)); err == nil && i < len(text)-1 { // the last character has spare bits
+		changed[i]++
+		if c, err := admission.Parse(string(changed)); err == nil && i < len(text)-1 { // the last character has unused bits
 			t.Errorf("character %d: %+v", i, c)
 		}
 	}
 	for _, text := range []string{"", "?", text[:len(text)/2], "AAAA"} {
 		if _, err := admission.Parse(text); err == nil {
-			t.Errorf("%q is a certificate", text)
+			t.Errorf("Parse accepted %q", text)
 		}
 	}
 }
 
-func TestACertificateNeedsNetworkPeerAndTime(t *testing.T) {
+func TestSignRejectsIncompleteCertificate(t *testing.T) {
 	key, node := identity(t, 0)
 	for _, c := range []admission.Certificate{
 		{Peer: node, Until: time.Now()}, {Network: "main", Until: time.Now()}, {Network: "main", Peer: node},
 	} {
 		if _, err := c.Sign(key); err == nil {
-			t.Errorf("%+v is signed", c)
+			t.Errorf("Sign accepted %+v", c)
 		}
 	}
 }

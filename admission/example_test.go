@@ -11,7 +11,7 @@ import (
 )
 
 func ExampleCertificate_Sign() {
-	operator := p2ptest.Key(1, 0) // crypto.GenerateEd25519Key makes one
+	operator := p2ptest.Key(1, 0) // in practice, use crypto.GenerateEd25519Key
 	member, err := peer.Decode("12D3KooWEJmw5faL2cLnXk1TG6USh5WijYE9yEqxMYPhQK3rPshK")
 	if err != nil {
 		log.Fatal(err)
@@ -22,7 +22,7 @@ func ExampleCertificate_Sign() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	c, err := admission.Parse(text) // what others read
+	c, err := admission.Parse(text) // as a peer would on receiving the certificate
 	fmt.Println(c.Network, c.Peer == member, c.Until.UTC().Year(), err)
 	// Output: default true 2030 <nil>
 }

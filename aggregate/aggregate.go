@@ -1,5 +1,5 @@
-// Package aggregate has ready mergers for tapestry's Gather, which asks all nodes a question and
-// returns one answer. Here is how every node can tell the mean load of all:
+// Package aggregate provides mergeable result types for tapestry's Gather, which sends a query to
+// all nodes and merges their responses into one. This example computes the mean load of all nodes:
 //
 //	node.HandleMerge("load", aggregate.Merger[aggregate.Numbers]{})
 //	node.Handle("load", tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {
@@ -10,9 +10,9 @@
 //	numbers, err := aggregate.Read[aggregate.Numbers](all.Answer)
 //	fmt.Println(numbers.Mean(), numbers.Count)
 //
-// Numbers, Histogram, Top, Distinct, Sample and Groups are for the usual questions. Tally and
-// Entries are for values that many nodes change, with tapestry's MergeValue. A type of your own
-// needs a Merge method. Answers travel as JSON.
+// Numbers, Histogram, Top, Distinct, Sample and Groups cover common queries. Tally and Entries are
+// CRDTs for tapestry's MergeValue, with which many nodes update one value. A custom type only needs
+// to implement Mergeable. Values are encoded as JSON.
 package aggregate
 
 import (
@@ -22,16 +22,16 @@ import (
 	"regexp"
 )
 
-// Mergeable is what several nodes can say together. The result of Merge must not depend on the
-// order in which answers are merged.
+// Mergeable is implemented by results that can be combined across nodes. Merge must be commutative
+// and associative, because responses are merged in arbitrary order.
 type Mergeable[T any] interface {
 	Merge(T) (T, error)
 }
 
-// Merger merges the answers of nodes. It is a tapestry.Merger.
+// Merger implements tapestry.Merger for responses of type T.
 type Merger[T Mergeable[T]] struct{}
 
-// Merge makes one answer of two.
+// Merge decodes two responses, merges them and encodes the result.
 func (Merger[T]) Merge(a, b []byte) ([]byte, error) {
 	left, err := Read[T](a)
 	if err != nil {
@@ -48,12 +48,12 @@ func (Merger[T]) Merge(a, b []byte) ([]byte, error) {
 	return Answer(both)
 }
 
-// Answer is what a Handler returns. It is an error if JSON has no form for the answer, as for a
-// number that is infinite, or for text that is not UTF-8.
-func Answer[T Mergeable[T]](say T) ([]byte, error) {
-	b, err := json.Marshal(say)
-	if err == nil && replaced.Match(b) {
-		err = errors.New("text that is not UTF-8: encode it, for example in base64")
+// Answer encodes a value as a Handler's response. It returns an error if JSON cannot represent the
+// value, for example an infinite number or a string with invalid UTF-8.
+func Answer[T Mergeable[T]](value T) ([]byte, error) {
+	b, err := json.Marshal(value)
+	if err == nil && escapedReplacement.Match(b) {
+		err = errors.New("string is not valid UTF-8: encode it, for example in base64")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("aggregate: %w", err)
@@ -61,17 +61,18 @@ func Answer[T Mergeable[T]](say T) ([]byte, error) {
 	return b, nil
 }
 
-// replaced finds what json.Marshal writes in place of bytes that are not UTF-8. A backslash in the
-// text itself is written twice.
-var replaced = regexp.MustCompile(`(?:^|[^\\])(?:\\\\)*\\ufffd`)
+// escapedReplacement matches the \ufffd escape that json.Marshal substitutes for invalid UTF-8. It
+// skips pairs of backslashes, which encode a literal backslash.
+var escapedReplacement = regexp.MustCompile(`(?:^|[^\\])(?:\\\\)*\\ufffd`)
 
-// Read reads the answer of one node or of many. Of no node it is the zero T.
-func Read[T Mergeable[T]](answer []byte) (said T, err error) {
+// Read decodes a single or merged response. An empty response, which results if no node responded,
+// decodes to the zero T.
+func Read[T Mergeable[T]](answer []byte) (value T, err error) {
 	if len(answer) == 0 {
-		return said, nil
+		return value, nil
 	}
-	if err = json.Unmarshal(answer, &said); err != nil {
-		err = fmt.Errorf("aggregate: an answer that is no %T: %w", said, err)
+	if err = json.Unmarshal(answer, &value); err != nil {
+		err = fmt.Errorf("aggregate: cannot decode response as %T: %w", value, err)
 	}
-	return said, err
+	return value, err
 }

@@ -14,8 +14,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// merged merges the answers of some nodes in a random order, as an overlay does.
-func merged[T aggregate.Mergeable[T]](t interface {
+// mergeAll encodes one response per node and merges the responses in random order, as an overlay
+// does.
+func mergeAll[T aggregate.Mergeable[T]](t interface {
 	Helper()
 	Fatal(...any)
 }, nodes []T) T {
@@ -44,15 +45,15 @@ func merged[T aggregate.Mergeable[T]](t interface {
 	return all
 }
 
-// each makes a node's answer of each number.
-func each[T any](xs []float64, of func(int, float64) T) (all []T) {
+// mapValues converts each number to one node's response.
+func mapValues[T any](xs []float64, of func(int, float64) T) (all []T) {
 	for i, x := range xs {
 		all = append(all, of(i, x))
 	}
 	return all
 }
 
-func TestTheOrderOfMergingDoesNotMatter(t *testing.T) {
+func TestMergeIsOrderIndependent(t *testing.T) {
 	bounds := []float64{-1, 0, 10}
 	rapid.Check(t, func(t *rapid.T) {
 		var xs []float64
@@ -70,20 +71,20 @@ func TestTheOrderOfMergingDoesNotMatter(t *testing.T) {
 			}
 		}
 		want := aggregate.Numbers{Count: len(xs), Sum: sum, Min: slices.Min(xs), Max: slices.Max(xs)}
-		if got := merged(t, each(xs, func(_ int, x float64) aggregate.Numbers { return aggregate.Number(x) })); got != want {
+		if got := mergeAll(t, mapValues(xs, func(_ int, x float64) aggregate.Numbers { return aggregate.Number(x) })); got != want {
 			t.Errorf("%+v, want %+v", got, want)
 		}
-		h := merged(t, each(xs, func(_ int, x float64) aggregate.Histogram { return aggregate.In(bounds, x) }))
+		h := mergeAll(t, mapValues(xs, func(_ int, x float64) aggregate.Histogram { return aggregate.In(bounds, x) }))
 		if !slices.Equal(h.Counts, counts[:]) {
 			t.Errorf("%v, want %v", h.Counts, counts)
 		}
-		groups := merged(t, each(xs, func(i int, x float64) aggregate.Groups {
+		groups := mergeAll(t, mapValues(xs, func(i int, x float64) aggregate.Groups {
 			return aggregate.Groups{fmt.Sprint(i % 2): aggregate.Number(x)}
 		}))
 		if n := groups["0"].Count; n != (len(xs)+1)/2 || groups["1"].Count != len(xs)-n {
 			t.Errorf("%+v", groups)
 		}
-		top := merged(t, each(xs, func(i int, x float64) aggregate.Top { return aggregate.Ranked(3, fmt.Sprintf("%02d", i), x) }))
+		top := mergeAll(t, mapValues(xs, func(i int, x float64) aggregate.Top { return aggregate.Ranked(3, fmt.Sprintf("%02d", i), x) }))
 		slices.Sort(xs)
 		slices.Reverse(xs)
 		for i, item := range top.Items {
@@ -94,8 +95,9 @@ func TestTheOrderOfMergingDoesNotMatter(t *testing.T) {
 	})
 }
 
-// An even sample fails the last check less than once in a million runs.
-func TestValuesAreCountedAndDrawnEvenly(t *testing.T) {
+// Distinct must estimate within 10 %, and Sample must pass a chi-squared test for uniformity. A
+// uniform sample fails that test less than once in a million runs.
+func TestDistinctAccuracyAndSampleUniformity(t *testing.T) {
 	for _, values := range []int{1, 900, 10_000} {
 		var nodes []aggregate.Distinct
 		for i := range 2 * values {
@@ -124,12 +126,12 @@ func TestValuesAreCountedAndDrawnEvenly(t *testing.T) {
 	for i := range nodes {
 		square += math.Pow(float64(times[fmt.Sprint(i)])-expected, 2) / expected
 	}
-	if square > 112 { // with 49 degrees of freedom
+	if square > 112 { // 49 degrees of freedom
 		t.Errorf("chi square is %.1f", square)
 	}
 }
 
-func TestWhatIsNoAnswerIsSaid(t *testing.T) {
+func TestMergerRejectsInvalidResponses(t *testing.T) {
 	var m aggregate.Merger[aggregate.Histogram]
 	one, err := aggregate.Answer(aggregate.In([]float64{1}, 0))
 	other, _ := aggregate.Answer(aggregate.In([]float64{2}, 0))
@@ -142,25 +144,25 @@ func TestWhatIsNoAnswerIsSaid(t *testing.T) {
 		}
 	}
 	if _, err := aggregate.Answer(aggregate.Number(math.Inf(1))); err == nil {
-		t.Error("JSON has a form for infinity")
+		t.Error("Answer accepted an infinite number")
 	}
 	if n, err := aggregate.Read[aggregate.Numbers](nil); err != nil || !reflect.DeepEqual(n, aggregate.Numbers{}) || n.Mean() != 0 {
-		t.Errorf("of nobody: %+v, %v", n, err)
+		t.Errorf("empty response: %+v, %v", n, err)
 	}
 }
 
-func TestWhatJSONCannotSayIsRefused(t *testing.T) {
+func TestAnswerRejectsUnencodableValues(t *testing.T) {
 	for text, good := range map[string]bool{"\xff": false, "a\x8f": false, `\ufffd`: true, `\\ufffd`: true, "\ufffd": true, "für": true} {
 		if _, err := aggregate.Answer(aggregate.Put("name", text)); (err == nil) != good {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
 	if _, err := aggregate.Answer(aggregate.In([]float64{1, 2}, math.NaN())); err == nil {
-		t.Error("a histogram of no number")
+		t.Error("Answer accepted a histogram of NaN")
 	}
 }
 
-func TestRemovedEntriesAreForgottenAfterTwoDays(t *testing.T) {
+func TestEntriesTombstonesExpire(t *testing.T) {
 	day := int64(24 * time.Hour)
 	old := aggregate.Entries{"gone": {Removed: true, At: day}, "there": {Value: "1", At: day}}
 	for at, want := range map[int64]int{2 * day: 3, 4 * day: 2} {

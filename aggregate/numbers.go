@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Numbers says how many numbers there are, and what they come to.
+// Numbers summarizes a set of numbers by their count, sum, minimum and maximum.
 type Numbers struct {
 	Count int     `json:"count"`
 	Sum   float64 `json:"sum"`
@@ -16,13 +16,13 @@ type Numbers struct {
 	Max   float64 `json:"max"`
 }
 
-// Number is a single number.
+// Number returns the summary of the single number x.
 func Number(x float64) Numbers { return Numbers{1, x, x, x} }
 
-// Mean is the mean of the numbers, zero if there are none.
+// Mean returns the arithmetic mean, or zero if Count is zero.
 func (n Numbers) Mean() float64 { return n.Sum / float64(max(n.Count, 1)) }
 
-// Merge adds the numbers of o.
+// Merge returns the summary of the numbers of both n and o.
 func (n Numbers) Merge(o Numbers) (Numbers, error) {
 	switch {
 	case n.Count == 0:
@@ -33,11 +33,11 @@ func (n Numbers) Merge(o Numbers) (Numbers, error) {
 	return Numbers{n.Count + o.Count, n.Sum + o.Sum, min(n.Min, o.Min), max(n.Max, o.Max)}, nil
 }
 
-// Groups has numbers for each of some names, such as the load by zone. An answer has at most
-// MaxPayload bytes: that is room for some 500 names.
+// Groups holds one summary per name, such as the load per zone. A response is limited to
+// tapestry.MaxPayload bytes, which is enough for about 500 names.
 type Groups map[string]Numbers
 
-// Merge adds the numbers of o to those of the same name.
+// Merge merges the summaries of g and o by name.
 func (g Groups) Merge(o Groups) (Groups, error) {
 	both := maps.Clone(g)
 	if both == nil {
@@ -49,17 +49,18 @@ func (g Groups) Merge(o Groups) (Groups, error) {
 	return both, nil
 }
 
-// Histogram counts numbers by ranges. Counts[0] is how many are below the first bound, and the last
-// one how many are not below the last.
+// Histogram counts numbers in buckets. Counts[i] is the count of numbers x with Bounds[i-1] <= x <
+// Bounds[i]; the first and last buckets are unbounded on one side.
 type Histogram struct {
 	Bounds []float64 `json:"bounds"`
 	Counts []int     `json:"counts"`
 }
 
-// In is a histogram of one number. All nodes must use the same bounds, which rise.
+// In returns a histogram of the single number x. The bounds must be ascending and the same on all
+// nodes.
 func In(bounds []float64, x float64) Histogram {
 	if math.IsNaN(x) {
-		return Histogram{Bounds: []float64{x}} // Answer refuses it, as for other types
+		return Histogram{Bounds: []float64{x}} // makes Answer fail, as NaN does in other types
 	}
 	h := Histogram{bounds, make([]int, len(bounds)+1)}
 	at, exact := slices.BinarySearch(bounds, x)
@@ -70,7 +71,7 @@ func In(bounds []float64, x float64) Histogram {
 	return h
 }
 
-// Merge adds the counts of o.
+// Merge returns the sum of both histograms. It fails if their bounds differ.
 func (h Histogram) Merge(o Histogram) (Histogram, error) {
 	switch {
 	case len(h.Counts) == 0:
@@ -87,22 +88,23 @@ func (h Histogram) Merge(o Histogram) (Histogram, error) {
 	return both, nil
 }
 
-// Top has the largest of named numbers, the largest first.
+// Top is a top-k list of named numbers, in descending order.
 type Top struct {
-	Most  int     `json:"most"` // how many are kept
+	Most  int     `json:"most"` // maximum length of Items
 	Items []Named `json:"items"`
 }
 
-// Named is a number with a name, such as that of its node.
+// Named is a number with a label, such as the name of the node that reported it.
 type Named struct {
 	Name  string  `json:"name"`
 	Value float64 `json:"value"`
 }
 
-// Ranked is a list of one number, which may grow to so many. All nodes must say the same.
-func Ranked(most int, name string, x float64) Top { return Top{most, []Named{{name, x}}} }
+// Ranked returns a Top with one item, which merging can grow to limit items. All nodes must use the
+// same limit.
+func Ranked(limit int, name string, x float64) Top { return Top{limit, []Named{{name, x}}} }
 
-// Merge keeps the largest of both.
+// Merge returns the largest items of t and o.
 func (t Top) Merge(o Top) (Top, error) {
 	both := Top{max(t.Most, o.Most), slices.Concat(t.Items, o.Items)}
 	slices.SortFunc(both.Items, func(a, b Named) int { return cmp.Or(cmp.Compare(b.Value, a.Value), cmp.Compare(a.Name, b.Name)) })

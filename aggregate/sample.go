@@ -9,24 +9,25 @@ import (
 	"slices"
 )
 
-// Sample has some of the values of all nodes, each with the same probability. Every node draws a
-// random number, and the values with the smallest numbers stay. That is exactly uniform. To send a
-// message to a random identifier is not: some nodes are responsible for more of them than others.
+// Sample is a uniform random sample of the nodes' values (bottom-k sampling). Each node draws a
+// random number, and merging keeps the values with the smallest numbers. Routing messages to random
+// identifiers would give a biased sample, because nodes own unequal shares of the identifier space.
 type Sample struct {
-	Most  int     `json:"most"` // how many values are kept
+	Most  int     `json:"most"` // maximum sample size
 	Drawn []Drawn `json:"drawn"`
 }
 
-// Drawn is a value with the number that its node has drawn.
+// Drawn is a sampled value with the random number that its node drew.
 type Drawn struct {
 	Number uint64 `json:"number"`
 	Value  string `json:"value"`
 }
 
-// Draw is a sample of one value, which may grow to so many. All nodes must say the same.
-func Draw(most int, value string) Sample { return Sample{most, []Drawn{{rand.Uint64(), value}}} }
+// Draw returns a Sample with one value, which merging can grow to limit values. All nodes must use
+// the same limit.
+func Draw(limit int, value string) Sample { return Sample{limit, []Drawn{{rand.Uint64(), value}}} }
 
-// Values lists the values, in random order.
+// Values returns the sampled values in random order.
 func (s Sample) Values() (values []string) {
 	for _, d := range s.Drawn {
 		values = append(values, d.Value)
@@ -34,7 +35,7 @@ func (s Sample) Values() (values []string) {
 	return values
 }
 
-// Merge keeps the values with the smallest numbers of both.
+// Merge returns the values of s and o that have the smallest random numbers.
 func (s Sample) Merge(o Sample) (Sample, error) {
 	both := Sample{max(s.Most, o.Most), slices.Concat(s.Drawn, o.Drawn)}
 	slices.SortFunc(both.Drawn, func(a, b Drawn) int { return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Value, b.Value)) })
@@ -42,17 +43,17 @@ func (s Sample) Merge(o Sample) (Sample, error) {
 	return both, nil
 }
 
-// Distinct estimates how many different values there are, however often each occurs. It keeps the
-// smallest hashes of the values: the more values there are, the smaller these are. Up to 1000
-// values are counted exactly. Of more, two of three estimates are off by less than 3 %.
+// Distinct estimates the number of distinct values with a k-minimum-values sketch: it keeps the
+// smallest hashes, whose magnitude shrinks as the number of values grows. Fewer than 1000 values
+// are counted exactly. Above that, the standard error is about 3 %.
 type Distinct struct {
 	Hashes []uint64 `json:"hashes"`
 }
 
-// maxHashes is how many hashes are kept. They take up to 21 000 bytes.
+// maxHashes is the size of the sketch. Its JSON encoding takes up to 21 000 bytes.
 const maxHashes = 1000
 
-// Different has these values.
+// Different returns the sketch of the given values.
 func Different(values ...string) (d Distinct) {
 	for _, value := range values {
 		sum := sha256.Sum256([]byte(value))
@@ -68,12 +69,12 @@ func (d Distinct) smallest() Distinct {
 	return d
 }
 
-// Merge has the values of both.
+// Merge returns the sketch of the union of both sets of values.
 func (d Distinct) Merge(o Distinct) (Distinct, error) {
 	return Distinct{slices.Concat(d.Hashes, o.Hashes)}.smallest(), nil
 }
 
-// Count estimates how many values there are.
+// Count returns the estimated number of distinct values.
 func (d Distinct) Count() int {
 	if len(d.Hashes) < maxHashes {
 		return len(d.Hashes)

@@ -5,16 +5,15 @@ import (
 	"time"
 )
 
-// The types below are for tapestry's MergeValue: several nodes change one value without asking each
-// other, and all changes are there in the end.
+// The types in this file are CRDTs for tapestry's MergeValue: several nodes update one value
+// without coordination, and the value eventually reflects all updates.
 
-// Tally counts something. Each writer, named by the key, says how often it has counted so far; that
-// only grows.
+// Tally is a grow-only counter. Each writer stores its own cumulative count under its own key.
 //
 //	node.MergeValue(ctx, "downloads", "stats", answer(aggregate.Tally{me: mine}))
 type Tally map[string]int64
 
-// Total is the sum over all writers.
+// Total returns the sum over all writers.
 func (t Tally) Total() (sum int64) {
 	for _, n := range t {
 		sum += n
@@ -22,7 +21,7 @@ func (t Tally) Total() (sum int64) {
 	return sum
 }
 
-// Merge keeps the larger number of each writer.
+// Merge keeps the larger count of each writer.
 func (t Tally) Merge(o Tally) (Tally, error) {
 	both := maps.Clone(t)
 	if both == nil {
@@ -34,25 +33,25 @@ func (t Tally) Merge(o Tally) (Tally, error) {
 	return both, nil
 }
 
-// Entries has values by name, which can be changed and removed. The latest change of each counts,
-// by the clock of the node that made it. Without values it is a set.
+// Entries is a last-writer-wins map. Updates to a name are ordered by the wall clocks of the nodes
+// that made them. With empty values, it serves as a set.
 type Entries map[string]Entry
 
-// Entry is one of them.
+// Entry is the latest update to one name in Entries.
 type Entry struct {
 	Value   string `json:"value,omitempty"`
 	Removed bool   `json:"removed,omitempty"`
-	At      int64  `json:"at"` // when it was changed, in nanoseconds since 1970
+	At      int64  `json:"at"` // time of the update, in Unix nanoseconds
 }
 
-// Put is the change that sets one value.
+// Put returns an update that sets name to value.
 func Put(name, value string) Entries { return Entries{name: {Value: value, At: time.Now().UnixNano()}} }
 
-// Remove is the change that removes one. It takes room for two more days, so that no late change
-// brings the entry back: some 150 removed ones fill a value.
+// Remove returns an update that deletes name. It leaves a tombstone for two days, so that a delayed
+// update cannot restore the entry. About 150 tombstones reach the size limit of a merged value.
 func Remove(name string) Entries { return Entries{name: {Removed: true, At: time.Now().UnixNano()}} }
 
-// Values has those that are not removed.
+// Values returns the entries that have not been removed.
 func (e Entries) Values() map[string]string {
 	values := make(map[string]string)
 	for name, entry := range e {
@@ -63,7 +62,7 @@ func (e Entries) Values() map[string]string {
 	return values
 }
 
-// Merge keeps the latest change of each name.
+// Merge keeps the latest update of each name, and drops expired tombstones.
 func (e Entries) Merge(o Entries) (Entries, error) {
 	both := maps.Clone(e)
 	if both == nil {
@@ -71,22 +70,24 @@ func (e Entries) Merge(o Entries) (Entries, error) {
 	}
 	newest := int64(0)
 	for name, entry := range o {
-		if old, known := both[name]; !known || later(entry, old) {
+		if old, known := both[name]; !known || supersedes(entry, old) {
 			both[name] = entry
 		}
 	}
 	for _, entry := range both {
 		newest = max(newest, entry.At)
 	}
-	maps.DeleteFunc(both, func(_ string, e Entry) bool { return e.Removed && newest-e.At > int64(removedFor) })
+	maps.DeleteFunc(both, func(_ string, e Entry) bool { return e.Removed && newest-e.At > int64(tombstoneTTL) })
 	return both, nil
 }
 
-// removedFor is how long a removed entry is remembered, by the clock of the latest change.
-const removedFor = 48 * time.Hour
+// tombstoneTTL is how long a removed entry is kept, measured against the timestamp of the newest
+// update in the map.
+const tombstoneTTL = 48 * time.Hour
 
-// later orders changes. Of two at the same time the same one wins everywhere.
-func later(a, b Entry) bool {
+// supersedes reports whether update a wins over b. Ties are broken deterministically, so that all
+// nodes converge.
+func supersedes(a, b Entry) bool {
 	switch {
 	case a.At != b.At:
 		return a.At > b.At

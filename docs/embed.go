@@ -1,12 +1,12 @@
-// Package docs carries the project's documents inside the program, so that the demo
-// has files to publish wherever it runs.
+// Package docs embeds the project's documentation in the binary, so that the demo always has files
+// to publish.
 //
-// Imports nothing of the project; cmd/tapestry imports it.
+// It imports nothing from this module. The demo of cmd/tapestry imports it.
 package docs
 
 import "embed"
 
-// Files are the documents.
+// Files contains the Markdown documents.
 //
 //go:embed *.md adr/*.md protocol/*.md
 var Files embed.FS

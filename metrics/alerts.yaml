@@ -1,4 +1,4 @@
-# Rules for Prometheus: what a node says of itself that somebody should look at.
+# Prometheus alerting rules for the metrics of a tapestry node.
 groups:
   - name: tapestry
     rules:
@@ -7,40 +7,40 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is no active member of its overlay"
-          description: "It answers for no part of the overlay, and what it publishes is not renewed. /readyz says why; its seeds may not be reachable."
+          summary: "{{ $labels.instance }} is not an active member of its overlay"
+          description: "The node serves no part of the overlay, and its published objects are not renewed. /readyz gives the reason; its seeds may be unreachable."
       - alert: TapestryAlone
         expr: tapestry_links == 0 and on (instance) tapestry_known_nodes > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has lost all its neighbors"
-          description: "It knows of others and reaches none: the network, or a firewall, is likely to stand between."
+          description: "The node knows other nodes but cannot reach any. Check the network and the firewall."
       - alert: TapestryPublishesLate
         expr: tapestry_publish_late_seconds > 60
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} renews what it publishes too late"
-          description: "Objects may be forgotten before they are renewed. It publishes more than it or the overlay can carry (docs/scale.md)."
+          summary: "{{ $labels.instance }} is behind schedule in republishing"
+          description: "Objects may expire before they are renewed. The node publishes more than it or the overlay can handle (docs/scale.md)."
       - alert: TapestryRefusesPointers
         expr: sum by (instance, limit) (rate(tapestry_pointers_refused_total[10m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no room for pointers ({{ $labels.limit }})"
-          description: "Raise that limit (--max-pointers, --max-server-pointers or --max-pointer-bytes), add nodes, or find out who publishes so much."
+          summary: "{{ $labels.instance }} is refusing pointers at a limit ({{ $labels.limit }})"
+          description: "Raise that limit (--max-pointers, --max-server-pointers or --max-pointer-bytes), add nodes, or find the node that publishes too many objects."
       - alert: TapestryNeighborsSuspected
         expr: tapestry_links_suspect > 0.25 * tapestry_links
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A quarter of the neighbors of {{ $labels.instance }} do not answer"
-          description: "Its network loses packets, or it has no time to read them: look at its CPU first."
+          summary: "A quarter of the neighbors of {{ $labels.instance }} are unresponsive"
+          description: "The network is losing packets, or the node is too busy to read them. Check its CPU load first."
       - alert: TapestryFaults
         expr: sum by (instance, fault) (rate(tapestry_faults_total[10m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Other nodes do what they must not towards {{ $labels.instance }} ({{ $labels.fault }})"
-          description: "A node of another version, or one that means harm; the log of the daemon names it."
+          summary: "{{ $labels.instance }} sees protocol violations by other nodes ({{ $labels.fault }})"
+          description: "A peer runs an incompatible version or is malicious. The daemon's log identifies it."

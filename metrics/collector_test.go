@@ -16,8 +16,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/metrics"
 )
 
-// pair returns the registry of a node that has one neighbor.
-func pair(t *testing.T) *prometheus.Registry {
+// newRegistry starts an overlay of two nodes, and returns a registry with the metrics of the
+// second, which has published one object.
+func newRegistry(t *testing.T) *prometheus.Registry {
 	t.Helper()
 	var nodes []*tapestry.Node
 	hosts := p2ptest.Loopback(t, 1, 2, tapestry.HostOptions(tapestry.DefaultMaxLinks))
@@ -46,7 +47,7 @@ func pair(t *testing.T) *prometheus.Registry {
 	return r
 }
 
-func TestMetricsAreWhatStatusSays(t *testing.T) {
+func TestCollectorReportsStatus(t *testing.T) {
 	want := `
 # HELP tapestry_leaf_set_nodes Nodes in the leaf set.
 # TYPE tapestry_leaf_set_nodes gauge
@@ -61,7 +62,7 @@ tapestry_published_objects 1
 # TYPE tapestry_ready gauge
 tapestry_ready 1
 `
-	r := pair(t)
+	r := newRegistry(t)
 	if err := testutil.GatherAndCompare(r, strings.NewReader(want), "tapestry_ready", "tapestry_links", "tapestry_published_objects", "tapestry_leaf_set_nodes"); err != nil {
 		t.Error(err)
 	}
@@ -70,10 +71,10 @@ tapestry_ready 1
 	}
 }
 
-// Names follow Prometheus' rules. No label names a peer, because the number of series must not
-// grow with the overlay.
-func TestNamesAndLabelsAreFew(t *testing.T) {
-	r := pair(t)
+// Metric names follow the Prometheus conventions. No label identifies a peer, because the number of
+// series must not grow with the overlay.
+func TestMetricNamesAndLabels(t *testing.T) {
+	r := newRegistry(t)
 	problems, err := testutil.GatherAndLint(r)
 	if err != nil || len(problems) > 0 {
 		t.Error(problems, err)
@@ -96,34 +97,34 @@ func TestNamesAndLabelsAreFew(t *testing.T) {
 	}
 }
 
-var name = regexp.MustCompile(`\btapestry_[a-z_]+`)
+var metricName = regexp.MustCompile(`\btapestry_[a-z_]+`)
 
-// The dashboard and the alerts only use metrics that exist.
-func TestTheDashboardShowsWhatThereIs(t *testing.T) {
+// The dashboard and the alerting rules refer only to metrics that exist.
+func TestDashboardAndAlertsUseExistingMetrics(t *testing.T) {
 	described := make(chan *prometheus.Desc, 100)
 	metrics.Of(nil).Describe(described)
 	close(described)
 	var known []string
 	for d := range described {
-		known = append(known, name.FindString(d.String()))
+		known = append(known, metricName.FindString(d.String()))
 	}
 	mirrors, err := os.ReadFile("../mirror/meter.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	known = append(known, name.FindAllString(string(mirrors), -1)...)
+	known = append(known, metricName.FindAllString(string(mirrors), -1)...)
 	for _, file := range []string{"dashboard.json", "alerts.yaml"} {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		asked := name.FindAllString(string(text), -1)
-		if len(asked) == 0 {
-			t.Errorf("%s asks for nothing", file)
+		used := metricName.FindAllString(string(text), -1)
+		if len(used) == 0 {
+			t.Errorf("%s uses no metric", file)
 		}
-		for _, n := range asked {
+		for _, n := range used {
 			if !slices.Contains(known, n) {
-				t.Errorf("%s asks for %s, which there is not", file, n)
+				t.Errorf("%s uses the unknown metric %s", file, n)
 			}
 		}
 	}
