@@ -19,10 +19,10 @@ import (
 
 var (
 	size = flag.Int("hosts", 12, "number of hosts")
-	seed = flag.Uint64("seed", 1, "number that sets all random choices")
+	seed = flag.Uint64("seed", 1, "random seed")
 )
 
-// The rows of the table.
+// Row labels of the result table.
 const (
 	rowAll        = "`FindProvidersAsync`, count 0: first provider named"
 	rowOne        = "`FindProvidersAsync`, count 1: provider named"
@@ -54,15 +54,15 @@ var rows = []string{
 	rowIdle, rowServing, rowMemory, rowMemBusy, rowCPU, rowCPUFind, rowCPUBegin, rowCrash, rowCrashMsg, rowCrashRac,
 }
 
-// TestCompare prints a table of both systems, or of the one that -run picks. It fails if one of
-// them does not do its work.
+// TestCompare prints a table that compares both systems; -run can select one of them. It fails if a
+// publish or lookup fails while all hosts are up.
 func TestCompare(t *testing.T) {
 	columns := map[string]map[string]string{}
 	for _, s := range systems {
 		t.Run(s.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, *size, *seed)
-				s.begin(w)
+				s.start(w)
 				w.measure()
 				w.measureCrash()
 				columns[s.name] = w.cells
@@ -85,55 +85,56 @@ func TestCompare(t *testing.T) {
 }
 
 func (w *world) measure() {
-	w.rest(rowIdle)
+	w.measureIdle(rowIdle)
 	all := w.objects()
 	w.publish(all)
-	w.rest(rowServing)
-	w.weigh(rowMemory)
-	w.ask(all, rowAll, costRows{}, named(0))
-	w.ask(all, rowOne, costRows{rowFind, rowFramesFind, rowCPUFind}, named(1))
-	w.ask(all, rowOneEcho, costRows{}, echoed(1))
-	w.ask(all, rowAllEcho, costRows{}, echoed(0))
+	w.measureIdle(rowServing)
+	w.measureMemory(rowMemory)
+	w.measureQueries(all, rowAll, costRows{}, firstProvider(0))
+	w.measureQueries(all, rowOne, costRows{rowFind, rowFramesFind, rowCPUFind}, firstProvider(1))
+	w.measureQueries(all, rowOneEcho, costRows{}, firstEcho(1))
+	w.measureQueries(all, rowAllEcho, costRows{}, firstEcho(0))
 	if w.nodes != nil {
-		w.ask(all, rowStream, costRows{}, streamed)
-		w.ask(all, rowMessage, costRows{frames: rowFrames, cpu: rowCPU}, message())
-		w.ask(all, rowAgain, costRows{}, again)
-		w.ask(all, rowRaced, costRows{}, message(tapestry.Raced()))
+		w.measureQueries(all, rowStream, costRows{}, viaStream)
+		w.measureQueries(all, rowMessage, costRows{frames: rowFrames, cpu: rowCPU}, viaMessage())
+		w.measureQueries(all, rowAgain, costRows{}, secondMessage)
+		w.measureQueries(all, rowRaced, costRows{}, viaMessage(tapestry.Raced()))
 	}
-	w.miss()
-	w.weigh(rowMemBusy)
+	w.measureMisses()
+	w.measureMemory(rowMemBusy)
 }
 
 func (w *world) publish(all []object) {
 	before := w.usage()
-	do(len(all)*replicas, func(ctx context.Context, i int) {
+	forEach(len(all)*replicas, func(ctx context.Context, i int) {
 		o := all[i/replicas]
 		if err := w.routers[o.servers[i%replicas]].Provide(ctx, o.cid, true); err != nil {
 			w.t.Errorf("publish: %v", err)
 		}
 	})
-	time.Sleep(5 * time.Second) // bubble: that of the test; work goes on in the background
-	w.cost(costRows{traffic: rowPublish, cpu: rowCPUBegin}, before, len(all)*replicas)
+	time.Sleep(5 * time.Second) // bubble: the caller's; lets background work finish
+	w.recordCost(costRows{traffic: rowPublish, cpu: rowCPUBegin}, before, len(all)*replicas)
 }
 
-// ask asks questions in one way, and notes how long the answers took and what they cost.
-func (w *world) ask(all []object, row string, costs costRows, by way) {
+// measureQueries runs five queries per host with the given strategy. It records their latency,
+// relative to the RTT to the nearest server, in row, and their cost in costs.
+func (w *world) measureQueries(all []object, row string, costs costRows, by strategy) {
 	rng := rand.New(rand.NewPCG(w.seed, uint64(5+slices.Index(rows, row))))
-	questions := make([]question, 5*len(w.hosts))
-	for i := range questions {
-		questions[i] = w.draw(rng, all)
+	queries := make([]query, 5*len(w.hosts))
+	for i := range queries {
+		queries[i] = w.randomQuery(rng, all)
 	}
-	ratios := make([]float64, len(questions))
+	ratios := make([]float64, len(queries))
 	before := w.usage()
-	do(len(questions), func(ctx context.Context, i int) {
-		took, err := by(ctx, w, questions[i])
+	forEach(len(queries), func(ctx context.Context, i int) {
+		took, err := by(ctx, w, queries[i])
 		if err != nil {
 			w.t.Errorf("%s: %v", row, err)
 		}
-		ratios[i] = float64(took) / float64(questions[i].nearest)
+		ratios[i] = float64(took) / float64(queries[i].nearest)
 	})
-	time.Sleep(3 * time.Second) // bubble: that of the test
-	w.cost(costs, before, len(questions))
+	time.Sleep(3 * time.Second) // bubble: the caller's; lets background work finish
+	w.recordCost(costs, before, len(queries))
 	w.cells[row] = spread("%.2f / %.2f", ratios)
 }
 
@@ -142,51 +143,52 @@ func spread(format string, all []float64) string {
 	return fmt.Sprintf(format, all[len(all)/2], all[len(all)*9/10])
 }
 
-// miss asks for what nobody serves.
-func (w *world) miss() {
+// measureMisses measures the latency of lookups for content that no host serves.
+func (w *world) measureMisses() {
 	took := make([]float64, 2*len(w.hosts))
-	do(len(took), func(ctx context.Context, i int) {
+	forEach(len(took), func(ctx context.Context, i int) {
 		began := time.Now()
 		for p := range w.routers[i%len(w.hosts)].FindProvidersAsync(ctx, content(fmt.Sprint("missing ", i)), 1) {
-			w.t.Errorf("%v is said to have what nobody has", p.ID)
+			w.t.Errorf("found provider %v for unpublished content", p.ID)
 		}
 		took[i] = float64(time.Since(began).Milliseconds())
 	})
 	w.cells[rowMissing] = spread("%.0f / %.0f", took)
 }
 
-// measureCrash asks for a minute after a fifth of the hosts has crashed.
+// measureCrash crashes a fifth of the hosts, and measures the success rate of queries during the
+// following minute.
 func (w *world) measureCrash() {
 	all := w.objects()
 	w.crash()
-	ways := map[string]way{rowCrash: echoed(0)}
+	strategies := map[string]strategy{rowCrash: firstEcho(0)}
 	if w.nodes != nil {
-		ways[rowCrashMsg], ways[rowCrashRac] = message(), message(tapestry.Raced())
+		strategies[rowCrashMsg], strategies[rowCrashRac] = viaMessage(), viaMessage(tapestry.Raced())
 	}
-	const asked = 300
+	const numQueries = 300
 	var work sync.WaitGroup
 	rng := rand.New(rand.NewPCG(w.seed, 30))
 	replies := map[string]*atomic.Int64{}
-	for row := range ways {
+	for row := range strategies {
 		replies[row] = new(atomic.Int64)
 	}
-	for i := range asked {
-		q := w.draw(rng, all)
-		for row, by := range ways {
+	for i := range numQueries {
+		q := w.randomQuery(rng, all)
+		for row, by := range strategies {
 			work.Go(func() {
 				ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 				defer cancel()
 				if _, err := by(ctx, w, q); err == nil {
 					replies[row].Add(1)
 				} else if testing.Verbose() {
-					w.t.Logf("%s: asked after %v: %v", strings.Trim(row, ",%"), time.Duration(i)*time.Minute/asked, err)
+					w.t.Logf("%s: query sent after %v: %v", strings.Trim(row, ",%"), time.Duration(i)*time.Minute/numQueries, err)
 				}
 			})
 		}
-		time.Sleep(time.Minute / asked) // bubble: that of the test
+		time.Sleep(time.Minute / numQueries) // bubble: the caller's
 	}
 	work.Wait()
 	for row, n := range replies {
-		w.cells[row] = fmt.Sprintf("%.1f", 100*float64(n.Load())/asked)
+		w.cells[row] = fmt.Sprintf("%.1f", 100*float64(n.Load())/numQueries)
 	}
 }

@@ -20,32 +20,33 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// apart keeps a host from connecting to another one.
-type apart struct{ other atomic.Value }
+// peerBlocker is a connection gater that blocks all connections to one peer.
+type peerBlocker struct{ other atomic.Value }
 
-func (a *apart) allows(p peer.ID) bool                             { return a.other.Load() != p }
-func (a *apart) InterceptPeerDial(p peer.ID) bool                  { return a.allows(p) }
-func (*apart) InterceptAddrDial(peer.ID, multiaddr.Multiaddr) bool { return true }
-func (*apart) InterceptAccept(network.ConnMultiaddrs) bool         { return true }
-func (a *apart) InterceptSecured(_ network.Direction, p peer.ID, _ network.ConnMultiaddrs) bool {
+func (a *peerBlocker) allows(p peer.ID) bool                             { return a.other.Load() != p }
+func (a *peerBlocker) InterceptPeerDial(p peer.ID) bool                  { return a.allows(p) }
+func (*peerBlocker) InterceptAddrDial(peer.ID, multiaddr.Multiaddr) bool { return true }
+func (*peerBlocker) InterceptAccept(network.ConnMultiaddrs) bool         { return true }
+func (a *peerBlocker) InterceptSecured(_ network.Direction, p peer.ID, _ network.ConnMultiaddrs) bool {
 	return a.allows(p)
 }
-func (*apart) InterceptUpgraded(network.Conn) (bool, control.DisconnectReason) { return true, 0 }
+func (*peerBlocker) InterceptUpgraded(network.Conn) (bool, control.DisconnectReason) { return true, 0 }
 
-// line starts three hosts. The first and the last can only talk by way of the second.
-func line(b *testing.B) (hosts [3]host.Host) {
-	gates := [3]*apart{{}, {}, {}}
+// newChain starts three hosts, of which the first and the last can communicate only through the
+// second.
+func newChain(b *testing.B) (hosts [3]host.Host) {
+	blockers := [3]*peerBlocker{{}, {}, {}}
 	for i := range hosts {
 		h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/udp/0/quic-v1"), tapestry.HostOptions(tapestry.DefaultMaxLinks),
-			libp2p.ConnectionGater(gates[i]))
+			libp2p.ConnectionGater(blockers[i]))
 		if err != nil {
 			b.Fatal(err)
 		}
 		b.Cleanup(func() { h.Close() })
 		hosts[i] = h
 	}
-	gates[0].other.Store(hosts[2].ID())
-	gates[2].other.Store(hosts[0].ID())
+	blockers[0].other.Store(hosts[2].ID())
+	blockers[2].other.Store(hosts[0].ID())
 	return hosts
 }
 
@@ -54,12 +55,12 @@ const (
 	inFlight    = 256
 )
 
-// BenchmarkForwardHosts sends messages of 1 KiB from one host by way of a second to a third, and
-// waits for the replies. "stream" does the same with buffered libp2p streams and nothing else.
-// msgs/s is with 256 messages under way, p50-µs and p99-µs are of messages one after the other.
+// BenchmarkForwardHosts sends 1 KiB messages from one host through a second to a third, and waits
+// for the replies. "stream" is the baseline with plain buffered libp2p streams. msgs/s is measured
+// with 256 messages in flight, and p50-µs and p99-µs with one.
 func BenchmarkForwardHosts(b *testing.B) {
-	b.Run("tapestry", func(b *testing.B) { measureSends(b, overlayLine(b)) })
-	b.Run("stream", func(b *testing.B) { measureSends(b, streamLine(b)) })
+	b.Run("tapestry", func(b *testing.B) { measureSends(b, overlayChain(b)) })
+	b.Run("stream", func(b *testing.B) { measureSends(b, streamChain(b)) })
 }
 
 func measureSends(b *testing.B, send func(payload []byte) error) {
@@ -102,9 +103,10 @@ func measureSends(b *testing.B, send func(payload []byte) error) {
 	b.ReportMetric(float64(took[len(took)*99/100].Microseconds()), "p99-µs")
 }
 
-// overlayLine forms an overlay of the three hosts.
-func overlayLine(b *testing.B) func([]byte) error {
-	hosts := line(b)
+// overlayChain forms an overlay of the three hosts, and returns a function that sends a message
+// from the first to the last.
+func overlayChain(b *testing.B) func([]byte) error {
+	hosts := newChain(b)
 	var nodes [3]*tapestry.Node
 	for _, i := range []int{1, 0, 2} {
 		n, err := tapestry.New(hosts[i])
@@ -128,20 +130,22 @@ func overlayLine(b *testing.B) func([]byte) error {
 			if !errors.Is(err, tapestry.ErrBusy) {
 				return err
 			}
-			<-time.After(10 * time.Millisecond) // real time: the machine is what is measured
+			<-time.After(10 * time.Millisecond) // back off in real time, as this benchmark uses no bubble
 		}
 	}
-	for try := 0; send(nil) != nil; try++ { // until the first knows that it reaches the last through the second
-		if <-time.After(100 * time.Millisecond); try == 200 {
-			b.Fatal("no way to the last host")
+	for try := 0; send(nil) != nil; try++ { // wait until the first node has a route to the last
+		<-time.After(100 * time.Millisecond)
+		if try == 200 {
+			b.Fatal("no route to the last host")
 		}
 	}
 	return send
 }
 
-// streamLine relays what comes on a stream to the next host, and the answers back.
-func streamLine(b *testing.B) func([]byte) error {
-	hosts := line(b)
+// streamChain connects the three hosts with streams that the second host relays, and returns a
+// function that sends a message from the first to the last.
+func streamChain(b *testing.B) func([]byte) error {
+	hosts := newChain(b)
 	const proto = "/relay"
 	copyAll := func(to, from network.Stream) {
 		w, r := bufio.NewWriter(to), bufio.NewReader(from)
@@ -191,7 +195,7 @@ func streamLine(b *testing.B) func([]byte) error {
 	var mu sync.Mutex
 	out, waiting := bufio.NewWriter(s), make(chan chan struct{}, 2*inFlight)
 	wake := make(chan struct{}, 1)
-	go func() { // flushes when nobody writes, as a node's writer does
+	go func() { // flushes between writes, as a node's stream writer does
 		for range wake {
 			mu.Lock()
 			out.Flush()

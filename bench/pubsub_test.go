@@ -22,14 +22,14 @@ const (
 	newsSize     = 10_000
 )
 
-// news counts who has got which message, and how soon.
-type news struct {
+// deliveries records when each message was sent, and the delay of each delivery to each host.
+type deliveries struct {
 	mu    sync.Mutex
 	sent  [newsMessages]time.Time
 	after [newsMessages]map[int][]time.Duration
 }
 
-func (n *news) got(host int, payload []byte) {
+func (n *deliveries) got(host int, payload []byte) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	i := binary.BigEndian.Uint64(payload)
@@ -39,17 +39,18 @@ func (n *news) got(host int, payload []byte) {
 	n.after[i][host] = append(n.after[i][host], time.Since(n.sent[i]))
 }
 
-// broadcasters have every host subscribe, and return how one of them sends to all.
+// broadcasters are the compared systems. start subscribes every host, and returns a function that
+// sends a message from one host to all.
 var broadcasters = []struct {
 	name  string
-	begin func(*world, *news) (send func(from int, payload []byte))
+	start func(*world, *deliveries) (send func(from int, payload []byte))
 }{
-	{"tapestry, `RouteToAll`", (*world).beginToAll},
-	{"gossipsub", (*world).beginGossip},
+	{"tapestry, `RouteToAll`", (*world).startRouteToAll},
+	{"gossipsub", (*world).startGossip},
 }
 
-func (w *world) beginToAll(all *news) func(int, []byte) {
-	w.beginTapestry()
+func (w *world) startRouteToAll(all *deliveries) func(int, []byte) {
+	w.startTapestry()
 	object := tapestry.GUIDFromBytes([]byte("news"))
 	for i, n := range w.nodes {
 		n.Handle("news", tapestry.HandlerFunc(func(_ context.Context, m tapestry.Message) ([]byte, error) {
@@ -67,12 +68,13 @@ func (w *world) beginToAll(all *news) func(int, []byte) {
 	}
 }
 
-// beginGossip connects each host with eight others, as peer discovery does.
-func (w *world) beginGossip(all *news) func(int, []byte) {
+// startGossip starts gossipsub on every host. It connects each host to up to eight others, as peer
+// discovery would.
+func (w *world) startGossip(all *deliveries) func(int, []byte) {
 	ctx, cancel := context.WithCancel(context.Background())
 	w.t.Cleanup(cancel)
 	var topics []*pubsub.Topic
-	w.grow(func(h host.Host, seeds []peer.AddrInfo) {
+	w.startHosts(func(h host.Host, seeds []peer.AddrInfo) {
 		ps, err := pubsub.NewGossipSub(ctx, h)
 		if err != nil {
 			w.t.Fatal(err)
@@ -114,15 +116,15 @@ func (w *world) beginGossip(all *news) func(int, []byte) {
 	}
 }
 
-// TestCompareNews prints how messages reach all hosts, in a calm network and in one that loses a
-// fifth of the packets.
+// TestCompareNews prints the delivery rate, latency and cost of broadcasts, without packet loss and
+// with 20 % loss.
 func TestCompareNews(t *testing.T) {
 	table := "| | loss | delivered | twice | median | slowest | bytes per delivery |\n| --- | --- | --- | --- | --- | --- | --- |\n"
 	for _, loss := range []float64{0, 0.2} {
 		for _, b := range broadcasters {
 			synctest.Test(t, func(t *testing.T) {
-				w, all := newWorld(t, *size, *seed), new(news)
-				send := b.begin(w, all)
+				w, all := newWorld(t, *size, *seed), new(deliveries)
+				send := b.start(w, all)
 				w.net.SetLoss(loss)
 				time.Sleep(30 * time.Second)
 				idle, _ := w.net.Traffic()

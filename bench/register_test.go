@@ -22,8 +22,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// BenchmarkAgree has three members on loopback agree on one small value after the other. Each
-// member has it on its disk before it answers. p50-µs and p99-µs are the time of one update.
+// BenchmarkAgree measures sequential updates of a small value that three members replicate over
+// loopback. Each member persists an update before acknowledging it. p50-µs and p99-µs are the
+// latency of one update.
 func BenchmarkAgree(b *testing.B) {
 	b.Run("tapestry", func(b *testing.B) { measureUpdates(b, registerUpdates(b)) })
 	b.Run("raft", func(b *testing.B) { measureUpdates(b, raftUpdates(b)) })
@@ -86,16 +87,16 @@ func registerUpdates(b *testing.B) func([]byte) error {
 	}
 }
 
-// raftMember is a member of a raft group, with a log on its disk and a TCP connection to each other
-// one.
+// raftMember is a member of a raft group, with an on-disk log and a TCP connection to each other
+// member.
 type raftMember struct {
 	raft.Node
 	b       *testing.B
 	log     *os.File
 	storage *raft.MemoryStorage
 	to      map[uint64]*bufio.Writer
-	leads   chan struct{} // closed when the first member leads
-	applied chan struct{} // by the first member
+	leads   chan struct{} // closed when the first member becomes the leader
+	applied chan struct{} // signaled when the first member applies an entry
 }
 
 func raftUpdates(b *testing.B) func([]byte) error {
@@ -172,15 +173,16 @@ func (m *raftMember) receive(from *bufio.Reader) {
 		if _, err := io.ReadFull(from, packed); err != nil || proto.Unmarshal(packed, message) != nil {
 			return
 		}
-		_ = m.Step(m.b.Context(), message) // it fails when the member has stopped
+		_ = m.Step(m.b.Context(), message) // fails only after the member has stopped
 	}
 }
 
-// first reports whether m is the member that leads. Time passes for that one only, so that no other
-// one wants to lead.
+// first reports whether m is member 1, the designated leader. Only its clock ticks, so no other
+// member starts an election.
 func (m *raftMember) first() bool { return m.to[1] == nil }
 
-// run does what the raft library leaves to its users.
+// run is the event loop that the raft library requires from its user: it persists, sends and
+// applies each Ready.
 func (m *raftMember) run() {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
@@ -223,7 +225,7 @@ func (m *raftMember) run() {
 	}
 }
 
-// save writes entries and state to the disk, and waits for it if raft asks for that.
+// save appends the entries and the hard state to the log, and syncs the file if raft requires it.
 func (m *raftMember) save(ready raft.Ready) {
 	for _, e := range ready.Entries {
 		packed, _ := proto.Marshal(e)

@@ -11,22 +11,23 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// systems are what is compared. Each has its default settings.
+// systems are the compared systems. Each runs with its default settings.
 var systems = []struct {
 	name  string
-	begin func(*world)
+	start func(*world)
 }{
-	{"tapestry", (*world).beginTapestry},
-	{"kad-dht", (*world).beginKad},
+	{"tapestry", (*world).startTapestry},
+	{"kad-dht", (*world).startKad},
 }
 
-// options are those of all hosts, with room for the links that tapestry wants.
+// options returns the libp2p options of the hosts of both systems. Their connection limits
+// accommodate tapestry's links.
 func (w *world) options() []libp2p.Option {
 	return []libp2p.Option{tapestry.HostOptions(tapestry.DefaultMaxLinks)}
 }
 
-func (w *world) beginTapestry() {
-	w.grow(func(h host.Host, seeds []peer.AddrInfo) {
+func (w *world) startTapestry() {
+	w.startHosts(func(h host.Host, seeds []peer.AddrInfo) {
 		n, err := tapestry.New(h, tapestry.WithNetwork("bench"))
 		if err != nil {
 			w.t.Fatal(err)
@@ -40,11 +41,11 @@ func (w *world) beginTapestry() {
 	})
 }
 
-// beginKad has each host be a server of the DHT. Optimistic provide is what its users turn on to
-// publish faster. Two refreshes fill the routing tables, which else takes hours.
-func (w *world) beginKad() {
+// startKad runs a DHT server on each host. It enables optimistic provide, which deployments use to
+// publish faster. Two forced refreshes fill the routing tables, which would otherwise take hours.
+func (w *world) startKad() {
 	var all []*dht.IpfsDHT
-	w.grow(func(h host.Host, seeds []peer.AddrInfo) {
+	w.startHosts(func(h host.Host, seeds []peer.AddrInfo) {
 		d, err := dht.New(h, dht.Mode(dht.ModeServer), dht.ProtocolPrefix("/bench"), dht.EnableOptimisticProvide(), dht.BootstrapPeers(seeds...))
 		if err != nil {
 			w.t.Fatal(err)
@@ -66,6 +67,6 @@ func (w *world) beginKad() {
 			refreshed.Go(func() { <-d.ForceRefresh() })
 		}
 		refreshed.Wait()
-		time.Sleep(time.Minute) // bubble: that of the test
+		time.Sleep(time.Minute) // bubble: the caller's
 	}
 }

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// usage is what all hosts have used up.
+// usage is the cumulative resource usage of all hosts.
 type usage struct {
 	bytes, packets float64
-	frames         float64 // of tapestry alone
-	cpu            float64 // seconds, real ones
-	seconds        float64 // of the simulated time
+	frames         float64 // counted only for tapestry
+	cpu            float64 // user CPU time, in real seconds
+	seconds        float64 // virtual time
 }
 
 func (w *world) usage() usage {
@@ -28,7 +28,7 @@ func (w *world) usage() usage {
 	return usage{float64(bytes), float64(packets), float64(frames), float64(r.Utime.Nano()) / 1e9, float64(time.Now().UnixNano()) / 1e9}
 }
 
-// since returns what was used up after u, times f.
+// since returns the usage since the snapshot u, scaled by f.
 func (w *world) since(u usage, f float64) usage {
 	now := w.usage()
 	return usage{
@@ -36,22 +36,24 @@ func (w *world) since(u usage, f float64) usage {
 	}
 }
 
-// rest has nobody ask for anything for a while, and notes how much that takes once all have
-// settled.
-func (w *world) rest(row string) {
-	const rests = 10 * time.Minute
-	time.Sleep(rests) // bubble: that of the test
+// measureIdle lets the system stabilize without queries, and then records its idle traffic per
+// host.
+func (w *world) measureIdle(row string) {
+	const idlePeriod = 10 * time.Minute
+	time.Sleep(idlePeriod) // bubble: the caller's
 	before := w.usage()
-	time.Sleep(rests) // bubble: that of the test
-	w.idle = w.since(before, 1/rests.Seconds())
+	time.Sleep(idlePeriod) // bubble: the caller's
+	w.idle = w.since(before, 1/idlePeriod.Seconds())
 	w.cells[row] = fmt.Sprintf("%.0f", w.idle.bytes/float64(len(w.hosts)))
 }
 
-// costRows are the rows for what an operation costs. An empty one is left out.
+// costRows holds the labels of the rows for the costs of one operation. A cost with an empty label
+// is not recorded.
 type costRows struct{ traffic, frames, cpu string }
 
-// cost notes what each of count operations took since then, without what idle hosts take.
-func (w *world) cost(rows costRows, before usage, count int) {
+// recordCost records the mean cost of the count operations since the snapshot before, after
+// subtracting the idle usage.
+func (w *world) recordCost(rows costRows, before usage, count int) {
 	u := w.since(before, 1)
 	each := func(sum, idle float64) float64 { return (sum - idle*u.seconds) / float64(count) }
 	if rows.frames != "" && w.nodes != nil {
@@ -65,12 +67,12 @@ func (w *world) cost(rows costRows, before usage, count int) {
 	}
 }
 
-// weigh notes how much memory each host takes.
-func (w *world) weigh(row string) {
+// measureMemory records the mean memory usage per host.
+func (w *world) measureMemory(row string) {
 	w.cells[row] = fmt.Sprintf("%.1f", (memory()-w.memory)/float64(len(w.hosts)))
 }
 
-// memory is the size of the heap and the stacks in MiB.
+// memory returns the size of the live heap and the stacks, in MiB.
 func memory() float64 {
 	runtime.GC()
 	runtime.GC()

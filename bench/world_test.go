@@ -17,7 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
-// world is one of the two systems on all its hosts.
+// A world is a simulated network whose hosts all run one of the compared systems.
 type world struct {
 	t      *testing.T
 	seed   uint64
@@ -25,25 +25,25 @@ type world struct {
 	places []place
 	hosts  []host.Host
 	dead   []atomic.Bool
-	cells  map[string]string // the system's column of the table, by row
+	cells  map[string]string // this system's results, by row label
 
 	routers []routing.Routing
-	nodes   []*tapestry.Node // nil for a rival
-	closers []func() error   // of what runs on each host
+	nodes   []*tapestry.Node // nil unless the system is tapestry
+	closers []func() error   // stop the system on each host
 
-	idle   usage   // of all hosts in one second in which nobody asks for anything
-	memory float64 // of the process before there were hosts, in MiB
+	idle   usage   // usage of all hosts per second without queries
+	memory float64 // memory usage before any host was started, in MiB
 }
 
-// place is where a host is: a point of the unit square, at the end of an access link.
+// place is the location of a host: a point in the unit square, plus the delay of its access link.
 type place struct {
 	x, y   float64
 	access time.Duration
 }
 
-// across is how long a packet takes along one side of the square. Half of all pairs of hosts then
-// have a round trip below 80 ms, and one in twenty above 139 ms.
-const across = 63650 * time.Microsecond
+// sideDelay is the one-way delay along one side of the unit square. With this value, the median RTT
+// between hosts is 80 ms and the 95th percentile is 139 ms.
+const sideDelay = 63650 * time.Microsecond
 
 func newWorld(t *testing.T, hosts int, seed uint64) *world {
 	w := &world{t: t, seed: seed, dead: make([]atomic.Bool, hosts), cells: map[string]string{}, memory: memory()}
@@ -56,20 +56,21 @@ func newWorld(t *testing.T, hosts int, seed uint64) *world {
 	return w
 }
 
-// delay is how long a packet takes from one host to another.
+// delay returns the one-way delay between two hosts.
 func (w *world) delay(from, to int) time.Duration {
 	a, b := w.places[from], w.places[to]
-	return a.access + b.access + time.Duration(float64(across)*math.Hypot(a.x-b.x, a.y-b.y))
+	return a.access + b.access + time.Duration(float64(sideDelay)*math.Hypot(a.x-b.x, a.y-b.y))
 }
 
 func (w *world) rtt(from, to int) time.Duration { return 2 * w.delay(from, to) }
 
-// grow lets hosts join one after the other, each by up to three others.
-func (w *world) grow(join func(h host.Host, seeds []peer.AddrInfo)) {
+// startHosts starts the hosts one by one, and calls join for each with up to three earlier hosts as
+// bootstrap peers.
+func (w *world) startHosts(join func(h host.Host, seeds []peer.AddrInfo)) {
 	rng := rand.New(rand.NewPCG(w.seed, 2))
 	for i := range w.places {
 		h := w.net.Host(w.options()...)
-		h.SetStreamHandler(echo, answer)
+		h.SetStreamHandler(echo, serveEcho)
 		var seeds []peer.AddrInfo
 		for _, k := range rng.Perm(i)[:min(i, 3)] {
 			seeds = append(seeds, *host.InfoFromHost(w.hosts[k]))
@@ -77,10 +78,10 @@ func (w *world) grow(join func(h host.Host, seeds []peer.AddrInfo)) {
 		w.hosts = append(w.hosts, h)
 		join(h, seeds)
 	}
-	time.Sleep(2 * time.Minute) // bubble: that of the test
+	time.Sleep(2 * time.Minute) // bubble: the caller's; lets the system stabilize
 }
 
-// crash ends a fifth of the hosts without a goodbye.
+// crash stops a fifth of the hosts without a graceful leave.
 func (w *world) crash() {
 	var closing sync.WaitGroup
 	for _, i := range rand.New(rand.NewPCG(w.seed, 3)).Perm(len(w.hosts))[:len(w.hosts)/5] {
@@ -94,26 +95,27 @@ func (w *world) crash() {
 	w.t.Cleanup(closing.Wait)
 }
 
-// do calls f for each number below count, some at a time, with a context that ends after a minute.
-func do(count int, f func(ctx context.Context, i int)) {
+// forEach calls f for each index below count, with up to 50 concurrent calls and a timeout of one
+// minute per call.
+func forEach(count int, f func(ctx context.Context, i int)) {
 	var all sync.WaitGroup
-	gate := make(chan struct{}, 50)
+	slots := make(chan struct{}, 50)
 	for i := range count {
-		gate <- struct{}{}
+		slots <- struct{}{}
 		all.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
 			f(ctx, i)
-			<-gate
+			<-slots
 		})
 	}
 	all.Wait()
 }
 
-// echo is the protocol of an application that gets back what it has sent.
+// echo is the ID of a stream protocol that sends back the bytes it receives.
 const echo = "/bench/echo/1"
 
-func answer(s network.Stream) {
+func serveEcho(s network.Stream) {
 	defer s.Close()
 	b := make([]byte, 32)
 	if n, err := s.Read(b); err == nil || n > 0 {

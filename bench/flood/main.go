@@ -1,14 +1,15 @@
-// Command flood measures how long messages to a node take while another node has it store and drop
-// ten thousand pointers again and again. Each role is a process, so that it can have processors of
-// its own:
+// Command flood measures the latency of messages to a target node while another node repeatedly
+// publishes and withdraws ten thousand objects. Each role runs in its own process, so that it can
+// be pinned to a CPU:
 //
 //	go build -o /tmp/flood ./flood
-//	taskset -c 0 /tmp/flood asked &                     # prints its address
-//	taskset -c 1 /tmp/flood asker ADDRESS &             # prints the times of 1000 messages
-//	taskset -c 1 nice -n 19 /tmp/flood flooder ADDRESS  # once the times are steady
+//	taskset -c 0 /tmp/flood asked &                     # the target; prints its address
+//	taskset -c 1 /tmp/flood asker ADDRESS &             # prints the latency per 1000 messages
+//	taskset -c 1 nice -n 19 /tmp/flood flooder ADDRESS  # start once the latency is stable
 //
-// The asker is a member, and gets a third of the pointers from the node that it asks. With the role
-// client it gets none. For a longer link, delay the packets to and from its port.
+// The role "asker" is a member, so it receives a third of the pointers from the target. The role
+// "client" sends the same messages, but receives no pointers. To simulate a higher RTT, delay the
+// packets to and from the sender's port.
 package main
 
 import (
@@ -34,7 +35,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	roles := map[string]func(context.Context, *tapestry.Node, tapestry.ID) error{"asker": ask, "client": ask, "flooder": flood}
+	roles := map[string]func(context.Context, *tapestry.Node, tapestry.ID) error{"asker": measureLatency, "client": measureLatency, "flooder": flood}
 	h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/udp/0/quic-v1"), tapestry.HostOptions(tapestry.DefaultMaxLinks))
 	if err != nil {
 		return err
@@ -56,24 +57,24 @@ func run(ctx context.Context, args []string) error {
 		}
 		select {}
 	case len(args) == 2 && roles[args[0]] != nil:
-		asked, err := peer.AddrInfoFromString(args[1])
+		target, err := peer.AddrInfoFromString(args[1])
 		if err == nil {
-			err = n.Join(ctx, *asked)
+			err = n.Join(ctx, *target)
 		}
 		if err != nil {
 			return err
 		}
-		return roles[args[0]](ctx, n, tapestry.NodeIDFromPeer(asked.ID))
+		return roles[args[0]](ctx, n, tapestry.NodeIDFromPeer(target.ID))
 	}
-	return errors.New("usage: flood asked, or flood asker, client or flooder with the ADDRESS of the asked")
+	return errors.New("usage: flood asked, or flood asker|client|flooder ADDRESS")
 }
 
-func ask(ctx context.Context, n *tapestry.Node, asked tapestry.ID) error {
+func measureLatency(ctx context.Context, n *tapestry.Node, target tapestry.ID) error {
 	for {
 		took := make([]time.Duration, 1000)
 		for i := range took {
 			began := time.Now()
-			if _, err := n.RouteToNode(ctx, asked, app, nil, tapestry.Exactly); err != nil {
+			if _, err := n.RouteToNode(ctx, target, app, nil, tapestry.Exactly); err != nil {
 				return err
 			}
 			took[i] = time.Since(began)

@@ -1,14 +1,14 @@
-// Command contentstore stores files by their content on an overlay of hosts. The hosts exchange
-// blocks by bitswap. A host that gets a file fetches each block from the nearest host that has it,
-// and then serves the block as well.
+// Command contentstore is a content-addressed file store on an overlay. Hosts exchange blocks over
+// bitswap. A host fetches each block from the nearest host that has it, and then serves the block
+// too.
 //
-//	contentstore add FOLDER                     # prints a CID and addresses, and serves until it is interrupted
-//	contentstore get --seed ADDRESS CID OUT     # fetches it to OUT
+//	contentstore add FOLDER                     # prints a CID and addresses, and serves until interrupted
+//	contentstore get --seed ADDRESS CID OUT     # downloads CID to the path OUT
 //	contentstore get --seed ADDRESS --serve CID OUT
 //
-// Blocks are kept in memory. IPFS nodes and Helia can fetch them, too. They use bitswap, at the
-// addresses that a tapestry daemon's HTTP service returns (tapestry daemon --network contentstore
-// --seed ADDRESS --http 127.0.0.1:8190).
+// Blocks are kept in memory. IPFS nodes and Helia can also fetch them over bitswap, after looking
+// up the hosts' addresses through the HTTP service of a tapestry daemon (tapestry daemon --network
+// contentstore --seed ADDRESS --http 127.0.0.1:8190).
 package main
 
 import (
@@ -44,7 +44,7 @@ func main() {
 
 var errUsage = errors.New("usage: contentstore add [flags] FOLDER, or contentstore get [flags] CID OUT")
 
-// settings are the settings from the command line.
+// settings holds the parsed command line.
 type settings struct {
 	verb, listen, seed string
 	serve              bool
@@ -58,8 +58,8 @@ func parse(args []string) (s settings, err error) {
 	s.verb = args[0]
 	flags := flag.NewFlagSet(s.verb, flag.ContinueOnError)
 	flags.StringVar(&s.listen, "listen", "/ip4/127.0.0.1/tcp/0", "multiaddr to listen on")
-	flags.StringVar(&s.seed, "seed", "", "multiaddr of a host of the overlay; none: found one")
-	flags.BoolVar(&s.serve, "serve", false, "go on serving what was got")
+	flags.StringVar(&s.seed, "seed", "", "multiaddr of a bootstrap peer; if empty, start a new overlay")
+	flags.BoolVar(&s.serve, "serve", false, "keep serving the downloaded blocks")
 	if err := flags.Parse(args[1:]); err != nil {
 		return s, err
 	}
@@ -74,7 +74,7 @@ func parse(args []string) (s settings, err error) {
 	return s, errUsage
 }
 
-// run carries out the command line, and prints the result to out.
+// run executes the command given by args, and prints the result to out.
 func run(ctx context.Context, args []string, out io.Writer) error {
 	cmd, err := parse(args)
 	if err != nil {

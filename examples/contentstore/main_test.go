@@ -10,17 +10,17 @@ import (
 	"testing"
 )
 
-// One process gets a file that another one has added, by its CID.
-func TestAddHereGetThere(t *testing.T) {
+// A "get" command downloads the directory that a running "add" command serves.
+func TestAddAndGet(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	from := folder(t, 2, 1<<20)
-	said, out := io.Pipe()
+	from := randomDir(t, 2, 1<<20)
+	output, out := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {
 		err := run(ctx, []string{"add", from}, out)
 		ended <- errors.Join(err, out.Close())
 	}()
-	lines := bufio.NewScanner(said)
+	lines := bufio.NewScanner(output)
 	if !lines.Scan() {
 		t.Fatal(<-ended)
 	}
@@ -33,11 +33,11 @@ func TestAddHereGetThere(t *testing.T) {
 	if err := run(t.Context(), []string{"get", "-seed", seed, root, to}, io.Discard); err != nil {
 		t.Fatal(err)
 	}
-	if !same(t, from, to) {
-		t.Error("what came is not what was added")
+	if !sameFiles(t, from, to) {
+		t.Error("the downloaded files differ from the added ones")
 	}
 	cancel()
-	if _, err := io.Copy(io.Discard, said); err != nil {
+	if _, err := io.Copy(io.Discard, output); err != nil {
 		t.Error(err)
 	}
 	if err := <-ended; err != nil {
@@ -45,7 +45,7 @@ func TestAddHereGetThere(t *testing.T) {
 	}
 }
 
-func TestCommandLinesThatMakeNoSense(t *testing.T) {
+func TestInvalidArguments(t *testing.T) {
 	for _, line := range []string{"", "add", "add a b", "get x", "else x", "add -port x"} {
 		if err := run(t.Context(), strings.Fields(line), io.Discard); err == nil {
 			t.Errorf("%q: no error", line)

@@ -29,11 +29,11 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// searchAgain is how long bitswap waits for a block before it looks for other hosts that have it.
-const searchAgain = time.Second
+// providerSearchDelay is how long bitswap waits for a block before it looks up other providers.
+const providerSearchDelay = time.Second
 
-// store keeps blocks, sends them to hosts that ask by bitswap, and fetches missing blocks from the
-// nearest host that has them.
+// store holds blocks, serves them over bitswap, and fetches missing blocks from the nearest
+// provider.
 type store struct {
 	routing  *tapestry.Routing
 	blocks   blockstore.Blockstore
@@ -41,17 +41,17 @@ type store struct {
 	dag      format.DAGService
 }
 
-// open returns a store for a host whose node is a member of an overlay. watch sees bitswap's
-// messages. It may be nil.
+// open returns a store for host h, whose node has joined an overlay. If watch is not nil, it traces
+// bitswap's messages.
 func open(ctx context.Context, h host.Host, node *tapestry.Node, data datastore.Batching, watch tracer.Tracer) *store {
 	s := &store{routing: node.Routing(), blocks: blockstore.NewBlockstore(data)}
 	options := []bitswap.Option{
-		// By default bitswap asks every connected host for every block. That is not needed, because the
-		// overlay says which host has a block.
+		// By default, bitswap broadcasts each request to all connected hosts. That is unnecessary here,
+		// because the overlay locates the providers.
 		bitswap.WithClientOption(client.BroadcastControlEnable(true)),
 		bitswap.WithClientOption(client.BroadcastControlLocalPeers(true)),
 		bitswap.WithClientOption(client.BroadcastControlPeeredPeers(true)),
-		bitswap.ProviderSearchDelay(searchAgain),
+		bitswap.ProviderSearchDelay(providerSearchDelay),
 	}
 	if watch != nil {
 		options = append(options, bitswap.WithTracer(watch))
@@ -63,21 +63,21 @@ func open(ctx context.Context, h host.Host, node *tapestry.Node, data datastore.
 
 func (s *store) close() error { return s.exchange.Close() }
 
-// add stores a file or a folder, and publishes all of its blocks. Equal content has equal CIDs,
-// wherever it is added.
+// add stores a file or directory and publishes all its blocks. The same content gets the same CID
+// on every host.
 func (s *store) add(ctx context.Context, path string) (cid.Cid, error) {
-	root, err := s.take(ctx, path)
+	root, err := s.importPath(ctx, path)
 	if err != nil {
 		return cid.Undef, err
 	}
 	return root.Cid(), s.provide(ctx, root.Cid())
 }
 
-// provide publishes all blocks below root. They must be in the store.
+// provide publishes all blocks of the DAG under root, which must be stored locally.
 func (s *store) provide(ctx context.Context, root cid.Cid) error {
-	here := merkledag.NewDAGService(blockservice.New(s.blocks, nil))
+	local := merkledag.NewDAGService(blockservice.New(s.blocks, nil))
 	var keys []multihash.Multihash
-	err := merkledag.Walk(ctx, merkledag.GetLinksDirect(here), root, func(c cid.Cid) bool {
+	err := merkledag.Walk(ctx, merkledag.GetLinksDirect(local), root, func(c cid.Cid) bool {
 		keys = append(keys, c.Hash())
 		return true
 	})
@@ -87,46 +87,46 @@ func (s *store) provide(ctx context.Context, root cid.Cid) error {
 	return s.routing.ProvideMany(ctx, keys)
 }
 
-// take splits the file or folder at path into blocks and stores them.
-func (s *store) take(ctx context.Context, path string) (format.Node, error) {
+// importPath splits the file or directory at path into blocks and stores them.
+func (s *store) importPath(ctx context.Context, path string) (format.Node, error) {
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
 		return nil, err
 	case info.Mode().IsRegular():
-		return s.takeFile(path)
+		return s.importFile(path)
 	case !info.IsDir():
-		return nil, fmt.Errorf("%s: neither a file nor a folder", path)
+		return nil, fmt.Errorf("%s: not a regular file or directory", path)
 	}
 	entries, err := os.ReadDir(path)
 	if err != nil {
 		return nil, err
 	}
-	folder, err := unixio.NewDirectory(s.dag)
+	dir, err := unixio.NewDirectory(s.dag)
 	if err != nil {
 		return nil, err
 	}
-	folder.SetCidBuilder(merkledag.V1CidPrefix())
+	dir.SetCidBuilder(merkledag.V1CidPrefix())
 	for _, e := range entries {
 		if e.Type()&^fs.ModeDir != 0 {
-			continue // skip links and devices
+			continue // skip symbolic links and special files
 		}
-		child, err := s.take(ctx, filepath.Join(path, e.Name()))
+		child, err := s.importPath(ctx, filepath.Join(path, e.Name()))
 		if err == nil {
-			err = folder.AddChild(ctx, e.Name(), child)
+			err = dir.AddChild(ctx, e.Name(), child)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	root, err := folder.GetNode()
+	root, err := dir.GetNode()
 	if err != nil {
 		return nil, err
 	}
 	return root, s.dag.Add(ctx, root)
 }
 
-func (s *store) takeFile(path string) (format.Node, error) {
+func (s *store) importFile(path string) (format.Node, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -142,8 +142,8 @@ func (s *store) takeFile(path string) (format.Node, error) {
 	return balanced.Layout(builder)
 }
 
-// get fetches all blocks below root, publishes them from here as well, and writes the files to
-// path. Nothing may exist at path yet.
+// get fetches the DAG under root, publishes its blocks from this host, and writes the files to
+// path, which must not exist.
 func (s *store) get(ctx context.Context, root cid.Cid, path string) error {
 	if err := merkledag.FetchGraph(ctx, root, s.dag); err != nil {
 		return err

@@ -26,9 +26,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// folder makes a folder of files of different sizes, with size bytes in total. The same seed gives
-// the same files.
-func folder(t *testing.T, seed uint64, size int) string {
+// randomDir creates a directory with files of random sizes that add up to size bytes. The contents
+// are determined by seed.
+func randomDir(t *testing.T, seed uint64, size int) string {
 	t.Helper()
 	dir, random := t.TempDir(), rand.NewChaCha8([32]byte{byte(seed)})
 	r := rand.New(random)
@@ -47,8 +47,9 @@ func folder(t *testing.T, seed uint64, size int) string {
 	return dir
 }
 
-// same reports whether two folders have the same files.
-func same(t *testing.T, a, b string) bool {
+// sameFiles reports whether directory a is not empty and all its files are also in b, with the same
+// contents.
+func sameFiles(t *testing.T, a, b string) bool {
 	t.Helper()
 	equal, files := true, 0
 	err := filepath.WalkDir(a, func(path string, e os.DirEntry, err error) error {
@@ -74,9 +75,9 @@ func same(t *testing.T, a, b string) bool {
 	return equal && files > 0
 }
 
-// latency returns half of the round-trip times that were measured between hosts of PlanetLab. The
-// hosts are spread over the whole list. The data is in $TAPESTRY_DATA, or in shared/data beside
-// the module. Without the data, the hosts are on a line.
+// latency returns a function for the one-way delay between hosts: half the RTT between PlanetLab
+// hosts, picked evenly from the data set. The data is read from $TAPESTRY_DATA, or from shared/data
+// beside the module. If it is missing, the hosts are placed on a line.
 func latency(t *testing.T, hosts int) func(from, to int) time.Duration {
 	t.Helper()
 	dir := os.Getenv("TAPESTRY_DATA")
@@ -110,16 +111,16 @@ func latency(t *testing.T, hosts int) func(from, to int) time.Duration {
 	}
 }
 
-// senders counts the blocks that each peer has sent.
-type senders struct {
+// blockCounter is a bitswap tracer that counts the blocks received from each peer.
+type blockCounter struct {
 	mu    sync.Mutex
 	by    map[peer.ID]int
 	total int
-	at    int    // the number of blocks after which call is called
-	call  func() // called once
+	at    int    // total at which call is triggered
+	call  func() // runs once, in its own goroutine
 }
 
-func (s *senders) MessageReceived(p peer.ID, m bsmsg.BitSwapMessage) {
+func (s *blockCounter) MessageReceived(p peer.ID, m bsmsg.BitSwapMessage) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.by[p] += len(m.Blocks())
@@ -130,14 +131,14 @@ func (s *senders) MessageReceived(p peer.ID, m bsmsg.BitSwapMessage) {
 	}
 }
 
-func (s *senders) MessageSent(peer.ID, bsmsg.BitSwapMessage) {}
+func (s *blockCounter) MessageSent(peer.ID, bsmsg.BitSwapMessage) {}
 
 // member is one host of the overlay, with its store.
 type member struct {
 	host  host.Host
 	node  *tapestry.Node
 	store *store
-	from  *senders
+	from  *blockCounter
 }
 
 func members(t *testing.T, count int, latency func(from, to int) time.Duration) (all []*member) {
@@ -152,33 +153,33 @@ func members(t *testing.T, count int, latency func(from, to int) time.Duration) 
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { node.Close() })
-		m := &member{host: h, node: node, from: &senders{by: map[peer.ID]int{}}}
+		m := &member{host: h, node: node, from: &blockCounter{by: map[peer.ID]int{}}}
 		m.store = open(ctx, h, node, dsync.MutexWrap(datastore.NewMapDatastore()), m.from)
 		t.Cleanup(func() { m.store.close() })
 		seed = fmt.Sprintf("%s/p2p/%s", h.Addrs()[0], h.ID())
 		all = append(all, m)
 	}
 	t.Cleanup(cancel)
-	time.Sleep(30 * time.Second) // bubble: that of the test
+	time.Sleep(30 * time.Second) // bubble: the caller's; lets the overlay stabilize
 	return all
 }
 
-// A host fetches a folder from the nearest of three hosts that have it. When that one dies
-// half-way, it goes on with another one.
-func TestBlocksComeFromTheNearest(t *testing.T) {
+// A host fetches a directory from the nearest of its three providers. A second host, whose nearest
+// provider fails halfway through, continues with another provider.
+func TestGetPrefersNearestProviderAndFailsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 16
 		delay := latency(t, hosts)
-		all, from := members(t, hosts, delay), folder(t, 1, sizetest.Of(2<<20, 10<<20, 50<<20))
-		holders, getter, other := []int{1, 6, 11}, 3, 14
+		all, from := members(t, hosts, delay), randomDir(t, 1, sizetest.Of(2<<20, 10<<20, 50<<20))
+		providers, getter, other := []int{1, 6, 11}, 3, 14
 		var root cid.Cid
-		for _, i := range holders {
+		for _, i := range providers {
 			c, err := all[i].store.add(t.Context(), from)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if root.Defined() && c != root {
-				t.Fatalf("the same folder has two CIDs, %v and %v", root, c)
+				t.Fatalf("the same directory has two CIDs, %v and %v", root, c)
 			}
 			root = c
 		}
@@ -187,15 +188,15 @@ func TestBlocksComeFromTheNearest(t *testing.T) {
 		if err := all[getter].store.get(t.Context(), root, out); err != nil {
 			t.Fatal(err)
 		}
-		near, counts := nearestOf(holders, getter, delay), all[getter].from
+		near, counts := nearestOf(providers, getter, delay), all[getter].from
 		share := float64(counts.by[all[near].host.ID()]) / float64(counts.total)
 		t.Logf("%d blocks in %v, %.1f %% of them from the nearest", counts.total, time.Since(began).Round(time.Millisecond), 100*share)
-		if !same(t, from, out) || share < 0.95 {
+		if !sameFiles(t, from, out) || share < 0.95 {
 			t.Errorf("%d of %d blocks from the nearest", counts.by[all[near].host.ID()], counts.total)
 		}
 
-		// The host that fetched the folder now serves it as well.
-		near = nearestOf(append(holders, getter), other, delay)
+		// The first downloader is now a provider too.
+		near = nearestOf(append(providers, getter), other, delay)
 		all[other].from.at, all[other].from.call = counts.total/2, func() {
 			all[near].node.Close()
 			all[near].host.Close()
@@ -206,15 +207,15 @@ func TestBlocksComeFromTheNearest(t *testing.T) {
 		}
 		died := all[other].from.by[all[near].host.ID()]
 		t.Logf("%d blocks in %v, %d of them from the nearest, which died half-way", all[other].from.total, time.Since(began).Round(time.Millisecond), died)
-		if !same(t, from, out) || died == 0 || died == all[other].from.total {
+		if !sameFiles(t, from, out) || died == 0 || died == all[other].from.total {
 			t.Errorf("%d of %d blocks from the one that died", died, all[other].from.total)
 		}
 	})
 }
 
-func nearestOf(holders []int, i int, delay func(from, to int) time.Duration) (near int) {
-	near = holders[0]
-	for _, h := range holders {
+func nearestOf(providers []int, i int, delay func(from, to int) time.Duration) (near int) {
+	near = providers[0]
+	for _, h := range providers {
 		if delay(i, h)+delay(h, i) < delay(i, near)+delay(near, i) {
 			near = h
 		}

@@ -1,6 +1,6 @@
 // Command nearest-replica starts eight hosts in one process. Three of them serve the same object.
-// Each of the others sends a message to the object, and does so again after the first server has
-// left.
+// Each of the other five sends a message to the object, once before and once after the first server
+// leaves.
 package main
 
 import (
@@ -27,7 +27,7 @@ func main() {
 	}
 }
 
-// run runs the example and prints to out what happens.
+// run runs the example and prints its progress to out.
 func run(ctx context.Context, out io.Writer) error {
 	var nodes []*tapestry.Node
 	var seeds []peer.AddrInfo
@@ -64,24 +64,24 @@ func run(ctx context.Context, out io.Writer) error {
 			return err
 		}
 	}
-	if err := ask(ctx, clients, report, out); err != nil {
+	if err := queryObject(ctx, clients, report, out); err != nil {
 		return err
 	}
 	fmt.Fprintln(out, servers[0].ID().Short(), "leaves")
 	if err := servers[0].Leave(ctx); err != nil {
 		return err
 	}
-	return ask(ctx, clients, report, out)
+	return queryObject(ctx, clients, report, out)
 }
 
-// ask makes each client send a message to the object.
-func ask(ctx context.Context, clients []*tapestry.Node, report tapestry.GUID, out io.Writer) error {
+// queryObject sends a message from each client to the object, and prints the replies.
+func queryObject(ctx context.Context, clients []*tapestry.Node, report tapestry.GUID, out io.Writer) error {
 	for _, n := range clients {
-		d, err := n.RouteToObject(ctx, report, app, []byte("how will it be?"))
+		d, err := n.RouteToObject(ctx, report, app, []byte("forecast?"))
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(out, "%s heard: %s, %d hops, %v\n", n.ID().Short(), d.Reply, d.Hops, d.RTT.Round(time.Microsecond))
+		fmt.Fprintf(out, "%s received: %s, %d hops, %v\n", n.ID().Short(), d.Reply, d.Hops, d.RTT.Round(time.Microsecond))
 	}
 	return nil
 }

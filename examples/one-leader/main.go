@@ -1,5 +1,5 @@
-// Command one-leader starts three hosts in one process. A job runs on exactly one of them. When
-// that one is killed, another one goes on with the job.
+// Command one-leader starts three hosts in one process, which elect a leader to run a job. When the
+// leader is killed, another host takes over.
 package main
 
 import (
@@ -26,13 +26,13 @@ func main() {
 	}
 }
 
-// step is one step of the job.
+// step is one unit of work, with the node that performed it and that leader's fencing token.
 type step struct {
 	by    *tapestry.Node
 	fence uint64
 }
 
-// run runs the example and prints to out what happens.
+// run runs the example and prints its progress to out.
 func run(ctx context.Context, out io.Writer) error {
 	hosts, nodes, err := start(ctx)
 	for _, h := range hosts {
@@ -55,7 +55,8 @@ func run(ctx context.Context, out io.Writer) error {
 		go func() { failed <- work(ctx, n, members, steps) }()
 	}
 
-	// Whoever gets orders from a leader refuses those of an earlier one.
+	// The receiver of the work rejects steps with an outdated fencing token, which come from a former
+	// leader.
 	latest := uint64(0)
 	for done := 0; done < 6; {
 		select {
@@ -79,7 +80,7 @@ func run(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// work does steps of the job while the node leads.
+// work waits until n becomes the leader, and then sends steps until n loses the leadership.
 func work(ctx context.Context, n *tapestry.Node, members []tapestry.ID, steps chan<- step) error {
 	leader, err := n.Register(ctx, "job", members...)
 	if err != nil {
@@ -103,8 +104,8 @@ func work(ctx context.Context, n *tapestry.Node, members []tapestry.ID, steps ch
 	}
 }
 
-// start starts the nodes. What the members of a register say must outlive a crash: in a real
-// program the datastore is on a disk.
+// start starts three nodes. The members of a register must keep their state across crashes, so a
+// real program needs a persistent datastore instead of this in-memory one.
 func start(ctx context.Context) (hosts []host.Host, nodes []*tapestry.Node, err error) {
 	var seeds []peer.AddrInfo
 	for range 3 {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAnotherNodeGoesOnWithTheJob(t *testing.T) {
+func TestLeaderFailover(t *testing.T) {
 	var out strings.Builder
 	if err := run(t.Context(), &out); err != nil {
 		t.Fatalf("%v after\n%s", err, &out)

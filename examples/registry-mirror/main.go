@@ -1,10 +1,10 @@
-// Command registry-mirror runs on every machine of a cluster and serves container images to the
-// programs there: from this machine, from the nearest one that has them, or from their registry. It
-// is the smallest program around package mirror; tapestry daemon --mirror has more settings.
+// Command registry-mirror runs on every host of a cluster and serves container images to local
+// clients: from its cache, from the nearest host that has them, or from the upstream registry. It
+// is a minimal example of package mirror; tapestry daemon --mirror has more settings.
 //
 //	registry-mirror FOLDER [SEED]
 //
-// FOLDER is where it keeps the images. SEED is what another one prints when it starts.
+// FOLDER is the cache directory. SEED is the address that another instance prints at startup.
 package main
 
 import (
@@ -41,7 +41,7 @@ func main() {
 	log.Fatal(http.ListenAndServe("127.0.0.1:5050", m))
 }
 
-// join returns the node of a host that has joined the others.
+// join creates a node on h and joins the overlay through the given seed addresses.
 func join(ctx context.Context, h host.Host, seeds ...string) (*tapestry.Node, error) {
 	var known []peer.AddrInfo
 	for _, text := range seeds {

@@ -28,12 +28,13 @@ func TestMirrorsJoinEachOther(t *testing.T) {
 			}
 			defer m.Close()
 			w := httptest.NewRecorder()
-			if m.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/v2/", nil)); w.Code != http.StatusOK {
+			m.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/v2/", nil))
+			if w.Code != http.StatusOK {
 				t.Errorf("%d %s", w.Code, w.Body)
 			}
 		}
 		if _, err := join(t.Context(), hosts[1], "nowhere"); err == nil {
-			t.Error("a seed that is none")
+			t.Error("join accepted an invalid seed address")
 		}
 	})
 }
