@@ -16,6 +16,7 @@ import (
 // The service accepts the variations that occur in practice, such as the byte-order marks that
 // Windows programs write and quotes around pasted values.
 func TestRequestFormatVariants(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t, newOverlay(t, 1)[0], delegated.Config{Token: "secret"})
 		guid, content := tapestry.GUIDFromBytes([]byte("thing")), cidOf(t, "content")
@@ -51,6 +52,7 @@ func TestRequestFormatVariants(t *testing.T) {
 // Requests whose bodies never end may occupy only half of the request slots, so other requests are
 // still served.
 func TestSlowBodiesDoNotStarveOtherRequests(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t, newOverlay(t, 1)[0], delegated.Config{Token: "secret", Requests: 4})
 		answers := make(chan int)

@@ -62,6 +62,7 @@ func checkPrompt(t *testing.T, what string, f func()) {
 // Checks the contract of libp2p's routing interfaces for the node's Routing (directly and
 // composed), for boxo's client of the HTTP service, and for the null router.
 func TestRoutingContract(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 6)
 		c := serve(t, nodes[5], delegated.Config{}).boxo()
@@ -220,6 +221,7 @@ func checkValues(t *testing.T, by string, routers map[string]router, sequence ui
 
 // Responses for existing and missing IPNS records have the headers that the specification requires.
 func TestIPNSResponseHeaders(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 4)
 		s := serve(t, nodes[3], delegated.Config{})

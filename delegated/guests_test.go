@@ -63,8 +63,12 @@ func providerStrings(infos ...peer.AddrInfo) (all []string) {
 // Records that a delegated provider submits are published under the provider's own peer ID. Other
 // nodes find the provider and its addresses until the records expire.
 func TestGuestLifecycle(t *testing.T) {
+	t.Parallel()
 	for _, mode := range []tapestry.Mode{tapestry.ModeServer, tapestry.ModeClient} {
-		t.Run(mode.String(), func(t *testing.T) { testGuestLifecycle(t, mode) })
+		t.Run(mode.String(), func(t *testing.T) {
+			t.Parallel()
+			testGuestLifecycle(t, mode)
+		})
 	}
 }
 
@@ -129,6 +133,7 @@ func testGuestLifecycle(t *testing.T, mode tapestry.Mode) {
 const providePath = "/routing/v1/providers/"
 
 func TestGuestRecordsAreVerified(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 2, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40))
 		s := serve(t, nodes[1], delegated.Config{})
@@ -140,7 +145,7 @@ func TestGuestRecordsAreVerified(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := s.boxo(client.WithIdentity(key), client.WithProviderInfo(id, nil), seen)
-		if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{cidOf(t, "mine")}, time.Hour); err != nil {
+		if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{cidOf(t, "mine")}, 5*time.Minute); err != nil {
 			t.Fatal(err)
 		}
 		victim := peerOf(nodes[0]).String()
@@ -161,7 +166,7 @@ func TestGuestRecordsAreVerified(t *testing.T) {
 				t.Errorf("%s: %d %s", name, r.status, r.body)
 			}
 		}
-		time.Sleep(2 * time.Hour) // bubble: the signed record expires
+		time.Sleep(10 * time.Minute) // bubble: the signed record expires
 		if r := s.request("PUT", providePath, body); r.status != http.StatusForbidden {
 			t.Errorf("expired record: %d %s", r.status, r.body)
 		}
@@ -174,6 +179,7 @@ func TestGuestRecordsAreVerified(t *testing.T) {
 // One delegated provider may use a quarter of the node's capacity for guest records. Further
 // records are rejected with status 503, but existing ones can still be renewed.
 func TestGuestQuota(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 2, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(8))
 		s := serve(t, nodes[1], delegated.Config{})
@@ -194,6 +200,7 @@ func TestGuestQuota(t *testing.T) {
 // Lookups return a delegated provider's latest address, even for content that it published from an
 // earlier address. Providers that have disconnected are omitted.
 func TestGuestAddressIsCurrent(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		nodes := nodetest.Overlay(t, network.Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks)), func(int) []tapestry.Option {
@@ -241,6 +248,7 @@ func TestGuestAddressIsCurrent(t *testing.T) {
 // of how many other providers are unreachable. It is listed again as soon as it publishes again,
 // however long it was away.
 func TestGuestLivenessWithManyUnreachableGuests(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		unreachable := sizetest.Of(40, 150, 150)
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
@@ -290,6 +298,7 @@ func TestGuestLivenessWithManyUnreachableGuests(t *testing.T) {
 // and republishes them when the provider returns. Otherwise a lookup that stops at the nearest
 // server would return no provider, although others exist.
 func TestGuestObjectsWithdrawnWhileUnreachable(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(a, b int) time.Duration {
 			return time.Duration(2+max(a-b, b-a)) * time.Millisecond

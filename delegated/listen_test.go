@@ -39,13 +39,24 @@ func TestListenLimitsConnectionsPerClient(t *testing.T) {
 		dial()
 		far = append(far, <-accepted)
 	}
-	more := dial()
-	if err := more.SetReadDeadline(time.Now().Add(10 * time.Minute)); err != nil {
-		t.Fatal(err)
+	expectRejected := func(when string) {
+		t.Helper()
+		c, closed := dial(), make(chan error, 1)
+		go func() {
+			_, err := c.Read(make([]byte, 1))
+			closed <- err
+		}()
+		select {
+		case extra := <-accepted:
+			extra.Close()
+			t.Errorf("%s: a connection over the limit was accepted", when)
+		case err := <-closed:
+			if !errors.Is(err, io.EOF) && !isReset(err) {
+				t.Errorf("%s: %v, want the connection closed", when, err)
+			}
+		}
 	}
-	if _, err := more.Read(make([]byte, 1)); !errors.Is(err, io.EOF) && !isReset(err) {
-		t.Errorf("connection over the limit: %v, want it closed", err)
-	}
+	expectRejected("at the limit")
 	far[0].Close()
 	far[0].Close() // a second Close must not free a second slot
 	dial()
@@ -55,12 +66,7 @@ func TestListenLimitsConnectionsPerClient(t *testing.T) {
 	case <-time.After(10 * time.Minute):
 		t.Error("no connection was accepted after one was closed")
 	}
-	dial()
-	select {
-	case <-accepted:
-		t.Error("a second close has made room for another")
-	case <-time.After(100 * time.Millisecond):
-	}
+	expectRejected("after a double close")
 	for _, c := range far {
 		c.Close()
 	}

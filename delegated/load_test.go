@@ -28,6 +28,7 @@ var loadConfig = delegated.Config{Rate: -1, Token: "secret"}
 // A dialer connects to the service under test.
 type dialer func(ctx context.Context, network, addr string) (net.Conn, error)
 
+// This test measures the heap, so it must not run in parallel with others.
 func TestManyClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 3)

@@ -44,6 +44,7 @@ func requestCounts(t *testing.T, r *prometheus.Registry) (all []string) {
 
 // The metrics count every Delegated Routing V1 request under the status that the client received.
 func TestMetricsCountFinalStatus(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 3, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40))
 		registry := prometheus.NewRegistry()

@@ -23,6 +23,7 @@ const secretPath = "/home/alice/state"
 
 // /readyz reports that a join has failed, but only FullReadiness reveals the underlying error.
 func TestReadinessHidesErrorDetails(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
 		n, err := tapestry.New(h, tapestry.WithSeeds(tapestry.SeedFile{Path: secretPath}))
@@ -47,6 +48,7 @@ func TestReadinessHidesErrorDetails(t *testing.T) {
 
 // An error response reports a datastore failure without revealing the datastore's path.
 func TestErrorsHidePathsFromClients(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var broken atomic.Bool
 		store := failstore.NewFailstore(dssync.MutexWrap(datastore.NewMapDatastore()), func(string) error {

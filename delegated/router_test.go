@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/CAFxX/httpcompression"
@@ -61,59 +62,65 @@ func (s *fakeLookup) get(form string) *httptest.ResponseRecorder {
 
 // A response holds a limited number of records, and the lookup stops when that limit is reached.
 func TestProvidersRecordLimit(t *testing.T) {
-	for form, limit := range map[string]int{"application/json": MaxRecords, "application/x-ndjson": MaxStreamed} {
-		s := &fakeLookup{servers: 5000, ttl: time.Minute}
-		w := s.get(form)
-		if got := strings.Count(w.Body.String(), `"Schema"`); got != limit || s.yielded > limit+1 {
-			t.Errorf("%s: %d records of %d yielded, want %d", form, got, s.yielded, limit)
+	synctest.Test(t, func(t *testing.T) {
+		for form, limit := range map[string]int{"application/json": MaxRecords, "application/x-ndjson": MaxStreamed} {
+			s := &fakeLookup{servers: 5000, ttl: time.Minute}
+			w := s.get(form)
+			if got := strings.Count(w.Body.String(), `"Schema"`); got != limit || s.yielded > limit+1 {
+				t.Errorf("%s: %d records of %d yielded, want %d", form, got, s.yielded, limit)
+			}
+			s.servers = limit - 1
+			if got := strings.Count(s.get(form).Body.String(), `"Schema"`); got != limit-1 {
+				t.Errorf("%s: %d records of %d", form, got, limit-1)
+			}
 		}
-		s.servers = limit - 1
-		if got := strings.Count(s.get(form).Body.String(), `"Schema"`); got != limit-1 {
-			t.Errorf("%s: %d records of %d", form, got, limit-1)
-		}
-	}
+	})
 }
 
 // A lookup that fails before its first result produces an error status. A lookup that fails later
 // returns the results found so far.
 func TestProvidersLookupErrors(t *testing.T) {
-	for _, test := range []struct {
-		err    error
-		status int
-		retry  string
-	}{
-		{tapestry.ErrNotFound, 200, ""}, {tapestry.ErrUnknown, 503, "1"}, {tapestry.ErrNotJoined, 503, "1"},
-		{&tapestry.BusyError{RetryAfter: 3 * time.Second}, 503, "3"}, {context.DeadlineExceeded, 504, ""},
-		{&tapestry.LimitError{RetryAfter: time.Minute}, 503, "60"}, {new(tapestry.LimitError), 503, ""},
-		{errors.New("x"), 500, ""},
-	} {
-		for _, form := range []string{"application/json", "application/x-ndjson"} {
-			w := (&fakeLookup{err: &tapestry.OpError{Op: "locate", Err: test.err}}).get(form)
-			if w.Code != test.status || w.Header().Get("Retry-After") != test.retry {
-				t.Errorf("%v as %s: %d, Retry-After %q", test.err, form, w.Code, w.Header().Get("Retry-After"))
+	synctest.Test(t, func(t *testing.T) {
+		for _, test := range []struct {
+			err    error
+			status int
+			retry  string
+		}{
+			{tapestry.ErrNotFound, 200, ""}, {tapestry.ErrUnknown, 503, "1"}, {tapestry.ErrNotJoined, 503, "1"},
+			{&tapestry.BusyError{RetryAfter: 3 * time.Second}, 503, "3"}, {context.DeadlineExceeded, 504, ""},
+			{&tapestry.LimitError{RetryAfter: time.Minute}, 503, "60"}, {new(tapestry.LimitError), 503, ""},
+			{errors.New("x"), 500, ""},
+		} {
+			for _, form := range []string{"application/json", "application/x-ndjson"} {
+				w := (&fakeLookup{err: &tapestry.OpError{Op: "locate", Err: test.err}}).get(form)
+				if w.Code != test.status || w.Header().Get("Retry-After") != test.retry {
+					t.Errorf("%v as %s: %d, Retry-After %q", test.err, form, w.Code, w.Header().Get("Retry-After"))
+				}
 			}
 		}
-	}
-	w := (&fakeLookup{servers: 3, ttl: time.Minute, err: tapestry.ErrUnknown}).get("application/x-ndjson")
-	if w.Code != 200 || strings.Count(w.Body.String(), `"Schema"`) != 3 {
-		t.Errorf("after three were found: %d %s", w.Code, w.Body)
-	}
+		w := (&fakeLookup{servers: 3, ttl: time.Minute, err: tapestry.ErrUnknown}).get("application/x-ndjson")
+		if w.Code != 200 || strings.Count(w.Body.String(), `"Schema"`) != 3 {
+			t.Errorf("after three were found: %d %s", w.Code, w.Body)
+		}
+	})
 }
 
 // A response may be cached only until the earliest lease of its records expires.
 func TestProvidersCacheControl(t *testing.T) {
-	for left, want := range map[time.Duration]string{
-		105*time.Second + 900*time.Millisecond: "public, max-age=90, stale-while-revalidate=15, stale-if-error=15",
-		10*time.Second + 900*time.Millisecond:  "public, max-age=5, stale-while-revalidate=5, stale-if-error=5",
-		time.Second + 900*time.Millisecond:     "public, max-age=1, stale-while-revalidate=0, stale-if-error=0",
-		0:                                      "no-cache",
-	} {
-		for _, form := range []string{"application/json", "application/x-ndjson"} {
-			if got := (&fakeLookup{servers: 2, ttl: left}).get(form).Header().Get("Cache-Control"); got != want {
-				t.Errorf("%v left, as %s: %s, want %s", left, form, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		for left, want := range map[time.Duration]string{
+			105*time.Second + 900*time.Millisecond: "public, max-age=90, stale-while-revalidate=15, stale-if-error=15",
+			10*time.Second + 900*time.Millisecond:  "public, max-age=5, stale-while-revalidate=5, stale-if-error=5",
+			time.Second + 900*time.Millisecond:     "public, max-age=1, stale-while-revalidate=0, stale-if-error=0",
+			0:                                      "no-cache",
+		} {
+			for _, form := range []string{"application/json", "application/x-ndjson"} {
+				if got := (&fakeLookup{servers: 2, ttl: left}).get(form).Header().Get("Cache-Control"); got != want {
+					t.Errorf("%v left, as %s: %s, want %s", left, form, got, want)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestClientOfGroupsAddressesByPrefix(t *testing.T) {

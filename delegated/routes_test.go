@@ -12,6 +12,7 @@ import (
 // The expected status codes come from https://specs.ipfs.tech/routing/http-routing-v1/, IPIP-476
 // and IPIP-513.
 func TestStatusCodesFollowSpecification(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := newOverlay(t, 1)[0]
 		s := serve(t, n, delegated.Config{})
@@ -61,6 +62,7 @@ func TestStatusCodesFollowSpecification(t *testing.T) {
 
 // The CORS preflight allows custom request headers, such as those that tracing libraries add.
 func TestCORSAllowsCustomHeaders(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t, newOverlay(t, 1)[0], delegated.Config{})
 		r := s.request(http.MethodOptions, "/routing/v1/providers/"+cidOf(t, "content").String(), "",

@@ -45,6 +45,7 @@ func readPeers[T types.Record](t *testing.T, found iter.ResultIter[T], err error
 
 // boxo's client, which requests NDJSON, can look up providers, peers and closest peers.
 func TestBoxoClient(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 6)
 		s, c, content := serve(t, nodes[5], delegated.Config{}), (*client.Client)(nil), cidOf(t, "content")
@@ -130,6 +131,7 @@ func cacheTimes(t *testing.T, r reply) (age, stale int) {
 // Provider responses have the headers that the specification requires, as JSON and as NDJSON, and
 // honor the filter parameters.
 func TestProvidersResponseHeaders(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 4)
 		s, content := serve(t, nodes[3], delegated.Config{}), cidOf(t, "content")
@@ -182,6 +184,7 @@ func TestProvidersResponseHeaders(t *testing.T) {
 
 // Error responses explain the error and are not cacheable.
 func TestErrorResponses(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := newOverlay(t, 1)[0]
 		s := serve(t, n, delegated.Config{})
@@ -229,6 +232,7 @@ func TestErrorResponses(t *testing.T) {
 // /readyz succeeds while the node is a member, and gives the reason when it is not. /healthz always
 // succeeds.
 func TestReadinessReportsReasons(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := newOverlay(t, 1)[0]
 		s := serve(t, n, delegated.Config{})
@@ -251,6 +255,7 @@ func TestReadinessReportsReasons(t *testing.T) {
 // A client that exceeds its rate limit gets status 429 until a second has passed. Health checks are
 // exempt.
 func TestRateLimit(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t, newOverlay(t, 1)[0], delegated.Config{Rate: 2})
 		for i := range 8 {
@@ -274,6 +279,7 @@ func TestRateLimit(t *testing.T) {
 
 // Other nodes find objects that were published over HTTP, until the objects are withdrawn.
 func TestObjectsPublishAndWithdraw(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 4)
 		s := serve(t, nodes[0], delegated.Config{Token: "secret", Except: []tapestry.AppID{"files"}})

@@ -3,10 +3,10 @@ package delegated_test
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -18,6 +18,7 @@ import (
 // A host name may resolve to several services. Seeds returns the nodes that respond, and an error
 // for the other addresses.
 func TestSeedsQueriesAllAddresses(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 2)
 		one, two := serve(t, nodes[0], delegated.Config{}), serve(t, nodes[1], delegated.Config{})
@@ -63,25 +64,57 @@ func TestSeedsErrors(t *testing.T) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
-	for body, wantText := range map[string]string{"": "EOF", "{}": "no peer ID", `{"peer":{"ID":"x"}}`: "peer", strings.Repeat(" ", 1<<20): "EOF"} {
-		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(body)) }))
-		found, err := delegated.Seeds{URL: s.URL}.Seeds(t.Context())
-		s.Close()
-		if len(found) != 0 || err == nil || !strings.Contains(err.Error(), wantText) {
-			t.Errorf("%.20q: %v, %v", body, found, err)
+	synctest.Test(t, func(t *testing.T) {
+		for _, test := range []struct {
+			status         int
+			body, wantText string
+		}{
+			{http.StatusOK, "", "EOF"},
+			{http.StatusOK, "{}", "no peer ID"},
+			{http.StatusOK, `{"peer":{"ID":"x"}}`, "peer"},
+			{http.StatusOK, strings.Repeat(" ", 1<<20), "EOF"},
+			{http.StatusNotFound, "", "404"},
+		} {
+			found, err := delegated.Seeds{
+				URL:    base,
+				Client: &http.Client{Transport: fixedResponse{test.status, test.body}},
+				Lookup: func(context.Context, string) ([]string, error) { return []string{"192.0.2.1"}, nil },
+			}.Seeds(t.Context())
+			if len(found) != 0 || err == nil || !strings.Contains(err.Error(), test.wantText) {
+				t.Errorf("%d %.20q: %v, %v; want an error with %q", test.status, test.body, found, err, test.wantText)
+			}
 		}
-	}
+		noSuchHost := errors.New("no such host")
+		lookup := func(context.Context, string) ([]string, error) { return nil, noSuchHost }
+		if _, err := (delegated.Seeds{URL: base, Lookup: lookup}).Seeds(t.Context()); !errors.Is(err, noSuchHost) {
+			t.Errorf("unresolvable name: %v, want %v", err, noSuchHost)
+		}
+	})
+}
+
+// The default resolver and client need a real socket. On an overloaded host, Seeds may reach its
+// fixed timeout first, so the test retries after a timeout.
+func TestSeedsDefaultClient(t *testing.T) {
 	s := httptest.NewServer(http.NotFoundHandler())
 	defer s.Close()
-	if _, err := (delegated.Seeds{URL: s.URL}).Seeds(t.Context()); err == nil || !strings.Contains(err.Error(), "404") {
-		t.Errorf("no service: %v", err)
+	err := context.DeadlineExceeded
+	for try := 0; try < 100 && errors.Is(err, context.DeadlineExceeded); try++ {
+		_, err = delegated.Seeds{URL: s.URL}.Seeds(t.Context())
 	}
-	u, err := url.Parse(s.URL)
-	if err != nil {
-		t.Fatal(err)
+	if err == nil || !strings.Contains(err.Error(), "404 Not Found") {
+		t.Errorf("got %v, want status 404", err)
 	}
-	u.Host = "nowhere.invalid"
-	if _, err := (delegated.Seeds{URL: u.String()}).Seeds(t.Context()); err == nil {
-		t.Error("a name that there is not has seeds")
-	}
+}
+
+// fixedResponse is a RoundTripper that returns the same response to every request.
+type fixedResponse struct {
+	status int
+	body   string
+}
+
+func (f fixedResponse) RoundTrip(*http.Request) (*http.Response, error) {
+	r := httptest.NewRecorder()
+	r.WriteHeader(f.status)
+	_, err := io.WriteString(r, f.body)
+	return r.Result(), err
 }

@@ -38,6 +38,7 @@ func (s *service) sendPartialBody(method, path string, size int) (status int, to
 
 // A request that will be rejected regardless of its body is rejected before the body arrives.
 func TestRejectionDoesNotWaitForBody(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t, newOverlay(t, 1)[0], delegated.Config{})
 		for _, c := range []struct {
@@ -57,6 +58,7 @@ func TestRejectionDoesNotWaitForBody(t *testing.T) {
 // A request body must arrive within 30 s, even if the server has no read timeout. A server's own
 // read timeout takes precedence.
 func TestBodyReadTimeout(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 1, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40))
 		cfg := delegated.Config{Token: "secret"}

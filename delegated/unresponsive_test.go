@@ -14,6 +14,7 @@ import (
 // An object whose only server is unresponsive is reported as unavailable (503), not as absent,
 // because the server may return. The server is not listed as a provider.
 func TestLocateWithUnresponsiveServer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 5)
 		s, content := serve(t, nodes[0], delegated.Config{}), cidOf(t, "content")

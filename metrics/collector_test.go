@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,7 +22,7 @@ import (
 func newRegistry(t *testing.T) *prometheus.Registry {
 	t.Helper()
 	var nodes []*tapestry.Node
-	hosts := p2ptest.Loopback(t, 1, 2, tapestry.HostOptions(tapestry.DefaultMaxLinks))
+	hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(2, tapestry.HostOptions(tapestry.DefaultMaxLinks))
 	for _, h := range hosts {
 		n, err := tapestry.New(h)
 		if err != nil {
@@ -62,39 +63,43 @@ tapestry_published_objects 1
 # TYPE tapestry_ready gauge
 tapestry_ready 1
 `
-	r := newRegistry(t)
-	if err := testutil.GatherAndCompare(r, strings.NewReader(want), "tapestry_ready", "tapestry_links", "tapestry_published_objects", "tapestry_leaf_set_nodes"); err != nil {
-		t.Error(err)
-	}
-	if bytes, err := testutil.GatherAndCount(r, "tapestry_link_bytes_total"); err != nil || bytes != 2 {
-		t.Errorf("%d series of bytes, %v", bytes, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		r := newRegistry(t)
+		if err := testutil.GatherAndCompare(r, strings.NewReader(want), "tapestry_ready", "tapestry_links", "tapestry_published_objects", "tapestry_leaf_set_nodes"); err != nil {
+			t.Error(err)
+		}
+		if bytes, err := testutil.GatherAndCount(r, "tapestry_link_bytes_total"); err != nil || bytes != 2 {
+			t.Errorf("%d series of bytes, %v", bytes, err)
+		}
+	})
 }
 
 // Metric names follow the Prometheus conventions. No label identifies a peer, because the number of
 // series must not grow with the overlay.
 func TestMetricNamesAndLabels(t *testing.T) {
-	r := newRegistry(t)
-	problems, err := testutil.GatherAndLint(r)
-	if err != nil || len(problems) > 0 {
-		t.Error(problems, err)
-	}
-	families, err := r.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, f := range families {
-		if !strings.HasPrefix(f.GetName(), "tapestry_") {
-			t.Errorf("%s", f.GetName())
+	synctest.Test(t, func(t *testing.T) {
+		r := newRegistry(t)
+		problems, err := testutil.GatherAndLint(r)
+		if err != nil || len(problems) > 0 {
+			t.Error(problems, err)
 		}
-		for _, m := range f.GetMetric() {
-			for _, l := range m.GetLabel() {
-				if !slices.Contains([]string{"limit", "for", "direction", "reason", "fault"}, l.GetName()) {
-					t.Errorf("%s{%s}", f.GetName(), l.GetName())
+		families, err := r.Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range families {
+			if !strings.HasPrefix(f.GetName(), "tapestry_") {
+				t.Errorf("%s", f.GetName())
+			}
+			for _, m := range f.GetMetric() {
+				for _, l := range m.GetLabel() {
+					if !slices.Contains([]string{"limit", "for", "direction", "reason", "fault"}, l.GetName()) {
+						t.Errorf("%s{%s}", f.GetName(), l.GetName())
+					}
 				}
 			}
 		}
-	}
+	})
 }
 
 var metricName = regexp.MustCompile(`\btapestry_[a-z_]+`)

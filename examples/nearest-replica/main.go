@@ -22,18 +22,23 @@ const app tapestry.AppID = "weather"
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	if err := run(ctx, os.Stdout); err != nil {
+	if err := run(ctx, newLocalHost, os.Stdout); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run runs the example and prints its progress to out.
-func run(ctx context.Context, out io.Writer) error {
+// newLocalHost starts a libp2p host on the loopback interface.
+func newLocalHost() (host.Host, error) {
+	return libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"),
+		tapestry.HostOptions(tapestry.DefaultMaxLinks))
+}
+
+// run runs the example on hosts from newHost, and prints its progress to out.
+func run(ctx context.Context, newHost func() (host.Host, error), out io.Writer) error {
 	var nodes []*tapestry.Node
 	var seeds []peer.AddrInfo
 	for range 8 {
-		h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"),
-			tapestry.HostOptions(tapestry.DefaultMaxLinks))
+		h, err := newHost()
 		if err != nil {
 			return err
 		}

@@ -21,7 +21,7 @@ import (
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	if err := run(ctx, os.Stdout); err != nil {
+	if err := run(ctx, newLocalHost, os.Stdout); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -32,9 +32,15 @@ type step struct {
 	fence uint64
 }
 
-// run runs the example and prints its progress to out.
-func run(ctx context.Context, out io.Writer) error {
-	hosts, nodes, err := start(ctx)
+// newLocalHost starts a libp2p host on the loopback interface.
+func newLocalHost() (host.Host, error) {
+	return libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"),
+		tapestry.HostOptions(tapestry.DefaultMaxLinks))
+}
+
+// run runs the example on hosts from newHost, and prints its progress to out.
+func run(ctx context.Context, newHost func() (host.Host, error), out io.Writer) error {
+	hosts, nodes, err := start(ctx, newHost)
 	for _, h := range hosts {
 		defer h.Close()
 	}
@@ -106,10 +112,10 @@ func work(ctx context.Context, n *tapestry.Node, members []tapestry.ID, steps ch
 
 // start starts three nodes. The members of a register must keep their state across crashes, so a
 // real program needs a persistent datastore instead of this in-memory one.
-func start(ctx context.Context) (hosts []host.Host, nodes []*tapestry.Node, err error) {
+func start(ctx context.Context, newHost func() (host.Host, error)) (hosts []host.Host, nodes []*tapestry.Node, err error) {
 	var seeds []peer.AddrInfo
 	for range 3 {
-		h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"), tapestry.HostOptions(tapestry.DefaultMaxLinks))
+		h, err := newHost()
 		if err != nil {
 			return hosts, nodes, err
 		}

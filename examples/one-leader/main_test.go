@@ -1,18 +1,31 @@
 package main
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
 func TestLeaderFailover(t *testing.T) {
-	var out strings.Builder
-	if err := run(t.Context(), &out); err != nil {
-		t.Fatalf("%v after\n%s", err, &out)
-	}
-	before, after, ok := strings.Cut(out.String(), " is killed\n")
-	gone := before[strings.LastIndexByte(before, '\n')+1:]
-	if !ok || strings.Count(before, "by "+gone) != 3 || strings.Count(after, "step") != 3 || strings.Contains(after, gone) {
-		t.Errorf("got\n%s", &out)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		newHost := func() (host.Host, error) { return network.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks)), nil }
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var out strings.Builder
+		if err := run(ctx, newHost, &out); err != nil {
+			t.Fatalf("%v after\n%s", err, &out)
+		}
+		before, after, ok := strings.Cut(out.String(), " is killed\n")
+		gone := before[strings.LastIndexByte(before, '\n')+1:]
+		if !ok || strings.Count(before, "by "+gone) != 3 || strings.Count(after, "step") != 3 || strings.Contains(after, gone) {
+			t.Errorf("got\n%s", &out)
+		}
+	})
 }
