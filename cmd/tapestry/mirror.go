@@ -42,6 +42,9 @@ func (c *cli) mirror() *cobra.Command {
 				return cmdline.Usage(err)
 			}
 			path, err := p.Install(root, at, registries)
+			if errors.Is(err, pullers.ErrRegistryName) {
+				return cmdline.Usage(err)
+			}
 			if err != nil {
 				return err
 			}
@@ -65,6 +68,9 @@ func (c *cli) mirror() *cobra.Command {
 			return c.printChange(path, p.Next)
 		},
 	})
+	for _, sub := range cmd.Commands() { // root wraps only its direct subcommands
+		sub.RunE = c.wrapRun(sub.RunE)
+	}
 	return cmd
 }
 
