@@ -88,7 +88,7 @@ completion do not need a running daemon.`,
 	)
 	root.AddCommand(c.fullBuildCommands()...)
 	for _, sub := range root.Commands() {
-		sub.RunE = c.wrapRun(sub.RunE)
+		c.wrapTree(sub)
 		rejectEmpty(sub)
 	}
 	cmdline.LenientCommand(root)
@@ -119,6 +119,16 @@ func rejectEmpty(cmd *cobra.Command) {
 	}
 	for _, sub := range cmd.Commands() {
 		rejectEmpty(sub)
+	}
+}
+
+// wrapTree applies wrapRun to cmd and all its subcommands.
+func (c *cli) wrapTree(cmd *cobra.Command) {
+	if cmd.RunE != nil {
+		cmd.RunE = c.wrapRun(cmd.RunE)
+	}
+	for _, sub := range cmd.Commands() {
+		c.wrapTree(sub)
 	}
 }
 

@@ -14,9 +14,6 @@ import (
 // fullBuildCommands returns the commands that the slim build (-tags slim) omits.
 func (c *cli) fullBuildCommands() []*cobra.Command {
 	sim := simcmd.New(&c.UI)
-	for _, sub := range sim.Commands() { // root wraps only its direct subcommands
-		sub.RunE = c.wrapRun(sub.RunE)
-	}
 	return []*cobra.Command{sim, c.man()}
 }
 

@@ -68,9 +68,6 @@ func (c *cli) mirror() *cobra.Command {
 			return c.printChange(path, p.Next)
 		},
 	})
-	for _, sub := range cmd.Commands() { // root wraps only its direct subcommands
-		sub.RunE = c.wrapRun(sub.RunE)
-	}
 	return cmd
 }
 
