@@ -41,6 +41,7 @@ func WithTracerProvider(p trace.TracerProvider) Option {
 type span struct {
 	trace.Span
 	tracer trace.Tracer
+	start  time.Time
 }
 
 // startSpan starts the span of an API call.
@@ -54,7 +55,7 @@ func (n *Node) startSpan(ctx context.Context, op string, id ID) span {
 	if s.IsRecording() && !id.IsZero() {
 		s.SetAttributes(attribute.Stringer("tapestry.id", id))
 	}
-	return span{s, t}
+	return span{s, t, time.Now()}
 }
 
 // startBulkSpan starts the span of a bulk call, and returns the context for its child spans.
@@ -115,14 +116,21 @@ func (s span) addHops(hops []*wire.HopNote, answered time.Time) {
 	for _, h := range hops {
 		arrived = arrived.Add(-micros(h.RttUs) - micros(h.HeldUs))
 	}
+	// The RTTs are smoothed estimates, so the computed times may precede the call itself.
+	timestamp := func(t time.Time) trace.SpanEventOption {
+		if t.Before(s.start) {
+			t = s.start
+		}
+		return trace.WithTimestamp(t)
+	}
 	ctx := trace.ContextWithSpan(context.Background(), s.Span)
 	for _, h := range hops {
 		var hop trace.Span
-		ctx, hop = s.tracer.Start(ctx, "tapestry hop", trace.WithTimestamp(arrived), trace.WithAttributes(
+		ctx, hop = s.tracer.Start(ctx, "tapestry hop", timestamp(arrived), trace.WithAttributes(
 			attribute.Stringer("tapestry.node", wire.ID(h.Node)), attribute.String("tapestry.rule", h.Rule.Name()),
 			attribute.Int("tapestry.level", int(h.Level)), attribute.Int("tapestry.pointers", int(h.Pointers)),
 		))
-		hop.End(trace.WithTimestamp(answered))
+		hop.End(timestamp(answered))
 		arrived = arrived.Add(micros(h.HeldUs) + micros(h.RttUs)/2)
 		answered = answered.Add(-micros(h.RttUs) / 2)
 	}
