@@ -76,19 +76,15 @@ func sameFiles(t *testing.T, a, b string) bool {
 }
 
 // latency returns a function for the one-way delay between hosts: half the RTT between PlanetLab
-// hosts, picked evenly from the data set. The data is read from $TAPESTRY_DATA, or from shared/data
-// beside the module. If it is missing, the hosts are placed on a line.
+// hosts, picked evenly from the data set in $TAPESTRY_DATA. If that is not set, the hosts are
+// placed on a line.
 func latency(t *testing.T, hosts int) func(from, to int) time.Duration {
 	t.Helper()
 	dir := os.Getenv("TAPESTRY_DATA")
 	if dir == "" {
-		dir = filepath.Join("..", "..", "..", "shared", "data")
-	}
-	f, err := os.Open(filepath.Join(dir, "planetlab-490.rtt.csv.gz"))
-	if os.IsNotExist(err) {
-		t.Logf("no measured data, with latencies of a line instead: %v", err)
 		return func(from, to int) time.Duration { return time.Duration(1+5*max(from-to, to-from)) * time.Millisecond }
 	}
+	f, err := os.Open(filepath.Join(dir, "planetlab-490.rtt.csv.gz"))
 	if err != nil {
 		t.Fatal(err)
 	}
