@@ -37,7 +37,7 @@ func Lines(file string, r io.Reader) iter.Seq2[Line, error] {
 		for at := (Line{File: file, Number: 1}); ; at.Number++ {
 			text, long, err := readLine(b)
 			entry := at
-			entry.Text = Clean(withoutComment(Unfenced(text)))
+			entry.Text = Clean(withoutComment(StripFences(text)))
 			if entry.Text != "" && long {
 				why := lineError(fmt.Sprintf("the line is longer than %d KiB: want one entry in each line", MaxLine>>10))
 				entry.Text = Excerpt(entry.Text)
@@ -83,15 +83,15 @@ func (e lineError) Error() string { return string(e) }
 func (e lineError) Is(target error) bool { return target == ErrLine }
 
 func (l Line) check() error {
-	if why := Unreadable(l.Text); why != nil {
+	if why := CheckText(l.Text); why != nil {
 		return l.Wrap(lineError(why.Error()))
 	}
 	return nil
 }
 
-// Unreadable returns an error if text, as decoded by NewReader, contained invalid UTF-8 or zero
+// CheckText returns an error if text, as decoded by NewReader, contained invalid UTF-8 or zero
 // bytes.
-func Unreadable(text string) error {
+func CheckText(text string) error {
 	switch {
 	case strings.ContainsRune(text, utf8.RuneError):
 		return fmt.Errorf("%s has characters that are not UTF-8: save the file as UTF-8", Excerpt(text))
@@ -105,13 +105,13 @@ func Unreadable(text string) error {
 // spreadsheet: spaces, quotes, and the commas and semicolons of empty cells. It also removes
 // invisible characters anywhere in the text.
 func Clean(text string) string {
-	return strings.TrimFunc(Visible(text), func(r rune) bool {
+	return strings.TrimFunc(StripInvisible(text), func(r rune) bool {
 		return unicode.IsSpace(r) || strings.ContainsRune(",;\"'`´“”„‟‘’‚‛«»‹›", r)
 	})
 }
 
-// Visible returns text without zero-width characters, such as a BOM or a soft hyphen.
-func Visible(text string) string {
+// StripInvisible returns text without zero-width characters, such as a BOM or a soft hyphen.
+func StripInvisible(text string) string {
 	return strings.Map(func(r rune) rune {
 		switch r {
 		case '\u00AD', '\u200B', '\u200C', '\u200D', '\u200E', '\u200F', '\u2060', '\uFEFF':
@@ -124,8 +124,8 @@ func Visible(text string) string {
 // codeFence matches the Markdown fence lines around text pasted from a chat or a document.
 var codeFence = regexp.MustCompile("(?m)^```.*$")
 
-// Unfenced blanks lines that begin with ```, which preserves line numbers.
-func Unfenced(text string) string { return codeFence.ReplaceAllString(text, "") }
+// StripFences blanks lines that begin with ```, which preserves line numbers.
+func StripFences(text string) string { return codeFence.ReplaceAllString(text, "") }
 
 // Excerpt quotes a value for an error message, truncated to fit on one line.
 func Excerpt(text string) string {

@@ -11,9 +11,9 @@ import (
 // integerPattern matches a decimal integer, optionally with underscores: 500_000.
 var integerPattern = regexp.MustCompile(`^[-+]?\d+(_\d+)*$`)
 
-// Whole validates a decimal integer and returns it without leading zeros or underscores, so that
+// Integer validates a decimal integer and returns it without leading zeros or underscores, so that
 // all parsers agree on its value: people read 0120 as 120, but Go and YAML read it as octal.
-func Whole(text string) (string, error) {
+func Integer(text string) (string, error) {
 	text = strings.TrimSpace(text)
 	if !integerPattern.MatchString(text) {
 		return "", fmt.Errorf("%q is not an integer: want only decimal digits, such as 160", text)
@@ -29,8 +29,8 @@ func Whole(text string) (string, error) {
 	return sign + digits, nil
 }
 
-// Fraction parses a finite decimal floating-point number.
-func Fraction(text string) (float64, error) {
+// Float parses a finite decimal floating-point number.
+func Float(text string) (float64, error) {
 	text = strings.TrimSpace(text)
 	v, err := strconv.ParseFloat(text, 64)
 	if err != nil || strings.ContainsAny(text, "xXpPnNiI_") { // ParseFloat would accept hex, NaN and Inf

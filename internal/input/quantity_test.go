@@ -9,22 +9,22 @@ import (
 
 func TestNumbersMustBeDecimal(t *testing.T) {
 	for text, want := range map[string]string{"120": "120", "0120": "120", "-007": "-7", "+5": "5", "000": "0", "-0": "0", "500_000": "500000", " 9 ": "9"} {
-		if got, err := input.Whole(text); err != nil || got != want {
+		if got, err := input.Integer(text); err != nil || got != want {
 			t.Errorf("%q: %q, %v, want %s", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "120.9", "120.0", "0x10", "1e3", "0o17", "500,000", "1 000", "_1", "many", "0b1"} {
-		if got, err := input.Whole(text); err == nil {
+		if got, err := input.Integer(text); err == nil {
 			t.Errorf("%q is %s", text, got)
 		}
 	}
 	for text, want := range map[string]float64{"0.5": 0.5, "010": 10, "1e+06": 1e6} {
-		if got, err := input.Fraction(text); err != nil || got != want {
+		if got, err := input.Float(text); err != nil || got != want {
 			t.Errorf("%q: %g, %v, want %g", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "0,5", "0x10", "NaN", "inf", "1_0"} {
-		if got, err := input.Fraction(text); err == nil {
+		if got, err := input.Float(text); err == nil {
 			t.Errorf("%q is %g", text, got)
 		}
 	}

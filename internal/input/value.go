@@ -36,7 +36,7 @@ func Value(file string, r io.Reader) (string, error) {
 	if value == "" {
 		return "", fmt.Errorf("%s is empty", file)
 	}
-	if err := Unreadable(value); err != nil {
+	if err := CheckText(value); err != nil {
 		// err quotes the value, which may be a secret.
 		return "", fmt.Errorf("%s has characters that are not UTF-8: save the file as UTF-8", file)
 	}
@@ -45,7 +45,7 @@ func Value(file string, r io.Reader) (string, error) {
 
 // Unquote removes spaces, invisible characters and one pair of quotes from around a value.
 func Unquote(text string) string {
-	text = strings.TrimSpace(Visible(text))
+	text = strings.TrimSpace(StripInvisible(text))
 	for _, pair := range [][2]string{{`"`, `"`}, {"'", "'"}, {"“", "”"}, {"„", "“"}, {"‘", "’"}} {
 		if inner, ok := strings.CutPrefix(text, pair[0]); ok {
 			if inner, ok = strings.CutSuffix(inner, pair[1]); ok {

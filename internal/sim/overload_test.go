@@ -14,7 +14,7 @@ import (
 // dead. More would mean that false deaths cause repair traffic that causes further false deaths.
 const maxFalseDeaths = 10
 
-// narrow is an overlay whose nodes have uplinks of 50 kbit/s. There are lookups, but no objects.
+// narrow configures an overlay whose nodes have uplinks of 50 kbit/s, with lookups but no objects.
 func narrow(nodes int) Config {
 	c := small(nodes)
 	c.Warm, c.Transport, c.Loss, c.Bandwidth, c.Fast = "always", "datagram", 0.02, 50e3, true
@@ -36,8 +36,7 @@ func capacity(t *testing.T, c Config) float64 {
 	return nodes * (limit - calm.Traffic.BytesPerNodeS + cost*rate(calm)) / cost
 }
 
-// goodput returns how many true answers per second there were to lookups that began in a given
-// time.
+// goodput returns the rate of correct responses to the lookups that started between from and to.
 func goodput(r report.Report, from, to time.Duration) (perSecond float64) {
 	for _, w := range r.Timeline {
 		if w.FromS >= from.Seconds() && w.FromS < to.Seconds() {
@@ -47,14 +46,14 @@ func goodput(r report.Report, from, to time.Duration) (perSecond float64) {
 	return perSecond
 }
 
-// TestTwiceTheTrafficThatTheLinksCarry overloads the uplinks for five minutes. Goodput does not
+// TestOverloadAtTwiceCapacity overloads the uplinks for five minutes. Goodput does not
 // collapse, no lookup ends at a wrong root, and the excess is refused rather than lost. Ten seconds
 // after the overload, every lookup succeeds again. Goodput stays below the total capacity, because
 // the busiest uplinks are full long before the others.
 //
 // The overlay does not prevent all loss: a full uplink drops replies and probe acknowledgements. So
 // 3 to 4 % of the lookups time out, and now and then a neighbor declares a live node dead.
-func TestTwiceTheTrafficThatTheLinksCarry(t *testing.T) {
+func TestOverloadAtTwiceCapacity(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, 5), overload)
 }
@@ -92,14 +91,14 @@ func overload(t *testing.T, seed uint64) {
 	}
 }
 
-// TestALoadThatFitsIsCarried checks that retransmissions of late messages do not fill slow uplinks
-// throughout the overlay (Bamboo: no positive feedback). Ten concurrent lookups of one key need
-// longer than a round trip to leave their root.
+// TestLoadBelowCapacityCompletes checks that retransmissions of late messages do not fill slow
+// uplinks throughout the overlay (Bamboo: no positive feedback). Ten concurrent lookups of one key
+// need longer than a round trip to leave their root.
 //
 // The completion rate is judged over all seeds. The load takes up to half of the busiest uplink,
 // and with a few seeds (28, 35) retransmitted and rerouted requests congest one uplink, so that 1
 // to 3 % of the lookups fail.
-func TestALoadThatFitsIsCarried(t *testing.T) {
+func TestLoadBelowCapacityCompletes(t *testing.T) {
 	t.Parallel()
 	seeds, completed := sizetest.Seeds(1, 40), 0.0
 	for _, seed := range seeds {

@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// TestRepairThatReactsFillsTheLinks: if nodes exchange tables because these have changed, they send
-// more when there is least room for it, and answer fewer requests ([4], on reactive recovery). When
-// three in ten crash at once, all others react to the same deaths. The traffic does not grow
-// without end, because a full link is no longer taken for a death that needs repair.
+// TestRecoveryReactiveCongestsUplinks compares reactive with periodic recovery ([4]) when 30 % of
+// the nodes crash together. Nodes that exchange tables whenever these change send most when the
+// uplinks are already full, and so complete fewer lookups. The traffic stays bounded, because a
+// congested link is rarely mistaken for a failure.
 //
-// One run shows little: of 45 runs the least had 2.3 times the bytes, and the mean was 2.9. So
-// several runs are judged together.
-func TestRepairThatReactsFillsTheLinks(t *testing.T) {
+// The traffic ratio varies: over 45 runs its minimum was 2.3 and its mean 2.9. So the test compares
+// means over several seeds.
+func TestRecoveryReactiveCongestsUplinks(t *testing.T) {
 	t.Parallel()
 	const seeds = 9
 	var sent, answered struct{ periodic, reactive float64 }
 	for seed := range uint64(seeds) {
-		c := trusting(small(100)) // what nodes do against liars blurs the difference
+		c := trusting(small(100)) // the defenses against malicious nodes would blur the difference
 		c.Seed, c.Transport, c.Bandwidth, c.SessionMedian = seed, "datagram", 33e3, 10*time.Minute
 		c.Kill = Moments{{0.3, 5 * time.Second}}
 		c.Objects, c.LocateEvery, c.PublishEvery, c.LookupEvery = 0, 0, 0, time.Second

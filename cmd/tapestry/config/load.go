@@ -124,13 +124,13 @@ func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 	case t == reflect.TypeFor[time.Duration]():
 		return input.Duration(text)
 	case t.Kind() == reflect.Int:
-		digits, err := input.Whole(text)
+		digits, err := input.Integer(text)
 		if err != nil {
 			return nil, err
 		}
 		return strconv.Atoi(digits)
 	case t.Kind() == reflect.Float64:
-		return input.Fraction(text)
+		return input.Float(text)
 	case t.Kind() == reflect.Bool:
 		return strconv.ParseBool(text)
 	case key == "state", key == "socket", strings.HasSuffix(key, "_file"):

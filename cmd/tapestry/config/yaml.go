@@ -29,7 +29,7 @@ func ReadYAML(file string, r io.Reader) ([]Entry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
-	text := strings.ReplaceAll(input.Unfenced(input.Visible(string(b))), "\u00A0", " ")
+	text := strings.ReplaceAll(input.StripFences(input.StripInvisible(string(b))), "\u00A0", " ")
 	top, err := onlyDocument(text)
 	if err != nil {
 		return nil, withFileAndLine(file, err)
@@ -118,7 +118,7 @@ func entry(key, value *yaml.Node) (Entry, error) {
 		if v.Style == 0 { // unquoted for YAML, but possibly in typographic quotes such as “ and ”
 			text = input.Unquote(text)
 		}
-		if err := input.Unreadable(text); err != nil {
+		if err := input.CheckText(text); err != nil {
 			return e, fmt.Errorf("%s: %w", e.Key, err)
 		}
 		e.Values, e.Former = append(e.Values, text), former(v)

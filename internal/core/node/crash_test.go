@@ -11,8 +11,9 @@ import (
 // Two of four hosts crash at the same time. A node that has found one of them unresponsive probes
 // the other before it forwards a message there, so the message can still go to the next server.
 // Either survivor may be the last hop, so both must have noticed the first crash.
-func TestAMessageIsNotLostAtAServerThatDiedWithOthers(t *testing.T) {
+func TestFailoverAfterCorrelatedCrash(t *testing.T) {
 	t.Parallel()
+	tested := 0
 	for seed := range sizetest.Of[uint64](20, 50, 1000) {
 		n := newNet(t, 50+seed)
 		n.overlay(4)
@@ -30,6 +31,7 @@ func TestAMessageIsNotLostAtAServerThatDiedWithOthers(t *testing.T) {
 		if client.node.NextHop(silent.id).To != silent.id || far.node.NextHop(silent.id).To != silent.id {
 			continue // a survivor that routes via another node would not notice the crash itself
 		}
+		tested++
 		silent.crash()
 		near.crash()
 		for _, h := range []*host{client, far} {
@@ -40,5 +42,8 @@ func TestAMessageIsNotLostAtAServerThatDiedWithOthers(t *testing.T) {
 		if o := client.send(guid(1), "hello"); o.Status != env.OK || o.Replica.Server != far.id {
 			t.Errorf("seed %d: %v by %v", seed, o.Status, o.Replica.Server.Short())
 		}
+	}
+	if tested == 0 {
+		t.Error("no seed produced an overlay that meets the premise")
 	}
 }

@@ -218,7 +218,7 @@ func (t *Table) isHeader(row Row) bool {
 // sanitize removes invisible characters, code fences and trailing spaces that encoding/csv would
 // reject.
 func sanitize(text string) string {
-	return afterQuote.ReplaceAllString(input.Unfenced(input.Visible(text)), "\"\n")
+	return afterQuote.ReplaceAllString(input.StripFences(input.StripInvisible(text)), "\"\n")
 }
 
 // End returns an empty row after the last line, for reporting errors about the whole table.

@@ -42,7 +42,7 @@ func LenientFlags(flags *pflag.FlagSet) {
 		}
 		switch f.Value.Type() {
 		case "int", "int64", "uint64":
-			f.Value = lenientValue{f.Value, input.Whole}
+			f.Value = lenientValue{f.Value, input.Integer}
 		case "float64":
 			f.Value = lenientValue{f.Value, fraction}
 		case "duration":
@@ -57,7 +57,7 @@ func LenientFlags(flags *pflag.FlagSet) {
 }
 
 func fraction(text string) (string, error) {
-	v, err := input.Fraction(text)
+	v, err := input.Float(text)
 	return strconv.FormatFloat(v, 'g', -1, 64), err
 }
 

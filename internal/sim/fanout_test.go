@@ -19,33 +19,33 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// crowd is a simulated overlay whose nodes send messages to all servers of an object. That service
-// has goroutines and clocks. So the crowd is in a bubble, and its world keeps pace with the time
-// there.
+// crowd is a simulated overlay whose nodes run the fanout service. That service uses goroutines and
+// timers, so the crowd runs in a synctest bubble, and advances the simulated time in step with the
+// bubble's.
 type crowd struct {
 	*run
 	t         *testing.T
 	listeners map[*world.Host]*listener
 
 	mu    sync.Mutex
-	todo  []func() // what the goroutines want of the world
+	todo  []func() // work that the service's goroutines have queued for the simulator
 	calls map[env.Call]chan *env.Outcome
 
-	payload  []byte              // of the message under way
-	arrived  map[*world.Host]int // how often it came to each node
-	repeated int                 // how often to one that had it
+	payload  []byte              // payload of the message in flight
+	arrived  map[*world.Host]int // number of copies of that message that each node received
+	repeated int                 // number of copies received by nodes that already had it
 }
 
-// listener is a node of a crowd, as the service sees it.
+// listener adapts one simulated node to the fanout service.
 type listener struct {
 	*fanout.Service
 	crowd  *crowd
 	host   *world.Host
 	serves bool
-	got    map[string]int // how often its application got each message
+	got    map[string]int // number of deliveries to the application, by payload
 }
 
-// The two sides of the service, by the names that the root package gives them.
+// The application IDs of the fanout service, as in the root package.
 const (
 	askServers = "/tapestry/servers"
 	toServers  = "/tapestry/to-servers"
@@ -74,10 +74,10 @@ func newCrowd(t *testing.T, c Config) *crowd {
 	return w
 }
 
-// step is how far the world runs at once.
+// step is how far the simulation advances between checks for queued work.
 const step = time.Millisecond
 
-// while runs the world until f returns.
+// while runs the simulation until f returns.
 func (w *crowd) while(f func()) {
 	done := make(chan struct{})
 	go func() {
@@ -103,19 +103,19 @@ func (w *crowd) while(f func()) {
 	}
 }
 
-// do has the world's goroutine do something.
+// do queues f to run on the simulator's goroutine.
 func (w *crowd) do(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.todo = append(w.todo, f)
 }
 
-// errStatus is a request that did not succeed.
+// errStatus is the error of a request whose status is not OK.
 type errStatus env.Status
 
 func (e errStatus) Error() string { return fmt.Sprint("status ", env.Status(e)) }
 
-// ask gives a node a request of its application, and waits for the outcome.
+// ask submits an application request to the node, and waits for the outcome.
 func (l *listener) ask(ctx context.Context, request func(env.Call, mono.Time) env.Local) (*env.Outcome, error) {
 	answer := make(chan *env.Outcome, 1)
 	l.crowd.do(func() {
@@ -123,7 +123,7 @@ func (l *listener) ask(ctx context.Context, request func(env.Call, mono.Time) en
 		l.crowd.calls[call] = answer
 		until := l.crowd.world.Now().Add(30 * time.Second)
 		if deadline, ok := ctx.Deadline(); ok {
-			until = l.crowd.world.Now().Add(time.Until(deadline) * 9 / 10) // so that the answer comes in time
+			until = l.crowd.world.Now().Add(time.Until(deadline) * 9 / 10) // leave time for the response
 		}
 		l.host.Request(request(call, until))
 	})
@@ -185,7 +185,7 @@ func (l *listener) SendToSubtree(ctx context.Context, part *wire.Unanswered, m *
 func (*listener) Permanent(error) bool { return false }
 func (*listener) Busy(err error) bool  { return errors.Is(err, errStatus(env.Busy)) }
 
-// upcall answers a message as the root package does.
+// upcall handles an incoming message as the root package does.
 func (w *crowd) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
 	l := w.listeners[h]
 	if u.Merge != nil {
@@ -238,7 +238,7 @@ func read[M wire.Body](t *testing.T, packed []byte, m M) M {
 	return m
 }
 
-// count notes that a message with the payload under way has come to a node for which it is.
+// count records the arrival of the message in flight at one of its destinations.
 func (w *crowd) count(_, to *world.Host, m wire.Message) {
 	var has []byte
 	switch m := m.(type) {
@@ -250,15 +250,16 @@ func (w *crowd) count(_, to *world.Host, m wire.Message) {
 		}
 	}
 	if len(w.payload) > 0 && bytes.Contains(has, w.payload) {
-		if w.arrived[to]++; w.arrived[to] > 1 {
+		w.arrived[to]++
+		if w.arrived[to] > 1 {
 			w.repeated++
 		}
 	}
 }
 
-// TestThousandsOfServersGetAMessageOnce loses a fifth of the packets, and a quarter of the nodes
-// stop for seconds again and again.
-func TestThousandsOfServersGetAMessageOnce(t *testing.T) {
+// TestFanoutDeliversOnceUnderLoss checks that every server gets each message exactly once, although
+// 20 % of the packets are lost and a quarter of the nodes stall repeatedly for seconds.
+func TestFanoutDeliversOnceUnderLoss(t *testing.T) {
 	t.Parallel()
 	for _, servers := range []int{1, 100, 300, 5000}[:sizetest.Of(2, 2, 4)] {
 		synctest.Test(t, func(t *testing.T) {
@@ -293,7 +294,8 @@ func TestThousandsOfServersGetAMessageOnce(t *testing.T) {
 					began := time.Now()
 					var err error
 					told, err = w.listeners[hosts[len(hosts)-1]].Send(t.Context(), &wire.ServersMessage{Guid: news[:], App: app, Payload: text})
-					if took = time.Since(began); err != nil {
+					took = time.Since(began)
+					if err != nil {
 						t.Error(err)
 					}
 					time.Sleep(time.Minute) // bubble: that of the test
