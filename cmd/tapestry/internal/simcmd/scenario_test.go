@@ -36,7 +36,7 @@ func TestScenarioFileParsing(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"nodes: 120.9": "storm.yaml:1: ", "nodes: 1\nnodes: 2": "storm.yaml:2: duplicate key nodes, first set in line 1", "nodes: 1\n---\nseed: 2": "storm.yaml:3: a second document",
-		"nodes: 1e3": "no whole number", "# later\n": "sets no flags", "nods: 1": `unknown flag "nods"`, "out: x": `unknown flag "out"`,
+		"nodes: 1e3": "is not an integer", "# later\n": "sets no flags", "nods: 1": `unknown flag "nods"`, "out: x": `unknown flag "out"`,
 	} {
 		if _, err := scenario(t, text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", text, err, want)
