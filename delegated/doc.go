@@ -13,7 +13,7 @@
 //
 // Providers are listed nearest first, as seen from this node. That is the client's order only if
 // the client is near the node. The field tapestry of each record has the provider's round trip time
-// and zone, and when it expires without a sign of life. Answers may be cached until the leases of
+// and zone, and when it expires without renewal. Answers may be cached until the leases of
 // their servers end, and no longer.
 //
 // A second API tells where objects are. Clients that have the token can also publish objects on

@@ -189,7 +189,7 @@ func TestLateResponseRestoresCandidate(t *testing.T) {
 // second node therefore claims that this part of the ring is empty. The member's covered span must
 // still end before the third node, or the member would act as root for that node's keys.
 //
-// After ten minutes without a sign of life, the member forgets the third node and the span grows.
+// After ten minutes without a response, the member evicts the third node and the span grows.
 // This expiry is needed because peers do not list dead nodes, so no probe would detect the death.
 func TestUnreachableNodeLimitsSpan(t *testing.T) {
 	c, first, second, third, fourth := newGap(t)

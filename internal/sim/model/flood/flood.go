@@ -1,5 +1,5 @@
 // Package flood models Gnutella. There is no index: a query is flooded from neighbor to neighbor
-// until its TTL, the horizon, runs out. Hits return along the reverse path. Sources: "The Gnutella
+// until its TTL, the horizon, expires. Hits return along the reverse path. Sources: "The Gnutella
 // Protocol Specification v0.4" (Clip2, 2001); M. Ripeanu, "Peer-to-Peer Architecture Case Study:
 // Gnutella Network", P2P 2001, for the degree.
 //

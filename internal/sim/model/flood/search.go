@@ -20,7 +20,7 @@ func (n *Node) search(w model.World, r model.Request) {
 }
 
 // onQuery drops a duplicate query. For a new one, it sends a hit if this node has the object, and
-// forwards the query to all other neighbors until the TTL runs out.
+// forwards the query to all other neighbors until the TTL expires.
 func (n *Node) onQuery(w model.World, from model.Addr, q query) {
 	if _, seen := n.way[q.call]; seen {
 		return
