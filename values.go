@@ -236,8 +236,8 @@ func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []by
 	switch {
 	case err != nil:
 		err = fmt.Errorf("%w: After: no token: %w", ErrOption, err)
-	case len(delta) > wire.MaxMerged:
-		err = fmt.Errorf("%w: %d bytes, at most %d allowed", ErrPayloadTooLarge, len(delta), wire.MaxMerged)
+	case len(delta) > 8<<10:
+		err = fmt.Errorf("%w: %d bytes, at most %d allowed", ErrPayloadTooLarge, len(delta), 8<<10)
 	case n.overlay.MergerOf(string(app)) == nil:
 		err = fmt.Errorf("%w: HandleMerge(%q, …) was not called", ErrNoHandler, app)
 	}

@@ -4,12 +4,14 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // Load shedding: a node whose uplink is congested rejects new application requests from other
 // nodes, by setting Busy in the acknowledgement. This costs almost nothing. Requests that the node
-// has already accepted are still forwarded.
+// has already accepted are still forwarded. A node does the same to one peer whose replies it
+// cannot send fast enough.
 //
 // The sender still has the rejected request, and tries another node in the same routing table slot.
 // If there is none, the sender returns a busy refusal to the request's origin, which then lowers
@@ -19,8 +21,15 @@ import (
 const maxUplinkDelay = 500 * time.Millisecond
 
 // shouldShed reports whether this node rejects the incoming envelope m as busy.
-func (r *Router) shouldShed(e env.Env, m *wire.Routed) bool {
-	return !m.Reply && isPaced(m.BodyKind) && r.links.UplinkDelay(e.Now()) > maxUplinkDelay && !r.alreadyAccepted(m)
+func (r *Router) shouldShed(e env.Env, from idspace.ID, m *wire.Routed) bool {
+	if m.Reply || !isPaced(m.BodyKind) {
+		return false
+	}
+	congested := r.links.UplinkDelay(e.Now()) > maxUplinkDelay
+	if !congested && r.heldBack > 0 && len(m.Path) >= idspace.Size {
+		congested = r.repliesStalled(from, e.Now()) || r.repliesStalled(wire.ID(m.Path[:idspace.Size]), e.Now())
+	}
+	return congested && !r.alreadyAccepted(m)
 }
 
 // alreadyAccepted reports whether this node has accepted a copy of request m before.

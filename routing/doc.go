@@ -20,6 +20,7 @@
 //   - A congestion window limits the application requests that originate here (pace.go). Those of
 //     other nodes are rejected while this node's uplink is congested (busy.go,
 //     docs/adr/0021-load-shedding-at-the-origin.md). Each neighbor has a quota (quota.go).
+//   - Flow control keeps the envelopes for a link from overflowing its send queue (outbox.go).
 //
 // Invariants:
 //   - Unless it follows a route hint, a request is forwarded only to nodes with a smaller surrogate

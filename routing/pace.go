@@ -15,17 +15,31 @@ import (
 // bandwidth. Dropping them later would waste the hops already traveled.
 //
 // The window shrinks when a hop reports that it is busy, or when this node's uplink is congested. A
-// late reply does not shrink it, because a handler may legitimately be slow.
+// late reply does not shrink it, because a handler may legitimately be slow, and neither does a
+// refusal by a busy handler. The applications share the window equally: one that uses less than its
+// share never waits.
 //
 // Invariants: order contains every call in inFlight, in send order; calls older than inFlightTTL
 // are removed before inFlight is counted.
 type pacer struct {
 	window   window.Window
-	lastBusy mono.Time            // time of the last busy signal; 0 if never
-	lastUsed mono.Time            // last time at least half the window was in use; 0 if never
-	inFlight map[uint64]mono.Time // send time by call
-	order    []stampedID          // calls in send order; completed calls are removed lazily
-	queue    []*transit           // requests waiting for window space, oldest first
+	lastBusy mono.Time // time of the last busy signal; 0 if never
+	lastUsed mono.Time // last time at least half the window was in use; 0 if never
+	inFlight map[uint64]pacedCall
+	perApp   map[string]int // number of calls in inFlight by application; no zero entries
+	order    []stampedID    // calls in send order; completed calls are removed lazily
+	queue    []*transit     // requests waiting for window space, oldest first
+}
+
+// A pacedCall is a request in flight.
+type pacedCall struct {
+	sent mono.Time
+	app  string // empty for a lookup
+}
+
+// appNamer is an Upcall that knows the application of the requests that it originates.
+type appNamer interface {
+	AppOf(call uint64) string
 }
 
 const (
@@ -51,7 +65,7 @@ const (
 )
 
 func newPacer() pacer {
-	return pacer{window: window.New(initialWindow, maxWindow), inFlight: make(map[uint64]mono.Time)}
+	return pacer{window: window.New(initialWindow, maxWindow), inFlight: make(map[uint64]pacedCall), perApp: make(map[string]int)}
 }
 
 // isPaced reports whether requests of kind k come from applications and are subject to the pacer.
@@ -69,9 +83,33 @@ func (p *pacer) hasRoom(now mono.Time) bool {
 	return p.window.Available(len(p.inFlight)) > 0
 }
 
+// belowShare reports whether app competes with others and uses less than its share of the window.
+func (p *pacer) belowShare(app string) bool {
+	used, apps := p.perApp[app], len(p.perApp)
+	if used == 0 {
+		apps++
+	}
+	return apps > 1 && float64(used*apps) < p.window.Size()
+}
+
+// remove stops counting a request as in flight.
+func (p *pacer) remove(call uint64) {
+	c, ok := p.inFlight[call]
+	if !ok {
+		return
+	}
+	delete(p.inFlight, call)
+	p.perApp[c.app]--
+	if p.perApp[c.app] == 0 {
+		delete(p.perApp, c.app)
+	}
+}
+
 // onSent records that a request was sent.
-func (p *pacer) onSent(call uint64, now mono.Time) {
-	p.inFlight[call] = now
+func (p *pacer) onSent(call uint64, app string, now mono.Time) {
+	p.remove(call)
+	p.inFlight[call] = pacedCall{now, app}
+	p.perApp[app]++
 	p.order = append(p.order, stampedID{call, now})
 	if p.window.Available(2*len(p.inFlight)) == 0 {
 		p.lastUsed = now
@@ -85,7 +123,7 @@ func (p *pacer) expire(now mono.Time) {
 		if _, inFlight := p.inFlight[first.id]; inFlight && now.Sub(first.since) < inFlightTTL {
 			return
 		}
-		delete(p.inFlight, first.id)
+		p.remove(first.id)
 		p.order = p.order[1:]
 	}
 }
@@ -96,7 +134,7 @@ func (p *pacer) onReply(call uint64, now mono.Time) {
 	if p.window.Steady() {
 		p.grow(now)
 	}
-	delete(p.inFlight, call)
+	p.remove(call)
 }
 
 // grow credits the window with one successful request. It does nothing unless at least half of the
@@ -110,10 +148,10 @@ func (p *pacer) grow(now mono.Time) {
 // onBusy shrinks the window because a node refused call as busy. A call sent before the last
 // decrease does not shrink the window again, so a burst of refusals counts only once.
 func (p *pacer) onBusy(call uint64, now mono.Time) {
-	if sent, ok := p.inFlight[call]; ok && (p.lastBusy == 0 || sent > p.lastBusy) {
+	if c, ok := p.inFlight[call]; ok && (p.lastBusy == 0 || c.sent > p.lastBusy) {
 		p.shrink(now)
 	}
-	delete(p.inFlight, call)
+	p.remove(call)
 }
 
 // onUplinkBusy shrinks the window because this node's own uplink is congested.
@@ -135,7 +173,7 @@ func (r *Router) paceReply(e env.Env, m *wire.Routed, why wire.Refusal) {
 	if !isPaced(m.BodyKind) {
 		return
 	}
-	if why == wire.Refusal_REFUSAL_BUSY {
+	if why == wire.Refusal_REFUSAL_BUSY && !m.HandlersBusy() {
 		r.pacer.onBusy(m.Call, e.Now())
 	} else {
 		r.pacer.onReply(m.Call, e.Now())
@@ -165,11 +203,12 @@ func (r *Router) HasRoom(e env.Env) bool {
 func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
 	p := &r.pacer
 	_, admitted := p.inFlight[t.msg.Call] // already admitted, and now being rerouted
-	switch {
-	case t.from != r.tables.Self || !isPaced(t.msg.BodyKind) || admitted:
+	if t.from != r.tables.Self || !isPaced(t.msg.BodyKind) || admitted {
 		return false
-	case r.HasRoom(e):
-		p.onSent(t.msg.Call, e.Now())
+	}
+	switch app := r.appOf(t.msg); {
+	case r.HasRoom(e) || p.belowShare(app):
+		p.onSent(t.msg.Call, app, e.Now())
 		return false
 	case len(p.queue) >= maxQueue || len(p.queue) > 0 && e.Now().Sub(p.queue[0].since) > maxQueueWait:
 		r.refuseQueued(e, t)
@@ -178,6 +217,14 @@ func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
 		r.armQueue(e)
 	}
 	return true
+}
+
+// appOf returns the application of a request that originates here, or "" if it has none.
+func (r *Router) appOf(m *wire.Routed) string {
+	if u, ok := r.upcall(m.BodyKind).(appNamer); ok {
+		return u.AppOf(m.Call)
+	}
+	return ""
 }
 
 // refuseQueued tells the state machine that originated request t that it was refused as busy and
@@ -200,7 +247,7 @@ func (r *Router) sendQueued(e env.Env) {
 			r.refuseQueued(e, t)
 			continue
 		}
-		p.onSent(t.msg.Call, e.Now())
+		p.onSent(t.msg.Call, r.appOf(t.msg), e.Now())
 		if t.via.IsZero() {
 			r.reroute(e, t)
 		} else {

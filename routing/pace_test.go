@@ -18,7 +18,7 @@ func TestPacerGrowsAndShrinksWindow(t *testing.T) {
 			if !p.hasRoom(now) {
 				t.Fatalf("window is full with %d in flight, window %v", len(p.inFlight), p.window.Size())
 			}
-			p.onSent(uint64(len(p.order)), now)
+			p.onSent(uint64(len(p.order)), "", now)
 		}
 	}
 	begin(initialWindow)
@@ -39,7 +39,7 @@ func TestPacerGrowsAndShrinksWindow(t *testing.T) {
 		t.Errorf("after two busy signals the window is %v, want %v", p.window.Size(), busyFactor*minWindowCap)
 	}
 	before := p.window.Size()
-	p.onSent(1000, now)
+	p.onSent(1000, "", now)
 	p.onReply(1000, now)
 	if p.window.Size() != before+1/before {
 		t.Errorf("after one more reply the window is %v", p.window.Size())
@@ -55,7 +55,7 @@ func TestPacerGrowsAndShrinksWindow(t *testing.T) {
 func TestPacerExpiresOldState(t *testing.T) {
 	p, now := newPacer(), mono.Time(time.Hour)
 	for call := range uint64(initialWindow) {
-		p.onSent(call, now)
+		p.onSent(call, "", now)
 	}
 	p.onUplinkBusy(now)
 	now = now.Add(inFlightTTL)
@@ -76,7 +76,7 @@ func TestPacerShrinksOncePerRoundTrip(t *testing.T) {
 		now = now.Add(time.Millisecond)
 		first := uint64(1000 * round)
 		for call := first; p.hasRoom(now); call++ {
-			p.onSent(call, now)
+			p.onSent(call, "", now)
 		}
 		now = now.Add(time.Millisecond)
 		p.onBusy(first, now)
@@ -95,7 +95,7 @@ func TestPacerInvariants(t *testing.T) {
 			"begin": func(*rapid.T) {
 				if p.hasRoom(now) {
 					calls++
-					p.onSent(calls, now)
+					p.onSent(calls, "", now)
 				}
 			},
 			"reply":  func(t *rapid.T) { p.onReply(rapid.Uint64Range(0, calls).Draw(t, "call"), now) },
@@ -118,4 +118,24 @@ func TestPacerInvariants(t *testing.T) {
 			},
 		})
 	})
+}
+
+// An application that fills the window does not keep another from using its half.
+func TestPacerSharesWindowAmongApplications(t *testing.T) {
+	p, now, call := newPacer(), mono.Time(time.Hour), uint64(0)
+	for ; p.hasRoom(now) || p.belowShare("slow"); call++ {
+		p.onSent(call, "slow", now)
+	}
+	for ; p.belowShare("quick"); call++ {
+		p.onSent(call, "quick", now)
+	}
+	if slow, quick := p.perApp["slow"], p.perApp["quick"]; slow != initialWindow || quick != initialWindow/2 {
+		t.Errorf("%d slow and %d quick requests are in flight with a window of %d", slow, quick, initialWindow)
+	}
+	for c := range call {
+		p.onReply(c, now)
+	}
+	if len(p.perApp) != 0 {
+		t.Errorf("after all replies: %v", p.perApp)
+	}
 }

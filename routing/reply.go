@@ -14,11 +14,19 @@ import (
 // Answer replies to a request that this node has consumed, or refuses it if why is set. The reply
 // travels back along the request's path. Duplicates of the request get the same reply.
 func (r *Router) Answer(e env.Env, request *wire.Routed, body []byte, why wire.Refusal) {
+	reply := r.newReply(e, body, why)
+	if why == wire.Refusal_REFUSAL_BUSY && request.BodyKind == wire.BodyKind_BODY_MESSAGE {
+		reply.Limit = wire.Limit_LIMIT_PEER // see wire.Routed.HandlersBusy
+	}
+	r.completeCall(e, request, reply)
+}
+
+func (r *Router) newReply(e env.Env, body []byte, why wire.Refusal) *wire.Routed {
 	reply := &wire.Routed{Body: body, Refusal: why}
 	if why == wire.Refusal_REFUSAL_BUSY {
 		reply.RetryAfterMs = uint32(r.RetryAfter(e) / time.Millisecond)
 	}
-	r.completeCall(e, request, reply)
+	return reply
 }
 
 // Decline refuses a consumed request because it exceeds the given limit. again is the estimated

@@ -44,7 +44,7 @@ func (r *Router) initRequest(m *wire.Routed) {
 
 // OnRouted handles an envelope received from a neighbor.
 func (r *Router) OnRouted(e env.Env, from idspace.ID, m *wire.Routed) {
-	busy := r.shouldShed(e, m)
+	busy := r.shouldShed(e, from, m)
 	if m.Tx != 0 {
 		e.Send(from, &wire.Ack{Tx: m.Tx, Busy: busy})
 	}
@@ -229,7 +229,7 @@ func (r *Router) refuse(e env.Env, m *wire.Routed, from idspace.ID, why wire.Ref
 		return
 	}
 	r.calls.add(m.Call, e.Now())
-	r.Answer(e, m, nil, why)
+	r.completeCall(e, m, r.newReply(e, nil, why))
 }
 
 func drop(e env.Env, why string, peer idspace.ID) { e.Emit(&env.Dropped{Why: why, Peer: peer}) }

@@ -21,6 +21,7 @@ func (r *Router) onTimeout(e env.Env, tx uint64, t *transit) {
 		return
 	}
 	r.clearPending(e, tx)
+	defer r.sendHeldBack(e, t.to)
 	*r.timedOut.add(tx, e.Now()) = transmission{to: t.to, sent: t.sent}
 	if giveUp {
 		drop(e, "shed", t.from)
@@ -54,6 +55,8 @@ func (r *Router) OnChanged(e env.Env, c *env.Changed) {
 
 // resendPendingTo reroutes the envelopes that await an acknowledgement from the removed neighbor.
 func (r *Router) resendPendingTo(e env.Env, removed idspace.ID) {
+	r.rerouteHeldBack(e, removed)
+	defer r.sendHeldBack(e, removed)
 	for _, tx := range r.pendingTo(removed) {
 		t := r.pending[tx]
 		r.clearPending(e, tx)
@@ -78,6 +81,8 @@ func (r *Router) OnUnreachable(e env.Env, u *env.Unreachable) {
 	if u.Since == 0 {
 		return
 	}
+	r.rerouteHeldBack(e, u.Peer)
+	defer r.sendHeldBack(e, u.Peer)
 	for _, tx := range r.pendingTo(u.Peer) {
 		if t := r.pending[tx]; t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.sent.Before(u.Since) {
 			r.clearPending(e, tx)

@@ -25,13 +25,15 @@ type Router struct {
 	joining joining
 
 	lastTx        uint64
-	pending       map[uint64]*transit // envelopes awaiting an acknowledgement, by transmission number
-	parked        []*transit          // envelopes without a usable next hop, oldest first
-	awaitingProbe []probeWait         // envelopes awaiting a liveness probe of their next hop
-	waiting       map[idspace.ID]int  // number of waiting envelopes charged to each neighbor; see hasQuota
-	unparkAt      mono.Time           // when the envelopes in parked are next retried; 0 if not scheduled
-	pacer         pacer               // limits the requests that originate here
-	budget        retryBudget         // limits retransmissions
+	pending       map[uint64]*transit    // envelopes awaiting an acknowledgement, by transmission number
+	parked        []*transit             // envelopes without a usable next hop, oldest first
+	awaitingProbe []probeWait            // envelopes awaiting a liveness probe of their next hop
+	waiting       map[idspace.ID]int     // number of waiting envelopes charged to each neighbor; see hasQuota
+	unparkAt      mono.Time              // when the envelopes in parked are next retried; 0 if not scheduled
+	outboxes      map[idspace.ID]*outbox // flow control state by next hop
+	heldBack      int                    // number of envelopes waiting in outboxes
+	pacer         pacer                  // limits the requests that originate here
+	budget        retryBudget            // limits retransmissions
 
 	calls      *callCache                 // calls served here, with their replies
 	arrived    *recentCache[struct{}]     // requests received from other nodes, by dedupKey
@@ -54,7 +56,8 @@ func New(cfg Config, tables *surrogate.Tables, table *links.Table) *Router {
 		cfg: cfg, tables: tables, links: table,
 		joining: joining{proxied: make(map[uint64]mono.Time)},
 		pending: make(map[uint64]*transit), waiting: make(map[idspace.ID]int), pacer: newPacer(),
-		calls: newCallCache(cfg.Calls), arrived: newRecentCache[struct{}](cfg.Calls), resent: newRecentCache[struct{}](cfg.Calls),
+		outboxes: make(map[idspace.ID]*outbox),
+		calls:    newCallCache(cfg.Calls), arrived: newRecentCache[struct{}](cfg.Calls), resent: newRecentCache[struct{}](cfg.Calls),
 		timedOut: newRecentCache[transmission](cfg.Pending),
 	}
 }
@@ -96,9 +99,9 @@ func (r *Router) Unsure() bool { return r.unsure }
 func (r *Router) Active() bool { return r.tables.Phase.Joined() }
 
 // Pending returns the number of envelopes that the router holds: unacknowledged, parked, awaiting a
-// probe, held during a join, or queued by the pacer.
+// probe, held during a join, or queued by the pacer or by flow control.
 func (r *Router) Pending() int {
-	return len(r.pending) + len(r.parked) + len(r.awaitingProbe) + len(r.joining.held) + len(r.pacer.queue)
+	return len(r.pending) + len(r.parked) + len(r.awaitingProbe) + len(r.joining.held) + len(r.pacer.queue) + r.heldBack
 }
 
 // Stretched returns the timeout d, lengthened while this node itself is slow, so that local delays

@@ -14,7 +14,7 @@ import (
 // transit is the state of an envelope that this node is forwarding. The envelope is waiting for an
 // acknowledgement, for a usable next hop, or for room in the congestion window.
 type transit struct {
-	msg         *wire.Routed  // the outgoing envelope; transmit sets its transmission number
+	msg         *wire.Routed  // the outgoing envelope; transmitNow sets its transmission number
 	in          *wire.Routed  // the request as received; nil for replies
 	note        *wire.HopNote // this node's entry in the route trace; nil unless Explain is set
 	since       mono.Time     // arrival time
@@ -76,8 +76,15 @@ func (r *Router) send(e env.Env, t *transit, hop surrogate.Hop) {
 	r.transmit(e, t, hop)
 }
 
-// transmit sends an envelope and, if it needs an acknowledgement, starts the timer for it.
+// transmit sends an envelope as soon as flow control allows.
 func (r *Router) transmit(e env.Env, t *transit, hop surrogate.Hop) {
+	if !r.holdBack(e, t, hop) {
+		r.transmitNow(e, t, hop)
+	}
+}
+
+// transmitNow sends an envelope and, if it needs an acknowledgement, starts the timer for it.
+func (r *Router) transmitNow(e env.Env, t *transit, hop surrogate.Hop) {
 	out := t.msg
 	out.DeadlineMs = millisecondsTo(t.deadline, e.Now())
 	rtt, _ := r.links.RTT(hop.To)
@@ -100,6 +107,7 @@ func (r *Router) transmit(e env.Env, t *transit, hop surrogate.Hop) {
 	t.to, t.sent = hop.To, e.Now()
 	r.pending[out.Tx] = t
 	r.charge(t.owner, 1)
+	r.countInFlight(t, 1)
 	if t.misses == 0 {
 		r.budget.earn()
 	}
@@ -145,6 +153,7 @@ func hopTimer(tx uint64) env.TimerKey {
 // unique number, so even a late acknowledgement proves that the neighbor is alive and yields an RTT
 // sample. Without such samples, a link that has become slower would time out again and again.
 func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
+	defer r.sendHeldBack(e, from)
 	for _, tx := range a.Earlier {
 		if t := r.pending[tx]; t != nil && t.to == from {
 			r.clearPending(e, tx)
@@ -169,6 +178,7 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 // clearPending stops waiting for the acknowledgement of transmission tx.
 func (r *Router) clearPending(e env.Env, tx uint64) {
 	r.charge(r.pending[tx].owner, -1)
+	r.countInFlight(r.pending[tx], -1)
 	delete(r.pending, tx)
 	e.StopTimer(hopTimer(tx))
 }

@@ -28,11 +28,12 @@ const (
 	MaybeDelivered        // the message may have been delivered, but no reply arrived
 	Limit                 // storing the pointer would exceed a node's limit
 	Invalid               // the queried nodes reject this node's record
+	Draining              // this node publishes nothing more; reported by the host
 )
 
 var statusNames = [...]string{
 	"ok", "absent", "unknown", "not joined", "no route", "no handler", "busy", "payload too large",
-	"timed out", "maybe delivered", "limit", "invalid",
+	"timed out", "maybe delivered", "limit", "invalid", "draining",
 }
 
 // String returns the name of the status, as used in traces.
@@ -100,6 +101,7 @@ type Outcome struct {
 	Spread     Spread        // multicast: how many nodes were reached
 
 	Answers    [][]byte           // multicast query: the replies, merged en route where possible
+	Sources    []*wire.Source     // multicast query: the source of each of Answers
 	Unanswered []*wire.Unanswered // multicast query: some of the subtrees that did not respond
 
 	RetryAfter time.Duration // with status Busy or Limit: the delay before a retry, 0 if unknown
@@ -179,9 +181,11 @@ type Upcall struct {
 	PrevHop idspace.ID         // the previous hop; zero if this node is the sender
 	Origin  *wire.SignedRecord // the sender's signature, which the host verifies; nil if unsigned
 	Payload []byte
-	Merge   [][]byte // if set, there is no message; the handler must merge these replies
-	Span    []byte   // the sender's tracing span, if any (see wire.AppMessage)
-	Race    uint64   // ID shared by the copies of a message sent with Raced; otherwise 0
+	Merge   [][]byte       // if set, there is no message; the handler must merge these replies
+	Sources []*wire.Source // the source of each reply in Merge
+	ID      uint64         // identifies the message, and is the same in each of its deliveries
+	Span    []byte         // the sender's tracing span, if any (see wire.AppMessage)
+	Race    uint64         // ID shared by the copies of a message sent with Raced; otherwise 0
 	// Deadline is when the sender stops waiting for the reply, or zero if unknown.
 	Deadline mono.Time
 }

@@ -166,6 +166,8 @@ type HandlerReply struct {
 	Payload []byte
 	Error   string       // the error returned by the handler; empty on success
 	Refused wire.Refusal // set if the message was refused instead of handled
+	// Rejected maps the indexes of the replies in Upcall.Merge that Payload omits to the reasons.
+	Rejected map[int]string
 }
 
 // Cancel reports that the caller no longer waits for the result of Call.

@@ -122,10 +122,18 @@ func (m *AppReply) check() error {
 }
 
 func (m *ValueRequest) check() error {
-	return errors.Join(checkLen("key", len(m.Key), MaxValueKey), checkLen("value", len(m.Value), MaxValue))
+	return errors.Join(checkLen("key", len(m.Key), MaxValueKey), checkPage(m.Value, m.Page))
 }
 
-func (m *ValueReply) check() error { return checkLen("value", len(m.Value), MaxValue) }
+func (m *ValueReply) check() error { return checkPage(m.Value, m.Page) }
+
+// checkPage validates a value, or a part of one if p is not nil.
+func checkPage(value []byte, p *ValuePage) error {
+	if p != nil && (p.Size > MaxMergedValue || p.Offset >= p.Size || len(value) > int(p.Size-p.Offset)) {
+		return fmt.Errorf("%d bytes at offset %d of a value of %d bytes", len(value), p.Offset, p.Size)
+	}
+	return checkLen("value", len(value), MaxValuePage)
+}
 
 func (*GuestReply) check() error { return nil }
 
@@ -175,7 +183,7 @@ func checkRegister(m *RegisterState) error {
 }
 
 func (m *MergedValue) check() error {
-	return errors.Join(checkLen("app", len(m.App), MaxApp), checkLen("value", len(m.Value), MaxMerged))
+	return errors.Join(checkLen("app", len(m.App), MaxApp), checkLen("value", len(m.Value), MaxMergedValue))
 }
 
 func (m *ServersRequest) check() error {

@@ -191,7 +191,22 @@ func (m *MulticastAck) check() error {
 	for _, a := range m.Answers {
 		bytes += len(a)
 	}
-	return errors.Join(checkLen("answers", bytes, MaxAnswerSize), checkUnanswered(m.Unanswered))
+	return errors.Join(checkLen("answers", bytes, MaxAnswerSize), checkUnanswered(m.Unanswered), m.checkSources())
+}
+
+func (m *MulticastAck) checkSources() error {
+	if len(m.Sources) != 0 && len(m.Sources) != len(m.Answers) {
+		return fmt.Errorf("%d sources for %d answers", len(m.Sources), len(m.Answers))
+	}
+	for _, s := range m.Sources {
+		if s.Digits > 8*idspace.Size {
+			return fmt.Errorf("prefix of %d digits", s.Digits)
+		}
+		if err := checkID("prefix", s.Prefix); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func checkUnanswered(parts []*Unanswered) error {

@@ -10,12 +10,13 @@ type Feature uint64
 
 // Optional features.
 const (
-	Brief    Feature = 1 << iota // short records, which omit redundant fields (brief.go)
-	LateAcks                     // delayed Acks, each of which may acknowledge several envelopes
+	Brief            Feature = 1 << iota // short records, which omit redundant fields (brief.go)
+	LateAcks                             // delayed Acks, each of which may acknowledge several envelopes
+	ConfirmedStreams                     // direct streams whose acceptance the server confirms
 )
 
 // Features is the set of all features that this version supports.
-const Features = Brief | LateAcks
+const Features = Brief | LateAcks | ConfirmedStreams
 
 // Understands reports whether the record advertises all features in f.
 func (r *NodeRecord) Understands(f Feature) bool { return Feature(r.GetFeatures())&f == f }

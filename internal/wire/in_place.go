@@ -120,6 +120,8 @@ func (m *AppMessage) setField(f field) bool {
 		m.Here = f.number != 0
 	case 9<<3 | asVarint:
 		m.LifeMs = uint32(f.number)
+	case 10<<3 | asFixed64:
+		m.Id = f.number
 	default:
 		return false
 	}

@@ -41,13 +41,15 @@ const (
 	MaxAnswers    = 64        // unmerged replies in one MulticastAck
 	MaxAnswerSize = 128 << 10 // total bytes of the replies in one MulticastAck
 	MaxUnanswered = 64        // unresponsive subtrees listed in one message
-	MaxMerged     = 8 << 10   // bytes in a MergedValue, excluding its clocks
-	MaxClocks     = 256       // clocks (one per writer) in a MergedValue
 	MaxMembers    = 7         // nodes that replicate one register
 	MaxRecent     = 64        // recent update IDs in the state of a register
 	MaxRegister   = 48 << 10  // bytes in the value of a register
 	MaxServers    = 1024      // servers in one ServersReply, and message IDs in one ServersMessage
 	MaxGone       = 16        // dead nodes listed in one multicast
+
+	MaxClocks      = 1 << 15  // clocks (one per writer) in a MergedValue
+	MaxValuePage   = 48 << 10 // bytes of a value in one message
+	MaxMergedValue = 1 << 20  // bytes in an encoded MergedValue; writes have lower limits
 
 	MaxAttributes     = 16  // attributes of a node
 	MaxAttributeName  = 32  // bytes in an attribute name

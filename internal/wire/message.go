@@ -179,3 +179,9 @@ func (m *Routed) Copy() *Routed {
 		AwaitedMs: m.AwaitedMs,
 	}
 }
+
+// HandlersBusy reports whether m is a refusal by a destination that is handling too many messages
+// of the application. Unlike other busy refusals, it does not indicate congestion of the network.
+func (m *Routed) HandlersBusy() bool {
+	return m.Refusal == Refusal_REFUSAL_BUSY && m.Limit == Limit_LIMIT_PEER
+}

@@ -53,8 +53,10 @@ type Carrier struct {
 	sends       map[env.Call]*send
 	calls       map[env.Call]*send // the send to which each attempt belongs, by call number
 	inbound     map[uint64]inbound // messages being handled by the application, by ticket
-	perPeer     map[idspace.ID]int // number of inbound messages per neighbor; no zero entries
-	ticket      uint64             // the last number (ticket) assigned to an inbound message
+	perPeer     map[peerApp]int    // number of inbound messages per neighbor and application; no zeros
+	perApp      map[string]int     // number of sends per application; no zero entries
+	lanes       map[peerApp]*lane
+	ticket      uint64 // the last number (ticket) assigned to an inbound message
 	seen        seenSet
 	serverCache *lru.LRU[pointers.Key, cachedServer]
 }
@@ -64,7 +66,7 @@ var _ routing.Leader = (*Carrier)(nil)
 // inbound is a received message that the application is handling.
 type inbound struct {
 	request *wire.Routed
-	from    idspace.ID
+	from    peerApp // the previous hop, and the message's application
 }
 
 // send is the state of a message that originates at this node. Each delivery attempt is a separate
@@ -81,6 +83,11 @@ type send struct {
 	located    mono.Time     // when the last lookup returned servers
 	fromCache  bool          // the current server came from the server cache
 	retryAfter time.Duration // retry delay suggested by the last busy node
+
+	lane         *lane     // the lane of the current destination, if there is one
+	waiting      bool      // the send waits in lane
+	waitUntil    mono.Time // when the send stops waiting in a lane
+	handlersBusy bool      // the destination has refused the last attempt as busy
 
 	attempt             // the latest attempt; its call is zero if none is in flight
 	to      env.Replica // the server of the latest attempt
@@ -135,6 +142,7 @@ const (
 	timerRotate
 	timerDirect
 	timerVerify
+	timerLane
 )
 
 // New returns a Carrier; cfg must be valid.
@@ -151,7 +159,9 @@ func New(cfg Config, deps Deps) *Carrier {
 		sends:       make(map[env.Call]*send),
 		calls:       make(map[env.Call]*send),
 		inbound:     make(map[uint64]inbound),
-		perPeer:     make(map[idspace.ID]int),
+		perPeer:     make(map[peerApp]int),
+		perApp:      make(map[string]int),
+		lanes:       make(map[peerApp]*lane),
 		seen:        seenSet{size: max(1, cfg.Taken/2)},
 	}
 }
@@ -167,6 +177,8 @@ func (c *Carrier) OnTimer(e env.Env, k env.TimerKey) {
 		c.onReplyTimeout(e, env.Call(k.N))
 	case timerVerify:
 		c.acceptRefusal(e, c.sends[env.Call(k.N)])
+	case timerLane:
+		c.onLaneTimer(e, c.sends[env.Call(k.N)])
 	case timerInbound:
 		c.removeInbound(e, k.N) // the sender's deadline has passed
 	case timerRotate:
@@ -174,6 +186,15 @@ func (c *Carrier) OnTimer(e env.Env, k env.TimerKey) {
 	default:
 		panic(fmt.Sprintf("messages: unknown timer %d", k.What))
 	}
+}
+
+// AppOf returns the application of the attempt with the given call number, so that the router can
+// share its congestion window among applications.
+func (c *Carrier) AppOf(call uint64) string {
+	if s := c.calls[env.Call(call)]; s != nil {
+		return s.App
+	}
+	return ""
 }
 
 // Outstanding returns the numbers of running sends and of messages that the application is

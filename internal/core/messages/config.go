@@ -16,7 +16,7 @@ type Config struct {
 	Network string        // required; message signatures cover it
 	Roots   int           // salted roots per object; must match publish.Config; default 4
 
-	Sends    int           // maximum number of concurrent sends; default 1024
+	Sends    int           // maximum number of concurrent sends of one application; default 2048
 	Inbound  int           // maximum number of received messages awaiting a reply; default 1024
 	Replicas int           // number of servers requested by the first lookup; default 4
 	Rounds   int           // maximum number of lookups per message; default 3
@@ -54,7 +54,7 @@ func (c Config) withDefaults() Config {
 
 func (c *Config) settings() []setting.Setting {
 	return []setting.Setting{
-		setting.Of("Sends", &c.Sends, 1024),
+		setting.Of("Sends", &c.Sends, 2048),
 		setting.Of("Inbound", &c.Inbound, 1024),
 		setting.Of("Replicas", &c.Replicas, 4),
 		setting.Of("Rounds", &c.Rounds, 3),

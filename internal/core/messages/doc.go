@@ -14,6 +14,9 @@
 // lookup, and is sent toward all roots in parallel (race.go). A repeated message to a key is resent
 // until a reply arrives (repeat.go).
 //
+// Sends wait in lanes, one per destination and application, while the destination's handlers are
+// busy (lane.go).
+//
 // Invariants: every send ends exactly once, no later than its deadline; a send has at most one
 // attempt in flight, unless duplicates are allowed; every delivered message gets at most one reply;
 // the numbers of sends and of messages being handled are bounded.

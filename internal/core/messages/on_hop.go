@@ -2,6 +2,7 @@ package messages
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"time"
@@ -24,12 +25,12 @@ func (c *Carrier) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 		if u.Race == 0 && !c.seen.add(e, r.Call) {
 			return routing.Consumed // a duplicate; the first copy gets the reply
 		}
-		why = c.checkDelivery(e, u, inbound{r, at.From})
+		why = c.checkDelivery(e, u, inbound{r, peerApp{at.From, u.App}})
 	}
 	if why != wire.Refusal_REFUSAL_NONE {
 		c.Router.Answer(e, r, nil, why)
 	} else {
-		c.startHandler(e, u, inbound{r, at.From})
+		c.startHandler(e, u, inbound{r, peerApp{at.From, u.App}})
 	}
 	return routing.Consumed
 }
@@ -53,12 +54,12 @@ func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refus
 	return wire.Refusal_REFUSAL_NONE
 }
 
-// hasRoomFor reports whether the application may be given one more message from the given neighbor.
-// To leave room for others, one neighbor may use only as many inbound entries as remain free
-// (docs/adr/0022-per-neighbor-quota.md).
-func (c *Carrier) hasRoomFor(from idspace.ID) bool {
+// hasRoomFor reports whether an application may be given one more message from a neighbor. To leave
+// room for other neighbors and applications, each such pair may use only as many inbound entries as
+// remain free (docs/adr/0022-per-neighbor-quota.md).
+func (c *Carrier) hasRoomFor(from peerApp) bool {
 	free := c.cfg.Inbound - len(c.inbound)
-	return free > 0 && (from == c.cfg.Self || c.perPeer[from] < free)
+	return free > 0 && (from.peer == c.cfg.Self || c.perPeer[from] < free)
 }
 
 // endsHere reports whether this node is the final hop of a message. Normally that is the root of
@@ -139,7 +140,7 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 	}
 	u := &env.Upcall{
 		App: m.App, Key: wire.ID(r.Key), Call: env.Call(r.Call), From: c.origin(r),
-		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Race: m.Race,
+		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Race: m.Race, ID: cmp.Or(m.Id, m.Race, r.Call),
 	}
 	if at.From != c.cfg.Self {
 		u.PrevHop = at.From

@@ -33,6 +33,10 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 	}
 
 	indeterminate, before := (r.Resent || s.attemptOf(call).copyIndeterminate) && !refusedByServer(s, r), s.indeterminate
+	s.handlersBusy = r.HandlersBusy() && s.lane != nil && !s.waiting
+	if s.handlersBusy {
+		s.lane.onBusy(s.attemptOf(call).routed, e.Now())
+	}
 	c.dropAttempt(s, call, indeterminate)
 	s.retryAfter = min(time.Duration(r.RetryAfterMs)*time.Millisecond, maxRetryAfter)
 	if c.repeatAfterRefusal(e, s, r.Refusal) {
@@ -90,6 +94,9 @@ func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed) {
 		o.Status = env.MaybeDelivered
 	} else {
 		o.Reply, o.Error = m.Payload, m.Error
+	}
+	if s.lane != nil {
+		s.lane.onHandled(e.Now())
 	}
 	c.remove(e, s)
 	c.cacheServer(e, s)

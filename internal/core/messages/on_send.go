@@ -3,6 +3,7 @@ package messages
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -15,6 +16,9 @@ import (
 // minAttemptTimeout is the minimum lifetime of an attempt, even if the send's deadline is closer.
 const minAttemptTimeout = 100 * time.Millisecond
 
+// maxSaturatedApps is the number of applications that can use all of Config.Sends at the same time.
+const maxSaturatedApps = 4
+
 // OnSend starts sending a message.
 func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
 	s := &send{SendRequest: *m}
@@ -25,14 +29,16 @@ func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
 	case len(m.Payload) > wire.MaxPayload:
 		c.deliver(e, s, env.TooLarge)
 		return
-	case len(c.sends) >= c.cfg.Sends || c.sends[m.Call] != nil:
+	case c.perApp[m.App] >= c.cfg.Sends || len(c.sends) >= maxSaturatedApps*c.cfg.Sends || c.sends[m.Call] != nil:
 		c.deliver(e, s, env.Busy)
 		return
 	}
 	if s.Deadline == 0 {
 		s.Deadline = e.Now().Add(c.cfg.GiveUp)
 	}
+	s.waitUntil = e.Now().Add(s.Deadline.Sub(e.Now()) / 2)
 	c.sends[s.Call] = s
+	c.perApp[s.App]++
 	e.SetTimer(sendTimer(s.Call), max(s.Deadline.Sub(e.Now()), 0))
 	switch {
 	case !s.Object:
@@ -120,12 +126,14 @@ func statusOf(r wire.Refusal) env.Status {
 	return env.StatusOf(r)
 }
 
-// tryNextServer sends the message to the best untried server, or starts another lookup.
+// tryNextServer sends the message to the best untried server, or starts another lookup. It prefers
+// servers for which the message need not wait.
 func (c *Carrier) tryNextServer(e env.Env, s *send) {
 	switch {
 	case len(s.replicas) > 0:
-		r := s.replicas[0]
-		s.replicas = s.replicas[1:]
+		i := max(0, slices.IndexFunc(s.replicas, func(r env.Replica) bool { return !c.laneIsFull(r.Server, s.App) }))
+		r := s.replicas[i]
+		s.replicas = slices.Delete(s.replicas, i, i+1)
 		c.tryServer(e, s, r)
 	case s.rounds < c.cfg.Rounds:
 		c.locate(e, s)
@@ -144,6 +152,10 @@ func (c *Carrier) tryServer(e env.Env, s *send, r env.Replica) {
 // of earlier attempts, because a node on their paths may be dropping the message. The send may end
 // before try returns, so the caller must not use s afterwards.
 func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
+	s.handlersBusy = false
+	if !c.enterLane(e, s, key) {
+		return
+	}
 	s.attempt = attempt{call: env.Call(e.Rand().Uint64()), routed: e.Now(), lifeMs: s.leftMs(e)}
 	c.calls[s.call], s.probing = s, false
 	if c.tryDirect(e, s, key) {
@@ -165,6 +177,8 @@ func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 	body := &wire.AppMessage{App: s.App, Payload: s.Payload, Span: s.Span}
 	if !s.Repeat && !s.Raced {
 		body.LifeMs = min(s.lifeMs, uint32(c.cfg.MaxLife.Milliseconds()))
+	} else {
+		body.Id = uint64(s.Call)
 	}
 	if s.Object {
 		body.Guid, body.Via = s.Key[:], packPath(s.to.Via)
@@ -221,6 +235,9 @@ func (c *Carrier) onDeadline(e env.Env, call env.Call) {
 // end ends a send that got no reply. If the message may have been delivered, it reports
 // MaybeDelivered instead of status.
 func (c *Carrier) end(e env.Env, s *send, status env.Status) {
+	if status == env.Busy && c.retryInLane(e, s) {
+		return
+	}
 	if s.mayBeDelivered() {
 		status = env.MaybeDelivered
 	}
@@ -229,6 +246,11 @@ func (c *Carrier) end(e env.Env, s *send, status env.Status) {
 }
 
 func (c *Carrier) remove(e env.Env, s *send) {
+	c.leaveLane(e, s)
+	c.perApp[s.App]--
+	if c.perApp[s.App] == 0 {
+		delete(c.perApp, s.App)
+	}
 	delete(c.sends, s.Call)
 	delete(c.calls, s.call)
 	for _, a := range s.earlier {

@@ -26,8 +26,9 @@ const nearSalt = 0
 // node stores a pointer to the object, it sends only one copy, because all copies would take the
 // same route.
 func (c *Carrier) race(e env.Env, s *send) {
+	c.leaveLane(e, s)
 	s.racing = true
-	body := &wire.AppMessage{App: s.App, Guid: s.Key[:], Payload: s.Payload, Span: s.Span, Race: e.Rand().Uint64() | 1}
+	body := &wire.AppMessage{App: s.App, Guid: s.Key[:], Payload: s.Payload, Span: s.Span, Race: e.Rand().Uint64() | 1, Id: uint64(s.Call)}
 	if s.Signed {
 		body.Origin = c.sign(e, s, body.Race, s.Key)
 	}

@@ -38,10 +38,10 @@ func (c *Carrier) cacheServer(e env.Env, s *send) {
 }
 
 // tryCachedServer sends the message to the cached server of its object, and reports whether it did.
-// The entry must be recent, and its server likely alive.
+// The entry must be recent, and its server likely alive and not saturated.
 func (c *Carrier) tryCachedServer(e env.Env, s *send) bool {
 	a, ok := c.serverCache.Get(s.object())
-	if !ok || e.Now().Sub(a.located) > serverCacheTTL || !c.Links.LikelySince(a.heard, e.Now()) {
+	if !ok || e.Now().Sub(a.located) > serverCacheTTL || !c.Links.LikelySince(a.heard, e.Now()) || c.laneIsFull(a.by.Server, s.App) {
 		return false
 	}
 	c.serverCache.Remove(s.object()) // the entry is added again if the server replies

@@ -97,7 +97,7 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 	case s.appCall != 0:
 		e.Deliver(&env.Outcome{Call: s.appCall, Spread: env.Spread{
 			Reached: int(s.sum.Reached), Handled: int(s.sum.Handled), Failed: int(s.sum.Failed),
-		}, Answers: s.replies.unmerged, Unanswered: s.replies.unanswered})
+		}, Answers: s.replies.unmerged.answers, Sources: s.replies.unmerged.sources, Unanswered: s.replies.unanswered})
 	}
 	if s.from == c.cfg.Self {
 		s.replies = replySet{} // free the replies even if the caller has canceled
@@ -111,7 +111,7 @@ func (c *Caster) sendSum(e env.Env, s *multicastState) {
 	c.countPeer(s.from, -1)
 	e.Send(s.from, c.finalAck(s))
 	c.ackOtherSenders(e, s)
-	if len(s.replies.unmerged) > 0 { // keep the replies while the parent may still poll for them
+	if len(s.replies.unmerged.answers) > 0 { // keep the replies while the parent may still poll for them
 		e.SetTimer(endTimer(s), c.cfg.Life)
 	}
 }
@@ -129,7 +129,7 @@ func (c *Caster) finalAck(s *multicastState) *wire.MulticastAck {
 	return &wire.MulticastAck{
 		Call: s.call, Done: true, Alone: s.sum.Alone,
 		Reached: s.sum.Reached, Handled: s.sum.Handled, Failed: s.sum.Failed,
-		Answers: s.replies.unmerged, Unanswered: s.replies.unanswered,
+		Answers: s.replies.unmerged.answers, Sources: s.replies.unmerged.sources, Unanswered: s.replies.unanswered,
 	}
 }
 

@@ -152,7 +152,7 @@ func (c *Caster) startLocal(e env.Env, s *multicastState) {
 	a := s.appMessage()
 	s.ticket = c.newTicket(s)
 	e.Deliver(&env.Upcall{
-		For: env.Multicast, Ticket: s.ticket, App: a.App, Key: wire.ID(s.msg.Prefix), Call: env.Call(s.call),
+		For: env.Multicast, Ticket: s.ticket, App: a.App, Key: wire.ID(s.msg.Prefix), Call: env.Call(s.call), ID: s.call,
 		From: wire.ID(a.From), Origin: a.Origin, Payload: a.Payload, Deadline: s.deadline,
 	})
 }
@@ -206,7 +206,7 @@ func (c *Caster) OnHandlerReply(e env.Env, r *env.HandlerReply) {
 	if r.Refused == wire.Refusal_REFUSAL_NONE && r.Error == "" {
 		s.sum.Handled++
 		if s.msg.Question != nil {
-			c.addReplies(e, s, r.Payload)
+			c.addReplies(e, s, replies{[][]byte{r.Payload}, []*wire.Source{sourceOf(c.cfg.Self, c.Tables.Space.Digits(), 1)}})
 		}
 	}
 	c.finishLocal(e, s)

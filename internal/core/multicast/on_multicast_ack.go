@@ -76,7 +76,7 @@ func (c *Caster) count(e env.Env, s *multicastState, b *branch, a *wire.Multicas
 	if b.replaced {
 		a = c.withoutSubtree(s, b, a)
 	}
-	c.addReplies(e, s, a.Answers...)
+	c.addReplies(e, s, c.repliesOf(s, b, a))
 	s.addSums(a)
 	b.counted, b.elsewhere = a.Reached > 0 && !b.replaced, a.Reached == 0
 	if a.Alone && b.kind != pinnedBranch && !b.late {

@@ -17,12 +17,26 @@ import (
 
 // replySet holds the replies to a query that one node has collected.
 type replySet struct {
-	unmerged   [][]byte // replies not merged yet
-	merging    [][]byte // replies that the application is merging
-	ticket     uint64   // identifies the application's running merge; 0 if there is none
-	skipMerge  bool     // forward the replies without merging
-	failed     string   // if not empty, the reason why all replies of this subtree were lost
+	unmerged   replies // not merged yet
+	merging    replies // being merged by the application
+	ticket     uint64  // identifies the application's running merge; 0 if there is none
+	skipMerge  bool    // forward the replies without merging
+	failed     string  // if not empty, the reason why all replies of this subtree were lost
 	unanswered []*wire.Unanswered
+}
+
+// replies is a list of replies, each with the nodes that it came from.
+type replies struct {
+	answers [][]byte
+	sources []*wire.Source
+}
+
+func (r *replies) add(answer []byte, source *wire.Source) {
+	r.answers, r.sources = append(r.answers, answer), append(r.sources, source)
+}
+
+func sourceOf(prefix idspace.ID, digits int, nodes uint32) *wire.Source {
+	return &wire.Source{Prefix: prefix[:], Digits: uint32(digits), Nodes: nodes}
 }
 
 // maxUnmergedBytes is the total size of replies above which merging starts without waiting for the
@@ -35,18 +49,37 @@ func mergeReserve(left time.Duration) time.Duration { return left / 16 }
 
 // addReplies adds replies to the query s, skipping empty ones. If s is not a query, a peer should
 // not have sent replies. They are then ignored, because no application could merge them.
-func (c *Caster) addReplies(e env.Env, s *multicastState, more ...[]byte) {
+func (c *Caster) addReplies(e env.Env, s *multicastState, more replies) {
 	if s.msg.Question == nil {
 		return
 	}
-	for _, a := range more {
+	for i, a := range more.answers {
 		if len(a) > 0 {
-			s.replies.unmerged = append(s.replies.unmerged, a)
+			s.replies.unmerged.add(a, more.sources[i])
 		}
 	}
-	if sizeOf(s.replies.unmerged) > maxUnmergedBytes {
+	if sizeOf(s.replies.unmerged.answers) > maxUnmergedBytes {
 		c.merge(e, s)
 	}
+}
+
+// repliesOf returns the replies in a, the final acknowledgement of the node for branch b. Their
+// sources account for no more nodes than a does.
+func (c *Caster) repliesOf(s *multicastState, b *branch, a *wire.MulticastAck) (all replies) {
+	left := a.Handled
+	for i, answer := range a.Answers {
+		prefix, digits := c.subtreeOf(s, b)
+		nodes := max(1, a.Handled/uint32(len(a.Answers))) // an estimate, if an older node omits the sources
+		if len(a.Sources) > 0 {
+			prefix, digits, nodes = wire.ID(a.Sources[i].Prefix), int(a.Sources[i].Digits), a.Sources[i].Nodes
+		} else if a.Reached == 1 {
+			prefix, digits = b.to, c.Tables.Space.Digits()
+		}
+		nodes = min(nodes, left)
+		left -= nodes
+		all.add(answer, sourceOf(prefix, digits, nodes))
+	}
+	return all
 }
 
 func sizeOf(answers [][]byte) (bytes int) {
@@ -63,11 +96,14 @@ func (c *Caster) merge(e env.Env, s *multicastState) (done bool) {
 	switch {
 	case a.ticket != 0:
 		return false
-	case len(a.unmerged) < 2 || a.skipMerge || a.failed != "":
+	case len(a.unmerged.answers) < 2 || a.skipMerge || a.failed != "":
 		return true
 	}
-	a.ticket, a.merging, a.unmerged = c.newTicket(s), a.unmerged, nil
-	e.Deliver(&env.Upcall{For: env.Multicast, Ticket: a.ticket, App: s.msg.Question.App, Merge: a.merging, Deadline: s.deadline})
+	a.ticket, a.merging, a.unmerged = c.newTicket(s), a.unmerged, replies{}
+	e.Deliver(&env.Upcall{
+		For: env.Multicast, Ticket: a.ticket, App: s.msg.Question.App, Deadline: s.deadline,
+		Merge: a.merging.answers, Sources: a.merging.sources,
+	})
 	return false
 }
 
@@ -76,14 +112,37 @@ func (c *Caster) onMerged(e env.Env, s *multicastState, r *env.HandlerReply) {
 	a := &s.replies
 	switch {
 	case r.Refused != wire.Refusal_REFUSAL_NONE:
-		a.skipMerge, a.unmerged = true, append(a.merging, a.unmerged...)
+		a.skipMerge = true
+		a.unmerged = replies{append(a.merging.answers, a.unmerged.answers...), append(a.merging.sources, a.unmerged.sources...)}
 	case r.Error != "":
 		a.failed = r.Error
 	default:
-		a.unmerged = append(a.unmerged, r.Payload)
+		c.addMerged(s, r)
 	}
-	a.ticket, a.merging = 0, nil
+	a.ticket, a.merging = 0, replies{}
 	c.finish(e, s)
+}
+
+// addMerged adds the result of a merge to the replies. The nodes whose replies the application has
+// rejected count as unanswered.
+func (c *Caster) addMerged(s *multicastState, r *env.HandlerReply) {
+	var merged *wire.Source
+	for i, from := range s.replies.merging.sources {
+		prefix := wire.ID(from.Prefix)
+		switch why, rejected := r.Rejected[i]; {
+		case rejected:
+			s.sum.Handled -= min(from.Nodes, s.sum.Handled)
+			s.fail(prefix, int(from.Digits), why)
+		case merged == nil:
+			merged = from
+		default:
+			common := c.Tables.Space.CommonPrefix(prefix, wire.ID(merged.Prefix))
+			merged = sourceOf(prefix, min(common, int(from.Digits), int(merged.Digits)), sum(merged.Nodes, from.Nodes))
+		}
+	}
+	if merged != nil {
+		s.replies.unmerged.add(r.Payload, merged)
+	}
 }
 
 // failBranch counts the subtree of branch b as failed. A subtree is counted only once, even if it
@@ -93,14 +152,19 @@ func (c *Caster) failBranch(s *multicastState, b *branch, why string) {
 		return
 	}
 	b.failed = true
-	to, digits := wire.ID(s.msg.Prefix), int(s.msg.Digits)
+	prefix, digits := c.subtreeOf(s, b)
+	s.fail(prefix, digits, why)
+}
+
+// subtreeOf returns the prefix of the nodes for which branch b is responsible.
+func (c *Caster) subtreeOf(s *multicastState, b *branch) (prefix idspace.ID, digits int) {
 	switch b.kind {
 	case slotBranch:
-		to, digits = c.Tables.Space.WithDigit(c.cfg.Self, b.level, b.digit), b.level+1
+		return c.Tables.Space.WithDigit(c.cfg.Self, b.level, b.digit), b.level + 1
 	case pinnedBranch:
-		to, digits = b.to, c.Tables.Space.Digits()
+		return b.to, c.Tables.Space.Digits()
 	}
-	s.fail(to, digits, why)
+	return wire.ID(s.msg.Prefix), int(s.msg.Digits)
 }
 
 // fail counts one subtree as failed. For a query, it also lists the subtree as unanswered.
@@ -126,7 +190,7 @@ func (c *Caster) finalizeReplies(s *multicastState) {
 		delete(c.tickets, a.ticket)
 		a.failed = "the answers were not merged in time"
 	}
-	if n, size := len(a.unmerged), sizeOf(a.unmerged); s.from != c.cfg.Self && (n > wire.MaxAnswers || size > wire.MaxAnswerSize) {
+	if n, size := len(a.unmerged.answers), sizeOf(a.unmerged.answers); s.from != c.cfg.Self && (n > wire.MaxAnswers || size > wire.MaxAnswerSize) {
 		a.failed = fmt.Sprintf("%d unmerged replies of %d bytes exceed the limit", n, size)
 	}
 	if a.failed == "" {

@@ -60,7 +60,7 @@ func (c *Caster) inherit(e env.Env, p *multicastState) {
 		sums := c.finalAck(p)
 		s.addSums(sums)
 		p.replies = replySet{}
-		c.addReplies(e, s, sums.Answers...)
+		c.addReplies(e, s, replies{sums.Answers, sums.Sources})
 	}
 }
 

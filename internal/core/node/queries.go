@@ -12,8 +12,14 @@ import (
 // Active reports whether this node is a member.
 func (n *Node) Active() bool { return n.router.Active() }
 
+// Pending returns the number of envelopes that have not been acknowledged by their next hops.
+func (n *Node) Pending() int { return n.router.Pending() }
+
 // Linked reports whether this node has a link to node id, used by either side.
 func (n *Node) Linked(id idspace.ID) bool { return n.links.Linked(id) }
+
+// Suspects reports whether node id has recently failed to respond.
+func (n *Node) Suspects(id idspace.ID) bool { return n.links.Suspect(id) }
 
 // Known returns the generation and version of the cached record of node id, or the zero Stamp if no
 // record is cached.

@@ -99,8 +99,8 @@ func (m Merges) both(a, b *wire.MergedValue) (both *wire.MergedValue, err error)
 	if both.Value, err = merge([][]byte{a.Value, b.Value}); err != nil {
 		return nil, err
 	}
-	if len(both.Value) > wire.MaxMerged || len(both.Clocks) > wire.MaxClocks {
-		return nil, fmt.Errorf("%w: %d bytes by %d writers, at most %d and %d allowed", ErrNoRoom, len(both.Value), len(both.Clocks), wire.MaxMerged, wire.MaxClocks)
+	if len(both.Value) > 8<<10 || len(both.Clocks) > 256 {
+		return nil, fmt.Errorf("%w: %d bytes by %d writers, at most %d and %d allowed", ErrNoRoom, len(both.Value), len(both.Clocks), 8<<10, 256)
 	}
 	return both, nil
 }
