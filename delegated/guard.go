@@ -16,24 +16,25 @@ const (
 )
 
 // guard wraps h with limits on each client's request rate, on the number of requests in flight, and
-// on the size and read time of request bodies.
-func guard(h http.Handler, cfg Config) (http.Handler, error) {
+// on the size and read time of request bodies. Requests with a valid token have slots of their own,
+// which anonymous clients cannot occupy.
+func guard(h http.Handler, cfg Config, hasToken func(*http.Request) bool) (http.Handler, error) {
 	clients, err := lru.New[netip.Prefix, *rate.Limiter](maxClients)
 	if err != nil {
 		return nil, err
 	}
-	requestSlots := make(chan struct{}, cfg.Requests)
-	bodySlots := make(chan struct{}, max(1, cfg.Requests/2)) // slow uploads can take only half the slots
+	anonymous, authenticated := newSlots(cfg.Requests), newSlots(cfg.Requests)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// The rate limit comes first, because it also limits guessing the token.
 		if cfg.Rate > 0 && !limiterOf(clients, clientOf(r), cfg.Rate).Allow() {
 			rejectTemporarily(w, http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cfg.Rate))
 			return
 		}
-		needed := []chan struct{}{requestSlots}
-		if r.ContentLength != 0 {
-			needed = append(needed, bodySlots)
+		pool := anonymous
+		if hasToken(r) {
+			pool = authenticated
 		}
-		for _, slots := range needed {
+		for _, slots := range pool.neededBy(r) {
 			select {
 			case slots <- struct{}{}:
 				defer func() { <-slots }()
@@ -46,6 +47,20 @@ func guard(h http.Handler, cfg Config) (http.Handler, error) {
 		h.ServeHTTP(w, limited)
 		r.Pattern = limited.Pattern // tracing middleware names spans after the pattern
 	}), nil
+}
+
+// slots holds the semaphores for one class of clients. Slow uploads can take only half the slots.
+type slots struct{ requests, bodies chan struct{} }
+
+func newSlots(requests int) slots {
+	return slots{make(chan struct{}, requests), make(chan struct{}, max(1, requests/2))}
+}
+
+func (s slots) neededBy(r *http.Request) []chan struct{} {
+	if r.ContentLength != 0 {
+		return []chan struct{}{s.requests, s.bodies}
+	}
+	return []chan struct{}{s.requests}
 }
 
 // withBodyLimits returns a copy of r whose body is limited to maxBody bytes and must arrive within

@@ -4,14 +4,13 @@ import (
 	"net"
 	"net/netip"
 	"sync"
-
-	"golang.org/x/net/netutil"
 )
 
 // Limits limits how many connections a listener keeps open.
 type Limits struct {
 	// Connections is the maximum number of open connections. Further connections wait to be accepted.
-	// Zero means 1024.
+	// With a server from NewServer, they take the place of connections that have had no request in
+	// progress for a second. Zero means 1024.
 	Connections int
 	// PerClient is the maximum number of open connections per client (an IPv4 address or an IPv6 /64).
 	// Further connections are closed immediately. Zero means a quarter of Connections. A negative
@@ -37,7 +36,7 @@ func (m Limits) Listen(addr string) (net.Listener, error) {
 	if m.PerClient > 0 {
 		l = &perClientListener{Listener: l, limit: m.PerClient, open: map[netip.Prefix]int{}}
 	}
-	return netutil.LimitListener(l, m.Connections), nil
+	return newLimitListener(l, m.Connections), nil
 }
 
 // perClientListener is a listener that limits the connections of each client.

@@ -135,6 +135,15 @@ func (o *objects) authorize(r *http.Request) (status int, why string) {
 	return 0, ""
 }
 
+// hasToken reports whether a request has a valid bearer token.
+func (o *objects) hasToken(r *http.Request) bool {
+	if r.Header.Get("Authorization") == "" {
+		return false
+	}
+	status, _ := o.authorize(r)
+	return status == 0
+}
+
 // sameToken compares two tokens in constant time, to prevent timing attacks.
 func sameToken(presented, token string) bool {
 	have, want := sha256.Sum256([]byte(presented)), sha256.Sum256([]byte(token))

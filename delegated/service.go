@@ -47,8 +47,8 @@ type Config struct {
 	// Bursts of four times that number are allowed. Zero means DefaultRate. A negative value disables
 	// the limit; use that behind a proxy that does its own rate limiting.
 	Rate float64
-	// Requests is the maximum number of concurrent requests from all clients. Zero means
-	// DefaultRequests.
+	// Requests is the maximum number of concurrent requests from all anonymous clients. Clients with
+	// the token may make as many again. Zero means DefaultRequests.
 	Requests int
 	// Names converts an object name in a URL to a GUID. If nil, tapestry.ParseGUID is used for all
 	// applications.
@@ -93,7 +93,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	mux.HandleFunc("POST /tapestry/v1/objects", o.write(o.publish))
 	mux.HandleFunc("POST /tapestry/v1/objects/withdraw", o.write(o.withdraw))
 	mux.HandleFunc("GET /tapestry/v1/node", describeNode(n))
-	guarded, err := guard(mux, cfg)
+	guarded, err := guard(mux, cfg, o.hasToken)
 	if err != nil {
 		return nil, fmt.Errorf("delegated: %w", err)
 	}
@@ -106,11 +106,12 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 }
 
 // NewServer returns a server for h with timeouts and a header size limit, as protection against
-// slow or malicious clients. Use it with a listener from Listen.
+// slow or malicious clients. Use it with a listener from Listen, which can then close connections
+// that are waiting for their clients in favor of new ones.
 func NewServer(h http.Handler) *http.Server {
 	return &http.Server{
-		Handler: h, ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
-		MaxHeaderBytes: maxHeader,
+		Handler: trackRequests(h), ConnContext: trackConn, ReadHeaderTimeout: headerTimeout,
+		ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 	}
 }
 

@@ -1,0 +1,133 @@
+package delegated
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// A client can hold a connection without using a request slot: by sending nothing, by sending its
+// headers slowly, or by never sending the body of a request that has been answered. If such
+// connections could fill the listener, health probes would go unanswered.
+
+const (
+	// minIdle is how long a connection must have been without a request before it may be evicted.
+	minIdle = time.Second
+	// evictInterval is how often a full listener looks for such a connection.
+	evictInterval = 100 * time.Millisecond
+)
+
+// limitListener is a listener that limits its open connections. When it is full, a new connection
+// evicts the one that has been idle longest.
+type limitListener struct {
+	net.Listener
+	limit     int
+	freed     job.Signal
+	closed    chan struct{}
+	closeOnce sync.Once
+
+	mu   sync.Mutex
+	open map[*limitedConn]time.Time // when each became idle; zero if it is in use or not tracked
+}
+
+func newLimitListener(l net.Listener, limit int) *limitListener {
+	return &limitListener{Listener: l, limit: limit, freed: job.NewSignal(), closed: make(chan struct{}), open: map[*limitedConn]time.Time{}}
+}
+
+// Accept returns the next connection as soon as there is room for it.
+func (l *limitListener) Accept() (net.Conn, error) {
+	raw, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	c := &limitedConn{raw, l}
+	for {
+		added, idle := l.add(c)
+		if added {
+			return c, nil
+		}
+		if idle != nil {
+			idle.Close()
+			continue
+		}
+		select {
+		case <-l.freed:
+		case <-time.After(evictInterval):
+		case <-l.closed:
+			raw.Close()
+			return nil, net.ErrClosed
+		}
+	}
+}
+
+// add adds c if there is room. Otherwise it returns the connection to evict, if there is one.
+func (l *limitListener) add(c *limitedConn) (added bool, idle *limitedConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.open) < l.limit {
+		l.open[c] = time.Time{}
+		return true, nil
+	}
+	oldest := time.Now().Add(-minIdle)
+	for other, since := range l.open {
+		if !since.IsZero() && !since.After(oldest) {
+			idle, oldest = other, since
+		}
+	}
+	return false, idle
+}
+
+func (l *limitListener) Close() error {
+	l.closeOnce.Do(func() { close(l.closed) })
+	return l.Listener.Close()
+}
+
+// limitedConn is a connection of a limitListener.
+type limitedConn struct {
+	net.Conn
+	listener *limitListener
+}
+
+func (c *limitedConn) Close() error {
+	err := c.Conn.Close()
+	c.listener.mu.Lock()
+	defer c.listener.mu.Unlock()
+	delete(c.listener.open, c)
+	c.listener.freed.Notify()
+	return err
+}
+
+func (c *limitedConn) setIdleSince(t time.Time) {
+	c.listener.mu.Lock()
+	defer c.listener.mu.Unlock()
+	if _, open := c.listener.open[c]; open {
+		c.listener.open[c] = t
+	}
+}
+
+type connKey struct{}
+
+// trackConn is the ConnContext of a server. A connection is idle until its first request.
+func trackConn(ctx context.Context, c net.Conn) context.Context {
+	limited, ok := c.(*limitedConn)
+	if !ok {
+		return ctx
+	}
+	limited.setIdleSince(time.Now())
+	return context.WithValue(ctx, connKey{}, limited)
+}
+
+// trackRequests marks a connection as in use while h handles one of its requests.
+func trackRequests(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if c, ok := r.Context().Value(connKey{}).(*limitedConn); ok {
+			c.setIdleSince(time.Time{})
+			defer func() { c.setIdleSince(time.Now()) }()
+		}
+		h.ServeHTTP(w, r)
+	})
+}
