@@ -1,6 +1,6 @@
 // Package content serves files by the hash of their bytes over the overlay, and fetches them from
 // the nearest server. The daemon and the demo use it. It is also an example of an application: it
-// imports only the root package.
+// uses only the public API of the node.
 //
 // An object is a file. Its GUID is the SHA-256 of its bytes, cut to the length of a GUID. A
 // request is a message with the word "get" and the bytes of the GUID. It is routed to the object,

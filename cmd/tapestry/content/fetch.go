@@ -19,9 +19,6 @@ import (
 // of the caller's time.
 const attemptTimeout = 3 * time.Second
 
-// stallTimeout is how long a stream may stay silent.
-const stallTimeout = 10 * time.Second
-
 // maxAttempts bounds a fetch whose context has no deadline.
 const maxAttempts = 50
 
@@ -162,7 +159,7 @@ func (f *fetch) once(ctx context.Context) (Fetched, error) {
 			return got, errors.New("reply without a size")
 		}
 		expect(f.sink, int64(size))
-		got.From, err = f.stream(ctx, size, body)
+		got.From, err = f.stream(ctx, d.Replica, size, body)
 	default:
 		err = fmt.Errorf("reply of unknown kind %d", kind)
 	}
@@ -212,30 +209,4 @@ func (f *fetch) ask(ctx context.Context) (tapestry.Delivery, error) {
 		return d, err
 	}
 	return tapestry.Delivery{}, f.noneLeft()
-}
-
-// stream reads a body of the size that the reply announced.
-func (f *fetch) stream(ctx context.Context, size uint64, to io.Writer) (tapestry.Replica, error) {
-	s, from, err := f.n.OpenStream(ctx, f.g, App, tapestry.Without(f.avoid...))
-	if err != nil {
-		return from, err
-	}
-	defer s.Reset()
-	stop := context.AfterFunc(ctx, func() { s.Reset() })
-	defer stop()
-	got, err := io.Copy(to, io.LimitReader(patient{s}, int64(size)))
-	if err == nil && uint64(got) != size {
-		err = io.ErrUnexpectedEOF
-	}
-	return from, err
-}
-
-// patient reads a stream, and gives up only after stallTimeout without any bytes.
-type patient struct{ s network.Stream }
-
-func (p patient) Read(b []byte) (int, error) {
-	if err := p.s.SetReadDeadline(time.Now().Add(stallTimeout)); err != nil {
-		return 0, err
-	}
-	return p.s.Read(b)
 }
