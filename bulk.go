@@ -120,26 +120,20 @@ func (n *Node) UnpublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID
 // Unlike [Node.UnpublishObject], Drain leaves the datastore unchanged, so the node republishes its
 // objects after a restart. Drain may be called again after a failure.
 func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, error) {
-	n.draining.Store(true)
-	n.schedule.Stop()
-	n.publisher.StopReplay()
-	if n.guests != nil {
-		n.guests.Stop()
-	}
 	var report UnpublishReport
+	if n.State() >= StateLeft {
+		return report, &OpError{Op: "drain", Err: n.life.stopError()}
+	}
+	n.stopPublishing()
 	before := n.sent()
 	var err error
-	// Repeat to catch objects that were being published concurrently.
-	for done := -1; report.Withdrawn != done && err == nil; {
-		done = report.Withdrawn
-		for app, gs := range n.servedByApp() {
-			b := newBulk("drain", opts)
-			if e := b.run(ctx, app, slices.Values(gs), n.publisher.VolatileUnpublishOp("drain")); e != nil {
-				err = e
-			}
-			report.Withdrawn += b.now.Done
-			report.Failed, report.More = append(report.Failed, b.failed...), report.More+b.more()
+	for app, gs := range n.servedByApp() {
+		b := newBulk("drain", opts)
+		if e := b.run(ctx, app, slices.Values(gs), n.publisher.VolatileUnpublishOp("drain")); e != nil {
+			err = e
 		}
+		report.Withdrawn += b.now.Done
+		report.Failed, report.More = append(report.Failed, b.failed...), report.More+b.more()
 	}
 	report.Cost = n.sent().since(before)
 	return report, err
@@ -153,9 +147,13 @@ func (n *Node) servedByApp() map[AppID][]GUID {
 	return all
 }
 
-// checkNotDraining returns ErrDraining if Drain has been called.
+// checkNotDraining returns an error if the node publishes nothing more. It saves the journal write
+// of an object that mayPublish would refuse.
 func (n *Node) checkNotDraining(g GUID) error {
-	if n.draining.Load() {
+	if n.State() >= StateLeft {
+		return &OpError{Op: "publish", ID: g, Err: n.life.stopError()}
+	}
+	if n.life.draining.Load() {
 		return &OpError{Op: "publish", ID: g, Err: ErrDraining}
 	}
 	return nil
@@ -169,13 +167,26 @@ func (n *Node) publishBatch(ctx context.Context, keys []pointers.Key) map[pointe
 	if err := n.checkNotDraining(GUID{}); err != nil {
 		return n.publisher.FailAll(keys, err)
 	}
-	n.keepProviding(keys)
-	return n.publisher.PublishBatch(ctx, keys)
+	if err := n.overrideSchedule(ctx, "publish", keys, n.schedule.BeforePublish); err != nil {
+		return n.publisher.FailAll(keys, err)
+	}
+	unfinished := n.publisher.PublishBatch(ctx, keys)
+	published := slices.DeleteFunc(slices.Clone(keys), func(key pointers.Key) bool {
+		_, failed := unfinished[key]
+		return failed
+	})
+	if err := n.overrideSchedule(ctx, "publish", published, n.schedule.AfterPublish); err != nil {
+		return n.publisher.FailAll(keys, err)
+	}
+	return unfinished
 }
 
 // unpublishBatch validates and withdraws one batch of UnpublishObjects.
 func (n *Node) unpublishBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
 	if err := checkApp("unpublish", pointers.Key{App: keys[0].App}); err != nil {
+		return n.publisher.FailAll(keys, err)
+	}
+	if err := n.overrideSchedule(ctx, "unpublish", keys, n.schedule.BeforeWithdraw); err != nil {
 		return n.publisher.FailAll(keys, err)
 	}
 	return n.publisher.UnpublishBatch(ctx, keys)

@@ -26,6 +26,9 @@ var (
 	ErrUnknown = errors.New("the object's roots could not be asked")
 	// ErrNotJoined means that this node is not an active member of an overlay.
 	ErrNotJoined = errors.New("not a member of an overlay")
+	// ErrLeft means that this node has left its overlay, and can only be closed. It also matches
+	// ErrNotJoined.
+	ErrLeft = fmt.Errorf("%w: the node has left", ErrNotJoined)
 	// ErrNoRoute means that a message could not be routed, or that its destination node does not
 	// exist.
 	ErrNoRoute = errors.New("no route")
@@ -54,10 +57,19 @@ var (
 	ErrLimit = errors.New("limit reached")
 	// ErrInvalid means that a record is invalid, or was rejected by the nodes that would store it.
 	ErrInvalid = errors.New("record not accepted")
+	// ErrNoLeader means that no node holds the leader lease of a [Register].
+	ErrNoLeader = errors.New("no leader")
 	// ErrDatastore means that the datastore (see [WithDatastore]) could not be read or written. The
 	// call had no effect.
 	ErrDatastore = records.ErrDatastore
 )
+
+// indeterminate wraps the error of an update with an unknown outcome, so that it matches
+// ErrUnknown.
+type indeterminate struct{ error }
+
+func (indeterminate) Is(target error) bool { return target == ErrUnknown }
+func (e indeterminate) Unwrap() error      { return e.error }
 
 // A HandlerError is the text of an error returned by the remote [Handler] of a message.
 type HandlerError string
@@ -187,6 +199,7 @@ var statusErrors = map[env.Status]error{
 	env.TimedOut:       context.DeadlineExceeded,
 	env.MaybeDelivered: ErrMaybeDelivered,
 	env.Invalid:        ErrInvalid,
+	env.Draining:       ErrDraining,
 }
 
 // outcomeError returns the error for an outcome, or nil if its status is env.OK.

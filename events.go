@@ -1,6 +1,7 @@
 package tapestry
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -126,6 +127,7 @@ func (n *Node) emitEvents() {
 		for ev := range events {
 			switch ev := ev.(type) {
 			case *env.Ready:
+				n.life.await(context.Background(), func(s State) bool { return s >= StateActive }) // See becomeReady.
 				// Emit fails only on a closed emitter.
 				_ = n.emitters.ready.Emit(EvtReady{n.settings.network, n.id})
 			case *env.AttributesChanged:

@@ -68,7 +68,7 @@ func (n *Node) openGuests(ctx context.Context) (*guests.Service, error) {
 		return nil, datastoreError(err)
 	}
 	return guests.NewService(guestsNode{}, guests.Config{
-		Network: n.settings.network, Host: n.host, Ready: n.ready,
+		Network: n.settings.network, Host: n.host, Ready: n.life.ready,
 		Store: store, Publisher: n.publisher, Schedule: n.schedule,
 		ContentApp: string(ProvidersApp), PeerApp: string(peerApp), DelegateApp: string(delegateApp),
 	}), nil

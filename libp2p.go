@@ -13,6 +13,7 @@ import (
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 // ProvidersApp is the application under which [Routing] provides and finds content. All users of
@@ -99,6 +100,8 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 			case found <- info:
 			case <-ctx.Done():
 				return false
+			case <-r.node.life.closed:
+				return false
 			}
 			sent++
 			return sent != count
@@ -135,16 +138,23 @@ func (r *Routing) remember(info peer.AddrInfo) {
 // and retries until it succeeds or the node closes. It does nothing if the node is already a
 // member, or has no sources; use [Node.Join] in the latter case. A member needs no periodic
 // bootstrapping.
+//
+// Until the join has succeeded, other calls wait for it within their contexts.
 func (r *Routing) Bootstrap(context.Context) error {
 	n := r.node
+	if !n.life.beginJoin() {
+		return routingError("bootstrap", n.life.stopError())
+	}
 	if len(n.settings.seeds) == 0 || !n.bootstrapping.CompareAndSwap(false, true) {
+		n.life.endJoin()
 		return nil
 	}
-	n.spawn(func(ctx context.Context) {
+	go func() {
+		defer n.life.endJoin()
 		defer n.bootstrapping.Store(false)
-		for !r.Ready() && n.join(ctx, nil) != nil && job.Sleep(ctx, time.Second) {
+		for ctx := n.life.joins.Context(); !r.Ready() && n.join(ctx, nil) != nil && job.Sleep(ctx, time.Second); {
 		}
-	})
+	}()
 	return nil
 }
 
@@ -231,8 +241,9 @@ func (n scheduleNode) NotProvided(gs []GUID) []GUID {
 }
 
 func (n scheduleNode) Provide(ctx context.Context, gs []GUID, each func(GUID, error)) error {
-	_, err := n.PublishObjects(ctx, ProvidersApp, slices.Values(gs), OnEach(each))
-	return err
+	p := n.publisher
+	op := foreach.Operation{One: p.Publish, Batch: p.PublishBatch, GivesUp: true, Undo: p.UndoPublish}
+	return newBulk("publish", []BulkOption{OnEach(each)}).run(ctx, ProvidersApp, slices.Values(gs), op)
 }
 
 func (n scheduleNode) ProvideVolatile(ctx context.Context, gs []GUID, each func(GUID, error)) error {
@@ -244,6 +255,6 @@ func (n scheduleNode) ProvideVolatile(ctx context.Context, gs []GUID, each func(
 }
 
 func (n scheduleNode) Withdraw(ctx context.Context, gs []GUID, each func(GUID, error)) error {
-	_, err := n.UnpublishObjects(ctx, ProvidersApp, slices.Values(gs), OnEach(each))
-	return err
+	op := foreach.Operation{One: n.publisher.Unpublish, Batch: n.publisher.UnpublishBatch}
+	return newBulk("unpublish", []BulkOption{OnEach(each)}).run(ctx, ProvidersApp, slices.Values(gs), op)
 }

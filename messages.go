@@ -51,6 +51,9 @@ func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 // The message is delivered at most once, unless [Raced] is given. If RouteToObject cannot tell
 // whether the message arrived, it fails with [ErrMaybeDelivered] instead of trying another server.
 //
+// While the server's handler is saturated, the call waits for up to half of its time, and then
+// fails with [ErrBusy]. Calls to other applications and servers are not affected.
+//
 // An error from the handler is returned as a [HandlerError], together with a Delivery that
 // identifies the server.
 func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []byte, opts ...SendOption) (Delivery, error) {
@@ -58,6 +61,7 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 	for _, o := range opts {
 		o(&s)
 	}
+	defer n.life.calls.End(n.life.calls.Begin())
 	return n.send(ctx, "route to object", &env.SendRequest{
 		Key: g, Object: true, Raced: s.raced, App: string(app), Payload: payload,
 	})
@@ -67,6 +71,7 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 // such node exists, exact determines whether the call fails or the node responsible for id receives
 // the message. The message is delivered at most once.
 func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte, exact Exact) (Delivery, error) {
+	defer n.life.calls.End(n.life.calls.Begin())
 	return n.send(ctx, "route to node", &env.SendRequest{Key: id, Exact: bool(exact), App: string(app), Payload: payload})
 }
 
@@ -77,7 +82,18 @@ func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte
 // than once, on one node or on several. Use Query for idempotent requests, or for messages that the
 // application deduplicates.
 func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
+	defer n.life.calls.End(n.life.calls.Begin())
+	return n.query(ctx, key, app, payload)
+}
+
+// query and sendTo are Query and RouteToNode with Exactly, for the node's own services. Leave does
+// not wait for them.
+func (n *Node) query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
 	return n.send(ctx, "query", &env.SendRequest{Key: key, Repeat: true, App: string(app), Payload: payload})
+}
+
+func (n *Node) sendTo(ctx context.Context, id ID, app AppID, payload []byte) (Delivery, error) {
+	return n.send(ctx, "route to node", &env.SendRequest{Key: id, Exact: true, App: string(app), Payload: payload})
 }
 
 func (n *Node) send(ctx context.Context, op string, req *env.SendRequest) (Delivery, error) {
@@ -156,6 +172,10 @@ type Message struct {
 	Key           ID   // the ID that the message was routed to; for a multicast, the prefix padded with zeros
 	Multicast     bool // sent by Multicast or RouteToAll, which discard replies
 	Payload       []byte
+	// ID identifies the message among those of its sender. A message that is delivered more than once,
+	// as Query and Raced allow, has the same ID each time, so a handler can ignore duplicates. All
+	// recipients of a multicast see the same ID.
+	ID uint64
 }
 
 // Handle sets this node's handler for the messages of app. A nil handler removes it. A node can
@@ -185,6 +205,6 @@ func upcalls(h Handler) p2p.Handler {
 func messageOf(in p2p.Inbound) Message {
 	return Message{
 		From: in.From, Authenticated: in.Authenticated, App: AppID(in.App),
-		GUID: in.GUID, Key: in.Key, Multicast: in.Multicast, Payload: in.Payload,
+		GUID: in.GUID, Key: in.Key, Multicast: in.Multicast, Payload: in.Payload, ID: in.ID,
 	}
 }

@@ -50,19 +50,19 @@ type Node struct {
 	fanout      *fanout.Service
 	gatherCache *fanout.Cache[Gathered]
 	values      *values.Service
-	guests      *guests.Service    // nil without WithGuests and WithDelegations
-	acceptor    *register.Acceptor // nil without a datastore
-	background  *job.Group         // goroutines of registers and of Routing.Bootstrap
+	guests      *guests.Service  // nil without WithGuests and WithDelegations
+	member      *register.Member // nil without a datastore
+	witness     *register.Witness
+	elections   *register.Elections
+	background  *job.Group // goroutines of registers; stopped when the node has left or closes
 
 	attributes    attributes
-	delegations   sync.Map    // peer.ID to *Delegation
-	isMember      sync.Map    // register name to bool: whether this node was a member at the last change
-	bootstrapping atomic.Bool // Routing.Bootstrap is trying to join
-	draining      atomic.Bool
+	delegations   sync.Map              // peer.ID to *Delegation
+	weighers      sync.Map              // AppID to Weigher
+	multicasts    sync.Map              // AppID to *semaphore.Weighted; see awaitMulticastTurn
+	bootstrapping atomic.Bool           // Routing.Bootstrap is trying to join
 	joinErr       atomic.Pointer[error] // error of the last Join, or nil
-	ready         chan struct{}         // closed when the node becomes an active member
-	readyOnce     sync.Once
-	closed        chan struct{} // closed by Close
+	life          *lifecycle
 	closeOnce     sync.Once
 	closeErr      error
 }
@@ -77,10 +77,7 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
-	n := &Node{
-		id: NodeIDFromPeer(h.ID()), host: h, settings: s,
-		ready: make(chan struct{}), closed: make(chan struct{}),
-	}
+	n := &Node{id: NodeIDFromPeer(h.ID()), host: h, settings: s, life: newLifecycle()}
 	if err := n.openServices(context.Background()); err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
@@ -98,9 +95,10 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 			Links: links.Config{Cap: s.maxLinks}, Roots: s.roots, Acks: s.acks, Pointers: s.limits,
 			Publish: publish.Config{FromLastRun: n.publisher.AwaitingReplay()}, Trusting: s.trusting,
 		},
-		Observe: n.observe,
-		Seeds:   combineSources(s.seeds),
-		Store:   s.store,
+		Observe:    n.observe,
+		MayPublish: n.mayPublish,
+		Seeds:      combineSources(s.seeds),
+		Store:      s.store,
 	})
 	if err != nil {
 		return nil, &OpError{Op: "new", Err: errors.Join(err, n.emitters.close())}
@@ -118,9 +116,9 @@ func (n *Node) ID() ID { return n.id }
 // from seeds or from the sources given to [WithSeeds]. Without any seeds, the node rejoins through
 // the neighbors saved in its datastore or, if it has none, starts a new overlay.
 //
-// Join returns when the overlay has responded. Use [Node.WaitReady] to wait until the node has
-// taken over its part of the identifier space. If [Routing.Bootstrap] is already joining, Join
-// waits for that to succeed.
+// When Join returns nil, the node is active and has saved its neighbors. If [Routing.Bootstrap] is
+// already joining, Join waits for that to succeed. A node that has left cannot join again: the
+// error is [ErrLeft].
 func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
@@ -134,67 +132,55 @@ func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
 
 // join implements Join. It fails with ErrBusy if another join is in progress.
 func (n *Node) join(ctx context.Context, seeds []peer.AddrInfo) error {
+	if !n.life.beginJoin() {
+		return &OpError{Op: "join", Err: n.life.stopError()}
+	}
+	defer n.life.endJoin()
+	leaving := n.life.joins.Context()
 	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	ctx, cancel = job.WithCancelOf(ctx, leaving)
 	defer cancel()
 	s := n.startSpan(ctx, "join", ID{})
 	_, err := n.complete("join", ID{}, func() (*env.Outcome, error) { return n.overlay.Join(ctx, seeds) })
+	if err == nil {
+		n.life.await(leaving, func(s State) bool { return s != StateJoining }) // See becomeReady.
+	}
 	n.joinErr.Store(nil)
-	if err != nil {
+	if leaving.Err() != nil {
+		err = &OpError{Op: "join", Err: n.life.stopError()}
+	} else if err != nil {
 		n.joinErr.Store(&err)
 	}
 	s.end(nil, nil, err)
 	return err
 }
 
+// becomeReady makes the node active after the core has joined. The node saves its neighbors first:
+// if it were killed without them, it would restart in an overlay of its own.
+func (n *Node) becomeReady() {
+	activate := func() { n.life.update(func(f *lifeFacts) { f.joined = true }) }
+	if n.settings.store == nil {
+		activate()
+		return
+	}
+	n.spawn(func(context.Context) {
+		n.overlay.SaveNeighbors()
+		activate()
+	})
+}
+
 // WaitReady blocks until the node is an active member: its neighbors have confirmed it, and it is
 // responsible for its part of the identifier space. A failed Join does not end the wait, because a
 // later Join may succeed. WaitReady has no default timeout.
 func (n *Node) WaitReady(ctx context.Context) error {
-	select {
-	case <-n.ready:
-		return nil
-	default:
-	}
-	select {
-	case <-n.ready:
-		return nil
-	case <-n.closed:
-		return &OpError{Op: "wait ready", Err: ErrClosed}
-	case <-ctx.Done():
+	switch s := n.life.await(ctx, func(s State) bool { return s >= StateActive }); {
+	case s < StateActive:
 		return &OpError{Op: "wait ready", Err: ctx.Err()}
+	case s >= StateLeft:
+		return &OpError{Op: "wait ready", Err: n.life.stopError()}
 	}
-}
-
-// Leave removes the node from the overlay gracefully, within ctx's deadline. It withdraws the
-// node's objects, hands over the data stored for others, and notifies the neighbors. Afterwards the
-// node can only be closed.
-//
-// Leave does not remove objects from the datastore, so the node republishes them after a restart.
-// Use [Node.UnpublishObject] to withdraw an object permanently.
-func (n *Node) Leave(ctx context.Context) error {
-	n.stopServices()
-	n.overlay.FreezeMode()
-	n.overlay.SaveNeighbors()
-	_, err := n.do(ctx, "leave", ID{}, func(c env.Call, _ mono.Time) env.Local {
-		return &env.LeaveRequest{Call: c}
-	})
-	return err
-}
-
-// Close stops the node. Calls in progress fail with [ErrClosed]. When Close returns, all goroutines
-// and handlers of the node have finished. Further calls of Close return the same result.
-//
-// Close does not notify the overlay. Unless [Node.Leave] is called first, the neighbors treat the
-// node as failed.
-func (n *Node) Close() error {
-	n.closeOnce.Do(func() {
-		close(n.closed)
-		n.stopServices()
-		n.closeErr = n.overlay.Close()
-		n.tracing.Wait()
-		n.emitters.wait()
-	})
-	return n.closeErr
+	return nil
 }
 
 // maxDeadlineMargin limits how much earlier than the caller's deadline the core times out. The
@@ -224,21 +210,18 @@ func (n *Node) follow(ctx context.Context, op string, id ID, request publisher.R
 	return out, err
 }
 
-// submit queues a request for the core. ctx must have a deadline.
+// submit queues a request for the core, as soon as the node's state allows. ctx must have a
+// deadline.
 func (n *Node) submit(ctx context.Context, request publisher.Request) (*p2p.Pending, error) {
+	if err := n.admit(ctx); err != nil {
+		return nil, err
+	}
 	deadline, _ := ctx.Deadline()
 	grace := min(maxDeadlineMargin, time.Until(deadline)/10)
 	return n.overlay.Submit(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-grace)) })
 }
 
-func (n *Node) isClosed() bool {
-	select {
-	case <-n.closed:
-		return true
-	default:
-		return false
-	}
-}
+func (n *Node) isClosed() bool { return n.life.state() == StateClosed }
 
 // withDefaultTimeout derives a context that has DefaultTimeout, unless ctx has its own deadline.
 func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -271,13 +254,26 @@ func (n *Node) complete(op string, id ID, run func() (*env.Outcome, error)) (*en
 func (n *Node) observe(ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Ready:
-		n.readyOnce.Do(func() { close(n.ready) })
+		n.becomeReady()
+		n.values.NeighborsChanged(true)
 		n.presence.Check()
 		routingLogger.Infow("active member", "network", n.settings.network, "node", n.id)
 	case *env.NeighborChanged:
 		routingLogger.Debugw("neighbor", "network", n.settings.network, "node", ev.Peer, "state", ev.State)
+		n.neighborChanged(ev)
 	case *env.RepublishLag:
 		logger.Warnw("republishing is behind schedule", "network", n.settings.network,
 			"late", ev.Late, "spare", ev.Spare, "objects", ev.Served)
+	}
+}
+
+// neighborChanged tells the services that place data on neighbors about a change.
+func (n *Node) neighborChanged(ev *env.NeighborChanged) {
+	if ev.State == env.NeighborSuspected || ev.State == env.NeighborAlive {
+		return
+	}
+	n.values.NeighborsChanged(ev.State == env.NeighborJoined)
+	if n.member != nil {
+		n.member.NeighborChanged(ev.Peer)
 	}
 }

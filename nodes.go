@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
 	"regexp"
 	"slices"
@@ -100,15 +101,33 @@ func (n *Node) Nodes(ctx context.Context, to Prefix, opts ...GatherOption) (Node
 	if err != nil {
 		return list, err
 	}
-	for d := json.NewDecoder(bytes.NewReader(g.Answer)); d.More(); {
-		var info NodeInfo
-		if err := d.Decode(&info); err != nil {
-			return list, &OpError{Op: "nodes", Err: fmt.Errorf("malformed node list: %w", err)}
-		}
-		list.Nodes = append(list.Nodes, info)
+	if list.Nodes, err = decodeNodes(g.Answer); err != nil {
+		return list, &OpError{Op: "nodes", Err: err}
 	}
 	slices.SortFunc(list.Nodes, func(a, b NodeInfo) int { return idspace.Compare(a.ID, b.ID) })
 	return list, nil
+}
+
+// decodeNodes decodes a sequence of JSON values.
+func decodeNodes(answer []byte) ([]NodeInfo, error) {
+	nodes := []NodeInfo{}
+	for d := json.NewDecoder(bytes.NewReader(answer)); ; {
+		var info NodeInfo
+		switch err := d.Decode(&info); {
+		case err == io.EOF:
+			return nodes, nil
+		case err != nil:
+			return nodes, fmt.Errorf("malformed node list: %w", err)
+		}
+		nodes = append(nodes, info)
+	}
+}
+
+// mergeNodes concatenates two replies. It validates only the second, because p2p.MergeValid passes
+// each reply in that position.
+func mergeNodes(a, b []byte) ([]byte, error) {
+	_, err := decodeNodes(b)
+	return slices.Concat(a, b), err
 }
 
 // handle registers the handler and the merger of nodesApp. Each reply is a JSON value, and merging
@@ -117,7 +136,7 @@ func (a *attributes) handle(n *Node) {
 	n.overlay.Handle(string(nodesApp), p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
 		return json.Marshal(NodeInfo{n.id, a.all(n)})
 	}})
-	n.overlay.HandleMerge(string(nodesApp), func(a, b []byte) ([]byte, error) { return slices.Concat(a, b), nil })
+	n.overlay.HandleMerge(string(nodesApp), mergeNodes)
 }
 
 func (a *attributes) all(n *Node) map[string]string {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ipfs/go-datastore"
 	"github.com/libp2p/go-libp2p"
@@ -52,6 +53,9 @@ type settings struct {
 	acks        int
 	signed      bool
 	separate    bool
+	noJoinWait  bool
+	repairTime  time.Duration
+	repairBytes int
 	tracer      *Tracer
 	spans       trace.TracerProvider // nil selects the global provider
 	seeds       []SeedSource
@@ -70,6 +74,7 @@ type Option func(*settings) error
 
 func collect(opts []Option) (settings, error) {
 	s := settings{network: DefaultNetwork, maxLinks: DefaultMaxLinks, roots: DefaultRoots, acks: DefaultAcks}
+	s.repairTime, s.repairBytes = DefaultRepairTime, DefaultRepairBytes
 	var errs []error
 	for _, o := range opts {
 		errs = append(errs, o(&s))
@@ -205,6 +210,16 @@ func WithSignedMessages() Option {
 func WithSeparatePublishes() Option {
 	return func(s *settings) error {
 		s.separate = true
+		return nil
+	}
+}
+
+// WithoutJoinWait makes calls fail immediately with [ErrNotJoined] while the node is joining,
+// instead of waiting for the join. It suits a program that has a fallback, or that serves requests
+// while it retries Join.
+func WithoutJoinWait() Option {
+	return func(s *settings) error {
+		s.noJoinWait = true
 		return nil
 	}
 }

@@ -42,11 +42,24 @@ func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
 	return n.publishAlone(ctx, key)
 }
 
-// keepProviding cancels the expiry of any of keys that ProvideOnce has published.
-func (n *Node) keepProviding(keys []pointers.Key) {
-	if keys[0].App == string(ProvidersApp) {
-		n.schedule.Keep(keys)
+// mayPublish reports whether the core may publish an object of app. Because the core's goroutine
+// calls it, every object is either refused or already served when Drain lists them.
+func (n *Node) mayPublish(app string) bool {
+	return !n.life.draining.Load() || slices.Contains(internalApps, AppID(app))
+}
+
+// overrideSchedule calls one of the Schedule's methods that keep its queued orders from undoing a
+// direct call.
+func (n *Node) overrideSchedule(ctx context.Context, op string, keys []pointers.Key, override func(context.Context, []pointers.Key) error) error {
+	if len(keys) == 0 || keys[0].App != string(ProvidersApp) {
+		return nil
 	}
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	if err := override(ctx, keys); err != nil {
+		return &OpError{Op: op, ID: keys[0].GUID, Err: err}
+	}
+	return nil
 }
 
 // publishAlone publishes an object individually, with its own signature.
@@ -57,8 +70,14 @@ func (n *Node) publishAlone(ctx context.Context, key pointers.Key) error {
 	if err := n.checkNotDraining(key.GUID); err != nil {
 		return err
 	}
-	n.keepProviding([]pointers.Key{key})
-	return n.publisher.Publish(ctx, key)
+	keys := []pointers.Key{key}
+	if err := n.overrideSchedule(ctx, "publish", keys, n.schedule.BeforePublish); err != nil {
+		return err
+	}
+	if err := n.publisher.Publish(ctx, key); err != nil {
+		return err
+	}
+	return n.overrideSchedule(ctx, "publish", keys, n.schedule.AfterPublish)
 }
 
 // publishShared publishes the objects of several concurrent PublishObject calls together.
@@ -95,6 +114,9 @@ func (n *Node) awaitShared(ctx context.Context, key pointers.Key, shared *publis
 func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
 	key := pointers.Key{GUID: g, App: string(app)}
 	if err := checkApp("unpublish", key); err != nil {
+		return err
+	}
+	if err := n.overrideSchedule(ctx, "unpublish", []pointers.Key{key}, n.schedule.BeforeWithdraw); err != nil {
 		return err
 	}
 	return n.publisher.Unpublish(ctx, key)
@@ -140,7 +162,7 @@ func (n *Node) openPublisher(ctx context.Context) (*publisher.Publisher, error) 
 	return publisher.Open(ctx, publisherNode{n}, publisher.Config{
 		Network: s.network, Self: n.id, Store: s.store, Roots: s.roots,
 		MaxServed: s.limits.WithDefaults().Served,
-		Timeout:   DefaultTimeout, Ready: n.ready, Errors: publishErrors{},
+		Timeout:   DefaultTimeout, Ready: n.life.ready, Errors: publishErrors{},
 	})
 }
 

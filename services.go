@@ -9,7 +9,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
-	"github.com/tapestry-dolr/tapestry/internal/service/register"
 )
 
 // This file wires the packages below internal/service to a Node. Each service declares what it
@@ -18,7 +17,10 @@ import (
 // storeFormats lists the format versions of the data that a node keeps in its datastore. The
 // journal has a version of its own. Increment a version when older releases cannot read the new
 // layout.
-var storeFormats = formats.Parts{"neighbors": 1, "values": 1, "guests": 1, "registers": 1}
+var storeFormats = formats.Parts{
+	"neighbors": 1, "values": 1, "guests": 1, "registers": 1,
+	"offline-values": 1, "writers": 1, "votes": 1, "received": 1,
+}
 
 // storeKey returns the datastore key, or key prefix, of one part of this node's data.
 func (n *Node) storeKey(part string) string {
@@ -33,14 +35,18 @@ func (n *Node) openServices(ctx context.Context) (err error) {
 		if err := formats.Check(ctx, store, datastore.NewKey(n.storeKey("formats")), storeFormats); err != nil {
 			return datastoreError(err)
 		}
-		n.acceptor = register.NewAcceptor(register.OnDatastore(store, n.storeKey("registers")))
 	}
 	n.background = job.NewGroup()
 	n.batcher = publisher.NewBatcher(n.publishShared)
-	n.schedule = publisher.NewSchedule(scheduleNode{n}, n.settings.network, OnceLife, n.ready)
+	n.schedule = publisher.NewSchedule(scheduleNode{n}, n.settings.network, OnceLife, n.life.ready)
 	n.presence = publisher.NewPresence(presenceNode{n})
 	n.gatherCache = fanout.NewCache[Gathered](gatherCacheSize)
-	n.fanout = fanout.NewService(fanoutNode{n})
+	if n.fanout, err = n.openFanout(ctx); err != nil {
+		return err
+	}
+	if err := n.openRegisters(ctx); err != nil {
+		return err
+	}
 	if n.publisher, err = n.openPublisher(ctx); err != nil {
 		return err
 	}
@@ -59,11 +65,13 @@ func (n *Node) startServices() {
 	handle(peerApp, n.handlePeerQuery)
 	n.attributes.handle(n)
 	handle(registerApp, n.handleRegister)
+	handle(witnessApp, n.handleWitness)
 	handle(gatherApp, n.handleGather)
 	handle(valueApp, n.handleValue)
 	handle(serversApp, n.handleServersQuery)
 	handle(toServersApp, n.handleRouteToAll)
 	n.overlay.HandleMerge(string(toServersApp), fanout.MergeAnswers)
+	n.HandleMerge(counterApp, counterMerger{})
 	if n.guests != nil {
 		handle(guestApp, n.handleProvidersQuery)
 		handle(delegateApp, n.handleDelegationQuery)
@@ -73,6 +81,9 @@ func (n *Node) startServices() {
 	n.publisher.StartReplay()
 	n.values.Start()
 	n.presence.Start()
+	if n.member != nil {
+		n.member.Start()
+	}
 	if n.settings.guests > 0 {
 		n.guests.Start()
 	}
@@ -88,6 +99,9 @@ func (n *Node) stopServices() {
 	n.publisher.StopReplay()
 	n.values.Stop()
 	n.presence.Stop()
+	if n.member != nil {
+		n.member.Stop()
+	}
 	if n.guests != nil {
 		n.guests.Stop()
 	}

@@ -25,7 +25,7 @@ type Status struct {
 	Ready   bool   `json:"ready"`   // the node is an active member, responsible for its part of the ID space
 	// Troubles lists the node's current problems. Each entry has the form "problem: cause".
 	Troubles  []string   `json:"troubles"`
-	Draining  bool       `json:"draining"`   // Drain has been called
+	Draining  bool       `json:"draining"`   // Drain, Leave or Shutdown has been called
 	Links     int        `json:"links"`      // current links, inbound and outbound
 	MaxLinks  int        `json:"max_links"`  // limit on Links; see WithMaxLinks
 	MostLinks int        `json:"most_links"` // peak value of Links
@@ -148,8 +148,8 @@ func (n *Node) Status() Status {
 	if s.Ready { // The node has joined since the last failed Join, so clear that error.
 		n.joinErr.Store(nil)
 	}
-	s.Resume, s.Draining, s.Troubles = resumeOf(n.publisher.ReplayProgress()), n.draining.Load(), append(n.troubles(), certificateTroubles(w)...)
-	s.Values.Count, s.Values.Bytes = n.values.Store.Stats()
+	s.Resume, s.Draining, s.Troubles = resumeOf(n.publisher.ReplayProgress()), n.life.draining.Load(), append(n.troubles(), certificateTroubles(w)...)
+	s.Values.Count, s.Values.Bytes = n.values.Stats()
 	s.Mode = ModeServer.String()
 	if n.overlay.IsClient() {
 		s.Mode = ModeClient.String()
@@ -157,10 +157,10 @@ func (n *Node) Status() Status {
 	if n.presence.Published() {
 		s.Published--
 	}
-	select {
-	case <-n.closed:
-		s.State, s.Ready = "closed", false
-	default:
+	state := n.State()
+	s.Ready = s.Ready && (state == StateActive || state == StateDraining)
+	if state == StateClosed {
+		s.State = "closed"
 	}
 	return s
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -11,21 +12,35 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // OpenStream opens a direct libp2p stream to a nearby server of the object g of app. The server's
-// handler must be a [StreamHandler]. If a server is unreachable, OpenStream tries others. It never
-// selects this node.
+// handler must be a [StreamHandler]. If a server is unreachable, has no such handler or is serving
+// too many streams, OpenStream tries others. It never selects this node.
 //
 // By default the server comes from the first lookup reply, which nearly always contains the nearest
 // one. With [Prefer], [LocalOnly], [Limit], [All] or [Fresh], OpenStream first completes a lookup
 // like [Node.LocateObject], which takes several times as long.
 //
-// The server is known to have been alive within the last few seconds. OpenStream may dial it,
-// because streams do not use the overlay's links.
+// OpenStream returns when the server has accepted the stream, which takes one round trip. It may
+// dial the server, because streams do not use the overlay's links. It does not wait for a server
+// of an older release, nor longer than a second for the only server. If such a server refuses the
+// stream, the first read fails.
 func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...LocateOption) (network.Stream, Replica, error) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
+	ctx, cancel = job.WithCancelOf(ctx, n.background.Context())
+	defer cancel()
+	s, server, err := n.openStream(ctx, g, app, opts)
+	if err != nil && n.State() >= StateLeft {
+		err = &OpError{Op: "open stream", ID: g, Err: n.life.stopError()}
+	}
+	return s, server, err
+}
+
+func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateOption) (network.Stream, Replica, error) {
 	opts = slices.Concat(opts, []LocateOption{Without(n.id)})
 	to := streamOpener{node: n, object: g, app: app}
 	var first chan openResult
@@ -47,6 +62,7 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 	var o openResult
 	found, err := n.locate(ctx, g, app, opts)
 	if err == nil {
+		to.unconfirmed = first != nil && len(found) == 1
 		o = to.open(ctx, found)
 	} else {
 		o.err = err
@@ -79,6 +95,7 @@ type streamOpener struct {
 	object      GUID
 	app         AppID
 	verifyAlive bool // accept only a server that is known to be alive
+	unconfirmed bool // the only server is slow, so do not add a round trip for its confirmation
 }
 
 // An openResult is a stream to a server, or an error.
@@ -119,11 +136,11 @@ func (o streamOpener) begin(ctx context.Context, found []env.Replica) chan openR
 func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult {
 	slices.SortStableFunc(found, func(a, b env.Replica) int { return cmp.Compare(len(a.Routers), len(b.Routers)) })
 	var failures []error
-	for _, r := range found {
+	for i, r := range found {
 		at, err := replicaOf(r)
 		if err == nil {
 			var s network.Stream
-			if s, err = o.openTo(ctx, r, at.Peer.ID); err == nil {
+			if s, err = o.openTo(ctx, r, at.Peer.ID, i == len(found)-1); err == nil {
 				return openResult{s, at, nil}
 			}
 		}
@@ -132,7 +149,11 @@ func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult 
 	return openResult{err: &OpError{Op: "open stream", ID: o.object, Err: errors.Join(failures...)}}
 }
 
-func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID) (network.Stream, error) {
+// openTo opens a stream to the server r. last reports whether no other server remains to be tried.
+func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID, last bool) (network.Stream, error) {
+	if !o.unconfirmed && confirmsStreams(r.Record) {
+		return o.openConfirmed(ctx, r, last)
+	}
 	// Without an existing connection, the handshake proves that the server is alive.
 	alive := r.Measured || o.node.host.Network().Connectedness(host) != network.Connected
 	s, err := o.node.overlay.OpenStream(ctx, r.Server, r.Record, string(o.app), o.object)
@@ -146,6 +167,46 @@ func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID) (
 	return s, nil
 }
 
+func confirmsStreams(signed *wire.SignedRecord) bool {
+	if signed == nil {
+		return false
+	}
+	record, err := signed.Node()
+	return err == nil && record.Understands(wire.ConfirmedStreams)
+}
+
+// confirmTimeout is how long a server may take to confirm a stream, in addition to twice its
+// round-trip time, before the next server is tried.
+const confirmTimeout = 2 * time.Second
+
+// openConfirmed opens a stream, and waits until the server has passed it to a handler.
+func (o streamOpener) openConfirmed(ctx context.Context, r env.Replica, last bool) (network.Stream, error) {
+	s, err := o.node.overlay.OpenConfirmedStream(ctx, r.Server, r.Record, string(o.app), o.object)
+	if err != nil {
+		return nil, err
+	}
+	if !last {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, confirmTimeout+2*r.RTT)
+		defer cancel()
+	}
+	if err = p2p.AwaitConfirmed(ctx, s); err == nil {
+		return s, nil
+	}
+	s.Reset()
+	if reset := new(network.StreamError); errors.As(err, &reset) && streamRefusals[reset.ErrorCode] != nil {
+		err = fmt.Errorf("%w: %w", streamRefusals[reset.ErrorCode], err)
+	}
+	return nil, err
+}
+
+// streamRefusals maps the codes with which a server refuses a stream to errors.
+var streamRefusals = map[network.StreamErrorCode]error{
+	p2p.BodyNoHandler: ErrNoHandler,
+	p2p.BodyBusy:      ErrBusy,
+	p2p.BodyNotServed: ErrUnknown, // as for a message: other servers may exist
+}
+
 // OpenStreamTo opens a direct stream to the [StreamHandler] of app on a given node, for the object
 // g. The node need not have published g, so it can be one that the application learned of in
 // another way.
@@ -153,6 +214,9 @@ func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g GUID, app
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	s, err := n.overlay.OpenStreamTo(ctx, node, string(app), g)
+	if err != nil && n.isClosed() {
+		err = ErrClosed
+	}
 	if err != nil {
 		return nil, &OpError{Op: "open stream", ID: NodeIDFromPeer(node.ID), Err: err}
 	}

@@ -156,7 +156,7 @@ func TestOpenStreamLeaksNoStreams(t *testing.T) {
 		left := 0
 		for _, c := range client.Network().ConnsToPeer(server.ID()) {
 			for _, s := range c.GetStreams() {
-				if strings.HasSuffix(string(s.Protocol()), "/stream/1.0.0") {
+				if strings.Contains(string(s.Protocol()), "/stream/") {
 					left++
 				}
 			}

@@ -13,7 +13,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/service/values"
@@ -61,31 +60,56 @@ func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts .
 	if len(value) == 0 || len(value) > wire.MaxValue {
 		return routingError("put value", fmt.Errorf("%w: a value of %d bytes, want 1 to %d", ErrInvalid, len(value), wire.MaxValue))
 	}
-	if err := k.Validator.Validate(key, value); err != nil {
+	if err := k.Validator().Validate(key, value); err != nil {
 		return routingError("put value", fmt.Errorf("%w: %w", ErrInvalid, err))
 	}
-	if offline {
-		return putLocal(ctx, k, key, value)
+	if !offline {
+		value = bytes.Clone(value) // Slow roots are still sent the value after the call has returned.
+		return r.node.callValues(ctx, "put value", func(ctx context.Context) error { return k.Put(ctx, key, value, r.node.settings.acks) })
 	}
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
-	switch err := k.Put(ctx, key, value, r.node.settings.acks); {
-	case err == nil:
-		return nil
-	case errors.Is(err, values.ErrOutdated):
-		return routingError("put value", errOutdated)
-	case errors.Is(err, values.ErrStopped):
-		return routingError("put value", ErrClosed)
-	default:
-		return routingError("put value", err)
+	if r.node.State() >= StateLeft {
+		return routingError("put value", r.node.life.stopError())
 	}
+	return r.node.valueError("put value", k.PutLocal(ctx, key, value))
 }
 
-var errOutdated = fmt.Errorf("%w: %v", ErrInvalid, values.ErrOutdated)
+// callValues runs a call of the value service that needs the overlay.
+func (n *Node) callValues(ctx context.Context, op string, call func(context.Context) error) error {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	if err := n.admitJoined(ctx); err != nil {
+		return &OpError{Op: op, Err: indeterminate{err}} // Earlier releases reported these as ErrUnknown.
+	}
+	defer n.life.calls.End(n.life.calls.Begin())
+	return n.valueError(op, call(ctx))
+}
+
+// valueError converts an error of the value service.
+func (n *Node) valueError(op string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, values.ErrNotFound):
+		return routing.ErrNotFound
+	case errors.Is(err, values.ErrOutdated):
+		err = fmt.Errorf("%w: %v", ErrInvalid, err)
+	case errors.Is(err, values.ErrStopped):
+		err = indeterminate{n.life.stopError()}
+	case errors.Is(err, values.ErrDatastore):
+		err = datastoreError(err)
+	case errors.Is(err, values.ErrNoRoom):
+		err = fmt.Errorf("%w: %w", ErrLimit, err)
+	}
+	if errors.Is(err, values.ErrFewRoots) {
+		err = indeterminate{err}
+	}
+	return &OpError{Op: op, Err: err}
+}
 
 // GetValue returns the best value of key among the replies of a majority of its roots; for IPNS
 // records, that is the newest. The error is routing.ErrNotFound if the roots have no value, and
-// [ErrUnknown] if too few roots reply. With routing.Offline, only this node's store is consulted.
+// [ErrUnknown] if too few roots reply or the roots may not have received the value yet.
+// With routing.Offline, only this node's store is consulted.
 func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Option) (best []byte, err error) {
 	err = r.searchValue(ctx, "get value", key, opts, func(value []byte) bool {
 		best = value
@@ -111,6 +135,8 @@ func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.O
 				return true
 			case <-ctx.Done():
 				return false
+			case <-r.node.background.Done():
+				return false
 			}
 		})
 	}()
@@ -124,7 +150,7 @@ func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routin
 	if err != nil {
 		return err
 	}
-	best, _ := k.Store.Value(key, time.Now())
+	best := k.Local(key)
 	if len(best.Bytes) > 0 && !yield(bytes.Clone(best.Bytes)) {
 		return nil
 	}
@@ -134,18 +160,11 @@ func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routin
 		}
 		return nil
 	}
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
-	switch err := k.Search(ctx, key, best, yield); {
-	case err == nil:
-		return nil
-	case errors.Is(err, values.ErrNotFound):
-		return routing.ErrNotFound
-	case errors.Is(err, values.ErrStopped):
-		return routingError(op, ErrClosed)
-	default:
-		return routingError(op, fmt.Errorf("%w: %w", ErrUnknown, err))
+	err = r.node.callValues(ctx, op, func(ctx context.Context) error { return k.Search(ctx, key, best, yield) })
+	if len(best.Bytes) > 0 && !errors.Is(err, ErrClosed) {
+		return nil // This node's own copy is a result, even if no root can be asked.
 	}
+	return err
 }
 
 // checkValueKey validates the key and options of a value operation, and reports whether
@@ -155,25 +174,13 @@ func checkValueKey(k *values.Service, op, key string, opts []routing.Option) (of
 	if err := o.Apply(opts...); err != nil {
 		return false, routingError(op, fmt.Errorf("%w: %w", ErrOption, err))
 	}
-	if name, _, err := record.SplitKey(key); err != nil || k.Validator[name] == nil || name == values.MergeSpace {
+	if name, _, err := record.SplitKey(key); err != nil || k.Validator()[name] == nil || name == values.MergeSpace {
 		return false, routing.ErrNotSupported
 	}
 	if len(key) > wire.MaxValueKey {
 		return false, routingError(op, fmt.Errorf("%w: a key of %d bytes, at most %d allowed", ErrOption, len(key), wire.MaxValueKey))
 	}
 	return o.Offline, nil
-}
-
-// putLocal stores a value on this node only.
-func putLocal(ctx context.Context, k *values.Service, key string, value []byte) error {
-	v, err := k.PutLocal(ctx, key, value)
-	switch {
-	case err != nil:
-		return routingError("put value", err)
-	case !bytes.Equal(v.Bytes, value):
-		return routingError("put value", errOutdated)
-	}
-	return nil
 }
 
 // handleValue handles a peer's request to get or store a value.
@@ -189,78 +196,6 @@ func (n *Node) handleValue(ctx context.Context, in p2p.Inbound) ([]byte, error) 
 	return wire.Pack(reply), nil
 }
 
-// Merged is the result of [Node.MergeValue].
-type Merged struct {
-	Value []byte // nil if the key has no value
-	// Token is an opaque version that covers all updates in Value. Send it to another node, which can
-	// pass it to [After] to read a value that includes those updates.
-	Token []byte
-}
-
-// A MergeOption configures [Node.MergeValue].
-type MergeOption func(*mergeOptions)
-
-type mergeOptions struct{ after []byte }
-
-// After makes MergeValue wait for a value that includes all updates covered by token, a
-// Merged.Token from any node. This provides causal consistency.
-func After(token []byte) MergeOption {
-	return func(m *mergeOptions) { m.after = token }
-}
-
-// MergeValue merges delta into the eventually consistent value (a state-based CRDT) of key, and
-// returns the result. A nil delta only reads.
-//
-// The value is stored at the key's roots and their successors, and is limited to 8 KiB. Every node
-// of the overlay must call [Node.HandleMerge] for app, because any node may become a root. The
-// [Merger] must also be idempotent, because updates can arrive more than once; Tally and Entries in
-// package aggregate qualify. All updates are eventually merged, even those from different sides of
-// a partition.
-//
-// MergeValue returns once enough roots have replied; see [WithRoots]. Otherwise the error matches
-// [ErrUnknown], and the update may still take effect. If the update does not fit, the error is
-// [ErrLimit]. A read may miss recent updates by other nodes, unless [After] is used.
-//
-// A value expires 48 hours after its last update, and can have up to 256 writers. A node counts as
-// a new writer after each restart, and after it has updated about a thousand other values.
-func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []byte, opts ...MergeOption) (Merged, error) {
-	const op = "merge value"
-	var o mergeOptions
-	for _, opt := range opts {
-		opt(&o)
-	}
-	if err := checkApp(op, pointers.Key{App: string(app)}); err != nil {
-		return Merged{}, err
-	}
-	after, err := wire.Unpack(o.after, new(wire.MergedValue))
-	switch {
-	case err != nil:
-		err = fmt.Errorf("%w: After: no token: %w", ErrOption, err)
-	case len(delta) > 8<<10:
-		err = fmt.Errorf("%w: %d bytes, at most %d allowed", ErrPayloadTooLarge, len(delta), 8<<10)
-	case n.overlay.MergerOf(string(app)) == nil:
-		err = fmt.Errorf("%w: HandleMerge(%q, …) was not called", ErrNoHandler, app)
-	}
-	if err != nil {
-		return Merged{}, &OpError{Op: op, Err: err}
-	}
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
-	v, err := n.values.Merge(ctx, string(app), key, delta, after.Clocks, max(n.settings.acks, n.settings.roots/2+1))
-	switch {
-	case errors.Is(err, values.ErrNoRoom):
-		err = fmt.Errorf("%w: %w", ErrLimit, err)
-		return Merged{}, &OpError{Op: op, Err: err}
-	case errors.Is(err, values.ErrFewRoots):
-		return Merged{}, &OpError{Op: op, Err: indeterminate{err}}
-	case errors.Is(err, context.Canceled) && ctx.Err() == nil:
-		return Merged{}, &OpError{Op: op, Err: ErrClosed}
-	case err != nil:
-		return Merged{}, &OpError{Op: op, Err: err}
-	}
-	return Merged{Value: bytes.Clone(v.Value), Token: wire.Pack(&wire.MergedValue{Clocks: v.Clocks})}, nil
-}
-
 func (n *Node) openValues(ctx context.Context) (*values.Service, error) {
 	validator := n.settings.validator
 	if validator == nil {
@@ -268,18 +203,21 @@ func (n *Node) openValues(ctx context.Context) (*values.Service, error) {
 	}
 	validator = maps.Clone(validator)
 	// n.overlay does not exist yet, so the merger is looked up lazily.
-	validator[values.MergeSpace] = values.Merges{Of: func(app string) func([][]byte) ([]byte, error) { return n.overlay.MergerOf(app) }}
-	store, err := values.Open(ctx, n.settings.store, n.storeKey("values"), validator, values.DefaultLimits)
+	validator[values.MergeSpace] = values.Merges{
+		Of: func(app string) func([][]byte) ([]byte, error) { return n.overlay.MergerOf(app) }, Weight: n.weight,
+	}
+	s, err := values.OpenService(ctx, valuesNode{n}, values.Config{
+		Network: n.settings.network, Self: n.id, Datastore: n.settings.store, Prefix: n.storeKey(""), Validator: validator,
+		Ready: n.life.ready, HadNeighbors: func() bool { return n.overlay.HadNeighbors() },
+	})
 	if err != nil {
 		return nil, datastoreError(err)
 	}
-	return values.NewService(valuesNode{n}, store, validator, n.ready), nil
+	return s, nil
 }
 
 // valuesNode implements values.Node.
 type valuesNode struct{ *Node }
-
-func (n valuesNode) Network() string { return n.settings.network }
 
 func (n valuesNode) Salted(key string) (salted []ID) {
 	roots := n.settings.roots
@@ -290,26 +228,46 @@ func (n valuesNode) Salted(key string) (salted []ID) {
 }
 
 func (n valuesNode) Roles(keys []ID, successors int) []values.Role {
-	roles, next := make([]values.Role, len(keys)), make([][]ID, len(keys))
+	roles, peers := make([]values.Role, len(keys)), make([][]ID, len(keys))
 	n.overlay.Inspect(func(core *node.Node) {
 		for i, key := range keys {
-			next[i], roles[i].Root = core.Answers(key, successors)
+			if peers[i], roles[i].Root = core.Answers(key, successors); !roles[i].Root && core.Active() {
+				peers[i] = []ID{core.NextHop(key).To} // zero while all candidates are suspected
+			}
 		}
 	})
-	for i, ids := range next {
+	for i, ids := range peers {
 		for _, id := range ids {
-			successor := values.Successor{ID: id}
-			if _, rec := n.overlay.PeerInfo(id); rec != nil {
-				successor.Generation = rec.Generation
-			}
-			roles[i].Successors = append(roles[i].Successors, successor)
+			_, record := n.overlay.PeerInfo(id)
+			roles[i].Peers = append(roles[i].Peers, values.Peer{ID: id, Generation: record.GetGeneration()})
 		}
 	}
 	return roles
 }
 
+func (n valuesNode) Neighbors() (ids []ID) {
+	n.overlay.Inspect(func(core *node.Node) {
+		for id := range core.Uses {
+			ids = append(ids, id)
+		}
+	})
+	return ids
+}
+
+func (n valuesNode) MayBeCutOff(d time.Duration) (yes bool) {
+	n.overlay.Inspect(func(core *node.Node) { yes = core.MayBeCutOff(d) })
+	return yes
+}
+
 func (n valuesNode) QueryRoot(ctx context.Context, salted ID, request *wire.ValueRequest) (*wire.ValueReply, error) {
-	d, err := n.Query(ctx, salted, valueApp, wire.Pack(request))
+	return valueReply(n.query(ctx, salted, valueApp, wire.Pack(request)))
+}
+
+func (n valuesNode) QueryNode(ctx context.Context, to ID, request *wire.ValueRequest) (*wire.ValueReply, error) {
+	return valueReply(n.sendTo(ctx, to, valueApp, wire.Pack(request)))
+}
+
+func valueReply(d Delivery, err error) (*wire.ValueReply, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -320,7 +278,5 @@ func (n valuesNode) QueryRoot(ctx context.Context, salted ID, request *wire.Valu
 	return m, nil
 }
 
-func (n valuesNode) SendTo(ctx context.Context, to ID, request *wire.ValueRequest) error {
-	_, err := n.RouteToNode(ctx, to, valueApp, wire.Pack(request), Exactly)
-	return err
-}
+func (valuesNode) Busy(err error) bool { return errors.Is(err, ErrBusy) }
+func (valuesNode) Gone(err error) bool { return errors.Is(err, ErrNoRoute) }

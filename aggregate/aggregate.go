@@ -48,6 +48,20 @@ func (Merger[T]) Merge(a, b []byte) ([]byte, error) {
 	return Answer(both)
 }
 
+// Weight returns how many bytes of a value count against the size limit of tapestry's MergeValue.
+// That is all of them, except for the tombstones of Entries.
+func (Merger[T]) Weight(value []byte) int {
+	var zero T
+	if _, ok := any(zero).(Entries); !ok {
+		return len(value)
+	}
+	entries, err := Read[Entries](value)
+	if err != nil {
+		return len(value)
+	}
+	return entries.weight()
+}
+
 // Answer encodes a value as a Handler's response. It returns an error if JSON cannot represent the
 // value, for example an infinite number or a string with invalid UTF-8.
 func Answer[T Mergeable[T]](value T) ([]byte, error) {

@@ -1,6 +1,7 @@
 package aggregate
 
 import (
+	"encoding/json"
 	"maps"
 	"time"
 )
@@ -8,7 +9,8 @@ import (
 // The types in this file are CRDTs for tapestry's MergeValue: several nodes update one value
 // without coordination, and the value eventually reflects all updates.
 
-// Tally is a grow-only counter. Each writer stores its own cumulative count under its own key.
+// Tally is a grow-only counter. Each writer stores its own cumulative count under its own key, and
+// so must remember that count across restarts. tapestry's Counter needs no such bookkeeping.
 //
 //	node.MergeValue(ctx, "downloads", "stats", answer(aggregate.Tally{me: mine}))
 type Tally map[string]int64
@@ -48,7 +50,8 @@ type Entry struct {
 func Put(name, value string) Entries { return Entries{name: {Value: value, At: time.Now().UnixNano()}} }
 
 // Remove returns an update that deletes name. It leaves a tombstone for two days, so that a delayed
-// update cannot restore the entry. About 150 tombstones reach the size limit of a merged value.
+// update cannot restore the entry. Tombstones do not count against the size limit of a merged
+// value, but no entry can be added while there are more than about 500.
 func Remove(name string) Entries { return Entries{name: {Removed: true, At: time.Now().UnixNano()}} }
 
 // Values returns the entries that have not been removed.
@@ -60,6 +63,17 @@ func (e Entries) Values() map[string]string {
 		}
 	}
 	return values
+}
+
+// weight returns the size of the encoding of the entries that have not been removed.
+func (e Entries) weight() int {
+	live := maps.Clone(e)
+	maps.DeleteFunc(live, func(_ string, e Entry) bool { return e.Removed })
+	if len(live) == 0 {
+		return 0
+	}
+	b, _ := json.Marshal(live) // cannot fail for strings and integers
+	return len(b)
 }
 
 // Merge keeps the latest update of each name, and drops expired tombstones.
@@ -77,13 +91,15 @@ func (e Entries) Merge(o Entries) (Entries, error) {
 	for _, entry := range both {
 		newest = max(newest, entry.At)
 	}
+	newest = min(newest, time.Now().UnixNano()) // One writer's fast clock must not expire tombstones.
 	maps.DeleteFunc(both, func(_ string, e Entry) bool { return e.Removed && newest-e.At > int64(tombstoneTTL) })
 	return both, nil
 }
 
 // tombstoneTTL is how long a removed entry is kept, measured against the timestamp of the newest
-// update in the map.
-const tombstoneTTL = 48 * time.Hour
+// update in the map. It exceeds the lifetime of a merged value, so that every copy that missed the
+// removal expires first.
+const tombstoneTTL = 49 * time.Hour
 
 // supersedes reports whether update a wins over b. Ties are broken deterministically, so that all
 // nodes converge.

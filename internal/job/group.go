@@ -71,3 +71,16 @@ func (g *Group) Stop() {
 	g.Cancel()
 	g.running.Wait()
 }
+
+// WithCancelOf returns a copy of ctx that is also canceled when other is done.
+func WithCancelOf(ctx, other context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	if other.Err() != nil {
+		cancel()
+	}
+	stop := context.AfterFunc(other, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}

@@ -59,7 +59,10 @@ func newCrowd(t *testing.T, c Config) *crowd {
 	w := &crowd{run: r, t: t, listeners: make(map[*world.Host]*listener), calls: make(map[env.Call]chan *env.Outcome)}
 	for _, m := range r.people.active {
 		l := &listener{crowd: w, host: m.host, got: make(map[string]int)}
-		l.Service = fanout.NewService(l)
+		var err error
+		if l.Service, err = fanout.Open(t.Context(), l, fanout.Config{Self: m.host.ID(), RepairTime: time.Minute, RepairBytes: 64 << 20}); err != nil {
+			t.Fatal(err)
+		}
 		l.Start()
 		t.Cleanup(l.Stop)
 		w.listeners[m.host] = l
@@ -182,8 +185,9 @@ func (l *listener) SendToSubtree(ctx context.Context, part *wire.Unanswered, m *
 	return fanout.AnswerOf(part, o)
 }
 
-func (*listener) Permanent(error) bool { return false }
-func (*listener) Busy(err error) bool  { return errors.Is(err, errStatus(env.Busy)) }
+func (*listener) Permanent(error) bool       { return false }
+func (*listener) Undelivered(err error) bool { return errors.Is(err, errStatus(env.NoRoute)) }
+func (*listener) Busy(err error) bool        { return errors.Is(err, errStatus(env.Busy)) }
 
 // upcall handles an incoming message as the root package does.
 func (w *crowd) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
@@ -214,7 +218,7 @@ func (w *crowd) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), left)
 		defer cancel()
-		answer, err := l.Receive(ctx, h.ID(), u.From, m, func(context.Context) error {
+		answer, err := l.Receive(ctx, u.From, m, func(context.Context) error {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			l.got[string(m.Payload)]++

@@ -167,6 +167,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	}
 	options := []tapestry.Option{
 		tapestry.WithMode(mode), tapestry.WithGuests(d.cfg.HTTPGuests), tapestry.WithNetwork(d.cfg.Network), tapestry.WithMaxLinks(d.cfg.MaxLinks), tapestry.WithZone(d.cfg.Zone),
+		tapestry.WithoutJoinWait(), // Clients get an answer while the daemon retries, and pulls go to the origin.
 		tapestry.WithDatastore(d.store), tapestry.WithLimits(tapestry.Limits{
 			Pointers: d.cfg.MaxPointers, PointersPerNode: d.cfg.MaxServerPointers, PointerBytes: d.cfg.MaxPointerBytes, Published: d.maxPublished(),
 		}),
@@ -268,14 +269,14 @@ func retryJoin(ctx context.Context, try func(context.Context) error) error {
 }
 
 // Leave shuts down gracefully: it reports the daemon as not ready, keeps serving HTTP for the leave
-// delay so that clients move to other daemons, and then leaves the overlay within LeaveTimeout.
+// delay so that clients move to other daemons, and then shuts the node down within LeaveTimeout.
 func (d *Daemon) Leave() error {
 	d.edge.linger(d.cfg.Delay())
 	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.LeaveTimeout)
 	defer cancel()
 	d.ipfs.stop()
 	d.edge.drain(ctx)
-	return d.node.Leave(ctx)
+	return d.node.Shutdown(ctx)
 }
 
 // Close stops all components, in the reverse order of Start.

@@ -58,6 +58,9 @@ type Config struct {
 	Seed uint64
 	// Observe is called on the event loop for every event. It must not block or call the node.
 	Observe func(env.Event)
+	// MayPublish is called on the event loop before a request to publish reaches the state machine. If
+	// it returns false, the request ends with env.Draining. If nil, all requests are allowed.
+	MayPublish func(app string) bool
 
 	// Timeout bounds a request whose context has no deadline. If zero, it is 30 s.
 	Timeout time.Duration

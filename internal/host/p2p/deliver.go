@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -29,6 +30,7 @@ type Inbound struct {
 	Key           idspace.ID // the routing key
 	Multicast     bool       // the message is for all nodes under a prefix of Key
 	Call          env.Call
+	ID            uint64 // the same in each delivery of the message
 	Span          []byte // the sender's tracing span (see wire.AppMessage)
 	Payload       []byte
 }
@@ -47,9 +49,6 @@ type Handler struct {
 	Stream func(ctx context.Context, guid idspace.ID, s network.Stream)
 }
 
-// Merge combines two replies into one. The result must not depend on the order of the replies.
-type Merge func(a, b []byte) ([]byte, error)
-
 // apps is the registry of application handlers.
 type apps struct {
 	counts *counts
@@ -60,6 +59,8 @@ type apps struct {
 
 	messages chan struct{} // semaphore that bounds concurrent message handlers
 	streams  chan struct{} // semaphore that bounds concurrent stream handlers
+
+	runningMessages, runningStreams job.Tracker
 }
 
 func newApps(cfg Config, counts *counts) *apps {
@@ -78,30 +79,6 @@ func (n *Node) Handle(app string, h Handler) {
 		return
 	}
 	n.apps.handlers[app] = h
-}
-
-// HandleMerge registers the function that merges replies to an application's multicast queries. A
-// nil m removes it.
-func (n *Node) HandleMerge(app string, m Merge) {
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
-	if m == nil {
-		delete(n.apps.merges, app)
-		return
-	}
-	n.apps.merges[app] = m
-}
-
-// MergerOf returns a function that merges a non-empty list of replies with the application's Merge
-// function, or nil if none is registered.
-func (n *Node) MergerOf(app string) func(answers [][]byte) ([]byte, error) {
-	n.apps.mu.RLock()
-	defer n.apps.mu.RUnlock()
-	merge := n.apps.merges[app]
-	if merge == nil {
-		return nil
-	}
-	return func(answers [][]byte) ([]byte, error) { return n.apps.mergeAll(app, merge, answers) }
 }
 
 func (a *apps) handler(app string) Handler {
@@ -140,7 +117,7 @@ func panics(app, text string, handler func()) (panicked bool) {
 }
 
 func inbound(u *env.Upcall) Inbound {
-	return Inbound{From: u.From, By: u.PrevHop, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, Span: u.Span, Payload: u.Payload}
+	return Inbound{From: u.From, By: u.PrevHop, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, ID: u.ID, Span: u.Span, Payload: u.Payload}
 }
 
 // Deliver passes a result to the waiting caller, or a message to its application handler.
@@ -170,69 +147,70 @@ func (l *loop) startHandler(u *env.Upcall) wire.Refusal {
 	default:
 		return wire.Refusal_REFUSAL_BUSY
 	}
-	if !l.jobs.Go(func() { l.handle(u, handle) }) {
+	task := l.apps.runningMessages.Begin()
+	if !l.jobs.Go(func() {
+		defer l.apps.runningMessages.End(task)
+		l.handle(u, handle)
+	}) {
+		l.apps.runningMessages.End(task)
 		<-l.apps.messages
 		return wire.Refusal_REFUSAL_BUSY
 	}
 	return wire.Refusal_REFUSAL_NONE
 }
 
+// A handleFunc handles an upcall, and stores the result in the reply.
+type handleFunc func(*env.Upcall, *env.HandlerReply) error
+
 // handlerOf returns the function that handles u, which is either a message or a list of replies to
 // merge. It returns nil if the application has registered no such function.
-func (l *loop) handlerOf(u *env.Upcall) func(*env.Upcall) ([]byte, error) {
+func (l *loop) handlerOf(u *env.Upcall) handleFunc {
 	if u.Merge != nil {
 		if merge := l.MergerOf(u.App); merge != nil {
-			return func(u *env.Upcall) ([]byte, error) { return merge(u.Merge) }
+			return func(u *env.Upcall, r *env.HandlerReply) error {
+				r.Payload, r.Rejected = MergeValid(merge, u.Merge, u.Sources)
+				return nil
+			}
 		}
 		return nil
 	}
 	if h := l.apps.handler(u.App); h.Deliver != nil {
-		return func(u *env.Upcall) ([]byte, error) {
+		return func(u *env.Upcall, r *env.HandlerReply) error {
 			m, err := l.apps.authenticate(u)
-			if err != nil {
-				return nil, err
+			if err == nil {
+				r.Payload, err = l.runHandler(u, h, m)
 			}
-			return l.runHandler(u, h, m)
+			return err
 		}
 	}
 	return nil
 }
 
-// mergeAll merges replies pairwise. It converts a panic to an error.
-func (a *apps) mergeAll(app string, merge Merge, replies [][]byte) (merged []byte, err error) {
-	merged = replies[0]
-	if panics(app, "merging panicked", func() {
-		for _, reply := range replies[1:] {
-			if merged, err = merge(merged, reply); err != nil {
-				return
-			}
-		}
-	}) {
-		a.counts.faults.add(faultPanic)
-		return nil, errors.New("merging panicked")
-	}
-	if err != nil {
-		return nil, fmt.Errorf("merging: %w", err)
-	}
-	return merged, nil
-}
-
 // handle runs a handler and passes its reply to the state machine.
-func (n *Node) handle(u *env.Upcall, handle func(*env.Upcall) ([]byte, error)) {
+func (n *Node) handle(u *env.Upcall, handle handleFunc) {
 	reply := &env.HandlerReply{For: u.For, Ticket: u.Ticket}
-	var err error
-	reply.Payload, err = handle(u)
+	err := handle(u, reply)
 	if err == nil && len(reply.Payload) > wire.MaxPayload {
 		err = fmt.Errorf("reply of %d bytes, at most %d allowed", len(reply.Payload), wire.MaxPayload)
 	}
 	if err != nil {
-		text := err.Error()
-		// Truncation may split a UTF-8 sequence. Protobuf rejects invalid strings, so the sender would
-		// get no reply at all.
-		reply.Payload, reply.Error = nil, strings.ToValidUTF8(text[:min(len(text), wire.MaxError)], "")
+		reply.Payload, reply.Error = nil, errorText(err)
 	}
 	<-n.apps.messages
 	n.post(reply)
+}
+
+// errorText returns the text of err for a peer. Truncation may split a UTF-8 sequence. Protobuf
+// rejects invalid strings, so the peer would get no reply at all.
+func errorText(err error) string {
+	text := err.Error()
+	return strings.ToValidUTF8(text[:min(len(text), wire.MaxError)], "")
+}
+
+// AwaitHandlers waits for the message handlers that are running now. If ctx is done first, it
+// returns the number of those that have not returned.
+func (n *Node) AwaitHandlers(ctx context.Context) (running int) {
+	return n.apps.runningMessages.Wait(ctx)
 }
 
 // runHandler calls a handler with the message's deadline. It converts a panic to an error.
@@ -266,6 +244,7 @@ func (n *Node) DeliverNested(ctx context.Context, m Inbound) error {
 	if h.Deliver == nil {
 		return fmt.Errorf("no handler for %q", m.App)
 	}
+	defer n.apps.runningMessages.End(n.apps.runningMessages.Begin())
 	_, err := n.apps.callHandler(ctx, h, m)
 	return err
 }

@@ -11,8 +11,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
+	"github.com/libp2p/go-libp2p/core/protocol"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -28,6 +31,7 @@ const (
 	BodyNoHandler network.StreamErrorCode = 0x7a01 // the application has no stream handler
 	BodyBusy      network.StreamErrorCode = 0x7a02 // Config.Bodies streams are already being served
 	BodyFailed    network.StreamErrorCode = 0x7a03 // the handler panicked
+	BodyNotServed network.StreamErrorCode = 0x7a04 // the server does not publish the object
 )
 
 // ErrNoAddress means that no address of a node is known.
@@ -39,14 +43,27 @@ const (
 	faultBodyApp   = "no handler for a direct stream"
 	faultBodyBusy  = "too many direct streams"
 	faultBodyPanic = "stream handler panicked"
+	faultBodyStale = "direct stream for an object that is not published"
 )
 
 // OpenStream opens a direct stream to an application on a server, to transfer the content (the
 // "body") of an object (docs/protocol/extensions.md §8). Unlike sending a message, it dials the
 // server if necessary. record is the server's node record, which supplies its addresses, or nil. If
-// the server has no handler for app, reading from the stream fails with BodyNoHandler.
+// the server refuses the stream, reading from it fails with one of the codes above.
 func (n *Node) OpenStream(ctx context.Context, server idspace.ID, record *wire.SignedRecord, app string, guid idspace.ID) (network.Stream, error) {
-	return n.openBodyStream(ctx, app, guid, func(ctx context.Context) (peer.ID, error) {
+	return n.openBodyStream(ctx, n.bodyProtocol, app, guid, n.finder(server, record))
+}
+
+// OpenConfirmedStream is like OpenStream, but the server confirms the stream before any data, and
+// only if it publishes the object. The caller must call AwaitConfirmed first. The server's record
+// must advertise wire.ConfirmedStreams.
+func (n *Node) OpenConfirmedStream(ctx context.Context, server idspace.ID, record *wire.SignedRecord, app string, guid idspace.ID) (network.Stream, error) {
+	return n.openBodyStream(ctx, n.objectProtocol, app, guid, n.finder(server, record))
+}
+
+// finder returns a function that makes a server dialable at the addresses in its record.
+func (n *Node) finder(server idspace.ID, record *wire.SignedRecord) func(context.Context) (peer.ID, error) {
+	return func(ctx context.Context) (peer.ID, error) {
 		if record != nil {
 			if err := n.verifier.Verify(ctx, record, nil); err != nil {
 				return "", fmt.Errorf("record of %s: %w", server.Short(), err)
@@ -57,19 +74,19 @@ func (n *Node) OpenStream(ctx context.Context, server idspace.ID, record *wire.S
 			return "", fmt.Errorf("%s: %w", server.Short(), ErrNoAddress)
 		}
 		return p, nil
-	})
+	}
 }
 
 // OpenStreamTo is like OpenStream, but the caller supplies the server's addresses.
 func (n *Node) OpenStreamTo(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
-	return n.openBodyStream(ctx, app, guid, func(context.Context) (peer.ID, error) {
+	return n.openBodyStream(ctx, n.bodyProtocol, app, guid, func(context.Context) (peer.ID, error) {
 		n.host.Peerstore().AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
 		return server.ID, nil
 	})
 }
 
 // openBodyStream opens a direct stream to the peer that find returns.
-func (n *Node) openBodyStream(ctx context.Context, app string, guid idspace.ID, find func(context.Context) (peer.ID, error)) (network.Stream, error) {
+func (n *Node) openBodyStream(ctx context.Context, proto protocol.ID, app string, guid idspace.ID, find func(context.Context) (peer.ID, error)) (network.Stream, error) {
 	if !n.jobs.Enter() {
 		return nil, ErrClosed
 	}
@@ -89,7 +106,7 @@ func (n *Node) openBodyStream(ctx context.Context, app string, guid idspace.ID, 
 			return nil, err
 		}
 	}
-	s, err := n.conns.openStream(ctx, p, n.bodyProtocol)
+	s, err := n.conns.openStream(ctx, p, proto)
 	if err != nil {
 		n.counts.limit(err)
 		return nil, err
@@ -111,15 +128,37 @@ func (n *Node) bodyHello(server idspace.ID, app string, guid idspace.ID) *wire.S
 	return hello
 }
 
-// AwaitAccepted waits until the server has accepted a stream returned by OpenStream. This proves
-// that the server is alive, which an open connection does not.
+// AwaitAccepted waits until the server has accepted the protocol of a stream returned by
+// OpenStream. This proves that the server is alive, which an open connection does not.
 func AwaitAccepted(ctx context.Context, s network.Stream) error {
+	return awaitRead(ctx, s, func() error {
+		_, err := s.Read(nil) // A zero-length read completes the protocol negotiation.
+		return err
+	})
+}
+
+// AwaitConfirmed waits until the server has confirmed a stream returned by OpenConfirmedStream.
+func AwaitConfirmed(ctx context.Context, s network.Stream) error {
+	return awaitRead(ctx, s, func() error {
+		_, err := oneByte{s}.ReadByte()
+		return err
+	})
+}
+
+// awaitRead calls read, and resets s if ctx is done first.
+func awaitRead(ctx context.Context, s network.Stream, read func() error) error {
 	ended := context.AfterFunc(ctx, func() { s.Reset() })
-	_, err := s.Read(nil) // A zero-length read completes the protocol negotiation.
+	err := read()
 	if !ended() {
 		return context.Cause(ctx)
 	}
 	return err
+}
+
+// AwaitStreams waits for the stream handlers that are running now. If ctx is done first, it returns
+// the number of those that have not returned.
+func (n *Node) AwaitStreams(ctx context.Context) (running int) {
+	return n.apps.runningStreams.Wait(ctx)
 }
 
 // writeBodyHello writes the hello of a direct stream.
@@ -171,6 +210,9 @@ func (n *Node) acceptBody(s network.Stream) {
 		return
 	}
 	defer n.jobs.Leave()
+	defer n.apps.runningStreams.End(n.apps.runningStreams.Begin())
+	// Reset the stream when the node closes, so that Close does not wait for a peer.
+	defer context.AfterFunc(n.jobs.Context(), func() { s.ResetWithError(network.StreamShutdown) })()
 	if err := n.serveBody(s); err != nil {
 		n.rejectStream(s, err)
 		return
@@ -187,9 +229,6 @@ func (n *Node) serveBody(s network.Stream) error {
 	}
 	ctx, cancel := context.WithCancel(n.jobs.Context())
 	defer cancel()
-	// Reset the stream when the node closes, so that Close does not wait for a handler that is blocked
-	// on the peer.
-	defer context.AfterFunc(ctx, func() { s.ResetWithError(network.StreamShutdown) })()
 	s.SetReadDeadline(time.Now().Add(helloTimeout))
 	hello, err := readBodyHello(s)
 	if err != nil {
@@ -209,8 +248,22 @@ func (n *Node) serveBody(s network.Stream) error {
 	default:
 		return &fault{reason: faultBodyBusy, code: BodyBusy}
 	}
+	if s.Protocol() == n.objectProtocol {
+		if !n.publishes(hello) {
+			return &fault{reason: faultBodyStale, code: BodyNotServed}
+		}
+		if _, err := s.Write([]byte{0}); err != nil {
+			return nil // The requester has gone.
+		}
+	}
 	if panics(hello.App, "stream handler panicked", func() { h.Stream(ctx, wire.ID(hello.Guid), s) }) {
 		return &fault{reason: faultBodyPanic, code: BodyFailed}
 	}
 	return nil
+}
+
+// publishes reports whether this node publishes the object that a stream is for.
+func (n *Node) publishes(hello *wire.StreamHello) (yes bool) {
+	n.Inspect(func(core *node.Node) { yes = core.Publishes(pointers.Key{GUID: wire.ID(hello.Guid), App: hello.App}) })
+	return yes
 }

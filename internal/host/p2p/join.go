@@ -9,18 +9,12 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
-	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-const (
-	// saveTimeout bounds writing the neighbors to the datastore.
-	saveTimeout = 2 * time.Second
-	// minSeedIdle is how long the link to a seed must have been idle before it is released.
-	minSeedIdle = time.Second
-)
+// minSeedIdle is how long the link to a seed must have been idle before it is released.
+const minSeedIdle = time.Second
 
 // Join joins the overlay of the given seeds, of Config.Seeds or of the saved neighbors, or creates
 // a new overlay. See bootstrap.Bootstrapper.Join for the rules.
@@ -30,21 +24,6 @@ func (n *Node) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, e
 	ctx, cancel := n.withTimeout(ctx)
 	defer cancel()
 	return n.bootstrap.Join(ctx, given)
-}
-
-// SaveNeighbors saves the neighbors through which this node can rejoin after a restart. Close also
-// calls it. A node that leaves the overlay must call it first, while it still has neighbors.
-func (n *Node) SaveNeighbors() {
-	if n.core == nil || n.cfg.Store == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
-	defer cancel()
-	var neighbors []*wire.SignedRecord
-	n.loop.inspect(func(*loop) { neighbors = n.core.Neighborhood(records.MaxSavedNeighbors) })
-	if err := n.saved.SaveNeighbors(ctx, neighbors); err != nil {
-		logger.Warnw("cannot save the neighbors", "error", err)
-	}
 }
 
 // bootstrapNode adapts a Node to bootstrap.Node.

@@ -42,13 +42,14 @@ var ErrClosed = errors.New("node is closed")
 // Node runs one overlay node on a libp2p host. Its exported methods are safe for concurrent use,
 // but must not be called from the event loop.
 type Node struct {
-	cfg          Config
-	host         host.Host
-	key          crypto.PrivKey
-	self         idspace.ID
-	linkProtocol protocol.ID // protocol ID of links
-	bodyProtocol protocol.ID // protocol ID of direct streams
-	core         *node.Node  // nil if a test runs a fake state machine
+	cfg            Config
+	host           host.Host
+	key            crypto.PrivKey
+	self           idspace.ID
+	linkProtocol   protocol.ID // protocol ID of links
+	bodyProtocol   protocol.ID // protocol ID of direct streams
+	objectProtocol protocol.ID // protocol ID of direct streams that the server confirms
+	core           *node.Node  // nil if a test runs a fake state machine
 
 	clock            clock
 	jobs             *job.Group
@@ -61,6 +62,7 @@ type Node struct {
 	senders          *senders
 	bootstrap        *bootstrap.Bootstrapper
 	saved            *records.Store
+	neighbors        savedNeighbors
 	apps             *apps
 	calls            *calls
 	counts           *counts
@@ -80,6 +82,11 @@ type Node struct {
 // BodyProtocol returns the protocol ID of direct streams in a network.
 func BodyProtocol(network string) protocol.ID {
 	return protocol.ID("/tapestry/" + network + "/stream/1.0.0")
+}
+
+// objectProtocol returns the protocol ID of direct streams that the server confirms.
+func objectProtocol(network string) protocol.ID {
+	return protocol.ID("/tapestry/" + network + "/stream/1.1.0")
 }
 
 // New attaches a node to h and starts it, without joining an overlay. The caller must close the
@@ -127,8 +134,10 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	n.jobs.Go(n.watchHost)
 	n.jobs.Go(n.bootstrap.Run)
 	n.jobs.Go(n.nat.Run)
+	n.jobs.Go(n.keepNeighborsSaved)
 	h.SetStreamHandler(n.linkProtocol, n.accept)
 	h.SetStreamHandler(n.bodyProtocol, n.acceptBody)
+	h.SetStreamHandler(n.objectProtocol, n.acceptBody)
 	n.counts.lowHighWater.Store(int64(limits.CheckHighWater(h.ConnManager())))
 	return n, nil
 }
@@ -164,11 +173,11 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	counts := newCounts()
 	n := &Node{
 		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()),
-		linkProtocol: Protocol(cfg.Network), bodyProtocol: BodyProtocol(cfg.Network),
+		linkProtocol: Protocol(cfg.Network), bodyProtocol: BodyProtocol(cfg.Network), objectProtocol: objectProtocol(cfg.Network),
 		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, certificates: certificates,
 		saved: records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
 		apps:  newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),
-		conflicts: newConflicts(),
+		conflicts: newConflicts(), neighbors: savedNeighbors{changed: job.NewSignal()},
 	}
 	n.nat = nat.NewSwitch(n.jobs.Context(), natNode{n}, cfg.Network, cfg.Mode)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
@@ -192,6 +201,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	if err != nil {
 		logger.Warnw("cannot load the saved neighbors", "error", err)
 	}
+	n.neighbors.fromLastRun = len(neighbors) > 0
 	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors})
 	var anchor []byte
 	n.lease, anchor = records.NewLease()
@@ -279,6 +289,7 @@ func (n *Node) Close() error {
 	if first {
 		n.host.RemoveStreamHandler(n.linkProtocol)
 		n.host.RemoveStreamHandler(n.bodyProtocol)
+		n.host.RemoveStreamHandler(n.objectProtocol)
 		n.events.Close()
 	}
 	n.jobs.Stop()
@@ -287,6 +298,20 @@ func (n *Node) Close() error {
 	}
 	n.subscribers.close()
 	return nil
+}
+
+// flushInterval is how often Flush checks for unacknowledged envelopes.
+const flushInterval = 10 * time.Millisecond
+
+// Flush waits until the next hops have acknowledged all envelopes, or until ctx is done.
+func (n *Node) Flush(ctx context.Context) {
+	for {
+		pending := 0
+		n.Inspect(func(core *node.Node) { pending = core.Pending() })
+		if pending == 0 || !job.Sleep(ctx, flushInterval) {
+			return
+		}
+	}
 }
 
 // withTimeout applies Config.Timeout to ctx, unless ctx already has a deadline.

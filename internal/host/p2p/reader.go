@@ -74,6 +74,7 @@ func (n *Node) newReader(s network.Stream) *reader {
 // end closes the stream, or resets it if err, a fault of the peer or a resource limit, is not nil.
 func (r *reader) end(err error) {
 	r.cancel()
+	defer r.resetAfterClose(r.stream)()
 	last := r.senders.remove(r.sender, r.stream)
 	if err != nil {
 		r.rejectStream(r.stream, err)

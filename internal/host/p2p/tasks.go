@@ -11,7 +11,21 @@ func (n *Node) post(l env.Local) { n.mailbox.Put(localTask{l}) }
 // localTask passes a local message to the state machine.
 type localTask struct{ env.Local }
 
-func (t localTask) run(l *loop) { l.local(t.Local) }
+func (t localTask) run(l *loop) {
+	var call env.Call
+	var app string
+	switch m := t.Local.(type) {
+	case *env.PublishRequest:
+		call, app = m.Call, m.App
+	case *env.PublishBatchRequest:
+		call, app = m.Call, m.App
+	}
+	if call != 0 && l.cfg.MayPublish != nil && !l.cfg.MayPublish(app) {
+		l.Deliver(&env.Outcome{Call: call, Status: env.Draining})
+		return
+	}
+	l.local(t.Local)
+}
 
 // inspectTask runs a function with access to the loop's state.
 type inspectTask struct {

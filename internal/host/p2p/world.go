@@ -74,6 +74,10 @@ func (l *loop) Emit(ev env.Event) {
 		if p, ok := l.peer(ev.Peer); ok {
 			l.host.Peerstore().RecordLatency(p, ev.RTT)
 		}
+	case *env.NeighborChanged:
+		if ev.State == env.NeighborJoined || ev.State == env.NeighborRenewed {
+			l.neighbors.changed.Notify()
+		}
 	case *env.Routers:
 		l.setRouters(ev.IDs)
 	case *env.StaleGeneration:

@@ -48,6 +48,7 @@ func (w *writer) run() {
 		w.mailbox.Put(lostTask{link: w.link})
 		return
 	}
+	defer w.resetAfterClose(w.stream)()
 	if err := w.write(); err != nil {
 		w.stream.Reset()
 		w.linkFailed(w.link, err)
@@ -55,11 +56,35 @@ func (w *writer) run() {
 		return
 	}
 	if w.stream.Conn().IsClosed() { // The loop saw the disconnect first, and removed the link.
+		// A stream that was opened while its connection was closing may not have been reset with it.
+		select {
+		case <-w.broken:
+		case <-time.After(closeTimeout):
+		}
+		w.stream.Reset()
 		<-w.broken
 		w.linkFailed(w.link, w.reason)
 		return
 	}
 	w.close()
+}
+
+// resetAfterClose resets s if it is still in use closeTimeout after the node has begun to close.
+// Close then depends neither on a peer nor on the transport's support for deadlines. The caller
+// must call stop when it is done with s.
+func (n *Node) resetAfterClose(s network.Stream) (stop func()) {
+	done := make(chan struct{})
+	disarm := context.AfterFunc(n.jobs.Context(), func() {
+		select {
+		case <-done:
+		case <-time.After(closeTimeout):
+			s.Reset()
+		}
+	})
+	return func() {
+		disarm()
+		close(done)
+	}
 }
 
 // open opens the stream and prepares the hello.

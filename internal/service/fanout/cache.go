@@ -85,14 +85,3 @@ func (r *Cache[T]) getOrStart(key string, maxAge time.Duration, compute func(con
 	})
 	return res
 }
-
-// Peek returns the result for key without computing it. ok reports whether a finished or running
-// computation exists, and done whether it has finished.
-func (r *Cache[T]) Peek(key string) (value T, done, ok bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if known, ok := r.results.Peek(key); ok {
-		return known.value, true, true
-	}
-	return value, false, r.running[key] != nil
-}

@@ -18,9 +18,11 @@ type delivery struct {
 	Node
 	message      *wire.ServersMessage
 	unresponsive *unresponsiveSet
-	repairing    bool // Send has returned, and the repair loop has taken over
 	began        time.Time
-	listed       bool // a quorum of roots has listed the servers
+	size         int       // bytes that the delivery takes in the repair queue
+	expires      time.Time // when retransmissions end at the latest
+	multicastAt  time.Time // when the message was first multicast; zero if never
+	listed       bool      // a quorum of roots has listed the servers
 	servers      map[idspace.ID]*recipient
 	truncated    bool                    // the object has more servers than the roots list
 	multicast    bool                    // the message is multicast to the whole overlay
@@ -30,7 +32,7 @@ type delivery struct {
 	incomplete   bool                    // a subtree did not answer, or a server lacked the message
 	handled      map[wire.ServerRef]bool // for each server that has the message, whether its handler succeeded
 	counted      Report                  // servers that answers counted without identifying them
-	repairs      int                     // number of entries of repairAges that have passed
+	repairs      int                     // number of repair attempts that have been due; see due
 }
 
 // A Report summarizes the delivery of a message.
@@ -53,7 +55,36 @@ type recipient struct {
 	busy     bool // the server is alive, but overloaded or still running its handler
 	late     bool // Send no longer waits for the server
 	gone     bool // the server appears dead, or no longer serves the object
+	silent   bool // the server is gone without having withdrawn the object
+	// maybeAt is when the first copy that the server may have received was sent; zero if there is
+	// none.
+	maybeAt time.Time
 }
+
+// noteAttempt records a transmission that began at the given time and ended with err.
+func (d *delivery) noteAttempt(to *recipient, began time.Time, answer *wire.ServersAnswer, err error) {
+	if to.maybeAt.IsZero() && (err != nil && !d.Undelivered(err) || len(answer.GetLacking()) > 0) {
+		to.maybeAt = began
+	}
+}
+
+// copyFor returns the message for one more transmission to a server, or to a subtree if to is nil.
+func (d *delivery) copyFor(to *recipient) *wire.ServersMessage {
+	m := d.message
+	m = &wire.ServersMessage{Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, KeepMs: uint32(max(0, time.Until(d.expires).Milliseconds()))}
+	first := d.multicastAt
+	if to != nil && !to.maybeAt.IsZero() && (first.IsZero() || to.maybeAt.Before(first)) {
+		first = to.maybeAt
+	}
+	if !first.IsZero() {
+		m.ResentMs = uint32(time.Since(first).Milliseconds()) + 1
+	}
+	return m
+}
+
+// isEmpty reports whether a comes from a node that does not serve the object, or has not yet
+// republished it after a restart.
+func isEmpty(a *wire.ServersAnswer) bool { return len(a.Handled)+len(a.Failed)+len(a.Lacking) == 0 }
 
 func (r *recipient) waits() bool { return !r.answered && !r.gone }
 
@@ -64,7 +95,7 @@ func (d *delivery) applyRootReplies(replies []*wire.ServersReply) {
 	}
 	d.listed = true
 	for _, to := range d.servers {
-		to.gone = to.listed
+		to.gone, to.silent = to.listed, false
 	}
 	d.truncated = slices.ContainsFunc(replies, func(r *wire.ServersReply) bool { return r.More })
 	if d.truncated && !d.multicast {
@@ -78,8 +109,11 @@ func (d *delivery) applyRootReplies(replies []*wire.ServersReply) {
 	}
 	for _, r := range replies {
 		for _, id := range wire.IDs(r.Silent) {
-			if d.servers[id] == nil && !d.multicast {
-				d.servers[id] = &recipient{gone: true}
+			if d.servers[id] == nil && len(d.servers) < wire.MaxServers {
+				d.servers[id] = &recipient{listed: true, gone: true}
+			}
+			if to := d.servers[id]; to != nil {
+				to.silent = to.gone
 			}
 		}
 	}
@@ -129,7 +163,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 	calls.SetLimit(maxConcurrentSends)
 	var mu sync.Mutex // guards d against the concurrent calls below
 	subtrees, unconfirmed, waiting := d.subtrees, d.unconfirmed, maps.Clone(d.servers)
-	maps.DeleteFunc(waiting, func(id idspace.ID, to *recipient) bool { return !to.waits() || !d.repairing && d.unresponsive.has(id) })
+	maps.DeleteFunc(waiting, func(id idspace.ID, to *recipient) bool { return !to.waits() || d.unresponsive.has(id) })
 	d.subtrees, d.unconfirmed = nil, nil
 	sendToSubtree := func(sub unconfirmedSubtree, m *wire.ServersMessage) {
 		calls.Go(func() error {
@@ -155,40 +189,51 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 			return nil
 		})
 	}
+	copies := make(map[idspace.ID]*wire.ServersMessage, len(waiting))
+	for id, to := range waiting {
+		copies[id] = d.copyFor(to)
+	}
+	forSubtrees, began := d.copyFor(nil), time.Now()
+	if len(subtrees) > 0 && d.multicastAt.IsZero() {
+		d.multicastAt = began
+	}
 	for _, subtree := range subtrees {
-		sendToSubtree(unconfirmedSubtree{Unanswered: subtree}, d.message)
+		sendToSubtree(unconfirmedSubtree{Unanswered: subtree}, forSubtrees)
 	}
 	for _, sub := range unconfirmed {
 		sendToSubtree(sub, &wire.ServersMessage{Guid: d.message.Guid, App: d.message.App, Recent: []uint64{d.message.Id}})
 	}
 	for id, to := range waiting {
 		calls.Go(func() error {
-			answer, err := d.SendToServer(ctx, id, d.message)
+			answer, err := d.SendToServer(ctx, id, copies[id])
 			mu.Lock()
 			defer mu.Unlock()
-			if err == nil && len(answer.Handled)+len(answer.Failed)+len(answer.Lacking) == 0 {
-				to.gone = true // The node no longer serves the object, or has not yet republished it.
-				return nil
-			}
-			switch {
-			case err == nil:
-				d.add(answer)
-				to.busy = len(answer.Lacking) > 0
-				to.answered = !to.busy
-			case d.Permanent(err):
-				d.counted.Failed++
-				to.answered = true
-			case d.Busy(err):
-				to.busy = true
-				return nil
-			default:
-				return nil
-			}
-			d.unresponsive.record(id, true)
+			d.noteAttempt(to, began, answer, err)
+			d.applyServerAnswer(id, to, answer, err)
 			return nil
 		})
 	}
 	calls.Wait() // always nil
+}
+
+// applyServerAnswer records the result of sending the message to one server.
+func (d *delivery) applyServerAnswer(id idspace.ID, to *recipient, answer *wire.ServersAnswer, err error) {
+	switch {
+	case err == nil && isEmpty(answer):
+		to.gone = true
+		return
+	case err == nil:
+		d.add(answer)
+		to.busy = len(answer.Lacking) > 0
+		to.answered = !to.busy
+	case d.Permanent(err):
+		d.counted.Failed++
+		to.answered = true
+	default:
+		to.busy = to.busy || d.Busy(err)
+		return
+	}
+	d.unresponsive.record(id, true)
 }
 
 // reached returns the number of servers that, according to a, received the message.
@@ -223,21 +268,22 @@ func (d *delivery) applySubtreeAnswer(sub unconfirmedSubtree, answer *wire.Serve
 	}
 }
 
-// noServers reports whether the object has no known live server.
+// noServers reports whether the object has no known server, responsive or not.
 func (d *delivery) noServers() bool {
 	for _, to := range d.servers {
-		if !to.gone {
+		if !to.gone || to.silent {
 			return false
 		}
 	}
 	return !d.multicast && len(d.handled) == 0
 }
 
-// unanswered returns the number of servers and subtrees that may still answer.
+// unanswered returns the number of servers and subtrees that have not confirmed the message.
 func (d *delivery) unanswered() int {
-	waits := len(d.subtrees) + len(d.unconfirmed)
-	for _, to := range d.servers {
-		if to.waits() {
+	waits := len(d.subtrees) + len(d.unconfirmed) + len(d.unreachable)
+	for id, to := range d.servers {
+		_, confirmed := d.handled[wire.ServerRefTo(id)]
+		if !confirmed && (to.waits() || to.silent && !to.answered) {
 			waits++
 		}
 	}

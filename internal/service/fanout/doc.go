@@ -6,8 +6,9 @@
 // the message to the whole overlay instead, and nodes that are not servers ignore it. A subtree is
 // the set of nodes under one ID prefix; multicasts are retried per subtree.
 //
-// Servers deduplicate messages by sender and message ID, so retries are safe. After Send returns,
-// a background repair loop keeps retrying unresponsive servers for a minute.
+// Servers deduplicate messages by sender and message ID, also across restarts (inbox.go), so
+// retries are safe. After Send returns, a background repair loop keeps retrying unresponsive
+// servers, within limits of time and memory (repair.go).
 //
 // Layer 7: the root package imports it.
 package fanout

@@ -2,8 +2,10 @@ package fanout
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -13,62 +15,99 @@ import (
 )
 
 // A repairQueue holds messages that some servers may have missed because they were partitioned or
-// down. The servers receive the messages if they recover within a minute.
+// down. The servers receive the messages if they recover before those expire.
 type repairQueue struct {
-	mu         sync.Mutex
+	added    job.Signal
+	maxBytes int
+
+	mu         sync.Mutex  // also guards the fields of the deliveries
 	deliveries []*delivery // oldest first
-	added      job.Signal
+	bytes      int         // total size of the deliveries
+	draining   map[backlogKey]bool
 }
 
+// A backlogKey identifies the messages to one object that one server lacks.
+type backlogKey struct {
+	server idspace.ID
+	object
+}
+
+type object struct {
+	guid idspace.ID
+	app  string
+}
+
+func (d *delivery) object() object { return object{wire.ID(d.message.Guid), d.message.App} }
+
 const (
-	repairInterval = 2 * time.Second // how often the queue is checked for due messages
-	maxRepairs     = 256             // queue capacity in messages; the oldest are dropped first
-	// maxConcurrentRepairs is the number of messages that are resent concurrently.
-	maxConcurrentRepairs = 16
-	// maxRepairAge is below dedupTTL, so that no server handles a message twice.
-	maxRepairAge = 90 * time.Second
+	// repairInterval is how often a server that lacks messages is tried.
+	repairInterval = 2 * time.Second
+	// deliveryOverhead and recipientOverhead are the memory that a queued message needs in addition to
+	// its payload, in bytes.
+	deliveryOverhead  = 768
+	recipientOverhead = 128
 )
 
-// repairAges are the message ages at which delivery is retried. For a message that was multicast, a
-// retry asks all nodes whether they lack it: at every age if the last attempt was incomplete,
-// otherwise at every second age.
-var repairAges = [...]time.Duration{2 * time.Second, 5 * time.Second, 10 * time.Second, 25 * time.Second, 45 * time.Second, time.Minute}
+// queryAges are the ages of a multicast message at which all nodes are asked whether they lack it:
+// at every age if the last attempt was incomplete, otherwise at every second age. Later queries
+// follow at intervals of lateQueryInterval.
+var queryAges = [...]time.Duration{2 * time.Second, 5 * time.Second, 10 * time.Second, 25 * time.Second, 45 * time.Second}
+
+const lateQueryInterval = 12 * time.Second
 
 // add queues a delivery, unless it needs no repair.
 func (q *repairQueue) add(d *delivery) {
 	if !d.needsRepair() {
 		return
 	}
+	maps.DeleteFunc(d.servers, func(id idspace.ID, to *recipient) bool {
+		_, confirmed := d.handled[wire.ServerRefTo(id)]
+		return to.answered || confirmed
+	})
+	d.handled, d.subtrees, d.unconfirmed = nil, nil, nil
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.deliveries = append(q.deliveries, d)
-	q.deliveries = slices.Delete(q.deliveries, 0, max(0, len(q.deliveries)-maxRepairs))
+	q.resize(d)
 	q.added.Notify()
 }
 
-// needsRepair reports whether a server may still lack the message and retries remain.
+// resize updates the size of a queued delivery, and drops the oldest ones to stay within maxBytes.
+// q.mu must be held.
+func (q *repairQueue) resize(d *delivery) {
+	size := len(d.message.Payload) + deliveryOverhead + recipientOverhead*len(d.servers)
+	q.bytes, d.size = q.bytes+size-d.size, size
+	for q.bytes > q.maxBytes {
+		oldest := q.deliveries[0]
+		q.deliveries[0], q.deliveries = nil, q.deliveries[1:]
+		q.bytes, oldest.expires = q.bytes-oldest.size, time.Time{}
+	}
+}
+
+// needsRepair reports whether a server may still lack the message, and the message has not expired.
 func (d *delivery) needsRepair() bool {
-	switch {
-	case len(d.unreachable) > 0:
-		return true
-	case d.repairs == len(repairAges):
+	if !time.Now().Before(d.expires) {
 		return false
-	case d.multicast:
-		return true
 	}
 	for _, to := range d.servers {
 		if !to.answered {
 			return true
 		}
 	}
-	return false
+	return d.multicast
 }
 
 // prune drops finished and expired deliveries, and returns the remaining ones.
 func (q *repairQueue) prune() []*delivery {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.deliveries = slices.DeleteFunc(q.deliveries, func(d *delivery) bool { return !d.needsRepair() || time.Since(d.began) > maxRepairAge })
+	q.deliveries = slices.DeleteFunc(q.deliveries, func(d *delivery) bool {
+		if d.needsRepair() {
+			return false
+		}
+		q.bytes -= d.size
+		return true
+	})
 	return slices.Clone(q.deliveries)
 }
 
@@ -80,77 +119,142 @@ func (s *Service) repair(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for len(s.repairs.prune()) > 0 && job.Sleep(ctx, repairInterval) {
+		for job.Sleep(ctx, repairInterval) {
 			deliveries := s.repairs.prune()
-			s.findLacking(ctx, deliveries)
-			var calls errgroup.Group
-			calls.SetLimit(maxConcurrentRepairs)
-			for _, d := range slices.Backward(deliveries) { // newest first
-				calls.Go(func() error {
-					d.resend(ctx)
-					return nil
-				})
+			if len(deliveries) == 0 {
+				break
 			}
-			calls.Wait() // always nil
+			s.findLacking(ctx, deliveries)
+			for key, backlog := range s.repairs.takeBacklogs(deliveries) {
+				s.group.Go(func() { s.drain(ctx, key, backlog) })
+			}
 		}
 	}
 }
 
-// due advances d past the entries of repairAges that it has reached. It reports whether a retry is
-// due, and whether that retry should query all nodes.
-func (d *delivery) due() (retry, queryAll bool) {
-	for d.repairs < len(repairAges) && time.Since(d.began) >= repairAges[d.repairs] {
-		retry, queryAll = true, queryAll || d.multicast && (d.incomplete || d.repairs%2 == 0)
+// takeBacklogs returns the messages that each server lacks, oldest first. It omits the backlogs
+// that are already being drained, and marks the others as such.
+func (q *repairQueue) takeBacklogs(deliveries []*delivery) map[backlogKey][]*delivery {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	backlogs := make(map[backlogKey][]*delivery)
+	for _, d := range deliveries {
+		for id, to := range d.servers {
+			if key := (backlogKey{id, d.object()}); !to.answered && !q.draining[key] {
+				backlogs[key] = append(backlogs[key], d)
+			}
+		}
+	}
+	for key := range backlogs {
+		q.draining[key] = true
+	}
+	return backlogs
+}
+
+// drain sends a server its backlog. The first message probes the server, so an unresponsive server
+// costs one message per attempt, however many it has missed.
+func (s *Service) drain(ctx context.Context, key backlogKey, backlog []*delivery) {
+	if s.resend(ctx, key.server, backlog[0]) {
+		var stop atomic.Bool
+		var calls errgroup.Group
+		calls.SetLimit(maxConcurrentSends)
+		for _, d := range backlog[1:] {
+			calls.Go(func() error {
+				if !stop.Load() && !s.resend(ctx, key.server, d) {
+					stop.Store(true)
+				}
+				return nil
+			})
+		}
+		_ = calls.Wait() // always nil
+	}
+	s.repairs.mu.Lock()
+	defer s.repairs.mu.Unlock()
+	delete(s.repairs.draining, key)
+}
+
+// resend sends a message to a server that lacks it. It reports whether to continue with the next.
+func (s *Service) resend(ctx context.Context, id idspace.ID, d *delivery) (ok bool) {
+	s.repairs.mu.Lock()
+	to, began := d.servers[id], time.Now()
+	m := d.copyFor(to)
+	s.repairs.mu.Unlock()
+	if m.KeepMs == 0 {
+		return true // The message has expired.
+	}
+	ctx, cancel := context.WithTimeout(ctx, minRoundTimeout)
+	defer cancel()
+	answer, err := s.node.SendToServer(ctx, id, m)
+	ok = err == nil && !isEmpty(answer) || err != nil && s.node.Permanent(err)
+	if ok {
+		s.unresponsive.record(id, true)
+	}
+	s.repairs.mu.Lock()
+	defer s.repairs.mu.Unlock()
+	d.noteAttempt(to, began, answer, err)
+	to.answered = ok
+	return ok
+}
+
+// due advances d past the query times that it has reached. It reports whether all nodes should be
+// asked for the message now.
+func (d *delivery) due() (query bool) {
+	for {
+		last := min(d.repairs, len(queryAges)-1)
+		if time.Since(d.began) < queryAges[last]+time.Duration(d.repairs-last)*lateQueryInterval {
+			return query
+		}
+		query = query || d.incomplete || d.repairs%2 == 0
 		d.repairs++
 	}
-	return retry, queryAll
 }
 
-// resend sends the message to the servers known to lack it. Servers that do not answer are skipped
-// until the next retry is due.
-func (d *delivery) resend(ctx context.Context) {
-	d.subtrees, d.unconfirmed = nil, nil
-	d.sendPending(ctx, minRoundTimeout)
-	for _, to := range d.servers {
-		to.gone = !to.answered
-	}
-}
-
-// findLacking selects the servers to retry now. For multicast messages it queries the overlay for
-// servers that lack them, with one query per object. Subtrees that did not answer an earlier query
-// are queried again.
+// findLacking queries the overlay for servers that lack multicast messages. One query covers up to
+// wire.MaxServers messages to an object. Subtrees that did not answer an earlier query are queried
+// again.
 func (s *Service) findLacking(ctx context.Context, deliveries []*delivery) {
-	type object struct {
-		guid idspace.ID
-		app  string
-	}
-	about, due := make(map[object][]*delivery), make(map[object]bool)
+	about := make(map[object][]*delivery)
 	for _, d := range deliveries {
-		retry, queryAll := d.due()
-		for _, to := range d.servers {
-			to.gone = to.gone && !retry
-		}
 		if d.multicast {
-			o := object{wire.ID(d.message.Guid), d.message.App}
-			about[o] = append(about[o], d)
-			due[o] = due[o] || queryAll
+			about[d.object()] = append(about[d.object()], d)
 		}
 	}
-	for o, messages := range about {
-		query, subtrees := &wire.ServersMessage{Guid: o.guid[:], App: o.app}, allUnreachable(messages)
-		if due[o] {
-			subtrees = append(subtrees, wholeOverlay()...)
+	var calls errgroup.Group
+	calls.SetLimit(maxConcurrentQueries)
+	for o, all := range about {
+		for messages := range slices.Chunk(all, wire.MaxServers) {
+			calls.Go(func() error {
+				s.queryAbout(ctx, o, messages)
+				return nil
+			})
 		}
-		if len(subtrees) == 0 {
-			continue
-		}
-		for _, d := range messages {
-			query.Recent = append(query.Recent, d.message.Id)
-		}
-		lacking, unreachable := s.querySubtrees(ctx, subtrees, query)
-		for _, d := range messages {
-			d.incomplete, d.unreachable = len(lacking)+len(unreachable) > 0, unreachable
+	}
+	_ = calls.Wait() // always nil
+}
+
+const maxConcurrentQueries = 16
+
+// queryAbout adds the servers that lack any of the given messages to o to their recipients.
+func (s *Service) queryAbout(ctx context.Context, o object, messages []*delivery) {
+	query, subtrees, due := &wire.ServersMessage{Guid: o.guid[:], App: o.app}, allUnreachable(messages), false
+	for _, d := range messages {
+		query.Recent = append(query.Recent, d.message.Id)
+		due = d.due() || due
+	}
+	if due {
+		subtrees = append(subtrees, wholeOverlay()...)
+	}
+	if len(subtrees) == 0 {
+		return
+	}
+	lacking, unreachable := s.querySubtrees(ctx, subtrees, query)
+	s.repairs.mu.Lock()
+	defer s.repairs.mu.Unlock()
+	for _, d := range messages {
+		d.incomplete, d.unreachable = len(lacking)+len(unreachable) > 0, unreachable
+		if d.needsRepair() { // Otherwise it has expired, or has been dropped from the queue.
 			d.addLacking(lacking)
+			s.repairs.resize(d)
 		}
 	}
 }

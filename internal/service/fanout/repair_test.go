@@ -57,14 +57,18 @@ func (h *flakyOverlay) SendToSubtree(_ context.Context, subtree *wire.Unanswered
 	return &wire.ServersAnswer{Lacking: h.server[:]}, nil, nil
 }
 
-func (*flakyOverlay) Permanent(error) bool { return false }
-func (*flakyOverlay) Busy(error) bool      { return false }
+func (*flakyOverlay) Permanent(error) bool   { return false }
+func (*flakyOverlay) Undelivered(error) bool { return true }
+func (*flakyOverlay) Busy(error) bool        { return false }
 
 // A server that only a multicast can reach gets the message exactly once after it recovers.
 func TestRepairReachesRecoveredServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &flakyOverlay{server: idspace.ID{0xab}, until: time.Now().Add(8 * time.Second)}
-		k := NewService(h)
+		k, err := Open(t.Context(), h, Config{RepairTime: time.Minute, RepairBytes: 1 << 20})
+		if err != nil {
+			t.Fatal(err)
+		}
 		k.Start()
 		defer k.Stop()
 		if _, err := k.Send(t.Context(), &wire.ServersMessage{Guid: make([]byte, idspace.Size)}); err != nil {

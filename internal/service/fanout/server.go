@@ -33,46 +33,91 @@ func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (reply *
 	return reply, true
 }
 
+// handlerTimeout bounds the handling of a message. The deadline of one transmission is not used,
+// because the sender's next one may still collect the result.
+const handlerTimeout = 10 * time.Second
+
 // Receive handles m on a server of its object. It calls handle once per message, and answers
-// duplicates from a cache. If m is a query (m.Recent is set), it only reports whether this node
-// lacks one of the listed messages.
-func (s *Service) Receive(ctx context.Context, self, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
+// duplicates with the same result. If m is a query (m.Recent is set), it only reports whether this
+// node lacks one of the listed messages.
+func (s *Service) Receive(ctx context.Context, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
 	if len(m.Recent) > 0 {
-		return s.answerQuery(self, from, m.Recent), nil
+		return s.answerQuery(from, m.Recent), nil
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
 	}
-	answer, _, err := s.answers.Get(ctx, messageKey(from, m.Id), dedupTTL, func(ctx context.Context) (*wire.ServersAnswer, error) {
-		ref := wire.ServerRefTo(self)
-		if handle(ctx) != nil {
-			return &wire.ServersAnswer{Failed: ref[:]}, nil
-		}
-		return &wire.ServersAnswer{Handled: ref[:]}, nil
-	})
-	if errors.Is(err, context.DeadlineExceeded) {
-		// The handler is still running: report that this node is alive, so that the sender retries.
-		return &wire.ServersAnswer{Lacking: self[:]}, nil
+	key := keyOf(from, m.Id)
+	done, err := s.startHandler(key, m, handle)
+	if err != nil {
+		return nil, err
 	}
-	return answer, err
+	if done != nil {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
+	return s.answerOf(s.inbox.outcomeOf(key)), nil
+}
+
+// startHandler runs handle in the background, unless the message has been received before. It
+// returns a channel that is closed when the handler has returned, or nil if it already has.
+func (s *Service) startHandler(key messageKey, m *wire.ServersMessage, handle func(context.Context) error) (<-chan struct{}, error) {
+	if !s.group.Enter() {
+		return nil, ErrStopped
+	}
+	if s.inbox.isFull() {
+		s.inbox.sweep(s.group.Context())
+	}
+	var firstSent time.Time
+	if m.ResentMs > 0 {
+		firstSent = time.Now().Add(-time.Duration(m.ResentMs) * time.Millisecond)
+	}
+	keep := min(time.Duration(m.KeepMs)*time.Millisecond, MaxRepairTime+maxSendTime)
+	expires := minuteOf(time.Now().Add(keep + dedupMargin))
+	isNew, done, err := s.inbox.begin(key, firstSent, expires)
+	if !isNew {
+		s.group.Leave()
+		return done, err
+	}
+	go func() {
+		defer s.group.Leave()
+		s.inbox.put(s.group.Context(), storeKey(expires, key), nil)
+		ctx, cancel := context.WithTimeout(s.group.Context(), handlerTimeout)
+		defer cancel()
+		if handle(ctx) != nil {
+			s.inbox.end(key, failed)
+		} else {
+			s.inbox.end(key, handled)
+		}
+	}()
+	return done, nil
+}
+
+// answerOf returns this node's answer for a message. While the handler is running, the answer shows
+// that this node is alive, and makes the sender ask again.
+func (s *Service) answerOf(o outcome) *wire.ServersAnswer {
+	switch ref := wire.ServerRefTo(s.cfg.Self); o {
+	case handled:
+		return &wire.ServersAnswer{Handled: ref[:]}
+	case failed:
+		return &wire.ServersAnswer{Failed: ref[:]}
+	}
+	return &wire.ServersAnswer{Lacking: s.cfg.Self[:]}
 }
 
 // answerQuery reports whether this node lacks any of the messages ids of the sender from. For a
-// single message that was handled, it repeats the original answer.
-func (s *Service) answerQuery(self, from idspace.ID, ids []uint64) (answer *wire.ServersAnswer) {
+// single message, it repeats the answer to that message.
+func (s *Service) answerQuery(from idspace.ID, ids []uint64) *wire.ServersAnswer {
 	for _, id := range ids {
-		known, done, ok := s.answers.Peek(messageKey(from, id))
-		answer = known
-		if !ok || !done && len(ids) == 1 {
-			return &wire.ServersAnswer{Lacking: self[:]}
+		if o := s.inbox.outcomeOf(keyOf(from, id)); o == unseen || len(ids) == 1 {
+			return s.answerOf(o)
 		}
 	}
-	if len(ids) > 1 {
-		return new(wire.ServersAnswer)
-	}
-	return answer
+	return new(wire.ServersAnswer)
 }
 
 // ErrNoNodes reports that a multicast found no node in a subtree.

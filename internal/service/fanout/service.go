@@ -5,25 +5,43 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-log/v2"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+var logger = log.Logger("tapestry/pub")
 
 // A Service sends messages to all servers of an object, and receives such messages for the
 // applications of this node. It is safe for concurrent use.
 type Service struct {
 	group        *job.Group
 	node         Node
-	answers      *Cache[*wire.ServersAnswer]  // answers already given, by sender and message ID
+	cfg          Config
+	inbox        *inbox
 	last         *lru.Cache[string, audience] // recipients of the last message to each object
 	unresponsive unresponsiveSet
 	repairs      repairQueue
 }
+
+// Config configures a Service.
+type Config struct {
+	Self      idspace.ID
+	Datastore datastore.Batching // nil disables persistence
+	Prefix    string             // of the keys in Datastore
+	// RepairTime is how long after Send has returned a message is offered to servers that lack it,
+	// and RepairBytes limits the memory for such messages.
+	RepairTime  time.Duration
+	RepairBytes int
+}
+
+// MaxRepairTime is the limit of Config.RepairTime.
+const MaxRepairTime = 10 * time.Minute
 
 // Node is a Service's access to the overlay.
 type Node interface {
@@ -41,12 +59,13 @@ type Node interface {
 	Permanent(error) bool
 	// Busy reports whether an error means that this node or a peer is overloaded.
 	Busy(error) bool
+	// Undelivered reports whether an error of SendToServer proves that the message was not delivered.
+	Undelivered(error) bool
 }
 
 const (
-	// A server deduplicates the last dedupSize messages, each for dedupTTL.
-	dedupSize = 1 << 15
-	dedupTTL  = 2 * time.Minute
+	// maxSendTime bounds a call of Send.
+	maxSendTime = time.Minute
 	// The timeout of a delivery round starts at minRoundTimeout and doubles up to maxRoundTimeout.
 	minRoundTimeout = 3 * time.Second
 	maxRoundTimeout = 10 * time.Second
@@ -58,27 +77,35 @@ var (
 	ErrStopped   = errors.New("the node has left")
 )
 
-// NewService returns a Service. Call Start to enable repairs.
-func NewService(n Node) *Service {
+// Open returns a Service that knows the messages received in an earlier run. It does not call n.
+func Open(ctx context.Context, n Node, cfg Config) (*Service, error) {
 	last, err := lru.New[string, audience](maxAudiences)
 	if err != nil {
 		panic(err) // maxAudiences is positive
 	}
-	return &Service{
-		group: job.NewGroup(), node: n, last: last,
-		answers: NewCache[*wire.ServersAnswer](dedupSize),
-		repairs: repairQueue{added: job.NewSignal()},
+	in, err := openInbox(ctx, cfg.Datastore, cfg.Prefix)
+	if err != nil {
+		return nil, err
 	}
+	return &Service{
+		group: job.NewGroup(), node: n, cfg: cfg, last: last, inbox: in,
+		repairs: repairQueue{added: job.NewSignal(), maxBytes: cfg.RepairBytes, draining: make(map[backlogKey]bool)},
+	}, nil
 }
 
-// Start starts the repair loop.
-func (s *Service) Start() { s.group.Go(func() { s.repair(s.group.Context()) }) }
-
-// Stop aborts running calls of Send, and waits for the repair loop and for running handlers.
-func (s *Service) Stop() {
-	s.group.Stop()
-	s.answers.Stop()
+// Start starts the background work.
+func (s *Service) Start() {
+	ctx := s.group.Context()
+	s.group.Go(func() { s.repair(ctx) })
+	s.group.Go(func() {
+		for job.Sleep(ctx, time.Minute) {
+			s.inbox.sweep(ctx)
+		}
+	})
 }
+
+// Stop aborts running calls of Send, and waits for the background work and for running handlers.
+func (s *Service) Stop() { s.group.Stop() }
 
 const (
 	// maxRefBytes limits the server references in a merged answer. Above the limit the answer only
@@ -118,19 +145,18 @@ func readAnswer(packed []byte) *wire.ServersAnswer {
 	return new(wire.ServersAnswer)
 }
 
-func messageKey(from idspace.ID, id uint64) string { return from.String() + strconv.FormatUint(id, 16) }
-
 // Send sends m to all servers of its object, and returns when all have answered or ctx is done. It
 // stops waiting for a server after two rounds. The repair loop then delivers the message to
-// unresponsive servers that recover within a minute.
+// unresponsive servers that recover within Config.RepairTime.
 func (s *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, error) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithTimeout(ctx, maxSendTime)
 	defer cancel()
 	defer context.AfterFunc(s.group.Context(), cancel)()
 	m.Id = rand.Uint64()
 	object := string(m.Guid) + m.App
 	d := &delivery{
 		Node: s.node, unresponsive: &s.unresponsive, message: m, began: time.Now(),
+		expires: time.Now().Add(maxSendTime + s.cfg.RepairTime),
 		servers: make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool),
 	}
 	if last, ok := s.last.Get(object); ok {
@@ -155,9 +181,9 @@ func (s *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, err
 	case !d.listed:
 		return Report{}, context.DeadlineExceeded
 	}
-	d.repairing = true
 	all := d.result()
 	s.last.Add(object, d.audience())
+	d.expires = time.Now().Add(s.cfg.RepairTime)
 	s.repairs.add(d)
 	return all, nil
 }

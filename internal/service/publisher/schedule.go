@@ -30,10 +30,13 @@ type Schedule struct {
 	retryAt time.Time
 	backoff job.Backoff
 	expires map[idspace.ID]time.Time // expiry times of the objects published by PublishOnce
+
+	executing map[idspace.ID]Order // the orders of the current round
+	executed  chan struct{}        // closed at the end of that round
 }
 
 // ScheduleNode is the part of a node that a Schedule uses. Methods with an each parameter call it
-// with the result of every object.
+// with the result of every object. They must not call BeforePublish or its relatives.
 type ScheduleNode interface {
 	// NotProvided returns the objects among gs that the node does not publish, or publishes only on
 	// behalf of guests. It may call Schedule.HasOnce.
@@ -99,14 +102,57 @@ func (s *Schedule) willPublish(g idspace.ID) bool {
 	return ok && o.permanent()
 }
 
-// Keep cancels the expiry of objects that PublishOnce published, because they are now being
-// published permanently.
-func (s *Schedule) Keep(keys []pointers.Key) {
+// BeforePublish must be called before objects are published permanently by a direct call. That call
+// is newer than the Schedule's orders, so their withdrawals and expiries must not undo it.
+// BeforePublish cancels them, and waits for those that are being executed.
+func (s *Schedule) BeforePublish(ctx context.Context, keys []pointers.Key) error {
+	return s.override(ctx, keys, func(o Order) bool { return !o.permanent() })
+}
+
+// AfterPublish must be called after objects have been published permanently by a direct call. It
+// cancels the expiry of those that a concurrent PublishOnce has taken for unpublished.
+func (s *Schedule) AfterPublish(ctx context.Context, keys []pointers.Key) error {
+	return s.override(ctx, keys, func(o Order) bool { return o == PublishOnce })
+}
+
+// BeforeWithdraw is like BeforePublish, for a direct call that withdraws objects.
+func (s *Schedule) BeforeWithdraw(ctx context.Context, keys []pointers.Key) error {
+	return s.override(ctx, keys, func(o Order) bool { return o != Withdraw })
+}
+
+// override cancels the expiries of keys and their conflicting orders.
+func (s *Schedule) override(ctx context.Context, keys []pointers.Key, conflicts func(Order) bool) error {
+	for {
+		executed := s.cancel(keys, conflicts)
+		if executed == nil {
+			return nil
+		}
+		select {
+		case <-executed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// cancel is one step of override. If a conflicting order is being executed, it returns a channel
+// that is closed afterwards.
+func (s *Schedule) cancel(keys []pointers.Key, conflicts func(Order) bool) (executed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := 0; i < len(keys) && len(s.expires) > 0; i++ {
-		delete(s.expires, keys[i].GUID)
+	for i := 0; i < len(keys) && s.started; i++ {
+		g := keys[i].GUID
+		delete(s.expires, g)
+		for _, orders := range [...]map[idspace.ID]Order{s.orders, s.failed} {
+			if o, ok := orders[g]; ok && conflicts(o) {
+				delete(orders, g)
+			}
+		}
+		if o, ok := s.executing[g]; ok && conflicts(o) {
+			executed = s.executed
+		}
 	}
+	return executed
 }
 
 // HasOnce reports whether an object is currently published by PublishOnce.
@@ -202,6 +248,7 @@ func (s *Schedule) due(now time.Time) (orders map[idspace.ID]Order, next time.Ti
 		orders[g] = o
 		delete(s.orders, g)
 	}
+	s.executing, s.executed = orders, make(chan struct{})
 	return orders, next
 }
 
@@ -225,7 +272,7 @@ func (s *Schedule) execute(ctx context.Context, orders map[idspace.ID]Order) {
 	if e := s.node.Withdraw(ctx, byOrder[Withdraw], each); e != nil {
 		err = e
 	}
-	s.keepFailed(orders, failed, err)
+	s.endRound(orders, failed, err)
 }
 
 // toPublish returns the objects to publish permanently and temporarily, and sets the expiry of the
@@ -254,10 +301,12 @@ func (s *Schedule) toPublish(byOrder map[Order][]idspace.ID) (publish, once []id
 	return slices.Concat(publish, byOrder[PublishAgain]), once
 }
 
-// keepFailed saves the failed orders for the next retry, unless newer orders replace them.
-func (s *Schedule) keepFailed(orders map[idspace.ID]Order, failed []idspace.ID, cause error) {
+// endRound saves the failed orders for the next retry, unless newer orders replace them.
+func (s *Schedule) endRound(orders map[idspace.ID]Order, failed []idspace.ID, cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.executing = nil
+	close(s.executed)
 	if len(failed) == 0 {
 		s.backoff.Reset()
 		return

@@ -18,13 +18,23 @@ type datastoreDisk struct {
 	prefix datastore.Key
 }
 
-// OnDatastore returns a Disk that stores its records below prefix in store.
-func OnDatastore(store datastore.Datastore, prefix string) Disk {
-	return datastoreDisk{store, datastore.NewKey(prefix)}
-}
+var encoding = base32.StdEncoding.WithPadding(base32.NoPadding)
 
 func (d datastoreDisk) at(name string) datastore.Key {
-	return d.prefix.ChildString(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString([]byte(name)))
+	return d.prefix.ChildString(encoding.EncodeToString([]byte(name)))
+}
+
+// names returns the names of all registers that have a record.
+func (d datastoreDisk) names(ctx context.Context) (names []string, err error) {
+	for e, err := range datastore.QueryIter(ctx, d.store, query.Query{Prefix: d.prefix.String(), KeysOnly: true}) {
+		if err != nil {
+			return nil, fmt.Errorf("reading %s: %w", d.prefix, err)
+		}
+		if name, err := encoding.DecodeString(datastore.NewKey(e.Key).BaseNamespace()); err == nil {
+			names = append(names, string(name))
+		}
+	}
+	return names, nil
 }
 
 // Load implements Disk.

@@ -12,7 +12,11 @@
 //
 // The member set is part of the state, and changes by joint consensus: first majorities of both the
 // old and the new members accept the change, then the new members continue alone. A proposer that
-// discovers a different member set restarts with that set.
+// discovers a different member set restarts with that set, and one whose members do not respond
+// looks them up again (members.go).
+//
+// A [Member] wraps the Acceptor of a node. It detects through a [Witness] on each neighbor that the
+// node has lost its records, and then abstains until the other members have restored them.
 //
 // Each update has a random ID, and the state lists the most recent IDs, so that an update with an
 // unknown outcome can be retried without being applied twice.

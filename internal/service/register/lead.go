@@ -1,43 +1,55 @@
 package register
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// A claim is the value of a register that is used for leader election.
-type claim struct {
-	Leader idspace.ID `json:"leader"` // zero if there is no leader
-	Fence  uint64     `json:"fence"`  // fencing token, incremented by each new leader
-	Beat   uint64     `json:"beat"`   // incremented by each renewal
+// Elections tracks the candidacies and leaderships of one node, so that the node can end them all.
+// However one of them ends, its claim is released, so that the next leader need not wait for it to
+// expire.
+type Elections struct {
+	self    idspace.ID
+	ctx     context.Context // canceled by Resign
+	cancel  context.CancelFunc
+	running job.Tracker // candidacies and leaderships, until their claims are released
 }
 
-func parseClaim(value []byte) (c claim, err error) {
-	if len(value) == 0 {
-		return c, nil
-	}
-	d := json.NewDecoder(bytes.NewReader(value))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&c); err != nil || c.Fence == 0 {
-		return claim{}, errors.New("the register holds another value: use a dedicated register for leader election")
-	}
-	return c, nil
+// NewElections returns the Elections of the node self.
+func NewElections(self idspace.ID) *Elections {
+	e := &Elections{self: self}
+	e.ctx, e.cancel = context.WithCancel(context.Background())
+	return e
 }
 
-// NamesLeader reports whether value belongs to a register that is used for leader election.
-func NamesLeader(value []byte) bool {
-	c, err := parseClaim(value)
-	return err == nil && c.Fence > 0
+// Resign ends all current and future candidacies and leaderships, and waits until their claims are
+// released.
+func (e *Elections) Resign(ctx context.Context) error {
+	e.cancel()
+	if n := e.running.Wait(ctx); n > 0 {
+		return fmt.Errorf("%d leader leases were not released, and will expire: %w", n, ctx.Err())
+	}
+	return nil
 }
 
 // errTaken reports that another node has replaced the expected claim.
 var errTaken = errors.New("another node leads")
+
+const (
+	// maxPollInterval is how soon a candidate notices that a claim has been released.
+	maxPollInterval = time.Second
+	// minReleaseTimeout is how long the release of a claim is attempted, if the term is shorter.
+	minReleaseTimeout = 10 * time.Second
+)
 
 // A Leadership is a leader lease held by this node.
 type Leadership struct {
@@ -45,49 +57,100 @@ type Leadership struct {
 	leader idspace.ID
 	fence  uint64
 	term   time.Duration
-	until  time.Time // expiry of the lease; accessed by one goroutine at a time
-	stop   func()
-	done   chan struct{}
+	// The claims of this lease have renewal numbers from first to last. first is random, to tell them
+	// from the claims of another candidacy of the same node.
+	first, last uint32
+	until       atomic.Pointer[time.Time] // expiry of the lease
+
+	ctx        context.Context // done when the lease ends
+	end        context.CancelFunc
+	released   chan struct{} // closed when releaseErr is set
+	releaseErr error
 }
 
-// Lead blocks until this node acquires the leader lease, then renews the lease in the background. A
-// candidate takes over only after it has seen the same claim for a whole term, so no other node
-// leads within a term of the last renewal.
-func (r *Register) Lead(ctx context.Context, self idspace.ID, term time.Duration) (*Leadership, error) {
-	var seen claim
-	var since time.Time
-	for {
-		s, err := r.Read(ctx)
-		if err != nil {
-			return nil, err
+// Lead blocks until this node acquires the leader lease of r, then renews the lease in the
+// background. A candidate takes over only after it has seen the same claim for that claim's whole
+// term, so no other node leads within a term of the last renewal.
+func (e *Elections) Lead(ctx context.Context, r *Register, term time.Duration) (*Leadership, error) {
+	task := e.running.Begin()
+	ctx, cancel := job.WithCancelOf(ctx, e.ctx)
+	defer cancel()
+	l, err := e.campaign(ctx, r, term)
+	if l == nil || !r.spawn(func(stopped context.Context) {
+		defer e.running.End(task)
+		if err == nil {
+			l.renewUntilEnd(stopped)
 		}
-		c, err := parseClaim(s.Value)
-		if err != nil {
-			return nil, err
-		}
-		if c != seen || since.IsZero() {
-			seen, since = c, time.Now()
-		}
-		if c.Leader.IsZero() || time.Since(since) >= term {
-			l := &Leadership{r: r, leader: self, fence: c.Fence + 1, term: term, done: make(chan struct{})}
-			err := l.replace(ctx, claim{self, l.fence, 0}, func(current claim) bool { return current == c })
-			if err == nil {
-				err = l.startRenewing()
-			}
-			if err == nil || !errors.Is(err, errTaken) {
-				return l, err
-			}
-		}
-		if !job.Sleep(ctx, term/5) {
-			return nil, ctx.Err()
+		l.release(stopped)
+	}) {
+		e.running.End(task)
+		if l != nil {
+			l.end()
+			return nil, ErrStopped
 		}
 	}
+	switch {
+	case err == nil:
+		return l, nil
+	case e.ctx.Err() != nil:
+		return nil, ErrStopped
+	}
+	return nil, err
 }
 
-// replace sets the claim to next if expected accepts the current claim, and extends the lease. The
-// new term is measured from before the request, so the lease expires here first.
-func (l *Leadership) replace(ctx context.Context, next claim, expected func(claim) bool) error {
+// campaign acquires the lease. If it fails after it may have written a claim, it returns both the
+// Leadership and the error.
+func (e *Elections) campaign(ctx context.Context, r *Register, term time.Duration) (*Leadership, error) {
+	for ctx.Err() == nil {
+		c, unchanged, err := r.readClaim(ctx)
+		if err != nil {
+			return nil, err
+		}
+		theirs := cmp.Or(c.term(), term)
+		if c.Leader.IsZero() || unchanged >= theirs {
+			l := &Leadership{r: r, leader: e.self, fence: c.Fence + 1, term: term, first: rand.Uint32(), released: make(chan struct{})}
+			l.last = l.first
+			l.ctx, l.end = context.WithCancel(e.ctx)
+			if err := l.acquire(ctx, c); !errors.Is(err, errTaken) {
+				return l, err
+			}
+			l.end()
+		}
+		job.Sleep(ctx, min(max(theirs/5, 20*time.Millisecond), maxPollInterval))
+	}
+	return nil, ctx.Err()
+}
+
+// acquire replaces the claim old. If that takes longer than a term, it renews the lease at once.
+func (l *Leadership) acquire(ctx context.Context, old claim) error {
+	err := l.extend(ctx, func(current claim) bool { return current == old })
+	if err == nil && l.expired() {
+		err = l.renew(ctx)
+	}
+	if err == nil && l.expired() {
+		err = fmt.Errorf("the members take longer to respond than the term of %v", l.term)
+	}
+	return err
+}
+
+func (l *Leadership) renew(ctx context.Context) error {
+	l.last++
+	return l.extend(ctx, l.mine)
+}
+
+// extend writes this lease's claim if expected accepts the current one. The new term is measured
+// from before the request, so the lease expires here first.
+func (l *Leadership) extend(ctx context.Context, expected func(claim) bool) error {
 	until := time.Now().Add(l.term)
+	err := l.replace(ctx, claim{l.leader, l.fence, beatOf(l.term, l.last)}, expected)
+	if err == nil {
+		l.until.Store(&until)
+	}
+	return err
+}
+
+// replace sets the claim to next if expected accepts the current claim.
+func (l *Leadership) replace(ctx context.Context, next claim, expected func(claim) bool) error {
 	_, err := l.r.Update(ctx, func(value []byte) ([]byte, error) {
 		current, err := parseClaim(value)
 		if err == nil && !expected(current) {
@@ -98,54 +161,63 @@ func (l *Leadership) replace(ctx context.Context, next claim, expected func(clai
 		}
 		return json.Marshal(next)
 	})
-	if err == nil {
-		l.until = until
-	}
 	return err
 }
 
-// mine reports whether a claim belongs to this lease, ignoring renewals.
+// mine reports whether a claim belongs to this lease.
 func (l *Leadership) mine(current claim) bool {
-	return current.Leader == l.leader && current.Fence == l.fence
+	return current.Leader == l.leader && current.Fence == l.fence && uint32(current.Beat)-l.first <= l.last-l.first
 }
 
-// startRenewing renews the lease in the background until it is lost or resigned.
-func (l *Leadership) startRenewing() error {
-	resigned, resign := context.WithCancel(context.Background())
-	l.stop = resign
-	if !l.r.spawn(func(ctx context.Context) {
-		defer close(l.done)
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer context.AfterFunc(resigned, cancel)()
-		for beat := uint64(1); job.Sleep(ctx, min(l.term/3, time.Until(l.until))); beat++ {
-			within, cancel := context.WithDeadline(ctx, l.until)
-			err := l.replace(within, claim{l.leader, l.fence, beat}, l.mine)
-			cancel()
-			if err != nil {
-				return
-			}
+func (l *Leadership) expired() bool { return !time.Now().Before(*l.until.Load()) }
+
+// renewUntilEnd renews the lease until it is lost or resigned, or the node stops.
+func (l *Leadership) renewUntilEnd(stopped context.Context) {
+	defer context.AfterFunc(stopped, l.end)()
+	for job.Sleep(l.ctx, min(l.term/3, time.Until(*l.until.Load())/2)) {
+		within, cancel := context.WithDeadline(l.ctx, *l.until.Load())
+		err := l.renew(within)
+		cancel()
+		if err != nil {
+			return
 		}
-	}) {
-		return ErrStopped
 	}
-	return nil
+}
+
+// release ends the lease and removes its claim, unless another node has replaced that already.
+func (l *Leadership) release(stopped context.Context) {
+	defer close(l.released)
+	l.end()
+	ctx, cancel := context.WithTimeout(stopped, max(l.term, minReleaseTimeout))
+	defer cancel()
+	switch err := l.replace(ctx, claim{Fence: l.fence}, l.mine); {
+	case err != nil && stopped.Err() != nil:
+		l.releaseErr = ErrStopped
+	case !errors.Is(err, errTaken):
+		l.releaseErr = err
+	}
 }
 
 // Fence returns the fencing token, which increases with each leader. Recipients of a leader's
 // commands can reject tokens lower than the highest that they have seen.
 func (l *Leadership) Fence() uint64 { return l.fence }
 
-// Done returns a channel that is closed when the lease ends.
-func (l *Leadership) Done() <-chan struct{} { return l.done }
-
-// Resign releases the lease, so that another node can take over immediately.
-func (l *Leadership) Resign(ctx context.Context) error {
-	l.stop()
-	<-l.done
-	err := l.replace(ctx, claim{Fence: l.fence}, l.mine)
-	if errors.Is(err, errTaken) {
-		return nil // The lease had already been lost.
+// Context returns a context that is canceled when the lease ends.
+func (l *Leadership) Context() context.Context {
+	if l.expired() { // After a pause of the process, the caller may run before the timers do.
+		l.end()
 	}
-	return err
+	return l.ctx
+}
+
+// Resign ends the lease, and waits until another node can take over. If ctx is done first, the
+// release continues in the background.
+func (l *Leadership) Resign(ctx context.Context) error {
+	l.end()
+	select {
+	case <-l.released:
+		return l.releaseErr
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", ErrIndeterminate, ctx.Err())
+	}
 }

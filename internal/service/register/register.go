@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -42,6 +43,11 @@ type Register struct {
 	spawn    SpawnFunc
 	isQuorum func(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool // majorities, unless a test overrides it
 
+	discover    DiscoverFunc // nil if the members cannot be looked up
+	discovering atomic.Bool
+	hints       chan *wire.RegisterRecord // records found by discover, for the next round
+	observed    observedClaim
+
 	turn     chan struct{}       // mutex that serializes calls
 	known    *wire.RegisterState // state with the highest ballot seen, or nil
 	ballot   *wire.Ballot        // ballot of known
@@ -60,6 +66,7 @@ type SpawnFunc func(func(context.Context)) bool
 // exist yet.
 func New(name string, members []idspace.ID, send SendFunc, spawn SpawnFunc) *Register {
 	r := &Register{name: name, by: make([]byte, idspace.Size), initial: members, send: send, spawn: spawn, isQuorum: majorities, turn: make(chan struct{}, 1)}
+	r.hints = make(chan *wire.RegisterRecord, 2*wire.MaxMembers)
 	for i := range r.by {
 		r.by[i] = byte(rand.Uint32())
 	}
@@ -94,22 +101,6 @@ func (r *Register) Update(ctx context.Context, f func(old []byte) ([]byte, error
 		}
 		return err
 	})
-}
-
-// SetMembers replaces the members of the register.
-func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
-	if err := r.lock(ctx); err != nil {
-		return err
-	}
-	defer r.unlock()
-	_, err := r.update(ctx, func(s *wire.RegisterState) error {
-		s.Next = wire.PackIDs(members)
-		return nil
-	})
-	if err == nil { // A second, empty update completes the transition to the new members.
-		_, err = r.update(ctx, func(*wire.RegisterState) error { return nil })
-	}
-	return err
 }
 
 func (r *Register) lock(ctx context.Context) error {
@@ -155,43 +146,65 @@ var errAlreadyApplied = errors.New("update already applied")
 
 // change runs CASPaxos rounds until a quorum accepts the state that edit produces.
 func (r *Register) change(ctx context.Context, edit func(*wire.RegisterState) error) (*wire.RegisterState, error) {
+	c := pendingChange{Register: r, edit: edit}
 	for try := 0; ; try++ {
-		before, ballot, err := r.prepare(ctx)
-		if try == 0 && errors.Is(err, ErrNoQuorum) {
-			return nil, err
-		}
-		if err == nil && len(before.Next) > 0 && ballot != r.committedBallot {
-			// Commit the pending membership change first: the new members may act alone only once a majority
-			// of the old members has accepted it.
-			if err = r.accept(ctx, ballot, before, before); err == nil {
-				continue
-			}
-		} else if err == nil {
-			after := proto.CloneOf(before)
-			if err := edit(after); errors.Is(err, errAlreadyApplied) {
-				after = before // The state may not be committed yet, so run the accept round anyway.
-			} else if err != nil {
-				// The error may be based on a stale state. Return it only after confirming that state, or if
-				// the register does not exist yet.
-				if r.known == nil || errors.Is(err, ErrIndeterminate) || r.accept(ctx, ballot, before, before) == nil {
-					return nil, err
-				}
-				if !backOff(ctx, try) {
-					return nil, fmt.Errorf("%w: %w", ErrIndeterminate, err)
-				}
-				continue
-			}
-			if err = r.accept(ctx, ballot, before, after); err == nil {
-				return after, nil
-			}
-		}
-		if errors.Is(err, ErrStopped) {
+		after, final, err := c.round(ctx)
+		switch {
+		case final:
+			return after, err
+		case err == nil:
+			continue
+		case errors.Is(err, ErrStopped) && c.proposed:
+			return nil, fmt.Errorf("%w: %w", ErrIndeterminate, ErrStopped)
+		case errors.Is(err, ErrStopped):
 			return nil, ErrStopped
+		case !errors.Is(err, errPreempted):
+			r.rediscover()
+		}
+		if try == 0 && !c.proposed && errors.Is(err, ErrNoQuorum) {
+			return nil, err
 		}
 		if !backOff(ctx, try) {
 			return nil, fmt.Errorf("%w: %w", ErrIndeterminate, err)
 		}
 	}
+}
+
+// A pendingChange is the state of one call of change.
+type pendingChange struct {
+	*Register
+	edit     func(*wire.RegisterState) error
+	proposed bool // an edited state has been sent, so it may be chosen even if its round has failed
+}
+
+// round runs one round of the protocol. Unless final is set, another round must follow.
+func (c *pendingChange) round(ctx context.Context) (after *wire.RegisterState, final bool, err error) {
+	before, ballot, err := c.prepare(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	if len(before.Next) > 0 && ballot != c.committedBallot {
+		// Commit the pending membership change first: the new members may act alone only once a majority
+		// of the old members has accepted it.
+		return nil, false, c.accept(ctx, ballot, before, before)
+	}
+	after = proto.CloneOf(before)
+	switch rejected := c.edit(after); {
+	case errors.Is(rejected, errAlreadyApplied):
+		after = before // The state may not be committed yet, so run the accept round anyway.
+	case errors.Is(rejected, ErrIndeterminate), rejected != nil && c.known == nil && !c.proposed:
+		return nil, true, rejected
+	case rejected != nil:
+		// The error may be based on a stale state, so confirm that state first. This also rules out that
+		// an earlier round's proposal is chosen later.
+		if err := c.accept(ctx, ballot, before, before); err != nil {
+			return nil, false, err
+		}
+		return nil, true, rejected
+	}
+	c.proposed = true
+	err = c.accept(ctx, ballot, before, after)
+	return after, err == nil, err
 }
 
 // backOff sleeps before a retry, and reports whether ctx is still live. The delay is random, so
@@ -242,7 +255,7 @@ func (r *Register) accept(ctx context.Context, ballot *wire.Ballot, before, afte
 func (r *Register) Learn(m *wire.RegisterRecord) {
 	r.highest = max(r.highest, m.GetPromised().GetNumber())
 	if m.State != nil && compare(m.Accepted, r.ballot) > 0 {
-		r.known, r.ballot = m.State, m.Accepted
+		r.known, r.ballot, r.promised = m.State, m.Accepted, nil
 	}
 }
 
@@ -260,158 +273,4 @@ func (r *Register) memberSets(s *wire.RegisterState) [][]idspace.ID {
 
 func sameSets(a, b [][]idspace.ID) bool {
 	return slices.EqualFunc(a, b, func(x, y []idspace.ID) bool { return slices.Equal(x, y) })
-}
-
-// A response is one member's reply or error.
-type response struct {
-	member idspace.ID
-	reply  *wire.RegisterReply
-	err    error
-}
-
-// poll sends q to all members of sets. It returns nil once a majority of each set has agreed.
-func (r *Register) poll(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest) error {
-	answers, waiting := r.broadcast(ctx, sets, q)
-	// A member is eligible unless it has returned ErrUnfit.
-	agreed, eligible := make(map[idspace.ID]bool), make(map[idspace.ID]bool)
-	for _, member := range slices.Concat(sets...) {
-		eligible[member] = true
-	}
-	var errs []error
-	began, giveUp := time.Now(), (<-chan time.Time)(nil)
-	for ; waiting > 0; waiting-- {
-		select {
-		case <-giveUp:
-			return errors.Join(errs...)
-		case a := <-answers:
-			if a.err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", a.member.Short(), a.err))
-				eligible[a.member] = !errors.Is(a.err, ErrUnfit)
-				if !r.isQuorum(sets, eligible) {
-					return fmt.Errorf("%w: %w", ErrNoQuorum, errors.Join(errs...))
-				}
-				continue
-			}
-			r.Learn(a.reply.Record)
-			if a.reply.Refused {
-				errs = append(errs, fmt.Errorf("%s: ballot preempted by another proposer", a.member.Short()))
-				if giveUp == nil {
-					// Do not wait long for unresponsive members: the next ballot may succeed without them.
-					giveUp = time.After(stragglerTimeout(began))
-				}
-				continue
-			}
-			agreed[a.member] = true
-			if r.isQuorum(sets, agreed) {
-				return nil
-			}
-		case <-ctx.Done():
-			return errors.Join(append(errs, ctx.Err())...)
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// broadcast sends q once to each distinct member of sets, and returns the number of members. The
-// requests continue after the caller returns, so that slow members also receive q.
-func (r *Register) broadcast(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest) (answers <-chan response, members int) {
-	all := slices.Concat(sets...)
-	slices.SortFunc(all, idspace.Compare)
-	all = slices.Compact(all)
-	to := make(chan response, len(all))
-	for _, member := range all {
-		if !r.spawn(func(stopped context.Context) {
-			within, cancel := detached(ctx)
-			defer cancel()
-			defer context.AfterFunc(stopped, cancel)()
-			reply, err := r.send(within, member, q)
-			if stopped.Err() != nil {
-				err = ErrStopped
-			}
-			to <- response{member, reply, err}
-		}) {
-			to <- response{member: member, err: ErrStopped}
-		}
-	}
-	return to, len(all)
-}
-
-// detached returns a context that has ctx's deadline but ignores its cancellation.
-func detached(ctx context.Context) (context.Context, context.CancelFunc) {
-	if until, ok := ctx.Deadline(); ok {
-		return context.WithDeadline(context.WithoutCancel(ctx), until)
-	}
-	return context.WithCancel(context.WithoutCancel(ctx))
-}
-
-// majorities reports whether agreed includes a majority of each set.
-func majorities(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool {
-	for _, list := range sets {
-		n := 0
-		for _, member := range list {
-			if agreed[member] {
-				n++
-			}
-		}
-		if 2*n <= len(list) {
-			return false
-		}
-	}
-	return true
-}
-
-// fastRead reads the members' records without starting a ballot. It returns the state if a quorum
-// has accepted the same ballot, and nil otherwise.
-func (r *Register) fastRead(ctx context.Context) *wire.RegisterState {
-	sets := r.memberSets(r.known)
-	answers, waiting := r.broadcast(ctx, sets, &wire.RegisterRequest{Name: r.name})
-	records, replied := make(map[idspace.ID]*wire.RegisterRecord), make(map[idspace.ID]bool)
-	began, giveUp := time.Now(), (<-chan time.Time)(nil)
-	for ; waiting > 0; waiting-- {
-		select {
-		case a := <-answers:
-			if a.err == nil {
-				records[a.member], replied[a.member] = a.reply.Record, true
-			}
-		case <-giveUp:
-			return nil
-		case <-ctx.Done():
-			return nil
-		}
-		if s := r.committed(records); s != nil {
-			return s
-		}
-		if giveUp == nil && r.isQuorum(sets, replied) {
-			// A quorum has replied but disagrees. Wait only briefly, because the other members may be dead.
-			giveUp = time.After(stragglerTimeout(began))
-		}
-	}
-	return nil
-}
-
-// stragglerTimeout returns how long to wait for further members when the replies so far are
-// inconclusive: twice the time elapsed, and at least 10 ms.
-func stragglerTimeout(began time.Time) time.Duration {
-	return max(2*time.Since(began), 10*time.Millisecond)
-}
-
-// committed returns the newest state in records if a quorum has accepted it, and nil otherwise.
-func (r *Register) committed(records map[idspace.ID]*wire.RegisterRecord) *wire.RegisterState {
-	var latest *wire.RegisterRecord
-	for _, record := range records { // unordered: finds the maximum
-		if latest == nil || compare(record.Accepted, latest.Accepted) > 0 {
-			latest = record
-		}
-	}
-	same := make(map[idspace.ID]bool)
-	for member, record := range records { // unordered: fills a map
-		same[member] = compare(record.Accepted, latest.Accepted) == 0
-	}
-	switch {
-	case !r.isQuorum(r.memberSets(latest.GetState()), same):
-		return nil
-	case latest.State == nil:
-		return &wire.RegisterState{Members: wire.PackIDs(r.initial)}
-	}
-	return latest.State
 }

@@ -1,12 +1,25 @@
-// Package values stores self-validating values at the roots of their keys: IPNS records, public
-// keys (docs/protocol/extensions.md §7.7) and the merged values of Node.MergeValue.
+// Package values stores values at the roots of their keys: IPNS records and public keys
+// (docs/protocol/extensions.md §7.7), and the merged values of Node.MergeValue and Node.Counter
+// (§7.11).
 //
-// The [Store] holds the values that this node is responsible for. The [Service] performs quorum
-// reads and writes with read repair, and replicates stored values to the successors of their roots.
+//	store.go       the values that this node holds
+//	answer.go      requests of other nodes
+//	catch_up.go    a new root consults the nodes that were responsible before
+//	replicate.go   keeps each stored value at its roots and their successors
+//	handover.go    passes the values on before this node leaves
+//	quorum.go      reads and writes at a quorum of roots, with read repair
+//	merged.go      reads and updates of merged values; merge.go merges them and limits their size
+//	writers.go     this node's persistent identity as a writer
+//	counter.go     a counter, as a merged value
+//	pages.go       transfers values that do not fit in one message
 //
-// Invariants: every stored value was valid on arrival, and is the best (or the merge) of the values
-// received for its key. The Store stays within its [Limits]. A neighbor can add a value only while
-// its values take no more space than remains free. With a datastore, values survive a restart.
+// Invariants:
+//   - Every stored value was valid on arrival, and is the best (or the merge) of the values
+//     received for its key. With a datastore, it is durable before it is acknowledged.
+//   - The Store stays within its [Limits]. A neighbor can add a value only while its values take no
+//     more space than remains free.
+//   - A merged value with the clock (writer, n) includes the writer's updates up to n.
+//   - Copying a value never extends its lifetime; only a write does.
 //
 // Layer 7: the root package imports it.
 package values

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"google.golang.org/protobuf/proto"
 )
 
 // Merges is the validator for merged values, which are state-based CRDTs with a vector clock. A
@@ -16,7 +17,22 @@ import (
 type Merges struct {
 	// Of returns the merge function of an application, or nil if this node has none.
 	Of func(app string) func(values [][]byte) ([]byte, error)
+	// Weight returns how many bytes of an application's value count against MaxWeight.
+	Weight func(app string, value []byte) int
 }
+
+// The limits on updates of a merged value. They apply only before an update is acknowledged, so a
+// value can exceed them when updates from the sides of a partition are merged.
+const (
+	// MaxWeight limits the weight of a value, which is its size without tombstones.
+	MaxWeight = 8 << 10
+	// maxSizeToAdd limits the size, tombstones included, after an update that adds weight.
+	maxSizeToAdd = 32 << 10
+	// maxSizeToGrow limits the size after an update that neither adds nor removes weight.
+	maxSizeToGrow = 256 << 10
+	// MaxWriters limits the number of writers.
+	MaxWriters = 1024
+)
 
 // MergeSpace is the key namespace of merged values.
 const MergeSpace = "merge"
@@ -79,12 +95,24 @@ func (m Merges) Merge(a, b []byte) ([]byte, error) {
 	return wire.Pack(both), nil
 }
 
-// Add merges delta into seen, and advances the clock to by. Merge cannot do this, because it would
+// mergeValues is like Merge, but either value may be empty. The result is as old as the younger.
+func (m Merges) mergeValues(a, b Value) (Value, error) {
+	if len(b.Bytes) == 0 {
+		return a, nil
+	}
+	both, err := m.Merge(a.Bytes, b.Bytes)
+	if len(a.Bytes) > 0 && a.Put.After(b.Put) {
+		b.Put = a.Put
+	}
+	return Value{Bytes: both, Put: b.Put}, err
+}
+
+// add merges delta into base, and advances the clock to by. Merge cannot do this, because it would
 // take the newer clock to mean that delta already includes the writer's earlier updates.
-func (m Merges) Add(seen *wire.MergedValue, delta []byte, by *wire.Clock) (*wire.MergedValue, error) {
-	own := &wire.MergedValue{App: seen.App, Value: delta, Clocks: []*wire.Clock{by}}
-	if len(seen.Clocks) > 0 {
-		return m.both(seen, own)
+func (m Merges) add(base *wire.MergedValue, delta []byte, by *wire.Clock) (*wire.MergedValue, error) {
+	own := &wire.MergedValue{App: base.App, Value: delta, Clocks: []*wire.Clock{by}}
+	if len(base.Clocks) > 0 {
+		return m.both(base, own)
 	}
 	_, err := m.both(own, own) // Reject a first update that other nodes could never merge.
 	return own, err
@@ -99,10 +127,64 @@ func (m Merges) both(a, b *wire.MergedValue) (both *wire.MergedValue, err error)
 	if both.Value, err = merge([][]byte{a.Value, b.Value}); err != nil {
 		return nil, err
 	}
-	if len(both.Value) > 8<<10 || len(both.Clocks) > 256 {
-		return nil, fmt.Errorf("%w: %d bytes by %d writers, at most %d and %d allowed", ErrNoRoom, len(both.Value), len(both.Clocks), 8<<10, 256)
+	if size := proto.Size(both); size > wire.MaxMergedValue || len(both.Clocks) > wire.MaxClocks {
+		return nil, fmt.Errorf("%w: %d bytes by %d writers cannot be stored", ErrNoRoom, size, len(both.Clocks))
 	}
 	return both, nil
+}
+
+func (m Merges) weight(v *wire.MergedValue) int {
+	if len(v.Value) == 0 {
+		return 0
+	}
+	return m.Weight(v.App, v.Value)
+}
+
+// checkUpdate applies the limits to an update that turns before into after. An update that removes
+// weight always fits. adds reports whether the update adds weight; the roots must then check it
+// again, because before may lack the updates of other writers.
+func (m Merges) checkUpdate(before, after *wire.MergedValue) (adds bool, err error) {
+	from, to := m.weight(before), m.weight(after)
+	switch {
+	case to < from:
+	case len(after.Clocks) > max(len(before.Clocks), MaxWriters):
+		err = fmt.Errorf("%w: it has %d writers already", ErrNoRoom, len(before.Clocks))
+	case to > from:
+		err = checkSize(to, len(after.Value), maxSizeToAdd)
+	case len(after.Value) > len(before.Value):
+		err = checkSize(0, len(after.Value), maxSizeToGrow)
+	}
+	return to > from, err
+}
+
+// checkStored applies the size limits to an update at a root, which turns the encoded value before
+// into after.
+func (m Merges) checkStored(before, after []byte) error {
+	if len(after) <= MaxWeight {
+		return nil
+	}
+	from, err := wire.Unpack(before, new(wire.MergedValue))
+	if err != nil {
+		return err
+	}
+	to, err := wire.Unpack(after, new(wire.MergedValue))
+	if err != nil {
+		return err
+	}
+	if weight := m.weight(to); weight > m.weight(from) {
+		return checkSize(weight, len(to.Value), maxSizeToAdd)
+	}
+	return nil
+}
+
+func checkSize(weight, size, maxSize int) error {
+	switch {
+	case weight > MaxWeight:
+		return fmt.Errorf("%w: %d bytes, at most %d allowed", ErrNoRoom, weight, MaxWeight)
+	case size > maxSize:
+		return fmt.Errorf("%w: %d bytes with its tombstones, at most %d allowed", ErrNoRoom, size, maxSize)
+	}
+	return nil
 }
 
 // Covers reports whether the vector clock a includes every update in b.

@@ -8,25 +8,31 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Errors returned by Put and Search, in addition to the errors of the roots and of the context.
+// Errors returned by reads and writes, in addition to the errors of the roots and of the context.
 var (
 	ErrOutdated = errors.New("a better value is already stored")
 	ErrNotFound = errors.New("no value for the key")
 	ErrStopped  = errors.New("value service stopped")
+	// ErrFewRoots means that the result is unknown. A write may still take effect.
+	ErrFewRoots = errors.New("too few roots replied")
 )
+
+var errUnsure = fmt.Errorf("%w: the others may not have received the value yet", ErrFewRoots)
 
 // Put sends a value to all roots of key, and returns once acks of them have stored it. It returns
 // ErrOutdated if a root has a better value. ctx must have a deadline.
 func (s *Service) Put(ctx context.Context, key string, value []byte, acks int) error {
 	var errs []error
-	replies := s.queryRoots(ctx, key, Value{Bytes: value, Put: time.Now()})
+	replies := s.queryRoots(ctx, &wire.ValueRequest{Key: []byte(key), Value: value})
 	stored, roots := 0, cap(replies)
 	for range roots {
 		select {
 		case r := <-replies:
-			if r.err == nil && s.Store.Better(key, r.Bytes, value) {
+			if r.err == nil && s.store.Better(key, r.Bytes, value) {
 				return ErrOutdated
 			}
 			errs = append(errs, r.err)
@@ -49,66 +55,105 @@ func (s *Service) Put(ctx context.Context, key string, value []byte, acks int) e
 // replies. best may be empty. ctx must have a deadline.
 //
 // Search ends when it has a value and a majority of the roots has replied, or when yield returns
-// false. It returns ErrNotFound if a majority has replied and there is no value.
+// false. It returns ErrNotFound if a majority is sure that there is no value.
 func (s *Service) Search(ctx context.Context, key string, best Value, yield func([]byte) bool) error {
-	var replies []rootReply
-	var errs []error
-	pending := s.queryRoots(ctx, key, Value{})
-	roots := cap(pending)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	quorum := len(s.node.Salted(key))/2 + 1
+	replies, err := s.read(ctx, key, quorum, func(v Value) (found bool, err error) {
+		if ctx.Err() == nil && s.store.Better(key, v.Bytes, best.Bytes) {
+			best = v
+			if !yield(best.Bytes) {
+				cancel()
+			}
+		}
+		return len(best.Bytes) > 0, nil
+	})
+	switch {
+	case errors.Is(err, ErrStopped):
+		return err
+	case len(best.Bytes) > 0:
+		s.readRepair(key, best, replies)
+		return nil
+	case err != nil:
+		return err
+	}
+	return ErrNotFound
+}
+
+// lastRootsTimeout is how long a read that has found nothing at a quorum of the roots waits for the
+// others. One of them may have the only surviving copy.
+const lastRootsTimeout = 3 * time.Second
+
+// read queries the roots of key and passes each reply to add, which reports whether a value has
+// been found so far. read returns the replies that add has accepted. The error is nil if a quorum
+// has replied and either a value was found, or a quorum is sure that there is none.
+func (s *Service) read(ctx context.Context, key string, quorum int, add func(Value) (found bool, err error)) (replies []rootReply, _ error) {
+	pending := s.queryRoots(ctx, &wire.ValueRequest{Key: []byte(key)})
+	errs, sure, found := []error{ErrFewRoots}, 0, false
+	var timeout <-chan time.Time
 collect:
-	for i := 0; i < roots && (len(best.Bytes) == 0 || len(replies) <= roots/2); i++ {
+	for i := 0; i < cap(pending) && !(found && sure >= quorum); i++ {
 		select {
 		case r := <-pending:
+			if r.err == nil {
+				found, r.err = add(r.Value)
+			}
 			if r.err != nil {
 				errs = append(errs, r.err)
 				continue
 			}
 			replies = append(replies, r)
-			if s.Store.Better(key, r.Bytes, best.Bytes) {
-				best = r.Value
-				if !yield(best.Bytes) {
-					return nil
-				}
+			if !r.unsure {
+				sure++
 			}
+			if len(replies) == quorum {
+				timeout = time.After(lastRootsTimeout)
+			}
+		case <-timeout:
+			break collect
 		case <-ctx.Done():
 			errs = append(errs, ctx.Err())
 			break collect
 		case <-s.group.Done():
-			return ErrStopped
+			return nil, ErrStopped
 		}
 	}
 	switch {
-	case len(best.Bytes) > 0:
-		s.readRepair(key, best, replies)
-		return nil
-	case len(replies) > roots/2:
-		return ErrNotFound
+	case len(replies) < quorum:
+		return replies, errors.Join(errs...)
+	case !found && sure < quorum:
+		return replies, errUnsure
 	}
-	return errors.Join(errs...)
+	return replies, nil
 }
 
 // A rootReply is the result of querying one root.
 type rootReply struct {
 	Value             // empty if the root has no value, or the same value as the request
+	unsure bool       // a value may exist that the root has not received yet
 	salted idspace.ID // the salted key that the query was routed to
 	err    error
 }
 
-// queryRoots queries all roots of key concurrently. If v is not empty, the roots also store it. The
-// returned channel has one buffer slot per root. The queries run until ctx's deadline even if ctx
-// is canceled, so that a write still reaches all roots after a quorum has replied.
-func (s *Service) queryRoots(ctx context.Context, key string, v Value) <-chan rootReply {
-	request, keys := requestOf(key, v), s.node.Salted(key)
+// queryRoots sends a request to all roots of its key concurrently. The returned channel has one
+// buffer slot per root. The queries run until ctx's deadline even if ctx is canceled, so that a
+// write still reaches all roots after a quorum has replied.
+func (s *Service) queryRoots(ctx context.Context, request *wire.ValueRequest) <-chan rootReply {
+	keys := s.node.Salted(string(request.Key))
 	replies := make(chan rootReply, len(keys))
+	if ctx.Err() != nil {
+		return replies
+	}
 	deadline, _ := ctx.Deadline()
 	for _, salted := range keys {
 		s.group.Go(func() {
 			ctx, cancel := context.WithDeadline(s.group.Context(), deadline)
 			defer cancel()
-			m, err := s.node.QueryRoot(ctx, salted, request)
+			m, err := s.queryRoot(ctx, salted, request)
 			r := rootReply{salted: salted, err: err}
 			if err == nil {
-				r.Value = Value{Bytes: m.Value, Put: time.Now().Add(-time.Duration(m.AgeS) * time.Second)}
+				r.Value, r.unsure = Value{Bytes: m.Value, Put: putTime(m.AgeS)}, m.Unsure
 			}
 			replies <- r
 		})
@@ -116,11 +161,27 @@ func (s *Service) queryRoots(ctx context.Context, key string, v Value) <-chan ro
 	return replies
 }
 
+// queryRoot sends a request to one root. It retries while the root is leaving or overloaded.
+func (s *Service) queryRoot(ctx context.Context, salted idspace.ID, request *wire.ValueRequest) (*wire.ValueReply, error) {
+	backoff := job.Backoff{Min: 25 * time.Millisecond, Max: 400 * time.Millisecond}
+	for {
+		m, err := s.askRoot(ctx, salted, request)
+		temporary := isRemote(err, errLeaving) || isRemote(err, errNoPage) || s.node.Busy(err)
+		if !temporary || !job.Sleep(ctx, job.Jitter(backoff.Next())) {
+			return m, err
+		}
+	}
+}
+
 // readRepair sends best, in the background, to the roots that replied with another value or none.
 func (s *Service) readRepair(key string, best Value, replies []rootReply) {
 	for _, r := range replies {
 		if !bytes.Equal(r.Bytes, best.Bytes) {
-			s.group.Go(func() { s.sendToRoot(s.group.Context(), r.salted, key, best) })
+			s.group.Go(func() {
+				ctx, cancel := context.WithTimeout(s.group.Context(), sendTimeout)
+				defer cancel()
+				_, _ = s.askRoot(ctx, r.salted, copyRequest(key, best)) // The value's holders retry.
+			})
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"github.com/ipfs/go-datastore/query"
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // TTL is how long a value is kept after it was last put.
@@ -40,7 +42,11 @@ type Store struct {
 	limits    Limits
 	store     datastore.Batching // nil disables persistence
 
+	seed     maphash.Seed
+	keyLocks [64]chan struct{} // see lockKey
+
 	mu         sync.Mutex
+	reserved   usage // space for the values that are being persisted
 	byKey      map[string]*Value
 	all        usage
 	byNeighbor map[idspace.ID]usage // usage by the values that each neighbor has added since startup
@@ -71,12 +77,17 @@ type Offer struct {
 	Bytes []byte
 	Put   time.Time
 	By    idspace.ID // the neighbor that delivered the value, or zero for this node
+	// Limited means that the offer is a new write to a merged value, which the size limit may refuse.
+	Limited bool
 }
 
 // Open returns a Store with the values persisted below prefix. If store is nil, nothing is
 // persisted.
 func Open(ctx context.Context, store datastore.Batching, prefix string, v record.Validator, l Limits) (*Store, error) {
-	s := &Store{validator: v, limits: l, byKey: make(map[string]*Value), byNeighbor: make(map[idspace.ID]usage)}
+	s := &Store{validator: v, limits: l, byKey: make(map[string]*Value), byNeighbor: make(map[idspace.ID]usage), seed: maphash.MakeSeed()}
+	for i := range s.keyLocks {
+		s.keyLocks[i] = make(chan struct{}, 1)
+	}
 	if store == nil {
 		return s, nil
 	}
@@ -136,28 +147,98 @@ func (s *Store) Put(ctx context.Context, key string, o Offer, now time.Time) (be
 	if now.Sub(o.Put) >= TTL {
 		return best, fmt.Errorf("value expired: put %v ago", now.Sub(o.Put))
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if m, ok := s.merges(key); ok {
-		if o, err = s.mergeWithOld(m, key, o, now); err != nil {
-			return best, err
-		}
-	}
-	if old := s.live(key, now); old != nil {
-		same := bytes.Equal(old.Bytes, o.Bytes)
-		if _, merged := s.merges(key); same && !o.Put.After(old.Put) || !same && !merged && !s.better(key, o.Bytes, old.Bytes) {
-			return *old, nil
-		}
-	}
-	if err := s.checkCapacity(key, o); err != nil {
+	defer s.lockKey(key)()
+	old, known := s.live(key, now)
+	if o, err = s.combine(key, old, o); err != nil {
 		return best, err
 	}
-	if s.store != nil {
-		if err := s.store.Put(ctx, storeKey(key), pack(o.Bytes, o.Put)); err != nil {
-			return best, err
-		}
+	if known && bytes.Equal(old.Bytes, o.Bytes) && o.Put.Sub(old.Put) < ageResolution {
+		return old, nil
+	}
+	reserved, err := s.reserve(key, o)
+	if err != nil {
+		return best, err
+	}
+	err = s.persist(ctx, key, o)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.reserved = s.reserved.minus(reserved)
+	if err != nil {
+		return best, err
 	}
 	return *s.insert(key, o), nil
+}
+
+// ageResolution is the error in the age of a value that has been sent between nodes. An identical
+// value that appears younger by less than this is a copy, not a new put.
+const ageResolution = 5 * time.Second
+
+// lockKey serializes the changes of one key, and returns the function that unlocks it. Unlike s.mu,
+// this lock is held while an application's merge function runs and while the datastore writes.
+func (s *Store) lockKey(key string) (unlock func()) {
+	lock := s.keyLocks[maphash.String(s.seed, key)%uint64(len(s.keyLocks))]
+	lock <- struct{}{}
+	return func() { <-lock }
+}
+
+// combine returns what to store when o is offered in place of old, which may be empty.
+func (s *Store) combine(key string, old Value, o Offer) (Offer, error) {
+	m, merged := s.merges(key)
+	if !merged {
+		if len(o.Bytes) > wire.MaxValue {
+			return o, fmt.Errorf("value of %d bytes, at most %d allowed", len(o.Bytes), wire.MaxValue)
+		}
+		if len(old.Bytes) > 0 && !bytes.Equal(old.Bytes, o.Bytes) && !s.better(key, o.Bytes, old.Bytes) {
+			return Offer{Bytes: old.Bytes, Put: old.Put}, nil
+		}
+		return o, nil
+	}
+	both, err := m.mergeValues(old, Value{Bytes: o.Bytes, Put: o.Put})
+	if err == nil && o.Limited {
+		err = m.checkStored(old.Bytes, both.Bytes)
+	}
+	o.Bytes, o.Put = both.Bytes, both.Put
+	return o, err
+}
+
+// Includes reports whether storing part would add nothing to value.
+func (s *Store) Includes(key string, value, part []byte) bool {
+	if s.validator.Validate(key, value) != nil {
+		return false
+	}
+	both, err := s.combine(key, Value{Bytes: value}, Offer{Bytes: part})
+	return err == nil && bytes.Equal(both.Bytes, value)
+}
+
+// reserve sets space aside for o while it is being persisted.
+func (s *Store) reserve(key string, o Offer) (usage, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.checkCapacity(key, o); err != nil {
+		return usage{}, err
+	}
+	more := sizeOf(key, o.Bytes)
+	if old := s.byKey[key]; old != nil {
+		more = usage{0, max(0, len(o.Bytes)-len(old.Bytes))}
+	}
+	s.reserved = s.reserved.plus(more)
+	return more, nil
+}
+
+func (s *Store) persist(ctx context.Context, key string, o Offer) error {
+	if s.store == nil {
+		return nil
+	}
+	return putDurably(ctx, s.store, storeKey(key), pack(o.Bytes, o.Put))
+}
+
+// putDurably writes and syncs a datastore entry. Cancellation does not separate the two.
+func putDurably(ctx context.Context, store datastore.Datastore, k datastore.Key, value []byte) error {
+	ctx = context.WithoutCancel(ctx)
+	if err := store.Put(ctx, k, value); err != nil {
+		return err
+	}
+	return store.Sync(ctx, k)
 }
 
 // merges returns the Merges validator if key belongs to a merged value.
@@ -166,34 +247,6 @@ func (s *Store) merges(key string) (m Merges, ok bool) {
 		m, ok = all[MergeSpace].(Merges)
 	}
 	return m, ok
-}
-
-// mergeWithOld returns o merged with the stored value. It releases s.mu while the application's
-// merge function runs, and retries if the stored value changed meanwhile.
-func (s *Store) mergeWithOld(m Merges, key string, o Offer, now time.Time) (Offer, error) {
-	for {
-		var change uint64
-		var before []byte
-		if old := s.live(key, now); old != nil {
-			change, before = old.Change, old.Bytes
-		}
-		s.mu.Unlock()
-		merged, err := m.Merge(before, o.Bytes)
-		s.mu.Lock()
-		if err != nil {
-			return o, err
-		}
-		switch old := s.live(key, now); {
-		case old == nil && change == 0:
-			return o, nil
-		case old != nil && old.Change == change:
-			if old.Put.After(o.Put) {
-				o.Put = old.Put
-			}
-			o.Bytes = merged
-			return o, nil
-		}
-	}
 }
 
 // Better reports whether value is valid for key and better than the value than, which may be empty.
@@ -211,10 +264,14 @@ func sizeOf(key string, value []byte) usage { return usage{1, len(key) + len(val
 // checkCapacity returns ErrFull if o does not fit, counting the value that it replaces as free
 // space.
 func (s *Store) checkCapacity(key string, o Offer) error {
-	size, free := sizeOf(key, o.Bytes), usage{s.limits.Values, s.limits.Bytes}.minus(s.all)
-	if old := s.byKey[key]; old != nil {
+	size, free := sizeOf(key, o.Bytes), usage{s.limits.Values, s.limits.Bytes}.minus(s.all).minus(s.reserved)
+	old := s.byKey[key]
+	if old != nil {
 		free = free.plus(sizeOf(key, old.Bytes))
-	} else if used := s.byNeighbor[o.By]; !o.By.IsZero() && !used.plus(size).within(free) {
+	}
+	// Updates are exempt from the quota unless they make a value exceptionally large.
+	charged := !o.By.IsZero() && (old == nil || len(o.Bytes) > max(len(old.Bytes), wire.MaxValue))
+	if used := s.byNeighbor[o.By]; charged && !used.plus(size).within(free) {
 		return fmt.Errorf("%w for this neighbor, which sent %d of %d values", ErrFull, used.values, s.all.values)
 	}
 	if !size.within(free) {
@@ -257,29 +314,50 @@ func (s *Store) remove(key string, v *Value) {
 	}
 }
 
-// live returns the value of key, or nil if there is none. It deletes a value that has expired or
-// become invalid.
-func (s *Store) live(key string, now time.Time) *Value {
-	v := s.byKey[key]
-	if v == nil || now.Sub(v.Put) < TTL && s.validator.Validate(key, v.Bytes) == nil {
-		return v
+// peek returns the value of key without checking whether it is still valid.
+func (s *Store) peek(key string) (v Value, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if v := s.byKey[key]; v != nil {
+		return *v, true
 	}
-	s.remove(key, v)
+	return v, false
+}
+
+func (s *Store) isLive(key string, v Value, now time.Time) bool {
+	return now.Sub(v.Put) < TTL && s.validator.Validate(key, v.Bytes) == nil
+}
+
+// live returns the value of key. It deletes a value that has expired or become invalid. The caller
+// must have locked the key.
+func (s *Store) live(key string, now time.Time) (v Value, ok bool) {
+	if v, ok = s.peek(key); !ok || s.isLive(key, v, now) {
+		return v, ok
+	}
+	s.mu.Lock()
+	s.remove(key, &v)
+	s.mu.Unlock()
 	if s.store != nil {
 		// If the deletion fails, the value is found to be expired again after a restart.
 		_ = s.store.Delete(context.Background(), storeKey(key))
 	}
-	return nil
+	return Value{}, false
 }
 
 // Value returns the current value of key.
 func (s *Store) Value(key string, now time.Time) (v Value, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if v := s.live(key, now); v != nil {
-		return *v, true
+	if v, ok = s.peek(key); !ok || s.isLive(key, v, now) {
+		return v, ok
 	}
-	return v, false
+	defer s.lockKey(key)()
+	return s.live(key, now)
+}
+
+// Expire deletes the values that have expired or become invalid.
+func (s *Store) Expire(now time.Time) {
+	for _, key := range s.Keys() {
+		s.Value(key, now)
+	}
 }
 
 // Keys returns the keys of all values, sorted.

@@ -1,0 +1,81 @@
+package p2p
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+const (
+	// saveTimeout bounds writing the neighbors to the datastore.
+	saveTimeout = 2 * time.Second
+	// minSaveInterval is the minimum time between two checks of whether the saved neighbors are stale.
+	minSaveInterval = 500 * time.Millisecond
+)
+
+// savedNeighbors tracks the neighbors through which this node can rejoin after a restart. A node
+// that restarts without seeds and with stale neighbors would start an overlay of its own.
+type savedNeighbors struct {
+	fromLastRun bool       // the previous run has saved neighbors
+	changed     job.Signal // a neighbor has appeared or has a new record
+	last        atomic.Pointer[[]*wire.SignedRecord]
+}
+
+// HadNeighbors reports whether the previous run of this node has saved neighbors.
+func (n *Node) HadNeighbors() bool { return n.neighbors.fromLastRun }
+
+// SaveNeighbors saves the current neighbors. Close also calls it. A node that leaves the overlay
+// must call it first, while it still has neighbors.
+func (n *Node) SaveNeighbors() {
+	if n.core != nil && n.cfg.Store != nil {
+		n.save(n.neighborhood())
+	}
+}
+
+func (n *Node) neighborhood() (neighbors []*wire.SignedRecord) {
+	n.loop.inspect(func(*loop) { neighbors = n.core.Neighborhood(records.MaxSavedNeighbors) })
+	return neighbors
+}
+
+func (n *Node) save(neighbors []*wire.SignedRecord) {
+	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
+	defer cancel()
+	if err := n.saved.SaveNeighbors(ctx, neighbors); err != nil {
+		logger.Warnw("cannot save the neighbors", "error", err)
+	}
+	// A failure counts too, so that a full disk is retried only by the periodic save.
+	n.neighbors.last.Store(&neighbors)
+}
+
+// keepNeighborsSaved saves the neighbors whenever a quarter of them is new. The loss of neighbors
+// causes no save, because it may be a partition.
+func (n *Node) keepNeighborsSaved() {
+	for n.core != nil && n.cfg.Store != nil {
+		select {
+		case <-n.neighbors.changed:
+		case <-n.jobs.Done():
+			return
+		}
+		if current := n.neighborhood(); 4*n.neighbors.unsaved(current) >= max(len(current), 1) {
+			n.save(current)
+		}
+		job.Sleep(n.jobs.Context(), minSaveInterval)
+	}
+}
+
+// unsaved returns how many of the given records were not part of the last save.
+func (s *savedNeighbors) unsaved(current []*wire.SignedRecord) (count int) {
+	last := s.last.Load()
+	for _, r := range current {
+		if last == nil || !slices.ContainsFunc(*last, func(old *wire.SignedRecord) bool { return bytes.Equal(old.Signature, r.Signature) }) {
+			count++
+		}
+	}
+	return count
+}

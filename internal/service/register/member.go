@@ -1,0 +1,182 @@
+package register
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-log/v2"
+	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+var logger = log.Logger("tapestry/pub")
+
+// A Member stores registers for the overlay. It adds two things to an [Acceptor]: it advertises its
+// registers, and it does not vote on a register whose record it has lost.
+type Member struct {
+	cfg      MemberConfig
+	node     Node
+	group    *job.Group
+	disk     datastoreDisk
+	acceptor *Acceptor
+	votes    *votes
+	ads      *advertiser
+
+	stored     sync.Map // the names of the registers that have a record
+	recovering sync.Map // the names of the registers that are being recovered
+}
+
+// MemberConfig configures a Member.
+type MemberConfig struct {
+	Network string
+	Self    idspace.ID
+	Key     crypto.PrivKey // signs the vote log
+	Store   datastore.Datastore
+	Prefix  string          // of the records' keys in Store
+	Witness *Witness        // this node's own
+	Ready   <-chan struct{} // closed when the node becomes an active member of the overlay
+}
+
+// Node is a Member's access to the overlay.
+type Node interface {
+	// Send is a SendFunc, and Discover a DiscoverFunc.
+	Send(ctx context.Context, member idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error)
+	Discover(ctx context.Context, name string, found func(*wire.RegisterRecord)) error
+	// Advertise makes this node discoverable as a member of a register, or stops that.
+	Advertise(ctx context.Context, name string, isMember bool) error
+	// Witnesses returns the node's responsive ring neighbors, and the number of the others.
+	Witnesses() (live []idspace.ID, suspects int)
+	// AskWitness calls Witness.Exchange on another node. A node without a witness returns nothing.
+	AskWitness(ctx context.Context, id idspace.ID, signed []byte) (earlier []byte, err error)
+}
+
+// OpenMember returns a Member with the registers in the datastore. It does not call n.
+func OpenMember(ctx context.Context, n Node, cfg MemberConfig) (*Member, error) {
+	m := &Member{cfg: cfg, node: n, group: job.NewGroup(), disk: datastoreDisk{cfg.Store, datastore.NewKey(cfg.Prefix)}, ads: newAdvertiser(n)}
+	m.acceptor = NewAcceptor(m.disk)
+	m.votes = &votes{
+		cfg: &m.cfg, node: n, group: m.group, wake: job.NewSignal(),
+		registers: make(map[uint64]bool), witnesses: make(map[idspace.ID]*witnessState),
+	}
+	names, err := m.disk.names(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		m.stored.Store(name, true)
+		// An unreadable record fails the requests for its own register only.
+		if r, err := m.disk.Load(ctx, name); err == nil && r.GetState() != nil {
+			m.ads.set(name, m.isMemberOf(r.State))
+		}
+	}
+	return m, m.votes.restore(names)
+}
+
+// Start starts the background work.
+func (m *Member) Start() {
+	for _, run := range []func(context.Context){m.ads.run, m.votes.run} {
+		m.group.Go(func() {
+			select {
+			case <-m.cfg.Ready:
+				run(m.group.Context())
+			case <-m.group.Done():
+			}
+		})
+	}
+}
+
+// Stop stops the background work. The Member still answers requests.
+func (m *Member) Stop() { m.group.Stop() }
+
+// NeighborChanged reports that a neighbor has appeared, restarted or gone. It does not block.
+func (m *Member) NeighborChanged(id idspace.ID) { m.votes.neighborChanged(id) }
+
+func (m *Member) isMemberOf(s *wire.RegisterState) bool {
+	return slices.Contains(wire.IDs(slices.Concat(s.Members, s.Next)), m.cfg.Self)
+}
+
+// ErrLost is the reply of a member that has voted on a register, but no longer has its record. Its
+// text must not change: peers match it in remote errors.
+var ErrLost = fmt.Errorf("%w: it has lost its record of this one, and votes again once a majority of the others has restored it", ErrUnfit)
+
+// Answer handles a proposer's request.
+func (m *Member) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
+	if !m.isStored(q.Name) {
+		voted, err := m.votes.includes(ctx, q.Name)
+		if err != nil {
+			return nil, err
+		}
+		if voted && !m.isStored(q.Name) { // A concurrent request may have cast the first vote.
+			m.startRecovery(q.Name)
+			return nil, ErrLost
+		}
+	}
+	return m.vote(ctx, q)
+}
+
+func (m *Member) isStored(name string) bool {
+	_, ok := m.stored.Load(name)
+	return ok
+}
+
+func (m *Member) vote(ctx context.Context, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
+	a, err := m.acceptor.Answer(ctx, q)
+	if err != nil || q.Ballot == nil || a.Refused {
+		return a, err
+	}
+	if _, known := m.stored.Swap(q.Name, true); !known {
+		m.votes.add(q.Name)
+	}
+	if q.State != nil {
+		m.ads.set(q.Name, m.isMemberOf(q.State))
+	}
+	return a, nil
+}
+
+const (
+	// recoveryTimeout bounds an attempt to recover a register, and recoveryInterval is the minimum
+	// time between two.
+	recoveryTimeout  = 10 * time.Second
+	recoveryInterval = 2 * time.Second
+	// recoveryLead is how far a recovery's ballot is ahead of the known ones. It must exceed those of
+	// all rounds in progress, which may count on promises that this node has forgotten.
+	recoveryLead = 1 << 20
+)
+
+// startRecovery restores a lost record in the background, unless that is already being attempted.
+func (m *Member) startRecovery(name string) {
+	if _, running := m.recovering.Swap(name, true); running {
+		return
+	}
+	m.group.Go(func() {
+		defer m.recovering.Delete(name)
+		ctx, cancel := context.WithTimeout(m.group.Context(), recoveryTimeout)
+		defer cancel()
+		if err := m.recover(ctx, name); err != nil {
+			logger.Warnw("this node has lost its record of a register, and does not vote on it", "register", name, "recovery", err)
+			job.Sleep(m.group.Context(), recoveryInterval)
+		}
+	})
+}
+
+// recover has the other members commit the current state again, and then accepts that state. The
+// result is as if this node had missed all earlier rounds, and had made no promise for a later one.
+func (m *Member) recover(ctx context.Context, name string) error {
+	r := New(name, nil, m.node.Send, func(f func(context.Context)) bool { return m.group.Go(func() { f(m.group.Context()) }) })
+	if found, err := r.Discover(ctx, m.node.Discover); !found {
+		return fmt.Errorf("no other member was found: %v", err)
+	}
+	r.highest += recoveryLead
+	state, err := r.change(ctx, func(*wire.RegisterState) error { return nil })
+	if err != nil {
+		return err
+	}
+	_, err = m.vote(ctx, &wire.RegisterRequest{Name: name, Ballot: r.ballot, State: state, Next: r.promised})
+	return err
+}

@@ -1,0 +1,101 @@
+package values
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	// handoverTimeout bounds handing a value to one node.
+	handoverTimeout = 2 * time.Second
+	// maxHandoverRefusals is the number of nodes that may refuse a value before it is given up.
+	maxHandoverRefusals = 16
+)
+
+// HandOver makes this node refuse further values, and has each stored value confirmed by a node
+// that is not leaving. That node does the same if it leaves, so a value survives any number of
+// concurrent leaves. It is no error if all neighbors are leaving too.
+//
+// Earlier confirmations do not count, because those nodes may have begun to leave since.
+func (s *Service) HandOver(ctx context.Context) error {
+	s.accepting.Lock()
+	s.leaving = true
+	s.accepting.Unlock()
+
+	keys, neighbors := s.store.Keys(), s.node.Neighbors()
+	c := &copier{Service: s, timeout: handoverTimeout, handover: true}
+	var sending errgroup.Group
+	sending.SetLimit(maxConcurrentSends)
+	var failed atomic.Int64
+	for _, key := range keys {
+		sending.Go(func() error {
+			err := c.handOver(ctx, key, neighbors)
+			if err != nil {
+				failed.Add(1)
+			}
+			return err
+		})
+	}
+	if err := sending.Wait(); err != nil {
+		return fmt.Errorf("no other node has confirmed %d of %d stored values: %w", failed.Load(), len(keys), err)
+	}
+	return nil
+}
+
+// handOver passes one value to the next root of each salted key whose root is this node. If there
+// is no such key, it uses the key to which this node is closest.
+func (c *copier) handOver(ctx context.Context, key string, neighbors []idspace.ID) (err error) {
+	v, ok := c.store.Value(key, time.Now())
+	if !ok {
+		return nil
+	}
+	salted := c.node.Salted(key)
+	ranks := make([]int, len(salted)) // number of neighbors that are closer to each salted key
+	for i, at := range salted {
+		for _, id := range neighbors {
+			if idspace.Hex.Closer(id, c.cfg.Self, at) {
+				ranks[i]++
+			}
+		}
+	}
+	var holders []idspace.ID
+	for i, at := range salted {
+		if ranks[i] == 0 || len(holders) == 0 && ranks[i] == slices.Min(ranks) {
+			holders, err = c.handToFirst(ctx, key, v, closestFirst(neighbors, at), holders)
+		}
+	}
+	if len(holders) > 0 {
+		return nil
+	}
+	return err
+}
+
+// handToFirst passes v to the first of the candidates that accepts it, and adds that node to
+// holders. If there is none, it returns the first error of a candidate that has not left.
+func (c *copier) handToFirst(ctx context.Context, key string, v Value, candidates, holders []idspace.ID) ([]idspace.ID, error) {
+	var errs []error
+	for _, id := range candidates {
+		var err error
+		switch {
+		case slices.Contains(holders, id):
+			return holders, nil
+		case ctx.Err() != nil:
+			return holders, ctx.Err()
+		case c.copy(ctx, key, v, target{node: id}, &err):
+			return append(holders, id), nil
+		case !c.hasLeft(err):
+			errs = append(errs, err)
+		}
+		if len(errs) == maxHandoverRefusals {
+			break
+		}
+	}
+	return holders, cmp.Or(errs...)
+}
