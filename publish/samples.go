@@ -22,6 +22,12 @@ const (
 	samplesPerMiss     = 32 // samples added for each audit that finds a pointer missing
 	maxExtraSamples    = 1024
 	maxSamplesInFlight = 16
+
+	// minSamples is the minimum number of initial samples per batch. The chance that samples reveal
+	// a loss depends on their number, not on the size of the batch. If half of the pointers are
+	// missing, two samples overlook it once in 4 times, and eight samples once in 256. A batch with
+	// fewer objects is sampled under several salts.
+	minSamples = 8
 )
 
 // sampling is the state of the sample audits of one batch.
@@ -81,7 +87,7 @@ func (p *Publisher) beginSampling(e env.Env, s *sampling) {
 		s.objects = append(s.objects, o.GUID)
 	}
 	e.Rand().Shuffle(len(s.objects), func(i, j int) { s.objects[i], s.objects[j] = s.objects[j], s.objects[i] })
-	s.samples = min((len(s.objects)+objectsPerSample-1)/objectsPerSample, maxSamples)
+	s.samples = min(max((len(s.objects)+objectsPerSample-1)/objectsPerSample, minSamples), maxSamples)
 	s.covered = idspace.NewRegions[bool](p.cfg.Space)
 }
 
