@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -253,5 +254,29 @@ func TestProvideOverridesProvideOnceExpiry(t *testing.T) {
 		if got := providers(t.Context(), nodes[1].Routing(), c, 0); len(got) != 1 {
 			t.Errorf("%d providers", len(got))
 		}
+	})
+}
+
+// Each key is provided at another moment around the end of its ProvideOnce.
+func TestProvideWinsRaceWithProvideOnceExpiry(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := nodetest.Settled(t, 3)
+		var calls sync.WaitGroup
+		for offset := -20 * time.Millisecond; offset < 60*time.Millisecond; offset += 4 * time.Millisecond {
+			m := hashContent(t, offset.String())
+			if err := nodes[0].Routing().ProvideOnce(m); err != nil {
+				t.Fatal(err)
+			}
+			calls.Go(func() {
+				time.Sleep(tapestry.OnceLife + offset)
+				err := nodes[0].Routing().Provide(t.Context(), cid.NewCidV0(m), true)
+				time.Sleep(time.Minute)
+				if got := providers(t.Context(), nodes[1].Routing(), cid.NewCidV0(m), 0); err != nil || len(got) != 1 {
+					t.Errorf("at %v: %d providers, %v", offset, len(got), err)
+				}
+			})
+		}
+		calls.Wait()
 	})
 }

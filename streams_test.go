@@ -2,6 +2,7 @@ package tapestry_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -163,6 +164,23 @@ func TestOpenStreamLeaksNoStreams(t *testing.T) {
 		}
 		if left > 0 {
 			t.Errorf("%d direct streams leaked", left)
+		}
+	})
+}
+
+func TestOpenStreamSkipsServersWithoutStreamHandler(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes, g := startStreamOverlay(t, 4, 1, 2, 3)
+		for _, server := range nodes[1:] {
+			nodes[1].Handle(app, nil)
+			nodes[2].Handle(app, tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return nil, nil }))
+			nodes[3].Handle(app, nil)
+			if _, _, err := nodes[0].OpenStream(t.Context(), g, app); !errors.Is(err, tapestry.ErrNoHandler) {
+				t.Errorf("without any stream handler: %v", err)
+			}
+			server.Handle(app, &nodetest.Echo{ID: server.ID()})
+			checkStream(t, nodes[0], g, server.ID())
 		}
 	})
 }

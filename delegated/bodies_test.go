@@ -88,3 +88,25 @@ func TestSlowBodiesDoNotStarveOtherRequests(t *testing.T) {
 		}
 	})
 }
+
+func TestAnonymousClientsCannotTakeSlotsOfTokenHolders(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := serve(t, newOverlay(t, 1, tapestry.WithGuests(10))[0], delegated.Config{Token: "secret", Requests: 4})
+		for range 4 {
+			for _, target := range []string{"POST /tapestry/v1/objects", "PUT /routing/v1/providers"} {
+				c, err := s.listener.dial(t.Context(), "", "")
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer c.Close()
+				fmt.Fprintf(c, "%s HTTP/1.1\r\nHost: test\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n", target)
+			}
+		}
+		synctest.Wait()
+		body := fmt.Sprintf(`{"objects": [%q]}`, tapestry.GUIDFromBytes([]byte("thing")))
+		if r := s.request(http.MethodPost, "/tapestry/v1/objects", body, "Authorization: Bearer secret"); r.status != http.StatusOK {
+			t.Errorf("%d %s", r.status, r.body)
+		}
+	})
+}

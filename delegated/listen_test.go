@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/http"
 	"testing"
 	"time"
 )
@@ -96,4 +97,47 @@ func TestListenWithoutPerClientLimit(t *testing.T) {
 func isReset(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && !op.Timeout()
+}
+
+// The listener is full of connections that send nothing, and of one with a request in progress. The
+// server has no timeouts, so only eviction can make room.
+func TestFullListenerEvictsIdleConnections(t *testing.T) {
+	l, err := Limits{Connections: 3, PerClient: -1}.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	entered, release := make(chan struct{}), make(chan struct{})
+	server := NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/slow" {
+			close(entered)
+			<-release
+		}
+	}))
+	server.ReadHeaderTimeout, server.ReadTimeout, server.WriteTimeout = 0, 0, 0
+	go server.Serve(l)
+	defer server.Close()
+	get := func(path string) error {
+		r, err := http.Get("http://" + l.Addr().String() + path)
+		if err != nil {
+			return err
+		}
+		return r.Body.Close()
+	}
+	slow := make(chan error)
+	go func() { slow <- get("/slow") }()
+	<-entered
+	for range 2 {
+		c, err := net.Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+	}
+	if err := get("/healthz"); err != nil {
+		t.Errorf("the probe: %v", err)
+	}
+	close(release)
+	if err := <-slow; err != nil {
+		t.Errorf("the request in progress: %v", err)
+	}
 }

@@ -249,3 +249,18 @@ func TestNodesListsAttributes(t *testing.T) {
 		}
 	})
 }
+
+func TestGatherOmitsAndNamesMalformedReply(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(12))
+		for i, bad := range nodes {
+			new(pollCounter).handlePolls(nodes, 0)
+			bad.Handle("poll", tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return []byte("{"), nil }))
+			g, all := poll(t, nodes[0], tapestry.Everybody)
+			if g.Nodes != len(nodes)-1 || all.Count != g.Nodes || len(g.Missing) != 1 || g.Missing[0].Prefix.String() != bad.ID().String() {
+				t.Errorf("node %d replies with garbage: %d replies, %+v", i, all.Count, g)
+			}
+		}
+	})
+}

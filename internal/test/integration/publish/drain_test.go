@@ -1,8 +1,10 @@
 package publish_test
 
 import (
+	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -94,6 +96,35 @@ func TestDrainWithdrawsObjectsAndKeepsMembership(t *testing.T) {
 			if ids, err := nodetest.Replicas(t, requester, g); err != nil || len(ids) != 1 {
 				t.Fatalf("%v is found at %v after the restart: %v", g, ids, err)
 			}
+		}
+	})
+}
+
+// slowDisk takes a second for each write of the journal.
+type slowDisk struct{ *nodetest.Disk }
+
+func (d slowDisk) Sync(ctx context.Context, k datastore.Key) error {
+	if strings.Contains(k.String(), "/published") {
+		time.Sleep(time.Second) // bubble: virtual time of the calling test
+	}
+	return d.Disk.Sync(ctx, k)
+}
+
+func TestDrainCoversPublishThatWaitsForDisk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := nodetest.Start(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host(), tapestry.WithDatastore(slowDisk{nodetest.NewDisk()}))
+		g, published := tapestry.GUIDFromBytes([]byte("object")), make(chan error)
+		go func() { published <- n.PublishObject(t.Context(), g, app) }()
+		time.Sleep(500 * time.Millisecond)
+		if _, err := n.Drain(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if err := <-published; !errors.Is(err, tapestry.ErrDraining) {
+			t.Errorf("the publish in progress: %v", err)
+		}
+		if ids, err := nodetest.Replicas(t, n, g); !errors.Is(err, tapestry.ErrNotFound) {
+			t.Errorf("the object is found at %v: %v", ids, err)
 		}
 	})
 }

@@ -1,0 +1,124 @@
+package durability_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+)
+
+var service = tapestry.GUIDFromBytes([]byte("service"))
+
+// slowServer answers messages and streams after a delay.
+type slowServer time.Duration
+
+func (d slowServer) Deliver(ctx context.Context, _ tapestry.Message) ([]byte, error) {
+	job.Sleep(ctx, time.Duration(d))
+	return nil, ctx.Err()
+}
+
+func (d slowServer) Stream(ctx context.Context, _ tapestry.GUID, s network.Stream) {
+	defer s.Close()
+	if job.Sleep(ctx, time.Duration(d)) {
+		s.Write([]byte("done"))
+	}
+}
+
+func (m *member) readStream(ctx context.Context) error {
+	s, _, err := m.OpenStream(ctx, service, app)
+	if err != nil {
+		return err
+	}
+	defer s.Reset()
+	_, err = io.ReadFull(s, make([]byte, len("done")))
+	return err
+}
+
+func TestRollingRestartFailsNoRequest(t *testing.T) {
+	withCluster(t, 6, func(t *testing.T, c *cluster) {
+		client, servers := c.live[0], c.live[1:]
+		c.each(func(m *member) { m.Handle(app, slowServer(100*time.Millisecond)) })
+		for _, m := range servers[:3] {
+			check(t, m.PublishObject(t.Context(), service, app))
+		}
+		r := client.register(t, servers[:3]...)
+		var keys atomic.Int64
+		requests := map[string]func(context.Context) error{
+			"message": func(ctx context.Context) error { return nodetest.ErrorOf(client.RouteToObject(ctx, service, app, nil)) },
+			"query": func(ctx context.Context) error {
+				return nodetest.ErrorOf(client.Query(ctx, tapestry.GUIDFromBytes(fmt.Append(nil, keys.Add(1))), app, nil))
+			},
+			"stream":  client.readStream,
+			"counter": func(ctx context.Context) error { return nodetest.ErrorOf(client.Counter("counter").Add(ctx, 1)) },
+			"register": func(ctx context.Context) error {
+				_, _, err := r.Update(ctx, func([]byte) ([]byte, error) { return nil, nil })
+				return err
+			},
+		}
+		running, stop := context.WithCancel(t.Context())
+		var load sync.WaitGroup
+		defer load.Wait()
+		defer stop()
+		for name, request := range requests {
+			for range 2 {
+				load.Go(func() {
+					for job.Sleep(running, 30*time.Millisecond) {
+						if err := request(within(t, 10*time.Second)); err != nil {
+							t.Errorf("%s: %v", name, err)
+						}
+					}
+				})
+			}
+		}
+		for _, m := range servers {
+			time.Sleep(time.Second)
+			c.shutdown(m)
+			c.restart(m, m.disk)
+		}
+	})
+}
+
+func TestShutdownWaitsForStreamsUntilDeadline(t *testing.T) {
+	for timeout, wantErr := range map[time.Duration]error{time.Minute: nil, 9 * time.Second: context.DeadlineExceeded} {
+		t.Run(timeout.String(), func(t *testing.T) {
+			withCluster(t, 2, func(t *testing.T, c *cluster) {
+				server, read := c.live[1], make(chan error)
+				server.Handle(app, slowServer(30*time.Second))
+				check(t, server.PublishObject(t.Context(), service, app))
+				go func() { read <- c.live[0].readStream(t.Context()) }()
+				time.Sleep(time.Second)
+				ctx := within(t, timeout)
+				if err := server.Shutdown(ctx); !errors.Is(err, wantErr) || ctx.Err() != nil || server.State() != tapestry.StateClosed {
+					t.Errorf("Shutdown: %v; context: %v; state %v", err, ctx.Err(), server.State())
+				}
+				if err := <-read; (err == nil) != (wantErr == nil) {
+					t.Errorf("the stream ended with %v", err)
+				}
+			})
+		})
+	}
+}
+
+// Each node is killed as soon as it has joined, and restarts without seeds.
+func TestNodeKilledAfterJoinFindsOverlayAgain(t *testing.T) {
+	withCluster(t, 2, func(t *testing.T, c *cluster) {
+		check(t, c.live[0].PublishObject(t.Context(), service, app))
+		for range 3 {
+			m := c.add()
+			c.kill(m)
+			m = c.startAgain(m, m.disk, nil)
+			if servers, err := nodetest.Replicas(t, m.Node, service); err != nil || len(servers) != 1 {
+				t.Errorf("after the restart: %v, %v", servers, err)
+			}
+		}
+	})
+}
