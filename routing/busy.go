@@ -10,8 +10,8 @@ import (
 
 // Load shedding: a node whose uplink is congested rejects new application requests from other
 // nodes, by setting Busy in the acknowledgement. This costs almost nothing. Requests that the node
-// has already accepted are still forwarded. A node does the same to one peer whose replies it
-// cannot send fast enough.
+// has already accepted are still forwarded. A node does the same to one application of one peer
+// whose replies it cannot send fast enough.
 //
 // The sender still has the rejected request, and tries another node in the same routing table slot.
 // If there is none, the sender returns a busy refusal to the request's origin, which then lowers
@@ -26,8 +26,9 @@ func (r *Router) shouldShed(e env.Env, from idspace.ID, m *wire.Routed) bool {
 		return false
 	}
 	congested := r.links.UplinkDelay(e.Now()) > maxUplinkDelay
-	if !congested && r.heldBack > 0 && len(m.Path) >= idspace.Size {
-		congested = r.repliesStalled(from, e.Now()) || r.repliesStalled(wire.ID(m.Path[:idspace.Size]), e.Now())
+	if !congested && r.heldBack > 0 && m.BodyKind == wire.BodyKind_BODY_MESSAGE && len(m.Path) >= idspace.Size {
+		app := m.App()
+		congested = r.repliesStalled(from, app, e.Now()) || r.repliesStalled(wire.ID(m.Path[:idspace.Size]), app, e.Now())
 	}
 	return congested && !r.alreadyAccepted(m)
 }

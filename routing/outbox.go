@@ -1,7 +1,9 @@
 package routing
 
 import (
+	"cmp"
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -12,56 +14,108 @@ import (
 
 // Flow control per link: the host drops frames when its send queue to a peer is full. The router
 // therefore limits the unacknowledged application envelopes to each peer, so that they always fit
-// in that queue. Further envelopes wait in the router, and their acknowledgement timers start only
-// when they are sent. Small envelopes have a limit of their own, and so overtake large ones.
+// in that queue. Further envelopes wait in the router, where applications take turns, and their
+// acknowledgement timers start only when they are sent. Small envelopes have a limit of their own,
+// and so overtake large ones.
+//
+// The limit for large envelopes follows the link's bandwidth. What is in flight beyond the
+// bandwidth-delay product only delays other frames, until their acknowledgements time out.
 
 const (
 	// maxSmallBody is the size in bytes up to which an envelope counts as small.
 	maxSmallBody = 2 << 10
-	// maxSmallInFlight and maxLargeInFlight limit the unacknowledged envelopes to a neighbor: the
-	// number of small ones, and the bytes of large ones.
+	// maxSmallInFlight limits the number of unacknowledged small envelopes to a neighbor.
 	maxSmallInFlight = 256
+	// The bytes of unacknowledged large envelopes are limited by a window within these bounds.
+	minLargeInFlight = 64 << 10
 	maxLargeInFlight = 768 << 10
-	// nonNeighborShare divides both limits for other peers, whose send queues are smaller.
+	// maxLinkQueueDelay is the delay of acknowledgements, beyond the shortest, above which that window
+	// shrinks.
+	maxLinkQueueDelay = 25 * time.Millisecond
+	// nonNeighborShare divides the maximums for other peers, whose send queues are smaller.
 	nonNeighborShare = 8
 )
 
 // An outbox holds the flow control state for one peer. It exists only while it has envelopes in
 // flight or waiting.
-type outbox struct{ small, large linkWindow }
+type outbox struct {
+	small, large linkWindow
+	minAckDelay  time.Duration // of the large envelopes; 0 before the first acknowledgement
+}
+
+func newOutbox() *outbox {
+	return &outbox{
+		small: linkWindow{size: maxSmallInFlight, maxSize: maxSmallInFlight},
+		large: linkWindow{size: 2 * minLargeInFlight, maxSize: maxLargeInFlight},
+	}
+}
 
 // A linkWindow limits the envelopes of one size class.
 type linkWindow struct {
-	inFlight int       // total cost of the unacknowledged envelopes
-	waiting  []waiting // oldest first
+	size, maxSize int
+	inFlight      int         // total cost of the unacknowledged envelopes
+	queues        []*appQueue // in the order of their turns; none is empty
 }
 
-// waiting is an envelope that waits for room in a linkWindow.
+// An appQueue holds the envelopes of one application that wait for room in a linkWindow. Forwarded
+// replies and envelopes without an application share the queue named "".
+type appQueue struct {
+	app     string
+	waiting []waiting // oldest first
+}
+
 type waiting struct {
 	*transit
 	hop    surrogate.Hop
 	queued mono.Time
 }
 
-// windowFor returns the window that m belongs to, m's cost in that window, and the window's size.
-func (o *outbox) windowFor(m *wire.Routed) (w *linkWindow, cost, size int) {
+// windowFor returns the window that m belongs to, and m's cost in that window.
+func (o *outbox) windowFor(m *wire.Routed) (w *linkWindow, cost int) {
 	if len(m.Body) <= maxSmallBody {
-		return &o.small, 1, maxSmallInFlight
+		return &o.small, 1
 	}
-	return &o.large, len(m.Body), maxLargeInFlight
+	return &o.large, len(m.Body)
 }
 
-// stalled returns the oldest waiting envelope if it has waited longer than maxQueueWait.
-func (w *linkWindow) stalled(now mono.Time) *transit {
-	if len(w.waiting) == 0 || now.Sub(w.waiting[0].queued) <= maxQueueWait {
-		return nil
+func (w *linkWindow) queueOf(app string) *appQueue {
+	if i := slices.IndexFunc(w.queues, func(q *appQueue) bool { return q.app == app }); i >= 0 {
+		return w.queues[i]
 	}
-	return w.waiting[0].transit
+	return nil
 }
 
-// hasRoom reports whether w, a window of the given size for the peer to, allows another envelope.
-func (r *Router) hasRoom(w *linkWindow, size int, to idspace.ID) bool {
-	return w.inFlight < size/nonNeighborShare || w.inFlight < size && r.links.Linked(to)
+func (w *linkWindow) push(app string, next waiting) {
+	q := w.queueOf(app)
+	if q == nil {
+		q = &appQueue{app: app}
+		w.queues = append(w.queues, q)
+	}
+	q.waiting = append(q.waiting, next)
+}
+
+// pop removes the envelope whose turn it is. There must be one.
+func (w *linkWindow) pop() waiting {
+	q := w.queues[0]
+	next := q.waiting[0]
+	q.waiting[0], q.waiting = waiting{}, q.waiting[1:]
+	if w.queues = slices.Delete(w.queues, 0, 1); len(q.waiting) > 0 {
+		w.queues = append(w.queues, q)
+	}
+	return next
+}
+
+// stalled returns the oldest envelope of app if it has waited longer than maxQueueWait.
+func (w *linkWindow) stalled(app string, now mono.Time) *transit {
+	if q := w.queueOf(app); q != nil && now.Sub(q.waiting[0].queued) > maxQueueWait {
+		return q.waiting[0].transit
+	}
+	return nil
+}
+
+// hasRoom reports whether w, a window for the peer to, allows another envelope.
+func (r *Router) hasRoom(w *linkWindow, to idspace.ID) bool {
+	return w.inFlight < w.size && (w.inFlight < w.maxSize/nonNeighborShare || r.links.Linked(to))
 }
 
 // holdBack applies flow control to an envelope that is about to be sent. If the link's window is
@@ -72,17 +126,18 @@ func (r *Router) holdBack(e env.Env, t *transit, hop surrogate.Hop) bool {
 	if o == nil || !isPaced(t.msg.BodyKind) {
 		return false
 	}
-	w, _, size := o.windowFor(t.msg)
-	switch {
-	case len(w.waiting) == 0 && r.hasRoom(w, size, hop.To):
+	w, _ := o.windowFor(t.msg)
+	if len(w.queues) == 0 && r.hasRoom(w, hop.To) {
 		return false
-	case t.in != nil && !t.msg.Resent && w.stalled(e.Now()) != nil:
-		r.refuse(e, t.in, t.from, wire.Refusal_REFUSAL_BUSY)
-	default:
-		w.waiting = append(w.waiting, waiting{t, hop, e.Now()})
-		r.heldBack++
-		r.charge(t.owner, 1)
 	}
+	app := cmp.Or(t.app, t.msg.App())
+	if t.in != nil && !t.msg.Resent && w.stalled(app, e.Now()) != nil {
+		r.refuse(e, t.in, t.from, wire.Refusal_REFUSAL_BUSY)
+		return true
+	}
+	w.push(app, waiting{t, hop, e.Now()})
+	r.heldBack++
+	r.charge(t.owner, 1)
 	return true
 }
 
@@ -93,11 +148,27 @@ func (r *Router) countInFlight(t *transit, sign int) {
 	}
 	o := r.outboxes[t.to]
 	if o == nil {
-		o = new(outbox)
+		o = newOutbox()
 		r.outboxes[t.to] = o
 	}
-	w, cost, _ := o.windowFor(t.msg)
+	w, cost := o.windowFor(t.msg)
 	w.inFlight += sign * cost
+}
+
+// adaptWindow resizes the window for large envelopes, after t was acknowledged at the given time.
+// The window doubles per round trip while the link has no queue, and halves while it has one.
+func (r *Router) adaptWindow(t *transit, acked mono.Time) {
+	if !isPaced(t.msg.BodyKind) || len(t.msg.Body) <= maxSmallBody {
+		return
+	}
+	o, delay := r.outboxes[t.to], max(acked.Sub(t.sent), 1)
+	o.minAckDelay = min(cmp.Or(o.minAckDelay, delay), delay)
+	switch w := &o.large; {
+	case delay-o.minAckDelay > maxLinkQueueDelay:
+		w.size = max(w.size-len(t.msg.Body)/2, minLargeInFlight)
+	case len(w.queues) > 0:
+		w.size = min(w.size+len(t.msg.Body), w.maxSize)
+	}
 }
 
 // sendHeldBack sends the waiting envelopes for a peer that fit in its windows. If the peer is
@@ -112,12 +183,8 @@ func (r *Router) sendHeldBack(e env.Env, to idspace.ID) {
 		return
 	}
 	for _, w := range [...]*linkWindow{&o.small, &o.large} {
-		for len(w.waiting) > 0 {
-			next := w.waiting[0]
-			if _, _, size := o.windowFor(next.msg); !r.hasRoom(w, size, to) {
-				break
-			}
-			w.waiting[0], w.waiting = waiting{}, w.waiting[1:]
+		for len(w.queues) > 0 && r.hasRoom(w, to) {
+			next := w.pop()
 			r.heldBack--
 			r.charge(next.owner, -1)
 			if e.Now().Before(next.deadline) {
@@ -139,23 +206,26 @@ func (r *Router) rerouteHeldBack(e env.Env, to idspace.ID) {
 	if o == nil {
 		return
 	}
-	all := slices.Concat(o.small.waiting, o.large.waiting)
-	o.small.waiting, o.large.waiting = nil, nil
-	for _, w := range all {
-		r.heldBack--
-		r.charge(w.owner, -1)
-		w.tried = append(w.tried, to)
-		r.reroute(e, w.transit)
+	all := slices.Concat(o.small.queues, o.large.queues)
+	o.small.queues, o.large.queues = nil, nil
+	for _, q := range all {
+		for _, w := range q.waiting {
+			r.heldBack--
+			r.charge(w.owner, -1)
+			w.tried = append(w.tried, to)
+			r.reroute(e, w.transit)
+		}
 	}
 }
 
-// repliesStalled reports whether replies to a peer have been waiting for longer than maxQueueWait.
-// The peer's further requests would only produce more of them.
-func (r *Router) repliesStalled(to idspace.ID, now mono.Time) bool {
+// repliesStalled reports whether replies of app to a peer have been waiting for longer than
+// maxQueueWait. The peer's further requests would only produce more of them. A forwarded reply may
+// belong to any application.
+func (r *Router) repliesStalled(to idspace.ID, app string, now mono.Time) bool {
 	o := r.outboxes[to]
 	if o == nil {
 		return false
 	}
-	t := o.large.stalled(now)
+	t := cmp.Or(o.large.stalled(app, now), o.large.stalled("", now))
 	return t != nil && t.msg.Reply
 }

@@ -89,13 +89,13 @@ func (r *Router) sendBack(e env.Env, reply, request *wire.Routed) {
 		out.Key = request.Path[:idspace.Size] // the origin: the routing target if the path is broken
 	}
 	// The origin stops waiting at the request's deadline, so the reply expires then at the latest.
-	out.DeadlineMs = min(request.DeadlineMs, uint32(r.cfg.Life/time.Millisecond))
+	out.DeadlineMs = min(request.DeadlineMs, uint32(r.maxLife(out)/time.Millisecond))
 	origin := wire.ID(out.Key)
 	if reply.Refusal != wire.Refusal_REFUSAL_NONE || !r.canReplyDirectly(request) || !r.hasQuota(origin) {
-		r.onReply(e, out, r.tables.Self)
+		r.onReply(e, out, r.tables.Self, request.App())
 		return
 	}
-	t := &transit{msg: out, from: r.tables.Self, owner: origin, deadline: r.deadline(e, out), path: out.Path}
+	t := &transit{msg: out, from: r.tables.Self, owner: origin, deadline: r.deadline(e, out), path: out.Path, app: request.App()}
 	out.Path = nil
 	r.send(e, t, surrogate.Hop{To: origin})
 }
@@ -129,8 +129,9 @@ const congestedPathRTT = time.Second
 
 // onReply passes a reply to the local state machine if the request originated here, and otherwise
 // forwards the reply toward the origin. If this node sent the request more than once, a refusal is
-// marked as Resent, because another copy of the request may have been delivered.
-func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID) {
+// marked as Resent, because another copy of the request may have been delivered. app is the
+// request's application, if it is known.
+func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID, app string) {
 	if m.Refusal != wire.Refusal_REFUSAL_NONE && !m.Resent && r.resent.find(m.Call) != nil {
 		m = m.Copy()
 		m.Resent = true
@@ -150,7 +151,7 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID) {
 	default:
 		out := m.Copy()
 		out.HopsLeft--
-		r.sendReply(e, &transit{msg: out, from: from, owner: r.ownerOf(m, from), deadline: r.deadline(e, m)})
+		r.sendReply(e, &transit{msg: out, from: from, owner: r.ownerOf(m, from), deadline: r.deadline(e, m), app: app})
 	}
 }
 
@@ -192,9 +193,14 @@ const maxEnvelopeTTL = 2 * time.Minute
 
 // deadline returns the local time at which this node drops m.
 func (r *Router) deadline(e env.Env, m *wire.Routed) mono.Time {
-	life := maxEnvelopeTTL
-	if m.Reply {
-		life = r.cfg.Life // the same cap that sendBack applies
+	return e.Now().Add(min(time.Duration(m.DeadlineMs)*time.Millisecond, r.maxLife(m)))
+}
+
+// maxLife returns the cap on the lifetime of m. The reply to an application message lives as long
+// as its caller waits, because it may queue on a slow link and its request cannot be repeated.
+func (r *Router) maxLife(m *wire.Routed) time.Duration {
+	if m.Reply && m.BodyKind != wire.BodyKind_BODY_MESSAGE {
+		return r.cfg.Life
 	}
-	return e.Now().Add(min(time.Duration(m.DeadlineMs)*time.Millisecond, life))
+	return maxEnvelopeTTL
 }

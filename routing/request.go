@@ -52,7 +52,7 @@ func (r *Router) OnRouted(e env.Env, from idspace.ID, m *wire.Routed) {
 		return
 	}
 	if m.Reply {
-		r.onReply(e, m, from)
+		r.onReply(e, m, from, "")
 		return
 	}
 	n := len(m.Path)

@@ -25,6 +25,7 @@ type transit struct {
 	via         idspace.ID    // the first hop, if the caller chose it (RouteVia)
 	needsUpcall bool          // the upcall has not been called for this request yet
 	dial        time.Duration // if nonzero, the next transmission dials with this timeout
+	app         string        // for a reply that originates here: the application of its request
 	path        []byte        // reverse path to fall back on if a direct reply fails
 
 	to     idspace.ID // the hop whose acknowledgement is awaited
@@ -156,6 +157,7 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 	defer r.sendHeldBack(e, from)
 	for _, tx := range a.Earlier {
 		if t := r.pending[tx]; t != nil && t.to == from {
+			r.adaptWindow(t, e.Now())
 			r.clearPending(e, tx)
 			r.paceAck(e, t)
 		}
@@ -163,6 +165,7 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 	arrived := e.Now().Add(-min(time.Duration(a.WaitedUs)*time.Microsecond, wire.MaxAckWait))
 	if t := r.pending[a.Tx]; t != nil && t.to == from {
 		e.Post(&env.Heard{Peer: from, RTT: max(arrived.Sub(t.sent), 0)})
+		r.adaptWindow(t, arrived)
 		r.clearPending(e, a.Tx)
 		if a.Busy && t.in != nil { // only requests can be rejected as busy
 			r.onBusyAck(e, t)

@@ -127,3 +127,15 @@ func (m *AppMessage) setField(f field) bool {
 	}
 	return true
 }
+
+// App returns the application of a request with an AppMessage, without decoding the rest. For any
+// other envelope it returns "".
+func (m *Routed) App() string {
+	if m.BodyKind != BodyKind_BODY_MESSAGE || m.Reply {
+		return ""
+	}
+	if f, size := readField(m.Body); size >= 0 && f.tag == 1<<3|asBytes && len(f.bytes) <= MaxApp {
+		return string(f.bytes)
+	}
+	return ""
+}

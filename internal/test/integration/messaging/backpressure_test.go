@@ -13,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
@@ -97,6 +98,39 @@ func TestSaturatedApplicationDoesNotDelayOthers(t *testing.T) {
 		for i, to := range nodes[1:] {
 			if beside := median(to); beside > 2*alone {
 				t.Errorf("calls to node %d take %v, and %v without the load", i+1, beside, alone)
+			}
+		}
+	})
+}
+
+// The replies take longer than DefaultTimeout to cross the link. None is lost, and another
+// application's calls overtake them.
+func TestLargeRepliesOnSlowLink(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := nodetest.SettledOn(t, p2ptest.Config{Seed: 1, Rate: 512 << 10}, 2)
+		nodetest.Echoes(nodes)
+		nodes[1].Handle("large", tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
+			job.Sleep(ctx, time.Second)
+			return make([]byte, tapestry.MaxPayload), nil
+		}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		for range 100 {
+			calls.Go(func() {
+				if _, err := nodes[0].RouteToNode(ctx, nodes[1].ID(), "large", nil, tapestry.Exactly); err != nil {
+					t.Errorf("large reply: %v", err)
+				}
+			})
+		}
+		for i := range 10 {
+			time.Sleep(700 * time.Millisecond)
+			began := time.Now()
+			_, err := nodes[0].RouteToNode(ctx, nodes[1].ID(), app, make([]byte, i%2*(4<<10)), tapestry.Exactly)
+			if err != nil || time.Since(began) > time.Second {
+				t.Errorf("call %d of the other application took %v: %v", i, time.Since(began), err)
 			}
 		}
 	})
