@@ -45,7 +45,11 @@ func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Regis
 	if err := checkMembers(members); len(members) > 0 && err != nil {
 		return nil, &OpError{Op: op, Err: err}
 	}
-	r := &Register{n, register.New(name, slices.Clone(members), registerNode{n}.Send, n.spawn)}
+	send := registerNode{n}.sendShared
+	if len(members) == 1 {
+		send = registerNode{n}.Send
+	}
+	r := &Register{n, register.New(name, slices.Clone(members), send, n.spawn)}
 	var found bool
 	err := r.call(ctx, op, func(ctx context.Context) (err error) {
 		found, err = r.r.Discover(ctx, registerNode{n}.Discover)

@@ -102,6 +102,19 @@ func (n registerNode) Send(ctx context.Context, member ID, q *wire.RegisterReque
 	return wire.Unpack(d.Reply, new(wire.RegisterReply))
 }
 
+var errAlone = errors.New("this node has no neighbor to confirm that it has not voted on the register before")
+
+// sendShared is Send for a register that has other members. A node that has lost its datastore and
+// started an overlay of its own has no witnesses, and must not take such a register for a new one.
+func (n registerNode) sendShared(ctx context.Context, member ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
+	if member == n.id && n.member != nil && !n.member.Has(q.Name) && n.State() != StateNew && !n.overlay.IsClient() {
+		if live, _ := n.Witnesses(); len(live) == 0 {
+			return nil, errAlone
+		}
+	}
+	return n.Send(ctx, member, q)
+}
+
 // memberQueryTimeout bounds the query of a node that advertises a register.
 const memberQueryTimeout = 3 * time.Second
 

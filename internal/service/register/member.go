@@ -27,6 +27,7 @@ type Member struct {
 	acceptor *Acceptor
 	votes    *votes
 	ads      *advertiser
+	checks   *checker
 
 	stored     sync.Map // the names of the registers that have a record
 	recovering sync.Map // the names of the registers that are being recovered
@@ -58,7 +59,7 @@ type Node interface {
 
 // OpenMember returns a Member with the registers in the datastore. It does not call n.
 func OpenMember(ctx context.Context, n Node, cfg MemberConfig) (*Member, error) {
-	m := &Member{cfg: cfg, node: n, group: job.NewGroup(), disk: datastoreDisk{cfg.Store, datastore.NewKey(cfg.Prefix)}, ads: newAdvertiser(n)}
+	m := &Member{cfg: cfg, node: n, group: job.NewGroup(), disk: datastoreDisk{cfg.Store, datastore.NewKey(cfg.Prefix)}, ads: newAdvertiser(n), checks: newChecker(n, cfg.Self)}
 	m.acceptor = NewAcceptor(m.disk)
 	m.votes = &votes{
 		cfg: &m.cfg, node: n, group: m.group, wake: job.NewSignal(),
@@ -72,7 +73,7 @@ func OpenMember(ctx context.Context, n Node, cfg MemberConfig) (*Member, error) 
 		m.stored.Store(name, true)
 		// An unreadable record fails the requests for its own register only.
 		if r, err := m.disk.Load(ctx, name); err == nil && r.GetState() != nil {
-			m.ads.set(name, m.isMemberOf(r.State))
+			m.accepted(name, r.State)
 		}
 	}
 	return m, m.votes.restore(names)
@@ -80,7 +81,7 @@ func OpenMember(ctx context.Context, n Node, cfg MemberConfig) (*Member, error) 
 
 // Start starts the background work.
 func (m *Member) Start() {
-	for _, run := range []func(context.Context){m.ads.run, m.votes.run} {
+	for _, run := range []func(context.Context){m.ads.run, m.votes.run, m.checks.run} {
 		m.group.Go(func() {
 			select {
 			case <-m.cfg.Ready:
@@ -95,10 +96,16 @@ func (m *Member) Start() {
 func (m *Member) Stop() { m.group.Stop() }
 
 // NeighborChanged reports that a neighbor has appeared, restarted or gone. It does not block.
-func (m *Member) NeighborChanged(id idspace.ID) { m.votes.neighborChanged(id) }
+func (m *Member) NeighborChanged(id idspace.ID) {
+	m.votes.neighborChanged(id)
+	m.checks.neighborChanged(id)
+}
 
-func (m *Member) isMemberOf(s *wire.RegisterState) bool {
-	return slices.Contains(wire.IDs(slices.Concat(s.Members, s.Next)), m.cfg.Self)
+// accepted updates the background work for a register whose accepted state is s.
+func (m *Member) accepted(name string, s *wire.RegisterState) {
+	members := wire.IDs(slices.Concat(s.Members, s.Next))
+	m.ads.set(name, slices.Contains(members, m.cfg.Self))
+	m.checks.set(name, members)
 }
 
 // ErrLost is the reply of a member that has voted on a register, but no longer has its record. Its
@@ -107,12 +114,12 @@ var ErrLost = fmt.Errorf("%w: it has lost its record of this one, and votes agai
 
 // Answer handles a proposer's request.
 func (m *Member) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
-	if !m.isStored(q.Name) {
+	if !m.Has(q.Name) {
 		voted, err := m.votes.includes(ctx, q.Name)
 		if err != nil {
 			return nil, err
 		}
-		if voted && !m.isStored(q.Name) { // A concurrent request may have cast the first vote.
+		if voted && !m.Has(q.Name) { // A concurrent request may have cast the first vote.
 			m.startRecovery(q.Name)
 			return nil, ErrLost
 		}
@@ -120,7 +127,8 @@ func (m *Member) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.Reg
 	return m.vote(ctx, q)
 }
 
-func (m *Member) isStored(name string) bool {
+// Has reports whether the datastore has a record of the named register.
+func (m *Member) Has(name string) bool {
 	_, ok := m.stored.Load(name)
 	return ok
 }
@@ -134,7 +142,7 @@ func (m *Member) vote(ctx context.Context, q *wire.RegisterRequest) (*wire.Regis
 		m.votes.add(q.Name)
 	}
 	if q.State != nil {
-		m.ads.set(q.Name, m.isMemberOf(q.State))
+		m.accepted(q.Name, q.State)
 	}
 	return a, nil
 }
@@ -172,8 +180,12 @@ func (m *Member) recover(ctx context.Context, name string) error {
 	if found, err := r.Discover(ctx, m.node.Discover); !found {
 		return fmt.Errorf("no other member was found: %v", err)
 	}
-	r.highest += recoveryLead
-	state, err := r.change(ctx, func(*wire.RegisterState) error { return nil })
+	keep := func(*wire.RegisterState) error { return nil }
+	if _, err := r.change(ctx, keep); err != nil { // This finds the current members and their ballot.
+		return err
+	}
+	r.highest, r.promised = r.highest+recoveryLead, nil
+	state, err := r.change(ctx, keep)
 	if err != nil {
 		return err
 	}

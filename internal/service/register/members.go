@@ -134,6 +134,27 @@ func (r *Register) rediscover() {
 	})
 }
 
+// awaitOtherMembers waits briefly for a lookup to find members other than the known ones, and
+// reports whether it did. The known ones may have been retired and wiped.
+func (r *Register) awaitOtherMembers(ctx context.Context) bool {
+	timeout := time.After(2 * discoverInterval)
+	for r.known != nil && r.discover != nil {
+		select {
+		case hint := <-r.hints:
+			if r.learnMembers(hint) {
+				return true
+			}
+		case <-time.After(slowRound):
+			r.rediscover()
+		case <-timeout:
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return false
+}
+
 // learnMembers is like Learn, and reports whether the members have changed.
 func (r *Register) learnMembers(record *wire.RegisterRecord) (changed bool) {
 	before := r.memberSets(r.known)

@@ -161,7 +161,7 @@ func (r *Register) change(ctx context.Context, edit func(*wire.RegisterState) er
 		case !errors.Is(err, errPreempted):
 			r.rediscover()
 		}
-		if try == 0 && !c.proposed && errors.Is(err, ErrNoQuorum) {
+		if try == 0 && !c.proposed && errors.Is(err, ErrNoQuorum) && !r.awaitOtherMembers(ctx) {
 			return nil, err
 		}
 		if !backOff(ctx, try) {

@@ -107,3 +107,58 @@ func TestMemberWithLostDiskAbstainsAndRecovers(t *testing.T) {
 		checkValue(t, r, "new")
 	})
 }
+
+func TestIdleRegisterSurvivesReplacementOfEachDisk(t *testing.T) {
+	withCluster(t, 4, func(t *testing.T, c *cluster) {
+		members := c.live[:3]
+		r := c.live[3].register(t, members...)
+		write(t, r, "value")
+		for _, m := range members {
+			time.Sleep(10 * time.Second)
+			c.shutdown(m)
+			c.restart(m, nodetest.NewDisk())
+		}
+		checkValue(t, r, "value")
+	})
+}
+
+// A member loses its disk, starts an overlay of its own, and uses the register there. Later it
+// meets the member that has missed the last write.
+func TestMemberWithLostDiskDoesNotVoteAlone(t *testing.T) {
+	withCluster(t, 5, func(t *testing.T, c *cluster) {
+		members := c.live[:3]
+		wiped, holder, behind := members[0], members[1], members[2]
+		c.shutdown(behind)
+		write(t, c.live[3].register(t, members...), "value")
+		time.Sleep(time.Second)
+		c.kill(wiped)
+		c.kill(holder)
+		time.Sleep(time.Minute)
+		r := c.startAgain(wiped, nodetest.NewDisk(), nil).register(t, members...)
+		for range 2 {
+			if got, _, err := r.Read(within(t, 10*time.Second)); err == nil {
+				t.Fatalf("read %q without a majority that remembers", got)
+			}
+			if behind != nil {
+				c.restart(behind, behind.disk)
+				behind = nil
+				time.Sleep(3 * time.Minute)
+			}
+		}
+	})
+}
+
+// The retired members return without datastores, and so refuse the requests of a stale handle.
+func TestStaleHandleSurvivesRefusalsOfFormerMembers(t *testing.T) {
+	withCluster(t, 5, func(t *testing.T, c *cluster) {
+		old, next := c.live[:3], c.live[3:4]
+		stale := c.live[4].register(t, old...)
+		write(t, stale, "value")
+		check(t, next[0].register(t).SetMembers(t.Context(), ids(next)...))
+		for _, m := range old {
+			c.shutdown(m)
+			c.restart(m, nil)
+		}
+		checkValue(t, stale, "value")
+	})
+}
