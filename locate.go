@@ -7,6 +7,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -138,7 +139,14 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 	return func(yield func(Replica, error) bool) {
 		ctx, cancel := withDefaultTimeout(ctx) // One timeout covers all lookups below.
 		defer cancel()
-		f := finder{node: n, object: g, app: app, yield: yield}
+		// Shutdown waits only for the first result, because the caller may be slow to take it.
+		task := n.life.calls.Begin()
+		end := sync.OnceFunc(func() { n.life.calls.End(task) })
+		defer end()
+		f := finder{node: n, object: g, app: app, yield: func(r Replica, err error) bool {
+			end()
+			return yield(r, err)
+		}}
 		err := n.lookup(ctx, g, app, opts, f.offer(ctx))
 		for err == nil && !f.offered { // The servers found had no providers left, so look for others.
 			err = n.lookup(ctx, g, app, slices.Concat(opts, []LocateOption{Without(f.exhausted...)}), f.offer(ctx))

@@ -254,8 +254,8 @@ func (n *Node) complete(op string, id ID, run func() (*env.Outcome, error)) (*en
 func (n *Node) observe(ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Ready:
+		n.values.Joined()
 		n.becomeReady()
-		n.values.NeighborsChanged(true)
 		n.presence.Check()
 		routingLogger.Infow("active member", "network", n.settings.network, "node", n.id)
 	case *env.NeighborChanged:
@@ -269,6 +269,9 @@ func (n *Node) observe(ev env.Event) {
 
 // neighborChanged tells the services that place data on neighbors about a change.
 func (n *Node) neighborChanged(ev *env.NeighborChanged) {
+	if ev.State == env.NeighborSuspected || ev.State == env.NeighborDead || ev.State == env.NeighborCutOff {
+		n.fanout.NeighborFailed()
+	}
 	if ev.State == env.NeighborSuspected || ev.State == env.NeighborAlive {
 		return
 	}

@@ -31,6 +31,7 @@ const delegateApp AppID = "/tapestry/delegate"
 // peerstore. Otherwise FindPeer queries the overlay for addresses signed by p. The error is
 // routing.ErrNotFound if p is not a member, a client or a guest in the overlay.
 func (r *Routing) FindPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
+	defer r.node.life.calls.End(r.node.life.calls.Begin())
 	info, err := r.findPeer(ctx, p)
 	if err == nil {
 		r.remember(info)

@@ -26,6 +26,7 @@ import (
 // Shutdown must not be called from a handler.
 func (n *Node) Shutdown(ctx context.Context) error {
 	var errs []error
+	var streamsErr error
 	switch n.State() {
 	case StateClosed:
 		return &OpError{Op: "shutdown", Err: ErrClosed}
@@ -33,7 +34,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		work, cancel := n.portion(ctx, 2.0/3)
 		_, err := n.Drain(work)
 		errs = append(errs, err, n.finishRequests(work))
-		errs = append(errs, unfinished(work, n.overlay.AwaitStreams(work), "streams"))
+		streamsErr = unfinished(work, n.overlay.AwaitStreams(work), "streams")
 		cancel()
 		fallthrough
 	case StateJoining:
@@ -41,16 +42,21 @@ func (n *Node) Shutdown(ctx context.Context) error {
 			errs = append(errs, err)
 		}
 	}
-	if err := errors.Join(append(errs, n.Close())...); err != nil {
+	n.overlay.RefuseStreams()
+	if streamsErr == nil { // Streams that name this node, and not an object, have been accepted until now.
+		streamsErr = unfinished(ctx, n.overlay.AwaitStreams(ctx), "streams")
+	}
+	if err := errors.Join(append(errs, streamsErr, n.Close())...); err != nil {
 		return &OpError{Op: "shutdown", Err: err}
 	}
 	return nil
 }
 
-// Leave removes the node from the overlay gracefully, within ctx's deadline. It waits up to half of
-// that time for running handlers and calls. It then resigns all leaderships, hands over the data
+// Leave removes the node from the overlay gracefully, within ctx's deadline. It waits up to two
+// seconds for running handlers and calls. It then resigns all leaderships, hands over the data
 // stored for others, withdraws the node's objects and notifies the neighbors. Even if Leave returns
-// an error, the node has left and can only be closed. [Node.Shutdown] also waits for streams.
+// an error, the node has left and can only be closed. [Node.Shutdown] waits longer, and also for
+// streams.
 //
 // Leave does not remove objects from the datastore, so the node republishes them after a restart.
 // Use [Node.UnpublishObject] to withdraw an object permanently.
@@ -61,8 +67,12 @@ func (n *Node) Leave(ctx context.Context) error {
 	return nil
 }
 
-// flushTimeout is how long a node that has left waits for its last replies to be acknowledged.
-const flushTimeout = time.Second
+const (
+	// leaveWait bounds how long Leave waits for handlers, one of which may be its caller.
+	leaveWait = 2 * time.Second
+	// flushTimeout is how long a node that has left waits for its last replies to be acknowledged.
+	flushTimeout = time.Second
+)
 
 // leave implements Leave. If finish is false, the caller has already waited for running requests.
 func (n *Node) leave(ctx context.Context, finish bool) error {
@@ -83,14 +93,17 @@ func (n *Node) leave(ctx context.Context, finish bool) error {
 	n.stopPublishing()
 	n.life.joins.Stop()
 	n.overlay.FreezeMode()
+	patience := ctx
 	if finish {
 		half, cancel := n.portion(ctx, 0.5)
-		_ = n.finishRequests(half) // They may still finish while the node leaves.
-		cancel()
+		defer cancel()
+		patience, cancel = context.WithTimeout(half, leaveWait)
+		defer cancel()
+		_ = n.finishRequests(patience) // They may still finish while the node leaves.
 	}
 	err := errors.Join(n.handOver(ctx), n.leaveOverlay(ctx, state))
 	// Messages to a key have been arriving until now, because this node was the key's root.
-	n.overlay.AwaitHandlers(ctx)
+	n.overlay.AwaitHandlers(patience)
 	flush, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	n.overlay.Flush(flush)

@@ -33,6 +33,7 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 	defer cancel()
 	ctx, cancel = job.WithCancelOf(ctx, n.background.Context())
 	defer cancel()
+	defer n.life.calls.End(n.life.calls.Begin())
 	s, server, err := n.openStream(ctx, g, app, opts)
 	if err != nil && n.State() >= StateLeft {
 		err = &OpError{Op: "open stream", ID: g, Err: n.life.stopError()}

@@ -160,7 +160,7 @@ func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routin
 		}
 		return nil
 	}
-	err = r.node.callValues(ctx, op, func(ctx context.Context) error { return k.Search(ctx, key, best, yield) })
+	err = r.node.callValues(ctx, op, func(ctx context.Context) error { return k.Search(ctx, key, r.node.settings.acks, best, yield) })
 	if len(best.Bytes) > 0 && !errors.Is(err, ErrClosed) {
 		return nil // This node's own copy is a result, even if no root can be asked.
 	}
@@ -279,4 +279,9 @@ func valueReply(d Delivery, err error) (*wire.ValueReply, error) {
 }
 
 func (valuesNode) Busy(err error) bool { return errors.Is(err, ErrBusy) }
+
+func (valuesNode) Refused(err error) bool {
+	return errors.As(err, new(HandlerError)) || errors.Is(err, ErrNoHandler) || errors.Is(err, ErrNotJoined)
+}
+
 func (valuesNode) Gone(err error) bool { return errors.Is(err, ErrNoRoute) }

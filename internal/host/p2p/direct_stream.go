@@ -155,6 +155,14 @@ func awaitRead(ctx context.Context, s network.Stream, read func() error) error {
 	return err
 }
 
+// RefuseStreams stops accepting direct streams.
+func (n *Node) RefuseStreams() {
+	n.refuseStreams.Do(func() { // After Close, another node may own the protocols.
+		n.host.RemoveStreamHandler(n.bodyProtocol)
+		n.host.RemoveStreamHandler(n.objectProtocol)
+	})
+}
+
 // AwaitStreams waits for the stream handlers that are running now. If ctx is done first, it returns
 // the number of those that have not returned.
 func (n *Node) AwaitStreams(ctx context.Context) (running int) {

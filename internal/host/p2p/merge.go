@@ -69,6 +69,12 @@ const maxMergeGroups = 8
 // returns the reason for each omitted reply, by index. If valid replies are incompatible with each
 // other, such as histograms with different buckets, it keeps those of the most nodes.
 func MergeValid(merge func([][]byte) ([]byte, error), replies [][]byte, sources []*wire.Source) (merged []byte, rejected map[int]string) {
+	merge = withCopies(merge)
+	if len(replies) > 1 {
+		if merged, err := merge(replies); err == nil {
+			return merged, nil
+		}
+	}
 	var groups []*mergeGroup
 	var conflict error
 	rejected = make(map[int]string)
@@ -95,6 +101,18 @@ func MergeValid(merge func([][]byte) ([]byte, error), replies [][]byte, sources 
 		}
 	}
 	return largest.merged, rejected
+}
+
+// withCopies returns a function that calls merge with copies of the replies. A merger may modify
+// its arguments, and MergeValid may need them again.
+func withCopies(merge func([][]byte) ([]byte, error)) func([][]byte) ([]byte, error) {
+	return func(replies [][]byte) ([]byte, error) {
+		copies := make([][]byte, len(replies))
+		for i, reply := range replies {
+			copies[i] = slices.Clone(reply)
+		}
+		return merge(copies)
+	}
 }
 
 // joinGroup merges reply into the first group that accepts it. If none does, it returns the last

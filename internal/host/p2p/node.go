@@ -63,6 +63,7 @@ type Node struct {
 	bootstrap        *bootstrap.Bootstrapper
 	saved            *records.Store
 	neighbors        savedNeighbors
+	refuseStreams    sync.Once
 	apps             *apps
 	calls            *calls
 	counts           *counts
@@ -288,8 +289,7 @@ func (n *Node) Close() error {
 	first := n.jobs.Cancel()
 	if first {
 		n.host.RemoveStreamHandler(n.linkProtocol)
-		n.host.RemoveStreamHandler(n.bodyProtocol)
-		n.host.RemoveStreamHandler(n.objectProtocol)
+		n.RefuseStreams()
 		n.events.Close()
 	}
 	n.jobs.Stop()

@@ -18,6 +18,7 @@ type delivery struct {
 	Node
 	message      *wire.ServersMessage
 	unresponsive *unresponsiveSet
+	afterFailure func(since time.Time) bool // see Service.afterFailure
 	began        time.Time
 	size         int       // bytes that the delivery takes in the repair queue
 	expires      time.Time // when retransmissions end at the latest
@@ -50,12 +51,13 @@ type unconfirmedSubtree struct {
 
 // A recipient is a server that is sent the message directly, not by multicast.
 type recipient struct {
-	listed   bool // a root listed the server (as opposed to the server reporting itself)
-	answered bool // the server answered, or does not support RouteToAll
-	busy     bool // the server is alive, but overloaded or still running its handler
-	late     bool // Send no longer waits for the server
-	gone     bool // the server appears dead, or no longer serves the object
-	silent   bool // the server is gone without having withdrawn the object
+	listed   bool      // a root listed the server (as opposed to the server reporting itself)
+	answered bool      // the server answered, or does not support RouteToAll
+	busy     bool      // the server is alive, but overloaded or still running its handler
+	late     bool      // Send no longer waits for the server
+	gone     bool      // the server appears dead, or no longer serves the object
+	silent   bool      // the server is gone without having withdrawn the object
+	seen     time.Time // when the server confirmed an earlier message; zero if it has withdrawn since
 	// maybeAt is when the first copy that the server may have received was sent; zero if there is
 	// none.
 	maybeAt time.Time
@@ -95,7 +97,7 @@ func (d *delivery) applyRootReplies(replies []*wire.ServersReply) {
 	}
 	d.listed = true
 	for _, to := range d.servers {
-		to.gone, to.silent = to.listed, false
+		to.gone, to.silent = to.listed, d.mayBeCutOff(to)
 	}
 	d.truncated = slices.ContainsFunc(replies, func(r *wire.ServersReply) bool { return r.More })
 	if d.truncated && !d.multicast {
@@ -134,7 +136,7 @@ func (d *delivery) addRecipients(ids []byte, listed bool) {
 			to = &recipient{listed: listed}
 			d.servers[id] = to
 		}
-		to.gone = false
+		to.gone, to.silent = false, false
 	}
 }
 
@@ -220,7 +222,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 func (d *delivery) applyServerAnswer(id idspace.ID, to *recipient, answer *wire.ServersAnswer, err error) {
 	switch {
 	case err == nil && isEmpty(answer):
-		to.gone = true
+		to.gone, to.silent, to.seen = true, false, time.Time{}
 		return
 	case err == nil:
 		d.add(answer)

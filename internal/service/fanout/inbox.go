@@ -34,7 +34,9 @@ type inbox struct {
 type messageKey uint64
 
 func keyOf(from idspace.ID, id uint64) messageKey {
-	return messageKey(binary.BigEndian.Uint64(from[:]) ^ id)
+	// The hash keeps a sender from choosing the key of another sender's message.
+	sum := idspace.Hash(binary.BigEndian.AppendUint64(from[:], id))
+	return messageKey(binary.BigEndian.Uint64(sum[:]))
 }
 
 // A minute is a Unix time in minutes.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -27,6 +28,7 @@ type Service struct {
 	last         *lru.Cache[string, audience] // recipients of the last message to each object
 	unresponsive unresponsiveSet
 	repairs      repairQueue
+	lastFailure  atomic.Pointer[time.Time] // see NeighborFailed
 }
 
 // Config configures a Service.
@@ -155,9 +157,12 @@ func (s *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, err
 	m.Id = rand.Uint64()
 	object := string(m.Guid) + m.App
 	d := &delivery{
-		Node: s.node, unresponsive: &s.unresponsive, message: m, began: time.Now(),
+		Node: s.node, unresponsive: &s.unresponsive, afterFailure: s.afterFailure, message: m, began: time.Now(),
 		expires: time.Now().Add(maxSendTime + s.cfg.RepairTime),
 		servers: make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool),
+	}
+	if s.cfg.RepairTime < 2*repairInterval || s.cfg.RepairBytes < len(m.Payload)+deliveryOverhead+recipientOverhead {
+		d.unresponsive = new(unresponsiveSet) // No repair follows, so no server may be skipped.
 	}
 	if last, ok := s.last.Get(object); ok {
 		d.startWith(last)
@@ -183,7 +188,9 @@ func (s *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, err
 	}
 	all := d.result()
 	s.last.Add(object, d.audience())
-	d.expires = time.Now().Add(s.cfg.RepairTime)
+	if end := time.Now().Add(s.cfg.RepairTime); end.Before(d.expires) { // Servers rely on the earlier time.
+		d.expires = end
+	}
 	s.repairs.add(d)
 	return all, nil
 }
@@ -207,40 +214,4 @@ func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
 		d.sendPending(ctx, timeout)
 	}
 	return nil
-}
-
-// An audience is the set of recipients of the last message to an object. The next message is sent
-// to them immediately, in parallel with the query to the roots.
-type audience struct {
-	servers   []idspace.ID
-	multicast bool
-	at        time.Time
-}
-
-const (
-	maxAudiences = 256
-	audienceTTL  = time.Minute
-)
-
-func (d *delivery) audience() audience {
-	a := audience{multicast: d.truncated, at: time.Now()}
-	for id, to := range d.servers {
-		if to.answered && !to.gone {
-			a.servers = append(a.servers, id)
-		}
-	}
-	return a
-}
-
-func (d *delivery) startWith(last audience) {
-	if time.Since(last.at) > audienceTTL {
-		return
-	}
-	d.multicast = last.multicast
-	if d.multicast {
-		d.subtrees = wholeOverlay()
-	}
-	for _, id := range last.servers {
-		d.servers[id] = &recipient{listed: true}
-	}
 }

@@ -31,7 +31,8 @@ func (s *Service) answerPut(ctx context.Context, at, by idspace.ID, m *wire.Valu
 			return new(wire.ValueReply), err
 		}
 	}
-	o := Offer{Bytes: value, Put: putTime(m.AgeS), By: by, Limited: !m.Exempt}
+	// Older releases do not mark their copies as exempt, but only a copy has an age.
+	o := Offer{Bytes: value, Put: putTime(m.AgeS), By: by, Limited: !m.Exempt && m.AgeS == 0}
 	v, err := s.accept(ctx, string(m.Key), o, arrival{at, m.Handover})
 	if err != nil || bytes.Equal(v.Bytes, value) {
 		return new(wire.ValueReply), err
@@ -89,13 +90,16 @@ func (s *Service) answerRead(ctx context.Context, at idspace.ID, m *wire.ValueRe
 		unsure = false
 	}
 	reply := s.pages.reply(v)
-	reply.Unsure = unsure || !m.Here && len(v.Bytes) == 0 && s.mayBeCutOff(now)
+	reply.Unsure = unsure || !m.Here && len(v.Bytes) == 0 && s.mayBeCutOff()
 	return reply
 }
 
 // mayBeCutOff reports whether values may be stored in a part of the overlay that this node cannot
-// reach. After resyncInterval, every holder that it can reach has offered its values.
-func (s *Service) mayBeCutOff(now time.Time) bool {
-	restartedAlone := s.catchUp.isNew(now) && s.cfg.HadNeighbors() && len(s.node.Neighbors()) == 0
-	return restartedAlone || s.node.MayBeCutOff(resyncInterval)
+// reach. After resyncInterval, every holder that it can reach has offered its values. A node
+// without any neighbor is in doubt until the values from before its isolation have expired.
+func (s *Service) mayBeCutOff() bool {
+	if len(s.node.Neighbors()) > 0 {
+		return s.node.MayBeCutOff(resyncInterval)
+	}
+	return s.node.MayBeCutOff(TTL) || s.cfg.HadNeighbors() && s.catchUp.startedWithin(TTL)
 }

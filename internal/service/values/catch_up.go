@@ -41,7 +41,7 @@ type catchUp struct {
 func (c *catchUp) start(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.started, c.newUntil = now, now.Add(catchUpTime)
+	c.started, c.newUntil, c.settled = now, now.Add(catchUpTime), nil
 }
 
 // isNew reports whether the node may not yet have received the values that it is responsible for.
@@ -49,6 +49,13 @@ func (c *catchUp) isNew(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.isNewLocked(now)
+}
+
+// startedWithin reports whether the node has become a member within the last d.
+func (c *catchUp) startedWithin(d time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Since(c.started) < d
 }
 
 func (c *catchUp) isNewLocked(now time.Time) bool {

@@ -3,12 +3,15 @@ package values
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -19,9 +22,12 @@ const (
 	maxHandoverRefusals = 16
 )
 
+var errCutOff = errors.New("this node has lost its neighbors")
+
 // HandOver makes this node refuse further values, and has each stored value confirmed by a node
 // that is not leaving. That node does the same if it leaves, so a value survives any number of
-// concurrent leaves. It is no error if all neighbors are leaving too.
+// concurrent leaves. HandOver retries unreachable nodes until ctx is done. It is no error if all
+// neighbors are leaving too.
 //
 // Earlier confirmations do not count, because those nodes may have begun to leave since.
 func (s *Service) HandOver(ctx context.Context) error {
@@ -29,24 +35,46 @@ func (s *Service) HandOver(ctx context.Context) error {
 	s.leaving = true
 	s.accepting.Unlock()
 
-	keys, neighbors := s.store.Keys(), s.node.Neighbors()
+	keys := s.store.Keys()
+	total, backoff := len(keys), job.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
+	for {
+		failed := s.handOverOnce(ctx, keys)
+		if len(failed) == 0 {
+			return nil
+		}
+		keys = slices.Sorted(maps.Keys(failed))
+		final := !slices.ContainsFunc(keys, func(key string) bool { return !s.node.Refused(failed[key]) })
+		if final || !job.Sleep(ctx, backoff.Next()) {
+			return fmt.Errorf("no other node has confirmed %d of %d stored values: %w", len(keys), total, failed[keys[0]])
+		}
+	}
+}
+
+// handOverOnce offers the values of keys to the current neighbors, and returns the failures by key.
+func (s *Service) handOverOnce(ctx context.Context, keys []string) map[string]error {
+	neighbors := s.node.Neighbors()
+	cutOff := len(neighbors) == 0 && s.node.MayBeCutOff(resyncInterval)
 	c := &copier{Service: s, timeout: handoverTimeout, handover: true}
 	var sending errgroup.Group
 	sending.SetLimit(maxConcurrentSends)
-	var failed atomic.Int64
+	var mu sync.Mutex
+	failed := make(map[string]error)
 	for _, key := range keys {
 		sending.Go(func() error {
-			err := c.handOver(ctx, key, neighbors)
-			if err != nil {
-				failed.Add(1)
+			err := errCutOff
+			if !cutOff {
+				err = c.handOver(ctx, key, neighbors)
 			}
-			return err
+			if err != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				failed[key] = err
+			}
+			return nil
 		})
 	}
-	if err := sending.Wait(); err != nil {
-		return fmt.Errorf("no other node has confirmed %d of %d stored values: %w", failed.Load(), len(keys), err)
-	}
-	return nil
+	_ = sending.Wait() // always nil
+	return failed
 }
 
 // handOver passes one value to the next root of each salted key whose root is this node. If there
@@ -78,7 +106,7 @@ func (c *copier) handOver(ctx context.Context, key string, neighbors []idspace.I
 }
 
 // handToFirst passes v to the first of the candidates that accepts it, and adds that node to
-// holders. If there is none, it returns the first error of a candidate that has not left.
+// holders. If there is none, it returns the first error of a candidate that is not leaving.
 func (c *copier) handToFirst(ctx context.Context, key string, v Value, candidates, holders []idspace.ID) ([]idspace.ID, error) {
 	var errs []error
 	for _, id := range candidates {
@@ -90,7 +118,7 @@ func (c *copier) handToFirst(ctx context.Context, key string, v Value, candidate
 			return holders, ctx.Err()
 		case c.copy(ctx, key, v, target{node: id}, &err):
 			return append(holders, id), nil
-		case !c.hasLeft(err):
+		case !isRemote(err, errLeaving):
 			errs = append(errs, err)
 		}
 		if len(errs) == maxHandoverRefusals {

@@ -124,7 +124,7 @@ func (m Merges) both(a, b *wire.MergedValue) (both *wire.MergedValue, err error)
 		return nil, errNoMerger
 	}
 	both = &wire.MergedValue{App: a.App, Clocks: Latest(a.Clocks, b.Clocks)}
-	if both.Value, err = merge([][]byte{a.Value, b.Value}); err != nil {
+	if both.Value, err = merge([][]byte{slices.Clone(a.Value), slices.Clone(b.Value)}); err != nil {
 		return nil, err
 	}
 	if size := proto.Size(both); size > wire.MaxMergedValue || len(both.Clocks) > wire.MaxClocks {

@@ -84,7 +84,8 @@ func (m Merged) fetch(ctx context.Context, known Value) (Value, error) {
 type update struct {
 	Value
 	clock *wire.Clock
-	adds  bool // see Merges.checkUpdate
+	prior uint64 // the writer's count before the update
+	adds  bool   // see Merges.checkUpdate
 }
 
 // update applies a delta, and returns the result merged with the values of the roots.
@@ -97,7 +98,7 @@ func (m Merged) update(ctx context.Context, w *writer, delta DeltaFunc) (Value, 
 	switch {
 	case err == nil:
 		w.confirmed(m.merges, u.clock, v)
-	case errors.Is(err, ErrNoRoom) && w.refused(u.clock):
+	case errors.Is(err, ErrNoRoom) && w.refused(ctx, u):
 		err = errors.Join(err, ErrFewRoots)
 	}
 	return v, err
@@ -142,7 +143,7 @@ func (m Merged) apply(w *writer, base Value, delta DeltaFunc) (u update, err err
 	if err != nil {
 		return u, err
 	}
-	u.clock = w.next(before.Clocks)
+	u.clock, u.prior = w.next(before.Clocks)
 	change, err := delta(before.Value, u.clock)
 	if err != nil {
 		return u, err

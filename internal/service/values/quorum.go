@@ -54,12 +54,14 @@ func (s *Service) Put(ctx context.Context, key string, value []byte, acks int) e
 // Search queries the roots of key, and calls yield with each value that beats best and all earlier
 // replies. best may be empty. ctx must have a deadline.
 //
-// Search ends when it has a value and a majority of the roots has replied, or when yield returns
-// false. It returns ErrNotFound if a majority is sure that there is no value.
-func (s *Service) Search(ctx context.Context, key string, best Value, yield func([]byte) bool) error {
+// Search ends when it has a value and a quorum of the roots has replied, or when yield returns
+// false. It returns ErrNotFound if a quorum is sure that there is no value. A quorum is a majority
+// that includes one of the acks roots of any Put.
+func (s *Service) Search(ctx context.Context, key string, acks int, best Value, yield func([]byte) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	quorum := len(s.node.Salted(key))/2 + 1
+	roots := len(s.node.Salted(key))
+	quorum := max(roots/2+1, roots-acks+1)
 	replies, err := s.read(ctx, key, quorum, func(v Value) (found bool, err error) {
 		if ctx.Err() == nil && s.store.Better(key, v.Bytes, best.Bytes) {
 			best = v

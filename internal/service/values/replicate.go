@@ -45,11 +45,12 @@ type replicas struct {
 	mu       sync.Mutex
 	byKey    map[string]placement
 	pending  map[string]bool // keys for the next pass
+	failed   map[string]bool // keys for the next retry
 	checkAll bool            // the next pass covers all keys
 }
 
 func newReplicas() replicas {
-	return replicas{wake: job.NewSignal(), byKey: make(map[string]placement), pending: make(map[string]bool), checkAll: true}
+	return replicas{wake: job.NewSignal(), byKey: make(map[string]placement), pending: make(map[string]bool), failed: make(map[string]bool), checkAll: true}
 }
 
 // A placement is the replication state of one value.
@@ -128,11 +129,11 @@ func (s *Service) replicate(ctx context.Context) {
 	periodic := time.NewTicker(checkInterval)
 	defer periodic.Stop()
 	backoff := job.Backoff{Min: time.Second, Max: checkInterval}
+	var retry <-chan time.Time
 	for {
-		var retry <-chan time.Time
-		if s.pass(ctx, s.takePending()) {
+		if complete := s.pass(ctx, s.takePending()); retry == nil && complete {
 			backoff.Reset()
-		} else {
+		} else if retry == nil {
 			retry = time.After(backoff.Next())
 		}
 		select {
@@ -143,6 +144,11 @@ func (s *Service) replicate(ctx context.Context) {
 			s.replicas.checkAll = true
 			s.replicas.mu.Unlock()
 		case <-retry:
+			retry = nil
+			s.replicas.mu.Lock()
+			maps.Copy(s.replicas.pending, s.replicas.failed)
+			clear(s.replicas.failed)
+			s.replicas.mu.Unlock()
 		case <-s.replicas.wake:
 			job.Sleep(ctx, settleDelay)
 		case <-ctx.Done():
@@ -172,7 +178,7 @@ func (s *Service) takePending() []string {
 }
 
 // pass copies the values of keys to the nodes that should have them, and reports whether all copies
-// succeeded. Failed keys stay pending.
+// succeeded. It records the failed keys for a retry.
 func (s *Service) pass(ctx context.Context, keys []string) (complete bool) {
 	c := &copier{Service: s, timeout: sendTimeout}
 	var sending errgroup.Group
@@ -230,7 +236,7 @@ func (c *copier) place(ctx context.Context, key string, salted []idspace.ID, rol
 		r.byKey[key] = p
 	}
 	if err != nil {
-		r.pending[key] = true
+		r.failed[key] = true
 	}
 	return err
 }

@@ -65,6 +65,8 @@ type Node interface {
 	Busy(error) bool
 	// Gone reports whether an error of QueryNode means that the node is not in the overlay.
 	Gone(error) bool
+	// Refused reports whether an error is the receiver's answer, and not a failure to reach it.
+	Refused(error) bool
 }
 
 // A Role describes this node's responsibility for a salted key.
@@ -103,12 +105,18 @@ func (s *Service) Start() {
 	s.group.Go(func() {
 		select {
 		case <-s.cfg.Ready:
-			s.catchUp.start(time.Now())
 			s.replicate(s.group.Context())
 		case <-s.group.Done():
 		}
 	})
 	s.group.Go(func() { s.writers.expire(s.group.Context()) })
+}
+
+// Joined reports that the node has become a member or a client, which it does again when it changes
+// its mode. Joined does not block.
+func (s *Service) Joined() {
+	s.catchUp.start(time.Now())
+	s.NeighborsChanged(true)
 }
 
 // Stop aborts running queries and waits for the background work.
@@ -154,7 +162,9 @@ func isRemote(err, target error) bool {
 	return err != nil && strings.Contains(err.Error(), target.Error())
 }
 
-func age(v Value) uint32 { return uint32(max(0, time.Since(v.Put)) / time.Second) }
+// age returns the age of v in seconds. It rounds up, or else nodes that keep copying a value to
+// each other would keep it from expiring.
+func age(v Value) uint32 { return uint32(max(0, time.Since(v.Put))/time.Second) + 1 }
 
 func putTime(ageS uint32) time.Time { return time.Now().Add(-time.Duration(ageS) * time.Second) }
 

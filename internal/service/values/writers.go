@@ -56,6 +56,7 @@ type writer struct {
 
 	mu      sync.Mutex
 	clock   *wire.Clock // the latest update; nil before the first
+	needs   uint64      // the count that a value must have for the writer to continue in it
 	seen    Value       // the value with that update, cached so that the next one needs no read
 	pending bool        // the roots have not acknowledged the latest update
 	synced  time.Time   // when seen was last merged with the roots' values
@@ -115,6 +116,7 @@ func (ws *writers) load(ctx context.Context, key string, w *writer) error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.clock = &wire.Clock{Writer: binary.BigEndian.Uint64(b), Count: binary.BigEndian.Uint64(b[8:])}
+		w.needs = w.clock.Count
 	}
 	return nil
 }
@@ -156,14 +158,16 @@ func (w *writer) latest() *wire.Clock {
 	return w.clock
 }
 
-// next returns the clock for an update that is merged into a value with the given clocks.
-func (w *writer) next(base []*wire.Clock) *wire.Clock {
-	last := w.latest()
-	i := slices.IndexFunc(base, func(c *wire.Clock) bool { return last != nil && c.Writer == last.Writer && c.Count >= last.Count })
+// next returns the clock for an update that is merged into a value with the given clocks, and the
+// writer's count in that value. It does not reuse the count of an update that was refused.
+func (w *writer) next(base []*wire.Clock) (_ *wire.Clock, prior uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	i := slices.IndexFunc(base, func(c *wire.Clock) bool { return w.clock != nil && c.Writer == w.clock.Writer && c.Count >= w.needs })
 	if i < 0 || base[i].Count+1 == 0 {
-		return &wire.Clock{Writer: rand.Uint64(), Count: 1}
+		return &wire.Clock{Writer: rand.Uint64(), Count: 1}, 0
 	}
-	return &wire.Clock{Writer: last.Writer, Count: base[i].Count + 1}
+	return &wire.Clock{Writer: w.clock.Writer, Count: max(base[i].Count, w.clock.Count) + 1}, base[i].Count
 }
 
 // cacheTTL is how long a writer builds on its cached value. It is far below TTL, so that the cache
@@ -197,7 +201,7 @@ func (w *writer) sent(c *wire.Clock, v Value) {
 	if len(w.seen.Bytes) == 0 {
 		w.synced = time.Now() // v is based on a read.
 	}
-	w.clock, w.seen, w.pending = c, v, true
+	w.clock, w.needs, w.seen, w.pending = c, c.Count, v, true
 }
 
 // confirmed merges the value that the roots have returned for the update c into the cache.
@@ -212,11 +216,21 @@ func (w *writer) confirmed(m Merges, c *wire.Clock, v Value) {
 	}
 }
 
-// refused discards the cache, so that later updates do not carry the one with clock c. It reports
-// whether one already does.
-func (w *writer) refused(c *wire.Clock) (carried bool) {
+// refused discards the cache, so that later updates do not carry u. It reports whether one may
+// already do so.
+func (w *writer) refused(ctx context.Context, u update) (carried bool) {
+	select {
+	case w.turn <- struct{}{}: // An update that is being prepared builds on u.
+		defer func() { <-w.turn }()
+	case <-ctx.Done():
+		return true
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seen = Value{}
-	return w.clock != c
+	if w.clock != u.clock {
+		return true
+	}
+	w.needs = u.prior
+	return false
 }

@@ -2,6 +2,7 @@ package durability_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -130,4 +131,53 @@ func TestRouteToAllDeliversOnceAcrossRestart(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Some topics have all their roots on the far side of the partition, so no root on the sender's
+// side has heard of the far subscriber.
+func TestRouteToAllCountsServerBehindPartition(t *testing.T) {
+	withCluster(t, 16, func(t *testing.T, c *cluster) {
+		sender, topics := c.live[0], nodetest.GUIDs(24)
+		subscribe(t, c.live[1], nil)
+		far := subscribe(t, c.live[15], nil)
+		for _, g := range topics {
+			check(t, errors.Join(c.live[1].PublishObject(t.Context(), g, app), c.live[15].PublishObject(t.Context(), g, app)))
+		}
+		sendAll := func(want tapestry.MulticastReport) {
+			var calls sync.WaitGroup
+			for _, g := range topics {
+				calls.Go(func() {
+					if r, err := sender.RouteToAll(t.Context(), g, app, nil); err != nil || r != want {
+						t.Errorf("%+v, %v; want %+v", r, err, want)
+					}
+				})
+			}
+			calls.Wait()
+		}
+		sendAll(tapestry.MulticastReport{Reached: 2, Handled: 2})
+		heal := c.partition(c.live[:4], c.live[4:])
+		time.Sleep(15 * time.Second)
+		for range 2 {
+			sendAll(tapestry.MulticastReport{Reached: 1, Handled: 1, Failed: 1})
+		}
+		heal()
+		time.Sleep(2 * time.Minute)
+		if got := far.received(t); got != 3*len(topics) {
+			t.Errorf("%d of %d messages have arrived", got, 3*len(topics))
+		}
+	})
+}
+
+func TestRouteToAllWithoutRepairBufferSkipsNoServer(t *testing.T) {
+	withCluster(t, 4, func(t *testing.T, c *cluster) {
+		subscribe(t, c.live[3], nil)
+		check(t, nodetest.ErrorOf(c.live[0].RouteToAll(t.Context(), topic, app, nil)))
+		heal := c.partition(c.live[:1], c.live[1:])
+		_, _ = c.live[0].RouteToAll(within(t, 5*time.Second), topic, app, nil) // fails in some way
+		heal()
+		time.Sleep(30 * time.Second)
+		if r, err := c.live[0].RouteToAll(t.Context(), topic, app, nil); err != nil || r.Handled != 1 {
+			t.Errorf("%+v, %v", r, err)
+		}
+	}, tapestry.WithRepairBuffer(0, 0))
 }

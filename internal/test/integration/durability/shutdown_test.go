@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -119,6 +120,43 @@ func TestNodeKilledAfterJoinFindsOverlayAgain(t *testing.T) {
 			if servers, err := nodetest.Replicas(t, m.Node, service); err != nil || len(servers) != 1 {
 				t.Errorf("after the restart: %v, %v", servers, err)
 			}
+		}
+	})
+}
+
+func TestShutdownFinishesStreamThatBeginsMeanwhile(t *testing.T) {
+	withCluster(t, 2, func(t *testing.T, c *cluster) {
+		server := c.live[1]
+		server.Handle(app, slowServer(3*time.Second))
+		var streams sync.WaitGroup
+		defer streams.Wait()
+		for _, delay := range []time.Duration{0, 2 * time.Second} {
+			streams.Go(func() {
+				time.Sleep(delay)
+				s, err := c.live[0].OpenStreamTo(t.Context(), *host.InfoFromHost(server.host), service, app)
+				if err == nil {
+					_, err = io.ReadAll(s)
+					s.Close()
+				}
+				if err != nil {
+					t.Errorf("the stream that began after %v: %v", delay, err)
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		check(t, server.Shutdown(t.Context()))
+	})
+}
+
+func TestHandlerMayCallLeave(t *testing.T) {
+	withCluster(t, 2, func(t *testing.T, c *cluster) {
+		server := c.live[1]
+		server.Handle(app, tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {
+			return nil, server.Leave(t.Context())
+		}))
+		_, _ = c.live[0].RouteToNode(within(t, 3*time.Second), server.ID(), app, nil, tapestry.Exactly) // A node that has left need not reply.
+		if server.State() != tapestry.StateLeft {
+			t.Errorf("state %v", server.State())
 		}
 	})
 }

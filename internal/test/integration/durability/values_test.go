@@ -145,7 +145,7 @@ func TestUnreachableValueIsUnknownNotAbsent(t *testing.T) {
 			t.Errorf("before the write: %v", err)
 		}
 		c.partition(c.live[:6], c.live[6:])
-		time.Sleep(2 * time.Minute)
+		time.Sleep(20 * time.Minute)
 		check(t, c.live[0].Routing().PutValue(t.Context(), "/test/key", []byte("value")))
 		check(t, c.live[0].update(t, "set", aggregate.Put("name", "")))
 		if _, err := reader.Routing().GetValue(t.Context(), "/test/key"); !errors.Is(err, tapestry.ErrUnknown) {
@@ -243,6 +243,83 @@ func TestRemovalFitsInFullSet(t *testing.T) {
 		check(t, m.update(t, "set", aggregate.Put("again", "")))
 		if got := m.names(t, "set"); !slices.Equal(got, []string{"again"}) {
 			t.Errorf("after the removals: %q", got)
+		}
+	})
+}
+
+// A node acknowledges writes while it is cut off, and is told to stop when the network returns.
+func TestShutdownWaitsToHandValuesOver(t *testing.T) {
+	for _, heals := range []bool{true, false} {
+		t.Run(fmt.Sprint("heals: ", heals), func(t *testing.T) {
+			withCluster(t, 3, func(t *testing.T, c *cluster) {
+				isolated := c.live[0]
+				heal := c.partition(c.live[:1], c.live[1:])
+				time.Sleep(10 * time.Second)
+				isolated.writeValues(t)
+				if heals {
+					heal()
+				}
+				if err := isolated.Shutdown(within(t, time.Minute)); (err == nil) != heals {
+					t.Fatalf("Shutdown: %v", err)
+				}
+				if heals {
+					c.live[1].checkValues(t)
+				}
+			})
+		})
+	}
+}
+
+// Read repair copies a value between roots whose copies expire at slightly different times.
+func TestReadsDoNotKeepValueAlive(t *testing.T) {
+	withCluster(t, 5, func(t *testing.T, c *cluster) {
+		c.live[0].count(t, 7)
+		expires, stopped := time.Now().Add(48*time.Hour), c.live
+		for _, m := range stopped {
+			c.kill(m)
+		}
+		time.Sleep(time.Until(expires) - time.Minute)
+		for _, m := range stopped {
+			c.restart(m, m.disk)
+		}
+		time.Sleep(time.Until(expires) - 10*time.Second)
+		var readers sync.WaitGroup
+		for i, m := range c.live {
+			readers.Go(func() {
+				for want := int64(7); time.Since(expires) < 5*time.Second; {
+					if got := m.count(t, 0); got != want && (time.Until(expires) > 5*time.Second || time.Since(expires) > 2*time.Second) {
+						t.Errorf("%v after its expiry, the counter is %d", time.Since(expires), got)
+						return
+					}
+					time.Sleep(time.Duration(10+3*i) * time.Millisecond)
+					if time.Now().After(expires) {
+						want = 0
+					}
+				}
+			})
+		}
+		readers.Wait()
+	})
+}
+
+// The second writer's cached value has room, so the roots refuse its update.
+func TestRefusedUpdatesAddNoWriters(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *cluster) {
+		a, b, large, size := c.live[0], c.live[1], strings.Repeat("x", 5000), 0
+		for round := range 4 {
+			check(t, a.update(t, "set", aggregate.Remove("a")))
+			check(t, b.update(t, "set", aggregate.Remove("b")))
+			check(t, a.update(t, "set", aggregate.Put("a", large)))
+			time.Sleep(time.Second)
+			if err := b.update(t, "set", aggregate.Put("b", large)); !errors.Is(err, tapestry.ErrLimit) {
+				t.Fatalf("the update that does not fit: %v", err)
+			}
+			v, err := a.MergeValue(t.Context(), "set", setApp, nil)
+			check(t, err)
+			if round > 0 && len(v.Token) != size {
+				t.Fatalf("the token has grown from %d to %d bytes", size, len(v.Token))
+			}
+			size = len(v.Token)
 		}
 	})
 }

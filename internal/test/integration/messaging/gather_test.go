@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -261,6 +262,23 @@ func TestGatherOmitsAndNamesMalformedReply(t *testing.T) {
 			if g.Nodes != len(nodes)-1 || all.Count != g.Nodes || len(g.Missing) != 1 || g.Missing[0].Prefix.String() != bad.ID().String() {
 				t.Errorf("node %d replies with garbage: %d replies, %+v", i, all.Count, g)
 			}
+		}
+	})
+}
+
+func TestGatherWithMergerThatModifiesItsArguments(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(4))
+		for _, n := range nodes {
+			n.Handle("sum", tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return []byte{1}, nil }))
+			n.HandleMerge("sum", mergeFunc(func(a, b []byte) ([]byte, error) {
+				a[0] += b[0]
+				return a, nil
+			}))
+		}
+		if g, err := nodes[0].Gather(t.Context(), tapestry.Everybody, "sum", nil); err != nil || !slices.Equal(g.Answer, []byte{4}) {
+			t.Errorf("%+v, %v", g, err)
 		}
 	})
 }

@@ -1,0 +1,75 @@
+package fanout
+
+import (
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// An audience is the set of recipients of the last message to an object. The next message is sent
+// to them immediately, in parallel with the query to the roots.
+//
+// The audience also makes up for roots that have been replaced in a partition, and so have never
+// heard of a server on the other side. After a neighbor has failed, a server that the roots no
+// longer list counts as silent, unless it says that it has withdrawn the object.
+type audience struct {
+	servers   []knownServer
+	multicast bool
+	at        time.Time
+}
+
+type knownServer struct {
+	id   idspace.ID
+	seen time.Time // when the server has last confirmed a message
+	gone bool      // the roots did not list it as live
+}
+
+const (
+	maxAudiences = 256
+	audienceTTL  = time.Minute
+)
+
+// NeighborFailed reports that a neighbor does not respond, so the overlay may be partitioned. It
+// does not block.
+func (s *Service) NeighborFailed() {
+	now := time.Now()
+	s.lastFailure.Store(&now)
+}
+
+// afterFailure reports whether a neighbor has failed since the given time.
+func (s *Service) afterFailure(since time.Time) bool {
+	at := s.lastFailure.Load()
+	return at != nil && !at.Before(since)
+}
+
+func (d *delivery) audience() audience {
+	a := audience{multicast: d.truncated, at: time.Now()}
+	for id, to := range d.servers {
+		switch {
+		case to.answered && !to.gone:
+			a.servers = append(a.servers, knownServer{id, a.at, false})
+		case !to.answered && (!to.gone || to.silent) && time.Since(to.seen) < audienceTTL:
+			a.servers = append(a.servers, knownServer{id, to.seen, true})
+		}
+	}
+	return a
+}
+
+func (d *delivery) startWith(last audience) {
+	if time.Since(last.at) > audienceTTL {
+		return
+	}
+	d.multicast = last.multicast
+	if d.multicast {
+		d.subtrees = wholeOverlay()
+	}
+	for _, s := range last.servers {
+		d.servers[s.id] = &recipient{listed: true, seen: s.seen, gone: s.gone}
+	}
+}
+
+// mayBeCutOff reports whether a server of the audience may be missing from the roots' lists only
+// because of a partition.
+func (d *delivery) mayBeCutOff(to *recipient) bool {
+	return !to.answered && time.Since(to.seen) < audienceTTL && d.afterFailure(to.seen)
+}
