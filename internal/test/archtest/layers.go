@@ -77,6 +77,7 @@ var layers = []Package{
 	{Path: "internal/test", Kind: TestOnly},
 	{Path: "internal/wire/gen", Kind: Tool},
 	{Path: "internal/test/archtest", Kind: Tool},
+	{Path: "internal/test/chaos", Kind: Tool},
 }
 
 // beside lists the imports that are allowed within a layer:

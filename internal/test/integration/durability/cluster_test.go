@@ -49,7 +49,7 @@ func withCluster(t *testing.T, size int, test func(*testing.T, *cluster), opts .
 		for range size {
 			c.add()
 		}
-		time.Sleep(nodetest.SettleTime)
+		sleep(nodetest.SettleTime)
 		test(t, c)
 	})
 }
@@ -171,4 +171,8 @@ func check(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func sleep(d time.Duration) {
+	time.Sleep(d) // bubble: that of withCluster
 }

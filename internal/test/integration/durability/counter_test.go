@@ -38,16 +38,16 @@ func TestCounterCountsEachAdditionOnce(t *testing.T) {
 		}
 		addAll()
 		heal := c.partition(c.live[:2], c.live[2:])
-		time.Sleep(2 * time.Minute)
+		sleep(2 * time.Minute)
 		addAll()
 		heal()
-		time.Sleep(2 * time.Minute)
+		sleep(2 * time.Minute)
 		for i, m := range c.live[:3] {
 			c.kill(m)
 			c.restart(m, [...]*nodetest.Disk{m.disk, nodetest.NewDisk(), nil}[i])
 			addAll()
 		}
-		time.Sleep(time.Second)
+		sleep(time.Second)
 		for _, m := range c.live {
 			if got := m.count(t, 0); got != want {
 				t.Errorf("node %d reads %d, want %d", m.index, got, want)

@@ -51,7 +51,7 @@ func TestLeaseIsReleasedHoweverLeadershipEnds(t *testing.T) {
 				if l.Context().Err() == nil {
 					t.Error("the leader's context is not done")
 				}
-				time.Sleep(time.Second)
+				sleep(time.Second)
 				if id, _, err := r.Leader(t.Context()); !errors.Is(err, tapestry.ErrNoLeader) {
 					t.Errorf("the leader is %v, %v", id, err)
 				}
@@ -73,7 +73,7 @@ func TestCanceledCandidateLeavesNoClaim(t *testing.T) {
 			} else {
 				failed++
 			}
-			time.Sleep(time.Second)
+			sleep(time.Second)
 			if id, _, err := observer.Leader(t.Context()); !errors.Is(err, tapestry.ErrNoLeader) {
 				t.Fatalf("after a timeout of %v the leader is %v, %v", timeout, id, err)
 			}

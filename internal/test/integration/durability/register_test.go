@@ -89,10 +89,10 @@ func TestMemberWithLostDiskAbstainsAndRecovers(t *testing.T) {
 		write(t, r, "old")
 		c.shutdown(behind)
 		write(t, r, "new")
-		time.Sleep(time.Second)
+		sleep(time.Second)
 		c.kill(wiped)
 		c.kill(holder)
-		time.Sleep(time.Minute)
+		sleep(time.Minute)
 		c.restart(behind, behind.disk)
 		c.restart(wiped, nodetest.NewDisk())
 		if got, _, err := r.Read(within(t, 20*time.Second)); !errors.Is(err, tapestry.ErrUnknown) {
@@ -101,7 +101,7 @@ func TestMemberWithLostDiskAbstainsAndRecovers(t *testing.T) {
 		holder = c.restart(holder, holder.disk)
 		for range 5 {
 			checkValue(t, r, "new")
-			time.Sleep(5 * time.Second)
+			sleep(5 * time.Second)
 		}
 		c.kill(holder) // The restored member is now needed for a majority.
 		checkValue(t, r, "new")
@@ -114,7 +114,7 @@ func TestIdleRegisterSurvivesReplacementOfEachDisk(t *testing.T) {
 		r := c.live[3].register(t, members...)
 		write(t, r, "value")
 		for _, m := range members {
-			time.Sleep(10 * time.Second)
+			sleep(10 * time.Second)
 			c.shutdown(m)
 			c.restart(m, nodetest.NewDisk())
 		}
@@ -130,10 +130,10 @@ func TestMemberWithLostDiskDoesNotVoteAlone(t *testing.T) {
 		wiped, holder, behind := members[0], members[1], members[2]
 		c.shutdown(behind)
 		write(t, c.live[3].register(t, members...), "value")
-		time.Sleep(time.Second)
+		sleep(time.Second)
 		c.kill(wiped)
 		c.kill(holder)
-		time.Sleep(time.Minute)
+		sleep(time.Minute)
 		r := c.startAgain(wiped, nodetest.NewDisk(), nil).register(t, members...)
 		for range 2 {
 			if got, _, err := r.Read(within(t, 10*time.Second)); err == nil {
@@ -142,7 +142,7 @@ func TestMemberWithLostDiskDoesNotVoteAlone(t *testing.T) {
 			if behind != nil {
 				c.restart(behind, behind.disk)
 				behind = nil
-				time.Sleep(3 * time.Minute)
+				sleep(3 * time.Minute)
 			}
 		}
 	})
@@ -152,13 +152,14 @@ func TestMemberWithLostDiskDoesNotVoteAlone(t *testing.T) {
 func TestStaleHandleSurvivesRefusalsOfFormerMembers(t *testing.T) {
 	withCluster(t, 5, func(t *testing.T, c *cluster) {
 		old, next := c.live[:3], c.live[3:4]
-		stale := c.live[4].register(t, old...)
-		write(t, stale, "value")
+		write(t, next[0].register(t, old...), "value")
+		stale := c.live[4].register(t)
 		check(t, next[0].register(t).SetMembers(t.Context(), ids(next)...))
 		for _, m := range old {
 			c.shutdown(m)
 			c.restart(m, nil)
 		}
+		sleep(time.Minute)
 		checkValue(t, stale, "value")
 	})
 }

@@ -65,10 +65,10 @@ func sendWhileAway(t *testing.T, c *cluster, messages int, away time.Duration) i
 				t.Errorf("message %d: %+v, %v", i, r, err)
 			}
 		})
-		time.Sleep(10 * time.Second / time.Duration(messages))
+		sleep(10 * time.Second / time.Duration(messages))
 	}
 	calls.Wait()
-	time.Sleep(away + 2*time.Minute)
+	sleep(away + 2*time.Minute)
 	if got := present.received(t); got != messages {
 		t.Errorf("the reachable subscriber has %d of %d messages", got, messages)
 	}
@@ -121,7 +121,7 @@ func TestRouteToAllDeliversOnceAcrossRestart(t *testing.T) {
 				c.remove(server)
 				c.setup = func(m *member) { m.Handle(app, s) }
 				check(t, c.restart(server, disk).PublishObject(t.Context(), topic, app))
-				time.Sleep(2 * time.Minute)
+				sleep(2 * time.Minute)
 				if r, err := c.live[0].RouteToAll(t.Context(), topic, app, nil); err != nil || r.Handled != 1 {
 					t.Errorf("after the restart: %+v, %v", r, err)
 				}
@@ -137,7 +137,7 @@ func TestRouteToAllDeliversOnceAcrossRestart(t *testing.T) {
 // side has heard of the far subscriber.
 func TestRouteToAllCountsServerBehindPartition(t *testing.T) {
 	withCluster(t, 16, func(t *testing.T, c *cluster) {
-		sender, topics := c.live[0], nodetest.GUIDs(24)
+		sender, topics := c.live[0], nodetest.GUIDs(40)
 		subscribe(t, c.live[1], nil)
 		far := subscribe(t, c.live[15], nil)
 		for _, g := range topics {
@@ -155,13 +155,13 @@ func TestRouteToAllCountsServerBehindPartition(t *testing.T) {
 			calls.Wait()
 		}
 		sendAll(tapestry.MulticastReport{Reached: 2, Handled: 2})
-		heal := c.partition(c.live[:4], c.live[4:])
-		time.Sleep(15 * time.Second)
+		heal := c.partition(c.live[:2], c.live[2:])
+		sleep(15 * time.Second)
 		for range 2 {
 			sendAll(tapestry.MulticastReport{Reached: 1, Handled: 1, Failed: 1})
 		}
 		heal()
-		time.Sleep(2 * time.Minute)
+		sleep(2 * time.Minute)
 		if got := far.received(t); got != 3*len(topics) {
 			t.Errorf("%d of %d messages have arrived", got, 3*len(topics))
 		}
@@ -175,7 +175,7 @@ func TestRouteToAllWithoutRepairBufferSkipsNoServer(t *testing.T) {
 		heal := c.partition(c.live[:1], c.live[1:])
 		_, _ = c.live[0].RouteToAll(within(t, 5*time.Second), topic, app, nil) // fails in some way
 		heal()
-		time.Sleep(30 * time.Second)
+		sleep(30 * time.Second)
 		if r, err := c.live[0].RouteToAll(t.Context(), topic, app, nil); err != nil || r.Handled != 1 {
 			t.Errorf("%+v, %v", r, err)
 		}

@@ -81,7 +81,7 @@ func TestRollingRestartFailsNoRequest(t *testing.T) {
 			}
 		}
 		for _, m := range servers {
-			time.Sleep(time.Second)
+			sleep(time.Second)
 			c.shutdown(m)
 			c.restart(m, m.disk)
 		}
@@ -96,7 +96,7 @@ func TestShutdownWaitsForStreamsUntilDeadline(t *testing.T) {
 				server.Handle(app, slowServer(30*time.Second))
 				check(t, server.PublishObject(t.Context(), service, app))
 				go func() { read <- c.live[0].readStream(t.Context()) }()
-				time.Sleep(time.Second)
+				sleep(time.Second)
 				ctx := within(t, timeout)
 				if err := server.Shutdown(ctx); !errors.Is(err, wantErr) || ctx.Err() != nil || server.State() != tapestry.StateClosed {
 					t.Errorf("Shutdown: %v; context: %v; state %v", err, ctx.Err(), server.State())
@@ -132,7 +132,7 @@ func TestShutdownFinishesStreamThatBeginsMeanwhile(t *testing.T) {
 		defer streams.Wait()
 		for _, delay := range []time.Duration{0, 2 * time.Second} {
 			streams.Go(func() {
-				time.Sleep(delay)
+				sleep(delay)
 				s, err := c.live[0].OpenStreamTo(t.Context(), *host.InfoFromHost(server.host), service, app)
 				if err == nil {
 					_, err = io.ReadAll(s)
@@ -143,7 +143,7 @@ func TestShutdownFinishesStreamThatBeginsMeanwhile(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(time.Second)
+		sleep(time.Second)
 		check(t, server.Shutdown(t.Context()))
 	})
 }

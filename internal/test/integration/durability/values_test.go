@@ -102,18 +102,18 @@ func TestOneSurvivingCopyRestoresValues(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *cluster) {
 		survivor := c.live[1]
 		c.live[0].writeValues(t)
-		time.Sleep(time.Second)
+		sleep(time.Second)
 		for _, m := range c.live {
 			c.kill(m)
 		}
 		for range 6 {
 			c.add()
 		}
-		time.Sleep(time.Minute)
+		sleep(time.Minute)
 		survivor = c.restart(survivor, survivor.disk)
-		time.Sleep(2 * time.Second)
+		sleep(2 * time.Second)
 		c.kill(survivor)
-		time.Sleep(time.Minute)
+		sleep(time.Minute)
 		c.live[0].checkValues(t)
 	})
 }
@@ -123,11 +123,11 @@ func TestUpdateOfIsolatedNodeSpreadsAtRestart(t *testing.T) {
 		isolated := c.live[0]
 		check(t, c.live[1].update(t, "set", aggregate.Put("before", "")))
 		c.partition(c.live[:1], c.live[1:])
-		time.Sleep(2 * time.Minute)
+		sleep(2 * time.Minute)
 		check(t, isolated.update(t, "set", aggregate.Put("during", "")))
 		c.kill(isolated)
 		c.restart(isolated, isolated.disk)
-		time.Sleep(2 * time.Second)
+		sleep(2 * time.Second)
 		for _, m := range c.live {
 			if got := m.names(t, "set"); !slices.Equal(got, []string{"before", "during"}) {
 				t.Errorf("node %d reads %q", m.index, got)
@@ -145,7 +145,7 @@ func TestUnreachableValueIsUnknownNotAbsent(t *testing.T) {
 			t.Errorf("before the write: %v", err)
 		}
 		c.partition(c.live[:6], c.live[6:])
-		time.Sleep(20 * time.Minute)
+		sleep(20 * time.Minute)
 		check(t, c.live[0].Routing().PutValue(t.Context(), "/test/key", []byte("value")))
 		check(t, c.live[0].update(t, "set", aggregate.Put("name", "")))
 		if _, err := reader.Routing().GetValue(t.Context(), "/test/key"); !errors.Is(err, tapestry.ErrUnknown) {
@@ -164,12 +164,12 @@ func TestRemovedAndExpiredValuesStayGone(t *testing.T) {
 		writer := c.live[0]
 		writer.writeValues(t)
 		check(t, writer.update(t, "set", aggregate.Put("removed", "")))
-		time.Sleep(time.Second)
+		sleep(time.Second)
 		check(t, c.live[1].update(t, "set", aggregate.Remove("removed")))
 		for range 2 {
 			old := c.live[1]
 			c.shutdown(old)
-			time.Sleep(25 * time.Hour)
+			sleep(25 * time.Hour)
 			check(t, c.restart(old, old.disk).update(t, "set", aggregate.Put("kept", "")))
 		}
 		check(t, writer.update(t, "set", aggregate.Put("new", "")))
@@ -205,13 +205,13 @@ func TestFullValuesMergeAfterPartition(t *testing.T) {
 			withCluster(t, 8, func(t *testing.T, c *cluster) {
 				groups := slices.Collect(slices.Chunk(c.live, len(c.live)/sides))
 				heal := c.partition(groups...)
-				time.Sleep(2 * time.Minute)
+				sleep(2 * time.Minute)
 				var want []string
 				for _, group := range groups {
 					want = append(want, group[0].fill(t, "set")...)
 				}
 				heal()
-				time.Sleep(5 * time.Minute)
+				sleep(5 * time.Minute)
 				if err := c.live[1].update(t, "set", aggregate.Put("more", "")); !errors.Is(err, tapestry.ErrLimit) {
 					t.Errorf("adding to the merged set: %v", err)
 				}
@@ -236,7 +236,7 @@ func TestRemovalFitsInFullSet(t *testing.T) {
 		if got := m.names(t, "set"); len(got) != count || count < 200 {
 			t.Fatalf("the set has %d of %d entries", len(got), count)
 		}
-		time.Sleep(time.Second)
+		sleep(time.Second)
 		for i := range count {
 			check(t, m.update(t, "set", aggregate.Remove(fmt.Sprint(i))))
 		}
@@ -254,7 +254,7 @@ func TestShutdownWaitsToHandValuesOver(t *testing.T) {
 			withCluster(t, 3, func(t *testing.T, c *cluster) {
 				isolated := c.live[0]
 				heal := c.partition(c.live[:1], c.live[1:])
-				time.Sleep(10 * time.Second)
+				sleep(10 * time.Second)
 				isolated.writeValues(t)
 				if heals {
 					heal()
@@ -278,11 +278,11 @@ func TestReadsDoNotKeepValueAlive(t *testing.T) {
 		for _, m := range stopped {
 			c.kill(m)
 		}
-		time.Sleep(time.Until(expires) - time.Minute)
+		sleep(time.Until(expires) - time.Minute)
 		for _, m := range stopped {
 			c.restart(m, m.disk)
 		}
-		time.Sleep(time.Until(expires) - 10*time.Second)
+		sleep(time.Until(expires) - 10*time.Second)
 		var readers sync.WaitGroup
 		for i, m := range c.live {
 			readers.Go(func() {
@@ -291,7 +291,7 @@ func TestReadsDoNotKeepValueAlive(t *testing.T) {
 						t.Errorf("%v after its expiry, the counter is %d", time.Since(expires), got)
 						return
 					}
-					time.Sleep(time.Duration(10+3*i) * time.Millisecond)
+					sleep(time.Duration(10+3*i) * time.Millisecond)
 					if time.Now().After(expires) {
 						want = 0
 					}
@@ -310,7 +310,7 @@ func TestRefusedUpdatesAddNoWriters(t *testing.T) {
 			check(t, a.update(t, "set", aggregate.Remove("a")))
 			check(t, b.update(t, "set", aggregate.Remove("b")))
 			check(t, a.update(t, "set", aggregate.Put("a", large)))
-			time.Sleep(time.Second)
+			sleep(time.Second)
 			if err := b.update(t, "set", aggregate.Put("b", large)); !errors.Is(err, tapestry.ErrLimit) {
 				t.Fatalf("the update that does not fit: %v", err)
 			}
