@@ -392,6 +392,26 @@ func ExampleNode_Leave() {
 	// Output: true
 }
 
+func ExampleNode_Shutdown() {
+	server, _, done := pair()
+	defer done()
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	fmt.Println(server.Shutdown(ctx), server.State())
+	// Output: <nil> closed
+}
+
+func ExampleNode_Counter() {
+	server, client, done := pair()
+	defer done()
+	ctx := context.Background()
+	if _, err := server.Counter("downloads").Add(ctx, 2); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(client.Counter("downloads").Add(ctx, 1))
+	// Output: 3 <nil>
+}
+
 func ExampleNode_Close() {
 	server, _, done := pair()
 	defer done()

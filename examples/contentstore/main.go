@@ -144,7 +144,7 @@ func join(ctx context.Context, h host.Host, seed string) (*tapestry.Node, error)
 func leave(node *tapestry.Node) {
 	ctx, cancel := context.WithTimeout(context.Background(), tapestry.DefaultTimeout)
 	defer cancel()
-	if err := errors.Join(node.Leave(ctx), node.Close()); err != nil {
+	if err := node.Shutdown(ctx); err != nil {
 		log.Print(err)
 	}
 }
