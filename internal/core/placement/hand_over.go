@@ -95,10 +95,11 @@ func (pl *Placer) endHandOvers(e env.Env) {
 }
 
 // isBusy reports whether the hand-over h still has queued or unconfirmed pointers. If this node is
-// leaving, the pointers for all neighbors count.
+// leaving, the pointers for all neighbors count, but not those for a former neighbor, which cannot
+// confirm them.
 func (pl *Placer) isBusy(h *handOver) bool {
 	return slices.ContainsFunc(pl.holders, func(to *holder) bool {
-		return (to.peer == h.to || h.to.IsZero()) && (len(to.queue) > 0 || to.flight != nil)
+		return (to.peer == h.to || h.to.IsZero() && pl.Links.Linked(to.peer)) && (len(to.queue) > 0 || to.flight != nil)
 	})
 }
 

@@ -88,6 +88,25 @@ func TestRollingRestartFailsNoRequest(t *testing.T) {
 	})
 }
 
+// Each node has sent pointers to nodes that have left since, and does not wait for those.
+func TestShutdownIsQuickInRollingReplacement(t *testing.T) {
+	withCluster(t, 7, func(t *testing.T, c *cluster) {
+		for _, m := range c.live {
+			for _, g := range nodetest.GUIDs(5) {
+				check(t, m.PublishObject(t.Context(), g, app))
+			}
+		}
+		for _, m := range c.live {
+			c.add()
+			began := time.Now()
+			c.shutdown(m)
+			if took := time.Since(began); took > 2*time.Second { // The hand-over of pointers times out after 4 s.
+				t.Errorf("node %d took %v", m.index, took)
+			}
+		}
+	})
+}
+
 func TestShutdownWaitsForStreamsUntilDeadline(t *testing.T) {
 	for timeout, wantErr := range map[time.Duration]error{time.Minute: nil, 9 * time.Second: context.DeadlineExceeded} {
 		t.Run(timeout.String(), func(t *testing.T) {
