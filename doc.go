@@ -38,7 +38,7 @@
 //     [Node.Delegate] publish on behalf of providers that are not nodes.
 //   - Diagnostics: [Node.Status], [Node.Explain], [Node.Published], [WithTracerProvider], and
 //     events such as [EvtReady].
-//   - Shutdown: [Node.Drain], [Node.Leave] and [Node.Close].
+//   - Shutdown: [Node.Shutdown], or its steps [Node.Drain], [Node.Leave] and [Node.Close].
 //
 // # Objects
 //
@@ -80,9 +80,10 @@
 //
 // # Shutdown
 //
-// Call Leave before Close. Leave hands over the data that the node stores for others, and spares
-// its neighbors from detecting a failure. When Close returns, all goroutines and handlers of the
-// node have finished. A failed [New] also leaves nothing running.
+// [Node.Shutdown] lets running requests finish, hands over the data that the node stores for
+// others, spares its neighbors from detecting a failure, and closes the node. When Close returns,
+// all goroutines and handlers of the node have finished. A failed [New] also leaves nothing
+// running.
 //
 // # Compatibility
 //

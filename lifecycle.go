@@ -146,7 +146,7 @@ func (n *Node) admit(ctx context.Context) error {
 			return fmt.Errorf("%w: still joining: %w", ErrNotJoined, ctx.Err())
 		}
 	}
-	if s >= StateLeft {
+	if s >= StateLeft || s == StateNew && n.life.joins.Context().Err() != nil { // Leave has ended the join.
 		return n.life.stopError()
 	}
 	return nil

@@ -139,6 +139,11 @@ func (n *Node) Counter(key string) *Counter { return &Counter{n, key} }
 // Add adds delta, which may be negative, and returns the total. If the error matches [ErrUnknown],
 // delta may or may not be counted, but is counted at most once.
 func (c *Counter) Add(ctx context.Context, delta int64) (total int64, err error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	if err := c.node.admitJoined(ctx); err != nil { // Unlike the error of callValues, this one is definite.
+		return 0, &OpError{Op: "counter", Err: err}
+	}
 	err = c.node.callValues(ctx, "counter", func(ctx context.Context) (err error) {
 		total, err = c.node.merged(counterApp, c.key).Count(ctx, delta)
 		return err

@@ -34,7 +34,7 @@ type Register struct {
 //
 // The first [Register.Update] creates the register. Until then, all callers must pass the same
 // members, and passing none fails with [ErrNotFound]. Once the register exists, its current members
-// are discovered automatically, including after [Register.SetMembers].
+// are discovered automatically, including after [Register.SetMembers], and the argument is ignored.
 //
 // A register cannot be deleted. With an empty value, it takes about 200 bytes on each member.
 func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Register, error) {
@@ -82,7 +82,7 @@ func checkMembers(members []ID) error {
 	sorted := slices.Clone(members)
 	slices.SortFunc(sorted, idspace.Compare)
 	if n := len(slices.Compact(sorted)); n != len(members) || n%2 == 0 || n > wire.MaxMembers {
-		return fmt.Errorf("%w: %d members, want 1, 3, 5 or 7 different ones", ErrOption, n)
+		return fmt.Errorf("%w: %d members (%d distinct), want 1, 3, 5 or 7 different ones", ErrOption, len(members), n)
 	}
 	return nil
 }

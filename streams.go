@@ -35,6 +35,12 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 	defer cancel()
 	defer n.life.calls.End(n.life.calls.Begin())
 	s, server, err := n.openStream(ctx, g, app, opts)
+	if errors.Is(err, errNotServed) { // The pointers were stale, so ask the roots.
+		s, server, err = n.openStream(ctx, g, app, slices.Concat(opts, []LocateOption{Fresh()}))
+	}
+	if errors.Is(err, network.ErrResourceLimitExceeded) {
+		err = &OpError{Op: "open stream", ID: g, Err: fmt.Errorf("%w: %w", ErrBusy, errors.Unwrap(err))}
+	}
 	if err != nil && n.State() >= StateLeft {
 		err = &OpError{Op: "open stream", ID: g, Err: n.life.stopError()}
 	}
@@ -205,8 +211,11 @@ func (o streamOpener) openConfirmed(ctx context.Context, r env.Replica, last boo
 var streamRefusals = map[network.StreamErrorCode]error{
 	p2p.BodyNoHandler: ErrNoHandler,
 	p2p.BodyBusy:      ErrBusy,
-	p2p.BodyNotServed: ErrUnknown, // as for a message: other servers may exist
+	p2p.BodyNotServed: errNotServed,
 }
+
+// errNotServed matches ErrUnknown, as for a message, because other servers may exist.
+var errNotServed error = indeterminate{errors.New("the server no longer publishes the object")}
 
 // OpenStreamTo opens a direct stream to the [StreamHandler] of app on a given node, for the object
 // g. The node need not have published g, so it can be one that the application learned of in

@@ -161,7 +161,7 @@ func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routin
 		return nil
 	}
 	err = r.node.callValues(ctx, op, func(ctx context.Context) error { return k.Search(ctx, key, r.node.settings.acks, best, yield) })
-	if len(best.Bytes) > 0 && !errors.Is(err, ErrClosed) {
+	if len(best.Bytes) > 0 && !errors.Is(err, ErrClosed) && !errors.Is(err, ErrLeft) {
 		return nil // This node's own copy is a result, even if no root can be asked.
 	}
 	return err

@@ -32,6 +32,9 @@ const (
 type Node interface {
 	// AddAddrs makes a seed dialable at the given addresses.
 	AddAddrs(seed peer.AddrInfo)
+	// FirstReachable dials the seeds concurrently, and returns the first that connects. It returns
+	// false if none does before ctx is done.
+	FirstReachable(ctx context.Context, seeds []idspace.ID) (idspace.ID, bool)
 	// StartJoin starts to join through seeds, and returns a function that waits for the outcome.
 	StartJoin(ctx context.Context, seeds *env.Seeds) (wait func(context.Context) (*env.Outcome, error), err error)
 	// UpdateSeeds passes the latest seeds to the node's state machine.
@@ -144,6 +147,28 @@ func (b *Bootstrapper) joinOrCreate(ctx context.Context, d *discovery) (*env.Out
 	}
 }
 
+// raceTimeout is how long a rejoining node looks for a reachable seed to try first.
+const raceTimeout = 500 * time.Millisecond
+
+// startJoin starts to join through seeds. The state machine tries them one by one, and loses
+// seconds on each dead one. Saved neighbors are often dead, so a rejoining node begins with a seed
+// that it has connected to.
+func (b *Bootstrapper) startJoin(ctx context.Context, seeds *env.Seeds, rejoining bool) (wait func(context.Context) (*env.Outcome, error), err error) {
+	if !rejoining || len(seeds.IDs) < 2 {
+		return b.node.StartJoin(ctx, seeds)
+	}
+	race, cancel := context.WithTimeout(ctx, raceTimeout)
+	defer cancel()
+	first, ok := b.node.FirstReachable(race, seeds.IDs[:min(len(seeds.IDs), 2*MaxNeighborSeeds)])
+	if !ok {
+		return b.node.StartJoin(ctx, seeds)
+	}
+	if wait, err = b.node.StartJoin(ctx, &env.Seeds{IDs: []idspace.ID{first}, More: true}); err == nil {
+		b.node.UpdateSeeds(seeds)
+	}
+	return wait, err
+}
+
 // errSavedGone cancels a join that has only saved neighbors as seeds.
 var errSavedGone = errors.New("no saved neighbor responded")
 
@@ -163,7 +188,7 @@ func (b *Bootstrapper) tryJoin(ctx context.Context, d *discovery, saved []idspac
 	sent := d.seeds(saved)
 	b.errs.track(sent.IDs)
 	var out *env.Outcome
-	wait, err := b.node.StartJoin(ctx, sent)
+	wait, err := b.startJoin(ctx, sent, len(saved) > 0)
 	if err == nil {
 		d.onChange(func() {
 			if next := d.seedsLocked(saved); len(next.IDs) > len(sent.IDs) || next.More != sent.More {

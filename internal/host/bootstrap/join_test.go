@@ -72,6 +72,10 @@ func (n *fakeNode) SaveNeighbors()               {}
 func (n *fakeNode) Isolated() bool               { return n.isolated.Load() }
 func (n *fakeNode) UpdateSeeds(seeds *env.Seeds) { n.updates <- seeds.IDs }
 
+func (n *fakeNode) FirstReachable(context.Context, []idspace.ID) (idspace.ID, bool) {
+	return idspace.ID{}, false
+}
+
 func (n *fakeNode) StartJoin(_ context.Context, seeds *env.Seeds) (func(context.Context) (*env.Outcome, error), error) {
 	n.joinedVia = seeds.IDs
 	return func(context.Context) (*env.Outcome, error) { return &env.Outcome{Status: env.OK}, nil }, nil

@@ -35,6 +35,28 @@ func (n bootstrapNode) AddAddrs(seed peer.AddrInfo) {
 	n.conns.clearDialBackoff(seed.ID)
 }
 
+// FirstReachable implements bootstrap.Node.
+func (n bootstrapNode) FirstReachable(ctx context.Context, seeds []idspace.ID) (idspace.ID, bool) {
+	results := make(chan idspace.ID, len(seeds)) // zero for a failure
+	for _, id := range seeds {
+		p, known := n.book.Peer(id)
+		if !known || !n.jobs.Go(func() {
+			if n.conns.dialPeer(ctx, id, p) != nil {
+				id = idspace.ID{}
+			}
+			results <- id
+		}) {
+			results <- idspace.ID{}
+		}
+	}
+	for range seeds {
+		if id := <-results; !id.IsZero() {
+			return id, true
+		}
+	}
+	return idspace.ID{}, false
+}
+
 // StartJoin implements bootstrap.Node.
 func (n bootstrapNode) StartJoin(ctx context.Context, seeds *env.Seeds) (func(context.Context) (*env.Outcome, error), error) {
 	pending, err := n.Submit(ctx, func(call env.Call, _ mono.Time) env.Local {

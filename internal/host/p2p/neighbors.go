@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -43,7 +44,17 @@ func (n *Node) neighborhood() (neighbors []*wire.SignedRecord) {
 	return neighbors
 }
 
+// save saves neighbors. If they are few, it keeps former ones too: when all nodes of an overlay
+// stop one after the other, those may be the first to return.
 func (n *Node) save(neighbors []*wire.SignedRecord) {
+	if last := n.neighbors.last.Load(); last != nil {
+		for _, old := range *last {
+			current := slices.ContainsFunc(neighbors, func(r *wire.SignedRecord) bool { return bytes.Equal(r.PublicKey, old.PublicKey) })
+			if !current && len(neighbors) < bootstrap.MaxNeighborSeeds {
+				neighbors = append(neighbors, old)
+			}
+		}
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
 	defer cancel()
 	if err := n.saved.SaveNeighbors(ctx, neighbors); err != nil {

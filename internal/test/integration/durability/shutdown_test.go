@@ -179,3 +179,24 @@ func TestHandlerMayCallLeave(t *testing.T) {
 		}
 	})
 }
+
+// The nodes stop one after the other. Only the first and the last return, without seeds.
+func TestRejoinThroughTheOnlyLiveNeighbor(t *testing.T) {
+	withCluster(t, 8, func(t *testing.T, c *cluster) {
+		first, last := c.live[0], c.live[7]
+		for _, m := range c.live {
+			check(t, m.Shutdown(t.Context()))
+			if m != first && m != last {
+				m.host.Close()
+				sleep(time.Second)
+				c.net.Crash(m.index)
+			}
+		}
+		nodetest.Start(t, first.host, tapestry.WithDatastore(first.disk))
+		began := time.Now()
+		n := nodetest.Start(t, last.host, tapestry.WithDatastore(last.disk))
+		if took := time.Since(began); took > 2*time.Second || n.Status().Links == 0 {
+			t.Errorf("the last node has %d links after %v", n.Status().Links, took)
+		}
+	})
+}
