@@ -43,7 +43,8 @@ var (
 	// ErrNoHandler means that the destination node has no handler for the message's [AppID].
 	ErrNoHandler = errors.New("no handler for the application")
 	// ErrMaybeDelivered means that no reply arrived, so the message may or may not have been
-	// delivered. It is safe to retry only if the message is idempotent.
+	// delivered. It is safe to retry only if the message is idempotent. The error of a call that was
+	// canceled or closed in flight matches it too.
 	ErrMaybeDelivered = errors.New("maybe delivered: no reply came")
 	// ErrNoSeeds means that the sources given to [WithSeeds] returned no node to join through.
 	ErrNoSeeds = bootstrap.ErrNoSeeds

@@ -3,6 +3,8 @@ package tapestry
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -105,11 +107,15 @@ func (n *Node) send(ctx context.Context, op string, req *env.SendRequest) (Deliv
 	}
 	req.Signed = n.settings.signed
 	req.Payload = bytes.Clone(req.Payload) // A canceled call may return before the payload is sent.
+	submitted := false
 	out, err := n.do(ctx, op, req.Key, func(c env.Call, until mono.Time) env.Local {
 		request := *req
-		request.Call, request.Deadline = c, until
+		request.Call, request.Deadline, submitted = c, until, true
 		return &request
 	})
+	if err != nil && out == nil && submitted { // The context or the node has ended before the outcome.
+		err = &OpError{Op: op, ID: req.Key, Err: fmt.Errorf("%w: %w", ErrMaybeDelivered, errors.Unwrap(err))}
+	}
 	if err != nil {
 		return Delivery{}, err
 	}

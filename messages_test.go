@@ -110,3 +110,22 @@ func findRelayedRoute(t *testing.T, nodes []*tapestry.Node) (target tapestry.ID,
 	t.Fatal("every node is one hop away")
 	return target, nil
 }
+
+// A caller that gives up cannot know whether its message has arrived, unless it was never sent.
+func TestCanceledMessageMayBeDelivered(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := nodetest.Settled(t, 2)
+		ctx, cancel := context.WithCancel(t.Context())
+		nodes[1].Handle(app, tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {
+			cancel()
+			return nil, nil
+		}))
+		for _, sent := range []bool{true, false} {
+			_, err := nodes[0].RouteToNode(ctx, nodes[1].ID(), app, nil, tapestry.Exactly)
+			if !errors.Is(err, context.Canceled) || errors.Is(err, tapestry.ErrMaybeDelivered) != sent {
+				t.Errorf("sent: %v; error: %v", sent, err)
+			}
+		}
+	})
+}
