@@ -200,3 +200,29 @@ func TestRejoinThroughTheOnlyLiveNeighbor(t *testing.T) {
 		}
 	})
 }
+
+// The client remembers the server of each object, and next uses one at each moment of its shutdown.
+func TestMessageToRememberedServerDuringShutdown(t *testing.T) {
+	withCluster(t, 5, func(t *testing.T, c *cluster) {
+		client, server, other := c.live[0], c.live[1], c.live[2]
+		c.each(func(m *member) { m.Handle(app, slowServer(0)) })
+		objects := nodetest.GUIDs(200)
+		for _, g := range objects {
+			check(t, server.PublishObject(t.Context(), g, app))
+		}
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		for i, g := range objects {
+			calls.Go(func() {
+				err := errors.Join(nodetest.ErrorOf(client.RouteToObject(t.Context(), g, app, nil)), other.PublishObject(t.Context(), g, app))
+				sleep(time.Second + time.Duration(i)*3*time.Millisecond)
+				if err := errors.Join(err, nodetest.ErrorOf(client.RouteToObject(t.Context(), g, app, nil))); err != nil {
+					t.Errorf("message %d: %v", i, err)
+				}
+			})
+		}
+		sleep(time.Second)
+		check(t, server.Shutdown(t.Context()))
+		c.kill(server)
+	})
+}
