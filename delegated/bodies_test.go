@@ -10,6 +10,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"golang.org/x/text/encoding/unicode"
 )
 
@@ -92,7 +93,7 @@ func TestSlowBodiesDoNotStarveOtherRequests(t *testing.T) {
 func TestAnonymousClientsCannotTakeSlotsOfTokenHolders(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := serve(t, newOverlay(t, 1, tapestry.WithGuests(10))[0], delegated.Config{Token: "secret", Requests: 4})
+		s := serve(t, newOverlay(t, 1, tapestry.WithGuests(10), tapestry.WithDatastore(nodetest.NewDisk()))[0], delegated.Config{Token: "secret", Requests: 4})
 		for range 4 {
 			for _, target := range []string{"POST /tapestry/v1/objects", "PUT /routing/v1/providers"} {
 				c, err := s.listener.dial(t.Context(), "", "")
