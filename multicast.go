@@ -75,7 +75,7 @@ func (n *Node) awaitMulticastTurn(ctx context.Context, app AppID, size int) (don
 	entry, _ := n.multicasts.LoadOrStore(app, semaphore.NewWeighted(maxMulticastBytes))
 	turns, weight := entry.(*semaphore.Weighted), int64(max(size, maxMulticastBytes/maxMulticasts))
 	if !turns.TryAcquire(weight) {
-		half, cancel := n.portion(ctx, 0.5)
+		half, cancel := n.withTimeFraction(ctx, 0.5)
 		defer cancel()
 		if turns.Acquire(half, weight) != nil {
 			return nil, cmp.Or(ctx.Err(), n.admit(ctx), ErrBusy)

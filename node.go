@@ -52,7 +52,7 @@ type Node struct {
 	values      *values.Service
 	guests      *guests.Service  // nil without WithGuests and WithDelegations
 	member      *register.Member // nil without a datastore
-	witness     *register.Witness
+	voteLogs    *register.LogStore
 	elections   *register.Elections
 	background  *job.Group // goroutines of registers; stopped when the node has left or closes
 

@@ -22,8 +22,8 @@ const (
 	// registerApp is the reserved application for register requests. Members also publish their
 	// registers under it, so that other nodes can find them.
 	registerApp AppID = "/tapestry/register"
-	// witnessApp is the reserved application for exchanging the vote logs of members.
-	witnessApp AppID = "/tapestry/votes"
+	// voteLogApp is the reserved application for exchanging the vote logs of members.
+	voteLogApp AppID = "/tapestry/votes"
 )
 
 func registerKey(name string) pointers.Key {
@@ -33,7 +33,7 @@ func registerKey(name string) pointers.Key {
 func (n *Node) openRegisters(ctx context.Context) (err error) {
 	s := &n.settings
 	n.elections = register.NewElections(n.id)
-	if n.witness, err = register.OpenWitness(ctx, s.store, n.storeKey("votes"), s.network, n.isNeighbor); err != nil {
+	if n.voteLogs, err = register.OpenLogStore(ctx, s.store, n.storeKey("votes"), s.network, n.isNeighbor); err != nil {
 		return datastoreError(err)
 	}
 	key := n.host.Peerstore().PrivKey(n.host.ID())
@@ -41,7 +41,7 @@ func (n *Node) openRegisters(ctx context.Context) (err error) {
 		return nil
 	}
 	n.member, err = register.OpenMember(ctx, registerNode{n}, register.MemberConfig{
-		Network: s.network, Self: n.id, Key: key, Store: s.store, Prefix: n.storeKey("registers"), Witness: n.witness, Ready: n.life.ready,
+		Network: s.network, Self: n.id, Key: key, Store: s.store, Prefix: n.storeKey("registers"), LogStore: n.voteLogs, Ready: n.life.ready,
 	})
 	if err != nil {
 		return datastoreError(err)
@@ -77,8 +77,8 @@ func (n *Node) handleRegister(ctx context.Context, in p2p.Inbound) ([]byte, erro
 	return wire.Pack(a), nil
 }
 
-func (n *Node) handleWitness(ctx context.Context, in p2p.Inbound) ([]byte, error) {
-	return n.witness.Exchange(ctx, in.Payload)
+func (n *Node) handleVoteLog(ctx context.Context, in p2p.Inbound) ([]byte, error) {
+	return n.voteLogs.Exchange(ctx, in.Payload)
 }
 
 // registerNode implements register.Node.
@@ -105,10 +105,11 @@ func (n registerNode) Send(ctx context.Context, member ID, q *wire.RegisterReque
 var errAlone = errors.New("this node has no neighbor to confirm that it has not voted on the register before")
 
 // sendShared is Send for a register that has other members. A node that has lost its datastore and
-// started an overlay of its own has no witnesses, and must not take such a register for a new one.
+// started an overlay of its own has no log holders, and must not take such a register for a new
+// one.
 func (n registerNode) sendShared(ctx context.Context, member ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
 	if member == n.id && n.member != nil && !n.member.Has(q.Name) && n.State() != StateNew && !n.overlay.IsClient() {
-		if live, _ := n.Witnesses(); len(live) == 0 {
+		if live, _ := n.LogHolders(); len(live) == 0 {
 			return nil, errAlone
 		}
 	}
@@ -149,7 +150,7 @@ func (n registerNode) Advertise(ctx context.Context, name string, isMember bool)
 	return nil
 }
 
-func (n registerNode) Witnesses() (live []ID, suspects int) {
+func (n registerNode) LogHolders() (live []ID, suspects int) {
 	n.overlay.Inspect(func(core *node.Node) {
 		for _, id := range core.Tables().Leaves.All() {
 			if core.Suspects(id) {
@@ -162,8 +163,8 @@ func (n registerNode) Witnesses() (live []ID, suspects int) {
 	return live, suspects
 }
 
-func (n registerNode) AskWitness(ctx context.Context, id ID, signed []byte) ([]byte, error) {
-	d, err := n.sendTo(ctx, id, witnessApp, signed)
+func (n registerNode) ExchangeLog(ctx context.Context, id ID, signed []byte) ([]byte, error) {
+	d, err := n.sendTo(ctx, id, voteLogApp, signed)
 	if errors.Is(err, ErrNoHandler) { // The node is of an older release.
 		return nil, nil
 	}

@@ -65,7 +65,7 @@ func (n *Node) startServices() {
 	handle(peerApp, n.handlePeerQuery)
 	n.attributes.handle(n)
 	handle(registerApp, n.handleRegister)
-	handle(witnessApp, n.handleWitness)
+	handle(voteLogApp, n.handleVoteLog)
 	handle(gatherApp, n.handleGather)
 	handle(valueApp, n.handleValue)
 	handle(serversApp, n.handleServersQuery)

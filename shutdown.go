@@ -31,7 +31,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	case StateClosed:
 		return &OpError{Op: "shutdown", Err: ErrClosed}
 	case StateActive, StateDraining:
-		work, cancel := n.portion(ctx, 2.0/3)
+		work, cancel := n.withTimeFraction(ctx, 2.0/3)
 		_, err := n.Drain(work)
 		errs = append(errs, err, n.finishRequests(work))
 		streamsErr = unfinished(work, n.overlay.AwaitStreams(work), "streams")
@@ -93,17 +93,17 @@ func (n *Node) leave(ctx context.Context, finish bool) error {
 	n.stopPublishing()
 	n.life.joins.Stop()
 	n.overlay.FreezeMode()
-	patience := ctx
+	waitCtx := ctx
 	if finish {
-		half, cancel := n.portion(ctx, 0.5)
+		half, cancel := n.withTimeFraction(ctx, 0.5)
 		defer cancel()
-		patience, cancel = context.WithTimeout(half, leaveWait)
+		waitCtx, cancel = context.WithTimeout(half, leaveWait)
 		defer cancel()
-		_ = n.finishRequests(patience) // They may still finish while the node leaves.
+		_ = n.finishRequests(waitCtx) // They may still finish while the node leaves.
 	}
 	err := errors.Join(n.handOver(ctx), n.leaveOverlay(ctx, state))
 	// Messages to a key have been arriving until now, because this node was the key's root.
-	n.overlay.AwaitHandlers(patience)
+	n.overlay.AwaitHandlers(waitCtx)
 	flush, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	n.overlay.Flush(flush)
@@ -144,7 +144,7 @@ func unfinished(ctx context.Context, count int, what string) error {
 // handOver releases the node's leaderships and passes on its values. It leaves some of ctx's time
 // for leaving the overlay.
 func (n *Node) handOver(ctx context.Context) error {
-	ctx, cancel := n.portion(ctx, 2.0/3)
+	ctx, cancel := n.withTimeFraction(ctx, 2.0/3)
 	defer cancel()
 	var resignErr error
 	var resigning sync.WaitGroup
@@ -175,9 +175,9 @@ func (n *Node) leaveOverlay(ctx context.Context, was State) error {
 	return err
 }
 
-// portion returns a context that ends after a fraction of the time that ctx has left, or when the
-// node stops.
-func (n *Node) portion(ctx context.Context, fraction float64) (context.Context, context.CancelFunc) {
+// withTimeFraction returns a context that ends after a fraction of the time that ctx has left, or
+// when the node stops.
+func (n *Node) withTimeFraction(ctx context.Context, fraction float64) (context.Context, context.CancelFunc) {
 	ctx, cancel := job.WithCancelOf(ctx, n.background.Context())
 	deadline, ok := ctx.Deadline()
 	if !ok {

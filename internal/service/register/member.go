@@ -35,13 +35,13 @@ type Member struct {
 
 // MemberConfig configures a Member.
 type MemberConfig struct {
-	Network string
-	Self    idspace.ID
-	Key     crypto.PrivKey // signs the vote log
-	Store   datastore.Datastore
-	Prefix  string          // of the records' keys in Store
-	Witness *Witness        // this node's own
-	Ready   <-chan struct{} // closed when the node becomes an active member of the overlay
+	Network  string
+	Self     idspace.ID
+	Key      crypto.PrivKey // signs the vote log
+	Store    datastore.Datastore
+	Prefix   string          // of the records' keys in Store
+	LogStore *LogStore       // this node's own
+	Ready    <-chan struct{} // closed when the node becomes an active member of the overlay
 }
 
 // Node is a Member's access to the overlay.
@@ -51,10 +51,10 @@ type Node interface {
 	Discover(ctx context.Context, name string, found func(*wire.RegisterRecord)) error
 	// Advertise makes this node discoverable as a member of a register, or stops that.
 	Advertise(ctx context.Context, name string, isMember bool) error
-	// Witnesses returns the node's responsive ring neighbors, and the number of the others.
-	Witnesses() (live []idspace.ID, suspects int)
-	// AskWitness calls Witness.Exchange on another node. A node without a witness returns nothing.
-	AskWitness(ctx context.Context, id idspace.ID, signed []byte) (earlier []byte, err error)
+	// LogHolders returns the node's responsive ring neighbors, and the number of the others.
+	LogHolders() (live []idspace.ID, suspects int)
+	// ExchangeLog calls LogStore.Exchange on another node. A node without a LogStore returns nothing.
+	ExchangeLog(ctx context.Context, id idspace.ID, signed []byte) (earlier []byte, err error)
 }
 
 // OpenMember returns a Member with the registers in the datastore. It does not call n.
@@ -63,7 +63,7 @@ func OpenMember(ctx context.Context, n Node, cfg MemberConfig) (*Member, error) 
 	m.acceptor = NewAcceptor(m.disk)
 	m.votes = &votes{
 		cfg: &m.cfg, node: n, group: m.group, wake: job.NewSignal(),
-		registers: make(map[uint64]bool), witnesses: make(map[idspace.ID]*witnessState),
+		registers: make(map[uint64]bool), holders: make(map[idspace.ID]*holderState),
 	}
 	names, err := m.disk.names(ctx)
 	if err != nil {

@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// witnessTimeout bounds an exchange with a witness.
-	witnessTimeout = 5 * time.Second
-	// witnessWait is how long a first vote waits for the witnesses.
-	witnessWait = time.Second
-	// witnessRetryInterval is the time between attempts to reach a witness.
-	witnessRetryInterval = 5 * time.Second
+	// exchangeTimeout bounds an exchange with a holder.
+	exchangeTimeout = 5 * time.Second
+	// firstVoteTimeout is how long a first vote waits for the holders.
+	firstVoteTimeout = time.Second
+	// exchangeRetryInterval is the time between attempts to reach a holder.
+	exchangeRetryInterval = 5 * time.Second
 )
 
-// votes is a member's own vote log, which it keeps in sync with its witnesses (see witness.go).
+// votes is a member's own vote log, which it keeps in sync with its holders (see log_store.go).
 type votes struct {
 	cfg   *MemberConfig
 	node  Node
@@ -32,14 +32,14 @@ type votes struct {
 
 	mu        sync.Mutex
 	registers map[uint64]bool // hashes of the names; only grows
-	witnesses map[idspace.ID]*witnessState
+	holders   map[idspace.ID]*holderState
 }
 
-// witnessState is what a member knows about one witness.
-type witnessState struct {
-	asked    bool          // the witness has answered in this run, so its log has been merged
-	has      int           // size of the log that the witness has
-	exchange chan struct{} // not nil during an exchange, and closed at its end
+// holderState is what a member knows about one holder.
+type holderState struct {
+	responded bool          // the holder has responded in this run, so its log has been merged
+	has       int           // size of the log that the holder has
+	exchange  chan struct{} // not nil during an exchange, and closed at its end
 }
 
 // add records a vote on the named register.
@@ -53,9 +53,9 @@ func (v *votes) merge(registers []uint64) (grown bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	before := len(v.registers)
-	for _, h := range registers {
+	for _, hash := range registers {
 		if len(v.registers) < maxLogged {
-			v.registers[h] = true
+			v.registers[hash] = true
 		}
 	}
 	return len(v.registers) > before
@@ -65,28 +65,28 @@ func (v *votes) merge(registers []uint64) (grown bool) {
 func (v *votes) neighborChanged(id idspace.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if w := v.witnesses[id]; w != nil {
-		w.has = 0
+	if h := v.holders[id]; h != nil {
+		h.has = 0
 	}
 	if len(v.registers) > 0 {
 		v.wake.Notify()
 	}
 }
 
-var errNoWitnesses = errors.New("too few neighbors have confirmed that this node has not voted on the register before")
+var errNoHolders = errors.New("too few neighbors have confirmed that this node has not voted on the register before")
 
 // includes reports whether this node has voted on the named register, with this or an earlier
-// datastore. It first asks the witnesses that it has not asked in this run.
+// datastore. It first queries the holders that have not responded in this run.
 func (v *votes) includes(ctx context.Context, name string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, witnessWait)
+	ctx, cancel := context.WithTimeout(ctx, firstVoteTimeout)
 	defer cancel()
 	select {
 	case <-v.cfg.Ready:
 	case <-ctx.Done():
-		return false, errNoWitnesses
+		return false, errNoHolders
 	}
-	live, suspects := v.node.Witnesses()
-	for _, done := range v.startExchanges(live, func(w *witnessState) bool { return !w.asked }) {
+	live, suspects := v.node.LogHolders()
+	for _, done := range v.startExchanges(live, func(h *holderState) bool { return !h.responded }) {
 		select {
 		case <-done:
 		case <-ctx.Done():
@@ -97,25 +97,25 @@ func (v *votes) includes(ctx context.Context, name string) (bool, error) {
 	if v.registers[hashName(name)] {
 		return true, nil
 	}
-	asked := 0
+	responded := 0
 	for _, id := range live {
-		if w := v.witnesses[id]; w != nil && w.asked {
-			asked++
+		if h := v.holders[id]; h != nil && h.responded {
+			responded++
 		}
 	}
-	if 2*asked < len(live) || asked == 0 && suspects > 0 {
-		return false, errNoWitnesses
+	if 2*responded < len(live) || responded == 0 && suspects > 0 {
+		return false, errNoHolders
 	}
 	return false, nil
 }
 
-// run sends the log to the witnesses that lack a part of it, until ctx is done.
+// run sends the log to the holders that lack a part of it, until ctx is done.
 func (v *votes) run(ctx context.Context) {
 	for {
 		var retry <-chan time.Time
-		live, suspects := v.node.Witnesses()
-		if len(v.startExchanges(live, func(w *witnessState) bool { return w.has < len(v.registers) })) > 0 || suspects > 0 {
-			retry = time.After(witnessRetryInterval)
+		live, suspects := v.node.LogHolders()
+		if len(v.startExchanges(live, func(h *holderState) bool { return h.has < len(v.registers) })) > 0 || suspects > 0 {
+			retry = time.After(exchangeRetryInterval)
 		}
 		select {
 		case <-v.wake:
@@ -126,51 +126,51 @@ func (v *votes) run(ctx context.Context) {
 	}
 }
 
-// startExchanges starts an exchange with each of the witnesses that needs one, unless one is
+// startExchanges starts an exchange with each of the holders that needs one, unless one is
 // running. It returns the channels that are closed when those exchanges end.
-func (v *votes) startExchanges(witnesses []idspace.ID, needs func(*witnessState) bool) (done []chan struct{}) {
+func (v *votes) startExchanges(holders []idspace.ID, needs func(*holderState) bool) (done []chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	maps.DeleteFunc(v.witnesses, func(id idspace.ID, _ *witnessState) bool { return !slices.Contains(witnesses, id) })
-	for _, id := range witnesses {
-		w := v.witnesses[id]
-		if w == nil {
-			w = new(witnessState)
-			v.witnesses[id] = w
+	maps.DeleteFunc(v.holders, func(id idspace.ID, _ *holderState) bool { return !slices.Contains(holders, id) })
+	for _, id := range holders {
+		h := v.holders[id]
+		if h == nil {
+			h = new(holderState)
+			v.holders[id] = h
 		}
-		if !needs(w) {
+		if !needs(h) {
 			continue
 		}
-		if w.exchange == nil {
-			w.exchange = make(chan struct{})
-			v.group.Go(func() { v.exchange(id, w) })
+		if h.exchange == nil {
+			h.exchange = make(chan struct{})
+			v.group.Go(func() { v.exchange(id, h) })
 		}
-		done = append(done, w.exchange)
+		done = append(done, h.exchange)
 	}
 	return done
 }
 
-// exchange sends the log to one witness, and merges the earlier log that the witness returns.
-func (v *votes) exchange(id idspace.ID, w *witnessState) {
-	ctx, cancel := context.WithTimeout(v.group.Context(), witnessTimeout)
+// exchange sends the log to one holder, and merges the earlier log that the holder returns.
+func (v *votes) exchange(id idspace.ID, h *holderState) {
+	ctx, cancel := context.WithTimeout(v.group.Context(), exchangeTimeout)
 	defer cancel()
 	signed, size, err := v.sign()
 	var earlier []byte
 	if err == nil {
-		earlier, err = v.node.AskWitness(ctx, id, signed)
+		earlier, err = v.node.ExchangeLog(ctx, id, signed)
 	}
 	if err == nil && v.mergeSigned(earlier) {
 		// This node has lost registers. It must remember that, even if its neighbors forget.
 		if signed, _, err := v.sign(); err == nil {
-			_, _ = v.cfg.Witness.Exchange(ctx, signed) // cannot fail for this node's own log
+			_, _ = v.cfg.LogStore.Exchange(ctx, signed) // cannot fail for this node's own log
 		}
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	close(w.exchange)
-	w.exchange = nil
+	close(h.exchange)
+	h.exchange = nil
 	if err == nil {
-		w.asked, w.has = true, size
+		h.responded, h.has = true, size
 		if size < len(v.registers) {
 			v.wake.Notify()
 		}
@@ -196,7 +196,7 @@ func (v *votes) sign() (signed []byte, size int, err error) {
 	return signed, len(l.registers), err
 }
 
-// restore fills the log from the registers in the datastore and from this node's own witness.
+// restore fills the log from the registers in the datastore and from this node's own LogStore.
 func (v *votes) restore(names []string) error {
 	self, err := peer.IDFromPrivateKey(v.cfg.Key)
 	if err != nil {
@@ -205,6 +205,6 @@ func (v *votes) restore(names []string) error {
 	for _, name := range names {
 		v.add(name)
 	}
-	v.merge(v.cfg.Witness.logOf(self).registers)
+	v.merge(v.cfg.LogStore.logOf(self).registers)
 	return nil
 }

@@ -96,7 +96,7 @@ func (s *Service) answerRead(ctx context.Context, at idspace.ID, m *wire.ValueRe
 
 // mayBeCutOff reports whether values may be stored in a part of the overlay that this node cannot
 // reach. After resyncInterval, every holder that it can reach has offered its values. A node
-// without any neighbor is in doubt until the values from before its isolation have expired.
+// without any neighbor assumes so until the values from before its isolation have expired.
 func (s *Service) mayBeCutOff() bool {
 	if len(s.node.Neighbors()) > 0 {
 		return s.node.MayBeCutOff(resyncInterval)

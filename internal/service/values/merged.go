@@ -70,7 +70,7 @@ func (m Merged) fetch(ctx context.Context, known Value) (Value, error) {
 		if err == nil {
 			known = both
 		} else if errors.Is(err, ErrNoRoom) {
-			overflow = err // Do not pass a part of the value off as the whole.
+			overflow = err // A partial value must not be returned without an error.
 		}
 		return len(known.Bytes) > 0, err
 	})

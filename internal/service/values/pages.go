@@ -49,7 +49,7 @@ func newPageCache() *pageCache {
 }
 
 // receive adds a page to the value that it belongs to. After the last page, it returns that value.
-func (c *pageCache) receive(data []byte, p *wire.ValuePage) (whole []byte, err error) {
+func (c *pageCache) receive(data []byte, p *wire.ValuePage) (complete []byte, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	value, _ := c.values.Get(p.Digest)

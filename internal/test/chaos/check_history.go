@@ -128,7 +128,7 @@ func (c *cluster) checkMessagesToAll() {
 			if _, ok := got[node]; ok || !m.ok() || !c.present(node, m.span) {
 				continue
 			}
-			if c.calm(m.span) {
+			if c.faultFree(m.span) {
 				c.violation("subscriber missed", "%v: node %d", m, node)
 			} else if m.result.Failed == 0 {
 				c.count("all: missed a subscriber that was unknown to the roots after an outage")

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// checkFinalState waits until the overlay is whole, and then until it serves everything that has
-// been acknowledged.
+// checkFinalState waits until the overlay is connected, and then until it serves everything that
+// has been acknowledged.
 func (c *cluster) checkFinalState(when string) error {
-	if err := c.awaitWhole(); err != nil {
+	if err := c.awaitConnected(); err != nil {
 		return fmt.Errorf("%s: %w", when, err)
 	}
 	began := time.Now()

@@ -55,17 +55,17 @@ func (c *cluster) found() error {
 			return err
 		}
 	}
-	if err := c.awaitWhole(); err != nil {
+	if err := c.awaitConnected(); err != nil {
 		return err
 	}
 	for i, name := range append([]string{leaderRegister}, registers...) {
-		if err := c.insist(request{Op: "create", Key: name, Nodes: []int{i, i + 1, i + 2}}); err != nil {
+		if err := c.callUntilOK(request{Op: "create", Key: name, Nodes: []int{i, i + 1, i + 2}}); err != nil {
 			return err
 		}
 	}
 	// Every node must have found the registers before requests count as failed.
 	for _, name := range registers {
-		if err := c.insist(request{Op: "read", Key: name}); err != nil {
+		if err := c.callUntilOK(request{Op: "read", Key: name}); err != nil {
 			return err
 		}
 	}
@@ -146,8 +146,8 @@ func (c *cluster) present(node int, during span) bool {
 	return c.presentLocked(node, during)
 }
 
-// calm reports whether no fault may have affected a call.
-func (c *cluster) calm(during span) bool {
+// faultFree reports whether no fault may have affected a call.
+func (c *cluster) faultFree(during span) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !slices.ContainsFunc(c.outages, during.overlaps)
@@ -191,8 +191,8 @@ func eventually(f func() error) error {
 	}
 }
 
-// insist repeats an idempotent request until it succeeds.
-func (c *cluster) insist(q request) error {
+// callUntilOK repeats an idempotent request until it succeeds.
+func (c *cluster) callUntilOK(q request) error {
 	return eventually(func() error {
 		if r := c.call(q); !r.ok() {
 			return errors.New(r.String())
@@ -201,8 +201,9 @@ func (c *cluster) insist(q request) error {
 	})
 }
 
-// awaitWhole waits until every node has all others in its leaf set and has republished its objects.
-func (c *cluster) awaitWhole() error {
+// awaitConnected waits until every node has all others in its leaf set and has republished its
+// objects.
+func (c *cluster) awaitConnected() error {
 	return eventually(func() error {
 		members := c.members()
 		for _, node := range members {

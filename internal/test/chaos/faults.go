@@ -118,13 +118,13 @@ func (c *cluster) restartAll() error {
 	return onEach(func(c *cluster, node int, _ time.Duration) error { return c.start(os.Args[0], node, nil) })(c, c.members(), 0)
 }
 
-// replicationTime is how long an overlay that is whole gets to copy what only one node has.
+// replicationTime is how long a connected overlay gets to copy what only one node has.
 const replicationTime = 2 * time.Second
 
 // wipe restarts one node with its key and an empty disk. The guarantees require that another copy
 // of everything exists, so it first waits for earlier faults to be repaired.
 func (c *cluster) wipe(nodes []int, _ time.Duration) error {
-	if err := c.awaitWhole(); err != nil {
+	if err := c.awaitConnected(); err != nil {
 		return err
 	}
 	time.Sleep(replicationTime)
@@ -168,11 +168,11 @@ func (c *cluster) replace(nodes []int, _ time.Duration) error {
 	c.membership.Lock()
 	defer c.membership.Unlock()
 	for _, node := range nodes {
-		if err := errors.Join(c.awaitWhole(), c.add(os.Args[0])); err != nil {
+		if err := errors.Join(c.awaitConnected(), c.add(os.Args[0])); err != nil {
 			return err
 		}
 		for _, name := range append([]string{leaderRegister}, registers...) {
-			if err := c.insist(request{Op: "set members", Key: name, Nodes: shuffled(c, c.others(node))[:3]}); err != nil {
+			if err := c.callUntilOK(request{Op: "set members", Key: name, Nodes: shuffled(c, c.others(node))[:3]}); err != nil {
 				return err
 			}
 		}

@@ -23,8 +23,8 @@ func (c *cluster) startWorkloads() (stop func()) {
 		{2, 250 * time.Millisecond, c.useSet},
 		{2, 250 * time.Millisecond, c.useCounter},
 		{1, 500 * time.Millisecond, c.useRecord},
-		{3, 100 * time.Millisecond, func() { c.demand(request{Op: "one", Arg: c.unique()}) }},
-		{2, 300 * time.Millisecond, func() { c.demand(request{Op: "all", Arg: c.unique()}) }},
+		{3, 100 * time.Millisecond, func() { c.mustCall(request{Op: "one", Arg: c.unique()}) }},
+		{2, 300 * time.Millisecond, func() { c.mustCall(request{Op: "all", Arg: c.unique()}) }},
 		{1, 300 * time.Millisecond, c.useObject},
 	} {
 		for range w.clients {
@@ -45,10 +45,10 @@ func (c *cluster) startWorkloads() (stop func()) {
 // unique returns a new word, followed by a space.
 func (c *cluster) unique() string { return strconv.FormatInt(int64(c.nextSeq()), 36) + " " }
 
-// demand makes a request that must succeed unless there has been an outage.
-func (c *cluster) demand(q request, among ...int) call {
+// mustCall makes a request that must succeed unless there has been an outage.
+func (c *cluster) mustCall(q request, among ...int) call {
 	r := c.call(q, among...)
-	if r.node >= 0 && !r.ok() && c.calm(r.span) {
+	if r.node >= 0 && !r.ok() && c.faultFree(r.span) {
 		c.violation("request failed without a fault", "%v", r)
 	}
 	return r
@@ -64,7 +64,7 @@ func (c *cluster) useRegister() {
 		c.call(q)
 		return
 	}
-	c.demand(q)
+	c.mustCall(q)
 }
 
 func (c *cluster) changeMembers() {
@@ -79,14 +79,14 @@ func (c *cluster) changeMembers() {
 // token must see everything that the writer has seen.
 func (c *cluster) useSet() {
 	key := fmt.Sprint("set ", int(time.Since(c.began)/(10*time.Second)))
-	w := c.demand(request{Op: "merge", Key: key, Arg: c.unique()})
+	w := c.mustCall(request{Op: "merge", Key: key, Arg: c.unique()})
 	if !w.ok() {
 		return
 	}
 	if !elements(w.result.Value)[w.Arg] {
 		c.violation("update missing from its own result", "%v", w)
 	}
-	r := c.demand(request{Op: "merge", Key: key, Token: w.result.Token})
+	r := c.mustCall(request{Op: "merge", Key: key, Token: w.result.Token})
 	seen := elements(r.result.Value)
 	for element := range elements(w.result.Value) {
 		if r.ok() && !seen[element] {
@@ -99,30 +99,30 @@ const counter = "counter"
 
 func (c *cluster) useCounter() {
 	if c.upgrade == "" { // The released version has no counters.
-		c.demand(request{Op: "count", Key: counter, Arg: "+"})
+		c.mustCall(request{Op: "count", Key: counter, Arg: "+"})
 	}
 }
 
 func (c *cluster) useRecord() {
-	if w := c.demand(request{Op: "put", Key: c.unique()}); w.ok() {
-		c.demand(request{Op: "get", Key: w.Key})
+	if w := c.mustCall(request{Op: "put", Key: c.unique()}); w.ok() {
+		c.mustCall(request{Op: "get", Key: w.Key})
 	}
 }
 
 // useObject publishes an object, and withdraws every second one.
 func (c *cluster) useObject() {
-	w := c.demand(request{Op: "publish", Key: c.unique()})
+	w := c.mustCall(request{Op: "publish", Key: c.unique()})
 	if !w.ok() {
 		return
 	}
 	r := c.call(request{Op: "locate", Key: w.Key})
-	if during := (span{w.from, r.to}); r.node >= 0 && !r.ok() && c.calm(during) && c.present(w.node, during) {
+	if during := (span{w.from, r.to}); r.node >= 0 && !r.ok() && c.faultFree(during) && c.present(w.node, during) {
 		c.violation("published object not found", "%v", r)
 	}
-	if rand.IntN(2) == 0 || !c.demand(request{Op: "unpublish", Key: w.Key}, w.node).ok() {
+	if rand.IntN(2) == 0 || !c.mustCall(request{Op: "unpublish", Key: w.Key}, w.node).ok() {
 		return
 	}
-	if r = c.call(request{Op: "locate", Key: w.Key}); r.ok() && c.calm(span{w.from, r.to}) {
+	if r = c.call(request{Op: "locate", Key: w.Key}); r.ok() && c.faultFree(span{w.from, r.to}) {
 		c.violation("withdrawn object found", "%v", r)
 	}
 }

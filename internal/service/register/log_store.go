@@ -18,7 +18,8 @@ import (
 
 // A member that has lost its datastore cannot tell a register that it has voted on from a new one.
 // So each member leaves a vote log, the signed list of its registers, with its ring neighbors.
-// These witnesses are the same after a restart, because they depend only on the member's ID.
+// These nodes, its log holders, are the same after a restart, because they depend only on the
+// member's ID.
 
 // A voteLog lists the registers on which a node has voted. It is a libp2p record.
 type voteLog struct {
@@ -75,101 +76,101 @@ func includes(all, some []uint64) bool {
 	})
 }
 
-// A Witness keeps the vote logs of this node's neighbors. It is safe for concurrent use.
-type Witness struct {
+// A LogStore keeps the vote logs of this node's neighbors. It is safe for concurrent use.
+type LogStore struct {
 	network    string
 	isNeighbor func(peer.ID) bool
 	store      datastore.Datastore // nil disables persistence
 
 	turn  chan struct{} // mutex held while a log is replaced
 	mu    sync.Mutex
-	logs  map[peer.ID]keptLog
+	logs  map[peer.ID]storedLog
 	order []peer.ID // the keys of logs, oldest first; guarded by turn
 }
 
-type keptLog struct {
+type storedLog struct {
 	signed    []byte
 	registers []uint64
 }
 
-// maxWitnessed is the number of nodes whose logs a witness keeps.
-const maxWitnessed = 256
+// maxStoredLogs is the number of nodes whose logs a LogStore keeps.
+const maxStoredLogs = 256
 
-// OpenWitness returns a Witness with the logs persisted below prefix. store may be nil. isNeighbor
-// reports whether a peer is this node or has a link to it.
-func OpenWitness(ctx context.Context, store datastore.Batching, prefix, network string, isNeighbor func(peer.ID) bool) (*Witness, error) {
-	w := &Witness{network: network, isNeighbor: isNeighbor, turn: make(chan struct{}, 1), logs: make(map[peer.ID]keptLog)}
+// OpenLogStore returns a LogStore with the logs persisted below prefix. store may be nil.
+// isNeighbor reports whether a peer is this node or has a link to it.
+func OpenLogStore(ctx context.Context, store datastore.Batching, prefix, network string, isNeighbor func(peer.ID) bool) (*LogStore, error) {
+	s := &LogStore{network: network, isNeighbor: isNeighbor, turn: make(chan struct{}, 1), logs: make(map[peer.ID]storedLog)}
 	if store == nil {
-		return w, nil
+		return s, nil
 	}
-	w.store = namespace.Wrap(store, datastore.NewKey(prefix))
-	for e, err := range datastore.QueryIter(ctx, w.store, query.Query{}) {
+	s.store = namespace.Wrap(store, datastore.NewKey(prefix))
+	for e, err := range datastore.QueryIter(ctx, s.store, query.Query{}) {
 		if err != nil {
 			return nil, fmt.Errorf("reading %s: %w", prefix, err)
 		}
 		if signer, registers, err := openLog(network, e.Value); err == nil {
-			w.logs[signer], w.order = keptLog{e.Value, registers}, append(w.order, signer)
+			s.logs[signer], s.order = storedLog{e.Value, registers}, append(s.order, signer)
 		}
 	}
-	return w, nil
+	return s, nil
 }
 
-func (w *Witness) logOf(p peer.ID) keptLog {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.logs[p]
+func (s *LogStore) logOf(p peer.ID) storedLog {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.logs[p]
 }
 
 // Exchange keeps a signed vote log. If the signer's earlier log has registers that the new one
 // lacks, Exchange keeps and returns the earlier one instead.
-func (w *Witness) Exchange(ctx context.Context, signed []byte) (earlier []byte, err error) {
-	signer, registers, err := openLog(w.network, signed)
+func (s *LogStore) Exchange(ctx context.Context, signed []byte) (earlier []byte, err error) {
+	signer, registers, err := openLog(s.network, signed)
 	if err != nil {
 		return nil, err
 	}
 	select {
-	case w.turn <- struct{}{}:
-		defer func() { <-w.turn }()
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	old := w.logOf(signer)
+	old := s.logOf(signer)
 	switch {
 	case !includes(registers, old.registers):
 		return old.signed, nil
 	case includes(old.registers, registers):
 		return nil, nil
-	case !w.isNeighbor(signer):
+	case !s.isNeighbor(signer):
 		return nil, errors.New("vote log of a node that is no neighbor")
 	}
 	if old.signed == nil {
-		w.makeRoom(ctx)
-		w.order = append(w.order, signer)
+		s.makeRoom(ctx)
+		s.order = append(s.order, signer)
 	}
-	w.mu.Lock()
-	w.logs[signer] = keptLog{slices.Clone(signed), registers}
-	w.mu.Unlock()
-	if w.store != nil {
+	s.mu.Lock()
+	s.logs[signer] = storedLog{slices.Clone(signed), registers}
+	s.mu.Unlock()
+	if s.store != nil {
 		k := datastore.NewKey(signer.String())
-		if err := errors.Join(w.store.Put(ctx, k, signed), w.store.Sync(ctx, k)); err != nil {
+		if err := errors.Join(s.store.Put(ctx, k, signed), s.store.Sync(ctx, k)); err != nil {
 			logger.Warnw("cannot persist a neighbor's vote log", "error", err) // It still serves until a restart.
 		}
 	}
 	return nil, nil
 }
 
-// makeRoom evicts the oldest log if the witness is full. It spares the logs of neighbors.
-func (w *Witness) makeRoom(ctx context.Context) {
-	if len(w.order) < maxWitnessed {
+// makeRoom evicts the oldest log if the store is full. It spares the logs of neighbors.
+func (s *LogStore) makeRoom(ctx context.Context) {
+	if len(s.order) < maxStoredLogs {
 		return
 	}
-	i := max(0, slices.IndexFunc(w.order, func(p peer.ID) bool { return !w.isNeighbor(p) }))
-	evicted := w.order[i]
-	w.order = slices.Delete(w.order, i, i+1)
-	w.mu.Lock()
-	delete(w.logs, evicted)
-	w.mu.Unlock()
-	if w.store != nil {
-		_ = w.store.Delete(ctx, datastore.NewKey(evicted.String())) // At worst it is evicted again.
+	i := max(0, slices.IndexFunc(s.order, func(p peer.ID) bool { return !s.isNeighbor(p) }))
+	evicted := s.order[i]
+	s.order = slices.Delete(s.order, i, i+1)
+	s.mu.Lock()
+	delete(s.logs, evicted)
+	s.mu.Unlock()
+	if s.store != nil {
+		_ = s.store.Delete(ctx, datastore.NewKey(evicted.String())) // At worst it is evicted again.
 	}
 }
