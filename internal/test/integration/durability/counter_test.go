@@ -76,3 +76,31 @@ func TestRestartsAddNoWriters(t *testing.T) {
 		}
 	})
 }
+
+// An addition that cannot be persisted is not acknowledged, and a full disk does not prevent reads.
+func TestCounterOnFullDisks(t *testing.T) {
+	withCluster(t, 4, func(t *testing.T, c *cluster) {
+		writer, counter := c.live[0], c.live[0].Counter("counter")
+		writer.count(t, 1)
+		writer.disk.Full.Store(true)
+		if _, err := counter.Add(t.Context(), 10); !errors.Is(err, tapestry.ErrDatastore) || errors.Is(err, tapestry.ErrUnknown) {
+			t.Errorf("with a full disk at the writer: %v", err)
+		}
+		diskless := c.start(c.net.Host(), nil, c.seeds())
+		for _, m := range c.live[:4] {
+			m.disk.Full.Store(true)
+		}
+		if got := writer.count(t, 0); got != 1 {
+			t.Errorf("read %d with full disks, want 1", got)
+		}
+		if _, err := diskless.Counter("counter").Add(t.Context(), 100); !errors.Is(err, tapestry.ErrUnknown) {
+			t.Errorf("with full disks at the roots: %v", err)
+		}
+		for _, m := range c.live[:4] {
+			m.disk.Full.Store(false)
+		}
+		if got := writer.count(t, 1); got != 2 && got != 102 {
+			t.Errorf("the total is %d after the disks have space again, want 2 or 102", got)
+		}
+	})
+}
