@@ -30,7 +30,8 @@ const RouteToAllTimeout = time.Minute
 // the handlers' replies are discarded. The report counts every known server that has not confirmed
 // the message as failed. Such a server still receives the message if it recovers within the limits
 // of [WithRepairBuffer]. For up to two minutes, later calls do not wait for it, unless only its
-// handler was slow.
+// handler was slow. A server without a datastore refuses the retransmission of a message that was
+// first sent before, or within a second after, its start, because it cannot rule out a duplicate.
 //
 // The cost is one message per server. If the object has more servers than its roots store (about
 // 100; see [Limits]), the message is multicast to all nodes instead, and nodes that are not servers

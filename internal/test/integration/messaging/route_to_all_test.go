@@ -105,6 +105,7 @@ func TestRouteToAllWithPacketLossAndOutages(t *testing.T) {
 			nodes := nodetest.Greeters(t, open, tapestry.WithLimits(tapestry.Limits{ServersPerGUID: listed}))
 			g := tapestry.GUIDFromBytes([]byte("news"))
 			s := publishNews(t, nodes, g, servers)
+			time.Sleep(time.Second) // A node without a datastore refuses retransmissions from its first second.
 			net.SetLoss(0.2)
 			around := func(do func(from, to int)) {
 				for out := 0; out < hosts; out += 4 {
