@@ -48,6 +48,9 @@ var (
 	ErrMaybeDelivered = errors.New("maybe delivered: no reply came")
 	// ErrNoSeeds means that the sources given to [WithSeeds] returned no node to join through.
 	ErrNoSeeds = bootstrap.ErrNoSeeds
+	// ErrNotAdmitted means that a join failed because this node and a seed have no secret in common.
+	// See [WithSecret].
+	ErrNotAdmitted = bootstrap.ErrNotAdmitted
 	// ErrOption means that an option or argument is invalid.
 	ErrOption = errors.New("invalid option")
 	// ErrDraining means that [Node.Drain] has been called. The node cannot publish until it is

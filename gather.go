@@ -74,8 +74,8 @@ func MaxAge(d time.Duration) GatherOption {
 // Gather returns when all nodes have replied, or shortly before the deadline with a partial result.
 // A reply that the Merger rejects is left out, and Gathered.Missing names its node. Each node is
 // counted at most once. The result is not a consistent snapshot, because nodes are
-// queried at different times. Clients (see [Mode]) other than the caller are not queried, and nodes
-// of the first release do not reply.
+// queried at different times. Clients are queried as for [Node.Multicast]. Nodes of the first
+// release do not reply.
 func (n *Node) Gather(ctx context.Context, to Prefix, app AppID, question []byte, opts ...GatherOption) (Gathered, error) {
 	var o gatherOptions
 	for _, opt := range opts {
@@ -102,7 +102,7 @@ func (n *Node) Gather(ctx context.Context, to Prefix, app AppID, question []byte
 
 // gather queries the nodes directly, without the cache.
 func (n *Node) gather(ctx context.Context, to Prefix, app AppID, question []byte) (Gathered, error) {
-	out, err := n.multicast(ctx, "gather", to, app, question)
+	out, err := n.multicastWithClients(ctx, "gather", to, app, question)
 	if err != nil {
 		return Gathered{}, err
 	}

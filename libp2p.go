@@ -159,7 +159,10 @@ func (r *Routing) Bootstrap(context.Context) error {
 }
 
 // Ready reports whether the node is an active member of an overlay.
-func (r *Routing) Ready() bool { return r.node.Status().Ready }
+func (r *Routing) Ready() bool {
+	s := r.node.Status()
+	return s.Ready || s.Isolated
+}
 
 // routingError wraps an error of a Routing method that concerns no particular ID.
 func routingError(op string, err error) error { return &OpError{Op: op, Err: err} }

@@ -74,7 +74,10 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 // the message. The message is delivered at most once.
 func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte, exact Exact) (Delivery, error) {
 	defer n.life.calls.End(n.life.calls.Begin())
-	return n.send(ctx, "route to node", &env.SendRequest{Key: id, Exact: bool(exact), App: string(app), Payload: payload})
+	if exact == Exactly {
+		return n.sendTo(ctx, id, app, payload)
+	}
+	return n.send(ctx, "route to node", &env.SendRequest{Key: id, App: string(app), Payload: payload})
 }
 
 // Query sends payload to the root of key, the node responsible for it, and returns the reply.
@@ -95,7 +98,7 @@ func (n *Node) query(ctx context.Context, key ID, app AppID, payload []byte) (De
 }
 
 func (n *Node) sendTo(ctx context.Context, id ID, app AppID, payload []byte) (Delivery, error) {
-	return n.send(ctx, "route to node", &env.SendRequest{Key: id, Exact: true, App: string(app), Payload: payload})
+	return n.sendExact(ctx, &env.SendRequest{Key: id, App: string(app), Payload: payload})
 }
 
 func (n *Node) send(ctx context.Context, op string, req *env.SendRequest) (Delivery, error) {

@@ -26,19 +26,35 @@ type MulticastReport struct {
 //
 // Each node receives the message once, over existing links, at a cost of about one message and one
 // acknowledgement per node. The handlers' replies are discarded; use [Node.Gather] to collect them.
-// A node without a handler for app counts as reached. Clients (see [Mode]) other than the sender do
-// not receive the message.
+// A node without a handler for app counts as reached. Clients (see [Mode]) are included, unless
+// they or their routers run an older release.
 func (n *Node) Multicast(ctx context.Context, to Prefix, app AppID, payload []byte) (MulticastReport, error) {
 	defer n.life.calls.End(n.life.calls.Begin())
-	out, err := n.multicast(ctx, "multicast", to, app, payload)
+	out, err := n.multicastWithClients(ctx, "multicast", to, app, payload)
 	if err != nil {
 		return MulticastReport{}, err
 	}
 	return MulticastReport{Reached: out.Spread.Reached, Handled: out.Spread.Handled, Failed: out.Spread.Failed}, nil
 }
 
-// multicast sends a message to all nodes under a prefix. If op is "gather", the outcome includes
-// their replies.
+// multicastWithClients is like multicast, but also reaches the clients if there is a prefix.
+func (n *Node) multicastWithClients(ctx context.Context, op string, to Prefix, app AppID, payload []byte) (*env.Outcome, error) {
+	if to.digits == 0 {
+		return n.multicast(ctx, op, to, app, payload)
+	}
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	addClients := n.sendToClients(ctx, to, app, payload)
+	out, err := n.multicast(ctx, op, to, app, payload)
+	if err != nil {
+		out = nil
+	}
+	addClients(out)
+	return out, err
+}
+
+// multicast sends a message to all members under a prefix, or to all nodes if it is empty. If op is
+// "gather", the outcome includes their replies.
 func (n *Node) multicast(ctx context.Context, op string, to Prefix, app AppID, payload []byte) (*env.Outcome, error) {
 	if err := checkApp(op, pointers.Key{App: string(app)}); err != nil {
 		return nil, err

@@ -89,7 +89,8 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 		Zone:    s.zone,
 		Mode:    s.mode.hostMode(),
 		Guests:  s.hasGuests(),
-		Allow:   s.allow, Admission: s.admission,
+		Allow:   s.allow, Admission: s.admission, Secret: s.secret,
+		NAT:    s.natConfig(),
 		Tamper: s.tamper,
 		Node: node.Config{
 			Links: links.Config{Cap: s.maxLinks}, Roots: s.roots, Acks: s.acks, Pointers: s.limits,
@@ -113,7 +114,8 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 func (n *Node) ID() ID { return n.id }
 
 // Join makes the node a member of an overlay. It needs one reachable seed (bootstrap peer), either
-// from seeds or from the sources given to [WithSeeds]. Without any seeds, the node rejoins through
+// from seeds or from the sources given to [WithSeeds]. A seed's ID may be empty; the node then
+// learns it from the handshake. Without any seeds, the node rejoins through
 // the neighbors saved in its datastore or, if it has none, starts a new overlay.
 //
 // When Join returns nil, the node is active and has saved its neighbors. If [Routing.Bootstrap] is

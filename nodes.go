@@ -2,6 +2,7 @@ package tapestry
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"sync"
 	"unicode/utf8"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -20,10 +22,12 @@ import (
 // nodesApp is the reserved application for querying the attributes of nodes.
 const nodesApp AppID = "/tapestry/nodes"
 
-// NodeInfo holds a node's ID and its attributes.
+// NodeInfo holds a node's ID, attributes and address.
 type NodeInfo struct {
 	ID         ID                `json:"id"`
 	Attributes map[string]string `json:"attributes"`
+	// Address is the node's best address, as HOST:PORT if possible. Older releases do not report it.
+	Address string `json:"address,omitempty"`
 }
 
 // A NodeList is the result of [Node.Nodes]. Its nodes are sorted by ID.
@@ -134,9 +138,17 @@ func mergeNodes(a, b []byte) ([]byte, error) {
 // concatenates them.
 func (a *attributes) handle(n *Node) {
 	n.overlay.Handle(string(nodesApp), p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
-		return json.Marshal(NodeInfo{n.id, a.all(n)})
+		return json.Marshal(NodeInfo{n.id, a.all(n), n.bestAddress()})
 	}})
 	n.overlay.HandleMerge(string(nodesApp), mergeNodes)
+}
+
+func (n *Node) bestAddress() string {
+	all := n.overlay.Addrs()
+	if len(all) == 0 || addrs.IsRelayed(all[0]) {
+		return ""
+	}
+	return cmp.Or(addrs.Short(all[0]), all[0].String())
 }
 
 func (a *attributes) all(n *Node) map[string]string {

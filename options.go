@@ -7,14 +7,12 @@ import (
 	"time"
 
 	"github.com/ipfs/go-datastore"
-	"github.com/libp2p/go-libp2p"
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -43,29 +41,32 @@ const minLinks = 16
 
 // settings holds the values set by Options.
 type settings struct {
-	network     string
-	zone        string
-	mode        Mode
-	guests      int
-	delegations bool
-	maxLinks    int
-	roots       int
-	acks        int
-	signed      bool
-	separate    bool
-	noJoinWait  bool
-	repairTime  time.Duration
-	repairBytes int
-	tracer      *Tracer
-	spans       trace.TracerProvider // nil selects the global provider
-	seeds       []SeedSource
-	store       datastore.Batching
-	limits      pointers.Limits
-	validator   record.NamespacedValidator // nil selects defaultValidator
-	allow       func(peer.ID) bool
-	admission   *records.Admission // nil if certificates are not used
-	trusting    bool
-	tamper      p2p.Tamper // set only by tests
+	network       string
+	zone          string
+	mode          Mode
+	guests        int
+	delegations   bool
+	maxLinks      int
+	roots         int
+	acks          int
+	signed        bool
+	separate      bool
+	noJoinWait    bool
+	repairTime    time.Duration
+	repairBytes   int
+	tracer        *Tracer
+	spans         trace.TracerProvider // nil selects the global provider
+	seeds         []SeedSource
+	store         datastore.Batching
+	limits        pointers.Limits
+	validator     record.NamespacedValidator // nil selects defaultValidator
+	allow         func(peer.ID) bool
+	admission     *records.Admission    // nil if certificates are not used
+	secret        *records.SecretConfig // nil without a secret
+	relay         *nat.RelayLimits      // nil selects the defaults
+	noPortMapping bool
+	trusting      bool
+	tamper        p2p.Tamper // set only by tests
 }
 
 // An Option configures a node. If its value is invalid, [New] returns an [ErrOption] that names the
@@ -107,8 +108,7 @@ func WithNetwork(name string) Option {
 // allowed is called for every stream, from any goroutine, and must not block. Its result may change
 // over time, but existing links stay open.
 //
-// A pre-shared key (libp2p.PrivateNetwork) is an alternative. It rejects unauthorized peers before
-// they can send anything, but admits every holder of the key.
+// [WithSecret] is an alternative that needs no list.
 func WithAllow(allowed func(peer.ID) bool) Option {
 	return func(s *settings) error {
 		if allowed == nil {
@@ -304,85 +304,4 @@ func WithLimits(l Limits) Option {
 		}
 		return nil
 	}
-}
-
-// HostOptions returns the libp2p options for a host that runs a node with up to maxLinks links:
-//
-//	host, err := libp2p.New(tapestry.HostOptions(tapestry.DefaultMaxLinks))
-//
-// It sets a resource manager with capacity for the links, and a connection manager that keeps them
-// open. libp2p's default of 8 connections per IPv4 address is too low for nodes that share a host
-// or a gateway. It also keeps the host dialing UDP and IPv6 addresses after long runs of failures,
-// so that the node recovers quickly from an outage.
-//
-// Hosts with other limits work too; Status.Limits counts how often those limits are hit.
-func HostOptions(maxLinks int) libp2p.Option {
-	// Create the managers inside the option, because hosts must not share them.
-	return func(cfg *libp2p.Config) error {
-		if err := WithMaxLinks(maxLinks)(new(settings)); err != nil {
-			return &OpError{Op: "host options", Err: fmt.Errorf("%w: %w", ErrOption, err)}
-		}
-		o, err := limits.HostOptions(maxLinks)
-		if err != nil {
-			return err
-		}
-		return cfg.Apply(o)
-	}
-}
-
-// A Mode is the way in which a node participates in the overlay. See [WithMode].
-//
-// In server mode a node is a full member: it forwards messages and stores pointers for others. A
-// client does neither. It keeps links to two members, its routers, which relay all traffic for the
-// client and its objects. The API is the same in both modes, except that a node can open a stream
-// to a client only if the two are already connected.
-type Mode uint8
-
-// The values of Mode.
-const (
-	// ModeAuto selects client mode while AutoNAT reports that the host cannot be dialed, and server
-	// mode otherwise. That includes hosts of unknown reachability, as in a private network.
-	ModeAuto Mode = iota
-	ModeServer
-	ModeClient
-)
-
-var modes = [...]string{ModeAuto: "auto", ModeServer: "server", ModeClient: "client"}
-
-// String returns "auto", "server" or "client".
-func (m Mode) String() string {
-	if int(m) < len(modes) {
-		return modes[m]
-	}
-	return fmt.Sprintf("Mode(%d)", m)
-}
-
-// ParseMode parses "auto", "server" or "client".
-func ParseMode(text string) (Mode, error) {
-	for m, name := range modes {
-		if text == name {
-			return Mode(m), nil
-		}
-	}
-	return 0, fmt.Errorf("%w: mode %q: want auto, server or client", ErrOption, text)
-}
-
-// WithMode sets the node's [Mode]. The default is [ModeAuto].
-//
-// Use [ModeClient] for a host that cannot be dialed, because messages routed through it would
-// rarely arrive, and for a host that is online only for minutes at a time. A client needs a seed,
-// because it cannot start an overlay.
-func WithMode(m Mode) Option {
-	return func(s *settings) error {
-		if m > ModeClient {
-			return fmt.Errorf("WithMode(%v): want ModeAuto, ModeServer or ModeClient", m)
-		}
-		s.mode = m
-		return nil
-	}
-}
-
-// hostMode converts m to the Mode of package nat.
-func (m Mode) hostMode() nat.Mode {
-	return [...]nat.Mode{ModeAuto: nat.Auto, ModeServer: nat.Server, ModeClient: nat.Client}[m]
 }

@@ -8,13 +8,11 @@ import (
 	"sync"
 
 	"github.com/ipfs/go-cid"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/record"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/multiformats/go-multiaddr"
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -162,24 +160,11 @@ func (n *Node) handlePeerQuery(_ context.Context, in p2p.Inbound) ([]byte, error
 	if key == nil {
 		return nil, errors.New("the host's private key is not in its peerstore")
 	}
-	envelope, err := record.Seal(peer.PeerRecordFromAddrInfo(*host.InfoFromHost(n.host)), key)
+	envelope, err := record.Seal(peer.PeerRecordFromAddrInfo(peer.AddrInfo{ID: n.host.ID(), Addrs: n.overlay.Addrs()}), key)
 	if err != nil {
 		return nil, err
 	}
 	return envelope.Marshal()
-}
-
-// presenceNode implements publisher.PresenceNode.
-type presenceNode struct{ *Node }
-
-func (n presenceNode) IsClient() bool { return n.overlay.IsClient() }
-
-func (n presenceNode) PublishSelf(ctx context.Context, publish bool) error {
-	key := pointers.Key{GUID: n.id, App: string(peerApp)}
-	if publish {
-		return n.publisher.PublishVolatile(ctx, "publish", key)
-	}
-	return n.publisher.UnpublishVolatile(ctx, "unpublish", key)
 }
 
 // addrInfo parses the peer ID and addresses in a node record.

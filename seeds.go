@@ -3,9 +3,8 @@ package tapestry
 import (
 	"context"
 	"errors"
-	"net"
+	"fmt"
 	"sync"
-	"syscall"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
@@ -18,7 +17,7 @@ import (
 //
 // The node calls Seeds on every Join, occasionally while it runs, and whenever it loses all its
 // neighbors, so the result may change over time. If Seeds returns both peers and an error, the
-// peers are used.
+// peers are used. A peer's ID may be empty; the node then learns it from the handshake.
 type SeedSource interface {
 	Seeds(ctx context.Context) ([]peer.AddrInfo, error)
 }
@@ -48,21 +47,68 @@ func (f SeedFunc) Seeds(ctx context.Context) ([]peer.AddrInfo, error) { return f
 // from go-multiaddr-dns.
 type Resolver = bootstrap.Resolver
 
-// SeedAddrs is a [SeedSource] that resolves multiaddrs. Each address must end in a peer ID, except
-// for /dnsaddr/NAME, where the TXT records of _dnsaddr.NAME list the seeds or further names.
+// ParseSeeds returns a [SeedSource] for seeds in any of these forms:
+//
+//	node1.example.org   192.0.2.7:4161   [2001:db8::7]:4160   QUIC and TCP; the default port is 4160
+//	/ip4/192.0.2.7/udp/4160/quic-v1[/p2p/ID]                  a multiaddr
+//	/dnsaddr/example.org                                      see SeedAddrs
+//	http://192.0.2.7:8190                                     the HTTP API of a node
+//
+// Each IP address of a host name is a seed of its own. Without a peer ID, the node joins whichever
+// node responds at the address, so use [WithSecret] on a network that you do not trust.
+func ParseSeeds(seeds ...string) (SeedSource, error) {
+	var all parsedSeeds
+	for _, text := range seeds {
+		s, err := bootstrap.Parse(text)
+		if err != nil {
+			return nil, &OpError{Op: "parse seeds", Err: fmt.Errorf("%w: %w", ErrOption, err)}
+		}
+		all.seeds = append(all.seeds, s)
+	}
+	return all, nil
+}
+
+// parsedSeeds implements the sources that take seeds as text or as multiaddrs.
+type parsedSeeds struct {
+	seeds    []bootstrap.Seed
+	resolver Resolver
+	invalid  error // about the entries that are not in seeds
+}
+
+func (s parsedSeeds) Seeds(ctx context.Context) ([]peer.AddrInfo, error) {
+	infos, err := bootstrap.LookupAll(ctx, s.resolver, s.seeds)
+	return infos, errors.Join(s.invalid, err)
+}
+
+func (s parsedSeeds) each(ctx context.Context, found func([]peer.AddrInfo)) error {
+	return errors.Join(s.invalid, markUnanswered(bootstrap.Lookup(ctx, s.resolver, s.seeds, found)))
+}
+
+// SeedAddrs is a [SeedSource] that resolves multiaddrs, with or without a peer ID. For
+// /dnsaddr/NAME, the TXT records of _dnsaddr.NAME list the seeds or further names.
 type SeedAddrs struct {
 	Addrs    []multiaddr.Multiaddr
 	Resolver Resolver // nil selects the system's DNS; must be safe for concurrent use
 }
 
 // Seeds resolves the addresses.
-func (s SeedAddrs) Seeds(ctx context.Context) ([]peer.AddrInfo, error) {
-	return bootstrap.Resolve(ctx, s.Resolver, s.Addrs)
+func (s SeedAddrs) Seeds(ctx context.Context) ([]peer.AddrInfo, error) { return s.parse().Seeds(ctx) }
+
+func (s SeedAddrs) parse() parsedSeeds {
+	all := parsedSeeds{resolver: s.Resolver}
+	for _, a := range s.Addrs {
+		if seed, err := bootstrap.SeedOf(a); err != nil {
+			all.invalid = errors.Join(all.invalid, fmt.Errorf("seed %w", err))
+		} else {
+			all.seeds = append(all.seeds, seed)
+		}
+	}
+	return all
 }
 
-// SeedFile is a [SeedSource] that reads multiaddrs from a file, one per line, and resolves them
-// like [SeedAddrs]. Blank lines are ignored, and # starts a comment. The file is reread on every
-// call.
+// SeedFile is a [SeedSource] that reads seeds from a file, one per line, in the forms that
+// [ParseSeeds] accepts. Blank lines are ignored, and # starts a comment. The file is reread on
+// every call.
 type SeedFile struct {
 	Path     string
 	Resolver Resolver // nil selects the system's DNS
@@ -70,10 +116,11 @@ type SeedFile struct {
 
 // Seeds reads the file and resolves its addresses. Parse errors include the file name and line
 // number.
-func (s SeedFile) Seeds(ctx context.Context) ([]peer.AddrInfo, error) {
-	addrs, bad := bootstrap.ReadFile(s.Path)
-	infos, err := bootstrap.Resolve(ctx, s.Resolver, addrs)
-	return infos, errors.Join(bad, err)
+func (s SeedFile) Seeds(ctx context.Context) ([]peer.AddrInfo, error) { return s.parse().Seeds(ctx) }
+
+func (s SeedFile) parse() parsedSeeds {
+	seeds, err := bootstrap.ReadFile(s.Path)
+	return parsedSeeds{seeds, s.Resolver, err}
 }
 
 // WithSeeds adds sources of seeds, which supplement the seeds passed to [Node.Join]. The node
@@ -101,12 +148,11 @@ var (
 )
 
 func (s SeedAddrs) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	return markUnanswered(bootstrap.Each(ctx, s.Resolver, s.Addrs, found))
+	return s.parse().each(ctx, found)
 }
 
 func (s SeedFile) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	addrs, bad := bootstrap.ReadFile(s.Path)
-	return errors.Join(bad, markUnanswered(bootstrap.Each(ctx, s.Resolver, addrs, found)))
+	return s.parse().each(ctx, found)
 }
 
 // unanswered wraps the error of a source that failed to respond, and so may know seeds that it did
@@ -150,14 +196,8 @@ func querySource(ctx context.Context, s SeedSource, found func([]peer.AddrInfo))
 	}
 	infos, err := s.Seeds(ctx)
 	found(infos)
-	if err == nil || len(infos) > 0 || isDefinitive(err) {
+	if err == nil || len(infos) > 0 || bootstrap.IsDefinitive(err) {
 		return err
 	}
 	return unanswered{err}
-}
-
-// isDefinitive reports whether err proves that there is no such name or service.
-func isDefinitive(err error) bool {
-	dns := new(net.DNSError)
-	return errors.As(err, &dns) && dns.IsNotFound || errors.Is(err, syscall.ECONNREFUSED)
 }

@@ -96,7 +96,7 @@ func TestJoinReportsUnresolvableSeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sim := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
 		path := filepath.Join(t.TempDir(), "seeds")
-		if err := os.WriteFile(path, []byte("\nnonsense\n"), 0o600); err != nil {
+		if err := os.WriteFile(path, []byte("\nnon sense\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		n, err := tapestry.New(sim.Host(), tapestry.WithSeeds(

@@ -22,7 +22,19 @@ type Status struct {
 	Mode    string `json:"mode"`    // server or client; before joining, the mode that the node will use
 	Routers []ID   `json:"routers"` // for a client, the members that relay its traffic
 	Clients int    `json:"clients"` // for a server, the number of clients that it is a router for
-	Ready   bool   `json:"ready"`   // the node is an active member, responsible for its part of the ID space
+	Ready   bool   `json:"ready"`   // the node has joined, has not left, and is not isolated
+	// Isolated means that all neighbors have failed or are unreachable. The node keeps dialing them,
+	// and serves what it can alone.
+	Isolated bool `json:"isolated"`
+	Private  bool `json:"private"` // peers need a secret, a certificate or an entry in WithAllow
+	// Reachability is "public" if a member with a public address can dial this node, "private" if not,
+	// and "unknown" without such a member.
+	Reachability string `json:"reachability"`
+	Relays       []ID   `json:"relays"` // for a client, the routers that also relay streams to it
+	// Connections lists the members that the host is connected to, including non-neighbors.
+	Connections []Connection `json:"connections"`
+	// Warnings lists problems that need an operator, but do not keep the node from serving.
+	Warnings []string `json:"warnings"`
 	// Troubles lists the node's current problems. Each entry has the form "problem: cause".
 	Troubles  []string   `json:"troubles"`
 	Draining  bool       `json:"draining"`   // Drain, Leave or Shutdown has been called
@@ -43,7 +55,7 @@ type Status struct {
 	Pending int     `json:"pending"` // messages awaiting an acknowledgement
 
 	Peer  peer.ID  `json:"peer"`
-	Addrs []string `json:"addrs"`
+	Addrs []string `json:"addrs"` // the most useful first
 	// AdmittedUntil is when the node's certificate expires. See [WithAdmission].
 	AdmittedUntil time.Time `json:"admitted_until,omitzero"`
 	Generation    uint64    `json:"generation"` // increases with each restart of the node
@@ -133,6 +145,14 @@ type Neighbor struct {
 	Suspect bool    `json:"suspect"` // the neighbor has recently failed to respond
 }
 
+// A Connection describes the best connection to another node.
+type Connection struct {
+	ID ID `json:"id"`
+	// Path is "direct", "punched" (direct, through the NATs of both hosts) or "relayed".
+	Path    string `json:"path"`
+	Address string `json:"address"` // the remote multiaddr
+}
+
 // Status returns a snapshot of the node. It may be called after Close.
 func (n *Node) Status() Status {
 	w := n.overlay.Status()
@@ -155,14 +175,33 @@ func (n *Node) Status() Status {
 		s.Mode = ModeClient.String()
 	}
 	if n.presence.Published() {
-		s.Published--
+		s.Published = max(0, s.Published-presenceObjects)
 	}
 	state := n.State()
 	s.Ready = s.Ready && (state == StateActive || state == StateDraining)
 	if state == StateClosed {
 		s.State = "closed"
 	}
+	s.setNetwork(w, state == StateActive || state == StateDraining)
 	return s
+}
+
+// isolatedTrouble is the entry of Status.Troubles for Status.Isolated.
+const isolatedTrouble = "isolated: this node has lost all its neighbors, and keeps dialing them"
+
+// setNetwork sets the fields that describe the node's connectivity.
+func (s *Status) setNetwork(w p2p.Status, joined bool) {
+	if s.Isolated = joined && w.Isolated; s.Isolated {
+		s.Ready, s.Troubles = false, append(s.Troubles, isolatedTrouble)
+	}
+	s.Private, s.Reachability = w.Private, strings.ToLower(w.Reachability.String())
+	s.Relays, s.Connections, s.Warnings = []ID{}, []Connection{}, append([]string{}, w.Warnings...)
+	for _, p := range w.Relays {
+		s.Relays = append(s.Relays, NodeIDFromPeer(p))
+	}
+	for _, p := range w.Paths {
+		s.Connections = append(s.Connections, Connection{p.ID, string(p.Kind), p.Addr})
+	}
 }
 
 // troubles returns entries for Status.Troubles. The part before ": " must not contain paths or

@@ -3,6 +3,7 @@ package delegated
 import (
 	"encoding/json"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -40,6 +41,9 @@ func (r *readiness) current() Readiness {
 	defer r.mu.Unlock()
 	if now := time.Now(); now.Sub(r.updated) >= readinessTTL {
 		s := r.node.Status()
+		if s.Isolated { // A load balancer must not drop the last node that survives.
+			s.Ready, s.Troubles = true, slices.DeleteFunc(s.Troubles, func(t string) bool { return strings.HasPrefix(t, "isolated: ") })
+		}
 		r.updated, r.last = now, Readiness{Ready: s.Ready, State: s.State, Reasons: []string{}}
 		if !s.Ready {
 			r.last.Reasons = append(r.last.Reasons, "the node is not an active member of an overlay: it is "+s.State)

@@ -185,6 +185,7 @@ type Upcall struct {
 	Sources []*wire.Source // the source of each reply in Merge
 	ID      uint64         // identifies the message, and is the same in each of its deliveries
 	Span    []byte         // the sender's tracing span, if any (see wire.AppMessage)
+	Prefix  []byte         // if the message is a client's copy of a multicast: the multicast's prefix
 	Race    uint64         // ID shared by the copies of a message sent with Raced; otherwise 0
 	// Deadline is when the sender stops waiting for the reply, or zero if unknown.
 	Deadline mono.Time

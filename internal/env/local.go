@@ -65,6 +65,10 @@ type Seeds struct {
 	More bool // discovery continues; a later Seeds message will list all seeds found by then
 }
 
+// Reachable reports that the host has just reached a lost neighbor or a seed, which may now belong
+// to another part of a partitioned overlay.
+type Reachable struct{ Peer idspace.ID }
+
 // LeaveRequest asks this node to hand over the pointers that it stores and leave the overlay.
 type LeaveRequest struct {
 	Call Call
@@ -143,6 +147,7 @@ type SendRequest struct {
 	Raced    bool   // send a copy towards each root of the object; several servers may receive it
 	Routers  []byte // if the node Key is a client: the packed IDs of its routers
 	Span     []byte // the caller's tracing span, if any (see wire.AppMessage)
+	Prefix   []byte // if the message is a client's copy of a multicast: the multicast's prefix
 	Deadline mono.Time
 }
 
@@ -422,6 +427,7 @@ func (*Unreachable) local()           {}
 func (*LinkOpened) local()            {}
 func (*LinkClosed) local()            {}
 func (*SelfChanged) local()           {}
+func (*Reachable) local()             {}
 func (*Attributes) local()            {}
 func (*JoinRequest) local()           {}
 func (*Seeds) local()                 {}

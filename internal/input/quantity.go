@@ -2,6 +2,7 @@ package input
 
 import (
 	"fmt"
+	"math"
 	"regexp"
 	"strconv"
 	"strings"
@@ -66,4 +67,46 @@ func Duration(text string) (time.Duration, error) {
 		d = -d
 	}
 	return d, nil
+}
+
+// sizePattern matches a number followed by a unit: 20GiB, 1.5 GB, 512Mi, 100k.
+var sizePattern = regexp.MustCompile(`(?i)^(\d+(?:\.\d+)?) *(?:([kmgtp])(i?)b?|b)$`)
+
+// Size parses a number of bytes with an optional unit, and returns it as Integer does. As in
+// Kubernetes, units with an i (KiB, Mi) are powers of 1024, and the others (kB, M) powers of 1000.
+func Size(text string) (string, error) {
+	if digits, err := Integer(text); err == nil {
+		return digits, nil
+	}
+	m := sizePattern.FindStringSubmatch(strings.TrimSpace(text))
+	if m == nil {
+		return "", fmt.Errorf("%q is not a size: want a number of bytes, or a value such as 20GiB or 500MB", text)
+	}
+	size, _ := strconv.ParseFloat(m[1], 64) // At worst it is infinite.
+	if base := 1000.0; m[2] != "" {
+		if m[3] != "" {
+			base = 1024
+		}
+		size *= math.Pow(base, float64(1+strings.Index("kmgtp", strings.ToLower(m[2]))))
+	}
+	if size >= 1<<62 {
+		return "", fmt.Errorf("%q is too large", text)
+	}
+	return strconv.FormatFloat(math.Round(size), 'f', 0, 64), nil
+}
+
+// Bool parses true and false in the spellings of Go and of YAML.
+func Bool(text string) (bool, error) {
+	switch word := strings.ToLower(strings.TrimSpace(text)); word {
+	case "yes", "on":
+		return true, nil
+	case "no", "off":
+		return false, nil
+	default:
+		b, err := strconv.ParseBool(word)
+		if err != nil {
+			return false, fmt.Errorf("%q: want true or false", text)
+		}
+		return b, nil
+	}
 }

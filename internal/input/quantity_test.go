@@ -45,3 +45,14 @@ func TestDurationAcceptsDays(t *testing.T) {
 		}
 	}
 }
+
+func TestSize(t *testing.T) {
+	for text, want := range map[string]string{
+		"0": "0", "1_000": "1000", "20GiB": "21474836480", "1.5 kib": "1536", "512Mi": "536870912", "500MB": "500000000", "2k": "2000", "7B": "7",
+		"": "", "GiB": "", "-1GiB": "", "1iB": "", "5 apples": "", "9999PiB": "",
+	} {
+		if got, err := input.Size(text); got != want || (err != nil) != (want == "") {
+			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
+		}
+	}
+}

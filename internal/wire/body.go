@@ -106,7 +106,7 @@ func (m *AppMessage) check() error {
 	}
 	return errors.Join(
 		checkLen("app", len(m.App), MaxApp), checkLen("payload", len(m.Payload), MaxPayload), checkIDs("via", m.Via, MaxHops),
-		checkSpan(m.Span),
+		checkSpan(m.Span), checkIDs("prefix", m.Prefix, 1),
 	)
 }
 

@@ -999,7 +999,9 @@ type NodeRecord struct {
 	// The optional features that the node supports, one bit each, as in Hello.
 	Features uint64 `protobuf:"varint,11,opt,name=features,proto3" json:"features,omitempty"`
 	// An operator's certificate for the node (an AdmissionRecord), if the overlay requires one.
-	Admission     *SignedRecord `protobuf:"bytes,12,opt,name=admission,proto3" json:"admission,omitempty"`
+	Admission *SignedRecord `protobuf:"bytes,12,opt,name=admission,proto3" json:"admission,omitempty"`
+	// If the overlay has a shared secret: the node's concatenated proofs, one for each of its secrets.
+	Proofs        []byte `protobuf:"bytes,13,opt,name=proofs,proto3" json:"proofs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1114,6 +1116,13 @@ func (x *NodeRecord) GetFeatures() uint64 {
 func (x *NodeRecord) GetAdmission() *SignedRecord {
 	if x != nil {
 		return x.Admission
+	}
+	return nil
+}
+
+func (x *NodeRecord) GetProofs() []byte {
+	if x != nil {
+		return x.Proofs
 	}
 	return nil
 }
@@ -4742,7 +4751,9 @@ type AppMessage struct {
 	// the message's age. It is 0 for other messages.
 	LifeMs uint32 `protobuf:"varint,9,opt,name=life_ms,json=lifeMs,proto3" json:"life_ms,omitempty"`
 	// For a message that may be delivered more than once: a number shared by all its attempts.
-	Id            uint64 `protobuf:"fixed64,10,opt,name=id,proto3" json:"id,omitempty"`
+	Id uint64 `protobuf:"fixed64,10,opt,name=id,proto3" json:"id,omitempty"`
+	// The message is a client's copy of a multicast to this prefix, which is padded with zeros.
+	Prefix        []byte `protobuf:"bytes,11,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4847,6 +4858,13 @@ func (x *AppMessage) GetId() uint64 {
 	return 0
 }
 
+func (x *AppMessage) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
 type AppReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Payload       []byte                 `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
@@ -4905,7 +4923,9 @@ type StreamHello struct {
 	App   string                 `protobuf:"bytes,1,opt,name=app,proto3" json:"app,omitempty"`
 	Guid  []byte                 `protobuf:"bytes,2,opt,name=guid,proto3" json:"guid,omitempty"`
 	// The sender's certificate, if it has one. The receiver may not have the sender's node record.
-	Admission     *SignedRecord `protobuf:"bytes,3,opt,name=admission,proto3" json:"admission,omitempty"`
+	Admission *SignedRecord `protobuf:"bytes,3,opt,name=admission,proto3" json:"admission,omitempty"`
+	// The sender's proofs of the overlay's secrets, as in its node record.
+	Proofs        []byte `protobuf:"bytes,4,opt,name=proofs,proto3" json:"proofs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4957,6 +4977,13 @@ func (x *StreamHello) GetGuid() []byte {
 func (x *StreamHello) GetAdmission() *SignedRecord {
 	if x != nil {
 		return x.Admission
+	}
+	return nil
+}
+
+func (x *StreamHello) GetProofs() []byte {
+	if x != nil {
+		return x.Proofs
 	}
 	return nil
 }
@@ -6238,7 +6265,7 @@ const file_wire_proto_rawDesc = "" +
 	"public_key\x18\x01 \x01(\fR\tpublicKey\x12!\n" +
 	"\fpayload_type\x18\x02 \x01(\fR\vpayloadType\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x1c\n" +
-	"\tsignature\x18\x05 \x01(\fR\tsignature\"\xd8\x02\n" +
+	"\tsignature\x18\x05 \x01(\fR\tsignature\"\xf0\x02\n" +
 	"\n" +
 	"NodeRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
@@ -6255,7 +6282,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x06guests\x18\n" +
 	" \x01(\bR\x06guests\x12\x1a\n" +
 	"\bfeatures\x18\v \x01(\x04R\bfeatures\x12<\n" +
-	"\tadmission\x18\f \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\tadmission\"m\n" +
+	"\tadmission\x18\f \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\tadmission\x12\x16\n" +
+	"\x06proofs\x18\r \x01(\fR\x06proofs\"m\n" +
 	"\x0fAdmissionRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\fR\x04peer\x12\x14\n" +
@@ -6557,7 +6585,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05doors\x18\v \x01(\fR\x05doors\x12\x14\n" +
 	"\x05proof\x18\f \x01(\fR\x05proof\x12\x14\n" +
 	"\x05under\x18\r \x01(\rR\x05under\x12\x15\n" +
-	"\x06left_s\x18\x0e \x01(\rR\x05leftS\"\xfb\x01\n" +
+	"\x06left_s\x18\x0e \x01(\rR\x05leftS\"\x93\x02\n" +
 	"\n" +
 	"AppMessage\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
@@ -6570,14 +6598,16 @@ const file_wire_proto_rawDesc = "" +
 	"\x04span\x18\b \x01(\fR\x04span\x12\x17\n" +
 	"\alife_ms\x18\t \x01(\rR\x06lifeMs\x12\x0e\n" +
 	"\x02id\x18\n" +
-	" \x01(\x06R\x02id\":\n" +
+	" \x01(\x06R\x02id\x12\x16\n" +
+	"\x06prefix\x18\v \x01(\fR\x06prefix\":\n" +
 	"\bAppReply\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"q\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"\x89\x01\n" +
 	"\vStreamHello\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12<\n" +
-	"\tadmission\x18\x03 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\tadmission\"\xd8\x01\n" +
+	"\tadmission\x18\x03 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\tadmission\x12\x16\n" +
+	"\x06proofs\x18\x04 \x01(\fR\x06proofs\"\xd8\x01\n" +
 	"\fValueRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x13\n" +

@@ -36,7 +36,7 @@ type knownNode struct {
 func (p *knownNode) Key() *idspace.ID { return &p.id }
 
 // directory caches the latest record of every node that this node has learned of. When it is full,
-// it evicts the oldest entry that is neither retained nor sampled.
+// it evicts the oldest entry that is neither retained, nor sampled, nor a client of this node.
 //
 // Invariants: order holds each node once, oldest first; at most size entries are evictable; byID
 // holds the same nodes as order.
@@ -45,6 +45,7 @@ type directory struct {
 	byID     idspace.Index[*knownNode]
 	order    []*knownNode
 	same     func(*wire.SignedRecord) *wire.SignedRecord // deduplicates records; see Deps.Same
+	isClient func(idspace.ID) bool                       // reports this node's clients, which stay; may be nil
 	renewals int                                         // number of records replaced by a newer version
 }
 
@@ -93,7 +94,7 @@ func (b *directory) add(p *knownNode) {
 // evictOldest removes the oldest entry that is neither retained nor sampled.
 func (b *directory) evictOldest() {
 	for i, p := range b.order {
-		if p.retained || p.sampled {
+		if p.retained || p.sampled || p.client && b.isClient != nil && b.isClient(p.id) {
 			continue
 		}
 		b.byID.Delete(p.id)

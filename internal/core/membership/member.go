@@ -179,6 +179,7 @@ func New(cfg Config, d Deps) (*Member, error) {
 		unreachable: make(map[idspace.ID]unreachableNode), inserting: make(map[idspace.ID]*insertion),
 		candidates: probeQueue{probing: make(map[idspace.ID]wire.Use), forHoleCheck: make(map[idspace.ID]bool)},
 	}
+	m.known.isClient = func(id idspace.ID) bool { return m.links.IsClient(id) }
 	m.partition = newPartition(m, cfg.Partition)
 	if err := m.setOwn(d.Own); err != nil {
 		return nil, fmt.Errorf("own record: %w", err)

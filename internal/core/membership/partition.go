@@ -111,6 +111,29 @@ func (m *Member) OnSeeds(e env.Env, s *env.Seeds) {
 	}
 }
 
+// OnReachable probes a lost neighbor or a seed that the host has just reached, without waiting for
+// its turn. A client asks it to become a router.
+func (m *Member) OnReachable(e env.Env, r *env.Reachable) {
+	p := m.partition
+	if i := slices.IndexFunc(p.lost, func(n lostNode) bool { return n.id == r.Peer }); i >= 0 {
+		p.restoreRecord(e, &p.lost[i])
+	}
+	_, busy := m.candidates.probing[r.Peer]
+	switch m.tables.Phase {
+	case surrogate.Active:
+		p.candidate, p.call = r.Peer, 0
+		m.known.clearGone(r.Peer, e.Now())
+		m.consider(e, r.Peer)
+		if _, busy = m.candidates.probing[r.Peer]; !busy {
+			m.probe(e, r.Peer, wire.Use_USE_NONE)
+		}
+	case surrogate.Client:
+		if !busy && m.tables.Map.Len() < routers && !m.tables.Map.Has(r.Peer) {
+			m.probe(e, r.Peer, wire.Use_USE_SOLE)
+		}
+	}
+}
+
 // maxSeeds limits the number of seeds kept for self-probes.
 const maxSeeds = 64
 

@@ -140,7 +140,7 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 	}
 	u := &env.Upcall{
 		App: m.App, Key: wire.ID(r.Key), Call: env.Call(r.Call), From: c.origin(r),
-		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Race: m.Race, ID: cmp.Or(m.Id, m.Race, r.Call),
+		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Prefix: m.Prefix, Race: m.Race, ID: cmp.Or(m.Id, m.Race, r.Call),
 	}
 	if at.From != c.cfg.Self {
 		u.PrevHop = at.From

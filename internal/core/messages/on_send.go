@@ -174,7 +174,7 @@ func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 // envelope builds the envelope for the current attempt. All copies of an attempt have the same call
 // number, so that the server delivers only one.
 func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
-	body := &wire.AppMessage{App: s.App, Payload: s.Payload, Span: s.Span}
+	body := &wire.AppMessage{App: s.App, Payload: s.Payload, Span: s.Span, Prefix: s.Prefix}
 	if !s.Repeat && !s.Raced {
 		body.LifeMs = min(s.lifeMs, uint32(c.cfg.MaxLife.Milliseconds()))
 	} else {

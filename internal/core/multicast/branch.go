@@ -38,7 +38,7 @@ type branch struct {
 
 // sameSubtree reports whether b and o cover the same nodes.
 func (b *branch) sameSubtree(o *branch) bool {
-	return b.kind == o.kind && b.level == o.level && b.digit == o.digit && (b.kind != pinnedBranch || b.to == o.to)
+	return b.kind == o.kind && b.level == o.level && b.digit == o.digit && (b.kind != pinnedBranch && b.kind != clientBranch || b.to == o.to)
 }
 
 type branchKind uint8
@@ -47,6 +47,7 @@ const (
 	slotBranch   branchKind = iota // to one node of a routing table slot, which forwards the message
 	pinnedBranch                   // to a joining node, which does not forward the message
 	onwardBranch                   // toward the target prefix, from a client or a node outside it
+	clientBranch                   // to a client of this node; see clients.go
 )
 
 type branchState uint8
@@ -169,7 +170,7 @@ func (c *Caster) sendBranch(e env.Env, s *multicastState, b *branch) {
 		level = uint32(b.level) + 1
 	}
 	m := &wire.Multicast{
-		Call: s.call, Prefix: s.msg.Prefix, Digits: s.msg.Digits, Level: level, Pinned: b.kind == pinnedBranch,
+		Call: s.call, Prefix: s.msg.Prefix, Digits: s.msg.Digits, Level: level, Pinned: b.kind == pinnedBranch || b.kind == clientBranch,
 		DeadlineMs: uint32(max(c.childTimeout(s, b.to, s.deadline.Sub(e.Now()))/time.Millisecond, 1)),
 		Insertion:  s.msg.Insertion, Announcement: s.msg.Announcement, Question: s.msg.Question,
 	}
@@ -287,6 +288,8 @@ func (s *multicastState) inserts(id idspace.ID) bool {
 // message, it is asked for its progress. Otherwise it is replaced by another node.
 func (c *Caster) branchTimeout(e env.Env, s *multicastState, b *branch) {
 	switch {
+	case b.kind == clientBranch:
+		c.clientTimeout(e, s, b)
 	case b.to.IsZero():
 		c.assign(e, s, b)
 	case b.polled: // the poll is unanswered, so the node may have died

@@ -32,11 +32,18 @@ type Router interface {
 	RetryAfter(e env.Env) time.Duration
 }
 
+// Clients provides the clients of this node that accept multicasts.
+type Clients interface {
+	All() []idspace.ID
+	Has(id idspace.ID) bool
+}
+
 // Deps holds the dependencies of a Caster.
 type Deps struct {
-	Tables *surrogate.Tables
-	Links  Links
-	Router Router
+	Tables  *surrogate.Tables
+	Links   Links
+	Router  Router
+	Clients Clients // may be nil
 }
 
 // Caster is the multicast state machine. It is not safe for concurrent use.
@@ -163,7 +170,7 @@ func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 				b.slow = idspace.ID{}
 				s.recordDead(b, id, sent)
 			}
-			if b.to == id && (gone && b.state != done || b.state == sent && !b.late) {
+			if b.kind != clientBranch && b.to == id && (gone && b.state != done || b.state == sent && !b.late) {
 				c.replaceNode(e, s, b, gone)
 			}
 		}

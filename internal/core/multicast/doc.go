@@ -15,7 +15,8 @@
 // nodes (neighbormap.Pin) get a copy of each insertion under their prefix but do not forward it,
 // because their neighbor maps are incomplete.
 //
-// A client multicasts through one of its routers. Clients do not receive other nodes' multicasts.
+// A client multicasts through one of its routers. It receives the multicasts to all nodes from its
+// routers (clients.go).
 //
 // Invariants: a node handles each call once; every call is answered no later than its deadline; the
 // number of running calls is bounded, both in total and per neighbor.

@@ -101,7 +101,7 @@ func (c *Caster) begin(e env.Env, s *multicastState) {
 	case !c.isTarget(s.msg):
 		s.localDone = true
 		s.branches = []*branch{{kind: onwardBranch}}
-	case c.Tables.Client: // a client knows only a few members, so one of them spreads the message
+	case c.Tables.Client && !s.msg.Pinned: // a client knows only a few members, so one of them spreads the message
 		c.startLocal(e, s)
 		s.branches = []*branch{{kind: onwardBranch}}
 	case s.msg.Pinned:
@@ -130,6 +130,7 @@ func (c *Caster) open(e env.Env, s *multicastState) {
 	for _, b := range s.branches {
 		c.assign(e, s, b)
 	}
+	c.sendToClients(e, s)
 	c.finish(e, s)
 }
 

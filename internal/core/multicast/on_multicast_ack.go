@@ -50,6 +50,8 @@ func (s *multicastState) branchOf(id idspace.ID) (*multicastState, *branch) {
 func (c *Caster) onFinalAck(e env.Env, s *multicastState, b *branch, a *wire.MulticastAck) {
 	restarted := b.state == received && declines(a) // the node has restarted and lost the message
 	switch {
+	case b.kind == clientBranch:
+		c.onClientAck(e, s, b, a)
 	case restarted && s.msg.Insertion == nil:
 		c.replaceNode(e, s, b, true)
 	case b.late && a.Reached == 0 && len(a.Unanswered) == 0: // no copy received, or counted by another parent

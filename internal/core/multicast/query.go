@@ -161,7 +161,7 @@ func (c *Caster) subtreeOf(s *multicastState, b *branch) (prefix idspace.ID, dig
 	switch b.kind {
 	case slotBranch:
 		return c.Tables.Space.WithDigit(c.cfg.Self, b.level, b.digit), b.level + 1
-	case pinnedBranch:
+	case pinnedBranch, clientBranch:
 		return b.to, c.Tables.Space.Digits()
 	}
 	return wire.ID(s.msg.Prefix), int(s.msg.Digits)

@@ -7,6 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/messages"
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
 	"github.com/tapestry-dolr/tapestry/publish"
@@ -32,7 +33,7 @@ func (n *Node) build() (err error) {
 	n.placement.SetPublisher(n.publish)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership})
 	n.messages = messages.New(n.cfg.Messages, messages.Deps{Router: n.router, Links: n.links, Served: n.served, Store: n.store})
-	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{Tables: n.tables, Links: n.links, Router: n.router})
+	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n}})
 
 	n.holeCheck = holecheck.New(n.cfg.Witness, n.tables, n.membership.Record, n.membership.Reaches)
 	n.router.SetGuard(n.holeCheck)
@@ -43,4 +44,24 @@ func (n *Node) build() (err error) {
 	n.router.Serve(wire.BodyKind_BODY_LOCATE, n.locate)
 	n.router.Serve(wire.BodyKind_BODY_MESSAGE, n.messages)
 	return nil
+}
+
+// multicastClients implements multicast.Clients.
+type multicastClients struct{ *Node }
+
+func (n multicastClients) Has(id idspace.ID) bool { return n.links.IsClient(id) }
+
+// All omits clients of older releases, which would send their copy back into the overlay.
+func (n multicastClients) All() (ids []idspace.ID) {
+	for _, l := range n.links.All() {
+		if !l.Client {
+			continue
+		}
+		if signed := n.membership.Record(l.ID); signed != nil {
+			if record, err := signed.Node(); err == nil && record.Understands(wire.ClientMulticasts) {
+				ids = append(ids, l.ID)
+			}
+		}
+	}
+	return ids
 }

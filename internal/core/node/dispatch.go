@@ -91,6 +91,8 @@ func (n *Node) fromHost(e env.Env, l env.Local) bool {
 		n.heartbeat.OnAttributes(e, l)
 	case *env.Seeds:
 		n.membership.OnSeeds(e, l)
+	case *env.Reachable:
+		n.membership.OnReachable(e, l)
 	case *env.HandlerReply:
 		n.handlerReply(e, l)
 	default:

@@ -20,8 +20,9 @@ import (
 // that no other source lists, so the node must not create a new overlay.
 var ErrNoResponse = errors.New("no answer")
 
-// A Source looks up seeds. It calls found, from any goroutine, as soon as seeds are known, and
-// returns when there are no more. It may both report seeds and return an error.
+// A Source looks up seeds, which may lack a peer ID. It calls found, from any goroutine, as soon as
+// seeds are known, and returns when there are no more. It may both report seeds and return an
+// error.
 type Source func(ctx context.Context, found func([]peer.AddrInfo)) error
 
 const (
@@ -36,10 +37,11 @@ const (
 // discovery is one round of seed discovery. Seeds arrive incrementally, and can be used before the
 // source has finished.
 type discovery struct {
-	b       *Bootstrapper
-	stop    context.CancelFunc
-	anySeed chan struct{} // closed when a node other than this one has been found
-	done    chan struct{} // closed when the source has returned
+	b         *Bootstrapper
+	stop      context.CancelFunc
+	anySeed   chan struct{} // closed when a node other than this one has been found
+	firstSeed sync.Once     // closes anySeed
+	done      chan struct{} // closed when the source has returned
 
 	mu      sync.Mutex
 	found   []peer.AddrInfo // the nodes found so far, possibly including this one
@@ -60,7 +62,8 @@ func (b *Bootstrapper) discover(ctx context.Context) *discovery {
 	given := slices.Clone(b.given)
 	b.mu.Unlock()
 	d.add(given)
-	if b.cfg.Source == nil || !b.jobs.Go(func() { d.finish(b.cfg.Source(ctx, d.add)) }) {
+	complete := b.cfg.Source == nil && !slices.ContainsFunc(given, needsID)
+	if complete || !b.jobs.Go(func() { d.finish(d.collect(ctx, given, b.cfg.Source)) }) {
 		d.finish(nil)
 	}
 	return d
@@ -73,12 +76,16 @@ func (d *discovery) awaitFastSource() {
 	_ = waitEither(ctx, d.done, nil) // After a timeout, seeds are used as they arrive.
 }
 
-// add records seeds and passes their addresses to the node.
+// add records the seeds that have a peer ID, and passes their addresses to the node.
 func (d *discovery) add(infos []peer.AddrInfo) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	before := len(d.others())
 	for _, info := range infos {
+		if info.ID == "" {
+			continue
+		}
+		info = d.b.seeds.note(info)
 		i := slices.IndexFunc(d.found, func(o peer.AddrInfo) bool { return o.ID == info.ID })
 		if i < 0 {
 			i, d.found = len(d.found), append(d.found, peer.AddrInfo{ID: info.ID})
@@ -91,12 +98,18 @@ func (d *discovery) add(infos []peer.AddrInfo) {
 	if len(d.others()) == before {
 		return
 	}
-	if before == 0 {
-		close(d.anySeed)
-	}
+	d.firstSeed.Do(func() { close(d.anySeed) })
 	if d.changed != nil {
 		d.changed()
 	}
+}
+
+// replace substitutes the node that now runs at a seed's address for the former one.
+func (d *discovery) replace(former peer.ID, now peer.AddrInfo) {
+	d.add([]peer.AddrInfo{now})
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.found = slices.DeleteFunc(d.found, func(i peer.AddrInfo) bool { return i.ID == former })
 }
 
 // finish records the source's result.
@@ -105,6 +118,7 @@ func (d *discovery) finish(err error) {
 	defer d.mu.Unlock()
 	d.stop()
 	d.err = err
+	d.b.seeds.keepOnly(d.found, err)
 	close(d.done)
 	if d.changed != nil {
 		d.changed()
@@ -171,7 +185,7 @@ func (d *discovery) onlySelf() (bool, error) {
 	switch {
 	case len(d.others()) > 0:
 		return false, nil
-	case d.err != nil && (len(d.found) == 0 || errors.Is(d.err, ErrNoResponse)):
+	case d.err != nil && (len(d.found) == 0 || errors.Is(d.err, ErrNoResponse) || errors.Is(d.err, errSilentSeed)):
 		return false, fmt.Errorf("%w: %w", ErrNoSeeds, d.err)
 	case len(d.found) == 0 && d.b.cfg.Source != nil:
 		return false, fmt.Errorf("%w: the sources list no node", ErrNoSeeds)

@@ -1,21 +1,22 @@
 // Package bootstrap finds seeds (bootstrap peers), joins an overlay through them, and rejoins when
 // a node has lost all its neighbors.
 //
-// A seed is written as a multiaddr that ends in /p2p/ID, or as a /dnsaddr whose TXT records list
-// such multiaddrs or further /dnsaddr names. Other DNS addresses are resolved by the host when it
-// dials. A seed that cannot be parsed or resolved yields an error that identifies it, and the
-// remaining seeds are still returned.
+// A seed is written as HOST or HOST:PORT, as a multiaddr with or without /p2p/ID, as a /dnsaddr
+// whose TXT records list multiaddrs or further /dnsaddr names, or as the URL of a node's HTTP API.
+// A missing peer ID is learned from a handshake. A seed that cannot be parsed or resolved yields an
+// error that identifies it, and the remaining seeds are still returned.
 //
-//   - file.go, resolve.go: parsing seeds and seed files, and resolving /dnsaddr names.
-//   - discovery.go: collecting seeds from sources that respond at different speeds.
+//   - seed.go, resolve.go, http.go: parsing seeds and seed files, and resolving names.
+//   - discovery.go, identify.go: collecting seeds from sources that respond at different speeds.
 //   - join.go: joining an overlay, or creating one.
-//   - rejoin.go: recovery from isolation, and periodic refresh of seeds and saved neighbors.
-//   - errors.go: explaining a failed join to the user.
+//   - rejoin.go: repeating the discovery, periodically and while the node is isolated.
+//   - reconnect.go: redialing lost neighbors and seeds.
+//   - errors.go, seed_state.go: explaining a failed join, or a problem with a seed, to the user.
 //
 // Invariants: a node creates a new overlay only if it is certain that its seeds list no other node.
 // DNS results are never cached. Whatever the TXT records contain, one resolution follows at most
 // maxLevels nested names, looks up at most maxSeeds names and returns at most maxSeeds addresses.
 //
-// Layer 7: it imports types of the core and packages input, job and records. It controls the node
-// through the Node interface.
+// Layer 7: it imports types of the core and packages addrs, input, job and records. It controls the
+// node through the Node interface.
 package bootstrap

@@ -15,6 +15,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multistream"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
@@ -27,29 +28,58 @@ type seedErrors struct {
 	mu      sync.Mutex
 	reasons map[idspace.ID]string // one entry per tracked seed; "" if no error is known
 	reached bool                  // a seed has rejected this node, so packets do get through
+
+	// A join ends early when all its seeds have turned out to have other secrets.
+	strangers map[idspace.ID]bool // the seeds of this join that share no secret with this node
+	complete  bool                // no more seeds will be found
+	giveUp    func()              // ends the join; nil if none is in progress
+}
+
+// beginJoin sets the function that ends the current join.
+func (e *seedErrors) beginJoin(giveUp func()) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.strangers, e.complete, e.giveUp = map[idspace.ID]bool{}, false, giveUp
 }
 
 // track sets the seeds for which errors are collected. Known errors of these seeds are kept,
 // because the last attempt before a deadline may be too short to reveal the cause.
-func (e *seedErrors) track(ids []idspace.ID) {
+func (e *seedErrors) track(seeds *env.Seeds) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	reasons := map[idspace.ID]string{}
-	for _, id := range ids {
+	for _, id := range seeds.IDs {
 		reasons[id] = e.reasons[id]
 	}
-	e.reasons = reasons
+	e.reasons, e.complete = reasons, !seeds.More
+	e.giveUpIfRefused()
+}
+
+// giveUpIfRefused ends a join that no seed can admit. The caller must hold e.mu.
+func (e *seedErrors) giveUpIfRefused() {
+	if e.giveUp != nil && e.complete && len(e.strangers) > 0 && len(e.strangers) >= len(e.reasons) {
+		e.giveUp()
+	}
 }
 
 // LinkFailed reports that the stream to p failed to open or broke. If p is a seed, err is included
 // in the error of a failed Join, unless a more informative error is already known.
 func (b *Bootstrapper) LinkFailed(p peer.ID, err error) {
+	if why := records.SecretRefusal(err); why != "" {
+		b.NoCommonSecret(p, why)
+		return
+	}
 	e, id := &b.errs, records.IDOf(p)
+	seed, _, _ := b.seeds.get(id)
+	now := otherKey(err, seed.Addrs)
+	if now != "" {
+		b.keyChanged(seed, now)
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	old, isSeed := e.reasons[id]
-	e.reached = e.reached || isSeed && isRemote(err)
-	if isSeed && (old == "" || !errors.Is(err, swarm.ErrDialBackoff)) && !causedByBan(old, err) {
+	e.reached = e.reached || isSeed && (isRemote(err) || now != "")
+	if isSeed && !e.strangers[id] && (old == "" || !errors.Is(err, swarm.ErrDialBackoff)) && !causedByBan(old, err) {
 		e.reasons[id] = fmt.Sprintf("seed %s: %s", p, seedErrorText(err))
 	}
 }
@@ -57,16 +87,31 @@ func (b *Bootstrapper) LinkFailed(p peer.ID, err error) {
 // Incompatible reports that this node cannot communicate with p, for example because of its
 // protocol version or certificate. If p is a seed, the error of a failed Join includes reason.
 func (b *Bootstrapper) Incompatible(p peer.ID, reason string) {
+	b.seeds.setProblem(p, reason)
 	e, id := &b.errs, records.IDOf(p)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if _, isSeed := e.reasons[id]; isSeed {
-		e.reasons[id] = fmt.Sprintf("seed %s: %s", p, reason)
+		e.reasons[id], e.reached = fmt.Sprintf("seed %s: %s", p, reason), true
 	}
 }
 
-// summary returns the known errors in sorted order, and whether any seed's host was reached.
-func (e *seedErrors) summary() (reasons []string, reached bool) {
+// NoCommonSecret is like Incompatible, for a peer that shares no secret with this node. If that
+// holds for all seeds, a join in progress fails with ErrNotAdmitted.
+func (b *Bootstrapper) NoCommonSecret(p peer.ID, reason string) {
+	b.Incompatible(p, reason)
+	e, id := &b.errs, records.IDOf(p)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if _, isSeed := e.reasons[id]; isSeed && e.giveUp != nil {
+		e.strangers[id] = true
+		e.giveUpIfRefused()
+	}
+}
+
+// summary returns the known errors in sorted order, whether any seed's host was reached, and
+// whether any seed has another secret.
+func (e *seedErrors) summary() (reasons []string, reached, refused bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, reason := range e.reasons {
@@ -75,20 +120,23 @@ func (e *seedErrors) summary() (reasons []string, reached bool) {
 		}
 	}
 	slices.Sort(reasons)
-	return reasons, e.reached
+	return reasons, e.reached, len(e.strangers) > 0
 }
 
 // errUDP is a hint for joins in which no seed responded.
 var errUDP = errors.New("all seeds are named by UDP addresses alone: where UDP is blocked, and through tunnels with a small MTU, " +
 	"name a TCP address of a seed (/tcp/ instead of /udp/)")
 
-// explain adds the likely causes to the error of a join that timed out: errors of seeds, errors of
-// the source, or blocked UDP. Other errors are returned unchanged.
+// explain adds the likely causes to the error of a join that timed out or was refused: errors of
+// seeds, errors of the source, or blocked UDP. Other errors are returned unchanged.
 func (b *Bootstrapper) explain(err error, d *discovery) error {
-	if !errors.Is(err, context.DeadlineExceeded) {
+	if !errors.Is(err, context.DeadlineExceeded) && err != ErrNotAdmitted {
 		return err
 	}
-	reasons, reached := b.errs.summary()
+	reasons, reached, refused := b.errs.summary()
+	if refused && err != ErrNotAdmitted {
+		err = fmt.Errorf("%w: %w", ErrNotAdmitted, err)
+	}
 	if len(reasons) > 0 {
 		err = fmt.Errorf("%w: %s", err, strings.Join(reasons[:min(len(reasons), maxSeedErrors)], "; "))
 	}

@@ -10,6 +10,7 @@ import (
 
 	logging "github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -20,6 +21,9 @@ var logger = logging.Logger("tapestry/net")
 
 // ErrNoSeeds means that the node found no seed and must not create a new overlay.
 var ErrNoSeeds = errors.New("no seed to join by")
+
+// ErrNotAdmitted means that this node and its seeds have no secret in common.
+var ErrNotAdmitted = errors.New("not admitted")
 
 const (
 	// MaxNeighborSeeds is the maximum number of former neighbors that one join uses as seeds.
@@ -32,6 +36,12 @@ const (
 type Node interface {
 	// AddAddrs makes a seed dialable at the given addresses.
 	AddAddrs(seed peer.AddrInfo)
+	// Identify returns the peer ID of the host at the given addresses.
+	Identify(ctx context.Context, addrs []multiaddr.Multiaddr) (peer.ID, error)
+	// Responds dials a node, and reports whether it runs.
+	Responds(ctx context.Context, id idspace.ID) bool
+	// Probe has the state machine check now whether a node is in the same overlay.
+	Probe(id idspace.ID)
 	// FirstReachable dials the seeds concurrently, and returns the first that connects. It returns
 	// false if none does before ctx is done.
 	FirstReachable(ctx context.Context, seeds []idspace.ID) (idspace.ID, bool)
@@ -43,8 +53,8 @@ type Node interface {
 	CreateOverlay(ctx context.Context) (*env.Outcome, error)
 	// ReleaseSeeds closes the connections to the seeds that have not become neighbors.
 	ReleaseSeeds(ids []idspace.ID)
-	// Isolated reports whether the node has joined, but has no neighbors.
-	Isolated() bool
+	// Neighbors returns the node's neighbors, and whether it has joined an overlay.
+	Neighbors() (ids []idspace.ID, joined bool)
 	// SaveNeighbors persists some neighbors, for Config.Saved of the next run.
 	SaveNeighbors()
 }
@@ -54,6 +64,11 @@ type Config struct {
 	Self   peer.ID      // this node, which is skipped if it is listed as a seed
 	Source Source       // may be nil
 	Saved  []idspace.ID // neighbors from the previous run, which the node must be able to dial
+	// HasSecret means that members prove a secret, so a seed need not have a particular peer ID.
+	HasSecret bool
+	// Redial enables frequent dials to lost neighbors. libp2p's default limits allow one connection in
+	// five seconds per address, so they would make those dials counterproductive.
+	Redial bool
 }
 
 // A Bootstrapper joins a node to an overlay and reconnects it when it becomes isolated. It is safe
@@ -64,6 +79,8 @@ type Bootstrapper struct {
 	jobs          *job.Group
 	maybeIsolated job.Signal
 	errs          seedErrors
+	seeds         *seedState
+	lost          *losses
 
 	mu    sync.Mutex
 	given []peer.AddrInfo // the seeds passed to the latest Join
@@ -71,7 +88,7 @@ type Bootstrapper struct {
 
 // New returns a Bootstrapper for node. Its goroutines run in jobs and end with that group.
 func New(node Node, jobs *job.Group, cfg Config) *Bootstrapper {
-	return &Bootstrapper{cfg: cfg, node: node, jobs: jobs, maybeIsolated: job.NewSignal()}
+	return &Bootstrapper{cfg: cfg, node: node, jobs: jobs, maybeIsolated: job.NewSignal(), seeds: newSeedState(), lost: newLosses()}
 }
 
 // sampleSaved returns up to MaxNeighborSeeds random neighbors from the previous run.
@@ -94,7 +111,16 @@ func (b *Bootstrapper) Join(ctx context.Context, given []peer.AddrInfo) (*env.Ou
 	b.mu.Unlock()
 	defer b.CheckIsolation()
 	d := b.discover(ctx)
+	b.seeds.setJoining(d)
+	defer b.seeds.setJoining(nil)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	b.errs.beginJoin(func() { cancel(ErrNotAdmitted) })
+	defer b.errs.beginJoin(nil)
 	out, err := b.joinOrCreate(ctx, d)
+	if err != nil && context.Cause(ctx) == ErrNotAdmitted {
+		err = ErrNotAdmitted
+	}
 	if err != nil || out.Status != env.OK {
 		d.onChange(nil)
 		d.stop()
@@ -131,7 +157,7 @@ func (b *Bootstrapper) joinOrCreate(ctx context.Context, d *discovery) (*env.Out
 		if err != nil || out.Status != env.NoRoute {
 			return out, err
 		}
-		tried := len(d.seeds(saved).IDs)
+		tried := d.seeds(saved).IDs
 		if err := waitEither(ctx, d.done, nil); err != nil {
 			return nil, err
 		}
@@ -141,7 +167,7 @@ func (b *Bootstrapper) joinOrCreate(ctx context.Context, d *discovery) (*env.Out
 			return nil, err
 		case alone:
 			saved = nil
-		case len(d.seeds(saved).IDs) == tried:
+		case slices.Equal(d.seeds(saved).IDs, tried):
 			return out, nil
 		}
 	}
@@ -186,14 +212,14 @@ func (b *Bootstrapper) tryJoin(ctx context.Context, d *discovery, saved []idspac
 		}
 	})
 	sent := d.seeds(saved)
-	b.errs.track(sent.IDs)
+	b.errs.track(sent)
 	var out *env.Outcome
 	wait, err := b.startJoin(ctx, sent, len(saved) > 0)
 	if err == nil {
 		d.onChange(func() {
-			if next := d.seedsLocked(saved); len(next.IDs) > len(sent.IDs) || next.More != sent.More {
+			if next := d.seedsLocked(saved); !slices.Equal(next.IDs, sent.IDs) || next.More != sent.More {
 				sent = next
-				b.errs.track(next.IDs)
+				b.errs.track(next)
 				b.node.UpdateSeeds(next)
 			}
 		})

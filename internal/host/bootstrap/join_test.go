@@ -14,6 +14,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -66,11 +67,23 @@ func startNode(t *testing.T, source Source) *fakeNode {
 	return n
 }
 
-func (n *fakeNode) AddAddrs(peer.AddrInfo)       {}
-func (n *fakeNode) ReleaseSeeds([]idspace.ID)    {}
-func (n *fakeNode) SaveNeighbors()               {}
-func (n *fakeNode) Isolated() bool               { return n.isolated.Load() }
-func (n *fakeNode) UpdateSeeds(seeds *env.Seeds) { n.updates <- seeds.IDs }
+func (n *fakeNode) AddAddrs(peer.AddrInfo)                    {}
+func (n *fakeNode) ReleaseSeeds([]idspace.ID)                 {}
+func (n *fakeNode) SaveNeighbors()                            {}
+func (n *fakeNode) Probe(idspace.ID)                          {}
+func (n *fakeNode) Responds(context.Context, idspace.ID) bool { return false }
+func (n *fakeNode) UpdateSeeds(seeds *env.Seeds)              { n.updates <- seeds.IDs }
+
+func (n *fakeNode) Neighbors() (ids []idspace.ID, joined bool) {
+	if n.isolated.Load() {
+		return nil, true
+	}
+	return testIDs(9), true
+}
+
+func (n *fakeNode) Identify(context.Context, []multiaddr.Multiaddr) (peer.ID, error) {
+	return "", errors.New("no network")
+}
 
 func (n *fakeNode) FirstReachable(context.Context, []idspace.ID) (idspace.ID, bool) {
 	return idspace.ID{}, false

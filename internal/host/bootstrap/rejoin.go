@@ -27,11 +27,32 @@ const (
 )
 
 // CheckIsolation makes Run check whether the node has lost all its neighbors. It never blocks.
-func (b *Bootstrapper) CheckIsolation() { b.maybeIsolated.Notify() }
+func (b *Bootstrapper) CheckIsolation() {
+	b.maybeIsolated.Notify()
+	b.lost.neighborSignal.Notify()
+}
+
+// onSignal calls f after each notification, until the job group is canceled.
+func (b *Bootstrapper) onSignal(s job.Signal, f func()) {
+	b.jobs.Go(func() {
+		for {
+			select {
+			case <-s:
+				f()
+			case <-b.jobs.Done():
+				return
+			}
+		}
+	})
+}
 
 // Run rejoins the overlay when the node is isolated, and periodically refreshes the seeds and saves
 // the neighbors. It returns when the job group is canceled.
 func (b *Bootstrapper) Run() {
+	if b.cfg.Redial {
+		b.onSignal(b.lost.neighborSignal, b.redial)
+	}
+	b.onSignal(b.lost.seedSignal, b.watchSeeds)
 	refresh := time.NewTimer(job.Jitter(refreshInterval))
 	defer refresh.Stop()
 	save := time.NewTimer(firstSaveDelay)
@@ -55,11 +76,16 @@ func (b *Bootstrapper) Run() {
 // rejoin repeats seed discovery, with exponential backoff, until the node has a neighbor.
 func (b *Bootstrapper) rejoin() {
 	backoff := job.Backoff{Min: minRejoinDelay, Max: maxRejoinDelay}
-	for job.Sleep(b.jobs.Context(), job.Jitter(backoff.Next())) && b.node.Isolated() {
+	for job.Sleep(b.jobs.Context(), job.Jitter(backoff.Next())) && b.isolated() {
 		if !b.streamSeeds() {
 			return
 		}
 	}
+}
+
+func (b *Bootstrapper) isolated() bool {
+	neighbors, joined := b.node.Neighbors()
+	return joined && len(neighbors) == 0
 }
 
 // streamSeeds passes the saved neighbors to the node, and each seed as soon as it is found. It
@@ -80,13 +106,18 @@ func (b *Bootstrapper) streamSeeds() bool {
 
 // refreshSeeds runs a seed discovery and passes the complete result to the node.
 func (b *Bootstrapper) refreshSeeds() {
+	if ids := b.lookUp().seeds(b.sampleSaved()).IDs; len(ids) > 0 {
+		b.sendSeeds(ids)
+	}
+}
+
+// lookUp runs a seed discovery to its end.
+func (b *Bootstrapper) lookUp() *discovery {
 	ctx, cancel := context.WithTimeout(b.jobs.Context(), discoveryTimeout)
 	defer cancel()
 	d := b.discover(ctx)
 	<-d.done
-	if ids := d.seeds(b.sampleSaved()).IDs; len(ids) > 0 {
-		b.sendSeeds(ids)
-	}
+	return d
 }
 
 // sendSeeds passes seeds to the node. More is always set, because only a join's own discovery may

@@ -7,10 +7,13 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 	madns "github.com/multiformats/go-multiaddr-dns"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 )
 
 // Resolver resolves one level of the DNS name in an address. *madns.Resolver implements it.
@@ -43,19 +46,19 @@ var ErrDNSFailed = errors.New("DNS lookup failed")
 // Resolve resolves seed addresses to peers, preserving their order. r is called concurrently; if it
 // is nil, the system's resolver is used. Resolve returns the peers that it found, together with an
 // error that lists every address that yielded none.
-func Resolve(ctx context.Context, r Resolver, addrs []multiaddr.Multiaddr) ([]peer.AddrInfo, error) {
+func Resolve(ctx context.Context, r Resolver, list []multiaddr.Multiaddr) ([]peer.AddrInfo, error) {
 	w := newDNSLookup(r, func(multiaddr.Multiaddr) {})
-	found, errs := w.resolveAll(ctx, addrs, 0)
-	return peers(slices.Concat(found...)), errors.Join(failures(addrs, found, errs)...)
+	found, errs := w.resolveAll(ctx, list, 0)
+	return peers(slices.Concat(found...)), errors.Join(failures(list, found, errs)...)
 }
 
 // Each is like Resolve, but passes each address to found as soon as it is resolved, so that a slow
 // name server does not delay the others. Calls of found are serialized. The error also wraps
 // ErrDNSFailed if a name was resolved only in part.
-func Each(ctx context.Context, r Resolver, addrs []multiaddr.Multiaddr, found func([]peer.AddrInfo)) error {
+func Each(ctx context.Context, r Resolver, list []multiaddr.Multiaddr, found func([]peer.AddrInfo)) error {
 	w := newDNSLookup(r, func(a multiaddr.Multiaddr) { found(peers([]multiaddr.Multiaddr{a})) })
-	all, errs := w.resolveAll(ctx, addrs, 0)
-	bad := failures(addrs, all, errs)
+	all, errs := w.resolveAll(ctx, list, 0)
+	bad := failures(list, all, errs)
 	for i, err := range errs {
 		if len(all[i]) > 0 && errors.Is(err, ErrDNSFailed) {
 			bad = append(bad, err)
@@ -66,19 +69,19 @@ func Each(ctx context.Context, r Resolver, addrs []multiaddr.Multiaddr, found fu
 
 // failures returns an error for each address that yielded no seed. Errors of a name that yielded at
 // least one seed are ignored.
-func failures(addrs []multiaddr.Multiaddr, found [][]multiaddr.Multiaddr, errs []error) (failed []error) {
+func failures(list []multiaddr.Multiaddr, found [][]multiaddr.Multiaddr, errs []error) (failed []error) {
 	for i, err := range errs {
 		if err != nil && len(found[i]) == 0 {
-			failed = append(failed, fmt.Errorf("seed %v: %w", addrs[i], err))
+			failed = append(failed, fmt.Errorf("seed %v: %w", list[i], err))
 		}
 	}
 	return failed
 }
 
-// peers groups addresses, which must have passed Check, by peer. It preserves their order, because
-// users list their preferred seeds first.
-func peers(addrs []multiaddr.Multiaddr) (infos []peer.AddrInfo) {
-	for _, a := range addrs {
+// peers groups addresses, which must have passed checkPeerAddr, by peer. It preserves their order,
+// because users list their preferred seeds first.
+func peers(list []multiaddr.Multiaddr) (infos []peer.AddrInfo) {
+	for _, a := range list {
 		addr, id := peer.SplitAddr(a)
 		i := slices.IndexFunc(infos, func(o peer.AddrInfo) bool { return o.ID == id })
 		if i < 0 {
@@ -88,6 +91,38 @@ func peers(addrs []multiaddr.Multiaddr) (infos []peer.AddrInfo) {
 		infos[i].Addrs = append(infos[i].Addrs, addr)
 	}
 	return infos
+}
+
+// resolveHost resolves the transports of one host name, and returns a result for each IP address.
+func resolveHost(ctx context.Context, r Resolver, transports []multiaddr.Multiaddr) (infos []peer.AddrInfo, err error) {
+	if !addrs.IsName(transports[0]) {
+		return []peer.AddrInfo{{Addrs: transports}}, nil
+	}
+	if r == nil {
+		r = madns.DefaultResolver
+	}
+	name := transports[0][:1]
+	ips, err := r.Resolve(ctx, slices.Clone(name))
+	if err != nil {
+		return nil, fmt.Errorf("seed %s: %w", name[0].Value(), markDNSFailed(err))
+	}
+	if len(ips) == 0 {
+		return nil, fmt.Errorf("seed %s: the name has no IP address", name[0].Value())
+	}
+	for _, ip := range ips[:min(len(ips), maxSeeds)] {
+		var info peer.AddrInfo
+		for _, t := range transports {
+			info.Addrs = append(info.Addrs, ip.Encapsulate(t[1:]))
+		}
+		infos = append(infos, info)
+	}
+	return infos, nil
+}
+
+// IsDefinitive reports whether err proves that there is no such name or service.
+func IsDefinitive(err error) bool {
+	dns := new(net.DNSError)
+	return errors.As(err, &dns) && dns.IsNotFound || errors.Is(err, syscall.ECONNREFUSED)
 }
 
 // dnsLookup is the state of one call of Resolve or Each.
@@ -107,11 +142,12 @@ func newDNSLookup(r Resolver, onSeed func(multiaddr.Multiaddr)) *dnsLookup {
 	return &dnsLookup{resolver: r, onSeed: onSeed}
 }
 
-// resolveAll resolves addrs concurrently. It returns the seeds and the error for each address.
-func (w *dnsLookup) resolveAll(ctx context.Context, addrs []multiaddr.Multiaddr, level int) ([][]multiaddr.Multiaddr, []error) {
-	found, errs := make([][]multiaddr.Multiaddr, len(addrs)), make([]error, len(addrs))
+// resolveAll resolves the addresses concurrently. It returns the seeds and the error for each
+// address.
+func (w *dnsLookup) resolveAll(ctx context.Context, list []multiaddr.Multiaddr, level int) ([][]multiaddr.Multiaddr, []error) {
+	found, errs := make([][]multiaddr.Multiaddr, len(list)), make([]error, len(list))
 	var wg sync.WaitGroup
-	for i, a := range addrs {
+	for i, a := range list {
 		if dnsName(a) == "" {
 			found[i], errs[i] = w.add(a)
 			continue
@@ -158,7 +194,7 @@ func (w *dnsLookup) allowQuery() bool {
 }
 
 func (w *dnsLookup) add(a multiaddr.Multiaddr) ([]multiaddr.Multiaddr, error) {
-	if err := Check(a); err != nil {
+	if err := checkPeerAddr(a); err != nil {
 		return nil, err
 	}
 	w.mu.Lock()

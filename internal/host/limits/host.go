@@ -5,6 +5,7 @@ import (
 
 	logging "github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
@@ -32,6 +33,12 @@ func HostOptions(maxLinks int) (libp2p.Option, error) {
 		return nil, err
 	}
 	return libp2p.ChainOptions(libp2p.ResourceManager(rm), libp2p.ConnectionManager(cm), staggerDials, disableBlackHoleDetection), nil
+}
+
+// FromHostOptions reports whether h was made with HostOptions.
+func FromHostOptions(h host.Host) bool {
+	_, ok := h.Network().ResourceManager().(*countingManager)
+	return ok
 }
 
 // staggerDials increases the delay between dials to the local addresses of a peer. libp2p's default

@@ -1,21 +1,30 @@
-// Package nat adapts a node to NATs and firewalls by switching it between member and client mode
-// (docs/protocol/membership.md §5.13).
+// Package nat adapts a node to NATs and firewalls (docs/protocol/membership.md §5.13,
+// docs/adr/0046-nat-traversal.md). The protocols are libp2p's: AutoNAT, circuit relay v2, hole
+// punching (DCUtR), UPnP and NAT-PMP. This package decides when to use them, and with which peers.
 //
 // A member routes for other nodes, so they must be able to dial it. A node that cannot be dialed
 // runs as a client: it connects to a few members, its routers, and appears in no routing table.
 //
-// Reachability is detected by libp2p's AutoNAT service, which asks other hosts to dial this one
-// back. Package p2p passes each result to Switch.ReachabilityChanged. In Auto mode the Switch then
-// has the node leave the overlay, start a new generation in the other mode and rejoin:
+//   - traversal.go: the Traversal, which owns the parts below.
+//   - reachability.go: asking members to dial this host back, and mapping ports if they cannot.
+//   - own_addrs.go: the addresses that the node announces.
+//   - relay.go: relaying connections to this node's clients.
+//   - reservations.go: making this node's routers its relays.
+//   - paths.go: tracking relayed and punched connections.
+//   - switch.go: changing between member and client mode.
 //
-//	            unreachable, and at least two neighbors
+// In Auto mode, the Switch has the node leave the overlay, start a new generation in the other mode
+// and rejoin whenever the reachability changes:
+//
+//	            unreachable, and at least one neighbor
 //	member ───────────────────────────────────────────────► client
 //	       ◄───────────────────────────────────────────────
 //	                          reachable
 //
 // Invariants: a mode change never overlaps with a join or with another mode change. A failed change
-// is retried with exponential backoff.
+// is retried with exponential backoff. A relay serves only members. Ports are mapped only after a
+// member with a public address has failed to reach this host.
 //
-// Layer 7: it imports types of the core and package job, and controls the node through the Node
-// interface.
+// Layer 7: it imports types of the core and packages addrs and job, and controls the node through
+// the interfaces Node and Overlay.
 package nat

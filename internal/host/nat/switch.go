@@ -17,9 +17,6 @@ import (
 var logger = logging.Logger("tapestry/net")
 
 const (
-	// minRouters is the number of neighbors that a member needs before it may become a client, so
-	// that it has a choice of routers. It also keeps the first node of an overlay from leaving.
-	minRouters = 2
 	// stepTimeout bounds each of the two steps of a mode change: leaving and rejoining.
 	stepTimeout = 30 * time.Second
 	// rejoinDelay is the mean delay between attempts to rejoin.
@@ -63,8 +60,8 @@ func NewSwitch(ctx context.Context, node Node, network string, mode Mode) *Switc
 	return s
 }
 
-// ReachabilityChanged reports an AutoNAT result. It never blocks, and must not be called
-// concurrently. Unknown reachability is ignored, because AutoNAT never reaches a result in a
+// ReachabilityChanged reports whether the host can be dialed. It never blocks, and must not be
+// called concurrently. Unknown reachability is ignored, because AutoNAT never reaches a result in a
 // private network, where nodes must remain members.
 func (s *Switch) ReachabilityChanged(r network.Reachability) {
 	if s.mode != Auto || r == network.ReachabilityUnknown {
@@ -130,6 +127,16 @@ func (s *Switch) EnsureMember() bool {
 	return true
 }
 
+// TryAsClient makes a member in Auto mode a client before it joins, and reports whether it did. The
+// caller must have called BeginJoin.
+func (s *Switch) TryAsClient() bool {
+	if s.mode != Auto || s.node.IsClient() {
+		return false
+	}
+	s.node.Restart(true)
+	return true
+}
+
 // change makes the node a client or a member, and reports whether it succeeded. A node that has
 // not joined yet will join in the new mode.
 func (s *Switch) change(client bool) bool {
@@ -147,8 +154,8 @@ func (s *Switch) change(client bool) bool {
 		s.node.Restart(client)
 		return true
 	}
-	if client && len(neighbors) < minRouters {
-		return false
+	if client && len(neighbors) == 0 {
+		return false // No member would be left to serve as a router.
 	}
 	if !s.leave() {
 		return false

@@ -19,7 +19,8 @@ import (
 type fakeNode struct {
 	mu            sync.Mutex
 	client        bool
-	neighbors     int // 0 means that the node has not joined
+	neighbors     int  // 0 means that the node has not joined
+	alone         bool // the node has joined, but has no neighbors
 	rejectClients bool
 	log           []string
 }
@@ -38,7 +39,7 @@ func (n *fakeNode) Restart(client bool) {
 }
 
 func (n *fakeNode) Neighbors() ([]idspace.ID, bool) {
-	return make([]idspace.ID, n.neighbors), n.neighbors > 0
+	return make([]idspace.ID, n.neighbors), n.neighbors > 0 || n.alone
 }
 
 func (n *fakeNode) Do(_ context.Context, request func(env.Call, mono.Time) env.Local) (*env.Outcome, error) {
@@ -88,7 +89,8 @@ func TestSwitchFollowsReachability(t *testing.T) {
 		"reachable member":    {&fakeNode{neighbors: 2}, Auto, public, ""},
 		"unknown":             {&fakeNode{neighbors: 2, client: true}, Auto, network.ReachabilityUnknown, ""},
 		"before joining":      {&fakeNode{}, Auto, private, "client"},
-		"too few routers":     {&fakeNode{neighbors: 1}, Auto, private, ""},
+		"one router":          {&fakeNode{neighbors: 1}, Auto, private, "leave client join"},
+		"no router":           {&fakeNode{alone: true}, Auto, private, ""},
 		"client is rejected":  {&fakeNode{neighbors: 2, rejectClients: true}, Auto, private, "leave client rejected member join"},
 		"configured a server": {&fakeNode{neighbors: 2}, Server, private, ""},
 		"configured a client": {&fakeNode{neighbors: 2, client: true}, Client, public, ""},

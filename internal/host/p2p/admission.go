@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"bytes"
 	"errors"
 	"time"
 
@@ -12,12 +13,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// certificateFault converts an error of records.Certificates.Check to a fault.
-func certificateFault(err error) *fault {
+// admissionFault converts an error of records.Gate.Check to a fault.
+func admissionFault(err error) *fault {
 	switch {
+	case errors.Is(err, records.ErrNoSecret):
+		return &fault{faultNoSecret, records.CodeNoSecret, err}
+	case errors.Is(err, records.ErrWrongSecret):
+		return &fault{faultWrongSecret, records.CodeWrongSecret, err}
 	case errors.Is(err, admission.ErrMissing):
 		return &fault{faultUncertified, network.StreamGated, err}
 	case errors.Is(err, admission.ErrExpired):
@@ -28,48 +32,93 @@ func certificateFault(err error) *fault {
 	return &fault{faultOperator, records.CodeUntrusted, err}
 }
 
-// checkCertificate returns a fault if cert does not admit p. It also logs the rejection, and
-// reports it to the bootstrapper in case p is a seed.
-func (n *Node) checkCertificate(cert *wire.SignedRecord, p peer.ID) error {
-	err := n.certificates.Check(cert, p)
+// checkCredentials returns a fault if c does not admit p. It also logs the rejection, and reports
+// it to the bootstrapper in case p is a seed.
+func (n *Node) checkCredentials(c records.Credentials, p peer.ID) *fault {
+	err := n.gate.Check(c, p)
 	if err == nil {
 		return nil
 	}
-	n.bootstrap.Incompatible(p, "this node refuses it: "+err.Error())
-	n.certificates.LogRefused(p, err)
-	return certificateFault(err)
+	f := admissionFault(err)
+	if f.reason == faultNoSecret || f.reason == faultWrongSecret {
+		n.bootstrap.NoCommonSecret(p, "it is not a member of this private overlay: "+err.Error())
+	} else {
+		n.bootstrap.Incompatible(p, "this node refuses it: "+err.Error())
+	}
+	n.logRefused.Do(func() {
+		logger.Warnw("refusing a node because of its credentials", "network", n.cfg.Network, "peer", p, "error", err)
+	})
+	return f
 }
 
-// RenewCertificate replaces this node's certificate. It reopens all links, so that neighbors
-// immediately receive the new certificate in a hello.
+// isMember reports whether this node has a record that currently admits p.
+func (n *Node) isMember(p peer.ID) bool {
+	r := n.book.Record(records.IDOf(p))
+	return r != nil && n.cfg.allows(p) && n.gate.Check(records.CredentialsOf(r), p) == nil
+}
+
+// SetSecrets replaces the overlay's secrets, and disconnects the peers that have none of the new
+// ones.
+func (n *Node) SetSecrets(secrets []string) error {
+	if n.gate.Secrets == nil {
+		return errors.New("this node was started without a secret")
+	}
+	n.credentialsMu.Lock()
+	defer n.credentialsMu.Unlock()
+	if err := n.gate.Secrets.Set(secrets); err != nil {
+		return err
+	}
+	proofs := n.gate.Secrets.Proofs(n.host.ID())
+	if bytes.Equal(proofs, n.selfRecord.Credentials().Proofs) {
+		return nil
+	}
+	if err := n.selfRecord.SetProofs(proofs); err != nil {
+		return err
+	}
+	n.presentCredentials()
+	return nil
+}
+
+// presentCredentials sends all neighbors a hello with this node's new credentials at once. A
+// neighbor that still has the former ones would disconnect this node as soon as they are invalid.
+func (n *Node) presentCredentials() {
+	n.announce(nil)
+	n.loop.inspect(func(l *loop) {
+		l.recheckCredentials()
+		clear(l.failures) // Peers that have refused the former credentials may accept these.
+		l.renewLinks()
+	})
+}
+
+// RenewCertificate replaces this node's certificate.
 func (n *Node) RenewCertificate(text string) error {
-	if n.certificates == nil {
+	if n.gate.Certificates == nil {
 		return errors.New("this node was started without admission")
 	}
-	cert, err := n.certificates.Renew(text)
+	n.credentialsMu.Lock()
+	defer n.credentialsMu.Unlock()
+	cert, err := n.gate.Certificates.Renew(text)
 	if err != nil {
 		return err
 	}
-	if proto.Equal(cert, n.selfRecord.Certificate()) {
+	if proto.Equal(cert, n.selfRecord.Credentials().Certificate) {
 		return nil
 	}
 	if err := n.selfRecord.SetCertificate(cert); err != nil {
 		return err
 	}
-	n.announce(nil)
-	n.reopenLinks()
+	n.presentCredentials()
 	return nil
 }
 
-// recheckCertificates disconnects the peers whose certificates have expired or been revoked since
-// their hello.
-func (l *loop) recheckCertificates() {
-	if l.certificates == nil {
+// recheckCredentials disconnects the peers whose credentials have become invalid since their hello.
+func (l *loop) recheckCredentials() {
+	if !l.gate.Closed() {
 		return
 	}
-	for p, certificate := range l.senders.certificates() {
-		if err := l.checkCertificate(certificate, p); err != nil {
-			l.disconnect(p, err)
+	for p, c := range l.senders.credentials() {
+		if f := l.checkCredentials(c, p); f != nil {
+			l.disconnect(p, f)
 		}
 	}
 }
@@ -94,9 +143,8 @@ func (l *loop) reset(s network.Stream, code network.StreamErrorCode) {
 
 // disconnect closes both streams to a peer because of a fault, and removes the peer from the
 // address book.
-func (l *loop) disconnect(p peer.ID, why error) {
-	id, f := records.IDOf(p), new(fault)
-	errors.As(why, &f)
+func (l *loop) disconnect(p peer.ID, f *fault) {
+	id := records.IDOf(p)
 	l.reportFault(f.reason, id)
 	if s := l.senders.refuse(p); s != nil {
 		l.reset(s, f.code)

@@ -33,6 +33,10 @@ type Config struct {
 	// Admission restricts the node to peers with a certificate from an operator. If nil, no
 	// certificates are required.
 	Admission *records.Admission
+	// Secret restricts the node to peers that share a secret with it. If nil, none is required.
+	Secret *records.SecretConfig
+	// NAT configures NAT traversal. New sets its field Enabled.
+	NAT nat.Config
 	// Tamper, if not nil, alters the messages that the node receives and sends. Tests use it to
 	// simulate malicious nodes.
 	Tamper Tamper

@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/multiformats/go-multistream"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -68,12 +69,17 @@ var errNotAllowed = errors.New(faultNotAllowed)
 // allows reports whether this node may communicate with p.
 func (c *Config) allows(p peer.ID) bool { return c.Allow == nil || c.Allow(p) }
 
-// checkConn returns a fault if all streams on conn must be rejected.
+// checkConn returns a fault if link streams on conn must be rejected.
 func (c *Config) checkConn(conn network.Conn) error {
-	switch {
-	case conn.Stat().Limited:
+	if conn.Stat().Limited {
 		return &fault{reason: faultRelayed, code: network.StreamGated}
-	case !c.allows(conn.RemotePeer()):
+	}
+	return c.checkPeer(conn.RemotePeer())
+}
+
+// checkPeer returns a fault if all streams from p must be rejected.
+func (c *Config) checkPeer(p peer.ID) error {
+	if !c.allows(p) {
 		return &fault{reason: faultNotAllowed, code: network.StreamGated}
 	}
 	return nil
@@ -85,7 +91,7 @@ func (cn *connector) dialPeer(ctx context.Context, id idspace.ID, p peer.ID) err
 	if !cn.cfg.allows(p) {
 		return fmt.Errorf("dialing %s: %w", id.Short(), errNotAllowed)
 	}
-	cn.host.Peerstore().AddAddrs(p, cn.book.Addrs(id), peerstore.AddressTTL)
+	cn.host.Peerstore().AddAddrs(p, slices.DeleteFunc(cn.book.Addrs(id), addrs.IsRelayed), peerstore.AddressTTL)
 	ctx, cancel := context.WithTimeout(ctx, cn.cfg.DialTimeout)
 	defer cancel()
 	ctx = network.WithDialPeerTimeout(ctx, cn.cfg.DialTimeout)
@@ -114,7 +120,7 @@ func (cn *connector) clearDialBackoff(p peer.ID) {
 }
 
 // openStream opens a stream to a connected peer, preferring the connection on which the peer sends.
-// It never dials and never uses a relayed connection.
+// It never dials, and uses a relayed connection only if ctx allows that.
 func (cn *connector) openStream(ctx context.Context, p peer.ID, proto protocol.ID) (s *outStream, err error) {
 	if !cn.cfg.allows(p) {
 		return nil, errNotAllowed

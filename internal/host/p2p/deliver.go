@@ -117,7 +117,11 @@ func panics(app, text string, handler func()) (panicked bool) {
 }
 
 func inbound(u *env.Upcall) Inbound {
-	return Inbound{From: u.From, By: u.PrevHop, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, ID: u.ID, Span: u.Span, Payload: u.Payload}
+	m := Inbound{From: u.From, By: u.PrevHop, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, ID: u.ID, Span: u.Span, Payload: u.Payload}
+	if len(u.Prefix) > 0 {
+		m.Key, m.Multicast = wire.ID(u.Prefix), true
+	}
+	return m
 }
 
 // Deliver passes a result to the waiting caller, or a message to its application handler.

@@ -99,14 +99,11 @@ func (n *Node) openBodyStream(ctx context.Context, proto protocol.ID, app string
 		return nil, err
 	}
 	server := records.IDOf(p)
-	if n.host.Network().Connectedness(p) != network.Connected {
-		n.counts.bodyDials.Add(1)
-		if err := n.conns.dialPeer(ctx, server, p); err != nil {
-			n.counts.limit(err)
-			return nil, err
-		}
+	if err := n.connectForStream(ctx, p); err != nil {
+		n.counts.limit(err)
+		return nil, err
 	}
-	s, err := n.conns.openStream(ctx, p, proto)
+	s, err := n.conns.openStream(network.WithAllowLimitedConn(ctx, "direct stream"), p, proto)
 	if err != nil {
 		n.counts.limit(err)
 		return nil, err
@@ -115,15 +112,19 @@ func (n *Node) openBodyStream(ctx context.Context, proto protocol.ID, app string
 		s.Reset()
 		return nil, err
 	}
-	return s, nil
+	return n.traversal.Track(s), nil
 }
 
-// bodyHello returns the hello of a direct stream. It includes this node's certificate only if the
-// server has one too, because older versions reject a hello of that size.
+// bodyHello returns the hello of a direct stream. It includes this node's credentials only if the
+// server has some too, because older versions reject a hello of that size.
 func (n *Node) bodyHello(server idspace.ID, app string, guid idspace.ID) *wire.StreamHello {
 	hello := &wire.StreamHello{App: app, Guid: guid[:]}
-	if n.book.Record(server).GetAdmission() != nil {
-		hello.Admission = n.selfRecord.Certificate()
+	own, theirs := n.selfRecord.Credentials(), records.CredentialsOf(n.book.Record(server))
+	if theirs.Certificate != nil || n.gate.Certificates.Required() {
+		hello.Admission = own.Certificate
+	}
+	if len(theirs.Proofs) > 0 || n.gate.Secrets.Required() || !n.book.Contains(server) {
+		hello.Proofs = own.Proofs
 	}
 	return hello
 }
@@ -229,7 +230,7 @@ func (n *Node) acceptBody(s network.Stream) {
 }
 
 func (n *Node) serveBody(s network.Stream) error {
-	if err := n.cfg.checkConn(s.Conn()); err != nil {
+	if err := n.cfg.checkPeer(s.Conn().RemotePeer()); err != nil {
 		return err
 	}
 	if err := limits.Reserve(s); err != nil {
@@ -243,8 +244,8 @@ func (n *Node) serveBody(s network.Stream) error {
 		return violation(faultBodyHello, err)
 	}
 	s.SetReadDeadline(time.Time{})
-	if err := n.checkCertificate(hello.Admission, s.Conn().RemotePeer()); err != nil {
-		return err
+	if f := n.checkCredentials(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, s.Conn().RemotePeer()); f != nil {
+		return f
 	}
 	h := n.apps.handler(hello.App)
 	if h.Stream == nil {

@@ -10,6 +10,9 @@ import (
 // node.
 const faultDuplicateKey = "another node has this one's key"
 
+const duplicateKeyText = "another node runs with this node's key, and the two keep displacing each other: " +
+	"stop one of them, delete the key in its state directory, and start it again"
+
 // isSupplanted reports whether err means that the peer reset a stream because it received a newer
 // stream from the same peer ID.
 func isSupplanted(err error) bool {
@@ -26,8 +29,6 @@ func (l *loop) reportDuplicateKey(k *link) {
 		return
 	}
 	l.reportFault(faultDuplicateKey, k.id)
-	l.duplicateKey.Do(func() {
-		logger.Errorw("another node runs with this node's key, and the two keep displacing each other: stop one of them, delete the key in its "+
-			"state directory, and start it again", "network", l.cfg.Network, "node", l.self, "reported_by", k.id)
-	})
+	l.warnings.add(duplicateKeyText)
+	l.duplicateKey.Do(func() { logger.Errorw(duplicateKeyText, "network", l.cfg.Network, "node", l.self, "reported_by", k.id) })
 }

@@ -42,6 +42,9 @@ const (
 	faultExpired     = "certificate has run out"
 	faultRevoked     = "certificate is revoked"
 	faultOperator    = "certificate does not count here"
+	// The peer shares no secret with this node.
+	faultNoSecret    = "no secret"
+	faultWrongSecret = "wrong secret"
 	// These faults drop one message but leave the stream open.
 	faultUnknown = "unknown kind"
 	faultBad     = "bad record"

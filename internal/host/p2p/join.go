@@ -3,18 +3,31 @@ package p2p
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// minSeedIdle is how long the link to a seed must have been idle before it is released.
-const minSeedIdle = time.Second
+const (
+	// minSeedIdle is how long the link to a seed must have been idle before it is released.
+	minSeedIdle = time.Second
+	// reservationTimeout is how long a client's Join waits for its first relay.
+	reservationTimeout = 2 * time.Second
+	// publicSeedTimeout is how long a node looks for a public seed that can test its reachability.
+	publicSeedTimeout = 2 * time.Second
+	maxPublicSeeds    = 3
+)
 
 // Join joins the overlay of the given seeds, of Config.Seeds or of the saved neighbors, or creates
 // a new overlay. See bootstrap.Bootstrapper.Join for the rules.
@@ -23,7 +36,13 @@ func (n *Node) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, e
 	defer endJoin()
 	ctx, cancel := n.withTimeout(ctx)
 	defer cancel()
-	return n.bootstrap.Join(ctx, given)
+	out, err := n.bootstrap.Join(ctx, given)
+	if err == nil && out.Status == env.OK && n.IsClient() {
+		ctx, cancel := context.WithTimeout(ctx, reservationTimeout)
+		defer cancel()
+		n.traversal.AwaitReservation(ctx)
+	}
+	return out, err
 }
 
 // bootstrapNode adapts a Node to bootstrap.Node.
@@ -41,7 +60,7 @@ func (n bootstrapNode) FirstReachable(ctx context.Context, seeds []idspace.ID) (
 	for _, id := range seeds {
 		p, known := n.book.Peer(id)
 		if !known || !n.jobs.Go(func() {
-			if n.conns.dialPeer(ctx, id, p) != nil {
+			if n.dialSeed(ctx, id, p) != nil {
 				id = idspace.ID{}
 			}
 			results <- id
@@ -57,15 +76,85 @@ func (n bootstrapNode) FirstReachable(ctx context.Context, seeds []idspace.ID) (
 	return idspace.ID{}, false
 }
 
-// StartJoin implements bootstrap.Node.
-func (n bootstrapNode) StartJoin(ctx context.Context, seeds *env.Seeds) (func(context.Context) (*env.Outcome, error), error) {
-	pending, err := n.Submit(ctx, func(call env.Call, _ mono.Time) env.Local {
-		return &env.JoinRequest{Call: call, Seeds: seeds.IDs, More: seeds.More, Client: n.IsClient()}
+// dialSeed dials a node. The bootstrapper learns of a failure, because the dial for a link would
+// only run into libp2p's backoff.
+func (n bootstrapNode) dialSeed(ctx context.Context, id idspace.ID, p peer.ID) error {
+	err := n.conns.dialPeer(ctx, id, p)
+	if err != nil && ctx.Err() == nil {
+		n.bootstrap.LinkFailed(p, err)
+	}
+	return err
+}
+
+// Responds implements bootstrap.Node.
+func (n bootstrapNode) Responds(ctx context.Context, id idspace.ID) bool {
+	p, known := n.book.Peer(id)
+	if !known {
+		return false
+	}
+	if !limits.FromHostOptions(n.host) && n.host.Network().Connectedness(p) != network.Connected {
+		// Such a host would take many failed dials for a black hole, and stop dialing. A bare handshake
+		// does not count as a dial.
+		at := n.book.Addrs(id)
+		if _, err := n.Identify(ctx, at[:min(len(at), 4)]); err != nil {
+			return false
+		}
+	}
+	n.conns.clearDialBackoff(p)
+	return n.dialSeed(ctx, id, p) == nil && slices.ContainsFunc(n.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
+		return !c.Stat().Limited && n.conns.probeConn(c, probeTimeout) == probeInconclusive && !c.IsClosed()
 	})
+}
+
+// Probe implements bootstrap.Node.
+func (n bootstrapNode) Probe(id idspace.ID) {
+	n.loop.inspect(func(l *loop) { delete(l.failures, id) }) // The outage may have caused a backoff.
+	n.post(&env.Reachable{Peer: id})
+}
+
+// StartJoin implements bootstrap.Node. A node that a seed cannot dial back joins as a client. If no
+// member takes it as one in half of the time, it joins as a member after all.
+func (n bootstrapNode) StartJoin(ctx context.Context, seeds *env.Seeds) (func(context.Context) (*env.Outcome, error), error) {
+	submit := func() (*Pending, error) {
+		return n.Submit(ctx, func(call env.Call, _ mono.Time) env.Local {
+			return &env.JoinRequest{Call: call, Seeds: seeds.IDs, More: seeds.More, Client: n.IsClient()}
+		})
+	}
+	tentative := n.isBehindNAT(ctx, seeds.IDs) && n.nat.TryAsClient()
+	pending, err := submit()
 	if err != nil {
 		return nil, err
 	}
-	return pending.Wait, nil
+	if !tentative {
+		return pending.Wait, nil
+	}
+	return func(ctx context.Context) (*env.Outcome, error) {
+		deadline, _ := ctx.Deadline()
+		half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+		out, err := pending.Wait(half)
+		if err == nil && out.Status == env.OK || ctx.Err() != nil {
+			return out, err
+		}
+		n.nat.EnsureMember()
+		if pending, err = submit(); err != nil {
+			return nil, err
+		}
+		return pending.Wait(ctx)
+	}, nil
+}
+
+// isBehindNAT reports whether a seed with a public address has failed to dial this host back.
+func (n bootstrapNode) isBehindNAT(ctx context.Context, seeds []idspace.ID) bool {
+	if n.cfg.Mode != nat.Auto || n.IsClient() || !n.traversal.WantsQuickProbe() {
+		return false
+	}
+	public := slices.DeleteFunc(slices.Clone(seeds), func(id idspace.ID) bool { return !slices.ContainsFunc(n.book.Addrs(id), manet.IsPublicAddr) })
+	dialing, cancel := context.WithTimeout(ctx, publicSeedTimeout)
+	defer cancel()
+	id, ok := n.FirstReachable(dialing, public[:min(len(public), maxPublicSeeds)])
+	p, _ := n.book.Peer(id)
+	return ok && n.traversal.QuickProbe(ctx, p) == network.ReachabilityPrivate
 }
 
 // UpdateSeeds implements bootstrap.Node.
@@ -98,10 +187,10 @@ func (n bootstrapNode) ReleaseSeeds(ids []idspace.ID) {
 	}
 }
 
-// Isolated implements bootstrap.Node.
-func (n bootstrapNode) Isolated() (isolated bool) {
-	n.loop.inspect(func(l *loop) { isolated = len(l.uses) == 0 && (n.core == nil || n.core.Active()) })
-	return isolated
+// Neighbors implements bootstrap.Node.
+func (n bootstrapNode) Neighbors() (ids []idspace.ID, joined bool) {
+	n.loop.inspect(func(l *loop) { ids, joined = slices.Collect(maps.Keys(l.uses)), n.core == nil || n.core.Active() })
+	return ids, joined
 }
 
 // SaveNeighbors implements bootstrap.Node.

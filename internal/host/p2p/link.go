@@ -2,6 +2,8 @@ package p2p
 
 import (
 	"bytes"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -370,6 +372,7 @@ func (l *loop) sweep() {
 		}
 	}
 	l.senders.sweep()
+	l.jobs.Go(l.traversal.Sweep)
 }
 
 // shouldMigrate reports whether k should move to the connection on which the peer sends. After a
@@ -391,6 +394,32 @@ func (l *loop) shouldMigrate(k *link) bool {
 func (l *loop) migrate(k *link) {
 	if next, _ := l.newLink(link{id: k.id, peer: k.peer, replaced: k}); next != nil {
 		next.queue.wake.Notify() // Send the hello even though no frame is queued.
+	}
+}
+
+// renewLinks replaces every link with one that starts with a hello. An open link is migrated, so
+// that the peer does not suspect this node.
+func (l *loop) renewLinks() {
+	for _, k := range slices.Collect(maps.Values(l.links)) {
+		if k.opened == 0 { // Its writer may already have encoded the hello.
+			l.remove(k)
+			l.greet(k.peer)
+			continue
+		}
+		l.releaseAcks(k)
+		k.closeReplaced()
+		l.migrate(k)
+	}
+}
+
+// greet sends a hello to a connected peer, unless a link to it exists.
+func (l *loop) greet(p peer.ID) {
+	id := records.IDOf(p)
+	if l.links[id] != nil || l.host.Network().Connectedness(p) != network.Connected {
+		return
+	}
+	if k, _ := l.newLink(link{id: id, peer: p}); k != nil {
+		k.queue.wake.Notify()
 	}
 }
 

@@ -101,7 +101,7 @@ func (l *loop) run() {
 		case <-l.ackTimer:
 			l.ackTimer = nil
 		case <-sweep.C:
-			l.recheckCertificates()
+			l.recheckCredentials()
 			l.sweep()
 		case <-l.pendingReady():
 		}

@@ -18,6 +18,7 @@ type natNode struct{ *Node }
 // Restart starts a new generation, so that peers discard their state about this node. It reopens
 // all links, so that each peer receives the new record before any other message.
 func (n natNode) Restart(client bool) {
+	n.traversal.SetRouters(nil)
 	chain, err := n.selfRecord.Restart(n.nextGeneration(n.selfRecord.Stamp().Generation), client)
 	if signed(err) {
 		n.announce(chain)

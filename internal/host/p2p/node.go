@@ -20,6 +20,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
 	"github.com/multiformats/go-multiaddr"
+	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
@@ -55,7 +56,9 @@ type Node struct {
 	jobs             *job.Group
 	mailbox          *mailbox.Mailbox[task]
 	book             *records.Book
-	certificates     *records.Certificates
+	gate             records.Gate
+	credentialsMu    sync.Mutex     // serializes changes of this node's credentials
+	logRefused       rate.Sometimes // rate limit for logging refused peers
 	verifier         *records.Verifier
 	selfRecord       *records.Self
 	lease            *lease.Chain // the lease of the node's initial record
@@ -70,6 +73,10 @@ type Node struct {
 	subscribers      *subscribers
 	conns            *connector
 	nat              *nat.Switch
+	traversal        *nat.Traversal
+	addrsMu          sync.Mutex    // serializes updateAddrs
+	reverseDials     chan struct{} // semaphore that bounds handleReverse
+	warnings         warnings
 	generationRaises int // number of raiseGeneration calls that took effect; guarded by nat.Exclusive
 
 	conflicts *conflicts
@@ -131,6 +138,8 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	if err != nil {
 		return nil, fmt.Errorf("p2p: %w", err)
 	}
+	n.Handle(reverseApp, Handler{Deliver: n.handleReverse})
+	n.traversal.Start()
 	n.jobs.Go(n.loop.run)
 	n.jobs.Go(n.watchHost)
 	n.jobs.Go(n.bootstrap.Run)
@@ -167,7 +176,12 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, err := records.NewVerifier(cfg.Network, cfg.Verified, b, certificates)
+	secrets, err := records.NewSecrets(cfg.Secret, cfg.Network)
+	if err != nil {
+		return nil, err
+	}
+	gate := records.Gate{Certificates: certificates, Secrets: secrets}
+	v, err := records.NewVerifier(cfg.Network, cfg.Verified, b, gate)
 	if err != nil {
 		return nil, err
 	}
@@ -175,12 +189,15 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()),
 		linkProtocol: Protocol(cfg.Network), bodyProtocol: BodyProtocol(cfg.Network), objectProtocol: objectProtocol(cfg.Network),
-		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, certificates: certificates,
-		saved: records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
-		apps:  newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),
+		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, gate: gate,
+		logRefused: rate.Sometimes{First: 10, Interval: time.Minute},
+		saved:      records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
+		apps:       newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),
 		conflicts: newConflicts(), neighbors: savedNeighbors{changed: job.NewSignal()},
 	}
 	n.nat = nat.NewSwitch(n.jobs.Context(), natNode{n}, cfg.Network, cfg.Mode)
+	cfg.NAT.Enabled = limits.FromHostOptions(h)
+	n.traversal, n.reverseDials = nat.NewTraversal(h, natOverlay{n}, n.jobs, cfg.NAT), make(chan struct{}, maxReverseDials)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
 	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
 	n.conns = &connector{
@@ -203,14 +220,18 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 		logger.Warnw("cannot load the saved neighbors", "error", err)
 	}
 	n.neighbors.fromLastRun = len(neighbors) > 0
-	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors})
+	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{
+		Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors, HasSecret: n.gate.Secrets.Required(),
+		Redial: limits.FromHostOptions(n.host),
+	})
 	var anchor []byte
 	n.lease, anchor = records.NewLease()
 	n.selfRecord = records.NewSelf(n.key, &wire.NodeRecord{
 		Network: n.cfg.Network, Peer: []byte(n.host.ID()), Generation: n.cfg.Generation, Zone: n.cfg.Zone, Lease: anchor,
 		Client: n.cfg.Mode == nat.Client, Guests: n.cfg.Guests, Admission: certificate,
+		Proofs: n.gate.Secrets.Proofs(n.host.ID()),
 	})
-	_, err = n.selfRecord.SetAddrs(n.host.Addrs())
+	_, err = n.selfRecord.SetAddrs(n.traversal.Addrs())
 	return err
 }
 
@@ -231,24 +252,25 @@ func randomSource(fixed uint64) rand.Source {
 func (n *Node) watchHost() {
 	renew := time.NewTicker(lease.Length * lease.Period / 2)
 	defer renew.Stop()
-	n.certificates.WarnIfExpiring()
+	n.gate.Certificates.WarnIfExpiring()
 	for {
 		select {
 		case <-renew.C:
 			if chain, err := n.selfRecord.RenewLease(); signed(err) {
 				n.announce(chain)
 			}
-			n.certificates.WarnIfExpiring()
+			n.gate.Certificates.WarnIfExpiring()
 		case ev := <-n.events.Out():
 			switch ev := ev.(type) {
 			case event.EvtLocalAddressesUpdated:
-				if changed, err := n.selfRecord.SetAddrs(n.host.Addrs()); signed(err) && changed {
-					n.announce(nil)
-				}
+				n.traversal.HostAddrsChanged()
+				n.updateAddrs()
 			case event.EvtLocalReachabilityChanged:
-				n.nat.ReachabilityChanged(ev.Reachability)
+				n.traversal.HostReachabilityChanged(ev.Reachability)
 			case event.EvtPeerIdentificationCompleted:
 				n.identified(ev.Peer, ev.Protocols)
+				n.traversal.Identified(ev)
+				n.greetRelay(ev.Peer)
 			case event.EvtPeerConnectednessChanged:
 				if ev.Connectedness != network.Connected {
 					n.mailbox.Put(disconnectedTask{ev.Peer})
@@ -270,8 +292,8 @@ func (n *Node) ID() idspace.ID { return n.self }
 // Peer returns the host's peer ID.
 func (n *Node) Peer() peer.ID { return n.host.ID() }
 
-// Addrs returns the host's current addresses.
-func (n *Node) Addrs() []multiaddr.Multiaddr { return n.host.Addrs() }
+// Addrs returns the addresses in this node's record, the most useful first.
+func (n *Node) Addrs() []multiaddr.Multiaddr { return n.traversal.Addrs() }
 
 // Record returns this node's current signed record.
 func (n *Node) Record() *wire.SignedRecord { return n.selfRecord.Signed() }

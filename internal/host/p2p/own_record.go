@@ -3,6 +3,8 @@ package p2p
 import (
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -62,8 +64,15 @@ func (n *Node) reopenLinks() {
 	})
 }
 
-// setRouters stores the routers of this client in its record.
+// setRouters stores the routers of this client in its record, and makes them its relays.
 func (l *loop) setRouters(ids []idspace.ID) {
+	var relays []peer.ID
+	for _, id := range ids {
+		if p, ok := l.peer(id); ok {
+			relays = append(relays, p)
+		}
+	}
+	l.traversal.SetRouters(relays)
 	if signed(l.selfRecord.SetRouters(ids)) {
 		l.pending = append(l.pending, &env.SelfChanged{Record: l.selfRecord.Signed()})
 	}

@@ -171,15 +171,15 @@ func (r *reader) readHello() (*wire.Hello, error) {
 	return hello, r.checkHelloRecord(hello)
 }
 
-// checkHelloRecord verifies that the record in a hello is the peer's own and that its certificate
-// is valid. A hello may omit the record if this node already has it.
+// checkHelloRecord verifies that the record in a hello is the peer's own and that its credentials
+// are valid. A hello may omit the record if this node already has it.
 func (r *reader) checkHelloRecord(hello *wire.Hello) error {
 	if hello.Record == nil {
 		known := r.book.Record(r.sender.id)
 		if known == nil {
 			return violation(faultNoRecord, nil)
 		}
-		return r.admit(known.Admission)
+		return r.admit(known)
 	}
 	if err := r.verifier.Verify(r.ctx, hello.Record, r.sender.throttle); errors.Is(err, records.ErrOtherNetwork) {
 		return violation(faultForeign, err)
@@ -190,15 +190,21 @@ func (r *reader) checkHelloRecord(hello *wire.Hello) error {
 	if err != nil || rec.ID() != r.sender.id {
 		return violation(faultRecord, err)
 	}
-	return r.admit(rec.Admission)
+	return r.admit(rec)
 }
 
-// admit checks the peer's certificate, and saves it for periodic rechecks.
-func (r *reader) admit(certificate *wire.SignedRecord) error {
-	if err := r.checkCertificate(certificate, r.sender.peer); err != nil {
-		return err
+// admit checks the credentials in the peer's record, and saves them for periodic rechecks.
+func (r *reader) admit(record *wire.NodeRecord) error {
+	c := records.CredentialsOf(record)
+	if f := r.checkCredentials(c, r.sender.peer); f != nil {
+		if f.reason == faultNoSecret && !record.Understands(wire.SharedSecrets) {
+			f.code = network.StreamGated
+		}
+		return f
 	}
-	r.senders.setCertificate(r.sender, certificate)
+	r.senders.setCredentials(r.sender, c)
+	r.bootstrap.Admitted(r.sender.peer)
+	r.traversal.Admitted(r.sender.peer)
 	return nil
 }
 

@@ -45,9 +45,9 @@ type sender struct {
 	current    network.Stream // the stream of the latest hello; nil once it has ended
 	generation uint64         // the peer's generation in its latest hello
 	ourStamp   wire.Stamp     // the version of this node's record that the hello reported having
-	// certificate is the peer's certificate as of its latest hello. It is kept here because the
+	// credentials are those of the peer's latest hello. They are kept here because the
 	// address book may evict the peer's record.
-	certificate *wire.SignedRecord
+	credentials records.Credentials
 }
 
 func newSenders(cfg *Config, b *mailbox.FairQueue) *senders {
@@ -130,21 +130,21 @@ func (in *senders) conn(p peer.ID, generation uint64) network.Conn {
 	return src.current.Conn()
 }
 
-// setCertificate saves the certificate with which a peer was admitted.
-func (in *senders) setCertificate(src *sender, c *wire.SignedRecord) {
+// setCredentials saves the credentials with which a peer was admitted.
+func (in *senders) setCredentials(src *sender, c records.Credentials) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	src.certificate = c
+	src.credentials = c
 }
 
-// certificates returns the certificate of each peer that has a current stream.
-func (in *senders) certificates() map[peer.ID]*wire.SignedRecord {
+// credentials returns the credentials of each peer that has a current stream.
+func (in *senders) credentials() map[peer.ID]records.Credentials {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	all := map[peer.ID]*wire.SignedRecord{}
+	all := map[peer.ID]records.Credentials{}
 	for p, src := range in.byPeer {
 		if src.current != nil {
-			all[p] = src.certificate
+			all[p] = src.credentials
 		}
 	}
 	return all

@@ -7,10 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
@@ -51,6 +54,20 @@ type Status struct {
 
 	AdmittedUntil time.Time `json:"admitted_until,omitzero"` // expiry time of this node's certificate
 	Refused       string    `json:"refused,omitempty"`       // why a peer rejected this node's certificate
+
+	Private      bool                 `json:"private"`  // peers need to be allowed, or need credentials
+	Isolated     bool                 `json:"isolated"` // the node has lost all its neighbors
+	Warnings     []string             `json:"warnings"`
+	Reachability network.Reachability `json:"reachability"`
+	Relays       []peer.ID            `json:"relays"` // the routers that relay connections to this client
+	Paths        []Path               `json:"paths"`  // one for each connected member
+}
+
+// Path describes the best connection to a member.
+type Path struct {
+	ID   idspace.ID `json:"id"`
+	Kind nat.Path   `json:"kind"`
+	Addr string     `json:"addr"`
 }
 
 // Link is the state of the link to one peer.
@@ -79,13 +96,15 @@ func (n *Node) Status() Status {
 		Dropped:  n.counts.drops.all(), Faults: n.counts.faults.all(), Limits: n.counts.limits.all(),
 		Conflicts: n.conflicts.all(),
 	}
-	s.AdmittedUntil, s.Refused = n.certificates.Status()
+	s.AdmittedUntil, s.Refused = n.gate.Certificates.Status()
 	for name, times := range limits.Hits(n.host.Network().ResourceManager()) {
 		s.Limits[name] += times
 	}
-	for _, a := range n.host.Addrs() {
+	for _, a := range n.traversal.DirectAddrs() {
 		s.Addrs = append(s.Addrs, a.String())
 	}
+	s.Private, s.Reachability, s.Relays, s.Paths = n.cfg.Allow != nil || n.gate.Closed(), n.traversal.Reachability(), n.traversal.Relays(), n.paths()
+	s.Warnings = append(n.warnings.current(), n.bootstrap.SeedProblems()...)
 	s.LaysOut, s.LaysBytes = n.PointerTraffic()
 	n.calls.mu.Lock()
 	s.Calls = len(n.calls.waiting)
@@ -96,8 +115,20 @@ func (n *Node) Status() Status {
 		}
 		s.Timers = l.timers.Len()
 		s.Links = l.status()
+		s.Isolated = n.core != nil && n.core.Active() && len(l.uses) == 0 && (n.IsClient() || n.bootstrap.LostLastNeighbor())
 	})
 	return s
+}
+
+func (n *Node) paths() (all []Path) {
+	for _, p := range n.host.Network().Peers() {
+		id := records.IDOf(p)
+		if kind, addr := n.traversal.PathTo(p); kind != "" && n.book.Contains(id) {
+			all = append(all, Path{id, kind, addr.String()})
+		}
+	}
+	slices.SortFunc(all, func(a, b Path) int { return idspace.Compare(a.ID, b.ID) })
+	return all
 }
 
 // PointerTraffic returns the number and total size of the frames sent to publish or withdraw this

@@ -12,6 +12,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/time/rate"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 )
 
 // version is the protocol version that this code implements. It is the major number in the protocol
@@ -129,7 +131,10 @@ func (n *Node) conflict(p peer.ID, theirs int) {
 // bootstrapper, in case the peer is a seed, and the certificate status.
 func (n *Node) linkFailed(k *link, err error) {
 	n.bootstrap.LinkFailed(k.peer, err)
-	n.certificates.NoteRefusal(err)
+	n.gate.Certificates.NoteRefusal(err)
+	if why := records.SecretRefusal(err); why != "" {
+		n.warnings.add("another node has refused this one, because " + why)
+	}
 	if advice := n.conflicts.of(k.peer); advice != "" {
 		n.bootstrap.Incompatible(k.peer, advice)
 	}

@@ -75,9 +75,7 @@ func (l *loop) Emit(ev env.Event) {
 			l.host.Peerstore().RecordLatency(p, ev.RTT)
 		}
 	case *env.NeighborChanged:
-		if ev.State == env.NeighborJoined || ev.State == env.NeighborRenewed {
-			l.neighbors.changed.Notify()
-		}
+		l.neighborChanged(ev)
 	case *env.Routers:
 		l.setRouters(ev.IDs)
 	case *env.StaleGeneration:
@@ -86,6 +84,19 @@ func (l *loop) Emit(ev env.Event) {
 		l.counts.drops.add(ev.Why)
 	}
 	l.observe(ev)
+}
+
+// neighborChanged keeps the saved neighbors and the bootstrapper up to date.
+func (l *loop) neighborChanged(ev *env.NeighborChanged) {
+	switch ev.State {
+	case env.NeighborJoined, env.NeighborRenewed:
+		l.neighbors.changed.Notify()
+		l.bootstrap.NeighborJoined(ev.Peer)
+	case env.NeighborDead, env.NeighborCutOff, env.NeighborLeft:
+		if !l.book.Record(ev.Peer).GetClient() { // A client cannot be dialed, and comes back by itself.
+			l.bootstrap.NeighborGone(ev.Peer, ev.State != env.NeighborLeft)
+		}
+	}
 }
 
 // drop counts a dropped message and notifies observers.

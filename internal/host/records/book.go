@@ -18,6 +18,7 @@ type Book struct {
 	self    idspace.ID // this node, which is never stored
 	entries *lru.Cache[idspace.ID, bookEntry]
 	seeds   *lru.Cache[idspace.ID, peer.AddrInfo]
+	routers *lru.Cache[idspace.ID, struct{}] // the nodes that clients name as their routers
 }
 
 // maxSeeds bounds the number of stored seeds, because sources may keep returning new ones.
@@ -38,7 +39,11 @@ func NewBook(self idspace.ID, size int) (*Book, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Book{self, entries, seeds}, nil
+	routers, err := lru.New[idspace.ID, struct{}](size)
+	if err != nil {
+		return nil, err
+	}
+	return &Book{self, entries, seeds, routers}, nil
 }
 
 // IDOf returns the node ID of a peer (docs/protocol.md §2.1).
@@ -54,7 +59,13 @@ func (b *Book) Add(r *wire.NodeRecord) {
 		return
 	}
 	b.entries.Add(id, bookEntry{peer.ID(r.Peer), r})
+	for _, router := range wire.IDs(r.Routers) {
+		b.routers.Add(router, struct{}{})
+	}
 }
+
+// IsRouter reports whether the record of some client has named id as its router.
+func (b *Book) IsRouter(id idspace.ID) bool { return b.routers.Contains(id) }
 
 // Remove deletes a node's record. Addresses added with AddSeed remain.
 func (b *Book) Remove(id idspace.ID) { b.entries.Remove(id) }

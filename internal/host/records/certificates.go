@@ -10,7 +10,6 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/admission"
@@ -44,7 +43,6 @@ type Certificates struct {
 	rules  admission.Rules
 	self   peer.ID
 	opened *lru.Cache[[sha256.Size]byte, openedCertificate]
-	log    rate.Sometimes // rate limit for LogRefused
 
 	mu      sync.Mutex
 	own     admission.Certificate
@@ -62,7 +60,7 @@ func NewCertificates(cfg *Admission, network string, self peer.ID, cacheSize int
 	if cfg == nil {
 		return nil, nil, nil
 	}
-	c = &Certificates{rules: cfg.Rules, self: self, log: rate.Sometimes{First: 10, Interval: time.Minute}}
+	c = &Certificates{rules: cfg.Rules, self: self}
 	c.rules.Network = network
 	if c.opened, err = lru.New[[sha256.Size]byte, openedCertificate](cacheSize); err != nil {
 		return nil, nil, err
@@ -139,10 +137,13 @@ func RefusalReason(err error) string {
 	return ""
 }
 
+// Required reports whether peers need a certificate.
+func (c *Certificates) Required() bool { return c != nil && len(c.rules.Operators) > 0 }
+
 // Check returns an error if the certificate does not currently admit p. It always returns nil if no
 // certificates are required.
 func (c *Certificates) Check(signed *wire.SignedRecord, p peer.ID) error {
-	if c == nil || len(c.rules.Operators) == 0 {
+	if !c.Required() {
 		return nil
 	}
 	if signed == nil {
@@ -162,13 +163,6 @@ func (c *Certificates) Check(signed *wire.SignedRecord, p peer.ID) error {
 		return fmt.Errorf("%w: %w", admission.ErrForeign, x.err)
 	}
 	return c.rules.Check(x.Certificate, p, time.Now())
-}
-
-// LogRefused logs, at a limited rate, that Check has rejected the certificate of p with err.
-func (c *Certificates) LogRefused(p peer.ID, err error) {
-	c.log.Do(func() {
-		logger.Warnw("refusing a node because of its certificate", "network", c.rules.Network, "peer", p, "error", err)
-	})
 }
 
 // WarnIfExpiring logs an error if this node's certificate has expired or expires within

@@ -31,10 +31,11 @@ func NewSelf(key crypto.PrivKey, record *wire.NodeRecord) *Self {
 	return &Self{key: key, record: record}
 }
 
-// SetAddrs updates the record's addresses, and reports whether they have changed.
+// SetAddrs updates the record's addresses, and reports whether they have changed. It keeps the
+// first wire.MaxAddrs.
 func (o *Self) SetAddrs(addrs []multiaddr.Multiaddr) (changed bool, err error) {
 	var raw [][]byte
-	for _, a := range bestAddrs(addrs, wire.MaxAddrs) {
+	for _, a := range addrs[:min(len(addrs), wire.MaxAddrs)] {
 		raw = append(raw, a.Bytes())
 	}
 	o.mu.Lock()
@@ -62,6 +63,11 @@ func (o *Self) SetRouters(ids []idspace.ID) error {
 // SetCertificate replaces the admission certificate.
 func (o *Self) SetCertificate(c *wire.SignedRecord) error {
 	return o.update(func(r *wire.NodeRecord) { r.Admission = c })
+}
+
+// SetProofs replaces the proofs of the overlay's secrets.
+func (o *Self) SetProofs(proofs []byte) error {
+	return o.update(func(r *wire.NodeRecord) { r.Proofs = proofs })
 }
 
 // SetGeneration sets the generation and restarts the version count.
@@ -100,11 +106,11 @@ func (o *Self) Stamp() wire.Stamp {
 	return o.record.Stamp()
 }
 
-// Certificate returns this node's certificate, or nil.
-func (o *Self) Certificate() *wire.SignedRecord {
+// Credentials returns this node's certificate and proofs.
+func (o *Self) Credentials() Credentials {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.record.Admission
+	return CredentialsOf(o.record)
 }
 
 // sign increments the version and signs the record. The caller must hold the lock.

@@ -14,7 +14,7 @@ func TestSetAddrsBumpsVersionOnlyOnChange(t *testing.T) {
 	o := NewSelf(key, &wire.NodeRecord{Network: "n", Peer: []byte(p), Generation: 5})
 	x, y := multiaddr.StringCast("/ip4/192.0.2.1/tcp/1"), multiaddr.StringCast("/ip4/192.0.2.1/tcp/2")
 	var versions []uint64
-	for _, addrs := range [][]multiaddr.Multiaddr{{x, y}, {y, x}, {x}, slices.Repeat([]multiaddr.Multiaddr{y}, 100)} {
+	for _, addrs := range [][]multiaddr.Multiaddr{{x, y}, {x, y}, {x}, slices.Repeat([]multiaddr.Multiaddr{y}, 100)} {
 		if _, err := o.SetAddrs(addrs); err != nil {
 			t.Fatal(err)
 		}

@@ -23,8 +23,7 @@ type Verifier struct {
 	// valid maps the hash of each verified record to the node's ID, or to zero for a batch record.
 	valid *lru.Cache[[sha256.Size]byte, idspace.ID]
 	book  *Book
-	// certificates decides which nodes are added to the book.
-	certificates *Certificates
+	gate  Gate // decides which nodes are added to the book
 }
 
 // A Throttle limits the rate of signature checks for one peer.
@@ -34,13 +33,13 @@ type Throttle interface {
 }
 
 // NewVerifier returns a verifier that caches up to size results. It adds a valid node record to b
-// if certificates, which may be nil, admits the node.
-func NewVerifier(network string, size int, b *Book, certificates *Certificates) (*Verifier, error) {
+// if gate admits the node.
+func NewVerifier(network string, size int, b *Book, gate Gate) (*Verifier, error) {
 	valid, err := lru.New[[sha256.Size]byte, idspace.ID](size)
 	if err != nil {
 		return nil, err
 	}
-	return &Verifier{network: network, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1)), valid: valid, book: b, certificates: certificates}, nil
+	return &Verifier{network: network, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1)), valid: valid, book: b, gate: gate}, nil
 }
 
 // VerifyMessage calls Verify for every record in m that must be verified before m reaches the state
@@ -131,11 +130,11 @@ func (v *Verifier) checkSubject(r *wire.SignedRecord, by peer.ID) (idspace.ID, e
 	return idspace.ID{}, fmt.Errorf("unexpected record of type %q", r.PayloadType)
 }
 
-// learn adds a node to the address book if its certificate is valid. A record with an invalid
-// certificate is not an error, because the peer that forwarded it is not at fault. Leaving it out
+// learn adds a node to the address book if its credentials are valid. A record with invalid
+// credentials is not an error, because the peer that forwarded it is not at fault. Leaving it out
 // of the book ensures that its node is never dialed.
 func (v *Verifier) learn(rec *wire.NodeRecord) {
-	if v.certificates.Check(rec.Admission, peer.ID(rec.Peer)) == nil {
+	if v.gate.Check(CredentialsOf(rec), peer.ID(rec.Peer)) == nil {
 		v.book.Add(rec)
 	}
 }

@@ -1,11 +1,13 @@
 package fanout
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -58,4 +60,21 @@ func (q *rootQuery) results() ([]*wire.ServersReply, error) {
 func (q *rootQuery) stop() {
 	q.cancel()
 	q.calls.Wait()
+}
+
+// Clients returns the clients that serve an object, according to a quorum of its roots. more
+// reports that the object has more servers than the roots list.
+func (s *Service) Clients(ctx context.Context, guid idspace.ID, app string) (ids []idspace.ID, more bool, err error) {
+	d := &delivery{Node: s.node, message: &wire.ServersMessage{Guid: guid[:], App: app}}
+	q := d.queryRoots(ctx, maxRoundTimeout)
+	defer q.stop()
+	<-q.decided
+	replies, err := q.results()
+	if _, quorum := d.Quorum(); len(replies) < quorum {
+		return nil, false, cmp.Or(err, context.DeadlineExceeded)
+	}
+	for _, r := range replies {
+		ids, more = append(ids, wire.IDs(r.Clients)...), more || r.More
+	}
+	return slices.Compact(slices.SortedFunc(slices.Values(ids), idspace.Compare)), more, nil
 }

@@ -84,6 +84,13 @@ func (n *Net) Again(earlier int, opts ...libp2p.Option) host.Host {
 	return n.host(n.nextIndex(), Key(n.seed, earlier), opts)
 }
 
+// Reinstall adds a host with a new key at the address of an earlier one, which must have been
+// closed.
+func (n *Net) Reinstall(earlier int, opts ...libp2p.Option) host.Host {
+	n.t.Helper()
+	return n.host(earlier, Key(n.seed, n.nextIndex()), opts)
+}
+
 // Hosts adds several hosts.
 func (n *Net) Hosts(count int, opts ...libp2p.Option) []host.Host {
 	n.t.Helper()
@@ -125,6 +132,11 @@ func (n *Net) host(i int, key crypto.PrivKey, opts []libp2p.Option) host.Host {
 		libp2p.DisableMetrics(),
 		libp2p.DisableRelay(),
 	}, opts...)
+	all = append(all, func(cfg *libp2p.Config) error {
+		// The AutoNAT service would dial back over real sockets, because it ignores QUICReuse.
+		cfg.EnableService = cfg.EnableService && n.memory != nil
+		return nil
+	})
 	h, err := libp2p.New(all...)
 	if err != nil {
 		n.t.Fatal(err)

@@ -1,0 +1,186 @@
+package nat
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2/simplelru"
+	"github.com/libp2p/go-libp2p/core/event"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+const (
+	// maxObservations is the number of peers whose view of this host is remembered.
+	maxObservations = 256
+	// minExternalAge is how long an external address stays before another replaces it. A lying member
+	// can therefore not keep this node busy signing records.
+	minExternalAge = time.Minute
+)
+
+// ownAddrs holds what members have revealed about this host's addresses. libp2p announces an
+// observed address only if four peers agree, which a small overlay does not have.
+type ownAddrs struct {
+	mu           sync.Mutex
+	local        addrs.Interfaces
+	observations *lru.LRU[peer.ID, observation]
+	observed     map[netip.Addr]bool // the interface addresses at which members see this host
+	external     map[int]external    // by the multiaddr code of the IP version
+}
+
+// An observation is the address at which a peer sees this host on one connection.
+type observation struct {
+	addr multiaddr.Multiaddr
+	conn string // the connection's ID, which unlike the connection keeps no memory alive
+}
+
+// external holds public addresses that no interface has, but at which a member has reached this
+// host: through a forwarded port, or a cloud provider's one-to-one NAT.
+type external struct {
+	addrs []multiaddr.Multiaddr
+	since time.Time
+}
+
+func newOwnAddrs() *ownAddrs {
+	observations, _ := lru.NewLRU[peer.ID, observation](maxObservations, nil) // fails only for a size below 1
+	return &ownAddrs{local: addrs.Local(), observations: observations, observed: map[netip.Addr]bool{}, external: map[int]external{}}
+}
+
+func (o *ownAddrs) remember(ev event.EvtPeerIdentificationCompleted) {
+	if ev.Conn == nil || isRelayed(ev.Conn) || !addrs.IP(ev.ObservedAddr).IsValid() || addrs.Short(ev.ObservedAddr) == "" {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.observations.Add(ev.Peer, observation{ev.ObservedAddr, ev.Conn.ID()})
+}
+
+func (o *ownAddrs) observationOf(p peer.ID) (observation, bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.observations.Get(p)
+}
+
+// useObservation learns from the address at which the member p sees this host.
+func (t *Traversal) useObservation(p peer.ID) {
+	seen, ok := t.own.observationOf(p)
+	if !ok {
+		return
+	}
+	changed := t.own.markObserved(addrs.IP(seen.addr))
+	dialedUs := slices.ContainsFunc(t.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
+		return c.ID() == seen.conn && c.Stat().Direction == network.DirInbound && !t.paths.followsRelay(c)
+	})
+	if dialedUs && t.cfg.Enabled && !t.overlay.IsClient(t.host.ID()) && t.Reachability() != network.ReachabilityPrivate {
+		changed = t.setExternal(t.listenAddrsAt(addrs.IP(seen.addr), seen.addr[1].Value())) || changed
+	}
+	if changed {
+		t.overlay.AddrsChanged()
+	}
+}
+
+func (o *ownAddrs) markObserved(ip netip.Addr) (changed bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.local[ip] == 0 || ip.IsLoopback() || o.observed[ip] {
+		return false
+	}
+	o.observed[ip] = true
+	return true
+}
+
+// listenAddrsAt returns the QUIC and TCP listen addresses of ip's version, with ip as their
+// address. If port is not empty, it replaces their ports.
+func (t *Traversal) listenAddrsAt(ip netip.Addr, port string) (all []multiaddr.Multiaddr) {
+	for _, a := range t.host.Network().ListenAddresses() {
+		if own := addrs.IP(a); addrs.Short(a) == "" || own.Is4() != ip.Is4() || own.IsLoopback() {
+			continue
+		}
+		at, err := multiaddr.NewMultiaddr(fmt.Sprintf("/%s/%s/%s/%s", a[0].Protocol().Name, ip, a[1].Protocol().Name, cmp.Or(port, a[1].Value())))
+		if err == nil {
+			all = append(all, at.Encapsulate(a[2:]))
+		}
+	}
+	return multiaddr.Unique(all)
+}
+
+// setExternal announces addresses at which this host has been reached, unless the host already
+// announces a name or a public address of that IP version.
+func (t *Traversal) setExternal(reached []multiaddr.Multiaddr) (changed bool) {
+	if len(reached) == 0 || !manet.IsPublicAddr(reached[0]) {
+		return false
+	}
+	version := reached[0][0].Code()
+	if slices.ContainsFunc(t.host.Addrs(), func(a multiaddr.Multiaddr) bool {
+		return addrs.IsName(a) || a[0].Code() == version && manet.IsPublicAddr(a)
+	}) {
+		return false
+	}
+	o := t.own
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	old := o.external[version]
+	if old.addrs != nil && (time.Since(old.since) < minExternalAge || slices.EqualFunc(old.addrs, reached, multiaddr.Multiaddr.Equal)) {
+		return false
+	}
+	o.external[version] = external{reached, time.Now()}
+	return true
+}
+
+func (o *ownAddrs) clearExternal() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	clear(o.external)
+}
+
+// HostAddrsChanged reports that the host has new addresses. It does not block.
+func (t *Traversal) HostAddrsChanged() {
+	local, o := addrs.Local(), t.own
+	o.mu.Lock()
+	moved := !maps.Equal(defaultRoutes(o.local), defaultRoutes(local))
+	o.local = local
+	maps.DeleteFunc(o.observed, func(ip netip.Addr, _ bool) bool { return local[ip] == 0 })
+	o.mu.Unlock()
+	if moved {
+		t.reachability.recheck()
+	}
+}
+
+func defaultRoutes(all addrs.Interfaces) addrs.Interfaces {
+	all = maps.Clone(all)
+	maps.DeleteFunc(all, func(_ netip.Addr, kind addrs.Kind) bool { return kind != addrs.DefaultRoute })
+	return all
+}
+
+// DirectAddrs returns all addresses of this host except relayed ones, the most useful first.
+func (t *Traversal) DirectAddrs() []multiaddr.Multiaddr {
+	return slices.DeleteFunc(t.rankedAddrs(), addrs.IsRelayed)
+}
+
+func (t *Traversal) rankedAddrs() []multiaddr.Multiaddr {
+	all, o := slices.Clone(t.host.Addrs()), t.own
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, e := range o.external {
+		all = append(all, e.addrs...)
+	}
+	return addrs.Rank(all, o.local, o.observed)
+}
+
+// Addrs returns the addresses for the node's record: the most useful ones, followed by those
+// through its relays.
+func (t *Traversal) Addrs() []multiaddr.Multiaddr {
+	all := t.rankedAddrs()
+	_, relayed := t.reservations.current()
+	return append(all[:min(len(all), wire.MaxAddrs-len(relayed))], relayed...)
+}

@@ -1,0 +1,169 @@
+package nat
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/event"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/transport"
+	"github.com/libp2p/go-libp2p/p2p/protocol/holepunch"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// HostOptions enables the parts of NAT traversal that only a host's constructor can: the AutoNAT
+// service and hole punching. Settings that the user has made stay.
+func HostOptions(cfg *libp2p.Config) error {
+	cfg.AutoNATConfig.EnableService = true
+	if cfg.ThrottleInterval == 0 { // The default of 30 requests a minute is too low for a seed.
+		cfg.ThrottleGlobalLimit, cfg.ThrottlePeerLimit, cfg.ThrottleInterval = 600, 10, time.Minute
+	}
+	if !cfg.EnableHolePunching {
+		cfg.EnableHolePunching, cfg.HolePunchingOptions = true, []holepunch.Option{holepunch.DirectDialTimeout(directDialTimeout)}
+	}
+	return nil
+}
+
+// Overlay is the node on whose behalf a Traversal works.
+type Overlay interface {
+	// IsMember reports whether p has presented valid credentials. It includes clients.
+	IsMember(p peer.ID) bool
+	// IsClient reports whether p, which may be this node, is known to be a client.
+	IsClient(p peer.ID) bool
+	// AddrsOf returns the addresses in the record of p.
+	AddrsOf(p peer.ID) []multiaddr.Multiaddr
+	// Responds reports whether the host at the other end of c is alive.
+	Responds(c network.Conn) bool
+	// AddrsChanged reports that Traversal.Addrs may have a new result.
+	AddrsChanged()
+	// ReachabilityChanged reports whether other hosts can dial this one. Calls are serialized.
+	ReachabilityChanged(network.Reachability)
+}
+
+// Config configures a Traversal.
+type Config struct {
+	// Enabled means that the host was made with HostOptions. Otherwise the node neither tests its
+	// reachability nor serves as or uses a relay for inbound connections.
+	Enabled bool
+	// Relay limits each connection that this node relays.
+	Relay RelayLimits
+	// MaxClients is the number of clients that may use this node as a relay.
+	MaxClients int
+	// NoPortMapping disables UPnP and NAT-PMP.
+	NoPortMapping bool
+}
+
+// A Traversal makes a node reachable, and lets it reach others, through NATs. It is safe for
+// concurrent use.
+type Traversal struct {
+	cfg     Config
+	host    host.Host
+	overlay Overlay
+	jobs    *job.Group
+
+	paths        *paths
+	own          *ownAddrs
+	reachability *detector
+	reservations *reservations
+	members      *memberACL
+}
+
+// NewTraversal returns a Traversal whose goroutines will run in jobs. It does not call the overlay.
+func NewTraversal(h host.Host, overlay Overlay, jobs *job.Group, cfg Config) *Traversal {
+	cfg.Enabled = cfg.Enabled && canUseRelays(h)
+	t := &Traversal{cfg: cfg, host: h, overlay: overlay, jobs: jobs, paths: newPaths(), own: newOwnAddrs()}
+	t.members = &memberACL{overlay: overlay, ctx: jobs.Context()}
+	t.reachability = &detector{Traversal: t, wake: job.NewSignal()}
+	t.reservations = &reservations{Traversal: t, wake: job.NewSignal()}
+	return t
+}
+
+var anyCircuit = multiaddr.StringCast("/p2p-circuit")
+
+func canUseRelays(h host.Host) bool {
+	swarm, ok := h.Network().(interface {
+		TransportForDialing(multiaddr.Multiaddr) transport.Transport
+	})
+	return ok && swarm.TransportForDialing(anyCircuit) != nil
+}
+
+// Start starts the background work, which ends with the job group.
+func (t *Traversal) Start() {
+	notifiee := &network.NotifyBundle{ConnectedF: t.paths.connected, DisconnectedF: t.paths.disconnected}
+	t.host.Network().Notify(notifiee)
+	stopRelay := func() {}
+	if t.cfg.Enabled {
+		stopRelay = t.startRelay()
+		t.jobs.Go(t.reachability.run)
+		t.jobs.Go(t.reservations.run)
+	}
+	t.jobs.Go(func() {
+		<-t.jobs.Done()
+		stopRelay()
+		t.host.Network().StopNotify(notifiee)
+	})
+}
+
+// Identified handles the result of libp2p's identify protocol. It does not block.
+func (t *Traversal) Identified(ev event.EvtPeerIdentificationCompleted) {
+	t.own.remember(ev)
+	if t.overlay.IsMember(ev.Peer) {
+		t.useObservation(ev.Peer)
+		t.reachability.helperAppeared()
+	}
+}
+
+// Admitted reports that this node has accepted a hello from p. It does not block.
+func (t *Traversal) Admitted(p peer.ID) {
+	t.members.changed.notifyAll()
+	t.useObservation(p)
+	t.reservations.refresh(p)
+	t.reachability.helperAppeared()
+}
+
+// A broadcast wakes all goroutines that wait for a change. The zero value is ready to use.
+type broadcast struct {
+	mu sync.Mutex
+	ch chan struct{}
+}
+
+// next returns a channel that the next call of notifyAll closes.
+func (b *broadcast) next() <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.ch == nil {
+		b.ch = make(chan struct{})
+	}
+	return b.ch
+}
+
+func (b *broadcast) notifyAll() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.ch != nil {
+		close(b.ch)
+		b.ch = nil
+	}
+}
+
+// await waits until ok returns true, which it checks after each notification. It returns false if
+// ctx is done first.
+func (b *broadcast) await(ctx context.Context, ok func() bool) bool {
+	for {
+		changed := b.next()
+		if ok() {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
