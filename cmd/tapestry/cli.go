@@ -59,10 +59,11 @@ objects through it.
 
 Start a daemon on each host, publish files on some hosts and get them on the others. Most
 commands connect to a local daemon: the one selected by --state, otherwise the current user's,
-otherwise the systemd service. The commands daemon, demo, sim, id, admit, mirror, version and
-completion do not need a running daemon.`,
+otherwise the systemd service. The commands daemon, join, demo, sim, id, admit, mirror, version
+and completion do not need a running daemon.`,
 		Example: `  tapestry demo
-  tapestry daemon --seed /ip4/192.0.2.7/udp/4160/quic-v1/p2p/12D3KooW…
+  tapestry daemon --private
+  tapestry invite
   tapestry publish photos
   tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg`,
 		SilenceUsage:  true,
@@ -83,10 +84,11 @@ completion do not need a running daemon.`,
 	flags.String("state", "", "state directory (default: tapestry in $XDG_DATA_HOME or ~/.local/share)")
 	flags.String("socket", "", "path of the control socket (default: control.sock in the state directory, otherwise the system service's socket)")
 	root.AddCommand(
-		c.daemon(), c.publish(), c.unpublish(), c.locate(), c.get(), c.route(), c.multicast(), c.nodes(), c.ask(), c.explain(), c.objects(),
+		c.daemon(), c.invite(), c.join(), c.publish(), c.unpublish(), c.locate(), c.get(), c.route(), c.multicast(), c.nodes(), c.ask(), c.explain(), c.objects(),
 		c.drain(), c.reload(), c.status(), c.doctor(), c.peers(), c.id(), c.admit(), c.mirror(), c.version(), c.demo(),
 	)
 	root.AddCommand(c.fullBuildCommands()...)
+	cmdline.SuggestCommands(root)
 	for _, sub := range root.Commands() {
 		c.wrapTree(sub)
 		rejectEmpty(sub)
@@ -197,8 +199,15 @@ func (c *cli) client(cmd *cobra.Command, timeout time.Duration) (*control.Client
 	if c.timeout != 0 {
 		timeout = c.timeout
 	}
-	defaultState := filepath.Join(config.DataHome(os.Environ(), config.HomeDir()), "tapestry")
-	return control.NewClient(selectSocket(cfg, defaultState, serviceState), timeout), nil
+	return control.NewClient(selectSocket(cfg, defaultState(), serviceState), timeout), nil
+}
+
+// defaultState returns the state directory that applies without a setting, or "" if there is none.
+func defaultState() string {
+	if dir := config.DataHome(os.Environ(), config.HomeDir()); dir != "" {
+		return filepath.Join(dir, "tapestry")
+	}
+	return ""
 }
 
 // appFlag adds the --app flag to cmd.

@@ -2,32 +2,42 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
+	"unicode"
 
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/logtap"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/token"
 )
 
 func (c *cli) daemon() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "daemon",
-		Short: "Run an overlay node",
-		Long: `Run a node and join the overlay through the bootstrap peers given with --seed, retrying until
-one responds. Without seeds, the daemon rejoins through the neighbors saved by its last run, or
-starts a new overlay if there are none.
+		Use:        "daemon",
+		Short:      "Run an overlay node",
+		SuggestFor: []string{"start", "up", "init", "serve", "run"},
+		Long: `Run a node. With --private it creates a private overlay, which other daemons join with the
+token from "tapestry invite". Without a secret the overlay is open to anyone who can reach it.
+
+The daemon joins through the token or the bootstrap peers given with --seed, retrying until one
+responds. Without either, it rejoins through the neighbors saved by its last run, or starts a
+new overlay if there are none.
 
 After joining, the daemon prints its IDs and addresses and republishes the objects that it
 published before the restart.
@@ -38,68 +48,36 @@ configuration.
 
 Flags override environment variables, which override the YAML config file. For example,
 --max-links, TAPESTRY_MAX_LINKS and max_links are the same setting.`,
-		Example: `  # Start a new overlay
-  tapestry daemon
+		Example: `  # Start a private overlay, and join it on another host
+  tapestry daemon --private
+  tapestry daemon --join TOKEN
 
-  # Join an existing overlay
-  tapestry daemon --seed /ip4/192.0.2.7/udp/4160/quic-v1/p2p/12D3KooW…`,
+  # Start an open overlay, and join it
+  tapestry daemon
+  tapestry daemon --seed 192.0.2.7`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := c.loadConfig(cmd)
-			if err != nil {
-				return err
-			}
-			if err := cfg.CheckSeedFile(); err != nil {
-				return cmdline.Usage(err)
-			}
-			return c.serve(cmd, cfg)
-		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runDaemon(cmd) },
 	}
-	flags := cmd.Flags()
-	flags.String("network", "", "name of the overlay (default: default)")
-	flags.StringArray("listen", nil, "multiaddr to listen on; repeatable (default: port 4160 on all interfaces, QUIC and TCP; TCP only with --swarm-key-file)")
-	flags.StringArray("announce", nil, "address to advertise to other nodes, as HOST:PORT or a multiaddr, for example behind port forwarding; repeatable (default: the host's addresses)")
-	flags.StringArray("seed", nil, "bootstrap peer: a multiaddr with a peer ID, a /dnsaddr, or the http://HOST:PORT of a daemon that runs with --http; repeatable (default: none)")
-	flags.String("seed-file", "", "file with one bootstrap peer per line; reread whenever the daemon has to rejoin")
-	flags.String("allow-file", "", "file with the peer IDs of all nodes of a private overlay, one per line; reread by tapestry reload (default: any node may join)")
-	flags.StringArray("operator", nil, "ID of a trusted operator; the daemon accepts only nodes with a certificate from one (see tapestry admit); repeatable (default: no certificates required)")
-	flags.String("certificate-file", "", "file with this node's certificate, required by daemons that run with --operator; reread by tapestry reload (default: none)")
-	flags.String("revoked-file", "", "file of revoked certificates, one serial number or peer ID per line; reread by tapestry reload (default: none)")
-	flags.String("swarm-key-file", "", "file with the pre-shared key of a private network, in IPFS format; TCP only (default: none)")
-	flags.String("mode", "", "server (routes for other nodes), client (for unreachable or short-lived daemons) or auto (client while unreachable) (default: auto)")
-	flags.String("zone", "", "location of this node, for example eu/frankfurt/rack7")
-	flags.StringArray("attribute", nil, "NAME=VALUE attribute to advertise, shown by tapestry nodes; repeatable (default: only version, zone and mode)")
-	flags.Int("max-links", 0, "maximum number of links to other nodes (default: 160)")
-	flags.Int("max-pointers", 0, "maximum number of pointers (object location records) stored for other nodes (default: 500000)")
-	flags.Int("max-server-pointers", 0, "maximum number of pointers stored for any one node (default: 100000)")
-	flags.Int("max-pointer-bytes", 0, "maximum total size of the pointers stored for other nodes, in bytes (default: 256 MiB)")
-	flags.String("http", "", "host:port for the HTTP API: Delegated Routing V1 and objects (default: disabled)")
-	flags.String("http-token-file", "", "file with the bearer token that HTTP clients need to publish (default: publishing over HTTP is disabled)")
-	flags.Int("http-guests", 0, "maximum number of objects published for delegated providers such as Kubo, which sign their requests but are not nodes (default: 0)")
-	flags.Float64("http-rate", 0, "maximum requests per second per HTTP client; 0 means unlimited (default: 100)")
-	flags.Int("http-connections", 0, "maximum total number of HTTP connections (default: 1024)")
-	flags.Int("http-client-connections", 0, "maximum connections per HTTP client; use 0 (unlimited) behind a proxy (default: 256)")
-	flags.Int("http-requests", 0, "maximum number of concurrent HTTP requests (default: 512)")
-	flags.String("health", "", "host:port for /livez, /readyz and /metrics (default: disabled)")
-	flags.String("ipfs", "", "IPFS node (Kubo) whose content to publish: the URL of its RPC API, such as http://127.0.0.1:5001, or the path of its repository (default: none)")
-	flags.String("ipfs-publish", "", "IPFS content to publish: all, pinned or roots, as in Kubo's Provide.Strategy (default: all)")
-	flags.String("ipfs-auth-file", "", "file with the secret for the IPFS node's RPC API, as in Kubo's API.Authorizations (default: none)")
-	flags.String("mirror", "", "host:port at which to serve container images and models to local clients, from the cache, nearby nodes or the origin (default: disabled)")
-	flags.Int("mirror-max-bytes", 0, "maximum size of the mirror's cache, in bytes (default: 20 GiB)")
-	flags.StringArray("mirror-origin", nil, "registry or hub that the mirror may contact, such as docker.io or *.example.org; repeatable (default: all)")
-	flags.StringArray("mirror-share", nil, "additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable (default: none)")
-	flags.String("mirror-hub", "", "URL of the model hub (default: https://huggingface.co)")
-	flags.String("admin", "", "loopback host:port for metrics, health checks and profiles (default: disabled)")
-	flags.Duration("join-timeout", 0, "exit if the daemon has not joined within this time (default: retry forever)")
-	flags.Duration("leave-delay", 0, "time to keep serving HTTP after SIGTERM while /readyz returns 503 (default: 5s; 0 if --http is unset or on loopback)")
-	flags.Duration("leave-timeout", 0, "timeout for leaving the overlay gracefully (default: 10s)")
-	flags.String("log-level", "", "log level: debug, info, warn or error (default: info)")
+	daemonFlags(cmd.Flags())
 	return cmd
+}
+
+func (c *cli) runDaemon(cmd *cobra.Command) error {
+	cfg, err := c.loadConfig(cmd)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(cfg.CheckToken(), cfg.CheckSeedFile()); err != nil {
+		return cmdline.Usage(err)
+	}
+	return c.serve(cmd, cfg)
 }
 
 // serve runs a daemon until it receives a stop signal or the command's context is canceled.
 func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
-	log := c.logger(cfg)
+	tap := &logtap.Tap{Ignore: routineLogs}
+	defer tap.FollowLibraries()()
+	log := slog.New(tap.Wrap(c.logger(cfg).Handler()))
 	signal.Ignore(syscall.SIGPIPE) // keep running if the reader of stdout exits
 	slog.SetLogLoggerLevel(slog.LevelWarn)
 	slog.SetDefault(log) // also capture the logs of libraries
@@ -109,8 +87,9 @@ func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
 	notify := func(state string) { c.notify(log, state) }
 	d, err := daemon.Start(cfg, daemon.Options{
 		Version: buildVersion(), Log: log, Show: c.printMessage,
-		Settings: func() (config.Config, error) { return c.loadConfig(cmd) },
-		Trying:   func(why error) { notify(statusText("not joined yet, retrying: " + why.Error())) },
+		Settings:  func() (config.Config, error) { return c.loadConfig(cmd) },
+		Trying:    func(why error) { notify(statusText("not joined yet, retrying: " + why.Error())) },
+		RecentLog: func() []control.LogEntry { return logEntries(tap.Recent()) },
 	})
 	if err != nil {
 		return err
@@ -130,11 +109,11 @@ func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
 	case err != nil:
 		return joinError{err}
 	}
-	if err := c.printReady(d, cfg); err != nil {
+	if err := c.printReady(cmd, d, cfg); err != nil {
 		log.Warn("cannot write to standard output", "error", err)
 	}
 	notify(systemd.SdNotifyReady)
-	notify(statusText("member of the overlay " + cfg.Network))
+	notify(statusText("member of the overlay " + d.Network()))
 	<-ctx.Done()
 	notify(systemd.SdNotifyStopping)
 	notify(extendTimeout(cfg.Delay() + cfg.LeaveTimeout))
@@ -142,6 +121,20 @@ func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
 		log.Warn("leave", "error", err)
 	}
 	return nil
+}
+
+// routineLogs are the beginnings of warnings that the status need not repeat. It reports a failed
+// join itself, and doctor checks the buffers.
+var routineLogs = []string{"join", "configuration reloaded", "UDP buffers are too small"}
+
+func logEntries(recent []logtap.Entry) (all []control.LogEntry) {
+	for _, e := range recent {
+		if e.Error != "" {
+			e.Message += ": " + e.Error
+		}
+		all = append(all, control.LogEntry{Text: token.Redact(e.Message), AgeS: time.Since(e.Last).Seconds(), Count: e.Count})
+	}
+	return all
 }
 
 const (
@@ -226,7 +219,12 @@ func untilSignal(ctx context.Context, log *slog.Logger) (context.Context, func()
 }
 
 func (c *cli) logger(cfg config.Config) *slog.Logger {
-	options := &slog.HandlerOptions{Level: cfg.Level()}
+	options := &slog.HandlerOptions{Level: cfg.Level(), ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == "error" { // It may quote a token that is in the wrong place.
+			a.Value = slog.StringValue(token.Redact(a.Value.String()))
+		}
+		return a
+	}}
 	if c.JSON {
 		return slog.New(slog.NewJSONHandler(c.Err, options))
 	}
@@ -234,18 +232,19 @@ func (c *cli) logger(cfg config.Config) *slog.Logger {
 }
 
 // printReady prints the daemon's IDs and addresses once it has joined.
-func (c *cli) printReady(d *daemon.Daemon, cfg config.Config) error {
+func (c *cli) printReady(cmd *cobra.Command, d *daemon.Daemon, cfg config.Config) error {
 	about := struct {
-		Event  string      `json:"event"`
-		ID     tapestry.ID `json:"id"`
-		Peer   string      `json:"peer"`
-		Addrs  []string    `json:"addrs"`
-		Socket string      `json:"socket"`
-		HTTP   string      `json:"http,omitempty"`
-		Health string      `json:"health,omitempty"`
-		Admin  string      `json:"admin,omitempty"`
-		Mirror string      `json:"mirror,omitempty"`
-	}{"ready", d.ID(), d.Peer().String(), d.Addrs(), cfg.ControlSocket(), d.HTTP(), d.Health(), d.Admin(), d.Mirror()}
+		Event  string         `json:"event"`
+		ID     tapestry.ID    `json:"id"`
+		Peer   string         `json:"peer"`
+		Addrs  []string       `json:"addrs"`
+		Socket string         `json:"socket"`
+		HTTP   string         `json:"http,omitempty"`
+		Health string         `json:"health,omitempty"`
+		Admin  string         `json:"admin,omitempty"`
+		Mirror string         `json:"mirror,omitempty"`
+		Access control.Access `json:"access"`
+	}{"ready", d.ID(), d.Peer().String(), d.Addrs(), cfg.ControlSocket(), d.HTTP(), d.Health(), d.Admin(), d.Mirror(), d.Access()}
 	return c.Print(about, func(w io.Writer) {
 		termui.Row(w, "node", about.ID)
 		termui.Row(w, "peer", about.Peer)
@@ -262,8 +261,32 @@ func (c *cli) printReady(d *daemon.Daemon, cfg config.Config) error {
 		if about.Mirror != "" {
 			termui.Row(w, "mirror", about.Mirror)
 		}
+		if text := about.Access.Text(); text != "" {
+			termui.Row(w, "access", text)
+		}
+		switch {
+		case slices.Contains(about.Access.By, "secret") || about.Access.SecretOptional:
+			termui.Row(w, "invite", "tapestry invite"+stateFlag(cmd))
+		case len(about.Access.By) == 0:
+			termui.Row(w, "join", d.JoinCommand())
+		}
 		termui.Row(w, "ready")
 	})
+}
+
+// stateFlag repeats the --state flag of cmd for another command, or returns "" if it was not given.
+func stateFlag(cmd *cobra.Command) string {
+	f := cmd.Flag("state")
+	if !f.Changed {
+		return ""
+	}
+	dir := f.Value.String()
+	if strings.ContainsFunc(dir, func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("/._-", r)
+	}) {
+		dir = "'" + strings.ReplaceAll(dir, "'", `'\''`) + "'"
+	}
+	return " --state " + dir
 }
 
 // printMessage prints a message received from another node.

@@ -12,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/token"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
@@ -49,6 +50,8 @@ func exitCode(err error) code {
 		return exitOK
 	case cmdline.IsUsage(err), errors.Is(err, tapestry.ErrOption):
 		return exitUsage
+	case errors.Is(err, tapestry.ErrNotAdmitted): // also if other seeds have timed out
+		return exitError
 	}
 	switch control.CodeOf(err) {
 	case control.NotFound:
@@ -76,14 +79,14 @@ func (c *cli) hint(err error) string {
 			"file system; copy the file to a world-readable directory such as /srv, or give the daemon access to its directory (docs/operations.md)"
 	case cmdline.IsUsage(err):
 		return "see " + c.commandPath + " --help"
+	case errors.Is(err, tapestry.ErrNotAdmitted):
+		return "run tapestry invite at a member of the overlay, and use the command that it prints"
 	case errors.As(err, &join) && errors.Is(err, context.DeadlineExceeded):
 		return "check that the seeds are running and reachable, or increase --join-timeout"
 	case errors.Is(err, daemon.ErrLocked):
 		return "stop the other daemon, or use a different --state directory"
 	case errors.Is(err, formats.ErrNewer), errors.Is(err, journal.ErrNewer):
 		return "run the newer tapestry, or use a different --state directory"
-	case errors.Is(err, daemon.ErrNoKey):
-		return "start a daemon with: tapestry daemon"
 	case errors.Is(err, context.Canceled):
 		return ""
 	}
@@ -126,11 +129,11 @@ func (c *cli) printError(err error) {
 			name = "usage"
 		}
 		termui.WriteJSON(c.Err, map[string]any{"error": map[string]any{
-			"code": name, "message": err.Error(), "hint": c.hint(err),
+			"code": name, "message": token.Redact(err.Error()), "hint": c.hint(err),
 		}})
 		return
 	}
-	fmt.Fprintf(c.Err, "tapestry: %s\n", termui.Escape(strings.TrimPrefix(err.Error(), "tapestry: ")))
+	fmt.Fprintf(c.Err, "tapestry: %s\n", termui.Escape(token.Redact(strings.TrimPrefix(err.Error(), "tapestry: "))))
 	if h := c.hint(err); h != "" {
 		fmt.Fprintf(c.Err, "hint: %s\n", h)
 	}

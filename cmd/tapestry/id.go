@@ -1,12 +1,15 @@
 package main
 
 import (
+	"errors"
 	"io"
 
+	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
@@ -16,14 +19,15 @@ func (c *cli) id() *cobra.Command {
 		Use:   "id",
 		Short: "Print this node's IDs",
 		Long: `Print the node ID and the libp2p peer ID. They are derived from the key in the state
-directory, so the daemon does not need to be running.`,
+directory, so the daemon does not need to be running. If there is no key yet, the command
+creates it. The output can be appended to an allow file.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := c.loadConfig(cmd)
 			if err != nil {
 				return err
 			}
-			key, err := daemon.ReadKey(cfg.State)
+			key, err := c.keyOf(cfg)
 			if err != nil {
 				return err
 			}
@@ -41,4 +45,18 @@ directory, so the daemon does not need to be running.`,
 			})
 		},
 	}
+}
+
+// keyOf returns the key in the state directory. Without one, it returns the key of the system
+// service if other commands would talk to that, and otherwise a new one.
+func (c *cli) keyOf(cfg config.Config) (crypto.PrivKey, error) {
+	if cfg.State != "" {
+		if key, err := daemon.ReadKey(cfg.State); !errors.Is(err, daemon.ErrNoKey) {
+			return key, err
+		}
+	}
+	if selectSocket(cfg, defaultState(), serviceState) != cfg.ControlSocket() {
+		return daemon.ReadKey(serviceState)
+	}
+	return daemon.CreateKey(cfg.State)
 }

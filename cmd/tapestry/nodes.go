@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -21,8 +22,8 @@ func (c *cli) nodes() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "nodes",
 		Short: "List all nodes of the overlay and their attributes",
-		Long: `Query all nodes and print their attributes: version, zone, mode, and any that were set with
-"tapestry daemon --attribute NAME=VALUE". Nodes in client mode are not listed.
+		Long: `Query all nodes and print their addresses and attributes: host name, version, zone, mode, and
+any that were set with "tapestry daemon --attribute NAME=VALUE".
 
 The exit code is 4 if part of the overlay did not respond in time.`,
 		Args: cobra.NoArgs,
@@ -46,11 +47,14 @@ func nodesTable(w io.Writer, nodes []tapestry.NodeInfo) {
 		}
 	}
 	slices.Sort(names)
+	if i := slices.Index(names, "host"); i >= 0 { // beside the address
+		names = append(slices.Delete(names, i, i+1), "host")
+	}
 	columns := []any{"NODE"}
 	for _, name := range names {
 		columns = append(columns, name)
 	}
-	termui.Row(w, columns...)
+	termui.Row(w, append(columns, "ADDRESS")...)
 	for _, n := range nodes {
 		columns = []any{n.ID}
 		for _, name := range names {
@@ -60,7 +64,7 @@ func nodesTable(w io.Writer, nodes []tapestry.NodeInfo) {
 			}
 			columns = append(columns, value)
 		}
-		termui.Row(w, columns...)
+		termui.Row(w, append(columns, cmp.Or(n.Address, "-"))...)
 	}
 }
 

@@ -184,7 +184,10 @@ func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 		variables = append(variables, config.Prefix+strings.ToUpper(key))
 	}
 	for _, variable := range variables {
-		p.cmd.Env = append(p.cmd.Env, variable+"="+ts.Getenv(variable))
+		p.cmd.Env = slices.DeleteFunc(p.cmd.Env, func(e string) bool { return strings.HasPrefix(e, variable+"=") })
+		if value := ts.Getenv(variable); value != "" {
+			p.cmd.Env = append(p.cmd.Env, variable+"="+value)
+		}
 	}
 	out, err := p.cmd.StdoutPipe()
 	ts.Check(err)

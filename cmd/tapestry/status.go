@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,14 +40,18 @@ func (c *cli) peers() *cobra.Command {
 		Short: "List the daemon's neighbors",
 		Long: `List the nodes that the daemon has links to, with the round-trip time, the level in the
 neighbor map, and each side's use of the link: leaf (ring neighbor), sole (the only known node
-for a slot of the neighbor map), spare or none.`,
+for a slot of the neighbor map), spare or none.
+
+PATH is direct, punched (direct, through the NATs of both hosts) or relayed. Nodes that are not
+neighbors are listed too while a punched or relayed connection to them is open.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			a, err := c.requestStatus(cmd, control.StatusRequest{})
 			if err != nil {
 				return err
 			}
-			return c.Print(a.Node.Neighbors, func(w io.Writer) { peersTable(w, a.Node.Neighbors) })
+			peers := peersOf(a.Node)
+			return c.Print(peers, func(w io.Writer) { peersTable(w, peers) })
 		},
 	}
 }
@@ -73,6 +79,9 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	if n.Ready && len(n.Troubles) == 0 {
 		state += ", ready"
 	}
+	if n.Isolated {
+		state += ", isolated"
+	}
 	if n.Draining {
 		state += ", draining"
 	}
@@ -82,19 +91,34 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	for _, trouble := range n.Troubles {
 		termui.Row(w, "trouble", strings.ReplaceAll(trouble, "\n", "; "))
 	}
+	for _, warning := range slices.Concat(n.Warnings, a.Access.Warnings) {
+		termui.Row(w, "warning", strings.ReplaceAll(warning, "\n", "; "))
+	}
+	for _, e := range a.Logged {
+		termui.Row(w, "logged", e)
+	}
+	if text := a.Access.Text(); text != "" {
+		termui.Row(w, "access", text)
+	}
 	if !n.AdmittedUntil.IsZero() {
 		termui.Row(w, "admitted", admittedText(n.AdmittedUntil))
 	}
 	termui.Row(w, "uptime", time.Duration(a.UptimeS*float64(time.Second)).Round(time.Second))
 	termui.Row(w, "links", fmt.Sprintf("%d of %d (most %d)", n.Links, n.MaxLinks, n.MostLinks))
 	if n.State == tapestry.ModeClient.String() {
-		termui.Row(w, "routers", termui.Count(len(n.Routers), "node"))
+		termui.Row(w, "routers", fmt.Sprintf("%s, %s", termui.Count(len(n.Routers), "node"), termui.Count(len(n.Relays), "relay")))
 	} else {
 		termui.Row(w, "leaf set", termui.Count(len(n.LeafSet), "node"))
 		termui.Row(w, "neighbor map", termui.Count(n.Levels, "level"))
 	}
 	if n.Clients > 0 {
 		termui.Row(w, "clients", termui.Count(n.Clients, "node"))
+	}
+	if text := reachabilityTexts[n.Reachability]; text != "" {
+		termui.Row(w, "reachable", text)
+	}
+	if text := control.PathsText(n.Connections); text != "" {
+		termui.Row(w, "paths", text)
 	}
 	termui.Row(w, "pointers", pointersText(n))
 	termui.Row(w, "published", publishedText(n))
@@ -110,6 +134,8 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	}
 	termui.Row(w, "address", termui.Lines(a.Addrs))
 }
+
+var reachabilityTexts = map[string]string{"public": "yes, from the Internet", "private": "no: behind a NAT or firewall"}
 
 // admittedText formats the expiry time of the node's certificate, with a warning if it is near.
 func admittedText(until time.Time) string {
@@ -148,8 +174,30 @@ func resumeText(r tapestry.Resume) string {
 	return text
 }
 
-func peersTable(w io.Writer, neighbors []tapestry.Neighbor) {
-	termui.Row(w, "NODE", "RTT", "MINE", "THEIRS", "LEVEL", "STATE")
+// peerRow is a neighbor, or a node to which NAT traversal has opened a connection.
+type peerRow struct {
+	tapestry.Neighbor
+	Path    string `json:"path"` // empty without a connection
+	Address string `json:"address"`
+}
+
+func peersOf(s tapestry.Status) []peerRow {
+	rows := []peerRow{}
+	for _, nb := range s.Neighbors {
+		rows = append(rows, peerRow{Neighbor: nb})
+	}
+	for _, c := range s.Connections {
+		if i := slices.IndexFunc(rows, func(r peerRow) bool { return r.ID == c.ID }); i >= 0 {
+			rows[i].Path, rows[i].Address = c.Path, c.Address
+		} else if c.Path != "direct" {
+			rows = append(rows, peerRow{tapestry.Neighbor{ID: c.ID, Mine: "none", Theirs: "none", Level: -1}, c.Path, c.Address})
+		}
+	}
+	return rows
+}
+
+func peersTable(w io.Writer, neighbors []peerRow) {
+	termui.Row(w, "NODE", "RTT", "MINE", "THEIRS", "LEVEL", "STATE", "PATH")
 	for _, nb := range neighbors {
 		level, state, rtt := fmt.Sprint(nb.Level), "ok", "-"
 		if nb.Level < 0 {
@@ -161,7 +209,7 @@ func peersTable(w io.Writer, neighbors []tapestry.Neighbor) {
 		if nb.RTTMs > 0 {
 			rtt = termui.Millis(nb.RTTMs)
 		}
-		termui.Row(w, nb.ID, rtt, nb.Mine, nb.Theirs, level, state)
+		termui.Row(w, nb.ID, rtt, nb.Mine, nb.Theirs, level, state, cmp.Or(nb.Path, "-"))
 	}
 }
 

@@ -12,19 +12,14 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/multiformats/go-multiaddr"
-
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/kubo"
 	"github.com/tapestry-dolr/tapestry/delegated"
-	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
@@ -40,17 +35,31 @@ type Config struct {
 	// FormerNetwork is the value that earlier versions, which parsed YAML numbers and booleans, read
 	// for Network from the same config file. It is empty if the value is the same.
 	FormerNetwork string `koanf:"-"`
-	// Listen lists the multiaddrs to listen on. With SwarmKeyFile they must all be TCP.
+	// EmptyRestrictions names the settings that would restrict access, but that a source sets to an
+	// empty value, such as "TAPESTRY_ALLOW_FILE".
+	EmptyRestrictions []string `koanf:"-"`
+	// Listen lists the multiaddrs to listen on; Load expands the forms :PORT and IP:PORT. With
+	// SwarmKeyFile they must all be TCP.
 	Listen []string `koanf:"listen"`
 	// Announce lists the addresses to advertise to other nodes, as multiaddrs or HOST:PORT. If empty,
 	// the host's own addresses are advertised.
 	Announce []string `koanf:"announce"`
-	// Seed lists bootstrap peers: multiaddrs with a peer ID, /dnsaddr addresses, or URLs of nodes that
-	// serve HTTP. Without Seed and SeedFile, the daemon rejoins through its saved neighbors or starts
-	// a new overlay.
+	// Seed lists bootstrap peers, in the forms of tapestry.ParseSeeds. Without Seed and SeedFile, the
+	// daemon rejoins through its saved neighbors or starts a new overlay.
 	Seed []string `koanf:"seed"`
-	// SeedFile is the path of a file with one bootstrap multiaddr per line.
+	// SeedFile is the path of a file with one bootstrap peer per line.
 	SeedFile string `koanf:"seed_file"`
+	// Private creates a private overlay with a new secret, unless the state directory has one.
+	Private bool `koanf:"private"`
+	// Join is a token from tapestry invite. It contains the overlay's secret.
+	Join string `koanf:"join"`
+	// JoinFile is the path of a file that contains such a token.
+	JoinFile string `koanf:"join_file"`
+	// SecretFile is the path of a file with the overlay's secret, or with two during a rotation.
+	SecretFile string `koanf:"secret_file"`
+	// SecretOptional makes the daemon prove its secret but accept all nodes, while an open overlay
+	// becomes private.
+	SecretOptional bool `koanf:"secret_optional"`
 	// AllowFile is the path of a file that lists the peer IDs of a private overlay, one per line. If
 	// empty, any node may join.
 	AllowFile string `koanf:"allow_file"`
@@ -67,6 +76,12 @@ type Config struct {
 	SwarmKeyFile string `koanf:"swarm_key_file"`
 	// Mode is auto, server or client.
 	Mode string `koanf:"mode"`
+	// RelayMaxBytes and RelayMaxTime limit each connection that the daemon relays to a client. 0 means
+	// unlimited, and a negative value selects the default.
+	RelayMaxBytes int           `koanf:"relay_max_bytes"`
+	RelayMaxTime  time.Duration `koanf:"relay_max_time"`
+	// PortMapping lets the daemon ask the local router to forward its ports if it cannot be dialed.
+	PortMapping bool `koanf:"port_mapping"`
 	// Zone is the node's location, from the largest area to the smallest, such as eu/frankfurt.
 	Zone string `koanf:"zone"`
 	// Attribute lists the attributes that the node advertises, each as NAME=VALUE.
@@ -131,25 +146,24 @@ type Config struct {
 	LogLevel string `koanf:"log_level"`
 }
 
-// defaultListen returns port 4160 on all IPv4 and IPv6 interfaces.
-func (c Config) defaultListen() []string {
-	tcp := []string{"/ip4/0.0.0.0/tcp/4160", "/ip6/::/tcp/4160"}
-	if c.SwarmKeyFile != "" { // libp2p does not support private networks over QUIC
-		return tcp
-	}
-	return []string{"/ip4/0.0.0.0/udp/4160/quic-v1", tcp[0], "/ip6/::/udp/4160/quic-v1", tcp[1]}
-}
-
 // defaults returns the default settings, except for listen, which depends on other settings (see
 // defaultListen).
 func defaults(dataHome string) map[string]any {
 	return map[string]any{
-		"state":                   filepath.Join(dataHome, "tapestry"),
+		"state":                   defaultState(dataHome),
 		"socket":                  "",
 		"network":                 "default",
 		"announce":                []string{},
 		"seed":                    []string{},
 		"seed_file":               "",
+		"private":                 false,
+		"join":                    "",
+		"join_file":               "",
+		"secret_file":             "",
+		"secret_optional":         false,
+		"relay_max_bytes":         -1,
+		"relay_max_time":          "-1s",
+		"port_mapping":            true,
 		"allow_file":              "",
 		"operator":                []string{},
 		"certificate_file":        "",
@@ -186,15 +200,6 @@ func defaults(dataHome string) map[string]any {
 	}
 }
 
-// DataHome returns the base directory for user data: XDG_DATA_HOME from environ, or .local/share in
-// home.
-func DataHome(environ []string, home string) string {
-	if dir := lookup(environ, "XDG_DATA_HOME"); dir != "" {
-		return dir
-	}
-	return filepath.Join(home, ".local", "share")
-}
-
 // Level returns LogLevel as a slog.Level.
 func (c Config) Level() slog.Level {
 	var l slog.Level
@@ -202,50 +207,6 @@ func (c Config) Level() slog.Level {
 		return slog.LevelInfo
 	}
 	return l
-}
-
-// Sources returns the configured sources of bootstrap peers.
-func (c Config) Sources() ([]tapestry.SeedSource, error) {
-	all, err := c.seeds()
-	if c.SeedFile != "" {
-		all = append(all, tapestry.SeedFile{Path: c.SeedFile})
-	}
-	return all, err
-}
-
-func (c Config) seeds() (all []tapestry.SeedSource, err error) {
-	var addrs []multiaddr.Multiaddr
-	for _, text := range c.Seed {
-		if strings.Contains(text, "://") {
-			services := delegated.Seeds{URL: text}
-			if err := services.Check(); err != nil {
-				return nil, fmt.Errorf("seed: %w", err)
-			}
-			all = append(all, services)
-			continue
-		}
-		a, err := bootstrap.Parse(text)
-		if err != nil {
-			return nil, fmt.Errorf("seed: %q: %w", text, err)
-		}
-		addrs = append(addrs, a)
-	}
-	if len(addrs) > 0 {
-		all = append(all, tapestry.SeedAddrs{Addrs: addrs})
-	}
-	return all, nil
-}
-
-// CheckSeedFile validates the seed file, if one is configured. Load does not do this, because only
-// the daemon needs the file: for other commands it may not exist yet or be on another host.
-func (c Config) CheckSeedFile() error {
-	if c.SeedFile == "" {
-		return nil
-	}
-	if _, err := bootstrap.ReadFile(c.SeedFile); err != nil {
-		return fmt.Errorf("seed_file: %w", err)
-	}
-	return nil
 }
 
 // ControlSocket returns the path of the control socket.
@@ -260,16 +221,8 @@ func (c Config) ControlSocket() string {
 // setting.
 func (c Config) validate() error {
 	var errs []error
-	if c.State == "" {
-		errs = append(errs, errors.New("state: want a directory"))
-	}
 	if len(c.Listen) == 0 {
 		errs = append(errs, errors.New("listen: want at least one address"))
-	}
-	for _, text := range c.Listen {
-		if _, err := multiaddr.NewMultiaddr(text); err != nil {
-			errs = append(errs, fmt.Errorf("listen: %q: %w", text, err))
-		}
 	}
 	if i := slices.IndexFunc(c.Listen, func(a string) bool { return strings.Contains(a, "/udp/") }); i >= 0 && c.SwarmKeyFile != "" {
 		errs = append(errs, fmt.Errorf("listen: %s: a network with a swarm key works over TCP only: omit listen, or list only /tcp/ addresses", c.Listen[i]))
@@ -286,13 +239,16 @@ func (c Config) validate() error {
 	errs = append(errs, err)
 	_, err = c.Announced()
 	errs = append(errs, err)
-	errs = append(errs, c.validateAdmission(), c.validateEdge(), c.validateIPFS())
+	errs = append(errs, c.validateSecret(), c.validateAdmission(), c.validateEdge(), c.validateIPFS())
 	// Durations below a millisecond almost certainly lack a unit and were read as nanoseconds.
 	if c.JoinTimeout != 0 && c.JoinTimeout < time.Millisecond {
 		errs = append(errs, fmt.Errorf("join_timeout: %v: want a duration such as 30s, or 0 to retry forever", c.JoinTimeout))
 	}
 	if c.LeaveDelay > 0 && c.LeaveDelay < time.Millisecond {
 		errs = append(errs, fmt.Errorf("leave_delay: %v: want a duration such as 5s, or 0 to leave immediately", c.LeaveDelay))
+	}
+	if c.RelayMaxTime > 0 && c.RelayMaxTime < time.Second {
+		errs = append(errs, fmt.Errorf("relay_max_time: %v: want a duration such as 30m, or 0 for no limit", c.RelayMaxTime))
 	}
 	if c.LeaveTimeout < time.Millisecond {
 		errs = append(errs, fmt.Errorf("leave_timeout: %v: want a duration such as 10s", c.LeaveTimeout))
@@ -302,31 +258,6 @@ func (c Config) validate() error {
 		errs = append(errs, fmt.Errorf("log_level: %q: want debug, info, warn or error", c.LogLevel))
 	}
 	return errors.Join(errs...)
-}
-
-// Operators parses Operator into peer IDs.
-func (c Config) Operators() (all []peer.ID, err error) {
-	for _, text := range c.Operator {
-		id, err := peer.Decode(text)
-		if err != nil {
-			return nil, fmt.Errorf("operator: %q: want an ID printed by tapestry admit --new-key: %w", text, err)
-		}
-		all = append(all, id)
-	}
-	return all, nil
-}
-
-// validateAdmission checks the settings for certificate-based admission.
-func (c Config) validateAdmission() error {
-	switch _, err := c.Operators(); {
-	case err != nil:
-		return err
-	case len(c.Operator) > 0 && c.CertificateFile == "":
-		return errors.New("certificate_file: missing: required with operator (see tapestry admit)")
-	case len(c.Operator) == 0 && c.RevokedFile != "":
-		return errors.New("operator: missing: required with revoked_file")
-	}
-	return nil
 }
 
 // validateEdge checks the settings of the HTTP listeners.
@@ -400,13 +331,4 @@ func (c Config) Delay() time.Duration {
 func isLoopback(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()
-}
-
-// HomeDir returns the user's home directory, or "." if there is none.
-func HomeDir() string {
-	home, err := os.UserHomeDir()
-	if err != nil {
-		return "."
-	}
-	return home
 }

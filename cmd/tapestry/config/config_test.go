@@ -181,7 +181,7 @@ func TestInvalidValueErrorNamesSetting(t *testing.T) {
 		"listen: []":                 "listen",
 		"network: [":                 config.FileName,
 		"listen: [here]":             "listen",
-		"seed: [/ip4/1.2.3.4/tcp/1]": "seed",
+		"seed: [/ip4/1.2.3.4/udp/1]": "seed",
 		"max_links: 120.9":           `max_links: "120.9" is not an integer`,
 		"max_links: 0x50":            "max_links",
 		"http_rate: 0,5":             "http_rate",
@@ -235,11 +235,36 @@ func TestDefaultsCoverEverySetting(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := reflect.ValueOf(c)
-	mayBeEmpty := []string{"Mirror", "MirrorOrigin", "MirrorShare", "Operator", "CertificateFile", "RevokedFile", "IPFS", "IPFSAuthFile", "Socket", "JoinTimeout", "Health", "Seed", "SeedFile", "Zone", "HTTP", "HTTPTokenFile", "HTTPGuests", "Admin", "AllowFile", "SwarmKeyFile", "FormerNetwork"}
+	mayBeEmpty := []string{
+		"Mirror", "MirrorOrigin", "MirrorShare", "Operator", "CertificateFile", "RevokedFile", "IPFS", "IPFSAuthFile", "Socket", "JoinTimeout", "Health", "Seed", "SeedFile", "Zone", "HTTP", "HTTPTokenFile", "HTTPGuests", "Admin", "AllowFile", "SwarmKeyFile", "FormerNetwork",
+		"EmptyRestrictions", "Private", "Join", "JoinFile", "SecretFile", "SecretOptional",
+	}
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name
 		if v.Field(i).IsZero() && !slices.Contains(mayBeEmpty, name) {
 			t.Errorf("%s has no default", name)
 		}
+	}
+}
+
+func TestShortFormsInFile(t *testing.T) {
+	c, err := config.Load(sources(t, "listen: :4161\nseed:\n  - [::1]:4162 # local\n  - node1\nmirror_max_bytes: 2GiB\nprivate: yes\n"))
+	if err != nil || len(c.Listen) != 4 || c.Listen[1] != "/ip4/0.0.0.0/tcp/4161" || !slices.Equal(c.Seed, []string{"[::1]:4162", "node1"}) ||
+		c.MirrorMaxBytes != 2<<30 || !c.Private {
+		t.Errorf("%+v, %v", c, err)
+	}
+}
+
+func TestEmptyRestrictionsAreReported(t *testing.T) {
+	src := sources(t, "allow_file:\noperator: []\nsecret_file: ''\nzone:\n")
+	src.Environ = append(src.Environ, "TAPESTRY_JOIN=", "TAPESTRY_ZONE=")
+	if c, err := config.Load(src); err != nil || len(c.EmptyRestrictions) != 4 || c.EmptyRestrictions[3] != "TAPESTRY_JOIN" {
+		t.Errorf("%q, %v", c.EmptyRestrictions, err)
+	}
+}
+
+func TestNoDefaultStateWithoutHome(t *testing.T) {
+	if c, err := config.Load(config.Sources{}); err != nil || c.State != "" {
+		t.Errorf("state %q, %v", c.State, err)
 	}
 }

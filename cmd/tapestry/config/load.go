@@ -41,10 +41,10 @@ func Load(src Sources) (Config, error) {
 		return Config{}, err
 	}
 	file, named := src.file(k.String("state"))
-	former := ""
+	former, emptyInFile := "", []string(nil)
 	for _, layer := range []func() (map[string]any, string, error){
 		func() (set map[string]any, where string, err error) {
-			set, former, err = fromFile(file, named)
+			set, former, emptyInFile, err = fromFile(file, named)
 			return set, "config file " + file, err
 		},
 		src.fromEnvironment,
@@ -53,6 +53,9 @@ func Load(src Sources) (Config, error) {
 		set, where, err := layer()
 		if err == nil {
 			set, err = src.typed(set)
+		}
+		if set["state"] == "" {
+			err = errors.New("state: want a directory")
 		}
 		if err == nil {
 			err = k.Load(confmap.Provider(set, ""), nil)
@@ -69,8 +72,13 @@ func Load(src Sources) (Config, error) {
 		return Config{}, err
 	}
 	if !k.Exists("listen") {
-		c.Listen = c.defaultListen()
+		c.Listen = []string{defaultListen}
 	}
+	var err error
+	if c.Listen, err = c.expandListen(c.Listen); err != nil {
+		return c, err
+	}
+	c.EmptyRestrictions = append(emptyInFile, src.emptyVariables()...)
 	if strings.Trim(c.Zone, "/") == "" { // a template such as "$REGION/$RACK" whose parts are all empty
 		c.Zone = ""
 	}
@@ -124,7 +132,11 @@ func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 	case t == reflect.TypeFor[time.Duration]():
 		return input.Duration(text)
 	case t.Kind() == reflect.Int:
-		digits, err := input.Integer(text)
+		parse := input.Integer
+		if strings.HasSuffix(key, "_bytes") {
+			parse = input.Size
+		}
+		digits, err := parse(text)
 		if err != nil {
 			return nil, err
 		}
@@ -132,19 +144,11 @@ func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 	case t.Kind() == reflect.Float64:
 		return input.Float(text)
 	case t.Kind() == reflect.Bool:
-		return strconv.ParseBool(text)
-	case key == "state", key == "socket", strings.HasSuffix(key, "_file"):
+		return input.Bool(text)
+	case isPathKey(key):
 		return src.path(text), nil
 	}
 	return text, nil
-}
-
-// path expands a leading ~ to the user's home directory, like a shell.
-func (src Sources) path(text string) string {
-	if rest, ok := strings.CutPrefix(text, "~"); ok && (rest == "" || rest[0] == '/') {
-		return src.Home + rest
-	}
-	return text
 }
 
 // Keys lists the names of all settings.
@@ -173,6 +177,9 @@ func (src Sources) file(state string) (path string, named bool) {
 	if s, ok := src.Flags["state"].(string); ok {
 		state = s
 	}
+	if state == "" {
+		return "", false
+	}
 	return filepath.Join(src.path(state), FileName), false
 }
 
@@ -181,29 +188,52 @@ func (src Sources) variable(key string) string {
 	return input.Unquote(lookup(src.Environ, Prefix+strings.ToUpper(key)))
 }
 
-// fromFile reads the config file. former is the network name as earlier versions parsed it.
-func fromFile(path string, named bool) (set map[string]any, former string, err error) {
+// fromFile reads the config file. former is the network name as earlier versions parsed it. empty
+// names the restrictions without a value.
+func fromFile(path string, named bool) (set map[string]any, former string, empty []string, err error) {
 	f, err := os.Open(path)
 	if os.IsNotExist(err) && !named {
-		return nil, "", nil
+		return nil, "", nil, nil
 	}
 	if err != nil {
-		return nil, "", err
+		return nil, "", nil, err
 	}
 	defer f.Close()
-	entries, err := ReadYAML(path, f)
+	entries, err := readEntries(path, f)
 	set = map[string]any{}
 	for _, e := range entries {
+		if isRestriction(e.Key) && isBlank(strings.Join(e.Values, "")) {
+			empty = append(empty, fmt.Sprintf("%s in %s:%d", e.Key, path, e.Line))
+		}
+		for i, v := range e.Values {
+			if isPathKey(e.Key) || e.Key == "mirror_share" || e.Key == "ipfs" {
+				e.Values[i] = besideFile(path, v)
+			}
+		}
 		if e.List {
 			set[e.Key] = e.Values
-		} else {
+		} else if len(e.Values) > 0 {
 			set[e.Key] = e.Values[0]
 		}
 		if e.Key == "network" {
 			former = e.Former
 		}
 	}
-	return set, former, err
+	return set, former, empty, err
+}
+
+func isBlank(value string) bool { return input.Clean(value) == "" }
+
+// emptyVariables names the environment variables of restrictions that are set, but empty.
+func (src Sources) emptyVariables() (empty []string) {
+	for _, key := range restrictions {
+		name := Prefix + strings.ToUpper(key)
+		isSet := slices.ContainsFunc(src.Environ, func(e string) bool { return strings.HasPrefix(e, name+"=") })
+		if isSet && isBlank(lookup(src.Environ, name)) {
+			empty = append(empty, name)
+		}
+	}
+	return empty
 }
 
 // fromEnvironment reads the TAPESTRY_* variables. It strips quotes from the values, because

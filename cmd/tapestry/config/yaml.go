@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -25,12 +26,21 @@ type Entry struct {
 // ReadYAML reads a flat YAML mapping, omitting keys without a value. file is the name to use in
 // errors.
 func ReadYAML(file string, r io.Reader) ([]Entry, error) {
+	all, err := readEntries(file, r)
+	return slices.DeleteFunc(all, func(e Entry) bool { return !e.List && len(e.Values) == 0 }), err
+}
+
+// bracketedAddress matches a value such as [::1]:4160, which YAML would take for a broken list.
+var bracketedAddress = regexp.MustCompile(`(?m)^( *(?:-|[\w-]+:) +)(\[[0-9A-Fa-f:.]+\]:\d+)( *(?:#.*)?)$`)
+
+// readEntries is like ReadYAML, but keeps the keys without a value.
+func readEntries(file string, r io.Reader) ([]Entry, error) {
 	b, err := io.ReadAll(input.NewReader(r))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	text := strings.ReplaceAll(input.StripFences(input.StripInvisible(string(b))), "\u00A0", " ")
-	top, err := onlyDocument(text)
+	top, err := onlyDocument(bracketedAddress.ReplaceAllString(text, `$1"$2"$3`))
 	if err != nil {
 		return nil, withFileAndLine(file, err)
 	}
@@ -51,9 +61,7 @@ func ReadYAML(file string, r io.Reader) ([]Entry, error) {
 			return nil, fmt.Errorf("%s:%d: duplicate key %s, first set in line %d", file, e.Line, e.Key, before)
 		}
 		seen[e.Key] = e.Line
-		if e.List || len(e.Values) > 0 {
-			all = append(all, e)
-		}
+		all = append(all, e)
 	}
 	return all, nil
 }

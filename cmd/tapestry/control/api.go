@@ -9,7 +9,12 @@ package control
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 )
@@ -228,6 +233,51 @@ type StatusReply struct {
 	Objects []Object        `json:"objects"`
 	Node    tapestry.Status `json:"node"`
 	IPFS    *IPFSNode       `json:"ipfs,omitempty"`
+	Access  Access          `json:"access"`
+	// Logged lists the distinct warnings and errors of the last hour, oldest first.
+	Logged []LogEntry `json:"logged"`
+}
+
+// Access describes who may join the daemon's overlay.
+type Access struct {
+	// By lists what other nodes need: "secret", "allow file", "certificate" or "swarm key". If it is
+	// empty, the overlay is open.
+	By      []string `json:"by"`
+	Exposed bool     `json:"exposed"` // the daemon listens beyond loopback
+	// SecretOptional means that the daemon has a secret, but does not require it yet.
+	SecretOptional bool `json:"secret_optional,omitempty"`
+	// Warnings lists the settings that restrict less than they seem to.
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// Text describes the access for the user, including how to restrict it. It is empty for an open
+// overlay on loopback.
+func (a Access) Text() string {
+	switch {
+	case len(a.By) > 0:
+		return "private (" + strings.Join(a.By, ", ") + ")"
+	case a.SecretOptional:
+		return "open: the secret is optional; once all nodes have it, restart them without --secret-optional"
+	case a.Exposed:
+		return "open: anyone who can reach this port can join, and fetch what is published; for a private overlay, start with --private"
+	}
+	return ""
+}
+
+// LogEntry is a warning or an error from the daemon's log.
+type LogEntry struct {
+	Text  string  `json:"text"`
+	AgeS  float64 `json:"age_s"` // time since it was last logged
+	Count int     `json:"count"`
+}
+
+// String formats the entry with its age.
+func (e LogEntry) String() string {
+	when := fmt.Sprintf("%v ago", time.Duration(e.AgeS)*time.Second)
+	if e.Count > 1 {
+		when = fmt.Sprintf("%d times, last %s", e.Count, when)
+	}
+	return fmt.Sprintf("%s (%s)", strings.ReplaceAll(e.Text, "\n", "; "), when)
 }
 
 // IPFSNode is the status of the IPFS node whose content the daemon publishes.
@@ -245,4 +295,17 @@ type Fetched struct {
 	RTTMs    float64       `json:"rtt_ms"`
 	Attempts int           `json:"attempts"`
 	Streamed bool          `json:"streamed"`
+}
+
+// PathsText counts connections by their path, as in "2 direct, 1 relayed".
+func PathsText(conns []tapestry.Connection) string {
+	counts := map[string]int{}
+	for _, c := range conns {
+		counts[c.Path]++
+	}
+	var texts []string
+	for _, path := range slices.Sorted(maps.Keys(counts)) {
+		texts = append(texts, fmt.Sprintf("%d %s", counts[path], path))
+	}
+	return strings.Join(texts, ", ")
 }

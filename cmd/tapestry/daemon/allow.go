@@ -1,21 +1,32 @@
 package daemon
 
 import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/pnet"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// allowList holds the peer IDs of the members of a private overlay.
+// allowList holds the node IDs of the members of a private overlay.
 type allowList struct {
-	peers atomic.Pointer[map[peer.ID]bool]
+	peers atomic.Pointer[map[tapestry.ID]bool]
 }
 
 // has reports whether p is allowed.
-func (a *allowList) has(p peer.ID) bool { return (*a.peers.Load())[p] }
+func (a *allowList) has(p peer.ID) bool { return (*a.peers.Load())[tapestry.NodeIDFromPeer(p)] }
 
 // Reload rereads the allow file and disconnects the peers that were removed from it.
 func (d *Daemon) Reload() error {
@@ -30,8 +41,8 @@ func (d *Daemon) Reload() error {
 	if before == nil { // first load, at startup
 		return nil
 	}
-	for p := range *before { // unordered: the peers are independent
-		if !peers[p] {
+	for _, p := range d.host.Network().Peers() {
+		if id := tapestry.NodeIDFromPeer(p); (*before)[id] && !peers[id] {
 			_ = d.host.Network().ClosePeer(p) // the connection may be closed already
 		}
 	}
@@ -39,7 +50,7 @@ func (d *Daemon) Reload() error {
 }
 
 // readAllowFile reads an allow file, which must list at least one peer.
-func (d *Daemon) readAllowFile(path string) (peers map[peer.ID]bool, err error) {
+func (d *Daemon) readAllowFile(path string) (peers map[tapestry.ID]bool, err error) {
 	if peers, err = readPeers(path); err == nil && len(peers) == 0 {
 		err = d.emptyAllowFileError(path)
 	}
@@ -47,6 +58,88 @@ func (d *Daemon) readAllowFile(path string) (peers map[peer.ID]bool, err error) 
 		return nil, fmt.Errorf("allow_file: %w", err)
 	}
 	return peers, nil
+}
+
+// readPeers reads a list of nodes. A line has a peer ID, a node ID, a multiaddr that ends in a peer
+// ID, or a line of the output of tapestry id or tapestry nodes, as text or JSON. Blank lines and #
+// comments are skipped.
+func readPeers(path string) (map[tapestry.ID]bool, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	text, err := io.ReadAll(input.NewReader(f))
+	if err != nil {
+		return nil, err
+	}
+	peers := map[tapestry.ID]bool{}
+	for line, err := range input.Lines(path, bytes.NewReader(takeJSON(text, peers))) {
+		if err != nil {
+			return nil, err
+		}
+		words := strings.Fields(line.Text)
+		switch {
+		case len(words) == 0 || words[0] == "NODE": // the header of tapestry nodes
+			continue
+		case len(words) == 2 && (words[0] == "node" || words[0] == "peer"):
+			words = words[1:]
+		}
+		id, err := parseNode(words[0])
+		if err == nil && slices.ContainsFunc(words[1:min(len(words), 2)], isNode) {
+			err = errors.New("want one per line")
+		}
+		if err != nil {
+			return nil, line.Wrap(fmt.Errorf("%q is not a peer ID or node ID: %w", line.Text, err))
+		}
+		peers[id] = true
+	}
+	return peers, nil
+}
+
+// takeJSON adds the nodes in the JSON values of text to peers, and returns text with those values
+// blanked. The output of tapestry nodes --json may be too long for a line.
+func takeJSON(text []byte, peers map[tapestry.ID]bool) (rest []byte) {
+	type node struct {
+		ID *tapestry.ID `json:"id"`
+	}
+	for len(text) > 0 {
+		var raw json.RawMessage
+		var nodes []node
+		d := json.NewDecoder(bytes.NewReader(text))
+		if (text[0] == '{' || text[0] == '[') && d.Decode(&raw) == nil {
+			if raw[0] == '{' {
+				raw = slices.Concat([]byte("["), raw, []byte("]"))
+			}
+			if json.Unmarshal(raw, &nodes) == nil && !slices.Contains(nodes, node{}) {
+				for _, n := range nodes {
+					peers[*n.ID] = true
+				}
+				rest = append(rest, bytes.Repeat([]byte("\n"), bytes.Count(raw, []byte("\n")))...)
+				text = text[d.InputOffset():]
+				continue
+			}
+		}
+		line, after, _ := bytes.Cut(text, []byte("\n"))
+		rest, text = append(append(rest, line...), '\n'), after
+	}
+	return rest
+}
+
+func parseNode(text string) (tapestry.ID, error) {
+	if raw, err := hex.DecodeString(text); err == nil && len(raw) == len(tapestry.ID{}) {
+		return tapestry.ID(raw), nil
+	}
+	if _, id, ok := strings.Cut(text, "/p2p/"); ok {
+		text = id
+	}
+	p, err := peer.Decode(text)
+	return tapestry.NodeIDFromPeer(p), err
+}
+
+func isNode(text string) bool {
+	_, err := parseNode(text)
+	return err == nil && len(text) >= 40
 }
 
 // emptyAllowFileError returns the error for an allow file without peers. It includes the daemon's

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,12 +20,11 @@ import (
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/multiformats/go-multiaddr"
-	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/ldbstore"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -61,6 +61,9 @@ type Daemon struct {
 	ipfs        ipfsFollower
 	mirror      *mirror.Mirror // nil if the mirror is disabled
 	allow       allowList
+	private     privateOverlay // guarded by reloadMu after Start
+	access      control.Access
+	recentLog   func() []control.LogEntry
 	credentials atomic.Pointer[credentials]
 	secrets     atomic.Pointer[secrets]
 	// loadConfig reloads the configuration for Reread. If it is nil, the configuration is fixed.
@@ -81,15 +84,21 @@ type Options struct {
 	Show func(m tapestry.Message)
 	// Trying is called with the error after each failed join attempt. It may be nil.
 	Trying func(why error)
+	// RecentLog returns the latest warnings and errors of the process, for the status. It may be nil.
+	RecentLog func() []control.LogEntry
 }
 
 // Start creates a daemon: it locks the state directory, starts a libp2p host and a node, and opens
 // the control socket and the HTTP listeners. The caller then calls Join, and eventually Close. If
 // Start returns an error, nothing is left running.
 func Start(cfg config.Config, opts Options) (*Daemon, error) {
-	d := &Daemon{cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying, filesSem: make(chan struct{}, 1)}
+	d := &Daemon{
+		cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying,
+		recentLog: opts.RecentLog, filesSem: make(chan struct{}, 1),
+	}
 	for _, step := range []func() error{
-		d.openState, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkBuffers, d.openHost, d.openTraces, func() error { return d.openNode(opts.Show) }, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
+		d.openState, d.openPrivateOverlay, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkAccess, d.checkBuffers, d.openHost,
+		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
 	} {
 		if err := step(); err != nil {
 			return nil, errors.Join(err, d.Close())
@@ -99,6 +108,9 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 }
 
 func (d *Daemon) openState() (err error) {
+	if d.cfg.State == "" {
+		return fmt.Errorf("%w: %w", tapestry.ErrOption, config.ErrNoState)
+	}
 	d.unlock, err = openState(d.cfg.State)
 	return err
 }
@@ -152,8 +164,7 @@ func (d *Daemon) openHost() error {
 		return err
 	}
 	d.host, err = libp2p.New(privateNetwork(d.secrets.Load().swarm), announced, secured, libp2p.PrometheusRegisterer(d.edge.metrics()),
-		libp2p.Identity(key), libp2p.ListenAddrStrings(d.cfg.Listen...), tapestry.HostOptions(d.cfg.MaxLinks),
-		libp2p.EnableNATService()) // let other nodes test their reachability with AutoNAT
+		libp2p.Identity(key), libp2p.ListenAddrStrings(d.cfg.Listen...), tapestry.HostOptions(d.cfg.MaxLinks))
 	if errors.Is(err, tapestry.ErrOption) {
 		return fmt.Errorf("max_links: %w", err)
 	}
@@ -182,7 +193,11 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	if err != nil {
 		return err
 	}
-	options = append(append(options, admission...), d.delegationOptions()...)
+	private, err := d.privateOptions()
+	if err != nil {
+		return err
+	}
+	options = slices.Concat(options, admission, private, d.delegationOptions(), d.natOptions())
 	sources, err := d.cfg.Sources()
 	if err != nil {
 		return err
@@ -207,23 +222,37 @@ func (d *Daemon) setAttributes() error {
 		name, value, _ := strings.Cut(a, "=")
 		err = errors.Join(err, d.node.SetAttribute(name, value))
 	}
+	if name, _ := os.Hostname(); !slices.ContainsFunc(d.cfg.Attribute, func(a string) bool { return strings.HasPrefix(a, "host=") }) {
+		_ = d.node.SetAttribute("host", name) // The user's attributes may have taken all places.
+	}
 	return err
 }
 
-// Join joins the overlay. It retries until ctx is done or JoinTimeout, if set, has passed.
+// Join joins the overlay. It retries until ctx is done or JoinTimeout, if set, has passed. It fails
+// at once if the overlay rejects a new token.
 func (d *Daemon) Join(ctx context.Context) error {
 	if d.cfg.JoinTimeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, d.cfg.JoinTimeout)
 		defer cancel()
 	}
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	newToken := d.private.Unconfirmed // Only this goroutine changes the field.
 	err := retryJoin(ctx, func(ctx context.Context) error {
 		err := d.node.Join(ctx)
+		if newToken && errors.Is(err, tapestry.ErrNotAdmitted) && !errors.Is(err, context.DeadlineExceeded) {
+			giveUp()
+			return err
+		}
 		if err != nil {
 			d.joinFailed(err)
 		}
 		return err
 	})
+	if err == nil {
+		err = d.confirmToken()
+	}
 	if err != nil {
 		return err
 	}
@@ -308,21 +337,13 @@ func (d *Daemon) ID() tapestry.ID { return d.node.ID() }
 // Peer returns the host's peer ID.
 func (d *Daemon) Peer() peer.ID { return d.host.ID() }
 
-// Addrs returns the addresses that other nodes can use as seeds. Loopback addresses come last.
-func (d *Daemon) Addrs() []string {
-	var all []string
-	addrs := slices.Clone(d.host.Addrs())
-	slices.SortStableFunc(addrs, func(a, b multiaddr.Multiaddr) int {
-		switch here := manet.IsIPLoopback(a); {
-		case here == manet.IsIPLoopback(b):
-			return 0
-		case here:
-			return 1
-		}
-		return -1
-	})
-	for _, a := range addrs {
-		all = append(all, a.String()+"/p2p/"+d.host.ID().String())
+// Addrs returns the addresses that other nodes can use as seeds, the best first.
+func (d *Daemon) Addrs() (all []string) {
+	for _, a := range d.node.Status().Addrs {
+		all = append(all, a+"/p2p/"+d.host.ID().String())
 	}
 	return all
 }
+
+// Network returns the name of the overlay, which may come from a token.
+func (d *Daemon) Network() string { return d.cfg.Network }

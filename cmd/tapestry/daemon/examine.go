@@ -68,15 +68,21 @@ func usesUDP(cfg config.Config) bool {
 
 // quicOnlySeeds returns the UDP addresses of the configured seeds that have no TCP address.
 func quicOnlySeeds(cfg config.Config) (all []multiaddr.Multiaddr) {
-	var named []multiaddr.Multiaddr
+	var seeds []bootstrap.Seed
 	for _, text := range cfg.Seed {
-		if a, err := bootstrap.Parse(text); err == nil { // skip URLs, which resolve to all addresses of a node
-			named = append(named, a)
+		if s, err := bootstrap.Parse(text); err == nil {
+			seeds = append(seeds, s)
 		}
 	}
 	if cfg.SeedFile != "" {
 		listed, _ := bootstrap.ReadFile(cfg.SeedFile) // the join reports invalid lines
-		named = append(named, listed...)
+		seeds = append(seeds, listed...)
+	}
+	var named []multiaddr.Multiaddr
+	for _, s := range seeds {
+		if s.Peer != nil { // The other forms usually cover TCP too.
+			named = append(named, s.Peer)
+		}
 	}
 	tcp := map[peer.ID]bool{}
 	for _, a := range named {

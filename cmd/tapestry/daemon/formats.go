@@ -1,9 +1,11 @@
 package daemon
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 
@@ -18,6 +20,19 @@ const formatsFile = "formats.json"
 // versioned separately, by package tapestry.
 var stateFormats = formats.Parts{"the key": 1, "the datastore": 1, "the published files": 1}
 
+// formatsOf returns the formats for a state directory whose current stamp is written. A directory
+// that has ever had a secret has format 2 of the key. Older releases then refuse it, instead of
+// ignoring the secret and serving everybody.
+func formatsOf(dir string, written []byte) formats.Parts {
+	_, noSecret := os.Stat(filepath.Join(dir, secretFile))
+	if noSecret != nil && !bytes.Contains(written, []byte(`"the secret"`)) {
+		return stateFormats
+	}
+	private := maps.Clone(stateFormats)
+	private["the key"], private["the secret"] = 2, 1
+	return private
+}
+
 // checkState rejects a state directory written in a newer format. It returns the new contents of
 // formatsFile, or nil if the file is up to date.
 func checkState(dir string) ([]byte, error) {
@@ -25,7 +40,7 @@ func checkState(dir string) ([]byte, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
-	next, err := formats.Update(written, stateFormats, formats.Program())
+	next, err := formats.Update(written, formatsOf(dir, written), formats.Program())
 	if err != nil {
 		return nil, fmt.Errorf("state directory %s (%s): %w", dir, formatsFile, err)
 	}

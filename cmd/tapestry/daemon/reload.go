@@ -10,9 +10,9 @@ import (
 )
 
 // Reread reloads the configuration and the files that it refers to. Changes to the contents of the
-// allow file, certificate, revocation list, HTTP token and IPFS secret take effect immediately.
-// later lists the changed settings that need a restart. On error the daemon keeps its previous
-// configuration.
+// secret file, allow file, certificate, revocation list, HTTP token and IPFS secret take effect
+// immediately. later lists the changed settings that need a restart. On error the daemon keeps its
+// previous configuration.
 func (d *Daemon) Reread() (later []string, err error) {
 	d.reloadMu.Lock()
 	defer d.reloadMu.Unlock()
@@ -25,7 +25,14 @@ func (d *Daemon) Reread() (later []string, err error) {
 	if next.FormerNetwork != "" && next.FormerNetwork == d.cfg.Network { // repeat the substitution that keepNetwork makes at startup
 		next.Network = d.cfg.Network
 	}
+	if name, err := d.private.network(next); err == nil {
+		next.Network = name
+	}
 	read, err := readSecrets(next)
+	var shared []string
+	if err == nil {
+		shared, err = d.rereadSecrets(next)
+	}
 	if err == nil && next.AllowFile != "" && next.AllowFile != d.cfg.AllowFile { // only validate: a new path takes effect at the next start
 		_, err = d.readAllowFile(next.AllowFile)
 	}
@@ -41,6 +48,9 @@ func (d *Daemon) Reread() (later []string, err error) {
 	}
 	if err == nil {
 		err = d.applyCredentials(next, admits)
+	}
+	if err == nil && shared != nil {
+		d.private.secrets, err = shared, d.node.SetSecrets(shared...)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the daemon keeps its previous configuration: %w", err)

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/pnet"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/kubo"
@@ -66,32 +65,6 @@ func (d *Daemon) applySecrets(next config.Config, read secrets) (later []string)
 		later = append(later, "swarm_key_file")
 	}
 	return later
-}
-
-// readPeers reads a file with one peer ID, or one multiaddr that ends in a peer ID, per line. Blank
-// lines and # comments are skipped.
-func readPeers(path string) (map[peer.ID]bool, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	peers := map[peer.ID]bool{}
-	for line, err := range input.Lines(path, f) {
-		if err != nil {
-			return nil, err
-		}
-		text := line.Text
-		if _, id, ok := strings.Cut(text, "/p2p/"); ok {
-			text = id
-		}
-		p, err := peer.Decode(text)
-		if err != nil {
-			return nil, line.Wrap(fmt.Errorf("%q is not a peer ID: %w", line.Text, err))
-		}
-		peers[p] = true
-	}
-	return peers, nil
 }
 
 // readToken reads a file that holds a single line apart from comments.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gofrs/flock"
 	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
 )
 
@@ -91,7 +92,32 @@ func openKey(dir string) (crypto.PrivKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return key, writeAtomic(filepath.Join(dir, keyFile), b)
+	// tapestry id may be creating a key too, so the first one to appear counts.
+	path := filepath.Join(dir, keyFile)
+	fresh := path + "." + rand.Text()
+	if err := writeAtomic(fresh, b); err != nil {
+		return nil, err
+	}
+	defer os.Remove(fresh)
+	if err := os.Link(fresh, path); errors.Is(err, fs.ErrExist) {
+		return ReadKey(dir)
+	}
+	// Writing it again syncs the directory, and covers file systems without hard links.
+	return key, writeAtomic(path, b)
+}
+
+// CreateKey is like ReadKey, but creates the state directory and the key if they are missing.
+func CreateKey(dir string) (crypto.PrivKey, error) {
+	if dir == "" {
+		return nil, config.ErrNoState
+	}
+	if _, err := checkState(dir); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("state directory: %w", err)
+	}
+	return openKey(dir)
 }
 
 // writeAtomic writes a file atomically and durably.

@@ -5,6 +5,7 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -31,6 +32,7 @@ type State string
 const (
 	OK      State = "ok"
 	Wrong   State = "wrong"
+	Warning State = "warning" // worth knowing, but possibly intended or over; not a fault
 	Unknown State = "unknown" // the check's input was unavailable
 )
 
@@ -50,11 +52,17 @@ func Judge(r Readings) (all []Finding) {
 		return append(append(all, buffers(r.Machine)), routes(r.Machine)...)
 	}
 	all = append(all, state(d.Status)...)
+	all = append(all, access(d.Status.Access)...)
 	all = append(all, clock(d.Members), buffers(r.Machine))
 	all = append(all, routes(r.Machine)...)
 	all = append(all, ports(*d)...)
+	all = append(all, paths(d.Status.Node)...)
 	all = append(all, files(d.Process, d.Status.Node), memory(d.Process))
-	return append(all, versions(*d)...)
+	all = append(all, versions(*d)...)
+	for _, e := range d.Status.Logged {
+		all = append(all, Finding{Check: "log", State: Warning, Text: e.String()})
+	}
+	return all
 }
 
 // Faults counts the findings whose state is Wrong.
@@ -69,7 +77,9 @@ func Faults(all []Finding) (n int) {
 
 // remedies maps substrings of the problems in a daemon's status to their fixes.
 var remedies = []struct{ part, fix string }{
+	{"tapestry invite", "tapestry invite     # at a member; then run the command that it prints here"},
 	{"to join an overlay", "tapestry status     # the daemon joins as soon as a seed responds"},
+	{"isolated: ", "tapestry status     # check the network and the other nodes; the daemon reconnects by itself"},
 	{"the datastore takes no writes", "df -h               # free up space; the daemon then recovers"},
 	{"certificate", "tapestry reload     # with a new certificate (tapestry admit) in its file"},
 }
@@ -77,7 +87,7 @@ var remedies = []struct{ part, fix string }{
 // state reports the problems that the daemon lists in its own status.
 func state(s control.StatusReply) (all []Finding) {
 	const check = "daemon"
-	for _, trouble := range s.Node.Troubles {
+	for _, trouble := range slices.Concat(s.Node.Troubles, s.Node.Warnings) {
 		seeds, others := changedSeeds(trouble)
 		all = append(all, seeds...)
 		if len(seeds) > 0 && !others {
@@ -102,6 +112,23 @@ func state(s control.StatusReply) (all []Finding) {
 		return []Finding{{check, Wrong, "has not joined an overlay yet: " + s.Node.State, []string{"tapestry status --wait     # the checks below may show the cause"}}}
 	}
 	return []Finding{{Check: check, State: OK, Text: fmt.Sprintf("%s, %s", s.Node.State, count(s.Node.Links, "link"))}}
+}
+
+// access reports who may join. An open overlay is no fault, because it may be intended.
+func access(a control.Access) (all []Finding) {
+	const check = "access"
+	switch text := a.Text(); {
+	case len(a.By) > 0:
+		all = append(all, Finding{Check: check, State: OK, Text: text})
+	case a.SecretOptional:
+		all = append(all, Finding{Check: check, State: Warning, Text: text})
+	case text != "":
+		all = append(all, Finding{check, Warning, text, []string{"tapestry daemon --private     # to convert a running overlay, see docs/networking.md"}})
+	}
+	for _, text := range a.Warnings {
+		all = append(all, Finding{Check: check, State: Warning, Text: text})
+	}
+	return all
 }
 
 // count formats n with the singular or plural of noun.

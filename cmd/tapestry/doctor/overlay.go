@@ -15,8 +15,22 @@ const portsCheck = "ports"
 
 // ports checks whether other nodes can connect to this node.
 func ports(d Daemon) (all []Finding) {
-	if d.Mode == tapestry.ModeClient.String() {
+	node, client := d.Status.Node, tapestry.ModeClient.String()
+	switch {
+	case node.Mode == client && node.Reachability == "private":
+		return []Finding{{Check: portsCheck, State: OK, Text: "not needed: this node is behind a NAT or firewall, and is reached through its routers"}}
+	case d.Mode == client || node.Mode == client:
 		return []Finding{{Check: portsCheck, State: OK, Text: "not needed: a client is reached through its routers"}}
+	case node.Reachability == "private" && d.Mode == tapestry.ModeServer.String():
+		return []Finding{{
+			portsCheck, Wrong, "this node routes for others, but they cannot dial it: it is behind a NAT or firewall",
+			[]string{"--mode auto     # or have the ports forwarded to this host"},
+		}}
+	case node.Reachability == "private":
+		return []Finding{{
+			portsCheck, Warning, "this node is behind a NAT or firewall, and becomes a client when a public member has capacity for it",
+			[]string{"--max-links 640     # at a public member: it takes a quarter as many clients"},
+		}}
 	}
 	members, from := dialers(d.Members)
 	if len(members) == 0 {
@@ -37,6 +51,22 @@ func ports(d Daemon) (all []Finding) {
 		all = append(all, Finding{Check: portsCheck, State: OK, Text: strings.Join(open, " and ") + " can be reached " + from})
 	}
 	return all
+}
+
+// paths reports how this node is connected to others, and whether a client can be dialed.
+func paths(s tapestry.Status) []Finding {
+	const check = "paths"
+	text := control.PathsText(s.Connections)
+	switch {
+	case text == "":
+		return nil
+	case len(s.Routers) > 0 && len(s.Relays) == 0:
+		return []Finding{{Check: check, State: Warning, Text: text + "; no router serves as a relay, so nodes behind other NATs " +
+			"cannot fetch from this one: update tapestry at the routers"}}
+	case strings.Contains(text, "relayed"):
+		text += "; hole punching fails if a NAT changes ports, or if the hosts have no IP version in common"
+	}
+	return []Finding{{Check: check, State: OK, Text: text}}
 }
 
 // dialers returns the neighbors that completed a dial-back probe, and a phrase for their location.

@@ -33,8 +33,8 @@ func LenientCommand(cmd *cobra.Command) {
 	}
 }
 
-// LenientFlags makes integer flags decimal even with leading zeros, lets durations have days, and
-// lets booleans be yes, no, on or off. It is idempotent.
+// LenientFlags makes integer flags decimal even with leading zeros, lets sizes have units and
+// durations days, and lets booleans be yes, no, on or off. It is idempotent.
 func LenientFlags(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if _, done := f.Value.(lenientValue); done {
@@ -42,7 +42,11 @@ func LenientFlags(flags *pflag.FlagSet) {
 		}
 		switch f.Value.Type() {
 		case "int", "int64", "uint64":
-			f.Value = lenientValue{f.Value, input.Integer}
+			normalize := input.Integer
+			if strings.HasSuffix(f.Name, "-bytes") {
+				normalize = input.Size
+			}
+			f.Value = lenientValue{f.Value, normalize}
 		case "float64":
 			f.Value = lenientValue{f.Value, fraction}
 		case "duration":
@@ -66,13 +70,7 @@ func duration(text string) (string, error) {
 	return d.String(), err
 }
 
-// boolean translates YAML's yes, no, on and off to true and false.
 func boolean(text string) (string, error) {
-	switch strings.ToLower(text) {
-	case "yes", "on":
-		return "true", nil
-	case "no", "off":
-		return "false", nil
-	}
-	return text, nil
+	b, err := input.Bool(text)
+	return strconv.FormatBool(b), err
 }

@@ -1,0 +1,60 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/token"
+)
+
+// restrictions lists the settings that keep other nodes out.
+var restrictions = []string{"private", "join", "join_file", "secret_file", "allow_file", "operator", "swarm_key_file"}
+
+func isRestriction(key string) bool { return slices.Contains(restrictions, key) }
+
+// validateSecret checks the settings for an overlay with a shared secret.
+func (c Config) validateSecret() error {
+	switch joins := c.Join != "" || c.JoinFile != ""; {
+	case c.Join != "" && c.JoinFile != "":
+		return errors.New("join: cannot be combined with join_file")
+	case joins && c.SecretFile != "":
+		return errors.New("secret_file: cannot be combined with a token, which contains the secret")
+	}
+	return nil
+}
+
+// CheckToken validates Join, if it is set. Load does not do this, because only the daemon needs it.
+func (c Config) CheckToken() error {
+	if _, err := token.Parse(c.Join); err != nil && c.Join != "" {
+		return fmt.Errorf("join: %w", err)
+	}
+	return nil
+}
+
+// Operators parses Operator into peer IDs.
+func (c Config) Operators() (all []peer.ID, err error) {
+	for _, text := range c.Operator {
+		id, err := peer.Decode(text)
+		if err != nil {
+			return nil, fmt.Errorf("operator: %q: want an ID printed by tapestry admit --new-key: %w", text, err)
+		}
+		all = append(all, id)
+	}
+	return all, nil
+}
+
+// validateAdmission checks the settings for certificate-based admission.
+func (c Config) validateAdmission() error {
+	switch _, err := c.Operators(); {
+	case err != nil:
+		return err
+	case len(c.Operator) > 0 && c.CertificateFile == "":
+		return errors.New("certificate_file: missing: required with operator (see tapestry admit)")
+	case len(c.Operator) == 0 && c.RevokedFile != "":
+		return errors.New("operator: missing: required with revoked_file")
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package daemon
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+)
+
+// checkAccess determines who may join, and warns of settings that do not restrict access as their
+// author probably expects.
+func (d *Daemon) checkAccess() error {
+	hasSecret := d.private.secrets != nil
+	d.access = control.Access{By: []string{}, SecretOptional: hasSecret && d.cfg.SecretOptional}
+	for _, r := range []struct {
+		name string
+		on   bool
+	}{
+		{"secret", hasSecret && !d.cfg.SecretOptional}, {"allow file", d.cfg.AllowFile != ""},
+		{"certificate", len(d.cfg.Operator) > 0}, {"swarm key", d.cfg.SwarmKeyFile != ""},
+	} {
+		if r.on {
+			d.access.By = append(d.access.By, r.name)
+		}
+	}
+	d.access.Exposed = slices.ContainsFunc(d.cfg.Listen, func(text string) bool {
+		a, err := multiaddr.NewMultiaddr(text)
+		return err == nil && !manet.IsIPLoopback(a)
+	})
+	for _, w := range accessWarnings(d.cfg, d.access) {
+		d.log.Warn(w)
+		d.access.Warnings = append(d.access.Warnings, w)
+	}
+	return nil
+}
+
+// strayFiles are files that the daemon does not read, although their names suggest it.
+var strayFiles = []string{"config.yml", "swarm.key", "secret.txt", "allow", "allow.txt"}
+
+func accessWarnings(cfg config.Config, access control.Access) (all []string) {
+	if len(access.By) > 0 {
+		for name, addr := range map[string]string{"http": cfg.HTTP, "mirror": cfg.Mirror} {
+			if host, _, err := net.SplitHostPort(addr); err == nil && host != "localhost" && !net.ParseIP(host).IsLoopback() {
+				all = append(all, fmt.Sprintf("the overlay is private, but --%s %s serves anyone who can reach that port", name, addr))
+			}
+		}
+		slices.Sort(all)
+		return all
+	}
+	for _, setting := range cfg.EmptyRestrictions {
+		all = append(all, fmt.Sprintf("%s is empty, so it restricts nothing and the overlay is open: give it a value, or remove it", setting))
+	}
+	for _, name := range strayFiles {
+		path := filepath.Join(cfg.State, name)
+		if _, err := os.Stat(path); err == nil {
+			all = append(all, fmt.Sprintf("%s has no effect unless a setting names it, and the overlay is open", path))
+		}
+	}
+	return all
+}
+
+// Access describes who may join the daemon's overlay.
+func (d *Daemon) Access() control.Access { return d.access }
+
+// natOptions returns the node's options for relaying and port mapping.
+func (d *Daemon) natOptions() (options []tapestry.Option) {
+	if !d.cfg.PortMapping {
+		options = append(options, tapestry.WithoutPortMapping())
+	}
+	bytes, duration := int64(tapestry.DefaultRelayBytes), tapestry.DefaultRelayTime
+	if len(d.access.By) > 0 {
+		bytes, duration = 0, 0
+	}
+	if d.cfg.RelayMaxBytes >= 0 {
+		bytes = int64(d.cfg.RelayMaxBytes)
+	}
+	if d.cfg.RelayMaxTime >= 0 {
+		duration = d.cfg.RelayMaxTime
+	}
+	return append(options, tapestry.WithRelayLimits(bytes, duration))
+}

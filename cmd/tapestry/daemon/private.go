@@ -1,0 +1,293 @@
+package daemon
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/token"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/input"
+)
+
+// The files in the state directory of a private overlay's member.
+const (
+	secretFile  = "secret"       // the secret from --private or --join, in the format of --secret-file
+	overlayFile = "overlay.json" // an overlayState
+)
+
+// overlayState is what a daemon remembers of its private overlay, so that later starts need no
+// flag, and never fall back to an open overlay.
+type overlayState struct {
+	Network string   `json:"network,omitempty"`
+	Seeds   []string `json:"seeds,omitempty"`
+	// Token is the fingerprint of the last token. The same token is ignored at later starts, because
+	// the secret may have been rotated since.
+	Token string `json:"token,omitempty"`
+	// Unconfirmed means that no join with the token has succeeded yet.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
+}
+
+// privateOverlay is the daemon's membership of an overlay with a shared secret.
+type privateOverlay struct {
+	overlayState
+	secrets []string // nil if the overlay has none
+	path    string   // the file that has the secrets
+}
+
+// openPrivateOverlay determines the overlay's secret, name and seeds from the settings and the
+// state directory.
+func (d *Daemon) openPrivateOverlay() (err error) {
+	p := &d.private
+	p.path = filepath.Join(d.cfg.State, secretFile)
+	known, err := d.readOverlayState()
+	if err != nil {
+		return err
+	}
+	t, err := readJoinToken(d.cfg)
+	_, statErr := os.Stat(p.path)
+	hasSecret := !errors.Is(statErr, fs.ErrNotExist)
+	replaceable := p.Unconfirmed || !hasSecret && !known
+	switch {
+	case err != nil:
+		return err
+	case t != nil && (t.Fingerprint() != p.Token || !hasSecret):
+		err = d.useToken(*t, replaceable)
+	case d.cfg.SecretFile != "":
+		err = d.useSecretFile(known)
+	case d.cfg.Private && t == nil && replaceable:
+		err = d.createSecret()
+	case hasSecret:
+		if p.secrets, err = readSecretFile(p.path); err == nil {
+			err = stampState(d.cfg.State)
+		}
+	case known:
+		err = fmt.Errorf("state directory %s belongs to a private overlay, but has no secret: pass --secret-file or --join, "+
+			"or delete %s there to start anew", d.cfg.State, overlayFile)
+	case d.cfg.SecretOptional:
+		err = fmt.Errorf("%w: secret_optional: requires private, join or secret_file", tapestry.ErrOption)
+	}
+	if err == nil {
+		d.cfg.Network, err = p.network(d.cfg)
+	}
+	return err
+}
+
+// network returns the overlay's name, which the settings must not contradict.
+func (p *privateOverlay) network(cfg config.Config) (string, error) {
+	switch {
+	case p.Network == "" || p.Network == cfg.Network:
+		return cfg.Network, nil
+	case cfg.Network == tapestry.DefaultNetwork:
+		return p.Network, nil
+	}
+	return "", fmt.Errorf("%w: network: %q, but the private overlay is named %q: omit the setting, or use another state directory",
+		tapestry.ErrOption, cfg.Network, p.Network)
+}
+
+func (d *Daemon) readOverlayState() (found bool, err error) {
+	path := filepath.Join(d.cfg.State, overlayFile)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err == nil {
+		err = input.JSON(bytes.NewReader(b), &d.private.overlayState, false)
+	}
+	if err != nil {
+		return true, fmt.Errorf("%s: %w", path, err)
+	}
+	return true, nil
+}
+
+// useToken adopts a new token. A secret that has worked before is kept on disk until the token has
+// worked too, so that a wrong token loses nothing.
+func (d *Daemon) useToken(t token.Token, replace bool) error {
+	p := &d.private
+	p.overlayState, p.secrets = overlayState{t.Network, t.Seeds, t.Fingerprint(), true}, t.Secrets
+	_, err := p.network(d.cfg)
+	if err = errors.Join(err, records.CheckSecrets(t.Secrets)); err != nil || !replace {
+		return err
+	}
+	return d.savePrivateOverlay()
+}
+
+func (d *Daemon) useSecretFile(known bool) (err error) {
+	p := &d.private
+	if p.Unconfirmed {
+		p.overlayState, known = overlayState{}, false
+	}
+	p.path = d.cfg.SecretFile
+	if p.secrets, err = readSecretFile(p.path); err != nil {
+		return fmt.Errorf("secret_file: %w", err)
+	}
+	if known || d.cfg.SecretOptional {
+		return nil
+	}
+	return d.saveOverlayState()
+}
+
+func (d *Daemon) createSecret() error {
+	if (len(d.cfg.Seed) > 0 || d.cfg.SeedFile != "") && !d.cfg.SecretOptional {
+		return fmt.Errorf("%w: private: creates a new secret, which the seeds would not have: "+
+			"join their overlay with --join or --secret-file", tapestry.ErrOption)
+	}
+	d.private.overlayState, d.private.secrets = overlayState{Network: d.cfg.Network}, []string{tapestry.NewSecret()}
+	return d.savePrivateOverlay()
+}
+
+// savePrivateOverlay writes the secret and the overlay's state. A different secret that was there
+// is kept beside it.
+func (d *Daemon) savePrivateOverlay() error {
+	p := &d.private
+	text := []byte(strings.Join(p.secrets, "\n") + "\n")
+	if old, err := os.ReadFile(p.path); err == nil && !bytes.Equal(old, text) {
+		if err := writeAtomic(p.path+".old", old); err != nil {
+			return fmt.Errorf("state directory: %w", err)
+		}
+	}
+	if err := writeAtomic(p.path, text); err != nil {
+		return fmt.Errorf("state directory: %w", err)
+	}
+	if err := stampState(d.cfg.State); err != nil {
+		return err
+	}
+	return d.saveOverlayState()
+}
+
+func (d *Daemon) saveOverlayState() error {
+	b, err := json.MarshalIndent(d.private.overlayState, "", "  ")
+	if err == nil {
+		err = writeAtomic(filepath.Join(d.cfg.State, overlayFile), append(b, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("state directory: %w", err)
+	}
+	return nil
+}
+
+// confirmToken persists a new token after the daemon has joined with it.
+func (d *Daemon) confirmToken() error {
+	d.reloadMu.Lock()
+	defer d.reloadMu.Unlock()
+	if !d.private.Unconfirmed {
+		return nil
+	}
+	d.private.Unconfirmed = false
+	return d.savePrivateOverlay()
+}
+
+// privateOptions returns the node's options for the secret, and for the seeds of the token.
+func (d *Daemon) privateOptions() (options []tapestry.Option, err error) {
+	p := &d.private
+	switch {
+	case p.secrets == nil:
+		return nil, nil
+	case d.cfg.SecretOptional:
+		options = append(options, tapestry.WithOptionalSecret(p.secrets...))
+	default:
+		options = append(options, tapestry.WithSecret(p.secrets...))
+	}
+	// Another home may use the same private address. If the token's other addresses were down, the
+	// daemon would take itself for the only seed.
+	own := shortForms(d.host.Addrs())
+	seeds := slices.DeleteFunc(slices.Clone(p.Seeds), func(s string) bool { return slices.Contains(own, s) })
+	if len(seeds) == 0 {
+		if p.Unconfirmed {
+			d.log.Warn("the token names only this host's own addresses, so the daemon cannot join another node with it")
+		}
+		return options, nil
+	}
+	source, err := tapestry.ParseSeeds(seeds...)
+	return append(options, tapestry.WithSeeds(source)), err
+}
+
+// rereadSecrets returns the current contents of the secret file. The caller must hold reloadMu.
+func (d *Daemon) rereadSecrets(next config.Config) (secrets []string, err error) {
+	if next.SecretFile != "" && next.SecretFile != d.cfg.SecretFile { // Only validate: a new path takes effect at the next start.
+		_, err = readSecretFile(next.SecretFile)
+	}
+	secrets = d.private.secrets
+	if err == nil && secrets != nil && !d.private.Unconfirmed {
+		secrets, err = readSecretFile(d.private.path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("secret_file: %w", err)
+	}
+	return secrets, nil
+}
+
+// maxSecretFile is the size limit of a secret file or token file, in bytes.
+const maxSecretFile = 64 << 10
+
+func readSmallText(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(input.NewReader(f), maxSecretFile+1))
+	switch {
+	case err != nil:
+		return "", err
+	case len(b) > maxSecretFile:
+		return "", fmt.Errorf("%s is larger than %d KiB", path, maxSecretFile>>10)
+	}
+	return string(b), nil
+}
+
+const secretAdvice = "create one with: openssl rand -hex 32"
+
+// readSecretFile reads one or two secrets, each on a line of its own. Errors never quote the file.
+func readSecretFile(path string) (secrets []string, err error) {
+	text, err := readSmallText(path)
+	if err != nil {
+		return nil, err
+	}
+	if input.CheckText(text) != nil {
+		return nil, fmt.Errorf("%s is not a text file; %s", path, secretAdvice)
+	}
+	if _, err := token.Parse(text); err == nil {
+		return nil, fmt.Errorf("%s contains a token, not a secret: pass it to --join-file", path)
+	}
+	for line := range strings.Lines(text) {
+		if line = input.Unquote(line); line != "" && line[0] != '#' && !slices.Contains(secrets, line) {
+			secrets = append(secrets, line)
+		}
+	}
+	if len(secrets) == 0 {
+		return nil, fmt.Errorf("%s contains no secret; %s", path, secretAdvice)
+	}
+	if err := records.CheckSecrets(secrets); err != nil {
+		return nil, fmt.Errorf("%s contains %w; %s", path, err, secretAdvice)
+	}
+	return secrets, nil
+}
+
+// readJoinToken returns the configured token, or nil if there is none.
+func readJoinToken(cfg config.Config) (*token.Token, error) {
+	text, where := cfg.Join, "join"
+	if cfg.JoinFile != "" {
+		var err error
+		if text, err = readSmallText(cfg.JoinFile); err != nil {
+			return nil, fmt.Errorf("join_file: %w", err)
+		}
+		where = "join_file: " + cfg.JoinFile
+	} else if text == "" {
+		return nil, nil
+	}
+	t, err := token.Parse(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", where, err)
+	}
+	return &t, nil
+}

@@ -1,0 +1,37 @@
+package cmdline
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// SuggestCommands makes cmd and its subcommands suggest the nearest names for an unknown command.
+func SuggestCommands(cmd *cobra.Command) {
+	if !cmd.HasSubCommands() {
+		return
+	}
+	cmd.SuggestionsMinimumDistance = 2
+	cmd.Args = unknownCommand
+	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if cmd.HasSubCommands() && cmd.Flags().NArg() > 0 { // The flag belongs to the mistyped command.
+			return unknownCommand(cmd, cmd.Flags().Args())
+		}
+		return err
+	})
+	for _, sub := range cmd.Commands() {
+		SuggestCommands(sub)
+	}
+}
+
+func unknownCommand(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	err := fmt.Errorf("unknown command %q for %q", args[0], cmd.CommandPath())
+	if names := cmd.SuggestionsFor(args[0]); len(names) > 0 && args[0] != "" {
+		err = fmt.Errorf("%w: did you mean %s?", err, strings.Join(names, " or "))
+	}
+	return err
+}

@@ -1,0 +1,108 @@
+// Package logtap remembers the latest warnings and errors of a process's logs, so that tapestry
+// status and tapestry doctor can show them.
+package logtap
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	golog "github.com/ipfs/go-log/v2"
+)
+
+const (
+	maxEntries = 8
+	maxAge     = time.Hour
+	maxText    = 400 // bytes
+)
+
+// An Entry is a message that has been logged one or more times.
+type Entry struct {
+	Message string
+	Error   string // the attribute "error" of the latest occurrence
+	Last    time.Time
+	Count   int
+}
+
+// A Tap collects entries. It is safe for concurrent use.
+type Tap struct {
+	// Ignore lists the beginnings of messages that are routine, or that are reported in another way.
+	Ignore []string
+
+	mu      sync.Mutex
+	entries []Entry // oldest first
+}
+
+func (t *Tap) add(message, err string) {
+	if slices.ContainsFunc(t.Ignore, func(start string) bool { return strings.HasPrefix(message, start) }) {
+		return
+	}
+	e := Entry{message[:min(len(message), maxText)], err[:min(len(err), maxText)], time.Now(), 1}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if i := slices.IndexFunc(t.entries, func(old Entry) bool { return old.Message == e.Message }); i >= 0 {
+		e.Count += t.entries[i].Count
+		t.entries = slices.Delete(t.entries, i, i+1)
+	}
+	t.entries = append(t.entries[max(0, len(t.entries)-maxEntries+1):], e)
+}
+
+// Recent returns the distinct messages of the last hour, oldest first.
+func (t *Tap) Recent() []Entry {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.entries = slices.DeleteFunc(t.entries, func(e Entry) bool { return time.Since(e.Last) > maxAge })
+	return slices.Clone(t.entries)
+}
+
+// Wrap returns a handler that passes records to h, and adds those of level Warn and above to t.
+func (t *Tap) Wrap(h slog.Handler) slog.Handler { return handler{h, t} }
+
+type handler struct {
+	slog.Handler
+	tap *Tap
+}
+
+func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return h.tap.Wrap(h.Handler.WithAttrs(attrs))
+}
+func (h handler) WithGroup(name string) slog.Handler { return h.tap.Wrap(h.Handler.WithGroup(name)) }
+
+func (h handler) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level >= slog.LevelWarn {
+		var err string
+		for a := range r.Attrs {
+			if a.Key == "error" {
+				err = a.Value.String()
+			}
+		}
+		h.tap.add(r.Message, err)
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+// FollowLibraries adds the warnings and errors that go-log prints to t, until stop is called.
+func (t *Tap) FollowLibraries() (stop func()) {
+	pipe := golog.NewPipeReader(golog.PipeLevel(golog.LevelWarn))
+	go func() {
+		defer io.Copy(io.Discard, pipe) // Loggers block while the pipe is not read.
+		for d := json.NewDecoder(pipe); ; {
+			var line struct {
+				Msg   string
+				Error json.RawMessage
+			}
+			if d.Decode(&line) != nil {
+				return
+			}
+			var err string
+			_ = json.Unmarshal(line.Error, &err) // The attribute may be missing, or not a string.
+			t.add(line.Msg, err)
+		}
+	}()
+	return func() { pipe.Close() }
+}
