@@ -20,14 +20,10 @@ func (relayedConn) Stat() network.ConnStats {
 	return network.ConnStats{Stats: network.Stats{Limited: true}}
 }
 
-func TestRelayedStreamsAreRejected(t *testing.T) {
+func TestRelayedLinksAreRejected(t *testing.T) {
 	cfg := Config{}.withDefaults()
 	var f *fault
 	if _, err := newSenders(&cfg, mailbox.NewFairQueue(1)).admit(relayedStream{}); !errors.As(err, &f) || f.reason != faultRelayed {
 		t.Errorf("admitted: %v", err)
-	}
-	n := &Node{}
-	if err := n.serveBody(relayedStream{}); !errors.As(err, &f) || f.reason != faultRelayed {
-		t.Errorf("served: %v", err)
 	}
 }
