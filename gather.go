@@ -102,7 +102,7 @@ func (n *Node) Gather(ctx context.Context, to Prefix, app AppID, question []byte
 
 // gather queries the nodes directly, without the cache.
 func (n *Node) gather(ctx context.Context, to Prefix, app AppID, question []byte) (Gathered, error) {
-	out, err := n.multicastWithClients(ctx, "gather", to, app, question)
+	out, err := n.multicast(ctx, "gather", to, app, question)
 	if err != nil {
 		return Gathered{}, err
 	}

@@ -30,31 +30,15 @@ type MulticastReport struct {
 // they or their routers run an older release.
 func (n *Node) Multicast(ctx context.Context, to Prefix, app AppID, payload []byte) (MulticastReport, error) {
 	defer n.life.calls.End(n.life.calls.Begin())
-	out, err := n.multicastWithClients(ctx, "multicast", to, app, payload)
+	out, err := n.multicast(ctx, "multicast", to, app, payload)
 	if err != nil {
 		return MulticastReport{}, err
 	}
 	return MulticastReport{Reached: out.Spread.Reached, Handled: out.Spread.Handled, Failed: out.Spread.Failed}, nil
 }
 
-// multicastWithClients is like multicast, but also reaches the clients if there is a prefix.
-func (n *Node) multicastWithClients(ctx context.Context, op string, to Prefix, app AppID, payload []byte) (*env.Outcome, error) {
-	if to.digits == 0 {
-		return n.multicast(ctx, op, to, app, payload)
-	}
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
-	addClients := n.sendToClients(ctx, to, app, payload)
-	out, err := n.multicast(ctx, op, to, app, payload)
-	if err != nil {
-		out = nil
-	}
-	addClients(out)
-	return out, err
-}
-
-// multicast sends a message to all members under a prefix, or to all nodes if it is empty. If op is
-// "gather", the outcome includes their replies.
+// multicast sends a message to all nodes under a prefix. If op is "gather", the outcome includes
+// their replies.
 func (n *Node) multicast(ctx context.Context, op string, to Prefix, app AppID, payload []byte) (*env.Outcome, error) {
 	if err := checkApp(op, pointers.Key{App: string(app)}); err != nil {
 		return nil, err
@@ -69,13 +53,22 @@ func (n *Node) multicast(ctx context.Context, op string, to Prefix, app AppID, p
 		return nil, &OpError{Op: op, Err: err}
 	}
 	defer done()
-	payload = bytes.Clone(payload) // A canceled call may return before the payload is sent.
-	return n.do(ctx, op, ID{}, func(c env.Call, until mono.Time) env.Local {
+	payload = bytes.Clone(payload)      // A canceled call may return before the payload is sent.
+	addClients := func(*env.Outcome) {} // Without a prefix, their routers forward the message.
+	if to.digits > 0 {
+		addClients = n.sendToClients(ctx, to, app, payload)
+	}
+	out, err := n.do(ctx, op, ID{}, func(c env.Call, until mono.Time) env.Local {
 		return &env.MulticastRequest{
 			Call: c, Prefix: to.id, Digits: to.digits, App: string(app), Payload: payload,
 			Signed: n.settings.signed, Question: op == "gather", Deadline: until,
 		}
 	})
+	if err != nil {
+		out = nil
+	}
+	addClients(out)
+	return out, err
 }
 
 // Limits on the concurrent multicasts of one application. More would overflow the send queues of

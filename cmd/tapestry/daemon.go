@@ -76,8 +76,8 @@ func (c *cli) runDaemon(cmd *cobra.Command) error {
 // serve runs a daemon until it receives a stop signal or the command's context is canceled.
 func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
 	tap := &logtap.Tap{Ignore: routineLogs}
-	defer tap.FollowLibraries()()
 	log := slog.New(tap.Wrap(c.logger(cfg).Handler()))
+	defer tap.FollowLibraries(log)()
 	signal.Ignore(syscall.SIGPIPE) // keep running if the reader of stdout exits
 	slog.SetLogLoggerLevel(slog.LevelWarn)
 	slog.SetDefault(log) // also capture the logs of libraries
@@ -125,7 +125,7 @@ func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
 
 // routineLogs are the beginnings of warnings that the status need not repeat. It reports a failed
 // join itself, and doctor checks the buffers.
-var routineLogs = []string{"join", "configuration reloaded", "UDP buffers are too small"}
+var routineLogs = []string{"join", "some sources of seeds", "configuration reloaded", "UDP buffers are too small"}
 
 func logEntries(recent []logtap.Entry) (all []control.LogEntry) {
 	for _, e := range recent {

@@ -10,8 +10,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/token"
 )
 
-// restrictions lists the settings that keep other nodes out.
-var restrictions = []string{"private", "join", "join_file", "secret_file", "allow_file", "operator", "swarm_key_file"}
+// restrictions lists the settings that keep others out.
+var restrictions = []string{"private", "join", "join_file", "secret_file", "allow_file", "operator", "revoked_file", "swarm_key_file", "mirror_origin"}
 
 func isRestriction(key string) bool { return slices.Contains(restrictions, key) }
 

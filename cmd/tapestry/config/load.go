@@ -78,7 +78,7 @@ func Load(src Sources) (Config, error) {
 	if c.Listen, err = c.expandListen(c.Listen); err != nil {
 		return c, err
 	}
-	c.EmptyRestrictions = append(emptyInFile, src.emptyVariables()...)
+	c.EmptyRestrictions = slices.Concat(emptyInFile, src.emptyVariables(), src.emptyFlags())
 	if strings.Trim(c.Zone, "/") == "" { // a template such as "$REGION/$RACK" whose parts are all empty
 		c.Zone = ""
 	}
@@ -222,7 +222,21 @@ func fromFile(path string, named bool) (set map[string]any, former string, empty
 	return set, former, empty, err
 }
 
-func isBlank(value string) bool { return input.Clean(value) == "" }
+func isBlank(value string) bool { return input.Clean(strings.ReplaceAll(value, ",", "")) == "" }
+
+// emptyFlags names the flags of restrictions that are set, but empty.
+func (src Sources) emptyFlags() (empty []string) {
+	for _, key := range restrictions {
+		value, isSet := src.Flags[key]
+		if list, isList := value.([]string); isList {
+			value = strings.Join(list, "")
+		}
+		if isSet && isBlank(fmt.Sprint(value)) {
+			empty = append(empty, "--"+strings.ReplaceAll(key, "_", "-"))
+		}
+	}
+	return empty
+}
 
 // emptyVariables names the environment variables of restrictions that are set, but empty.
 func (src Sources) emptyVariables() (empty []string) {

@@ -46,6 +46,13 @@ func (d *Daemon) checkAccess() error {
 var strayFiles = []string{"config.yml", "swarm.key", "secret.txt", "allow", "allow.txt"}
 
 func accessWarnings(cfg config.Config, access control.Access) (all []string) {
+	effect := "nothing"
+	if len(access.By) == 0 {
+		effect = "nothing and the overlay is open"
+	}
+	for _, setting := range cfg.EmptyRestrictions {
+		all = append(all, fmt.Sprintf("%s is empty, so it restricts %s: give it a value, or remove it", setting, effect))
+	}
 	if len(access.By) > 0 {
 		for name, addr := range map[string]string{"http": cfg.HTTP, "mirror": cfg.Mirror} {
 			if host, _, err := net.SplitHostPort(addr); err == nil && host != "localhost" && !net.ParseIP(host).IsLoopback() {
@@ -54,9 +61,6 @@ func accessWarnings(cfg config.Config, access control.Access) (all []string) {
 		}
 		slices.Sort(all)
 		return all
-	}
-	for _, setting := range cfg.EmptyRestrictions {
-		all = append(all, fmt.Sprintf("%s is empty, so it restricts nothing and the overlay is open: give it a value, or remove it", setting))
 	}
 	for _, name := range strayFiles {
 		path := filepath.Join(cfg.State, name)

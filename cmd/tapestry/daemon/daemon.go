@@ -229,7 +229,8 @@ func (d *Daemon) setAttributes() error {
 }
 
 // Join joins the overlay. It retries until ctx is done or JoinTimeout, if set, has passed. It fails
-// at once if the overlay rejects a new token.
+// if the overlay rejects a new token: at once if all of the token's addresses have responded, and
+// otherwise after maxRefusals attempts.
 func (d *Daemon) Join(ctx context.Context) error {
 	if d.cfg.JoinTimeout > 0 {
 		var cancel context.CancelFunc
@@ -239,11 +240,15 @@ func (d *Daemon) Join(ctx context.Context) error {
 	ctx, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	newToken := d.private.Unconfirmed // Only this goroutine changes the field.
+	const maxRefusals = 2
+	refusals := 0
 	err := retryJoin(ctx, func(ctx context.Context) error {
 		err := d.node.Join(ctx)
-		if newToken && errors.Is(err, tapestry.ErrNotAdmitted) && !errors.Is(err, context.DeadlineExceeded) {
-			giveUp()
-			return err
+		if newToken && errors.Is(err, tapestry.ErrNotAdmitted) {
+			if refusals++; refusals == maxRefusals || !errors.Is(err, context.DeadlineExceeded) {
+				giveUp()
+				return err
+			}
 		}
 		if err != nil {
 			d.joinFailed(err)

@@ -25,7 +25,8 @@ var stateFormats = formats.Parts{"the key": 1, "the datastore": 1, "the publishe
 // ignoring the secret and serving everybody.
 func formatsOf(dir string, written []byte) formats.Parts {
 	_, noSecret := os.Stat(filepath.Join(dir, secretFile))
-	if noSecret != nil && !bytes.Contains(written, []byte(`"the secret"`)) {
+	_, noOverlay := os.Stat(filepath.Join(dir, overlayFile))
+	if noSecret != nil && noOverlay != nil && !bytes.Contains(written, []byte(`"the secret"`)) {
 		return stateFormats
 	}
 	private := maps.Clone(stateFormats)

@@ -35,6 +35,9 @@ type overlayState struct {
 	Token string `json:"token,omitempty"`
 	// Unconfirmed means that no join with the token has succeeded yet.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
+	// External means that the secret last came from --secret-file. The one in the state directory, if
+	// any, may have been retired since.
+	External bool `json:"external,omitempty"`
 }
 
 // privateOverlay is the daemon's membership of an overlay with a shared secret.
@@ -55,7 +58,7 @@ func (d *Daemon) openPrivateOverlay() (err error) {
 	}
 	t, err := readJoinToken(d.cfg)
 	_, statErr := os.Stat(p.path)
-	hasSecret := !errors.Is(statErr, fs.ErrNotExist)
+	hasSecret := !errors.Is(statErr, fs.ErrNotExist) && !p.External
 	replaceable := p.Unconfirmed || !hasSecret && !known
 	switch {
 	case err != nil:
@@ -113,7 +116,7 @@ func (d *Daemon) readOverlayState() (found bool, err error) {
 // worked too, so that a wrong token loses nothing.
 func (d *Daemon) useToken(t token.Token, replace bool) error {
 	p := &d.private
-	p.overlayState, p.secrets = overlayState{t.Network, t.Seeds, t.Fingerprint(), true}, t.Secrets
+	p.overlayState, p.secrets = overlayState{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Unconfirmed: true}, t.Secrets
 	_, err := p.network(d.cfg)
 	if err = errors.Join(err, records.CheckSecrets(t.Secrets)); err != nil || !replace {
 		return err
@@ -126,13 +129,15 @@ func (d *Daemon) useSecretFile(known bool) (err error) {
 	if p.Unconfirmed {
 		p.overlayState, known = overlayState{}, false
 	}
+	external, wasExternal := d.cfg.SecretFile != p.path, p.External
 	p.path = d.cfg.SecretFile
 	if p.secrets, err = readSecretFile(p.path); err != nil {
 		return fmt.Errorf("secret_file: %w", err)
 	}
-	if known || d.cfg.SecretOptional {
+	if known && external == wasExternal || !known && d.cfg.SecretOptional {
 		return nil
 	}
+	p.External = external
 	return d.saveOverlayState()
 }
 
@@ -158,9 +163,6 @@ func (d *Daemon) savePrivateOverlay() error {
 	if err := writeAtomic(p.path, text); err != nil {
 		return fmt.Errorf("state directory: %w", err)
 	}
-	if err := stampState(d.cfg.State); err != nil {
-		return err
-	}
 	return d.saveOverlayState()
 }
 
@@ -172,7 +174,7 @@ func (d *Daemon) saveOverlayState() error {
 	if err != nil {
 		return fmt.Errorf("state directory: %w", err)
 	}
-	return nil
+	return stampState(d.cfg.State)
 }
 
 // confirmToken persists a new token after the daemon has joined with it.
@@ -202,13 +204,26 @@ func (d *Daemon) privateOptions() (options []tapestry.Option, err error) {
 	own := shortForms(d.host.Addrs())
 	seeds := slices.DeleteFunc(slices.Clone(p.Seeds), func(s string) bool { return slices.Contains(own, s) })
 	if len(seeds) == 0 {
-		if p.Unconfirmed {
-			d.log.Warn("the token names only this host's own addresses, so the daemon cannot join another node with it")
-		}
-		return options, nil
+		return options, d.checkOwnToken()
 	}
 	source, err := tapestry.ParseSeeds(seeds...)
 	return append(options, tapestry.WithSeeds(source)), err
+}
+
+// checkOwnToken handles a token that names only this host's addresses. That is right for the
+// inviting machine itself, but such a token cannot be tried, so it must not replace a secret.
+func (d *Daemon) checkOwnToken() error {
+	const problem = "the token names only this host's own addresses; if it comes from another host, " +
+		"create one there with tapestry invite --address HOST"
+	p := &d.private
+	if !p.Unconfirmed || len(d.cfg.Seed) > 0 || d.cfg.SeedFile != "" {
+		return nil
+	}
+	if stored, err := readSecretFile(p.path); err == nil && !slices.Contains(p.secrets, stored[0]) {
+		return fmt.Errorf("%w: join: %s", tapestry.ErrOption, problem)
+	}
+	d.log.Warn(problem)
+	return nil
 }
 
 // rereadSecrets returns the current contents of the secret file. The caller must hold reloadMu.

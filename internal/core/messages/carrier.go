@@ -38,10 +38,12 @@ type Links interface {
 
 // Deps holds the dependencies of a Carrier.
 type Deps struct {
-	Router Router
-	Links  Links
-	Served *pointers.Served
-	Store  *pointers.Store
+	// IsClient reports whether this node is a client. If it is nil, the node is a member.
+	IsClient func() bool
+	Router   Router
+	Links    Links
+	Served   *pointers.Served
+	Store    *pointers.Store
 }
 
 // Carrier is the state machine that sends and receives application messages. It is not safe for

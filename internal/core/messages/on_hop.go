@@ -44,6 +44,8 @@ func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refus
 		return wire.Refusal_REFUSAL_UNSURE
 	case in.request.Exact && u.Key != c.cfg.Self:
 		return wire.Refusal_REFUSAL_NO_ROUTE
+	case len(u.Prefix) > 0 && (c.IsClient == nil || !c.IsClient()): // A former client is in the multicast tree.
+		return wire.Refusal_REFUSAL_NO_ROUTE
 	case !u.GUID.IsZero() && !c.Served.Has(pointers.Key{GUID: u.GUID, App: u.App}):
 		return wire.Refusal_REFUSAL_STALE
 	case !c.hasRoomFor(in.from):

@@ -32,7 +32,9 @@ func (n *Node) build() (err error) {
 	n.publish = publish.New(n.cfg.Publish, publish.Deps{Router: n.router, Placement: n.placement, Store: n.store, Served: n.served, Directory: n.membership})
 	n.placement.SetPublisher(n.publish)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership})
-	n.messages = messages.New(n.cfg.Messages, messages.Deps{Router: n.router, Links: n.links, Served: n.served, Store: n.store})
+	n.messages = messages.New(n.cfg.Messages, messages.Deps{
+		Router: n.router, Links: n.links, Served: n.served, Store: n.store, IsClient: func() bool { return n.tables.Client },
+	})
 	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n}})
 
 	n.holeCheck = holecheck.New(n.cfg.Witness, n.tables, n.membership.Record, n.membership.Reaches)

@@ -31,7 +31,7 @@ type seedErrors struct {
 
 	// A join ends early when all its seeds have turned out to have other secrets.
 	strangers map[idspace.ID]bool // the seeds of this join that share no secret with this node
-	complete  bool                // no more seeds will be found
+	complete  bool                // no other seed can turn up
 	giveUp    func()              // ends the join; nil if none is in progress
 }
 
@@ -43,15 +43,16 @@ func (e *seedErrors) beginJoin(giveUp func()) {
 }
 
 // track sets the seeds for which errors are collected. Known errors of these seeds are kept,
-// because the last attempt before a deadline may be too short to reveal the cause.
-func (e *seedErrors) track(seeds *env.Seeds) {
+// because the last attempt before a deadline may be too short to reveal the cause. complete means
+// that the join is hopeless if they all refuse this node.
+func (e *seedErrors) track(seeds *env.Seeds, complete bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	reasons := map[idspace.ID]string{}
 	for _, id := range seeds.IDs {
 		reasons[id] = e.reasons[id]
 	}
-	e.reasons, e.complete = reasons, !seeds.More
+	e.reasons, e.complete = reasons, complete
 	e.giveUpIfRefused()
 }
 

@@ -212,14 +212,17 @@ func (b *Bootstrapper) tryJoin(ctx context.Context, d *discovery, saved []idspac
 		}
 	})
 	sent := d.seeds(saved)
-	b.errs.track(sent)
+	b.errs.track(sent, false)
 	var out *env.Outcome
 	wait, err := b.startJoin(ctx, sent, len(saved) > 0)
 	if err == nil {
 		d.onChange(func() {
-			if next := d.seedsLocked(saved); !slices.Equal(next.IDs, sent.IDs) || next.More != sent.More {
+			next := d.seedsLocked(saved)
+			// An address that was silent may yet admit this node. With saved neighbors alone, it can create
+			// an overlay instead.
+			b.errs.track(next, !next.More && !errors.Is(d.err, errSilentSeed) && len(d.others()) > 0)
+			if !slices.Equal(next.IDs, sent.IDs) || next.More != sent.More {
 				sent = next
-				b.errs.track(next)
 				b.node.UpdateSeeds(next)
 			}
 		})

@@ -113,7 +113,8 @@ func (b *Bootstrapper) LostLastNeighbor() bool {
 // redial dials lost neighbors for as long as they are at least as many as the remaining ones, and
 // passes those that respond to the state machine.
 func (b *Bootstrapper) redial() {
-	ctx, probes := b.jobs.Context(), map[idspace.ID]int{}
+	ctx, began := b.jobs.Context(), time.Now()
+	probes, due := map[idspace.ID]int{}, map[idspace.ID]time.Time{}
 	for until := (time.Time{}); job.Sleep(ctx, job.Jitter(redialInterval)); {
 		neighbors, joined := b.node.Neighbors()
 		targets := b.lost.forget(func(n loss) bool {
@@ -130,11 +131,16 @@ func (b *Bootstrapper) redial() {
 		if !joined || len(targets) == 0 || time.Now().After(until) {
 			return
 		}
-		reached := b.reachAll(ctx, targets)
-		if len(neighbors) > 0 { // The state machine need not make each of them a neighbor again.
-			for _, id := range reached {
-				probes[id]++
+		reached := b.reachAll(ctx, slices.DeleteFunc(targets, func(id idspace.ID) bool { return time.Now().Before(due[id]) }))
+		for _, id := range reached {
+			if probes[id]++; probes[id] >= maxProbes { // It runs, but apparently refuses this node.
+				due[id] = time.Now().Add(job.Jitter(maxSeedPoll))
 			}
+		}
+		if time.Since(began) > watchFor {
+			job.Sleep(ctx, maxSeedPoll)
+		}
+		if len(neighbors) > 0 { // The state machine need not make each of them a neighbor again.
 			b.lost.forget(func(n loss) bool { return probes[n.id] >= maxProbes })
 		}
 		if len(reached) > 0 { // Give the state machine time to act.

@@ -26,6 +26,8 @@ const (
 	// minExternalAge is how long an external address stays before another replaces it. A lying member
 	// can therefore not keep this node busy signing records.
 	minExternalAge = time.Minute
+	// maxExternal is the number of external IP addresses that a host announces.
+	maxExternal = 3
 )
 
 // ownAddrs holds what members have revealed about this host's addresses. libp2p announces an
@@ -35,7 +37,7 @@ type ownAddrs struct {
 	local        addrs.Interfaces
 	observations *lru.LRU[peer.ID, observation]
 	observed     map[netip.Addr]bool // the interface addresses at which members see this host
-	external     map[int]external    // by the multiaddr code of the IP version
+	external     []external
 }
 
 // An observation is the address at which a peer sees this host on one connection.
@@ -48,12 +50,13 @@ type observation struct {
 // host: through a forwarded port, or a cloud provider's one-to-one NAT.
 type external struct {
 	addrs []multiaddr.Multiaddr
+	by    peer.ID // the first member that has reported them and is still connected
 	since time.Time
 }
 
 func newOwnAddrs() *ownAddrs {
 	observations, _ := lru.NewLRU[peer.ID, observation](maxObservations, nil) // fails only for a size below 1
-	return &ownAddrs{local: addrs.Local(), observations: observations, observed: map[netip.Addr]bool{}, external: map[int]external{}}
+	return &ownAddrs{local: addrs.Local(), observations: observations, observed: map[netip.Addr]bool{}}
 }
 
 func (o *ownAddrs) remember(ev event.EvtPeerIdentificationCompleted) {
@@ -82,7 +85,7 @@ func (t *Traversal) useObservation(p peer.ID) {
 		return c.ID() == seen.conn && c.Stat().Direction == network.DirInbound && !t.paths.followsRelay(c)
 	})
 	if dialedUs && t.cfg.Enabled && !t.overlay.IsClient(t.host.ID()) && t.Reachability() != network.ReachabilityPrivate {
-		changed = t.setExternal(t.listenAddrsAt(addrs.IP(seen.addr), seen.addr[1].Value())) || changed
+		changed = t.setExternal(p, t.listenAddrsAt(addrs.IP(seen.addr), seen.addr[1].Value())) || changed
 	}
 	if changed {
 		t.overlay.AddrsChanged()
@@ -114,9 +117,10 @@ func (t *Traversal) listenAddrsAt(ip netip.Addr, port string) (all []multiaddr.M
 	return multiaddr.Unique(all)
 }
 
-// setExternal announces addresses at which this host has been reached, unless the host already
-// announces a name or a public address of that IP version.
-func (t *Traversal) setExternal(reached []multiaddr.Multiaddr) (changed bool) {
+// setExternal announces addresses at which the member p claims to have reached this host, unless
+// the host already announces a name or a public address of that IP version. They do not replace
+// those from another member that is still connected, because p may lie.
+func (t *Traversal) setExternal(p peer.ID, reached []multiaddr.Multiaddr) (changed bool) {
 	if len(reached) == 0 || !manet.IsPublicAddr(reached[0]) {
 		return false
 	}
@@ -126,21 +130,37 @@ func (t *Traversal) setExternal(reached []multiaddr.Multiaddr) (changed bool) {
 	}) {
 		return false
 	}
-	o := t.own
+	return t.own.addExternal(external{reached, p, time.Now()}, func(p peer.ID) bool {
+		return t.host.Network().Connectedness(p) == network.Connected
+	})
+}
+
+func (o *ownAddrs) addExternal(next external, connected func(peer.ID) bool) (changed bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	old := o.external[version]
-	if old.addrs != nil && (time.Since(old.since) < minExternalAge || slices.EqualFunc(old.addrs, reached, multiaddr.Multiaddr.Equal)) {
+	for i, e := range o.external {
+		if slices.EqualFunc(e.addrs, next.addrs, multiaddr.Multiaddr.Equal) {
+			if !connected(e.by) {
+				o.external[i].by = next.by
+			}
+			return false
+		}
+	}
+	sameVersion := func(e external) bool { return e.addrs[0][0].Code() == next.addrs[0][0].Code() }
+	kept := slices.DeleteFunc(slices.Clone(o.external), func(e external) bool {
+		return sameVersion(e) && next.since.Sub(e.since) >= minExternalAge && (e.by == next.by || !connected(e.by))
+	})
+	if len(kept) == maxExternal || slices.ContainsFunc(kept, func(e external) bool { return sameVersion(e) && e.by == next.by }) {
 		return false
 	}
-	o.external[version] = external{reached, time.Now()}
+	o.external = append(kept, next)
 	return true
 }
 
 func (o *ownAddrs) clearExternal() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	clear(o.external)
+	o.external = nil
 }
 
 // HostAddrsChanged reports that the host has new addresses. It does not block.

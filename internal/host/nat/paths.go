@@ -32,6 +32,8 @@ const (
 	// relayedIdle is how long an unused relayed connection stays open. The next stream after that
 	// waits for hole punching again.
 	relayedIdle = 5 * time.Minute
+	// flushTime is how long written data may take to leave a connection.
+	flushTime = time.Minute
 )
 
 // A Path is the way in which this host is connected to a peer.
@@ -58,7 +60,8 @@ type paths struct {
 // usage is what this node's streams have carried over a relayed connection.
 type usage struct {
 	read, written atomic.Int64
-	lastBusy      time.Time // guarded by paths.mu
+	lastWrite     atomic.Int64 // in Unix nanoseconds
+	lastBusy      time.Time    // guarded by paths.mu
 }
 
 func newPaths() *paths {
@@ -168,19 +171,27 @@ func (t *Traversal) Sweep() {
 
 // closeIdle closes the tracked connections without streams for which unwanted returns true.
 func (t *Traversal) closeIdle(unwanted func(network.Conn, *usage) bool) {
-	var closing []network.Conn
+	closing := map[network.Conn]*usage{}
 	t.paths.mu.Lock()
 	for c, u := range t.paths.used {
 		if slices.ContainsFunc(c.GetStreams(), carriesData) {
 			u.lastBusy = time.Now()
 		} else if c.IsClosed() || unwanted(c, u) {
-			closing = append(closing, c)
+			closing[c] = u
 			delete(t.paths.used, c)
 		}
 	}
 	t.paths.mu.Unlock()
-	for _, c := range closing {
-		c.CloseWithError(network.ConnGarbageCollected)
+	for c, u := range closing {
+		// A closed stream's last bytes may still be queued. The response to a probe comes after them.
+		flushed := c.IsClosed() || time.Since(time.Unix(0, u.lastWrite.Load())) > flushTime || t.overlay.Responds(c)
+		if flushed && !slices.ContainsFunc(c.GetStreams(), carriesData) {
+			c.CloseWithError(network.ConnGarbageCollected)
+			continue
+		}
+		t.paths.mu.Lock()
+		t.paths.used[c] = u
+		t.paths.mu.Unlock()
 	}
 }
 
@@ -243,6 +254,7 @@ func (s *relayedStream) Read(b []byte) (int, error) {
 func (s *relayedStream) Write(b []byte) (int, error) {
 	n, err := s.Stream.Write(b)
 	s.usage.written.Add(int64(n))
+	s.usage.lastWrite.Store(time.Now().UnixNano())
 	return n, s.explain(err)
 }
 

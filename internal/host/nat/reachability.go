@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -21,6 +22,8 @@ import (
 // An AutoNAT server reports a successful dial at once, but a failed one only after 15 s. So a
 // server that is alive and has reported nothing for a few seconds counts as having failed.
 const (
+	// minPause is the shortest time between two probes.
+	minPause = 2 * time.Second
 	// quickTimeout is that time before a join, where a wrong result costs only a later mode change.
 	quickTimeout = 2500 * time.Millisecond
 	probeTimeout = 8 * time.Second
@@ -41,6 +44,8 @@ type detector struct {
 	*Traversal
 	wake   job.Signal
 	mapper basichost.NATManager // nil until a probe has failed; used only by run
+
+	rechecks atomic.Uint32 // number of calls of recheck
 
 	mu       sync.Mutex
 	result   network.Reachability
@@ -91,6 +96,7 @@ func (d *detector) recheck() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.outdated = true
+	d.rechecks.Add(1)
 	d.wake.Notify()
 }
 
@@ -134,7 +140,7 @@ func (d *detector) run() {
 			d.mapper.Close()
 		}
 	}()
-	for backoff := (job.Backoff{Min: 2 * time.Second, Max: recheckInterval}); ; {
+	for backoff := (job.Backoff{Min: minPause, Max: recheckInterval}); ; {
 		select {
 		case <-d.wake:
 		case <-timer.C:
@@ -152,8 +158,19 @@ func (d *detector) run() {
 		if d.check(ctx) {
 			backoff.Reset()
 		}
-		job.Sleep(ctx, job.Jitter(backoff.Next()))
+		d.pause(ctx, job.Jitter(backoff.Next()))
 		d.helperAppeared()
+	}
+}
+
+// pause waits between two probes. It ends early, but not before minPause, if a new helper appears
+// or a recheck is requested.
+func (d *detector) pause(ctx context.Context, length time.Duration) {
+	known, rechecks := d.allHelpers(), d.rechecks.Load()
+	for end := time.Now().Add(length); job.Sleep(ctx, minPause) && time.Now().Before(end); {
+		if d.rechecks.Load() != rechecks || slices.ContainsFunc(d.allHelpers(), func(p peer.ID) bool { return !slices.Contains(known, p) }) {
+			return
+		}
 	}
 }
 
@@ -208,11 +225,16 @@ func (d *detector) mappedAddrs() (mapped []multiaddr.Multiaddr) {
 	return multiaddr.Unique(mapped)
 }
 
-// helpers returns up to maxHelpers random members that can test this host's reachability.
-func (d *detector) helpers() []peer.ID {
-	all := slices.DeleteFunc(d.host.Network().Peers(), func(p peer.ID) bool {
+// allHelpers returns the members that can test this host's reachability.
+func (d *detector) allHelpers() []peer.ID {
+	return slices.DeleteFunc(d.host.Network().Peers(), func(p peer.ID) bool {
 		return !d.canHelp(p) || !d.overlay.IsMember(p) || d.overlay.IsClient(p) || !d.servesAutoNAT(p)
 	})
+}
+
+// helpers returns up to maxHelpers random ones.
+func (d *detector) helpers() []peer.ID {
+	all := d.allHelpers()
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all[:min(len(all), maxHelpers)]
 }
@@ -255,7 +277,7 @@ func (d *detector) probeAll(ctx context.Context) network.Reachability {
 	if seen, ok := d.own.observationOf(helpers[i]); ok && len(mapped) == 0 {
 		reached = d.listenAddrsAt(addrs.IP(seen.addr), "")
 	}
-	if d.setExternal(reached) {
+	if d.setExternal(helpers[i], reached) {
 		d.overlay.AddrsChanged()
 	}
 	return network.ReachabilityPublic

@@ -41,6 +41,7 @@ const (
 // node.
 func (t *Traversal) startRelay() (stop func()) {
 	if slices.Contains(t.host.Mux().Protocols(), proto.ProtoIDv2Hop) {
+		logger.Warn("the host already runs a relay, which must also admit this overlay's clients")
 		return func() {}
 	}
 	resources := relay.DefaultResources()

@@ -3,6 +3,8 @@ package p2p
 import (
 	"bytes"
 	"errors"
+	"maps"
+	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -68,6 +70,7 @@ func (n *Node) SetSecrets(secrets []string) error {
 	if err := n.gate.Secrets.Set(secrets); err != nil {
 		return err
 	}
+	n.verifier.Purge()
 	proofs := n.gate.Secrets.Proofs(n.host.ID())
 	if bytes.Equal(proofs, n.selfRecord.Credentials().Proofs) {
 		return nil
@@ -83,6 +86,7 @@ func (n *Node) SetSecrets(secrets []string) error {
 // neighbor that still has the former ones would disconnect this node as soon as they are invalid.
 func (n *Node) presentCredentials() {
 	n.announce(nil)
+	n.recheckStreams()
 	n.loop.inspect(func(l *loop) {
 		l.recheckCredentials()
 		clear(l.failures) // Peers that have refused the former credentials may accept these.
@@ -119,6 +123,41 @@ func (l *loop) recheckCredentials() {
 	for p, c := range l.senders.credentials() {
 		if f := l.checkCredentials(c, p); f != nil {
 			l.disconnect(p, f)
+		}
+	}
+}
+
+// admittedStreams holds the inbound direct streams that are being served, with the credentials of
+// their hellos.
+type admittedStreams struct {
+	mu      sync.Mutex
+	streams map[network.Stream]records.Credentials
+}
+
+func (a *admittedStreams) add(s network.Stream, c records.Credentials) (remove func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.streams == nil {
+		a.streams = map[network.Stream]records.Credentials{}
+	}
+	a.streams[s] = c
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.streams, s)
+	}
+}
+
+// recheckStreams resets the direct streams of peers that neither their hello nor their latest
+// record admits any longer.
+func (n *Node) recheckStreams() {
+	n.admitted.mu.Lock()
+	streams := maps.Clone(n.admitted.streams)
+	n.admitted.mu.Unlock()
+	for s, c := range streams {
+		p := s.Conn().RemotePeer()
+		if err := n.gate.Check(c, p); err != nil && !n.isMember(p) {
+			n.jobs.Go(func() { s.ResetWithError(admissionFault(err).code) })
 		}
 	}
 }

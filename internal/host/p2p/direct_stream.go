@@ -244,7 +244,9 @@ func (n *Node) serveBody(s network.Stream) error {
 		return violation(faultBodyHello, err)
 	}
 	s.SetReadDeadline(time.Time{})
-	if f := n.checkCredentials(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, s.Conn().RemotePeer()); f != nil {
+	credentials := records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}
+	defer n.admitted.add(s, credentials)()
+	if f := n.checkCredentials(credentials, s.Conn().RemotePeer()); f != nil {
 		return f
 	}
 	h := n.apps.handler(hello.App)

@@ -115,13 +115,9 @@ func (n bootstrapNode) Probe(id idspace.ID) {
 // StartJoin implements bootstrap.Node. A node that a seed cannot dial back joins as a client. If no
 // member takes it as one in half of the time, it joins as a member after all.
 func (n bootstrapNode) StartJoin(ctx context.Context, seeds *env.Seeds) (func(context.Context) (*env.Outcome, error), error) {
-	submit := func() (*Pending, error) {
-		return n.Submit(ctx, func(call env.Call, _ mono.Time) env.Local {
-			return &env.JoinRequest{Call: call, Seeds: seeds.IDs, More: seeds.More, Client: n.IsClient()}
-		})
-	}
-	tentative := n.isBehindNAT(ctx, seeds.IDs) && n.nat.TryAsClient()
-	pending, err := submit()
+	n.joinSeeds.Store(seeds)
+	behindNAT, tentative := n.isIdle() && n.isBehindNAT(ctx, seeds.IDs), false
+	pending, err := n.submitJoin(ctx, func() { tentative = behindNAT && n.nat.TryAsClient() })
 	if err != nil {
 		return nil, err
 	}
@@ -136,12 +132,32 @@ func (n bootstrapNode) StartJoin(ctx context.Context, seeds *env.Seeds) (func(co
 		if err == nil && out.Status == env.OK || ctx.Err() != nil {
 			return out, err
 		}
-		n.nat.EnsureMember()
-		if pending, err = submit(); err != nil {
+		// If the first join has completed just too late, the second one reports that.
+		if pending, err = n.submitJoin(ctx, func() { n.nat.EnsureMember() }); err != nil {
 			return nil, err
 		}
 		return pending.Wait(ctx)
 	}, nil
+}
+
+// submitJoin starts a join through the latest seeds. It first calls chooseMode, unless the node has
+// already joined or is joining.
+func (n bootstrapNode) submitJoin(ctx context.Context, chooseMode func()) (*Pending, error) {
+	n.joinMu.Lock()
+	defer n.joinMu.Unlock()
+	if n.isIdle() {
+		chooseMode()
+	}
+	return n.Submit(ctx, func(call env.Call, _ mono.Time) env.Local {
+		seeds := n.joinSeeds.Load()
+		return &env.JoinRequest{Call: call, Seeds: seeds.IDs, More: seeds.More, Client: n.IsClient()}
+	})
+}
+
+// isIdle reports whether the node has neither joined nor is joining.
+func (n bootstrapNode) isIdle() (idle bool) {
+	n.loop.inspect(func(l *loop) { idle = n.core == nil || n.core.Idle() })
+	return idle
 }
 
 // isBehindNAT reports whether a seed with a public address has failed to dial this host back.
@@ -158,7 +174,10 @@ func (n bootstrapNode) isBehindNAT(ctx context.Context, seeds []idspace.ID) bool
 }
 
 // UpdateSeeds implements bootstrap.Node.
-func (n bootstrapNode) UpdateSeeds(seeds *env.Seeds) { n.post(seeds) }
+func (n bootstrapNode) UpdateSeeds(seeds *env.Seeds) {
+	n.joinSeeds.Store(seeds)
+	n.post(seeds)
+}
 
 // CreateOverlay implements bootstrap.Node.
 func (n bootstrapNode) CreateOverlay(ctx context.Context) (*env.Outcome, error) {

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	logging "github.com/ipfs/go-log/v2"
@@ -59,11 +60,14 @@ type Node struct {
 	gate             records.Gate
 	credentialsMu    sync.Mutex     // serializes changes of this node's credentials
 	logRefused       rate.Sometimes // rate limit for logging refused peers
+	admitted         admittedStreams
 	verifier         *records.Verifier
 	selfRecord       *records.Self
 	lease            *lease.Chain // the lease of the node's initial record
 	senders          *senders
 	bootstrap        *bootstrap.Bootstrapper
+	joinMu           sync.Mutex                // makes choosing the mode and starting a join atomic
+	joinSeeds        atomic.Pointer[env.Seeds] // the latest seeds of the join in progress
 	saved            *records.Store
 	neighbors        savedNeighbors
 	refuseStreams    sync.Once

@@ -99,6 +99,9 @@ func (v *Verifier) Verify(ctx context.Context, r *wire.SignedRecord, by Throttle
 	return nil
 }
 
+// Purge empties the cache. Call it when the gate changes, so that refused records are reconsidered.
+func (v *Verifier) Purge() { v.valid.Purge() }
+
 // checkSubject checks that r describes its signer and belongs to this network. For a node record it
 // returns the node's ID.
 func (v *Verifier) checkSubject(r *wire.SignedRecord, by peer.ID) (idspace.ID, error) {

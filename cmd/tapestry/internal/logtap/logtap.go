@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
+	"maps"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -86,23 +88,47 @@ func (h handler) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-// FollowLibraries adds the warnings and errors that go-log prints to t, until stop is called.
-func (t *Tap) FollowLibraries() (stop func()) {
+// FollowLibraries passes the warnings of this module's libraries, and the errors of all others that
+// use go-log, to log until stop is called. log must feed t. If a GOLOG_ variable is set, go-log
+// keeps its own levels and output, and t only sees what it prints.
+func (t *Tap) FollowLibraries(log *slog.Logger) (stop func()) {
+	if slices.ContainsFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "GOLOG_") }) {
+		log = slog.New(t.Wrap(slog.NewTextHandler(io.Discard, nil)))
+	} else {
+		golog.SetupLogging(golog.Config{Level: golog.LevelError})
+		_ = golog.SetLogLevelRegex("^tapestry", "warn") // Both arguments are valid.
+	}
 	pipe := golog.NewPipeReader(golog.PipeLevel(golog.LevelWarn))
 	go func() {
 		defer io.Copy(io.Discard, pipe) // Loggers block while the pipe is not read.
 		for d := json.NewDecoder(pipe); ; {
-			var line struct {
-				Msg   string
-				Error json.RawMessage
-			}
+			var line map[string]json.RawMessage
 			if d.Decode(&line) != nil {
 				return
 			}
-			var err string
-			_ = json.Unmarshal(line.Error, &err) // The attribute may be missing, or not a string.
-			t.add(line.Msg, err)
+			forward(log, line)
 		}
 	}()
 	return func() { pipe.Close() }
+}
+
+// forward logs one line of go-log's JSON output.
+func forward(log *slog.Logger, line map[string]json.RawMessage) {
+	text := func(key string) (s string) {
+		if json.Unmarshal(line[key], &s) != nil {
+			return string(line[key])
+		}
+		return s
+	}
+	level := slog.LevelError
+	if text("level") == "warn" {
+		level = slog.LevelWarn
+	}
+	var attrs []slog.Attr
+	for _, key := range slices.Sorted(maps.Keys(line)) {
+		if !slices.Contains([]string{"level", "ts", "caller", "msg", "errorVerbose"}, key) {
+			attrs = append(attrs, slog.String(key, text(key)))
+		}
+	}
+	log.LogAttrs(context.Background(), level, text("msg"), attrs...)
 }

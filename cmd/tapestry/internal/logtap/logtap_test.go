@@ -14,15 +14,17 @@ import (
 func TestTapKeepsDistinctRecentWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tap := &Tap{Ignore: []string{"routine"}}
-		defer tap.FollowLibraries()()
 		log := slog.New(tap.Wrap(slog.NewTextHandler(io.Discard, nil)))
+		library := golog.Logger("tapestry/test")
+		defer tap.FollowLibraries(log)()
 		log.Warn("expired")
 		time.Sleep(maxAge + time.Second)
 		log.Info("no problem")
 		log.Warn("routine work")
 		log.With("a", 1).Warn("disk", "error", io.EOF)
 		log.Error("disk", "error", io.ErrShortWrite)
-		golog.Logger("logtap").Errorw("library", "error", io.ErrClosedPipe)
+		golog.Logger("foreign").Warn("noise")
+		library.Warnw("library", "error", io.ErrClosedPipe)
 		synctest.Wait()
 		var got string
 		for _, e := range tap.Recent() {

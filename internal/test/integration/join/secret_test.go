@@ -146,6 +146,35 @@ func TestSecretRotatesWithoutOutage(t *testing.T) {
 	})
 }
 
+func TestRotationEndsStreamsOfRemovedNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(3), tapestry.WithSecret(oldSecret))
+		serveZeros(t, nodes[0], 32<<20) // more than the receive window
+		var streams []network.Stream
+		for _, n := range nodes[1:] {
+			s, _, err := n.OpenStream(t.Context(), nodes[0].ID(), "zeros")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer s.Close()
+			streams = append(streams, s)
+		}
+		for _, secrets := range [][]string{{newSecret, oldSecret}, {newSecret}} {
+			if err := errors.Join(nodes[0].SetSecrets(secrets...), nodes[1].SetSecrets(secrets...)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+		}
+		if _, err := io.Copy(io.Discard, streams[0]); err != nil {
+			t.Errorf("the remaining member: %v", err)
+		}
+		if n, err := io.Copy(io.Discard, streams[1]); err == nil {
+			t.Errorf("the removed member has received all %d bytes", n)
+		}
+	})
+}
+
 func TestSecretIntroducedByRollingRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
