@@ -200,7 +200,9 @@ func (s *Status) setNetwork(w p2p.Status, joined bool) {
 		s.Relays = append(s.Relays, NodeIDFromPeer(p))
 	}
 	for _, p := range w.Paths {
-		s.Connections = append(s.Connections, Connection{p.ID, string(p.Kind), p.Addr})
+		if !s.Isolated { // Otherwise the connections are dead, or lead to peers that refuse this node.
+			s.Connections = append(s.Connections, Connection{p.ID, string(p.Kind), p.Addr})
+		}
 	}
 }
 

@@ -55,7 +55,12 @@ Flags override environment variables, which override the YAML config file. For e
   # Start an open overlay, and join it
   tapestry daemon
   tapestry daemon --seed 192.0.2.7`,
-		Args: cobra.NoArgs,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 && token.Redact(args[0]) != args[0] {
+				return errors.New("a token needs a flag: tapestry daemon --join TOKEN")
+			}
+			return cobra.NoArgs(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runDaemon(cmd) },
 	}
 	daemonFlags(cmd.Flags())

@@ -80,5 +80,5 @@ func explainOldDaemon(err error) error {
 	if errors.As(err, new(*control.Error)) {
 		return err
 	}
-	return fmt.Errorf("the daemon is older than this command: restart it (%w)", err)
+	return fmt.Errorf("the daemon is older than this command: update and restart it (%w)", err)
 }

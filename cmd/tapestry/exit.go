@@ -73,7 +73,7 @@ func (c *cli) hint(err error) string {
 	var partial partialError
 	switch {
 	case errors.As(err, &partial):
-		return "the result omits those nodes; try again, and compare versions with: tapestry nodes"
+		return "the result omits those nodes; try again, and update nodes that run the first release"
 	case errors.As(err, &inaccessible):
 		return "the file exists, but the daemon cannot read it: tapestry.service hides home directories and /tmp, and a container has its own " +
 			"file system; copy the file to a world-readable directory such as /srv, or give the daemon access to its directory (docs/operations.md)"

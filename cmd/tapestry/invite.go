@@ -30,6 +30,9 @@ Treat the token like a password: it is valid until the secret is rotated.`,
 				return err
 			}
 			a, err := client.Invite(cmd.Context(), q)
+			if err == nil && a.Isolated {
+				fmt.Fprintln(c.Err, "Warning: this daemon has lost its overlay, so the token may be out of date. See tapestry status.")
+			}
 			switch {
 			case control.CodeOf(err) == control.NoDaemon:
 				return err

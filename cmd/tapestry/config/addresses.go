@@ -51,6 +51,9 @@ func (c Config) seeds() ([]tapestry.SeedSource, error) {
 		if _, err := token.Parse(text); err == nil {
 			return nil, errors.New("seed: this is a token: pass it to --join")
 		}
+		if token.LooksLikeSecret(text) {
+			return nil, errors.New("seed: this looks like a secret: put it into a file for --secret-file")
+		}
 		if _, err := bootstrap.Parse(text); err != nil {
 			return nil, fmt.Errorf("seed: %w", err)
 		}

@@ -246,6 +246,7 @@ type Access struct {
 	Exposed bool     `json:"exposed"` // the daemon listens beyond loopback
 	// SecretOptional means that the daemon has a secret, but does not require it yet.
 	SecretOptional bool `json:"secret_optional,omitempty"`
+	Secrets        int  `json:"secrets,omitempty"` // number of valid secrets: two during a rotation
 	// Warnings lists the settings that restrict less than they seem to.
 	Warnings []string `json:"warnings,omitempty"`
 }
@@ -255,11 +256,15 @@ type Access struct {
 func (a Access) Text() string {
 	switch {
 	case len(a.By) > 0:
-		return "private (" + strings.Join(a.By, ", ") + ")"
+		text := "private (" + strings.Join(a.By, ", ") + ")"
+		if a.Secrets > 1 {
+			text += fmt.Sprintf("; %d secrets are valid", a.Secrets)
+		}
+		return text
 	case a.SecretOptional:
 		return "open: the secret is optional; once all nodes have it, restart them without --secret-optional"
 	case a.Exposed:
-		return "open: anyone who can reach this port can join, and fetch what is published; for a private overlay, start with --private"
+		return "open: anyone who can reach this port can join, and fetch what is published; for a new private overlay, start with --private"
 	}
 	return ""
 }

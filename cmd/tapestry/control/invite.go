@@ -17,6 +17,8 @@ type InviteReply struct {
 	Token     string   `json:"token"`
 	Addresses []string `json:"addresses"` // the seeds in the token
 	Public    bool     `json:"public"`    // one of them is a name or a public address
+	// Isolated means that the daemon has lost its overlay, perhaps because its secret is out of date.
+	Isolated bool `json:"isolated,omitempty"`
 }
 
 // Invite asks for a token.

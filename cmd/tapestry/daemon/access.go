@@ -20,6 +20,7 @@ import (
 func (d *Daemon) checkAccess() error {
 	hasSecret := d.private.secrets != nil
 	d.access = control.Access{By: []string{}, SecretOptional: hasSecret && d.cfg.SecretOptional}
+	d.secretCount.Store(int32(len(d.private.secrets)))
 	for _, r := range []struct {
 		name string
 		on   bool
@@ -72,7 +73,11 @@ func accessWarnings(cfg config.Config, access control.Access) (all []string) {
 }
 
 // Access describes who may join the daemon's overlay.
-func (d *Daemon) Access() control.Access { return d.access }
+func (d *Daemon) Access() control.Access {
+	access := d.access
+	access.Secrets = int(d.secretCount.Load())
+	return access
+}
 
 // natOptions returns the node's options for relaying and port mapping.
 func (d *Daemon) natOptions() (options []tapestry.Option) {

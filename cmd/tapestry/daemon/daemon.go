@@ -59,6 +59,7 @@ type Daemon struct {
 	edge        edge
 	traces      traces
 	ipfs        ipfsFollower
+	secretCount atomic.Int32   // len(private.secrets), for readers that must not wait for a reload
 	mirror      *mirror.Mirror // nil if the mirror is disabled
 	allow       allowList
 	private     privateOverlay // guarded by reloadMu after Start
@@ -247,7 +248,7 @@ func (d *Daemon) Join(ctx context.Context) error {
 		if newToken && errors.Is(err, tapestry.ErrNotAdmitted) {
 			if refusals++; refusals == maxRefusals || !errors.Is(err, context.DeadlineExceeded) {
 				giveUp()
-				return err
+				return errors.Join(err, d.discardToken())
 			}
 		}
 		if err != nil {

@@ -184,7 +184,7 @@ func (d *Daemon) restoreIndex(ctx context.Context) error {
 		go d.withdrawLost(lost)
 	}
 	if len(kept) == 0 && len(known) > 0 { // keep the records: they may belong to a node key that was lost
-		d.log.Warn("found records of files that this node does not publish; if its key was lost, restore the key or publish them again", "files", len(known))
+		d.log.Warn("found records of files that this node does not publish, because publishing failed or its key was lost: publish them again, or restore the key", "files", len(known))
 		return nil
 	}
 	var never []content.Item

@@ -45,7 +45,9 @@ func (a *api) Invite(_ context.Context, q control.InviteRequest) (control.Invite
 		return control.InviteReply{}, errors.New("this daemon knows no address that others could dial: invite at another member, or pass --address")
 	}
 	t := token.Token{Network: d.cfg.Network, Secrets: secrets, Seeds: seeds}
-	return control.InviteReply{Token: t.Encode(), Addresses: seeds, Public: slices.ContainsFunc(seeds, isPublic)}, nil
+	return control.InviteReply{
+		Token: t.Encode(), Addresses: seeds, Public: slices.ContainsFunc(seeds, isPublic), Isolated: d.node.Status().Isolated,
+	}, nil
 }
 
 func isPublic(seed string) bool {

@@ -45,6 +45,8 @@ type privateOverlay struct {
 	overlayState
 	secrets []string // nil if the overlay has none
 	path    string   // the file that has the secrets
+	// provisional means that the state directory has the secret of an unconfirmed token, and no other.
+	provisional bool
 }
 
 // openPrivateOverlay determines the overlay's secret, name and seeds from the settings and the
@@ -56,6 +58,7 @@ func (d *Daemon) openPrivateOverlay() (err error) {
 	if err != nil {
 		return err
 	}
+	p.provisional = p.Unconfirmed
 	t, err := readJoinToken(d.cfg)
 	_, statErr := os.Stat(p.path)
 	hasSecret := !errors.Is(statErr, fs.ErrNotExist) && !p.External
@@ -121,6 +124,7 @@ func (d *Daemon) useToken(t token.Token, replace bool) error {
 	if err = errors.Join(err, records.CheckSecrets(t.Secrets)); err != nil || !replace {
 		return err
 	}
+	p.provisional = true
 	return d.savePrivateOverlay()
 }
 
@@ -155,10 +159,11 @@ func (d *Daemon) createSecret() error {
 func (d *Daemon) savePrivateOverlay() error {
 	p := &d.private
 	text := []byte(strings.Join(p.secrets, "\n") + "\n")
-	if old, err := os.ReadFile(p.path); err == nil && !bytes.Equal(old, text) {
+	if old, err := os.ReadFile(p.path); err == nil && !bytes.Equal(old, text) && !p.provisional {
 		if err := writeAtomic(p.path+".old", old); err != nil {
 			return fmt.Errorf("state directory: %w", err)
 		}
+		d.log.Warn("the token has replaced this daemon's secret; the former one is in " + p.path + ".old")
 	}
 	if err := writeAtomic(p.path, text); err != nil {
 		return fmt.Errorf("state directory: %w", err)
@@ -186,6 +191,16 @@ func (d *Daemon) confirmToken() error {
 	}
 	d.private.Unconfirmed = false
 	return d.savePrivateOverlay()
+}
+
+// discardToken deletes a new token that the overlay has rejected, if it has been stored.
+func (d *Daemon) discardToken() error {
+	d.reloadMu.Lock()
+	defer d.reloadMu.Unlock()
+	if !d.private.provisional {
+		return nil
+	}
+	return errors.Join(os.Remove(d.private.path), os.Remove(filepath.Join(d.cfg.State, overlayFile)))
 }
 
 // privateOptions returns the node's options for the secret, and for the seeds of the token.
@@ -265,7 +280,9 @@ const secretAdvice = "create one with: openssl rand -hex 32"
 // readSecretFile reads one or two secrets, each on a line of its own. Errors never quote the file.
 func readSecretFile(path string) (secrets []string, err error) {
 	text, err := readSmallText(path)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) && token.LooksLikeSecret(path) {
+		return nil, errors.New("want the path of a file, not the secret itself")
+	} else if err != nil {
 		return nil, err
 	}
 	if input.CheckText(text) != nil {

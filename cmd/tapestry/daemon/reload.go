@@ -51,6 +51,7 @@ func (d *Daemon) Reread() (later []string, err error) {
 	}
 	if err == nil && shared != nil {
 		d.private.secrets, err = shared, d.node.SetSecrets(shared...)
+		d.secretCount.Store(int32(len(shared)))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the daemon keeps its previous configuration: %w", err)

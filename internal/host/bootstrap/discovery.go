@@ -180,11 +180,15 @@ func (d *discovery) finished() bool {
 // onlySelf reports whether the finished discovery found no other node. It returns an error if that
 // result is unreliable, so that an empty file or a slow name server cannot split the overlay.
 func (d *discovery) onlySelf() (bool, error) {
+	// The seeds of a token may be gone for good. If they return, the two overlays merge.
+	resumes := d.b.cfg.HasSecret && len(d.b.cfg.Saved) > 0 && d.b.node.DialedByMember()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
 	case len(d.others()) > 0:
 		return false, nil
+	case resumes:
+		return true, nil
 	case d.err != nil && (len(d.found) == 0 || errors.Is(d.err, ErrNoResponse) || errors.Is(d.err, errSilentSeed)):
 		return false, fmt.Errorf("%w: %w", ErrNoSeeds, d.err)
 	case len(d.found) == 0 && d.b.cfg.Source != nil:

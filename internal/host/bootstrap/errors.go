@@ -89,6 +89,9 @@ func (b *Bootstrapper) LinkFailed(p peer.ID, err error) {
 // protocol version or certificate. If p is a seed, the error of a failed Join includes reason.
 func (b *Bootstrapper) Incompatible(p peer.ID, reason string) {
 	b.seeds.setProblem(p, reason)
+	if _, _, isSeed := b.seeds.get(records.IDOf(p)); isSeed {
+		b.lost.seedLost(records.IDOf(p)) // Notice when the problem is gone.
+	}
 	e, id := &b.errs, records.IDOf(p)
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -40,6 +40,8 @@ type Node interface {
 	Identify(ctx context.Context, addrs []multiaddr.Multiaddr) (peer.ID, error)
 	// Responds dials a node, and reports whether it runs.
 	Responds(ctx context.Context, id idspace.ID) bool
+	// DialedByMember reports whether an admitted node has opened a direct connection to this one.
+	DialedByMember() bool
 	// Probe has the state machine check now whether a node is in the same overlay.
 	Probe(id idspace.ID)
 	// FirstReachable dials the seeds concurrently, and returns the first that connects. It returns
@@ -104,7 +106,8 @@ func (b *Bootstrapper) sampleSaved() []idspace.ID {
 //
 // If neither given nor the source lists another node, and no saved neighbor responds, Join creates
 // a new overlay. To avoid splitting an existing overlay, it returns ErrNoSeeds instead if the
-// source found nothing at all (an empty file, for example) or failed with ErrNoResponse.
+// source found nothing at all (an empty file, for example) or failed with ErrNoResponse. A former
+// member of a private overlay does not wait for silent seeds if other members have dialed it.
 func (b *Bootstrapper) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, error) {
 	b.mu.Lock()
 	b.given = slices.Clone(given)

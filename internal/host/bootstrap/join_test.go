@@ -70,6 +70,7 @@ func startNode(t *testing.T, source Source) *fakeNode {
 func (n *fakeNode) AddAddrs(peer.AddrInfo)                    {}
 func (n *fakeNode) ReleaseSeeds([]idspace.ID)                 {}
 func (n *fakeNode) SaveNeighbors()                            {}
+func (n *fakeNode) DialedByMember() bool                      { return false }
 func (n *fakeNode) Probe(idspace.ID)                          {}
 func (n *fakeNode) Responds(context.Context, idspace.ID) bool { return false }
 func (n *fakeNode) UpdateSeeds(seeds *env.Seeds)              { n.updates <- seeds.IDs }

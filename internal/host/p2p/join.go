@@ -106,6 +106,13 @@ func (n bootstrapNode) Responds(ctx context.Context, id idspace.ID) bool {
 	})
 }
 
+// DialedByMember implements bootstrap.Node.
+func (n bootstrapNode) DialedByMember() bool {
+	return slices.ContainsFunc(n.host.Network().Conns(), func(c network.Conn) bool {
+		return c.Stat().Direction == network.DirInbound && !c.Stat().Limited && n.isMember(c.RemotePeer())
+	})
+}
+
 // Probe implements bootstrap.Node.
 func (n bootstrapNode) Probe(id idspace.ID) {
 	n.loop.inspect(func(l *loop) { delete(l.failures, id) }) // The outage may have caused a backoff.

@@ -115,3 +115,9 @@ var anyToken = regexp.MustCompile(`(?i)` + prefix + `[a-z2-7]{24,}`)
 
 // Redact removes tokens from a message that quotes the user's input.
 func Redact(text string) string { return anyToken.ReplaceAllString(text, "[token]") }
+
+// LooksLikeSecret reports whether text has the form of a generated secret, so that an error must
+// not quote it.
+func LooksLikeSecret(text string) bool {
+	return len(text) >= 26 && (strings.Trim(text, "0123456789abcdef") == "" || strings.Trim(text, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == "")
+}

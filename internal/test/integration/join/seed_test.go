@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ipfs/go-datastore"
+	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/multiformats/go-multiaddr"
 
@@ -85,6 +87,35 @@ func TestSilentSeedAddressPreventsNewOverlay(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), addressOf(hosts[1])+": no answer") {
 			t.Error(err)
 		}
+	})
+}
+
+// The seed is gone for good, and the only other member restarts.
+func TestMemberResumesPrivateOverlayWithoutSeed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		hosts, store := net.Hosts(4), dssync.MutexWrap(datastore.NewMapDatastore())
+		start := func(i int, opts ...tapestry.Option) *tapestry.Node {
+			n := newNode(t, hosts[i], append(opts, tapestry.WithSecret(oldSecret), withSeeds(t, addressOf(hosts[0])))...)
+			for attempt := 1; ; attempt++ {
+				if err := n.Join(t.Context()); err == nil {
+					serveZeros(t, n, 10)
+					return n
+				} else if attempt == 3 {
+					t.Fatalf("node %d: %v", i, err)
+				}
+			}
+		}
+		client := tapestry.WithMode(tapestry.ModeClient)
+		nodes := []*tapestry.Node{start(0), start(1, tapestry.WithDatastore(store)), start(2, client), start(3, client)}
+		time.Sleep(time.Minute)
+		net.Crash(0)
+		nodes[1].Close()
+		time.Sleep(20 * time.Second)
+		nodes[1] = start(1, tapestry.WithDatastore(store))
+		time.Sleep(time.Minute)
+		checkAllPairs(t, "after the restart", nodes[1:])
 	})
 }
 
