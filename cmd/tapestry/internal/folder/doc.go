@@ -1,0 +1,8 @@
+// Package folder describes a directory tree as a manifest, and restores a tree from one.
+//
+// [Scan] lists a tree. [Manifest.Encode] and [Decode] convert the list to and from its canonical
+// encoding, which docs/protocol/folders.md specifies. [Prepare] compares a directory with a
+// manifest and returns a [Target], to which the caller passes the files that are missing.
+//
+// The package does not use the network, and treats every manifest as untrusted.
+package folder

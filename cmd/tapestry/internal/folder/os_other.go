@@ -1,0 +1,23 @@
+//go:build !unix
+
+package folder
+
+import (
+	"io/fs"
+	"path/filepath"
+	"strings"
+)
+
+const (
+	hasExecutableBit = false
+	nonblock         = 0
+)
+
+func hardLinked(fs.FileInfo) bool { return false }
+
+// representable reports whether the system can store a valid path without reinterpreting it.
+// Windows has device names and a second separator, and drops trailing dots and spaces.
+func representable(p string) bool {
+	_, err := filepath.Localize(p)
+	return err == nil && !strings.Contains(p+"/", "./") && !strings.Contains(p+"/", " /")
+}
