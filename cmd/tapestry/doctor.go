@@ -77,7 +77,7 @@ func (c *cli) readings(cmd *cobra.Command) (r doctor.Readings, err error) {
 
 // explainOldDaemon adds advice to the error from a daemon that is too old to know the request.
 func explainOldDaemon(err error) error {
-	if errors.As(err, new(*control.Error)) {
+	if errors.As(err, new(*control.Error)) || errors.Is(err, control.ErrOldDaemon) {
 		return err
 	}
 	return fmt.Errorf("the daemon is older than this command: update and restart it (%w)", err)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,83 +17,194 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
-// getTimeout is the default timeout of get. It allows for large files and for failing over from a
-// server that has just crashed.
+// getTimeout is how long get waits for data by default. A server that has restarted may have to
+// read a large file first.
 const getTimeout = 10 * time.Minute
 
-func (c *cli) get() *cobra.Command {
-	var to string
-	cmd := &cobra.Command{
-		Use:   "get GUID [-o FILE]",
-		Short: "Download a file from the nearest server",
-		Long: `Download a published file from the nearest server, failing over to the next one if necessary.
-The content is verified and written to FILE or standard output. An existing FILE is replaced
-only when the download is complete.
+// getCommand is one run of tapestry get.
+type getCommand struct {
+	*cli
+	cmd          *cobra.Command
+	to           string
+	force, share bool
 
-The file can be given by its GUID, its full SHA-256 or its raw CID.`,
-		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg`,
-		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if c.JSON && to == "" {
-				return cmdline.Usage(errors.New("--json requires -o FILE, because the file's content would go to standard output"))
-			}
-			g, err := content.ParseGUID(args[0])
-			if err != nil {
-				return cmdline.Usage(err)
-			}
-			client, err := c.client(cmd, getTimeout)
-			if err != nil {
-				return err
-			}
-			// Handle SIGTERM too, so that a partially written file is removed.
-			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM)
-			defer stop()
-			bar := c.NewBar()
-			defer bar.Clear()
-			from, got, err := client.Fetch(bar.Watch(ctx), g)
-			if err != nil {
-				return err
-			}
-			defer from.Close()
-			if to == "" {
-				bar.Clear() // stdout may be the terminal that shows the bar
-				return copyVerified(c.Out, from, got)
-			}
-			if err := writeFile(to, bar.Reader(from, "writing", got.Size), got); err != nil {
-				return err
-			}
-			bar.Clear()
-			return c.Print(got, func(w io.Writer) {
-				termui.Row(w, fmt.Sprintf("%s, %s from %s, %s away, %s", to, termui.Size(got.Size), got.Replica.ID,
-					rtt(got.Replica), termui.Count(got.Hops, "hop")))
-			})
-		},
-	}
-	cmd.Flags().StringVarP(&to, "output", "o", "", "write to this file (default: standard output)")
-	return cmd
+	guid   tapestry.GUID
+	daemon *control.Client
+	bar    *termui.Bar
 }
 
-// writeFile writes body to path, following symbolic links. A regular file is replaced atomically
-// once the new content is complete. Other existing files, such as devices and pipes, are written to
-// directly.
-func writeFile(path string, body io.Reader, got control.Fetched) error {
-	info, err := os.Stat(path)
+func (c *cli) get() *cobra.Command {
+	g := &getCommand{cli: c}
+	g.cmd = &cobra.Command{
+		Use:   "get GUID [-o PATH]",
+		Short: "Download a file or folder from the nearest servers",
+		Long: `Download a published file or a shared folder from the nearest servers, and verify it. It can
+be given by its GUID, its full SHA-256 or its raw CID.
+
+A file is written to PATH or standard output. An existing file is replaced only when the
+download is complete. If PATH is a directory, the file is put there, named by its GUID.
+
+A folder is restored in the directory PATH. Files that are already right are skipped, and other
+content is replaced only with --force.
+
+An interrupted download to PATH resumes when the command is run again. --timeout limits only
+the time in which no data arrives.`,
+		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg`,
+		Args:    cobra.ExactArgs(1),
+		RunE:    func(_ *cobra.Command, args []string) error { return g.run(args[0]) },
+	}
+	g.cmd.Flags().StringVarP(&g.to, "output", "o", "", "write to this file or directory (default: standard output)")
+	g.cmd.Flags().BoolVar(&g.force, "force", false, "replace files that differ from those of the folder")
+	g.cmd.Flags().BoolVar(&g.share, "share", false, "also serve what was downloaded")
+	return g.cmd
+}
+
+func (g *getCommand) run(name string) (err error) {
+	if g.JSON && g.to == "" {
+		return cmdline.Usage(errors.New("--json requires -o FILE, because the file's content would go to standard output"))
+	}
+	if g.guid, err = content.ParseGUID(name); err != nil {
+		return cmdline.Usage(err)
+	}
+	info, err := os.Stat(g.to)
+	inOrder := g.to == "" || err == nil && !info.Mode().IsRegular() && !info.IsDir()
 	switch {
-	case err == nil && !info.Mode().IsRegular():
-		f, err := os.OpenFile(path, os.O_WRONLY, 0)
-		if err != nil {
-			return err
-		}
-		return errors.Join(copyVerified(f, body, got), f.Close())
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
+	case inOrder && g.share:
+		return cmdline.Usage(errors.New("--share requires -o with a file or directory"))
+	case !inOrder && err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
-	return replaceFile(resolveSymlinks(path), info, body, got)
+	if g.daemon, err = g.client(g.cmd, getTimeout); err != nil {
+		return err
+	}
+	// Handle SIGTERM too, so that a file that cannot be resumed is removed.
+	ctx, stop := signal.NotifyContext(g.cmd.Context(), syscall.SIGTERM)
+	defer stop()
+	g.bar = g.NewBar()
+	defer g.bar.Clear()
+	if inOrder {
+		return g.toStream(ctx)
+	}
+	return g.toDisk(ctx, info)
+}
+
+// toStream writes the file to standard output, a pipe or a device.
+func (g *getCommand) toStream(ctx context.Context) error {
+	body, got, err := g.daemon.Fetch(g.bar.Watch(ctx), g.guid)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	g.bar.Clear() // The output may be the terminal that shows the bar.
+	if g.to == "" {
+		return download.CopyVerified(g.Out, body, g.guid)
+	}
+	f, err := os.OpenFile(g.to, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(download.CopyVerified(f, body, g.guid), f.Close()); err != nil {
+		return err
+	}
+	return g.printFile(g.to, got)
+}
+
+// toDisk writes a file or folder to g.to, following symbolic links. old describes what is there, or
+// is nil.
+func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
+	shown, path := g.to, resolveSymlinks(g.to)
+	if old != nil && old.IsDir() || os.IsPathSeparator(g.to[len(g.to)-1]) {
+		if err := os.MkdirAll(g.to, 0o777); err != nil {
+			return err
+		}
+		shown, old = filepath.Join(g.to, g.guid.String()), nil
+		path = g.to + string(filepath.Separator) + g.guid.String()
+	}
+	dir, _ := filepath.Split(path)
+	dir, err := filepath.EvalSymlinks(dir + ".")
+	if err != nil {
+		return err
+	}
+	f, err := download.ToDir(ctx, g.daemon, g.guid, dir, old, g.progress)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	manifest, err := f.Manifest()
+	if err != nil {
+		return err
+	}
+	if manifest != nil {
+		f.Close()
+		return g.toFolder(ctx, manifest, f.Fetched)
+	}
+	if err := f.Place(path); err != nil {
+		return err
+	}
+	if g.share {
+		if err := g.publishFile(ctx, path); err != nil {
+			return fmt.Errorf("%s is complete, but not published: %w", shown, err)
+		}
+	}
+	return g.printFile(shown, f.Fetched)
+}
+
+func (g *getCommand) progress(done, total int64) { g.bar.AdvanceBytes("fetching", done, total) }
+
+func (g *getCommand) printFile(path string, got control.Fetched) error {
+	g.bar.Clear()
+	return g.Print(got, func(w io.Writer) {
+		termui.Row(w, fmt.Sprintf("%s, %s from %s, %s away, %s", path, termui.Size(got.Size), got.Replica.ID,
+			rtt(got.Replica), termui.Count(got.Hops, "hop")))
+	})
+}
+
+func (g *getCommand) publishFile(ctx context.Context, path string) error {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return err
+	}
+	client, err := g.client(g.cmd, 0)
+	if err != nil {
+		return err
+	}
+	a, err := client.Publish(g.bar.Watch(ctx), control.PublishRequest{Paths: []string{path}})
+	if err == nil && len(a.Failed) > 0 {
+		err = errors.New(a.Failed[0].Reason)
+	}
+	return err
+}
+
+func (g *getCommand) toFolder(ctx context.Context, manifest []byte, got control.Fetched) error {
+	m, err := folder.Decode(manifest)
+	if err != nil {
+		return fmt.Errorf("cannot restore the folder: %w; without -o, get prints the object itself", err)
+	}
+	restored, err := download.ToFolder(ctx, g.daemon, g.guid, m, g.to, g.force, g.progress)
+	if conflict := new(folder.ConflictError); errors.As(err, &conflict) && len(conflict.NonEmpty) == 0 {
+		err = fmt.Errorf("%w; --force replaces it", err)
+	}
+	if err != nil {
+		return err
+	}
+	if g.share {
+		if _, err := g.shareDir(ctx, g.cmd, g.bar, control.ShareRequest{Dir: g.to, Manifest: manifest}); err != nil {
+			return fmt.Errorf("%s is complete, but not shared: %w", g.to, err)
+		}
+	}
+	g.bar.Clear()
+	return g.Print(struct {
+		control.Fetched
+		Folder download.Restored `json:"folder"`
+	}{got, restored}, func(w io.Writer) {
+		termui.Row(w, fmt.Sprintf("%s, %s, %s, %s downloaded", g.to, termui.Count(restored.Files, "file"), termui.Size(restored.Size), termui.Size(restored.Downloaded)))
+	})
 }
 
 // resolveSymlinks returns the final target of a chain of symbolic links. Unlike with
@@ -109,43 +221,4 @@ func resolveSymlinks(path string) string {
 		}
 		path = to
 	}
-}
-
-// replaceFile writes body to a temporary file next to path and renames it when it is complete. old
-// describes the existing file, whose permissions are kept, or is nil.
-func replaceFile(path string, old fs.FileInfo, body io.Reader, got control.Fetched) error {
-	// A temporary directory avoids name clashes and, unlike os.CreateTemp, lets the file have default
-	// permissions.
-	tempDir, err := os.MkdirTemp(filepath.Dir(path), ".tapestry-get-*")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(tempDir)
-	f, err := os.Create(filepath.Join(tempDir, "part"))
-	if err != nil {
-		return err
-	}
-	if old != nil {
-		err = f.Chmod(old.Mode().Perm())
-	}
-	if err == nil {
-		err = copyVerified(f, body, got)
-	}
-	if err != nil {
-		return errors.Join(err, f.Close())
-	}
-	return disk.Place(f, path)
-}
-
-// copyVerified copies body and verifies its hash. The daemon has verified the file already, but the
-// connection to the daemon can break too.
-func copyVerified(to io.Writer, body io.Reader, got control.Fetched) error {
-	g, err := tapestry.GUIDFromReader(io.TeeReader(body, to))
-	if err != nil {
-		return err
-	}
-	if g != got.GUID {
-		return fmt.Errorf("the daemon sent %s instead of %s", g, got.GUID)
-	}
-	return nil
 }

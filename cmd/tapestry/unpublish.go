@@ -210,10 +210,17 @@ func (n *selection) addPath(arg string) error {
 	if strings.HasPrefix(arg, "file://") {
 		arg = path
 	}
-	shown := func(at string) string { return arg + strings.TrimPrefix(at, path) } // keep the user's spelling
+	shown := func(at string) string { // keep the user's spelling
+		if rest, ok := strings.CutPrefix(at, path); ok {
+			return arg + rest
+		}
+		return arg
+	}
 	before, files := len(n.guids), len(n.files)
+	manifest, shared := control.ManifestName(path), false
 	for at, all := range n.published { // unordered: sorted below, and in requests
-		if at == path || strings.HasPrefix(at, strings.TrimSuffix(path, "/")+"/") {
+		shared = shared || strings.HasSuffix(at, manifest)
+		if at == path || strings.HasSuffix(at, manifest) || strings.HasPrefix(at, strings.TrimSuffix(path, "/")+"/") {
 			for _, g := range all {
 				if n.copies[g] > 1 {
 					n.files = append(n.files, control.Object{GUID: g, Path: at})
@@ -228,6 +235,8 @@ func (n *selection) addPath(arg string) error {
 	})
 	_, err = os.Stat(path)
 	switch {
+	case shared: // Its other files were left out on purpose.
+		return nil
 	case errors.Is(err, fs.ErrNotExist) && len(n.guids)+len(n.files) > before+files:
 		return nil
 	case errors.Is(err, fs.ErrNotExist):

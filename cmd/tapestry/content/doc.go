@@ -13,4 +13,7 @@
 // On the stream the server sends the bytes and closes it. The client checks the hash, so that no
 // server can send it wrong bytes. Any other message is for people: the server shows it and replies
 // with its node ID.
+//
+// A client with a [ChunkSink] gets a larger file with package transfer instead, if a server has
+// that.
 package content

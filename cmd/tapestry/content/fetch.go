@@ -76,7 +76,7 @@ func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched,
 // final reports whether another try cannot help.
 func final(err error) bool {
 	return slices.ContainsFunc([]error{
-		tapestry.ErrNotFound, tapestry.ErrNotJoined, tapestry.ErrClosed, errSink, errNoneLeft,
+		tapestry.ErrNotFound, tapestry.ErrNotJoined, tapestry.ErrClosed, errSink, errNoneLeft, errInterrupted,
 	}, func(e error) bool { return errors.Is(err, e) }) || errors.As(err, new(*SilentError))
 }
 
@@ -101,7 +101,8 @@ type fetch struct {
 	reason error         // what went wrong with the last of them
 	known  []tapestry.ID // servers that the overlay named after an attempt without an answer
 	// accused has a server that is avoided, by the one that had told the size of the file.
-	accused map[tapestry.ID]tapestry.ID
+	accused   map[tapestry.ID]tapestry.ID
+	plainOnly bool // a chunked download has failed
 }
 
 // fewAttempts is how many attempts without an answer it takes to ask whether all servers are
@@ -157,6 +158,9 @@ func (f *fetch) once(ctx context.Context) (Fetched, error) {
 		size, n := binary.Uvarint(rest)
 		if n <= 0 || size > 1<<62 {
 			return got, errors.New("reply without a size")
+		}
+		if ok, err := f.chunked(ctx, &got); ok {
+			return got, err
 		}
 		expect(f.sink, int64(size))
 		got.From, err = f.stream(ctx, d.Replica, size, body)

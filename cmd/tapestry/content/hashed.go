@@ -28,6 +28,12 @@ func (h *hashed) last() (at time.Time, right bool) {
 	return h.at, h.right
 }
 
+func (h *hashed) set(at time.Time, right bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.at, h.right = at, right
+}
+
 // check returns an error if the file of i has the wrong bytes. changed is its modification time
 // now.
 func (h *hashed) check(ctx context.Context, i Item, changed time.Time) error {
@@ -60,10 +66,8 @@ func (h *hashed) renew(ctx context.Context, i Item, changed time.Time) (right bo
 		if err != nil {
 			return false, err
 		}
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.at, h.right = changed, g == i.GUID
-		return h.right, nil
+		h.set(changed, g == i.GUID)
+		return g == i.GUID, nil
 	})
 	select {
 	case done := <-again:

@@ -2,7 +2,6 @@ package content
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"io"
 	"io/fs"
@@ -14,6 +13,7 @@ import (
 	"github.com/ipfs/go-cid"
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // App is the application for which files are published.
@@ -27,6 +27,7 @@ type Item struct {
 	SHA256 []byte // of the whole file; nil if an earlier version has hashed it
 	from   fs.FS
 	hashed *hashed
+	states *states // nil if the file has only one chunk
 }
 
 // errChanged is the answer of a server whose file is not the one that was published any more.
@@ -42,7 +43,7 @@ func Hash(from fs.FS, name string) (Item, error) {
 		return Item{}, err
 	}
 	defer f.Close()
-	sum := sha256.New()
+	sum := transfer.NewHasher()
 	if _, err := io.Copy(sum, f); err != nil {
 		return Item{}, err
 	}
@@ -53,8 +54,12 @@ func Hash(from fs.FS, name string) (Item, error) {
 	if after.Size() != info.Size() || !after.ModTime().Equal(info.ModTime()) {
 		return Item{}, &fs.PathError{Op: "read", Path: name, Err: errChanging}
 	}
-	whole := sum.Sum(nil)
-	return Item{GUID: tapestry.GUID(whole[:len(tapestry.GUID{})]), SHA256: whole, Name: name, Size: info.Size(), from: from, hashed: rightAt(info.ModTime())}, nil
+	whole := sum.Sum()
+	item := Restored(from, Item{GUID: tapestry.GUID(whole[:]), SHA256: whole[:], Name: name, Size: info.Size()}, info.ModTime())
+	if item.states != nil {
+		item.states.known.Store(new(sum.States()))
+	}
+	return item, nil
 }
 
 // CID returns the content identifier of the file's bytes, which IPFS uses for a file of one block.
@@ -95,6 +100,9 @@ func open(from fs.FS, name string) (fs.File, fs.FileInfo, error) {
 // that time, and changed is what Changed returned.
 func Restored(from fs.FS, item Item, changed time.Time) Item {
 	item.from, item.hashed = from, rightAt(changed)
+	if item.states == nil && item.Size > transfer.ChunkSize {
+		item.states = new(states)
+	}
 	return item
 }
 

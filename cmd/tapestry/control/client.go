@@ -191,7 +191,9 @@ func (c *Client) send(r *http.Request) (*http.Response, error) {
 	}
 	defer response.Body.Close()
 	var failure errorBody
-	if err := json.NewDecoder(response.Body).Decode(&failure); err != nil {
+	if err := json.NewDecoder(response.Body).Decode(&failure); err != nil && response.StatusCode == http.StatusNotFound {
+		return nil, ErrOldDaemon
+	} else if err != nil {
 		return nil, c.translateDisconnect(fmt.Errorf("daemon response %s: %w", response.Status, err))
 	}
 	return nil, &failure.Error

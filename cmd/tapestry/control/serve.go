@@ -20,6 +20,7 @@ const (
 	fetchedHeader = "Fetched"
 	maxRequest    = 1 << 20  // limit on a request body, in bytes
 	maxMany       = 16 << 20 // limit for requests that list up to 100 000 files or objects, in bytes
+	maxShare      = 96 << 20 // limit for a request with a folder's manifest, in bytes
 )
 
 // Serve returns the control API as an HTTP handler.
@@ -40,6 +41,12 @@ func Serve(api API) http.Handler {
 	mux.Handle("POST /v1/reload", verb(maxRequest, api.Reload))
 	if api, ok := api.(Inviter); ok {
 		mux.Handle("POST /v1/invite", verb(maxRequest, api.Invite))
+	}
+	if api, ok := api.(Downloader); ok {
+		mux.Handle("POST /v1/download", download(api))
+	}
+	if api, ok := api.(Sharer); ok {
+		mux.Handle("POST /v1/share", verb(maxShare, api.Share))
 	}
 	mux.Handle("GET /v1/objects/{guid}", object(api))
 	return mux
@@ -76,7 +83,7 @@ func verb[Q, A any](limit int64, do func(context.Context, Q) (A, error)) http.Ha
 // object returns the handler that serves a file's content.
 func object(api API) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel, err := requestContext(r)
+		ctx, cancel, err := idleContext(r)
 		if err != nil {
 			writeError(w, err)
 			return
@@ -92,7 +99,7 @@ func object(api API) http.HandlerFunc {
 		body, got, err := api.Fetch(ctx, g)
 		end()
 		if err != nil {
-			writeError(w, err)
+			writeError(w, explainIdle(ctx, err))
 			return
 		}
 		defer body.Close()
@@ -111,17 +118,29 @@ func object(api API) http.HandlerFunc {
 
 // requestContext returns r's context, with the deadline from the Timeout header.
 func requestContext(r *http.Request) (context.Context, context.CancelFunc, error) {
-	text := r.Header.Get(timeoutHeader)
-	if text == "" {
+	d, err := timeoutOf(r)
+	if err != nil {
+		return nil, nil, err
+	}
+	if d == 0 {
 		ctx, cancel := context.WithCancel(r.Context())
 		return ctx, cancel, nil
 	}
-	d, err := time.ParseDuration(text)
-	if err != nil || d <= 0 {
-		return nil, nil, &Error{BadRequest, fmt.Sprintf("header %s: %q is not a positive duration", timeoutHeader, text)}
-	}
 	ctx, cancel := context.WithTimeout(r.Context(), d)
 	return ctx, cancel, nil
+}
+
+// timeoutOf returns the value of r's Timeout header, or 0 if it has none.
+func timeoutOf(r *http.Request) (time.Duration, error) {
+	text := r.Header.Get(timeoutHeader)
+	if text == "" {
+		return 0, nil
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil || d <= 0 {
+		return 0, &Error{BadRequest, fmt.Sprintf("header %s: %q is not a positive duration", timeoutHeader, text)}
+	}
+	return d, nil
 }
 
 // errorBody is the JSON form of an error response.

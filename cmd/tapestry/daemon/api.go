@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -30,6 +26,15 @@ func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.Pu
 	if err != nil {
 		return control.PublishReply{}, err
 	}
+	reply, err := a.publishItems(ctx, items)
+	if err == nil {
+		reply.Failed = append(reply.Failed, unread...)
+	}
+	return reply, err
+}
+
+// publishItems publishes files that have been hashed.
+func (a *api) publishItems(ctx context.Context, items []content.Item) (control.PublishReply, error) {
 	if a.d.node.Status().Draining { // fail early: a failed publish would drop the records of already published files
 		return control.PublishReply{}, fmt.Errorf("publish: %w", tapestry.ErrDraining)
 	}
@@ -56,9 +61,7 @@ func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.Pu
 	if err != nil && report.Placed == 0 && len(items) > 0 {
 		return control.PublishReply{}, err
 	}
-	reply := publishReply(items, failed)
-	reply.Failed = append(reply.Failed, unread...)
-	return reply, nil
+	return publishReply(items, failed), nil
 }
 
 // rollBack removes the objects that err left unpublished from the file index, and returns err as
@@ -340,46 +343,6 @@ func stateOf(item content.Item) string {
 		return "unreadable"
 	}
 	return "changed"
-}
-
-// Fetch downloads the file to a temporary file first, so that the caller reads only verified data.
-func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error) {
-	f, err := os.CreateTemp(filepath.Join(a.d.cfg.State, tempDir), g.Short()+"-*")
-	if err != nil {
-		return nil, control.Fetched{}, err
-	}
-	// Unlink the file now. It stays readable while open, and a crash leaves nothing behind.
-	if err := os.Remove(f.Name()); err != nil {
-		return nil, control.Fetched{}, errors.Join(err, f.Close())
-	}
-	got, err := a.fetch(ctx, g, &progressSink{content.FileSink{File: f}, control.Watched(ctx), control.Progress{Stage: "fetching", Bytes: true}})
-	if err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
-	if err != nil {
-		return nil, control.Fetched{}, errors.Join(err, f.Close())
-	}
-	return f, control.Fetched{
-		GUID: g, Size: got.Size, Replica: replicaOf(got.From), Hops: got.Hops, RTTMs: millis(got.RTT),
-		Attempts: got.Attempts, Streamed: got.Streamed,
-	}, nil
-}
-
-// fetch writes the file to sink, from the local file index if possible and from the overlay
-// otherwise.
-func (a *api) fetch(ctx context.Context, g tapestry.GUID, sink content.Sink) (content.Fetched, error) {
-	if a.d.index.Has(g) {
-		if size, err := a.d.index.CopyTo(ctx, g, sink); err == nil {
-			here := tapestry.Replica{ID: a.d.node.ID(), Peer: *host.InfoFromHost(a.d.host), Measured: true}
-			return content.Fetched{From: here, Size: size, Attempts: 1}, nil
-		}
-		// The local file was changed or deleted. Other servers may still have the object.
-		if err := sink.Reset(); err != nil {
-			return content.Fetched{}, err
-		}
-	}
-	got, err := content.Fetch(ctx, a.d.node, g, sink)
-	return got, withApp(err, content.App)
 }
 
 func replicaOf(r tapestry.Replica) control.Replica {

@@ -29,6 +29,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/ldbstore"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 const (
@@ -59,6 +60,7 @@ type Daemon struct {
 	edge        edge
 	traces      traces
 	ipfs        ipfsFollower
+	shareMu     sync.Mutex     // serializes changes of the stored manifests
 	secretCount atomic.Int32   // len(private.secrets), for readers that must not wait for a reload
 	mirror      *mirror.Mirror // nil if the mirror is disabled
 	allow       allowList
@@ -207,6 +209,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
 		err = d.setAttributes()
 		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})
+		d.node.Handle(transfer.App, transfer.Server{Store: &d.index})
 		d.node.Handle(content.App, &content.Server{Node: d.node.ID(), Shelf: &d.index, Show: show})
 		err = errors.Join(err, d.restoreIndex(context.Background()))
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
@@ -21,30 +20,4 @@ func withProgress(ctx context.Context, stage string, objects int, each func(tape
 			report(done)
 		}
 	})
-}
-
-// progressSink is a content.Sink that reports download progress.
-type progressSink struct {
-	content.FileSink
-	report func(control.Progress) // nil if the client did not ask for progress
-	done   control.Progress
-}
-
-// Expect records the size of the file.
-func (f *progressSink) Expect(size int64) { f.done.Total = size }
-
-// Write implements io.Writer.
-func (f *progressSink) Write(p []byte) (int, error) {
-	n, err := f.FileSink.Write(p)
-	f.done.Done += int64(n)
-	if f.report != nil {
-		f.report(f.done)
-	}
-	return n, err
-}
-
-// Reset truncates the file and restarts the count.
-func (f *progressSink) Reset() error {
-	f.done.Done = 0
-	return f.FileSink.Reset()
 }

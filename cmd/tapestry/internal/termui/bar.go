@@ -46,6 +46,11 @@ func (b *Bar) Advance(stage string, done, total int) {
 	b.show(control.Progress{Stage: stage, Done: int64(done), Total: int64(total)})
 }
 
+// AdvanceBytes is like Advance for a stage that counts bytes.
+func (b *Bar) AdvanceBytes(stage string, done, total int64) {
+	b.show(control.Progress{Stage: stage, Done: done, Total: total, Bytes: true})
+}
+
 // show draws p. If the total is unknown, the remaining time is omitted.
 func (b *Bar) show(p control.Progress) {
 	if b.to == nil {
@@ -115,23 +120,4 @@ func (b *Bar) Part(ctx context.Context, before, total int) context.Context {
 		p.Done, p.Total = p.Done+int64(before), int64(total)
 		b.show(p)
 	})
-}
-
-// Reader wraps r so that the bar shows the number of bytes read.
-func (b *Bar) Reader(r io.Reader, stage string, total int64) io.Reader {
-	return &progressReader{r, b, control.Progress{Stage: stage, Total: total, Bytes: true}}
-}
-
-type progressReader struct {
-	io.Reader
-	bar  *Bar
-	done control.Progress
-}
-
-// Read implements io.Reader.
-func (w *progressReader) Read(p []byte) (int, error) {
-	n, err := w.Reader.Read(p)
-	w.done.Done += int64(n)
-	w.bar.show(w.done)
-	return n, err
 }

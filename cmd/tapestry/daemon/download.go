@@ -1,0 +1,208 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+var _ control.Downloader = (*api)(nil)
+
+// Fetch downloads a file into a temporary file, for a client that needs its bytes in order.
+func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error) {
+	f, err := os.CreateTemp(filepath.Join(a.d.cfg.State, tempDir), g.Short()+"-*")
+	if err != nil {
+		return nil, control.Fetched{}, err
+	}
+	// Unlink the file now. It stays readable while open, and a crash leaves nothing behind.
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, control.Fetched{}, errors.Join(err, f.Close())
+	}
+	report := control.Watched(ctx)
+	got, err := a.fetch(ctx, 0, transfer.Item{GUID: g}, func(frame control.Frame) error {
+		if report != nil {
+			report(control.Progress{Stage: "fetching", Done: frame.Progress(), Total: frame.Size, Bytes: true})
+		}
+		_, err := f.WriteAt(frame.Data, frame.Offset)
+		return err
+	})
+	if err == nil {
+		err = f.Truncate(got.Size)
+	}
+	if err != nil {
+		return nil, control.Fetched{}, errors.Join(err, f.Close())
+	}
+	return f, got, nil
+}
+
+// Download implements control.Downloader.
+func (a *api) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) (err error) {
+	done, items := make([]bool, len(q.Items)), slices.Clone(q.Items)
+	if !q.Folder.IsZero() {
+		if err := a.downloadFromFolder(ctx, q.Folder, items, done, emit); err != nil {
+			return err
+		}
+	}
+	failures := 0
+	for i, item := range items {
+		if done[i] {
+			continue
+		}
+		got, err := a.fetch(ctx, i, item, emit)
+		frame := control.Frame{Chunk: transfer.Chunk{Item: i}, Done: &got}
+		if err != nil {
+			frame.Done, frame.Failed = nil, &control.Error{Code: control.CodeOf(err), Message: err.Error()}
+			if control.CodeOf(err) != control.NotFound { // Such a failure may have taken many seconds.
+				failures++
+			}
+		}
+		if err != nil && (ctx.Err() != nil || failures > maxFailures) {
+			return err
+		}
+		if err := emit(frame); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// maxFailures is the number of files with failing servers after which a request is given up.
+const maxFailures = 3
+
+// downloadFromFolder gets the items that the servers of a folder have, over one stream to each. It
+// updates the items' checkpoints, and marks the complete ones as done.
+func (a *api) downloadFromFolder(ctx context.Context, folder tapestry.GUID, items []transfer.Item, done []bool, emit func(control.Frame) error) error {
+	var remote []transfer.Item
+	var indexes []int
+	for i, item := range items {
+		if !a.d.index.Has(item.GUID) {
+			remote, indexes = append(remote, item), append(indexes, i)
+		}
+	}
+	d := transfer.Download{
+		Node: a.d.node, Received: func(int) { control.Touch(ctx) },
+		Servers: func(ctx context.Context) []tapestry.Replica {
+			return slices.DeleteFunc(content.Servers(ctx, a.d.node, folder), func(r tapestry.Replica) bool { return r.ID == a.d.node.ID() })
+		},
+		Write: func(c transfer.Chunk) error {
+			c.Item = indexes[c.Item]
+			items[c.Item].Checkpoint, done[c.Item] = c.Checkpoint, c.Offset == 0
+			return emit(control.Frame{Chunk: c, Verified: true})
+		},
+	}
+	// Each remaining file may have other servers. A failed emit fails again.
+	if _, err := d.Run(ctx, remote); ctx.Err() != nil || errors.As(err, new(*tapestry.RelayLimitError)) {
+		return err
+	}
+	return nil
+}
+
+// fetch passes a file to emit, from the local file index if possible and from the overlay
+// otherwise.
+func (a *api) fetch(ctx context.Context, index int, item transfer.Item, emit func(control.Frame) error) (control.Fetched, error) {
+	g, sink := item.GUID, &frameSink{ctx: ctx, emit: emit, item: index, resume: item.Checkpoint}
+	if a.d.index.Has(g) {
+		if size, err := a.d.index.CopyTo(ctx, g, sink); err == nil {
+			here := tapestry.Replica{ID: a.d.node.ID(), Peer: *host.InfoFromHost(a.d.host), Measured: true}
+			return control.Fetched{GUID: g, Size: size, Replica: replicaOf(here), Attempts: 1}, nil
+		}
+		sink.offset = 0 // The local file was changed or deleted. Other servers may still have the object.
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		if a.awaitIsolation(ctx) && !sink.active.Load() {
+			cancel()
+		}
+	}()
+	got, err := content.Fetch(ctx, a.d.node, g, sink)
+	if errors.Is(err, context.Canceled) && sink.ctx.Err() == nil {
+		err = tapestry.ErrUnknown
+	}
+	if err != nil {
+		return control.Fetched{}, a.noteIsolation(withApp(err, content.App))
+	}
+	return control.Fetched{
+		GUID: g, Size: got.Size, Replica: replicaOf(got.From), Hops: got.Hops, RTTMs: millis(got.RTT),
+		Attempts: got.Attempts, Streamed: got.Streamed,
+	}, nil
+}
+
+// awaitIsolation returns true once the node has been isolated for a while, and false when ctx is
+// done. The wait gives a download time to find a more specific error.
+func (a *api) awaitIsolation(ctx context.Context) bool {
+	const interval, checks = 5 * time.Second, 5
+	for isolated := 0; job.Sleep(ctx, interval); {
+		if isolated++; !a.d.node.Status().Isolated {
+			isolated = 0
+		} else if isolated == checks {
+			return true
+		}
+	}
+	return false
+}
+
+// noteIsolation adds to err that the node is isolated, if it is.
+func (a *api) noteIsolation(err error) error {
+	s := a.d.node.Status()
+	if !s.Isolated || errors.Is(err, tapestry.ErrNotFound) {
+		return err
+	}
+	return fmt.Errorf("%w; %s", err, strings.Join(append([]string{"this node has lost all its neighbors"}, s.Warnings...), "; "))
+}
+
+// A frameSink is a content.ChunkSink that turns one file into frames.
+type frameSink struct {
+	ctx          context.Context
+	emit         func(control.Frame) error
+	item         int
+	resume       transfer.Checkpoint
+	offset, size int64       // of the bytes that arrive in order
+	active       atomic.Bool // some bytes have arrived
+}
+
+func (s *frameSink) Expect(size int64)               { s.size = size }
+func (s *frameSink) Checkpoint() transfer.Checkpoint { return s.resume }
+
+func (s *frameSink) Received(int) {
+	s.active.Store(true)
+	control.Touch(s.ctx)
+}
+
+func (s *frameSink) WriteChunk(c transfer.Chunk) error {
+	c.Item = s.item
+	return s.emit(control.Frame{Chunk: c, Verified: true})
+}
+
+func (s *frameSink) Write(p []byte) (int, error) {
+	s.Received(len(p))
+	s.resume = transfer.Checkpoint{} // These bytes may overwrite verified ones.
+	for part := range slices.Chunk(p, transfer.ChunkSize) {
+		at := transfer.Checkpoint{Size: s.size, Offset: s.offset}
+		if err := s.emit(control.Frame{Chunk: transfer.Chunk{Item: s.item, Checkpoint: at, Data: part}}); err != nil {
+			return 0, err
+		}
+		s.offset += int64(len(part))
+	}
+	return len(p), nil
+}
+
+func (s *frameSink) Reset() error {
+	s.offset = 0
+	return nil
+}

@@ -1,0 +1,29 @@
+//go:build unix
+
+package download
+
+import (
+	"os"
+	"syscall"
+)
+
+// lock creates the file name if necessary, and locks it until unlock is called. It fails if another
+// process holds the lock, or if the name is not a regular file of this user alone: it is
+// predictable, and the directory may be shared.
+func lock(name string) (unlock func(), ok bool) {
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o666)
+	if err != nil {
+		return nil, false
+	}
+	if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil {
+		opened, err1 := f.Stat()
+		named, err2 := os.Lstat(name) // The former holder may have renamed it.
+		if err1 == nil && err2 == nil && os.SameFile(opened, named) && opened.Mode().IsRegular() {
+			if s := opened.Sys().(*syscall.Stat_t); int(s.Uid) == os.Geteuid() && s.Nlink == 1 {
+				return func() { f.Close() }, true
+			}
+		}
+	}
+	f.Close()
+	return nil, false
+}

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+)
+
+// maxSkippedShown is the number of skipped paths that share lists without --json.
+const maxSkippedShown = 10
+
+func (c *cli) share() *cobra.Command {
+	var q control.ShareRequest
+	cmd := &cobra.Command{
+		Use:   "share DIR",
+		Short: "Publish a folder as one object",
+		Long: `Publish the files of a directory and a manifest of the tree, and print the manifest's GUID.
+"tapestry get GUID -o DIR" restores the tree with its names, executable bits, symbolic links and
+empty directories. Equal trees have equal GUIDs.
+
+The daemon serves the files in place. After a change, share the directory again: that gives a
+new GUID and withdraws the former one. Daemon state directories are left out.`,
+		Example: `  tapestry share photos --exclude '*.tmp' --exclude .git`,
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if q.Dir, err = control.ParsePath(args[0]); err != nil {
+				return cmdline.Usage(err)
+			}
+			bar := c.NewBar()
+			defer bar.Clear()
+			a, err := c.shareDir(cmd.Context(), cmd, bar, q)
+			switch {
+			case err != nil:
+				return markInaccessible(err, err.Error(), q.Dir)
+			case c.JSON:
+				return termui.WriteJSON(c.Out, a)
+			}
+			for _, s := range a.Skipped[:min(len(a.Skipped), maxSkippedShown)] {
+				fmt.Fprintf(c.Err, "Skipped %q: %s\n", s.Path, s.Reason)
+			}
+			if more := len(a.Skipped) - maxSkippedShown; more > 0 {
+				fmt.Fprintf(c.Err, "Skipped %d more; --json lists all.\n", more)
+			}
+			fmt.Fprintf(c.Err, "Shared %s (%s), %s and %s.\n", termui.Count(a.Files, "file"), termui.Size(a.Size),
+				termui.Count(a.Links, "link"), termui.Count(a.Directories, "empty folder"))
+			_, err = fmt.Fprintln(c.Out, a.GUID)
+			return err
+		},
+	}
+	cmd.Flags().StringArrayVar(&q.Exclude, "exclude", nil, "leave out names that match this pattern, or paths if it has a slash; repeatable")
+	return cmd
+}
+
+// shareDir has the daemon share a directory, and warns if the overlay is open.
+func (c *cli) shareDir(ctx context.Context, cmd *cobra.Command, bar *termui.Bar, q control.ShareRequest) (a control.ShareReply, err error) {
+	if q.Dir, err = filepath.Abs(q.Dir); err != nil {
+		return a, err
+	}
+	if !utf8.ValidString(q.Dir) {
+		return a, cmdline.Usage(errors.New("the directory's own path must be valid UTF-8: share it through a symbolic link"))
+	}
+	client, err := c.client(cmd, 0)
+	if err != nil {
+		return a, err
+	}
+	a, err = client.Share(bar.Watch(ctx), q)
+	if bar.Clear(); a.Open {
+		fmt.Fprintln(c.Err, "Warning: the overlay is open, so anyone who joins it can get these files. See tapestry daemon --private.")
+	}
+	return a, err
+}

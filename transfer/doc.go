@@ -1,0 +1,12 @@
+// Package transfer downloads objects from several servers at once, and verifies every chunk before
+// it is written. An object's GUID must be the start of the SHA-256 of its bytes.
+//
+// A server sends each chunk with the state of SHA-256 before it. The last chunk must lead from its
+// state to the GUID, which proves the chunk, that state and the object's size. Each earlier chunk
+// must lead to the state after it. A [Download] therefore proceeds from the end of an object to its
+// start: it needs no list of hashes, a lying server is caught at its first wrong chunk, and a
+// [Checkpoint] of 48 bytes suffices to resume.
+//
+// To serve a store of your own, implement [Store] and register a [Server] for [App]. The wire
+// format is in docs/protocol/transfer.md.
+package transfer

@@ -1,0 +1,175 @@
+package transfer
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/shastate"
+)
+
+// stallTimeout is how long a server may take to accept a stream, or stay silent on it.
+const stallTimeout = 10 * time.Second
+
+// A server is what a download knows about one replica. Only the download's goroutine uses it.
+type server struct {
+	tapestry.Replica
+	source   *source // nil if it is not in use
+	sent     int64   // verified bytes
+	err      error   // its latest failure
+	excluded bool    // it is not tried again
+	retryAt  time.Time
+}
+
+// A source is one stream to a server.
+type source struct {
+	server   *server
+	stop     context.CancelFunc
+	requests chan *task
+
+	// These fields belong to the download's goroutine.
+	open     bool
+	inFlight int64 // cost of the unanswered requests
+	window   int64 // limit of inFlight
+}
+
+// An event is a source's report to the download.
+type event struct {
+	source *source
+	task   *task // nil if the stream has opened or failed
+	chunk  *chunk
+	err    error
+}
+
+// A chunk is a response that has been hashed, but not verified.
+type chunk struct {
+	Checkpoint
+	data     []byte
+	from     *server
+	received time.Time
+	after    State // the state after the chunk, or the SHA-256 after the last one
+}
+
+func (c *chunk) isLast() bool { return c.Offset == lastOffset(c.Size) }
+
+func (c *chunk) hash() {
+	h := shastate.Resume(c.State, c.Offset)
+	if h.Write(c.data); c.isLast() {
+		h.Sum(c.after[:0])
+	} else {
+		c.after = shastate.Of(h)
+	}
+}
+
+// run opens the stream and receives chunks until the stream fails or ctx is done.
+func (s *source) run(ctx context.Context, d *Download, to tapestry.Replica, g tapestry.GUID, events chan<- event) {
+	report := func(e event) {
+		e.source = s
+		select {
+		case events <- e:
+		case <-ctx.Done():
+		}
+	}
+	opening, cancel := context.WithTimeout(ctx, stallTimeout)
+	stream, err := d.Node.OpenStreamTo(opening, to.Peer, g, App)
+	cancel()
+	if err != nil {
+		report(event{err: err})
+		return
+	}
+	report(event{})
+	var helpers sync.WaitGroup
+	defer helpers.Wait()
+	defer s.stop()
+	helpers.Go(func() {
+		<-ctx.Done()
+		stream.Reset()
+	})
+	sent := make(chan *task, cap(s.requests))
+	helpers.Go(func() { s.send(ctx, stream, sent) })
+	in := bufio.NewReaderSize(stallReader{stream, d.Received}, bufferSize)
+	for {
+		var t *task
+		select {
+		case t = <-sent:
+		case <-ctx.Done():
+			return
+		}
+		c, err := receive(in, t.request)
+		switch {
+		case errors.As(err, new(missingError)):
+			report(event{task: t, err: err})
+		case err != nil:
+			report(event{err: explain(err)})
+			return
+		case len(c.data) <= maxUnpooled:
+			c.hash()
+			report(event{task: t, chunk: c})
+		default: // Hash on another core. The window bounds the number of these goroutines.
+			helpers.Go(func() {
+				c.hash()
+				report(event{task: t, chunk: c})
+			})
+		}
+	}
+}
+
+// send writes the requests. It ignores errors, because the reader gets them too.
+func (s *source) send(ctx context.Context, stream network.Stream, sent chan<- *task) {
+	for out := bufio.NewWriter(stream); ; {
+		select {
+		case t := <-s.requests:
+			sent <- t
+			if t.request.writeTo(out) == nil && len(s.requests) == 0 {
+				out.Flush()
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func receive(in *bufio.Reader, q request) (*chunk, error) {
+	at, err := readHeader(in, q)
+	if err != nil {
+		return nil, err
+	}
+	c := &chunk{Checkpoint: at, data: getBuffer(min(ChunkSize, at.Size-at.Offset))}
+	_, err = io.ReadFull(in, c.data)
+	c.received = time.Now()
+	return c, err
+}
+
+// codeNoHandler is the code with which a node resets a stream for an application that it does not
+// have (docs/protocol/extensions.md §8).
+const codeNoHandler = 0x7a01
+
+func explain(err error) error {
+	if reset := new(network.StreamError); errors.As(err, &reset) && reset.Remote && reset.ErrorCode == codeNoHandler {
+		return ErrUnsupported
+	}
+	return err
+}
+
+// A stallReader fails after stallTimeout without any bytes.
+type stallReader struct {
+	stream   network.Stream
+	received func(int)
+}
+
+func (r stallReader) Read(p []byte) (int, error) {
+	if err := r.stream.SetReadDeadline(time.Now().Add(stallTimeout)); err != nil {
+		return 0, err
+	}
+	n, err := r.stream.Read(p)
+	if n > 0 && r.received != nil {
+		r.received(n)
+	}
+	return n, err
+}
