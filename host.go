@@ -145,6 +145,20 @@ func WithoutPortMapping() Option {
 	}
 }
 
+// WithBulkConnections makes [Node.OpenStreamTo] use a separate TCP connection with TLS if the peer
+// is reachable that way, and the host's own connections otherwise. That needs far less CPU time
+// than QUIC, and a transfer does not delay messages. The first stream to a peer may wait up to 750
+// ms.
+//
+// These connections bypass the host, so its connection gater, transports and swarm key do not apply
+// to them, and they close with the node. The peer still checks this node's credentials.
+func WithBulkConnections() Option {
+	return func(s *settings) error {
+		s.bulkConns = true
+		return nil
+	}
+}
+
 func (s *settings) natConfig() nat.Config {
 	c := nat.Config{MaxClients: s.maxLinks / 4, NoPortMapping: s.noPortMapping}
 	switch {

@@ -90,7 +90,7 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 		Mode:    s.mode.hostMode(),
 		Guests:  s.hasGuests(),
 		Allow:   s.allow, Admission: s.admission, Secret: s.secret,
-		NAT:    s.natConfig(),
+		NAT: s.natConfig(), BulkConns: s.bulkConns,
 		Tamper: s.tamper,
 		Node: node.Config{
 			Links: links.Config{Cap: s.maxLinks}, Roots: s.roots, Acks: s.acks, Pointers: s.limits,

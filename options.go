@@ -65,6 +65,7 @@ type settings struct {
 	secret        *records.SecretConfig // nil without a secret
 	relay         *nat.RelayLimits      // nil selects the defaults
 	noPortMapping bool
+	bulkConns     bool
 	trusting      bool
 	tamper        p2p.Tamper // set only by tests
 }

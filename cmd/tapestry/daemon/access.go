@@ -79,8 +79,11 @@ func (d *Daemon) Access() control.Access {
 	return access
 }
 
-// natOptions returns the node's options for relaying and port mapping.
+// natOptions returns the node's options for relaying, port mapping and bulk connections.
 func (d *Daemon) natOptions() (options []tapestry.Option) {
+	if d.cfg.SwarmKeyFile == "" && d.cfg.AllowFile == "" { // Peers with these would refuse the connections.
+		options = append(options, tapestry.WithBulkConnections())
+	}
 	if !d.cfg.PortMapping {
 		options = append(options, tapestry.WithoutPortMapping())
 	}

@@ -35,6 +35,8 @@ type Config struct {
 	Admission *records.Admission
 	// Secret restricts the node to peers that share a secret with it. If nil, none is required.
 	Secret *records.SecretConfig
+	// BulkConns makes OpenStreamTo prefer a TCP connection of its own; see package bulk.
+	BulkConns bool
 	// NAT configures NAT traversal. New sets its field Enabled.
 	NAT nat.Config
 	// Tamper, if not nil, alters the messages that the node receives and sends. Tests use it to

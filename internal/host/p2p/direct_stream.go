@@ -79,6 +79,9 @@ func (n *Node) finder(server idspace.ID, record *wire.SignedRecord) func(context
 
 // OpenStreamTo is like OpenStream, but the caller supplies the server's addresses.
 func (n *Node) OpenStreamTo(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
+	if s := n.openBulkStream(ctx, server, app, guid); s != nil {
+		return s, nil
+	}
 	return n.openBodyStream(ctx, n.bodyProtocol, app, guid, func(context.Context) (peer.ID, error) {
 		n.host.Peerstore().AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
 		return server.ID, nil
@@ -161,6 +164,7 @@ func (n *Node) RefuseStreams() {
 	n.refuseStreams.Do(func() { // After Close, another node may own the protocols.
 		n.host.RemoveStreamHandler(n.bodyProtocol)
 		n.host.RemoveStreamHandler(n.objectProtocol)
+		n.host.RemoveStreamHandler(bulkProtocol(n.cfg.Network))
 	})
 }
 

@@ -27,6 +27,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
@@ -78,6 +79,7 @@ type Node struct {
 	conns            *connector
 	nat              *nat.Switch
 	traversal        *nat.Traversal
+	bulk             *bulk.Dialer
 	addrsMu          sync.Mutex    // serializes updateAddrs
 	reverseDials     chan struct{} // semaphore that bounds handleReverse
 	warnings         warnings
@@ -152,6 +154,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	h.SetStreamHandler(n.linkProtocol, n.accept)
 	h.SetStreamHandler(n.bodyProtocol, n.acceptBody)
 	h.SetStreamHandler(n.objectProtocol, n.acceptBody)
+	h.SetStreamHandler(bulkProtocol(n.cfg.Network), n.acceptBulk)
 	n.counts.lowHighWater.Store(int64(limits.CheckHighWater(h.ConnManager())))
 	return n, nil
 }
@@ -203,6 +206,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	cfg.NAT.Enabled = limits.FromHostOptions(h)
 	n.traversal, n.reverseDials = nat.NewTraversal(h, natOverlay{n}, n.jobs, cfg.NAT), make(chan struct{}, maxReverseDials)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
+	n.bulk = bulk.NewDialer(key, bulkProtocol(cfg.Network), n.jobs)
 	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
 	n.conns = &connector{
 		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,

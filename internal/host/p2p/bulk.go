@@ -1,0 +1,60 @@
+package p2p
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// bulkProtocol returns the protocol ID of direct streams on connections of their own.
+func bulkProtocol(network string) protocol.ID {
+	return protocol.ID("/tapestry/" + network + "/bulk/1.0.0")
+}
+
+// openBulkStream opens a direct stream on a connection of its own. It returns nil if that is
+// disabled or fails.
+func (n *Node) openBulkStream(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) network.Stream {
+	if !n.cfg.BulkConns || server.ID == n.host.ID() || !n.cfg.allows(server.ID) || !n.jobs.Enter() {
+		return nil
+	}
+	defer n.jobs.Leave()
+	id := records.IDOf(server.ID)
+	server.Addrs = slices.Concat(server.Addrs, n.book.Addrs(id))
+	for _, c := range n.host.Network().ConnsToPeer(server.ID) {
+		if c.Stat().Direction == network.DirOutbound {
+			server.Addrs = append(server.Addrs, c.RemoteMultiaddr())
+		}
+	}
+	s, err := n.bulk.Open(ctx, server)
+	if err != nil {
+		logger.Debugw("using the host's connection for a stream", "peer", server.ID, "error", err)
+		return nil
+	}
+	if writeBodyHello(s, n.bodyHello(id, app, guid)) != nil {
+		s.Reset()
+		return nil
+	}
+	return s
+}
+
+// acceptBulk serves a direct stream that a peer has opened through its second host.
+func (n *Node) acceptBulk(s network.Stream) {
+	s.SetReadDeadline(time.Now().Add(helloTimeout))
+	delegated, err := bulk.Accept(s)
+	if err != nil {
+		n.rejectStream(s, violation(faultBodyHello, err))
+		return
+	}
+	delegate, tag := s.Conn().RemotePeer(), "tapestry/bulk/"+s.ID()
+	n.host.ConnManager().Protect(delegate, tag)
+	defer n.host.ConnManager().Unprotect(delegate, tag)
+	n.acceptBody(delegated)
+}
