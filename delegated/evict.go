@@ -2,6 +2,7 @@ package delegated
 
 import (
 	"context"
+	"io"
 	"net"
 	"net/http"
 	"sync"
@@ -91,6 +92,9 @@ type limitedConn struct {
 	net.Conn
 	listener *limitListener
 }
+
+// ReadFrom exposes the ReadFrom of the underlying connection, which net/http needs for sendfile.
+func (c *limitedConn) ReadFrom(r io.Reader) (int64, error) { return io.Copy(c.Conn, r) }
 
 func (c *limitedConn) Close() error {
 	err := c.Conn.Close()

@@ -1,6 +1,7 @@
 package delegated
 
 import (
+	"io"
 	"net"
 	"net/netip"
 	"sync"
@@ -88,6 +89,9 @@ type countedConn struct {
 	once    sync.Once
 	onClose func()
 }
+
+// ReadFrom exposes the ReadFrom of the underlying connection, which net/http needs for sendfile.
+func (c *countedConn) ReadFrom(r io.Reader) (int64, error) { return io.Copy(c.Conn, r) }
 
 func (c *countedConn) Close() error {
 	err := c.Conn.Close()
