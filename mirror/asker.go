@@ -26,12 +26,16 @@ type asker struct {
 	file   *blobs.Reader // nil until it is asked for
 	digest blobs.Digest
 	joined bool // it is one of those that the file is sent to
+	sent   bool // it has requested parts other than single ones
 }
 
 // end ends what was begun for the machine.
 func (a *asker) end() {
 	if a.joined {
 		a.feeding.leave(a.digest, a.id)
+	}
+	if a.sent {
+		a.verifier.noteTransfer(a.digest)
 	}
 	if a.file != nil {
 		a.file.Close()
@@ -79,7 +83,7 @@ func (a *asker) answer(ctx context.Context, q *http.Request) error {
 	case r.path == answerPath:
 		return a.sendAnswer(r.digest)
 	case a.file == nil:
-		if a.file, err = a.find(ctx, r.digest); err != nil {
+		if a.file, err = a.findVerified(ctx, r.digest, peerVerifyWait); err != nil {
 			return a.refuse(http.StatusNotFound, nil)
 		}
 		a.digest = r.digest
@@ -125,6 +129,7 @@ func (a *asker) send(ctx context.Context, r request, size int64, header http.Hea
 			}
 			return a.refuse(http.StatusServiceUnavailable, http.Header{headerAsk: {string(text)}, headerWhole: header[headerWhole]})
 		}
+		a.sent = true
 	}
 	return a.sendPart(span{r.want.from, min(r.want.to, size)}, header)
 }

@@ -74,10 +74,15 @@ func (m *Mirror) serveContent(w http.ResponseWriter, r *http.Request, c content)
 		rest := &unbroken{Reader: body, digest: c.digest, open: func(at int64) (source, error) { return m.askOrigin(r.Context(), c, span{from: at}) }}
 		defer rest.end()
 		from = rest
+	} else if v := m.verifier.pending(c.digest, body); v != nil && !isShortRange(r, body) {
+		from = &pacedReader{Reader: body, ctx: r.Context(), verification: v}
 	}
 	to := &counted{ResponseWriter: w}
 	http.ServeContent(to, r, "", time.Time{}, from)
 	m.meter.served.Add(float64(to.bytes))
+	if to.bytes > 0 && body.Whole() && !isShortRange(r, body) {
+		m.verifier.noteTransfer(c.digest)
+	}
 }
 
 // wrongTries is how often a file is tried again whose bytes were wrong.
@@ -211,7 +216,7 @@ var errClosed = errors.New("the mirror is being stopped")
 // open returns a reader for a file that is here, or that the mirror gets now.
 func (m *Mirror) open(ctx context.Context, c content) (*blobs.Reader, error) {
 	for {
-		r, err := m.find(ctx, c.digest)
+		r, err := m.findVerified(ctx, c.digest, clientVerifyWait)
 		if host, ok := m.arriving.Load(c.digest); err == nil && !r.Whole() && ok && host != c.client.host {
 			r.Close()
 			return nil, errElsewhere

@@ -85,10 +85,10 @@ type Mirror struct {
 	hub      *url.URL
 	feeding  feeding
 	shared   shared
-	zones    *lru.Cache[peer.ID, string]             // those of other machines
-	wrong    memory[peer.ID]                         // machines that may have sent wrong bytes
-	states   *lru.Cache[blobs.Digest, *blobs.States] // those that were read for other machines
-	lends    memory[blobs.Digest]                    // questions whose answers are offered
+	zones    *lru.Cache[peer.ID, string] // those of other machines
+	wrong    memory[peer.ID]             // machines that may have sent wrong bytes
+	verifier verifier
+	lends    memory[blobs.Digest] // questions whose answers are offered
 	meter    meter
 
 	gathering atomic.Int32   // files that come from other machines now
@@ -122,9 +122,10 @@ func New(cfg Config) (*Mirror, error) {
 	}
 	m := &Mirror{
 		wrong: newMemory[peer.ID](maxWrong, wrongLife), zones: newCache[peer.ID, string](maxZones),
-		states: newCache[blobs.Digest, *blobs.States](maxStates), lends: newMemory[blobs.Digest](maxLent, newEnough),
-		silent: newMemory[string](maxSilent, silentTime),
-		cfg:    cfg, node: cfg.Node, origins: newOrigins(cfg.Transport), admitted: newAdmitted(cfg.Remember), shared: shared{folders: cfg.Shared},
+		verifier: verifier{latest: newCache[blobs.Digest, *verification](maxVerifications)},
+		lends:    newMemory[blobs.Digest](maxLent, newEnough),
+		silent:   newMemory[string](maxSilent, silentTime),
+		cfg:      cfg, node: cfg.Node, origins: newOrigins(cfg.Transport), admitted: newAdmitted(cfg.Remember), shared: shared{folders: cfg.Shared},
 	}
 	m.group = job.NewGroup()
 	m.ctx = m.group.Context()

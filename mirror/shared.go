@@ -24,8 +24,9 @@ const lookAgain = 10 * time.Second
 type shared struct {
 	folders []string
 
-	mu  sync.Mutex
-	has map[blobs.Digest]string // paths
+	mu      sync.Mutex
+	has     map[blobs.Digest]string // paths
+	corrupt map[string]blobs.Stamp  // by path; these files are ignored until they change
 }
 
 // look lists the folders anew. It returns what is new there, and what has gone.
@@ -37,7 +38,7 @@ func (s *shared) look() (fresh, gone []blobs.Digest, err error) {
 			err = errors.Join(err, failed)
 		}
 		for _, e := range entries {
-			if d, no := blobs.ParseDigest(e.Name()); no == nil {
+			if d, no := blobs.ParseDigest(e.Name()); no == nil && !s.isCorrupt(filepath.Join(folder, e.Name())) {
 				now[d] = filepath.Join(folder, e.Name())
 			}
 		}
@@ -47,6 +48,32 @@ func (s *shared) look() (fresh, gone []blobs.Digest, err error) {
 	fresh, gone = without(now, s.has), without(s.has, now)
 	s.has = now
 	return fresh, gone, err
+}
+
+// ignore stops serving a corrupt file. The file belongs to another program, so it is not deleted.
+func (s *shared) ignore(d blobs.Digest, path string, stamp blobs.Stamp) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.has[d] != path {
+		return
+	}
+	if s.corrupt == nil {
+		s.corrupt = map[string]blobs.Stamp{}
+	}
+	s.corrupt[path] = stamp
+	delete(s.has, d)
+}
+
+// isCorrupt reports whether a file has failed verification and has not changed since.
+func (s *shared) isCorrupt(path string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	stamp, ok := s.corrupt[path]
+	if ok && !stamp.Matches(path) {
+		delete(s.corrupt, path)
+		return false
+	}
+	return ok
 }
 
 // without lists what is in a and not in b.

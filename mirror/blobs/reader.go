@@ -13,6 +13,8 @@ type Reader struct {
 	size int64
 	at   int64
 
+	stamp Stamp // of a whole blob
+
 	from  *Download // nil: the blob is whole
 	ctx   context.Context
 	backs int  // those of the download that did not matter
@@ -31,7 +33,7 @@ func OpenFile(path string) (*Reader, error) {
 		f.Close()
 		return nil, err
 	}
-	return &Reader{file: f, size: info.Size()}, nil
+	return &Reader{file: f, size: info.Size(), stamp: Stamp{info: info}}, nil
 }
 
 var _ io.ReadSeekCloser = (*Reader)(nil)

@@ -135,6 +135,16 @@ func (s *States) Leads(part int, data []byte, size int64, d Digest) bool {
 	return stateOf(h) == list[part]
 }
 
+// CommonPrefix returns the number of leading states that two lists share, given that they share
+// the first from.
+func (s *States) CommonPrefix(other *States, from int) int {
+	ours, theirs := s.known(), other.known()
+	for from < min(len(ours), len(theirs)) && ours[from] == theirs[from] {
+		from++
+	}
+	return from
+}
+
 // LastDifference returns after how many parts two lists of the same length differ for the last
 // time, or 0 if they are equal.
 func (s *States) LastDifference(other *States) int {

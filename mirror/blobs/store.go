@@ -36,6 +36,7 @@ type Store struct {
 	parts     *sizes // the beginnings of blobs, kept for the next download
 	bytes     int64  // of both, and reserved for downloads
 	downloads map[Digest]*Download
+	stamps    map[Digest]touched // of whole blobs that were downloaded or opened in this run
 }
 
 // sizes are those of files, by when they were last used.
@@ -43,7 +44,7 @@ type sizes = lru.LRU[Digest, int64]
 
 // Open opens a store of at most so many bytes. It calls drop before it deletes whole blobs.
 func Open(folder string, most int64, drop func([]Digest)) (*Store, error) {
-	s := &Store{folder: folder, most: most, drop: drop, downloads: map[Digest]*Download{}}
+	s := &Store{folder: folder, most: most, drop: drop, downloads: map[Digest]*Download{}, stamps: map[Digest]touched{}}
 	for _, list := range []**sizes{&s.whole, &s.parts} {
 		var err error
 		if *list, err = lru.NewLRU[Digest, int64](math.MaxInt, nil); err != nil {
@@ -126,12 +127,10 @@ func (s *Store) Fits(size int64) bool { return size <= s.most }
 func (s *Store) Open(ctx context.Context, d Digest) (*Reader, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if size, ok := s.whole.Get(d); ok {
-		f, err := os.Open(s.wholePath(d))
-		if err == nil {
-			now := time.Now()
-			_ = os.Chtimes(s.wholePath(d), now, now) // for the order after a restart; a read-only disk does no harm
-			return &Reader{file: f, size: size}, nil
+	if _, ok := s.whole.Get(d); ok {
+		if r, err := OpenFile(s.wholePath(d)); err == nil {
+			s.touch(d, r)
+			return r, nil
 		}
 		s.forget(s.whole, d) // somebody has deleted it
 	}
@@ -223,6 +222,9 @@ func (s *Store) forget(list *sizes, d Digest) {
 	if list.Remove(d) {
 		s.bytes -= size
 	}
+	if list == s.whole {
+		delete(s.stamps, d)
+	}
 }
 
 // finish makes a download that is complete a blob of the store.
@@ -234,6 +236,10 @@ func (s *Store) finish(l *Download) error {
 	}
 	delete(s.downloads, l.digest)
 	s.whole.Add(l.digest, l.size)
+	if info, err := l.file.Stat(); err == nil {
+		stamp := Stamp{info: info, downloaded: time.Now()}
+		s.stamps[l.digest] = touched{reported: stamp, onDisk: stamp}
+	}
 	return nil
 }
 

@@ -1,0 +1,249 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"sync"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+// Hashing a file costs many times as much CPU as sending it, so a stored file is verified only when
+// there is a reason: it is used for the first time since the start, its stamp has changed, or it is
+// requested again soon after a transfer, as by a client that has rejected it.
+
+const (
+	// clientVerifyWait and peerVerifyWait are how long after its start a verification may delay a
+	// response. Hub clients time out after ten seconds, and peers after askTime.
+	clientVerifyWait = 3 * time.Second
+	peerVerifyWait   = 500 * time.Millisecond
+	// retryWindow is how long after a transfer another request counts as a possible retry.
+	retryWindow = 15 * time.Minute
+	// minVerifyInterval and maxVerifyInterval bound the backoff between verifications that are due
+	// to possible retries. Without it, a popular file would be hashed on every hit.
+	minVerifyInterval = time.Minute
+	maxVerifyInterval = time.Hour
+	// verificationTTL is how long a result is valid. It helps clients that retry only rarely.
+	verificationTTL  = 7 * 24 * time.Hour
+	maxVerifications = 100_000
+)
+
+// verifier tracks the latest verification of each stored or shared file.
+type verifier struct {
+	mu     sync.Mutex
+	latest *lru.Cache[blobs.Digest, *verification]
+}
+
+// verification is one check of one version of a file against its digest.
+type verification struct {
+	stamp    blobs.Stamp
+	started  time.Time
+	interval time.Duration // until a possible retry may cause the next verification
+	states   *blobs.States // computed so far; nil if the download was the verification
+	expected *blobs.States // stored with the file; nil if there are none
+	done     chan struct{}
+
+	// Valid after done is closed.
+	finished time.Time
+	err      error
+
+	transferred time.Time // end of the latest transfer; guarded by verifier.mu
+}
+
+func (v *verification) running() bool {
+	select {
+	case <-v.done:
+		return false
+	default:
+		return true
+	}
+}
+
+// due reports whether the file should be verified again. The caller holds verifier.mu.
+func (v *verification) due() bool {
+	if v.running() {
+		return false
+	}
+	age := time.Since(v.finished)
+	return v.err != nil || age >= verificationTTL || age >= v.interval && time.Since(v.transferred) < retryWindow
+}
+
+// noteTransfer records that a file was sent to a client or peer.
+func (f *verifier) noteTransfer(d blobs.Digest) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if v, ok := f.latest.Peek(d); ok {
+		v.transferred = time.Now()
+	}
+}
+
+// pending returns the verification of file if it is running or has failed, and otherwise nil.
+func (f *verifier) pending(d blobs.Digest, file *blobs.Reader) *verification {
+	if v, ok := f.latest.Peek(d); ok && v.stamp.Equal(file.Stamp()) && (v.running() || v.err != nil) {
+		return v
+	}
+	return nil
+}
+
+// findVerified is like find, but verifies a whole file if that is due. A corrupt file is evicted
+// and counts as missing. A verification that takes longer than wait continues in the background.
+func (m *Mirror) findVerified(ctx context.Context, d blobs.Digest, wait time.Duration) (*blobs.Reader, error) {
+	for range 2 { // the cache and a shared directory may both have a copy
+		file, err := m.find(ctx, d)
+		if err != nil || !file.Whole() {
+			return file, err
+		}
+		v := m.verifyIf(d, file, (*verification).due)
+		if v.running() {
+			select {
+			case <-v.done:
+			case <-ctx.Done():
+			case <-time.After(time.Until(v.started.Add(wait))):
+			}
+		}
+		if v.running() || v.err == nil {
+			return file, nil
+		}
+		file.Close()
+		if !errors.Is(v.err, blobs.ErrWrong) {
+			return nil, v.err
+		}
+	}
+	return nil, fs.ErrNotExist
+}
+
+// verifyIf returns the latest verification of a whole file. It starts one if there is none for this
+// version of the file, or if again returns true.
+func (m *Mirror) verifyIf(d blobs.Digest, file *blobs.Reader, again func(*verification) bool) *verification {
+	m.verifier.mu.Lock()
+	defer m.verifier.mu.Unlock()
+	stamp := file.Stamp()
+	v := &verification{stamp: stamp, started: time.Now(), interval: minVerifyInterval, done: make(chan struct{})}
+	last, ok := m.verifier.latest.Get(d)
+	ok = ok && last.stamp.Equal(stamp)
+	if !ok && !stamp.Downloaded().IsZero() {
+		last, ok = &verification{stamp: stamp, interval: minVerifyInterval, done: make(chan struct{}), finished: stamp.Downloaded()}, true
+		close(last.done)
+		m.verifier.latest.Add(d, last)
+	}
+	if ok && !again(last) {
+		return last
+	}
+	if ok && time.Since(last.transferred) < retryWindow {
+		v.interval = min(2*last.interval, maxVerifyInterval)
+	}
+	v.states = blobs.NewStates()
+	v.expected, _ = m.store.States(d) // nil if they are missing or unreadable
+	m.verifier.latest.Add(d, v)
+	path := file.File().Name()
+	if !m.group.Go(func() { m.verify(d, path, v) }) {
+		v.finish(errClosed)
+	}
+	return v
+}
+
+func (v *verification) finish(err error) {
+	v.finished, v.err = time.Now(), err
+	if err != nil {
+		v.states.End(err)
+	} else {
+		v.states.End(io.EOF)
+	}
+	close(v.done)
+}
+
+// verify hashes the file at path. It evicts a corrupt file, and repairs the states of a valid one.
+func (m *Mirror) verify(d blobs.Digest, path string, v *verification) {
+	f, err := os.Open(path)
+	if err == nil {
+		err = blobs.ReadStates(v.states, contextReader{m.ctx, f}, d)
+		f.Close()
+	} else if !errors.Is(err, fs.ErrNotExist) { // such as too many open files: no fault of the file
+		v.finish(err)
+		return
+	}
+	switch {
+	case err == nil:
+		intact := v.expected != nil && v.states.CommonPrefix(v.expected, 0) == v.states.Len()
+		if !intact && m.store.Has(d) {
+			_ = m.store.KeepStates(d, v.states) // after a failure, statesOf returns v.states
+		}
+		v.finish(nil)
+	case m.ctx.Err() != nil:
+		v.finish(errClosed)
+	default: // a digest mismatch or a read error
+		logger.Warnw("stored file is corrupt and will be fetched again", "path", path, "error", err)
+		m.store.Evict(d, v.stamp)
+		m.shared.ignore(d, path, v.stamp)
+		v.finish(blobs.ErrWrong)
+		m.withdraw([]blobs.Digest{d})
+	}
+}
+
+// contextReader is a reader that fails once its context is done.
+type contextReader struct {
+	ctx  context.Context
+	from io.Reader
+}
+
+// Read implements io.Reader.
+func (r contextReader) Read(b []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return r.from.Read(b)
+}
+
+// pacedReader reads a whole file no faster than its verification. It returns a part once the part
+// has been hashed and matches the stored states, if there are any. The last part, and everything
+// after a mismatch, is returned only if the digest is correct.
+type pacedReader struct {
+	*blobs.Reader
+	ctx          context.Context
+	verification *verification
+	matching     int // number of parts that are known to match the stored states
+}
+
+// Read implements io.Reader.
+func (r *pacedReader) Read(b []byte) (int, error) {
+	at, err := r.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return 0, err
+	}
+	limit := (at/blobs.PartSize+1)*blobs.PartSize - at
+	if v := r.verification; !r.awaitPart(int(at / blobs.PartSize)) {
+		select {
+		case <-v.done:
+		case <-r.ctx.Done():
+			return 0, context.Cause(r.ctx)
+		}
+		if v.err != nil {
+			return 0, v.err
+		}
+		limit = math.MaxInt64
+	}
+	return r.Reader.Read(b[:min(int64(len(b)), limit)])
+}
+
+// awaitPart waits until a part has been hashed, and reports whether it may be returned before the
+// verification has finished.
+func (r *pacedReader) awaitPart(part int) bool {
+	v := r.verification
+	if part+1 >= blobs.Parts(r.Have()) {
+		return false
+	}
+	if _, err := v.states.After(r.ctx, part+1); err != nil {
+		return false
+	}
+	if v.expected == nil {
+		return v.running()
+	}
+	r.matching = v.states.CommonPrefix(v.expected, r.matching)
+	return part < r.matching
+}
