@@ -38,6 +38,9 @@ func (m *Mirror) inRepository(repo repository, r *http.Request, kind string, d b
 
 // serveIfAdmitted sends a file to a client if admit returns no error.
 func (m *Mirror) serveIfAdmitted(w http.ResponseWriter, r *http.Request, c content, admit func(context.Context, *content) error) {
+	if m.proxyRange(w, r, c, 0) {
+		return
+	}
 	switch err := admit(r.Context(), &c); {
 	case directly(err):
 		m.sendDirectly(w, r, c)

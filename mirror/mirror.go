@@ -88,6 +88,7 @@ type Mirror struct {
 	zones    *lru.Cache[peer.ID, string] // those of other machines
 	wrong    memory[peer.ID]             // machines that may have sent wrong bytes
 	verifier verifier
+	ranges   rangeTracker
 	lends    memory[blobs.Digest] // questions whose answers are offered
 	meter    meter
 
@@ -124,6 +125,7 @@ func New(cfg Config) (*Mirror, error) {
 		wrong: newMemory[peer.ID](maxWrong, wrongLife), zones: newCache[peer.ID, string](maxZones),
 		verifier: verifier{latest: newCache[blobs.Digest, *verification](maxVerifications)},
 		lends:    newMemory[blobs.Digest](maxLent, newEnough),
+		ranges:   rangeTracker{files: newCache[blobs.Digest, rangeUsage](maxRangedFiles)},
 		silent:   newMemory[string](maxSilent, silentTime),
 		cfg:      cfg, node: cfg.Node, origins: newOrigins(cfg.Transport), admitted: newAdmitted(cfg.Remember), shared: shared{folders: cfg.Shared},
 	}

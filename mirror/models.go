@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -95,7 +96,11 @@ func (m *Mirror) serveModelFile(w http.ResponseWriter, r *http.Request, q questi
 			w.Header().Set("Accept-Ranges", "bytes")
 			return
 		}
-		m.serveContent(w, r, content{digest: d, client: client{repository: repository{host: m.hub.Host}}, origin: q.at, header: q.header, etag: etag})
+		c := content{digest: d, client: client{repository: repository{host: m.hub.Host}}, origin: q.at, header: q.header, etag: etag}
+		size, _ := strconv.ParseInt(said.Header.Get("X-Linked-Size"), 10, 64) // 0 if it is missing
+		if !m.proxyRange(w, r, c, size) {
+			m.serveContent(w, r, c)
+		}
 		return
 	}
 	q.method = http.MethodGet

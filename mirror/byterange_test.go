@@ -1,0 +1,107 @@
+package mirror_test
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror"
+)
+
+const weightsURL = "/hf/team/model/resolve/main/weights"
+
+// modelFile adds a large file to the model team/model, and returns its SHA-256.
+func (r *registry) modelFile(name string, data []byte) string {
+	sum := strings.TrimPrefix(digestOf(data), "sha256:")
+	r.cdn["/team/model/resolve/main/"+name], r.files["/"+sum] = "/"+sum, data
+	return sum
+}
+
+func demandRange(t *testing.T, m *machine, url, spec string, want []byte) {
+	t.Helper()
+	q, w := httptest.NewRequest(http.MethodGet, url, nil), httptest.NewRecorder()
+	q.Header.Set("Range", "bytes="+spec)
+	m.ServeHTTP(w, q)
+	if w.Code != http.StatusPartialContent || !bytes.Equal(w.Body.Bytes(), want) || w.Header().Get("Content-Range") == "" {
+		t.Errorf("%s, range %s: status %d, %d bytes, %v; want %d bytes", url, spec, w.Code, w.Body.Len(), w.Header(), len(want))
+	}
+}
+
+func TestRangeStartsNoDownload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, data := newRegistry(), layer(1, 2<<20)
+		sum := origin.modelFile("weights", data)
+		_, blob := origin.image("app", "latest", data)
+		m := cluster(t, 1, origin, func(_ int, cfg *mirror.Config) { cfg.Origins = []string{"*"} })[0]
+		for _, url := range []string{weightsURL, "/v2/app/blobs/" + blob, "/sha256/" + sum + "?from=https://files.example/" + sum} {
+			demandRange(t, m, url, "0-7", data[:8])
+			demandRange(t, m, url, "-8", data[len(data)-8:])
+			demandRange(t, m, url, fmt.Sprint(len(data)-8, "-"), data[len(data)-8:])
+			demandRange(t, m, url, fmt.Sprint(len(data)-8, "-9223372036854775807"), data[len(data)-8:])
+		}
+		if w := m.get(weightsURL, "Range", "bytes=99999999-"); w.Code != http.StatusRequestedRangeNotSatisfiable {
+			t.Errorf("range beyond the end: status %d", w.Code)
+		}
+		time.Sleep(time.Minute)
+		if got := m.received(t)["origin"]; got != 3*4*8 {
+			t.Errorf("received %d bytes, want only the ranges", got)
+		}
+		origin.set(func() { origin.secret = "Basic right" })
+		if w := m.get("/v2/app/blobs/"+blob, "Range", "bytes=0-7"); w.Code != http.StatusUnauthorized {
+			t.Errorf("range without credentials: status %d", w.Code)
+		}
+	})
+}
+
+func TestRangeDoesNotWaitForDownload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, data := newRegistry(), layer(1, 2<<20)
+		origin.modelFile("weights", data)
+		origin.rate = 128 << 10
+		m := cluster(t, 1, origin, nil)[0]
+		whole := make(chan *httptest.ResponseRecorder)
+		go func() { whole <- m.get(weightsURL) }()
+		time.Sleep(time.Second)
+		began := time.Now()
+		demandRange(t, m, weightsURL, "-8", data[len(data)-8:])
+		if took := time.Since(began); took > 3*time.Second {
+			t.Errorf("range took %v", took)
+		}
+		demand(t, "whole file", <-whole, data)
+	})
+}
+
+func TestRangesOfWholeFileFillCache(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const step = 64 << 10
+		origin, data := newRegistry(), layer(1, 2<<20)
+		origin.modelFile("weights", data)
+		m := cluster(t, 1, origin, nil)[0]
+		for at := 0; at < len(data); at += step {
+			demandRange(t, m, weightsURL+"?ns=registry.example", fmt.Sprint(at, "-", at+step-1), data[at:at+step])
+		}
+		origin.set(func() { origin.down = true })
+		demand(t, "cached", m.get(weightsURL), data)
+		if got := m.received(t)["origin"]; got > len(data)*5/4 {
+			t.Errorf("received %d bytes for a file of %d", got, len(data))
+		}
+	})
+}
+
+func TestRangeUsesPeersDuringOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, data := newRegistry(), layer(1, 2<<20)
+		origin.modelFile("weights", data)
+		all := cluster(t, 2, origin, nil)
+		demand(t, "peer", all[0].get(weightsURL), data)
+		demandRange(t, all[1], weightsURL, "0-7", data[:8])
+		time.Sleep(time.Second)
+		origin.set(func() { origin.down = true })
+		demandRange(t, all[1], weightsURL, "-8", data[len(data)-8:])
+	})
+}
