@@ -61,6 +61,7 @@ type Config struct {
 	Hub string
 	// Shared lists folders of other programs whose files are offered, too. They are only read.
 	// Their files have the SHA-256 of their bytes as names, as in containerd's content store.
+	// The cache directory of the Hugging Face client, with its models--* directories, also works.
 	Shared []string
 	// Private says that the overlay has only members that somebody has admitted. They are believed
 	// which image a tag names, while an origin does not answer and this machine has never asked.

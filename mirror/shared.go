@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -32,7 +33,7 @@ type shared struct {
 // look lists the folders anew. It returns what is new there, and what has gone.
 func (s *shared) look() (fresh, gone []blobs.Digest, err error) {
 	now := map[blobs.Digest]string{}
-	for _, folder := range s.folders {
+	for _, folder := range withHubCaches(s.folders) {
 		entries, failed := os.ReadDir(folder)
 		if failed != nil && !errors.Is(failed, fs.ErrNotExist) { // the other program may be installed later
 			err = errors.Join(err, failed)
@@ -48,6 +49,24 @@ func (s *shared) look() (fresh, gone []blobs.Digest, err error) {
 	fresh, gone = without(now, s.has), without(s.has, now)
 	s.has = now
 	return fresh, gone, err
+}
+
+// hubRepositoryDir matches the directory of a repository in the Hugging Face client's cache.
+var hubRepositoryDir = regexp.MustCompile(`^(?:models|datasets|spaces|kernels)--`)
+
+// withHubCaches returns dirs, and the blob directories of those that are caches of the Hugging Face
+// client. The client names large files by their SHA-256, and renames them when they are complete.
+func withHubCaches(dirs []string) []string {
+	all := slices.Clone(dirs)
+	for _, dir := range dirs {
+		entries, _ := os.ReadDir(dir) // the caller reads dir too, and reports the error
+		for _, e := range entries {
+			if !e.Type().IsRegular() && hubRepositoryDir.MatchString(e.Name()) {
+				all = append(all, filepath.Join(dir, e.Name(), "blobs"))
+			}
+		}
+	}
+	return all
 }
 
 // ignore stops serving a corrupt file. The file belongs to another program, so it is not deleted.
