@@ -77,21 +77,22 @@ type Config struct {
 // Mirror is an http.Handler for the clients on this machine. See the package comment.
 type Mirror struct {
 	Claims
-	cfg      Config
-	node     *tapestry.Node
-	store    *blobs.Store
-	origins  *origins
-	admitted *admitted
-	answers  *answers
-	hub      *url.URL
-	feeding  feeding
-	shared   shared
-	zones    *lru.Cache[peer.ID, string] // those of other machines
-	wrong    memory[peer.ID]             // machines that may have sent wrong bytes
-	verifier verifier
-	ranges   rangeTracker
-	lends    memory[blobs.Digest] // questions whose answers are offered
-	meter    meter
+	cfg       Config
+	node      *tapestry.Node
+	store     *blobs.Store
+	origins   *origins
+	admitted  *admitted
+	answers   *answers
+	hub       *url.URL
+	feeding   feeding
+	shared    shared
+	zones     *lru.Cache[peer.ID, string] // those of other machines
+	wrong     memory[peer.ID]             // machines that may have sent wrong bytes
+	verifier  verifier
+	shardSets *lru.Cache[shardKey, *shardSet]
+	ranges    rangeTracker
+	lends     memory[blobs.Digest] // questions whose answers are offered
+	meter     meter
 
 	gathering atomic.Int32   // files that come from other machines now
 	arriving  sync.Map       // the origin of each file that arrives, by its digest
@@ -124,11 +125,12 @@ func New(cfg Config) (*Mirror, error) {
 	}
 	m := &Mirror{
 		wrong: newMemory[peer.ID](maxWrong, wrongLife), zones: newCache[peer.ID, string](maxZones),
-		verifier: verifier{latest: newCache[blobs.Digest, *verification](maxVerifications)},
-		lends:    newMemory[blobs.Digest](maxLent, newEnough),
-		ranges:   rangeTracker{files: newCache[blobs.Digest, rangeUsage](maxRangedFiles)},
-		silent:   newMemory[string](maxSilent, silentTime),
-		cfg:      cfg, node: cfg.Node, origins: newOrigins(cfg.Transport), admitted: newAdmitted(cfg.Remember), shared: shared{folders: cfg.Shared},
+		verifier:  verifier{latest: newCache[blobs.Digest, *verification](maxVerifications)},
+		lends:     newMemory[blobs.Digest](maxLent, newEnough),
+		ranges:    rangeTracker{files: newCache[blobs.Digest, rangeUsage](maxRangedFiles)},
+		shardSets: newCache[shardKey, *shardSet](maxShardSets),
+		silent:    newMemory[string](maxSilent, silentTime),
+		cfg:       cfg, node: cfg.Node, origins: newOrigins(cfg.Transport), admitted: newAdmitted(cfg.Remember), shared: shared{folders: cfg.Shared},
 	}
 	m.group = job.NewGroup()
 	m.ctx = m.group.Context()

@@ -98,8 +98,13 @@ func (m *Mirror) serveModelFile(w http.ResponseWriter, r *http.Request, q questi
 		}
 		c := content{digest: d, client: client{repository: repository{host: m.hub.Host}}, origin: q.at, header: q.header, etag: etag}
 		size, _ := strconv.ParseInt(said.Header.Get("X-Linked-Size"), 10, 64) // 0 if it is missing
-		if !m.proxyRange(w, r, c, size) {
+		if m.proxyRange(w, r, c, size) {
+			return
+		}
+		if m.admitShard(r, c, said.Header.Get("X-Repo-Commit")) {
 			m.serveContent(w, r, c)
+		} else {
+			m.sendDirectly(w, r, c)
 		}
 		return
 	}
