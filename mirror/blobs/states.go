@@ -3,13 +3,13 @@ package blobs
 import (
 	"context"
 	"crypto/sha256"
-	"encoding"
-	"encoding/binary"
 	"errors"
 	"hash"
 	"io"
 	"slices"
 	"sync"
+
+	"github.com/tapestry-dolr/tapestry/internal/shastate"
 )
 
 // PartSize is the size of the parts of a blob, in bytes. The last part may be smaller.
@@ -22,34 +22,11 @@ func Parts(size int64) int { return int((size + PartSize - 1) / PartSize) }
 // has one can go on from there, and gets the digest at the end.
 type State [sha256.Size]byte
 
-// What surrounds the state where package sha256 writes it down.
-const (
-	stateMagic = "sha\x03"
-	stateRest  = sha256.BlockSize
-)
-
 // stateOf returns the state of a hash that has read whole parts.
-func stateOf(h hash.Hash) State {
-	text, err := h.(encoding.BinaryMarshaler).MarshalBinary()
-	if err != nil {
-		panic(err) // sha256 has no such error
-	}
-	return State(text[len(stateMagic):])
-}
+func stateOf(h hash.Hash) State { return shastate.Of(h) }
 
 // hashFrom returns a hash that has read so many parts and is in the state after them.
-func hashFrom(s State, parts int) hash.Hash {
-	h := sha256.New()
-	if parts == 0 {
-		return h
-	}
-	text := slices.Concat([]byte(stateMagic), s[:], make([]byte, stateRest))
-	text = binary.BigEndian.AppendUint64(text, uint64(parts)*PartSize)
-	if err := h.(encoding.BinaryUnmarshaler).UnmarshalBinary(text); err != nil {
-		panic(err) // the form is right
-	}
-	return h
-}
+func hashFrom(s State, parts int) hash.Hash { return shastate.Resume(s, int64(parts)*PartSize) }
 
 // States are those of one blob after its first full part, its second one, and so on. They are added
 // one after the other.
