@@ -34,7 +34,7 @@ func newLineReader(in io.Reader, err io.Writer, source string, chunkSize int) *l
 	lines := make(chan line, chunkSize)
 	go func() {
 		defer close(lines)
-		for l, err := range input.Lines(source, in) {
+		for l, err := range input.Lines(source, newChecksumReader(in)) {
 			lines <- line{l, err}
 		}
 	}()
