@@ -20,9 +20,13 @@ var _ control.API = (*api)(nil)
 
 // Publish hashes the files, persists their records, adds them to the file index and publishes them.
 // Files that fail to publish are removed from the index again. Unreadable files do not prevent the
-// others from being published.
+// others from being published. Unchanged files are not hashed again, and what was published from
+// the same paths but can no longer be served is withdrawn.
 func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
-	items, unread, err := collect(ctx, osFS{}, q.Paths)
+	known := listing(a.d.index.Items())
+	items, unread, err := collect(ctx, osFS{}, q.Paths, hashCache{known, &a.d.files.settled})
+	// This runs after the lock is released, and also if none of the paths exists any more.
+	defer a.d.reconcile(ctx, distinctGUIDs(displaced(known, q.Paths, items)))
 	if err != nil {
 		return control.PublishReply{}, err
 	}
@@ -50,10 +54,22 @@ func (a *api) publishItems(ctx context.Context, items []content.Item) (control.P
 		a.d.index.Put(item)
 		guids = append(guids, item.GUID)
 	}
+	a.d.watch.advance(1)
+	retired := a.d.retire(ctx, known, items)
+	a.d.watch.set(a.d.watch.marked(guids), inTransition)
 	report, err := a.d.node.PublishObjects(ctx, content.App, slices.Values(guids), withProgress(ctx, "publishing", len(guids), nil))
 	failed := map[tapestry.GUID]string{}
 	if err != nil {
-		failed = a.rollBack(guids, err)
+		// Suspended objects stay in the index, and the next sweep retries them.
+		for _, g := range a.notServed(a.d.watch.marked(guids)) {
+			failed[g] = err.Error()
+		}
+		rest := slices.DeleteFunc(guids, func(g tapestry.GUID) bool { return failed[g] != "" })
+		for g, reason := range a.rollBack(rest, err) {
+			failed[g] = reason
+		}
+	} else if err := errors.Join(retired, a.d.resumed(ctx, guids)); err != nil {
+		a.d.log.Warn("could not update the records of changed files", "error", err)
 	}
 	for _, f := range report.Failed {
 		failed[f.GUID] = f.Reason

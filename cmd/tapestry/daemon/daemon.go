@@ -50,6 +50,7 @@ type Daemon struct {
 	log     *slog.Logger
 	started time.Time
 	index   content.Shelf
+	watch   watcher
 
 	unlock      func() error
 	store       *ldbstore.Store
@@ -97,11 +98,12 @@ type Options struct {
 func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	d := &Daemon{
 		cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying,
-		recentLog: opts.RecentLog, filesSem: make(chan struct{}, 1),
+		recentLog: opts.RecentLog, filesSem: make(chan struct{}, 1), watch: watcher{wake: job.NewSignal()},
 	}
 	for _, step := range []func() error{
 		d.openState, d.openPrivateOverlay, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkAccess, d.checkBuffers, d.openHost,
 		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
+		d.startWatcher,
 	} {
 		if err := step(); err != nil {
 			return nil, errors.Join(err, d.Close())
@@ -210,7 +212,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 		err = d.setAttributes()
 		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})
 		d.node.Handle(transfer.App, transfer.Server{Store: &d.index})
-		d.node.Handle(content.App, &content.Server{Node: d.node.ID(), Shelf: &d.index, Show: show})
+		d.node.Handle(content.App, watchedServer{&content.Server{Node: d.node.ID(), Shelf: &d.index, Show: show}, d.suspect})
 		err = errors.Join(err, d.restoreIndex(context.Background()))
 	}
 	if errors.Is(err, tapestry.ErrDatastore) {
@@ -319,6 +321,9 @@ func (d *Daemon) Leave() error {
 
 // Close stops all components, in the reverse order of Start.
 func (d *Daemon) Close() error {
+	if d.watch.stop != nil {
+		d.watch.stop()
+	}
 	d.ipfs.stop()
 	err := errors.Join(d.edge.close(), d.server.Close())
 	if d.mirror != nil {

@@ -21,7 +21,11 @@ import (
 
 // fileStore persists the paths of the files in the file index; the node's own journal records which
 // objects are published. A file is stored before it is published and deleted after it is withdrawn.
-type fileStore struct{ store datastore.Batching }
+type fileStore struct {
+	store   datastore.Batching
+	marks   datastore.Batching // a key for each suspended object; see watcher
+	settled settledSet
+}
 
 // fileRecord is the stored form of one file.
 type fileRecord struct {
@@ -30,6 +34,7 @@ type fileRecord struct {
 	Size    int64     `json:"size"`
 	Changed time.Time `json:"changed"` // modification time
 	SHA256  []byte    `json:"sha256,omitempty"`
+	Settled bool      `json:"settled,omitempty"` // see settledSet
 }
 
 // recordOf returns the record for an item.
@@ -70,7 +75,10 @@ func recoverPath(path, hash string) string {
 }
 
 func newFileStore(store datastore.Batching, network string) *fileStore {
-	return &fileStore{namespace.Wrap(store, datastore.NewKey("/daemon/"+network+"/files"))}
+	return &fileStore{
+		store: namespace.Wrap(store, datastore.NewKey("/daemon/"+network+"/files")),
+		marks: namespace.Wrap(store, datastore.NewKey("/daemon/"+network+"/suspended")),
+	}
 }
 
 // objectKey is the key prefix shared by all files with the same content. Any of them can serve the
@@ -83,7 +91,7 @@ func fileKey(i content.Item) datastore.Key {
 
 // write stores records for items.
 func (f *fileStore) write(ctx context.Context, items []content.Item) error {
-	return f.replace(ctx, nil, items)
+	return commit(ctx, f.store, func(b datastore.Batch) error { return f.put(ctx, b, items) })
 }
 
 // remove deletes the records of items.
@@ -98,18 +106,57 @@ func (f *fileStore) remove(ctx context.Context, items []content.Item) error {
 // stored one record per object, which is deleted too, so items must include the object's remaining
 // files.
 func (f *fileStore) replace(ctx context.Context, old, items []content.Item) error {
-	return f.commit(ctx, func(b datastore.Batch) error {
+	items = slices.Clone(items)
+	for n, i := range items {
+		// Changed may be the time at which the file was found to differ. Unless the file is known to
+		// match, store no time, so that it is hashed after a restart.
+		if !f.settled.has(i) {
+			items[n] = content.Restored(osFS{}, i, time.Time{})
+		}
+	}
+	return commit(ctx, f.store, func(b datastore.Batch) error {
 		for _, i := range old {
+			f.settled.remove(i)
 			if err := errors.Join(b.Delete(ctx, fileKey(i)), b.Delete(ctx, objectKey(i.GUID))); err != nil {
 				return err
 			}
 		}
-		for _, i := range items {
-			value, err := json.Marshal(recordOf(i))
-			if err == nil {
-				err = b.Put(ctx, fileKey(i), value)
-			}
-			if err != nil {
+		return f.put(ctx, b, items)
+	})
+}
+
+func (f *fileStore) put(ctx context.Context, b datastore.Batch, items []content.Item) error {
+	for _, i := range items {
+		record := recordOf(i)
+		record.Settled = f.settled.has(i)
+		value, err := json.Marshal(record)
+		if err == nil {
+			err = b.Put(ctx, fileKey(i), value)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mark records that objects are suspended.
+func (f *fileStore) mark(ctx context.Context, guids []tapestry.GUID) error {
+	return f.updateMarks(ctx, guids, func(b datastore.Batch, key datastore.Key) error { return b.Put(ctx, key, nil) })
+}
+
+// unmark reverts mark.
+func (f *fileStore) unmark(ctx context.Context, guids []tapestry.GUID) error {
+	return f.updateMarks(ctx, guids, func(b datastore.Batch, key datastore.Key) error { return b.Delete(ctx, key) })
+}
+
+func (f *fileStore) updateMarks(ctx context.Context, guids []tapestry.GUID, update func(datastore.Batch, datastore.Key) error) error {
+	if len(guids) == 0 {
+		return nil
+	}
+	return commit(ctx, f.marks, func(b datastore.Batch) error {
+		for _, g := range guids {
+			if err := update(b, objectKey(g)); err != nil {
 				return err
 			}
 		}
@@ -117,8 +164,21 @@ func (f *fileStore) replace(ctx context.Context, old, items []content.Item) erro
 	})
 }
 
-func (f *fileStore) commit(ctx context.Context, fill func(datastore.Batch) error) error {
-	b, err := f.store.Batch(ctx)
+// readMarks returns the suspended objects.
+func (f *fileStore) readMarks(ctx context.Context) (guids []tapestry.GUID, err error) {
+	for entry, err := range datastore.QueryIter(ctx, f.marks, query.Query{KeysOnly: true}) {
+		if err != nil {
+			return nil, fmt.Errorf("%w: files: %w", tapestry.ErrDatastore, err)
+		}
+		if g, err := tapestry.ParseID(datastore.NewKey(entry.Key).BaseNamespace()); err == nil {
+			guids = append(guids, g)
+		}
+	}
+	return guids, nil
+}
+
+func commit(ctx context.Context, store datastore.Batching, fill func(datastore.Batch) error) error {
+	b, err := store.Batch(ctx)
 	if err == nil {
 		err = fill(b)
 	}
@@ -126,7 +186,7 @@ func (f *fileStore) commit(ctx context.Context, fill func(datastore.Batch) error
 		err = b.Commit(ctx)
 	}
 	if err == nil {
-		err = f.store.Sync(ctx, datastore.NewKey("/"))
+		err = store.Sync(ctx, datastore.NewKey("/"))
 	}
 	if err != nil {
 		return fmt.Errorf("%w: files: %w", tapestry.ErrDatastore, err)
@@ -150,13 +210,17 @@ func (f *fileStore) read(ctx context.Context) (map[tapestry.GUID][]content.Item,
 		if err != nil {
 			return nil, fmt.Errorf("%w: file %s is corrupt: %w", tapestry.ErrDatastore, entry.Key, err)
 		}
-		all[g] = append(all[g], content.Restored(osFS{}, content.Item{GUID: g, SHA256: is.SHA256, Name: is.path(key), Size: is.Size}, is.Changed))
+		item := content.Restored(osFS{}, content.Item{GUID: g, SHA256: is.SHA256, Name: is.path(key), Size: is.Size}, is.Changed)
+		if is.Settled {
+			f.settled.add(item)
+		}
+		all[g] = append(all[g], item)
 	}
 	return all, nil
 }
 
 // restoreIndex fills the file index with the files that the node republishes after a restart. It
-// deletes the records of files that are not published.
+// deletes the records of files that are neither published nor suspended.
 func (d *Daemon) restoreIndex(ctx context.Context) error {
 	known, err := d.files.read(ctx)
 	if err != nil {
@@ -179,6 +243,9 @@ func (d *Daemon) restoreIndex(ctx context.Context) error {
 		kept = append(kept, known[g][0])
 		delete(known, g)
 	}
+	if err := d.restoreSuspended(ctx, known); err != nil {
+		return err
+	}
 	go d.warnUnservable(kept)
 	if len(lost) > 0 {
 		go d.withdrawLost(lost)
@@ -192,6 +259,28 @@ func (d *Daemon) restoreIndex(ctx context.Context) error {
 		never = append(never, items...)
 	}
 	return d.files.remove(ctx, never)
+}
+
+// restoreSuspended moves the files of suspended objects from unpublished to the file index. The
+// first sweep resumes those that can be served.
+func (d *Daemon) restoreSuspended(ctx context.Context, unpublished map[tapestry.GUID][]content.Item) error {
+	guids, err := d.files.readMarks(ctx)
+	if err != nil {
+		return err
+	}
+	var obsolete []tapestry.GUID
+	for _, g := range guids {
+		if len(unpublished[g]) == 0 {
+			obsolete = append(obsolete, g)
+			continue
+		}
+		for _, item := range unpublished[g] {
+			d.index.Put(item)
+		}
+		d.watch.set([]tapestry.GUID{g}, suspended)
+		delete(unpublished, g)
+	}
+	return d.files.unmark(ctx, obsolete)
 }
 
 // withdrawLost waits until the node has joined and then withdraws the objects whose file records
@@ -238,6 +327,7 @@ func (d *Daemon) unlockFiles() { <-d.filesSem }
 // drop removes withdrawn objects from the file index and deletes their records. If the deletion
 // fails, restoreIndex retries it at the next start.
 func (d *Daemon) drop(guids []tapestry.GUID) {
+	d.watch.set(guids, notSuspended)
 	var items []content.Item
 	for _, g := range guids {
 		items = append(items, d.index.Drop(g)...)

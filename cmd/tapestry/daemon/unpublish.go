@@ -25,6 +25,10 @@ func (a *api) Unpublish(ctx context.Context, q control.UnpublishRequest) (contro
 			reply.Missing = append(reply.Missing, g)
 		}
 	}
+	// A mark that stayed would publish a suspended object again after a restart.
+	if err := a.d.files.unmark(ctx, a.d.watch.marked(served)); err != nil {
+		return reply, err
+	}
 	_, err := a.d.node.UnpublishObjects(ctx, content.App, slices.Values(served), withProgress(ctx, "withdrawing", len(served), func(g tapestry.GUID, err error) {
 		if err == nil {
 			reply.GUIDs = append(reply.GUIDs, g)

@@ -1,0 +1,238 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+)
+
+func noCache() hashCache { return hashCache{settled: new(settledSet)} }
+
+var longAgo = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// A fileFixture is a daemon with a directory to publish. The test runs the checks itself.
+type fileFixture struct {
+	*testing.T
+	d          *Daemon
+	state, dir string
+}
+
+func newFileFixture(t *testing.T) *fileFixture {
+	f := &fileFixture{T: t, state: t.TempDir(), dir: t.TempDir()}
+	f.restart()
+	t.Cleanup(func() { f.d.Close() })
+	return f
+}
+
+func (f *fileFixture) must(err error) {
+	f.Helper()
+	if err != nil {
+		f.Fatal(err)
+	}
+}
+
+func (f *fileFixture) restart() {
+	if f.d != nil {
+		f.must(f.d.Close())
+	}
+	f.d = startDaemon(f.T, f.state)
+	f.d.watch.stop()
+	f.must(f.d.Join(f.Context()))
+}
+
+func (f *fileFixture) write(name, data string, modified time.Time) {
+	path := filepath.Join(f.dir, name)
+	f.must(errors.Join(os.WriteFile(path, []byte(data), 0o600), os.Chtimes(path, modified, modified)))
+}
+
+func (f *fileFixture) publish() {
+	f.Helper()
+	_, err := (&api{f.d}).Publish(f.Context(), control.PublishRequest{Paths: []string{f.dir}})
+	f.must(err)
+}
+
+// want checks that the node publishes exactly the given contents.
+func (f *fileFixture) want(contents ...string) {
+	f.Helper()
+	var got, want []string
+	for g := range f.d.node.Published() {
+		got = append(got, g.String())
+	}
+	for _, data := range contents {
+		want = append(want, guidOf(data).String())
+	}
+	slices.Sort(got)
+	if slices.Sort(want); !slices.Equal(got, want) {
+		f.Fatalf("published %v; want %q, %v", got, contents, want)
+	}
+}
+
+func guidOf(data string) tapestry.GUID { return tapestry.GUIDFromBytes([]byte(data)) }
+
+func TestPublishWithdrawsOldVersions(t *testing.T) {
+	f := newFileFixture(t)
+	for name, data := range map[string]string{"doc": "v1", "del": "x", "a": "twin", "b": "twin", "c": "c", "d": "d"} {
+		f.write(name, data, longAgo)
+	}
+	f.publish()
+	f.must(os.Remove(filepath.Join(f.dir, "del")))
+	for i, version := range []string{"v2", "v3", "v1", "v4"} {
+		for name, data := range map[string]string{"doc": version, "a": "other", "c": "d", "d": "c"} {
+			f.write(name, data, longAgo.Add(time.Duration(i+1)*time.Second))
+		}
+		f.publish()
+		f.want(version, "other", "twin", "c", "d")
+	}
+	if n := len(listing(f.d.index.Items()).named(filepath.Join(f.dir, "doc"))); n > 2 {
+		t.Errorf("%d versions are indexed", n)
+	}
+	f.restart()
+	f.d.sweep(t.Context())
+	f.want("v4", "other", "twin", "c", "d")
+	if n := len(f.d.index.Items()); n != 6 {
+		t.Errorf("%d files are indexed after a restart; want 6", n)
+	}
+}
+
+func TestSweep(t *testing.T) {
+	f := newFileFixture(t)
+	for name, data := range map[string]string{"touched": "t", "edited": "v1", "a": "twin", "b": "twin"} {
+		f.write(name, data, longAgo)
+	}
+	f.publish()
+	f.write("touched", "t", time.Now())
+	f.write("edited", "v2", longAgo.Add(time.Second))
+	f.must(os.Remove(filepath.Join(f.dir, "b")))
+	f.d.sweep(t.Context())
+	f.want("t", "twin")
+	f.write("edited", "v1", longAgo.Add(time.Hour))
+	f.d.sweep(t.Context())
+	f.want("t", "twin", "v1")
+}
+
+func TestUnmountedDiskComesBack(t *testing.T) {
+	f := newFileFixture(t)
+	f.write("a", "a", longAgo)
+	f.write("b", "b", longAgo)
+	f.publish()
+	away := filepath.Join(t.TempDir(), "away")
+	f.must(os.Rename(f.dir, away))
+	f.d.sweep(t.Context())
+	f.want()
+	r, err := (&api{f.d}).Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{guidOf("b")}})
+	if err != nil || len(r.GUIDs) != 1 {
+		t.Fatalf("unpublishing a suspended object: %+v, %v", r, err)
+	}
+	f.write("../other", "other", longAgo) // with a published file, a start deletes unused records
+	_, err = (&api{f.d}).Publish(t.Context(), control.PublishRequest{Paths: []string{filepath.Join(f.dir, "../other")}})
+	f.must(err)
+	f.restart()
+	f.restart()
+	f.want("other")
+	f.must(os.Rename(away, f.dir))
+	f.d.sweep(t.Context())
+	f.want("a", "other")
+	if marks, err := f.d.files.readMarks(t.Context()); err != nil || len(marks) != 0 {
+		t.Errorf("marks %v, %v", marks, err)
+	}
+}
+
+// A check that waits for the lock must not withdraw an object that was published in the meantime.
+func TestStaleCheckIsRepeated(t *testing.T) {
+	f := newFileFixture(t)
+	f.write("a", "a", longAgo)
+	f.publish()
+	f.must(os.Remove(filepath.Join(f.dir, "a")))
+	first := true
+	f.d.sweep(observedContext{context.Background(), func() {
+		if first {
+			first = false
+			f.write("a", "a", longAgo)
+			f.publish()
+		}
+	}})
+	f.want("a")
+}
+
+func TestFailedRequestSchedulesCheck(t *testing.T) {
+	f := newFileFixture(t)
+	f.write("a", "a", longAgo)
+	f.publish()
+	f.write("a", "b", longAgo.Add(time.Second))
+	g := guidOf("a")
+	var suspects []tapestry.GUID
+	s := watchedServer{&content.Server{Shelf: &f.d.index}, func(g tapestry.GUID) { suspects = append(suspects, g) }}
+	for _, to := range []tapestry.GUID{g, {}} {
+		s.Deliver(t.Context(), tapestry.Message{GUID: to, Payload: append([]byte("get"), g[:]...)})
+	}
+	if !slices.Equal(suspects, []tapestry.GUID{g, g}) {
+		t.Errorf("suspects %v", suspects)
+	}
+}
+
+// The test detects hashing by changing the content behind an unchanged size and time.
+func TestUnchangedFilesAreNotHashed(t *testing.T) {
+	f := newFileFixture(t)
+	unsettled := time.Now().Add(24 * time.Hour)
+	f.write("old", "old1", longAgo)
+	f.write("new", "new1", unsettled)
+	f.publish()
+	for _, version := range []string{"2", "3"} {
+		f.write("old", "old"+version, longAgo)
+		f.write("new", "new"+version, unsettled)
+		f.publish()
+		f.want("old1", "new"+version)
+		f.restart()
+	}
+}
+
+// A file that was found to differ must not pass as intact after its record is rewritten.
+func TestChangedTwinStaysChanged(t *testing.T) {
+	f := newFileFixture(t)
+	f.write("a", "v1", longAgo)
+	f.write("b", "v1", longAgo)
+	f.publish()
+	f.write("a", "v2", longAgo.Add(time.Second))
+	f.write("b", "v3", longAgo.Add(time.Second))
+	f.d.sweep(t.Context())
+	_, err := (&api{f.d}).Publish(t.Context(), control.PublishRequest{Paths: []string{filepath.Join(f.dir, "a")}})
+	f.must(err)
+	f.restart()
+	f.d.sweep(t.Context())
+	f.want("v2")
+}
+
+func TestIsSettled(t *testing.T) {
+	for _, c := range []struct {
+		fraction, age time.Duration
+		want          bool
+	}{{1, 10 * time.Millisecond, false}, {1, time.Second, true}, {0, 2 * time.Second, false}, {0, 3 * time.Second, true}, {1, -time.Hour, false}} {
+		if at := longAgo.Add(c.fraction); isSettled(at, at.Add(c.age)) != c.want {
+			t.Errorf("%+v", c)
+		}
+	}
+}
+
+func TestCollectNamedLinks(t *testing.T) {
+	item, links := hashed(t, "a"), t.TempDir()
+	link := filepath.Join(links, "link")
+	if err := os.Symlink(filepath.Dir(item.Name), link); err != nil {
+		t.Fatal(err)
+	}
+	items, failed, err := collect(t.Context(), osFS{}, []string{link, links, t.TempDir()}, noCache())
+	if err != nil || len(items) != 1 || items[0].Name != filepath.Join(link, "a") {
+		t.Errorf("collected %v, %v", items, err)
+	}
+	if len(failed) != 1 || failed[0].Path != links || !strings.Contains(failed[0].Reason, "nothing to publish") {
+		t.Errorf("failed: %v", failed)
+	}
+}
