@@ -151,7 +151,8 @@ func WithoutPortMapping() Option {
 // ms.
 //
 // These connections bypass the host, so its connection gater, transports and swarm key do not apply
-// to them, and they close with the node. The peer still checks this node's credentials.
+// to them, and they close with the node. The peer still checks this node's credentials, and
+// does not accept such connections if it has an allow list.
 func WithBulkConnections() Option {
 	return func(s *settings) error {
 		s.bulkConns = true

@@ -44,7 +44,8 @@ type Download struct {
 	// Write is called with one chunk at a time: item after item, each from its end to its start. It
 	// must not retain Data. An error ends the download.
 	Write func(Chunk) error
-	// Received, if not nil, is called concurrently whenever bytes arrive, before they are verified.
+	// Received, if not nil, is called concurrently whenever bytes of a chunk arrive, before they are
+	// verified.
 	Received func(bytes int)
 }
 
@@ -183,8 +184,9 @@ func (r *run) commit() error {
 // drop stops using a server. It is tried again later if the cause may be the network.
 func (r *run) drop(s *server, err error) {
 	s.err, s.retryAt = err, time.Now().Add(retryDelay)
-	s.excluded = errors.Is(err, errWrong) || errors.Is(err, ErrUnsupported) || errors.Is(err, tapestry.ErrClosed) ||
-		errors.As(err, new(missingError)) || errors.As(err, new(*tapestry.RelayLimitError))
+	refuses := errors.Is(err, ErrUnsupported) || errors.As(err, new(missingError)) // So does one that is restarting.
+	s.excluded = refuses && s.sent == 0 || errors.Is(err, errWrong) || errors.Is(err, tapestry.ErrClosed) ||
+		errors.As(err, new(*tapestry.RelayLimitError))
 	if s.source != nil {
 		s.source.stop()
 		r.sources = slices.DeleteFunc(r.sources, func(o *source) bool { return o == s.source })

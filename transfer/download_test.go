@@ -207,6 +207,18 @@ func TestWaitsForSlowStore(t *testing.T) {
 	})
 }
 
+func TestGivesUpOnServerThatNeverOpens(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, func(ctx context.Context, _ tapestry.GUID) (transfer.Object, error) {
+			<-ctx.Done()
+			return transfer.Object{}, ctx.Err()
+		})
+		if _, err := r.Run(t.Context(), []transfer.Item{{}}); !strings.Contains(fmt.Sprint(err), "has not opened") || r.received.Load() > 0 {
+			t.Errorf("%d bytes: %v", r.received.Load(), err)
+		}
+	})
+}
+
 func TestResumesInLaterRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := random(1, 8*chunk+1)

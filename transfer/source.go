@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"io"
 	"sync"
 	"time"
 
@@ -93,7 +92,7 @@ func (s *source) run(ctx context.Context, d *Download, to tapestry.Replica, g ta
 	})
 	sent := make(chan *task, cap(s.requests))
 	helpers.Go(func() { s.send(ctx, stream, sent) })
-	in := bufio.NewReaderSize(stallReader{stream, d.Received}, bufferSize)
+	in := bufio.NewReaderSize(stallReader{stream}, bufferSize)
 	for {
 		var t *task
 		select {
@@ -101,7 +100,7 @@ func (s *source) run(ctx context.Context, d *Download, to tapestry.Replica, g ta
 		case <-ctx.Done():
 			return
 		}
-		c, err := receive(in, t.request)
+		c, err := receive(in, t.request, d.Received)
 		switch {
 		case errors.As(err, new(missingError)):
 			report(event{task: t, err: err})
@@ -135,15 +134,23 @@ func (s *source) send(ctx context.Context, stream network.Stream, sent chan<- *t
 	}
 }
 
-func receive(in *bufio.Reader, q request) (*chunk, error) {
+func receive(in *bufio.Reader, q request, received func(int)) (*chunk, error) {
 	at, err := readHeader(in, q)
 	if err != nil {
 		return nil, err
 	}
 	c := &chunk{Checkpoint: at, data: getBuffer(min(ChunkSize, at.Size-at.Offset))}
-	_, err = io.ReadFull(in, c.data)
+	for have := 0; have < len(c.data); {
+		n, err := in.Read(c.data[have:])
+		if have += n; n > 0 && received != nil {
+			received(n)
+		}
+		if err != nil && have < len(c.data) {
+			return nil, err
+		}
+	}
 	c.received = time.Now()
-	return c, err
+	return c, nil
 }
 
 // codeNoHandler is the code with which a node resets a stream for an application that it does not
@@ -158,18 +165,11 @@ func explain(err error) error {
 }
 
 // A stallReader fails after stallTimeout without any bytes.
-type stallReader struct {
-	stream   network.Stream
-	received func(int)
-}
+type stallReader struct{ stream network.Stream }
 
 func (r stallReader) Read(p []byte) (int, error) {
 	if err := r.stream.SetReadDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return 0, err
 	}
-	n, err := r.stream.Read(p)
-	if n > 0 && r.received != nil {
-		r.received(n)
-	}
-	return n, err
+	return r.stream.Read(p)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 )
@@ -61,10 +62,16 @@ func (e missingError) Error() string { return fmt.Sprintf("it cannot send the ob
 // errWrong means that a server has sent something that no honest server would.
 var errWrong = errors.New("it has sent wrong bytes")
 
+// maxWait is how long a server may take to open an object.
+const maxWait = 10 * time.Minute
+
 // readHeader reads a response up to its data. It returns the position of the chunk.
 func readHeader(r *bufio.Reader, q request) (c Checkpoint, err error) {
 	status := byte(statusWait)
-	for status == statusWait {
+	for began := time.Now(); status == statusWait; {
+		if time.Since(began) > maxWait {
+			return c, fmt.Errorf("it has not opened the object within %v", maxWait)
+		}
 		if status, err = r.ReadByte(); err != nil {
 			return c, err
 		}

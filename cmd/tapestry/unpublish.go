@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -217,10 +218,11 @@ func (n *selection) addPath(arg string) error {
 		return arg
 	}
 	before, files := len(n.guids), len(n.files)
-	manifest, shared := control.ManifestName(path), false
+	manifest := control.ManifestName(path)
+	shared := slices.ContainsFunc(slices.Collect(maps.Keys(n.published)), func(at string) bool { return strings.HasSuffix(at, manifest) })
 	for at, all := range n.published { // unordered: sorted below, and in requests
-		shared = shared || strings.HasSuffix(at, manifest)
-		if at == path || strings.HasSuffix(at, manifest) || strings.HasPrefix(at, strings.TrimSuffix(path, "/")+"/") {
+		// The daemon withdraws a shared folder's files with its manifest.
+		if strings.HasSuffix(at, manifest) || !shared && (at == path || strings.HasPrefix(at, strings.TrimSuffix(path, "/")+"/")) {
 			for _, g := range all {
 				if n.copies[g] > 1 {
 					n.files = append(n.files, control.Object{GUID: g, Path: at})
@@ -235,7 +237,7 @@ func (n *selection) addPath(arg string) error {
 	})
 	_, err = os.Stat(path)
 	switch {
-	case shared: // Its other files were left out on purpose.
+	case shared:
 		return nil
 	case errors.Is(err, fs.ErrNotExist) && len(n.guids)+len(n.files) > before+files:
 		return nil

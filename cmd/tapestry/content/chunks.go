@@ -139,7 +139,7 @@ func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) 
 		return true, nil
 	case sinkErr != nil:
 		return true, fmt.Errorf("%w: %w", errSink, err)
-	case ctx.Err() == nil && (errors.Is(err, transfer.ErrUnsupported) || result.Bytes == 0 && start.Offset == 0 && !errors.As(err, new(*tapestry.RelayLimitError))):
+	case ctx.Err() == nil && result.Bytes == 0 && (errors.Is(err, transfer.ErrUnsupported) || start.Offset == 0 && !errors.As(err, new(*tapestry.RelayLimitError))):
 		f.plainOnly = true
 		return false, nil
 	}

@@ -152,7 +152,9 @@ func (f *fetch) once(ctx context.Context) (Fetched, error) {
 	body := newBody(f.sink)
 	switch kind, rest := d.Reply[0], d.Reply[1:]; kind {
 	case replyInline:
-		_, err = body.Write(rest)
+		if err = errWrongBytes; tapestry.GUIDFromBytes(rest) == f.g {
+			_, err = body.Write(rest)
+		}
 	case replyStream:
 		got.Streamed = true
 		size, n := binary.Uvarint(rest)
@@ -161,6 +163,9 @@ func (f *fetch) once(ctx context.Context) (Fetched, error) {
 		}
 		if ok, err := f.chunked(ctx, &got); ok {
 			return got, err
+		}
+		if c, ok := f.sink.(ChunkSink); ok && c.Checkpoint().Size != 0 && c.Checkpoint().Size != int64(size) {
+			return got, fmt.Errorf("it claims a size of %d bytes instead of %d", size, c.Checkpoint().Size)
 		}
 		expect(f.sink, int64(size))
 		got.From, err = f.stream(ctx, d.Replica, size, body)

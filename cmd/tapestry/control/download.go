@@ -108,7 +108,9 @@ func download(api Downloader) http.HandlerFunc {
 		out := bufio.NewWriterSize(w, frameBuffer)
 		defer out.Flush() // A write error means that the client has disconnected.
 		err = api.Download(ctx, q, func(f Frame) error {
-			defer Touch(ctx)
+			if f.Verified || len(f.Data) == 0 {
+				defer Touch(ctx)
+			}
 			if err := writeFrame(out, frameData, f); err != nil || len(f.Data) < frameBuffer {
 				return err
 			}

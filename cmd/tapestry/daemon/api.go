@@ -30,15 +30,15 @@ func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.Pu
 	if err != nil {
 		return control.PublishReply{}, err
 	}
-	reply, err := a.publishItems(ctx, items)
+	reply, err := a.publishItems(ctx, items, known)
 	if err == nil {
 		reply.Failed = append(reply.Failed, unread...)
 	}
 	return reply, err
 }
 
-// publishItems publishes files that have been hashed.
-func (a *api) publishItems(ctx context.Context, items []content.Item) (control.PublishReply, error) {
+// publishItems publishes files that have been hashed. known lists the files published before.
+func (a *api) publishItems(ctx context.Context, items []content.Item, known listing) (control.PublishReply, error) {
 	if a.d.node.Status().Draining { // fail early: a failed publish would drop the records of already published files
 		return control.PublishReply{}, fmt.Errorf("publish: %w", tapestry.ErrDraining)
 	}

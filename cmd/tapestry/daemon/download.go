@@ -116,12 +116,12 @@ func (a *api) downloadFromFolder(ctx context.Context, folder tapestry.GUID, item
 // otherwise.
 func (a *api) fetch(ctx context.Context, index int, item transfer.Item, emit func(control.Frame) error) (control.Fetched, error) {
 	g, sink := item.GUID, &frameSink{ctx: ctx, emit: emit, item: index, resume: item.Checkpoint}
-	if a.d.index.Has(g) {
+	if sink.local = a.d.index.Has(g); sink.local {
 		if size, err := a.d.index.CopyTo(ctx, g, sink); err == nil {
 			here := tapestry.Replica{ID: a.d.node.ID(), Peer: *host.InfoFromHost(a.d.host), Measured: true}
 			return control.Fetched{GUID: g, Size: size, Replica: replicaOf(here), Attempts: 1}, nil
 		}
-		sink.offset = 0 // The local file was changed or deleted. Other servers may still have the object.
+		sink.offset, sink.local = 0, false // The local file was changed or deleted. Other servers may still have the object.
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -173,6 +173,7 @@ type frameSink struct {
 	item         int
 	resume       transfer.Checkpoint
 	offset, size int64       // of the bytes that arrive in order
+	local        bool        // the bytes come from a local file
 	active       atomic.Bool // some bytes have arrived
 }
 
@@ -190,8 +191,11 @@ func (s *frameSink) WriteChunk(c transfer.Chunk) error {
 }
 
 func (s *frameSink) Write(p []byte) (int, error) {
-	s.Received(len(p))
-	s.resume = transfer.Checkpoint{} // These bytes may overwrite verified ones.
+	// A server could send unverifiable bytes forever, so they do not restart the timeout.
+	if s.active.Store(true); s.local {
+		control.Touch(s.ctx)
+	}
+	s.resume = transfer.Checkpoint{Size: s.resume.Size} // These bytes may overwrite verified ones.
 	for part := range slices.Chunk(p, transfer.ChunkSize) {
 		at := transfer.Checkpoint{Size: s.size, Offset: s.offset}
 		if err := s.emit(control.Frame{Chunk: transfer.Chunk{Item: s.item, Checkpoint: at, Data: part}}); err != nil {

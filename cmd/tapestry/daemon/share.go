@@ -10,7 +10,6 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 )
@@ -117,35 +116,4 @@ func (a *api) publishEntries(ctx context.Context, files map[string]*folder.Entry
 		return errors.New("the folder has changed while it was read: share it again")
 	}
 	return nil
-}
-
-// publishManifest stores and publishes the manifest of dir, and withdraws its former one.
-func (a *api) publishManifest(ctx context.Context, dir string, manifest []byte) error {
-	a.d.shareMu.Lock()
-	defer a.d.shareMu.Unlock()
-	path, err := filepath.Abs(filepath.Join(a.d.cfg.State, control.ManifestName(dir)))
-	if err == nil {
-		err = os.MkdirAll(filepath.Dir(path), 0o700)
-	}
-	if err != nil {
-		return err
-	}
-	if old, err := os.ReadFile(path); err == nil && !slices.Equal(old, manifest) {
-		former := control.Object{GUID: tapestry.GUIDFromBytes(old), Path: path}
-		if _, err := a.Unpublish(ctx, control.UnpublishRequest{Files: []control.Object{former}}); err != nil {
-			return fmt.Errorf("withdrawing the folder's former manifest: %w", err)
-		}
-	}
-	if err := writeAtomic(path, manifest); err != nil {
-		return err
-	}
-	item, err := content.Hash(osFS{}, path)
-	if err != nil {
-		return err
-	}
-	reply, err := a.publishItems(ctx, []content.Item{item})
-	if err == nil && len(reply.Failed) > 0 {
-		err = errors.New(reply.Failed[0].Reason)
-	}
-	return err
 }

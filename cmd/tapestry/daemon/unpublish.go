@@ -12,6 +12,12 @@ import (
 // Unpublish withdraws objects and stops serving them. An object stays published if only some of its
 // files are removed.
 func (a *api) Unpublish(ctx context.Context, q control.UnpublishRequest) (control.UnpublishReply, error) {
+	q.Files = append(q.Files, a.filesOfFolders(q)...)
+	return a.withdraw(ctx, q)
+}
+
+// withdraw is like Unpublish, but leaves the files of a folder's manifest alone.
+func (a *api) withdraw(ctx context.Context, q control.UnpublishRequest) (control.UnpublishReply, error) {
 	reply := control.UnpublishReply{GUIDs: []tapestry.GUID{}, Missing: []tapestry.GUID{}, Failed: []control.Failure{}}
 	if err := a.d.lockFiles(ctx); err != nil {
 		return reply, err

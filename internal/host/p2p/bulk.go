@@ -3,6 +3,7 @@ package p2p
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -45,12 +46,41 @@ func (n *Node) openBulkStream(ctx context.Context, server peer.AddrInfo, app str
 	return s
 }
 
+// maxBulkStreams is the number of bulk streams that one node may have open. The resource manager
+// cannot limit them, because a node can have any number of second identities.
+const maxBulkStreams = 32
+
+// streamCounts counts streams by peer.
+type streamCounts struct {
+	mu     sync.Mutex
+	counts map[peer.ID]int
+}
+
+// add changes the count of p, and returns the result.
+func (c *streamCounts) add(p peer.ID, delta int) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.counts == nil {
+		c.counts = map[peer.ID]int{}
+	}
+	if c.counts[p] += delta; c.counts[p] == 0 {
+		delete(c.counts, p)
+	}
+	return c.counts[p]
+}
+
 // acceptBulk serves a direct stream that a peer has opened through its second host.
 func (n *Node) acceptBulk(s network.Stream) {
 	s.SetReadDeadline(time.Now().Add(helloTimeout))
 	delegated, err := bulk.Accept(s)
 	if err != nil {
 		n.rejectStream(s, violation(faultBodyHello, err))
+		return
+	}
+	p := delegated.Conn().RemotePeer()
+	defer n.bulkStreams.add(p, -1)
+	if n.bulkStreams.add(p, 1) > maxBulkStreams {
+		n.rejectStream(delegated, &fault{reason: faultBodyBusy, code: BodyBusy})
 		return
 	}
 	delegate, tag := s.Conn().RemotePeer(), "tapestry/bulk/"+s.ID()

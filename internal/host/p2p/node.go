@@ -80,6 +80,7 @@ type Node struct {
 	nat              *nat.Switch
 	traversal        *nat.Traversal
 	bulk             *bulk.Dialer
+	bulkStreams      streamCounts
 	addrsMu          sync.Mutex    // serializes updateAddrs
 	reverseDials     chan struct{} // semaphore that bounds handleReverse
 	warnings         warnings
@@ -154,7 +155,9 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	h.SetStreamHandler(n.linkProtocol, n.accept)
 	h.SetStreamHandler(n.bodyProtocol, n.acceptBody)
 	h.SetStreamHandler(n.objectProtocol, n.acceptBody)
-	h.SetStreamHandler(bulkProtocol(n.cfg.Network), n.acceptBulk)
+	if n.cfg.Allow == nil { // Removing a peer from the list would not close its bulk connections.
+		h.SetStreamHandler(bulkProtocol(n.cfg.Network), n.acceptBulk)
+	}
 	n.counts.lowHighWater.Store(int64(limits.CheckHighWater(h.ConnManager())))
 	return n, nil
 }

@@ -27,12 +27,23 @@ func (f *File) Manifest() ([]byte, error) {
 type Restored struct {
 	Files      int   `json:"files"`      // all regular files
 	Size       int64 `json:"size"`       // of all files, in bytes
-	Downloaded int64 `json:"downloaded"` // size of the distinct files that were missing, in bytes
+	Downloaded int64 `json:"downloaded"` // in this run, in bytes
 }
 
 // ToFolder restores in dir the tree that the manifest m with the GUID g describes. If some files
 // cannot be downloaded, it restores the others and returns an error.
 func ToFolder(ctx context.Context, d Daemon, g tapestry.GUID, m *folder.Manifest, dir string, force bool, progress func(done, total int64)) (Restored, error) {
+	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
+		return Restored{}, fmt.Errorf("the object is a folder, but %s is a file: remove it, or choose another path", dir)
+	}
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return Restored{}, err
+	}
+	unlock, ok := lockDir(dir)
+	if !ok {
+		return Restored{}, fmt.Errorf("another download is writing to %s", dir)
+	}
+	defer unlock()
 	t, err := folder.Prepare(ctx, dir, m, force)
 	if err != nil {
 		return Restored{}, err
@@ -50,20 +61,20 @@ func ToFolder(ctx context.Context, d Daemon, g tapestry.GUID, m *folder.Manifest
 	for _, e := range missing {
 		r.total += e.Size
 	}
-	result.Downloaded = r.total
 	for r.entries = range slices.Chunk(missing, control.MaxDownloadItems) {
 		q := control.DownloadRequest{Folder: g}
 		for _, e := range r.entries {
 			q.Items = append(q.Items, r.itemOf(e))
 		}
 		if err := d.Download(ctx, q, r.handle); err != nil {
-			return result, fmt.Errorf("%w; run the command again to resume", err)
+			return result, fmt.Errorf("%w; run the command again to resume, or delete .tapestry-partial in %s", err, dir)
 		}
 	}
+	result.Downloaded = r.received
 	if err := t.Finish(); err != nil || r.failures == 0 {
 		return result, err
 	}
-	return result, fmt.Errorf("%d of the folder's files are missing; the first is %w", r.failures, r.firstFailure)
+	return result, fmt.Errorf("the folder lacks %d of its files; the first is %w", r.failures, r.firstFailure)
 }
 
 // A restorer passes the frames of downloads to a folder.Target.
@@ -75,6 +86,7 @@ type restorer struct {
 	progress func(done, total int64)
 
 	done, total  int64 // bytes of complete files, and of all
+	received     int64
 	failures     int
 	firstFailure error
 }
@@ -109,6 +121,7 @@ func (r *restorer) handle(f control.Frame) error {
 	case f.Offset+int64(len(f.Data)) > e.Size: // The server or the manifest lies. Done or Failed follows.
 		return nil
 	}
+	r.received += int64(len(f.Data))
 	r.progress(r.done+f.Progress(), r.total)
 	if f.Verified && int64(len(f.Data)) == e.Size {
 		r.closePart()

@@ -27,3 +27,17 @@ func lock(name string) (unlock func(), ok bool) {
 	f.Close()
 	return nil, false
 }
+
+// lockDir locks dir until unlock is called. It returns false if another process holds the lock. On
+// a file system without locks it does nothing.
+func lockDir(dir string) (unlock func(), ok bool) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return func() {}, true
+	}
+	if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == syscall.EWOULDBLOCK {
+		f.Close()
+		return nil, false
+	}
+	return func() { f.Close() }, true
+}

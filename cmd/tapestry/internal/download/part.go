@@ -14,7 +14,8 @@ import (
 // A part is a file that is being downloaded. Its checkpoint follows the object's last byte.
 type part struct {
 	*os.File
-	resumable bool // it has a checkpoint
+	resumable bool // it has had a checkpoint, which unverified data may not have destroyed
+	trimmed   bool // nothing follows the checkpoint
 }
 
 // checkpoint returns where to resume the download of g. It checks the data, which may not have
@@ -40,17 +41,17 @@ func (p *part) write(f control.Frame) error {
 		return err
 	}
 	if !f.Verified || f.Offset == 0 {
-		p.resumable = false
+		p.trimmed = false
 		return nil
 	}
 	var b bytes.Buffer
 	_ = binary.Write(&b, binary.BigEndian, f.Checkpoint) // A buffer never fails.
-	if !p.resumable {                                    // Unverified data may extend beyond the object.
+	if !p.trimmed {                                      // Unverified data may extend beyond the object.
 		if err := p.Truncate(f.Size); err != nil {
 			return err
 		}
 	}
 	_, err := p.WriteAt(b.Bytes(), f.Size)
-	p.resumable = err == nil
+	p.resumable, p.trimmed = p.resumable || err == nil, true
 	return err
 }

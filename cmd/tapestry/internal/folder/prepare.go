@@ -61,7 +61,7 @@ func Prepare(ctx context.Context, dir string, m *Manifest, force bool) (*Target,
 	if err != nil {
 		return nil, err
 	}
-	t := &Target{root: root, cursor: cursor{root: root}, replace: make(map[string]bool)}
+	t := &Target{root: root, canceled: ctx.Err, cursor: cursor{root: root}, replace: make(map[string]bool)}
 	if err := t.prepare(ctx, entries, force); err != nil {
 		t.Close()
 		return nil, err

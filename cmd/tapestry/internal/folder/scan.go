@@ -30,6 +30,12 @@ func Scan(ctx context.Context, dir string, exclude []string, skipDir func(osPath
 	s := scanner{skipDir: skipDir}
 	for _, text := range exclude {
 		glob := strings.TrimRight(filepath.ToSlash(text), "/")
+		if name, ok := strings.CutPrefix(glob, "**/"); ok && !strings.Contains(name, "/") {
+			glob = name
+		}
+		if strings.Contains(glob, "**") {
+			return nil, nil, fmt.Errorf("exclude %q: ** is supported only as in **/NAME", text)
+		}
 		anchored := strings.Contains(glob, "/")
 		glob = strings.TrimPrefix(strings.TrimPrefix(glob, "./"), "/")
 		if _, err := path.Match(glob, ""); err != nil || glob == "" {

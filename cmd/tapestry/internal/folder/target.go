@@ -18,14 +18,15 @@ import (
 //
 // Root and TempName are safe for concurrent use. The other methods are not.
 type Target struct {
-	root    *os.Root
-	cursor  cursor
-	umask   fs.FileMode
-	files   []*Entry        // the non-empty files that Prepare found missing, in canonical order
-	done    []bool          // done[i] reports whether files[i] has been written
-	bySum   []int32         // indexes of files, ordered by digest and then by path
-	others  []*Entry        // missing empty files, directories and links
-	replace map[string]bool // paths whose present content may be replaced
+	root     *os.Root
+	canceled func() error // the Err method of Prepare's context
+	cursor   cursor
+	umask    fs.FileMode
+	files    []*Entry        // the non-empty files that Prepare found missing, in canonical order
+	done     []bool          // done[i] reports whether files[i] has been written
+	bySum    []int32         // indexes of files, ordered by digest and then by path
+	others   []*Entry        // missing empty files, directories and links
+	replace  map[string]bool // paths whose present content may be replaced
 }
 
 func (t *Target) index() {
@@ -145,7 +146,11 @@ func (t *Target) moveStaged(e *Entry) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(chmod(f, e.perm()&^t.umask), f.Close()); err != nil {
+	perm, ok := t.formerPerm(e)
+	if !ok {
+		perm = e.perm() &^ t.umask
+	}
+	if err := errors.Join(chmod(f, perm), f.Close()); err != nil {
 		return err
 	}
 	parent, _ := split(e.Path)
@@ -174,12 +179,30 @@ func (e *Entry) perm() fs.FileMode {
 	return 0o666
 }
 
+// formerPerm returns the permissions of the regular file that e replaces, with e's executable bit.
+func (t *Target) formerPerm(e *Entry) (perm fs.FileMode, ok bool) {
+	if !t.replace[e.Path] {
+		return 0, false
+	}
+	info, err := t.root.Lstat(e.Path)
+	if err != nil || !info.Mode().IsRegular() {
+		return 0, false
+	}
+	if perm = info.Mode().Perm() &^ 0o111; e.Executable {
+		perm |= perm&0o444>>2 | 0o100
+	}
+	return perm, true
+}
+
 // siblingName returns the name of e's temporary file in its own directory. It is deterministic, so
 // the next run removes what a killed process left.
 func (e *Entry) siblingName() string { return staging + "-" + hex.EncodeToString(e.SHA256[:8]) }
 
 // place writes a temporary file beside e and renames it. Neither step resolves e's parents again.
 func (t *Target) place(e *Entry, content io.Reader) error {
+	if err := t.canceled(); err != nil { // One download may stand for very many files.
+		return err
+	}
 	parent, name := split(e.Path)
 	dir, err := t.cursor.enter(parent, t.mkdir)
 	if err != nil {
@@ -190,7 +213,12 @@ func (t *Target) place(e *Entry, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, content)
+	if perm, ok := t.formerPerm(e); ok {
+		err = chmod(f, perm)
+	}
+	if err == nil {
+		_, err = io.Copy(f, content)
+	}
 	if err = errors.Join(err, f.Close()); err == nil {
 		err = t.vacate(dir, e.Path)
 	}

@@ -1,0 +1,144 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+)
+
+// dirSuffix marks the file beside a stored manifest that holds the path of the shared directory.
+const dirSuffix = ".dir"
+
+// A sharedFile is a file that a manifest lists.
+type sharedFile struct {
+	guid tapestry.GUID
+	path string
+}
+
+func (d *Daemon) manifestPath(dir string) string {
+	path := filepath.Join(d.cfg.State, control.ManifestName(dir))
+	if abs, err := filepath.Abs(path); err == nil {
+		return abs
+	}
+	return path
+}
+
+// filesOf returns the files of the manifest of dir.
+func filesOf(dir string, manifest []byte) (files []sharedFile) {
+	m, err := folder.Decode(manifest)
+	if err != nil {
+		return nil
+	}
+	for _, e := range m.Entries {
+		if e.Kind == folder.File {
+			files = append(files, sharedFile{tapestry.GUID(e.SHA256[:]), filepath.Join(dir, filepath.FromSlash(e.Path))})
+		}
+	}
+	return files
+}
+
+// A storedManifest is the manifest of a directory that is, or was, shared.
+type storedManifest struct {
+	sharedFile
+	dir  string
+	text []byte
+}
+
+// storedManifests returns the manifests that are published. It skips those that cannot be read,
+// which cannot be served either.
+func (d *Daemon) storedManifests() (all []storedManifest) {
+	base := filepath.Dir(d.manifestPath("/"))
+	entries, _ := os.ReadDir(base)
+	for _, e := range entries {
+		name, ok := strings.CutSuffix(e.Name(), dirSuffix)
+		if !ok {
+			continue
+		}
+		path := filepath.Join(base, name)
+		dir, dirErr := os.ReadFile(path + dirSuffix)
+		text, err := os.ReadFile(path)
+		if f := (sharedFile{tapestry.GUIDFromBytes(text), path}); err == nil && dirErr == nil && d.serves(f) {
+			all = append(all, storedManifest{f, string(dir), text})
+		}
+	}
+	return all
+}
+
+func (d *Daemon) serves(f sharedFile) bool {
+	named, _ := d.index.Split(f.guid, map[string]bool{f.path: true})
+	return len(named) > 0
+}
+
+// unneeded returns those of files that are published, and that none of the manifests lists.
+func (d *Daemon) unneeded(files []sharedFile, manifests []storedManifest) (objects []control.Object) {
+	if len(files) == 0 {
+		return nil
+	}
+	needed := map[sharedFile]bool{}
+	for _, m := range manifests {
+		for _, f := range filesOf(m.dir, m.text) {
+			needed[f] = true
+		}
+	}
+	for _, f := range files {
+		if !needed[f] && d.serves(f) {
+			objects = append(objects, control.Object{GUID: f.guid, Path: f.path})
+		}
+	}
+	return objects
+}
+
+// filesOfFolders returns the files of the folders whose manifests q withdraws, except for those
+// that q names or that other folders need.
+func (a *api) filesOfFolders(q control.UnpublishRequest) []control.Object {
+	var files []sharedFile
+	remaining := slices.DeleteFunc(a.d.storedManifests(), func(m storedManifest) bool {
+		withdrawn := slices.Contains(q.GUIDs, m.guid) || slices.ContainsFunc(q.Files, func(o control.Object) bool { return o.Path == m.path })
+		if withdrawn {
+			files = append(files, filesOf(m.dir, m.text)...)
+		}
+		return withdrawn
+	})
+	named := map[tapestry.GUID]bool{}
+	for _, g := range q.GUIDs {
+		named[g] = true
+	}
+	return a.d.unneeded(slices.DeleteFunc(files, func(f sharedFile) bool { return named[f.guid] }), remaining)
+}
+
+// publishManifest stores and publishes the manifest of dir. It withdraws the former one, with the
+// files that no folder lists any longer.
+func (a *api) publishManifest(ctx context.Context, dir string, manifest []byte) error {
+	a.d.shareMu.Lock()
+	defer a.d.shareMu.Unlock()
+	path, stored := a.d.manifestPath(dir), a.d.storedManifests()
+	if i := slices.IndexFunc(stored, func(m storedManifest) bool { return m.path == path }); i >= 0 && !slices.Equal(stored[i].text, manifest) {
+		former := stored[i]
+		stored[i].text = manifest
+		files := append(a.d.unneeded(filesOf(dir, former.text), stored), control.Object{GUID: former.guid, Path: path})
+		if _, err := a.withdraw(ctx, control.UnpublishRequest{Files: files}); err != nil {
+			return fmt.Errorf("withdrawing the folder's former version: %w", err)
+		}
+	}
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), writeAtomic(path+dirSuffix, []byte(dir)), writeAtomic(path, manifest)); err != nil {
+		return err
+	}
+	item, err := content.Hash(osFS{}, path)
+	if err != nil {
+		return err
+	}
+	reply, err := a.publishItems(ctx, []content.Item{item}, a.d.index.Items())
+	if err == nil && len(reply.Failed) > 0 {
+		err = errors.New(reply.Failed[0].Reason)
+	}
+	return err
+}
