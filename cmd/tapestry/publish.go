@@ -22,14 +22,14 @@ func (c *cli) publish() *cobra.Command {
 		Short: "Publish files, directories, or another application's objects",
 		Long: `Publish files, and directories recursively. A file's GUID is its SHA-256, truncated to 40 hex
 digits. The daemon serves the files in place until they are unpublished, across restarts and
-crashes.
+crashes. A file that changes or disappears is withdrawn until it is back.
 
 Unreadable files are listed as failed and the others are still published. Symbolic links inside
 directories are skipped, as are daemon state directories, which contain private keys.
 
 With --from, publish objects that another application on this host serves; --app gives its
-application ID. The list has one GUID, CID or multihash per line. Blank lines and lines that
-start with # are ignored. Publishing is idempotent. IPFS clients find the objects published
+application ID. The list has one GUID, CID, multihash or line of sha256sum output per line.
+Blank lines and lines that start with # are ignored. Publishing is idempotent. IPFS clients find the objects published
 with "--app providers". To publish the content of a Kubo node, use "tapestry daemon --ipfs"
 instead.`,
 		Example: `  # Publish all files in a directory

@@ -254,7 +254,11 @@ func (n *selection) addPath(arg string) error {
 
 // walk hashes and selects the files under path that are not published under their own path.
 func (n *selection) walk(path string, shown func(string) string) error {
-	return filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
+	root := path
+	if info, err := os.Stat(path); err == nil && info.IsDir() { // Follow a link to a directory, as publish does.
+		root += string(filepath.Separator)
+	}
+	return filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
 		if _, known := n.published[name]; known || err == nil && (entry.IsDir() || !entry.Type().IsRegular() && name != path) {
 			return nil
 		}

@@ -211,7 +211,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
 		err = d.setAttributes()
 		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})
-		d.node.Handle(transfer.App, transfer.Server{Store: &d.index})
+		d.node.Handle(transfer.App, transfer.Server{Store: watchedStore{d}})
 		d.node.Handle(content.App, watchedServer{&content.Server{Node: d.node.ID(), Shelf: &d.index, Show: show}, d.suspect})
 		err = errors.Join(err, d.restoreIndex(context.Background()))
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 const (
@@ -126,6 +127,18 @@ func (s watchedServer) Deliver(ctx context.Context, m tapestry.Message) ([]byte,
 func (s watchedServer) Stream(ctx context.Context, g tapestry.GUID, out network.Stream) {
 	s.Server.Stream(ctx, g, out)
 	s.suspect(g)
+}
+
+// watchedStore is the file index as a transfer.Store. It reports the objects that it cannot open.
+type watchedStore struct{ d *Daemon }
+
+// OpenObject implements transfer.Store.
+func (s watchedStore) OpenObject(ctx context.Context, g tapestry.GUID) (transfer.Object, error) {
+	o, err := s.d.index.OpenObject(ctx, g)
+	if err != nil {
+		s.d.suspect(g)
+	}
+	return o, err
 }
 
 // startWatcher starts the background checks. Close does not wait for them, because a disk may hang.
