@@ -27,8 +27,8 @@ func (c *cli) share() *cobra.Command {
 empty directories. Equal trees have equal GUIDs.
 
 The daemon serves the files in place. After a change, share the directory again: that gives a
-new GUID and withdraws the former version. "tapestry unpublish DIR" withdraws the folder, except
-for files that another shared folder has. Daemon state directories are left out.`,
+new GUID and withdraws the former version. "tapestry unpublish DIR" withdraws the folder and all
+files in it, except those that another shared folder has. Daemon state directories are left out.`,
 		Example: `  tapestry share photos --exclude '*.tmp' --exclude .git`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {

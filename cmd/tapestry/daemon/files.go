@@ -34,7 +34,7 @@ type fileRecord struct {
 	Size    int64     `json:"size"`
 	Changed time.Time `json:"changed"` // modification time
 	SHA256  []byte    `json:"sha256,omitempty"`
-	Settled bool      `json:"settled,omitempty"` // see settledSet
+	Settled inode     `json:"inode,omitzero"` // see settledSet
 }
 
 // recordOf returns the record for an item.
@@ -128,7 +128,7 @@ func (f *fileStore) replace(ctx context.Context, old, items []content.Item) erro
 func (f *fileStore) put(ctx context.Context, b datastore.Batch, items []content.Item) error {
 	for _, i := range items {
 		record := recordOf(i)
-		record.Settled = f.settled.has(i)
+		record.Settled = f.settled.get(i)
 		value, err := json.Marshal(record)
 		if err == nil {
 			err = b.Put(ctx, fileKey(i), value)
@@ -211,8 +211,8 @@ func (f *fileStore) read(ctx context.Context) (map[tapestry.GUID][]content.Item,
 			return nil, fmt.Errorf("%w: file %s is corrupt: %w", tapestry.ErrDatastore, entry.Key, err)
 		}
 		item := content.Restored(osFS{}, content.Item{GUID: g, SHA256: is.SHA256, Name: is.path(key), Size: is.Size}, is.Changed)
-		if is.Settled {
-			f.settled.add(item)
+		if is.Settled != (inode{}) {
+			f.settled.add(item, is.Settled)
 		}
 		all[g] = append(all[g], item)
 	}

@@ -52,24 +52,36 @@ type settledSet struct {
 type fileVersion struct {
 	guid     tapestry.GUID
 	modified int64
+	inode    inode
 }
 
-func versionOf(i content.Item) fileVersion { return fileVersion{i.GUID, i.Changed().UnixNano()} }
+// An inode tells apart files with equal modification times, as in reproducible builds. It is zero
+// if it is unknown.
+type inode struct {
+	Number  uint64 `json:"number"`
+	Changed int64  `json:"changed"` // ctime, in Unix nanoseconds
+}
 
-func (s *settledSet) add(i content.Item) {
+func (s *settledSet) add(i content.Item, at inode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.files == nil {
 		s.files = map[string]fileVersion{}
 	}
-	s.files[i.Name] = versionOf(i)
+	s.files[i.Name] = fileVersion{i.GUID, i.Changed().UnixNano(), at}
 }
 
-func (s *settledSet) has(i content.Item) bool {
+// get returns the inode that i was hashed from, or zero if it was not settled.
+func (s *settledSet) get(i content.Item) inode {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.files[i.Name] == versionOf(i)
+	if v := s.files[i.Name]; v.guid == i.GUID && v.modified == i.Changed().UnixNano() {
+		return v.inode
+	}
+	return inode{}
 }
+
+func (s *settledSet) has(i content.Item) bool { return s.get(i) != inode{} }
 
 func (s *settledSet) remove(i content.Item) {
 	s.mu.Lock()
@@ -91,8 +103,8 @@ func (c hashCache) lookup(disk fs.StatFS, name string) (content.Item, bool) {
 		if item.SHA256 == nil || !c.settled.has(item) {
 			continue
 		}
-		if info, err := disk.Stat(name); err == nil && info.ModTime().Equal(item.Changed()) && item.Check() == nil {
-			return item, true
+		if info, err := disk.Stat(name); err == nil && info.ModTime().Equal(item.Changed()) && inodeOf(info) == c.settled.get(item) && item.Check() == nil {
+			return content.Restored(disk, item, info.ModTime()), true // A later change must not affect its record.
 		}
 	}
 	return content.Item{}, false
@@ -108,12 +120,13 @@ func (c hashCache) hash(files *progressFS, name string) (content.Item, error) {
 		return item, nil
 	}
 	began := time.Now()
+	before, statErr := files.StatFS.Stat(name)
 	item, err := content.Hash(files, name)
 	if err != nil {
 		return item, err
 	}
-	if isSettled(item.Changed(), began) {
-		c.settled.add(item)
+	if statErr == nil && isSettled(item.Changed(), began) {
+		c.settled.add(item, inodeOf(before))
 	}
 	return content.Restored(files.StatFS, item, item.Changed()), nil
 }

@@ -97,14 +97,17 @@ func (d *Daemon) unneeded(files []sharedFile, manifests []storedManifest) (objec
 	return objects
 }
 
-// filesOfFolders returns the files of the folders whose manifests q withdraws, except for those
-// that q names or that other folders need.
+// filesOfFolders returns the published files in the directories whose manifests q withdraws, except
+// for those that q names or that other folders need.
 func (a *api) filesOfFolders(q control.UnpublishRequest) []control.Object {
 	var files []sharedFile
 	remaining := slices.DeleteFunc(a.d.storedManifests(), func(m storedManifest) bool {
 		withdrawn := slices.Contains(q.GUIDs, m.guid) || slices.ContainsFunc(q.Files, func(o control.Object) bool { return o.Path == m.path })
 		if withdrawn {
-			files = append(files, filesOf(m.dir, m.text)...)
+			const separator = string(filepath.Separator)
+			for _, item := range listing(a.d.index.Items()).withPrefix(strings.TrimSuffix(m.dir, separator) + separator) {
+				files = append(files, sharedFile{item.GUID, item.Name})
+			}
 		}
 		return withdrawn
 	})
@@ -124,9 +127,15 @@ func (a *api) publishManifest(ctx context.Context, dir string, manifest []byte) 
 	if i := slices.IndexFunc(stored, func(m storedManifest) bool { return m.path == path }); i >= 0 && !slices.Equal(stored[i].text, manifest) {
 		former := stored[i]
 		stored[i].text = manifest
-		files := append(a.d.unneeded(filesOf(dir, former.text), stored), control.Object{GUID: former.guid, Path: path})
-		if _, err := a.withdraw(ctx, control.UnpublishRequest{Files: files}); err != nil {
-			return fmt.Errorf("withdrawing the folder's former version: %w", err)
+		// The manifest goes last, so that another attempt still finds the files.
+		for _, files := range [][]control.Object{a.d.unneeded(filesOf(dir, former.text), stored), {{GUID: former.guid, Path: path}}} {
+			reply, err := a.withdraw(ctx, control.UnpublishRequest{Files: files})
+			if err == nil && len(reply.Failed) > 0 {
+				err = errors.New(reply.Failed[0].Reason)
+			}
+			if err != nil {
+				return fmt.Errorf("withdrawing the folder's former version: %w", err)
+			}
 		}
 	}
 	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), writeAtomic(path+dirSuffix, []byte(dir)), writeAtomic(path, manifest)); err != nil {

@@ -186,13 +186,22 @@ func TestUnchangedFilesAreNotHashed(t *testing.T) {
 	f.write("old", "old1", longAgo)
 	f.write("new", "new1", unsettled)
 	f.publish()
-	for _, version := range []string{"2", "3"} {
-		f.write("old", "old"+version, longAgo)
-		f.write("new", "new"+version, unsettled)
-		f.publish()
-		f.want("old1", "new"+version)
+	cached := func(name string) bool {
+		_, ok := hashCache{f.d.index.Items(), &f.d.files.settled}.lookup(osFS{}, filepath.Join(f.dir, name))
+		return ok
+	}
+	for range 2 {
+		if !cached("old") || cached("new") {
+			t.Errorf("cached: the settled file %v, the unsettled one %v", cached("old"), cached("new"))
+		}
 		f.restart()
 	}
+	// Another file with the same size and time takes its place.
+	f.write("next", "old2", longAgo)
+	f.must(os.Rename(filepath.Join(f.dir, "next"), filepath.Join(f.dir, "old")))
+	f.write("new", "new2", unsettled)
+	f.publish()
+	f.want("old2", "new2")
 }
 
 // A file that was found to differ must not pass as intact after its record is rewritten.
