@@ -156,7 +156,7 @@ func (a *asker) sendPart(want span, header http.Header) error {
 
 // sendStates sends the states after each part but the last, as they become known.
 func (a *asker) sendStates(ctx context.Context, size int64, header http.Header) error {
-	states, err := a.statesOf(a.digest, a.file)
+	states, err := a.statesOf(ctx, a.digest, a.file)
 	if err != nil {
 		return a.refuse(http.StatusNotFound, nil)
 	}

@@ -52,20 +52,21 @@ func (t *rangeTracker) add(d blobs.Digest, n int64) int64 {
 
 // proxyRange serves a small range of an uncached file from the origin, and reports whether it has
 // responded. The size of the file is 0 if it is unknown. The origin checks the client's credentials
-// itself, so no grant is needed.
+// itself, so no grant is needed for the range. A download of the whole file starts only if admit
+// returns true.
 //
 // Peers are not used, because a part from a peer cannot be verified without the rest of the file.
 // If the origin fails, the caller falls back to a whole download, which does use them.
-func (m *Mirror) proxyRange(w http.ResponseWriter, r *http.Request, c content, size int64) bool {
+func (m *Mirror) proxyRange(w http.ResponseWriter, r *http.Request, c content, size int64, admit func() bool) bool {
 	if !isPlainRange(r, c) || m.has(c.digest) {
 		return false
 	}
 	if size > 0 && !m.isSmallRange(r, c.digest, size) || m.downloadServes(r, c.digest) {
 		return false
 	}
-	header := c.header.Clone()
-	header.Set("Range", r.Header.Get("Range"))
-	got, err := m.askSoon(r.Context(), question{method: http.MethodGet, at: c.origin, header: header}, true)
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	got, err := m.askInTime(ctx, directRequest(r, c), nil) // one slow range is not an outage
 	var refusal *OriginError
 	if errors.As(err, &refusal) && refusal.Status == http.StatusRequestedRangeNotSatisfiable {
 		m.refuse(w, r, c.client.host, err)
@@ -79,7 +80,7 @@ func (m *Mirror) proxyRange(w http.ResponseWriter, r *http.Request, c content, s
 	if !ok || size > 0 && total != size || !m.isSmallRange(r, c.digest, total) {
 		return false
 	}
-	if m.ranges.add(c.digest, want.length()) > total/rangeShare && m.store.Fits(total) {
+	if m.ranges.add(c.digest, want.length()) > total/rangeShare && m.store.Fits(total) && admit() {
 		m.prefetch(r.Context(), c)
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -89,10 +90,23 @@ func (m *Mirror) proxyRange(w http.ResponseWriter, r *http.Request, c content, s
 	w.Header().Set("Docker-Content-Digest", "sha256:"+c.digest.String())
 	w.Header().Set("Etag", c.etag)
 	w.WriteHeader(http.StatusPartialContent)
-	n, _ := io.CopyN(w, got.Body, want.length()) // the client detects a short body by its length
+	body := stallReader{got.Body, cancel}
+	n, _ := io.CopyN(w, body, want.length()) // the client detects a short body by its length
 	m.meter.received.WithLabelValues(fromOrigin).Add(float64(n))
 	m.meter.served.Add(float64(n))
 	return true
+}
+
+// stallReader calls abort if a read takes longer than stallTime.
+type stallReader struct {
+	from  io.Reader
+	abort func()
+}
+
+// Read implements io.Reader.
+func (r stallReader) Read(b []byte) (int, error) {
+	defer time.AfterFunc(stallTime, r.abort).Stop()
+	return r.from.Read(b)
 }
 
 // prefetch starts the download of a file, unless it is stored or in progress.

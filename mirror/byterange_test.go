@@ -105,3 +105,85 @@ func TestRangeUsesPeersDuringOutage(t *testing.T) {
 		demandRange(t, all[1], weightsURL, "-8", data[len(data)-8:])
 	})
 }
+
+func TestRangePrefetchRecordsGrant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, data := newRegistry(), layer(1, 2<<20)
+		_, blob := origin.image("private", "latest", data)
+		m, url := cluster(t, 1, origin, nil)[0], "/v2/private/blobs/"+blob
+		for range 2 { // together more than an eighth of the file
+			m.get(url, "Authorization", alice, "Range", "bytes=0-199999")
+		}
+		time.Sleep(time.Second)
+		document := "{" + ociManifest + `,"layers":[{"digest":"` + blob + `"}]}`
+		origin.manifest("public", document)
+		demand(t, "manifest", m.get("/v2/public/manifests/latest"), []byte(document))
+		origin.outage(func() {
+			demandRefused(t, "other repository", m.get("/v2/public/blobs/"+blob), data)
+			demand(t, "owner", m.get(url, "Authorization", alice), data)
+		})
+	})
+}
+
+func TestStalledRangeIsCutOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin := &troubled{registry: newRegistry()}
+		_, blob := origin.image("app", "latest", layer(1, 2<<20))
+		origin.trouble = func(q *http.Request, got *http.Response) (*http.Response, error) {
+			got.Body = hung{q}
+			return got, nil
+		}
+		m := cluster(t, 1, origin.registry, func(_ int, c *mirror.Config) { c.Transport = origin })[0]
+		began := time.Now()
+		w := m.get("/v2/app/blobs/"+blob, "Range", "bytes=0-7")
+		if took := time.Since(began); took > 5*time.Second || w.Body.Len() > 0 {
+			t.Errorf("got %d bytes after %v", w.Body.Len(), took)
+		}
+	})
+}
+
+func TestSlowRangeIsNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, data := &troubled{registry: newRegistry()}, layer(1, 2<<20)
+		_, blob := origin.image("app", "latest", data)
+		origin.trouble = func(q *http.Request, got *http.Response) (*http.Response, error) {
+			if q.Header.Get("Range") == "" {
+				return got, nil
+			}
+			<-q.Context().Done()
+			return nil, q.Context().Err()
+		}
+		m := cluster(t, 1, origin.registry, func(_ int, c *mirror.Config) { c.Transport = origin })[0]
+		m.get("/v2/app/manifests/latest") // vouches for the layer during an outage
+		demandRange(t, m, "/v2/app/blobs/"+blob+"?ns=registry.example", "0-7", data[:8])
+		if origin.asked["HEAD /v2/app/blobs/"+blob] == 0 {
+			t.Error("origin was not asked for its consent")
+		}
+	})
+}
+
+func TestRangesRespectShardQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 2 << 20
+		hub := newRegistry()
+		var listing []string
+		for i := range 3 {
+			sum := hub.modelFile(shardFile(i), layer(byte(i), size))
+			entry := fmt.Sprintf(`{"path":%q,"size":%d,"lfs":{"oid":%q}}`, shardFile(i), size, sum)
+			listing = append(listing, entry)
+		}
+		hub.files["/api/models/team/model/tree/c0ffee"] = []byte("[" + strings.Join(listing, ",") + "]")
+		m := cluster(t, 1, hub, func(_ int, cfg *mirror.Config) { cfg.MaxBytes = size * 5 / 2 })[0]
+		data := layer(99, size*3/4)
+		_, blob := hub.image("app", "latest", data)
+		demand(t, "layer", m.get("/v2/app/blobs/"+blob), data)
+		for i := range 3 {
+			for range 2 { // together more than an eighth of the shard
+				m.get("/hf/team/model/resolve/main/"+shardFile(i), "Range", "bytes=0-199999")
+			}
+			time.Sleep(5 * time.Second)
+		}
+		hub.set(func() { hub.down = true })
+		demand(t, "layer after the ranges", m.get("/v2/app/blobs/"+blob), data)
+	})
+}

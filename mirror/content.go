@@ -22,6 +22,7 @@ type content struct {
 	header   http.Header
 	etag     string // what the client takes for the name of the file
 	size     int64  // if not 0, the client may have the file only if it has this size; see grant
+	head     bool   // only the headers are needed, so a stored copy is not verified
 }
 
 // inRepository is a manifest or blob.
@@ -32,13 +33,13 @@ func (m *Mirror) inRepository(repo repository, r *http.Request, kind string, d b
 	}
 	return content{
 		digest: d, client: clientOf(repo, r), manifest: kind == "manifests", origin: repo.url(kind + "/sha256:" + d.String()), header: header,
-		etag: `"sha256:` + d.String() + `"`,
+		etag: `"sha256:` + d.String() + `"`, head: r.Method == http.MethodHead && kind != "manifests",
 	}
 }
 
 // serveIfAdmitted sends a file to a client if admit returns no error.
 func (m *Mirror) serveIfAdmitted(w http.ResponseWriter, r *http.Request, c content, admit func(context.Context, *content) error) {
-	if m.proxyRange(w, r, c, 0) {
+	if m.proxyRange(w, r, c, 0, func() bool { return admit(r.Context(), &c) == nil }) {
 		return
 	}
 	switch err := admit(r.Context(), &c); {
@@ -77,7 +78,7 @@ func (m *Mirror) serveContent(w http.ResponseWriter, r *http.Request, c content)
 		rest := &unbroken{Reader: body, digest: c.digest, open: func(at int64) (source, error) { return m.askOrigin(r.Context(), c, span{from: at}) }}
 		defer rest.end()
 		from = rest
-	} else if v := m.verifier.pending(c.digest, body); v != nil && !isShortRange(r, body) {
+	} else if v := m.verifier.pending(c.digest, body); v != nil && isPaced(r, c, body) {
 		from = &pacedReader{Reader: body, ctx: r.Context(), verification: v}
 	}
 	to := &counted{ResponseWriter: w}
@@ -86,6 +87,17 @@ func (m *Mirror) serveContent(w http.ResponseWriter, r *http.Request, c content)
 	if to.bytes > 0 && body.Whole() && !isShortRange(r, body) {
 		m.verifier.noteTransfer(c.digest)
 	}
+}
+
+// isPaced reports whether the response to r should follow a running verification of file. Hashing
+// starts at byte 0, so a response that starts elsewhere could stall until its client times out.
+func isPaced(r *http.Request, c content, file *blobs.Reader) bool {
+	ifRange := r.Header.Get("If-Range")
+	if r.Header.Get("Range") == "" || ifRange != "" && ifRange != c.etag {
+		return true // the response is the whole file
+	}
+	want, ok := requestedRange(r, file.Have())
+	return ok && want.from == 0 && !isShortRange(r, file)
 }
 
 // wrongTries is how often a file is tried again whose bytes were wrong.
@@ -219,7 +231,13 @@ var errClosed = errors.New("the mirror is being stopped")
 // open returns a reader for a file that is here, or that the mirror gets now.
 func (m *Mirror) open(ctx context.Context, c content) (*blobs.Reader, error) {
 	for {
-		r, err := m.findVerified(ctx, c.digest, clientVerifyWait)
+		var r *blobs.Reader
+		var err error
+		if c.head {
+			r, err = m.find(ctx, c.digest)
+		} else {
+			r, err = m.findVerified(ctx, c.digest, clientVerifyWait)
+		}
 		if host, ok := m.arriving.Load(c.digest); err == nil && !r.Whole() && ok && host != c.client.host {
 			r.Close()
 			return nil, errElsewhere
@@ -257,21 +275,32 @@ func directly(err error) bool {
 
 // sendDirectly sends a file as the origin sends it.
 func (m *Mirror) sendDirectly(w http.ResponseWriter, r *http.Request, c content) {
-	header := c.header.Clone()
-	if part := r.Header.Get("Range"); part != "" {
-		header.Set("Range", part)
-	}
-	got, err := m.origins.ask(r.Context(), question{method: r.Method, at: c.origin, header: header})
+	got, err := m.origins.ask(r.Context(), directRequest(r, c))
 	if err != nil {
 		m.refuse(w, r, c.client.host, err)
 		return
 	}
+	m.relay(w, r, c, got)
+}
+
+// directRequest returns the request to the origin that corresponds to r.
+func directRequest(r *http.Request, c content) question {
+	header := c.header.Clone()
+	if part := r.Header.Get("Range"); part != "" {
+		header.Set("Range", part)
+	}
+	return question{method: r.Method, at: c.origin, header: header}
+}
+
+// relay copies the origin's response to the client, and closes its body.
+func (m *Mirror) relay(w http.ResponseWriter, r *http.Request, c content, got *http.Response) {
 	defer got.Body.Close()
 	passHeaders(w.Header(), got.Header)
 	w.Header().Set("Docker-Content-Digest", "sha256:"+c.digest.String())
 	w.Header().Set("Etag", c.etag) // that of a hub's storage server is the Xet hash
 	w.WriteHeader(got.StatusCode)
 	to := &counted{ResponseWriter: w}
+	var err error
 	if got.StatusCode == http.StatusOK && r.Method == http.MethodGet {
 		err = copyChecked(to, got.Body, got.ContentLength, c.digest)
 	} else {

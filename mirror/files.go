@@ -37,7 +37,7 @@ func (m *Mirror) serveFile(w http.ResponseWriter, r *http.Request) {
 	}
 	c := content{
 		digest: d, client: clientOf(repository{from.Host, from.RequestURI()}, r), origin: from.String(), header: authorizationOf(r),
-		etag: `"` + d.String() + `"`,
+		etag: `"` + d.String() + `"`, head: r.Method == http.MethodHead,
 	}
 	m.serveIfAdmitted(w, r, c, m.admitToFile)
 }

@@ -125,7 +125,10 @@ func New(cfg Config) (*Mirror, error) {
 	}
 	m := &Mirror{
 		wrong: newMemory[peer.ID](maxWrong, wrongLife), zones: newCache[peer.ID, string](maxZones),
-		verifier:  verifier{latest: newCache[blobs.Digest, *verification](maxVerifications)},
+		verifier: verifier{
+			latest: newCache[blobs.Digest, *verification](maxVerifications),
+			slots:  make(chan struct{}, maxHashing),
+		},
 		lends:     newMemory[blobs.Digest](maxLent, newEnough),
 		ranges:    rangeTracker{files: newCache[blobs.Digest, rangeUsage](maxRangedFiles)},
 		shardSets: newCache[shardKey, *shardSet](maxShardSets),

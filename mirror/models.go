@@ -90,7 +90,7 @@ func (m *Mirror) serveModelFile(w http.ResponseWriter, r *http.Request, q questi
 	}
 	etag := said.Header.Get("X-Linked-Etag")
 	if d, err := blobs.ParseDigest(strings.Trim(etag, `"`)); err == nil {
-		if size := said.Header.Get("X-Linked-Size"); r.Method == http.MethodHead && size != "" && !m.has(d) { // clients ask so for files that they have
+		if size := said.Header.Get("X-Linked-Size"); r.Method == http.MethodHead && size != "" { // clients ask so for files that they have
 			w.Header().Set("Etag", etag)
 			w.Header().Set("Content-Length", size)
 			w.Header().Set("Accept-Ranges", "bytes")
@@ -98,13 +98,15 @@ func (m *Mirror) serveModelFile(w http.ResponseWriter, r *http.Request, q questi
 		}
 		c := content{digest: d, client: client{repository: repository{host: m.hub.Host}}, origin: q.at, header: q.header, etag: etag}
 		size, _ := strconv.ParseInt(said.Header.Get("X-Linked-Size"), 10, 64) // 0 if it is missing
-		if m.proxyRange(w, r, c, size) {
+		c.head = r.Method == http.MethodHead
+		admit := func() bool { return m.admitShard(r, c, said.Header.Get("X-Repo-Commit")) }
+		if m.proxyRange(w, r, c, size, admit) {
 			return
 		}
-		if m.admitShard(r, c, said.Header.Get("X-Repo-Commit")) {
+		if admit() {
 			m.serveContent(w, r, c)
 		} else {
-			m.sendDirectly(w, r, c)
+			m.serveExcessShard(w, r, c)
 		}
 		return
 	}

@@ -225,6 +225,12 @@ func (m *Mirror) askSoon(ctx context.Context, q question, known bool) (*http.Res
 	if !known {
 		return m.origins.ask(ctx, q)
 	}
+	return m.askInTime(ctx, q, m.silent.note)
+}
+
+// askInTime sends a request that fails if the origin is known to be silent, or does not respond
+// within soon. In the latter case it calls onTimeout, if that is not nil, with the origin's host.
+func (m *Mirror) askInTime(ctx context.Context, q question, onTimeout func(host string)) (*http.Response, error) {
 	at, err := url.Parse(q.at)
 	if err != nil {
 		return nil, err
@@ -236,8 +242,8 @@ func (m *Mirror) askSoon(ctx context.Context, q question, known bool) (*http.Res
 	late := time.AfterFunc(soon, cancel)
 	got, err := m.origins.ask(ctx, q)
 	inTime := late.Stop()
-	if !inTime {
-		m.silent.note(at.Host)
+	if !inTime && onTimeout != nil {
+		onTimeout(at.Host)
 	}
 	if err == nil && inTime {
 		got.Body = ending{got.Body, cancel}

@@ -28,6 +28,8 @@ const (
 	// listTimeout bounds the listing of a directory, which delays a client's download.
 	listTimeout  = 3 * time.Second
 	maxListPages = 20
+	// listRetryDelay is how long after a failed listing the next one may start.
+	listRetryDelay = 5 * time.Second
 	// lateShardDelay lets the first shards take the quota if a client requests many concurrently.
 	lateShardDelay = 500 * time.Millisecond
 	// commitWait is how long a shard waits for a received one to be synced, so as to replace it.
@@ -58,9 +60,10 @@ type shard struct {
 type shardSet struct {
 	locked chan struct{} // a mutex that may be held during a request to the hub
 	used   time.Time
-	shards []shard // in order; nil if they all fit into the cache, or the listing has failed
-	quota  int64   // in bytes
-	head   int     // number of leading shards that fit into the quota
+	retry  time.Time // when to repeat a failed listing; zero if the listing has succeeded
+	shards []shard   // in order; nil if they all fit into the cache, or the listing has failed
+	quota  int64     // in bytes
+	head   int       // number of leading shards that fit into the quota
 }
 
 func (s *shardSet) lock()   { s.locked <- struct{}{} }
@@ -97,8 +100,13 @@ func (m *Mirror) admitShard(r *http.Request, c content, commit string) bool {
 		set = existing
 	}
 	set.lock()
-	if time.Since(set.used) > shardSetTTL {
-		m.planShards(set, key, m.listShards(key, c.header))
+	if time.Since(set.used) > shardSetTTL || !set.retry.IsZero() && time.Now().After(set.retry) {
+		shards, err := m.listShards(key, c.header)
+		m.planShards(set, key, shards)
+		set.retry = time.Time{}
+		if err != nil {
+			set.retry = time.Now().Add(listRetryDelay)
+		}
 	}
 	set.used = time.Now()
 	i := slices.IndexFunc(set.shards, func(s shard) bool { return s.digest == c.digest })
@@ -118,13 +126,28 @@ func (m *Mirror) admitShard(r *http.Request, c content, commit string) bool {
 	}
 }
 
+// serveExcessShard serves a shard that exceeds its model's quota directly from the hub. During an
+// outage it uses the cache regardless of the quota, because a peer may have the shard.
+func (m *Mirror) serveExcessShard(w http.ResponseWriter, r *http.Request, c content) {
+	got, err := m.askInTime(r.Context(), directRequest(r, c), nil)
+	switch {
+	case err == nil:
+		m.relay(w, r, c, got)
+	case down(err) && r.Context().Err() == nil:
+		m.serveContent(w, r, c)
+	default:
+		m.refuse(w, r, c.client.host, err)
+	}
+}
+
 // listShards returns the shards for key in order. After an error, it returns those found so far.
-func (m *Mirror) listShards(key shardKey, header http.Header) (shards []shard) {
+func (m *Mirror) listShards(key shardKey, header http.Header) (shards []shard, err error) {
 	ctx, cancel := context.WithTimeout(m.ctx, listTimeout)
 	defer cancel()
 	at := key.listing
 	for page := 0; page < maxListPages && strings.HasPrefix(at, m.hub.String()+"/"); page++ {
-		got, err := m.askSoon(ctx, question{method: http.MethodGet, at: at, header: header}, true)
+		var got *http.Response
+		got, err = m.askSoon(ctx, question{method: http.MethodGet, at: at, header: header}, true)
 		if err != nil {
 			break
 		}
@@ -133,8 +156,11 @@ func (m *Mirror) listShards(key shardKey, header http.Header) (shards []shard) {
 			Size int64
 			LFS  struct{ OID string }
 		}
-		_ = json.NewDecoder(io.LimitReader(got.Body, maxAnswer)).Decode(&files) // invalid: no files
+		err = json.NewDecoder(io.LimitReader(got.Body, maxAnswer)).Decode(&files)
 		got.Body.Close()
+		if err != nil {
+			break
+		}
 		for _, f := range files {
 			if d, err := blobs.ParseDigest(f.LFS.OID); err == nil && shardPattern(f.Path) == key.pattern {
 				shards = append(shards, shard{f.Path, d, f.Size})
@@ -148,7 +174,7 @@ func (m *Mirror) listShards(key shardKey, header http.Header) (shards []shard) {
 	slices.SortFunc(shards, func(a, b shard) int { // numerically, even without leading zeros
 		return cmp.Or(len(a.name)-len(b.name), strings.Compare(a.name, b.name))
 	})
-	return shards
+	return shards, err
 }
 
 // planShards sets the quota of shards that do not fit into the cache. The caller has locked set.

@@ -3,6 +3,8 @@ package mirror_test
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -103,6 +105,56 @@ func TestShardsReachMachinesThatDownloadTogether(t *testing.T) {
 		pulls.Wait()
 		if times := float64(hub.sent) / (shardCount * shardSize); times > 1.5 {
 			t.Errorf("origin sent the model %.2f times", times)
+		}
+	})
+}
+
+// fillQuota starts slow downloads of the first two shards, and returns a function that awaits them.
+func fillQuota(t *testing.T, m *machine, hub *registry) (wait func()) {
+	t.Helper()
+	var pulls sync.WaitGroup
+	for i := range 2 {
+		pulls.Go(func() { pullShard(t, m, i) })
+	}
+	for started := false; !started; {
+		time.Sleep(10 * time.Millisecond)
+		hub.set(func() {
+			const dir = "/team/model/resolve/main/"
+			started = hub.asked["GET "+hub.cdn[dir+shardFile(0)]] > 0 &&
+				hub.asked["GET "+hub.cdn[dir+shardFile(1)]] > 0
+		})
+	}
+	return pulls.Wait
+}
+
+func TestExcessShardUsesPeerDuringOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all, hub := shardedCluster(t, 2, 4*shardSize)
+		const last = shardCount - 1
+		other := layer(99, 2*shardSize) // limits the quota to half of the cache
+		_, blob := hub.image("app", "latest", other)
+		demand(t, "layer", all[1].get("/v2/app/blobs/"+blob), other)
+		time.Sleep(time.Second)
+		pullShard(t, all[0], last)
+		url := "/hf/team/model/resolve/main/" + shardFile(last)
+		all[1].ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodHead, url+"?ns=registry.example", nil))
+		defer fillQuota(t, all[1], hub)()
+		hub.set(func() { hub.down = true })
+		pullShard(t, all[1], last)
+	})
+}
+
+func TestFailedShardListingIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const path = "/api/models/team/model/tree/c0ffee"
+		all, hub := shardedCluster(t, 1, 4*shardSize)
+		listing := hub.files[path]
+		hub.set(func() { delete(hub.files, path) })
+		pullShard(t, all[0], 0)
+		hub.set(func() { hub.files[path] = listing })
+		pullShardsInOrder(t, all[0])
+		if got := hub.asked["GET "+path]; got != 2 {
+			t.Errorf("directory was listed %d times, want 2", got)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -26,22 +27,51 @@ type shared struct {
 	folders []string
 
 	mu      sync.Mutex
-	has     map[blobs.Digest]string // paths
-	corrupt map[string]blobs.Stamp  // by path; these files are ignored until they change
+	has     map[blobs.Digest]sharedFile
+	corrupt map[string]blobs.Stamp // by path; these files are ignored until they change
+}
+
+// sharedFile is a file in a shared directory, which other users may be able to modify.
+type sharedFile struct {
+	root string // the configured directory
+	name string // relative to root
+}
+
+func (f sharedFile) path() string { return filepath.Join(f.root, f.name) }
+
+// open opens f if it is a regular file, and no link on the way to it leads out of f.root.
+func (f sharedFile) open() (*blobs.Reader, error) {
+	root, err := os.OpenRoot(f.root)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	info, err := root.Lstat(f.name)
+	if err != nil {
+		return nil, err
+	}
+	return openSame(f.path(), info)
+}
+
+// openSame opens the regular file at path, and fails unless it is the file that want describes.
+func openSame(path string, want fs.FileInfo) (*blobs.Reader, error) {
+	file, err := blobs.OpenFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if info, err := file.File().Stat(); err != nil || !os.SameFile(info, want) {
+		file.Close()
+		return nil, cmp.Or(err, fs.ErrNotExist)
+	}
+	return file, nil
 }
 
 // look lists the folders anew. It returns what is new there, and what has gone.
 func (s *shared) look() (fresh, gone []blobs.Digest, err error) {
-	now := map[blobs.Digest]string{}
-	for _, folder := range withHubCaches(s.folders) {
-		entries, failed := os.ReadDir(folder)
-		if failed != nil && !errors.Is(failed, fs.ErrNotExist) { // the other program may be installed later
-			err = errors.Join(err, failed)
-		}
-		for _, e := range entries {
-			if d, no := blobs.ParseDigest(e.Name()); no == nil && !s.isCorrupt(filepath.Join(folder, e.Name())) {
-				now[d] = filepath.Join(folder, e.Name())
-			}
+	now := map[blobs.Digest]sharedFile{}
+	for _, root := range s.folders {
+		for _, dir := range blobDirs(root) {
+			err = errors.Join(err, s.list(root, dir, now))
 		}
 	}
 	s.mu.Lock()
@@ -51,19 +81,38 @@ func (s *shared) look() (fresh, gone []blobs.Digest, err error) {
 	return fresh, gone, err
 }
 
+// list adds the usable files of dir, which is relative to root, to files.
+func (s *shared) list(root, dir string, files map[blobs.Digest]sharedFile) error {
+	entries, err := os.ReadDir(filepath.Join(root, dir))
+	if errors.Is(err, fs.ErrNotExist) { // the other program may be installed later
+		return nil
+	}
+	for _, e := range entries {
+		f := sharedFile{root, filepath.Join(dir, e.Name())}
+		d, err := blobs.ParseDigest(e.Name())
+		if err != nil || s.isCorrupt(f.path()) {
+			continue
+		}
+		if file, err := f.open(); err == nil {
+			file.Close()
+			files[d] = f
+		}
+	}
+	return err
+}
+
 // hubRepositoryDir matches the directory of a repository in the Hugging Face client's cache.
 var hubRepositoryDir = regexp.MustCompile(`^(?:models|datasets|spaces|kernels)--`)
 
-// withHubCaches returns dirs, and the blob directories of those that are caches of the Hugging Face
-// client. The client names large files by their SHA-256, and renames them when they are complete.
-func withHubCaches(dirs []string) []string {
-	all := slices.Clone(dirs)
-	for _, dir := range dirs {
-		entries, _ := os.ReadDir(dir) // the caller reads dir too, and reports the error
-		for _, e := range entries {
-			if !e.Type().IsRegular() && hubRepositoryDir.MatchString(e.Name()) {
-				all = append(all, filepath.Join(dir, e.Name(), "blobs"))
-			}
+// blobDirs returns the directories to list, relative to root: root itself and, if it is a cache of
+// the Hugging Face client, its blob directories. The client names large files by their SHA-256, and
+// renames them when they are complete.
+func blobDirs(root string) []string {
+	all := []string{"."}
+	entries, _ := os.ReadDir(root) // the caller reads root too, and reports the error
+	for _, e := range entries {
+		if e.IsDir() && hubRepositoryDir.MatchString(e.Name()) {
+			all = append(all, filepath.Join(e.Name(), "blobs"))
 		}
 	}
 	return all
@@ -73,7 +122,7 @@ func withHubCaches(dirs []string) []string {
 func (s *shared) ignore(d blobs.Digest, path string, stamp blobs.Stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.has[d] != path {
+	if s.has[d].path() != path {
 		return
 	}
 	if s.corrupt == nil {
@@ -96,7 +145,7 @@ func (s *shared) isCorrupt(path string) bool {
 }
 
 // without lists what is in a and not in b.
-func without(a, b map[blobs.Digest]string) (only []blobs.Digest) {
+func without(a, b map[blobs.Digest]sharedFile) (only []blobs.Digest) {
 	for d := range a { // unordered: each for itself
 		if _, both := b[d]; !both {
 			only = append(only, d)
@@ -105,15 +154,19 @@ func without(a, b map[blobs.Digest]string) (only []blobs.Digest) {
 	return only
 }
 
-// open opens a file. The error is fs.ErrNotExist if there is none.
+// open opens a file. The error is fs.ErrNotExist if there is none, or it cannot be opened.
 func (s *shared) open(d blobs.Digest) (*blobs.Reader, error) {
 	s.mu.Lock()
-	path, ok := s.has[d]
+	f, ok := s.has[d]
 	s.mu.Unlock()
 	if !ok {
 		return nil, fs.ErrNotExist
 	}
-	return blobs.OpenFile(path)
+	file, err := f.open()
+	if err != nil { // the next listing drops it
+		return nil, fs.ErrNotExist
+	}
+	return file, nil
 }
 
 // share offers the files of other programs to other machines, as they come and go.

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 
@@ -9,7 +10,7 @@ import (
 
 // statesOf returns the hash states of a file that is stored or being downloaded. If none are
 // stored, it returns those of the file's verification, which grow as the file is read.
-func (m *Mirror) statesOf(d blobs.Digest, file *blobs.Reader) (*blobs.States, error) {
+func (m *Mirror) statesOf(ctx context.Context, d blobs.Digest, file *blobs.Reader) (*blobs.States, error) {
 	if arriving := file.States(); arriving != nil {
 		return arriving, nil
 	}
@@ -17,5 +18,15 @@ func (m *Mirror) statesOf(d blobs.Digest, file *blobs.Reader) (*blobs.States, er
 	if !errors.Is(err, fs.ErrNotExist) {
 		return kept, err
 	}
-	return m.verifyIf(d, file, func(v *verification) bool { return v.states == nil }).states, nil
+	// The file may have changed since it was opened. Its stamp would then displace the verification
+	// of the current version.
+	current, err := m.find(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+	defer current.Close()
+	if !current.Whole() {
+		return current.States(), nil
+	}
+	return m.verifyIf(d, current, func(v *verification) bool { return v.states == nil }).states, nil
 }

@@ -6,7 +6,6 @@ import (
 	"io"
 	"io/fs"
 	"math"
-	"os"
 	"sync"
 	"time"
 
@@ -32,12 +31,15 @@ const (
 	// verificationTTL is how long a result is valid. It helps clients that retry only rarely.
 	verificationTTL  = 7 * 24 * time.Hour
 	maxVerifications = 100_000
+	// maxHashing is how many verifications may read and hash at the same time.
+	maxHashing = 2
 )
 
 // verifier tracks the latest verification of each stored or shared file.
 type verifier struct {
 	mu     sync.Mutex
 	latest *lru.Cache[blobs.Digest, *verification]
+	slots  chan struct{} // semaphore with capacity maxHashing
 }
 
 // verification is one check of one version of a file against its digest.
@@ -111,7 +113,7 @@ func (m *Mirror) findVerified(ctx context.Context, d blobs.Digest, wait time.Dur
 			return file, nil
 		}
 		file.Close()
-		if !errors.Is(v.err, blobs.ErrWrong) {
+		if !errors.Is(v.err, blobs.ErrWrong) && !errors.Is(v.err, fs.ErrNotExist) {
 			return nil, v.err
 		}
 	}
@@ -142,7 +144,9 @@ func (m *Mirror) verifyIf(d blobs.Digest, file *blobs.Reader, again func(*verifi
 	v.expected, _ = m.store.States(d) // nil if they are missing or unreadable
 	m.verifier.latest.Add(d, v)
 	path := file.File().Name()
-	if !m.group.Go(func() { m.verify(d, path, v) }) {
+	if info, err := file.File().Stat(); err != nil {
+		v.finish(err)
+	} else if !m.group.Go(func() { m.verify(d, path, info, v) }) {
 		v.finish(errClosed)
 	}
 	return v
@@ -159,15 +163,17 @@ func (v *verification) finish(err error) {
 }
 
 // verify hashes the file at path. It evicts a corrupt file, and repairs the states of a valid one.
-func (m *Mirror) verify(d blobs.Digest, path string, v *verification) {
-	f, err := os.Open(path)
-	if err == nil {
-		err = blobs.ReadStates(v.states, contextReader{m.ctx, f}, d)
-		f.Close()
-	} else if !errors.Is(err, fs.ErrNotExist) { // such as too many open files: no fault of the file
+// A file that cannot be opened, or is no longer the one that info describes, is not corrupt.
+func (m *Mirror) verify(d blobs.Digest, path string, info fs.FileInfo, v *verification) {
+	f, err := openSame(path, info)
+	if err != nil {
 		v.finish(err)
 		return
 	}
+	r := &slotReader{ctx: m.ctx, from: f, slots: m.verifier.slots}
+	err = blobs.ReadStates(v.states, r, d)
+	r.release()
+	f.Close()
 	switch {
 	case err == nil:
 		intact := v.expected != nil && v.states.CommonPrefix(v.expected, 0) == v.states.Len()
@@ -186,18 +192,43 @@ func (m *Mirror) verify(d blobs.Digest, path string, v *verification) {
 	}
 }
 
-// contextReader is a reader that fails once its context is done.
-type contextReader struct {
-	ctx  context.Context
-	from io.Reader
+// slotReader holds a slot while its caller reads and hashes, and fails once its context is done.
+// It queues again after each part, so that a large file does not stall the responses that follow
+// other verifications.
+type slotReader struct {
+	ctx   context.Context
+	from  io.Reader
+	slots chan struct{}
+	held  bool
+	read  int // bytes since the slot was acquired
+}
+
+func (r *slotReader) release() {
+	if r.held {
+		<-r.slots
+		r.held, r.read = false, 0
+	}
 }
 
 // Read implements io.Reader.
-func (r contextReader) Read(b []byte) (int, error) {
+func (r *slotReader) Read(b []byte) (int, error) {
 	if err := r.ctx.Err(); err != nil {
 		return 0, err
 	}
-	return r.from.Read(b)
+	if r.read >= blobs.PartSize {
+		r.release()
+	}
+	if !r.held {
+		select {
+		case r.slots <- struct{}{}:
+			r.held = true
+		case <-r.ctx.Done():
+			return 0, r.ctx.Err()
+		}
+	}
+	n, err := r.from.Read(b)
+	r.read += n
+	return n, err
 }
 
 // pacedReader reads a whole file no faster than its verification. It returns a part once the part

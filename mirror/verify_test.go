@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -221,6 +222,59 @@ func TestLocalHitAllowsSendfile(t *testing.T) {
 				t.Errorf("%s: %d bytes came directly from the file, want %d", when, w.fromFile, len(c.data))
 			}
 			c.restart(t)
+		}
+	})
+}
+
+func TestResumeDoesNotWaitForVerification(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCachedLayer(t, 3<<20)
+		c.restart(t)
+		defer c.all[0].PauseHashing()()
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		q := httptest.NewRequestWithContext(ctx, http.MethodGet, c.url+"?ns=registry.example", nil)
+		q.Header.Set("Range", "bytes=2000000-")
+		q.Header.Set("If-Range", `"`+digestOf(c.data)+`"`) // so that it is not a short range
+		w := httptest.NewRecorder()
+		c.all[0].ServeHTTP(w, q)
+		if w.Code != http.StatusPartialContent || !bytes.Equal(w.Body.Bytes(), c.data[2000000:]) {
+			t.Errorf("status %d, %d bytes; want the rest of the file", w.Code, w.Body.Len())
+		}
+	})
+}
+
+func TestVerificationWaitsForSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCachedLayer(t, 3<<20)
+		c.restart(t)
+		resume := c.all[0].PauseHashing()
+		done := make(chan *httptest.ResponseRecorder, 1)
+		go func() { done <- c.all[0].get(c.url) }()
+		time.Sleep(5 * time.Second)
+		if len(done) > 0 {
+			t.Error("file was served while no hashing slot was free")
+		}
+		resume()
+		demand(t, "with a free slot", <-done, c.data)
+		c.all[0].PauseHashing()() // blocks if a slot has leaked
+	})
+}
+
+func TestHeadStartsNoVerification(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCachedLayer(t, 1000)
+		sum := c.origin.modelFile("weights", c.data)
+		c.cfg.Origins = []string{"*"}
+		c.restart(t)
+		file := "/sha256/" + sum + "?from=https://files.example/" + sum
+		for _, url := range []string{weightsURL, c.url + "?ns=registry.example", file} {
+			w := httptest.NewRecorder()
+			c.all[0].ServeHTTP(w, httptest.NewRequest(http.MethodHead, url, nil))
+			size, verified := w.Header().Get("Content-Length"), c.all[0].VerifiedFiles()
+			if w.Code != http.StatusOK || size != "1000" || verified > 0 {
+				t.Errorf("%s: status %d, size %q, %d verifications", url, w.Code, size, verified)
+			}
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"os"
 )
 
@@ -22,13 +23,27 @@ type Reader struct {
 	early bool // it gets bytes that are not accepted yet
 }
 
-// OpenFile returns a reader for a whole blob that is a file elsewhere.
+var errNotRegular = errors.New("not a regular file")
+
+// OpenFile returns a reader for a whole blob that is a file elsewhere. It fails unless path
+// names a regular file, and does not follow a symbolic link in the last element of path.
 func OpenFile(path string) (*Reader, error) {
-	f, err := os.Open(path)
+	entry, err := os.Lstat(path)
+	if err != nil {
+		return nil, err
+	}
+	notRegular := &fs.PathError{Op: "open", Path: path, Err: errNotRegular}
+	if !entry.Mode().IsRegular() {
+		return nil, notRegular
+	}
+	f, err := os.OpenFile(path, readFlags, 0)
 	if err != nil {
 		return nil, err
 	}
 	info, err := f.Stat()
+	if err == nil && (!info.Mode().IsRegular() || !os.SameFile(entry, info)) { // replaced meanwhile
+		err = notRegular
+	}
 	if err != nil {
 		f.Close()
 		return nil, err
