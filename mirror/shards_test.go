@@ -117,7 +117,7 @@ func fillQuota(t *testing.T, m *machine, hub *registry) (wait func()) {
 		pulls.Go(func() { pullShard(t, m, i) })
 	}
 	for started := false; !started; {
-		time.Sleep(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond) // bubble: that of the test
 		hub.set(func() {
 			const dir = "/team/model/resolve/main/"
 			started = hub.asked["GET "+hub.cdn[dir+shardFile(0)]] > 0 &&

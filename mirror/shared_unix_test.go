@@ -64,9 +64,9 @@ func testUnusableSharedFile(t *testing.T, replace func(file, outside string) err
 
 	// A listing finds nothing, and a later one finds the unusable file as a new entry.
 	check(os.Rename(dir, dir+".away"))
-	time.Sleep(15 * time.Second)
+	time.Sleep(15 * time.Second) // bubble: that of the test
 	check(os.Rename(dir+".away", dir))
-	time.Sleep(15 * time.Second)
+	time.Sleep(15 * time.Second) // bubble: that of the test
 	check(os.Remove(outside))
 	hub.set(func() { hub.down = true })
 	demand(t, "cached copy", m.get(weightsURL), data)
