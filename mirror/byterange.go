@@ -117,10 +117,12 @@ func (m *Mirror) prefetch(ctx context.Context, c content) {
 }
 
 // isPlainRange reports whether r requests one range of a blob, with no precondition that may fail.
+// The first byte alone does not count: the Hub's JavaScript client asks for it to learn the size of
+// a file that it is about to download.
 func isPlainRange(r *http.Request, c content) bool {
 	spec, ifRange := r.Header.Get("Range"), r.Header.Get("If-Range")
 	return r.Method == http.MethodGet && !c.manifest &&
-		spec != "" && spec != "bytes=0-" && !strings.Contains(spec, ",") &&
+		spec != "" && spec != "bytes=0-" && spec != "bytes=0-0" && !strings.Contains(spec, ",") &&
 		(ifRange == "" || ifRange == c.etag) && r.Header.Get("If-Match") == "" && r.Header.Get("If-None-Match") == ""
 }
 
