@@ -20,7 +20,7 @@ const ChunkSize = 1 << 20
 type State [sha256.Size]byte
 
 // A Checkpoint records the progress of a download: the object's bytes from Offset to Size are
-// verified. If Offset is 0, the download starts anew. If Size is 0 too, the size is unknown.
+// verified. If Offset is 0, nothing is verified yet. If Size is 0 too, the size is unknown.
 type Checkpoint struct {
 	Size   int64 `json:"size,omitempty"`
 	Offset int64 `json:"offset,omitempty"`

@@ -63,8 +63,8 @@ const (
 	maxSourcesIfStuck = 8
 	// maxServers is the number of servers that a download remembers.
 	maxServers = 64
-	// patience is how long a download that has made progress tries to reach a server again.
-	patience = time.Minute
+	// retryTimeout is how long a download that has made progress tries to reach a server again.
+	retryTimeout = time.Minute
 	// retryDelay is the pause before a server that has failed is tried again, and the least time
 	// between two calls of Download.Servers.
 	retryDelay = time.Second
@@ -104,11 +104,11 @@ type run struct {
 	events chan event
 	queue  *queue
 
-	servers  []*server
-	sources  []*source
-	located  time.Time // of the last call of Servers
-	progress time.Time // when a chunk was last written, or a server was added for lack of one
-	heard    time.Time // when a chunk was last written
+	servers   []*server
+	sources   []*source
+	located   time.Time // of the last call of Servers
+	progress  time.Time // when a chunk was last written, or a server was added for lack of one
+	lastWrite time.Time // when a chunk was last written
 }
 
 func (r *run) loop() error {
@@ -177,7 +177,7 @@ func (r *run) commit() error {
 		}
 		c.from.sent += int64(len(c.data))
 		r.progress = time.Now()
-		r.heard = r.progress
+		r.lastWrite = r.progress
 	}
 }
 
@@ -250,7 +250,7 @@ func (r *run) exhausted() error {
 		retry, unsupported = retry || !s.excluded, unsupported || errors.Is(s.err, ErrUnsupported)
 	}
 	switch {
-	case retry && time.Since(r.heard) < patience:
+	case retry && time.Since(r.lastWrite) < retryTimeout:
 		return nil
 	case len(errs) == 0:
 		return fmt.Errorf("no server: %w", tapestry.ErrUnknown)

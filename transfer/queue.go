@@ -158,7 +158,8 @@ func (q *queue) retryIfOrphaned(t *task) {
 	}
 }
 
-// release takes back the requests to a server. If it has lied, its chunks are discarded too.
+// release requeues the requests to a server. If it has sent a wrong chunk, its chunks are discarded
+// too.
 func (q *queue) release(s *server, lied bool) {
 	q.retry = q.retry[:0]
 	for _, t := range q.tasks {

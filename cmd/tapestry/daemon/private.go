@@ -78,7 +78,7 @@ func (d *Daemon) openPrivateOverlay() (err error) {
 		}
 	case known:
 		err = fmt.Errorf("state directory %s belongs to a private overlay, but has no secret: pass --secret-file or --join, "+
-			"or delete %s there to start anew", d.cfg.State, overlayFile)
+			"or delete %s there to reset it", d.cfg.State, overlayFile)
 	case d.cfg.SecretOptional:
 		err = fmt.Errorf("%w: secret_optional: requires private, join or secret_file", tapestry.ErrOption)
 	}

@@ -180,7 +180,7 @@ func (d *discovery) finished() bool {
 // onlySelf reports whether the finished discovery found no other node. It returns an error if that
 // result is unreliable, so that an empty file or a slow name server cannot split the overlay.
 func (d *discovery) onlySelf() (bool, error) {
-	// The seeds of a token may be gone for good. If they return, the two overlays merge.
+	// The seeds of a token may be gone permanently. If they return, the two overlays merge.
 	resumes := d.b.cfg.HasSecret && len(d.b.cfg.Saved) > 0 && d.b.node.DialedByMember()
 	d.mu.Lock()
 	defer d.mu.Unlock()

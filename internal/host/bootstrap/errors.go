@@ -44,7 +44,7 @@ func (e *seedErrors) beginJoin(giveUp func()) {
 
 // track sets the seeds for which errors are collected. Known errors of these seeds are kept,
 // because the last attempt before a deadline may be too short to reveal the cause. complete means
-// that the join is hopeless if they all refuse this node.
+// that the join cannot succeed if they all refuse this node.
 func (e *seedErrors) track(seeds *env.Seeds, complete bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

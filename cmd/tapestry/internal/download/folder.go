@@ -98,7 +98,7 @@ func (r *restorer) itemOf(e folder.Entry) transfer.Item {
 	}
 	if f, err := r.target.Root().OpenFile(r.target.TempName(e), os.O_RDWR, 0); err == nil {
 		defer f.Close()
-		if c, _ := (&part{File: f}).checkpoint(item.GUID); c.Size == e.Size { // Otherwise it starts anew.
+		if c, _ := (&part{File: f}).checkpoint(item.GUID); c.Size == e.Size { // Otherwise it restarts.
 			item.Checkpoint = c
 		}
 	}

@@ -66,7 +66,7 @@ func wantTree(t *testing.T, dir, want string) {
 	}
 }
 
-// restore copies src to dst by way of an encoded manifest, and returns the number of fetches.
+// restore copies src to dst through an encoded manifest, and returns the number of fetches.
 func restore(t *testing.T, src, dst string, force bool) (int, error) {
 	t.Helper()
 	m, _, err := Scan(t.Context(), src, nil, nil)

@@ -90,7 +90,7 @@ func TestSilentSeedAddressPreventsNewOverlay(t *testing.T) {
 	})
 }
 
-// The seed is gone for good, and the only other member restarts.
+// The seed is gone permanently, and the only other member restarts.
 func TestMemberResumesPrivateOverlayWithoutSeed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
