@@ -1,16 +1,10 @@
 package mirror
 
 import (
-	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io"
 	"os"
-	"strings"
 	"testing"
 	"time"
-
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
 // The oldest answers go when there are too many. The last ones stay, also after a restart.
@@ -59,18 +53,5 @@ func TestAnAnswerOutlivesOneThatCannotBeWritten(t *testing.T) {
 	}
 	if said, _, ok := a.find(q); !ok || said.Status != 1 {
 		t.Errorf("%v, %v", said, ok)
-	}
-}
-
-// The last byte of a file comes only if all were right.
-func TestTheRestOfAFileIsVerified(t *testing.T) {
-	for text, right := range map[string]bool{"hello world": true, "hallo world": false} { // unordered: each for itself
-		hash := sha256.New()
-		hash.Write([]byte(text[:5]))
-		v := &verified{from: strings.NewReader(text[5:]), left: 6, hash: hash, want: sha256.Sum256([]byte("hello world"))}
-		got, err := io.ReadAll(v)
-		if right && (err != nil || len(got) != 6) || !right && (!errors.Is(err, blobs.ErrWrong) || len(got) != 5) {
-			t.Errorf("%s: %q, %v", text, got, err)
-		}
 	}
 }

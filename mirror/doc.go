@@ -42,10 +42,5 @@
 //     mirror;
 //   - origins: origin.go asks them, admitted.go and answers.go remember what they have said,
 //     and lend.go lends it to other machines;
-//   - where the bytes come from: fetch.go, machines.go for other machines, claims.go for the one
-//     that asks the origin;
-//   - parts from other machines: link.go asks for them, feeder.go receives them, gather.go puts
-//     them together, lists.go and check.go find out whether they are right;
-//   - what other machines get: serve.go and asker.go, and states.go for the states of files;
-//     shared.go for files of other programs, such as containerd.
+//   - blobs, on disk and between machines: internal/cache.
 package mirror

@@ -1,16 +1,7 @@
 package mirror
 
 // PauseHashing takes all hashing slots until resume is called.
-func (m *Mirror) PauseHashing() (resume func()) {
-	for range maxHashing {
-		m.verifier.slots <- struct{}{}
-	}
-	return func() {
-		for range maxHashing {
-			<-m.verifier.slots
-		}
-	}
-}
+func (m *Mirror) PauseHashing() (resume func()) { return m.cache.PauseHashing() }
 
 // VerifiedFiles returns the number of files with a running or finished verification.
-func (m *Mirror) VerifiedFiles() int { return m.verifier.latest.Len() }
+func (m *Mirror) VerifiedFiles() int { return m.cache.Verifications() }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 )
 
 // filesPath is where any file with a known SHA-256 is: /sha256/HEX?from=URL.
@@ -37,9 +38,20 @@ func (m *Mirror) serveFile(w http.ResponseWriter, r *http.Request) {
 	}
 	c := content{
 		digest: d, client: clientOf(repository{from.Host, from.RequestURI()}, r), origin: from.String(), header: authorizationOf(r),
-		etag: `"` + d.String() + `"`, head: r.Method == http.MethodHead,
+		etag: `"` + d.String() + `"`,
 	}
-	m.serveIfAdmitted(w, r, c, m.admitToFile)
+	m.serveBlob(w, r, c, m.blob(c), func(w http.ResponseWriter, r *http.Request, b cache.Blob) error {
+		if done, err := m.cache.ProxyRange(w, r, b, func() bool { return m.admitToFile(r.Context(), &c) == nil }); done {
+			return err
+		}
+		switch err := m.admitToFile(r.Context(), &c); {
+		case cache.Uncacheable(err):
+			return m.cache.ServeDirect(w, r, b)
+		case err != nil:
+			return err
+		}
+		return m.cache.Serve(w, r, m.blob(c))
+	})
 }
 
 // admitToFile returns an error if a client may not have a file at its origin, or if the origin has
@@ -53,7 +65,7 @@ func (m *Mirror) admitToFile(ctx context.Context, c *content) error {
 		c.size = g.size
 		return nil
 	}
-	there, err := m.askOrigin(ctx, *c, span{})
+	there, originSize, err := m.blob(*c).Origin.Open(ctx, 0, 0)
 	if err != nil {
 		if g, ok := m.admitted.granted(w, m.cfg.Remember); ok && down(err) {
 			c.size = g.size
@@ -62,24 +74,20 @@ func (m *Mirror) admitToFile(ctx context.Context, c *content) error {
 		m.admitted.noteFailure(w, err)
 		return err
 	}
-	defer there.close()
-	body, err := m.open(ctx, *c)
+	defer there.Close()
+	if originSize < 0 {
+		return cache.ErrNoSize
+	}
+	got := make([]byte, sample)
+	n, size, err := m.cache.ReadAt(ctx, m.blob(*c), got, 0)
 	if err != nil {
 		return err
 	}
-	defer body.Close()
-	size, err := body.Size()
-	if err != nil {
+	want, got := make([]byte, n), got[:n]
+	if _, err := io.ReadFull(there, want); err != nil && size == originSize {
 		return err
 	}
-	want, got := make([]byte, min(size, sample)), make([]byte, min(size, sample))
-	if _, err := io.ReadFull(there, want); err != nil && size == there.size {
-		return err
-	}
-	if _, err := io.ReadFull(body, got); err != nil {
-		return err
-	}
-	if size != there.size || size == 0 && c.digest != sha256.Sum256(nil) || !bytes.Equal(want, got) {
+	if size != originSize || size == 0 && c.digest != sha256.Sum256(nil) || !bytes.Equal(want, got) {
 		return &OriginError{Status: http.StatusNotFound, Text: []byte("the file there has another SHA-256")}
 	}
 	m.admitted.noteGrant(w, size)

@@ -1,18 +1,12 @@
 package mirror
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
-	"strconv"
-	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -33,7 +27,7 @@ func lendable(q question) bool { return q.header.Get("Authorization") == "" }
 func (m *Mirror) lend(q question) {
 	if d := q.digest(); lendable(q) && !m.lends.has(d, newEnough) {
 		m.lends.note(d)
-		m.group.Go(func() { m.offer(d) })
+		m.cache.Announce(d)
 	}
 }
 
@@ -56,52 +50,29 @@ func (m *Mirror) askOthers(ctx context.Context, q question) (newest answer, when
 	if own, when, ok := m.answers.find(q); ok || !m.cfg.Private {
 		return own, when, ok
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTime)
-	defer cancel()
-	s := search{Mirror: m, content: content{digest: q.digest()}}
-	s.locate(ctx)
-	var mu sync.Mutex
-	var asked sync.WaitGroup
-	for _, who := range s.known {
-		asked.Go(func() {
-			said, err := s.borrow(ctx, who)
-			mu.Lock()
-			defer mu.Unlock()
-			if at := time.Now().Add(-said.Age); err == nil && said.Age >= 0 && said.Age < m.cfg.Remember && at.After(when) {
-				newest, when, ok = said.answer, at, true
-			}
-		})
+	for _, record := range m.cache.AskPeers(ctx, q.digest(), answerKind) {
+		var said lent
+		err := json.Unmarshal(record, &said)
+		if at := time.Now().Add(-said.Age); err == nil && said.Age >= 0 && said.Age < m.cfg.Remember && at.After(when) {
+			newest, when, ok = said.answer, at, true
+		}
 	}
-	asked.Wait()
 	return newest, when, ok
 }
 
-// borrow gets an answer from another machine.
-func (s *search) borrow(ctx context.Context, who peer.AddrInfo) (said lent, err error) {
-	l, got, err := s.open(ctx, who, answerPath, span{0, 1})
-	if err != nil {
-		return said, err
-	}
-	defer l.close()
-	defer context.AfterFunc(ctx, l.close)()
-	err = json.NewDecoder(io.LimitReader(got.Body, 2*maxAnswer)).Decode(&said)
-	return said, err
-}
+// answerKind is the kind of the records that hold an origin's response.
+const answerKind = "answer"
 
-// sendAnswer lends an answer to another machine.
-func (a *asker) sendAnswer(d blobs.Digest) error {
-	said, when, ok := a.answers.read(filepath.Join(a.answers.folder, d.String()))
+// record returns a stored response for a peer.
+func (m *Mirror) record(kind string, d blobs.Digest) ([]byte, bool) {
+	if kind != answerKind {
+		return nil, false
+	}
+	said, when, ok := m.answers.read(filepath.Join(m.answers.folder, d.String()))
 	if !ok {
-		a.withdraw([]blobs.Digest{d})
-		return a.refuse(http.StatusNotFound, nil)
+		m.cache.Withdraw(d)
+		return nil, false
 	}
 	text, err := json.Marshal(lent{said, max(time.Since(when), 0)}) // the clock may have been set back
-	if err != nil {
-		return err
-	}
-	return (&http.Response{
-		StatusCode: http.StatusPartialContent, ProtoMajor: 1, ProtoMinor: 1,
-		Header:        http.Header{headerSize: {strconv.Itoa(len(text))}, headerHops: {"0"}},
-		ContentLength: int64(len(text)), Body: io.NopCloser(bytes.NewReader(text)),
-	}).Write(a.to)
+	return text, err == nil
 }

@@ -2,7 +2,7 @@ package mirror
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 )
 
 // Where received bytes have come from.
@@ -19,8 +19,8 @@ type meter struct {
 	refused  *prometheus.CounterVec
 }
 
-func newMeter(r prometheus.Registerer, s *blobs.Store) (meter, error) {
-	m := meter{
+func newMeter() meter {
+	return meter{
 		received: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "tapestry_mirror_received_bytes_total", Help: "Bytes that the mirror has received, by where they came from: origin, zone or elsewhere.",
 		}, []string{"from"}),
@@ -31,18 +31,23 @@ func newMeter(r prometheus.Registerer, s *blobs.Store) (meter, error) {
 			Name: "tapestry_mirror_errors_total", Help: "Requests that failed because of their origin, by host and reason.",
 		}, []string{"origin", "why"}),
 	}
-	for _, from := range []string{fromOrigin, fromZone, fromElsewhere} {
-		m.received.WithLabelValues(from)
-	}
+}
+
+func (m meter) forCache() cache.Meter {
+	from := m.received.WithLabelValues
+	return cache.Meter{Origin: from(fromOrigin), Zone: from(fromZone), Elsewhere: from(fromElsewhere), Served: m.served}
+}
+
+func (m meter) register(r prometheus.Registerer, s *cache.Cache) error {
 	if r == nil {
-		return m, nil
+		return nil
 	}
 	for _, c := range []prometheus.Collector{m.received, m.served, m.refused, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tapestry_mirror_cache_bytes", Help: "Bytes that the mirror keeps.",
 	}, func() float64 { return float64(s.Bytes()) })} {
 		if err := r.Register(c); err != nil {
-			return m, err
+			return err
 		}
 	}
-	return m, nil
+	return nil
 }

@@ -6,20 +6,15 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/multiformats/go-multihash"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 )
 
 // App is the application under which files are published.
@@ -35,10 +30,6 @@ const (
 )
 
 const (
-	// wrongLife is for how long a machine is not asked after it may have sent wrong bytes.
-	wrongLife = time.Hour
-	maxWrong  = 10_000
-	maxZones  = 10_000
 	maxLent   = 100_000
 	maxSilent = 10_000
 )
@@ -77,29 +68,15 @@ type Config struct {
 // Mirror is an http.Handler for the clients on this machine. See the package comment.
 type Mirror struct {
 	Claims
-	cfg       Config
-	node      *tapestry.Node
-	store     *blobs.Store
-	origins   *origins
-	admitted  *admitted
-	answers   *answers
-	hub       *url.URL
-	feeding   feeding
-	shared    shared
-	zones     *lru.Cache[peer.ID, string] // those of other machines
-	wrong     memory[peer.ID]             // machines that may have sent wrong bytes
-	verifier  verifier
-	shardSets *lru.Cache[shardKey, *shardSet]
-	ranges    rangeTracker
-	lends     memory[blobs.Digest] // questions whose answers are offered
-	meter     meter
-
-	gathering atomic.Int32   // files that come from other machines now
-	arriving  sync.Map       // the origin of each file that arrives, by its digest
-	silent    memory[string] // origins that have not answered lately
-
-	group *job.Group      // the goroutines that Close waits for
-	ctx   context.Context // the context of group
+	cfg      Config
+	cache    *cache.Cache
+	origins  *origins
+	admitted *admitted
+	answers  *answers
+	hub      *url.URL
+	lends    memory[blobs.Digest] // questions whose answers are offered
+	meter    meter
+	silent   memory[string] // origins that have not answered lately
 }
 
 var (
@@ -124,99 +101,42 @@ func New(cfg Config) (*Mirror, error) {
 		cfg.Remember = DefaultRemember
 	}
 	m := &Mirror{
-		wrong: newMemory[peer.ID](maxWrong, wrongLife), zones: newCache[peer.ID, string](maxZones),
-		verifier: verifier{
-			latest: newCache[blobs.Digest, *verification](maxVerifications),
-			slots:  make(chan struct{}, maxHashing),
-		},
-		lends:     newMemory[blobs.Digest](maxLent, newEnough),
-		ranges:    rangeTracker{files: newCache[blobs.Digest, rangeUsage](maxRangedFiles)},
-		shardSets: newCache[shardKey, *shardSet](maxShardSets),
-		silent:    newMemory[string](maxSilent, silentTime),
-		cfg:       cfg, node: cfg.Node, origins: newOrigins(cfg.Transport), admitted: newAdmitted(cfg.Remember), shared: shared{folders: cfg.Shared},
+		cfg: cfg, origins: newOrigins(cfg.Transport), admitted: newAdmitted(cfg.Remember),
+		lends: newMemory[blobs.Digest](maxLent, newEnough), silent: newMemory[string](maxSilent, silentTime),
+		meter: newMeter(),
 	}
-	m.group = job.NewGroup()
-	m.ctx = m.group.Context()
 	var err error
 	if m.hub, err = url.Parse(cfg.Hub); err != nil || m.hub.Host == "" {
 		return nil, fmt.Errorf("mirror: hub %q: want an address such as %s", cfg.Hub, DefaultHub)
 	}
-	if m.store, err = blobs.Open(cfg.Folder, cfg.MaxBytes, m.withdraw); err != nil {
-		return nil, fmt.Errorf("mirror: %w", err)
-	}
 	if m.answers, err = openAnswers(cfg.Folder, cfg.Remember, maxAnswers); err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
-	if m.meter, err = newMeter(cfg.Metrics, m.store); err != nil {
+	m.cache, err = cache.Open(cache.Config{
+		Node: cfg.Node, Host: cfg.Host, App: App, Dir: cfg.Folder, MaxBytes: cfg.MaxBytes, Zone: cfg.Zone,
+		Shared: cfg.Shared, Meter: m.meter.forCache(), Records: m.record, Announced: m.answers.lentDigests,
+	})
+	if err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
-	m.node.Handle(App, m)
-	m.group.Go(func() {
-		m.offerAll()
-		m.share()
-	})
+	if err := m.meter.register(cfg.Metrics, m.cache); err != nil {
+		return nil, errors.Join(fmt.Errorf("mirror: %w", err), m.Close())
+	}
+	cfg.Node.Handle(App, m)
 	return m, nil
 }
 
 // Close ends all downloads. They go on when the mirror is started again.
-func (m *Mirror) Close() error {
-	m.group.Stop()
-	return nil
+func (m *Mirror) Close() error { return m.cache.Close() }
+
+// Stream serves the requests of a peer.
+func (m *Mirror) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) {
+	m.cache.Stream(ctx, g, s)
 }
 
-// guid returns the GUID of a file. It is made from its multihash, so that programs that know the
-// file by its CID find it, too.
-func guid(d blobs.Digest) tapestry.GUID {
-	sum, err := multihash.Encode(d[:], multihash.SHA2_256)
-	if err != nil {
-		panic(err) // the length is right
-	}
-	return tapestry.GUIDFromMultihash(sum)
-}
-
-// offerAll publishes what is in the folder, and withdraws what is not there any more.
-func (m *Mirror) offerAll() {
-	if m.node.WaitReady(m.ctx) != nil {
-		return
-	}
-	_, _, err := m.shared.look()
-	here := map[tapestry.GUID]bool{}
-	var all, gone []tapestry.GUID
-	for _, d := range append(m.digests(), m.answers.lentDigests()...) {
-		all = append(all, guid(d))
-		here[guid(d)] = true
-	}
-	for g, app := range m.node.Published() {
-		if app == App && !here[g] {
-			gone = append(gone, g)
-		}
-	}
-	_, withdrawn := m.node.UnpublishObjects(m.ctx, App, slices.Values(gone))
-	_, offered := m.node.PublishObjects(m.ctx, App, slices.Values(all))
-	if err = errors.Join(err, withdrawn, offered); err != nil && m.ctx.Err() == nil {
-		logger.Warnw("not all files are offered to other machines", "error", err)
-	}
-}
-
-// offer publishes a file that is here, or arrives.
-func (m *Mirror) offer(d blobs.Digest) {
-	if err := m.node.PublishObject(m.ctx, guid(d), App); err != nil && m.ctx.Err() == nil {
-		logger.Warnw("a file is not offered to other machines", "sha256", d, "error", err)
-	}
-}
-
-// withdrawTime is how long files are kept at most to tell others that they go.
-const withdrawTime = 2 * time.Second
-
-// withdraw tells others that files are gone, but for those that are here nevertheless, or come
-// again.
-func (m *Mirror) withdraw(gone []blobs.Digest) {
-	gone = slices.DeleteFunc(slices.Clone(gone), func(d blobs.Digest) bool { return m.has(d) || m.store.Arrives(d) })
-	ctx, cancel := context.WithTimeout(m.ctx, withdrawTime)
-	defer cancel()
-	if _, err := m.node.UnpublishObjects(ctx, App, guids(gone)); err != nil && m.ctx.Err() == nil {
-		logger.Infow("others may ask for files that are gone", "files", len(gone), "error", err)
-	}
+func (m *Mirror) has(ctx context.Context, d blobs.Digest) bool {
+	_, ok := m.cache.Stat(ctx, d)
+	return ok
 }
 
 // ServeHTTP answers a client on this machine.

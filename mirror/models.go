@@ -97,17 +97,10 @@ func (m *Mirror) serveModelFile(w http.ResponseWriter, r *http.Request, q questi
 			return
 		}
 		c := content{digest: d, client: client{repository: repository{host: m.hub.Host}}, origin: q.at, header: q.header, etag: etag}
-		size, _ := strconv.ParseInt(said.Header.Get("X-Linked-Size"), 10, 64) // 0 if it is missing
-		c.head = r.Method == http.MethodHead
-		admit := func() bool { return m.admitShard(r, c, said.Header.Get("X-Repo-Commit")) }
-		if m.proxyRange(w, r, c, size, admit) {
-			return
-		}
-		if admit() {
-			m.serveContent(w, r, c)
-		} else {
-			m.serveExcessShard(w, r, c)
-		}
+		c.size, _ = strconv.ParseInt(said.Header.Get("X-Linked-Size"), 10, 64) // 0 if it is missing
+		b := m.blob(c)
+		m.setShards(&b, r, said.Header.Get("X-Repo-Commit"), q.header)
+		m.serveBlob(w, r, c, b, m.cache.Serve)
 		return
 	}
 	q.method = http.MethodGet

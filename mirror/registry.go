@@ -41,7 +41,7 @@ func (m *Mirror) serveRegistry(w http.ResponseWriter, r *http.Request) {
 	switch d, err := blobs.ParseDigest(hex); {
 	case isDigest && err != nil:
 		http.Error(w, err.Error(), http.StatusBadRequest)
-	case kind == "blobs" && isDigest && r.Method == http.MethodHead && !m.has(d):
+	case kind == "blobs" && isDigest && r.Method == http.MethodHead && !m.has(r.Context(), d):
 		m.pass(w, r, repo, kind+"/"+ref)
 	case kind == "manifests" && isDigest, kind == "blobs" && isDigest:
 		m.serveIfAdmitted(w, r, m.inRepository(repo, r, kind, d), m.admit)

@@ -255,3 +255,10 @@ func (s *Store) giveUp(l *Download, keep bool) {
 		_ = os.Remove(s.partPath(l.digest)) // else it is listed again after a restart
 	}
 }
+
+// Size returns the size of a complete blob. It does not count as a use.
+func (s *Store) Size(d Digest) (size int64, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.whole.Peek(d)
+}

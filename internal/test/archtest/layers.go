@@ -70,7 +70,7 @@ var layers = []Package{
 	{Path: "delegated", Layer: 9, Only: []string{".", "internal/host", "internal/input", "internal/job"}},
 	{Path: "aggregate", Layer: 9, Only: []string{"aggregate"}},
 	{Path: "metrics", Layer: 9, Only: []string{"."}},
-	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "internal/job", "internal/shastate"}},
+	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/job", "internal/shastate"}},
 	{Path: "transfer", Layer: 9, Only: []string{".", "internal/job", "internal/shastate"}},
 	{Path: "cmd/tapestry", Layer: 10},
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror"}},

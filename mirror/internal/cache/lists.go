@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"context"
@@ -93,7 +93,7 @@ func (g *gathering) offerHelp(l *link) {
 	g.mu.Lock()
 	helps := l.whole && len(g.feeders) < maxFeeders
 	for f := range g.feeders { // unordered: all have to agree
-		helps = helps && f.whole && f.peer != l.peer && (g.whence(f.peer) != fromZone || g.whence(l.peer) == fromZone)
+		helps = helps && f.whole && f.peer != l.peer && (!g.inZone(f.peer) || g.inZone(l.peer))
 	}
 	g.mu.Unlock()
 	if !helps {
@@ -174,7 +174,7 @@ func (g *gathering) single(ctx context.Context, who peer.AddrInfo, want span) ([
 	defer context.AfterFunc(ctx, l.close)()
 	data := make([]byte, want.to-want.from)
 	n, err := io.ReadFull(answer.Body, data)
-	g.meter.received.WithLabelValues(g.whence(who.ID)).Add(float64(n))
+	g.counter(who.ID).Add(float64(n))
 	return data, err
 }
 

@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 
 // asker is another machine that gets a file.
 type asker struct {
-	*Mirror
+	*Cache
 	to   io.Writer
 	guid tapestry.GUID
 	id   peer.ID
@@ -80,10 +80,12 @@ func (a *asker) answer(ctx context.Context, q *http.Request) error {
 	switch {
 	case err != nil:
 		return a.refuse(http.StatusBadRequest, nil)
-	case r.path == answerPath:
-		return a.sendAnswer(r.digest)
+	case r.path != "" && r.path != statesPath && r.path != singlePath:
+		return a.sendRecord(r.path[1:], r.digest)
+	case a.file != nil && a.private(r.digest) && !a.shared.contains(r.digest):
+		return a.refuse(http.StatusNotFound, nil)
 	case a.file == nil:
-		if a.file, err = a.findVerified(ctx, r.digest, peerVerifyWait); err != nil {
+		if a.file, err = a.findVerified(ctx, r.digest, peerVerifyWait, a.findPublic); err != nil {
 			return a.refuse(http.StatusNotFound, nil)
 		}
 		a.digest = r.digest

@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"cmp"
@@ -170,22 +170,22 @@ func (s *shared) open(d blobs.Digest) (*blobs.Reader, error) {
 }
 
 // share offers the files of other programs to other machines, as they come and go.
-func (m *Mirror) share() {
-	if len(m.shared.folders) == 0 || m.node.WaitReady(m.ctx) != nil {
+func (c *Cache) share() {
+	if len(c.shared.folders) == 0 || c.node.WaitReady(c.ctx) != nil {
 		return
 	}
 	for {
-		fresh, gone, err := m.shared.look()
+		fresh, gone, err := c.shared.look()
 		for _, d := range fresh {
-			m.store.Remove(d) // one copy is enough
+			c.store.Remove(d) // one copy is enough
 		}
-		gone = slices.DeleteFunc(gone, m.store.Has)
-		_, offered := m.node.PublishObjects(m.ctx, App, guids(fresh))
-		_, withdrawn := m.node.UnpublishObjects(m.ctx, App, guids(gone))
-		if err = errors.Join(err, offered, withdrawn); err != nil && m.ctx.Err() == nil {
+		gone = slices.DeleteFunc(gone, c.offered)
+		_, offered := c.node.PublishObjects(c.ctx, c.cfg.App, guids(fresh))
+		_, withdrawn := c.node.UnpublishObjects(c.ctx, c.cfg.App, guids(gone))
+		if err = errors.Join(err, offered, withdrawn); err != nil && c.ctx.Err() == nil {
 			logger.Warnw("not all files of other programs are offered to other machines", "error", err)
 		}
-		if !job.Sleep(m.ctx, lookAgain) {
+		if !job.Sleep(c.ctx, lookAgain) {
 			return
 		}
 	}
@@ -202,25 +202,35 @@ func guids(all []blobs.Digest) func(func(tapestry.GUID) bool) {
 }
 
 // find opens a file that is here, or is being received.
-func (m *Mirror) find(ctx context.Context, d blobs.Digest) (*blobs.Reader, error) {
-	r, err := m.store.Open(ctx, d)
+func (c *Cache) find(ctx context.Context, d blobs.Digest) (*blobs.Reader, error) {
+	r, err := c.store.Open(ctx, d)
 	if errors.Is(err, fs.ErrNotExist) {
-		return m.shared.open(d)
+		return c.shared.open(d)
 	}
 	return r, err
 }
 
 // digests lists the whole files that are here.
-func (m *Mirror) digests() []blobs.Digest {
-	m.shared.mu.Lock()
-	defer m.shared.mu.Unlock()
-	return slices.AppendSeq(m.store.Digests(), maps.Keys(m.shared.has))
+func (c *Cache) digests() []blobs.Digest {
+	c.shared.mu.Lock()
+	defer c.shared.mu.Unlock()
+	return slices.AppendSeq(c.store.Digests(), maps.Keys(c.shared.has))
 }
 
-// has reports whether a whole file is here.
-func (m *Mirror) has(d blobs.Digest) bool {
-	m.shared.mu.Lock()
-	defer m.shared.mu.Unlock()
-	_, shared := m.shared.has[d]
-	return shared || m.store.Has(d)
+// findPublic is like find, but returns only what peers may have.
+func (c *Cache) findPublic(ctx context.Context, d Digest) (*blobs.Reader, error) {
+	if c.private(d) {
+		return c.shared.open(d)
+	}
+	return c.find(ctx, d)
+}
+
+// has reports whether a complete copy is here.
+func (c *Cache) has(d Digest) bool { return c.shared.contains(d) || c.store.Has(d) }
+
+func (s *shared) contains(d Digest) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, ok := s.has[d]
+	return ok
 }

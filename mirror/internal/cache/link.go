@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"bufio"
@@ -33,7 +33,6 @@ const (
 const (
 	statesPath = "/states" // the states of its SHA-256 (blobs.States)
 	singlePath = "/single" // only this part: it may be had from a machine that is busy
-	answerPath = "/answer" // what an origin has said: the SHA-256 is that of the question
 )
 
 // link is a stream to a machine that sends parts of a file, in the order in which it is asked.
@@ -62,11 +61,21 @@ var (
 // nothing is the digest of an empty file.
 var nothing = blobs.Digest(sha256.Sum256(nil))
 
-// open opens a link and asks for what is at a path. Others who have it are added to the known ones.
+// open is like dial, but rejects an implausible size.
 func (s *search) open(ctx context.Context, who peer.AddrInfo, path string, want span) (*link, *http.Response, error) {
+	l, resp, err := s.dial(ctx, who, path, want)
+	if err == nil && (l.size < 0 || !s.store.Fits(l.size) || (l.size == 0) != (s.digest == nothing)) {
+		l.close()
+		return nil, nil, fmt.Errorf("implausible size %d", l.size)
+	}
+	return l, resp, err
+}
+
+// dial opens a link and asks for what is at a path. Others who have it are added to the known ones.
+func (s *search) dial(ctx context.Context, who peer.AddrInfo, path string, want span) (*link, *http.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	stream, err := s.node.OpenStreamTo(ctx, who, guid(s.digest), App)
+	stream, err := s.node.OpenStreamTo(ctx, who, guid(s.digest), s.cfg.App)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -83,9 +92,6 @@ func (s *search) open(ctx context.Context, who peer.AddrInfo, path string, want 
 	if err == nil {
 		s.addNamed(answer)
 		l.about, err = aboutFile(answer)
-	}
-	if err == nil && (l.size < 0 || !s.store.Fits(l.size) || (l.size == 0) != (s.digest == nothing)) {
-		err = fmt.Errorf("it says that the file has %d bytes", l.size)
 	}
 	if err = errors.Join(err, stream.SetDeadline(time.Time{})); err != nil {
 		l.close()

@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"bufio"
@@ -88,10 +88,10 @@ func (f *feeding) leave(d blobs.Digest, who peer.ID) {
 
 // Stream answers the requests of another machine for a file. They are HTTP requests, one after the
 // other.
-func (m *Mirror) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) {
+func (c *Cache) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) {
 	defer context.AfterFunc(ctx, func() { s.Reset() })()
 	head := &header{s, maxHeader}
-	in, to := bufio.NewReader(head), &asker{Mirror: m, to: hurried{s}, guid: g, id: s.Conn().RemotePeer()}
+	in, to := bufio.NewReader(head), &asker{Cache: c, to: hurried{s}, guid: g, id: s.Conn().RemotePeer()}
 	defer to.end()
 	for {
 		err := s.SetReadDeadline(time.Now().Add(idleTime))

@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"crypto/sha256"
@@ -18,29 +18,29 @@ func TestStatesOfReplacedFileReusesVerification(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &Mirror{store: store, shared: shared{folders: []string{dir}}, group: job.NewGroup()}
-	m.ctx = m.group.Context()
-	m.verifier.latest = newCache[blobs.Digest, *verification](1)
-	m.verifier.slots = make(chan struct{}, maxHashing)
-	defer m.Close()
+	c := &Cache{store: store, shared: shared{folders: []string{dir}}, group: job.NewGroup()}
+	c.ctx = c.group.Context()
+	c.verifier.latest = newCache[blobs.Digest, *verification](1)
+	c.verifier.slots = make(chan struct{}, maxHashing)
+	defer c.Close()
 	var versions [2]*blobs.Reader
 	for i := range versions {
 		temp, path := filepath.Join(dir, "temp"), filepath.Join(dir, d.String())
 		if err := errors.Join(os.WriteFile(temp, data, 0o600), os.Rename(temp, path)); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := m.shared.look(); err != nil {
+		if _, _, err := c.shared.look(); err != nil {
 			t.Fatal(err)
 		}
-		if versions[i], err = m.find(t.Context(), d); err != nil {
+		if versions[i], err = c.find(t.Context(), d); err != nil {
 			t.Fatal(err)
 		}
 		defer versions[i].Close()
 	}
-	v := m.verifyIf(d, versions[1], (*verification).due)
+	v := c.verifyIf(d, versions[1], (*verification).due)
 	<-v.done
 	for i, file := range versions {
-		if states, err := m.statesOf(t.Context(), d, file); err != nil || states != v.states {
+		if states, err := c.statesOf(t.Context(), d, file); err != nil || states != v.states {
 			t.Errorf("version %d: file was hashed again (error %v)", i, err)
 		}
 	}

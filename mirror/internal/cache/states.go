@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"context"
@@ -10,17 +10,17 @@ import (
 
 // statesOf returns the hash states of a file that is stored or being downloaded. If none are
 // stored, it returns those of the file's verification, which grow as the file is read.
-func (m *Mirror) statesOf(ctx context.Context, d blobs.Digest, file *blobs.Reader) (*blobs.States, error) {
+func (c *Cache) statesOf(ctx context.Context, d blobs.Digest, file *blobs.Reader) (*blobs.States, error) {
 	if arriving := file.States(); arriving != nil {
 		return arriving, nil
 	}
-	kept, err := m.store.States(d)
+	kept, err := c.store.States(d)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return kept, err
 	}
 	// The file may have changed since it was opened. Its stamp would then displace the verification
 	// of the current version.
-	current, err := m.find(ctx, d)
+	current, err := c.find(ctx, d)
 	if err != nil {
 		return nil, err
 	}
@@ -28,5 +28,5 @@ func (m *Mirror) statesOf(ctx context.Context, d blobs.Digest, file *blobs.Reade
 	if !current.Whole() {
 		return current.States(), nil
 	}
-	return m.verifyIf(d, current, func(v *verification) bool { return v.states == nil }).states, nil
+	return c.verifyIf(d, current, func(v *verification) bool { return v.states == nil }).states, nil
 }

@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"context"
@@ -96,7 +96,7 @@ func (g *gathering) receivePart(f *feeder, p *part, alive func()) (err error) {
 		return fmt.Errorf("%d of %d bytes, not %d of %d", answer.ContentLength, says.size, size, g.size)
 	}
 	g.change(func() { p.since = time.Now() })
-	count := g.meter.received.WithLabelValues(g.whence(f.peer))
+	count := g.counter(f.peer)
 	data, atLeast := make([]byte, p.to-p.from), piece
 	if !f.whole { // others may wait for each byte
 		atLeast = 1

@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"context"
@@ -95,13 +95,13 @@ func (f *verifier) pending(d blobs.Digest, file *blobs.Reader) *verification {
 
 // findVerified is like find, but verifies a whole file if that is due. A corrupt file is evicted
 // and counts as missing. A verification that takes longer than wait continues in the background.
-func (m *Mirror) findVerified(ctx context.Context, d blobs.Digest, wait time.Duration) (*blobs.Reader, error) {
+func (c *Cache) findVerified(ctx context.Context, d blobs.Digest, wait time.Duration, find func(context.Context, Digest) (*blobs.Reader, error)) (*blobs.Reader, error) {
 	for range 2 { // the cache and a shared directory may both have a copy
-		file, err := m.find(ctx, d)
+		file, err := find(ctx, d)
 		if err != nil || !file.Whole() {
 			return file, err
 		}
-		v := m.verifyIf(d, file, (*verification).due)
+		v := c.verifyIf(d, file, (*verification).due)
 		if v.running() {
 			select {
 			case <-v.done:
@@ -122,17 +122,17 @@ func (m *Mirror) findVerified(ctx context.Context, d blobs.Digest, wait time.Dur
 
 // verifyIf returns the latest verification of a whole file. It starts one if there is none for this
 // version of the file, or if again returns true.
-func (m *Mirror) verifyIf(d blobs.Digest, file *blobs.Reader, again func(*verification) bool) *verification {
-	m.verifier.mu.Lock()
-	defer m.verifier.mu.Unlock()
+func (c *Cache) verifyIf(d blobs.Digest, file *blobs.Reader, again func(*verification) bool) *verification {
+	c.verifier.mu.Lock()
+	defer c.verifier.mu.Unlock()
 	stamp := file.Stamp()
 	v := &verification{stamp: stamp, started: time.Now(), interval: minVerifyInterval, done: make(chan struct{})}
-	last, ok := m.verifier.latest.Get(d)
+	last, ok := c.verifier.latest.Get(d)
 	ok = ok && last.stamp.Equal(stamp)
 	if !ok && !stamp.Downloaded().IsZero() {
 		last, ok = &verification{stamp: stamp, interval: minVerifyInterval, done: make(chan struct{}), finished: stamp.Downloaded()}, true
 		close(last.done)
-		m.verifier.latest.Add(d, last)
+		c.verifier.latest.Add(d, last)
 	}
 	if ok && !again(last) {
 		return last
@@ -141,12 +141,12 @@ func (m *Mirror) verifyIf(d blobs.Digest, file *blobs.Reader, again func(*verifi
 		v.interval = min(2*last.interval, maxVerifyInterval)
 	}
 	v.states = blobs.NewStates()
-	v.expected, _ = m.store.States(d) // nil if they are missing or unreadable
-	m.verifier.latest.Add(d, v)
+	v.expected, _ = c.store.States(d) // nil if they are missing or unreadable
+	c.verifier.latest.Add(d, v)
 	path := file.File().Name()
 	if info, err := file.File().Stat(); err != nil {
 		v.finish(err)
-	} else if !m.group.Go(func() { m.verify(d, path, info, v) }) {
+	} else if !c.group.Go(func() { c.verify(d, path, info, v) }) {
 		v.finish(errClosed)
 	}
 	return v
@@ -164,31 +164,31 @@ func (v *verification) finish(err error) {
 
 // verify hashes the file at path. It evicts a corrupt file, and repairs the states of a valid one.
 // A file that cannot be opened, or is no longer the one that info describes, is not corrupt.
-func (m *Mirror) verify(d blobs.Digest, path string, info fs.FileInfo, v *verification) {
+func (c *Cache) verify(d blobs.Digest, path string, info fs.FileInfo, v *verification) {
 	f, err := openSame(path, info)
 	if err != nil {
 		v.finish(err)
 		return
 	}
-	r := &slotReader{ctx: m.ctx, from: f, slots: m.verifier.slots}
+	r := &slotReader{ctx: c.ctx, from: f, slots: c.verifier.slots}
 	err = blobs.ReadStates(v.states, r, d)
 	r.release()
 	f.Close()
 	switch {
 	case err == nil:
 		intact := v.expected != nil && v.states.CommonPrefix(v.expected, 0) == v.states.Len()
-		if !intact && m.store.Has(d) {
-			_ = m.store.KeepStates(d, v.states) // after a failure, statesOf returns v.states
+		if !intact && c.store.Has(d) {
+			_ = c.store.KeepStates(d, v.states) // after a failure, statesOf returns v.states
 		}
 		v.finish(nil)
-	case m.ctx.Err() != nil:
+	case c.ctx.Err() != nil:
 		v.finish(errClosed)
 	default: // a digest mismatch or a read error
 		logger.Warnw("stored file is corrupt and will be fetched again", "path", path, "error", err)
-		m.store.Evict(d, v.stamp)
-		m.shared.ignore(d, path, v.stamp)
+		c.store.Evict(d, v.stamp)
+		c.shared.ignore(d, path, v.stamp)
 		v.finish(blobs.ErrWrong)
-		m.withdraw([]blobs.Digest{d})
+		c.evicted([]blobs.Digest{d})
 	}
 }
 

@@ -1,4 +1,4 @@
-package mirror
+package cache
 
 import (
 	"context"
@@ -33,13 +33,15 @@ const (
 
 // search finds the sources of one file.
 type search struct {
-	*Mirror
-	content
-	download *blobs.Download
-	claimed  bool   // this machine is the one that asks the origin
-	end      func() // ends the repetition of the claim
-	size     int64  // of the file, as the last machine says
-	arrived  map[int]*part
+	*Cache
+	blob      Blob
+	digest    Digest
+	originErr error // why the origin has failed in mid-transfer
+	download  *blobs.Download
+	claimed   bool   // this machine is the one that asks the origin
+	end       func() // ends the repetition of the claim
+	size      int64  // of the file, as the last machine says
+	arrived   map[int]*part
 
 	mu      sync.Mutex
 	known   []peer.AddrInfo
@@ -54,14 +56,22 @@ func (s *search) next(ctx context.Context) (near *feeder, from source, err error
 		if near, err = s.machine(ctx); err == nil {
 			return near, from, nil
 		}
-		if !errors.Is(err, errBusy) && s.claim(ctx) || time.Now().After(until) {
+		wait := errors.Is(err, errBusy)
+		if s.blob.Origin == nil || s.originErr != nil || s.private(s.digest) {
+			wait = errors.Is(err, errNotNow) && s.blob.Origin == nil || wait
+		} else if !wait {
+			wait = !s.claim(ctx)
+		}
+		if !wait || time.Now().After(until) {
 			break
 		}
 		job.Sleep(ctx, retryPause)
 	}
 	s.feeding.asksOrigin(s.digest)
-	from, err = s.askOrigin(ctx, s.content, span{from: s.download.Have()})
-	if err != nil && down(err) { // somebody may have the file by now
+	if err = s.originErr; err == nil {
+		from.ReadCloser, from.size, err = s.openOrigin(ctx, s.blob, span{from: s.download.Have()})
+	}
+	if errors.Is(err, ErrUnavailable) { // somebody may have the file by now
 		if near, failed := s.machine(ctx); failed == nil {
 			return near, from, nil
 		}
@@ -143,7 +153,7 @@ func (s *search) locate(ctx context.Context) {
 	if s.zone() != "" {
 		opts = append(opts, tapestry.Prefer(""))
 	}
-	for r, err := range s.node.LocateObject(ctx, guid(s.digest), App, opts...) {
+	for r, err := range s.node.LocateObject(ctx, guid(s.digest), s.cfg.App, opts...) {
 		if err == nil {
 			s.add(r.Peer)
 			s.zones.Add(r.Peer.ID, r.Zone)
@@ -170,12 +180,18 @@ func (s *search) addNamed(answer *http.Response) {
 }
 
 // zone is this machine's zone.
-func (m *Mirror) zone() string { return m.cfg.Zone }
+func (c *Cache) zone() string { return c.cfg.Zone }
 
-// whence says for the metrics where a machine is.
-func (m *Mirror) whence(p peer.ID) string {
-	if zone, ok := m.zones.Get(p); ok && m.zone() != "" && (zone == m.zone() || strings.HasPrefix(zone, m.zone()+"/")) {
-		return fromZone
+// inZone reports whether a peer is in this machine's zone.
+func (c *Cache) inZone(p peer.ID) bool {
+	zone, ok := c.zones.Get(p)
+	return ok && c.zone() != "" && (zone == c.zone() || strings.HasPrefix(zone, c.zone()+"/"))
+}
+
+// counter returns the counter for bytes received from a peer.
+func (c *Cache) counter(p peer.ID) Counter {
+	if c.inZone(p) {
+		return c.meter.Zone
 	}
-	return fromElsewhere
+	return c.meter.Elsewhere
 }

@@ -1,0 +1,117 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/multiformats/go-multihash"
+	"github.com/tapestry-dolr/tapestry"
+)
+
+// withdrawTimeout bounds the withdrawal of blobs, which delays their eviction.
+const withdrawTimeout = 2 * time.Second
+
+// guid returns the GUID of a blob. It is derived from the multihash, so that programs that know the
+// blob by its CID find it too.
+func guid(d Digest) tapestry.GUID {
+	sum, err := multihash.Encode(d[:], multihash.SHA2_256)
+	if err != nil {
+		panic(err) // the length is right
+	}
+	return tapestry.GUIDFromMultihash(sum)
+}
+
+func (c *Cache) private(d Digest) bool { return c.cfg.Private != nil && c.cfg.Private(d) }
+
+// offered reports whether d should be announced.
+func (c *Cache) offered(d Digest) bool {
+	_, record := c.records.Load(d)
+	return record || c.shared.contains(d) || (c.store.Arrives(d) || c.store.Has(d)) && !c.private(d)
+}
+
+// Announce announces, in the background, that Config.Records has a record for d.
+func (c *Cache) Announce(d Digest) {
+	c.records.Store(d, struct{}{})
+	c.Reannounce(d)
+}
+
+// Withdraw undoes Announce. A blob with that digest stays announced.
+func (c *Cache) Withdraw(d Digest) {
+	c.records.Delete(d)
+	c.Reannounce(d)
+}
+
+// Reannounce announces or withdraws d in the background, after Config.Private has changed for it.
+func (c *Cache) Reannounce(d Digest) { c.group.Go(func() { c.reannounce(d) }) }
+
+// reannounce repeats its work if the answer has changed meanwhile, so that concurrent calls end in
+// the right state.
+func (c *Cache) reannounce(d Digest) {
+	for c.ctx.Err() == nil {
+		offered := c.offered(d)
+		if !offered {
+			c.withdraw([]Digest{d})
+		} else if err := c.node.PublishObject(c.ctx, guid(d), c.cfg.App); err != nil && c.ctx.Err() == nil {
+			logger.Warnw("cannot announce a file", "sha256", d, "error", err)
+		}
+		if c.offered(d) == offered {
+			return
+		}
+	}
+}
+
+// announceAll announces what is on disk, and withdraws what is no longer there.
+func (c *Cache) announceAll() {
+	if c.node.WaitReady(c.ctx) != nil {
+		return
+	}
+	_, _, err := c.shared.look()
+	all := c.digests()
+	if c.cfg.Announced != nil {
+		for _, d := range c.cfg.Announced() {
+			c.records.Store(d, struct{}{})
+			all = append(all, d)
+		}
+	}
+	all = slices.DeleteFunc(all, func(d Digest) bool { return !c.offered(d) })
+	here := map[tapestry.GUID]bool{}
+	for g := range guids(all) {
+		here[g] = true
+	}
+	var gone []tapestry.GUID
+	for g, app := range c.node.Published() {
+		if app == c.cfg.App && !here[g] {
+			gone = append(gone, g)
+		}
+	}
+	_, withdrawErr := c.node.UnpublishObjects(c.ctx, c.cfg.App, slices.Values(gone))
+	_, publishErr := c.node.PublishObjects(c.ctx, c.cfg.App, guids(all))
+	if err = errors.Join(err, withdrawErr, publishErr); err != nil && c.ctx.Err() == nil {
+		logger.Warnw("cannot announce all files", "error", err)
+	}
+	c.withdraw(all) // those that have been evicted or become private meanwhile
+}
+
+// withdraw withdraws those of the digests that are no longer offered.
+func (c *Cache) withdraw(digests []Digest) {
+	gone := slices.DeleteFunc(slices.Clone(digests), c.offered)
+	if len(gone) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, withdrawTimeout)
+	defer cancel()
+	if _, err := c.node.UnpublishObjects(ctx, c.cfg.App, guids(gone)); err != nil && c.ctx.Err() == nil {
+		logger.Infow("cannot withdraw evicted files", "files", len(gone), "error", err)
+	}
+}
+
+// evicted withdraws blobs that have left the store, and reports them to Config.Evicted.
+func (c *Cache) evicted(digests []Digest) {
+	c.withdraw(digests)
+	gone := slices.DeleteFunc(slices.Clone(digests), func(d Digest) bool { return c.store.Arrives(d) || c.store.Has(d) })
+	if c.cfg.Evicted != nil && len(gone) > 0 {
+		c.cfg.Evicted(gone)
+	}
+}

@@ -1,0 +1,5 @@
+package cache
+
+import logging "github.com/ipfs/go-log/v2"
+
+var logger = logging.Logger("tapestry/mirror")

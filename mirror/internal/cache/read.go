@@ -1,0 +1,235 @@
+package cache
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+// wrongTries is how often a download is attempted if its data turns out to be corrupt.
+const wrongTries = 3
+
+// Stat returns the size of a complete copy in the cache or in a shared directory.
+func (c *Cache) Stat(_ context.Context, d Digest) (size int64, ok bool) {
+	if size, ok = c.store.Size(d); ok {
+		return size, true
+	}
+	file, err := c.shared.open(d)
+	if err != nil {
+		return 0, false
+	}
+	defer file.Close()
+	return file.Have(), true
+}
+
+// ReadAll returns a verified blob of at most limit bytes, even if it cannot be cached.
+func (c *Cache) ReadAll(ctx context.Context, b Blob, limit int64) ([]byte, error) {
+	var body io.ReadCloser
+	file, size, err := c.openSized(ctx, b, true)
+	if body = file; Uncacheable(err) && b.Origin != nil {
+		body, size, err = c.openOrigin(ctx, b, span{})
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	if size > limit {
+		return nil, ErrTooLarge
+	}
+	data, err := io.ReadAll(io.LimitReader(body, limit+1))
+	switch {
+	case err != nil:
+		return nil, err
+	case int64(len(data)) > limit:
+		return nil, ErrTooLarge
+	case sha256.Sum256(data) != b.Digest:
+		return nil, blobs.ErrWrong
+	}
+	return data, nil
+}
+
+// ReadAt fills p from offset off, or up to the end of the blob, and also returns the blob's size.
+// It starts a download if there is no copy, so the bytes may not have been verified yet.
+func (c *Cache) ReadAt(ctx context.Context, b Blob, p []byte, off int64) (n int, size int64, err error) {
+	file, size, err := c.openSized(ctx, b, false)
+	if err != nil {
+		return 0, 0, err
+	}
+	defer file.Close()
+	if _, err := file.Seek(off, io.SeekStart); err != nil {
+		return 0, size, err
+	}
+	n, err = io.ReadFull(file, p[:max(min(int64(len(p)), size-off), 0)])
+	return n, size, err
+}
+
+// Fetch returns when the blob is in the cache. It calls progress, if not nil, as data arrives.
+func (c *Cache) Fetch(ctx context.Context, b Blob, progress func(have, size int64)) error {
+	for try := 1; ; try++ {
+		file, size, err := c.openSized(ctx, b, true)
+		if err != nil {
+			return err
+		}
+		for have := int64(-1); have < size && err == nil; {
+			if err = file.Await(ctx, have); err == nil {
+				if have = file.Have(); progress != nil {
+					progress(have, size)
+				}
+			}
+			if !c.store.Arrives(b.Digest) {
+				break
+			}
+		}
+		if err == nil {
+			err = file.Await(ctx, 1<<62) // until the download has ended
+		}
+		file.Close()
+		if err == nil && progress != nil {
+			progress(size, size)
+		}
+		if !errors.Is(err, blobs.ErrWrong) || try == wrongTries {
+			return err
+		}
+	}
+}
+
+// Put stores and announces a small blob.
+func (c *Cache) Put(d Digest, data []byte) error {
+	if sha256.Sum256(data) != d {
+		return blobs.ErrWrong
+	}
+	if c.has(d) {
+		return nil
+	}
+	l, began, err := c.store.Begin(d)
+	if err != nil || !began {
+		return err
+	}
+	if err = l.Restart(); err == nil {
+		err = l.SetSize(int64(len(data)))
+	}
+	if err == nil {
+		_, err = l.Write(data)
+	}
+	if err == nil {
+		err = l.Finish()
+	}
+	if err != nil {
+		l.Fail(err)
+		return err
+	}
+	c.Reannounce(d)
+	return nil
+}
+
+// openSized is like open, but waits for the size, and for all of a small blob.
+func (c *Cache) openSized(ctx context.Context, b Blob, verify bool) (file *blobs.Reader, size int64, err error) {
+	for range wrongTries {
+		if file, err = c.open(ctx, b, verify); err != nil {
+			return nil, 0, err
+		}
+		if size, err = file.Size(); err == nil {
+			err = b.checkSize(size)
+		}
+		if err == nil && size <= small && !file.Whole() {
+			if _, err = io.Copy(io.Discard, file); err == nil {
+				_, err = file.Seek(0, io.SeekStart)
+			}
+		}
+		if err == nil {
+			return file, size, nil
+		}
+		file.Close()
+		// ErrNotFound is the result of another request's download, which had no origin.
+		if !errors.Is(err, blobs.ErrWrong) && (!errors.Is(err, ErrNotFound) || b.Origin == nil) {
+			break
+		}
+	}
+	return nil, 0, err
+}
+
+func (b Blob) checkSize(size int64) error {
+	if b.Size != 0 && size >= 0 && size != b.Size {
+		return fmt.Errorf("%w: %d bytes, want %d", ErrSize, size, b.Size)
+	}
+	return nil
+}
+
+// open returns a reader for a blob, and starts a download if there is no copy. If verify is set, a
+// stored copy is verified when that is due.
+func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, error) {
+	for {
+		var r *blobs.Reader
+		var err error
+		if verify {
+			r, err = c.findVerified(ctx, b.Digest, clientVerifyWait, c.find)
+		} else {
+			r, err = c.find(ctx, b.Digest)
+		}
+		if id, ok := c.arriving.Load(b.Digest); err == nil && !r.Whole() && ok && id != b.OriginID && b.Origin != nil {
+			r.Close()
+			return nil, errOtherOrigin
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			return r, err
+		}
+		l, began, err := c.store.Begin(b.Digest)
+		if err != nil {
+			return nil, err
+		}
+		if !began {
+			continue
+		}
+		if b.Origin != nil {
+			c.arriving.Store(b.Digest, b.OriginID)
+		}
+		r, err = c.store.Open(ctx, b.Digest)
+		if !c.group.Go(func() {
+			defer c.arriving.CompareAndDelete(b.Digest, b.OriginID)
+			c.fetch(l, b)
+		}) {
+			l.Fail(errClosed)
+		}
+		return r, err
+	}
+}
+
+// prefetch starts the download of a blob, unless it is stored or in progress.
+func (c *Cache) prefetch(ctx context.Context, b Blob) {
+	if file, err := c.open(ctx, b, false); err == nil {
+		file.Close()
+	}
+}
+
+// openOrigin opens a range of a blob at its origin, and meters what is read.
+func (c *Cache) openOrigin(ctx context.Context, b Blob, want span) (io.ReadCloser, int64, error) {
+	if b.Origin == nil {
+		return nil, 0, ErrNotFound
+	}
+	body, size, err := b.Origin.Open(ctx, want.from, want.to)
+	if err != nil {
+		return nil, 0, err
+	}
+	if err := b.checkSize(size); err != nil {
+		body.Close()
+		return nil, 0, err
+	}
+	return meteredBody{body, c.meter.Origin}, size, nil
+}
+
+type meteredBody struct {
+	io.ReadCloser
+	counter Counter
+}
+
+// Read implements io.Reader.
+func (b meteredBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	b.counter.Add(float64(n))
+	return n, err
+}

@@ -1,0 +1,145 @@
+package cache
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+// With LRU eviction, reading a model that is larger than the cache evicts everything else, and then
+// each shard just before the next machine needs it. So such a model gets a quota, within which its
+// first shards stay and the later ones replace each other.
+
+const (
+	maxShardSets = 100
+	// shardSetTTL is how long an unused listing and its quota are kept.
+	shardSetTTL = 10 * time.Minute
+	// listRetryDelay is how long after a failed listing the next one may start.
+	listRetryDelay = 5 * time.Second
+	// lateShardDelay lets the first shards take the quota if a client requests many concurrently.
+	lateShardDelay = 500 * time.Millisecond
+	// commitWait is how long a shard waits for a received one to be synced, so as to replace it.
+	commitWait = 3 * time.Second
+)
+
+// shardSet is the caching policy for the shards of one set.
+type shardSet struct {
+	locked chan struct{} // a mutex that may be held during a request to the hub
+	used   time.Time
+	retry  time.Time // when to repeat a failed listing; zero if the listing has succeeded
+	shards []Member  // in order; nil if they all fit into the cache, or the listing has failed
+	quota  int64     // in bytes
+	head   int       // number of leading shards that fit into the quota
+}
+
+func (s *shardSet) lock()   { s.locked <- struct{}{} }
+func (s *shardSet) unlock() { <-s.locked }
+
+// admitShard reports whether a file of a model may go through the cache. For a shard of a model
+// that is larger than the cache, it makes room within the quota and starts the download.
+func (c *Cache) admitShard(ctx context.Context, b Blob) bool {
+	if b.Set == "" || b.ListSet == nil || c.has(b.Digest) || c.store.Arrives(b.Digest) {
+		return true
+	}
+	set := &shardSet{locked: make(chan struct{}, 1)}
+	if existing, ok, _ := c.shardSets.PeekOrAdd(b.Set, set); ok {
+		set = existing
+	}
+	set.lock()
+	if time.Since(set.used) > shardSetTTL || !set.retry.IsZero() && time.Now().After(set.retry) {
+		shards, err := b.ListSet(c.ctx)
+		c.planShards(set, b.Set, shards)
+		set.retry = time.Time{}
+		if err != nil {
+			set.retry = time.Now().Add(listRetryDelay)
+		}
+	}
+	set.used = time.Now()
+	i := slices.IndexFunc(set.shards, func(s Member) bool { return s.Digest == b.Digest })
+	late := i >= set.head
+	set.unlock()
+	if i < 0 {
+		return true
+	}
+	if late {
+		job.Sleep(ctx, lateShardDelay)
+	}
+	for deadline := time.Now().Add(commitWait); ; {
+		admitted, retry := c.startShard(ctx, set, b)
+		if admitted || !retry || time.Now().After(deadline) || !job.Sleep(ctx, retryPause) {
+			return admitted
+		}
+	}
+}
+
+// planShards sets the quota of shards that do not fit into the cache. The caller has locked set.
+func (c *Cache) planShards(set *shardSet, name string, shards []Member) {
+	var total, largest int64
+	available := c.cfg.MaxBytes - c.store.Bytes()
+	for _, s := range shards {
+		total, largest = total+s.Size, max(largest, s.Size)
+		if c.store.Has(s.Digest) {
+			available += s.Size
+		}
+	}
+	set.shards, set.head = nil, 0
+	if c.store.Fits(total) {
+		return
+	}
+	set.shards, set.quota = shards, min(max(available, c.cfg.MaxBytes/2, largest), c.cfg.MaxBytes)
+	for left := set.quota; set.head < len(shards) && shards[set.head].Size <= left; set.head++ {
+		left -= shards[set.head].Size
+	}
+	logger.Warnw("model is larger than the cache, so only some shards are kept; raise --mirror-max-bytes",
+		"files", name, "bytes", total, "cache_bytes", c.cfg.MaxBytes)
+}
+
+// startShard starts the download of a shard if it fits into the quota, if necessary in place of
+// other shards. Otherwise retry reports whether there will be room once a download is committed.
+func (c *Cache) startShard(ctx context.Context, set *shardSet, b Blob) (started, retry bool) {
+	set.lock()
+	defer set.unlock()
+	if c.has(b.Digest) || c.store.Arrives(b.Digest) {
+		return true, false
+	}
+	excess := -set.quota
+	for _, s := range set.shards {
+		if s.Digest == b.Digest || c.store.Arrives(s.Digest) || c.store.Has(s.Digest) {
+			excess += s.Size
+		}
+	}
+	var victims []blobs.Digest
+	// The last shard of the head is replaceable too. That leaves room to pass later shards on to
+	// machines that download at the same time.
+	for _, s := range slices.Backward(set.shards[max(set.head-1, 0):]) {
+		if excess > 0 && c.store.Has(s.Digest) {
+			victims, excess = append(victims, s.Digest), excess-s.Size
+		} else if excess > 0 {
+			retry = retry || c.isReceived(ctx, s)
+		}
+	}
+	if excess > 0 {
+		return false, retry
+	}
+	for _, d := range victims {
+		c.store.Remove(d)
+	}
+	if len(victims) > 0 {
+		c.group.Go(func() { c.evicted(victims) })
+	}
+	c.prefetch(ctx, b)
+	return true, false
+}
+
+// isReceived reports whether all bytes of a shard have arrived, even if they are not yet committed.
+func (c *Cache) isReceived(ctx context.Context, s Member) bool {
+	file, err := c.store.Open(ctx, s.Digest)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	return file.Have() == s.Size
+}
