@@ -36,3 +36,22 @@ func TestShareHuggingFaceCache(t *testing.T) {
 		}
 	})
 }
+
+func TestCorruptSharedFileKeepsOwnCopy(t *testing.T) {
+	for _, sub := range []string{".", "models--team--model/blobs"} {
+		synctest.Test(t, func(t *testing.T) {
+			hub, data, dir := newRegistry(), layer(1, 2<<20), t.TempDir()
+			file := filepath.Join(dir, sub, hub.modelFile("weights", data))
+			m := cluster(t, 1, hub, func(_ int, cfg *mirror.Config) { cfg.Shared = []string{dir} })[0]
+			demand(t, "first", m.get(weightsURL), data)
+			if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, flipped(data), 0o600)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(15 * time.Second)
+			demand(t, "second", m.get(weightsURL), data)
+			if from := m.received(t); from["origin"] != len(data) {
+				t.Errorf("%s: received %v, want one download", sub, from)
+			}
+		})
+	}
+}

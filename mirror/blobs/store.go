@@ -36,7 +36,9 @@ type Store struct {
 	parts     *sizes // the beginnings of blobs, kept for the next download
 	bytes     int64  // of both, and reserved for downloads
 	downloads map[Digest]*Download
-	stamps    map[Digest]touched // of whole blobs that were downloaded or opened in this run
+	pins      map[Digest]struct{}
+	spare     map[Digest]struct{} // complete blobs that are evicted first
+	stamps    map[Digest]touched  // of whole blobs that were downloaded or opened in this run
 }
 
 // sizes are those of files, by when they were last used.
@@ -45,6 +47,7 @@ type sizes = lru.LRU[Digest, int64]
 // Open opens a store of at most so many bytes. It calls drop before it deletes whole blobs.
 func Open(folder string, most int64, drop func([]Digest)) (*Store, error) {
 	s := &Store{folder: folder, most: most, drop: drop, downloads: map[Digest]*Download{}, stamps: map[Digest]touched{}}
+	s.pins, s.spare = map[Digest]struct{}{}, map[Digest]struct{}{}
 	for _, list := range []**sizes{&s.whole, &s.parts} {
 		var err error
 		if *list, err = lru.NewLRU[Digest, int64](math.MaxInt, nil); err != nil {
@@ -59,7 +62,7 @@ func Open(folder string, most int64, drop func([]Digest)) (*Store, error) {
 	if err := s.removeOldParts(); err != nil {
 		return nil, err
 	}
-	return s, errors.Join(s.load(wholeDir, s.whole), s.load(partDir, s.parts), s.removeOldStates())
+	return s, errors.Join(s.load(wholeDir, s.whole), s.load(partDir, s.parts), s.removeOldStates(), s.loadPins())
 }
 
 func (s *Store) wholePath(d Digest) string { return filepath.Join(s.folder, wholeDir, d.String()) }
@@ -120,7 +123,11 @@ func (s *Store) Bytes() int64 {
 }
 
 // Fits reports whether the store may hold a blob of some size.
-func (s *Store) Fits(size int64) bool { return size <= s.most }
+func (s *Store) Fits(size int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return size <= s.most-s.pinnedBytes()
+}
 
 // Open returns a reader for a blob that is here, or is being downloaded. The error is
 // fs.ErrNotExist if it is neither. A read ends when ctx does.
@@ -199,7 +206,7 @@ func (s *Store) makeRoom(size int64) (gone []Digest, err error) {
 			_ = os.Remove(s.partPath(d)) // as in reserve
 			continue
 		}
-		d, _, ok := s.whole.GetOldest()
+		d, ok := s.victim()
 		if !ok {
 			return gone, ErrNoRoom
 		}
@@ -224,6 +231,7 @@ func (s *Store) forget(list *sizes, d Digest) {
 	}
 	if list == s.whole {
 		delete(s.stamps, d)
+		delete(s.spare, d)
 	}
 }
 

@@ -67,7 +67,10 @@ func (c *Cache) announceAll() {
 	if c.node.WaitReady(c.ctx) != nil {
 		return
 	}
-	_, _, err := c.shared.look()
+	shared, _, err := c.shared.look()
+	for _, d := range shared {
+		c.store.EvictFirst(d, true)
+	}
 	all := c.digests()
 	if c.cfg.Announced != nil {
 		for _, d := range c.cfg.Announced() {

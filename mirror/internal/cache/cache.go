@@ -72,6 +72,14 @@ type Blob struct {
 	// that is larger than the cache gets a quota. ListSet returns its members in reading order.
 	Set     string
 	ListSet func(context.Context) ([]Member, error)
+
+	// Allow, if not nil, decides whether a copy may be used. A rejected local copy causes
+	// ErrNotAllowed, and a rejected peer is skipped. It may be called after the request has ended.
+	Allow func(context.Context, Copy) bool
+	// Started, if not nil, is called if this request starts a download, before the download is
+	// visible to others. Done is called once that download is verified, before its last byte is
+	// released.
+	Started, Done func()
 }
 
 // Member is one blob of a set.
@@ -136,9 +144,10 @@ type Cache struct {
 	ranges    rangeTracker
 	meter     Meter
 
-	gathering atomic.Int32 // number of downloads from peers
-	arriving  sync.Map     // Digest to the OriginID of its download
-	records   sync.Map     // set of the digests passed to Announce
+	gathering atomic.Int32    // number of downloads from peers
+	arriving  sync.Map        // Digest to the OriginID of its download
+	starting  [256]sync.Mutex // by the first byte of a digest; serializes Blob.Started
+	records   sync.Map        // set of the digests passed to Announce
 
 	group *job.Group
 	ctx   context.Context // of group

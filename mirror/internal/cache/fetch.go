@@ -49,6 +49,9 @@ func (c *Cache) receive(l *blobs.Download, b Blob) error {
 	defer c.feeding.arrived(b.Digest)
 	err := s.receive(c.ctx)
 	if err == nil {
+		if right, _ := l.Complete(); right && b.Done != nil {
+			b.Done()
+		}
 		err = l.Finish()
 	}
 	if errors.Is(err, blobs.ErrWrong) {

@@ -54,7 +54,7 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 	}
 	to := &counted{ResponseWriter: w}
 	http.ServeContent(to, r, "", time.Time{}, from)
-	c.meter.Served.Add(float64(to.bytes))
+	c.countServed(r, to.bytes)
 	if to.bytes > 0 && body.Whole() && !isShortRange(r, body) {
 		c.verifier.noteTransfer(b.Digest)
 	}
@@ -144,12 +144,25 @@ func (c *Cache) relay(w http.ResponseWriter, r *http.Request, b Blob, resp origi
 		return
 	}
 	to := &counted{ResponseWriter: w}
-	defer func() { c.meter.Served.Add(float64(to.bytes)) }()
+	defer func() { c.countServed(r, to.bytes) }()
 	if length < resp.size {
 		_, _ = io.CopyN(to, resp, length) // the client detects a short body by its length
 	} else if err := copyChecked(to, resp, resp.size, b.Digest); err != nil && r.Context().Err() == nil {
 		logger.Infow("download from the origin failed", "sha256", b.Digest, "error", err)
 		panic(http.ErrAbortHandler) // or the client might take the response for complete
+	}
+}
+
+type unmeteredKey struct{}
+
+// WithoutMetering returns a context for requests whose responses do not count in Meter.Served.
+func WithoutMetering(ctx context.Context) context.Context {
+	return context.WithValue(ctx, unmeteredKey{}, true)
+}
+
+func (c *Cache) countServed(r *http.Request, n int64) {
+	if r.Context().Value(unmeteredKey{}) == nil {
+		c.meter.Served.Add(float64(n))
 	}
 }
 

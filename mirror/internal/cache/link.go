@@ -68,6 +68,23 @@ func (s *search) open(ctx context.Context, who peer.AddrInfo, path string, want 
 		l.close()
 		return nil, nil, fmt.Errorf("implausible size %d", l.size)
 	}
+	if err == nil && s.blob.Allow != nil && !s.blob.Allow(ctx, Copy{
+		Peer: true, Size: l.size,
+		Record: func(ctx context.Context, kind string) ([]byte, error) { return s.readRecord(ctx, who, kind) },
+		ReadAt: func(ctx context.Context, p []byte, off int64) error {
+			l, resp, err := s.dial(ctx, who, singlePath, span{off, off + int64(len(p))})
+			if err != nil {
+				return err
+			}
+			defer l.close()
+			defer time.AfterFunc(askTime, l.close).Stop()
+			_, err = io.ReadFull(resp.Body, p)
+			return err
+		},
+	}) {
+		l.close()
+		return nil, nil, ErrNotAllowed
+	}
 	return l, resp, err
 }
 

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -131,6 +132,9 @@ func (c *Cache) Put(d Digest, data []byte) error {
 func (c *Cache) openSized(ctx context.Context, b Blob, verify bool) (file *blobs.Reader, size int64, err error) {
 	for range wrongTries {
 		if file, err = c.open(ctx, b, verify); err != nil {
+			if errors.Is(err, blobs.ErrWrong) || errors.Is(err, ErrNotFound) && b.Origin != nil {
+				continue
+			}
 			return nil, 0, err
 		}
 		if size, err = file.Size(); err == nil {
@@ -175,28 +179,48 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 			r.Close()
 			return nil, errOtherOrigin
 		}
-		if !errors.Is(err, fs.ErrNotExist) {
-			return r, err
+		if err == nil {
+			return c.allowLocal(ctx, b, r)
 		}
-		l, began, err := c.store.Begin(b.Digest)
-		if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		if !began {
-			continue
+		if !c.allowUnfinished(ctx, b) && !c.store.Arrives(b.Digest) {
+			return nil, ErrNotAllowed
 		}
-		if b.Origin != nil {
-			c.arriving.Store(b.Digest, b.OriginID)
+		if r, err = c.start(ctx, b); !errors.Is(err, fs.ErrExist) {
+			return r, err
 		}
-		r, err = c.store.Open(ctx, b.Digest)
-		if !c.group.Go(func() {
-			defer c.arriving.CompareAndDelete(b.Digest, b.OriginID)
-			c.fetch(l, b)
-		}) {
-			l.Fail(errClosed)
-		}
-		return r, err
 	}
+}
+
+// start starts a download and returns a reader for it. The error is fs.ErrExist if another request
+// was faster.
+func (c *Cache) start(ctx context.Context, b Blob) (*blobs.Reader, error) {
+	lock := &c.starting[b.Digest[0]]
+	lock.Lock()
+	defer lock.Unlock()
+	if c.store.Arrives(b.Digest) || c.store.Has(b.Digest) {
+		return nil, fs.ErrExist
+	}
+	if b.Started != nil {
+		b.Started()
+	}
+	l, began, err := c.store.Begin(b.Digest)
+	if err != nil || !began {
+		return nil, cmp.Or(err, fs.ErrExist)
+	}
+	if c.arriving.Delete(b.Digest); b.Origin != nil {
+		c.arriving.Store(b.Digest, b.OriginID)
+	}
+	r, err := c.store.Open(ctx, b.Digest)
+	if !c.group.Go(func() {
+		defer c.arriving.CompareAndDelete(b.Digest, b.OriginID)
+		c.fetch(l, b)
+	}) {
+		l.Fail(errClosed)
+	}
+	return r, err
 }
 
 // prefetch starts the download of a blob, unless it is stored or in progress.

@@ -115,7 +115,7 @@ func (c *Cache) startShard(ctx context.Context, set *shardSet, b Blob) (started,
 	// The last shard of the head is replaceable too. That leaves room to pass later shards on to
 	// machines that download at the same time.
 	for _, s := range slices.Backward(set.shards[max(set.head-1, 0):]) {
-		if excess > 0 && c.store.Has(s.Digest) {
+		if excess > 0 && c.store.Has(s.Digest) && !c.store.Pinned(s.Digest) {
 			victims, excess = append(victims, s.Digest), excess-s.Size
 		} else if excess > 0 {
 			retry = retry || c.isReceived(ctx, s)

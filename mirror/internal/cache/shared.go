@@ -177,7 +177,10 @@ func (c *Cache) share() {
 	for {
 		fresh, gone, err := c.shared.look()
 		for _, d := range fresh {
-			c.store.Remove(d) // one copy is enough
+			c.deduplicate(d)
+		}
+		for _, d := range gone {
+			c.store.EvictFirst(d, false)
 		}
 		gone = slices.DeleteFunc(gone, c.offered)
 		_, offered := c.node.PublishObjects(c.ctx, c.cfg.App, guids(fresh))
@@ -233,4 +236,45 @@ func (s *shared) contains(d Digest) bool {
 	defer s.mu.Unlock()
 	_, ok := s.has[d]
 	return ok
+}
+
+func (c *Cache) findShared(_ context.Context, d Digest) (*blobs.Reader, error) {
+	return c.shared.open(d)
+}
+
+// owns reports whether file is the shared copy of d.
+func (s *shared) owns(d Digest, file *blobs.Reader) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, ok := s.has[d]
+	return ok && file.Whole() && f.path() == file.File().Name()
+}
+
+// deduplicate handles a blob that has appeared in a shared directory. Container runtimes may
+// discard their copy, so the cache's own is only marked for eviction. The Hugging Face client keeps
+// its files, so the cache's own copy is deleted once the client's has been verified.
+func (c *Cache) deduplicate(d Digest) {
+	c.store.EvictFirst(d, true)
+	if !c.store.Has(d) || c.store.Pinned(d) || !c.shared.inHubCache(d) {
+		return
+	}
+	file, err := c.shared.open(d)
+	if err != nil {
+		return
+	}
+	defer file.Close()
+	v := c.verifyIf(d, file, (*verification).due)
+	c.group.Go(func() {
+		if <-v.done; v.err != nil {
+			c.store.EvictFirst(d, false)
+		} else if !c.store.Pinned(d) {
+			c.store.Remove(d)
+		}
+	})
+}
+
+func (s *shared) inHubCache(d Digest) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return hubRepositoryDir.MatchString(s.has[d].name)
 }

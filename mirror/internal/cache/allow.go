@@ -1,0 +1,75 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+// ErrNotAllowed reports that Blob.Allow has rejected the local copy.
+var ErrNotAllowed = errors.New("the local copy may not be used for this request")
+
+// A Copy describes bytes of a blob that do not come from its origin.
+type Copy struct {
+	Peer, Shared bool  // if neither, the copy is in the cache's own store
+	Partial      bool  // local and incomplete
+	Released     bool  // on a peer that speaks only the protocol of commit eaa536a1
+	Size         int64 // as the holder claims; 0 if unknown
+	// Record returns a record of the peer (Config.Records). It is nil for a local copy.
+	Record func(ctx context.Context, kind string) ([]byte, error)
+	// ReadAt fills p with unverified bytes. It may fail if they have not arrived yet.
+	ReadAt func(ctx context.Context, p []byte, off int64) error
+}
+
+// allowLocal returns file if b.Allow accepts it, or else a shared copy that it accepts. It closes
+// file unless it returns it.
+func (c *Cache) allowLocal(ctx context.Context, b Blob, file *blobs.Reader) (*blobs.Reader, error) {
+	if b.Allow == nil {
+		return file, nil
+	}
+	size, err := file.Size()
+	if err != nil {
+		file.Close()
+		return nil, err
+	}
+	shared := c.shared.owns(b.Digest, file)
+	if b.Allow(ctx, Copy{Shared: shared, Partial: !file.Whole(), Size: size, ReadAt: localReadAt(file)}) {
+		return file, nil
+	}
+	file.Close()
+	if !shared {
+		if file, err := c.findVerified(ctx, b.Digest, clientVerifyWait, c.findShared); err == nil && c.shared.owns(b.Digest, file) {
+			return c.allowLocal(ctx, b, file)
+		} else if err == nil {
+			file.Close()
+		}
+	}
+	return nil, ErrNotAllowed
+}
+
+// allowUnfinished reports whether a download for b may continue an interrupted one, if any.
+func (c *Cache) allowUnfinished(ctx context.Context, b Blob) bool {
+	if b.Allow == nil {
+		return true
+	}
+	file, err := c.store.OpenUnfinished(b.Digest)
+	if err != nil {
+		return true
+	}
+	defer file.Close()
+	return file.Have() == 0 || b.Allow(ctx, Copy{Partial: true, ReadAt: localReadAt(file)})
+}
+
+func localReadAt(file *blobs.Reader) func(context.Context, []byte, int64) error {
+	return func(ctx context.Context, p []byte, off int64) error {
+		ctx, cancel := context.WithTimeout(ctx, askTime)
+		defer cancel()
+		if err := file.Await(ctx, off+int64(len(p))-1); err != nil {
+			return err
+		}
+		_, err := io.ReadFull(io.NewSectionReader(file.File(), off, int64(len(p))), p)
+		return err
+	}
+}

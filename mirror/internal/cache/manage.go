@@ -1,0 +1,84 @@
+package cache
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+)
+
+// An Entry describes a complete blob.
+type Entry struct {
+	Digest   Digest
+	Size     int64
+	LastUsed time.Time // zero if Shared
+	Pinned   bool
+	Shared   bool // the only copy is in a shared directory
+}
+
+// List returns the complete blobs, sorted by digest.
+func (c *Cache) List() []Entry {
+	digests := c.digests()
+	slices.SortFunc(digests, func(a, b Digest) int { return bytes.Compare(a[:], b[:]) })
+	var entries []Entry
+	for _, d := range slices.Compact(digests) {
+		if size, ok := c.Stat(c.ctx, d); ok {
+			entries = append(entries, Entry{d, size, c.store.LastUsed(d), c.store.Pinned(d), !c.store.Has(d)})
+		}
+	}
+	return entries
+}
+
+// ErrShared reports that the only copy of a blob belongs to another program.
+var ErrShared = errors.New("the file is in a shared directory, not in the cache")
+
+// checkStored returns ErrShared or fs.ErrNotExist unless the cache has its own complete copy.
+func (c *Cache) checkStored(d Digest) error {
+	switch {
+	case c.store.Has(d):
+		return nil
+	case c.shared.contains(d):
+		return ErrShared
+	}
+	return fmt.Errorf("%v: %w", d, fs.ErrNotExist)
+}
+
+// Remove deletes the cache's own copy of a blob, and its pin.
+func (c *Cache) Remove(d Digest) error {
+	if err := errors.Join(c.store.Pin(d, false), c.checkStored(d)); err != nil {
+		return err
+	}
+	c.store.Remove(d)
+	c.evicted([]Digest{d})
+	return nil
+}
+
+// Pin exempts a stored blob from eviction, or undoes that. See blobs.Store.Pin.
+func (c *Cache) Pin(d Digest, pinned bool) error {
+	if err := c.checkStored(d); err != nil && (pinned || !c.store.Pinned(d)) {
+		return err
+	}
+	return c.store.Pin(d, pinned)
+}
+
+// Verify hashes a complete blob. If it is corrupt, Verify evicts it and returns blobs.ErrWrong.
+func (c *Cache) Verify(ctx context.Context, d Digest) error {
+	file, err := c.find(ctx, d)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if !file.Whole() {
+		return fmt.Errorf("%v: %w", d, fs.ErrNotExist)
+	}
+	v := c.verifyIf(d, file, func(v *verification) bool { return !v.running() })
+	select {
+	case <-v.done:
+		return v.err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
