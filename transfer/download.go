@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -82,7 +81,9 @@ func (d *Download) Run(ctx context.Context, items []Item) (Result, error) {
 		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	r := &run{Download: d, ctx: ctx, queue: newQueue(items), events: make(chan event, 256), progress: time.Now()}
+	r := &run{Download: d, scheduler: newScheduler(ctx, newQueue(items))}
+	r.check = r.chooseServers
+	r.write = func(item int, c *chunk) error { return d.Write(Chunk{item, c.Checkpoint, c.data}) }
 	defer r.jobs.Wait()
 	defer cancel()
 	err := r.loop()
@@ -99,100 +100,9 @@ func (d *Download) Run(ctx context.Context, items []Item) (Result, error) {
 // A run is the state of one call of Run. It belongs to one goroutine.
 type run struct {
 	*Download
-	ctx    context.Context
-	jobs   sync.WaitGroup
-	events chan event
-	queue  *queue
-
-	servers   []*server
-	sources   []*source
-	located   time.Time // of the last call of Servers
-	progress  time.Time // when a chunk was last written, or a server was added for lack of one
-	lastWrite time.Time // when a chunk was last written
-}
-
-func (r *run) loop() error {
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
-	for check := true; !r.queue.done(); {
-		if check {
-			if err := r.chooseServers(); err != nil {
-				return err
-			}
-		}
-		for _, s := range r.sources {
-			r.queue.assign(s)
-		}
-		before := len(r.sources)
-		select {
-		case e := <-r.events:
-			for r.handle(e); len(r.events) > 0; {
-				r.handle(<-r.events)
-			}
-			check = false
-		case <-ticker.C:
-			check = true
-		case <-r.ctx.Done():
-			return context.Cause(r.ctx)
-		}
-		if err := r.commit(); err != nil {
-			return err
-		}
-		check = check || len(r.sources) < before
-	}
-	return nil
-}
-
-func (r *run) handle(e event) {
-	s := e.source
-	switch {
-	case s.server.source != s: // It has been dropped.
-	case e.task == nil && e.err == nil:
-		s.open = true
-	case e.task == nil, e.err != nil && len(r.queue.items) == 1:
-		r.drop(s.server, e.err)
-	case e.err != nil:
-		r.queue.notAt(s, e.task)
-	default:
-		e.chunk.from = s.server
-		r.queue.received(s, e.task, e.chunk)
-	}
-}
-
-// commit writes the chunks that can now be verified.
-func (r *run) commit() error {
-	r.queue.skipMissing(r.sources)
-	for {
-		item, c, ok := r.queue.pop()
-		switch {
-		case c == nil:
-			return nil
-		case !ok:
-			r.drop(c.from, errWrong)
-			continue
-		}
-		err := r.Write(Chunk{item, c.Checkpoint, c.data})
-		if putBuffer(c.data); err != nil {
-			return err
-		}
-		c.from.sent += int64(len(c.data))
-		r.progress = time.Now()
-		r.lastWrite = r.progress
-	}
-}
-
-// drop stops using a server. It is tried again later if the cause may be the network.
-func (r *run) drop(s *server, err error) {
-	s.err, s.retryAt = err, time.Now().Add(retryDelay)
-	refuses := errors.Is(err, ErrUnsupported) || errors.As(err, new(missingError)) // So does one that is restarting.
-	s.excluded = refuses && s.sent == 0 || errors.Is(err, errWrong) || errors.Is(err, tapestry.ErrClosed) ||
-		errors.As(err, new(*tapestry.RelayLimitError))
-	if s.source != nil {
-		s.source.stop()
-		r.sources = slices.DeleteFunc(r.sources, func(o *source) bool { return o == s.source })
-	}
-	r.queue.release(s, errors.Is(err, errWrong))
-	s.source = nil
+	*scheduler
+	servers []*server
+	located time.Time // of the last call of Servers
 }
 
 // chooseServers starts to use more servers if needed. It returns an error if none is left.
@@ -214,9 +124,9 @@ func (r *run) chooseServers() error {
 	for _, s := range candidates {
 		switch {
 		case len(r.sources) == 0, len(r.sources) < maxSources && s.Measured && s.RTT <= 2*r.sources[0].server.RTT+10*time.Millisecond:
-			r.use(s)
+			r.connect(s)
 		case stuck && len(r.sources) < maxSourcesIfStuck:
-			r.use(s)
+			r.connect(s)
 			stuck = false
 		}
 	}
@@ -232,7 +142,7 @@ func (r *run) locate() {
 		if i >= 0 {
 			r.servers[i].Replica = found
 		} else if len(r.servers) < maxServers {
-			r.servers = append(r.servers, &server{Replica: found})
+			r.servers = append(r.servers, &server{Replica: found, received: r.Received})
 		}
 	}
 	r.located = time.Now()
@@ -260,10 +170,10 @@ func (r *run) exhausted() error {
 	return errors.Join(errs[:min(len(errs), maxSources)]...)
 }
 
-func (r *run) use(s *server) {
-	ctx, stop := context.WithCancel(r.ctx)
-	src, to := &source{server: s, stop: stop, requests: make(chan *task, maxRequests), window: minWindow}, s.Replica
-	s.source, r.sources = src, append(r.sources, src)
-	g := r.queue.items[0].GUID
-	r.jobs.Go(func() { src.run(ctx, r.Download, to, g, r.events) })
+func (r *run) connect(s *server) {
+	to, g := s.Peer, r.queue.items[0].GUID
+	r.use(s, func(ctx context.Context) (Conn, error) {
+		stream, err := r.Node.OpenStreamTo(ctx, to, g, App)
+		return streamConn{stream}, err
+	})
 }

@@ -51,12 +51,29 @@ type queue struct {
 	// The next task is the chunk of items[item] that ends at end. If end is 0, the item has not begun.
 	item int
 	end  int64
+
+	// In forward order there is one item, whose Offset is that of the next task. Its last chunk is
+	// not part of the queue.
+	states []State      // the state after each chunk; nil in backward order
+	buffer func() int64 // lowers maxQueued; may be nil
 }
 
 // awaitingSize is the value of queue.end until an item's last chunk has revealed its size.
 const awaitingSize = -1
 
 func newQueue(items []Item) *queue { return &queue{items: slices.Clone(items)} }
+
+func newForwardQueue(item Item, states []State, buffer func() int64) *queue {
+	q := &queue{items: []Item{item}, states: states, buffer: buffer}
+	if item.Offset == lastOffset(item.Size) {
+		q.item++
+	}
+	return q
+}
+
+func (q *queue) hasRoom() bool {
+	return q.queued == 0 || q.queued < maxQueued && (q.buffer == nil || q.queued < q.buffer())
+}
 
 func (q *queue) done() bool { return q.item == len(q.items) && len(q.tasks) == 0 }
 
@@ -79,7 +96,7 @@ func (q *queue) next(s *source) *task {
 		q.retry = slices.Delete(q.retry, i, i+1)
 		return t
 	}
-	if q.item < len(q.items) && q.end != awaitingSize && q.queued < maxQueued {
+	if q.item < len(q.items) && q.end != awaitingSize && q.hasRoom() {
 		return q.push()
 	}
 	if s.inFlight > 0 {
@@ -97,6 +114,20 @@ func (q *queue) next(s *source) *task {
 func (q *queue) push() *task {
 	item := q.items[q.item]
 	t := &task{request: request{item.GUID, lastChunk, item.Size}, item: q.item, cost: ChunkSize}
+	if q.states == nil {
+		q.stepBackward(t, item)
+	} else {
+		t.request.offset = item.Offset
+		if q.items[0].Offset += ChunkSize; q.items[0].Offset == lastOffset(item.Size) {
+			q.item++
+		}
+	}
+	q.tasks, q.queued = append(q.tasks, t), q.queued+t.cost
+	return t
+}
+
+// stepBackward makes t the task for the chunk that ends at q.end.
+func (q *queue) stepBackward(t *task, item Item) {
 	if q.end == 0 {
 		q.end = item.Offset
 	}
@@ -110,8 +141,6 @@ func (q *queue) push() *task {
 		t.cost = max(q.end-t.request.offset, minCost)
 		q.continueAt(t.request.offset)
 	}
-	q.tasks, q.queued = append(q.tasks, t), q.queued+t.cost
-	return t
 }
 
 // continueAt makes the next task end at offset, or begin the next item if that is 0.
@@ -143,6 +172,12 @@ func (q *queue) received(s *source, t *task, c *chunk) {
 		return
 	}
 	t.chunk = c
+}
+
+// supply stores a chunk that has not come from a source.
+func (q *queue) supply(t *task, c *chunk) {
+	t.chunk = c
+	q.retry = slices.DeleteFunc(q.retry, func(other *task) bool { return other == t })
 }
 
 // notAt records that the server of s does not have the chunk.
@@ -204,10 +239,20 @@ func (q *queue) pop() (index int, c *chunk, ok bool) {
 	}
 	t := q.tasks[0]
 	c, item := t.chunk, &q.items[t.item]
-	if c.isLast() && tapestry.GUID(c.after[:]) != item.GUID || !c.isLast() && c.after != item.State {
+	switch {
+	case q.states != nil:
+		ok = leads(q.states, c)
+	case c.isLast():
+		ok = tapestry.GUID(c.after[:]) == item.GUID
+	default:
+		ok = c.after == item.State
+	}
+	if !ok {
 		return t.item, c, false
 	}
-	item.Checkpoint = c.Checkpoint
+	if q.states == nil {
+		item.Checkpoint = c.Checkpoint
+	}
 	if t.request.offset == lastChunk {
 		q.continueAt(c.Offset)
 	}

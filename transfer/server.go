@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -30,6 +31,17 @@ type Object struct {
 	}
 	Size   int64
 	States []State // from a [Hasher]; an object of up to ChunkSize bytes needs none
+	// Arriving is not nil if the object is incomplete. It replaces States and Data.ReadAt.
+	Arriving Arriving
+}
+
+// Arriving gives access to an object that the server is still receiving or verifying.
+type Arriving interface {
+	// State waits for the state after the given number of chunks, which is at least 1.
+	State(ctx context.Context, chunks int) (State, error)
+	// ReadSome waits for at least one byte at offset. It may return unverified bytes, but not the
+	// last byte of an unverified chunk.
+	ReadSome(ctx context.Context, p []byte, offset int64) (int, error)
 }
 
 // A Server sends chunks of the objects in a store. Register it with [tapestry.Node.Handle] for
@@ -41,10 +53,11 @@ var _ tapestry.StreamHandler = Server{}
 const (
 	// idleTimeout is how long a client may neither send a request nor read.
 	idleTimeout = time.Minute
-	// waitInterval is how often a server tells a client that it is still opening an object.
+	// waitInterval is how often a server tells a client that it is waiting for its store.
 	waitInterval = 2 * time.Second
 	// bufferSize is the size of a stream's buffers, in bytes. It batches small objects.
-	bufferSize = 64 << 10
+	// It is the payload of one yamux frame.
+	bufferSize = 64<<10 - 12
 )
 
 // Deliver implements [tapestry.Handler]. The protocol has no messages.
@@ -52,13 +65,19 @@ func (Server) Deliver(context.Context, tapestry.Message) ([]byte, error) {
 	return nil, errors.New("this application uses only streams")
 }
 
-// Stream answers a client's requests in order. They may be for any objects of the store.
+// Stream implements [tapestry.StreamHandler] with [Server.ServeConn].
 func (s Server) Stream(ctx context.Context, _ tapestry.GUID, stream network.Stream) {
+	s.ServeConn(ctx, streamConn{stream})
+}
+
+// ServeConn answers a client's requests in order. They may be for any objects of the store. It
+// closes the connection unless the client has ended it.
+func (s Server) ServeConn(ctx context.Context, stream Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	var keepalive sync.WaitGroup
 	defer keepalive.Wait()
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { stream.Reset() })()
+	defer context.AfterFunc(ctx, func() { stream.Close() })()
 	c := &session{store: s.Store, out: bufio.NewWriterSize(deadlineWriter{stream}, bufferSize)}
 	defer c.closeObject()
 	keepalive.Go(func() {
@@ -79,22 +98,22 @@ func (s Server) Stream(ctx context.Context, _ tapestry.GUID, stream network.Stre
 			break
 		}
 	}
-	stream.Reset()
+	stream.Close()
 }
 
 // A session is the server's side of one stream.
 type session struct {
 	store Store
 
-	mu  sync.Mutex // guards out; held by the serving goroutine, except while it opens an object
+	mu  sync.Mutex // guards out; held by the serving goroutine, except while it waits for the store
 	out *bufio.Writer
 
 	guid   tapestry.GUID
 	object Object // Data is nil if none is open
 }
 
-// keepAlive keeps the client from timing out while the store opens an object. It returns when ctx
-// is done or the client has gone.
+// keepAlive keeps the client from timing out while the server waits for the store. It returns when
+// ctx is done or the client has gone.
 func (c *session) keepAlive(ctx context.Context) {
 	for err := error(nil); err == nil && job.Sleep(ctx, waitInterval); {
 		if c.mu.TryLock() {
@@ -106,24 +125,50 @@ func (c *session) keepAlive(ctx context.Context) {
 }
 
 func (c *session) respond(ctx context.Context, q request) error {
-	at, data, err := c.read(ctx, q)
+	forState := q.isForState()
+	if forState {
+		q.offset--
+	}
+	at, err := c.locate(ctx, q)
+	switch {
+	case err != nil:
+		return c.refuse(err)
+	case forState:
+		var complete byte
+		if c.object.Arriving == nil {
+			complete = 1
+		}
+		writeHeader(c.out, statusState, at)
+		return c.out.WriteByte(complete)
+	}
+	data := getBuffer(min(ChunkSize, at.Size-at.Offset))
 	defer putBuffer(data)
+	if c.object.Arriving != nil {
+		return c.sendArriving(ctx, at, data)
+	}
+	if n, err := c.object.Data.ReadAt(data, at.Offset); n < len(data) {
+		return c.refuse(err)
+	}
+	writeHeader(c.out, statusChunk, at)
+	_, err = c.out.Write(data)
+	return err
+}
+
+func (c *session) refuse(err error) error {
 	if path := new(fs.PathError); errors.As(err, &path) {
 		err = path.Err
 	}
-	if err != nil {
-		return writeMissing(c.out, err.Error())
-	}
-	return writeChunk(c.out, at.Size, at.State, data)
+	return writeMissing(c.out, err.Error())
 }
 
-// read reads the chunk that q asks for.
-func (c *session) read(ctx context.Context, q request) (at Checkpoint, data []byte, err error) {
+// locate opens the object of q, and returns the position of the chunk that q asks for.
+func (c *session) locate(ctx context.Context, q request) (at Checkpoint, err error) {
 	if c.object.Data == nil || c.guid != q.guid {
 		c.closeObject()
-		if c.object, err = c.open(ctx, q.guid); err != nil {
+		c.wait(func() { c.object, err = c.store.OpenObject(ctx, q.guid) })
+		if err != nil {
 			c.object = Object{}
-			return at, nil, err
+			return at, err
 		}
 		c.guid = q.guid
 	}
@@ -131,23 +176,41 @@ func (c *session) read(ctx context.Context, q request) (at Checkpoint, data []by
 	if q.offset == lastChunk {
 		at.Offset = lastOffset(at.Size)
 	}
-	if !at.Valid() || at.Offset/ChunkSize > int64(len(c.object.States)) {
-		return at, nil, errors.New("no such chunk")
+	switch chunks := at.Offset / ChunkSize; {
+	case !at.Valid() || c.object.Arriving == nil && chunks > int64(len(c.object.States)):
+		err = errors.New("no such chunk")
+	case chunks == 0:
+	case c.object.Arriving == nil:
+		at.State = c.object.States[chunks-1]
+	default:
+		if err = c.out.Flush(); err == nil {
+			c.wait(func() { at.State, err = c.object.Arriving.State(ctx, int(chunks)) })
+		}
 	}
-	if at.Offset > 0 {
-		at.State = c.object.States[at.Offset/ChunkSize-1]
-	}
-	data = getBuffer(min(ChunkSize, at.Size-at.Offset))
-	if n, err := c.object.Data.ReadAt(data, at.Offset); n < len(data) {
-		return at, data, err
-	}
-	return at, data, nil
+	return at, err
 }
 
-func (c *session) open(ctx context.Context, g tapestry.GUID) (Object, error) {
+// sendArriving sends a chunk in pieces, as they become available. buf has the size of the chunk.
+func (c *session) sendArriving(ctx context.Context, at Checkpoint, buf []byte) (err error) {
+	writeHeader(c.out, statusArriving, at)
+	for sent, n := 0, 0; sent < len(buf) && err == nil; sent += n {
+		if err := c.out.Flush(); err != nil {
+			return err
+		}
+		c.wait(func() { n, err = c.object.Arriving.ReadSome(ctx, buf[sent:], at.Offset+int64(sent)) })
+		if n == 0 {
+			return errors.Join(io.ErrUnexpectedEOF, c.refuse(cmp.Or(err, io.ErrNoProgress)), c.out.Flush())
+		}
+		err = writePiece(c.out, buf[sent:sent+n])
+	}
+	return err
+}
+
+// wait runs f, during which keepAlive may write.
+func (c *session) wait(f func()) {
 	c.mu.Unlock()
 	defer c.mu.Lock()
-	return c.store.OpenObject(ctx, g)
+	f()
 }
 
 func (c *session) closeObject() {
@@ -155,19 +218,4 @@ func (c *session) closeObject() {
 		c.object.Data.Close()
 		c.object = Object{}
 	}
-}
-
-// A deadlineWriter fails if the peer stops reading. Each deadline covers only bufferSize bytes, so
-// that a slow link is no failure.
-type deadlineWriter struct{ stream network.Stream }
-
-func (w deadlineWriter) Write(p []byte) (written int, err error) {
-	for len(p) > written && err == nil {
-		if err = w.stream.SetWriteDeadline(time.Now().Add(idleTimeout)); err == nil {
-			var n int
-			n, err = w.stream.Write(p[written:min(len(p), written+bufferSize)])
-			written += n
-		}
-	}
-	return written, err
 }

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"hash"
 	"sync"
 	"time"
 
@@ -16,9 +17,12 @@ import (
 // stallTimeout is how long a server may take to accept a stream, or stay silent on it.
 const stallTimeout = 10 * time.Second
 
-// A server is what a download knows about one replica. Only the download's goroutine uses it.
+// A server is what a download knows about one replica. Only the download's goroutine changes it.
 type server struct {
 	tapestry.Replica
+	received func(bytes int) // may be nil
+	dropped  func(error)     // may be nil
+
 	source   *source // nil if it is not in use
 	sent     int64   // verified bytes
 	err      error   // its latest failure
@@ -59,15 +63,20 @@ func (c *chunk) isLast() bool { return c.Offset == lastOffset(c.Size) }
 
 func (c *chunk) hash() {
 	h := shastate.Resume(c.State, c.Offset)
-	if h.Write(c.data); c.isLast() {
-		h.Sum(c.after[:0])
-	} else {
-		c.after = shastate.Of(h)
+	h.Write(c.data)
+	c.after = stateAfter(h, c.isLast())
+}
+
+// stateAfter returns the state of h after a chunk, or its sum if that chunk is the last.
+func stateAfter(h hash.Hash, last bool) State {
+	if last {
+		return State(h.Sum(nil))
 	}
+	return shastate.Of(h)
 }
 
 // run opens the stream and receives chunks until the stream fails or ctx is done.
-func (s *source) run(ctx context.Context, d *Download, to tapestry.Replica, g tapestry.GUID, events chan<- event) {
+func (s *source) run(ctx context.Context, dial func(context.Context) (Conn, error), events chan<- event) {
 	report := func(e event) {
 		e.source = s
 		select {
@@ -76,7 +85,7 @@ func (s *source) run(ctx context.Context, d *Download, to tapestry.Replica, g ta
 		}
 	}
 	opening, cancel := context.WithTimeout(ctx, stallTimeout)
-	stream, err := d.Node.OpenStreamTo(opening, to.Peer, g, App)
+	stream, err := dial(opening)
 	cancel()
 	if err != nil {
 		report(event{err: err})
@@ -88,7 +97,7 @@ func (s *source) run(ctx context.Context, d *Download, to tapestry.Replica, g ta
 	defer s.stop()
 	helpers.Go(func() {
 		<-ctx.Done()
-		stream.Reset()
+		stream.Close()
 	})
 	sent := make(chan *task, cap(s.requests))
 	helpers.Go(func() { s.send(ctx, stream, sent) })
@@ -100,7 +109,7 @@ func (s *source) run(ctx context.Context, d *Download, to tapestry.Replica, g ta
 		case <-ctx.Done():
 			return
 		}
-		c, err := receive(in, t.request, d.Received)
+		c, err := receive(in, t.request, s.server.received)
 		switch {
 		case errors.As(err, new(missingError)):
 			report(event{task: t, err: err})
@@ -120,7 +129,8 @@ func (s *source) run(ctx context.Context, d *Download, to tapestry.Replica, g ta
 }
 
 // send writes the requests. It ignores errors, because the reader gets them too.
-func (s *source) send(ctx context.Context, stream network.Stream, sent chan<- *task) {
+func (s *source) send(ctx context.Context, stream Conn, sent chan<- *task) {
+	stream.SetWriteDeadline(time.Time{})
 	for out := bufio.NewWriter(stream); ; {
 		select {
 		case t := <-s.requests:
@@ -135,13 +145,13 @@ func (s *source) send(ctx context.Context, stream network.Stream, sent chan<- *t
 }
 
 func receive(in *bufio.Reader, q request, received func(int)) (*chunk, error) {
-	at, err := readHeader(in, q)
+	b, err := readBody(in, q)
 	if err != nil {
 		return nil, err
 	}
-	c := &chunk{Checkpoint: at, data: getBuffer(min(ChunkSize, at.Size-at.Offset))}
+	c := &chunk{Checkpoint: b.Checkpoint, data: getBuffer(b.left)}
 	for have := 0; have < len(c.data); {
-		n, err := in.Read(c.data[have:])
+		n, err := b.Read(c.data[have:])
 		if have += n; n > 0 && received != nil {
 			received(n)
 		}
@@ -162,14 +172,4 @@ func explain(err error) error {
 		return ErrUnsupported
 	}
 	return err
-}
-
-// A stallReader fails after stallTimeout without any bytes.
-type stallReader struct{ stream network.Stream }
-
-func (r stallReader) Read(p []byte) (int, error) {
-	if err := r.stream.SetReadDeadline(time.Now().Add(stallTimeout)); err != nil {
-		return 0, err
-	}
-	return r.stream.Read(p)
 }

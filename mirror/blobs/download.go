@@ -23,6 +23,10 @@ type Download struct {
 	hash   hash.Hash // of the bytes that are here; nil: they are from before a restart, and not read yet
 	states *States   // after the parts that are here and accepted
 
+	window   *window // replaces file in a transient download
+	pending  int64   // bytes at the end that hash has not read
+	verified bool    // the last part was committed
+
 	mu       sync.Mutex
 	changed  chan struct{} // closed at each change
 	have     int64
@@ -81,7 +85,7 @@ func (l *Download) SetSize(size int64) error {
 	case known == size:
 		return nil
 	}
-	if !l.store.Fits(size) {
+	if l.window == nil && !l.store.Fits(size) {
 		return ErrNoRoom
 	}
 	l.change(func() { l.size = size })
@@ -115,7 +119,12 @@ func (l *Download) Finish() error {
 		return err
 	}
 	l.change(func() { l.right = true }) // readers need not wait for the disk
-	err := l.file.Truncate(l.size)      // more was here if it went back
+	if l.window != nil {
+		l.store.endTransient(l)
+		l.change(func() { l.ended = true })
+		return nil
+	}
+	err := l.file.Truncate(l.size) // more was here if it went back
 	if err == nil {
 		err = noRoom(l.file.Sync()) // else a power failure could leave other bytes under the digest
 	}
@@ -137,7 +146,7 @@ func (l *Download) check() error {
 	if err := l.reread(); err != nil {
 		return err
 	}
-	if Digest(l.hash.Sum(nil)) != l.digest {
+	if !l.Right() {
 		return ErrWrong
 	}
 	return nil
@@ -146,12 +155,16 @@ func (l *Download) check() error {
 // Fail ends the download. Readers get the error. What is here stays for the next download, unless
 // it is wrong or there was no room.
 func (l *Download) Fail(why error) {
-	keep := !errors.Is(why, ErrWrong) && !errors.Is(why, ErrNoRoom)
+	keep := l.window == nil && !errors.Is(why, ErrWrong) && !errors.Is(why, ErrNoRoom)
 	if keep && l.before > l.have {
 		keep = l.file.Truncate(l.have) == nil
 	}
-	l.file.Close()
-	l.store.giveUp(l, keep)
+	if l.window != nil {
+		l.store.endTransient(l)
+	} else {
+		l.file.Close()
+		l.store.giveUp(l, keep)
+	}
 	l.states.End(why)
 	l.change(func() { l.ended, l.err = true, why })
 }
@@ -189,9 +202,12 @@ func (l *Download) await(ctx context.Context, ready func() bool) error {
 
 // open returns a reader that follows the download.
 func (l *Download) open(ctx context.Context) (*Reader, error) {
-	f, err := os.Open(l.file.Name())
-	if err != nil {
-		return nil, err
+	var f *os.File
+	if l.window == nil {
+		var err error
+		if f, err = os.Open(l.file.Name()); err != nil {
+			return nil, err
+		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

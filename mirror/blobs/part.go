@@ -13,11 +13,26 @@ const step = 8 << 20
 // Try appends bytes of one part. Other machines may get them at once, but not the last byte of the
 // part. Clients get them after Accept.
 func (l *Download) Try(b []byte) (int, error) {
+	n, err := l.put(b)
+	if n > 0 {
+		l.hash.Write(b[:n])
+	}
+	return n, err
+}
+
+// put appends bytes without hashing them.
+func (l *Download) put(b []byte) (int, error) {
 	if l.have+int64(len(b)) > l.size {
 		return 0, fmt.Errorf("more than %d bytes: %w", l.size, ErrWrong)
 	}
 	if err := l.reread(); err != nil {
 		return 0, err
+	}
+	if l.window != nil {
+		if err := l.putWindow(b); err != nil {
+			return 0, err
+		}
+		return len(b), nil
 	}
 	for l.have+int64(len(b)) > l.reserved {
 		more := min(step, l.size-l.reserved)
@@ -27,7 +42,6 @@ func (l *Download) Try(b []byte) (int, error) {
 		l.reserved += more
 	}
 	n, err := l.file.WriteAt(b, l.have)
-	l.hash.Write(b[:n])
 	l.change(func() { l.have += int64(n) })
 	return n, noRoom(err)
 }
@@ -44,7 +58,7 @@ func (l *Download) Accept() {
 func (l *Download) State() State { return stateOf(l.hash) }
 
 // Right reports whether the bytes that are here have the digest of the blob.
-func (l *Download) Right() bool { return Digest(l.hash.Sum(nil)) == l.digest }
+func (l *Download) Right() bool { return l.verified || Digest(l.hash.Sum(nil)) == l.digest }
 
 // Restart goes back to the beginning, and forgets the size.
 func (l *Download) Restart() error {
@@ -64,12 +78,20 @@ func (l *Download) Back(parts int) error {
 	}
 	l.hash = hashFrom(s, parts)
 	l.states.cut(parts)
+	l.rewind(int64(parts) * PartSize)
+	return nil
+}
+
+// rewind drops the bytes from offset to on.
+func (l *Download) rewind(to int64) {
+	l.pending, l.verified = 0, false
 	l.change(func() {
-		to := int64(parts) * PartSize
 		l.backs, l.before = append(l.backs, to), max(l.before, l.have)
 		l.have, l.accepted = to, min(l.accepted, to)
+		if l.window != nil {
+			l.window.floor = min(l.window.floor, to)
+		}
 	})
-	return nil
 }
 
 // Before returns how many bytes were here before Back. Those that follow may be right after all.

@@ -54,11 +54,24 @@ func OpenFile(path string) (*Reader, error) {
 var _ io.ReadSeekCloser = (*Reader)(nil)
 
 // Size returns the size of the blob. It waits until that is known.
-func (r *Reader) Size() (size int64, err error) {
+func (r *Reader) Size() (size int64, err error) { return r.AwaitSize(r.ctx) }
+
+// AwaitSize is like Size, but waits only until ctx is done.
+func (r *Reader) AwaitSize(ctx context.Context) (size int64, err error) {
 	if r.size < 0 {
-		r.size, err = r.from.Size(r.ctx)
+		r.size, err = r.from.Size(ctx)
 	}
 	return r.size, err
+}
+
+// KnownSize returns the size of the blob if that is known already.
+func (r *Reader) KnownSize() (size int64, ok bool) {
+	if r.size >= 0 {
+		return r.size, true
+	}
+	r.from.mu.Lock()
+	defer r.from.mu.Unlock()
+	return r.from.size, r.from.size >= 0
 }
 
 // Whole reports whether the blob was here when the reader was opened.
@@ -114,7 +127,12 @@ func (r *Reader) Read(b []byte) (int, error) {
 	if r.at >= end { // an empty blob
 		return 0, io.EOF
 	}
-	n, err := r.file.ReadAt(b[:min(int64(len(b)), end-r.at)], r.at)
+	var n int
+	if b = b[:min(int64(len(b)), end-r.at)]; r.Transient() {
+		n, err = r.readWindow(b)
+	} else {
+		n, err = r.file.ReadAt(b, r.at)
+	}
 	if r.at += int64(n); n > 0 && errors.Is(err, io.EOF) {
 		err = nil
 	}
@@ -172,4 +190,10 @@ func (r *Reader) Seek(offset int64, whence int) (int64, error) {
 }
 
 // Close closes the reader.
-func (r *Reader) Close() error { return r.file.Close() }
+func (r *Reader) Close() error {
+	if r.Transient() {
+		r.from.change(func() { delete(r.from.window.readers, r) })
+		return nil
+	}
+	return r.file.Close()
+}

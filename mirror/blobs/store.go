@@ -38,6 +38,7 @@ type Store struct {
 	downloads map[Digest]*Download
 	pins      map[Digest]struct{}
 	spare     map[Digest]struct{} // complete blobs that are evicted first
+	windows   int                 // number of transient downloads
 	stamps    map[Digest]touched  // of whole blobs that were downloaded or opened in this run
 }
 

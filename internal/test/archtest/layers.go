@@ -87,6 +87,7 @@ var layers = []Package{
 //   - batch imports wire, because batch headers are messages.
 //   - The host verifies admission certificates.
 //   - The host and the services use the concurrency primitives in job.
+//   - The mirror moves its blobs with transfer.
 var beside = map[[2]string]bool{
 	{"internal/env", "internal/wire"}:        true,
 	{"internal/env", "internal/core/batch"}:  true,
@@ -95,6 +96,7 @@ var beside = map[[2]string]bool{
 	{"internal/host", "admission"}:           true,
 	{"internal/host", "internal/job"}:        true,
 	{"internal/service", "internal/job"}:     true,
+	{"mirror", "transfer"}:                   true,
 }
 
 // PackageOf returns the entry with the longest path that matches a directory. A directory whose

@@ -64,7 +64,7 @@ func (c *Cache) allowUnfinished(ctx context.Context, b Blob) bool {
 
 func localReadAt(file *blobs.Reader) func(context.Context, []byte, int64) error {
 	return func(ctx context.Context, p []byte, off int64) error {
-		ctx, cancel := context.WithTimeout(ctx, askTime)
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 		if err := file.Await(ctx, off+int64(len(p))-1); err != nil {
 			return err

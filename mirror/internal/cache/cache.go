@@ -18,6 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // Digest is the SHA-256 of a blob.
@@ -113,6 +114,8 @@ type Config struct {
 	// Shared lists read-only directories of other programs, whose files are named by digest.
 	Shared []string
 	Meter  Meter
+	// Limits applies to all traffic with peers, and to downloads from origins. It may be nil.
+	Limits *transfer.Limits
 	// Private reports whether the cache's own copy of a blob must be hidden from peers.
 	Private func(Digest) bool
 	// Records returns the record that a peer requests with AskPeers.
@@ -124,9 +127,9 @@ type Config struct {
 }
 
 const (
-	// wrongLife is how long a peer is banned after it may have sent corrupt data.
-	wrongLife = time.Hour
-	maxWrong  = 10_000
+	// banTime is how long a peer is not used after it has sent corrupt data.
+	banTime   = time.Hour
+	maxBanned = 10_000
 	maxZones  = 10_000
 )
 
@@ -135,19 +138,19 @@ type Cache struct {
 	cfg       Config
 	node      *tapestry.Node
 	store     *blobs.Store
-	feeding   feeding
+	chains    chains
 	shared    shared
 	zones     *lru.Cache[peer.ID, string]
-	wrong     memory[peer.ID]
+	banned    *lru.Cache[peer.ID, time.Time]
 	verifier  verifier
 	shardSets *lru.Cache[string, *shardSet]
 	ranges    rangeTracker
 	meter     Meter
 
-	gathering atomic.Int32    // number of downloads from peers
-	arriving  sync.Map        // Digest to the OriginID of its download
-	starting  [256]sync.Mutex // by the first byte of a digest; serializes Blob.Started
-	records   sync.Map        // set of the digests passed to Announce
+	peerDownloads atomic.Int32    // number of downloads from peers
+	arriving      sync.Map        // Digest to the OriginID of its download
+	starting      [256]sync.Mutex // by the first byte of a digest; serializes Blob.Started
+	records       sync.Map        // set of the digests passed to Announce
 
 	group *job.Group
 	ctx   context.Context // of group
@@ -157,7 +160,7 @@ type Cache struct {
 func Open(cfg Config) (*Cache, error) {
 	c := &Cache{
 		cfg: cfg, node: cfg.Node, meter: cfg.Meter, shared: shared{folders: cfg.Shared},
-		wrong: newMemory[peer.ID](maxWrong, wrongLife), zones: newCache[peer.ID, string](maxZones),
+		banned: newCache[peer.ID, time.Time](maxBanned), zones: newCache[peer.ID, string](maxZones),
 		verifier: verifier{
 			latest: newCache[Digest, *verification](maxVerifications),
 			slots:  make(chan struct{}, maxHashing),
@@ -206,3 +209,11 @@ func (c *Cache) PauseHashing() (resume func()) {
 
 // Verifications returns the number of blobs with a running or finished verification.
 func (c *Cache) Verifications() int { return c.verifier.latest.Len() }
+
+func newCache[K comparable, V any](size int) *lru.Cache[K, V] {
+	c, err := lru.New[K, V](size)
+	if err != nil {
+		panic(err) // size is positive
+	}
+	return c
+}

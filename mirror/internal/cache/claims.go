@@ -14,21 +14,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// When many machines want a new file at the same time, one of them gets it from the origin. The
-// root of the file's GUID says which: the first that claims the file, as long as it repeats its
-// claim.
+// When many machines want a new blob at the same time, one of them downloads it from the origin.
+// The root of the blob's GUID elects the first that claims it, for as long as it renews the claim.
 
 const (
-	claimLife  = 6 * time.Second
-	claimAgain = 2 * time.Second
-	claimTime  = time.Second // for the answer
-	maxClaims  = 100_000
+	claimTTL     = 6 * time.Second
+	claimRenewal = 2 * time.Second
+	claimTimeout = time.Second
+	maxClaims    = 100_000
 )
 
-// Claims answers such claims as the root of a file. A node without a mirror needs it, too, if
-// others have one:
-//
-//	node.Handle(mirror.App, new(mirror.Claims))
+// Claims handles claims at the root of a blob's GUID.
 type Claims struct {
 	mu sync.Mutex
 	of map[tapestry.GUID]claim
@@ -39,32 +35,31 @@ type claim struct {
 	until time.Time
 }
 
-// claiming is the message to the root, as JSON.
-type claiming struct {
+// claimRequest is the message to the root, as JSON.
+type claimRequest struct {
 	By     peer.AddrInfo `json:"by"`
-	Over   bool          `json:"over,omitempty"` // By has the file now, or has failed
+	Over   bool          `json:"over,omitempty"` // By has the blob, or has failed
 	Failed []tapestry.ID `json:"failed,omitempty"`
 }
 
-// Deliver answers a machine that wants to ask the origin of a file, as the root of its GUID. The
-// answer is who does so: the machine itself, or another one.
+// Deliver responds to a claim with the machine that holds it.
 func (c *Claims) Deliver(_ context.Context, in tapestry.Message) ([]byte, error) {
-	var q claiming
+	var q claimRequest
 	if err := json.Unmarshal(in.Payload, &q); err != nil || q.By.ID.Validate() != nil {
 		return nil, errors.New("want a claim")
 	}
 	return json.Marshal(c.take(in.Key, q))
 }
 
-// take returns who asks the origin.
-func (c *Claims) take(g tapestry.GUID, q claiming) peer.AddrInfo {
+// take returns the holder of the claim.
+func (c *Claims) take(g tapestry.GUID, q claimRequest) peer.AddrInfo {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	is, known := c.of[g]
-	mine := is.by.ID == q.By.ID
+	held, known := c.of[g]
+	mine := held.by.ID == q.By.ID
 	for _, id := range q.Failed {
-		known = known && id != tapestry.NodeIDFromPeer(is.by.ID)
+		known = known && id != tapestry.NodeIDFromPeer(held.by.ID)
 	}
 	switch {
 	case q.Over:
@@ -72,62 +67,61 @@ func (c *Claims) take(g tapestry.GUID, q claiming) peer.AddrInfo {
 			delete(c.of, g)
 		}
 		return q.By
-	case known && !mine && now.Before(is.until):
-		return is.by
+	case known && !mine && now.Before(held.until):
+		return held.by
 	}
 	if c.of == nil || len(c.of) >= maxClaims {
-		maps.DeleteFunc(c.of, func(_ tapestry.GUID, is claim) bool { return now.After(is.until) })
+		maps.DeleteFunc(c.of, func(_ tapestry.GUID, held claim) bool { return now.After(held.until) })
 	}
 	if c.of == nil {
 		c.of = map[tapestry.GUID]claim{}
 	}
 	if len(c.of) < maxClaims {
-		c.of[g] = claim{q.By, now.Add(claimLife)}
+		c.of[g] = claim{q.By, now.Add(claimTTL)}
 	}
 	return q.By
 }
 
-// claim reports whether this machine may ask the origin. Otherwise the one that does so is added to
-// those to ask. If the root does not answer, this machine asks the origin.
-func (s *search) claim(ctx context.Context) bool {
-	by, err := s.tell(ctx, claiming{By: *host.InfoFromHost(s.cfg.Host), Failed: s.failures()})
-	if err == nil && by.ID != s.cfg.Host.ID() {
-		s.add(by)
-		return false
+// claim returns the holder of the claim, or true if that is this machine. If the root does not
+// respond, this machine acts as the holder.
+func (d *download) claim(ctx context.Context) (holder peer.AddrInfo, mine bool) {
+	holder, err := d.sendClaim(ctx, claimRequest{Failed: d.failures()})
+	if err == nil && holder.ID != d.cfg.Host.ID() {
+		if !d.usable(holder.ID) { // the next claim replaces it
+			d.fail(holder.ID)
+		}
+		return holder, false
 	}
-	s.claimed = true
-	ctx, s.end = context.WithCancel(ctx)
-	s.group.Go(func() { s.keepClaim(ctx) })
-	return true
+	d.claimed = true
+	d.chains.setPosition(d.digest, true, 0)
+	ctx, d.endClaim = context.WithCancel(ctx)
+	d.group.Go(func() {
+		for job.Sleep(ctx, claimRenewal) {
+			d.sendClaim(ctx, claimRequest{}) // after a failure, the next renewal follows soon
+		}
+	})
+	return holder, true
 }
 
-// tell sends a claim to the root.
-func (s *search) tell(ctx context.Context, q claiming) (by peer.AddrInfo, err error) {
+func (d *download) sendClaim(ctx context.Context, q claimRequest) (holder peer.AddrInfo, err error) {
+	q.By = *host.InfoFromHost(d.cfg.Host)
 	text, err := json.Marshal(q)
 	if err != nil {
-		return by, err
+		return holder, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, claimTime)
+	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
-	d, err := s.node.RouteToNode(ctx, guid(s.digest), s.cfg.App, text, tapestry.Surrogate)
-	if err != nil {
-		return by, err
+	delivery, err := d.node.RouteToNode(ctx, guid(d.digest), d.cfg.App, text, tapestry.Surrogate)
+	if err == nil {
+		err = json.Unmarshal(delivery.Reply, &holder)
 	}
-	return by, json.Unmarshal(d.Reply, &by)
+	return holder, err
 }
 
-// keepClaim repeats the claim until ctx ends.
-func (s *search) keepClaim(ctx context.Context) {
-	for job.Sleep(ctx, claimAgain) {
-		s.tell(ctx, claiming{By: *host.InfoFromHost(s.cfg.Host)}) // the next one follows soon
+// releaseClaim gives up the claim, if this machine holds it.
+func (d *download) releaseClaim() {
+	if d.claimed {
+		d.endClaim()
+		d.sendClaim(d.ctx, claimRequest{Over: true}) // after a failure, it expires soon
 	}
-}
-
-// release gives up the claim, when the file has arrived or cannot be had.
-func (s *search) release() {
-	if !s.claimed {
-		return
-	}
-	s.end()
-	s.tell(s.ctx, claiming{By: *host.InfoFromHost(s.cfg.Host), Over: true}) // it runs out soon anyway
 }

@@ -25,7 +25,11 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 	if done, err := c.ProxyRange(w, r, b, func() bool { return c.admitShard(r.Context(), b) }); done {
 		return err
 	}
-	if b.Origin != nil && !c.admitShard(r.Context(), b) {
+	excess := b.Origin != nil && !c.admitShard(r.Context(), b)
+	if (excess || !c.store.Fits(b.Size)) && c.serveTransient(w, r, b) {
+		return nil
+	}
+	if excess {
 		resp, err := c.openInTime(w, r, b)
 		if err == nil {
 			c.relay(w, r, b, resp)
@@ -35,6 +39,9 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 		}
 	}
 	body, _, err := c.openSized(r.Context(), b, r.Method != http.MethodHead)
+	if errors.Is(err, blobs.ErrNoRoom) && b.Size == 0 && c.serveTransient(w, r, b) {
+		return nil
+	}
 	if Uncacheable(err) && b.Origin != nil {
 		return c.ServeDirect(w, r, b)
 	}
@@ -49,8 +56,12 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 		}}
 		defer rest.end()
 		from = rest
-	} else if v := c.verifier.pending(b.Digest, body); v != nil && isPaced(w, r, body) {
-		from = &pacedReader{Reader: body, ctx: r.Context(), verification: v}
+	} else if v := c.verifier.pending(b.Digest, body); v != nil && r.Method != http.MethodHead {
+		ranged := r.Header.Get("Range") != "" && ifRangeHolds(w, r)
+		if ranged && c.bypassVerification(w, r, b, v) {
+			return nil
+		}
+		from = &pacedReader{Reader: body, ctx: r.Context(), verification: v, digest: b.Digest, ranged: ranged}
 	}
 	to := &counted{ResponseWriter: w}
 	http.ServeContent(to, r, "", time.Time{}, from)
@@ -59,6 +70,39 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 		c.verifier.noteTransfer(b.Digest)
 	}
 	return nil
+}
+
+// serveTransient serves all of a blob for which there is no room, from peers or the origin, while
+// passing it on to peers that want it at the same time. It reports whether it has responded.
+func (c *Cache) serveTransient(w http.ResponseWriter, r *http.Request, b Blob) bool {
+	if r.Method != http.MethodGet || r.Header.Get("Range") != "" || c.has(b.Digest) {
+		return false
+	}
+	body, err := c.start(r.Context(), b, true)
+	if err != nil {
+		return false
+	}
+	defer body.Close()
+	if size, err := body.Size(); err != nil || b.checkSize(size) != nil {
+		return false
+	}
+	to := &counted{ResponseWriter: w}
+	http.ServeContent(to, r, "", time.Time{}, body)
+	c.countServed(r, to.bytes)
+	return true
+}
+
+// bypassVerification serves a range from the origin if the local copy has no stored states, so that
+// nothing of it can be trusted before its verification ends. It reports whether it has responded.
+func (c *Cache) bypassVerification(w http.ResponseWriter, r *http.Request, b Blob, v *verification) bool {
+	if v.expected != nil || b.Origin == nil {
+		return false
+	}
+	resp, err := c.openInTime(w, r, b)
+	if err == nil {
+		c.relay(w, r, b, resp)
+	}
+	return err == nil
 }
 
 // ServeDirect is like Serve, but streams the blob from its origin and uses no cached copy.
@@ -170,16 +214,6 @@ func (c *Cache) countServed(r *http.Request, n int64) {
 func ifRangeHolds(w http.ResponseWriter, r *http.Request) bool {
 	ifRange := r.Header.Get("If-Range")
 	return ifRange == "" || ifRange == w.Header().Get("Etag")
-}
-
-// isPaced reports whether the response to r should follow a running verification of file. Hashing
-// starts at byte 0, so a response that starts elsewhere could stall until its client times out.
-func isPaced(w http.ResponseWriter, r *http.Request, file *blobs.Reader) bool {
-	if r.Header.Get("Range") == "" || !ifRangeHolds(w, r) {
-		return true // the response is the whole file
-	}
-	want, ok := requestedRange(r, file.Have())
-	return ok && want.from == 0 && !isShortRange(r, file)
 }
 
 // unbroken reads a file that is being downloaded. If the disk is full before it has arrived, the

@@ -58,6 +58,13 @@ func (c *Cache) Remove(d Digest) error {
 
 // Pin exempts a stored blob from eviction, or undoes that. See blobs.Store.Pin.
 func (c *Cache) Pin(d Digest, pinned bool) error {
+	if file, err := c.store.Open(c.ctx, d); err == nil {
+		// A client gets the last byte of a download before the blob is synced and stored.
+		if size, ok := file.KnownSize(); ok && pinned && file.Have() == size {
+			_ = file.Await(c.ctx, size) // checkStored reports a failure
+		}
+		file.Close()
+	}
 	if err := c.checkStored(d); err != nil && (pinned || !c.store.Pinned(d)) {
 		return err
 	}

@@ -8,12 +8,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
-
-// wrongTries is how often a download is attempted if its data turns out to be corrupt.
-const wrongTries = 3
 
 // Stat returns the size of a complete copy in the cache or in a shared directory.
 func (c *Cache) Stat(_ context.Context, d Digest) (size int64, ok bool) {
@@ -93,7 +91,7 @@ func (c *Cache) Fetch(ctx context.Context, b Blob, progress func(have, size int6
 		if err == nil && progress != nil {
 			progress(size, size)
 		}
-		if !errors.Is(err, blobs.ErrWrong) || try == wrongTries {
+		if !errors.Is(err, blobs.ErrWrong) || try == maxAttempts {
 			return err
 		}
 	}
@@ -130,7 +128,7 @@ func (c *Cache) Put(d Digest, data []byte) error {
 
 // openSized is like open, but waits for the size, and for all of a small blob.
 func (c *Cache) openSized(ctx context.Context, b Blob, verify bool) (file *blobs.Reader, size int64, err error) {
-	for range wrongTries {
+	for range maxAttempts {
 		if file, err = c.open(ctx, b, verify); err != nil {
 			if errors.Is(err, blobs.ErrWrong) || errors.Is(err, ErrNotFound) && b.Origin != nil {
 				continue
@@ -175,6 +173,10 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 		} else {
 			r, err = c.find(ctx, b.Digest)
 		}
+		if err == nil && r.Transient() { // its pace is set by another client
+			r.Close()
+			return nil, blobs.ErrNoRoom
+		}
 		if id, ok := c.arriving.Load(b.Digest); err == nil && !r.Whole() && ok && id != b.OriginID && b.Origin != nil {
 			r.Close()
 			return nil, errOtherOrigin
@@ -188,7 +190,7 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 		if !c.allowUnfinished(ctx, b) && !c.store.Arrives(b.Digest) {
 			return nil, ErrNotAllowed
 		}
-		if r, err = c.start(ctx, b); !errors.Is(err, fs.ErrExist) {
+		if r, err = c.start(ctx, b, false); !errors.Is(err, fs.ErrExist) {
 			return r, err
 		}
 	}
@@ -196,7 +198,7 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 
 // start starts a download and returns a reader for it. The error is fs.ErrExist if another request
 // was faster.
-func (c *Cache) start(ctx context.Context, b Blob) (*blobs.Reader, error) {
+func (c *Cache) start(ctx context.Context, b Blob, transient bool) (*blobs.Reader, error) {
 	lock := &c.starting[b.Digest[0]]
 	lock.Lock()
 	defer lock.Unlock()
@@ -206,21 +208,42 @@ func (c *Cache) start(ctx context.Context, b Blob) (*blobs.Reader, error) {
 	if b.Started != nil {
 		b.Started()
 	}
-	l, began, err := c.store.Begin(b.Digest)
-	if err != nil || !began {
-		return nil, cmp.Or(err, fs.ErrExist)
+	l, r, err := c.begin(ctx, b.Digest, transient)
+	if err != nil {
+		return nil, err
 	}
 	if c.arriving.Delete(b.Digest); b.Origin != nil {
 		c.arriving.Store(b.Digest, b.OriginID)
 	}
-	r, err := c.store.Open(ctx, b.Digest)
 	if !c.group.Go(func() {
 		defer c.arriving.CompareAndDelete(b.Digest, b.OriginID)
 		c.fetch(l, b)
 	}) {
 		l.Fail(errClosed)
 	}
-	return r, err
+	return r, nil
+}
+
+// followerGrace is how long a transient download keeps its first bytes for peers that start late.
+const followerGrace = 3 * time.Second
+
+func (c *Cache) begin(ctx context.Context, d Digest, transient bool) (*blobs.Download, *blobs.Reader, error) {
+	if transient {
+		grace := followerGrace
+		if c.private(d) {
+			grace = 0
+		}
+		return c.store.BeginTransient(c.ctx, ctx, d, grace)
+	}
+	l, began, err := c.store.Begin(d)
+	if err != nil || !began {
+		return nil, nil, cmp.Or(err, fs.ErrExist)
+	}
+	r, err := c.store.Open(ctx, d)
+	if err != nil {
+		l.Fail(err)
+	}
+	return l, r, err
 }
 
 // prefetch starts the download of a blob, unless it is stored or in progress.
@@ -243,17 +266,18 @@ func (c *Cache) openOrigin(ctx context.Context, b Blob, want span) (io.ReadClose
 		body.Close()
 		return nil, 0, err
 	}
-	return meteredBody{body, c.meter.Origin}, size, nil
+	return meteredBody{c.cfg.Limits.Reader(ctx, body), body, c.meter.Origin}, size, nil
 }
 
 type meteredBody struct {
-	io.ReadCloser
+	io.Reader
+	io.Closer
 	counter Counter
 }
 
 // Read implements io.Reader.
 func (b meteredBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
+	n, err := b.Reader.Read(p)
 	b.counter.Add(float64(n))
 	return n, err
 }

@@ -18,16 +18,14 @@ const maxRecord = 32 << 20
 
 // AskPeers returns the records of the given kind from the peers that announce d, nearest first.
 func (c *Cache) AskPeers(ctx context.Context, d Digest, kind string) [][]byte {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	s := search{Cache: c, digest: d}
-	s.locate(ctx)
-	peers := slices.Clone(s.known)
+	peers := c.locate(ctx, d)
 	records := make([][]byte, len(peers))
 	var wg sync.WaitGroup
 	for i, p := range peers {
 		wg.Go(func() {
-			if record, err := s.readRecord(ctx, p, kind); err == nil {
+			if record, err := c.readRecord(ctx, p, d, kind); err == nil {
 				records[i] = record
 			}
 		})
@@ -36,39 +34,34 @@ func (c *Cache) AskPeers(ctx context.Context, d Digest, kind string) [][]byte {
 	return slices.DeleteFunc(records, func(record []byte) bool { return record == nil })
 }
 
-func (s *search) readRecord(ctx context.Context, p peer.AddrInfo, kind string) ([]byte, error) {
-	l, resp, err := s.dial(ctx, p, "/"+kind, span{0, 1})
+func (c *Cache) readRecord(ctx context.Context, p peer.AddrInfo, d Digest, kind string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	s, err := c.dial(ctx, p, d, "/"+kind, span{0, 1}, nil)
 	if err != nil {
 		return nil, err
 	}
-	defer l.close()
-	defer context.AfterFunc(ctx, l.close)()
-	// Older peers take an unknown kind for a chunk request. Only that response has headerWhole.
-	if resp.Header.Get(headerWhole) != "" || resp.ContentLength < 0 || resp.ContentLength > maxRecord {
+	defer s.close()
+	defer context.AfterFunc(ctx, s.close)()
+	// Older releases take an unknown kind for a request for bytes.
+	if !s.record || s.length < 0 || s.length > maxRecord {
 		return nil, errors.New("the response is not a record")
 	}
-	return io.ReadAll(resp.Body)
+	return io.ReadAll(s.body)
 }
 
 // sendRecord responds to a peer's AskPeers.
-func (a *asker) sendRecord(kind string, d Digest) error {
-	if a.cfg.Records == nil {
-		return a.refuse(http.StatusNotFound, nil)
+func (s *session) sendRecord(kind string, d Digest) error {
+	if s.cfg.Records == nil {
+		return s.refuse(http.StatusNotFound)
 	}
-	record, ok := a.cfg.Records(kind, d)
+	record, ok := s.cfg.Records(kind, d)
 	if !ok {
-		return a.refuse(http.StatusNotFound, nil)
+		return s.refuse(http.StatusNotFound)
 	}
-	return (&http.Response{
-		StatusCode: http.StatusPartialContent, ProtoMajor: 1, ProtoMinor: 1,
-		Header:        http.Header{headerSize: {strconv.Itoa(len(record))}, headerHops: {"0"}},
-		ContentLength: int64(len(record)), Body: io.NopCloser(bytes.NewReader(record)),
-	}).Write(a.to)
+	header := http.Header{headerSize: {strconv.Itoa(len(record))}, headerHops: {"0"}}
+	return s.reply(http.StatusPartialContent, header, bytes.NewReader(record), int64(len(record)))
 }
 
 // OnPeers reports whether a peer announces d.
-func (c *Cache) OnPeers(ctx context.Context, d Digest) bool {
-	s := search{Cache: c, digest: d}
-	s.locate(ctx)
-	return len(s.known) > 0
-}
+func (c *Cache) OnPeers(ctx context.Context, d Digest) bool { return len(c.locate(ctx, d)) > 0 }

@@ -69,7 +69,7 @@ func (c *Cache) admitShard(ctx context.Context, b Blob) bool {
 	}
 	for deadline := time.Now().Add(commitWait); ; {
 		admitted, retry := c.startShard(ctx, set, b)
-		if admitted || !retry || time.Now().After(deadline) || !job.Sleep(ctx, retryPause) {
+		if admitted || !retry || time.Now().After(deadline) || !job.Sleep(ctx, retryDelay) {
 			return admitted
 		}
 	}
@@ -107,7 +107,7 @@ func (c *Cache) startShard(ctx context.Context, set *shardSet, b Blob) (started,
 	}
 	excess := -set.quota
 	for _, s := range set.shards {
-		if s.Digest == b.Digest || c.store.Arrives(s.Digest) || c.store.Has(s.Digest) {
+		if s.Digest == b.Digest || c.store.Arrives(s.Digest) && !c.store.IsTransient(s.Digest) || c.store.Has(s.Digest) {
 			excess += s.Size
 		}
 	}
@@ -141,5 +141,5 @@ func (c *Cache) isReceived(ctx context.Context, s Member) bool {
 		return false
 	}
 	defer file.Close()
-	return file.Have() == s.Size
+	return !file.Transient() && file.Have() == s.Size
 }

@@ -40,7 +40,7 @@ func TestStatesOfReplacedFileReusesVerification(t *testing.T) {
 	v := c.verifyIf(d, versions[1], (*verification).due)
 	<-v.done
 	for i, file := range versions {
-		if states, err := c.statesOf(t.Context(), d, file); err != nil || states != v.states {
+		if states, _, err := c.statesOf(t.Context(), d, file); err != nil || states != v.states {
 			t.Errorf("version %d: file was hashed again (error %v)", i, err)
 		}
 	}

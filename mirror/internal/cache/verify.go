@@ -19,7 +19,7 @@ import (
 
 const (
 	// clientVerifyWait and peerVerifyWait are how long after its start a verification may delay a
-	// response. Hub clients time out after ten seconds, and peers after askTime.
+	// response. Hub clients time out after ten seconds, and peers after requestTimeout.
 	clientVerifyWait = 3 * time.Second
 	peerVerifyWait   = 500 * time.Millisecond
 	// retryWindow is how long after a transfer another request counts as a possible retry.
@@ -234,10 +234,16 @@ func (r *slotReader) Read(b []byte) (int, error) {
 // pacedReader reads a whole file no faster than its verification. It returns a part once the part
 // has been hashed and matches the stored states, if there are any. The last part, and everything
 // after a mismatch, is returned only if the digest is correct.
+//
+// A range may lie far ahead of the verification. Its parts are therefore checked against the stored
+// states on their own. If there are none, a range waits for the end of the verification.
 type pacedReader struct {
 	*blobs.Reader
 	ctx          context.Context
 	verification *verification
+	digest       Digest
+	ranged       bool
+	checked      int // 1 + the part that was last checked on its own
 	matching     int // number of parts that are known to match the stored states
 }
 
@@ -266,6 +272,9 @@ func (r *pacedReader) Read(b []byte) (int, error) {
 // verification has finished.
 func (r *pacedReader) awaitPart(part int) bool {
 	v := r.verification
+	if r.ranged {
+		return v.running() && v.expected != nil && r.checkPart(part)
+	}
 	if part+1 >= blobs.Parts(r.Have()) {
 		return false
 	}
@@ -277,4 +286,18 @@ func (r *pacedReader) awaitPart(part int) bool {
 	}
 	r.matching = v.states.CommonPrefix(v.expected, r.matching)
 	return part < r.matching
+}
+
+// checkPart reports whether a part matches the stored states.
+func (r *pacedReader) checkPart(part int) bool {
+	if r.checked == part+1 {
+		return true
+	}
+	offset := int64(part) * blobs.PartSize
+	data := make([]byte, max(min(blobs.PartSize, r.Have()-offset), 0))
+	if _, err := r.File().ReadAt(data, offset); err != nil || !r.verification.expected.Leads(part, data, r.Have(), r.digest) {
+		return false
+	}
+	r.checked = part + 1
+	return true
 }

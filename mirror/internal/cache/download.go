@@ -1,0 +1,249 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+const (
+	// maxAttempts is how often a download starts over if its data turns out to be corrupt.
+	maxAttempts = 3
+	// originBuffer is how many bytes are read from an origin at once.
+	originBuffer = 256 << 10
+	// peerBuffers is how many bytes all downloads together may have requested from peers, and
+	// minPeerBuffer how many each one may have in any case.
+	peerBuffers   = 96 << 20
+	minPeerBuffer = 2 << 20
+	// maxHelpers is the number of peers that a download uses in addition to the first.
+	maxHelpers = 2
+)
+
+// A download is one attempt to get a blob from peers and its origin.
+type download struct {
+	*Cache
+	blob      Blob
+	digest    Digest
+	file      *blobs.Download
+	transient bool
+
+	known     []peer.AddrInfo
+	suspects  []peer.ID // have sent bytes that could not be proven
+	furthest  int64     // the most bytes that the file has had
+	originErr error     // why the origin has failed in mid-transfer
+	claimed   bool      // this machine holds the claim
+	endClaim  func()
+	allowedAt sync.Map // peer.ID to time.Time
+
+	mu     sync.Mutex
+	failed []tapestry.ID
+}
+
+// fetch downloads a blob into file, and ends that download. It continues if the client hangs up,
+// because peers may want the blob too.
+func (c *Cache) fetch(file *blobs.Download, b Blob) {
+	transient := c.store.IsTransient(b.Digest)
+	c.Reannounce(b.Digest)
+	var err error
+	for attempt := 1; ; attempt++ {
+		err = (&download{Cache: c, blob: b, digest: b.Digest, file: file, transient: transient}).run(c.ctx)
+		if !errors.Is(err, blobs.ErrWrong) || attempt == maxAttempts || file.Restart() != nil {
+			break
+		}
+	}
+	if err != nil {
+		file.Fail(err)
+		logger.Infow("download failed", "sha256", b.Digest, "error", err)
+	}
+	if transient {
+		c.evicted([]Digest{b.Digest})
+	} else if err != nil {
+		c.reannounce(b.Digest)
+	}
+}
+
+func (d *download) run(ctx context.Context) error {
+	defer d.releaseClaim()
+	defer d.chains.setPosition(d.digest, false, 0)
+	err := d.receive(ctx)
+	if err == nil {
+		if valid, _ := d.file.Complete(); valid && d.blob.Done != nil {
+			d.blob.Done()
+		}
+		err = d.file.Finish()
+	}
+	if errors.Is(err, blobs.ErrWrong) {
+		for _, p := range d.suspects {
+			d.ban(p)
+		}
+	}
+	return err
+}
+
+// receive uses one source after the other until the file is complete.
+func (d *download) receive(ctx context.Context) error {
+	if err := d.file.Rehash(); err != nil {
+		return err
+	}
+	for forgiven := false; ; {
+		s, r := d.findPeer(ctx)
+		if s == nil {
+			err := d.originErr
+			if err == nil {
+				err = d.fromOrigin(ctx)
+			}
+			if !errors.Is(err, ErrUnavailable) || ctx.Err() != nil {
+				return err
+			}
+			// A peer may have the blob by now, and a slow one is better than none.
+			if d.originErr = err; !forgiven {
+				forgiven, d.failed = true, nil
+			}
+			if s, r = d.tryKnown(ctx, true); s == nil {
+				return err
+			}
+		}
+		err := d.fromPeers(ctx, s, r)
+		if !errors.Is(err, transfer.ErrNoPeers) || ctx.Err() != nil {
+			return err
+		}
+		logger.Infow("a peer has failed; trying another source", "sha256", d.digest, "peer", s.peer.ID, "error", err)
+		if d.file.Have() <= d.furthest {
+			d.fail(s.peer.ID)
+		}
+		d.furthest = max(d.furthest, d.file.Have())
+	}
+}
+
+// fromPeers downloads from the peer on first, and from others that it chooses.
+func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer first.close()
+	d.peerDownloads.Add(1)
+	defer d.peerDownloads.Add(-1)
+	d.chains.setPosition(d.digest, false, first.hops+1)
+	states, err := d.file.Resume()
+	if err != nil {
+		return err
+	}
+	out := &sink{file: d.file}
+	f := transfer.Forward{
+		Sum: d.digest, Size: first.size, States: convertStates[transfer.State](states), Sink: out,
+		Peers:  []transfer.Peer{d.newPeer(ctx, first.peer)},
+		Buffer: func() int64 { return max(peerBuffers/int64(d.peerDownloads.Load()), minPeerBuffer) },
+	}
+	f.Peers[0].Dial = func(context.Context, bool) (transfer.Conn, error) { return d.conn(ctx, first, bulkPath), nil }
+	others := r.referrers
+	if first.whole {
+		others = d.known
+	}
+	for _, p := range others {
+		if p.ID != first.peer.ID && d.usable(p.ID) && len(f.Peers) <= maxHelpers {
+			helper := d.newPeer(ctx, p)
+			helper.Witness = d.inZone(first.peer.ID) && !d.inZone(p.ID)
+			f.Peers = append(f.Peers, helper)
+		}
+	}
+	if d.blob.Origin != nil && d.originErr == nil {
+		f.Reference = d.readOrigin
+	}
+	err = f.Run(ctx)
+	d.file.Discard()
+	if out.appended && !out.proven && !slices.Contains(d.suspects, first.peer.ID) {
+		d.suspects = append(d.suspects, first.peer.ID)
+	}
+	return err
+}
+
+// newPeer returns a peer whose connections end with ctx at the latest.
+func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
+	counter := d.meter.Elsewhere
+	if d.inZone(p.ID) {
+		counter = d.meter.Zone
+	}
+	return transfer.Peer{
+		Dial: func(dialCtx context.Context, bulk bool) (transfer.Conn, error) {
+			path := singlePath
+			if bulk {
+				path = bulkPath
+			}
+			s, err := d.connect(dialCtx, p, path, joinNow)
+			if err != nil {
+				return nil, err
+			}
+			return d.conn(ctx, s, path), nil
+		},
+		Received: func(n int) { counter.Add(float64(n)) },
+		Failed: func(err error) {
+			if errors.Is(err, transfer.ErrCorrupt) {
+				logger.Warnw("a peer has sent corrupt data and is banned for an hour", "sha256", d.digest, "peer", p.ID)
+				d.ban(p.ID)
+			}
+			if errors.Is(err, transfer.ErrCorrupt) || errors.Is(err, transfer.ErrSlow) {
+				d.fail(p.ID)
+			}
+		},
+	}
+}
+
+func (c *Cache) conn(ctx context.Context, s *peerStream, path string) transfer.Conn {
+	if s.upgraded {
+		return streamConn{Stream: s.stream}
+	}
+	return c.translate(ctx, s, path)
+}
+
+// fromOrigin downloads the rest of the blob from its origin.
+func (d *download) fromOrigin(ctx context.Context) error {
+	d.chains.setPosition(d.digest, true, 0)
+	body, size, err := d.openOrigin(ctx, d.blob, span{from: d.file.Have()})
+	if errors.Is(err, ErrRange) && d.file.Have() > 0 { // an earlier run has left all of it, or garbage
+		if valid, err := d.file.Complete(); err != nil || valid {
+			return err
+		}
+		return fmt.Errorf("the origin has no more than %d bytes: %w", d.file.Have(), blobs.ErrWrong)
+	}
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	if size < 0 {
+		return ErrNoSize
+	}
+	if err := d.file.SetSize(size); err != nil {
+		return err
+	}
+	for buf := make([]byte, min(originBuffer, size+1)); d.file.Have() < size; {
+		n, err := body.Read(buf)
+		if _, err := d.file.Write(buf[:n]); err != nil {
+			return err
+		}
+		if err != nil && d.file.Have() < size {
+			return fmt.Errorf("interrupted after %d of %d bytes: %w", d.file.Have(), size, err)
+		}
+	}
+	return nil
+}
+
+// readOrigin fills p from the origin.
+func (d *download) readOrigin(ctx context.Context, p []byte, off int64) error {
+	if len(p) == 0 {
+		return nil
+	}
+	body, _, err := d.openOrigin(ctx, d.blob, span{off, off + int64(len(p))})
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	_, err = io.ReadFull(body, p)
+	return err
+}

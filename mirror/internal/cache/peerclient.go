@@ -1,0 +1,141 @@
+package cache
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+)
+
+const (
+	// requestTimeout is how long a peer may take to accept a stream, and then to respond.
+	requestTimeout = 3 * time.Second
+	// maxPeers bounds the results of a lookup, and the referrals in one response.
+	maxPeers = 8
+)
+
+// A peerStream is the client's side of a stream for one blob.
+type peerStream struct {
+	cache   *Cache
+	digest  Digest
+	peer    peer.AddrInfo
+	stream  network.Stream
+	limiter *headerLimiter
+	in      *bufio.Reader
+
+	// From the first response.
+	body     io.Reader
+	length   int64 // of body
+	upgraded bool
+	record   bool  // the response is not about a blob
+	size     int64 // of the blob
+	hops     int
+	whole    bool
+}
+
+// A refusal is a response without data.
+type refusal struct {
+	status  int
+	whole   bool // the peer has the whole blob
+	instead []peer.AddrInfo
+}
+
+// Error implements error.
+func (r *refusal) Error() string { return fmt.Sprintf("the peer responds with status %d", r.status) }
+
+func (r *refusal) temporary() bool { return r.status == http.StatusServiceUnavailable }
+
+// dial opens a stream to p and sends the first request. header may be nil.
+func (c *Cache) dial(ctx context.Context, p peer.AddrInfo, d Digest, path string, want span, header http.Header) (*peerStream, error) {
+	opening, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	stream, err := c.node.OpenStreamTo(opening, p, guid(d), c.cfg.App)
+	if err != nil {
+		return nil, err
+	}
+	s := &peerStream{cache: c, digest: d, peer: p, stream: c.cfg.Limits.Stream(stream)}
+	s.limiter = &headerLimiter{Reader: s.stream}
+	s.in = bufio.NewReader(s.limiter)
+	defer context.AfterFunc(ctx, s.close)()
+	resp, err := s.roundTrip(path, want, header)
+	if err == nil {
+		err = s.readInfo(resp)
+	}
+	if err != nil {
+		s.close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *peerStream) close() { s.stream.Reset() }
+
+// roundTrip sends a request and reads the header of the response.
+func (s *peerStream) roundTrip(path string, want span, header http.Header) (*http.Response, error) {
+	self, err := json.Marshal(host.InfoFromHost(s.cache.cfg.Host))
+	if err != nil {
+		return nil, err
+	}
+	q, err := http.NewRequest(http.MethodGet, "http://mirror/"+s.digest.String()+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(q.Header, header)
+	q.Header.Set("Range", want.String())
+	q.Header.Set(headerPeer, string(self))
+	if err := s.stream.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
+		return nil, err
+	}
+	if err := q.Write(s.stream); err != nil {
+		return nil, err
+	}
+	s.limiter.left = maxHeader
+	resp, err := http.ReadResponse(s.in, nil)
+	if err != nil {
+		return nil, err
+	}
+	s.limiter.left = math.MaxInt64
+	if resp.StatusCode == http.StatusPartialContent || resp.StatusCode == http.StatusSwitchingProtocols && header != nil {
+		return resp, s.stream.SetDeadline(time.Time{})
+	}
+	r := &refusal{status: resp.StatusCode, whole: resp.Header.Get(headerWhole) == "true"}
+	if json.Unmarshal([]byte(resp.Header.Get(headerAsk)), &r.instead) != nil {
+		r.instead = nil
+	}
+	r.instead = r.instead[:min(len(r.instead), maxPeers)]
+	return nil, r
+}
+
+func (s *peerStream) readInfo(resp *http.Response) error {
+	size, sizeErr := strconv.ParseInt(resp.Header.Get(headerSize), 10, 64)
+	hops, hopsErr := strconv.Atoi(resp.Header.Get(headerHops))
+	s.size, s.hops, s.whole = size, min(max(hops, 0), maxHops), resp.Header.Get(headerWhole) == "true"
+	s.body, s.length, s.record = resp.Body, resp.ContentLength, resp.Header.Get(headerWhole) == ""
+	s.upgraded = resp.StatusCode == http.StatusSwitchingProtocols
+	return errors.Join(sizeErr, hopsErr)
+}
+
+// readPeer fills buf with unverified bytes from a peer.
+func (c *Cache) readPeer(ctx context.Context, p peer.AddrInfo, d Digest, buf []byte, off int64) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	s, err := c.dial(ctx, p, d, singlePath, span{off, off + int64(len(buf))}, nil)
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	defer context.AfterFunc(ctx, s.close)()
+	_, err = io.ReadFull(s.body, buf)
+	return err
+}

@@ -1,0 +1,239 @@
+package cache
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+const (
+	// locateTimeout bounds the lookup of peers with a blob.
+	locateTimeout = 500 * time.Millisecond
+	// searchTimeout is how long a download waits for peers that are busy or have nothing yet, before
+	// it uses the origin.
+	searchTimeout = 10 * time.Second
+	// chainTimeout is how long a download looks for the end of a chain, before it asks a peer that
+	// has the whole blob to serve it as well.
+	chainTimeout = 2 * time.Second
+	retryDelay   = 100 * time.Millisecond
+	// maxKnown is the number of peers that a download remembers.
+	maxKnown = 256
+	// allowTTL is how long the result of Blob.Allow for a peer is reused.
+	allowTTL = 3 * time.Second
+)
+
+// locate returns the peers that announce d. Those in this machine's zone come first.
+func (c *Cache) locate(ctx context.Context, d Digest, without ...tapestry.ID) (peers []peer.AddrInfo) {
+	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
+	defer cancel()
+	opts := []tapestry.LocateOption{tapestry.Limit(maxPeers), tapestry.Without(append(without, c.node.ID())...)}
+	if c.cfg.Zone != "" {
+		opts = append(opts, tapestry.Prefer(""))
+	}
+	for r, err := range c.node.LocateObject(ctx, guid(d), c.cfg.App, opts...) {
+		if err == nil {
+			peers = append(peers, r.Peer)
+			c.zones.Add(r.Peer.ID, r.Zone)
+		}
+	}
+	return peers
+}
+
+// inZone reports whether a peer is known to be in this machine's zone.
+func (c *Cache) inZone(p peer.ID) bool {
+	zone, ok := c.zones.Get(p)
+	return ok && c.cfg.Zone != "" && (zone == c.cfg.Zone || strings.HasPrefix(zone, c.cfg.Zone+"/"))
+}
+
+// A round is one attempt to find a peer.
+type round struct {
+	leaf      bool
+	tried     map[peer.ID]bool
+	referrers []peer.AddrInfo // the peers that have a follower; they are further up the chain
+	busy      bool            // one of them has the whole blob
+	pending   bool            // some peer may be able to serve later
+}
+
+// findPeer returns a stream to the nearest peer that has the blob or is receiving it, or nil if
+// this machine should use the origin.
+func (d *download) findPeer(ctx context.Context) (*peerStream, *round) {
+	for began := time.Now(); !d.claimed && time.Since(began) < searchTimeout; {
+		leaf := time.Since(began) > chainTimeout
+		s, r := d.tryKnown(ctx, leaf)
+		if s != nil {
+			return s, r
+		}
+		switch {
+		case r.busy, r.pending && d.blob.Origin == nil:
+		case d.blob.Origin == nil || d.originErr != nil || d.private(d.digest):
+			return nil, nil
+		default:
+			holder, mine := d.claim(ctx)
+			if mine {
+				return nil, nil
+			}
+			d.remember(holder)
+			r = d.newRound(false)
+			if s := d.try(ctx, r, holder, joinWait); s != nil {
+				return s, r
+			}
+		}
+		if !job.Sleep(ctx, retryDelay) {
+			break
+		}
+	}
+	return nil, nil
+}
+
+func (d *download) newRound(leaf bool) *round { return &round{leaf: leaf, tried: map[peer.ID]bool{}} }
+
+// tryKnown looks peers up, and tries each known one. If leaf is set, peers with the whole blob are
+// asked to serve this machine even if they have a follower.
+func (d *download) tryKnown(ctx context.Context, leaf bool) (*peerStream, *round) {
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
+	defer cancel()
+	for _, p := range d.locate(ctx, d.digest, d.failures()...) {
+		d.remember(p)
+	}
+	r := d.newRound(leaf)
+	for i, located := 0, len(d.known); i < len(d.known); i++ { // referrals are appended
+		mode := joinNow
+		if i >= located {
+			mode = joinWait
+		}
+		if s := d.try(ctx, r, d.known[i], mode); s != nil {
+			return s, r
+		}
+	}
+	return nil, r
+}
+
+// try asks a peer for the blob, and follows its referrals down the chain. The referrals of a peer
+// with the whole blob are only remembered, because another such peer may be idle.
+func (d *download) try(ctx context.Context, r *round, p peer.AddrInfo, mode joinMode) *peerStream {
+	if r.tried[p.ID] || len(r.tried) >= maxKnown || !d.usable(p.ID) || ctx.Err() != nil {
+		return nil
+	}
+	r.tried[p.ID] = true
+	s, err := d.connect(ctx, p, bulkPath, mode)
+	refused := new(refusal)
+	if r.leaf && errors.As(err, &refused) && refused.whole {
+		s, err = d.connect(ctx, p, bulkPath, joinLeaf)
+	}
+	if err == nil {
+		return s
+	}
+	if errors.As(err, &refused) && refused.temporary() {
+		r.pending, r.busy = true, r.busy || refused.whole
+	} else {
+		d.fail(p.ID)
+	}
+	if len(refused.instead) > 0 {
+		r.referrers = append(r.referrers, p)
+	}
+	for _, next := range refused.instead {
+		if d.remember(next); !refused.whole {
+			if s := d.try(ctx, r, next, joinWait); s != nil {
+				return s
+			}
+		}
+	}
+	return nil
+}
+
+// emptyDigest is the digest of an empty blob.
+var emptyDigest = Digest(sha256.Sum256(nil))
+
+// connect opens a stream for package transfer to a peer that may be used.
+func (d *download) connect(ctx context.Context, p peer.AddrInfo, path string, mode joinMode) (*peerStream, error) {
+	if d.private(d.digest) { // this machine would break the chain
+		mode = joinLeaf
+	}
+	// The range is empty, so that a peer that does not upgrade the stream sends no bytes yet.
+	var want span
+	if path == bulkPath {
+		want.from = d.file.Have() / blobs.PartSize * blobs.PartSize
+		want.to = want.from
+	}
+	s, err := d.dial(ctx, p, d.digest, path, want, http.Header{"Upgrade": {upgradeProtocol}, headerJoin: {string(mode)}})
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case s.size < 0 || (s.size == 0) != (d.digest == emptyDigest) || d.blob.checkSize(s.size) != nil,
+		!d.transient && !d.store.Fits(s.size), s.size > maxBlob, !s.upgraded && s.length != 0:
+		err = fmt.Errorf("implausible response for a blob of %d bytes", s.size)
+	case !d.allowed(ctx, s):
+		err = ErrNotAllowed
+	default:
+		return s, nil
+	}
+	s.close()
+	return nil, err
+}
+
+// maxBlob bounds the size that a peer may claim, and so the memory for its states.
+const maxBlob = 1 << 40
+
+// allowed applies Blob.Allow to a peer.
+func (d *download) allowed(ctx context.Context, s *peerStream) bool {
+	if d.blob.Allow == nil {
+		return true
+	}
+	if at, ok := d.allowedAt.Load(s.peer.ID); ok && time.Since(at.(time.Time)) < allowTTL {
+		return true
+	}
+	ok := d.blob.Allow(ctx, Copy{
+		Peer: true, Released: !s.upgraded, Size: s.size,
+		Record: func(ctx context.Context, kind string) ([]byte, error) {
+			return d.readRecord(ctx, s.peer, d.digest, kind)
+		},
+		ReadAt: func(ctx context.Context, p []byte, off int64) error { return d.readPeer(ctx, s.peer, d.digest, p, off) },
+	})
+	if ok {
+		d.allowedAt.Store(s.peer.ID, time.Now())
+	}
+	return ok
+}
+
+func (d *download) remember(p peer.AddrInfo) {
+	if len(d.known) < maxKnown && !slices.ContainsFunc(d.known, func(k peer.AddrInfo) bool { return k.ID == p.ID }) {
+		d.known = append(d.known, p)
+	}
+}
+
+// usable reports whether p is another machine that has not failed or been banned.
+func (d *download) usable(p peer.ID) bool {
+	return p != d.cfg.Host.ID() && !d.isBanned(p) && !slices.Contains(d.failures(), tapestry.NodeIDFromPeer(p))
+}
+
+// fail excludes a peer from this download.
+func (d *download) fail(p peer.ID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.failed = append(d.failed, tapestry.NodeIDFromPeer(p))
+}
+
+func (d *download) failures() []tapestry.ID {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Clone(d.failed)
+}
+
+// ban excludes a peer from all downloads for banTime.
+func (c *Cache) ban(p peer.ID) { c.banned.Add(p, time.Now()) }
+
+func (c *Cache) isBanned(p peer.ID) bool {
+	since, ok := c.banned.Get(p)
+	return ok && time.Since(since) < banTime
+}
