@@ -22,6 +22,8 @@ func daemonFlags(flags *pflag.FlagSet) {
 	flags.String("mode", "", "server (routes for other nodes), client (for unreachable or short-lived daemons) or auto (client while unreachable) (default: auto)")
 	flags.Int("relay-max-bytes", 0, "maximum size of one connection relayed to a node behind a NAT, such as 1GiB; 0 means unlimited (default: 128MiB, or unlimited in a private overlay)")
 	flags.Duration("relay-max-time", 0, "maximum duration of one relayed connection; 0 means unlimited (default: 30m, or unlimited in a private overlay)")
+	flags.Int("max-upload-rate", 0, "maximum bytes per second for sending files to other nodes, such as 10MB; shared by published files and the mirror (default: unlimited)")
+	flags.Int("max-download-rate", 0, "maximum bytes per second for receiving files from other nodes and origins; shared by get and the mirror (default: unlimited)")
 	flags.Bool("port-mapping", true, "if public members cannot dial this node, ask the local router to forward its ports (UPnP, NAT-PMP)")
 	flags.String("zone", "", "location of this node, for example eu/frankfurt/rack7")
 	flags.StringArray("attribute", nil, "NAME=VALUE attribute to advertise, shown by tapestry nodes; repeatable (default: only version, zone and mode)")

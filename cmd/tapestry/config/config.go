@@ -21,6 +21,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/kubo"
 	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/mirror"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // Config holds all settings of the command.
@@ -80,6 +81,9 @@ type Config struct {
 	// unlimited, and a negative value selects the default.
 	RelayMaxBytes int           `koanf:"relay_max_bytes"`
 	RelayMaxTime  time.Duration `koanf:"relay_max_time"`
+	// MaxUploadRate and MaxDownloadRate limit file transfers, in bytes per second. 0 means unlimited.
+	MaxUploadRate   int `koanf:"max_upload_rate"`
+	MaxDownloadRate int `koanf:"max_download_rate"`
 	// PortMapping lets the daemon ask the local router to forward its ports if it cannot be dialed.
 	PortMapping bool `koanf:"port_mapping"`
 	// Zone is the node's location, from the largest area to the smallest, such as eu/frankfurt.
@@ -163,6 +167,8 @@ func defaults(dataHome string) map[string]any {
 		"secret_optional":         false,
 		"relay_max_bytes":         -1,
 		"relay_max_time":          "-1s",
+		"max_upload_rate":         0,
+		"max_download_rate":       0,
 		"port_mapping":            true,
 		"allow_file":              "",
 		"operator":                []string{},
@@ -293,6 +299,7 @@ func (c Config) validateEdge() error {
 	if at, err := url.Parse(c.MirrorHub); err != nil || at.Host == "" {
 		errs = append(errs, fmt.Errorf("mirror_hub: %q: want an address such as %s", c.MirrorHub, mirror.DefaultHub))
 	}
+	errs = append(errs, checkRate("max_upload_rate", c.MaxUploadRate), checkRate("max_download_rate", c.MaxDownloadRate))
 	if c.MirrorMaxBytes <= 0 {
 		errs = append(errs, fmt.Errorf("mirror_max_bytes: %d: want a number of bytes", c.MirrorMaxBytes))
 	}
@@ -331,4 +338,11 @@ func (c Config) Delay() time.Duration {
 func isLoopback(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()
+}
+
+func checkRate(key string, bytesPerSecond int) error {
+	if bytesPerSecond != 0 && bytesPerSecond < transfer.MinRate {
+		return fmt.Errorf("%s: %d: want at least 64KiB per second, such as 10MB, or 0 for no limit", key, bytesPerSecond)
+	}
+	return nil
 }

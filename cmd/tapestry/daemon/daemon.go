@@ -51,6 +51,7 @@ type Daemon struct {
 	started time.Time
 	index   content.Shelf
 	watch   watcher
+	limits  *transfer.Limits // shared by downloads, published files and the mirror
 
 	unlock      func() error
 	store       *ldbstore.Store
@@ -99,6 +100,7 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	d := &Daemon{
 		cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying,
 		recentLog: opts.RecentLog, filesSem: make(chan struct{}, 1), watch: watcher{wake: job.NewSignal()},
+		limits: transfer.NewLimits(int64(cfg.MaxUploadRate), int64(cfg.MaxDownloadRate)),
 	}
 	for _, step := range []func() error{
 		d.openState, d.openPrivateOverlay, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkAccess, d.checkBuffers, d.openHost,
@@ -211,8 +213,8 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
 		err = d.setAttributes()
 		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})
-		d.node.Handle(transfer.App, transfer.Server{Store: watchedStore{d}})
-		d.node.Handle(content.App, watchedServer{&content.Server{Node: d.node.ID(), Shelf: &d.index, Show: show}, d.suspect})
+		d.node.Handle(transfer.App, limitedServer{transfer.Server{Store: watchedStore{d}}, d.limits})
+		d.node.Handle(content.App, limitedServer{watchedServer{&content.Server{Node: d.node.ID(), Shelf: &d.index, Show: show}, d.suspect}, d.limits})
 		err = errors.Join(err, d.restoreIndex(context.Background()))
 	}
 	if errors.Is(err, tapestry.ErrDatastore) {

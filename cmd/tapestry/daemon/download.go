@@ -95,7 +95,7 @@ func (a *api) downloadFromFolder(ctx context.Context, folder tapestry.GUID, item
 		}
 	}
 	d := transfer.Download{
-		Node: a.d.node, Received: func(int) { control.Touch(ctx) },
+		Node: a.d.downloader(), Received: func(int) { control.Touch(ctx) },
 		Servers: func(ctx context.Context) []tapestry.Replica {
 			return slices.DeleteFunc(content.Servers(ctx, a.d.node, folder), func(r tapestry.Replica) bool { return r.ID == a.d.node.ID() })
 		},
@@ -130,7 +130,7 @@ func (a *api) fetch(ctx context.Context, index int, item transfer.Item, emit fun
 			cancel()
 		}
 	}()
-	got, err := content.Fetch(ctx, a.d.node, g, sink)
+	got, err := content.Fetch(ctx, a.d.downloader(), g, sink)
 	if errors.Is(err, context.Canceled) && sink.ctx.Err() == nil {
 		err = tapestry.ErrUnknown
 	}
