@@ -15,6 +15,8 @@ import (
 	libp2pwebrtc "github.com/libp2p/go-libp2p/p2p/transport/webrtc"
 	"github.com/libp2p/go-libp2p/p2p/transport/websocket"
 	libp2pwebtransport "github.com/libp2p/go-libp2p/p2p/transport/webtransport"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
 )
 
 // transports returns libp2p's transports with a clock-independent TLS certificate. libp2p's default
@@ -23,7 +25,7 @@ import (
 // the template from certificate, and TCP prefers Noise, which has no certificates. With a swarm
 // key, only TCP is available.
 func transports(swarmKeyFile string) (libp2p.Option, error) {
-	security := libp2p.ChainOptions(libp2p.Security(noise.ID, noise.New), libp2p.Security(libp2ptls.ID, libp2ptls.New))
+	security := libp2p.ChainOptions(libp2p.Security(noise.ID, noise.New), libp2p.Security(libp2ptls.ID, bulk.NewTLS))
 	if swarmKeyFile != "" {
 		return libp2p.ChainOptions(security, libp2p.DefaultPrivateTransports), nil
 	}

@@ -31,6 +31,9 @@ const (
 	dialTimeout = 10 * time.Second
 	// retryAfter is how long a server is not dialed after a failure.
 	retryAfter = 5 * time.Minute
+	// restartTime is how long a server is dialed despite failures after its connection has ended.
+	// Otherwise a transfer would use the host's connection after the server's restart.
+	restartTime = 2 * time.Minute
 	// idleTimeout is about how long a connection without streams stays open.
 	idleTimeout = 30 * time.Second
 	// maxServers is the number of servers whose latest dial is remembered.
@@ -55,6 +58,7 @@ type Dialer struct {
 // A dial is an attempt to connect to a server.
 type dial struct {
 	began time.Time
+	lost  time.Time // when the last good connection was found to have ended; zero if there was none
 	done  chan struct{}
 	err   error // set before done is closed
 }
@@ -157,17 +161,24 @@ func (d *Dialer) connect(h host.Host, server peer.AddrInfo) *dial {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.used[server.ID] = time.Now()
+	next := &dial{began: time.Now(), done: make(chan struct{})}
 	if last, ok := d.dials.Get(server.ID); ok {
 		select {
 		case <-last.done:
-			if last.err != nil && time.Since(last.began) < retryAfter || last.err == nil && h.Network().Connectedness(server.ID) == network.Connected {
-				return last
-			}
 		default:
 			return last
 		}
+		switch {
+		case last.err == nil && h.Network().Connectedness(server.ID) == network.Connected:
+			return last
+		case last.err == nil:
+			next.lost = next.began
+		case time.Since(last.lost) < restartTime:
+			next.lost = last.lost
+		case time.Since(last.began) < retryAfter:
+			return last
+		}
 	}
-	next := &dial{began: time.Now(), done: make(chan struct{})}
 	d.dials.Add(server.ID, next)
 	if !d.jobs.Go(func() {
 		defer close(next.done)
