@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,8 +54,8 @@ download is complete. If PATH is a directory, the file is put there, named by it
 A folder is restored in the directory PATH. Files that are already right are skipped, and other
 content is replaced only with --force.
 
-An interrupted download to PATH resumes when the command is run again. --timeout limits only
-the time in which no data arrives.`,
+A download to PATH waits a minute for a server or the daemon to restart, and otherwise resumes
+when the command is run again. --timeout limits only the time in which no data arrives.`,
 		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg`,
 		Args:    cobra.ExactArgs(1),
 		RunE:    func(_ *cobra.Command, args []string) error { return g.run(args[0]) },
@@ -131,7 +132,7 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
-	f, err := download.ToDir(ctx, g.daemon, g.guid, dir, old, g.progress)
+	f, err := download.ToDir(ctx, g.resumer(), g.guid, dir, old, g.progress)
 	if err != nil {
 		return err
 	}
@@ -153,6 +154,15 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 		}
 	}
 	return g.printFile(shown, f.Fetched)
+}
+
+// resumer returns the daemon for a download that outlasts its restart.
+func (g *getCommand) resumer() download.Daemon {
+	return &download.Resumer{Daemon: g.daemon, Wait: min(download.RestartTimeout, cmp.Or(g.timeout, getTimeout)), Waiting: func() {
+		if g.bar.Clear(); !g.JSON {
+			fmt.Fprintln(g.Err, "The daemon has stopped; waiting for it to restart.")
+		}
+	}}
 }
 
 func (g *getCommand) progress(done, total int64) { g.bar.AdvanceBytes("fetching", done, total) }
@@ -186,7 +196,7 @@ func (g *getCommand) toFolder(ctx context.Context, manifest []byte, got control.
 	if err != nil {
 		return fmt.Errorf("cannot restore the folder: %w; without -o, get prints the object itself", err)
 	}
-	restored, err := download.ToFolder(ctx, g.daemon, g.guid, m, g.to, g.force, g.progress)
+	restored, err := download.ToFolder(ctx, g.resumer(), g.guid, m, g.to, g.force, g.progress)
 	if conflict := new(folder.ConflictError); errors.As(err, &conflict) && len(conflict.NonEmpty) == 0 {
 		err = fmt.Errorf("%w; --force replaces it", err)
 	}

@@ -32,7 +32,7 @@ modified or deleted after publishing is not served; publish it again or unpublis
 				return err
 			}
 			slices.SortFunc(a.Objects, func(x, y control.Object) int {
-				return cmp.Or(cmp.Compare(x.Path, y.Path), bytes.Compare(x.GUID[:], y.GUID[:]))
+				return cmp.Or(cmp.Compare(cmp.Or(x.Folder, x.Path), cmp.Or(y.Folder, y.Path)), bytes.Compare(x.GUID[:], y.GUID[:]))
 			})
 			return c.Print(a.Objects, func(w io.Writer) { objectsTable(w, a, cids) })
 		},
@@ -54,9 +54,17 @@ func objectsTable(w io.Writer, a control.StatusReply, cids bool) {
 		if cids {
 			name = cmp.Or(o.CID, "-")
 		}
-		termui.Row(w, name, termui.Size(o.Size), o.State, fileText(o.Path))
+		termui.Row(w, name, termui.Size(o.Size), o.State, objectText(o))
 	}
 	if others := a.Node.Published - len(files); others > 0 {
 		fmt.Fprintf(w, "\nBesides, it publishes %s for other programs.\n", termui.Count(others, "object"))
 	}
+}
+
+// objectText returns the path under which the user knows an object.
+func objectText(o control.Object) string {
+	if o.Folder != "" {
+		return fileText(o.Folder) + " (folder)"
+	}
+	return fileText(o.Path)
 }

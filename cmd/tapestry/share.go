@@ -24,7 +24,8 @@ func (c *cli) share() *cobra.Command {
 		Short: "Publish a folder as one object",
 		Long: `Publish the files of a directory and a manifest of the tree, and print the manifest's GUID.
 "tapestry get GUID -o DIR" restores the tree with its names, executable bits, symbolic links and
-empty directories. Equal trees have equal GUIDs.
+empty directories. Equal trees have equal GUIDs. If there are at most 10,000 files, each can also
+be downloaded by its own GUID.
 
 The daemon serves the files in place. After a change, share the directory again: that gives a
 new GUID and withdraws the former version. "tapestry unpublish DIR" withdraws the folder and all
@@ -52,6 +53,9 @@ files in it, except those that another shared folder has. Daemon state directori
 			}
 			fmt.Fprintf(c.Err, "Shared %s (%s), %s and %s.\n", termui.Count(a.Files, "file"), termui.Size(a.Size),
 				termui.Count(a.Links, "link"), termui.Count(a.Directories, "empty folder"))
+			if a.Unannounced {
+				fmt.Fprintln(c.Err, "So many files are available only as a folder; tapestry publish announces single ones.")
+			}
 			_, err = fmt.Fprintln(c.Out, a.GUID)
 			return err
 		},

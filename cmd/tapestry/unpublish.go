@@ -75,7 +75,7 @@ func unpublishTable(w io.Writer, a control.UnpublishReply, names map[tapestry.GU
 		termui.Row(w, g, "unpublished")
 	}
 	for _, o := range a.Kept {
-		termui.Row(w, o.GUID, "still published as", fileText(o.Path))
+		termui.Row(w, o.GUID, "still published as", objectText(o))
 	}
 	for _, g := range a.Missing {
 		termui.Row(w, g, "was not published", fileText(names[g]))

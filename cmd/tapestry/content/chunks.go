@@ -90,6 +90,9 @@ type ChunkSink interface {
 	WriteChunk(transfer.Chunk) error
 	// Received reports bytes that have arrived, but are not verified yet. It is called concurrently.
 	Received(bytes int)
+	// CheckClaim returns an error if the sink does not accept that many unverified bytes. Fetch then
+	// tries another server.
+	CheckClaim(size int64) error
 }
 
 // Servers returns the servers of the file g, nearest first. The list is empty if the lookup fails.
@@ -109,11 +112,11 @@ func Servers(ctx context.Context, n Overlay, g tapestry.GUID) (all []tapestry.Re
 var errInterrupted = errors.New("the download was interrupted")
 
 // chunked downloads the file with package transfer. It returns false if the caller should use a
-// plain stream instead.
+// plain stream instead, because a server runs an older release.
 func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) {
 	sink, isChunkSink := f.sink.(ChunkSink)
 	node, isDialer := f.n.(transfer.Dialer)
-	if !isChunkSink || !isDialer || got.From.Peer.ID == "" || f.plainOnly {
+	if !isChunkSink || !isDialer || got.From.Peer.ID == "" {
 		return false, nil
 	}
 	var sinkErr error
@@ -121,7 +124,7 @@ func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) 
 	d := transfer.Download{
 		Node: node, Received: sink.Received,
 		Servers: func(ctx context.Context) []tapestry.Replica {
-			all := Servers(ctx, f.n, f.g)
+			all := slices.DeleteFunc(Servers(ctx, f.n, f.g), func(r tapestry.Replica) bool { return slices.Contains(f.avoid, r.ID) })
 			if !slices.ContainsFunc(all, func(r tapestry.Replica) bool { return r.ID == announcer.ID }) {
 				all = slices.Insert(all, 0, announcer)
 			}
@@ -139,9 +142,11 @@ func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) 
 		return true, nil
 	case sinkErr != nil:
 		return true, fmt.Errorf("%w: %w", errSink, err)
-	case ctx.Err() == nil && result.Bytes == 0 && (errors.Is(err, transfer.ErrUnsupported) || start.Offset == 0 && !errors.As(err, new(*tapestry.RelayLimitError))):
-		f.plainOnly = true
+	case ctx.Err() != nil || result.Bytes > 0:
+	case errors.Is(err, transfer.ErrUnsupported):
 		return false, nil
+	case !errors.As(err, new(*tapestry.RelayLimitError)): // Fetch tries the other servers again.
+		return true, err
 	}
 	return true, fmt.Errorf("%w: %w", errInterrupted, err)
 }

@@ -101,8 +101,7 @@ type fetch struct {
 	reason error         // what went wrong with the last of them
 	known  []tapestry.ID // servers that the overlay named after an attempt without an answer
 	// accused has a server that is avoided, by the one that had told the size of the file.
-	accused   map[tapestry.ID]tapestry.ID
-	plainOnly bool // a chunked download has failed
+	accused map[tapestry.ID]tapestry.ID
 }
 
 // fewAttempts is how many attempts without an answer it takes to ask whether all servers are
@@ -164,8 +163,10 @@ func (f *fetch) once(ctx context.Context) (Fetched, error) {
 		if ok, err := f.chunked(ctx, &got); ok {
 			return got, err
 		}
-		if c, ok := f.sink.(ChunkSink); ok && c.Checkpoint().Size != 0 && c.Checkpoint().Size != int64(size) {
-			return got, fmt.Errorf("it claims a size of %d bytes instead of %d", size, c.Checkpoint().Size)
+		if c, ok := f.sink.(ChunkSink); ok {
+			if err := c.CheckClaim(int64(size)); err != nil {
+				return got, err
+			}
 		}
 		expect(f.sink, int64(size))
 		got.From, err = f.stream(ctx, d.Replica, size, body)

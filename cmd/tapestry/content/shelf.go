@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -285,14 +286,34 @@ func (s *Shelf) CopyTo(ctx context.Context, g tapestry.GUID, sink Sink) (size in
 	return b.size, nil
 }
 
-// Items lists the files on the shelf, by name.
-func (s *Shelf) Items() []Item {
+// GUIDs returns the objects on the shelf, in no particular order.
+func (s *Shelf) GUIDs() []tapestry.GUID {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	var all []Item
-	for _, items := range s.files {
-		all = append(all, items...)
+	return slices.AppendSeq(make([]tapestry.GUID, 0, len(s.files)), maps.Keys(s.files))
+}
+
+// ItemsAt lists the files whose names begin with prefix, by name.
+func (s *Shelf) ItemsAt(prefix string) []Item {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	matches := func(yield func(Item) bool) {
+		for _, items := range s.files {
+			for _, item := range items {
+				if strings.HasPrefix(item.Name, prefix) && !yield(item) {
+					return
+				}
+			}
+		}
 	}
+	count := 0
+	for range matches { // Growing a large slice would take several times its memory.
+		count++
+	}
+	all := slices.AppendSeq(slices.Grow([]Item(nil), count), matches)
 	slices.SortFunc(all, func(a, b Item) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
+
+// Items lists the files on the shelf, by name.
+func (s *Shelf) Items() []Item { return s.ItemsAt("") }

@@ -56,6 +56,8 @@ type Object struct {
 	GUID tapestry.GUID `json:"guid"`
 	Path string        `json:"path"`
 	Size int64         `json:"size"`
+	// Folder is the shared directory if the file is its manifest.
+	Folder string `json:"folder,omitempty"`
 	// CID and State are set only if StatusRequest.Files is true.
 	CID   string `json:"cid,omitempty"`
 	State string `json:"state,omitempty"` // served, gone, unreadable or changed

@@ -28,6 +28,9 @@ type DownloadRequest struct {
 	Items []transfer.Item `json:"items"`
 	// Folder, if set, is an object whose servers probably have all items.
 	Folder tapestry.GUID `json:"folder,omitzero"`
+	// MaxClaim, if positive, is the largest size to accept from a server of an older release, whose
+	// bytes can be verified only when all have arrived.
+	MaxClaim int64 `json:"max_claim,omitempty"`
 }
 
 // MaxDownloadItems is the largest number of items in a DownloadRequest.

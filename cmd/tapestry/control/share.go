@@ -29,6 +29,8 @@ type ShareReply struct {
 	Size        int64         `json:"size"` // of all files, in bytes
 	Skipped     []Skipped     `json:"skipped"`
 	Open        bool          `json:"open"` // other hosts can join the overlay without credentials
+	// Unannounced means that the folder has too many files to publish each as an object of its own.
+	Unannounced bool `json:"unannounced,omitempty"`
 }
 
 // Skipped is a path that a shared folder leaves out.

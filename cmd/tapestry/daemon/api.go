@@ -339,7 +339,7 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 		})
 	}
 	for _, item := range a.d.index.Items() {
-		o := objectOf(item)
+		o := a.d.describe(item)
 		if q.Files {
 			o.CID, o.State = item.CID(), stateOf(item)
 		}

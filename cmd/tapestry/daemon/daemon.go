@@ -50,6 +50,7 @@ type Daemon struct {
 	log     *slog.Logger
 	started time.Time
 	index   content.Shelf
+	leaving atomic.Bool // Leave has been called
 	watch   watcher
 	limits  *transfer.Limits // shared by downloads, published files and the mirror
 
@@ -313,6 +314,7 @@ func retryJoin(ctx context.Context, try func(context.Context) error) error {
 // Leave shuts down gracefully: it reports the daemon as not ready, keeps serving HTTP for the leave
 // delay so that clients move to other daemons, and then shuts the node down within LeaveTimeout.
 func (d *Daemon) Leave() error {
+	d.leaving.Store(true)
 	d.edge.linger(d.cfg.Delay())
 	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.LeaveTimeout)
 	defer cancel()

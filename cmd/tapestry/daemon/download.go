@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -33,8 +34,11 @@ func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, contro
 	if err := os.Remove(f.Name()); err != nil {
 		return nil, control.Fetched{}, errors.Join(err, f.Close())
 	}
-	report := control.Watched(ctx)
-	got, err := a.fetch(ctx, 0, transfer.Item{GUID: g}, func(frame control.Frame) error {
+	report, guard := control.Watched(ctx), space.NewGuard(f)
+	got, err := a.fetch(ctx, 0, transfer.Item{GUID: g}, guard.MaxClaim(), func(frame control.Frame) error {
+		if err := guard.Admit(frame); err != nil {
+			return fmt.Errorf("%w; with -o FILE, the daemon needs no copy of its own", err)
+		}
 		if report != nil {
 			report(control.Progress{Stage: "fetching", Done: frame.Progress(), Total: frame.Size, Bytes: true})
 		}
@@ -63,7 +67,13 @@ func (a *api) Download(ctx context.Context, q control.DownloadRequest, emit func
 		if done[i] {
 			continue
 		}
-		got, err := a.fetch(ctx, i, item, emit)
+		got, err := a.fetch(ctx, i, item, q.MaxClaim, emit)
+		switch { // The client may resume after a restart.
+		case err != nil && a.d.leaving.Load():
+			return &control.Error{Code: control.NotJoined, Message: "the daemon is shutting down"}
+		case errors.Is(err, tapestry.ErrNotJoined):
+			return err
+		}
 		frame := control.Frame{Chunk: transfer.Chunk{Item: i}, Done: &got}
 		if err != nil {
 			frame.Done, frame.Failed = nil, &control.Error{Code: control.CodeOf(err), Message: err.Error()}
@@ -114,14 +124,14 @@ func (a *api) downloadFromFolder(ctx context.Context, folder tapestry.GUID, item
 
 // fetch passes a file to emit, from the local file index if possible and from the overlay
 // otherwise.
-func (a *api) fetch(ctx context.Context, index int, item transfer.Item, emit func(control.Frame) error) (control.Fetched, error) {
-	g, sink := item.GUID, &frameSink{ctx: ctx, emit: emit, item: index, resume: item.Checkpoint}
+func (a *api) fetch(ctx context.Context, index int, item transfer.Item, maxClaim int64, emit func(control.Frame) error) (control.Fetched, error) {
+	g, sink := item.GUID, &frameSink{ctx: ctx, emit: emit, item: index, resume: item.Checkpoint, maxClaim: maxClaim}
 	if sink.local = a.d.index.Has(g); sink.local {
 		if size, err := a.d.index.CopyTo(ctx, g, sink); err == nil {
 			here := tapestry.Replica{ID: a.d.node.ID(), Peer: *host.InfoFromHost(a.d.host), Measured: true}
 			return control.Fetched{GUID: g, Size: size, Replica: replicaOf(here), Attempts: 1}, nil
 		}
-		sink.offset, sink.local = 0, false // The local file was changed or deleted. Other servers may still have the object.
+		sink.offset, sink.size, sink.local = 0, 0, false // The local file was changed or deleted. Other servers may still have the object.
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -172,6 +182,7 @@ type frameSink struct {
 	emit         func(control.Frame) error
 	item         int
 	resume       transfer.Checkpoint
+	maxClaim     int64       // see control.DownloadRequest
 	offset, size int64       // of the bytes that arrive in order
 	local        bool        // the bytes come from a local file
 	active       atomic.Bool // some bytes have arrived
@@ -179,6 +190,16 @@ type frameSink struct {
 
 func (s *frameSink) Expect(size int64)               { s.size = size }
 func (s *frameSink) Checkpoint() transfer.Checkpoint { return s.resume }
+
+func (s *frameSink) CheckClaim(size int64) error {
+	switch known := s.resume.Size; {
+	case known != 0 && size != known:
+		return fmt.Errorf("it claims a size of %d bytes instead of %d", size, known)
+	case known == 0 && s.maxClaim > 0 && size > s.maxClaim:
+		return fmt.Errorf("not enough disk space: it claims a size of %d bytes, but only %d are spared for the unverifiable data of an older release", size, s.maxClaim)
+	}
+	return nil
+}
 
 func (s *frameSink) Received(int) {
 	s.active.Store(true)
@@ -207,6 +228,6 @@ func (s *frameSink) Write(p []byte) (int, error) {
 }
 
 func (s *frameSink) Reset() error {
-	s.offset = 0
+	s.offset, s.size = 0, 0
 	return nil
 }

@@ -23,7 +23,7 @@ import (
 // objects are published. A file is stored before it is published and deleted after it is withdrawn.
 type fileStore struct {
 	store   datastore.Batching
-	marks   datastore.Batching // a key for each suspended object; see watcher
+	marks   datastore.Batching // a key for each suspended or unannounced object; see watcher
 	settled settledSet
 }
 
@@ -140,9 +140,16 @@ func (f *fileStore) put(ctx context.Context, b datastore.Batch, items []content.
 	return nil
 }
 
-// mark records that objects are suspended.
-func (f *fileStore) mark(ctx context.Context, guids []tapestry.GUID) error {
-	return f.updateMarks(ctx, guids, func(b datastore.Batch, key datastore.Key) error { return b.Put(ctx, key, nil) })
+// unannouncedMark is the value of an unannounced object's mark. That of a suspended one is empty.
+const unannouncedMark = "unannounced"
+
+// mark records that objects are suspended or unannounced.
+func (f *fileStore) mark(ctx context.Context, guids []tapestry.GUID, s suspension) error {
+	var value []byte
+	if s == unannounced {
+		value = []byte(unannouncedMark)
+	}
+	return f.updateMarks(ctx, guids, func(b datastore.Batch, key datastore.Key) error { return b.Put(ctx, key, value) })
 }
 
 // unmark reverts mark.
@@ -164,17 +171,20 @@ func (f *fileStore) updateMarks(ctx context.Context, guids []tapestry.GUID, upda
 	})
 }
 
-// readMarks returns the suspended objects.
-func (f *fileStore) readMarks(ctx context.Context) (guids []tapestry.GUID, err error) {
-	for entry, err := range datastore.QueryIter(ctx, f.marks, query.Query{KeysOnly: true}) {
+// readMarks returns the suspended and the unannounced objects.
+func (f *fileStore) readMarks(ctx context.Context) (map[tapestry.GUID]suspension, error) {
+	marks := map[tapestry.GUID]suspension{}
+	for entry, err := range datastore.QueryIter(ctx, f.marks, query.Query{}) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: files: %w", tapestry.ErrDatastore, err)
 		}
 		if g, err := tapestry.ParseID(datastore.NewKey(entry.Key).BaseNamespace()); err == nil {
-			guids = append(guids, g)
+			if marks[g] = suspended; string(entry.Value) == unannouncedMark {
+				marks[g] = unannounced
+			}
 		}
 	}
-	return guids, nil
+	return marks, nil
 }
 
 func commit(ctx context.Context, store datastore.Batching, fill func(datastore.Batch) error) error {
@@ -220,7 +230,7 @@ func (f *fileStore) read(ctx context.Context) (map[tapestry.GUID][]content.Item,
 }
 
 // restoreIndex fills the file index with the files that the node republishes after a restart. It
-// deletes the records of files that are neither published nor suspended.
+// deletes the records of files that are neither published nor marked.
 func (d *Daemon) restoreIndex(ctx context.Context) error {
 	known, err := d.files.read(ctx)
 	if err != nil {
@@ -261,15 +271,15 @@ func (d *Daemon) restoreIndex(ctx context.Context) error {
 	return d.files.remove(ctx, never)
 }
 
-// restoreSuspended moves the files of suspended objects from unpublished to the file index. The
-// first sweep resumes those that can be served.
+// restoreSuspended moves the files of marked objects from unpublished to the file index. The first
+// sweep resumes the suspended ones that can be served.
 func (d *Daemon) restoreSuspended(ctx context.Context, unpublished map[tapestry.GUID][]content.Item) error {
-	guids, err := d.files.readMarks(ctx)
+	marks, err := d.files.readMarks(ctx)
 	if err != nil {
 		return err
 	}
 	var obsolete []tapestry.GUID
-	for _, g := range guids {
+	for g, state := range marks { // unordered: the objects are independent
 		if len(unpublished[g]) == 0 {
 			obsolete = append(obsolete, g)
 			continue
@@ -277,7 +287,7 @@ func (d *Daemon) restoreSuspended(ctx context.Context, unpublished map[tapestry.
 		for _, item := range unpublished[g] {
 			d.index.Put(item)
 		}
-		d.watch.set([]tapestry.GUID{g}, suspended)
+		d.watch.set([]tapestry.GUID{g}, state)
 		delete(unpublished, g)
 	}
 	return d.files.unmark(ctx, obsolete)

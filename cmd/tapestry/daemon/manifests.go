@@ -32,6 +32,18 @@ func (d *Daemon) manifestPath(dir string) string {
 	return path
 }
 
+// describe is like objectOf, but names the directory of a manifest.
+func (d *Daemon) describe(item content.Item) control.Object {
+	o := objectOf(item)
+	if filepath.Base(filepath.Dir(item.Name)) != filepath.Dir(control.ManifestName("")) {
+		return o
+	}
+	if dir, err := os.ReadFile(item.Name + dirSuffix); err == nil && d.manifestPath(string(dir)) == item.Name {
+		o.Folder = string(dir)
+	}
+	return o
+}
+
 // filesOf returns the files of the manifest of dir.
 func filesOf(dir string, manifest []byte) (files []sharedFile) {
 	m, err := folder.Decode(manifest)
@@ -105,7 +117,7 @@ func (a *api) filesOfFolders(q control.UnpublishRequest) []control.Object {
 		withdrawn := slices.Contains(q.GUIDs, m.guid) || slices.ContainsFunc(q.Files, func(o control.Object) bool { return o.Path == m.path })
 		if withdrawn {
 			const separator = string(filepath.Separator)
-			for _, item := range listing(a.d.index.Items()).withPrefix(strings.TrimSuffix(m.dir, separator) + separator) {
+			for _, item := range a.d.index.ItemsAt(strings.TrimSuffix(m.dir, separator) + separator) {
 				files = append(files, sharedFile{item.GUID, item.Name})
 			}
 		}
@@ -145,7 +157,7 @@ func (a *api) publishManifest(ctx context.Context, dir string, manifest []byte) 
 	if err != nil {
 		return err
 	}
-	reply, err := a.publishItems(ctx, []content.Item{item}, a.d.index.Items())
+	reply, err := a.publishItems(ctx, []content.Item{item}, a.d.index.ItemsAt(path))
 	if err == nil && len(reply.Failed) > 0 {
 		err = errors.New(reply.Failed[0].Reason)
 	}

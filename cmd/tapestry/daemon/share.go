@@ -4,20 +4,32 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 )
 
 var _ control.Sharer = (*api)(nil)
 
-// Share implements control.Sharer. The manifest is published only if all files are.
+const (
+	// maxAnnounced is the number of files up to which a folder's files are also published as objects
+	// of their own (docs/adr/0049). The files of a larger folder are found through its manifest.
+	maxAnnounced = 10_000
+	// fileBatch is the number of files that are hashed and recorded at a time, which bounds memory.
+	fileBatch = 10_000
+)
+
+// Share implements control.Sharer. The manifest is published only if all files can be served.
 func (a *api) Share(ctx context.Context, q control.ShareRequest) (control.ShareReply, error) {
+	return a.share(ctx, q, maxAnnounced)
+}
+
+func (a *api) share(ctx context.Context, q control.ShareRequest, maxAnnounced int) (control.ShareReply, error) {
 	reply := control.ShareReply{Skipped: []control.Skipped{}, Open: len(a.d.access.By) == 0}
 	m, skipped, err := listFolder(ctx, q)
 	if err != nil {
@@ -26,18 +38,19 @@ func (a *api) Share(ctx context.Context, q control.ShareRequest) (control.ShareR
 	for _, s := range skipped {
 		reply.Skipped = append(reply.Skipped, control.Skipped(s))
 	}
-	files := map[string]*folder.Entry{}
+	var files []*folder.Entry
 	for i, e := range m.Entries {
 		switch e.Kind {
 		case folder.File:
-			files[filepath.Join(q.Dir, filepath.FromSlash(e.Path))] = &m.Entries[i]
+			files = append(files, &m.Entries[i])
 		case folder.Link:
 			reply.Links++
 		case folder.Dir:
 			reply.Directories++
 		}
 	}
-	if err := a.publishEntries(ctx, files); err != nil {
+	reply.Unannounced = len(files) > maxAnnounced
+	if err := a.addEntries(ctx, filepath.Clean(q.Dir), files, !reply.Unannounced); err != nil {
 		return reply, err
 	}
 	for _, e := range files {
@@ -75,45 +88,81 @@ func listFolder(ctx context.Context, q control.ShareRequest) (m *folder.Manifest
 	if err != nil {
 		return nil, nil, err
 	}
-	for i := range m.Entries { // Sizes are filled in with the hashes, with which they must agree.
-		m.Entries[i].Size = 0
+	// Check the limits before anything is published. The sizes must agree with the missing hashes.
+	sizes := make([]int64, len(m.Entries))
+	for i := range m.Entries {
+		sizes[i], m.Entries[i].Size = m.Entries[i].Size, 0
 	}
-	_, err = m.Encode() // Check the limits before anything is published.
+	_, err = m.Encode()
+	for i, size := range sizes {
+		m.Entries[i].Size = size
+	}
 	return m, skipped, err
 }
 
-// publishEntries publishes files, given by path, and fills in their sizes and hashes.
-func (a *api) publishEntries(ctx context.Context, files map[string]*folder.Entry) error {
-	if len(files) == 0 {
-		return nil
+// addEntries adds the files of a folder to the file index, and fills in their sizes and hashes.
+func (a *api) addEntries(ctx context.Context, dir string, files []*folder.Entry, announce bool) error {
+	known, reading := listing(a.d.index.ItemsAt(dir)), control.Progress{Stage: "reading", Bytes: true}
+	for _, e := range files {
+		reading.Total += e.Size
 	}
-	published, err := a.Publish(ctx, control.PublishRequest{Paths: slices.Sorted(maps.Keys(files))})
-	if err != nil {
-		return err
+	hashing := ctx
+	if report := control.Watched(ctx); report != nil {
+		hashing = control.WithProgress(ctx, func(batch control.Progress) {
+			all := reading
+			all.Done += batch.Done
+			report(all)
+		})
 	}
-	if len(published.Failed) > 0 {
-		first := published.Failed[0]
-		return fmt.Errorf("the folder is not shared, because %d of its files could not be published; the first is %s: %s",
-			len(published.Failed), first.Path, first.Reason)
-	}
-	guids := map[tapestry.GUID]map[string]bool{}
-	for _, o := range published.Placed {
-		if guids[o.GUID] == nil {
-			guids[o.GUID] = map[string]bool{}
+	for batch := range slices.Chunk(files, fileBatch) {
+		paths := make([]string, len(batch))
+		for i, e := range batch {
+			paths[i] = filepath.Join(dir, filepath.FromSlash(e.Path))
 		}
-		guids[o.GUID][o.Path] = true
-	}
-	hashed := 0
-	for g, paths := range guids {
-		items, _ := a.d.index.Split(g, paths)
-		for _, item := range items {
-			if e := files[item.Name]; e != nil && item.SHA256 != nil {
-				e.Size, e.SHA256, hashed = item.Size, [32]byte(item.SHA256), hashed+1
-			}
+		items, failed, err := collect(hashing, osFS{}, paths, hashCache{known, &a.d.files.settled})
+		switch {
+		case err != nil || len(failed) > 0:
+		case !slices.EqualFunc(items, paths, func(i content.Item, path string) bool { return i.Name == path }):
+			err = errors.New("the folder has changed while it was read: share it again")
+		case announce:
+			var reply control.PublishReply
+			reply, err = a.publishItems(ctx, items, known)
+			failed = reply.Failed
+		default:
+			err = a.addUnannounced(ctx, items, known)
 		}
-	}
-	if hashed != len(files) {
-		return errors.New("the folder has changed while it was read: share it again")
+		a.d.reconcile(ctx, distinctGUIDs(displaced(known, paths, items)))
+		if err == nil && len(failed) > 0 {
+			err = fmt.Errorf("the folder is not shared, because some of its files could not be published; the first is %s: %s", failed[0].Path, failed[0].Reason)
+		}
+		if err != nil {
+			return err
+		}
+		for i, item := range items {
+			batch[i].Size, batch[i].SHA256 = item.Size, [32]byte(item.SHA256)
+			reading.Done += item.Size
+		}
 	}
 	return nil
+}
+
+// addUnannounced is like publishItems, but does not publish new objects.
+func (a *api) addUnannounced(ctx context.Context, items []content.Item, known listing) error {
+	if err := a.d.lockFiles(ctx); err != nil {
+		return err
+	}
+	defer a.d.unlockFiles()
+	added := slices.DeleteFunc(distinctGUIDs(items), a.d.index.Has)
+	if err := a.d.files.mark(ctx, added, unannounced); err != nil {
+		return err
+	}
+	if err := a.d.files.write(ctx, items); err != nil {
+		return err
+	}
+	a.d.watch.set(added, unannounced)
+	for _, item := range items {
+		a.d.index.Put(item)
+	}
+	a.d.watch.advance(1)
+	return a.d.retire(ctx, known, items)
 }

@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -23,52 +24,68 @@ func (a *api) withdraw(ctx context.Context, q control.UnpublishRequest) (control
 		return reply, err
 	}
 	defer a.d.unlockFiles()
-	var served []tapestry.GUID
+	var served, published []tapestry.GUID
 	for _, g := range slices.Concat(q.GUIDs, a.removeFiles(ctx, q.Files, &reply)) {
-		if a.d.index.Has(g) {
-			served = append(served, g)
-		} else {
+		switch {
+		case !a.d.index.Has(g):
 			reply.Missing = append(reply.Missing, g)
+		case a.d.watch.stateOf(g) == unannounced:
+			served = append(served, g)
+		default:
+			served, published = append(served, g), append(published, g)
 		}
 	}
 	// A mark that stayed would publish a suspended object again after a restart.
 	if err := a.d.files.unmark(ctx, a.d.watch.marked(served)); err != nil {
 		return reply, err
 	}
-	_, err := a.d.node.UnpublishObjects(ctx, content.App, slices.Values(served), withProgress(ctx, "withdrawing", len(served), func(g tapestry.GUID, err error) {
+	done := slices.DeleteFunc(served, func(g tapestry.GUID) bool { return a.d.watch.stateOf(g) != unannounced })
+	_, err := a.d.node.UnpublishObjects(ctx, content.App, slices.Values(published), withProgress(ctx, "withdrawing", len(published), func(g tapestry.GUID, err error) {
 		if err == nil {
-			reply.GUIDs = append(reply.GUIDs, g)
+			done = append(done, g)
 		} else {
 			reply.Failed = append(reply.Failed, control.Failure{GUID: g, Path: a.d.index.Name(g), Reason: err.Error()})
 		}
 	}))
-	a.d.drop(reply.GUIDs)
-	if err != nil && len(reply.GUIDs)+len(reply.Kept) == 0 {
+	for some := range slices.Chunk(done, fileBatch) {
+		a.d.drop(some)
+	}
+	if reply.GUIDs = append(reply.GUIDs, done...); err != nil && len(reply.GUIDs)+len(reply.Kept) == 0 {
 		return reply, err
 	}
 	return reply, nil
 }
 
-// removeFiles removes files from the file index if another file with the same content can serve
-// their object. It returns the remaining objects, which the caller must withdraw.
+// removeFiles removes files from the file index if their object has other files. If none of those
+// can be served now, it suspends the object. It returns the objects without other files, which the
+// caller must withdraw.
 func (a *api) removeFiles(ctx context.Context, files []control.Object, reply *control.UnpublishReply) (whole []tapestry.GUID) {
 	var old, others []content.Item
+	var unservable []tapestry.GUID
 	guids, names := byObject(files)
 	left := map[tapestry.GUID][]content.Item{}
 	for _, g := range guids {
 		gone, stay := a.d.index.Split(g, names[g])
-		served := slices.IndexFunc(stay, func(i content.Item) bool { return i.Check() == nil })
-		if served < 0 {
+		if len(stay) == 0 {
 			whole = append(whole, g)
 			continue
 		}
 		left[g], old, others = stay, append(old, gone...), append(others, stay...)
-		reply.Kept = append(reply.Kept, objectOf(stay[served]))
+		if served := slices.IndexFunc(stay, func(i content.Item) bool { return i.Check() == nil }); served >= 0 {
+			reply.Kept = append(reply.Kept, a.d.describe(stay[served]))
+		} else {
+			unservable = append(unservable, g)
+		}
 	}
 	if len(left) == 0 {
 		return whole
 	}
-	if err := a.d.files.replace(ctx, old, others); err != nil {
+	announced := slices.DeleteFunc(slices.Clone(unservable), func(g tapestry.GUID) bool { return a.d.watch.stateOf(g) == unannounced })
+	err := a.d.suspend(ctx, announced, errors.New("only files that cannot be served are left"))
+	if err == nil {
+		err = a.d.files.replace(ctx, old, others)
+	}
+	if err != nil {
 		reply.Kept = nil
 		for _, item := range old {
 			reply.Failed = append(reply.Failed, control.Failure{GUID: item.GUID, Path: item.Name, Reason: err.Error()})
@@ -78,6 +95,8 @@ func (a *api) removeFiles(ctx context.Context, files []control.Object, reply *co
 	for g, items := range left { // unordered: the objects are independent
 		a.d.index.Keep(g, items)
 	}
+	a.d.watch.advance(1) // A check that has seen the removed files must not resume their objects.
+	reply.GUIDs = append(reply.GUIDs, unservable...)
 	return whole
 }
 

@@ -30,12 +30,13 @@ const (
 )
 
 // A suspension is the state of an object whose files could not be served.
-type suspension int
+type suspension uint8
 
 const (
 	notSuspended suspension = iota
 	inTransition            // withdrawing or republishing has begun, and may have failed
 	suspended               // withdrawn
+	unannounced             // served, but never published; see maxAnnounced
 )
 
 // A watcher keeps the published objects in line with the files on disk. An object that no file can
@@ -48,7 +49,7 @@ type watcher struct {
 	mu         sync.Mutex
 	suspects   map[tapestry.GUID]bool       // objects to check soon
 	state      map[tapestry.GUID]suspension // modified only under the files lock
-	generation int                          // counts the requests that have added files
+	generation int                          // counts the requests that have added or removed files
 }
 
 func (w *watcher) stateOf(g tapestry.GUID) suspension {
@@ -72,7 +73,7 @@ func (w *watcher) set(guids []tapestry.GUID, s suspension) {
 	}
 }
 
-// marked returns those of guids that are suspended or in transition.
+// marked returns those of guids that have a mark in the file store.
 func (w *watcher) marked(guids []tapestry.GUID) []tapestry.GUID {
 	return slices.DeleteFunc(slices.Clone(guids), func(g tapestry.GUID) bool { return w.stateOf(g) == notSuspended })
 }
@@ -171,11 +172,11 @@ func (d *Daemon) checkSuspects(ctx context.Context) {
 	}
 }
 
-// sweep checks all files and returns their number.
+// sweep checks all objects and returns their number.
 func (d *Daemon) sweep(ctx context.Context) int {
-	items := d.index.Items()
-	d.reconcile(ctx, distinctGUIDs(items))
-	return len(items)
+	guids := d.index.GUIDs()
+	d.reconcile(ctx, guids)
+	return len(guids)
 }
 
 func distinctGUIDs(items []content.Item) (guids []tapestry.GUID) {
@@ -214,6 +215,9 @@ func (d *Daemon) inspect(ctx context.Context, guids []tapestry.GUID) (gone, back
 			break
 		}
 		state := d.watch.stateOf(g)
+		if state == unannounced {
+			continue
+		}
 		switch err := d.servable(ctx, g, state); {
 		case err == nil && state != notSuspended:
 			back = append(back, g)
@@ -279,7 +283,7 @@ func (d *Daemon) suspend(ctx context.Context, guids []tapestry.GUID, reason erro
 		return nil
 	}
 	// Without the marks, the next start would delete the records of the withdrawn objects.
-	if err := d.files.mark(ctx, guids); err != nil {
+	if err := d.files.mark(ctx, guids, suspended); err != nil {
 		return err
 	}
 	d.watch.set(guids, inTransition)
@@ -367,7 +371,7 @@ func (d *Daemon) retire(ctx context.Context, known listing, items []content.Item
 		case len(gone) == 0:
 		case len(stay) > 0:
 			d.index.Keep(g, stay)
-		case d.watch.stateOf(g) == suspended:
+		case d.watch.stateOf(g) == suspended, d.watch.stateOf(g) == unannounced:
 			d.index.Drop(g)
 			dropped = append(dropped, g)
 		default:

@@ -245,3 +245,25 @@ func TestCollectNamedLinks(t *testing.T) {
 		t.Errorf("failed: %v", failed)
 	}
 }
+
+func TestUnpublishKeepsUnreadableDuplicate(t *testing.T) {
+	f := newFileFixture(t)
+	f.write("a", "twin", longAgo)
+	f.write("b", "twin", longAgo)
+	f.publish()
+	a, b, away := filepath.Join(f.dir, "a"), filepath.Join(f.dir, "b"), filepath.Join(f.dir, "away")
+	f.must(os.Rename(b, away))
+	reply, err := (&api{f.d}).Unpublish(t.Context(), control.UnpublishRequest{Files: []control.Object{{GUID: guidOf("twin"), Path: a}}})
+	if err != nil || len(reply.GUIDs) != 1 {
+		t.Fatalf("%+v, %v", reply, err)
+	}
+	f.restart()
+	f.d.sweep(t.Context())
+	f.want()
+	f.must(os.Rename(away, b))
+	f.d.sweep(t.Context())
+	f.want("twin")
+	if items := f.d.index.Items(); len(items) != 1 || items[0].Name != b {
+		t.Errorf("indexed: %v", items)
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // maxLinks is each node's link limit, the same as in production.
@@ -89,6 +90,7 @@ func newMember(zone string) (*member, error) {
 	}
 	m := &member{host: h, node: n}
 	n.Handle(content.App, &content.Server{Node: n.ID(), Shelf: &m.index})
+	n.Handle(transfer.App, transfer.Server{Store: &m.index})
 	return m, nil
 }
 

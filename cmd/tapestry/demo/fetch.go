@@ -2,6 +2,7 @@ package demo
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // download describes one fetch: the client, the object and the server that sent it.
@@ -32,6 +34,18 @@ type fetches struct {
 
 func (f *fetches) hopsMean() float64 { return float64(f.hops) / float64(max(1, f.hopSamples)) }
 
+// discard is a content.ChunkSink that keeps nothing.
+type discard struct{ content.Nowhere }
+
+var _ content.ChunkSink = discard{}
+
+func (discard) Checkpoint() transfer.Checkpoint { return transfer.Checkpoint{} }
+func (discard) WriteChunk(transfer.Chunk) error { return nil }
+func (discard) Received(int)                    {}
+
+// CheckClaim refuses the protocol of older releases, which no node of the demo needs.
+func (discard) CheckClaim(int64) error { return errors.New("it does not send verifiable chunks") }
+
 // fetch downloads each object on a random client.
 func (s *cluster) fetch(ctx context.Context, stage string, objects []object) *fetches {
 	clients := s.clients(objects)
@@ -44,7 +58,7 @@ func (s *cluster) fetch(ctx context.Context, stage string, objects []object) *fe
 	each(work, func(t *download) {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
-		got, err := content.Fetch(ctx, t.client.node, t.object.item.GUID, content.Nowhere{})
+		got, err := content.Fetch(ctx, t.client.node, t.object.item.GUID, discard{})
 		t.from = got.From.ID
 		s.mu.Lock()
 		all.add(t, got, err)

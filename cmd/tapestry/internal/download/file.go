@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -68,13 +69,18 @@ func (f *File) receive(ctx context.Context, d Daemon, g tapestry.GUID, progress 
 		return err
 	}
 	var done *control.Fetched
-	err = d.Download(ctx, control.DownloadRequest{Items: []transfer.Item{{GUID: g, Checkpoint: resume}}}, func(frame control.Frame) error {
+	guard := space.NewGuard(f.part.File)
+	q := control.DownloadRequest{Items: []transfer.Item{{GUID: g, Checkpoint: resume}}, MaxClaim: guard.MaxClaim()}
+	err = d.Download(ctx, q, func(frame control.Frame) error {
 		switch {
 		case frame.Failed != nil:
 			return frame.Failed
 		case frame.Done != nil:
 			done = frame.Done
 			return nil
+		}
+		if err := guard.Admit(frame); err != nil {
+			return err
 		}
 		progress(frame.Progress(), frame.Size)
 		return f.part.write(frame)
@@ -99,6 +105,9 @@ func (f *File) receiveInOrder(ctx context.Context, d Daemon, g tapestry.GUID) er
 	defer body.Close()
 	f.Fetched, f.part.resumable = got, false
 	if err := f.part.Truncate(0); err != nil {
+		return err
+	}
+	if err := space.Require(filepath.Dir(f.part.Name()), got.Size); err != nil {
 		return err
 	}
 	return CopyVerified(f.part, body, g)

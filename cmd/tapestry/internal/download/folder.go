@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -49,6 +50,9 @@ func ToFolder(ctx context.Context, d Daemon, g tapestry.GUID, m *folder.Manifest
 		return Restored{}, err
 	}
 	defer t.Close()
+	if err := space.Require(dir, t.Growth()); err != nil {
+		return Restored{}, err
+	}
 	r := &restorer{target: t, progress: progress}
 	defer r.closePart()
 	var result Restored

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 )
 
 // A Target is a directory in which a manifest is being restored. It never writes outside that
@@ -75,6 +77,32 @@ func (t *Target) Missing() []Entry {
 		missing[n] = *t.files[i]
 	}
 	return missing
+}
+
+// Growth returns how many more bytes the directory holds once the missing files are written. It
+// subtracts the files that they replace, and what an earlier run has downloaded.
+func (t *Target) Growth() (bytes int64) {
+	for i, e := range t.files {
+		if t.done[i] {
+			continue
+		}
+		if bytes += e.Size; t.replace[e.Path] {
+			bytes -= t.allocated(e.Path)
+		}
+	}
+	staged, _ := fs.ReadDir(t.root.FS(), staging)
+	for _, d := range staged {
+		bytes -= t.allocated(staging + "/" + d.Name())
+	}
+	return bytes
+}
+
+func (t *Target) allocated(p string) int64 {
+	info, err := t.root.Lstat(p)
+	if err != nil {
+		return 0
+	}
+	return space.Allocated(info)
 }
 
 // Root returns the directory. [Target.Close] closes it.
@@ -314,8 +342,11 @@ func (t *Target) createOther(e *Entry) error {
 	})
 }
 
-// Close releases the directory. If files are missing, the staging directory stays for a later run.
+// Close releases the directory. The staging directory stays for a later run, unless it is empty.
 func (t *Target) Close() error {
 	t.cursor.truncate(0)
+	if info, err := t.root.Lstat(staging); err == nil && info.IsDir() {
+		t.root.Remove(staging) // fails unless it is empty
+	}
 	return t.root.Close()
 }

@@ -1,0 +1,56 @@
+package daemon
+
+import (
+	"context"
+	"encoding/binary"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+// oldLiar poses as a released daemon with a file of the given size.
+type oldLiar struct {
+	size    uint64
+	streams atomic.Int32
+}
+
+func (l *oldLiar) Deliver(context.Context, tapestry.Message) ([]byte, error) {
+	return binary.AppendUvarint([]byte{1}, l.size), nil
+}
+
+func (l *oldLiar) Stream(context.Context, tapestry.GUID, network.Stream) { l.streams.Add(1) }
+
+func TestOversizedClaimIsNotDownloaded(t *testing.T) {
+	f, g := newFileFixture(t), guidOf("real")
+	h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"))
+	f.must(err)
+	defer h.Close()
+	server, err := tapestry.New(h, tapestry.WithNetwork(f.d.Network()))
+	f.must(err)
+	defer server.Close()
+	liar := &oldLiar{size: 1 << 59}
+	server.Handle(content.App, liar)
+	f.must(server.Join(t.Context(), *host.InfoFromHost(f.d.host)))
+	f.must(server.PublishObject(t.Context(), g, content.App))
+
+	if _, _, err := (&api{f.d}).Fetch(t.Context(), g); err == nil || !strings.Contains(err.Error(), "not enough disk space") {
+		t.Errorf("Fetch: %v", err)
+	}
+	var last control.Frame
+	f.must((&api{f.d}).Download(t.Context(), control.DownloadRequest{Items: []transfer.Item{{GUID: g}}, MaxClaim: 1 << 30}, func(frame control.Frame) error {
+		last = frame
+		return nil
+	}))
+	if last.Failed == nil || !strings.Contains(last.Failed.Message, "not enough disk space") || liar.streams.Load() > 0 {
+		t.Errorf("Download: %v after %d streams", last.Failed, liar.streams.Load())
+	}
+}

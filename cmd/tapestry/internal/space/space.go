@@ -1,0 +1,93 @@
+// Package space checks that a download fits on a disk before it is written.
+package space
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+)
+
+// An Error reports that a file system lacks space. It matches syscall.ENOSPC.
+type Error struct {
+	Dir             string
+	Need, Available int64 // in bytes
+}
+
+// Error states both sizes.
+func (e *Error) Error() string {
+	const mib = 1 << 20
+	return fmt.Sprintf("not enough disk space in %s: the download needs %d MiB, but %d MiB are available",
+		e.Dir, (e.Need-1)/mib+1, e.Available/mib)
+}
+
+// Unwrap returns syscall.ENOSPC.
+func (e *Error) Unwrap() error { return syscall.ENOSPC }
+
+// unknown is the available space of a file system that does not report it.
+const unknown = 1 << 62
+
+// Require returns an [*Error] unless size more bytes fit into dir.
+func Require(dir string, size int64) error {
+	if free := available(dir); size > free {
+		return &Error{dir, size, free}
+	}
+	return nil
+}
+
+// checkInterval is the number of bytes between two checks of a Guard.
+const checkInterval = 16 << 20
+
+// A Guard watches the space for one file while it is written.
+//
+// A verified size may use all of the disk. A size that a server merely claims must leave a reserve
+// for other programs: a tenth of what was free at first, but at least 1 GiB, or half if less than 2
+// GiB were free.
+type Guard struct {
+	file      *os.File
+	dir       string
+	available func(dir string) int64
+	reserve   int64
+	unchecked int64 // bytes that may be written before the next check
+}
+
+// NewGuard returns a guard for f.
+func NewGuard(f *os.File) *Guard { return newGuard(f, available) }
+
+func newGuard(f *os.File, available func(string) int64) *Guard {
+	dir := filepath.Dir(f.Name())
+	free := available(dir)
+	return &Guard{file: f, dir: dir, available: available, reserve: max(free/10, min(free/2, 1<<30))}
+}
+
+// MaxClaim returns the largest unverified size that fits. It is positive.
+func (g *Guard) MaxClaim() int64 { return max(g.available(g.dir)-g.reserve+g.allocated(), 1) }
+
+// Admit is called before the data of a frame is written. It returns an [*Error] if the rest of the
+// file does not fit.
+func (g *Guard) Admit(f control.Frame) error {
+	if g.unchecked -= int64(len(f.Data)); g.unchecked >= 0 {
+		return nil
+	}
+	g.unchecked = checkInterval
+	// The first is too large without sparse files, and the second with compression.
+	need := min(f.Size-f.Progress()+int64(len(f.Data)), f.Size-g.allocated())
+	free := g.available(g.dir)
+	if !f.Verified {
+		free = max(free-g.reserve, 0)
+	}
+	if need > free {
+		return &Error{g.dir, need, free}
+	}
+	return nil
+}
+
+func (g *Guard) allocated() int64 {
+	info, err := g.file.Stat()
+	if err != nil {
+		return 0
+	}
+	return Allocated(info)
+}

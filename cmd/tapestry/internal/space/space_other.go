@@ -1,0 +1,10 @@
+//go:build !linux && !darwin && !freebsd
+
+package space
+
+import "io/fs"
+
+func available(string) int64 { return unknown }
+
+// Allocated returns the bytes that a file occupies.
+func Allocated(info fs.FileInfo) int64 { return info.Size() }

@@ -1,0 +1,65 @@
+package space
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+const gib = 1 << 30
+
+func emptyFile(t *testing.T) *os.File {
+	f, err := os.Create(filepath.Join(t.TempDir(), "part"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	return f
+}
+
+var chunk = make([]byte, transfer.ChunkSize)
+
+func frame(size, offset int64, verified bool) control.Frame {
+	return control.Frame{Chunk: transfer.Chunk{Checkpoint: transfer.Checkpoint{Size: size, Offset: offset}, Data: chunk}, Verified: verified}
+}
+
+func TestAdmit(t *testing.T) {
+	for name, c := range map[string]struct {
+		free  int64
+		frame control.Frame
+		fits  bool
+	}{
+		"verified size fills the disk": {5 * gib, frame(5*gib, 5*gib-transfer.ChunkSize, true), true},
+		"verified size is too large":   {5*gib - 1, frame(5*gib, 5*gib-transfer.ChunkSize, true), false},
+		"the rest fits":                {2 * gib, frame(5*gib, gib, true), true},
+		"claim leaves 1 GiB":           {5 * gib, frame(4*gib, 0, false), true},
+		"claim leaves less":            {5 * gib, frame(4*gib+1, 0, false), false},
+		"claim leaves less than 10 %":  {100 * gib, frame(91*gib, 0, false), false},
+		"claim on a small disk":        {gib, frame(gib/2, 0, false), true},
+	} {
+		g := newGuard(emptyFile(t), func(string) int64 { return c.free })
+		if !c.frame.Verified && c.frame.Size <= g.MaxClaim() != c.fits {
+			t.Errorf("%s: MaxClaim is %d", name, g.MaxClaim())
+		}
+		if err := g.Admit(c.frame); c.fits && err != nil || !c.fits && !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestAdmitKeepsReserveBesideOtherWriters(t *testing.T) {
+	free := int64(5 * gib)
+	g := newGuard(emptyFile(t), func(string) int64 { return free })
+	var written int64
+	for ; written < 3*gib && g.Admit(frame(3*gib, written, false)) == nil; written += transfer.ChunkSize {
+		free -= 2 * transfer.ChunkSize
+	}
+	if written < gib || free < gib {
+		t.Errorf("stopped after %d bytes, with %d free", written, free)
+	}
+}
