@@ -110,21 +110,20 @@ func TestRangePrefetchRecordsGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 2<<20)
 		_, blob := origin.image("private", "latest", data)
+		origin.secret = alice
 		m, url := cluster(t, 1, origin, nil)[0], "/v2/private/blobs/"+blob
 		for range 2 { // together more than an eighth of the file
 			m.get(url, "Authorization", alice, "Range", "bytes=0-199999")
 		}
 		time.Sleep(time.Second)
-		document := "{" + ociManifest + `,"layers":[{"digest":"` + blob + `"}]}`
-		origin.manifest("public", document)
-		demand(t, "manifest", m.get("/v2/public/manifests/latest"), []byte(document))
 		origin.outage(func() {
-			demandRefused(t, "other repository", m.get("/v2/public/blobs/"+blob), data)
+			demandRefused(t, "stranger", m.get(url), data)
 			demand(t, "owner", m.get(url, "Authorization", alice), data)
 		})
 	})
 }
 
+// An origin may pause for minutes, but not forever.
 func TestStalledRangeIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
@@ -136,7 +135,7 @@ func TestStalledRangeIsCutOff(t *testing.T) {
 		m := cluster(t, 1, origin.registry, func(_ int, c *mirror.Config) { c.Transport = origin })[0]
 		began := time.Now()
 		w := m.get("/v2/app/blobs/"+blob, "Range", "bytes=0-7")
-		if took := time.Since(began); took > 5*time.Second || w.Body.Len() > 0 {
+		if took := time.Since(began); took > 10*time.Minute || w.Body.Len() > 0 {
 			t.Errorf("got %d bytes after %v", w.Body.Len(), took)
 		}
 	})
@@ -154,7 +153,6 @@ func TestSlowRangeIsNoOutage(t *testing.T) {
 			return nil, q.Context().Err()
 		}
 		m := cluster(t, 1, origin.registry, func(_ int, c *mirror.Config) { c.Transport = origin })[0]
-		m.get("/v2/app/manifests/latest") // vouches for the layer during an outage
 		demandRange(t, m, "/v2/app/blobs/"+blob+"?ns=registry.example", "0-7", data[:8])
 		if origin.asked["HEAD /v2/app/blobs/"+blob] == 0 {
 			t.Error("origin was not asked for its consent")

@@ -1,51 +1,74 @@
 package mirror
 
 import (
+	"sync"
+	"sync/atomic"
+
 	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 )
 
-// Where received bytes have come from.
-const (
-	fromOrigin    = "origin"
-	fromZone      = "zone"      // a machine in this one's zone
-	fromElsewhere = "elsewhere" // any other machine
-)
+// byteCounter implements cache.Counter.
+type byteCounter struct{ atomic.Int64 }
 
-// meter counts what a mirror does.
+// Add adds a number of bytes.
+func (c *byteCounter) Add(n float64) { c.Int64.Add(int64(n)) }
+
+func (c *byteCounter) value() float64 { return float64(c.Load()) }
+
+// meter holds a mirror's metrics.
 type meter struct {
-	received *prometheus.CounterVec
-	served   prometheus.Counter
-	refused  *prometheus.CounterVec
+	origin, zone, elsewhere, served byteCounter
+	failures                        *prometheus.CounterVec
+
+	mu    sync.Mutex
+	hosts map[string]bool // the values of the label origin so far
 }
 
-func newMeter() meter {
-	return meter{
-		received: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "tapestry_mirror_received_bytes_total", Help: "Bytes that the mirror has received, by where they came from: origin, zone or elsewhere.",
-		}, []string{"from"}),
-		served: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "tapestry_mirror_served_bytes_total", Help: "Bytes that the mirror has sent to the clients on its machine.",
-		}),
-		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "tapestry_mirror_errors_total", Help: "Requests that failed because of their origin, by host and reason.",
-		}, []string{"origin", "why"}),
+// maxHostLabels limits the time series that clients can create by naming registries.
+const maxHostLabels = 100
+
+func newMeter() *meter {
+	return &meter{hosts: map[string]bool{}, failures: prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "tapestry_mirror_errors_total", Help: "Requests that failed because of their origin, by host and reason.",
+	}, []string{"origin", "why"})}
+}
+
+func (m *meter) countFailure(host, reason string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.hosts[host] && len(m.hosts) >= maxHostLabels {
+		host = "other"
 	}
+	m.hosts[host] = true
+	m.failures.WithLabelValues(host, reason).Inc()
 }
 
-func (m meter) forCache() cache.Meter {
-	from := m.received.WithLabelValues
-	return cache.Meter{Origin: from(fromOrigin), Zone: from(fromZone), Elsewhere: from(fromElsewhere), Served: m.served}
+func (m *meter) forCache() cache.Meter {
+	return cache.Meter{Origin: &m.origin, Zone: &m.zone, Elsewhere: &m.elsewhere, Served: &m.served}
 }
 
-func (m meter) register(r prometheus.Registerer, s *cache.Cache) error {
+func (m *meter) register(r prometheus.Registerer, c *cache.Cache) error {
 	if r == nil {
 		return nil
 	}
-	for _, c := range []prometheus.Collector{m.received, m.served, m.refused, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "tapestry_mirror_cache_bytes", Help: "Bytes that the mirror keeps.",
-	}, func() float64 { return float64(s.Bytes()) })} {
-		if err := r.Register(c); err != nil {
+	received := func(from string, counter *byteCounter) prometheus.Collector {
+		return prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "tapestry_mirror_received_bytes_total", ConstLabels: prometheus.Labels{"from": from},
+			Help: "Bytes that the mirror has received, by where they came from: origin, zone or elsewhere.",
+		}, counter.value)
+	}
+	for _, collector := range []prometheus.Collector{
+		received("origin", &m.origin), received("zone", &m.zone), received("elsewhere", &m.elsewhere), m.failures,
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "tapestry_mirror_served_bytes_total", Help: "Bytes that the mirror has sent to the clients on its machine.",
+		}, m.served.value),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "tapestry_mirror_cache_bytes", Help: "Bytes in the mirror's cache.",
+		}, func() float64 { return float64(c.Bytes()) }),
+	} {
+		if err := r.Register(collector); err != nil {
 			return err
 		}
 	}

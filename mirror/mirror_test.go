@@ -394,7 +394,10 @@ func TestAnOriginNeedNotSayHowLargeALayerIs(t *testing.T) {
 		all := cluster(t, 1, origin, nil)
 		demand(t, "manifest", all[0].get("/v2/app/manifests/latest"), origin.files["/v2/app/manifests/"+manifest])
 		demand(t, "layer", all[0].get("/v2/app/blobs/"+blob), data)
-		origin.set(func() { origin.files["/v2/app/blobs/"+blob] = layer(2, 3<<20) })
+		large := layer(2, 5<<20) // too large to buffer
+		_, blob = origin.image("app", "large", large)
+		demand(t, "large layer", all[0].get("/v2/app/blobs/"+blob), large)
+		origin.set(func() { origin.files["/v2/app/blobs/"+blob] = layer(3, 5<<20) })
 		defer func() {
 			if recover() != http.ErrAbortHandler {
 				t.Error("wrong bytes were not cut off")

@@ -49,6 +49,7 @@ func TestAFileThatHadArrivedBeforeAKillIsServed(t *testing.T) {
 				data, origin := layer(1, 3*blobs.PartSize+7), newRegistry()
 				_, blob := origin.image("app", "latest", data)
 				all := cluster(t, 1, origin, func(_ int, cfg *mirror.Config) {
+					cfg.Origins = []string{"registry.example"} // the leftover has no provenance
 					left := filepath.Join(cfg.Folder, "unfinished", strings.TrimPrefix(blob, "sha256:"))
 					if err := errors.Join(os.Mkdir(filepath.Dir(left), 0o700), os.WriteFile(left, append(data[:len(data):len(data)], make([]byte, more)...), 0o600)); err != nil {
 						t.Fatal(err)

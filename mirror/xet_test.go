@@ -17,8 +17,8 @@ import (
 // live or stored, in errors, or with a file that is too large for the cache.
 func TestXetIsHiddenFromClients(t *testing.T) {
 	const (
-		listing = `[{"lfs":{"size":9007199254740993},"path":"xetHash","xetHash":"XETHASH"}]`
-		want    = `[{"lfs":{"size":9007199254740993},"path":"xetHash"}]`
+		listing = `[{"id":9007199254740993,"path":"xetHash","xetHash":"XETHASH"},{"size":50000000001,"xetHash":"needed"}]`
+		want    = `[{"id":9007199254740993,"path":"xetHash"},{"size":50000000001,"xetHash":"needed"}]`
 		api     = "/api/models/team/model/"
 	)
 	synctest.Test(t, func(t *testing.T) {

@@ -26,7 +26,7 @@ func (d *Daemon) openMirror() (err error) {
 	d.mirror, err = mirror.New(mirror.Config{
 		Node: d.node, Host: d.host, Folder: filepath.Join(d.cfg.State, mirrorDir), Zone: d.cfg.Zone,
 		MaxBytes: int64(d.cfg.MirrorMaxBytes), Origins: d.cfg.MirrorOrigin, Hub: d.cfg.MirrorHub, Shared: d.cfg.MirrorShare, Metrics: d.edge.metrics(),
-		Private: len(d.access.By) > 0,
+		Private: len(d.access.By) > 0, Limits: d.limits,
 	})
 	if err != nil {
 		return err

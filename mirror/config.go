@@ -1,0 +1,129 @@
+package mirror
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+const (
+	// DefaultMaxBytes is the default of Config.MaxBytes.
+	DefaultMaxBytes = 20 << 30
+	// DefaultHub is the default of Config.Hub.
+	DefaultHub = "https://huggingface.co"
+	// DefaultRemember is the default of Config.Remember.
+	DefaultRemember = 24 * time.Hour
+)
+
+// Config configures a Mirror.
+type Config struct {
+	// Node is this machine's node, and Host the host that it runs on. Both are required.
+	Node *tapestry.Node
+	Host host.Host
+	// Folder is the cache directory. It is required.
+	Folder string
+	// Zone is the node's zone (tapestry.WithZone). Peers in it are preferred.
+	Zone string
+	// MaxBytes limits the size of the cache. The least recently used blobs are evicted first.
+	MaxBytes int64
+	// Origins lists the hosts that the mirror may contact, such as "docker.io" or "*.example.org". If
+	// it is empty, the mirror may contact any registry, and the hub.
+	Origins []string
+	// Hub is the URL of the model hub.
+	Hub string
+	// Shared lists read-only directories of other programs whose files are served too. The files are
+	// named by their SHA-256, as in containerd's content store. The cache directory of the Hugging
+	// Face client also works. Unless the overlay is private, anyone can read these files.
+	Shared []string
+	// Private means that the overlay admits only trusted members. They then get private content, and
+	// are believed about tags and grants while an origin is unavailable.
+	Private bool
+	// Remember is how long tags, listings and grants for private content apply during an outage.
+	Remember time.Duration
+	// Offline keeps the mirror from contacting any origin. Nothing stored expires, and the images in
+	// a shared containerd content store are served by tag and by digest to every client.
+	Offline bool
+	// Registries holds TLS and upstream settings by host name.
+	Registries map[string]Registry
+	// CertDirs lists directories such as /etc/containerd/certs.d, in which HOST/*.crt are additional
+	// CA certificates for HOST.
+	CertDirs []string
+	// CredentialsFile is the path of a Docker config.json. The mirror uses its credentials when an
+	// origin refuses a client, so every client of the mirror can read whatever they can.
+	CredentialsFile string
+	// Hosts lists the public DNS names under which clients reach the mirror. IP addresses, names
+	// without a dot and names in .localhost, .local, .internal and .svc are always accepted. Refusing
+	// other names keeps web pages out, which could rebind theirs to the mirror's address.
+	Hosts []string
+	// Transport, if not nil, is used for all requests to origins. TLS settings then have no effect.
+	Transport http.RoundTripper
+	// Limits, if not nil, limits the traffic with peers and the downloads from origins.
+	Limits *transfer.Limits
+	// Metrics, if not nil, registers the mirror's metrics.
+	Metrics prometheus.Registerer
+}
+
+// Registry holds the settings for one registry, hub or file server.
+type Registry struct {
+	// CA is the path of a PEM file with certificates to trust in addition to the system's.
+	CA string
+	// Cert and Key are the paths of a PEM client certificate and its key. Without Key, the key is
+	// read from Cert. Every client of the mirror can read whatever the certificate gives access to.
+	Cert, Key string
+	// PlainHTTP connects to a registry without TLS.
+	PlainHTTP bool
+	// InsecureSkipVerify accepts any server certificate.
+	InsecureSkipVerify bool
+	// Upstream is the URL of a registry to pull from in place of this one. Its path, such as
+	// /dockerhub for a Harbor proxy cache, is prepended to repository names.
+	Upstream string
+}
+
+// normalize validates cfg and returns it with defaults and canonical names, and the hub's URL.
+func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
+	if cfg.Node == nil || cfg.Host == nil || cfg.Folder == "" {
+		return cfg, nil, errors.New("want a Node, its Host and a Folder")
+	}
+	cfg.MaxBytes, cfg.Hub, cfg.Remember = cmp.Or(cfg.MaxBytes, DefaultMaxBytes), cmp.Or(cfg.Hub, DefaultHub), cmp.Or(cfg.Remember, DefaultRemember)
+	if hub, err = url.Parse(cfg.Hub); err != nil || hub.Host == "" || hub.Scheme != "https" && hub.Scheme != "http" || hub.RawQuery != "" {
+		return cfg, nil, fmt.Errorf("hub %q: want a URL such as %s", cfg.Hub, DefaultHub)
+	}
+	patterns := cfg.Origins
+	cfg.Origins = nil
+	for _, pattern := range patterns {
+		if host, err := origin.ParseHost(pattern); err == nil {
+			pattern = host
+		} else if _, err := path.Match(pattern, ""); err != nil || pattern == "" || strings.ContainsAny(pattern, "/@ ") {
+			return cfg, nil, fmt.Errorf("origin %q: want a host name without a scheme or path, such as docker.io or *.example.org", pattern)
+		}
+		cfg.Origins = append(cfg.Origins, strings.ToLower(pattern))
+	}
+	for _, name := range cfg.Hosts {
+		if _, err := path.Match(name, ""); err != nil || name == "" || strings.ContainsAny(name, "/@: ") {
+			return cfg, nil, fmt.Errorf("host %q: want a DNS name without a scheme or port, such as mirror.example.org", name)
+		}
+	}
+	return cfg, hub, nil
+}
+
+func (cfg Config) origin() origin.Config {
+	registries := map[string]origin.Registry{}
+	for host, r := range cfg.Registries {
+		registries[host] = origin.Registry(r)
+	}
+	return origin.Config{
+		Registries: registries, CredentialsFile: cfg.CredentialsFile, CertDirs: cfg.CertDirs, Offline: cfg.Offline, Transport: cfg.Transport,
+	}
+}

@@ -1,0 +1,52 @@
+// Package files serves any file whose SHA-256 and URL are known.
+//
+// Layer 9.
+package files
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+)
+
+// Prefix starts the paths that Handler serves: /sha256/HEX?from=URL.
+const Prefix = "/sha256/"
+
+// Handler serves the files of the servers that the operator has listed.
+type Handler struct{ Gate *gate.Gate }
+
+// ServeHTTP implements http.Handler.
+func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	d, err := blobs.ParseDigest(strings.TrimPrefix(r.URL.Path, Prefix))
+	from, invalid := url.Parse(r.URL.Query().Get("from"))
+	switch {
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		w.Header().Set("Allow", "GET, HEAD")
+		http.Error(w, "the mirror serves downloads only", http.StatusMethodNotAllowed)
+		return
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	case invalid != nil || from.Host == "" || from.User != nil || from.Scheme != "https" && !(from.Scheme == "http" && origin.IsLoopback(from.Host)):
+		http.Error(w, fmt.Sprintf("from: %q: want the file's https URL, without a password", r.URL.Query().Get("from")), http.StatusBadRequest)
+		return
+	case !h.Gate.Lists(from.Host) && !h.Gate.Lists(from.Hostname()):
+		http.Error(w, from.Host+" is not among the mirror's origins; its operator can add it with --mirror-origin", http.StatusForbidden)
+		return
+	}
+	access := gate.Access{
+		Host: from.Host, Scope: from.Scheme + "://" + from.Host + from.EscapedPath(), Secret: from.RawQuery, // it may be a signature
+		Client: origin.Credential{Authorization: r.Header.Get("Authorization")},
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Docker-Content-Digest", "sha256:"+d.String())
+	w.Header().Set("Etag", `"`+d.String()+`"`)
+	if err := h.Gate.Serve(w, r, gate.Content{Access: access, Digest: d, URL: from.String(), PlainFile: true}); err != nil {
+		h.Gate.Fail(w, r, from.Host, err, nil)
+	}
+}

@@ -1,0 +1,156 @@
+package gate
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+)
+
+// MaxManifest is the size limit of a manifest, as in registries and runtimes.
+const MaxManifest = 4 << 20
+
+// Content is a blob that a client requests.
+type Content struct {
+	Access
+	Digest blobs.Digest
+	URL    string
+	Header http.Header
+	// Consent is set if the origin has already named this content to the client.
+	Consent *Consent
+	// Trusted means that the operator has chosen the origin, so its word proves that it has a blob
+	// of unknown provenance.
+	Trusted bool
+	// PlainFile means that URL does not contain the digest, so it may refer to other content.
+	PlainFile bool
+	// Set and ListSet are those of cache.Blob.
+	Set     string
+	ListSet func(context.Context) ([]cache.Member, error)
+}
+
+// Consent is an origin's permission for a client to read in a scope.
+type Consent struct {
+	Credential origin.Credential
+	Time       time.Time
+	// Size is that of the content, or 0 if it is unknown.
+	Size int64
+	// Exact means that the origin has confirmed the digest.
+	Exact bool
+
+	ticket bool // the consent is for a manifest that names the content
+	legacy bool
+}
+
+// ticketTTL is how long the consent for a manifest covers its parts.
+const ticketTTL = 5 * time.Minute
+
+type ticketKey struct {
+	scope  string
+	client origin.Credential
+	digest blobs.Digest
+}
+
+// IssueTicket lets a client that the origin has just admitted to a tag or manifest request one of
+// its parts, once. A ticket saves the origin a request. It is no proof that the part is in the
+// scope, because anyone may have written the manifest.
+func (g *Gate) IssueTicket(a Access, consent Consent, d blobs.Digest, size int64) {
+	consent.Size, consent.Exact, consent.ticket = size, false, true
+	g.tickets.Put(ticketKey{a.Scope, a.Client, d}, consent)
+}
+
+// redeemTicket sets c.Consent if the client has a valid ticket.
+func (g *Gate) redeemTicket(c *Content, consume bool) {
+	key := ticketKey{c.Scope, c.Client, c.Digest}
+	if t, ok := g.tickets.Get(key); ok && c.Consent == nil && !g.refusedHere(c.Scope, g.principal(c.Access, t.Credential)) {
+		c.Consent = &t
+	}
+	if consume {
+		g.tickets.Remove(key)
+	}
+}
+
+// Serve responds to a GET or HEAD request for a blob. The caller has set Content-Type and Etag.
+// Serve returns an error only if it has written nothing.
+func (g *Gate) Serve(w http.ResponseWriter, r *http.Request, c Content) error {
+	if r.Method == http.MethodGet {
+		g.redeemTicket(&c, r.Header.Get("Range") == "")
+	}
+	req := &request{gate: g, Content: c}
+	return req.run(r.Context(), func(b cache.Blob, direct bool) error {
+		if consent := req.consent(); r.Method == http.MethodHead && consent != nil && consent.Size > 0 {
+			// Only the size is needed, and the origin has just sent it.
+			http.ServeContent(w, r, "", time.Time{}, io.NewSectionReader(bytes.NewReader(nil), 0, consent.Size))
+			return nil
+		}
+		if direct {
+			return g.Cache.ServeDirect(w, r, b)
+		}
+		return g.Cache.Serve(w, r, b)
+	})
+}
+
+// ReadManifest returns a verified manifest. It also returns the consent under which the client gets
+// it, which is nil if the origin is unavailable and the manifest is merely public elsewhere. Unless
+// useTicket is set, it asks the origin even if the client has a ticket.
+func (g *Gate) ReadManifest(ctx context.Context, c Content, useTicket bool) (data []byte, consent *Consent, err error) {
+	if useTicket {
+		g.redeemTicket(&c, true)
+	}
+	req := &request{gate: g, Content: c, manifest: true}
+	err = req.run(ctx, func(b cache.Blob, direct bool) (err error) {
+		if !direct {
+			data, err = g.Cache.ReadAll(ctx, b, MaxManifest)
+			return err
+		}
+		body, size, err := b.Origin.Open(ctx, 0, 0)
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+		if size > MaxManifest {
+			return cache.ErrTooLarge
+		}
+		if data, err = io.ReadAll(io.LimitReader(body, MaxManifest)); err == nil && sha256.Sum256(data) != c.Digest {
+			err = origin.ErrNotContent
+		}
+		g.cfg.Cache.Meter.Origin.Add(float64(len(data)))
+		return err
+	})
+	return data, req.scopeConsent(), err
+}
+
+// Keep caches a manifest that the origin has just sent in response to credential c.
+func (g *Gate) Keep(a Access, c origin.Credential, data []byte) {
+	d := blobs.Digest(sha256.Sum256(data))
+	g.cfg.Cache.Meter.Origin.Add(float64(len(data)))
+	g.prove(d, provenance.Grant{Origin: a.Host, Scope: a.Scope, Principal: g.principal(a, c), Time: time.Now()})
+	if err := g.Cache.Put(d, data); err != nil && !errors.Is(err, blobs.ErrNoRoom) {
+		logger.Infow("cannot cache a manifest", "sha256", d, "error", err)
+	}
+}
+
+// CountServed counts the bytes of a response that the caller has written.
+func (g *Gate) CountServed(n int) { g.cfg.Cache.Meter.Served.Add(float64(n)) }
+
+// CountFromOrigin counts the body of a result as received from the origin, unless it was stored.
+func (g *Gate) CountFromOrigin(r Result) {
+	if !r.Stale {
+		g.cfg.Cache.Meter.Origin.Add(float64(len(r.Body)))
+	}
+}
+
+// prove records grants, and announces the blob if they make it public.
+func (g *Gate) prove(d blobs.Digest, grants ...provenance.Grant) {
+	public := g.Ledger.Public(d)
+	if g.Ledger.Prove(d, grants...); g.Ledger.Public(d) != public && !g.cfg.Private {
+		g.Cache.Reannounce(d)
+	}
+}

@@ -1,0 +1,203 @@
+// Package gate decides what a client of the mirror may have, and where it comes from.
+//
+// The origin decides, as long as it responds. Its responses and grants are recorded, and apply
+// while it does not. A copy of a private blob is used only for an origin that has proven to have
+// the blob. The registry, hub and file fronts translate their protocols to a Query, for a small
+// response, or to a Content, for something that has a digest.
+//
+// Layer 9.
+package gate
+
+import (
+	"cmp"
+	"context"
+	"crypto/pbkdf2"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"math"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	logging "github.com/ipfs/go-log/v2"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+)
+
+var logger = logging.Logger("tapestry/mirror")
+
+// Config configures a Gate.
+type Config struct {
+	// Cache configures the cache. The gate sets its functions.
+	Cache  cache.Config
+	Origin origin.Config
+	// Origins lists patterns of the hosts that may be contacted. If it is empty, all may.
+	Origins []string
+	// Private means that peers are trusted with private content and believed about origins.
+	Private bool
+	// TTL is how long responses and private grants apply during an outage.
+	TTL time.Duration
+	// Failed counts a request that failed because of its origin.
+	Failed func(host, reason string)
+}
+
+// Gate is safe for concurrent use.
+type Gate struct {
+	Cache  *cache.Cache
+	Origin *origin.Client
+	Ledger *provenance.Ledger
+
+	cfg       Config
+	responses *responses.Store
+	group     *job.Group
+	opened    chan struct{} // closed when Cache is set
+	secret    string        // selects samples
+
+	principals *lru.Cache[principalKey, provenance.Principal]
+	public     *recent.Map[string, bool] // by scope: whether anonymous requests work
+	noHead     *recent.Map[string, struct{}]
+	slow       *recent.Map[string, time.Time] // by host: when a request last gave up waiting for it
+	announced  *recent.Map[blobs.Digest, struct{}]
+	tickets    *recent.Map[ticketKey, Consent]
+
+	mu      sync.Mutex
+	queries map[queryKey]*call[Result] // in flight
+}
+
+const (
+	maxResponseBytes = 256 << 20
+	maxEntries       = 10_000 // of each map in memory
+	maxTickets       = 100_000
+	// hintTTL is how long a gate relies on what it has learned about an origin's behavior.
+	hintTTL = 10 * time.Minute
+)
+
+// Open opens the cache and its metadata. If the cache is from a release that kept no provenance,
+// Open calls parts with each stored manifest that is known to be public, to learn its parts.
+func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err error) {
+	g := &Gate{
+		cfg: cfg, group: job.NewGroup(), opened: make(chan struct{}), secret: rand.Text(),
+		principals: recent.NewLRU[principalKey, provenance.Principal](maxEntries),
+		public:     recent.NewMap[string, bool](maxEntries, hintTTL),
+		noHead:     recent.NewMap[string, struct{}](maxEntries, hintTTL),
+		slow:       recent.NewMap[string, time.Time](maxEntries, slowTTL),
+		announced:  recent.NewMap[blobs.Digest, struct{}](maxTickets, time.Hour),
+		tickets:    recent.NewMap[ticketKey, Consent](maxTickets, ticketTTL),
+		queries:    map[queryKey]*call[Result]{},
+	}
+	if cfg.Origin.Offline {
+		cfg.TTL = math.MaxInt64
+	}
+	if g.Origin, err = origin.New(cfg.Origin); err != nil {
+		return nil, err
+	}
+	if g.responses, err = responses.Open(filepath.Join(cfg.Cache.Dir, "answers"), cfg.TTL, maxResponseBytes); err != nil {
+		return nil, err
+	}
+	var migrated bool
+	if g.Ledger, migrated, err = provenance.Open(filepath.Join(cfg.Cache.Dir, "provenance"), g.stored); err != nil {
+		return nil, err
+	}
+	cfg.Cache.Records, cfg.Cache.Announced = g.record, g.sharedResponses
+	cfg.Cache.Private = func(d blobs.Digest) bool { return !cfg.Private && !g.Ledger.Public(d) }
+	if g.Cache, err = cache.Open(cfg.Cache); err != nil {
+		return nil, err
+	}
+	close(g.opened)
+	if !migrated {
+		g.migrate(parts)
+	}
+	return g, nil
+}
+
+// Close stops all requests and downloads.
+func (g *Gate) Close() error {
+	g.group.Stop()
+	err := g.Cache.Close()
+	g.Origin.Close()
+	return errors.Join(err, g.Ledger.Close())
+}
+
+func (g *Gate) stored(d blobs.Digest) bool {
+	_, ok := g.Cache.Stat(context.Background(), d)
+	return ok
+}
+
+// Permits reports whether the mirror may contact host.
+func (g *Gate) Permits(host string) bool { return len(g.cfg.Origins) == 0 || g.Lists(host) }
+
+// Lists reports whether the operator has listed host as an origin.
+func (g *Gate) Lists(host string) bool {
+	return slices.ContainsFunc(g.cfg.Origins, func(pattern string) bool {
+		matched, _ := path.Match(pattern, strings.ToLower(host))
+		return matched || pattern == strings.ToLower(host) // an IPv6 address is not a character class
+	})
+}
+
+// Access says who wants to read in which part of an origin.
+type Access struct {
+	Host string
+	// Scope names the unit of access control, such as a repository, uniquely among all origins. A
+	// refusal revokes all grants to the same principal in the scope.
+	Scope string
+	// Repository is set for a registry.
+	Repository origin.Repository
+	// Client is the credential that the client has presented.
+	Client origin.Credential
+	// Personal means that the response depends on the client, so no anonymous request can replace it.
+	Personal bool
+	// Auxiliary marks a request that origins may restrict on its own, such as a list of tags. Its
+	// outcome says nothing about the scope.
+	Auxiliary bool
+	// Secret is a credential that is part of the URL, such as a signature.
+	Secret string
+}
+
+type principalKey struct {
+	host string
+	origin.Credential
+}
+
+// kdfIterations makes it expensive to guess a password from its principal, which is persisted and
+// known to the members of a private overlay.
+const kdfIterations = 50_000
+
+// principal returns the principal that the origin sees in a request with credential c.
+func (g *Gate) principal(a Access, c origin.Credential) provenance.Principal {
+	switch {
+	case a.Secret != "":
+		sum := sha256.Sum256([]byte(a.Secret + "\n" + c.Authorization))
+		return provenance.Principal(hex.EncodeToString(sum[:]))
+	case c.Anonymous() && g.Origin.Identifies(a.Host):
+		return "client certificate"
+	case c.Anonymous():
+		return provenance.Everyone
+	}
+	key := principalKey{a.Host, c}
+	p, ok := g.principals.Get(key)
+	if !ok {
+		iterations := 1 // tokens are random
+		if strings.HasPrefix(strings.ToLower(c.Authorization), "basic ") {
+			iterations = kdfIterations
+		}
+		sum, err := pbkdf2.Key(sha256.New, cmp.Or(c.Authorization, c.RefreshToken), []byte("tapestry mirror "+a.Host), iterations, sha256.Size)
+		if err != nil {
+			panic(err) // only for invalid lengths
+		}
+		p = provenance.Principal(hex.EncodeToString(sum))
+		g.principals.Add(key, p)
+	}
+	return p
+}

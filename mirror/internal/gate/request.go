@@ -1,0 +1,136 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+)
+
+// nobody is the principal of a download from peers that starts without an origin's consent.
+const nobody provenance.Principal = "nobody"
+
+// request is one client's request for a Content. A download that it starts may outlive it.
+type request struct {
+	gate *Gate
+	Content
+	manifest bool
+
+	mu       sync.Mutex
+	check    *call[Consent] // the request for the origin's consent, once started
+	granted  *Consent       // a stored grant in this scope that applies during an outage
+	failure  error          // the latest error of the origin
+	mismatch bool           // the origin's file differs from the local copy
+}
+
+// run calls use with a blob that the client may have. If direct is set, use must not read a copy.
+func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) error) error {
+	if r.Consent == nil {
+		consent, handled, err := await(ctx, r.gate, r.Host, r.startCheck(), func() bool {
+			return use(r.blob(nil), false) == nil
+		})
+		if handled {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		r.mu.Lock()
+		r.Consent = &consent
+		r.mu.Unlock()
+	}
+	err := use(r.blob(r.Consent), false)
+	r.mu.Lock()
+	failure, mismatch := r.failure, r.mismatch
+	r.mu.Unlock()
+	switch {
+	case err == nil || ctx.Err() != nil || errors.Is(err, cache.ErrTooLarge):
+		return err
+	case r.PlainFile && (mismatch || errors.Is(err, blobs.ErrWrong)):
+		return &origin.Error{Status: http.StatusNotFound, Text: []byte("the file at that URL has another SHA-256\n")}
+	case failure == nil && !errors.Is(err, blobs.ErrWrong):
+		// No copy may be used, the cache has failed, or the error is that of another client's download.
+		b := r.blob(r.Consent)
+		b.Origin = &source{request: r, credential: r.Consent.Credential, proof: true}
+		return use(b, true)
+	case r.Consent.ticket && origin.Denied(failure) && r.Consent.Credential != r.Client:
+		// The manifest is public, but this part is not. Start over with all credentials.
+		return (&request{gate: r.gate, Content: r.withoutConsent(), manifest: r.manifest}).run(ctx, use)
+	}
+	return err
+}
+
+func (c Content) withoutConsent() Content {
+	c.Consent = nil
+	return c
+}
+
+// consent returns the consent that the request has, or nil.
+func (r *request) consent() *Consent {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.Consent
+}
+
+// scopeConsent returns the present or stored consent for the request's scope, or nil.
+func (r *request) scopeConsent() *Consent {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.Consent != nil {
+		return r.Consent
+	}
+	return r.granted
+}
+
+// originID names the origin in provenance records.
+func (r *request) originID() string {
+	if r.PlainFile {
+		return r.Scope
+	}
+	return r.Host
+}
+
+func (r *request) grant(c Consent) provenance.Grant {
+	return provenance.Grant{Origin: r.originID(), Scope: r.Scope, Principal: r.gate.principal(r.Access, c.Credential), Time: c.Time}
+}
+
+// blob describes the content to the cache. Without consent, the origin is not used.
+func (r *request) blob(consent *Consent) cache.Blob {
+	b := cache.Blob{
+		Digest: r.Digest, OriginID: r.originID(), Set: r.Set, ListSet: r.ListSet,
+		Allow: func(ctx context.Context, c cache.Copy) bool { return r.allow(ctx, consent, c) },
+		Started: func() {
+			pending := provenance.Grant{Principal: nobody, Time: time.Now()}
+			if consent != nil {
+				pending = r.grant(*consent)
+			}
+			r.gate.Ledger.Start(r.Digest, pending)
+		},
+		Done: func() { r.done(consent) },
+	}
+	if consent != nil {
+		b.Origin = &source{request: r, credential: consent.Credential}
+		if !consent.ticket {
+			b.Size = consent.Size
+		}
+	}
+	return b
+}
+
+// done records the provenance of a completed download.
+func (r *request) done(consent *Consent) {
+	switch {
+	case consent != nil:
+		r.gate.prove(r.Digest, r.grant(*consent))
+	case r.gate.cfg.Private || r.gate.Ledger.Get(r.Digest).Known():
+		r.gate.prove(r.Digest) // allow has recorded the peer's grants
+	default:
+		r.gate.prove(r.Digest, provenance.Grant{Time: time.Now()}) // a peer gives it to everyone
+	}
+}

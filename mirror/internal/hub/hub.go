@@ -1,0 +1,170 @@
+// Package hub serves the download API of the Hugging Face Hub.
+//
+// Large files are cached by the SHA-256 that the hub reports. Small files and API responses are
+// stored for outages, under their commit as well as under the revision that the client named.
+//
+// Layer 9.
+package hub
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+)
+
+// Prefix starts the paths that Handler serves. Clients set HF_ENDPOINT=http://HOST/hf.
+const Prefix = "/hf"
+
+// maxRequestBody limits the body of a request, which is a list of paths.
+const maxRequestBody = 1 << 20
+
+// Handler serves the clients of one hub.
+type Handler struct {
+	gate  *gate.Gate
+	url   string // without a trailing slash
+	host  string
+	heads *headCache
+}
+
+// New returns the handler for the hub at u.
+func New(g *gate.Gate, u *url.URL) *Handler {
+	return &Handler{gate: g, url: strings.TrimRight(u.String(), "/"), host: strings.ToLower(u.Host), heads: newHeadCache()}
+}
+
+// request is a client's request.
+type request struct {
+	*Handler
+	w      http.ResponseWriter
+	r      *http.Request
+	access gate.Access
+	// target is the escaped path and query at the hub.
+	target string
+	// resource is the zero value unless the request is for a revision of a repository.
+	resource resource
+}
+
+// ServeHTTP implements http.Handler.
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	path, ok := strings.CutPrefix(r.URL.EscapedPath(), Prefix)
+	switch {
+	case !ok || !strings.HasPrefix(path, "/") || dotSegment.MatchString(r.URL.Path):
+		http.NotFound(w, r)
+		return
+	case r.Method != http.MethodGet && r.Method != http.MethodHead && (r.Method != http.MethodPost || !strings.Contains(path, "/paths-info/")):
+		w.Header().Set("Allow", "GET, HEAD")
+		http.Error(w, "the mirror serves downloads only", http.StatusMethodNotAllowed)
+		return
+	case !h.gate.Permits(h.host):
+		http.Error(w, h.host+" is not among the mirror's origins; its operator can add it with --mirror-origin", http.StatusForbidden)
+		return
+	}
+	q := &request{Handler: h, w: w, r: r, target: path}
+	if r.URL.RawQuery != "" {
+		q.target += "?" + r.URL.RawQuery
+	}
+	q.access = gate.Access{Host: h.host, Scope: h.host + path, Client: origin.Credential{Authorization: r.Header.Get("Authorization")}}
+	if q.resource, ok = parseResource(path, r.URL.RawQuery); ok {
+		q.access.Scope = h.host + "/" + q.resource.scope()
+	} else {
+		q.access.Personal, q.access.Auxiliary = true, true
+	}
+	var err error
+	switch {
+	case xetTokenAPI.MatchString(path):
+		err = q.relayXetToken()
+	case q.resource.verb == "resolve" && r.Method != http.MethodPost:
+		err = q.serveFile()
+	default:
+		err = q.serveAPI()
+	}
+	if err != nil {
+		h.gate.Fail(w, r, h.host, err, func(header http.Header) { q.rewriteLinks(header, false) })
+	}
+}
+
+// dotSegment matches paths that the hub might resolve to another repository than the mirror does.
+var dotSegment = regexp.MustCompile(`/\.\.?(/|$)`)
+
+// serveAPI serves everything but files.
+func (q *request) serveAPI() error {
+	body, err := io.ReadAll(http.MaxBytesReader(q.w, q.r.Body, maxRequestBody))
+	if err != nil {
+		http.Error(q.w, err.Error(), http.StatusRequestEntityTooLarge)
+		return nil
+	}
+	send := origin.Request{Method: q.r.Method, URL: q.url + q.target, Body: body, Header: http.Header{}}
+	if len(body) > 0 {
+		send.Header.Set("Content-Type", q.r.Header.Get("Content-Type"))
+	}
+	query := q.query(responses.Key{Method: send.Method, URL: send.URL, Body: string(body)})
+	query.Redacted = isGated
+	query.Fetch = func(ctx context.Context, c origin.Credential) (responses.Response, error) {
+		send.Credential = c
+		return q.gate.Send(ctx, send)
+	}
+	result, err := q.gate.Resolve(q.r.Context(), query)
+	if errors.Is(err, origin.ErrUncacheable) || errors.Is(err, origin.ErrNotContent) && q.resource.verb == "" {
+		return q.relay(send)
+	}
+	if err != nil {
+		return err
+	}
+	header := q.w.Header()
+	gate.CopyHeader(header, result.Header)
+	if repositoryAPI.MatchString(q.target) {
+		// Stored responses are unmodified, so this happens on every use.
+		var changed bool
+		if result.Body, changed = withoutXetHashes(result.Body); changed || q.r.Method == http.MethodHead {
+			header.Del("Content-Length")
+			header.Del("Etag")
+		}
+	}
+	q.rewriteLinks(header, false)
+	q.w.WriteHeader(result.Status)
+	q.w.Write(result.Body)
+	return nil
+}
+
+func (q *request) relay(send origin.Request) error {
+	return q.gate.Relay(q.w, q.r, q.access, send, func(header, _ http.Header) { q.rewriteLinks(header, false) })
+}
+
+// gatedRepository matches what the hub says anonymously about a gated repository, in which it masks
+// the hashes of files.
+var gatedRepository = regexp.MustCompile(`"gated":\s*(true|")|"(oid|sha256)":\s*"\*`)
+
+func isGated(r responses.Response) bool { return gatedRepository.Match(r.Body) }
+
+var linkValue = regexp.MustCompile(`<[^>]*>[^<]*`)
+
+// rewriteLinks points the links of a response at the mirror. It drops the links to Xet, unless xet
+// is set. It also drops links to other hosts, because clients send their token wherever a link
+// leads.
+func (q *request) rewriteLinks(header http.Header, xet bool) {
+	scheme := "http://"
+	if q.r.TLS != nil {
+		scheme = "https://"
+	}
+	var kept []string
+	for _, link := range linkValue.FindAllString(strings.Join(header.Values("Link"), ", "), -1) {
+		_, parameters, _ := strings.Cut(link, ">")
+		rest, atHub := strings.CutPrefix(link, "<"+q.url+"/")
+		if !atHub && !strings.HasPrefix(link, "<//") {
+			rest, atHub = strings.CutPrefix(link, "</")
+		}
+		if atHub && (xet || !strings.Contains(strings.ToLower(parameters), "xet-")) {
+			kept = append(kept, "<"+scheme+q.r.Host+Prefix+"/"+strings.TrimRight(rest, ", "))
+		}
+	}
+	if header.Del("Link"); kept != nil {
+		header.Set("Link", strings.Join(kept, ", "))
+	}
+}

@@ -1,0 +1,74 @@
+package origin
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+)
+
+// Error is an origin's unsuccessful response.
+type Error struct {
+	Status int
+	Header http.Header
+	Text   []byte // the body, up to 64 KiB
+}
+
+// Error returns the status and body of the response.
+func (e *Error) Error() string {
+	return fmt.Sprintf("the origin responded with %d: %s", e.Status, e.Text)
+}
+
+// maxErrorBody is the number of bytes kept of an unsuccessful response.
+const maxErrorBody = 64 << 10
+
+var (
+	// ErrNotContent reports a successful response that is not what was requested.
+	ErrNotContent = errors.New("the origin sent something other than the requested content, such as a sign-in page")
+	// ErrUncacheable reports a valid response that the mirror can only relay.
+	ErrUncacheable = errors.New("the response cannot be cached")
+	// ErrOffline is the result of every request of an offline client.
+	ErrOffline = errors.New("the mirror is offline and does not have this content")
+)
+
+// Status returns the HTTP status of err, or 0 if err is not an origin's response.
+func Status(err error) int {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Status
+	}
+	return 0
+}
+
+// Unavailable reports whether err is an outage rather than a decision of the origin.
+func Unavailable(err error) bool {
+	if err == nil || errors.Is(err, ErrNotContent) || errors.Is(err, ErrUncacheable) {
+		return false
+	}
+	s := Status(err)
+	return s == 0 || s >= 500 || s == http.StatusTooManyRequests || s == http.StatusRequestTimeout
+}
+
+// Denied reports whether the origin has refused the credentials of a request, or their absence.
+func Denied(err error) bool {
+	return Status(err) == http.StatusUnauthorized || Status(err) == http.StatusForbidden
+}
+
+// Missing reports whether the origin does not have the resource, or pretends not to.
+func Missing(err error) bool {
+	return Status(err) == http.StatusNotFound || Status(err) == http.StatusGone
+}
+
+// RejectsHead reports whether err, the result of a HEAD request, may be due to the method.
+func RejectsHead(err error) bool {
+	s := Status(err)
+	return s == http.StatusBadRequest || s == http.StatusMethodNotAllowed || s == http.StatusNotImplemented
+}
+
+// IsWebPage reports whether a response is a page for people, such as a sign-in or maintenance page.
+// HTML files that a registry or hub stores come with a digest or a commit.
+func IsWebPage(header http.Header) bool {
+	media, _, _ := strings.Cut(strings.ToLower(header.Get("Content-Type")), ";")
+	media = strings.TrimSpace(media)
+	return (media == "text/html" || media == "application/xhtml+xml") &&
+		header.Get("Docker-Content-Digest") == "" && header.Get("X-Repo-Commit") == ""
+}

@@ -1,0 +1,153 @@
+package origin
+
+import (
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+)
+
+const (
+	// connectTimeout bounds the dial and the TLS handshake. It allows for one lost DNS query.
+	connectTimeout = 7 * time.Second
+	// reloadInterval is how often certificate files are read again.
+	reloadInterval = time.Minute
+)
+
+// newTransport returns a transport that honors the proxy environment variables.
+func newTransport(config *tls.Config) *http.Transport {
+	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: 30 * time.Second, Control: refuseLinkLocal}
+	return &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
+		TLSClientConfig: config, TLSHandshakeTimeout: connectTimeout,
+		ForceAttemptHTTP2: true, HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second},
+		DisableCompression: true, // digests and sizes refer to the stored bytes
+		MaxIdleConns:       100, MaxIdleConnsPerHost: 16, IdleConnTimeout: 90 * time.Second,
+	}
+}
+
+// refuseLinkLocal keeps clients and origins from steering the mirror to a cloud's metadata service.
+func refuseLinkLocal(_, address string, _ syscall.RawConn) error {
+	if a, err := netip.ParseAddrPort(address); err == nil && a.Addr().Unmap().IsLinkLocalUnicast() {
+		return errors.New("the mirror does not connect to link-local addresses")
+	}
+	return nil
+}
+
+// hostTransport is the transport for one origin.
+type hostTransport struct {
+	*http.Transport
+	checksum [sha256.Size]byte // of the files that configure it
+	loaded   time.Time
+}
+
+// transport returns the transport for the origin named host, which also applies to its token
+// service and its redirects.
+func (c *Client) transport(host string) (http.RoundTripper, error) {
+	if c.cfg.Transport != nil {
+		return c.cfg.Transport, nil
+	}
+	old, ok := c.transports.Get(host)
+	if ok && time.Since(old.loaded) < reloadInterval {
+		return old.Transport, nil
+	}
+	config, checksum, err := c.loadTLS(host)
+	t := hostTransport{c.defaultTransport, checksum, time.Now()}
+	switch {
+	case err != nil && !ok:
+		return nil, err
+	case err != nil: // perhaps between the replacement of a certificate and that of its key
+		logger.Warnw("cannot reload certificates; keeping the previous ones", "host", host, "error", err)
+		t.Transport, t.checksum = old.Transport, old.checksum
+	case ok && checksum == old.checksum:
+		t.Transport = old.Transport
+	case config != nil:
+		t.Transport = newTransport(config)
+	}
+	c.transports.Add(host, t)
+	return t.Transport, nil
+}
+
+// loadTLS reads the TLS settings of host. It returns nil if there are none.
+func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size]byte, err error) {
+	r := c.registries[host]
+	cas, pairs := c.certificateFiles(host)
+	if len(cas) == 0 && len(pairs) == 0 && !r.InsecureSkipVerify {
+		return nil, checksum, nil
+	}
+	config = &tls.Config{InsecureSkipVerify: r.InsecureSkipVerify}
+	hash := sha256.New()
+	for _, path := range cas {
+		pem, err := os.ReadFile(path)
+		if err != nil {
+			return nil, checksum, err
+		}
+		if config.RootCAs == nil {
+			if config.RootCAs, err = x509.SystemCertPool(); err != nil {
+				config.RootCAs = x509.NewCertPool()
+			}
+		}
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, checksum, fmt.Errorf("%s: want certificates in PEM format", path)
+		}
+		hash.Write(pem)
+	}
+	for _, p := range pairs {
+		pair, err := tls.LoadX509KeyPair(p.cert, p.key)
+		if err != nil {
+			return nil, checksum, fmt.Errorf("client certificate %s: %w", p.cert, err)
+		}
+		config.Certificates = append(config.Certificates, pair)
+		hash.Write(pair.Certificate[0])
+	}
+	return config, [sha256.Size]byte(hash.Sum(nil)), nil
+}
+
+type keyPair struct{ cert, key string }
+
+// certificateFiles lists the configured files of host, and the CA files in the runtimes'
+// directories. Client certificates in those directories are not used: they would give the runtime's
+// identity to every client of the mirror.
+func (c *Client) certificateFiles(host string) (cas []string, pairs []keyPair) {
+	r := c.registries[host]
+	if r.CA != "" {
+		cas = append(cas, r.CA)
+	}
+	if r.Cert != "" {
+		pairs = append(pairs, keyPair{r.Cert, r.Cert})
+		if r.Key != "" {
+			pairs[0].key = r.Key
+		}
+	}
+	if r.upstream != nil {
+		host = r.upstream.Host
+	}
+	names := []string{host}
+	if name, port, err := net.SplitHostPort(host); err == nil {
+		names = append(names, name+"_"+port+"_") // containerd's spelling without a colon
+	}
+	for _, dir := range c.cfg.CertDirs {
+		for _, name := range names {
+			entries, err := os.ReadDir(filepath.Join(dir, name))
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				logger.Infow("cannot read a certificate directory", "error", err)
+			}
+			for _, e := range entries {
+				if strings.HasSuffix(e.Name(), ".crt") {
+					cas = append(cas, filepath.Join(dir, name, e.Name()))
+				}
+			}
+		}
+	}
+	return cas, pairs
+}

@@ -1,0 +1,266 @@
+// Package provenance records where each blob came from, and to whom its origins have given it.
+//
+// Layer 9.
+package provenance
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	logging "github.com/ipfs/go-log/v2"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+var logger = logging.Logger("tapestry/mirror")
+
+const (
+	// compactSlack is the number of lines beyond twice the records at which the file is rewritten.
+	compactSlack = 1000
+	// retention is how long a record outlives its last change if its blob is not stored. It covers
+	// downloads in progress, and blobs that another program is about to store.
+	retention = 24 * time.Hour
+	// retryInterval separates attempts to rewrite the file after a failed write.
+	retryInterval = 10 * time.Second
+)
+
+// Ledger holds the records of all blobs in memory, and persists them in an append-only file with
+// one JSON object per line. The last line for a digest is valid. A lost line leaves a blob's
+// provenance unknown, which is safe. A Ledger is safe for concurrent use.
+type Ledger struct {
+	path   string
+	stored func(blobs.Digest) bool
+
+	// writeMu is held during changes, and taken before mu. Readers do not wait for the disk.
+	writeMu   sync.Mutex
+	file      *os.File  // nil if the file must be rewritten
+	failed    time.Time // the latest failed write
+	lines     int
+	compactAt int
+	closed    bool
+
+	mu      sync.RWMutex
+	entries map[blobs.Digest]entry
+}
+
+type entry struct {
+	Record
+	changed time.Time
+	started bool // Pending was set by this process
+}
+
+type line struct {
+	Digest string `json:"sha256"`
+	Record
+}
+
+// Open reads the ledger at path, and reports whether it existed. The ledger eventually forgets
+// blobs for which stored returns false.
+func Open(path string, stored func(blobs.Digest) bool) (l *Ledger, existed bool, err error) {
+	l = &Ledger{path: path, stored: stored, entries: map[blobs.Digest]entry{}}
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return l, false, nil
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	for text := range bytes.Lines(data) {
+		var parsed line
+		if json.Unmarshal(text, &parsed) != nil {
+			continue // torn by a crash
+		}
+		if d, err := blobs.ParseDigest(parsed.Digest); err == nil {
+			l.entries[d] = entry{Record: parsed.Record, changed: parsed.latest()}
+		}
+	}
+	return l, true, nil
+}
+
+func (r Record) latest() (t time.Time) {
+	if r.Pending != nil {
+		t = r.Pending.Time
+	}
+	for _, g := range r.Grants {
+		if g.Time.After(t) {
+			t = g.Time
+		}
+	}
+	return t
+}
+
+// Close writes what is not yet persisted. Later changes are kept in memory only.
+func (l *Ledger) Close() error {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	if l.file == nil && !l.failed.IsZero() && !l.closed {
+		l.rewrite(false)
+	}
+	file := l.file
+	if l.file, l.closed = nil, true; file == nil {
+		return nil
+	}
+	return file.Close()
+}
+
+// Get returns the record of a blob. The caller must not modify it.
+func (l *Ledger) Get(d blobs.Digest) Record {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.entries[d].Record
+}
+
+// Public reports whether everyone may read the local copy of a blob, complete or not.
+func (l *Ledger) Public(d blobs.Digest) bool {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	e := l.entries[d]
+	return e.Public() || e.started && e.Pending.Principal == Everyone
+}
+
+// Start records the grant under which a download begins.
+func (l *Ledger) Start(d blobs.Digest, g Grant) {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	r := l.Get(d)
+	r.Pending = &g
+	l.set(d, entry{r, time.Now(), true})
+	l.persist(false, d)
+}
+
+// Prove records grants from origins that have the blob.
+func (l *Ledger) Prove(d blobs.Digest, grants ...Grant) {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	r := l.Get(d)
+	changed := r.Pending != nil
+	for _, g := range grants {
+		// A blob in demand is renewed all the time. Once a minute is precise enough.
+		if !slices.ContainsFunc(r.Grants, func(old Grant) bool { return g.renews(old) && g.Time.Sub(old.Time) < time.Minute }) {
+			r, changed = r.with(g), true
+		}
+	}
+	if changed {
+		r.Pending = nil
+		l.set(d, entry{Record: r, changed: time.Now()})
+		l.persist(false, d)
+	}
+}
+
+// Seed marks blobs as public, and creates the file atomically.
+func (l *Ledger) Seed(public []blobs.Digest) {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	for _, d := range public {
+		l.set(d, entry{Record: l.Get(d).with(Grant{Time: time.Now()}), changed: time.Now()})
+	}
+	l.rewrite(false)
+}
+
+// Revoke removes a principal's grants in a scope, for the given blobs or else for all. It returns
+// the blobs that had one.
+func (l *Ledger) Revoke(scope string, p Principal, only ...blobs.Digest) (revoked []blobs.Digest) {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	match, digests := Grant{Scope: scope, Principal: p}.renews, slices.Values(only)
+	if len(only) == 0 {
+		digests = maps.Keys(l.entries) // only holders of writeMu modify the map
+	}
+	for d := range digests {
+		if e := l.entries[d]; slices.ContainsFunc(e.Grants, match) {
+			e.Grants = slices.DeleteFunc(slices.Clone(e.Grants), match)
+			l.set(d, e)
+			revoked = append(revoked, d)
+		}
+	}
+	if len(revoked) > 0 {
+		l.persist(true, revoked...)
+	}
+	return revoked
+}
+
+func (l *Ledger) set(d blobs.Digest, e entry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.entries[d] = e
+}
+
+// persist appends the records of blobs to the file. The caller holds writeMu.
+func (l *Ledger) persist(sync bool, digests ...blobs.Digest) {
+	if l.closed {
+		return
+	}
+	if l.file == nil || l.lines >= l.compactAt {
+		if sync || time.Since(l.failed) >= retryInterval {
+			l.rewrite(l.file != nil)
+		}
+		return
+	}
+	if err := l.write(l.file, digests, sync); err != nil {
+		l.fail(err)
+	}
+}
+
+func (l *Ledger) write(file *os.File, digests []blobs.Digest, sync bool) error {
+	w := bufio.NewWriter(file)
+	encoder := json.NewEncoder(w)
+	for _, d := range digests {
+		if err := encoder.Encode(line{d.String(), l.Get(d)}); err != nil {
+			return err
+		}
+	}
+	l.lines += len(digests)
+	if err := w.Flush(); err != nil || !sync {
+		return err
+	}
+	return file.Sync()
+}
+
+// rewrite replaces the file by one line per record, after pruning old records if prune is set. The
+// first write of a process does not prune, because shared directories may not be listed yet.
+func (l *Ledger) rewrite(prune bool) {
+	var digests []blobs.Digest
+	for d, e := range l.entries {
+		if !prune || time.Since(e.changed) < retention && (e.Known() || len(l.entries) < maxUnproven) || l.stored(d) {
+			digests = append(digests, d)
+			continue
+		}
+		l.mu.Lock()
+		delete(l.entries, d)
+		l.mu.Unlock()
+	}
+	if l.file != nil {
+		l.file.Close()
+	}
+	var err error
+	l.lines, l.compactAt = 0, 2*len(digests)+compactSlack
+	if l.file, err = os.OpenFile(l.path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err == nil {
+		err = l.write(l.file, digests, true)
+	}
+	if err == nil {
+		err = os.Rename(l.path+".new", l.path)
+	}
+	if err != nil {
+		_ = os.Remove(l.path + ".new") // the next attempt truncates it
+		l.fail(err)
+	}
+}
+
+// maxUnproven is the number of records above which those of failed downloads are not retained.
+const maxUnproven = 100_000
+
+func (l *Ledger) fail(err error) {
+	logger.Warnw("cannot persist the provenance of blobs; will retry", "error", err)
+	if l.file != nil {
+		l.file.Close()
+	}
+	l.file, l.failed = nil, time.Now()
+}

@@ -1,0 +1,181 @@
+// Package registry serves the pull API of the OCI distribution specification.
+//
+// Layer 9.
+package registry
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+
+	"github.com/distribution/reference"
+	logging "github.com/ipfs/go-log/v2"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+)
+
+var logger = logging.Logger("tapestry/mirror")
+
+// Handler serves the paths below /v2.
+type Handler struct{ Gate *gate.Gate }
+
+var (
+	endpoint   = regexp.MustCompile(`^/v2/(.+)/(manifests|blobs|referrers|tags)/([^/]+)$`)
+	tagForm    = regexp.MustCompile(`^` + reference.TagRegexp.String() + `$`)
+	digestForm = regexp.MustCompile(`^` + reference.DigestRegexp.String() + `$`)
+	// hostPort matches HOST__PORT, which stands for HOST:PORT where a colon is not allowed.
+	hostPort = regexp.MustCompile(`^(.+)__([0-9]{1,5})$`)
+)
+
+// pull is a client's request for something in a repository.
+type pull struct {
+	gate   *gate.Gate
+	w      http.ResponseWriter
+	r      *http.Request
+	access gate.Access
+	// ownToken means that the client has authenticated with the mirror rather than the origin.
+	ownToken bool
+}
+
+// ServeHTTP implements http.Handler.
+func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Docker-Distribution-Api-Version", "registry/2.0")
+	switch {
+	case r.URL.Path == tokenPath:
+		serveToken(w, r)
+		return
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		w.Header().Set("Allow", "GET, HEAD")
+		writeError(w, http.StatusMethodNotAllowed, "UNSUPPORTED", "the mirror serves pulls only")
+		return
+	case r.URL.Path == "/v2/":
+		servePing(w, r)
+		return
+	}
+	parts := endpoint.FindStringSubmatch(r.URL.Path)
+	if parts == nil {
+		writeError(w, http.StatusNotFound, "UNSUPPORTED", "the mirror serves manifests, blobs, referrers and tags")
+		return
+	}
+	repo, err := parseRepository(r.URL.Query().Get("ns"), parts[1])
+	switch {
+	case err != nil:
+		writeError(w, http.StatusBadRequest, "NAME_INVALID", err.Error())
+	case !h.Gate.Permits(repo.Host):
+		// Clients fall back to the registry after a 404.
+		writeError(w, http.StatusNotFound, "NAME_UNKNOWN", repo.Host+" is not among the mirror's origins")
+	case awaitsChallenge(r):
+		challenge(w, r)
+	default:
+		p := &pull{gate: h.Gate, w: w, r: r, access: gate.Access{Host: repo.Host, Scope: repo.Host + "/" + repo.Name, Repository: repo}}
+		p.access.Client, p.ownToken = credential(r)
+		if err := p.serve(parts[2], parts[3]); err != nil {
+			p.fail(err)
+		}
+	}
+}
+
+// parseRepository returns the repository that a client means. containerd names the registry in the
+// query parameter ns, and Podman in the first element of the path. Docker means Docker Hub.
+func parseRepository(ns, name string) (origin.Repository, error) {
+	if ns == "" {
+		ns = "docker.io"
+		first, rest, ok := strings.Cut(name, "/")
+		withPort := hostPort.ReplaceAllString(first, "$1:$2")
+		if ok && (strings.ContainsAny(withPort, ".:") || first == "localhost") {
+			ns, name = withPort, rest
+		}
+	}
+	host, err := origin.ParseHost(ns)
+	if err != nil {
+		return origin.Repository{}, fmt.Errorf("registry %w", err)
+	}
+	if _, err := reference.WithName("registry.example/" + name); err != nil {
+		return origin.Repository{}, fmt.Errorf("repository %q: %w", name, err)
+	}
+	return origin.Repository{Host: host, Name: name}, nil
+}
+
+// serve responds to a request for one kind of resource. It returns an error if it has not.
+func (p *pull) serve(kind, ref string) error {
+	d, isSHA256 := parseDigest(ref)
+	switch {
+	case kind == "blobs" && isSHA256:
+		setContentHeaders(p.w.Header(), "application/octet-stream", d)
+		return p.gate.Serve(p.w, p.r, p.content(kind, d))
+	case kind == "manifests" && isSHA256:
+		return p.serveManifest(d, ref, p.r.Method == http.MethodGet)
+	case kind == "manifests" && tagForm.MatchString(ref):
+		return p.serveTag(ref)
+	case kind == "tags" && ref == "list", kind == "referrers" && digestForm.MatchString(ref):
+		return p.serveList(kind + "/" + ref)
+	case digestForm.MatchString(ref) && !strings.HasPrefix(ref, "sha256:"):
+		return p.relay(kind + "/" + ref)
+	case strings.Contains(ref, ":"):
+		writeError(p.w, http.StatusBadRequest, "DIGEST_INVALID", fmt.Sprintf("%q is not a digest", ref))
+	default:
+		writeError(p.w, http.StatusNotFound, "MANIFEST_UNKNOWN", fmt.Sprintf("%q is neither a tag nor a digest", ref))
+	}
+	return nil
+}
+
+func parseDigest(text string) (blobs.Digest, bool) {
+	hex, ok := strings.CutPrefix(text, "sha256:")
+	d, err := blobs.ParseDigest(hex)
+	return d, ok && err == nil
+}
+
+func (p *pull) content(kind string, d blobs.Digest) gate.Content {
+	return gate.Content{Access: p.access, Digest: d, URL: p.access.Repository.URL(kind + "/sha256:" + d.String()), Trusted: p.gate.Lists(p.access.Host)}
+}
+
+func setContentHeaders(h http.Header, mediaType string, d blobs.Digest) {
+	h.Set("Content-Type", mediaType)
+	h.Set("Docker-Content-Digest", "sha256:"+d.String())
+	h.Set("Etag", `"sha256:`+d.String()+`"`)
+}
+
+// url returns the origin's URL for a path in the repository, with the client's query.
+func (p *pull) url(path string) string {
+	query := p.r.URL.Query()
+	if query.Del("ns"); len(query) > 0 {
+		return p.access.Repository.URL(path) + "?" + query.Encode()
+	}
+	return p.access.Repository.URL(path)
+}
+
+// relay passes the request to the origin.
+func (p *pull) relay(path string) error {
+	for _, name := range []string{"Content-Type", "Content-Length", "Docker-Content-Digest", "Etag"} {
+		p.w.Header().Del(name)
+	}
+	return p.gate.Relay(p.w, p.r, p.access, origin.Request{URL: p.url(path)}, func(h, _ http.Header) { p.rewriteLinks(h) })
+}
+
+// fail responds with an error.
+func (p *pull) fail(err error) {
+	if origin.Status(err) == 0 {
+		logger.Infow("pull failed", "repository", p.access.Scope, "path", p.r.URL.Path, "error", err)
+	}
+	p.gate.Fail(p.w, p.r, p.access.Host, err, func(h http.Header) {
+		if p.ownToken {
+			// The client would repeat the request with the same credential.
+			h.Del("Www-Authenticate")
+		}
+	})
+}
+
+// writeError responds with an error of the mirror's own, in the format of the specification.
+func writeError(w http.ResponseWriter, status int, code, message string) {
+	type detail struct {
+		Code    string `json:"code"`
+		Message string `json:"message"`
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	json.NewEncoder(w).Encode(map[string][]detail{"errors": {{code, "tapestry mirror: " + message}}})
+}

@@ -1,0 +1,189 @@
+// Package responses stores the small responses of origins for use during outages: which manifest a
+// tag names, which files a model has, who was refused.
+//
+// Each response is a JSON file whose modification time is when the origin last sent it.
+//
+// Layer 9.
+package responses
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+// Response is an origin's response.
+type Response struct {
+	Status int         `json:"status"`
+	Header http.Header `json:"header"`
+	Body   []byte      `json:"body,omitempty"`
+	// Time is when the request was sent.
+	Time time.Time `json:"-"`
+	// URL is where the response came from, after redirects. It is not stored.
+	URL string `json:"-"`
+}
+
+// Key identifies a request, apart from its credentials.
+type Key struct{ Method, URL, Body string }
+
+// Name identifies a stored response.
+type Name struct {
+	Digest  blobs.Digest
+	Private bool // the response is for one principal
+}
+
+// For returns the name of the response to a principal, which is empty for anonymous requests. Peers
+// exchange responses by this digest, so its format is fixed.
+func (k Key) For(principal string) Name {
+	hash := sha256.New()
+	for _, part := range []string{k.Method, k.URL, principal, k.Body} {
+		fmt.Fprintf(hash, "%d %s\n", len(part), part)
+	}
+	return Name{blobs.Digest(hash.Sum(nil)), principal != ""}
+}
+
+const (
+	privateSuffix = ".private"
+	blockSize     = 4096 // the least space that a file takes
+)
+
+// Store is a directory of responses. It is safe for concurrent use.
+type Store struct {
+	dir      string
+	ttl      time.Duration
+	maxBytes int64
+
+	mu    sync.Mutex
+	bytes int64 // an upper bound
+}
+
+// Open opens or creates the store in dir. Responses expire after ttl, and the oldest are evicted
+// when all exceed maxBytes.
+func Open(dir string, ttl time.Duration, maxBytes int64) (*Store, error) {
+	s := &Store{dir: dir, ttl: ttl, maxBytes: maxBytes}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	_, err := s.evict(maxBytes)
+	return s, err
+}
+
+func (s *Store) path(n Name) string {
+	if n.Private {
+		return filepath.Join(s.dir, n.Digest.String()+privateSuffix)
+	}
+	return filepath.Join(s.dir, n.Digest.String())
+}
+
+func parseName(file string) (Name, bool) {
+	hex, private := strings.CutSuffix(file, privateSuffix)
+	d, err := blobs.ParseDigest(hex)
+	return Name{d, private}, err == nil
+}
+
+// evict removes the oldest responses beyond limit bytes. Expired ones are removed only then, so
+// that raising the TTL during an outage brings them back.
+func (s *Store) evict(limit int64) (evicted []Name, err error) {
+	entries, err := os.ReadDir(s.dir)
+	var all []fs.FileInfo
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			all = append(all, info)
+		}
+	}
+	slices.SortFunc(all, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
+	s.bytes = 0
+	full := false // a refusal must outlive all older responses, however small they are
+	for _, info := range all {
+		name, valid := parseName(info.Name())
+		size := max(info.Size(), blockSize)
+		if full = full || s.bytes+size > limit; valid && !full {
+			s.bytes += size
+			continue
+		}
+		err = errors.Join(err, os.Remove(filepath.Join(s.dir, info.Name())))
+		if valid {
+			evicted = append(evicted, name)
+		}
+	}
+	return evicted, err
+}
+
+// Put stores a response, and returns the names of those that it evicts. If it fails, the previous
+// response remains.
+func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
+	data, err := json.Marshal(r)
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	path := s.path(n)
+	if info, err := os.Stat(path); err == nil && info.ModTime().After(r.Time) && !info.ModTime().After(time.Now()) {
+		return nil, nil // a later request has finished first
+	}
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
+		return nil, os.Chtimes(path, r.Time, r.Time)
+	}
+	size := max(int64(len(data)), blockSize)
+	if s.bytes+size > s.maxBytes {
+		evicted, err = s.evict(s.maxBytes / 2)
+	}
+	s.bytes += size
+	written := os.WriteFile(path+".new", data, 0o600)
+	if written == nil {
+		written = os.Chtimes(path+".new", r.Time, r.Time)
+	}
+	if written == nil {
+		written = os.Rename(path+".new", path)
+	} else {
+		_ = os.Remove(path + ".new") // eviction would remove it too
+	}
+	return evicted, errors.Join(err, written)
+}
+
+// Get returns a response that has not expired. One that cannot be read is treated as absent.
+func (s *Store) Get(n Name) (r Response, ok bool) {
+	info, err := os.Stat(s.path(n))
+	if err != nil || s.Expired(info.ModTime()) {
+		return r, false
+	}
+	data, err := os.ReadFile(s.path(n))
+	if err != nil || json.Unmarshal(data, &r) != nil {
+		return Response{}, false
+	}
+	r.Time = info.ModTime()
+	return r, true
+}
+
+// Expired reports whether something that an origin sent at time t is too old to be used.
+func (s *Store) Expired(t time.Time) bool { return time.Since(t) > s.ttl }
+
+// Remove deletes a response, and reports whether there was one.
+func (s *Store) Remove(n Name) bool { return os.Remove(s.path(n)) == nil }
+
+// Names yields the names of the responses that have not expired.
+func (s *Store) Names() iter.Seq[Name] {
+	return func(yield func(Name) bool) {
+		entries, _ := os.ReadDir(s.dir) // Open has checked the directory
+		for _, e := range entries {
+			n, ok := parseName(e.Name())
+			if info, err := e.Info(); ok && err == nil && !s.Expired(info.ModTime()) && !yield(n) {
+				return
+			}
+		}
+	}
+}

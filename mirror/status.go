@@ -1,0 +1,43 @@
+package mirror
+
+import (
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+// Status describes a mirror. Its counts of bytes begin at the mirror's start.
+type Status struct {
+	ServedBytes int64 // sent to clients
+	OriginBytes int64 // received from origins
+	PeerBytes   int64 // received from peers
+	CacheBytes  int64 // in the cache now
+	MaxBytes    int64
+	// Unreachable lists the hosts whose latest request got no response.
+	Unreachable []OriginFailure
+}
+
+// OriginFailure describes a host that the mirror cannot reach.
+type OriginFailure struct {
+	Host  string
+	Error string
+	Since time.Time
+}
+
+// Status returns the mirror's current status.
+func (m *Mirror) Status() Status {
+	s := Status{
+		ServedBytes: m.meter.served.Load(), OriginBytes: m.meter.origin.Load(), PeerBytes: m.meter.zone.Load() + m.meter.elsewhere.Load(),
+		CacheBytes: m.cache.Bytes(), MaxBytes: m.cfg.MaxBytes,
+	}
+	for _, f := range m.gate.Origin.Failures() {
+		s.Unreachable = append(s.Unreachable, OriginFailure(f))
+	}
+	return s
+}
+
+// provenance returns the repositories from which a blob is known, and whether it is public.
+func (m *Mirror) provenance(d blobs.Digest) (sources []string, public bool) {
+	r := m.gate.Ledger.Get(d)
+	return r.Scopes(), r.Public()
+}
