@@ -278,3 +278,27 @@ func TestHeadStartsNoVerification(t *testing.T) {
 		}
 	})
 }
+
+func TestRangeDuringVerificationIsChecked(t *testing.T) {
+	for _, keepStates := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCachedLayer(t, 3<<20)
+			name := strings.TrimPrefix(digestOf(c.data), "sha256:")
+			corrupt := bytes.Clone(c.data)
+			corrupt[len(corrupt)-1000]++
+			overwrite(t, filepath.Join(c.cfg.Folder, "sha256", name), corrupt, 0)
+			if !keepStates {
+				if err := os.Remove(filepath.Join(c.cfg.Folder, "states", name)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			c.restart(t)
+			time.AfterFunc(5*time.Second, c.all[0].PauseHashing())
+			got := c.all[0].get(c.url, "Range", "bytes=1500000-").Body.Bytes()
+			if !bytes.HasPrefix(c.data[1500000:], got) || len(got) < 2<<20-1500000 {
+				t.Errorf("stored states %v: got %d bytes, want only correct ones, and all of the intact chunk", keepStates, len(got))
+			}
+			time.Sleep(5 * time.Second)
+		})
+	}
+}
