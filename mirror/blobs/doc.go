@@ -1,15 +1,14 @@
-// Package blobs keeps files in a folder, each under the SHA-256 of its bytes. It is the cache of
+// Package blobs stores files in a directory, each named by its SHA-256. It is the disk cache of
 // package mirror.
 //
-// A blob can be read while it is still being downloaded: readers wait for the bytes that are
-// missing. They get the last byte only when the hash is right, so nobody ever gets a whole file
-// that is wrong.
+// A blob can be read while it is being downloaded: readers wait for the missing bytes. They get the
+// last byte only after the digest has been verified, so nobody gets a complete file that is wrong.
 //
-// A blob has parts of 1 MiB. Each is named by the State of the SHA-256 after it, so that it can be
-// checked before the rest is here, and the whole is hashed only once.
+// A blob consists of parts (chunks) of 1 MiB. The State of SHA-256 after each part lets it be
+// checked before the rest has arrived, without hashing anything twice.
 //
-// If the folder would grow above its limit, the blobs that nobody has read for the longest time are
-// deleted. A download that was cut off by a restart goes on where it was.
+// When the directory would exceed its limit, the least recently used blobs that are not pinned are
+// evicted. A download that a restart has interrupted resumes where it stopped.
 //
 // Layer 9: imports nothing of the project. Package mirror imports it.
 package blobs

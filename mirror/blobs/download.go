@@ -11,17 +11,17 @@ import (
 	"sync"
 )
 
-// ErrWrong says that the bytes of a finished download do not have the digest of the blob.
+// ErrWrong reports that the bytes of a blob do not match its digest.
 var ErrWrong = errors.New("the bytes do not have the SHA-256 that was asked for")
 
-// Download is a blob that arrives, from its beginning to its end. One goroutine calls its methods
-// that change it, and in the end Finish or Fail.
+// Download is a blob that is being written, from its start to its end. One goroutine calls the
+// methods that modify it, and finally Finish or Fail.
 type Download struct {
 	store  *Store
 	digest Digest
 	file   *os.File
-	hash   hash.Hash // of the bytes that are here; nil: they are from before a restart, and not read yet
-	states *States   // after the parts that are here and accepted
+	hash   hash.Hash // nil until the bytes of an earlier run have been hashed
+	states *States   // after each accepted part
 
 	window   *window // replaces file in a transient download
 	pending  int64   // bytes at the end that hash has not read
@@ -30,14 +30,14 @@ type Download struct {
 	mu       sync.Mutex
 	changed  chan struct{} // closed at each change
 	have     int64
-	accepted int64   // of the bytes that are here
-	backs    []int64 // to where Back went
-	before   int64   // how many bytes were here before Back
+	accepted int64   // bytes that clients may read
+	rewinds  []int64 // the offset of each rewind
+	before   int64   // the largest offset before a rewind
 	reserved int64   // in the store
 	size     int64   // -1 until it is known
 	right    bool    // the digest was checked
 	ended    bool
-	err      error // why it has failed
+	err      error // the cause of the failure
 }
 
 func newDownload(s *Store, d Digest) (*Download, error) {
@@ -64,17 +64,17 @@ func (l *Download) change(f func()) {
 	l.changed = make(chan struct{})
 }
 
-// Have returns how many bytes are here.
+// Have returns the number of bytes written.
 func (l *Download) Have() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.have
 }
 
-// States returns the states after the parts that are here. More follow while the blob arrives.
+// States returns the states after the accepted parts. The list grows during the download.
 func (l *Download) States() *States { return l.states }
 
-// SetSize says how large the blob is. It may be called again with the same size.
+// SetSize sets the size of the blob. It may be called again with the same size.
 func (l *Download) SetSize(size int64) error {
 	l.mu.Lock()
 	known, have := l.size, l.have
@@ -103,7 +103,7 @@ func (l *Download) Write(b []byte) (written int, err error) {
 	return written, err
 }
 
-// Complete reports whether what is here is the whole blob, whose size is not known yet.
+// Complete reports whether the bytes written so far are the whole blob, and if so sets the size.
 func (l *Download) Complete() (bool, error) {
 	if err := l.reread(); err != nil || !l.Right() {
 		return false, err
@@ -112,8 +112,8 @@ func (l *Download) Complete() (bool, error) {
 	return true, nil
 }
 
-// Finish checks the digest, and adds the blob to the store. If the digest is wrong, the download
-// goes on: the caller goes back to where it was right, or gives up.
+// Finish verifies the digest and adds the blob to the store. After an error, the caller must
+// rewind the download or call Fail.
 func (l *Download) Finish() error {
 	if err := l.check(); err != nil {
 		return err
@@ -152,10 +152,10 @@ func (l *Download) check() error {
 	return nil
 }
 
-// Fail ends the download. Readers get the error. What is here stays for the next download, unless
-// it is wrong or there was no room.
-func (l *Download) Fail(why error) {
-	keep := l.window == nil && !errors.Is(why, ErrWrong) && !errors.Is(why, ErrNoRoom)
+// Fail ends the download, and readers get the error. The data is kept for the next download,
+// unless it is corrupt or there was no room.
+func (l *Download) Fail(cause error) {
+	keep := l.window == nil && !errors.Is(cause, ErrWrong) && !errors.Is(cause, ErrNoRoom)
 	if keep && l.before > l.have {
 		keep = l.file.Truncate(l.have) == nil
 	}
@@ -163,10 +163,10 @@ func (l *Download) Fail(why error) {
 		l.store.endTransient(l)
 	} else {
 		l.file.Close()
-		l.store.giveUp(l, keep)
+		l.store.abort(l, keep)
 	}
-	l.states.End(why)
-	l.change(func() { l.ended, l.err = true, why })
+	l.states.End(cause)
+	l.change(func() { l.ended, l.err = true, cause })
 }
 
 // Size waits until the size is known.
@@ -179,8 +179,7 @@ func (l *Download) Size(ctx context.Context) (int64, error) {
 	return size, err
 }
 
-// await waits until ready returns true. The error says why the download has failed, or that ctx has
-// ended.
+// await waits until ready returns true, the download ends, or ctx is done.
 func (l *Download) await(ctx context.Context, ready func() bool) error {
 	for {
 		l.mu.Lock()
@@ -211,5 +210,5 @@ func (l *Download) open(ctx context.Context) (*Reader, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return &Reader{file: f, size: -1, from: l, ctx: ctx, backs: len(l.backs)}, nil
+	return &Reader{file: f, size: -1, from: l, ctx: ctx, rewinds: len(l.rewinds)}, nil
 }

@@ -6,13 +6,13 @@ import (
 	"path/filepath"
 )
 
-// statesDir is where the states of whole blobs are kept. Without them, the blob would have to be
-// read before another machine can check its parts.
+// statesDir holds the states of complete blobs. Without them, a blob must be hashed before a peer
+// can verify its parts.
 const statesDir = "states"
 
 func (s *Store) statesPath(d Digest) string { return filepath.Join(s.folder, statesDir, d.String()) }
 
-// KeepStates writes down the states of a whole blob. A crash leaves all of them or none.
+// KeepStates stores the states of a complete blob atomically.
 func (s *Store) KeepStates(d Digest, states *States) error {
 	list := states.known()
 	if len(list) == 0 {
@@ -36,7 +36,7 @@ func (s *Store) KeepStates(d Digest, states *States) error {
 	return err
 }
 
-// States returns what KeepStates has written down.
+// States returns what KeepStates has stored.
 func (s *Store) States(d Digest) (*States, error) {
 	text, err := os.ReadFile(s.statesPath(d))
 	if err != nil {
@@ -49,7 +49,7 @@ func (s *Store) States(d Digest) (*States, error) {
 	return states, nil
 }
 
-// deleteWhole deletes a whole blob from the disk.
+// deleteWhole deletes a complete blob from the disk.
 func (s *Store) deleteWhole(d Digest) {
 	_ = os.Remove(s.wholePath(d)) // else it is listed again after a restart
 	_ = os.Remove(s.statesPath(d))

@@ -6,12 +6,12 @@ import (
 	"io"
 )
 
-// step is for how many bytes room is made at once. It is not made for the whole blob: its size is
-// only claimed.
+// step is how many bytes are reserved at once. The whole size is not, because a peer may have
+// made it up.
 const step = 8 << 20
 
-// Try appends bytes of one part. Other machines may get them at once, but not the last byte of the
-// part. Clients get them after Accept.
+// Try appends and hashes bytes of one part. Peers may read them at once, except the last byte of
+// the part. Clients can read them after Accept.
 func (l *Download) Try(b []byte) (int, error) {
 	n, err := l.put(b)
 	if n > 0 {
@@ -46,7 +46,7 @@ func (l *Download) put(b []byte) (int, error) {
 	return n, noRoom(err)
 }
 
-// Accept says that the bytes that are here seem right.
+// Accept releases the bytes written so far to clients.
 func (l *Download) Accept() {
 	if full := int(l.have / PartSize); l.hash != nil && l.have%PartSize == 0 && full > l.states.Len() {
 		l.states.Add(stateOf(l.hash))
@@ -54,20 +54,22 @@ func (l *Download) Accept() {
 	l.change(func() { l.accepted = l.have })
 }
 
-// State returns the state after the bytes that are here, which have to be full parts.
+// State returns the state after the bytes written so far, which must be whole parts.
+//
+// Deprecated: Package transfer verifies and repairs parts.
 func (l *Download) State() State { return stateOf(l.hash) }
 
-// Right reports whether the bytes that are here have the digest of the blob.
+// Right reports whether the bytes written so far have the digest of the blob.
 func (l *Download) Right() bool { return l.verified || Digest(l.hash.Sum(nil)) == l.digest }
 
-// Restart goes back to the beginning, and forgets the size.
+// Restart rewinds to the start, and forgets the size.
 func (l *Download) Restart() error {
 	err := l.Back(0)
 	l.change(func() { l.size = -1 })
 	return err
 }
 
-// Back goes back to the end of an earlier part. Readers who have got more get an error.
+// Back rewinds to the end of an earlier part. Readers that have read further get an error.
 func (l *Download) Back(parts int) error {
 	if err := l.reread(); err != nil {
 		return err
@@ -86,7 +88,7 @@ func (l *Download) Back(parts int) error {
 func (l *Download) rewind(to int64) {
 	l.pending, l.verified = 0, false
 	l.change(func() {
-		l.backs, l.before = append(l.backs, to), max(l.before, l.have)
+		l.rewinds, l.before = append(l.rewinds, to), max(l.before, l.have)
 		l.have, l.accepted = to, min(l.accepted, to)
 		if l.window != nil {
 			l.window.floor = min(l.window.floor, to)
@@ -94,21 +96,27 @@ func (l *Download) rewind(to int64) {
 	})
 }
 
-// Before returns how many bytes were here before Back. Those that follow may be right after all.
+// Before returns the largest number of bytes that Back has rewound from.
+//
+// Deprecated: Package transfer verifies and repairs parts.
 func (l *Download) Before() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.before
 }
 
-// Again has the next part, which was here before Back, be tried once more.
+// Again appends the next part that Back has discarded.
+//
+// Deprecated: Package transfer verifies and repairs parts.
 func (l *Download) Again() error {
 	n, err := io.Copy(l.hash, io.NewSectionReader(l.file, l.have, min(PartSize, l.before-l.have)))
 	l.change(func() { l.have += n })
 	return err
 }
 
-// Differs returns the first part of those here that other states contradict, or -1.
+// Differs returns the first written part that other contradicts, or -1.
+//
+// Deprecated: Package transfer verifies and repairs parts.
 func (l *Download) Differs(other *States) (int, error) {
 	if err := l.reread(); err != nil {
 		return 0, err
@@ -122,7 +130,7 @@ func (l *Download) Differs(other *States) (int, error) {
 	return -1, nil
 }
 
-// reread reads what is here from before a restart, for its hash.
+// reread hashes the bytes that an earlier run has left.
 func (l *Download) reread() error {
 	if l.hash != nil {
 		return nil

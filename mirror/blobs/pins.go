@@ -46,7 +46,7 @@ func (s *Store) Pin(d Digest, pinned bool) error {
 	if !ok {
 		return fmt.Errorf("%v: %w", d, fs.ErrNotExist)
 	}
-	if size > s.most-s.pinnedBytes() {
+	if size > s.limit-s.pinnedBytes() {
 		return ErrNoRoom
 	}
 	if err := os.MkdirAll(filepath.Dir(s.pinPath(d)), 0o700); err != nil {

@@ -16,11 +16,11 @@ type Reader struct {
 
 	stamp Stamp // of a whole blob
 
-	from  *Download // nil: the blob is whole
-	ctx   context.Context
-	backs int  // those of the download that did not matter
-	taken bool // some of the bytes that it has read were wrong
-	early bool // it gets bytes that are not accepted yet
+	from    *Download // nil: the blob is whole
+	ctx     context.Context
+	rewinds int  // number of rewinds that have been checked
+	tainted bool // it has returned bytes that were discarded later
+	early   bool // it gets bytes that are not accepted yet
 }
 
 var errNotRegular = errors.New("not a regular file")
@@ -74,10 +74,10 @@ func (r *Reader) KnownSize() (size int64, ok bool) {
 	return r.from.size, r.from.size >= 0
 }
 
-// Whole reports whether the blob was here when the reader was opened.
+// Whole reports whether the blob was complete when the reader was opened.
 func (r *Reader) Whole() bool { return r.from == nil }
 
-// Have returns how many bytes are here.
+// Have returns the number of bytes that have arrived.
 func (r *Reader) Have() int64 {
 	if r.from != nil {
 		return r.from.Have()
@@ -85,8 +85,8 @@ func (r *Reader) Have() int64 {
 	return r.size
 }
 
-// Await waits until more than so many bytes are here. The error says that ctx has ended, or why the
-// download has failed.
+// Await waits until more than the given number of bytes have arrived, the download ends, or ctx
+// is done.
 func (r *Reader) Await(ctx context.Context, bytes int64) error {
 	if r.from == nil {
 		return nil
@@ -94,8 +94,8 @@ func (r *Reader) Await(ctx context.Context, bytes int64) error {
 	return r.from.await(ctx, func() bool { return r.from.have > bytes })
 }
 
-// Early has the reader get bytes that are not accepted yet, but not the last one of their part. It
-// is for readers who check the bytes themselves.
+// Early makes the reader return bytes that have not been accepted yet, except the last one of
+// their part. It is for readers that verify the bytes themselves.
 func (r *Reader) Early() { r.early = true }
 
 // States returns the states of a blob that is being downloaded, or nil if it is whole.
@@ -109,7 +109,7 @@ func (r *Reader) States() *States {
 // File returns the file of a whole blob.
 func (r *Reader) File() *os.File { return r.file }
 
-// Read reads the next bytes.
+// Read implements io.Reader.
 func (r *Reader) Read(b []byte) (int, error) {
 	size, err := r.Size()
 	if err != nil {
@@ -144,13 +144,13 @@ func (r *Reader) Read(b []byte) (int, error) {
 func (r *Reader) available() (end int64, err error) {
 	l := r.from
 	err = l.await(r.ctx, func() bool {
-		for ; r.backs < len(l.backs); r.backs++ {
-			r.taken = r.taken || r.at > l.backs[r.backs]
+		for ; r.rewinds < len(l.rewinds); r.rewinds++ {
+			r.tainted = r.tainted || r.at > l.rewinds[r.rewinds]
 		}
 		if l.size < 0 {
-			return r.taken
+			return r.tainted
 		}
-		r.taken = r.taken || r.size != l.size // it was told a wrong one
+		r.tainted = r.tainted || r.size != l.size // the size has changed
 		switch end = l.accepted; {
 		case l.right:
 			end = l.size
@@ -162,15 +162,15 @@ func (r *Reader) available() (end int64, err error) {
 		default:
 			end = min(end, l.size-1)
 		}
-		return r.taken || end > r.at || l.right
+		return r.tainted || end > r.at || l.right
 	})
-	if r.taken {
+	if r.tainted {
 		return 0, ErrWrong
 	}
 	return end, err
 }
 
-// Seek moves to where the next read begins.
+// Seek implements io.Seeker.
 func (r *Reader) Seek(offset int64, whence int) (int64, error) {
 	switch whence {
 	case io.SeekCurrent:

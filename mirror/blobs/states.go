@@ -18,23 +18,21 @@ const PartSize = 1 << 20
 // Parts returns how many parts a blob of some size has.
 func Parts(size int64) int { return int((size + PartSize - 1) / PartSize) }
 
-// State is the inner state of SHA-256 (its eight words) after the first bytes of a blob. Whoever
-// has one can go on from there, and gets the digest at the end.
+// State is the chaining value of SHA-256 (eight words) after the first bytes of a blob.
 type State [sha256.Size]byte
 
 // stateOf returns the state of a hash that has read whole parts.
 func stateOf(h hash.Hash) State { return shastate.Of(h) }
 
-// hashFrom returns a hash that has read so many parts and is in the state after them.
+// hashFrom returns a hash that is in state s after the given number of parts.
 func hashFrom(s State, parts int) hash.Hash { return shastate.Resume(s, int64(parts)*PartSize) }
 
-// States are those of one blob after its first full part, its second one, and so on. They are added
-// one after the other.
+// States lists the state after each whole part of a blob. The list may still be growing.
 type States struct {
 	mu      sync.Mutex
 	changed chan struct{} // closed at each change
 	list    []State
-	err     error // why no more follow
+	err     error // cause no more follow
 }
 
 // NewStates returns an empty list.
@@ -51,8 +49,8 @@ func (s *States) change(f func()) {
 // Add adds the next state.
 func (s *States) Add(next State) { s.change(func() { s.list = append(s.list, next) }) }
 
-// End says that no more states follow. Those who wait for one get the error.
-func (s *States) End(why error) { s.change(func() { s.err = why }) }
+// End marks the end of the list. Callers that wait for more states get the error.
+func (s *States) End(cause error) { s.change(func() { s.err = cause }) }
 
 // cut forgets all but the first states. Others may still read the old list.
 func (s *States) cut(count int) {
@@ -71,7 +69,7 @@ func (s *States) Len() int {
 	return len(s.known())
 }
 
-// After returns the state after so many parts, at least one. It waits until that is known.
+// After waits for the state after the given number of parts, which is at least 1.
 func (s *States) After(ctx context.Context, parts int) (State, error) {
 	for {
 		s.mu.Lock()
@@ -91,9 +89,8 @@ func (s *States) After(ctx context.Context, parts int) (State, error) {
 	}
 }
 
-// Leads reports whether a part of a blob of some size leads from one state of the list to the next,
-// or, if it is the last one, to the digest. Nobody can make other bytes that do so, whatever the
-// state before is.
+// Leads reports whether data, as the given part of a blob, leads from one state of the list to
+// the next or, if it is the last part, to the digest.
 func (s *States) Leads(part int, data []byte, size int64, d Digest) bool {
 	list := s.known()
 	last := part+1 == Parts(size)
@@ -122,8 +119,10 @@ func (s *States) CommonPrefix(other *States, from int) int {
 	return from
 }
 
-// LastDifference returns after how many parts two lists of the same length differ for the last
-// time, or 0 if they are equal.
+// LastDifference returns the number of parts after which two lists differ for the last time, or 0
+// if they are equal.
+//
+// Deprecated: Package transfer verifies and repairs parts.
 func (s *States) LastDifference(other *States) int {
 	ours, theirs := s.known(), other.known()
 	for i := min(len(ours), len(theirs)); i > 0; i-- {
@@ -178,7 +177,7 @@ func (t *text) Read(b []byte) (int, error) {
 		}
 		list := t.states.known()
 		if len(list) <= t.at {
-			return 0, ErrWrong // they were taken back
+			return 0, ErrWrong // they were tainted back
 		}
 		for _, next := range list[t.at:min(t.count, len(list))] {
 			t.at, t.rest = t.at+1, append(t.rest, next[:]...)

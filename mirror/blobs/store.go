@@ -15,20 +15,20 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
-// ErrNoRoom says that a blob does not fit into the store, or that the disk is full.
+// ErrNoRoom reports that a blob does not fit into the store, or that the disk is full.
 var ErrNoRoom = errors.New("no room for the file in the cache")
 
 const (
 	wholeDir = "sha256"
 	partDir  = "unfinished"
-	// partLife is how long the beginning of a file is kept after a restart.
-	partLife = 24 * time.Hour
+	// unfinishedTTL is how long an unfinished download is kept after a restart.
+	unfinishedTTL = 24 * time.Hour
 )
 
-// Store is the folder. Its methods may be called at the same time.
+// Store is a directory of blobs. It is safe for concurrent use.
 type Store struct {
 	folder string
-	most   int64 // bytes
+	limit  int64 // bytes
 	drop   func([]Digest)
 
 	mu        sync.Mutex
@@ -42,12 +42,12 @@ type Store struct {
 	stamps    map[Digest]touched  // of whole blobs that were downloaded or opened in this run
 }
 
-// sizes are those of files, by when they were last used.
+// sizes maps blobs to their sizes, in order of last use.
 type sizes = lru.LRU[Digest, int64]
 
-// Open opens a store of at most so many bytes. It calls drop before it deletes whole blobs.
-func Open(folder string, most int64, drop func([]Digest)) (*Store, error) {
-	s := &Store{folder: folder, most: most, drop: drop, downloads: map[Digest]*Download{}, stamps: map[Digest]touched{}}
+// Open opens a store with a size limit in bytes. The store calls drop before it evicts blobs.
+func Open(folder string, limit int64, drop func([]Digest)) (*Store, error) {
+	s := &Store{folder: folder, limit: limit, drop: drop, downloads: map[Digest]*Download{}, stamps: map[Digest]touched{}}
 	s.pins, s.spare = map[Digest]struct{}{}, map[Digest]struct{}{}
 	for _, list := range []**sizes{&s.whole, &s.parts} {
 		var err error
@@ -83,14 +83,14 @@ func (s *Store) load(dir string, list *sizes) error {
 func (s *Store) removeOldParts() error {
 	infos, err := filesIn(filepath.Join(s.folder, partDir))
 	for _, info := range infos {
-		if time.Since(info.ModTime()) > partLife {
+		if time.Since(info.ModTime()) > unfinishedTTL {
 			err = errors.Join(err, os.Remove(filepath.Join(s.folder, partDir, info.Name())))
 		}
 	}
 	return err
 }
 
-// filesIn lists the files in a folder. Those that were changed last come last.
+// filesIn lists the regular files in a directory, oldest first.
 func filesIn(folder string) (infos []fs.FileInfo, err error) {
 	entries, err := os.ReadDir(folder)
 	for _, e := range entries {
@@ -109,7 +109,7 @@ func (s *Store) Digests() []Digest {
 	return s.whole.Keys()
 }
 
-// Has reports whether a blob is here, and whole.
+// Has reports whether the store has a complete blob.
 func (s *Store) Has(d Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,11 +123,11 @@ func (s *Store) Bytes() int64 {
 	return s.bytes
 }
 
-// Fits reports whether the store may hold a blob of some size.
+// Fits reports whether the store could hold a blob of the given size, next to the pinned ones.
 func (s *Store) Fits(size int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return size <= s.most-s.pinnedBytes()
+	return size <= s.limit-s.pinnedBytes()
 }
 
 // Open returns a reader for a blob that is here, or is being downloaded. The error is
@@ -155,7 +155,7 @@ func (s *Store) Arrives(d Digest) bool {
 	return s.downloads[d] != nil
 }
 
-// Remove deletes a whole blob. It does not say so to anybody.
+// Remove deletes a complete blob, without calling the drop function.
 func (s *Store) Remove(d Digest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,7 +165,7 @@ func (s *Store) Remove(d Digest) {
 	}
 }
 
-// Begin begins to download a blob. If somebody else does so already, began is false.
+// Begin starts a download. If one is already running, began is false.
 func (s *Store) Begin(d Digest) (l *Download, began bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,12 +196,12 @@ func (s *Store) reserve(size int64) error {
 	return err
 }
 
-// makeRoom reserves so many bytes. It deletes beginnings of blobs first, and returns the whole ones
-// that the caller has to delete.
+// makeRoom reserves size bytes. It deletes unfinished downloads first, and returns the complete
+// blobs that the caller must delete.
 func (s *Store) makeRoom(size int64) (gone []Digest, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.bytes+size > s.most {
+	for s.bytes+size > s.limit {
 		if d, _, ok := s.parts.GetOldest(); ok {
 			s.forget(s.parts, d)
 			_ = os.Remove(s.partPath(d)) // as in reserve
@@ -218,13 +218,13 @@ func (s *Store) makeRoom(size int64) (gone []Digest, err error) {
 	return gone, nil
 }
 
-// add puts a file on a list. The caller holds the lock, as that of forget.
+// add adds a file to a list. The caller holds s.mu.
 func (s *Store) add(list *sizes, d Digest, size int64) {
 	list.Add(d, size)
 	s.bytes += size
 }
 
-// forget takes a file from a list, if it is there.
+// forget removes a file from a list, if it is there. The caller holds s.mu.
 func (s *Store) forget(list *sizes, d Digest) {
 	size, _ := list.Peek(d)
 	if list.Remove(d) {
@@ -236,7 +236,7 @@ func (s *Store) forget(list *sizes, d Digest) {
 	}
 }
 
-// finish makes a download that is complete a blob of the store.
+// finish turns a complete download into a stored blob.
 func (s *Store) finish(l *Download) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -252,8 +252,8 @@ func (s *Store) finish(l *Download) error {
 	return nil
 }
 
-// giveUp ends a download that has failed. If keep is true, the next one goes on where it was.
-func (s *Store) giveUp(l *Download, keep bool) {
+// abort ends a failed download. If keep is true, the next one resumes it.
+func (s *Store) abort(l *Download, keep bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.downloads, l.digest)

@@ -67,7 +67,7 @@ func (c *Cache) announceAll() {
 	if c.node.WaitReady(c.ctx) != nil {
 		return
 	}
-	shared, _, err := c.shared.look()
+	shared, _, err := c.shared.scan()
 	for _, d := range shared {
 		c.store.EvictFirst(d, true)
 	}

@@ -159,7 +159,7 @@ type Cache struct {
 // Open opens the cache in cfg.Dir and announces its blobs in the background.
 func Open(cfg Config) (*Cache, error) {
 	c := &Cache{
-		cfg: cfg, node: cfg.Node, meter: cfg.Meter, shared: shared{folders: cfg.Shared},
+		cfg: cfg, node: cfg.Node, meter: cfg.Meter, shared: shared{dirs: cfg.Shared},
 		banned: newCache[peer.ID, time.Time](maxBanned), zones: newCache[peer.ID, string](maxZones),
 		verifier: verifier{
 			latest: newCache[Digest, *verification](maxVerifications),

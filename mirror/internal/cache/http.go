@@ -51,7 +51,7 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 	defer body.Close()
 	var from io.ReadSeeker = body.File() // which the kernel can copy
 	if !body.Whole() {
-		rest := &unbroken{Reader: body, digest: b.Digest, open: func(at int64) (io.ReadCloser, int64, error) {
+		rest := &fallbackReader{Reader: body, digest: b.Digest, open: func(at int64) (io.ReadCloser, int64, error) {
 			return c.openOrigin(r.Context(), b, span{from: at})
 		}}
 		defer rest.end()
@@ -216,9 +216,9 @@ func ifRangeHolds(w http.ResponseWriter, r *http.Request) bool {
 	return ifRange == "" || ifRange == w.Header().Get("Etag")
 }
 
-// unbroken reads a file that is being downloaded. If the disk is full before it has arrived, the
-// rest comes from its origin.
-type unbroken struct {
+// fallbackReader reads a blob that is being downloaded. If the cache runs out of room, it reads the
+// rest from the origin.
+type fallbackReader struct {
 	*blobs.Reader
 	digest blobs.Digest
 	open   func(at int64) (io.ReadCloser, int64, error)
@@ -226,8 +226,8 @@ type unbroken struct {
 	rest   io.Reader
 }
 
-// Read reads the next bytes.
-func (u *unbroken) Read(b []byte) (int, error) {
+// Read implements io.Reader.
+func (u *fallbackReader) Read(b []byte) (int, error) {
 	if u.rest != nil {
 		return u.rest.Read(b)
 	}
@@ -244,7 +244,7 @@ func (u *unbroken) Read(b []byte) (int, error) {
 		return 0, err
 	}
 	u.body = body
-	hash := sha256.New() // of what the client has got, and then of the rest
+	hash := sha256.New() // of what the client has received, and then of the rest
 	if _, err := io.Copy(hash, io.NewSectionReader(u.File(), 0, at)); err != nil {
 		return 0, err
 	}
@@ -252,7 +252,7 @@ func (u *unbroken) Read(b []byte) (int, error) {
 	return u.rest.Read(b)
 }
 
-// verified is the rest of a file. Its last byte comes only if the file has the right digest.
+// verified reads the rest of a blob. It returns the last byte only if the digest is correct.
 type verified struct {
 	from io.Reader
 	left int64
@@ -260,7 +260,7 @@ type verified struct {
 	want blobs.Digest
 }
 
-// Read reads the next bytes.
+// Read implements io.Reader.
 func (v *verified) Read(b []byte) (int, error) {
 	if v.left <= 0 || len(b) == 0 {
 		return 0, io.EOF
@@ -273,34 +273,34 @@ func (v *verified) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (u *unbroken) end() {
+func (u *fallbackReader) end() {
 	if u.body != nil {
 		u.body.Close()
 	}
 }
 
-// counted counts the bytes of an answer.
+// counted counts the bytes of a response body.
 type counted struct {
 	http.ResponseWriter
 	bytes int64
 }
 
-// Write writes a part of the answer.
+// Write implements io.Writer.
 func (c *counted) Write(b []byte) (int, error) {
 	n, err := c.ResponseWriter.Write(b)
 	c.bytes += int64(n)
 	return n, err
 }
 
-// ReadFrom lets the kernel copy a file.
+// ReadFrom implements io.ReaderFrom, which enables sendfile.
 func (c *counted) ReadFrom(r io.Reader) (int64, error) {
 	n, err := io.Copy(c.ResponseWriter, r)
 	c.bytes += n
 	return n, err
 }
 
-// copyChecked copies a file, but its last byte only if the digest is right. If the size is unknown
-// (-1), it copies all: such a client sees whether an answer was cut off.
+// copyChecked copies a blob, but its last byte only if the digest is correct. If the size is
+// unknown (-1), it copies everything, and the caller must abort the response after an error.
 func copyChecked(to io.Writer, from io.Reader, size int64, want blobs.Digest) (err error) {
 	hash := sha256.New()
 	if both := io.MultiWriter(to, hash); size < 0 {

@@ -10,8 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
-// The last byte of a file comes only if all were right.
-func TestTheRestOfAFileIsVerified(t *testing.T) {
+func TestVerifiedWithholdsLastByte(t *testing.T) {
 	for text, right := range map[string]bool{"hello world": true, "hallo world": false} { // unordered: each for itself
 		hash := sha256.New()
 		hash.Write([]byte(text[:5]))

@@ -18,13 +18,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
-// lookAgain is how often the folders of other programs are listed.
-const lookAgain = 10 * time.Second
+// scanInterval is how often the shared directories are listed.
+const scanInterval = 10 * time.Second
 
-// shared are folders of other programs, such as containerd. Their files have the SHA-256 of their
-// bytes as names. The mirror only reads them.
+// shared tracks the read-only directories of other programs, such as containerd, whose files are
+// named by their SHA-256.
 type shared struct {
-	folders []string
+	dirs []string
 
 	mu      sync.Mutex
 	has     map[blobs.Digest]sharedFile
@@ -66,10 +66,10 @@ func openSame(path string, want fs.FileInfo) (*blobs.Reader, error) {
 	return file, nil
 }
 
-// look lists the folders anew. It returns what is new there, and what has gone.
-func (s *shared) look() (fresh, gone []blobs.Digest, err error) {
+// scan lists the directories, and returns the changes since the last scan.
+func (s *shared) scan() (fresh, gone []blobs.Digest, err error) {
 	now := map[blobs.Digest]sharedFile{}
-	for _, root := range s.folders {
+	for _, root := range s.dirs {
 		for _, dir := range blobDirs(root) {
 			err = errors.Join(err, s.list(root, dir, now))
 		}
@@ -144,7 +144,7 @@ func (s *shared) isCorrupt(path string) bool {
 	return ok
 }
 
-// without lists what is in a and not in b.
+// without returns the keys of a that are not in b.
 func without(a, b map[blobs.Digest]sharedFile) (only []blobs.Digest) {
 	for d := range a { // unordered: each for itself
 		if _, both := b[d]; !both {
@@ -169,13 +169,13 @@ func (s *shared) open(d blobs.Digest) (*blobs.Reader, error) {
 	return file, nil
 }
 
-// share offers the files of other programs to other machines, as they come and go.
+// share announces and withdraws shared files as they come and go.
 func (c *Cache) share() {
-	if len(c.shared.folders) == 0 || c.node.WaitReady(c.ctx) != nil {
+	if len(c.shared.dirs) == 0 || c.node.WaitReady(c.ctx) != nil {
 		return
 	}
 	for {
-		fresh, gone, err := c.shared.look()
+		fresh, gone, err := c.shared.scan()
 		for _, d := range fresh {
 			c.deduplicate(d)
 		}
@@ -186,9 +186,9 @@ func (c *Cache) share() {
 		_, offered := c.node.PublishObjects(c.ctx, c.cfg.App, guids(fresh))
 		_, withdrawn := c.node.UnpublishObjects(c.ctx, c.cfg.App, guids(gone))
 		if err = errors.Join(err, offered, withdrawn); err != nil && c.ctx.Err() == nil {
-			logger.Warnw("not all files of other programs are offered to other machines", "error", err)
+			logger.Warnw("cannot announce all shared files", "error", err)
 		}
-		if !job.Sleep(c.ctx, lookAgain) {
+		if !job.Sleep(c.ctx, scanInterval) {
 			return
 		}
 	}
@@ -204,7 +204,7 @@ func guids(all []blobs.Digest) func(func(tapestry.GUID) bool) {
 	}
 }
 
-// find opens a file that is here, or is being received.
+// find opens a blob that is stored, shared or being downloaded.
 func (c *Cache) find(ctx context.Context, d blobs.Digest) (*blobs.Reader, error) {
 	r, err := c.store.Open(ctx, d)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -213,7 +213,7 @@ func (c *Cache) find(ctx context.Context, d blobs.Digest) (*blobs.Reader, error)
 	return r, err
 }
 
-// digests lists the whole files that are here.
+// digests lists the stored and the shared blobs. It may repeat one.
 func (c *Cache) digests() []blobs.Digest {
 	c.shared.mu.Lock()
 	defer c.shared.mu.Unlock()

@@ -18,7 +18,7 @@ func TestStatesOfReplacedFileReusesVerification(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &Cache{store: store, shared: shared{folders: []string{dir}}, group: job.NewGroup()}
+	c := &Cache{store: store, shared: shared{dirs: []string{dir}}, group: job.NewGroup()}
 	c.ctx = c.group.Context()
 	c.verifier.latest = newCache[blobs.Digest, *verification](1)
 	c.verifier.slots = make(chan struct{}, maxHashing)
@@ -29,7 +29,7 @@ func TestStatesOfReplacedFileReusesVerification(t *testing.T) {
 		if err := errors.Join(os.WriteFile(temp, data, 0o600), os.Rename(temp, path)); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := c.shared.look(); err != nil {
+		if _, _, err := c.shared.scan(); err != nil {
 			t.Fatal(err)
 		}
 		if versions[i], err = c.find(t.Context(), d); err != nil {
