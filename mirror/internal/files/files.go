@@ -4,6 +4,7 @@
 package files
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -46,7 +47,11 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Docker-Content-Digest", "sha256:"+d.String())
 	w.Header().Set("Etag", `"`+d.String()+`"`)
-	if err := h.Gate.Serve(w, r, gate.Content{Access: access, Digest: d, URL: from.String(), PlainFile: true}); err != nil {
+	err = h.Gate.Serve(w, r, gate.Content{Access: access, Digest: d, URL: from.String(), PlainFile: true})
+	if errors.Is(err, blobs.ErrWrong) {
+		err = &origin.Error{Status: http.StatusNotFound, Text: []byte("the file at that URL has another SHA-256\n")}
+	}
+	if err != nil {
 		h.Gate.Fail(w, r, from.Host, err, nil)
 	}
 }

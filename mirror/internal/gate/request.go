@@ -3,7 +3,6 @@ package gate
 import (
 	"context"
 	"errors"
-	"net/http"
 	"sync"
 	"time"
 
@@ -52,8 +51,8 @@ func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) e
 	switch {
 	case err == nil || ctx.Err() != nil || errors.Is(err, cache.ErrTooLarge):
 		return err
-	case r.PlainFile && (mismatch || errors.Is(err, blobs.ErrWrong)):
-		return &origin.Error{Status: http.StatusNotFound, Text: []byte("the file at that URL has another SHA-256\n")}
+	case mismatch && r.PlainFile:
+		return blobs.ErrWrong
 	case failure == nil && !errors.Is(err, blobs.ErrWrong):
 		// No copy may be used, the cache has failed, or the error is that of another client's download.
 		b := r.blob(r.Consent)

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -38,6 +39,9 @@ func (s *source) Open(ctx context.Context, from, to int64) (io.ReadCloser, int64
 	b := &body{Download: d, source: s}
 	if s.proof && from == 0 {
 		b.hash, b.remaining = sha256.New(), d.Size
+		if to == 0 && d.Size >= 0 && d.Size <= sampleSize {
+			return b.verifyFirst()
+		}
 	}
 	return b, d.Size, nil
 }
@@ -62,6 +66,17 @@ type body struct {
 	source    *source
 	hash      hash.Hash // nil unless the body is a proof
 	remaining int64
+}
+
+// verifyFirst reads a small blob whole, so that wrong content is an error rather than a response
+// that is cut off.
+func (b *body) verifyFirst() (io.ReadCloser, int64, error) {
+	defer b.Close()
+	data, err := io.ReadAll(b)
+	if err == nil && sha256.Sum256(data) != b.source.Digest {
+		err = blobs.ErrWrong
+	}
+	return io.NopCloser(bytes.NewReader(data)), int64(len(data)), err
 }
 
 // Read implements io.Reader.

@@ -114,13 +114,7 @@ func (p *pull) relayAfter(err error, ref string) error {
 	if errors.Is(err, origin.ErrUncacheable) || errors.Is(err, cache.ErrTooLarge) || errors.Is(err, blobs.ErrWrong) {
 		return p.relayManifest(ref)
 	}
-	if e, ok := errors.AsType[*origin.Error](err); ok && p.r.Method == http.MethodGet && len(e.Text) == 0 {
-		// The response was to a HEAD request, so it lacks the error that clients display.
-		if relayed := p.relayManifest(ref); !origin.Unavailable(relayed) || origin.Unavailable(err) {
-			return relayed
-		}
-	}
-	return err
+	return p.withErrorBody(err, func() error { return p.relayManifest(ref) })
 }
 
 // relayManifest passes the request for a manifest that the mirror cannot verify to the origin.

@@ -5,6 +5,7 @@ package registry
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -106,7 +107,8 @@ func (p *pull) serve(kind, ref string) error {
 	switch {
 	case kind == "blobs" && isSHA256:
 		setContentHeaders(p.w.Header(), "application/octet-stream", d)
-		return p.gate.Serve(p.w, p.r, p.content(kind, d))
+		err := p.gate.Serve(p.w, p.r, p.content(kind, d))
+		return p.withErrorBody(err, func() error { return p.relay(kind + "/" + ref) })
 	case kind == "manifests" && isSHA256:
 		return p.serveManifest(d, ref, p.r.Method == http.MethodGet)
 	case kind == "manifests" && tagForm.MatchString(ref):
@@ -154,6 +156,17 @@ func (p *pull) relay(path string) error {
 		p.w.Header().Del(name)
 	}
 	return p.gate.Relay(p.w, p.r, p.access, origin.Request{URL: p.url(path)}, func(h, _ http.Header) { p.rewriteLinks(h) })
+}
+
+// withErrorBody calls relay if err is the response to a HEAD request but the client has sent a GET,
+// because clients display the body of an error.
+func (p *pull) withErrorBody(err error, relay func() error) error {
+	if e, ok := errors.AsType[*origin.Error](err); ok && p.r.Method == http.MethodGet && len(e.Text) == 0 {
+		if relayed := relay(); !origin.Unavailable(relayed) || origin.Unavailable(err) {
+			return relayed
+		}
+	}
+	return err
 }
 
 // fail responds with an error.
