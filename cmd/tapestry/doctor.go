@@ -5,6 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -13,16 +17,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
 )
 
 func (c *cli) doctor() *cobra.Command {
-	return &cobra.Command{
+	var runtimes pullers.Options
+	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Diagnose problems with the daemon, its host and its network",
 		Long: `Check the daemon, the clock, the UDP buffers, the path MTU to the seeds, the ports, the file
-and memory limits, and the versions in the overlay. Each problem is followed by its fix. To
-check the clock and the ports, the daemon asks a few neighbors for their time and to dial it
-back.
+and memory limits, the versions in the overlay, and whether the container runtimes use the
+mirror. Each problem is followed by its fix. To check the clock and the ports, the daemon asks a
+few neighbors for their time and to dial it back.
 
 The exit code is 0 if there are no problems, 1 if there are, and 5 if no daemon is running.`,
 		Args: cobra.NoArgs,
@@ -30,6 +36,9 @@ The exit code is 0 if there are no problems, 1 if there are, and 5 if no daemon 
 			r, readErr := c.readings(cmd)
 			if readErr != nil && control.CodeOf(readErr) != control.NoDaemon {
 				return readErr
+			}
+			if r.Daemon != nil {
+				r.Runtimes = inspectRuntimes(runtimes, r.Daemon.MirrorAddress)
 			}
 			all := doctor.Judge(r)
 			if err := c.Print(all, func(w io.Writer) { doctor.Print(w, all) }); err != nil || readErr != nil {
@@ -41,6 +50,56 @@ The exit code is 0 if there are no problems, 1 if there are, and 5 if no daemon 
 			return nil
 		},
 	}
+	runtimeFlags(cmd, &runtimes)
+	return cmd
+}
+
+// inspectRuntimes reads the configuration of each container runtime, and compares it with the
+// address that the mirror listens on.
+func inspectRuntimes(o pullers.Options, listen string) (all []doctor.Runtime) {
+	addresses := mirrorAddresses(listen)
+	for _, p := range pullers.All {
+		inspect := func(address string) doctor.Runtime {
+			o.Mirror = address
+			report, err := p.Inspect(o)
+			return doctor.Runtime{Report: report, Name: p.Name, Address: address, Err: err}
+		}
+		r := inspect(addresses[0])
+		for _, alias := range addresses[1:] {
+			if slices.Contains(r.Mirrors, r.Address) {
+				break
+			}
+			if other := inspect(alias); slices.Contains(other.Mirrors, alias) {
+				r = other
+			}
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// mirrorAddresses returns the addresses by which local clients reach a listener, the usual one first.
+func mirrorAddresses(listen string) (all []string) {
+	at, err := netip.ParseAddrPort(listen)
+	if err != nil {
+		return []string{listen}
+	}
+	hosts := []string{at.Addr().String()}
+	if at.Addr().IsLoopback() {
+		hosts = append(hosts, "localhost")
+	} else if at.Addr().IsUnspecified() {
+		hosts = append(hosts[:0], "127.0.0.1", "localhost", "0.0.0.0")
+		local, _ := net.InterfaceAddrs() // without them, loopback is still checked
+		for _, a := range local {
+			if prefix, err := netip.ParsePrefix(a.String()); err == nil && !prefix.Addr().IsLinkLocalUnicast() {
+				hosts = append(hosts, prefix.Addr().String())
+			}
+		}
+	}
+	for _, host := range hosts {
+		all = append(all, net.JoinHostPort(host, strconv.Itoa(int(at.Port()))))
+	}
+	return all
 }
 
 // readings collects the input of the checks from the daemon. If no daemon is running, it returns

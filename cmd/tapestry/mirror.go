@@ -1,8 +1,15 @@
 package main
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"io"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -14,78 +21,171 @@ import (
 // defaultRegistries are the registries that Podman is configured for unless --registry is given.
 var defaultRegistries = []string{"docker.io", "ghcr.io", "quay.io", "registry.k8s.io"}
 
+// reinstallInterval is the time between the installations of "mirror install --watch".
+const reinstallInterval = 10 * time.Second
+
 func (c *cli) mirror() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "mirror",
-		Short: "Configure containerd, Podman or Docker to use the local mirror",
-		Long: `Configure a container runtime to pull images through this host's mirror (see "tapestry daemon
---mirror"). If the mirror is not running, the runtime falls back to the registry.`,
+		Short: "Manage the local mirror of container images and models",
+		Long:  `Manage this host's mirror (see "tapestry daemon --mirror"), and configure container runtimes to use it.`,
 		Example: `  sudo tapestry mirror install containerd
   sudo tapestry mirror uninstall containerd`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return cmdline.Usage(errors.New("want install or uninstall"))
+		RunE: func(*cobra.Command, []string) error {
+			return cmdline.Usage(errors.New("want a subcommand, such as install"))
 		},
 	}
-	var at, root string
-	flags := cmd.PersistentFlags()
-	flags.StringVar(&at, "at", "127.0.0.1:5050", "host:port of the mirror")
-	flags.StringVar(&root, "root", "/", "root of the file system that holds the runtime's configuration")
-	var registries []string
-	install := &cobra.Command{
-		Use:   "install containerd|podman|docker",
-		Short: "Add the mirror to a container runtime's configuration",
-		Args:  cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			p, err := pullers.Find(args[0])
-			if err != nil {
-				return cmdline.Usage(err)
-			}
-			path, err := p.Install(root, at, registries)
-			if errors.Is(err, pullers.ErrRegistryName) {
-				return cmdline.Usage(err)
-			}
-			if err != nil {
-				return err
-			}
-			return c.printChange(path, p.Next)
-		},
-	}
-	install.Flags().StringArrayVar(&registries, "registry", defaultRegistries, "registry that Podman pulls through the mirror; repeatable")
-	cmd.AddCommand(install, &cobra.Command{
-		Use:   "uninstall containerd|podman|docker",
-		Short: "Remove the mirror from a container runtime's configuration",
-		Args:  cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			p, err := pullers.Find(args[0])
-			if err != nil {
-				return cmdline.Usage(err)
-			}
-			path, err := p.Uninstall(root, at)
-			if err != nil {
-				return err
-			}
-			return c.printChange(path, p.Next)
-		},
-	})
+	cmd.AddCommand(c.mirrorInstall(), c.mirrorUninstall())
 	return cmd
 }
 
-// printChange prints the file that was changed and the command to run next.
-func (c *cli) printChange(path, next string) error {
-	about := struct {
-		Changed string `json:"changed"` // empty if no file was changed
-		Next    string `json:"next,omitempty"`
-	}{path, next}
-	if path == "" {
-		about.Next = ""
+// runtimeFlags adds the flags that select a runtime's configuration.
+func runtimeFlags(cmd *cobra.Command, o *pullers.Options) {
+	flags := cmd.Flags()
+	flags.StringVar(&o.Root, "root", "/", "root of the file system that holds the container runtime's configuration")
+	flags.StringArrayVar(&o.HostsDirs, "hosts-dir", nil, "containerd's hosts directory, instead of config_path in config.toml; repeatable")
+	flags.StringVar(&o.ContainerdConfig, "containerd-config", "", "path of containerd's config.toml (default: that of the running containerd)")
+	flags.StringVar(&o.ContainerdVersion, "containerd-version", "", "version of containerd, such as 2.1 (default: that of the installed containerd)")
+}
+
+// runtimeCommand returns a command that edits the configuration of the runtime in its argument.
+func runtimeCommand(verb string, o *pullers.Options, run func(context.Context, pullers.Puller) error) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:  verb + " containerd|podman|docker|k3s|rke2",
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p, err := pullers.Find(args[0])
+			if err != nil {
+				return cmdline.Usage(err)
+			}
+			for _, name := range []string{"hosts-dir", "containerd-config", "containerd-version", "force"} {
+				if cmd.Flags().Changed(name) && p.Name != "containerd" {
+					return cmdline.Usage(fmt.Errorf("--%s applies only to containerd", name))
+				}
+			}
+			err = run(cmd.Context(), p)
+			switch {
+			case errors.Is(err, pullers.ErrAddress), errors.Is(err, pullers.ErrRegistryName), errors.Is(err, pullers.ErrVersion):
+				return cmdline.Usage(err)
+			case errors.Is(err, os.ErrPermission) && os.Geteuid() > 0:
+				return fmt.Errorf("%w: run this command with sudo", err)
+			}
+			return err
+		},
 	}
-	return c.Print(about, func(w io.Writer) {
-		if path == "" {
-			termui.Row(w, "nothing to change")
-			return
+	cmd.Flags().StringVar(&o.Mirror, "at", "127.0.0.1:5050", "host:port of the mirror")
+	runtimeFlags(cmd, o)
+	return cmd
+}
+
+func (c *cli) mirrorInstall() *cobra.Command {
+	var o pullers.Options
+	var watch bool
+	cmd := runtimeCommand("install", &o, func(ctx context.Context, p pullers.Puller) error {
+		if watch {
+			return c.watchInstall(ctx, p, o)
 		}
-		termui.Row(w, "changed", path)
+		return c.install(p, o)
+	})
+	cmd.Short = "Add the mirror to a container runtime's configuration"
+	cmd.Long = `Put the mirror first in a container runtime's configuration, and list the registries that bypass
+it. Existing settings are kept, and a backup is made. While the mirror is not running, the
+runtime falls back to the registry.
+
+The exit code is 1 if the runtime will not use the mirror; the message says what to change.`
+	flags := cmd.Flags()
+	flags.StringArrayVar(&o.Registries, "registry", defaultRegistries, "registry that Podman pulls through the mirror; repeatable")
+	flags.BoolVar(&o.Force, "force", false, "also mirror the registries that containerd replaces with another server")
+	flags.BoolVar(&watch, "watch", false, "keep running, install again every 10s, and uninstall on SIGTERM or SIGINT")
+	return cmd
+}
+
+func (c *cli) mirrorUninstall() *cobra.Command {
+	var o pullers.Options
+	cmd := runtimeCommand("uninstall", &o, func(_ context.Context, p pullers.Puller) error { return c.uninstall(p, o) })
+	cmd.Short = "Remove the mirror from a container runtime's configuration"
+	cmd.Long = `Restore a container runtime's configuration from the backup that "install" made. In a file that
+was edited since, only the mirror's entries are removed.`
+	return cmd
+}
+
+func (c *cli) install(p pullers.Puller, o pullers.Options) error {
+	r, err := p.Apply(o)
+	if err != nil {
+		return err
+	}
+	if err := c.printReport(r, p.Next); err != nil || r.Problem == nil {
+		return err
+	}
+	return r.Problem
+}
+
+func (c *cli) uninstall(p pullers.Puller, o pullers.Options) error {
+	r, err := p.Revert(o)
+	if err != nil {
+		return err
+	}
+	return c.printReport(r, p.Next)
+}
+
+// watchInstall keeps the mirror installed until a signal arrives, and then uninstalls it. Only a
+// failure of the first installation ends it early.
+func (c *cli) watchInstall(ctx context.Context, p pullers.Puller, o pullers.Options) error {
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, os.Interrupt)
+	defer stop()
+	if err := c.install(p, o); err != nil {
+		_, revertErr := p.Revert(o) // no later run might do it
+		return errors.Join(err, revertErr)
+	}
+	var lastFailure string
+	for tick := time.Tick(reinstallInterval); ; {
+		select {
+		case <-ctx.Done():
+			return c.uninstall(p, o)
+		case <-tick:
+		}
+		r, err := p.Apply(o)
+		if err == nil && len(r.Changed) > 0 {
+			err = c.printReport(r, p.Next)
+		}
+		if err == nil && r.Problem != nil {
+			err = r.Problem
+		}
+		if failure := fmt.Sprint(err); failure != lastFailure {
+			if lastFailure = failure; err != nil {
+				fmt.Fprintln(c.Err, "tapestry:", failure)
+			}
+		}
+	}
+}
+
+// printReport prints the changed files, the registries that bypass the mirror, and the command to
+// run next.
+func (c *cli) printReport(r pullers.Report, next string) error {
+	if len(r.Changed) == 0 {
+		next = ""
+	}
+	result := struct {
+		Changed  string           `json:"changed"` // the first of Files, or empty
+		Files    []string         `json:"files,omitempty"`
+		Bypassed []pullers.Bypass `json:"bypassed,omitempty"`
+		Notes    []string         `json:"notes,omitempty"`
+		Next     string           `json:"next,omitempty"`
+	}{cmp.Or(r.Changed...), r.Changed, r.Bypassed, r.Notes, next}
+	return c.Print(result, func(w io.Writer) {
+		if len(r.Changed) == 0 && r.Problem == nil {
+			termui.Row(w, "nothing to change")
+		}
+		for _, file := range r.Changed {
+			termui.Row(w, "changed", file)
+		}
+		for _, b := range r.Bypassed {
+			termui.Row(w, "not mirrored", b)
+		}
+		for _, note := range r.Notes {
+			termui.Row(w, "note", note)
+		}
 		if next != "" {
 			termui.Row(w, "now run", next)
 		}

@@ -11,6 +11,9 @@ type ExamineReply struct {
 	// Announced reports whether the advertised addresses are configured explicitly.
 	Announced bool     `json:"announced"`
 	Members   []Member `json:"members"` // results of the dial-back probes, one per neighbor that responded
+	// MirrorAddress is the host:port that the mirror listens on, or empty if it is disabled.
+	MirrorAddress string   `json:"mirror_address,omitempty"`
+	MirrorOrigins []string `json:"mirror_origins,omitempty"` // the only origins that the mirror contacts
 }
 
 // Machine holds the readings of the host that do not need a running daemon.

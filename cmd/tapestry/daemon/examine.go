@@ -34,6 +34,7 @@ func (a *api) Examine(ctx context.Context, _ control.ExamineRequest) (control.Ex
 	return control.ExamineReply{
 		Machine: machine, Process: a.d.process(), Mode: a.d.cfg.Mode,
 		Announced: len(a.d.cfg.Announce) > 0, Members: a.d.probeNeighbors(ctx),
+		MirrorAddress: strings.TrimPrefix(a.d.Mirror(), "http://"), MirrorOrigins: a.d.cfg.MirrorOrigin,
 	}, nil
 }
 

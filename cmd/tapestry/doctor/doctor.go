@@ -14,8 +14,9 @@ import (
 
 // Readings is the input of the checks.
 type Readings struct {
-	Machine control.Machine
-	Daemon  *Daemon // nil if no daemon is running
+	Machine  control.Machine
+	Daemon   *Daemon // nil if no daemon is running
+	Runtimes []Runtime
 }
 
 // Daemon holds the readings obtained from a running daemon.
@@ -59,6 +60,7 @@ func Judge(r Readings) (all []Finding) {
 	all = append(all, paths(d.Status.Node)...)
 	all = append(all, files(d.Process, d.Status.Node), memory(d.Process))
 	all = append(all, versions(*d)...)
+	all = append(all, mirror(*d, r.Runtimes)...)
 	for _, e := range d.Status.Logged {
 		all = append(all, Finding{Check: "log", State: Warning, Text: e.String()})
 	}

@@ -38,6 +38,7 @@ func normalizeTOML(t *testing.T, text string) string {
 // Podman does not merge the tables of a registry, so the table that Install writes must carry all
 // existing settings. Uninstall restores the previous state.
 func TestPodmanInstallKeepsSettings(t *testing.T) {
+	t.Parallel()
 	const (
 		blocked = `registry = [{location = "r.example", blocked = true}]`
 		self    = `prefix = "r.example", location = "r.example"`
@@ -84,7 +85,8 @@ func TestPodmanInstallKeepsSettings(t *testing.T) {
 			main: "[[registry]]\nlocation = 'r.example'\n[[registry.mirror]]\nlocation = 'a.example/r'\npull-from-mirror = 'digest-only'\n" +
 				"[[registry.mirror]]\nlocation = 'b.example:5000'\ninsecure = true",
 			want: self + `, mirror = [{location = "m:1/a.example/r", insecure = true, pull-from-mirror = "digest-only"},
-				{location = "a.example/r", pull-from-mirror = "digest-only"}, {location = "b.example:5000", insecure = true}, ` + proxy + `]`,
+				{location = "a.example/r", pull-from-mirror = "digest-only"}, {location = "m:1/b.example__5000", insecure = true},
+				{location = "b.example:5000", insecure = true}, ` + proxy + `]`,
 		},
 		{
 			name: "blocked mirror", main: `registry = [{location = "r.example", mirror = [{location = "a.example"}]}, {location = "a.example/bad", blocked = true}]`,
@@ -94,14 +96,25 @@ func TestPodmanInstallKeepsSettings(t *testing.T) {
 			name: "remapped namespace", registry: "r.example/team",
 			main: `registry = [{prefix = "r.example", location = "x.example/r", mirror-by-digest-only = true, mirror = [{location = "a.example:1"}]}]`,
 			want: `prefix = "r.example/team", location = "x.example/r/team", mirror-by-digest-only = true,` +
-				`mirror = [{location = "a.example:1/team"}, {location = "m:1/x.example/r/team", insecure = true}]`,
+				`mirror = [{location = "m:1/a.example__1/team", insecure = true}, {location = "a.example:1/team"}, {location = "m:1/x.example/r/team", insecure = true}]`,
 		},
 		{
 			name: "remapped to a port", main: `registry = [{prefix = "r.example", location = "x.example:5000"}]`,
-			want: `prefix = "r.example", location = "x.example:5000"`,
+			want: `prefix = "r.example", location = "x.example:5000", mirror = [{location = "m:1/x.example__5000", insecure = true}]`,
+		},
+		{name: "remapped to an IPv6 address", main: `registry = [{prefix = "r.example", location = "[::1]:5000"}]`, want: `prefix = "r.example", location = "[::1]:5000"`},
+		{name: "port", registry: "registry:5000", want: `prefix = "registry:5000", location = "registry:5000", mirror = [{location = "m:1/registry__5000", insecure = true}]`},
+		{name: "port of a blocked host", registry: "r.example:5000", main: blocked},
+		{name: "port blocked by wildcard", registry: "r.example:5000", main: `registry = [{prefix = "*.example", blocked = true}]`},
+		{
+			name: "related port and namespace", main: "unqualified-search-registries = ['r.example:1']\nregistry = [{location = 'r.example/a'}]",
+			want: self + `, mirror = [` + proxy + `]},
+				{prefix = "r.example/a", location = "r.example/a", mirror = [{location = "m:1/r.example/a", insecure = true}]},
+				{prefix = "r.example:1", location = "r.example:1", mirror = [{location = "m:1/r.example__1", insecure = true}]`,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
 			files := map[string]string{registriesConf: c.main}
 			for name, text := range c.dropIns {
 				files[dropInDir+name] = text
@@ -132,11 +145,13 @@ func TestPodmanInstallKeepsSettings(t *testing.T) {
 // Install changes nothing if it cannot read the existing settings, or if the result would break
 // pulls.
 func TestPodmanInstallRejectsInvalidInput(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ file, text, registry, want string }{
 		{registriesConf, "[[registry", "r.example", "registries.conf"},
 		{dropInDir + "10-a.conf", "registry = [1]", "r.example", "10-a.conf"},
-		{registriesConf, "", "r.example:5000", "without a scheme, port or wildcard"},
-		{registriesConf, "", "*.example", "without a scheme, port or wildcard"},
+		{registriesConf, "", "https://r.example", "without a scheme or wildcard"},
+		{registriesConf, "", "r.example/a..b", "without a scheme or wildcard"},
+		{registriesConf, "", "*.example", "without a scheme or wildcard"},
 	} {
 		root := system(t, map[string]string{c.file: c.text})
 		before := contents(t, root)
@@ -152,6 +167,7 @@ func TestPodmanInstallRejectsInvalidInput(t *testing.T) {
 // Podman rejects a file in which two tables have the same location and differ in insecure, and then
 // pulls nothing at all.
 func TestPodmanInstallAvoidsConflictingTables(t *testing.T) {
+	t.Parallel()
 	root := system(t, map[string]string{registriesConf: `registry = [
 		{prefix = "a.example", location = "r.example", insecure = true},
 		{prefix = "b.example", location = "r.example", insecure = true}]`})
@@ -166,4 +182,23 @@ func TestPodmanInstallAvoidsConflictingTables(t *testing.T) {
 	if err != nil || normalizeTOML(t, string(got)) != normalizeTOML(t, want) || !strings.Contains(string(got), "# r.example is not mirrored") {
 		t.Errorf("got %v:\n%s\nwant a comment on r.example, and:\n%s", err, got, want)
 	}
+}
+
+// The drop-in file overrides registries.conf, so a registry that is blocked there later stays usable
+// until the next installation.
+func TestPodmanChangesAfterInstall(t *testing.T) {
+	t.Parallel()
+	o := options(t.TempDir())
+	if r := apply(t, "podman", o); r.Problem != nil {
+		t.Fatal(r.Problem)
+	}
+	write(t, o.Root, registriesConf, `registry = [{location = "quay.io", blocked = true}]`)
+	checkContains(t, fmt.Sprint(inspect(t, "podman", o).Problem), "out of date", "--registry docker.io --registry quay.io")
+	r := apply(t, "podman", o)
+	checkContains(t, fmt.Sprint(r.Problem, r.Bypassed), "<nil> [quay.io: /etc/containers/registries.conf blocks it")
+
+	const file = dropInDir + "50-tapestry-mirror.conf"
+	write(t, o.Root, file, read(t, o.Root, file)+"# mine\n")
+	revert(t, "podman", o)
+	checkContains(t, read(t, o.Root, file+".edited"), "# mine")
 }

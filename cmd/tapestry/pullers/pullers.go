@@ -1,221 +1,249 @@
-// Package pullers has programs that pull container images ask a mirror first. It changes their
-// settings, and changes them back so that nothing is left.
+// Package pullers configures container runtimes to pull images through a mirror, reports whether
+// they do, and restores their configuration.
+//
+// Every operation starts from the configuration as it would be without the mirror, computes the
+// result in memory, and then writes the difference. Installing is therefore idempotent, and it can
+// be repeated or undone after an interruption. See docs/mirror-install.md.
 package pullers
 
 import (
-	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
+	"net"
+	"net/netip"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
-
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
-	"github.com/tidwall/gjson"
-	"github.com/tidwall/sjson"
 )
 
-// Puller is a program that pulls images.
+// Puller is a container runtime whose configuration this package can edit.
 type Puller struct {
 	Name string
-	// Next says what the user has to do after a change; empty: nothing.
+	// Next is the command that makes the runtime load a change, or empty if none is needed.
 	Next string
 
-	change func(where, mirror string, registries []string) (path string, err error)
-	back   func(where, mirror string) (path string, err error)
+	open func(*tree, Options) (runtime, error)
 }
 
-// All lists the programs.
+// All lists the supported runtimes.
 var All = []Puller{
-	{Name: "containerd", change: changeContainerd, back: backContainerd},
-	{Name: "podman", change: changePodman, back: backPodman},
-	{Name: "docker", Next: "systemctl reload docker", change: changeDocker, back: backDocker},
+	{Name: "containerd", open: openContainerd},
+	{Name: "podman", open: openPodman},
+	{Name: "docker", Next: "systemctl reload docker", open: openDocker},
+	{Name: "k3s", Next: "systemctl try-restart 'k3s*'", open: rancher("k3s").open},
+	{Name: "rke2", Next: "systemctl try-restart 'rke2*'", open: rancher("rke2").open},
 }
 
-// Find returns the program of a name.
+// Find returns the runtime with the given name.
 func Find(name string) (Puller, error) {
 	i := slices.IndexFunc(All, func(p Puller) bool { return p.Name == name })
 	if i < 0 {
-		return Puller{}, fmt.Errorf("%q: want containerd, podman or docker", name)
+		return Puller{}, fmt.Errorf("%q: want containerd, podman, docker, k3s or rke2", name)
 	}
 	return All[i], nil
 }
 
-// Install has the program ask the mirror at a host and port, for the images of these registries. It
-// returns the file that it has changed. where is the root of the file system, usually "/".
-func (p Puller) Install(where, mirror string, registries []string) (path string, err error) {
-	return p.change(where, mirror, registries)
+// Options selects the configuration to work on. Paths in it are relative to Root.
+type Options struct {
+	Root   string // root of the file system; empty means "/"
+	Mirror string // host:port of the mirror
+	// Registries lists the registries to mirror for Podman. Other runtimes need no list.
+	Registries []string
+	// Force also mirrors the registries that containerd redirects to another server.
+	Force bool
+	// HostsDirs lists containerd's hosts directories. If it is set, config.toml is not read.
+	HostsDirs []string
+	// ContainerdConfig is the path of config.toml. The default is that of the running containerd.
+	ContainerdConfig string
+	// ContainerdVersion is a version such as "2.1". The default is that of the installed containerd.
+	ContainerdVersion string
 }
 
-// Uninstall takes that back. The path is empty if there was nothing to do.
-func (p Puller) Uninstall(where, mirror string) (path string, err error) {
-	return p.back(where, mirror)
+func (o Options) mirrorURL() string { return "http://" + o.Mirror }
+
+// Errors for invalid options.
+var (
+	ErrAddress = errors.New("want host:port without a scheme, such as 127.0.0.1:5050")
+	ErrVersion = errors.New("want a version such as 1.7 or 2.1.4")
+	// ErrRegistryName reports a registry name that Podman cannot pull through the mirror.
+	ErrRegistryName = errors.New("want a lower-case host name without a scheme or wildcard, such as quay.io or registry.example:5000")
+)
+
+// Report describes how a runtime uses the mirror.
+type Report struct {
+	Changed []string // the files that were written or removed, including the root
+	Present bool     // the runtime has configuration on this host
+	// Mirrors lists the addresses of the mirrors that are installed in the runtime.
+	Mirrors  []string
+	Problem  *Problem // nil if nothing keeps the runtime from using the mirror
+	Bypassed []Bypass
+	Notes    []string
 }
 
-// mark is the first line of the files that this package writes.
-const mark = "# Written by tapestry mirror install. tapestry mirror uninstall removes it.\n"
-
-// write writes a file of this package's own. It leaves alone what somebody else has written.
-func write(path, text string) error {
-	before, err := os.ReadFile(path)
-	switch {
-	case err == nil && !bytes.HasPrefix(before, []byte(mark)):
-		return fmt.Errorf("%s is there already, and somebody else has written it: add these lines to it yourself:\n%s", path, text)
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
-	}
-	return replace(path, []byte(mark+text))
+// Bypass is a registry whose pulls, or some of them, do not go through the mirror.
+type Bypass struct {
+	Registry string `json:"registry"` // "*" for all that have no configuration of their own
+	Reason   string `json:"reason"`
 }
 
-// replace writes a file so that either the old text or all of the new one is there, whatever
-// happens. The file keeps its permissions, and its place if its name is a link.
-func replace(path string, text []byte) error {
-	mode := fs.FileMode(0o644)
-	if real, err := filepath.EvalSymlinks(path); err == nil {
-		path = real
+// String returns the registry and the reason.
+func (b Bypass) String() string {
+	if b.Registry == otherRegistries {
+		return "other registries: " + b.Reason
 	}
-	if info, err := os.Stat(path); err == nil {
-		mode = info.Mode().Perm()
+	return b.Registry + ": " + b.Reason
+}
+
+// Problem is a fault in a runtime's configuration that the user has to repair.
+type Problem struct {
+	Text string
+	Fix  []string // commands to run, or edits to make
+}
+
+// Error returns the problem, followed by the lines of its fix.
+func (p *Problem) Error() string {
+	return strings.Join(append([]string{p.Text}, p.Fix...), "\n  ")
+}
+
+func (r *Report) bypass(registry, format string, args ...any) {
+	r.Bypassed = append(r.Bypassed, Bypass{registry, fmt.Sprintf(format, args...)})
+}
+
+func (r *Report) note(format string, args ...any) {
+	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+}
+
+func (r *Report) addMirror(address string) {
+	if !slices.Contains(r.Mirrors, address) {
+		r.Mirrors = append(r.Mirrors, address)
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".tapestry-*")
+}
+
+// otherRegistries stands for the registries that have no configuration of their own.
+const otherRegistries = "*"
+
+// runtime edits the configuration of one runtime. All changes go to a tree.
+type runtime interface {
+	// backupDirs lists the directories that may hold the backup. A new one goes into the first.
+	backupDirs() []string
+	// files lists the files that may refer to the mirror even if the backup does not list them.
+	files() ([]string, error)
+	// strip returns the text of a file without the mirror, or nil if the file should be removed.
+	// mirror is the address in the backup, or empty if the backup does not list the file.
+	strip(path string, text []byte, mirror string) ([]byte, error)
+	// install adds the mirror to a configuration that lacks it, and returns the principal file.
+	install() (path string, err error)
+	inspect(*Report) error
+}
+
+// Apply puts the mirror first in the runtime's configuration, and reports the result. A
+// Report.Problem is no error: the files are written, and take effect once it is repaired.
+func (p Puller) Apply(o Options) (Report, error) {
+	_, r, err := p.apply(o)
+	return r, err
+}
+
+func (p Puller) apply(o Options) (path string, r Report, err error) {
+	if err := checkAddress(o.Mirror); err != nil {
+		return "", r, err
+	}
+	tx, err := p.begin(o)
 	if err != nil {
-		return err
+		return "", r, err
 	}
-	defer os.Remove(f.Name()) // it has another name then, if all went well
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Chmod(mode)); err != nil {
-		return errors.Join(err, f.Close())
+	defer tx.unlock()
+	if path, err = tx.runtime.install(); err != nil {
+		return "", r, err
 	}
-	return disk.Place(f, path)
+	if r.Changed, err = tx.commit(o.Mirror); err != nil {
+		return "", r, err
+	}
+	if path != "" {
+		path = tx.tree.display(path)
+	}
+	err = tx.runtime.inspect(&r)
+	return path, r, err
 }
 
-// remove removes a file of this package's own, and the folders that are empty then.
-func remove(where, name string) (string, error) {
-	path := filepath.Join(where, name)
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.HasPrefix(text, []byte(mark)) {
-		return "", nil
+// Revert removes the mirror from the runtime's configuration. Files that have not changed since
+// Apply are restored exactly; in others, only the mirror's entries are removed.
+func (p Puller) Revert(o Options) (r Report, err error) {
+	tx, err := p.begin(o)
+	if err != nil {
+		return r, err
 	}
-	if err == nil {
-		err = os.Remove(path)
+	defer tx.unlock()
+	if r.Changed, err = tx.commit(o.Mirror); err != nil {
+		return r, err
 	}
-	if err == nil {
-		removeEmpty(where, filepath.Dir(path))
+	for _, path := range tx.edited {
+		r.note("%s was edited after the installation; the edits are kept", path)
+	}
+	var rest Report
+	if tx.runtime.inspect(&rest) == nil && slices.Contains(rest.Mirrors, o.Mirror) {
+		r.note("the configuration of %s still has entries for %s that were added by hand", p.Name, o.Mirror)
+	}
+	return r, nil
+}
+
+// Inspect reports whether the runtime uses the mirror, without changing anything. o.Mirror may be
+// empty, to find out only which mirrors are installed.
+func (p Puller) Inspect(o Options) (r Report, err error) {
+	rt, err := p.open(newTree(o.Root), o)
+	if err != nil {
+		return r, err
+	}
+	err = rt.inspect(&r)
+	return r, err
+}
+
+// Install is like Apply, but returns only the principal file, and a Report.Problem as an error.
+//
+// Deprecated: Use Apply.
+func (p Puller) Install(where, mirror string, registries []string) (path string, err error) {
+	path, r, err := p.apply(Options{Root: where, Mirror: mirror, Registries: registries})
+	if err == nil && r.Problem != nil {
+		err = r.Problem
 	}
 	return path, err
 }
 
-// removeEmpty removes a folder and those around it below where, as long as they are empty.
-func removeEmpty(where, dir string) {
-	for dir != filepath.Clean(where) && os.Remove(dir) == nil {
-		dir = filepath.Dir(dir)
-	}
+// Uninstall is like Revert, but returns only the first changed file, if any.
+//
+// Deprecated: Use Revert.
+func (p Puller) Uninstall(where, mirror string) (path string, err error) {
+	r, err := p.Revert(Options{Root: where, Mirror: mirror})
+	return cmp.Or(r.Changed...), err
 }
 
-const (
-	containerdHosts    = "etc/containerd/certs.d/_default/hosts.toml"
-	containerdSettings = "etc/containerd/config.toml"
-)
+var hostName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9-]*[a-zA-Z0-9])?(\.[a-zA-Z0-9]([a-zA-Z0-9-]*[a-zA-Z0-9])?)*$`)
 
-// changeContainerd has containerd ask the mirror for all registries. It reads the file at each
-// pull.
-func changeContainerd(where, mirror string, _ []string) (string, error) {
-	settings, err := os.ReadFile(filepath.Join(where, containerdSettings))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", err
+func checkAddress(address string) error {
+	host, port, err := net.SplitHostPort(address)
+	number, portErr := strconv.ParseUint(port, 10, 16)
+	ip, ipErr := netip.ParseAddr(host)
+	validHost := ipErr == nil && ip.Zone() == "" || hostName.MatchString(host)
+	if err != nil || portErr != nil || number == 0 || !validHost || net.JoinHostPort(host, port) != address {
+		return fmt.Errorf("mirror address %q: %w", address, ErrAddress)
 	}
-	path := filepath.Join(where, containerdHosts)
-	if err := write(path, fmt.Sprintf("[host.%q]\n  capabilities = [\"pull\", \"resolve\"]\n", "http://"+mirror)); err != nil {
-		return "", err
-	}
-	if !strings.Contains(string(settings), "/etc/containerd/certs.d") {
-		return path, fmt.Errorf(`%s does not name /etc/containerd/certs.d, so containerd does not read %s: add these lines, and restart containerd:
-[plugins."io.containerd.grpc.v1.cri".registry]
-  config_path = "/etc/containerd/certs.d"`, filepath.Join(where, containerdSettings), path)
-	}
-	return path, nil
+	return nil
 }
 
-func backContainerd(where, _ string) (string, error) {
-	return remove(where, containerdHosts)
+// isMirror reports whether a registry endpoint is the mirror at address.
+func isMirror(endpoint, address string) bool {
+	return address != "" && strings.TrimSuffix(strings.TrimRight(endpoint, "/"), "/v2") == "http://"+address
 }
 
-const (
-	dockerSettings = "etc/docker/daemon.json"
-	dockerMirrors  = "registry-mirrors"
-)
+// mark is the first line of the TOML files that this package creates. Released versions wrote it
+// too, so it must not change.
+const mark = "# Written by tapestry mirror install. tapestry mirror uninstall removes it."
 
-// changeDocker adds the mirror to Docker's settings, and leaves all else there as it is. Docker
-// asks mirrors for images of Docker Hub only.
-func changeDocker(where, mirror string, _ []string) (string, error) {
-	path := filepath.Join(where, dockerSettings)
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		text, err = []byte("{}"), os.MkdirAll(filepath.Dir(path), 0o755)
-	}
-	if err != nil {
-		return "", err
-	}
-	if len(bytes.TrimSpace(text)) == 0 { // Docker takes that for no settings
-		text = []byte("{}")
-	}
-	if !gjson.ValidBytes(text) {
-		return "", fmt.Errorf("%s is no JSON: repair it first", path)
-	}
-	if dockerHas(text, mirror) >= 0 {
-		return path, nil
-	}
-	before := bytes.Clone(text)
-	if text, err = sjson.SetBytes(text, dockerMirrors+".-1", "http://"+mirror); err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
-	}
-	return path, replace(path, endAs(text, before))
-}
+// byteOrderMark starts the UTF-8 files of some editors.
+const byteOrderMark = "\ufeff"
 
-func isLink(path string) bool {
-	info, err := os.Lstat(path)
-	return err == nil && info.Mode()&fs.ModeSymlink != 0
-}
-
-// endAs returns a JSON document with the line ends after it that another one has. sjson sometimes
-// leaves them out.
-func endAs(text, other []byte) []byte {
-	const ends = " \r\n"
-	return append(bytes.TrimRight(text, ends), other[len(bytes.TrimRight(other, ends)):]...)
-}
-
-// dockerHas returns where the mirror is in the list, -1 if it is not there.
-func dockerHas(text []byte, mirror string) int {
-	return slices.IndexFunc(gjson.GetBytes(text, dockerMirrors).Array(), func(r gjson.Result) bool { return r.String() == "http://"+mirror })
-}
-
-func backDocker(where, mirror string) (string, error) {
-	path := filepath.Join(where, dockerSettings)
-	text, err := os.ReadFile(path)
-	at, before := dockerHas(text, mirror), bytes.Clone(text)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && at < 0 {
-		return "", nil
-	}
-	if err == nil {
-		text, err = sjson.DeleteBytes(text, fmt.Sprintf("%s.%d", dockerMirrors, at))
-	}
-	if err == nil && len(gjson.GetBytes(text, dockerMirrors).Array()) == 0 {
-		text, err = sjson.DeleteBytes(text, dockerMirrors)
-	}
-	switch {
-	case err != nil:
-		return "", fmt.Errorf("%s: %w", path, err)
-	case len(gjson.ParseBytes(text).Map()) == 0 && !isLink(path):
-		if err := os.Remove(path); err != nil {
-			return path, err
-		}
-		removeEmpty(where, filepath.Dir(path))
-		return path, nil
-	}
-	return path, replace(path, endAs(text, before))
+// hasMark reports whether this package created the file.
+func hasMark(text []byte) bool {
+	return strings.HasPrefix(strings.TrimPrefix(string(text), byteOrderMark), mark)
 }
