@@ -78,7 +78,7 @@ func inspectRuntimes(o pullers.Options, listen string) (all []doctor.Runtime) {
 	return all
 }
 
-// mirrorAddresses returns the addresses by which local clients reach a listener, the usual one first.
+// mirrorAddresses returns the addresses at which local clients reach a listener, usual one first.
 func mirrorAddresses(listen string) (all []string) {
 	at, err := netip.ParseAddrPort(listen)
 	if err != nil {

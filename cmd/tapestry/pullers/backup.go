@@ -143,7 +143,7 @@ func (tx *transaction) commit(mirror string) (changed []string, err error) {
 	for _, name := range slices.Sorted(maps.Keys(t.pending)) {
 		did, err := t.store(name, t.pending[name], 0o644)
 		if err != nil {
-			return changed, err
+			return changed, fmt.Errorf("%w; the change is incomplete: install or uninstall again", err)
 		}
 		if did {
 			changed = append(changed, t.display(name))

@@ -70,15 +70,26 @@ func (f hostsFile) marked(s statement) bool {
 	return strings.HasSuffix(strings.TrimSpace(f.doc.lines[s.last]), lineMark)
 }
 
-// installed returns the hosts that this package has added. Released versions marked only the file,
-// and put the host on its second line.
+var loopbackURL = regexp.MustCompile(`^http://(127\.[\d.]+|localhost|\[::1\]):\d+$`)
+
+// installed returns the hosts that this package has added. Released versions marked only the file:
+// there, it is the only host or, if the user has added others, the first on a loopback address.
 func (f hostsFile) installed() (hosts []string) {
 	for _, s := range f.doc.statements {
-		if s.header && len(s.key) == 2 && s.under("host") && (f.marked(s) || s.first == 1 && hasMark([]byte(f.doc.lines[0]))) {
+		if s.header && len(s.key) == 2 && s.under("host") && f.marked(s) {
 			hosts = append(hosts, s.key[1])
 		}
 	}
-	return hosts
+	if len(hosts) > 0 || len(f.order) == 0 || !hasMark([]byte(f.doc.lines[0])) {
+		return hosts
+	}
+	if i := slices.IndexFunc(f.order, loopbackURL.MatchString); i >= 0 {
+		return []string{f.order[i]}
+	}
+	if len(f.order) == 1 && strings.HasPrefix(f.order[0], "http://") {
+		return f.order
+	}
+	return nil
 }
 
 func (f hostsFile) startsWith(mirror string) bool {

@@ -210,3 +210,12 @@ func TestContainerdChangesAfterInstall(t *testing.T) {
 		t.Errorf("left:\n%s", contents(t, o.Root))
 	}
 }
+
+func TestContainerdEditedReleasedFile(t *testing.T) {
+	t.Parallel()
+	const file, own = certsD + "_default/hosts.toml", "[host.'http://cache.test:80']\n"
+	o := options(system(t, files{file: releasedMark + own + strings.Replace(mirrorHost, added, "\n", 1)}))
+	if revert(t, "containerd", o); read(t, o.Root, file) != own {
+		t.Errorf("got:\n%s\nwant:\n%s", read(t, o.Root, file), own)
+	}
+}

@@ -141,8 +141,8 @@ func describeTable(r *Report, name string, t table, mirror string) {
 }
 
 // withRelated adds to the requested registries the namespaces and ports of them that the
-// configuration mentions. Their tables would hide the mirror, or, for a port without a table, Podman
-// would append the port to the mirror's location and fail.
+// configuration mentions. Their tables would hide the mirror, or, for a port without a table,
+// Podman would append the port to the mirror's location and fail.
 func withRelated(requested, mentioned []string) (names []string) {
 	for _, name := range slices.Concat(requested, mentioned) {
 		related := slices.ContainsFunc(requested, func(r string) bool {

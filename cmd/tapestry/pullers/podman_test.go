@@ -184,8 +184,8 @@ func TestPodmanInstallAvoidsConflictingTables(t *testing.T) {
 	}
 }
 
-// The drop-in file overrides registries.conf, so a registry that is blocked there later stays usable
-// until the next installation.
+// The drop-in file overrides registries.conf, so a registry that is blocked there later stays
+// usable until the next installation.
 func TestPodmanChangesAfterInstall(t *testing.T) {
 	t.Parallel()
 	o := options(t.TempDir())
