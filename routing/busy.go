@@ -41,6 +41,9 @@ func (r *Router) alreadyAccepted(m *wire.Routed) bool {
 // onBusyAck reroutes a request that the next hop rejected as busy. If the slot has no other node,
 // the request is refused.
 func (r *Router) onBusyAck(e env.Env, t *transit) {
+	if t.acceptedLate() {
+		return
+	}
 	t.tried = append(t.tried, t.to)
 	hop := r.nextHop(t.msg, t.tried)
 	switch {

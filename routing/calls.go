@@ -56,8 +56,9 @@ func (r *recentCache[T]) add(id uint64, now mono.Time) *T {
 
 // transmission records the receiver and send time of an envelope whose acknowledgement timed out.
 type transmission struct {
-	to   idspace.ID
-	sent mono.Time
+	to       idspace.ID
+	sent     mono.Time
+	accepted *bool // shared with the envelope's transit
 }
 
 // servedCall records a request that this node handled or refused instead of forwarding it.

@@ -98,6 +98,7 @@ func (s *harness) Judge(_ env.Env, key idspace.ID, _ []idspace.ID) (routing.Hole
 //	returned call=N path=A+B from=X
 //	                              receive a reply from X
 //	ack DIGITS                    the neighbor acknowledges its last envelope
+//	ack-earlier DIGITS            the same, in the Earlier field of another acknowledgement
 //	turn DIGITS                   the neighbor rejects its last envelope as busy
 //	behind DIGITS                 slow responses from the neighbor signal a congested uplink
 //	defer DIGITS                  call Defer with this proxy
@@ -167,6 +168,9 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) {
 	case "ack":
 		to := s.named(arg)
 		s.router.OnAck(s.recordingEnv, to, &wire.Ack{Tx: s.sent[to].Tx})
+	case "ack-earlier":
+		to := s.named(arg)
+		s.router.OnAck(s.recordingEnv, to, &wire.Ack{Earlier: []uint64{s.sent[to].Tx}})
 	case "turn":
 		to := s.named(arg)
 		s.router.OnAck(s.recordingEnv, to, &wire.Ack{Tx: s.sent[to].Tx, Busy: true})

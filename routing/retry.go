@@ -16,13 +16,16 @@ func (r *Router) onTimeout(e env.Env, tx uint64, t *transit) {
 	e.Post(&env.Missed{Peer: t.to})
 	t.misses++
 	giveUp := t.misses >= maxMaintenanceMisses && isMaintenance(t.msg.BodyKind)
-	if !giveUp && e.Now().Before(t.deadline) && !r.budget.spend(e.Now()) {
+	if !giveUp && !t.acceptedLate() && e.Now().Before(t.deadline) && !r.budget.spend(e.Now()) {
 		e.SetTimer(hopTimer(tx), t.backOff(r.links.Timeout(t.to)))
 		return
 	}
 	r.clearPending(e, tx)
 	defer r.sendHeldBack(e, t.to)
-	*r.timedOut.add(tx, e.Now()) = transmission{to: t.to, sent: t.sent}
+	if t.accepted == nil {
+		t.accepted = new(bool)
+	}
+	*r.timedOut.add(tx, e.Now()) = transmission{to: t.to, sent: t.sent, accepted: t.accepted}
 	if giveUp {
 		drop(e, "shed", t.from)
 		return

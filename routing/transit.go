@@ -32,7 +32,16 @@ type transit struct {
 	sent   mono.Time
 	tried  []idspace.ID // next hops that have failed; reset by Router.park
 	misses int          // total number of acknowledgement timeouts
+	// accepted becomes true when a hop accepts the envelope after its timeout; it is nil until the
+	// first timeout. Router.timedOut points to this flag and not to the transit, so that it keeps no
+	// message body in memory.
+	accepted *bool
 }
+
+// acceptedLate reports whether a hop has accepted an earlier transmission of t after its timeout.
+// That hop is now responsible for the envelope, and further copies would only add to the congestion
+// that delayed the acknowledgement.
+func (t *transit) acceptedLate() bool { return t.accepted != nil && *t.accepted }
 
 // forward sends a request to its next hop. If there is no usable next hop or the congestion window
 // is full, the request waits.
@@ -160,6 +169,8 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 			r.adaptWindow(t, e.Now())
 			r.clearPending(e, tx)
 			r.paceAck(e, t)
+		} else if late := r.timedOut.find(tx); late != nil && late.to == from {
+			*late.accepted = true
 		}
 	}
 	arrived := e.Now().Add(-min(time.Duration(a.WaitedUs)*time.Microsecond, wire.MaxAckWait))
@@ -175,6 +186,9 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 	} else if late := r.timedOut.find(a.Tx); late != nil && late.to == from {
 		e.Post(&env.Heard{Peer: from, RTT: max(arrived.Sub(late.sent), 0)})
 		late.to = idspace.ID{}
+		if !a.Busy {
+			*late.accepted = true
+		}
 	}
 }
 
@@ -187,8 +201,11 @@ func (r *Router) clearPending(e env.Env, tx uint64) {
 }
 
 // reroute chooses a next hop for an envelope that is not in flight, or drops it if its deadline has
-// passed.
+// passed or a hop has accepted it in the meantime.
 func (r *Router) reroute(e env.Env, t *transit) {
+	if t.acceptedLate() {
+		return
+	}
 	switch {
 	case !e.Now().Before(t.deadline):
 		drop(e, "deadline", t.from)
