@@ -130,7 +130,7 @@ func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck)
 		d.reachedBy = from
 	case wire.Finding_FINDING_DEAD:
 		m.confirm(id, from)
-		if !w.isReached() && w.tries >= m.seriesLength(id, w) {
+		if !w.isReached() && m.mayGiveUp(e, id, w) {
 			m.giveUp(e, id, w)
 		}
 	}

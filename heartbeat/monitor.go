@@ -97,6 +97,16 @@ func (w *watch) sentAt(seq uint64) (at mono.Time, ok bool) {
 	return w.more[i].at, true
 }
 
+// sentSince returns how many retries of the current series were sent at or after t.
+func (w *watch) sentSince(t mono.Time) (n int) {
+	for _, b := range w.more {
+		if !b.at.Before(t) {
+			n++
+		}
+	}
+	return n
+}
+
 // New returns a Monitor that maintains the given link table. cfg must be valid.
 func New(cfg Config, table *links.Table) *Monitor {
 	return &Monitor{
@@ -148,10 +158,12 @@ func (m *Monitor) OnTimer(e env.Env, k env.TimerKey) {
 }
 
 // OnTraffic records that a message has arrived from a peer. Like a beacon, any message shows that
-// the peer is alive and renews its backpointer.
+// the peer is alive and renews its backpointer. If this node has declared the peer dead, it stops
+// reporting that death, because each report makes other nodes give up on the peer sooner.
 func (m *Monitor) OnTraffic(e env.Env, from idspace.ID) {
 	l := m.links.Link(from)
 	if l == nil {
+		m.links.RemoveDeath(from)
 		return
 	}
 	l.Heard = e.Now()

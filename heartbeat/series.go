@@ -170,15 +170,20 @@ func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 	}
 	m.noteLag(e, w)
 	m.suspect(e, id)
-	length := m.seriesLength(id, w)
-	if w.tries >= length && !m.isLate(e, id, w) && !m.isLagging(e, w) {
+	if m.mayGiveUp(e, id, w) {
 		m.giveUp(e, id, w)
 		return
 	}
-	if w.tries == length-1 {
+	if w.tries == m.seriesLength(id, w)-1 {
 		m.probeIndirectly(e, id, w)
 	}
 	m.sendBeacon(e, id, w)
+}
+
+// mayGiveUp reports whether peer id has left enough beacons unanswered, and nothing suggests that
+// the responses are merely delayed.
+func (m *Monitor) mayGiveUp(e env.Env, id idspace.ID, w *watch) bool {
+	return w.tries >= m.seriesLength(id, w) && !m.isLate(e, id, w) && !m.isLagging(e, w)
 }
 
 const (
@@ -191,10 +196,14 @@ const (
 )
 
 // isLate reports whether a peer that has not responded to beacons is still sending other messages.
-// Such a peer gets more beacons before it is declared dead.
+// Such a peer gets more beacons before it is declared dead. Its silence counts only after minProbes
+// beacons, because a slow node's timeout for a single beacon can be longer than lateWindow.
 func (m *Monitor) isLate(e env.Env, id idspace.ID, w *watch) bool {
 	l := m.links.Link(id)
-	return l != nil && len(w.probes) == 0 && w.tries < maxTries && w.since.Before(l.Heard) && e.Now().Sub(l.Heard) < lateWindow
+	if l == nil || len(w.probes) > 0 || w.tries >= maxTries || !w.since.Before(l.Heard) {
+		return false
+	}
+	return e.Now().Sub(l.Heard) < lateWindow || w.sentSince(l.Heard) < minProbes
 }
 
 // seriesLength returns the number of unanswered beacons after which this node gives up on peer id.

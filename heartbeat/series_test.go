@@ -48,6 +48,28 @@ func TestSuspicionEndsOnAnyResponse(t *testing.T) {
 	}
 }
 
+// A slow node's timeout for one beacon can be eight seconds. A suspect that sends a message during
+// the last timeout must get further beacons, however old that message is when the timeout expires.
+func TestMessageFromSuspectExtendsSlowSeries(t *testing.T) {
+	w := newFixture()
+	id := w.addNeighbor("slow")
+	w.links.Sample(id, 2*time.Second)
+	w.links.SetStretch(7)
+	w.monitor.OnMissed(w, &env.Missed{Peer: id})
+	advance := func() { w.Advance(step, func(k env.TimerKey) { w.monitor.OnTimer(w, k) }) }
+	for len(w.acks) < 4 {
+		advance()
+	}
+	advance()
+	w.monitor.OnTraffic(w, id)
+	for len(w.found) == 0 {
+		advance()
+	}
+	if more := len(w.acks) - 4; more != 2 {
+		t.Errorf("declared dead %d beacons after its last message, want 2", more)
+	}
+}
+
 // A large RTT sample just before a neighbor dies must not delay detection beyond a few seconds.
 func TestDetectionNotDelayedByLateResponse(t *testing.T) {
 	w := newFixture()
