@@ -9,15 +9,15 @@ import (
 
 // TestRecoveryReactiveCongestsUplinks compares reactive with periodic recovery ([4]) when 30 % of
 // the nodes crash together. Nodes that exchange tables whenever these change send most when the
-// uplinks are already full, and so complete fewer lookups. The traffic stays bounded, because a
-// congested link is rarely mistaken for a failure.
+// uplinks are already full, and so complete fewer lookups.
 //
-// The traffic ratio varies: over 45 runs its minimum was 2.3 and its mean 2.9. So the test compares
-// means over several seeds.
+// With reactive recovery, false deaths are rare on average but come in bursts. A node whose uplink
+// drops packets for seconds looks like a crashed one, and each of its neighbors may declare it
+// dead. The traffic ratio varies too, so the test compares means.
 func TestRecoveryReactiveCongestsUplinks(t *testing.T) {
 	t.Parallel()
-	const seeds = 9
-	var sent, answered struct{ periodic, reactive float64 }
+	const seeds, maxMeanFalseDeaths = 16, 5
+	var sent, answered, falseDeaths struct{ periodic, reactive float64 }
 	for seed := range uint64(seeds) {
 		c := trusting(small(100)) // the defenses against malicious nodes would blur the difference
 		c.Seed, c.Transport, c.Bandwidth, c.SessionMedian = seed, "datagram", 33e3, 10*time.Minute
@@ -34,19 +34,24 @@ func TestRecoveryReactiveCongestsUplinks(t *testing.T) {
 		if a := periodic.Lookups.CompletedRatio; a < 0.85 {
 			t.Errorf("seed %d: %.3f of lookups answered", seed, a)
 		}
-		if a, b := periodic.Detector.FalseDeaths, reactive.Detector.FalseDeaths; a > maxFalseDeaths || b > maxFalseDeaths {
-			t.Errorf("seed %d: %d false deaths, %d with reactions", seed, a, b)
+		if n := periodic.Detector.FalseDeaths; n > maxFalseDeaths {
+			t.Errorf("seed %d: %d false deaths with periodic recovery, want at most %d", seed, n, maxFalseDeaths)
 		}
+		falseDeaths.periodic += float64(periodic.Detector.FalseDeaths) / seeds
+		falseDeaths.reactive += float64(reactive.Detector.FalseDeaths) / seeds
+		t.Logf("seed %d: %d false deaths, %d with reactive recovery", seed, periodic.Detector.FalseDeaths, reactive.Detector.FalseDeaths)
 		if periodic.Recovery != "periodic" || reactive.Recovery != "reactive" {
 			t.Errorf("reports of %q and %q", periodic.Recovery, reactive.Recovery)
 		}
 	}
-	t.Logf("%.0f bytes per node and second, %.0f with reactions; %.3f of lookups answered, %.3f with reactions",
-		sent.periodic, sent.reactive, answered.periodic, answered.reactive)
+	t.Logf("{periodic reactive}: %.0f B/s per node, %.3f of lookups completed, %.1f false deaths", sent, answered, falseDeaths)
+	if max(falseDeaths.periodic, falseDeaths.reactive) > maxMeanFalseDeaths {
+		t.Errorf("want at most %d false deaths per run on average", maxMeanFalseDeaths)
+	}
 	if sent.reactive < 2.5*sent.periodic {
-		t.Error("reactions send too little to tell")
+		t.Error("want at least 2.5 times the traffic with reactive recovery")
 	}
 	if answered.reactive > 0.8*answered.periodic {
-		t.Error("reactions answer as well")
+		t.Error("want at most 0.8 times the completed lookups with reactive recovery")
 	}
 }
