@@ -78,7 +78,7 @@ func (w *pathKey) at(h *world.Host) *pointers.Pointer {
 
 // on returns the incoming branch of p that matches b, or nil if there is none.
 func (b *branchKey) on(p *pointers.Pointer) *pointers.Branch {
-	for _, l := range p.PlacementList() {
+	for l := range p.Placements() {
 		if on := l.CurrentBranch(); !on.Out && on.Peer == b.from && on.Copy == b.copy && l.Salt == b.salt && l.Roots == b.roots {
 			return on
 		}
