@@ -150,6 +150,7 @@ func TestOtherOriginProvesPossession(t *testing.T) {
 			if _, sent := origin.takeCounts(); (sent == len(data)) != (i < 2) {
 				t.Errorf("request %d: origin sent %d bytes", i, sent)
 			}
+			time.Sleep(time.Second)
 		}
 	})
 }
@@ -164,7 +165,7 @@ func TestRefusalRevokesRepository(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				origin := newFakeRegistry(quirks{Tokens: true})
 				pushed := origin.push(c.repo, layer(1, 1000))
-				all, restart := restartable(t, 2, func(_ int, c *mirror.Config) { c.Transport, c.Private = origin, true })
+				all, restart := restartable(t, 2, func(_ int, c *mirror.Config) { c.Transport, c.Private, c.Remember = origin, true, time.Minute })
 				for _, m := range all {
 					mustPull(t, "granted", c.puller, m, c.repo, "latest", pushed)
 				}
@@ -174,12 +175,74 @@ func TestRefusalRevokesRepository(t *testing.T) {
 					t.Errorf("revoked: status %d", w.Code)
 				}
 				origin.set(func() { origin.outage = outages[1].respond })
+				if c.puller == containerd {
+					time.Sleep(2 * time.Minute) // public grants do not expire, so the refusal must not
+				}
 				restart(0)
 				for i, m := range all {
 					if _, err := c.puller.pull(m, c.repo, "latest"); err == nil {
 						t.Errorf("machine %d resolves the tag", i)
 					}
 					demandRefused(t, fmt.Sprint("machine ", i), m.request(blobURL(c.repo, pushed.blobs[1]), c.puller.password), pushed.blobs[1])
+				}
+			})
+		})
+	}
+}
+
+// Docker sends its mirrors the credential for Docker Hub, whatever the image is called.
+func TestDockerHubCredentialStaysWithDockerHub(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin := newFakeRegistry(quirks{})
+		r := httptest.NewRequest(http.MethodGet, "/v2/other.example/private/app/manifests/latest", nil)
+		r.Header = http.Header{"User-Agent": {"docker/28.2"}, "Authorization": {aliceBasic}}
+		w := httptest.NewRecorder()
+		if mirrors(t, 1, origin, false)[0].ServeHTTP(w, r); w.Code != http.StatusUnauthorized || len(origin.leaks) > 0 {
+			t.Errorf("status %d; the credential went to %v", w.Code, origin.leaks)
+		}
+	})
+}
+
+// Only a refusal revokes access, and it does so for longer than grants last.
+func TestWhatRevokesAccess(t *testing.T) {
+	page := func(r *http.Request) (*http.Response, error) {
+		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"text/html"}}, Body: http.NoBody, Request: r}, nil
+	}
+	at := func(host string, status int) func(*http.Request) (*http.Response, error) {
+		return func(r *http.Request) (*http.Response, error) {
+			if r.URL.Host == host {
+				return respondWith(status)(r)
+			}
+			if host == "auth.example" {
+				r.Header.Del("Authorization")
+			}
+			return nil, nil
+		}
+	}
+	for _, c := range []struct {
+		name    string
+		quirks  quirks
+		outage  func(*http.Request) (*http.Response, error)
+		revokes bool
+	}{
+		{"maintenance page", quirks{}, page, false},
+		{"broken token service", quirks{Tokens: true}, at("auth.example", http.StatusNotFound), false},
+		{"broken storage", quirks{Storage: "https://cdn.example"}, at("cdn.example", http.StatusForbidden), false},
+		{"sign-in page", quirks{SignIn: true}, nil, true},
+		{"sign-in page with tokens", quirks{SignIn: true, Tokens: true}, nil, true},
+		{"hidden repository", quirks{Tokens: true, HidePrivate: true}, nil, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				origin := newFakeRegistry(c.quirks)
+				pushed, m := origin.push("private/app", layer(1, 1000)), mirrors(t, 1, origin, false)[0]
+				mustPull(t, "at first", containerdAlice, m, "private/app", "latest", pushed)
+				time.Sleep(time.Second)
+				origin.set(func() { origin.outage, origin.revoked = c.outage, c.revokes })
+				m.request(blobURL("private/app", pushed.blobs[0]), aliceBasic)
+				origin.set(func() { origin.outage = outages[1].respond })
+				if w := m.request(blobURL("private/app", pushed.blobs[1]), aliceBasic); (w.Code != http.StatusOK) != c.revokes {
+					t.Errorf("another blob in an outage: status %d", w.Code)
 				}
 			})
 		})

@@ -78,6 +78,33 @@ func TestOutageServesWhatWasPulled(t *testing.T) {
 	}
 }
 
+// A runtime pulls a base layer only for the first image that has it.
+func TestOutageServesBaseLayerOfOtherRepository(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, base := newFakeRegistry(quirks{}), layer(1, 1000)
+		first, second := origin.push("private/first", base), origin.push("private/second", base, base)
+		all := mirrors(t, 2, origin, true)
+		mustPull(t, "first", containerdAlice, all[0], "private/first", "latest", first)
+		demand(t, "second", all[0].request("/v2/"+fakeHost+"/private/second/manifests/latest", aliceBasic), second.manifest)
+		time.Sleep(time.Second)
+		origin.set(func() { origin.outage = outages[0].respond })
+		mustPull(t, "outage", containerdAlice, all[1], "private/second", "latest", second)
+	})
+}
+
+func TestOutageReportsMissingTagQuickly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin := newFakeRegistry(quirks{})
+		m := mirrors(t, 1, origin, false)[0]
+		containerd.pull(m, "team/app", "missing")
+		origin.set(func() { origin.outage = outages[len(outages)-1].respond })
+		began := time.Now()
+		if w := m.request("/v2/"+fakeHost+"/team/app/manifests/missing", ""); w.Code != http.StatusNotFound || time.Since(began) > 5*time.Second {
+			t.Errorf("status %d after %v", w.Code, time.Since(began))
+		}
+	})
+}
+
 func TestSlowOriginUpdatesStoredTag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})

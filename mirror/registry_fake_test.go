@@ -22,6 +22,7 @@ type quirks struct {
 	TwoChallenges  bool   // Basic is offered before Bearer
 	NoScope        bool   // the challenge names no scope
 	HidePrivate    bool   // 404 instead of 401 for a token without access
+	SignIn         bool   // a redirect to a sign-in page instead of 401
 	NoBlobHead     bool   // 401 for HEAD on blobs
 	NoManifestHead bool   // 405 for HEAD on manifests
 	NoDigest       bool   // no Docker-Content-Digest
@@ -196,6 +197,13 @@ func (f *fakeRegistry) serve(w http.ResponseWriter, r *http.Request) (isBlob boo
 		f.send(w, r, f.content[key])
 		return true
 	}
+	if r.URL.Host != fakeHost && r.URL.Host != "auth.example" && authorization == aliceBasic {
+		f.leaks = append(f.leaks, r.URL.String())
+	}
+	if r.URL.Path == "/login" {
+		w.Header().Set("Content-Type", "text/html")
+		return false
+	}
 	if r.URL.Path == "/token" {
 		token := fmt.Sprint("t", len(f.tokens))
 		f.tokens["Bearer "+token] = fakeToken{authorization == aliceBasic, strings.Join(r.URL.Query()["scope"], " ")}
@@ -221,6 +229,8 @@ func (f *fakeRegistry) admit(w http.ResponseWriter, r *http.Request, repo, kind 
 	forbidden := (f.allPrivate || strings.HasPrefix(repo, "private/")) && !alice
 	validToken := strings.Contains(token.scope, ":"+repo+":")
 	switch {
+	case forbidden && f.SignIn:
+		http.Redirect(w, r, "https://sso.example/login", http.StatusFound)
 	case forbidden && validToken && f.HidePrivate:
 		ociError(w, http.StatusNotFound, "NAME_UNKNOWN")
 	case forbidden, f.Tokens && !validToken, f.NoBlobHead && kind == "blobs" && r.Method == http.MethodHead:

@@ -79,7 +79,7 @@ func (r *request) allowWithConsent(ctx context.Context, consent *Consent, c cand
 		consent = &checked
 	}
 	// Object stores report no digest. A sign-in page does not happen to have the size of a large blob.
-	if !consent.Exact && (c.Size != consent.Size || c.Size <= sampleSize) && !c.exposed {
+	if !consent.Exact && (c.Size != consent.Size || c.Size <= sampleSize) && !c.exposed && !r.resumes(consent, c) {
 		return nil, false
 	}
 	switch {
@@ -95,6 +95,16 @@ func (r *request) allowWithConsent(ctx context.Context, consent *Consent, c cand
 	return consent, r.Trusted || !r.manifest && r.sample(ctx, consent, c)
 }
 
+// resumes reports whether a copy is left from a download of the same client, or of anyone if it is
+// public.
+func (r *request) resumes(consent *Consent, c candidate) bool {
+	own := r.grant(*consent)
+	same := func(g provenance.Grant) bool {
+		return g.Scope == own.Scope && (g.Principal == own.Principal || g.Principal == provenance.Everyone)
+	}
+	return c.Partial && (c.Pending != nil && same(*c.Pending) || slices.ContainsFunc(c.Grants, same))
+}
+
 // allowInOutage reports whether earlier decisions of origins let the client have a copy. The ticket
 // may be nil.
 func (r *request) allowInOutage(ctx context.Context, ticket *Consent, c candidate) bool {
@@ -102,15 +112,15 @@ func (r *request) allowInOutage(ctx context.Context, ticket *Consent, c candidat
 	credentials := g.Origin.Candidates(r.Host, r.Client)
 	for _, grant := range slices.Backward(c.Grants) {
 		i := slices.IndexFunc(credentials, func(c origin.Credential) bool { return g.principal(r.Access, c) == grant.Principal })
-		own := i >= 0 && grant.Scope == r.Scope
-		if grant.Principal != provenance.Everyone && (!own || g.responses.Expired(grant.Time)) ||
+		// The grant may be from another repository: runtimes do not pull a base layer twice.
+		if grant.Principal != provenance.Everyone && (i < 0 || grant.Origin != r.originID() || g.responses.Expired(grant.Time)) ||
 			grant.Scope != "" && g.refusedSince(ctx, grant.Scope, grant.Principal, grant.Time) {
 			continue
 		}
 		if grant.Scope == "" && r.refused(credentials) {
 			continue
 		}
-		if own {
+		if i >= 0 && grant.Scope == r.Scope {
 			r.mu.Lock()
 			r.granted = &Consent{Credential: credentials[i], Time: grant.Time}
 			r.mu.Unlock()
@@ -120,8 +130,8 @@ func (r *request) allowInOutage(ctx context.Context, ticket *Consent, c candidat
 	if c.Known() || c.Pending != nil && c.Pending.Principal != nobody {
 		return c.Partial && c.Pending != nil && c.Pending.Principal == provenance.Everyone
 	}
-	// A release without provenance vouched for the parts of a manifest, and its peers still do.
-	vouched := ticket != nil && (ticket.legacy || c.Released && ticket.Credential.Anonymous())
+	// In a release without provenance, a tag vouched for all parts of its image. Its tags still do.
+	vouched := ticket != nil && ticket.legacy
 	return g.cfg.Origin.Offline || vouched || (c.exposed || c.Partial && !g.cfg.Private && c.Pending != nil) && !r.refused(credentials)
 }
 

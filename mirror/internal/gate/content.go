@@ -46,6 +46,7 @@ type Consent struct {
 	Exact bool
 
 	ticket bool // the consent is for a manifest that names the content
+	stale  bool // the origin is unavailable
 	legacy bool
 }
 

@@ -72,6 +72,9 @@ type Gate struct {
 	announced  *recent.Map[blobs.Digest, struct{}]
 	tickets    *recent.Map[ticketKey, Consent]
 
+	callsMu sync.Mutex
+	calls   map[string]int // in flight, by host
+
 	mu      sync.Mutex
 	queries map[queryKey]*call[Result] // in flight
 }
@@ -95,6 +98,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		slow:       recent.NewMap[string, time.Time](maxEntries, slowTTL),
 		announced:  recent.NewMap[blobs.Digest, struct{}](maxTickets, time.Hour),
 		tickets:    recent.NewMap[ticketKey, Consent](maxTickets, ticketTTL),
+		calls:      map[string]int{},
 		queries:    map[queryKey]*call[Result]{},
 	}
 	if cfg.Origin.Offline {
@@ -152,6 +156,8 @@ type Access struct {
 	// Scope names the unit of access control, such as a repository, uniquely among all origins. A
 	// refusal revokes all grants to the same principal in the scope.
 	Scope string
+	// Inner lists the scopes to which a refusal in Scope extends.
+	Inner []string
 	// Repository is set for a registry.
 	Repository origin.Repository
 	// Client is the credential that the client has presented.

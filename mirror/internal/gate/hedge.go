@@ -17,11 +17,16 @@ const (
 	retryInterval = time.Second
 	// slowTTL is how long an origin is considered slow unless it responds in time.
 	slowTTL = time.Minute
+	// maxSlowCalls limits the calls in flight to a slow origin. Their clients may have left.
+	maxSlowCalls = 256
 	// callTimeout bounds a request for metadata with all its round trips.
 	callTimeout = 2 * time.Minute
 )
 
-var errClosed = errors.New("the mirror is shutting down")
+var (
+	errClosed  = errors.New("the mirror is shutting down")
+	errBacklog = errors.New("too many requests are waiting for the origin")
+)
 
 // call is a request to an origin. It runs to its end even if no client waits for it any longer, so
 // that a slow origin still updates what is stored.
@@ -31,10 +36,14 @@ type call[T any] struct {
 	err    error
 }
 
-func start[T any](g *Gate, host string, f func(context.Context) (T, error)) *call[T] {
-	c := &call[T]{done: make(chan struct{})}
-	if !g.group.Go(func() {
+// start starts a call. If it cannot, it returns a failed call and false.
+func start[T any](g *Gate, host string, f func(context.Context) (T, error)) (c *call[T], started bool) {
+	c = &call[T]{done: make(chan struct{})}
+	if g.countCall(host, 1) > maxSlowCalls && g.slow.Has(host) {
+		c.err = errBacklog
+	} else if g.group.Go(func() {
 		defer close(c.done)
+		defer g.countCall(host, -1)
 		ctx, cancel := context.WithTimeout(g.group.Context(), callTimeout)
 		defer cancel()
 		began := time.Now()
@@ -43,10 +52,23 @@ func start[T any](g *Gate, host string, f func(context.Context) (T, error)) *cal
 			g.slow.Remove(host)
 		}
 	}) {
+		return c, true
+	} else {
 		c.err = errClosed
-		close(c.done)
 	}
-	return c
+	g.countCall(host, -1)
+	close(c.done)
+	return c, false
+}
+
+// countCall adds n to the number of calls in flight to host, and returns the sum.
+func (g *Gate) countCall(host string, n int) int {
+	g.callsMu.Lock()
+	defer g.callsMu.Unlock()
+	if g.calls[host] += n; g.calls[host] == 0 {
+		delete(g.calls, host)
+	}
+	return g.calls[host]
 }
 
 // await waits for a call. If the origin is unavailable or slow, it calls fallback, and reports

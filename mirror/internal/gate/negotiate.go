@@ -42,7 +42,7 @@ func (g *Gate) negotiate(a Access, try func(c origin.Credential, last bool) erro
 			}
 			g.discard(refusalKey(a.Scope).For(string(g.principal(a, c))))
 			return c, nil
-		case origin.Denied(err), errors.Is(err, origin.ErrNotContent) && !c.Anonymous():
+		case origin.Denied(err), origin.Hidden(err), isSignIn(err) && !c.Anonymous():
 			if !a.Auxiliary {
 				g.revoke(a, c)
 			}
@@ -50,12 +50,19 @@ func (g *Gate) negotiate(a Access, try func(c origin.Credential, last bool) erro
 			if c.Anonymous() && (public || isDefinite(err)) {
 				return c, err // otherwise the origin may be hiding a private repository
 			}
-		case origin.Status(err) == http.StatusTooManyRequests, errors.Is(err, origin.ErrNotContent), errors.Is(err, errRedacted):
+		case origin.Status(err) == http.StatusTooManyRequests, errors.Is(err, origin.ErrNotContent), errors.Is(err, errRedacted),
+			errors.Is(err, origin.ErrRedirected) && !origin.Unavailable(err):
 		default:
 			return c, err
 		}
 	}
 	return c, err
+}
+
+// isSignIn reports whether err is a redirect to a page. A page in place of the content is more
+// likely to announce maintenance.
+func isSignIn(err error) bool {
+	return errors.Is(err, origin.ErrNotContent) && errors.Is(err, origin.ErrRedirected)
 }
 
 // isDefinite reports whether a hub's 404 comes from within a repository that the client may read.
@@ -70,10 +77,12 @@ func refusalKey(scope string) responses.Key { return responses.Key{Method: "REFU
 // revoke records that the origin has refused credential c, so that no outage restores its access.
 func (g *Gate) revoke(a Access, c origin.Credential) {
 	p := g.principal(a, c)
-	g.store(refusalKey(a.Scope).For(string(p)), responses.Response{Status: http.StatusForbidden, Time: time.Now()})
-	for _, d := range g.Ledger.Revoke(a.Scope, p) {
-		if p == provenance.Everyone {
-			g.Cache.Reannounce(d)
+	for _, scope := range append([]string{a.Scope}, a.Inner...) {
+		g.store(refusalKey(scope).For(string(p)), responses.Refusal(time.Now()))
+		for _, d := range g.Ledger.Revoke(scope, p) {
+			if p == provenance.Everyone {
+				g.Cache.Reannounce(d)
+			}
 		}
 	}
 }

@@ -29,6 +29,8 @@ const (
 type peerResponse struct {
 	responses.Response
 	Age time.Duration `json:"age"`
+	// Provenance is false in the responses of a release that kept none.
+	Provenance bool `json:"provenance"`
 }
 
 // shares reports whether peers may have a response.
@@ -93,7 +95,7 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 			g.withdraw(d)
 			return nil, false
 		}
-		data, err = json.Marshal(peerResponse{r, max(time.Since(r.Time), 0)})
+		data, err = json.Marshal(peerResponse{r, max(time.Since(r.Time), 0), true})
 	case kind == provenanceKind && g.cfg.Private:
 		r := g.Ledger.Get(d)
 		if g.stored(d) {
@@ -108,8 +110,8 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 
 // latest returns the latest response of this machine and, in a private overlay, of its peers. It
 // waits up to timeout for peers, but only briefly if this machine has a response.
-func (g *Gate) latest(ctx context.Context, n responses.Name, timeout time.Duration) (responses.Response, bool) {
-	best, found := g.responses.Get(n)
+func (g *Gate) latest(ctx context.Context, n responses.Name, timeout time.Duration) (best Result, found bool) {
+	best.Response, found = g.responses.Get(n)
 	if !g.cfg.Private {
 		return best, found
 	}
@@ -124,8 +126,8 @@ func (g *Gate) latest(ctx context.Context, n responses.Name, timeout time.Durati
 		if json.Unmarshal(data, &r) != nil || r.Age < 0 || r.Status < 200 || r.Status > 599 {
 			continue
 		}
-		if r.Time = asked.Add(-r.Age); !g.responses.Expired(r.Time) && (!found || r.Time.After(best.Time)) {
-			best, found = r.Response, true
+		if r.Time = asked.Add(-r.Age); g.responses.Valid(r.Response) && (!found || r.Time.After(best.Time)) {
+			best, found = Result{Response: r.Response, legacy: !r.Provenance}, true
 		}
 	}
 	return best, found
@@ -150,12 +152,12 @@ func (g *Gate) lookup(ctx context.Context, a Access, key responses.Key) (best Re
 		wg.Go(func() {
 			p := g.principal(a, c)
 			r, ok := g.latest(ctx, key.For(string(p)), peerTimeout)
-			legacy := !ok && c.Authorization != ""
-			if legacy {
-				r, ok = g.responses.Get(key.For(c.Authorization))
+			if !ok && c.Authorization != "" {
+				r.Response, ok = g.responses.Get(key.For(c.Authorization))
+				r.legacy = true
 			}
 			if ok && !g.refusedSince(ctx, a.Scope, p, r.Time) {
-				results[i] = Result{Response: r, Credential: c, Stale: true, legacy: legacy}
+				results[i] = Result{Response: r.Response, Credential: c, Stale: true, legacy: r.legacy}
 			}
 		})
 	}

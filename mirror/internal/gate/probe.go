@@ -17,7 +17,7 @@ func (r *request) startCheck() *call[Consent] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.check == nil {
-		r.check = start(r.gate, r.Host, func(ctx context.Context) (consent Consent, err error) {
+		r.check, _ = start(r.gate, r.Host, func(ctx context.Context) (consent Consent, err error) {
 			sent := time.Now()
 			credential, err := r.gate.negotiate(r.Access, func(c origin.Credential, _ bool) (err error) {
 				if consent, err = r.probe(ctx, c); origin.Missing(err) {
@@ -106,7 +106,7 @@ func (r *request) send(ctx context.Context, q origin.Request) (Consent, error) {
 	reported := resp.Header.Get("Docker-Content-Digest")
 	exact := reported == "sha256:"+r.Digest.String()
 	if !exact && !r.PlainFile && (strings.HasPrefix(reported, "sha256:") || origin.IsWebPage(resp.Header)) {
-		return Consent{}, origin.ErrNotContent
+		return Consent{}, origin.NotContent(q, resp)
 	}
 	return Consent{Size: max(size, 0), Exact: exact}, nil
 }

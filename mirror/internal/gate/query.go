@@ -3,6 +3,7 @@ package gate
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"time"
@@ -42,8 +43,11 @@ type Result struct {
 
 // Consent returns the origin's consent that r implies.
 func (r Result) Consent() Consent {
-	return Consent{Credential: r.Credential, Time: r.Time, legacy: r.legacy}
+	return Consent{Credential: r.Credential, Time: r.Time, stale: r.Stale, legacy: r.legacy}
 }
+
+// ErrStored marks an *origin.Error that is a stored response.
+var ErrStored = errors.New("stored response")
 
 type queryKey struct {
 	responses.Key
@@ -68,7 +72,7 @@ func (g *Gate) Resolve(ctx context.Context, q Query) (Result, error) {
 	}
 	logger.Infow("origin is unavailable; using a stored response", "url", q.Key.URL, "from", stored.Time, "error", err)
 	if stored.Status >= 400 {
-		return Result{}, &origin.Error{Status: stored.Status, Header: stored.Header, Text: stored.Body}
+		return Result{}, fmt.Errorf("%w: %w", ErrStored, &origin.Error{Status: stored.Status, Header: stored.Header, Text: stored.Body})
 	}
 	return stored, nil
 }
@@ -81,7 +85,7 @@ func (g *Gate) startQuery(q Query) *call[Result] {
 	if c, ok := g.queries[key]; ok {
 		return c
 	}
-	g.queries[key] = start(g, q.Host, func(ctx context.Context) (result Result, err error) {
+	c, started := start(g, q.Host, func(ctx context.Context) (result Result, err error) {
 		defer func() {
 			g.mu.Lock()
 			defer g.mu.Unlock()
@@ -93,7 +97,10 @@ func (g *Gate) startQuery(q Query) *call[Result] {
 		})
 		return result, err
 	})
-	return g.queries[key]
+	if started {
+		g.queries[key] = c
+	}
+	return c
 }
 
 // fetch sends q with one credential and stores the response.
@@ -138,7 +145,7 @@ func (g *Gate) Send(ctx context.Context, q origin.Request) (responses.Response, 
 	r := responses.Response{Status: resp.StatusCode, Header: resp.Header, URL: resp.Request.URL.String()}
 	switch {
 	case r.Status < 300 && origin.IsWebPage(r.Header):
-		return r, origin.ErrNotContent
+		return r, origin.NotContent(q, resp)
 	case q.Method == http.MethodHead:
 		return r, nil
 	case resp.ContentLength > maxBody:

@@ -44,6 +44,12 @@ func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) e
 		r.Consent = &consent
 		r.mu.Unlock()
 	}
+	if b := r.blob(r.Consent); r.Consent.stale {
+		b.Origin = nil // or a small range would wait for it
+		if use(b, false) == nil {
+			return nil
+		}
+	}
 	err := use(r.blob(r.Consent), false)
 	r.mu.Lock()
 	failure, mismatch := r.failure, r.mismatch

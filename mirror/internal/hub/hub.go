@@ -73,6 +73,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q.access = gate.Access{Host: h.host, Scope: h.host + path, Client: origin.Credential{Authorization: r.Header.Get("Authorization")}}
 	if q.resource, ok = parseResource(path, r.URL.RawQuery); ok {
 		q.access.Scope = h.host + "/" + q.resource.scope()
+		if files := (resource{kind: q.resource.kind, name: q.resource.name, verb: "resolve"}); q.resource.verb != files.verb {
+			q.access.Inner = []string{h.host + "/" + files.scope()}
+		}
 	} else {
 		q.access.Personal, q.access.Auxiliary = true, true
 	}

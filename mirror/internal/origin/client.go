@@ -37,7 +37,7 @@ type Client struct {
 	defaultTransport *http.Transport
 	transports       *lru.Cache[string, hostTransport]
 	tokens           *lru.Cache[tokenKey, auth.Cache]
-	challenges       *recent.Map[Repository, string] // the latest WWW-Authenticate value
+	challenges       *recent.Map[Repository, string] // the latest WWW-Authenticate value, if any
 	localTLS         *recent.Map[string, struct{}]   // loopback registries that turned out to use TLS
 	health           health
 }
@@ -146,6 +146,9 @@ func (c *Client) Do(ctx context.Context, q Request) (*http.Response, error) {
 	resp.Body.Close()
 	if x.failure == nil {
 		return nil, errors.New(resp.Status)
+	}
+	if resp.Request.URL.Host != r.URL.Host {
+		return nil, fmt.Errorf("%w %w", x.failure, ErrRedirected)
 	}
 	return nil, x.failure
 }

@@ -102,6 +102,7 @@ func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestVanityNameGetsAnonymousToken(t *testing.T) {
 	cfg := Config{Transport: handlerTransport(func(w http.ResponseWriter, r *http.Request) {
 		switch authorization := r.Header.Get("Authorization"); {
+		case r.URL.Path == "/v2/":
 		case r.URL.Host == "vanity.example":
 			http.Redirect(w, r, "https://real.example"+r.URL.Path, http.StatusTemporaryRedirect)
 		case strings.HasPrefix(authorization, "Basic"):
@@ -130,7 +131,7 @@ func TestTokenServiceFailures(t *testing.T) {
 		unavailable bool
 	}{
 		{"https://auth.example", http.StatusUnauthorized, true, false},
-		{"https://auth.example", http.StatusBadRequest, true, false},
+		{"https://auth.example", http.StatusNotFound, false, true},
 		{"https://auth.example", http.StatusTooManyRequests, false, true},
 		{"https://auth.example", http.StatusOK, false, true}, // without a token
 		{"http://auth.example", 0, false, true},

@@ -1,9 +1,12 @@
 package origin
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
+	"path"
 	"strings"
 )
 
@@ -25,6 +28,9 @@ const maxErrorBody = 64 << 10
 var (
 	// ErrNotContent reports a successful response that is not what was requested.
 	ErrNotContent = errors.New("the origin sent something other than the requested content, such as a sign-in page")
+	// ErrRedirected marks a failure at the target of a redirect, such as an object store or a
+	// sign-in page.
+	ErrRedirected = errors.New("after a redirect")
 	// ErrUncacheable reports a valid response that the mirror can only relay.
 	ErrUncacheable = errors.New("the response cannot be cached")
 	// ErrOffline is the result of every request of an offline client.
@@ -50,7 +56,23 @@ func Unavailable(err error) bool {
 
 // Denied reports whether the origin has refused the credentials of a request, or their absence.
 func Denied(err error) bool {
-	return Status(err) == http.StatusUnauthorized || Status(err) == http.StatusForbidden
+	s := Status(err)
+	return (s == http.StatusUnauthorized || s == http.StatusForbidden) && !errors.Is(err, ErrRedirected)
+}
+
+// Hidden reports whether the origin denies that a whole repository exists, which is how some refuse
+// access to it.
+func Hidden(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && Missing(err) && (e.Header.Get("X-Error-Code") == "RepoNotFound" || bytes.Contains(e.Text, []byte(`"NAME_UNKNOWN"`)))
+}
+
+// NotContent returns the error for a successful response to q that is not the requested content.
+func NotContent(q Request, resp *http.Response) error {
+	if u, err := url.Parse(q.URL); err == nil && path.Base(u.Path) != path.Base(resp.Request.URL.Path) {
+		return fmt.Errorf("%w %w", ErrNotContent, ErrRedirected)
+	}
+	return ErrNotContent
 }
 
 // Missing reports whether the origin does not have the resource, or pretends not to.

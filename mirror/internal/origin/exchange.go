@@ -39,7 +39,8 @@ type exchange struct {
 	failure      *Error // the latest unsuccessful response
 	challenge    *Error // the latest response with a challenge
 	challengeURL *url.URL
-	replay       string // a challenge to return in place of the first round trip
+	// eager is the credential that the next round trip must not go without.
+	eager Credential
 }
 
 func (x *exchange) httpClient() *http.Client {
@@ -124,9 +125,7 @@ func (x *exchange) authenticate(r *http.Request, name string, credential Credent
 		tokens = existing
 	}
 	x.target = r.URL
-	if !credential.Anonymous() {
-		x.replay, _ = c.challenges.Get(key.Repository)
-	}
+	x.eager = credential
 	client := auth.Client{
 		Client: x.httpClient(), Cache: tokens, ClientID: userAgent,
 		Credential:           func(context.Context, string) (auth.Credential, error) { return secret, nil },
@@ -157,6 +156,8 @@ func (x *exchange) explain(err error) error {
 	switch {
 	case fromTokenService && x.failure != nil && Unavailable(x.failure):
 		return x.failure
+	case fromTokenService && x.failure != nil && !Denied(x.failure) && !bytes.Contains(x.failure.Text, []byte("invalid_grant")):
+		return fmt.Errorf("the token service responded with %d", x.failure.Status)
 	case (fromTokenService || errors.Is(err, auth.ErrBasicCredentialNotFound)) && x.challenge != nil:
 		return x.challenge
 	}
@@ -192,13 +193,23 @@ func (x *exchange) checkRedirect(next *http.Request, via []*http.Request) error 
 
 // RoundTrip implements http.RoundTripper.
 func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
-	if challenge := x.replay; challenge != "" {
-		// The registry has just sent this challenge to an anonymous request, so skip asking for it.
-		if x.replay = ""; r.Header.Get("Authorization") == "" {
+	if credential := x.eager; !credential.Anonymous() && r.Header.Get("Authorization") == "" {
+		// oras-go sends a request without credentials first. That has been tried already, and some
+		// registries answer it with a 404 or a sign-in page rather than a challenge.
+		x.eager = Credential{}
+		challenge, err := x.knownChallenge(r)
+		if err != nil {
+			return nil, err
+		}
+		if challenge != "" {
 			x.challenge = &Error{Status: http.StatusUnauthorized, Header: http.Header{"Www-Authenticate": {challenge}}}
 			return &http.Response{StatusCode: x.challenge.Status, Header: x.challenge.Header, Body: http.NoBody, Request: r}, nil
 		}
+		if r = r.Clone(r.Context()); credential.Authorization != "" {
+			r.Header.Set("Authorization", credential.Authorization)
+		}
 	}
+	x.eager = Credential{}
 	ip := net.ParseIP(r.URL.Hostname())
 	if IsLoopback(r.URL.Host) && !IsLoopback(x.target.Host) || ip.IsLinkLocalUnicast() || ip.IsUnspecified() {
 		return nil, fmt.Errorf("refusing to connect to %s, which is on this machine or its link", r.URL.Host)
@@ -222,6 +233,24 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 	return &buffered, nil
+}
+
+// knownChallenge returns the challenge of the registry to which r goes, or "" if it has none.
+func (x *exchange) knownChallenge(r *http.Request) (string, error) {
+	challenge, ok := x.client.challenges.Get(x.request.Repository)
+	if ok {
+		return challenge, nil
+	}
+	ping := &http.Request{Method: http.MethodGet, URL: &url.URL{Scheme: r.URL.Scheme, Host: r.URL.Host, Path: "/v2/"}, Header: http.Header{}}
+	resp, err := x.RoundTrip(ping.WithContext(r.Context()))
+	if err != nil {
+		return "", err
+	}
+	resp.Body.Close()
+	if challenge = preferredChallenge(resp.Header); resp.StatusCode < 500 && resp.StatusCode != http.StatusTooManyRequests {
+		x.client.challenges.Put(x.request.Repository, challenge)
+	}
+	return challenge, nil
 }
 
 // roundTrip sends one HTTP request, subject to the circuit breaker and the response timeout.

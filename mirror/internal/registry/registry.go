@@ -74,6 +74,9 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		p := &pull{gate: h.Gate, w: w, r: r, access: gate.Access{Host: repo.Host, Scope: repo.Host + "/" + repo.Name, Repository: repo}}
 		p.access.Client, p.ownToken = credential(r)
+		if isDocker(r) && repo.Host != "docker.io" && !r.URL.Query().Has("ns") {
+			p.access.Client = origin.Credential{} // it is for Docker Hub, whatever the image's name says
+		}
 		if err := p.serve(parts[2], parts[3]); err != nil {
 			p.fail(err)
 		}
@@ -162,6 +165,10 @@ func (p *pull) relay(path string) error {
 // because clients display the body of an error.
 func (p *pull) withErrorBody(err error, relay func() error) error {
 	if e, ok := errors.AsType[*origin.Error](err); ok && p.r.Method == http.MethodGet && len(e.Text) == 0 {
+		if errors.Is(err, gate.ErrStored) {
+			writeError(p.w, e.Status, "MANIFEST_UNKNOWN", "the origin is unavailable, and did not have this when it last responded")
+			return nil
+		}
 		if relayed := relay(); !origin.Unavailable(relayed) || origin.Unavailable(err) {
 			return relayed
 		}

@@ -29,9 +29,10 @@ const (
 // awaitsChallenge reports whether r is from a runtime that withholds its credentials until it is
 // challenged.
 func awaitsChallenge(r *http.Request) bool {
-	agent := r.UserAgent()
-	return r.Header.Get("Authorization") == "" && (strings.HasPrefix(agent, "containerd/") || strings.HasPrefix(agent, "docker/"))
+	return r.Header.Get("Authorization") == "" && (strings.HasPrefix(r.UserAgent(), "containerd/") || isDocker(r))
 }
+
+func isDocker(r *http.Request) bool { return strings.HasPrefix(r.UserAgent(), "docker/") }
 
 func setChallenge(w http.ResponseWriter, r *http.Request) {
 	scheme := "http"

@@ -36,6 +36,10 @@ type Response struct {
 	URL string `json:"-"`
 }
 
+// Refusal returns the response that stands for a refusal at time t. It does not expire, because the
+// grants that it overrides may not.
+func Refusal(t time.Time) Response { return Response{Status: http.StatusForbidden, Time: t} }
+
 // Key identifies a request, apart from its credentials.
 type Key struct{ Method, URL, Body string }
 
@@ -56,8 +60,9 @@ func (k Key) For(principal string) Name {
 }
 
 const (
-	privateSuffix = ".private"
-	blockSize     = 4096 // the least space that a file takes
+	privateSuffix  = ".private"
+	blockSize      = 4096 // the least space that a file takes
+	maxRefusalSize = 64   // bytes of JSON
 )
 
 // Store is a directory of responses. It is safe for concurrent use.
@@ -158,7 +163,7 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 // Get returns a response that has not expired. One that cannot be read is treated as absent.
 func (s *Store) Get(n Name) (r Response, ok bool) {
 	info, err := os.Stat(s.path(n))
-	if err != nil || s.Expired(info.ModTime()) {
+	if err != nil || s.Expired(info.ModTime()) && info.Size() > maxRefusalSize {
 		return r, false
 	}
 	data, err := os.ReadFile(s.path(n))
@@ -166,8 +171,11 @@ func (s *Store) Get(n Name) (r Response, ok bool) {
 		return Response{}, false
 	}
 	r.Time = info.ModTime()
-	return r, true
+	return r, s.Valid(r)
 }
+
+// Valid reports whether a response has not expired.
+func (s *Store) Valid(r Response) bool { return r.Status == http.StatusForbidden || !s.Expired(r.Time) }
 
 // Expired reports whether something that an origin sent at time t is too old to be used.
 func (s *Store) Expired(t time.Time) bool { return time.Since(t) > s.ttl }
@@ -181,7 +189,10 @@ func (s *Store) Names() iter.Seq[Name] {
 		entries, _ := os.ReadDir(s.dir) // Open has checked the directory
 		for _, e := range entries {
 			n, ok := parseName(e.Name())
-			if info, err := e.Info(); ok && err == nil && !s.Expired(info.ModTime()) && !yield(n) {
+			if info, err := e.Info(); ok && (err != nil || s.Expired(info.ModTime())) {
+				_, ok = s.Get(n)
+			}
+			if ok && !yield(n) {
 				return
 			}
 		}
