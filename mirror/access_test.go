@@ -71,7 +71,7 @@ func pretender(size int) func(*http.Request) (*http.Response, error) {
 }
 
 // Rule 2: a stranger who knows the digest of a private layer does not get it, wherever the copy is,
-// whichever registry or repository he names, and whether or not the origin is up.
+// whichever registry or repository they name, and whether or not the origin is up.
 func TestPrivateLayerNeedsItsOriginsConsent(t *testing.T) {
 	for _, c := range []struct {
 		name            string
@@ -90,7 +90,7 @@ func TestPrivateLayerNeedsItsOriginsConsent(t *testing.T) {
 				if !c.shared {
 					mustPull(t, "owner", containerdAlice, all[0], "private/app", "latest", secret)
 				}
-				// The stranger's public manifest names the layer, which his repository lacks.
+				// The stranger's public manifest names the layer, which that repository lacks.
 				forged := manifestOf(data)
 				origin.pushManifest("team/forged", forged)
 				for _, outage := range []func(*http.Request) (*http.Response, error){pretender(len(data)), outages[1].respond} {
