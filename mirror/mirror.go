@@ -40,6 +40,7 @@ type Mirror struct {
 	models *hub.Handler
 	meter  *meter
 	group  *job.Group
+	pins   *pins
 }
 
 var (
@@ -52,7 +53,7 @@ var (
 func New(cfg Config) (*Mirror, error) {
 	cfg, hubURL, err := cfg.normalize()
 	if err != nil {
-		return nil, fmt.Errorf("mirror: %w", err)
+		return nil, fmt.Errorf("mirror: %w: %w", tapestry.ErrOption, err)
 	}
 	m := &Mirror{cfg: cfg, hub: hubURL, meter: newMeter(), group: job.NewGroup()}
 	m.gate, err = gate.Open(gate.Config{
@@ -69,7 +70,9 @@ func New(cfg Config) (*Mirror, error) {
 	if err := m.meter.register(cfg.Metrics, m.cache); err != nil {
 		return nil, errors.Join(fmt.Errorf("mirror: %w", err), m.Close())
 	}
+	m.pins = newPins(m.cache, cfg.Folder)
 	cfg.Node.Handle(App, m)
+	m.servePreheats()
 	if cfg.Offline {
 		m.group.Go(func() { registry.ImportTags(m.group.Context(), m.gate, cfg.Shared, cfg.Folder) })
 	}

@@ -1,0 +1,135 @@
+package mirror
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
+)
+
+// pinsFile lists the pinned images and models, in the cache directory.
+const pinsFile = "pinned-names.json"
+
+// pins maps the names of pinned images and models to the cache's pins of single blobs. A blob stays
+// pinned as long as any name needs it. The file is written before a blob is pinned and after it is
+// unpinned, so that a crash leaves no pin without a name.
+type pins struct {
+	cache *cache.Cache
+	path  string
+	mu    sync.Mutex // serializes changes
+}
+
+// A pin is one pinned image or model.
+type pin struct {
+	Name string `json:"name"`
+	// Selection distinguishes pins of the same name for different platforms or files.
+	Selection string   `json:"selection,omitempty"`
+	Digests   []string `json:"digests"`
+}
+
+func newPins(c *cache.Cache, dir string) *pins {
+	return &pins{cache: c, path: filepath.Join(dir, pinsFile)}
+}
+
+func (p *pins) load() (all []pin, err error) {
+	text, err := os.ReadFile(p.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(text, &all); err != nil {
+		return nil, fmt.Errorf("%s is damaged: delete it and pin again: %w", p.path, err)
+	}
+	return all, nil
+}
+
+func (p *pins) save(all []pin) error {
+	f, err := os.OpenFile(p.path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(json.NewEncoder(f).Encode(all), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), p.path)
+}
+
+// namesByDigest returns the names that pin each blob.
+func namesByDigest(all []pin) map[blobs.Digest][]string {
+	names := map[blobs.Digest][]string{}
+	for _, pin := range all {
+		for _, hex := range pin.Digests {
+			if d, err := blobs.ParseDigest(hex); err == nil && !slices.Contains(names[d], pin.Name) {
+				names[d] = append(names[d], pin.Name)
+			}
+		}
+	}
+	return names
+}
+
+// add pins those of the digests that are in the cache, in place of an earlier pin of the same name
+// and selection. It returns the number of blobs that are only in a shared directory. On error, the
+// earlier pin remains.
+func (p *pins) add(name preheat.Name, selection string, digests []blobs.Digest) (shared int, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	before, err := p.load()
+	if err != nil {
+		return 0, err
+	}
+	added := pin{Name: name.String(), Selection: selection}
+	for _, d := range digests {
+		added.Digests = append(added.Digests, d.String())
+	}
+	both := append(slices.Clone(before), added)
+	if err := p.save(both); err != nil {
+		return 0, err
+	}
+	for _, d := range digests {
+		err := p.cache.Pin(d, true)
+		if errors.Is(err, cache.ErrShared) {
+			shared++
+		} else if err != nil && !errors.Is(err, fs.ErrNotExist) { // small files of models are not blobs
+			return 0, errors.Join(fmt.Errorf("pin: %w", err), p.reduce(both, before))
+		}
+	}
+	others := slices.DeleteFunc(before, func(old pin) bool { return old.Name == added.Name && old.Selection == selection })
+	return shared, p.reduce(both, append(others, added))
+}
+
+// release removes the pins of a name, or of all its versions if it has no reference. It reports
+// whether there were any.
+func (p *pins) release(name preheat.Name) (bool, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all, err := p.load()
+	kept := slices.DeleteFunc(slices.Clone(all), func(pin pin) bool { return name.Contains(pin.Name) })
+	if len(kept) == len(all) {
+		return false, err
+	}
+	return true, p.reduce(all, kept)
+}
+
+// reduce changes the pins from all to a subset of them. The caller holds p.mu.
+func (p *pins) reduce(all, kept []pin) error {
+	needed := namesByDigest(kept)
+	for d := range namesByDigest(all) {
+		if needed[d] != nil {
+			continue
+		}
+		if err := p.cache.Pin(d, false); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, cache.ErrShared) {
+			return err
+		}
+	}
+	return p.save(kept)
+}
