@@ -37,6 +37,7 @@ func (c *cli) mirror() *cobra.Command {
 		},
 	}
 	cmd.AddCommand(c.mirrorInstall(), c.mirrorUninstall())
+	cmd.AddCommand(c.mirrorCacheCommands()...)
 	return cmd
 }
 

@@ -62,6 +62,7 @@ func TestMain(m *testing.M) {
 //	block PAGE NUMBER DAEMON [WORD=VALUE…]
 //	                            run a code block of a page in docs against the daemon
 //	pod tapestry-NUMBER         start a daemon as deploy/kubernetes.yaml does
+//	repositories                start a registry and hub; sets $origin and $layer
 //	hold COUNT URL              open COUNT idle connections to URL until the script ends
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
@@ -84,6 +85,7 @@ func TestScripts(t *testing.T) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"daemon": startDaemon, "identity": makeIdentity, "prints": waitForOutput, "signal": sendSignal, "ended": waitForExit,
 			"exits": exits, "until": until, "joinfails": joinFails, "file": makeFile, "guids": makeGUIDs, "http": request, "await": await, "hold": hold, "block": runBlock, "manager": startManager, "pod": startPod, "notified": expectNotification,
+			"repositories": startRepositories,
 		},
 	})
 }

@@ -128,6 +128,9 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	if a.IPFS != nil {
 		termui.Row(w, "IPFS node", ipfsText(*a.IPFS))
 	}
+	if a.Mirror != nil {
+		mirrorRows(w, *a.Mirror)
+	}
 	termui.Row(w, "version", a.Version)
 	if len(n.VersionConflicts) > 0 {
 		termui.Row(w, "cannot speak with", termui.Lines(n.VersionConflicts))

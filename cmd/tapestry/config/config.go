@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -125,6 +124,16 @@ type Config struct {
 	MirrorShare []string `koanf:"mirror_share"`
 	// MirrorHub is the URL of the model hub.
 	MirrorHub string `koanf:"mirror_hub"`
+	// MirrorHosts lists additional names that clients may use for the mirror in the Host header.
+	MirrorHosts []string `koanf:"mirror_hosts"`
+	// MirrorOffline stops the mirror from contacting any origin.
+	MirrorOffline bool `koanf:"mirror_offline"`
+	// MirrorRemember is how long tags and access grants stay usable during an outage of their origin.
+	MirrorRemember time.Duration `koanf:"mirror_remember"`
+	// MirrorCredentials is the path of a Docker config.json with the mirror's own credentials.
+	MirrorCredentials string `koanf:"mirror_credentials"`
+	// MirrorRegistries holds connection settings by registry host. Only the config file can set it.
+	MirrorRegistries map[string]mirror.Registry `koanf:"mirror_registries"`
 	// HTTPRate limits the requests per second of each client. 0 means unlimited.
 	HTTPRate float64 `koanf:"http_rate"`
 	// HTTPConnections limits the total number of HTTP connections.
@@ -194,6 +203,10 @@ func defaults(dataHome string) map[string]any {
 		"mirror_origin":           []string{},
 		"mirror_share":            []string{},
 		"mirror_hub":              mirror.DefaultHub,
+		"mirror_hosts":            []string{},
+		"mirror_offline":          false,
+		"mirror_remember":         mirror.DefaultRemember.String(),
+		"mirror_credentials":      "",
 		"http_connections":        1024,
 		"http_client_connections": 256,
 		"http_requests":           delegated.DefaultRequests,
@@ -245,7 +258,7 @@ func (c Config) validate() error {
 	errs = append(errs, err)
 	_, err = c.Announced()
 	errs = append(errs, err)
-	errs = append(errs, c.validateSecret(), c.validateAdmission(), c.validateEdge(), c.validateIPFS())
+	errs = append(errs, c.validateSecret(), c.validateAdmission(), c.validateEdge(), c.validateMirror(), c.validateIPFS())
 	// Durations below a millisecond almost certainly lack a unit and were read as nanoseconds.
 	if c.JoinTimeout != 0 && c.JoinTimeout < time.Millisecond {
 		errs = append(errs, fmt.Errorf("join_timeout: %v: want a duration such as 30s, or 0 to retry forever", c.JoinTimeout))
@@ -291,18 +304,7 @@ func (c Config) validateEdge() error {
 	if c.HTTPClientConnections < 0 {
 		errs = append(errs, fmt.Errorf("http_client_connections: %d: want a number of connections, or 0 for no limit", c.HTTPClientConnections))
 	}
-	if c.Mirror != "" {
-		if _, _, err := net.SplitHostPort(c.Mirror); err != nil {
-			errs = append(errs, fmt.Errorf("mirror: %q: want host and port, such as 127.0.0.1:5050: %w", c.Mirror, err))
-		}
-	}
-	if at, err := url.Parse(c.MirrorHub); err != nil || at.Host == "" {
-		errs = append(errs, fmt.Errorf("mirror_hub: %q: want an address such as %s", c.MirrorHub, mirror.DefaultHub))
-	}
 	errs = append(errs, checkRate("max_upload_rate", c.MaxUploadRate), checkRate("max_download_rate", c.MaxDownloadRate))
-	if c.MirrorMaxBytes <= 0 {
-		errs = append(errs, fmt.Errorf("mirror_max_bytes: %d: want a number of bytes", c.MirrorMaxBytes))
-	}
 	if c.Health != "" {
 		if _, _, err := net.SplitHostPort(c.Health); err != nil {
 			errs = append(errs, fmt.Errorf("health: %q: want host and port, such as :8192: %w", c.Health, err))

@@ -111,6 +111,9 @@ func (src Sources) typed(set map[string]any) (map[string]any, error) {
 
 // valueOf converts one value to type t. The value is a string, a string list, or already of type t.
 func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
+	if key == RegistriesKey {
+		return src.registries(value)
+	}
 	list, isList := value.([]string)
 	if t.Kind() == reflect.Slice {
 		if !isList {
@@ -202,6 +205,11 @@ func fromFile(path string, named bool) (set map[string]any, former string, empty
 	entries, err := readEntries(path, f)
 	set = map[string]any{}
 	for _, e := range entries {
+		if e.mapping != nil {
+			if set[e.Key], err = readRegistries(path, e.mapping); err != nil {
+				return nil, "", nil, err
+			}
+		}
 		if isRestriction(e.Key) && isBlank(strings.Join(e.Values, "")) {
 			empty = append(empty, fmt.Sprintf("%s in %s:%d", e.Key, path, e.Line))
 		}

@@ -48,7 +48,7 @@ func exists(path string) bool {
 }
 
 func isPathKey(key string) bool {
-	return key == "state" || key == "socket" || strings.HasSuffix(key, "_file")
+	return key == "state" || key == "socket" || key == "mirror_credentials" || strings.HasSuffix(key, "_file")
 }
 
 // path expands a leading ~ to the user's home directory, like a shell.

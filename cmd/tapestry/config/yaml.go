@@ -21,13 +21,15 @@ type Entry struct {
 	Values []string
 	List   bool   // the values were written as a list
 	Former string // the value as earlier versions parsed it, for example "83" for 0123
+
+	mapping *yaml.Node // the value of RegistriesKey, the only nested setting
 }
 
 // ReadYAML reads a flat YAML mapping, omitting keys without a value. file is the name to use in
 // errors.
 func ReadYAML(file string, r io.Reader) ([]Entry, error) {
 	all, err := readEntries(file, r)
-	return slices.DeleteFunc(all, func(e Entry) bool { return !e.List && len(e.Values) == 0 }), err
+	return slices.DeleteFunc(all, func(e Entry) bool { return !e.List && len(e.Values) == 0 && e.mapping == nil }), err
 }
 
 // bracketedAddress matches a value such as [::1]:4160, which YAML would take for a broken list.
@@ -107,6 +109,9 @@ func entry(key, value *yaml.Node) (Entry, error) {
 	}
 	values := []*yaml.Node{value}
 	switch {
+	case e.Key == RegistriesKey:
+		e.mapping = value
+		return e, nil
 	case value.Kind == yaml.MappingNode && len(value.Content) > 0:
 		return e, fmt.Errorf("unknown key %q: %s takes a single value", e.Key+"."+value.Content[0].Value, e.Key)
 	case value.Kind == yaml.SequenceNode:

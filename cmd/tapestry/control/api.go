@@ -235,6 +235,7 @@ type StatusReply struct {
 	Objects []Object        `json:"objects"`
 	Node    tapestry.Status `json:"node"`
 	IPFS    *IPFSNode       `json:"ipfs,omitempty"`
+	Mirror  *MirrorStatus   `json:"mirror,omitempty"` // nil if the mirror is disabled
 	Access  Access          `json:"access"`
 	// Logged lists the distinct warnings and errors of the last hour, oldest first.
 	Logged []LogEntry `json:"logged"`

@@ -48,6 +48,9 @@ func Serve(api API) http.Handler {
 	if api, ok := api.(Sharer); ok {
 		mux.Handle("POST /v1/share", verb(maxShare, api.Share))
 	}
+	if api, ok := api.(MirrorManager); ok {
+		serveMirror(mux, api)
+	}
 	mux.Handle("GET /v1/objects/{guid}", object(api))
 	return mux
 }

@@ -36,7 +36,7 @@ func (d *Daemon) checkAccess() error {
 		a, err := multiaddr.NewMultiaddr(text)
 		return err == nil && !manet.IsIPLoopback(a)
 	})
-	for _, w := range accessWarnings(d.cfg, d.access) {
+	for _, w := range append(accessWarnings(d.cfg, d.access), mirrorWarnings(d.cfg, d.access)...) {
 		d.log.Warn(w)
 		d.access.Warnings = append(d.access.Warnings, w)
 	}

@@ -332,6 +332,7 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	reply := control.StatusReply{
 		Version: a.d.version, Addrs: a.d.Addrs(), UptimeS: time.Since(a.d.started).Seconds(),
 		Objects: []control.Object{}, Node: a.d.node.Status(), IPFS: a.d.ipfs.state(), Access: a.d.Access(), Logged: []control.LogEntry{},
+		Mirror: a.d.mirrorStatus(),
 	}
 	if a.d.recentLog != nil { // Leave out what the status already says.
 		reply.Logged = slices.DeleteFunc(append(reply.Logged, a.d.recentLog()...), func(e control.LogEntry) bool {

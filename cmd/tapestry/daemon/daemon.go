@@ -63,9 +63,9 @@ type Daemon struct {
 	edge        edge
 	traces      traces
 	ipfs        ipfsFollower
-	shareMu     sync.Mutex     // serializes changes of the stored manifests
-	secretCount atomic.Int32   // len(private.secrets), for readers that must not wait for a reload
-	mirror      *mirror.Mirror // nil if the mirror is disabled
+	shareMu     sync.Mutex                    // serializes changes of the stored manifests
+	secretCount atomic.Int32                  // len(private.secrets), for readers that must not wait for a reload
+	mirror      atomic.Pointer[mirror.Mirror] // nil if the mirror is disabled or not open yet
 	allow       allowList
 	private     privateOverlay // guarded by reloadMu after Start
 	access      control.Access
@@ -330,8 +330,8 @@ func (d *Daemon) Close() error {
 	}
 	d.ipfs.stop()
 	err := errors.Join(d.edge.close(), d.server.Close())
-	if d.mirror != nil {
-		err = errors.Join(err, d.mirror.Close())
+	if m := d.mirror.Load(); m != nil {
+		err = errors.Join(err, m.Close())
 	}
 	if d.node != nil {
 		err = errors.Join(err, d.node.Close())

@@ -3,12 +3,16 @@ package daemon
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
@@ -16,27 +20,58 @@ import (
 // mirrorDir is the mirror's cache directory, relative to the state directory.
 const mirrorDir = "mirror"
 
+// certDirs are where container runtimes keep the CA certificates of registries.
+var certDirs = []string{"/etc/containerd/certs.d", "/etc/containers/certs.d", "/etc/docker/certs.d"}
+
 // openMirror starts the mirror if it is enabled.
 func (d *Daemon) openMirror() (err error) {
 	if d.cfg.Mirror == "" {
 		d.node.Handle(mirror.App, new(mirror.Claims))
+		mirror.DeclinePreheat(d.node)
 		d.withdrawMirrored()
 		return nil
 	}
-	d.mirror, err = mirror.New(mirror.Config{
-		Node: d.node, Host: d.host, Folder: filepath.Join(d.cfg.State, mirrorDir), Zone: d.cfg.Zone,
-		MaxBytes: int64(d.cfg.MirrorMaxBytes), Origins: d.cfg.MirrorOrigin, Hub: d.cfg.MirrorHub, Shared: d.cfg.MirrorShare, Metrics: d.edge.metrics(),
-		Private: len(d.access.By) > 0, Limits: d.limits,
+	m, err := mirror.New(mirror.Config{
+		Node: d.node, Host: d.host, Zone: d.cfg.Zone, Metrics: d.edge.metrics(), Limits: d.limits,
+		Folder: filepath.Join(d.cfg.State, mirrorDir), MaxBytes: int64(d.cfg.MirrorMaxBytes), Shared: d.cfg.MirrorShare,
+		Origins: d.cfg.MirrorOrigin, Hub: d.cfg.MirrorHub, Registries: d.cfg.MirrorRegistries, CertDirs: certDirs,
+		CredentialsFile: d.cfg.MirrorCredentials, Hosts: d.cfg.MirrorHosts,
+		Offline: d.cfg.MirrorOffline, Remember: d.cfg.MirrorRemember,
+		Private: len(d.access.By) > 0, // only a restart can change this
 	})
 	if err != nil {
 		return err
 	}
+	defer d.mirror.Store(m) // after the listener is set: the control socket is open already
 	if d.edge.mirror.listener, err = (delegated.Limits{PerClient: -1}).Listen(d.cfg.Mirror); err != nil {
 		return fmt.Errorf("mirror: %w", err)
 	}
 	// There is no write timeout, because an image download can take arbitrarily long.
-	d.edge.mirror.serve(&http.Server{Handler: d.mirror, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}, d.log)
+	d.edge.mirror.serve(&http.Server{Handler: m, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}, d.log)
 	return nil
+}
+
+// mirrorWarnings describes the mirror's settings that give access to more parties than their author
+// may expect.
+func mirrorWarnings(cfg config.Config, access control.Access) (all []string) {
+	if cfg.Mirror == "" {
+		return nil
+	}
+	if len(cfg.MirrorShare) > 0 && len(access.By) == 0 {
+		all = append(all, fmt.Sprintf("the overlay is open, so anyone who joins it can read the files in --mirror-share %s, "+
+			"including private images and models: make the overlay private", strings.Join(cfg.MirrorShare, ", ")))
+	}
+	if cfg.MirrorCredentials != "" {
+		all = append(all, fmt.Sprintf("every client of the mirror at %s can read whatever the credentials in --mirror-credentials %s can",
+			cfg.Mirror, cfg.MirrorCredentials))
+	}
+	for _, host := range slices.Sorted(maps.Keys(cfg.MirrorRegistries)) {
+		if cert := cfg.MirrorRegistries[host].Cert; cert != "" {
+			all = append(all, fmt.Sprintf("every client of the mirror at %s can read whatever %s serves to the client certificate %s",
+				cfg.Mirror, host, cert))
+		}
+	}
+	return all
 }
 
 // withdrawMirrored withdraws the objects that the mirror published in an earlier run.

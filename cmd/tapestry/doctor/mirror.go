@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
 )
 
@@ -34,13 +35,28 @@ func mirror(d Daemon, runtimes []Runtime) (all []Finding) {
 		}
 	}
 	if len(all) == 0 {
-		return []Finding{{Check: check, State: OK, Text: "listens on " + d.MirrorAddress + "; no container runtime was found"}}
-	}
-	if len(d.MirrorOrigins) > 0 {
+		all = []Finding{{Check: check, State: OK, Text: "listens on " + d.MirrorAddress + "; no container runtime was found"}}
+	} else if len(d.MirrorOrigins) > 0 {
 		text := "registries other than " + strings.Join(d.MirrorOrigins, ", ") + " bypass the mirror, because of --mirror-origin"
 		all = append(all, Finding{Check: check, State: Warning, Text: text})
 	}
+	if status := d.Status.Mirror; status != nil {
+		for _, o := range status.Unreachable {
+			all = append(all, unreachableOrigin(o))
+		}
+	}
 	return all
+}
+
+func unreachableOrigin(o control.UnreachableOrigin) Finding {
+	f := Finding{Check: "mirror", State: Warning, Text: fmt.Sprintf("cannot reach %s, so it serves only what is cached: %s", o.Host, o.Error)}
+	switch {
+	case strings.Contains(o.Error, "unknown authority"):
+		f.Fix = []string{fmt.Sprintf("in config.yaml: mirror_registries: {%q: {ca: FILE}}", o.Host)}
+	case strings.Contains(o.Error, "HTTP response to HTTPS client"), strings.Contains(o.Error, "does not look like a TLS handshake"):
+		f.Fix = []string{fmt.Sprintf("in config.yaml: mirror_registries: {%q: {plain_http: true}}", o.Host)}
+	}
+	return f
 }
 
 func containerRuntime(r Runtime) (all []Finding) {

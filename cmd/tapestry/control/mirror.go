@@ -1,0 +1,80 @@
+package control
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror"
+)
+
+// A MirrorManager is an API that manages the mirror's cache.
+type MirrorManager interface {
+	MirrorList(ctx context.Context, q MirrorSelection) ([]mirror.Entry, error)
+	MirrorRemove(ctx context.Context, q MirrorSelection) (mirror.RemoveReport, error)
+	MirrorVerify(ctx context.Context, q MirrorSelection) (mirror.VerifyReport, error)
+	MirrorPull(ctx context.Context, q MirrorPullRequest) (mirror.PreheatReport, error)
+}
+
+var _ MirrorManager = (*Client)(nil)
+
+// MirrorSelection selects files in the mirror's cache by digest or name, as in mirror.Mirror.List.
+type MirrorSelection struct {
+	Selectors []string `json:"selectors"`
+}
+
+// MirrorPullRequest asks to preheat an image or a model.
+type MirrorPullRequest struct {
+	mirror.PreheatRequest
+	// Authorization is the caller's Authorization header for the origin. Only the daemon's own mirror
+	// uses it.
+	Authorization string `json:"authorization,omitempty"`
+}
+
+// MirrorStatus is the state of the mirror. The counters start at 0 when the daemon does.
+type MirrorStatus struct {
+	URL         string `json:"url"`
+	Offline     bool   `json:"offline"`
+	ServedBytes int64  `json:"served_bytes"` // sent to clients
+	OriginBytes int64  `json:"origin_bytes"` // received from origins
+	PeerBytes   int64  `json:"peer_bytes"`   // received from other nodes
+	// Saved is the share of ServedBytes that did not come from an origin, from 0 to 1.
+	Saved       float64             `json:"saved"`
+	CacheBytes  int64               `json:"cache_bytes"`
+	MaxBytes    int64               `json:"max_bytes"`
+	Unreachable []UnreachableOrigin `json:"unreachable"`
+}
+
+// UnreachableOrigin is a registry or hub whose latest request has failed.
+type UnreachableOrigin struct {
+	Host  string    `json:"host"`
+	Error string    `json:"error"`
+	Since time.Time `json:"since"`
+}
+
+func serveMirror(mux *http.ServeMux, api MirrorManager) {
+	mux.Handle("POST /v1/mirror-list", verb(maxMany, api.MirrorList))
+	mux.Handle("POST /v1/mirror-remove", verb(maxMany, api.MirrorRemove))
+	mux.Handle("POST /v1/mirror-verify", verb(maxMany, api.MirrorVerify))
+	mux.Handle("POST /v1/mirror-pull", verb(maxRequest, api.MirrorPull))
+}
+
+// MirrorList asks for the files in the mirror's cache.
+func (c *Client) MirrorList(ctx context.Context, q MirrorSelection) ([]mirror.Entry, error) {
+	return call[[]mirror.Entry](ctx, c, "mirror-list", q)
+}
+
+// MirrorRemove asks the daemon to delete files from the mirror's cache.
+func (c *Client) MirrorRemove(ctx context.Context, q MirrorSelection) (mirror.RemoveReport, error) {
+	return call[mirror.RemoveReport](ctx, c, "mirror-remove", q)
+}
+
+// MirrorVerify asks the daemon to hash files in the mirror's cache.
+func (c *Client) MirrorVerify(ctx context.Context, q MirrorSelection) (mirror.VerifyReport, error) {
+	return call[mirror.VerifyReport](ctx, c, "mirror-verify", q)
+}
+
+// MirrorPull asks the daemon to preheat an image or a model.
+func (c *Client) MirrorPull(ctx context.Context, q MirrorPullRequest) (mirror.PreheatReport, error) {
+	return call[mirror.PreheatReport](ctx, c, "mirror-pull", q)
+}
