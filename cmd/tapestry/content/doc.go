@@ -1,19 +1,16 @@
-// Package content serves files by the hash of their bytes over the overlay, and fetches them from
-// the nearest server. The daemon and the demo use it. It is also an example of an application: it
-// uses only the public API of the node.
+// Package content serves files by their hash over the overlay, and downloads them from the nearest
+// servers. The daemon and the demo use it.
 //
-// An object is a file. Its GUID is the SHA-256 of its bytes, cut to the length of a GUID. A
-// request is a message with the word "get" and the bytes of the GUID. It is routed to the object,
-// which means to its nearest server. If that server fails, the request goes to another server by
-// its node ID. The reply is
+// A file's GUID is the start of its SHA-256. A request is a message with the word "get" and the
+// bytes of the GUID. It is routed to the file's nearest server, and after a failure to another
+// server by node ID. The reply is
 //
 //	0x00 | the bytes            a file that fits into a reply
-//	0x01 | size as a uvarint    a larger one: open a stream and read that many bytes
+//	0x01 | size as a uvarint    a larger one
 //
-// On the stream the server sends the bytes and closes it. The client checks the hash, so that no
-// server can send it wrong bytes. Any other message is for people: the server shows it and replies
-// with its node ID.
+// A client with a [ChunkSink] downloads a larger file with package transfer. Other clients, and all
+// clients of a server of an older release, open a stream on which the server sends the whole file,
+// and verify it at the end.
 //
-// A client with a [ChunkSink] gets a larger file with package transfer instead, if a server has
-// that.
+// Any other message is text for the user: the server displays it and replies with its node ID.
 package content

@@ -42,12 +42,11 @@ type Fetched struct {
 	Streamed bool
 }
 
-// errWrongBytes says that a server sent other bytes than the hash demands.
+// errWrongBytes means that a server's bytes do not match the GUID.
 var errWrongBytes = errors.New("the bytes do not have the hash asked for")
 
-// Fetch writes the file g to sink, from the nearest server that sends the right bytes. It tries
-// again until ctx ends, the overlay says that there is no such file, or no server is left. Trying
-// again is safe, because a fetch changes nothing.
+// Fetch writes the file g to sink, from the nearest server that sends the right bytes. It retries
+// until ctx is done, the file is not found, or all servers have failed.
 func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched, error) {
 	f := fetch{n: n, g: g, sink: sink, accused: map[tapestry.ID]tapestry.ID{}}
 	for attempt := 1; ; attempt++ {
@@ -73,7 +72,7 @@ func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched,
 	}
 }
 
-// final reports whether another try cannot help.
+// final reports whether a retry is pointless.
 func final(err error) bool {
 	return slices.ContainsFunc([]error{
 		tapestry.ErrNotFound, tapestry.ErrNotJoined, tapestry.ErrClosed, errSink, errNoneLeft, errInterrupted,
@@ -98,15 +97,14 @@ type fetch struct {
 	g      tapestry.GUID
 	sink   Sink
 	avoid  []tapestry.ID // servers that sent wrong bytes or failed
-	reason error         // what went wrong with the last of them
-	known  []tapestry.ID // servers that the overlay named after an attempt without an answer
-	// accused has a server that is avoided, by the one that had told the size of the file.
+	reason error         // the error of the last of them
+	known  []tapestry.ID // servers that were located after an unanswered attempt
+	// accused maps a server that announced a size to the avoided server whose bytes did not fit it.
 	accused map[tapestry.ID]tapestry.ID
 }
 
-// fewAttempts is how many attempts without an answer it takes to ask whether all servers are
-// silent.
-const fewAttempts = 3
+// probeAfter is the number of unanswered attempts after which the servers are probed.
+const probeAfter = 3
 
 // silent returns an error if there were several attempts without an answer, and no server of the
 // file answers now.
@@ -118,7 +116,7 @@ func (f *fetch) silent(ctx context.Context, attempt int) error {
 			}
 		}
 	}
-	if attempt < fewAttempts || len(f.known) == 0 {
+	if attempt < probeAfter || len(f.known) == 0 {
 		return nil
 	}
 	return Silent(ctx, f.n, f.known)
@@ -130,17 +128,17 @@ func (f *fetch) noneLeft() error {
 		return errNoneLeft
 	}
 	reason := f.reason.Error()
-	var said tapestry.HandlerError
-	if errors.As(f.reason, &said) {
-		reason = string(said)
+	var remote tapestry.HandlerError
+	if errors.As(f.reason, &remote) {
+		reason = string(remote)
 	}
 	return fmt.Errorf("%w; the last one, %s: %s", errNoneLeft, f.avoid[len(f.avoid)-1], reason)
 }
 
-// once asks one server. If it returns an error together with a server, the error is that server's
+// once tries one server. If it returns an error together with a server, the error is that server's
 // fault.
 func (f *fetch) once(ctx context.Context) (Fetched, error) {
-	d, err := f.ask(ctx)
+	d, err := f.request(ctx)
 	got := Fetched{From: d.Replica, Hops: d.Hops, RTT: d.RTT}
 	if err != nil {
 		return got, err
@@ -178,30 +176,30 @@ func (f *fetch) once(ctx context.Context) (Fetched, error) {
 		err = errWrongBytes
 	}
 	if errors.Is(err, errWrongBytes) || errors.Is(err, io.ErrUnexpectedEOF) {
-		got.From = f.liar(d.Replica, got.From)
+		got.From = f.blame(d.Replica, got.From)
 	}
 	return got, err
 }
 
-// liar returns which of two servers is not asked again: said has told the size of the file, and
-// sent has sent bytes that are wrong with it. At first that is sent. If the word of said makes
-// another server wrong, too, said has lied, and the first one may be asked again.
-func (f *fetch) liar(said, sent tapestry.Replica) tapestry.Replica {
-	accused, again := f.accused[said.ID]
-	if said.ID != sent.ID && !again {
-		f.accused[said.ID] = sent.ID
-		return sent
+// blame returns the server to avoid when the bytes of sender do not fit the size from announcer.
+// The first time, that is sender. If a second sender does not fit either, it is announcer, and the
+// first sender may be used again.
+func (f *fetch) blame(announcer, sender tapestry.Replica) tapestry.Replica {
+	accused, again := f.accused[announcer.ID]
+	if announcer.ID != sender.ID && !again {
+		f.accused[announcer.ID] = sender.ID
+		return sender
 	}
 	f.avoid = slices.DeleteFunc(f.avoid, func(id tapestry.ID) bool { return again && id == accused })
-	return said
+	return announcer
 }
 
-// errNoneLeft says that every server that the overlay names has been tried.
+// errNoneLeft means that every located server has failed.
 var errNoneLeft = errors.New("all servers have been tried")
 
-// ask sends the request to the object, and so to its nearest server. After a server has failed, it
+// request sends the request to the object, and so to its nearest server. After a server has failed, it
 // sends the request to another server by its node ID.
-func (f *fetch) ask(ctx context.Context) (tapestry.Delivery, error) {
+func (f *fetch) request(ctx context.Context) (tapestry.Delivery, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	if len(f.avoid) == 0 {

@@ -9,11 +9,10 @@ import (
 	"golang.org/x/sync/singleflight"
 )
 
-// hashed remembers the result of hashing a file. If the file's modification time has changed since
-// then, its bytes may still be the same: it was touched, or copied back. So it is hashed again.
-// The methods may be called at the same time.
+// hashed caches the result of hashing a file. A file with a new modification time is hashed again,
+// because it may only have been touched or restored. It is safe for concurrent use.
 type hashed struct {
-	anew singleflight.Group // hashes once for all callers, and goes on if they give up
+	hashing singleflight.Group // hashes once for all callers, and continues if they give up
 
 	mu    sync.Mutex
 	at    time.Time // the file's modification time when it was hashed
@@ -51,9 +50,9 @@ func (h *hashed) check(ctx context.Context, i Item, changed time.Time) error {
 }
 
 // renew hashes the file, unless another caller has just done so. Hashing a large file takes longer
-// than most callers wait. It goes on without them, so that the next caller gets the result.
+// than most callers wait. It continues without them, so that the next caller gets the result.
 func (h *hashed) renew(ctx context.Context, i Item, changed time.Time) (right bool, err error) {
-	again := h.anew.DoChan("", func() (any, error) {
+	again := h.hashing.DoChan("", func() (any, error) {
 		if at, right := h.last(); at.Equal(changed) {
 			return right, nil
 		}

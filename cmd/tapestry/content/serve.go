@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// The first byte of a reply says how the file is sent.
+// The first byte of a reply indicates how the file is sent.
 const (
 	replyInline = 0
 	replyStream = 1
@@ -38,9 +38,9 @@ var errNoItem = errors.New("not served here")
 
 // Server answers requests for the files on a shelf.
 type Server struct {
-	Node  tapestry.ID // this node's ID, for replies to people
+	Node  tapestry.ID // this node's ID, for replies to text messages
 	Shelf *Shelf
-	// Show is called with messages for people. If it is nil, they are dropped.
+	// Show is called with text messages. If it is nil, they are dropped.
 	Show func(m tapestry.Message)
 }
 
@@ -49,7 +49,7 @@ var (
 	_ tapestry.StreamHandler = (*Server)(nil)
 )
 
-// Deliver answers a request for a file, or a message for people.
+// Deliver answers a request for a file, or a text message.
 func (s *Server) Deliver(ctx context.Context, m tapestry.Message) ([]byte, error) {
 	g, ok := requested(m.Payload)
 	if !ok {

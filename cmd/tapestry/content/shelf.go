@@ -34,7 +34,7 @@ type Item struct {
 // errChanged is the answer of a server whose file is not the one that was published any more.
 var errChanged = errors.New("the file has changed since it was published")
 
-// errChanging says why a file cannot be published now.
+// errChanging is the reason why a file cannot be published now.
 var errChanging = errors.New("it was changed while it was read: publish it again when it is complete")
 
 // Hash reads the file name in from, and returns it as an Item.
@@ -165,7 +165,7 @@ func (i Item) Open(ctx context.Context) (io.ReadCloser, error) {
 	return f, nil
 }
 
-// Shelf holds the files that one node serves. Its methods may be called at the same time.
+// Shelf holds the files that one node serves. It is safe for concurrent use.
 type Shelf struct {
 	mu    sync.RWMutex
 	files map[tapestry.GUID][]Item // files with the same bytes, the latest first

@@ -11,7 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// SilentError says that the servers of an object are known, but none of them answers.
+// SilentError means that the servers of an object are known, but none of them answers.
 type SilentError struct{ Servers []tapestry.ID }
 
 // Error names the server if there is only one.
@@ -32,7 +32,7 @@ const nobody tapestry.AppID = "is-there-anybody"
 // silentTime is how long a server may take to answer. On a busy machine that takes seconds.
 const silentTime = 8 * time.Second
 
-// Silent asks all servers at the same time whether they are alive. It returns nil as soon as one
+// Silent probes all servers concurrently. It returns nil as soon as one
 // of them answers, and otherwise a SilentError.
 func Silent(ctx context.Context, n Overlay, servers []tapestry.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, silentTime)
@@ -43,7 +43,7 @@ func Silent(ctx context.Context, n Overlay, servers []tapestry.ID) error {
 	return &SilentError{servers}
 }
 
-// Answering asks all servers at the same time, and returns those that answer before ctx ends.
+// Answering probes all servers concurrently, and returns those that answer before ctx ends.
 func Answering(ctx context.Context, n Overlay, servers []tapestry.ID) []tapestry.ID {
 	return slices.Collect(answers(ctx, n, servers))
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// Sink takes the bytes of a file. Reset drops what was written so far: it was wrong or not
-// complete, and another server is asked.
+// Sink receives the bytes of a file. Reset discards what was written so far, because it was wrong
+// or incomplete.
 type Sink interface {
 	io.Writer
 	Reset() error
 }
 
-// Expecter is a Sink that wants to know the size of the file before the bytes come.
+// Expecter is a Sink that is told the size of the file before its bytes arrive.
 type Expecter interface{ Expect(size int64) }
 
 func expect(to Sink, size int64) {
