@@ -17,6 +17,28 @@ type hashed struct {
 	mu    sync.Mutex
 	at    time.Time // the file's modification time when it was hashed
 	right bool      // its bytes had the hash of its item
+	inode Inode     // see Item.Inode
+}
+
+// An Inode tells apart files with equal modification times, as in reproducible builds. It is zero
+// if it is unknown.
+type Inode struct {
+	Number  uint64 `json:"number"`
+	Changed int64  `json:"changed"` // ctime, in Unix nanoseconds
+}
+
+// Inode returns what SetInode has recorded, or zero if the file has been found modified since.
+func (i Item) Inode() Inode {
+	i.hashed.mu.Lock()
+	defer i.hashed.mu.Unlock()
+	return i.hashed.inode
+}
+
+// SetInode records the inode that the item was hashed from.
+func (i Item) SetInode(inode Inode) {
+	i.hashed.mu.Lock()
+	defer i.hashed.mu.Unlock()
+	i.hashed.inode = inode
 }
 
 func rightAt(at time.Time) *hashed { return &hashed{at: at, right: true} }
@@ -30,6 +52,9 @@ func (h *hashed) last() (at time.Time, right bool) {
 func (h *hashed) set(at time.Time, right bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if !right || !at.Equal(h.at) {
+		h.inode = Inode{}
+	}
 	h.at, h.right = at, right
 }
 

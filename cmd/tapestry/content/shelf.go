@@ -293,14 +293,14 @@ func (s *Shelf) GUIDs() []tapestry.GUID {
 	return slices.AppendSeq(make([]tapestry.GUID, 0, len(s.files)), maps.Keys(s.files))
 }
 
-// ItemsAt lists the files whose names begin with prefix, by name.
-func (s *Shelf) ItemsAt(prefix string) []Item {
+// Select lists the files whose names match, by name.
+func (s *Shelf) Select(match func(name string) bool) []Item {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	matches := func(yield func(Item) bool) {
 		for _, items := range s.files {
 			for _, item := range items {
-				if strings.HasPrefix(item.Name, prefix) && !yield(item) {
+				if match(item.Name) && !yield(item) {
 					return
 				}
 			}
@@ -316,4 +316,4 @@ func (s *Shelf) ItemsAt(prefix string) []Item {
 }
 
 // Items lists the files on the shelf, by name.
-func (s *Shelf) Items() []Item { return s.ItemsAt("") }
+func (s *Shelf) Items() []Item { return s.Select(func(string) bool { return true }) }

@@ -24,7 +24,7 @@ var _ control.API = (*api)(nil)
 // the same paths but can no longer be served is withdrawn.
 func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
 	known := listing(a.d.index.Items())
-	items, unread, err := collect(ctx, osFS{}, q.Paths, hashCache{known, &a.d.files.settled})
+	items, unread, err := collect(ctx, osFS{}, q.Paths, hashCache{known})
 	// This runs after the lock is released, and also if none of the paths exists any more.
 	defer a.d.reconcile(ctx, distinctGUIDs(displaced(known, q.Paths, items)))
 	if err != nil {

@@ -22,24 +22,23 @@ import (
 // fileStore persists the paths of the files in the file index; the node's own journal records which
 // objects are published. A file is stored before it is published and deleted after it is withdrawn.
 type fileStore struct {
-	store   datastore.Batching
-	marks   datastore.Batching // a key for each suspended or unannounced object; see watcher
-	settled settledSet
+	store datastore.Batching
+	marks datastore.Batching // a key for each suspended or unannounced object; see watcher
 }
 
 // fileRecord is the stored form of one file.
 type fileRecord struct {
-	Path    string    `json:"path"`
-	Bytes   []byte    `json:"bytes,omitempty"` // the raw path if it is not valid UTF-8, which JSON cannot represent
-	Size    int64     `json:"size"`
-	Changed time.Time `json:"changed"` // modification time
-	SHA256  []byte    `json:"sha256,omitempty"`
-	Settled inode     `json:"inode,omitzero"` // see settledSet
+	Path    string        `json:"path"`
+	Bytes   []byte        `json:"bytes,omitempty"` // the raw path if it is not valid UTF-8, which JSON cannot represent
+	Size    int64         `json:"size"`
+	Changed time.Time     `json:"changed"` // modification time
+	SHA256  []byte        `json:"sha256,omitempty"`
+	Inode   content.Inode `json:"inode,omitzero"` // see hashCache
 }
 
 // recordOf returns the record for an item.
 func recordOf(i content.Item) fileRecord {
-	f := fileRecord{Path: i.Name, Size: i.Size, Changed: i.Changed(), SHA256: i.SHA256}
+	f := fileRecord{Path: i.Name, Size: i.Size, Changed: i.Changed(), SHA256: i.SHA256, Inode: i.Inode()}
 	if !utf8.ValidString(i.Name) {
 		f.Bytes = []byte(i.Name)
 	}
@@ -110,13 +109,15 @@ func (f *fileStore) replace(ctx context.Context, old, items []content.Item) erro
 	for n, i := range items {
 		// Changed may be the time at which the file was found to differ. Unless the file is known to
 		// match, store no time, so that it is hashed after a restart.
-		if !f.settled.has(i) {
-			items[n] = content.Restored(osFS{}, i, time.Time{})
+		changed, inode := i.Changed(), i.Inode()
+		if inode == (content.Inode{}) {
+			changed = time.Time{}
 		}
+		items[n] = content.Restored(osFS{}, i, changed) // a copy that checks cannot change
+		items[n].SetInode(inode)
 	}
 	return commit(ctx, f.store, func(b datastore.Batch) error {
 		for _, i := range old {
-			f.settled.remove(i)
 			if err := errors.Join(b.Delete(ctx, fileKey(i)), b.Delete(ctx, objectKey(i.GUID))); err != nil {
 				return err
 			}
@@ -127,9 +128,7 @@ func (f *fileStore) replace(ctx context.Context, old, items []content.Item) erro
 
 func (f *fileStore) put(ctx context.Context, b datastore.Batch, items []content.Item) error {
 	for _, i := range items {
-		record := recordOf(i)
-		record.Settled = f.settled.get(i)
-		value, err := json.Marshal(record)
+		value, err := json.Marshal(recordOf(i))
 		if err == nil {
 			err = b.Put(ctx, fileKey(i), value)
 		}
@@ -221,9 +220,7 @@ func (f *fileStore) read(ctx context.Context) (map[tapestry.GUID][]content.Item,
 			return nil, fmt.Errorf("%w: file %s is corrupt: %w", tapestry.ErrDatastore, entry.Key, err)
 		}
 		item := content.Restored(osFS{}, content.Item{GUID: g, SHA256: is.SHA256, Name: is.path(key), Size: is.Size}, is.Changed)
-		if is.Settled != (inode{}) {
-			f.settled.add(item, is.Settled)
-		}
+		item.SetInode(is.Inode)
 		all[g] = append(all[g], item)
 	}
 	return all, nil

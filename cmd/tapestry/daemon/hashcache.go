@@ -4,10 +4,8 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
 
@@ -42,69 +40,22 @@ func isSettled(modified, now time.Time) bool {
 	return now.Sub(modified) > margin
 }
 
-// settledSet holds the files that were settled when their hashing began. Only for these does an
-// unchanged modification time imply unchanged content. It is safe for concurrent use.
-type settledSet struct {
-	mu    sync.Mutex
-	files map[string]fileVersion // by path
-}
-
-type fileVersion struct {
-	guid     tapestry.GUID
-	modified int64
-	inode    inode
-}
-
-// An inode tells apart files with equal modification times, as in reproducible builds. It is zero
-// if it is unknown.
-type inode struct {
-	Number  uint64 `json:"number"`
-	Changed int64  `json:"changed"` // ctime, in Unix nanoseconds
-}
-
-func (s *settledSet) add(i content.Item, at inode) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.files == nil {
-		s.files = map[string]fileVersion{}
-	}
-	s.files[i.Name] = fileVersion{i.GUID, i.Changed().UnixNano(), at}
-}
-
-// get returns the inode that i was hashed from, or zero if it was not settled.
-func (s *settledSet) get(i content.Item) inode {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if v := s.files[i.Name]; v.guid == i.GUID && v.modified == i.Changed().UnixNano() {
-		return v.inode
-	}
-	return inode{}
-}
-
-func (s *settledSet) has(i content.Item) bool { return s.get(i) != inode{} }
-
-func (s *settledSet) remove(i content.Item) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.files[i.Name].guid == i.GUID {
-		delete(s.files, i.Name)
-	}
-}
-
-// A hashCache avoids hashing files that have not changed since they were published.
-type hashCache struct {
-	known   listing
-	settled *settledSet
-}
+// A hashCache avoids hashing files that have not changed since they were published. An item has an
+// inode only if its file was settled when hashing began: only then does an unchanged modification
+// time imply unchanged content.
+type hashCache struct{ known listing }
 
 // lookup returns the indexed item for a file that is unchanged and readable.
 func (c hashCache) lookup(disk fs.StatFS, name string) (content.Item, bool) {
 	for _, item := range c.known.named(name) {
-		if item.SHA256 == nil || !c.settled.has(item) {
+		inode := item.Inode()
+		if item.SHA256 == nil || inode == (content.Inode{}) {
 			continue
 		}
-		if info, err := disk.Stat(name); err == nil && info.ModTime().Equal(item.Changed()) && inodeOf(info) == c.settled.get(item) && item.Check() == nil {
-			return content.Restored(disk, item, info.ModTime()), true // A later change must not affect its record.
+		if info, err := disk.Stat(name); err == nil && info.ModTime().Equal(item.Changed()) && inodeOf(info) == inode && item.Check() == nil {
+			item = content.Restored(disk, item, info.ModTime()) // A later change must not affect its record.
+			item.SetInode(inode)
+			return item, true
 		}
 	}
 	return content.Item{}, false
@@ -125,8 +76,9 @@ func (c hashCache) hash(files *progressFS, name string) (content.Item, error) {
 	if err != nil {
 		return item, err
 	}
+	item = content.Restored(files.StatFS, item, item.Changed())
 	if statErr == nil && isSettled(item.Changed(), began) {
-		c.settled.add(item, inodeOf(before))
+		item.SetInode(inodeOf(before))
 	}
-	return content.Restored(files.StatFS, item, item.Changed()), nil
+	return item, nil
 }

@@ -3,11 +3,13 @@ package daemon
 import (
 	"io/fs"
 	"syscall"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
 
-func inodeOf(info fs.FileInfo) inode {
+func inodeOf(info fs.FileInfo) content.Inode {
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {
-		return inode{s.Ino, s.Ctim.Nano()}
+		return content.Inode{Number: s.Ino, Changed: s.Ctim.Nano()}
 	}
-	return inode{}
+	return content.Inode{}
 }

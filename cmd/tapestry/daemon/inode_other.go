@@ -2,6 +2,10 @@
 
 package daemon
 
-import "io/fs"
+import (
+	"io/fs"
 
-func inodeOf(fs.FileInfo) inode { return inode{} }
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+)
+
+func inodeOf(fs.FileInfo) content.Inode { return content.Inode{} }

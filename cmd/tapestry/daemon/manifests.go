@@ -44,18 +44,9 @@ func (d *Daemon) describe(item content.Item) control.Object {
 	return o
 }
 
-// filesOf returns the files of the manifest of dir.
-func filesOf(dir string, manifest []byte) (files []sharedFile) {
-	m, err := folder.Decode(manifest)
-	if err != nil {
-		return nil
-	}
-	for _, e := range m.Entries {
-		if e.Kind == folder.File {
-			files = append(files, sharedFile{tapestry.GUID(e.SHA256[:]), filepath.Join(dir, filepath.FromSlash(e.Path))})
-		}
-	}
-	return files
+// fileOf returns the file that an entry of the manifest of dir stands for.
+func fileOf(dir string, e folder.Entry) sharedFile {
+	return sharedFile{tapestry.GUID(e.SHA256[:]), filepath.Join(dir, filepath.FromSlash(e.Path))}
 }
 
 // A storedManifest is the manifest of a directory that is, or was, shared.
@@ -95,14 +86,17 @@ func (d *Daemon) unneeded(files []sharedFile, manifests []storedManifest) (objec
 	if len(files) == 0 {
 		return nil
 	}
-	needed := map[sharedFile]bool{}
+	unlisted := make(map[sharedFile]bool, len(files))
+	for _, f := range files {
+		unlisted[f] = true
+	}
 	for _, m := range manifests {
-		for _, f := range filesOf(m.dir, m.text) {
-			needed[f] = true
+		for e := range folder.Files(m.text) {
+			delete(unlisted, fileOf(m.dir, e))
 		}
 	}
 	for _, f := range files {
-		if !needed[f] && d.serves(f) {
+		if unlisted[f] && d.serves(f) {
 			objects = append(objects, control.Object{GUID: f.guid, Path: f.path})
 		}
 	}
@@ -117,7 +111,8 @@ func (a *api) filesOfFolders(q control.UnpublishRequest) []control.Object {
 		withdrawn := slices.Contains(q.GUIDs, m.guid) || slices.ContainsFunc(q.Files, func(o control.Object) bool { return o.Path == m.path })
 		if withdrawn {
 			const separator = string(filepath.Separator)
-			for _, item := range a.d.index.ItemsAt(strings.TrimSuffix(m.dir, separator) + separator) {
+			prefix := strings.TrimSuffix(m.dir, separator) + separator
+			for _, item := range a.d.index.Select(func(name string) bool { return strings.HasPrefix(name, prefix) }) {
 				files = append(files, sharedFile{item.GUID, item.Name})
 			}
 		}
@@ -138,9 +133,12 @@ func (a *api) publishManifest(ctx context.Context, dir string, manifest []byte) 
 	path, stored := a.d.manifestPath(dir), a.d.storedManifests()
 	if i := slices.IndexFunc(stored, func(m storedManifest) bool { return m.path == path }); i >= 0 && !slices.Equal(stored[i].text, manifest) {
 		former := stored[i]
-		stored[i].text = manifest
+		var removed []sharedFile
+		for e := range folder.Removed(former.text, manifest) {
+			removed = append(removed, fileOf(dir, e))
+		}
 		// The manifest goes last, so that another attempt still finds the files.
-		for _, files := range [][]control.Object{a.d.unneeded(filesOf(dir, former.text), stored), {{GUID: former.guid, Path: path}}} {
+		for _, files := range [][]control.Object{a.d.unneeded(removed, slices.Delete(stored, i, i+1)), {{GUID: former.guid, Path: path}}} {
 			reply, err := a.withdraw(ctx, control.UnpublishRequest{Files: files})
 			if err == nil && len(reply.Failed) > 0 {
 				err = errors.New(reply.Failed[0].Reason)
@@ -157,7 +155,7 @@ func (a *api) publishManifest(ctx context.Context, dir string, manifest []byte) 
 	if err != nil {
 		return err
 	}
-	reply, err := a.publishItems(ctx, []content.Item{item}, a.d.index.ItemsAt(path))
+	reply, err := a.publishItems(ctx, []content.Item{item}, a.d.index.Select(func(name string) bool { return name == path }))
 	if err == nil && len(reply.Failed) > 0 {
 		err = errors.New(reply.Failed[0].Reason)
 	}

@@ -21,7 +21,7 @@ const (
 	// of their own (docs/adr/0049). The files of a larger folder are found through its manifest.
 	maxAnnounced = 10_000
 	// fileBatch is the number of files that are hashed and recorded at a time, which bounds memory.
-	fileBatch = 10_000
+	fileBatch = 4000
 )
 
 // Share implements control.Sharer. The manifest is published only if all files can be served.
@@ -50,7 +50,7 @@ func (a *api) share(ctx context.Context, q control.ShareRequest, maxAnnounced in
 		}
 	}
 	reply.Unannounced = len(files) > maxAnnounced
-	if err := a.addEntries(ctx, filepath.Clean(q.Dir), files, !reply.Unannounced); err != nil {
+	if err := a.addEntries(ctx, q.Dir, files, !reply.Unannounced); err != nil {
 		return reply, err
 	}
 	for _, e := range files {
@@ -102,7 +102,7 @@ func listFolder(ctx context.Context, q control.ShareRequest) (m *folder.Manifest
 
 // addEntries adds the files of a folder to the file index, and fills in their sizes and hashes.
 func (a *api) addEntries(ctx context.Context, dir string, files []*folder.Entry, announce bool) error {
-	known, reading := listing(a.d.index.ItemsAt(dir)), control.Progress{Stage: "reading", Bytes: true}
+	reading := control.Progress{Stage: "reading", Bytes: true}
 	for _, e := range files {
 		reading.Total += e.Size
 	}
@@ -114,12 +114,18 @@ func (a *api) addEntries(ctx context.Context, dir string, files []*folder.Entry,
 			report(all)
 		})
 	}
-	for batch := range slices.Chunk(files, fileBatch) {
+	size := fileBatch
+	if announce { // Objects that are published together share a signature.
+		size = maxAnnounced
+	}
+	for batch := range slices.Chunk(files, size) {
 		paths := make([]string, len(batch))
 		for i, e := range batch {
 			paths[i] = filepath.Join(dir, filepath.FromSlash(e.Path))
 		}
-		items, failed, err := collect(hashing, osFS{}, paths, hashCache{known, &a.d.files.settled})
+		first, last := slices.Min(paths), slices.Max(paths)
+		known := listing(a.d.index.Select(func(name string) bool { return first <= name && name <= last }))
+		items, failed, err := collect(hashing, osFS{}, paths, hashCache{known})
 		switch {
 		case err != nil || len(failed) > 0:
 		case !slices.EqualFunc(items, paths, func(i content.Item, path string) bool { return i.Name == path }):

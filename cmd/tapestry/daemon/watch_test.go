@@ -15,7 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-func noCache() hashCache { return hashCache{settled: new(settledSet)} }
+func noCache() hashCache { return hashCache{} }
 
 var longAgo = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 
@@ -187,7 +187,7 @@ func TestUnchangedFilesAreNotHashed(t *testing.T) {
 	f.write("new", "new1", unsettled)
 	f.publish()
 	cached := func(name string) bool {
-		_, ok := hashCache{f.d.index.Items(), &f.d.files.settled}.lookup(osFS{}, filepath.Join(f.dir, name))
+		_, ok := hashCache{f.d.index.Items()}.lookup(osFS{}, filepath.Join(f.dir, name))
 		return ok
 	}
 	for range 2 {

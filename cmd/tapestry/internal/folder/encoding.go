@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"iter"
 	"net/url"
 	"strconv"
 	"strings"
@@ -171,4 +172,34 @@ func parseEntry(line []byte) (e Entry, err error) {
 		return e, errors.New("invalid escape in the path")
 	}
 	return e, nil
+}
+
+// Files yields the regular files of a manifest that is known to be valid, in canonical order.
+// Unlike Decode, it needs no memory for them.
+func Files(manifest []byte) iter.Seq[Entry] {
+	return func(yield func(Entry) bool) {
+		for line := range bytes.Lines(bytes.TrimPrefix(manifest, []byte(header))) {
+			if e, err := parseEntry(line); err == nil && e.Kind == File && !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+// Removed yields the files of the manifest old that next does not list with the same content. Both
+// must be valid.
+func Removed(old, next []byte) iter.Seq[Entry] {
+	return func(yield func(Entry) bool) {
+		pull, stop := iter.Pull(Files(next))
+		defer stop()
+		other, more := pull()
+		for e := range Files(old) {
+			for more && comparePaths(other.Path, e.Path) < 0 {
+				other, more = pull()
+			}
+			if (other.Path != e.Path || other.SHA256 != e.SHA256) && !yield(e) {
+				return
+			}
+		}
+	}
 }
