@@ -197,8 +197,8 @@ func (f *fetch) blame(announcer, sender tapestry.Replica) tapestry.Replica {
 // errNoneLeft means that every located server has failed.
 var errNoneLeft = errors.New("all servers have been tried")
 
-// request sends the request to the object, and so to its nearest server. After a server has failed, it
-// sends the request to another server by its node ID.
+// request sends the request to the object, and so to its nearest server. After a server has failed,
+// it sends the request to another server by its node ID.
 func (f *fetch) request(ctx context.Context) (tapestry.Delivery, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()

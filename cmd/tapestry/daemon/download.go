@@ -57,9 +57,10 @@ func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, contro
 // Download implements control.Downloader.
 func (a *api) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) (err error) {
 	done, items := make([]bool, len(q.Items)), slices.Clone(q.Items)
+	var outage error
 	if !q.Folder.IsZero() {
-		if err := a.downloadFromFolder(ctx, q.Folder, items, done, emit); err != nil {
-			return err
+		if outage = a.downloadFromFolder(ctx, q.Folder, items, done, emit); outage != nil && outage != errOutage {
+			return outage
 		}
 	}
 	failures := 0
@@ -73,6 +74,8 @@ func (a *api) Download(ctx context.Context, q control.DownloadRequest, emit func
 			return &control.Error{Code: control.NotJoined, Message: "the daemon is shutting down"}
 		case errors.Is(err, tapestry.ErrNotJoined):
 			return err
+		case err != nil && outage != nil: // The file is not missing; its servers are away.
+			return outage
 		}
 		frame := control.Frame{Chunk: transfer.Chunk{Item: i}, Done: &got}
 		if err != nil {
@@ -94,32 +97,62 @@ func (a *api) Download(ctx context.Context, q control.DownloadRequest, emit func
 // maxFailures is the number of files with failing servers after which a request is given up.
 const maxFailures = 3
 
-// downloadFromFolder gets the items that the servers of a folder have, over one stream to each. It
-// updates the items' checkpoints, and marks the complete ones as done.
+// outageTimeout is how long a request waits for a server of its folder.
+const outageTimeout = time.Minute
+
+// errOutage means that no server of a folder has answered for outageTimeout.
+var errOutage = fmt.Errorf("no server of the folder answers: %w", tapestry.ErrUnknown)
+
+// downloadFromFolder gets the items that any server of a folder has. It updates the items'
+// checkpoints, and marks the complete ones as done.
 func (a *api) downloadFromFolder(ctx context.Context, folder tapestry.GUID, items []transfer.Item, done []bool, emit func(control.Frame) error) error {
+	skip := []tapestry.ID{a.d.node.ID()} // and the servers that lack the remaining items
+	servers := func(ctx context.Context) []tapestry.Replica {
+		return slices.DeleteFunc(content.Servers(ctx, a.d.node, folder), func(r tapestry.Replica) bool { return slices.Contains(skip, r.ID) })
+	}
+	for began := time.Now(); ; {
+		result, err := a.downloadPending(ctx, servers, items, done, emit)
+		switch {
+		case ctx.Err() != nil || errors.As(err, new(*tapestry.RelayLimitError)):
+			return err
+		case err == nil && len(result.Missing) > 0:
+			skip = append(skip, result.From.ID)
+		case err == nil, len(skip) > 1, a.d.leaving.Load(), a.d.index.Has(folder), a.anyAnswers(ctx, servers(ctx)):
+			return nil // Each remaining file may have other servers. A failed emit fails again.
+		case time.Since(began) > outageTimeout:
+			return errOutage
+		case !job.Sleep(ctx, time.Second):
+			return ctx.Err()
+		}
+	}
+}
+
+func (a *api) anyAnswers(ctx context.Context, servers []tapestry.Replica) bool {
+	var ids []tapestry.ID
+	for _, r := range servers {
+		ids = append(ids, r.ID)
+	}
+	return content.Silent(ctx, a.d.node, ids) == nil
+}
+
+// downloadPending gets the items that are neither done nor local, over one stream to each server.
+func (a *api) downloadPending(ctx context.Context, servers func(context.Context) []tapestry.Replica, items []transfer.Item, done []bool, emit func(control.Frame) error) (transfer.Result, error) {
 	var remote []transfer.Item
 	var indexes []int
 	for i, item := range items {
-		if !a.d.index.Has(item.GUID) {
+		if !done[i] && !a.d.index.Has(item.GUID) {
 			remote, indexes = append(remote, item), append(indexes, i)
 		}
 	}
 	d := transfer.Download{
-		Node: a.d.downloader(), Received: func(int) { control.Touch(ctx) },
-		Servers: func(ctx context.Context) []tapestry.Replica {
-			return slices.DeleteFunc(content.Servers(ctx, a.d.node, folder), func(r tapestry.Replica) bool { return r.ID == a.d.node.ID() })
-		},
+		Node: a.d.downloader(), Servers: servers, Received: func(int) { control.Touch(ctx) },
 		Write: func(c transfer.Chunk) error {
 			c.Item = indexes[c.Item]
 			items[c.Item].Checkpoint, done[c.Item] = c.Checkpoint, c.Offset == 0
 			return emit(control.Frame{Chunk: c, Verified: true})
 		},
 	}
-	// Each remaining file may have other servers. A failed emit fails again.
-	if _, err := d.Run(ctx, remote); ctx.Err() != nil || errors.As(err, new(*tapestry.RelayLimitError)) {
-		return err
-	}
-	return nil
+	return d.Run(ctx, remote)
 }
 
 // fetch passes a file to emit, from the local file index if possible and from the overlay
