@@ -302,3 +302,20 @@ func TestRangeDuringVerificationIsChecked(t *testing.T) {
 		})
 	}
 }
+
+func TestPeerReportsSilentCorruption(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCachedLayer(t, 3<<20)
+		path := filepath.Join(c.cfg.Folder, "sha256", strings.TrimPrefix(digestOf(c.data), "sha256:"))
+		overwrite(t, path, flipped(c.data), 0)
+		time.Sleep(2 * time.Minute)
+		demand(t, "peer", c.all[1].get(c.url), c.data)
+		time.Sleep(time.Second)
+		if from := c.all[1].received(t); from["elsewhere"] == 0 {
+			t.Errorf("received %v: the request alone caused a verification", from)
+		}
+		if _, err := os.Stat(path); err == nil {
+			t.Error("the corrupt copy is still there")
+		}
+	})
+}

@@ -40,7 +40,7 @@ func (c *Cache) allowLocal(ctx context.Context, b Blob, file *blobs.Reader) (*bl
 	}
 	file.Close()
 	if !shared {
-		if file, err := c.findVerified(ctx, b.Digest, clientVerifyWait, c.findShared); err == nil && c.shared.owns(b.Digest, file) {
+		if file, err := c.findVerified(ctx, b.Digest, clientVerifyWait, c.findShared, (*verification).due); err == nil && c.shared.owns(b.Digest, file) {
 			return c.allowLocal(ctx, b, file)
 		} else if err == nil {
 			file.Close()

@@ -187,6 +187,7 @@ func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
 			if errors.Is(err, transfer.ErrCorrupt) {
 				logger.Warnw("a peer has sent corrupt data and is banned for an hour", "sha256", d.digest, "peer", p.ID)
 				d.ban(p.ID)
+				d.group.Go(func() { d.reportCorruption(p, d.digest) })
 			}
 			if errors.Is(err, transfer.ErrCorrupt) || errors.Is(err, transfer.ErrSlow) {
 				d.fail(p.ID)

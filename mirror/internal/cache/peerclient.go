@@ -139,3 +139,10 @@ func (c *Cache) readPeer(ctx context.Context, p peer.AddrInfo, d Digest, buf []b
 	_, err = io.ReadFull(s.body, buf)
 	return err
 }
+
+// reportCorruption tells a peer that its copy may be damaged.
+func (c *Cache) reportCorruption(p peer.AddrInfo, d Digest) {
+	if s, err := c.dial(c.ctx, p, d, corruptPath, span{}, nil); err == nil { // an older release
+		s.close()
+	}
+}

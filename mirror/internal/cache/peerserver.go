@@ -71,13 +71,14 @@ type session struct {
 	shared   bool          // file is in a shared directory
 	admitted bool          // for bulkPath
 	follower bool
+	current  bool // the peer is not of an older release
 }
 
 func (s *session) close() {
 	if s.follower {
 		s.chains.leave(s.digest)
 	}
-	if s.admitted {
+	if s.admitted && !s.current {
 		s.verifier.noteTransfer(s.digest)
 	}
 	if s.file != nil {
@@ -148,11 +149,19 @@ func (s *session) respond(ctx context.Context, q *http.Request) error {
 	if err != nil {
 		return s.refuse(http.StatusBadRequest)
 	}
+	if r.path == corruptPath {
+		s.noteCorruption(ctx, r.digest)
+		return s.refuse(http.StatusNoContent)
+	}
 	if r.path != bulkPath && r.path != singlePath && r.path != statesPath {
 		return s.sendRecord(r.path[1:], r.digest)
 	}
 	if s.file == nil {
-		if s.file, err = s.findVerified(ctx, r.digest, peerVerifyWait, s.findPublic); err != nil {
+		due := (*verification).due
+		if s.current = r.upgrade; s.current {
+			due = (*verification).dueForPeer
+		}
+		if s.file, err = s.findVerified(ctx, r.digest, peerVerifyWait, s.findPublic, due); err != nil {
 			return s.refuse(http.StatusNotFound)
 		}
 		s.digest, s.shared = r.digest, s.Cache.shared.owns(r.digest, s.file)

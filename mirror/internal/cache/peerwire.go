@@ -24,9 +24,10 @@ const (
 
 // What follows the digest in a request's path. Any other suffix is the kind of a record.
 const (
-	bulkPath   = ""        // chunks, for a peer that joins the chain
-	singlePath = "/single" // a few chunks, even from a server that has a follower
-	statesPath = "/states" // the hash states, for older releases
+	bulkPath    = ""         // chunks, for a peer that joins the chain
+	singlePath  = "/single"  // a few chunks, even from a server that has a follower
+	statesPath  = "/states"  // the hash states, for older releases
+	corruptPath = "/corrupt" // reports that the server has sent corrupt data
 )
 
 // A joinMode says how a request for bulkPath is admitted.

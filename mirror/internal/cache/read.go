@@ -169,7 +169,7 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 		var r *blobs.Reader
 		var err error
 		if verify {
-			r, err = c.findVerified(ctx, b.Digest, clientVerifyWait, c.find)
+			r, err = c.findVerified(ctx, b.Digest, clientVerifyWait, c.find, (*verification).due)
 		} else {
 			r, err = c.find(ctx, b.Digest)
 		}

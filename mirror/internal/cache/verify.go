@@ -15,7 +15,8 @@ import (
 
 // Hashing a file costs many times as much CPU as sending it, so a stored file is verified only when
 // there is a reason: it is used for the first time since the start, its stamp has changed, or it is
-// requested again soon after a transfer, as by a client that has rejected it.
+// requested again soon after a transfer, as by a client that has rejected it. Peers report
+// corruption explicitly.
 
 const (
 	// clientVerifyWait and peerVerifyWait are how long after its start a verification may delay a
@@ -55,7 +56,9 @@ type verification struct {
 	finished time.Time
 	err      error
 
-	transferred time.Time // end of the latest transfer; guarded by verifier.mu
+	// Guarded by verifier.mu.
+	transferred time.Time // end of the latest transfer
+	reported    bool      // a peer has received corrupt data
 }
 
 func (v *verification) running() bool {
@@ -76,7 +79,25 @@ func (v *verification) due() bool {
 	return v.err != nil || age >= verificationTTL || age >= v.interval && time.Since(v.transferred) < retryWindow
 }
 
-// noteTransfer records that a file was sent to a client or peer.
+// dueForPeer is like due for a peer that verifies what it receives and reports corruption, so that
+// its request is not a sign of a retry.
+func (v *verification) dueForPeer() bool {
+	return v.due() && (v.reported || v.err != nil || time.Since(v.finished) >= verificationTTL)
+}
+
+// noteCorruption records a peer's report about a file, and verifies the file if the backoff allows.
+func (c *Cache) noteCorruption(ctx context.Context, d Digest) {
+	c.verifier.mu.Lock()
+	if v, ok := c.verifier.latest.Peek(d); ok {
+		v.transferred, v.reported = time.Now(), true
+	}
+	c.verifier.mu.Unlock()
+	if file, err := c.findVerified(ctx, d, 0, c.findPublic, (*verification).due); err == nil {
+		file.Close()
+	}
+}
+
+// noteTransfer records that a file was sent to a client, or to a peer of an older release.
 func (f *verifier) noteTransfer(d blobs.Digest) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -95,13 +116,13 @@ func (f *verifier) pending(d blobs.Digest, file *blobs.Reader) *verification {
 
 // findVerified is like find, but verifies a whole file if that is due. A corrupt file is evicted
 // and counts as missing. A verification that takes longer than wait continues in the background.
-func (c *Cache) findVerified(ctx context.Context, d blobs.Digest, wait time.Duration, find func(context.Context, Digest) (*blobs.Reader, error)) (*blobs.Reader, error) {
+func (c *Cache) findVerified(ctx context.Context, d blobs.Digest, wait time.Duration, find func(context.Context, Digest) (*blobs.Reader, error), due func(*verification) bool) (*blobs.Reader, error) {
 	for range 2 { // the cache and a shared directory may both have a copy
 		file, err := find(ctx, d)
 		if err != nil || !file.Whole() {
 			return file, err
 		}
-		v := c.verifyIf(d, file, (*verification).due)
+		v := c.verifyIf(d, file, due)
 		if v.running() {
 			select {
 			case <-v.done:
