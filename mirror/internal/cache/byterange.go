@@ -48,14 +48,12 @@ func (t *rangeTracker) add(d blobs.Digest, n int64) int64 {
 	return n
 }
 
-// ProxyRange serves a small range of an uncached blob from the origin, and reports whether the
-// request is done. Serve does this too. It is for callers whose authorization would start a
-// download: the origin checks the credentials itself. After many ranges, a download of the whole
-// blob starts if admit returns true.
+// proxyRange serves a small range of an uncached blob from the origin, and reports whether the
+// request is done.
 //
 // Peers are not used, because a chunk from a peer cannot be verified without the rest of the blob.
 // If the origin fails, the caller falls back to a whole download, which does use them.
-func (c *Cache) ProxyRange(w http.ResponseWriter, r *http.Request, b Blob, admit func() bool) (done bool, err error) {
+func (c *Cache) proxyRange(w http.ResponseWriter, r *http.Request, b Blob) (done bool, err error) {
 	if b.Origin == nil || !isPlainRange(w, r) || c.has(b.Digest) {
 		return false, nil
 	}
@@ -70,7 +68,7 @@ func (c *Cache) ProxyRange(w http.ResponseWriter, r *http.Request, b Blob, admit
 		resp.Close()
 		return false, nil
 	}
-	if c.ranges.add(b.Digest, resp.span.length()) > resp.size/rangeShare && c.store.Fits(resp.size) && admit() {
+	if c.ranges.add(b.Digest, resp.span.length()) > resp.size/rangeShare && c.store.Fits(resp.size) && c.admitShard(r.Context(), b) {
 		c.prefetch(r.Context(), b)
 	}
 	c.relay(w, r, b, resp)

@@ -30,8 +30,6 @@ var (
 	ErrUnavailable = errors.New("the origin is unavailable")
 	// ErrRange reports a range that starts at or after the end of the blob.
 	ErrRange = errors.New("the range is not satisfiable")
-	// ErrNoSize reports that the size of the blob is unknown, so that it cannot be cached.
-	ErrNoSize = errors.New("the origin does not report the size of the file")
 )
 
 // Errors that the cache returns.
@@ -43,13 +41,14 @@ var (
 	// ErrTooLarge reports that a blob exceeds the limit of ReadAll.
 	ErrTooLarge = errors.New("the file is too large")
 
+	errNoSize      = errors.New("the origin does not report the size of the file")
 	errClosed      = errors.New("the mirror is shutting down")
 	errOtherOrigin = errors.New("the file is being downloaded from another origin")
 )
 
-// Uncacheable reports whether err means that a blob can only be streamed from its origin.
-func Uncacheable(err error) bool {
-	return errors.Is(err, blobs.ErrNoRoom) || errors.Is(err, ErrNoSize) || errors.Is(err, errOtherOrigin)
+// uncacheable reports whether err means that a blob can only be streamed from its origin.
+func uncacheable(err error) bool {
+	return errors.Is(err, blobs.ErrNoRoom) || errors.Is(err, errNoSize) || errors.Is(err, errOtherOrigin)
 }
 
 // An Origin is the authoritative source of one blob.

@@ -218,7 +218,7 @@ func (d *download) fromOrigin(ctx context.Context) error {
 	}
 	defer body.Close()
 	if size < 0 {
-		return ErrNoSize
+		return errNoSize
 	}
 	if err := d.file.SetSize(size); err != nil {
 		return err

@@ -22,11 +22,12 @@ const bypassTimeout = 5 * time.Second
 // Serve responds to a GET or HEAD request for a blob. The caller has set Content-Type and Etag.
 // Serve returns an error only if it has written nothing.
 func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
-	if done, err := c.ProxyRange(w, r, b, func() bool { return c.admitShard(r.Context(), b) }); done {
+	if done, err := c.proxyRange(w, r, b); done {
 		return err
 	}
 	excess := b.Origin != nil && !c.admitShard(r.Context(), b)
-	if (excess || !c.store.Fits(b.Size)) && c.serveTransient(w, r, b) {
+	noRoom := excess || !c.store.Fits(b.Size)
+	if noRoom && c.serveTransient(w, r, b) {
 		return nil
 	}
 	if excess {
@@ -39,10 +40,10 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 		}
 	}
 	body, _, err := c.openSized(r.Context(), b, r.Method != http.MethodHead)
-	if errors.Is(err, blobs.ErrNoRoom) && b.Size == 0 && c.serveTransient(w, r, b) {
+	if errors.Is(err, blobs.ErrNoRoom) && !noRoom && c.serveTransient(w, r, b) {
 		return nil
 	}
-	if Uncacheable(err) && b.Origin != nil {
+	if uncacheable(err) && b.Origin != nil {
 		return c.ServeDirect(w, r, b)
 	}
 	if err != nil {

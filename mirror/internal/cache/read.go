@@ -30,7 +30,7 @@ func (c *Cache) Stat(_ context.Context, d Digest) (size int64, ok bool) {
 func (c *Cache) ReadAll(ctx context.Context, b Blob, limit int64) ([]byte, error) {
 	var body io.ReadCloser
 	file, size, err := c.openSized(ctx, b, true)
-	if body = file; Uncacheable(err) && b.Origin != nil {
+	if body = file; uncacheable(err) && b.Origin != nil {
 		body, size, err = c.openOrigin(ctx, b, span{})
 	}
 	if err != nil {
@@ -50,21 +50,6 @@ func (c *Cache) ReadAll(ctx context.Context, b Blob, limit int64) ([]byte, error
 		return nil, blobs.ErrWrong
 	}
 	return data, nil
-}
-
-// ReadAt fills p from offset off, or up to the end of the blob, and also returns the blob's size.
-// It starts a download if there is no copy, so the bytes may not have been verified yet.
-func (c *Cache) ReadAt(ctx context.Context, b Blob, p []byte, off int64) (n int, size int64, err error) {
-	file, size, err := c.openSized(ctx, b, false)
-	if err != nil {
-		return 0, 0, err
-	}
-	defer file.Close()
-	if _, err := file.Seek(off, io.SeekStart); err != nil {
-		return 0, size, err
-	}
-	n, err = io.ReadFull(file, p[:max(min(int64(len(p)), size-off), 0)])
-	return n, size, err
 }
 
 // Fetch returns when the blob is in the cache. It calls progress, if not nil, as data arrives.
