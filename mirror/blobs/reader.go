@@ -139,6 +139,22 @@ func (r *Reader) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// CopyN copies n bytes to w as they arrive. Unlike io.CopyN, it lets w use sendfile. r must be
+// reading a download that is not transient, and must know the size.
+func (r *Reader) CopyN(w io.Writer, n int64) (written int64, err error) {
+	for written < n && r.at < r.size && err == nil {
+		var end, copied int64
+		if end, err = r.available(); err == nil {
+			_, err = r.file.Seek(r.at, io.SeekStart)
+		}
+		if err == nil {
+			copied, err = io.CopyN(w, r.file, min(n-written, end-r.at))
+		}
+		r.at, written = r.at+copied, written+copied
+	}
+	return written, err
+}
+
 // available waits until there is something to read, and returns where that ends. The last byte is
 // available when the digest was checked.
 func (r *Reader) available() (end int64, err error) {

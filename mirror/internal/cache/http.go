@@ -294,10 +294,18 @@ func (c *counted) Write(b []byte) (int, error) {
 }
 
 // ReadFrom implements io.ReaderFrom, which enables sendfile.
-func (c *counted) ReadFrom(r io.Reader) (int64, error) {
-	n, err := io.Copy(c.ResponseWriter, r)
-	c.bytes += n
-	return n, err
+func (c *counted) ReadFrom(r io.Reader) (n int64, err error) {
+	defer func() { c.bytes += n }()
+	if limited, ok := r.(*io.LimitedReader); ok { // as http.ServeContent passes it
+		if arriving, ok := limited.R.(*fallbackReader); ok {
+			n, err = arriving.CopyN(c.ResponseWriter, limited.N)
+			if limited.N -= n; !errors.Is(err, blobs.ErrNoRoom) {
+				return n, err
+			}
+		}
+	}
+	rest, err := io.Copy(c.ResponseWriter, r)
+	return n + rest, err
 }
 
 // copyChecked copies a blob, but its last byte only if the digest is correct. If the size is
