@@ -59,7 +59,8 @@ func TestChainOfMachines(t *testing.T) {
 		alone := time.Duration(len(data)) * time.Second / rate
 		t.Logf("%d machines: the origin sent %.2f times the size; the last finished after %v, %.2f times as long as one alone",
 			len(all), float64(origin.sent)/float64(len(data)), took, took.Seconds()/alone.Seconds())
-		if origin.sent > len(data) || took > max(alone*14/10, alone+1500*time.Millisecond) {
+		// Each follower requests one byte, to confirm the size.
+		if origin.sent > len(data)+len(all) || took > max(alone*14/10, alone+1500*time.Millisecond) {
 			t.Error("want one copy from the origin, and 1.4 times as long as one alone")
 		}
 	})

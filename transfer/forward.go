@@ -38,14 +38,17 @@ type Peer struct {
 	Dial func(ctx context.Context, bulk bool) (Conn, error)
 	// Witness means that the peer is not asked for a bulk connection.
 	Witness bool
+	// Replaceable, if not nil, reports whether another peer has the whole object. It is called when
+	// this one has stalled, and the reference is no faster.
+	Replaceable func(context.Context) bool
 	// Received, if not nil, is called whenever bytes of a chunk arrive.
 	Received func(bytes int)
 	// Failed, if not nil, is called when the peer is given up. See [ErrCorrupt] and [ErrSlow].
 	Failed func(error)
 }
 
-// ErrSlow means that [Forward.Reference] has delivered a chunk sooner than a peer.
-var ErrSlow = errors.New("it is slower than the origin")
+// ErrSlow means that a peer has been given up for a faster source.
+var ErrSlow = errors.New("it is slower than another source")
 
 // ErrNoPeers means that all peers of a [Forward] download have failed. What has been committed
 // remains valid, so the caller can continue with other peers.
@@ -207,7 +210,7 @@ func (r *forwardRun) reference(ctx context.Context, i int, state State) (*chunk,
 }
 
 // watch fails l with ErrSlow if, before stop is called and after the given time, the reference
-// delivers chunk i. It tries again at growing intervals, and gives l up after maxWait in any case.
+// delivers chunk i. It tries again at growing intervals, until l is exhausted.
 func (r *forwardRun) watch(l *link, i int, after time.Duration) (stop func()) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	r.jobs.Go(func() {
@@ -219,7 +222,7 @@ func (r *forwardRun) watch(l *link, i int, after time.Duration) (stop func()) {
 			if err == nil {
 				putBuffer(c.data)
 			}
-			if ctx.Err() == nil && (err == nil || time.Since(began) > maxWait) {
+			if ctx.Err() == nil && (err == nil || l.exhausted(ctx, time.Since(began))) {
 				l.cancel(ErrSlow)
 				return
 			}

@@ -356,3 +356,36 @@ func (g *garbled) Read(p []byte) (int, error) {
 	g.at -= n
 	return n, err
 }
+
+func TestForwardReplacesStalledPeerWithoutReference(t *testing.T) {
+	data := random(1, 3*chunk)
+	for stallAt := range int64(3) {
+		synctest.Test(t, func(t *testing.T) {
+			stalled, began := objectOf(data), time.Now()
+			stalled.Data = readerFunc(func(p []byte, offset int64) (int, error) {
+				if offset == stallAt*chunk {
+					<-t.Context().Done()
+				}
+				return copy(p, data[offset:]), nil
+			})
+			r := newForwardRig(t, data, stalled, objectOf(data))
+			r.Peers[0].Replaceable = func(context.Context) bool { return true }
+			r.Peers[1].Witness = true
+			if r.complete(t, data); time.Since(began) > 30*time.Second {
+				t.Errorf("stall at chunk %d: took %v", stallAt, time.Since(began))
+			}
+		})
+	}
+}
+
+func TestForwardWaitsForSlowOnlyPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		data := random(1, 3*chunk)
+		slow := objectOf(data)
+		slow.Data = readerFunc(func(p []byte, offset int64) (int, error) {
+			time.Sleep(time.Minute)
+			return copy(p, data[offset:]), nil
+		})
+		newForwardRig(t, data, slow).complete(t, data)
+	})
+}

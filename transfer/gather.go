@@ -181,9 +181,11 @@ func (r *forwardRun) schedule(links []*link, states []State) error {
 	defer s.jobs.Wait()
 	defer cancel()
 	s.write = func(_ int, c *chunk) error { return r.write(c) }
+	linkOf := map[*server]*link{}
 	for _, l := range links {
-		s.use(&server{received: l.Received, dropped: func(err error) { l.fail(err) }},
-			func(context.Context) (Conn, error) { return l.conn, nil })
+		from := &server{received: l.Received, dropped: func(err error) { l.fail(err) }}
+		linkOf[from] = l
+		s.use(from, func(context.Context) (Conn, error) { return l.conn, nil })
 	}
 	timeout := slowTimeout
 	s.check = func() error {
@@ -197,24 +199,23 @@ func (r *forwardRun) schedule(links []*link, states []State) error {
 			return nil
 		}
 		timeout *= 2
-		return r.replaceSlow(s, states)
+		return r.replaceSlow(s, states, linkOf)
 	}
 	return s.loop()
 }
 
 // replaceSlow tries to get the next chunk from the reference. If that works, it drops the servers
 // that were asked for the chunk.
-func (r *forwardRun) replaceSlow(s *scheduler, states []State) error {
+func (r *forwardRun) replaceSlow(s *scheduler, states []State, linkOf map[*server]*link) error {
 	if len(s.queue.tasks) == 0 {
 		return nil
 	}
 	t, i := s.queue.tasks[0], len(r.States)
 	c, err := r.reference(r.ctx, i, before(states, i))
-	if err != nil && time.Since(s.progress) < maxWait {
-		return nil
-	}
 	for _, a := range slices.Clone(t.asked) {
-		s.drop(a.source.server, ErrSlow)
+		if err == nil || linkOf[a.source.server].exhausted(r.ctx, time.Since(s.progress)) {
+			s.drop(a.source.server, ErrSlow)
+		}
 	}
 	if err != nil || !leads(states, c) {
 		return nil

@@ -56,6 +56,11 @@ func (l *link) fail(err error) error {
 	return fmt.Errorf("%w: %w", ErrNoPeers, err)
 }
 
+// exhausted reports whether to give up a peer that has not delivered a chunk for the given time.
+func (l *link) exhausted(ctx context.Context, waited time.Duration) bool {
+	return waited > maxWait || waited >= crawlTimeout && l.Replaceable != nil && l.Replaceable(ctx)
+}
+
 func (l *link) send(q request) error {
 	out := bufio.NewWriterSize(deadlineWriter{l.conn}, requestSize)
 	return errors.Join(q.writeTo(out), out.Flush())

@@ -146,7 +146,8 @@ func (c *session) respond(ctx context.Context, q request) error {
 	if c.object.Arriving != nil {
 		return c.sendArriving(ctx, at, data)
 	}
-	if n, err := c.object.Data.ReadAt(data, at.Offset); n < len(data) {
+	var n int
+	if c.wait(func() { n, err = c.object.Data.ReadAt(data, at.Offset) }); n < len(data) {
 		return c.refuse(err)
 	}
 	writeHeader(c.out, statusChunk, at)

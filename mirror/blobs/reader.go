@@ -13,6 +13,7 @@ type Reader struct {
 	file *os.File
 	size int64
 	at   int64
+	high int64 // the end of the furthest read
 
 	stamp Stamp // of a whole blob
 
@@ -133,10 +134,16 @@ func (r *Reader) Read(b []byte) (int, error) {
 	} else {
 		n, err = r.file.ReadAt(b, r.at)
 	}
-	if r.at += int64(n); n > 0 && errors.Is(err, io.EOF) {
+	if r.advance(int64(n)); n > 0 && errors.Is(err, io.EOF) {
 		err = nil
 	}
 	return n, err
+}
+
+func (r *Reader) advance(n int64) {
+	if r.at += n; n > 0 {
+		r.high = max(r.high, r.at)
+	}
 }
 
 // CopyN copies n bytes to w as they arrive. Unlike io.CopyN, it lets w use sendfile. r must be
@@ -150,7 +157,8 @@ func (r *Reader) CopyN(w io.Writer, n int64) (written int64, err error) {
 		if err == nil {
 			copied, err = io.CopyN(w, r.file, min(n-written, end-r.at))
 		}
-		r.at, written = r.at+copied, written+copied
+		r.advance(copied)
+		written += copied
 	}
 	return written, err
 }
@@ -161,7 +169,7 @@ func (r *Reader) available() (end int64, err error) {
 	l := r.from
 	err = l.await(r.ctx, func() bool {
 		for ; r.rewinds < len(l.rewinds); r.rewinds++ {
-			r.tainted = r.tainted || r.at > l.rewinds[r.rewinds]
+			r.tainted = r.tainted || r.high > l.rewinds[r.rewinds]
 		}
 		if l.size < 0 {
 			return r.tainted

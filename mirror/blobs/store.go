@@ -244,7 +244,10 @@ func (s *Store) finish(l *Download) error {
 		return err
 	}
 	delete(s.downloads, l.digest)
-	s.whole.Add(l.digest, l.size)
+	s.forget(s.whole, l.digest)
+	s.bytes -= l.reserved // more than the size, if an earlier attempt was longer
+	l.reserved = 0
+	s.add(s.whole, l.digest, l.size)
 	if info, err := l.file.Stat(); err == nil {
 		stamp := Stamp{info: info, downloaded: time.Now()}
 		s.stamps[l.digest] = touched{reported: stamp, onDisk: stamp}

@@ -50,16 +50,24 @@ func (c *Cache) allowLocal(ctx context.Context, b Blob, file *blobs.Reader) (*bl
 }
 
 // allowUnfinished reports whether a download for b may continue an interrupted one, if any.
-func (c *Cache) allowUnfinished(ctx context.Context, b Blob) bool {
-	if b.Allow == nil {
-		return true
-	}
+// It returns the version that it has accepted.
+func (c *Cache) allowUnfinished(ctx context.Context, b Blob) (accepted blobs.Stamp, ok bool) {
 	file, err := c.store.OpenUnfinished(b.Digest)
 	if err != nil {
-		return true
+		return accepted, true
 	}
 	defer file.Close()
-	return file.Have() == 0 || b.Allow(ctx, Copy{Partial: true, ReadAt: localReadAt(file)})
+	return file.Stamp(), b.Allow == nil || file.Have() == 0 || b.Allow(ctx, Copy{Partial: true, ReadAt: localReadAt(file)})
+}
+
+// otherUnfinished reports whether an interrupted download has left anything but accepted.
+func (c *Cache) otherUnfinished(d Digest, accepted blobs.Stamp) bool {
+	file, err := c.store.OpenUnfinished(d)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	return file.Have() > 0 && !file.Stamp().Equal(accepted)
 }
 
 func localReadAt(file *blobs.Reader) func(context.Context, []byte, int64) error {

@@ -30,17 +30,19 @@ const (
 // A download is one attempt to get a blob from peers and its origin.
 type download struct {
 	*Cache
-	blob      Blob
-	digest    Digest
-	file      *blobs.Download
-	transient bool
+	blob       Blob
+	digest     Digest
+	file       *blobs.Download
+	transient  bool
+	originOnly bool // the last attempt does not depend on peers
 
 	known     []peer.AddrInfo
-	suspects  []peer.ID // have sent bytes that could not be proven
+	suspects  []peer.ID // are responsible for the size and the bytes from peers
 	furthest  int64     // the most bytes that the file has had
 	originErr error     // why the origin has failed in mid-transfer
 	claimed   bool      // this machine holds the claim
 	endClaim  func()
+	senders   sync.Map // set of the peer.IDs that have sent bytes in the current transfer
 	allowedAt sync.Map // peer.ID to time.Time
 
 	mu     sync.Mutex
@@ -54,7 +56,8 @@ func (c *Cache) fetch(file *blobs.Download, b Blob) {
 	c.Reannounce(b.Digest)
 	var err error
 	for attempt := 1; ; attempt++ {
-		err = (&download{Cache: c, blob: b, digest: b.Digest, file: file, transient: transient}).run(c.ctx)
+		originOnly := attempt == maxAttempts && b.Origin != nil
+		err = (&download{Cache: c, blob: b, digest: b.Digest, file: file, transient: transient, originOnly: originOnly}).run(c.ctx)
 		if !errors.Is(err, blobs.ErrWrong) || attempt == maxAttempts || file.Restart() != nil {
 			break
 		}
@@ -135,7 +138,9 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 	if err != nil {
 		return err
 	}
-	out := &sink{file: d.file}
+	out := &sink{file: d.file, plausible: func(size int64) bool { return d.plausible(ctx, size) }}
+	d.senders.Clear()
+	d.senders.Store(first.peer.ID, true)
 	f := transfer.Forward{
 		Sum: d.digest, Size: first.size, States: convertStates[transfer.State](states), Sink: out,
 		Peers:  []transfer.Peer{d.newPeer(ctx, first.peer)},
@@ -158,10 +163,48 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 	}
 	err = f.Run(ctx)
 	d.file.Discard()
-	if out.appended && !out.proven && !slices.Contains(d.suspects, first.peer.ID) {
-		d.suspects = append(d.suspects, first.peer.ID)
+	if out.used {
+		if out.proven { // what contradicted these peers has been discarded
+			d.suspects = nil
+		}
+		for p := range d.senders.Range {
+			d.suspects = append(d.suspects, p.(peer.ID))
+		}
 	}
 	return err
+}
+
+// maxUnconfirmed is the size in bytes up to which an unproven size needs no confirmation.
+const maxUnconfirmed = 8 << 20
+
+// plausible reports whether to accept a size from a peer that cannot prove it. A false one could
+// flush the cache, so it must be confirmed by the origin or else fit into the free space.
+func (d *download) plausible(ctx context.Context, size int64) bool {
+	if size <= maxUnconfirmed || size == d.blob.Size {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if body, actual, err := d.openOrigin(ctx, d.blob, span{0, 1}); err == nil {
+		if body.Close(); actual >= 0 {
+			return size == actual
+		}
+	}
+	return size <= d.cfg.MaxBytes-d.store.Bytes()
+}
+
+// wholeElsewhere reports whether a usable peer other than p has the whole blob.
+func (d *download) wholeElsewhere(ctx context.Context, p peer.ID) bool {
+	return slices.ContainsFunc(d.locate(ctx, d.digest, d.failures()...), func(other peer.AddrInfo) bool {
+		if other.ID == p || !d.usable(other.ID) {
+			return false
+		}
+		s, err := d.connect(ctx, other, singlePath, joinNow)
+		if err == nil {
+			s.close()
+		}
+		return err == nil && s.whole
+	})
 }
 
 // newPeer returns a peer whose connections end with ctx at the latest.
@@ -182,7 +225,11 @@ func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
 			}
 			return d.conn(ctx, s, path), nil
 		},
-		Received: func(n int) { counter.Add(float64(n)) },
+		Replaceable: func(ctx context.Context) bool { return d.wholeElsewhere(ctx, p.ID) },
+		Received: func(n int) {
+			counter.Add(float64(n))
+			d.senders.LoadOrStore(p.ID, true)
+		},
 		Failed: func(err error) {
 			if errors.Is(err, transfer.ErrCorrupt) {
 				logger.Warnw("a peer has sent corrupt data and is banned for an hour", "sha256", d.digest, "peer", p.ID)

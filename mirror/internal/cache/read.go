@@ -172,9 +172,6 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 		if !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		if !c.allowUnfinished(ctx, b) && !c.store.Arrives(b.Digest) {
-			return nil, ErrNotAllowed
-		}
 		if r, err = c.start(ctx, b, false); !errors.Is(err, fs.ErrExist) {
 			return r, err
 		}
@@ -184,10 +181,17 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 // start starts a download and returns a reader for it. The error is fs.ErrExist if another request
 // was faster.
 func (c *Cache) start(ctx context.Context, b Blob, transient bool) (*blobs.Reader, error) {
+	accepted, ok := c.allowUnfinished(ctx, b)
 	lock := &c.starting[b.Digest[0]]
 	lock.Lock()
 	defer lock.Unlock()
 	if c.store.Arrives(b.Digest) || c.store.Has(b.Digest) {
+		return nil, fs.ErrExist
+	}
+	if !ok {
+		return nil, ErrNotAllowed
+	}
+	if c.otherUnfinished(b.Digest, accepted) {
 		return nil, fs.ErrExist
 	}
 	if b.Started != nil {

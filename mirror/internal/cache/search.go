@@ -67,7 +67,7 @@ type round struct {
 // findPeer returns a stream to the nearest peer that has the blob or is receiving it, or nil if
 // this machine should use the origin.
 func (d *download) findPeer(ctx context.Context) (*peerStream, *round) {
-	for began := time.Now(); !d.claimed && time.Since(began) < searchTimeout; {
+	for began := time.Now(); !d.claimed && !d.originOnly && time.Since(began) < searchTimeout; {
 		leaf := time.Since(began) > chainTimeout
 		s, r := d.tryKnown(ctx, leaf)
 		if s != nil {

@@ -14,19 +14,24 @@ import (
 // The file may end with a part of a chunk from the origin, which clients have already read. Peers
 // send whole chunks, so the sink compares those bytes instead of replacing them.
 type sink struct {
-	file     *blobs.Download
-	proven   bool  // see transfer.Sink
-	offset   int64 // of the next Append
-	appended bool
+	file   *blobs.Download
+	proven bool  // see transfer.Sink
+	offset int64 // of the next Append
+	used   bool  // the peers have set the size
+	// plausible reports whether a size that peers have not proven may be used.
+	plausible func(size int64) bool
 }
 
 // SetSize implements transfer.Sink.
 func (s *sink) SetSize(size int64, proven bool) error {
-	s.proven = proven
+	if s.proven = proven; !proven && !s.plausible(size) {
+		return fmt.Errorf("%w: the size of %d bytes is not confirmed", transfer.ErrNoPeers, size)
+	}
 	err := s.file.SetSize(size)
-	if errors.Is(err, blobs.ErrWrong) && !s.proven {
+	if errors.Is(err, blobs.ErrWrong) && !proven {
 		return fmt.Errorf("%w: the peer reports another size", transfer.ErrNoPeers)
 	}
+	s.used = err == nil
 	return err
 }
 
@@ -41,7 +46,6 @@ func (s *sink) Rewind(chunks int) error {
 
 // Append implements transfer.Sink.
 func (s *sink) Append(p []byte) error {
-	s.appended = true
 	if overlap := min(s.file.Have()-s.offset, int64(len(p))); overlap > 0 {
 		held := make([]byte, overlap)
 		if _, err := s.file.ReadAt(held, s.offset); err != nil {
