@@ -16,6 +16,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/chart"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
@@ -88,6 +89,7 @@ mirror install and mirror uninstall do not need a running daemon.`,
 		c.drain(), c.reload(), c.status(), c.doctor(), c.peers(), c.id(), c.admit(), c.mirror(), c.version(), c.demo(),
 	)
 	root.AddCommand(c.fullBuildCommands()...)
+	root.AddCommand(chart.Command())
 	cmdline.SuggestCommands(root)
 	for _, sub := range root.Commands() {
 		c.wrapTree(sub)
