@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tapestry-mirror
-description: Container images and models from the machine next door
+description: A peer-to-peer mirror of container images and models on every node
 type: application
-version: 0.1.0
+version: 0.2.0
 kubeVersion: ">=1.25.0-0"
