@@ -26,7 +26,13 @@ func Command() *cobra.Command {
 	prepare.Flags().IntVar(&uid, "uid", -1, "user ID of the daemon")
 	prepare.Flags().IntVar(&gid, "gid", -1, "group ID of the daemon")
 
-	cmd := &cobra.Command{Use: "chart", Short: "Internal steps of the Helm chart", Hidden: true}
+	cmd := &cobra.Command{
+		Use:    "chart",
+		Short:  "Internal steps of the Helm chart",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE:   func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
 	cmd.AddCommand(prepare, &cobra.Command{
 		Use:   "remove-state DIR",
 		Short: "Delete a state directory after its daemon has exited",
