@@ -164,16 +164,16 @@ func (c *cli) watchInstall(ctx context.Context, p pullers.Puller, o pullers.Opti
 // printReport prints the changed files, the registries that bypass the mirror, and the command to
 // run next.
 func (c *cli) printReport(r pullers.Report, next string) error {
-	if len(r.Changed) == 0 {
+	if len(r.Changed) == 0 && r.File == "" {
 		next = ""
 	}
 	result := struct {
-		Changed  string           `json:"changed"` // the first of Files, or empty
+		Changed  string           `json:"changed"` // the principal file, even if it was up to date
 		Files    []string         `json:"files,omitempty"`
 		Bypassed []pullers.Bypass `json:"bypassed,omitempty"`
 		Notes    []string         `json:"notes,omitempty"`
 		Next     string           `json:"next,omitempty"`
-	}{cmp.Or(r.Changed...), r.Changed, r.Bypassed, r.Notes, next}
+	}{cmp.Or(r.File, cmp.Or(r.Changed...)), r.Changed, r.Bypassed, r.Notes, next}
 	return c.Print(result, func(w io.Writer) {
 		if len(r.Changed) == 0 && r.Problem == nil {
 			termui.Row(w, "nothing to change")
@@ -187,7 +187,7 @@ func (c *cli) printReport(r pullers.Report, next string) error {
 		for _, note := range r.Notes {
 			termui.Row(w, "note", note)
 		}
-		if next != "" {
+		if next != "" && len(r.Changed) > 0 {
 			termui.Row(w, "now run", next)
 		}
 	})

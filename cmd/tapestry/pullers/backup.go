@@ -133,6 +133,12 @@ func (tx *transaction) restoreFile(name string) error {
 // commit writes the pending changes, and returns the files that changed.
 func (tx *transaction) commit(mirror string) (changed []string, err error) {
 	t := tx.tree
+	for _, name := range t.copies { // before anything replaces or forgets their originals
+		if _, err := t.store(name, t.pending[name], 0o644); err != nil {
+			return nil, err
+		}
+		changed = append(changed, t.display(name))
+	}
 	final, err := tx.record(mirror)
 	if err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -65,8 +66,10 @@ func (c *containerd) backupDirs() []string {
 
 func (c *containerd) files() (names []string, err error) {
 	roots := c.roots
-	if len(c.HostsDirs) == 0 {
-		roots = slices.Concat(roots, defaultHostsDirs[:1]) // released versions always wrote there
+	// Released versions always wrote to the default directory. In a pod, that may be a second mount of
+	// one of the roots.
+	if len(c.HostsDirs) == 0 && !slices.ContainsFunc(roots, func(root string) bool { return c.sameFile(root, defaultHostsDirs[0]) }) {
+		roots = slices.Concat(roots, defaultHostsDirs[:1])
 	}
 	for _, root := range roots {
 		names = append(names, c.glob(path.Join(root, "*", hostsName))...)
@@ -170,8 +173,14 @@ func (c *containerd) inspect(r *Report) error {
 	if c.configErr != nil {
 		return c.configErr
 	}
+	if len(c.HostsDirs) > 0 && len(c.roots) > 1 {
+		r.note("containerd 2.1 and later ignore a config_path with several directories, unless use_local_image_pull is set")
+	}
 	if err := c.inspectHosts(r); err != nil || c.config == nil {
 		return err
+	}
+	for _, name := range c.config.unread {
+		r.note("%s is imported, but its directory is not below %s, so its settings were not checked", name, c.root)
 	}
 	if c.config.legacy() {
 		*r = Report{Changed: r.Changed, Present: true, Mirrors: r.Mirrors}
@@ -195,7 +204,36 @@ func (c *containerd) inspect(r *Report) error {
 	return nil
 }
 
-const reinstallContainerd = "sudo tapestry mirror install containerd"
+// reinstall returns the command that installs again with the same options.
+func (c *containerd) reinstall() []string {
+	command := "sudo tapestry mirror install containerd"
+	add := func(flag, value string) {
+		if value != "" {
+			command += " " + flag + " " + shellWord(value)
+		}
+	}
+	add("--at", c.Mirror)
+	if !c.isHost() {
+		add("--root", c.root)
+	}
+	add("--containerd-config", c.ContainerdConfig)
+	for _, dir := range c.HostsDirs {
+		add("--hosts-dir", dir)
+	}
+	if c.Force {
+		command += " --force"
+	}
+	return []string{command}
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:@-]+$`)
+
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
 
 func (c *containerd) inspectHosts(r *Report) error {
 	dirs, hidden, err := c.hostDirs()
@@ -205,7 +243,7 @@ func (c *containerd) inspectHosts(r *Report) error {
 	if len(dirs) == 0 || dirs[0].registry != otherRegistries {
 		r.bypass(otherRegistries, "there is no %s directory; install again", defaultHost)
 	} else if len(hidden) > 0 && hasMark(dirs[0].text) {
-		r.Problem = &Problem{fmt.Sprintf("%s hides %s", dirs[0].dir, hidden[0].dir), []string{reinstallContainerd}}
+		r.Problem = &Problem{fmt.Sprintf("%s hides %s", dirs[0].dir, hidden[0].dir), c.reinstall()}
 	}
 	mirrored := 0
 	for _, d := range dirs {
@@ -221,7 +259,11 @@ func (c *containerd) inspectHosts(r *Report) error {
 		r.addMirror(c.Mirror)
 		if names := d.unlistedCertificates(); len(names) > 0 {
 			text := fmt.Sprintf("containerd ignores %s, because %s is older", strings.Join(names, " and "), d.file())
-			r.Problem = &Problem{text, []string{reinstallContainerd}}
+			r.Problem = &Problem{text, c.reinstall()}
+		}
+		if names := d.removedCertificates(); len(names) > 0 {
+			text := fmt.Sprintf("pulls from %s fail, because %s lists %s, which no longer exists. Remove it from that file, or run:", d.registry, d.file(), strings.Join(names, " and "))
+			r.Problem = &Problem{text, c.reinstall()}
 		}
 		if keys := d.missingSettings(); len(keys) > 0 && d.registry != otherRegistries {
 			r.note("to reach %s as containerd does, the mirror needs these settings in mirror_registries: %s", d.registry, strings.Join(keys, ", "))
@@ -281,6 +323,8 @@ func (c *containerd) inspectLegacy(r *Report) {
 	}
 	if len(r.Bypassed) == len(mirrors) {
 		const text = "containerd does not use the mirror: its deprecated registry settings exclude config_path. Make these changes, and restart containerd:"
+		// From the last line up, so that one edit does not move the lines of the next.
+		slices.SortStableFunc(edits, func(a, b string) int { return editedLine(b) - editedLine(a) })
 		r.Problem = &Problem{text, append(edits, additions...)}
 	}
 }

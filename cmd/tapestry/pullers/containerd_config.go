@@ -138,7 +138,8 @@ type containerdConfig struct {
 	release  release
 	guessed  bool // release is the oldest that fits the config version
 	files    []*configFile
-	disabled bool // the CRI plugin is disabled
+	unread   []string // imports that are outside the tree
+	disabled bool     // the CRI plugin is disabled
 }
 
 // loadContainerdConfig loads a file and its imports, breadth first. r is zero if it is unknown.
@@ -152,6 +153,10 @@ func loadContainerdConfig(t *tree, name string, r release) (*containerdConfig, e
 		f := &configFile{name: queue[0]}
 		text, err := t.read(f.name)
 		if err == nil && text == nil && len(c.files) > 0 {
+			if !t.isHost() && !t.isDir(path.Dir(f.name)) { // a pod has only some directories mounted
+				c.unread = append(c.unread, f.name)
+				continue
+			}
 			err = errors.New("it is imported, but does not exist")
 		}
 		if err == nil {

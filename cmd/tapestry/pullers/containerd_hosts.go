@@ -74,13 +74,8 @@ var loopbackURL = regexp.MustCompile(`^http://(127\.[\d.]+|localhost|\[::1\]):\d
 
 // installed returns the hosts that this package has added. Released versions marked only the file:
 // there, it is the only host or, if the user has added others, the first on a loopback address.
-func (f hostsFile) installed() (hosts []string) {
-	for _, s := range f.doc.statements {
-		if s.header && len(s.key) == 2 && s.under("host") && f.marked(s) {
-			hosts = append(hosts, s.key[1])
-		}
-	}
-	if len(hosts) > 0 || len(f.order) == 0 || !hasMark([]byte(f.doc.lines[0])) {
+func (f hostsFile) installed() []string {
+	if hosts := f.markedHosts(); len(hosts) > 0 || len(f.order) == 0 || !hasMark([]byte(f.doc.lines[0])) {
 		return hosts
 	}
 	if i := slices.IndexFunc(f.order, loopbackURL.MatchString); i >= 0 {
@@ -90,6 +85,15 @@ func (f hostsFile) installed() (hosts []string) {
 		return f.order
 	}
 	return nil
+}
+
+func (f hostsFile) markedHosts() (hosts []string) {
+	for _, s := range f.doc.statements {
+		if s.header && len(s.key) == 2 && s.under("host") && f.marked(s) {
+			hosts = append(hosts, s.key[1])
+		}
+	}
+	return hosts
 }
 
 func (f hostsFile) startsWith(mirror string) bool {
@@ -107,7 +111,10 @@ func stripHosts(text []byte, mirror string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	installed := f.installed()
+	installed := f.markedHosts()
+	if mirror == "" { // without a backup, the file may be from a released version
+		installed = f.installed()
+	}
 	ours := func(s statement) bool {
 		return s.under("host") && len(s.key) > 1 && (slices.Contains(installed, s.key[1]) || isMirror(s.key[1], mirror))
 	}
@@ -280,4 +287,23 @@ func (d hostDir) unlistedCertificates() (names []string) {
 	}
 	names = slices.Concat(append([][]string{d.cas}, d.clients...)...)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return bytes.Contains(d.text, []byte(name+`"`)) })
+}
+
+var quoted = regexp.MustCompile(`"([^"]+)"`)
+
+// removedCertificates returns the certificate files that the installation has listed and that no
+// longer exist. containerd fails all pulls from the registry because of them.
+func (d hostDir) removedCertificates() (names []string) {
+	present := slices.Concat(append([][]string{d.cas}, d.clients...)...)
+	for _, s := range d.doc.statements {
+		if s.header || !d.marked(s) {
+			continue
+		}
+		for _, m := range quoted.FindAllStringSubmatch(d.doc.lines[s.last], -1) {
+			if !slices.Contains(present, m[1]) {
+				names = append(names, m[1])
+			}
+		}
+	}
+	return slices.Compact(names)
 }

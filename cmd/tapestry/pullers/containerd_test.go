@@ -219,3 +219,44 @@ func TestContainerdEditedReleasedFile(t *testing.T) {
 		t.Errorf("got:\n%s\nwant:\n%s", read(t, o.Root, file), own)
 	}
 }
+
+func TestContainerdKeepsHostThatReplacedMirror(t *testing.T) {
+	const name, own = "etc/containerd/certs.d/_default/hosts.toml", "[host.\"http://corp.example:5000\"]\n"
+	o := options(system(t, files{configTOML: configWithPath("/etc/containerd/certs.d")}))
+	apply(t, "containerd", o)
+	first, _, _ := strings.Cut(read(t, o.Root, name), "\n")
+	write(t, o.Root, name, first+"\n"+own)
+	apply(t, "containerd", o)
+	checkContains(t, read(t, o.Root, name), own, mirrorURL)
+	revert(t, "containerd", o)
+	if got := read(t, o.Root, name); got != own {
+		t.Errorf("after uninstall: %q", got)
+	}
+}
+
+func TestContainerdRemovedCertificate(t *testing.T) {
+	const certificate = "etc/containerd/certs.d/r.example/old.crt"
+	o := options(system(t, files{configTOML: configWithPath("/etc/containerd/certs.d"), certificate: "PEM"}))
+	apply(t, "containerd", o)
+	must(t, os.Remove(filepath.Join(o.Root, certificate)))
+	checkContains(t, fmt.Sprint(inspect(t, "containerd", o).Problem), "old.crt", "--at "+address, "--root "+o.Root)
+	if r := apply(t, "containerd", o); r.Problem != nil {
+		t.Errorf("after installing again: %v", r.Problem)
+	}
+}
+
+// An edit that shortens the file must not invalidate the line numbers of later ones.
+func TestContainerdAdviceEditsFromTheEnd(t *testing.T) {
+	table := func(host string) string {
+		return `[plugins."io.containerd.grpc.v1.cri".registry.mirrors."` + host + "\"]\nendpoint = [\n'https://m.example',\n]\n"
+	}
+	r := apply(t, "containerd", options(system(t, files{configTOML: "version = 2\n" + table("a.example") + table("b.example")})))
+	if r.Problem == nil || !strings.Contains(r.Problem.Fix[0], "lines 7-9") || !strings.Contains(r.Problem.Fix[1], "lines 3-5") {
+		t.Errorf("advice: %v", r.Problem)
+	}
+}
+
+func TestContainerdImportOutsideRoot(t *testing.T) {
+	o := options(system(t, files{configTOML: "imports = ['/opt/extra.toml']\n" + configWithPath("/etc/containerd/certs.d")}))
+	checkContains(t, strings.Join(apply(t, "containerd", o).Notes, "\n"), "/opt/extra.toml")
+}

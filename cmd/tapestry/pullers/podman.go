@@ -64,6 +64,7 @@ func (p *podman) strip(name string, text []byte, mirror string) ([]byte, error) 
 			saved = fmt.Sprintf("%s.edited%d", name, i)
 		}
 		p.write(saved, text)
+		p.copies = append(p.copies, p.resolve(saved))
 	}
 	return nil, nil
 }

@@ -73,6 +73,7 @@ var (
 
 // Report describes how a runtime uses the mirror.
 type Report struct {
+	File    string   // the principal file of an installation, including the root
 	Changed []string // the files that were written or removed, including the root
 	Present bool     // the runtime has configuration on this host
 	// Mirrors lists the addresses of the mirrors that are installed in the runtime.
@@ -141,7 +142,8 @@ type runtime interface {
 // Apply puts the mirror first in the runtime's configuration, and reports the result. A
 // Report.Problem is no error: the files are written, and take effect once it is repaired.
 func (p Puller) Apply(o Options) (Report, error) {
-	_, r, err := p.apply(o)
+	path, r, err := p.apply(o)
+	r.File = path
 	return r, err
 }
 

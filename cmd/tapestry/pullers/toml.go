@@ -142,3 +142,13 @@ func formatStrings(values []string) string {
 	}
 	return "[" + strings.Join(quoted, ", ") + "]"
 }
+
+var adviceLine = regexp.MustCompile(`, (?:replace|add after) lines? (\d+)`)
+
+// editedLine returns the number of the line that a result of advise refers to, or 0.
+func editedLine(advice string) (line int) {
+	if m := adviceLine.FindStringSubmatch(advice); m != nil {
+		line, _ = strconv.Atoi(m[1])
+	}
+	return line
+}

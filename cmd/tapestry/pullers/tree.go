@@ -21,6 +21,7 @@ import (
 type tree struct {
 	root    string
 	pending map[string][]byte // by resolved name
+	copies  []string          // resolved names of the pending files that preserve the text of others
 	created []string          // resolved names of the directories that an installation has created
 }
 
@@ -106,6 +107,12 @@ func (t *tree) list(dir string) (names []string, err error) {
 }
 
 // isDir reports whether name is a directory that remains after the pending removals.
+func (t *tree) sameFile(a, b string) bool {
+	x, errX := os.Stat(t.osPath(a))
+	y, errY := os.Stat(t.osPath(b))
+	return errX == nil && errY == nil && os.SameFile(x, y)
+}
+
 func (t *tree) isDir(name string) bool {
 	if info, err := os.Stat(t.osPath(name)); err != nil || !info.IsDir() {
 		return false
