@@ -1,0 +1,209 @@
+// Package tapestrytest runs an overlay in memory, for testing programs that use tapestry.
+//
+// The nodes are real ones, but their hosts use no sockets. A test sets the round-trip times between
+// zones, and can kill and restart nodes or partition the network:
+//
+//	o := tapestrytest.NewOverlay()
+//	defer o.Close()
+//	o.SetRTT("eu", "us", 80*time.Millisecond)
+//	server, client := o.Add("eu"), o.Add("us")
+//	…
+//	o.Kill(server)
+//
+// An Overlay works in real time, and in a [testing/synctest] bubble, where timeouts of minutes pass
+// in milliseconds. The network models latency, flow control and connection timeouts, but neither
+// packet loss nor bandwidth. Node IDs are the same in every run.
+//
+// As in [net/http/httptest], functions panic instead of returning errors.
+package tapestrytest
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ipfs/go-datastore"
+	dssync "github.com/ipfs/go-datastore/sync"
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/memnet"
+)
+
+// joinTimeout bounds the join of a node.
+const joinTimeout = time.Minute
+
+// An Overlay is a set of nodes on an in-memory network. It is safe for concurrent use.
+type Overlay struct {
+	opts  []tapestry.Option
+	paths *paths
+	net   *memnet.Network
+
+	mu    sync.Mutex
+	runs  []*run
+	added int // number of calls of Add
+}
+
+// A run is one node, from its start until it is killed or closed.
+type run struct {
+	member
+	index int // identifies the host in paths
+	host  host.Host
+	node  *tapestry.Node
+}
+
+// A member is what a node keeps across restarts.
+type member struct {
+	key  crypto.PrivKey
+	opts []tapestry.Option
+}
+
+// NewOverlay returns an overlay without nodes. opts apply to every node. The caller must call
+// [Overlay.Close].
+func NewOverlay(opts ...tapestry.Option) *Overlay {
+	p := &paths{rtts: map[[2]string]time.Duration{}}
+	return &Overlay{opts: slices.Clone(opts), paths: p, net: memnet.New(p)}
+}
+
+// Add starts a node in a zone, which may be empty, and returns it when it has joined. The node has
+// an in-memory datastore, unless opts set another.
+func (o *Overlay) Add(zone string, opts ...tapestry.Option) *tapestry.Node {
+	o.mu.Lock()
+	o.added++
+	seed := binary.BigEndian.AppendUint64(make([]byte, ed25519.SeedSize-8), uint64(o.added))
+	o.mu.Unlock()
+	key, err := crypto.UnmarshalEd25519PrivateKey(ed25519.NewKeyFromSeed(seed))
+	must(err)
+	defaults := []tapestry.Option{tapestry.WithZone(zone), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore()))}
+	return o.start(member{key, slices.Concat(defaults, o.opts, opts)}, o.paths.add(place{zone: zone}))
+}
+
+// Kill stops a node as a power failure would: its peers get no notice, and must detect the failure
+// by timeouts. To stop a node gracefully, use [tapestry.Node.Shutdown].
+func (o *Overlay) Kill(n *tapestry.Node) {
+	r := o.runOf(n)
+	o.change(func(p *paths) { p.hosts[r.index].down = true })
+	r.stop()
+}
+
+// Restart starts a successor of n with the same ID, options and datastore, at a new address. It
+// first kills n, if that is still running. The new node has no handlers.
+func (o *Overlay) Restart(n *tapestry.Node) *tapestry.Node {
+	r := o.runOf(n)
+	o.Kill(n)
+	return o.start(r.member, o.paths.successor(r.index))
+}
+
+// Partition moves the given nodes to a network of their own. All traffic between them and the other
+// nodes is silently dropped until [Overlay.Heal].
+func (o *Overlay) Partition(nodes ...*tapestry.Node) {
+	var hosts []int
+	for _, n := range nodes {
+		hosts = append(hosts, o.runOf(n).index)
+	}
+	o.change(func(p *paths) {
+		p.partitions++
+		for _, i := range hosts {
+			p.hosts[i].partition = p.partitions
+		}
+	})
+}
+
+// Heal ends all partitions.
+func (o *Overlay) Heal() {
+	o.change(func(p *paths) {
+		for i := range p.hosts {
+			p.hosts[i].partition = 0
+		}
+	})
+}
+
+// SetRTT sets the round-trip time between the nodes of two zones, or within a zone if a equals b.
+// It also applies to open connections. The default is 2 ms.
+func (o *Overlay) SetRTT(a, b string, rtt time.Duration) {
+	o.change(func(p *paths) { p.rtts[[2]string{a, b}], p.rtts[[2]string{b, a}] = rtt, rtt })
+}
+
+// Host returns the libp2p host of a node.
+func (o *Overlay) Host(n *tapestry.Node) host.Host { return o.runOf(n).host }
+
+// Close stops all nodes and their hosts.
+func (o *Overlay) Close() {
+	var stopping sync.WaitGroup
+	for _, r := range o.allRuns() {
+		stopping.Go(r.stop)
+	}
+	stopping.Wait()
+}
+
+func (o *Overlay) start(m member, index int) *tapestry.Node {
+	addr := multiaddr.StringCast(fmt.Sprintf("/ip4/11.%d.%d.1/udp/4160/quic-v1", index>>8, index&0xff))
+	h, err := libp2p.New(
+		libp2p.Identity(m.key), libp2p.ListenAddrs(addr), libp2p.Transport(o.net.Transport(index, addr)),
+		libp2p.DisableIdentifyAddressDiscovery(), // It would block on real time in a bubble.
+		libp2p.DisableMetrics(), libp2p.DisableRelay(), tapestry.HostOptions(tapestry.DefaultMaxLinks))
+	must(err)
+	n, err := tapestry.New(h, m.opts...)
+	if err != nil {
+		h.Close()
+		must(err)
+	}
+	o.mu.Lock()
+	o.runs = append(o.runs, &run{m, index, h, n})
+	o.mu.Unlock()
+	ctx, cancel := context.WithTimeout(context.Background(), joinTimeout)
+	defer cancel()
+	must(n.Join(ctx, o.seed(index)...))
+	return n
+}
+
+// seed returns the oldest active member that the given host can reach, if there is one.
+func (o *Overlay) seed(index int) []peer.AddrInfo {
+	for _, r := range o.allRuns() {
+		if r.node.State() == tapestry.StateActive && o.paths.Send(index, r.index) && r.node.Status().Mode != tapestry.ModeClient.String() {
+			return []peer.AddrInfo{*host.InfoFromHost(r.host)}
+		}
+	}
+	return nil
+}
+
+func (o *Overlay) allRuns() []*run {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Clone(o.runs)
+}
+
+func (o *Overlay) runOf(n *tapestry.Node) *run {
+	for _, r := range o.allRuns() {
+		if r.node == n {
+			return r
+		}
+	}
+	panic("tapestrytest: the node does not belong to this overlay")
+}
+
+func (o *Overlay) change(apply func(*paths)) {
+	o.paths.mu.Lock()
+	apply(o.paths)
+	o.paths.mu.Unlock()
+	o.net.PathsChanged()
+}
+
+func (r *run) stop() {
+	r.node.Close()
+	r.host.Close()
+}
+
+func must(err error) {
+	if err != nil {
+		panic(fmt.Errorf("tapestrytest: %w", err))
+	}
+}
