@@ -143,10 +143,13 @@ type SendRequest struct {
 	App      string
 	Payload  []byte
 	Signed   bool
-	Repeat   bool   // resend until a reply arrives; the message may be delivered more than once
-	Raced    bool   // send a copy towards each root of the object; several servers may receive it
-	Routers  []byte // if the node Key is a client: the packed IDs of its routers
-	Span     []byte // the caller's tracing span, if any (see wire.AppMessage)
+	Repeat   bool    // resend until a reply arrives; the message may be delivered more than once
+	Raced    bool    // send a copy towards each root of the object; several servers may receive it
+	Routers  []byte  // if the node Key is a client: the packed IDs of its routers
+	Span     []byte  // the caller's tracing span, if any (see wire.AppMessage)
+	Server   Replica // for an object: the server to try first, if not zero
+	Zone     string  // for an object: as in LocateRequest
+	Local    bool
 	Prefix   []byte // if the message is a client's copy of a multicast: the multicast's prefix
 	Deadline mono.Time
 }

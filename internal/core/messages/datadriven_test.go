@@ -187,7 +187,10 @@ func (s *harness) send(d *datadriven.TestData) {
 		Call: s.Call(d), Key: s.Object(d.CmdArgs[1].Key), App: envtest.App(d),
 		Object: d.HasArg("object"), Exact: d.HasArg("exact"), Signed: d.HasArg("signed"), Repeat: d.HasArg("repeat"), Raced: d.HasArg("raced"), Payload: s.payload(d, "hi"),
 	}
-	m.Deadline = s.Deadline(d)
+	m.Deadline, m.Zone = s.Deadline(d), envtest.Arg(d, "zone", "")
+	if server := envtest.Arg(d, "server", ""); server != "" {
+		m.Server.Server = s.Env.ID(server)
+	}
 	s.c.OnSend(s.Env, m)
 }
 

@@ -45,6 +45,11 @@ func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
 		s.to.Routers = s.Routers
 		c.try(e, s, s.Key)
 		c.scheduleRepeat(e, s)
+	case !s.Server.Server.IsZero():
+		s.fromCache = true
+		c.tryServer(e, s, s.Server)
+	case s.Zone != "": // neither this node nor the cached server need be in the zone
+		c.locate(e, s)
 	case c.Served.Has(pointers.Key{GUID: s.Key, App: s.App}): // this node is the nearest server
 		c.tryServer(e, s, env.Replica{Server: c.cfg.Self, Measured: true})
 	case s.Raced:
@@ -66,8 +71,8 @@ func sendTimer(call env.Call) env.TimerKey {
 func (c *Carrier) locate(e env.Env, s *send) {
 	s.rounds++
 	m := &env.LocateRequest{
-		Call: s.Call, For: env.Messages, GUID: s.Key, App: s.App,
-		Limit: c.cfg.Replicas, First: true, ForMessage: true, Traced: s.traced(), Deadline: s.Deadline,
+		Call: s.Call, For: env.Messages, GUID: s.Key, App: s.App, Zone: s.Zone, Local: s.Local,
+		Limit: c.cfg.Replicas, First: s.Zone == "", ForMessage: true, Traced: s.traced(), Deadline: s.Deadline,
 	}
 	if s.rounds > 1 {
 		m.Limit, m.First, m.ForMessage, m.All = wire.MaxFound, false, false, true

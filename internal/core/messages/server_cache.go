@@ -31,7 +31,7 @@ func (s *send) object() pointers.Key { return pointers.Key{GUID: s.Key, App: s.A
 
 // cacheServer caches the server that has replied to s.
 func (c *Carrier) cacheServer(e env.Env, s *send) {
-	if !s.Object || s.Raced || s.to.Server == c.cfg.Self {
+	if !s.Object || s.Raced || s.Zone != "" || !s.Server.Server.IsZero() || s.to.Server == c.cfg.Self {
 		return
 	}
 	c.serverCache.Add(s.object(), cachedServer{s.to, s.located, e.Now()})
