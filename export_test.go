@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -37,3 +38,6 @@ func RootsWith(n *Node, key string) (with int) {
 	}
 	return with
 }
+
+// FirstSaltedKey returns the key of the first root of g.
+func FirstSaltedKey(g GUID, roots int) ID { return idspace.Hex.Salted(g, 0, roots) }

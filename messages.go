@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -12,6 +13,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/service/spread"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // Exact selects what [Node.RouteToNode] does if no node has the given ID.
@@ -36,7 +39,18 @@ type Delivery struct {
 type SendOption func(*sendOptions)
 
 // sendOptions holds the values set by SendOptions.
-type sendOptions struct{ raced bool }
+type sendOptions struct {
+	raced bool
+	zone  LocateOption // nil without a zone option
+}
+
+// PreferZone sends the message to a server whose zone best matches label, even if another is
+// nearer. It is [Prefer] for messages.
+func PreferZone(label string) SendOption { return func(s *sendOptions) { s.zone = Prefer(label) } }
+
+// OnlyZone sends the message only to a server in the zone label or below it. It is [LocalOnly] for
+// messages.
+func OnlyZone(label string) SendOption { return func(s *sendOptions) { s.zone = LocalOnly(label) } }
 
 // Raced sends one copy of the message toward each root of the object concurrently. Each copy goes
 // to the nearest server known along its route, and the first reply wins. This is the fastest way to
@@ -44,11 +58,12 @@ type sendOptions struct{ raced bool }
 //
 // In about a quarter of calls, more than one server receives the message. Each receives it once,
 // unless no reply arrives within 1.5 s and the message is resent. The [Delivery] does not include
-// the server's addresses.
+// the server's addresses. Raced cannot be combined with a zone option.
 func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 
 // RouteToObject sends payload to the nearest server of the object g of app, and returns the reply
-// of that server's [Handler].
+// of that server's [Handler]. If this node sends an object more than a few messages a second, it
+// spreads them by load among the servers that are about equally near, unless it is one itself.
 //
 // The message is delivered at most once, unless [Raced] is given. If RouteToObject cannot tell
 // whether the message arrived, it fails with [ErrMaybeDelivered] instead of trying another server.
@@ -63,10 +78,55 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 	for _, o := range opts {
 		o(&s)
 	}
+	const op = "route to object"
+	zone := locateOptions{home: n.settings.zone}
+	if s.zone != nil {
+		err := s.zone(&zone)
+		if s.raced {
+			err = errors.New("a zone option cannot be combined with Raced")
+		}
+		if err != nil {
+			return Delivery{}, &OpError{Op: op, ID: g, Err: fmt.Errorf("%w: %w", ErrOption, err)}
+		}
+	}
 	defer n.life.calls.End(n.life.calls.Begin())
-	return n.send(ctx, "route to object", &env.SendRequest{
-		Key: g, Object: true, Raced: s.raced, App: string(app), Payload: payload,
+	req := &env.SendRequest{Key: g, Object: true, Raced: s.raced, Zone: zone.zone, Local: zone.local, App: string(app), Payload: payload}
+	if s.raced {
+		return n.send(ctx, op, req)
+	}
+	var done func(by ID)
+	req.Server, done = n.chooser.Choose(spread.Target{Object: pointers.Key{GUID: g, App: req.App}, Zone: req.Zone, Local: req.Local})
+	d, err := n.send(ctx, op, req)
+	done(d.Replica.ID)
+	return d, err
+}
+
+// locateForChooser finds the servers among which RouteToObject spreads messages, in the background.
+func (n *Node) locateForChooser(t spread.Target, report func([]env.Replica)) {
+	n.spawn(func(ctx context.Context) {
+		opts := []LocateOption{Limit(wire.MaxFound)}
+		if t.Zone != "" {
+			opts = append(opts, inZone(t.Zone, t.Local))
+		} else if n.publisher.Serves(t.Object) {
+			report(nil)
+			return
+		}
+		found, _ := n.locate(ctx, t.Object.GUID, AppID(t.Object.App), opts) // Without a result, the core chooses.
+		end := slices.IndexFunc(found, func(r env.Replica) bool { return n.zoneMatch(t.Zone, r) != n.zoneMatch(t.Zone, found[0]) })
+		if end >= 0 {
+			found = found[:end]
+		}
+		report(found)
 	})
+}
+
+func (n *Node) zoneMatch(label string, r env.Replica) int {
+	at, _ := replicaOf(r) // An unreadable record has no zone.
+	if r.Server == n.id {
+		at.Zone = n.settings.zone
+	}
+	match, _ := spread.ZoneMatch(label, at.Zone)
+	return match
 }
 
 // RouteToNode sends payload to the node id, and returns the reply of its [Handler] for app. If no

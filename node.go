@@ -20,7 +20,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/register"
+	"github.com/tapestry-dolr/tapestry/internal/service/spread"
 	"github.com/tapestry-dolr/tapestry/internal/service/values"
+	"github.com/tapestry-dolr/tapestry/internal/service/watch"
 	"github.com/tapestry-dolr/tapestry/publish"
 )
 
@@ -50,11 +52,14 @@ type Node struct {
 	fanout      *fanout.Service
 	gatherCache *fanout.Cache[Gathered]
 	values      *values.Service
+	chooser     *spread.Chooser
+	watches     *watch.Service
 	guests      *guests.Service  // nil without WithGuests and WithDelegations
 	member      *register.Member // nil without a datastore
 	voteLogs    *register.LogStore
 	elections   *register.Elections
-	background  *job.Group // goroutines of registers; stopped when the node has left or closes
+	background  *job.Group // goroutines of registers and package service; stopped when the node has left or closes
+	endpointSlot
 
 	attributes    attributes
 	delegations   sync.Map              // peer.ID to *Delegation
@@ -263,6 +268,10 @@ func (n *Node) observe(ev env.Event) {
 	case *env.NeighborChanged:
 		routingLogger.Debugw("neighbor", "network", n.settings.network, "node", ev.Peer, "state", ev.State)
 		n.neighborChanged(ev)
+	case *env.Stored:
+		n.watches.PointersChanged(ev.GUID)
+	case *env.Removed:
+		n.watches.PointersChanged(ev.GUID)
 	case *env.RepublishLag:
 		logger.Warnw("republishing is behind schedule", "network", n.settings.network,
 			"late", ev.Late, "spare", ev.Spare, "objects", ev.Served)
@@ -277,6 +286,7 @@ func (n *Node) neighborChanged(ev *env.NeighborChanged) {
 	if ev.State == env.NeighborSuspected || ev.State == env.NeighborAlive {
 		return
 	}
+	n.watches.NeighborChanged(ev.Peer)
 	n.values.NeighborsChanged(ev.State == env.NeighborJoined)
 	if n.member != nil {
 		n.member.NeighborChanged(ev.Peer)

@@ -6,9 +6,12 @@ import (
 	"github.com/ipfs/go-datastore"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/service/spread"
+	"github.com/tapestry-dolr/tapestry/internal/service/watch"
 )
 
 // This file wires the packages below internal/service to a Node. Each service declares what it
@@ -37,6 +40,9 @@ func (n *Node) openServices(ctx context.Context) (err error) {
 		}
 	}
 	n.background = job.NewGroup()
+	n.endpointSlot = endpoint.NewSlot(endpoint.New(endpointNode{n}, n.host.ID(), n.settings.zone, n.background))
+	n.chooser = spread.NewChooser(n.locateForChooser)
+	n.watches = watch.New(watchNode{n}, n.settings.roots, n.settings.acks)
 	n.batcher = publisher.NewBatcher(n.publishShared)
 	n.schedule = publisher.NewSchedule(scheduleNode{n}, n.settings.network, OnceLife, n.life.ready)
 	n.presence = publisher.NewPresence(presenceNode{n})
@@ -68,6 +74,8 @@ func (n *Node) startServices() {
 	handle(voteLogApp, n.handleVoteLog)
 	handle(gatherApp, n.handleGather)
 	handle(valueApp, n.handleValue)
+	handle(watch.SubscribeApp, n.handleSubscribe)
+	handle(watch.NotifyApp, n.handleNotify)
 	handle(serversApp, n.handleServersQuery)
 	handle(toServersApp, n.handleRouteToAll)
 	n.overlay.HandleMerge(string(toServersApp), fanout.MergeAnswers)
@@ -77,6 +85,8 @@ func (n *Node) startServices() {
 		handle(delegateApp, n.handleDelegationQuery)
 	}
 
+	n.startEndpoint()
+	n.watches.Start()
 	n.fanout.Start()
 	n.publisher.StartReplay()
 	n.values.Start()
@@ -94,6 +104,7 @@ func (n *Node) stopServices() {
 	n.batcher.Stop()
 	n.gatherCache.Stop()
 	n.fanout.Stop()
+	n.watches.Stop()
 	n.background.Stop()
 	n.schedule.Stop()
 	n.publisher.StopReplay()

@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 )
 
 // Shutdown stops the node gracefully, so that a rolling restart fails no request. In order, it
@@ -117,6 +118,7 @@ func (n *Node) leave(ctx context.Context, finish bool) error {
 // background.
 func (n *Node) stopPublishing() {
 	n.life.drain()
+	endpoint.Of(n).Drain()
 	n.schedule.Stop()
 	n.publisher.StopReplay()
 	if n.guests != nil {

@@ -1,6 +1,6 @@
-// Command nearest-replica starts eight hosts in one process. Three of them serve the same object.
-// Each of the other five sends a message to the object, once before and once after the first server
-// leaves.
+// Command nearest-replica runs an HTTP service with a replica in each of three zones, on a
+// simulated network. A client in each zone calls the service by name, before and after one of the
+// replicas shuts down.
 package main
 
 import (
@@ -8,85 +8,63 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net/http"
 	"os"
 	"time"
 
-	"github.com/libp2p/go-libp2p"
-	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/service"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
-const app tapestry.AppID = "weather"
+var zones = []string{"europe", "america", "asia"}
 
 func main() {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	if err := run(ctx, newLocalHost, os.Stdout); err != nil {
+	if err := run(context.Background(), os.Stdout); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// newLocalHost starts a libp2p host on the loopback interface.
-func newLocalHost() (host.Host, error) {
-	return libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"),
-		tapestry.HostOptions(tapestry.DefaultMaxLinks))
-}
+func run(ctx context.Context, out io.Writer) error {
+	// A real program gets its node from tapestry.New; see docs/start.md.
+	overlay := tapestrytest.NewOverlay()
+	defer overlay.Close()
+	overlay.SetRTT("europe", "america", 80*time.Millisecond)
+	overlay.SetRTT("america", "asia", 140*time.Millisecond)
+	overlay.SetRTT("europe", "asia", 220*time.Millisecond)
 
-// run runs the example on hosts from newHost, and prints its progress to out.
-func run(ctx context.Context, newHost func() (host.Host, error), out io.Writer) error {
-	var nodes []*tapestry.Node
-	var seeds []peer.AddrInfo
-	for range 8 {
-		h, err := newHost()
+	replicas, clients := map[string]*service.Listener{}, map[string]*http.Client{}
+	for _, zone := range zones {
+		l, err := service.Listen(ctx, overlay.Add(zone), "weather")
 		if err != nil {
 			return err
 		}
-		defer h.Close()
-		n, err := tapestry.New(h, tapestry.WithNetwork("weather"))
-		if err != nil {
-			return err
-		}
-		defer n.Close()
-		if err := n.Join(ctx, seeds...); err != nil {
-			return err
-		}
-		if err := n.WaitReady(ctx); err != nil {
-			return err
-		}
-		seeds = []peer.AddrInfo{*host.InfoFromHost(h)}
-		nodes = append(nodes, n)
+		go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "sunny in ", zone) }))
+		replicas[zone] = l
+		clients[zone] = &http.Client{Transport: service.NewDialer(overlay.Add(zone)).Transport()}
 	}
-	servers, clients := nodes[:3], nodes[3:]
-
-	// Servers and clients need to agree only on the name of the object.
-	report := tapestry.GUIDFromBytes([]byte("today's weather report"))
-	for _, n := range servers {
-		n.Handle(app, tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {
-			return []byte("sunny, says " + n.ID().Short()), nil
-		}))
-		if err := n.PublishObject(ctx, report, app); err != nil {
-			return err
-		}
-	}
-	if err := queryObject(ctx, clients, report, out); err != nil {
+	if err := callFromEachZone(clients, out); err != nil {
 		return err
 	}
-	fmt.Fprintln(out, servers[0].ID().Short(), "leaves")
-	if err := servers[0].Leave(ctx); err != nil {
+	fmt.Fprintln(out, "the replica in europe shuts down")
+	if err := replicas["europe"].Shutdown(ctx); err != nil {
 		return err
 	}
-	return queryObject(ctx, clients, report, out)
+	return callFromEachZone(clients, out)
 }
 
-// queryObject sends a message from each client to the object, and prints the replies.
-func queryObject(ctx context.Context, clients []*tapestry.Node, report tapestry.GUID, out io.Writer) error {
-	for _, n := range clients {
-		d, err := n.RouteToObject(ctx, report, app, []byte("forecast?"))
+func callFromEachZone(clients map[string]*http.Client, out io.Writer) error {
+	for _, zone := range zones {
+		began := time.Now()
+		resp, err := clients[zone].Get("http://weather/today")
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(out, "%s received: %s, %d hops, %v\n", n.ID().Short(), d.Reply, d.Hops, d.RTT.Round(time.Microsecond))
+		body, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(out, "client in %s: %s (%v)\n", zone, body, time.Since(began).Round(time.Millisecond))
 	}
 	return nil
 }

@@ -14,8 +14,14 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// serviceName is the overlay's service name in the host's resource manager.
-const serviceName = "tapestry"
+// The overlay's service names in the host's resource manager.
+const (
+	serviceName        = "tapestry"
+	sessionServiceName = "tapestry.sessions"
+)
+
+// SessionSuffix ends the protocol ID of the sessions of services.
+const SessionSuffix = "/session/1.0.0"
 
 // ResourceManager returns a libp2p resource manager with capacity for a node of at most maxLinks
 // links. It counts how often each limit is exceeded; see Hits.
@@ -180,9 +186,13 @@ func scopeName(text string) string {
 const StreamMemory = 16 << 10
 
 // Reserve assigns a stream to the overlay's service in the resource manager, and reserves
-// StreamMemory for it.
+// StreamMemory for it. Sessions are a separate service, so that they cannot crowd out links.
 func Reserve(s network.Stream) error {
-	if err := s.Scope().SetService(serviceName); err != nil {
+	service := serviceName
+	if strings.HasSuffix(string(s.Protocol()), SessionSuffix) {
+		service = sessionServiceName
+	}
+	if err := s.Scope().SetService(service); err != nil {
 		return err
 	}
 	return s.Scope().ReserveMemory(StreamMemory, network.ReservationPriorityAlways)

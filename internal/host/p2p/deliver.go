@@ -47,6 +47,8 @@ type Handler struct {
 	// Stream serves a direct stream for the content of an object. The stream is closed when Stream
 	// returns, and reset when ctx is done.
 	Stream func(ctx context.Context, guid idspace.ID, s network.Stream)
+	// Session is like Stream, for streams from OpenSession.
+	Session func(ctx context.Context, guid idspace.ID, s network.Stream)
 }
 
 // apps is the registry of application handlers.
@@ -74,7 +76,7 @@ func newApps(cfg Config, counts *counts) *apps {
 func (n *Node) Handle(app string, h Handler) {
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
-	if h.Deliver == nil && h.Forward == nil && h.Stream == nil {
+	if h.Deliver == nil && h.Forward == nil && h.Stream == nil && h.Session == nil {
 		delete(n.apps.handlers, app)
 		return
 	}

@@ -164,6 +164,7 @@ func (n *Node) RefuseStreams() {
 	n.refuseStreams.Do(func() { // After Close, another node may own the protocols.
 		n.host.RemoveStreamHandler(n.bodyProtocol)
 		n.host.RemoveStreamHandler(n.objectProtocol)
+		n.host.RemoveStreamHandler(n.sessionProtocol)
 		n.host.RemoveStreamHandler(bulkProtocol(n.cfg.Network))
 	})
 }
@@ -254,6 +255,9 @@ func (n *Node) serveBody(s network.Stream) error {
 		return f
 	}
 	h := n.apps.handler(hello.App)
+	if s.Protocol() == n.sessionProtocol {
+		return n.serveSession(ctx, h, hello, s)
+	}
 	if h.Stream == nil {
 		return &fault{reason: faultBodyApp, code: BodyNoHandler}
 	}

@@ -45,14 +45,15 @@ var ErrClosed = errors.New("node is closed")
 // Node runs one overlay node on a libp2p host. Its exported methods are safe for concurrent use,
 // but must not be called from the event loop.
 type Node struct {
-	cfg            Config
-	host           host.Host
-	key            crypto.PrivKey
-	self           idspace.ID
-	linkProtocol   protocol.ID // protocol ID of links
-	bodyProtocol   protocol.ID // protocol ID of direct streams
-	objectProtocol protocol.ID // protocol ID of direct streams that the server confirms
-	core           *node.Node  // nil if a test runs a fake state machine
+	cfg             Config
+	host            host.Host
+	key             crypto.PrivKey
+	self            idspace.ID
+	linkProtocol    protocol.ID // protocol ID of links
+	bodyProtocol    protocol.ID // protocol ID of direct streams
+	objectProtocol  protocol.ID // protocol ID of direct streams that the server confirms
+	sessionProtocol protocol.ID // protocol ID of the sessions of services
+	core            *node.Node  // nil if a test runs a fake state machine
 
 	clock            clock
 	jobs             *job.Group
@@ -155,6 +156,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	h.SetStreamHandler(n.linkProtocol, n.accept)
 	h.SetStreamHandler(n.bodyProtocol, n.acceptBody)
 	h.SetStreamHandler(n.objectProtocol, n.acceptBody)
+	h.SetStreamHandler(n.sessionProtocol, n.acceptBody)
 	if n.cfg.Allow == nil { // Removing a peer from the list would not close its bulk connections.
 		h.SetStreamHandler(bulkProtocol(n.cfg.Network), n.acceptBulk)
 	}
@@ -199,7 +201,8 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()),
 		linkProtocol: Protocol(cfg.Network), bodyProtocol: BodyProtocol(cfg.Network), objectProtocol: objectProtocol(cfg.Network),
-		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, gate: gate,
+		sessionProtocol: sessionProtocol(cfg.Network),
+		clock:           newClock(), jobs: job.NewGroup(), book: b, verifier: v, gate: gate,
 		logRefused: rate.Sometimes{First: 10, Interval: time.Minute},
 		saved:      records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
 		apps:       newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),

@@ -72,8 +72,9 @@ var layers = []Package{
 	{Path: "metrics", Layer: 9, Only: []string{"."}},
 	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/job", "internal/shastate"}},
 	{Path: "transfer", Layer: 9, Only: []string{".", "internal/job", "internal/shastate"}},
+	{Path: "service", Layer: 9, Only: []string{".", "service", "internal/job", "internal/service"}},
 	{Path: "cmd/tapestry", Layer: 10},
-	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror"}},
+	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror", "service", "tapestrytest"}},
 	{Path: "bench", Layer: 10, Only: []string{".", "internal/test/p2ptest"}},
 	{Path: "release", Layer: 10, Only: []string{}},
 	{Path: "internal/test", Kind: TestOnly},
@@ -138,6 +139,8 @@ func (r Package) mayImport(to Package) string {
 	case r.Kind != Layered:
 		return ""
 	case r.Path == to.Path:
+		return ""
+	case to.Kind == TestOnly && contains(r.Only, to.Path):
 		return ""
 	case to.Kind == TestOnly:
 		return "is support for tests"

@@ -1,0 +1,132 @@
+package mux
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// The tests of package service cover sessions between honest peers.
+
+func newEnd(transport net.Conn, onOpen func(*Conn)) *Session {
+	return New(transport, Config{Local: transport.LocalAddr(), Remote: transport.RemoteAddr(), OnOpen: onOpen, OnChange: func() {}})
+}
+
+func encode(frames ...frame) (b []byte) {
+	for _, f := range frames {
+		b = f.appendTo(b)
+	}
+	return b
+}
+
+func data(id uint32, size int) frame { return frame{frameData, id, uint32(size), make([]byte, size)} }
+
+// feed runs one end of a session on the given input, and never reads its output.
+func feed(input []byte, onOpen func(*Conn)) error {
+	near, far := net.Pipe()
+	defer far.Close()
+	go far.Write(input)
+	return newEnd(near, onOpen).Run(context.Background())
+}
+
+func TestSessionRejectsViolations(t *testing.T) {
+	open, full := frame{typ: frameOpen, id: 1}, data(1, maxPayload)
+	for name, input := range map[string][]byte{
+		"oversized frame":    encode(open, data(1, maxPayload+1)),
+		"beyond the window":  encode(open, full, full, full, full, data(1, 1)),
+		"data after the fin": encode(open, frame{typ: frameFin, id: 1}, data(1, 1)),
+		"duplicate open":     encode(open, open),
+		"pongs are not read": bytes.Repeat(encode(frame{typ: framePing}), maxQueued/3),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			if err := feed(input, (*Conn).Accept); !errors.Is(err, errProtocol) {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
+}
+
+func FuzzSession(f *testing.F) {
+	f.Add(encode(frame{typ: frameOpen, id: 1}, data(1, 3), frame{typ: frameWindow, id: 1, value: 1<<32 - 1}, frame{typ: frameClose, id: 1}))
+	f.Add(encode(frame{typ: framePong, value: 1}, frame{typ: frameDrain}, frame{typ: 99}, frame{typ: frameEnd}))
+	f.Fuzz(func(t *testing.T, input []byte) {
+		synctest.Test(t, func(t *testing.T) {
+			echo := func(c *Conn) { go io.Copy(c, c) }
+			if feed(input, nil) == nil || feed(input, echo) == nil {
+				t.Error("a session ended without a reason")
+			}
+		})
+	})
+}
+
+// slowWriter passes 20 KB a second.
+type slowWriter struct{ net.Conn }
+
+func (w slowWriter) Write(p []byte) (int, error) {
+	for chunk := range slices.Chunk(p, 1000) {
+		time.Sleep(time.Duration(len(chunk)) * time.Second / 20_000) // bubble: virtual time of the calling test
+		if _, err := w.Conn.Write(chunk); err != nil {
+			return 0, err
+		}
+	}
+	return len(p), nil
+}
+
+// Pings are queued behind the data for longer than serverTimeout.
+func TestUploadOnSlowLinkIsNotAborted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 2 << 20
+		near, far := net.Pipe()
+		received := make(chan int64)
+		client, server := newEnd(slowWriter{near}, nil), newEnd(far, func(c *Conn) {
+			c.Accept()
+			go func() {
+				n, _ := io.Copy(io.Discard, c)
+				received <- n
+			}()
+		})
+		go client.Run(t.Context())
+		go server.Run(t.Context())
+		c, err := client.Open(t.Context())
+		if err == nil {
+			_, err = c.Write(make([]byte, size))
+			c.Close()
+			client.Drain()
+		}
+		if n := <-received; err != nil || n != size {
+			t.Errorf("%d bytes arrived: %v", n, err)
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestConcurrentWritesAreNotInterleaved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const writers, size = 4, 300_000
+		near, far := net.Pipe()
+		client, server := newEnd(near, nil), newEnd(far, func(c *Conn) {
+			c.Accept()
+			for i := range writers {
+				go c.Write(bytes.Repeat([]byte{byte(i)}, size))
+			}
+		})
+		go client.Run(t.Context())
+		go server.Run(t.Context())
+		c, err := client.Open(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range writers {
+			block := make([]byte, size)
+			if _, err := io.ReadFull(c, block); err != nil || bytes.Count(block, block[:1]) != size {
+				t.Fatalf("a block is mixed, or: %v", err)
+			}
+		}
+	})
+}

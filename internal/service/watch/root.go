@@ -1,0 +1,257 @@
+package watch
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+const (
+	// subscriptionTTL is how long a root keeps a subscription that is not renewed.
+	subscriptionTTL = 2 * renewInterval
+	// maxSubscriptions bounds the subscriptions at one root, and maxPerWatcher those of one node.
+	maxSubscriptions = 32768
+	maxPerWatcher    = 4 * MaxWatches
+	// notifyInterval is the minimum time between two rounds of notifications.
+	notifyInterval = 100 * time.Millisecond
+	// rescanInterval is the minimum time between two checks of all subscriptions.
+	rescanInterval = 500 * time.Millisecond
+	// notifyTimeout bounds the delivery of a notification.
+	notifyTimeout = 3 * time.Second
+	// maxNotifying bounds the notifications in flight.
+	maxNotifying = 256
+	// inspectChunk is the number of subscriptions checked per call into the core.
+	inspectChunk = 128
+)
+
+var (
+	errNotRoot = errors.New("not a root of the object")
+	errFull    = errors.New("too many subscriptions")
+)
+
+// A subscriber identifies a subscription to an object.
+type subscriber struct {
+	watcher idspace.ID
+	token   uint64
+	salt    uint8
+}
+
+type subscription struct {
+	subscriber
+	object pointers.Key
+
+	// Service.mu guards the remaining fields.
+	expires   time.Time
+	digest    uint64 // as last reported to the watcher
+	notifying bool
+	failed    bool // the last notification was not answered, and is to be repeated
+	outdated  bool // there was another change while notifying
+}
+
+// HandleSubscribe handles a message for SubscribeApp that was routed to key.
+func (s *Service) HandleSubscribe(from, key idspace.ID, payload []byte) ([]byte, error) {
+	r, err := decodeRequest(payload)
+	if err != nil {
+		return nil, err
+	}
+	salt := 0
+	for salt < s.roots && s.keyOf(r.object, salt) != key {
+		salt++
+	}
+	if salt == s.roots {
+		return nil, errNotRoot
+	}
+	// Subscribe first, so that no change falls between the digest and the subscription.
+	sub, err := s.subscribe(subscriber{from, r.token, uint8(salt)}, r.object)
+	if err != nil {
+		return nil, err
+	}
+	var digest uint64
+	err = errNotRoot
+	s.node.Inspect(func(core *node.Node) {
+		_, root := core.Answers(key, 0)
+		digest = digestOf(core, r.object)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if root {
+			sub.digest, err = digest, nil
+		} else {
+			s.unsubscribe(sub)
+		}
+	})
+	return binary.BigEndian.AppendUint64(nil, digest), err
+}
+
+func (s *Service) keyOf(object pointers.Key, salt int) idspace.ID {
+	return idspace.Hex.Salted(object.GUID, salt, s.roots)
+}
+
+// digestOf summarizes the live servers of an object, and the versions of their node records.
+func digestOf(core *node.Node, object pointers.Key) (digest uint64) {
+	live, _, _ := core.Pointers().Servers(object)
+	for _, server := range live {
+		b := binary.BigEndian.AppendUint64(slices.Clone(server.ID[:]), server.Node().GetGeneration())
+		digest += xxhash.Sum64(binary.BigEndian.AppendUint64(b, server.Node().GetVersion()))
+	}
+	return digest
+}
+
+// subscribe adds or renews a subscription.
+func (s *Service) subscribe(by subscriber, object pointers.Key) (*subscription, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sub := s.subscriptions[object.GUID][by]
+	if sub == nil {
+		if s.count >= maxSubscriptions || s.perWatcher[by.watcher] >= maxPerWatcher {
+			return nil, errFull
+		}
+		if s.subscriptions[object.GUID] == nil {
+			s.subscriptions[object.GUID] = map[subscriber]*subscription{}
+		}
+		sub = &subscription{subscriber: by, object: object}
+		s.subscriptions[object.GUID][by] = sub
+		s.perWatcher[by.watcher]++
+		s.count++
+		s.changed.Notify() // Starts the expiry timer.
+	}
+	sub.expires = time.Now().Add(subscriptionTTL)
+	return sub, nil
+}
+
+// unsubscribe requires s.mu.
+func (s *Service) unsubscribe(sub *subscription) {
+	all := s.subscriptions[sub.object.GUID]
+	if all[sub.subscriber] != sub {
+		return
+	}
+	delete(all, sub.subscriber)
+	if len(all) == 0 {
+		delete(s.subscriptions, sub.object.GUID)
+	}
+	s.count--
+	s.perWatcher[sub.watcher]--
+	if s.perWatcher[sub.watcher] == 0 {
+		delete(s.perWatcher, sub.watcher)
+	}
+}
+
+// serveSubscriptions sends notifications until the service stops.
+func (s *Service) serveSubscriptions() {
+	slots := make(chan struct{}, maxNotifying)
+	var scanned time.Time
+	var scanDue <-chan time.Time
+	for {
+		select {
+		case <-s.changed:
+		case <-scanDue:
+		case <-s.group.Done():
+			return
+		}
+		var due []*subscription
+		due, scanDue = s.takeDue(&scanned)
+		for chunk := range slices.Chunk(due, inspectChunk) {
+			for sub, n := range s.check(chunk) {
+				slots <- struct{}{}
+				if !s.group.Go(func() { s.notify(sub, n); <-slots }) {
+					return
+				}
+			}
+		}
+		if len(due) > 0 {
+			job.Sleep(s.group.Context(), notifyInterval)
+		}
+	}
+}
+
+// takeDue returns the subscriptions to check now, and a timer for the next scan of all of them. A
+// scan also drops those that have expired. scanned is the time of the previous scan.
+func (s *Service) takeDue(scanned *time.Time) (due []*subscription, next <-chan time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	if now.Sub(*scanned) >= s.scanInterval() {
+		*scanned, s.rescan = now, false
+		for guid := range s.subscriptions {
+			s.dirty[guid] = struct{}{}
+		}
+	}
+	for guid := range s.dirty {
+		for _, sub := range s.subscriptions[guid] {
+			if now.After(sub.expires) {
+				s.unsubscribe(sub)
+			} else {
+				due = append(due, sub)
+			}
+		}
+	}
+	clear(s.dirty)
+	if s.count == 0 {
+		return due, nil
+	}
+	return due, time.After(s.scanInterval() - now.Sub(*scanned))
+}
+
+func (s *Service) scanInterval() time.Duration {
+	if s.rescan {
+		return rescanInterval
+	}
+	return renewInterval
+}
+
+// check returns the notifications that the given subscriptions need.
+func (s *Service) check(subs []*subscription) map[*subscription]notification {
+	due := map[*subscription]notification{}
+	digests := map[pointers.Key]uint64{}
+	s.node.Inspect(func(core *node.Node) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, sub := range subs {
+			digest, ok := digests[sub.object]
+			if !ok {
+				digest = digestOf(core, sub.object)
+				digests[sub.object] = digest
+			}
+			_, root := core.Answers(s.keyOf(sub.object, int(sub.salt)), 0)
+			switch {
+			case root && digest == sub.digest && (!sub.failed || sub.notifying):
+			case sub.notifying:
+				sub.outdated = true
+			default:
+				sub.digest, sub.notifying = digest, true
+				due[sub] = notification{token: sub.token, salt: sub.salt, moved: !root}
+				if !root {
+					s.unsubscribe(sub)
+				}
+			}
+		}
+	})
+	return due
+}
+
+// notify sends a notification, and drops the subscription if the watch has ended or the watcher
+// fails to answer twice. A live watcher then learns of the change at its next renewal.
+func (s *Service) notify(sub *subscription, n notification) {
+	ctx, cancel := context.WithTimeout(s.group.Context(), notifyTimeout)
+	defer cancel()
+	reply, err := s.node.Send(ctx, sub.watcher, NotifyApp, n.encode())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil && len(reply) == 0 || err != nil && sub.failed {
+		s.unsubscribe(sub)
+	}
+	sub.failed = err != nil
+	if sub.outdated || sub.failed {
+		s.dirty[sub.object.GUID] = struct{}{}
+		s.changed.Notify()
+	}
+	sub.notifying, sub.outdated = false, false
+}

@@ -1,0 +1,93 @@
+// Package watch tells a node when the servers of an object may have changed
+// (docs/protocol/services.md).
+//
+// A watcher subscribes at each root of the object. A root notifies it when the object's pointers
+// change, or when another node has become the root. A notification is only a hint: the watcher then
+// looks the object up, and so relies on signed records alone. It also polls, slowly if enough roots
+// have accepted the subscription, so a lost notification only delays a change.
+package watch
+
+import (
+	"context"
+	"sync"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// The reserved applications of subscriptions and notifications.
+const (
+	SubscribeApp = "/tapestry/watch"
+	NotifyApp    = "/tapestry/changed"
+)
+
+// Node is the part of a node that the service uses.
+type Node interface {
+	// Query sends a message to the root of key, and returns that node and its reply.
+	Query(ctx context.Context, key idspace.ID, app string, payload []byte) (root idspace.ID, reply []byte, err error)
+	// Send sends a message to the node with the given ID, and returns its reply.
+	Send(ctx context.Context, to idspace.ID, app string, payload []byte) ([]byte, error)
+	// Inspect calls f on the goroutine that owns the core.
+	Inspect(f func(*node.Node))
+}
+
+// Service implements both roles, watcher and root. It is safe for concurrent use.
+type Service struct {
+	node    Node
+	roots   int // per object
+	quorum  int // number of roots among which one has every published pointer
+	group   *job.Group
+	changed job.Signal // dirty or rescan has been set
+
+	mu      sync.Mutex
+	watches map[uint64]*watch // this node's own, by token
+
+	subscriptions map[idspace.ID]map[subscriber]*subscription // those of other nodes, by GUID
+	perWatcher    map[idspace.ID]int
+	count         int
+	dirty         map[idspace.ID]struct{} // objects whose pointers have changed
+	rescan        bool                    // this node may have ceased to be a root
+}
+
+// New returns a service for an overlay in which acks of an object's roots acknowledge a publish.
+func New(n Node, roots, acks int) *Service {
+	return &Service{
+		node: n, roots: roots, quorum: roots - acks + 1, group: job.NewGroup(), changed: job.NewSignal(),
+		watches: map[uint64]*watch{}, subscriptions: map[idspace.ID]map[subscriber]*subscription{},
+		perWatcher: map[idspace.ID]int{}, dirty: map[idspace.ID]struct{}{},
+	}
+}
+
+// Start starts the work of a root.
+func (s *Service) Start() { s.group.Go(s.serveSubscriptions) }
+
+// Stop ends all watches, and waits for the service's goroutines.
+func (s *Service) Stop() { s.group.Stop() }
+
+// PointersChanged reports that this node has stored or removed a pointer. It does not block.
+func (s *Service) PointersChanged(guid idspace.ID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.subscriptions[guid] != nil {
+		s.dirty[guid] = struct{}{}
+		s.changed.Notify()
+	}
+}
+
+// NeighborChanged reports that a neighbor has joined, gone or restarted. It does not block.
+func (s *Service) NeighborChanged(neighbor idspace.ID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.count > 0 {
+		s.rescan = true
+		s.changed.Notify()
+	}
+	for _, w := range s.watches {
+		for i := range w.roots {
+			if w.roots[i].id == neighbor {
+				w.roots[i].renew.Notify()
+			}
+		}
+	}
+}

@@ -1,0 +1,213 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// MaxWatches is the number of watches that a node can run at a time.
+const MaxWatches = 1024
+
+const (
+	// renewInterval is the mean time between renewals of a subscription.
+	renewInterval = 30 * time.Second
+	// subscribeTimeout bounds one attempt to subscribe.
+	subscribeTimeout = 5 * time.Second
+	// pollInterval is the mean time between lookups without a notification. fastPollInterval replaces
+	// it if the last lookup failed, or if too few roots have accepted the subscription.
+	pollInterval     = time.Minute
+	fastPollInterval = 5 * time.Second
+	// lookupInterval is the minimum time between two lookups.
+	lookupInterval = 100 * time.Millisecond
+	// confirmDelay is the time until a lookup is repeated after a notification. The first one may have
+	// been answered by roots that the change had not reached yet, and that send no notifications.
+	confirmDelay = 500 * time.Millisecond
+	// slowLookup is the age at which a notification interrupts a lookup, which is then probably waiting
+	// for a failed root.
+	slowLookup = 500 * time.Millisecond
+)
+
+// Errors of Watch.
+var (
+	ErrTooMany = errors.New("too many watches on this node")
+	ErrStopped = errors.New("watch service stopped")
+)
+
+type watch struct {
+	request
+	changed job.Signal
+	roots   []rootState // by salt
+}
+
+type rootState struct {
+	id    idspace.ID // the node that has accepted the subscription, or zero; guarded by Service.mu
+	renew job.Signal
+}
+
+// A Lookup looks the watched object up. It reports whether the result was definite. ctx is canceled
+// if the result is no longer wanted.
+type Lookup func(ctx context.Context) (ok bool)
+
+// Watch calls lookup immediately, and again whenever the servers of the object may have changed. It
+// returns when ctx is done or the service stops.
+func (s *Service) Watch(ctx context.Context, object pointers.Key, lookup Lookup) error {
+	w := &watch{request: request{rand.Uint64(), object}, changed: job.NewSignal(), roots: make([]rootState, s.roots)}
+	for salt := range w.roots {
+		w.roots[salt].renew = job.NewSignal()
+	}
+	if !s.add(w) {
+		return ErrTooMany
+	}
+	defer s.remove(w)
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	running, cancel := job.WithCancelOf(ctx, s.group.Context())
+	defer cancel()
+	for salt := range w.roots {
+		renewing.Go(func() {
+			if s.group.Enter() {
+				defer s.group.Leave()
+				s.keepSubscribed(running, w, salt)
+			}
+		})
+	}
+	s.follow(running, w, lookup)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return ErrStopped
+}
+
+func (s *Service) add(w *watch) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.watches) >= MaxWatches {
+		return false
+	}
+	s.watches[w.token] = w
+	return true
+}
+
+func (s *Service) remove(w *watch) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.watches, w.token)
+}
+
+// follow runs the lookups of a watch until ctx is done.
+func (s *Service) follow(ctx context.Context, w *watch, lookup Lookup) {
+	notified := false
+	for ctx.Err() == nil {
+		ok, interrupted := w.interruptible(ctx, lookup)
+		if interrupted { // Not twice in a row, or frequent changes could prevent any result.
+			ok = lookup(ctx)
+		}
+		job.Sleep(ctx, lookupInterval)
+		delay := job.Jitter(pollInterval)
+		switch covered, complete := s.coverage(w); {
+		case notified && !complete:
+			delay = confirmDelay
+		case !ok || !covered:
+			delay = job.Jitter(fastPollInterval)
+		}
+		select {
+		case <-w.changed:
+			notified = true
+		case <-time.After(delay):
+			notified = false
+		case <-ctx.Done():
+		}
+	}
+}
+
+// interruptible calls lookup, and cancels it if it is slow and a notification arrives.
+func (w *watch) interruptible(ctx context.Context, lookup Lookup) (ok, interrupted bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	var waiting sync.WaitGroup
+	waiting.Go(func() {
+		if !job.Sleep(ctx, slowLookup) {
+			return
+		}
+		select {
+		case <-w.changed:
+			interrupted = true
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	ok = lookup(ctx)
+	cancel()
+	waiting.Wait()
+	return ok, interrupted
+}
+
+// coverage reports whether enough roots have accepted the subscription to report every change, and
+// whether all have.
+func (s *Service) coverage(w *watch) (covered, complete bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	count := 0
+	for _, root := range w.roots {
+		if !root.id.IsZero() {
+			count++
+		}
+	}
+	return count >= s.quorum, count == s.roots
+}
+
+// keepSubscribed maintains the subscription at one root. A digest that differs from the previous
+// one counts as a notification, which covers the time before the subscription and lost messages.
+func (s *Service) keepSubscribed(ctx context.Context, w *watch, salt int) {
+	var previous string
+	backoff := job.Backoff{Min: 200 * time.Millisecond, Max: renewInterval}
+	for ctx.Err() == nil {
+		attempt, cancel := context.WithTimeout(ctx, subscribeTimeout)
+		root, digest, err := s.node.Query(attempt, s.keyOf(w.object, salt), SubscribeApp, w.encode())
+		cancel()
+		delay := renewInterval
+		if err == nil {
+			backoff.Reset()
+		} else {
+			root, digest, delay = idspace.ID{}, nil, backoff.Next()
+		}
+		s.mu.Lock()
+		w.roots[salt].id = root
+		s.mu.Unlock()
+		if string(digest) != previous {
+			previous = string(digest)
+			w.changed.Notify()
+		}
+		job.Sleep(ctx, lookupInterval)
+		select {
+		case <-w.roots[salt].renew:
+		case <-time.After(job.Jitter(delay)):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// HandleNotify handles a message for NotifyApp.
+func (s *Service) HandleNotify(payload []byte) ([]byte, error) {
+	n, err := decodeNotification(payload)
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	w := s.watches[n.token]
+	if w == nil || int(n.salt) >= len(w.roots) {
+		return nil, nil
+	}
+	w.changed.Notify()
+	if n.moved {
+		w.roots[n.salt].renew.Notify()
+	}
+	return []byte{1}, nil
+}

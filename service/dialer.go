@@ -1,0 +1,169 @@
+package service
+
+import (
+	"cmp"
+	"context"
+
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/service/spread"
+)
+
+// A DialOption configures [NewDialer].
+type DialOption func(*Dialer)
+
+// Prefer ranks replicas by the number of leading components that their zone shares with label, and
+// only then by distance. An empty label means the node's own zone.
+func Prefer(label string) DialOption { return inZone(label, tapestry.Prefer, false) }
+
+// LocalOnly restricts a dialer to the replicas in the zone label or below it. An empty label means
+// the node's own zone.
+func LocalOnly(label string) DialOption { return inZone(label, tapestry.LocalOnly, true) }
+
+func inZone(label string, option func(string) tapestry.LocateOption, local bool) DialOption {
+	return func(d *Dialer) {
+		d.zone, d.local, d.locate = cmp.Or(label, d.endpoint.Zone), local, []tapestry.LocateOption{option(label)}
+	}
+}
+
+// OnlyPeers restricts a dialer to the replicas with the given peer IDs. Use it in an overlay whose
+// members you do not all trust, because any member can listen on any name.
+func OnlyPeers(peers ...peer.ID) DialOption {
+	return func(d *Dialer) {
+		if d.pinned == nil {
+			d.pinned = map[peer.ID]bool{}
+		}
+		for _, p := range peers {
+			d.pinned[p] = true
+		}
+	}
+}
+
+// SpillAt makes a dialer regard a replica as saturated while it has n of the dialer's calls in
+// flight. Further calls go to farther replicas, or to the nearest ones if all are saturated. A call
+// is a connection from [Dialer.DialContext], or a request through [Dialer.Transport]. The default,
+// 0, sets no limit.
+func SpillAt(n int) DialOption { return func(d *Dialer) { d.spillAt = n } }
+
+// A Dialer connects to services by name. It is safe for concurrent use, and should be reused.
+//
+// For each service in use, a dialer watches the replicas, and measures the round-trip time (RTT) to
+// the nearest 16. Replicas within 1.5 times the lowest RTT, plus a millisecond, count as equally
+// near. Each call goes to the less loaded of two random ones among them. Farther replicas take over
+// while the near ones are saturated, failing, unresponsive or shutting down.
+type Dialer struct {
+	node     *tapestry.Node
+	endpoint *endpoint.Endpoint
+	zone     string
+	local    bool
+	locate   []tapestry.LocateOption
+	pinned   map[peer.ID]bool // nil allows all peers
+	spillAt  int
+
+	mu    sync.Mutex
+	pools map[string]*pool // by service name; nil after Close
+}
+
+// NewDialer returns a dialer that uses node. It runs until it or the node is closed.
+func NewDialer(node *tapestry.Node, opts ...DialOption) *Dialer {
+	d := &Dialer{node: node, endpoint: endpoint.Of(node), pools: map[string]*pool{}}
+	for _, o := range opts {
+		o(d)
+	}
+	return d
+}
+
+// DialContext connects to a replica of the service named by address. network must be "tcp" or
+// "tapestry", and a port in address is ignored, so the method can replace that of a [net.Dialer].
+//
+// If a replica refuses the connection or does not respond, DialContext tries the next. If there is
+// none, the error matches [tapestry.ErrNotFound]. A connection stays with its replica for life, so
+// HTTP clients should use [Dialer.Transport] instead.
+func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		address = host
+	}
+	if !strings.HasPrefix(network, "tcp") && network != (Addr{}).Network() {
+		return nil, opError("dial", Addr{Service: address}, net.UnknownNetworkError(network))
+	}
+	return d.dial(ctx, address, "")
+}
+
+// DialReplica connects to one replica, which should come from [Dialer.Watch]. It suits clients that
+// balance their calls themselves.
+func (d *Dialer) DialReplica(ctx context.Context, replica Addr) (net.Conn, error) {
+	if err := replica.Peer.Validate(); err != nil {
+		return nil, opError("dial", replica, err)
+	}
+	return d.dial(ctx, replica.Service, replica.Peer)
+}
+
+// dial connects to the replica only, or to any replica if only is empty.
+func (d *Dialer) dial(ctx context.Context, name string, only peer.ID) (net.Conn, error) {
+	p, err := d.acquire(name)
+	if err != nil {
+		return nil, opError("dial", Addr{only, name}, err)
+	}
+	for s := (selection{only: only}); ; {
+		c, err := p.pick(ctx, &s)
+		if err != nil {
+			p.release()
+			return nil, opError("dial", Addr{only, name}, err)
+		}
+		conn, err := c.link.open(ctx)
+		c.report(ctx, err)
+		if err == nil {
+			conn.OnClose = func() { c.end(); p.release() }
+			return conn, nil
+		}
+		c.end()
+		s.exclude(c, err)
+	}
+}
+
+// Close stops the dialer's background work, and makes further calls fail with [net.ErrClosed]. Open
+// connections and requests in flight are not affected. It always returns nil.
+func (d *Dialer) Close() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, p := range d.pools {
+		p.cancel()
+	}
+	d.pools = nil
+	return nil
+}
+
+// acquire returns the pool of a service, which the caller must release.
+func (d *Dialer) acquire(name string) (*pool, error) {
+	name, err := endpoint.CanonicalName(name)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", tapestry.ErrOption, err)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.pools == nil || d.endpoint.Jobs.Context().Err() != nil {
+		return nil, net.ErrClosed
+	}
+	p := d.pools[name]
+	if p == nil {
+		p = newPool(d, name)
+		d.pools[name] = p
+	}
+	p.users++
+	p.used = true
+	return p, nil
+}
+
+// zoneMatch returns the number of leading components that zone shares with the preferred zone, and
+// whether LocalOnly allows zone.
+func (d *Dialer) zoneMatch(zone string) (match int, allowed bool) {
+	match, within := spread.ZoneMatch(d.zone, zone)
+	return match, within || !d.local
+}

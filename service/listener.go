@@ -1,0 +1,233 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+)
+
+const (
+	defaultMaxConns = 10_000
+	admitTimeout    = 5 * time.Second
+)
+
+// A ListenOption configures [Listen].
+type ListenOption func(*Listener)
+
+// MaxConns limits the open connections of a listener. Clients take further connections to other
+// replicas. The default is 10,000.
+func MaxConns(n int) ListenOption { return func(l *Listener) { l.maxConns = n } }
+
+// Admit makes a listener call admit for each new connection, before the client's dial returns. If
+// admit fails, the connection is refused and the client tries another replica. Otherwise Accept
+// returns the connection, unless the listener has been closed.
+//
+// admit runs in its own goroutine, and must return when ctx is done, which is after five seconds.
+// It cannot read from the connection yet. The connection's RemoteAddr is an [Addr].
+func Admit(admit func(ctx context.Context, c net.Conn) error) ListenOption {
+	return func(l *Listener) { l.admit = admit }
+}
+
+// A Listener is one replica of a service. It implements [net.Listener].
+type Listener struct {
+	addr         Addr
+	maxConns     int
+	admit        func(context.Context, net.Conn) error
+	registration *endpoint.Registration
+	ctx          context.Context // canceled by Close
+	cancel       context.CancelFunc
+
+	mu       sync.Mutex
+	changed  sync.Cond
+	sessions map[*mux.Session]struct{}
+	backlog  []*mux.Conn
+	conns    int // not yet closed by this end
+	draining bool
+	closed   bool
+}
+
+// Listen publishes node as a replica of the named service, until the listener or the node is
+// closed. ctx bounds only the call itself. Unlike other objects, a service is not republished after
+// a restart.
+//
+// A name has up to 253 letters, digits, '.', '_' and '-'. Case is ignored, as in host names. A node
+// can have one listener per name.
+func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...ListenOption) (*Listener, error) {
+	e := endpoint.Of(node)
+	l := &Listener{maxConns: defaultMaxConns, sessions: map[*mux.Session]struct{}{}}
+	l.changed.L = &l.mu
+	for _, o := range opts {
+		o(l)
+	}
+	name, err := endpoint.CanonicalName(name)
+	if err == nil && l.maxConns < 1 {
+		err = fmt.Errorf("MaxConns(%d): want at least 1", l.maxConns)
+	}
+	if err != nil {
+		return nil, opError("listen", nil, fmt.Errorf("%w: %w", tapestry.ErrOption, err))
+	}
+	l.addr = Addr{e.Self, name}
+	l.ctx, l.cancel = context.WithCancel(context.Background())
+	if l.registration, err = e.Register(ctx, name, l.serve); err != nil {
+		l.stop()
+		return nil, opError("listen", Addr{Service: name}, err)
+	}
+	go l.followNode(e)
+	return l, nil
+}
+
+// followNode drains and closes the listener along with its node.
+func (l *Listener) followNode(e *endpoint.Endpoint) {
+	defer context.AfterFunc(e.Draining(), l.drain)()
+	select {
+	case <-e.Jobs.Done():
+		l.Close()
+	case <-l.ctx.Done():
+	}
+}
+
+// Addr returns the listener's [Addr].
+func (l *Listener) Addr() net.Addr { return l.addr }
+
+// Accept waits for the next connection. It fails with [net.ErrClosed] once the listener is closed
+// or its node has stopped.
+func (l *Listener) Accept() (net.Conn, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(l.backlog) == 0 && !l.closed {
+		l.changed.Wait()
+	}
+	if l.closed {
+		return nil, opError("accept", l.addr, net.ErrClosed)
+	}
+	c := l.backlog[0]
+	l.backlog[0], l.backlog = nil, l.backlog[1:]
+	return c, nil
+}
+
+// Shutdown moves the clients to other replicas without failing a request. It withdraws the service,
+// asks the clients to close their connections as these become idle, waits until all are closed,
+// and closes the listener. Call it before stopping the server that accepts from the listener.
+// [tapestry.Node.Shutdown] drains all listeners of a node in the same way.
+//
+// If ctx is done first, Shutdown closes the listener and returns the context's error. The remaining
+// connections stay open.
+func (l *Listener) Shutdown(ctx context.Context) error {
+	defer l.Close()
+	l.drain()
+	select {
+	case <-l.registration.Withdraw():
+	case <-ctx.Done():
+	}
+	defer context.AfterFunc(ctx, func() { l.update(func() {}) })()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.conns > 0 || len(l.sessions) > 0 {
+		if err := ctx.Err(); err != nil {
+			return opError("shutdown", l.addr, err)
+		}
+		l.changed.Wait()
+	}
+	return nil
+}
+
+// Close withdraws the service and makes Accept fail. It does not block, and leaves accepted
+// connections open. It always returns nil.
+func (l *Listener) Close() error {
+	l.registration.Withdraw()
+	l.stop()
+	return nil
+}
+
+func (l *Listener) stop() {
+	l.cancel()
+	l.drain()
+	var backlog []*mux.Conn
+	l.update(func() { l.closed, backlog, l.backlog = true, l.backlog, nil })
+	for _, c := range backlog {
+		c.Reset()
+	}
+}
+
+// drain makes all clients stop opening connections.
+func (l *Listener) drain() {
+	l.update(func() {
+		l.draining = true
+		for s := range l.sessions {
+			s.Drain()
+		}
+	})
+}
+
+// update calls change with the lock held, and wakes all waiters.
+func (l *Listener) update(change func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	change()
+	l.changed.Broadcast()
+}
+
+// serve implements endpoint.Handler.
+func (l *Listener) serve(ctx context.Context, client peer.ID, transport io.ReadWriteCloser) {
+	s := mux.New(transport, mux.Config{Local: l.addr, Remote: Addr{client, l.addr.Service}, OnOpen: l.onOpen})
+	l.update(func() {
+		l.sessions[s] = struct{}{}
+		if l.draining {
+			s.Drain()
+		}
+	})
+	_ = s.Run(ctx) // The session's connections report the error.
+	l.update(func() { delete(l.sessions, s) })
+}
+
+func (l *Listener) onOpen(c *mux.Conn) {
+	c.OnClose = func() { l.update(func() { l.conns-- }) }
+	l.mu.Lock()
+	l.conns++
+	full := l.conns > l.maxConns
+	l.mu.Unlock()
+	switch {
+	case full:
+		c.Refuse(mux.Busy)
+	case l.admit == nil:
+		l.enqueue(c)
+	default:
+		go l.check(c)
+	}
+}
+
+func (l *Listener) check(c *mux.Conn) {
+	ctx, cancel := context.WithTimeout(l.ctx, admitTimeout)
+	defer cancel()
+	if l.admit(ctx, c) == nil {
+		l.enqueue(c)
+	} else {
+		c.Refuse(mux.Refused)
+	}
+}
+
+func (l *Listener) enqueue(c *mux.Conn) {
+	accepted := false
+	l.update(func() {
+		if accepted = !l.closed; accepted {
+			c.Accept()
+			l.backlog = append(l.backlog, c)
+		}
+	})
+	if !accepted {
+		c.Refuse(mux.Draining)
+	}
+}
+
+func opError(op string, addr net.Addr, err error) error {
+	return &net.OpError{Op: op, Net: Addr{}.Network(), Addr: addr, Err: err}
+}

@@ -1,0 +1,204 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+)
+
+// reconnectBackoff gives the delays between attempts to open a session.
+var reconnectBackoff = job.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
+
+// A replica is a pool's view of one listener. pool.mu guards its fields.
+type replica struct {
+	pool *pool
+	id   peer.ID
+	wake job.Signal // ends the wait before the next session
+
+	addrs  []multiaddr.Multiaddr
+	zone   string
+	match  int  // see Dialer.zoneMatch
+	listed bool // the latest result of the watch includes the replica
+	added  time.Time
+
+	link       *link // nil between sessions
+	connecting bool  // a session is being opened, and the replica has not responded on it yet
+	err        error // why the last session ended
+
+	active       bool // the replica is among those that get new calls
+	inFlight     int
+	failures     int // consecutive failed calls
+	ejections    int // consecutive ejections
+	ejectedUntil time.Time
+}
+
+// A link is one session with a replica, and the HTTP connections on it.
+type link struct {
+	pool    *pool
+	session *mux.Session
+	http    *http.Transport
+	retired chan struct{} // closed when the link takes no more calls
+
+	// pool.mu guards the remaining fields.
+	status mux.Status
+	moved  bool // the replica's addresses have changed since the session began
+	// wanted is canceled while the replica is unresponsive and another could take its calls.
+	wanted  context.Context
+	abandon context.CancelFunc
+}
+
+// replica returns the entry for a peer. It starts connecting to a new one.
+func (p *pool) replica(id peer.ID) *replica {
+	if i := slices.IndexFunc(p.replicas, func(r *replica) bool { return r.id == id }); i >= 0 {
+		return p.replicas[i]
+	}
+	r := &replica{pool: p, id: id, wake: job.NewSignal(), connecting: true, added: time.Now()}
+	p.replicas = append(p.replicas, r)
+	p.dialer.endpoint.Jobs.Go(r.keepConnected)
+	p.updateAfter(preferenceTimeout)
+	return r
+}
+
+func (r *replica) setAddrs(addrs []multiaddr.Multiaddr) {
+	if slices.EqualFunc(addrs, r.addrs, multiaddr.Multiaddr.Equal) {
+		return
+	}
+	r.addrs = addrs
+	if r.link != nil {
+		r.link.moved = true
+	}
+	r.wake.Notify()
+}
+
+// reconnectNow ends the backoff of a replica without a session.
+func (r *replica) reconnectNow() {
+	if r.link == nil && !r.connecting {
+		r.connecting = true
+		r.wake.Notify()
+	}
+}
+
+// keepConnected maintains a session for as long as the replica is listed.
+func (r *replica) keepConnected() {
+	p, backoff := r.pool, reconnectBackoff
+	for keep := true; keep; {
+		began := time.Now()
+		err := r.runLink()
+		p.update(func() { r.link, r.connecting, r.err = nil, false, err })
+		if errors.Is(err, mux.ErrUnresponsive) {
+			p.dialer.endpoint.CloseDeadConns(r.id)
+		}
+		if time.Since(began) > backoff.Max {
+			backoff.Reset()
+		}
+		select {
+		case <-time.After(job.Jitter(backoff.Next())):
+		case <-r.wake:
+		case <-p.ctx.Done():
+		}
+		p.update(func() {
+			keep = (r.listed || r.connecting) && p.ctx.Err() == nil
+			r.connecting = keep
+			if !keep {
+				p.replicas = slices.DeleteFunc(p.replicas, func(other *replica) bool { return other == r })
+			}
+		})
+	}
+}
+
+// runLink opens a session, and returns when it takes no more calls. A session that is draining
+// continues in the background.
+func (r *replica) runLink() error {
+	p, e := r.pool, r.pool.dialer.endpoint
+	ctx, cancel := context.WithTimeout(p.ctx, tapestry.DefaultTimeout)
+	defer cancel()
+	p.mu.Lock()
+	to := peer.AddrInfo{ID: r.id, Addrs: r.addrs}
+	p.mu.Unlock()
+	transport, err := e.Connect(ctx, to, p.name)
+	if err != nil {
+		return err
+	}
+	k := &link{pool: p, retired: make(chan struct{})}
+	k.wanted, k.abandon = context.WithCancel(context.Background())
+	k.http = newHTTPTransport(k)
+	k.session = mux.New(transport, mux.Config{
+		Local: Addr{e.Self, p.name}, Remote: Addr{r.id, p.name},
+		OnChange: func() { p.update(func() { r.onStatus(k) }) },
+	})
+	p.update(func() { r.link = k })
+	defer p.update(k.retire)
+	ended := make(chan error, 1)
+	if !e.Jobs.Go(func() { ended <- k.session.Run(e.Jobs.Context()) }) {
+		return errors.Join(p.ctx.Err(), transport.Close())
+	}
+	select {
+	case err := <-ended:
+		return err
+	case <-k.retired:
+	case <-p.ctx.Done():
+	}
+	return mux.Draining
+}
+
+// onStatus applies a change of the session of k.
+func (r *replica) onStatus(k *link) {
+	if k.status.Draining {
+		return
+	}
+	k.status = k.session.Status()
+	r.connecting = !k.status.Ready
+	if !k.status.Unresponsive && k.wanted.Err() != nil {
+		k.wanted, k.abandon = context.WithCancel(context.Background())
+	}
+	if k.status.Draining {
+		k.retire()
+	}
+}
+
+// retire ends the link once its calls are done.
+func (k *link) retire() {
+	select {
+	case <-k.retired:
+		return
+	default:
+	}
+	k.status.Draining = true
+	close(k.retired)
+	k.session.Drain()
+	k.http.CloseIdleConnections()
+}
+
+// A dialError is the failure to open a connection, after which nothing has reached the replica's
+// application.
+type dialError struct{ error }
+
+func (e dialError) Unwrap() error { return e.error }
+
+// open opens a connection, unless the link is abandoned first.
+func (k *link) open(ctx context.Context) (*mux.Conn, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer k.onAbandon(cancel)()
+	c, err := k.session.Open(ctx)
+	if err != nil {
+		return nil, dialError{err}
+	}
+	return c, nil
+}
+
+// onAbandon arranges for cancel to be called when the link is abandoned.
+func (k *link) onAbandon(cancel context.CancelCauseFunc) (stop func() bool) {
+	k.pool.mu.Lock()
+	defer k.pool.mu.Unlock()
+	return context.AfterFunc(k.wanted, func() { cancel(mux.ErrUnresponsive) })
+}
