@@ -191,27 +191,41 @@ func (o *objects) withdraw(ctx context.Context, app tapestry.AppID, gs []tapestr
 	return ObjectsReply{Done: r.Withdrawn, More: r.More, Cost: r.Cost}, r.Failed, err
 }
 
-// locate responds with the servers of an object. The query parameters are app=NAME, limit=N,
-// zone=LABEL and local=true.
-func (o *objects) locate(w http.ResponseWriter, r *http.Request) {
-	query, app := r.URL.Query(), tapestry.ProvidersApp
+// A lookup holds the arguments of a request for the servers of an object.
+type lookup struct {
+	guid tapestry.GUID
+	app  tapestry.AppID
+	opts []tapestry.LocateOption
+}
+
+// parseLookup parses the object in the path, and the query parameters app=NAME, limit=N, zone=LABEL
+// and local=true.
+func (o *objects) parseLookup(r *http.Request) (q lookup, err error) {
+	query := r.URL.Query()
+	q.app = tapestry.ProvidersApp
 	if query.Has("app") {
-		app = tapestry.AppID(query.Get("app"))
+		q.app = tapestry.AppID(query.Get("app"))
 	}
-	g, err := o.cfg.Names(app, r.PathValue("object"))
-	if err != nil {
-		writeError(w, fmt.Errorf("%w: %w", errRequest, err))
-		return
+	if q.guid, err = o.cfg.Names(q.app, r.PathValue("object")); err == nil {
+		q.opts, err = locateOptions(query)
 	}
-	opts, err := locateOptions(query)
 	if err != nil {
-		writeError(w, fmt.Errorf("%w: %w", errRequest, err))
+		return q, fmt.Errorf("%w: %w", errRequest, err)
+	}
+	return q, nil
+}
+
+// locate responds with the servers of an object.
+func (o *objects) locate(w http.ResponseWriter, r *http.Request) {
+	q, err := o.parseLookup(r)
+	if err != nil {
+		writeError(w, err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), routingTimeout)
 	defer cancel()
-	reply, v := ReplicasReply{GUID: g, Replicas: []Replica{}}, new(resultInfo)
-	for replica, err := range o.node.LocateObject(ctx, g, app, opts...) {
+	reply, v := ReplicasReply{GUID: q.guid, Replicas: []Replica{}}, new(resultInfo)
+	for replica, err := range o.node.LocateObject(ctx, q.guid, q.app, q.opts...) {
 		if err != nil {
 			writeError(w, err)
 			return

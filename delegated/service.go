@@ -90,6 +90,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	mux.Handle("/routing/v1/", compress(routingV1(n, metered)))
 	o := &objects{n, cfg}
 	mux.HandleFunc("GET /tapestry/v1/objects/{object}", o.locate)
+	mux.Handle("GET /tapestry/v1/objects/{object}/watch", newWatches(o))
 	mux.HandleFunc("POST /tapestry/v1/objects", o.write(o.publish))
 	mux.HandleFunc("POST /tapestry/v1/objects/withdraw", o.write(o.withdraw))
 	mux.HandleFunc("GET /tapestry/v1/node", describeNode(n))

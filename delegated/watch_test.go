@@ -1,0 +1,50 @@
+package delegated_test
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/delegated"
+)
+
+func TestWatchStreamsChangesUntilShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newOverlay(t, 3)
+		var server *http.Server
+		s := serve(t, nodes[0], delegated.Config{Requests: 4}, func(h *http.Server) { server = h })
+		g := tapestry.GUIDFromBytes([]byte("watched"))
+		get := func(query string, want int) *json.Decoder {
+			resp, err := s.Get(base + "/tapestry/v1/objects/" + g.String() + "/watch?app=app" + query)
+			if err != nil || resp.StatusCode != want {
+				t.Fatalf("%+v, %v; want status %d", resp, err, want)
+			}
+			t.Cleanup(func() { resp.Body.Close() })
+			return json.NewDecoder(resp.Body)
+		}
+		get("&limit=99", http.StatusBadRequest)
+		lines := get("", http.StatusOK)
+		get("", http.StatusServiceUnavailable)
+		var reply delegated.ReplicasReply
+		if err := lines.Decode(&reply); err != nil || len(reply.Replicas) != 0 {
+			t.Fatalf("%+v, %v", reply, err)
+		}
+		time.Sleep(3 * time.Minute) // longer than the server's timeouts
+		if err := nodes[1].PublishObject(t.Context(), g, "app"); err != nil {
+			t.Fatal(err)
+		}
+		if err := lines.Decode(&reply); err != nil || len(reply.Replicas) != 1 || reply.Replicas[0].ID != nodes[1].ID() {
+			t.Fatalf("%+v, %v", reply, err)
+		}
+		began := time.Now()
+		go server.Shutdown(t.Context())
+		if err := lines.Decode(&reply); err != io.EOF || time.Since(began) > time.Second {
+			t.Errorf("%v after %v", err, time.Since(began))
+		}
+		time.Sleep(time.Second)
+	})
+}
