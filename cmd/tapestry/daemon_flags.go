@@ -51,6 +51,8 @@ func daemonFlags(flags *pflag.FlagSet) {
 	flags.Bool("mirror-offline", false, "never contact a registry or hub; serve only what the overlay has")
 	flags.Duration("mirror-remember", 0, "how long tags and access to private content stay valid while their origin is down (default: 24h)")
 	flags.String("mirror-credentials", "", "Docker config.json with the mirror's own credentials; every client of the mirror can then read what they can (default: none)")
+	flags.StringArray("expose", nil, "\"NAME=HOST:PORT [check=URL]\": a TCP server to publish, as by tapestry expose; repeatable (default: none)")
+	flags.StringArray("connect", nil, "\"NAME=HOST:PORT [peer=ID] [prefer=ZONE] [local-only=ZONE]\": a local port for a service, as by tapestry connect; repeatable (default: none)")
 	flags.String("admin", "", "loopback host:port for metrics, health checks and profiles (default: disabled)")
 	flags.Duration("join-timeout", 0, "exit if the daemon has not joined within this time (default: retry forever)")
 	flags.Duration("leave-delay", 0, "time to keep serving HTTP after SIGTERM while /readyz returns 503 (default: 5s; 0 if --http is unset or on loopback)")

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +17,7 @@ import (
 func (c *cli) locate() *cobra.Command {
 	var q control.LocateRequest
 	var app, prefer, only string
+	var watch bool
 	cmd := &cobra.Command{
 		Use:   "locate GUID",
 		Short: "List the servers of an object, nearest first",
@@ -24,7 +26,8 @@ times are prefixed with "~". A published file can also be given by its SHA-256 o
 
 With --prefer, servers are ordered by how closely their zone matches the given one. With
 --local-only, only servers in the given zone are listed. --fresh queries the object's roots
-directly, so that a server that has just withdrawn the object is not listed.
+directly, so that a server that has just withdrawn the object is not listed. --watch lists the
+servers again whenever they change, until interrupted.
 
 The exit code is 3 if the roots agree that the object has no server, and 4 if the roots are
 unreachable or no server responds.`,
@@ -44,6 +47,9 @@ unreachable or no server responds.`,
 			if only != "" {
 				q.Zone, q.LocalOnly = only, true
 			}
+			if watch {
+				return client.Watch(cmd.Context(), q, c.printWatchEvent)
+			}
 			a, err := client.Locate(cmd.Context(), q)
 			if err != nil {
 				return err
@@ -58,8 +64,24 @@ unreachable or no server responds.`,
 	cmd.Flags().StringVar(&prefer, "prefer", "", "list servers in this zone first")
 	cmd.Flags().StringVar(&only, "local-only", "", "list only servers in this zone")
 	cmd.MarkFlagsMutuallyExclusive("prefer", "local-only")
+	cmd.Flags().BoolVar(&watch, "watch", false, "keep running, and list the servers after each change")
+	cmd.MarkFlagsMutuallyExclusive("watch", "first")
 	cmd.Flags().IntVar(&q.Limit, "limit", 0, "maximum number of servers to list (default: 4)")
 	return cmd
+}
+
+// printWatchEvent prints the current servers of a watched object.
+func (c *cli) printWatchEvent(e control.WatchEvent) {
+	if e.Error != "" {
+		fmt.Fprintln(c.Err, "warning:", termui.Escape(e.Error))
+		return
+	}
+	_ = c.Print(e.LocateReply, func(w io.Writer) { // A closed pipe ends the process by SIGPIPE.
+		fmt.Fprintf(w, "%s  %s\n", time.Now().Format(time.TimeOnly), termui.Count(len(e.Replicas), "server"))
+		if len(e.Replicas) > 0 {
+			replicaTable(w, e.Replicas)
+		}
+	})
 }
 
 func (c *cli) explain() *cobra.Command {

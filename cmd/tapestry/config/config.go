@@ -134,6 +134,11 @@ type Config struct {
 	MirrorCredentials string `koanf:"mirror_credentials"`
 	// MirrorRegistries holds connection settings by registry host. Only the config file can set it.
 	MirrorRegistries map[string]mirror.Registry `koanf:"mirror_registries"`
+	// Expose lists the TCP servers to publish as replicas, each as "NAME=HOST:PORT [check=URL]".
+	Expose []string `koanf:"expose"`
+	// Connect lists the services to make reachable at local ports, each as "NAME=HOST:PORT" with the
+	// options peer=ID, prefer=ZONE and local-only=ZONE.
+	Connect []string `koanf:"connect"`
 	// HTTPRate limits the requests per second of each client. 0 means unlimited.
 	HTTPRate float64 `koanf:"http_rate"`
 	// HTTPConnections limits the total number of HTTP connections.
@@ -207,6 +212,8 @@ func defaults(dataHome string) map[string]any {
 		"mirror_offline":          false,
 		"mirror_remember":         mirror.DefaultRemember.String(),
 		"mirror_credentials":      "",
+		"expose":                  []string{},
+		"connect":                 []string{},
 		"http_connections":        1024,
 		"http_client_connections": 256,
 		"http_requests":           delegated.DefaultRequests,
@@ -257,6 +264,8 @@ func (c Config) validate() error {
 	_, err := c.seeds()
 	errs = append(errs, err)
 	_, err = c.Announced()
+	errs = append(errs, err)
+	_, _, err = c.Services()
 	errs = append(errs, err)
 	errs = append(errs, c.validateSecret(), c.validateAdmission(), c.validateEdge(), c.validateMirror(), c.validateIPFS())
 	// Durations below a millisecond almost certainly lack a unit and were read as nanoseconds.

@@ -51,6 +51,9 @@ func Serve(api API) http.Handler {
 	if api, ok := api.(MirrorManager); ok {
 		serveMirror(mux, api)
 	}
+	if api, ok := api.(ServiceAPI); ok {
+		serveServices(mux, api)
+	}
 	mux.Handle("GET /v1/objects/{guid}", object(api))
 	return mux
 }

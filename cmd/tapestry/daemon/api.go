@@ -201,7 +201,25 @@ func cause(failed []tapestry.Failure, err error) error {
 
 // Locate looks up the servers of an object.
 func (a *api) Locate(ctx context.Context, q control.LocateRequest) (control.LocateReply, error) {
-	var opts []tapestry.LocateOption
+	reply := control.LocateReply{GUID: q.GUID, Replicas: []control.Replica{}}
+	for r, err := range a.d.node.LocateObject(ctx, q.GUID, q.App, locateOptions(q)...) {
+		if q.LocalOnly && errors.Is(err, tapestry.ErrNotFound) {
+			return reply, &control.Error{Code: control.NotFound, Message: fmt.Sprintf("no server in the zone %q has the object", q.Zone)}
+		}
+		if err != nil {
+			return reply, withApp(err, q.App)
+		}
+		reply.Replicas = append(reply.Replicas, replicaOf(r))
+	}
+	if q.First || q.All { // return the replicas as received, without probing them
+		return reply, nil
+	}
+	var err error
+	reply.Replicas, err = liveReplicas(ctx, a.d.node, reply.Replicas)
+	return reply, err
+}
+
+func locateOptions(q control.LocateRequest) (opts []tapestry.LocateOption) {
 	if q.First {
 		opts = append(opts, tapestry.First())
 	}
@@ -219,22 +237,7 @@ func (a *api) Locate(ctx context.Context, q control.LocateRequest) (control.Loca
 	} else if q.Limit != 0 {
 		opts = append(opts, tapestry.Limit(q.Limit))
 	}
-	reply := control.LocateReply{GUID: q.GUID, Replicas: []control.Replica{}}
-	for r, err := range a.d.node.LocateObject(ctx, q.GUID, q.App, opts...) {
-		if q.LocalOnly && errors.Is(err, tapestry.ErrNotFound) {
-			return reply, &control.Error{Code: control.NotFound, Message: fmt.Sprintf("no server in the zone %q has the object", q.Zone)}
-		}
-		if err != nil {
-			return reply, withApp(err, q.App)
-		}
-		reply.Replicas = append(reply.Replicas, replicaOf(r))
-	}
-	if q.First || q.All { // return the replicas as received, without probing them
-		return reply, nil
-	}
-	var err error
-	reply.Replicas, err = liveReplicas(ctx, a.d.node, reply.Replicas)
-	return reply, err
+	return opts
 }
 
 // withApp adds the application's name to a "not found" error, because the object may exist under

@@ -25,6 +25,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/ldbstore"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -66,6 +67,7 @@ type Daemon struct {
 	shareMu     sync.Mutex                    // serializes changes of the stored manifests
 	secretCount atomic.Int32                  // len(private.secrets), for readers that must not wait for a reload
 	mirror      atomic.Pointer[mirror.Mirror] // nil if the mirror is disabled or not open yet
+	forwarder   *forward.Forwarder
 	allow       allowList
 	private     privateOverlay // guarded by reloadMu after Start
 	access      control.Access
@@ -105,7 +107,7 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	}
 	for _, step := range []func() error{
 		d.openState, d.openPrivateOverlay, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkAccess, d.checkBuffers, d.openHost,
-		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
+		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openServices, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
 		d.startWatcher,
 	} {
 		if err := step(); err != nil {
@@ -319,7 +321,10 @@ func (d *Daemon) Leave() error {
 	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.LeaveTimeout)
 	defer cancel()
 	d.ipfs.stop()
+	var stopping sync.WaitGroup
+	stopping.Go(d.forwarder.Stop)
 	d.edge.drain(ctx)
+	stopping.Wait()
 	return d.node.Shutdown(ctx)
 }
 
@@ -335,6 +340,9 @@ func (d *Daemon) Close() error {
 	}
 	if d.node != nil {
 		err = errors.Join(err, d.node.Close())
+	}
+	if d.forwarder != nil {
+		d.forwarder.Stop()
 	}
 	err = errors.Join(err, d.traces.close())
 	if d.host != nil {

@@ -1,0 +1,168 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
+	"github.com/tapestry-dolr/tapestry/service"
+)
+
+const (
+	// inspectTimeout is how long Services waits for the replicas of one service to respond.
+	inspectTimeout = 3 * time.Second
+	// maxInspections is the number of services that Services examines concurrently.
+	maxInspections = 16
+)
+
+var _ control.ServiceAPI = (*api)(nil)
+
+// openServices starts the services of the settings expose and connect.
+func (d *Daemon) openServices() error {
+	// Leave needs the other half of its time for the node.
+	d.forwarder = forward.New(d.node, d.edge.metrics(), d.cfg.LeaveTimeout/2)
+	exposed, connected, err := d.cfg.Services()
+	if err != nil {
+		return err
+	}
+	for _, spec := range exposed {
+		if _, err := d.expose(context.Background(), spec, d.logService); err != nil {
+			return fmt.Errorf("expose: %w", err)
+		}
+	}
+	for _, spec := range connected {
+		if _, err := d.connect(context.Background(), spec, d.logService); err != nil {
+			return fmt.Errorf("connect: %w", err)
+		}
+	}
+	return nil
+}
+
+func (d *Daemon) logService(e forward.Event) {
+	if e.Warning {
+		d.log.Warn(e.Text)
+	} else {
+		d.log.Info(e.Text)
+	}
+}
+
+func (d *Daemon) expose(ctx context.Context, spec forward.ExposeSpec, report func(forward.Event)) (<-chan struct{}, error) {
+	done, err := d.forwarder.Expose(ctx, spec, report)
+	if err == nil && len(d.access.By) == 0 {
+		report(forward.Event{Warning: true, Text: fmt.Sprintf(
+			"the overlay is open, so anyone who joins it can connect to %s; for a private one, start the daemon with --private", spec.Backend)})
+	}
+	return done, err
+}
+
+func (d *Daemon) connect(ctx context.Context, spec forward.ConnectSpec, report func(forward.Event)) (<-chan struct{}, error) {
+	done, err := d.forwarder.Connect(ctx, spec, report)
+	if err == nil && len(d.access.By) == 0 && len(spec.Peers) == 0 {
+		report(forward.Event{Warning: true, Text: fmt.Sprintf(
+			"the overlay is open, so anyone who joins it can pose as %s; pin the replicas' peer IDs (see tapestry connect --help)", spec.Name)})
+	}
+	return done, err
+}
+
+// Expose implements control.ServiceAPI.
+func (a *api) Expose(ctx context.Context, q forward.ExposeSpec, emit func(forward.Event)) error {
+	return wait(a.d.expose(ctx, q, emit))
+}
+
+// Connect implements control.ServiceAPI.
+func (a *api) Connect(ctx context.Context, q forward.ConnectSpec, emit func(forward.Event)) error {
+	return wait(a.d.connect(ctx, q, emit))
+}
+
+func wait(done <-chan struct{}, err error) error {
+	if err == nil {
+		<-done
+	}
+	return err
+}
+
+// Unexpose implements control.ServiceAPI.
+func (a *api) Unexpose(_ context.Context, q control.UnexposeRequest) (struct{}, error) {
+	a.d.forwarder.Unexpose(q.Name)
+	return struct{}{}, nil
+}
+
+// Services implements control.ServiceAPI.
+func (a *api) Services(ctx context.Context, q control.ServicesRequest) (reply control.ServicesReply, err error) {
+	for _, name := range q.Names {
+		if _, err := endpoint.CanonicalName(name); err != nil {
+			return reply, &control.Error{Code: control.BadRequest, Message: err.Error()}
+		}
+	}
+	if len(q.Names) == 0 {
+		listing, cancel := context.WithTimeout(ctx, tapestry.DefaultTimeout)
+		defer cancel()
+		if q.Names, err = service.Names(listing, a.d.node); err != nil {
+			return reply, err
+		}
+	}
+	reply.Services = make([]control.Service, len(q.Names))
+	var inspections errgroup.Group
+	inspections.SetLimit(maxInspections)
+	for i, name := range q.Names {
+		inspections.Go(func() error {
+			if ctx.Err() == nil {
+				reply.Services[i] = inspectService(ctx, a.d.node, name)
+			}
+			return ctx.Err()
+		})
+	}
+	return reply, inspections.Wait()
+}
+
+// inspectService connects to the replicas of a service, to learn their states and round-trip times.
+func inspectService(ctx context.Context, node *tapestry.Node, name string) control.Service {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	d := service.NewDialer(node)
+	defer d.Close()
+	s := control.Service{Name: name, Replicas: []control.ServiceReplica{}, Error: "the lookup has timed out"}
+	for replicas, err := range d.Watch(ctx, name) {
+		s.Replicas, s.Error = s.Replicas[:0], ""
+		if err != nil {
+			s.Error = err.Error()
+		}
+		for _, r := range replicas {
+			s.Replicas = append(s.Replicas, control.ServiceReplica{
+				Peer: r.Addr.Peer.String(), Zone: r.Zone, RTTMs: r.RTT.Seconds() * 1000, State: string(r.State),
+			})
+		}
+		if !forward.Connecting(replicas) {
+			break
+		}
+	}
+	return s
+}
+
+// Watch implements control.ServiceAPI.
+func (a *api) Watch(ctx context.Context, q control.LocateRequest, emit func(control.WatchEvent)) (last error) {
+	for replicas, err := range a.d.node.WatchObject(ctx, q.GUID, q.App, locateOptions(q)...) {
+		last = err
+		event := control.WatchEvent{LocateReply: control.LocateReply{GUID: q.GUID, Replicas: []control.Replica{}}}
+		for _, r := range replicas {
+			event.Replicas = append(event.Replicas, replicaOf(r))
+		}
+		if a.d.node.State() >= tapestry.StateLeft {
+			return nil
+		}
+		if control.CodeOf(err) == control.BadRequest {
+			return err
+		}
+		if err != nil {
+			event.Error = err.Error()
+		}
+		emit(event)
+	}
+	return last
+}

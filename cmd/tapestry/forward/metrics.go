@@ -1,0 +1,42 @@
+package forward
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+)
+
+// metrics are described in docs/monitoring.md.
+type metrics struct {
+	connections, bytes        *prometheus.CounterVec
+	open, published, replicas *prometheus.GaugeVec
+}
+
+func newMetrics(r prometheus.Registerer) metrics {
+	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
+		return promauto.With(r).NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
+	}
+	gauge := func(name, help string, labels ...string) *prometheus.GaugeVec {
+		return promauto.With(r).NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, labels)
+	}
+	return metrics{
+		connections: counter("tapestry_service_connections_total", "Connections that were forwarded, or that failed to reach the backend or a replica.", "service", "role", "result"),
+		bytes:       counter("tapestry_service_bytes_total", "Bytes sent to and received from the overlay.", "service", "role", "direction"),
+		open:        gauge("tapestry_service_open_connections", "Connections that are being forwarded.", "service", "role"),
+		published:   gauge("tapestry_service_published", "Whether an exposed service is published.", "service"),
+		replicas:    gauge("tapestry_service_replicas", "Replicas of a connected service.", "service", "state"),
+	}
+}
+
+// A meter holds the metrics of one service in one role, which is "expose" or "connect".
+type meter struct {
+	forwarded, failed, sent, received prometheus.Counter
+	open                              prometheus.Gauge
+}
+
+func (m metrics) meter(name, role string) meter {
+	return meter{
+		forwarded: m.connections.WithLabelValues(name, role, "forwarded"), failed: m.connections.WithLabelValues(name, role, "failed"),
+		sent: m.bytes.WithLabelValues(name, role, "sent"), received: m.bytes.WithLabelValues(name, role, "received"),
+		open: m.open.WithLabelValues(name, role),
+	}
+}
