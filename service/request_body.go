@@ -7,7 +7,7 @@ import (
 )
 
 // A requestBody is the body of one attempt of a request. An http.Transport closes the body even if
-// its dial fails. A requestBody defers that while it is unread, so that the next attempt can use it.
+// its dial fails. A requestBody defers that while it is unread, so that a retry can use it.
 type requestBody struct {
 	mu       sync.Mutex
 	source   io.ReadCloser // nil once it is closed or has been passed on

@@ -52,7 +52,7 @@ func expose(t *testing.T, f *forward.Forwarder, backend, check string) events {
 	return e
 }
 
-// connect returns a function that dials the service, once the given number of replicas is available.
+// connect waits for the given number of replicas, and returns a function that dials the service.
 func connect(t *testing.T, o *tapestrytest.Overlay, replicas string) func() *net.TCPConn {
 	e := make(events, 100)
 	spec := forward.ConnectSpec{Name: "svc", Listen: "127.0.0.1:0", Prefer: "preferred"}

@@ -37,7 +37,7 @@ func LessLoaded[T any](candidates []T, load func(T) int) T {
 const (
 	// maxObjects is the number of objects that a Chooser tracks.
 	maxObjects = 256
-	// An object is busy if it gets busyMessages within lookupInterval. It is then looked up that often.
+	// An object with busyMessages within lookupInterval is looked up at that interval.
 	busyMessages   = 8
 	lookupInterval = 2 * time.Second
 	// serversTTL is how long the result of a lookup is used.

@@ -27,9 +27,9 @@ const (
 	// lookupInterval is the minimum time between two lookups.
 	lookupInterval = 100 * time.Millisecond
 	// confirmDelay is the time until a lookup is repeated after a notification. The first one may have
-	// been answered by roots that the change had not reached yet, and that send no notifications.
+	// been answered by roots that lacked the change, and that send no notifications.
 	confirmDelay = 500 * time.Millisecond
-	// slowLookup is the age at which a notification interrupts a lookup, which is then probably waiting
+	// slowLookup is the age at which a notification interrupts a lookup, which is probably waiting
 	// for a failed root.
 	slowLookup = 500 * time.Millisecond
 )
