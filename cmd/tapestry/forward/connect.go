@@ -110,6 +110,7 @@ func (f *Forwarder) watchReplicas(ctx context.Context, d *service.Dialer, name s
 		}
 	}
 	defer func() { count(previous, -1) }()
+	_ = f.node.WaitReady(ctx) // Until then, the lack of replicas is not worth a warning.
 	reported := -1
 	for replicas := range d.Watch(ctx, name) { // An error comes with no replicas.
 		count(previous, -1)
