@@ -33,7 +33,7 @@ func (r *registry) outage(f func()) {
 	f()
 }
 
-func demandRefused(t *testing.T, what string, w *httptest.ResponseRecorder, private []byte) {
+func checkRefused(t *testing.T, what string, w *httptest.ResponseRecorder, private []byte) {
 	t.Helper()
 	if bytes.Contains(w.Body.Bytes(), private[:100]) {
 		t.Errorf("%s: got status %d and %d bytes of private content", what, w.Code, w.Body.Len())
@@ -96,14 +96,14 @@ func TestPrivateLayerNeedsItsOriginsConsent(t *testing.T) {
 				for _, outage := range []func(*http.Request) (*http.Response, error){pretender(len(data)), outages[1].respond} {
 					for i, m := range all {
 						origin.set(func() { origin.outage = nil })
-						demand(t, "forged manifest", m.request("/v2/"+fakeHost+"/team/forged/manifests/latest", ""), forged)
+						checkBody(t, "forged manifest", m.request("/v2/"+fakeHost+"/team/forged/manifests/latest", ""), forged)
 						origin.set(func() { origin.outage = outage })
 						m.request("/v2/"+fakeHost+"/private/app/manifests/"+digestOf(forged), "")
 						for _, url := range []string{
 							blobURL("team/forged", data), blobURL("private/app", data), "/v2/pretender.example/x/blobs/" + digestOf(data),
 						} {
 							for _, authorization := range []string{"", "Basic Ym9iOmd1ZXNz"} {
-								demandRefused(t, fmt.Sprintf("machine %d, %s", i, url), m.request(url, authorization), data)
+								checkRefused(t, fmt.Sprintf("machine %d, %s", i, url), m.request(url, authorization), data)
 								time.Sleep(time.Second)
 							}
 						}
@@ -131,11 +131,11 @@ func TestUnfinishedPrivateLayerStaysPrivate(t *testing.T) {
 		time.Sleep(1500 * time.Millisecond)
 		for range 2 { // during the download, and after a restart
 			for _, m := range all {
-				demandRefused(t, "stranger", m.request("/v2/pretender.example/x/blobs/"+digestOf(data), ""), data)
+				checkRefused(t, "stranger", m.request("/v2/pretender.example/x/blobs/"+digestOf(data), ""), data)
 			}
 			restart(0)
 		}
-		demand(t, "owner", all[0].request(blobURL("private/app", data), aliceBasic), data)
+		checkBody(t, "owner", all[0].request(blobURL("private/app", data), aliceBasic), data)
 	})
 }
 
@@ -146,7 +146,7 @@ func TestOtherOriginProvesPossession(t *testing.T) {
 		data := origin.push("private/app", layer(1, 300_000)).blobs[1]
 		m := mirrors(t, 1, origin, false)[0]
 		for i, host := range []string{fakeHost, "other.example", "other.example"} {
-			demand(t, host, m.request("/v2/"+host+"/private/app/blobs/"+digestOf(data), aliceBasic), data)
+			checkBody(t, host, m.request("/v2/"+host+"/private/app/blobs/"+digestOf(data), aliceBasic), data)
 			if _, sent := origin.takeCounts(); (sent == len(data)) != (i < 2) {
 				t.Errorf("request %d: origin sent %d bytes", i, sent)
 			}
@@ -183,7 +183,7 @@ func TestRefusalRevokesRepository(t *testing.T) {
 					if _, err := c.puller.pull(m, c.repo, "latest"); err == nil {
 						t.Errorf("machine %d resolves the tag", i)
 					}
-					demandRefused(t, fmt.Sprint("machine ", i), m.request(blobURL(c.repo, pushed.blobs[1]), c.puller.password), pushed.blobs[1])
+					checkRefused(t, fmt.Sprint("machine ", i), m.request(blobURL(c.repo, pushed.blobs[1]), c.puller.password), pushed.blobs[1])
 				}
 			})
 		})
@@ -323,9 +323,9 @@ func TestTokenServerOutageIsNoRefusal(t *testing.T) {
 		origin, data := &troubled{registry: newRegistry()}, layer(1, 1000)
 		manifest, blob := origin.image("app", "latest", data)
 		all := cluster(t, 2, origin.registry, func(_ int, cfg *mirror.Config) { cfg.Transport = origin })
-		demand(t, "neighbor", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "neighbor", all[0].get("/v2/app/blobs/"+blob), data)
 		time.Sleep(time.Second) // bubble: that of the test
-		demand(t, "manifest", all[1].get("/v2/app/manifests/latest"), origin.files["/v2/app/manifests/"+manifest])
+		checkBody(t, "manifest", all[1].get("/v2/app/manifests/latest"), origin.files["/v2/app/manifests/"+manifest])
 
 		origin.trouble = func(q *http.Request, got *http.Response) (*http.Response, error) {
 			got.StatusCode = http.StatusServiceUnavailable
@@ -337,7 +337,7 @@ func TestTokenServerOutageIsNoRefusal(t *testing.T) {
 		}
 		all[1].get("/v2/app/blobs/" + blob)
 		origin.trouble = nil
-		origin.outage(func() { demand(t, "outage", all[1].get("/v2/app/blobs/"+blob), data) })
+		origin.outage(func() { checkBody(t, "outage", all[1].get("/v2/app/blobs/"+blob), data) })
 	})
 }
 
@@ -418,9 +418,9 @@ func TestSignInPageIsNoConsent(t *testing.T) {
 				}
 				what := fmt.Sprintf("%+v, %s", p, c.url)
 				get("")
-				demand(t, what, get(alice), c.want)
-				origin.outage(func() { demandRefused(t, what+", outage", get(""), c.want) })
-				demandRefused(t, what, get(""), c.want)
+				checkBody(t, what, get(alice), c.want)
+				origin.outage(func() { checkRefused(t, what+", outage", get(""), c.want) })
+				checkRefused(t, what, get(""), c.want)
 			}
 		}
 	})
@@ -441,14 +441,14 @@ func TestMaintenancePageKeepsStoredTag(t *testing.T) {
 				}
 				return got, nil
 			}
-			demand(t, tag, m.get(path), want)
+			checkBody(t, tag, m.get(path), want)
 			for _, p := range pages {
 				origin.trouble = func(q *http.Request, _ *http.Response) (*http.Response, error) { return p.respond(q), nil }
 				if w := m.get(path); w.Code != http.StatusBadGateway {
 					t.Errorf("%s, %+v: status %d, want 502", tag, p, w.Code)
 				}
 				origin.trouble = nil
-				origin.outage(func() { demand(t, fmt.Sprintf("%s, outage after %+v", tag, p), m.get(path), want) })
+				origin.outage(func() { checkBody(t, fmt.Sprintf("%s, outage after %+v", tag, p), m.get(path), want) })
 			}
 		}
 	})

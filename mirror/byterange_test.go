@@ -22,7 +22,7 @@ func (r *registry) modelFile(name string, data []byte) string {
 	return sum
 }
 
-func demandRange(t *testing.T, m *machine, url, spec string, want []byte) {
+func checkRange(t *testing.T, m *machine, url, spec string, want []byte) {
 	t.Helper()
 	q, w := httptest.NewRequest(http.MethodGet, url, nil), httptest.NewRecorder()
 	q.Header.Set("Range", "bytes="+spec)
@@ -39,10 +39,10 @@ func TestRangeStartsNoDownload(t *testing.T) {
 		_, blob := origin.image("app", "latest", data)
 		m := cluster(t, 1, origin, func(_ int, cfg *mirror.Config) { cfg.Origins = []string{"*"} })[0]
 		for _, url := range []string{weightsURL, "/v2/app/blobs/" + blob, "/sha256/" + sum + "?from=https://files.example/" + sum} {
-			demandRange(t, m, url, "0-7", data[:8])
-			demandRange(t, m, url, "-8", data[len(data)-8:])
-			demandRange(t, m, url, fmt.Sprint(len(data)-8, "-"), data[len(data)-8:])
-			demandRange(t, m, url, fmt.Sprint(len(data)-8, "-9223372036854775807"), data[len(data)-8:])
+			checkRange(t, m, url, "0-7", data[:8])
+			checkRange(t, m, url, "-8", data[len(data)-8:])
+			checkRange(t, m, url, fmt.Sprint(len(data)-8, "-"), data[len(data)-8:])
+			checkRange(t, m, url, fmt.Sprint(len(data)-8, "-9223372036854775807"), data[len(data)-8:])
 		}
 		if w := m.get(weightsURL, "Range", "bytes=99999999-"); w.Code != http.StatusRequestedRangeNotSatisfiable {
 			t.Errorf("range beyond the end: status %d", w.Code)
@@ -68,11 +68,11 @@ func TestRangeDoesNotWaitForDownload(t *testing.T) {
 		go func() { whole <- m.get(weightsURL) }()
 		time.Sleep(time.Second)
 		began := time.Now()
-		demandRange(t, m, weightsURL, "-8", data[len(data)-8:])
+		checkRange(t, m, weightsURL, "-8", data[len(data)-8:])
 		if took := time.Since(began); took > 3*time.Second {
 			t.Errorf("range took %v", took)
 		}
-		demand(t, "whole file", <-whole, data)
+		checkBody(t, "whole file", <-whole, data)
 	})
 }
 
@@ -83,10 +83,10 @@ func TestRangesOfWholeFileFillCache(t *testing.T) {
 		origin.modelFile("weights", data)
 		m := cluster(t, 1, origin, nil)[0]
 		for at := 0; at < len(data); at += step {
-			demandRange(t, m, weightsURL+"?ns=registry.example", fmt.Sprint(at, "-", at+step-1), data[at:at+step])
+			checkRange(t, m, weightsURL+"?ns=registry.example", fmt.Sprint(at, "-", at+step-1), data[at:at+step])
 		}
 		origin.set(func() { origin.down = true })
-		demand(t, "cached", m.get(weightsURL), data)
+		checkBody(t, "cached", m.get(weightsURL), data)
 		if got := m.received(t)["origin"]; got > len(data)*5/4 {
 			t.Errorf("received %d bytes for a file of %d", got, len(data))
 		}
@@ -98,11 +98,11 @@ func TestRangeUsesPeersDuringOutage(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 2<<20)
 		origin.modelFile("weights", data)
 		all := cluster(t, 2, origin, nil)
-		demand(t, "peer", all[0].get(weightsURL), data)
-		demandRange(t, all[1], weightsURL, "0-7", data[:8])
+		checkBody(t, "peer", all[0].get(weightsURL), data)
+		checkRange(t, all[1], weightsURL, "0-7", data[:8])
 		time.Sleep(time.Second)
 		origin.set(func() { origin.down = true })
-		demandRange(t, all[1], weightsURL, "-8", data[len(data)-8:])
+		checkRange(t, all[1], weightsURL, "-8", data[len(data)-8:])
 	})
 }
 
@@ -117,8 +117,8 @@ func TestRangePrefetchRecordsGrant(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		origin.outage(func() {
-			demandRefused(t, "stranger", m.get(url), data)
-			demand(t, "owner", m.get(url, "Authorization", alice), data)
+			checkRefused(t, "stranger", m.get(url), data)
+			checkBody(t, "owner", m.get(url, "Authorization", alice), data)
 		})
 	})
 }
@@ -153,7 +153,7 @@ func TestSlowRangeIsNoOutage(t *testing.T) {
 			return nil, q.Context().Err()
 		}
 		m := cluster(t, 1, origin.registry, func(_ int, c *mirror.Config) { c.Transport = origin })[0]
-		demandRange(t, m, "/v2/app/blobs/"+blob+"?ns=registry.example", "0-7", data[:8])
+		checkRange(t, m, "/v2/app/blobs/"+blob+"?ns=registry.example", "0-7", data[:8])
 		if origin.asked["HEAD /v2/app/blobs/"+blob] == 0 {
 			t.Error("origin was not asked for its consent")
 		}
@@ -174,7 +174,7 @@ func TestRangesRespectShardQuota(t *testing.T) {
 		m := cluster(t, 1, hub, func(_ int, cfg *mirror.Config) { cfg.MaxBytes = size * 5 / 2 })[0]
 		data := layer(99, size*3/4)
 		_, blob := hub.image("app", "latest", data)
-		demand(t, "layer", m.get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "layer", m.get("/v2/app/blobs/"+blob), data)
 		for i := range 3 {
 			for range 2 { // together more than an eighth of the shard
 				m.get("/hf/team/model/resolve/main/"+shardFile(i), "Range", "bytes=0-199999")
@@ -182,6 +182,6 @@ func TestRangesRespectShardQuota(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		hub.set(func() { hub.down = true })
-		demand(t, "layer after the ranges", m.get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "layer after the ranges", m.get("/v2/app/blobs/"+blob), data)
 	})
 }

@@ -31,8 +31,7 @@ func (b *boaster) Stream(_ context.Context, _ tapestry.GUID, s network.Stream) {
 	}
 }
 
-// A machine may claim that a file has any size. The client gets it from elsewhere.
-func TestASizeIsOnlyAClaim(t *testing.T) {
+func TestPeerWithFalseSizeIsSkipped(t *testing.T) {
 	for i, size := range []string{"-1", "0", "9223372036854775807", "1099511627776", "x", "", "3000000", "3000000"} {
 		t.Run(size, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -47,7 +46,7 @@ func TestASizeIsOnlyAClaim(t *testing.T) {
 				if w.Header().Get("Content-Length") != fmt.Sprint(len(data)) { // the client sees that it was cut off, and tries again
 					w = all[0].get("/v2/app/blobs/" + blob)
 				}
-				demand(t, "the client", w, data)
+				checkBody(t, "the client", w, data)
 			})
 		})
 	}

@@ -11,8 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
-// The disk is full while a layer arrives: the client gets the rest from the origin.
-func TestALayerArrivesThoughTheDiskIsFull(t *testing.T) {
+func TestFullDiskStillServesLayer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin, data, folder := newRegistry(), layer(1, 1<<20), t.TempDir()
 		_, blob := origin.image("app", "latest", data)
@@ -21,6 +20,6 @@ func TestALayerArrivesThoughTheDiskIsFull(t *testing.T) {
 			t.Fatal(err)
 		}
 		all := cluster(t, 1, origin, func(_ int, cfg *mirror.Config) { cfg.Folder = folder })
-		demand(t, "full", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "full", all[0].get("/v2/app/blobs/"+blob), data)
 	})
 }

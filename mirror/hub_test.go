@@ -109,8 +109,8 @@ func TestOutageServesModelByAnyName(t *testing.T) {
 				for i, m := range all {
 					for _, revision := range []string{"main", commit1} {
 						what, files := fmt.Sprintf("machine %d, %s", i, revision), "/hf/org/open/resolve/"+revision+"/"
-						demand(t, what, m.request(files+"weights", ""), hub.weights)
-						demand(t, what, m.request(files+"config.json?download=true", "Bearer other"), []byte(commit1))
+						checkBody(t, what, m.request(files+"weights", ""), hub.weights)
+						checkBody(t, what, m.request(files+"config.json?download=true", "Bearer other"), []byte(commit1))
 						if w := m.head(files + "adapter.json"); w.Code != http.StatusNotFound || w.Header().Get("X-Error-Code") != "EntryNotFound" || w.Header().Get("X-Repo-Commit") != commit1 {
 							t.Errorf("%s: missing file: %d %v", what, w.Code, w.Header())
 						}
@@ -133,14 +133,14 @@ func TestOutageFollowsMovedBranch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hub := &fakeHub{main: commit1}
 		m := mirrors(t, 1, hub, false)[0]
-		demand(t, "old", m.request("/hf/org/open/resolve/main/config.json", ""), []byte(commit1))
+		checkBody(t, "old", m.request("/hf/org/open/resolve/main/config.json", ""), []byte(commit1))
 		time.Sleep(time.Second)
 		hub.set(func() { hub.main = commit2 })
 		m.request("/hf/api/models/org/open", "")
-		demand(t, "snapshot", m.request("/hf/org/open/resolve/"+commit2+"/config.json", ""), []byte(commit2))
+		checkBody(t, "snapshot", m.request("/hf/org/open/resolve/"+commit2+"/config.json", ""), []byte(commit2))
 		hub.set(func() { hub.down = true })
-		demand(t, "branch", m.request("/hf/org/open/resolve/main/config.json", ""), []byte(commit2))
-		demand(t, "old commit", m.request("/hf/org/open/resolve/"+commit1+"/config.json", ""), []byte(commit1))
+		checkBody(t, "branch", m.request("/hf/org/open/resolve/main/config.json", ""), []byte(commit2))
+		checkBody(t, "old commit", m.request("/hf/org/open/resolve/"+commit1+"/config.json", ""), []byte(commit1))
 	})
 }
 
@@ -149,18 +149,18 @@ func TestGatedModelStaysOutOfOpenOverlay(t *testing.T) {
 		const url = "/hf/org/gated/resolve/main/weights"
 		hub := &fakeHub{main: commit1, weights: layer(1, 100_000)}
 		all := mirrors(t, 2, hub, false)
-		demand(t, "owner", all[0].request(url, hubToken), hub.weights)
+		checkBody(t, "owner", all[0].request(url, hubToken), hub.weights)
 		time.Sleep(time.Second)
 		for _, hub.down = range []bool{false, true} {
 			for i, m := range all {
 				for _, url := range []string{url, blobURL("any", hub.weights)} {
 					if hub.down || strings.HasPrefix(url, "/hf") { // the fake CDN serves any path
-						demandRefused(t, fmt.Sprint("machine ", i), m.request(url, "Bearer other"), hub.weights)
+						checkRefused(t, fmt.Sprint("machine ", i), m.request(url, "Bearer other"), hub.weights)
 					}
 				}
 			}
 		}
-		demand(t, "owner in the outage", all[0].request(url, hubToken), hub.weights)
+		checkBody(t, "owner in the outage", all[0].request(url, hubToken), hub.weights)
 	})
 }
 
@@ -171,7 +171,7 @@ func TestModelFileCostsNoExtraRequests(t *testing.T) {
 		m := mirrors(t, 1, hub, false)[0]
 		for _, want := range []int{2, 3} {
 			m.head("/hf/org/open/resolve/main/config.json")
-			demand(t, "file", m.request("/hf/org/open/resolve/main/config.json", ""), []byte(commit1))
+			checkBody(t, "file", m.request("/hf/org/open/resolve/main/config.json", ""), []byte(commit1))
 			if len(hub.requests) != want {
 				t.Errorf("want %d requests, got %q", want, hub.requests)
 			}

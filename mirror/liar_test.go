@@ -31,7 +31,7 @@ type liar struct {
 	fresh  bool          // it says that it still receives the file, and does not tell the states
 }
 
-// drip is a body that comes slowly.
+// drip is a body that trickles.
 type drip struct {
 	io.Reader
 	pause time.Duration // for a part
@@ -105,7 +105,7 @@ func statesOf(t *testing.T, data []byte) []byte {
 
 // Some machines lie about a file, alone or all alike. Its client gets the right bytes, at once, and
 // not much more is received than these.
-func TestALieCostsOnePart(t *testing.T) {
+func TestLieCostsOneChunk(t *testing.T) {
 	const parts = 7
 	data := layer(1, parts*blobs.PartSize-1000)
 	right := statesOf(t, data)
@@ -129,7 +129,7 @@ func TestALieCostsOnePart(t *testing.T) {
 			{"two, and an honest one", []int{2, 4}, 1, true},
 		} {
 			switch fits := what == "wrong bytes that fit the states"; {
-			case fits && test.honest == 0: // see TestALieMayComeToLightLater
+			case fits && test.honest == 0: // see TestLieIsDetectedLater
 				continue
 			case !fits && len(test.liars) > 1: // the other lie is harder to find
 				continue
@@ -140,15 +140,15 @@ func TestALieCostsOnePart(t *testing.T) {
 					_, blob := origin.image("app", "latest", data)
 					all := cluster(t, 5, origin, nil)
 					if test.honest > 0 {
-						demand(t, "the honest one", all[test.honest].get("/v2/app/blobs/"+blob), data)
+						checkBody(t, "the honest one", all[test.honest].get("/v2/app/blobs/"+blob), data)
 					}
-					demand(t, "tag", all[0].get("/v2/app/manifests/latest"), origin.files["/v2/app/manifests/"+origin.tags["/v2/app/manifests/latest"]])
+					checkBody(t, "tag", all[0].get("/v2/app/manifests/latest"), origin.files["/v2/app/manifests/"+origin.tags["/v2/app/manifests/latest"]])
 					before := origin.sent
 					for _, i := range test.liars {
 						lie.offer(t, all[i], data)
 					}
 					origin.set(func() { origin.down = test.without })
-					demand(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
+					checkBody(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
 					from := all[0].received(t)
 					extra := float64(from["zone"]+from["elsewhere"]+from["origin"])/blobs.PartSize - parts
 					t.Logf("%v, %.1f parts too many, %d from the origin", from, extra, origin.sent-before)
@@ -163,7 +163,7 @@ func TestALieCostsOnePart(t *testing.T) {
 
 // The only machine with a file has made its lie fit its list, but for one place in the middle. The
 // client is cut off there. It has the right bytes when it tries again.
-func TestALieMayComeToLightLater(t *testing.T) {
+func TestLieIsDetectedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const parts = 10
 		data := layer(1, parts*blobs.PartSize)
@@ -177,12 +177,12 @@ func TestALieMayComeToLightLater(t *testing.T) {
 		if w := all[0].get("/v2/app/blobs/" + blob); w.Body.Len() >= len(data) && !bytes.Equal(w.Body.Bytes(), data) {
 			t.Errorf("the client has got a whole file that is wrong")
 		}
-		demand(t, "again", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "again", all[0].get("/v2/app/blobs/"+blob), data)
 	})
 }
 
 // Machines that need a second for each part send different ones at the same time.
-func TestSeveralMachinesSendPartsAtOnce(t *testing.T) {
+func TestPeersSendChunksConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const parts = 12
 		data := layer(1, parts*blobs.PartSize)
@@ -194,7 +194,7 @@ func TestSeveralMachinesSendPartsAtOnce(t *testing.T) {
 			source.offer(t, all[i], data)
 		}
 		began := time.Now()
-		demand(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
 		t.Logf("%d parts took %v, from %v", parts, time.Since(began), all[0].received(t))
 		if took := time.Since(began); took > parts*time.Second/2 || all[0].received(t)["origin"] > 0 {
 			t.Error("too slow")
@@ -203,7 +203,7 @@ func TestSeveralMachinesSendPartsAtOnce(t *testing.T) {
 }
 
 // A machine needs 16 seconds for each part. The rest comes from another one, else from the origin.
-func TestASlowSourceIsReplaced(t *testing.T) {
+func TestSlowPeerIsReplaced(t *testing.T) {
 	for what, others := range map[string]int{"by the origin": 0, "by another machine": 1} { // unordered: each for itself
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -212,12 +212,12 @@ func TestASlowSourceIsReplaced(t *testing.T) {
 				_, blob := origin.image("app", "latest", data)
 				all := cluster(t, 3, origin, nil)
 				for _, m := range all[1 : 1+others] {
-					demand(t, "the other", m.get("/v2/app/blobs/"+blob), data)
+					checkBody(t, "the other", m.get("/v2/app/blobs/"+blob), data)
 				}
 				slow := liar{data: data, states: statesOf(t, data), pause: 16 * time.Second, quick: 2}
 				slow.offer(t, all[2], data)
 				began := time.Now()
-				demand(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
+				checkBody(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
 				t.Logf("it took %v, from %v", time.Since(began), all[0].received(t))
 				if took := time.Since(began); took > 10*time.Second || all[0].received(t)["zone"] > 4*blobs.PartSize {
 					t.Error("too slow")
@@ -227,8 +227,8 @@ func TestASlowSourceIsReplaced(t *testing.T) {
 	}
 }
 
-// A machine says that it still receives a file, and passes it on by drops. The origin is not far.
-func TestADrippingSourceIsReplaced(t *testing.T) {
+// A peer claims that it is still receiving a file, and trickles it. The origin is available.
+func TestTricklingPeerIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := layer(1, 2*blobs.PartSize)
 		origin := newRegistry()
@@ -237,7 +237,7 @@ func TestADrippingSourceIsReplaced(t *testing.T) {
 		slow := liar{data: data, pause: 512 * time.Second, fresh: true}
 		slow.offer(t, all[1], data)
 		began := time.Now()
-		demand(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
 		if took := time.Since(began); took > 30*time.Second {
 			t.Errorf("it took %v, from %v", took, all[0].received(t))
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
-// troubled is an origin whose answers may go wrong. Trouble changes an answer, or takes its place.
+// troubled is an origin whose responses trouble modifies or replaces.
 type troubled struct {
 	*registry
 	trouble func(q *http.Request, answer *http.Response) (*http.Response, error)
@@ -30,7 +30,7 @@ func (o *troubled) RoundTrip(q *http.Request) (*http.Response, error) {
 	return o.trouble(q, answer)
 }
 
-// hung is a body that sends nothing more until the question is given up.
+// hung is a body that blocks until its request is canceled.
 type hung struct{ q *http.Request }
 
 func (h hung) Read([]byte) (int, error) {
@@ -40,9 +40,8 @@ func (h hung) Read([]byte) (int, error) {
 
 func (hung) Close() error { return nil }
 
-// The mirror was killed when all bytes had arrived, and before they were checked. Or what is left
-// from before is longer than the file.
-func TestAFileThatHadArrivedBeforeAKillIsServed(t *testing.T) {
+// The mirror was killed before it verified a complete download, or one that is too long.
+func TestUnverifiedDownloadIsRecovered(t *testing.T) {
 	for what, more := range map[string]int{"complete": 0, "too long": 100} { // unordered: each for itself
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -56,7 +55,7 @@ func TestAFileThatHadArrivedBeforeAKillIsServed(t *testing.T) {
 					}
 				})
 				for range 2 {
-					demand(t, what, all[0].get("/v2/app/blobs/"+blob), data)
+					checkBody(t, what, all[0].get("/v2/app/blobs/"+blob), data)
 				}
 				if sent := all[0].received(t)["origin"]; more == 0 && sent > 0 {
 					t.Errorf("the origin has sent %d bytes", sent)
@@ -66,8 +65,7 @@ func TestAFileThatHadArrivedBeforeAKillIsServed(t *testing.T) {
 	}
 }
 
-// One origin sends a layer by drops. Who asks another origin for the same layer does not wait.
-func TestASlowOriginHoldsUpOnlyItsOwnClients(t *testing.T) {
+func TestSlowOriginDelaysOnlyItsClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := layer(1, 2*blobs.PartSize)
 		origin := &troubled{registry: newRegistry()}
@@ -82,7 +80,7 @@ func TestASlowOriginHoldsUpOnlyItsOwnClients(t *testing.T) {
 		go all[0].ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v2/app/blobs/"+blob+"?ns=slow.example", nil))
 		time.Sleep(time.Second) // bubble: that of the test
 		began := time.Now()
-		demand(t, "another origin", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "another origin", all[0].get("/v2/app/blobs/"+blob), data)
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("it took %v", took)
 		}
@@ -90,8 +88,8 @@ func TestASlowOriginHoldsUpOnlyItsOwnClients(t *testing.T) {
 	})
 }
 
-// A small file whose origin hangs is an error, and not an empty file.
-func TestAnOriginThatHangsIsAnError(t *testing.T) {
+// A small blob whose origin hangs must not look like an empty one.
+func TestHangingOriginIsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
 		_, blob := origin.image("app", "latest", layer(1, 1000))
@@ -108,20 +106,20 @@ func TestAnOriginThatHangsIsAnError(t *testing.T) {
 	})
 }
 
-// A firewall drops what the hub sends. Its clients wait for ten seconds, and get the old answer.
-func TestAnOldAnswerComesBeforeClientsGiveUp(t *testing.T) {
+// The hub's clients time out after ten seconds.
+func TestStoredResponseBeatsClientTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
 		origin.files["/team/model/resolve/main/config.json"] = []byte("{}")
 		all := cluster(t, 1, origin.registry, func(_ int, cfg *mirror.Config) { cfg.Transport = origin })
-		demand(t, "the first time", all[0].get("/hf/team/model/resolve/main/config.json"), []byte("{}"))
+		checkBody(t, "the first time", all[0].get("/hf/team/model/resolve/main/config.json"), []byte("{}"))
 		origin.trouble = func(q *http.Request, _ *http.Response) (*http.Response, error) {
 			<-q.Context().Done()
 			return nil, q.Context().Err()
 		}
 		for _, most := range []time.Duration{9 * time.Second, 0} { // the second time it is known that the hub is silent
 			began := time.Now()
-			demand(t, "while the hub is silent", all[0].get("/hf/team/model/resolve/main/config.json"), []byte("{}"))
+			checkBody(t, "while the hub is silent", all[0].get("/hf/team/model/resolve/main/config.json"), []byte("{}"))
 			if took := time.Since(began); took > most {
 				t.Errorf("it took %v", took)
 			}
@@ -129,8 +127,8 @@ func TestAnOldAnswerComesBeforeClientsGiveUp(t *testing.T) {
 	})
 }
 
-// Clients ask for the size of each file at every start. The mirror does not get them for that.
-func TestTheSizeOfAModelCostsNoDownload(t *testing.T) {
+// Clients request the size of every file at each start.
+func TestHeadOfModelStartsNoDownload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hub, weights := newRegistry(), layer(1, 3<<20)
 		sum := strings.TrimPrefix(digestOf(weights), "sha256:")
@@ -147,8 +145,8 @@ func TestTheSizeOfAModelCostsNoDownload(t *testing.T) {
 	})
 }
 
-// No address, and no origin, leads the mirror to another host than the one that is meant.
-func TestOnlyTheOriginIsAsked(t *testing.T) {
+// Neither a URL nor a redirect steers the mirror to another host.
+func TestRequestsStayWithOrigin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
 		asked := map[string]bool{}

@@ -85,7 +85,7 @@ func TestOutageServesBaseLayerOfOtherRepository(t *testing.T) {
 		first, second := origin.push("private/first", base), origin.push("private/second", base, base)
 		all := mirrors(t, 2, origin, true)
 		mustPull(t, "first", containerdAlice, all[0], "private/first", "latest", first)
-		demand(t, "second", all[0].request("/v2/"+fakeHost+"/private/second/manifests/latest", aliceBasic), second.manifest)
+		checkBody(t, "second", all[0].request("/v2/"+fakeHost+"/private/second/manifests/latest", aliceBasic), second.manifest)
 		time.Sleep(time.Second)
 		origin.set(func() { origin.outage = outages[0].respond })
 		mustPull(t, "outage", containerdAlice, all[1], "private/second", "latest", second)
@@ -219,7 +219,7 @@ func TestFormat1CacheIsMigrated(t *testing.T) {
 		mustPull(t, "stored tag", containerd, all[0], "team/app", "latest", public)
 		mustPull(t, "peer", containerd, all[1], "team/app", digestOf(public.manifest), public)
 		for i, m := range all {
-			demandRefused(t, fmt.Sprint("machine ", i), m.request(blobURL("private/app", secret.blobs[1]), ""), secret.blobs[1])
+			checkRefused(t, fmt.Sprint("machine ", i), m.request(blobURL("private/app", secret.blobs[1]), ""), secret.blobs[1])
 		}
 		mustPull(t, "stored private tag", containerdAlice, all[0], "private/app", "latest", secret)
 		origin.set(func() { origin.outage = nil })

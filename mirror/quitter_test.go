@@ -44,7 +44,7 @@ func TestLiarThatQuitsIsBanned(t *testing.T) {
 		all[1].node.Handle(mirror.App, q)
 		all[0].get("/v2/app/blobs/" + blob) // cut off
 		time.Sleep(10 * time.Second)
-		demand(t, "again", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "again", all[0].get("/v2/app/blobs/"+blob), data)
 		if from := all[0].received(t); from["elsewhere"] == 0 || from["elsewhere"] > 2*blobs.PartSize || from["origin"] > 2*len(data) {
 			t.Errorf("received %v", from)
 		}
@@ -58,7 +58,7 @@ func TestFalseSizeDoesNotFlushCache(t *testing.T) {
 		all := cluster(t, 2, origin, nil)
 		(&liar{data: junk, states: statesOf(t, junk), fresh: true}).offer(t, all[1], data)
 		all[0].get("/v2/app/manifests/latest")
-		demand(t, "layer", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "layer", all[0].get("/v2/app/blobs/"+blob), data)
 		if from := all[0].received(t); from["elsewhere"] > blobs.PartSize {
 			t.Errorf("received %v", from)
 		}

@@ -12,9 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
-// A mirror is started again while it gets a file from others. It goes on where it was. If the disk
-// has lost a part of what was there, as after a power failure, only that comes again.
-func TestADownloadGoesOnAfterARestart(t *testing.T) {
+func TestRestartResumesDownload(t *testing.T) {
 	for what, damaged := range map[string]bool{"intact": false, "damaged": true} { // unordered: each for itself
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -44,7 +42,7 @@ func TestADownloadGoesOnAfterARestart(t *testing.T) {
 				}
 				defer again.Close()
 				began := time.Now()
-				demand(t, "again", (&machine{Mirror: again}).get("/v2/app/blobs/"+blob), data)
+				checkBody(t, "again", (&machine{Mirror: again}).get("/v2/app/blobs/"+blob), data)
 				t.Logf("%d bytes came before, and the rest within %v", before, time.Since(began))
 				if time.Since(began) > 7*time.Second {
 					t.Error("it did not go on where it was")

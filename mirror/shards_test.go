@@ -39,7 +39,7 @@ func shardedCluster(t *testing.T, machines int, cacheBytes int64) ([]*machine, *
 
 func pullShard(t *testing.T, m *machine, i int) {
 	t.Helper()
-	demand(t, shardFile(i), m.get("/hf/team/model/resolve/main/"+shardFile(i)), layer(byte(i), shardSize))
+	checkBody(t, shardFile(i), m.get("/hf/team/model/resolve/main/"+shardFile(i)), layer(byte(i), shardSize))
 }
 
 func pullShardsInOrder(t *testing.T, m *machine) {
@@ -63,10 +63,10 @@ func TestShardsDoNotFlushCache(t *testing.T) {
 		all, hub := shardedCluster(t, 1, 4*shardSize)
 		data := layer(99, shardSize)
 		_, blob := hub.image("app", "latest", data)
-		demand(t, "layer", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "layer", all[0].get("/v2/app/blobs/"+blob), data)
 		pullShardsInOrder(t, all[0])
 		hub.set(func() { hub.down = true })
-		demand(t, "layer after the scan", all[0].get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "layer after the scan", all[0].get("/v2/app/blobs/"+blob), data)
 	})
 }
 
@@ -133,7 +133,7 @@ func TestExcessShardUsesPeerDuringOutage(t *testing.T) {
 		const last = shardCount - 1
 		other := layer(99, 2*shardSize) // limits the quota to half of the cache
 		_, blob := hub.image("app", "latest", other)
-		demand(t, "layer", all[1].get("/v2/app/blobs/"+blob), other)
+		checkBody(t, "layer", all[1].get("/v2/app/blobs/"+blob), other)
 		time.Sleep(time.Second)
 		pullShard(t, all[0], last)
 		url := "/hf/team/model/resolve/main/" + shardFile(last)

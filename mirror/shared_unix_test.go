@@ -57,7 +57,7 @@ func testUnusableSharedFile(t *testing.T, replace func(file, outside string) err
 	check(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, data, 0o600))
 	m := cluster(t, 1, hub, func(_ int, cfg *mirror.Config) { cfg.Shared = []string{dir} })[0]
 	check(os.Rename(file, outside), replace(file, outside))
-	demand(t, "before the next listing", m.get(weightsURL), data)
+	checkBody(t, "before the next listing", m.get(weightsURL), data)
 	if got := m.received(t)["origin"]; got != len(data) {
 		t.Errorf("received %d bytes from the origin, want %d", got, len(data))
 	}
@@ -69,5 +69,5 @@ func testUnusableSharedFile(t *testing.T, replace func(file, outside string) err
 	time.Sleep(15 * time.Second) // bubble: that of the test
 	check(os.Remove(outside))
 	hub.set(func() { hub.down = true })
-	demand(t, "cached copy", m.get(weightsURL), data)
+	checkBody(t, "cached copy", m.get(weightsURL), data)
 }

@@ -165,7 +165,7 @@ func TestUnreachableOriginFailsFast(t *testing.T) {
 		}
 		origin.set(func() { origin.outage = nil })
 		time.Sleep(10 * time.Second)
-		demand(t, "after the outage", m.get("/v2/team/app/manifests/latest"), pushed.manifest)
+		checkBody(t, "after the outage", m.get("/v2/team/app/manifests/latest"), pushed.manifest)
 		if s := m.Status(); len(s.Unreachable) > 0 {
 			t.Errorf("status still names %+v", s.Unreachable)
 		}

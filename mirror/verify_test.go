@@ -35,7 +35,7 @@ func newCachedLayer(t *testing.T, size int) *cachedLayer {
 		}
 	})
 	c.url, c.file = "/v2/app/blobs/"+blob, filepath.Join(c.cfg.Folder, "sha256", strings.TrimPrefix(blob, "sha256:"))
-	demand(t, "first pull", c.all[0].get(c.url), c.data)
+	checkBody(t, "first pull", c.all[0].get(c.url), c.data)
 	time.Sleep(time.Second) // bubble: that of the test
 	return c
 }
@@ -94,7 +94,7 @@ func TestVerifyReplacesCorruptFile(t *testing.T) {
 				if test.restart {
 					c.restart(t)
 				}
-				demand(t, "pull after the corruption", c.all[0].get(c.url), c.data)
+				checkBody(t, "pull after the corruption", c.all[0].get(c.url), c.data)
 				time.Sleep(time.Second)
 				if stored, err := os.ReadFile(c.file); err != nil || !bytes.Equal(stored, c.data) {
 					t.Errorf("cache has %d bytes, %v; want a valid copy", len(stored), err)
@@ -141,7 +141,7 @@ func TestVerifyBeforeServingPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCachedLayer(t, 3<<20)
 		overwrite(t, c.file, flipped(c.data), time.Second)
-		demand(t, "peer", c.all[1].get(c.url), c.data)
+		checkBody(t, "peer", c.all[1].get(c.url), c.data)
 		if from := c.all[1].received(t); from["elsewhere"] > 0 {
 			t.Errorf("peer received %v, want nothing of the corrupt copy", from)
 		}
@@ -160,7 +160,7 @@ func TestVerifyRepairsStates(t *testing.T) {
 		overwrite(t, filepath.Join(c.cfg.Folder, "states", filepath.Base(c.file)), layer(2, 40), 0)
 		c.restart(t)
 		time.Sleep(time.Second)
-		demand(t, "peer", c.all[1].get(c.url), c.data)
+		checkBody(t, "peer", c.all[1].get(c.url), c.data)
 		if from := c.all[1].received(t); from["origin"] > 0 {
 			t.Errorf("peer received %v, want nothing from the origin", from)
 		}
@@ -178,7 +178,7 @@ func TestVerifyIgnoresCorruptSharedFile(t *testing.T) {
 		var cache string
 		m := cluster(t, 1, origin, func(_ int, cfg *mirror.Config) { cfg.Shared, cache = []string{dir}, cfg.Folder })[0]
 		for range 2 {
-			demand(t, "corrupt", m.get("/v2/app/blobs/"+blob), data)
+			checkBody(t, "corrupt", m.get("/v2/app/blobs/"+blob), data)
 			time.Sleep(15 * time.Second)
 		}
 		if got, err := os.ReadFile(file); err != nil || !bytes.Equal(got, flipped(data)) {
@@ -189,7 +189,7 @@ func TestVerifyIgnoresCorruptSharedFile(t *testing.T) {
 		if err := os.Remove(filepath.Join(cache, "sha256", filepath.Base(file))); err != nil {
 			t.Error(err)
 		}
-		demand(t, "repaired", m.get("/v2/app/blobs/"+blob), data)
+		checkBody(t, "repaired", m.get("/v2/app/blobs/"+blob), data)
 		if from := m.received(t); from["origin"] != len(data) {
 			t.Errorf("received %v, want one download", from)
 		}
@@ -217,7 +217,7 @@ func TestLocalHitAllowsSendfile(t *testing.T) {
 		for _, when := range []string{"after the download", "after a restart"} {
 			w := &sendfileRecorder{ResponseRecorder: httptest.NewRecorder()}
 			c.all[0].ServeHTTP(w, httptest.NewRequest(http.MethodGet, c.url+"?ns=registry.example", nil))
-			demand(t, when, w.ResponseRecorder, c.data)
+			checkBody(t, when, w.ResponseRecorder, c.data)
 			if w.fromFile != int64(len(c.data)) {
 				t.Errorf("%s: %d bytes came directly from the file, want %d", when, w.fromFile, len(c.data))
 			}
@@ -256,7 +256,7 @@ func TestVerificationWaitsForSlot(t *testing.T) {
 			t.Error("file was served while no hashing slot was free")
 		}
 		resume()
-		demand(t, "with a free slot", <-done, c.data)
+		checkBody(t, "with a free slot", <-done, c.data)
 		c.all[0].PauseHashing()() // blocks if a slot has leaked
 	})
 }
@@ -309,7 +309,7 @@ func TestPeerReportsSilentCorruption(t *testing.T) {
 		path := filepath.Join(c.cfg.Folder, "sha256", strings.TrimPrefix(digestOf(c.data), "sha256:"))
 		overwrite(t, path, flipped(c.data), 0)
 		time.Sleep(2 * time.Minute)
-		demand(t, "peer", c.all[1].get(c.url), c.data)
+		checkBody(t, "peer", c.all[1].get(c.url), c.data)
 		time.Sleep(time.Second)
 		if from := c.all[1].received(t); from["elsewhere"] == 0 {
 			t.Errorf("received %v: the request alone caused a verification", from)

@@ -53,19 +53,19 @@ func TestXetIsHiddenFromClients(t *testing.T) {
 			}
 			return w
 		}
-		demand(t, "uncached file", request(http.MethodGet, "/team/model/resolve/main/weights"), weights)
+		checkBody(t, "uncached file", request(http.MethodGet, "/team/model/resolve/main/weights"), weights)
 		request(http.MethodGet, "/team/model/resolve/main/missing")
 		for _, state := range []string{"live", "stored"} {
 			w := request(http.MethodGet, api+"tree/main")
-			demand(t, state+" tree", w, []byte(want))
+			checkBody(t, state+" tree", w, []byte(want))
 			if link := w.Header().Get("Link"); link != `<http://example.com/hf/more?a=xet-,b>; rel="next"` {
 				t.Errorf("%s tree: Link %s", state, link)
 			}
-			demand(t, state+" dataset", request(http.MethodGet, "/api/datasets/data/tree/main/dir"), []byte(want))
-			demand(t, state+" paths-info", request(http.MethodPost, api+"paths-info/main"), []byte(want))
-			demand(t, state+" revision", request(http.MethodGet, api+"revision/main"), []byte(`{"siblings":`+want+`}`))
+			checkBody(t, state+" dataset", request(http.MethodGet, "/api/datasets/data/tree/main/dir"), []byte(want))
+			checkBody(t, state+" paths-info", request(http.MethodPost, api+"paths-info/main"), []byte(want))
+			checkBody(t, state+" revision", request(http.MethodGet, api+"revision/main"), []byte(`{"siblings":`+want+`}`))
 			for _, path := range files {
-				demand(t, state+" "+path, request(http.MethodGet, path), []byte(listing))
+				checkBody(t, state+" "+path, request(http.MethodGet, path), []byte(listing))
 			}
 			hub.set(func() { hub.down = true })
 		}
@@ -83,7 +83,7 @@ func TestXetTokenIsForwardedButNotStored(t *testing.T) {
 			return got, nil
 		}
 		w := cluster(t, 1, hub.registry, func(_ int, cfg *mirror.Config) { cfg.Transport, cfg.Folder = hub, dir })[0].get("/hf" + path)
-		demand(t, "token", w, hub.files[path])
+		checkBody(t, "token", w, hub.files[path])
 		if w.Header().Get("X-Xet-Access-Token") != "t" {
 			t.Errorf("headers: %v", w.Header())
 		}

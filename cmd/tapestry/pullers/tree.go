@@ -106,13 +106,13 @@ func (t *tree) list(dir string) (names []string, err error) {
 	return names, err
 }
 
-// isDir reports whether name is a directory that remains after the pending removals.
 func (t *tree) sameFile(a, b string) bool {
 	x, errX := os.Stat(t.osPath(a))
 	y, errY := os.Stat(t.osPath(b))
 	return errX == nil && errY == nil && os.SameFile(x, y)
 }
 
+// isDir reports whether name is a directory that remains after the pending removals.
 func (t *tree) isDir(name string) bool {
 	if info, err := os.Stat(t.osPath(name)); err != nil || !info.IsDir() {
 		return false
