@@ -52,7 +52,7 @@ func goodput(r report.Report, from, to time.Duration) (perSecond float64) {
 // the busiest uplinks are full long before the others.
 //
 // The overlay does not prevent all loss: a full uplink drops replies and probe acknowledgements. So
-// 3 to 4 % of the lookups time out, and now and then a neighbor declares a live node dead.
+// up to 4 % of the lookups time out, and now and then a neighbor declares a live node dead.
 func TestOverloadAtTwiceCapacity(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Seeds(1, 5), overload)
@@ -78,8 +78,8 @@ func overload(t *testing.T, seed uint64) {
 	if l.TrueRatio < 1 {
 		t.Errorf("only %v of the completed lookups ended at the root", l.TrueRatio)
 	}
-	if 10*l.LostRatio > l.RefusedRatio {
-		t.Error("want at least ten lookups refused for each that is lost")
+	if l.LostRatio > 0.04 || 10*l.LostRatio > l.RefusedRatio {
+		t.Error("want at most 4 % of the lookups lost, and ten refused for each that is lost")
 	}
 	if n := twice.Detector.FalseDeaths; n > maxFalseDeaths {
 		t.Errorf("%d false deaths, want at most %d", n, maxFalseDeaths)
@@ -96,8 +96,8 @@ func overload(t *testing.T, seed uint64) {
 // need longer than a round trip to leave their root.
 //
 // The completion rate is judged over all seeds. The load takes up to half of the busiest uplink,
-// and with a few seeds (28, 35) retransmitted and rerouted requests congest one uplink, so that 1
-// to 3 % of the lookups fail.
+// and in about one run in four, retransmitted and rerouted requests congest an uplink, so that up
+// to 2 % of the lookups fail.
 func TestLoadBelowCapacityCompletes(t *testing.T) {
 	t.Parallel()
 	seeds, completed := sizetest.Seeds(1, 40), 0.0
@@ -113,7 +113,7 @@ func TestLoadBelowCapacityCompletes(t *testing.T) {
 		}
 		completed += l.CompletedRatio / float64(len(seeds))
 	}
-	if completed < 0.99 {
-		t.Errorf("%.2f %% of all lookups completed, want at least 99 %%", 100*completed)
+	if completed < 0.995 {
+		t.Errorf("%.2f %% of all lookups completed, want at least 99.5 %%", 100*completed)
 	}
 }
