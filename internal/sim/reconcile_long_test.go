@@ -12,9 +12,12 @@ import (
 // TestReconcileAfterChurn replaces a tenth of the nodes. Once the routing tables on a path have
 // converged, its pointers must arrive within a second, or within two refresh periods under loss.
 // The traffic must be little more than the size of the pointers that moved.
+//
+// The traffic is judged by its mean. It depends on which nodes are replaced, because a pointer can
+// move twice while the tables converge.
 func TestReconcileAfterChurn(t *testing.T) {
 	t.Parallel()
-	seeds := sizetest.Seeds(1, 3)
+	seeds := sizetest.Seeds(1, 10)
 	moment := Moments{{0.1, 5 * time.Second}}
 	for name, x := range map[string]struct {
 		arrange func(c *Config)
@@ -48,6 +51,7 @@ func TestReconcileAfterChurn(t *testing.T) {
 				}
 				bytesRatio += r.BytesRatio / float64(len(seeds))
 			}
+			t.Logf("mean BytesRatio %.2f", bytesRatio)
 			if bytesRatio > x.bytes {
 				t.Errorf("sent %.2f times the bytes of the moved pointers, want at most %.2f", bytesRatio, x.bytes)
 			}
