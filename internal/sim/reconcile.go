@@ -99,9 +99,28 @@ func (f *follower) gather() {
 }
 
 func (f *follower) again() {
-	if f.run.loading {
-		f.poll()
-		f.run.world.After(pollInterval, f.again)
+	if !f.run.loading {
+		f.finishRecent()
+		return
+	}
+	f.poll()
+	f.run.world.After(pollInterval, f.again)
+}
+
+// finishRecent keeps tracking the outages that began just before the measurement ended, while the
+// pending requests complete. Routing tables improve all the time, so a path may change at the last
+// moment, and its pointer must not count as lost before it has had time to move.
+func (f *follower) finishRecent() {
+	open := false
+	for _, p := range f.pointers {
+		if p.path.began != 0 && f.last.Sub(p.path.began) < deadline {
+			leads, held, _ := f.trace(p)
+			f.updatePath(p, leads, held)
+			open = open || !held
+		}
+	}
+	if open {
+		f.run.world.After(pollInterval, f.finishRecent)
 	}
 }
 

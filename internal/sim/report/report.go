@@ -240,7 +240,7 @@ type Detector struct {
 type Reconciliation struct {
 	Followed  int     `json:"followed"`    // pointers tracked
 	Broken    int     `json:"broken"`      // times that a pointer stopped being whole
-	Unmended  int     `json:"unmended"`    // pointers that were not whole at the end
+	Unmended  int     `json:"unmended"`    // pointers that were never repaired
 	TablesS   Ends    `json:"tables_s"`    // until the routing tables on the path converged
 	WholeS    Ends    `json:"whole_s"`     // from convergence until the pointer was whole
 	TotalS    Ends    `json:"total_s"`     // sum of the two phases
