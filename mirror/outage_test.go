@@ -92,6 +92,24 @@ func TestOutageServesBaseLayerOfOtherRepository(t *testing.T) {
 	})
 }
 
+// What a client gets in an outage for another reason than the origin's consent stays private.
+func TestOutageGrantsNothingNew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin := newFakeRegistry(quirks{})
+		secret := origin.push("private/app", layer(1, 1000))
+		origin.pushManifest("team/forged", manifestOf(secret.blobs[1]))
+		all := mirrors(t, 2, origin, true)
+		mustPull(t, "owner", containerdAlice, all[0], "private/app", "latest", secret)
+		all[1].request("/v2/"+fakeHost+"/team/forged/manifests/latest", aliceBasic)
+		time.Sleep(time.Second)
+		origin.set(func() { origin.outage = outages[0].respond })
+		url := blobURL("team/forged", secret.blobs[1])
+		checkBody(t, "owner, in the public repository", all[1].request(url, aliceBasic), secret.blobs[1])
+		time.Sleep(time.Second)
+		checkRefused(t, "stranger", all[1].request(url, ""), secret.blobs[1])
+	})
+}
+
 func TestOutageReportsMissingTagQuickly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})

@@ -191,7 +191,7 @@ func (p *podman) inspect(r *Report) error {
 		}
 	}
 	r.bypass(otherRegistries, "Podman needs each registry listed with --registry; the list is %s", strings.Join(requested, ", "))
-	r.note("Podman sends a registry's credentials to no mirror: private images bypass it until \"podman login %s/REGISTRY\"", p.Mirror)
+	r.note("Podman sends a registry's credentials to no mirror: private images bypass it until \"podman login --tls-verify=false %s/REGISTRY\"", p.Mirror)
 	for _, name := range requested {
 		if !strings.ContainsAny(name, ":/") && !slices.Contains(publicRegistries, name) {
 			r.note("if you also pull from %s:PORT, list that with --registry too: Podman applies this table to it, and fails", name)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // withdrawTimeout bounds the withdrawal of blobs, which delays their eviction.
@@ -46,20 +47,46 @@ func (c *Cache) Withdraw(d Digest) {
 // Reannounce announces or withdraws d in the background, after Config.Private has changed for it.
 func (c *Cache) Reannounce(d Digest) { c.group.Go(func() { c.reannounce(d) }) }
 
-// reannounce repeats its work if the answer has changed meanwhile, so that concurrent calls end in
-// the right state.
+// reannounce announces or withdraws d, and retries in the background if the overlay is busy.
 func (c *Cache) reannounce(d Digest) {
+	err := c.tryAnnounce(d)
+	if err == nil {
+		return
+	}
+	c.group.Go(func() { // a download does not wait for the retries
+		for attempt := range maxAnnounceRetries {
+			if !job.Sleep(c.ctx, job.Jitter(announceBackoff.Delay(attempt))) {
+				return
+			}
+			if err = c.tryAnnounce(d); err == nil {
+				return
+			}
+		}
+		if !errors.Is(err, tapestry.ErrNotJoined) && c.ctx.Err() == nil { // announceAll waits for the join
+			logger.Warnw("cannot announce a file, so peers will not find it until the next start", "sha256", d, "error", err)
+		}
+	})
+}
+
+const maxAnnounceRetries = 8
+
+var announceBackoff = job.Backoff{Min: 250 * time.Millisecond, Max: 30 * time.Second}
+
+// tryAnnounce repeats its work if the answer has changed meanwhile, so that concurrent calls end in
+// the right state.
+func (c *Cache) tryAnnounce(d Digest) (err error) {
 	for c.ctx.Err() == nil {
 		offered := c.offered(d)
-		if !offered {
+		if err = nil; offered {
+			err = c.node.PublishObject(c.ctx, guid(d), c.cfg.App)
+		} else {
 			c.withdraw([]Digest{d})
-		} else if err := c.node.PublishObject(c.ctx, guid(d), c.cfg.App); err != nil && c.ctx.Err() == nil {
-			logger.Warnw("cannot announce a file", "sha256", d, "error", err)
 		}
 		if c.offered(d) == offered {
-			return
+			break
 		}
 	}
+	return err
 }
 
 // announceAll announces what is on disk, and withdraws what is no longer there.

@@ -36,6 +36,9 @@ func (r *request) allow(ctx context.Context, consent *Consent, copy cache.Copy) 
 	} else if consent, ok = r.allowWithConsent(ctx, consent, c); ok && consent != nil && !c.Peer && !c.Partial {
 		r.gate.prove(r.Digest, r.grant(*consent))
 	}
+	r.mu.Lock()
+	r.unconfirmed = r.unconfirmed || ok && consent == nil
+	r.mu.Unlock()
 	if ok && c.Peer && len(c.Grants) > 0 {
 		r.gate.prove(r.Digest, slices.DeleteFunc(c.Grants, func(g provenance.Grant) bool { return r.gate.refusedHere(g.Scope, g.Principal) })...)
 	}

@@ -21,11 +21,13 @@ type request struct {
 	Content
 	manifest bool
 
-	mu       sync.Mutex
-	check    *call[Consent] // the request for the origin's consent, once started
-	granted  *Consent       // a stored grant in this scope that applies during an outage
-	failure  error          // the latest error of the origin
-	mismatch bool           // the origin's file differs from the local copy
+	mu      sync.Mutex
+	check   *call[Consent] // the request for the origin's consent, once started
+	granted *Consent       // a stored grant in this scope that applies during an outage
+	failure error          // the latest error of the origin
+	// unconfirmed means that a copy was used without the origin's word that it is in this scope.
+	unconfirmed bool
+	mismatch    bool // the origin's file differs from the local copy
 }
 
 // run calls use with a blob that the client may have. If direct is set, use must not read a copy.
@@ -112,7 +114,7 @@ func (r *request) blob(consent *Consent) cache.Blob {
 		Allow: func(ctx context.Context, c cache.Copy) bool { return r.allow(ctx, consent, c) },
 		Started: func() {
 			pending := provenance.Grant{Principal: nobody, Time: time.Now()}
-			if consent != nil {
+			if r.confirmed(consent) {
 				pending = r.grant(*consent)
 			}
 			r.gate.Ledger.Start(r.Digest, pending)
@@ -128,13 +130,20 @@ func (r *request) blob(consent *Consent) cache.Blob {
 	return b
 }
 
+// confirmed reports whether consent covers all bytes that the request has used.
+func (r *request) confirmed(consent *Consent) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return consent != nil && !r.unconfirmed
+}
+
 // done records the provenance of a completed download.
 func (r *request) done(consent *Consent) {
 	switch {
-	case consent != nil:
+	case r.confirmed(consent):
 		r.gate.prove(r.Digest, r.grant(*consent))
-	case r.gate.cfg.Private || r.gate.Ledger.Get(r.Digest).Known():
-		r.gate.prove(r.Digest) // allow has recorded the peer's grants
+	case consent != nil || r.gate.cfg.Private || r.gate.Ledger.Get(r.Digest).Known():
+		r.gate.prove(r.Digest) // allow has recorded any grants of the peers
 	default:
 		r.gate.prove(r.Digest, provenance.Grant{Time: time.Now()}) // a peer gives it to everyone
 	}

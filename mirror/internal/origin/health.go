@@ -2,6 +2,8 @@ package origin
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -64,10 +66,20 @@ func (h *health) report(host string, err error, took time.Duration) {
 	if !failing {
 		state = &hostHealth{since: time.Now()}
 		h.hosts.Add(host, state)
+	}
+	if !failing || isCertificateError(err) && !isCertificateError(state.err) {
 		logger.Warnw("cannot reach an origin; what is not cached bypasses the mirror", "host", host, "error", err)
 	}
 	state.err, state.last, state.open = err, time.Now(), took >= slowFailure
 }
+
+func isCertificateError(err error) bool {
+	_, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	return ok
+}
+
+// failing reports whether the latest request to host has failed.
+func (h *health) failing(host string) bool { return h.hosts.Contains(host) }
 
 // admit returns an error if the breaker of u's host is open and stays so for probeWait.
 func (h *health) admit(ctx context.Context, u *url.URL, transport http.RoundTripper) error {

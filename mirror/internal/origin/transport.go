@@ -20,7 +20,7 @@ import (
 const (
 	// connectTimeout bounds the dial and the TLS handshake. It allows for one lost DNS query.
 	connectTimeout = 7 * time.Second
-	// reloadInterval is how often certificate files are read again.
+	// reloadInterval is how often certificate files are read again, unless their host is failing.
 	reloadInterval = time.Minute
 )
 
@@ -58,7 +58,7 @@ func (c *Client) transport(host string) (http.RoundTripper, error) {
 		return c.cfg.Transport, nil
 	}
 	old, ok := c.transports.Get(host)
-	if ok && time.Since(old.loaded) < reloadInterval {
+	if age := time.Since(old.loaded); ok && age < reloadInterval && (age < time.Second || !c.health.failing(host)) {
 		return old.Transport, nil
 	}
 	config, checksum, err := c.loadTLS(host)
