@@ -86,7 +86,7 @@ func (n *Node) SetSecrets(secrets []string) error {
 // neighbor that still has the former ones would disconnect this node as soon as they are invalid.
 func (n *Node) presentCredentials() {
 	n.announce(nil)
-	n.recheckStreams()
+	n.recheckStreams(func(network.Stream) bool { return true })
 	n.loop.inspect(func(l *loop) {
 		l.recheckCredentials()
 		clear(l.failures) // Peers that have refused the former credentials may accept these.
@@ -116,10 +116,15 @@ func (n *Node) RenewCertificate(text string) error {
 }
 
 // recheckCredentials disconnects the peers whose credentials have become invalid since their hello.
+// It also ends this node's sessions with such peers, which need not be neighbors.
 func (l *loop) recheckCredentials() {
 	if !l.gate.Closed() {
 		return
 	}
+	l.recheckStreams(func(s network.Stream) bool {
+		_, outbound := s.(*sessionStream)
+		return outbound
+	})
 	for p, c := range l.senders.credentials() {
 		if f := l.checkCredentials(c, p); f != nil {
 			l.disconnect(p, f)
@@ -128,7 +133,7 @@ func (l *loop) recheckCredentials() {
 }
 
 // admittedStreams holds the inbound direct streams that are being served, with the credentials of
-// their hellos.
+// their hellos, and likewise the outbound sessions.
 type admittedStreams struct {
 	mu      sync.Mutex
 	streams map[network.Stream]records.Credentials
@@ -148,13 +153,16 @@ func (a *admittedStreams) add(s network.Stream, c records.Credentials) (remove f
 	}
 }
 
-// recheckStreams resets the direct streams of peers that neither their hello nor their latest
-// record admits any longer.
-func (n *Node) recheckStreams() {
+// recheckStreams resets the selected direct streams of peers that neither their hello nor their
+// latest record admits any longer.
+func (n *Node) recheckStreams(selected func(network.Stream) bool) {
 	n.admitted.mu.Lock()
 	streams := maps.Clone(n.admitted.streams)
 	n.admitted.mu.Unlock()
 	for s, c := range streams {
+		if !selected(s) {
+			continue
+		}
 		p := s.Conn().RemotePeer()
 		if err := n.gate.Check(c, p); err != nil && !n.isMember(p) {
 			n.jobs.Go(func() { s.ResetWithError(admissionFault(err).code) })

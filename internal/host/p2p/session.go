@@ -2,6 +2,7 @@ package p2p
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -22,7 +23,8 @@ func sessionProtocol(network string) protocol.ID {
 	return protocol.ID("/tapestry/" + network + limits.SessionSuffix)
 }
 
-// OpenSession opens a stream to the Session handler of an application on a server.
+// OpenSession opens a stream to the Session handler of an application on a server. The stream
+// delivers data only while the server's credentials are valid.
 func (n *Node) OpenSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
 	s, err := n.openBodyStream(ctx, n.sessionProtocol, app, guid, func(context.Context) (peer.ID, error) {
 		n.host.Peerstore().AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
@@ -32,16 +34,40 @@ func (n *Node) OpenSession(ctx context.Context, server peer.AddrInfo, app string
 	if err != nil {
 		return nil, err
 	}
-	return sessionStream{s, n.protectSession(s)}, nil
+	session := &sessionStream{Stream: s, node: n, unprotect: n.protectSession(s)}
+	session.ctx, session.cancel = context.WithCancel(context.Background())
+	return session, nil
 }
 
 // sessionStream is an outbound session, which its owner must end with Reset.
 type sessionStream struct {
 	network.Stream
+	node      *Node
 	unprotect func()
+	ctx       context.Context // canceled by Reset
+	cancel    context.CancelFunc
+	admitted  bool // only Read uses it
 }
 
-func (s sessionStream) Reset() error {
+// Read first checks the server's hello. Doing so in OpenSession would cost a round trip.
+func (s *sessionStream) Read(p []byte) (int, error) {
+	if !s.admitted {
+		hello, err := readBodyHello(s.Stream)
+		if err != nil {
+			return 0, err
+		}
+		credentials := records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}
+		context.AfterFunc(s.ctx, s.node.admitted.add(s, credentials))
+		if err := s.node.gate.Check(credentials, s.Conn().RemotePeer()); err != nil {
+			return 0, fmt.Errorf("credentials of the server: %w", err)
+		}
+		s.admitted = true
+	}
+	return s.Stream.Read(p)
+}
+
+func (s *sessionStream) Reset() error {
+	s.cancel()
 	s.unprotect()
 	return s.Stream.Reset()
 }
@@ -62,6 +88,16 @@ func (n *Node) CloseDeadConns(p peer.ID) {
 func (n *Node) serveSession(ctx context.Context, h Handler, hello *wire.StreamHello, s network.Stream) error {
 	if h.Session == nil {
 		return &fault{reason: faultBodyApp, code: BodyNoHandler}
+	}
+	reply, own := &wire.StreamHello{Guid: hello.Guid}, n.selfRecord.Credentials()
+	if hello.Admission != nil {
+		reply.Admission = own.Certificate
+	}
+	if len(hello.Proofs) > 0 {
+		reply.Proofs = own.Proofs
+	}
+	if err := writeBodyHello(s, reply); err != nil {
+		return nil // The client has gone.
 	}
 	defer n.protectSession(s)()
 	h.Session(ctx, wire.ID(hello.Guid), s)
