@@ -27,8 +27,9 @@ const (
 	rescanInterval = 500 * time.Millisecond
 	// notifyTimeout bounds the delivery of a notification.
 	notifyTimeout = 3 * time.Second
-	// maxNotifying bounds the notifications in flight.
+	// maxNotifying bounds the notifications in flight, and maxSenders those to one watcher.
 	maxNotifying = 256
+	maxSenders   = 16
 	// inspectChunk is the number of subscriptions checked per call into the core.
 	inspectChunk = 128
 )
@@ -52,9 +53,17 @@ type subscription struct {
 	// Service.mu guards the remaining fields.
 	expires   time.Time
 	digest    uint64 // as last reported to the watcher
-	notifying bool
-	failed    bool // the last notification was not answered, and is to be repeated
-	outdated  bool // there was another change while notifying
+	reported  bool   // digest is valid
+	unsure    bool   // a renewal has reported another digest, so the watcher may have seen either
+	notifying bool   // a notification is queued or in flight
+	failed    bool   // the last notification was not answered, and is to be repeated
+	outdated  bool   // there was another change while notifying
+}
+
+// An outbox holds the notifications for one watcher, so that a slow one delays only its own.
+type outbox struct {
+	queued  map[*subscription]notification
+	senders int // goroutines
 }
 
 // HandleSubscribe handles a message for SubscribeApp that was routed to key.
@@ -83,12 +92,25 @@ func (s *Service) HandleSubscribe(from, key idspace.ID, payload []byte) ([]byte,
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if root {
-			sub.digest, err = digest, nil
+			s.recordReply(sub, digest)
+			err = nil
 		} else {
 			s.unsubscribe(sub)
 		}
 	})
 	return binary.BigEndian.AppendUint64(nil, digest), err
+}
+
+// recordReply records the digest in the reply to a subscription. A renewal must not replace the
+// digest of a notification, which the watcher does not compare with. It requires s.mu.
+func (s *Service) recordReply(sub *subscription, digest uint64) {
+	if !sub.reported {
+		sub.digest, sub.reported = digest, true
+	} else if digest != sub.digest {
+		sub.unsure = true
+		s.dirty[sub.object.GUID] = struct{}{}
+		s.changed.Notify()
+	}
 }
 
 func (s *Service) keyOf(object pointers.Key, salt int) idspace.ID {
@@ -134,6 +156,9 @@ func (s *Service) unsubscribe(sub *subscription) {
 		return
 	}
 	delete(all, sub.subscriber)
+	if box := s.outboxes[sub.watcher]; box != nil {
+		delete(box.queued, sub)
+	}
 	if len(all) == 0 {
 		delete(s.subscriptions, sub.object.GUID)
 	}
@@ -146,7 +171,6 @@ func (s *Service) unsubscribe(sub *subscription) {
 
 // serveSubscriptions sends notifications until the service stops.
 func (s *Service) serveSubscriptions() {
-	slots := make(chan struct{}, maxNotifying)
 	var scanned time.Time
 	var scanDue <-chan time.Time
 	for {
@@ -159,12 +183,7 @@ func (s *Service) serveSubscriptions() {
 		var due []*subscription
 		due, scanDue = s.takeDue(&scanned)
 		for chunk := range slices.Chunk(due, inspectChunk) {
-			for sub, n := range s.check(chunk) {
-				slots <- struct{}{}
-				if !s.group.Go(func() { s.notify(sub, n); <-slots }) {
-					return
-				}
-			}
+			s.check(chunk)
 		}
 		if len(due) > 0 {
 			job.Sleep(s.group.Context(), notifyInterval)
@@ -207,9 +226,8 @@ func (s *Service) scanInterval() time.Duration {
 	return renewInterval
 }
 
-// check returns the notifications that the given subscriptions need.
-func (s *Service) check(subs []*subscription) map[*subscription]notification {
-	due := map[*subscription]notification{}
+// check queues the notifications that the given subscriptions need.
+func (s *Service) check(subs []*subscription) {
 	digests := map[pointers.Key]uint64{}
 	s.node.Inspect(func(core *node.Node) {
 		s.mu.Lock()
@@ -222,19 +240,60 @@ func (s *Service) check(subs []*subscription) map[*subscription]notification {
 			}
 			_, root := core.Answers(s.keyOf(sub.object, int(sub.salt)), 0)
 			switch {
-			case root && digest == sub.digest && (!sub.failed || sub.notifying):
+			case root && digest == sub.digest && !sub.unsure && (!sub.failed || sub.notifying):
 			case sub.notifying:
 				sub.outdated = true
 			default:
-				sub.digest, sub.notifying = digest, true
-				due[sub] = notification{token: sub.token, salt: sub.salt, moved: !root}
+				sub.digest, sub.reported, sub.unsure, sub.notifying = digest, true, false, true
 				if !root {
 					s.unsubscribe(sub)
 				}
+				s.enqueue(sub, notification{token: sub.token, salt: sub.salt, moved: !root})
 			}
 		}
 	})
-	return due
+}
+
+// enqueue adds a notification to its watcher's outbox. It requires s.mu.
+func (s *Service) enqueue(sub *subscription, n notification) {
+	box := s.outboxes[sub.watcher]
+	if box == nil {
+		box = &outbox{queued: map[*subscription]notification{}}
+		s.outboxes[sub.watcher] = box
+	}
+	box.queued[sub] = n
+	if box.senders < maxSenders && s.group.Go(func() { s.sendQueued(sub.watcher) }) {
+		box.senders++
+	}
+}
+
+// sendQueued sends notifications to a watcher until none is queued.
+func (s *Service) sendQueued(watcher idspace.ID) {
+	for sub, n := s.dequeue(watcher); sub != nil; sub, n = s.dequeue(watcher) {
+		select {
+		case s.slots <- struct{}{}:
+			s.notify(sub, n)
+			<-s.slots
+		case <-s.group.Done():
+			return
+		}
+	}
+}
+
+// dequeue removes any notification from an outbox. If it returns nil, the sender must end.
+func (s *Service) dequeue(watcher idspace.ID) (*subscription, notification) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	box := s.outboxes[watcher]
+	for sub, n := range box.queued {
+		delete(box.queued, sub)
+		return sub, n
+	}
+	box.senders--
+	if box.senders == 0 {
+		delete(s.outboxes, watcher)
+	}
+	return nil, notification{}
 }
 
 // notify sends a notification, and drops the subscription if the watch has ended or the watcher

@@ -38,7 +38,8 @@ type Service struct {
 	roots   int // per object
 	quorum  int // number of roots among which one has every published pointer
 	group   *job.Group
-	changed job.Signal // dirty or rescan has been set
+	changed job.Signal    // dirty or rescan has been set
+	slots   chan struct{} // holds a value for each notification in flight
 
 	mu      sync.Mutex
 	watches map[uint64]*watch // this node's own, by token
@@ -46,6 +47,7 @@ type Service struct {
 	subscriptions map[idspace.ID]map[subscriber]*subscription // those of other nodes, by GUID
 	perWatcher    map[idspace.ID]int
 	count         int
+	outboxes      map[idspace.ID]*outbox  // by watcher; only those with senders
 	dirty         map[idspace.ID]struct{} // objects whose pointers have changed
 	rescan        bool                    // this node may have ceased to be a root
 }
@@ -56,6 +58,7 @@ func New(n Node, roots, acks int) *Service {
 		node: n, roots: roots, quorum: roots - acks + 1, group: job.NewGroup(), changed: job.NewSignal(),
 		watches: map[uint64]*watch{}, subscriptions: map[idspace.ID]map[subscriber]*subscription{},
 		perWatcher: map[idspace.ID]int{}, dirty: map[idspace.ID]struct{}{},
+		slots: make(chan struct{}, maxNotifying), outboxes: map[idspace.ID]*outbox{},
 	}
 }
 
