@@ -82,6 +82,7 @@ func (c *Conn) release(last frame) {
 	c.send(last)
 	c.closed, c.readErr, c.writeErr = true, net.ErrClosed, net.ErrClosed
 	c.received.Reset()
+	c.session.cfg.Budget.give(c.window - initialWindow) // Not in detach, which keeps the buffer.
 	c.readDeadline.stop()
 	c.writeDeadline.stop()
 	c.detach()
@@ -171,7 +172,7 @@ func (c *Conn) returnCredit(n int) {
 		return
 	}
 	credit := c.consumed
-	if c.starved && c.window < maxWindow && (c.window < fairWindow || s.growth < maxGrowth) {
+	if c.starved && c.window < maxWindow && (c.window < fairWindow || s.growth < maxGrowth) && s.cfg.Budget.take(c.window) {
 		credit += c.window
 		s.growth += c.window
 		c.window *= 2
@@ -202,6 +203,7 @@ func (c *Conn) Write(p []byte) (written int, err error) {
 		chunk := p[written:min(len(p), written+min(c.credit, maxPayload))]
 		c.send(frame{typ: frameData, value: uint32(len(chunk)), payload: chunk})
 		s.sent.Notify()
+		s.written += int64(len(chunk))
 		c.credit -= len(chunk)
 		written += len(chunk)
 	}

@@ -40,7 +40,7 @@ const (
 	initialWindow = 64 << 10
 	maxWindow     = 4 << 20
 	// maxGrowth bounds the total growth of a session's windows, and so the memory that one peer can
-	// occupy. A window below fairWindow may grow regardless.
+	// occupy. A window below fairWindow may grow regardless, within Config.Budget.
 	maxGrowth  = 32 << 20
 	fairWindow = 256 << 10
 )

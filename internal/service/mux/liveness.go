@@ -1,6 +1,7 @@
 package mux
 
 import (
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -19,6 +20,11 @@ const (
 	clientTimeout = 30 * time.Second
 	// lingerTimeout replaces clientTimeout once the server has ended the session.
 	lingerTimeout = 3 * time.Second
+	// A peer has minEndTimeout to react to frameEnd. It also gets the time that the preceding data
+	// takes at minRate bytes a second, up to maxFlushTime.
+	minEndTimeout = 10 * time.Second
+	minRate       = 10_000
+	maxFlushTime  = 5 * time.Minute
 
 	// The intervals between pings, with and without open connections.
 	pingInterval     = 2 * time.Second
@@ -32,9 +38,10 @@ const (
 
 // probe is the state of a client's pings.
 type probe struct {
-	number  uint32
-	sent    time.Time // zero if no ping is outstanding
-	samples []time.Duration
+	number   uint32    // random, so that a server cannot answer early to appear near
+	answered time.Time // when the last answered ping was sent
+	sent     time.Time // zero if no ping is outstanding
+	samples  []time.Duration
 }
 
 // watchServer pings the server until the session ends.
@@ -51,7 +58,7 @@ func (s *Session) watchServer() error {
 // pong may be queued behind data.
 func (s *Session) ping() error {
 	s.mu.Lock()
-	s.probe.number++
+	s.probe.number = rand.Uint32()
 	s.probe.sent = time.Now()
 	s.send(frame{typ: framePing, value: s.probe.number})
 	timeout := probeTimeout + 2*s.status.RTT
@@ -127,9 +134,21 @@ func (s *Session) handlePong(number uint32) {
 		return
 	}
 	p.samples = append(p.samples[max(0, len(p.samples)+1-rttSamples):], time.Since(p.sent))
-	p.sent = time.Time{}
+	p.answered, p.sent = p.sent, time.Time{}
 	s.status.Ready, s.status.RTT = true, slices.Min(p.samples)
 	s.pong.Notify()
+}
+
+// AliveAt returns the time at which the last answered ping was sent.
+func (s *Session) AliveAt() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.probe.answered
+}
+
+// endTimeout requires s.mu.
+func (s *Session) endTimeout() time.Duration {
+	return minEndTimeout + time.Duration(min(s.written/minRate, int64(maxFlushTime/time.Second)))*time.Second
 }
 
 // acknowledge shows a peer that sends data that this end is alive. On a slow link, the peer's pings

@@ -29,6 +29,8 @@ type Config struct {
 	OnOpen func(*Conn)
 	// OnChange is called on a client after Status has changed, without any lock held.
 	OnChange func()
+	// Budget, if not nil, is charged for the growth of a window until its connection is closed.
+	Budget *Budget
 }
 
 // A Session is one end of a multiplexed stream. It is safe for concurrent use.
@@ -49,7 +51,9 @@ type Session struct {
 	out      []byte             // frames to write
 	blocked  map[*Conn]struct{} // connections that wait for space in out
 	lastSent time.Time
-	ending   bool // frameEnd has been queued
+	written  int64       // bytes of data that have been queued
+	ending   bool        // frameEnd has been queued
+	endTimer *time.Timer // aborts the session if the peer ignores frameEnd
 	err      error
 	status   Status
 	probe    probe
@@ -144,8 +148,9 @@ func (s *Session) Drain() {
 }
 
 func (s *Session) endIfDrained() {
-	if s.status.Draining && len(s.conns) == 0 && !s.ending {
+	if s.status.Draining && len(s.conns) == 0 && !s.ending && s.err == nil {
 		s.ending = true
+		s.endTimer = time.AfterFunc(s.endTimeout(), func() { s.Abort(errEnded) })
 		s.send(frame{typ: frameEnd})
 	}
 }
@@ -169,6 +174,9 @@ func (s *Session) abort(err error) {
 		c.fail(err)
 	}
 	clear(s.conns)
+	if s.endTimer != nil {
+		s.endTimer.Stop()
+	}
 	s.cancel()
 }
 

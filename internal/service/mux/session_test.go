@@ -1,6 +1,7 @@
 package mux
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -127,6 +128,98 @@ func TestConcurrentWritesAreNotInterleaved(t *testing.T) {
 			if _, err := io.ReadFull(c, block); err != nil || bytes.Count(block, block[:1]) != size {
 				t.Fatalf("a block is mixed, or: %v", err)
 			}
+		}
+	})
+}
+
+// runAgainst runs a client against a server that sends first, and then answers each ping with pong.
+func runAgainst(t *testing.T, first []frame, pong func(ping uint32) []frame) (*Session, <-chan error) {
+	near, far := net.Pipe()
+	go func() {
+		far.Write(encode(first...))
+		for r := bufio.NewReader(far); ; {
+			f, err := readFrame(r)
+			if err != nil {
+				return
+			}
+			if f.typ == framePing {
+				far.Write(encode(pong(f.value)...))
+			}
+		}
+	}()
+	client, ended := newEnd(near, nil), make(chan error, 1)
+	go func() { ended <- client.Run(t.Context()) }()
+	return client, ended
+}
+
+func TestServerCannotPredictPings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rtt = 100 * time.Millisecond
+		var previous uint32
+		client, ended := runAgainst(t, []frame{{typ: frameKeepalive}}, func(ping uint32) []frame {
+			if ping == previous+1 {
+				t.Errorf("ping %d follows ping %d", ping, previous)
+			}
+			previous = ping
+			time.Sleep(rtt) // bubble: virtual time of the calling test
+			return []frame{{typ: framePong, value: ping}}
+		})
+		began := time.Now()
+		time.Sleep(5 * time.Second)
+		if got, alive := client.Status().RTT, client.AliveAt().Sub(began); got != rtt || alive != 2*(rtt+probeDelay) {
+			t.Errorf("RTT %v, last answered ping sent after %v", got, alive)
+		}
+		client.Abort(net.ErrClosed)
+		<-ended
+	})
+}
+
+func TestSessionEndsIfServerIgnoresEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, ended := runAgainst(t, []frame{{typ: frameDrain}}, func(ping uint32) []frame {
+			return []frame{{typ: framePong, value: ping}}
+		})
+		select {
+		case <-ended:
+		case <-time.After(minEndTimeout + time.Second):
+			t.Error("the session is still running")
+		}
+	})
+}
+
+func TestBudgetBoundsWindowsOfAllSessions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 3 * initialWindow
+		budget := NewBudget(size)
+		var accepted []*Conn
+		for range 2 {
+			near, far := net.Pipe()
+			client, server := newEnd(near, nil), newEnd(far, func(c *Conn) {
+				accepted = append(accepted, c)
+				c.Accept()
+				go io.Copy(io.Discard, c)
+			})
+			server.cfg.Budget = budget
+			go client.Run(t.Context())
+			go server.Run(t.Context())
+			c, err := client.Open(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			for range 32 {
+				synctest.Wait() // The reader is starved, so its window may grow.
+				c.Write(make([]byte, initialWindow))
+			}
+			synctest.Wait()
+		}
+		if growth := accepted[0].window + accepted[1].window - 2*initialWindow; growth != size {
+			t.Errorf("the windows have grown by %d bytes, want %d", growth, size)
+		}
+		for _, c := range accepted {
+			c.Close()
+		}
+		if left := budget.left.Load(); left != size {
+			t.Errorf("%d bytes are left after Close, want %d", left, size)
 		}
 	})
 }
