@@ -35,7 +35,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		work, cancel := n.withTimeFraction(ctx, 2.0/3)
 		_, err := n.Drain(work)
 		errs = append(errs, err, n.finishRequests(work))
-		streamsErr = unfinished(work, n.overlay.AwaitStreams(work), "streams")
+		streamsErr = unfinished(work, n.overlay.AwaitStreams(work)+endpoint.Of(n).AwaitLocalSessions(work), "streams")
 		cancel()
 		fallthrough
 	case StateJoining:

@@ -71,7 +71,8 @@ func (p *pool) rank() {
 		if len(active) > 0 {
 			r.link.abandon()
 		}
-		if !r.listed || r.link.moved { // The overlay confirms that the process is gone.
+		// The overlay confirms that the process is gone, unless it has answered since it moved.
+		if !r.listed || r.link.moved.After(r.link.session.AliveAt()) {
 			r.link.session.Abort(mux.ErrUnresponsive)
 		}
 	}
@@ -215,9 +216,9 @@ type call struct {
 }
 
 // report records whether the replica has served the call, and ejects one that keeps failing. ctx is
-// the caller's.
+// the caller's. A missed deadline counts as one failure, and a cancellation as none.
 func (c call) report(ctx context.Context, err error) {
-	if err != nil && ctx.Err() != nil || errors.Is(err, mux.Draining) {
+	if err != nil && ctx.Err() == context.Canceled || errors.Is(err, mux.Draining) {
 		return
 	}
 	r, p := c.replica, c.replica.pool
@@ -229,7 +230,7 @@ func (c call) report(ctx context.Context, err error) {
 	}
 	p.update(func() {
 		r.failures++
-		if r.healthy() && (r.failures >= maxFailures || errors.As(err, new(dialError))) {
+		if r.healthy() && (r.failures >= maxFailures || ctx.Err() == nil && errors.As(err, new(dialError))) {
 			delay := ejectionBackoff.Delay(r.ejections)
 			r.ejections++
 			r.ejectedUntil = time.Now().Add(delay)

@@ -16,8 +16,11 @@ import (
 )
 
 const (
-	defaultMaxConns = 10_000
-	admitTimeout    = 5 * time.Second
+	defaultMaxConns        = 10_000
+	defaultMaxConnsPerPeer = defaultMaxConns / 2
+	admitTimeout           = 5 * time.Second
+	// growthBudget bounds the total growth of the receive windows of a listener's connections.
+	growthBudget = 256 << 20
 )
 
 // A ListenOption configures [Listen].
@@ -26,6 +29,10 @@ type ListenOption func(*Listener)
 // MaxConns limits the open connections of a listener. Clients take further connections to other
 // replicas. The default is 10,000.
 func MaxConns(n int) ListenOption { return func(l *Listener) { l.maxConns = n } }
+
+// MaxConnsPerPeer limits the open connections from one client node, so that it cannot lock the
+// others out. It should be well below [MaxConns]. The default is 5,000.
+func MaxConnsPerPeer(n int) ListenOption { return func(l *Listener) { l.maxPerPeer = n } }
 
 // Admit makes a listener call admit for each new connection, before the client's dial returns. If
 // admit fails, the connection is refused and the client tries another replica. Otherwise Accept
@@ -41,6 +48,8 @@ func Admit(admit func(ctx context.Context, c net.Conn) error) ListenOption {
 type Listener struct {
 	addr         Addr
 	maxConns     int
+	maxPerPeer   int
+	budget       *mux.Budget
 	admit        func(context.Context, net.Conn) error
 	registration *endpoint.Registration
 	ctx          context.Context // canceled by Close
@@ -50,7 +59,8 @@ type Listener struct {
 	changed  sync.Cond
 	sessions map[*mux.Session]struct{}
 	backlog  []*mux.Conn
-	conns    int // not yet closed by this end
+	conns    int             // not yet closed by this end
+	perPeer  map[peer.ID]int // conns by client; no zero entries
 	draining bool
 	closed   bool
 }
@@ -63,7 +73,10 @@ type Listener struct {
 // can have one listener per name.
 func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...ListenOption) (*Listener, error) {
 	e := endpoint.Of(node)
-	l := &Listener{maxConns: defaultMaxConns, sessions: map[*mux.Session]struct{}{}}
+	l := &Listener{
+		maxConns: defaultMaxConns, maxPerPeer: defaultMaxConnsPerPeer, budget: mux.NewBudget(growthBudget),
+		sessions: map[*mux.Session]struct{}{}, perPeer: map[peer.ID]int{},
+	}
 	l.changed.L = &l.mu
 	for _, o := range opts {
 		o(l)
@@ -71,6 +84,9 @@ func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...Liste
 	name, err := endpoint.CanonicalName(name)
 	if err == nil && l.maxConns < 1 {
 		err = fmt.Errorf("MaxConns(%d): want at least 1", l.maxConns)
+	}
+	if err == nil && l.maxPerPeer < 1 {
+		err = fmt.Errorf("MaxConnsPerPeer(%d): want at least 1", l.maxPerPeer)
 	}
 	if err != nil {
 		return nil, opError("listen", nil, fmt.Errorf("%w: %w", tapestry.ErrOption, err))
@@ -178,7 +194,10 @@ func (l *Listener) update(change func()) {
 
 // serve implements endpoint.Handler.
 func (l *Listener) serve(ctx context.Context, client peer.ID, transport io.ReadWriteCloser) {
-	s := mux.New(transport, mux.Config{Local: l.addr, Remote: Addr{client, l.addr.Service}, OnOpen: l.onOpen})
+	s := mux.New(transport, mux.Config{
+		Local: l.addr, Remote: Addr{client, l.addr.Service}, Budget: l.budget,
+		OnOpen: func(c *mux.Conn) { l.onOpen(client, c) },
+	})
 	l.update(func() {
 		l.sessions[s] = struct{}{}
 		if l.draining {
@@ -189,11 +208,12 @@ func (l *Listener) serve(ctx context.Context, client peer.ID, transport io.ReadW
 	l.update(func() { delete(l.sessions, s) })
 }
 
-func (l *Listener) onOpen(c *mux.Conn) {
-	c.OnClose = func() { l.update(func() { l.conns-- }) }
+func (l *Listener) onOpen(client peer.ID, c *mux.Conn) {
+	c.OnClose = func() { l.onClose(client) }
 	l.mu.Lock()
 	l.conns++
-	full := l.conns > l.maxConns
+	l.perPeer[client]++
+	full := l.conns > l.maxConns || l.perPeer[client] > l.maxPerPeer
 	l.mu.Unlock()
 	switch {
 	case full:
@@ -203,6 +223,16 @@ func (l *Listener) onOpen(c *mux.Conn) {
 	default:
 		go l.check(c)
 	}
+}
+
+func (l *Listener) onClose(client peer.ID) {
+	l.update(func() {
+		l.conns--
+		l.perPeer[client]--
+		if l.perPeer[client] == 0 {
+			delete(l.perPeer, client)
+		}
+	})
 }
 
 func (l *Listener) check(c *mux.Conn) {

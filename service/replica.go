@@ -15,6 +15,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
+// openTimeout bounds the wait for a replica to accept or refuse a connection.
+const openTimeout = admitTimeout + 5*time.Second
+
+var errOpenTimeout = errors.New("replica has neither accepted nor refused the connection")
+
 // reconnectBackoff gives the delays between attempts to open a session.
 var reconnectBackoff = job.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
 
@@ -50,7 +55,7 @@ type link struct {
 
 	// pool.mu guards the remaining fields.
 	status mux.Status
-	moved  bool // the replica's addresses have changed since the session began
+	moved  time.Time // when the replica's addresses last changed during the session
 	// wanted is canceled while the replica is unresponsive and another could take its calls.
 	wanted  context.Context
 	abandon context.CancelFunc
@@ -69,12 +74,13 @@ func (p *pool) replica(id peer.ID) *replica {
 }
 
 func (r *replica) setAddrs(addrs []multiaddr.Multiaddr) {
+	addrs = slices.SortedFunc(slices.Values(addrs), multiaddr.Multiaddr.Compare)
 	if slices.EqualFunc(addrs, r.addrs, multiaddr.Multiaddr.Equal) {
 		return
 	}
 	r.addrs = addrs
 	if r.link != nil {
-		r.link.moved = true
+		r.link.moved = time.Now()
 	}
 	r.wake.Notify()
 }
@@ -184,11 +190,13 @@ type dialError struct{ error }
 
 func (e dialError) Unwrap() error { return e.error }
 
-// open opens a connection, unless the link is abandoned first.
+// open opens a connection, unless the link is abandoned or openTimeout passes first.
 func (k *link) open(ctx context.Context) (*mux.Conn, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer k.onAbandon(cancel)()
+	ctx, stop := context.WithTimeoutCause(ctx, openTimeout, errOpenTimeout)
+	defer stop()
 	c, err := k.session.Open(ctx)
 	if err != nil {
 		return nil, dialError{err}

@@ -67,6 +67,7 @@ type Endpoint struct {
 	node     Node
 	draining context.Context
 	drain    context.CancelFunc
+	local    job.Tracker // sessions of this node with its own listeners
 
 	mu       sync.Mutex
 	services map[idspace.ID]*Registration
@@ -87,6 +88,10 @@ func (e *Endpoint) Drain() { e.drain() }
 
 // Draining returns a context that Drain cancels.
 func (e *Endpoint) Draining() context.Context { return e.draining }
+
+// AwaitLocalSessions waits for this node's current sessions with its own listeners, which end after
+// Drain when their connections are closed. If ctx is done first, it returns the number that remain.
+func (e *Endpoint) AwaitLocalSessions(ctx context.Context) (running int) { return e.local.Wait(ctx) }
 
 // A Registration is the entry of one listener.
 type Registration struct {
@@ -204,7 +209,12 @@ func (e *Endpoint) Connect(ctx context.Context, replica peer.AddrInfo, name stri
 		return nil, ErrNotListening
 	}
 	client, server := net.Pipe()
-	if !e.Jobs.Go(func() { h(e.Jobs.Context(), e.Self, server) }) {
+	task := e.local.Begin()
+	if !e.Jobs.Go(func() {
+		defer e.local.End(task)
+		h(e.Jobs.Context(), e.Self, server)
+	}) {
+		e.local.End(task)
 		return nil, net.ErrClosed
 	}
 	return client, nil
