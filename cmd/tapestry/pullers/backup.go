@@ -3,11 +3,13 @@ package pullers
 import (
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path"
 	"slices"
+	"syscall"
 
 	"github.com/gofrs/flock"
 )
@@ -148,6 +150,9 @@ func (tx *transaction) commit(mirror string) (changed []string, err error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.pending)) {
 		did, err := t.store(name, t.pending[name], 0o644)
+		if errors.Is(err, syscall.EROFS) && !t.isHost() {
+			return changed, fmt.Errorf("%w; mount that directory below %s (in the Helm chart, set containerd.hostsDir to the node's config_path)", err, t.root)
+		}
 		if err != nil {
 			return changed, fmt.Errorf("%w; the change is incomplete: install or uninstall again", err)
 		}

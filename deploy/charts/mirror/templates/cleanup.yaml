@@ -37,6 +37,15 @@ spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 1
       initContainers:
+        {{- if $v.containerd.install }}
+        - name: restore-containerd
+          command: [tapestry, mirror, uninstall, containerd]
+          args:
+            {{- include "mirror.configureFlags" $v | nindent 12 }}
+          {{- include "mirror.helper" $v | nindent 10 }}
+          {{- include "mirror.asRoot" (list "CHOWN" "DAC_OVERRIDE" "FOWNER") | nindent 10 }}
+          {{- include "mirror.configureMounts" $v | nindent 10 }}
+        {{- end }}
         {{- if $v.cache.persistent }}
         - name: remove-cache
           command: [tapestry, chart, remove-state, /cache/{{ include "mirror.cacheName" . }}]
@@ -44,15 +53,6 @@ spec:
           {{- include "mirror.asRoot" (list "DAC_OVERRIDE") | nindent 10 }}
           volumeMounts:
             - {name: cache, mountPath: /cache}
-        {{- end }}
-        {{- if $v.containerd.install }}
-        - name: restore-containerd
-          command: [tapestry, mirror, uninstall, containerd]
-          args:
-            {{- include "mirror.configureFlags" $v | nindent 12 }}
-          {{- include "mirror.helper" $v | nindent 10 }}
-          {{- include "mirror.asRoot" list | nindent 10 }}
-          {{- include "mirror.configureMounts" $v | nindent 10 }}
         {{- end }}
       containers:
         - name: done

@@ -143,7 +143,7 @@ spec:
             - {{ quote . }}
             {{- end }}
           {{- include "mirror.helper" $v | nindent 10 }}
-          {{- include "mirror.asRoot" list | nindent 10 }}
+          {{- include "mirror.asRoot" (list "CHOWN" "DAC_OVERRIDE" "FOWNER") | nindent 10 }}
           {{- include "mirror.configureMounts" $v | nindent 10 }}
         {{- end }}
       volumes:

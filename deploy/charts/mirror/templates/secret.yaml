@@ -1,6 +1,9 @@
-{{- if not .Values.existingSecret }}
 {{- $name := include "mirror.secretName" . }}
-{{- $current := lookup "v1" "Secret" .Release.Namespace $name | dig "data" "secret" "" }}
+{{- $existing := lookup "v1" "Secret" .Release.Namespace $name }}
+{{- /* If existingSecret names the generated Secret, Helm would delete it unless it is rendered. */}}
+{{- $owned := eq .Release.Name (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $existing) }}
+{{- if or (not .Values.existingSecret) (and $owned (eq $name (printf "%s-overlay" .Release.Name))) }}
+{{- $current := dig "data" "secret" "" $existing }}
 apiVersion: v1
 kind: Secret
 metadata:
