@@ -41,16 +41,18 @@ type SendOption func(*sendOptions)
 // sendOptions holds the values set by SendOptions.
 type sendOptions struct {
 	raced bool
-	zone  LocateOption // nil without a zone option
+	zone  *LocateOption // nil without a zone option; a pointer keeps the struct comparable
 }
 
 // PreferZone sends the message to a server whose zone best matches label, even if another is
 // nearer. It is [Prefer] for messages.
-func PreferZone(label string) SendOption { return func(s *sendOptions) { s.zone = Prefer(label) } }
+func PreferZone(label string) SendOption { return func(s *sendOptions) { s.zone = new(Prefer(label)) } }
 
 // OnlyZone sends the message only to a server in the zone label or below it. It is [LocalOnly] for
 // messages.
-func OnlyZone(label string) SendOption { return func(s *sendOptions) { s.zone = LocalOnly(label) } }
+func OnlyZone(label string) SendOption {
+	return func(s *sendOptions) { s.zone = new(LocalOnly(label)) }
+}
 
 // Raced sends one copy of the message toward each root of the object concurrently. Each copy goes
 // to the nearest server known along its route, and the first reply wins. This is the fastest way to
@@ -81,7 +83,7 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 	const op = "route to object"
 	zone := locateOptions{home: n.settings.zone}
 	if s.zone != nil {
-		err := s.zone(&zone)
+		err := (*s.zone)(&zone)
 		if s.raced {
 			err = errors.New("a zone option cannot be combined with Raced")
 		}

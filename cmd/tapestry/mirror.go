@@ -21,6 +21,8 @@ import (
 // defaultRegistries are the registries that Podman is configured for unless --registry is given.
 var defaultRegistries = []string{"docker.io", "ghcr.io", "quay.io", "registry.k8s.io"}
 
+const defaultMirrorAddress = "127.0.0.1:5050"
+
 // reinstallInterval is the time between the installations of "mirror install --watch".
 const reinstallInterval = 10 * time.Second
 
@@ -36,6 +38,9 @@ func (c *cli) mirror() *cobra.Command {
 			return cmdline.Usage(errors.New("want a subcommand, such as install"))
 		},
 	}
+	// These may precede install and uninstall, which parse them.
+	cmd.Flags().String("at", defaultMirrorAddress, "for install and uninstall: host:port of the mirror")
+	cmd.Flags().String("root", "/", "for install and uninstall: root of the file system that holds the runtime's configuration")
 	cmd.AddCommand(c.mirrorInstall(), c.mirrorUninstall())
 	cmd.AddCommand(c.mirrorCacheCommands()...)
 	return cmd
@@ -75,7 +80,7 @@ func runtimeCommand(verb string, o *pullers.Options, run func(context.Context, p
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&o.Mirror, "at", "127.0.0.1:5050", "host:port of the mirror")
+	cmd.Flags().StringVar(&o.Mirror, "at", defaultMirrorAddress, "host:port of the mirror")
 	runtimeFlags(cmd, o)
 	return cmd
 }
