@@ -112,6 +112,10 @@ check_values() {
 	expect_pull_from origin n1 "$app"
 	app=$(new_image registry.test)
 	expect_pull_from origin n3 "alias.test/${app#*/}"
+	# The kubelet has created hostsDir where it was missing, and no pod can remove its own mount point.
+	helm uninstall mirror >/dev/null
+	cluster on n1 rmdir /etc/containerd/certs.d
+	cluster on n3 rmdir /etc/containerd/certs.d
 }
 
 # Offline, an image that was imported on one node starts on another.
