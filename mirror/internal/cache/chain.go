@@ -22,7 +22,7 @@ type chains struct {
 type chainLink struct {
 	follower peer.AddrInfo
 	streams  int           // of the follower
-	last     peer.AddrInfo // the latest requester that was turned away
+	last     peer.AddrInfo // the latest requester that was rejected
 	head     bool          // this machine downloads from the origin
 	hops     int           // otherwise, its distance from the head
 }

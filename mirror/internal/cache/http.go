@@ -217,7 +217,7 @@ func ifRangeHolds(w http.ResponseWriter, r *http.Request) bool {
 	return ifRange == "" || ifRange == w.Header().Get("Etag")
 }
 
-// fallbackReader reads a blob that is being downloaded. If the cache runs out of room, it reads the
+// fallbackReader reads a blob that is being downloaded. If the cache becomes full, it reads the
 // rest from the origin.
 type fallbackReader struct {
 	*blobs.Reader
