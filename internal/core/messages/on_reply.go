@@ -67,6 +67,7 @@ func (s *send) failOneCopy(failed *wire.Routed) bool {
 // the attempt may have been delivered anyway. The send then counts as possibly delivered, even if
 // all its other attempts are refused.
 func (c *Carrier) dropAttempt(s *send, call env.Call, indeterminate bool) {
+	c.uncacheServer(s)
 	delete(c.calls, call)
 	s.earlier = slices.DeleteFunc(s.earlier, func(a attempt) bool { return a.call == call })
 	if s.call == call {

@@ -18,6 +18,9 @@ const (
 	// serverCacheTTL is how long the server found by a lookup is reused. It is short because a nearer
 	// server may appear.
 	serverCacheTTL = 30 * time.Second
+	// sharedFor is how long after a reply any number of messages may go to the cached server. Later,
+	// only one does until the server replies again, so that few are lost if it has died.
+	sharedFor = time.Second
 )
 
 // cachedServer is the server that replied to the last message for an object.
@@ -44,8 +47,17 @@ func (c *Carrier) tryCachedServer(e env.Env, s *send) bool {
 	if !ok || e.Now().Sub(a.located) > serverCacheTTL || !c.Links.LikelySince(a.heard, e.Now()) || c.laneIsFull(a.by.Server, s.App) {
 		return false
 	}
-	c.serverCache.Remove(s.object()) // the entry is added again if the server replies
+	if e.Now().Sub(a.heard) > sharedFor {
+		c.serverCache.Remove(s.object()) // the entry is added again if the server replies
+	}
 	s.located, s.fromCache = a.located, true
 	c.tryServer(e, s, a.by)
 	return true
+}
+
+// uncacheServer removes the server of s from the cache, because an attempt to reach it has failed.
+func (c *Carrier) uncacheServer(s *send) {
+	if a, ok := c.serverCache.Peek(s.object()); ok && s.Object && a.by.Server == s.to.Server {
+		c.serverCache.Remove(s.object())
+	}
 }
