@@ -161,9 +161,16 @@ func newReply(live []offer, m *wire.Locate, now mono.Time) *wire.LocateReply {
 
 // toWire converts o to its form in a lookup reply.
 func (o *offer) toWire(now mono.Time) *wire.FoundReplica {
+	f := o.summary(now)
 	proof, under := o.Proof()
+	f.Proof, f.Under = proof, uint32(under)
+	return f
+}
+
+// summary is like toWire, but omits the membership proof.
+func (o *offer) summary(now mono.Time) *wire.FoundReplica {
 	return &wire.FoundReplica{
-		Pointer: o.Record(), Proof: proof, Under: uint32(under), Server: o.Server.Record, Coord: o.coord.Packed(), RttUs: uint64(o.rtt.Microseconds()),
+		Pointer: o.Record(), Server: o.Server.Record, Coord: o.coord.Packed(), RttUs: uint64(o.rtt.Microseconds()),
 		Doubted: o.Server.ReportedDead(), LeftS: uint32(max(0, o.Deadline().Sub(now)) / time.Second),
 	}
 }

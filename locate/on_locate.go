@@ -1,11 +1,13 @@
 package locate
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -59,13 +61,30 @@ func (l *Locator) checkLocalStore(e env.Env, a *lookup) {
 	here := requester{coord: wire.CoordIn(l.Links.Coord()), zone: a.zone()}
 	stored := l.nearest(e, a.key, here, wire.MaxFound)
 	for _, o := range stored {
-		l.addReplica(a, o.toWire(e.Now()), nil)
+		l.addStored(a, o, e.Now())
 	}
 	l.notifyAsked(e, stored)
 	if a.hasLiveServer() {
 		l.streamReplicas(e, a)
 		l.onServerFound(e, a)
 	}
+}
+
+// addStored adds a pointer from the local store to a lookup's results. Unlike addReplica, it builds
+// and checks no membership proof, because the store holds only verified pointers.
+func (l *Locator) addStored(a *lookup, o offer, now mono.Time) {
+	node, err := o.Server.Record.Node()
+	if err != nil || slices.Contains(a.Without, o.Server.ID) {
+		return
+	}
+	f := o.summary(now)
+	l.merge(a, &replica{
+		Replica: env.Replica{
+			Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
+			Routers: node.Routers, Guests: node.Guests,
+		},
+		sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Doubted,
+	})
 }
 
 // queryRoot sends a query toward the root of one salted key. The first node on the path that has
