@@ -75,7 +75,7 @@ var layers = []Package{
 	{Path: "service", Layer: 9, Only: []string{".", "service", "internal/job", "internal/service"}},
 	{Path: "cmd/tapestry", Layer: 10},
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror", "service", "tapestrytest"}},
-	{Path: "bench", Layer: 10, Only: []string{".", "internal/test/p2ptest"}},
+	{Path: "bench", Layer: 10, Only: []string{".", "service", "internal/test/p2ptest"}},
 	{Path: "release", Layer: 10, Only: []string{}},
 	{Path: "internal/test", Kind: TestOnly},
 	{Path: "internal/wire/gen", Kind: Tool},

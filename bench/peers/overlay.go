@@ -1,0 +1,142 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/ipfs/go-cid"
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multihash"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/service"
+	"github.com/tapestry-dolr/tapestry/service/grpcservice"
+)
+
+const (
+	app     = tapestry.ProvidersApp
+	members = 8
+	servers = 3 // of each object
+	objects = 2000
+)
+
+var small, large = make([]byte, 100), make([]byte, 4096)
+
+var listenAddrs = map[string]string{"quic": "/ip4/127.0.0.1/udp/0/quic-v1", "tcp": "/ip4/127.0.0.1/tcp/0"}
+
+func newHost() host.Host {
+	return must(libp2p.New(libp2p.ListenAddrStrings(listenAddrs[*transport]), tapestry.HostOptions(tapestry.DefaultMaxLinks)))
+}
+
+func objectCIDs() (cids []cid.Cid) {
+	for i := range objects {
+		cids = append(cids, cid.NewCidV1(cid.Raw, must(multihash.Sum(fmt.Append(nil, i), multihash.SHA2_256, -1))))
+	}
+	return cids
+}
+
+// echo is the handler of every node.
+type echo struct{}
+
+func (echo) Deliver(_ context.Context, m tapestry.Message) ([]byte, error) { return m.Payload, nil }
+func (echo) Stream(_ context.Context, _ tapestry.GUID, s network.Stream)   { serveEcho(s) }
+
+func serveEcho(s network.Stream) {
+	defer s.Close()
+	b := make([]byte, len(small))
+	if _, err := io.ReadFull(s, b); err == nil {
+		s.Write(b)
+	}
+}
+
+func requestEcho(s network.Stream) error {
+	defer s.Close()
+	if _, err := s.Write(small); err != nil {
+		return err
+	}
+	_, err := io.ReadFull(s, make([]byte, len(small)))
+	return err
+}
+
+func join(ctx context.Context, h host.Host, seeds []peer.AddrInfo, opts ...tapestry.Option) *tapestry.Node {
+	if *trusted {
+		opts = append(opts, tapestry.WithTrustedMembers())
+	}
+	node := must(tapestry.New(h, opts...))
+	node.Handle(app, echo{})
+	check(node.Join(ctx, seeds...))
+	return node
+}
+
+// startOverlay starts a small overlay, whose members hold most pointers themselves, and a client,
+// which holds none, like a member of a large overlay.
+func startOverlay(ctx context.Context) []benchmark {
+	first := newHost()
+	member, seeds := join(ctx, first, nil), []peer.AddrInfo{*host.InfoFromHost(first)}
+	var others []*tapestry.Node
+	for range members - 1 {
+		others = append(others, join(ctx, newHost(), seeds))
+	}
+	client := join(ctx, newHost(), seeds, tapestry.WithMode(tapestry.ModeClient))
+	var guids []tapestry.GUID
+	for _, c := range objectCIDs() {
+		guids = append(guids, tapestry.GUIDFromMultihash(c.Hash()))
+	}
+	for _, n := range others[:servers] {
+		must(n.PublishObjects(ctx, app, slices.Values(guids)))
+	}
+	go newEchoServer().Serve(must(service.Listen(ctx, others[0], "echo")))
+	conn := must(grpcservice.NewClient(service.NewDialer(member), "echo"))
+	awaitIdle()
+
+	route := func(from *tapestry.Node, payload []byte) operation {
+		return func(int) error {
+			d, err := from.RouteToObject(ctx, guids[0], app, payload)
+			if err == nil && len(d.Reply) != len(payload) {
+				err = fmt.Errorf("reply of %d bytes, want %d", len(d.Reply), len(payload))
+			}
+			return err
+		}
+	}
+	return []benchmark{
+		{name: "tapestry/RouteToObject/100B", op: route(member, small)},
+		{name: "tapestry/RouteToObject/4KiB", op: route(member, large)},
+		{name: "tapestry/RouteToObject/client/100B", op: route(client, small)},
+		{name: "tapestry/gRPC/100B", op: callEcho(ctx, conn)},
+		{name: "tapestry/OpenStream", op: func(int) error {
+			s, _, err := member.OpenStream(ctx, guids[0], app)
+			if err != nil {
+				return err
+			}
+			return requestEcho(s)
+		}},
+		{name: "tapestry/LocateObject", op: func(i int) error {
+			for _, err := range member.LocateObject(ctx, guids[i%objects], app) {
+				if err != nil {
+					return err
+				}
+			}
+			return nil
+		}},
+	}
+}
+
+// startLibp2p starts two plain hosts, and opens a stream for each request.
+func startLibp2p(ctx context.Context) []benchmark {
+	client, server := newHost(), newHost()
+	server.SetStreamHandler("/echo", serveEcho)
+	check(client.Connect(ctx, *host.InfoFromHost(server)))
+	return []benchmark{{name: "libp2p/NewStream", op: func(int) error {
+		s, err := client.NewStream(ctx, server.ID(), "/echo")
+		if err != nil {
+			return err
+		}
+		return requestEcho(s)
+	}}}
+}

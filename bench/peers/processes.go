@@ -1,0 +1,136 @@
+//go:build linux
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	etcd "go.etcd.io/etcd/client/v3"
+)
+
+func tempDir() string {
+	dir := must(os.MkdirTemp("", "peers"))
+	cleanups = append(cleanups, func() { os.RemoveAll(dir) })
+	return dir
+}
+
+// freeAddr returns a TCP address on the loopback interface that was free a moment ago.
+func freeAddr() string {
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	defer l.Close()
+	return l.Addr().String()
+}
+
+// startProcess starts a program that is killed when this one ends, and returns its process ID.
+func startProcess(logFile, name string, args ...string) int {
+	log := must(os.Create(logFile))
+	defer log.Close()
+	c := exec.Command(name, args...)
+	c.Stdout, c.Stderr = log, log
+	check(c.Start())
+	cleanups = append(cleanups, func() {
+		c.Process.Kill()
+		c.Wait()
+	})
+	return c.Process.Pid
+}
+
+// startEtcd starts three members without TLS, and makes linearizable reads at one of them.
+func startEtcd(ctx context.Context) []benchmark {
+	dir := tempDir()
+	var clientURLs, peerURLs, cluster []string
+	for i := range 3 {
+		clientURLs, peerURLs = append(clientURLs, "http://"+freeAddr()), append(peerURLs, "http://"+freeAddr())
+		cluster = append(cluster, fmt.Sprintf("%d=%s", i, peerURLs[i]))
+	}
+	var pids []int
+	for i := range cluster {
+		data := filepath.Join(dir, strconv.Itoa(i))
+		pids = append(pids, startProcess(data+".log", "etcd", "--name", strconv.Itoa(i), "--data-dir", data,
+			"--listen-client-urls", clientURLs[i], "--advertise-client-urls", clientURLs[i],
+			"--listen-peer-urls", peerURLs[i], "--initial-advertise-peer-urls", peerURLs[i],
+			"--initial-cluster", strings.Join(cluster, ",")))
+	}
+	c := must(etcd.New(etcd.Config{Endpoints: clientURLs[:1]}))
+	const batch = 100
+	value := string(make([]byte, 300)) // about the size of three addresses with their peer IDs
+	for i := 0; i < objects; i += batch {
+		var puts []etcd.Op
+		for k := range batch {
+			puts = append(puts, etcd.OpPut(strconv.Itoa(i+k), value))
+		}
+		retry(ctx, func() error {
+			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+			defer cancel()
+			_, err := c.Txn(ctx).Then(puts...).Commit()
+			return err
+		})
+	}
+	return []benchmark{{name: "etcd/Get", pids: pids, op: func(i int) error {
+		r, err := c.Get(ctx, strconv.Itoa(i%objects))
+		if err == nil && r.Count != 1 {
+			err = errors.New("key not found")
+		}
+		return err
+	}}}
+}
+
+var daemonAddr = regexp.MustCompile(`/ip4/127\S+/p2p/\w+`)
+
+// startDaemons starts five daemons. The first has an HTTP service, and three publish all objects.
+func startDaemons(ctx context.Context) []benchmark {
+	dir, httpAddr := tempDir(), freeAddr()
+	state := func(i int) string { return filepath.Join(dir, strconv.Itoa(i)) }
+	var pids []int
+	extra := []string{"--http", httpAddr, "--http-rate", "0"}
+	for i := range 5 {
+		args := append([]string{"daemon", "--state", state(i), "--listen", listenAddrs[*transport]}, extra...)
+		pids = append(pids, startProcess(state(i)+".log", "tapestry", args...))
+		retry(ctx, func() error {
+			log := must(os.ReadFile(state(i) + ".log"))
+			addr := daemonAddr.Find(log)
+			if addr == nil {
+				return fmt.Errorf("the daemon did not start: %s", log)
+			}
+			extra = []string{"--seed", string(addr)}
+			return nil
+		})
+	}
+	var cids []string
+	for _, c := range objectCIDs() {
+		cids = append(cids, c.String())
+	}
+	list := filepath.Join(dir, "list")
+	check(os.WriteFile(list, []byte(strings.Join(cids, "\n")), 0o600))
+	for i := range servers {
+		retry(ctx, func() error {
+			return exec.CommandContext(ctx, "tapestry", "--state", state(1+i), "publish", "--app", string(app), "--from", list).Run()
+		})
+	}
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: *callers, DisableCompression: true}}
+	return []benchmark{{name: "daemon/GetProviders", pids: pids, op: func(i int) error {
+		r, err := client.Get("http://" + httpAddr + "/routing/v1/providers/" + cids[i%objects])
+		if err != nil {
+			return err
+		}
+		defer r.Body.Close()
+		body, err := io.ReadAll(r.Body)
+		if err == nil && !bytes.Contains(body, []byte("Addrs")) {
+			err = fmt.Errorf("%s: %s", r.Status, body)
+		}
+		return err
+	}}}
+}
