@@ -148,6 +148,9 @@ func WithAdmission(operators []peer.ID, certificate string, revoked func(admissi
 // do harm. For example, before it reports an object absent, it queries the responsible nodes
 // directly, over new connections if necessary. If all members are honest, this verification only
 // adds latency.
+//
+// If all neighbors are also within 10 ms, a lookup queries one root first and the others only if
+// necessary, which saves CPU time. Use [All] or [Fresh] to have all roots queried.
 func WithTrustedMembers() Option {
 	return func(s *settings) error {
 		s.trusting = true

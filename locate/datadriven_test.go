@@ -48,6 +48,7 @@ const roots = envtest.Roots
 //	near NODE …                   set the near nodes of every key
 //	full | room                   set whether the router's window is full
 //	strangers 10s                 two overlays merge for this long
+//	within 5ms                    set the RTT of the farthest neighbor; the default is 1h
 //	distrust                      restart without Config.Trusting
 //	know NODE … [of=NUMBER]       set the known members and the overlay's size
 //	nearest KEY                   print the known members by distance to KEY
@@ -71,6 +72,7 @@ type harness struct {
 	l      *locate.Locator
 	calls  uint64
 
+	farthest  time.Duration
 	directory *directory
 }
 
@@ -116,7 +118,7 @@ func (s *harness) Asked(_ env.Env, sv *pointers.Server) { s.Env.Line("asked for 
 func (s *harness) Sought(env.Env, pointers.Key) {}
 
 func newHarness(t testing.TB) *harness {
-	s := &harness{Harness: envtest.NewHarness(t), zones: make(map[string]string)}
+	s := &harness{Harness: envtest.NewHarness(t), zones: make(map[string]string), farthest: time.Hour}
 	s.links = &links{self: s.Env.Self, now: s.Env.Now, rtts: make(map[idspace.ID]time.Duration), silent: make(map[idspace.ID]mono.Time), places: make(map[idspace.ID]wire.Coord)}
 	s.router = routetest.New(s.Env)
 	s.router.Default = s.Env.ID("n1")
@@ -132,7 +134,10 @@ func (s *harness) reset(trusting bool) {
 	if err := cfg.Validate(); err != nil {
 		s.T.Fatal(err)
 	}
-	s.l = locate.New(cfg, locate.Deps{Router: s.router, Links: s.links, Store: s.store, Placement: s, Directory: s.directory})
+	s.l = locate.New(cfg, locate.Deps{
+		Router: s.router, Links: s.links, Store: s.store, Placement: s, Directory: s.directory,
+		AllWithin: func(rtt time.Duration) bool { return s.farthest <= rtt },
+	})
 	s.router.Upcall = s.l
 }
 
@@ -190,6 +195,8 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 		s.down(d)
 	case "strangers":
 		s.l.OnStrangers(&env.Strangers{Until: s.Env.Now().Add(s.Duration(d.CmdArgs[0].Key))})
+	case "within":
+		s.farthest = s.Duration(d.CmdArgs[0].Key)
 	case "timers":
 		return fmt.Sprintln(s.Env.Timers())
 	default:

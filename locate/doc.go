@@ -6,6 +6,7 @@
 // there too. On each path, the first node that has pointers replies with the servers nearest to the
 // requester, ranked by network coordinates. The first reply often misses the nearest replica, so
 // the requester waits briefly for more replies and then probes the best few servers (lookup.go).
+// If all members are trusted and near, a lookup queries one root first (hedge.go).
 //
 //	racing ──► gathering ──► measuring ──► finished
 //	   └── all roots have replied, or the deadline has passed ──┘

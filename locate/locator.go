@@ -36,6 +36,9 @@ type Deps struct {
 	Store     *pointers.Store
 	Placement Placement
 	Directory Directory
+	// AllWithin reports whether no neighbor is farther away than rtt. If it is nil, no lookup is
+	// hedged.
+	AllWithin func(rtt time.Duration) bool
 }
 
 // Placement is notified of the lookups that this node sees:
@@ -62,8 +65,9 @@ type Locator struct {
 	iterativeQueries map[env.Call]iterativeQuery // queries in flight of the iterative lookups
 	tasks            map[env.Call]func(env.Env)  // running audits and neighbor searches; see startTask
 
-	dead         []death   // neighbors that died within GiveUp, oldest first; at most maxDead
-	mergingUntil mono.Time // no object is reported absent before this time; see OnStrangers
+	dead         []death       // neighbors that died within GiveUp, oldest first; at most maxDead
+	replyTime    time.Duration // smoothed time until a root replies; see hedgeDelay
+	mergingUntil mono.Time     // no object is reported absent before this time; see OnStrangers
 }
 
 var _ routing.Upcall = (*Locator)(nil)
@@ -72,6 +76,7 @@ var _ routing.Upcall = (*Locator)(nil)
 type lookup struct {
 	env.LocateRequest
 	key           pointers.Key
+	started       mono.Time
 	roots         []rootState // indexed by salt
 	found         []*replica  // one entry per server, in order of arrival
 	phase         phase
@@ -81,6 +86,7 @@ type lookup struct {
 	unresponsive  env.Silent       // a server that was found but failed its probe
 	dead          []idspace.ID     // all servers that failed their probes
 	likelyAbsent  bool             // a credible root has reported that it has no pointer
+	hedging       bool             // only one root has been queried; see hedge.go
 	fallback      *iterativeLookup // nil unless the lookup has fallen back to an iterative one
 
 	tombstones map[idspace.ID]pointers.Sequence // highest tombstone sequence seen for each server
@@ -144,6 +150,7 @@ const (
 	timerProbe
 	timerRetry
 	timerStep
+	timerHedge
 )
 
 // New returns a Locator; cfg must be valid.

@@ -38,6 +38,8 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 		l.onGatherTimer(e, a)
 	case timerProbe:
 		l.conclude(e, a)
+	case timerHedge:
+		l.stopHedging(e, a)
 	default:
 		panic(fmt.Sprintf("locate: unknown timer %d", k.What))
 	}
@@ -102,7 +104,8 @@ func (l *Locator) evaluate(e env.Env, a *lookup) {
 	all, waits := true, false
 	for _, at := range a.roots {
 		all = all && at.answered
-		waits = waits || !at.answered && at.tries < l.cfg.Tries
+		deferred := a.hedging && at.tries == 0
+		waits = waits || !at.answered && !deferred && at.tries < l.cfg.Tries
 	}
 	if len(a.found) == 0 && l.retryIsUseless(a) {
 		l.conclude(e, a)
@@ -259,6 +262,10 @@ func (l *Locator) conclude(e env.Env, a *lookup) {
 	a.phase = racing // no server found so far is usable, so resume the search
 	l.stopTimer(e, timerGather, a.Call)
 	l.stopTimer(e, timerProbe, a.Call)
+	if a.hedging && e.Now() < a.Deadline {
+		l.stopHedging(e, a)
+		return
+	}
 	if l.startOrContinueFallback(e, a) || a.phase == finished {
 		return
 	}
@@ -344,7 +351,7 @@ func (l *Locator) end(e env.Env, a *lookup, status env.Status) {
 func (l *Locator) remove(e env.Env, a *lookup) {
 	a.phase = finished
 	delete(l.lookups, a.Call)
-	for _, what := range [...]uint8{timerDeadline, timerGather, timerProbe} {
+	for _, what := range [...]uint8{timerDeadline, timerGather, timerProbe, timerHedge} {
 		l.stopTimer(e, what, a.Call)
 	}
 	for i := range a.roots {

@@ -15,9 +15,9 @@ import (
 const minQueryTimeout = 100 * time.Millisecond
 
 // OnLocate starts a lookup of an object's servers. It checks the local store, and then queries the
-// near nodes and all roots in parallel.
+// near nodes and all roots in parallel, unless the lookup is hedged.
 func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
-	a := &lookup{LocateRequest: *m, key: pointers.Key{GUID: m.GUID, App: m.App}}
+	a := &lookup{LocateRequest: *m, key: pointers.Key{GUID: m.GUID, App: m.App}, started: e.Now()}
 	if a.Limit <= 0 || a.Limit > wire.MaxFound {
 		a.Limit = wire.MaxFound
 	}
@@ -37,6 +37,10 @@ func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 	l.setTimer(e, timerDeadline, m.Call, a.Deadline)
 	if !a.Fresh {
 		l.checkLocalStore(e, a)
+		if a.phase != finished && l.mayHedge(e, a) {
+			l.queryOneRoot(e, a)
+			return
+		}
 		l.queryNear(e, a)
 	}
 	for salt := range a.roots {

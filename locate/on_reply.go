@@ -30,6 +30,7 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	}
 	m, ok := unpackReply(e, r)
 	if !ok {
+		l.stopHedging(e, q.lookup)
 		return // a refusal does not prove absence; the root is queried again on timeout
 	}
 	a := q.lookup
@@ -41,6 +42,7 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	} else {
 		at := &a.roots[q.salt]
 		l.closeCalls(e, at)
+		l.sampleReplyTime(e, a)
 		if askRoot {
 			at.rootOnly, at.tries = true, 0
 			l.queryRoot(e, a, q.salt)
@@ -55,6 +57,11 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	if a.hasLiveServer() && !a.Fresh {
 		l.streamReplicas(e, a)
 		l.onServerFound(e, a)
+	}
+	if a.hedging && l.listsAllFound(a, m) {
+		l.stopTimer(e, timerHedge, a.Call)
+	} else {
+		l.stopHedging(e, a)
 	}
 	if !q.near && empty {
 		l.onEmptyRoot(e, a, q.salt)
@@ -223,7 +230,11 @@ func (l *Locator) merge(a *lookup, n *replica) {
 // roots. REFUSAL_UNSURE means that this node is the root but may not reply as root.
 func (l *Locator) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	q, ok := l.queries[env.Call(r.Call)]
-	if !ok || q.near || len(q.lookup.found) > 0 {
+	if !ok || q.near {
+		return
+	}
+	l.stopHedging(e, q.lookup)
+	if q.lookup.phase == finished || len(q.lookup.found) > 0 {
 		return
 	}
 	switch {

@@ -91,6 +91,7 @@ type timing struct {
 	srtt   time.Duration // smoothed RTT; 0 before the first sample
 	rttvar time.Duration // smoothed RTT variation
 	minRTT time.Duration // minimum RTT, which drifts slowly upwards; see minRTTDrift
+	lowest time.Duration // lowest sample ever, which no load can raise
 }
 
 func (l *Link) sample(rtt time.Duration) {
@@ -103,6 +104,9 @@ func (l *Link) sample(rtt time.Duration) {
 const minRTTDrift = 64
 
 func (t *timing) sample(rtt time.Duration) {
+	if t.lowest == 0 || rtt < t.lowest {
+		t.lowest = rtt
+	}
 	if t.minRTT == 0 || rtt < t.minRTT {
 		t.minRTT = rtt
 	} else {

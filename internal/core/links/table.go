@@ -150,6 +150,11 @@ const shortLifetime = 5 * time.Minute
 // ShortLived reports whether churn is high: the estimated Lifetime is below shortLifetime.
 func (t *Table) ShortLived() bool { return t.lifetime > 0 && t.lifetime < shortLifetime }
 
+// AllWithin reports whether no neighbor is suspected or has only RTT samples above limit.
+func (t *Table) AllWithin(limit time.Duration) bool {
+	return !slices.ContainsFunc(t.all, func(l *Link) bool { return l.Suspect || l.lowest > limit })
+}
+
 // LikelyAlive reports whether neighbor id is very probably alive: it is not suspected, its RTT has
 // been measured, and its last message is recent (see LikelySince).
 func (t *Table) LikelyAlive(id idspace.ID, now mono.Time) bool {

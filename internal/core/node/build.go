@@ -31,7 +31,9 @@ func (n *Node) build() (err error) {
 	n.placement = placement.New(n.cfg.Placement, below)
 	n.publish = publish.New(n.cfg.Publish, publish.Deps{Router: n.router, Placement: n.placement, Store: n.store, Served: n.served, Directory: n.membership})
 	n.placement.SetPublisher(n.publish)
-	n.locate = locate.New(n.cfg.Locate, locate.Deps{Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership})
+	n.locate = locate.New(n.cfg.Locate, locate.Deps{
+		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, AllWithin: n.links.AllWithin,
+	})
 	n.messages = messages.New(n.cfg.Messages, messages.Deps{
 		Router: n.router, Links: n.links, Served: n.served, Store: n.store, IsClient: func() bool { return n.tables.Client },
 	})

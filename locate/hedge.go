@@ -1,0 +1,71 @@
+package locate
+
+import (
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// Hedged lookups: parallel queries hide slow paths and malicious nodes. Where there are neither,
+// they only cost CPU time, so a lookup first queries one root. It queries the others, and then
+// proceeds as usual, unless that root promptly returns a convincing list of servers. A hedged
+// lookup therefore never reports "absent" or "unknown" on the word of one root.
+
+// maxHedgeRTT is the highest unloaded RTT to any neighbor at which lookups are hedged.
+const maxHedgeRTT = 10 * time.Millisecond
+
+// mayHedge reports whether a lookup may start with one root.
+func (l *Locator) mayHedge(e env.Env, a *lookup) bool {
+	needsAllRoots := a.All || a.Fresh || a.Explain || a.Zone != "" || len(a.Without) > 0 && !a.First
+	// After a death or a merge, a new root may have the pointers of only some servers.
+	unsettled := e.Now() < l.mergingUntil || len(l.dead) > 0 && e.Now().Sub(l.dead[len(l.dead)-1].at) < l.cfg.GiveUp
+	return l.cfg.Trusting && !needsAllRoots && !unsettled && a.Deadline.Sub(e.Now()) > l.cfg.Retry &&
+		l.AllWithin != nil && l.AllWithin(maxHedgeRTT)
+}
+
+// queryOneRoot starts a hedged lookup. The call number selects the root, which spreads the load of
+// a popular object.
+func (l *Locator) queryOneRoot(e env.Env, a *lookup) {
+	salt := int(uint64(a.Call) % uint64(len(a.roots)))
+	a.hedging = true
+	a.roots[salt].rootOnly = !a.First // a node on the path may know only some servers
+	l.setTimer(e, timerHedge, a.Call, e.Now().Add(l.hedgeDelay()))
+	l.queryRoot(e, a, salt)
+}
+
+// hedgeDelay returns how long to wait for the first root. Normally the others then have the second
+// half of Config.Gather. The delay grows if all replies are slow, because more queries would only
+// add to the load.
+func (l *Locator) hedgeDelay() time.Duration {
+	return max(l.cfg.Gather/2, min(3*l.replyTime, l.cfg.Retry/4))
+}
+
+// sampleReplyTime records that a root has just replied to a.
+func (l *Locator) sampleReplyTime(e env.Env, a *lookup) {
+	l.replyTime += (min(e.Now().Sub(a.started), l.cfg.Retry/4) - l.replyTime) / 16
+}
+
+// listsAllFound reports whether m, the reply to the only query of a hedged lookup, has a live
+// server and omits none that the local store has, unless for lack of room.
+func (l *Locator) listsAllFound(a *lookup, m *wire.LocateReply) bool {
+	a.dropWithdrawn()
+	listed := len(m.Replicas) - len(a.tombstones)
+	return a.hasLiveServer() && listed >= min(len(a.found), l.queryLimit(&a.LocateRequest))
+}
+
+// stopHedging sends the queries that a hedged lookup has deferred, if any. The lookup may have
+// finished when it returns.
+func (l *Locator) stopHedging(e env.Env, a *lookup) {
+	if !a.hedging || a.phase == finished {
+		return
+	}
+	a.hedging = false
+	l.stopTimer(e, timerHedge, a.Call)
+	l.queryNear(e, a)
+	for salt := range a.roots {
+		if a.phase != finished && a.roots[salt].tries == 0 {
+			l.queryRoot(e, a, salt)
+		}
+	}
+}
