@@ -65,7 +65,8 @@ func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 
 // RouteToObject sends payload to the nearest server of the object g of app, and returns the reply
 // of that server's [Handler]. If this node sends an object more than a few messages a second, it
-// spreads them by load among the servers that are about equally near, unless it is one itself.
+// spreads them by load among the servers that are about equally near, unless it is one itself. It
+// then also connects to them, and sends the messages directly instead of routing them.
 //
 // The message is delivered at most once, unless [Raced] is given. If RouteToObject cannot tell
 // whether the message arrived, it fails with [ErrMaybeDelivered] instead of trying another server.
@@ -96,9 +97,11 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 	if s.raced {
 		return n.send(ctx, op, req)
 	}
-	var done func(by ID)
-	req.Server, done = n.chooser.Choose(spread.Target{Object: pointers.Key{GUID: g, App: req.App}, Zone: req.Zone, Local: req.Local})
-	d, err := n.send(ctx, op, req)
+	server, sole, done := n.chooser.Choose(spread.Target{Object: pointers.Key{GUID: g, App: req.App}, Zone: req.Zone, Local: req.Local})
+	if !sole || req.Zone != "" { // The core caches one server itself, but not for a zone.
+		req.Server = server
+	}
+	d, err := n.sendVia(ctx, op, req, server)
 	done(d.Replica.ID)
 	return d, err
 }
@@ -164,6 +167,11 @@ func (n *Node) sendTo(ctx context.Context, id ID, app AppID, payload []byte) (De
 }
 
 func (n *Node) send(ctx context.Context, op string, req *env.SendRequest) (Delivery, error) {
+	return n.sendVia(ctx, op, req, env.Replica{})
+}
+
+// sendVia is like send, but first tries the message stream to server, unless that is zero.
+func (n *Node) sendVia(ctx context.Context, op string, req *env.SendRequest, server env.Replica) (Delivery, error) {
 	if err := checkApp(op, pointers.Key{GUID: req.Key, App: req.App}); err != nil {
 		return Delivery{}, err
 	}
@@ -171,16 +179,7 @@ func (n *Node) send(ctx context.Context, op string, req *env.SendRequest) (Deliv
 		return Delivery{}, &OpError{Op: op, ID: req.Key, Err: ErrPayloadTooLarge}
 	}
 	req.Signed = n.settings.signed
-	req.Payload = bytes.Clone(req.Payload) // A canceled call may return before the payload is sent.
-	submitted := false
-	out, err := n.do(ctx, op, req.Key, func(c env.Call, until mono.Time) env.Local {
-		request := *req
-		request.Call, request.Deadline, submitted = c, until, true
-		return &request
-	})
-	if err != nil && out == nil && submitted { // The context or the node has ended before the outcome.
-		err = &OpError{Op: op, ID: req.Key, Err: fmt.Errorf("%w: %w", ErrMaybeDelivered, errors.Unwrap(err))}
-	}
+	out, err := n.exchange(ctx, op, req, server)
 	if err != nil {
 		return Delivery{}, err
 	}
@@ -192,6 +191,40 @@ func (n *Node) send(ctx context.Context, op string, req *env.SendRequest) (Deliv
 		return d, &OpError{Op: op, ID: req.Key, Err: HandlerError(out.Error)}
 	}
 	return d, nil
+}
+
+// exchange is like do for a message, which it routes unless the stream to server takes it.
+func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, server env.Replica) (*env.Outcome, error) {
+	ctx, cancel := withDefaultTimeout(ctx)
+	defer cancel()
+	s := n.startSpan(ctx, op, req.Key)
+	if s.IsRecording() {
+		req.Span = packSpan(s.SpanContext())
+	}
+	sent := false
+	out, err := n.complete(op, req.Key, func() (*env.Outcome, error) {
+		if !server.Server.IsZero() && n.State() < StateLeft {
+			if out, err := n.overlay.SendOnStream(ctx, server, req); out != nil || err != nil {
+				sent = true
+				return out, err
+			}
+		}
+		pending, err := n.submit(ctx, func(c env.Call, until mono.Time) env.Local {
+			request := *req
+			request.Call, request.Deadline, sent = c, until, true
+			request.Payload = bytes.Clone(req.Payload) // A canceled call may return before the payload is sent.
+			return &request
+		})
+		if err != nil {
+			return nil, err
+		}
+		return pending.Wait(ctx)
+	})
+	s.end(n.overlay.WallTime, out, err)
+	if err != nil && out == nil && sent { // The context or the node has ended before the outcome.
+		err = &OpError{Op: op, ID: req.Key, Err: fmt.Errorf("%w: %w", ErrMaybeDelivered, errors.Unwrap(err))}
+	}
+	return out, err
 }
 
 // A Handler receives the messages of one application; see [Node.Handle]. Each message is handled in

@@ -96,7 +96,7 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 		Guests:  s.hasGuests(),
 		Allow:   s.allow, Admission: s.admission, Secret: s.secret,
 		NAT: s.natConfig(), BulkConns: s.bulkConns,
-		Tamper: s.tamper,
+		Tamper: s.tamper, RoutedOnly: s.tracer != nil || s.tamper != nil,
 		Node: node.Config{
 			Links: links.Config{Cap: s.maxLinks}, Roots: s.roots, Acks: s.acks, Pointers: s.limits,
 			Publish: publish.Config{FromLastRun: n.publisher.AwaitingReplay()}, Trusting: s.trusting,

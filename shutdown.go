@@ -119,6 +119,7 @@ func (n *Node) leave(ctx context.Context, finish bool) error {
 func (n *Node) stopPublishing() {
 	n.life.drain()
 	endpoint.Of(n).Drain()
+	n.overlay.DrainMessageStreams()
 	n.schedule.Stop()
 	n.publisher.StopReplay()
 	if n.guests != nil {

@@ -86,8 +86,6 @@ func (s span) traced(request func(env.Call, mono.Time) env.Local) func(env.Call,
 			l.Traced = true
 		case *env.PublishRequest:
 			l.Traced = true
-		case *env.SendRequest:
-			l.Span = packSpan(s.SpanContext())
 		}
 		return l
 	}
@@ -157,6 +155,9 @@ func withSpan(ctx context.Context, packed []byte) context.Context {
 // The node calls them one at a time, in event order, from a dedicated goroutine. If they fall
 // behind, events are dropped and counted in Status.EventsLost. Close waits for the callbacks, so
 // they must not block indefinitely.
+//
+// A node with a Tracer routes all messages, even those that [Node.RouteToObject] would otherwise
+// send directly, so that each causes events.
 type Tracer struct {
 	Ready           func()                      // this node became an active member
 	NeighborChanged func(peer ID, state string) // state is joined, alive, suspected, dead or left

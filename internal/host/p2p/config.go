@@ -37,6 +37,8 @@ type Config struct {
 	Secret *records.SecretConfig
 	// BulkConns makes OpenStreamTo prefer a TCP connection of its own; see package bulk.
 	BulkConns bool
+	// RoutedOnly disables message streams, whose messages cause no events.
+	RoutedOnly bool
 	// NAT configures NAT traversal. New sets its field Enabled.
 	NAT nat.Config
 	// Tamper, if not nil, alters the messages that the node receives and sends. Tests use it to
@@ -99,8 +101,8 @@ type Config struct {
 	// QueueBytes is like QueueFrames, but in bytes. If zero, it is 2 MiB.
 	QueueBytes int
 
-	// Handlers is the maximum number of application messages handled concurrently. If zero, it is
-	// 1024.
+	// Handlers is the maximum number of routed messages handled concurrently. A quarter as many may
+	// come from message streams in addition. If zero, it is 1024.
 	Handlers int
 	// Bodies is the maximum number of direct streams served concurrently. If zero, it is 256.
 	Bodies int

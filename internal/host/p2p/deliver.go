@@ -196,14 +196,20 @@ func (l *loop) handlerOf(u *env.Upcall) handleFunc {
 func (n *Node) handle(u *env.Upcall, handle handleFunc) {
 	reply := &env.HandlerReply{For: u.For, Ticket: u.Ticket}
 	err := handle(u, reply)
-	if err == nil && len(reply.Payload) > wire.MaxPayload {
-		err = fmt.Errorf("reply of %d bytes, at most %d allowed", len(reply.Payload), wire.MaxPayload)
-	}
-	if err != nil {
-		reply.Payload, reply.Error = nil, errorText(err)
-	}
+	reply.Payload, reply.Error = handlerResult(reply.Payload, err)
 	<-n.apps.messages
 	n.post(reply)
+}
+
+// handlerResult converts the results of a handler to the payload or error text for the sender.
+func handlerResult(payload []byte, err error) ([]byte, string) {
+	if err == nil && len(payload) > wire.MaxPayload {
+		err = fmt.Errorf("reply of %d bytes, at most %d allowed", len(payload), wire.MaxPayload)
+	}
+	if err != nil {
+		return nil, errorText(err)
+	}
+	return payload, ""
 }
 
 // errorText returns the text of err for a peer. Truncation may split a UTF-8 sequence. Protobuf

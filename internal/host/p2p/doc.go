@@ -43,7 +43,8 @@
 // Two peers use one stream per direction. Each stream is opened by its sender and starts with a
 // hello. After a simultaneous dial both streams migrate to one connection, and the other connection
 // is closed. Object content travels on separate direct streams (direct_stream.go). restarted.go
-// handles peers that have restarted at another address.
+// handles peers that have restarted at another address. The messages to a busy object bypass links
+// and the loop (message_stream.go).
 //
 // Invariants:
 //   - The state machine receives only messages that are decoded, validated and verified.

@@ -75,6 +75,7 @@ type Node struct {
 	refuseStreams    sync.Once
 	apps             *apps
 	calls            *calls
+	messageStreams   *messageStreams
 	counts           *counts
 	subscribers      *subscribers
 	conns            *connector
@@ -147,6 +148,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 		return nil, fmt.Errorf("p2p: %w", err)
 	}
 	n.Handle(reverseApp, Handler{Deliver: n.handleReverse})
+	n.Handle(messageStreamApp, Handler{Session: n.serveMessageStream})
 	n.traversal.Start()
 	n.jobs.Go(n.loop.run)
 	n.jobs.Go(n.watchHost)
@@ -206,7 +208,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 		logRefused: rate.Sometimes{First: 10, Interval: time.Minute},
 		saved:      records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
 		apps:       newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),
-		conflicts: newConflicts(), neighbors: savedNeighbors{changed: job.NewSignal()},
+		conflicts: newConflicts(), messageStreams: newMessageStreams(cfg), neighbors: savedNeighbors{changed: job.NewSignal()},
 	}
 	n.nat = nat.NewSwitch(n.jobs.Context(), natNode{n}, cfg.Network, cfg.Mode)
 	cfg.NAT.Enabled = limits.FromHostOptions(h)
@@ -339,11 +341,12 @@ func (n *Node) Close() error {
 // flushInterval is how often Flush checks for unacknowledged envelopes.
 const flushInterval = 10 * time.Millisecond
 
-// Flush waits until the next hops have acknowledged all envelopes, or until ctx is done.
+// Flush waits until the next hops have acknowledged all envelopes and the inbound message streams
+// have drained, or until ctx is done.
 func (n *Node) Flush(ctx context.Context) {
 	for {
-		pending := 0
-		n.Inspect(func(core *node.Node) { pending = core.Pending() })
+		pending := n.messageStreams.inboundCount()
+		n.Inspect(func(core *node.Node) { pending += core.Pending() })
 		if pending == 0 || !job.Sleep(ctx, flushInterval) {
 			return
 		}

@@ -76,6 +76,9 @@ func (l *loop) Emit(ev env.Event) {
 		}
 	case *env.NeighborChanged:
 		l.neighborChanged(ev)
+		if ev.State == env.NeighborDead {
+			l.messageStreams.abort(ev.Peer)
+		}
 	case *env.Routers:
 		l.setRouters(ev.IDs)
 	case *env.StaleGeneration:

@@ -79,8 +79,8 @@ func NewChooser(lookup func(Target, func([]env.Replica))) *Chooser {
 }
 
 // Choose returns the server for a message. The caller must call done with the node that replied, or
-// the zero ID. The server is zero if there is no choice to make; the core then finds one.
-func (c *Chooser) Choose(t Target) (to env.Replica, done func(by idspace.ID)) {
+// the zero ID. The server is zero unless the object is busy. sole reports that no other is as near.
+func (c *Chooser) Choose(t Target) (to env.Replica, sole bool, done func(by idspace.ID)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	o, ok := c.objects.Get(t)
@@ -96,13 +96,12 @@ func (c *Chooser) Choose(t Target) (to env.Replica, done func(by idspace.ID)) {
 	if o.messages == busyMessages {
 		c.lookup(t, func(found []env.Replica) { c.setServers(o, found) })
 	}
-	// The core caches one server itself, but not for a zone.
-	if now.Sub(o.located) > serversTTL || len(o.near) == 0 || len(o.near) == 1 && t.Zone == "" {
-		return env.Replica{}, func(idspace.ID) {}
+	if now.Sub(o.located) > serversTTL || len(o.near) == 0 {
+		return env.Replica{}, false, func(idspace.ID) {}
 	}
 	s := LessLoaded(o.near, func(s *server) int { return s.inFlight })
 	s.inFlight++
-	return s.Replica, func(by idspace.ID) {
+	return s.Replica, len(o.near) == 1, func(by idspace.ID) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		s.inFlight--

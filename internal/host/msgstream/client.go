@@ -1,0 +1,155 @@
+package msgstream
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+const (
+	// pingInterval is the time between pings. They distinguish a dead server from a slow handler.
+	pingInterval = 200 * time.Millisecond
+	// idleTimeout is how long a stream without messages stays open.
+	idleTimeout = 5 * time.Second
+)
+
+var (
+	// ErrNotDelivered means that a message has not reached a handler, and never will.
+	ErrNotDelivered = errors.New("not delivered")
+	// ErrBroken means that the stream has ended while a message was in flight.
+	ErrBroken = errors.New("the message stream has ended")
+)
+
+// A Client is the sending end of a message stream. It is safe for concurrent use.
+type Client struct {
+	out        *writer
+	maxSilence time.Duration // after this long without a frame, the server gets no new messages
+
+	mu       sync.Mutex
+	pending  map[uint64]chan frame // unanswered messages, by ID
+	heard    time.Time             // arrival of the last frame; zero before the first
+	used     time.Time             // last call of Send
+	draining bool                  // no further messages may be sent
+}
+
+// NewClient returns a client for a server at the given round-trip time. It sends messages only
+// while Run is running and the server responds.
+func NewClient(rtt time.Duration) *Client {
+	return &Client{out: newWriter(), maxSilence: 2*pingInterval + 2*rtt, pending: map[uint64]chan frame{}, used: time.Now()}
+}
+
+// Send sends m and waits for its reply. It does not retain m. After any error other than
+// ErrNotDelivered, the message may have been delivered.
+func (c *Client) Send(ctx context.Context, m *Message) (Reply, error) {
+	answer := c.enqueue(m)
+	if answer == nil {
+		return Reply{}, ErrNotDelivered
+	}
+	select {
+	case f, ok := <-answer:
+		switch {
+		case !ok:
+			return Reply{}, ErrBroken
+		case f.typ == typeRefusal:
+			return Reply{}, ErrNotDelivered
+		case f.typ == typeError:
+			return Reply{Error: strings.ToValidUTF8(string(f.body), "?")}, nil
+		}
+		return Reply{Payload: f.body}, nil
+	case <-ctx.Done():
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.pending, m.ID)
+		return Reply{}, ctx.Err()
+	}
+}
+
+// enqueue queues m and returns the channel for its answer, or nil if m cannot be sent now.
+func (c *Client) enqueue(m *Message) chan frame {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.used = time.Now()
+	if c.draining || c.used.Sub(c.heard) > c.maxSilence || len(c.pending) >= MaxInFlight || c.pending[m.ID] != nil || !c.out.tryPut(m.appendTo) {
+		return nil
+	}
+	answer := make(chan frame, 1)
+	c.pending[m.ID] = answer
+	return answer
+}
+
+// Run uses s until it fails, is idle or has drained, or until ctx is done, and then resets it. It
+// reports whether the server has ever responded. Run must be called only once.
+func (c *Client) Run(ctx context.Context, s Stream) (responded bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { c.out.run(s) })
+	wg.Go(func() {
+		defer cancel()
+		for r := bufio.NewReaderSize(s, readBufferSize); c.receive(r) == nil; {
+		}
+	})
+	ticker := time.NewTicker(pingInterval)
+	defer ticker.Stop()
+	for start := time.Now(); ctx.Err() == nil && !c.finished(start); {
+		c.out.tryPut(frame{typ: typePing}.appendTo)
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+		}
+	}
+	c.out.close()
+	s.Reset()
+	wg.Wait()
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, answer := range c.pending {
+		close(answer)
+		delete(c.pending, id)
+	}
+	return !c.heard.IsZero()
+}
+
+// finished reports whether to end a stream that was opened at start. If so, it stops new messages.
+func (c *Client) finished(start time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	silent := min(time.Since(start), time.Since(c.heard)) > silenceTimeout
+	c.draining = c.draining || silent || len(c.pending) == 0 && time.Since(c.used) > idleTimeout
+	return silent || c.draining && len(c.pending) == 0
+}
+
+var errDrained = errors.New("the stream has drained")
+
+// receive reads and handles one frame. An error ends the stream.
+func (c *Client) receive(r *bufio.Reader) error {
+	f, err := readFrame(r)
+	if err != nil {
+		return err
+	}
+	if len(f.body) > wire.MaxPayload || f.typ == typeError && (len(f.body) == 0 || len(f.body) > wire.MaxError) {
+		return fmt.Errorf("%w: answer of %d bytes", ErrMalformed, len(f.body))
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.heard = time.Now()
+	switch f.typ {
+	case typeReply, typeError, typeRefusal:
+		if answer := c.pending[f.id]; answer != nil {
+			delete(c.pending, f.id)
+			answer <- f
+		}
+	case typeDrain:
+		c.draining = true
+	}
+	if c.draining && len(c.pending) == 0 {
+		return errDrained
+	}
+	return nil
+}

@@ -1,0 +1,124 @@
+// Package msgstream implements message streams, the fast path for the messages to a busy object.
+// One stream to a server carries many concurrent messages and their replies, without routing,
+// per-hop acknowledgements or retransmissions (docs/protocol/services.md).
+//
+// A message is written once, so it is delivered at most once. The sender may route it instead only
+// if it was never queued, or if the server has refused it. Every limit is enforced by a refusal,
+// which leaves queueing, fairness and error reporting to the routed path.
+package msgstream
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// MaxInFlight is the number of unanswered messages that one stream may carry.
+const MaxInFlight = 128
+
+// Stream is the part of a libp2p stream that this package uses.
+type Stream interface {
+	io.ReadWriter
+	SetReadDeadline(time.Time) error
+	SetWriteDeadline(time.Time) error
+	Reset() error
+}
+
+// A Message is an application's message to an object.
+type Message struct {
+	ID      uint64
+	Timeout time.Duration
+	GUID    idspace.ID
+	App     string
+	Span    []byte // empty, or wire.SpanSize bytes
+	Payload []byte
+}
+
+// A Reply is the result of a message's handler.
+type Reply struct {
+	Payload []byte
+	Error   string
+}
+
+type frameType byte
+
+const (
+	typeMessage frameType = 1 + iota
+	typeReply
+	typeError
+	typeRefusal
+	typePing
+	typePong
+	typeDrain
+)
+
+const (
+	headerSize        = 1 + 8 + 4
+	messageHeaderSize = 4 + idspace.Size + 1 + 1
+	maxBody           = messageHeaderSize + wire.MaxApp + wire.SpanSize + wire.MaxPayload
+	readBufferSize    = 32 << 10
+)
+
+type frame struct {
+	typ  frameType
+	id   uint64
+	body []byte
+}
+
+func readFrame(r *bufio.Reader) (frame, error) {
+	header, err := r.Peek(headerSize)
+	if err != nil {
+		return frame{}, err
+	}
+	f, size := frame{typ: frameType(header[0]), id: binary.BigEndian.Uint64(header[1:])}, binary.BigEndian.Uint32(header[9:])
+	if size > maxBody {
+		return frame{}, fmt.Errorf("%w: body of %d bytes, at most %d allowed", ErrMalformed, size, maxBody)
+	}
+	r.Discard(headerSize)
+	f.body = make([]byte, size)
+	_, err = io.ReadFull(r, f.body)
+	return f, err
+}
+
+func appendHeader(b []byte, typ frameType, id uint64, size int) []byte {
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(append(b, byte(typ)), id), uint32(size))
+}
+
+func (f frame) appendTo(b []byte) []byte {
+	return append(appendHeader(b, f.typ, f.id, len(f.body)), f.body...)
+}
+
+// appendTo appends the frame of m.
+func (m *Message) appendTo(b []byte) []byte {
+	b = appendHeader(b, typeMessage, m.ID, messageHeaderSize+len(m.App)+len(m.Span)+len(m.Payload))
+	b = binary.BigEndian.AppendUint32(b, uint32((min(max(m.Timeout, 0), maxTimeout)+time.Millisecond-1)/time.Millisecond))
+	b = append(append(b, m.GUID[:]...), byte(len(m.App)), byte(len(m.Span)))
+	return append(append(append(b, m.App...), m.Span...), m.Payload...)
+}
+
+// maxTimeout is the longest time for which a message is handled, as on the routed path.
+const maxTimeout = 2 * time.Minute
+
+// ErrMalformed means that the peer has sent an invalid frame.
+var ErrMalformed = errors.New("malformed frame")
+
+// message decodes a frame of typeMessage.
+func (f frame) message() (Message, error) {
+	if len(f.body) < messageHeaderSize {
+		return Message{}, fmt.Errorf("%w: message of %d bytes", ErrMalformed, len(f.body))
+	}
+	app, span, rest := int(f.body[messageHeaderSize-2]), int(f.body[messageHeaderSize-1]), f.body[messageHeaderSize:]
+	if payload := len(rest) - app - span; app > wire.MaxApp || span != 0 && span != wire.SpanSize || payload < 0 || payload > wire.MaxPayload {
+		return Message{}, fmt.Errorf("%w: application of %d bytes, span of %d, payload of %d", ErrMalformed, app, span, payload)
+	}
+	return Message{
+		ID: f.id, Timeout: min(time.Duration(binary.BigEndian.Uint32(f.body))*time.Millisecond, maxTimeout),
+		GUID: idspace.ID(f.body[4:]), App: string(rest[:app]), Span: rest[app : app+span], Payload: rest[app+span:],
+	}, nil
+}
