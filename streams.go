@@ -10,9 +10,11 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/spread"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -22,7 +24,8 @@ import (
 //
 // By default the server comes from the first lookup reply, which nearly always contains the nearest
 // one. With [Prefer], [LocalOnly], [Limit], [All] or [Fresh], OpenStream first completes a lookup
-// like [Node.LocateObject], which takes several times as long.
+// like [Node.LocateObject], which takes several times as long. Without options, more than a few
+// streams a second to one object are spread among the servers that are about equally near.
 //
 // OpenStream returns when the server has accepted the stream, which takes one round trip. It may
 // dial the server, because streams do not use the overlay's links. It does not wait for a server
@@ -34,9 +37,15 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 	ctx, cancel = job.WithCancelOf(ctx, n.background.Context())
 	defer cancel()
 	defer n.life.calls.End(n.life.calls.Begin())
-	s, server, err := n.openStream(ctx, g, app, opts)
+	var chosen env.Replica
+	done := func(ID) {}
+	if len(opts) == 0 {
+		chosen, _, done = n.chooser.Choose(spread.Target{Object: pointers.Key{GUID: g, App: string(app)}})
+	}
+	s, server, err := n.openStream(ctx, g, app, opts, chosen)
+	done(server.ID)
 	if errors.Is(err, errNotServed) { // The pointers were stale, so ask the roots.
-		s, server, err = n.openStream(ctx, g, app, slices.Concat(opts, []LocateOption{Fresh()}))
+		s, server, err = n.openStream(ctx, g, app, slices.Concat(opts, []LocateOption{Fresh()}), env.Replica{})
 	}
 	if errors.Is(err, network.ErrResourceLimitExceeded) {
 		err = &OpError{Op: "open stream", ID: g, Err: fmt.Errorf("%w: %w", ErrBusy, errors.Unwrap(err))}
@@ -47,14 +56,19 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 	return s, server, err
 }
 
-func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateOption) (network.Stream, Replica, error) {
+// openStream tries the server chosen first, if it is suitable, and otherwise starts with a lookup.
+func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateOption, chosen env.Replica) (network.Stream, Replica, error) {
 	opts = slices.Concat(opts, []LocateOption{Without(n.id)})
 	to := streamOpener{node: n, object: g, app: app}
 	var first chan openResult
 	if firstReplySuffices(opts) {
-		found, err := n.locate(ctx, g, app, slices.Concat(opts, []LocateOption{First()}))
-		if err != nil {
-			return nil, Replica{}, err
+		found := []env.Replica{chosen}
+		// Only a server that confirms streams reveals that it no longer has the object.
+		if chosen.Server == n.id || len(chosen.Routers) > 0 || !confirmsStreams(chosen.Record) {
+			var err error
+			if found, err = n.locate(ctx, g, app, slices.Concat(opts, []LocateOption{First()})); err != nil {
+				return nil, Replica{}, err
+			}
 		}
 		first = to.begin(ctx, found)
 		select {
