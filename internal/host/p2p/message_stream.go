@@ -130,7 +130,7 @@ func (n *Node) messageStreamTo(to env.Replica) *outboundStream {
 
 // runMessageStream opens a stream and runs c on it. It reports whether the server has responded.
 func (n *Node) runMessageStream(ctx context.Context, c *msgstream.Client, to env.Replica) bool {
-	s, err := n.openBodyStream(ctx, n.sessionProtocol, messageStreamApp, idspace.ID{}, n.finder(to.Server, to.Record))
+	s, err := n.openSession(ctx, messageStreamApp, idspace.ID{}, n.finder(to.Server, to.Record))
 	if err != nil {
 		return false
 	}
@@ -138,7 +138,6 @@ func (n *Node) runMessageStream(ctx context.Context, c *msgstream.Client, to env
 		s.Reset()
 		return false
 	}
-	defer n.protectSession(s)()
 	return c.Run(ctx, s)
 }
 

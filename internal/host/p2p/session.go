@@ -26,11 +26,16 @@ func sessionProtocol(network string) protocol.ID {
 // OpenSession opens a stream to the Session handler of an application on a server. The stream
 // delivers data only while the server's credentials are valid.
 func (n *Node) OpenSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
-	s, err := n.openBodyStream(ctx, n.sessionProtocol, app, guid, func(context.Context) (peer.ID, error) {
+	return n.openSession(ctx, app, guid, func(context.Context) (peer.ID, error) {
 		n.host.Peerstore().AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
 		n.conns.clearDialBackoff(server.ID) // The caller has a backoff of its own.
 		return server.ID, nil
 	})
+}
+
+// openSession opens a session with the peer that find returns.
+func (n *Node) openSession(ctx context.Context, app string, guid idspace.ID, find func(context.Context) (peer.ID, error)) (network.Stream, error) {
+	s, err := n.openBodyStream(ctx, n.sessionProtocol, app, guid, find)
 	if err != nil {
 		return nil, err
 	}
