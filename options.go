@@ -126,8 +126,8 @@ func WithAllow(allowed func(peer.ID) bool) Option {
 // [Node.RenewCertificate] replaces the node's own.
 //
 // revoked, if not nil, reports whether a certificate has been revoked. It is called from any
-// goroutine and must not block, and its result may change over time. Links to a node close within
-// about ten seconds after its certificate expires or is revoked.
+// goroutine and must not block, and its result may change over time. Links and streams from a node
+// close within about ten seconds after its certificate expires or is revoked.
 //
 // If operators is empty, the node presents its certificate but accepts all peers. This allows a
 // rolling introduction: first give every node a certificate, then restart each node with the

@@ -3,8 +3,6 @@ package p2p
 import (
 	"bytes"
 	"errors"
-	"maps"
-	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -86,7 +84,7 @@ func (n *Node) SetSecrets(secrets []string) error {
 // neighbor that still has the former ones would disconnect this node as soon as they are invalid.
 func (n *Node) presentCredentials() {
 	n.announce(nil)
-	n.recheckStreams(func(network.Stream) bool { return true })
+	n.renewStreams()
 	n.loop.inspect(func(l *loop) {
 		l.recheckCredentials()
 		clear(l.failures) // Peers that have refused the former credentials may accept these.
@@ -116,56 +114,15 @@ func (n *Node) RenewCertificate(text string) error {
 }
 
 // recheckCredentials disconnects the peers whose credentials have become invalid since their hello.
-// It also ends this node's sessions with such peers, which need not be neighbors.
+// It also resets the direct streams of such peers, which need not be neighbors.
 func (l *loop) recheckCredentials() {
 	if !l.gate.Closed() {
 		return
 	}
-	l.recheckStreams(func(s network.Stream) bool {
-		_, outbound := s.(*sessionStream)
-		return outbound
-	})
+	l.recheckStreams()
 	for p, c := range l.senders.credentials() {
 		if f := l.checkCredentials(c, p); f != nil {
 			l.disconnect(p, f)
-		}
-	}
-}
-
-// admittedStreams holds the inbound direct streams that are being served, with the credentials of
-// their hellos, and likewise the outbound sessions.
-type admittedStreams struct {
-	mu      sync.Mutex
-	streams map[network.Stream]records.Credentials
-}
-
-func (a *admittedStreams) add(s network.Stream, c records.Credentials) (remove func()) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.streams == nil {
-		a.streams = map[network.Stream]records.Credentials{}
-	}
-	a.streams[s] = c
-	return func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		delete(a.streams, s)
-	}
-}
-
-// recheckStreams resets the selected direct streams of peers that neither their hello nor their
-// latest record admits any longer.
-func (n *Node) recheckStreams(selected func(network.Stream) bool) {
-	n.admitted.mu.Lock()
-	streams := maps.Clone(n.admitted.streams)
-	n.admitted.mu.Unlock()
-	for s, c := range streams {
-		if !selected(s) {
-			continue
-		}
-		p := s.Conn().RemotePeer()
-		if err := n.gate.Check(c, p); err != nil && !n.isMember(p) {
-			n.jobs.Go(func() { s.ResetWithError(admissionFault(err).code) })
 		}
 	}
 }

@@ -254,6 +254,10 @@ func (n *Node) serveBody(s network.Stream) error {
 	if f := n.checkCredentials(credentials, s.Conn().RemotePeer()); f != nil {
 		return f
 	}
+	if hello.App == credentialsApp {
+		n.admitted.renew(s.Conn().RemotePeer(), credentials)
+		return nil
+	}
 	h := n.apps.handler(hello.App)
 	if s.Protocol() == n.sessionProtocol {
 		return n.serveSession(ctx, h, hello, s)

@@ -1,0 +1,100 @@
+package p2p
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// credentialsApp names a session without data. Its hello renews the credentials of the sender's
+// other direct streams (docs/protocol/extensions.md §8).
+const credentialsApp = "/tapestry/credentials"
+
+// admittedStreams holds the inbound direct streams that are being served, and the outbound
+// sessions, each with the peer's credentials.
+type admittedStreams struct {
+	mu      sync.Mutex
+	streams map[network.Stream]records.Credentials
+}
+
+func (a *admittedStreams) add(s network.Stream, c records.Credentials) (remove func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.streams == nil {
+		a.streams = map[network.Stream]records.Credentials{}
+	}
+	a.streams[s] = c
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.streams, s)
+	}
+}
+
+// renew replaces the credentials of all streams with p.
+func (a *admittedStreams) renew(p peer.ID, c records.Credentials) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for s := range a.streams {
+		if s.Conn().RemotePeer() == p {
+			a.streams[s] = c
+		}
+	}
+}
+
+// recheckStreams resets the direct streams of peers that neither their credentials nor their latest
+// record admits any longer.
+func (n *Node) recheckStreams() {
+	n.admitted.mu.Lock()
+	streams := maps.Clone(n.admitted.streams)
+	n.admitted.mu.Unlock()
+	for s, c := range streams {
+		p := s.Conn().RemotePeer()
+		if err := n.gate.Check(c, p); err != nil && !n.isMember(p) {
+			n.jobs.Go(func() { s.ResetWithError(admissionFault(err).code) })
+		}
+	}
+}
+
+// renewStreams presents this node's new credentials to the peers with which it has direct streams,
+// in the background. Unless they are neighbors, they would otherwise reset those streams when the
+// former credentials become invalid.
+func (n *Node) renewStreams() {
+	isDirect := func(s network.Stream) bool {
+		return s.Protocol() == n.sessionProtocol || s.Protocol() == n.objectProtocol || s.Protocol() == n.bodyProtocol
+	}
+	peers := map[peer.ID]bool{}
+	for _, c := range n.host.Network().Conns() {
+		if p := c.RemotePeer(); !peers[p] && slices.ContainsFunc(c.GetStreams(), isDirect) {
+			peers[p] = true
+			n.jobs.Go(func() { n.sendCredentials(p) })
+		}
+	}
+}
+
+// sendCredentials opens a session for credentialsApp, and waits until p has closed it.
+func (n *Node) sendCredentials(p peer.ID) {
+	ctx := n.jobs.Context()
+	s, err := n.openBodyStream(ctx, n.sessionProtocol, credentialsApp, idspace.ID{}, func(context.Context) (peer.ID, error) { return p, nil })
+	if err == nil {
+		defer s.Reset()
+		s.SetReadDeadline(time.Now().Add(helloTimeout))
+		err = awaitRead(ctx, s, func() error {
+			_, err := oneByte{s}.ReadByte()
+			return err
+		})
+	}
+	if !errors.Is(err, io.EOF) {
+		logger.Debugw("presenting new credentials for direct streams", "peer", p, "error", err)
+	}
+}
