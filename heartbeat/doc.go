@@ -4,6 +4,9 @@
 // probes candidates for the routing tables. It is the only writer of the link table
 // (internal/core/links).
 //
+// This package is a part of a node, and is not meant to be used alone. Programs import the root
+// package, [github.com/tapestry-dolr/tapestry].
+//
 // A neighbor that misses an acknowledgement becomes a suspect, and routing avoids it immediately.
 // It is declared dead only after DeathProbes further unanswered beacons, sent at least ProbeSpacing
 // apart. Such a sequence of beacons is called a series (series.go).

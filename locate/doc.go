@@ -1,6 +1,9 @@
 // Package locate finds the servers of an object (JSAC §III-B, Fig. 3). It also answers other nodes'
 // lookups from the pointers stored at this node.
 //
+// This package is a part of a node, and is not meant to be used alone. Programs import the root
+// package, [github.com/tapestry-dolr/tapestry], and call Node.LocateObject.
+//
 // The paper routes one request toward the root. Here a lookup queries all salted roots in parallel.
 // It also queries one near node in each of two RTT tiers, because nearby servers store pointers
 // there too. On each path, the first node that has pointers replies with the servers nearest to the

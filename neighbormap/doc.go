@@ -1,5 +1,8 @@
 // Package neighbormap implements Tapestry's routing table, the neighbor map (JSAC §III-A).
 //
+// This package is a part of a node, and is not meant to be used alone. Programs import the root
+// package, [github.com/tapestry-dolr/tapestry].
+//
 // A Map has a slot for every level l and digit d. The slot holds the known nodes with the lowest
 // round-trip time (RTT) whose IDs share exactly l leading digits with this node's ID and continue
 // with d. The first node of a slot is its primary, and the others are backups.

@@ -1,6 +1,9 @@
 // Package publish announces the objects that this node serves, and withdraws them (JSAC §III-B,
 // Fig. 2). It also passes the pointers in other nodes' publish requests to package placement.
 //
+// This package is a part of a node, and is not meant to be used alone. Programs import the root
+// package, [github.com/tapestry-dolr/tapestry], and call Node.PublishObject.
+//
 // A publication is a signed record about one object or a batch of objects. Each object has one root
 // per salted key, and counts as published once Config.Acks of these roots have stored its pointer.
 // A withdrawal takes the same paths and stores tombstones. After that, package placement maintains

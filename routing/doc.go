@@ -2,6 +2,9 @@
 // by hop toward the root of a key, and its reply travels back along the same path (JSAC Fig. 3;
 // docs/protocol.md §6).
 //
+// This package is a part of a node, and is not meant to be used alone. Programs import the root
+// package, [github.com/tapestry-dolr/tapestry], whose Node.Routing is the libp2p router.
+//
 // A request enters the Router through OnRouted, or through Route if it originates at this node.
 // decide (request.go) chooses the next hop and calls the Upcall registered for the request's body
 // kind, as in JSAC Fig. 7. Unless the Upcall consumes the request, send (transit.go) passes it to

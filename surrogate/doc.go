@@ -2,6 +2,9 @@
 // assigns each key a root node, and the choice of the next hop towards it. No other package
 // implements this rule.
 //
+// This package is a part of a node, and is not meant to be used alone. Programs import the root
+// package, [github.com/tapestry-dolr/tapestry].
+//
 // The rule is expressed as a distance. The surrogate distance δ(v,k) from key k to node v is the
 // string of digits (v[l] − k[l]) mod radix, compared lexicographically. The root of k is the live
 // node with the smallest δ(v,k) (docs/adr/0001-root-rule.md).
