@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "6"); err != nil {
 		panic(err)
 	}
-	testscript.Main(m, map[string]func(){"tapestry": main})
+	testscript.Main(m, map[string]func(){"tapestry": main, "curl": curl})
 }
 
 // TestScripts runs the end-to-end scripts in testdata. In addition to testscript's built-in
@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 //	                            $NAME_health, $NAME_admin and $NAME_mirror; $DISK_BLOCKS, if set,
 //	                            limits its file sizes to simulate a full disk (ulimit -f)
 //	identity NAME DIGIT         create the key for a later daemon, whose ID then starts with DIGIT
-//	prints NAME PATTERN         wait until a line of the daemon's output or log matches
+//	prints NAME PATTERN         wait until a line of the daemon's output or log matches, and print it
 //	signal NAME TERM|KILL|HUP   send a signal to the daemon
 //	ended NAME CODE             wait for the daemon to exit with CODE, which is -1 after KILL
 //	exits CODE COMMAND…         run COMMAND and expect the exit code CODE
@@ -59,8 +59,9 @@ func TestMain(m *testing.M) {
 //	                            prints the response's headers and body
 //	await CODE METHOD URL [FILE [HEADER…]]
 //	                            repeat the request until the response has the status CODE
-//	block PAGE NUMBER DAEMON [WORD=VALUE…]
-//	                            run a code block of a page in docs against the daemon
+//	doc VERB [ARG…]             take the next step of a page of the manual; see followPage
+//	capture VARIABLE PATTERN    set a variable to the first match in stdout
+//	webserver DIR               serve the files of DIR; sets $web
 //	pod tapestry-NUMBER         start a daemon as deploy/kubernetes.yaml does
 //	repositories                start a registry and hub; sets $origin and $layer
 //	hold COUNT URL              open COUNT idle connections to URL until the script ends
@@ -72,6 +73,7 @@ func TestScripts(t *testing.T) {
 			fleet := &fleet{members: map[string]*process{}}
 			e.Values[fleetKey{}] = fleet
 			e.Values[managerKey{}] = new(manager)
+			e.Values[readerKey{}] = new(reader)
 			e.Defer(fleet.end)
 			e.Setenv("XDG_DATA_HOME", filepath.Join(e.WorkDir, "data"))
 			return nil
@@ -84,8 +86,8 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"daemon": startDaemon, "identity": makeIdentity, "prints": waitForOutput, "signal": sendSignal, "ended": waitForExit,
-			"exits": exits, "until": until, "joinfails": joinFails, "file": makeFile, "guids": makeGUIDs, "http": request, "await": await, "hold": hold, "block": runBlock, "manager": startManager, "pod": startPod, "notified": expectNotification,
-			"repositories": startRepositories,
+			"exits": exits, "until": until, "joinfails": joinFails, "file": makeFile, "guids": makeGUIDs, "http": request, "await": await, "hold": hold, "manager": startManager, "pod": startPod, "notified": expectNotification,
+			"repositories": startRepositories, "doc": followPage, "capture": capture, "webserver": startWebServer,
 		},
 	})
 }
@@ -157,13 +159,24 @@ func (p *process) wait(match *regexp.Regexp) string {
 	}
 }
 
+// startProcess starts cmd and adds it to the script's fleet.
+func startProcess(ts *testscript.TestScript, name string, cmd *exec.Cmd) *process {
+	p := &process{cmd: cmd, exited: make(chan struct{}), more: make(chan struct{})}
+	out, err := cmd.StdoutPipe()
+	ts.Check(err)
+	cmd.Stderr = cmd.Stdout
+	ts.Check(cmd.Start())
+	ts.Value(fleetKey{}).(*fleet).members[name] = p
+	go p.follow(out)
+	return p
+}
+
 func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) == 0 {
 		ts.Fatalf("usage: daemon NAME [ARG…]")
 	}
 	name := args[0]
 	state := ts.MkAbs(name)
-	p := &process{exited: make(chan struct{}), more: make(chan struct{})}
 	blocks := ts.Getenv("DISK_BLOCKS")
 	if blocks == "" {
 		blocks = "unlimited"
@@ -175,9 +188,9 @@ func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 		command = append(command, "--listen", "/ip4/127.0.0.1/udp/0/quic-v1")
 	}
 	command = append(command, "--listen", "/ip4/127.0.0.1/tcp/0")
-	p.cmd = exec.Command("sh", append(command, args[1:]...)...)
-	p.cmd.Dir = ts.MkAbs(".")
-	p.cmd.Env = append(os.Environ(), "HOME="+ts.Getenv("WORK"), "NOTIFY_SOCKET="+ts.Getenv("NOTIFY_SOCKET"))
+	cmd := exec.Command("sh", append(command, args[1:]...)...)
+	cmd.Dir = ts.MkAbs(".")
+	cmd.Env = append(os.Environ(), "HOME="+ts.Getenv("WORK"), "NOTIFY_SOCKET="+ts.Getenv("NOTIFY_SOCKET"))
 	variables := []string{
 		"OTEL_TRACES_EXPORTER", "OTEL_SERVICE_NAME", "OTEL_RESOURCE_ATTRIBUTES", "OTEL_PROPAGATORS", "OTEL_TRACES_SAMPLER", "OTEL_EXPORTER_OTLP_PROTOCOL",
 		"OTEL_BSP_MAX_QUEUE_SIZE", "OTEL_BSP_SCHEDULE_DELAY",
@@ -186,18 +199,12 @@ func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 		variables = append(variables, config.Prefix+strings.ToUpper(key))
 	}
 	for _, variable := range variables {
-		p.cmd.Env = slices.DeleteFunc(p.cmd.Env, func(e string) bool { return strings.HasPrefix(e, variable+"=") })
+		cmd.Env = slices.DeleteFunc(cmd.Env, func(e string) bool { return strings.HasPrefix(e, variable+"=") })
 		if value := ts.Getenv(variable); value != "" {
-			p.cmd.Env = append(p.cmd.Env, variable+"="+value)
+			cmd.Env = append(cmd.Env, variable+"="+value)
 		}
 	}
-	out, err := p.cmd.StdoutPipe()
-	ts.Check(err)
-	p.cmd.Stderr = p.cmd.Stdout
-	ts.Check(p.cmd.Start())
-	ts.Value(fleetKey{}).(*fleet).members[name] = p
-	go p.follow(out)
-	line := p.wait(regexp.MustCompile(`"event":"ready"`))
+	line := startProcess(ts, name, cmd).wait(regexp.MustCompile(`"event":"ready"`))
 	var ready struct {
 		ID, Peer, HTTP, Health, Admin, Mirror string
 		Addrs                                 []string
@@ -237,9 +244,11 @@ func member(ts *testscript.TestScript, name string) *process {
 func waitForOutput(ts *testscript.TestScript, _ bool, args []string) {
 	match, err := regexp.Compile(args[1])
 	ts.Check(err)
-	if member(ts, args[0]).wait(match) == "" {
+	line := member(ts, args[0]).wait(match)
+	if line == "" {
 		ts.Fatalf("daemon %s did not print %s", args[0], args[1])
 	}
+	fmt.Fprintln(ts.Stdout(), line)
 }
 
 func sendSignal(ts *testscript.TestScript, _ bool, args []string) {

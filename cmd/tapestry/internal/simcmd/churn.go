@@ -70,7 +70,8 @@ func (s *churnOptions) flags(f *pflag.FlagSet) {
 	f.StringSliceVar(&s.protocols, "protocols", []string{tapestryProtocol, "chord", "kademlia"}, "comma-separated protocols to run")
 	f.StringSliceVar(&s.transports, "transports", []string{"datagram", "stream"}, "comma-separated transports to run them over")
 	f.StringSliceVar(&s.sessions, "sessions", []string{"0", "60m", "10m", "84s"}, "comma-separated median session lengths; 0 means no churn")
-	f.IntVar(&s.parallel, "parallel", runtime.GOMAXPROCS(0), "number of scenarios to run concurrently")
+	f.IntVar(&s.parallel, "parallel", runtime.GOMAXPROCS(0), "number of scenarios to run concurrently (default: one per CPU)")
+	f.Lookup("parallel").DefValue = "0" // keeps the help independent of the host
 	f.Lookup("lookup-every").Usage = "interval at which ten nodes look up a random key; 0 disables lookups (default: one lookup per node every 10 s)"
 	for name := range variedFlags { // unordered: the flags are independent
 		f.Lookup(name).Hidden = true
