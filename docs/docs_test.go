@@ -1,35 +1,74 @@
 package docs
 
 import (
-	"bytes"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
 	"testing"
 )
 
 func TestREADMEIsShort(t *testing.T) {
 	const maxWords = 1000
-	readme, err := os.ReadFile("../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if words := len(bytes.Fields(readme)); words > maxWords {
+	if words := len(strings.Fields(read(t, "../README.md"))); words > maxWords {
 		t.Errorf("README.md has %d words, want at most %d: move details to the manual", words, maxWords)
 	}
 }
 
 func TestIndexListsEveryPage(t *testing.T) {
-	index, err := Files.ReadFile("README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	index := read(t, "README.md")
 	pages, err := fs.Glob(Files, "*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, page := range pages {
-		if page != "README.md" && !bytes.Contains(index, []byte("]("+page+")")) {
+		if page != "README.md" && !strings.Contains(index, "]("+page+")") {
 			t.Errorf("docs/README.md does not link to %s", page)
 		}
 	}
+}
+
+var (
+	heading     = regexp.MustCompile(`(?m)^#+ (.+)$`)
+	sectionLink = regexp.MustCompile(`\]\(([\w./-]+\.md)?#([^)\s]+)\)`)
+	punctuation = regexp.MustCompile(`[^\pL\pN_ -]`)
+)
+
+func TestLinkedSectionsExist(t *testing.T) {
+	for _, pattern := range []string{"../*.md", "*.md", "*/*.md"} {
+		pages, err := filepath.Glob(pattern)
+		if err != nil || len(pages) == 0 {
+			t.Fatalf("no page matches %s: %v", pattern, err)
+		}
+		for _, page := range pages {
+			for _, link := range sectionLink.FindAllStringSubmatch(read(t, page), -1) {
+				target := page
+				if link[1] != "" {
+					target = filepath.Join(filepath.Dir(page), link[1])
+				}
+				if !slices.Contains(anchors(read(t, target)), link[2]) {
+					t.Errorf("%s links to %s#%s, which does not exist", page, link[1], link[2])
+				}
+			}
+		}
+	}
+}
+
+// anchors returns the URL fragments that GitHub derives from the headings of a page.
+func anchors(page string) (all []string) {
+	for _, h := range heading.FindAllStringSubmatch(page, -1) {
+		all = append(all, strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(h[1]), ""), " ", "-"))
+	}
+	return all
+}
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
