@@ -20,9 +20,11 @@ func (c *cli) demo() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Run a demo overlay on this host",
-		Long: `Start several nodes on this host, publish files on some of them, and fetch and verify each
-file on another. Then crash a third of the nodes and fetch the remaining files again. Without
---dir, the demo publishes this project's documentation.
+		Long: `Start an overlay of libp2p hosts in this process. Each host is in a city, and its packets are
+delayed according to distance. The demo publishes files, fetches and verifies them, and compares
+the copy that each fetch chose with a random one. It withdraws a file, kills the nearest server,
+then more nodes, a third in all, and fetches the files again. Without --dir, it publishes this
+project's documentation. It needs neither privileges nor a network.
 
 The exit code is 0 only if every file with a live server arrived intact. --timeout applies to
 each join and each download (default: 1m).`,
@@ -49,12 +51,22 @@ each join and each download (default: 1m).`,
 					fmt.Fprintf(c.Out, "open %s\nCtrl-C ends the demo\n", url)
 				})
 			}
+			if !c.JSON {
+				cfg.Narrate = func(line string) {
+					bar.Clear()
+					fmt.Fprintln(c.Out, termui.Escape(line))
+				}
+			}
 			r, err := demo.Run(cmd.Context(), cfg)
 			bar.Clear()
 			if err != nil {
 				return err
 			}
-			if err := c.Print(r, func(w io.Writer) { demoTable(w, r) }); err != nil {
+			if err := c.Print(r, func(w io.Writer) {
+				if r.Complete() {
+					fmt.Fprintf(w, "\n%s\n", demoSummary(r))
+				}
+			}); err != nil {
 				return err
 			}
 			for _, f := range r.Failures {
@@ -75,20 +87,6 @@ each join and each download (default: 1m).`,
 	return cmd
 }
 
-func demoTable(w io.Writer, r demo.Report) {
-	termui.Row(w, "nodes", r.Nodes)
-	termui.Row(w, "objects", fmt.Sprintf("%d, %s, each on %s", r.Objects, termui.Size(r.Bytes), termui.Count(r.Replicas, "server")))
-	termui.Row(w, "fetched", fmt.Sprintf("%d, verified %d", r.Fetched, r.Verified))
-	termui.Row(w, "from the nearest", fmt.Sprintf("%.1f %%", 100*r.NearestRatio))
-	termui.Row(w, "hops, mean", fmt.Sprintf("%.2f", r.HopsMean))
-	termui.Row(w, "killed", fmt.Sprintf("%s; %s with a living server", termui.Count(r.Killed, "node"), termui.Count(r.Surviving, "object")))
-	termui.Row(w, "fetched again", fmt.Sprintf("%d, verified %d", r.AfterKill.Fetched, r.AfterKill.Verified))
-	termui.Row(w, "time", fmt.Sprintf("%.1f s", r.WallS))
-	if r.Complete() {
-		fmt.Fprintf(w, "\n%s\n", demoSummary(r))
-	}
-}
-
 // demoSummary returns the closing sentence for a successful demo (see Report.Complete).
 func demoSummary(r demo.Report) string {
 	const all = "Everything was found and verified"
@@ -98,7 +96,7 @@ func demoSummary(r demo.Report) string {
 	case r.Surviving == 0:
 		return fmt.Sprintf("%s. Then %s died, and with them every server of every file.", all, termui.Count(r.Killed, "node"))
 	case lost > 0:
-		return fmt.Sprintf("%s, also after %s had died, but for %s without a living server.", all, termui.Count(r.Killed, "node"), termui.Count(lost, "file"))
+		return fmt.Sprintf("%s, also after %s had died, except for %s with no server left.", all, termui.Count(r.Killed, "node"), termui.Count(lost, "file"))
 	default:
 		return fmt.Sprintf("%s, also after %s had died.", all, termui.Count(r.Killed, "node"))
 	}

@@ -1,18 +1,23 @@
 package demo
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/transfer"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"golang.org/x/sync/errgroup"
 )
 
 // maxLinks is each node's link limit, the same as in production.
@@ -20,10 +25,11 @@ const maxLinks = tapestry.DefaultMaxLinks
 
 // cluster is the set of nodes of a running demo.
 type cluster struct {
-	cfg   Config
-	rand  *rand.Rand
-	nodes []*member
-	zones []string // assigned to the nodes round-robin; may be empty
+	cfg    Config
+	rand   *rand.Rand
+	net    *network
+	nodes  []*member
+	pinger pinger
 
 	mu   sync.Mutex // serializes calls of Progress
 	done int        // completed items of the current stage
@@ -31,10 +37,13 @@ type cluster struct {
 
 // member is one host with its node and its files.
 type member struct {
-	host  host.Host
-	node  *tapestry.Node
-	index content.Shelf
-	dead  bool
+	name   string
+	city   city
+	socket *socket
+	host   host.Host
+	node   *tapestry.Node
+	index  content.Shelf
+	dead   atomic.Bool
 }
 
 // object is a file with the nodes that serve it.
@@ -43,28 +52,62 @@ type object struct {
 	servers []*member
 }
 
-// start starts the hosts and joins them into one overlay.
+// onServers publishes or unpublishes o on all of its servers concurrently.
+func (o object) onServers(ctx context.Context, op func(*tapestry.Node, context.Context, tapestry.GUID, tapestry.AppID) error) error {
+	var all errgroup.Group
+	for _, m := range o.servers {
+		all.Go(func() error { return op(m.node, ctx, o.item.GUID, content.App) })
+	}
+	return all.Wait()
+}
+
+// newCluster returns a cluster without nodes. The caller must close it.
+func newCluster(cfg Config) *cluster {
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
+	return &cluster{cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0)), net: newNetwork(), pinger: pinger{pairs: map[[2]*member]*measurement{}}}
+}
+
+// start starts the hosts and joins them into one overlay. All but the first join concurrently,
+// because a join takes many round trips.
 func (s *cluster) start(ctx context.Context) error {
 	for i := range s.cfg.Nodes {
-		var zone string
-		if len(s.zones) > 0 {
-			zone = s.zones[i%len(s.zones)]
-		}
-		m, err := newMember(zone)
+		m, err := s.newMember(i)
 		if err != nil {
 			return fmt.Errorf("host %d of %d: %w", i+1, s.cfg.Nodes, err)
 		}
-		var seeds []peer.AddrInfo
-		if i > 0 {
-			seeds = append(seeds, s.pick(s.nodes).address())
-		}
 		s.nodes = append(s.nodes, m)
-		if err := s.join(ctx, m, seeds); err != nil {
+	}
+	join := func(ctx context.Context, i int, seeds ...peer.AddrInfo) error {
+		if err := s.join(ctx, s.nodes[i], seeds); err != nil {
 			return fmt.Errorf("node %d of %d: %w", i+1, s.cfg.Nodes, err)
 		}
-		s.progress("joining", i+1, s.cfg.Nodes)
+		s.advance("joining", 1, s.cfg.Nodes)
+		return nil
 	}
-	return nil
+	if err := join(ctx, 0); err != nil {
+		return err
+	}
+	s.connect(ctx)
+	joins, joining := errgroup.WithContext(ctx)
+	joins.SetLimit(len(cities))
+	for i := 1; i < len(s.nodes) && job.Sleep(joining, paceInterval); i++ {
+		joins.Go(func() error { return join(joining, i, s.nodes[0].address()) })
+	}
+	return cmp.Or(joins.Wait(), ctx.Err())
+}
+
+// connect connects the first host of each city to all others. Otherwise their handshakes would keep
+// the CPU busy while the joining nodes measure their links; see paceInterval.
+func (s *cluster) connect(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+	defer cancel()
+	var dials sync.WaitGroup
+	for i, from := range s.nodes[:min(len(s.nodes), len(cities))] {
+		for _, to := range s.nodes[:i] {
+			dials.Go(func() { _ = from.host.Connect(ctx, to.address()) }) // the nodes dial again if they need to
+		}
+	}
+	dials.Wait()
 }
 
 // join joins m to the overlay and waits until it is ready.
@@ -77,37 +120,62 @@ func (s *cluster) join(ctx context.Context, m *member, seeds []peer.AddrInfo) er
 	return m.node.WaitReady(ctx)
 }
 
-func newMember(zone string) (*member, error) {
-	listen := libp2p.ListenAddrStrings("/ip4/127.0.0.1/udp/0/quic-v1", "/ip4/127.0.0.1/tcp/0")
-	h, err := libp2p.New(listen, tapestry.HostOptions(maxLinks))
+// newMember starts the host and the node with index i.
+func (s *cluster) newMember(i int) (*member, error) {
+	var seed [32]byte
+	binary.BigEndian.PutUint64(seed[:], s.rand.Uint64())
+	key, _, err := crypto.GenerateEd25519Key(rand.NewChaCha8(seed))
 	if err != nil {
 		return nil, err
 	}
-	n, err := tapestry.New(h, tapestry.WithNetwork("demo"), tapestry.WithMaxLinks(maxLinks), tapestry.WithZone(zone))
+	m := &member{name: nameOf(i), city: cityOf(i), socket: s.net.listen(i)}
+	m.host, err = libp2p.New(libp2p.Identity(key), m.socket.transport(), tapestry.HostOptions(maxLinks), libp2p.DisableRelay(), libp2p.DisableMetrics())
 	if err != nil {
-		h.Close()
 		return nil, err
 	}
-	m := &member{host: h, node: n}
+	n, err := tapestry.New(m.host, tapestry.WithNetwork("demo"), tapestry.WithMaxLinks(maxLinks), tapestry.WithZone(m.city.zone), tapestry.WithoutPortMapping())
+	if err != nil {
+		m.host.Close()
+		return nil, err
+	}
+	m.node = n
 	n.Handle(content.App, &content.Server{Node: n.ID(), Shelf: &m.index})
-	n.Handle(transfer.App, transfer.Server{Store: &m.index})
 	return m, nil
 }
 
 func (m *member) address() peer.AddrInfo { return *host.InfoFromHost(m.host) }
 
-// assign places each file on Replicas random servers.
+// assign places each file on Replicas servers: the first file, which the demo features, on the
+// first nodes, and the others on random ones.
 func (s *cluster) assign(items []content.Item) []object {
 	var all []object
-	for _, item := range items {
-		o := object{item: item}
-		for _, i := range s.rand.Perm(len(s.nodes))[:s.cfg.Replicas] {
-			s.nodes[i].index.Put(item)
-			o.servers = append(o.servers, s.nodes[i])
+	for i, item := range items {
+		servers := s.nodes
+		if i > 0 {
+			servers = s.shuffled()
+		}
+		o := object{item, servers[:s.cfg.Replicas]}
+		for _, m := range o.servers {
+			m.index.Put(item)
 		}
 		all = append(all, o)
 	}
 	return all
+}
+
+// shuffled returns the live nodes in random order.
+func (s *cluster) shuffled() []*member {
+	all := living(s.nodes)
+	s.rand.Shuffle(len(all), func(a, b int) { all[a], all[b] = all[b], all[a] })
+	return all
+}
+
+// member returns the node with the given ID, or nil.
+func (s *cluster) member(id tapestry.ID) *member {
+	if i := slices.IndexFunc(s.nodes, func(m *member) bool { return m.node.ID() == id }); i >= 0 {
+		return s.nodes[i]
+	}
+	return nil
 }
 
 // publish publishes each node's files and returns the failures.
@@ -120,7 +188,7 @@ func (s *cluster) publish(ctx context.Context, objects []object) (failures []str
 	}
 	total := len(objects) * s.cfg.Replicas
 	s.done = 0
-	each(s.nodes, func(m *member) {
+	paced(s.nodes, func(m *member) {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
 		report, err := m.node.PublishObjects(ctx, content.App, slices.Values(of[m]))
@@ -128,56 +196,41 @@ func (s *cluster) publish(ctx context.Context, objects []object) (failures []str
 		if err != nil {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			failures = append(failures, fmt.Sprintf("%s published %d of %d: %v", m.node.ID().Short(), report.Placed, len(of[m]), err))
+			failures = append(failures, fmt.Sprintf("%s published %d of %d: %v", m.name, report.Placed, len(of[m]), err))
 		}
 	})
 	return failures
 }
 
-// kill crashes count random nodes.
-func (s *cluster) kill(count int) int {
-	for i, n := range s.rand.Perm(len(s.nodes))[:count] {
-		s.nodes[n].crash()
-		s.progress("killing", i+1, count)
+// crash stops the node as a power failure would: its peers are not notified, and must detect the
+// failure by timeouts. It reports whether the node was alive.
+func (m *member) crash() bool {
+	if m.dead.Swap(true) {
+		return false
 	}
-	return count
-}
-
-func (m *member) crash() {
-	m.dead = true
-	m.stop()
-}
-
-// stop closes the node and its host without calling Leave, which other nodes see as a crash. Errors
-// are irrelevant at this point.
-func (m *member) stop() {
+	m.socket.unplugged.Store(true)
 	_ = m.node.Close()
 	_ = m.host.Close()
+	_ = m.socket.Close() // the router must not wait for it to read
+	return true
+}
+
+func living(nodes []*member) []*member {
+	return slices.DeleteFunc(slices.Clone(nodes), func(m *member) bool { return m.dead.Load() })
 }
 
 // surviving returns the objects that still have a live server.
-func (s *cluster) surviving(objects []object) []object {
-	return slices.DeleteFunc(slices.Clone(objects), func(o object) bool {
-		return !slices.ContainsFunc(o.servers, alive)
-	})
+func surviving(objects []object) []object {
+	return slices.DeleteFunc(slices.Clone(objects), func(o object) bool { return len(living(o.servers)) == 0 })
 }
 
-func alive(m *member) bool { return !m.dead }
-
-// clients picks a live node to fetch each object, preferring one that does not serve it.
-func (s *cluster) clients(objects []object) []*member {
-	var all []*member
-	for _, o := range objects {
-		fit := slices.DeleteFunc(slices.Clone(s.nodes), func(m *member) bool { return m.dead || slices.Contains(o.servers, m) })
-		if len(fit) == 0 {
-			fit = slices.DeleteFunc(slices.Clone(s.nodes), func(m *member) bool { return m.dead })
-		}
-		all = append(all, s.pick(fit))
+// clients returns the live nodes that do not serve o or, if there are none, its live servers.
+func (s *cluster) clients(o object) []*member {
+	if all := slices.DeleteFunc(living(s.nodes), func(m *member) bool { return slices.Contains(o.servers, m) }); len(all) > 0 {
+		return all
 	}
-	return all
+	return living(s.nodes)
 }
-
-func (s *cluster) pick(from []*member) *member { return from[s.rand.IntN(len(from))] }
 
 func (s *cluster) progress(stage string, done, total int) {
 	if s.cfg.Progress != nil {
@@ -193,24 +246,8 @@ func (s *cluster) advance(stage string, more, total int) {
 	s.progress(stage, s.done, total)
 }
 
-// close stops all hosts that are still alive.
+// close stops all hosts and the network.
 func (s *cluster) close() {
-	each(slices.DeleteFunc(slices.Clone(s.nodes), func(m *member) bool { return m.dead }), (*member).stop)
-}
-
-// parallelism is the number of concurrent operations, enough to keep two cores busy.
-const parallelism = 8
-
-// each calls do for every element of list, up to parallelism at a time.
-func each[T any](list []T, do func(T)) {
-	var all sync.WaitGroup
-	slots := make(chan struct{}, parallelism)
-	for _, item := range list {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
-			do(item)
-		})
-	}
-	all.Wait()
+	each(s.nodes, func(m *member) { m.crash() })
+	s.net.close()
 }

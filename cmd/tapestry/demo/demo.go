@@ -1,6 +1,7 @@
-// Package demo runs a small overlay of real libp2p hosts on loopback, in one process. The nodes
-// publish the files of a directory, fetch them from each other and verify them. Then a third of the
-// nodes crash, and the survivors fetch the files again.
+// Package demo runs a small overlay of real libp2p hosts in one process. Each host is in a city,
+// and an in-memory network delays its QUIC packets according to distance. The nodes publish the
+// files of a directory, fetch them from each other, verify them and withdraw one. Then a third
+// of the nodes crash, and the survivors fetch the files again.
 package demo
 
 import (
@@ -8,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -23,12 +23,15 @@ const defaultTimeout = time.Minute
 type Config struct {
 	Nodes    int    // hosts to start, at least 2
 	Replicas int    // servers per object, at least 1 and fewer than Nodes
-	Seed     uint64 // seeds all random choices except the hosts' keys
+	Seed     uint64 // seeds all random choices, including the hosts' keys
 	Files    fs.FS  // the files to publish
 	// Timeout bounds each join, publish, message and download. 0 means one minute.
 	Timeout time.Duration
 	// Progress, if non-nil, is called with the progress of each stage. It is not called concurrently.
 	Progress func(stage string, done, total int)
+	// Narrate, if non-nil, is called with a line of text after each step. It is not called
+	// concurrently with itself or Progress.
+	Narrate func(line string)
 }
 
 // Validate returns an error if the demo cannot run with these settings.
@@ -53,8 +56,13 @@ type Report struct {
 	NearestRatio float64 `json:"nearest_ratio"` // fraction of the fetches served by the nearest server
 	Stretch      Stretch `json:"stretch"`
 	AfterKill    Phase   `json:"after_kill"` // the fetches after a third of the nodes crashed
-	HopsMean     float64 `json:"hops_mean"`  // mean number of overlay hops to the server
+	HopsMean     float64 `json:"hops_mean"`  // mean number of overlay hops of a message to an object
 	WallS        float64 `json:"wall_s"`
+	// ChosenRTTMs is the mean ping time from a client to the server that sent it a file, in
+	// milliseconds. RandomRTTMs is the mean over all servers of the same files, which is the expected
+	// cost of choosing one at random.
+	ChosenRTTMs float64 `json:"chosen_rtt_ms"`
+	RandomRTTMs float64 `json:"random_rtt_ms"`
 
 	Replicas  int      `json:"-"`
 	Bytes     int64    `json:"-"` // total size of the objects
@@ -91,21 +99,21 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = defaultTimeout
-	}
 	begin := time.Now()
-	s := &cluster{cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0))}
+	s := &story{cluster: newCluster(cfg)}
 	defer s.close()
 	if err := s.start(ctx); err != nil {
 		return Report{}, err
 	}
-	r := s.run(ctx, items)
-	r.WallS = time.Since(begin).Seconds()
-	return r, ctx.Err()
+	s.run(ctx, items)
+	s.report.WallS = time.Since(begin).Seconds()
+	return s.report, ctx.Err()
 }
 
-// items validates the configuration and hashes the files to publish.
+// featuredName is the file that the demo features, if there is one with this name.
+const featuredName = "start.md"
+
+// items validates the configuration and hashes the files to publish. The first is the featured one.
 func (c Config) items() ([]content.Item, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -114,29 +122,8 @@ func (c Config) items() ([]content.Item, error) {
 	if err == nil && len(items) == 0 {
 		err = errNoFiles
 	}
-	return items, err
-}
-
-// run publishes, fetches, kills nodes and fetches again.
-func (s *cluster) run(ctx context.Context, items []content.Item) Report {
-	r := Report{Nodes: s.cfg.Nodes, Objects: len(items), Replicas: s.cfg.Replicas}
-	for _, item := range items {
-		r.Bytes += item.Size
+	if i := slices.IndexFunc(items, func(item content.Item) bool { return item.Name == featuredName }); i > 0 {
+		items[0], items[i] = items[i], items[0]
 	}
-	objects := s.assign(items)
-	r.Failures = s.publish(ctx, objects)
-
-	before := s.fetch(ctx, "fetching", objects)
-	r.Fetched, r.Verified, r.HopsMean = before.fetched, before.verified, before.hopsMean()
-	measured := s.measure(ctx, before.downloads)
-	r.NearestRatio = measured.nearest
-	r.Stretch = Stretch{P50: quantile(measured.stretch, 0.5), P90: quantile(measured.stretch, 0.9)}
-
-	r.Killed = s.kill(s.cfg.Nodes / 3)
-	surviving := s.surviving(objects)
-	r.Surviving = len(surviving)
-	after := s.fetch(ctx, "fetching again", surviving)
-	r.AfterKill = Phase{after.fetched, after.verified}
-	r.Failures = slices.Concat(r.Failures, before.failures, measured.failures, after.failures)
-	return r
+	return items, err
 }

@@ -23,15 +23,12 @@ func Watch(ctx context.Context, cfg Config, address string, ready func(url strin
 	if err != nil {
 		return err
 	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = defaultTimeout
-	}
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return err
 	}
 	defer listener.Close()
-	s := &cluster{cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0)), zones: zones}
+	s := newCluster(cfg)
 	on := &stage{cluster: s}
 	defer on.close()
 	if err := s.start(ctx); err != nil {
@@ -52,14 +49,11 @@ func Watch(ctx context.Context, cfg Config, address string, ready func(url strin
 	return nil
 }
 
-// zones are assigned to the nodes round-robin, so that the page has something to color.
-var zones = []string{"lisbon", "nairobi", "osaka", "quito"}
-
 // stage implements live.Stage on top of a demo cluster.
 type stage struct {
 	*cluster
 
-	mu      sync.Mutex // guards objects, and member.dead
+	mu      sync.Mutex // guards objects
 	objects []live.Object
 }
 
@@ -74,7 +68,7 @@ func (s *stage) close() {
 func (s *stage) at(id string) (*member, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	living := slices.DeleteFunc(slices.Clone(s.nodes), func(m *member) bool { return m.dead })
+	living := living(s.nodes)
 	if len(living) == 0 {
 		return nil, errors.New("all nodes are dead: start the demo again")
 	}
@@ -126,7 +120,7 @@ func (s *stage) Publish(ctx context.Context, name string) error {
 	}
 	g := tapestry.GUIDFromBytes([]byte(name))
 	s.mu.Lock()
-	living := slices.DeleteFunc(slices.Clone(s.nodes), func(m *member) bool { return m.dead })
+	living := living(s.nodes)
 	s.mu.Unlock()
 	rand.Shuffle(len(living), func(a, b int) { living[a], living[b] = living[b], living[a] })
 	for _, m := range living[:min(s.cfg.Replicas, len(living))] {
@@ -144,22 +138,10 @@ func (s *stage) Publish(ctx context.Context, name string) error {
 
 // Kill crashes a node.
 func (s *stage) Kill(_ context.Context, id string) error {
-	m, err := s.markDead(id)
-	if err == nil {
-		m.stop()
-	}
-	return err
-}
-
-// markDead marks the live node with the given ID as dead and returns it.
-func (s *stage) markDead(id string) (*member, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	for _, m := range s.nodes {
-		if m.node.ID().String() == id && !m.dead {
-			m.dead = true
-			return m, nil
+		if m.node.ID().String() == id && m.crash() {
+			return nil
 		}
 	}
-	return nil, fmt.Errorf("no node %s is alive", id)
+	return fmt.Errorf("no node %s is alive", id)
 }

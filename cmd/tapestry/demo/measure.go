@@ -1,0 +1,143 @@
+package demo
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peerstore"
+	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+)
+
+// A pinger measures the round-trip time between two nodes once, and caches it. It is safe for
+// concurrent use.
+type pinger struct {
+	mu    sync.Mutex
+	pairs map[[2]*member]*measurement
+}
+
+type measurement struct {
+	done chan struct{}
+	rtt  time.Duration
+	err  error
+}
+
+func (p *pinger) rtt(ctx context.Context, from, to *member) (time.Duration, error) {
+	if from.name > to.name {
+		from, to = to, from
+	}
+	p.mu.Lock()
+	m, started := p.pairs[[2]*member{from, to}]
+	if !started {
+		m = &measurement{done: make(chan struct{})}
+		p.pairs[[2]*member{from, to}] = m
+	}
+	p.mu.Unlock()
+	if !started {
+		m.rtt, m.err = roundTrip(ctx, from, to)
+		close(m.done)
+	}
+	<-m.done
+	return m.rtt, m.err
+}
+
+// pings is the number of pings in one measurement.
+const pings = 2
+
+// roundTrip returns the fastest of a few libp2p pings between two hosts.
+func roundTrip(ctx context.Context, from, to *member) (time.Duration, error) {
+	if from == to {
+		return 0, nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	from.host.Peerstore().AddAddrs(to.host.ID(), to.host.Addrs(), peerstore.TempAddrTTL)
+	results := ping.Ping(ctx, from.host, to.host.ID())
+	best := time.Duration(math.MaxInt64)
+	for range pings {
+		r, ok := <-results
+		if !ok {
+			r.Error = ctx.Err()
+		}
+		if r.Error != nil {
+			return 0, fmt.Errorf("ping from %s to %s: %w", from.name, to.name, r.Error)
+		}
+		best = min(best, r.RTT)
+	}
+	return best, nil
+}
+
+// measure sets the round-trip times of a successful download. It pings only after the download, so
+// that its connections cannot influence the choice of the server.
+func (s *cluster) measure(ctx context.Context, d *download) error {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+	defer cancel()
+	servers := living(d.object.servers)
+	rtts, errs := make([]time.Duration, len(servers)), make([]error, len(servers))
+	var all sync.WaitGroup
+	for i, server := range servers {
+		all.Go(func() { rtts[i], errs[i] = s.pinger.rtt(ctx, d.client, server) })
+	}
+	all.Wait()
+	var sum time.Duration
+	for i, server := range servers {
+		if errs[i] != nil {
+			return errs[i]
+		}
+		if sum += rtts[i]; server == d.from {
+			d.chosen = rtts[i]
+		}
+	}
+	d.nearest, d.random = slices.Min(rtts), sum/time.Duration(len(rtts))
+	return nil
+}
+
+// fetchMeasured is fetch followed by measure.
+func (s *cluster) fetchMeasured(ctx context.Context, client *member, o object) *download {
+	d := s.fetch(ctx, client, o)
+	if d.err == nil {
+		d.err = s.measure(ctx, d)
+	}
+	return d
+}
+
+// Two servers count as equally near if their round-trip times differ by at most tieFactor or
+// tieMargin, which allow for scheduling delays.
+const (
+	tieFactor = 1.05
+	tieMargin = 2 * time.Millisecond
+)
+
+// wasNearest reports whether the file came from the nearest server.
+func (d *download) wasNearest() bool {
+	return d.chosen <= max(time.Duration(tieFactor*float64(d.nearest)), d.nearest+tieMargin)
+}
+
+// sendMessage sends a message to the object of a measured download, and sets its hops and stretch.
+// The message is raced over several paths; duplicates are harmless.
+func (s *cluster) sendMessage(ctx context.Context, d *download) error {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+	defer cancel()
+	began := time.Now()
+	delivery, err := d.client.node.RouteToObject(ctx, d.object.item.GUID, content.App, []byte("how far?"), tapestry.Raced())
+	if err != nil {
+		return fmt.Errorf("%s: message to %s: %w", d.client.name, d.object.item.Name, err)
+	}
+	d.hops, d.stretch = delivery.Hops, float64(time.Since(began))/float64(d.nearest)
+	return nil
+}
+
+// quantile returns the q-quantile of sorted, or 0 if sorted is empty.
+func quantile(sorted []float64, q float64) float64 {
+	if len(sorted) == 0 {
+		return 0
+	}
+	return sorted[int(q*float64(len(sorted)-1))]
+}
+
+func millis(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
