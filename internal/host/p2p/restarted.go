@@ -26,13 +26,21 @@ import (
 // restart from a record with a higher generation, and replaces the stale connections.
 
 // generationFor returns the peer generation that a new link leads to. On an existing connection
-// that is the generation of the peer's latest hello, if there is one. Otherwise it is the latest
-// known generation.
+// that is the generation of the peer's latest hello, if there is one. A peer that left gracefully
+// has none, so a connection from before its restart is assumed to lead to an earlier generation.
 func (l *loop) generationFor(k *link) uint64 {
-	if generation := l.senders.generation(k.peer); generation > 0 && !k.mayDial {
+	latest := l.book.Generation(k.id)
+	if k.mayDial {
+		return latest
+	}
+	if generation := l.senders.generation(k.peer); generation > 0 {
 		return generation
 	}
-	return l.book.Generation(k.id)
+	restarted := l.book.RestartedAt(k.id)
+	if slices.ContainsFunc(l.host.Network().ConnsToPeer(k.peer), func(c network.Conn) bool { return c.Stat().Opened.Before(restarted) }) {
+		return latest - 1
+	}
+	return latest
 }
 
 // outdated reports whether the peer has restarted since k was created.

@@ -1,6 +1,8 @@
 package records
 
 import (
+	"time"
+
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
@@ -25,8 +27,9 @@ type Book struct {
 const maxSeeds = 1024
 
 type bookEntry struct {
-	peer   peer.ID
-	record *wire.NodeRecord // nil if only the peer ID is known
+	peer        peer.ID
+	record      *wire.NodeRecord // nil if only the peer ID is known
+	restartedAt time.Time        // when a record of a higher generation last replaced another
 }
 
 // NewBook returns an address book for node self that holds up to size records.
@@ -55,10 +58,15 @@ func (b *Book) Add(r *wire.NodeRecord) {
 	if id == b.self {
 		return
 	}
-	if old, ok := b.entries.Peek(id); ok && old.record != nil && !r.Newer(old.record) {
+	e, _ := b.entries.Peek(id)
+	if e.record != nil && !r.Newer(e.record) {
 		return
 	}
-	b.entries.Add(id, bookEntry{peer.ID(r.Peer), r})
+	if e.record != nil && r.Generation > e.record.Generation {
+		e.restartedAt = time.Now()
+	}
+	e.peer, e.record = peer.ID(r.Peer), r
+	b.entries.Add(id, e)
 	for _, router := range wire.IDs(r.Routers) {
 		b.routers.Add(router, struct{}{})
 	}
@@ -96,6 +104,12 @@ func (b *Book) Record(id idspace.ID) *wire.NodeRecord {
 
 // Generation returns the generation of a node's record, or 0.
 func (b *Book) Generation(id idspace.ID) uint64 { return b.Record(id).GetGeneration() }
+
+// RestartedAt returns when the book last learned that a node had restarted, or the zero time.
+func (b *Book) RestartedAt(id idspace.ID) time.Time {
+	e, _ := b.entries.Peek(id)
+	return e.restartedAt
+}
 
 // Addrs returns all addresses at which a node may be dialed.
 func (b *Book) Addrs(id idspace.ID) []multiaddr.Multiaddr {
