@@ -48,7 +48,7 @@ type subtreeRoot struct {
 
 // minCachedItems is the number of items that a subtree needs for its hash to be cached. Smaller
 // subtrees are rehashed for each proof.
-const minCachedItems = 16
+const minCachedItems = 8
 
 // Compact returns the stored form of p, indexed by salt. An element is nil if p has no objects
 // under that salt.
@@ -160,7 +160,7 @@ func (r *CompactList) joint(i int32) uint8 { return r.data[len(r.data)-r.Len()+i
 // the batch. It returns nil for a single-object batch, which needs no proof. The cost depends on
 // the size of the result, not on the size of r.
 func (r *CompactList) Prove(indexes []int32) []byte {
-	var buf [2 * minCachedItems]piece // a proof of one object usually fits, avoiding a heap allocation
+	var buf [32]piece // a proof of one object usually fits, avoiding a heap allocation
 	pieces := r.prune(buf[:0], indexes)
 	if len(pieces) < 2 {
 		return nil

@@ -44,6 +44,7 @@ var layers = []Package{
 	{Path: "internal/core/lease", Layer: 1},
 	{Path: "internal/wire", Layer: 1},
 	{Path: "internal/core/batch", Layer: 1},
+	{Path: "internal/core/catalog", Layer: 1},
 	{Path: "internal/env", Layer: 1},
 	{Path: "neighbormap", Layer: 2},
 	{Path: "leafset", Layer: 2},
@@ -90,14 +91,15 @@ var layers = []Package{
 //   - The host and the services use the concurrency primitives in job.
 //   - The mirror moves its blobs with transfer.
 var beside = map[[2]string]bool{
-	{"internal/env", "internal/wire"}:        true,
-	{"internal/env", "internal/core/batch"}:  true,
-	{"internal/env", "internal/core/lease"}:  true,
-	{"internal/core/batch", "internal/wire"}: true,
-	{"internal/host", "admission"}:           true,
-	{"internal/host", "internal/job"}:        true,
-	{"internal/service", "internal/job"}:     true,
-	{"mirror", "transfer"}:                   true,
+	{"internal/env", "internal/wire"}:                true,
+	{"internal/env", "internal/core/batch"}:          true,
+	{"internal/env", "internal/core/lease"}:          true,
+	{"internal/core/batch", "internal/wire"}:         true,
+	{"internal/core/catalog", "internal/core/batch"}: true,
+	{"internal/host", "admission"}:                   true,
+	{"internal/host", "internal/job"}:                true,
+	{"internal/service", "internal/job"}:             true,
+	{"mirror", "transfer"}:                           true,
 }
 
 // PackageOf returns the entry with the longest path that matches a directory. A directory whose
