@@ -126,6 +126,9 @@ func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, 
 	}
 	n.stopPublishing()
 	before := n.sent()
+	cataloged := newBulk("drain", opts)
+	n.drainCatalog(ctx, cataloged)
+	report.Withdrawn = cataloged.now.Done
 	var err error
 	for app, gs := range n.servedByApp() {
 		b := newBulk("drain", opts)
@@ -141,7 +144,7 @@ func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, 
 
 func (n *Node) servedByApp() map[AppID][]GUID {
 	all := make(map[AppID][]GUID)
-	for key := range n.served() {
+	for key := range n.publisher.Served(isUserApp) {
 		all[AppID(key.App)] = append(all[AppID(key.App)], key.GUID)
 	}
 	return all

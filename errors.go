@@ -129,7 +129,8 @@ type LimitRefusal struct {
 	RetryAfter time.Duration // 0 if the node reported none
 }
 
-// Error returns a message with the nodes, their limits and the retry delay.
+// Error returns a message with the nodes, their limits, and the retry delay or else the setting
+// to change.
 func (e *LimitError) Error() string {
 	var b strings.Builder
 	b.WriteString(ErrLimit.Error())
@@ -138,8 +139,19 @@ func (e *LimitError) Error() string {
 	}
 	if e.RetryAfter > 0 {
 		fmt.Fprintf(&b, "; try again in %v", e.RetryAfter.Round(time.Millisecond))
+	} else if len(e.Refusals) > 0 && limitSettings[e.Refusals[0].Limit] != "" {
+		b.WriteString("; raise " + limitSettings[e.Refusals[0].Limit])
 	}
 	return b.String()
+}
+
+// limitSettings maps each LimitRefusal.Limit to the settings that can cause it.
+var limitSettings = map[string]string{
+	env.LimitOf(wire.Limit_LIMIT_SERVER).String(): "--max-pointer-memory, or --max-server-pointers if it is set, on that node (WithLimits)",
+	env.LimitOf(wire.Limit_LIMIT_NODE).String():   "--max-pointers on that node (WithLimits)",
+	env.LimitOf(wire.Limit_LIMIT_BYTES).String():  "--max-pointer-memory, or --max-pointer-bytes if it is set, on that node (WithLimits)",
+	env.LimitOf(wire.Limit_LIMIT_PEER).String():   "--max-pointer-memory, or --max-pointers if it is set, on that node (WithLimits)",
+	env.LimitServed.String():                      "--max-published (WithLimits)",
 }
 
 // Unwrap returns ErrLimit.

@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/service/catalogs"
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
@@ -46,6 +47,7 @@ type Node struct {
 
 	// The services, created by openServices.
 	publisher   *publisher.Publisher
+	catalogs    *catalogs.Service
 	batcher     *publisher.Batcher  // coalesces concurrent calls of PublishObject
 	schedule    *publisher.Schedule // runs Routing.StartProviding and related calls
 	presence    *publisher.Presence
@@ -83,7 +85,8 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 		return nil, &OpError{Op: "new", Err: err}
 	}
 	n := &Node{id: NodeIDFromPeer(h.ID()), host: h, settings: s, life: newLifecycle()}
-	if err := n.openServices(context.Background()); err != nil {
+	segments, err := n.openServices(context.Background())
+	if err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
 	if n.emitters, err = newEventEmitters(h.EventBus()); err != nil {
@@ -99,7 +102,7 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 		Tamper: s.tamper, RoutedOnly: s.tracer != nil || s.tamper != nil,
 		Node: node.Config{
 			Links: links.Config{Cap: s.maxLinks}, Roots: s.roots, Acks: s.acks, Pointers: s.limits,
-			Publish: publish.Config{FromLastRun: n.publisher.AwaitingReplay()}, Trusting: s.trusting,
+			Publish: publish.Config{FromLastRun: n.publisher.AwaitingReplay()}, Segments: segments, Trusting: s.trusting,
 		},
 		Observe:    n.observe,
 		MayPublish: n.mayPublish,
@@ -264,6 +267,7 @@ func (n *Node) observe(ev env.Event) {
 		n.values.Joined()
 		n.becomeReady()
 		n.presence.Check()
+		n.catalogs.Changed()
 		routingLogger.Infow("active member", "network", n.settings.network, "node", n.id)
 	case *env.NeighborChanged:
 		routingLogger.Debugw("neighbor", "network", n.settings.network, "node", ev.Peer, "state", ev.State)
@@ -272,6 +276,9 @@ func (n *Node) observe(ev env.Event) {
 		n.watches.PointersChanged(ev.GUID)
 	case *env.Removed:
 		n.watches.PointersChanged(ev.GUID)
+	case *env.CatalogChanged:
+		n.catalogs.Changed()
+		n.watches.AnyPointerChanged()
 	case *env.RepublishLag:
 		logger.Warnw("republishing is behind schedule", "network", n.settings.network,
 			"late", ev.Late, "spare", ev.Spare, "objects", ev.Served)
@@ -286,6 +293,7 @@ func (n *Node) neighborChanged(ev *env.NeighborChanged) {
 	if ev.State == env.NeighborSuspected || ev.State == env.NeighborAlive {
 		return
 	}
+	n.catalogs.Changed()
 	n.watches.NeighborChanged(ev.Peer)
 	n.values.NeighborsChanged(ev.State == env.NeighborJoined)
 	if n.member != nil {

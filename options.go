@@ -283,8 +283,13 @@ func nameByte(c byte) bool {
 // A server whose pointer exceeds a limit gets [ErrLimit]. An object may have any number of servers,
 // but a node stores pointers to at most ServersPerGUID of them and evicts the rest. Status.Store
 // counts refusals and evictions. The pointers from one neighbor may not take more space than
-// remains free, so a single neighbor can fill at most half of the store.
+// remains free, so a single neighbor can reach at most half of Pointers or PointerBytes.
 type Limits struct {
+	// Memory is the resident memory, in bytes, that the pointers for others may take. It is
+	// compared with an estimate that assumes GOGC=50. A server or neighbor is refused once it has
+	// eight times what remains free. If Memory is set, the next three fields default to no limit.
+	Memory int
+
 	Pointers        int // pointers stored for others; default 500 000
 	PointerBytes    int // bytes of signed pointer and server records; default 256 MiB
 	PointersPerNode int // pointers to one server; default 100 000
@@ -296,10 +301,10 @@ type Limits struct {
 func WithLimits(l Limits) Option {
 	return func(s *settings) error {
 		s.limits = pointers.Limits{
-			PerNode: l.Pointers, Bytes: l.PointerBytes, PerServer: l.PointersPerNode, PerObject: l.ServersPerGUID, Served: l.Published,
+			Memory: l.Memory, PerNode: l.Pointers, Bytes: l.PointerBytes, PerServer: l.PointersPerNode, PerObject: l.ServersPerGUID, Served: l.Published,
 		}
 		for name, value := range map[string]int{
-			"Pointers": l.Pointers, "PointerBytes": l.PointerBytes, "PointersPerNode": l.PointersPerNode,
+			"Memory": l.Memory, "Pointers": l.Pointers, "PointerBytes": l.PointerBytes, "PointersPerNode": l.PointersPerNode,
 			"ServersPerGUID": l.ServersPerGUID, "Published": l.Published,
 		} {
 			if value < 0 {

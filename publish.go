@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -45,7 +46,7 @@ func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
 // mayPublish reports whether the core may publish an object of app. Because the core's goroutine
 // calls it, every object is either refused or already served when Drain lists them.
 func (n *Node) mayPublish(app string) bool {
-	return !n.life.draining.Load() || slices.Contains(internalApps, AppID(app))
+	return !n.life.draining.Load() || !isUserApp(app)
 }
 
 // overrideSchedule calls one of the Schedule's methods that keep its queued orders from undoing a
@@ -125,18 +126,32 @@ func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
 // Published returns an iterator over the objects that this node serves, each once. After a restart
 // it includes the objects that have not been republished yet; see [Resume]. Objects that are
 // published or withdrawn during the iteration may or may not be included.
-func (n *Node) Published() iter.Seq2[GUID, AppID] {
+func (n *Node) Published() iter.Seq2[GUID, AppID] { return n.published(isUserApp) }
+
+// PublishedIn is like [Node.Published], for the objects of one application. It is faster if other
+// applications have many objects.
+func (n *Node) PublishedIn(app AppID) iter.Seq[GUID] {
+	return func(yield func(GUID) bool) {
+		for g := range n.published(func(a string) bool { return a == string(app) && isUserApp(a) }) {
+			if !yield(g) {
+				return
+			}
+		}
+	}
+}
+
+func (n *Node) published(wanted func(app string) bool) iter.Seq2[GUID, AppID] {
 	return func(yield func(GUID, AppID) bool) {
 		// Take this snapshot first, because the core may start serving these objects.
 		unserved := n.publisher.Overflow()
-		for key := range n.served() {
+		for key := range n.publisher.Served(wanted) {
 			delete(unserved, key)
 			if !yield(key.GUID, AppID(key.App)) {
 				return
 			}
 		}
 		for key := range unserved { // unordered: Published guarantees no order
-			if !yield(key.GUID, AppID(key.App)) {
+			if wanted(key.App) && !yield(key.GUID, AppID(key.App)) {
 				return
 			}
 		}
@@ -146,23 +161,15 @@ func (n *Node) Published() iter.Seq2[GUID, AppID] {
 // internalApps are the applications under which a node publishes for its own purposes.
 var internalApps = []AppID{peerApp, delegateApp, registerApp}
 
-// served iterates over the objects that the core serves, except those of internalApps.
-func (n *Node) served() iter.Seq[pointers.Key] {
-	return func(yield func(pointers.Key) bool) {
-		for key := range n.publisher.Served() {
-			if !slices.Contains(internalApps, AppID(key.App)) && !yield(key) {
-				return
-			}
-		}
-	}
-}
+func isUserApp(app string) bool { return !slices.Contains(internalApps, AppID(app)) }
 
-func (n *Node) openPublisher(ctx context.Context) (*publisher.Publisher, error) {
+func (n *Node) openPublisher(ctx context.Context) (*publisher.Publisher, []catalog.Contents, error) {
 	s := &n.settings
 	return publisher.Open(ctx, publisherNode{n}, publisher.Config{
 		Network: s.network, Self: n.id, Store: s.store, Roots: s.roots,
 		MaxServed: s.limits.WithDefaults().Served,
 		Timeout:   DefaultTimeout, Ready: n.life.ready, Errors: publishErrors{},
+		Catalogs: n.catalogs, MayPublish: n.mayPublish,
 	})
 }
 

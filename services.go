@@ -4,8 +4,10 @@ import (
 	"context"
 
 	"github.com/ipfs/go-datastore"
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/catalogs"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
@@ -31,12 +33,12 @@ func (n *Node) storeKey(part string) string {
 }
 
 // openServices creates the services and loads their persistent state. It starts no goroutines, so
-// a failure needs no cleanup.
-func (n *Node) openServices(ctx context.Context) (err error) {
+// a failure needs no cleanup. It returns the segments with which the core's catalog must start.
+func (n *Node) openServices(ctx context.Context) (segments []catalog.Contents, err error) {
 	if store := n.settings.store; store != nil {
 		// Reject a datastore from a newer release before reading anything else from it.
 		if err := formats.Check(ctx, store, datastore.NewKey(n.storeKey("formats")), storeFormats); err != nil {
-			return datastoreError(err)
+			return nil, datastoreError(err)
 		}
 	}
 	n.background = job.NewGroup()
@@ -48,19 +50,20 @@ func (n *Node) openServices(ctx context.Context) (err error) {
 	n.presence = publisher.NewPresence(presenceNode{n})
 	n.gatherCache = fanout.NewCache[Gathered](gatherCacheSize)
 	if n.fanout, err = n.openFanout(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	if err := n.openRegisters(ctx); err != nil {
-		return err
+		return nil, err
 	}
-	if n.publisher, err = n.openPublisher(ctx); err != nil {
-		return err
+	n.catalogs = catalogs.New(catalogNode{n})
+	if n.publisher, segments, err = n.openPublisher(ctx); err != nil {
+		return nil, err
 	}
 	if n.values, err = n.openValues(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	n.guests, err = n.openGuests(ctx)
-	return err
+	return segments, err
 }
 
 // startServices registers the services' message handlers and starts their background work.
@@ -88,7 +91,8 @@ func (n *Node) startServices() {
 	n.startEndpoint()
 	n.watches.Start()
 	n.fanout.Start()
-	n.publisher.StartReplay()
+	n.startCatalogs()
+	n.publisher.Start()
 	n.values.Start()
 	n.presence.Start()
 	if n.member != nil {
@@ -107,7 +111,8 @@ func (n *Node) stopServices() {
 	n.watches.Stop()
 	n.background.Stop()
 	n.schedule.Stop()
-	n.publisher.StopReplay()
+	n.publisher.Stop()
+	n.catalogs.Stop()
 	n.values.Stop()
 	n.presence.Stop()
 	if n.member != nil {

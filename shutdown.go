@@ -102,6 +102,9 @@ func (n *Node) leave(ctx context.Context, finish bool) error {
 		defer cancel()
 		_ = n.finishRequests(waitCtx) // They may still finish while the node leaves.
 	}
+	withdrawCtx, cancel := n.withTimeFraction(ctx, 0.25)
+	defer cancel()
+	n.catalogs.Withdraw(withdrawCtx)
 	err := errors.Join(n.handOver(ctx), n.leaveOverlay(ctx, state))
 	// Messages to a key have been arriving until now, because this node was the key's root.
 	n.overlay.AwaitHandlers(waitCtx)
@@ -121,7 +124,7 @@ func (n *Node) stopPublishing() {
 	endpoint.Of(n).Drain()
 	n.overlay.DrainMessageStreams()
 	n.schedule.Stop()
-	n.publisher.StopReplay()
+	n.publisher.Stop()
 	if n.guests != nil {
 		n.guests.Stop()
 	}

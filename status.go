@@ -99,6 +99,11 @@ type Store struct {
 	Refused uint64 `json:"refused"` // pointers refused because of a limit, since startup
 	Evicted uint64 `json:"evicted"` // pointers evicted in favor of a nearer server of the same object
 	Expired uint64 `json:"expired"` // pointers that expired
+	// Memory is the estimated resident memory of the pointers, and MemoryLimit is Limits.Memory.
+	Memory      int `json:"memory"`
+	MemoryLimit int `json:"memory_limit"`
+	// Used is the largest fraction that the pointers use of any limit on their total.
+	Used float64 `json:"used"`
 	// RefusedFor breaks Refused down by limit. The keys are the values of LimitRefusal.Limit.
 	RefusedFor map[string]uint64 `json:"refused_for"`
 }
@@ -110,7 +115,10 @@ type Values struct {
 }
 
 func storeOf(s pointers.Stats) Store {
-	to := Store{s.Servers, s.Bytes, s.Refused, s.Evicted, s.Expired, map[string]uint64{}}
+	to := Store{
+		Servers: s.Servers, Bytes: s.Bytes, Refused: s.Refused, Evicted: s.Evicted, Expired: s.Expired,
+		Memory: s.Memory, Used: s.Used, RefusedFor: map[string]uint64{},
+	}
 	for limit, times := range s.RefusedByLimit {
 		if times > 0 {
 			to.RefusedFor[env.LimitOf(wire.Limit(limit)).String()] = times
@@ -169,6 +177,7 @@ func (n *Node) Status() Status {
 		n.joinErr.Store(nil)
 	}
 	s.Resume, s.Draining, s.Troubles = resumeOf(n.publisher.ReplayProgress()), n.life.draining.Load(), append(n.troubles(), certificateTroubles(w)...)
+	s.Store.MemoryLimit = n.settings.limits.Memory
 	s.Values.Count, s.Values.Bytes = n.values.Stats()
 	s.Mode = ModeServer.String()
 	if n.overlay.IsClient() {
@@ -183,6 +192,7 @@ func (n *Node) Status() Status {
 		s.State = "closed"
 	}
 	s.setNetwork(w, state == StateActive || state == StateDraining)
+	s.Warnings = append(s.Warnings, n.catalogs.Warnings()...)
 	return s
 }
 

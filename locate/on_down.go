@@ -35,7 +35,7 @@ func (l *Locator) OnDown(e env.Env, d *env.Down) {
 //   - A neighbor closer to key has died within the last Config.GiveUp. Servers send their pointers
 //     here only after they too have detected the death.
 func (l *Locator) mayMissPointers(e env.Env, key []byte) bool {
-	if e.Now() < l.mergingUntil {
+	if e.Now() < l.mergingUntil || l.Store.Incomplete(e.Now()) {
 		return true
 	}
 	for len(l.dead) > 0 && e.Now().Sub(l.dead[0].at) >= l.cfg.GiveUp {

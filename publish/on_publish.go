@@ -55,6 +55,10 @@ func (p *Publisher) OnPublishBatch(e env.Env, m *env.PublishBatchRequest) {
 	if !p.checkCall(e, m.Call, pointers.Key{App: m.App}) || !p.checkMember(e, m.Call) {
 		return
 	}
+	if m.Existing && fresh > 0 {
+		e.Deliver(&env.Outcome{Call: m.Call, Status: env.Busy})
+		return
+	}
 	if p.Served.Remaining() < fresh {
 		p.refuseOverLimit(e, m.Call)
 		return

@@ -102,7 +102,7 @@ func (p *Publisher) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	}
 	p.remove(pub)
 	p.countWithdrawn(e, pub)
-	if o := p.Served.Find(key); o != nil && !pub.withdrawn && o.Sequence() == pub.sequence && !survivesFailure(o, env.NotJoined) {
+	if o := p.Served.Find(key); o != nil && !pub.withdrawn && o.Sequence() == pub.sequence && !p.survivesFailure(o, env.NotJoined) {
 		p.Served.Remove(key)
 	}
 	for _, w := range slices.Clone(pub.waiters) {

@@ -24,6 +24,7 @@ func (p *Publisher) OnWithdraw(e env.Env) {
 		return
 	}
 	p.leaving = &leaveState{}
+	p.Served.ClearCatalog() // The host has told the members.
 	for _, w := range p.batchWaiters() {
 		p.end(e, w, env.NotJoined)
 	}

@@ -88,7 +88,9 @@ func (p *Publisher) count(pub *publication, i int32, placed bool) {
 	pub.unanswered--
 	if o := a.object; placed && o != nil {
 		o.AnyAck = true
-		o.Placed = o.Placed || a.placed >= p.cfg.Acks
+		if a.placed == p.cfg.Acks {
+			p.Served.MarkPlaced(o)
+		}
 	}
 }
 
@@ -154,7 +156,7 @@ func (p *Publisher) rollBack(e env.Env, pub *publication, why env.Status) {
 	}
 	var failed []idspace.ID
 	for _, guid := range p.missing(pub) {
-		if o := p.Served.Find(pub.key(guid)); o.Sequence() == pub.sequence && !survivesFailure(o, why) {
+		if o := p.Served.Find(pub.key(guid)); o != nil && o.Sequence() == pub.sequence && !p.survivesFailure(o, why) {
 			p.Served.Remove(o.Key())
 			failed = append(failed, guid)
 		}
@@ -169,12 +171,14 @@ func (p *Publisher) rollBack(e env.Env, pub *publication, why env.Status) {
 }
 
 // survivesFailure reports whether object o stays served although its publication failed with status
-// why. The object stays served in two cases:
+// why. The object stays served in three cases:
 //   - It was published successfully before, possibly before a restart.
 //   - At least one root has acknowledged it, so others may follow. This does not apply if the
 //     publication failed because of a limit.
-func survivesFailure(o *pointers.Object, why env.Status) bool {
-	return o.FromLastRun || o.Placed || o.AnyAck && why != env.Limit
+//   - It is in the catalog.
+func (p *Publisher) survivesFailure(o *pointers.Object, why env.Status) bool {
+	inCatalog, _ := p.Served.InCatalog(o.Key())
+	return inCatalog || o.FromLastRun || o.Placed || o.AnyAck && why != env.Limit
 }
 
 // supersede ends the publication old because a newer one replaces it. The calls that still wait for

@@ -39,7 +39,8 @@ type Deps struct {
 	Placement Placement
 	Store     *pointers.Store
 	Served    *pointers.Served
-	Directory Directory // unused if Config.Trusting is set
+	Catalog   CatalogStore // needed only for segments
+	Directory Directory    // unused if Config.Trusting is set
 }
 
 // Publisher is the state machine that publishes and withdraws this node's objects. See the package

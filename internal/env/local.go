@@ -94,6 +94,9 @@ type PublishBatchRequest struct {
 	App      string
 	Part     *batch.Part
 	Deadline mono.Time
+	// Existing makes the request fail as Busy unless all objects are still served. It is set when
+	// objects are only regrouped, which must not undo a concurrent withdrawal.
+	Existing bool
 }
 
 // UnpublishBatchRequest withdraws all objects of Part in application App. Part must be a complete

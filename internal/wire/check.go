@@ -81,6 +81,8 @@ func checkCounts(packed []byte, into proto.Message) error {
 		return errors.Join(checkCount("pointers", packed, 4, MaxLaid), checkCount("parts", packed, 5, MaxParts))
 	case *BatchPart:
 		return checkCount("lists", packed, 2, MaxRoots)
+	case *CatalogUpdate:
+		return checkCount("segments", packed, 4, MaxCatalogSegments)
 	case *MergedValue:
 		return checkCount("clocks", packed, 3, MaxClocks)
 	case *GatherReply:
@@ -242,7 +244,7 @@ func (m *IndirectAck) check() error {
 
 func (m *Refresh) check() error {
 	return errors.Join(checkBranches(m.Branches), checkPacked("dead servers", m.Dead, refPrefix, MaxBranches),
-		checkPacked("servers in demand", m.Asked, refPrefix, MaxBranches))
+		checkPacked("servers in demand", m.Asked, refPrefix, MaxBranches), checkPacked("catalogs", m.Catalogs, refPrefix, MaxRefs))
 }
 
 func (m *RefreshReply) check() error {

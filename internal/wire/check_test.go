@@ -239,7 +239,7 @@ func TestGeneratorsCoverAllTypes(t *testing.T) {
 			t.Errorf("generator %s returns a %s", name, got)
 		}
 	}
-	if len(bodies) != 24 || len(messages) != len(wire.Kinds()) {
+	if len(bodies) != 26 || len(messages) != len(wire.Kinds()) {
 		t.Errorf("%d bodies, %d messages", len(bodies), len(messages))
 	}
 	for k, m := range messages {

@@ -143,6 +143,8 @@ func FuzzServersReply(f *testing.F)    { fuzzBody(f, "ServersReply") }
 func FuzzServersMessage(f *testing.F)  { fuzzBody(f, "ServersMessage") }
 func FuzzServersAnswer(f *testing.F)   { fuzzBody(f, "ServersAnswer") }
 func FuzzGuestReply(f *testing.F)      { fuzzBody(f, "GuestReply") }
+func FuzzCatalogUpdate(f *testing.F)   { fuzzBody(f, "CatalogUpdate") }
+func FuzzCatalogReply(f *testing.F)    { fuzzBody(f, "CatalogReply") }
 func FuzzAppMessage(f *testing.F)      { fuzzBody(f, "AppMessage") }
 func FuzzAppReply(f *testing.F)        { fuzzBody(f, "AppReply") }
 

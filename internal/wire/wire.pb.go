@@ -2997,7 +2997,12 @@ type Refresh struct {
 	// Packed references to servers that the sender has found dead or that were reported dead to it.
 	Dead []byte `protobuf:"bytes,3,opt,name=dead,proto3" json:"dead,omitempty"`
 	// Packed references to servers whose objects are being looked up.
-	Asked         []byte `protobuf:"bytes,4,opt,name=asked,proto3" json:"asked,omitempty"`
+	Asked []byte `protobuf:"bytes,4,opt,name=asked,proto3" json:"asked,omitempty"`
+	// To a joining node: the sender is still handing over pointers, or has finished doing so.
+	HandingOver bool `protobuf:"varint,5,opt,name=handing_over,json=handingOver,proto3" json:"handing_over,omitempty"`
+	HandedOver  bool `protobuf:"varint,6,opt,name=handed_over,json=handedOver,proto3" json:"handed_over,omitempty"`
+	// To a joining node: packed references to the servers whose catalogs it should expect.
+	Catalogs      []byte `protobuf:"bytes,7,opt,name=catalogs,proto3" json:"catalogs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3056,6 +3061,27 @@ func (x *Refresh) GetDead() []byte {
 func (x *Refresh) GetAsked() []byte {
 	if x != nil {
 		return x.Asked
+	}
+	return nil
+}
+
+func (x *Refresh) GetHandingOver() bool {
+	if x != nil {
+		return x.HandingOver
+	}
+	return false
+}
+
+func (x *Refresh) GetHandedOver() bool {
+	if x != nil {
+		return x.HandedOver
+	}
+	return false
+}
+
+func (x *Refresh) GetCatalogs() []byte {
+	if x != nil {
+		return x.Catalogs
 	}
 	return nil
 }
@@ -6225,6 +6251,255 @@ func (x *GuestWord) GetSignature() []byte {
 	return nil
 }
 
+// CatalogUpdate changes the copy of the sender's catalog that the receiver holds.
+type CatalogUpdate struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Server *SignedRecord          `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
+	// The number of the session. A higher one supersedes the earlier sessions of the same generation.
+	Session uint64 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
+	// This is the first update of the session.
+	First    bool              `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
+	Segments []*CatalogSegment `protobuf:"bytes,4,rep,name=segments,proto3" json:"segments,omitempty"`
+	// The IDs of segments that no longer exist.
+	Dropped []uint64 `protobuf:"fixed64,5,rep,packed,name=dropped,proto3" json:"dropped,omitempty"`
+	// The session has mentioned every segment, so the receiver drops the others.
+	Listed bool `protobuf:"varint,6,opt,name=listed,proto3" json:"listed,omitempty"`
+	// The receiver may still lack segments that existed when the session began.
+	Backlog bool `protobuf:"varint,7,opt,name=backlog,proto3" json:"backlog,omitempty"`
+	// The sender no longer serves the objects, but may do so again after a restart.
+	Withdrawn     bool `protobuf:"varint,8,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CatalogUpdate) Reset() {
+	*x = CatalogUpdate{}
+	mi := &file_wire_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CatalogUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CatalogUpdate) ProtoMessage() {}
+
+func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CatalogUpdate.ProtoReflect.Descriptor instead.
+func (*CatalogUpdate) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *CatalogUpdate) GetServer() *SignedRecord {
+	if x != nil {
+		return x.Server
+	}
+	return nil
+}
+
+func (x *CatalogUpdate) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *CatalogUpdate) GetFirst() bool {
+	if x != nil {
+		return x.First
+	}
+	return false
+}
+
+func (x *CatalogUpdate) GetSegments() []*CatalogSegment {
+	if x != nil {
+		return x.Segments
+	}
+	return nil
+}
+
+func (x *CatalogUpdate) GetDropped() []uint64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return nil
+}
+
+func (x *CatalogUpdate) GetListed() bool {
+	if x != nil {
+		return x.Listed
+	}
+	return false
+}
+
+func (x *CatalogUpdate) GetBacklog() bool {
+	if x != nil {
+		return x.Backlog
+	}
+	return false
+}
+
+func (x *CatalogUpdate) GetWithdrawn() bool {
+	if x != nil {
+		return x.Withdrawn
+	}
+	return false
+}
+
+type CatalogSegment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	// A batch record with one root.
+	Header *SignedRecord `protobuf:"bytes,2,opt,name=header,proto3" json:"header,omitempty"`
+	LeftS  uint32        `protobuf:"varint,3,opt,name=left_s,json=leftS,proto3" json:"left_s,omitempty"`
+	// One bit for each object of the list that has been removed.
+	Removed []byte `protobuf:"bytes,4,opt,name=removed,proto3" json:"removed,omitempty"`
+	// The proof list of all objects, or empty.
+	List          []byte `protobuf:"bytes,5,opt,name=list,proto3" json:"list,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CatalogSegment) Reset() {
+	*x = CatalogSegment{}
+	mi := &file_wire_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CatalogSegment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CatalogSegment) ProtoMessage() {}
+
+func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CatalogSegment.ProtoReflect.Descriptor instead.
+func (*CatalogSegment) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *CatalogSegment) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *CatalogSegment) GetHeader() *SignedRecord {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *CatalogSegment) GetLeftS() uint32 {
+	if x != nil {
+		return x.LeftS
+	}
+	return 0
+}
+
+func (x *CatalogSegment) GetRemoved() []byte {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+func (x *CatalogSegment) GetList() []byte {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+type CatalogReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The receiver has ignored the update, because it does not know the session.
+	UnknownSession bool `protobuf:"varint,1,opt,name=unknown_session,json=unknownSession,proto3" json:"unknown_session,omitempty"`
+	// The IDs of the segments whose lists the receiver needs.
+	Missing []uint64 `protobuf:"fixed64,2,rep,packed,name=missing,proto3" json:"missing,omitempty"`
+	// The IDs of the segments for which it has no capacity.
+	Refused       []uint64 `protobuf:"fixed64,3,rep,packed,name=refused,proto3" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CatalogReply) Reset() {
+	*x = CatalogReply{}
+	mi := &file_wire_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CatalogReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CatalogReply) ProtoMessage() {}
+
+func (x *CatalogReply) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CatalogReply.ProtoReflect.Descriptor instead.
+func (*CatalogReply) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *CatalogReply) GetUnknownSession() bool {
+	if x != nil {
+		return x.UnknownSession
+	}
+	return false
+}
+
+func (x *CatalogReply) GetMissing() []uint64 {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+func (x *CatalogReply) GetRefused() []uint64 {
+	if x != nil {
+		return x.Refused
+	}
+	return nil
+}
+
 var File_wire_proto protoreflect.FileDescriptor
 
 const file_wire_proto_rawDesc = "" +
@@ -6441,12 +6716,16 @@ const file_wire_proto_rawDesc = "" +
 	"\x06target\x18\x02 \x01(\fR\x06target\"T\n" +
 	"\vIndirectAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x123\n" +
-	"\afinding\x18\x02 \x01(\x0e2\x19.tapestry.wire.v1.FindingR\afinding\"a\n" +
+	"\afinding\x18\x02 \x01(\x0e2\x19.tapestry.wire.v1.FindingR\afinding\"\xc1\x01\n" +
 	"\aRefresh\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12\x1a\n" +
 	"\bbranches\x18\x02 \x01(\fR\bbranches\x12\x12\n" +
 	"\x04dead\x18\x03 \x01(\fR\x04dead\x12\x14\n" +
-	"\x05asked\x18\x04 \x01(\fR\x05asked\"N\n" +
+	"\x05asked\x18\x04 \x01(\fR\x05asked\x12!\n" +
+	"\fhanding_over\x18\x05 \x01(\bR\vhandingOver\x12\x1f\n" +
+	"\vhanded_over\x18\x06 \x01(\bR\n" +
+	"handedOver\x12\x1a\n" +
+	"\bcatalogs\x18\a \x01(\fR\bcatalogs\"N\n" +
 	"\fRefreshReply\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12\x16\n" +
 	"\x06differ\x18\x02 \x01(\fR\x06differ\x12\x14\n" +
@@ -6701,7 +6980,26 @@ const file_wire_proto_rawDesc = "" +
 	"\x05words\x18\x02 \x03(\v2\x1b.tapestry.wire.v1.GuestWordR\x05words\"C\n" +
 	"\tGuestWord\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x1c\n" +
-	"\tsignature\x18\x02 \x01(\fR\tsignature*O\n" +
+	"\tsignature\x18\x02 \x01(\fR\tsignature\"\x9f\x02\n" +
+	"\rCatalogUpdate\x126\n" +
+	"\x06server\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12\x18\n" +
+	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
+	"\x05first\x18\x03 \x01(\bR\x05first\x12<\n" +
+	"\bsegments\x18\x04 \x03(\v2 .tapestry.wire.v1.CatalogSegmentR\bsegments\x12\x18\n" +
+	"\adropped\x18\x05 \x03(\x06R\adropped\x12\x16\n" +
+	"\x06listed\x18\x06 \x01(\bR\x06listed\x12\x18\n" +
+	"\abacklog\x18\a \x01(\bR\abacklog\x12\x1c\n" +
+	"\twithdrawn\x18\b \x01(\bR\twithdrawn\"\x9d\x01\n" +
+	"\x0eCatalogSegment\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x126\n" +
+	"\x06header\x18\x02 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06header\x12\x15\n" +
+	"\x06left_s\x18\x03 \x01(\rR\x05leftS\x12\x18\n" +
+	"\aremoved\x18\x04 \x01(\fR\aremoved\x12\x12\n" +
+	"\x04list\x18\x05 \x01(\fR\x04list\"k\n" +
+	"\fCatalogReply\x12'\n" +
+	"\x0funknown_session\x18\x01 \x01(\bR\x0eunknownSession\x12\x18\n" +
+	"\amissing\x18\x02 \x03(\x06R\amissing\x12\x18\n" +
+	"\arefused\x18\x03 \x03(\x06R\arefused*O\n" +
 	"\x03Use\x12\f\n" +
 	"\bUSE_NONE\x10\x00\x12\r\n" +
 	"\tUSE_SPARE\x10\x01\x12\f\n" +
@@ -6773,7 +7071,7 @@ func file_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 70)
+var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
 var file_wire_proto_goTypes = []any{
 	(Use)(0),                // 0: tapestry.wire.v1.Use
 	(Finding)(0),            // 1: tapestry.wire.v1.Finding
@@ -6852,6 +7150,9 @@ var file_wire_proto_goTypes = []any{
 	(*RegisterReply)(nil),   // 74: tapestry.wire.v1.RegisterReply
 	(*GuestReply)(nil),      // 75: tapestry.wire.v1.GuestReply
 	(*GuestWord)(nil),       // 76: tapestry.wire.v1.GuestWord
+	(*CatalogUpdate)(nil),   // 77: tapestry.wire.v1.CatalogUpdate
+	(*CatalogSegment)(nil),  // 78: tapestry.wire.v1.CatalogSegment
+	(*CatalogReply)(nil),    // 79: tapestry.wire.v1.CatalogReply
 }
 var file_wire_proto_depIdxs = []int32{
 	14, // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
@@ -6936,11 +7237,14 @@ var file_wire_proto_depIdxs = []int32{
 	70, // 79: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
 	72, // 80: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
 	76, // 81: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
-	82, // [82:82] is the sub-list for method output_type
-	82, // [82:82] is the sub-list for method input_type
-	82, // [82:82] is the sub-list for extension type_name
-	82, // [82:82] is the sub-list for extension extendee
-	0,  // [0:82] is the sub-list for field type_name
+	8,  // 82: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
+	78, // 83: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
+	8,  // 84: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
+	85, // [85:85] is the sub-list for method output_type
+	85, // [85:85] is the sub-list for method input_type
+	85, // [85:85] is the sub-list for extension type_name
+	85, // [85:85] is the sub-list for extension extendee
+	0,  // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_wire_proto_init() }
@@ -6981,7 +7285,7 @@ func file_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_proto_rawDesc), len(file_wire_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   70,
+			NumMessages:   73,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -25,11 +25,15 @@ func (n *Node) build() (err error) {
 		return err
 	}
 	below := placement.Deps{Router: n.router, Tables: n.tables, Links: n.links, Store: n.store, Isolated: n.router.Unsure}
+	below.FewMembers = func() bool { _, few := n.fewMembers(); return few }
+	below.JoinsEarly = func(id idspace.ID) bool { return n.record(id).Understands(wire.Catalogs) }
 	if n.cfg.Group != nil {
 		below.Network = n.membership.Network
 	}
 	n.placement = placement.New(n.cfg.Placement, below)
-	n.publish = publish.New(n.cfg.Publish, publish.Deps{Router: n.router, Placement: n.placement, Store: n.store, Served: n.served, Directory: n.membership})
+	n.publish = publish.New(n.cfg.Publish, publish.Deps{
+		Router: n.router, Placement: n.placement, Catalog: n.placement, Store: n.store, Served: n.served, Directory: n.membership,
+	})
 	n.placement.SetPublisher(n.publish)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{
 		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, AllWithin: n.links.AllWithin,
@@ -50,6 +54,16 @@ func (n *Node) build() (err error) {
 	return nil
 }
 
+// record returns the decoded record of a node, or nil if it is unknown.
+func (n *Node) record(id idspace.ID) *wire.NodeRecord {
+	if signed := n.membership.Record(id); signed != nil {
+		if record, err := signed.Node(); err == nil {
+			return record
+		}
+	}
+	return nil
+}
+
 // multicastClients implements multicast.Clients.
 type multicastClients struct{ *Node }
 
@@ -58,13 +72,8 @@ func (n multicastClients) Has(id idspace.ID) bool { return n.links.IsClient(id) 
 // All omits clients of older releases, which would send their copy back into the overlay.
 func (n multicastClients) All() (ids []idspace.ID) {
 	for _, l := range n.links.All() {
-		if !l.Client {
-			continue
-		}
-		if signed := n.membership.Record(l.ID); signed != nil {
-			if record, err := signed.Node(); err == nil && record.Understands(wire.ClientMulticasts) {
-				ids = append(ids, l.ID)
-			}
+		if l.Client && n.record(l.ID).Understands(wire.ClientMulticasts) {
+			ids = append(ids, l.ID)
 		}
 	}
 	return ids

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
@@ -67,6 +68,7 @@ type Config struct {
 	Routing    routing.Config
 	Membership membership.Config
 	Pointers   pointers.Limits
+	Segments   []catalog.Contents // this node's catalog, from the previous run
 	Placement  placement.Config
 	Publish    publish.Config
 	Locate     locate.Config

@@ -57,6 +57,8 @@ type Node struct {
 
 	env     stepEnv
 	checker checker
+
+	catalogChanges uint64 // as of the last env.CatalogChanged
 }
 
 // stepEnv is the Env that state machines see during a step: the host's World plus the queue of
@@ -85,10 +87,11 @@ func New(cfg Config) (*Node, error) {
 		store:  pointers.New(cfg.Self, cfg.Pointers),
 		served: pointers.NewServed(cfg.Pointers),
 	}
+	n.served.WithCatalog(n.store.OwnCatalog()).LoadSegments(cfg.Segments)
 	if err := n.build(); err != nil {
 		return nil, fmt.Errorf("node: %w", err)
 	}
-	n.cfg.Publish.FromLastRun = nil // free the memory: the publisher has consumed the list
+	n.cfg.Publish.FromLastRun, n.cfg.Segments = nil, nil // free the memory: the lists have been consumed
 	return n, nil
 }
 
@@ -190,6 +193,10 @@ const maxPostBuffer = 32
 // the tables.
 func (n *Node) endStep(e env.Env) {
 	n.dispatchPosted(e)
+	if changes := n.store.CatalogChanges(); changes != n.catalogChanges {
+		n.catalogChanges = changes
+		e.Emit(&env.CatalogChanged{})
+	}
 	if invariants {
 		n.checkStep()
 	}

@@ -56,26 +56,26 @@ func (n *Node) Tables() *surrogate.Tables { return n.tables }
 func (n *Node) Pointers() *pointers.Store { return n.store }
 
 // Published returns the keys of up to limit objects that this node publishes, starting at from. The
-// listing is paginated because there may be millions.
-func (n *Node) Published(from pointers.Key, limit int) (keys []pointers.Key) {
-	for o := range n.served.From(from) {
-		if len(keys) == limit {
-			break
-		}
-		keys = append(keys, o.Key())
-	}
-	return keys
+// listing is paginated because there may be millions. It may omit applications that are not wanted.
+func (n *Node) Published(from pointers.Key, limit int, wanted func(app string) bool) []pointers.Key {
+	return n.served.Keys(from, limit, wanted)
 }
 
 // Publishes reports whether this node publishes the object identified by key.
 func (n *Node) Publishes(key pointers.Key) bool { return n.served.Has(key) }
 
-// IsPlaced reports whether the object identified by key is published: enough of its roots have
-// acknowledged the pointer since this node started.
-func (n *Node) IsPlaced(key pointers.Key) bool {
-	o := n.served.Find(key)
-	return o != nil && o.Placed
+// IsPlaced reports whether the object identified by key is published: it is in the catalog, or
+// enough of its roots have acknowledged the pointer since this node started.
+func (n *Node) IsPlaced(key pointers.Key) bool { return n.served.IsPlaced(key) }
+
+// InCatalog reports whether the object identified by key is in a placed segment of the catalog.
+func (n *Node) InCatalog(key pointers.Key) bool {
+	_, placed := n.served.InCatalog(key)
+	return placed
 }
+
+// Fragments returns objects that should be published again as one batch.
+func (n *Node) Fragments(p pointers.MergePolicy) []pointers.Key { return n.served.Fragments(p) }
 
 // MayBeCutOff reports whether this node has lost most of its neighbors within the last d. If so, it
 // may be in a small partition of the overlay.

@@ -7,6 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // handOver is the state of a transfer of pointers to a node that has just joined, or to this node's
@@ -17,11 +18,18 @@ type handOver struct {
 	repeated   bool       // the node was already sent everything since its last restart
 	cursor     pointers.Cursor
 	deadline   mono.Time
+
+	// The remaining fields are for a hand-over that continues after the join (early_join.go).
+	early    bool
+	released bool      // env.HandedOver has been posted
+	notice   uint64    // Refresh.Seq of the notices; 0 until one is sent
+	noticeAt mono.Time // when the next notice is due
 }
 
 // OnHandOver sends a joining node the pointers that now belong there. If this node is leaving, it
 // sends its pointers to its successors instead (JSAC §III-C). It posts env.HandedOver when all
-// pointers are confirmed, or after handOverTimeout.
+// pointers are confirmed, or after handOverTimeout, or when the joining node has confirmed that it
+// expects more.
 //
 // A joining node may have restarted and lost the pointers that it was sent before, so these are
 // resent. Any node can claim to be joining again, so they are resent only once per generation of
@@ -51,6 +59,7 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
 	}
 	pl.flush(e)
+	pl.allowEarlyJoin(e, h)
 	pl.endHandOvers(e)
 }
 
@@ -81,12 +90,14 @@ func (pl *Placer) handOverChunk(e env.Env, h *handOver) {
 // endHandOvers ends the hand-overs that are complete or have timed out.
 func (pl *Placer) endHandOvers(e env.Env) {
 	for _, h := range slices.Clone(pl.handOvers) {
-		done := h.cursor.Done() && !pl.isBusy(h)
+		done := h.cursor.Done() && !pl.isBusy(h) && (h.notice == 0 || h.released)
 		if to := pl.findHolder(h.to); done && to != nil {
 			to.handOverGeneration = h.generation
 		}
 		if done || e.Now() >= h.deadline {
 			pl.endHandOver(e, h)
+		} else if h.early {
+			pl.sendNotice(e, h)
 		}
 	}
 	for _, h := range pl.handOvers {
@@ -105,5 +116,10 @@ func (pl *Placer) isBusy(h *handOver) bool {
 
 func (pl *Placer) endHandOver(e env.Env, h *handOver) {
 	pl.handOvers = slices.DeleteFunc(pl.handOvers, func(o *handOver) bool { return o == h })
-	e.Post(&env.HandedOver{To: h.to})
+	if h.notice != 0 {
+		e.Send(h.to, &wire.Refresh{HandedOver: true})
+	}
+	if !h.released {
+		e.Post(&env.HandedOver{To: h.to})
+	}
 }

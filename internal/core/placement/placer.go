@@ -37,6 +37,11 @@ type Deps struct {
 	// Network returns a label for the IP network of a node, or "" if the network is unknown. A nil
 	// function means that all networks are unknown.
 	Network func(idspace.ID) string
+	// JoinsEarly reports whether a node can join before a hand-over to it has finished. A nil function
+	// means that none can.
+	JoinsEarly func(idspace.ID) bool
+	// FewMembers reports whether the overlay is small enough for catalogs. It is needed only for them.
+	FewMembers func() bool
 }
 
 // Placer is the state machine that keeps pointers at the right nodes. See the package
@@ -95,6 +100,7 @@ const (
 	timerCheck                 // check once per lease period for changed next hops
 	timerBatches               // place the next chunk of an own batch
 	timerAcks                  // time out acknowledgements
+	timerCatalogs              // deactivate or delete held catalogs
 	timerKinds
 )
 
@@ -134,6 +140,8 @@ func (pl *Placer) OnTimer(e env.Env, t env.TimerKey) {
 		pl.onBatches(e)
 	case timerAcks:
 		pl.onAckTimeouts(e)
+	case timerCatalogs:
+		pl.expireCatalogs(e)
 	default:
 		panic(fmt.Sprintf("placement: unknown timer %d", t.What))
 	}
@@ -153,6 +161,7 @@ func (pl *Placer) arm(e env.Env, what uint8, at mono.Time) {
 // onCheck runs once per lease period. If next hops have changed, it starts a sweep to move the
 // pointers. It also frees caches and expired entries.
 func (pl *Placer) onCheck(e env.Env) {
+	pl.Store.ReleaseOwnServer()
 	pl.sweepIfChanged(e)
 	pl.armCheck(e)
 	pl.indexes = nil

@@ -29,6 +29,7 @@ func (pl *Placer) OnRefresh(e env.Env, from idspace.ID, m *wire.Refresh) {
 			reply.Differ = wire.AppendBranchName(reply.Differ, name)
 		}
 	}
+	pl.onNotice(e, from, m)
 	pl.onDemand(e, from, wire.ServerRefs(m.Asked))
 	for _, ref := range wire.ServerRefs(m.Dead) {
 		pl.onReportedDead(e, from, ref)
@@ -116,6 +117,7 @@ func (pl *Placer) drop(e env.Env, l pointers.Placement) {
 // in flight, which frees window capacity. It also names the branches whose digest mismatched
 // (Differ) or whose lease token was rejected (Stale); these are resynchronized.
 func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshReply) {
+	pl.onNoticeConfirmed(e, from, m.Seq)
 	h := pl.findHolder(from)
 	if h == nil {
 		return

@@ -127,7 +127,7 @@ func (s *Store) branch(sv *Server, peer idspace.ID, copy wire.Copy, out bool) *B
 	b := sv.Branch(peer, copy, out)
 	if b == nil {
 		if !out && sv.ID != s.self && !sv.ReceivedFrom(peer) {
-			s.charge(peer, load{bytes: sv.size()}, 1)
+			s.charge(peer, sv.load(), 1)
 		}
 		b = &Branch{Server: sv, Peer: peer, Copy: copy, Out: out}
 		sv.branches = append(sv.branches, b)
@@ -142,7 +142,7 @@ func (s *Store) deleteBranch(b *Branch) {
 	sv := b.Server
 	sv.branches = slices.DeleteFunc(sv.branches, func(o *Branch) bool { return o == b })
 	if !b.Out && sv.ID != s.self && !sv.ReceivedFrom(b.Peer) {
-		s.charge(b.Peer, load{bytes: sv.size()}, -1)
+		s.charge(b.Peer, sv.load(), -1)
 	}
 	s.deleteServerIfUnused(sv)
 }

@@ -25,6 +25,11 @@ func (s *Store) Check() error {
 			return err
 		}
 	}
+	for _, c := range s.catalogs {
+		if err := c.check(s); err != nil {
+			return err
+		}
+	}
 	return errors.Join(s.checkServers(), s.objects.check(), s.checkPointers(), s.expiries.check(), s.deadlines.check())
 }
 
@@ -34,19 +39,24 @@ func (s *Store) checkPointers() error {
 	for _, sv := range s.servers { // unordered: addition is commutative
 		counted.server(sv, 1)
 	}
-	held, tombstones := make(map[*Server]int), make(map[*Server]int)
+	for _, c := range s.heldCatalogs() {
+		counted.catalog(c.server.ID, c.used, 1)
+	}
+	held, tombstones, memory := make(map[*Server]int), make(map[*Server]int), make(map[*Server]int)
 	for p := range s.All() {
 		if err := s.checkPointer(p); err != nil {
 			return err
 		}
-		counted.pointer(p, 1)
+		used := counted.pointer(p, 1)
 		held[p.Server]++
 		if p.State == Withdrawn {
 			tombstones[p.Server]++
+		} else {
+			memory[p.Server] += used.memory
 		}
 	}
 	for sv, n := range held { // unordered: any error may be returned
-		if sv.held != n || sv.tombstones != tombstones[sv] {
+		if sv.held != n || sv.tombstones != tombstones[sv] || sv.memory != memory[sv] {
 			return fmt.Errorf("pointers: server %s has %d pointers and %d tombstones, but its counters say %d and %d", sv.ID.Short(), n, tombstones[sv], sv.held, sv.tombstones)
 		}
 	}
@@ -89,7 +99,7 @@ func (s *Store) checkPointer(p *Pointer) error {
 
 func (s *Store) checkServers() error {
 	for id, sv := range s.servers { // unordered: any error may be returned
-		if prefix(sv.ID) != id || sv.held+len(sv.branches) == 0 || sv.Record == nil {
+		if prefix(sv.ID) != id || sv.held+len(sv.branches) == 0 && sv.catalog == nil || sv.Record == nil {
 			return fmt.Errorf("pointers: server %s under %x with %d pointers", sv.ID.Short(), id, sv.held)
 		}
 		for name, h := range sv.headers { // unordered: any error may be returned
@@ -134,4 +144,19 @@ func (b *Branch) check() error {
 		return fmt.Errorf("pointers: branch of %s with %d pointers, out %v, scheduled at %d", b.Server.ID.Short(), count, b.Out, b.pos)
 	}
 	return nil
+}
+
+// check verifies the segments of c, the capacity that they use, and that its server refers to it.
+func (c *Catalog) check(s *Store) error {
+	var used load
+	for seg := range c.segments.Segments() {
+		used = used.plus(loadOf(seg), 1)
+	}
+	if c != s.OwnCatalog() && used != c.used {
+		return fmt.Errorf("pointers: a catalog uses %+v, but its counter says %+v", used, c.used)
+	}
+	if sv := c.server; sv != nil && (sv.catalog != c || s.servers[prefix(sv.ID)] != sv) {
+		return fmt.Errorf("pointers: the catalog of %s is not registered", sv.ID.Short())
+	}
+	return c.segments.Check()
 }

@@ -12,16 +12,23 @@ type load struct {
 	pointers int
 	bytes    int // size of their records and proofs, and of their servers' node records
 	places   int // incoming placements: one per pointer, branch and salt
+	memory   int // estimated resident memory; see memory.go
 }
 
 // plus returns l + times*o.
 func (l load) plus(o load, times int) load {
-	return load{l.pointers + times*o.pointers, l.bytes + times*o.bytes, l.places + times*o.places}
+	return load{l.pointers + times*o.pointers, l.bytes + times*o.bytes, l.places + times*o.places, l.memory + times*o.memory}
 }
 
 // within reports whether no component of l exceeds the corresponding component of limit.
 func (l load) within(limit load) bool {
-	return l.pointers <= limit.pointers && l.bytes <= limit.bytes && l.places <= limit.places
+	return l.pointers <= limit.pointers && l.bytes <= limit.bytes && l.places <= limit.places && l.memory <= limit.memory
+}
+
+// withinShare reports whether one neighbor may use l while free remains.
+func (l load) withinShare(free load) bool {
+	l.memory /= memoryShare
+	return l.within(free)
 }
 
 // tally accounts for the capacity that a store uses. To modify a pointer or a server, subtract it
@@ -37,8 +44,9 @@ type tally struct {
 }
 
 // pointer adds p to the tally if times is 1, and subtracts it if times is -1.
-func (t *tally) pointer(p *Pointer, times int) {
-	used := load{pointers: 1, bytes: p.size(), places: p.numIncoming()}
+func (t *tally) pointer(p *Pointer, times int) (used load) {
+	record := p.recordLoad()
+	used = record.plus(placeLoad, p.numIncoming())
 	t.bytes += times * used.bytes
 	switch {
 	case p.Server.ID == t.self:
@@ -47,13 +55,21 @@ func (t *tally) pointer(p *Pointer, times int) {
 	default:
 		t.others = t.others.plus(used, times)
 		for l := range p.incoming() {
-			by := load{places: 1}
+			by := placeLoad
 			if p.firstIncomingFrom(l.branch.Peer) == l {
-				by.pointers, by.bytes = 1, used.bytes
+				by = by.plus(record, 1)
 			}
 			t.charge(l.branch.Peer, by, times)
 		}
 	}
+	return used
+}
+
+// catalog adds times*by to the tally, for the catalog of another server.
+func (t *tally) catalog(server idspace.ID, by load, times int) {
+	t.bytes += times * by.bytes
+	t.others = t.others.plus(by, times)
+	t.charge(server, by, times)
 }
 
 // server adds (times = 1) or subtracts (times = -1) the node record of sv. Every neighbor that has
@@ -62,7 +78,7 @@ func (t *tally) server(sv *Server, times int) {
 	if sv.ID == t.self {
 		return
 	}
-	size := load{bytes: sv.size()}
+	size := sv.load()
 	t.bytes += times * size.bytes
 	t.others = t.others.plus(size, times)
 	for _, peer := range sv.senders() {
@@ -82,10 +98,12 @@ func (t *tally) charge(peer idspace.ID, by load, times int) {
 // count updates the store's tally and the server's counters for p. times is 1 to add p and -1 to
 // subtract it.
 func (s *Store) count(p *Pointer, times int) {
-	s.tally.pointer(p, times)
+	used := s.tally.pointer(p, times)
 	p.Server.held += times
 	if p.State == Withdrawn {
 		p.Server.tombstones += times
+	} else {
+		p.Server.memory += times * used.memory
 	}
 }
 
@@ -94,6 +112,7 @@ func (s *Store) count(p *Pointer, times int) {
 func (s *Store) countNew(d Deposit, added load) {
 	s.bytes += added.bytes
 	d.Server.held += added.pointers
+	d.Server.memory += added.memory
 	if d.Server.ID != s.self {
 		s.others = s.others.plus(added, 1)
 		s.charge(d.From, added, 1)
@@ -110,14 +129,11 @@ func (sv *Server) senders() (peers []idspace.ID) {
 	return peers
 }
 
-// size returns the size of the server's node record in bytes.
-func (sv *Server) size() int { return sv.Record.Size() }
-
 // updateRecord replaces the node record of sv. It keeps the old record if the new one is larger and
-// would take the store over Limits.Bytes.
+// would take the store over its limits.
 func (s *Store) updateRecord(sv *Server, signed *wire.SignedRecord, node *wire.NodeRecord) {
 	known := s.servers[prefix(sv.ID)] == sv
-	if grows := signed.Size() - sv.size(); known && sv.ID != s.self && grows > 0 && s.others.bytes+grows > s.limits.Bytes {
+	if grows := serverLoad(signed.Size()).plus(sv.load(), -1); known && sv.ID != s.self && grows.bytes > 0 && !grows.within(s.free()) {
 		return
 	}
 	if known {
@@ -138,9 +154,9 @@ func (s *Store) addServer(sv *Server) {
 	}
 }
 
-// deleteServerIfUnused deletes sv from the server table if it has no pointers and no branches.
+// deleteServerIfUnused deletes sv from the server table if it has no pointers, branches or catalog.
 func (s *Store) deleteServerIfUnused(sv *Server) {
-	if sv.held == 0 && len(sv.branches) == 0 && s.servers[prefix(sv.ID)] == sv {
+	if sv.held == 0 && len(sv.branches) == 0 && sv.catalog == nil && s.servers[prefix(sv.ID)] == sv {
 		s.tally.server(sv, -1)
 		delete(s.servers, prefix(sv.ID))
 	}

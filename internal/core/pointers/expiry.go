@@ -70,7 +70,7 @@ func (s *Store) ExpirePlacement(l Placement, now mono.Time) (deleted bool) {
 		return false
 	}
 	if since != 0 && l.State != Withdrawn && until > now {
-		s.lastServers.add(s.objects.hash(l.Key()), UnresponsiveServer{l.Server.ID, since}, until, now, s.limits.PerNode)
+		s.lastServers.add(s.objects.hash(l.Key()), UnresponsiveServer{l.Server.ID, since}, until, now, min(s.limits.PerNode, s.limits.Memory/1000))
 	}
 	return true
 }
@@ -175,6 +175,9 @@ func (s *Store) LastServer(key Key, now mono.Time) (last UnresponsiveServer, ok 
 		if at.Since != 0 && p.State != Withdrawn && p.Expires() > now && at.after(last) {
 			last, ok = at, true
 		}
+	}
+	if at := s.lastCatalogServer(key, now); at.Since != 0 && at.after(last) {
+		last, ok = at, true
 	}
 	return last, ok
 }

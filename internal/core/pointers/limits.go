@@ -1,6 +1,7 @@
 package pointers
 
 import (
+	"math"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
@@ -12,17 +13,26 @@ import (
 // only against Served. Tombstones are counted separately (see tombstones.go). A zero field selects
 // the default.
 //
-// There is also an implicit limit per neighbor: the pointers from one neighbor may not use more
-// capacity than remains free. One neighbor alone can thus fill half of the store, and two neighbors
-// a third each. A neighbor that has sent little always finds space, however many neighbors there
-// are. This limit applies only to new pointers, not to the renewal of stored ones.
+// There are also implicit limits that depend on the free capacity. The pointers from one neighbor
+// may not exceed it in number or bytes, so one neighbor alone can fill half of the store, and two a
+// third each. The pointers of one neighbor or one server may not take more than memoryShare times
+// the free memory. Either way, a node that has used little always finds space. These limits apply
+// only to new pointers, not to the renewal of stored ones.
 type Limits struct {
+	Memory    int // estimated resident memory, in bytes; if set, it replaces the next three defaults
 	PerServer int // pointers per server; default 100,000
-	PerObject int // pointers per object and application; default 128
 	PerNode   int // pointers in total; default 500,000
 	Bytes     int // total size of pointer and node records; default 256 MiB
+	PerObject int // pointers per object and application; default 128
 	Served    int // objects that this node publishes; default 1,000,000
 }
+
+const (
+	// memoryShare lets a single server or neighbor fill 8/9 of Limits.Memory.
+	memoryShare = 8
+	// Unlimited is the value of a limit that is not in effect.
+	Unlimited = math.MaxInt / 2
+)
 
 // Validate returns an error for the first field that is negative.
 func (l Limits) Validate() error {
@@ -37,11 +47,16 @@ func (l Limits) WithDefaults() Limits {
 }
 
 func (l *Limits) settings() []setting.Setting {
+	perServer, perNode, bytes := 100_000, 500_000, 256<<20
+	if l.Memory != 0 && l.Memory != Unlimited {
+		perServer, perNode, bytes = Unlimited, Unlimited, Unlimited
+	}
 	return []setting.Setting{
-		setting.Of("PerServer", &l.PerServer, 100_000),
+		setting.Of("Memory", &l.Memory, Unlimited),
+		setting.Of("PerServer", &l.PerServer, perServer),
 		setting.Of("PerObject", &l.PerObject, 128),
-		setting.Of("PerNode", &l.PerNode, 500_000),
-		setting.Of("Bytes", &l.Bytes, 256<<20),
+		setting.Of("PerNode", &l.PerNode, perNode),
+		setting.Of("Bytes", &l.Bytes, bytes),
 		setting.Of("Served", &l.Served, 1_000_000),
 	}
 }
@@ -52,14 +67,17 @@ func (l *Limits) settings() []setting.Setting {
 const placesPerPointer = 8
 
 // total returns the maximum load of other servers' pointers.
-func (l Limits) total() load { return load{l.PerNode, l.Bytes, placesPerPointer * l.PerNode} }
+func (l Limits) total() load {
+	return load{l.PerNode, l.Bytes, placesPerPointer * min(l.PerNode, Unlimited/placesPerPointer), l.Memory}
+}
 
 // free returns the capacity that remains for other servers' pointers.
 func (s *Store) free() load { return s.limits.total().plus(s.others, -1) }
 
 // FullFor reports whether the limits would refuse any new pointer from peer.
 func (s *Store) FullFor(peer idspace.ID) bool {
-	return !s.peers[peer].plus(load{1, 1, 1}, 1).within(s.free())
+	one := pointerLoad.plus(placeLoad, 1).plus(load{bytes: 1}, 1)
+	return !one.within(s.free()) || !s.peers[peer].plus(one, 1).withinShare(s.free())
 }
 
 // admits reports whether the limits admit the new pointer d. If the object already has the maximum
@@ -69,7 +87,7 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 	if d.Server.ID == s.self || d.Record.Withdrawn {
 		return nil, 0, true
 	}
-	if d.Server.withoutTombstones() >= s.limits.PerServer {
+	if d.Server.used().pointers >= s.limits.PerServer {
 		return nil, wire.Limit_LIMIT_SERVER, false
 	}
 	list := slices.DeleteFunc(s.pointersOf(d.Key()), func(o *Pointer) bool { return o.State == Withdrawn })
@@ -88,7 +106,7 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 	if evict == nil {
 		return nil, wire.Limit_LIMIT_OBJECT, false
 	}
-	limit, ok = s.hasCapacity(d, load{1, evict.size(), 1})
+	limit, ok = s.hasCapacity(d, evict.recordLoad().plus(placeLoad, 1))
 	if limit == wire.Limit_LIMIT_PEER && evict.firstIncomingFrom(d.From) != (Placement{}) {
 		ok = true // the sender replaces its own pointer, so it uses no more capacity
 	}
@@ -98,21 +116,29 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 // hasCapacity reports whether the store has space for the new pointer d. freed is the capacity that
 // a planned eviction will release. If ok is false, limit is the reason.
 func (s *Store) hasCapacity(d Deposit, freed load) (limit wire.Limit, ok bool) {
-	needed := load{1, d.size(), 1}
+	needed, left := d.load(), s.free().plus(freed, 1)
+	withRecord := needed.plus(d.Server.load(), 1)
 	if s.servers[prefix(d.Server.ID)] != d.Server {
-		needed.bytes += d.Server.size()
+		needed = withRecord
 	}
-	left := s.free().plus(freed, 1)
-	switch {
-	case needed.pointers > left.pointers || needed.places > left.places:
+	if limit, ok = s.fits(d.Server, d.From, needed, left); !ok || d.Server.ReceivedFrom(d.From) {
+		return limit, ok
+	}
+	return wire.Limit_LIMIT_PEER, s.peers[d.From].plus(withRecord, 1).withinShare(left)
+}
+
+// fits reports whether the pointers of sv from a neighbor may grow by needed while free remains. If
+// ok is false, limit is the reason.
+func (s *Store) fits(sv *Server, from idspace.ID, needed, free load) (limit wire.Limit, ok bool) {
+	switch used := sv.used().plus(needed, 1); {
+	case needed.pointers > free.pointers || needed.places > free.places:
 		return wire.Limit_LIMIT_NODE, false
-	case needed.bytes > left.bytes:
+	case !needed.within(free):
 		return wire.Limit_LIMIT_BYTES, false
+	case used.pointers > s.limits.PerServer || used.memory/memoryShare > free.memory:
+		return wire.Limit_LIMIT_SERVER, false
 	}
-	if !d.Server.ReceivedFrom(d.From) {
-		needed.bytes = d.size() + d.Server.size()
-	}
-	return wire.Limit_LIMIT_PEER, s.peers[d.From].plus(needed, 1).within(left)
+	return wire.Limit_LIMIT_PEER, s.peers[from].plus(needed, 1).withinShare(free)
 }
 
 // admitsExisting reports whether the limits allow d to update the stored pointer p and to add it to
@@ -139,25 +165,26 @@ func (s *Store) admitsExisting(p *Pointer, d Deposit) (limit wire.Limit, ok bool
 		return wire.Limit_LIMIT_NODE, s.tally.tombstones.places < places
 	case s.others.places >= places:
 		return wire.Limit_LIMIT_NODE, false
-	case s.peers[d.From].places >= s.free().places:
+	case !placeLoad.within(s.free()):
+		return wire.Limit_LIMIT_BYTES, false
+	case s.peers[d.From].places >= s.free().places || s.peers[d.From].memory/memoryShare > s.free().memory:
 		return wire.Limit_LIMIT_PEER, false
 	}
 	return wire.Limit_LIMIT_BYTES, s.hasBytesFor(p, d)
 }
 
-// hasBytesFor reports whether the byte limit allows d to replace the record of p with a newer one,
-// or to add a proof to p.
+// hasBytesFor reports whether the limits on bytes and memory allow d to replace the record of p
+// with a newer one, or to add a proof to p.
 func (s *Store) hasBytesFor(p *Pointer, d Deposit) bool {
-	more := 0
+	more := d.Slice.entryLoad()
 	switch {
 	case d.header.Sequence.Above(p.Sequence()):
-		more = d.size() - p.size()
-	case p.lacksProof(d):
-		more = d.size()
-	default:
+		more = more.plus(pointerLoad, 1).plus(p.recordLoad(), -1)
+	case !p.lacksProof(d):
 		return true
 	}
-	return d.Server.ID == s.self || d.Record.Withdrawn || s.others.bytes+more <= s.limits.Bytes
+	return d.Server.ID == s.self || d.Record.Withdrawn ||
+		more.bytes <= s.free().bytes && more.memory+placeLoad.memory <= s.free().memory
 }
 
 // admitsRenewal reports whether the limits allow the newer record d to replace that of p. If p is a
@@ -169,6 +196,9 @@ func (s *Store) admitsRenewal(p *Pointer, d Deposit) (evict *Pointer, limit wire
 	}
 	if s.others.places+p.numIncoming() >= s.limits.total().places {
 		return nil, wire.Limit_LIMIT_NODE, false
+	}
+	if d.load().plus(placeLoad, p.numIncoming()).memory > s.free().memory {
+		return nil, wire.Limit_LIMIT_BYTES, false
 	}
 	return s.admits(d)
 }

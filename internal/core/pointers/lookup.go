@@ -30,7 +30,10 @@ func (s *Store) pointersOf(key Key) (list []*Pointer) {
 
 // Live returns up to limit live pointers for key, nearest first.
 func (s *Store) Live(key Key, now mono.Time, limit int) []*Pointer {
-	live := slices.DeleteFunc(s.pointersOf(key), func(p *Pointer) bool { return !p.live(now) })
+	live := slices.DeleteFunc(s.withCatalogs(key), func(p *Pointer) bool { return !p.live(now) })
+	if len(s.catalogs) > 1 { // Nothing is evicted from a catalog, so apply that limit here.
+		limit = min(limit, s.limits.PerObject)
+	}
 	return live[:min(len(live), limit)]
 }
 
@@ -38,7 +41,7 @@ func (s *Store) Live(key Key, now mono.Time, limit int) []*Pointer {
 // incomplete: the number of pointers for key is close to Limits.PerObject, so others may have been
 // refused or evicted.
 func (s *Store) Servers(key Key) (live, dead []*Server, more bool) {
-	all := s.pointersOf(key)
+	all := s.withCatalogs(key)
 	for _, p := range all {
 		switch p.State {
 		case Live:
@@ -52,12 +55,19 @@ func (s *Store) Servers(key Key) (live, dead []*Server, more bool) {
 
 // Tombstones returns up to limit unexpired tombstones for key.
 func (s *Store) Tombstones(key Key, now mono.Time, limit int) []*Pointer {
-	withdrawn := slices.DeleteFunc(s.pointersOf(key), func(p *Pointer) bool { return p.State != Withdrawn || p.Deadline() <= now })
+	withdrawn := slices.DeleteFunc(s.withCatalogs(key), func(p *Pointer) bool { return p.State != Withdrawn || p.Deadline() <= now })
 	return withdrawn[:min(len(withdrawn), limit)]
 }
 
-// Len returns the number of pointers, including tombstones and pointers to dead servers.
-func (s *Store) Len() int { return s.objects.len }
+// Len returns the number of pointers, including tombstones, pointers to dead servers and the
+// objects of active catalogs.
+func (s *Store) Len() int {
+	n := s.objects.len
+	for _, c := range s.catalogs {
+		n += c.Len()
+	}
+	return n
+}
 
 // Cursor is a position in an iteration over all pointers. The iteration visits Store.slices from
 // last to first.
@@ -117,6 +127,10 @@ type Stats struct {
 	Pointers int // including tombstones and pointers to dead servers
 	Servers  int // excluding servers that have only tombstones
 	Bytes    int // size of all pointer records and of other servers' node records
+	// Memory is the estimated resident memory of other servers' pointers, without tombstones.
+	Memory int
+	// Used is the largest fraction of a limit on the total that these pointers use.
+	Used float64
 	Counts
 }
 
@@ -124,9 +138,13 @@ type Stats struct {
 func (s *Store) Stats() Stats {
 	servers := 0
 	for _, sv := range s.servers { // unordered: only counted
-		if sv.withoutTombstones() > 0 {
+		if sv.held > sv.tombstones || sv.catalog != nil && sv.catalog.Len() > 0 {
 			servers++
 		}
 	}
-	return Stats{Pointers: s.Len(), Servers: servers, Bytes: s.bytes, Counts: s.counts}
+	fraction := func(used, limit int) float64 { return float64(used) / float64(limit) }
+	return Stats{
+		Pointers: s.Len(), Servers: servers, Bytes: s.bytes, Memory: s.others.memory, Counts: s.counts,
+		Used: max(fraction(s.others.memory, s.limits.Memory), fraction(s.others.pointers, s.limits.PerNode), fraction(s.others.bytes, s.limits.Bytes)),
+	}
 }

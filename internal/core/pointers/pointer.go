@@ -137,14 +137,6 @@ func (p *Pointer) Proof() (list []byte, salt int) {
 	return p.slice.list.Prove([]int32{int32(p.index)}), p.slice.Salt()
 }
 
-// size returns the number of bytes that the record and proofs of p count toward Limits.Bytes.
-func (p *Pointer) size() (n int) {
-	for e := range p.entries() {
-		n += e.slice.bytesEach
-	}
-	return n
-}
-
 // entries iterates over the slice entries of p.
 func (p *Pointer) entries() iter.Seq[*sliceEntry] {
 	return func(yield func(*sliceEntry) bool) {
@@ -221,7 +213,7 @@ func (p *Pointer) clearEntries() (left []sliceEntry) {
 func (p *Pointer) detach() {
 	if t := p.slice; t.list != nil {
 		own := &BatchSlice{
-			Roots: t.Roots, name: t.name, app: t.app, guid: p.GUID(), objects: 1, bytesEach: t.bytesEach, header: t.header,
+			Roots: t.Roots, name: t.name, app: t.app, guid: p.GUID(), objects: 1, bytesEach: t.bytesEach, memoryEach: t.memoryEach, header: t.header,
 		}
 		p.sliceEntry = sliceEntry{group: &group{
 			shared: shared{State: p.State, Latency: p.Latency}, Server: p.Server, slice: own,

@@ -44,12 +44,12 @@ func (s *Store) PutMany(d Deposit, indexes []int32, onward []Destination, now mo
 			p = new(Pointer)
 			to.add(p, &p.sliceEntry, uint16(index))
 			s.objects.insert(hash, p)
-			added.pointers++
+			added = added.plus(pointerLoad, 1)
 		} else {
 			to.add(p, p.addEntry(), uint16(index))
 		}
 		sum = sum.Plus(d.header.termOf(key, d.Salt, d.Roots))
-		added.bytes, added.places = added.bytes+d.Slice.bytesEach, added.places+1
+		added = added.plus(d.Slice.entryLoad(), 1).plus(placeLoad, 1)
 		stored[i] = p
 	}
 	if added.pointers > 0 {
@@ -82,16 +82,15 @@ func (s *Store) addsOnlySalt(p *Pointer, d Deposit, now mono.Time) bool {
 	return slice == nil && d.Slice.Salt() == d.Salt && p.Latency == 0 && d.Latency <= 0
 }
 
-// hasCapacityFor reports whether n more pointers like d are certain to fit. Each pointer counts
-// twice in the check, because the sender may use no more capacity than remains free, and a new
-// pointer both raises its use and lowers what is free.
+// hasCapacityFor reports whether n more pointers like d are certain to fit. They count twice in the
+// check, because a new pointer both raises its sender's use and lowers what is free.
 func (s *Store) hasCapacityFor(d Deposit, n int) bool {
 	if other := s.servers[prefix(d.Server.ID)]; other != nil && other != d.Server {
 		return false
 	}
-	needed := load{n, n*d.Slice.bytesEach + d.Server.size(), n}
-	return d.Server.ID == s.self ||
-		d.Server.withoutTombstones()+n <= s.limits.PerServer && s.peers[d.From].plus(needed, 2).within(s.free())
+	needed := d.Server.load().plus(d.load(), n)
+	_, fits := s.fits(d.Server, d.From, needed, s.free().plus(needed, -1))
+	return fits || d.Server.ID == s.self
 }
 
 // groupFor returns the group for new pointers that are received like d and forwarded to the

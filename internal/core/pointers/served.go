@@ -62,11 +62,13 @@ func (b *Batch) Objects() iter.Seq[*Object] {
 	}
 }
 
-// Served is the set of objects that this node publishes.
+// Served is the set of objects that this node publishes. It consists of a tree, with an Object for
+// each one that is published by pointers, and of the own catalog (catalog_own.go).
 type Served struct {
 	objects   *btree.BTreeG[treeItem] // ordered by key
 	unsigned  map[string]*Batch       // objects without a header, by application
 	renewals  schedule[*Batch]
+	catalog   *Catalog
 	limit     int
 	changes   uint64 // see Changes
 	searchBuf Object // search key of Find, reused to avoid allocations
@@ -94,6 +96,7 @@ func NewServed(limits Limits) *Served {
 		searchBuf: Object{batch: new(Batch)},
 		objects:   btree.NewBTreeGOptions(treeItem.before, btree.Options{NoLocks: true}),
 		unsigned:  make(map[string]*Batch),
+		catalog:   newOwnCatalog(),
 		limit:     limits.WithDefaults().Served,
 	}
 }
@@ -102,39 +105,86 @@ func NewServed(limits Limits) *Served {
 func searchKey(key Key) *Object { return &Object{GUID: key.GUID, batch: &Batch{App: key.App}} }
 
 // Has reports whether this node serves key.
-func (s *Served) Has(key Key) bool { return s.Find(key) != nil }
+func (s *Served) Has(key Key) bool {
+	if s.Find(key) != nil {
+		return true
+	}
+	has, _ := s.InCatalog(key)
+	return has
+}
 
-// Find returns the object for key, or nil if it is not served.
+// IsPlaced reports whether key is served, and either its roots or the members have stored it.
+func (s *Served) IsPlaced(key Key) bool {
+	if o := s.Find(key); o != nil && o.Placed {
+		return true
+	}
+	_, placed := s.InCatalog(key)
+	return placed
+}
+
+// Find returns the object for key, or nil if it is not in the tree.
 func (s *Served) Find(key Key) *Object {
 	s.searchBuf.GUID, s.searchBuf.batch.App = key.GUID, key.App
 	o, _ := s.objects.Get(newTreeItem(&s.searchBuf))
 	return o.Object
 }
 
-// Len returns the number of served objects.
-func (s *Served) Len() int { return s.objects.Len() }
+// Len returns the number of served objects. One that is moving counts twice.
+func (s *Served) Len() int { return s.objects.Len() + s.catalog.Len() }
 
 // Remaining returns how many more objects can be added.
-func (s *Served) Remaining() int { return s.limit - s.Len() }
+func (s *Served) Remaining() int { return max(s.limit-s.Len(), 0) }
 
-// From iterates over the objects in key order, starting at key. The set must not be modified during
-// the iteration.
+// From iterates over the objects of the tree in key order, starting at key. The set must not be
+// modified during the iteration.
 func (s *Served) From(key Key) iter.Seq[*Object] {
 	return func(yield func(*Object) bool) {
 		s.objects.Ascend(newTreeItem(searchKey(key)), func(o treeItem) bool { return yield(o.Object) })
 	}
 }
 
-// Sorted returns all objects in key order.
+// Keys returns up to limit served objects in key order, starting at from. It may omit objects
+// whose applications are not wanted, and does so if that saves a scan of the catalog.
+func (s *Served) Keys(from Key, limit int, wanted func(app string) bool) (keys []Key) {
+	scan := false
+	for seg := range s.catalog.segments.Segments() {
+		scan = scan || wanted(seg.App)
+	}
+	for guid, app := range s.catalog.segments.From(from.GUID, from.App) {
+		if len(keys) == limit || !scan {
+			break
+		}
+		if key := (Key{guid, app}); len(keys) == 0 || keys[len(keys)-1] != key {
+			keys = append(keys, key)
+		}
+	}
+	inCatalog := len(keys)
+	for o := range s.From(from) {
+		if len(keys) == inCatalog+limit || inCatalog == limit && o.Key().Compare(keys[limit-1]) > 0 {
+			break
+		}
+		keys = append(keys, o.Key())
+	}
+	if 0 < inCatalog && inCatalog < len(keys) {
+		slices.SortFunc(keys, Key.Compare)
+		keys = slices.Compact(keys)
+	}
+	return keys[:min(len(keys), limit)]
+}
+
+// Sorted returns the objects of the tree in key order.
 func (s *Served) Sorted() []*Object {
-	return slices.AppendSeq(make([]*Object, 0, s.Len()), s.From(Key{}))
+	return slices.AppendSeq(make([]*Object, 0, s.objects.Len()), s.From(Key{}))
 }
 
 // Add returns the object for key, adding it without a header if it is new. It returns nil if the
 // object is new and the set is full.
 func (s *Served) Add(key Key) *Object {
 	o := s.Find(key)
-	if o == nil && s.Remaining() > 0 {
+	if o != nil {
+		return o
+	}
+	if has, _ := s.InCatalog(key); has || s.Remaining() > 0 {
 		o = &Object{GUID: key.GUID}
 		s.move(o, s.withoutHeader(key.App))
 		s.objects.Set(newTreeItem(o))
@@ -159,8 +209,13 @@ func (s *Served) AddFromLastRun(key Key) {
 	}
 }
 
-// Remove deletes the object for key, if there is one.
+// Remove stops serving key.
 func (s *Served) Remove(key Key) {
+	s.removeFromTree(key)
+	s.removeFromCatalog(key, nil)
+}
+
+func (s *Served) removeFromTree(key Key) {
 	if o, ok := s.objects.Delete(newTreeItem(searchKey(key))); ok {
 		s.move(o.Object, nil)
 	}
@@ -263,7 +318,7 @@ func (s *Served) Check() error {
 			return fmt.Errorf("served: a batch of %d objects of %q is scheduled although it is empty or unsigned", b.count, b.App)
 		}
 	}
-	if s.Len() > s.limit {
+	if s.objects.Len() > s.limit && s.catalog.version == 0 { // a loaded catalog may exceed the limit
 		return fmt.Errorf("served: %d objects, at most %d allowed", s.Len(), s.limit)
 	}
 	return s.renewals.check()

@@ -26,6 +26,8 @@ type Server struct {
 	deathReports   []deathReport    // one per reporting neighbor, at most maxDeathReports
 	held           int              // number of stored pointers
 	tombstones     int              // number of stored pointers that are tombstones
+	memory         int              // estimated memory of its pointers, excluding tombstones
+	catalog        *Catalog         // or nil
 	moreEntries    []sliceEntry     // pool for all but the first entry of each pointer
 	freeEntry      int32            // head of the pool's free list, encoded like sliceEntry.next
 	branches       []*Branch
@@ -75,8 +77,14 @@ func (sv *Server) SlowRate() bool {
 	return sv.SlowAfter > 0 && index+1 <= sv.SlowAfter+lease.SlowRatePeriods
 }
 
-// withoutTombstones returns the number of pointers that count against Limits.PerServer.
-func (sv *Server) withoutTombstones() int { return sv.held - sv.tombstones }
+// used returns the pointers and the memory that count against the limits per server.
+func (sv *Server) used() load {
+	used := load{pointers: sv.held - sv.tombstones, memory: sv.memory}
+	if sv.catalog != nil {
+		used = used.plus(sv.catalog.used, 1)
+	}
+	return used
+}
 
 // Zone returns the server's location label.
 func (sv *Server) Zone() string { return sv.node.GetZone() }
@@ -196,6 +204,9 @@ func (s *Store) RestorePointers(sv *Server, aliveAt mono.Time) []*Pointer {
 // them.
 func (s *Store) changeState(sv *Server, from, to State) (changed []*Pointer) {
 	s.changes++
+	if sv.catalog != nil {
+		sv.catalog.version++
+	}
 	for _, b := range sv.branches {
 		for l := range b.All() {
 			// A pointer may be on several branches; collect it only once.

@@ -18,13 +18,14 @@ import (
 type BatchSlice struct {
 	Roots int // number of salts of the batch
 
-	name      wire.Sum // the batch's name
-	app       string
-	list      *batch.CompactList // nil for a batch of one
-	guid      idspace.ID         // the object of a batch of one
-	objects   int
-	bytesEach int     // bytes charged per pointer
-	header    *Header // the newest header of the batch
+	name       wire.Sum // the batch's name
+	app        string
+	list       *batch.CompactList // nil for a batch of one
+	guid       idspace.ID         // the object of a batch of one
+	objects    int
+	bytesEach  int     // bytes charged per pointer
+	memoryEach int     // memory charged per pointer
+	header     *Header // the newest header of the batch
 
 	held      int      // number of its pointers that are stored
 	groups    []*group // the groups of those pointers
@@ -38,12 +39,14 @@ func NewBatchSlice(signed *wire.SignedRecord, record *wire.BatchRecord, list *ba
 	t := &BatchSlice{Roots: record.Salts(), name: record.Name(), app: record.App, list: list}
 	if list == nil {
 		t.guid, t.objects, t.bytesEach = wire.ID(record.Guid), 1, signed.Size()
+		t.memoryEach = resident(t.bytesEach + entryOverhead + sliceOverhead)
 		return t
 	}
 	for range t.Objects() {
 		t.objects++
 	}
 	t.bytesEach = (list.Bytes()+signed.Size())/max(t.objects, 1) + 1
+	t.memoryEach = resident(t.bytesEach + entryOverhead + sliceOverhead/max(t.objects, 1))
 	return t
 }
 

@@ -24,6 +24,10 @@ type Store struct {
 	changes       uint64 // see Changes
 	lastServers   lastServers
 	lastTerm      lastTerm
+
+	catalogs       []*Catalog // this node's own, then those held for other servers
+	catalogChanges uint64     // the changes that the versions of those catalogs do not include
+	awaited        awaited
 }
 
 // Counts holds the cumulative event counters of a Store.
@@ -41,6 +45,8 @@ func New(self idspace.ID, limits Limits) *Store {
 		limits:  limits.WithDefaults(),
 		objects: newTable(),
 		servers: make(map[wire.ServerRef]*Server),
+
+		catalogs: []*Catalog{newOwnCatalog()},
 	}
 }
 
@@ -63,9 +69,6 @@ type Deposit struct {
 
 // Key returns the key of the deposited object.
 func (d Deposit) Key() Key { return Key{GUID: d.Slice.GUID(d.Index), App: d.Record.App} }
-
-// size returns the number of bytes that the pointer's record and proof count toward Limits.Bytes.
-func (d Deposit) size() int { return d.Slice.bytesEach }
 
 // Fingerprint returns the value that Placement.Fingerprint would have if the pointer were stored.
 func (d Deposit) Fingerprint() uint64 {
@@ -173,6 +176,9 @@ func (s *Store) putNew(d Deposit, now mono.Time) Result {
 		return Result{Kind: NotHeld}
 	}
 	evict, limit, ok := s.admits(d)
+	if !ok && limit != wire.Limit_LIMIT_OBJECT && d.Server.used().pointers < s.limits.PerServer {
+		s.makeSpace(d.Server, func() bool { evict, limit, ok = s.admits(d); return ok })
+	}
 	if !ok || clash {
 		return s.full(limit)
 	}

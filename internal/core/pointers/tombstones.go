@@ -1,12 +1,16 @@
 package pointers
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
 
 // Tombstones are limited separately from live pointers, so that a server that has published and
 // withdrawn its full quota can publish as much again. The withdrawal of a stored pointer is never
 // refused: the tombstone replaces the pointer. A tombstone for an unknown pointer only guards
 // against delayed copies, so it is stored only if there is space. When the tombstones exceed
-// Limits.PerNode or half of Limits.Bytes, the oldest are deleted.
+// Limits.PerNode, half of Limits.Bytes or a quarter of Limits.Memory, the oldest are deleted.
 
 // queuedTombstone is an entry of Store.oldTombstones: a pointer and the sequence of the record that
 // withdrew it.
@@ -32,7 +36,8 @@ func (s *Store) admitsTombstone(d Deposit) bool {
 			ofObject++
 		}
 	}
-	_, fits := s.hasCapacity(d, load{})
+	limit, fits := s.hasCapacity(d, load{})
+	fits = (fits || limit == wire.Limit_LIMIT_SERVER) && s.tombstones.memory < s.limits.Memory/4
 	return fits && ofObject < s.limits.PerObject && d.Server.tombstones < s.limits.PerServer && s.tombstones.pointers < s.limits.PerNode
 }
 
@@ -40,8 +45,9 @@ func (s *Store) admitsTombstone(d Deposit) bool {
 // the limit, so that it runs rarely: every round of deletions makes neighbors resynchronize with
 // this node.
 func (s *Store) limitTombstones() {
-	if limit := s.limits.PerNode; s.tombstones.pointers > limit || s.tombstones.bytes > s.limits.Bytes/2 {
-		for s.tombstones.pointers > 1 && (s.tombstones.pointers > limit*7/8 || s.tombstones.bytes > s.limits.Bytes*7/16) {
+	if limit := (load{s.limits.PerNode, s.limits.Bytes / 2, Unlimited, s.limits.Memory / 4}); !s.tombstones.within(limit) {
+		limit = limit.plus(load{(limit.pointers + 7) / 8, limit.bytes / 8, 0, limit.memory / 8}, -1)
+		for s.tombstones.pointers > 1 && !s.tombstones.within(limit) {
 			if oldest := s.oldTombstones[0]; oldest.isCurrent() {
 				s.drop(oldest.Pointer)
 			}

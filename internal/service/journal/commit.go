@@ -3,6 +3,8 @@ package journal
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 
 	"github.com/ipfs/go-datastore"
 )
@@ -11,6 +13,11 @@ import (
 type change struct {
 	key     datastore.Key
 	was, is State
+	value   []byte // unless is is None
+}
+
+func (o change) addsSegment() bool {
+	return o.was == None && strings.HasPrefix(o.key.String(), descriptors)
 }
 
 // A commitGroup is a set of changes that share one commit, and therefore one disk sync.
@@ -63,7 +70,7 @@ func (j *Journal) commit(ctx context.Context, changes []change) error {
 	for _, o := range changes {
 		j.tally.include(o.key, o.is)
 	}
-	if len(changes) > maxUncertain {
+	if len(changes) > maxUncertain || slices.ContainsFunc(changes, change.addsSegment) {
 		j.shrinkTally(ctx)
 	}
 	return nil
@@ -93,7 +100,7 @@ func (j *Journal) apply(ctx context.Context, changes []change) error {
 		if o.is == None {
 			err = b.Delete(ctx, o.key)
 		} else {
-			err = b.Put(ctx, o.key, encode(o.key, o.is))
+			err = b.Put(ctx, o.key, o.value)
 		}
 		if err != nil {
 			return err

@@ -12,7 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Entries is a locked set of records. Each method that modifies them uses a single commit.
+// Entries is a locked set of records.
 type Entries struct {
 	journal *Journal
 	keys    []pointers.Key
@@ -55,21 +55,45 @@ func (e *Entries) Only(keys []pointers.Key) *Entries { return &Entries{e.journal
 // State returns the state of the first record. It is meant for Entries with a single key.
 func (e *Entries) State(ctx context.Context) (State, error) { return e.journal.state(ctx, e.keys[0]) }
 
+// Keys returns the keys of the records. The caller must not modify the slice.
+func (e *Entries) Keys() []pointers.Key { return e.keys }
+
 // InState returns the keys whose records have the given state.
-func (e *Entries) InState(ctx context.Context, want State) (keys []pointers.Key, err error) {
+func (e *Entries) InState(ctx context.Context, want State) ([]pointers.Key, error) {
+	return e.filter(ctx, func(s State) bool { return s == want })
+}
+
+// NotInState returns the keys whose records do not have the given state.
+func (e *Entries) NotInState(ctx context.Context, unwanted State) ([]pointers.Key, error) {
+	return e.filter(ctx, func(s State) bool { return s != unwanted })
+}
+
+func (e *Entries) filter(ctx context.Context, match func(State) bool) (keys []pointers.Key, err error) {
 	for _, key := range e.keys {
 		state, err := e.journal.state(ctx, key)
 		if err != nil {
 			return nil, err
 		}
-		if state == want {
+		if match(state) {
 			keys = append(keys, key)
 		}
 	}
 	return keys, nil
 }
 
+// state returns the state of an object: that of its own record or, if it has none, Published if a
+// segment has it.
 func (j *Journal) state(ctx context.Context, key pointers.Key) (State, error) {
+	s, err := j.recordState(ctx, key)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if s == None && err == nil && len(j.segments.Find(key.GUID, key.App)) > 0 {
+		s = Published
+	}
+	return s, err
+}
+
+func (j *Journal) recordState(ctx context.Context, key pointers.Key) (State, error) {
 	j.mu.Lock()
 	s, certain := j.index.state(key)
 	j.mu.Unlock()
@@ -97,13 +121,16 @@ func (e *Entries) MarkPublished(ctx context.Context) error {
 	if len(changed) == 0 || failed != nil && e.Only(changed).Remove(ctx) == nil {
 		return failed // Nothing changed, or the failed write was rolled back.
 	}
-	e.journal.mu.Lock()
-	defer e.journal.mu.Unlock()
-	for _, key := range changed {
-		// After a failed rollback, this lets the caller retry the removal.
-		e.journal.unconfirmed[key] = true
-	}
+	e.journal.markUnconfirmed(changed) // After a failed rollback, this lets the caller retry the removal.
 	return failed
+}
+
+func (j *Journal) markUnconfirmed(keys []pointers.Key) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, key := range keys {
+		j.unconfirmed[key] = true
+	}
 }
 
 // MarkWithdrawn changes the records in state Published to Withdrawn.
@@ -128,20 +155,36 @@ func (e *Entries) changeAndConfirm(ctx context.Context, to State, applies func(w
 // change moves each record whose current state satisfies applies to the state to. It returns the
 // keys of those records.
 func (e *Entries) change(ctx context.Context, to State, applies func(was State) bool) (changed []pointers.Key, err error) {
+	if changed, err = e.filter(ctx, applies); err != nil {
+		return nil, err
+	}
+	if to == None { // first, because the segments apply again once a record is gone
+		e.journal.removeFromSegments(changed, nil)
+	}
+	if err := e.journal.flushSegments(ctx); err != nil {
+		return changed, err
+	}
+	return changed, e.Only(changed).writeRecords(ctx, to)
+}
+
+// writeRecords sets the objects' own records to the given state.
+func (e *Entries) writeRecords(ctx context.Context, to State) error {
 	var ops []change
+	var changed []pointers.Key
 	for _, key := range e.keys {
-		was, err := e.journal.state(ctx, key)
+		was, err := e.journal.recordState(ctx, key)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		if applies(was) {
-			changed, ops = append(changed, key), append(ops, change{keyOf(key), was, to})
+		if was != to {
+			at := keyOf(key)
+			changed, ops = append(changed, key), append(ops, change{at, was, to, encode(at, to)})
 		}
 	}
 	if len(ops) == 0 {
-		return nil, nil
+		return nil
 	}
-	err = e.journal.groupCommit(ctx, ops)
+	err := e.journal.groupCommit(ctx, ops)
 	e.journal.mu.Lock()
 	defer e.journal.mu.Unlock()
 	for _, key := range changed {
@@ -152,9 +195,9 @@ func (e *Entries) change(ctx context.Context, to State, applies func(was State) 
 		}
 	}
 	if err != nil {
-		err = fmt.Errorf("writing %s: %w", e.journal.prefix.Child(ops[0].key), err)
+		return fmt.Errorf("writing %s: %w", e.journal.prefix.Child(ops[0].key), err)
 	}
-	return changed, err
+	return nil
 }
 
 // Unconfirmed returns the keys that were recorded for a publish that has not succeeded yet.

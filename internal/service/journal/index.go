@@ -26,7 +26,9 @@ func (x index) set(key pointers.Key, s State) {
 	of := x.states[key.App]
 	switch {
 	case s == None:
-		delete(of, key.GUID)
+		if delete(of, key.GUID); len(of) == 0 {
+			delete(x.states, key.App) // A map never shrinks.
+		}
 		return
 	case of == nil:
 		of = map[idspace.ID]State{}

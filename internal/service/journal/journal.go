@@ -10,12 +10,17 @@ import (
 	"github.com/ipfs/go-datastore/namespace"
 	"github.com/ipfs/go-datastore/query"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// format is the version of the datastore layout.
-const format = "1"
+// The versions of the datastore layout. A journal stays at the first, which older releases can
+// read, until it gets a segment.
+const (
+	recordsFormat  = "1"
+	segmentsFormat = "2"
+)
 
 var versionKey = datastore.NewKey("version")
 
@@ -31,10 +36,15 @@ type Journal struct {
 	locked   map[pointers.Key]bool // keys held by an Entries
 	unlocked *sync.Cond            // broadcast by Unlock
 	index    index
+	segments catalog.Set[segmentState]
+	dirty    map[*segment]bool // segments whose descriptors may differ from memory
 	// unconfirmed holds the keys recorded for a publish that has not succeeded yet. If every call for
 	// such a key fails, the caller removes the record.
 	unconfirmed map[pointers.Key]bool
 	nextCommit  *commitGroup // changes waiting for the next commit, or nil
+
+	segmentWrites sync.Mutex // held while a list or descriptors are written
+	format        string     // guarded by segmentWrites
 
 	commits sync.Mutex // held during a commit
 	tally   tally      // guarded by commits
@@ -46,7 +56,8 @@ func Open(ctx context.Context, store datastore.Batching, network string, self id
 	prefix := datastore.NewKey("/tapestry/" + network + "/" + self.String() + "/published")
 	j := &Journal{
 		store: namespace.Wrap(store, prefix), prefix: prefix,
-		locked: map[pointers.Key]bool{}, index: newIndex(), unconfirmed: map[pointers.Key]bool{}, tally: tally{uncertain: map[datastore.Key]bool{}},
+		locked: map[pointers.Key]bool{}, index: newIndex(), unconfirmed: map[pointers.Key]bool{},
+		dirty: map[*segment]bool{}, tally: tally{uncertain: map[datastore.Key]bool{}},
 	}
 	j.unlocked = sync.NewCond(&j.mu)
 	if err := j.checkVersion(ctx); err != nil {
@@ -63,6 +74,9 @@ func Open(ctx context.Context, store datastore.Batching, network string, self id
 			j.shrinkTally(ctx)
 		}
 	}
+	if err == nil && j.format == segmentsFormat {
+		j.deleteOrphans(ctx)
+	}
 	return j, all, err
 }
 
@@ -71,14 +85,15 @@ func (j *Journal) checkVersion(ctx context.Context) error {
 	at := j.prefix.Child(versionKey)
 	switch {
 	case errors.Is(err, datastore.ErrNotFound):
-		if err := j.put(ctx, versionKey, []byte(format)); err != nil {
+		if err := j.put(ctx, versionKey, []byte(recordsFormat)); err != nil {
 			return fmt.Errorf("writing %s: %w", at, err)
 		}
 	case err != nil:
 		return fmt.Errorf("reading %s: %w", at, err)
-	case string(b) != format:
-		return fmt.Errorf("%w: %s is %q, this program reads %q: run the one that wrote it, or a newer one; nothing was changed", ErrNewer, at, b, format)
+	case string(b) != recordsFormat && string(b) != segmentsFormat:
+		return fmt.Errorf("%w: %s is %q, this program reads %q: run the one that wrote it, or a newer one; nothing was changed", ErrNewer, at, b, segmentsFormat)
 	}
+	j.format = string(b)
 	return nil
 }
 
@@ -108,6 +123,15 @@ func (j *Journal) withRecoveryHint(err error) error {
 // written does not list as uncertain.
 func (j *Journal) load(ctx context.Context, written *tally) (all *Records, found tally, err error) {
 	all, damaged := newRecords(), 0
+	count := func(at datastore.Key, s State) {
+		j.tally.include(at, s)
+		if written == nil || !written.uncertain[at] {
+			found.include(at, s)
+		}
+	}
+	if err := j.loadSegments(ctx, func(at datastore.Key) { count(at, Published) }); err != nil {
+		return nil, found, err
+	}
 	for entry, queryErr := range datastore.QueryIter(ctx, j.store, query.Query{Prefix: objects}) {
 		if queryErr != nil {
 			return nil, found, fmt.Errorf("reading %s: %w", j.prefix, queryErr)
@@ -123,11 +147,9 @@ func (j *Journal) load(ctx context.Context, written *tally) (all *Records, found
 		}
 		all.add(r)
 		j.index.set(r.Key, r.State)
-		j.tally.include(at, r.State)
-		if written == nil || !written.uncertain[at] {
-			found.include(at, r.State)
-		}
+		count(at, r.State)
 	}
+	all.Segments = j.effectiveSegments(all)
 	if damaged > 1 {
 		err = fmt.Errorf("%d records are damaged, one of them: %w", damaged, err)
 	}

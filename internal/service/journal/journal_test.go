@@ -57,6 +57,11 @@ func load(t testing.TB, s datastore.Batching) map[pointers.Key]State {
 	if len(found) != all.Len() {
 		t.Fatalf("%d records, %d distinct", all.Len(), len(found))
 	}
+	for _, c := range all.Segments {
+		for _, guid := range c.All() {
+			found[pointers.Key{GUID: guid, App: c.App}] = Published
+		}
+	}
 	return found
 }
 
@@ -165,7 +170,7 @@ func TestOpenReportsCorruption(t *testing.T) {
 		"checksum mismatch":                   {keyOf(key(1)).String(), flipped},
 		`state 'x', want 'p' or 'w'`:          {keyOf(key(1)).String(), strange},
 		"2 records are damaged, one of them:": {keyOf(key(2)).String(), good},
-		`"2", this program reads "1"`:         {"/version", []byte("2")},
+		`"3", this program reads "2"`:         {"/version", []byte("3")},
 		"1 bytes, want at least 20":           {"/tally", []byte("x")},
 		"damaged: checksum mismatch":          {"/tally", make([]byte, 30)},
 		"invalid GUID":                        {"/objects/xyz/MZUWY", encode(datastore.RawKey("/objects/xyz/MZUWY"), Published)},
@@ -275,7 +280,8 @@ func TestCrashAtAnyWriteKeepsCommits(t *testing.T) {
 				var together []change
 				states := []State{None, Published, Withdrawn}
 				for _, i := range rapid.SliceOfNDistinct(rapid.IntRange(0, 9), 1, 5, rapid.ID[int]).Draw(rt, "keys") {
-					together = append(together, change{keyOf(key(i)), want[key(i)], rapid.SampledFrom(states).Draw(rt, "state")})
+					at, is := keyOf(key(i)), rapid.SampledFrom(states).Draw(rt, "state")
+					together = append(together, change{at, want[key(i)], is, encode(at, is)})
 				}
 				failed := l.commit(ctx, together)
 				for _, o := range together {
@@ -558,7 +564,7 @@ func BenchmarkOpen100000(b *testing.B) {
 	defer s.Close()
 	var ops []change
 	for i := range 100_000 {
-		ops = append(ops, change{keyOf(key(i)), None, Published})
+		ops = append(ops, change{keyOf(key(i)), None, Published, encode(keyOf(key(i)), Published)})
 	}
 	if err := open(b, s).apply(context.Background(), ops); err != nil {
 		b.Fatal(err)

@@ -1,15 +1,19 @@
 package journal
 
-import "github.com/tapestry-dolr/tapestry/internal/idspace"
+import (
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
 
 // Records lists, by application, the objects that a journal held when it was opened. There may be
 // millions.
 type Records struct {
 	Published map[string][]idspace.ID
 	Withdrawn map[string][]idspace.ID
+	Segments  []catalog.Contents // further published objects
 }
 
-// Len returns the total number of objects.
+// Len returns the number of objects, without those of the segments.
 func (r *Records) Len() (count int) {
 	for _, of := range []map[string][]idspace.ID{r.Published, r.Withdrawn} {
 		for _, ids := range of { // unordered: only the sum matters

@@ -32,6 +32,13 @@ func publishBatchRequest(app string, part *batch.Part) Request {
 	}
 }
 
+// republishBatchRequest is like publishBatchRequest, for objects that must still be served.
+func republishBatchRequest(app string, part *batch.Part) Request {
+	return func(c env.Call, deadline mono.Time) env.Local {
+		return &env.PublishBatchRequest{Call: c, App: app, Part: part, Deadline: deadline, Existing: true}
+	}
+}
+
 func unpublishBatchRequest(app string, part *batch.Part) Request {
 	return func(c env.Call, deadline mono.Time) env.Local {
 		return &env.UnpublishBatchRequest{Call: c, App: app, Part: part, Deadline: deadline}
@@ -41,7 +48,9 @@ func unpublishBatchRequest(app string, part *batch.Part) Request {
 // PublishBatch journals and publishes distinct objects of one application. It returns the
 // unfinished objects, as described at [foreach.Operation.Batch].
 func (p *Publisher) PublishBatch(ctx context.Context, keys []pointers.Key) (unfinished map[pointers.Key]error) {
-	unfinished = p.changeBatch(ctx, batchChange{"publish", (*journal.Entries).MarkPublished, publishBatchRequest}, keys)
+	unfinished = p.publishGroup(ctx, "publish", keys, newJournaled, func(rest []pointers.Key) map[pointers.Key]error {
+		return p.changeBatch(ctx, batchChange{"publish", markPublished, publishBatchRequest}, rest)
+	})
 	p.finishPublish(keys, unfinished)
 	return unfinished
 }
@@ -49,7 +58,7 @@ func (p *Publisher) PublishBatch(ctx context.Context, keys []pointers.Key) (unfi
 // UnpublishBatch journals the withdrawal of distinct objects of one application and withdraws
 // them. It returns the unfinished objects, as described at [foreach.Operation.Batch].
 func (p *Publisher) UnpublishBatch(ctx context.Context, keys []pointers.Key) (unfinished map[pointers.Key]error) {
-	unfinished = p.changeBatch(ctx, batchChange{"unpublish", (*journal.Entries).MarkWithdrawn, unpublishBatchRequest}, keys)
+	unfinished = p.withdrawBatch(ctx, "unpublish", (*journal.Entries).MarkWithdrawn, keys)
 	p.finishUnpublish(keys, unfinished)
 	return unfinished
 }
@@ -59,7 +68,9 @@ func (p *Publisher) VolatilePublishOp(op string) foreach.Operation {
 	return foreach.Operation{
 		One: func(ctx context.Context, key pointers.Key) error { return p.PublishVolatile(ctx, op, key) },
 		Batch: func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
-			return p.changeBatch(ctx, batchChange{op, nil, publishBatchRequest}, keys)
+			return p.publishGroup(ctx, op, keys, newVolatile, func(rest []pointers.Key) map[pointers.Key]error {
+				return p.changeBatch(ctx, batchChange{op, nil, publishBatchRequest}, rest)
+			})
 		},
 		GivesUp: true,
 		Undo:    func(ctx context.Context, keys []pointers.Key) { p.withdrawAbandoned(ctx, p.unacknowledged(keys)) },
@@ -72,7 +83,7 @@ func (p *Publisher) VolatileUnpublishOp(op string) foreach.Operation {
 	return foreach.Operation{
 		One: func(ctx context.Context, key pointers.Key) error { return p.UnpublishVolatile(ctx, op, key) },
 		Batch: func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
-			return p.changeBatch(ctx, batchChange{op, nil, unpublishBatchRequest}, keys)
+			return p.withdrawBatch(ctx, op, nil, keys)
 		},
 	}
 }
@@ -102,6 +113,12 @@ func (p *Publisher) withdrawAbandoned(ctx context.Context, keys []pointers.Key) 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
 	p.changeBatch(ctx, batchChange{"drain", nil, unpublishBatchRequest}, keys)
+}
+
+// withdrawBatch withdraws keys, also from the members' copies of the catalog.
+func (p *Publisher) withdrawBatch(ctx context.Context, op string, write journalWrite, keys []pointers.Key) map[pointers.Key]error {
+	defer p.cfg.Catalogs.Flush(ctx)
+	return p.changeBatch(ctx, batchChange{op, write, unpublishBatchRequest}, keys)
 }
 
 // changeBatch applies c to keys and returns the unfinished objects.

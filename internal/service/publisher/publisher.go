@@ -9,11 +9,14 @@ import (
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/service/catalogs"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
@@ -64,34 +67,43 @@ type Config struct {
 	Timeout   time.Duration      // timeout per object if the context has no deadline
 	Ready     <-chan struct{}    // closed when the node becomes an active member
 	Errors    Errors
+
+	Catalogs   *catalogs.Service
+	MayPublish func(app string) bool // called on the core's goroutine
 }
 
 // A Publisher publishes and withdraws objects. It is safe for concurrent use.
 type Publisher struct {
-	cfg  Config
-	node Node
+	cfg    Config
+	node   Node
+	upkeep *job.Group
 
 	// The remaining fields are zero without a datastore.
 	journal     *journal.Journal
 	republisher *republisher
 	opened      time.Time
+	restored    int  // objects in the segments of the previous run
 	overLimit   bool // the journal held more than MaxServed objects when it was opened
 }
 
-// Open returns a Publisher. If cfg has a datastore, Open reads the journal of the previous run.
-// It does not call n.
-func Open(ctx context.Context, n Node, cfg Config) (*Publisher, error) {
-	p := &Publisher{cfg: cfg, node: n}
+// Open returns a Publisher. If cfg has a datastore, Open reads the journal of the previous run,
+// and also returns its segments, with which the core's catalog must start. It does not call n.
+func Open(ctx context.Context, n Node, cfg Config) (*Publisher, []catalog.Contents, error) {
+	p := &Publisher{cfg: cfg, node: n, upkeep: job.NewGroup()}
 	if cfg.Store == nil {
-		return p, nil
+		return p, nil, nil
 	}
 	j, records, err := journal.Open(ctx, cfg.Store, cfg.Network, cfg.Self)
 	if err != nil {
-		return nil, cfg.Errors.Datastore(err)
+		return nil, nil, cfg.Errors.Datastore(err)
 	}
-	p.journal, p.opened, p.overLimit = j, time.Now(), records.Len() > cfg.MaxServed
+	for _, c := range records.Segments {
+		p.restored += c.Len()
+	}
+	cfg.Catalogs.SetRestoring(p.restored)
+	p.journal, p.opened, p.overLimit = j, time.Now(), records.Len()+p.restored > cfg.MaxServed
 	p.republisher = newRepublisher(journalReplayer{p}, records, cfg.Ready)
-	return p, nil
+	return p, records.Segments, nil
 }
 
 // PublishRequest returns the request to publish key. With explain, the outcome includes the paths
@@ -133,6 +145,7 @@ func (p *Publisher) Unpublish(ctx context.Context, key pointers.Key) error {
 	}
 	err := p.doJournaled(ctx, "unpublish", key, (*journal.Entries).MarkWithdrawn, unpublishRequest(key))
 	if err == nil {
+		p.cfg.Catalogs.Flush(ctx)
 		p.finishUnpublish([]pointers.Key{key}, nil)
 	}
 	return err
@@ -146,6 +159,7 @@ func (p *Publisher) PublishVolatile(ctx context.Context, op string, key pointers
 // UnpublishVolatile withdraws an object and leaves the journal unchanged. op names the operation in
 // errors.
 func (p *Publisher) UnpublishVolatile(ctx context.Context, op string, key pointers.Key) error {
+	defer p.cfg.Catalogs.Flush(ctx)
 	return p.node.Do(ctx, op, key.GUID, unpublishRequest(key))
 }
 
@@ -153,15 +167,15 @@ func (p *Publisher) UnpublishVolatile(ctx context.Context, op string, key pointe
 // between calls.
 const inspectChunk = 4096
 
-// Served iterates over the objects that the core serves.
-func (p *Publisher) Served() iter.Seq[pointers.Key] {
+// Served iterates over the objects of the wanted applications that the core serves.
+func (p *Publisher) Served(wanted func(app string) bool) iter.Seq[pointers.Key] {
 	return func(yield func(pointers.Key) bool) {
 		var from pointers.Key
 		for {
 			var keys []pointers.Key
-			p.node.Inspect(func(core *node.Node) { keys = core.Published(from, inspectChunk) })
+			p.node.Inspect(func(core *node.Node) { keys = core.Published(from, inspectChunk, wanted) })
 			for _, key := range keys {
-				if !yield(key) {
+				if wanted(key.App) && !yield(key) {
 					return
 				}
 			}
@@ -182,30 +196,30 @@ func (p *Publisher) Serves(key pointers.Key) bool {
 
 // SplitServed partitions keys by whether the core serves them.
 func (p *Publisher) SplitServed(keys []pointers.Key) (served, unserved []pointers.Key) {
+	return p.split(keys, (*node.Node).Publishes)
+}
+
+// unacknowledged returns the keys that are not in the catalog, and that too few roots have
+// acknowledged since the node started.
+func (p *Publisher) unacknowledged(keys []pointers.Key) []pointers.Key {
+	_, pending := p.split(keys, (*node.Node).IsPlaced)
+	return pending
+}
+
+// split partitions keys by a query of the core.
+func (p *Publisher) split(keys []pointers.Key, match func(*node.Node, pointers.Key) bool) (yes, no []pointers.Key) {
 	for chunk := range slices.Chunk(keys, inspectChunk) {
 		p.node.Inspect(func(core *node.Node) {
 			for _, key := range chunk {
-				if core.Publishes(key) {
-					served = append(served, key)
+				if match(core, key) {
+					yes = append(yes, key)
 				} else {
-					unserved = append(unserved, key)
+					no = append(no, key)
 				}
 			}
 		})
 	}
-	return served, unserved
-}
-
-// unacknowledged returns the keys that too few roots have acknowledged since the node started.
-func (p *Publisher) unacknowledged(keys []pointers.Key) (pending []pointers.Key) {
-	p.node.Inspect(func(core *node.Node) {
-		for _, key := range keys {
-			if !core.IsPlaced(key) {
-				pending = append(pending, key)
-			}
-		}
-	})
-	return pending
+	return yes, no
 }
 
 // withDefaultTimeout derives a context that times out after d, unless ctx has its own deadline.

@@ -10,18 +10,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
-// StartReplay starts replaying the journal of the previous run in the background.
-func (p *Publisher) StartReplay() {
+// Start starts the background work: replaying the journal of the previous run, and regrouping
+// objects.
+func (p *Publisher) Start() {
 	if p.republisher != nil {
 		p.republisher.start()
 	}
+	p.upkeep.Go(func() { p.scatter(p.upkeep.Context()) })
+	p.upkeep.Go(func() { p.merge(p.upkeep.Context()) })
 }
 
-// StopReplay stops replaying the journal, finished or not. The other methods remain usable.
-func (p *Publisher) StopReplay() {
+// Stop stops the background work, finished or not. The other methods remain usable.
+func (p *Publisher) Stop() {
 	if p.republisher != nil {
 		p.republisher.stop()
 	}
+	p.upkeep.Stop()
 }
 
 // ReplayProgress returns the progress of the journal replay.
@@ -29,10 +33,13 @@ func (p *Publisher) ReplayProgress() Progress {
 	if p.republisher == nil {
 		return Progress{}
 	}
-	return p.republisher.Progress()
+	progress, left := p.republisher.Progress(), p.cfg.Catalogs.Restoring()
+	progress.Done, progress.Left = progress.Done+p.restored-left, progress.Left+left
+	return progress
 }
 
-// AwaitingReplay iterates over the objects of the previous run that are not yet republished.
+// AwaitingReplay iterates over the objects of the previous run that are not yet republished, except
+// those of segments.
 func (p *Publisher) AwaitingReplay() iter.Seq[pointers.Key] {
 	if p.republisher == nil {
 		return func(func(pointers.Key) bool) {}
@@ -99,6 +106,12 @@ func (r journalReplayer) submit(ctx context.Context, key pointers.Key, state jou
 }
 
 func (r journalReplayer) replayBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+	return r.publishGroup(ctx, "publish", keys, replayed, func(rest []pointers.Key) map[pointers.Key]error {
+		return r.replayAsPointers(ctx, rest)
+	})
+}
+
+func (r journalReplayer) replayAsPointers(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
 	out, err := r.doBatch(ctx, "publish", len(keys), func(ctx context.Context) (Call, error) {
 		return r.submitBatch(ctx, keys)
 	})
@@ -122,6 +135,9 @@ func (r journalReplayer) submitBatch(ctx context.Context, keys []pointers.Key) (
 		return nil, nil
 	}
 	part, err := r.buildBatch(pending)
+	if err == nil {
+		err = r.datastoreError(regroup(entries.Only(pending), ctx))
+	}
 	if err != nil {
 		return nil, err
 	}

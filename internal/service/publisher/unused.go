@@ -38,6 +38,7 @@ func (w unusedWithdrawer) isUsed(ctx context.Context, key pointers.Key) bool {
 }
 
 func (w unusedWithdrawer) withdraw(ctx context.Context, key pointers.Key) error {
+	defer w.cfg.Catalogs.Flush(ctx)
 	_, err := w.node.Complete("unpublish", key.GUID, func() (*env.Outcome, error) {
 		call, err := w.submit(ctx, []pointers.Key{key}, func([]pointers.Key) (Request, error) {
 			return unpublishRequest(key), nil
@@ -54,6 +55,7 @@ func (w unusedWithdrawer) withdraw(ctx context.Context, key pointers.Key) error 
 }
 
 func (w unusedWithdrawer) withdrawBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+	defer w.cfg.Catalogs.Flush(ctx)
 	out, err := w.doBatch(ctx, "unpublish", len(keys), func(ctx context.Context) (Call, error) {
 		return w.submit(ctx, keys, func(unused []pointers.Key) (Request, error) {
 			part, err := w.buildBatch(unused)

@@ -78,6 +78,17 @@ func (s *Service) PointersChanged(guid idspace.ID) {
 	}
 }
 
+// AnyPointerChanged reports that the pointers to any number of objects may have changed. It does
+// not block.
+func (s *Service) AnyPointerChanged() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.count > 0 {
+		s.rescan = true
+		s.changed.Notify()
+	}
+}
+
 // NeighborChanged reports that a neighbor has joined, gone or restarted. It does not block.
 func (s *Service) NeighborChanged(neighbor idspace.ID) {
 	s.mu.Lock()

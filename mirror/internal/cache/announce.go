@@ -111,8 +111,8 @@ func (c *Cache) announceAll() {
 		here[g] = true
 	}
 	var gone []tapestry.GUID
-	for g, app := range c.node.Published() {
-		if app == c.cfg.App && !here[g] {
+	for g := range c.node.PublishedIn(c.cfg.App) {
+		if !here[g] {
 			gone = append(gone, g)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
 	dssync "github.com/ipfs/go-datastore/sync"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
 
 // Disk is an in-memory datastore that supports snapshots and can simulate a full disk.
@@ -47,9 +49,43 @@ func (d *Disk) Records(t *testing.T) (all []string) {
 		if strings.Contains(e.Key, "/published/objects/") {
 			all = append(all, e.Key[strings.LastIndex(e.Key, "/objects/")+9:][:8]+" "+string(e.Value[:1]))
 		}
+		if path := datastore.NewKey(e.Key).List(); strings.HasSuffix(e.Key, "/published/version") && string(e.Value) != "1" {
+			all = append(all, d.inSegments(t, path[1], path[2])...)
+		}
 	}
 	slices.Sort(all)
 	return all
+}
+
+// inSegments returns the entries of Records that are in the segments of a node's journal.
+func (d *Disk) inSegments(t *testing.T, network, node string) (all []string) {
+	t.Helper()
+	id, err := idspace.Parse(node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, records, err := journal.Open(t.Context(), d.Snapshot(t), network, id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range records.Segments {
+		for _, guid := range c.All() {
+			all = append(all, guid.Short()+" p")
+		}
+	}
+	return all
+}
+
+// Len returns the number of values on the disk.
+func (d *Disk) Len(t *testing.T) (n int) {
+	t.Helper()
+	for _, err := range datastore.QueryIter(t.Context(), d, query.Query{KeysOnly: true}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		n++
+	}
+	return n
 }
 
 // Snapshot returns a copy of the disk, which is the state that a process killed now would restart

@@ -1,0 +1,103 @@
+package placement
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A join must not take longer because the overlay holds many objects. If a hand-over is not done
+// quickly, or catalogs exist, this node sends the joining node a notice of what is still to come.
+// Once the notice is confirmed, the join proceeds. The new member reports no object absent until
+// the transfers have finished (pointers.Store.Incomplete).
+
+const (
+	// noticeDelay is how long a join waits for the hand-over of a few pointers.
+	noticeDelay = 500 * time.Millisecond
+	// noticeInterval is the interval at which a notice is repeated.
+	noticeInterval = time.Second
+	// lateHandOverTimeout limits a hand-over that continues after the join.
+	lateHandOverTimeout = 10 * time.Minute
+)
+
+// allowEarlyJoin schedules the first notice of a hand-over that has just begun.
+func (pl *Placer) allowEarlyJoin(e env.Env, h *handOver) {
+	if h.to.IsZero() || pl.JoinsEarly == nil || !pl.JoinsEarly(h.to) {
+		return
+	}
+	h.early, h.noticeAt = true, e.Now().Add(noticeDelay)
+	if !h.cursor.Done() || len(pl.expectedCatalogs(e, h.to)) > 0 {
+		h.noticeAt = e.Now()
+		pl.sendNotice(e, h)
+	}
+}
+
+// sendNotice tells the joining node, if that is due, that the hand-over continues.
+func (pl *Placer) sendNotice(e env.Env, h *handOver) {
+	if h.noticeAt <= e.Now() {
+		m := &wire.Refresh{HandingOver: true}
+		if h.notice == 0 {
+			h.notice = e.Rand().Uint64() | 1
+		}
+		if !h.released {
+			m.Seq, m.Catalogs = h.notice, pl.expectedCatalogs(e, h.to)
+		}
+		e.Send(h.to, m)
+		h.noticeAt = e.Now().Add(noticeInterval)
+	}
+	pl.arm(e, timerSweep, h.noticeAt)
+}
+
+// expectedCatalogs returns packed references to the servers that will send a catalog to a joining
+// node.
+func (pl *Placer) expectedCatalogs(e env.Env, joining idspace.ID) (packed []byte) {
+	refs := pl.Store.AwaitedCatalogs(e.Now())
+	for _, id := range pl.Store.CatalogServers() {
+		refs = append(refs, wire.ServerRefTo(id))
+	}
+	slices.SortFunc(refs, func(a, b wire.ServerRef) int { return bytes.Compare(a[:], b[:]) })
+	refs = slices.Compact(refs)
+	for _, ref := range refs[:min(len(refs), wire.MaxRefs)] {
+		if ref != wire.ServerRefTo(joining) {
+			packed = append(packed, ref[:]...)
+		}
+	}
+	return packed
+}
+
+// onNoticeConfirmed lets the join of a node proceed if seq confirms a notice to it.
+func (pl *Placer) onNoticeConfirmed(e env.Env, from idspace.ID, seq uint64) {
+	i := slices.IndexFunc(pl.handOvers, func(h *handOver) bool { return h.to == from && h.notice == seq })
+	if seq == 0 || i < 0 || pl.handOvers[i].released {
+		return
+	}
+	h := pl.handOvers[i]
+	h.released, h.deadline = true, e.Now().Add(lateHandOverTimeout)
+	e.Post(&env.HandedOver{To: from})
+	pl.endHandOvers(e)
+}
+
+// onNotice records what a neighbor says is still on its way to this node. Only a joining node
+// accepts the announcement of a new transfer.
+func (pl *Placer) onNotice(e env.Env, from idspace.ID, m *wire.Refresh) {
+	t, joining := pointers.Transfer{From: wire.ServerRefTo(from)}, !pl.Tables.Phase.Joined()
+	switch {
+	case m.HandedOver:
+		pl.Store.Received(t, e.Now())
+	case m.HandingOver && (joining || pl.Store.Awaits(t, e.Now())):
+		pl.Store.Await(t, e.Now())
+	}
+	if !joining {
+		return
+	}
+	for _, ref := range wire.ServerRefs(m.Catalogs) {
+		if !pl.Store.HasSyncedCatalog(ref) {
+			pl.Store.Await(pointers.Transfer{From: ref, Catalog: true}, e.Now())
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package pointers
+
+import (
+	"maps"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A node joins without waiting for the pointers that it becomes responsible for, because there may
+// be millions. Until they have arrived, it must not claim that an object is absent.
+
+// A Transfer identifies pointers that are on their way to this node: the catalog of a server, or a
+// neighbor's hand-over.
+type Transfer struct {
+	From    wire.ServerRef
+	Catalog bool
+}
+
+// awaited tracks the unfinished transfers.
+type awaited struct {
+	until map[Transfer]mono.Time // when each is considered abandoned
+
+	// These fields limit how long peers can keep this node from reporting objects absent.
+	periodEnd mono.Time
+	spent     time.Duration // time spent waiting in this period, as of spentAt
+	spentAt   mono.Time
+}
+
+const (
+	// transferTimeout is how long a transfer is awaited without a sign of progress.
+	transferTimeout = 15 * time.Second
+	// A node waits for transfers during at most awaitBudget of each awaitPeriod.
+	awaitBudget = 10 * time.Minute
+	awaitPeriod = time.Hour
+	maxAwaited  = 256
+)
+
+// Await records that t has begun or has made progress.
+func (s *Store) Await(t Transfer, now mono.Time) {
+	a := &s.awaited
+	a.advance(now)
+	if a.until == nil {
+		a.until = make(map[Transfer]mono.Time)
+	}
+	if a.spent < awaitBudget && (len(a.until) < maxAwaited || a.until[t] != 0) {
+		a.until[t] = now.Add(transferTimeout)
+	}
+}
+
+// Awaits reports whether t is unfinished.
+func (s *Store) Awaits(t Transfer, now mono.Time) bool { return s.awaited.until[t] > now }
+
+// Received records that t has finished.
+func (s *Store) Received(t Transfer, now mono.Time) {
+	s.awaited.advance(now)
+	delete(s.awaited.until, t)
+}
+
+// Incomplete reports whether any transfer is unfinished.
+func (s *Store) Incomplete(now mono.Time) bool { return s.awaited.last() > now }
+
+// AwaitedCatalogs reports the servers whose catalogs are on their way, in no particular order.
+func (s *Store) AwaitedCatalogs(now mono.Time) (servers []wire.ServerRef) {
+	for t, until := range s.awaited.until { // unordered: documented above
+		if t.Catalog && until > now {
+			servers = append(servers, t.From)
+		}
+	}
+	return servers
+}
+
+func (a *awaited) last() (last mono.Time) {
+	for _, until := range a.until { // unordered: selects the maximum
+		last = max(last, until)
+	}
+	return last
+}
+
+// advance accounts for the time up to now, and forgets abandoned transfers.
+func (a *awaited) advance(now mono.Time) {
+	a.spent += max(min(now, a.last()).Sub(a.spentAt), 0)
+	a.spentAt = now
+	if now >= a.periodEnd {
+		a.periodEnd, a.spent = now.Add(awaitPeriod), 0
+	}
+	maps.DeleteFunc(a.until, func(_ Transfer, until mono.Time) bool { return until <= now })
+}

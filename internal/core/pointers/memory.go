@@ -1,0 +1,61 @@
+package pointers
+
+import "github.com/tapestry-dolr/tapestry/internal/idspace"
+
+// Limits.Memory is enforced against an estimate, because Go cannot attribute memory to a data
+// structure. These are heap sizes in bytes, beyond the records and lists that Limits.Bytes counts.
+// TestMemoryEstimate compares the sums with the heap.
+const (
+	pointerOverhead = 14   // a pointer's slot in the hash table
+	entryOverhead   = 30   // a sliceEntry, and its slot in a group
+	placeOverhead   = 4    // a share of the groups that different placements cause
+	sliceOverhead   = 560  // a BatchSlice with its header and first group
+	serverOverhead  = 1500 // a Server with its decoded record and a few branches
+	segmentOverhead = 2000 // a Segment with its header and bitmap
+
+	segmentObjectSize     = idspace.Size + 7 // an object of a segment, with its share of the trie
+	segmentObjectOverhead = 13               // its index entry
+)
+
+// resident converts heap to resident memory, assuming GOGC=50 like the daemon.
+func resident(heap int) int { return heap * 3 / 2 }
+
+// entryLoad returns what one more entry of a pointer in t costs.
+func (t *BatchSlice) entryLoad() load {
+	return load{bytes: t.bytesEach, memory: t.memoryEach}
+}
+
+// The costs of a pointer without its entries, and of an incoming placement.
+var (
+	pointerLoad = load{pointers: 1, memory: resident(pointerOverhead)}
+	placeLoad   = load{places: 1, memory: resident(placeOverhead)}
+)
+
+// load returns what the pointer d costs if it is new.
+func (d Deposit) load() load { return d.Slice.entryLoad().plus(pointerLoad, 1).plus(placeLoad, 1) }
+
+// recordLoad returns what p costs, without its placements.
+func (p *Pointer) recordLoad() load {
+	used := pointerLoad
+	for e := range p.entries() {
+		used = used.plus(e.slice.entryLoad(), 1)
+	}
+	return used
+}
+
+// load returns what the server's node record costs.
+func (sv *Server) load() load { return serverLoad(sv.Record.Size()) }
+
+func serverLoad(recordSize int) load {
+	return load{bytes: recordSize, memory: resident(recordSize + serverOverhead)}
+}
+
+// segmentLoad returns what a segment costs. Its removed objects still take memory.
+func segmentLoad(objects, removed int) load {
+	return load{
+		pointers: objects - removed, places: objects - removed, bytes: objects*segmentObjectSize + segmentOverhead,
+		memory: resident(objects*(segmentObjectSize+segmentObjectOverhead) + segmentOverhead),
+	}
+}
+
+func loadOf(seg *Segment) load { return segmentLoad(seg.Objects.Len(), seg.Objects.Len()-seg.Len()) }

@@ -1,0 +1,158 @@
+package journal
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-datastore/query"
+	"pgregory.net/rapid"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+func listOf(t testing.TB, id int, keys []pointers.Key) catalog.List {
+	var guids []idspace.ID
+	for _, k := range keys {
+		guids = append(guids, k.GUID)
+	}
+	objects, err := batch.BuildWhole(idspace.Hex, guids)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return catalog.List{ID: catalog.ID(id), App: keys[0].App, Objects: objects}
+}
+
+func keysBelow(t testing.TB, s datastore.Datastore, part string) (keys []datastore.Key) {
+	for entry, err := range datastore.QueryIter(context.Background(), s, query.Query{}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(entry.Key, part) {
+			keys = append(keys, datastore.NewKey(entry.Key))
+		}
+	}
+	return keys
+}
+
+// Writes may fail at any point, with or without a restart. An object then has a state that was
+// requested since its last acknowledged change, and nothing is left over in the end.
+func TestSegmentsSurviveFailures(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		ctx, s := context.Background(), &crashingStore{memory(), -1}
+		j, possible := open(t, s), map[pointers.Key]map[State]bool{}
+		var all []pointers.Key
+		for i := range 6 {
+			all, possible[key(i)] = append(all, key(i)), map[State]bool{None: true}
+		}
+		for step := range rapid.IntRange(1, 12).Draw(rt, "steps") {
+			keys := rapid.SliceOfNDistinct(rapid.SampledFrom(all), 2, 6, rapid.ID).Draw(rt, "keys")
+			s.left = rapid.IntRange(-12, 12).Draw(rt, "writes before the failure")
+			entries := j.Lock(keys...)
+			next, err := func(State) State { return Published }, error(nil)
+			switch rapid.IntRange(0, 4).Draw(rt, "verb") {
+			case 0:
+				err = entries.MarkPublishedAs(ctx, listOf(t, step, keys))
+			case 1:
+				err = entries.MarkPublished(ctx)
+			case 2:
+				next, err = func(s State) State { return s }, entries.Regroup(ctx, listOf(t, step, keys))
+			case 3:
+				next = func(s State) State { return map[State]State{Published: Withdrawn, Withdrawn: Withdrawn}[s] }
+				err = entries.MarkWithdrawn(ctx)
+			case 4:
+				next, err = func(State) State { return None }, entries.Remove(ctx)
+			}
+			entries.Unlock()
+			for _, k := range keys {
+				after := map[State]bool{}
+				for state := range possible[k] {
+					after[next(state)] = true
+					if err != nil {
+						after[state] = true
+					}
+					if err != nil && state != Published && next(state) == Published {
+						after[None] = true // rolled back
+					}
+				}
+				possible[k] = after
+			}
+			s.left = -1
+			got := load(t, snapshotOf(t, s))
+			for _, k := range all {
+				if !possible[k][got[k]] {
+					rt.Fatalf("%v is %q, want one of %v", k, got[k], possible[k])
+				}
+			}
+			if rapid.Bool().Draw(rt, "restart") {
+				j = open(t, s)
+			}
+		}
+		entries := j.Lock(all...)
+		if err := entries.Remove(ctx); err != nil {
+			rt.Fatal(err)
+		}
+		if left := load(t, s); len(left)+len(keysBelow(t, s, lists))+len(keysBelow(t, s, descriptors)) > 0 {
+			rt.Fatalf("left over: %v, %v", left, keysBelow(t, s, "/"))
+		}
+	})
+}
+
+func snapshotOf(t testing.TB, s datastore.Datastore) datastore.Batching {
+	to := memory()
+	for _, k := range keysBelow(t, s, "/") {
+		value, err := s.Get(context.Background(), k)
+		if err = errors.Join(err, to.Put(context.Background(), k, value)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return to
+}
+
+// Regrouping migrates records to a segment. Only then does the journal need the second format.
+func TestRegroupMigratesRecords(t *testing.T) {
+	ctx, s := context.Background(), memory()
+	j, keys := open(t, s), []pointers.Key{key(0), key(1), key(2), key(3)}
+	for _, k := range keys[:3] {
+		do(t, j, k, (*Entries).MarkPublished)
+	}
+	do(t, j, keys[2], (*Entries).MarkWithdrawn)
+	want := load(t, s)
+	if format, _ := j.store.Get(ctx, versionKey); string(format) != "1" {
+		t.Errorf("format %q without segments", format)
+	}
+	if err := j.Lock(keys...).Regroup(ctx, listOf(t, 1, keys)); err != nil {
+		t.Fatal(err)
+	}
+	format, _ := j.store.Get(ctx, versionKey)
+	if got := load(t, s); !maps.Equal(got, want) || string(format) != "2" || len(keysBelow(t, s, objects)) != 1 {
+		t.Errorf("format %q with %v, want %v and one record", format, got, want)
+	}
+}
+
+func TestDamagedSegmentIsReported(t *testing.T) {
+	ctx, intact, keys := context.Background(), memory(), []pointers.Key{key(0), key(1)}
+	if err := open(t, intact).Lock(keys...).MarkPublishedAs(ctx, listOf(t, 1, keys)); err != nil {
+		t.Fatal(err)
+	}
+	for _, part := range []string{lists, descriptors} {
+		for _, lost := range []bool{true, false} {
+			s := snapshotOf(t, intact)
+			at := keysBelow(t, s, part)[0]
+			value, _ := s.Get(ctx, at)
+			_ = s.Put(ctx, at, append([]byte{value[0] ^ 1}, value[1:]...))
+			if lost {
+				_ = s.Delete(ctx, at)
+			}
+			if _, _, err := Open(ctx, s, "main", self); err == nil || !strings.Contains(err.Error(), "damaged") {
+				t.Errorf("%s, lost %v: %v", part, lost, err)
+			}
+		}
+	}
+}
