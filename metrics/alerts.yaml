@@ -29,7 +29,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is refusing pointers at a limit ({{ $labels.limit }})"
-          description: "Raise that limit (--max-pointers, --max-server-pointers or --max-pointer-bytes), add nodes, or find the node that publishes too many objects."
+          description: "Raise that limit (--max-pointer-memory, --max-pointers, --max-server-pointers or --max-pointer-bytes), add nodes, or find the node that publishes too many objects."
       - alert: TapestryNeighborsSuspected
         expr: tapestry_links_suspect > 0.25 * tapestry_links
         for: 5m

@@ -103,7 +103,7 @@ func (c *cli) hint(err error) string {
 	case control.Timeout:
 		return "try again, or increase --timeout"
 	case control.Limit:
-		return "the nodes that would store its pointers are at capacity; try again later"
+		return "raise the limit on the node that refused, or withdraw objects; tapestry status shows what a node uses"
 	case control.Invalid:
 		return "other nodes reject this node's signed records: compare versions, and restart the daemon"
 	case control.Datastore:

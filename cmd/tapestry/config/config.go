@@ -91,12 +91,18 @@ type Config struct {
 	Attribute []string `koanf:"attribute"`
 	// MaxLinks limits the number of links to other nodes.
 	MaxLinks int `koanf:"max_links"`
-	// MaxPointers limits the number of pointers that the node stores for other nodes.
+	// MaxPointerMemory limits the memory of the pointers that the node stores for other nodes, in
+	// bytes. 0 selects a quarter of the machine's or container's memory.
+	MaxPointerMemory int `koanf:"max_pointer_memory"`
+	// MaxPointers limits the number of those pointers. 0 means no limit, as for the next two fields.
 	MaxPointers int `koanf:"max_pointers"`
 	// MaxServerPointers limits the number of stored pointers per server.
 	MaxServerPointers int `koanf:"max_server_pointers"`
 	// MaxPointerBytes limits the total size of the stored pointer records, in bytes.
 	MaxPointerBytes int `koanf:"max_pointer_bytes"`
+	// MaxPublished limits the number of objects that the node publishes. 0 selects a default that
+	// depends on the machine's or container's memory.
+	MaxPublished int `koanf:"max_published"`
 	// HTTP is the HOST:PORT of the public HTTP API. If empty, the API is disabled.
 	HTTP string `koanf:"http"`
 	// HTTPTokenFile is the path of a file with the bearer token that HTTP clients need to publish. If
@@ -193,9 +199,11 @@ func defaults(dataHome string) map[string]any {
 		"zone":                    "",
 		"attribute":               []string{},
 		"max_links":               160,
-		"max_pointers":            500_000,
-		"max_server_pointers":     100_000,
-		"max_pointer_bytes":       256 << 20,
+		"max_pointer_memory":      0,
+		"max_pointers":            0,
+		"max_server_pointers":     0,
+		"max_pointer_bytes":       0,
+		"max_published":           0,
 		"http":                    "",
 		"http_token_file":         "",
 		"http_guests":             0,
@@ -314,6 +322,12 @@ func (c Config) validateEdge() error {
 		errs = append(errs, fmt.Errorf("http_client_connections: %d: want a number of connections, or 0 for no limit", c.HTTPClientConnections))
 	}
 	errs = append(errs, checkRate("max_upload_rate", c.MaxUploadRate), checkRate("max_download_rate", c.MaxDownloadRate))
+	if c.MaxPointerMemory != 0 && c.MaxPointerMemory < 1<<20 {
+		errs = append(errs, fmt.Errorf("max_pointer_memory: %d bytes: want at least 1MiB, such as 2GiB, or 0 for the default", c.MaxPointerMemory))
+	}
+	if c.MaxPublished < 0 {
+		errs = append(errs, fmt.Errorf("max_published: %d: want a number of objects, or 0 for the default", c.MaxPublished))
+	}
 	if c.Health != "" {
 		if _, _, err := net.SplitHostPort(c.Health); err != nil {
 			errs = append(errs, fmt.Errorf("health: %q: want host and port, such as :8192: %w", c.Health, err))

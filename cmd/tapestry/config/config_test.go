@@ -238,6 +238,7 @@ func TestDefaultsCoverEverySetting(t *testing.T) {
 	mayBeEmpty := []string{
 		"Mirror", "MirrorOrigin", "MirrorShare", "Operator", "CertificateFile", "RevokedFile", "IPFS", "IPFSAuthFile", "Socket", "JoinTimeout", "Health", "Seed", "SeedFile", "Zone", "HTTP", "HTTPTokenFile", "HTTPGuests", "Admin", "AllowFile", "SwarmKeyFile", "FormerNetwork",
 		"EmptyRestrictions", "Private", "Join", "JoinFile", "SecretFile", "SecretOptional", "MaxUploadRate", "MaxDownloadRate",
+		"MaxPointerMemory", "MaxPointers", "MaxServerPointers", "MaxPointerBytes", "MaxPublished",
 		"MirrorOffline", "MirrorCredentials", "MirrorRegistries",
 	}
 	for i := range v.NumField() {

@@ -136,7 +136,7 @@ func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 		return input.Duration(text)
 	case t.Kind() == reflect.Int:
 		parse := input.Integer
-		if strings.HasSuffix(key, "_bytes") || key == "max_upload_rate" || key == "max_download_rate" {
+		if strings.HasSuffix(key, "_bytes") || key == "max_pointer_memory" || key == "max_upload_rate" || key == "max_download_rate" {
 			parse = input.Size
 		}
 		digits, err := parse(text)

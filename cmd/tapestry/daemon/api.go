@@ -96,10 +96,8 @@ func (a *api) rollBack(guids []tapestry.GUID, err error) map[tapestry.GUID]strin
 // still be published, because some roots stored the pointer or because it was published before.
 func (a *api) notServed(guids []tapestry.GUID) []tapestry.GUID {
 	served := map[tapestry.GUID]bool{}
-	for g, app := range a.d.node.Published() {
-		if app == content.App {
-			served[g] = true
-		}
+	for g := range a.d.node.PublishedIn(content.App) {
+		served[g] = true
 	}
 	return slices.DeleteFunc(slices.Clone(guids), func(g tapestry.GUID) bool { return served[g] })
 }

@@ -189,9 +189,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	options := []tapestry.Option{
 		tapestry.WithMode(mode), tapestry.WithGuests(d.cfg.HTTPGuests), tapestry.WithNetwork(d.cfg.Network), tapestry.WithMaxLinks(d.cfg.MaxLinks), tapestry.WithZone(d.cfg.Zone),
 		tapestry.WithoutJoinWait(), // Clients get an answer while the daemon retries, and pulls go to the origin.
-		tapestry.WithDatastore(d.store), tapestry.WithLimits(tapestry.Limits{
-			Pointers: d.cfg.MaxPointers, PointersPerNode: d.cfg.MaxServerPointers, PointerBytes: d.cfg.MaxPointerBytes, Published: d.maxPublished(),
-		}),
+		tapestry.WithDatastore(d.store), tapestry.WithLimits(pointerLimits(d.cfg, availableMemory())),
 	}
 	if d.cfg.AllowFile != "" {
 		options = append(options, tapestry.WithAllow(d.allow.has))

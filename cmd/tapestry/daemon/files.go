@@ -235,10 +235,7 @@ func (d *Daemon) restoreIndex(ctx context.Context) error {
 	}
 	var kept []content.Item
 	var lost []tapestry.GUID
-	for g, app := range d.node.Published() {
-		if app != content.App {
-			continue
-		}
+	for g := range d.node.PublishedIn(content.App) {
 		if len(known[g]) == 0 {
 			d.log.Error("file record is missing, so the file is no longer served; publish it again", "guid", g.String())
 			lost = append(lost, g)

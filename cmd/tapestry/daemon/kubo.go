@@ -24,15 +24,6 @@ func (d *Daemon) delegationOptions() []tapestry.Option {
 	return []tapestry.Option{tapestry.WithDelegations()}
 }
 
-// maxPublished returns the limit on published objects; 0 selects the node's default. An IPFS node
-// typically has far more blocks than the default allows.
-func (d *Daemon) maxPublished() int {
-	if d.cfg.IPFS == "" {
-		return 0
-	}
-	return 20_000_000
-}
-
 // openFollower starts the follower, which publishes the IPFS node's content once this node has
 // joined.
 func (d *Daemon) openFollower() error {

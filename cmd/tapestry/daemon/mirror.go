@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/delegated"
@@ -84,12 +83,7 @@ func mirrorWarnings(cfg config.Config, access control.Access) (all []string) {
 
 // withdrawMirrored withdraws the objects that the mirror published in an earlier run.
 func (d *Daemon) withdrawMirrored() {
-	var gone []tapestry.GUID
-	for g, app := range d.node.Published() {
-		if app == mirror.App {
-			gone = append(gone, g)
-		}
-	}
+	gone := slices.Collect(d.node.PublishedIn(mirror.App))
 	if len(gone) == 0 {
 		return
 	}

@@ -86,6 +86,9 @@ var remedies = []struct{ part, fix string }{
 	{"certificate", "tapestry reload     # with a new certificate (tapestry admit) in its file"},
 }
 
+// fullStore is the fraction of a limit on pointers from which the doctor warns.
+const fullStore = 0.8
+
 // state reports the problems that the daemon lists in its own status.
 func state(s control.StatusReply) (all []Finding) {
 	const check = "daemon"
@@ -103,6 +106,12 @@ func state(s control.StatusReply) (all []Finding) {
 			}
 		}
 		all = append(all, f)
+	}
+	if used := s.Node.Store.Used; used >= fullStore {
+		all = append(all, Finding{
+			check, Wrong, fmt.Sprintf("the pointers for other nodes use %.0f %% of a limit, so new ones may soon be refused", 100*used),
+			[]string{"tapestry daemon --max-pointer-memory SIZE   # or raise --max-pointers or --max-pointer-bytes, if set"},
+		})
 	}
 	if s.IPFS != nil && s.IPFS.Trouble != "" {
 		all = append(all, Finding{check, Wrong, "the IPFS node does not answer: " + s.IPFS.Trouble, []string{"ipfs daemon"}})

@@ -53,7 +53,7 @@ func reportTable(w io.Writer, verb string, r report) {
 	if r.Invalid > 0 {
 		termui.Row(w, "no objects", termui.Count(r.Invalid, "line"))
 	}
-	termui.Row(w, "time", fmt.Sprintf("%.1f s, %.0f a second", r.WallS, float64(r.total())/r.WallS))
+	termui.Row(w, "time", fmt.Sprintf("%.1f s, %.0f a second", r.WallS, float64(r.Done)/r.WallS))
 	termui.Row(w, "sent", fmt.Sprintf("%s, %s", termui.Count(int(r.Messages), "message"), termui.Size(int64(r.Bytes))))
 	for i, f := range r.Failed {
 		if i == maxShown {

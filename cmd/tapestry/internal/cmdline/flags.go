@@ -43,7 +43,7 @@ func LenientFlags(flags *pflag.FlagSet) {
 		switch f.Value.Type() {
 		case "int", "int64", "uint64":
 			normalize := input.Integer
-			if strings.HasSuffix(f.Name, "-bytes") || strings.HasSuffix(f.Name, "load-rate") {
+			if strings.HasSuffix(f.Name, "-bytes") || strings.HasSuffix(f.Name, "-memory") || strings.HasSuffix(f.Name, "load-rate") {
 				normalize = input.Size
 			}
 			f.Value = lenientValue{f.Value, normalize}
