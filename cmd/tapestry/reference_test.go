@@ -150,13 +150,16 @@ func flagRow(name string, f *pflag.Flag) string {
 // statedDefault matches the usage of a flag whose default is not its Go value.
 var statedDefault = regexp.MustCompile(`^(.*) \(default: (.*)\)$`)
 
+// sizeFlag matches the names of the flags that take units; see cmdline.LenientFlags.
+var sizeFlag = regexp.MustCompile(`(-bytes|-memory|load-rate)$`)
+
 func flagType(f *pflag.Flag) string {
 	switch name, _ := pflag.UnquoteUsage(f); {
 	case f.Value.Type() == "bool":
 		return "boolean"
 	case name == "stringArray", name == "strings":
 		return "list"
-	case name == "int" && (strings.HasSuffix(f.Name, "-bytes") || strings.HasSuffix(f.Name, "load-rate")):
+	case name == "int" && sizeFlag.MatchString(f.Name):
 		return "size"
 	case name == "int", name == "uint":
 		return "integer"
