@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"regexp"
 	"slices"
 	"sync"
@@ -28,6 +29,8 @@ type NodeInfo struct {
 	Attributes map[string]string `json:"attributes"`
 	// Address is the node's best address, as HOST:PORT if possible. Older releases do not report it.
 	Address string `json:"address,omitempty"`
+	// Place is the node's network coordinate. Only [Node.Places] sets it, and not for older releases.
+	Place *Place `json:"place,omitempty"`
 }
 
 // A NodeList is the result of [Node.Nodes]. Its nodes are sorted by ID.
@@ -100,7 +103,20 @@ func (n *Node) RenewCertificate(certificate string) error {
 // The result can hold on the order of ten thousand nodes. Beyond that, NodeList.Missing lists the
 // prefixes that did not fit, which can be queried separately.
 func (n *Node) Nodes(ctx context.Context, to Prefix, opts ...GatherOption) (NodeList, error) {
-	g, err := n.Gather(ctx, to, nodesApp, nil, opts...)
+	return n.listNodes(ctx, to, nil, opts)
+}
+
+// placesQuery is the payload of nodesApp that requests network coordinates too.
+const placesQuery = "place"
+
+// Places is like [Node.Nodes], but also returns each node's network coordinate, so fewer nodes fit
+// into the result.
+func (n *Node) Places(ctx context.Context, to Prefix, opts ...GatherOption) (NodeList, error) {
+	return n.listNodes(ctx, to, []byte(placesQuery), opts)
+}
+
+func (n *Node) listNodes(ctx context.Context, to Prefix, query []byte, opts []GatherOption) (NodeList, error) {
+	g, err := n.Gather(ctx, to, nodesApp, query, opts...)
 	list := NodeList{Nodes: []NodeInfo{}, Missing: append([]Missing{}, g.Missing...)}
 	if err != nil {
 		return list, err
@@ -137,10 +153,24 @@ func mergeNodes(a, b []byte) ([]byte, error) {
 // handle registers the handler and the merger of nodesApp. Each reply is a JSON value, and merging
 // concatenates them.
 func (a *attributes) handle(n *Node) {
-	n.overlay.Handle(string(nodesApp), p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
-		return json.Marshal(NodeInfo{n.id, a.all(n), n.bestAddress()})
+	n.overlay.Handle(string(nodesApp), p2p.Handler{Deliver: func(_ context.Context, in p2p.Inbound) ([]byte, error) {
+		info := NodeInfo{ID: n.id, Attributes: a.all(n), Address: n.bestAddress()}
+		if string(in.Payload) == placesQuery {
+			info.Place = n.roundedPlace()
+		}
+		return json.Marshal(info)
 	}})
 	n.overlay.HandleMerge(string(nodesApp), mergeNodes)
+}
+
+// roundedPlace returns the node's coordinate with two decimals, which keeps its JSON short.
+func (n *Node) roundedPlace() *Place {
+	round := func(x float64) float64 { return math.Round(100*x) / 100 }
+	p := coreStatus(n.overlay.Status().Node).Place
+	for i := range p.Ms {
+		p.Ms[i] = round(p.Ms[i])
+	}
+	return &Place{Ms: p.Ms, HeightMs: round(p.HeightMs), Error: round(p.Error)}
 }
 
 func (n *Node) bestAddress() string {
