@@ -73,7 +73,7 @@ func (d *Daemon) openEdge() error {
 		// Disable keep-alive, so that idle connections cannot block the next probe.
 		d.edge.health.server.SetKeepAlivesEnabled(false)
 	}
-	if err := d.edge.admin.open(d.cfg.Admin, delegated.Limits{}, adminHandler(monitoring, live.Handler(liveOverlay{d})), d.log); err != nil {
+	if err := d.edge.admin.open(d.cfg.Admin, delegated.Limits{}, adminHandler(monitoring, live.Handler(liveOverlay{d, new(serviceList)})), d.log); err != nil {
 		return fmt.Errorf("admin: %w", err)
 	}
 	return nil

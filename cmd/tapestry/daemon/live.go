@@ -4,9 +4,12 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"sync"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/live"
 )
 
@@ -14,7 +17,54 @@ import (
 const maxShown = 200
 
 // liveOverlay is the daemon's read-only implementation of live.Overlay.
-type liveOverlay struct{ *Daemon }
+type liveOverlay struct {
+	*Daemon
+	services *serviceList
+}
+
+// servicesTTL is how long the page reuses a list of services. Making one connects to the replicas.
+const servicesTTL = 10 * time.Second
+
+// serviceList caches the services of the overlay.
+type serviceList struct {
+	mu       sync.Mutex
+	all      []live.Service // nil until the first listing has succeeded
+	updating bool
+	updated  time.Time
+}
+
+// get returns the cached list, and starts to update it if it has expired. It does not wait, because
+// unresponsive replicas would delay the whole page.
+func (l *serviceList) get(d *Daemon) []live.Service {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.updating && time.Since(l.updated) > servicesTTL {
+		l.updating = true
+		go l.update(d)
+	}
+	return l.all
+}
+
+func (l *serviceList) update(d *Daemon) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // closing the node ends it too
+	defer cancel()
+	reply, err := (&api{d}).Services(ctx, control.ServicesRequest{})
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.updating, l.updated = false, time.Now()
+	if err != nil {
+		d.log.Debug("cannot list the services for the live page", "error", err)
+		return
+	}
+	l.all = []live.Service{}
+	for _, s := range reply.Services {
+		row := live.Service{Name: s.Name, Replicas: len(s.Replicas), Error: s.Error}
+		if len(s.Replicas) > 0 {
+			row.Zone, row.RTTMs = s.Replicas[0].Zone, s.Replicas[0].RTTMs
+		}
+		l.all = append(l.all, row)
+	}
+}
 
 // Look returns the overlay as this node sees it.
 func (s liveOverlay) Look(ctx context.Context, _ string) (live.View, error) {
@@ -25,7 +75,12 @@ func (s liveOverlay) Look(ctx context.Context, _ string) (live.View, error) {
 		}
 		objects = append(objects, live.Object{GUID: item.GUID.String(), Name: filepath.Base(item.Name)})
 	}
-	return live.Of(ctx, s.node, objects)
+	v, err := live.Of(ctx, s.node, objects)
+	v.Services = s.services.get(s.Daemon)
+	if m := s.mirrorStatus(); m != nil {
+		v.Mirror = &live.Mirror{ServedBytes: m.ServedBytes, OriginBytes: m.OriginBytes, PeerBytes: m.PeerBytes, Saved: m.Saved}
+	}
+	return v, err
 }
 
 // Search looks up a file by its ID or, if it is published here, by its name.

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -25,11 +27,12 @@ const maxLinks = tapestry.DefaultMaxLinks
 
 // cluster is the set of nodes of a running demo.
 type cluster struct {
-	cfg    Config
-	rand   *rand.Rand
-	net    *network
-	nodes  []*member
-	pinger pinger
+	cfg      Config
+	rand     *rand.Rand
+	net      *network
+	nodes    []*member
+	pinger   pinger
+	slowdown float64 // at least 1; see usualConnectTime
 
 	mu   sync.Mutex // serializes calls of Progress
 	done int        // completed items of the current stage
@@ -37,17 +40,19 @@ type cluster struct {
 
 // member is one host with its node and its files.
 type member struct {
-	name   string
-	city   city
-	socket *socket
-	host   host.Host
-	node   *tapestry.Node
-	index  content.Shelf
-	dead   atomic.Bool
+	name    string
+	city    city
+	socket  *socket
+	host    host.Host
+	node    *tapestry.Node
+	index   content.Shelf
+	dead    atomic.Bool
+	closing sync.WaitGroup
 }
 
 // object is a file with the nodes that serve it.
 type object struct {
+	name    string
 	item    content.Item
 	servers []*member
 }
@@ -87,10 +92,12 @@ func (s *cluster) start(ctx context.Context) error {
 	if err := join(ctx, 0); err != nil {
 		return err
 	}
+	began := time.Now()
 	s.connect(ctx)
+	s.slowdown = max(1, float64(time.Since(began))/float64(usualConnectTime))
 	joins, joining := errgroup.WithContext(ctx)
 	joins.SetLimit(len(cities))
-	for i := 1; i < len(s.nodes) && job.Sleep(joining, paceInterval); i++ {
+	for i := 1; i < len(s.nodes) && job.Sleep(joining, s.interval(1)); i++ {
 		joins.Go(func() error { return join(joining, i, s.nodes[0].address()) })
 	}
 	return cmp.Or(joins.Wait(), ctx.Err())
@@ -114,7 +121,11 @@ func (s *cluster) connect(ctx context.Context) {
 func (s *cluster) join(ctx context.Context, m *member, seeds []peer.AddrInfo) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
-	if err := m.node.Join(ctx, seeds...); err != nil {
+	err := m.node.Join(ctx, seeds...)
+	for errors.Is(err, tapestry.ErrNoRoute) && job.Sleep(ctx, retryDelay) { // the seed may have been too busy
+		err = m.node.Join(ctx, seeds...)
+	}
+	if err != nil {
 		return err
 	}
 	return m.node.WaitReady(ctx)
@@ -154,7 +165,7 @@ func (s *cluster) assign(items []content.Item) []object {
 		if i > 0 {
 			servers = s.shuffled()
 		}
-		o := object{item, servers[:s.cfg.Replicas]}
+		o := object{item.Name, item, servers[:s.cfg.Replicas]}
 		for _, m := range o.servers {
 			m.index.Put(item)
 		}
@@ -188,7 +199,7 @@ func (s *cluster) publish(ctx context.Context, objects []object) (failures []str
 	}
 	total := len(objects) * s.cfg.Replicas
 	s.done = 0
-	paced(s.nodes, func(m *member) {
+	paced(s.nodes, s.interval(len(s.nodes)), func(m *member) {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
 		report, err := m.node.PublishObjects(ctx, content.App, slices.Values(of[m]))
@@ -209,9 +220,11 @@ func (m *member) crash() bool {
 		return false
 	}
 	m.socket.unplugged.Store(true)
-	_ = m.node.Close()
-	_ = m.host.Close()
-	_ = m.socket.Close() // the router must not wait for it to read
+	m.closing.Go(func() { // in the background, so that a failover is timed from the crash
+		_ = m.node.Close()
+		_ = m.host.Close()
+		_ = m.socket.Close() // the router must not wait for it to read
+	})
 	return true
 }
 
@@ -248,6 +261,11 @@ func (s *cluster) advance(stage string, more, total int) {
 
 // close stops all hosts and the network.
 func (s *cluster) close() {
-	each(s.nodes, func(m *member) { m.crash() })
+	for _, m := range s.nodes {
+		m.crash()
+	}
+	for _, m := range s.nodes {
+		m.closing.Wait()
+	}
 	s.net.close()
 }

@@ -26,9 +26,10 @@ type download struct {
 	err      error
 
 	// The round-trip times from the client, which measure sets.
-	chosen  time.Duration // to the server that sent the file
-	nearest time.Duration // to the nearest server
-	random  time.Duration // mean over all servers
+	rtts    map[*member]time.Duration // to each live server
+	chosen  time.Duration             // to the server that sent the file
+	nearest time.Duration             // to the nearest server
+	random  time.Duration             // mean over all servers
 
 	// The results of a message to the object, which sendMessage sets.
 	hops    int
@@ -50,7 +51,7 @@ func (s *cluster) fetch(ctx context.Context, client *member, o object) *download
 		err = s.attempt(ctx, d)
 	}
 	if d.took = time.Since(began); err != nil {
-		d.err = fmt.Errorf("%s: fetch %s (%s): %w", client.name, o.item.Name, o.item.GUID.Short(), err)
+		d.err = fmt.Errorf("%s: fetch %s (%s): %w", client.name, o.name, o.item.GUID.Short(), err)
 	}
 	return d
 }

@@ -41,6 +41,11 @@ func (p *pinger) rtt(ctx context.Context, from, to *member) (time.Duration, erro
 	if !started {
 		m.rtt, m.err = roundTrip(ctx, from, to)
 		close(m.done)
+		if m.err != nil { // let the next call try again
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			delete(p.pairs, [2]*member{from, to})
+		}
 	}
 	<-m.done
 	return m.rtt, m.err
@@ -84,16 +89,19 @@ func (s *cluster) measure(ctx context.Context, d *download) error {
 		all.Go(func() { rtts[i], errs[i] = s.pinger.rtt(ctx, d.client, server) })
 	}
 	all.Wait()
+	if !slices.Contains(servers, d.from) {
+		return fmt.Errorf("%s was killed during the download", d.from.name)
+	}
 	var sum time.Duration
+	d.rtts = map[*member]time.Duration{}
 	for i, server := range servers {
 		if errs[i] != nil {
 			return errs[i]
 		}
-		if sum += rtts[i]; server == d.from {
-			d.chosen = rtts[i]
-		}
+		d.rtts[server] = rtts[i]
+		sum += rtts[i]
 	}
-	d.nearest, d.random = slices.Min(rtts), sum/time.Duration(len(rtts))
+	d.chosen, d.nearest, d.random = d.rtts[d.from], slices.Min(rtts), sum/time.Duration(len(rtts))
 	return nil
 }
 
@@ -126,7 +134,7 @@ func (s *cluster) sendMessage(ctx context.Context, d *download) error {
 	began := time.Now()
 	delivery, err := d.client.node.RouteToObject(ctx, d.object.item.GUID, content.App, []byte("how far?"), tapestry.Raced())
 	if err != nil {
-		return fmt.Errorf("%s: message to %s: %w", d.client.name, d.object.item.Name, err)
+		return fmt.Errorf("%s: message to %s: %w", d.client.name, d.object.name, err)
 	}
 	d.hops, d.stretch = delivery.Hops, float64(time.Since(began))/float64(d.nearest)
 	return nil

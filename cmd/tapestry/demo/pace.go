@@ -16,15 +16,17 @@ const (
 // parallelism limits concurrent operations. They mostly wait for the network.
 const parallelism = 100
 
-// each calls do concurrently for every element of list.
-func each[T any](list []T, do func(T)) { eachAtInterval(list, 0, do) }
+// usualConnectTime is how long cluster.connect takes at most on two idle cores. If it takes longer,
+// the computer is slow or busy, and the intervals grow in proportion.
+const usualConnectTime = 1500 * time.Millisecond
 
-// paced is like each, but spreads out the calls.
-func paced[T any](list []T, do func(T)) {
-	eachAtInterval(list, min(paceInterval, maxPaceTime/time.Duration(max(1, len(list)))), do)
+// interval returns the time between the starts of count operations.
+func (s *cluster) interval(count int) time.Duration {
+	return time.Duration(s.slowdown * float64(min(paceInterval, maxPaceTime/time.Duration(max(1, count)))))
 }
 
-func eachAtInterval[T any](list []T, interval time.Duration, do func(T)) {
+// paced calls do concurrently for every element of list, starting the calls an interval apart.
+func paced[T any](list []T, interval time.Duration, do func(T)) {
 	var all sync.WaitGroup
 	slots := make(chan struct{}, parallelism)
 	start := time.Now()

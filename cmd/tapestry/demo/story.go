@@ -55,7 +55,7 @@ func (s *story) publishAll(ctx context.Context) {
 	s.report.Failures = s.publish(ctx, s.objects)
 	featured := s.objects[0]
 	s.narrate("publish", "%s, each on %s; %s is in %s",
-		termui.Count(len(s.objects), "file"), termui.Count(s.cfg.Replicas, "host"), featured.item.Name, names(featured.servers))
+		termui.Count(len(s.objects), "file"), termui.Count(s.cfg.Replicas, "host"), featured.name, names(featured.servers))
 }
 
 // fetchFeatured fetches the featured file from several cities.
@@ -84,7 +84,7 @@ func (s *story) fetchEverything(ctx context.Context) {
 	r := &s.report
 	all := s.plan(s.objects)
 	s.done = 0
-	paced(all, func(d *download) {
+	paced(all, s.interval(len(all)), func(d *download) {
 		if *d = *s.fetchMeasured(ctx, d.client, d.object); d.err == nil {
 			d.err = s.sendMessage(ctx, d)
 		}
@@ -138,10 +138,10 @@ func (s *story) withdraw(ctx context.Context) {
 	o := s.objects[0]
 	client := s.clients(o)[0]
 	if !s.failed(o.onServers(ctx, (*tapestry.Node).UnpublishObject)) && !s.failed(checkAbsent(ctx, client, o)) {
-		s.narrate("withdraw", "%s; a lookup from %s confirms that it is gone", o.item.Name, client.name)
+		s.narrate("withdraw", "%s; a lookup from %s confirms that it is gone", o.name, client.name)
 	}
 	if !s.failed(o.onServers(ctx, (*tapestry.Node).PublishObject)) {
-		s.narrate("publish", "%s again", o.item.Name)
+		s.narrate("publish", "%s again", o.name)
 	}
 }
 
@@ -152,7 +152,7 @@ func checkAbsent(ctx context.Context, client *member, o object) error {
 			err = fmt.Errorf("%s is still listed as a server", r.ID.Short())
 		}
 		if !errors.Is(err, tapestry.ErrNotFound) {
-			return fmt.Errorf("%s: look up %s after its withdrawal: %w", client.name, o.item.Name, err)
+			return fmt.Errorf("%s: look up %s after its withdrawal: %w", client.name, o.name, err)
 		}
 	}
 	return nil
@@ -179,7 +179,9 @@ func (s *story) failOver(ctx context.Context) {
 func (s *story) killThird(context.Context) {
 	r := &s.report
 	victims := s.shuffled()[:s.victims()-r.Killed]
-	each(victims, func(m *member) { m.crash() })
+	for _, m := range victims {
+		m.crash()
+	}
 	if r.Killed += len(victims); len(victims) > 0 {
 		s.narrate("kill", "%s at once; %d of the %d are now dead", termui.Count(len(victims), "random host"), r.Killed, r.Nodes)
 	}
@@ -189,7 +191,7 @@ func (s *story) killThird(context.Context) {
 func (s *story) fetchAgain(ctx context.Context) {
 	all := s.plan(surviving(s.objects))
 	s.done = 0
-	each(all, func(d *download) {
+	paced(all, s.interval(len(all))/4, func(d *download) { // nothing is measured any more
 		*d = *s.fetch(ctx, d.client, d.object)
 		s.advance("fetching again", 1, len(all))
 	})

@@ -1,14 +1,15 @@
 package demo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"slices"
 	"sync"
+	"testing/fstest"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -30,15 +31,13 @@ func Watch(ctx context.Context, cfg Config, address string, ready func(url strin
 	defer listener.Close()
 	s := newCluster(cfg)
 	on := &stage{cluster: s}
-	defer on.close()
+	defer s.close()
 	if err := s.start(ctx); err != nil {
 		return err
 	}
-	if failures := s.publish(ctx, s.assign(items)); len(failures) > 0 {
+	on.objects = s.assign(items)
+	if failures := s.publish(ctx, on.objects); len(failures) > 0 {
 		return errors.New(failures[0])
-	}
-	for _, item := range items {
-		on.objects = append(on.objects, live.Object{GUID: item.GUID.String(), Name: item.Name})
 	}
 	server := &http.Server{Handler: live.Handler(on), ReadHeaderTimeout: 10 * time.Second}
 	defer context.AfterFunc(ctx, func() { server.Close() })()
@@ -53,87 +52,142 @@ func Watch(ctx context.Context, cfg Config, address string, ready func(url strin
 type stage struct {
 	*cluster
 
-	mu      sync.Mutex // guards objects
-	objects []live.Object
+	mu      sync.Mutex // guards objects and cluster.rand
+	objects []object
 }
 
-// close stops all nodes. It takes the lock because a request from the page may still be in flight.
-func (s *stage) close() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.cluster.close()
-}
-
-// at returns the live node with the given ID, or any live node if there is no such node.
+// at returns the live node with the given ID. If there is none, it returns a node that does not
+// serve the first object, so that the first lookup on the page has somewhere to go.
 func (s *stage) at(id string) (*member, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	living := living(s.nodes)
-	if len(living) == 0 {
+	all := living(s.nodes)
+	if i := slices.IndexFunc(all, func(m *member) bool { return m.node.ID().String() == id }); i >= 0 {
+		return all[i], nil
+	}
+	if all = s.clients(s.list()[0]); len(all) == 0 {
 		return nil, errors.New("all nodes are dead: start the demo again")
 	}
-	if i := slices.IndexFunc(living, func(m *member) bool { return m.node.ID().String() == id }); i >= 0 {
-		return living[i], nil
-	}
-	return living[0], nil
+	return all[0], nil
 }
 
-// Look returns the overlay as one of its nodes sees it.
-func (s *stage) Look(ctx context.Context, at string) (live.View, error) {
-	m, err := s.at(at)
+func (s *stage) list() []object {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.objects)
+}
+
+// Look returns all nodes, and the links of one. Unlike a daemon, it knows which nodes are dead.
+func (s *stage) Look(_ context.Context, at string) (live.View, error) {
+	self, err := s.at(at)
 	if err != nil {
 		return live.View{}, err
 	}
-	s.mu.Lock()
-	objects := slices.Clone(s.objects)
-	s.mu.Unlock()
-	return live.Of(ctx, m.node, objects)
+	v := live.View{Self: self.node.ID().String(), Links: live.Links(self.node)}
+	for _, m := range s.nodes {
+		n := live.Node{
+			ID: m.node.ID().String(), Name: m.name, Location: &live.Location{Lat: m.city.lat, Lon: m.city.lon},
+			Attributes: map[string]string{"mode": tapestry.ModeServer.String(), "zone": m.city.zone},
+		}
+		if m.dead.Load() {
+			v.Dead = append(v.Dead, n)
+		} else {
+			v.Nodes = append(v.Nodes, n)
+		}
+	}
+	for _, o := range s.list() {
+		v.Objects = append(v.Objects, live.Object{GUID: o.item.GUID.String(), Name: o.name})
+	}
+	return v, nil
 }
 
-// Search looks up an object, given by name or ID, from the node at.
-func (s *stage) Search(ctx context.Context, at, object string) (live.Search, error) {
-	m, err := s.at(at)
+// object returns the object with the given name or ID. An unknown one has no servers.
+func (s *stage) object(name string) object {
+	g, err := content.ParseGUID(name)
+	if err != nil {
+		g = tapestry.GUIDFromBytes([]byte(name))
+	}
+	for _, o := range s.list() {
+		if o.name == name || o.item.GUID == g {
+			return o
+		}
+	}
+	return object{item: content.Item{GUID: g}}
+}
+
+// Search traces a lookup of an object from the node at. Meanwhile it downloads the object, so that
+// the first server in the result is the one that has really sent it.
+func (s *stage) Search(ctx context.Context, at, name string) (live.Search, error) {
+	client, err := s.at(at)
 	if err != nil {
 		return live.Search{}, err
 	}
-	g, err := content.ParseGUID(object)
-	if err != nil { // treat an unknown name as an absent object
-		g = tapestry.GUIDFromBytes([]byte(object))
-	}
-	s.mu.Lock()
-	if i := slices.IndexFunc(s.objects, func(o live.Object) bool { return o.Name == object }); i >= 0 {
-		g, err = tapestry.ParseID(s.objects[i].GUID)
+	o := s.object(name)
+	fetched := make(chan *download, 1)
+	if len(living(o.servers)) > 0 {
+		go func() { fetched <- s.fetchMeasured(ctx, client, o) }()
 	} else {
-		err = nil
+		close(fetched)
 	}
-	s.mu.Unlock()
-	if err != nil {
-		return live.Search{}, err
+	result, err := live.Explain(ctx, client.node, o.item.GUID, content.App)
+	result.Servers = []live.Server{}
+	d := <-fetched
+	switch {
+	case d == nil && result.Answer == "found": // the overlay has not yet noticed the last crash
+		result.Answer = "unknown"
+	case d != nil && d.err != nil:
+		err = d.err
+	case d != nil:
+		result.Answer, result.FetchMs, result.Servers = "found", millis(d.took), d.servers()
 	}
-	return live.Explain(ctx, m.node, g, content.App)
+	return result, err
 }
 
-// Publish publishes a new object with the given name on a few random nodes.
+// servers lists the live servers of a measured download: the chosen one, then the rest by distance.
+func (d *download) servers() []live.Server {
+	var others []live.Server
+	for m, rtt := range d.rtts {
+		if m != d.from {
+			others = append(others, live.Server{Node: m.node.ID().String(), RTTMs: millis(rtt)})
+		}
+	}
+	slices.SortFunc(others, func(a, b live.Server) int { return cmp.Compare(a.RTTMs, b.RTTMs) })
+	return slices.Insert(others, 0, live.Server{Node: d.from.node.ID().String(), RTTMs: millis(d.chosen)})
+}
+
+// Publish publishes an object on random nodes until it has Replicas live servers. If no object has
+// the name, it creates one whose content is the name.
 func (s *stage) Publish(ctx context.Context, name string) error {
 	if name == "" {
 		return errors.New("the object needs a name")
 	}
-	g := tapestry.GUIDFromBytes([]byte(name))
-	s.mu.Lock()
-	living := living(s.nodes)
-	s.mu.Unlock()
-	rand.Shuffle(len(living), func(a, b int) { living[a], living[b] = living[b], living[a] })
-	for _, m := range living[:min(s.cfg.Replicas, len(living))] {
-		if err := m.node.PublishObject(ctx, g, content.App); err != nil {
+	o := s.object(name)
+	if o.name == "" {
+		item, err := content.Hash(fstest.MapFS{"name": {Data: []byte(name)}}, "name")
+		if err != nil {
 			return err
 		}
+		o.item, o.name = item, name
 	}
+	o = s.replenish(o)
+	return o.onServers(ctx, (*tapestry.Node).PublishObject)
+}
+
+// replenish replaces the dead servers of o with random live nodes, and records the result.
+func (s *stage) replenish(o object) object {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if o := (live.Object{GUID: g.String(), Name: name}); !slices.Contains(s.objects, o) {
+	o.servers = living(o.servers)
+	for _, m := range s.shuffled() {
+		if len(o.servers) < s.cfg.Replicas && !slices.Contains(o.servers, m) {
+			m.index.Put(o.item)
+			o.servers = append(o.servers, m)
+		}
+	}
+	if i := slices.IndexFunc(s.objects, func(old object) bool { return old.item.GUID == o.item.GUID }); i >= 0 {
+		s.objects[i] = o
+	} else {
 		s.objects = slices.Insert(s.objects, 0, o)
 	}
-	return nil
+	return o
 }
 
 // Kill crashes a node.

@@ -1,5 +1,5 @@
-// Package live serves a web page that visualizes a running overlay: its nodes on the ring, the
-// links of one node, and lookups hop by hop.
+// Package live serves a web page that visualizes a running overlay: its nodes, placed by
+// latency or on the identifier ring, and lookups hop by hop.
 //
 // The page is static/page.html. Its script is built from the TypeScript sources in the page
 // directory.
@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -44,12 +45,43 @@ type View struct {
 	Objects []Object `json:"objects"`
 	Missing int      `json:"missing"` // parts of the overlay that did not respond
 	Stage   bool     `json:"stage"`   // the page may modify the overlay
+
+	Dead     []Node    `json:"dead,omitempty"`    // nodes that a Stage has killed
+	Services []Service `json:"services,omitzero"` // nil if the overlay does not list services
+	Mirror   *Mirror   `json:"mirror,omitempty"`  // nil if the observing node has no mirror
+}
+
+// Service summarizes the replicas of a service.
+type Service struct {
+	Name     string `json:"name"`
+	Replicas int    `json:"replicas"`
+	// Zone and RTTMs describe the nearest replica.
+	Zone  string  `json:"zone"`
+	RTTMs float64 `json:"rtt_ms"`
+	Error string  `json:"error,omitempty"` // why the replicas are unknown
+}
+
+// Mirror holds the traffic of a node's mirror since the node started.
+type Mirror struct {
+	ServedBytes int64   `json:"served_bytes"` // sent to clients
+	OriginBytes int64   `json:"origin_bytes"` // received from origins
+	PeerBytes   int64   `json:"peer_bytes"`   // received from other nodes
+	Saved       float64 `json:"saved"`        // fraction of ServedBytes that did not come from an origin
 }
 
 // Node is a node with its advertised attributes.
 type Node struct {
 	ID         string            `json:"id"`
 	Attributes map[string]string `json:"attributes"`
+	Name       string            `json:"name,omitempty"`     // label on the page; the default is the start of the ID
+	PlaceMs    []float64         `json:"place_ms,omitempty"` // network coordinate, if known
+	Location   *Location         `json:"location,omitempty"` // if nodes have one, the page shows a world map
+}
+
+// Location is a position on the earth, in degrees.
+type Location struct {
+	Lat float64 `json:"lat"`
+	Lon float64 `json:"lon"`
 }
 
 // Link is a link to a neighbor.
@@ -72,6 +104,16 @@ type Search struct {
 	By      string   `json:"by"`     // ID of the requesting node
 	Paths   [][]Hop  `json:"paths"`  // one per root that was queried
 	Servers []Server `json:"servers"`
+	Roots   []Root   `json:"roots"` // one per path; Handler sets them
+	// FetchMs is how long a download from the first of Servers took, including the lookup and any
+	// failover. It is 0 if the object was not downloaded.
+	FetchMs float64 `json:"fetch_ms,omitempty"`
+}
+
+// Root is one of an object's salted keys, with the node that is responsible for it.
+type Root struct {
+	Key  string `json:"key"`
+	Node string `json:"node"` // according to the latest view; empty if there is none
 }
 
 // Hop is a node on a path, as tapestry explain shows it.
@@ -103,6 +145,8 @@ type server struct {
 
 	sem   chan struct{}   // semaphore that serializes Look calls and guards cache
 	cache map[string]view // by ID of the observing node
+
+	nodes atomic.Pointer[[]Node] // of the latest view
 }
 
 type view struct {
@@ -110,7 +154,8 @@ type view struct {
 	at time.Time
 }
 
-// Handler serves the page at /live/. If o is a Stage, the page can modify the overlay.
+// Handler serves the page at /live/, and redirects / to it. If o is a Stage, the page can modify
+// the overlay.
 func Handler(o Overlay) http.Handler {
 	s := &server{overlay: o, sem: make(chan struct{}, 1), cache: map[string]view{}}
 	mux := http.NewServeMux()
@@ -126,12 +171,13 @@ func Handler(o Overlay) http.Handler {
 	}
 	mux.HandleFunc("GET /live/view", jsonHandler(func(ctx context.Context, r *http.Request) (any, error) { return s.look(ctx, r.FormValue("at")) }))
 	mux.HandleFunc("GET /live/search", jsonHandler(func(ctx context.Context, r *http.Request) (any, error) {
-		return o.Search(ctx, r.FormValue("at"), r.FormValue("object"))
+		return s.search(ctx, r.FormValue("at"), r.FormValue("object"))
 	}))
 	if stage, ok := o.(Stage); ok {
-		mux.HandleFunc("POST /live/publish", jsonHandler(mutation(stage.Publish)))
-		mux.HandleFunc("POST /live/kill", jsonHandler(mutation(stage.Kill)))
+		mux.HandleFunc("POST /live/publish", jsonHandler(s.mutation(stage.Publish)))
+		mux.HandleFunc("POST /live/kill", jsonHandler(s.mutation(stage.Kill)))
 	}
+	mux.Handle("GET /{$}", http.RedirectHandler("/live/", http.StatusFound))
 	return sameOrigin(mux)
 }
 
@@ -153,7 +199,19 @@ func (s *server) look(ctx context.Context, at string) (View, error) {
 	_, v.Stage = s.overlay.(Stage)
 	clear(s.cache) // keep a single entry, so that the cache cannot grow
 	s.cache[at] = view{v, time.Now()}
+	s.nodes.Store(&v.Nodes)
 	return v, nil
+}
+
+// search looks up an object, and adds its roots to the result.
+func (s *server) search(ctx context.Context, at, object string) (Search, error) {
+	result, err := s.overlay.Search(ctx, at, object)
+	var nodes []Node
+	if latest := s.nodes.Load(); latest != nil {
+		nodes = *latest
+	}
+	result.Roots = rootsOf(result, nodes)
+	return result, err
 }
 
 // jsonHandler serves the result of do as JSON.
@@ -172,14 +230,18 @@ func jsonHandler(do func(context.Context, *http.Request) (any, error)) http.Hand
 	}
 }
 
-// mutation adapts do to a request whose body is a JSON string.
-func mutation(do func(context.Context, string) error) func(context.Context, *http.Request) (any, error) {
+// mutation adapts do to a request whose body is a JSON string. It discards the cached view.
+func (s *server) mutation(do func(context.Context, string) error) func(context.Context, *http.Request) (any, error) {
 	return func(ctx context.Context, r *http.Request) (any, error) {
 		var what string
 		if err := json.NewDecoder(io.LimitReader(r.Body, 1<<12)).Decode(&what); err != nil {
 			return nil, fmt.Errorf("want a JSON string: %w", err)
 		}
-		return struct{}{}, do(ctx, what)
+		err := do(ctx, what)
+		s.sem <- struct{}{}
+		defer func() { <-s.sem }()
+		clear(s.cache)
+		return struct{}{}, err
 	}
 }
 

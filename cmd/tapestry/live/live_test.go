@@ -48,6 +48,7 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 		want        int
 	}{
 		{real, "GET", "http://127.0.0.1:8191/live/", "", 200},
+		{demo, "GET", "http://127.0.0.1:8191/", "", 302},
 		{real, "GET", "http://[::1]:8191/live/page.js", "", 200},
 		{real, "GET", "http://localhost/live/view", "http://localhost", 200},
 		{real, "GET", "http://evil.example:8191/live/view", "", 403},

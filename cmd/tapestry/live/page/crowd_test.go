@@ -30,8 +30,10 @@ func newCrowd(nodes int) *crowd {
 
 func (c *crowd) join() {
 	id := fmt.Sprintf("%016x%016x%08x", c.rand.Uint64(), c.rand.Uint64(), c.rand.Uint32())
-	c.nodes = append(c.nodes, map[string]any{"id": id, "attributes": map[string]string{
-		"version": "1.0.0", "mode": "server", "zone": "zone " + strconv.Itoa(c.rand.IntN(5)),
+	zone := c.rand.IntN(5)
+	place := []float64{float64(40*zone) + c.rand.Float64(), float64(50 * (zone % 2)), c.rand.Float64(), 0}
+	c.nodes = append(c.nodes, map[string]any{"id": id, "place_ms": place, "attributes": map[string]string{
+		"version": "1.0.0", "mode": "server", "zone": "zone " + strconv.Itoa(zone),
 	}})
 }
 
@@ -49,6 +51,8 @@ func (c *crowd) view(w http.ResponseWriter, _ *http.Request) {
 	}
 	json.NewEncoder(w).Encode(map[string]any{
 		"self": c.nodes[0]["id"], "nodes": c.nodes, "links": links, "objects": []any{}, "missing": 0, "stage": false,
+		"services": []any{map[string]any{"name": "web", "replicas": 3, "zone": "zone 1", "rtt_ms": 12}},
+		"mirror":   map[string]any{"served_bytes": 4 << 30, "origin_bytes": 1 << 30, "peer_bytes": 2 << 30, "saved": 0.75},
 	})
 }
 
@@ -65,25 +69,23 @@ const frames = `new Promise(done => {
 	requestAnimationFrame(next);
 })`
 
-func TestPageWith1000NodesInBrowser(t *testing.T) {
+func TestDaemonPageWith1000NodesInBrowser(t *testing.T) {
 	const nodes = 1000
 	mux := http.NewServeMux()
 	mux.HandleFunc("/live/view", newCrowd(nodes).view)
 	mux.Handle("/live/", http.StripPrefix("/live/", http.FileServer(http.Dir("../static"))))
 	server := httptest.NewServer(mux)
 	defer server.Close()
-	tab := open(t)
-	if err := chromedp.Do(tab, chromedp.Navigate(server.URL+"/live/page.html"), chromedp.WaitVisible(`#ring .node.gone`)); err != nil {
-		t.Fatal(err)
-	}
-	count, err := chromedp.Run(tab, chromedp.Evaluate[int](`document.querySelectorAll("#ring .node:not(.gone)").length`))
-	if err != nil || count != nodes {
-		t.Errorf("%d nodes are drawn, want %d: %v", count, nodes, err)
-	}
-	longest, err := chromedp.Run(tab, chromedp.Evaluate[[]int](frames, chromedp.EvalAwaitPromise))
+	p := page{t, open(t)}
+	p.do("opening", chromedp.EmulateViewport(1366, 768), chromedp.Navigate(server.URL+"/live/page.html"))
+	p.await("a node has left", `count(".node.dead") > 0`)
+	p.check("all nodes are drawn, in their zones", fmt.Sprintf(`count(".node:not(.dead)") == %d && count("#circles .zone") == 5`, nodes))
+	p.check("the service and the mirror are listed", `text("#services").includes("3 replicas") && text("#saved") == "75% saved"`)
+	p.check("the page is read-only", `["#kill", "#kill-nearest", "#publish"].every(s => !one(s).checkVisibility())`)
+	longest, err := chromedp.Run(p.tab, chromedp.Evaluate[[]int](frames, chromedp.EvalAwaitPromise))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("the longest frames of 10 s took %v ms", longest)
-	picture(t, tab, "thousand")
+	p.picture("thousand")
 }

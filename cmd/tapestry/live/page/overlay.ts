@@ -3,6 +3,9 @@
 export interface Node {
   id: string;
   attributes: Record<string, string> | null;
+  name?: string;
+  place_ms?: number[];
+  location?: { lat: number; lon: number };
 }
 
 export interface Link {
@@ -23,6 +26,24 @@ export interface View {
   objects: Named[];
   missing: number;
   stage: boolean;
+  dead?: Node[];
+  services?: Service[];
+  mirror?: Mirror;
+}
+
+export interface Service {
+  name: string;
+  replicas: number;
+  zone: string;
+  rtt_ms: number;
+  error?: string;
+}
+
+export interface Mirror {
+  served_bytes: number;
+  origin_bytes: number;
+  peer_bytes: number;
+  saved: number;
 }
 
 export interface Hop {
@@ -39,9 +60,11 @@ export interface Search {
   by: string;
   paths: Hop[][];
   servers: { node: string; rtt_ms: number }[];
+  roots: { key: string; node: string }[];
+  fetch_ms?: number;
 }
 
-async function ask<T>(path: string, options?: RequestInit): Promise<T> {
+async function request<T>(path: string, options?: RequestInit): Promise<T> {
   const answer = await fetch(path, options);
   const text = await answer.text();
   if (!answer.ok) {
@@ -58,13 +81,10 @@ async function ask<T>(path: string, options?: RequestInit): Promise<T> {
 
 const query = (values: Record<string, string>) => new URLSearchParams(values).toString();
 
-export const look = (at: string) => ask<View>(`view?${query({ at })}`);
-export const search = (at: string, object: string) => ask<Search>(`search?${query({ at, object })}`);
+export const look = (at: string) => request<View>(`view?${query({ at })}`);
+export const search = (at: string, object: string) => request<Search>(`search?${query({ at, object })}`);
 
 const send = (path: string, what: string) =>
-  ask<unknown>(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(what) });
+  request<unknown>(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(what) });
 export const publish = (name: string) => send("publish", name);
 export const kill = (node: string) => send("kill", node);
-
-// short abbreviates an identifier for display.
-export const short = (id: string) => id.slice(0, 8);

@@ -30,76 +30,111 @@ func TestScriptIsUpToDate(t *testing.T) {
 	}
 }
 
-// TestPageInBrowser opens the page of a demo and checks that a lookup is drawn, that a killed node
-// turns grey and that the browser logs no errors. If $PICTURES is set, screenshots are saved in
-// that directory.
-func TestPageInBrowser(t *testing.T) {
+// TestDemoPageInBrowser uses the page of a demo as a new user would. If $PICTURES is set,
+// screenshots are saved in that directory.
+func TestDemoPageInBrowser(t *testing.T) {
 	url := demo(t, os.Getenv("NODES"))
-	tab := open(t)
-	do := func(what string, actions ...chromedp.Action[chromedp.Void]) {
-		t.Helper()
-		if err := chromedp.Do(tab, actions...); err != nil {
-			t.Fatalf("%s: %v", what, err)
-		}
-	}
-	number := func(script string) int {
-		t.Helper()
-		n, err := chromedp.Run(tab, chromedp.Evaluate[int](script))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return n
-	}
-	prefer := func(colors string) {
-		t.Helper()
-		if _, err := chromedp.Call(tab, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
-			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: colors}, {Name: "prefers-reduced-motion", Value: "reduce"}},
-		}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	prefer("light")
-	do("opening", chromedp.Navigate(url), chromedp.WaitVisible(`#ring .node.chosen`), chromedp.WaitVisible(`#objects button`))
-	if count := number(nodes); count < 10 {
-		t.Errorf("%d nodes are drawn", count)
-	}
-	picture(t, tab, "overlay")
-	do("searching", chromedp.SendKeys(`#name`, "protocol.md\r"), chromedp.WaitVisible(`#ring .node.server`), chromedp.WaitVisible(`#answer table`))
-	picture(t, tab, "search")
-	do("publishing", chromedp.SetValue(`#name`, "<b>mine</b>"), chromedp.Click(`#publish`), chromedp.WaitVisible(`#objects li:first-child button[aria-pressed="true"]`))
-	if text, err := chromedp.Run(tab, chromedp.Text(`#objects li:first-child`)); err != nil || text != "<b>mine</b>" {
-		t.Errorf("the first object is %q: %v", text, err)
-	}
-	do("killing", chromedp.Click(`#kill`), chromedp.WaitVisible(`#ring .node.gone`))
-	do("by keyboard", chromedp.Focus(`#ring .node[tabindex="0"]`), chromedp.KeyEvent(kb.ArrowRight), chromedp.KeyEvent(kb.Enter),
-		chromedp.WaitVisible(`#ring .node.chosen:not(.gone)`))
-	picture(t, tab, "killed")
-	if _, err := chromedp.Run(tab, chromedp.Evaluate[int](killThird, chromedp.EvalAwaitPromise)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := chromedp.Run(tab, chromedp.Poll[bool](thirdGone, chromedp.WithPollingTimeout(0))); err != nil {
-		t.Fatalf("%d of %d nodes are grey: %v", number(gone), number(nodes), err)
-	}
-	do("searching again", chromedp.SendKeys(`#name`, "\r"), chromedp.WaitVisible(`#answer table`))
-	picture(t, tab, "third")
-	prefer("dark")
-	picture(t, tab, "dark")
-	do("on a phone", chromedp.EmulateViewport(390, 844))
-	if width := number(`document.documentElement.scrollWidth`); width > 390 {
-		t.Errorf("the page is %d wide on a phone of 390", width)
-	}
-	picture(t, tab, "phone")
+	p := page{t, open(t)}
+	p.prefer("light")
+	p.do("opening /", chromedp.EmulateViewport(1366, 768), chromedp.Navigate(strings.TrimSuffix(url, "live/")))
+	p.await("the first search runs by itself", settled+` && text("#headline").startsWith("Lisbon gets start.md from") && count("#arcs .chosen") == 1`)
+	p.check("the servers are marked", `count(".node.server") == 3 && count("#copies tr") == 3`)
+	p.check("the nodes have labels", `count(".node") > 24 || count("#labels text:not(.rtt)") == count(".node")`)
+	p.check("nothing scrolls", `["html", "#side"].map(one).every(e => e.scrollHeight <= e.clientHeight && e.scrollWidth <= e.clientWidth)`)
+	p.check("the touch targets are large and apart", touchTargets)
+	p.picture("search")
+
+	p.do("opening the ring", chromedp.Click(`#ring`))
+	p.await("the roots are marked", `count("#keys path") == 4 && count(".node.root") > 0`)
+	p.check("only matching digits are highlighted", `all("#labels .match").every(m => all("#labels .key").some(k => k.textContent.startsWith("key " + m.textContent)))`)
+	p.picture("ring")
+
+	p.check("a copy is chosen", `(window.victim = text("#copies .chosen td")) != ""`)
+	p.do("killing", chromedp.Click(`#latency`), chromedp.Click(`#kill-nearest`))
+	p.await("the search repeats", settled+` && text("#details").startsWith("The failover from " + victim + " took")`)
+	p.check("the dead server is not named", `!text("#headline").includes(victim + ",") && count(".node.dead") == 1 && count(".node.server") == 2`)
+	p.picture("killed")
+	p.prefer("dark")
+	p.picture("dark")
+
+	p.do("selecting by keyboard", chromedp.Focus(`.node[tabindex="0"]`), chromedp.KeyEvent(kb.ArrowLeft), chromedp.KeyEvent(kb.Enter))
+	p.await("selecting does not search", `text("#node-name") != "Lisbon" && text("#headline").startsWith("Lisbon now gets")`)
+	p.do("searching from there", chromedp.Click(`#search-here`))
+	p.await("the selected node searches", settled+` && text("#headline").startsWith(text("#node-name"))`)
+
+	p.do("searching for a new name", chromedp.SetValue(`#name`, "<b>mine</b>"), chromedp.SendKeys(`#name`, "\r"))
+	p.await("it is absent", `text("#headline") == "No node has <b>mine</b>"`)
+	p.do("publishing", chromedp.Click(`#publish`))
+	p.await("it is found", settled+` && text("#headline").includes("<b>mine</b>") && count(".node.server") == 3`)
+
+	p.check("the searching node is known", `(window.victim = text("#node-name")) != ""`)
+	p.do("killing the searching node", chromedp.Click(`#kill`))
+	p.await("another node searches", settled+` && count(".node.dead") == 2 && !text("#headline").startsWith(victim + " ")`)
+
+	p.do("on a phone", chromedp.EmulateViewport(390, 844))
+	p.await("the page fits a phone", `one("html").scrollWidth <= 390 && all(".node").every(n => n.getBoundingClientRect().right <= 391)`)
+	p.check("the touch targets are large and apart", touchTargets)
+	p.picture("phone")
 }
 
-// Scripts that run in the page. They count all nodes and the grey (dead) ones, and kill every third
-// node that is neither selected nor dead.
+// Scripts that run in the page.
 const (
-	nodes     = `document.querySelectorAll("#ring .node").length`
-	gone      = `document.querySelectorAll("#ring .node.gone").length`
-	thirdGone = gone + " >= Math.floor(" + nodes + " / 3)"
-	killThird = `Promise.all([...document.querySelectorAll("#ring .node:not(.gone):not(.chosen)")].filter((_, i) => i % 3 == 0).map(n =>
-		fetch("kill", {method: "POST", headers: {"Content-Type": "application/json"}, body: JSON.stringify(n.dataset.id)}))).then(() => 0)`
+	// helpers precedes every condition.
+	helpers = `const one = s => document.querySelector(s), all = s => [...document.querySelectorAll(s)],
+		count = s => all(s).length, text = s => one(s)?.textContent ?? "";`
+	// settled is true once a search has found a server.
+	settled = `count("#copies .chosen") == 1`
+	// touchTargets holds for the default number of nodes; with hundreds, they must shrink.
+	touchTargets = `count(".node") > 24 || all(".node .target, button, input, select").map(e => e.getBoundingClientRect()).filter(r => r.width).every((a, i, rects) =>
+		Math.min(a.width, a.height) >= 24 && rects.slice(0, i).every(b => Math.hypot(a.x - b.x, a.y - b.y) >= 24))`
 )
+
+// A page is a browser tab whose methods fail the test.
+type page struct {
+	t   *testing.T
+	tab context.Context
+}
+
+func (p page) do(what string, actions ...chromedp.Action[chromedp.Void]) {
+	p.t.Helper()
+	if err := chromedp.Do(p.tab, actions...); err != nil {
+		p.t.Fatalf("%s: %v", what, err)
+	}
+}
+
+func (p page) holds(what, condition string) bool {
+	p.t.Helper()
+	ok, err := chromedp.Run(p.tab, chromedp.Evaluate[bool]("(() => {"+helpers+"return "+condition+"})()"))
+	if err != nil {
+		p.t.Fatalf("%s: %v", what, err)
+	}
+	return ok
+}
+
+// check reports an error unless a JavaScript condition is true.
+func (p page) check(what, condition string) {
+	p.t.Helper()
+	if !p.holds(what, condition) {
+		p.t.Errorf("not true: %s", what)
+	}
+}
+
+// await waits until a JavaScript condition is true, or the tab times out.
+func (p page) await(what, condition string) {
+	p.t.Helper()
+	for poll := time.Tick(100 * time.Millisecond); !p.holds(what, condition); {
+		<-poll
+	}
+}
+
+func (p page) prefer(colors string) {
+	p.t.Helper()
+	if _, err := chromedp.Call(p.tab, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: colors}, {Name: "prefers-reduced-motion", Value: "reduce"}},
+	}); err != nil {
+		p.t.Fatal(err)
+	}
+}
 
 // open returns a browser tab. Exceptions and browser log entries fail the test.
 func open(t *testing.T) context.Context {
@@ -127,7 +162,8 @@ func open(t *testing.T) context.Context {
 	return tab
 }
 
-func picture(t *testing.T, tab context.Context, name string) {
+func (p page) picture(name string) {
+	t, tab := p.t, p.tab
 	t.Helper()
 	dir := os.Getenv("PICTURES")
 	if dir == "" {
@@ -142,19 +178,28 @@ func picture(t *testing.T, tab context.Context, name string) {
 	}
 }
 
+// program returns the path of the tapestry command: $TAPESTRY, or else a new build.
+func program(t *testing.T) string {
+	t.Helper()
+	if path := os.Getenv("TAPESTRY"); path != "" {
+		return path
+	}
+	path := filepath.Join(t.TempDir(), "tapestry")
+	build := exec.Command("go", "build", "-o", path, "./cmd/tapestry")
+	build.Dir = "../../../.."
+	if text, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", build, err, text)
+	}
+	return path
+}
+
 // demo starts tapestry demo --watch and returns the URL of its page.
 func demo(t *testing.T, nodes string) string {
 	t.Helper()
 	if nodes == "" {
 		nodes = "24"
 	}
-	program := filepath.Join(t.TempDir(), "tapestry")
-	build := exec.Command("go", "build", "-o", program, "./cmd/tapestry")
-	build.Dir = "../../../.."
-	if text, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", build, err, text)
-	}
-	cmd := exec.Command(program, "demo", "--watch", "--nodes", nodes)
+	cmd := exec.Command(program(t), "demo", "--watch", "--nodes", nodes)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
