@@ -15,6 +15,9 @@ import (
 const (
 	// pingInterval is the time between pings. They distinguish a dead server from a slow handler.
 	pingInterval = 200 * time.Millisecond
+	// refusalBackoff is how long a stream takes no messages after a refusal. An overloaded server
+	// would otherwise receive each message twice.
+	refusalBackoff = 200 * time.Millisecond
 	// idleTimeout is how long a stream without messages stays open.
 	idleTimeout = 5 * time.Second
 )
@@ -35,6 +38,7 @@ type Client struct {
 	pending  map[uint64]chan frame // unanswered messages, by ID
 	heard    time.Time             // arrival of the last frame; zero before the first
 	used     time.Time             // last call of Send
+	refused  time.Time             // arrival of the last refusal
 	draining bool                  // no further messages may be sent
 }
 
@@ -75,7 +79,8 @@ func (c *Client) enqueue(m *Message) chan frame {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.used = time.Now()
-	if c.draining || c.used.Sub(c.heard) > c.maxSilence || len(c.pending) >= MaxInFlight || c.pending[m.ID] != nil || !c.out.tryPut(m.appendTo) {
+	paused := c.draining || c.used.Sub(c.heard) > c.maxSilence || c.used.Sub(c.refused) < refusalBackoff
+	if paused || len(c.pending) >= MaxInFlight || c.pending[m.ID] != nil || !c.out.tryPut(m.appendTo) {
 		return nil
 	}
 	answer := make(chan frame, 1)
@@ -139,6 +144,9 @@ func (c *Client) receive(r *bufio.Reader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.heard = time.Now()
+	if f.typ == typeRefusal {
+		c.refused = c.heard
+	}
 	switch f.typ {
 	case typeReply, typeError, typeRefusal:
 		if answer := c.pending[f.id]; answer != nil {

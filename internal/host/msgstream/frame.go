@@ -86,6 +86,15 @@ func readFrame(r *bufio.Reader) (frame, error) {
 	return f, err
 }
 
+// hasFrame reports whether readFrame would return without reading from the stream.
+func hasFrame(r *bufio.Reader) bool {
+	if r.Buffered() < headerSize {
+		return false
+	}
+	header, _ := r.Peek(headerSize) // Cannot fail: the bytes are buffered.
+	return uint32(r.Buffered()-headerSize) >= binary.BigEndian.Uint32(header[9:])
+}
+
 func appendHeader(b []byte, typ frameType, id uint64, size int) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(append(b, byte(typ)), id), uint32(size))
 }

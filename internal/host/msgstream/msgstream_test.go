@@ -113,6 +113,8 @@ func TestRefusalsAndErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := connect(t)
 		expect(t, "unpublished object", f.echo(t.Context(), "absent", 0), ErrNotDelivered)
+		expect(t, "right after a refusal", f.echo(t.Context(), "app", 0), ErrNotDelivered)
+		time.Sleep(refusalBackoff)
 		if r, err := f.Send(t.Context(), &Message{App: "error"}); err != nil || r.Error != "failed" {
 			t.Errorf("failing handler: %+v, %v", r, err)
 		}
@@ -186,6 +188,52 @@ func TestClientThatDoesNotRead(t *testing.T) {
 		}
 		if written > 3*maxQueued {
 			t.Errorf("the server read %d bytes without writing any", written)
+		}
+	})
+}
+
+func TestMessageDoesNotWaitForIncompleteFrame(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := pipe()
+		defer client.Close()
+		h := new(sleeper)
+		go Serve(t.Context(), server, h)
+		frames := (&Message{ID: 2, Payload: []byte("cut")}).appendTo((&Message{ID: 1}).appendTo(nil))
+		client.Write(frames[:len(frames)-1])
+		synctest.Wait()
+		if got := h.started.Load(); got != 1 {
+			t.Errorf("%d deliveries, want 1", got)
+		}
+	})
+}
+
+func TestUnreadRepliesCountAsInFlight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := pipe()
+		h := new(sleeper)
+		go Serve(t.Context(), server, h)
+		large := (&Message{Payload: make([]byte, wire.MaxPayload)}).appendTo(nil)
+		for range 3 * MaxInFlight {
+			client.Write(large)
+			synctest.Wait()
+		}
+		if got, most := int(h.started.Load()), MaxInFlight+2*maxQueued/wire.MaxPayload; got > most {
+			t.Errorf("%d deliveries, want at most %d", got, most)
+		}
+		client.Close()
+	})
+}
+
+func TestBlockedRefusalDoesNotDelayMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := new(sleeper)
+		sv := &server{handler: h, draining: t.Context(), out: newWriter()}
+		defer sv.out.close()
+		sv.out.put(frame{body: make([]byte, maxQueued)})
+		go sv.dispatch([]Message{{App: "absent"}, {App: "app"}})
+		synctest.Wait()
+		if got := h.started.Load(); got != 1 {
+			t.Errorf("%d deliveries, want 1", got)
 		}
 	})
 }

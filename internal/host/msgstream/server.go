@@ -59,7 +59,7 @@ func Serve(draining context.Context, s Stream, h Handler) error {
 	}
 }
 
-// readBatch reads at least one frame, and those that have arrived with it. It answers pings, and
+// readBatch reads one frame, and those that have fully arrived with it. It answers pings, and
 // appends messages to batch.
 func (sv *server) readBatch(r *bufio.Reader, batch []Message) ([]Message, error) {
 	for range MaxInFlight {
@@ -77,7 +77,7 @@ func (sv *server) readBatch(r *bufio.Reader, batch []Message) ([]Message, error)
 		case typePing:
 			sv.out.put(frame{typ: typePong})
 		}
-		if r.Buffered() == 0 {
+		if !hasFrame(r) {
 			break
 		}
 	}
@@ -91,7 +91,10 @@ func (sv *server) dispatch(batch []Message) {
 	accepted := make([]bool, len(batch))
 	sv.handler.Accept(batch, accepted)
 	for i, m := range batch {
-		if !accepted[i] || !sv.start(m) {
+		accepted[i] = accepted[i] && sv.start(m)
+	}
+	for i, m := range batch { // Refusals can block, and must not delay the accepted messages.
+		if !accepted[i] {
 			sv.out.put(frame{typ: typeRefusal, id: m.ID})
 		}
 	}
@@ -102,7 +105,7 @@ func (sv *server) start(m Message) bool {
 	id, task := m.ID, sv.running.Begin()
 	if sv.inFlight.Add(1) <= MaxInFlight && sv.draining.Err() == nil && sv.handler.Start(m, func(r *Reply) {
 		defer sv.running.End(task)
-		sv.inFlight.Add(-1) // The client may send another message as soon as it has the reply.
+		defer sv.inFlight.Add(-1) // Only now, so that the limit covers replies that wait for room.
 		switch {
 		case r == nil:
 		case r.Error != "":

@@ -40,9 +40,8 @@ const faultMessageStream = "malformed frame on a message stream"
 type messageStreams struct {
 	draining context.Context // done when the inbound streams are to end
 	drain    context.CancelFunc
-	// handlers is a semaphore that bounds concurrent handlers. It is separate from that of routed
-	// messages, whose capacity the core divides fairly.
-	handlers chan struct{}
+	// handlers is separate from the limit of routed messages, which the core enforces.
+	handlers *msgstream.Slots
 
 	mu       sync.Mutex
 	outbound map[idspace.ID]*outboundStream // an ended stream remains until it may be reopened
@@ -58,7 +57,7 @@ type outboundStream struct {
 func newMessageStreams(cfg Config) *messageStreams {
 	draining, drain := context.WithCancel(context.Background())
 	return &messageStreams{
-		draining: draining, drain: drain, handlers: make(chan struct{}, cfg.Handlers/4),
+		draining: draining, drain: drain, handlers: msgstream.NewSlots(cfg.Handlers / 4),
 		outbound: map[idspace.ID]*outboundStream{}, perPeer: map[peer.ID]int{},
 	}
 }
@@ -210,21 +209,16 @@ func (r streamReceiver) Accept(batch []msgstream.Message, accepted []bool) {
 
 func (r streamReceiver) Start(m msgstream.Message, reply func(*msgstream.Reply)) bool {
 	h := r.apps.handler(m.App)
-	if h.Deliver == nil {
-		return false
-	}
-	select {
-	case r.messageStreams.handlers <- struct{}{}:
-	default:
+	if h.Deliver == nil || !r.messageStreams.handlers.TryAcquire(r.from, m.App) {
 		return false
 	}
 	task := r.apps.runningMessages.Begin()
 	end := func() {
-		<-r.messageStreams.handlers
+		r.messageStreams.handlers.Release(r.from, m.App)
 		r.apps.runningMessages.End(task)
 	}
 	started := r.jobs.Go(func() {
-		defer end()
+		defer end() // The slot also bounds the replies that wait to be written.
 		ctx, cancel := context.WithTimeout(r.jobs.Context(), m.Timeout)
 		defer cancel()
 		payload, err := r.apps.callHandler(ctx, h, Inbound{

@@ -86,7 +86,7 @@ type Link struct {
 func (n *Node) Status() Status {
 	s := Status{
 		Peer: n.host.ID(), Generation: n.selfRecord.Stamp().Generation, Addrs: []string{},
-		Mailbox: n.mailbox.Frames.Len(), Handlers: len(n.apps.messages) + len(n.messageStreams.handlers), Bodies: len(n.apps.streams),
+		Mailbox: n.mailbox.Frames.Len(), Handlers: len(n.apps.messages) + n.messageStreams.handlers.Used(), Bodies: len(n.apps.streams),
 		Known: n.book.Len(), HighWater: n.counts.lowHighWater.Load(),
 		Dials: n.counts.dials.Load(), DialsFailed: n.counts.dialsFailed.Load(), BodyDials: n.counts.bodyDials.Load(),
 		FramesIn: n.counts.framesIn.Load(), FramesOut: n.counts.framesOut.Load(),
