@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -23,9 +25,10 @@ import (
 type operation func(i int) error
 
 type benchmark struct {
-	name string
-	op   operation
-	pids []int // other processes whose CPU time is included
+	name  string
+	op    operation
+	pids  []int  // other processes whose CPU time is included
+	admin string // the --admin address of a daemon to profile instead of this process
 }
 
 // A result summarizes one round.
@@ -46,8 +49,7 @@ func (b benchmark) median(ctx context.Context) result {
 		check(os.MkdirAll(*profileDir, 0o755))
 		f := must(os.Create(filepath.Join(*profileDir, strings.ReplaceAll(b.name, "/", "-")+".pprof")))
 		defer f.Close()
-		check(pprof.StartCPUProfile(f))
-		defer pprof.StopCPUProfile()
+		defer b.startProfile(f)()
 	}
 	results := make([]result, *rounds)
 	for i := range results {
@@ -55,6 +57,22 @@ func (b benchmark) median(ctx context.Context) result {
 	}
 	slices.SortFunc(results, func(x, y result) int { return cmp.Compare(x.cpu, y.cpu) })
 	return results[len(results)/2]
+}
+
+// startProfile starts to write a CPU profile to w, and returns a function that completes it.
+func (b benchmark) startProfile(w io.Writer) (finish func()) {
+	if b.admin == "" {
+		check(pprof.StartCPUProfile(w))
+		return pprof.StopCPUProfile
+	}
+	seconds := 1 + int(budget.Seconds()*float64(*rounds))
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		r := must(http.Get(fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", b.admin, seconds)))
+		defer r.Body.Close()
+		must(io.Copy(w, r.Body))
+	})
+	return wg.Wait
 }
 
 // round runs b until it has used the given CPU time, so a busy machine makes a round longer rather

@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry"
 	etcd "go.etcd.io/etcd/client/v3"
 )
 
@@ -92,12 +93,17 @@ var daemonAddr = regexp.MustCompile(`/ip4/127\S+/p2p/\w+`)
 
 // startDaemons starts five daemons. The first has an HTTP service, and three publish all objects.
 func startDaemons(ctx context.Context) []benchmark {
-	dir, httpAddr := tempDir(), freeAddr()
+	dir, httpAddr, adminAddr := tempDir(), freeAddr(), freeAddr()
 	state := func(i int) string { return filepath.Join(dir, strconv.Itoa(i)) }
 	var pids []int
-	extra := []string{"--http", httpAddr, "--http-rate", "0"}
+	extra := []string{"--http", httpAddr, "--http-rate", "0", "--admin", adminAddr}
+	secretFile := filepath.Join(dir, "secret")
+	check(os.WriteFile(secretFile, []byte(tapestry.NewSecret()), 0o600))
 	for i := range 5 {
 		args := append([]string{"daemon", "--state", state(i), "--listen", listenAddrs[*transport]}, extra...)
+		if *trusted {
+			args = append(args, "--secret-file", secretFile)
+		}
 		pids = append(pids, startProcess(state(i)+".log", "tapestry", args...))
 		retry(ctx, func() error {
 			log := must(os.ReadFile(state(i) + ".log"))
@@ -121,7 +127,7 @@ func startDaemons(ctx context.Context) []benchmark {
 		})
 	}
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: *callers, DisableCompression: true}}
-	return []benchmark{{name: "daemon/GetProviders", pids: pids, op: func(i int) error {
+	return []benchmark{{name: "daemon/GetProviders", pids: pids, admin: adminAddr, op: func(i int) error {
 		r, err := client.Get("http://" + httpAddr + "/routing/v1/providers/" + cids[i%objects])
 		if err != nil {
 			return err
