@@ -65,7 +65,7 @@ func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, err
 		return x, err
 	}
 	for _, r := range out.Replicas {
-		at, err := replicaOf(r)
+		at, err := n.replicaOf(r)
 		if err != nil {
 			return x, err
 		}

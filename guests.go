@@ -147,7 +147,7 @@ func parseGuestReply(p peer.ID, reply []byte) (peer.AddrInfo, error) {
 // unless r publishes for guests. In that case providersAt queries r, and verifies the guests'
 // records.
 func (n *Node) providersAt(ctx context.Context, r env.Replica, g GUID, app AppID) ([]Replica, error) {
-	at, err := replicaOf(r)
+	at, err := n.replicaOf(r)
 	switch {
 	case err != nil:
 		return nil, err

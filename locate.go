@@ -43,6 +43,7 @@ type LocateOption func(*locateOptions) error
 type locateOptions struct {
 	first   bool
 	all     bool
+	hedged  bool
 	fresh   bool
 	zone    string
 	local   bool
@@ -78,6 +79,16 @@ func Limit(replicas int) LocateOption {
 func All() LocateOption {
 	return func(s *locateOptions) error {
 		s.all, s.limit = true, math.MaxInt
+		return nil
+	}
+}
+
+// Hedged lets a lookup with [All] end with the complete list of one root, if all members are
+// trusted ([WithTrustedMembers]) and within 10 ms. Lookups without All do so by default. It takes a
+// third of the CPU time, but may miss a server that has only just published the object.
+func Hedged() LocateOption {
+	return func(s *locateOptions) error {
+		s.hedged = true
 		return nil
 	}
 }
@@ -267,28 +278,7 @@ func (n *Node) lookup(ctx context.Context, g GUID, app AppID, opts []LocateOptio
 // request returns the core request for a lookup with these options.
 func (s *locateOptions) request(c env.Call, until mono.Time, g GUID, app AppID) env.Local {
 	return &env.LocateRequest{
-		Call: c, GUID: g, App: string(app), Limit: min(s.limit, wire.MaxFound), First: s.first, All: s.all, Fresh: s.fresh,
+		Call: c, GUID: g, App: string(app), Limit: min(s.limit, wire.MaxFound), First: s.first, All: s.all, Hedged: s.hedged, Fresh: s.fresh,
 		Zone: s.zone, Local: s.local, Without: s.without, Deadline: until,
 	}
-}
-
-// replicaOf converts r to the public type. An unreadable node record is reported to the caller: its
-// signature is valid, so the fault lies with the server itself.
-func replicaOf(r env.Replica) (Replica, error) {
-	at := Replica{ID: r.Server, RTT: r.RTT, Measured: r.Measured}
-	if r.Left > 0 {
-		at.Expires = time.Now().Add(r.Left)
-	}
-	if r.Record == nil { // The server is this node.
-		return at, nil
-	}
-	rec, err := r.Record.Node()
-	if err == nil {
-		at.Zone = rec.Zone
-		at.Peer, err = addrInfo(rec)
-	}
-	if err != nil {
-		return at, &OpError{Op: "locate", ID: r.Server, Err: err}
-	}
-	return at, nil
 }

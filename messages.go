@@ -97,12 +97,15 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 	if s.raced {
 		return n.send(ctx, op, req)
 	}
-	server, sole, done := n.chooser.Choose(spread.Target{Object: pointers.Key{GUID: g, App: req.App}, Zone: req.Zone, Local: req.Local})
-	if !sole || req.Zone != "" { // The core caches one server itself, but not for a zone.
-		req.Server = server
+	choice := n.chooser.Choose(spread.Target{Object: pointers.Key{GUID: g, App: req.App}, Zone: req.Zone, Local: req.Local})
+	defer choice.Done()
+	if !choice.Sole || req.Zone != "" { // The core caches one server itself, but not for a zone.
+		req.Server = choice.Server
 	}
-	d, err := n.sendVia(ctx, op, req, server)
-	done(d.Replica.ID)
+	d, err := n.sendVia(ctx, op, req, choice.Server)
+	if d.Replica.ID != choice.Server.Server && !errors.Is(err, context.Canceled) {
+		choice.Avoid()
+	}
 	return d, err
 }
 
@@ -126,7 +129,7 @@ func (n *Node) locateForChooser(t spread.Target, report func([]env.Replica)) {
 }
 
 func (n *Node) zoneMatch(label string, r env.Replica) int {
-	at, _ := replicaOf(r) // An unreadable record has no zone.
+	at, _ := n.replicaOf(r) // An unreadable record has no zone.
 	if r.Server == n.id {
 		at.Zone = n.settings.zone
 	}
@@ -184,7 +187,7 @@ func (n *Node) sendVia(ctx context.Context, op string, req *env.SendRequest, ser
 		return Delivery{}, err
 	}
 	d := Delivery{Path: out.Path, Hops: max(0, len(out.Path)-1), RTT: out.RTT, Reply: out.Reply}
-	if d.Replica, err = replicaOf(out.Replica); err != nil {
+	if d.Replica, err = n.replicaOf(out.Replica); err != nil {
 		return d, err
 	}
 	if out.Error != "" {

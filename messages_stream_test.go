@@ -173,6 +173,26 @@ func TestMessageStreamFailsOver(t *testing.T) {
 	}
 }
 
+func TestMessageStreamSurvivesCanceledCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBusyObject(t)
+		b.addServer("near")
+		b.streamed()
+		before := b.sender.Status().FramesOut
+		for i := range 100 {
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(5*time.Millisecond, cancel)
+			if _, err := b.sender.RouteToObject(ctx, b.guid, "app", fmt.Append(nil, "canceled", i)); !errors.Is(err, context.Canceled) {
+				t.Fatal(err)
+			}
+		}
+		if frames := b.sender.Status().FramesOut - before; frames > 20 {
+			t.Errorf("%d frames on links", frames)
+		}
+		time.Sleep(time.Second)
+	})
+}
+
 func TestMessageStreamOverflowIsRouted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBusyObject(t)

@@ -55,6 +55,7 @@ type Node struct {
 	gatherCache *fanout.Cache[Gathered]
 	values      *values.Service
 	chooser     *spread.Chooser
+	servers     serverCache
 	watches     *watch.Service
 	guests      *guests.Service  // nil without WithGuests and WithDelegations
 	member      *register.Member // nil without a datastore

@@ -43,6 +43,7 @@ func (n *Node) openServices(ctx context.Context) (segments []catalog.Contents, e
 	}
 	n.background = job.NewGroup()
 	n.endpointSlot = endpoint.NewSlot(endpoint.New(endpointNode{n}, n.host.ID(), n.settings.zone, n.background))
+	n.servers = newServerCache()
 	n.chooser = spread.NewChooser(n.locateForChooser)
 	n.watches = watch.New(watchNode{n}, n.settings.roots, n.settings.acks)
 	n.batcher = publisher.NewBatcher(n.publishShared)

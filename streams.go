@@ -37,52 +37,70 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 	ctx, cancel = job.WithCancelOf(ctx, n.background.Context())
 	defer cancel()
 	defer n.life.calls.End(n.life.calls.Begin())
-	var chosen env.Replica
-	done := func(ID) {}
+	var choice spread.Choice
 	if len(opts) == 0 {
-		chosen, _, done = n.chooser.Choose(spread.Target{Object: pointers.Key{GUID: g, App: string(app)}})
+		choice = n.chooser.Choose(spread.Target{Object: pointers.Key{GUID: g, App: string(app)}})
+		defer choice.Done()
 	}
-	s, server, err := n.openStream(ctx, g, app, opts, chosen)
-	done(server.ID)
-	if errors.Is(err, errNotServed) { // The pointers were stale, so ask the roots.
-		s, server, err = n.openStream(ctx, g, app, slices.Concat(opts, []LocateOption{Fresh()}), env.Replica{})
+	o := n.openStream(ctx, g, app, opts, n.streamCandidates(choice))
+	if o.server.ID != choice.Server.Server && !o.firstWasBusy && !errors.Is(o.err, context.Canceled) {
+		choice.Avoid()
 	}
+	if errors.Is(o.err, errNotServed) { // The pointers were stale, so ask the roots.
+		o = n.openStream(ctx, g, app, slices.Concat(opts, []LocateOption{Fresh()}), nil)
+	}
+	err := o.err
 	if errors.Is(err, network.ErrResourceLimitExceeded) {
 		err = &OpError{Op: "open stream", ID: g, Err: fmt.Errorf("%w: %w", ErrBusy, errors.Unwrap(err))}
 	}
 	if err != nil && n.State() >= StateLeft {
 		err = &OpError{Op: "open stream", ID: g, Err: n.life.stopError()}
 	}
-	return s, server, err
+	return o.stream, o.server, err
 }
 
-// openStream tries the server chosen first, if it is suitable, and otherwise starts with a lookup.
-func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateOption, chosen env.Replica) (network.Stream, Replica, error) {
+// streamCandidates returns the servers to try without a lookup: the chosen one, and then the others
+// that are known. It returns nil if the chosen one is unsuitable.
+func (n *Node) streamCandidates(choice spread.Choice) []env.Replica {
+	// Only a server that confirms streams reveals that it no longer has the object.
+	suitable := func(r env.Replica) bool { return r.Server != n.id && len(r.Routers) == 0 && n.confirmsStreams(r) }
+	if !suitable(choice.Server) {
+		return nil
+	}
+	servers := append(make([]env.Replica, 0, len(choice.Known)), choice.Server)
+	for _, r := range choice.Known {
+		if r.Server != choice.Server.Server && suitable(r) {
+			servers = append(servers, r)
+		}
+	}
+	return servers
+}
+
+// openStream tries the given servers first, or those of the first lookup reply if there are none.
+func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateOption, found []env.Replica) (o openResult) {
 	opts = slices.Concat(opts, []LocateOption{Without(n.id)})
 	to := streamOpener{node: n, object: g, app: app}
 	var first chan openResult
+	var err error
 	if firstReplySuffices(opts) {
-		found := []env.Replica{chosen}
-		// Only a server that confirms streams reveals that it no longer has the object.
-		if chosen.Server == n.id || len(chosen.Routers) > 0 || !confirmsStreams(chosen.Record) {
-			var err error
-			if found, err = n.locate(ctx, g, app, slices.Concat(opts, []LocateOption{First()})); err != nil {
-				return nil, Replica{}, err
-			}
+		if len(found) == 0 {
+			found, err = n.locate(ctx, g, app, slices.Concat(opts, []LocateOption{First()}))
+		}
+		if err != nil {
+			return openResult{err: err}
 		}
 		first = to.begin(ctx, found)
 		select {
-		case o := <-first:
+		case o = <-first:
 			if o.err == nil {
-				return o.stream, o.server, nil
+				return o
 			}
 			first = nil
 		case <-time.After(hedgeDelay):
 		}
 	}
-	var o openResult
-	found, err := n.locate(ctx, g, app, opts)
-	if err == nil {
+	firstWasBusy := o.firstWasBusy
+	if found, err = n.locate(ctx, g, app, opts); err == nil {
 		to.unconfirmed = first != nil && len(found) == 1
 		o = to.open(ctx, found)
 	} else {
@@ -91,7 +109,8 @@ func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateO
 	if first != nil {
 		o = o.or(first)
 	}
-	return o.stream, o.server, o.err
+	o.firstWasBusy = firstWasBusy
+	return o
 }
 
 // firstReplySuffices reports whether a lookup with these options may end at the first reply.
@@ -124,6 +143,8 @@ type openResult struct {
 	stream network.Stream
 	server Replica
 	err    error
+	// firstWasBusy reports that the first server tried had no room for another stream.
+	firstWasBusy bool
 }
 
 // or returns o, the result of the second attempt, if it succeeded; the stream of the first attempt,
@@ -157,22 +178,30 @@ func (o streamOpener) begin(ctx context.Context, found []env.Replica) chan openR
 func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult {
 	slices.SortStableFunc(found, func(a, b env.Replica) int { return cmp.Compare(len(a.Routers), len(b.Routers)) })
 	var failures []error
+	firstWasBusy := false
 	for i, r := range found {
-		at, err := replicaOf(r)
+		at, err := o.node.replicaOf(r)
 		if err == nil {
 			var s network.Stream
 			if s, err = o.openTo(ctx, r, at.Peer.ID, i == len(found)-1); err == nil {
-				return openResult{s, at, nil}
+				return openResult{stream: s, server: at, firstWasBusy: firstWasBusy}
 			}
 		}
 		failures = append(failures, err)
+		firstWasBusy = isBusy(failures[0])
 	}
-	return openResult{err: &OpError{Op: "open stream", ID: o.object, Err: errors.Join(failures...)}}
+	return openResult{err: &OpError{Op: "open stream", ID: o.object, Err: errors.Join(failures...)}, firstWasBusy: firstWasBusy}
+}
+
+// isBusy reports whether a stream has failed because of a limit at either end.
+func isBusy(err error) bool {
+	return errors.Is(err, ErrBusy) || errors.Is(err, network.ErrResourceLimitExceeded) ||
+		errors.Is(err, &network.StreamError{ErrorCode: network.StreamResourceLimitExceeded, Remote: true})
 }
 
 // openTo opens a stream to the server r. last reports whether no other server remains to be tried.
 func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID, last bool) (network.Stream, error) {
-	if !o.unconfirmed && confirmsStreams(r.Record) {
+	if !o.unconfirmed && o.node.confirmsStreams(r) {
 		return o.openConfirmed(ctx, r, last)
 	}
 	// Without an existing connection, the handshake proves that the server is alive.
@@ -188,12 +217,12 @@ func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID, l
 	return s, nil
 }
 
-func confirmsStreams(signed *wire.SignedRecord) bool {
-	if signed == nil {
+func (n *Node) confirmsStreams(r env.Replica) bool {
+	if r.Record == nil {
 		return false
 	}
-	record, err := signed.Node()
-	return err == nil && record.Understands(wire.ConfirmedStreams)
+	s, err := n.servers.decode(r)
+	return err == nil && s.record.Understands(wire.ConfirmedStreams)
 }
 
 // confirmTimeout is how long a server may take to confirm a stream, in addition to twice its

@@ -51,3 +51,41 @@ func TestOpenStreamSpreadsAndFailsOver(t *testing.T) {
 		expectServers(servers[2])
 	})
 }
+
+// A server that has no room for another stream remains a choice, and the others need no lookup.
+func TestOpenStreamSpillsOverWithoutLookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBusyObject(t)
+		near, far := b.addServer("near"), b.addServer("far")
+		b.streamed() // The object is now busy.
+		near.Handle("app", streamCloser{})
+		far.Handle("app", streamCloser{})
+		open := func() (network.Stream, tapestry.ID) {
+			s, server, err := b.sender.OpenStream(t.Context(), b.guid, "app")
+			if err != nil {
+				t.Fatal(err)
+			}
+			return s, server.ID
+		}
+		before := b.sender.Status().FramesOut
+		var held []network.Stream
+		for by := near.ID(); by == near.ID(); {
+			var s network.Stream
+			s, by = open()
+			held = append(held, s)
+		}
+		for _, s := range held {
+			s.Close()
+		}
+		for range 20 {
+			s, by := open()
+			s.Close()
+			if by != near.ID() {
+				t.Fatal("the near server is still avoided")
+			}
+		}
+		if frames := b.sender.Status().FramesOut - before; frames > 20 {
+			t.Errorf("%d frames on links, more than one background lookup needs", frames)
+		}
+	})
+}

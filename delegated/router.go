@@ -31,7 +31,7 @@ var _ server.DelegatedRouter = (*router)(nil)
 
 // FindProviders streams the servers of c as the lookup finds them.
 func (r *router) FindProviders(ctx context.Context, c cid.Cid, _ int) (results.ResultIter[types.Record], error) {
-	next, stop := iter.Pull2(r.locate(ctx, tapestry.GUIDFromMultihash(c.Hash()), tapestry.ProvidersApp, tapestry.All()))
+	next, stop := iter.Pull2(r.locate(ctx, tapestry.GUIDFromMultihash(c.Hash()), tapestry.ProvidersApp, tapestry.All(), tapestry.Hedged()))
 	p := &providerIter{next: next, stop: stop, info: resultInfoFrom(ctx)}
 	// Wait for the first result, so that an early error can still determine the HTTP status.
 	p.ahead = p.Next()

@@ -23,7 +23,7 @@ const roots = envtest.Roots
 // TestDataDriven runs the data-driven tests in testdata/stories. The node under test is "me", and
 // each command prints the Locator's actions. KEY is OBJECT#SALT. Commands:
 //
-//	locate CALL OBJECT [first|all] [fresh] [zone=eu [local]] [without=SERVER+…] [explain]
+//	locate CALL OBJECT [first|all [hedged]] [fresh] [zone=eu [local]] [without=SERVER+…] [explain]
 //	       [limit=4] [deadline=5s] [for=messages]
 //	cancel CALL
 //	reply KEY by=NODE [over=NODE] [n=NUMBER] [found=SERVER~30ms/…] [refused=no-route]
@@ -49,6 +49,7 @@ const roots = envtest.Roots
 //	full | room                   set whether the router's window is full
 //	strangers 10s                 two overlays merge for this long
 //	within 5ms                    set the RTT of the farthest neighbor; the default is 1h
+//	roots 1                       restart with this number of roots
 //	distrust                      restart without Config.Trusting
 //	know NODE … [of=NUMBER]       set the known members and the overlay's size
 //	nearest KEY                   print the known members by distance to KEY
@@ -72,6 +73,7 @@ type harness struct {
 	l      *locate.Locator
 	calls  uint64
 
+	roots     int // zero for the default
 	farthest  time.Duration
 	directory *directory
 }
@@ -130,7 +132,7 @@ func newHarness(t testing.TB) *harness {
 
 // reset replaces the Locator with a new one that has Config.Trusting set as given.
 func (s *harness) reset(trusting bool) {
-	cfg := locate.Config{Space: idspace.Hex, Self: s.Env.Self, Network: envtest.Network, Asks: 3, Trusting: trusting}
+	cfg := locate.Config{Space: idspace.Hex, Self: s.Env.Self, Network: envtest.Network, Roots: s.roots, Asks: 3, Trusting: trusting}
 	if err := cfg.Validate(); err != nil {
 		s.T.Fatal(err)
 	}
@@ -209,7 +211,7 @@ func (s *harness) locate(d *datadriven.TestData) {
 	m := &env.LocateRequest{
 		Call: s.Call(d), GUID: s.Object(d.CmdArgs[1].Key), App: envtest.App(d),
 		Limit: int(s.Int(envtest.Arg(d, "limit", "0"))), First: d.HasArg("first"), Explain: d.HasArg("explain"),
-		Fresh: d.HasArg("fresh"), Zone: envtest.Arg(d, "zone", ""), Local: d.HasArg("local"), All: d.HasArg("all"),
+		Fresh: d.HasArg("fresh"), Zone: envtest.Arg(d, "zone", ""), Local: d.HasArg("local"), All: d.HasArg("all"), Hedged: d.HasArg("hedged"),
 	}
 	m.Without = s.IDs(envtest.Arg(d, "without", ""))
 	m.Deadline = s.Deadline(d)

@@ -54,6 +54,9 @@ func (s *harness) runIterative(t *testing.T, d *datadriven.TestData) {
 	switch d.Cmd {
 	case "distrust":
 		s.reset(false)
+	case "roots":
+		s.roots = int(s.Int(d.CmdArgs[0].Key))
+		s.reset(true)
 	case "know":
 		s.know(d)
 	case "nearest":

@@ -17,10 +17,10 @@ const maxHedgeRTT = 10 * time.Millisecond
 
 // mayHedge reports whether a lookup may start with one root.
 func (l *Locator) mayHedge(e env.Env, a *lookup) bool {
-	needsAllRoots := a.All || a.Fresh || a.Explain || a.Zone != "" || len(a.Without) > 0 && !a.First
+	needsAllRoots := a.All && !a.Hedged || a.Fresh || a.Explain || a.Zone != "" || len(a.Without) > 0 && !a.First
 	// After a death or a merge, a new root may have the pointers of only some servers.
 	unsettled := e.Now() < l.mergingUntil || len(l.dead) > 0 && e.Now().Sub(l.dead[len(l.dead)-1].at) < l.cfg.GiveUp
-	return l.cfg.Trusting && !needsAllRoots && !unsettled && a.Deadline.Sub(e.Now()) > l.cfg.Retry &&
+	return l.cfg.Trusting && len(a.roots) > 1 && !needsAllRoots && !unsettled && a.Deadline.Sub(e.Now()) > l.cfg.Retry &&
 		l.AllWithin != nil && l.AllWithin(maxHedgeRTT)
 }
 
@@ -47,11 +47,13 @@ func (l *Locator) sampleReplyTime(e env.Env, a *lookup) {
 }
 
 // listsAllFound reports whether m, the reply to the only query of a hedged lookup, has a live
-// server and omits none that the local store has, unless for lack of room.
+// server and omits none that the local store has, unless for lack of room. A lookup
+// for all servers also needs a list that was not truncated.
 func (l *Locator) listsAllFound(a *lookup, m *wire.LocateReply) bool {
 	a.dropWithdrawn()
 	listed := len(m.Replicas) - len(a.tombstones)
-	return a.hasLiveServer() && listed >= min(len(a.found), l.queryLimit(&a.LocateRequest))
+	truncated := a.All && len(m.Replicas) >= l.queryLimit(&a.LocateRequest)
+	return a.hasLiveServer() && !truncated && listed >= min(len(a.found), l.queryLimit(&a.LocateRequest))
 }
 
 // stopHedging sends the queries that a hedged lookup has deferred, if any. The lookup may have

@@ -131,6 +131,7 @@ type query struct {
 // replica is a server found by a lookup.
 type replica struct {
 	env.Replica
+	pointer      *wire.SignedRecord // a batch record that is known to include the object
 	sequence     pointers.Sequence
 	node         *wire.NodeRecord
 	reportedDead bool // one of the server's neighbors has reported it dead

@@ -77,8 +77,8 @@ func (l *Locator) checkLocalStore(e env.Env, a *lookup) {
 // addStored adds a pointer from the local store to a lookup's results. Unlike addReplica, it builds
 // and checks no membership proof, because the store holds only verified pointers.
 func (l *Locator) addStored(a *lookup, o offer, now mono.Time) {
-	node, err := o.Server.Record.Node()
-	if err != nil || slices.Contains(a.Without, o.Server.ID) {
+	node := o.Server.Node()
+	if node == nil || slices.Contains(a.Without, o.Server.ID) {
 		return
 	}
 	f := o.summary(now)
@@ -87,7 +87,7 @@ func (l *Locator) addStored(a *lookup, o offer, now mono.Time) {
 			Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
 			Routers: node.Routers, Guests: node.Guests,
 		},
-		sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Doubted,
+		pointer: f.Pointer, sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Doubted,
 	})
 }
 

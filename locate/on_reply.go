@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -174,6 +175,12 @@ func (l *Locator) closeCalls(e env.Env, at *rootState) {
 // addReplica validates f and adds it to a lookup's results. If the server was found before, its
 // entry keeps the first path and takes the lowest RTT estimate and the newest records.
 func (l *Locator) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID) error {
+	if known := a.foundWith(f); known != nil { // This saves checking the membership proof again.
+		again := *known
+		again.RTT, again.Left, again.reportedDead = claimedRTT(f), claimedTTL(f), f.Doubted
+		l.merge(a, &again)
+		return nil
+	}
 	o, err := l.decode(a.key, f)
 	if err != nil {
 		return err
@@ -197,11 +204,25 @@ func (l *Locator) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID) 
 			Server: o.server(), Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
 			Routers: o.node.Routers, Guests: o.node.Guests,
 		},
+		pointer:      f.Pointer,
 		sequence:     pointers.SequenceOf(o.Record),
 		node:         o.node,
 		match:        match,
 		reportedDead: f.Doubted,
 	})
+	return nil
+}
+
+// foundWith returns the replica that the lookup has found with the same records as f, or nil.
+func (a *lookup) foundWith(f *wire.FoundReplica) *replica {
+	same := func(x, y *wire.SignedRecord) bool {
+		return bytes.Equal(x.GetPayload(), y.GetPayload()) && bytes.Equal(x.GetPublicKey(), y.GetPublicKey())
+	}
+	for _, r := range a.found {
+		if same(r.pointer, f.Pointer) && same(r.Record, f.Server) {
+			return r
+		}
+	}
 	return nil
 }
 

@@ -126,6 +126,7 @@ type LocateRequest struct {
 	Limit      int          // maximum number of replicas to return
 	First      bool         // return the first response instead of collecting several and measuring RTTs
 	All        bool         // deliver each server as soon as it is found, and wait for all roots
+	Hedged     bool         // with All: one root's complete list may suffice
 	Fresh      bool         // query enough roots to be sure to see any completed withdrawal
 	Zone       string       // sort servers in this zone first
 	Local      bool         // ignore servers outside Zone

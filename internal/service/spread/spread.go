@@ -13,7 +13,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
 // NearLimit returns the highest round-trip time that counts as equal to best. A millisecond is
@@ -64,6 +63,7 @@ type object struct {
 	messages int       // in that interval
 	located  time.Time
 	near     []*server
+	found    []env.Replica // the result of the last lookup; never modified
 }
 
 type server struct {
@@ -78,9 +78,37 @@ func NewChooser(lookup func(Target, func([]env.Replica))) *Chooser {
 	return &Chooser{lookup: lookup, objects: objects}
 }
 
-// Choose returns the server for a message. The caller must call done with the node that replied, or
-// the zero ID. The server is zero unless the object is busy. sole reports that no other is as near.
-func (c *Chooser) Choose(t Target) (to env.Replica, sole bool, done func(by idspace.ID)) {
+// A Choice is the server for one call. It is zero unless the object is busy.
+type Choice struct {
+	Server env.Replica
+	Sole   bool          // no other server is as near
+	Known  []env.Replica // all servers of the last lookup, nearest first; must not be modified
+
+	chooser *Chooser
+	object  *object
+	server  *server
+}
+
+// Done must be called when the call has ended.
+func (ch Choice) Done() {
+	if ch.server != nil {
+		ch.chooser.mu.Lock()
+		defer ch.chooser.mu.Unlock()
+		ch.server.inFlight--
+	}
+}
+
+// Avoid reports that the server has failed or refused. It is not chosen until the next lookup.
+func (ch Choice) Avoid() {
+	if ch.server != nil {
+		ch.chooser.mu.Lock()
+		defer ch.chooser.mu.Unlock()
+		ch.object.near = slices.DeleteFunc(ch.object.near, func(s *server) bool { return s == ch.server })
+	}
+}
+
+// Choose returns the server for a call.
+func (c *Chooser) Choose(t Target) Choice {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	o, ok := c.objects.Get(t)
@@ -97,18 +125,11 @@ func (c *Chooser) Choose(t Target) (to env.Replica, sole bool, done func(by idsp
 		c.lookup(t, func(found []env.Replica) { c.setServers(o, found) })
 	}
 	if now.Sub(o.located) > serversTTL || len(o.near) == 0 {
-		return env.Replica{}, false, func(idspace.ID) {}
+		return Choice{}
 	}
 	s := LessLoaded(o.near, func(s *server) int { return s.inFlight })
 	s.inFlight++
-	return s.Replica, len(o.near) == 1, func(by idspace.ID) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		s.inFlight--
-		if by != s.Server { // The server has failed or refused, so avoid it until the next lookup.
-			o.near = slices.DeleteFunc(o.near, func(other *server) bool { return other == s })
-		}
-	}
+	return Choice{Server: s.Replica, Sole: len(o.near) == 1, Known: o.found, chooser: c, object: o, server: s}
 }
 
 // setServers keeps the first server, and those that are known to be about as near.
@@ -127,7 +148,7 @@ func (c *Chooser) setServers(o *object, found []env.Replica) {
 		s.Replica = r
 		near = append(near, s)
 	}
-	o.near, o.located = near, time.Now()
+	o.near, o.found, o.located = near, found, time.Now()
 }
 
 // ZoneMatch returns the number of leading components that zone shares with the label want, and
