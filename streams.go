@@ -100,17 +100,38 @@ func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateO
 		}
 	}
 	firstWasBusy := o.firstWasBusy
-	if found, err = n.locate(ctx, g, app, opts); err == nil {
-		to.unconfirmed = first != nil && len(found) == 1
-		o = to.open(ctx, found)
-	} else {
-		o.err = err
-	}
+	o = to.locateAndOpen(ctx, opts, first != nil)
 	if first != nil {
 		o = o.or(first)
 	}
 	o.firstWasBusy = firstWasBusy
 	return o
+}
+
+// locateAndOpen completes a lookup and tries its servers. They may all have died just now, so if
+// some do not respond, it looks for others. Only if there are none does it wait for the slow ones.
+// hedging reports that an earlier attempt is still waiting.
+func (o streamOpener) locateAndOpen(ctx context.Context, opts []LocateOption, hedging bool) openResult {
+	var slow []env.Replica
+	for {
+		found, err := o.node.locate(ctx, o.object, o.app, opts)
+		if err != nil && len(slow) > 0 {
+			o.waitForLast = true
+			return o.open(ctx, slow)
+		}
+		if err != nil {
+			return openResult{err: err}
+		}
+		o.unconfirmed = hedging && len(slow) == 0 && len(found) == 1
+		result := o.open(ctx, found)
+		if result.err == nil || len(result.slow) == 0 {
+			return result
+		}
+		slow = append(slow, result.slow...)
+		for _, r := range found {
+			opts = append(opts, Without(r.Server))
+		}
+	}
 }
 
 // firstReplySuffices reports whether a lookup with these options may end at the first reply.
@@ -135,6 +156,7 @@ type streamOpener struct {
 	object      GUID
 	app         AppID
 	verifyAlive bool // accept only a server that is known to be alive
+	waitForLast bool // confirmTimeout does not apply to the last server
 	unconfirmed bool // the only server is slow, so do not add a round trip for its confirmation
 }
 
@@ -143,6 +165,7 @@ type openResult struct {
 	stream network.Stream
 	server Replica
 	err    error
+	slow   []env.Replica // after an error: the servers that did not confirm in time
 	// firstWasBusy reports that the first server tried had no room for another stream.
 	firstWasBusy bool
 }
@@ -167,7 +190,7 @@ func (o openResult) or(first chan openResult) openResult {
 
 // begin opens a stream in the background to one of the servers from the first reply.
 func (o streamOpener) begin(ctx context.Context, found []env.Replica) chan openResult {
-	o.verifyAlive = true
+	o.verifyAlive, o.waitForLast = true, true
 	first := make(chan openResult, 1)
 	go func() { first <- o.open(ctx, found) }()
 	return first
@@ -178,19 +201,23 @@ func (o streamOpener) begin(ctx context.Context, found []env.Replica) chan openR
 func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult {
 	slices.SortStableFunc(found, func(a, b env.Replica) int { return cmp.Compare(len(a.Routers), len(b.Routers)) })
 	var failures []error
+	var slow []env.Replica
 	firstWasBusy := false
 	for i, r := range found {
 		at, err := o.node.replicaOf(r)
 		if err == nil {
 			var s network.Stream
-			if s, err = o.openTo(ctx, r, at.Peer.ID, i == len(found)-1); err == nil {
+			if s, err = o.openTo(ctx, r, at.Peer.ID, o.waitForLast && i == len(found)-1); err == nil {
 				return openResult{stream: s, server: at, firstWasBusy: firstWasBusy}
 			}
 		}
 		failures = append(failures, err)
+		if errors.Is(err, errNotConfirmed) {
+			slow = append(slow, r)
+		}
 		firstWasBusy = isBusy(failures[0])
 	}
-	return openResult{err: &OpError{Op: "open stream", ID: o.object, Err: errors.Join(failures...)}, firstWasBusy: firstWasBusy}
+	return openResult{err: &OpError{Op: "open stream", ID: o.object, Err: errors.Join(failures...)}, slow: slow, firstWasBusy: firstWasBusy}
 }
 
 // isBusy reports whether a stream has failed because of a limit at either end.
@@ -229,6 +256,8 @@ func (n *Node) confirmsStreams(r env.Replica) bool {
 // round-trip time, before the next server is tried.
 const confirmTimeout = 2 * time.Second
 
+var errNotConfirmed = fmt.Errorf("the server has not confirmed the stream: %w", context.DeadlineExceeded)
+
 // openConfirmed opens a stream, and waits until the server has passed it to a handler.
 func (o streamOpener) openConfirmed(ctx context.Context, r env.Replica, last bool) (network.Stream, error) {
 	s, err := o.node.overlay.OpenConfirmedStream(ctx, r.Server, r.Record, string(o.app), o.object)
@@ -237,7 +266,7 @@ func (o streamOpener) openConfirmed(ctx context.Context, r env.Replica, last boo
 	}
 	if !last {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, confirmTimeout+2*r.RTT)
+		ctx, cancel = context.WithTimeoutCause(ctx, confirmTimeout+2*r.RTT, errNotConfirmed)
 		defer cancel()
 	}
 	if err = p2p.AwaitConfirmed(ctx, s); err == nil {

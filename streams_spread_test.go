@@ -89,3 +89,21 @@ func TestOpenStreamSpillsOverWithoutLookup(t *testing.T) {
 		}
 	})
 }
+
+// Right after a crash, a lookup may return only dead servers.
+func TestOpenStreamLooksBeyondDeadServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBusyObject(t)
+		near, far := b.addServer("near"), b.addServer("far")
+		far.Handle("app", streamCloser{})
+		time.Sleep(time.Second)
+		b.Kill(near)
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+		defer cancel()
+		s, server, err := b.sender.OpenStream(ctx, b.guid, "app", tapestry.Limit(1))
+		if err != nil || server.ID != far.ID() {
+			t.Fatalf("stream to %v, want %v: %v", server.ID, far.ID(), err)
+		}
+		s.Close()
+	})
+}
