@@ -139,6 +139,7 @@ func (s *harness) reset(trusting bool) {
 	s.l = locate.New(cfg, locate.Deps{
 		Router: s.router, Links: s.links, Store: s.store, Placement: s, Directory: s.directory,
 		AllWithin: func(rtt time.Duration) bool { return s.farthest <= rtt },
+		IsRoot:    func(key idspace.ID) bool { return s.router.Hops[key] == s.Env.Self },
 	})
 	s.router.Upcall = s.l
 }

@@ -24,14 +24,33 @@ func (l *Locator) mayHedge(e env.Env, a *lookup) bool {
 		l.AllWithin != nil && l.AllWithin(maxHedgeRTT)
 }
 
-// queryOneRoot starts a hedged lookup. The call number selects the root, which spreads the load of
-// a popular object.
+// queryOneRoot starts a hedged lookup. Unless this node is a root itself, the call number selects
+// the root, which spreads the load of a popular object.
 func (l *Locator) queryOneRoot(e env.Env, a *lookup) {
-	salt := int(uint64(a.Call) % uint64(len(a.roots)))
 	a.hedging = true
+	if salt := l.ownSalt(e, a); salt >= 0 {
+		a.roots[salt] = rootState{tries: 1, answered: true, by: l.cfg.Self, isSelf: true}
+		l.evaluate(e, a)
+		return
+	}
+	salt := int(uint64(a.Call) % uint64(len(a.roots)))
 	a.roots[salt].rootOnly = !a.First // a node on the path may know only some servers
 	l.setTimer(e, timerHedge, a.Call, e.Now().Add(l.hedgeDelay()))
 	l.queryRoot(e, a, salt)
+}
+
+// ownSalt returns a salt for which this node is the root, if the servers from the local store can
+// stand for that root's reply. Otherwise it returns -1.
+func (l *Locator) ownSalt(e env.Env, a *lookup) int {
+	if l.IsRoot == nil || !a.hasLiveServer() || len(a.found) >= wire.MaxFound {
+		return -1
+	}
+	for salt := range a.roots {
+		if key := l.saltedKey(a.GUID, salt); l.IsRoot(key) && !l.mayMissPointers(e, key[:]) {
+			return salt
+		}
+	}
+	return -1
 }
 
 // hedgeDelay returns how long to wait for the first root. Normally the others then have the second

@@ -39,6 +39,8 @@ type Deps struct {
 	// AllWithin reports whether no neighbor is farther away than rtt. If it is nil, no lookup is
 	// hedged.
 	AllWithin func(rtt time.Duration) bool
+	// IsRoot, if not nil, reports whether this node is the root of key.
+	IsRoot func(key idspace.ID) bool
 }
 
 // Placement is notified of the lookups that this node sees:

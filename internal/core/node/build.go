@@ -37,6 +37,9 @@ func (n *Node) build() (err error) {
 	n.placement.SetPublisher(n.publish)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{
 		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, AllWithin: n.links.AllWithin,
+		IsRoot: func(key idspace.ID) bool {
+			return !n.tables.Client && n.router.Sure() && n.router.Next(key).To == n.cfg.Locate.Self
+		},
 	})
 	n.messages = messages.New(n.cfg.Messages, messages.Deps{
 		Router: n.router, Links: n.links, Served: n.served, Store: n.store, IsClient: func() bool { return n.tables.Client },
