@@ -46,6 +46,7 @@ func (e *Entries) Unlock() {
 	for _, key := range e.keys {
 		delete(e.journal.locked, key)
 	}
+	releaseIfEmpty(&e.journal.locked)
 	e.journal.unlocked.Broadcast()
 }
 
@@ -68,7 +69,8 @@ func (e *Entries) NotInState(ctx context.Context, unwanted State) ([]pointers.Ke
 	return e.filter(ctx, func(s State) bool { return s != unwanted })
 }
 
-func (e *Entries) filter(ctx context.Context, match func(State) bool) (keys []pointers.Key, err error) {
+func (e *Entries) filter(ctx context.Context, match func(State) bool) ([]pointers.Key, error) {
+	keys := make([]pointers.Key, 0, len(e.keys))
 	for _, key := range e.keys {
 		state, err := e.journal.state(ctx, key)
 		if err != nil {
@@ -218,5 +220,14 @@ func (j *Journal) Confirm(keys ...pointers.Key) {
 	defer j.mu.Unlock()
 	for _, key := range keys {
 		delete(j.unconfirmed, key)
+	}
+	releaseIfEmpty(&j.unconfirmed)
+}
+
+// releaseIfEmpty replaces an empty set, because a map keeps the megabytes that a batch made it
+// take.
+func releaseIfEmpty(set *map[pointers.Key]bool) {
+	if len(*set) == 0 {
+		*set = map[pointers.Key]bool{}
 	}
 }

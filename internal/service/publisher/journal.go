@@ -63,7 +63,8 @@ func (p *Publisher) finishPublish(keys []pointers.Key, unfinished map[pointers.K
 	if p.journal == nil {
 		return
 	}
-	var published, failed []pointers.Key
+	published := make([]pointers.Key, 0, len(keys))
+	var failed []pointers.Key
 	for _, key := range keys {
 		switch err, ok := unfinished[key]; {
 		case !ok:

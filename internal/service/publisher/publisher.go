@@ -208,6 +208,7 @@ func (p *Publisher) unacknowledged(keys []pointers.Key) []pointers.Key {
 
 // split partitions keys by a query of the core.
 func (p *Publisher) split(keys []pointers.Key, match func(*node.Node, pointers.Key) bool) (yes, no []pointers.Key) {
+	yes = make([]pointers.Key, 0, len(keys))
 	for chunk := range slices.Chunk(keys, inspectChunk) {
 		p.node.Inspect(func(core *node.Node) {
 			for _, key := range chunk {

@@ -3,6 +3,7 @@ package foreach
 import (
 	"context"
 	"iter"
+	"slices"
 	"sync"
 	"time"
 
@@ -178,6 +179,9 @@ func (r *run) gather(taken <-chan pointers.Key, batches chan<- []pointers.Key) {
 			}
 			if len(batch) > 0 && batch[0].App != key.App {
 				complete()
+			}
+			if len(batch) == r.size/10 {
+				batch = slices.Grow(batch, r.size-len(batch)) // It will probably fill up.
 			}
 			batch = append(batch, key)
 			if len(batch) == r.size {
