@@ -88,7 +88,7 @@ func (pl *Placer) releaseCoalesced() {
 
 func (pl *Placer) placeBatchChunk(e env.Env) {
 	own := pl.ownServer(e)
-	pl.beforeDeposit(pl.cfg.Self)
+	pl.beforeDeposit(e, pl.cfg.Self)
 	for left := batchChunkSize; left > 0 && len(pl.batches) > 0; {
 		a := pl.batches[0]
 		d := &a.slices[0]

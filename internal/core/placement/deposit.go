@@ -45,7 +45,7 @@ func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
 		d.Latency = rtt
 	}
 	d.LifeLeft = pl.remainingTTL(d, m.LeftS)
-	pl.beforeDeposit(a.From)
+	pl.beforeDeposit(e, a.From)
 	result := pl.put(e, d)
 	if result.Pointer != nil && result.Kind != pointers.Older {
 		pl.placeRequested(e, path{result.Pointer, d.Salt, d.Roots}, a.Next, result.Kind != pointers.Same)
@@ -105,7 +105,7 @@ func (pl *Placer) onDepositByRef(e env.Env, from idspace.ID, m *wire.Deposit) {
 // acceptDeposit stores the pointers in m; d identifies their server and the sender. Where this node
 // already has a newer record, it sends that record back to the sender.
 func (pl *Placer) acceptDeposit(e env.Env, m *wire.Deposit, d pointers.Deposit) {
-	pl.beforeDeposit(d.From)
+	pl.beforeDeposit(e, d.From)
 	newer := &bundle{server: d.Server, copy: wire.Copy_COPY_NEWER}
 	var ack *owedAck
 	if m.Ask != 0 {

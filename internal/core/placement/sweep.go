@@ -1,13 +1,16 @@
 package placement
 
 import (
+	"encoding/binary"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -16,12 +19,14 @@ type sweep struct {
 	cursor   pointers.Cursor // position in the store
 	again    bool            // the tables changed during this sweep, so another must follow
 	state    tableState      // the table state when the sweep began
+	began    mono.Time       // or when the first pointer was stored
 	nearOnly bool            // only the set of near nodes has changed
 }
 
 // tableState summarizes the routing tables. It changes whenever a next hop may have changed.
 type tableState struct {
 	version uint64
+	members uint64 // a checksum of the nodes in the tables, regardless of their order
 	client  bool
 	// near identifies the near nodes that got copies of this node's own pointers. It is zero if there
 	// are no such pointers, or if the near nodes changed between two publications.
@@ -70,6 +75,14 @@ func (pl *Placer) OnActivated(e env.Env) {
 // node publishes objects, because near nodes get copies only of this node's own pointers.
 func (pl *Placer) state() tableState {
 	s := tableState{version: pl.Tables.Turns(), client: pl.Tables.Client}
+	if s.version == pl.sweep.state.version {
+		s.members = pl.sweep.state.members
+	} else {
+		s.members = pl.Tables.Leaves.Turns()
+		for _, n := range pl.Tables.Map.All() {
+			s.members += binary.BigEndian.Uint64(n.ID[:])
+		}
+	}
 	if pl.Store.Server(wire.ServerRefTo(pl.cfg.Self)) != nil {
 		s.near = pl.Router.Surroundings()
 	}
@@ -85,18 +98,35 @@ func (pl *Placer) sweepAll(e env.Env) {
 // sweepIfChanged starts a sweep if next hops may have changed. It is also called periodically,
 // because RTT changes alter next hops without raising an event.
 func (pl *Placer) sweepIfChanged(e env.Env) {
-	if pl.state() != pl.sweep.state {
+	if now := pl.state(); now != pl.sweep.state && !pl.postponeSweep(e, now) {
 		pl.startSweep(e)
 	}
+}
+
+const (
+	// largeStore is the number of pointers from which a change of RTTs causes no immediate sweep.
+	largeStore = 4096
+	// tuningInterval is then the minimum time between two sweeps, per stored pointer. It is about a
+	// hundred times what a sweep takes.
+	tuningInterval = 2 * time.Millisecond
+)
+
+// postponeSweep reports whether the tables differ from the swept ones only by RTTs, and a sweep
+// would be too expensive for that. Pointers still reach their roots along the old paths. Moving
+// many would load the neighbors, and so change their RTTs again.
+func (pl *Placer) postponeSweep(e env.Env, now tableState) bool {
+	swept, n := pl.sweep.state, pl.Store.Len()
+	return n >= largeStore && swept != unknownState && swept.members == now.members && swept.client == now.client &&
+		e.Now().Sub(pl.sweep.began) < time.Duration(n)*tuningInterval
 }
 
 // beforeDeposit avoids a needless sweep when the first pointers, or this node's first own pointers,
 // are about to be stored. They will be sent according to the current routing tables, so it records
 // those tables as already swept. If own pointers were sent to different near nodes earlier, it
 // makes sure that a sweep follows.
-func (pl *Placer) beforeDeposit(from idspace.ID) {
+func (pl *Placer) beforeDeposit(e env.Env, from idspace.ID) {
 	if pl.Store.Len() == 0 {
-		pl.sweep.state = pl.state()
+		pl.sweep.state, pl.sweep.began = pl.state(), e.Now()
 	}
 	if from != pl.cfg.Self {
 		return
@@ -117,16 +147,16 @@ func (pl *Placer) startSweep(e env.Env) {
 	}
 	pl.sweep.again = !pl.sweep.cursor.Done()
 	if !pl.sweep.again {
-		pl.beginSweep()
+		pl.beginSweep(e)
 	}
 	if !pl.sweep.cursor.Done() {
 		pl.arm(e, timerSweep, e.Now().Add(sweepDelay))
 	}
 }
 
-func (pl *Placer) beginSweep() {
+func (pl *Placer) beginSweep(e env.Env) {
 	before := pl.sweep.state
-	pl.sweep = sweep{cursor: pl.Store.NewCursor(), state: pl.state()}
+	pl.sweep = sweep{cursor: pl.Store.NewCursor(), state: pl.state(), began: e.Now()}
 	before.near = pl.sweep.state.near
 	// If only the near nodes changed, a cheaper sweep is enough. This is common, because a node that
 	// publishes many objects connects to many new peers.
@@ -144,7 +174,7 @@ func (pl *Placer) onSweep(e env.Env) {
 			pl.placeAgain(e, p)
 		}
 		if pl.sweep.cursor.Done() && pl.sweep.again {
-			pl.beginSweep()
+			pl.beginSweep(e)
 		}
 	}
 	for _, h := range pl.handOvers {
