@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"iter"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -79,8 +79,8 @@ type guestsNode struct{}
 
 func (guestsNode) NodeID(p peer.ID) ID { return NodeIDFromPeer(p) }
 
-func (guestsNode) ForEach(ctx context.Context, name string, gs []GUID, op foreach.Operation) error {
-	return newBulk(name, nil).run(ctx, ProvidersApp, slices.Values(gs), op)
+func (guestsNode) ForEach(ctx context.Context, name string, gs iter.Seq[GUID], op foreach.Operation) error {
+	return newBulk(name, nil).run(ctx, ProvidersApp, gs, op)
 }
 
 // PublishFor publishes the content listed in a guest's signed record, and keeps it published until
@@ -253,10 +253,24 @@ func (d *Delegation) Hide() { d.state.SetRecord(nil) }
 // Publish sets the provider's complete list of objects. It publishes new objects in the given
 // order, and withdraws objects that are no longer listed. An empty list withdraws everything.
 func (d *Delegation) Publish(ctx context.Context, has []GUID) error {
+	_, err := d.Sync(ctx, func(yield func(GUID, error) bool) {
+		for _, g := range has {
+			if !yield(g, nil) {
+				return
+			}
+		}
+	})
+	return err
+}
+
+// Sync is like [Delegation.Publish] for a list that is streamed, and returns the number of distinct
+// objects in it. It reads the whole list before it waits for the network, and keeps about 27 bytes
+// per object. If has yields an error, Sync returns that error, and publishes and withdraws nothing.
+func (d *Delegation) Sync(ctx context.Context, has iter.Seq2[GUID, error]) (objects int, err error) {
 	if err := d.node.checkNotDraining(GUID{}); err != nil {
-		return err
+		return 0, err
 	}
-	return d.state.Publish(ctx, has)
+	return d.state.Sync(ctx, has)
 }
 
 // Missing returns the number of the provider's objects that are not published, and its total number

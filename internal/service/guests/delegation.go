@@ -3,6 +3,7 @@ package guests
 import (
 	"context"
 	"errors"
+	"iter"
 	"maps"
 	"slices"
 	"sync"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -19,12 +21,11 @@ type Delegation struct {
 	service *Service
 	peer    peer.ID
 
-	publishMu sync.Mutex   // serializes calls of Publish
-	stale     []idspace.ID // objects whose withdrawal failed, sorted; guarded by publishMu
+	syncMu  sync.Mutex // serializes calls of Sync
+	objects *objectSet
 
-	mu      sync.Mutex
-	record  *Record      // nil while the guest is hidden
-	objects []idspace.ID // sorted
+	mu     sync.Mutex
+	record *Record // nil while the guest is hidden
 }
 
 // Delegation returns the delegation of p, and creates it if necessary.
@@ -32,7 +33,7 @@ func (s *Service) Delegation(p peer.ID) *Delegation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.delegations[p] == nil {
-		s.delegations[p] = &Delegation{service: s, peer: p}
+		s.delegations[p] = &Delegation{service: s, peer: p, objects: newObjectSet()}
 	}
 	return s.delegations[p]
 }
@@ -55,67 +56,36 @@ func (d *Delegation) signedRecord() *wire.GuestWord {
 	return d.record.Signed
 }
 
-// Publish makes guids the guest's complete list of objects. It withdraws the objects that are no
-// longer listed, then publishes the new ones in the given order.
-func (d *Delegation) Publish(ctx context.Context, guids []idspace.ID) error {
-	d.publishMu.Lock()
-	defer d.publishMu.Unlock()
+// Sync makes list the guest's complete list of objects, and returns their number. It reads all of
+// list, withdraws the objects that are no longer listed, and then publishes the new ones in the
+// order of list. If list yields an error, Sync publishes and withdraws nothing.
+func (d *Delegation) Sync(ctx context.Context, list iter.Seq2[idspace.ID, error]) (objects int, err error) {
+	d.syncMu.Lock()
+	defer d.syncMu.Unlock()
 	s := d.service
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.group.Context(), cancel)() // Abort if the node leaves or drains.
-	sorted := slices.Clone(guids)
-	slices.SortFunc(sorted, idspace.Compare)
-	sorted = slices.Compact(sorted)
 
-	// Update the list before publishing: a node that finds a pointer queries the list right away.
-	d.mu.Lock()
-	previous := d.objects
-	d.objects = sorted
-	d.mu.Unlock()
-
-	removed := difference(previous, sorted)
-	if len(d.stale) > 0 {
-		removed = append(removed, difference(d.stale, sorted)...)
-		slices.SortFunc(removed, idspace.Compare)
+	// Update the set before publishing: a node that finds a pointer queries it right away.
+	if err := d.objects.replace(list); err != nil {
+		return 0, err
 	}
-	err := s.withdraw(ctx, removed, nil)
-	d.stale = nil
-	if err != nil {
-		d.stale = removed
+	objects = int(d.objects.listed)
+	err = d.objects.sweep(func(dropped []idspace.ID) error { return s.withdraw(ctx, dropped, nil) })
+	if objects == 0 {
+		return 0, errors.Join(err, s.cfg.Publisher.UnpublishVolatile(ctx, "unpublish", s.peerKey(s.cfg.DelegateApp, d.peer)))
 	}
-	if len(guids) == 0 {
-		return errors.Join(err, s.cfg.Publisher.UnpublishVolatile(ctx, "unpublish", s.peerKey(s.cfg.DelegateApp, d.peer)))
-	}
-	return errors.Join(err, s.publishPeers(ctx, s.cfg.DelegateApp, []peer.ID{d.peer}), s.publishContent(ctx, guids))
+	return objects, errors.Join(err, s.publishPeers(ctx, s.cfg.DelegateApp, []peer.ID{d.peer}), s.publishContent(ctx, d.objects.inOrder()))
 }
 
 // Missing returns the number of the guest's objects that are not published, and the total number.
 func (d *Delegation) Missing() (missing, total int) {
-	d.mu.Lock()
-	objects := d.objects
-	d.mu.Unlock()
-	return len(d.service.unserved(objects)), len(objects)
-}
-
-func (d *Delegation) has(guid idspace.ID) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	_, ok := slices.BinarySearchFunc(d.objects, guid, idspace.Compare)
-	return ok
-}
-
-// difference returns the elements of a that are not in b. Both slices must be sorted.
-func difference(a, b []idspace.ID) (diff []idspace.ID) {
-	for _, g := range a {
-		for len(b) > 0 && idspace.Compare(b[0], g) < 0 {
-			b = b[1:]
-		}
-		if len(b) == 0 || b[0] != g {
-			diff = append(diff, g)
-		}
+	for chunk := range chunks(d.objects.all(), foreach.BatchSize) {
+		missing += len(d.service.unserved(chunk))
+		total += len(chunk)
 	}
-	return diff
+	return missing, total
 }
 
 // delegationRecords returns the records of the visible delegations that list an object.
@@ -124,7 +94,7 @@ func (s *Service) delegationRecords(guid idspace.ID) (records []*wire.GuestWord)
 	defer s.mu.Unlock()
 	for _, p := range slices.Sorted(maps.Keys(s.delegations)) {
 		d := s.delegations[p]
-		if signed := d.signedRecord(); signed != nil && d.has(guid) {
+		if signed := d.signedRecord(); signed != nil && d.objects.has(guid) {
 			records = append(records, signed)
 		}
 	}
@@ -136,7 +106,7 @@ func (s *Service) isDelegated(guid idspace.ID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, d := range s.delegations { // unordered: any match suffices
-		if d.has(guid) {
+		if d.objects.has(guid) {
 			return true
 		}
 	}

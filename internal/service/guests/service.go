@@ -3,6 +3,8 @@ package guests
 import (
 	"context"
 	"errors"
+	"iter"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,7 +32,7 @@ type Node interface {
 	NodeID(peer.ID) idspace.ID
 	// ForEach applies op to objects of Config.ContentApp, and returns one error that summarizes the
 	// failures. name identifies the operation in that error.
-	ForEach(ctx context.Context, name string, guids []idspace.ID, op foreach.Operation) error
+	ForEach(ctx context.Context, name string, guids iter.Seq[idspace.ID], op foreach.Operation) error
 }
 
 // Config configures a Service.
@@ -78,7 +80,7 @@ func (s *Service) Start() {
 	s.group.Go(func() { s.monitor(s.group.Context()) })
 }
 
-// Stop stops all background work and cancels running calls of Delegation.Publish.
+// Stop stops all background work and cancels running calls of Delegation.Sync.
 func (s *Service) Stop() { s.group.Stop() }
 
 // Add stores a record that came from Open. Call Publish next.
@@ -122,18 +124,33 @@ func (s *Service) reconcile(ctx context.Context) {
 
 // publish publishes the given objects and peer IDs, except those that are already published.
 func (s *Service) publish(ctx context.Context, guids []idspace.ID, peers []peer.ID) error {
-	return errors.Join(s.publishPeers(ctx, s.cfg.PeerApp, peers), s.publishContent(ctx, guids))
+	return errors.Join(s.publishPeers(ctx, s.cfg.PeerApp, peers), s.publishContent(ctx, slices.Values(guids)))
 }
 
-func (s *Service) publishContent(ctx context.Context, guids []idspace.ID) error {
+// publishContent publishes the content objects among guids that the node does not serve.
+func (s *Service) publishContent(ctx context.Context, guids iter.Seq[idspace.ID]) error {
 	const op = "provide"
-	return s.node.ForEach(ctx, op, publisher.GUIDs(s.unserved(guids)), s.cfg.Publisher.VolatilePublishOp(op))
+	return s.node.ForEach(ctx, op, func(yield func(idspace.ID) bool) {
+		// Collect a full batch before yielding it. The search for a few new objects among millions has
+		// pauses, each of which would end a batch early.
+		var pending []idspace.ID
+		for chunk := range chunks(guids, foreach.BatchSize) {
+			pending = append(pending, s.unserved(chunk)...)
+			if len(pending) >= foreach.BatchSize {
+				if !yieldAll(pending[:foreach.BatchSize], yield) {
+					return
+				}
+				pending = slices.Delete(pending, 0, foreach.BatchSize)
+			}
+		}
+		yieldAll(pending, yield)
+	}, s.cfg.Publisher.VolatilePublishOp(op))
 }
 
-// unserved returns the keys of the content objects among guids that the node does not serve.
-func (s *Service) unserved(guids []idspace.ID) []pointers.Key {
+// unserved returns the content objects among guids that the node does not serve.
+func (s *Service) unserved(guids []idspace.ID) []idspace.ID {
 	_, unserved := s.cfg.Publisher.SplitServed(publisher.Keys(s.cfg.ContentApp, guids))
-	return unserved
+	return publisher.GUIDs(unserved)
 }
 
 // publishPeers publishes peers under their IDs, so that FindPeer reaches this node.
@@ -159,7 +176,7 @@ func (s *Service) withdraw(ctx context.Context, guids []idspace.ID, peers []peer
 	for _, p := range peers {
 		errs = errors.Join(errs, s.cfg.Publisher.UnpublishVolatile(ctx, "unpublish", s.peerKey(s.cfg.PeerApp, p)))
 	}
-	return errors.Join(errs, s.node.ForEach(ctx, "unpublish", guids, s.cfg.Publisher.UnpublishUnusedOp(s.inVolatileUse)))
+	return errors.Join(errs, s.node.ForEach(ctx, "unpublish", slices.Values(guids), s.cfg.Publisher.UnpublishUnusedOp(s.inVolatileUse)))
 }
 
 // inVolatileUse reports whether an object is provided in a way that the journal does not record: by
