@@ -16,7 +16,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
@@ -133,33 +132,7 @@ func (a *API) sign(ctx context.Context, payload []byte) ([]byte, error) {
 	return signature, err
 }
 
-// refs calls each for every CID that a listing command returns. The listing is complete only if the
-// error is nil.
-func (a *API) refs(ctx context.Context, command string, each func(cid.Cid)) error {
-	body, err := a.open(ctx, command, nil)
-	if err != nil {
-		return err
-	}
-	defer body.Close()
-	for lines := json.NewDecoder(body); ; {
-		var line struct{ Ref, Err, Cid string }
-		if err := lines.Decode(&line); errors.Is(err, io.EOF) {
-			return body.trailerError()
-		} else if err != nil {
-			return fmt.Errorf("%s: %w", command, errors.Join(err, body.trailerError()))
-		}
-		if line.Err != "" {
-			return fmt.Errorf("%s: %s", command, line.Err)
-		}
-		c, err := cid.Decode(line.Ref + line.Cid)
-		if err != nil {
-			return fmt.Errorf("%s: %w", command, err)
-		}
-		each(c)
-	}
-}
-
-// maxReply limits the size of non-streaming responses, in bytes.
+// maxReply limits the size of a response, or of one line of a streaming response, in bytes.
 const maxReply = 1 << 20
 
 func (a *API) call(ctx context.Context, command string, file []byte, reply any) error {

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -25,8 +26,8 @@ const (
 	// its content is withdrawn; a restart takes less time than that.
 	hideAfter     = 20 * time.Second
 	withdrawAfter = 2 * time.Minute
-	// listInterval is the minimum time between listings of Kubo's content. After a slow listing the
-	// follower waits listDutyFactor times its duration, which bounds the load on Kubo.
+	// listInterval is the minimum time between listings of Kubo's content. If listings are slow, the
+	// follower waits listDutyFactor times their duration, which bounds the load on Kubo.
 	listInterval   = 10 * time.Second
 	listDutyFactor = 20
 	// Objects that the overlay rejected are retried with exponential backoff from minRetryDelay to
@@ -72,20 +73,38 @@ func (f *Follower) Run(ctx context.Context) {
 	if f.Node.WaitReady(ctx) != nil {
 		return
 	}
-	var lost *tapestry.Delegation // delegation of a lost Kubo whose objects are not withdrawn yet
-	for ctx.Err() == nil {
-		at, id, err := f.connect(ctx)
-		if err == nil {
-			f.follow(ctx, at, id)
-			lost = at
-		} else {
-			f.reportError(ctx, err)
+	withdrawals := make(map[peer.ID]*job.Group) // of the Kubo nodes that were lost
+	defer func() {
+		for _, w := range withdrawals { // unordered: all are stopped
+			w.Stop()
 		}
-		if lost != nil && lost.Publish(ctx, nil) == nil {
-			lost = nil
+	}()
+	for ctx.Err() == nil {
+		if at, id, err := f.connect(ctx); err != nil {
+			f.reportError(ctx, err)
+		} else {
+			if w := withdrawals[id.ID]; w != nil {
+				w.Stop() // Withdrawing millions of objects takes minutes. Keep those that are left.
+			}
+			f.follow(ctx, at, id)
+			if ctx.Err() == nil {
+				withdrawals[id.ID] = startWithdrawal(at)
+			}
 		}
 		job.Sleep(ctx, pollInterval)
 	}
+}
+
+// startWithdrawal hides a lost Kubo, and withdraws its content in the background.
+func startWithdrawal(at *tapestry.Delegation) *job.Group {
+	at.Hide()
+	group := job.NewGroup()
+	group.Go(func() {
+		backoff := job.Backoff{Min: pollInterval, Max: maxRetryDelay}
+		for at.Publish(group.Context(), nil) != nil && job.Sleep(group.Context(), backoff.Next()) {
+		}
+	})
+	return group
 }
 
 // connect fetches Kubo's identity and sets up a signed delegation for it.
@@ -134,7 +153,9 @@ func (f *Follower) follow(ctx context.Context, at *tapestry.Delegation, id ident
 	group := job.NewGroup()
 	defer group.Stop()
 	defer context.AfterFunc(ctx, func() { group.Cancel() })()
-	group.Go(func() { f.publishLoop(group.Context(), at) })
+	returned := job.NewSignal()
+	kubo := id.ID
+	group.Go(func() { f.publishLoop(group.Context(), at, kubo, returned) })
 	signed, lastSeen, hidden := time.Now(), time.Now(), false
 	for job.Sleep(ctx, pollInterval) {
 		now, err := f.identity(ctx)
@@ -144,6 +165,9 @@ func (f *Follower) follow(ctx context.Context, at *tapestry.Delegation, id ident
 		if moved := !slices.EqualFunc(now.Addrs, id.Addrs, multiaddr.Multiaddr.Equal); err == nil && (hidden || moved || needsRenewal(signed)) {
 			err = f.renew(ctx, at, now)
 			if err == nil {
+				if hidden {
+					returned.Notify()
+				}
 				signed, id, hidden = time.Now(), now, false
 			}
 		}
@@ -157,7 +181,7 @@ func (f *Follower) follow(ctx context.Context, at *tapestry.Delegation, id ident
 		case time.Since(lastSeen) > withdrawAfter:
 			f.Log.Warn("the IPFS node is down: withdrawing its content", "peer", id.ID)
 			return
-		case !hidden && (errors.Is(err, syscall.ECONNREFUSED) || time.Since(lastSeen) > hideAfter):
+		case !hidden && (errors.Is(err, syscall.ECONNREFUSED) || time.Since(lastSeen) >= hideAfter):
 			at.Hide()
 			hidden = true
 		}
@@ -165,37 +189,43 @@ func (f *Follower) follow(ctx context.Context, at *tapestry.Delegation, id ident
 	}
 }
 
-// publishLoop periodically lists Kubo's content and publishes it.
-func (f *Follower) publishLoop(ctx context.Context, at *tapestry.Delegation) {
-	backoff, logged := job.Backoff{Min: minRetryDelay, Max: maxRetryDelay}, -1
-	for ctx.Err() == nil {
-		began := time.Now()
-		has, err := f.list(ctx)
-		wait := max(listInterval, listDutyFactor*time.Since(began))
-		if err != nil {
-			if ctx.Err() == nil {
-				f.Log.Warn("cannot list the IPFS node's content: keeping what is published", "error", err)
-			}
-			job.Sleep(ctx, max(wait, minRetryDelay))
-			continue
-		}
-		err = at.Publish(ctx, has)
-		missing, of := at.Missing()
+// publishLoop lists Kubo's content and publishes it: periodically, and immediately when Kubo has
+// returned from an outage.
+func (f *Follower) publishLoop(ctx context.Context, at *tapestry.Delegation, kubo peer.ID, returned job.Signal) {
+	listRetry := job.Backoff{Min: listInterval, Max: minRetryDelay}
+	publishRetry := job.Backoff{Min: minRetryDelay, Max: maxRetryDelay}
+	previous, logged := listTimeout, -1
+	for {
+		l := listing{api: f.API, strategy: f.Strategy, peer: kubo}
+		objects, err := at.Sync(ctx, l.objects(ctx))
+		// A single slow listing does not count, because Kubo may have been paused during it.
+		wait := max(listInterval, listDutyFactor*min(l.took, previous))
+		previous = l.took
 		switch {
 		case ctx.Err() != nil:
 			return
+		case l.err != nil:
+			f.Log.Warn("cannot list the IPFS node's content: keeping what is published", "error", err)
+			wait = max(wait, listRetry.Next())
 		case err != nil:
-			retry := backoff.Next()
-			f.Log.Warn("could not publish some of the IPFS node's content", "missing", missing, "of", of, "again", retry, "error", err)
-			wait, logged = max(wait, retry), -1
+			listRetry.Reset()
+			wait, logged = max(wait, publishRetry.Next()), -1
+			missing, of := at.Missing()
+			f.Log.Warn("could not publish some of the IPFS node's content", "missing", missing, "of", of, "again", wait, "error", err)
 		default:
-			backoff.Reset()
-			if of != logged {
-				logged = of
-				f.Log.Info("the content of the IPFS node is published", "objects", of)
+			listRetry.Reset()
+			publishRetry.Reset()
+			if objects != logged {
+				logged = objects
+				f.Log.Info("the content of the IPFS node is published", "objects", objects)
 			}
 		}
-		job.Sleep(ctx, wait)
+		select {
+		case <-time.After(wait):
+		case <-returned:
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/multiformats/go-multibase"
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
@@ -36,7 +37,11 @@ type fake struct {
 	roots     []string
 	blocks    []string
 	down      bool
-	broken    bool // listings fail midway
+	broken    bool          // listings fail midway
+	exiting   bool          // the next refs/local ends midway without an error, and Kubo goes down
+	pauseFor  time.Duration // the next refs/local freezes Kubo for this long
+	frozen    time.Time     // requests hang until this time
+	generated []byte        // further lines of refs/local
 	secret    string
 	listed    int
 	signed    int
@@ -60,6 +65,16 @@ func (f *fake) id() string {
 // RoundTrip serves the request in memory, because real network I/O would stop the clock of a
 // synctest bubble.
 func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
+	var frozen time.Time
+	f.set(func(f *fake) {
+		if r.URL.Path == "/api/v0/refs/local" && f.pauseFor > 0 {
+			f.frozen, f.pauseFor = time.Now().Add(f.pauseFor), 0
+		}
+		frozen = f.frozen
+	})
+	if time.Now().Before(frozen) && !job.Sleep(r.Context(), time.Until(frozen)) {
+		return nil, r.Context().Err()
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.down {
@@ -84,12 +99,18 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 		return f.sign(r)
 	case "/api/v0/pin/ls":
 		if r.URL.Query().Get("type") != "recursive" {
-			return f.list("Cid", nil), nil
+			return f.list(pinLine, nil), nil
 		}
-		return f.list("Cid", f.roots), nil
+		return f.list(pinLine, f.roots), nil
 	case "/api/v0/refs/local":
 		f.listed++
-		return f.list("Ref", f.blocks), nil
+		if f.exiting {
+			f.exiting, f.down = false, true
+			return f.list(refLine, f.blocks[:len(f.blocks)/2]), nil
+		}
+		r := f.list(refLine, f.blocks)
+		r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(f.generated), r.Body))
+		return r, nil
 	}
 	return response(http.StatusNotFound, "404 page not found"), nil
 }
@@ -112,13 +133,19 @@ func (f *fake) sign(r *http.Request) (*http.Response, error) {
 	return response(http.StatusOK, fmt.Sprintf(`{"Key":{"Name":"self","Id":"k51"},"Signature":%q}`, text)), err
 }
 
-func (f *fake) list(name string, all []string) *http.Response {
+// The lines of Kubo's listings.
+const (
+	refLine = `{"Ref":"%s","Err":""}` + "\n"
+	pinLine = `{"Cid":"%s","Type":"recursive"}` + "\n"
+)
+
+func (f *fake) list(format string, all []string) *http.Response {
 	var text strings.Builder
 	for i, content := range all {
 		if f.broken && i == len(all)/2 {
 			break
 		}
-		fmt.Fprintf(&text, "{%q:%q}\n", name, cidOf(content))
+		fmt.Fprintf(&text, format, cidOf(content))
 	}
 	r := response(http.StatusOK, text.String())
 	if f.broken {
@@ -144,6 +171,7 @@ type fixture struct {
 	follower *Follower
 	t        *testing.T
 	nodes    []*tapestry.Node
+	network  *p2ptest.Net
 	kubo     *fake
 	log      *bytes.Buffer
 }
@@ -151,7 +179,7 @@ type fixture struct {
 func follow(t *testing.T, strategy string, change func(*fake)) *fixture {
 	t.Helper()
 	network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-	b := &fixture{t: t, kubo: &fake{key: p2ptest.Key(3, 1), addrs: []string{"/ip4/203.0.113.5/tcp/4001"}}, log: new(bytes.Buffer)}
+	b := &fixture{t: t, network: network, kubo: &fake{key: p2ptest.Key(3, 1), addrs: []string{"/ip4/203.0.113.5/tcp/4001"}}, log: new(bytes.Buffer)}
 	change(b.kubo)
 	b.nodes = nodetest.Overlay(t, network.Hosts(3, tapestry.HostOptions(tapestry.DefaultMaxLinks)), func(int) []tapestry.Option {
 		return []tapestry.Option{tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithDelegations()}

@@ -1,10 +1,18 @@
 package kubo
 
 import (
+	"bufio"
+	"bytes"
 	"context"
+	"encoding/base32"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
 	"time"
 
 	"github.com/ipfs/go-cid"
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry"
 )
@@ -24,28 +32,111 @@ var listCommands = map[string][]string{
 // listTimeout bounds one listing, which takes minutes for many millions of blocks.
 const listTimeout = time.Hour
 
-// list returns all objects to publish. It never returns a partial list.
-func (f *Follower) list(ctx context.Context) (has []tapestry.GUID, err error) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
-	defer cancel()
-	pinned := make(map[tapestry.GUID]bool)
-	for i, command := range listCommands[f.Strategy] {
-		err := f.API.refs(ctx, command, func(c cid.Cid) {
-			if c.Prefix().MhType == multihash.IDENTITY {
-				return // an identity CID embeds its content and needs no provider
-			}
-			g := tapestry.GUIDFromMultihash(c.Hash())
-			if pinned[g] {
-				return
-			}
-			if i < len(listCommands[f.Strategy])-1 { // no listing repeats a CID, so the last one need not be recorded
-				pinned[g] = true
-			}
-			has = append(has, g)
-		})
-		if err != nil {
-			return nil, err
+// A listing is one pass over the content of a Kubo node.
+type listing struct {
+	api      *API
+	strategy string
+	peer     peer.ID
+
+	// The results, set when the iteration of objects ends.
+	took time.Duration
+	err  error
+}
+
+// objects iterates over the objects to publish, possibly with repetitions. If the list is
+// incomplete, the last element is an error.
+func (l *listing) objects(ctx context.Context) iter.Seq2[tapestry.GUID, error] {
+	return func(yield func(tapestry.GUID, error) bool) {
+		began := time.Now()
+		l.err = l.run(ctx, func(g tapestry.GUID) bool { return yield(g, nil) })
+		l.took = time.Since(began)
+		if l.err != nil && !errors.Is(l.err, errStopped) {
+			yield(tapestry.GUID{}, l.err)
 		}
 	}
-	return has, nil
+}
+
+// errStopped means that the consumer of a listing ended it early.
+var errStopped = errors.New("listing stopped")
+
+func (l *listing) run(ctx context.Context, yield func(tapestry.GUID) bool) error {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	for _, command := range listCommands[l.strategy] {
+		if err := l.api.refs(ctx, command, yield); err != nil {
+			return err
+		}
+	}
+	// refs/local ends without an error if Kubo's datastore closes, so check that Kubo is still up.
+	id, err := l.api.identity(ctx)
+	if err == nil && id.ID != l.peer {
+		err = fmt.Errorf("the peer ID changed to %s", id.ID)
+	}
+	return err
+}
+
+// refs yields the object of every CID that a listing command returns. The listing is complete only
+// if the error is nil.
+func (a *API) refs(ctx context.Context, command string, yield func(tapestry.GUID) bool) error {
+	body, err := a.open(ctx, command, nil)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	lines := bufio.NewScanner(body)
+	lines.Buffer(make([]byte, 64<<10), maxReply)
+	for lines.Scan() {
+		g, ok, err := parseLine(lines.Bytes())
+		if err != nil {
+			return fmt.Errorf("%s: %w", command, errors.Join(err, lines.Err(), body.trailerError()))
+		}
+		if ok && !yield(g) {
+			return errStopped
+		}
+	}
+	if err := errors.Join(lines.Err(), body.trailerError()); err != nil {
+		return fmt.Errorf("%s: %w", command, err)
+	}
+	return nil
+}
+
+// parseLine returns the object in a line of refs/local or pin/ls. ok is false if the line names
+// nothing that needs a provider.
+func parseLine(line []byte) (g tapestry.GUID, ok bool, err error) {
+	if g, ok := parseCommonRef(line); ok || len(bytes.TrimSpace(line)) == 0 {
+		return g, ok, nil
+	}
+	var fields struct{ Ref, Err, Cid string }
+	if err := json.Unmarshal(line, &fields); err != nil {
+		return g, false, err
+	}
+	if fields.Err != "" {
+		return g, false, errors.New(fields.Err)
+	}
+	c, err := cid.Decode(fields.Ref + fields.Cid)
+	if err != nil || c.Prefix().MhType == multihash.IDENTITY { // an identity CID embeds its content
+		return g, false, err
+	}
+	return tapestry.GUIDFromMultihash(c.Hash()), true, nil
+}
+
+var base32Lower = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+
+// parseCommonRef is the fast path of parseLine, for the form of nearly all lines of refs/local: a
+// raw CIDv1 with a SHA-256 multihash, in base32.
+func parseCommonRef(line []byte) (g tapestry.GUID, ok bool) {
+	const (
+		before, after = `{"Ref":"b`, `","Err":""}`
+		header        = "\x01\x55\x12\x20" // version 1, raw, SHA-256, 32 bytes
+		size, encoded = 36, 58
+	)
+	if len(line) != len(before)+encoded+len(after) || !bytes.HasPrefix(line, []byte(before)) || !bytes.HasSuffix(line, []byte(after)) {
+		return g, false
+	}
+	var c [size]byte
+	n, err := base32Lower.Decode(c[:], line[len(before):len(before)+encoded])
+	if err != nil || n != size || string(c[:len(header)]) != header {
+		return g, false
+	}
+	return tapestry.GUIDFromMultihash(c[2:]), true
 }
