@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/base32"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -120,8 +119,6 @@ func parseLine(line []byte) (g tapestry.GUID, ok bool, err error) {
 	return tapestry.GUIDFromMultihash(c.Hash()), true, nil
 }
 
-var base32Lower = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
-
 // parseCommonRef is the fast path of parseLine, for the form of nearly all lines of refs/local: a
 // raw CIDv1 with a SHA-256 multihash, in base32.
 func parseCommonRef(line []byte) (g tapestry.GUID, ok bool) {
@@ -133,10 +130,29 @@ func parseCommonRef(line []byte) (g tapestry.GUID, ok bool) {
 	if len(line) != len(before)+encoded+len(after) || !bytes.HasPrefix(line, []byte(before)) || !bytes.HasSuffix(line, []byte(after)) {
 		return g, false
 	}
-	var c [size]byte
-	n, err := base32Lower.Decode(c[:], line[len(before):len(before)+encoded])
-	if err != nil || n != size || string(c[:len(header)]) != header {
+	c, ok := appendBase32(make([]byte, 0, size), line[len(before):len(before)+encoded])
+	if !ok || string(c[:len(header)]) != header {
 		return g, false
 	}
 	return tapestry.GUIDFromMultihash(c[2:]), true
+}
+
+// appendBase32 decodes unpadded lowercase base32. Unlike encoding/base32, it does not allocate.
+func appendBase32(dst, text []byte) (_ []byte, ok bool) {
+	var bits, count uint
+	for _, c := range text {
+		switch {
+		case 'a' <= c && c <= 'z':
+			bits = bits<<5 | uint(c-'a')
+		case '2' <= c && c <= '7':
+			bits = bits<<5 | uint(c-'2'+26)
+		default:
+			return nil, false
+		}
+		if count += 5; count >= 8 {
+			count -= 8
+			dst = append(dst, byte(bits>>count))
+		}
+	}
+	return dst, true
 }
