@@ -16,6 +16,6 @@ COPY --from=build --chown=65532:65532 /state /var/lib/tapestry
 ENV TAPESTRY_STATE=/var/lib/tapestry
 VOLUME /var/lib/tapestry
 EXPOSE 4160/udp 4160/tcp 8190/tcp
-# A node is healthy while it is a member; it stops by SIGTERM, which has it leave.
+# A node is healthy while it is a member. On SIGTERM it leaves the overlay gracefully.
 HEALTHCHECK --start-period=60s CMD ["tapestry", "status", "--wait", "--timeout", "5s"]
 ENTRYPOINT ["tapestry", "daemon"]

@@ -1,6 +1,6 @@
-# An overlay of three nodes and more as a StatefulSet: kubectl apply -f deploy/kubernetes.yaml
+# An overlay of three or more nodes as a StatefulSet: kubectl apply -f deploy/kubernetes.yaml
 #
-# The headless service is where nodes find each other, before they are ready, too. So they form one overlay in whatever order they start.
+# The nodes find each other through the headless service, even before they are ready, so they form one overlay in any start order.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,7 +13,7 @@ spec:
   ports:
     - {name: http, port: 8190}
 ---
-# What clients ask: GET http://tapestry:8190/routing/v1/providers/CID.
+# The service for clients: GET http://tapestry:8190/routing/v1/providers/CID.
 apiVersion: v1
 kind: Service
 metadata:
@@ -46,9 +46,9 @@ spec:
     metadata:
       labels: {app: tapestry}
     spec:
-      # Kubernetes would describe the service above in variables that begin as the settings do.
+      # Kubernetes would otherwise set TAPESTRY_ variables for the service above, which collide with the daemon's settings.
       enableServiceLinks: false
-      # TAPESTRY_LEAVE_DELAY, then TAPESTRY_LEAVE_TIMEOUT, and some.
+      # TAPESTRY_LEAVE_DELAY plus TAPESTRY_LEAVE_TIMEOUT, with a margin.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -62,17 +62,17 @@ spec:
             - {name: TAPESTRY_HTTP, value: ":8190"}
             - {name: TAPESTRY_SEED, value: "http://tapestry-nodes:8190"}
             - {name: TAPESTRY_HTTP_TOKEN_FILE, value: /etc/tapestry/token}
-            # A probe has a listener of its own, which clients cannot fill up.
+            # Probes have their own listener, whose connections clients cannot exhaust.
             - {name: TAPESTRY_HEALTH, value: ":8192"}
-            # Clients that come by a node port or an ingress all have its address: there is no limit for one of them.
+            # Clients behind a node port or an ingress share one address, so there is no limit per client.
             - {name: TAPESTRY_HTTP_CLIENT_CONNECTIONS, value: "0"}
             - {name: TAPESTRY_HTTP_RATE, value: "0"}
-            # In place of a preStop hook, for which the image has no shell: after SIGTERM the daemon is not ready, and serves on
+            # This replaces a preStop hook, for which the image has no shell. After SIGTERM the daemon is not ready, but keeps serving
             # until the endpoints of the service have been updated everywhere.
             - {name: TAPESTRY_LEAVE_DELAY, value: 5s}
             - {name: TAPESTRY_LEAVE_TIMEOUT, value: 10s}
             # Go's memory limit is 90 % of limits.memory below, unless GOMEMLIMIT is set.
-            # The nodes of one pod network are near each other; name what is not: TAPESTRY_ZONE.
+            # Set TAPESTRY_ZONE if the nodes are in several zones.
           ports:
             - {name: http, containerPort: 8190}
             - {name: health, containerPort: 8192}
