@@ -81,6 +81,7 @@ func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateO
 	opts = slices.Concat(opts, []LocateOption{Without(n.id)})
 	to := streamOpener{node: n, object: g, app: app}
 	var first chan openResult
+	var awaited []env.Replica // the servers of a first attempt that is still waiting
 	var err error
 	if firstReplySuffices(opts) {
 		if len(found) == 0 {
@@ -89,6 +90,7 @@ func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateO
 		if err != nil {
 			return openResult{err: err}
 		}
+		tried := slices.Clone(found)
 		first = to.begin(ctx, found)
 		select {
 		case o = <-first:
@@ -97,10 +99,11 @@ func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateO
 			}
 			first = nil
 		case <-time.After(hedgeDelay):
+			awaited = tried
 		}
 	}
 	firstWasBusy := o.firstWasBusy
-	o = to.locateAndOpen(ctx, opts, first != nil)
+	o = to.locateAndOpen(ctx, opts, awaited)
 	if first != nil {
 		o = o.or(first)
 	}
@@ -110,28 +113,36 @@ func (n *Node) openStream(ctx context.Context, g GUID, app AppID, opts []LocateO
 
 // locateAndOpen completes a lookup and tries its servers. They may all have died just now, so if
 // some do not respond, it looks for others. Only if there are none does it wait for the slow ones.
-// hedging reports that an earlier attempt is still waiting.
-func (o streamOpener) locateAndOpen(ctx context.Context, opts []LocateOption, hedging bool) openResult {
-	var slow []env.Replica
-	for {
-		found, err := o.node.locate(ctx, o.object, o.app, opts)
-		if err != nil && len(slow) > 0 {
-			o.waitForLast = true
-			return o.open(ctx, slow)
-		}
-		if err != nil {
-			return openResult{err: err}
-		}
-		o.unconfirmed = hedging && len(slow) == 0 && len(found) == 1
-		result := o.open(ctx, found)
-		if result.err == nil || len(result.slow) == 0 {
-			return result
-		}
-		slow = append(slow, result.slow...)
+// An earlier attempt may still be waiting for the servers in awaited.
+func (o streamOpener) locateAndOpen(ctx context.Context, opts []LocateOption, awaited []env.Replica) openResult {
+	found, err := o.node.locate(ctx, o.object, o.app, opts)
+	if err != nil {
+		return openResult{err: err}
+	}
+	result := openResult{err: errNotConfirmed, slow: found}
+	onlyAwaited := len(found) == 1 && slices.ContainsFunc(awaited, func(r env.Replica) bool { return r.Server == found[0].Server })
+	if !onlyAwaited {
+		result = o.open(ctx, found)
+	}
+	slow := result.slow
+	for result.err != nil && len(result.slow) > 0 {
 		for _, r := range found {
 			opts = append(opts, Without(r.Server))
 		}
+		lookup, cancel := o.node.withTimeFraction(ctx, 0.5) // The rest is for the slow servers.
+		found, err = o.node.locate(lookup, o.object, o.app, opts)
+		cancel()
+		if err != nil {
+			break
+		}
+		result = o.open(ctx, found)
+		slow = append(slow, result.slow...)
 	}
+	if result.err == nil || len(slow) == 0 {
+		return result
+	}
+	o.waitForLast, o.unconfirmed = true, onlyAwaited && len(slow) == 1
+	return o.open(ctx, slow)
 }
 
 // firstReplySuffices reports whether a lookup with these options may end at the first reply.
