@@ -6,8 +6,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Slots limits the concurrent handlers of all inbound streams. No sender and no application gets
-// more slots than remain free, so none can take them all. It is safe for concurrent use.
+// Slots limits the concurrent handlers of all inbound streams. No application gets more slots than
+// remain free, and no sender more than half as many, so no sender can take all slots of an
+// application. It is safe for concurrent use.
 type Slots struct {
 	limit int
 
@@ -26,7 +27,7 @@ func NewSlots(limit int) *Slots {
 func (s *Slots) TryAcquire(sender idspace.ID, app string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if max(s.bySender[sender], s.byApp[app]) >= s.limit-s.used {
+	if max(2*s.bySender[sender], s.byApp[app]) >= s.limit-s.used {
 		return false
 	}
 	s.used++
