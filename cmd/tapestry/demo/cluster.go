@@ -58,10 +58,12 @@ type object struct {
 }
 
 // onServers publishes or unpublishes o on all of its servers concurrently.
-func (o object) onServers(ctx context.Context, op func(*tapestry.Node, context.Context, tapestry.GUID, tapestry.AppID) error) error {
+func (s *cluster) onServers(ctx context.Context, o object, op func(*tapestry.Node, context.Context, tapestry.GUID, tapestry.AppID) error) error {
 	var all errgroup.Group
 	for _, m := range o.servers {
-		all.Go(func() error { return op(m.node, ctx, o.item.GUID, content.App) })
+		all.Go(func() error {
+			return s.retry(ctx, func(ctx context.Context) error { return op(m.node, ctx, o.item.GUID, content.App) })
+		})
 	}
 	return all.Wait()
 }
@@ -103,18 +105,23 @@ func (s *cluster) start(ctx context.Context) error {
 	return cmp.Or(joins.Wait(), ctx.Err())
 }
 
+// maxDials limits concurrent handshakes, so that each ends within the dial timeout on a busy
+// machine.
+const maxDials = 140
+
 // connect connects the first host of each city to all others. Otherwise their handshakes would keep
 // the CPU busy while the joining nodes measure their links; see paceInterval.
 func (s *cluster) connect(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
-	var dials sync.WaitGroup
+	var dials errgroup.Group
+	dials.SetLimit(maxDials)
 	for i, from := range s.nodes[:min(len(s.nodes), len(cities))] {
 		for _, to := range s.nodes[:i] {
-			dials.Go(func() { _ = from.host.Connect(ctx, to.address()) }) // the nodes dial again if they need to
+			dials.Go(func() error { return from.host.Connect(ctx, to.address()) })
 		}
 	}
-	dials.Wait()
+	_ = dials.Wait() // The nodes dial again if they need to.
 }
 
 // join joins m to the overlay and waits until it is ready.
@@ -200,9 +207,11 @@ func (s *cluster) publish(ctx context.Context, objects []object) (failures []str
 	total := len(objects) * s.cfg.Replicas
 	s.done = 0
 	paced(s.nodes, s.interval(len(s.nodes)), func(m *member) {
-		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
-		defer cancel()
-		report, err := m.node.PublishObjects(ctx, content.App, slices.Values(of[m]))
+		var report tapestry.PublishReport
+		err := s.retry(ctx, func(ctx context.Context) (err error) {
+			report, err = m.node.PublishObjects(ctx, content.App, slices.Values(of[m]))
+			return err
+		})
 		s.advance("publishing", len(of[m]), total)
 		if err != nil {
 			s.mu.Lock()

@@ -37,18 +37,32 @@ type download struct {
 }
 
 const (
-	openTimeout = 8 * time.Second        // for one attempt to find a server and open a stream to it
+	openTimeout = 8 * time.Second        // for the first attempt to find a server and open a stream to it
 	retryDelay  = 200 * time.Millisecond // between two attempts
 )
+
+// retry calls f until it succeeds or the demo's timeout has passed, and returns its last error. On
+// a busy machine, any step may fail at first.
+func (s *cluster) retry(ctx context.Context, f func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+	defer cancel()
+	err := f(ctx)
+	for err != nil && job.Sleep(ctx, retryDelay) {
+		err = f(ctx)
+	}
+	return err
+}
 
 // fetch downloads and verifies o on client. It retries while the overlay routes around failures.
 func (s *cluster) fetch(ctx context.Context, client *member, o object) *download {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
 	d, began := &download{client: client, object: o}, time.Now()
-	err := s.attempt(ctx, d)
-	for err != nil && !d.complete && !errors.Is(err, tapestry.ErrNotFound) && job.Sleep(ctx, retryDelay) {
-		err = s.attempt(ctx, d)
+	timeout := openTimeout
+	err := s.attempt(ctx, d, timeout)
+	for err != nil && !d.complete && !isFinal(err, o) && job.Sleep(ctx, retryDelay) {
+		timeout = min(2*timeout, s.cfg.Timeout)
+		err = s.attempt(ctx, d, timeout)
 	}
 	if d.took = time.Since(began); err != nil {
 		d.err = fmt.Errorf("%s: fetch %s (%s): %w", client.name, o.name, o.item.GUID.Short(), err)
@@ -56,10 +70,15 @@ func (s *cluster) fetch(ctx context.Context, client *member, o object) *download
 	return d
 }
 
-// attempt reads the file once and checks its hash.
-func (s *cluster) attempt(ctx context.Context, d *download) error {
+// isFinal reports whether err rightly says that o has no server. A busy one may be taken for dead.
+func isFinal(err error, o object) bool {
+	return errors.Is(err, tapestry.ErrNotFound) && !(errors.As(err, new(*tapestry.SilentError)) && len(living(o.servers)) > 0)
+}
+
+// attempt reads the file once and checks its hash. timeout limits the opening.
+func (s *cluster) attempt(ctx context.Context, d *download, timeout time.Duration) error {
 	item := d.object.item
-	body, from, err := s.open(ctx, d.client, d.object)
+	body, from, err := s.open(ctx, d.client, d.object, timeout)
 	if err != nil {
 		return err
 	}
@@ -77,15 +96,14 @@ func (s *cluster) attempt(ctx context.Context, d *download) error {
 }
 
 // open opens o on its nearest server, which is the client itself if it has a copy.
-func (s *cluster) open(ctx context.Context, client *member, o object) (io.ReadCloser, *member, error) {
+func (s *cluster) open(ctx context.Context, client *member, o object, timeout time.Duration) (io.ReadCloser, *member, error) {
 	if slices.Contains(o.servers, client) {
 		file, err := o.item.Open(ctx)
 		return file, client, err
 	}
-	opening, cancel := context.WithTimeout(ctx, openTimeout)
+	opening, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	// Fresh queries the roots, which know all servers. A default lookup may end with a single
-	// server that has just crashed, and then OpenStream has no other to try.
+	// Fresh queries the roots, which know all servers, so the nearest of all is chosen.
 	stream, server, err := client.node.OpenStream(opening, o.item.GUID, content.App, tapestry.Fresh())
 	if err != nil {
 		return nil, nil, err

@@ -86,7 +86,14 @@ func (s *cluster) measure(ctx context.Context, d *download) error {
 	rtts, errs := make([]time.Duration, len(servers)), make([]error, len(servers))
 	var all sync.WaitGroup
 	for i, server := range servers {
-		all.Go(func() { rtts[i], errs[i] = s.pinger.rtt(ctx, d.client, server) })
+		all.Go(func() {
+			_ = s.retry(ctx, func(ctx context.Context) error {
+				if rtts[i], errs[i] = s.pinger.rtt(ctx, d.client, server); server.dead.Load() || d.client.dead.Load() {
+					return nil
+				}
+				return errs[i]
+			})
+		})
 	}
 	all.Wait()
 	if !slices.Contains(servers, d.from) {

@@ -20,12 +20,18 @@ type story struct {
 	report  Report
 }
 
+// busySlowdown is the slowdown from which the demo warns.
+const busySlowdown = 2.5
+
 // featuredClients is the number of cities from which the featured file is fetched.
 const featuredClients = 4
 
 func (s *story) run(ctx context.Context, items []content.Item) {
 	s.report = Report{Nodes: s.cfg.Nodes, Objects: len(items), Replicas: s.cfg.Replicas}
 	s.narrate("start", "%d libp2p hosts in %d cities, with round trips that follow their distances", s.cfg.Nodes, min(s.cfg.Nodes, len(cities)))
+	if s.slowdown > busySlowdown {
+		s.narrate("note", "this computer is busy, so the demo takes longer and its round trips are too high; try --nodes 8")
+	}
 	s.objects = s.assign(items)
 	for _, step := range []func(context.Context){s.publishAll, s.fetchFeatured, s.fetchEverything, s.withdraw, s.failOver, s.killThird, s.fetchAgain} {
 		if ctx.Err() == nil {
@@ -53,6 +59,9 @@ func (s *story) publishAll(ctx context.Context) {
 		s.report.Bytes += o.item.Size
 	}
 	s.report.Failures = s.publish(ctx, s.objects)
+	for _, failure := range s.report.Failures {
+		s.narrate("failure", "%s", failure)
+	}
 	featured := s.objects[0]
 	s.narrate("publish", "%s, each on %s; %s is in %s",
 		termui.Count(len(s.objects), "file"), termui.Count(s.cfg.Replicas, "host"), featured.name, names(featured.servers))
@@ -86,7 +95,7 @@ func (s *story) fetchEverything(ctx context.Context) {
 	s.done = 0
 	paced(all, s.interval(len(all)), func(d *download) {
 		if *d = *s.fetchMeasured(ctx, d.client, d.object); d.err == nil {
-			d.err = s.sendMessage(ctx, d)
+			d.err = s.retry(ctx, func(ctx context.Context) error { return s.sendMessage(ctx, d) })
 		}
 		s.advance("fetching", 1, len(all))
 	})
@@ -133,14 +142,13 @@ func (s *story) count(all []*download) (p Phase) {
 // withdraw unpublishes the featured file, checks that a lookup no longer finds it, and publishes it
 // again for the next steps.
 func (s *story) withdraw(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
-	defer cancel()
 	o := s.objects[0]
 	client := s.clients(o)[0]
-	if !s.failed(o.onServers(ctx, (*tapestry.Node).UnpublishObject)) && !s.failed(checkAbsent(ctx, client, o)) {
+	absent := func(ctx context.Context) error { return checkAbsent(ctx, client, o) }
+	if !s.failed(s.onServers(ctx, o, (*tapestry.Node).UnpublishObject)) && !s.failed(s.retry(ctx, absent)) {
 		s.narrate("withdraw", "%s; a lookup from %s confirms that it is gone", o.name, client.name)
 	}
-	if !s.failed(o.onServers(ctx, (*tapestry.Node).PublishObject)) {
+	if !s.failed(s.onServers(ctx, o, (*tapestry.Node).PublishObject)) {
 		s.narrate("publish", "%s again", o.name)
 	}
 }

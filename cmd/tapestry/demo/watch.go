@@ -168,7 +168,7 @@ func (s *stage) Publish(ctx context.Context, name string) error {
 		o.item, o.name = item, name
 	}
 	o = s.replenish(o)
-	return o.onServers(ctx, (*tapestry.Node).PublishObject)
+	return s.onServers(ctx, o, (*tapestry.Node).PublishObject)
 }
 
 // replenish replaces the dead servers of o with random live nodes, and records the result.
