@@ -225,7 +225,7 @@ func (n *Node) troubles() []string {
 	}
 	if store, ok := n.settings.store.(interface{ Err() error }); ok {
 		if err := store.Err(); err != nil {
-			all = append(all, fmt.Sprintf("nothing can be published or taken back, because the datastore takes no writes: %v", err))
+			all = append(all, fmt.Sprintf("nothing can be published or withdrawn, because the datastore takes no writes: %v", err))
 		}
 	}
 	return all

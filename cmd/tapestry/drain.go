@@ -34,7 +34,7 @@ busy daemon. After a restart, the daemon republishes all its objects.`,
 				return err
 			}
 			if err := c.Print(a, func(w io.Writer) {
-				termui.Row(w, "taken back", a.Done)
+				termui.Row(w, "withdrawn", a.Done)
 				for _, f := range a.Failed {
 					termui.Row(w, "failed", fmt.Sprintf("%s: %s", f.GUID, f.Reason))
 				}

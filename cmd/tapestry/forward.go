@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // servicesTimeout is the default timeout of tapestry services.
@@ -47,12 +48,8 @@ To expose a server permanently, use the daemon's setting expose.`,
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM)
 			defer stop()
-			started := false
-			err = client.Expose(ctx, spec, func(e forward.Event) {
-				started = true
-				c.printEvent(e)
-			})
-			if err == nil && started { // Wait for the drain, so that the caller can then stop the server.
+			active, err := c.keepRunning(ctx, func(emit func(forward.Event)) error { return client.Expose(ctx, spec, emit) })
+			if err == nil && active { // Wait for the drain, so that the caller can then stop the server.
 				_, err = client.Unexpose(context.WithoutCancel(ctx), control.UnexposeRequest{Name: spec.Name})
 			}
 			return err
@@ -92,13 +89,40 @@ To keep the port open permanently, use the daemon's setting connect.`,
 			if err != nil {
 				return err
 			}
-			return client.Connect(cmd.Context(), spec, c.printEvent)
+			_, err = c.keepRunning(cmd.Context(), func(emit func(forward.Event)) error { return client.Connect(cmd.Context(), spec, emit) })
+			return err
 		},
 	}
 	cmd.Flags().StringArrayVar(&peers, "peer", nil, "use only the replica with this peer ID; repeatable (default: any)")
 	cmd.Flags().StringVar(&spec.Prefer, "prefer", "", "prefer replicas in this zone, even if others are nearer")
 	cmd.Flags().StringVar(&spec.LocalOnly, "local-only", "", "use only replicas in this zone")
 	return cmd
+}
+
+// reconnectInterval is how often expose and connect try to reach a daemon that has stopped.
+const reconnectInterval = time.Second
+
+// keepRunning runs an operation of the daemon until ctx is done, and prints its events. Once it has
+// started, it is repeated after any error, so that it outlasts a restart of the daemon. active
+// reports whether it was running in the end.
+func (c *cli) keepRunning(ctx context.Context, run func(emit func(forward.Event)) error) (active bool, err error) {
+	for started, last := false, ""; ; {
+		active = false
+		err = run(func(e forward.Event) {
+			started, active, last = true, true, ""
+			c.printEvent(e)
+		})
+		if err == nil || !started {
+			return active, err
+		}
+		if err.Error() != last {
+			last = err.Error()
+			c.printEvent(forward.Event{Warning: true, Text: last + "; retrying"})
+		}
+		if !job.Sleep(ctx, reconnectInterval) {
+			return false, nil
+		}
+	}
 }
 
 // printEvent prints a change of a service. A closed output does not stop the service.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -18,6 +19,7 @@ import (
 // every object listed in a file or on standard input.
 type bulkOptions struct {
 	from, app string
+	idArgs    bool   // with --app, the arguments are objects
 	verb      string // past participle for messages, such as "published"
 	do        func(*control.Client, context.Context, control.ObjectsRequest) (control.ObjectsReply, error)
 }
@@ -25,14 +27,14 @@ type bulkOptions struct {
 // flags adds --from and --app to cmd.
 func (s *bulkOptions) flags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&s.from, "from", "", "file with one GUID, CID or multihash per line, or - for standard input")
-	cmd.Flags().StringVar(&s.app, "app", "", "application ID of the objects (only with --from)")
+	cmd.Flags().StringVar(&s.app, "app", "", "application ID of the objects, if they are not files")
 }
 
 // args returns a validator that accepts either --from or at least minArgs positional arguments.
 func (s *bulkOptions) args(minArgs int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {
-		case s.from == "" && s.app != "":
+		case s.from == "" && s.app != "" && (!s.idArgs || s.app == string(content.App)):
 			return fmt.Errorf("--app works only with --from: files always belong to the application %s", content.App)
 		case s.from == "":
 			return cobra.MinimumNArgs(minArgs)(cmd, args)
@@ -49,8 +51,10 @@ func (s *bulkOptions) args(minArgs int) cobra.PositionalArgs {
 
 // run sends the listed objects to the daemon and prints the result.
 func (s *bulkOptions) run(c *cli, cmd *cobra.Command) error {
-	in := cmd.InOrStdin()
-	if s.from != "-" {
+	in, source := cmd.InOrStdin(), s.from
+	if s.from == "" {
+		in, source = strings.NewReader(strings.Join(cmd.Flags().Args(), "\n")), "the arguments"
+	} else if s.from != "-" {
 		f, err := os.Open(s.from)
 		if err != nil {
 			return cmdline.Usage(err)
@@ -63,7 +67,7 @@ func (s *bulkOptions) run(c *cli, cmd *cobra.Command) error {
 		return err
 	}
 	return bulk.Run(&c.UI, in, bulk.Operation{
-		Source: s.from, Verb: s.verb,
+		Source: source, Verb: s.verb,
 		Send: func(guids []tapestry.GUID) (control.ObjectsReply, error) {
 			return s.do(client, cmd.Context(), control.ObjectsRequest{App: tapestry.AppID(s.app), GUIDs: guids})
 		},

@@ -25,14 +25,14 @@ import (
 )
 
 func (c *cli) unpublish() *cobra.Command {
-	many := bulkOptions{verb: "taken back", do: (*control.Client).UnpublishObjects}
+	many := bulkOptions{verb: "withdrawn", idArgs: true, do: (*control.Client).UnpublishObjects}
 	cmd := &cobra.Command{
 		Use:   "unpublish GUID|FILE…",
 		Short: "Withdraw published files or objects",
 		Long: `Withdraw files that this daemon publishes, given by GUID or path. A directory selects all files
 that were published from it, including those modified or deleted since. An object stays
-published while another published file has the same content. With --from, withdraw objects that
-were published with "publish --from".
+published while another published file has the same content. With --app, withdraw objects that
+were published with "publish --from", given as arguments or with --from.
 
 The exit code is 3 if some of the objects were not published, and 1 if some could not be read
 or withdrawn. The others are withdrawn in both cases.`,
@@ -40,7 +40,7 @@ or withdrawn. The others are withdrawn in both cases.`,
   tapestry unpublish --app weather --from objects.txt`,
 		Args: many.args(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if many.from != "" {
+			if many.app != "" {
 				return many.run(c, cmd)
 			}
 			client, err := c.client(cmd, 0)

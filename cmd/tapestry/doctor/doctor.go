@@ -86,7 +86,8 @@ var remedies = []struct{ part, fix string }{
 	{"certificate", "tapestry reload     # with a new certificate (tapestry admit) in its file"},
 }
 
-// fullStore is the fraction of a limit on pointers from which the doctor warns.
+// fullStore is the fraction of a limit on pointers from which the doctor warns. A large batch or
+// a single neighbor is refused earlier, so after refusals it warns from half of that.
 const fullStore = 0.8
 
 // state reports the problems that the daemon lists in its own status.
@@ -107,9 +108,9 @@ func state(s control.StatusReply) (all []Finding) {
 		}
 		all = append(all, f)
 	}
-	if used := s.Node.Store.Used; used >= fullStore {
+	if store := s.Node.Store; store.Used >= fullStore || store.Used >= fullStore/2 && store.Refused > 0 {
 		all = append(all, Finding{
-			check, Wrong, fmt.Sprintf("the pointers for other nodes use %.0f %% of a limit, so new ones may soon be refused", 100*used),
+			check, Wrong, fmt.Sprintf("the pointers for other nodes use %.0f %% of a limit, and %d were refused since the start", 100*store.Used, store.Refused),
 			[]string{"tapestry daemon --max-pointer-memory SIZE   # or raise --max-pointers or --max-pointer-bytes, if set"},
 		})
 	}

@@ -113,7 +113,7 @@ func TestFaultsHaveFixes(t *testing.T) {
 			d.Status.Node.VersionConflicts = []string{"p9: it speaks version 2 of the protocol, and this node version 1: update tapestry on this host"}
 		}, "versions", "cannot speak with p9", "sudo systemctl restart tapestry"},
 		"trouble": {func(_ *control.Machine, d *doctor.Daemon) {
-			d.Status.Node.Troubles = []string{"nothing can be published or taken back, because the datastore takes no writes: disk full"}
+			d.Status.Node.Troubles = []string{"nothing can be published or withdrawn, because the datastore takes no writes: disk full"}
 		}, "daemon", "disk full", "df -h"},
 		"a seed with a new key": {func(_ *control.Machine, d *doctor.Daemon) {
 			d.Status.Node.Troubles = []string{"the last try to join an overlay has failed: tapestry: join: context deadline exceeded: seed 12D3old: " +
