@@ -15,6 +15,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
@@ -101,7 +102,7 @@ func TestWatchObjectYieldsChangesWithoutPolling(t *testing.T) {
 			}
 			w.toggle(n, time.Second, nodes[1])
 			o.Kill(nodes[1])
-			w.expect(30 * time.Second)
+			w.expect(lease.Life) // as documented; the heartbeats usually notice within 30 s
 		})
 	}
 }
