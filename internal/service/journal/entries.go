@@ -26,11 +26,11 @@ func (j *Journal) Lock(keys ...pointers.Key) *Entries {
 	e.keys = slices.Compact(e.keys)
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for _, key := range e.keys {
-		for j.locked[key] {
+	for i, key := range e.keys {
+		for j.locked[key.GUID] && (i == 0 || e.keys[i-1].GUID != key.GUID) {
 			j.unlocked.Wait()
 		}
-		j.locked[key] = true
+		j.locked[key.GUID] = true
 	}
 	return e
 }
@@ -44,7 +44,7 @@ func (e *Entries) Unlock() {
 	e.journal.mu.Lock()
 	defer e.journal.mu.Unlock()
 	for _, key := range e.keys {
-		delete(e.journal.locked, key)
+		delete(e.journal.locked, key.GUID)
 	}
 	releaseIfEmpty(&e.journal.locked)
 	e.journal.unlocked.Broadcast()
@@ -226,8 +226,8 @@ func (j *Journal) Confirm(keys ...pointers.Key) {
 
 // releaseIfEmpty replaces an empty set, because a map keeps the megabytes that a batch made it
 // take.
-func releaseIfEmpty(set *map[pointers.Key]bool) {
+func releaseIfEmpty[K comparable](set *map[K]bool) {
 	if len(*set) == 0 {
-		*set = map[pointers.Key]bool{}
+		*set = map[K]bool{}
 	}
 }

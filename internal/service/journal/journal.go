@@ -33,8 +33,8 @@ type Journal struct {
 	prefix datastore.Key
 
 	mu       sync.Mutex
-	locked   map[pointers.Key]bool // keys held by an Entries
-	unlocked *sync.Cond            // broadcast by Unlock
+	locked   map[idspace.ID]bool // objects held by an Entries, in any application
+	unlocked *sync.Cond          // broadcast by Unlock
 	index    index
 	segments catalog.Set[segmentState]
 	dirty    map[*segment]bool // segments whose descriptors may differ from memory
@@ -56,7 +56,7 @@ func Open(ctx context.Context, store datastore.Batching, network string, self id
 	prefix := datastore.NewKey("/tapestry/" + network + "/" + self.String() + "/published")
 	j := &Journal{
 		store: namespace.Wrap(store, prefix), prefix: prefix,
-		locked: map[pointers.Key]bool{}, index: newIndex(), unconfirmed: map[pointers.Key]bool{},
+		locked: map[idspace.ID]bool{}, index: newIndex(), unconfirmed: map[pointers.Key]bool{},
 		dirty: map[*segment]bool{}, tally: tally{uncertain: map[datastore.Key]bool{}},
 	}
 	j.unlocked = sync.NewCond(&j.mu)

@@ -128,7 +128,7 @@ func (j *Journal) writeList(ctx context.Context, list catalog.List) error {
 		j.format = segmentsFormat
 	}
 	at := segmentKey(lists, list.ID)
-	if err := j.put(ctx, at, seal(at, list.Objects.AppendWhole(nil))); err != nil {
+	if err := j.put(ctx, at, seal(at, list.Objects.AppendWhole(make([]byte, 0, list.Objects.Bytes()+crc32.Size)))); err != nil {
 		return fmt.Errorf("writing %s: %w", j.prefix.Child(at), err)
 	}
 	return nil

@@ -7,22 +7,23 @@ import (
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
 // A batch is the state of one batch across its attempts.
 type batch struct {
 	*run
-	times map[pointers.Key]int // number of times each object occurs in the input
+	times map[idspace.ID]int32 // number of times each object occurs in the input
 }
 
 // runBatch applies the operation to keys as a batch, and retries the batch while that makes
 // progress. The remaining objects are then processed individually.
 func (r *run) runBatch(ctx context.Context, keys []pointers.Key) {
-	b := batch{r, make(map[pointers.Key]int, len(keys))}
+	b := batch{r, make(map[idspace.ID]int32, len(keys))}
 	left := keys[:0]
 	for _, key := range keys {
-		b.times[key]++
-		if b.times[key] == 1 {
+		b.times[key.GUID]++
+		if b.times[key.GUID] == 1 {
 			left = append(left, key)
 		}
 	}
@@ -76,7 +77,7 @@ func (b batch) attempt(ctx context.Context, keys []pointers.Key, try int) (late,
 
 // resultOf reports the result of key once for each occurrence in the input.
 func (b batch) resultOf(key pointers.Key, err error) {
-	for range b.times[key] {
+	for range b.times[key.GUID] {
 		b.result(key, err)
 	}
 }
@@ -85,7 +86,7 @@ func (b batch) resultOf(key pointers.Key, err error) {
 func (b batch) oneByOne(keys []pointers.Key) {
 	var waiting sync.WaitGroup
 	for _, key := range keys {
-		for range b.times[key] {
+		for range b.times[key.GUID] {
 			waiting.Add(1)
 			b.alone <- single{key, waiting.Done}
 		}

@@ -189,7 +189,9 @@ func (r *run) gather(taken <-chan pointers.Key, batches chan<- []pointers.Key) {
 			}
 			pause.Reset(flushDelay)
 		case <-pause.C:
-			complete()
+			if len(taken) == 0 { // On a busy machine, the timer may fire although the input has not paused.
+				complete()
+			}
 		}
 	}
 }
