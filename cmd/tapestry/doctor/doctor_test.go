@@ -112,6 +112,9 @@ func TestFaultsHaveFixes(t *testing.T) {
 		"versions": {func(_ *control.Machine, d *doctor.Daemon) {
 			d.Status.Node.VersionConflicts = []string{"p9: it speaks version 2 of the protocol, and this node version 1: update tapestry on this host"}
 		}, "versions", "cannot speak with p9", "sudo systemctl restart tapestry"},
+		"a full pointer store": {func(_ *control.Machine, d *doctor.Daemon) {
+			d.Status.Node.Store.Used = 0.81
+		}, "daemon", "use 81 % of a limit", "--max-pointer-memory"},
 		"trouble": {func(_ *control.Machine, d *doctor.Daemon) {
 			d.Status.Node.Troubles = []string{"nothing can be published or withdrawn, because the datastore takes no writes: disk full"}
 		}, "daemon", "disk full", "df -h"},
