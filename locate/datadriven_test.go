@@ -64,6 +64,9 @@ func TestDataDriven(t *testing.T) {
 	envtest.RunFiles(t, "testdata/stories", setup, (*harness).run)
 }
 
+func (s *harness) AllWithin(rtt time.Duration) bool { return s.farthest <= rtt }
+func (s *harness) IsRoot(key idspace.ID) bool       { return s.router.Hops[key] == s.Env.Self }
+
 type harness struct {
 	*envtest.Harness
 	router *routetest.Router
@@ -138,8 +141,7 @@ func (s *harness) reset(trusting bool) {
 	}
 	s.l = locate.New(cfg, locate.Deps{
 		Router: s.router, Links: s.links, Store: s.store, Placement: s, Directory: s.directory,
-		AllWithin: func(rtt time.Duration) bool { return s.farthest <= rtt },
-		IsRoot:    func(key idspace.ID) bool { return s.router.Hops[key] == s.Env.Self },
+		Vicinity: s,
 	})
 	s.router.Upcall = s.l
 }

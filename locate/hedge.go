@@ -21,7 +21,7 @@ func (l *Locator) mayHedge(e env.Env, a *lookup) bool {
 	// After a death or a merge, a new root may have the pointers of only some servers.
 	unsettled := e.Now() < l.mergingUntil || len(l.dead) > 0 && e.Now().Sub(l.dead[len(l.dead)-1].at) < l.cfg.GiveUp
 	return l.cfg.Trusting && len(a.roots) > 1 && !needsAllRoots && !unsettled && a.Deadline.Sub(e.Now()) > l.cfg.Retry &&
-		l.AllWithin != nil && l.AllWithin(maxHedgeRTT)
+		l.Vicinity != nil && l.Vicinity.AllWithin(maxHedgeRTT)
 }
 
 // queryOneRoot starts a hedged lookup. Unless this node is a root itself, the call number selects
@@ -42,11 +42,11 @@ func (l *Locator) queryOneRoot(e env.Env, a *lookup) {
 // ownSalt returns a salt for which this node is the root, if the servers from the local store can
 // stand for that root's reply. Otherwise it returns -1.
 func (l *Locator) ownSalt(e env.Env, a *lookup) int {
-	if l.IsRoot == nil || !a.hasLiveServer() || len(a.found) >= wire.MaxFound {
+	if l.Vicinity == nil || !a.hasLiveServer() || len(a.found) >= wire.MaxFound {
 		return -1
 	}
 	for salt := range a.roots {
-		if key := l.saltedKey(a.GUID, salt); l.IsRoot(key) && !l.mayMissPointers(e, key[:]) {
+		if key := l.saltedKey(a.GUID, salt); l.Vicinity.IsRoot(key) && !l.mayMissPointers(e, key[:]) {
 			return salt
 		}
 	}

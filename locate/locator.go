@@ -36,11 +36,15 @@ type Deps struct {
 	Store     *pointers.Store
 	Placement Placement
 	Directory Directory
-	// AllWithin reports whether no neighbor is farther away than rtt. If it is nil, no lookup is
-	// hedged.
-	AllWithin func(rtt time.Duration) bool
-	// IsRoot, if not nil, reports whether this node is the root of key.
-	IsRoot func(key idspace.ID) bool
+	Vicinity  Vicinity // if nil, no lookup is hedged
+}
+
+// Vicinity describes this node's place in the overlay, for hedged lookups.
+type Vicinity interface {
+	// AllWithin reports whether no neighbor is farther away than rtt.
+	AllWithin(rtt time.Duration) bool
+	// IsRoot reports whether this node is the root of key.
+	IsRoot(key idspace.ID) bool
 }
 
 // Placement is notified of the lookups that this node sees:

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"time"
+
 	"github.com/tapestry-dolr/tapestry/heartbeat"
 	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
@@ -36,10 +38,7 @@ func (n *Node) build() (err error) {
 	})
 	n.placement.SetPublisher(n.publish)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{
-		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, AllWithin: n.links.AllWithin,
-		IsRoot: func(key idspace.ID) bool {
-			return !n.tables.Client && n.router.Sure() && n.router.Next(key).To == n.cfg.Locate.Self
-		},
+		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, Vicinity: vicinity{n},
 	})
 	n.messages = messages.New(n.cfg.Messages, messages.Deps{
 		Router: n.router, Links: n.links, Served: n.served, Store: n.store, IsClient: func() bool { return n.tables.Client },
@@ -65,6 +64,15 @@ func (n *Node) record(id idspace.ID) *wire.NodeRecord {
 		}
 	}
 	return nil
+}
+
+// vicinity implements locate.Vicinity.
+type vicinity struct{ *Node }
+
+func (n vicinity) AllWithin(rtt time.Duration) bool { return n.links.AllWithin(rtt) }
+
+func (n vicinity) IsRoot(key idspace.ID) bool {
+	return !n.tables.Client && n.router.Sure() && n.router.Next(key).To == n.cfg.Locate.Self
 }
 
 // multicastClients implements multicast.Clients.
