@@ -96,7 +96,7 @@ func demoSummary(r demo.Report) string {
 	case r.Surviving == 0:
 		return fmt.Sprintf("%s. Then %s died, and with them every server of every file.", all, termui.Count(r.Killed, "node"))
 	case lost > 0:
-		return fmt.Sprintf("%s, also after %s had died, except for %s with no server left.", all, termui.Count(r.Killed, "node"), termui.Count(lost, "file"))
+		return fmt.Sprintf("%s. After %s had died, so was every file with a live server; %s had none left.", all, termui.Count(r.Killed, "node"), termui.Count(lost, "file"))
 	default:
 		return fmt.Sprintf("%s, also after %s had died.", all, termui.Count(r.Killed, "node"))
 	}

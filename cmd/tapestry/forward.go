@@ -155,6 +155,10 @@ is active if this host's connections would go to it, and standby if nearer ones 
 }
 
 func serviceTable(w io.Writer, services []control.Service) {
+	if len(services) == 0 {
+		fmt.Fprintln(w, "no services")
+		return
+	}
 	termui.Row(w, "SERVICE", "PEER", "ZONE", "RTT", "STATE")
 	for _, s := range services {
 		if len(s.Replicas) == 0 {

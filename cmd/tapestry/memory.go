@@ -27,7 +27,7 @@ func manageMemory(ctx context.Context, log *slog.Logger) {
 	switch {
 	case errors.Is(err, memlimit.ErrNoCgroup), errors.Is(err, memlimit.ErrCgroupsNotSupported), errors.Is(err, os.ErrNotExist):
 	case err != nil:
-		log.Warn("cannot read the memory limit of the container or service: set GOMEMLIMIT to 90 % of it", "error", err)
+		log.Info("cannot read the memory limit of the container or service; if there is one, set GOMEMLIMIT to 90 % of it", "error", err)
 	default:
 		log.Debug("memory", "GOMEMLIMIT", limit)
 	}
