@@ -12,6 +12,9 @@ import (
 // HolderCount returns the number of neighbors at which this node stores pointers.
 func (pl *Placer) HolderCount() int { return len(pl.holders) }
 
+// CongestionWindow returns the size of the congestion window.
+func (pl *Placer) CongestionWindow() float64 { return pl.window.Size() }
+
 // CheckHolders verifies the per-neighbor send state. No holder or branch may be listed twice, and
 // each branch must be an outgoing branch to the holder that lists it. A timer must be set for every
 // pending digest or confirmation.

@@ -110,7 +110,7 @@ func (pl *Placer) endHandOvers(e env.Env) {
 // confirm them.
 func (pl *Placer) isBusy(h *handOver) bool {
 	return slices.ContainsFunc(pl.holders, func(to *holder) bool {
-		return (to.peer == h.to || h.to.IsZero() && pl.Links.Linked(to.peer)) && (len(to.queue) > 0 || to.flight != nil)
+		return (to.peer == h.to || h.to.IsZero() && pl.isNeighbor(to.peer)) && (len(to.queue) > 0 || to.flight != nil)
 	})
 }
 

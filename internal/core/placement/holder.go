@@ -55,6 +55,13 @@ func (pl *Placer) findHolder(peer idspace.ID) *holder {
 	return nil
 }
 
+// isNeighbor reports whether either end uses a link to peer. A link that is only requested does not
+// count, because a node that has left is probed again whenever gossip still names it.
+func (pl *Placer) isNeighbor(peer idspace.ID) bool {
+	l := pl.Links.Link(peer)
+	return l != nil && l.Mutual() != wire.Use_USE_NONE
+}
+
 // addBranch registers an outgoing branch with its holder, unless it is already registered.
 func (pl *Placer) addBranch(b *pointers.Branch) {
 	if h := pl.holder(b.Peer); !slices.Contains(h.branches, b) {
@@ -137,7 +144,13 @@ func (pl *Placer) flush(e env.Env) {
 }
 
 func (pl *Placer) mayFlush(e env.Env, h *holder) bool {
-	return (len(h.queue) > 0 && h.sendAfter <= e.Now() || len(h.headers) > 0) && pl.capacity(h) >= pl.minCapacity(h)
+	return (len(h.queue) > 0 && pl.isDue(e, h) || len(h.headers) > 0) && pl.capacity(h) >= pl.minCapacity(h)
+}
+
+// isDue reports whether the queue of h may be sent. A node that is leaving does not wait for more
+// copies to share the message.
+func (pl *Placer) isDue(e env.Env, h *holder) bool {
+	return h.sendAfter <= e.Now() || pl.frozen && h.sendAfter != forever
 }
 
 // scheduleRefresh schedules the next digests to the holder h. They are due half a lease period

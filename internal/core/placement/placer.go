@@ -56,7 +56,7 @@ type Placer struct {
 	// State for sending pointers.
 	holders         []*holder // sorted by peer ID
 	window          window.Window
-	inFlight        int                                // sum of flight.weight over all holders
+	inFlight        int                                // sum of flight.shared over all holders
 	pending         map[*pointers.Pointer]*pendingSend // head of each pointer's list of pending sends
 	removals        []*pendingSend                     // scheduled removals, oldest first; canceled if removeAt is 0
 	coalescing      bool                               // hold back queued pointers until more of the batch is stored

@@ -15,7 +15,8 @@ import (
 // flight tracks the pointers that were sent to a holder and are not yet confirmed.
 type flight struct {
 	seq         uint64 // ID of the latest confirmation request
-	weight      int    // flow-control window capacity in use; see sendable
+	weight      int    // capacity in use of the holder's window; see sendable
+	shared      int    // the part of weight that also uses the congestion window
 	branches    []*pointers.Branch
 	digestsSent []*pointers.Branch // the branches whose digests were in the latest request
 	retryAt     mono.Time          // when the request is repeated
@@ -78,7 +79,7 @@ func (pl *Placer) sendQueued(e env.Env, h *holder) {
 	headers := h.headers[:min(len(h.headers), pl.capacity(h))]
 	h.headers = h.headers[len(headers):]
 	n, weight := 0, len(headers)
-	if h.sendAfter <= e.Now() {
+	if pl.isDue(e, h) {
 		n, weight = pl.sendable(h, len(headers))
 	}
 	chunk := h.queue[:n]
@@ -105,8 +106,12 @@ func (pl *Placer) awaitConfirmation(e env.Env, h *holder, branches []*pointers.B
 	if h.flight == nil {
 		h.flight = &flight{}
 	}
-	pl.inFlight += weight
 	f := h.flight
+	// Messages to a former neighbor are dropped, and its silence is no sign of congestion.
+	if pl.isNeighbor(h.peer) || pl.dialUntil[h.peer] > e.Now() {
+		pl.inFlight += weight
+		f.shared += weight
+	}
 	f.weight, f.retries, f.branches = f.weight+weight, 0, append(f.branches, branches...)
 	slices.SortFunc(f.branches, compareBranches)
 	f.branches = slices.Compact(f.branches)
@@ -233,11 +238,11 @@ func (pl *Placer) requestConfirm(e env.Env, h *holder) {
 func (pl *Placer) retryConfirm(e env.Env, h *holder) {
 	f := h.flight
 	f.retries++
-	if f.weight > 0 {
-		pl.inFlight -= f.weight
-		f.weight = 0
+	if f.shared > 0 {
+		pl.inFlight -= f.shared
 		pl.window.Cut(0.5)
 	}
+	f.weight, f.shared = 0, 0
 	if f.retries < maxConfirmAttempts {
 		pl.requestConfirm(e, h)
 		return
@@ -253,9 +258,9 @@ func (pl *Placer) retryConfirm(e env.Env, h *holder) {
 // if no retry was needed, because a reply to a retry is no evidence of spare capacity.
 func (pl *Placer) onConfirmed(h *holder) {
 	f := h.flight
-	pl.inFlight -= f.weight
+	pl.inFlight -= f.shared
 	if f.retries == 0 {
-		pl.window.Acked(f.weight)
+		pl.window.Acked(f.shared)
 	}
 	h.flight = nil
 	// Assume that the holder now has the node records and relay neighbors that were sent.

@@ -100,7 +100,7 @@ func TestShutdownIsQuickInRollingReplacement(t *testing.T) {
 			c.add()
 			began := time.Now()
 			c.shutdown(m)
-			if took := time.Since(began); took > 2*time.Second { // The hand-over of pointers times out after 4 s.
+			if took := time.Since(began); took > 2*time.Second { // Waiting for a node that has left takes 4 s or more.
 				t.Errorf("node %d took %v", m.index, took)
 			}
 		}
