@@ -4,6 +4,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/marcopolo/simnet"
 )
 
 // maxQueueDelay is how long a packet may wait for a host's link before it is dropped.
@@ -16,9 +18,14 @@ const overhead = 28
 type links struct {
 	rate int // bytes per second in each direction
 
-	mu     sync.Mutex
-	free   map[direction]time.Time // when each link will have drained its queue
-	delays sync.Map                // delay of each packet in flight, keyed by the address that send returned
+	mu      sync.Mutex
+	free    map[direction]time.Time // when each link will have drained its queue
+	packets sync.Map                // the packet in flight for each address that send returned
+}
+
+type packet struct {
+	size  int
+	delay time.Duration // until it reaches the downlink
 }
 
 // direction identifies the uplink or the downlink of a host.
@@ -27,36 +34,49 @@ type direction struct {
 	in   bool
 }
 
-// send queues a packet on the sender's uplink and the receiver's downlink. It returns a copy of the
-// destination address, by which delay recognizes the packet, or lost if a queue is full.
-func (l *links) send(from, to int, at net.Addr, size int, latency time.Duration) (marked net.Addr, lost bool) {
+// enqueue queues a packet on a link. It returns how long the packet takes to pass, or lost if the
+// queue is full.
+func (l *links) enqueue(link direction, size int) (delay time.Duration, lost bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := time.Now()
-	took := time.Duration(size+overhead) * time.Second / time.Duration(l.rate)
-	sent := later(l.free[direction{from, false}], now)
-	arrives := later(l.free[direction{to, true}], sent.Add(took+latency))
-	if sent.Sub(now) > maxQueueDelay || arrives.Sub(sent.Add(took+latency)) > maxQueueDelay {
+	wait := max(time.Until(l.free[link]), 0)
+	if wait > maxQueueDelay {
+		return 0, true
+	}
+	delay = wait + time.Duration(size+overhead)*time.Second/time.Duration(l.rate)
+	l.free[link] = time.Now().Add(delay)
+	return delay, false
+}
+
+// send queues a packet on the sender's uplink. It returns a copy of the destination address, by
+// which delay recognizes the packet, or lost if the queue is full.
+func (l *links) send(from int, at net.Addr, size int, latency time.Duration) (marked net.Addr, lost bool) {
+	delay, lost := l.enqueue(direction{from, false}, size)
+	if lost {
 		return nil, true
 	}
-	l.free[direction{from, false}], l.free[direction{to, true}] = sent.Add(took), arrives.Add(took)
 	mine := *at.(*net.UDPAddr)
-	l.delays.Store(&mine, arrives.Add(took).Sub(now))
+	l.packets.Store(&mine, packet{size, delay + latency})
 	return &mine, false
 }
 
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
+// A downlink queues a host's packets in the order of their arrival. A packet that still waits at
+// its sender must not delay those of other senders.
+type downlink struct {
+	links *links
+	host  int
+	to    simnet.PacketReceiver
 }
 
-// delay returns the total delay of the packet for which send returned at.
-func (l *links) delay(at net.Addr) time.Duration {
-	d, ok := l.delays.LoadAndDelete(at)
-	if !ok {
-		return 0
+func (d downlink) RecvPacket(p *simnet.Packet) {
+	sent, _ := d.links.packets.LoadAndDelete(p.To)
+	if delay, lost := d.links.enqueue(direction{d.host, true}, sent.(packet).size); !lost {
+		time.AfterFunc(delay, func() { d.to.RecvPacket(p) })
 	}
-	return d.(time.Duration)
+}
+
+// delay returns how long the packet for which send returned at takes to reach the downlink.
+func (l *links) delay(at net.Addr) time.Duration {
+	p, _ := l.packets.Load(at)
+	return p.(packet).delay
 }

@@ -71,7 +71,11 @@ func (n *packetNet) listen(i int, addr *net.UDPAddr) net.PacketConn {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s.SetUpPacketReceiver(&n.router)
-	n.router.AddNode(addr, s.SimConn)
+	var receiver simnet.PacketReceiver = s.SimConn
+	if n.links != nil {
+		receiver = downlink{n.links, i, receiver}
+	}
+	n.router.AddNode(addr, receiver)
 	n.index[addrPort(addr)] = i
 	return s
 }
@@ -103,7 +107,7 @@ func (s *socket) WriteTo(b []byte, to net.Addr) (int, error) {
 	s.net.sentBytes.Add(uint64(len(b)))
 	s.net.sentPackets.Add(1)
 	if l := s.net.links; l != nil {
-		marked, lost := l.send(s.index, receiver, to, len(b), s.net.paths.Latency(s.index, receiver))
+		marked, lost := l.send(s.index, to, len(b), s.net.paths.Latency(s.index, receiver))
 		if lost {
 			return len(b), nil
 		}
