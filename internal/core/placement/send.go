@@ -34,11 +34,20 @@ const (
 
 // capacity returns how many more pointers the global and per-holder windows allow to be sent to h.
 func (pl *Placer) capacity(h *holder) int {
-	free := min(pl.cfg.Window, pl.window.Available(pl.inFlight))
+	free := pl.cfg.Window
 	if h.flight != nil {
-		free = min(free, pl.cfg.Window-h.flight.weight)
+		free -= h.flight.weight
+	}
+	if pl.sharesWindow(h) {
+		free = min(free, pl.window.Available(pl.inFlight))
 	}
 	return free
+}
+
+// sharesWindow reports whether sends to h use the congestion window. Those to a former neighbor do
+// not: they are usually dropped, and its silence is no sign of congestion.
+func (pl *Placer) sharesWindow(h *holder) bool {
+	return pl.isNeighbor(h.peer) || pl.dialUntil[h.peer] != 0
 }
 
 // minCapacity returns how much window capacity must be free before this node sends to h. Without
@@ -107,8 +116,7 @@ func (pl *Placer) awaitConfirmation(e env.Env, h *holder, branches []*pointers.B
 		h.flight = &flight{}
 	}
 	f := h.flight
-	// Messages to a former neighbor are dropped, and its silence is no sign of congestion.
-	if pl.isNeighbor(h.peer) || pl.dialUntil[h.peer] > e.Now() {
+	if pl.sharesWindow(h) {
 		pl.inFlight += weight
 		f.shared += weight
 	}
