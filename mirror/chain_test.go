@@ -66,6 +66,22 @@ func TestChainOfMachines(t *testing.T) {
 	})
 }
 
+// A crowd that searched for the end of the chain would not find it in time, and turn to the origin.
+func TestCrowdQueuesForChain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, data := newRegistry(), layer(1, 2<<20)
+		origin.rate = 128 << 10
+		_, blob := origin.image("app", "latest", data)
+		network := p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 50 * time.Millisecond }}
+		all := clusterOn(t, network, 32, origin, nil)
+		took := pullTogether(t, all, "/v2/app/blobs/"+blob, data, 100*time.Millisecond)
+		alone := time.Duration(len(data)/origin.rate) * time.Second
+		if origin.sent > len(data)+len(all) || took > alone*14/10 {
+			t.Errorf("the origin sent %.1f times the size, and the last machine took %v", float64(origin.sent)/float64(len(data)), took)
+		}
+	})
+}
+
 func TestBlobLargerThanCachePassesThrough(t *testing.T) {
 	for spread, copies := range map[time.Duration]int{0: 1, 3 * time.Second: 1, time.Minute: 3} { // unordered: each for itself
 		synctest.Test(t, func(t *testing.T) {

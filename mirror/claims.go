@@ -13,7 +13,7 @@ import (
 //	node.Handle(mirror.App, new(mirror.Claims))
 type Claims struct{ claims cache.Claims }
 
-// Deliver responds to a claim with the machine that holds it.
+// Deliver responds to a claim with the machine that holds it, and queues the others.
 func (c *Claims) Deliver(ctx context.Context, in tapestry.Message) ([]byte, error) {
 	return c.claims.Deliver(ctx, in)
 }

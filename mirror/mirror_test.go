@@ -161,7 +161,9 @@ func cluster(t *testing.T, count int, origin *registry, change func(int, *mirror
 // clusterOn is cluster in another network.
 func clusterOn(t *testing.T, network p2ptest.Config, count int, origin *registry, change func(int, *mirror.Config)) (all []*machine) {
 	t.Helper()
-	network.Latency = func(int, int) time.Duration { return time.Millisecond }
+	if network.Latency == nil {
+		network.Latency = func(int, int) time.Duration { return time.Millisecond }
+	}
 	net := p2ptest.NewNet(t, network)
 	for i := range count {
 		zone := fmt.Sprintf("eu/%c", 'a'+i%2)

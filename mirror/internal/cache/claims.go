@@ -28,6 +28,8 @@ const (
 type Claims struct {
 	mu sync.Mutex
 	of map[tapestry.GUID]claim
+
+	queues queues
 }
 
 type claim struct {
@@ -40,13 +42,19 @@ type claimRequest struct {
 	By     peer.AddrInfo `json:"by"`
 	Over   bool          `json:"over,omitempty"` // By has the blob, or has failed
 	Failed []tapestry.ID `json:"failed,omitempty"`
+	// Queue asks for a predecessor instead. Over is set too, so that an older root grants no claim.
+	Queue bool   `json:"queue,omitempty"`
+	Zone  string `json:"zone,omitempty"` // of By, with Queue
 }
 
-// Deliver responds to a claim with the machine that holds it.
+// Deliver responds to a claim with the machine that holds it, or with a place in the queue.
 func (c *Claims) Deliver(_ context.Context, in tapestry.Message) ([]byte, error) {
 	var q claimRequest
 	if err := json.Unmarshal(in.Payload, &q); err != nil || q.By.ID.Validate() != nil {
 		return nil, errors.New("want a claim")
+	}
+	if q.Queue {
+		return json.Marshal(c.queues.join(queueKey{in.Key, q.Zone}, q.By))
 	}
 	return json.Marshal(c.take(in.Key, q))
 }
@@ -104,18 +112,23 @@ func (d *download) claim(ctx context.Context) (holder peer.AddrInfo, mine bool) 
 }
 
 func (d *download) sendClaim(ctx context.Context, q claimRequest) (holder peer.AddrInfo, err error) {
+	reply, err := d.askRoot(ctx, q)
+	if err == nil {
+		err = json.Unmarshal(reply, &holder)
+	}
+	return holder, err
+}
+
+func (d *download) askRoot(ctx context.Context, q claimRequest) (reply []byte, err error) {
 	q.By = *host.InfoFromHost(d.cfg.Host)
 	text, err := json.Marshal(q)
 	if err != nil {
-		return holder, err
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
 	delivery, err := d.node.RouteToNode(ctx, guid(d.digest), d.cfg.App, text, tapestry.Surrogate)
-	if err == nil {
-		err = json.Unmarshal(delivery.Reply, &holder)
-	}
-	return holder, err
+	return delivery.Reply, err
 }
 
 // releaseClaim gives up the claim, if this machine holds it.

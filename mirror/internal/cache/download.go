@@ -42,6 +42,7 @@ type download struct {
 	originErr error     // why the origin has failed in mid-transfer
 	claimed   bool      // this machine holds the claim
 	endClaim  func()
+	queued    bool     // this machine has joined the queue for the blob
 	senders   sync.Map // set of the peer.IDs that have sent bytes in the current transfer
 	allowedAt sync.Map // peer.ID to time.Time
 
@@ -110,7 +111,9 @@ func (d *download) receive(ctx context.Context) error {
 			if d.originErr = err; !forgiven {
 				forgiven, d.failed = true, nil
 			}
-			if s, r = d.tryKnown(ctx, true); s == nil {
+			r = d.newRound(true)
+			r.mayQueue = false
+			if s = d.tryKnown(ctx, r); s == nil {
 				return err
 			}
 		}

@@ -57,24 +57,26 @@ func (c *Cache) inZone(p peer.ID) bool {
 
 // A round is one attempt to find a peer.
 type round struct {
-	leaf      bool
+	leaf      bool // peers with the whole blob are asked to serve even if they have a follower
 	tried     map[peer.ID]bool
 	referrers []peer.AddrInfo // the peers that have a follower; they are further up the chain
 	busy      bool            // one of them has the whole blob
 	pending   bool            // some peer may be able to serve later
+	mayQueue  bool
+	metChain  bool // mayQueue is set, and a peer without the whole blob has a follower
 }
 
 // findPeer returns a stream to the nearest peer that has the blob or is receiving it, or nil if
 // this machine should use the origin.
 func (d *download) findPeer(ctx context.Context) (*peerStream, *round) {
-	for began := time.Now(); !d.claimed && !d.originOnly && time.Since(began) < searchTimeout; {
-		leaf := time.Since(began) > chainTimeout
-		s, r := d.tryKnown(ctx, leaf)
-		if s != nil {
+	// A failed queue is followed by another round, however long it has taken.
+	for began, again := time.Now(), false; !d.claimed && !d.originOnly && (again || time.Since(began) < searchTimeout); {
+		r := d.newRound(time.Since(began) > chainTimeout)
+		if s := d.tryKnown(ctx, r); s != nil {
 			return s, r
 		}
 		switch {
-		case r.busy, r.pending && d.blob.Origin == nil:
+		case r.metChain, r.busy, r.pending && d.blob.Origin == nil:
 		case d.blob.Origin == nil || d.originErr != nil || d.private(d.digest):
 			return nil, nil
 		default:
@@ -88,6 +90,12 @@ func (d *download) findPeer(ctx context.Context) (*peerStream, *round) {
 				return s, r
 			}
 		}
+		if again = r.metChain; again {
+			if s := d.queue(ctx, r, began); s != nil {
+				return s, r
+			}
+			continue
+		}
 		if !job.Sleep(ctx, retryDelay) {
 			break
 		}
@@ -95,31 +103,32 @@ func (d *download) findPeer(ctx context.Context) (*peerStream, *round) {
 	return nil, nil
 }
 
-func (d *download) newRound(leaf bool) *round { return &round{leaf: leaf, tried: map[peer.ID]bool{}} }
+func (d *download) newRound(leaf bool) *round {
+	return &round{leaf: leaf, mayQueue: d.mayQueue(), tried: map[peer.ID]bool{}}
+}
 
-// tryKnown looks peers up, and tries each known one. If leaf is set, peers with the whole blob are
-// asked to serve this machine even if they have a follower.
-func (d *download) tryKnown(ctx context.Context, leaf bool) (*peerStream, *round) {
+// tryKnown looks peers up, and tries each known one.
+func (d *download) tryKnown(ctx context.Context, r *round) *peerStream {
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 	for _, p := range d.locate(ctx, d.digest, d.failures()...) {
 		d.remember(p)
 	}
-	r := d.newRound(leaf)
-	for i, located := 0, len(d.known); i < len(d.known); i++ { // referrals are appended
+	for i, located := 0, len(d.known); i < located || i < len(d.known) && !r.metChain; i++ { // referrals are appended
 		mode := joinNow
 		if i >= located {
 			mode = joinWait
 		}
 		if s := d.try(ctx, r, d.known[i], mode); s != nil {
-			return s, r
+			return s
 		}
 	}
-	return nil, r
+	return nil
 }
 
 // try asks a peer for the blob, and follows its referrals down the chain. The referrals of a peer
-// with the whole blob are only remembered, because another such peer may be idle.
+// with the whole blob are only remembered, because another such peer may be idle. So are all
+// referrals once the machine is going to queue.
 func (d *download) try(ctx context.Context, r *round, p peer.AddrInfo, mode joinMode) *peerStream {
 	if r.tried[p.ID] || len(r.tried) >= maxKnown || !d.usable(p.ID) || ctx.Err() != nil {
 		return nil
@@ -140,9 +149,10 @@ func (d *download) try(ctx context.Context, r *round, p peer.AddrInfo, mode join
 	}
 	if len(refused.instead) > 0 {
 		r.referrers = append(r.referrers, p)
+		r.metChain = r.metChain || r.mayQueue && refused.temporary() && !refused.whole
 	}
 	for _, next := range refused.instead {
-		if d.remember(next); !refused.whole {
+		if d.remember(next); !refused.whole && !r.metChain {
 			if s := d.try(ctx, r, next, joinWait); s != nil {
 				return s
 			}
