@@ -111,7 +111,7 @@ func state(s control.StatusReply) (all []Finding) {
 	if store := s.Node.Store; store.Used >= fullStore || store.Used >= fullStore/2 && store.Refused > 0 {
 		all = append(all, Finding{
 			check, Wrong, fmt.Sprintf("the pointers for other nodes use %.0f %% of a limit, and %d were refused since the start", 100*store.Used, store.Refused),
-			[]string{"tapestry daemon --max-pointer-memory SIZE   # or raise --max-pointers or --max-pointer-bytes, if set"},
+			[]string{"tapestry daemon --max-pointer-memory SIZE", "# if set, also raise --max-pointers and --max-pointer-bytes"},
 		})
 	}
 	if s.IPFS != nil && s.IPFS.Trouble != "" {
