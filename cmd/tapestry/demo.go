@@ -46,6 +46,9 @@ each join and each download (default: 1m).`,
 			bar := c.NewBar()
 			cfg.Progress = bar.Advance
 			if watch != "" {
+				if !c.JSON {
+					fmt.Fprintf(c.Err, "starting %d hosts; the URL follows when they are ready\n", cfg.Nodes)
+				}
 				return demo.Watch(cmd.Context(), cfg, watch, func(url string) {
 					bar.Clear()
 					fmt.Fprintf(c.Out, "open %s\nCtrl-C ends the demo\n", url)
