@@ -40,7 +40,7 @@ type claim struct {
 // claimRequest is the message to the root, as JSON.
 type claimRequest struct {
 	By     peer.AddrInfo `json:"by"`
-	Over   bool          `json:"over,omitempty"` // By has the blob, or has failed
+	Over   bool          `json:"over,omitempty"` // By gives up the claim
 	Failed []tapestry.ID `json:"failed,omitempty"`
 	// Queue asks for a predecessor instead. Over is set too, so that an older root grants no claim.
 	Queue bool   `json:"queue,omitempty"`
@@ -131,10 +131,13 @@ func (d *download) askRoot(ctx context.Context, q claimRequest) (reply []byte, e
 	return delivery.Reply, err
 }
 
-// releaseClaim gives up the claim, if this machine holds it.
-func (d *download) releaseClaim() {
-	if d.claimed {
-		d.endClaim()
+// releaseClaim gives up the claim, if this machine holds it. If it has stored the blob, it lets the
+// claim expire instead, for the machines that have just looked for the blob without success.
+func (d *download) releaseClaim(stored bool) {
+	if !d.claimed {
+		return
+	}
+	if d.endClaim(); !stored {
 		d.sendClaim(d.ctx, claimRequest{Over: true}) // after a failure, it expires soon
 	}
 }

@@ -74,10 +74,10 @@ func (c *Cache) fetch(file *blobs.Download, b Blob) {
 	}
 }
 
-func (d *download) run(ctx context.Context) error {
-	defer d.releaseClaim()
+func (d *download) run(ctx context.Context) (err error) {
+	defer func() { d.releaseClaim(err == nil && !d.transient && !d.private(d.digest)) }()
 	defer d.chains.setPosition(d.digest, false, 0)
-	err := d.receive(ctx)
+	err = d.receive(ctx)
 	if err == nil {
 		if valid, _ := d.file.Complete(); valid && d.blob.Done != nil {
 			d.blob.Done()
