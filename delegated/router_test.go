@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/CAFxX/httpcompression"
 	"github.com/ipfs/boxo/routing/http/server"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
@@ -139,7 +138,7 @@ func TestClientOfGroupsAddressesByPrefix(t *testing.T) {
 
 // Each record is flushed to the client as soon as it is found, with or without compression.
 func TestProvidersAreStreamed(t *testing.T) {
-	compress, err := httpcompression.DefaultAdapter(httpcompression.MinSize(0))
+	compress, err := newCompressor()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/CAFxX/httpcompression"
+	"github.com/klauspost/compress/gzhttp"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/tapestry-dolr/tapestry"
@@ -77,8 +77,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	if cfg.Registry == nil {
 		cfg.Registry = prometheus.NewRegistry()
 	}
-	// Compress responses of any size: a minimum size would make streams buffer their first records.
-	compress, err := httpcompression.DefaultAdapter(httpcompression.MinSize(0))
+	compress, err := newCompressor()
 	if err != nil {
 		return nil, fmt.Errorf("delegated: compression: %w", err)
 	}
@@ -104,6 +103,12 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	outer.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	outer.Handle("GET /readyz", &readiness{node: n})
 	return outer, nil
+}
+
+// newCompressor returns middleware that compresses responses with zstd or gzip. The minimum size is
+// one byte: a larger one would make streams buffer their first records.
+func newCompressor() (func(http.Handler) http.HandlerFunc, error) {
+	return gzhttp.NewWrapper(gzhttp.MinSize(1))
 }
 
 // NewServer returns a server for h with timeouts and a header size limit, as protection against

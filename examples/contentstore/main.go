@@ -6,6 +6,8 @@
 //	contentstore get --seed ADDRESS CID OUT     # downloads CID to the path OUT
 //	contentstore get --seed ADDRESS --serve CID OUT
 //
+// The example is a module of its own: build it in this directory.
+//
 // Blocks are kept in memory. IPFS nodes and Helia can also fetch them over bitswap, after looking
 // up the hosts' addresses through the HTTP service of a tapestry daemon (tapestry daemon --network
 // contentstore --seed ADDRESS --http 127.0.0.1:8190).

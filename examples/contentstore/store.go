@@ -1,11 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/ipfs/boxo/bitswap"
@@ -14,16 +13,8 @@ import (
 	"github.com/ipfs/boxo/bitswap/tracer"
 	"github.com/ipfs/boxo/blockservice"
 	"github.com/ipfs/boxo/blockstore"
-	chunk "github.com/ipfs/boxo/chunker"
-	"github.com/ipfs/boxo/files"
-	"github.com/ipfs/boxo/ipld/merkledag"
-	unixfile "github.com/ipfs/boxo/ipld/unixfs/file"
-	"github.com/ipfs/boxo/ipld/unixfs/importer/balanced"
-	"github.com/ipfs/boxo/ipld/unixfs/importer/helpers"
-	unixio "github.com/ipfs/boxo/ipld/unixfs/io"
 	"github.com/ipfs/go-cid"
 	"github.com/ipfs/go-datastore"
-	format "github.com/ipfs/go-ipld-format"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry"
@@ -32,19 +23,19 @@ import (
 // providerSearchDelay is how long bitswap waits for a block before it looks up other providers.
 const providerSearchDelay = time.Second
 
+// maxWanted is the number of blocks requested at a time. Bitswap servers drop long want lists.
+const maxWanted = 256
+
 // store holds blocks, serves them over bitswap, and fetches missing blocks from the nearest
 // provider.
 type store struct {
-	routing  *tapestry.Routing
-	blocks   blockstore.Blockstore
-	exchange *bitswap.Bitswap
-	dag      format.DAGService
+	routing *tapestry.Routing
+	blocks  blockservice.BlockService
 }
 
 // open returns a store for host h, whose node has joined an overlay. If watch is not nil, it traces
 // bitswap's messages.
 func open(ctx context.Context, h host.Host, node *tapestry.Node, data datastore.Batching, watch tracer.Tracer) *store {
-	s := &store{routing: node.Routing(), blocks: blockstore.NewBlockstore(data)}
 	options := []bitswap.Option{
 		// By default, bitswap broadcasts each request to all connected hosts. That is unnecessary here,
 		// because the overlay locates the providers.
@@ -56,12 +47,12 @@ func open(ctx context.Context, h host.Host, node *tapestry.Node, data datastore.
 	if watch != nil {
 		options = append(options, bitswap.WithTracer(watch))
 	}
-	s.exchange = bitswap.New(ctx, bsnet.NewFromIpfsHost(h), nearest{node}, s.blocks, options...)
-	s.dag = merkledag.NewDAGService(blockservice.New(s.blocks, s.exchange))
-	return s
+	local := blockstore.NewBlockstore(data)
+	exchange := bitswap.New(ctx, bsnet.NewFromIpfsHost(h), nearest{node}, local, options...)
+	return &store{routing: node.Routing(), blocks: blockservice.New(local, exchange)}
 }
 
-func (s *store) close() error { return s.exchange.Close() }
+func (s *store) close() error { return s.blocks.Close() }
 
 // add stores a file or directory and publishes all its blocks. The same content gets the same CID
 // on every host.
@@ -70,95 +61,56 @@ func (s *store) add(ctx context.Context, path string) (cid.Cid, error) {
 	if err != nil {
 		return cid.Undef, err
 	}
-	return root.Cid(), s.provide(ctx, root.Cid())
-}
-
-// provide publishes all blocks of the DAG under root, which must be stored locally.
-func (s *store) provide(ctx context.Context, root cid.Cid) error {
-	local := merkledag.NewDAGService(blockservice.New(s.blocks, nil))
-	var keys []multihash.Multihash
-	err := merkledag.Walk(ctx, merkledag.GetLinksDirect(local), root, func(c cid.Cid) bool {
-		keys = append(keys, c.Hash())
-		return true
-	})
-	if err != nil {
-		return err
-	}
-	return s.routing.ProvideMany(ctx, keys)
-}
-
-// importPath splits the file or directory at path into blocks and stores them.
-func (s *store) importPath(ctx context.Context, path string) (format.Node, error) {
-	info, err := os.Stat(path)
-	switch {
-	case err != nil:
-		return nil, err
-	case info.Mode().IsRegular():
-		return s.importFile(path)
-	case !info.IsDir():
-		return nil, fmt.Errorf("%s: not a regular file or directory", path)
-	}
-	entries, err := os.ReadDir(path)
-	if err != nil {
-		return nil, err
-	}
-	dir, err := unixio.NewDirectory(s.dag)
-	if err != nil {
-		return nil, err
-	}
-	dir.SetCidBuilder(merkledag.V1CidPrefix())
-	for _, e := range entries {
-		if e.Type()&^fs.ModeDir != 0 {
-			continue // skip symbolic links and special files
-		}
-		child, err := s.importPath(ctx, filepath.Join(path, e.Name()))
-		if err == nil {
-			err = dir.AddChild(ctx, e.Name(), child)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	root, err := dir.GetNode()
-	if err != nil {
-		return nil, err
-	}
-	return root, s.dag.Add(ctx, root)
-}
-
-func (s *store) importFile(path string) (format.Node, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	params := helpers.DagBuilderParams{
-		Dagserv: s.dag, Maxlinks: helpers.DefaultLinksPerBlock, RawLeaves: true, CidBuilder: merkledag.V1CidPrefix(),
-	}
-	builder, err := params.New(chunk.NewSizeSplitter(f, chunk.DefaultBlockSize))
-	if err != nil {
-		return nil, err
-	}
-	return balanced.Layout(builder)
+	return root.cid, s.provide(ctx, root.cid)
 }
 
 // get fetches the DAG under root, publishes its blocks from this host, and writes the files to
 // path, which must not exist.
 func (s *store) get(ctx context.Context, root cid.Cid, path string) error {
-	if err := merkledag.FetchGraph(ctx, root, s.dag); err != nil {
-		return err
-	}
 	if err := s.provide(ctx, root); err != nil {
 		return err
 	}
-	node, err := s.dag.Get(ctx, root)
-	if err != nil {
-		return err
+	return s.export(ctx, root, path)
+}
+
+// provide publishes all blocks of the DAG under root, after fetching the missing ones.
+func (s *store) provide(ctx context.Context, root cid.Cid) error {
+	ctx, cancel := context.WithCancel(ctx) // ends the session
+	defer cancel()
+	session := blockservice.NewSession(ctx, s.blocks)
+	keys := []multihash.Multihash{root.Hash()}
+	seen := cid.NewSet()
+	for queue := []cid.Cid{root}; len(queue) > 0; {
+		wanted := slices.Clone(queue[:min(len(queue), maxWanted)])
+		queue = queue[len(wanted):]
+		links, err := fetchLinks(ctx, session, wanted)
+		if err != nil {
+			return err
+		}
+		for _, l := range links {
+			if seen.Visit(l.cid) {
+				queue = append(queue, l.cid)
+				keys = append(keys, l.cid.Hash())
+			}
+		}
 	}
-	file, err := unixfile.NewUnixfsFile(ctx, s.dag, node)
-	if err != nil {
-		return err
+	return s.routing.ProvideMany(ctx, keys)
+}
+
+// fetchLinks fetches the wanted blocks, and returns their links.
+func fetchLinks(ctx context.Context, session *blockservice.Session, wanted []cid.Cid) ([]link, error) {
+	var links []link
+	missing := len(wanted)
+	for b := range session.GetBlocks(ctx, wanted) {
+		node, err := decode(b)
+		if err != nil {
+			return nil, err
+		}
+		links = append(links, node.links...)
+		missing--
 	}
-	defer file.Close()
-	return files.WriteTo(file, path)
+	if missing > 0 {
+		return nil, cmp.Or(ctx.Err(), fmt.Errorf("%d blocks are unavailable", missing))
+	}
+	return links, nil
 }

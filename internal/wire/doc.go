@@ -26,4 +26,4 @@
 // Layer 1: imports only idspace; env and every state machine import it.
 package wire
 
-//go:generate go run ./gen
+//go:generate go run -C ../../.ci/tools ./protogen ../../internal/wire/wire.proto

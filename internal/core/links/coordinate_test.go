@@ -1,13 +1,15 @@
 package links_test
 
 import (
+	"bytes"
+	"encoding/json"
 	"math"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/serf/coordinate"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"pgregory.net/rapid"
@@ -236,45 +238,30 @@ func TestTimeoutEstimatedBeforeFirstSample(t *testing.T) {
 	}
 }
 
-// A coordinate update must give the same result as the library serf/coordinate, which uses the same
-// constants. The points passed to serf get an extra dimension with a constant value. That keeps
-// them away from the origin, where serf would pick a random direction.
+// A coordinate update must give the same result as serf/coordinate, which uses the same constants.
+// The test vectors are random inputs with the results of Client.Update in serf v0.11.0, without
+// gravity, adjustment and latency filter. Serf's points had an extra dimension with the value 1, to
+// keep them away from the origin, where it picks a random direction.
 func TestCoordinateUpdateMatchesSerf(t *testing.T) {
-	config := coordinate.DefaultConfig()
-	config.Dimensionality, config.AdjustmentWindowSize, config.LatencyFilterSize = wire.CoordDims+1, 0, 1
-	config.GravityRho = math.Inf(1)
-	theirs := func(p wire.Point) *coordinate.Coordinate {
-		return &coordinate.Coordinate{Vec: append(p.Vec[:], 1), Height: p.Height, Error: p.Error}
+	vectors, err := os.ReadFile("testdata/serf.jsonl")
+	if err != nil {
+		t.Fatal(err)
 	}
-	rapid.Check(t, func(t *rapid.T) {
-		draw := func(what string) (p wire.Point) {
-			for i := range p.Vec {
-				p.Vec[i] = rapid.Float64Range(-0.5, 0.5).Draw(t, what)
-			}
-			p.Height, p.Error = rapid.Float64Range(1e-5, 0.3).Draw(t, what), rapid.Float64Range(0.1, 1.5).Draw(t, what)
-			return p
+	for line := range bytes.SplitSeq(bytes.TrimSpace(vectors), []byte("\n")) {
+		var v struct {
+			Own, Other, Want wire.Point
+			RTT              time.Duration
 		}
-		own, other := draw("own"), draw("other")
-		other.Vec[0] = own.Vec[0] + rapid.Float64Range(1e-5, 0.5).Draw(t, "apart")
-		rtt := time.Duration(rapid.Int64Range(int64(time.Microsecond), int64(2*time.Second)).Draw(t, "rtt"))
-		client, err := coordinate.NewClient(config)
-		if err != nil {
+		if err := json.Unmarshal(line, &v); err != nil {
 			t.Fatal(err)
 		}
-		if err := client.SetCoordinate(theirs(own)); err != nil {
-			t.Fatal(err)
-		}
-		want, err := client.Update("", theirs(other), rtt)
-		if err != nil {
-			t.Fatal(err)
-		}
-		got := links.Pulled(own, other, rtt.Seconds())
-		off := math.Abs(got.Height-want.Height) + math.Abs(got.Error-want.Error)
+		got := links.Pulled(v.Own, v.Other, v.RTT.Seconds())
+		off := math.Abs(got.Height-v.Want.Height) + math.Abs(got.Error-v.Want.Error)
 		for i, x := range got.Vec {
-			off += math.Abs(x - want.Vec[i])
+			off += math.Abs(x - v.Want.Vec[i])
 		}
-		if off > 1e-9 {
-			t.Fatalf("pulled to %v, by serf to %v", got, want)
+		if math.IsNaN(off) || off > 1e-9 {
+			t.Errorf("got %v for %s", got, line)
 		}
-	})
+	}
 }

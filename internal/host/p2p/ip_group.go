@@ -1,10 +1,11 @@
 package p2p
 
 import (
-	"net"
+	"net/netip"
+	"slices"
+	"strconv"
 
 	asnutil "github.com/libp2p/go-libp2p-asn-util"
-	"github.com/libp2p/go-libp2p-kbucket/peerdiversity"
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
@@ -51,8 +52,20 @@ func groupOf(a multiaddr.Multiaddr) string {
 	if err != nil {
 		return "" // a DNS name
 	}
-	if ip.To4() == nil && asnutil.AsnForIPv6(ip) == 0 {
-		return ip.Mask(net.CIDRMask(32, 128)).String()
+	addr, _ := netip.AddrFromSlice(ip)
+	addr = addr.Unmap()
+	bits := 16
+	if addr.Is6() {
+		if asn := asnutil.AsnForIPv6(ip); asn != 0 {
+			return strconv.FormatUint(uint64(asn), 10)
+		}
+		bits = 32
+	} else if slices.Contains(singleOwnerBlocks, addr.As4()[0]) {
+		bits = 8
 	}
-	return string(peerdiversity.IPGroupKey(ip))
+	return netip.PrefixFrom(addr, bits).Masked().Addr().String()
 }
+
+// singleOwnerBlocks are the first octets of the /8 blocks that were each assigned to one
+// organization.
+var singleOwnerBlocks = []byte{12, 17, 19, 38, 48, 53, 56, 73}

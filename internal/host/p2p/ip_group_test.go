@@ -29,6 +29,8 @@ func TestGroupOf(t *testing.T) {
 	for addr, want := range map[string]string{
 		"/ip4/52.7.200.3/udp/1/quic-v1":       "52.7.0.0",
 		"/ip4/17.7.200.3/udp/1/quic-v1":       "17.0.0.0", // a /8 with a single owner
+		"/ip4/18.7.200.3/udp/1/quic-v1":       "18.7.0.0",
+		"/ip4/73.255.255.255/tcp/1":           "73.0.0.0",
 		"/ip4/127.0.0.1/tcp/1":                "",
 		"/ip4/10.7.200.3/tcp/1":               "",
 		"/ip4/192.168.1.1/tcp/1":              "",

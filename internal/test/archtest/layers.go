@@ -79,7 +79,7 @@ var layers = []Package{
 	{Path: "bench", Layer: 10, Only: []string{".", "service", "internal/test/p2ptest"}},
 	{Path: "release", Layer: 10, Only: []string{}},
 	{Path: "internal/test", Kind: TestOnly},
-	{Path: "internal/wire/gen", Kind: Tool},
+	{Path: ".ci/tools", Kind: Tool},
 	{Path: "internal/test/archtest", Kind: Tool},
 	{Path: "internal/test/chaos", Kind: Tool},
 }

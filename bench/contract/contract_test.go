@@ -1,23 +1,29 @@
-package delegated_test
+package contract_test
 
 import (
 	"bytes"
 	"context"
 	"errors"
+	"net/http"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/ipfs/boxo/ipns"
 	"github.com/ipfs/boxo/path"
+	"github.com/ipfs/boxo/routing/http/client"
 	"github.com/ipfs/boxo/routing/http/contentrouter"
+	"github.com/ipfs/go-cid"
 	routinghelpers "github.com/libp2p/go-libp2p-routing-helpers"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/routing"
+	"github.com/multiformats/go-multihash"
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/service"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
 // unknownPeer is the ID of a host that does not exist.
@@ -64,16 +70,21 @@ func checkPrompt(t *testing.T, what string, f func()) {
 func TestRoutingContract(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newOverlay(t, 6)
-		c := serve(t, nodes[5], delegated.Config{}).boxo()
-		over := contentrouter.NewContentRoutingClient(c)
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		var nodes []*tapestry.Node
+		for range 6 {
+			nodes = append(nodes, o.Add(""))
+		}
+		time.Sleep(20 * time.Second)
+		over := contentrouter.NewContentRoutingClient(serve(t, nodes[5]))
 		content := cidOf(t, "content")
 		var servers []peer.ID
 		for _, n := range nodes[1:5] {
 			if err := n.Routing().Provide(t.Context(), content, true); err != nil {
 				t.Fatal(err)
 			}
-			servers = append(servers, peerOf(n))
+			servers = append(servers, o.Host(n).ID())
 		}
 		slices.Sort(servers)
 		routers := map[string]router{
@@ -84,7 +95,7 @@ func TestRoutingContract(t *testing.T) {
 		}
 		for name, r := range routers {
 			checkProviders(t, name, r, servers)
-			checkPeers(t, name, r, peerOf(nodes[2]))
+			checkPeers(t, name, r, o.Host(nodes[2]).ID())
 			checkMissing(t, name, r)
 			checkPrompt(t, name+": Bootstrap", func() {
 				if err := r.Bootstrap(t.Context()); err != nil {
@@ -119,7 +130,7 @@ func checkProviders(t *testing.T, name string, r router, want []peer.ID) {
 		return ids
 	}
 	for _, count := range []int{0, 4, 100} {
-		if got := sorted(collect(t.Context(), count)); !slices.Equal(got, want) {
+		if got := slices.Sorted(slices.Values(collect(t.Context(), count))); !slices.Equal(got, want) {
 			t.Errorf("%s: count %d: %v, want %v", name, count, got, want)
 		}
 	}
@@ -219,41 +230,30 @@ func checkValues(t *testing.T, by string, routers map[string]router, sequence ui
 	}
 }
 
-// Responses for existing and missing IPNS records have the headers that the specification requires.
-func TestIPNSResponseHeaders(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		nodes := newOverlay(t, 4)
-		s := serve(t, nodes[3], delegated.Config{})
-		key, rec := ipnsRecord(t, 1)
-		name, err := ipns.NameFromRoutingKey([]byte(key))
-		if err != nil {
-			t.Fatal(err)
-		}
-		at := "/routing/v1/ipns/" + name.String()
-		if r := s.get(at); r.status != 200 || !strings.HasPrefix(r.header.Get("Content-Type"), "text/plain") {
-			t.Errorf("before it is put: %d %v", r.status, r.header)
-		} else if age, _ := cacheTimes(t, r); age != 15 {
-			t.Errorf("before it is put: %v", r.header)
-		}
-		if r := s.request("PUT", at, string(rec), "Content-Type: application/vnd.ipfs.ipns-record"); r.status != 200 {
-			t.Fatalf("put: %d %s", r.status, r.body)
-		}
-		for what, r := range map[string]reply{
-			"garbage": s.request("PUT", at, "garbage", "Content-Type: application/vnd.ipfs.ipns-record"), "another type": s.request("PUT", at, string(rec), "Content-Type: text/plain"),
-			"another's name": s.request("PUT", "/routing/v1/ipns/"+ipns.NameFromPeer(peerOf(nodes[0])).String(), string(rec), "Content-Type: application/vnd.ipfs.ipns-record"),
-		} {
-			if r.status < 400 || r.status >= 500 {
-				t.Errorf("%s: %d %s", what, r.status, r.body)
-			}
-		}
-		r := s.get(at)
-		if r.status != 200 || r.body != string(rec) || r.header.Get("Etag") == "" || r.header.Get("Expires") == "" ||
-			r.header.Get("Content-Type") != "application/vnd.ipfs.ipns-record" || !strings.HasPrefix(r.header.Get("Cache-Control"), "public, max-age=60,") {
-			t.Errorf("%d %v", r.status, r.header)
-		}
-		if r := s.get(at, "Accept: application/json"); r.status != 406 {
-			t.Errorf("as JSON: %d %s", r.status, r.body)
-		}
-	})
+// serve runs the HTTP service of n without a socket, and returns boxo's client for it.
+func serve(t *testing.T, n *tapestry.Node) *client.Client {
+	t.Helper()
+	handler, err := delegated.New(n, delegated.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := service.Listen(t.Context(), n, "router")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go delegated.NewServer(handler).Serve(l)
+	c, err := client.New("http://router", client.WithHTTPClient(&http.Client{Transport: service.NewDialer(n).Transport()}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func cidOf(t *testing.T, content string) cid.Cid {
+	t.Helper()
+	c, err := cid.V1Builder{Codec: cid.Raw, MhType: multihash.SHA2_256}.Sum([]byte(content))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
 }

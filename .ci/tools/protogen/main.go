@@ -1,5 +1,5 @@
-// Command gen compiles wire.proto into wire.pb.go without needing protoc: protocompile parses the
-// schema, and the protoc-gen-go version pinned in go.mod generates the code.
+// Command protogen compiles a .proto file into Go code beside it, without protoc: protocompile
+// parses the schema, and the protoc-gen-go version pinned in go.mod generates the code.
 //
 // It is run by go generate in internal/wire. CI runs it too, and fails if the output changes.
 package main
@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 
 	"github.com/bufbuild/protocompile"
 	"google.golang.org/protobuf/proto"
@@ -18,18 +19,21 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 )
 
-const source = "wire.proto"
-
 func main() {
-	if err := run(context.Background()); err != nil {
-		fmt.Fprintln(os.Stderr, "gen:", err)
+	if len(os.Args) != 2 {
+		fmt.Fprintln(os.Stderr, "usage: protogen FILE.proto")
+		os.Exit(2)
+	}
+	if err := run(context.Background(), os.Args[1]); err != nil {
+		fmt.Fprintln(os.Stderr, "protogen:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context) error {
+func run(ctx context.Context, path string) error {
+	dir, source := filepath.Split(path)
 	compiler := protocompile.Compiler{
-		Resolver:       &protocompile.SourceResolver{},
+		Resolver:       &protocompile.SourceResolver{ImportPaths: []string{dir}},
 		SourceInfoMode: protocompile.SourceInfoStandard,
 	}
 	files, err := compiler.Compile(ctx, source)
@@ -58,7 +62,7 @@ func run(ctx context.Context) error {
 		return fmt.Errorf("protoc-gen-go: %s", response.GetError())
 	}
 	for _, f := range response.File {
-		if err := os.WriteFile(f.GetName(), []byte(f.GetContent()), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, f.GetName()), []byte(f.GetContent()), 0o644); err != nil {
 			return err
 		}
 	}
