@@ -4,7 +4,7 @@
 # The released commits, oldest first. Their protocol and state formats stay supported
 # (docs/protocol.md §9).
 # shellcheck disable=SC2034 # used by callers
-releases=(925132a eaa536a1)
+releases=(925132a eaa536a1 ba19e893)
 
 # Exit status of a check that could not run. The step runner reports it as skipped.
 skipped=77
@@ -104,8 +104,21 @@ need_release() {
 	release=$cached
 }
 build_release() {
-	mkdir src && git -C "$1" archive "$2" | tar -x -C src && go build -C src -buildvcs=false -o ../tapestry ./cmd/tapestry
+	mkdir src && extract_commit "$1" "$2" src && go build -C src -buildvcs=false -o ../tapestry ./cmd/tapestry
 }
+
+# extract_commit REPOSITORY COMMIT DIR extracts a commit so that it builds. Releases up to 0.3.0 require
+# module versions that not every proxy serves. The substitutes change no protocol and no stored format.
+extract_commit() (
+	git -C "$1" archive "$2" | tar -x -C "$3" && cd "$3" || exit
+	grep -q 'go-ds-leveldb v0.5.2' go.mod || exit 0
+	rm -rf examples/contentstore
+	sed -i 's|CAFxX/httpcompression|klauspost/compress/gzhttp|; s/httpcompression\.DefaultAdapter/gzhttp.NewWrapper/; s/httpcompression\./gzhttp./g' delegated/*.go
+	go mod edit -droprequire github.com/CAFxX/httpcompression \
+		-replace github.com/libp2p/go-libp2p-kbucket=github.com/libp2p/go-libp2p-kbucket@v0.8.0 \
+		-replace github.com/ipfs/go-ds-leveldb=github.com/ipfs/go-ds-leveldb@v0.5.3
+	go mod tidy -e
+)
 
 # build_tapestry builds the working tree's command as $scratch/tapestry. The steps of one run share
 # $SHARED_BIN, so that the command is linked only once.
@@ -113,6 +126,24 @@ build_tapestry() {
 	go build -o "${SHARED_BIN:-$scratch}/tapestry" ./cmd/tapestry
 	[ -z "${SHARED_BIN-}" ] || cp "$SHARED_BIN/tapestry" "$scratch"
 }
+
+# nested_modules lists the directories of all modules but the main one.
+nested_modules() { git ls-files '*/go.mod' | xargs -n 1 dirname; }
+
+# packages_importing REGEXP PATTERN… lists the packages that import a matching path, in their code or
+# tests.
+packages_importing() {
+	go list -f '{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}} ' "${@:2}" |
+		awk -v imports=" ($1) " '$0 ~ imports { print $1 }'
+}
+
+# concurrent_packages lists the packages whose tests are worth repeating. It omits the simulator, which
+# is slow and almost entirely sequential. $sequential_tests matches the command's tests of it.
+concurrent_packages() {
+	packages_importing 'sync|net/http|testing/synctest|github.com/libp2p/go-libp2p' ./... | grep -v '/internal/sim$'
+}
+# shellcheck disable=SC2034 # used by callers
+sequential_tests='^TestScripts$/^sim'
 
 # wait_for_line FILE REGEXP waits up to a minute for a line that starts with REGEXP, and prints the
 # rest of that line. On a timeout it prints the file and fails.

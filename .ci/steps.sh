@@ -11,13 +11,6 @@ export SHARED_BIN=$scratch/bin
 # go_test ARG… runs go test, and records its output for the summary.
 go_test() { run go test "$@" 2>&1 | tee -a "$scratch/results"; }
 
-# packages_importing REGEXP PATTERN… lists the packages that import a matching path, in their code or
-# tests.
-packages_importing() {
-	go list -f '{{.ImportPath}} {{join .Imports " "}} {{join .TestImports " "}} {{join .XTestImports " "}} ' "${@:2}" |
-		awk -v imports=" ($1) " '$0 ~ imports { print $1 }'
-}
-
 # race FLAG… -- PATTERN… tests packages with the race detector.
 #
 # Packages that use synctest bubbles run with -cpu 1. All timers of a bubble share one context of the

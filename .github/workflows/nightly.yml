@@ -20,6 +20,7 @@ jobs:
         steps:
           - simulations
           - race
+          - stress
           - explore fuzz compare
           - kubo hf helm workflows vulnerabilities
           - lab doctor release debian systemd

@@ -115,8 +115,7 @@ func (c *cluster) checkMessagesToAll() {
 	for _, m := range c.callsOf("all") {
 		got := make(map[int]event)
 		for _, e := range delivered[m.Arg] {
-			// A node of the released version forgets its messages when it stops.
-			if first, ok := got[e.node]; ok && !first.released {
+			if _, ok := got[e.node]; ok {
 				c.violation("message delivered twice", "%v: at node %d", m, e.node)
 			}
 			got[e.node] = e

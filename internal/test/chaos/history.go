@@ -34,8 +34,7 @@ func (c call) String() string {
 
 // An event is something that a worker has reported by itself.
 type event struct {
-	node     int
-	released bool
+	node int
 	response
 }
 

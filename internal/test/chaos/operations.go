@@ -32,7 +32,7 @@ var operations = map[string]func(context.Context, *worker, request) (response, e
 	},
 	"merge": merge,
 	"count": func(ctx context.Context, w *worker, q request) (response, error) {
-		total, err := addToCounter(ctx, w.node, q.Key, int64(len(q.Arg)))
+		total, err := w.node.Counter(q.Key).Add(ctx, int64(len(q.Arg)))
 		return response{Number: total}, err
 	},
 	"put": func(ctx context.Context, w *worker, q request) (response, error) {
@@ -85,7 +85,7 @@ var operations = map[string]func(context.Context, *worker, request) (response, e
 	},
 	"shutdown": func(ctx context.Context, w *worker, _ request) (response, error) {
 		defer w.host.Close()
-		return response{}, shutdown(ctx, w.node)
+		return response{}, w.node.Shutdown(ctx)
 	},
 }
 

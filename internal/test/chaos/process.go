@@ -14,7 +14,6 @@ import (
 // A process is one run of a worker.
 type process struct {
 	node     int
-	released bool // it runs the program of -upgrade
 	cmd      *exec.Cmd
 	ready    chan struct{}
 	exited   chan struct{}
@@ -36,7 +35,7 @@ func startProcess(program string, cfg workerConfig, h *history) (*process, error
 	}
 	defer log.Close()
 	p := &process{
-		node: cfg.Index, released: program != os.Args[0], cmd: exec.Command(program, "worker", string(arg)),
+		node: cfg.Index, cmd: exec.Command(program, "worker", string(arg)),
 		ready: make(chan struct{}), exited: make(chan struct{}), requests: make(chan request, 1024),
 	}
 	p.cmd.Stderr = log
@@ -73,7 +72,7 @@ func (p *process) read(out *json.Decoder, h *history) {
 		} else if r.Event == "ready" {
 			close(p.ready)
 		} else if r.Event != "" {
-			h.addEvent(event{p.node, p.released, r})
+			h.addEvent(event{p.node, r})
 		}
 	}
 	if err := p.cmd.Wait(); !p.killed.Load() {

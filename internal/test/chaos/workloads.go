@@ -98,9 +98,7 @@ func (c *cluster) useSet() {
 const counter = "counter"
 
 func (c *cluster) useCounter() {
-	if c.upgrade == "" { // The released version has no counters.
-		c.mustCall(request{Op: "count", Key: counter, Arg: "+"})
-	}
+	c.mustCall(request{Op: "count", Key: counter, Arg: "+"})
 }
 
 func (c *cluster) useRecord() {
