@@ -193,3 +193,29 @@ func TestPublishObjectsReport(t *testing.T) {
 		}
 	})
 }
+
+// Each step leaves the node exactly one object to publish as a batch.
+func TestBulkWithOneObjectLeft(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := nodetest.Settled(t, 3)
+		all := nodetest.GUIDs(1001)
+		for _, list := range [][]tapestry.GUID{nil, all[:1000], all} {
+			if p, err := nodes[0].PublishObjects(t.Context(), app, slices.Values(list)); err != nil || p.Placed != len(list) {
+				t.Fatalf("%d objects: %+v, %v", len(list), p, err)
+			}
+		}
+		for _, step := range []struct {
+			found    tapestry.GUID
+			withdraw []tapestry.GUID
+		}{{all[1000], nil}, {all[0], all[1:]}} {
+			if _, err := nodes[0].UnpublishObjects(t.Context(), app, slices.Values(step.withdraw)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(6 * time.Minute) // Sparse batches are merged.
+			if ids, err := nodetest.Replicas(t, nodes[1], step.found); len(ids) != 1 {
+				t.Fatalf("after withdrawing %d objects: %v, %v", len(step.withdraw), ids, err)
+			}
+		}
+	})
+}

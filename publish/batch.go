@@ -21,7 +21,7 @@ const (
 	maxBatches     = 4    // number of batches in flight at which rebuilding is postponed
 )
 
-// beginBatch signs one record for many objects and passes it to package placement.
+// beginBatch signs one record for one or more objects and passes it to package placement.
 //
 // An object may also have a single-object publication running. If one is a publish and the other a
 // withdrawal, the batch cancels the single-object publication. Otherwise the single-object
@@ -31,7 +31,10 @@ func (p *Publisher) beginBatch(e env.Env, pub *publication, part *batch.Part, un
 	rec := p.record(pub)
 	part.Commit(rec)
 	signed := p.sign(e, rec)
-	served := &pointers.Batch{App: pub.app, Record: rec, Sequence: pub.sequence}
+	served := &pointers.Batch{App: pub.app, Sequence: pub.sequence}
+	if len(pub.objects) > 1 { // The record of one object cannot be renewed, so it is signed again.
+		served.Record = rec
+	}
 	pub.index = make(map[idspace.ID]int32, len(pub.objects))
 	for i, guid := range pub.objects {
 		pub.index[guid] = int32(i)

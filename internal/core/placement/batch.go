@@ -38,10 +38,14 @@ func (pl *Placer) Serve(e env.Env, id uint64, signed *wire.SignedRecord, part *b
 		panic(fmt.Sprintf("placement: invalid header of own batch: %v", err))
 	}
 	a := &incomingDeposit{ack: pl.beginAck(pl.cfg.Self, id, until), newer: new(bundle)}
-	d := pointers.Deposit{
-		From: pl.cfg.Self, Copy: wire.Copy_COPY_PATH, Signed: signed, Record: rec, Roots: rec.Salts(), Deadline: forever,
+	lists := part.Compact() // one per root
+	if rec.Objects() == 1 {
+		clear(lists) // The header names the object, and has no tries to prove it in.
 	}
-	for salt, run := range part.Compact() {
+	d := pointers.Deposit{
+		From: pl.cfg.Self, Copy: wire.Copy_COPY_PATH, Signed: signed, Record: rec, Roots: len(lists), Deadline: forever,
+	}
+	for salt, run := range lists {
 		d.Salt, d.Slice = salt, pointers.NewBatchSlice(signed, rec, run)
 		a.slices = append(a.slices, d)
 	}

@@ -3,6 +3,7 @@ package placement_test
 import (
 	"maps"
 	"math"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -255,6 +256,41 @@ func FuzzDeposit(f *testing.F) {
 			m.Copy, m.Laid = wire.Copy_COPY_HEIR, append(m.Laid, validDeposit(s, "t", "z", 1).Laid...)
 			return m
 		})
+}
+
+// A salted key is computed by dividing by the number of roots, so no deposit may store a pointer
+// with none.
+func TestDepositWithoutRootsStoresNothing(t *testing.T) {
+	s := newFuzzHarness(t)
+	single := validDeposit(s, "s", "k", 5).Laid[0].Pointer
+	rec := pointerOf(s, "s", s.ID("k"), 5)
+	rec.Guid = nil
+	rec.Count = 2
+	rootless := envtest.Pointer("s", rec)
+	valid := validBatchDeposit(s)
+	before := s.store.Stats()
+	for name, m := range map[string]*wire.Deposit{
+		"pointer":                   {Laid: []*wire.Laid{{Pointer: single, LeftS: recordS}}},
+		"pointer with a proof":      {Laid: []*wire.Laid{{Pointer: valid.Laid[0].Pointer, Proof: valid.Laid[0].Proof, Under: 1, LeftS: recordS}}},
+		"proof for no roots":        {Laid: []*wire.Laid{{Pointer: rootless, Proof: valid.Laid[0].Proof, Roots: roots, LeftS: recordS}}},
+		"proof for one object":      {Laid: []*wire.Laid{{Pointer: single, Proof: valid.Laid[0].Proof, Roots: roots, LeftS: recordS}}},
+		"part of one":               {Parts: []*wire.BatchPart{{Header: single, Lists: valid.Parts[0].Lists, LeftS: recordS}}},
+		"part of one without lists": {Parts: []*wire.BatchPart{{Header: single, LeftS: recordS}}},
+		"part without roots":        {Parts: []*wire.BatchPart{{Header: rootless, Lists: valid.Parts[0].Lists, LeftS: recordS}}},
+	} {
+		m.Server = valid.Server
+		m.Pulse = valid.Pulse
+		packed, err := proto.Marshal(m)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if received := decodeAsReceiver(packed, wire.KindDeposit); received != nil {
+			s.step(func() { dispatch(s.placer, s, s.ID("b"), received) })
+		}
+		if after := s.store.Stats(); !reflect.DeepEqual(after, before) {
+			t.Errorf("%s: the store changed from %+v to %+v", name, before, after)
+		}
+	}
 }
 
 // outcomeCounter is a Publisher that counts the outcomes reported for each object.
