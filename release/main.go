@@ -7,12 +7,11 @@
 package main
 
 import (
-	"errors"
 	"flag"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -63,21 +62,29 @@ func release(source, out string, wanted []string) error {
 	return writeChecksums(out)
 }
 
-// resetOutputDir empties the output directory. It fails if the directory holds anything other than
-// an earlier release, which it recognizes by the checksum file.
+// artifactName matches the names of the archives and packages of a release.
+var artifactName = regexp.MustCompile(`^tapestry[-_].*\.(tar\.gz|zip|deb|rpm)$`)
+
+// resetOutputDir empties the output directory. It fails, and deletes nothing, if the directory
+// holds anything other than an earlier release.
 func resetOutputDir(out string) error {
-	files, err := os.ReadDir(out)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if _, err := os.Stat(filepath.Join(out, checksumFile)); err != nil && len(files) > 0 {
-		return fmt.Errorf("%s is not empty and holds no earlier release", out)
-	}
-	if err := os.RemoveAll(out); err != nil {
-		return err
-	}
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
+	}
+	files, err := os.ReadDir(out)
+	if err != nil {
+		return err
+	}
+	_, noRelease := os.Stat(filepath.Join(out, checksumFile))
+	for _, f := range files {
+		if noRelease != nil || f.Name() != checksumFile && !artifactName.MatchString(f.Name()) {
+			return fmt.Errorf("%s is not part of an earlier release: move it, or choose another directory", filepath.Join(out, f.Name()))
+		}
+	}
+	for _, f := range files {
+		if err := os.Remove(filepath.Join(out, f.Name())); err != nil {
+			return err
+		}
 	}
 	// Create the checksum file now, so that the next run also replaces an interrupted release.
 	return os.WriteFile(filepath.Join(out, checksumFile), nil, 0o644)

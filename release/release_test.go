@@ -81,6 +81,12 @@ func TestResetOutputDirKeepsUnrelatedFiles(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(out, checksumFile), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	if err := resetOutputDir(out); err == nil {
+		t.Error("an unrelated file beside a release was deleted")
+	}
+	if err := os.Rename(unrelated, filepath.Join(out, "tapestry_0.1.0_amd64.deb")); err != nil {
+		t.Fatal(err)
+	}
 	if err := resetOutputDir(out); err != nil {
 		t.Error(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 )
 
 // statesDir holds the states of complete blobs. Without them, a blob must be hashed before a peer
@@ -22,7 +23,7 @@ func (s *Store) KeepStates(d Digest, states *States) error {
 	for _, state := range list {
 		text = append(text, state[:]...)
 	}
-	f, err := os.CreateTemp(filepath.Join(s.folder, statesDir), "") // what a crash leaves of it goes with the old states
+	f, err := os.CreateTemp(filepath.Join(s.folder, statesDir), d.String()+".*") // After a crash, removeOldStates deletes it.
 	if err != nil {
 		return err
 	}
@@ -55,11 +56,12 @@ func (s *Store) deleteWhole(d Digest) {
 	_ = os.Remove(s.statesPath(d))
 }
 
-// removeOldStates removes the states of blobs that are gone.
+// removeOldStates removes the states of blobs that are gone, and the temporary files of KeepStates.
 func (s *Store) removeOldStates() error {
 	infos, err := filesIn(filepath.Join(s.folder, statesDir))
 	for _, info := range infos {
-		if d, no := ParseDigest(info.Name()); no != nil || !s.whole.Contains(d) {
+		name, _, temporary := strings.Cut(info.Name(), ".")
+		if d, invalid := ParseDigest(name); invalid == nil && (temporary || !s.whole.Contains(d)) {
 			_ = os.Remove(filepath.Join(s.folder, statesDir, info.Name())) // it does no harm
 		}
 	}

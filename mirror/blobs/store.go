@@ -83,7 +83,7 @@ func (s *Store) load(dir string, list *sizes) error {
 func (s *Store) removeOldParts() error {
 	infos, err := filesIn(filepath.Join(s.folder, partDir))
 	for _, info := range infos {
-		if time.Since(info.ModTime()) > unfinishedTTL {
+		if _, invalid := ParseDigest(info.Name()); invalid == nil && time.Since(info.ModTime()) > unfinishedTTL {
 			err = errors.Join(err, os.Remove(filepath.Join(s.folder, partDir, info.Name())))
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -26,7 +25,7 @@ var _ control.Downloader = (*api)(nil)
 
 // Fetch downloads a file into a temporary file, for a client that needs its bytes in order.
 func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error) {
-	f, err := os.CreateTemp(filepath.Join(a.d.cfg.State, tempDir), g.Short()+"-*")
+	f, err := os.CreateTemp(a.d.cfg.State, ".tapestry-fetch-*")
 	if err != nil {
 		return nil, control.Fetched{}, err
 	}

@@ -26,7 +26,7 @@ func TestStateRejectsNewerFormat(t *testing.T) {
 	stamp := `{"formats":{"the key":2,"the datastore":1,"the published files":1},"program":"tapestry v9.1.0"}`
 	write(formatsFile, stamp)
 	write(keyFile, "a key of another kind")
-	write(filepath.Join(tempDir, "half"), "half a file")
+	write(filepath.Join("tmp", "half"), "half a file")
 
 	_, err := openState(dir)
 	_, keyErr := ReadKey(dir)
@@ -35,7 +35,7 @@ func TestStateRejectsNewerFormat(t *testing.T) {
 			t.Errorf("the error is %v", err)
 		}
 	}
-	for name, want := range map[string]string{formatsFile: stamp, keyFile: "a key of another kind", filepath.Join(tempDir, "half"): "half a file"} {
+	for name, want := range map[string]string{formatsFile: stamp, keyFile: "a key of another kind", filepath.Join("tmp", "half"): "half a file"} {
 		if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(got) != want {
 			t.Errorf("%s has %q, %v", name, got, err)
 		}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/gofrs/flock"
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -19,7 +20,6 @@ const (
 	keyFile  = "key"
 	lockFile = "lock"
 	storeDir = "datastore"
-	tempDir  = "tmp" // downloads in progress; emptied at startup
 )
 
 // ErrLocked means that another daemon is using the state directory.
@@ -28,11 +28,14 @@ var ErrLocked = errors.New("in use by another daemon")
 // ErrNoKey means that the state directory has no key because no daemon has run there yet.
 var ErrNoKey = errors.New("no key yet: the daemon generates one at its first start")
 
-// openState creates and locks the state directory, checks its formats and clears its temporary
-// files. unlock releases the lock.
+// openState creates and locks the state directory, and checks its formats. unlock releases the
+// lock. The directory may also hold files of the user.
 func openState(dir string) (unlock func() error, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
+	}
+	if err := checkNoForeignStore(dir); err != nil {
+		return nil, err
 	}
 	lock := flock.New(filepath.Join(dir, lockFile))
 	switch locked, err := lock.TryLock(); {
@@ -44,18 +47,23 @@ func openState(dir string) (unlock func() error, err error) {
 	if err := stampState(dir); err != nil {
 		return nil, errors.Join(err, lock.Unlock())
 	}
-	if err := emptyTemp(dir); err != nil {
-		return nil, errors.Join(fmt.Errorf("state directory: %w", err), lock.Unlock())
-	}
 	return lock.Unlock, nil
 }
 
-func emptyTemp(dir string) error {
-	temp := filepath.Join(dir, tempDir)
-	if err := os.RemoveAll(temp); err != nil {
-		return err
+// checkNoForeignStore rejects a directory in which no daemon has run, but storeDir has files, as in
+// a Kubo repository. LevelDB would modify or delete them.
+func checkNoForeignStore(dir string) error {
+	for _, own := range []string{formatsFile, keyFile, lockFile} {
+		if _, err := os.Lstat(filepath.Join(dir, own)); err == nil {
+			return nil
+		}
 	}
-	return os.Mkdir(temp, 0o700)
+	entries, _ := os.ReadDir(filepath.Join(dir, storeDir)) // Opening the store reports any error.
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !e.IsDir() }) {
+		return fmt.Errorf("state directory %s has no key, but files in %s, which may be another program's: "+
+			"choose another directory with --state, or move them away", dir, storeDir)
+	}
+	return nil
 }
 
 // ReadKey reads the node's private key from the state directory dir.

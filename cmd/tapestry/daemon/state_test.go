@@ -65,18 +65,24 @@ func TestKeyFileIsNotOverwrittenIfInvalid(t *testing.T) {
 	}
 }
 
-func TestStateTempFilesAreRemoved(t *testing.T) {
-	dir := t.TempDir()
-	stale := filepath.Join(dir, tempDir, "stale")
-	if err := errors.Join(os.Mkdir(filepath.Dir(stale), 0o700), os.WriteFile(stale, nil, 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	unlock, err := openState(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer unlock()
-	if _, err := os.Stat(stale); !os.IsNotExist(err) {
-		t.Errorf("the temporary file still exists: %v", err)
+func TestStateKeepsFilesOfUser(t *testing.T) {
+	for name, usable := range map[string]bool{"tmp": true, "tmp/reports/q3.txt": true, "datastore/lost+found/1": true, "datastore/2026.log": false} {
+		dir := t.TempDir()
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("precious"), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			unlock, err := openState(dir)
+			if err == nil {
+				err = unlock()
+			}
+			if (err == nil) != usable {
+				t.Errorf("with %s: got %v, want success: %v", name, err, usable)
+			}
+		}
+		if data, err := os.ReadFile(path); string(data) != "precious" {
+			t.Errorf("%s has %q, %v", name, data, err)
+		}
 	}
 }

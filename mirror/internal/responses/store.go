@@ -105,7 +105,8 @@ func (s *Store) evict(limit int64) (evicted []Name, err error) {
 	entries, err := os.ReadDir(s.dir)
 	var all []fs.FileInfo
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil {
+		_, own := parseName(strings.TrimSuffix(e.Name(), ".new"))
+		if info, err := e.Info(); err == nil && own {
 			all = append(all, info)
 		}
 	}

@@ -56,6 +56,19 @@ func TestRemoveStateWaitsForDaemon(t *testing.T) {
 	})
 }
 
+func TestRemoveStateKeepsOtherDirectory(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "notes")
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := RemoveState(t.Context(), filepath.Dir(path)); err == nil {
+		t.Error("no error")
+	}
+	if _, err := os.Stat(path); err != nil {
+		t.Error(err)
+	}
+}
+
 // replay is an API server that sends its responses in order, and then repeats the last one. An
 // empty response stands for 403.
 type replay []string

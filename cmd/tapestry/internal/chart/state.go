@@ -41,10 +41,18 @@ func PrepareState(dir string, uid, gid int) error {
 	})
 }
 
-// RemoveState waits until no daemon uses a state directory, and then deletes it.
+// RemoveState waits until no daemon uses a state directory, and then deletes it. A directory in
+// which no daemon has run is deleted only if it is empty.
 func RemoveState(ctx context.Context, dir string) error {
 	lock := flock.New(filepath.Join(dir, lockFile), flock.SetFlag(os.O_RDONLY))
-	if _, err := lock.TryLockContext(ctx, pollInterval); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	_, err := lock.TryLockContext(ctx, pollInterval)
+	if errors.Is(err, fs.ErrNotExist) {
+		if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("keeping %s, in which no daemon has run: %w", dir, err)
+		}
+		return nil
+	}
+	if err != nil {
 		return fmt.Errorf("waiting for the daemon in %s to exit: %w", dir, err)
 	}
 	defer lock.Close()
