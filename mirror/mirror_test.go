@@ -534,9 +534,7 @@ func TestFileWithKnownDigest(t *testing.T) {
 			}
 		})
 		get := func(m *machine, from string) *httptest.ResponseRecorder {
-			w := httptest.NewRecorder()
-			m.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/sha256/"+sum+"?from="+from, nil))
-			return w
+			return m.request("/sha256/"+sum+"?from="+from, "")
 		}
 		checkBody(t, "the first", get(all[0], "https://files.example/tools/cc.tar"), data)
 		time.Sleep(time.Second)

@@ -78,6 +78,17 @@ func (r *Reader) KnownSize() (size int64, ok bool) {
 // Whole reports whether the blob was complete when the reader was opened.
 func (r *Reader) Whole() bool { return r.from == nil }
 
+// Verified reports whether all bytes have arrived and match the digest. The download may still be
+// syncing them to the disk.
+func (r *Reader) Verified() bool {
+	if r.from == nil {
+		return true
+	}
+	r.from.mu.Lock()
+	defer r.from.mu.Unlock()
+	return r.from.right
+}
+
 // Have returns the number of bytes that have arrived.
 func (r *Reader) Have() int64 {
 	if r.from != nil {

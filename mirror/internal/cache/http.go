@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -109,10 +110,21 @@ func (c *Cache) bypassVerification(w http.ResponseWriter, r *http.Request, b Blo
 // ServeDirect is like Serve, but streams the blob from its origin and uses no cached copy.
 func (c *Cache) ServeDirect(w http.ResponseWriter, r *http.Request, b Blob) error {
 	resp, err := c.openRequested(r.Context(), w, r, b)
-	if err == nil {
-		c.relay(w, r, b, resp)
+	if err != nil {
+		return err
 	}
-	return err
+	// As in the cache, a small blob is verified first, so that a wrong one gets an error status.
+	if r.Method == http.MethodGet && !resp.partial && 0 <= resp.size && resp.size <= small {
+		var data bytes.Buffer
+		err := copyChecked(&data, resp, resp.size, b.Digest)
+		resp.Close()
+		if err != nil {
+			return err
+		}
+		resp.ReadCloser = io.NopCloser(&data)
+	}
+	c.relay(w, r, b, resp)
+	return nil
 }
 
 // originResponse is what an origin sends for a client's request.

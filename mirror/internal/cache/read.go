@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
@@ -161,6 +162,15 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 		if err == nil && r.Transient() { // its pace is set by another client
 			r.Close()
 			return nil, blobs.ErrNoRoom
+		}
+		if err == nil && !r.Whole() && r.Verified() {
+			// An earlier client may have all of the blob already, so this one must find it stored.
+			_ = r.Await(ctx, math.MaxInt64) // After a failed sync, the next pass starts a download.
+			r.Close()
+			if ctx.Err() != nil {
+				return nil, context.Cause(ctx)
+			}
+			continue
 		}
 		if id, ok := c.arriving.Load(b.Digest); err == nil && !r.Whole() && ok && id != b.OriginID && b.Origin != nil {
 			r.Close()

@@ -1,0 +1,79 @@
+package mirror_test
+
+import (
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror"
+)
+
+// mirrorOfTwoFiles returns a mirror, and two URLs with one digest, of which only the first has it.
+func mirrorOfTwoFiles(t *testing.T, origin *registry, size int) (m *machine, right, wrong string) {
+	origin.files["/right"] = layer(1, size)
+	origin.files["/wrong"] = layer(2, size)
+	m = cluster(t, 1, origin, func(_ int, cfg *mirror.Config) { cfg.Origins = []string{"files.example"} })[0]
+	url := "/sha256/" + strings.TrimPrefix(digestOf(origin.files["/right"]), "sha256:") + "?from=https://files.example"
+	return m, url + "/right", url + "/wrong"
+}
+
+// A wrong file of up to 1 MiB gets an error status, and a larger one is cut off.
+func TestFileWithWrongDigestDuringDownload(t *testing.T) {
+	for size, want := range map[int]int{1: http.StatusNotFound, 1 << 20: http.StatusNotFound, 1<<20 + 1: http.StatusOK} {
+		synctest.Test(t, func(t *testing.T) {
+			origin := newRegistry()
+			origin.rate = size
+			m, right, wrong := mirrorOfTwoFiles(t, origin, size)
+			var first sync.WaitGroup
+			defer first.Wait()
+			first.Go(func() { checkBody(t, "the right file", m.request(right, ""), layer(1, size)) })
+			time.Sleep(500 * time.Millisecond)
+			if w := m.request(wrong, ""); w.Code != want || w.Code == http.StatusOK && w.Body.Len() >= size {
+				t.Errorf("size %d: status %d and %d bytes, want status %d", size, w.Code, w.Body.Len(), want)
+			}
+		})
+	}
+}
+
+// The first response ends before the file is synced. The second must not depend on that.
+func TestFileWithWrongDigestRightAfterDownload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, right, wrong := mirrorOfTwoFiles(t, newRegistry(), 2<<20)
+		first := m.request(right, "")
+		if w := m.request(wrong, ""); first.Code != http.StatusOK || w.Code != http.StatusNotFound {
+			t.Errorf("statuses %d and %d, want 200 and 404", first.Code, w.Code)
+		}
+	})
+}
+
+func TestCacheKeepsFilesOfUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		folder := t.TempDir()
+		inFolder := func(_ int, cfg *mirror.Config) { cfg.Folder = folder }
+		cluster(t, 1, newRegistry(), inFolder)[0].Close()
+		entries, err := os.ReadDir(folder)
+		var notes []string
+		for _, e := range entries {
+			if e.IsDir() {
+				path := filepath.Join(folder, e.Name(), "notes.txt")
+				err = errors.Join(err, os.WriteFile(path, nil, 0o600), os.Chtimes(path, time.Time{}, time.Unix(1, 0)))
+				notes = append(notes, path)
+			}
+		}
+		if err != nil || len(notes) == 0 {
+			t.Fatalf("%d directories, %v", len(notes), err)
+		}
+		cluster(t, 1, newRegistry(), inFolder)
+		for _, path := range notes {
+			if _, err := os.Stat(path); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
