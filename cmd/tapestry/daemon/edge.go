@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/sameorigin"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/live"
 	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/metrics"
@@ -126,8 +128,18 @@ func adminHandler(h, page http.Handler) http.Handler {
 	mux.Handle("/", h)
 	mux.Handle("/live/", page)
 	mux.Handle("GET /{$}", http.RedirectHandler("/live/", http.StatusFound))
+	mux.Handle("/debug/pprof/", sameorigin.Only(pprofHandler()))
+	return mux
+}
+
+// pprofHandler serves profiles. It omits the daemon's arguments, which may hold secrets.
+func pprofHandler() http.Handler {
+	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
-	mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
+	mux.HandleFunc("/debug/pprof/cmdline", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		fmt.Fprint(w, os.Args[0])
+	})
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)

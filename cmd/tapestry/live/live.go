@@ -11,12 +11,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"net/netip"
-	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/sameorigin"
 )
 
 // Overlay is the page's data source.
@@ -245,9 +244,9 @@ func (s *server) mutation(do func(context.Context, string) error) func(context.C
 	}
 }
 
-// sameOrigin sets security headers and rejects cross-site requests: those with a foreign Origin,
-// and those that use a DNS name to reach this server (DNS rebinding).
+// sameOrigin sets security headers and rejects cross-site requests.
 func sameOrigin(h http.Handler) http.Handler {
+	h = sameorigin.Only(h)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		header := w.Header()
 		header.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; "+
@@ -255,20 +254,6 @@ func sameOrigin(h http.Handler) http.Handler {
 		header.Set("X-Content-Type-Options", "nosniff")
 		header.Set("Referrer-Policy", "no-referrer")
 		header.Set("Cross-Origin-Resource-Policy", "same-origin")
-		if origin := r.Header.Get("Origin"); !isLiteralHost(r.Host) || origin != "" && origin != "http://"+r.Host {
-			http.Error(w, "this page is served only from its own origin, such as http://127.0.0.1:8191/live/", http.StatusForbidden)
-			return
-		}
 		h.ServeHTTP(w, r)
 	})
-}
-
-// isLiteralHost reports whether host is an IP address or localhost, as opposed to a DNS name that
-// an attacker could control.
-func isLiteralHost(host string) bool {
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	_, err := netip.ParseAddr(strings.Trim(host, "[]"))
-	return err == nil || host == "localhost"
 }
