@@ -2,6 +2,7 @@ package kubo
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -14,6 +15,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -54,11 +56,7 @@ func endpoint(at string) (*url.URL, error) {
 		return u, nil
 	}
 	if a, err := multiaddr.NewMultiaddr(at); err == nil {
-		network, host, err := manet.DialArgs(a)
-		if err != nil || !strings.HasPrefix(network, "tcp") {
-			return nil, fmt.Errorf("%q: want the address of an RPC API, such as /ip4/127.0.0.1/tcp/5001", at)
-		}
-		return &url.URL{Scheme: "http", Host: host}, nil
+		return multiaddrURL(a)
 	}
 	if _, _, err := net.SplitHostPort(at); err == nil {
 		return &url.URL{Scheme: "http", Host: at}, nil
@@ -74,6 +72,37 @@ func endpoint(at string) (*url.URL, error) {
 		return endpoint(found)
 	}
 	return nil, fmt.Errorf("%s: %q is not an address", filepath.Join(at, "api"), text)
+}
+
+// multiaddrURL converts a TCP multiaddr to a URL. It rejects protocols that it does not implement,
+// because ignoring one could send the secret in clear text.
+func multiaddrURL(a multiaddr.Multiaddr) (*url.URL, error) {
+	transport, _ := peer.SplitAddr(a)
+	network, host, err := manet.DialArgs(a)
+	if err != nil || !strings.HasPrefix(network, "tcp") {
+		return nil, fmt.Errorf("%q: want the address of an RPC API, such as /ip4/127.0.0.1/tcp/5001", a)
+	}
+	port := slices.IndexFunc(transport, func(c multiaddr.Component) bool { return c.Code() == multiaddr.P_TCP })
+	switch rest := transport[port+1:].String(); rest {
+	case "", "/http":
+		return &url.URL{Scheme: "http", Host: host}, nil
+	case "/https", "/tls", "/tls/http":
+		return &url.URL{Scheme: "https", Host: host}, nil
+	default:
+		return nil, fmt.Errorf("%q: %s is not supported: want /http, /https or /tls/http after the port, or a URL", a, rest)
+	}
+}
+
+// requireTLS is a transport that refuses plain HTTP. net/http would pass the secret on in a
+// redirect from HTTPS to HTTP on the same host.
+type requireTLS struct{ http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (t requireTLS) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Scheme != "https" {
+		return nil, errors.New("refusing a redirect from HTTPS to plain HTTP")
+	}
+	return t.RoundTripper.RoundTrip(r)
 }
 
 // identity is the result of Kubo's id command.
@@ -191,7 +220,11 @@ func (a *API) open(ctx context.Context, command string, file []byte) (body reply
 			q.Header.Set("Authorization", header)
 		}
 	}
-	r, err := a.Client.Do(q)
+	client := *a.Client
+	if at.Scheme == "https" {
+		client.Transport = requireTLS{cmp.Or(client.Transport, http.DefaultTransport)}
+	}
+	r, err := client.Do(q)
 	if err != nil {
 		return body, err
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -314,6 +315,14 @@ func TestEndpoints(t *testing.T) {
 		"/ip4/127.0.0.1/udp/5001":  "",
 		"5001":                     "",
 		"/no/such/repository/here": "",
+
+		"/dns4/kubo/tcp/80/http":            "http://kubo:80",
+		"/dns4/kubo/tcp/443/https":          "https://kubo:443",
+		"/ip6/::1/tcp/443/tls/http":         "https://[::1]:443",
+		"/ip4/127.0.0.1/tcp/443/tls":        "https://127.0.0.1:443",
+		"/dns4/kubo/tcp/443/wss":            "",
+		"/dns4/kubo/tcp/443/tls/sni/x/http": "",
+		"/dns4/kubo/https":                  "",
 	} {
 		u, err := endpoint(at)
 		if got := fmt.Sprint(u); (err == nil) != (want != "") || err == nil && got != want {
@@ -322,6 +331,23 @@ func TestEndpoints(t *testing.T) {
 	}
 	if err := Check("/no/such/repository/here"); err != nil {
 		t.Errorf("a Kubo that does not run yet: %v", err)
+	}
+}
+
+func TestSecretTravelsOnlyOverTLS(t *testing.T) {
+	plain := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("request without TLS, with the secret %q", r.Header.Get("Authorization"))
+	}))
+	defer plain.Close()
+	secure := httptest.NewTLSServer(http.RedirectHandler(plain.URL, http.StatusTemporaryRedirect))
+	defer secure.Close()
+	api := &API{
+		At:            strings.Replace(secure.URL, "https://127.0.0.1:", "/ip4/127.0.0.1/tcp/", 1) + "/https",
+		Authorization: func() string { return "Bearer secret" },
+		Client:        secure.Client(),
+	}
+	if _, err := api.identity(t.Context()); err == nil || !strings.Contains(err.Error(), "redirect") {
+		t.Errorf("got %v, want a refused redirect", err)
 	}
 }
 
