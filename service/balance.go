@@ -71,9 +71,32 @@ func (p *pool) rank() {
 		if len(active) > 0 {
 			r.link.abandon()
 		}
-		// The overlay confirms that the process is gone, unless it has answered since it moved.
-		if !r.listed || r.link.moved.After(r.link.session.AliveAt()) {
+		if p.confirmedGone(r) {
 			r.link.session.Abort(mux.ErrUnresponsive)
+		}
+	}
+}
+
+// confirmedGone reports whether the overlay confirms that an unresponsive replica is gone, so that
+// its session need not time out.
+func (p *pool) confirmedGone(r *replica) bool {
+	aliveAt := r.link.session.AliveAt()
+	if r.link.moved.After(aliveAt) {
+		return true
+	}
+	// An outage of this host also ends the listing. That is ruled out only if another replica has
+	// stayed responsive throughout: after an outage, sessions recover one by one.
+	return !r.listed && slices.ContainsFunc(p.replicas, func(other *replica) bool {
+		return other.ready() && other.id != p.dialer.endpoint.Self &&
+			!other.link.since.After(aliveAt) && !other.link.session.AliveAt().Before(r.link.since)
+	})
+}
+
+// probeAll pings the responsive replicas, which shows whether this host is still connected.
+func (p *pool) probeAll() {
+	for _, r := range p.replicas {
+		if r.ready() {
+			r.link.session.Probe()
 		}
 	}
 }

@@ -55,6 +55,7 @@ type link struct {
 
 	// pool.mu guards the remaining fields.
 	status mux.Status
+	since  time.Time // when the session began, or status.Unresponsive last changed
 	moved  time.Time // when the replica's addresses last changed during the session
 	// wanted is canceled while the replica is unresponsive and another could take its calls.
 	wanted  context.Context
@@ -134,7 +135,7 @@ func (r *replica) runLink() error {
 	if err != nil {
 		return err
 	}
-	k := &link{pool: p, retired: make(chan struct{})}
+	k := &link{pool: p, retired: make(chan struct{}), since: time.Now()}
 	k.wanted, k.abandon = context.WithCancel(context.Background())
 	k.http = newHTTPTransport(k)
 	k.session = mux.New(transport, mux.Config{
@@ -161,7 +162,14 @@ func (r *replica) onStatus(k *link) {
 	if k.status.Draining {
 		return
 	}
+	before := k.status
 	k.status = k.session.Status()
+	if k.status.Unresponsive != before.Unresponsive {
+		k.since = time.Now()
+		if k.status.Unresponsive {
+			r.pool.probeAll()
+		}
+	}
 	r.connecting = !k.status.Ready
 	if !k.status.Unresponsive && k.wanted.Err() != nil {
 		k.wanted, k.abandon = context.WithCancel(context.Background())

@@ -46,13 +46,18 @@ type probe struct {
 
 // watchServer pings the server until the session ends.
 func (s *Session) watchServer() error {
-	for {
+	for probed := false; ; probed = s.awaitPingDue() {
 		if err := s.ping(); err != nil {
 			return err
 		}
-		s.awaitPingDue()
+		if probed {
+			s.cfg.OnChange()
+		}
 	}
 }
+
+// Probe makes a client ping its server now, and call OnChange after the pong.
+func (s *Session) Probe() { s.probeNow.Notify() }
 
 // ping sends a ping and waits for the pong. Any frame proves that the server is alive, because the
 // pong may be queued behind data.
@@ -97,22 +102,32 @@ func (s *Session) suspect(received uint64) (silent bool) {
 }
 
 // awaitPingDue waits for the ping interval, or until the server falls silent after a connection has
-// sent something.
-func (s *Session) awaitPingDue() {
+// sent something. It reports whether Probe has ended the wait.
+func (s *Session) awaitPingDue() (probed bool) {
 	select {
 	case <-time.After(s.pingInterval()):
-		return
+		return false
 	case <-s.ctx.Done():
-		return
+		return false
+	case <-s.probeNow:
+		return true
 	case <-s.sent:
 	}
-	for due := time.Now().Add(pingInterval); time.Now().Before(due); {
+	for due := time.Now().Add(pingInterval); !probed && time.Now().Before(due); {
 		before := s.received.Load()
-		if !job.Sleep(s.ctx, probeDelay) || s.received.Load() == before {
-			return
+		select {
+		case <-s.ctx.Done():
+			return false
+		case <-s.probeNow:
+			probed = true
+		case <-time.After(probeDelay):
+			if s.received.Load() == before {
+				return false
+			}
 		}
 	}
 	s.sent.Notify() // The session is busy: take an RTT sample, and then keep watching.
+	return probed
 }
 
 func (s *Session) pingInterval() time.Duration {

@@ -43,6 +43,7 @@ type Session struct {
 	flush     job.Signal    // out is not empty
 	sent      job.Signal    // a connection has sent something
 	pong      job.Signal    // the current ping has been answered
+	probeNow  job.Signal    // see Probe
 
 	mu       sync.Mutex // also guards all connections
 	conns    map[uint32]*Conn
@@ -71,7 +72,7 @@ type Status struct {
 // call Run.
 func New(transport io.ReadWriteCloser, cfg Config) *Session {
 	s := &Session{
-		cfg: cfg, transport: transport, flush: job.NewSignal(), sent: job.NewSignal(), pong: job.NewSignal(),
+		cfg: cfg, transport: transport, flush: job.NewSignal(), sent: job.NewSignal(), pong: job.NewSignal(), probeNow: job.NewSignal(),
 		conns: map[uint32]*Conn{}, blocked: map[*Conn]struct{}{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
