@@ -25,6 +25,7 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"weak"
 
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
@@ -47,9 +48,10 @@ type Overlay struct {
 	paths *paths
 	net   *memnet.Network
 
-	mu    sync.Mutex
-	runs  []*run
-	added int // number of calls of Add
+	mu      sync.Mutex
+	running []*run                                            // oldest first
+	runs    map[weak.Pointer[tapestry.Node]]weak.Pointer[run] // includes stopped nodes; see register
+	added   int                                               // number of calls of Add
 }
 
 // A run is one node, from its start until it is killed or closed.
@@ -70,7 +72,7 @@ type member struct {
 // [Overlay.Close].
 func NewOverlay(opts ...tapestry.Option) *Overlay {
 	p := &paths{rtts: map[[2]string]time.Duration{}}
-	return &Overlay{opts: slices.Clone(opts), paths: p, net: memnet.New(p)}
+	return &Overlay{opts: slices.Clone(opts), paths: p, net: memnet.New(p), runs: map[weak.Pointer[tapestry.Node]]weak.Pointer[run]{}}
 }
 
 // Add starts a node in a zone, which may be empty, and returns it when it has joined. The node has
@@ -91,7 +93,7 @@ func (o *Overlay) Add(zone string, opts ...tapestry.Option) *tapestry.Node {
 func (o *Overlay) Kill(n *tapestry.Node) {
 	r := o.runOf(n)
 	o.change(func(p *paths) { p.hosts[r.index].down = true })
-	r.stop()
+	o.stop(r)
 }
 
 // Restart starts a successor of n with the same ID, options and datastore, at a new address. It
@@ -138,8 +140,8 @@ func (o *Overlay) Host(n *tapestry.Node) host.Host { return o.runOf(n).host }
 // Close stops all nodes and their hosts.
 func (o *Overlay) Close() {
 	var stopping sync.WaitGroup
-	for _, r := range o.allRuns() {
-		stopping.Go(r.stop)
+	for _, r := range o.listRunning() {
+		stopping.Go(func() { o.stop(r) })
 	}
 	stopping.Wait()
 }
@@ -149,25 +151,40 @@ func (o *Overlay) start(m member, index int) *tapestry.Node {
 	h, err := libp2p.New(
 		libp2p.Identity(m.key), libp2p.ListenAddrs(addr), libp2p.Transport(o.net.Transport(index, addr)),
 		libp2p.DisableIdentifyAddressDiscovery(), // It would block on real time in a bubble.
-		libp2p.DisableMetrics(), libp2p.DisableRelay(), tapestry.HostOptions(tapestry.DefaultMaxLinks))
+		libp2p.DisableMetrics(), libp2p.DisableRelay(), tapestry.HostOptions(tapestry.DefaultMaxLinks), withoutAutoNATService)
 	must(err)
 	n, err := tapestry.New(h, m.opts...)
 	if err != nil {
 		h.Close()
 		must(err)
 	}
-	o.mu.Lock()
-	o.runs = append(o.runs, &run{m, index, h, n})
-	o.mu.Unlock()
+	o.register(&run{m, index, h, n})
 	ctx, cancel := context.WithTimeout(context.Background(), joinTimeout)
 	defer cancel()
 	must(n.Join(ctx, o.seed(index)...))
 	return n
 }
 
+// withoutAutoNATService turns off dial-backs, which a network without NATs does not need. A failed
+// one outlives its host, and would make a synctest bubble panic.
+func withoutAutoNATService(cfg *libp2p.Config) error {
+	cfg.EnableService = false
+	return nil
+}
+
+// register adds a run. Restart and Host need it after the node has stopped, but only while the
+// caller holds the node. So the node keeps the run alive, through its host's peerstore, and not o.
+func (o *Overlay) register(r *run) {
+	must(r.host.Peerstore().Put(r.host.ID(), "tapestrytest", r))
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.running = append(o.running, r)
+	o.runs[weak.Make(r.node)] = weak.Make(r)
+}
+
 // seed returns the oldest active member that the given host can reach, if there is one.
 func (o *Overlay) seed(index int) []peer.AddrInfo {
-	for _, r := range o.allRuns() {
+	for _, r := range o.listRunning() {
 		if r.node.State() == tapestry.StateActive && o.paths.Send(index, r.index) && r.node.Status().Mode != tapestry.ModeClient.String() {
 			return []peer.AddrInfo{*host.InfoFromHost(r.host)}
 		}
@@ -175,19 +192,20 @@ func (o *Overlay) seed(index int) []peer.AddrInfo {
 	return nil
 }
 
-func (o *Overlay) allRuns() []*run {
+func (o *Overlay) listRunning() []*run {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return slices.Clone(o.runs)
+	return slices.Clone(o.running)
 }
 
 func (o *Overlay) runOf(n *tapestry.Node) *run {
-	for _, r := range o.allRuns() {
-		if r.node == n {
-			return r
-		}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	r := o.runs[weak.Make(n)].Value()
+	if r == nil || r.node != n { // The comparison keeps n, and so r, alive until here.
+		panic("tapestrytest: the node does not belong to this overlay")
 	}
-	panic("tapestrytest: the node does not belong to this overlay")
+	return r
 }
 
 func (o *Overlay) change(apply func(*paths)) {
@@ -197,9 +215,12 @@ func (o *Overlay) change(apply func(*paths)) {
 	o.net.PathsChanged()
 }
 
-func (r *run) stop() {
+func (o *Overlay) stop(r *run) {
 	r.node.Close()
 	r.host.Close()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.running = slices.DeleteFunc(o.running, func(other *run) bool { return other == r })
 }
 
 func must(err error) {

@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
+
+	"github.com/libp2p/go-libp2p/p2p/host/autonat"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
@@ -112,5 +116,34 @@ func TestAddPanicsOnInvalidOption(t *testing.T) {
 			}
 		}()
 		o.Add("", tapestry.WithMaxLinks(1))
+	})
+}
+
+// The bubble panics if a goroutine outlives Close, as an AutoNAT dial to a killed host would.
+func TestCloseDuringDialBack(t *testing.T) {
+	bubble(t, func(t *testing.T, o *tapestrytest.Overlay, server, client *tapestry.Node) {
+		go autonat.NewAutoNATClient(o.Host(client), nil, nil).DialBack(t.Context(), o.Host(server).ID())
+		time.Sleep(60 * time.Millisecond) // bubble: the request has arrived, and the dial has not
+		o.Kill(client)
+	})
+}
+
+func TestKilledNodesAreReleased(t *testing.T) {
+	bubble(t, func(t *testing.T, o *tapestrytest.Overlay, _, _ *tapestry.Node) {
+		var killed []weak.Pointer[tapestry.Node]
+		n := o.Add("eu")
+		for range 3 {
+			killed = append(killed, weak.Make(n))
+			o.Kill(n)
+			time.Sleep(time.Minute) // bubble: lets the peers' connections time out
+			runtime.GC()            // must not take what Restart needs
+			n = o.Restart(n)
+		}
+		runtime.GC()
+		for i, n := range killed {
+			if n.Value() != nil {
+				t.Errorf("killed node %d is still in memory", i)
+			}
+		}
 	})
 }

@@ -52,6 +52,10 @@ type Net struct {
 	hosts int
 }
 
+// dialBackTimeout is how long libp2p's AutoNAT service waits after a failed dial, even if its host
+// is closed. A bubble panics if it ends earlier.
+const dialBackTimeout = 15 * time.Second
+
 // NewNet starts an empty network. It must be called inside a synctest bubble.
 func NewNet(t testing.TB, cfg Config) *Net {
 	if cfg.Latency == nil {
@@ -65,6 +69,7 @@ func NewNet(t testing.TB, cfg Config) *Net {
 		n.packets = newPacketNet(t, n.paths, cfg.Rate)
 	} else {
 		n.memory = memnet.New(n.paths)
+		t.Cleanup(func() { time.Sleep(dialBackTimeout) }) // bubble: the caller's; runs after the hosts have closed
 	}
 	return n
 }
