@@ -20,13 +20,15 @@ import (
 // fake is a control.API that records the last request. It fails with fail, or blocks if hang is
 // set.
 type fake struct {
-	fail    error
-	hang    bool
-	request any
+	fail     error
+	hang     bool
+	request  any
+	deadline time.Time
 }
 
 func respond[A any](ctx context.Context, f *fake, q any, a A) (A, error) {
 	f.request = q
+	f.deadline, _ = ctx.Deadline()
 	if f.hang {
 		<-ctx.Done()
 		return a, ctx.Err()
@@ -210,6 +212,17 @@ func TestNoDaemon(t *testing.T) {
 }
 
 func TestTimeoutHeader(t *testing.T) {
+	f := new(fake)
+	earliest := time.Now().Add(time.Hour)
+	if _, err := serve(t, f, time.Hour).Locate(t.Context(), control.LocateRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	if latest := time.Now().Add(time.Hour); f.deadline.Before(earliest) || f.deadline.After(latest) {
+		t.Errorf("the server's deadline is %v, want %v to %v", f.deadline, earliest, latest)
+	}
+}
+
+func TestTimeoutFromClient(t *testing.T) {
 	c := serve(t, &fake{hang: true}, 20*time.Millisecond)
 	if _, err := c.Locate(t.Context(), control.LocateRequest{}); control.CodeOf(err) != control.Timeout {
 		t.Errorf("%v", err)

@@ -6,12 +6,11 @@ import (
 	"runtime/debug"
 )
 
-// Hosts in a synctest bubble wake each other constantly. Spread over two CPUs, that costs half as
-// much CPU time again as on one, while go test has other packages to run on the second. The hosts
-// also allocate heavily, so garbage is collected less often.
+// Tests run on at least two threads, because one hides most races. The hosts allocate heavily, so
+// garbage is collected less often.
 func init() {
 	if os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(max(1, runtime.GOMAXPROCS(0)/2))
+		runtime.GOMAXPROCS(max(2, runtime.GOMAXPROCS(0)))
 	}
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400)
