@@ -3,9 +3,9 @@
 package delegated_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -13,10 +13,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ipfs/boxo/routing/http/client"
+	"github.com/ipfs/boxo/routing/http/types"
 	"github.com/ipfs/go-cid"
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
+	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/routing"
@@ -28,9 +29,52 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// newGuest returns a delegated provider: a boxo client that signs its records with its own key, as
-// Kubo does when it publishes through a custom router.
-func newGuest(t *testing.T, s *service, i int, addr string) (*client.Client, peer.AddrInfo) {
+// A guest is a delegated provider. It signs its records with its own key, as Kubo does when it
+// publishes through a custom router. interop/kubo tests with the real one.
+type guest struct {
+	*service
+	key  crypto.PrivKey
+	info peer.AddrInfo
+}
+
+func guestOn(s *service, h host.Host) guest {
+	return guest{s, h.Peerstore().PrivKey(h.ID()), *host.InfoFromHost(h)}
+}
+
+// signedRequest returns the body of a request to provide content.
+func (g guest) signedRequest(content []cid.Cid, ttl time.Duration) string {
+	r := types.WriteBitswapRecord{Schema: types.SchemaBitswap, Protocol: "transport-bitswap"}
+	r.Payload = types.BitswapPayload{ID: &g.info.ID, Timestamp: &types.Time{Time: time.Now()}, AdvisoryTTL: &types.Duration{Duration: ttl}}
+	for _, c := range content {
+		r.Payload.Keys = append(r.Payload.Keys, types.CID{Cid: c})
+	}
+	for _, a := range g.info.Addrs {
+		r.Payload.Addrs = append(r.Payload.Addrs, types.Multiaddr{Multiaddr: a})
+	}
+	if err := r.Sign(g.info.ID, g.key); err != nil {
+		g.t.Fatal(err)
+	}
+	record, err := json.Marshal(&r)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	return fmt.Sprintf(`{"Providers":[%s]}`, record)
+}
+
+// provide publishes content, and returns the TTL that the service has granted.
+func (g guest) provide(content []cid.Cid, ttl time.Duration) (time.Duration, error) {
+	r := g.request("PUT", providePath, g.signedRequest(content, ttl))
+	var reply struct {
+		ProvideResults []struct{ AdvisoryTTL types.Duration }
+	}
+	if r.status != http.StatusOK || json.Unmarshal([]byte(r.body), &reply) != nil || len(reply.ProvideResults) != 1 {
+		return 0, fmt.Errorf("%d %s", r.status, r.body)
+	}
+	return reply.ProvideResults[0].AdvisoryTTL.Duration, nil
+}
+
+// newGuest returns a guest without a host.
+func newGuest(t *testing.T, s *service, i int, addr string) (guest, peer.AddrInfo) {
 	t.Helper()
 	key := p2ptest.Key(77, i)
 	id, err := peer.IDFromPrivateKey(key)
@@ -38,7 +82,7 @@ func newGuest(t *testing.T, s *service, i int, addr string) (*client.Client, pee
 		t.Fatal(err)
 	}
 	info := peer.AddrInfo{ID: id, Addrs: []multiaddr.Multiaddr{multiaddr.StringCast(addr)}}
-	return s.boxo(client.WithIdentity(key), client.WithProviderInfo(id, info.Addrs)), info
+	return guest{s, key, info}, info
 }
 
 // findProviders looks up content from node n, and returns the providers with their addresses as
@@ -81,10 +125,10 @@ func testGuestLifecycle(t *testing.T, mode tapestry.Mode) {
 		one, first := newGuest(t, s, 1, "/ip4/203.0.113.5/tcp/4001")
 		two, second := newGuest(t, s, 2, "/ip4/203.0.113.6/tcp/4001")
 		shared, alone := cidOf(t, "shared"), cidOf(t, "alone")
-		if ttl, err := one.ProvideBitswap(t.Context(), []cid.Cid{shared, alone}, time.Hour); err != nil || ttl <= 59*time.Minute || ttl > time.Hour {
+		if ttl, err := one.provide([]cid.Cid{shared, alone}, time.Hour); err != nil || ttl <= 59*time.Minute || ttl > time.Hour {
 			t.Fatalf("for %v, error %v", ttl, err)
 		}
-		if _, err := two.ProvideBitswap(t.Context(), []cid.Cid{shared}, 24*time.Hour); err != nil {
+		if _, err := two.provide([]cid.Cid{shared}, 24*time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		if got := findProviders(t, other, alone); !slices.Equal(got, providerStrings(first)) {
@@ -137,17 +181,12 @@ func TestGuestRecordsAreVerified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newOverlay(t, 2, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40))
 		s := serve(t, nodes[1], delegated.Config{})
-		body := ""
-		seen := client.WithHTTPClient(&http.Client{Transport: recorder{s.Client.Transport, &body}})
 		key := p2ptest.Key(77, 1)
 		id, err := peer.IDFromPrivateKey(key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := s.boxo(client.WithIdentity(key), client.WithProviderInfo(id, nil), seen)
-		if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{cidOf(t, "mine")}, 5*time.Minute); err != nil {
-			t.Fatal(err)
-		}
+		body := guest{s, key, peer.AddrInfo{ID: id}}.signedRequest([]cid.Cid{cidOf(t, "mine")}, 5*time.Minute)
 		victim := peerOf(nodes[0]).String()
 		for name, c := range map[string]struct {
 			body   string
@@ -185,13 +224,13 @@ func TestGuestQuota(t *testing.T) {
 		s := serve(t, nodes[1], delegated.Config{})
 		c, _ := newGuest(t, s, 1, "/ip4/203.0.113.5/tcp/4001")
 		some := []cid.Cid{cidOf(t, "a"), cidOf(t, "b"), cidOf(t, "c")}
-		if _, err := c.ProvideBitswap(t.Context(), some[:2], time.Hour); err != nil {
+		if _, err := c.provide(some[:2], time.Hour); err != nil {
 			t.Error(err)
 		}
-		if _, err := c.ProvideBitswap(t.Context(), some[2:], time.Hour); err == nil || !strings.Contains(err.Error(), "503") {
+		if _, err := c.provide(some[2:], time.Hour); err == nil || !strings.Contains(err.Error(), "503") {
 			t.Errorf("error %v", err)
 		}
-		if _, err := c.ProvideBitswap(t.Context(), some[:2], 2*time.Hour); err != nil {
+		if _, err := c.provide(some[:2], 2*time.Hour); err != nil {
 			t.Errorf("renewed: %v", err)
 		}
 	})
@@ -209,8 +248,8 @@ func TestGuestAddressIsCurrent(t *testing.T) {
 		s := serve(t, nodes[2], delegated.Config{})
 		provides := func(h host.Host, content cid.Cid) {
 			t.Helper()
-			c := s.boxo(client.WithIdentity(h.Peerstore().PrivKey(h.ID())), client.WithProviderInfo(h.ID(), h.Addrs()))
-			if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{content}, 24*time.Hour); err != nil {
+			c := guestOn(s, h)
+			if _, err := c.provide([]cid.Cid{content}, 24*time.Hour); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second) // bubble: virtual time
@@ -257,13 +296,13 @@ func TestGuestLivenessWithManyUnreachableGuests(t *testing.T) {
 			return []tapestry.Option{tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(2 * unreachable)}
 		})
 		s, there, h := serve(t, nodes[1], delegated.Config{Rate: -1}), cidOf(t, "there"), network.Host()
-		provide := func(c *client.Client, content cid.Cid) {
+		provide := func(c guest, content cid.Cid) {
 			t.Helper()
-			if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{content}, 24*time.Hour); err != nil {
+			if _, err := c.provide([]cid.Cid{content}, 24*time.Hour); err != nil {
 				t.Fatal(err)
 			}
 		}
-		c := s.boxo(client.WithIdentity(h.Peerstore().PrivKey(h.ID())), client.WithProviderInfo(h.ID(), h.Addrs()))
+		c := guestOn(s, h)
 		provide(c, there)
 		for i := range unreachable {
 			c, _ := newGuest(t, s, i, fmt.Sprintf("/ip4/203.0.113.%d/udp/%d/quic-v1", i%250+1, 4000+i))
@@ -310,8 +349,8 @@ func TestGuestObjectsWithdrawnWhileUnreachable(t *testing.T) {
 		var guests []peer.AddrInfo
 		for _, n := range nodes[1:] {
 			h := network.Host()
-			c := serve(t, n, delegated.Config{}).boxo(client.WithIdentity(h.Peerstore().PrivKey(h.ID())), client.WithProviderInfo(h.ID(), h.Addrs()))
-			if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{content}, 24*time.Hour); err != nil {
+			c := guestOn(serve(t, n, delegated.Config{}), h)
+			if _, err := c.provide([]cid.Cid{content}, 24*time.Hour); err != nil {
 				t.Fatal(err)
 			}
 			guests = append(guests, *host.InfoFromHost(h))
@@ -335,23 +374,4 @@ func TestGuestObjectsWithdrawnWhileUnreachable(t *testing.T) {
 		network.Heal(3, 1)
 		expect(40*time.Second, 0, guests...)
 	})
-}
-
-// recorder is a RoundTripper that saves the body of the last request.
-type recorder struct {
-	http.RoundTripper
-	body *string
-}
-
-func (r recorder) RoundTrip(q *http.Request) (*http.Response, error) {
-	b, err := q.GetBody()
-	if err == nil {
-		var all []byte
-		all, err = io.ReadAll(b)
-		*r.body = string(all)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return r.RoundTripper.RoundTrip(q)
 }

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ipfs/boxo/routing/http/client"
 	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multihash"
@@ -109,16 +108,6 @@ func serve(t *testing.T, n *tapestry.Node, cfg delegated.Config, change ...func(
 		time.Sleep(time.Second) // bubble: net/http lingers before closing a rejected connection
 	})
 	return &service{t, &http.Client{Transport: transport}, p}
-}
-
-// boxo returns boxo's Delegated Routing client, connected to the service.
-func (s *service) boxo(opts ...client.Option) *client.Client {
-	s.t.Helper()
-	c, err := client.New(base, append([]client.Option{client.WithHTTPClient(s.Client)}, opts...)...)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return c
 }
 
 // reply is an HTTP response whose body has been read.

@@ -50,8 +50,7 @@ func TestMetricsCountFinalStatus(t *testing.T) {
 		registry := prometheus.NewRegistry()
 		s := serve(t, nodes[2], delegated.Config{Registry: registry})
 		c, _ := newGuest(t, s, 1, "/ip4/203.0.113.5/tcp/4001")
-		//lint:ignore SA1019 it is what Kubo's custom routers send
-		if _, err := c.ProvideBitswap(t.Context(), []cid.Cid{cidOf(t, "a")}, time.Hour); err != nil {
+		if _, err := c.provide([]cid.Cid{cidOf(t, "a")}, time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		key, rec := ipnsRecord(t, 1)

@@ -70,13 +70,7 @@ func checkPrompt(t *testing.T, what string, f func()) {
 func TestRoutingContract(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := tapestrytest.NewOverlay()
-		defer o.Close()
-		var nodes []*tapestry.Node
-		for range 6 {
-			nodes = append(nodes, o.Add(""))
-		}
-		time.Sleep(20 * time.Second)
+		nodes := newOverlay(t, 6)
 		over := contentrouter.NewContentRoutingClient(serve(t, nodes[5]))
 		content := cidOf(t, "content")
 		var servers []peer.ID
@@ -84,7 +78,7 @@ func TestRoutingContract(t *testing.T) {
 			if err := n.Routing().Provide(t.Context(), content, true); err != nil {
 				t.Fatal(err)
 			}
-			servers = append(servers, o.Host(n).ID())
+			servers = append(servers, peerOf(n))
 		}
 		slices.Sort(servers)
 		routers := map[string]router{
@@ -95,7 +89,7 @@ func TestRoutingContract(t *testing.T) {
 		}
 		for name, r := range routers {
 			checkProviders(t, name, r, servers)
-			checkPeers(t, name, r, o.Host(nodes[2]).ID())
+			checkPeers(t, name, r, peerOf(nodes[2]))
 			checkMissing(t, name, r)
 			checkPrompt(t, name+": Bootstrap", func() {
 				if err := r.Bootstrap(t.Context()); err != nil {
@@ -229,6 +223,19 @@ func checkValues(t *testing.T, by string, routers map[string]router, sequence ui
 		}
 	}
 }
+
+// newOverlay starts nodes, each in a zone of its own.
+func newOverlay(t *testing.T, count int) (nodes []*tapestry.Node) {
+	o := tapestrytest.NewOverlay()
+	t.Cleanup(o.Close)
+	for i := range count {
+		nodes = append(nodes, o.Add("eu/"+string(rune('a'+i))))
+	}
+	time.Sleep(20 * time.Second) // bubble: the caller's; lets the overlay stabilize
+	return nodes
+}
+
+func peerOf(n *tapestry.Node) peer.ID { return n.Status().Peer }
 
 // serve runs the HTTP service of n without a socket, and returns boxo's client for it.
 func serve(t *testing.T, n *tapestry.Node) *client.Client {

@@ -1,3 +1,4 @@
-// Package contract tests that a node and its HTTP service behave like other libp2p routers, also
-// when go-libp2p-routing-helpers composes them. The main module does not require that library.
+// Package contract tests a node and its HTTP service with boxo's client and with
+// go-libp2p-routing-helpers. The main module imports neither: through OpenCensus, the client
+// requires an old genproto, which makes gRPC's imports ambiguous in an importer's workspace.
 package contract
