@@ -139,7 +139,8 @@ type member struct {
 
 func members(t *testing.T, count int, latency func(from, to int) time.Duration) (all []*member) {
 	t.Helper()
-	network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: latency})
+	// Without a limited rate, a provider would send all blocks before it can fail.
+	network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: latency, Rate: 10 << 20})
 	ctx, cancel := context.WithCancel(context.Background())
 	var seed string
 	for range count {
