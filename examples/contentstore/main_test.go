@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,6 +15,9 @@ import (
 func TestAddAndGet(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	from := randomDir(t, 2, 1<<20)
+	if err := os.WriteFile(filepath.Join(from, "empty"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	output, out := io.Pipe()
 	ended := make(chan error, 1)
 	go func() {

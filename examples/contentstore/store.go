@@ -67,6 +67,9 @@ func (s *store) add(ctx context.Context, path string) (cid.Cid, error) {
 // get fetches the DAG under root, publishes its blocks from this host, and writes the files to
 // path, which must not exist.
 func (s *store) get(ctx context.Context, root cid.Cid, path string) error {
+	if _, err := s.put(ctx, cid.Raw, nil); err != nil { // Bitswap does not deliver the empty block.
+		return err
+	}
 	if err := s.provide(ctx, root); err != nil {
 		return err
 	}
