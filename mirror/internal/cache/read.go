@@ -163,7 +163,9 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 			r.Close()
 			return nil, blobs.ErrNoRoom
 		}
-		if err == nil && !r.Whole() && r.Verified() {
+		id, known := c.arriving.Load(b.Digest)
+		otherOrigin := err == nil && !r.Whole() && b.Origin != nil && id != b.OriginID
+		if otherOrigin && r.Verified() {
 			// An earlier client may have all of the blob already, so this one must find it stored.
 			_ = r.Await(ctx, math.MaxInt64) // After a failed sync, the next pass starts a download.
 			r.Close()
@@ -172,7 +174,7 @@ func (c *Cache) open(ctx context.Context, b Blob, verify bool) (*blobs.Reader, e
 			}
 			continue
 		}
-		if id, ok := c.arriving.Load(b.Digest); err == nil && !r.Whole() && ok && id != b.OriginID && b.Origin != nil {
+		if otherOrigin && known {
 			r.Close()
 			return nil, errOtherOrigin
 		}
