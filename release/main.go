@@ -63,7 +63,7 @@ func release(source, out string, wanted []string) error {
 }
 
 // artifactName matches the names of the archives and packages of a release.
-var artifactName = regexp.MustCompile(`^tapestry[-_].*\.(tar\.gz|zip|deb|rpm)$`)
+var artifactName = regexp.MustCompile(`^tapestry[-_].*(amd64|arm64|x86_64|aarch64)\.(tar\.gz|zip|deb|rpm)$`)
 
 // resetOutputDir empties the output directory. It fails, and deletes nothing, if the directory
 // holds anything other than an earlier release.

@@ -119,6 +119,9 @@ func CreateKey(dir string) (crypto.PrivKey, error) {
 	if dir == "" {
 		return nil, config.ErrNoState
 	}
+	if err := checkNoForeignStore(dir); err != nil {
+		return nil, err
+	}
 	if _, err := checkState(dir); err != nil {
 		return nil, err
 	}

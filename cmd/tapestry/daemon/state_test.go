@@ -80,6 +80,9 @@ func TestStateKeepsFilesOfUser(t *testing.T) {
 			if (err == nil) != usable {
 				t.Errorf("with %s: got %v, want success: %v", name, err, usable)
 			}
+			if _, err := CreateKey(dir); (err == nil) != usable {
+				t.Errorf("CreateKey with %s: got %v, want success: %v", name, err, usable)
+			}
 		}
 		if data, err := os.ReadFile(path); string(data) != "precious" {
 			t.Errorf("%s has %q, %v", name, data, err)

@@ -56,5 +56,15 @@ func RemoveState(ctx context.Context, dir string) error {
 		return fmt.Errorf("waiting for the daemon in %s to exit: %w", dir, err)
 	}
 	defer lock.Close()
+	// The lock file goes last, so that an interrupted removal can be repeated.
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.Name() != lockFile {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
+	}
+	if err != nil {
+		return err
+	}
 	return os.RemoveAll(dir)
 }
