@@ -41,7 +41,7 @@ func daemonFlags(flags *pflag.FlagSet) {
 	flags.Int("http-client-connections", 0, "maximum connections per HTTP client; use 0 (unlimited) behind a proxy (default: 256)")
 	flags.Int("http-requests", 0, "maximum number of concurrent HTTP requests (default: 512)")
 	flags.String("health", "", "host:port for /livez, /readyz and /metrics (default: disabled)")
-	flags.String("ipfs", "", "IPFS node (Kubo) whose content to publish: the URL of its RPC API, such as http://127.0.0.1:5001, or the path of its repository (default: none)")
+	flags.String("ipfs", "", "IPFS node (Kubo) whose content to publish: the URL or multiaddr of its RPC API, such as http://127.0.0.1:5001, or the path of its repository (default: none)")
 	flags.String("ipfs-publish", "", "IPFS content to publish: all, pinned or roots, as in Kubo's Provide.Strategy (default: all)")
 	flags.String("ipfs-auth-file", "", "file with the secret for the IPFS node's RPC API, as in Kubo's API.Authorizations (default: none)")
 	flags.String("mirror", "", "host:port at which to serve container images and models to local clients, from the cache, nearby nodes or the origin (default: disabled)")
