@@ -121,6 +121,8 @@ func TestLocateProviderOfUnresponsiveServer(t *testing.T) {
 		if err := provider.Publish(t.Context(), []tapestry.GUID{g}); err != nil {
 			t.Fatal(err)
 		}
+		// Publish waits only for a quorum, and the server is three of this object's five roots.
+		time.Sleep(time.Second)
 		net.Crash(2)
 		for r, err := range nodes[4].LocateObject(t.Context(), g, tapestry.ProvidersApp, tapestry.All()) {
 			if !errors.Is(err, tapestry.ErrUnknown) || errors.Is(err, tapestry.ErrNotFound) {
