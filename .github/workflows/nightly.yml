@@ -41,5 +41,3 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: .ci/long ${{ matrix.steps }} clean
-        env:
-          END_TO_END_COUNT: 10 # for the stress step
