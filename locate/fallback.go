@@ -90,11 +90,28 @@ func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
 	if a.phase != racing || !l.fallbackDone(a) {
 		return
 	}
-	if a.votes() >= l.cfg.absentQuorum() {
+	if a.votes() >= l.cfg.absentQuorum() && !l.awaitsUnresponsiveReports(a) {
 		l.conclude(e, a)
 	} else {
 		l.evaluate(e, a)
 	}
+}
+
+// awaitsUnresponsiveReports reports whether too few roots have reported an unresponsive server (see
+// unresponsiveServer), and those that have not replied may yet confirm it. Responses to iterative
+// queries carry no such reports.
+func (l *Locator) awaitsUnresponsiveReports(a *lookup) bool {
+	var reports, pending int
+	for _, at := range a.roots {
+		switch {
+		case !at.unresponsive.Server.IsZero():
+			reports++
+		case !at.answered && !at.unsure:
+			pending++
+		}
+	}
+	required := l.cfg.Roots - l.cfg.Acks + 1
+	return reports > 0 && reports < required && reports+pending >= required
 }
 
 // fallbackDone reports whether the iterative fallback lookup has heard from enough nodes. Normally
