@@ -90,17 +90,23 @@ func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
 	if a.phase != racing || !l.fallbackDone(a) {
 		return
 	}
-	if a.votes() >= l.cfg.absentQuorum() && !l.awaitsUnresponsiveReports(a) {
-		l.conclude(e, a)
-	} else {
+	switch {
+	case a.votes() < l.cfg.absentQuorum():
 		l.evaluate(e, a)
+	case l.expectsReports(e, a):
+		a.awaitsReports = true
+	default:
+		l.conclude(e, a)
 	}
 }
 
-// awaitsUnresponsiveReports reports whether too few roots have reported an unresponsive server (see
-// unresponsiveServer), and those that have not replied may yet confirm it. Responses to iterative
-// queries carry no such reports.
-func (l *Locator) awaitsUnresponsiveReports(a *lookup) bool {
+// expectsReports reports whether some roots, but too few, have reported an unresponsive server (see
+// unresponsiveServer), and the others may yet confirm it. Responses to iterative queries carry no
+// such reports. A report is only diagnostic and may be a lie, so it is not worth a retry.
+func (l *Locator) expectsReports(e env.Env, a *lookup) bool {
+	if e.Now().Sub(a.started) >= l.cfg.Retry {
+		return false
+	}
 	var reports, pending int
 	for _, at := range a.roots {
 		switch {

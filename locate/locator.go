@@ -90,6 +90,7 @@ type lookup struct {
 	near          []env.Call       // queries sent to near nodes
 	otherTraces   []env.Way        // route traces of replies from nodes other than roots
 	unresponsive  env.Silent       // a server that was found but failed its probe
+	awaitsReports bool             // the object is absent, and only Locator.expectsReports delays the result
 	dead          []idspace.ID     // all servers that failed their probes
 	likelyAbsent  bool             // a credible root has reported that it has no pointer
 	hedging       bool             // only one root has been queried; see hedge.go

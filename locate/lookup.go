@@ -67,7 +67,7 @@ func (l *Locator) onRetry(e env.Env, call env.Call) {
 	if len(q.lookup.found) == 0 {
 		l.startOrContinueFallback(e, q.lookup) // a node on the path may have dropped the query
 	}
-	if q.lookup.roots[q.salt].tries >= l.cfg.Tries {
+	if q.lookup.roots[q.salt].tries >= l.cfg.Tries || q.lookup.awaitsReports {
 		l.evaluate(e, q.lookup)
 	}
 	if q.lookup.phase != finished {
@@ -107,7 +107,8 @@ func (l *Locator) evaluate(e env.Env, a *lookup) {
 		deferred := a.hedging && at.tries == 0
 		waits = waits || !at.answered && !deferred && at.tries < l.cfg.Tries
 	}
-	if len(a.found) == 0 && l.retryIsUseless(a) {
+	reportsDone := a.awaitsReports && !l.expectsReports(e, a)
+	if len(a.found) == 0 && (reportsDone || l.retryIsUseless(a)) {
 		l.conclude(e, a)
 		return
 	}
