@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -61,6 +62,7 @@ func TestMain(m *testing.M) {
 //	                            repeat the request until the response has the status CODE
 //	doc VERB [ARG…]             take the next step of a page of the manual; see followPage
 //	capture VARIABLE PATTERN    set a variable to the first match in stdout
+//	freeport VARIABLE           set a variable to the URL of an unused loopback port
 //	webserver DIR               serve the files of DIR; sets $web
 //	pod tapestry-NUMBER         start a daemon as deploy/kubernetes.yaml does
 //	repositories                start a registry and hub; sets $origin and $layer
@@ -87,7 +89,7 @@ func TestScripts(t *testing.T) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"daemon": startDaemon, "identity": makeIdentity, "prints": waitForOutput, "signal": sendSignal, "ended": waitForExit,
 			"exits": exits, "until": until, "joinfails": joinFails, "file": makeFile, "guids": makeGUIDs, "http": request, "await": await, "hold": hold, "manager": startManager, "pod": startPod, "notified": expectNotification,
-			"repositories": startRepositories, "doc": followPage, "capture": capture, "webserver": startWebServer,
+			"repositories": startRepositories, "doc": followPage, "capture": capture, "webserver": startWebServer, "freeport": findFreePort,
 		},
 	})
 }
@@ -314,6 +316,22 @@ func joinFails(ts *testscript.TestScript, _ bool, args []string) {
 		}
 	}
 	ts.Fatalf("the daemon did not exit with %s and an error that matches %s", args[0], args[1])
+}
+
+// findFreePort avoids the ephemeral range, in which any process may be given the port before the
+// script binds it. Concurrent test processes start their search at different ports.
+func findFreePort(ts *testscript.TestScript, _ bool, args []string) {
+	const first, count = 20000, 10000
+	for i := range count {
+		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", first+(os.Getpid()+i)%count))
+		if err != nil {
+			continue
+		}
+		ts.Setenv(args[0], "http://"+l.Addr().String())
+		ts.Check(l.Close())
+		return
+	}
+	ts.Fatalf("no free port from %d to %d", first, first+count-1)
 }
 
 func makeFile(ts *testscript.TestScript, _ bool, args []string) {
