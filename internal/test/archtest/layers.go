@@ -41,6 +41,7 @@ var layers = []Package{
 	{Path: "internal/core/setting", Layer: 0},
 	{Path: "internal/input", Layer: 0},
 	{Path: "internal/shastate", Layer: 0},
+	{Path: "internal/replicas", Layer: 1},
 	{Path: "internal/core/lease", Layer: 1},
 	{Path: "internal/wire", Layer: 1},
 	{Path: "internal/core/batch", Layer: 1},
@@ -63,7 +64,10 @@ var layers = []Package{
 	{Path: "internal/core/node", Layer: 6},
 	{Path: "admission", Layer: 7},
 	{Path: "internal/job", Layer: 7, Only: []string{"internal/job"}},
+	{Path: "internal/atomicfile", Layer: 7, Only: []string{"internal/atomicfile"}},
+	{Path: "internal/frame", Layer: 7, Only: []string{"internal/frame"}},
 	{Path: "internal/host", Layer: 7},
+	{Path: "internal/overlay", Layer: 7},
 	{Path: "internal/service", Layer: 7},
 	{Path: "internal/sim", Layer: 7},
 	{Path: ".", Layer: 8},
@@ -71,12 +75,13 @@ var layers = []Package{
 	{Path: "delegated", Layer: 9, Only: []string{".", "internal/host", "internal/input", "internal/job"}},
 	{Path: "aggregate", Layer: 9, Only: []string{"aggregate"}},
 	{Path: "metrics", Layer: 9, Only: []string{"."}},
-	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/job", "internal/shastate"}},
-	{Path: "transfer", Layer: 9, Only: []string{".", "internal/job", "internal/shastate"}},
-	{Path: "service", Layer: 9, Only: []string{".", "service", "internal/job", "internal/service"}},
+	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/atomicfile", "internal/job", "internal/replicas", "internal/shastate"}},
+	{Path: "transfer", Layer: 9, Only: []string{".", "internal/frame", "internal/job", "internal/replicas", "internal/shastate"}},
+	{Path: "service", Layer: 9, Only: []string{".", "service", "internal/job", "internal/replicas", "internal/service"}},
 	{Path: "cmd/tapestry", Layer: 10},
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror", "service", "tapestrytest"}},
 	{Path: "bench", Layer: 10, Only: []string{".", "service", "internal/test/p2ptest"}},
+	{Path: "deploy/release", Layer: 10, Only: []string{}},
 	{Path: "release", Layer: 10, Only: []string{}},
 	{Path: "internal/test", Kind: TestOnly},
 	{Path: ".ci/tools", Kind: Tool},
@@ -88,7 +93,7 @@ var layers = []Package{
 //   - env defines what a state machine can use, which includes messages, leases and batch headers.
 //   - batch imports wire, because batch headers are messages.
 //   - The host verifies admission certificates.
-//   - The host and the services use the concurrency primitives in job.
+//   - The services call the overlay, which calls the host. All may use job and frame.
 //   - The mirror moves its blobs with transfer.
 var beside = map[[2]string]bool{
 	{"internal/env", "internal/wire"}:                true,
@@ -99,6 +104,11 @@ var beside = map[[2]string]bool{
 	{"internal/host", "admission"}:                   true,
 	{"internal/host", "internal/job"}:                true,
 	{"internal/service", "internal/job"}:             true,
+	{"internal/host", "internal/frame"}:              true,
+	{"internal/service", "internal/frame"}:           true,
+	{"internal/overlay", "internal/host"}:            true,
+	{"internal/overlay", "internal/job"}:             true,
+	{"internal/service", "internal/overlay"}:         true,
 	{"mirror", "transfer"}:                           true,
 }
 
