@@ -12,6 +12,6 @@ compare:
 gen: ; go generate ./...
 demo: ; go run ./cmd/tapestry demo
 # Builds binaries, packages and checksums in dist.
-release: ; cd release && go run .
+release: ; cd deploy/release && go run .
 long: ; @.ci/long
 fuzz: ; @.ci/long fuzz

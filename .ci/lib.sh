@@ -1,4 +1,4 @@
-# Functions shared by the scripts in .ci and interop. Source this file from the repository root.
+# Functions shared by the scripts in .ci. Source this file from the repository root.
 # shellcheck shell=bash
 
 # The released commits, oldest first. Their protocol and state formats stay supported

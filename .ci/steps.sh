@@ -40,8 +40,8 @@ tree_state() { git status --porcelain; git diff; }
 step_clean() { tree_state | diff "$scratch/start" - || fail 'the checks modified the working tree'; }
 
 # The real Python client of the Hugging Face Hub, and the real Helm. Both come from conda-forge.
-step_hf() { run interop/hf/run; }
-step_helm() { run interop/helm/run; }
+step_hf() { run .ci/interop/hf/run; }
+step_helm() { run .ci/interop/helm/run; }
 
 # run_steps [STEP…] runs the given steps, or the default ones, and prints a summary.
 run_steps() {

@@ -30,7 +30,7 @@ import (
 )
 
 // A guest is a delegated provider. It signs its records with its own key, as Kubo does when it
-// publishes through a custom router. interop/kubo tests with the real one.
+// publishes through a custom router. .ci/interop/kubo tests with the real one.
 type guest struct {
 	*service
 	key  crypto.PrivKey

@@ -30,7 +30,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// fake simulates Kubo's RPC API. interop/kubo tests against a real Kubo.
+// fake simulates Kubo's RPC API. .ci/interop/kubo tests against a real Kubo.
 type fake struct {
 	mu        sync.Mutex
 	key       crypto.PrivKey

@@ -1,6 +1,6 @@
 {{/*
 mirror.values returns the values. helm upgrade --reuse-values ignores values.yaml, so this repeats the
-defaults that version 0.1.0 did not have. interop/helm/run checks that the two agree.
+defaults that version 0.1.0 did not have. .ci/interop/helm/run checks that the two agree.
 */}}
 {{- define "mirror.values" -}}
 {{- if and .Values.ports .Values.cache .Values.proxy -}}

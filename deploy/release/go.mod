@@ -1,4 +1,4 @@
-module github.com/tapestry-dolr/tapestry/release
+module github.com/tapestry-dolr/tapestry/deploy/release
 
 go 1.26.4
 

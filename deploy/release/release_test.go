@@ -20,7 +20,7 @@ func TestPackageIsReproducibleAndSelfContained(t *testing.T) {
 	platform := "linux/" + runtime.GOARCH
 	first, second := t.TempDir(), t.TempDir()
 	for _, out := range []string{first, second} {
-		if err := release("..", out, []string{platform}); err != nil {
+		if err := release("../..", out, []string{platform}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -17,8 +17,8 @@ import (
 )
 
 func main() {
-	out := flag.String("o", "../dist", "the output `directory`; an earlier release in it is replaced")
-	source := flag.String("source", "..", "the `directory` of the checkout")
+	out := flag.String("o", "../../dist", "the output `directory`; an earlier release in it is replaced")
+	source := flag.String("source", "../..", "the `directory` of the checkout")
 	only := flag.String("only", "", "the `platforms` to build for, such as linux/amd64,darwin/arm64 (default all)")
 	flag.Parse()
 	wanted := platforms

@@ -20,7 +20,7 @@ func writePackages(out string, p *binary, a *assets) error {
 	if err != nil {
 		return err
 	}
-	script := func(name string) string { return filepath.Join(a.source, "release", "scripts", name) }
+	script := func(name string) string { return filepath.Join(a.source, "deploy", "release", "scripts", name) }
 	for _, kind := range []string{"deb", "rpm"} {
 		info := nfpm.WithDefaults(&nfpm.Info{
 			Name: "tapestry", Arch: p.goarch, Platform: "linux", Version: p.version, MTime: p.date,

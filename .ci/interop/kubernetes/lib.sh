@@ -5,7 +5,7 @@ nodes=(n1 n2 n3)
 chart=deploy/charts/mirror
 image=registry.test/tapestry:current
 
-cluster() { interop/kubernetes/cluster "$@"; }
+cluster() { .ci/interop/kubernetes/cluster "$@"; }
 kubectl() { cluster on cp kubectl "$@"; }
 helm() { cluster on cp helm "$@"; }
 

@@ -1,4 +1,4 @@
-# The scenario that interop/models/run and interop/hf/run share.
+# The scenario that .ci/interop/models/run and .ci/interop/hf/run share.
 # shellcheck shell=bash disable=SC2154 # .ci/lib.sh sets $scratch
 
 # test_hub_client DOWNLOAD downloads a model through the mirrors of two daemons, first with a stand-in
@@ -6,7 +6,7 @@
 test_hub_client() {
 	local hub url
 	head -c 30000000 /dev/urandom >"$scratch/weights"
-	node interop/models/hub.mjs "$scratch/weights" >"$scratch/hub.out" &
+	node .ci/interop/models/hub.mjs "$scratch/weights" >"$scratch/hub.out" &
 	hub=$!
 	url=http://$(wait_for_line "$scratch/hub.out" 'http://')
 	build_tapestry
