@@ -91,7 +91,7 @@ func (a *Checker) Judge(e env.Env, key idspace.ID, excluded []idspace.ID) (worst
 func (a *Checker) status(e env.Env, h surrogate.Hole) routing.Holes {
 	q := a.find(h)
 	if q == nil {
-		if len(a.checks) >= a.cfg.Holes && !a.evictOldest() {
+		if len(a.checks) >= maxChecks && !a.evictOldest() {
 			return routing.HolesUnknown
 		}
 		q = &check{hole: h, state: indeterminate}
@@ -193,7 +193,7 @@ func (a *Checker) finish(e env.Env, q *check, s state) {
 		q.emptyTTL = min(max(2*q.emptyTTL, a.cfg.Empty), a.cfg.Longest)
 		ttl = q.emptyTTL
 	case relayed:
-		ttl = a.cfg.Relayed
+		ttl = relayedTTL
 	}
 	q.until = e.Now().Add(ttl)
 	e.Post(&env.Witnessed{})

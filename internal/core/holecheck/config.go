@@ -7,6 +7,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 )
 
+const (
+	// relayedTTL is how long requests are relayed to a node in a hole before the hole is checked
+	// again. If the node fails, its neighbors detect that within this time.
+	relayedTTL = 5 * time.Second
+	maxChecks  = 512 // cached checks
+)
+
 // Config holds the timeouts and limits of a Checker.
 type Config struct {
 	// WitnessTimeout is the timeout for a witness's reply, including any forwarding of the query. The
@@ -22,16 +29,10 @@ type Config struct {
 	// witness gave a usable reply, or the hole contains a live node that could not be added to the
 	// neighbor map. The default is 1 s.
 	RetryInterval time.Duration
-	// Relayed applies when a hole contains a node that this node can reach only through a relay. It is
-	// how long requests are relayed before the hole is checked again. If the node fails, its neighbors
-	// detect that within this time. The default is 5 s.
-	Relayed time.Duration
 	// Empty is the initial TTL of an "empty" result. The TTL doubles, up to Longest, each time the
 	// hole is found empty again, and is reset when the map changes at the hole's level. The defaults
 	// are 30 s and 8 min.
 	Empty, Longest time.Duration
-	// Holes is the maximum number of cached checks. The default is 512.
-	Holes int
 }
 
 // WithDefaults returns c with every zero field set to its default.
@@ -57,9 +58,7 @@ func (c *Config) settings() []setting.Setting {
 		setting.Of("Witnesses", &c.Witnesses, 2),
 		setting.Of("ProbeTimeout", &c.ProbeTimeout, 5*time.Second),
 		setting.Of("RetryInterval", &c.RetryInterval, time.Second),
-		setting.Of("Relayed", &c.Relayed, 5*time.Second),
 		setting.Of("Empty", &c.Empty, 30*time.Second),
 		setting.Of("Longest", &c.Longest, 8*time.Minute),
-		setting.Of("Holes", &c.Holes, 512),
 	}
 }

@@ -84,9 +84,9 @@ func (m *Member) measureRouter(e env.Env, p *knownNode) {
 func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use) {
 	switch {
 	case !v.Alive:
-		m.known.markGone(v.Peer, e.Now().Add(m.cfg.Forgotten))
+		m.known.markGone(v.Peer, e.Now().Add(deadRetryDelay))
 	case v.Refused:
-		m.known.backOff(e, v.Peer, use, m.cfg.Refused)
+		m.known.backOff(e, v.Peer, use, refusedRetryDelay)
 		m.requestCandidates(e, v.Peer)
 	case use != wire.Use_USE_NONE:
 		m.admit(e, v)

@@ -141,7 +141,7 @@ func (m *Member) trackInsertion(e env.Env, id idspace.ID) *insertion {
 // hasRoom reports whether this node can take part in the insertion of the joining node id: either
 // it already does, or it is below its limits on insertions.
 func (m *Member) hasRoom(id idspace.ID) bool {
-	return m.inserting[id] != nil || len(m.inserting) < rememberedInsertions*m.cfg.Insertions && !m.atInsertionLimit(id)
+	return m.inserting[id] != nil || len(m.inserting) < rememberedInsertions*maxInsertions && !m.atInsertionLimit(id)
 }
 
 // atInsertionLimit reports whether the number of insertions in progress has reached its limit,
@@ -157,15 +157,15 @@ func (m *Member) atInsertionLimit(id idspace.ID) bool {
 			same++
 		}
 	}
-	return all >= m.cfg.Insertions || same >= max(1, m.cfg.Insertions/minConcurrentGroups)
+	return all >= maxInsertions || same >= maxInsertions/minConcurrentGroups
 }
 
 const (
 	// minConcurrentGroups is the number of IP networks whose nodes can always join concurrently. One
-	// network may use at most Config.Insertions/minConcurrentGroups of the concurrent insertions.
+	// network may use at most maxInsertions/minConcurrentGroups of the concurrent insertions.
 	minConcurrentGroups = 8
 	// rememberedInsertions limits the stored insertion states, including those of finished insertions,
-	// to rememberedInsertions × Config.Insertions.
+	// to rememberedInsertions × maxInsertions.
 	rememberedInsertions = 8
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// A graceful leave (JSAC §III-C.2) has three steps, limited by LeaveTimeout:
+// A graceful leave (JSAC §III-C.2) has three steps, limited by leaveTimeout:
 //   - The node withdraws its published objects.
 //   - It hands the pointers that it is root for to its successors.
 //   - It sends each linked peer a Leave message that lists possible replacements.
@@ -35,7 +35,7 @@ func (m *Member) OnLeave(e env.Env, l *env.LeaveRequest) {
 		m.join = joinAttempt{}
 	}
 	m.tables.Phase, m.departure = phase, departure{call: l.Call}
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, m.cfg.LeaveTimeout)
+	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, leaveTimeout)
 	if l.Return {
 		e.Post(&env.HandOver{})
 		return

@@ -118,7 +118,7 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 	switch d.Why {
 	case env.Left:
 		p.lost.drop(d.Peer)
-		p.m.known.markGone(d.Peer, e.Now().Add(p.m.cfg.Forgotten))
+		p.m.known.markGone(d.Peer, e.Now().Add(deadRetryDelay))
 		return
 	case env.Unlinked:
 		return
@@ -128,19 +128,19 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 		return // a client reconnects to its routers by itself
 	}
 	if node != nil {
-		p.lost.add(lostNode{id: d.Peer, record: node.record, at: e.Now()}, p.cfg.Lost)
+		p.lost.add(lostNode{id: d.Peer, record: node.record, at: e.Now()}, maxLost)
 		if p.postponed && p.m.tables.Phase == surrogate.Active {
 			p.schedule(e) // shorten the interval just once, or churn would keep resetting the timer
 		}
 	}
 	if p.m.tables.Phase == surrogate.Client && p.hasNoNeighbors() {
-		p.eagerUntil = e.Now().Add(p.cfg.EagerFor)
+		p.eagerUntil = e.Now().Add(eagerProbeWindow)
 	}
 	if d.Why == env.CutOff {
 		return // the peer is alive, so do not mark it gone
 	}
-	p.m.known.markGone(d.Peer, e.Now().Add(p.cfg.Buried))
-	if p.m.tables.Phase == surrogate.Active && p.hasNoNeighbors() && p.lost.countSince(e.Now(), p.cfg.Alone) >= minLostForIsolation {
+	p.m.known.markGone(d.Peer, e.Now().Add(deathTTL))
+	if p.m.tables.Phase == surrogate.Active && p.hasNoNeighbors() && p.lost.countSince(e.Now(), isolationTimeout) >= minLostForIsolation {
 		p.becomeIsolated(e)
 	}
 }
@@ -160,7 +160,7 @@ func (p *partitionHealer) hasNoNeighbors() bool {
 func (p *partitionHealer) becomeIsolated(e env.Env) {
 	p.isolated = true
 	p.m.router.Doubt()
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerIsolation}, p.cfg.Alone)
+	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerIsolation}, isolationTimeout)
 	p.probeIn(e, p.cfg.Eager/2)
 }
 
@@ -180,7 +180,7 @@ func (p *partitionHealer) endIsolation(e env.Env) {
 func (p *partitionHealer) admitted(e env.Env, id idspace.ID) {
 	p.lost.drop(id)
 	p.endIsolation(e)
-	if now := e.Now(); p.merging(now) && now.Sub(p.overlayFoundAt) > p.cfg.Doubt && now.Sub(p.sent) > p.cfg.Doubt/10 {
+	if now := e.Now(); p.merging(now) && now.Sub(p.overlayFoundAt) > mergeWindowLength && now.Sub(p.sent) > mergeWindowLength/10 {
 		p.probeExcludingSelf(e, id) // otherwise id would route the probe straight back
 	}
 }

@@ -14,6 +14,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
+const (
+	refusedRetryDelay = 15 * time.Second // before probing a node again after a link was refused
+	deadRetryDelay    = time.Minute      // before probing a node again after it was found dead
+	maxInsertions     = 64               // joining nodes that are inserted concurrently
+	leaveTimeout      = 4 * time.Second  // limits a graceful leave
+)
+
 // Config holds the intervals and limits of the membership protocol.
 type Config struct {
 	// LeafPeriod is the mean interval between leaf set exchanges, each with one random ring neighbor.
@@ -41,10 +48,6 @@ type Config struct {
 	// before the join fails. The defaults are 3 s and 10.
 	JoinTimeout time.Duration
 	JoinRounds  int
-	// Refused is how long this node waits before probing a node again after a link between them was
-	// refused for lack of capacity. Forgotten is the same wait after the node was found dead. The
-	// defaults are 15 s and 60 s.
-	Refused, Forgotten time.Duration
 	// Sample is the minimum interval between exploration probes. Such a probe measures the RTT to a
 	// random non-neighbor, in case that node is closer than a neighbor in the same slot of the
 	// neighbor map. The default is 20 s, as for Bamboo's far table.
@@ -56,10 +59,6 @@ type Config struct {
 	// suggest that they are clearly closer than a neighbor. While the neighbor map is changing, the
 	// limit is one. The default is 4.
 	Improve int
-	// Insertions is the maximum number of joining nodes inserted concurrently. The default is 64.
-	Insertions int
-	// LeaveTimeout limits the duration of a graceful leave. The default is 4 s.
-	LeaveTimeout time.Duration
 	// Recovery selects when tables are exchanged. The default is Periodic; Reactive exists only for
 	// comparison in simulations.
 	Recovery Recovery
@@ -95,13 +94,9 @@ func (c *Config) settings() []setting.Setting {
 		setting.Of("Known", &c.Known, 512),
 		setting.Of("JoinTimeout", &c.JoinTimeout, 3*time.Second),
 		setting.Of("JoinRounds", &c.JoinRounds, 10),
-		setting.Of("Refused", &c.Refused, 15*time.Second),
-		setting.Of("Forgotten", &c.Forgotten, time.Minute),
 		setting.Of("Sample", &c.Sample, 20*time.Second),
 		setting.Of("Resample", &c.Resample, 10*time.Minute),
 		setting.Of("Improve", &c.Improve, 4),
-		setting.Of("Insertions", &c.Insertions, 64),
-		setting.Of("LeaveTimeout", &c.LeaveTimeout, 4*time.Second),
 	}, c.Partition.settings()...)
 }
 

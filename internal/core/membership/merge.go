@@ -46,7 +46,7 @@ func (d *mergeWindow) grant(now mono.Time, claimed time.Duration) time.Duration 
 // records. It opens the merge window, notifies all neighbors, and probes the recently lost
 // neighbors again. As always, a node enters the tables only after it has responded to a probe.
 func (p *partitionHealer) beginMerge(e env.Env, records []*wire.SignedRecord) {
-	p.openMergeWindow(e, p.cfg.Doubt)
+	p.openMergeWindow(e, mergeWindowLength)
 	for _, record := range records {
 		if node, err := record.Node(); err == nil {
 			p.m.known.clearGone(node.ID(), e.Now())
@@ -100,8 +100,8 @@ func (p *partitionHealer) announceMerge(e env.Env, peers []idspace.ID) {
 // overlays open their windows before any root changes.
 func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 	p := m.partition
-	left := min(time.Duration(s.LeftMs)*time.Millisecond, p.cfg.Doubt)
-	if m.tables.Phase != surrogate.Active || e.Now().Add(left).Sub(max(p.merge.until, e.Now())) < p.cfg.Doubt/2 {
+	left := min(time.Duration(s.LeftMs)*time.Millisecond, mergeWindowLength)
+	if m.tables.Phase != surrogate.Active || e.Now().Add(left).Sub(max(p.merge.until, e.Now())) < mergeWindowLength/2 {
 		return // this node is not a member, or the notice barely extends the window
 	}
 	left = p.merge.grant(e.Now(), left)
@@ -111,7 +111,7 @@ func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 	}
 	p.openMergeWindow(e, left)
 	p.announceMerge(e, slices.DeleteFunc(p.neighbors(), func(id idspace.ID) bool { return id == from }))
-	if e.Now().Sub(p.sent) > p.cfg.Doubt {
-		p.probeIn(e, p.cfg.Doubt/5)
+	if e.Now().Sub(p.sent) > mergeWindowLength {
+		p.probeIn(e, mergeWindowLength/5)
 	}
 }

@@ -120,7 +120,7 @@ func (m *Member) Doubts(e env.Env, root, key idspace.ID) bool {
 		return false
 	}
 	for _, id := range m.Nearest(key, 1) {
-		if id != root && m.tables.Space.Closer(id, root, key) && (m.inTable(id) || e.Now().Sub(m.known.find(id).lastReported) < m.cfg.Forgotten) {
+		if id != root && m.tables.Space.Closer(id, root, key) && (m.inTable(id) || e.Now().Sub(m.known.find(id).lastReported) < deadRetryDelay) {
 			return true
 		}
 	}

@@ -13,6 +13,22 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
+const (
+	eagerProbeWindow = time.Minute      // see PartitionConfig.Eager
+	maxLost          = 20               // failed neighbors to remember
+	lostTTL          = 90 * time.Minute // how long each is remembered
+	// deathTTL is how long this node ignores peers' reports that a dead neighbor is alive. After this
+	// time the peers have detected the failure too, so a new report suggests that the neighbor was
+	// only briefly unreachable.
+	deathTTL = time.Minute
+	// isolationTimeout is how long a node that has lost all its neighbors waits for one before it
+	// answers as root again.
+	isolationTimeout = time.Minute
+	// mergeWindowLength is how long this node reports no object as absent after discovering another
+	// overlay. It equals the deadline of a request.
+	mergeWindowLength = 10 * time.Second
+)
+
 // PartitionConfig configures the detection and healing of partitions (Bamboo; FreePastry;
 // docs/protocol/membership.md §5.10).
 type PartitionConfig struct {
@@ -22,36 +38,16 @@ type PartitionConfig struct {
 	// set. The default is 60 s.
 	Period time.Duration
 	// Eager is a shorter interval that replaces Period while this node is isolated. It also applies
-	// for the duration EagerFor after this node has founded an overlay or discovered another one. It
-	// does not apply after a normal join, because the join request acts as a self-probe. The defaults
-	// are 5 s and 1 min.
-	Eager, EagerFor time.Duration
-	// Lost is the maximum number of failed neighbors to remember, and LostFor is how long each is
-	// remembered. The defaults are 20 and 90 min.
-	Lost    int
-	LostFor time.Duration
-	// Buried is how long this node ignores peers' reports that a dead neighbor is alive. After this
-	// time the peers have detected the failure too, so a new report suggests that the neighbor was
-	// only briefly unreachable. The default is 1 min.
-	Buried time.Duration
-	// Alone is how long an isolated node, one that has lost all its neighbors, waits for a neighbor
-	// before it answers as root again. The default is 60 s.
-	Alone time.Duration
-	// Doubt is the length of the merge window: after discovering another overlay, this node reports no
-	// object as absent for this long. The default is 10 s, the deadline of a request.
-	Doubt time.Duration
+	// for eagerProbeWindow after this node has founded an overlay or discovered another one. It
+	// does not apply after a normal join, because the join request acts as a self-probe. The default
+	// is 5 s.
+	Eager time.Duration
 }
 
 func (c *PartitionConfig) settings() []setting.Setting {
 	return []setting.Setting{
 		setting.Of("Partition.Period", &c.Period, time.Minute),
 		setting.Of("Partition.Eager", &c.Eager, 5*time.Second),
-		setting.Of("Partition.EagerFor", &c.EagerFor, time.Minute),
-		setting.Of("Partition.Lost", &c.Lost, 20),
-		setting.Of("Partition.LostFor", &c.LostFor, 90*time.Minute),
-		setting.Of("Partition.Buried", &c.Buried, time.Minute),
-		setting.Of("Partition.Alone", &c.Alone, time.Minute),
-		setting.Of("Partition.Doubt", &c.Doubt, 10*time.Second),
 	}
 }
 
@@ -146,7 +142,7 @@ func (p *partitionHealer) setSeeds(seeds []idspace.ID) {
 // overlay probes more often at first, because another node may have founded one too.
 func (p *partitionHealer) begin(e env.Env) {
 	if p.hasNoNeighbors() {
-		p.eagerUntil = e.Now().Add(p.cfg.EagerFor)
+		p.eagerUntil = e.Now().Add(eagerProbeWindow)
 	}
 	p.schedule(e)
 }
@@ -181,7 +177,7 @@ func (p *partitionHealer) startProbe(e env.Env) {
 	if _, waiting := p.m.candidates.probing[p.candidate]; waiting {
 		return
 	}
-	p.lost.expire(e.Now(), p.cfg.LostFor)
+	p.lost.expire(e.Now(), lostTTL)
 	p.turn++
 	p.candidate, p.call = p.choose(e), 0
 	if p.candidate.IsZero() {
@@ -218,7 +214,7 @@ func (p *partitionHealer) choose(e env.Env) idspace.ID {
 func (p *partitionHealer) restoreRecord(e env.Env, n *lostNode) {
 	if p.m.known.find(n.id) == nil {
 		_, _ = p.m.note(e, n.record) // the record was validated when first received
-		p.m.known.markGone(n.id, e.Now().Add(p.cfg.Buried))
+		p.m.known.markGone(n.id, e.Now().Add(deathTTL))
 	}
 }
 

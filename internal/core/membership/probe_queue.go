@@ -217,12 +217,12 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 			return
 		}
 		m.clearUnreachable(v.Peer)
-		m.known.markGone(v.Peer, e.Now().Add(m.cfg.Forgotten))
+		m.known.markGone(v.Peer, e.Now().Add(deadRetryDelay))
 		m.fillSlot(e, v.Peer)
 	case v.Refused && m.tables.Map.FillsHole(v.Peer) && m.wouldBeWrongRoot(v.Peer):
-		m.known.backOff(e, v.Peer, use, m.cfg.Refused/urgentFactor)
+		m.known.backOff(e, v.Peer, use, refusedRetryDelay/urgentFactor)
 	case v.Refused:
-		m.known.backOff(e, v.Peer, use, m.cfg.Refused)
+		m.known.backOff(e, v.Peer, use, refusedRetryDelay)
 	case use == wire.Use_USE_NONE:
 		m.onMeasured(e, v)
 	default:

@@ -138,7 +138,7 @@ func (p *partitionHealer) OnReply(e env.Env, r *wire.Routed) {
 // mergeWith starts merging with another overlay, some of whose nodes are given in records. path is
 // the route of the self-probe that found the overlay; path[1], the first hop, is one of its nodes.
 func (p *partitionHealer) mergeWith(e env.Env, records []*wire.SignedRecord, path []idspace.ID) {
-	p.overlayFoundAt, p.eagerUntil, p.unconfirmed = e.Now(), e.Now().Add(p.cfg.EagerFor), nil
+	p.overlayFoundAt, p.eagerUntil, p.unconfirmed = e.Now(), e.Now().Add(eagerProbeWindow), nil
 	p.beginMerge(e, records)
 	if len(path) > 1 && !p.knows(path[1]) {
 		p.announceMerge(e, path[1:2]) // the first hop has a link to this node

@@ -218,7 +218,7 @@ func (m *Member) OnDown(e env.Env, d *env.Down) {
 		m.forgetInsertion(e, d.Peer) // if the peer rejoins, it must be inserted again
 	}
 	if d.Why == env.Unlinked {
-		m.known.ignoreForUse(d.Peer, max(m.want(d.Peer), wire.Use_USE_SPARE), e.Now().Add(env.Jitter(e, m.cfg.Refused)))
+		m.known.ignoreForUse(d.Peer, max(m.want(d.Peer), wire.Use_USE_SPARE), e.Now().Add(env.Jitter(e, refusedRetryDelay)))
 	}
 	if inMap {
 		m.exchanges[rowList].losses++

@@ -32,7 +32,7 @@ const (
 // probes of id for over a minute. The pause is long because a failed probe does harm: it also
 // closes any link that id has opened to this node.
 func (m *Member) markUnreachable(e env.Env, id, by idspace.ID) {
-	until := e.Now().Add(m.cfg.Forgotten + env.Jitter(e, m.cfg.Forgotten/4))
+	until := e.Now().Add(deadRetryDelay + env.Jitter(e, deadRetryDelay/4))
 	m.known.ignoreUntil(id, until)
 	if _, known := m.unreachable[id]; !known {
 		e.Post(&env.OutOfReach{Peer: id})
@@ -62,7 +62,7 @@ func (m *Member) retryBeforeDeath(e env.Env, id idspace.ID) bool {
 		return false
 	}
 	if !a.nobodyReached {
-		a.nobodyReached, a.retryAt = true, e.Now().Add(env.Jitter(e, m.cfg.Forgotten/4))
+		a.nobodyReached, a.retryAt = true, e.Now().Add(env.Jitter(e, deadRetryDelay/4))
 		m.unreachable[id] = a
 		m.known.ignoreUntil(id, a.retryAt)
 	}

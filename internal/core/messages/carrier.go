@@ -164,7 +164,7 @@ func New(cfg Config, deps Deps) *Carrier {
 		perPeer:     make(map[peerApp]int),
 		perApp:      make(map[string]int),
 		lanes:       make(map[peerApp]*lane),
-		seen:        seenSet{size: max(1, cfg.Taken/2)},
+		seen:        seenSet{size: maxSeen / 2},
 	}
 }
 

@@ -9,6 +9,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
+const (
+	lookupReplicas = 4                // servers requested by the first lookup
+	maxRounds      = 3                // lookups per message
+	maxSeen        = 1 << 20          // message IDs kept to detect duplicates
+	defaultTimeout = 10 * time.Second // for a message that has no deadline
+	maxTimeout     = 2 * time.Minute  // for handling a message
+)
+
 // Config configures a Carrier. Zero values select the defaults.
 type Config struct {
 	Space   idspace.Space // required
@@ -16,13 +24,8 @@ type Config struct {
 	Network string        // required; message signatures cover it
 	Roots   int           // salted roots per object; must match publish.Config; default 4
 
-	Sends    int           // maximum number of concurrent sends of one application; default 2048
-	Inbound  int           // maximum number of received messages awaiting a reply; default 1024
-	Replicas int           // number of servers requested by the first lookup; default 4
-	Rounds   int           // maximum number of lookups per message; default 3
-	Taken    int           // number of message IDs kept to detect duplicates; default 1048576
-	GiveUp   time.Duration // timeout of a message that has no deadline; default 10 s
-	MaxLife  time.Duration // maximum time for handling a message; default 2 min
+	Sends   int // maximum number of concurrent sends of one application; default 2048
+	Inbound int // maximum number of received messages awaiting a reply; default 1024
 
 	Trusting bool // assume that no member is malicious, and believe every refusal
 
@@ -56,11 +59,6 @@ func (c *Config) settings() []setting.Setting {
 	return []setting.Setting{
 		setting.Of("Sends", &c.Sends, 2048),
 		setting.Of("Inbound", &c.Inbound, 1024),
-		setting.Of("Replicas", &c.Replicas, 4),
-		setting.Of("Rounds", &c.Rounds, 3),
 		setting.Of("Roots", &c.Roots, 4),
-		setting.Of("Taken", &c.Taken, 1<<20),
-		setting.Of("GiveUp", &c.GiveUp, 10*time.Second),
-		setting.Of("MaxLife", &c.MaxLife, 2*time.Minute),
 	}
 }

@@ -86,9 +86,9 @@ func (c *Carrier) startHandler(e env.Env, u *env.Upcall, in inbound) {
 	c.perPeer[in.from]++
 	left := time.Duration(in.request.DeadlineMs) * time.Millisecond
 	if left == 0 {
-		left = c.cfg.GiveUp
+		left = defaultTimeout
 	}
-	left = min(left, c.cfg.MaxLife)
+	left = min(left, maxTimeout)
 	u.Deadline = e.Now().Add(left)
 	e.SetTimer(inboundTimer(u.Ticket), left)
 	e.Deliver(u)

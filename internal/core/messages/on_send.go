@@ -34,7 +34,7 @@ func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
 		return
 	}
 	if s.Deadline == 0 {
-		s.Deadline = e.Now().Add(c.cfg.GiveUp)
+		s.Deadline = e.Now().Add(defaultTimeout)
 	}
 	s.waitUntil = e.Now().Add(s.Deadline.Sub(e.Now()) / 2)
 	c.sends[s.Call] = s
@@ -72,7 +72,7 @@ func (c *Carrier) locate(e env.Env, s *send) {
 	s.rounds++
 	m := &env.LocateRequest{
 		Call: s.Call, For: env.Messages, GUID: s.Key, App: s.App, Zone: s.Zone, Local: s.Local,
-		Limit: c.cfg.Replicas, First: s.Zone == "", ForMessage: true, Traced: s.traced(), Deadline: s.Deadline,
+		Limit: lookupReplicas, First: s.Zone == "", ForMessage: true, Traced: s.traced(), Deadline: s.Deadline,
 	}
 	if s.rounds > 1 {
 		m.Limit, m.First, m.ForMessage, m.All = wire.MaxFound, false, false, true
@@ -140,7 +140,7 @@ func (c *Carrier) tryNextServer(e env.Env, s *send) {
 		r := s.replicas[i]
 		s.replicas = slices.Delete(s.replicas, i, i+1)
 		c.tryServer(e, s, r)
-	case s.rounds < c.cfg.Rounds:
+	case s.rounds < maxRounds:
 		c.locate(e, s)
 	default:
 		c.endWithoutServer(e, s, env.Unknown)
@@ -181,7 +181,7 @@ func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 	body := &wire.AppMessage{App: s.App, Payload: s.Payload, Span: s.Span, Prefix: s.Prefix}
 	if !s.Repeat && !s.Raced {
-		body.LifeMs = min(s.lifeMs, uint32(c.cfg.MaxLife.Milliseconds()))
+		body.LifeMs = min(s.lifeMs, uint32(maxTimeout.Milliseconds()))
 	} else {
 		body.Id = uint64(s.Call)
 	}

@@ -125,7 +125,7 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 	b.to, b.state, b.polled = to, sent, false
 	if to.IsZero() { // wait for a suspected node to recover, or for the slot to be refilled
 		b.tried = nil
-		e.SetTimer(branchTimer(s, b), c.cfg.Again)
+		e.SetTimer(branchTimer(s, b), retryInterval)
 		return
 	}
 	c.sendBranch(e, s, b)
@@ -152,7 +152,7 @@ func (c *Caster) awaitSlow(e env.Env, s *multicastState, b *branch, other idspac
 	if !b.slow.IsZero() && b.slow != other {
 		l := &branch{kind: b.kind, level: b.level, digit: b.digit, late: true, to: b.slow}
 		s.branches = append(s.branches, l)
-		e.SetTimer(branchTimer(s, l), c.cfg.Poll)
+		e.SetTimer(branchTimer(s, l), pollInterval)
 	}
 	b.slow = idspace.ID{}
 }
@@ -295,7 +295,7 @@ func (c *Caster) branchTimeout(e env.Env, s *multicastState, b *branch) {
 	case b.polled: // the poll is unanswered, so the node may have died
 		b.polled = false
 		e.Post(&env.Missed{Peer: b.to})
-		e.SetTimer(branchTimer(s, b), c.cfg.Poll)
+		e.SetTimer(branchTimer(s, b), pollInterval)
 	case b.state == received || b.late:
 		c.poll(e, s, b)
 	default:

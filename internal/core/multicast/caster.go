@@ -134,8 +134,8 @@ func (c *Caster) OnTimer(e env.Env, k env.TimerKey) {
 }
 
 // OnActivated is called when this node has become a member. Most slots of its neighbor map are
-// filled only during the following Config.Fill.
-func (c *Caster) OnActivated(e env.Env) { c.filledAt = e.Now().Add(c.cfg.Fill) }
+// filled only during the following fillDelay.
+func (c *Caster) OnActivated(e env.Env) { c.filledAt = e.Now().Add(fillDelay) }
 
 // OnChanged handles a change of the routing tables. Subtrees for which a removed neighbor was
 // responsible are immediately reassigned to other nodes.
@@ -181,7 +181,7 @@ func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 // register adds s to the known multicasts, evicting the oldest ended one if necessary. It returns
 // false if the total limit or the sender's limit is reached.
 func (c *Caster) register(s *multicastState) bool {
-	if len(c.order) >= c.cfg.Calls && !c.evictOldest() {
+	if len(c.order) >= maxCalls && !c.evictOldest() {
 		return false
 	}
 	if s.from != c.cfg.Self {

@@ -43,7 +43,7 @@ func (c *Caster) clientTimeout(e env.Env, s *multicastState, b *branch) {
 	}
 	e.Send(b.to, &wire.Multicast{Call: s.call, Prefix: s.msg.Prefix})
 	b.polled = true
-	e.SetTimer(branchTimer(s, b), max(c.Links.Timeout(b.to), c.cfg.Again))
+	e.SetTimer(branchTimer(s, b), max(c.Links.Timeout(b.to), retryInterval))
 }
 
 // onClientAck handles the final acknowledgement of a client. It counts as one node at most.

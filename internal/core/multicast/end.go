@@ -112,7 +112,7 @@ func (c *Caster) sendSum(e env.Env, s *multicastState) {
 	e.Send(s.from, c.finalAck(s))
 	c.ackOtherSenders(e, s)
 	if len(s.replies.unmerged.answers) > 0 { // keep the replies while the parent may still poll for them
-		e.SetTimer(endTimer(s), c.cfg.Life)
+		e.SetTimer(endTimer(s), maxTimeout)
 	}
 }
 

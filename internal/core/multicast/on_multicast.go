@@ -48,12 +48,12 @@ func (c *Caster) originMatches(e env.Env, from idspace.ID, s *multicastState) bo
 	return false
 }
 
-// timeFor returns the timeout that m requests, capped at Config.Life.
+// timeFor returns the timeout that m requests, capped at maxTimeout.
 func (c *Caster) timeFor(m *wire.Multicast) time.Duration {
 	if m.DeadlineMs == 0 {
-		return c.cfg.Life
+		return maxTimeout
 	}
-	return min(time.Duration(m.DeadlineMs)*time.Millisecond, c.cfg.Life)
+	return min(time.Duration(m.DeadlineMs)*time.Millisecond, maxTimeout)
 }
 
 // onDuplicate handles a multicast that this node has seen before: a poll for progress, a second

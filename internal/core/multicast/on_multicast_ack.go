@@ -26,7 +26,7 @@ func (c *Caster) OnMulticastAck(e env.Env, from idspace.ID, a *wire.MulticastAck
 		return
 	}
 	b.state = received
-	e.SetTimer(branchTimer(s, b), c.cfg.Poll)
+	e.SetTimer(branchTimer(s, b), pollInterval)
 }
 
 // branchOf returns the branch to which a response from node id belongs, and the multicastState that

@@ -74,7 +74,7 @@ type Config struct {
 	Locate     locate.Config
 	Messages   messages.Config
 	Multicast  multicast.Config
-	Witness    holecheck.Config
+	HoleCheck  holecheck.Config
 }
 
 func (c Config) withDefaults() Config {
@@ -99,7 +99,7 @@ func (c Config) withDefaults() Config {
 	c.Membership = c.Membership.WithDefaults()
 	c.Pointers = c.Pointers.WithDefaults()
 	c.Multicast = c.Multicast.WithDefaults()
-	c.Witness = c.Witness.WithDefaults()
+	c.HoleCheck = c.HoleCheck.WithDefaults()
 	return c.share()
 }
 
@@ -135,7 +135,7 @@ func (c Config) validate() error {
 		return fmt.Errorf("node: Acks is %d, want 1 to Roots, which is %d", c.Acks, c.Roots)
 	}
 	for _, v := range []interface{ Validate() error }{
-		c.Links, c.Heartbeat, c.Routing, c.Membership, c.Pointers, c.Publish, c.Locate, c.Messages, c.Multicast, c.Witness,
+		c.Links, c.Heartbeat, c.Routing, c.Membership, c.Pointers, c.Publish, c.Locate, c.Messages, c.Multicast, c.HoleCheck,
 	} {
 		if err := v.Validate(); err != nil {
 			return err

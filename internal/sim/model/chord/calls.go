@@ -36,7 +36,7 @@ func (n *Node) Begin(w model.World, r model.Request) {
 			n.mine = append(n.mine, r.Key)
 		}
 		if len(n.mine) == 1 {
-			w.SetTimer(model.Timer{What: republishTimer}, model.Jitter(w, n.cfg.Republish))
+			w.SetTimer(model.Timer{What: republishTimer}, model.Jitter(w, republishInterval))
 		}
 	case model.Unpublish:
 		n.mine = slices.DeleteFunc(n.mine, func(k idspace.ID) bool { return k == r.Key })
@@ -58,7 +58,7 @@ func (n *Node) call(w model.World, number uint64, c *call) {
 func (n *Node) try(w model.World, number uint64) {
 	c := n.calls[number]
 	c.tries++
-	w.SetTimer(model.Timer{What: callTimer, N: number}, n.cfg.Timeout)
+	w.SetTimer(model.Timer{What: callTimer, N: number}, attemptTimeout)
 	h := hop{call: number, what: c.what, key: c.key}
 	switch {
 	case n.member:
@@ -113,6 +113,6 @@ func (n *Node) onRepublishTimer(w model.World) {
 		n.call(w, n.own(), &call{what: storing, key: key})
 	}
 	if len(n.mine) > 0 {
-		w.SetTimer(model.Timer{What: republishTimer}, model.Jitter(w, n.cfg.Republish))
+		w.SetTimer(model.Timer{What: republishTimer}, model.Jitter(w, republishInterval))
 	}
 }

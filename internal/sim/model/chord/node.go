@@ -1,6 +1,7 @@
 package chord
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -8,37 +9,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
+const (
+	stabilizeInterval = 30 * time.Second  // mean time between rounds, from 15 to 45 s (section V-E)
+	pointerReplicas   = 4                 // nodes that store each pointer
+	republishInterval = 30 * time.Second  // as in this overlay
+	pointerTTL        = 105 * time.Second // as in this overlay
+	attemptTimeout    = 5 * time.Second   // for each of a request's three attempts
+)
+
 // Config holds the protocol parameters. A zero field selects the default given in its comment.
 type Config struct {
-	Successors int           // length of the successor list: 16 (the paper: O(log N); DHash: 16)
-	Samples    int           // candidates for a finger: 16, PNS(16); 1 is the paper's choice
-	Stabilize  time.Duration // mean time between rounds: 30 s, from 15 to 45 s (section V-E)
-	Replicas   int           // nodes that store each pointer: 4
-	Republish  time.Duration // 30 s, as in this overlay
-	PointerTTL time.Duration // 105 s, as in this overlay
-	Timeout    time.Duration // timeout of each of a request's three attempts: 5 s
+	Successors int // length of the successor list: 16 (the paper: O(log N); DHash: 16)
+	Samples    int // candidates for a finger: 16, PNS(16); 1 is the paper's choice
 }
 
 func (c Config) withDefaults() Config {
-	for _, field := range []struct {
-		at   *int
-		want int
-	}{{&c.Successors, 16}, {&c.Samples, 16}, {&c.Replicas, 4}} {
-		if *field.at == 0 {
-			*field.at = field.want
-		}
-	}
-	for _, field := range []struct {
-		at   *time.Duration
-		want time.Duration
-	}{
-		{&c.Stabilize, 30 * time.Second}, {&c.Republish, 30 * time.Second},
-		{&c.PointerTTL, 105 * time.Second}, {&c.Timeout, 5 * time.Second},
-	} {
-		if *field.at == 0 {
-			*field.at = field.want
-		}
-	}
+	c.Successors = cmp.Or(c.Successors, 16)
+	c.Samples = cmp.Or(c.Samples, 16)
 	return c
 }
 

@@ -125,7 +125,7 @@ func (n *Node) handle(w model.World, h hop) {
 	case joining, finding:
 		r.succ = slices.Clone(n.succ)
 	case storing:
-		n.replicate(w, lay{key: h.key, entry: model.Entry{Server: h.origin.At, Until: w.Now().Add(n.cfg.PointerTTL)}})
+		n.replicate(w, lay{key: h.key, entry: model.Entry{Server: h.origin.At, Until: w.Now().Add(pointerTTL)}})
 	case dropping:
 		n.replicate(w, lay{key: h.key, entry: model.Entry{Server: h.origin.At}, drop: true})
 	case fetching:
@@ -149,7 +149,7 @@ func (n *Node) onReply(w model.World, r reply) {
 // replicate stores or removes a pointer at this node and its first successors.
 func (n *Node) replicate(w model.World, l lay) {
 	n.onLay(w, l)
-	for _, p := range n.succ[:min(n.cfg.Replicas-1, len(n.succ))] {
+	for _, p := range n.succ[:min(pointerReplicas-1, len(n.succ))] {
 		w.Send(p.At, l)
 	}
 }

@@ -106,7 +106,7 @@ func (n *Node) onStabilizeTimer(w model.World) {
 	if n.pred.At != model.Nobody && n.pred.At != n.self.At {
 		n.ask(w, asked{to: n.pred, why: checking})
 	}
-	w.SetTimer(model.Timer{What: stabilizeTimer}, model.Jitter(w, n.cfg.Stabilize))
+	w.SetTimer(model.Timer{What: stabilizeTimer}, model.Jitter(w, stabilizeInterval))
 }
 
 func (n *Node) stabilize(w model.World) {
@@ -203,7 +203,7 @@ func (n *Node) onFingerTimer(w model.World) {
 	}
 	pause := firstPass
 	if n.pass > 0 {
-		pause = model.Jitter(w, n.cfg.Stabilize)
+		pause = model.Jitter(w, stabilizeInterval)
 	}
 	w.SetTimer(model.Timer{What: fingerTimer}, pause)
 }
@@ -260,8 +260,8 @@ func settle(s model.Settled) {
 			n.fingers[f] = n.nearest(s, r, f)
 			n.next = f
 		}
-		w.SetTimer(model.Timer{What: stabilizeTimer}, model.Jitter(w, n.cfg.Stabilize))
-		w.SetTimer(model.Timer{What: fingerTimer}, model.Jitter(w, n.cfg.Stabilize))
+		w.SetTimer(model.Timer{What: stabilizeTimer}, model.Jitter(w, stabilizeInterval))
+		w.SetTimer(model.Timer{What: fingerTimer}, model.Jitter(w, stabilizeInterval))
 	}
 }
 

@@ -11,6 +11,7 @@
 package flood
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -19,31 +20,20 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
+const (
+	targetDegree  = 4                // neighbors that a node wants (Ripeanu: 3.4 on average)
+	maxDegree     = 8                // neighbors that it accepts
+	searchTimeout = 5 * time.Second  // how long to wait for hits
+	pingInterval  = 10 * time.Second // a neighbor that misses three pings is dropped
+)
+
 // Config holds the protocol parameters. A zero field selects the default given in its comment.
 type Config struct {
-	Horizon   int           // TTL of a query in hops: 7, as usual in v0.4
-	Degree    int           // neighbors that a node wants: 4 (Ripeanu: 3.4 on average)
-	MaxDegree int           // neighbors that it accepts: 8
-	Wait      time.Duration // how long to wait for hits: 5 s
-	Period    time.Duration // between pings to a neighbor: 10 s; one that misses three is dropped
+	Horizon int // TTL of a query in hops: 7, as usual in v0.4
 }
 
 func (c Config) withDefaults() Config {
-	if c.Horizon == 0 {
-		c.Horizon = 7
-	}
-	if c.Degree == 0 {
-		c.Degree = 4
-	}
-	if c.MaxDegree == 0 {
-		c.MaxDegree = max(8, c.Degree)
-	}
-	if c.Wait == 0 {
-		c.Wait = 5 * time.Second
-	}
-	if c.Period == 0 {
-		c.Period = 10 * time.Second
-	}
+	c.Horizon = cmp.Or(c.Horizon, 7)
 	return c
 }
 
@@ -101,15 +91,15 @@ func New(self model.Peer, cfg Config) *Node {
 func settle(s model.Settled) {
 	for _, p := range s.Peers {
 		n, w := s.Node(p.At).(*Node), s.World(p.At)
-		for tries := 0; len(n.neighbors) < n.cfg.Degree && tries < 20*n.cfg.Degree; tries++ {
+		for tries := 0; len(n.neighbors) < targetDegree && tries < 20*targetDegree; tries++ {
 			q := s.Peers[w.Rand().IntN(len(s.Peers))]
 			other := s.Node(q.At).(*Node)
-			if q != p && len(other.neighbors) < other.cfg.MaxDegree && !n.Linked(q.At) {
+			if q != p && len(other.neighbors) < maxDegree && !n.Linked(q.At) {
 				n.addNeighbor(w, q.At)
 				other.addNeighbor(w, p.At)
 			}
 		}
-		w.SetTimer(model.Timer{What: pingTimer}, model.Jitter(w, n.cfg.Period))
+		w.SetTimer(model.Timer{What: pingTimer}, model.Jitter(w, pingInterval))
 	}
 }
 

@@ -55,7 +55,7 @@ func (n *Node) learn(at model.Addr) {
 // seek invites cached addresses to become neighbors, one for each missing neighbor.
 func (n *Node) seek(w model.World) {
 	order := w.Rand().Perm(len(n.known))
-	for lack := n.cfg.Degree - len(n.neighbors); lack > 0 && len(order) > 0; order = order[1:] {
+	for lack := targetDegree - len(n.neighbors); lack > 0 && len(order) > 0; order = order[1:] {
 		if at := n.known[order[0]]; !n.Linked(at) {
 			w.Send(at, ping{wants: true})
 			lack--
@@ -64,10 +64,10 @@ func (n *Node) seek(w model.World) {
 }
 
 // onPing replies with cached addresses. It accepts a request to become a neighbor while the degree
-// is below MaxDegree.
+// is below maxDegree.
 func (n *Node) onPing(w model.World, from model.Addr, p ping) {
 	accepted := n.Linked(from)
-	if p.wants && !accepted && len(n.neighbors) < n.cfg.MaxDegree {
+	if p.wants && !accepted && len(n.neighbors) < maxDegree {
 		n.addNeighbor(w, from)
 		accepted = true
 	}
@@ -81,7 +81,7 @@ func (n *Node) onPong(w model.World, from model.Addr, p pong) {
 		n.learn(at)
 	}
 	switch {
-	case p.accepted && !n.Linked(from) && len(n.neighbors) < n.cfg.MaxDegree:
+	case p.accepted && !n.Linked(from) && len(n.neighbors) < maxDegree:
 		n.addNeighbor(w, from)
 	case p.accepted && !n.Linked(from):
 		w.Send(from, bye{})
@@ -93,7 +93,7 @@ func (n *Node) onPong(w model.World, from model.Addr, p pong) {
 // onPingTimer pings the neighbors, drops unresponsive ones, and looks for replacements.
 func (n *Node) onPingTimer(w model.World) {
 	for _, b := range slices.Clone(n.neighbors) {
-		if b.heard.Add(3 * n.cfg.Period).Before(w.Now()) {
+		if b.heard.Add(3 * pingInterval).Before(w.Now()) {
 			n.removeNeighbor(b.at)
 			w.Close(b.at)
 			continue
@@ -101,5 +101,5 @@ func (n *Node) onPingTimer(w model.World) {
 		w.Send(b.at, ping{})
 	}
 	n.seek(w)
-	w.SetTimer(model.Timer{What: pingTimer}, model.Jitter(w, n.cfg.Period))
+	w.SetTimer(model.Timer{What: pingTimer}, model.Jitter(w, pingInterval))
 }

@@ -13,7 +13,7 @@ func (n *Node) search(w model.World, r model.Request) {
 		s.servers = append(s.servers, n.self.At)
 	}
 	n.remember(r.Call, n.self.At)
-	w.SetTimer(model.Timer{What: callTimer, N: r.Call}, n.cfg.Wait)
+	w.SetTimer(model.Timer{What: callTimer, N: r.Call}, searchTimeout)
 	for _, b := range n.neighbors {
 		w.Send(b.at, query{call: r.Call, key: r.Key, ttl: n.cfg.Horizon, hops: 1})
 	}

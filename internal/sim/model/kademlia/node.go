@@ -1,6 +1,7 @@
 package kademlia
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -9,41 +10,28 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 )
 
-// Config has the constants of the network. Zero means the default of go-libp2p-kad-dht or
-// go-libp2p.
+// The defaults of go-libp2p-kad-dht and go-libp2p.
+const (
+	bucketSize  = 20               // k; also the number of nodes with a provider record
+	alpha       = 10               // concurrent RPCs per lookup
+	beta        = 3                // nearest nodes that must have answered before a lookup ends
+	dialTimeout = 15 * time.Second // RPC timeout if a dial is needed
+	readTimeout = 10 * time.Second // RPC timeout on an open connection
+	highWater   = 192              // connections at which the connection manager begins to close some
+	lowWater    = 160              // connections at which it stops
+)
+
+// Config holds the protocol parameters. Zero means the default of go-libp2p-kad-dht.
 type Config struct {
-	K           int           // size of a bucket, and number of nodes with a provider record: 20
-	Alpha       int           // concurrent RPCs per lookup: 10
-	Beta        int           // nearest nodes that must have answered before a lookup ends: 3
-	DialTimeout time.Duration // RPC timeout if a dial is needed: 15 s
-	ReadTimeout time.Duration // RPC timeout on an open connection: 10 s
-	Refresh     time.Duration // between two refreshes of all buckets: 10 min
-	Validity    time.Duration // TTL of a provider record: 48 h
-	Reprovide   time.Duration // between two publishes of an object: 22 h
-	HighWater   int           // connections at which the connection manager begins to close some: 192
-	LowWater    int           // connections at which it stops: 160
+	Refresh   time.Duration // between two refreshes of all buckets: 10 min
+	Validity  time.Duration // TTL of a provider record: 48 h
+	Reprovide time.Duration // between two publishes of an object: 22 h
 }
 
 func (c Config) withDefaults() Config {
-	for _, field := range []struct {
-		at   *int
-		want int
-	}{{&c.K, 20}, {&c.Alpha, 10}, {&c.Beta, 3}, {&c.HighWater, 192}, {&c.LowWater, 160}} {
-		if *field.at == 0 {
-			*field.at = field.want
-		}
-	}
-	for _, field := range []struct {
-		at   *time.Duration
-		want time.Duration
-	}{
-		{&c.DialTimeout, 15 * time.Second}, {&c.ReadTimeout, 10 * time.Second}, {&c.Refresh, 10 * time.Minute},
-		{&c.Validity, 48 * time.Hour}, {&c.Reprovide, 22 * time.Hour},
-	} {
-		if *field.at == 0 {
-			*field.at = field.want
-		}
-	}
+	c.Refresh = cmp.Or(c.Refresh, 10*time.Minute)
+	c.Validity = cmp.Or(c.Validity, 48*time.Hour)
+	c.Reprovide = cmp.Or(c.Reprovide, 22*time.Hour)
 	return c
 }
 
@@ -90,9 +78,9 @@ func Protocol(cfg Config) model.Protocol {
 // New returns a node.
 func New(self model.Peer, cfg Config) *Node {
 	n := &Node{cfg: cfg.withDefaults(), self: self}
-	n.table = table{self: self.ID, k: n.cfg.K}
+	n.table = table{self: self.ID, k: bucketSize}
 	n.conns, n.queries, n.rpcs = map[model.Addr]mono.Time{}, map[uint64]*query{}, map[uint64]rpc{}
-	n.courier = model.Courier{Self: self.At, Timeout: n.cfg.DialTimeout, What: payloadTimer, Has: n.has}
+	n.courier = model.Courier{Self: self.At, Timeout: dialTimeout, What: payloadTimer, Has: n.has}
 	return n
 }
 
@@ -153,10 +141,10 @@ func (n *Node) OnTimer(w model.World, k model.Timer) {
 
 // onFind replies with the nearest known peers and, if requested, the providers of the key.
 func (n *Node) onFind(w model.World, m find) {
-	reply := found{rpc: m.rpc, closer: n.table.nearest(m.target, n.cfg.K)}
+	reply := found{rpc: m.rpc, closer: n.table.nearest(m.target, bucketSize)}
 	if m.providers {
 		reply.servers = n.shelf.Servers(m.target, w.Now())
-		reply.servers = reply.servers[:min(len(reply.servers), n.cfg.K)]
+		reply.servers = reply.servers[:min(len(reply.servers), bucketSize)]
 	}
 	reply.closer = slices.DeleteFunc(reply.closer, func(p model.Peer) bool { return p == m.from })
 	w.Send(m.from.At, reply)
@@ -168,9 +156,9 @@ func (n *Node) ask(w model.World, to model.Peer, query uint64, m find) {
 	n.last++
 	m.rpc, m.from = n.last, n.self
 	n.rpcs[n.last] = rpc{to: to, query: query}
-	timeout := n.cfg.DialTimeout
+	timeout := dialTimeout
 	if w.RTT(to.At) > 0 {
-		timeout = n.cfg.ReadTimeout
+		timeout = readTimeout
 	}
 	w.SetTimer(model.Timer{What: rpcTimer, N: n.last}, timeout)
 	n.touch(w, to.At)

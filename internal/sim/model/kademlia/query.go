@@ -120,7 +120,7 @@ func (n *Node) start(w model.World, q *query) {
 	if q.external && (q.request.Op == model.Locate || q.request.Op == model.Deliver) {
 		q.servers = n.shelf.Servers(q.target, w.Now())
 	}
-	for _, p := range n.table.nearest(q.target, n.cfg.K) {
+	for _, p := range n.table.nearest(q.target, bucketSize) {
 		q.hear(p, 1)
 	}
 	n.advance(w, number)
@@ -133,9 +133,9 @@ func (n *Node) advance(w model.World, number uint64) {
 		n.finish(w, number)
 		return
 	}
-	if !q.followUp && q.complete(n.cfg.Beta) {
+	if !q.followUp && q.complete(beta) {
 		q.followUp = true
-		for _, i := range q.nearest(n.cfg.K) {
+		for _, i := range q.nearest(bucketSize) {
 			n.askCandidate(w, number, i)
 		}
 	}
@@ -148,7 +148,7 @@ func (n *Node) advance(w model.World, number uint64) {
 
 // askNearest keeps alpha RPCs in flight.
 func (n *Node) askNearest(w model.World, number uint64) {
-	q, free := n.queries[number], n.cfg.Alpha
+	q, free := n.queries[number], alpha
 	for _, c := range q.peers {
 		if c.state == waiting {
 			free--
@@ -215,7 +215,7 @@ func (n *Node) nearestOf(q *query, o *model.Outcome) {
 // provide stores a record at the k nearest peers, without waiting for answers.
 func (n *Node) provide(w model.World, q *query) (stores int) {
 	n.shelf.Put(q.target, model.Entry{Server: n.self.At, Until: w.Now().Add(n.cfg.Validity)})
-	for _, i := range q.nearest(n.cfg.K) {
+	for _, i := range q.nearest(bucketSize) {
 		n.touch(w, q.peers[i].peer.At)
 		w.Send(q.peers[i].peer.At, addProvider{from: n.self, key: q.target})
 		stores++

@@ -65,7 +65,7 @@ func (n *Node) onJoinTimer(w model.World) {
 		n.table.add(s, w.Now())
 	}
 	n.refresh(w)
-	w.SetTimer(model.Timer{What: joinTimer}, n.cfg.DialTimeout+rejoin)
+	w.SetTimer(model.Timer{What: joinTimer}, dialTimeout+rejoin)
 }
 
 // onRefreshTimer refreshes all buckets, and pings the peers not seen for a refresh interval.
@@ -131,7 +131,7 @@ func (n *Node) touch(w model.World, at model.Addr) {
 // the dropped peers. It takes peers outside the table first, then those in unprotected buckets, and
 // the least recently used within each class.
 func (n *Node) trim() []model.Addr {
-	if len(n.conns) <= n.cfg.HighWater {
+	if len(n.conns) <= highWater {
 		return nil
 	}
 	bucket := n.table.bucketOf()
@@ -149,7 +149,7 @@ func (n *Node) trim() []model.Addr {
 	slices.SortStableFunc(all, func(a, b model.Addr) int {
 		return cmp.Or(cmp.Compare(worth(a), worth(b)), cmp.Compare(n.conns[a], n.conns[b]))
 	})
-	all = all[:max(0, len(all)-n.cfg.LowWater)]
+	all = all[:max(0, len(all)-lowWater)]
 	for _, at := range all {
 		delete(n.conns, at)
 	}
@@ -189,7 +189,7 @@ func (n *Node) fill(s model.Settled, order []model.Peer) {
 		} else {
 			low = ones
 		}
-		for _, k := range sample(w.Rand(), len(others), n.cfg.K) {
+		for _, k := range sample(w.Rand(), len(others), bucketSize) {
 			other := others[k]
 			heard := w.Now() - mono.Time(w.Rand().Int64N(int64(n.cfg.Refresh)))
 			n.table.add(other, heard)
