@@ -136,12 +136,3 @@ func (c *Cache) withdraw(digests []Digest) {
 		logger.Infow("cannot withdraw evicted files", "files", len(gone), "error", err)
 	}
 }
-
-// evicted withdraws blobs that have left the store, and reports them to Config.Evicted.
-func (c *Cache) evicted(digests []Digest) {
-	c.withdraw(digests)
-	gone := slices.DeleteFunc(slices.Clone(digests), func(d Digest) bool { return c.store.Arrives(d) || c.store.Has(d) })
-	if c.cfg.Evicted != nil && len(gone) > 0 {
-		c.cfg.Evicted(gone)
-	}
-}

@@ -121,8 +121,6 @@ type Config struct {
 	Records func(kind string, d Digest) ([]byte, bool)
 	// Announced lists the digests to announce at the start, in addition to the blobs.
 	Announced func() []Digest
-	// Evicted is called with blobs that have left the cache.
-	Evicted func([]Digest)
 }
 
 const (
@@ -173,7 +171,7 @@ func Open(cfg Config) (*Cache, error) {
 		}
 	}
 	var err error
-	if c.store, err = blobs.Open(cfg.Dir, cfg.MaxBytes, c.evicted); err != nil {
+	if c.store, err = blobs.Open(cfg.Dir, cfg.MaxBytes, c.withdraw); err != nil {
 		return nil, err
 	}
 	c.group = job.NewGroup()

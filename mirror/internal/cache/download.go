@@ -68,7 +68,7 @@ func (c *Cache) fetch(file *blobs.Download, b Blob) {
 		logger.Infow("download failed", "sha256", b.Digest, "error", err)
 	}
 	if transient {
-		c.evicted([]Digest{b.Digest})
+		c.withdraw([]Digest{b.Digest})
 	} else if err != nil {
 		c.reannounce(b.Digest)
 	}

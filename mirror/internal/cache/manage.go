@@ -52,7 +52,7 @@ func (c *Cache) Remove(d Digest) error {
 		return err
 	}
 	c.store.Remove(d)
-	c.evicted([]Digest{d})
+	c.withdraw([]Digest{d})
 	return nil
 }
 

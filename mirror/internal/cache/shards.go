@@ -128,7 +128,7 @@ func (c *Cache) startShard(ctx context.Context, set *shardSet, b Blob) (started,
 		c.store.Remove(d)
 	}
 	if len(victims) > 0 {
-		c.group.Go(func() { c.evicted(victims) })
+		c.group.Go(func() { c.withdraw(victims) })
 	}
 	c.prefetch(ctx, b)
 	return true, false

@@ -209,7 +209,7 @@ func (c *Cache) verify(d blobs.Digest, path string, info fs.FileInfo, v *verific
 		c.store.Evict(d, v.stamp)
 		c.shared.ignore(d, path, v.stamp)
 		v.finish(blobs.ErrWrong)
-		c.evicted([]blobs.Digest{d})
+		c.withdraw([]blobs.Digest{d})
 	}
 }
 
