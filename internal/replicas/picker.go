@@ -1,0 +1,164 @@
+// Package replicas decides which replica of an object or a service gets the next call. It ranks
+// replicas by zone and round-trip time (RTT), spreads calls by load, and ejects those that fail.
+//
+// The package is a pure state machine: the caller provides the time, randomness and locking.
+package replicas
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A Policy holds the parameters of one user of the package.
+type Policy struct {
+	// An RTT of up to NearFactor times the best one, plus NearSlack, counts as equally near.
+	NearFactor float64
+	NearSlack  time.Duration
+	// Hysteresis is added to NearFactor for an active replica, so that noise does not move calls.
+	Hysteresis float64
+	// SpillAt is the number of calls in flight that saturates a replica. 0 sets no limit.
+	SpillAt int
+	// PreferenceTimeout is how long calls wait for a new replica in a better zone to connect.
+	PreferenceTimeout time.Duration
+	// MaxFailures is the number of consecutive failures that eject a replica.
+	MaxFailures int
+	// The first ejection lasts MinEjection. Consecutive ones double, up to MaxEjection.
+	MinEjection, MaxEjection time.Duration
+}
+
+// NearLimit returns the highest RTT that counts as equal to best.
+func (p *Policy) NearLimit(best time.Duration) time.Duration {
+	return time.Duration(p.NearFactor*float64(best)) + p.NearSlack
+}
+
+// State is what a picker knows about a replica. The caller keeps the exported fields current.
+type State struct {
+	Match      int           // see ZoneMatch
+	Latency    time.Duration // the RTT by which the replica is ranked
+	Down       bool          // the replica cannot take calls
+	Connecting bool          // it is down, but may be up soon
+	Added      time.Time
+
+	active   bool
+	inFlight int
+	health
+}
+
+// Active reports whether the replica was among those that get new calls at the last Rank.
+func (s *State) Active() bool { return s.active }
+
+// Done ends a call that Pick has started.
+func (s *State) Done() { s.inFlight-- }
+
+func (s *State) state() *State { return s }
+
+// A Replica is a pointer to a struct that embeds State.
+type Replica interface {
+	comparable
+	state() *State
+}
+
+// A Picker chooses among replicas, which the caller adds and removes.
+type Picker[R Replica] struct {
+	Policy
+	Replicas []R // best first
+}
+
+// Rank sorts the replicas by zone, latency and tieBreak, and marks the active ones.
+func (p *Picker[R]) Rank(now time.Time, tieBreak func(a, b R) int) {
+	slices.SortFunc(p.Replicas, func(a, b R) int {
+		s, t := a.state(), b.state()
+		return cmp.Or(cmp.Compare(t.Match, s.Match), cmp.Compare(s.Latency, t.Latency), tieBreak(a, b))
+	})
+	active := p.candidates(nil, now, func(R) bool { return true })
+	for _, r := range p.Replicas {
+		r.state().active = slices.Contains(active, r)
+	}
+}
+
+// Pick starts a call to the less loaded of two random replicas among the best eligible ones. It
+// also returns the number of those, which is 0 if no replica should get the call now.
+func (p *Picker[R]) Pick(now time.Time, rng *rand.Rand, eligible func(R) bool) (r R, among int) {
+	near := make([]R, 0, 32) // on the stack
+	if p.SpillAt > 0 {
+		near = p.candidates(near, now, func(r R) bool {
+			s := r.state()
+			return s.inFlight < p.SpillAt && (s.Healthy(now) || s.Connecting) && eligible(r)
+		})
+	}
+	if len(near) == 0 {
+		near = p.candidates(near, now, eligible)
+	}
+	if len(near) == 0 {
+		return r, 0
+	}
+	i := rng.IntN(len(near))
+	r = near[i]
+	if len(near) > 1 {
+		other := near[(i+1+rng.IntN(len(near)-1))%len(near)]
+		if other.state().inFlight < r.state().inFlight {
+			r = other
+		}
+	}
+	r.state().inFlight++
+	return r, len(near)
+}
+
+// candidates fills the empty slice buf with the eligible replicas that should share the next calls.
+func (p *Picker[R]) candidates(buf []R, now time.Time, eligible func(R) bool) []R {
+	near := p.nearest(buf, func(r R) bool { return r.state().Healthy(now) && eligible(r) })
+	if len(near) == 0 { // An ejected replica is better than none.
+		near = p.nearest(buf, func(r R) bool { return r.state().usable() && eligible(r) })
+	}
+	awaited := func(r R) bool {
+		s := r.state()
+		return s.Connecting && s.Match > near[0].state().Match &&
+			now.Sub(s.Added) < p.PreferenceTimeout && eligible(r)
+	}
+	if len(near) > 0 && slices.ContainsFunc(p.Replicas, awaited) {
+		return buf
+	}
+	return near
+}
+
+// nearest fills the empty slice buf with the best eligible replica, and those about as near.
+func (p *Picker[R]) nearest(buf []R, eligible func(R) bool) []R {
+	for _, r := range p.Replicas {
+		if eligible(r) && (len(buf) == 0 || p.asNear(r.state(), buf[0].state())) {
+			buf = append(buf, r)
+		}
+	}
+	return buf
+}
+
+func (p *Policy) asNear(s, best *State) bool {
+	limit := p.NearLimit(best.Latency)
+	if s.active {
+		limit += time.Duration(p.Hysteresis * float64(best.Latency))
+	}
+	return s.Match == best.Match && s.Latency <= limit
+}
+
+// Healthy returns the healthy replicas, for a caller that uses several at once. Those that were
+// ejected come last, in the order of their return, so that a failing one cannot keep others out.
+func Healthy[R Replica](all []R, now time.Time) []R {
+	all = slices.DeleteFunc(slices.Clone(all), func(r R) bool { return !r.state().Healthy(now) })
+	slices.SortStableFunc(all, func(a, b R) int { return a.state().ejectedUntil.Compare(b.state().ejectedUntil) })
+	return all
+}
+
+// ZoneMatch returns the number of leading components that zone shares with the label want, and
+// whether zone lies within want.
+func ZoneMatch(want, zone string) (match int, within bool) {
+	if want == "" {
+		return 0, true
+	}
+	a, b := strings.Split(want, "/"), strings.Split(zone, "/")
+	for match < min(len(a), len(b)) && a[match] == b[match] {
+		match++
+	}
+	return match, match == len(a)
+}

@@ -1,0 +1,107 @@
+package replicas
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+// A model is a replica with the test's own record of its history.
+type model struct {
+	State
+	id, load, failed, ejected int
+	back                      time.Time
+	fatal                     bool
+}
+
+func (m *model) up() bool { return !m.Down && !m.fatal }
+
+func (m *model) report(now time.Time, o Outcome) (ejection time.Duration) {
+	m.failed++
+	m.fatal = m.fatal || o == Fatal
+	if o == Success {
+		m.failed, m.ejected = 0, 0
+	}
+	if m.up() && !m.back.After(now) && (o == Refusal || m.failed >= 3) {
+		ejection = []time.Duration{10, 20, 40, 50}[min(m.ejected, 3)]
+		m.back = now.Add(ejection)
+		m.ejected++
+	}
+	return ejection
+}
+
+func where(all []*model, keep func(*model) bool) []*model {
+	return slices.DeleteFunc(slices.Clone(all), func(m *model) bool { return !keep(m) })
+}
+
+// best returns the replicas that no other one beats. It does not depend on their order.
+func best(all []*model, now time.Time) []*model {
+	usable := where(all, func(m *model) bool { return m.up() && !m.back.After(now) })
+	if len(usable) == 0 {
+		usable = where(all, (*model).up)
+	}
+	return where(usable, func(m *model) bool {
+		factor := map[bool]time.Duration{false: 2, true: 3}[m.Active()]
+		beats := func(o *model) bool { return o.Match > m.Match || o.Match == m.Match && m.Latency > factor*o.Latency+1 }
+		awaited := func(o *model) bool { return o.Match > m.Match && o.Connecting && now.Sub(o.Added) < 5 }
+		return !slices.ContainsFunc(usable, beats) && !slices.ContainsFunc(all, awaited)
+	})
+}
+
+func TestPickerAgreesWithModel(t *testing.T) {
+	for seed := range uint64(200) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		p := Picker[*model]{Policy: Policy{
+			NearFactor: 2, NearSlack: 1, Hysteresis: 1, SpillAt: rng.IntN(3), PreferenceTimeout: 5,
+			MaxFailures: 3, MinEjection: 10, MaxEjection: 50,
+		}}
+		for id := range 1 + rng.IntN(8) {
+			p.Replicas = append(p.Replicas, &model{id: id})
+		}
+		now := time.Unix(0, 0)
+		for step := range 200 {
+			check := func(property string, holds bool) {
+				if !holds {
+					t.Fatalf("seed %d, step %d: wrong %s", seed, step, property)
+				}
+			}
+			now = now.Add(time.Duration(rng.IntN(4)))
+			m := p.Replicas[rng.IntN(len(p.Replicas))]
+			o := Outcome(rng.IntN(301) / 100) // rarely Fatal
+			check("ejection", p.Report(&m.State, now, o) == m.report(now, o) && m.Banned() == m.fatal)
+			for ; m.load > 0; m.load-- {
+				m.Done()
+			}
+			m.Match = rng.IntN(2)
+			m.Latency = time.Duration(rng.IntN(12))
+			m.Down = rng.IntN(4) == 0
+			m.Connecting = m.Down && rng.IntN(2) == 0
+			m.Added = now
+
+			active := best(p.Replicas, now)
+			p.Rank(now, func(a, b *model) int { return a.id - b.id })
+			healthy := Healthy(p.Replicas, now)
+			check("order of retries", slices.IsSortedFunc(healthy, func(a, b *model) int { return a.back.Compare(b.back) }))
+			for _, m := range p.Replicas {
+				check("active set", m.Active() == slices.Contains(active, m))
+				check("healthy set", slices.Contains(healthy, m) == (m.up() && !m.back.After(now)))
+			}
+
+			eligible := func(m *model) bool { return m.id != step%8 }
+			want := best(where(p.Replicas, func(m *model) bool {
+				return eligible(m) && m.load < p.SpillAt && (m.Healthy(now) || m.Connecting)
+			}), now)
+			if len(want) == 0 {
+				want = best(where(p.Replicas, eligible), now)
+			}
+			got, among := p.Pick(now, rng, eligible)
+			check("candidates", among == len(want))
+			if among > 0 {
+				asLoaded := where(want, func(m *model) bool { return m.load >= got.load })
+				check("pick", slices.Contains(want, got) && len(asLoaded) >= min(among, 2))
+				got.load++
+			}
+		}
+	}
+}
