@@ -13,62 +13,40 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
-	"github.com/tapestry-dolr/tapestry/internal/service/spread"
 )
 
-const (
-	// preferenceTimeout is how long calls wait for a new replica in a preferred zone to connect.
-	preferenceTimeout = time.Second
-	// maxFailures is the number of consecutive failed requests that eject a replica. One refused
-	// connection suffices.
-	maxFailures = 3
-)
-
-// ejectionBackoff gives the times for which a failing replica gets no calls.
-var ejectionBackoff = job.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
+// defaultPolicy is the policy of a Dialer without options.
+var defaultPolicy = replicas.Policy{
+	NearFactor: 1.5, NearSlack: time.Millisecond, Hysteresis: 0.5, PreferenceTimeout: time.Second,
+	MaxFailures: 3, MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second,
+}
 
 // ready reports whether the replica has a working session.
 func (r *replica) ready() bool {
 	return r.link != nil && r.link.status.Ready && !r.link.status.Unresponsive && !r.link.status.Draining
 }
 
-func (r *replica) healthy() bool { return r.ready() && !time.Now().Before(r.ejectedUntil) }
-
 func (r *replica) unresponsive() bool {
 	return r.link != nil && r.link.status.Unresponsive && !r.link.status.Draining
 }
 
-func (r *replica) rtt() time.Duration {
-	if r.link == nil || !r.link.status.Ready {
-		return math.MaxInt64
-	}
-	return r.link.status.RTT
-}
-
-// asNearAs reports whether r should share the calls of best. The limit is wider for a replica that
-// already does, so that noise does not move calls back and forth.
-func (r *replica) asNearAs(best *replica) bool {
-	limit := spread.NearLimit(best.rtt())
-	if r.active {
-		limit += best.rtt() / 2
-	}
-	return r.match == best.match && r.rtt() <= limit
-}
-
-// rank sorts the replicas, selects the active ones, and moves calls away from unresponsive ones.
+// rank passes the state of the sessions to the picker, and moves calls away from unresponsive ones.
 func (p *pool) rank() {
-	slices.SortFunc(p.replicas, func(a, b *replica) int {
-		return cmp.Or(cmp.Compare(b.match, a.match), cmp.Compare(a.rtt(), b.rtt()), cmp.Compare(a.id, b.id))
-	})
-	active := p.choose(func(*replica) bool { return true }, nil)
-	for _, r := range p.replicas {
-		r.active = slices.Contains(active, r)
+	for _, r := range p.picker.Replicas {
+		r.Down = !r.ready()
+		r.Latency = math.MaxInt64
+		if r.link != nil && r.link.status.Ready {
+			r.Latency = r.link.status.RTT
+		}
+	}
+	p.picker.Rank(time.Now(), func(a, b *replica) int { return cmp.Compare(a.id, b.id) })
+	for _, r := range p.picker.Replicas {
 		if !r.unresponsive() {
 			continue
 		}
-		if len(active) > 0 {
+		if slices.ContainsFunc(p.picker.Replicas, (*replica).Active) {
 			r.link.abandon()
 		}
 		if p.confirmedGone(r) {
@@ -86,7 +64,7 @@ func (p *pool) confirmedGone(r *replica) bool {
 	}
 	// An outage of this host also ends the listing. That is ruled out only if another replica has
 	// stayed responsive throughout: after an outage, sessions recover one by one.
-	return !r.listed && slices.ContainsFunc(p.replicas, func(other *replica) bool {
+	return !r.listed && slices.ContainsFunc(p.picker.Replicas, func(other *replica) bool {
 		return other.ready() && other.id != p.dialer.endpoint.Self &&
 			!other.link.since.After(aliveAt) && !other.link.session.AliveAt().Before(r.link.since)
 	})
@@ -94,36 +72,11 @@ func (p *pool) confirmedGone(r *replica) bool {
 
 // probeAll pings the responsive replicas, which shows whether this host is still connected.
 func (p *pool) probeAll() {
-	for _, r := range p.replicas {
+	for _, r := range p.picker.Replicas {
 		if r.ready() {
 			r.link.session.Probe()
 		}
 	}
-}
-
-// choose appends to buf the eligible replicas that should get the next call. Saturated ones are
-// still included; see pick.
-func (p *pool) choose(eligible func(*replica) bool, buf []*replica) []*replica {
-	near := p.nearest(func(r *replica) bool { return r.healthy() && eligible(r) }, buf)
-	if len(near) == 0 { // An ejected replica is better than none.
-		near = p.nearest(func(r *replica) bool { return r.ready() && eligible(r) }, buf)
-	}
-	if len(near) > 0 && slices.ContainsFunc(p.replicas, func(r *replica) bool {
-		return r.match > near[0].match && r.connecting && time.Since(r.added) < preferenceTimeout && eligible(r)
-	}) {
-		return nil
-	}
-	return near
-}
-
-// nearest appends to buf the best usable replica, and the usable ones that are about as near.
-func (p *pool) nearest(usable func(*replica) bool, buf []*replica) []*replica {
-	for _, r := range p.replicas {
-		if usable(r) && (len(buf) == 0 || r.asNearAs(buf[0])) {
-			buf = append(buf, r)
-		}
-	}
-	return buf
 }
 
 // A selection is the state of one dial or request across its attempts.
@@ -179,25 +132,16 @@ func (p *pool) pick(ctx context.Context, s *selection) (call, error) {
 func (p *pool) tryPick(s *selection) (call, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var buf [maxReplicas]*replica
-	var near []*replica
-	if limit := p.dialer.spillAt; limit > 0 {
-		near = p.choose(func(r *replica) bool { return r.inFlight < limit && (r.healthy() || r.connecting) && s.eligible(r) }, buf[:0])
-	}
-	if len(near) == 0 {
-		near = p.choose(s.eligible, buf[:0])
-	}
+	r, among := p.picker.Pick(time.Now(), p.rng, s.eligible)
 	switch {
-	case len(near) > 0:
-		r := spread.LessLoaded(near, func(r *replica) int { return r.inFlight })
-		r.inFlight++
+	case among > 0:
 		return call{r, r.link}, nil
 	case !p.resolved:
 		s.refreshed = true
 	case !s.refreshed && s.only == "":
 		s.refreshed = true
 		p.refresh()
-	case !p.refreshing && !slices.ContainsFunc(p.replicas, func(r *replica) bool { return (r.connecting || r.unresponsive()) && s.eligible(r) }):
+	case !p.refreshing && !slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool { return (r.Connecting || r.unresponsive()) && s.eligible(r) }):
 		return call{}, nil
 	}
 	return call{}, p.changed
@@ -208,8 +152,8 @@ func (p *pool) failure(s *selection) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	errs := slices.Clone(s.errs)
-	for _, r := range p.replicas {
-		if s.eligible(r) && (r.listed || r.connecting) {
+	for _, r := range p.picker.Replicas {
+		if s.eligible(r) && (r.listed || r.Connecting) {
 			errs = append(errs, fmt.Errorf("%s: %w", r.id, cmp.Or(r.err, mux.ErrUnresponsive)))
 		}
 	}
@@ -238,26 +182,27 @@ type call struct {
 	link    *link
 }
 
-// report records whether the replica has served the call, and ejects one that keeps failing. ctx is
-// the caller's. A missed deadline counts as one failure, and a cancellation as none.
+// report passes the outcome of the call to the picker. ctx is the caller's. A missed deadline
+// counts as one failure, and a cancellation as none.
 func (c call) report(ctx context.Context, err error) {
 	if err != nil && ctx.Err() == context.Canceled || errors.Is(err, mux.Draining) {
 		return
 	}
-	r, p := c.replica, c.replica.pool
+	p := c.replica.pool
 	if err == nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		r.failures, r.ejections = 0, 0
+		p.picker.Report(&c.replica.State, time.Now(), replicas.Success)
 		return
 	}
+	outcome := replicas.Failure
+	if ctx.Err() == nil && errors.As(err, new(dialError)) {
+		outcome = replicas.Refusal
+	}
 	p.update(func() {
-		r.failures++
-		if r.healthy() && (r.failures >= maxFailures || ctx.Err() == nil && errors.As(err, new(dialError))) {
-			delay := ejectionBackoff.Delay(r.ejections)
-			r.ejections++
-			r.ejectedUntil = time.Now().Add(delay)
-			p.updateAfter(delay)
+		ejection := p.picker.Report(&c.replica.State, time.Now(), outcome)
+		if ejection > 0 {
+			p.updateAfter(ejection)
 		}
 	})
 }
@@ -267,7 +212,7 @@ func (c call) end() {
 	p := c.replica.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c.replica.inFlight--
+	c.replica.Done()
 	if c.link.status.Draining {
 		c.link.http.CloseIdleConnections() // The call may have begun just before the link was retired.
 	}

@@ -3,7 +3,6 @@ package service
 import (
 	"cmp"
 	"context"
-
 	"fmt"
 	"net"
 	"strings"
@@ -12,8 +11,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
-	"github.com/tapestry-dolr/tapestry/internal/service/spread"
 )
 
 // A DialOption configures [NewDialer].
@@ -50,7 +49,7 @@ func OnlyPeers(peers ...peer.ID) DialOption {
 // flight. Further calls go to farther replicas, or to the nearest ones if all are saturated. A call
 // is a connection from [Dialer.DialContext], or a request through [Dialer.Transport]. The default,
 // 0, sets no limit.
-func SpillAt(n int) DialOption { return func(d *Dialer) { d.spillAt = n } }
+func SpillAt(n int) DialOption { return func(d *Dialer) { d.policy.SpillAt = n } }
 
 // A Dialer connects to services by name. It is safe for concurrent use, and should be reused.
 //
@@ -65,7 +64,7 @@ type Dialer struct {
 	local    bool
 	locate   []tapestry.LocateOption
 	pinned   map[peer.ID]bool // nil allows all peers
-	spillAt  int
+	policy   replicas.Policy
 
 	mu    sync.Mutex
 	pools map[string]*pool // by service name; nil after Close
@@ -73,7 +72,7 @@ type Dialer struct {
 
 // NewDialer returns a dialer that uses node. It runs until it or the node is closed.
 func NewDialer(node *tapestry.Node, opts ...DialOption) *Dialer {
-	d := &Dialer{node: node, endpoint: endpoint.Of(node), pools: map[string]*pool{}}
+	d := &Dialer{node: node, endpoint: endpoint.Of(node), policy: defaultPolicy, pools: map[string]*pool{}}
 	for _, o := range opts {
 		o(d)
 	}
@@ -159,11 +158,4 @@ func (d *Dialer) acquire(name string) (*pool, error) {
 	p.users++
 	p.used = true
 	return p, nil
-}
-
-// zoneMatch returns the number of leading components that zone shares with the preferred zone, and
-// whether LocalOnly allows zone.
-func (d *Dialer) zoneMatch(zone string) (match int, allowed bool) {
-	match, within := spread.ZoneMatch(d.zone, zone)
-	return match, within || !d.local
 }

@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 )
 
@@ -35,7 +37,8 @@ type pool struct {
 	used  bool // there has been a user since the last check for expiry
 
 	mu         sync.Mutex
-	replicas   []*replica    // best first
+	picker     replicas.Picker[*replica]
+	rng        *rand.Rand
 	changed    chan struct{} // closed and replaced by update
 	resolved   bool          // a lookup has ended
 	lookupErr  error         // from the latest lookup
@@ -44,6 +47,8 @@ type pool struct {
 
 func newPool(d *Dialer, name string) *pool {
 	p := &pool{dialer: d, name: name, changed: make(chan struct{})}
+	p.picker.Policy = d.policy
+	p.rng = rand.New(rand.NewPCG(rand.Uint64(), 0))
 	p.ctx, p.cancel = context.WithCancel(d.endpoint.Jobs.Context())
 	d.endpoint.Jobs.Go(p.watch)
 	d.endpoint.Jobs.Go(p.expire)
@@ -88,7 +93,7 @@ func (p *pool) watch() {
 // session works: a replica that shuts down says so itself, so the lookup may be at fault.
 func (p *pool) setListed(listed map[*replica]bool) {
 	unlisted := 0
-	for _, r := range p.replicas {
+	for _, r := range p.picker.Replicas {
 		if r.listed != listed[r] {
 			r.listed = listed[r]
 			r.wake.Notify()
@@ -111,10 +116,12 @@ func (p *pool) add(found []tapestry.Replica) map[*replica]bool {
 		}
 		// The peer differs from the node if that publishes for guests, which cannot be replicas.
 		if len(added) < maxReplicas && tapestry.NodeIDFromPeer(f.Peer.ID) == f.ID && (d.pinned == nil || d.pinned[f.Peer.ID]) {
-			if match, allowed := d.zoneMatch(f.Zone); allowed {
+			if match, within := replicas.ZoneMatch(d.zone, f.Zone); within || !d.local {
 				r := p.replica(f.Peer.ID)
 				r.setAddrs(f.Peer.Addrs)
-				r.zone, r.match, added[r] = f.Zone, match, true
+				r.zone = f.Zone
+				r.Match = match
+				added[r] = true
 			}
 		}
 	}

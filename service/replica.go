@@ -12,6 +12,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
@@ -25,25 +26,18 @@ var reconnectBackoff = job.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Se
 
 // A replica is a pool's view of one listener. pool.mu guards its fields.
 type replica struct {
+	replicas.State // Connecting lasts until the replica responds on a new session
+
 	pool *pool
 	id   peer.ID
 	wake job.Signal // ends the wait before the next session
 
 	addrs  []multiaddr.Multiaddr
 	zone   string
-	match  int  // see Dialer.zoneMatch
 	listed bool // the latest result of the watch includes the replica
-	added  time.Time
 
-	link       *link // nil between sessions
-	connecting bool  // a session is being opened, and the replica has not responded on it yet
-	err        error // why the last session ended
-
-	active       bool // the replica is among those that get new calls
-	inFlight     int
-	failures     int // consecutive failed calls
-	ejections    int // consecutive ejections
-	ejectedUntil time.Time
+	link *link // nil between sessions
+	err  error // why the last session ended
 }
 
 // A link is one session with a replica, and the HTTP connections on it.
@@ -64,13 +58,13 @@ type link struct {
 
 // replica returns the entry for a peer. It starts connecting to a new one.
 func (p *pool) replica(id peer.ID) *replica {
-	if i := slices.IndexFunc(p.replicas, func(r *replica) bool { return r.id == id }); i >= 0 {
-		return p.replicas[i]
+	if i := slices.IndexFunc(p.picker.Replicas, func(r *replica) bool { return r.id == id }); i >= 0 {
+		return p.picker.Replicas[i]
 	}
-	r := &replica{pool: p, id: id, wake: job.NewSignal(), connecting: true, added: time.Now()}
-	p.replicas = append(p.replicas, r)
+	r := &replica{pool: p, id: id, wake: job.NewSignal(), State: replicas.State{Connecting: true, Added: time.Now()}}
+	p.picker.Replicas = append(p.picker.Replicas, r)
 	p.dialer.endpoint.Jobs.Go(r.keepConnected)
-	p.updateAfter(preferenceTimeout)
+	p.updateAfter(p.picker.PreferenceTimeout)
 	return r
 }
 
@@ -88,8 +82,8 @@ func (r *replica) setAddrs(addrs []multiaddr.Multiaddr) {
 
 // reconnectNow ends the backoff of a replica without a session.
 func (r *replica) reconnectNow() {
-	if r.link == nil && !r.connecting {
-		r.connecting = true
+	if r.link == nil && !r.Connecting {
+		r.Connecting = true
 		r.wake.Notify()
 	}
 }
@@ -100,7 +94,7 @@ func (r *replica) keepConnected() {
 	for keep := true; keep; {
 		began := time.Now()
 		err := r.runLink()
-		p.update(func() { r.link, r.connecting, r.err = nil, false, err })
+		p.update(func() { r.link, r.Connecting, r.err = nil, false, err })
 		if errors.Is(err, mux.ErrUnresponsive) {
 			p.dialer.endpoint.CloseDeadConns(r.id)
 		}
@@ -113,10 +107,10 @@ func (r *replica) keepConnected() {
 		case <-p.ctx.Done():
 		}
 		p.update(func() {
-			keep = (r.listed || r.connecting) && p.ctx.Err() == nil
-			r.connecting = keep
+			keep = (r.listed || r.Connecting) && p.ctx.Err() == nil
+			r.Connecting = keep
 			if !keep {
-				p.replicas = slices.DeleteFunc(p.replicas, func(other *replica) bool { return other == r })
+				p.picker.Replicas = slices.DeleteFunc(p.picker.Replicas, func(other *replica) bool { return other == r })
 			}
 		})
 	}
@@ -170,7 +164,7 @@ func (r *replica) onStatus(k *link) {
 			r.pool.probeAll()
 		}
 	}
-	r.connecting = !k.status.Ready
+	r.Connecting = !k.status.Ready
 	if !k.status.Unresponsive && k.wanted.Err() != nil {
 		k.wanted, k.abandon = context.WithCancel(context.Background())
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
@@ -40,7 +41,7 @@ func TestPauseAbortsSessionOnlyRightAfterMove(t *testing.T) {
 			time.Sleep(time.Second)
 			r.setAddrs(c.addrs)
 			time.Sleep(c.wait)
-			(&pool{replicas: []*replica{r}}).rank()
+			(&pool{picker: replicas.Picker[*replica]{Replicas: []*replica{r}}}).rank()
 			if _, err := client.Open(ctx); (err != nil) != c.aborted {
 				t.Errorf("%s: Open: %v", name, err)
 			}

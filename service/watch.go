@@ -85,7 +85,7 @@ func (p *pool) view() (view, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	v := view{resolved: p.resolved}
-	for _, r := range p.replicas {
+	for _, r := range p.picker.Replicas {
 		if !r.listed && !r.ready() {
 			continue
 		}
@@ -103,13 +103,13 @@ func (p *pool) view() (view, <-chan struct{}) {
 
 func (r *replica) state() State {
 	switch {
-	case r.active:
+	case r.Active():
 		return Active
-	case r.healthy():
+	case r.Healthy(time.Now()):
 		return Standby
 	case r.ready():
 		return Failing
-	case r.connecting && r.err == nil:
+	case r.Connecting && r.err == nil:
 		return Connecting
 	}
 	return Unreachable

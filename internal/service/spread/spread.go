@@ -1,11 +1,10 @@
 // Package spread distributes the messages to a busy object among its servers that are about equally
-// near. It also has the rules for that choice, which package service applies to connections.
+// near.
 package spread
 
 import (
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -13,25 +12,11 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
-// NearLimit returns the highest round-trip time that counts as equal to best. A millisecond is
-// added, because smaller differences are noise.
-func NearLimit(best time.Duration) time.Duration { return best*3/2 + time.Millisecond }
-
-// LessLoaded applies the power of two choices: of two random candidates, it returns the one with
-// the lower load.
-func LessLoaded[T any](candidates []T, load func(T) int) T {
-	if len(candidates) == 1 {
-		return candidates[0]
-	}
-	i := rand.IntN(len(candidates))
-	a, b := candidates[i], candidates[(i+1+rand.IntN(len(candidates)-1))%len(candidates)]
-	if load(b) < load(a) {
-		return b
-	}
-	return a
-}
+// spreadPolicy regards differences of less than a millisecond as noise.
+var spreadPolicy = replicas.Policy{NearFactor: 1.5, NearSlack: time.Millisecond}
 
 const (
 	// maxObjects is the number of objects that a Chooser tracks.
@@ -55,6 +40,7 @@ type Chooser struct {
 	lookup func(Target, func([]env.Replica))
 
 	mu      sync.Mutex
+	rng     *rand.Rand
 	objects *simplelru.LRU[Target, *object]
 }
 
@@ -62,20 +48,20 @@ type object struct {
 	since    time.Time // start of the current interval
 	messages int       // in that interval
 	located  time.Time
-	near     []*server
-	found    []env.Replica // the result of the last lookup; never modified
+	near     replicas.Picker[*server] // its servers all count as equally near
+	found    []env.Replica            // the result of the last lookup; never modified
 }
 
 type server struct {
 	env.Replica
-	inFlight int
+	replicas.State
 }
 
 // NewChooser returns a Chooser. lookup must not block. It finds the best servers of a target in the
 // background, all with the same zone match and nearest first, and passes them to its callback.
 func NewChooser(lookup func(Target, func([]env.Replica))) *Chooser {
 	objects, _ := simplelru.NewLRU[Target, *object](maxObjects, nil) // Fails only for a size below 1.
-	return &Chooser{lookup: lookup, objects: objects}
+	return &Chooser{lookup: lookup, rng: rand.New(rand.NewPCG(rand.Uint64(), 0)), objects: objects}
 }
 
 // A Choice is the server for one call. It is zero unless the object is busy.
@@ -85,7 +71,6 @@ type Choice struct {
 	Known  []env.Replica // all servers of the last lookup, nearest first; must not be modified
 
 	chooser *Chooser
-	object  *object
 	server  *server
 }
 
@@ -94,7 +79,7 @@ func (ch Choice) Done() {
 	if ch.server != nil {
 		ch.chooser.mu.Lock()
 		defer ch.chooser.mu.Unlock()
-		ch.server.inFlight--
+		ch.server.Done()
 	}
 }
 
@@ -103,7 +88,7 @@ func (ch Choice) Avoid() {
 	if ch.server != nil {
 		ch.chooser.mu.Lock()
 		defer ch.chooser.mu.Unlock()
-		ch.object.near = slices.DeleteFunc(ch.object.near, func(s *server) bool { return s == ch.server })
+		spreadPolicy.Report(&ch.server.State, time.Now(), replicas.Fatal)
 	}
 }
 
@@ -118,18 +103,21 @@ func (c *Chooser) Choose(t Target) Choice {
 	}
 	now := time.Now()
 	if now.Sub(o.since) >= lookupInterval {
-		o.since, o.messages = now, 0
+		o.since = now
+		o.messages = 0
 	}
 	o.messages++
 	if o.messages == busyMessages {
 		c.lookup(t, func(found []env.Replica) { c.setServers(o, found) })
 	}
-	if now.Sub(o.located) > serversTTL || len(o.near) == 0 {
+	if now.Sub(o.located) > serversTTL {
 		return Choice{}
 	}
-	s := LessLoaded(o.near, func(s *server) int { return s.inFlight })
-	s.inFlight++
-	return Choice{Server: s.Replica, Sole: len(o.near) == 1, Known: o.found, chooser: c, object: o, server: s}
+	s, among := o.near.Pick(now, c.rng, func(*server) bool { return true })
+	if among == 0 {
+		return Choice{}
+	}
+	return Choice{Server: s.Replica, Sole: among == 1, Known: o.found, chooser: c, server: s}
 }
 
 // setServers keeps the first server, and those that are known to be about as near.
@@ -138,28 +126,20 @@ func (c *Chooser) setServers(o *object, found []env.Replica) {
 	defer c.mu.Unlock()
 	var near []*server
 	for i, r := range found {
-		if i > 0 && (!r.Measured || r.RTT > NearLimit(found[0].RTT)) {
+		if i > 0 && (!r.Measured || r.RTT > spreadPolicy.NearLimit(found[0].RTT)) {
 			continue
 		}
 		s := new(server)
-		if at := slices.IndexFunc(o.near, func(s *server) bool { return s.Server == r.Server }); at >= 0 {
-			s = o.near[at]
+		if at := slices.IndexFunc(o.near.Replicas, func(s *server) bool { return s.Server == r.Server && !s.Banned() }); at >= 0 {
+			s = o.near.Replicas[at]
 		}
 		s.Replica = r
 		near = append(near, s)
 	}
-	o.near, o.found, o.located = near, found, time.Now()
+	o.near.Replicas = near
+	o.found = found
+	o.located = time.Now()
 }
 
-// ZoneMatch returns the number of leading components that zone shares with the label want, and
-// whether zone lies within want.
-func ZoneMatch(want, zone string) (match int, within bool) {
-	if want == "" {
-		return 0, true
-	}
-	a, b := strings.Split(want, "/"), strings.Split(zone, "/")
-	for match < min(len(a), len(b)) && a[match] == b[match] {
-		match++
-	}
-	return match, match == len(a)
-}
+// ZoneMatch calls [replicas.ZoneMatch].
+func ZoneMatch(want, zone string) (match int, within bool) { return replicas.ZoneMatch(want, zone) }
