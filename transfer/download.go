@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
 // ErrUnsupported means that a server has no [Server], for example because it runs an older release.
@@ -71,6 +72,12 @@ const (
 	tick = 250 * time.Millisecond
 )
 
+// policy determines which servers are used together, and when one that has failed is tried again.
+var policy = replicas.Policy{
+	NearFactor: 2, NearSlack: 10 * time.Millisecond,
+	MaxFailures: 1, MinEjection: retryDelay, MaxEjection: retryDelay,
+}
+
 // Run downloads the items. It uses up to three servers that are about equally near, and replaces
 // those that fail, lie or stall. It holds at most about 50 MiB in memory. Once a chunk has arrived,
 // it outlasts an outage of up to a minute.
@@ -116,14 +123,10 @@ func (r *run) chooseServers() error {
 			return err
 		}
 	}
-	// Servers that have not failed come first, so that a failing one cannot keep them out.
-	candidates := slices.DeleteFunc(slices.Clone(r.servers), func(s *server) bool {
-		return s.source != nil || s.excluded || time.Now().Before(s.retryAt)
-	})
-	slices.SortStableFunc(candidates, func(a, b *server) int { return a.retryAt.Compare(b.retryAt) })
-	for _, s := range candidates {
+	for _, s := range replicas.Healthy(r.servers, time.Now()) {
 		switch {
-		case len(r.sources) == 0, len(r.sources) < maxSources && s.Measured && s.RTT <= 2*r.sources[0].server.RTT+10*time.Millisecond:
+		case s.source != nil: // It is in use.
+		case len(r.sources) == 0, len(r.sources) < maxSources && s.Measured && s.RTT <= policy.NearLimit(r.sources[0].server.RTT):
 			r.connect(s)
 		case stuck && len(r.sources) < maxSourcesIfStuck:
 			r.connect(s)
@@ -157,7 +160,8 @@ func (r *run) exhausted() error {
 			return nil
 		}
 		errs = append(errs, fmt.Errorf("server %v: %w", s.ID, s.err))
-		retry, unsupported = retry || !s.excluded, unsupported || errors.Is(s.err, ErrUnsupported)
+		retry = retry || !s.Banned()
+		unsupported = unsupported || errors.Is(s.err, ErrUnsupported)
 	}
 	switch {
 	case retry && time.Since(r.lastWrite) < retryTimeout:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
 // A scheduler keeps the windows of its sources full, and writes the chunks in the queue's order. It
@@ -113,10 +114,14 @@ func (r *scheduler) commit() error {
 
 // drop stops using a server. It is tried again later if the cause may be the network.
 func (r *scheduler) drop(s *server, err error) {
-	s.err, s.retryAt = err, time.Now().Add(retryDelay)
+	s.err = err
+	outcome := replicas.Failure
 	refuses := errors.Is(err, ErrUnsupported) || errors.As(err, new(missingError)) // So does one that is restarting.
-	s.excluded = refuses && s.sent == 0 || errors.Is(err, ErrCorrupt) || errors.Is(err, tapestry.ErrClosed) ||
-		errors.As(err, new(*tapestry.RelayLimitError))
+	if refuses && s.sent == 0 || errors.Is(err, ErrCorrupt) || errors.Is(err, tapestry.ErrClosed) ||
+		errors.As(err, new(*tapestry.RelayLimitError)) {
+		outcome = replicas.Fatal
+	}
+	policy.Report(&s.State, time.Now(), outcome)
 	if s.source != nil {
 		s.source.stop()
 		r.sources = slices.DeleteFunc(r.sources, func(o *source) bool { return o == s.source })

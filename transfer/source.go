@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/shastate"
 )
 
@@ -20,14 +21,13 @@ const stallTimeout = 10 * time.Second
 // A server is what a download knows about one replica. Only the download's goroutine changes it.
 type server struct {
 	tapestry.Replica
+	replicas.State
 	received func(bytes int) // may be nil
 	dropped  func(error)     // may be nil
 
-	source   *source // nil if it is not in use
-	sent     int64   // verified bytes
-	err      error   // its latest failure
-	excluded bool    // it is not tried again
-	retryAt  time.Time
+	source *source // nil if it is not in use
+	sent   int64   // verified bytes
+	err    error   // its latest failure
 }
 
 // A source is one stream to a server.

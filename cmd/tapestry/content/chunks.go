@@ -124,7 +124,7 @@ func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) 
 	d := transfer.Download{
 		Node: node, Received: sink.Received,
 		Servers: func(ctx context.Context) []tapestry.Replica {
-			all := slices.DeleteFunc(Servers(ctx, f.n, f.g), func(r tapestry.Replica) bool { return slices.Contains(f.avoid, r.ID) })
+			all := slices.DeleteFunc(Servers(ctx, f.n, f.g), func(r tapestry.Replica) bool { return slices.Contains(f.bans.IDs, r.ID) })
 			if !slices.ContainsFunc(all, func(r tapestry.Replica) bool { return r.ID == announcer.ID }) {
 				all = slices.Insert(all, 0, announcer)
 			}

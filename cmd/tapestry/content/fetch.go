@@ -13,6 +13,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
 // attemptTimeout bounds one message. A server that has just died then costs seconds, and not all
@@ -48,7 +49,7 @@ var errWrongBytes = errors.New("the bytes do not have the hash asked for")
 // Fetch writes the file g to sink, from the nearest server that sends the right bytes. It retries
 // until ctx is done, the file is not found, or all servers have failed.
 func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched, error) {
-	f := fetch{n: n, g: g, sink: sink, accused: map[tapestry.ID]tapestry.ID{}}
+	f := fetch{n: n, g: g, sink: sink}
 	for attempt := 1; ; attempt++ {
 		got, err := f.once(ctx)
 		got.Attempts = attempt
@@ -59,7 +60,8 @@ func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched,
 			return got, err
 		}
 		if got.From.ID != (tapestry.ID{}) {
-			f.avoid, f.reason = append(f.avoid, got.From.ID), err
+			f.bans.Add(got.From.ID)
+			f.reason = err
 		} else if silent := f.silent(ctx, attempt); silent != nil {
 			return got, silent
 		}
@@ -96,11 +98,9 @@ type fetch struct {
 	n      Overlay
 	g      tapestry.GUID
 	sink   Sink
-	avoid  []tapestry.ID // servers that sent wrong bytes or failed
-	reason error         // the error of the last of them
-	known  []tapestry.ID // servers that were located after an unanswered attempt
-	// accused maps a server that announced a size to the avoided server whose bytes did not fit it.
-	accused map[tapestry.ID]tapestry.ID
+	bans   replicas.Bans[tapestry.ID] // servers that sent wrong bytes or failed
+	reason error                      // the error of the last of them
+	known  []tapestry.ID              // servers that were located after an unanswered attempt
 }
 
 // probeAfter is the number of unanswered attempts after which the servers are probed.
@@ -132,7 +132,7 @@ func (f *fetch) noneLeft() error {
 	if errors.As(f.reason, &remote) {
 		reason = string(remote)
 	}
-	return fmt.Errorf("%w; the last one, %s: %s", errNoneLeft, f.avoid[len(f.avoid)-1], reason)
+	return fmt.Errorf("%w; the last one, %s: %s", errNoneLeft, f.bans.IDs[len(f.bans.IDs)-1], reason)
 }
 
 // once tries one server. If it returns an error together with a server, the error is that server's
@@ -176,22 +176,12 @@ func (f *fetch) once(ctx context.Context) (Fetched, error) {
 		err = errWrongBytes
 	}
 	if errors.Is(err, errWrongBytes) || errors.Is(err, io.ErrUnexpectedEOF) {
-		got.From = f.blame(d.Replica, got.From)
+		culprit := f.bans.Blame(d.Replica.ID, got.From.ID)
+		if culprit == d.Replica.ID {
+			got.From = d.Replica
+		}
 	}
 	return got, err
-}
-
-// blame returns the server to avoid when the bytes of sender do not fit the size from announcer.
-// The first time, that is sender. If a second sender does not fit either, it is announcer, and the
-// first sender may be used again.
-func (f *fetch) blame(announcer, sender tapestry.Replica) tapestry.Replica {
-	accused, again := f.accused[announcer.ID]
-	if announcer.ID != sender.ID && !again {
-		f.accused[announcer.ID] = sender.ID
-		return sender
-	}
-	f.avoid = slices.DeleteFunc(f.avoid, func(id tapestry.ID) bool { return again && id == accused })
-	return announcer
 }
 
 // errNoneLeft means that every located server has failed.
@@ -202,10 +192,10 @@ var errNoneLeft = errors.New("all servers have been tried")
 func (f *fetch) request(ctx context.Context) (tapestry.Delivery, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	if len(f.avoid) == 0 {
+	if len(f.bans.IDs) == 0 {
 		return f.n.RouteToObject(ctx, f.g, App, request(f.g))
 	}
-	for r, err := range f.n.LocateObject(ctx, f.g, App, tapestry.All(), tapestry.Without(f.avoid...)) {
+	for r, err := range f.n.LocateObject(ctx, f.g, App, tapestry.All(), tapestry.Without(f.bans.IDs...)) {
 		if errors.Is(err, tapestry.ErrNotFound) {
 			return tapestry.Delivery{}, f.noneLeft()
 		}

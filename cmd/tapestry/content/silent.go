@@ -29,13 +29,13 @@ func (e *SilentError) Unwrap() error { return tapestry.ErrUnknown }
 // alive.
 const nobody tapestry.AppID = "is-there-anybody"
 
-// silentTime is how long a server may take to answer. On a busy machine that takes seconds.
-const silentTime = 8 * time.Second
+// probeTimeout is how long a server may take to answer. On a busy machine that takes seconds.
+const probeTimeout = 8 * time.Second
 
 // Silent probes all servers concurrently. It returns nil as soon as one
 // of them answers, and otherwise a SilentError.
 func Silent(ctx context.Context, n Overlay, servers []tapestry.ID) error {
-	ctx, cancel := context.WithTimeout(ctx, silentTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	for range answers(ctx, n, servers) {
 		return nil

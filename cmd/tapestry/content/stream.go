@@ -34,7 +34,7 @@ type directOpener interface {
 func (f *fetch) open(ctx context.Context, announcer tapestry.Replica) (network.Stream, tapestry.Replica, error) {
 	direct, ok := f.n.(directOpener)
 	if !ok || announcer.Peer.ID == "" {
-		return f.n.OpenStream(ctx, f.g, App, tapestry.Without(f.avoid...))
+		return f.n.OpenStream(ctx, f.g, App, tapestry.Without(f.bans.IDs...))
 	}
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
@@ -77,7 +77,7 @@ func (f *fetch) awaitTooSlow(ctx context.Context, r *progressReader, server tape
 		if r.bytes.Swap(0) >= minProgress || !r.reading.Load() { // A slow sink is not the server's fault.
 			continue
 		}
-		for _, err := range f.n.LocateObject(ctx, f.g, App, tapestry.All(), tapestry.Without(append(slices.Clone(f.avoid), server)...)) {
+		for _, err := range f.n.LocateObject(ctx, f.g, App, tapestry.All(), tapestry.Without(append(slices.Clone(f.bans.IDs), server)...)) {
 			if err == nil {
 				return true
 			}
