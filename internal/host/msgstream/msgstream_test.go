@@ -263,3 +263,20 @@ func TestLargestMessageRoundTrips(t *testing.T) {
 		t.Errorf("the message has changed; error %v", err)
 	}
 }
+
+func FuzzFrame(f *testing.F) {
+	f.Add((&Message{ID: 7, App: "app", Span: make([]byte, wire.SpanSize), Payload: []byte("p")}).appendTo(nil))
+	f.Add(appendHeader(nil, typeReply, 1, maxBody+1))
+	f.Fuzz(func(t *testing.T, input []byte) {
+		got, err := readFrame(bufio.NewReader(bytes.NewReader(input)))
+		if cap(got.body) > maxBody || err == nil && !bytes.HasPrefix(input, got.appendTo(nil)) {
+			t.Fatalf("read a wrong frame of %d bytes: %v", cap(got.body), err)
+		}
+		m, err := got.message()
+		const timeoutSize = 4 // The timeout is capped, so it may change.
+		same := err == nil && bytes.Equal(m.appendTo(nil)[headerSize+timeoutSize:], got.body[timeoutSize:])
+		if err == nil && (!same || m.Timeout > maxTimeout || len(m.App) > wire.MaxApp) {
+			t.Errorf("decoded %+v", m)
+		}
+	})
+}

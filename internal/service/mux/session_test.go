@@ -53,6 +53,19 @@ func TestSessionRejectsViolations(t *testing.T) {
 	}
 }
 
+func FuzzFrame(f *testing.F) {
+	f.Add(encode(data(1, 3)))
+	f.Add(encode(data(1, maxPayload+1)))
+	f.Add(encode(frame{typ: frameWindow, value: 1}, data(1, 0)))
+	f.Fuzz(func(t *testing.T, input []byte) {
+		got, err := readFrame(bufio.NewReaderSize(bytes.NewReader(input), 2*maxPayload))
+		size := map[frameType]int{frameData: int(got.value)}[got.typ]
+		if err == nil && (len(got.payload) != size || size > maxPayload || !bytes.HasPrefix(input, encode(got))) {
+			t.Errorf("read %+v", got)
+		}
+	})
+}
+
 func FuzzSession(f *testing.F) {
 	f.Add(encode(frame{typ: frameOpen, id: 1}, data(1, 3), frame{typ: frameWindow, id: 1, value: 1<<32 - 1}, frame{typ: frameClose, id: 1}))
 	f.Add(encode(frame{typ: framePong, value: 1}, frame{typ: frameDrain}, frame{typ: 99}, frame{typ: frameEnd}))
