@@ -15,6 +15,7 @@ import (
 	"io"
 	"time"
 
+	framing "github.com/tapestry-dolr/tapestry/internal/frame"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -71,28 +72,16 @@ type frame struct {
 	body []byte
 }
 
+var format = framing.Format{HeaderSize: headerSize, MaxBody: maxBody, Malformed: ErrMalformed}
+
 func readFrame(r *bufio.Reader) (frame, error) {
-	header, err := r.Peek(headerSize)
+	header, size, err := format.ReadHeader(r)
 	if err != nil {
 		return frame{}, err
 	}
-	f, size := frame{typ: frameType(header[0]), id: binary.BigEndian.Uint64(header[1:])}, binary.BigEndian.Uint32(header[9:])
-	if size > maxBody {
-		return frame{}, fmt.Errorf("%w: body of %d bytes, at most %d allowed", ErrMalformed, size, maxBody)
-	}
-	r.Discard(headerSize)
-	f.body = make([]byte, size)
+	f := frame{typ: frameType(header[0]), id: binary.BigEndian.Uint64(header[1:]), body: make([]byte, size)}
 	_, err = io.ReadFull(r, f.body)
 	return f, err
-}
-
-// hasFrame reports whether readFrame would return without reading from the stream.
-func hasFrame(r *bufio.Reader) bool {
-	if r.Buffered() < headerSize {
-		return false
-	}
-	header, _ := r.Peek(headerSize) // Cannot fail: the bytes are buffered.
-	return uint32(r.Buffered()-headerSize) >= binary.BigEndian.Uint32(header[9:])
 }
 
 func appendHeader(b []byte, typ frameType, id uint64, size int) []byte {

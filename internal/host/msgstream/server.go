@@ -77,7 +77,7 @@ func (sv *server) readBatch(r *bufio.Reader, batch []Message) ([]Message, error)
 		case typePing:
 			sv.out.put(frame{typ: typePong})
 		}
-		if !hasFrame(r) {
+		if !format.Buffered(r) {
 			break
 		}
 	}

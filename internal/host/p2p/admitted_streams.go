@@ -89,10 +89,7 @@ func (n *Node) sendCredentials(p peer.ID) {
 	if err == nil {
 		defer s.Reset()
 		s.SetReadDeadline(time.Now().Add(helloTimeout))
-		err = awaitRead(ctx, s, func() error {
-			_, err := oneByte{s}.ReadByte()
-			return err
-		})
+		err = AwaitConfirmed(ctx, s)
 	}
 	if !errors.Is(err, io.EOF) {
 		logger.Debugw("presenting new credentials for direct streams", "peer", p, "error", err)

@@ -2,7 +2,6 @@ package p2p
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/frame"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -144,7 +144,7 @@ func AwaitAccepted(ctx context.Context, s network.Stream) error {
 // AwaitConfirmed waits until the server has confirmed a stream returned by OpenConfirmedStream.
 func AwaitConfirmed(ctx context.Context, s network.Stream) error {
 	return awaitRead(ctx, s, func() error {
-		_, err := oneByte{s}.ReadByte()
+		_, err := io.ReadFull(s, make([]byte, 1))
 		return err
 	})
 }
@@ -177,22 +177,19 @@ func (n *Node) AwaitStreams(ctx context.Context) (running int) {
 
 // writeBodyHello writes the hello of a direct stream.
 func writeBodyHello(s io.Writer, hello *wire.StreamHello) error {
-	body, err := proto.Marshal(hello)
+	b, err := frame.Marshal(hello)
 	if err != nil {
 		return err
 	}
-	_, err = s.Write(append(binary.AppendUvarint(nil, uint64(len(body))), body...))
+	_, err = s.Write(b)
 	return err
 }
 
 // readBodyHello reads the hello of a direct stream without consuming any bytes after it.
 func readBodyHello(s io.Reader) (*wire.StreamHello, error) {
-	size, err := binary.ReadUvarint(oneByte{s})
+	size, err := frame.ReadSize(s, maxBodyHello)
 	if err != nil {
 		return nil, err
-	}
-	if size > maxBodyHello {
-		return nil, fmt.Errorf("hello of %d bytes, at most %d allowed", size, maxBodyHello)
 	}
 	body := make([]byte, size)
 	if _, err := io.ReadFull(s, body); err != nil {
@@ -206,15 +203,6 @@ func readBodyHello(s io.Reader) (*wire.StreamHello, error) {
 		return nil, fmt.Errorf("hello for an app of %d bytes and a guid of %d", len(hello.App), len(hello.Guid))
 	}
 	return hello, nil
-}
-
-// oneByte is an io.ByteReader that does not read ahead.
-type oneByte struct{ io.Reader }
-
-func (r oneByte) ReadByte() (byte, error) {
-	var b [1]byte
-	_, err := io.ReadFull(r, b[:])
-	return b[0], err
 }
 
 // acceptBody serves a direct stream that a peer has opened.

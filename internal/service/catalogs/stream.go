@@ -1,11 +1,8 @@
 package catalogs
 
 import (
-	"bufio"
 	"context"
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -13,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
+	"github.com/tapestry-dolr/tapestry/internal/frame"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"google.golang.org/protobuf/proto"
@@ -73,8 +71,7 @@ func checkReply(u *wire.CatalogUpdate, reply *wire.CatalogReply) error {
 
 // write writes a message with its length, and returns the number of bytes.
 func write(stream network.Stream, m proto.Message) (size int, err error) {
-	length := proto.Size(m)
-	b, err := proto.MarshalOptions{}.MarshalAppend(binary.AppendUvarint(make([]byte, 0, length+binary.MaxVarintLen32), uint64(length)), m)
+	b, err := frame.Marshal(m)
 	if err != nil {
 		return 0, err
 	}
@@ -90,19 +87,15 @@ func write(stream network.Stream, m proto.Message) (size int, err error) {
 // read reads a message of up to limit bytes, which must begin to arrive within timeout. It calls
 // progress after each chunk.
 func read[B wire.Body](stream network.Stream, into B, limit uint64, timeout time.Duration, progress func()) (B, error) {
-	r := bufio.NewReaderSize(stream, binary.MaxVarintLen64)
 	stream.SetReadDeadline(time.Now().Add(timeout))
-	size, err := binary.ReadUvarint(r)
+	size, err := frame.ReadSize(stream, limit)
 	if err != nil {
 		return into, err
-	}
-	if size > limit {
-		return into, fmt.Errorf("message of %d bytes, at most %d allowed", size, limit)
 	}
 	b := make([]byte, size)
 	for chunk := range slices.Chunk(b, chunkSize) {
 		stream.SetReadDeadline(time.Now().Add(idleTimeout))
-		if _, err := io.ReadFull(r, chunk); err != nil {
+		if _, err := io.ReadFull(stream, chunk); err != nil {
 			return into, err
 		}
 		progress()

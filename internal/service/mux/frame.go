@@ -13,7 +13,8 @@ import (
 	"bufio"
 	"encoding/binary"
 	"errors"
-	"fmt"
+
+	framing "github.com/tapestry-dolr/tapestry/internal/frame"
 )
 
 type frameType uint8
@@ -57,29 +58,17 @@ func (f frame) appendTo(b []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, f.value), f.payload...)
 }
 
+var format = framing.Format{HeaderSize: headerSize, MaxBody: maxPayload, BodyType: byte(frameData), Malformed: errProtocol}
+
 // readFrame reads a frame, whose payload is valid until the next read from r.
 func readFrame(r *bufio.Reader) (frame, error) {
-	header, err := next(r, headerSize)
+	header, size, err := format.ReadHeader(r)
 	if err != nil {
 		return frame{}, err
 	}
 	f := frame{typ: frameType(header[0]), id: binary.BigEndian.Uint32(header[1:]), value: binary.BigEndian.Uint32(header[5:])}
-	if f.typ != frameData {
-		return f, nil
-	}
-	if f.value > maxPayload {
-		return frame{}, fmt.Errorf("%w: payload of %d bytes", errProtocol, f.value)
-	}
-	f.payload, err = next(r, int(f.value))
+	f.payload, err = framing.Next(r, size)
 	return f, err
-}
-
-func next(r *bufio.Reader, n int) ([]byte, error) {
-	b, err := r.Peek(n)
-	if err == nil {
-		_, err = r.Discard(n)
-	}
-	return b, err
 }
 
 // A Code is the reason for which a connection was refused or reset.
