@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -52,7 +52,8 @@ func (c *Cache) locate(ctx context.Context, d Digest, without ...tapestry.ID) (p
 // inZone reports whether a peer is known to be in this machine's zone.
 func (c *Cache) inZone(p peer.ID) bool {
 	zone, ok := c.zones.Get(p)
-	return ok && c.cfg.Zone != "" && (zone == c.cfg.Zone || strings.HasPrefix(zone, c.cfg.Zone+"/"))
+	_, within := replicas.ZoneMatch(c.cfg.Zone, zone)
+	return ok && c.cfg.Zone != "" && within
 }
 
 // A round is one attempt to find a peer.
