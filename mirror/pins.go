@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
@@ -54,14 +55,7 @@ func (p *pins) load() (all []pin, err error) {
 }
 
 func (p *pins) save(all []pin) error {
-	f, err := os.OpenFile(p.path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(json.NewEncoder(f).Encode(all), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), p.path)
+	return atomicfile.Rewrite(p.path, func(f *os.File) error { return json.NewEncoder(f).Encode(all) })
 }
 
 // namesByDigest returns the names that pin each blob.

@@ -1,10 +1,11 @@
 package blobs
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // statesDir holds the states of complete blobs. Without them, a blob must be hashed before a peer
@@ -23,18 +24,7 @@ func (s *Store) KeepStates(d Digest, states *States) error {
 	for _, state := range list {
 		text = append(text, state[:]...)
 	}
-	f, err := os.CreateTemp(filepath.Join(s.folder, statesDir), d.String()+".*") // After a crash, removeOldStates deletes it.
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), s.statesPath(d))
-	}
-	if err != nil {
-		_ = os.Remove(f.Name()) // as above
-	}
-	return err
+	return atomicfile.Write(s.statesPath(d), text)
 }
 
 // States returns what KeepStates has stored.

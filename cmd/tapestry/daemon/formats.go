@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
@@ -55,7 +56,7 @@ func stampState(dir string) error {
 	if next == nil {
 		return err
 	}
-	if err := writeAtomic(filepath.Join(dir, formatsFile), next); err != nil {
+	if err := atomicfile.Write(filepath.Join(dir, formatsFile), next); err != nil {
 		return fmt.Errorf("state directory: %w", err)
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // dirSuffix marks the file beside a stored manifest that holds the path of the shared directory.
@@ -148,7 +149,7 @@ func (a *api) publishManifest(ctx context.Context, dir string, manifest []byte) 
 			}
 		}
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), writeAtomic(path+dirSuffix, []byte(dir)), writeAtomic(path, manifest)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), atomicfile.Write(path+dirSuffix, []byte(dir)), atomicfile.Write(path, manifest)); err != nil {
 		return err
 	}
 	item, err := content.Hash(osFS{}, path)

@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/token"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
@@ -160,12 +161,12 @@ func (d *Daemon) savePrivateOverlay() error {
 	p := &d.private
 	text := []byte(strings.Join(p.secrets, "\n") + "\n")
 	if old, err := os.ReadFile(p.path); err == nil && !bytes.Equal(old, text) && !p.provisional {
-		if err := writeAtomic(p.path+".old", old); err != nil {
+		if err := atomicfile.Write(p.path+".old", old); err != nil {
 			return fmt.Errorf("state directory: %w", err)
 		}
 		d.log.Warn("the token has replaced this daemon's secret; the former one is in " + p.path + ".old")
 	}
-	if err := writeAtomic(p.path, text); err != nil {
+	if err := atomicfile.Write(p.path, text); err != nil {
 		return fmt.Errorf("state directory: %w", err)
 	}
 	return d.saveOverlayState()
@@ -174,7 +175,7 @@ func (d *Daemon) savePrivateOverlay() error {
 func (d *Daemon) saveOverlayState() error {
 	b, err := json.MarshalIndent(d.private.overlayState, "", "  ")
 	if err == nil {
-		err = writeAtomic(filepath.Join(d.cfg.State, overlayFile), append(b, '\n'))
+		err = atomicfile.Write(filepath.Join(d.cfg.State, overlayFile), append(b, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("state directory: %w", err)

@@ -12,7 +12,7 @@ import (
 	"github.com/gofrs/flock"
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // File names in the state directory.
@@ -103,7 +103,7 @@ func openKey(dir string) (crypto.PrivKey, error) {
 	// tapestry id may be creating a key too, so the first one to appear counts.
 	path := filepath.Join(dir, keyFile)
 	fresh := path + "." + rand.Text()
-	if err := writeAtomic(fresh, b); err != nil {
+	if err := atomicfile.Write(fresh, b); err != nil {
 		return nil, err
 	}
 	defer os.Remove(fresh)
@@ -111,7 +111,7 @@ func openKey(dir string) (crypto.PrivKey, error) {
 		return ReadKey(dir)
 	}
 	// Writing it again syncs the directory, and covers file systems without hard links.
-	return key, writeAtomic(path, b)
+	return key, atomicfile.Write(path, b)
 }
 
 // CreateKey is like ReadKey, but creates the state directory and the key if they are missing.
@@ -129,20 +129,4 @@ func CreateKey(dir string) (crypto.PrivKey, error) {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	return openKey(dir)
-}
-
-// writeAtomic writes a file atomically and durably.
-func writeAtomic(path string, b []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+"-*") // mode 0600
-	if err != nil {
-		return err
-	}
-	if _, err = f.Write(b); err == nil {
-		err = disk.Place(f, path)
-	}
-	if err != nil {
-		f.Close()
-		os.Remove(f.Name())
-	}
-	return err
 }

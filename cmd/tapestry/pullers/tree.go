@@ -13,7 +13,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // tree is a file system below a root directory, with changes that have not been written yet. Names
@@ -174,7 +174,7 @@ func (t *tree) store(name string, text []byte, mode fs.FileMode) (changed bool, 
 		return false, err
 	}
 	if text == nil {
-		return true, errors.Join(os.Remove(file), disk.SyncDir(filepath.Dir(file)))
+		return true, errors.Join(os.Remove(file), atomicfile.SyncDir(filepath.Dir(file)))
 	}
 	if err := os.MkdirAll(t.root, 0o755); err != nil {
 		return false, err
@@ -206,7 +206,7 @@ func replaceFile(file string, text []byte, mode fs.FileMode) error {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	return disk.Place(f, file)
+	return atomicfile.Place(f, file)
 }
 
 // sameText distinguishes an empty file from none.

@@ -17,6 +17,7 @@ import (
 
 	logging "github.com/ipfs/go-log/v2"
 
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -239,17 +240,15 @@ func (l *Ledger) rewrite(prune bool) {
 	}
 	if l.file != nil {
 		l.file.Close()
+		l.file = nil
 	}
-	var err error
-	l.lines, l.compactAt = 0, 2*len(digests)+compactSlack
-	if l.file, err = os.OpenFile(l.path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err == nil {
-		err = l.write(l.file, digests, true)
-	}
+	l.lines = 0
+	l.compactAt = 2*len(digests) + compactSlack
+	err := atomicfile.Rewrite(l.path, func(f *os.File) error { return l.write(f, digests, false) })
 	if err == nil {
-		err = os.Rename(l.path+".new", l.path)
+		l.file, err = os.OpenFile(l.path, os.O_WRONLY|os.O_APPEND, 0)
 	}
 	if err != nil {
-		_ = os.Remove(l.path + ".new") // the next attempt truncates it
 		l.fail(err)
 	}
 }

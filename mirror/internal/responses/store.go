@@ -149,6 +149,7 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 		evicted, err = s.evict(s.maxBytes / 2)
 	}
 	s.bytes += size
+	// Unlike atomicfile, this does not sync: requests wait for s.mu, and Get ignores a torn file.
 	written := os.WriteFile(path+".new", data, 0o600)
 	if written == nil {
 		written = os.Chtimes(path+".new", r.Time, r.Time)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/disk"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -128,7 +128,7 @@ func (f *File) ReadAt(p []byte, offset int64) (int, error) { return f.part.ReadA
 
 // Place renames the file to path, atomically and durably.
 func (f *File) Place(path string) error {
-	err := disk.Place(f.part.File, path)
+	err := atomicfile.Place(f.part.File, path)
 	f.placed = err == nil
 	return err
 }
