@@ -4,119 +4,35 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
 )
 
-// api implements the control API.
-type api struct{ d *Daemon }
+// api implements the control API. The operations on files are those of the share.Service.
+type api struct {
+	*share.Service
+	d *Daemon
+}
 
-var _ control.API = (*api)(nil)
+var _ interface {
+	control.API
+	control.Sharer
+	control.Downloader
+} = (*api)(nil)
 
-// Publish hashes the files, persists their records, adds them to the file index and publishes them.
-// Files that fail to publish are removed from the index again. Unreadable files do not prevent the
-// others from being published. Unchanged files are not hashed again, and what was published from
-// the same paths but can no longer be served is withdrawn.
-func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
-	known := listing(a.d.index.Items())
-	items, unread, err := collect(ctx, osFS{}, q.Paths, hashCache{known})
-	// This runs after the lock is released, and also if none of the paths exists any more.
-	defer a.d.reconcile(ctx, distinctGUIDs(displaced(known, q.Paths, items)))
-	if err != nil {
-		return control.PublishReply{}, err
-	}
-	reply, err := a.publishItems(ctx, items, known)
-	if err == nil {
-		reply.Failed = append(reply.Failed, unread...)
-	}
+func (d *Daemon) api() *api { return &api{d.files, d} }
+
+// Share publishes a folder, and reports whether the overlay is open to everybody.
+func (a *api) Share(ctx context.Context, q control.ShareRequest) (control.ShareReply, error) {
+	reply, err := a.Service.Share(ctx, q)
+	reply.Open = len(a.d.access.By) == 0
 	return reply, err
-}
-
-// publishItems publishes files that have been hashed. known lists the files published before.
-func (a *api) publishItems(ctx context.Context, items []content.Item, known listing) (control.PublishReply, error) {
-	if a.d.node.Status().Draining { // fail early: a failed publish would drop the records of already published files
-		return control.PublishReply{}, fmt.Errorf("publish: %w", tapestry.ErrDraining)
-	}
-	if err := a.d.lockFiles(ctx); err != nil {
-		return control.PublishReply{}, err
-	}
-	defer a.d.unlockFiles()
-	if err := a.d.files.write(ctx, items); err != nil {
-		return control.PublishReply{}, err
-	}
-	var guids []tapestry.GUID
-	for _, item := range items {
-		a.d.index.Put(item)
-		guids = append(guids, item.GUID)
-	}
-	a.d.watch.advance(1)
-	retired := a.d.retire(ctx, known, items)
-	a.d.watch.set(a.d.watch.marked(guids), inTransition)
-	report, err := a.d.node.PublishObjects(ctx, content.App, slices.Values(guids), withProgress(ctx, "publishing", len(guids), nil))
-	failed := map[tapestry.GUID]string{}
-	if err != nil {
-		// Suspended objects stay in the index, and the next sweep retries them.
-		for _, g := range a.notServed(a.d.watch.marked(guids)) {
-			failed[g] = err.Error()
-		}
-		rest := slices.DeleteFunc(guids, func(g tapestry.GUID) bool { return failed[g] != "" })
-		for g, reason := range a.rollBack(rest, err) {
-			failed[g] = reason
-		}
-	} else if err := errors.Join(retired, a.d.resumed(ctx, guids)); err != nil {
-		a.d.log.Warn("could not update the records of changed files", "error", err)
-	}
-	for _, f := range report.Failed {
-		failed[f.GUID] = f.Reason
-	}
-	if err != nil && report.Placed == 0 && len(items) > 0 {
-		return control.PublishReply{}, err
-	}
-	return publishReply(items, failed), nil
-}
-
-// rollBack removes the objects that err left unpublished from the file index, and returns err as
-// the reason for each. Their records stay until restoreIndex runs at the next start: while the node
-// leaves or drains, previously published files also look unpublished, and they must come back.
-func (a *api) rollBack(guids []tapestry.GUID, err error) map[tapestry.GUID]string {
-	failed := map[tapestry.GUID]string{}
-	for _, g := range a.notServed(guids) {
-		a.d.index.Drop(g)
-		failed[g] = err.Error()
-	}
-	return failed
-}
-
-// notServed returns the guids that the node does not publish. After a failed publish an object can
-// still be published, because some roots stored the pointer or because it was published before.
-func (a *api) notServed(guids []tapestry.GUID) []tapestry.GUID {
-	served := map[tapestry.GUID]bool{}
-	for g := range a.d.node.PublishedIn(content.App) {
-		served[g] = true
-	}
-	return slices.DeleteFunc(slices.Clone(guids), func(g tapestry.GUID) bool { return served[g] })
-}
-
-// publishReply splits items into the published and the failed ones.
-func publishReply(items []content.Item, failed map[tapestry.GUID]string) control.PublishReply {
-	reply := control.PublishReply{Placed: []control.Object{}, Failed: []control.Failure{}}
-	for _, item := range items {
-		if reason, bad := failed[item.GUID]; bad {
-			reply.Failed = append(reply.Failed, control.Failure{GUID: item.GUID, Path: item.Name, Reason: reason})
-		} else {
-			reply.Placed = append(reply.Placed, objectOf(item))
-		}
-	}
-	return reply
-}
-
-func objectOf(item content.Item) control.Object {
-	return control.Object{GUID: item.GUID, Path: item.Name, Size: item.Size}
 }
 
 // PublishObjects publishes objects that are not files. The node journals them and republishes them
@@ -160,7 +76,7 @@ func runBulk(q control.ObjectsRequest, do func(tapestry.BulkOption) (control.Obj
 
 // Drain withdraws all objects until the daemon is restarted.
 func (a *api) Drain(ctx context.Context, _ control.DrainRequest) (control.ObjectsReply, error) {
-	r, err := a.d.node.Drain(ctx, withProgress(ctx, "withdrawing", a.d.node.Status().Published, nil))
+	r, err := a.d.node.Drain(ctx, apiconv.Progress(ctx, "withdrawing", a.d.node.Status().Published, nil))
 	return objectsReply(control.ObjectsReply{Done: r.Withdrawn, More: r.More, Cost: r.Cost}, r.Failed, err)
 }
 
@@ -205,9 +121,9 @@ func (a *api) Locate(ctx context.Context, q control.LocateRequest) (control.Loca
 			return reply, &control.Error{Code: control.NotFound, Message: fmt.Sprintf("no server in the zone %q has the object", q.Zone)}
 		}
 		if err != nil {
-			return reply, withApp(err, q.App)
+			return reply, apiconv.WithApp(err, q.App)
 		}
-		reply.Replicas = append(reply.Replicas, replicaOf(r))
+		reply.Replicas = append(reply.Replicas, apiconv.Replica(r))
 	}
 	if q.First || q.All { // return the replicas as received, without probing them
 		return reply, nil
@@ -238,23 +154,14 @@ func locateOptions(q control.LocateRequest) (opts []tapestry.LocateOption) {
 	return opts
 }
 
-// withApp adds the application's name to a "not found" error, because the object may exist under
-// another application.
-func withApp(err error, app tapestry.AppID) error {
-	if errors.Is(err, tapestry.ErrNotFound) && !errors.As(err, new(*tapestry.SilentError)) {
-		return fmt.Errorf("%w of the application %s", err, app)
-	}
-	return err
-}
-
 // Route sends a message to an object or a node.
 func (a *api) Route(ctx context.Context, q control.RouteRequest) (control.RouteReply, error) {
 	d, err := a.route(ctx, q)
 	if err != nil {
-		return control.RouteReply{}, withApp(err, q.App)
+		return control.RouteReply{}, apiconv.WithApp(err, q.App)
 	}
 	return control.RouteReply{
-		Replica: replicaOf(d.Replica), Hops: d.Hops, Path: d.Path, RTTMs: millis(d.RTT), Reply: string(d.Reply),
+		Replica: apiconv.Replica(d.Replica), Hops: d.Hops, Path: d.Path, RTTMs: apiconv.Millis(d.RTT), Reply: string(d.Reply),
 	}, nil
 }
 
@@ -299,7 +206,7 @@ func (a *api) Explain(ctx context.Context, q control.ExplainRequest) (control.Ex
 		GUID: q.GUID, Answer: x.Answer, Replicas: []control.Replica{}, Paths: pathsOf(x.Paths), Laid: pathsOf(x.Laid), Text: x.String(),
 	}
 	for _, r := range x.Replicas {
-		reply.Replicas = append(reply.Replicas, replicaOf(r))
+		reply.Replicas = append(reply.Replicas, apiconv.Replica(r))
 	}
 	return reply, nil
 }
@@ -317,7 +224,7 @@ func pathOf(p tapestry.Path) control.Path {
 	for _, h := range p.Hops {
 		path.Hops = append(path.Hops, control.Hop{
 			Node: h.Node, Rule: h.Rule, Level: h.Level, Digit: h.Digit, Pointers: h.Pointers,
-			RTTMs: millis(h.RTT), HeldMs: millis(h.Held),
+			RTTMs: apiconv.Millis(h.RTT), HeldMs: apiconv.Millis(h.Held),
 		})
 	}
 	return path
@@ -332,7 +239,7 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	}
 	reply := control.StatusReply{
 		Version: a.d.version, Addrs: a.d.Addrs(), UptimeS: time.Since(a.d.started).Seconds(),
-		Objects: []control.Object{}, Node: a.d.node.Status(), IPFS: a.d.ipfs.state(), Access: a.d.Access(), Logged: []control.LogEntry{},
+		Node: a.d.node.Status(), IPFS: a.d.ipfs.state(), Access: a.d.Access(), Logged: []control.LogEntry{},
 		Mirror: a.d.mirrorStatus(),
 	}
 	if a.d.recentLog != nil { // Leave out what the status already says.
@@ -340,35 +247,6 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 			return slices.Contains(reply.Node.Warnings, e.Text) || slices.Contains(reply.Access.Warnings, e.Text)
 		})
 	}
-	for _, item := range a.d.index.Items() {
-		o := a.d.describe(item)
-		if q.Files {
-			o.CID, o.State = item.CID(), stateOf(item)
-		}
-		reply.Objects = append(reply.Objects, o)
-	}
+	reply.Objects = a.Objects(q.Files)
 	return reply, nil
 }
-
-// stateOf returns "served", or one word for why the file cannot be served.
-func stateOf(item content.Item) string {
-	switch err := item.Check(); {
-	case err == nil:
-		return "served"
-	case errors.Is(err, fs.ErrNotExist):
-		return "gone"
-	case errors.Is(err, fs.ErrPermission):
-		return "unreadable"
-	}
-	return "changed"
-}
-
-func replicaOf(r tapestry.Replica) control.Replica {
-	to := control.Replica{ID: r.ID, Peer: r.Peer.ID.String(), Addrs: []string{}, RTTMs: millis(r.RTT), Measured: r.Measured}
-	for _, a := range r.Peer.Addrs {
-		to.Addrs = append(to.Addrs, a.String())
-	}
-	return to
-}
-
-func millis(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

@@ -23,11 +23,11 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/ldbstore"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror"
 	"github.com/tapestry-dolr/tapestry/transfer"
@@ -50,21 +50,18 @@ type Daemon struct {
 	version string
 	log     *slog.Logger
 	started time.Time
-	index   content.Shelf
-	leaving atomic.Bool // Leave has been called
-	watch   watcher
 	limits  *transfer.Limits // shared by downloads, published files and the mirror
 
 	unlock      func() error
 	store       *ldbstore.Store
-	files       *fileStore
+	files       *share.Service
+	stopWatcher context.CancelFunc
 	host        host.Host
 	node        *tapestry.Node
 	server      http.Server
 	edge        edge
 	traces      traces
 	ipfs        ipfsFollower
-	shareMu     sync.Mutex                    // serializes changes of the stored manifests
 	secretCount atomic.Int32                  // len(private.secrets), for readers that must not wait for a reload
 	mirror      atomic.Pointer[mirror.Mirror] // nil if the mirror is disabled or not open yet
 	forwarder   *forward.Forwarder
@@ -77,7 +74,6 @@ type Daemon struct {
 	// loadConfig reloads the configuration for Reread. If it is nil, the configuration is fixed.
 	loadConfig func() (config.Config, error)
 	reloadMu   sync.Mutex
-	filesSem   chan struct{} // semaphore that serializes changes to the set of published files
 
 	onJoinFailure func(why error)
 }
@@ -102,8 +98,7 @@ type Options struct {
 func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	d := &Daemon{
 		cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying,
-		recentLog: opts.RecentLog, filesSem: make(chan struct{}, 1), watch: watcher{wake: job.NewSignal()},
-		limits: transfer.NewLimits(int64(cfg.MaxUploadRate), int64(cfg.MaxDownloadRate)),
+		recentLog: opts.RecentLog, limits: transfer.NewLimits(int64(cfg.MaxUploadRate), int64(cfg.MaxDownloadRate)),
 	}
 	for _, step := range []func() error{
 		d.openState, d.openPrivateOverlay, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkAccess, d.checkBuffers, d.openHost,
@@ -132,11 +127,7 @@ func (d *Daemon) openStore() error {
 		return fmt.Errorf("%s: %w: %w", d.storePath(), tapestry.ErrDatastore, err)
 	}
 	d.store = store
-	if err := d.keepNetwork(store); err != nil {
-		return err
-	}
-	d.files = newFileStore(store, d.cfg.Network)
-	return nil
+	return d.keepNetwork(store)
 }
 
 func (d *Daemon) openSecrets() error {
@@ -214,14 +205,27 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
 		err = d.setAttributes()
 		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})
-		d.node.Handle(transfer.App, limitedServer{transfer.Server{Store: watchedStore{d}}, d.limits})
-		d.node.Handle(content.App, limitedServer{watchedServer{&content.Server{Node: d.node.ID(), Shelf: &d.index, Show: show}, d.suspect}, d.limits})
-		err = errors.Join(err, d.restoreIndex(context.Background()))
+		err = errors.Join(err, d.openFiles(show))
 	}
 	if errors.Is(err, tapestry.ErrDatastore) {
 		err = fmt.Errorf("%s: %w", d.storePath(), err)
 	}
 	return err
+}
+
+func (d *Daemon) openFiles(show func(tapestry.Message)) (err error) {
+	d.files, err = share.Open(context.Background(), share.Config{
+		Node: d.node, Host: d.host, Datastore: d.store, Network: d.cfg.Network, StateDir: d.cfg.State,
+		Limits: d.limits, Log: d.log, IsStateDir: isStateDir, Show: show,
+	})
+	return err
+}
+
+func (d *Daemon) startWatcher() error {
+	ctx, stop := context.WithCancel(context.Background())
+	d.stopWatcher = stop
+	go d.files.Watch(ctx)
+	return nil
 }
 
 // setAttributes sets the attributes that tapestry nodes shows for this daemon.
@@ -314,7 +318,7 @@ func retryJoin(ctx context.Context, try func(context.Context) error) error {
 // Leave shuts down gracefully: it reports the daemon as not ready, keeps serving HTTP for the leave
 // delay so that clients move to other daemons, and then shuts the node down within LeaveTimeout.
 func (d *Daemon) Leave() error {
-	d.leaving.Store(true)
+	d.files.BeginShutdown()
 	d.edge.linger(d.cfg.Delay())
 	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.LeaveTimeout)
 	defer cancel()
@@ -328,8 +332,8 @@ func (d *Daemon) Leave() error {
 
 // Close stops all components, in the reverse order of Start.
 func (d *Daemon) Close() error {
-	if d.watch.stop != nil {
-		d.watch.stop()
+	if d.stopWatcher != nil {
+		d.stopWatcher()
 	}
 	d.ipfs.stop()
 	err := errors.Join(d.edge.close(), d.server.Close())

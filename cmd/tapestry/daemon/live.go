@@ -48,7 +48,7 @@ func (l *serviceList) get(d *Daemon) []live.Service {
 func (l *serviceList) update(d *Daemon) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // closing the node ends it too
 	defer cancel()
-	reply, err := (&api{d}).Services(ctx, control.ServicesRequest{})
+	reply, err := d.api().Services(ctx, control.ServicesRequest{})
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.updating, l.updated = false, time.Now()
@@ -69,7 +69,7 @@ func (l *serviceList) update(d *Daemon) {
 // Look returns the overlay as this node sees it.
 func (s liveOverlay) Look(ctx context.Context, _ string) (live.View, error) {
 	objects := []live.Object{}
-	for _, item := range s.index.Items() {
+	for _, item := range s.files.Items() {
 		if len(objects) == maxShown {
 			break
 		}
@@ -95,7 +95,7 @@ func (s liveOverlay) Search(ctx context.Context, _, object string) (live.Search,
 }
 
 func (s liveOverlay) named(name string) (tapestry.GUID, error) {
-	for _, item := range s.index.Items() {
+	for _, item := range s.files.Items() {
 		if item.Name == name || filepath.Base(item.Name) == name {
 			return item.GUID, nil
 		}

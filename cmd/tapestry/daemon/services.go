@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/service"
 )
@@ -151,7 +152,7 @@ func (a *api) Watch(ctx context.Context, q control.LocateRequest, emit func(cont
 		last = err
 		event := control.WatchEvent{LocateReply: control.LocateReply{GUID: q.GUID, Replicas: []control.Replica{}}}
 		for _, r := range replicas {
-			event.Replicas = append(event.Replicas, replicaOf(r))
+			event.Replicas = append(event.Replicas, apiconv.Replica(r))
 		}
 		if a.d.node.State() >= tapestry.StateLeft {
 			return nil

@@ -18,7 +18,7 @@ func (d *Daemon) openSocket() error {
 	if err != nil {
 		return fmt.Errorf("control socket: %w", err)
 	}
-	d.server.Handler = control.Serve(&api{d: d})
+	d.server.Handler = control.Serve(d.api())
 	go func() {
 		if err := d.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			d.log.Error("control socket", "error", err)

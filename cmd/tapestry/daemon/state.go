@@ -11,8 +11,10 @@ import (
 
 	"github.com/gofrs/flock"
 	"github.com/libp2p/go-libp2p/core/crypto"
+
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
 // File names in the state directory.
@@ -130,3 +132,17 @@ func CreateKey(dir string) (crypto.PrivKey, error) {
 	}
 	return openKey(dir)
 }
+
+// isStateDir reports whether dir holds a daemon's key. It parses the file, because unrelated files
+// may be named "key" too.
+func isStateDir(dir string) bool {
+	info, err := os.Stat(filepath.Join(dir, keyFile))
+	if err != nil || !info.Mode().IsRegular() || info.Size() > maxKeySize {
+		return false
+	}
+	_, err = ReadKey(dir)
+	return err == nil || errors.Is(err, formats.ErrNewer)
+}
+
+// maxKeySize is an upper bound on the size of a key file, in bytes.
+const maxKeySize = 1 << 16

@@ -1,4 +1,4 @@
-package daemon
+package share
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/ipfs/go-datastore"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
@@ -29,11 +30,11 @@ func hashed(t *testing.T, name string) content.Item {
 
 func TestFileStoreRoundTrip(t *testing.T) {
 	store, a, b := datastore.NewMapDatastore(), hashed(t, "a"), hashed(t, "b")
-	f := newFileStore(store, "main")
+	f := newStore(store, "main", "")
 	if err := errors.Join(f.write(t.Context(), []content.Item{a, b}), f.remove(t.Context(), []content.Item{b})); err != nil {
 		t.Fatal(err)
 	}
-	all, err := newFileStore(store, "main").read(t.Context())
+	all, err := newStore(store, "main", "").read(t.Context())
 	if err != nil || len(all) != 1 || len(all[a.GUID]) != 1 {
 		t.Fatalf("%+v, %v", all, err)
 	}
@@ -47,7 +48,7 @@ func TestFileStoreRoundTrip(t *testing.T) {
 	if err := got.Check(); err == nil {
 		t.Error("a modified file passes Check")
 	}
-	if all, err := newFileStore(store, "other").read(t.Context()); err != nil || len(all) != 0 {
+	if all, err := newStore(store, "other", "").read(t.Context()); err != nil || len(all) != 0 {
 		t.Errorf("records of another network: %v, %v", all, err)
 	}
 }
@@ -56,16 +57,16 @@ func TestFileStoreRoundTrip(t *testing.T) {
 func TestFileStoreKeepsNonUTF8Names(t *testing.T) {
 	for name, lose := range map[string]bool{"caf\xe9": false, "caf\xe8": true, "caf\uFFFD": false} {
 		store, a := datastore.NewMapDatastore(), hashed(t, name)
-		f := newFileStore(store, "main")
+		f := newStore(store, "main", "")
 		err := f.write(t.Context(), []content.Item{a})
 		if lose {
 			old := fmt.Appendf(nil, `{"path":%q,"size":4,"changed":"2025-01-01T00:00:00Z"}`, strings.ToValidUTF8(a.Name, "\uFFFD"))
-			err = errors.Join(err, f.store.Put(t.Context(), fileKey(a), old))
+			err = errors.Join(err, f.records.Put(t.Context(), fileKey(a), old))
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		all, err := newFileStore(store, "main").read(t.Context())
+		all, err := newStore(store, "main", "").read(t.Context())
 		if err != nil || len(all[a.GUID]) != 1 || all[a.GUID][0].Name != a.Name {
 			t.Errorf("%q: %+v, %v", a.Name, all, err)
 		}
@@ -79,7 +80,7 @@ func TestFileStoreKeepsDuplicateFiles(t *testing.T) {
 	if err := store.Put(t.Context(), datastore.NewKey("/daemon/main/files/"+a.GUID.String()), old); err != nil {
 		t.Fatal(err)
 	}
-	f := newFileStore(store, "main")
+	f := newStore(store, "main", "")
 	if err := f.write(t.Context(), []content.Item{b}); err != nil {
 		t.Fatal(err)
 	}
@@ -100,8 +101,8 @@ func TestFileStoreKeepsDuplicateFiles(t *testing.T) {
 func TestFileStoreReplaceMigratesOldRecord(t *testing.T) {
 	store, a, b := datastore.NewMapDatastore(), hashed(t, "a"), hashed(t, "a")
 	old := fmt.Appendf(nil, `{"path":%q,"size":1,"changed":"2025-01-01T00:00:00Z"}`, a.Name)
-	f := newFileStore(store, "main")
-	if err := errors.Join(f.store.Put(t.Context(), objectKey(a.GUID), old), f.write(t.Context(), []content.Item{b})); err != nil {
+	f := newStore(store, "main", "")
+	if err := errors.Join(f.records.Put(t.Context(), objectKey(a.GUID), old), f.write(t.Context(), []content.Item{b})); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.replace(t.Context(), []content.Item{b}, []content.Item{a}); err != nil {
@@ -121,7 +122,7 @@ func TestFileStoreReportsCorruptRecord(t *testing.T) {
 		if err := store.Put(t.Context(), key, []byte(value)); err != nil {
 			t.Fatal(err)
 		}
-		_, err := newFileStore(store, "main").read(t.Context())
+		_, err := newStore(store, "main", "").read(t.Context())
 		if !errors.Is(err, tapestry.ErrDatastore) || !strings.Contains(err.Error(), a.GUID.String()+" is corrupt") {
 			t.Errorf("%q: %v", value, err)
 		}
@@ -136,7 +137,7 @@ var errFull = errors.New("no space left on device")
 func (fullStore) Batch(context.Context) (datastore.Batch, error) { return nil, errFull }
 
 func TestFileStoreReportsWriteError(t *testing.T) {
-	err := newFileStore(fullStore{datastore.NewMapDatastore()}, "main").write(t.Context(), []content.Item{hashed(t, "a")})
+	err := newStore(fullStore{datastore.NewMapDatastore()}, "main", "").write(t.Context(), []content.Item{hashed(t, "a")})
 	if !errors.Is(err, tapestry.ErrDatastore) || !errors.Is(err, errFull) {
 		t.Errorf("%v", err)
 	}

@@ -1,4 +1,4 @@
-package daemon
+package share
 
 import (
 	"context"
@@ -34,19 +34,19 @@ func TestOversizedClaimIsNotDownloaded(t *testing.T) {
 	h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"))
 	f.must(err)
 	defer h.Close()
-	server, err := tapestry.New(h, tapestry.WithNetwork(f.d.Network()))
+	server, err := tapestry.New(h)
 	f.must(err)
 	defer server.Close()
 	liar := &oldLiar{size: 1 << 59}
 	server.Handle(content.App, liar)
-	f.must(server.Join(t.Context(), *host.InfoFromHost(f.d.host)))
+	f.must(server.Join(t.Context(), *host.InfoFromHost(f.s.cfg.Host)))
 	f.must(server.PublishObject(t.Context(), g, content.App))
 
-	if _, _, err := (&api{f.d}).Fetch(t.Context(), g); err == nil || !strings.Contains(err.Error(), "not enough disk space") {
+	if _, _, err := f.s.Fetch(t.Context(), g); err == nil || !strings.Contains(err.Error(), "not enough disk space") {
 		t.Errorf("Fetch: %v", err)
 	}
 	var last control.Frame
-	f.must((&api{f.d}).Download(t.Context(), control.DownloadRequest{Items: []transfer.Item{{GUID: g}}, MaxClaim: 1 << 30}, func(frame control.Frame) error {
+	f.must(f.s.Download(t.Context(), control.DownloadRequest{Items: []transfer.Item{{GUID: g}}, MaxClaim: 1 << 30}, func(frame control.Frame) error {
 		last = frame
 		return nil
 	}))

@@ -1,8 +1,7 @@
-package daemon
+package share
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,68 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-func noCache() hashCache { return hashCache{} }
-
 var longAgo = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
-
-// A fileFixture is a daemon with a directory to publish. The test runs the checks itself.
-type fileFixture struct {
-	*testing.T
-	d          *Daemon
-	state, dir string
-}
-
-func newFileFixture(t *testing.T) *fileFixture {
-	f := &fileFixture{T: t, state: t.TempDir(), dir: t.TempDir()}
-	f.restart()
-	t.Cleanup(func() { f.d.Close() })
-	return f
-}
-
-func (f *fileFixture) must(err error) {
-	f.Helper()
-	if err != nil {
-		f.Fatal(err)
-	}
-}
-
-func (f *fileFixture) restart() {
-	if f.d != nil {
-		f.must(f.d.Close())
-	}
-	f.d = startDaemon(f.T, f.state)
-	f.d.watch.stop()
-	f.must(f.d.Join(f.Context()))
-}
-
-func (f *fileFixture) write(name, data string, modified time.Time) {
-	path := filepath.Join(f.dir, name)
-	f.must(errors.Join(os.WriteFile(path, []byte(data), 0o600), os.Chtimes(path, modified, modified)))
-}
-
-func (f *fileFixture) publish() {
-	f.Helper()
-	_, err := (&api{f.d}).Publish(f.Context(), control.PublishRequest{Paths: []string{f.dir}})
-	f.must(err)
-}
-
-// want checks that the node publishes exactly the given contents.
-func (f *fileFixture) want(contents ...string) {
-	f.Helper()
-	var got, want []string
-	for g := range f.d.node.Published() {
-		got = append(got, g.String())
-	}
-	for _, data := range contents {
-		want = append(want, guidOf(data).String())
-	}
-	slices.Sort(got)
-	if slices.Sort(want); !slices.Equal(got, want) {
-		f.Fatalf("published %v; want %q, %v", got, contents, want)
-	}
-}
-
-func guidOf(data string) tapestry.GUID { return tapestry.GUIDFromBytes([]byte(data)) }
 
 func TestPublishWithdrawsOldVersions(t *testing.T) {
 	f := newFileFixture(t)
@@ -92,13 +30,13 @@ func TestPublishWithdrawsOldVersions(t *testing.T) {
 		f.publish()
 		f.want(version, "other", "twin", "c", "d")
 	}
-	if n := len(listing(f.d.index.Items()).named(filepath.Join(f.dir, "doc"))); n > 2 {
+	if n := len(listing(f.s.index.Items()).named(filepath.Join(f.dir, "doc"))); n > 2 {
 		t.Errorf("%d versions are indexed", n)
 	}
 	f.restart()
-	f.d.sweep(t.Context())
+	f.s.sweep(t.Context())
 	f.want("v4", "other", "twin", "c", "d")
-	if n := len(f.d.index.Items()); n != 6 {
+	if n := len(f.s.index.Items()); n != 6 {
 		t.Errorf("%d files are indexed after a restart; want 6", n)
 	}
 }
@@ -112,10 +50,10 @@ func TestSweep(t *testing.T) {
 	f.write("touched", "t", time.Now())
 	f.write("edited", "v2", longAgo.Add(time.Second))
 	f.must(os.Remove(filepath.Join(f.dir, "b")))
-	f.d.sweep(t.Context())
+	f.s.sweep(t.Context())
 	f.want("t", "twin")
 	f.write("edited", "v1", longAgo.Add(time.Hour))
-	f.d.sweep(t.Context())
+	f.s.sweep(t.Context())
 	f.want("t", "twin", "v1")
 }
 
@@ -126,22 +64,22 @@ func TestUnmountedDiskComesBack(t *testing.T) {
 	f.publish()
 	away := filepath.Join(t.TempDir(), "away")
 	f.must(os.Rename(f.dir, away))
-	f.d.sweep(t.Context())
+	f.s.sweep(t.Context())
 	f.want()
-	r, err := (&api{f.d}).Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{guidOf("b")}})
+	r, err := f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{guidOf("b")}})
 	if err != nil || len(r.GUIDs) != 1 {
 		t.Fatalf("unpublishing a suspended object: %+v, %v", r, err)
 	}
 	f.write("../other", "other", longAgo) // with a published file, a start deletes unused records
-	_, err = (&api{f.d}).Publish(t.Context(), control.PublishRequest{Paths: []string{filepath.Join(f.dir, "../other")}})
+	_, err = f.s.Publish(t.Context(), control.PublishRequest{Paths: []string{filepath.Join(f.dir, "../other")}})
 	f.must(err)
 	f.restart()
 	f.restart()
 	f.want("other")
 	f.must(os.Rename(away, f.dir))
-	f.d.sweep(t.Context())
+	f.s.sweep(t.Context())
 	f.want("a", "other")
-	if marks, err := f.d.files.readMarks(t.Context()); err != nil || len(marks) != 0 {
+	if marks, err := f.s.store.readMarks(t.Context()); err != nil || len(marks) != 0 {
 		t.Errorf("marks %v, %v", marks, err)
 	}
 }
@@ -153,7 +91,7 @@ func TestStaleCheckIsRepeated(t *testing.T) {
 	f.publish()
 	f.must(os.Remove(filepath.Join(f.dir, "a")))
 	first := true
-	f.d.sweep(observedContext{context.Background(), func() {
+	f.s.sweep(observedContext{context.Background(), func() {
 		if first {
 			first = false
 			f.write("a", "a", longAgo)
@@ -170,7 +108,7 @@ func TestFailedRequestSchedulesCheck(t *testing.T) {
 	f.write("a", "b", longAgo.Add(time.Second))
 	g := guidOf("a")
 	var suspects []tapestry.GUID
-	s := watchedServer{&content.Server{Shelf: &f.d.index}, func(g tapestry.GUID) { suspects = append(suspects, g) }}
+	s := watchedServer{&content.Server{Shelf: &f.s.index}, func(g tapestry.GUID) { suspects = append(suspects, g) }}
 	for _, to := range []tapestry.GUID{g, {}} {
 		s.Deliver(t.Context(), tapestry.Message{GUID: to, Payload: append([]byte("get"), g[:]...)})
 	}
@@ -187,7 +125,7 @@ func TestUnchangedFilesAreNotHashed(t *testing.T) {
 	f.write("new", "new1", unsettled)
 	f.publish()
 	cached := func(name string) bool {
-		_, ok := hashCache{f.d.index.Items()}.lookup(osFS{}, filepath.Join(f.dir, name))
+		_, ok := hashCache{f.s.index.Items()}.lookup(osFS{}, filepath.Join(f.dir, name))
 		return ok
 	}
 	for range 2 {
@@ -212,11 +150,11 @@ func TestChangedTwinStaysChanged(t *testing.T) {
 	f.publish()
 	f.write("a", "v2", longAgo.Add(time.Second))
 	f.write("b", "v3", longAgo.Add(time.Second))
-	f.d.sweep(t.Context())
-	_, err := (&api{f.d}).Publish(t.Context(), control.PublishRequest{Paths: []string{filepath.Join(f.dir, "a")}})
+	f.s.sweep(t.Context())
+	_, err := f.s.Publish(t.Context(), control.PublishRequest{Paths: []string{filepath.Join(f.dir, "a")}})
 	f.must(err)
 	f.restart()
-	f.d.sweep(t.Context())
+	f.s.sweep(t.Context())
 	f.want("v2")
 }
 
@@ -237,7 +175,7 @@ func TestCollectNamedLinks(t *testing.T) {
 	if err := os.Symlink(filepath.Dir(item.Name), link); err != nil {
 		t.Fatal(err)
 	}
-	items, failed, err := collect(t.Context(), osFS{}, []string{link, links, t.TempDir()}, noCache())
+	items, failed, err := collect(t.Context(), osFS{}, []string{link, links, t.TempDir()})
 	if err != nil || len(items) != 1 || items[0].Name != filepath.Join(link, "a") {
 		t.Errorf("collected %v, %v", items, err)
 	}
@@ -253,17 +191,17 @@ func TestUnpublishKeepsUnreadableDuplicate(t *testing.T) {
 	f.publish()
 	a, b, away := filepath.Join(f.dir, "a"), filepath.Join(f.dir, "b"), filepath.Join(f.dir, "away")
 	f.must(os.Rename(b, away))
-	reply, err := (&api{f.d}).Unpublish(t.Context(), control.UnpublishRequest{Files: []control.Object{{GUID: guidOf("twin"), Path: a}}})
+	reply, err := f.s.Unpublish(t.Context(), control.UnpublishRequest{Files: []control.Object{{GUID: guidOf("twin"), Path: a}}})
 	if err != nil || len(reply.GUIDs) != 1 {
 		t.Fatalf("%+v, %v", reply, err)
 	}
 	f.restart()
-	f.d.sweep(t.Context())
+	f.s.sweep(t.Context())
 	f.want()
 	f.must(os.Rename(away, b))
-	f.d.sweep(t.Context())
+	f.s.sweep(t.Context())
 	f.want("twin")
-	if items := f.d.index.Items(); len(items) != 1 || items[0].Name != b {
+	if items := f.s.index.Items(); len(items) != 1 || items[0].Name != b {
 		t.Errorf("indexed: %v", items)
 	}
 }

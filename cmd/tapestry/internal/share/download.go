@@ -1,4 +1,4 @@
-package daemon
+package share
 
 import (
 	"context"
@@ -16,16 +16,15 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
-var _ control.Downloader = (*api)(nil)
-
 // Fetch downloads a file into a temporary file, for a client that needs its bytes in order.
-func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error) {
-	f, err := os.CreateTemp(a.d.cfg.State, ".tapestry-fetch-*")
+func (s *Service) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error) {
+	f, err := os.CreateTemp(s.cfg.StateDir, ".tapestry-fetch-*")
 	if err != nil {
 		return nil, control.Fetched{}, err
 	}
@@ -33,8 +32,9 @@ func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, contro
 	if err := os.Remove(f.Name()); err != nil {
 		return nil, control.Fetched{}, errors.Join(err, f.Close())
 	}
-	report, guard := control.Watched(ctx), space.NewGuard(f)
-	got, err := a.fetch(ctx, 0, transfer.Item{GUID: g}, guard.MaxClaim(), func(frame control.Frame) error {
+	report := control.Watched(ctx)
+	guard := space.NewGuard(f)
+	got, err := s.fetch(ctx, 0, transfer.Item{GUID: g}, guard.MaxClaim(), func(frame control.Frame) error {
 		if err := guard.Admit(frame); err != nil {
 			return fmt.Errorf("%w; with -o FILE, the daemon needs no copy of its own", err)
 		}
@@ -54,11 +54,13 @@ func (a *api) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, contro
 }
 
 // Download implements control.Downloader.
-func (a *api) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) (err error) {
-	done, items := make([]bool, len(q.Items)), slices.Clone(q.Items)
+func (s *Service) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) (err error) {
+	done := make([]bool, len(q.Items))
+	items := slices.Clone(q.Items)
 	var outage error
 	if !q.Folder.IsZero() {
-		if outage = a.downloadFromFolder(ctx, q.Folder, items, done, emit); outage != nil && outage != errOutage {
+		outage = s.downloadFromFolder(ctx, q.Folder, items, done, emit)
+		if outage != nil && outage != errOutage {
 			return outage
 		}
 	}
@@ -67,9 +69,9 @@ func (a *api) Download(ctx context.Context, q control.DownloadRequest, emit func
 		if done[i] {
 			continue
 		}
-		got, err := a.fetch(ctx, i, item, q.MaxClaim, emit)
+		got, err := s.fetch(ctx, i, item, q.MaxClaim, emit)
 		switch { // The client may resume after a restart.
-		case err != nil && a.d.leaving.Load():
+		case err != nil && s.leaving.Load():
 			return &control.Error{Code: control.NotJoined, Message: "the daemon is shutting down"}
 		case errors.Is(err, tapestry.ErrNotJoined):
 			return err
@@ -78,7 +80,8 @@ func (a *api) Download(ctx context.Context, q control.DownloadRequest, emit func
 		}
 		frame := control.Frame{Chunk: transfer.Chunk{Item: i}, Done: &got}
 		if err != nil {
-			frame.Done, frame.Failed = nil, &control.Error{Code: control.CodeOf(err), Message: err.Error()}
+			frame.Done = nil
+			frame.Failed = &control.Error{Code: control.CodeOf(err), Message: err.Error()}
 			if control.CodeOf(err) != control.NotFound { // Such a failure may have taken many seconds.
 				failures++
 			}
@@ -104,19 +107,19 @@ var errOutage = fmt.Errorf("no server of the folder answers: %w", tapestry.ErrUn
 
 // downloadFromFolder gets the items that any server of a folder has. It updates the items'
 // checkpoints, and marks the complete ones as done.
-func (a *api) downloadFromFolder(ctx context.Context, folder tapestry.GUID, items []transfer.Item, done []bool, emit func(control.Frame) error) error {
-	skip := []tapestry.ID{a.d.node.ID()} // and the servers that lack the remaining items
+func (s *Service) downloadFromFolder(ctx context.Context, folder tapestry.GUID, items []transfer.Item, done []bool, emit func(control.Frame) error) error {
+	skip := []tapestry.ID{s.node.ID()} // and the servers that lack the remaining items
 	servers := func(ctx context.Context) []tapestry.Replica {
-		return slices.DeleteFunc(content.Servers(ctx, a.d.node, folder), func(r tapestry.Replica) bool { return slices.Contains(skip, r.ID) })
+		return slices.DeleteFunc(content.Servers(ctx, s.node, folder), func(r tapestry.Replica) bool { return slices.Contains(skip, r.ID) })
 	}
 	for began := time.Now(); ; {
-		result, err := a.downloadPending(ctx, servers, items, done, emit)
+		result, err := s.downloadPending(ctx, servers, items, done, emit)
 		switch {
 		case ctx.Err() != nil || errors.As(err, new(*tapestry.RelayLimitError)):
 			return err
 		case err == nil && len(result.Missing) > 0:
 			skip = append(skip, result.From.ID)
-		case err == nil, len(skip) > 1, a.d.leaving.Load(), a.d.index.Has(folder), a.anyAnswers(ctx, servers(ctx)):
+		case err == nil, len(skip) > 1, s.leaving.Load(), s.index.Has(folder), s.anyAnswers(ctx, servers(ctx)):
 			return nil // Each remaining file may have other servers. A failed emit fails again.
 		case time.Since(began) > outageTimeout:
 			return errOutage
@@ -126,28 +129,30 @@ func (a *api) downloadFromFolder(ctx context.Context, folder tapestry.GUID, item
 	}
 }
 
-func (a *api) anyAnswers(ctx context.Context, servers []tapestry.Replica) bool {
+func (s *Service) anyAnswers(ctx context.Context, servers []tapestry.Replica) bool {
 	var ids []tapestry.ID
 	for _, r := range servers {
 		ids = append(ids, r.ID)
 	}
-	return content.Silent(ctx, a.d.node, ids) == nil
+	return content.Silent(ctx, s.node, ids) == nil
 }
 
 // downloadPending gets the items that are neither done nor local, over one stream to each server.
-func (a *api) downloadPending(ctx context.Context, servers func(context.Context) []tapestry.Replica, items []transfer.Item, done []bool, emit func(control.Frame) error) (transfer.Result, error) {
+func (s *Service) downloadPending(ctx context.Context, servers func(context.Context) []tapestry.Replica, items []transfer.Item, done []bool, emit func(control.Frame) error) (transfer.Result, error) {
 	var remote []transfer.Item
 	var indexes []int
 	for i, item := range items {
-		if !done[i] && !a.d.index.Has(item.GUID) {
-			remote, indexes = append(remote, item), append(indexes, i)
+		if !done[i] && !s.index.Has(item.GUID) {
+			remote = append(remote, item)
+			indexes = append(indexes, i)
 		}
 	}
 	d := transfer.Download{
-		Node: a.d.downloader(), Servers: servers, Received: func(int) { control.Touch(ctx) },
+		Node: s.node, Servers: servers, Received: func(int) { control.Touch(ctx) },
 		Write: func(c transfer.Chunk) error {
 			c.Item = indexes[c.Item]
-			items[c.Item].Checkpoint, done[c.Item] = c.Checkpoint, c.Offset == 0
+			items[c.Item].Checkpoint = c.Checkpoint
+			done[c.Item] = c.Offset == 0
 			return emit(control.Frame{Chunk: c, Verified: true})
 		},
 	}
@@ -156,41 +161,46 @@ func (a *api) downloadPending(ctx context.Context, servers func(context.Context)
 
 // fetch passes a file to emit, from the local file index if possible and from the overlay
 // otherwise.
-func (a *api) fetch(ctx context.Context, index int, item transfer.Item, maxClaim int64, emit func(control.Frame) error) (control.Fetched, error) {
-	g, sink := item.GUID, &frameSink{ctx: ctx, emit: emit, item: index, resume: item.Checkpoint, maxClaim: maxClaim}
-	if sink.local = a.d.index.Has(g); sink.local {
-		if size, err := a.d.index.CopyTo(ctx, g, sink); err == nil {
-			here := tapestry.Replica{ID: a.d.node.ID(), Peer: *host.InfoFromHost(a.d.host), Measured: true}
-			return control.Fetched{GUID: g, Size: size, Replica: replicaOf(here), Attempts: 1}, nil
+func (s *Service) fetch(ctx context.Context, index int, item transfer.Item, maxClaim int64, emit func(control.Frame) error) (control.Fetched, error) {
+	g := item.GUID
+	sink := &frameSink{ctx: ctx, emit: emit, item: index, resume: item.Checkpoint, maxClaim: maxClaim}
+	sink.local = s.index.Has(g)
+	if sink.local {
+		if size, err := s.index.CopyTo(ctx, g, sink); err == nil {
+			here := tapestry.Replica{ID: s.node.ID(), Peer: *host.InfoFromHost(s.cfg.Host), Measured: true}
+			return control.Fetched{GUID: g, Size: size, Replica: apiconv.Replica(here), Attempts: 1}, nil
 		}
-		sink.offset, sink.size, sink.local = 0, 0, false // The local file was changed or deleted. Other servers may still have the object.
+		// The local file was changed or deleted. Other servers may still have the object.
+		sink.offset, sink.size = 0, 0
+		sink.local = false
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
-		if a.awaitIsolation(ctx) && !sink.active.Load() {
+		if s.awaitIsolation(ctx) && !sink.active.Load() {
 			cancel()
 		}
 	}()
-	got, err := content.Fetch(ctx, a.d.downloader(), g, sink)
+	got, err := content.Fetch(ctx, s.node, g, sink)
 	if errors.Is(err, context.Canceled) && sink.ctx.Err() == nil {
 		err = tapestry.ErrUnknown
 	}
 	if err != nil {
-		return control.Fetched{}, a.noteIsolation(withApp(err, content.App))
+		return control.Fetched{}, s.noteIsolation(apiconv.WithApp(err, content.App))
 	}
 	return control.Fetched{
-		GUID: g, Size: got.Size, Replica: replicaOf(got.From), Hops: got.Hops, RTTMs: millis(got.RTT),
+		GUID: g, Size: got.Size, Replica: apiconv.Replica(got.From), Hops: got.Hops, RTTMs: apiconv.Millis(got.RTT),
 		Attempts: got.Attempts, Streamed: got.Streamed,
 	}, nil
 }
 
 // awaitIsolation returns true once the node has been isolated for a while, and false when ctx is
 // done. The wait gives a download time to find a more specific error.
-func (a *api) awaitIsolation(ctx context.Context) bool {
+func (s *Service) awaitIsolation(ctx context.Context) bool {
 	const interval, checks = 5 * time.Second, 5
 	for isolated := 0; job.Sleep(ctx, interval); {
-		if isolated++; !a.d.node.Status().Isolated {
+		isolated++
+		if !s.node.Status().Isolated {
 			isolated = 0
 		} else if isolated == checks {
 			return true
@@ -200,12 +210,12 @@ func (a *api) awaitIsolation(ctx context.Context) bool {
 }
 
 // noteIsolation adds to err that the node is isolated, if it is.
-func (a *api) noteIsolation(err error) error {
-	s := a.d.node.Status()
-	if !s.Isolated || errors.Is(err, tapestry.ErrNotFound) {
+func (s *Service) noteIsolation(err error) error {
+	status := s.node.Status()
+	if !status.Isolated || errors.Is(err, tapestry.ErrNotFound) {
 		return err
 	}
-	return fmt.Errorf("%w; %s", err, strings.Join(append([]string{"this node has lost all its neighbors"}, s.Warnings...), "; "))
+	return fmt.Errorf("%w; %s", err, strings.Join(append([]string{"this node has lost all its neighbors"}, status.Warnings...), "; "))
 }
 
 // A frameSink is a content.ChunkSink that turns one file into frames.
@@ -245,7 +255,8 @@ func (s *frameSink) WriteChunk(c transfer.Chunk) error {
 
 func (s *frameSink) Write(p []byte) (int, error) {
 	// A server could send unverifiable bytes forever, so they do not restart the timeout.
-	if s.active.Store(true); s.local {
+	s.active.Store(true)
+	if s.local {
 		control.Touch(s.ctx)
 	}
 	s.resume = transfer.Checkpoint{Size: s.resume.Size} // These bytes may overwrite verified ones.

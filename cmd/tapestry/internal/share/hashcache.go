@@ -1,4 +1,4 @@
-package daemon
+package share
 
 import (
 	"io/fs"

@@ -1,4 +1,4 @@
-package daemon
+package share
 
 import (
 	"context"
@@ -10,8 +10,15 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
+
+// collect calls Service.collect without a hash cache or state directories.
+func collect(ctx context.Context, disk fs.StatFS, paths []string) ([]content.Item, []control.Failure, error) {
+	s := Service{cfg: Config{IsStateDir: func(string) bool { return false }}}
+	return s.collect(ctx, disk, paths, hashCache{})
+}
 
 // faultyFS is a file system whose files are unreadable, vanish, or grow during a read, depending on
 // their names.
@@ -58,7 +65,7 @@ func TestCollectSkipsUnreadableFiles(t *testing.T) {
 	if err := os.Symlink("nowhere", dangling); err != nil {
 		t.Fatal(err)
 	}
-	items, failed, err := collect(t.Context(), faultyFS{}, []string{dangling, dir, filepath.Join(dir, "nosuch")}, noCache())
+	items, failed, err := collect(t.Context(), faultyFS{}, []string{dangling, dir, filepath.Join(dir, "nosuch")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,12 +82,12 @@ func TestCollectSkipsUnreadableFiles(t *testing.T) {
 	if !slices.Equal(good, []string{"a", "z"}) || !slices.Equal(bad, []string{"link", "gone", "growing", "secret", "nosuch"}) {
 		t.Errorf("collected %v, failed %v", good, bad)
 	}
-	if _, _, err := collect(t.Context(), faultyFS{}, []string{dangling, filepath.Join(dir, "secret")}, noCache()); control.CodeOf(err) != control.BadRequest {
+	if _, _, err := collect(t.Context(), faultyFS{}, []string{dangling, filepath.Join(dir, "secret")}); control.CodeOf(err) != control.BadRequest {
 		t.Errorf("no readable path: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, _, err := collect(ctx, faultyFS{}, []string{dir}, noCache()); !errors.Is(err, context.Canceled) {
+	if _, _, err := collect(ctx, faultyFS{}, []string{dir}); !errors.Is(err, context.Canceled) {
 		t.Errorf("canceled context: %v", err)
 	}
 }
@@ -97,7 +104,7 @@ func TestCollectCancelsWithinLargeFile(t *testing.T) {
 		last = p
 		cancel()
 	})
-	if _, _, err := collect(ctx, osFS{}, []string{large}, noCache()); !errors.Is(err, context.Canceled) {
+	if _, _, err := collect(ctx, osFS{}, []string{large}); !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
 	}
 	if last.Total != 1<<20 || last.Done == 0 || last.Done == last.Total {

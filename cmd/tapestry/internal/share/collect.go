@@ -1,8 +1,7 @@
-package daemon
+package share
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -10,36 +9,37 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
 // collect hashes the files at paths, recursing into directories but skipping daemon state
 // directories. It follows a symbolic link only if it is one of paths. Unreadable files, and paths
 // in which everything was skipped, are listed in failed. It returns an error if none of the paths
 // is usable.
-func collect(ctx context.Context, disk fs.StatFS, paths []string, cache hashCache) (items []content.Item, failed []control.Failure, err error) {
+func (s *Service) collect(ctx context.Context, disk fs.StatFS, paths []string, cache hashCache) (items []content.Item, failed []control.Failure, err error) {
 	roots := make([]string, len(paths))
 	for i, path := range paths {
 		roots[i] = walkRoot(path)
 	}
-	unusable, files := 0, newProgressFS(ctx, disk, roots)
+	unusable := 0
+	files := s.newProgressFS(ctx, disk, roots)
 	fail := func(name string, err error) {
 		failed = append(failed, control.Failure{Path: name, Reason: err.Error()})
 	}
 	for i, path := range paths {
-		if err := publishable(path); err != nil {
+		if err := s.publishable(path); err != nil {
 			unusable++
 			fail(path, err)
 			continue
 		}
-		before, skipped := len(items)+len(failed), false
+		before := len(items) + len(failed)
+		skipped := false
 		stopped := filepath.WalkDir(roots[i], func(name string, entry fs.DirEntry, err error) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
 			switch {
 			case err != nil: // record the failure below; WalkDir continues with the entries it could read
-			case entry.IsDir() && isStateDir(name):
+			case entry.IsDir() && s.cfg.IsStateDir(name):
 				skipped = true
 				return fs.SkipDir
 			case entry.IsDir():
@@ -49,7 +49,8 @@ func collect(ctx context.Context, disk fs.StatFS, paths []string, cache hashCach
 				return nil
 			default:
 				var item content.Item
-				if item, err = cache.hash(files, name); err == nil {
+				item, err = cache.hash(files, name)
+				if err == nil {
 					items = append(items, item)
 					return nil
 				}
@@ -89,7 +90,7 @@ func walkRoot(path string) string {
 
 // publishable rejects paths inside a daemon's state directory, even through symbolic links. That
 // directory holds the private key, with which anyone could impersonate the node.
-func publishable(path string) error {
+func (s *Service) publishable(path string) error {
 	if !filepath.IsAbs(path) {
 		return fmt.Errorf("%s: not an absolute path", path)
 	}
@@ -97,27 +98,13 @@ func publishable(path string) error {
 	if err != nil {
 		return err
 	}
-	for ; !isStateDir(dir); dir = filepath.Dir(dir) {
+	for ; !s.cfg.IsStateDir(dir); dir = filepath.Dir(dir) {
 		if dir == filepath.Dir(dir) {
 			return nil
 		}
 	}
 	return fmt.Errorf("%s: not published, because %s is the state directory of a daemon and contains its private key", path, dir)
 }
-
-// isStateDir reports whether dir holds a daemon's key. It parses the file, because unrelated files
-// may be named "key" too.
-func isStateDir(dir string) bool {
-	info, err := os.Stat(filepath.Join(dir, keyFile))
-	if err != nil || !info.Mode().IsRegular() || info.Size() > maxKeySize {
-		return false
-	}
-	_, err = ReadKey(dir)
-	return err == nil || errors.Is(err, formats.ErrNewer)
-}
-
-// maxKeySize is an upper bound on the size of a key file, in bytes.
-const maxKeySize = 1 << 16
 
 // osFS is an fs.FS that opens files by absolute path.
 type osFS struct{}
@@ -129,3 +116,72 @@ func (osFS) Open(name string) (fs.File, error) { return os.Open(name) }
 
 // Stat implements fs.StatFS.
 func (osFS) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
+
+// progressFS is the file system that one request hashes files from. It reports the bytes read, and
+// aborts reads, even within a large file, when the request is canceled.
+type progressFS struct {
+	fs.StatFS
+	ctx    context.Context
+	report func(control.Progress) // nil if the client did not ask for progress
+	done   control.Progress
+}
+
+func (s *Service) newProgressFS(ctx context.Context, disk fs.StatFS, paths []string) *progressFS {
+	r := &progressFS{StatFS: disk, ctx: ctx, report: control.Watched(ctx), done: control.Progress{Stage: "reading", Bytes: true}}
+	if r.report != nil {
+		r.done.Total = s.sizeOf(ctx, paths)
+	}
+	return r
+}
+
+// sizeOf returns the total size of the files that collect will read.
+func (s *Service) sizeOf(ctx context.Context, paths []string) (bytes int64) {
+	for _, path := range paths {
+		if info, err := os.Stat(path); err == nil && !info.IsDir() { // Stat follows a link given as the path; WalkDir does not
+			bytes += info.Size()
+			continue
+		}
+		_ = filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
+			switch {
+			case ctx.Err() != nil:
+				return ctx.Err()
+			case err != nil: // collect reports the error
+			case entry.IsDir() && s.cfg.IsStateDir(name):
+				return fs.SkipDir
+			case entry.Type().IsRegular():
+				if info, err := entry.Info(); err == nil {
+					bytes += info.Size()
+				}
+			}
+			return nil
+		})
+	}
+	return bytes
+}
+
+// Open implements fs.FS.
+func (r *progressFS) Open(name string) (fs.File, error) {
+	f, err := r.StatFS.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	return progressFile{f, r}, nil
+}
+
+type progressFile struct {
+	fs.File
+	parent *progressFS
+}
+
+// Read implements io.Reader.
+func (f progressFile) Read(p []byte) (int, error) {
+	if err := f.parent.ctx.Err(); err != nil {
+		return 0, err
+	}
+	n, err := f.File.Read(p)
+	f.parent.done.Done += int64(n)
+	if f.parent.report != nil {
+		f.parent.report(f.parent.done)
+	}
+	return n, err
+}

@@ -1,0 +1,186 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
+)
+
+// Publish hashes the files, persists their records, adds them to the file index and publishes them.
+// Files that fail to publish are removed from the index again. Unreadable files do not prevent the
+// others from being published. Unchanged files are not hashed again, and what was published from
+// the same paths but can no longer be served is withdrawn.
+func (s *Service) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
+	known := listing(s.index.Items())
+	items, unread, err := s.collect(ctx, osFS{}, q.Paths, hashCache{known})
+	// This runs after the lock is released, and also if none of the paths exists any more.
+	defer s.reconcile(ctx, distinctGUIDs(displaced(known, q.Paths, items)))
+	if err != nil {
+		return control.PublishReply{}, err
+	}
+	reply, err := s.publishItems(ctx, items, known)
+	if err == nil {
+		reply.Failed = append(reply.Failed, unread...)
+	}
+	return reply, err
+}
+
+// publishItems publishes files that have been hashed. known lists the files published before.
+func (s *Service) publishItems(ctx context.Context, items []content.Item, known listing) (control.PublishReply, error) {
+	if s.node.Status().Draining { // fail early: a failed publish would drop the records of already published files
+		return control.PublishReply{}, fmt.Errorf("publish: %w", tapestry.ErrDraining)
+	}
+	if err := s.lockFiles(ctx); err != nil {
+		return control.PublishReply{}, err
+	}
+	defer s.unlockFiles()
+	if err := s.store.write(ctx, items); err != nil {
+		return control.PublishReply{}, err
+	}
+	var guids []tapestry.GUID
+	for _, item := range items {
+		s.index.Put(item)
+		guids = append(guids, item.GUID)
+	}
+	s.watch.advance(1)
+	retired := s.retire(ctx, known, items)
+	s.watch.set(s.watch.marked(guids), inTransition)
+	report, err := s.node.PublishObjects(ctx, content.App, slices.Values(guids), apiconv.Progress(ctx, "publishing", len(guids), nil))
+	failed := map[tapestry.GUID]string{}
+	if err != nil {
+		// Suspended objects stay in the index, and the next sweep retries them.
+		for _, g := range s.notServed(s.watch.marked(guids)) {
+			failed[g] = err.Error()
+		}
+		rest := slices.DeleteFunc(guids, func(g tapestry.GUID) bool { return failed[g] != "" })
+		for g, reason := range s.rollBack(rest, err) {
+			failed[g] = reason
+		}
+	} else if err := errors.Join(retired, s.resumed(ctx, guids)); err != nil {
+		s.cfg.Log.Warn("could not update the records of changed files", "error", err)
+	}
+	for _, f := range report.Failed {
+		failed[f.GUID] = f.Reason
+	}
+	if err != nil && report.Placed == 0 && len(items) > 0 {
+		return control.PublishReply{}, err
+	}
+	return publishReply(items, failed), nil
+}
+
+// rollBack removes the objects that err left unpublished from the file index, and returns err as
+// the reason for each. Their records stay until restoreIndex runs at the next start: while the node
+// leaves or drains, previously published files also look unpublished, and they must come back.
+func (s *Service) rollBack(guids []tapestry.GUID, err error) map[tapestry.GUID]string {
+	failed := map[tapestry.GUID]string{}
+	for _, g := range s.notServed(guids) {
+		s.index.Drop(g)
+		failed[g] = err.Error()
+	}
+	return failed
+}
+
+// notServed returns the guids that the node does not publish. After a failed publish an object can
+// still be published, because some roots stored the pointer or because it was published before.
+func (s *Service) notServed(guids []tapestry.GUID) []tapestry.GUID {
+	served := map[tapestry.GUID]bool{}
+	for g := range s.node.PublishedIn(content.App) {
+		served[g] = true
+	}
+	return slices.DeleteFunc(slices.Clone(guids), func(g tapestry.GUID) bool { return served[g] })
+}
+
+// publishReply splits items into the published and the failed ones.
+func publishReply(items []content.Item, failed map[tapestry.GUID]string) control.PublishReply {
+	reply := control.PublishReply{Placed: []control.Object{}, Failed: []control.Failure{}}
+	for _, item := range items {
+		if reason, bad := failed[item.GUID]; bad {
+			reply.Failed = append(reply.Failed, control.Failure{GUID: item.GUID, Path: item.Name, Reason: reason})
+		} else {
+			reply.Placed = append(reply.Placed, objectOf(item))
+		}
+	}
+	return reply
+}
+
+func objectOf(item content.Item) control.Object {
+	return control.Object{GUID: item.GUID, Path: item.Name, Size: item.Size}
+}
+
+// displaced returns the files of known that are at or below paths but are not among items: earlier
+// versions, and files that were deleted or have become unreadable.
+func displaced(known listing, paths []string, items []content.Item) (old []content.Item) {
+	current := make(map[string]tapestry.GUID, len(items))
+	for _, item := range items {
+		current[item.Name] = item.GUID
+	}
+	const separator = string(filepath.Separator)
+	for _, path := range paths {
+		below := strings.TrimSuffix(filepath.Clean(path), separator) + separator
+		for _, item := range slices.Concat(known.named(path), known.withPrefix(below)) {
+			if current[item.Name] != item.GUID {
+				old = append(old, item)
+			}
+		}
+	}
+	return old
+}
+
+// replacedFS is the file system of a version whose path was published again with other content.
+// Such a version fails without being hashed, even if its size and modification time still match.
+type replacedFS struct{}
+
+// Open implements fs.FS.
+func (replacedFS) Open(string) (fs.File, error) {
+	return nil, errors.New("the file has changed since it was published")
+}
+
+// retire deletes the records of the earlier versions of items, which are in the index already. The
+// last file of a published object stays in the index, unservable, so that reconcile withdraws the
+// object; it goes when the path is next published. The caller holds the files lock.
+func (s *Service) retire(ctx context.Context, known listing, items []content.Item) error {
+	names := map[tapestry.GUID]map[string]bool{}
+	for _, item := range items {
+		for _, old := range known.named(item.Name) {
+			if old.GUID == item.GUID {
+				continue
+			}
+			if names[old.GUID] == nil {
+				names[old.GUID] = map[string]bool{}
+			}
+			names[old.GUID][old.Name] = true
+		}
+	}
+	var old, others []content.Item
+	var dropped []tapestry.GUID
+	for g := range names { // unordered: the objects are independent
+		gone, stay := s.index.Split(g, names[g])
+		old = append(old, gone...)
+		others = append(others, stay...)
+		switch {
+		case len(gone) == 0:
+		case len(stay) > 0:
+			s.index.Keep(g, stay)
+		case s.watch.stateOf(g) == suspended, s.watch.stateOf(g) == unannounced:
+			s.index.Drop(g)
+			dropped = append(dropped, g)
+		default:
+			s.index.Keep(g, []content.Item{content.Restored(replacedFS{}, gone[0], time.Time{})})
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	s.watch.set(dropped, notSuspended)
+	return errors.Join(s.store.replace(ctx, old, others), s.store.unmark(ctx, dropped))
+}

@@ -1,0 +1,135 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
+)
+
+// Unpublish withdraws objects and stops serving them. An object stays published if only some of its
+// files are removed.
+func (s *Service) Unpublish(ctx context.Context, q control.UnpublishRequest) (control.UnpublishReply, error) {
+	q.Files = append(q.Files, s.filesOfFolders(q)...)
+	return s.withdraw(ctx, q)
+}
+
+// withdraw is like Unpublish, but leaves the files of a folder's manifest alone.
+func (s *Service) withdraw(ctx context.Context, q control.UnpublishRequest) (control.UnpublishReply, error) {
+	reply := control.UnpublishReply{GUIDs: []tapestry.GUID{}, Missing: []tapestry.GUID{}, Failed: []control.Failure{}}
+	if err := s.lockFiles(ctx); err != nil {
+		return reply, err
+	}
+	defer s.unlockFiles()
+	var served, published []tapestry.GUID
+	for _, g := range slices.Concat(q.GUIDs, s.removeFiles(ctx, q.Files, &reply)) {
+		switch {
+		case !s.index.Has(g):
+			reply.Missing = append(reply.Missing, g)
+		case s.watch.stateOf(g) == unannounced:
+			served = append(served, g)
+		default:
+			served = append(served, g)
+			published = append(published, g)
+		}
+	}
+	// A mark that stayed would publish a suspended object again after a restart.
+	if err := s.store.unmark(ctx, s.watch.marked(served)); err != nil {
+		return reply, err
+	}
+	done := slices.DeleteFunc(served, func(g tapestry.GUID) bool { return s.watch.stateOf(g) != unannounced })
+	_, err := s.node.UnpublishObjects(ctx, content.App, slices.Values(published), apiconv.Progress(ctx, "withdrawing", len(published), func(g tapestry.GUID, err error) {
+		if err == nil {
+			done = append(done, g)
+		} else {
+			reply.Failed = append(reply.Failed, control.Failure{GUID: g, Path: s.index.Name(g), Reason: err.Error()})
+		}
+	}))
+	for some := range slices.Chunk(done, fileBatch) {
+		s.drop(some)
+	}
+	reply.GUIDs = append(reply.GUIDs, done...)
+	if err != nil && len(reply.GUIDs)+len(reply.Kept) == 0 {
+		return reply, err
+	}
+	return reply, nil
+}
+
+// removeFiles removes files from the file index if their object has other files. If none of those
+// can be served now, it suspends the object. It returns the objects without other files, which the
+// caller must withdraw.
+func (s *Service) removeFiles(ctx context.Context, files []control.Object, reply *control.UnpublishReply) (whole []tapestry.GUID) {
+	var old, others []content.Item
+	var unservable []tapestry.GUID
+	guids, names := byObject(files)
+	left := map[tapestry.GUID][]content.Item{}
+	for _, g := range guids {
+		gone, stay := s.index.Split(g, names[g])
+		if len(stay) == 0 {
+			whole = append(whole, g)
+			continue
+		}
+		left[g] = stay
+		old = append(old, gone...)
+		others = append(others, stay...)
+		if served := slices.IndexFunc(stay, func(i content.Item) bool { return i.Check() == nil }); served >= 0 {
+			reply.Kept = append(reply.Kept, s.describe(stay[served]))
+		} else {
+			unservable = append(unservable, g)
+		}
+	}
+	if len(left) == 0 {
+		return whole
+	}
+	announced := slices.DeleteFunc(slices.Clone(unservable), func(g tapestry.GUID) bool { return s.watch.stateOf(g) == unannounced })
+	err := s.suspend(ctx, announced, errors.New("only files that cannot be served are left"))
+	if err == nil {
+		err = s.store.replace(ctx, old, others)
+	}
+	if err != nil {
+		reply.Kept = nil
+		for _, item := range old {
+			reply.Failed = append(reply.Failed, control.Failure{GUID: item.GUID, Path: item.Name, Reason: err.Error()})
+		}
+		return whole
+	}
+	for g, items := range left { // unordered: the objects are independent
+		s.index.Keep(g, items)
+	}
+	s.watch.advance(1) // A check that has seen the removed files must not resume their objects.
+	reply.GUIDs = append(reply.GUIDs, unservable...)
+	return whole
+}
+
+// byObject groups files by object. It returns the GUIDs in order of first appearance, and the set
+// of paths for each.
+func byObject(files []control.Object) (guids []tapestry.GUID, names map[tapestry.GUID]map[string]bool) {
+	names = map[tapestry.GUID]map[string]bool{}
+	for _, f := range files {
+		if names[f.GUID] == nil {
+			guids = append(guids, f.GUID)
+			names[f.GUID] = map[string]bool{}
+		}
+		names[f.GUID][f.Path] = true
+	}
+	return guids, names
+}
+
+// drop removes withdrawn objects from the file index and deletes their records. If the deletion
+// fails, restoreIndex retries it at the next start.
+func (s *Service) drop(guids []tapestry.GUID) {
+	s.watch.set(guids, notSuspended)
+	var items []content.Item
+	for _, g := range guids {
+		items = append(items, s.index.Drop(g)...)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), tapestry.DefaultTimeout)
+	defer cancel()
+	if err := s.store.remove(ctx, items); err != nil && !errors.Is(err, context.Canceled) {
+		s.cfg.Log.Warn("could not delete the records of withdrawn files", "error", err)
+	}
+}
