@@ -26,16 +26,10 @@ func TestModule(t *testing.T) {
 			}
 		})
 	}
-	median, p95, count := archtest.Quantiles(tree)
-	t.Logf("%d functions: median %d lines, 95th percentile %d", count, median, p95)
-	for _, f := range archtest.Warnings(tree) {
-		t.Log(f)
-	}
 }
 
 // TestRulesReportViolations runs the rules over the small module in each testdata archive. The
-// findings, including warnings, must match the archive's file "findings", which has one "rule
-// path:line" per line.
+// findings must match the archive's file "findings", which has one "rule path:line" per line.
 func TestRulesReportViolations(t *testing.T) {
 	t.Parallel()
 	archives, err := filepath.Glob(filepath.Join("testdata", "*.txtar"))
@@ -50,7 +44,7 @@ func TestRulesReportViolations(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			all := archtest.Warnings(tree)
+			var all []archtest.Finding
 			for _, rule := range archtest.Rules() {
 				all = append(all, rule.Check(tree)...)
 			}

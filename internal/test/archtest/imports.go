@@ -1,6 +1,10 @@
 package archtest
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
 
 // imports checks that each package imports only packages of lower layers. It also reports packages
 // that are missing from the layer table, so that every new package gets a layer.
@@ -23,6 +27,23 @@ func imports(t *Tree) (found []Finding) {
 			}
 		}
 	})
+	return found
+}
+
+// releasedCommandPackages lists the packages under cmd/tapestry that a release has made importable.
+var releasedCommandPackages = []string{"config", "content", "control", "daemon", "demo", "disk", "doctor", "forward", "kubo", "live", "pullers"}
+
+// commandPackages checks that cmd/tapestry gains no importable package, whose exported names would
+// have to stay compatible.
+func commandPackages(t *Tree) (found []Finding) {
+	for _, d := range t.Folders {
+		name, ok := strings.CutPrefix(d.Path, "cmd/tapestry/")
+		f := d.Files[0]
+		importable := f.Name.Name != "main" && !slices.Contains(strings.Split(name, "/"), "internal")
+		if ok && importable && !slices.Contains(releasedCommandPackages, name) {
+			found = append(found, t.find(f, f.Name, "%s is importable: move it to cmd/tapestry/internal", d.Path))
+		}
+	}
 	return found
 }
 

@@ -10,6 +10,7 @@ type Rule struct {
 func Rules() []Rule {
 	return []Rule{
 		{"imports", imports},
+		{"command-packages", commandPackages},
 		{"purity", purity},
 		{"map-order", mapOrder},
 		{"package-doc", packageDocs},
