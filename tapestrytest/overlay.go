@@ -42,22 +42,26 @@ import (
 // joinTimeout bounds the join of a node.
 const joinTimeout = time.Minute
 
+// defaultRTT applies to the pairs of zones for which SetRTT was not called.
+const defaultRTT = 2 * time.Millisecond
+
 // An Overlay is a set of nodes on an in-memory network. It is safe for concurrent use.
 type Overlay struct {
-	opts  []tapestry.Option
-	paths *paths
-	net   *memnet.Network
+	opts []tapestry.Option
+	net  *memnet.Network
 
 	mu      sync.Mutex
 	running []*run                                            // oldest first
 	runs    map[weak.Pointer[tapestry.Node]]weak.Pointer[run] // includes stopped nodes; see register
 	added   int                                               // number of calls of Add
+	zones   []string                                          // by host index
+	rtts    map[[2]string]time.Duration                       // by pair of zones
 }
 
 // A run is one node, from its start until it is killed or closed.
 type run struct {
 	member
-	index int // identifies the host in paths
+	index int // identifies the host in the network
 	host  host.Host
 	node  *tapestry.Node
 }
@@ -65,14 +69,16 @@ type run struct {
 // A member is what a node keeps across restarts.
 type member struct {
 	key  crypto.PrivKey
+	zone string
 	opts []tapestry.Option
 }
 
 // NewOverlay returns an overlay without nodes. opts apply to every node. The caller must call
 // [Overlay.Close].
 func NewOverlay(opts ...tapestry.Option) *Overlay {
-	p := &paths{rtts: map[[2]string]time.Duration{}}
-	return &Overlay{opts: slices.Clone(opts), paths: p, net: memnet.New(p), runs: map[weak.Pointer[tapestry.Node]]weak.Pointer[run]{}}
+	o := &Overlay{opts: slices.Clone(opts), runs: map[weak.Pointer[tapestry.Node]]weak.Pointer[run]{}, rtts: map[[2]string]time.Duration{}}
+	o.net = memnet.New(o.latency)
+	return o
 }
 
 // Add starts a node in a zone, which may be empty, and returns it when it has joined. The node has
@@ -85,14 +91,14 @@ func (o *Overlay) Add(zone string, opts ...tapestry.Option) *tapestry.Node {
 	key, err := crypto.UnmarshalEd25519PrivateKey(ed25519.NewKeyFromSeed(seed))
 	must(err)
 	defaults := []tapestry.Option{tapestry.WithZone(zone), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore()))}
-	return o.start(member{key, slices.Concat(defaults, o.opts, opts)}, o.paths.add(place{zone: zone}))
+	return o.start(member{key, zone, slices.Concat(defaults, o.opts, opts)}, o.addHost(zone))
 }
 
 // Kill stops a node as a power failure would: its peers get no notice, and must detect the failure
 // by timeouts. To stop a node gracefully, use [tapestry.Node.Shutdown].
 func (o *Overlay) Kill(n *tapestry.Node) {
 	r := o.runOf(n)
-	o.change(func(p *paths) { p.hosts[r.index].down = true })
+	o.net.Crash(r.index)
 	o.stop(r)
 }
 
@@ -101,7 +107,9 @@ func (o *Overlay) Kill(n *tapestry.Node) {
 func (o *Overlay) Restart(n *tapestry.Node) *tapestry.Node {
 	r := o.runOf(n)
 	o.Kill(n)
-	return o.start(r.member, o.paths.successor(r.index))
+	index := o.addHost(r.zone)
+	o.net.JoinPartition(index, r.index)
+	return o.start(r.member, index)
 }
 
 // Partition moves the given nodes to a network of their own. All traffic between them and the other
@@ -111,27 +119,19 @@ func (o *Overlay) Partition(nodes ...*tapestry.Node) {
 	for _, n := range nodes {
 		hosts = append(hosts, o.runOf(n).index)
 	}
-	o.change(func(p *paths) {
-		p.partitions++
-		for _, i := range hosts {
-			p.hosts[i].partition = p.partitions
-		}
-	})
+	o.net.Partition(hosts...)
 }
 
 // Heal ends all partitions.
-func (o *Overlay) Heal() {
-	o.change(func(p *paths) {
-		for i := range p.hosts {
-			p.hosts[i].partition = 0
-		}
-	})
-}
+func (o *Overlay) Heal() { o.net.HealPartitions() }
 
 // SetRTT sets the round-trip time between the nodes of two zones, or within a zone if a equals b.
 // It also applies to open connections. The default is 2 ms.
 func (o *Overlay) SetRTT(a, b string, rtt time.Duration) {
-	o.change(func(p *paths) { p.rtts[[2]string{a, b}], p.rtts[[2]string{b, a}] = rtt, rtt })
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.rtts[[2]string{a, b}] = rtt
+	o.rtts[[2]string{b, a}] = rtt
 }
 
 // Host returns the libp2p host of a node.
@@ -185,7 +185,7 @@ func (o *Overlay) register(r *run) {
 // seed returns the oldest active member that the given host can reach, if there is one.
 func (o *Overlay) seed(index int) []peer.AddrInfo {
 	for _, r := range o.listRunning() {
-		if r.node.State() == tapestry.StateActive && o.paths.Send(index, r.index) && r.node.Status().Mode != tapestry.ModeClient.String() {
+		if r.node.State() == tapestry.StateActive && o.net.Send(index, r.index) && r.node.Status().Mode != tapestry.ModeClient.String() {
 			return []peer.AddrInfo{*host.InfoFromHost(r.host)}
 		}
 	}
@@ -208,11 +208,22 @@ func (o *Overlay) runOf(n *tapestry.Node) *run {
 	return r
 }
 
-func (o *Overlay) change(apply func(*paths)) {
-	o.paths.mu.Lock()
-	apply(o.paths)
-	o.paths.mu.Unlock()
-	o.net.PathsChanged()
+// addHost returns the index of a new host in a zone.
+func (o *Overlay) addHost(zone string) int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.zones = append(o.zones, zone)
+	return len(o.zones) - 1
+}
+
+// latency returns the one-way delay between two hosts.
+func (o *Overlay) latency(from, to int) time.Duration {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if rtt, ok := o.rtts[[2]string{o.zones[from], o.zones[to]}]; ok {
+		return rtt / 2
+	}
+	return defaultRTT / 2
 }
 
 func (o *Overlay) stop(r *run) {

@@ -2,7 +2,6 @@ package p2ptest
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"sync"
@@ -40,13 +39,12 @@ type Config struct {
 // Net is a simulated network of hosts. It lives in one synctest bubble. When the test ends, it
 // closes the hosts and then the network.
 type Net struct {
-	t     testing.TB
-	seed  uint64
-	paths *paths
+	*memnet.Faults // apply to both transports
 
-	// Exactly one of these is set.
+	t       testing.TB
+	seed    uint64
 	memory  *memnet.Network
-	packets *packetNet
+	packets *packetNet // if not nil, the hosts use it in place of memory
 
 	mu    sync.Mutex
 	hosts int
@@ -61,14 +59,11 @@ func NewNet(t testing.TB, cfg Config) *Net {
 	if cfg.Latency == nil {
 		cfg.Latency = func(int, int) time.Duration { return 5 * time.Millisecond }
 	}
-	n := &Net{t: t, seed: cfg.Seed, paths: &paths{
-		latency: cfg.Latency, loss: cfg.Loss, rand: rand.New(rand.NewPCG(cfg.Seed, 1)),
-		cut: map[[2]int]bool{}, crashed: map[int]bool{}, firewalls: map[int]map[int]bool{},
-	}}
+	memory := memnet.New(cfg.Latency)
+	n := &Net{Faults: memory.Faults, t: t, seed: cfg.Seed, memory: memory}
 	if cfg.QUIC || cfg.Loss > 0 || cfg.Rate > 0 || os.Getenv("TAPESTRY_TEST_QUIC") != "" {
-		n.packets = newPacketNet(t, n.paths, cfg.Rate)
+		n.packets = newPacketNet(t, n.Faults, cfg)
 	} else {
-		n.memory = memnet.New(n.paths)
 		t.Cleanup(func() { time.Sleep(dialBackTimeout) }) // bubble: the caller's; runs after the hosts have closed
 	}
 	return n
@@ -112,6 +107,14 @@ func (n *Net) Traffic() (bytes, packets uint64) {
 	return n.packets.sentBytes.Load(), n.packets.sentPackets.Load()
 }
 
+// SetLoss sets the share of packets that are lost.
+func (n *Net) SetLoss(share float64) {
+	n.requireQUIC("SetLoss")
+	n.packets.mu.Lock()
+	defer n.packets.mu.Unlock()
+	n.packets.loss = share
+}
+
 func (n *Net) requireQUIC(method string) {
 	if n.packets == nil {
 		n.t.Fatalf("p2ptest: %s requires Config.QUIC", method)
@@ -139,7 +142,7 @@ func (n *Net) host(i int, key crypto.PrivKey, opts []libp2p.Option) host.Host {
 	}, opts...)
 	all = append(all, func(cfg *libp2p.Config) error {
 		// The AutoNAT service would dial back over real sockets, because it ignores QUICReuse.
-		cfg.EnableService = cfg.EnableService && n.memory != nil
+		cfg.EnableService = cfg.EnableService && n.packets == nil
 		return nil
 	})
 	h, err := libp2p.New(all...)

@@ -1,6 +1,7 @@
 package p2ptest
 
 import (
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"sync"
@@ -14,32 +15,37 @@ import (
 	"github.com/marcopolo/simnet"
 	"github.com/quic-go/quic-go"
 	"go.uber.org/fx"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/memnet"
 )
 
 // packetNet carries the UDP packets of hosts that run real QUIC.
 type packetNet struct {
-	paths  *paths
-	router simnet.VariableLatencyRouter
-	links  *links // nil if bandwidth is unlimited
+	faults  *memnet.Faults
+	latency func(from, to int) time.Duration
+	router  simnet.VariableLatencyRouter
+	links   *links // nil if bandwidth is unlimited
 
 	mu    sync.Mutex
 	index map[netip.AddrPort]int
+	loss  float64
+	rand  *rand.Rand
 
 	sentBytes, sentPackets atomic.Uint64
 }
 
-func newPacketNet(t testing.TB, paths *paths, rate int) *packetNet {
-	n := &packetNet{paths: paths, index: map[netip.AddrPort]int{}}
+func newPacketNet(t testing.TB, faults *memnet.Faults, cfg Config) *packetNet {
+	n := &packetNet{faults: faults, latency: cfg.Latency, index: map[netip.AddrPort]int{}, loss: cfg.Loss, rand: rand.New(rand.NewPCG(cfg.Seed, 1))}
 	// Only the router of simnet is used. Its links would also simulate bandwidth, but they cost two
 	// more goroutines per packet.
-	if rate > 0 {
-		n.links = &links{rate: rate, free: map[direction]time.Time{}}
+	if cfg.Rate > 0 {
+		n.links = &links{rate: cfg.Rate, free: map[direction]time.Time{}}
 	}
 	n.router.LatencyFunc = func(p *simnet.Packet) time.Duration {
 		if n.links != nil {
 			return n.links.delay(p.To)
 		}
-		return paths.Latency(n.indexOf(p.From), n.indexOf(p.To))
+		return n.latency(n.indexOf(p.From), n.indexOf(p.To))
 	}
 	var running sync.WaitGroup
 	n.router.CloseSignal = make(chan struct{})
@@ -86,6 +92,13 @@ func (n *packetNet) indexOf(addr net.Addr) int {
 	return n.index[addrPort(addr)]
 }
 
+// lost decides at random whether a packet is lost.
+func (n *packetNet) lost() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.loss > 0 && n.rand.Float64() < n.loss
+}
+
 // addrPort returns a UDP address in a comparable form.
 func addrPort(a net.Addr) netip.AddrPort {
 	u := a.(*net.UDPAddr).AddrPort()
@@ -101,13 +114,13 @@ type socket struct {
 
 func (s *socket) WriteTo(b []byte, to net.Addr) (int, error) {
 	receiver := s.net.indexOf(to)
-	if !s.net.paths.leaves(s.index, receiver) {
+	if !s.net.faults.Leaves(s.index, receiver) {
 		return len(b), nil
 	}
 	s.net.sentBytes.Add(uint64(len(b)))
 	s.net.sentPackets.Add(1)
 	if l := s.net.links; l != nil {
-		marked, lost := l.send(s.index, to, len(b), s.net.paths.Latency(s.index, receiver))
+		marked, lost := l.send(s.index, to, len(b), s.net.latency(s.index, receiver))
 		if lost {
 			return len(b), nil
 		}
@@ -119,7 +132,7 @@ func (s *socket) WriteTo(b []byte, to net.Addr) (int, error) {
 func (s *socket) ReadFrom(b []byte) (int, net.Addr, error) {
 	for {
 		n, from, err := s.SimConn.ReadFrom(b)
-		if err != nil || s.net.paths.arrives(s.net.indexOf(from), s.index) {
+		if err != nil || s.net.faults.Arrives(s.net.indexOf(from), s.index) && !s.net.lost() {
 			return n, from, err
 		}
 	}

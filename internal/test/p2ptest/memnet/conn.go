@@ -60,13 +60,13 @@ func (c *conn) send(apply func()) {
 	if c.err != nil || c.remote.err != nil {
 		return
 	}
-	due := time.Now().Add(c.host.net.paths.Latency(c.host.index, c.remote.host.index))
+	due := time.Now().Add(c.host.net.latency(c.host.index, c.remote.host.index))
 	c.remote.inbound = append(c.remote.inbound, event{due, apply})
 	c.remote.schedule()
 }
 
 // reachable reports whether the path from the remote end to this one works.
-func (c *conn) reachable() bool { return c.host.net.paths.Send(c.remote.host.index, c.host.index) }
+func (c *conn) reachable() bool { return c.host.net.Send(c.remote.host.index, c.host.index) }
 
 func (c *conn) schedule() {
 	if c.deliver == nil && len(c.inbound) > 0 && c.reachable() {

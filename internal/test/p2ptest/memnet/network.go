@@ -20,32 +20,26 @@ const (
 	streamWindow     = 512 << 10 // unread bytes at which a writer blocks
 )
 
-// Paths describes the network between hosts, which it identifies by index. Its methods must not
-// call the Network.
-type Paths interface {
-	// Latency returns the one-way delay between two hosts.
-	Latency(from, to int) time.Duration
-	// Send reports whether a packet would get from one host to another now.
-	Send(from, to int) bool
-}
-
 // Network connects the transports of the hosts in one bubble.
 type Network struct {
-	paths Paths
+	*Faults
+	latency func(from, to int) time.Duration
 
 	mu        sync.Mutex           // guards all listeners, connections and streams
 	listeners map[string]*listener // by address
 	conns     map[*conn]struct{}   // open connection ends
 }
 
-// New returns a network without hosts.
-func New(paths Paths) *Network {
-	return &Network{paths: paths, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}}
+// New returns a network without hosts. latency returns the one-way delay between two hosts, by
+// their indexes. It must not call the Network.
+func New(latency func(from, to int) time.Duration) *Network {
+	n := &Network{latency: latency, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}}
+	n.Faults = newFaults(n.faultsChanged)
+	return n
 }
 
-// PathsChanged must be called when Paths.Send changes its result for connected hosts. It resumes
-// delivery on healed paths and starts the idle timeout on broken ones.
-func (n *Network) PathsChanged() {
+// faultsChanged resumes delivery on healed paths and starts the idle timeout on broken ones.
+func (n *Network) faultsChanged() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for c := range n.conns {

@@ -91,13 +91,13 @@ func (t *Transport) openScope(dir network.Direction, addr multiaddr.Multiaddr, p
 func (t *Transport) handshake(ctx context.Context, addr multiaddr.Multiaddr) (*listener, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, &quic.IdleTimeoutError{})
 	defer cancel()
-	paths, retry := t.net.paths, job.Backoff{Min: 200 * time.Millisecond, Max: handshakeTimeout}
+	retry := job.Backoff{Min: 200 * time.Millisecond, Max: handshakeTimeout}
 	for {
 		t.net.mu.Lock()
 		l := t.net.listeners[addr.String()]
 		t.net.mu.Unlock()
-		if l != nil && paths.Send(t.index, l.host.index) && paths.Send(l.host.index, t.index) {
-			if job.Sleep(ctx, paths.Latency(t.index, l.host.index)+paths.Latency(l.host.index, t.index)) {
+		if l != nil && t.net.Send(t.index, l.host.index) && t.net.Send(l.host.index, t.index) {
+			if job.Sleep(ctx, t.net.latency(t.index, l.host.index)+t.net.latency(l.host.index, t.index)) {
 				return l, nil
 			}
 		}
