@@ -26,7 +26,7 @@ race() {
 	shift
 	go list "$@" >"$scratch/race-all"
 	[ -s "$scratch/race-all" ] || fail "no packages match $*"
-	packages_importing 'testing/synctest|[^ ]*/internal/test/(p2ptest|integration)[^ ]*' "$@" >"$scratch/race-serial"
+	packages_importing 'testing/synctest|[^ ]*/internal/test/p2ptest[^ ]*' "$@" >"$scratch/race-serial"
 	mapfile -t serial <"$scratch/race-serial"
 	mapfile -t parallel < <(grep -vxFf "$scratch/race-serial" "$scratch/race-all")
 	[ ${#serial[@]} -eq 0 ] || go_test "${flags[@]}" -cpu 1 "${serial[@]}"

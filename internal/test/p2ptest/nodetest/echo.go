@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/network"
+
 	"github.com/tapestry-dolr/tapestry"
 )
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
@@ -37,11 +38,7 @@ func SettledOn(t *testing.T, cfg p2ptest.Config, count int, opts ...tapestry.Opt
 // Start starts a node and waits until it is ready. Without seeds in opts, it founds a new overlay.
 func Start(t *testing.T, h host.Host, opts ...tapestry.Option) *tapestry.Node {
 	t.Helper()
-	n, err := tapestry.New(h, opts...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Close() })
+	n := New(t, h, opts...)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := JoinAndWait(ctx, n); err != nil {
@@ -65,7 +62,7 @@ func WithDisk(t *testing.T, count int, d *Disk, opts ...tapestry.Option) (hosts 
 	hosts = p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(count, tapestry.HostOptions(tapestry.DefaultMaxLinks))
 	first = Start(t, hosts[0], tapestry.WithDatastore(d))
 	for _, h := range hosts[1:] {
-		seeds := tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})
+		seeds := tapestry.WithSeeds(Seeds(hosts[0]))
 		others = append(others, Start(t, h, append(slices.Clone(opts), seeds)...))
 	}
 	time.Sleep(SettleTime) // bubble: virtual time of the calling test
@@ -76,16 +73,8 @@ func WithDisk(t *testing.T, count int, d *Disk, opts ...tapestry.Option) (hosts 
 // application "greeter".
 func Greeters(t *testing.T, hosts []host.Host, opts ...tapestry.Option) (nodes []*tapestry.Node) {
 	for i, h := range hosts {
-		n, err := tapestry.New(h, opts...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { n.Close() })
-		var seeds []peer.AddrInfo
-		if i > 0 {
-			seeds = append(seeds, *host.InfoFromHost(hosts[0]))
-		}
-		if err := n.Join(t.Context(), seeds...); err != nil {
+		n := New(t, h, opts...)
+		if err := n.Join(t.Context(), Seeds(hosts[:min(i, 1)]...)...); err != nil {
 			t.Fatalf("host %d: %v", i, err)
 		}
 		n.Handle("greeter", tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return []byte("hello"), nil }))

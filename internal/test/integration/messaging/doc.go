@@ -1,2 +1,0 @@
-// Package messaging tests messages in whole overlays: failover, RouteToAll and Gather.
-package messaging

@@ -1,5 +1,0 @@
-package publish_test
-
-import "github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
-
-const app = nodetest.App

@@ -1,3 +1,0 @@
-// Package publish tests publishing and withdrawal in whole overlays: restarts, the journal, limits
-// and floods.
-package publish
