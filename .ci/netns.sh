@@ -3,7 +3,7 @@
 # shellcheck shell=bash disable=SC2154 # lib.sh sets $scratch
 
 need_root 'network namespaces'
-need ip:iproute2 nft:nftables sysctl:procps
+need ip:iproute2 sysctl:procps
 prefix=tap$$-
 namespaces=()
 
@@ -11,7 +11,7 @@ namespaces=()
 reset_network() {
 	local name
 	for name in "${namespaces[@]}"; do
-		ip netns pids "$prefix$name" | xargs -r kill -KILL 2>/dev/null || true
+		stop "$name" 2>/dev/null
 		ip netns del "$prefix$name"
 		rm -rf "${scratch:?}/$name" "$scratch/$name".{out,log}
 	done
@@ -71,25 +71,41 @@ router() {
 	END
 }
 
-# behind HOST DEVICE ROUTER NET puts a host into the IPv4 network NET.0/24 behind a router.
+# behind HOST DEVICE ROUTER NET [PORT] puts a host into the IPv4 network NET.0/24 behind a router.
+# PORT is the router's device, lan by default.
 behind() {
-	cable "$1" "$2" "$3" lan
-	on "$3" ip address add "$4.1/24" dev lan
+	cable "$1" "$2" "$3" "${5:-lan}"
+	on "$3" ip address add "$4.1/24" dev "${5:-lan}"
 	on "$1" ip address add "$4.10/24" dev "$2"
 	on "$1" ip route add default via "$4.1"
+}
+
+# impair HOST PROTOCOL FLAG… passes a host's loopback packets through bench/impair, and sets
+# $impair_pid. The packet counts go to $scratch/impair.log.
+impair() {
+	need iptables-legacy:iptables
+	go build -C bench -o "$scratch/impair" ./impair
+	on "$1" iptables-legacy -A INPUT -i lo -p "$2" -j NFQUEUE --queue-num 1
+	ip netns exec "$prefix$1" "$scratch/impair" -queue 1 "${@:3}" >"$scratch/impair.log" 2>&1 &
+	# shellcheck disable=SC2034 # used by callers
+	impair_pid=$!
+	wait_for_line "$scratch/impair.log" 'ready ' >/dev/null
 }
 
 # cli HOST ARG… runs tapestry on a host, in its directory.
 cli() { (cd "$scratch/$1" && on "$1" env TAPESTRY_STATE="$scratch/$1/state" "$scratch/tapestry" "${@:2}"); }
 
 # launch HOST FLAG… starts a daemon, and ready HOST waits until it has joined.
-launch() { (cli "$1" daemon "${@:2}" >"$scratch/$1.out" 2>"$scratch/$1.log" &) 2>/dev/null; }
+launch() { (cli "$1" daemon "${@:2}" 2>"$scratch/$1.log" &) >"$scratch/$1.out" 2>/dev/null; }
 ready() { wait_for_line "$scratch/$1.out" read >/dev/null || { cat "$scratch/$1.log" >&2; return 1; }; }
+
+# pids_on HOST lists the processes on a host.
+pids_on() { ip netns pids "$prefix$1"; }
 
 # stop HOST kills what runs on a host.
 stop() {
-	while [ -n "$(ip netns pids "$prefix$1")" ]; do
-		ip netns pids "$prefix$1" | xargs -r kill -KILL 2>/dev/null || true
+	while [ -n "$(pids_on "$1")" ]; do
+		pids_on "$1" | xargs -r kill -KILL 2>/dev/null || true
 		sleep 0.1
 	done
 }
