@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 func TestBusyErrorIncludesRetryAfter(t *testing.T) {
 	t.Parallel()
-	err := error(&OpError{Op: "send", Err: outcomeError(&env.Outcome{Status: env.Busy, RetryAfter: 1200 * time.Millisecond})})
+	err := error(&OpError{Op: "send", Err: overlay.OutcomeError(&env.Outcome{Status: env.Busy, RetryAfter: 1200 * time.Millisecond})})
 	var busy *BusyError
 	if !errors.Is(err, ErrBusy) || !errors.As(err, &busy) || busy.RetryAfter != 1200*time.Millisecond {
 		t.Errorf("%v", err)
@@ -19,14 +20,14 @@ func TestBusyErrorIncludesRetryAfter(t *testing.T) {
 	if want := "tapestry: send: busy, try again in 1.2s"; err.Error() != want {
 		t.Errorf("got %q, want %q", err, want)
 	}
-	if err := outcomeError(&env.Outcome{Status: env.Busy}); err != ErrBusy {
+	if err := overlay.OutcomeError(&env.Outcome{Status: env.Busy}); err != ErrBusy {
 		t.Errorf("without RetryAfter: %v", err)
 	}
 }
 
 func TestOutcomeErrorIncludesCoreMessage(t *testing.T) {
 	t.Parallel()
-	err := outcomeError(&env.Outcome{Status: env.Busy, Error: "already joined or joining"})
+	err := overlay.OutcomeError(&env.Outcome{Status: env.Busy, Error: "already joined or joining"})
 	if !errors.Is(err, ErrBusy) || err.Error() != "busy: already joined or joining" {
 		t.Errorf("%v", err)
 	}
@@ -34,7 +35,7 @@ func TestOutcomeErrorIncludesCoreMessage(t *testing.T) {
 
 func TestLimitErrorListsRefusalsAndRetryAfter(t *testing.T) {
 	t.Parallel()
-	err := error(&OpError{Op: "publish", Err: outcomeError(&env.Outcome{Status: env.Limit, Refused: []env.Refused{
+	err := error(&OpError{Op: "publish", Err: overlay.OutcomeError(&env.Outcome{Status: env.Limit, Refused: []env.Refused{
 		{By: ID{0xab}, Limit: env.LimitServer, RetryAfter: 40 * time.Second},
 		{By: ID{0xcd}, Limit: env.LimitBytes, RetryAfter: 30 * time.Second},
 		{By: ID{0xef}},
@@ -48,7 +49,7 @@ func TestLimitErrorListsRefusalsAndRetryAfter(t *testing.T) {
 	if err.Error() != want {
 		t.Errorf("got %q, want %q", err, want)
 	}
-	if err := outcomeError(&env.Outcome{Status: env.Limit}); err != ErrLimit {
+	if err := overlay.OutcomeError(&env.Outcome{Status: env.Limit}); err != ErrLimit {
 		t.Errorf("without refusals: %v", err)
 	}
 }

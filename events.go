@@ -10,7 +10,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
 	"github.com/multiformats/go-multiaddr"
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // A node emits the following events on its host's event bus. Subscribe with pointers to the types:
@@ -127,9 +130,9 @@ func (n *Node) emitEvents() {
 		for ev := range events {
 			switch ev := ev.(type) {
 			case *env.Ready:
-				n.life.await(context.Background(), func(s State) bool { return s >= StateActive }) // See becomeReady.
+				n.overlay.Await(context.Background(), func(s overlay.State) bool { return s >= overlay.StateActive }) // It saves its neighbors first.
 				// Emit fails only on a closed emitter.
-				_ = n.emitters.ready.Emit(EvtReady{n.settings.network, n.id})
+				_ = n.emitters.ready.Emit(EvtReady{n.settings.network, n.overlay.Self})
 			case *env.AttributesChanged:
 				_ = n.emitters.attributes.Emit(EvtNeighborAttributes{n.neighborEvent(ev.Peer), mapOf(ev.Pairs)})
 			case *env.NeighborChanged:
@@ -185,7 +188,7 @@ func (n *Node) eventOf(ev *env.NeighborChanged) any {
 	_, record := n.overlay.PeerInfo(ev.Peer)
 	if record != nil {
 		changed.Generation, changed.Version, changed.Zone = record.Generation, record.Version, record.Zone
-		changed.Addrs, _ = addrsOf(record) // Keep the addresses before the first invalid one.
+		changed.Addrs, _ = overlay.AddrsOf(record) // Keep the addresses before the first invalid one.
 	}
 	return changed
 }
@@ -199,5 +202,151 @@ func (b *eventEmitters) wait() {
 	select {
 	case <-b.done:
 	case <-timer.C:
+	}
+}
+
+// WithTracerProvider sets the provider of the node's OpenTelemetry spans. The default is the global
+// provider, which records nothing unless the application has called otel.SetTracerProvider.
+//
+// Each method call that contacts the overlay is a child span of the span in its context. Within
+// PublishObjects, objects that are published individually have spans of their own.
+//
+// Lookups, publishes and messages also get one span per hop, which records why the node was chosen
+// and how long it held the request. The hops return this data in the reply, so no collection from
+// other nodes is needed. A message propagates its span context to the context of the remote
+// handler. Spans that are not recorded add no network overhead.
+func WithTracerProvider(p trace.TracerProvider) Option {
+	return func(s *settings) error {
+		if p == nil {
+			return errors.New("WithTracerProvider(nil): want a provider")
+		}
+		s.spans = p
+		return nil
+	}
+}
+
+// WithTracer makes the node report protocol events to the callbacks in t.
+func WithTracer(t Tracer) Option {
+	return func(s *settings) error {
+		s.tracer = &t
+		return nil
+	}
+}
+
+// A Tracer is a set of optional callbacks for protocol events. See [WithTracer].
+//
+// The node calls them one at a time, in event order, from a dedicated goroutine. If they fall
+// behind, events are dropped and counted in Status.EventsLost. Close waits for the callbacks, so
+// they must not block indefinitely.
+//
+// A node with a Tracer routes all messages, even those that [Node.RouteToObject] would otherwise
+// send directly, so that each causes events.
+type Tracer struct {
+	Ready           func()                      // this node became an active member
+	NeighborChanged func(peer ID, state string) // state is joined, alive, suspected, dead or left
+	Forwarded       func(TraceHop)              // a request or reply was sent to the next hop
+	Arrived         func(TraceArrival)          // a request ended at this node
+	// Dropped is called when a message is dropped. peer is its source or next hop, or zero.
+	Dropped  func(why string, peer ID)
+	Stored   func(g GUID, server ID)             // a pointer was stored here
+	Removed  func(g GUID, server ID, why string) // a pointer was removed here
+	Measured func(peer ID, rtt time.Duration)    // a neighbor's round-trip time was measured
+	// LinkUsed reports how both sides use a link; see [Neighbor]. If keep is true, the host must keep
+	// the connection open.
+	LinkUsed func(peer ID, mine, theirs string, keep bool)
+}
+
+// A TraceHop describes one hop of a request or reply.
+type TraceHop struct {
+	Call   uint64 // identifies the request and its reply on all nodes
+	Kind   string // publish, locate, message or join
+	Key    ID
+	To     ID
+	Rule   string // why To was chosen, such as slot, backup, closer, root or pointer
+	Reply  bool
+	Resent bool // this is a retry after another next hop failed
+}
+
+// A TraceArrival describes a request that ended at this node.
+type TraceArrival struct {
+	Call uint64
+	Kind string
+	Key  ID
+	Hops int
+	Rule string // "root" if this node is the root of Key, "pointer" if it has a pointer to a server
+}
+
+// traceQueue is the number of events buffered for the Tracer.
+const traceQueue = 4096
+
+// trace passes each event to t until the node closes. t may be nil.
+func (n *Node) trace(t *Tracer) {
+	if t == nil {
+		return
+	}
+	events, _ := n.overlay.Subscribe(traceQueue, nil)
+	n.tracing.Go(func() {
+		for ev := range events {
+			t.dispatch(ev)
+		}
+	})
+}
+
+// dispatch calls the callback for one event.
+func (t *Tracer) dispatch(ev env.Event) {
+	switch ev := ev.(type) {
+	case *env.Ready:
+		call0(t.Ready)
+	case *env.NeighborChanged:
+		call2(t.NeighborChanged, ev.Peer, ev.State.String())
+	case *env.Forwarded:
+		call1(t.Forwarded, TraceHop{
+			Call: uint64(ev.Call), Kind: ev.Kind.Name(), Key: ev.Key, To: ev.To,
+			Rule: ev.Rule.Name(), Reply: ev.Reply, Resent: ev.Resent,
+		})
+	case *env.Arrived:
+		call1(t.Arrived, TraceArrival{
+			Call: uint64(ev.Call), Kind: ev.Kind.Name(), Key: ev.Key, Hops: ev.Hops, Rule: ev.Rule.Name(),
+		})
+	case *env.Dropped:
+		call2(t.Dropped, ev.Why, ev.Peer)
+	case *env.Stored:
+		call2(t.Stored, ev.GUID, ev.Server)
+	case *env.Removed:
+		call3(t.Removed, ev.GUID, ev.Server, ev.Why)
+	case *env.Measured:
+		call2(t.Measured, ev.Peer, ev.RTT)
+	case *env.LinkUsed:
+		t.linkUsed(ev)
+	}
+}
+
+func (t *Tracer) linkUsed(ev *env.LinkUsed) {
+	if t.LinkUsed != nil {
+		t.LinkUsed(ev.Peer, useName(ev.Mine), useName(ev.Theirs), ev.Protect)
+	}
+}
+
+func call0(f func()) {
+	if f != nil {
+		f()
+	}
+}
+
+func call1[A any](f func(A), a A) {
+	if f != nil {
+		f(a)
+	}
+}
+
+func call2[A, B any](f func(A, B), a A, b B) {
+	if f != nil {
+		f(a, b)
+	}
+}
+
+func call3[A, B, C any](f func(A, B, C), a A, b B, c C) {
+	if f != nil {
+		f(a, b, c)
 	}
 }

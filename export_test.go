@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -18,8 +18,8 @@ func WithTamper(t p2p.Tamper) Option {
 
 // RootsOf returns the roots of the value with the given key, as seen from n.
 func RootsOf(n *Node, key string) (roots []ID) {
-	for _, salted := range (valuesNode{n}).Salted(key) {
-		d, err := n.Query(context.Background(), salted, peerApp, nil)
+	for _, salted := range n.overlay.SaltedKeys(GUIDFromBytes([]byte(key))) {
+		d, err := n.Query(context.Background(), salted, overlay.PeerApp, nil)
 		if err == nil {
 			roots = append(roots, d.Replica.ID)
 		}
@@ -29,15 +29,12 @@ func RootsOf(n *Node, key string) (roots []ID) {
 
 // RootsWith returns how many roots store the value with the given key.
 func RootsWith(n *Node, key string) (with int) {
-	at := valuesNode{n}
-	for _, salted := range at.Salted(key) {
-		m, err := at.QueryRoot(context.Background(), salted, &wire.ValueRequest{Key: []byte(key)})
+	for _, salted := range n.overlay.SaltedKeys(GUIDFromBytes([]byte(key))) {
+		d, _ := n.Query(context.Background(), salted, "/tapestry/value", wire.Pack(&wire.ValueRequest{Key: []byte(key)}))
+		m, err := wire.Unpack(d.Reply, new(wire.ValueReply))
 		if err == nil && len(m.Value) > 0 {
 			with++
 		}
 	}
 	return with
 }
-
-// FirstSaltedKey returns the key of the first root of g.
-func FirstSaltedKey(g GUID, roots int) ID { return idspace.Hex.Salted(g, 0, roots) }

@@ -10,8 +10,11 @@ import (
 	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multihash"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // An ID identifies a node or an object. It has 160 bits and is written as 40 hex digits.
@@ -98,7 +101,7 @@ func GUIDFromMultihash(m multihash.Multihash) GUID { return idspace.Hash(m) }
 
 // NodeIDFromPeer returns the ID of the node that runs on the libp2p host p. The ID is a hash of the
 // peer ID, so a node cannot freely choose its position in the overlay.
-func NodeIDFromPeer(p peer.ID) ID { return idspace.Hash([]byte(p)) }
+func NodeIDFromPeer(p peer.ID) ID { return overlay.IDOf(p) }
 
 // A Prefix selects the nodes whose IDs begin with a sequence of hex digits. The zero Prefix selects
 // all nodes.
@@ -127,10 +130,8 @@ func ParsePrefix(s string) (Prefix, error) {
 // PrefixOf returns the prefix made of the first digits hex digits of id. digits must be from 0 to
 // 40.
 func PrefixOf(id ID, digits int) (Prefix, error) {
-	if digits < 0 || digits > idspace.Hex.Digits() {
-		return Prefix{}, fmt.Errorf("prefix of %d digits: want 0 to %d", digits, idspace.Hex.Digits())
-	}
-	return ParsePrefix(id.String()[:digits])
+	p, err := overlay.PrefixOf(id, digits)
+	return Prefix{p.ID, p.Digits}, err
 }
 
 // String returns the hex digits of the prefix.
@@ -147,3 +148,7 @@ func (p *Prefix) UnmarshalText(b []byte) (err error) {
 
 // Covers reports whether id begins with p.
 func (p Prefix) Covers(id ID) bool { return idspace.Hex.CommonPrefix(p.id, id) >= p.digits }
+
+func (p Prefix) internal() overlay.Prefix { return overlay.Prefix{ID: p.id, Digits: p.digits} }
+
+func keyOf(g GUID, app AppID) pointers.Key { return pointers.Key{GUID: g, App: string(app)} }

@@ -3,22 +3,26 @@ package tapestry
 import (
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
 	"github.com/ipfs/go-cid"
+	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/routing"
+	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multihash"
-	"github.com/tapestry-dolr/tapestry/internal/job"
+
+	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
-	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// ProvidersApp is the application under which [Routing] provides and finds content. All users of
-// Routing in an overlay share it.
-const ProvidersApp AppID = "providers"
+// ProvidersApp, "providers", is the application under which [Routing] provides and finds content.
+// All users of Routing in an overlay share it.
+const ProvidersApp AppID = publisher.ProvidersApp
 
 // Routing adapts a [Node] to libp2p's routing interfaces, for use with Bitswap, discovery, routed
 // hosts and composed routers:
@@ -94,13 +98,14 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 	}
 	go func() {
 		defer close(found)
-		sent, own := 0, peer.AddrInfo{}
+		var sent int
+		var own peer.AddrInfo
 		send := func(info peer.AddrInfo) (more bool) {
 			select {
 			case found <- info:
 			case <-ctx.Done():
 				return false
-			case <-r.node.life.closed:
+			case <-r.node.overlay.Closed():
 				return false
 			}
 			sent++
@@ -110,7 +115,7 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 			if err != nil {
 				break // The interface cannot report errors; the caller sees the closed channel.
 			}
-			if replica.ID == r.node.id && count > 0 {
+			if replica.ID == r.node.overlay.Self && count > 0 {
 				own = replica.Peer
 				continue
 			}
@@ -129,8 +134,8 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 // remember adds a peer's addresses to the peerstore, so that callers can dial it by ID as they can
 // with other routing systems.
 func (r *Routing) remember(info peer.AddrInfo) {
-	if info.ID != r.node.host.ID() {
-		r.node.host.Peerstore().AddAddrs(info.ID, info.Addrs, peerstore.TempAddrTTL)
+	if info.ID != r.node.overlay.Host.ID() {
+		r.node.overlay.Host.Peerstore().AddAddrs(info.ID, info.Addrs, peerstore.TempAddrTTL)
 	}
 }
 
@@ -141,28 +146,11 @@ func (r *Routing) remember(info peer.AddrInfo) {
 //
 // Until the join has succeeded, other calls wait for it within their contexts.
 func (r *Routing) Bootstrap(context.Context) error {
-	n := r.node
-	if !n.life.beginJoin() {
-		return routingError("bootstrap", n.life.stopError())
-	}
-	if len(n.settings.seeds) == 0 || !n.bootstrapping.CompareAndSwap(false, true) {
-		n.life.endJoin()
-		return nil
-	}
-	go func() {
-		defer n.life.endJoin()
-		defer n.bootstrapping.Store(false)
-		for ctx := n.life.joins.Context(); !r.Ready() && n.join(ctx, nil) != nil && job.Sleep(ctx, time.Second); {
-		}
-	}()
-	return nil
+	return r.node.overlay.Bootstrap(len(r.node.settings.seeds) > 0)
 }
 
 // Ready reports whether the node is an active member of an overlay.
-func (r *Routing) Ready() bool {
-	s := r.node.Status()
-	return s.Ready || s.Isolated
-}
+func (r *Routing) Ready() bool { return r.node.overlay.Joined() }
 
 // routingError wraps an error of a Routing method that concerns no particular ID.
 func routingError(op string, err error) error { return &OpError{Op: op, Err: err} }
@@ -192,16 +180,16 @@ func (r *Routing) ProvideOnce(keys ...multihash.Multihash) error {
 	return r.order(publisher.PublishOnce, keys)
 }
 
-// OnceLife is how long [Routing.ProvideOnce] provides a key.
-const OnceLife = time.Hour
+// OnceLife, one hour, is how long [Routing.ProvideOnce] provides a key.
+const OnceLife = publisher.OnceTTL
 
 // Clear drops the keys that are queued to be provided, and returns their number. Keys that are
 // already provided are not affected.
-func (r *Routing) Clear() int { return r.node.schedule.Clear() }
+func (r *Routing) Clear() int { return r.node.services.Publisher.Schedule.Clear() }
 
 // RefreshSchedule immediately retries the queued operations that have failed.
 func (r *Routing) RefreshSchedule() error {
-	if !r.node.schedule.Retry() {
+	if !r.node.services.Publisher.Schedule.Retry() {
 		return routingError("refresh schedule", ErrClosed)
 	}
 	return nil
@@ -210,7 +198,7 @@ func (r *Routing) RefreshSchedule() error {
 // Close stops the background queue of StartProviding, StopProviding and ProvideOnce. Provided keys
 // stay provided until the node stops. Close does not close the node.
 func (r *Routing) Close() error {
-	r.node.schedule.Stop()
+	r.node.services.Publisher.Schedule.Stop()
 	return nil
 }
 
@@ -224,40 +212,154 @@ func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
 		}
 		gs[i] = GUIDFromMultihash(k)
 	}
-	if !r.node.schedule.Add(o, gs) {
+	if !r.node.services.Publisher.Schedule.Add(o, gs) {
 		return routingError("provide", ErrClosed)
 	}
 	return nil
 }
 
-// scheduleNode implements publisher.ScheduleNode.
-type scheduleNode struct{ *Node }
+// FindPeer returns the addresses of p. If p is connected to this host, they come from the
+// peerstore. Otherwise FindPeer queries the overlay for addresses signed by p. The error is
+// routing.ErrNotFound if p is not a member, a client or a guest in the overlay.
+func (r *Routing) FindPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
+	info, err := r.node.services.Peers.Find(ctx, p)
+	if err == nil {
+		r.remember(info)
+	}
+	return info, err
+}
 
-func (n scheduleNode) NotProvided(gs []GUID) []GUID {
-	served, missing := n.publisher.SplitServed(publisher.Keys(string(ProvidersApp), gs))
-	for _, key := range served {
-		if n.guests != nil && !n.guests.SelfProvides(context.Background(), key.GUID) {
-			missing = append(missing, key)
+// ClosestPeers returns the distinct roots of the content c with their signed addresses, in salt
+// order. There are at most as many as set by [WithRoots]. Unresponsive roots are omitted; the call
+// fails only if no root responds.
+func (r *Routing) ClosestPeers(ctx context.Context, c cid.Cid) ([]peer.AddrInfo, error) {
+	if !c.Defined() {
+		return nil, routingError("closest peers", errUndefined)
+	}
+	return r.node.services.Peers.Roots(ctx, GUIDFromMultihash(c.Hash()))
+}
+
+// WithGuests lets the node publish content on behalf of guests: delegated providers, such as Kubo
+// instances, that are not nodes themselves and submit signed records through [Node.PublishFor]. The
+// node accepts up to the given number of objects, at most a quarter of them from one guest. The
+// default is 0. It requires [WithDatastore].
+func WithGuests(objects int) Option {
+	return func(s *settings) error {
+		if objects < 0 {
+			return fmt.Errorf("WithGuests(%d): want a number of objects", objects)
 		}
+		s.guests.MaxObjects = objects
+		return nil
 	}
-	return publisher.GUIDs(missing)
 }
 
-func (n scheduleNode) Provide(ctx context.Context, gs []GUID, each func(GUID, error)) error {
-	p := n.publisher
-	op := foreach.Operation{One: p.Publish, Batch: p.PublishBatch, GivesUp: true, Undo: p.UndoPublish}
-	return newBulk("publish", []BulkOption{OnEach(each)}).run(ctx, ProvidersApp, slices.Values(gs), op)
+// A SignedProvider is a record signed by a provider. Payload holds the exact bytes of the payload
+// of a PUT /routing/v1/providers request (IPIP-526): the provider's content, addresses and validity
+// period.
+type SignedProvider struct {
+	Payload   []byte
+	Signature []byte
 }
 
-func (n scheduleNode) ProvideVolatile(ctx context.Context, gs []GUID, each func(GUID, error)) error {
-	const op = "provide"
-	if n.guests != nil {
-		n.guests.AwaitWithdrawals(gs)
+// ErrWord means that a provider's record is malformed, is not signed by that provider, or has
+// expired.
+var ErrWord = guests.ErrInvalidRecord
+
+// PublishFor publishes the content listed in a guest's signed record, and keeps it published until
+// the record expires at the returned time. Lookups for the content return the guest and its
+// addresses, and [Routing.FindPeer] finds the guest.
+//
+// The error is [ErrWord] if the record is invalid, and routing.ErrNotSupported if the node was
+// created without [WithGuests].
+func (n *Node) PublishFor(ctx context.Context, p SignedProvider) (until time.Time, err error) {
+	if n.settings.guests.MaxObjects == 0 {
+		return until, &OpError{Op: "publish for", Err: routing.ErrNotSupported}
 	}
-	return newBulk(op, []BulkOption{OnEach(each)}).run(ctx, ProvidersApp, slices.Values(gs), n.publisher.VolatilePublishOp(op))
+	return n.services.Guests.PublishFor(ctx, &wire.GuestWord{Payload: p.Payload, Signature: p.Signature})
 }
 
-func (n scheduleNode) Withdraw(ctx context.Context, gs []GUID, each func(GUID, error)) error {
-	op := foreach.Operation{One: n.publisher.Unpublish, Batch: n.publisher.UnpublishBatch}
-	return newBulk("unpublish", []BulkOption{OnEach(each)}).run(ctx, ProvidersApp, slices.Values(gs), op)
+// WithDelegations enables [Node.Delegate], which publishes on behalf of a provider that is not a
+// node, such as a Kubo instance on the same host. It requires [WithDatastore].
+func WithDelegations() Option {
+	return func(s *settings) error {
+		s.guests.Delegations = true
+		return nil
+	}
 }
+
+// A Delegation publishes content on behalf of a provider that is not a node. Lookups return the
+// provider, with the addresses that it has signed. A Delegation is safe for concurrent use, and
+// does not survive a restart of the node.
+type Delegation struct {
+	node  *Node
+	key   crypto.PubKey
+	peer  peer.ID
+	state *guests.Delegation
+}
+
+// Delegate returns the Delegation for the provider with the given key, and creates it if necessary.
+// Lookups do not return the provider until [Delegation.Renew] is called. The error is
+// routing.ErrNotSupported if the node was created without [WithDelegations].
+func (n *Node) Delegate(key crypto.PubKey) (*Delegation, error) {
+	if !n.settings.guests.Delegations {
+		return nil, &OpError{Op: "delegate", Err: routing.ErrNotSupported}
+	}
+	id, err := peer.IDFromPublicKey(key)
+	if err != nil {
+		return nil, &OpError{Op: "delegate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
+	}
+	d, _ := n.delegations.LoadOrStore(id, &Delegation{node: n, key: key, peer: id, state: n.services.Guests.Delegation(id)})
+	return d.(*Delegation), nil
+}
+
+// Payload returns the bytes that the provider must sign to authorize this node and to advertise
+// addrs for the duration life. The provider signs them with the key of its peer ID, in the manner
+// of `ipfs key sign`.
+func (d *Delegation) Payload(addrs []multiaddr.Multiaddr, life time.Duration) ([]byte, error) {
+	return guests.DelegationPayload(d.key, peer.AddrInfo{ID: d.peer, Addrs: addrs}, d.node.overlay.Self, time.Now(), life)
+}
+
+// Renew installs a signed [Delegation.Payload]. Lookups return the provider until the payload
+// expires.
+func (d *Delegation) Renew(p SignedProvider) error {
+	w, err := guests.Open(&wire.GuestWord{Payload: p.Payload, Signature: p.Signature}, time.Now())
+	if err == nil && (w.Peer.ID != d.peer || w.Delegate != d.node.overlay.Self) {
+		err = fmt.Errorf("%w: it is not a delegation from %s to this node", ErrWord, d.peer)
+	}
+	if err != nil {
+		return &OpError{Op: "delegate", Err: err}
+	}
+	d.state.SetRecord(&w)
+	return nil
+}
+
+// Hide omits the provider from lookups until the next Renew. Its objects stay published, so that a
+// short outage needs no republishing.
+func (d *Delegation) Hide() { d.state.SetRecord(nil) }
+
+// Publish sets the provider's complete list of objects. It publishes new objects in the given
+// order, and withdraws objects that are no longer listed. An empty list withdraws everything.
+func (d *Delegation) Publish(ctx context.Context, has []GUID) error {
+	_, err := d.Sync(ctx, func(yield func(GUID, error) bool) {
+		for _, g := range has {
+			if !yield(g, nil) {
+				return
+			}
+		}
+	})
+	return err
+}
+
+// Sync is like [Delegation.Publish] for a list that is streamed, and returns the number of distinct
+// objects in it. It reads the whole list before it waits for the network, and keeps about 27 bytes
+// per object. If has yields an error, Sync returns that error, and publishes and withdraws nothing.
+func (d *Delegation) Sync(ctx context.Context, has iter.Seq2[GUID, error]) (objects int, err error) {
+	if err := d.node.overlay.CheckNotDraining(GUID{}); err != nil {
+		return 0, err
+	}
+	return d.state.Sync(ctx, has)
+}
+
+// Missing returns the number of the provider's objects that are not published, and its total number
+// of objects.
+func (d *Delegation) Missing() (missing, of int) { return d.state.Missing() }

@@ -1,26 +1,92 @@
 package tapestry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"math"
 	"slices"
-	"sync"
+	"strings"
+	"text/tabwriter"
 	"time"
 	"unicode/utf8"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// DefaultReplicas is the maximum number of replicas that [Node.LocateObject] yields without the
-// option [Limit] or [All].
-const DefaultReplicas = 4
+// LocateObject returns an iterator over the servers of the object g of app, nearest first. The
+// lookup starts when the iteration does:
+//
+//	for replica, err := range node.LocateObject(ctx, guid, "files") { … }
+//
+// If the lookup fails or finds nothing, the iterator yields a single error:
+//   - [ErrNotFound] if the roots agree that the object has no server. The error is also a
+//     [*SilentError] if the last server became unresponsive.
+//   - [ErrUnknown] if the roots, or a server that publishes for guests, could not be reached.
+func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[Replica, error] {
+	return func(yield func(Replica, error) bool) {
+		l, err := n.lookupOf("locate", g, opts...)
+		if err != nil {
+			yield(Replica{}, err)
+			return
+		}
+		for r, err := range n.services.Guests.Locate(ctx, keyOf(g, app), l) {
+			if !yield(Replica(r), err) {
+				return
+			}
+		}
+	}
+}
+
+// WatchObject returns an iterator over the successive sets of servers of the object g of app. It
+// yields the current set, which may be empty, and then a new one whenever a server is added, is
+// removed or changes its addresses:
+//
+//	for replicas, err := range node.WatchObject(ctx, guid, "files") { … }
+//
+// The object's roots notify this node, so a publish or withdrawal appears within a second. A failed
+// server disappears when the roots notice the failure, at the latest when its lease expires. If
+// the roots run an older release, the node polls them about every five seconds. A slow caller
+// misses intermediate sets, but never the latest one.
+//
+// Each set is the result of a lookup with [All] and [Fresh], to which opts are added. It is sorted
+// by estimated distance, and holds only the nearest servers if there are more than 16.
+//
+// If a lookup fails, the iterator yields the error once and keeps trying. It ends silently when ctx
+// is done. It ends with an error if an argument is invalid, if the node stops, or with [ErrBusy] if
+// the node already runs 1024 watches.
+func (n *Node) WatchObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[[]Replica, error] {
+	opts = slices.Concat([]LocateOption{All(), Fresh()}, opts)
+	return func(yield func([]Replica, error) bool) {
+		l, err := n.lookupOf("locate", g, opts...)
+		if err := cmp.Or(overlay.CheckApp("watch", keyOf(g, app)), err); err != nil {
+			yield(nil, err)
+			return
+		}
+		for found, err := range n.services.Watches.Replicas(ctx, keyOf(g, app), l) {
+			var replicas []Replica
+			for _, r := range found {
+				replicas = append(replicas, Replica(r))
+			}
+			if !yield(replicas, err) {
+				return
+			}
+		}
+	}
+}
+
+// DefaultReplicas, 4, is the maximum number of replicas that [Node.LocateObject] yields without
+// the option [Limit] or [All].
+const DefaultReplicas = overlay.DefaultReplicas
 
 // A Replica describes one server of an object.
 type Replica struct {
@@ -41,22 +107,26 @@ type LocateOption func(*locateOptions) error
 
 // locateOptions holds the values set by LocateOptions.
 type locateOptions struct {
-	first   bool
-	all     bool
-	hedged  bool
-	fresh   bool
-	zone    string
-	local   bool
-	home    string // this node's own zone
-	limit   int
-	without []ID
+	lookup overlay.Lookup
+	home   string // this node's own zone
+}
+
+// lookupOf validates and applies the options of the call op on g.
+func (n *Node) lookupOf(op string, g GUID, opts ...LocateOption) (overlay.Lookup, error) {
+	s := locateOptions{home: n.settings.zone}
+	for _, o := range opts {
+		if err := o(&s); err != nil {
+			return s.lookup, &OpError{Op: op, ID: g, Err: fmt.Errorf("%w: %w", ErrOption, err)}
+		}
+	}
+	return s.lookup, nil
 }
 
 // First ends the lookup at the first reply. It is the fastest mode and usually finds a nearby
 // server, but it waits for no other replies and measures no round-trip times.
 func First() LocateOption {
 	return func(s *locateOptions) error {
-		s.first = true
+		s.lookup.First = true
 		return nil
 	}
 }
@@ -68,7 +138,7 @@ func Limit(replicas int) LocateOption {
 		if replicas < 1 || replicas > wire.MaxFound {
 			return fmt.Errorf("Limit(%d): want 1 to %d", replicas, wire.MaxFound)
 		}
-		s.limit = replicas
+		s.lookup.Limit = replicas
 		return nil
 	}
 }
@@ -78,7 +148,8 @@ func Limit(replicas int) LocateOption {
 // time to reach the server. The lookup waits for all roots, unless the caller stops iterating.
 func All() LocateOption {
 	return func(s *locateOptions) error {
-		s.all, s.limit = true, math.MaxInt
+		s.lookup.All = true
+		s.lookup.Limit = math.MaxInt
 		return nil
 	}
 }
@@ -88,7 +159,7 @@ func All() LocateOption {
 // third of the CPU time, but may miss a server that has only just published the object.
 func Hedged() LocateOption {
 	return func(s *locateOptions) error {
-		s.hedged = true
+		s.lookup.Hedged = true
 		return nil
 	}
 }
@@ -98,7 +169,7 @@ func Hedged() LocateOption {
 // too few roots reply, it fails with [ErrUnknown].
 func Fresh() LocateOption {
 	return func(s *locateOptions) error {
-		s.fresh = true
+		s.lookup.Fresh = true
 		return nil
 	}
 }
@@ -123,7 +194,8 @@ func inZone(label string, local bool) LocateOption {
 		case len(label) > wire.MaxZone || !utf8.ValidString(label):
 			return fmt.Errorf("zone: %d bytes, at most %d of text allowed", len(label), wire.MaxZone)
 		}
-		s.zone, s.local = label, local
+		s.lookup.Zone = label
+		s.lookup.Local = local
 		return nil
 	}
 }
@@ -132,153 +204,138 @@ func inZone(label string, local bool) LocateOption {
 // others, the lookup fails with [ErrNotFound].
 func Without(servers ...ID) LocateOption {
 	return func(s *locateOptions) error {
-		s.without = append(s.without, servers...)
+		s.lookup.Without = append(s.lookup.Without, servers...)
 		return nil
 	}
 }
 
-// LocateObject returns an iterator over the servers of the object g of app, nearest first. The
-// lookup starts when the iteration does:
-//
-//	for replica, err := range node.LocateObject(ctx, guid, "files") { … }
-//
-// If the lookup fails or finds nothing, the iterator yields a single error:
-//   - [ErrNotFound] if the roots agree that the object has no server. The error is also a
-//     [*SilentError] if the last server became unresponsive.
-//   - [ErrUnknown] if the roots, or a server that publishes for guests, could not be reached.
-func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[Replica, error] {
-	return func(yield func(Replica, error) bool) {
-		ctx, cancel := withDefaultTimeout(ctx) // One timeout covers all lookups below.
-		defer cancel()
-		// Shutdown waits only for the first result, because the caller may be slow to take it.
-		task := n.life.calls.Begin()
-		end := sync.OnceFunc(func() { n.life.calls.End(task) })
-		defer end()
-		f := finder{node: n, object: g, app: app, yield: func(r Replica, err error) bool {
-			end()
-			return yield(r, err)
-		}}
-		err := n.lookup(ctx, g, app, opts, f.offer(ctx))
-		for err == nil && !f.offered { // The servers found had no providers left, so look for others.
-			err = n.lookup(ctx, g, app, slices.Concat(opts, []LocateOption{Without(f.exhausted...)}), f.offer(ctx))
-		}
-		if f.queryErr != nil && errors.Is(err, ErrNotFound) && !errors.As(err, new(*SilentError)) {
-			err = &OpError{Op: "locate", ID: g, Err: fmt.Errorf("%w: %w", ErrUnknown, f.queryErr)}
-		}
-		if err != nil {
-			yield(Replica{}, err)
-		}
-	}
+// An Explanation is a hop-by-hop trace of a lookup, with one path for each root of the object.
+type Explanation struct {
+	GUID     GUID
+	App      AppID
+	Answer   string // "found", "absent" or "unknown"
+	Replicas []Replica
+	Silent   *SilentError // set if the object is absent because its last server is unresponsive
+	Paths    []Path       // the lookup's path toward each root
+	// Laid holds the paths along which this node has just republished the object. It is empty if this
+	// node does not serve the object.
+	Laid []Path
 }
 
-// A finder yields the providers of an object: its servers, or the guests that they publish for.
-type finder struct {
-	node      *Node
-	object    GUID
-	app       AppID
-	yield     func(Replica, error) bool
-	offered   bool  // at least one provider has been yielded
-	exhausted []ID  // servers that returned no provider, typically because their guests are gone
-	queryErr  error // error from a server that could not be queried for its guests
+// A Path is the route that one request took.
+type Path struct{ Hops []Hop }
+
+// A Hop is one node on a [Path].
+type Hop struct {
+	Node     ID
+	Rule     string        // how the next hop was chosen (slot, backup, closer), or why the request ended (root, pointer)
+	Level    int           // neighbor map level of the next hop
+	Digit    int           // neighbor map digit of the next hop
+	Pointers int           // number of pointers to the object stored at the node
+	RTT      time.Duration // round-trip time of the link to the next hop
+	Held     time.Duration // time that the request spent at the node
 }
 
-// providersTimeout bounds a query for the guests of a server.
-const providersTimeout = 2 * time.Second
-
-// offer returns a callback that yields the providers behind the given servers, and returns false
-// when the caller stops iterating. The callback queries the servers concurrently, because several
-// may be unresponsive.
-func (f *finder) offer(ctx context.Context) func(some []env.Replica) bool {
-	return func(some []env.Replica) bool {
-		within, cancel := context.WithTimeout(ctx, providersTimeout)
-		defer cancel()
-		var waits []func() ([]Replica, error)
-		for _, r := range some {
-			waits = append(waits, f.startQuery(within, r))
-		}
-		for i, r := range some {
-			providers, err := waits[i]()
-			if err != nil {
-				f.queryErr = err
-			}
-			if len(providers) == 0 {
-				f.exhausted = append(f.exhausted, r.Server)
-			}
-			for _, at := range providers {
-				f.offered = true
-				if !f.yield(at, nil) {
-					return false
-				}
-			}
-		}
-		return true
+// Explain looks up g like [Node.LocateObject], and reports each hop: why it was chosen, how many
+// pointers it had, and how long it took. An absent object or unreachable roots are reported in
+// Explanation.Answer, not as an error. If this node serves the object, Explain also republishes it
+// to trace the publish paths.
+func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, error) {
+	key := keyOf(g, app)
+	if err := overlay.CheckApp("explain", key); err != nil {
+		return Explanation{}, err
 	}
-}
-
-// startQuery starts resolving a server to providers, and returns a function that waits for the
-// result.
-func (f *finder) startQuery(ctx context.Context, r env.Replica) func() ([]Replica, error) {
-	if !r.Guests { // The server has no guests, so no network query is needed.
-		return func() ([]Replica, error) { return f.node.providersAt(ctx, r, f.object, f.app) }
-	}
-	var providers []Replica
-	var err error
-	answered := make(chan struct{})
-	go func() {
-		defer close(answered)
-		providers, err = f.node.providersAt(ctx, r, f.object, f.app)
-	}()
-	return func() ([]Replica, error) {
-		<-answered
-		return providers, err
-	}
-}
-
-// locate returns at least one replica, or an error.
-func (n *Node) locate(ctx context.Context, g GUID, app AppID, opts []LocateOption) (found []env.Replica, err error) {
-	err = n.lookup(ctx, g, app, opts, func(some []env.Replica) bool {
-		found = append(found, some...)
-		return true
+	out, err := n.overlay.Do(ctx, "explain", g, func(c env.Call, until mono.Time) env.Local {
+		return &env.LocateRequest{Call: c, GUID: g, App: string(app), Limit: wire.MaxFound, Explain: true, Deadline: until}
 	})
-	return found, err
+	x := Explanation{GUID: g, App: app, Answer: "found"}
+	switch {
+	case errors.Is(err, ErrNotFound):
+		x.Answer = "absent"
+		errors.As(err, &x.Silent)
+	case errors.Is(err, ErrUnknown):
+		x.Answer = "unknown"
+	case err != nil:
+		return x, err
+	}
+	for _, r := range out.Replicas {
+		at, err := n.overlay.ReplicaOf(r)
+		if err != nil {
+			return x, err
+		}
+		x.Replicas = append(x.Replicas, Replica(at))
+	}
+	x.Paths = pathsOf(out.Ways)
+	x.Laid, err = n.tracePublish(ctx, key)
+	return x, err
 }
 
-// lookup calls report with the replicas that it finds, each once, until report returns false. It
-// finds at least one replica or returns an error.
-func (n *Node) lookup(ctx context.Context, g GUID, app AppID, opts []LocateOption, report func([]env.Replica) bool) error {
-	if err := checkApp("locate", pointers.Key{GUID: g, App: string(app)}); err != nil {
-		return err
+// tracePublish republishes an object and returns the paths taken. It does nothing if this node does
+// not serve the object.
+func (n *Node) tracePublish(ctx context.Context, key pointers.Key) ([]Path, error) {
+	if !n.overlay.Serves(key) {
+		return nil, nil
 	}
-	s := locateOptions{limit: DefaultReplicas, home: n.settings.zone}
-	for _, o := range opts {
-		if err := o(&s); err != nil {
-			return &OpError{Op: "locate", ID: g, Err: fmt.Errorf("%w: %w", ErrOption, err)}
-		}
+	out, err := n.overlay.Do(ctx, "publish", key.GUID, publisher.PublishRequest(key, true))
+	if err != nil {
+		return nil, err
 	}
-	var reported []ID
-	more := true
-	some := func(found []env.Replica) bool {
-		found = slices.DeleteFunc(found, func(r env.Replica) bool { return slices.Contains(reported, r.Server) })
-		found = found[:min(len(found), s.limit-len(reported))]
-		for _, r := range found {
-			reported = append(reported, r.Server)
-		}
-		more = more && report(found) && len(reported) < s.limit
-		return more
-	}
-	out, err := n.follow(ctx, "locate", g, func(c env.Call, until mono.Time) env.Local {
-		return s.request(c, until, g, app)
-	}, some)
-	if err == nil && more {
-		some(out.Replicas)
-	}
-	return err
+	return pathsOf(out.Ways), nil
 }
 
-// request returns the core request for a lookup with these options.
-func (s *locateOptions) request(c env.Call, until mono.Time, g GUID, app AppID) env.Local {
-	return &env.LocateRequest{
-		Call: c, GUID: g, App: string(app), Limit: min(s.limit, wire.MaxFound), First: s.first, All: s.all, Hedged: s.hedged, Fresh: s.fresh,
-		Zone: s.zone, Local: s.local, Without: s.without, Deadline: until,
+func pathsOf(all []env.Way) []Path {
+	var paths []Path
+	for _, way := range all {
+		paths = append(paths, pathOf(way.Hops))
+	}
+	return paths
+}
+
+func pathOf(notes []*wire.HopNote) Path {
+	var p Path
+	for _, h := range notes {
+		p.Hops = append(p.Hops, Hop{
+			Node: wire.ID(h.Node), Rule: h.Rule.Name(), Level: int(h.Level), Digit: int(h.Digit),
+			Pointers: int(h.Pointers), RTT: micros(h.RttUs), Held: micros(h.HeldUs),
+		})
+	}
+	return p
+}
+
+func micros(us uint64) time.Duration { return time.Duration(us) * time.Microsecond }
+
+// String formats the explanation as text, with one table per path.
+func (x Explanation) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s is %s\n", x.GUID, x.Answer)
+	if x.Silent != nil {
+		fmt.Fprintf(&b, "  %v\n", x.Silent)
+	}
+	for _, r := range x.Replicas {
+		fmt.Fprintf(&b, "  server %s  %v\n", r.ID, r.RTT.Round(time.Microsecond))
+	}
+	describePaths(&b, "asked", x.Paths)
+	describePaths(&b, "laid to", x.Laid)
+	return b.String()
+}
+
+func describePaths(b *strings.Builder, what string, paths []Path) {
+	for i, p := range paths {
+		fmt.Fprintf(b, "\n%s root %d\n", what, i+1)
+		w := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
+		fmt.Fprintln(w, "NODE\tRULE\tSLOT\tPOINTERS\tLINK\tHELD")
+		for _, h := range p.Hops {
+			fmt.Fprintf(w, "%s\t%s\t%d %x\t%d\t%v\t%v\n", h.Node, h.Rule, h.Level, h.Digit, h.Pointers, roughly(h.RTT), roughly(h.Held))
+		}
+		w.Flush()
+	}
+}
+
+// roughly rounds d to two significant digits, with a resolution of at most a microsecond.
+func roughly(d time.Duration) time.Duration {
+	for unit := time.Microsecond; ; unit *= 10 {
+		if d/100 < unit { // Divide instead of multiplying: d comes from a peer and could overflow.
+			return d.Round(unit)
+		}
 	}
 }

@@ -1,21 +1,21 @@
 package tapestry
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/service/spread"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+// MaxPayload is the size limit of a message's payload and of its reply: 64 KiB. Use
+// [Node.OpenStream] for larger data.
+const MaxPayload = wire.MaxPayload
 
 // Exact selects what [Node.RouteToNode] does if no node has the given ID.
 type Exact bool
@@ -33,6 +33,10 @@ type Delivery struct {
 	Path    []ID          // the nodes on the route, starting with this node
 	RTT     time.Duration // time from sending the message to receiving the reply
 	Reply   []byte        // the handler's reply
+}
+
+func deliveryOf(d overlay.Delivery, err error) (Delivery, error) {
+	return Delivery{Replica: Replica(d.Replica), Hops: max(0, len(d.Path)-1), Path: d.Path, RTT: d.RTT, Reply: d.Reply}, err
 }
 
 // A SendOption configures [Node.RouteToObject].
@@ -77,75 +81,36 @@ func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 // An error from the handler is returned as a [HandlerError], together with a Delivery that
 // identifies the server.
 func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []byte, opts ...SendOption) (Delivery, error) {
+	const op = "route to object"
 	var s sendOptions
 	for _, o := range opts {
 		o(&s)
 	}
-	const op = "route to object"
-	zone := locateOptions{home: n.settings.zone}
+	req := &env.SendRequest{Key: g, Raced: s.raced, App: string(app), Payload: payload}
 	if s.zone != nil {
-		err := (*s.zone)(&zone)
 		if s.raced {
-			err = errors.New("a zone option cannot be combined with Raced")
+			return Delivery{}, &OpError{Op: op, ID: g, Err: fmt.Errorf("%w: a zone option cannot be combined with Raced", ErrOption)}
 		}
+		l, err := n.lookupOf(op, g, *s.zone)
 		if err != nil {
-			return Delivery{}, &OpError{Op: op, ID: g, Err: fmt.Errorf("%w: %w", ErrOption, err)}
+			return Delivery{}, err
 		}
+		req.Zone = l.Zone
+		req.Local = l.Local
 	}
-	defer n.life.calls.End(n.life.calls.Begin())
-	req := &env.SendRequest{Key: g, Object: true, Raced: s.raced, Zone: zone.zone, Local: zone.local, App: string(app), Payload: payload}
-	if s.raced {
-		return n.send(ctx, op, req)
-	}
-	choice := n.chooser.Choose(spread.Target{Object: pointers.Key{GUID: g, App: req.App}, Zone: req.Zone, Local: req.Local})
-	defer choice.Done()
-	if !choice.Sole || req.Zone != "" { // The core caches one server itself, but not for a zone.
-		req.Server = choice.Server
-	}
-	d, err := n.sendVia(ctx, op, req, choice.Server)
-	if d.Replica.ID != choice.Server.Server && !errors.Is(err, context.Canceled) {
-		choice.Avoid()
-	}
-	return d, err
-}
-
-// locateForChooser finds the servers among which RouteToObject spreads messages, in the background.
-func (n *Node) locateForChooser(t spread.Target, report func([]env.Replica)) {
-	n.spawn(func(ctx context.Context) {
-		opts := []LocateOption{Limit(wire.MaxFound)}
-		if t.Zone != "" {
-			opts = append(opts, inZone(t.Zone, t.Local))
-		} else if n.publisher.Serves(t.Object) {
-			report(nil)
-			return
-		}
-		found, _ := n.locate(ctx, t.Object.GUID, AppID(t.Object.App), opts) // Without a result, the core chooses.
-		end := slices.IndexFunc(found, func(r env.Replica) bool { return n.zoneMatch(t.Zone, r) != n.zoneMatch(t.Zone, found[0]) })
-		if end >= 0 {
-			found = found[:end]
-		}
-		report(found)
-	})
-}
-
-func (n *Node) zoneMatch(label string, r env.Replica) int {
-	at, _ := n.replicaOf(r) // An unreadable record has no zone.
-	if r.Server == n.id {
-		at.Zone = n.settings.zone
-	}
-	match, _ := spread.ZoneMatch(label, at.Zone)
-	return match
+	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
+	return deliveryOf(n.overlay.SendToObject(ctx, req))
 }
 
 // RouteToNode sends payload to the node id, and returns the reply of its [Handler] for app. If no
 // such node exists, exact determines whether the call fails or the node responsible for id receives
 // the message. The message is delivered at most once.
 func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte, exact Exact) (Delivery, error) {
-	defer n.life.calls.End(n.life.calls.Begin())
+	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
 	if exact == Exactly {
-		return n.sendTo(ctx, id, app, payload)
+		return deliveryOf(n.overlay.SendTo(ctx, id, string(app), payload))
 	}
-	return n.send(ctx, "route to node", &env.SendRequest{Key: id, App: string(app), Payload: payload})
+	return deliveryOf(n.overlay.SendToRoot(ctx, id, string(app), payload))
 }
 
 // Query sends payload to the root of key, the node responsible for it, and returns the reply.
@@ -155,79 +120,42 @@ func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte
 // than once, on one node or on several. Use Query for idempotent requests, or for messages that the
 // application deduplicates.
 func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
-	defer n.life.calls.End(n.life.calls.Begin())
-	return n.query(ctx, key, app, payload)
+	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
+	return deliveryOf(n.overlay.Query(ctx, key, string(app), payload))
 }
 
-// query and sendTo are Query and RouteToNode with Exactly, for the node's own services. Leave does
-// not wait for them.
-func (n *Node) query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
-	return n.send(ctx, "query", &env.SendRequest{Key: key, Repeat: true, App: string(app), Payload: payload})
-}
-
-func (n *Node) sendTo(ctx context.Context, id ID, app AppID, payload []byte) (Delivery, error) {
-	return n.sendExact(ctx, &env.SendRequest{Key: id, App: string(app), Payload: payload})
-}
-
-func (n *Node) send(ctx context.Context, op string, req *env.SendRequest) (Delivery, error) {
-	return n.sendVia(ctx, op, req, env.Replica{})
-}
-
-// sendVia is like send, but first tries the message stream to server, unless that is zero.
-func (n *Node) sendVia(ctx context.Context, op string, req *env.SendRequest, server env.Replica) (Delivery, error) {
-	if err := checkApp(op, pointers.Key{GUID: req.Key, App: req.App}); err != nil {
-		return Delivery{}, err
-	}
-	if len(req.Payload) > MaxPayload {
-		return Delivery{}, &OpError{Op: op, ID: req.Key, Err: ErrPayloadTooLarge}
-	}
-	req.Signed = n.settings.signed
-	out, err := n.exchange(ctx, op, req, server)
-	if err != nil {
-		return Delivery{}, err
-	}
-	d := Delivery{Path: out.Path, Hops: max(0, len(out.Path)-1), RTT: out.RTT, Reply: out.Reply}
-	if d.Replica, err = n.replicaOf(out.Replica); err != nil {
-		return d, err
-	}
-	if out.Error != "" {
-		return d, &OpError{Op: op, ID: req.Key, Err: HandlerError(out.Error)}
-	}
-	return d, nil
-}
-
-// exchange is like do for a message, which it routes unless the stream to server takes it.
-func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, server env.Replica) (*env.Outcome, error) {
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
-	s := n.startSpan(ctx, op, req.Key)
-	if s.IsRecording() {
-		req.Span = packSpan(s.SpanContext())
-	}
-	sent := false
-	out, err := n.complete(op, req.Key, func() (*env.Outcome, error) {
-		if !server.Server.IsZero() && n.State() < StateLeft {
-			if out, err := n.overlay.SendOnStream(ctx, server, req); out != nil || err != nil {
-				sent = true
-				return out, err
-			}
-		}
-		pending, err := n.submit(ctx, func(c env.Call, until mono.Time) env.Local {
-			request := *req
-			request.Call, request.Deadline, sent = c, until, true
-			request.Payload = bytes.Clone(req.Payload) // A canceled call may return before the payload is sent.
-			return &request
-		})
+// OpenStream opens a direct libp2p stream to a nearby server of the object g of app. The server's
+// handler must be a [StreamHandler]. If a server is unreachable, has no such handler or is serving
+// too many streams, OpenStream tries others. It never selects this node.
+//
+// By default the server comes from the first lookup reply, which nearly always contains the nearest
+// one. With [Prefer], [LocalOnly], [Limit], [All] or [Fresh], OpenStream first completes a lookup
+// like [Node.LocateObject], which takes several times as long. Without options, more than a few
+// streams a second to one object are spread among the servers that are about equally near.
+//
+// OpenStream returns when the server has accepted the stream, which takes one round trip. It may
+// dial the server, because streams do not use the overlay's links. It does not wait for a server
+// of an older release, nor longer than a second for the only server. If such a server refuses the
+// stream, the first read fails.
+func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...LocateOption) (network.Stream, Replica, error) {
+	var options *overlay.Lookup
+	if len(opts) > 0 {
+		l, err := n.lookupOf("locate", g, opts...)
 		if err != nil {
-			return nil, err
+			return nil, Replica{}, err
 		}
-		return pending.Wait(ctx)
-	})
-	s.end(n.overlay.WallTime, out, err)
-	if err != nil && out == nil && sent { // The context or the node has ended before the outcome.
-		err = &OpError{Op: op, ID: req.Key, Err: fmt.Errorf("%w: %w", ErrMaybeDelivered, errors.Unwrap(err))}
+		options = &l
 	}
-	return out, err
+	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
+	s, server, err := n.overlay.OpenStream(ctx, keyOf(g, app), options)
+	return s, Replica(server), err
+}
+
+// OpenStreamTo opens a direct stream to the [StreamHandler] of app on a given node, for the object
+// g. The node need not have published g, so it can be one that the application learned of in
+// another way.
+func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g GUID, app AppID) (network.Stream, error) {
+	return n.overlay.OpenStreamTo(ctx, node, g, string(app))
 }
 
 // A Handler receives the messages of one application; see [Node.Handle]. Each message is handled in
@@ -292,16 +220,16 @@ func (n *Node) Handle(app AppID, h Handler) {
 	n.overlay.Handle(string(app), upcalls(h))
 }
 
-// upcalls converts h to the callbacks of package p2p.
-func upcalls(h Handler) p2p.Handler {
+// upcalls converts h to the callbacks of package overlay.
+func upcalls(h Handler) overlay.Handler {
 	if h == nil {
-		return p2p.Handler{}
+		return overlay.Handler{}
 	}
-	to := p2p.Handler{Deliver: func(ctx context.Context, in p2p.Inbound) ([]byte, error) {
-		return h.Deliver(withSpan(ctx, in.Span), messageOf(in))
+	to := overlay.Handler{Deliver: func(ctx context.Context, in overlay.Inbound) ([]byte, error) {
+		return h.Deliver(overlay.WithSpan(ctx, in.Span), messageOf(in))
 	}}
 	if f, ok := h.(Forwarder); ok {
-		to.Forward = func(in p2p.Inbound) bool { return f.Forward(context.Background(), messageOf(in)) == Pass }
+		to.Forward = func(in overlay.Inbound) bool { return f.Forward(context.Background(), messageOf(in)) == Pass }
 	}
 	if s, ok := h.(StreamHandler); ok {
 		to.Stream = s.Stream
@@ -309,7 +237,7 @@ func upcalls(h Handler) p2p.Handler {
 	return to
 }
 
-func messageOf(in p2p.Inbound) Message {
+func messageOf(in overlay.Inbound) Message {
 	return Message{
 		From: in.From, Authenticated: in.Authenticated, App: AppID(in.App),
 		GUID: in.GUID, Key: in.Key, Multicast: in.Multicast, Payload: in.Payload, ID: in.ID,

@@ -3,25 +3,24 @@ package tapestry
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ipfs/go-datastore"
+	"github.com/libp2p/go-libp2p"
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
+	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
-
-// MaxPayload is the size limit of a message's payload and of its reply: 64 KiB. Use
-// [Node.OpenStream] for larger data.
-const MaxPayload = wire.MaxPayload
 
 // Default values of the options.
 const (
@@ -30,10 +29,6 @@ const (
 	DefaultRoots    = 4   // roots per object
 	DefaultAcks     = 3   // roots that must acknowledge a publish
 )
-
-// RenewalTime is how long before its certificate expires a node starts to warn. See
-// [WithAdmission].
-const RenewalTime = records.RenewalTime
 
 // minLinks is enough for a leaf set and the nearest nodes of two neighbor map levels in the
 // smallest overlays. With fewer links, a node could not maintain its position in the overlay.
@@ -44,16 +39,14 @@ type settings struct {
 	network       string
 	zone          string
 	mode          Mode
-	guests        int
-	delegations   bool
+	guests        guests.Config
 	maxLinks      int
 	roots         int
 	acks          int
 	signed        bool
 	separate      bool
 	noJoinWait    bool
-	repairTime    time.Duration
-	repairBytes   int
+	fanout        fanout.Config
 	tracer        *Tracer
 	spans         trace.TracerProvider // nil selects the global provider
 	seeds         []SeedSource
@@ -76,7 +69,7 @@ type Option func(*settings) error
 
 func collect(opts []Option) (settings, error) {
 	s := settings{network: DefaultNetwork, maxLinks: DefaultMaxLinks, roots: DefaultRoots, acks: DefaultAcks}
-	s.repairTime, s.repairBytes = DefaultRepairTime, DefaultRepairBytes
+	s.fanout = fanout.Config{RepairTime: DefaultRepairTime, RepairBytes: DefaultRepairBytes}
 	var errs []error
 	for _, o := range opts {
 		errs = append(errs, o(&s))
@@ -98,47 +91,6 @@ func WithNetwork(name string) Option {
 			return fmt.Errorf("WithNetwork(%q): %w", name, err)
 		}
 		s.network = name
-		return nil
-	}
-}
-
-// WithAllow makes the overlay private: the node communicates only with peers for which allowed
-// returns true. It does not dial other peers, accept their streams or make them neighbors. All
-// nodes of the overlay should allow the same peers. WithAllow implies [WithTrustedMembers].
-//
-// allowed is called for every stream, from any goroutine, and must not block. Its result may change
-// over time, but existing links stay open.
-//
-// [WithSecret] is an alternative that needs no list.
-func WithAllow(allowed func(peer.ID) bool) Option {
-	return func(s *settings) error {
-		if allowed == nil {
-			return errors.New("WithAllow(nil): want a function")
-		}
-		s.allow, s.trusting = allowed, true
-		return nil
-	}
-}
-
-// WithAdmission restricts the overlay to nodes with a certificate signed by one of the operators,
-// which are identified by the peer IDs of their keys. The node presents certificate to its peers;
-// [New] fails if that certificate is invalid. Package admission signs certificates, and
-// [Node.RenewCertificate] replaces the node's own.
-//
-// revoked, if not nil, reports whether a certificate has been revoked. It is called from any
-// goroutine and must not block, and its result may change over time. Links and streams from a node
-// close within about ten seconds after its certificate expires or is revoked.
-//
-// If operators is empty, the node presents its certificate but accepts all peers. This allows a
-// rolling introduction: first give every node a certificate, then restart each node with the
-// operators.
-//
-// Admitted members may still be malicious, so WithAdmission does not imply [WithTrustedMembers].
-func WithAdmission(operators []peer.ID, certificate string, revoked func(admission.Certificate) bool) Option {
-	return func(s *settings) error {
-		s.admission = &records.Admission{
-			Certificate: certificate, Rules: admission.Rules{Operators: slices.Clone(operators), Revoked: revoked},
-		}
 		return nil
 	}
 }
@@ -253,14 +205,6 @@ func WithDatastore(store datastore.Batching) Option {
 	}
 }
 
-// WithTracer makes the node report protocol events to the callbacks in t.
-func WithTracer(t Tracer) Option {
-	return func(s *settings) error {
-		s.tracer = &t
-		return nil
-	}
-}
-
 func checkName(name string, limit int) error {
 	if name == "" || len(name) > limit {
 		return fmt.Errorf("name of %d bytes: want 1 to %d", len(name), limit)
@@ -313,4 +257,164 @@ func WithLimits(l Limits) Option {
 		}
 		return nil
 	}
+}
+
+// HostOptions returns the libp2p options for a host that runs a node with up to maxLinks links:
+//
+//	host, err := libp2p.New(tapestry.HostOptions(tapestry.DefaultMaxLinks))
+//
+// It sets a resource manager with capacity for the links, and a connection manager that keeps them
+// open. libp2p's default of 8 connections per IPv4 address is too low for nodes that share a host
+// or a gateway. It also lets the node redial lost neighbors every few seconds, even after long runs
+// of failures, so that it recovers quickly from an outage.
+//
+// It also turns on NAT traversal (docs/networking.md): the node tests whether it can be dialed,
+// and if not, uses its routers as relays and punches holes. libp2p.DisableRelay turns that off.
+//
+// Hosts with other limits work too; Status.Limits counts how often those limits are hit.
+func HostOptions(maxLinks int) libp2p.Option {
+	// Create the managers inside the option, because hosts must not share them.
+	return func(cfg *libp2p.Config) error {
+		if err := WithMaxLinks(maxLinks)(new(settings)); err != nil {
+			return &OpError{Op: "host options", Err: fmt.Errorf("%w: %w", ErrOption, err)}
+		}
+		o, err := limits.HostOptions(maxLinks)
+		if err != nil {
+			return err
+		}
+		return cfg.Apply(o, nat.HostOptions)
+	}
+}
+
+// A Mode is the way in which a node participates in the overlay. See [WithMode].
+//
+// In server mode a node is a full member: it forwards messages and stores pointers for others. A
+// client does neither. It keeps links to two members, its routers, which relay all traffic for the
+// client and its objects. The API is the same in both modes. Streams to a client go through a
+// punched hole or a relay if the hosts use [HostOptions].
+type Mode uint8
+
+// The values of Mode.
+const (
+	// ModeAuto selects client mode while AutoNAT reports that the host cannot be dialed, and server
+	// mode otherwise. That includes hosts of unknown reachability, as in a private network.
+	ModeAuto Mode = iota
+	ModeServer
+	ModeClient
+)
+
+var modes = [...]string{ModeAuto: "auto", ModeServer: "server", ModeClient: "client"}
+
+// String returns "auto", "server" or "client".
+func (m Mode) String() string {
+	if int(m) < len(modes) {
+		return modes[m]
+	}
+	return fmt.Sprintf("Mode(%d)", m)
+}
+
+// ParseMode parses "auto", "server" or "client".
+func ParseMode(text string) (Mode, error) {
+	for m, name := range modes {
+		if text == name {
+			return Mode(m), nil
+		}
+	}
+	return 0, fmt.Errorf("%w: mode %q: want auto, server or client", ErrOption, text)
+}
+
+// WithMode sets the node's [Mode]. The default is [ModeAuto].
+//
+// Use [ModeClient] for a host that cannot be dialed, because messages routed through it would
+// rarely arrive, and for a host that is online only for minutes at a time. A client needs a seed,
+// because it cannot start an overlay.
+func WithMode(m Mode) Option {
+	return func(s *settings) error {
+		if m > ModeClient {
+			return fmt.Errorf("WithMode(%v): want ModeAuto, ModeServer or ModeClient", m)
+		}
+		s.mode = m
+		return nil
+	}
+}
+
+// hostMode converts m to the Mode of package nat.
+func (m Mode) hostMode() nat.Mode {
+	return [...]nat.Mode{ModeAuto: nat.Auto, ModeServer: nat.Server, ModeClient: nat.Client}[m]
+}
+
+// ListenOn returns the libp2p option to listen on the given addresses. Each is a multiaddr, or
+// :PORT, IP or IP:PORT for both QUIC and TCP. The default port is 4160.
+func ListenOn(addresses ...string) libp2p.Option {
+	return func(cfg *libp2p.Config) error {
+		for _, text := range addresses {
+			all, err := addrs.ParseListen(text)
+			if err != nil {
+				return &OpError{Op: "listen on", Err: fmt.Errorf("%w: %q: %w", ErrOption, text, err)}
+			}
+			cfg.ListenAddrs = append(cfg.ListenAddrs, all...)
+		}
+		return nil
+	}
+}
+
+// The limits of a relayed connection in an open overlay, unless [WithRelayLimits] sets others.
+const (
+	DefaultRelayBytes = 128 << 20
+	DefaultRelayTime  = 30 * time.Minute
+)
+
+// WithRelayLimits limits each connection that this node relays to one of its clients: to a number
+// of bytes in each direction, and in time. Zero means no limit. A stream that reaches a limit fails
+// with a [*RelayLimitError] at the node that opened it.
+//
+// By default there are no limits in a private overlay, that is, with [WithSecret], [WithAllow],
+// [WithTrustedMembers] or the operators of [WithAdmission].
+func WithRelayLimits(bytes int64, duration time.Duration) Option {
+	return func(s *settings) error {
+		if bytes < 0 || duration != 0 && duration < time.Second {
+			return fmt.Errorf("WithRelayLimits(%d, %v): want 0 or more bytes, and a time of 0 or at least a second", bytes, duration)
+		}
+		s.relay = &nat.RelayLimits{Bytes: bytes, Time: duration}
+		return nil
+	}
+}
+
+// A RelayLimitError reports that a relay has closed a stream's connection at one of its limits. Its
+// fields are the relay's peer ID (Relay) and the limits (Bytes and Time, which are 0 if unlimited).
+type RelayLimitError = nat.RelayLimitError
+
+// WithoutPortMapping keeps the node from asking the local router to forward its ports (UPnP,
+// NAT-PMP). By default it asks once a member with a public address has failed to dial it.
+func WithoutPortMapping() Option {
+	return func(s *settings) error {
+		s.noPortMapping = true
+		return nil
+	}
+}
+
+// WithBulkConnections makes [Node.OpenStreamTo] use a separate TCP connection with TLS if the peer
+// is reachable that way, and the host's own connections otherwise. That needs far less CPU time
+// than QUIC, and a transfer does not delay messages. The first stream to a peer may wait up to 750
+// ms.
+//
+// These connections bypass the host, so its connection gater, transports and swarm key do not apply
+// to them, and they close with the node. The peer still checks this node's credentials, and
+// does not accept such connections if it has an allow list.
+func WithBulkConnections() Option {
+	return func(s *settings) error {
+		s.bulkConns = true
+		return nil
+	}
+}
+
+func (s *settings) natConfig() nat.Config {
+	c := nat.Config{MaxClients: s.maxLinks / 4, NoPortMapping: s.noPortMapping}
+	switch {
+	case s.relay != nil:
+		c.Relay = *s.relay
+	case !s.trusting && (s.admission == nil || len(s.admission.Rules.Operators) == 0):
+		c.Relay = nat.RelayLimits{Bytes: DefaultRelayBytes, Time: DefaultRelayTime}
+	}
+	return c
 }

@@ -2,15 +2,9 @@ package tapestry
 
 import (
 	"context"
-	"errors"
 	"iter"
-	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 )
 
@@ -27,79 +21,7 @@ import (
 // When many goroutines publish concurrently, their objects are batched as in [Node.PublishObjects].
 // [WithSeparatePublishes] disables this.
 func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
-	key := pointers.Key{GUID: g, App: string(app)}
-	if n.settings.separate {
-		return n.publishAlone(ctx, key)
-	}
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
-	deadline, _ := ctx.Deadline()
-	if shared := n.batcher.Share(key, deadline); shared != nil {
-		if alone, err := n.awaitShared(ctx, key, shared); !alone {
-			return err
-		}
-	}
-	defer n.batcher.DoneAlone()
-	return n.publishAlone(ctx, key)
-}
-
-// mayPublish reports whether the core may publish an object of app. Because the core's goroutine
-// calls it, every object is either refused or already served when Drain lists them.
-func (n *Node) mayPublish(app string) bool {
-	return !n.life.draining.Load() || !isUserApp(app)
-}
-
-// overrideSchedule calls one of the Schedule's methods that keep its queued orders from undoing a
-// direct call.
-func (n *Node) overrideSchedule(ctx context.Context, op string, keys []pointers.Key, override func(context.Context, []pointers.Key) error) error {
-	if len(keys) == 0 || keys[0].App != string(ProvidersApp) {
-		return nil
-	}
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
-	if err := override(ctx, keys); err != nil {
-		return &OpError{Op: op, ID: keys[0].GUID, Err: err}
-	}
-	return nil
-}
-
-// publishAlone publishes an object individually, with its own signature.
-func (n *Node) publishAlone(ctx context.Context, key pointers.Key) error {
-	if err := checkApp("publish", key); err != nil {
-		return err
-	}
-	if err := n.checkNotDraining(key.GUID); err != nil {
-		return err
-	}
-	keys := []pointers.Key{key}
-	if err := n.overrideSchedule(ctx, "publish", keys, n.schedule.BeforePublish); err != nil {
-		return err
-	}
-	if err := n.publisher.Publish(ctx, key); err != nil {
-		return err
-	}
-	return n.overrideSchedule(ctx, "publish", keys, n.schedule.AfterPublish)
-}
-
-// publishShared publishes the objects of several concurrent PublishObject calls together.
-func (n *Node) publishShared(ctx context.Context, keys []pointers.Key, each func(pointers.Key, error)) error {
-	app := keys[0].App
-	_, err := n.PublishObjects(ctx, AppID(app), slices.Values(publisher.GUIDs(keys)), OnEach(func(g GUID, err error) {
-		each(pointers.Key{GUID: g, App: app}, err)
-	}))
-	return err
-}
-
-// awaitShared waits for the result of an object in a shared batch. If alone is true, the caller
-// must publish the object individually instead.
-func (n *Node) awaitShared(ctx context.Context, key pointers.Key, shared *publisher.Shared) (alone bool, err error) {
-	s := n.startSpan(ctx, "publish", key.GUID)
-	alone, err = shared.Wait(ctx)
-	if op := (*OpError)(nil); err != nil && !errors.As(err, &op) {
-		err = &OpError{Op: "publish", ID: key.GUID, Err: err}
-	}
-	s.end(nil, nil, err)
-	return alone, err
+	return n.services.Publisher.PublishObject(ctx, keyOf(g, app))
 }
 
 // UnpublishObject withdraws the object g of app. When it returns nil, the roots and the nodes on
@@ -113,26 +35,27 @@ func (n *Node) awaitShared(ctx context.Context, key pointers.Key, shared *publis
 // With [WithDatastore], the withdrawal is persisted first, so the object does not reappear after a
 // crash.
 func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
-	key := pointers.Key{GUID: g, App: string(app)}
-	if err := checkApp("unpublish", key); err != nil {
-		return err
-	}
-	if err := n.overrideSchedule(ctx, "unpublish", []pointers.Key{key}, n.schedule.BeforeWithdraw); err != nil {
-		return err
-	}
-	return n.publisher.Unpublish(ctx, key)
+	return n.services.Publisher.UnpublishObject(ctx, keyOf(g, app))
 }
 
 // Published returns an iterator over the objects that this node serves, each once. After a restart
 // it includes the objects that have not been republished yet; see [Resume]. Objects that are
 // published or withdrawn during the iteration may or may not be included.
-func (n *Node) Published() iter.Seq2[GUID, AppID] { return n.published(isUserApp) }
+func (n *Node) Published() iter.Seq2[GUID, AppID] {
+	return func(yield func(GUID, AppID) bool) {
+		for g, app := range n.services.Publisher.Published(func(string) bool { return true }) {
+			if !yield(g, AppID(app)) {
+				return
+			}
+		}
+	}
+}
 
 // PublishedIn is like [Node.Published], for the objects of one application. It is faster if other
 // applications have many objects.
 func (n *Node) PublishedIn(app AppID) iter.Seq[GUID] {
 	return func(yield func(GUID) bool) {
-		for g := range n.published(func(a string) bool { return a == string(app) && isUserApp(a) }) {
+		for g := range n.services.Publisher.Published(func(a string) bool { return a == string(app) }) {
 			if !yield(g) {
 				return
 			}
@@ -140,84 +63,113 @@ func (n *Node) PublishedIn(app AppID) iter.Seq[GUID] {
 	}
 }
 
-func (n *Node) published(wanted func(app string) bool) iter.Seq2[GUID, AppID] {
-	return func(yield func(GUID, AppID) bool) {
-		// Take this snapshot first, because the core may start serving these objects.
-		unserved := n.publisher.Overflow()
-		for key := range n.publisher.Served(wanted) {
-			delete(unserved, key)
-			if !yield(key.GUID, AppID(key.App)) {
-				return
-			}
-		}
-		for key := range unserved { // unordered: Published guarantees no order
-			if wanted(key.App) && !yield(key.GUID, AppID(key.App)) {
-				return
-			}
-		}
+// PublishObjects publishes every object in gs, as [Node.PublishObject] does. It groups objects that
+// arrive in quick succession into batches of up to 10,000 that share one signature. Groups of fewer
+// than 32 are published individually, several at a time. It pulls from gs only as fast as it can
+// publish.
+//
+// ctx bounds the whole call, and an individual object times out after [DefaultTimeout]. Objects of
+// a batch that time out are retried with a longer timeout: until ctx's deadline or, if ctx has
+// none, for three attempts in total. Retry delays requested by busy nodes are honored.
+//
+// The call aborts if a limit refuses many objects in a row, or if no object of a batch is
+// acknowledged on the last attempt. The remaining objects then fail with the same error.
+//
+// The report is valid even if the error is not nil. The error is not nil if any object failed, or
+// if ctx was done before gs was exhausted.
+func (n *Node) PublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID], opts ...BulkOption) (PublishReport, error) {
+	r, err := n.services.Publisher.PublishObjects(ctx, string(app), gs, observerOf(opts))
+	return PublishReport{r.Done, appendFailures([]Failure{}, r), r.Failed - len(r.Failures), Cost(r.Cost)}, err
+}
+
+// UnpublishObjects withdraws every object in gs, as [Node.UnpublishObject] does. It batches and
+// retries like [Node.PublishObjects], regardless of how the objects were published, but never
+// aborts early.
+func (n *Node) UnpublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID], opts ...BulkOption) (UnpublishReport, error) {
+	r, err := n.services.Publisher.UnpublishObjects(ctx, string(app), gs, observerOf(opts))
+	return UnpublishReport{r.Done, appendFailures([]Failure{}, r), r.Failed - len(r.Failures), Cost(r.Cost)}, err
+}
+
+// MaxFailures, 1000, is the maximum number of failures listed in a report.
+const MaxFailures = publisher.MaxFailures
+
+// A PublishReport is the result of [Node.PublishObjects].
+type PublishReport struct {
+	Placed int       `json:"placed"` // objects published successfully
+	Failed []Failure `json:"failed"` // up to MaxFailures failed objects, in no particular order
+	More   int       `json:"more"`   // failed objects not listed in Failed
+	Cost
+}
+
+// Cost is the publish traffic that the node sent during a call. It includes concurrent calls and
+// renewals, but not traffic forwarded by other nodes. See docs/scale.md.
+type Cost struct {
+	Messages uint64 `json:"messages"`
+	Bytes    uint64 `json:"bytes"`
+}
+
+// An UnpublishReport is the result of [Node.UnpublishObjects] or [Node.Drain].
+type UnpublishReport struct {
+	Withdrawn int       `json:"withdrawn"`
+	Failed    []Failure `json:"failed"` // Failed and More are as in PublishReport
+	More      int       `json:"more"`
+	Cost
+}
+
+// A Failure describes an object that could not be published or withdrawn.
+type Failure struct {
+	GUID   GUID   `json:"guid"`
+	Reason string `json:"reason"` // the text of Err
+	Err    error  `json:"-"`
+}
+
+func appendFailures(to []Failure, r publisher.Report) []Failure {
+	for _, f := range r.Failures {
+		to = append(to, Failure{GUID: f.GUID, Reason: f.Err.Error(), Err: f.Err})
+	}
+	return to
+}
+
+// Progress is the state of a running bulk call. See [OnProgress].
+type Progress struct {
+	Done    int           `json:"done"` // objects published or withdrawn so far
+	Failed  int           `json:"failed"`
+	Elapsed time.Duration `json:"elapsed"`
+}
+
+// A BulkOption configures [Node.PublishObjects], [Node.UnpublishObjects] or [Node.Drain].
+type BulkOption func(*bulk)
+
+// bulk holds the values set by BulkOptions.
+type bulk struct {
+	every    time.Duration
+	progress func(Progress)
+	each     func(GUID, error)
+}
+
+// OnProgress calls f at the given interval while the call runs, and once more when it ends. f must
+// not block.
+func OnProgress(every time.Duration, f func(Progress)) BulkOption {
+	return func(b *bulk) {
+		b.every = every
+		b.progress = f
 	}
 }
 
-// internalApps are the applications under which a node publishes for its own purposes.
-var internalApps = []AppID{peerApp, delegateApp, registerApp}
-
-func isUserApp(app string) bool { return !slices.Contains(internalApps, AppID(app)) }
-
-func (n *Node) openPublisher(ctx context.Context) (*publisher.Publisher, []catalog.Contents, error) {
-	s := &n.settings
-	return publisher.Open(ctx, publisherNode{n}, publisher.Config{
-		Network: s.network, Self: n.id, Store: s.store, Roots: s.roots,
-		MaxServed: s.limits.WithDefaults().Served,
-		Timeout:   DefaultTimeout, Ready: n.life.ready, Errors: publishErrors{},
-		Catalogs: n.catalogs, MayPublish: n.mayPublish,
-	})
+// OnEach calls f with each object's result as soon as it is known; the error is nil on success.
+// Calls of f do not overlap, and a slow f delays the remaining objects.
+func OnEach(f func(GUID, error)) BulkOption {
+	return func(b *bulk) { b.each = f }
 }
 
-// publisherNode implements publisher.Node.
-type publisherNode struct{ *Node }
-
-func (n publisherNode) Submit(ctx context.Context, r publisher.Request) (publisher.Call, error) {
-	call, err := n.submit(ctx, r)
-	if call == nil {
-		return nil, err // Avoid a non-nil interface that holds a nil pointer.
+func observerOf(opts []BulkOption) publisher.Observer {
+	var b bulk
+	for _, opt := range opts {
+		opt(&b)
 	}
-	return call, err
-}
-
-func (n publisherNode) Complete(op string, id ID, run func() (*env.Outcome, error)) (*env.Outcome, error) {
-	return n.complete(op, id, run)
-}
-
-func (n publisherNode) Do(ctx context.Context, op string, id ID, r publisher.Request) error {
-	_, err := n.do(ctx, op, id, r)
-	return err
-}
-
-func (n publisherNode) Inspect(f func(*node.Node)) { n.overlay.Inspect(f) }
-
-// publishErrors implements publisher.Errors.
-type publishErrors struct{}
-
-func (publishErrors) Refused(err error) bool { return errors.Is(err, ErrLimit) }
-
-func (publishErrors) RetryAfter(err error) time.Duration {
-	if busy := (*BusyError)(nil); errors.As(err, &busy) {
-		return busy.RetryAfter
+	o := publisher.Observer{Each: b.each, Interval: b.every}
+	if b.progress != nil {
+		o.Progress = func(done, failed int, elapsed time.Duration) { b.progress(Progress{done, failed, elapsed}) }
 	}
-	return 0
+	return o
 }
-
-func (publishErrors) Of(key pointers.Key, err error) error {
-	if op := (*OpError)(nil); errors.As(err, &op) {
-		return &OpError{Op: op.Op, ID: key.GUID, Err: op.Err}
-	}
-	return err
-}
-
-func (publishErrors) Wrap(op string, id ID, err error) error {
-	return &OpError{Op: op, ID: id, Err: err}
-}
-
-func (publishErrors) Outcome(o *env.Outcome) error { return outcomeError(o) }
-
-func (publishErrors) Datastore(err error) error { return datastoreError(err) }

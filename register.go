@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/register"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -45,37 +45,11 @@ func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Regis
 	if err := checkMembers(members); len(members) > 0 && err != nil {
 		return nil, &OpError{Op: op, Err: err}
 	}
-	send := registerNode{n}.sendShared
-	if len(members) == 1 {
-		send = registerNode{n}.Send
+	r, err := n.services.Registers.Open(ctx, name, members)
+	if err != nil {
+		return nil, err
 	}
-	r := &Register{n, register.New(name, slices.Clone(members), send, n.spawn)}
-	var found bool
-	err := r.call(ctx, op, func(ctx context.Context) (err error) {
-		found, err = r.r.Discover(ctx, registerNode{n}.Discover)
-		return err
-	})
-	switch {
-	case found || len(members) > 0 && n.State() < StateLeft:
-		return r, nil
-	case errors.Is(err, ErrNotFound):
-		err = &OpError{Op: op, Err: fmt.Errorf("%w: there is no register %q yet: name its members to create it", ErrNotFound, name)}
-	case err == nil:
-		err = &OpError{Op: op, Err: ErrUnknown}
-	}
-	return nil, err
-}
-
-// call runs a call of the proposer, and converts its error. The call ends when the node stops.
-func (r *Register) call(ctx context.Context, op string, f func(context.Context) error) error {
-	n := r.node
-	if err := n.admit(ctx); err != nil {
-		return &OpError{Op: op, Err: err}
-	}
-	defer n.life.calls.End(n.life.calls.Begin())
-	ctx, cancel := job.WithCancelOf(ctx, n.background.Context())
-	defer cancel()
-	return n.registerError(op, f(ctx))
+	return &Register{n, r}, nil
 }
 
 func checkMembers(members []ID) error {
@@ -109,7 +83,7 @@ func (r *Register) Update(ctx context.Context, f func(old []byte) ([]byte, error
 
 func (r *Register) result(ctx context.Context, op string, do func(context.Context) (*wire.RegisterState, error)) ([]byte, uint64, error) {
 	var s *wire.RegisterState
-	err := r.call(ctx, op, func(ctx context.Context) (err error) {
+	err := r.node.services.Registers.Call(ctx, op, func(ctx context.Context) (err error) {
 		s, err = do(ctx)
 		return err
 	})
@@ -128,8 +102,8 @@ func (r *Register) SetMembers(ctx context.Context, members ...ID) error {
 	if err := checkMembers(members); err != nil {
 		return &OpError{Op: op, Err: err}
 	}
-	return r.call(ctx, op, func(ctx context.Context) error {
-		if err := r.node.admitJoined(ctx); err != nil {
+	return r.node.services.Registers.Call(ctx, op, func(ctx context.Context) error {
+		if err := r.node.overlay.AdmitJoined(ctx); err != nil {
 			return err
 		}
 		return r.r.SetMembers(ctx, members)
@@ -138,27 +112,75 @@ func (r *Register) SetMembers(ctx context.Context, members ...ID) error {
 
 // Members returns the current members of the register.
 func (r *Register) Members(ctx context.Context) (members []ID, err error) {
-	err = r.call(ctx, "members", func(ctx context.Context) (err error) {
+	err = r.node.services.Registers.Call(ctx, "members", func(ctx context.Context) (err error) {
 		members, err = r.r.Members(ctx)
 		return err
 	})
 	return members, err
 }
 
-// registerError converts an error of package register.
-func (n *Node) registerError(op string, err error) error {
-	if err == nil {
-		return nil
+// minTerm is the shortest term of a leader.
+const minTerm = 100 * time.Millisecond
+
+// Lead blocks until this node is elected leader or ctx is done. The node then renews its lease
+// three times per term. It leads until [Leadership.Resign], until it leaves or closes, or until a
+// renewal fails; canceling ctx after Lead has returned has no effect. In each case the lease is
+// released, so that another candidate takes over within about a second. If a leader crashes,
+// another takes over within two of that leader's terms. Candidates may use different terms.
+//
+// A register used for elections can hold no other value: Update refuses to change it.
+//
+// A leader whose process was paused may briefly act after its lease has expired. To be safe, send
+// [Leadership.Fence] with each command, and have recipients reject tokens lower than the highest
+// that they have seen.
+func (r *Register) Lead(ctx context.Context, term time.Duration) (*Leadership, error) {
+	const op = "lead"
+	if term < minTerm || term > register.MaxTerm {
+		return nil, &OpError{Op: op, Err: fmt.Errorf("%w: a term of %v, want 100 ms to 49 days", ErrOption, term)}
 	}
-	unknown := errors.Is(err, register.ErrIndeterminate)
-	switch {
-	case errors.Is(err, register.ErrStopped), n.State() >= StateLeft:
-		err = n.life.stopError()
-	case errors.Is(err, register.ErrNewMembers):
-		err = fmt.Errorf("%w: %w", ErrOption, err)
+	if err := r.node.overlay.Admit(ctx); err != nil {
+		return nil, &OpError{Op: op, Err: err}
 	}
-	if unknown {
-		err = indeterminate{err}
+	l, err := r.node.services.Registers.Lead(ctx, r.r, term)
+	if err != nil {
+		return nil, r.node.services.Registers.CallError(op, err)
 	}
-	return &OpError{Op: op, Err: err}
+	return &Leadership{r.node, l}, nil
+}
+
+// Leader returns the node that holds the leader lease, and its fencing token. If there is none, the
+// error is [ErrNoLeader]. A leader that has crashed is returned until another takes over, or until
+// calls on this Register have seen no renewal for that leader's term.
+func (r *Register) Leader(ctx context.Context) (leader ID, fence uint64, err error) {
+	err = r.node.services.Registers.Call(ctx, "leader", func(ctx context.Context) (err error) {
+		leader, fence, err = r.r.Leader(ctx)
+		if err == nil && leader.IsZero() {
+			fence = 0
+			return ErrNoLeader
+		}
+		return err
+	})
+	return leader, fence, err
+}
+
+// A Leadership is a leader lease acquired by [Register.Lead].
+type Leadership struct {
+	node *Node
+	l    *register.Leadership
+}
+
+// Fence returns the fencing token, which increases with each new leader.
+func (l *Leadership) Fence() uint64 { return l.l.Fence() }
+
+// Context returns a context that is canceled when this node stops being the leader. Use it for the
+// work that only the leader may do.
+func (l *Leadership) Context() context.Context { return l.l.Context() }
+
+// Done returns a channel that is closed when this node stops being the leader.
+func (l *Leadership) Done() <-chan struct{} { return l.Context().Done() }
+
+// Resign ends the leadership immediately, and waits until another node can become the leader. If
+// ctx is done first, the lease is released in the background. Resign may be called more than once.
+func (l *Leadership) Resign(ctx context.Context) error {
+	return l.node.services.Registers.CallError("resign", l.l.Resign(ctx))
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
@@ -164,35 +164,24 @@ type Connection struct {
 // Status returns a snapshot of the node. It may be called after Close.
 func (n *Node) Status() Status {
 	w := n.overlay.Status()
-	s := coreStatus(w.Node)
-	s.Peer, s.Addrs, s.Generation = w.Peer, w.Addrs, w.Generation
-	s.AdmittedUntil = w.AdmittedUntil
-	s.Known, s.Calls, s.Handlers, s.Streams = w.Known, w.Calls, w.Handlers, w.Bodies
-	s.Dials, s.DialsFailed, s.StreamDials, s.DialsFor = w.Dials, w.DialsFailed, w.BodyDials, w.DialsFor
-	s.FramesIn, s.FramesOut, s.BytesIn, s.BytesOut = w.FramesIn, w.FramesOut, w.BytesIn, w.BytesOut
-	s.LaysOut, s.LaysBytes = w.LaysOut, w.LaysBytes
-	s.EventsLost, s.Slowed, s.LowHighWater = w.EventsLost, w.Slowed, w.HighWater
-	s.Dropped, s.Faults, s.Limits, s.VersionConflicts = w.Dropped, w.Faults, w.Limits, w.Conflicts
-	if s.Ready { // The node has joined since the last failed Join, so clear that error.
-		n.joinErr.Store(nil)
-	}
-	s.Resume, s.Draining, s.Troubles = resumeOf(n.publisher.ReplayProgress()), n.life.draining.Load(), append(n.troubles(), certificateTroubles(w)...)
+	s := statusOf(w)
+	s.Resume = resumeOf(n.services.Publisher.ReplayProgress())
+	s.Draining = n.overlay.Draining()
+	s.Troubles = append(n.troubles(), certificateTroubles(w)...)
 	s.Store.MemoryLimit = n.settings.limits.Memory
-	s.Values.Count, s.Values.Bytes = n.values.Stats()
+	s.Values.Count, s.Values.Bytes = n.services.Values.Stats()
 	s.Mode = ModeServer.String()
 	if n.overlay.IsClient() {
 		s.Mode = ModeClient.String()
 	}
-	if n.presence.Published() {
-		s.Published = max(0, s.Published-presenceObjects)
-	}
+	s.Published = max(0, s.Published-n.services.Publisher.Presence.Objects())
 	state := n.State()
 	s.Ready = s.Ready && (state == StateActive || state == StateDraining)
 	if state == StateClosed {
 		s.State = "closed"
 	}
 	s.setNetwork(w, state == StateActive || state == StateDraining)
-	s.Warnings = append(s.Warnings, n.catalogs.Warnings()...)
+	s.Warnings = append(s.Warnings, n.services.Catalogs.Warnings()...)
 	return s
 }
 
@@ -201,11 +190,11 @@ const isolatedTrouble = "isolated: this node has lost all its neighbors, and kee
 
 // setNetwork sets the fields that describe the node's connectivity.
 func (s *Status) setNetwork(w p2p.Status, joined bool) {
-	if s.Isolated = joined && w.Isolated; s.Isolated {
-		s.Ready, s.Troubles = false, append(s.Troubles, isolatedTrouble)
+	s.Isolated = joined && w.Isolated
+	if s.Isolated {
+		s.Ready = false
+		s.Troubles = append(s.Troubles, isolatedTrouble)
 	}
-	s.Private, s.Reachability = w.Private, strings.ToLower(w.Reachability.String())
-	s.Relays, s.Connections, s.Warnings = []ID{}, []Connection{}, append([]string{}, w.Warnings...)
 	for _, p := range w.Relays {
 		s.Relays = append(s.Relays, NodeIDFromPeer(p))
 	}
@@ -220,8 +209,8 @@ func (s *Status) setNetwork(w p2p.Status, joined bool) {
 // addresses, because package delegated serves it to anonymous clients at /readyz.
 func (n *Node) troubles() []string {
 	all := []string{}
-	if err := n.joinErr.Load(); err != nil {
-		all = append(all, fmt.Sprintf("the last try to join an overlay has failed: %v", *err))
+	if err := n.overlay.JoinError(); err != nil {
+		all = append(all, fmt.Sprintf("the last try to join an overlay has failed: %v", err))
 	}
 	if store, ok := n.settings.store.(interface{ Err() error }); ok {
 		if err := store.Err(); err != nil {
@@ -241,34 +230,6 @@ func certificateTroubles(w p2p.Status) []string {
 		return []string{"this node has no neighbors: one refuses its certificate, " + w.Refused}
 	}
 	return nil
-}
-
-// coreStatus returns a Status with only the fields that come from the core.
-func coreStatus(s node.Status) Status {
-	to := Status{
-		ID: s.ID, Network: s.Network, State: s.Phase, Ready: s.Ready,
-		Links: s.Links, MaxLinks: s.LinksCap, MostLinks: s.LinksMost,
-		Levels: s.Levels, LeafSet: append([]ID{}, s.LeafSet...), Neighbors: []Neighbor{}, Routers: []ID{},
-		Pointers: s.Pointers, Store: storeOf(s.Store),
-		Published: s.Served, LateS: s.Late.Seconds(), Pending: s.Pending,
-		Place: Place{HeightMs: 1e3 * s.Place.Height, Error: s.Place.Error},
-	}
-	for _, x := range s.Place.Vec {
-		to.Place.Ms = append(to.Place.Ms, 1e3*x)
-	}
-	for _, nb := range s.Neighbors {
-		if nb.Client {
-			to.Clients++
-		}
-		if s.Phase == "client" && nb.Mine != wire.Use_USE_NONE {
-			to.Routers = append(to.Routers, nb.ID)
-		}
-		to.Neighbors = append(to.Neighbors, Neighbor{
-			ID: nb.ID, RTTMs: float64(nb.RTT) / float64(time.Millisecond), Mine: useName(nb.Mine), Theirs: useName(nb.Theirs),
-			Level: nb.Level, Primary: nb.Primary, Leaf: nb.Leaf, Suspect: nb.Suspect,
-		})
-	}
-	return to
 }
 
 // useName returns "none", "spare", "sole", "starved" or "leaf".
@@ -291,4 +252,42 @@ func resumeOf(p publisher.Progress) Resume {
 		r.LastError = p.Last.Error()
 	}
 	return r
+}
+
+// statusOf returns a Status with the fields that come from the core and its host.
+func statusOf(w p2p.Status) Status {
+	s := w.Node
+	to := Status{
+		ID: s.ID, Network: s.Network, State: s.Phase, Ready: s.Ready,
+		Links: s.Links, MaxLinks: s.LinksCap, MostLinks: s.LinksMost,
+		Levels: s.Levels, LeafSet: append([]ID{}, s.LeafSet...), Neighbors: []Neighbor{}, Routers: []ID{},
+		Pointers: s.Pointers, Store: storeOf(s.Store),
+		Published: s.Served, LateS: s.Late.Seconds(), Pending: s.Pending,
+		Place: Place{HeightMs: 1e3 * s.Place.Height, Error: s.Place.Error},
+
+		Peer: w.Peer, Addrs: w.Addrs, Generation: w.Generation, AdmittedUntil: w.AdmittedUntil,
+		Private: w.Private, Reachability: strings.ToLower(w.Reachability.String()),
+		Relays: []ID{}, Connections: []Connection{}, Warnings: append([]string{}, w.Warnings...),
+		Known: w.Known, Calls: w.Calls, Handlers: w.Handlers, Streams: w.Bodies,
+		Dials: w.Dials, DialsFailed: w.DialsFailed, StreamDials: w.BodyDials, DialsFor: w.DialsFor,
+		FramesIn: w.FramesIn, FramesOut: w.FramesOut, BytesIn: w.BytesIn, BytesOut: w.BytesOut,
+		LaysOut: w.LaysOut, LaysBytes: w.LaysBytes, EventsLost: w.EventsLost, Slowed: w.Slowed, LowHighWater: w.HighWater,
+		Dropped: w.Dropped, Faults: w.Faults, Limits: w.Limits, VersionConflicts: w.Conflicts,
+	}
+	for _, x := range s.Place.Vec {
+		to.Place.Ms = append(to.Place.Ms, 1e3*x)
+	}
+	for _, nb := range s.Neighbors {
+		if nb.Client {
+			to.Clients++
+		}
+		if s.Phase == "client" && nb.Mine != wire.Use_USE_NONE {
+			to.Routers = append(to.Routers, nb.ID)
+		}
+		to.Neighbors = append(to.Neighbors, Neighbor{
+			ID: nb.ID, RTTMs: float64(nb.RTT) / float64(time.Millisecond), Mine: useName(nb.Mine), Theirs: useName(nb.Theirs),
+			Level: nb.Level, Primary: nb.Primary, Leaf: nb.Leaf, Suspect: nb.Suspect,
+		})
+	}
+	return to
 }

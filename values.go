@@ -1,27 +1,16 @@
 package tapestry
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"maps"
-	"time"
 
 	"github.com/ipfs/boxo/ipns"
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/routing"
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/service/values"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
-)
 
-// valueApp is the reserved application for storing and querying values (docs/protocol/extensions.md
-// §7.7).
-const valueApp AppID = "/tapestry/value"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+)
 
 // WithValidator sets the validators for [Routing.PutValue], which decide whether a value is valid
 // and which of two values is better. v[NAME] handles the keys that begin with /NAME/. All nodes of
@@ -52,58 +41,7 @@ func defaultValidator(keys peerstore.KeyBook) record.NamespacedValidator {
 // NAME (see [WithValidator]), and [ErrInvalid] if the value is invalid or the roots have a better
 // one.
 func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts ...routing.Option) error {
-	k := r.node.values
-	offline, err := checkValueKey(k, "put value", key, opts)
-	if err != nil {
-		return err
-	}
-	if len(value) == 0 || len(value) > wire.MaxValue {
-		return routingError("put value", fmt.Errorf("%w: a value of %d bytes, want 1 to %d", ErrInvalid, len(value), wire.MaxValue))
-	}
-	if err := k.Validator().Validate(key, value); err != nil {
-		return routingError("put value", fmt.Errorf("%w: %w", ErrInvalid, err))
-	}
-	if !offline {
-		value = bytes.Clone(value) // Slow roots are still sent the value after the call has returned.
-		return r.node.callValues(ctx, "put value", func(ctx context.Context) error { return k.Put(ctx, key, value, r.node.settings.acks) })
-	}
-	if r.node.State() >= StateLeft {
-		return routingError("put value", r.node.life.stopError())
-	}
-	return r.node.valueError("put value", k.PutLocal(ctx, key, value))
-}
-
-// callValues runs a call of the value service that needs the overlay.
-func (n *Node) callValues(ctx context.Context, op string, call func(context.Context) error) error {
-	ctx, cancel := withDefaultTimeout(ctx)
-	defer cancel()
-	if err := n.admitJoined(ctx); err != nil {
-		return &OpError{Op: op, Err: indeterminate{err}} // Earlier releases reported these as ErrUnknown.
-	}
-	defer n.life.calls.End(n.life.calls.Begin())
-	return n.valueError(op, call(ctx))
-}
-
-// valueError converts an error of the value service.
-func (n *Node) valueError(op string, err error) error {
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, values.ErrNotFound):
-		return routing.ErrNotFound
-	case errors.Is(err, values.ErrOutdated):
-		err = fmt.Errorf("%w: %v", ErrInvalid, err)
-	case errors.Is(err, values.ErrStopped):
-		err = indeterminate{n.life.stopError()}
-	case errors.Is(err, values.ErrDatastore):
-		err = datastoreError(err)
-	case errors.Is(err, values.ErrNoRoom):
-		err = fmt.Errorf("%w: %w", ErrLimit, err)
-	}
-	if errors.Is(err, values.ErrFewRoots) {
-		err = indeterminate{err}
-	}
-	return &OpError{Op: op, Err: err}
+	return r.node.services.Values.Put(ctx, key, value, opts...)
 }
 
 // GetValue returns the best value of key among the replies of a majority of its roots; for IPNS
@@ -111,7 +49,7 @@ func (n *Node) valueError(op string, err error) error {
 // [ErrUnknown] if too few roots reply or the roots may not have received the value yet.
 // With routing.Offline, only this node's store is consulted.
 func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Option) (best []byte, err error) {
-	err = r.searchValue(ctx, "get value", key, opts, func(value []byte) bool {
+	err = r.node.services.Values.Search(ctx, "get value", key, opts, func(value []byte) bool {
 		best = value
 		return true
 	})
@@ -122,20 +60,20 @@ func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Opti
 // the previous one. It closes the channel after the best value of a majority of the roots, when no
 // value is found, or when ctx is done.
 func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.Option) (<-chan []byte, error) {
-	if _, err := checkValueKey(r.node.values, "search value", key, opts); err != nil {
+	if _, err := r.node.services.Values.CheckKey("search value", key, opts); err != nil {
 		return nil, err
 	}
 	found := make(chan []byte)
 	go func() {
 		defer close(found)
 		// The interface cannot report errors; the caller sees the closed channel.
-		_ = r.searchValue(ctx, "search value", key, opts, func(value []byte) bool {
+		_ = r.node.services.Values.Search(ctx, "search value", key, opts, func(value []byte) bool {
 			select {
 			case found <- value:
 				return true
 			case <-ctx.Done():
 				return false
-			case <-r.node.background.Done():
+			case <-r.node.overlay.Jobs.Done():
 				return false
 			}
 		})
@@ -143,145 +81,85 @@ func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.O
 	return found, nil
 }
 
-// searchValue calls yield with successively better values of key, until yield returns false.
-func (r *Routing) searchValue(ctx context.Context, op, key string, opts []routing.Option, yield func([]byte) bool) error {
-	k := r.node.values
-	offline, err := checkValueKey(k, op, key, opts)
-	if err != nil {
-		return err
-	}
-	best := k.Local(key)
-	if len(best.Bytes) > 0 && !yield(bytes.Clone(best.Bytes)) {
-		return nil
-	}
-	if offline {
-		if len(best.Bytes) == 0 {
-			return routing.ErrNotFound
-		}
-		return nil
-	}
-	err = r.node.callValues(ctx, op, func(ctx context.Context) error { return k.Search(ctx, key, r.node.settings.acks, best, yield) })
-	if len(best.Bytes) > 0 && !errors.Is(err, ErrClosed) && !errors.Is(err, ErrLeft) {
-		return nil // This node's own copy is a result, even if no root can be asked.
-	}
-	return err
+// Merged is the result of [Node.MergeValue].
+type Merged struct {
+	Value []byte // nil if the key has no value
+	// Token is an opaque version that covers all updates in Value. Send it to another node, which can
+	// pass it to [After] to read a value that includes those updates.
+	Token []byte
 }
 
-// checkValueKey validates the key and options of a value operation, and reports whether
-// routing.Offline is set.
-func checkValueKey(k *values.Service, op, key string, opts []routing.Option) (offline bool, err error) {
-	var o routing.Options
-	if err := o.Apply(opts...); err != nil {
-		return false, routingError(op, fmt.Errorf("%w: %w", ErrOption, err))
-	}
-	if name, _, err := record.SplitKey(key); err != nil || k.Validator()[name] == nil || name == values.MergeSpace {
-		return false, routing.ErrNotSupported
-	}
-	if len(key) > wire.MaxValueKey {
-		return false, routingError(op, fmt.Errorf("%w: a key of %d bytes, at most %d allowed", ErrOption, len(key), wire.MaxValueKey))
-	}
-	return o.Offline, nil
+// A MergeOption configures [Node.MergeValue].
+type MergeOption func(*mergeOptions)
+
+type mergeOptions struct{ after []byte }
+
+// After makes MergeValue wait for a value that includes all updates covered by token, a
+// Merged.Token from any node. This provides causal consistency.
+func After(token []byte) MergeOption {
+	return func(m *mergeOptions) { m.after = token }
 }
 
-// handleValue handles a peer's request to get or store a value.
-func (n *Node) handleValue(ctx context.Context, in p2p.Inbound) ([]byte, error) {
-	m, err := wire.Unpack(in.Payload, new(wire.ValueRequest))
-	if err != nil {
-		return nil, err
+// MergeValue merges delta into the eventually consistent value (a state-based CRDT) of key, and
+// returns the result. A nil delta only reads.
+//
+// The value is stored at the key's roots and their successors, and moves when nodes join and leave.
+// Every node of the overlay must call [Node.HandleMerge] for app before it joins, because any node
+// may become a root. The [Merger] must also be idempotent, because updates can arrive more than
+// once; Tally and Entries in package aggregate qualify. All updates are eventually merged, even
+// those from different sides of a partition.
+//
+// MergeValue returns once enough roots have replied; see [WithRoots]. Otherwise the error matches
+// [ErrUnknown], and the update may still take effect. A read also fails with ErrUnknown if it finds
+// nothing at roots that may not have received the value yet. It may miss recent updates by other
+// nodes, unless [After] is used.
+//
+// An update fails with [ErrLimit] if it would make the value larger than 8 KiB (see [Weigher]), or
+// add a writer to a value that has 1024. An update that removes something always fits, and updates
+// that have been acknowledged are merged regardless of the limits. Each node is one writer, unless
+// it restarts without a datastore or cannot find its previous update in a partition.
+//
+// A value expires 48 hours after its last update.
+func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []byte, opts ...MergeOption) (Merged, error) {
+	var o mergeOptions
+	for _, opt := range opts {
+		opt(&o)
 	}
-	reply, err := n.values.Answer(ctx, in.Key, in.By, m)
-	if err != nil {
-		return nil, err
+	if err := overlay.CheckApp("merge value", keyOf(GUID{}, app)); err != nil {
+		return Merged{}, err
 	}
-	return wire.Pack(reply), nil
+	value, token, err := n.services.Values.Merge(ctx, string(app), key, delta, o.after)
+	return Merged{Value: value, Token: token}, err
 }
 
-func (n *Node) openValues(ctx context.Context) (*values.Service, error) {
-	validator := n.settings.validator
-	if validator == nil {
-		validator = defaultValidator(n.host.Peerstore())
-	}
-	validator = maps.Clone(validator)
-	// n.overlay does not exist yet, so the merger is looked up lazily.
-	validator[values.MergeSpace] = values.Merges{
-		Of: func(app string) func([][]byte) ([]byte, error) { return n.overlay.MergerOf(app) }, Weight: n.weight,
-	}
-	s, err := values.OpenService(ctx, valuesNode{n}, values.Config{
-		Network: n.settings.network, Self: n.id, Datastore: n.settings.store, Prefix: n.storeKey(""), Validator: validator,
-		Ready: n.life.ready, HadNeighbors: func() bool { return n.overlay.HadNeighbors() },
-	})
-	if err != nil {
-		return nil, datastoreError(err)
-	}
-	return s, nil
+// A Weigher is a [Merger] whose values contain tombstones. Without it, a removal that replaces an
+// entry with a larger tombstone would not fit in a full value.
+type Weigher interface {
+	// Weight returns how many bytes of value count against the size limit of [Node.MergeValue]: at
+	// most len(value), and fewer after each removal. Including tombstones, an update that adds weight
+	// may make the value up to 32 KiB large.
+	Weight(value []byte) int
 }
 
-// valuesNode implements values.Node.
-type valuesNode struct{ *Node }
-
-func (n valuesNode) Salted(key string) (salted []ID) {
-	roots := n.settings.roots
-	for salt := range roots {
-		salted = append(salted, idspace.Hex.Salted(GUIDFromBytes([]byte(key)), salt, roots))
-	}
-	return salted
+// A Counter is an eventually consistent sum to which any node can add, also during a partition. It
+// is stored like a value of [Node.MergeValue], with the same guarantees and errors, but needs no
+// [Merger] and no bookkeeping by the caller: each successful Add counts exactly once, across
+// restarts of any node. A Counter expires, and so returns to zero, 48 hours after the last Add.
+//
+// A Counter is safe for concurrent use. Nodes of releases without counters cannot store them.
+type Counter struct {
+	node *Node
+	key  string
 }
 
-func (n valuesNode) Roles(keys []ID, successors int) []values.Role {
-	roles, peers := make([]values.Role, len(keys)), make([][]ID, len(keys))
-	n.overlay.Inspect(func(core *node.Node) {
-		for i, key := range keys {
-			if peers[i], roles[i].Root = core.Answers(key, successors); !roles[i].Root && core.Active() {
-				peers[i] = []ID{core.NextHop(key).To} // zero while all candidates are suspected
-			}
-		}
-	})
-	for i, ids := range peers {
-		for _, id := range ids {
-			_, record := n.overlay.PeerInfo(id)
-			roles[i].Peers = append(roles[i].Peers, values.Peer{ID: id, Generation: record.GetGeneration()})
-		}
-	}
-	return roles
+// Counter returns the counter with the given key. A counter need not be created; it starts at zero.
+func (n *Node) Counter(key string) *Counter { return &Counter{n, key} }
+
+// Add adds delta, which may be negative, and returns the total. If the error matches [ErrUnknown],
+// delta may or may not be counted, but is counted at most once.
+func (c *Counter) Add(ctx context.Context, delta int64) (total int64, err error) {
+	return c.node.services.Values.Add(ctx, c.key, delta)
 }
 
-func (n valuesNode) Neighbors() (ids []ID) {
-	n.overlay.Inspect(func(core *node.Node) {
-		for id := range core.Uses {
-			ids = append(ids, id)
-		}
-	})
-	return ids
-}
-
-func (n valuesNode) MayBeCutOff(d time.Duration) (yes bool) {
-	n.overlay.Inspect(func(core *node.Node) { yes = core.MayBeCutOff(d) })
-	return yes
-}
-
-func (n valuesNode) QueryRoot(ctx context.Context, salted ID, request *wire.ValueRequest) (*wire.ValueReply, error) {
-	return valueReply(n.query(ctx, salted, valueApp, wire.Pack(request)))
-}
-
-func (n valuesNode) QueryNode(ctx context.Context, to ID, request *wire.ValueRequest) (*wire.ValueReply, error) {
-	return valueReply(n.sendTo(ctx, to, valueApp, wire.Pack(request)))
-}
-
-func valueReply(d Delivery, err error) (*wire.ValueReply, error) {
-	if err != nil {
-		return nil, err
-	}
-	m, err := wire.Unpack(d.Reply, new(wire.ValueReply))
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
-	}
-	return m, nil
-}
-
-func (valuesNode) Busy(err error) bool { return errors.Is(err, ErrBusy) }
-
-func (valuesNode) Refused(err error) bool {
-	return errors.As(err, new(HandlerError)) || errors.Is(err, ErrNoHandler) || errors.Is(err, ErrNotJoined)
-}
-
-func (valuesNode) Gone(err error) bool { return errors.Is(err, ErrNoRoute) }
+// Value returns the total. It may miss recent additions by other nodes.
+func (c *Counter) Value(ctx context.Context) (int64, error) { return c.Add(ctx, 0) }

@@ -14,6 +14,4 @@
 //
 // The core stores the catalogs and answers lookups from them. Package publisher decides which
 // objects go into the catalog, and moves them out when the overlay is no longer small.
-//
-// Layer 7: the root package and package publisher import it.
 package catalogs

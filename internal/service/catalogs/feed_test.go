@@ -20,19 +20,20 @@ import (
 
 // scriptedMember is a Node without a core, whose only member replies as told.
 type scriptedMember struct {
+	Node
 	reply   func(*wire.CatalogUpdate) *wire.CatalogReply // nil resets the stream
 	updates atomic.Int64
 }
 
-func (*scriptedMember) Step(func(node.Catalogs))   {}
-func (*scriptedMember) Record() *wire.SignedRecord { return new(wire.SignedRecord) }
-func (*scriptedMember) Sent(int)                   {}
+func (*scriptedMember) StepCatalogs(func(node.Catalogs)) {}
+func (*scriptedMember) Record() *wire.SignedRecord       { return new(wire.SignedRecord) }
+func (*scriptedMember) CountPointerTraffic(int)          {}
 
 func (*scriptedMember) Verify(context.Context, *wire.SignedRecord) error {
 	return errors.ErrUnsupported
 }
 
-func (m *scriptedMember) Open(context.Context, idspace.ID) (network.Stream, error) {
+func (m *scriptedMember) OpenNeighborSession(context.Context, idspace.ID, string) (network.Stream, error) {
 	if m.updates.Add(1) > 10_000 {
 		return nil, errors.New("too many updates") // Lets the clock advance.
 	}

@@ -34,7 +34,7 @@ func (s *Service) Usable() bool {
 func (s *Service) Small() bool { return s.overlay().Small }
 
 func (s *Service) overlay() (o node.Overlay) {
-	s.node.Step(func(c node.Catalogs) { o = c.Overlay() })
+	s.node.StepCatalogs(func(c node.Catalogs) { o = c.Overlay() })
 	return o
 }
 
@@ -42,7 +42,7 @@ func (s *Service) overlay() (o node.Overlay) {
 // publish.Publisher.AddSegment for existing. If Add returns true, the caller must call Place.
 func (s *Service) Add(c catalog.Contents, existing bool, admit func() bool) (added bool) {
 	s.inUse.Store(true)
-	s.node.Step(func(core node.Catalogs) { added = admit() && core.Publisher.AddSegment(core.Env, c, existing) })
+	s.node.StepCatalogs(func(core node.Catalogs) { added = admit() && core.Publisher.AddSegment(core.Env, c, existing) })
 	return added
 }
 
@@ -60,7 +60,7 @@ func (s *Service) Place(ctx context.Context, id catalog.ID) error {
 	if failed || err != nil && ctx.Err() == nil {
 		err = ErrUnavailable
 	}
-	s.node.Step(func(c node.Catalogs) { c.Publisher.EndSegment(c.Env, id, err == nil) })
+	s.node.StepCatalogs(func(c node.Catalogs) { c.Publisher.EndSegment(c.Env, id, err == nil) })
 	return err
 }
 
@@ -91,7 +91,7 @@ func (s *Service) Withdraw(ctx context.Context) (segments []catalog.Contents) {
 	if !s.inUse.Load() {
 		return nil
 	}
-	s.node.Step(func(c node.Catalogs) { segments = c.Served.ClearCatalog() })
+	s.node.StepCatalogs(func(c node.Catalogs) { segments = c.Served.ClearCatalog() })
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	_ = s.await(ctx, func() bool { // A member that is not told lets the catalog expire.

@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -56,10 +58,11 @@ func (in *inbound) begin(ctx context.Context, server idspace.ID) (_ context.Cont
 	}
 }
 
-// ServeStream receives one update from a server, and replies.
-func (s *Service) ServeStream(ctx context.Context, server idspace.ID, stream network.Stream) {
+// serveStream receives one update from a server, and replies.
+func (s *Service) serveStream(ctx context.Context, _ idspace.ID, stream network.Stream) {
+	server := overlay.IDOf(stream.Conn().RemotePeer())
 	accepted := false
-	s.node.Step(func(c node.Catalogs) { accepted = c.Accepts(server) })
+	s.node.StepCatalogs(func(c node.Catalogs) { accepted = c.Accepts(server) })
 	if !accepted {
 		stream.Reset()
 		return
@@ -71,7 +74,7 @@ func (s *Service) ServeStream(ctx context.Context, server idspace.ID, stream net
 	u, err := read(stream, new(wire.CatalogUpdate), wire.MaxCatalogUpdate, idleTimeout, func() {
 		if time.Since(reported) > time.Second {
 			reported = time.Now()
-			s.node.Step(func(c node.Catalogs) { c.Placer.OnCatalogProgress(c.Env, server) })
+			s.node.StepCatalogs(func(c node.Catalogs) { c.Placer.OnCatalogProgress(c.Env, server) })
 		}
 	})
 	var reply *wire.CatalogReply
@@ -96,7 +99,7 @@ func (s *Service) step(ctx context.Context, f func(node.Catalogs) error) error {
 		return err
 	}
 	err := ErrUnavailable
-	s.node.Step(func(c node.Catalogs) { err = f(c) })
+	s.node.StepCatalogs(func(c node.Catalogs) { err = f(c) })
 	return err
 }
 
@@ -130,7 +133,7 @@ func (s *Service) receive(ctx context.Context, server idspace.ID, u *wire.Catalo
 	}
 	var unlisted []catalog.ID
 	if u.Listed {
-		s.node.Step(func(c node.Catalogs) { unlisted = c.Placer.Unlisted(session) })
+		s.node.StepCatalogs(func(c node.Catalogs) { unlisted = c.Placer.Unlisted(session) })
 	}
 	for _, id := range unlisted {
 		if err := s.drop(ctx, session, id); err != nil {

@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"github.com/ipfs/go-log/v2"
-
 	"github.com/libp2p/go-libp2p/core/network"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -24,18 +25,14 @@ const App = "/tapestry/catalog"
 
 var logger = log.Logger("tapestry/pub")
 
-// Node is a Service's access to its node.
+// Node is the part of an overlay.Node that a Service uses. Tests script it.
 type Node interface {
-	// Step calls f on the goroutine that owns the core, unless the node is closed.
-	Step(f func(node.Catalogs))
-	// Open opens a stream for App to a neighbor. The caller ends it with Reset.
-	Open(ctx context.Context, member idspace.ID) (network.Stream, error)
-	// Record returns this node's signed record.
+	Handle(app string, h overlay.Handler)
+	StepCatalogs(f func(node.Catalogs))
+	OpenNeighborSession(ctx context.Context, neighbor idspace.ID, app string) (network.Stream, error)
 	Record() *wire.SignedRecord
-	// Verify checks the signature of a record.
 	Verify(ctx context.Context, r *wire.SignedRecord) error
-	// Sent counts an update of the given size as publish traffic.
-	Sent(bytes int)
+	CountPointerTraffic(bytes int)
 }
 
 // A Service sends this node's catalog to the members, and receives theirs. It is safe for
@@ -90,8 +87,11 @@ func (s *Service) SetRestoring(objects int) {
 	s.inUse.Store(objects > 0)
 }
 
-// Start starts the feeds.
-func (s *Service) Start() { s.group.Go(s.run) }
+// Start registers the handler and starts the feeds.
+func (s *Service) Start() {
+	s.node.Handle(App, overlay.Handler{Session: s.serveStream})
+	s.group.Go(s.run)
+}
 
 // Stop stops the feeds and waits for them.
 func (s *Service) Stop() { s.group.Stop() }
@@ -117,7 +117,7 @@ func (s *Service) run() {
 		}
 		for more := true; more; {
 			more = false
-			s.node.Step(func(c node.Catalogs) { more = c.Publisher.RenewSegments(c.Env) })
+			s.node.StepCatalogs(func(c node.Catalogs) { more = c.Publisher.RenewSegments(c.Env) })
 		}
 		if poll = nil; s.refresh().objects > 0 {
 			poll = time.After(pollInterval)
@@ -133,7 +133,7 @@ func (s *Service) refresh() *view {
 	last := s.view
 	s.mu.Unlock()
 	v := last
-	s.node.Step(func(c node.Catalogs) { v = snapshot(c, last) })
+	s.node.StepCatalogs(func(c node.Catalogs) { v = snapshot(c, last) })
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/frame"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -31,14 +32,14 @@ const (
 
 // exchange sends an update to a member and returns the reply.
 func (s *Service) exchange(ctx context.Context, member idspace.ID, u *wire.CatalogUpdate) (reply *wire.CatalogReply, err error) {
-	probe := func() { s.node.Step(func(c node.Catalogs) { c.Probe(member) }) }
+	probe := func() { s.node.StepCatalogs(func(c node.Catalogs) { c.Probe(member) }) }
 	slow := time.AfterFunc(probeDelay, func() { s.group.Go(probe) })
 	defer func() {
 		if slow.Stop() && err != nil && ctx.Err() == nil {
 			probe()
 		}
 	}()
-	stream, err := s.node.Open(ctx, member)
+	stream, err := s.node.OpenNeighborSession(ctx, member, App)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +50,7 @@ func (s *Service) exchange(ctx context.Context, member idspace.ID, u *wire.Catal
 	if err != nil {
 		return nil, err
 	}
-	s.node.Sent(size)
+	s.node.CountPointerTraffic(size)
 	if reply, err = read(stream, new(wire.CatalogReply), maxReply, replyTimeout, func() {}); err != nil {
 		return nil, err
 	}

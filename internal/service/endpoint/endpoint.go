@@ -15,8 +15,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/peers"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 )
 
 // App is the reserved application under which services are published.
@@ -43,17 +47,6 @@ func (s Slot) get() *Endpoint { return s.endpoint }
 // Of returns the Endpoint of a node.
 func Of(node interface{ get() *Endpoint }) *Endpoint { return node.get() }
 
-// Node is the part of a node that an Endpoint uses.
-type Node interface {
-	// Publish publishes an object of App without persisting it: after a restart, nothing listens.
-	Publish(ctx context.Context, guid idspace.ID) error
-	Unpublish(ctx context.Context, guid idspace.ID) error
-	// OpenSession opens a session stream to a peer. Without addresses, it looks the peer up.
-	OpenSession(ctx context.Context, to peer.AddrInfo, guid idspace.ID) (network.Stream, error)
-	// CloseDeadConns closes the host's unresponsive connections to a peer.
-	CloseDeadConns(peer.ID)
-}
-
 // A Handler runs a session with a client until it ends or ctx is done.
 type Handler func(ctx context.Context, client peer.ID, transport io.ReadWriteCloser)
 
@@ -64,20 +57,31 @@ type Endpoint struct {
 	// Jobs stops when the node leaves or closes.
 	Jobs *job.Group
 
-	node     Node
-	draining context.Context
-	drain    context.CancelFunc
-	local    job.Tracker // sessions of this node with its own listeners
+	node      *overlay.Node
+	publisher *publisher.Publisher
+	peers     *peers.Service
+	draining  context.Context
+	drain     context.CancelFunc
+	local     job.Tracker // sessions of this node with its own listeners
 
 	mu       sync.Mutex
 	services map[idspace.ID]*Registration
 }
 
 // New returns an Endpoint without listeners.
-func New(n Node, self peer.ID, zone string, jobs *job.Group) *Endpoint {
-	e := &Endpoint{Self: self, Zone: zone, Jobs: jobs, node: n, services: map[idspace.ID]*Registration{}}
+func New(n *overlay.Node, p *publisher.Publisher, peers *peers.Service) *Endpoint {
+	e := &Endpoint{Self: n.Host.ID(), Zone: n.Zone, Jobs: n.Jobs, node: n, publisher: p, peers: peers, services: map[idspace.ID]*Registration{}}
 	e.draining, e.drain = context.WithCancel(context.Background())
 	return e
+}
+
+// Start registers the handlers for sessions, and for listing the names of services.
+func (e *Endpoint) Start() {
+	e.node.Handle(App, overlay.Handler{
+		Session: e.serveStream,
+		Deliver: func(context.Context, overlay.Inbound) ([]byte, error) { return EncodeNames(e.Names()), nil },
+	})
+	e.node.HandleMerge(App, MergeNames)
 }
 
 // GUID returns the object under which a service is published.
@@ -125,7 +129,11 @@ func (e *Endpoint) Register(ctx context.Context, name string, h Handler) (*Regis
 			return nil, ctx.Err()
 		}
 	}
-	if err := e.node.Publish(ctx, GUID(name)); err != nil {
+	err := e.node.CheckNotDraining(GUID(name))
+	if err == nil { // The object is not persisted: after a restart, nothing listens.
+		err = e.publisher.PublishVolatile(ctx, "publish", pointers.Key{GUID: GUID(name), App: App})
+	}
+	if err != nil {
 		r.Withdraw()
 		return nil, err
 	}
@@ -151,7 +159,7 @@ func (r *Registration) unpublish() {
 	ctx, cancel := context.WithTimeout(r.endpoint.Jobs.Context(), withdrawTimeout)
 	defer cancel()
 	// Pointers that remain after a failure are harmless: this node refuses sessions, and they expire.
-	_ = r.endpoint.node.Unpublish(ctx, GUID(r.name))
+	_ = r.endpoint.publisher.UnpublishVolatile(ctx, "unpublish", pointers.Key{GUID: GUID(r.name), App: App})
 }
 
 func (r *Registration) remove() {
@@ -186,8 +194,8 @@ func (e *Endpoint) handler(guid idspace.ID) Handler {
 // codeNotListening is the code with which a node resets a session stream for an unknown service.
 const codeNotListening network.StreamErrorCode = 0x7a04
 
-// ServeStream serves a session stream that a peer has opened.
-func (e *Endpoint) ServeStream(ctx context.Context, guid idspace.ID, s network.Stream) {
+// serveStream serves a session stream that a peer has opened.
+func (e *Endpoint) serveStream(ctx context.Context, guid idspace.ID, s network.Stream) {
 	if h := e.handler(guid); h != nil {
 		h(ctx, s.Conn().RemotePeer(), transport{s})
 	} else {
@@ -198,11 +206,7 @@ func (e *Endpoint) ServeStream(ctx context.Context, guid idspace.ID, s network.S
 // Connect returns the transport for a session with a replica, which may be this node.
 func (e *Endpoint) Connect(ctx context.Context, replica peer.AddrInfo, name string) (io.ReadWriteCloser, error) {
 	if replica.ID != e.Self {
-		s, err := e.node.OpenSession(ctx, replica, GUID(name))
-		if err != nil {
-			return nil, err
-		}
-		return transport{s}, nil
+		return e.openSession(ctx, replica, name)
 	}
 	h := e.handler(GUID(name))
 	if h == nil {
@@ -218,6 +222,21 @@ func (e *Endpoint) Connect(ctx context.Context, replica peer.AddrInfo, name stri
 		return nil, net.ErrClosed
 	}
 	return client, nil
+}
+
+// openSession opens a session stream to a peer. Without addresses, it looks the peer up.
+func (e *Endpoint) openSession(ctx context.Context, to peer.AddrInfo, name string) (_ io.ReadWriteCloser, err error) {
+	if _, record := e.node.PeerInfo(overlay.IDOf(to.ID)); record == nil && len(to.Addrs) == 0 {
+		to, err = e.peers.Find(ctx, to.ID)
+		if err != nil {
+			return nil, err
+		}
+	}
+	s, err := e.node.OpenSession(ctx, to, App, GUID(name))
+	if err != nil {
+		return nil, err
+	}
+	return transport{s}, nil
 }
 
 // CloseDeadConns prepares a new session with a replica whose previous one became unresponsive.

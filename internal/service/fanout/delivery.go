@@ -8,14 +8,16 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // A delivery tracks one message until all servers of its object have received it.
 type delivery struct {
-	Node
+	sender
 	message      *wire.ServersMessage
 	unresponsive *unresponsiveSet
 	afterFailure func(since time.Time) bool // see Service.afterFailure
@@ -65,7 +67,7 @@ type recipient struct {
 
 // noteAttempt records a transmission that began at the given time and ended with err.
 func (d *delivery) noteAttempt(to *recipient, began time.Time, answer *wire.ServersAnswer, err error) {
-	if to.maybeAt.IsZero() && (err != nil && !d.Undelivered(err) || len(answer.GetLacking()) > 0) {
+	if to.maybeAt.IsZero() && (err != nil && !isUndelivered(err) || len(answer.GetLacking()) > 0) {
 		to.maybeAt = began
 	}
 }
@@ -92,7 +94,7 @@ func (r *recipient) waits() bool { return !r.answered && !r.gone }
 
 // applyRootReplies updates the recipients from the roots' replies, if these form a quorum.
 func (d *delivery) applyRootReplies(replies []*wire.ServersReply) {
-	if _, quorum := d.Quorum(); len(replies) < quorum {
+	if len(replies) < d.ReadQuorum() {
 		return
 	}
 	d.listed = true
@@ -169,7 +171,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 	d.subtrees, d.unconfirmed = nil, nil
 	sendToSubtree := func(sub unconfirmedSubtree, m *wire.ServersMessage) {
 		calls.Go(func() error {
-			answer, missing, err := d.SendToSubtree(ctx, sub.Unanswered, m)
+			answer, missing, err := d.sendToSubtree(ctx, sub.Unanswered, m)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -183,7 +185,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 				if sub.before != nil {
 					d.add(sub.before)
 				}
-			case err == nil, d.Busy(err): // Few nodes got the message, so send it again.
+			case err == nil, errors.Is(err, overlay.ErrBusy): // Few nodes got the message, so send it again.
 				d.subtrees = append(d.subtrees, sub.Unanswered)
 			default: // Many nodes may have the message, so only query them.
 				d.unconfirmed = append(d.unconfirmed, sub)
@@ -207,7 +209,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 	}
 	for id, to := range waiting {
 		calls.Go(func() error {
-			answer, err := d.SendToServer(ctx, id, copies[id])
+			answer, err := d.sendToServer(ctx, id, copies[id])
 			mu.Lock()
 			defer mu.Unlock()
 			d.noteAttempt(to, began, answer, err)
@@ -228,11 +230,11 @@ func (d *delivery) applyServerAnswer(id idspace.ID, to *recipient, answer *wire.
 		d.add(answer)
 		to.busy = len(answer.Lacking) > 0
 		to.answered = !to.busy
-	case d.Permanent(err):
+	case isPermanent(err):
 		d.counted.Failed++
 		to.answered = true
 	default:
-		to.busy = to.busy || d.Busy(err)
+		to.busy = to.busy || errors.Is(err, overlay.ErrBusy)
 		return
 	}
 	d.unresponsive.record(id, true)

@@ -9,6 +9,4 @@
 // Servers deduplicate messages by sender and message ID, also across restarts (inbox.go), so
 // retries are safe. After Send returns, a background repair loop keeps retrying unresponsive
 // servers, within limits of time and memory (repair.go).
-//
-// Layer 7: the root package imports it.
 package fanout

@@ -8,10 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"golang.org/x/sync/errgroup"
 )
 
 // A repairQueue holds messages that some servers may have missed because they were partitioned or
@@ -184,8 +185,8 @@ func (s *Service) resend(ctx context.Context, id idspace.ID, d *delivery) (ok bo
 	}
 	ctx, cancel := context.WithTimeout(ctx, minRoundTimeout)
 	defer cancel()
-	answer, err := s.node.SendToServer(ctx, id, m)
-	ok = err == nil && !isEmpty(answer) || err != nil && s.node.Permanent(err)
+	answer, err := s.sender.sendToServer(ctx, id, m)
+	ok = err == nil && !isEmpty(answer) || err != nil && isPermanent(err)
 	if ok {
 		s.unresponsive.record(id, true)
 	}
@@ -286,7 +287,7 @@ func (s *Service) querySubtrees(ctx context.Context, subtrees []*wire.Unanswered
 	var mu sync.Mutex
 	for _, subtree := range subtrees {
 		calls.Go(func() error {
-			answer, missing, err := s.node.SendToSubtree(ctx, subtree, query)
+			answer, missing, err := s.sender.sendToSubtree(ctx, subtree, query)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil || len(unreachable)+len(missing) > maxSubtrees {

@@ -2,17 +2,18 @@ package fanout
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// flakyOverlay is a Node whose object has more servers than the roots list. One server is
+// flakyOverlay is a network whose object has more servers than the roots list. One server is
 // unreachable for a while.
 type flakyOverlay struct {
 	server idspace.ID
@@ -22,56 +23,54 @@ type flakyOverlay struct {
 	got int // number of times the server received the message
 }
 
-func (*flakyOverlay) Quorum() (roots, quorum int) { return 1, 1 }
+func (*flakyOverlay) SaltedKeys(g idspace.ID) []idspace.ID { return []idspace.ID{g} }
+func (*flakyOverlay) ReadQuorum() int                      { return 1 }
 
-func (*flakyOverlay) QueryServers(context.Context, int, *wire.ServersRequest) (*wire.ServersReply, error) {
-	return &wire.ServersReply{More: true}, nil
+func (*flakyOverlay) Query(context.Context, idspace.ID, string, []byte) (overlay.Delivery, error) {
+	return overlay.Delivery{Reply: wire.Pack(&wire.ServersReply{More: true})}, nil
 }
 
-func (h *flakyOverlay) SendToServer(_ context.Context, to idspace.ID, _ *wire.ServersMessage) (*wire.ServersAnswer, error) {
+func (h *flakyOverlay) SendTo(_ context.Context, to idspace.ID, _ string, _ []byte) (overlay.Delivery, error) {
 	if to != h.server || time.Now().Before(h.until) {
-		return nil, errors.New("unreachable")
+		return overlay.Delivery{}, overlay.ErrNoRoute
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.got++
 	ref := wire.ServerRefTo(h.server)
-	return &wire.ServersAnswer{Handled: ref[:]}, nil
+	return overlay.Delivery{Reply: wire.Pack(&wire.ServersAnswer{Handled: ref[:]})}, nil
 }
 
-// SendToSubtree reports the server's subtree as missing for the original message. Queries to that
+// QueryAll reports the server's subtree as missing for the original message. Queries to that
 // subtree then find no node until the server recovers and reports that it lacks the message.
-func (h *flakyOverlay) SendToSubtree(_ context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
+func (h *flakyOverlay) QueryAll(_ context.Context, to overlay.Prefix, _ string, payload []byte) (*env.Outcome, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	m, err := wire.Unpack(payload, new(wire.ServersMessage))
+	out := &env.Outcome{Spread: env.Spread{Reached: 1}}
 	switch {
-	case len(m.Recent) == 0:
-		return new(wire.ServersAnswer), []*wire.Unanswered{{Prefix: h.server[:], Digits: 2}}, nil
-	case subtree.Digits == 0:
-		return new(wire.ServersAnswer), nil, nil
-	case time.Now().Before(h.until):
-		return nil, nil, ErrNoNodes
-	case h.got > 0:
-		return new(wire.ServersAnswer), nil, nil
+	case len(m.GetRecent()) == 0:
+		out.Unanswered = []*wire.Unanswered{{Prefix: h.server[:], Digits: 2}}
+	case to.Digits > 0 && time.Now().Before(h.until):
+		out.Spread.Reached = 0
+	case to.Digits > 0 && h.got == 0:
+		out.Answers = [][]byte{wire.Pack(&wire.ServersAnswer{Lacking: h.server[:]})}
 	}
-	return &wire.ServersAnswer{Lacking: h.server[:]}, nil, nil
+	return out, err
 }
-
-func (*flakyOverlay) Permanent(error) bool   { return false }
-func (*flakyOverlay) Undelivered(error) bool { return true }
-func (*flakyOverlay) Busy(error) bool        { return false }
 
 // A server that only a multicast can reach gets the message exactly once after it recovers.
 func TestRepairReachesRecoveredServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &flakyOverlay{server: idspace.ID{0xab}, until: time.Now().Add(8 * time.Second)}
-		k, err := Open(t.Context(), h, Config{RepairTime: time.Minute, RepairBytes: 1 << 20})
+		k, err := Open(t.Context(), new(overlay.Node), Config{RepairTime: time.Minute, RepairBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}
-		k.Start()
+		k.sender = sender{h}
+		k.group.Go(func() { k.repair(k.group.Context()) })
 		defer k.Stop()
-		if _, err := k.Send(t.Context(), &wire.ServersMessage{Guid: make([]byte, idspace.Size)}); err != nil {
+		if _, err := k.send(t.Context(), &wire.ServersMessage{Guid: make([]byte, idspace.Size), App: "app"}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(9 * time.Second) // bubble: the test's virtual time

@@ -2,45 +2,42 @@ package fanout
 
 import (
 	"context"
-	"errors"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// ServersOf returns the servers of an object that core stores pointers for. ok is false if core is
-// not the root of key.
-func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (reply *wire.ServersReply, ok bool) {
-	if _, root := core.Answers(key, 0); !root {
-		return nil, false
+// handle passes a message to its application, if this node serves the object.
+func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error) {
+	m, err := wire.Unpack(in.Payload, new(wire.ServersMessage))
+	if err != nil {
+		return nil, err
 	}
-	live, dead, more := core.Pointers().Servers(pointers.Key{GUID: wire.ID(m.Guid), App: m.App})
-	reply = &wire.ServersReply{More: more || len(live) > wire.MaxServers}
-	for _, s := range dead[:min(len(dead), wire.MaxServers)] {
-		reply.Silent = append(reply.Silent, s.ID[:]...)
+	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
+	if !s.node.Serves(key) {
+		return wire.Pack(new(wire.ServersAnswer)), nil
 	}
-	for _, s := range live[:min(len(live), wire.MaxServers)] {
-		if s.Node().GetClient() {
-			reply.Clients = append(reply.Clients, s.ID[:]...)
-		} else {
-			reply.Members = append(reply.Members, s.ID[:]...)
-		}
-	}
-	return reply, true
+	in.ID = m.Id
+	in.App = m.App
+	in.GUID = key.GUID
+	in.Key = key.GUID
+	in.Payload = m.Payload
+	in.Multicast = true
+	answer, err := s.receive(ctx, in.From, m, func(ctx context.Context) error { return s.node.DeliverNested(ctx, in) })
+	return wire.Pack(answer), err
 }
 
 // handlerTimeout bounds the handling of a message. The deadline of one transmission is not used,
 // because the sender's next one may still collect the result.
 const handlerTimeout = 10 * time.Second
 
-// Receive handles m on a server of its object. It calls handle once per message, and answers
+// receive handles m on a server of its object. It calls handle once per message, and answers
 // duplicates with the same result. If m is a query (m.Recent is set), it only reports whether this
 // node lacks one of the listed messages.
-func (s *Service) Receive(ctx context.Context, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
+func (s *Service) receive(ctx context.Context, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
 	if len(m.Recent) > 0 {
 		return s.answerQuery(from, m.Recent), nil
 	}
@@ -67,7 +64,7 @@ func (s *Service) Receive(ctx context.Context, from idspace.ID, m *wire.ServersM
 // returns a channel that is closed when the handler has returned, or nil if it already has.
 func (s *Service) startHandler(key messageKey, m *wire.ServersMessage, handle func(context.Context) error) (<-chan struct{}, error) {
 	if !s.group.Enter() {
-		return nil, ErrStopped
+		return nil, errStopped
 	}
 	if s.inbox.isFull() {
 		s.inbox.sweep(s.group.Context())
@@ -76,7 +73,7 @@ func (s *Service) startHandler(key messageKey, m *wire.ServersMessage, handle fu
 	if m.ResentMs > 0 {
 		firstSent = time.Now().Add(-time.Duration(m.ResentMs) * time.Millisecond)
 	}
-	keep := min(time.Duration(m.KeepMs)*time.Millisecond, MaxRepairTime+maxSendTime)
+	keep := min(time.Duration(m.KeepMs)*time.Millisecond, MaxRepairTime+MaxSendTime)
 	expires := minuteOf(time.Now().Add(keep + dedupMargin))
 	isNew, done, err := s.inbox.begin(key, firstSent, expires)
 	if !isNew {
@@ -100,13 +97,13 @@ func (s *Service) startHandler(key messageKey, m *wire.ServersMessage, handle fu
 // answerOf returns this node's answer for a message. While the handler is running, the answer shows
 // that this node is alive, and makes the sender ask again.
 func (s *Service) answerOf(o outcome) *wire.ServersAnswer {
-	switch ref := wire.ServerRefTo(s.cfg.Self); o {
+	switch ref := wire.ServerRefTo(s.node.Self); o {
 	case handled:
 		return &wire.ServersAnswer{Handled: ref[:]}
 	case failed:
 		return &wire.ServersAnswer{Failed: ref[:]}
 	}
-	return &wire.ServersAnswer{Lacking: s.cfg.Self[:]}
+	return &wire.ServersAnswer{Lacking: s.node.Self[:]}
 }
 
 // answerQuery reports whether this node lacks any of the messages ids of the sender from. For a
@@ -118,23 +115,4 @@ func (s *Service) answerQuery(from idspace.ID, ids []uint64) *wire.ServersAnswer
 		}
 	}
 	return new(wire.ServersAnswer)
-}
-
-// ErrNoNodes reports that a multicast found no node in a subtree.
-var ErrNoNodes = errors.New("no known node under this prefix")
-
-// AnswerOf merges the answers in the outcome of a multicast to subtree, and returns the smaller
-// subtrees that did not respond. If the outcome could not list them all, it returns subtree itself.
-func AnswerOf(subtree *wire.Unanswered, o *env.Outcome) (*wire.ServersAnswer, []*wire.Unanswered, error) {
-	if o.Spread.Reached+o.Spread.Failed == 0 {
-		return nil, nil, ErrNoNodes
-	}
-	var all []byte
-	for _, a := range o.Answers {
-		all = mergeAnswers(all, a)
-	}
-	if o.Spread.Failed > len(o.Unanswered) {
-		return readAnswer(all), []*wire.Unanswered{subtree}, nil
-	}
-	return readAnswer(all), o.Unanswered, nil
 }

@@ -1,6 +1,7 @@
 package fanout
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -9,10 +10,12 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
-	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -22,7 +25,8 @@ var logger = log.Logger("tapestry/pub")
 // applications of this node. It is safe for concurrent use.
 type Service struct {
 	group        *job.Group
-	node         Node
+	node         *overlay.Node
+	sender       sender
 	cfg          Config
 	inbox        *inbox
 	last         *lru.Cache[string, audience] // recipients of the last message to each object
@@ -33,9 +37,6 @@ type Service struct {
 
 // Config configures a Service.
 type Config struct {
-	Self      idspace.ID
-	Datastore datastore.Batching // nil disables persistence
-	Prefix    string             // of the keys in Datastore
 	// RepairTime is how long after Send has returned a message is offered to servers that lack it,
 	// and RepairBytes limits the memory for such messages.
 	RepairTime  time.Duration
@@ -45,58 +46,40 @@ type Config struct {
 // MaxRepairTime is the limit of Config.RepairTime.
 const MaxRepairTime = 10 * time.Minute
 
-// Node is a Service's access to the overlay.
-type Node interface {
-	// Quorum returns the number of roots per object, and how many of them must reply for the list of
-	// servers to be complete.
-	Quorum() (roots, quorum int)
-	// QueryServers queries the root for the given salt for an object's servers.
-	QueryServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error)
-	// SendToServer sends a message to one server.
-	SendToServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error)
-	// SendToSubtree multicasts a message to a subtree. It returns the merged answer and the smaller
-	// subtrees that did not respond. After an error the whole subtree must be retried.
-	SendToSubtree(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error)
-	// Permanent reports whether an error is permanent, so that retrying is useless.
-	Permanent(error) bool
-	// Busy reports whether an error means that this node or a peer is overloaded.
-	Busy(error) bool
-	// Undelivered reports whether an error of SendToServer proves that the message was not delivered.
-	Undelivered(error) bool
-}
+// app is the reserved application that carries the messages.
+const app = "/tapestry/to-servers"
+
+// errStopped is the reply of a node whose Service has stopped.
+var errStopped = errors.New("the node has left")
 
 const (
-	// maxSendTime bounds a call of Send.
-	maxSendTime = time.Minute
+	// MaxSendTime bounds a call of Send.
+	MaxSendTime = time.Minute
 	// The timeout of a delivery round starts at minRoundTimeout and doubles up to maxRoundTimeout.
 	minRoundTimeout = 3 * time.Second
 	maxRoundTimeout = 10 * time.Second
 )
 
-// Errors returned by Send, in addition to those of the Node.
-var (
-	ErrNoServers = errors.New("the object has no servers")
-	ErrStopped   = errors.New("the node has left")
-)
-
 // Open returns a Service that knows the messages received in an earlier run. It does not call n.
-func Open(ctx context.Context, n Node, cfg Config) (*Service, error) {
+func Open(ctx context.Context, n *overlay.Node, cfg Config) (*Service, error) {
 	last, err := lru.New[string, audience](maxAudiences)
 	if err != nil {
 		panic(err) // maxAudiences is positive
 	}
-	in, err := openInbox(ctx, cfg.Datastore, cfg.Prefix)
+	in, err := openInbox(ctx, n.Store, n.StoreKey("received"))
 	if err != nil {
-		return nil, err
+		return nil, overlay.DatastoreError(err)
 	}
 	return &Service{
-		group: job.NewGroup(), node: n, cfg: cfg, last: last, inbox: in,
+		group: job.NewGroup(), node: n, sender: sender{n}, cfg: cfg, last: last, inbox: in,
 		repairs: repairQueue{added: job.NewSignal(), maxBytes: cfg.RepairBytes, draining: make(map[backlogKey]bool)},
 	}, nil
 }
 
-// Start starts the background work.
+// Start registers the handlers and starts the background work.
 func (s *Service) Start() {
+	s.node.Handle(app, overlay.Handler{Deliver: s.handle})
+	s.node.HandleMerge(app, func(a, b []byte) ([]byte, error) { return mergeAnswers(a, b), nil })
 	ctx := s.group.Context()
 	s.group.Go(func() { s.repair(ctx) })
 	s.group.Go(func() {
@@ -118,10 +101,8 @@ const (
 	maxLackingBytes = 16 << 10
 )
 
-// MergeAnswers merges two encoded ServersAnswers at an inner node of the multicast tree. It never
+// mergeAnswers merges two encoded ServersAnswers at an inner node of the multicast tree. It never
 // fails, because one malformed answer must not invalidate the answers of all other nodes.
-func MergeAnswers(a, b []byte) ([]byte, error) { return mergeAnswers(a, b), nil }
-
 func mergeAnswers(a, b []byte) []byte {
 	x, y := readAnswer(a), readAnswer(b)
 	both := &wire.ServersAnswer{
@@ -147,18 +128,36 @@ func readAnswer(packed []byte) *wire.ServersAnswer {
 	return new(wire.ServersAnswer)
 }
 
-// Send sends m to all servers of its object, and returns when all have answered or ctx is done. It
-// stops waiting for a server after two rounds. The repair loop then delivers the message to
-// unresponsive servers that recover within Config.RepairTime.
-func (s *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxSendTime)
+// Send sends payload to all servers of an object, and returns when all have answered or ctx is
+// done. It stops waiting for a server after two rounds. The repair loop then delivers the message
+// to unresponsive servers that recover within Config.RepairTime.
+func (s *Service) Send(ctx context.Context, object pointers.Key, payload []byte) (Report, error) {
+	ctx, cancel := context.WithTimeout(ctx, MaxSendTime)
+	defer cancel()
+	if err := s.node.AdmitJoined(ctx); err != nil {
+		return Report{}, err
+	}
+	defer s.node.Calls.End(s.node.Calls.Begin())
+	payload = bytes.Clone(payload) // The payload may be resent after the call returns.
+	all, err := s.send(ctx, &wire.ServersMessage{Guid: object.GUID[:], App: object.App, Payload: payload})
+	switch {
+	case s.node.IsClosed():
+		return Report{}, overlay.ErrClosed
+	case errors.Is(ctx.Err(), context.Canceled):
+		return Report{}, ctx.Err()
+	}
+	return all, overlay.Cause(err)
+}
+
+func (s *Service) send(ctx context.Context, m *wire.ServersMessage) (Report, error) {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.group.Context(), cancel)()
 	m.Id = rand.Uint64()
 	object := string(m.Guid) + m.App
 	d := &delivery{
-		Node: s.node, unresponsive: &s.unresponsive, afterFailure: s.afterFailure, message: m, began: time.Now(),
-		expires: time.Now().Add(maxSendTime + s.cfg.RepairTime),
+		sender: s.sender, unresponsive: &s.unresponsive, afterFailure: s.afterFailure, message: m, began: time.Now(),
+		expires: time.Now().Add(MaxSendTime + s.cfg.RepairTime),
 		servers: make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool),
 	}
 	if s.cfg.RepairTime < 2*repairInterval || s.cfg.RepairBytes < len(m.Payload)+deliveryOverhead+recipientOverhead {
@@ -182,9 +181,9 @@ func (s *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, err
 	}
 	switch {
 	case s.group.Context().Err() != nil:
-		return Report{}, ErrStopped
+		return Report{}, overlay.ErrLeft
 	case !d.listed:
-		return Report{}, context.DeadlineExceeded
+		return Report{}, overlay.ErrUnknown
 	}
 	all := d.result()
 	s.last.Add(object, d.audience())
@@ -197,19 +196,19 @@ func (s *Service) Send(ctx context.Context, m *wire.ServersMessage) (Report, err
 
 // round queries the roots, and sends the message to all servers that have not answered yet.
 func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
-	q := d.queryRoots(ctx, timeout)
-	defer q.stop()
+	q := overlay.QueryServers(ctx, d, pointers.Key{GUID: wire.ID(d.message.Guid), App: d.message.App}, timeout)
+	defer q.Stop()
 	// Do not wait for the roots before sending to the servers already known.
 	d.sendPending(ctx, timeout)
-	<-q.decided
+	<-q.Decided
 	for range 2 { // The second pass picks up roots that replied late.
-		replies, err := q.results()
+		replies, err := q.Results()
 		if err != nil {
 			return err
 		}
 		d.applyRootReplies(replies)
 		if d.listed && d.noServers() {
-			return ErrNoServers
+			return overlay.ErrNotFound
 		}
 		d.sendPending(ctx, timeout)
 	}

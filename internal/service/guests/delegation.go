@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -74,9 +75,9 @@ func (d *Delegation) Sync(ctx context.Context, list iter.Seq2[idspace.ID, error]
 	objects = int(d.objects.listed)
 	err = d.objects.sweep(func(dropped []idspace.ID) error { return s.withdraw(ctx, dropped, nil) })
 	if objects == 0 {
-		return 0, errors.Join(err, s.cfg.Publisher.UnpublishVolatile(ctx, "unpublish", s.peerKey(s.cfg.DelegateApp, d.peer)))
+		return 0, errors.Join(err, s.publisher.UnpublishVolatile(ctx, "unpublish", s.peerKey(DelegateApp, d.peer)))
 	}
-	return objects, errors.Join(err, s.publishPeers(ctx, s.cfg.DelegateApp, []peer.ID{d.peer}), s.publishContent(ctx, d.objects.inOrder()))
+	return objects, errors.Join(err, s.publishPeers(ctx, DelegateApp, []peer.ID{d.peer}), s.publishContent(ctx, d.objects.inOrder()))
 }
 
 // Missing returns the number of the guest's objects that are not published, and the total number.

@@ -14,6 +14,4 @@
 // Invariants: every stored record was signed by its guest, and is not returned for an object after
 // it expires. The Store stays within its limits on objects and bytes, and each guest within its
 // quota. With a datastore, the Store survives a restart.
-//
-// Layer 7: the root package imports it.
 package guests

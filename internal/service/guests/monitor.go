@@ -7,8 +7,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 const (
@@ -32,14 +33,14 @@ func (s *Service) monitor(ctx context.Context) {
 	notifiee := &network.NotifyBundle{DisconnectedF: func(_ network.Network, c network.Conn) {
 		s.group.Go(func() { s.dialNow(ctx, c.RemotePeer()) })
 	}}
-	s.cfg.Host.Network().Notify(notifiee)
-	defer s.cfg.Host.Network().StopNotify(notifiee)
+	s.node.Host.Network().Notify(notifiee)
+	defer s.node.Host.Network().StopNotify(notifiee)
 	ticker := time.NewTicker(dialInterval)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
 		var dials errgroup.Group
 		dials.SetLimit(maxConcurrentDials)
-		for _, latest := range s.cfg.Store.Latest() {
+		for _, latest := range s.store.Latest() {
 			dials.Go(func() error {
 				s.dial(ctx, latest)
 				return nil
@@ -69,7 +70,7 @@ func (s *Service) dialSoon(p peer.ID) {
 // dialNow dials p if p is a guest and no other call is dialing it. It is independent of the
 // periodic round, which is slow if many guests are unresponsive.
 func (s *Service) dialNow(ctx context.Context, p peer.ID) {
-	latest := s.cfg.Store.OfPeer(p)
+	latest := s.store.OfPeer(p)
 	if latest == nil {
 		return
 	}
@@ -82,8 +83,8 @@ func (s *Service) dialNow(ctx context.Context, p peer.ID) {
 
 // dial dials a guest at the addresses of its latest record, and stores the result.
 func (s *Service) dial(ctx context.Context, latest *Record) {
-	target := latest.Dialable(s.cfg.Host.Addrs())
-	everReached, unreachable := s.cfg.Store.Reached(target.ID)
+	target := latest.Dialable(s.node.Host.Addrs())
+	everReached, unreachable := s.store.Reached(target.ID)
 	if everReached {
 		s.clearDialBackoff(target.ID)
 	}
@@ -95,7 +96,7 @@ func (s *Service) dial(ctx context.Context, latest *Record) {
 	if ctx.Err() != nil || !ok && len(target.Addrs) == 0 {
 		return // No dial completed, so the failure says nothing about the guest.
 	}
-	changed, err := s.cfg.Store.SetReachable(ctx, latest, ok)
+	changed, err := s.store.SetReachable(ctx, latest, ok)
 	if err != nil {
 		logger.Warnw("cannot persist that a guest was reached", "error", err)
 	}
@@ -103,24 +104,24 @@ func (s *Service) dial(ctx context.Context, latest *Record) {
 		s.recovered.Notify()
 	}
 	if changed {
-		logger.Infow("guest reachability changed", "network", s.cfg.Network, "peer", target.ID, "answers", ok)
+		logger.Infow("guest reachability changed", "network", s.node.Network, "peer", target.ID, "answers", ok)
 	}
 }
 
 // clearDialBackoff lets libp2p dial p immediately. After failed dials libp2p backs off for up to
 // five minutes, during which a recovered guest would still appear unreachable.
 func (s *Service) clearDialBackoff(p peer.ID) {
-	if sw, ok := s.cfg.Host.Network().(interface{ Backoff() *swarm.DialBackoff }); ok {
+	if sw, ok := s.node.Host.Network().(interface{ Backoff() *swarm.DialBackoff }); ok {
 		sw.Backoff().Clear(p)
 	}
 }
 
 // connect reports whether a direct or relayed connection to a guest exists or can be opened.
 func (s *Service) connect(ctx context.Context, guest peer.AddrInfo) bool {
-	if guest.ID == s.cfg.Host.ID() {
+	if guest.ID == s.node.Host.ID() {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(network.WithAllowLimitedConn(ctx, "guest reachability check"), dialTimeout)
 	defer cancel()
-	return s.cfg.Host.Connect(ctx, guest) == nil
+	return s.node.Host.Connect(ctx, guest) == nil
 }

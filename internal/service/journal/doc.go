@@ -21,6 +21,4 @@
 //
 // Invariants: an object whose publish was acknowledged stays recorded until its withdrawal is
 // requested. A withdrawal is recorded before it is sent.
-//
-// Layer 7: package publisher imports it.
 package journal

@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
@@ -23,23 +24,23 @@ const undoTimeout = time.Second
 type batchChange struct {
 	op      string       // names the operation in errors
 	write   journalWrite // nil for a volatile change
-	request func(app string, part *batch.Part) Request
+	request func(app string, part *batch.Part) overlay.Request
 }
 
-func publishBatchRequest(app string, part *batch.Part) Request {
+func publishBatchRequest(app string, part *batch.Part) overlay.Request {
 	return func(c env.Call, deadline mono.Time) env.Local {
 		return &env.PublishBatchRequest{Call: c, App: app, Part: part, Deadline: deadline}
 	}
 }
 
 // republishBatchRequest is like publishBatchRequest, for objects that must still be served.
-func republishBatchRequest(app string, part *batch.Part) Request {
+func republishBatchRequest(app string, part *batch.Part) overlay.Request {
 	return func(c env.Call, deadline mono.Time) env.Local {
 		return &env.PublishBatchRequest{Call: c, App: app, Part: part, Deadline: deadline, Existing: true}
 	}
 }
 
-func unpublishBatchRequest(app string, part *batch.Part) Request {
+func unpublishBatchRequest(app string, part *batch.Part) overlay.Request {
 	return func(c env.Call, deadline mono.Time) env.Local {
 		return &env.UnpublishBatchRequest{Call: c, App: app, Part: part, Deadline: deadline}
 	}
@@ -128,20 +129,20 @@ func (p *Publisher) changeBatch(ctx context.Context, c batchChange, keys []point
 		// Two objects share a salted key and cannot be in one batch, so all are tried individually.
 		return p.FailAll(keys, nil)
 	}
-	out, err := p.doBatch(ctx, c.op, len(keys), func(ctx context.Context) (Call, error) {
+	out, err := p.doBatch(ctx, c.op, len(keys), func(ctx context.Context) (*overlay.Pending, error) {
 		return p.journalAndSubmit(ctx, keys, c.write, c.request(keys[0].App, part))
 	})
 	return p.unfinished(c.op, keys, out, err)
 }
 
 func (p *Publisher) buildBatch(keys []pointers.Key) (*batch.Part, error) {
-	return batch.Build(idspace.Hex, GUIDs(keys), p.cfg.Roots)
+	return batch.Build(idspace.Hex, GUIDs(keys), p.node.Roots)
 }
 
 // doBatch calls submit and waits for the outcome. If ctx has no deadline, the timeout depends on
 // the batch size. Both results are nil if submit had nothing to submit.
-func (p *Publisher) doBatch(ctx context.Context, op string, size int, submit func(context.Context) (Call, error)) (*env.Outcome, error) {
-	ctx, cancel := withDefaultTimeout(ctx, foreach.TimeFor(size))
+func (p *Publisher) doBatch(ctx context.Context, op string, size int, submit func(context.Context) (*overlay.Pending, error)) (*env.Outcome, error) {
+	ctx, cancel := overlay.WithFallbackTimeout(ctx, foreach.TimeFor(size))
 	defer cancel()
 	return p.node.Complete(op, idspace.ID{}, func() (*env.Outcome, error) {
 		call, err := submit(ctx)
@@ -161,7 +162,7 @@ func (p *Publisher) unfinished(op string, keys []pointers.Key, out *env.Outcome,
 		return p.FailAll(keys, nil)
 	case out.Status == env.OK || out.Status == env.TimedOut:
 		app := keys[0].App
-		busy := p.cfg.Errors.Wrap(op, idspace.ID{}, p.cfg.Errors.Outcome(&env.Outcome{Status: env.Busy}))
+		busy := &overlay.OpError{Op: op, Err: overlay.ErrBusy}
 		failed := p.FailAll(Keys(app, out.Missing), err)
 		maps.Copy(failed, p.FailAll(Keys(app, out.Superseded), busy))
 		return failed
@@ -174,7 +175,7 @@ func (p *Publisher) unfinished(op string, keys []pointers.Key, out *env.Outcome,
 func (p *Publisher) FailAll(keys []pointers.Key, err error) map[pointers.Key]error {
 	failed := make(map[pointers.Key]error, len(keys))
 	for _, key := range keys {
-		failed[key] = p.cfg.Errors.Of(key, err)
+		failed[key] = foreach.ErrorOf(key, err)
 	}
 	return failed
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
 
@@ -95,9 +96,9 @@ func (p *Publisher) addSegment(ctx context.Context, keys []pointers.Key, why gro
 		err = entries.Only(pending).Regroup(ctx, list)
 	}
 	if err != nil {
-		return pending, 0, false, p.cfg.Errors.Datastore(err)
+		return pending, 0, false, overlay.DatastoreError(err)
 	}
-	added = p.cfg.Catalogs.Add(catalog.Contents{List: list}, why == regrouped, func() bool { return p.cfg.MayPublish(list.App) })
+	added = p.cfg.Catalogs.Add(catalog.Contents{List: list}, why == regrouped, func() bool { return p.MayPublish(list.App) })
 	return pending, list.ID, added, nil
 }
 
@@ -124,7 +125,7 @@ func (p *Publisher) datastoreError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return p.cfg.Errors.Datastore(err)
+	return overlay.DatastoreError(err)
 }
 
 // publishGroup publishes objects in the catalog if possible, and otherwise with asPointers. Its
@@ -132,7 +133,7 @@ func (p *Publisher) datastoreError(err error) error {
 func (p *Publisher) publishGroup(ctx context.Context, op string, keys []pointers.Key, why grouping, asPointers func([]pointers.Key) map[pointers.Key]error) map[pointers.Key]error {
 	switch rest, err := p.toCatalog(ctx, keys, why); {
 	case err != nil:
-		return p.FailAll(rest, p.cfg.Errors.Wrap(op, idspace.ID{}, err))
+		return p.FailAll(rest, &overlay.OpError{Op: op, Err: err})
 	case len(rest) == 0:
 		return nil
 	default:

@@ -2,6 +2,7 @@
 // between the public API and the core's publish state machine, and adds durability, batching and
 // retries.
 //
+//   - [Service] takes the calls, and coordinates the following parts.
 //   - [Publisher] submits single objects and batches to the core. With a datastore it journals
 //     each change first, and republishes the journal's objects after a restart.
 //   - [Batcher] coalesces concurrent single-object publishes into batches.
@@ -12,6 +13,4 @@
 //
 // A volatile publish or withdrawal is one that bypasses the journal, and so has no effect after a
 // restart.
-//
-// Layer 7: the root package and package guests import it.
 package publisher

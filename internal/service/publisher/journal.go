@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
 
@@ -27,7 +28,7 @@ type journalWrite func(*journal.Entries, context.Context) error
 
 // journalAndSubmit journals a change of keys in one commit, then submits the request. The records
 // stay locked in between, so the journal and the core see changes to an object in the same order.
-func (p *Publisher) journalAndSubmit(ctx context.Context, keys []pointers.Key, write journalWrite, request Request) (Call, error) {
+func (p *Publisher) journalAndSubmit(ctx context.Context, keys []pointers.Key, write journalWrite, request overlay.Request) (*overlay.Pending, error) {
 	if p.journal == nil || write == nil {
 		return p.node.Submit(ctx, request)
 	}
@@ -37,14 +38,14 @@ func (p *Publisher) journalAndSubmit(ctx context.Context, keys []pointers.Key, w
 		return nil, err
 	}
 	if err := write(entries, ctx); err != nil {
-		return nil, p.cfg.Errors.Datastore(err)
+		return nil, overlay.DatastoreError(err)
 	}
 	return p.node.Submit(ctx, request)
 }
 
 // doJournaled journals and submits a change of one object, and waits for the outcome.
-func (p *Publisher) doJournaled(ctx context.Context, op string, key pointers.Key, write journalWrite, request Request) error {
-	ctx, cancel := withDefaultTimeout(ctx, p.cfg.Timeout)
+func (p *Publisher) doJournaled(ctx context.Context, op string, key pointers.Key, write journalWrite, request overlay.Request) error {
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
 	_, err := p.node.Complete(op, key.GUID, func() (*env.Outcome, error) {
 		call, err := p.journalAndSubmit(ctx, []pointers.Key{key}, write, request)
@@ -96,7 +97,7 @@ func (p *Publisher) rollBack(keys ...pointers.Key) error {
 // rollbackError reports that the journal record of a failed publish could not be removed.
 func (p *Publisher) rollbackError(key pointers.Key, err error) error {
 	err = fmt.Errorf("%w: the object will be published after a restart", err)
-	return p.cfg.Errors.Wrap("publish", key.GUID, p.cfg.Errors.Datastore(err))
+	return &overlay.OpError{Op: "publish", ID: key.GUID, Err: overlay.DatastoreError(err)}
 }
 
 // unconfirmed returns the keys that are journaled but that no call has published successfully yet.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
@@ -12,22 +14,14 @@ import (
 // ID, so the client publishes that ID as an object.
 type Presence struct {
 	group     *job.Group
-	node      PresenceNode
+	publisher *Publisher
 	changed   job.Signal // notified when the node may have changed its mode
 	published atomic.Bool
 }
 
-// PresenceNode is the part of a node that Presence uses.
-type PresenceNode interface {
-	// IsClient reports whether the node is currently a client.
-	IsClient() bool
-	// PublishSelf publishes the node's own ID as an object, or withdraws it.
-	PublishSelf(ctx context.Context, publish bool) error
-}
-
-// NewPresence returns a Presence that is not yet started.
-func NewPresence(n PresenceNode) *Presence {
-	return &Presence{group: job.NewGroup(), node: n, changed: job.NewSignal()}
+// newPresence returns a Presence that is not yet started.
+func newPresence(p *Publisher) *Presence {
+	return &Presence{group: job.NewGroup(), publisher: p, changed: job.NewSignal()}
 }
 
 // Start starts tracking the node's mode.
@@ -39,8 +33,13 @@ func (p *Presence) Stop() { p.group.Stop() }
 // Check schedules a check of the node's mode. It does not block.
 func (p *Presence) Check() { p.changed.Notify() }
 
-// Published reports whether the node's ID is currently published.
-func (p *Presence) Published() bool { return p.published.Load() }
+// Objects returns the number of objects that the node currently publishes about itself.
+func (p *Presence) Objects() int {
+	if !p.published.Load() {
+		return 0
+	}
+	return len(p.publisher.node.PresenceKeys())
+}
 
 func (p *Presence) run(ctx context.Context) {
 	for {
@@ -58,11 +57,20 @@ func (p *Presence) run(ctx context.Context) {
 // update publishes the node's ID if the node has become a client, and withdraws the ID if the node
 // has stopped being one.
 func (p *Presence) update(ctx context.Context) error {
-	client := p.node.IsClient()
+	client := p.publisher.node.IsClient()
 	if client == p.published.Load() {
 		return nil
 	}
-	err := p.node.PublishSelf(ctx, client)
+	var calls errgroup.Group
+	for _, key := range p.publisher.node.PresenceKeys() {
+		calls.Go(func() error {
+			if client {
+				return p.publisher.PublishVolatile(ctx, "publish", key)
+			}
+			return p.publisher.UnpublishVolatile(ctx, "unpublish", key)
+		})
+	}
+	err := calls.Wait()
 	if err == nil {
 		p.published.Store(client)
 	}

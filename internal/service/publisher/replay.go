@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
-	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 // Start starts the background work: replaying the journal of the previous run, and regrouping
@@ -64,14 +64,12 @@ func (p *Publisher) Overflow() map[pointers.Key]bool {
 // that calls made since the restart take precedence over the replay.
 type journalReplayer struct{ *Publisher }
 
-func (r journalReplayer) errors() foreach.Errors { return r.cfg.Errors }
-
 func (r journalReplayer) warn(err error) {
-	logger.Warnw("cannot republish journaled objects, will retry", "network", r.cfg.Network, "error", err)
+	logger.Warnw("cannot republish journaled objects, will retry", "network", r.node.Network, "error", err)
 }
 
 func (r journalReplayer) replay(ctx context.Context, key pointers.Key, state journal.State) error {
-	ctx, cancel := withDefaultTimeout(ctx, r.cfg.Timeout)
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
 	call, err := r.submit(ctx, key, state)
 	if call == nil {
@@ -79,7 +77,7 @@ func (r journalReplayer) replay(ctx context.Context, key pointers.Key, state jou
 	}
 	out, err := call.Wait(ctx)
 	if err == nil {
-		err = r.cfg.Errors.Outcome(out)
+		err = overlay.OutcomeError(out)
 	}
 	if state == journal.Withdrawn && (err == nil || time.Since(r.opened) > stalePointerTTL) {
 		return r.removeWithdrawn(key)
@@ -88,8 +86,8 @@ func (r journalReplayer) replay(ctx context.Context, key pointers.Key, state jou
 }
 
 // submit submits the request for a record that had the given state at startup. It returns a nil
-// Call if the state has changed since, or if the object has already been republished.
-func (r journalReplayer) submit(ctx context.Context, key pointers.Key, state journal.State) (Call, error) {
+// call if the state has changed since, or if the object has already been republished.
+func (r journalReplayer) submit(ctx context.Context, key pointers.Key, state journal.State) (*overlay.Pending, error) {
 	entries := r.journal.Lock(key)
 	defer entries.Unlock()
 	current, err := entries.State(ctx)
@@ -112,7 +110,7 @@ func (r journalReplayer) replayBatch(ctx context.Context, keys []pointers.Key) m
 }
 
 func (r journalReplayer) replayAsPointers(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
-	out, err := r.doBatch(ctx, "publish", len(keys), func(ctx context.Context) (Call, error) {
+	out, err := r.doBatch(ctx, "publish", len(keys), func(ctx context.Context) (*overlay.Pending, error) {
 		return r.submitBatch(ctx, keys)
 	})
 	if out == nil && err == nil { // No object needed republishing.
@@ -122,8 +120,8 @@ func (r journalReplayer) replayAsPointers(ctx context.Context, keys []pointers.K
 }
 
 // submitBatch submits a batch of the keys that are still journaled as published and not yet
-// republished. It returns a nil Call if there are none.
-func (r journalReplayer) submitBatch(ctx context.Context, keys []pointers.Key) (Call, error) {
+// republished. It returns a nil call if there are none.
+func (r journalReplayer) submitBatch(ctx context.Context, keys []pointers.Key) (*overlay.Pending, error) {
 	entries := r.journal.Lock(keys...)
 	defer entries.Unlock()
 	published, err := entries.InState(ctx, journal.Published)

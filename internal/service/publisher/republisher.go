@@ -40,8 +40,6 @@ type replayer interface {
 	replayBatch(ctx context.Context, keys []pointers.Key) (left map[pointers.Key]error)
 	// warn is called for the first failure, and for the first failure after each success.
 	warn(error)
-	// errors classifies the errors of replay and replayBatch.
-	errors() foreach.Errors
 }
 
 // Progress describes the state of the journal replay.
@@ -110,7 +108,7 @@ func (p *republisher) run(ctx context.Context) {
 	if !job.Sleep(ctx, rand.N(maxStartDelay)) {
 		return
 	}
-	op := foreach.Operation{One: p.one, Done: p.finished, Pace: foreach.NewAdaptivePace(), Errors: p.node.errors()}
+	op := foreach.Operation{One: p.one, Done: p.finished, Pace: foreach.NewAdaptivePace()}
 	var batches sync.WaitGroup
 	defer batches.Wait()
 	batches.Go(func() {

@@ -19,14 +19,8 @@ import (
 
 var errLate = errors.New("late")
 
-type noErrors struct{}
-
-func (noErrors) Refused(error) bool                 { return false }
-func (noErrors) RetryAfter(error) time.Duration     { return 0 }
-func (noErrors) Of(_ pointers.Key, err error) error { return err }
-
-// overlay is a fake replayer with configurable latency and failures.
-type overlay struct {
+// fakeReplayer is a fake replayer with configurable latency and failures.
+type fakeReplayer struct {
 	latency time.Duration                                 // latency of one object or one batch
 	fails   func(key pointers.Key, since time.Time) error // nil means that no object fails
 	batch   func(keys []pointers.Key) map[pointers.Key]error
@@ -41,11 +35,9 @@ type overlay struct {
 	warned      int
 }
 
-func (o *overlay) errors() foreach.Errors { return noErrors{} }
+func (o *fakeReplayer) warn(error) { o.warned++ }
 
-func (o *overlay) warn(error) { o.warned++ }
-
-func (o *overlay) replay(ctx context.Context, key pointers.Key, state journal.State) error {
+func (o *fakeReplayer) replay(ctx context.Context, key pointers.Key, state journal.State) error {
 	o.mu.Lock()
 	o.inFlight++
 	o.maxInFlight = max(o.maxInFlight, o.inFlight)
@@ -67,7 +59,7 @@ func (o *overlay) replay(ctx context.Context, key pointers.Key, state journal.St
 	return nil
 }
 
-func (o *overlay) replayBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+func (o *fakeReplayer) replayBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
 	o.mu.Lock()
 	o.batches = append(o.batches, len(keys))
 	o.mu.Unlock()
@@ -112,7 +104,7 @@ func many(count int) *journal.Records {
 }
 
 // open returns a republisher, not yet started, of a node that is already a member.
-func open(o *overlay, records *journal.Records) *republisher {
+func open(o *fakeReplayer, records *journal.Records) *republisher {
 	ready := make(chan struct{})
 	close(ready)
 	o.begun = time.Now()
@@ -120,7 +112,7 @@ func open(o *overlay, records *journal.Records) *republisher {
 }
 
 // finish runs a republisher until it has nothing to do.
-func finish(o *overlay, records *journal.Records) *republisher {
+func finish(o *fakeReplayer, records *journal.Records) *republisher {
 	p := open(o, records)
 	p.run(context.Background())
 	return p
@@ -128,7 +120,7 @@ func finish(o *overlay, records *journal.Records) *republisher {
 
 func TestReplayPublishesEachObjectOnceWithinPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &overlay{latency: 100 * time.Millisecond}
+		o := &fakeReplayer{latency: 100 * time.Millisecond}
 		p := finish(o, few(2000))
 		s := p.Progress()
 		t.Logf("2000 objects of 100 ms in %v, at most %d in flight", time.Since(o.begun), o.maxInFlight)
@@ -157,7 +149,7 @@ func TestReplayPublishesEachObjectOnceWithinPace(t *testing.T) {
 func TestReplayBacksOffDuringOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// Every attempt fails from second 10 to second 40.
-		o := &overlay{latency: 100 * time.Millisecond, fails: func(_ pointers.Key, begun time.Time) error {
+		o := &fakeReplayer{latency: 100 * time.Millisecond, fails: func(_ pointers.Key, begun time.Time) error {
 			if d := time.Since(begun); d > 10*time.Second && d < 40*time.Second {
 				return errLate
 			}
@@ -184,7 +176,7 @@ func TestReplayBacksOffDuringOutage(t *testing.T) {
 func TestReplayIsNotDelayedByFailingObject(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bad := pointers.Key{GUID: idspace.Hash(fmt.Append(nil, 7)), App: "app 0"}
-		o := &overlay{latency: 100 * time.Millisecond, fails: func(key pointers.Key, _ time.Time) error {
+		o := &fakeReplayer{latency: 100 * time.Millisecond, fails: func(key pointers.Key, _ time.Time) error {
 			if key == bad {
 				return errLate
 			}
@@ -214,7 +206,7 @@ func TestReplayWithdrawsFirst(t *testing.T) {
 		for i := range 10 {
 			records.Withdrawn["files"] = append(records.Withdrawn["files"], idspace.Hash(fmt.Append(nil, "withdrawn", i)))
 		}
-		o := &overlay{latency: time.Millisecond}
+		o := &fakeReplayer{latency: time.Millisecond}
 		p := open(o, records)
 		if left := slices.Collect(p.Left()); len(left) != 40 {
 			t.Errorf("%d objects left to republish, want 40", len(left))
@@ -232,7 +224,7 @@ func TestReplayWithdrawsFirst(t *testing.T) {
 func TestReplayStopLeavesNothingInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, records := range []*journal.Records{few(100), many(100)} {
-			o := &overlay{latency: time.Hour}
+			o := &fakeReplayer{latency: time.Hour}
 			p := open(o, records)
 			p.start()
 			time.Sleep(10 * time.Second)
@@ -260,7 +252,7 @@ func TestReplayBatchesLargeApplications(t *testing.T) {
 		}
 		records.Published["few"] = few(31).Published["app 0"]
 		count := records.Len()
-		o := &overlay{latency: 100 * time.Millisecond, batch: func(keys []pointers.Key) map[pointers.Key]error {
+		o := &fakeReplayer{latency: 100 * time.Millisecond, batch: func(keys []pointers.Key) map[pointers.Key]error {
 			left := make(map[pointers.Key]error)
 			for _, key := range keys {
 				if odd[key.GUID] {
@@ -291,7 +283,7 @@ func TestReplayBatchesLargeApplications(t *testing.T) {
 // would keep the overlay overloaded.
 func TestReplayShrinksBatchesOnTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &overlay{latency: time.Second, batch: func(keys []pointers.Key) map[pointers.Key]error {
+		o := &fakeReplayer{latency: time.Second, batch: func(keys []pointers.Key) map[pointers.Key]error {
 			left := make(map[pointers.Key]error)
 			if len(keys) > 3000 {
 				for _, key := range keys {

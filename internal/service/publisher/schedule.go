@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -16,12 +17,9 @@ import (
 // A Schedule publishes and withdraws objects in the background, and retries failures with backoff.
 // Its goroutine starts with the first order. It is safe for concurrent use.
 type Schedule struct {
-	group   *job.Group
-	node    ScheduleNode
-	network string
-	ready   <-chan struct{}
-	onceTTL time.Duration
-	wake    job.Signal
+	group     *job.Group
+	publisher *Publisher
+	wake      job.Signal
 
 	mu      sync.Mutex
 	started bool
@@ -33,19 +31,6 @@ type Schedule struct {
 
 	executing map[idspace.ID]Order // the orders of the current round
 	executed  chan struct{}        // closed at the end of that round
-}
-
-// ScheduleNode is the part of a node that a Schedule uses. Methods with an each parameter call it
-// with the result of every object. They must not call BeforePublish or its relatives.
-type ScheduleNode interface {
-	// NotProvided returns the objects among gs that the node does not publish, or publishes only on
-	// behalf of guests. It may call Schedule.HasOnce.
-	NotProvided(gs []idspace.ID) []idspace.ID
-	// Provide publishes objects and Withdraw withdraws them. Both are journaled.
-	Provide(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
-	Withdraw(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
-	// ProvideVolatile publishes objects without journaling them.
-	ProvideVolatile(ctx context.Context, gs []idspace.ID, each func(idspace.ID, error)) error
 }
 
 // An Order is the action scheduled for an object.
@@ -65,12 +50,16 @@ func (o Order) permanent() bool { return o == Publish || o == PublishAgain }
 // maxOrders is the number of orders executed in one round.
 const maxOrders = 2 * foreach.BatchSize
 
-// NewSchedule returns a Schedule that executes orders once ready is closed. Objects published by
-// PublishOnce are withdrawn after onceTTL. network is used for logging.
-func NewSchedule(n ScheduleNode, network string, onceTTL time.Duration, ready <-chan struct{}) *Schedule {
+// ProvidersApp is the application of a Schedule's objects: the content of libp2p's routing.
+const ProvidersApp = "providers"
+
+// OnceTTL is the time after which an object of PublishOnce is withdrawn.
+const OnceTTL = time.Hour
+
+// newSchedule returns a Schedule that executes orders once the node is active.
+func newSchedule(p *Publisher) *Schedule {
 	return &Schedule{
-		group: job.NewGroup(), node: n, network: network, ready: ready,
-		onceTTL: onceTTL, wake: job.NewSignal(), backoff: foreach.NewBackoff(),
+		group: job.NewGroup(), publisher: p, wake: job.NewSignal(), backoff: foreach.NewBackoff(),
 		orders: make(map[idspace.ID]Order), failed: make(map[idspace.ID]Order), expires: make(map[idspace.ID]time.Time),
 	}
 }
@@ -202,7 +191,7 @@ func (s *Schedule) Clear() (cleared int) {
 
 func (s *Schedule) run(ctx context.Context) {
 	select {
-	case <-s.ready:
+	case <-s.publisher.node.Ready():
 	case <-ctx.Done():
 	}
 	for ctx.Err() == nil {
@@ -226,7 +215,7 @@ func (s *Schedule) run(ctx context.Context) {
 func (s *Schedule) due(now time.Time) (orders map[idspace.ID]Order, next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	next = now.Add(s.onceTTL)
+	next = now.Add(OnceTTL)
 	if len(s.failed) > 0 && !s.retryAt.After(now) {
 		maps.Copy(s.orders, s.failed)
 		clear(s.failed)
@@ -265,14 +254,35 @@ func (s *Schedule) execute(ctx context.Context, orders map[idspace.ID]Order) {
 		}
 	}
 	publish, once := s.toPublish(byOrder)
-	err := s.node.Provide(ctx, publish, each)
-	if e := s.node.ProvideVolatile(ctx, once, each); e != nil {
-		err = e
+	run := func(name string, gs []idspace.ID, op foreach.Operation) error {
+		_, err := Observer{Each: each}.Run(ctx, name, ProvidersApp, slices.Values(gs), op)
+		return err
 	}
-	if e := s.node.Withdraw(ctx, byOrder[Withdraw], each); e != nil {
-		err = e
+	p := s.publisher
+	publishErr := run("publish", publish, foreach.Operation{One: p.Publish, Batch: p.PublishBatch, GivesUp: true, Undo: p.UndoPublish})
+	if p.cfg.Guests {
+		p.AwaitWithdrawals(Keys(ProvidersApp, once))
 	}
-	s.endRound(orders, failed, err)
+	onceErr := run("provide", once, p.VolatilePublishOp("provide"))
+	withdrawErr := run("unpublish", byOrder[Withdraw], foreach.Operation{One: p.Unpublish, Batch: p.UnpublishBatch})
+	s.endRound(orders, failed, cmp.Or(withdrawErr, onceErr, publishErr))
+}
+
+// SelfProvides reports whether this node provides an object itself, and not only on behalf of
+// guests. The node's own objects are in the journal or in the Schedule.
+func (s *Schedule) SelfProvides(ctx context.Context, g idspace.ID) bool {
+	return s.HasOnce(g) || s.publisher.IsJournaled(ctx, pointers.Key{GUID: g, App: ProvidersApp})
+}
+
+// notProvided returns the objects among gs that the node does not provide itself.
+func (s *Schedule) notProvided(gs []idspace.ID) []idspace.ID {
+	served, missing := s.publisher.SplitServed(Keys(ProvidersApp, gs))
+	for _, key := range served {
+		if s.publisher.cfg.Guests && !s.SelfProvides(context.Background(), key.GUID) {
+			missing = append(missing, key)
+		}
+	}
+	return GUIDs(missing)
 }
 
 // toPublish returns the objects to publish permanently and temporarily, and sets the expiry of the
@@ -280,7 +290,7 @@ func (s *Schedule) execute(ctx context.Context, orders map[idspace.ID]Order) {
 // permanently.
 func (s *Schedule) toPublish(byOrder map[Order][]idspace.ID) (publish, once []idspace.ID) {
 	missing := make(map[idspace.ID]bool)
-	for _, g := range s.node.NotProvided(slices.Concat(byOrder[Publish], byOrder[PublishOnce])) {
+	for _, g := range s.notProvided(slices.Concat(byOrder[Publish], byOrder[PublishOnce])) {
 		missing[g] = true
 	}
 	s.mu.Lock()
@@ -296,7 +306,7 @@ func (s *Schedule) toPublish(byOrder map[Order][]idspace.ID) (publish, once []id
 		delete(s.expires, g)
 	}
 	for _, g := range once {
-		s.expires[g] = time.Now().Add(s.onceTTL)
+		s.expires[g] = time.Now().Add(OnceTTL)
 	}
 	return slices.Concat(publish, byOrder[PublishAgain]), once
 }
@@ -325,6 +335,6 @@ func (s *Schedule) endRound(orders map[idspace.ID]Order, failed []idspace.ID, ca
 	s.retryAt = time.Now().Add(delay)
 	if s.group.Context().Err() == nil {
 		logger.Warnw("cannot provide or withdraw some keys, will retry",
-			"network", s.network, "keys", len(failed), "again", delay, "error", cause)
+			"network", s.publisher.node.Network, "keys", len(failed), "again", delay, "error", cause)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
@@ -40,7 +41,7 @@ func (w unusedWithdrawer) isUsed(ctx context.Context, key pointers.Key) bool {
 func (w unusedWithdrawer) withdraw(ctx context.Context, key pointers.Key) error {
 	defer w.cfg.Catalogs.Flush(ctx)
 	_, err := w.node.Complete("unpublish", key.GUID, func() (*env.Outcome, error) {
-		call, err := w.submit(ctx, []pointers.Key{key}, func([]pointers.Key) (Request, error) {
+		call, err := w.submit(ctx, []pointers.Key{key}, func([]pointers.Key) (overlay.Request, error) {
 			return unpublishRequest(key), nil
 		})
 		if call == nil {
@@ -56,8 +57,8 @@ func (w unusedWithdrawer) withdraw(ctx context.Context, key pointers.Key) error 
 
 func (w unusedWithdrawer) withdrawBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
 	defer w.cfg.Catalogs.Flush(ctx)
-	out, err := w.doBatch(ctx, "unpublish", len(keys), func(ctx context.Context) (Call, error) {
-		return w.submit(ctx, keys, func(unused []pointers.Key) (Request, error) {
+	out, err := w.doBatch(ctx, "unpublish", len(keys), func(ctx context.Context) (*overlay.Pending, error) {
+		return w.submit(ctx, keys, func(unused []pointers.Key) (overlay.Request, error) {
 			part, err := w.buildBatch(unused)
 			return unpublishBatchRequest(unused[0].App, part), err
 		})
@@ -70,15 +71,15 @@ func (w unusedWithdrawer) withdrawBatch(ctx context.Context, keys []pointers.Key
 	return unfinished
 }
 
-// submit submits the withdrawal of the unused objects among keys. It returns a nil Call if all are
+// submit submits the withdrawal of the unused objects among keys. It returns a nil call if all are
 // in use. It holds the journal locks throughout, so that a publish that starts after the check
 // reaches the core after the withdrawal.
-func (w unusedWithdrawer) submit(ctx context.Context, keys []pointers.Key, build func(unused []pointers.Key) (Request, error)) (Call, error) {
+func (w unusedWithdrawer) submit(ctx context.Context, keys []pointers.Key, build func(unused []pointers.Key) (overlay.Request, error)) (*overlay.Pending, error) {
 	entries := w.journal.Lock(keys...)
 	defer entries.Unlock()
 	published, err := entries.InState(ctx, journal.Published)
 	if err != nil {
-		return nil, w.cfg.Errors.Datastore(err)
+		return nil, overlay.DatastoreError(err)
 	}
 	journaled := make(map[pointers.Key]bool, len(published))
 	for _, key := range published {

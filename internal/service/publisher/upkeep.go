@@ -55,7 +55,7 @@ func (p *Publisher) scatter(ctx context.Context) {
 		}
 		delay := backoff.Next()
 		if ctx.Err() == nil {
-			logger.Warnw("cannot publish some objects at their roots, will retry", "network", p.cfg.Network, "objects", failures.Load(), "again", delay)
+			logger.Warnw("cannot publish some objects at their roots, will retry", "network", p.node.Network, "objects", failures.Load(), "again", delay)
 		}
 		if !job.Sleep(ctx, delay) {
 			return

@@ -5,8 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 const (
@@ -20,16 +21,16 @@ const (
 
 // An advertiser keeps a node discoverable for the registers that it is a member of.
 type advertiser struct {
-	node Node
-	wake job.Signal
+	service *Service
+	wake    job.Signal
 
 	mu       sync.Mutex
 	isMember map[string]bool
 	due      map[string]time.Time // when to apply the entries of isMember that are not in effect yet
 }
 
-func newAdvertiser(n Node) *advertiser {
-	return &advertiser{node: n, wake: job.NewSignal(), isMember: make(map[string]bool), due: make(map[string]time.Time)}
+func newAdvertiser(s *Service) *advertiser {
+	return &advertiser{service: s, wake: job.NewSignal(), isMember: make(map[string]bool), due: make(map[string]time.Time)}
 }
 
 // set records whether this node is a member of the named register.
@@ -52,7 +53,7 @@ func (a *advertiser) run(ctx context.Context) {
 		calls.SetLimit(maxConcurrentAdvertises)
 		for name, isMember := range a.takeDue() {
 			calls.Go(func() error {
-				if err := a.node.Advertise(ctx, name, isMember); err != nil {
+				if err := a.service.advertise(ctx, name, isMember); err != nil {
 					logger.Debugw("cannot advertise a register, will retry", "register", name, "error", err)
 					a.retry(name)
 				}

@@ -7,10 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"golang.org/x/sync/errgroup"
 )
 
 // A member notices that it has lost a record when it gets a request for that register. An idle
@@ -28,17 +29,17 @@ const (
 
 // A checker reads the records that the other members have of this node's registers.
 type checker struct {
-	node Node
-	self idspace.ID
-	wake job.Signal
+	service *Service
+	self    idspace.ID
+	wake    job.Signal
 
 	mu      sync.Mutex
 	members map[string][]idspace.ID // of each register that this node is a member of
 	due     map[idspace.ID]bool     // nodes to check next
 }
 
-func newChecker(n Node, self idspace.ID) *checker {
-	return &checker{node: n, self: self, wake: job.NewSignal(), members: make(map[string][]idspace.ID), due: make(map[idspace.ID]bool)}
+func newChecker(s *Service, self idspace.ID) *checker {
+	return &checker{service: s, self: self, wake: job.NewSignal(), members: make(map[string][]idspace.ID), due: make(map[idspace.ID]bool)}
 }
 
 // set records the members of the named register.
@@ -103,7 +104,7 @@ func (c *checker) takeDue(all bool) map[idspace.ID][]string {
 func (c *checker) check(ctx context.Context, id idspace.ID, names []string) {
 	for failures := 0; len(names) > 0 && failures < checkAttempts && ctx.Err() == nil; {
 		within, cancel := context.WithTimeout(ctx, checkTimeout)
-		_, err := c.node.Send(within, id, &wire.RegisterRequest{Name: names[0]})
+		_, err := c.service.send(within, id, &wire.RegisterRequest{Name: names[0]})
 		cancel()
 		if err == nil || errors.Is(err, ErrUnfit) {
 			names = names[1:]

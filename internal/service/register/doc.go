@@ -26,6 +26,4 @@
 // Invariants: a member replies only after persisting its promise or state. A ballot never has two
 // states. Every accepted state is either accepted by a majority of the previous state's members, or
 // replaced.
-//
-// Layer 7: the root package imports it.
 package register

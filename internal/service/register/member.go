@@ -9,7 +9,7 @@ import (
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
-	"github.com/libp2p/go-libp2p/core/crypto"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -20,8 +20,7 @@ var logger = log.Logger("tapestry/pub")
 // A Member stores registers for the overlay. It adds two things to an [Acceptor]: it advertises its
 // registers, and it does not vote on a register whose record it has lost.
 type Member struct {
-	cfg      MemberConfig
-	node     Node
+	service  *Service
 	group    *job.Group
 	disk     datastoreDisk
 	acceptor *Acceptor
@@ -33,36 +32,12 @@ type Member struct {
 	recovering sync.Map // the names of the registers that are being recovered
 }
 
-// MemberConfig configures a Member.
-type MemberConfig struct {
-	Network  string
-	Self     idspace.ID
-	Key      crypto.PrivKey // signs the vote log
-	Store    datastore.Datastore
-	Prefix   string          // of the records' keys in Store
-	LogStore *LogStore       // this node's own
-	Ready    <-chan struct{} // closed when the node becomes an active member of the overlay
-}
-
-// Node is a Member's access to the overlay.
-type Node interface {
-	// Send is a SendFunc, and Discover a DiscoverFunc.
-	Send(ctx context.Context, member idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error)
-	Discover(ctx context.Context, name string, found func(*wire.RegisterRecord)) error
-	// Advertise makes this node discoverable as a member of a register, or stops that.
-	Advertise(ctx context.Context, name string, isMember bool) error
-	// LogHolders returns the node's responsive ring neighbors, and the number of the others.
-	LogHolders() (live []idspace.ID, suspects int)
-	// ExchangeLog calls LogStore.Exchange on another node. A node without a LogStore returns nothing.
-	ExchangeLog(ctx context.Context, id idspace.ID, signed []byte) (earlier []byte, err error)
-}
-
-// OpenMember returns a Member with the registers in the datastore. It does not call n.
-func OpenMember(ctx context.Context, n Node, cfg MemberConfig) (*Member, error) {
-	m := &Member{cfg: cfg, node: n, group: job.NewGroup(), disk: datastoreDisk{cfg.Store, datastore.NewKey(cfg.Prefix)}, ads: newAdvertiser(n), checks: newChecker(n, cfg.Self)}
+// openMember returns a Member with the registers in the datastore.
+func openMember(ctx context.Context, s *Service) (*Member, error) {
+	m := &Member{service: s, group: job.NewGroup(), disk: datastoreDisk{s.node.Store, datastore.NewKey(s.node.StoreKey("registers"))}, ads: newAdvertiser(s), checks: newChecker(s, s.node.Self)}
 	m.acceptor = NewAcceptor(m.disk)
 	m.votes = &votes{
-		cfg: &m.cfg, node: n, group: m.group, wake: job.NewSignal(),
+		service: s, group: m.group, wake: job.NewSignal(),
 		registers: make(map[uint64]bool), holders: make(map[idspace.ID]*holderState),
 	}
 	names, err := m.disk.names(ctx)
@@ -79,12 +54,12 @@ func OpenMember(ctx context.Context, n Node, cfg MemberConfig) (*Member, error) 
 	return m, m.votes.restore(names)
 }
 
-// Start starts the background work.
-func (m *Member) Start() {
+// start starts the background work.
+func (m *Member) start() {
 	for _, run := range []func(context.Context){m.ads.run, m.votes.run, m.checks.run} {
 		m.group.Go(func() {
 			select {
-			case <-m.cfg.Ready:
+			case <-m.service.node.Ready():
 				run(m.group.Context())
 			case <-m.group.Done():
 			}
@@ -92,19 +67,10 @@ func (m *Member) Start() {
 	}
 }
 
-// Stop stops the background work. The Member still answers requests.
-func (m *Member) Stop() { m.group.Stop() }
-
-// NeighborChanged reports that a neighbor has appeared, restarted or gone. It does not block.
-func (m *Member) NeighborChanged(id idspace.ID) {
-	m.votes.neighborChanged(id)
-	m.checks.neighborChanged(id)
-}
-
 // accepted updates the background work for a register whose accepted state is s.
 func (m *Member) accepted(name string, s *wire.RegisterState) {
 	members := wire.IDs(slices.Concat(s.Members, s.Next))
-	m.ads.set(name, slices.Contains(members, m.cfg.Self))
+	m.ads.set(name, slices.Contains(members, m.service.node.Self))
 	m.checks.set(name, members)
 }
 
@@ -176,8 +142,8 @@ func (m *Member) startRecovery(name string) {
 // recover has the other members commit the current state again, and then accepts that state. The
 // result is as if this node had missed all earlier rounds, and had made no promise for a later one.
 func (m *Member) recover(ctx context.Context, name string) error {
-	r := New(name, nil, m.node.Send, func(f func(context.Context)) bool { return m.group.Go(func() { f(m.group.Context()) }) })
-	if found, err := r.Discover(ctx, m.node.Discover); !found {
+	r := New(name, nil, m.service.send, func(f func(context.Context)) bool { return m.group.Go(func() { f(m.group.Context()) }) })
+	if found, err := r.Discover(ctx, m.service.discover); !found {
 		return fmt.Errorf("no other member was found: %v", err)
 	}
 	keep := func(*wire.RegisterState) error { return nil }

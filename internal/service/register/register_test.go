@@ -53,13 +53,13 @@ func (d *disk) crash() {
 // A cluster is a set of nodes on a network that delays, drops and duplicates messages, and
 // partitions.
 type cluster struct {
-	nodes    map[idspace.ID]*node
+	nodes    map[idspace.ID]*testNode
 	mu       sync.Mutex
 	side     map[idspace.ID]bool // nodes on different sides cannot communicate
 	reliable bool                // disables message loss and duplication
 }
 
-type node struct {
+type testNode struct {
 	disk     disk
 	acceptor *Acceptor
 	down     bool
@@ -68,10 +68,10 @@ type node struct {
 var errLost = errors.New("lost")
 
 func newCluster(nodes int) (c *cluster, ids []idspace.ID) {
-	c = &cluster{nodes: map[idspace.ID]*node{}, side: map[idspace.ID]bool{}}
+	c = &cluster{nodes: map[idspace.ID]*testNode{}, side: map[idspace.ID]bool{}}
 	for i := range nodes {
 		id := idspace.Hash([]byte{byte(i)})
-		n := new(node)
+		n := new(testNode)
 		n.acceptor = NewAcceptor(&n.disk)
 		c.nodes[id], ids = n, append(ids, id)
 	}

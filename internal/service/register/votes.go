@@ -10,6 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/record"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
@@ -25,10 +26,9 @@ const (
 
 // votes is a member's own vote log, which it keeps in sync with its holders (see log_store.go).
 type votes struct {
-	cfg   *MemberConfig
-	node  Node
-	group *job.Group
-	wake  job.Signal
+	service *Service
+	group   *job.Group
+	wake    job.Signal
 
 	mu        sync.Mutex
 	registers map[uint64]bool // hashes of the names; only grows
@@ -81,11 +81,11 @@ func (v *votes) includes(ctx context.Context, name string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, firstVoteTimeout)
 	defer cancel()
 	select {
-	case <-v.cfg.Ready:
+	case <-v.service.node.Ready():
 	case <-ctx.Done():
 		return false, errNoHolders
 	}
-	live, suspects := v.node.LogHolders()
+	live, suspects := v.service.logHolders()
 	for _, done := range v.startExchanges(live, func(h *holderState) bool { return !h.responded }) {
 		select {
 		case <-done:
@@ -113,7 +113,7 @@ func (v *votes) includes(ctx context.Context, name string) (bool, error) {
 func (v *votes) run(ctx context.Context) {
 	for {
 		var retry <-chan time.Time
-		live, suspects := v.node.LogHolders()
+		live, suspects := v.service.logHolders()
 		if len(v.startExchanges(live, func(h *holderState) bool { return h.has < len(v.registers) })) > 0 || suspects > 0 {
 			retry = time.After(exchangeRetryInterval)
 		}
@@ -157,12 +157,12 @@ func (v *votes) exchange(id idspace.ID, h *holderState) {
 	signed, size, err := v.sign()
 	var earlier []byte
 	if err == nil {
-		earlier, err = v.node.ExchangeLog(ctx, id, signed)
+		earlier, err = v.service.exchangeLog(ctx, id, signed)
 	}
 	if err == nil && v.mergeSigned(earlier) {
 		// This node has lost registers. It must remember that, even if its neighbors forget.
 		if signed, _, err := v.sign(); err == nil {
-			_, _ = v.cfg.LogStore.Exchange(ctx, signed) // cannot fail for this node's own log
+			_, _ = v.service.logs.Exchange(ctx, signed) // cannot fail for this node's own log
 		}
 	}
 	v.mu.Lock()
@@ -179,16 +179,16 @@ func (v *votes) exchange(id idspace.ID, h *holderState) {
 
 // mergeSigned is like merge for a signed log. It ignores any that this node has not signed.
 func (v *votes) mergeSigned(signed []byte) (grown bool) {
-	signer, registers, err := openLog(v.cfg.Network, signed)
-	return err == nil && signer.MatchesPrivateKey(v.cfg.Key) && v.merge(registers)
+	signer, registers, err := openLog(v.service.node.Network, signed)
+	return err == nil && signer.MatchesPrivateKey(v.service.key) && v.merge(registers)
 }
 
 // sign returns the signed log, and the number of its registers.
 func (v *votes) sign() (signed []byte, size int, err error) {
 	v.mu.Lock()
-	l := &voteLog{v.cfg.Network, slices.Sorted(maps.Keys(v.registers))}
+	l := &voteLog{v.service.node.Network, slices.Sorted(maps.Keys(v.registers))}
 	v.mu.Unlock()
-	envelope, err := record.Seal(l, v.cfg.Key)
+	envelope, err := record.Seal(l, v.service.key)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -198,13 +198,13 @@ func (v *votes) sign() (signed []byte, size int, err error) {
 
 // restore fills the log from the registers in the datastore and from this node's own LogStore.
 func (v *votes) restore(names []string) error {
-	self, err := peer.IDFromPrivateKey(v.cfg.Key)
+	self, err := peer.IDFromPrivateKey(v.service.key)
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
 		v.add(name)
 	}
-	v.merge(v.cfg.LogStore.logOf(self).registers)
+	v.merge(v.service.logs.logOf(self).registers)
 	return nil
 }

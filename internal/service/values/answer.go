@@ -98,8 +98,8 @@ func (s *Service) answerRead(ctx context.Context, at idspace.ID, m *wire.ValueRe
 // reach. After resyncInterval, every holder that it can reach has offered its values. A node
 // without any neighbor assumes so until the values from before its isolation have expired.
 func (s *Service) mayBeCutOff() bool {
-	if len(s.node.Neighbors()) > 0 {
-		return s.node.MayBeCutOff(resyncInterval)
+	if len(s.neighborIDs()) > 0 {
+		return s.lostNeighbors(resyncInterval)
 	}
-	return s.node.MayBeCutOff(TTL) || s.cfg.HadNeighbors() && s.catchUp.startedWithin(TTL)
+	return s.lostNeighbors(TTL) || s.node.HadNeighbors() && s.catchUp.startedWithin(TTL)
 }

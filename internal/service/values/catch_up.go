@@ -2,11 +2,13 @@ package values
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -104,7 +106,7 @@ func (c *catchUp) settle(key string) {
 // consult fetches the value of key from this node's successors for the salted key at, in rounds of
 // growing size. It reports whether all of them answered, up to the first that is not new.
 func (s *Service) consult(ctx context.Context, key string, at idspace.ID) (complete bool) {
-	successors := closestFirst(s.node.Neighbors(), at)
+	successors := closestFirst(s.neighborIDs(), at)
 	asked := 0
 	for round := numSuccessors; asked < len(successors); round *= 2 {
 		if asked == maxConsulted {
@@ -135,7 +137,7 @@ func (s *Service) fetch(ctx context.Context, key string, at idspace.ID, nodes []
 	for i, id := range nodes {
 		calls.Go(func() {
 			r, err := s.askNode(ctx, id, &wire.ValueRequest{Key: []byte(key), Here: true})
-			if s.node.Gone(err) { // It has handed its values to the nodes after it.
+			if errors.Is(err, overlay.ErrNoRoute) { // It has handed its values to the nodes after it.
 				r, err = &wire.ValueReply{Unsure: true}, nil
 			}
 			if err == nil && len(r.Value) > 0 {

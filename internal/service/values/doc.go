@@ -2,6 +2,8 @@
 // (docs/protocol/extensions.md §7.7), and the merged values of Node.MergeValue and Node.Counter
 // (§7.11).
 //
+//	calls.go       the calls of applications, and their errors
+//	network.go     the messages, and this node's position in the overlay
 //	store.go       the values that this node holds
 //	answer.go      requests of other nodes
 //	catch_up.go    a new root consults the nodes that were responsible before
@@ -20,6 +22,4 @@
 //     more space than remains free.
 //   - A merged value with the clock (writer, n) includes the writer's updates up to n.
 //   - Copying a value never extends its lifetime; only a write does.
-//
-// Layer 7: the root package imports it.
 package values

@@ -10,9 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -43,7 +44,7 @@ func (s *Service) HandOver(ctx context.Context) error {
 			return nil
 		}
 		keys = slices.Sorted(maps.Keys(failed))
-		final := !slices.ContainsFunc(keys, func(key string) bool { return !s.node.Refused(failed[key]) })
+		final := !slices.ContainsFunc(keys, func(key string) bool { return !isRefusal(failed[key]) })
 		if final || !job.Sleep(ctx, backoff.Next()) {
 			return fmt.Errorf("no other node has confirmed %d of %d stored values: %w", len(keys), total, failed[keys[0]])
 		}
@@ -52,8 +53,8 @@ func (s *Service) HandOver(ctx context.Context) error {
 
 // handOverOnce offers the values of keys to the current neighbors, and returns the failures by key.
 func (s *Service) handOverOnce(ctx context.Context, keys []string) map[string]error {
-	neighbors := s.node.Neighbors()
-	cutOff := len(neighbors) == 0 && s.node.MayBeCutOff(resyncInterval)
+	neighbors := s.neighborIDs()
+	cutOff := len(neighbors) == 0 && s.lostNeighbors(resyncInterval)
 	c := &copier{Service: s, timeout: handoverTimeout, handover: true}
 	var sending errgroup.Group
 	sending.SetLimit(maxConcurrentSends)
@@ -84,11 +85,11 @@ func (c *copier) handOver(ctx context.Context, key string, neighbors []idspace.I
 	if !ok {
 		return nil
 	}
-	salted := c.node.Salted(key)
+	salted := c.salted(key)
 	ranks := make([]int, len(salted)) // number of neighbors that are closer to each salted key
 	for i, at := range salted {
 		for _, id := range neighbors {
-			if idspace.Hex.Closer(id, c.cfg.Self, at) {
+			if idspace.Hex.Closer(id, c.node.Self, at) {
 				ranks[i]++
 			}
 		}

@@ -18,9 +18,9 @@ type Merged struct {
 	quorum   int
 }
 
-// Merged returns a handle for an application's merged value. Its calls wait for quorum roots.
-func (s *Service) Merged(app, key string, quorum int) Merged {
-	return Merged{s, s.cfg.Validator[MergeSpace].(Merges), app, MergeKey(app, key), quorum}
+// merged returns a handle for an application's merged value.
+func (s *Service) merged(app, key string) Merged {
+	return Merged{s, s.validator[MergeSpace].(Merges), app, MergeKey(app, key), max(s.node.Acks, s.node.Roots/2+1)}
 }
 
 // A DeltaFunc returns the delta for an update, given the current value and the update's clock. It

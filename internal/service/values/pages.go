@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -137,9 +138,9 @@ func (query queryFunc) send(ctx context.Context, to idspace.ID, m *wire.ValueReq
 }
 
 func (s *Service) askRoot(ctx context.Context, at idspace.ID, m *wire.ValueRequest) (*wire.ValueReply, error) {
-	return queryFunc(s.node.QueryRoot).exchange(ctx, at, m)
+	return queryFunc(s.sendToRoot).exchange(ctx, at, m)
 }
 
 func (s *Service) askNode(ctx context.Context, to idspace.ID, m *wire.ValueRequest) (*wire.ValueReply, error) {
-	return queryFunc(s.node.QueryNode).exchange(ctx, to, m)
+	return queryFunc(s.sendToNode).exchange(ctx, to, m)
 }

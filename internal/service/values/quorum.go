@@ -7,15 +7,17 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/routing"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // Errors returned by reads and writes, in addition to the errors of the roots and of the context.
 var (
 	ErrOutdated = errors.New("a better value is already stored")
-	ErrNotFound = errors.New("no value for the key")
 	ErrStopped  = errors.New("value service stopped")
 	// ErrFewRoots means that the result is unknown. A write may still take effect.
 	ErrFewRoots = errors.New("too few roots replied")
@@ -23,9 +25,9 @@ var (
 
 var errUnsure = fmt.Errorf("%w: the others may not have received the value yet", ErrFewRoots)
 
-// Put sends a value to all roots of key, and returns once acks of them have stored it. It returns
-// ErrOutdated if a root has a better value. ctx must have a deadline.
-func (s *Service) Put(ctx context.Context, key string, value []byte, acks int) error {
+// put sends a value to all roots of key, and returns once enough of them have stored it. It
+// returns ErrOutdated if a root has a better value. ctx must have a deadline.
+func (s *Service) put(ctx context.Context, key string, value []byte) error {
 	var errs []error
 	replies := s.queryRoots(ctx, &wire.ValueRequest{Key: []byte(key), Value: value})
 	stored, roots := 0, cap(replies)
@@ -44,24 +46,23 @@ func (s *Service) Put(ctx context.Context, key string, value []byte, acks int) e
 		case <-s.group.Done():
 			return ErrStopped
 		}
-		if stored == acks {
+		if stored == s.node.Acks {
 			return nil
 		}
 	}
 	return fmt.Errorf("only %d of %d roots stored the value: %w", stored, roots, errors.Join(errs...))
 }
 
-// Search queries the roots of key, and calls yield with each value that beats best and all earlier
+// search queries the roots of key, and calls yield with each value that beats best and all earlier
 // replies. best may be empty. ctx must have a deadline.
 //
-// Search ends when it has a value and a quorum of the roots has replied, or when yield returns
-// false. It returns ErrNotFound if a quorum is sure that there is no value. A quorum is a majority
-// that includes one of the acks roots of any Put.
-func (s *Service) Search(ctx context.Context, key string, acks int, best Value, yield func([]byte) bool) error {
+// search ends when it has a value and a quorum of the roots has replied, or when yield returns
+// false. It returns routing.ErrNotFound if a quorum is sure that there is no value. A quorum is a
+// majority that includes a root that has acknowledged any given put.
+func (s *Service) search(ctx context.Context, key string, best Value, yield func([]byte) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	roots := len(s.node.Salted(key))
-	quorum := max(roots/2+1, roots-acks+1)
+	quorum := max(s.node.Roots/2+1, s.node.ReadQuorum())
 	replies, err := s.read(ctx, key, quorum, func(v Value) (found bool, err error) {
 		if ctx.Err() == nil && s.store.Better(key, v.Bytes, best.Bytes) {
 			best = v
@@ -80,7 +81,7 @@ func (s *Service) Search(ctx context.Context, key string, acks int, best Value, 
 	case err != nil:
 		return err
 	}
-	return ErrNotFound
+	return routing.ErrNotFound
 }
 
 // lastRootsTimeout is how long a read that has found nothing at a quorum of the roots waits for the
@@ -142,7 +143,7 @@ type rootReply struct {
 // buffer slot per root. The queries run until ctx's deadline even if ctx is canceled, so that a
 // write still reaches all roots after a quorum has replied.
 func (s *Service) queryRoots(ctx context.Context, request *wire.ValueRequest) <-chan rootReply {
-	keys := s.node.Salted(string(request.Key))
+	keys := s.salted(string(request.Key))
 	replies := make(chan rootReply, len(keys))
 	if ctx.Err() != nil {
 		return replies
@@ -168,7 +169,7 @@ func (s *Service) queryRoot(ctx context.Context, salted idspace.ID, request *wir
 	backoff := job.Backoff{Min: 25 * time.Millisecond, Max: 400 * time.Millisecond}
 	for {
 		m, err := s.askRoot(ctx, salted, request)
-		temporary := isRemote(err, errLeaving) || isRemote(err, errNoPage) || s.node.Busy(err)
+		temporary := isRemote(err, errLeaving) || isRemote(err, errNoPage) || errors.Is(err, overlay.ErrBusy)
 		if !temporary || !job.Sleep(ctx, job.Jitter(backoff.Next())) {
 			return m, err
 		}

@@ -2,15 +2,18 @@ package values
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"golang.org/x/sync/errgroup"
 )
 
 // Every node that stores a value is responsible for its placement, so that one surviving copy
@@ -80,10 +83,10 @@ type arrival struct {
 // A copy from a root requires nothing of this node, until its view of the overlay changes. But if
 // it received the value as a root or from a leaving node, it may have the only copy.
 func (s *Service) arrived(key string, known bool, how arrival) {
-	salted := s.node.Salted(key)
+	salted := s.salted(key)
 	var roles []Role
 	if !known {
-		roles = s.node.Roles(salted, numSuccessors)
+		roles = s.roles(salted, numSuccessors)
 	}
 	r := &s.replicas
 	r.mu.Lock()
@@ -186,9 +189,9 @@ func (s *Service) pass(ctx context.Context, keys []string) (complete bool) {
 	for some := range slices.Chunk(keys, inspectChunk) {
 		var salted []idspace.ID
 		for _, key := range some {
-			salted = append(salted, s.node.Salted(key)...)
+			salted = append(salted, s.salted(key)...)
 		}
-		roles, salts := s.node.Roles(salted, numSuccessors), len(salted)/len(some)
+		roles, salts := s.roles(salted, numSuccessors), len(salted)/len(some)
 		for i, key := range some {
 			sending.Go(func() error {
 				return c.place(ctx, key, salted[i*salts:(i+1)*salts], roles[i*salts:(i+1)*salts])
@@ -197,7 +200,7 @@ func (s *Service) pass(ctx context.Context, keys []string) (complete bool) {
 	}
 	err := sending.Wait()
 	if err != nil && ctx.Err() == nil {
-		logger.Debugw("cannot replicate some values, will retry", "network", s.cfg.Network, "error", err)
+		logger.Debugw("cannot replicate some values, will retry", "network", s.node.Network, "error", err)
 	}
 	return err == nil
 }
@@ -313,7 +316,9 @@ func (c *copier) skip(id idspace.ID, err error) {
 }
 
 // hasLeft reports whether err comes from a node that is leaving or has left.
-func (s *Service) hasLeft(err error) bool { return isRemote(err, errLeaving) || s.node.Gone(err) }
+func (s *Service) hasLeft(err error) bool {
+	return isRemote(err, errLeaving) || errors.Is(err, overlay.ErrNoRoute)
+}
 
 // offer sends v to the target, unless a probe shows that the target already has it.
 func (c *copier) offer(ctx context.Context, key string, v Value, to target) error {

@@ -3,15 +3,17 @@ package values
 import (
 	"context"
 	"errors"
+	"maps"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
 	record "github.com/libp2p/go-libp2p-record"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -20,11 +22,12 @@ var logger = log.Logger("tapestry/pub")
 // A Service reads and writes values at their roots, and stores values on behalf of other nodes. It
 // is safe for concurrent use.
 type Service struct {
-	cfg     Config
-	node    Node
-	group   *job.Group
-	store   *Store
-	offline *Store // the values of PutLocal, which are not replicated
+	node      *overlay.Node
+	validator record.NamespacedValidator
+	weighers  sync.Map // see SetWeigher
+	group     *job.Group
+	store     *Store
+	offline   *Store // the values of putLocal, which are not replicated
 
 	writers  *writers
 	pages    *pageCache
@@ -33,40 +36,6 @@ type Service struct {
 
 	accepting sync.RWMutex // read-locked while a value from another node is being stored
 	leaving   bool         // guarded by accepting
-}
-
-// Config configures a Service.
-type Config struct {
-	Network   string                     // name of the overlay, for logging
-	Self      idspace.ID                 // this node's ID
-	Datastore datastore.Batching         // nil disables persistence
-	Prefix    string                     // precedes the names of the Service's datastore keys
-	Validator record.NamespacedValidator // its entry for MergeSpace, if any, must be a Merges
-	Ready     <-chan struct{}            // closed when the node becomes an active member
-	// HadNeighbors reports whether the node had neighbors before it was restarted.
-	HadNeighbors func() bool
-}
-
-// Node is a Service's access to the overlay.
-type Node interface {
-	// Salted returns the salted keys of key. The root of each salted key stores the value.
-	Salted(key string) []idspace.ID
-	// Roles returns this node's role for each salted key, with up to the given number of successors.
-	Roles(keys []idspace.ID, successors int) []Role
-	// Neighbors returns the nodes in this node's routing tables.
-	Neighbors() []idspace.ID
-	// MayBeCutOff reports whether this node has lost most of its neighbors within the last d.
-	MayBeCutOff(d time.Duration) bool
-	// QueryRoot sends a request to the root of a salted key, and returns the reply.
-	QueryRoot(ctx context.Context, at idspace.ID, request *wire.ValueRequest) (*wire.ValueReply, error)
-	// QueryNode sends a request to a specific node, and returns the reply.
-	QueryNode(ctx context.Context, to idspace.ID, request *wire.ValueRequest) (*wire.ValueReply, error)
-	// Busy reports whether an error means that this node or a peer is overloaded.
-	Busy(error) bool
-	// Gone reports whether an error of QueryNode means that the node is not in the overlay.
-	Gone(error) bool
-	// Refused reports whether an error is the receiver's answer, and not a failure to reach it.
-	Refused(error) bool
 }
 
 // A Role describes this node's responsibility for a salted key.
@@ -84,27 +53,33 @@ type Peer struct {
 	Generation uint64
 }
 
-// OpenService returns a Service with the state that an earlier run has persisted. It does not call
-// n.
-func OpenService(ctx context.Context, n Node, cfg Config) (s *Service, err error) {
+// OpenService returns a Service with the state that an earlier run has persisted. It accepts merged
+// values, and those of the validator's namespaces.
+func OpenService(ctx context.Context, n *overlay.Node, validator record.NamespacedValidator) (s *Service, err error) {
 	s = &Service{
-		cfg: cfg, node: n, group: job.NewGroup(), pages: newPageCache(),
-		writers: newWriters(cfg.Datastore, cfg.Prefix+"writers"), replicas: newReplicas(),
+		node: n, validator: maps.Clone(validator), group: job.NewGroup(), pages: newPageCache(),
+		writers: newWriters(n.Store, n.StoreKey("writers")), replicas: newReplicas(),
 	}
-	if s.store, err = Open(ctx, cfg.Datastore, cfg.Prefix+"values", cfg.Validator, DefaultLimits); err != nil {
-		return nil, err
+	// n has not started yet, so its method cannot be bound here.
+	s.validator[MergeSpace] = Merges{Of: func(app string) func([][]byte) ([]byte, error) { return n.MergerOf(app) }, Weight: s.weight}
+	s.store, err = Open(ctx, n.Store, n.StoreKey("values"), s.validator, DefaultLimits)
+	if err == nil {
+		s.offline, err = Open(ctx, n.Store, n.StoreKey("offline-values"), s.validator, DefaultLimits)
 	}
-	if s.offline, err = Open(ctx, cfg.Datastore, cfg.Prefix+"offline-values", cfg.Validator, DefaultLimits); err != nil {
-		return nil, err
+	if err != nil {
+		return nil, overlay.DatastoreError(err)
 	}
 	return s, nil
 }
 
-// Start starts the background work.
+// Start registers the handlers and starts the background work.
 func (s *Service) Start() {
+	s.node.Handle(valueApp, overlay.Handler{Deliver: s.handle})
+	s.SetWeigher(counterApp, func([]byte) int { return 0 }) // The limit on writers bounds a counter.
+	s.node.HandleMerge(counterApp, MergeCounters)
 	s.group.Go(func() {
 		select {
-		case <-s.cfg.Ready:
+		case <-s.node.Ready():
 			s.replicate(s.group.Context())
 		case <-s.group.Done():
 		}
@@ -122,9 +97,6 @@ func (s *Service) Joined() {
 // Stop aborts running queries and waits for the background work.
 func (s *Service) Stop() { s.group.Stop() }
 
-// Validator returns the validators for the keys' namespaces.
-func (s *Service) Validator() record.NamespacedValidator { return s.cfg.Validator }
-
 // Stats returns the number of stored values and their size in bytes.
 func (s *Service) Stats() (values, bytes int) {
 	values, bytes = s.store.Stats()
@@ -141,8 +113,8 @@ func (s *Service) Local(key string) Value {
 	return v
 }
 
-// PutLocal stores a value on this node only. It returns ErrOutdated if the node has a better one.
-func (s *Service) PutLocal(ctx context.Context, key string, value []byte) error {
+// putLocal stores a value on this node only. It returns ErrOutdated if the node has a better one.
+func (s *Service) putLocal(ctx context.Context, key string, value []byte) error {
 	if v := s.Local(key); s.store.Better(key, v.Bytes, value) {
 		return ErrOutdated
 	}

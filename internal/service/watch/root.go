@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 const (
@@ -66,28 +67,28 @@ type outbox struct {
 	senders int // goroutines
 }
 
-// HandleSubscribe handles a message for SubscribeApp that was routed to key.
-func (s *Service) HandleSubscribe(from, key idspace.ID, payload []byte) ([]byte, error) {
-	r, err := decodeRequest(payload)
+// handleSubscribe handles a message for SubscribeApp.
+func (s *Service) handleSubscribe(_ context.Context, in overlay.Inbound) ([]byte, error) {
+	r, err := decodeRequest(in.Payload)
 	if err != nil {
 		return nil, err
 	}
 	salt := 0
-	for salt < s.roots && s.keyOf(r.object, salt) != key {
+	for salt < s.node.Roots && s.keyOf(r.object, salt) != in.Key {
 		salt++
 	}
-	if salt == s.roots {
+	if salt == s.node.Roots {
 		return nil, errNotRoot
 	}
 	// Subscribe first, so that no change falls between the digest and the subscription.
-	sub, err := s.subscribe(subscriber{from, r.token, uint8(salt)}, r.object)
+	sub, err := s.subscribe(subscriber{in.From, r.token, uint8(salt)}, r.object)
 	if err != nil {
 		return nil, err
 	}
 	var digest uint64
 	err = errNotRoot
 	s.node.Inspect(func(core *node.Node) {
-		_, root := core.Answers(key, 0)
+		_, root := core.Answers(in.Key, 0)
 		digest = digestOf(core, r.object)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -114,7 +115,7 @@ func (s *Service) recordReply(sub *subscription, digest uint64) {
 }
 
 func (s *Service) keyOf(object pointers.Key, salt int) idspace.ID {
-	return idspace.Hex.Salted(object.GUID, salt, s.roots)
+	return idspace.Hex.Salted(object.GUID, salt, s.node.Roots)
 }
 
 // digestOf summarizes the live servers of an object, and the versions of their node records.
@@ -301,10 +302,10 @@ func (s *Service) dequeue(watcher idspace.ID) (*subscription, notification) {
 func (s *Service) notify(sub *subscription, n notification) {
 	ctx, cancel := context.WithTimeout(s.group.Context(), notifyTimeout)
 	defer cancel()
-	reply, err := s.node.Send(ctx, sub.watcher, NotifyApp, n.encode())
+	d, err := s.send(ctx, sub.watcher, NotifyApp, n.encode())
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil && len(reply) == 0 || err != nil && sub.failed {
+	if err == nil && len(d.Reply) == 0 || err != nil && sub.failed {
 		s.unsubscribe(sub)
 	}
 	sub.failed = err != nil

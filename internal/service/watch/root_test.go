@@ -9,31 +9,32 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // The tests of WatchObject cover the service on real nodes.
 
 // slowNode answers the notifications to one watcher just before their timeout.
 type slowNode struct {
-	Node
 	slow           idspace.ID
 	toSlow, toFast atomic.Int32
 }
 
-func (n *slowNode) Send(_ context.Context, to idspace.ID, _ string, _ []byte) ([]byte, error) {
+func (n *slowNode) Send(_ context.Context, to idspace.ID, _ string, _ []byte) (overlay.Delivery, error) {
 	if to == n.slow {
 		n.toSlow.Add(1)
 		time.Sleep(notifyTimeout - time.Millisecond) // bubble: virtual time of the calling test
 	} else {
 		n.toFast.Add(1)
 	}
-	return []byte{1}, nil
+	return overlay.Delivery{Reply: []byte{1}}, nil
 }
 
 func TestSlowWatcherDelaysOnlyItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &slowNode{slow: idspace.ID{1}}
-		s := New(n, 4, 3)
+		s := New(new(overlay.Node), nil)
+		s.send = n.Send
 		defer s.Stop()
 		for _, watcher := range []idspace.ID{n.slow, {2}} {
 			for token := range uint64(maxPerWatcher) {
@@ -60,7 +61,7 @@ func TestSlowWatcherDelaysOnlyItself(t *testing.T) {
 
 func TestRenewalDoesNotSuppressNotification(t *testing.T) {
 	const a, b = 1, 2
-	s, sub := New(nil, 4, 3), &subscription{}
+	s, sub := New(&overlay.Node{Config: overlay.Config{Roots: 4, Acks: 3}}, nil), &subscription{}
 	s.recordReply(sub, a)
 	s.recordReply(sub, a)
 	if sub.unsure || len(s.dirty) != 0 {

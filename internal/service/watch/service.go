@@ -11,9 +11,10 @@ import (
 	"context"
 	"sync"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 )
 
 // The reserved applications of subscriptions and notifications.
@@ -22,21 +23,12 @@ const (
 	NotifyApp    = "/tapestry/changed"
 )
 
-// Node is the part of a node that the service uses.
-type Node interface {
-	// Query sends a message to the root of key, and returns that node and its reply.
-	Query(ctx context.Context, key idspace.ID, app string, payload []byte) (root idspace.ID, reply []byte, err error)
-	// Send sends a message to the node with the given ID, and returns its reply.
-	Send(ctx context.Context, to idspace.ID, app string, payload []byte) ([]byte, error)
-	// Inspect calls f on the goroutine that owns the core.
-	Inspect(f func(*node.Node))
-}
-
 // Service implements both roles, watcher and root. It is safe for concurrent use.
 type Service struct {
-	node    Node
-	roots   int // per object
-	quorum  int // number of roots among which one has every published pointer
+	node   *overlay.Node
+	guests *guests.Service
+	// send is node.SendTo, except in tests.
+	send    func(ctx context.Context, to idspace.ID, app string, payload []byte) (overlay.Delivery, error)
 	group   *job.Group
 	changed job.Signal    // dirty or rescan has been set
 	slots   chan struct{} // holds a value for each notification in flight
@@ -52,18 +44,22 @@ type Service struct {
 	rescan        bool                    // this node may have ceased to be a root
 }
 
-// New returns a service for an overlay in which acks of an object's roots acknowledge a publish.
-func New(n Node, roots, acks int) *Service {
+// New returns a Service.
+func New(n *overlay.Node, g *guests.Service) *Service {
 	return &Service{
-		node: n, roots: roots, quorum: roots - acks + 1, group: job.NewGroup(), changed: job.NewSignal(),
+		node: n, guests: g, send: n.SendTo, group: job.NewGroup(), changed: job.NewSignal(),
 		watches: map[uint64]*watch{}, subscriptions: map[idspace.ID]map[subscriber]*subscription{},
 		perWatcher: map[idspace.ID]int{}, dirty: map[idspace.ID]struct{}{},
 		slots: make(chan struct{}, maxNotifying), outboxes: map[idspace.ID]*outbox{},
 	}
 }
 
-// Start starts the work of a root.
-func (s *Service) Start() { s.group.Go(s.serveSubscriptions) }
+// Start registers the handlers, and starts the work of a root.
+func (s *Service) Start() {
+	s.node.Handle(SubscribeApp, overlay.Handler{Deliver: s.handleSubscribe})
+	s.node.Handle(NotifyApp, overlay.Handler{Deliver: s.handleNotify})
+	s.group.Go(s.serveSubscriptions)
+}
 
 // Stop ends all watches, and waits for the service's goroutines.
 func (s *Service) Stop() { s.group.Stop() }

@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // MaxWatches is the number of watches that a node can run at a time.
@@ -58,7 +59,7 @@ type Lookup func(ctx context.Context) (ok bool)
 // Watch calls lookup immediately, and again whenever the servers of the object may have changed. It
 // returns when ctx is done or the service stops.
 func (s *Service) Watch(ctx context.Context, object pointers.Key, lookup Lookup) error {
-	w := &watch{request: request{rand.Uint64(), object}, changed: job.NewSignal(), roots: make([]rootState, s.roots)}
+	w := &watch{request: request{rand.Uint64(), object}, changed: job.NewSignal(), roots: make([]rootState, s.node.Roots)}
 	for salt := range w.roots {
 		w.roots[salt].renew = job.NewSignal()
 	}
@@ -159,7 +160,7 @@ func (s *Service) coverage(w *watch) (covered, complete bool) {
 			count++
 		}
 	}
-	return count >= s.quorum, count == s.roots
+	return count >= s.node.ReadQuorum(), count == s.node.Roots
 }
 
 // keepSubscribed maintains the subscription at one root. A digest that differs from the previous
@@ -169,19 +170,20 @@ func (s *Service) keepSubscribed(ctx context.Context, w *watch, salt int) {
 	backoff := job.Backoff{Min: 200 * time.Millisecond, Max: renewInterval}
 	for ctx.Err() == nil {
 		attempt, cancel := context.WithTimeout(ctx, subscribeTimeout)
-		root, digest, err := s.node.Query(attempt, s.keyOf(w.object, salt), SubscribeApp, w.encode())
+		d, err := s.node.Query(attempt, s.keyOf(w.object, salt), SubscribeApp, w.encode())
 		cancel()
 		delay := renewInterval
 		if err == nil {
 			backoff.Reset()
 		} else {
-			root, digest, delay = idspace.ID{}, nil, backoff.Next()
+			d = overlay.Delivery{}
+			delay = backoff.Next()
 		}
 		s.mu.Lock()
-		w.roots[salt].id = root
+		w.roots[salt].id = d.Replica.ID
 		s.mu.Unlock()
-		if string(digest) != previous {
-			previous = string(digest)
+		if string(d.Reply) != previous {
+			previous = string(d.Reply)
 			w.changed.Notify()
 		}
 		job.Sleep(ctx, lookupInterval)
@@ -193,9 +195,9 @@ func (s *Service) keepSubscribed(ctx context.Context, w *watch, salt int) {
 	}
 }
 
-// HandleNotify handles a message for NotifyApp.
-func (s *Service) HandleNotify(payload []byte) ([]byte, error) {
-	n, err := decodeNotification(payload)
+// handleNotify handles a message for NotifyApp.
+func (s *Service) handleNotify(_ context.Context, in overlay.Inbound) ([]byte, error) {
+	n, err := decodeNotification(in.Payload)
 	if err != nil {
 		return nil, err
 	}

@@ -82,7 +82,6 @@ var layers = []Package{
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror", "service", "tapestrytest"}},
 	{Path: "bench", Layer: 10, Only: []string{".", "service", "internal/test/p2ptest"}},
 	{Path: "deploy/release", Layer: 10, Only: []string{}},
-	{Path: "release", Layer: 10, Only: []string{}},
 	{Path: "internal/test", Kind: TestOnly},
 	{Path: ".ci/tools", Kind: Tool},
 	{Path: "internal/test/archtest", Kind: Tool},

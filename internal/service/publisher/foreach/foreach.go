@@ -2,6 +2,7 @@ package foreach
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"slices"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 const (
@@ -49,21 +51,17 @@ type Operation struct {
 	Undo func(context.Context, []pointers.Key)
 	// Pace limits the number of concurrent calls of One.
 	Pace *Pace
-	// Errors classifies the errors of One and Batch.
-	Errors Errors
 
 	size     int  // maximum batch size; 0 means BatchSize
 	repeated bool // RunUntilDone retries the run, so a timed-out batch is not retried within it
 }
 
-// Errors classifies the errors of an Operation.
-type Errors interface {
-	// Refused reports whether the error means that a storage limit was reached.
-	Refused(error) bool
-	// RetryAfter returns the retry delay that a busy node asked for, or 0 if there is none.
-	RetryAfter(error) time.Duration
-	// Of attributes the error of a whole batch or run to one object.
-	Of(pointers.Key, error) error
+// ErrorOf attributes the error of a whole batch or run to one object.
+func ErrorOf(key pointers.Key, err error) error {
+	if op, ok := errors.AsType[*overlay.OpError](err); ok {
+		return &overlay.OpError{Op: op.Op, ID: key.GUID, Err: op.Err}
+	}
+	return err
 }
 
 // TimeFor returns the timeout for the first attempt of a batch with the given number of objects.
@@ -206,9 +204,9 @@ func (r *run) runOne(ctx context.Context, key pointers.Key) error {
 		if err == nil {
 			return nil
 		}
-		after := r.Errors.RetryAfter(err)
+		busy, ok := errors.AsType[*overlay.BusyError](err)
 		deadline, _ := ctx.Deadline()
-		if after <= 0 || time.Until(deadline) <= after || !job.Sleep(ctx, after) {
+		if !ok || busy.RetryAfter <= 0 || time.Until(deadline) <= busy.RetryAfter || !job.Sleep(ctx, busy.RetryAfter) {
 			return err
 		}
 	}
@@ -222,7 +220,7 @@ func (r *run) result(key pointers.Key, err error) {
 	switch {
 	case err == nil:
 		r.refused = 0
-	case r.Errors.Refused(err):
+	case errors.Is(err, overlay.ErrLimit):
 		r.refused++
 		if r.refused == maxRefusals && r.GivesUp {
 			r.aborted = err
@@ -247,5 +245,5 @@ func (r *run) abortError(key pointers.Key) error {
 	if r.aborted == nil {
 		return nil
 	}
-	return r.Errors.Of(key, r.aborted)
+	return ErrorOf(key, r.aborted)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,34 +14,12 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
-var errFull = errors.New("full")
+var errFull = &overlay.OpError{Op: "publish", Err: overlay.ErrLimit}
 
-// busy is the error of an overloaded node. Its value is the retry delay.
-type busy time.Duration
-
-func (b busy) Error() string { return "busy" }
-
-// objectError attributes an error to one object.
-type objectError struct {
-	key pointers.Key
-	error
-}
-
-func (o objectError) Unwrap() error { return o.error }
-
-type testErrors struct{}
-
-func (testErrors) Refused(err error) bool { return errors.Is(err, errFull) }
-
-func (testErrors) RetryAfter(err error) time.Duration {
-	var b busy
-	errors.As(err, &b)
-	return time.Duration(b)
-}
-
-func (testErrors) Of(key pointers.Key, err error) error { return objectError{key, err} }
+func busy(retryAfter time.Duration) error { return &overlay.BusyError{RetryAfter: retryAfter} }
 
 // results counts the calls of Operation.Done.
 type results struct {
@@ -92,7 +71,7 @@ func TestRunHonorsRetryAfter(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				var got results
-				_ = Run(ctx, slices.Values(keys(1)), Operation{Pace: NewPace(), Errors: testErrors{}, Done: got.add,
+				_ = Run(ctx, slices.Values(keys(1)), Operation{Pace: NewPace(), Done: got.add,
 					One: func(context.Context, pointers.Key) error {
 						tries++
 						if c.cancel {
@@ -101,7 +80,7 @@ func TestRunHonorsRetryAfter(t *testing.T) {
 						return c.answers[tries-1]
 					},
 				})
-				if took := time.Since(began); got.last != c.err || tries != c.tries || took != c.took {
+				if took := time.Since(began); !reflect.DeepEqual(got.last, c.err) || tries != c.tries || took != c.took {
 					t.Errorf("%v after %d tries and %v", got.last, tries, took)
 				}
 			})
@@ -132,7 +111,7 @@ func TestRunRetriesBatchWithLongerTimeout(t *testing.T) {
 				}
 				var got results
 				tries := 0
-				_ = Run(ctx, slices.Values(keys(1000)), Operation{Pace: NewPace(), Errors: testErrors{}, Done: got.add, GivesUp: true,
+				_ = Run(ctx, slices.Values(keys(1000)), Operation{Pace: NewPace(), Done: got.add, GivesUp: true,
 					Batch: func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
 						tries++
 						if tries > c.arrives {
@@ -161,15 +140,15 @@ func TestRunAborts(t *testing.T) {
 	}{
 		"timeout": {func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
 			<-ctx.Done()
-			return failAll(keys, context.DeadlineExceeded)
+			return failAll(keys, &overlay.OpError{Op: "publish", Err: context.DeadlineExceeded})
 		}, context.DeadlineExceeded, 7 * 30 * time.Second},
-		"limit reached": {func(_ context.Context, keys []pointers.Key) map[pointers.Key]error { return failAll(keys, nil) }, errFull, time.Second},
+		"limit reached": {func(_ context.Context, keys []pointers.Key) map[pointers.Key]error { return failAll(keys, nil) }, overlay.ErrLimit, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began, tries, undone := time.Now(), new(atomic.Int32), new(atomic.Int32)
 				var got results
-				err := Run(t.Context(), slices.Values(keys(60_000)), Operation{Pace: NewPace(), Errors: testErrors{}, Done: got.add, GivesUp: true,
+				err := Run(t.Context(), slices.Values(keys(60_000)), Operation{Pace: NewPace(), Done: got.add, GivesUp: true,
 					Batch: c.batch,
 					Undo:  func(_ context.Context, keys []pointers.Key) { undone.Add(int32(len(keys))) },
 					One: func(context.Context, pointers.Key) error {
@@ -181,7 +160,7 @@ func TestRunAborts(t *testing.T) {
 					took > c.maxTime || tries.Load() > 3*maxRefusals {
 					t.Errorf("%+v after %v and %d tries: %v", got, took, tries.Load(), err)
 				}
-				if last := (objectError{}); !errors.As(got.last, &last) || last.key.GUID.IsZero() {
+				if last, ok := errors.AsType[*overlay.OpError](got.last); !ok || last.ID.IsZero() {
 					t.Errorf("%+v", got.last)
 				}
 			})
@@ -195,7 +174,7 @@ func TestRunUndoesAbortedBatch(t *testing.T) {
 		var placed atomic.Int32
 		undone := map[pointers.Key]bool{}
 		failed := map[pointers.Key]bool{}
-		if err := Run(t.Context(), slices.Values(keys(5000)), Operation{Pace: NewPace(), Errors: testErrors{}, GivesUp: true,
+		if err := Run(t.Context(), slices.Values(keys(5000)), Operation{Pace: NewPace(), GivesUp: true,
 			Done: func(key pointers.Key, err error) {
 				if err != nil {
 					failed[key] = true
@@ -237,7 +216,7 @@ func TestRunSplitsBatchesByApplication(t *testing.T) {
 		var mu sync.Mutex
 		var sizes []int
 		var got results
-		_ = Run(t.Context(), slices.Values(all), Operation{Pace: NewPace(), Errors: testErrors{}, Done: got.add,
+		_ = Run(t.Context(), slices.Values(all), Operation{Pace: NewPace(), Done: got.add,
 			Batch: func(_ context.Context, keys []pointers.Key) map[pointers.Key]error {
 				mu.Lock()
 				defer mu.Unlock()

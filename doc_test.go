@@ -1,0 +1,229 @@
+package tapestry_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/p2p/discovery/routing"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/aggregate"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+)
+
+// libraryTable returns the cells of the table in docs/library.md whose header begins with header.
+func libraryTable(t *testing.T, header string) (rows [][]string) {
+	page := string(must(os.ReadFile("docs/library.md")))
+	start := strings.Index(page, header)
+	if start < 0 {
+		t.Fatalf("docs/library.md has no table that begins with %q", header)
+	}
+	table, _, _ := strings.Cut(page[start:], "\n\n")
+	for line := range strings.Lines(table) {
+		rows = append(rows, strings.Split(strings.Trim(line, "| \n"), " | "))
+	}
+	return slices.Delete(rows, 1, 2)
+}
+
+var backticked = regexp.MustCompile("`([^`]+)`")
+
+// lifeFixture is a node in a given state, beside a node that serves an object.
+type lifeFixture struct {
+	*tapestry.Node
+	net      *p2ptest.Net
+	seed     host.Host
+	server   *tapestry.Node
+	register *tapestry.Register
+}
+
+var lifeObject = tapestry.GUIDFromBytes([]byte("object"))
+
+func newLifeFixture(t *testing.T, state string) *lifeFixture {
+	f := &lifeFixture{net: p2ptest.NewNet(t, p2ptest.Config{Seed: 1})}
+	f.seed = f.net.Host()
+	f.server = nodetest.Start(t, f.seed, tapestry.WithDatastore(nodetest.NewDisk()))
+	f.Node = must(tapestry.New(f.net.Host()))
+	t.Cleanup(func() { f.Close() })
+	nodetest.Echoes([]*tapestry.Node{f.server})
+	for _, n := range []*tapestry.Node{f.Node, f.server} {
+		n.HandleMerge("set", aggregate.Merger[aggregate.Entries]{})
+	}
+	f.register = must(f.Register(t.Context(), "register", f.server.ID()))
+	err := f.server.PublishObject(t.Context(), lifeObject, app)
+	switch state {
+	case "new":
+	case "joining":
+		f.net.Crash(0)
+		go f.join(t.Context())
+		synctest.Wait()
+	default:
+		err = errors.Join(err, f.join(t.Context()))
+	}
+	switch state {
+	case "draining":
+		err = errors.Join(err, nodetest.ErrorOf(f.Drain(t.Context())))
+	case "left":
+		err = errors.Join(err, f.Leave(t.Context()))
+	case "closed":
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil || f.State().String() != state {
+		t.Fatalf("state %v, want %s; error %v", f.State(), state, err)
+	}
+	return f
+}
+
+func (f *lifeFixture) join(ctx context.Context) error { return f.Join(ctx, *host.InfoFromHost(f.seed)) }
+
+// calls returns the node's calls by their names in docs/library.md.
+func (f *lifeFixture) calls(t *testing.T) map[string]func(context.Context) error {
+	g, own, errorOf := lifeObject, nodetest.GUIDs(1), nodetest.ErrorOf[tapestry.Delivery]
+	name, signed := ipnsRecord(t, 1, 1)
+	return map[string]func(context.Context) error{
+		"Join": f.join, "WaitReady": f.WaitReady, "Leave": f.Leave, "Shutdown": f.Shutdown,
+		"Close":         func(context.Context) error { return f.Close() },
+		"Drain":         func(ctx context.Context) error { return nodetest.ErrorOf(f.Drain(ctx)) },
+		"PublishObject": func(ctx context.Context) error { return f.PublishObject(ctx, own[0], app) },
+		"PublishObjects": func(ctx context.Context) error {
+			return nodetest.ErrorOf(f.PublishObjects(ctx, app, slices.Values(own)))
+		},
+		"UnpublishObject": func(ctx context.Context) error { return f.UnpublishObject(ctx, own[0], app) },
+		"LocateObject":    operations(f.Node)["locate"],
+		"OpenStream":      operations(f.Node)["open stream"],
+		"Explain":         operations(f.Node)["explain"],
+		"Multicast":       operations(f.Node)["multicast"],
+		"RouteToAll":      operations(f.Node)["route to all"],
+		"RouteToObject":   func(ctx context.Context) error { return errorOf(f.RouteToObject(ctx, g, app, nil)) },
+		"RouteToNode": func(ctx context.Context) error {
+			return errorOf(f.RouteToNode(ctx, f.server.ID(), app, nil, tapestry.Exactly))
+		},
+		"Query": func(ctx context.Context) error { return errorOf(f.Query(ctx, f.server.ID(), app, nil)) },
+		"Gather": func(ctx context.Context) error {
+			return nodetest.ErrorOf(f.Gather(ctx, tapestry.Everybody, "set", nil))
+		},
+		"MergeValue": func(ctx context.Context) error {
+			return nodetest.ErrorOf(f.MergeValue(ctx, "key", "set", []byte("{}")))
+		},
+		"Counter.Add":   func(ctx context.Context) error { return nodetest.ErrorOf(f.Counter("key").Add(ctx, 1)) },
+		"PutValue":      func(ctx context.Context) error { return f.Routing().PutValue(ctx, name, signed) },
+		"Register.Lead": func(ctx context.Context) error { return nodetest.ErrorOf(f.register.Lead(ctx, time.Minute)) },
+		"Register.Read": func(ctx context.Context) error {
+			_, _, err := f.register.Read(ctx)
+			return err
+		},
+	}
+}
+
+// Every call does in every state what the table in docs/library.md says.
+func TestLifeCycleTable(t *testing.T) {
+	t.Parallel()
+	results := map[string]error{
+		"works": nil, "waits": context.DeadlineExceeded, "`ErrNotJoined`": tapestry.ErrNotJoined, "`ErrBusy`": tapestry.ErrBusy,
+		"`ErrDraining`": tapestry.ErrDraining, "`ErrLeft`": tapestry.ErrLeft, "`ErrClosed`": tapestry.ErrClosed,
+	}
+	table := libraryTable(t, "| call | new |")
+	for _, row := range table[1:] {
+		for i, state := range table[0][1:] {
+			synctest.Test(t, func(t *testing.T) {
+				cell, calls := row[i+1], newLifeFixture(t, state).calls(t)
+				want, known := results[cell]
+				var running sync.WaitGroup
+				defer running.Wait()
+				for _, name := range backticked.FindAllStringSubmatch(row[0], -1) {
+					if calls[name[1]] == nil || !known {
+						t.Fatalf("the test does not know the call %s or the result %s", name[0], cell)
+					}
+					running.Go(func() {
+						ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+						defer cancel()
+						if err := calls[name[1]](ctx); !errors.Is(err, want) {
+							t.Errorf("%s in state %s: %v; the table says %s", name[1], state, err, cell)
+						}
+					})
+				}
+			})
+		}
+	}
+}
+
+// Close ends calls that wait for a join, and calls that wait for a peer that has crashed.
+func TestCloseEndsEveryCallPromptly(t *testing.T) {
+	t.Parallel()
+	for _, state := range []string{"joining", "active"} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newLifeFixture(t, state)
+			f.net.Crash(0)
+			calls := f.calls(t)
+			for _, name := range []string{"Join", "Drain", "Leave", "Shutdown", "Close"} {
+				delete(calls, name)
+			}
+			var running sync.WaitGroup
+			began := time.Now()
+			for name, call := range calls {
+				running.Go(func() {
+					// A call may complete at once, without the peer.
+					if err := call(t.Context()); time.Since(began) > 0 && !errors.Is(err, tapestry.ErrClosed) {
+						t.Errorf("%s in state %s: %v", name, state, err)
+					}
+				})
+			}
+			time.Sleep(time.Millisecond)
+			f.Close()
+			running.Wait()
+			if took := time.Since(began); took > 3*time.Second {
+				t.Errorf("in state %s, closing took %v", state, took)
+			}
+		})
+	}
+}
+
+// This is the usual sequence of calls in a libp2p program.
+func TestAdvertiseRightAfterBootstrap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(2)
+		seed := nodetest.Start(t, hosts[0])
+		n := must(tapestry.New(hosts[1], tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])})))
+		defer n.Close()
+		if err := n.Routing().Bootstrap(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		must(routing.NewRoutingDiscovery(n.Routing()).Advertise(t.Context(), "topic"))
+		if found := <-must(routing.NewRoutingDiscovery(seed.Routing()).FindPeers(t.Context(), "topic")); found.ID != hosts[1].ID() {
+			t.Errorf("found %v", found)
+		}
+	})
+}
+
+func TestDocsNameATestForEachGuarantee(t *testing.T) {
+	t.Parallel()
+	var sources []byte
+	for _, dir := range []string{".", "internal/overlay", "internal/service/*", "internal/test/integration"} {
+		for _, file := range must(filepath.Glob(dir + "/*_test.go")) {
+			sources = append(sources, must(os.ReadFile(file))...)
+		}
+	}
+	for _, row := range libraryTable(t, "| call | guarantee |")[1:] {
+		tests := backticked.FindAllStringSubmatch(row[len(row)-1], -1)
+		if len(tests) == 0 {
+			t.Errorf("no test is named for %s", row[0])
+		}
+		for _, name := range tests {
+			if !bytes.Contains(sources, []byte("\nfunc "+name[1]+"(")) {
+				t.Errorf("%s does not exist", name[0])
+			}
+		}
+	}
+}

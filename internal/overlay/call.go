@@ -1,0 +1,111 @@
+package overlay
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+)
+
+// A call's deadline is that of its context, or else DefaultTimeout. Submit passes it to the core,
+// less a margin, and the core passes it to remote handlers. A call with several steps calls
+// WithDefaultTimeout first, so that they share one deadline, and divides it with WithTimeFraction.
+
+// DefaultTimeout is the timeout of a call whose context has no deadline.
+const DefaultTimeout = 10 * time.Second
+
+// maxDeadlineMargin limits how much earlier than the caller's deadline the core times out. The
+// margin lets the core's outcome, which is more informative than a context error, arrive in time.
+const maxDeadlineMargin = 100 * time.Millisecond
+
+// WithDefaultTimeout derives a context that has DefaultTimeout, unless ctx has its own deadline.
+func WithDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return WithFallbackTimeout(ctx, DefaultTimeout)
+}
+
+// WithFallbackTimeout is like WithDefaultTimeout, for a call whose duration depends on its size.
+func WithFallbackTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, d)
+}
+
+// WithTimeFraction returns a context that ends after a fraction of the time that ctx has left, or
+// when the node stops.
+func (n *Node) WithTimeFraction(ctx context.Context, fraction float64) (context.Context, context.CancelFunc) {
+	ctx, cancel := job.WithCancelOf(ctx, n.Jobs.Context())
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return ctx, cancel
+	}
+	ctx, stop := context.WithTimeout(ctx, time.Duration(fraction*float64(time.Until(deadline))))
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+// A Request builds a message for the core, given the call number and the deadline.
+type Request func(env.Call, mono.Time) env.Local
+
+// A Pending is a request that the core has accepted.
+type Pending = p2p.Pending
+
+// Do submits a request to the core and waits for its outcome. It applies DefaultTimeout and records
+// a tracing span.
+func (n *Node) Do(ctx context.Context, op string, id idspace.ID, request Request) (*env.Outcome, error) {
+	return n.follow(ctx, op, id, request, func([]env.Replica) bool { return true })
+}
+
+// follow is like Do, but passes intermediate lookup results to found. If found returns false,
+// follow returns without an outcome.
+func (n *Node) follow(ctx context.Context, op string, id idspace.ID, request Request, found func([]env.Replica) bool) (*env.Outcome, error) {
+	ctx, cancel := WithDefaultTimeout(ctx)
+	defer cancel()
+	s := n.StartSpan(ctx, op, id)
+	out, err := n.Complete(op, id, func() (*env.Outcome, error) {
+		pending, err := n.Submit(ctx, s.traced(request))
+		if err != nil {
+			return nil, err
+		}
+		return pending.Follow(ctx, found)
+	})
+	s.End(out, err)
+	return out, err
+}
+
+// Submit queues a request for the core, as soon as the node's state allows. ctx must have a
+// deadline.
+func (n *Node) Submit(ctx context.Context, request Request) (*Pending, error) {
+	if err := n.Admit(ctx); err != nil {
+		return nil, err
+	}
+	deadline, _ := ctx.Deadline()
+	margin := min(maxDeadlineMargin, time.Until(deadline)/10)
+	return n.Node.Submit(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-margin)) })
+}
+
+// Complete calls run, unless the node is closed. It converts run's error or unsuccessful outcome to
+// an *OpError.
+func (n *Node) Complete(op string, id idspace.ID, run func() (*env.Outcome, error)) (*env.Outcome, error) {
+	if n.IsClosed() {
+		return nil, &OpError{Op: op, ID: id, Err: ErrClosed}
+	}
+	out, err := run()
+	switch {
+	case errors.Is(err, p2p.ErrClosed):
+		err = ErrClosed
+	case err == nil && out != nil:
+		err = OutcomeError(out)
+	}
+	if err != nil {
+		return out, &OpError{Op: op, ID: id, Err: err}
+	}
+	return out, nil
+}

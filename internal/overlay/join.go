@@ -1,0 +1,138 @@
+package overlay
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+)
+
+// Join joins the overlay through seeds, or waits for a running Bootstrap to succeed.
+func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
+	ctx, cancel := WithDefaultTimeout(ctx)
+	defer cancel()
+	bootstrapping := n.bootstrapping.Load()
+	err := n.join(ctx, seeds)
+	if bootstrapping && errors.Is(err, ErrBusy) {
+		return n.WaitReady(ctx)
+	}
+	return err
+}
+
+// join implements Join. It fails with ErrBusy if another join is in progress.
+func (n *Node) join(ctx context.Context, seeds []peer.AddrInfo) error {
+	if !n.beginJoin() {
+		return &OpError{Op: "join", Err: n.StopError()}
+	}
+	defer n.endJoin()
+	leaving := n.joins.Context()
+	ctx, cancel := WithDefaultTimeout(ctx)
+	defer cancel()
+	ctx, cancel = job.WithCancelOf(ctx, leaving)
+	defer cancel()
+	s := n.StartSpan(ctx, "join", idspace.ID{})
+	_, err := n.Complete("join", idspace.ID{}, func() (*env.Outcome, error) { return n.Node.Join(ctx, seeds) })
+	if err == nil {
+		n.Await(leaving, func(s State) bool { return s != StateJoining }) // See becomeReady.
+	}
+	n.joinErr.Store(nil)
+	if leaving.Err() != nil {
+		err = &OpError{Op: "join", Err: n.StopError()}
+	} else if err != nil {
+		n.joinErr.Store(&err)
+	}
+	s.End(nil, err)
+	return err
+}
+
+// Bootstrap tries to join in the background, until it succeeds or the node stops. It does nothing
+// unless the node has sources of seeds.
+func (n *Node) Bootstrap(hasSources bool) error {
+	if !n.beginJoin() {
+		return &OpError{Op: "bootstrap", Err: n.StopError()}
+	}
+	if !hasSources || !n.bootstrapping.CompareAndSwap(false, true) {
+		n.endJoin()
+		return nil
+	}
+	go func() {
+		defer n.endJoin()
+		defer n.bootstrapping.Store(false)
+		for ctx := n.joins.Context(); !n.Joined() && n.join(ctx, nil) != nil && job.Sleep(ctx, time.Second); {
+		}
+	}()
+	return nil
+}
+
+// becomeReady makes the node active after the core has joined. The node saves its neighbors first:
+// if it were killed without them, it would restart in an overlay of its own.
+func (n *Node) becomeReady() {
+	activate := func() { n.update(func(f *lifeFacts) { f.joined = true }) }
+	if n.Store == nil {
+		activate()
+		return
+	}
+	n.Spawn(func(context.Context) {
+		n.SaveNeighbors()
+		activate()
+	})
+}
+
+// WaitReady waits until the node is active.
+func (n *Node) WaitReady(ctx context.Context) error {
+	switch s := n.Await(ctx, func(s State) bool { return s >= StateActive }); {
+	case s < StateActive:
+		return &OpError{Op: "wait ready", Err: ctx.Err()}
+	case s >= StateLeft:
+		return &OpError{Op: "wait ready", Err: n.StopError()}
+	}
+	return nil
+}
+
+// Joined reports whether the node is a member or a client, even if an isolated one.
+func (n *Node) Joined() bool {
+	s := n.Status()
+	state := n.State()
+	return (state == StateActive || state == StateDraining) && (s.Node.Ready || s.Isolated)
+}
+
+// Status returns a snapshot of the core and its host.
+func (n *Node) Status() p2p.Status {
+	s := n.Node.Status()
+	if s.Node.Ready { // The node has joined since the last failed Join.
+		n.joinErr.Store(nil)
+	}
+	return s
+}
+
+// JoinError returns the error of the last Join, unless Status has since found the node ready.
+func (n *Node) JoinError() error {
+	if err := n.joinErr.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Leave has the core leave. The core does so even if ctx is done first. was is the node's
+// state when it began to leave.
+func (n *Node) Leave(ctx context.Context, was State) error {
+	n.SaveNeighbors()
+	s := n.StartSpan(ctx, "leave", idspace.ID{})
+	var out *env.Outcome
+	pending, err := n.Node.Submit(context.WithoutCancel(ctx), func(c env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: c} })
+	if err == nil {
+		out, err = pending.Wait(ctx)
+	}
+	if err == nil && !(was == StateJoining && out.Status == env.NotJoined) {
+		err = OutcomeError(out)
+	}
+	s.End(out, err)
+	return err
+}

@@ -1,0 +1,177 @@
+package overlay
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// DefaultReplicas is the limit of a Lookup that has none.
+const DefaultReplicas = 4
+
+// A Lookup holds the options of a lookup, which env.LocateRequest describes.
+type Lookup struct {
+	First, All, Hedged, Fresh, Local bool
+
+	Zone    string
+	Limit   int
+	Without []idspace.ID
+}
+
+// Excluding returns a copy of l that also ignores the given servers.
+func (l Lookup) Excluding(servers ...idspace.ID) Lookup {
+	l.Without = slices.Concat(l.Without, servers)
+	return l
+}
+
+// Locate returns at least one replica, or an error.
+func (n *Node) Locate(ctx context.Context, key pointers.Key, l Lookup) (found []env.Replica, err error) {
+	err = n.LocateEach(ctx, key, l, func(some []env.Replica) bool {
+		found = append(found, some...)
+		return true
+	})
+	return found, err
+}
+
+// LocateEach calls report with the replicas that it finds, each once, until report returns false.
+// It finds at least one replica or returns an error.
+func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, report func([]env.Replica) bool) error {
+	if err := CheckApp("locate", key); err != nil {
+		return err
+	}
+	limit := cmp.Or(l.Limit, DefaultReplicas)
+	var reported []idspace.ID
+	more := true
+	some := func(found []env.Replica) bool {
+		found = slices.DeleteFunc(found, func(r env.Replica) bool { return slices.Contains(reported, r.Server) })
+		found = found[:min(len(found), limit-len(reported))]
+		for _, r := range found {
+			reported = append(reported, r.Server)
+		}
+		more = more && report(found) && len(reported) < limit
+		return more
+	}
+	out, err := n.follow(ctx, "locate", key.GUID, func(c env.Call, until mono.Time) env.Local {
+		return &env.LocateRequest{
+			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until,
+			First: l.First, All: l.All, Hedged: l.Hedged, Fresh: l.Fresh, Zone: l.Zone, Local: l.Local, Without: l.Without,
+		}
+	}, some)
+	if err == nil && more {
+		some(out.Replicas)
+	}
+	return err
+}
+
+// Serves reports whether this node serves an object.
+func (n *Node) Serves(key pointers.Key) (yes bool) {
+	n.Inspect(func(core *node.Node) { yes = core.Publishes(key) })
+	return yes
+}
+
+// A Replica is a server with its record decoded. It converts to the root package's Replica.
+type Replica struct {
+	ID       idspace.ID
+	Peer     peer.AddrInfo
+	RTT      time.Duration
+	Measured bool
+	Zone     string
+	Expires  time.Time
+}
+
+// ReplicaOf decodes the record of r. An unreadable node record is reported to the caller: its
+// signature is valid, so the fault lies with the server itself.
+func (n *Node) ReplicaOf(r env.Replica) (Replica, error) {
+	at := Replica{ID: r.Server, RTT: r.RTT, Measured: r.Measured}
+	if r.Left > 0 {
+		at.Expires = time.Now().Add(r.Left)
+	}
+	if r.Record == nil { // The server is this node.
+		return at, nil
+	}
+	s, err := n.servers.decode(r)
+	if err != nil {
+		return at, &OpError{Op: "locate", ID: r.Server, Err: err}
+	}
+	at.Zone = s.record.Zone
+	at.Peer = peer.AddrInfo{ID: s.peer.ID, Addrs: slices.Clone(s.peer.Addrs)}
+	for i, a := range at.Peer.Addrs {
+		at.Peer.Addrs[i] = slices.Clone(a) // The caller may modify it.
+	}
+	return at, nil
+}
+
+// maxDecodedServers is the capacity of a serverCache.
+const maxDecodedServers = 64
+
+// A serverCache holds the decoded node records of recently used servers, because parsing their
+// addresses is a large part of a call's CPU time. It is safe for concurrent use.
+type serverCache struct {
+	entries *lru.Cache[idspace.ID, *decodedServer]
+}
+
+// A decodedServer is immutable.
+type decodedServer struct {
+	signed *wire.SignedRecord
+	record *wire.NodeRecord
+	peer   peer.AddrInfo
+}
+
+func newServerCache() serverCache {
+	entries, _ := lru.New[idspace.ID, *decodedServer](maxDecodedServers) // Fails only for a size below 1.
+	return serverCache{entries}
+}
+
+// decode decodes r.Record, which must not be nil.
+func (c serverCache) decode(r env.Replica) (*decodedServer, error) {
+	if s, ok := c.entries.Get(r.Server); ok && bytes.Equal(s.signed.Payload, r.Record.Payload) && bytes.Equal(s.signed.PublicKey, r.Record.PublicKey) {
+		return s, nil
+	}
+	record, err := r.Record.Node()
+	if err != nil {
+		return nil, err
+	}
+	info, err := addrInfo(record)
+	if err != nil {
+		return nil, err
+	}
+	s := &decodedServer{r.Record, record, info}
+	c.entries.Add(r.Server, s)
+	return s, nil
+}
+
+// addrInfo parses the peer ID and addresses in a node record.
+func addrInfo(rec *wire.NodeRecord) (peer.AddrInfo, error) {
+	id, err := peer.IDFromBytes(rec.Peer)
+	if err != nil {
+		return peer.AddrInfo{}, fmt.Errorf("node record: peer: %w", err)
+	}
+	addrs, err := AddrsOf(rec)
+	return peer.AddrInfo{ID: id, Addrs: addrs}, err
+}
+
+// AddrsOf parses the addresses in a node record, up to the first invalid one.
+func AddrsOf(rec *wire.NodeRecord) (addrs []multiaddr.Multiaddr, err error) {
+	for _, b := range rec.Addrs {
+		a, err := multiaddr.NewMultiaddrBytes(b)
+		if err != nil {
+			return addrs, fmt.Errorf("node record: address: %w", err)
+		}
+		addrs = append(addrs, a)
+	}
+	return addrs, nil
+}

@@ -1,0 +1,134 @@
+// Package overlay is the call layer. It turns the requests of the core into blocking calls with
+// deadlines, spans and errors. The services and the public API make their calls through a [Node].
+//
+//	call.go        gives a call its deadline, and submits it to the core
+//	state.go       the life cycle, which decides whether a call may run; join.go joins and leaves
+//	errors.go      the errors, which the root package re-exports
+//	send.go        messages to a node, a key or an object
+//	locate.go      lookups; servers.go has the roots list all servers of an object
+//	multicast.go   messages and queries to all nodes under a prefix
+//	clients.go     reaches the nodes that are in no routing table
+//	stream.go      direct streams, with failover
+//	spread.go      the choice of a server for a busy object
+//	span.go        OpenTelemetry spans
+package overlay
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ipfs/go-datastore"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// Config holds the settings that the calls and the services share.
+type Config struct {
+	Host       host.Host
+	Network    string
+	Zone       string
+	Roots      int                  // per object
+	Acks       int                  // roots that must acknowledge a write
+	Store      datastore.Batching   // nil disables persistence
+	Signed     bool                 // sign all messages
+	NoJoinWait bool                 // fail calls during a join, instead of waiting for it
+	Spans      trace.TracerProvider // nil selects the global provider
+}
+
+// A Node makes the calls of one node. It is safe for concurrent use.
+type Node struct {
+	*p2p.Node // nil before Start
+	Config
+	*lifecycle
+
+	Self  idspace.ID
+	Jobs  *job.Group  // background work, which stops when the node has left or closes
+	Calls job.Tracker // the application's running calls, which a leaving node lets finish
+
+	chooser       *chooser
+	servers       serverCache
+	multicasts    sync.Map              // application ID to *semaphore.Weighted; see awaitMulticastTurn
+	bootstrapping atomic.Bool           // Bootstrap is trying to join
+	joinErr       atomic.Pointer[error] // error of the last Join, or nil
+}
+
+// The types with which a service receives messages and streams.
+type (
+	Handler = p2p.Handler
+	Inbound = p2p.Inbound
+)
+
+// IDOf returns the ID of the node on the host p.
+func IDOf(p peer.ID) idspace.ID { return records.IDOf(p) }
+
+// New returns a Node that does not run yet, so that the services can first load their state.
+func New(cfg Config) *Node {
+	n := &Node{Config: cfg, lifecycle: newLifecycle(), Self: IDOf(cfg.Host.ID()), Jobs: job.NewGroup(), servers: newServerCache()}
+	n.chooser = newChooser(n.locateForChooser)
+	return n
+}
+
+// Start runs the core on the host. It sets the fields of cfg that the Node's Config also has.
+func (n *Node) Start(cfg p2p.Config) (err error) {
+	cfg.Network = n.Network
+	cfg.Zone = n.Zone
+	cfg.Store = n.Store
+	cfg.Node.Roots = n.Roots
+	cfg.Node.Acks = n.Acks
+	observe := cfg.Observe
+	cfg.Observe = func(ev env.Event) {
+		if observe != nil {
+			observe(ev)
+		}
+		if _, ok := ev.(*env.Ready); ok {
+			n.becomeReady()
+		}
+	}
+	n.Node, err = p2p.New(n.Host, cfg)
+	if err == nil {
+		n.Handle(serversApp, Handler{Deliver: n.handleServersQuery})
+	}
+	return err
+}
+
+// StoreKey returns the datastore key, or key prefix, of one part of this node's data.
+func (n *Node) StoreKey(part string) string {
+	return "/tapestry/" + n.Network + "/" + n.Self.String() + "/" + part
+}
+
+// Spawn runs f in the background until the node leaves or closes. If it already has, Spawn returns
+// false and does not run f.
+func (n *Node) Spawn(f func(context.Context)) bool {
+	return n.Jobs.Go(func() { f(n.Jobs.Context()) })
+}
+
+// SaltedKeys returns the keys whose roots are responsible for g.
+func (c *Config) SaltedKeys(g idspace.ID) []idspace.ID {
+	keys := make([]idspace.ID, c.Roots)
+	for salt := range keys {
+		keys[salt] = idspace.Hex.Salted(g, salt, c.Roots)
+	}
+	return keys
+}
+
+// ReadQuorum returns the number of roots among which at least one has any acknowledged write.
+func (c *Config) ReadQuorum() int { return c.Roots - c.Acks + 1 }
+
+// BestAddress returns the host's best direct address, as HOST:PORT if possible, or "".
+func (n *Node) BestAddress() string {
+	all := n.Addrs()
+	if len(all) == 0 || addrs.IsRelayed(all[0]) {
+		return ""
+	}
+	return cmp.Or(addrs.Short(all[0]), all[0].String())
+}

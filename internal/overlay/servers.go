@@ -1,0 +1,116 @@
+package overlay
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// serversApp is the reserved application with which a root lists the servers of an object
+// (docs/protocol/extensions.md §7.12).
+const serversApp = "/tapestry/servers"
+
+// Roots is the part of a Node that reaches the roots of an object.
+type Roots interface {
+	SaltedKeys(g idspace.ID) []idspace.ID
+	ReadQuorum() int
+	Query(ctx context.Context, key idspace.ID, app string, payload []byte) (Delivery, error)
+}
+
+// A ServersQuery asks all roots of an object for its servers.
+type ServersQuery struct {
+	Decided chan struct{} // closed when a quorum has replied or has become impossible
+	cancel  context.CancelFunc
+	calls   sync.WaitGroup
+
+	mu      sync.Mutex
+	replies []*wire.ServersReply
+	failed  int
+	err     error // permanent error that prevented a quorum
+}
+
+// QueryServers starts a ServersQuery. The caller must stop it.
+func QueryServers(ctx context.Context, n Roots, object pointers.Key, timeout time.Duration) *ServersQuery {
+	q := &ServersQuery{Decided: make(chan struct{})}
+	ctx, q.cancel = context.WithTimeout(ctx, timeout)
+	request := wire.Pack(&wire.ServersRequest{Guid: object.GUID[:], App: object.App})
+	keys := n.SaltedKeys(object.GUID)
+	quorum := n.ReadQuorum()
+	for _, key := range keys {
+		q.calls.Go(func() {
+			var r *wire.ServersReply
+			d, err := n.Query(ctx, key, serversApp, request)
+			if err == nil {
+				r, err = wire.Unpack(d.Reply, new(wire.ServersReply))
+			}
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			if err == nil {
+				q.replies = append(q.replies, r)
+			} else {
+				q.failed++
+			}
+			if q.failed > len(keys)-quorum && IsPermanent(err) {
+				q.err = err
+			}
+			if err == nil && len(q.replies) == quorum || err != nil && q.failed == len(keys)-quorum+1 {
+				close(q.Decided)
+			}
+		})
+	}
+	return q
+}
+
+// Results returns the replies received so far, and the error if the query failed permanently.
+func (q *ServersQuery) Results() ([]*wire.ServersReply, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.Clone(q.replies), q.err
+}
+
+// Stop cancels the outstanding requests and waits for them.
+func (q *ServersQuery) Stop() {
+	q.cancel()
+	q.calls.Wait()
+}
+
+// handleServersQuery replies with the servers of an object, if this node is one of its roots.
+func (n *Node) handleServersQuery(_ context.Context, in p2p.Inbound) ([]byte, error) {
+	m, err := wire.Unpack(in.Payload, new(wire.ServersRequest))
+	if err != nil {
+		return nil, err
+	}
+	var reply *wire.ServersReply
+	n.Inspect(func(core *node.Node) {
+		if _, root := core.Answers(in.Key, 0); root {
+			reply = serversOf(core, m)
+		} else {
+			err = ErrNotJoined
+		}
+	})
+	return wire.Pack(reply), err
+}
+
+// serversOf returns the servers of an object that core stores pointers for.
+func serversOf(core *node.Node, m *wire.ServersRequest) *wire.ServersReply {
+	live, dead, more := core.Pointers().Servers(pointers.Key{GUID: wire.ID(m.Guid), App: m.App})
+	reply := &wire.ServersReply{More: more || len(live) > wire.MaxServers}
+	for _, s := range dead[:min(len(dead), wire.MaxServers)] {
+		reply.Silent = append(reply.Silent, s.ID[:]...)
+	}
+	for _, s := range live[:min(len(live), wire.MaxServers)] {
+		if s.Node().GetClient() {
+			reply.Clients = append(reply.Clients, s.ID[:]...)
+		} else {
+			reply.Members = append(reply.Members, s.ID[:]...)
+		}
+	}
+	return reply
+}

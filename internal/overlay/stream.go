@@ -1,0 +1,310 @@
+package overlay
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// OpenStream opens a direct stream to a nearby server of an object, other than this node. If
+// options is nil, it spreads the streams of a busy object.
+func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup) (network.Stream, Replica, error) {
+	ctx, cancel := WithDefaultTimeout(ctx)
+	defer cancel()
+	ctx, cancel = job.WithCancelOf(ctx, n.Jobs.Context())
+	defer cancel()
+	var l Lookup
+	var chosen choice
+	if options != nil {
+		l = *options
+	} else {
+		chosen = n.chooser.Choose(target{Object: key})
+		defer chosen.Done()
+	}
+	o := n.openStream(ctx, key, l, n.streamCandidates(chosen))
+	if o.server.ID != chosen.Server.Server && !o.firstWasBusy && !errors.Is(o.err, context.Canceled) {
+		chosen.Avoid()
+	}
+	if errors.Is(o.err, errNotServed) { // The pointers were stale, so ask the roots.
+		l.Fresh = true
+		o = n.openStream(ctx, key, l, nil)
+	}
+	err := o.err
+	if errors.Is(err, network.ErrResourceLimitExceeded) {
+		err = &OpError{Op: "open stream", ID: key.GUID, Err: fmt.Errorf("%w: %w", ErrBusy, errors.Unwrap(err))}
+	}
+	if err != nil && n.State() >= StateLeft {
+		err = &OpError{Op: "open stream", ID: key.GUID, Err: n.StopError()}
+	}
+	return o.stream, o.server, err
+}
+
+// streamCandidates returns the servers to try without a lookup: the chosen one, and then the others
+// that are known. It returns nil if the chosen one is unsuitable.
+func (n *Node) streamCandidates(chosen choice) []env.Replica {
+	// Only a server that confirms streams reveals that it no longer has the object.
+	suitable := func(r env.Replica) bool { return r.Server != n.Self && len(r.Routers) == 0 && n.confirmsStreams(r) }
+	if !suitable(chosen.Server) {
+		return nil
+	}
+	servers := append(make([]env.Replica, 0, len(chosen.Known)), chosen.Server)
+	for _, r := range chosen.Known {
+		if r.Server != chosen.Server.Server && suitable(r) {
+			servers = append(servers, r)
+		}
+	}
+	return servers
+}
+
+// openStream tries the given servers first, or those of the first lookup reply if there are none.
+func (n *Node) openStream(ctx context.Context, key pointers.Key, l Lookup, found []env.Replica) (o openResult) {
+	l = l.Excluding(n.Self)
+	to := streamOpener{node: n, object: key}
+	var first chan openResult
+	var awaited []env.Replica // the servers of a first attempt that is still waiting
+	var err error
+	if l.Zone == "" && l.Limit == 0 && !l.Fresh { // The first reply may suffice.
+		if len(found) == 0 {
+			quick := l
+			quick.First = true
+			found, err = n.Locate(ctx, key, quick)
+		}
+		if err != nil {
+			return openResult{err: err}
+		}
+		tried := slices.Clone(found)
+		first = to.begin(ctx, found)
+		select {
+		case o = <-first:
+			if o.err == nil {
+				return o
+			}
+			first = nil
+		case <-time.After(hedgeDelay):
+			awaited = tried
+		}
+	}
+	firstWasBusy := o.firstWasBusy
+	o = to.locateAndOpen(ctx, l, awaited)
+	if first != nil {
+		o = o.or(first)
+	}
+	o.firstWasBusy = firstWasBusy
+	return o
+}
+
+// locateAndOpen completes a lookup and tries its servers. They may all have died just now, so if
+// some do not respond, it looks for others. Only if there are none does it wait for the slow ones.
+// An earlier attempt may still be waiting for the servers in awaited.
+func (o streamOpener) locateAndOpen(ctx context.Context, l Lookup, awaited []env.Replica) openResult {
+	found, err := o.node.Locate(ctx, o.object, l)
+	if err != nil {
+		return openResult{err: err}
+	}
+	result := openResult{err: errNotConfirmed, slow: found}
+	onlyAwaited := len(found) == 1 && slices.ContainsFunc(awaited, func(r env.Replica) bool { return r.Server == found[0].Server })
+	if !onlyAwaited {
+		result = o.open(ctx, found)
+	}
+	slow := result.slow
+	for result.err != nil && len(result.slow) > 0 {
+		for _, r := range found {
+			l = l.Excluding(r.Server)
+		}
+		lookup, cancel := o.node.WithTimeFraction(ctx, 0.5) // The rest is for the slow servers.
+		found, err = o.node.Locate(lookup, o.object, l)
+		cancel()
+		if err != nil {
+			break
+		}
+		result = o.open(ctx, found)
+		slow = append(slow, result.slow...)
+	}
+	if result.err == nil || len(slow) == 0 {
+		return result
+	}
+	o.waitForLast = true
+	o.unconfirmed = onlyAwaited && len(slow) == 1
+	return o.open(ctx, slow)
+}
+
+// hedgeDelay is how long OpenStream tries the servers of the first reply before it starts a full
+// lookup in parallel. Those servers were not measured, and may be dead.
+const hedgeDelay = time.Second
+
+// A streamOpener holds the arguments of one OpenStream call.
+type streamOpener struct {
+	node        *Node
+	object      pointers.Key
+	verifyAlive bool // accept only a server that is known to be alive
+	waitForLast bool // confirmTimeout does not apply to the last server
+	unconfirmed bool // the only server is slow, so do not add a round trip for its confirmation
+}
+
+// An openResult is a stream to a server, or an error.
+type openResult struct {
+	stream network.Stream
+	server Replica
+	err    error
+	slow   []env.Replica // after an error: the servers that did not confirm in time
+	// firstWasBusy reports that the first server tried had no room for another stream.
+	firstWasBusy bool
+}
+
+// or returns o, the result of the second attempt, if it succeeded; the stream of the first attempt,
+// if any, is then reset. Otherwise it waits for the first attempt, and prefers its success to o's
+// error.
+func (o openResult) or(first chan openResult) openResult {
+	if o.err != nil {
+		if f := <-first; f.err == nil {
+			return f
+		}
+		return o
+	}
+	go func() {
+		if f := <-first; f.err == nil {
+			f.stream.Reset()
+		}
+	}()
+	return o
+}
+
+// begin opens a stream in the background to one of the servers from the first reply.
+func (o streamOpener) begin(ctx context.Context, found []env.Replica) chan openResult {
+	o.verifyAlive = true
+	o.waitForLast = true
+	first := make(chan openResult, 1)
+	go func() { first <- o.open(ctx, found) }()
+	return first
+}
+
+// open opens a stream to the first reachable server in found. Clients are tried last, because they
+// can rarely be dialed.
+func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult {
+	slices.SortStableFunc(found, func(a, b env.Replica) int { return cmp.Compare(len(a.Routers), len(b.Routers)) })
+	var failures []error
+	var slow []env.Replica
+	firstWasBusy := false
+	for i, r := range found {
+		at, err := o.node.ReplicaOf(r)
+		if err == nil {
+			var s network.Stream
+			s, err = o.openTo(ctx, r, at.Peer.ID, o.waitForLast && i == len(found)-1)
+			if err == nil {
+				return openResult{stream: s, server: at, firstWasBusy: firstWasBusy}
+			}
+		}
+		failures = append(failures, err)
+		if errors.Is(err, errNotConfirmed) {
+			slow = append(slow, r)
+		}
+		firstWasBusy = isBusy(failures[0])
+	}
+	return openResult{err: &OpError{Op: "open stream", ID: o.object.GUID, Err: errors.Join(failures...)}, slow: slow, firstWasBusy: firstWasBusy}
+}
+
+// isBusy reports whether a stream has failed because of a limit at either end.
+func isBusy(err error) bool {
+	return errors.Is(err, ErrBusy) || errors.Is(err, network.ErrResourceLimitExceeded) ||
+		errors.Is(err, &network.StreamError{ErrorCode: network.StreamResourceLimitExceeded, Remote: true})
+}
+
+// openTo opens a stream to the server r. last reports whether no other server remains to be tried.
+func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID, last bool) (network.Stream, error) {
+	if !o.unconfirmed && o.node.confirmsStreams(r) {
+		return o.openConfirmed(ctx, r, last)
+	}
+	// Without an existing connection, the handshake proves that the server is alive.
+	alive := r.Measured || o.node.Host.Network().Connectedness(host) != network.Connected
+	s, err := o.node.Node.OpenStream(ctx, r.Server, r.Record, o.object.App, o.object.GUID)
+	if err != nil || !o.verifyAlive || alive {
+		return s, err
+	}
+	if err := p2p.AwaitAccepted(ctx, s); err != nil {
+		s.Reset()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (n *Node) confirmsStreams(r env.Replica) bool {
+	if r.Record == nil {
+		return false
+	}
+	s, err := n.servers.decode(r)
+	return err == nil && s.record.Understands(wire.ConfirmedStreams)
+}
+
+// confirmTimeout is how long a server may take to confirm a stream, in addition to twice its
+// round-trip time, before the next server is tried.
+const confirmTimeout = 2 * time.Second
+
+var errNotConfirmed = fmt.Errorf("the server has not confirmed the stream: %w", context.DeadlineExceeded)
+
+// openConfirmed opens a stream, and waits until the server has passed it to a handler.
+func (o streamOpener) openConfirmed(ctx context.Context, r env.Replica, last bool) (network.Stream, error) {
+	s, err := o.node.OpenConfirmedStream(ctx, r.Server, r.Record, o.object.App, o.object.GUID)
+	if err != nil {
+		return nil, err
+	}
+	if !last {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, confirmTimeout+2*r.RTT, errNotConfirmed)
+		defer cancel()
+	}
+	err = p2p.AwaitConfirmed(ctx, s)
+	if err == nil {
+		return s, nil
+	}
+	s.Reset()
+	if reset := new(network.StreamError); errors.As(err, &reset) && streamRefusals[reset.ErrorCode] != nil {
+		err = fmt.Errorf("%w: %w", streamRefusals[reset.ErrorCode], err)
+	}
+	return nil, err
+}
+
+// streamRefusals maps the codes with which a server refuses a stream to errors.
+var streamRefusals = map[network.StreamErrorCode]error{
+	p2p.BodyNoHandler: ErrNoHandler,
+	p2p.BodyBusy:      ErrBusy,
+	p2p.BodyNotServed: errNotServed,
+}
+
+// errNotServed matches ErrUnknown, as for a message, because other servers may exist.
+var errNotServed error = indeterminate{errors.New("the server no longer publishes the object")}
+
+// OpenStreamTo opens a direct stream to a given node.
+func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g idspace.ID, app string) (network.Stream, error) {
+	ctx, cancel := WithDefaultTimeout(ctx)
+	defer cancel()
+	s, err := n.Node.OpenStreamTo(ctx, node, app, g)
+	if err != nil && n.IsClosed() {
+		err = ErrClosed
+	}
+	if err != nil {
+		return nil, &OpError{Op: "open stream", ID: IDOf(node.ID), Err: err}
+	}
+	return s, nil
+}
+
+// OpenNeighborSession opens a session stream to a node that this node has a link to.
+func (n *Node) OpenNeighborSession(ctx context.Context, neighbor idspace.ID, app string) (network.Stream, error) {
+	p, _ := n.PeerInfo(neighbor)
+	if p == "" {
+		return nil, p2p.ErrNoAddress
+	}
+	return n.OpenSession(ctx, peer.AddrInfo{ID: p}, app, idspace.ID{})
+}

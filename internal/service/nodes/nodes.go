@@ -1,0 +1,171 @@
+// Package nodes holds the attributes of a node, and lists those of all nodes.
+package nodes
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/gather"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// nodesApp is the reserved application for querying the attributes of nodes.
+const nodesApp = "/tapestry/nodes"
+
+// placesQuery is the payload of nodesApp that requests network coordinates too.
+const placesQuery = "place"
+
+// Info is the reply of one node, which is sent as JSON.
+type Info struct {
+	ID         idspace.ID        `json:"id"`
+	Attributes map[string]string `json:"attributes"`
+	Address    string            `json:"address,omitempty"`
+	Place      *Place            `json:"place,omitempty"`
+}
+
+// A Place is a network coordinate, in milliseconds.
+type Place struct {
+	Ms       []float64 `json:"ms"`
+	HeightMs float64   `json:"height_ms"`
+	Error    float64   `json:"error"`
+}
+
+// A Service answers and makes queries for attributes. It is safe for concurrent use.
+type Service struct {
+	node   *overlay.Node
+	gather *gather.Service
+
+	mu     sync.Mutex
+	values map[string]string
+}
+
+// New returns a Service without attributes.
+func New(n *overlay.Node, g *gather.Service) *Service {
+	return &Service{node: n, gather: g, values: map[string]string{}}
+}
+
+// Start registers the handlers.
+func (s *Service) Start() {
+	s.node.Handle(nodesApp, overlay.Handler{Deliver: s.handle})
+	s.node.HandleMerge(nodesApp, mergeNodes)
+}
+
+var attributeName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,31}$`)
+
+// SetAttribute sets an attribute, or deletes it if value is empty.
+func (s *Service) SetAttribute(name, value string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, known := s.values[name]
+	var why string
+	switch {
+	case name == "mode" || name == "zone":
+		why = "this attribute is built in (WithMode, WithZone)"
+	case !attributeName.MatchString(name):
+		why = "a name has 1 to 32 letters, digits and '_', and does not begin with a digit"
+	case !utf8.ValidString(value):
+		why = "value is not valid UTF-8"
+	case len(value) > wire.MaxAttributeValue:
+		why = fmt.Sprintf("value of %d bytes, at most %d allowed", len(value), wire.MaxAttributeValue)
+	case value != "" && !known && len(s.values) == wire.MaxAttributes:
+		why = fmt.Sprintf("the node has %d attributes already", wire.MaxAttributes)
+	}
+	if why != "" {
+		return &overlay.OpError{Op: "set attribute", Err: fmt.Errorf("%w: %q: %s", overlay.ErrOption, name, why)}
+	}
+	s.values[name] = value
+	if value == "" {
+		delete(s.values, name)
+	}
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(s.values)) {
+		pairs = append(pairs, name, s.values[name])
+	}
+	s.node.SetAttributes(pairs)
+	return nil
+}
+
+// List returns the nodes under a prefix, sorted by ID, and the subtrees that did not respond.
+func (s *Service) List(ctx context.Context, to overlay.Prefix, withPlaces bool, maxAge time.Duration) ([]Info, []*wire.Unanswered, error) {
+	var query []byte
+	if withPlaces {
+		query = []byte(placesQuery)
+	}
+	g, err := s.gather.Gather(ctx, to, nodesApp, query, maxAge)
+	if err != nil {
+		return nil, g.Missing, err
+	}
+	list, err := decodeNodes(g.Answer)
+	if err != nil {
+		return list, g.Missing, &overlay.OpError{Op: "nodes", Err: err}
+	}
+	slices.SortFunc(list, func(a, b Info) int { return idspace.Compare(a.ID, b.ID) })
+	return list, g.Missing, nil
+}
+
+// decodeNodes decodes a sequence of JSON values.
+func decodeNodes(answer []byte) ([]Info, error) {
+	nodes := []Info{}
+	for d := json.NewDecoder(bytes.NewReader(answer)); ; {
+		var info Info
+		switch err := d.Decode(&info); {
+		case err == io.EOF:
+			return nodes, nil
+		case err != nil:
+			return nodes, fmt.Errorf("malformed node list: %w", err)
+		}
+		nodes = append(nodes, info)
+	}
+}
+
+// mergeNodes concatenates two replies. It validates only the second, because p2p.MergeValid passes
+// each reply in that position.
+func mergeNodes(a, b []byte) ([]byte, error) {
+	_, err := decodeNodes(b)
+	return slices.Concat(a, b), err
+}
+
+func (s *Service) handle(_ context.Context, in overlay.Inbound) ([]byte, error) {
+	info := Info{ID: s.node.Self, Attributes: s.attributes(), Address: s.node.BestAddress()}
+	if string(in.Payload) == placesQuery {
+		info.Place = s.roundedPlace()
+	}
+	return json.Marshal(info)
+}
+
+// roundedPlace returns the node's coordinate with two decimals, which keeps its JSON short.
+func (s *Service) roundedPlace() *Place {
+	round := func(x float64) float64 { return math.Round(100*x) / 100 }
+	exact := s.node.Status().Node.Place
+	p := &Place{HeightMs: round(1e3 * exact.Height), Error: round(exact.Error)}
+	for _, x := range exact.Vec {
+		p.Ms = append(p.Ms, round(1e3*x))
+	}
+	return p
+}
+
+func (s *Service) attributes() map[string]string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := map[string]string{"mode": "server"}
+	if s.node.IsClient() {
+		all["mode"] = "client"
+	}
+	if s.node.Zone != "" {
+		all["zone"] = s.node.Zone
+	}
+	maps.Copy(all, s.values)
+	return all
+}

@@ -1,0 +1,154 @@
+// Package peers finds the signed addresses of members, clients and guests by their peer IDs.
+package peers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/record"
+	"github.com/libp2p/go-libp2p/core/routing"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/guests"
+)
+
+// A Service makes and answers queries for addresses. It is safe for concurrent use.
+type Service struct {
+	node   *overlay.Node
+	guests *guests.Service
+}
+
+// New returns a Service.
+func New(n *overlay.Node, g *guests.Service) *Service { return &Service{n, g} }
+
+// Start registers the handler.
+func (s *Service) Start() { s.node.Handle(overlay.PeerApp, overlay.Handler{Deliver: s.handleQuery}) }
+
+// Find returns the addresses of p, or routing.ErrNotFound.
+func (s *Service) Find(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
+	defer s.node.Calls.End(s.node.Calls.Begin())
+	if err := p.Validate(); err != nil {
+		return peer.AddrInfo{}, &overlay.OpError{Op: "find peer", Err: fmt.Errorf("%w: %w", overlay.ErrOption, err)}
+	}
+	if h := s.node.Host; p == h.ID() || h.Network().Connectedness(p) == network.Connected {
+		if info := h.Peerstore().PeerInfo(p); len(info.Addrs) > 0 {
+			return info, nil
+		}
+	}
+	d, err := s.node.Query(ctx, overlay.IDOf(p), overlay.PeerApp, []byte(p))
+	switch {
+	case errors.Is(err, overlay.ErrNoRoute), errors.Is(err, overlay.ErrNoHandler), err == nil && len(d.Reply) == 0:
+		return s.findClient(ctx, p)
+	case err != nil:
+		return peer.AddrInfo{}, err
+	}
+	return parsePeerReply(p, d.Reply)
+}
+
+// findClient queries the nodes that have published p's ID as an object. It finds clients and
+// guests, whose IDs are not routable.
+func (s *Service) findClient(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
+	for _, app := range []string{overlay.PeerApp, guests.DelegateApp} {
+		d, err := s.node.SendToObject(ctx, &env.SendRequest{Key: overlay.IDOf(p), App: app, Payload: []byte(p)})
+		if err == nil && len(d.Reply) > 0 {
+			return parsePeerReply(p, d.Reply)
+		}
+		if err != nil && !errors.Is(err, overlay.ErrNotFound) {
+			return peer.AddrInfo{}, err
+		}
+	}
+	return peer.AddrInfo{}, routing.ErrNotFound
+}
+
+// parsePeerReply parses and verifies a reply with the addresses of p, which comes from p's own node
+// or from a node that publishes for p.
+func parsePeerReply(p peer.ID, reply []byte) (peer.AddrInfo, error) {
+	info, err := parsePeerRecord(reply)
+	if err != nil {
+		info, err = guests.ParsePeerReply(p, reply)
+	}
+	if err == nil && info.ID != p {
+		err = fmt.Errorf("%w: the record is not for %s", overlay.ErrInvalid, p)
+	}
+	if err != nil {
+		return peer.AddrInfo{}, &overlay.OpError{Op: "find peer", Err: err}
+	}
+	return info, nil
+}
+
+// parsePeerRecord parses and verifies the signed peer record that a node sends for its own host.
+func parsePeerRecord(reply []byte) (peer.AddrInfo, error) {
+	envelope, rec, err := record.ConsumeEnvelope(reply, peer.PeerRecordEnvelopeDomain)
+	if err != nil {
+		return peer.AddrInfo{}, fmt.Errorf("%w: %w", overlay.ErrInvalid, err)
+	}
+	about, ok := rec.(*peer.PeerRecord)
+	if !ok || !about.PeerID.MatchesPublicKey(envelope.PublicKey) {
+		return peer.AddrInfo{}, fmt.Errorf("%w: the record's peer ID does not match its signer", overlay.ErrInvalid)
+	}
+	return peer.AddrInfo{ID: about.PeerID, Addrs: about.Addrs}, nil
+}
+
+// Roots returns the distinct roots of g that respond, in salt order. It fails if none does.
+func (s *Service) Roots(ctx context.Context, g idspace.ID) ([]peer.AddrInfo, error) {
+	defer s.node.Calls.End(s.node.Calls.Begin())
+	infos := make([]peer.AddrInfo, s.node.Roots)
+	errs := make([]error, s.node.Roots)
+	var queries sync.WaitGroup
+	for salt, key := range s.node.SaltedKeys(g) {
+		queries.Go(func() { infos[salt], errs[salt] = s.rootAddrs(ctx, key) })
+	}
+	queries.Wait()
+	var roots []peer.AddrInfo
+	for salt, info := range infos {
+		if errs[salt] == nil && !slices.ContainsFunc(roots, func(o peer.AddrInfo) bool { return o.ID == info.ID }) {
+			roots = append(roots, info)
+		}
+	}
+	if len(roots) == 0 {
+		return nil, errs[0]
+	}
+	return roots, nil
+}
+
+// rootAddrs queries the root of key for its signed addresses.
+func (s *Service) rootAddrs(ctx context.Context, key idspace.ID) (peer.AddrInfo, error) {
+	d, err := s.node.Query(ctx, key, overlay.PeerApp, nil)
+	if err != nil {
+		return peer.AddrInfo{}, err
+	}
+	info, err := parsePeerRecord(d.Reply)
+	if err == nil && overlay.IDOf(info.ID) != d.Replica.ID {
+		err = fmt.Errorf("%w: the record does not belong to its sender %s", overlay.ErrInvalid, d.Replica.ID.Short())
+	}
+	if err != nil {
+		return peer.AddrInfo{}, &overlay.OpError{Op: "closest peers", Err: err}
+	}
+	return info, nil
+}
+
+// handleQuery handles PeerApp. The payload is a peer ID, or empty. For an empty payload or this
+// host's ID, the reply is this host's signed peer record. For a guest of this node, it is the
+// guest's record. For any other peer it is empty: the query arrived here only because this node is
+// the root of that peer's ID.
+func (s *Service) handleQuery(_ context.Context, in overlay.Inbound) ([]byte, error) {
+	if len(in.Payload) > 0 && peer.ID(in.Payload) != s.node.Host.ID() {
+		return s.guests.PeerReply(peer.ID(in.Payload)), nil
+	}
+	key := s.node.Host.Peerstore().PrivKey(s.node.Host.ID())
+	if key == nil {
+		return nil, errors.New("the host's private key is not in its peerstore")
+	}
+	envelope, err := record.Seal(peer.PeerRecordFromAddrInfo(peer.AddrInfo{ID: s.node.Host.ID(), Addrs: s.node.Addrs()}), key)
+	if err != nil {
+		return nil, err
+	}
+	return envelope.Marshal()
+}

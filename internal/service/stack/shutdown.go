@@ -1,0 +1,164 @@
+package stack
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+)
+
+// Drain withdraws the node's objects, and makes it refuse new ones.
+func (s *Stack) Drain(ctx context.Context, o publisher.Observer) (publisher.Report, error) {
+	if s.node.State() >= overlay.StateLeft {
+		return publisher.Report{}, &overlay.OpError{Op: "drain", Err: s.node.StopError()}
+	}
+	s.stopPublishing()
+	return s.Publisher.Drain(ctx, o)
+}
+
+// Shutdown drains the node, waits for its work and leaves. It returns the errors of these steps.
+// The caller must then call Close.
+func (s *Stack) Shutdown(ctx context.Context) (errs []error) {
+	var streamsErr error
+	switch s.node.State() {
+	case overlay.StateActive, overlay.StateDraining:
+		work, cancel := s.node.WithTimeFraction(ctx, 2.0/3)
+		_, err := s.Drain(work, publisher.Observer{})
+		errs = append(errs, err, s.finishRequests(work))
+		streamsErr = unfinished(work, s.node.AwaitStreams(work)+s.Endpoint.AwaitLocalSessions(work), "streams")
+		cancel()
+		fallthrough
+	case overlay.StateJoining:
+		err := s.leave(ctx, false)
+		if !errors.Is(err, overlay.ErrLeft) {
+			errs = append(errs, err)
+		}
+	}
+	s.node.RefuseStreams()
+	if streamsErr == nil { // Streams that name this node, and not an object, have been accepted until now.
+		streamsErr = unfinished(ctx, s.node.AwaitStreams(ctx), "streams")
+	}
+	return append(errs, streamsErr)
+}
+
+// Leave waits briefly for running requests, hands over what the node stores, and leaves.
+func (s *Stack) Leave(ctx context.Context) error {
+	if err := s.leave(ctx, true); err != nil {
+		return &overlay.OpError{Op: "leave", Err: err}
+	}
+	return nil
+}
+
+const (
+	// leaveWait bounds how long Leave waits for handlers, one of which may be its caller.
+	leaveWait = 2 * time.Second
+	// flushTimeout is how long a node that has left waits for its last replies to be acknowledged.
+	flushTimeout = time.Second
+)
+
+// leave implements Leave. If finish is false, the caller has already waited for running requests.
+func (s *Stack) leave(ctx context.Context, finish bool) error {
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
+	defer cancel()
+	ctx, cancel = job.WithCancelOf(ctx, s.node.Jobs.Context())
+	defer cancel()
+	state := s.node.State()
+	if state == overlay.StateNew {
+		return overlay.ErrNotJoined
+	}
+	first := s.node.BeginLeave()
+	if !first { // Another call of Leave, or Close, came first.
+		s.node.Await(ctx, func(s overlay.State) bool { return s >= overlay.StateLeft })
+		return s.node.StopError()
+	}
+	defer s.stop()
+	defer s.node.SetLeft()
+	s.stopPublishing()
+	s.node.AwaitJoins()
+	s.node.FreezeMode()
+	waitCtx := ctx
+	if finish {
+		half, cancel := s.node.WithTimeFraction(ctx, 0.5)
+		defer cancel()
+		waitCtx, cancel = context.WithTimeout(half, leaveWait)
+		defer cancel()
+		_ = s.finishRequests(waitCtx) // They may still finish while the node leaves.
+	}
+	withdrawCtx, cancel := s.node.WithTimeFraction(ctx, 0.25)
+	defer cancel()
+	s.Catalogs.Withdraw(withdrawCtx)
+	err := s.handOver(ctx)
+	s.Publisher.Presence.Stop()
+	s.Registers.Stop()
+	err = errors.Join(err, s.node.Leave(ctx, state))
+	// Messages to a key have been arriving until now, because this node was the key's root.
+	s.node.AwaitHandlers(waitCtx)
+	flush, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	s.node.Flush(flush)
+	if s.node.IsClosed() {
+		return overlay.ErrClosed
+	}
+	return err
+}
+
+// stopPublishing makes the node refuse new objects, and stops the services that publish in the
+// background.
+func (s *Stack) stopPublishing() {
+	s.node.BeginDrain()
+	s.Endpoint.Drain()
+	s.node.DrainMessageStreams()
+	s.Publisher.Schedule.Stop()
+	s.Publisher.Stop()
+	s.Guests.Stop()
+}
+
+// finishRequests waits for the message handlers and the application's calls that are running now.
+// Some calls have no timeout, so those get at most DefaultTimeout.
+func (s *Stack) finishRequests(ctx context.Context) error {
+	err := unfinished(ctx, s.node.AwaitHandlers(ctx), "handlers")
+	ctx, cancel := context.WithTimeout(ctx, overlay.DefaultTimeout)
+	defer cancel()
+	return errors.Join(err, unfinished(ctx, s.node.Calls.Wait(ctx), "calls"))
+}
+
+// unfinished returns the error for tasks that were still running when ctx was done, if any.
+func unfinished(ctx context.Context, count int, what string) error {
+	if count == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s still running: %d: %w", what, count, ctx.Err())
+}
+
+// handOver releases the node's leaderships and passes on its values. It leaves some of ctx's time
+// for leaving the overlay.
+func (s *Stack) handOver(ctx context.Context) error {
+	ctx, cancel := s.node.WithTimeFraction(ctx, 2.0/3)
+	defer cancel()
+	var resignErr error
+	var resigning sync.WaitGroup
+	resigning.Go(func() { resignErr = s.Registers.Resign(ctx) })
+	err := s.Values.HandOver(ctx)
+	resigning.Wait()
+	return errors.Join(resignErr, err)
+}
+
+// closeResignTimeout is how long Close tries to release the node's leaderships.
+const closeResignTimeout = 500 * time.Millisecond
+
+// Close stops the services and the node without leaving the overlay.
+func (s *Stack) Close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), closeResignTimeout)
+	defer cancel()
+	s.node.BeginClose()
+	_ = s.Registers.Resign(ctx) // A lease that is not released expires.
+	s.node.SetClosed()
+	s.stop()
+	defer s.node.AwaitJoins()
+	return s.node.Close()
+}

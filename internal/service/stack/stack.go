@@ -1,0 +1,160 @@
+// Package stack assembles the services of one node. It opens and starts them, passes them the
+// core's events, and stops them in order (shutdown.go).
+package stack
+
+import (
+	"context"
+
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-log/v2"
+	record "github.com/libp2p/go-libp2p-record"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/catalogs"
+	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
+	"github.com/tapestry-dolr/tapestry/internal/service/gather"
+	"github.com/tapestry-dolr/tapestry/internal/service/guests"
+	"github.com/tapestry-dolr/tapestry/internal/service/nodes"
+	"github.com/tapestry-dolr/tapestry/internal/service/peers"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/service/register"
+	"github.com/tapestry-dolr/tapestry/internal/service/values"
+	"github.com/tapestry-dolr/tapestry/internal/service/watch"
+)
+
+// The loggers for publishing and for routing. GOLOG_LOG_LEVEL sets their levels.
+var (
+	logger        = log.Logger("tapestry/pub")
+	routingLogger = log.Logger("tapestry/rt")
+)
+
+// storeFormats lists the format versions of the data that a node keeps in its datastore. The
+// journal has a version of its own. Increment a version when older releases cannot read the new
+// layout.
+var storeFormats = formats.Parts{
+	"neighbors": 1, "values": 1, "guests": 1, "registers": 1,
+	"offline-values": 1, "writers": 1, "votes": 1, "received": 1,
+}
+
+// Config configures the services.
+type Config struct {
+	Publisher publisher.Config // Open sets Catalogs, InternalApps and Guests
+	Fanout    fanout.Config
+	Guests    guests.Config
+	Validator record.NamespacedValidator
+}
+
+// A Stack holds the services of one node.
+type Stack struct {
+	node *overlay.Node
+
+	Catalogs  *catalogs.Service
+	Endpoint  *endpoint.Endpoint
+	Fanout    *fanout.Service
+	Gather    *gather.Service
+	Guests    *guests.Service
+	Nodes     *nodes.Service
+	Peers     *peers.Service
+	Publisher *publisher.Service
+	Registers *register.Service
+	Values    *values.Service
+	Watches   *watch.Service
+}
+
+// Open creates the services and loads their persistent state, before n starts. It starts no
+// goroutines, so a failure needs no cleanup. It returns the segments that the core starts with.
+func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments []catalog.Contents, err error) {
+	if n.Store != nil {
+		// Reject a datastore from a newer release before reading anything else from it.
+		if err := formats.Check(ctx, n.Store, datastore.NewKey(n.StoreKey("formats")), storeFormats); err != nil {
+			return nil, nil, overlay.DatastoreError(err)
+		}
+	}
+	s = &Stack{node: n, Catalogs: catalogs.New(n), Gather: gather.New(n)}
+	cfg.Publisher.Catalogs = s.Catalogs
+	cfg.Publisher.InternalApps = []string{overlay.PeerApp, guests.DelegateApp, register.App}
+	cfg.Publisher.Guests = cfg.Guests.Enabled()
+	s.Fanout, err = fanout.Open(ctx, n, cfg.Fanout)
+	if err == nil {
+		s.Publisher, segments, err = publisher.Open(ctx, n, cfg.Publisher)
+	}
+	if err == nil {
+		s.Registers, err = register.OpenService(ctx, n, s.Publisher.Publisher)
+	}
+	if err == nil {
+		s.Values, err = values.OpenService(ctx, n, cfg.Validator)
+	}
+	if err == nil {
+		s.Guests, err = guests.OpenService(ctx, n, s.Publisher, cfg.Guests)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	s.Nodes = nodes.New(n, s.Gather)
+	s.Peers = peers.New(n, s.Guests)
+	s.Watches = watch.New(n, s.Guests)
+	s.Endpoint = endpoint.New(n, s.Publisher.Publisher, s.Peers)
+	return s, segments, nil
+}
+
+// Start starts the services, after the node has started.
+func (s *Stack) Start() {
+	for _, service := range []interface{ Start() }{
+		s.Peers, s.Nodes, s.Gather, s.Endpoint, s.Watches, s.Fanout, s.Catalogs,
+		s.Publisher, s.Values, s.Publisher.Presence, s.Registers, s.Guests,
+	} {
+		service.Start()
+	}
+}
+
+// stop stops the services one by one, and waits for each. It is idempotent.
+func (s *Stack) stop() {
+	for _, service := range []interface{ Stop() }{
+		s.Publisher.Batcher, s.Gather, s.Fanout, s.Watches, s.node.Jobs, s.Publisher.Schedule,
+		s.Publisher, s.Catalogs, s.Values, s.Publisher.Presence, s.Registers, s.Guests,
+	} {
+		service.Stop()
+	}
+}
+
+// Observe receives every event on the core's goroutine. It must not block.
+func (s *Stack) Observe(ev env.Event) {
+	switch ev := ev.(type) {
+	case *env.Ready:
+		s.Values.Joined()
+		s.Publisher.Presence.Check()
+		s.Catalogs.Changed()
+		routingLogger.Infow("active member", "network", s.node.Network, "node", s.node.Self)
+	case *env.NeighborChanged:
+		routingLogger.Debugw("neighbor", "network", s.node.Network, "node", ev.Peer, "state", ev.State)
+		s.neighborChanged(ev)
+	case *env.Stored:
+		s.Watches.PointersChanged(ev.GUID)
+	case *env.Removed:
+		s.Watches.PointersChanged(ev.GUID)
+	case *env.CatalogChanged:
+		s.Catalogs.Changed()
+		s.Watches.AnyPointerChanged()
+	case *env.RepublishLag:
+		logger.Warnw("republishing is behind schedule", "network", s.node.Network,
+			"late", ev.Late, "spare", ev.Spare, "objects", ev.Served)
+	}
+}
+
+// neighborChanged tells the services that place data on neighbors about a change.
+func (s *Stack) neighborChanged(ev *env.NeighborChanged) {
+	if ev.State == env.NeighborSuspected || ev.State == env.NeighborDead || ev.State == env.NeighborCutOff {
+		s.Fanout.NeighborFailed()
+	}
+	if ev.State == env.NeighborSuspected || ev.State == env.NeighborAlive {
+		return
+	}
+	s.Catalogs.Changed()
+	s.Watches.NeighborChanged(ev.Peer)
+	s.Values.NeighborsChanged(ev.State == env.NeighborJoined)
+	s.Registers.NeighborChanged(ev.Peer)
+}

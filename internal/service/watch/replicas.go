@@ -1,0 +1,76 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+)
+
+// Replicas iterates over the successive results of the lookup l, as tapestry.Node.WatchObject does.
+func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Lookup) iter.Seq2[[]overlay.Replica, error] {
+	return func(yield func([]overlay.Replica, error) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var last watchResult
+		err := s.Watch(ctx, key, func(ctx context.Context) bool {
+			replicas, err := s.replicasOf(ctx, key, l)
+			if ctx.Err() != nil || s.node.State() >= overlay.StateLeft {
+				return false
+			}
+			changed := last.update(replicas, err)
+			if changed && !yield(replicas, err) {
+				cancel()
+			}
+			return err == nil
+		})
+		switch {
+		case errors.Is(err, ErrTooMany):
+			yield(nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrBusy, err)})
+		case errors.Is(err, ErrStopped):
+			yield(nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: s.node.StopError()})
+		}
+	}
+}
+
+// replicasOf returns all results of a lookup. An object without servers is not an error.
+func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lookup) (replicas []overlay.Replica, err error) {
+	for r, err := range s.guests.Locate(ctx, key, l) {
+		if errors.Is(err, overlay.ErrNotFound) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		replicas = append(replicas, r)
+	}
+	return replicas, nil
+}
+
+// A watchResult is what a watch has last yielded. The zero value means nothing.
+type watchResult struct {
+	failed   bool
+	replicas map[string]bool // the identity, zone and addresses of each; nil after a failure
+}
+
+// update replaces the result, and reports whether it has changed.
+func (w *watchResult) update(replicas []overlay.Replica, err error) (changed bool) {
+	before := *w
+	*w = watchResult{failed: err != nil}
+	if err != nil {
+		return !before.failed
+	}
+	w.replicas = map[string]bool{}
+	for _, r := range replicas {
+		addrs := slices.SortedFunc(slices.Values(r.Peer.Addrs), multiaddr.Multiaddr.Compare)
+		w.replicas[fmt.Sprintf("%s %s %q %s", r.ID, r.Peer.ID, r.Zone, addrs)] = true
+	}
+	return before.replicas == nil || !maps.Equal(before.replicas, w.replicas)
+}

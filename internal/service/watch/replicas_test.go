@@ -1,0 +1,209 @@
+package watch_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+	"go.opentelemetry.io/otel/trace/noop"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
+)
+
+var watched = tapestry.GUIDFromBytes([]byte("watched"))
+
+// A watcher records the latest set of servers that WatchObject has yielded.
+type watcher struct {
+	t       *testing.T
+	mu      sync.Mutex
+	servers []tapestry.ID
+	yields  int
+}
+
+func startWatcher(t *testing.T, n *tapestry.Node) *watcher {
+	w := &watcher{t: t}
+	go func() {
+		for replicas, err := range n.WatchObject(t.Context(), watched, "app") {
+			w.mu.Lock()
+			if err == nil {
+				w.servers = nil
+				w.yields++
+			}
+			for _, r := range replicas {
+				w.servers = append(w.servers, r.ID)
+			}
+			w.mu.Unlock()
+		}
+	}()
+	return w
+}
+
+// expect checks the set of servers after the given time.
+func (w *watcher) expect(after time.Duration, want ...*tapestry.Node) {
+	w.t.Helper()
+	time.Sleep(after) // bubble: virtual time of the calling test
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	missing := slices.ContainsFunc(want, func(n *tapestry.Node) bool { return !slices.Contains(w.servers, n.ID()) })
+	if w.yields == 0 || missing || len(w.servers) != len(want) {
+		w.t.Fatalf("after %d yields, the servers are %v; want %d others", w.yields, w.servers, len(want))
+	}
+}
+
+// toggle publishes and withdraws the object on n, and expects each change within the given time.
+func (w *watcher) toggle(n *tapestry.Node, within time.Duration, others ...*tapestry.Node) {
+	w.t.Helper()
+	if err := n.PublishObject(w.t.Context(), watched, "app"); err != nil {
+		w.t.Fatal(err)
+	}
+	w.expect(within, append(others, n)...)
+	if err := n.UnpublishObject(w.t.Context(), watched, "app"); err != nil {
+		w.t.Fatal(err)
+	}
+	w.expect(within, others...)
+}
+
+func addNodes(o *tapestrytest.Overlay, count int) (nodes []*tapestry.Node) {
+	o.SetRTT("", "", 40*time.Millisecond)
+	for range count {
+		nodes = append(nodes, o.Add(""))
+	}
+	return nodes
+}
+
+func TestWatchObjectYieldsChangesWithoutPolling(t *testing.T) {
+	for _, mode := range []tapestry.Mode{tapestry.ModeServer, tapestry.ModeClient} {
+		synctest.Test(t, func(t *testing.T) {
+			o := tapestrytest.NewOverlay()
+			defer o.Close()
+			nodes := addNodes(o, 8)
+			var lookups atomic.Int32
+			n := o.Add("", tapestry.WithMode(mode), tapestry.WithTracerProvider(lookupCounter{count: &lookups}))
+			w := startWatcher(t, n)
+			w.expect(2 * time.Second)
+			w.toggle(nodes[0], time.Second)
+			if err := nodes[1].PublishObject(t.Context(), watched, "app"); err != nil {
+				t.Fatal(err)
+			}
+			w.toggle(nodes[2], time.Second, nodes[1])
+			yields, before := w.yields, lookups.Load()
+			w.expect(5*time.Minute, nodes[1])
+			if polls := lookups.Load() - before; w.yields != yields || polls < 3 || polls > 11 {
+				t.Errorf("%v: %d yields and %d lookups in five quiet minutes", mode, w.yields-yields, polls)
+			}
+			w.toggle(n, time.Second, nodes[1])
+			o.Kill(nodes[1])
+			w.expect(lease.Life) // as documented; the heartbeats usually notice within 30 s
+		})
+	}
+}
+
+func TestWatchObjectFollowsRoots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// With one root, no other can make up for a lost subscription.
+		o := tapestrytest.NewOverlay(tapestry.WithRoots(1, 1))
+		defer o.Close()
+		nodes := addNodes(o, 2)
+		w := startWatcher(t, nodes[0])
+		rootOf := func() tapestry.ID {
+			d, _ := nodes[0].Query(t.Context(), idspace.Hex.Salted(watched, 0, 1), "/tapestry/peer", nil)
+			return d.Replica.ID
+		}
+		var roots []*tapestry.Node
+		for len(roots) < 2 {
+			if n := o.Add(""); rootOf() == n.ID() {
+				roots = append(roots, n)
+				w.expect(time.Second)
+				w.toggle(nodes[1], time.Second)
+			}
+		}
+		if err := roots[1].Shutdown(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		w.expect(time.Second)
+		w.toggle(nodes[1], time.Second)
+		o.Kill(roots[0])
+		w.expect(time.Minute)
+		w.toggle(nodes[1], time.Second)
+	})
+}
+
+func TestWatchObjectPollsRootsOfOlderReleases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		nodes := addNodes(o, 4)
+		for _, n := range nodes {
+			n.Handle("/tapestry/watch", nil)
+		}
+		w := startWatcher(t, nodes[0])
+		w.expect(2 * time.Second)
+		w.toggle(nodes[1], 8*time.Second)
+	})
+}
+
+func TestWatchObjectEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		n := o.Add("")
+		lastErr := func(ctx context.Context, app tapestry.AppID, opts ...tapestry.LocateOption) (last error) {
+			for _, last = range n.WatchObject(ctx, watched, app, opts...) {
+			}
+			return last
+		}
+		short, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := lastErr(short, "app"); err != nil {
+			t.Errorf("at the deadline: %v", err)
+		}
+		if a, b := lastErr(t.Context(), ""), lastErr(t.Context(), "app", tapestry.Limit(0)); !errors.Is(a, tapestry.ErrOption) || !errors.Is(b, tapestry.ErrOption) {
+			t.Errorf("invalid arguments: %v, %v", a, b)
+		}
+		ended := make(chan error)
+		for range 1025 {
+			go func() { ended <- lastErr(t.Context(), "app") }()
+		}
+		if err := <-ended; !errors.Is(err, tapestry.ErrBusy) {
+			t.Errorf("over the limit: %v", err)
+		}
+		n.Close()
+		for range 1024 {
+			if err := <-ended; !errors.Is(err, tapestry.ErrClosed) {
+				t.Errorf("after Close: %v", err)
+			}
+		}
+	})
+}
+
+// lookupCounter is a tracer provider that counts the spans of lookups.
+type lookupCounter struct {
+	noop.TracerProvider
+	count *atomic.Int32
+}
+
+func (c lookupCounter) Tracer(string, ...trace.TracerOption) trace.Tracer {
+	return countingTracer{count: c.count}
+}
+
+type countingTracer struct {
+	noop.Tracer
+	count *atomic.Int32
+}
+
+func (c countingTracer) Start(ctx context.Context, name string, opts ...trace.SpanStartOption) (context.Context, trace.Span) {
+	if strings.Contains(name, "locate") {
+		c.count.Add(1)
+	}
+	return c.Tracer.Start(ctx, name, opts...)
+}
