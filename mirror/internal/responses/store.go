@@ -20,8 +20,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -71,8 +73,10 @@ type Store struct {
 	ttl      time.Duration
 	maxBytes int64
 
-	mu    sync.Mutex
-	bytes int64 // an upper bound
+	// Writes wait for the disk, so those of different responses run concurrently.
+	evicting sync.RWMutex    // read-locked during a write
+	writing  [256]sync.Mutex // by the first byte of the digest
+	bytes    atomic.Int64    // an upper bound
 }
 
 // Open opens or creates the store in dir. Responses expire after ttl, and the oldest are evicted
@@ -102,6 +106,8 @@ func parseName(file string) (Name, bool) {
 // evict removes the oldest responses beyond limit bytes. Expired ones are removed only then, so
 // that raising the TTL during an outage brings them back.
 func (s *Store) evict(limit int64) (evicted []Name, err error) {
+	s.evicting.Lock()
+	defer s.evicting.Unlock()
 	entries, err := os.ReadDir(s.dir)
 	var all []fs.FileInfo
 	for _, e := range entries {
@@ -111,13 +117,14 @@ func (s *Store) evict(limit int64) (evicted []Name, err error) {
 		}
 	}
 	slices.SortFunc(all, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
-	s.bytes = 0
+	s.bytes.Store(0)
 	full := false // a refusal must outlive all older responses, however small they are
 	for _, info := range all {
 		name, valid := parseName(info.Name())
 		size := max(info.Size(), blockSize)
-		if full = full || s.bytes+size > limit; valid && !full {
-			s.bytes += size
+		full = full || s.bytes.Load()+size > limit
+		if valid && !full {
+			s.bytes.Add(size)
 			continue
 		}
 		err = errors.Join(err, os.Remove(filepath.Join(s.dir, info.Name())))
@@ -135,31 +142,33 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	path := s.path(n)
-	if info, err := os.Stat(path); err == nil && info.ModTime().After(r.Time) && !info.ModTime().After(time.Now()) {
-		return nil, nil // a later request has finished first
-	}
-	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
-		return nil, os.Chtimes(path, r.Time, r.Time)
-	}
 	size := max(int64(len(data)), blockSize)
-	if s.bytes+size > s.maxBytes {
+	if s.bytes.Load()+size > s.maxBytes {
 		evicted, err = s.evict(s.maxBytes / 2)
 	}
-	s.bytes += size
-	// Unlike atomicfile, this does not sync: requests wait for s.mu, and Get ignores a torn file.
-	written := os.WriteFile(path+".new", data, 0o600)
-	if written == nil {
-		written = os.Chtimes(path+".new", r.Time, r.Time)
+	return evicted, errors.Join(err, s.write(n, data, r.Time))
+}
+
+// write stores an encoded response to a request that was sent at time t.
+func (s *Store) write(n Name, data []byte, t time.Time) error {
+	s.evicting.RLock()
+	defer s.evicting.RUnlock()
+	s.writing[n.Digest[0]].Lock()
+	defer s.writing[n.Digest[0]].Unlock()
+	path := s.path(n)
+	if info, err := os.Stat(path); err == nil && info.ModTime().After(t) && !info.ModTime().After(time.Now()) {
+		return nil // a later request has finished first
 	}
-	if written == nil {
-		written = os.Rename(path+".new", path)
-	} else {
-		_ = os.Remove(path + ".new") // eviction would remove it too
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
+		return os.Chtimes(path, t, t)
 	}
-	return evicted, errors.Join(err, written)
+	s.bytes.Add(max(int64(len(data)), blockSize))
+	return atomicfile.Rewrite(path, func(f *os.File) error {
+		if _, err := f.Write(data); err != nil {
+			return err
+		}
+		return os.Chtimes(f.Name(), t, t)
+	})
 }
 
 // Get returns a response that has not expired. One that cannot be read is treated as absent.
