@@ -461,7 +461,8 @@ func TestServicesOnSingleNode(t *testing.T) {
 		nodes := nodetest.Greeters(t, net.Hosts(1), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		n := nodes[0]
 		g := nodetest.GUIDs(1)[0]
-		new(pollCounter).handlePolls(nodes, 0)
+		n.Handle("poll", tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return aggregate.Answer(aggregate.Number(1)) }))
+		n.HandleMerge("poll", aggregate.Merger[aggregate.Numbers]{})
 		n.HandleMerge("stats", aggregate.Merger[aggregate.Tally]{})
 		publishNews(t, nodes, g, 1)
 		canceled, cancel := context.WithCancel(t.Context())

@@ -1,9 +1,8 @@
-package integration_test
+package gather_test
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -43,9 +42,13 @@ func (a *pollCounter) handlePolls(nodes []*tapestry.Node, without int) {
 func poll(t *testing.T, from *tapestry.Node, to tapestry.Prefix, opts ...tapestry.GatherOption) (tapestry.Gathered, aggregate.Numbers) {
 	t.Helper()
 	g, err := from.Gather(t.Context(), to, "poll", nil, opts...)
-	check(t, err)
+	if err != nil {
+		t.Fatal(err)
+	}
 	numbers, err := aggregate.Read[aggregate.Numbers](g.Answer)
-	check(t, err)
+	if err != nil {
+		t.Fatal(err)
+	}
 	return g, numbers
 }
 
@@ -65,7 +68,9 @@ func TestGatherMergesAllReplies(t *testing.T) {
 				t.Errorf("%d without a merger: %+v", without, g)
 			}
 			under, err := tapestry.PrefixOf(nodes[5].ID(), 1)
-			check(t, err)
+			if err != nil {
+				t.Fatal(err)
+			}
 			covered := 0
 			for i, n := range nodes {
 				if under.Covers(n.ID()) && (i > 0 || without == 0) {
@@ -200,43 +205,15 @@ func TestGatherAndMulticastFromClient(t *testing.T) {
 			t.Errorf("%d of %d nodes have answered the client: %+v", all.Count, members+1, g)
 		}
 		under, err := tapestry.PrefixOf(nodes[5].ID(), 40)
-		check(t, err)
+		if err != nil {
+			t.Fatal(err)
+		}
 		if _, one := poll(t, nodes[members], under); one.Count != 1 || one.Sum != 5 {
 			t.Errorf("Gather for one member returned %+v", one)
 		}
-		r, err := nodes[members].Multicast(t.Context(), tapestry.Everybody, app, nil)
+		r, err := nodes[members].Multicast(t.Context(), tapestry.Everybody, nodetest.App, nil)
 		if want := (tapestry.MulticastReport{Reached: members + 1, Handled: members + 1}); err != nil || r != want {
 			t.Errorf("Multicast from the client: %+v, error %v", r, err)
-		}
-	})
-}
-
-func TestNodesListsAttributes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(12), tapestry.WithZone("eu"))
-		for name, value := range map[string]string{"load": "1", "": "1", "a b": "1", "1a": "1", "mode": "x", "zone": "x", "binary": "J\xfcrgen", "long": strings.Repeat("x", 129)} {
-			if err := nodes[3].SetAttribute(name, value); (err == nil) != (name == "load") || err != nil && !errors.Is(err, tapestry.ErrOption) {
-				t.Errorf("%q=%q: %v", name, value, err)
-			}
-		}
-		for i := range 17 {
-			if err := nodes[4].SetAttribute(fmt.Sprintf("a%d", i), "1"); (err == nil) != (i < 16) {
-				t.Errorf("attribute %d: %v", i, err)
-			}
-		}
-		if err := errors.Join(nodes[4].SetAttribute("a3", ""), nodes[4].SetAttribute("b", "2")); err != nil {
-			t.Error(err)
-		}
-		list, err := nodes[0].Nodes(t.Context(), tapestry.Everybody)
-		if err != nil || len(list.Nodes) != 12 || len(list.Missing) > 0 {
-			t.Fatalf("%+v, %v", list, err)
-		}
-		for _, n := range list.Nodes {
-			want := map[string]int{nodes[3].ID().String(): 3, nodes[4].ID().String(): 18}[n.ID.String()]
-			if len(n.Attributes) != max(want, 2) || n.Attributes["zone"] != "eu" || n.Attributes["mode"] != "server" {
-				t.Errorf("%+v", n)
-			}
 		}
 	})
 }
