@@ -16,7 +16,6 @@ import (
 // Checker verifies that empty slots of the neighbor map (holes) are really empty, by querying other
 // nodes (witnesses). It also acts as a witness for other nodes. It is not safe for concurrent use.
 type Checker struct {
-	cfg     Config
 	tables  *surrogate.Tables
 	record  func(idspace.ID) *wire.SignedRecord
 	reaches func(idspace.ID) idspace.ID
@@ -56,13 +55,13 @@ const (
 
 var _ routing.Guard = (*Checker)(nil)
 
-// New returns a Checker for the given tables. cfg must be valid.
+// New returns a Checker for the given tables.
 //
 // The function record must return a node's signed record, or nil if the node is unknown. The
 // function reaches is called for nodes that this node cannot reach directly (tables.Away). It must
 // return a neighbor that can reach the node, or the zero ID.
-func New(cfg Config, tables *surrogate.Tables, record func(idspace.ID) *wire.SignedRecord, reaches func(idspace.ID) idspace.ID) *Checker {
-	return &Checker{cfg: cfg, tables: tables, record: record, reaches: reaches}
+func New(tables *surrogate.Tables, record func(idspace.ID) *wire.SignedRecord, reaches func(idspace.ID) idspace.ID) *Checker {
+	return &Checker{tables: tables, record: record, reaches: reaches}
 }
 
 // Judge implements routing.Guard. The router calls it before answering as the root of key, to learn
@@ -163,7 +162,7 @@ func (a *Checker) query(e env.Env, q *check) {
 	lo, hi := a.tables.Arc(q.hole)
 	to, ok := a.nextWitness(q, lo, hi)
 	switch {
-	case len(q.witnesses) == a.cfg.Witnesses, !ok && len(q.witnesses) > 0:
+	case len(q.witnesses) == Witnesses, !ok && len(q.witnesses) > 0:
 		a.finish(e, q, indeterminate)
 	case !ok: // this node knows no other node, so the hole counts as empty
 		a.finish(e, q, empty)
@@ -174,7 +173,7 @@ func (a *Checker) query(e env.Env, q *check) {
 			Call: q.call, Hole: lo[:], Digits: uint32(q.hole.Level + 1), HopsLeft: wire.MaxWitnesses - 1,
 			Path: a.tables.Self[:],
 		})
-		e.SetTimer(q.timer(), a.cfg.WitnessTimeout)
+		e.SetTimer(q.timer(), WitnessTimeout)
 	}
 }
 
@@ -187,10 +186,10 @@ func (q *check) timer() env.TimerKey {
 func (a *Checker) finish(e env.Env, q *check, s state) {
 	e.StopTimer(q.timer())
 	q.state, q.pending = s, nil
-	ttl := a.cfg.RetryInterval
+	ttl := RetryInterval
 	switch s {
 	case empty:
-		q.emptyTTL = min(max(2*q.emptyTTL, a.cfg.Empty), a.cfg.Longest)
+		q.emptyTTL = min(max(2*q.emptyTTL, MinEmptyTTL), MaxEmptyTTL)
 		ttl = q.emptyTTL
 	case relayed:
 		ttl = relayedTTL
@@ -237,7 +236,7 @@ func (a *Checker) OnChanged(e env.Env, c *env.Changed) {
 
 // invalidate discards the check for the slot of node id, which has joined or left. The change makes
 // the other "empty" results at the same level less trustworthy. They now expire within
-// Config.Empty, and their TTL is reset to that initial value.
+// MinEmptyTTL, and their TTL is reset to that initial value.
 func (a *Checker) invalidate(e env.Env, id idspace.ID) {
 	level := a.tables.Space.CommonPrefix(a.tables.Self, id)
 	a.checks = slices.DeleteFunc(a.checks, func(q *check) bool {
@@ -245,7 +244,7 @@ func (a *Checker) invalidate(e env.Env, id idspace.ID) {
 			return false
 		}
 		if q.state == empty {
-			q.emptyTTL, q.until = 0, min(q.until, e.Now().Add(a.cfg.Empty))
+			q.emptyTTL, q.until = 0, min(q.until, e.Now().Add(MinEmptyTTL))
 		}
 		if !a.tables.Inside(q.hole, id) {
 			return false

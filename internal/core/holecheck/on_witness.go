@@ -77,7 +77,7 @@ func (a *Checker) OnWitnessReply(e env.Env, from idspace.ID, m *wire.WitnessRepl
 		return
 	}
 	q.state = probing
-	e.SetTimer(q.timer(), a.cfg.ProbeTimeout)
+	e.SetTimer(q.timer(), ProbeTimeout)
 	for _, record := range records {
 		e.Post(&env.HoleCandidate{Record: record})
 	}

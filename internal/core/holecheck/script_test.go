@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -58,11 +59,7 @@ func newScript(t *testing.T, d *datadriven.TestData) *script {
 	s.tables = &surrogate.Tables{
 		Space: idspace.Hex, Self: s.Self, Map: neighbormap.New(idspace.Hex, s.Self, 3), Leaves: leafset.New(s.Self, 1),
 	}
-	cfg := holecheck.Config{}.WithDefaults()
-	if err := cfg.Validate(); err != nil {
-		t.Fatal(err)
-	}
-	s.checker = holecheck.New(cfg, s.tables, func(id idspace.ID) *wire.SignedRecord { return envtest.Node(s.Of(id), 1) },
+	s.checker = holecheck.New(s.tables, func(id idspace.ID) *wire.SignedRecord { return envtest.Node(s.Of(id), 1) },
 		func(idspace.ID) idspace.ID { return s.by })
 	for _, name := range names(d.CmdArgs[0].Key) {
 		s.add(s.named(name))

@@ -184,7 +184,7 @@ func (t *Table) Where(id idspace.ID) (c wire.Coord) {
 // FirstTimeout.
 func (t *Table) estimatedTimeout(l *Link) time.Duration {
 	if far, ok := t.Estimate(l.Coord); ok {
-		return min(max(3*far, t.cfg.GuessMin), t.cfg.GuessMax)
+		return min(max(3*far, GuessMin), GuessMax)
 	}
-	return t.cfg.FirstTimeout
+	return FirstTimeout
 }

@@ -15,8 +15,7 @@
 // Invariants: Count() <= Cap; every link is used by at least one side, or this node has requested a
 // use; links are iterated in ID order.
 //
-// Layer 2: imports idspace, mono and wire. Only package heartbeat writes the table; any state
-// machine may read it.
+// Only package heartbeat writes the table; any state machine may read it.
 package links
 
 import (
@@ -121,6 +120,6 @@ func (t *timing) sample(rtt time.Duration) {
 }
 
 // timeout returns the response timeout. It requires at least one RTT sample.
-func (t *timing) timeout(cfg *Config) time.Duration {
-	return min(max(t.srtt+4*t.rttvar+cfg.Slack, cfg.MinTimeout), cfg.MaxTimeout)
+func (t *timing) timeout() time.Duration {
+	return min(max(t.srtt+4*t.rttvar+Slack, MinTimeout), MaxTimeout)
 }

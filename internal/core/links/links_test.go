@@ -5,17 +5,18 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"pgregory.net/rapid"
 )
 
 func id(b byte) idspace.ID { return idspace.ID{0: b} }
 
 // Timeouts follow Jacobson's algorithm with Bamboo's constants. After the first RTT sample, the
-// timeout is four times that sample; later it is srtt + 4·rttvar. Config.Slack is added in both
+// timeout is four times that sample; later it is srtt + 4·rttvar. Slack is added in both
 // cases.
 func TestTimeoutFollowsJacobson(t *testing.T) {
 	table := links.New(links.Config{}.WithDefaults())
@@ -119,7 +120,7 @@ func TestExpiredBackpointersAreListed(t *testing.T) {
 }
 
 func TestConfigRejectsInvalidValues(t *testing.T) {
-	for _, c := range []links.Config{{Cap: 3}, {Cap: 9, Slack: -1}, {Cap: 9, MinTimeout: time.Minute}} {
+	for _, c := range []links.Config{{Cap: 3}, {Cap: 9, Clients: -1}, {Cap: 9, Clients: 10}} {
 		if c.WithDefaults().Validate() == nil {
 			t.Errorf("Validate accepted %+v", c)
 		}

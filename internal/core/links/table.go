@@ -90,9 +90,9 @@ func (t *Table) RTT(id idspace.ID) (time.Duration, bool) {
 // Timeout returns how long to wait for an acknowledgement from id.
 func (t *Table) Timeout(id idspace.ID) time.Duration {
 	if l := t.Link(id); l != nil {
-		return min(t.Stretched(t.ProbeTimeout(id))<<l.backoff, t.cfg.MaxTimeout)
+		return min(t.Stretched(t.ProbeTimeout(id))<<l.backoff, MaxTimeout)
 	}
-	return t.cfg.FirstTimeout
+	return FirstTimeout
 }
 
 // SetStretch multiplies all timeouts by 1+more. Package heartbeat passes its local health score
@@ -109,18 +109,18 @@ func (t *Table) ProbeTimeout(id idspace.ID) time.Duration {
 	l := t.Link(id)
 	switch {
 	case l == nil:
-		return t.cfg.FirstTimeout
+		return FirstTimeout
 	case l.srtt == 0:
 		return t.withQueue(t.estimatedTimeout(l), 0)
 	}
-	return t.withQueue(l.timeout(&t.cfg), l.minRTT)
+	return t.withQueue(l.timeout(), l.minRTT)
 }
 
 // withQueue raises timeout, if necessary, to cover a link's minimum RTT plus the current queueing
 // delay. The delay is estimated across all links, because a single link has too few samples to
 // track a growing queue.
 func (t *Table) withQueue(timeout, minRTT time.Duration) time.Duration {
-	return min(max(timeout, minRTT+t.uplink.upperBound()+t.cfg.Slack), t.cfg.MaxTimeout)
+	return min(max(timeout, minRTT+t.uplink.upperBound()+Slack), MaxTimeout)
 }
 
 // All returns the links in ID order. The caller must not retain or modify the slice.

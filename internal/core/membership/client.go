@@ -45,7 +45,7 @@ func (m *Member) findRouters(e env.Env) {
 		}
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerRow}, env.Jitter(e, again))
 	}
-	m.seeksRouters = m.tables.Map.Len() < routers || e.Now().Sub(m.activated) < m.cfg.EagerFor
+	m.seeksRouters = m.tables.Map.Len() < routers || e.Now().Sub(m.activated) < EagerFor
 	if !m.seeksRouters {
 		return
 	}

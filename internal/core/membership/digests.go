@@ -135,7 +135,7 @@ func (m *Member) beginExchange(l listKind, to idspace.ID) {
 	if u.partner.IsZero() {
 		u.unanswered = 0
 	} else {
-		u.unanswered = min(u.unanswered+1, m.cfg.Stretch)
+		u.unanswered = min(u.unanswered+1, MaxStretch)
 	}
 	u.partner = to
 }

@@ -222,14 +222,14 @@ func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
 	switch age := e.Now().Sub(m.activated); {
 	case m.partition.merging(e.Now()):
 		period = soonest
-	case age < m.cfg.EagerFor:
+	case age < EagerFor:
 		period = min(max(age/ageDivisor, soonest), period)
 	case what == timerLeaf:
-		period = m.exchanges[leafList].stretch(e.Now(), period, m.cfg.Stretch)
+		period = m.exchanges[leafList].stretch(e.Now(), period, MaxStretch)
 	case age > mapBuildTime:
-		period = m.exchanges[rowList].stretch(e.Now(), 2*period, m.cfg.Stretch)
+		period = m.exchanges[rowList].stretch(e.Now(), 2*period, MaxStretch)
 	default:
-		period = m.exchanges[rowList].stretch(e.Now(), period, m.cfg.Stretch)
+		period = m.exchanges[rowList].stretch(e.Now(), period, MaxStretch)
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: what}, env.Jitter(e, period))
 }

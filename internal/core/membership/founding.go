@@ -61,7 +61,7 @@ func (m *Member) joinRefused(e env.Env, r *wire.Routed) {
 	}
 	m.join.advance(refused)
 	m.join.failure = "join request refused: " + r.Refusal.Name()
-	delay := m.cfg.JoinTimeout / 3
+	delay := JoinTimeout / 3
 	if r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED && m.join.turn <= quickRounds*len(m.join.seeds) {
 		delay /= time.Duration(min(len(m.join.seeds), 4))
 	}

@@ -111,9 +111,9 @@ func (m *Member) OnJoin(e env.Env, j *env.JoinRequest) {
 // It keeps the progress of earlier attempts, because on overloaded hosts the last missing message
 // may still be in flight.
 func (m *Member) askSeed(e env.Env) {
-	if m.join.turn-m.join.notJoinedRefusals >= m.cfg.JoinRounds*len(m.join.seeds) {
+	if m.join.turn-m.join.notJoinedRefusals >= JoinRounds*len(m.join.seeds) {
 		e.Deliver(&env.Outcome{Call: m.join.call, Status: env.NoRoute, Error: fmt.Sprintf(
-			"join failed after %d rounds: last seed %s: %s", m.cfg.JoinRounds, m.seed().Short(), m.join.failure)})
+			"join failed after %d rounds: last seed %s: %s", JoinRounds, m.seed().Short(), m.join.failure)})
 		m.abandon(e)
 		return
 	}
@@ -216,7 +216,7 @@ const maxDoublings = 2
 // whenever an attempt times out although its seed is alive, which suggests congestion. A join
 // transfers kilobytes of records, so fast retries would prolong the congestion.
 func (m *Member) attemptTimeout() time.Duration {
-	return m.cfg.JoinTimeout << min(m.join.slow, maxDoublings)
+	return JoinTimeout << min(m.join.slow, maxDoublings)
 }
 
 // isSeed reports whether id is the seed of the current join attempt and the surrogate has not
@@ -349,7 +349,7 @@ func (m *Member) joinProgress(e env.Env) {
 		return
 	}
 	m.join.stage = draining
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, m.cfg.JoinTimeout)
+	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, JoinTimeout)
 	m.router.Hold(e)
 }
 

@@ -21,6 +21,27 @@ const (
 	leaveTimeout      = 4 * time.Second  // limits a graceful leave
 )
 
+// The constants of docs/protocol.md §10.
+const (
+	// MaxStretch is the maximum factor by which LeafPeriod and RowPeriod grow while the tables are
+	// stable or exchanges go unanswered.
+	MaxStretch = 3
+	// EagerFor is how long after a join Config.Eager applies.
+	EagerFor = 30 * time.Second
+	// JoinTimeout is how long a joining node waits for the reply to a request sent through one
+	// seed. It grows up to fourfold on congested links. JoinRounds is how many times each seed is
+	// tried before the join fails.
+	JoinTimeout = 3 * time.Second
+	JoinRounds  = 10
+	// MeasurementTTL is how long the RTT measured to a non-neighbor stays valid. During this time
+	// it is used instead of the estimate from network coordinates.
+	MeasurementTTL = 10 * time.Minute
+	// MaxImprovementProbes limits how many non-neighbors are probed per RowPeriod because their
+	// network coordinates suggest that they are clearly closer than a neighbor. While the neighbor
+	// map is changing, the limit is one.
+	MaxImprovementProbes = 4
+)
+
 // Config holds the intervals and limits of the membership protocol.
 type Config struct {
 	// LeafPeriod is the mean interval between leaf set exchanges, each with one random ring neighbor.
@@ -30,35 +51,19 @@ type Config struct {
 	// random neighbor. The interval doubles once the node has been a member for five minutes. The
 	// default is 10 s, as for Bamboo's near table.
 	RowPeriod time.Duration
-	// Stretch is the maximum factor by which LeafPeriod and RowPeriod grow while the tables are stable
-	// or exchanges go unanswered. The default is 3.
-	Stretch int
 	// Eager is the factor by which LeafPeriod and RowPeriod are shortened right after a join, so that
 	// the tables fill quickly. The periods then grow, and reach their full length after EagerFor at
-	// the latest. The defaults are 8 and 30 s.
-	Eager    int
-	EagerFor time.Duration
+	// the latest. The default is 8.
+	Eager int
 	// Probes is the maximum number of candidates for the routing tables that are probed concurrently.
 	// The default is 16.
 	Probes int
 	// Known is the maximum number of cached records of non-neighbors. The default is 512.
 	Known int
-	// JoinTimeout is how long a joining node waits for the reply to a request sent through one seed.
-	// It grows up to fourfold on congested links. JoinRounds is how many times each seed is tried
-	// before the join fails. The defaults are 3 s and 10.
-	JoinTimeout time.Duration
-	JoinRounds  int
 	// Sample is the minimum interval between exploration probes. Such a probe measures the RTT to a
 	// random non-neighbor, in case that node is closer than a neighbor in the same slot of the
 	// neighbor map. The default is 20 s, as for Bamboo's far table.
 	Sample time.Duration
-	// Resample is how long the RTT measured to a non-neighbor stays valid. During this time it is used
-	// instead of the estimate from network coordinates. The default is 10 min.
-	Resample time.Duration
-	// Improve limits how many non-neighbors are probed per RowPeriod because their network coordinates
-	// suggest that they are clearly closer than a neighbor. While the neighbor map is changing, the
-	// limit is one. The default is 4.
-	Improve int
 	// Recovery selects when tables are exchanged. The default is Periodic; Reactive exists only for
 	// comparison in simulations.
 	Recovery Recovery
@@ -87,16 +92,10 @@ func (c *Config) settings() []setting.Setting {
 	return append([]setting.Setting{
 		setting.Of("LeafPeriod", &c.LeafPeriod, 4*time.Second),
 		setting.Of("RowPeriod", &c.RowPeriod, 10*time.Second),
-		setting.Of("Stretch", &c.Stretch, 3),
 		setting.Of("Eager", &c.Eager, 8),
-		setting.Of("EagerFor", &c.EagerFor, 30*time.Second),
 		setting.Of("Probes", &c.Probes, 16),
 		setting.Of("Known", &c.Known, 512),
-		setting.Of("JoinTimeout", &c.JoinTimeout, 3*time.Second),
-		setting.Of("JoinRounds", &c.JoinRounds, 10),
 		setting.Of("Sample", &c.Sample, 20*time.Second),
-		setting.Of("Resample", &c.Resample, 10*time.Minute),
-		setting.Of("Improve", &c.Improve, 4),
 	}, c.Partition.settings()...)
 }
 

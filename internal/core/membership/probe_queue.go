@@ -140,11 +140,11 @@ func (m *Member) probe(e env.Env, id idspace.ID, use wire.Use) {
 
 // explorationDue reports whether it is time to measure another random non-neighbor (see explore).
 // Such a probe costs a handshake and rarely improves a good neighbor map. While the map is
-// unchanged, the interval therefore grows sixfold after each probe, up to Config.Resample. A change
+// unchanged, the interval therefore grows sixfold after each probe, up to MeasurementTTL. A change
 // to the map resets the interval.
 func (m *Member) explorationDue(e env.Env) bool {
 	settled := m.lastExploration.Sub(m.exchanges[rowList].changed)
-	return m.lastExploration == 0 || e.Now().Sub(m.lastExploration) >= max(m.cfg.Sample, min(5*settled, m.cfg.Resample))
+	return m.lastExploration == 0 || e.Now().Sub(m.lastExploration) >= max(m.cfg.Sample, min(5*settled, MeasurementTTL))
 }
 
 // explore measures the RTT to a random node of among, if such a probe is due. The node replaces a

@@ -44,7 +44,7 @@ func (m *Member) noteMeasured(e env.Env, v *env.Verdict) {
 
 // measuredRecently reports whether the last RTT measurement of p is still valid.
 func (m *Member) measuredRecently(e env.Env, p *knownNode) bool {
-	return p.rttUs > 0 && e.Now().Sub(p.distanceUpdatedAt) < m.cfg.Resample
+	return p.rttUs > 0 && e.Now().Sub(p.distanceUpdatedAt) < MeasurementTTL
 }
 
 // coord returns the best known network coordinate of p. If p has a link to this node, the
@@ -135,7 +135,7 @@ func (m *Member) firstInQueue(e env.Env, uses []wire.Use) int {
 // their network coordinates, would save the most by replacing a neighbor in a full slot. Under
 // churn it probes only one or two nodes per call.
 func (m *Member) improve(e env.Env) {
-	limit := m.cfg.Improve
+	limit := MaxImprovementProbes
 	switch {
 	case m.links.ShortLived():
 		limit = min(limit, 2) // under high churn, the map has little time to converge

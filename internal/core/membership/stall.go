@@ -39,7 +39,7 @@ func (m *Member) OnStalled(e env.Env, _ *env.Stalled) {
 func (m *Member) checkStallRecovery(e env.Env) {
 	since := e.Now().Sub(m.wokeAt)
 	heard := since >= minStallRecovery && m.heardSince(m.wokeAt)
-	if m.tables.Phase != surrogate.Active || heard || since >= m.cfg.JoinTimeout {
+	if m.tables.Phase != surrogate.Active || heard || since >= JoinTimeout {
 		m.wokeAt = 0
 		m.resumeAsRoot()
 		return

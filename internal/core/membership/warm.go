@@ -32,7 +32,7 @@ func (m *Member) Warm(e env.Env, seats []InitialNeighbor) {
 		}
 	}
 	m.announceChanges(e, &env.Changed{})
-	m.tables.Phase, m.activated = surrogate.Active, e.Now().Add(-m.cfg.EagerFor)
+	m.tables.Phase, m.activated = surrogate.Active, e.Now().Add(-EagerFor)
 	e.Post(&env.Activated{})
 	e.Emit(&env.Ready{})
 	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)

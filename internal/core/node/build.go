@@ -45,7 +45,7 @@ func (n *Node) build() (err error) {
 	})
 	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n}})
 
-	n.holeCheck = holecheck.New(n.cfg.HoleCheck, n.tables, n.membership.Record, n.membership.Reaches)
+	n.holeCheck = holecheck.New(n.tables, n.membership.Record, n.membership.Reaches)
 	n.router.SetGuard(n.holeCheck)
 
 	n.router.Serve(wire.BodyKind_BODY_JOIN, n.membership)

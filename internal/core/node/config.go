@@ -5,7 +5,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
-	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
@@ -74,7 +73,6 @@ type Config struct {
 	Locate     locate.Config
 	Messages   messages.Config
 	Multicast  multicast.Config
-	HoleCheck  holecheck.Config
 }
 
 func (c Config) withDefaults() Config {
@@ -99,7 +97,6 @@ func (c Config) withDefaults() Config {
 	c.Membership = c.Membership.WithDefaults()
 	c.Pointers = c.Pointers.WithDefaults()
 	c.Multicast = c.Multicast.WithDefaults()
-	c.HoleCheck = c.HoleCheck.WithDefaults()
 	return c.share()
 }
 
@@ -135,7 +132,7 @@ func (c Config) validate() error {
 		return fmt.Errorf("node: Acks is %d, want 1 to Roots, which is %d", c.Acks, c.Roots)
 	}
 	for _, v := range []interface{ Validate() error }{
-		c.Links, c.Heartbeat, c.Routing, c.Membership, c.Pointers, c.Publish, c.Locate, c.Messages, c.Multicast, c.HoleCheck,
+		c.Links, c.Heartbeat, c.Routing, c.Membership, c.Pointers, c.Publish, c.Locate, c.Messages, c.Multicast,
 	} {
 		if err := v.Validate(); err != nil {
 			return err

@@ -10,8 +10,6 @@
 //
 // Invariants: each dispatch case makes at most one call per state machine; no posted message is
 // pending when a step returns.
-//
-// Layer 6: imports all state machines; imported by internal/host/p2p and the simulator.
 package node
 
 import (

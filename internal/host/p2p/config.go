@@ -18,6 +18,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
+const (
+	creditBytes       = 1 << 20 // like Config.Credit, but in bytes
+	queueBytes        = 2 << 20 // like Config.QueueFrames, but in bytes
+	maxDirectStreams  = 256     // direct streams that are served concurrently
+	verifiedCacheSize = 16_384  // in records
+)
+
 // Config configures a Node. Network is required; all other zero fields select their defaults.
 type Config struct {
 	// Network is the overlay's name: 1 to wire.MaxNetwork bytes without a slash. It is part of the
@@ -85,8 +92,6 @@ type Config struct {
 	// Credit is the maximum number of frames from one peer that are queued for the event loop. At the
 	// limit, reading from the peer pauses. It should be well below Mailbox. If zero, it is 128.
 	Credit int
-	// CreditBytes is like Credit, but in bytes. If zero, it is 1 MiB.
-	CreditBytes int
 	// FrameRate limits the frames read from one peer per second, and is also the burst size. Excess
 	// frames are delayed. If zero, it is 100 000.
 	FrameRate int
@@ -98,16 +103,10 @@ type Config struct {
 	// QueueFrames is the capacity of the send queue to one peer, in frames. Table maintenance messages
 	// are dropped once the queue is half full. If zero, it is 1024.
 	QueueFrames int
-	// QueueBytes is like QueueFrames, but in bytes. If zero, it is 2 MiB.
-	QueueBytes int
 
 	// Handlers is the maximum number of routed messages handled concurrently. A quarter as many may
 	// come from message streams in addition. If zero, it is 1024.
 	Handlers int
-	// Bodies is the maximum number of direct streams served concurrently. If zero, it is 256.
-	Bodies int
-	// Verified is the size of the cache of verified records. If zero, it is 16 384.
-	Verified int
 	// Book is the capacity of the address book, in nodes. If zero, it is 16 384.
 	Book int
 }
@@ -126,15 +125,11 @@ func (c *Config) settings() []setting.Setting {
 		setting.Of("IdleGrace", &c.IdleGrace, 30*time.Second),
 		setting.Of("Mailbox", &c.Mailbox, 1024),
 		setting.Of("Credit", &c.Credit, 128),
-		setting.Of("CreditBytes", &c.CreditBytes, 1<<20),
 		setting.Of("FrameRate", &c.FrameRate, 100_000),
 		setting.Of("CheckRate", &c.CheckRate, 5000),
 		setting.Of("Backoff", &c.Backoff, 10*time.Second),
 		setting.Of("QueueFrames", &c.QueueFrames, 1024),
-		setting.Of("QueueBytes", &c.QueueBytes, 2<<20),
 		setting.Of("Handlers", &c.Handlers, 1024),
-		setting.Of("Bodies", &c.Bodies, 256),
-		setting.Of("Verified", &c.Verified, 16_384),
 		setting.Of("Book", &c.Book, 16_384),
 	}
 }

@@ -68,7 +68,7 @@ type apps struct {
 func newApps(cfg Config, counts *counts) *apps {
 	return &apps{
 		counts: counts, handlers: map[string]Handler{}, merges: map[string]Merge{},
-		messages: make(chan struct{}, cfg.Handlers), streams: make(chan struct{}, cfg.Bodies),
+		messages: make(chan struct{}, cfg.Handlers), streams: make(chan struct{}, maxDirectStreams),
 	}
 }
 

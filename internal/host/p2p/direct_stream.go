@@ -29,7 +29,7 @@ const maxBodyHello = wire.MaxApp + idspace.Size + wire.MaxRecord + 32
 // (docs/protocol/extensions.md §8).
 const (
 	BodyNoHandler network.StreamErrorCode = 0x7a01 // the application has no stream handler
-	BodyBusy      network.StreamErrorCode = 0x7a02 // Config.Bodies streams are already being served
+	BodyBusy      network.StreamErrorCode = 0x7a02 // maxDirectStreams streams are already being served
 	BodyFailed    network.StreamErrorCode = 0x7a03 // the handler panicked
 	BodyNotServed network.StreamErrorCode = 0x7a04 // the server does not publish the object
 )

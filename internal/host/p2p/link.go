@@ -117,7 +117,7 @@ func maxOpening(dials int) int { return 8 * dials }
 func (l *loop) newLink(template link) (k *link, reason string) {
 	k = &template
 	k.created = l.now
-	k.queue = newSendQueue(l.cfg.QueueFrames, l.cfg.QueueBytes)
+	k.queue = newSendQueue(l.cfg.QueueFrames, queueBytes)
 	k.removed = make(chan struct{})
 	k.knownRecord = l.machine.Known(k.id)
 	k.generation = l.generationFor(k)

@@ -186,7 +186,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	certificates, own, err := records.NewCertificates(cfg.Admission, cfg.Network, h.ID(), cfg.Verified)
+	certificates, own, err := records.NewCertificates(cfg.Admission, cfg.Network, h.ID(), verifiedCacheSize)
 	if err != nil {
 		return nil, err
 	}
@@ -195,7 +195,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	gate := records.Gate{Certificates: certificates, Secrets: secrets}
-	v, err := records.NewVerifier(cfg.Network, cfg.Verified, b, gate)
+	v, err := records.NewVerifier(cfg.Network, verifiedCacheSize, b, gate)
 	if err != nil {
 		return nil, err
 	}

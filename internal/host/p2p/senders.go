@@ -69,8 +69,8 @@ func (in *senders) admit(s network.Stream) (*sender, error) {
 	if !ok {
 		src = &sender{
 			peer: p, id: records.IDOf(p),
-			bulk:     mailbox.NewFlow(in.cfg.Credit, in.cfg.CreditBytes),
-			urgent:   mailbox.NewFlow(in.cfg.Credit, in.cfg.CreditBytes),
+			bulk:     mailbox.NewFlow(in.cfg.Credit, creditBytes),
+			urgent:   mailbox.NewFlow(in.cfg.Credit, creditBytes),
 			throttle: limits.NewThrottle(in.cfg.FrameRate, in.cfg.CheckRate, &in.slowed),
 		}
 		in.byPeer[p] = src

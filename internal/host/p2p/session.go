@@ -17,7 +17,7 @@ import (
 
 // A session is a long-lived direct stream that carries the connections to a service
 // (docs/protocol/services.md). It has its own protocol ID, so that it counts neither against
-// Config.Bodies nor against the resource manager's limits for links.
+// maxDirectStreams nor against the resource manager's limits for links.
 
 func sessionProtocol(network string) protocol.ID {
 	return protocol.ID("/tapestry/" + network + limits.SessionSuffix)

@@ -16,6 +16,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/record"
 	"github.com/multiformats/go-multihash"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"github.com/tapestry-dolr/tapestry/heartbeat"
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
@@ -26,8 +29,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 // protocol returns the specification, and the rows of its tables. The rows are grouped by the
@@ -164,27 +165,26 @@ func TestProtocolConstants(t *testing.T) {
 	text, _ := protocol(t)
 	l, h := links.Config{}.WithDefaults(), heartbeat.Config{}.WithDefaults()
 	m, r := membership.Config{}.WithDefaults(), routing.Config{}.WithDefaults()
-	w := holecheck.Config{}.WithDefaults()
 	for name, values := range map[string][]any{
 		"maximum links":              {l.Cap},
 		"maximum links with clients": {l.Clients},
 		"beacon period: minimum, maximum; target fraction of undetected failures":   {h.Fastest, h.Slowest, h.Stale},
 		"failure detection: probes, minimum spacing":                                {h.DeathProbes, h.ProbeSpacing},
 		"candidate probing: probes, spacing":                                        {h.GateProbes, h.GateSpacing},
-		"exchange period: leaf set, rows; maximum multiplier when stable":           {m.LeafPeriod, m.RowPeriod, m.Stretch},
-		"exchanges of a new member: speed-up factor, duration":                      {m.Eager, m.EagerFor},
+		"exchange period: leaf set, rows; maximum multiplier when stable":           {m.LeafPeriod, m.RowPeriod, membership.MaxStretch},
+		"exchanges of a new member: speed-up factor, duration":                      {m.Eager, membership.EagerFor},
 		"interval for measuring a random candidate for a full slot":                 {m.Sample},
-		"join: timeout per seed, rounds":                                            {m.JoinTimeout, m.JoinRounds},
-		"acknowledgement timeout: initial, slack, minimum, maximum":                 {l.FirstTimeout, l.Slack, l.MinTimeout, l.MaxTimeout},
-		"timeout from coordinates: minimum, maximum":                                {l.GuessMin, l.GuessMax},
-		"measurements: maximum per row exchange, TTL":                               {m.Improve, m.Resample},
+		"join: timeout per seed, rounds":                                            {membership.JoinTimeout, membership.JoinRounds},
+		"acknowledgement timeout: initial, slack, minimum, maximum":                 {links.FirstTimeout, links.Slack, links.MinTimeout, links.MaxTimeout},
+		"timeout from coordinates: minimum, maximum":                                {links.GuessMin, links.GuessMax},
+		"measurements: maximum per row exchange, TTL":                               {membership.MaxImprovementProbes, membership.MeasurementTTL},
 		"retry interval of a parked envelope":                                       {r.Park},
 		"default request deadline":                                                  {r.Life},
 		"lease: period, token validity, tokens; periods per token at the slow rate": {lease.Period, lease.Life, lease.Length, lease.SlowRatePeriods},
 		"cached calls": {r.Calls},
-		"hole check: witness timeout, witnesses, retry interval": {w.WitnessTimeout, w.Witnesses, w.RetryInterval},
-		"TTL of an empty hole: initial, maximum":                 {w.Empty, w.Longest},
-		"timeout for probing the nodes that a witness reports":   {w.ProbeTimeout},
+		"hole check: witness timeout, witnesses, retry interval": {holecheck.WitnessTimeout, holecheck.Witnesses, holecheck.RetryInterval},
+		"TTL of an empty hole: initial, maximum":                 {holecheck.MinEmptyTTL, holecheck.MaxEmptyTTL},
+		"timeout for probing the nodes that a witness reports":   {holecheck.ProbeTimeout},
 	} {
 		want := strings.ReplaceAll(strings.Trim(fmt.Sprint(values), "[]"), " ", ", ")
 		if row := fmt.Sprintf("\n| %s | %s |", name, want); !strings.Contains(text, row) {
