@@ -9,8 +9,6 @@
 // With tapestry.WithAdmission, a node presents its certificate to its peers and verifies theirs. A
 // signed certificate is not secret, because only the host with that peer ID can use it. The
 // operator's private key must be kept secret.
-//
-// Layer 7: the packages in internal/host use it to verify certificates.
 package admission
 
 import (
@@ -25,8 +23,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/record"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // Errors for a missing or unacceptable certificate. ErrForeign means that the certificate was

@@ -29,6 +29,4 @@
 //
 // Invariants: every series ends in Up, Down or a Verdict (a probe result); the number of links
 // never exceeds the limit.
-//
-// Layer 5: imports links and lower layers; imported only by package node.
 package heartbeat

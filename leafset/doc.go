@@ -16,6 +16,5 @@
 // first; this node is not a member; only members are suspects; each end of the covered span is a
 // member or this node.
 //
-// Layer 2: imports idspace. Package membership writes the set; surrogate and the state machines
-// read it.
+// Only package membership writes the set.
 package leafset

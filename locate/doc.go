@@ -27,6 +27,4 @@
 // belong to the requested object and to this network, and are not withdrawn. The router may deliver
 // a reply before Route returns, so loops that send queries check that their lookup is still
 // running.
-//
-// Layer 5: imports routing's upcall and pointers; package node wires it.
 package locate

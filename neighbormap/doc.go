@@ -16,6 +16,5 @@
 // a hole, means that no matching node is known. Package membership ensures that it also means that
 // none exists.
 //
-// Layer 2: imports idspace. Package membership writes the map; surrogate and the state machines
-// read it.
+// Only package membership writes the map.
 package neighbormap

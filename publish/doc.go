@@ -17,6 +17,5 @@
 // flight has a timer. The router may deliver a reply before Route returns, so loops that send
 // requests check that their publication is still the current one.
 //
-// Layer 5: imports routing's upcall, placement and pointers; package node wires it. It is the only
-// writer of pointers.Served.
+// This package is the only writer of pointers.Served.
 package publish

@@ -30,6 +30,4 @@
 //     distance (δ) to its key than this node.
 //   - An Upcall never sees a call again after consuming it, and duplicates get the same reply.
 //   - All state is bounded in size, and every envelope is dropped at its deadline.
-//
-// Layer 4: imports surrogate and below; imported by the state machines of layer 5 and by node.
 package routing

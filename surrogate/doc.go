@@ -24,7 +24,4 @@
 // Invariants: every node that Next forwards to has a smaller δ than this node, so routes cannot
 // loop. Next never reports this node as root while it knows a node with a smaller δ, even a
 // suspected one, unless that node is excluded. Next does not allocate.
-//
-// Layer 3: imports idspace, wire, neighbormap and leafset; imported by routing and the state
-// machines.
 package surrogate

@@ -10,8 +10,6 @@
 // World, which is Env without Post, has two implementations: internal/host/p2p for real hosts, and
 // the simulator. An Env is not safe for concurrent use, and is valid only during the step (the
 // handling of one input) for which it was passed.
-//
-// Layer 1: imports batch, idspace, lease, mono and wire; every state machine imports it.
 package env
 
 import (

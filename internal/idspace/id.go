@@ -6,8 +6,6 @@
 //
 // Index is a hash table of Keyed values that uses less memory than a Go map. Regions maps ID
 // prefixes to values.
-//
-// Layer 0: imports no other package of the project.
 package idspace
 
 import (

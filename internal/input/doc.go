@@ -7,6 +7,4 @@
 // The package never guesses the meaning of ambiguous text. It returns an error that gives the file,
 // the line, the value and the expected form. Invalid UTF-8, as written by older Windows programs,
 // is decoded as U+FFFD, which is harmless in a comment and an error in a value.
-//
-// Layer 0: imports nothing from this module; every package may import it.
 package input

@@ -3,8 +3,6 @@
 //
 // Protocol code gets the time from env.Env.Now and never reads a clock. Times of different nodes
 // must not be compared.
-//
-// Layer 0: imports no other package of the project.
 package mono
 
 import "time"

@@ -1,7 +1,7 @@
 // Package replicas decides which replica of an object or a service gets the next call. It ranks
 // replicas by zone and round-trip time (RTT), spreads calls by load, and ejects those that fail.
 //
-// Layer 1. It is a pure state machine: the caller provides the time, randomness and locking.
+// It is a pure state machine: the caller provides the time, randomness and locking.
 package replicas
 
 import (

@@ -13,7 +13,4 @@
 //
 // Invariants: the same Config gives the same trace hash on every computer. The oracles and the
 // evaluation of results do not affect the run.
-//
-// Layer 7: it imports internal/core/node and packages below it, but not internal/host/p2p.
-// cmd/tapestry imports it.
 package sim

@@ -22,8 +22,6 @@
 //
 // Invariants: Decode(AppendFrame(m)) equals m. Decode never panics, and never allocates more than a
 // small multiple of the size of its input.
-//
-// Layer 1: imports only idspace; env and every state machine import it.
 package wire
 
 //go:generate go run -C ../../.ci/tools ./protogen ../../internal/wire/wire.proto

@@ -9,6 +9,4 @@
 //
 // When the directory would exceed its limit, the least recently used blobs that are not pinned are
 // evicted. A download that a restart has interrupted resumes where it stopped.
-//
-// Layer 9: imports nothing of the project. Package mirror imports it.
 package blobs

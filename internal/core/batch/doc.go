@@ -35,6 +35,4 @@
 //   - every Part proves its objects;
 //   - pruning in several steps gives the same list as pruning once;
 //   - Open uses time and memory proportional to the size of its input.
-//
-// Layer 1: imports idspace and wire.
 package batch

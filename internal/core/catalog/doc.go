@@ -13,6 +13,5 @@
 //   - the index has one entry for each object of each segment, removed or not, in key order;
 //   - the counters match the bitmaps.
 //
-// Layer 1: imports idspace and batch. Packages pointers and journal each keep a Set; they
-// share the lists.
+// Packages pointers and journal each keep a Set; they share the lists.
 package catalog

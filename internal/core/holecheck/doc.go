@@ -13,7 +13,5 @@
 // The Checker also acts as a witness for other nodes (on_witness.go).
 //
 // Invariants: at most one check per hole is in progress; the number of cached checks is bounded; a
-// check ends after at most Config.Witnesses witnesses.
-//
-// Layer 5: imports routing and lower layers; imported only by package node.
+// check ends after at most Witnesses witnesses.
 package holecheck

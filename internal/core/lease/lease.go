@@ -11,8 +11,6 @@
 // replaying them slowly.
 //
 // Invariant: within one lease, the newest token of a Seen never moves backward.
-//
-// Layer 1: imports mono. Packages pointers and placement use it.
 package lease
 
 import (

@@ -59,6 +59,4 @@
 //
 // Heartbeat knows the link use of every table entry (reportedUses). At most Config.Probes
 // candidates are probed concurrently. All state learned from peers is bounded.
-//
-// Layer 5: imports routing and lower layers; imported only by node.
 package membership

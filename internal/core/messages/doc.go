@@ -23,6 +23,4 @@
 //
 // The router may deliver a reply before Route returns. So after routing a message, a method must
 // check that its send still exists before using it.
-//
-// Layer 5: imports packages routing and pointers; package node wires it.
 package messages

@@ -20,6 +20,4 @@
 //
 // Invariants: a node handles each call once; every call is answered no later than its deadline; the
 // number of running calls is bounded, both in total and per neighbor.
-//
-// Layer 5: imports surrogate and below; node alone imports it.
 package multicast

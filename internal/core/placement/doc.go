@@ -53,7 +53,6 @@
 //     hop is the pointer's server;
 //   - messages go only to neighbors, to direct replicas, and in reply to their sender.
 //
-// Layer 4: imports surrogate, links, pointers and lease. Package publish passes in the pointers of
-// routed requests, and package node all other input. The Placer is the only writer of
-// pointers.Store.
+// Package publish passes in the pointers of routed requests, and package node all other input. The
+// Placer is the only writer of pointers.Store.
 package placement

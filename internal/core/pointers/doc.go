@@ -43,6 +43,5 @@
 //   - the counters are correct, and other servers' pointers are within the limits;
 //   - each served object is in exactly one batch, and no scheduled batch is empty.
 //
-// Layer 2: imports idspace, batch, lease, mono, setting and wire. Only package placement modifies a
-// Store, and only package publish modifies Served; packages locate and messages read them.
+// Only package placement modifies a Store, and only package publish modifies Served.
 package pointers

@@ -1,7 +1,5 @@
 // Package setting applies defaults to numeric configuration fields and validates them. For each
 // such field, zero selects the default and any other value must be positive.
-//
-// Layer 0: imports no other package of the project.
 package setting
 
 import (

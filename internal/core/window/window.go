@@ -9,8 +9,6 @@
 //   - package foreach counts objects, and a loss is a failed placement.
 //
 // Invariant: 1 <= size <= maxSize.
-//
-// Layer 0: imports no other package of the project.
 package window
 
 // Window is a congestion window: the number of units that may be in flight.

@@ -1,5 +1,3 @@
 // Package addrs parses network addresses as people write them, and ranks a host's own addresses by
 // how likely other hosts are to reach them.
-//
-// Layer 7: it imports nothing from this module.
 package addrs

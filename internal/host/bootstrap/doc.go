@@ -16,7 +16,4 @@
 // Invariants: a node creates a new overlay only if it is certain that its seeds list no other node.
 // DNS results are never cached. Whatever the TXT records contain, one resolution follows at most
 // maxLevels nested names, looks up at most maxSeeds names and returns at most maxSeeds addresses.
-//
-// Layer 7: it imports types of the core and packages addrs, input, job and records. It controls the
-// node through the Node interface.
 package bootstrap

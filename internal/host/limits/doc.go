@@ -4,6 +4,4 @@
 //   - resources.go: the resource manager, and names and counts of the limits that were exceeded.
 //   - connmgr.go: priorities that keep the connection manager from trimming overlay links.
 //   - peers.go: per-peer rate limits and temporary bans.
-//
-// Layer 7: it imports only package wire from this module.
 package limits

@@ -8,6 +8,4 @@
 //
 // Invariants: all queues are bounded. The frames of one Flow are delivered in order. A peer is
 // only ever blocked by its own frames.
-//
-// Layer 7: it imports types of the core and package job, but not libp2p.
 package mailbox

@@ -24,7 +24,4 @@
 // Invariants: a mode change never overlaps with a join or with another mode change. A failed change
 // is retried with exponential backoff. A relay serves only members. Ports are mapped only after a
 // member with a public address has failed to reach this host.
-//
-// Layer 7: it imports types of the core and packages addrs and job, and controls the node through
-// the interfaces Node and Overlay.
 package nat

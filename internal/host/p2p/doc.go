@@ -56,6 +56,4 @@
 //   - If admission is configured, messages from a peer without a valid certificate are not
 //     processed (admission.go).
 //   - Close leaves no goroutine running.
-//
-// Layer 7: it imports the core and its sibling packages. Only the root package and tests import it.
 package p2p

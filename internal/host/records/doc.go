@@ -10,6 +10,4 @@
 // Invariants: Verifier adds a record to the Book only if the record is signed by the node that it
 // describes, belongs to this network and passes the admission check. A generation is persisted
 // before it is used. All caches are bounded, and all types are safe for concurrent use.
-//
-// Layer 7: it imports types of the core and package admission. It opens no connections.
 package records

@@ -6,7 +6,7 @@
 // are 1. That release ignores stamps, so a part whose new layout it would misread must also move to
 // a new location.
 //
-// Layer 7: the root package stamps its datastore, and the daemon stamps its state directory.
+// A node stamps its datastore, and the daemon stamps its state directory.
 package formats
 
 import (

@@ -7,8 +7,6 @@
 // Invariants: events are popped in order of At, with ties broken by order of Push. An event pushed
 // for a past time is popped next, after earlier events for the same time. The queue allocates only
 // when it grows beyond its previous maximum length.
-//
-// Layer 7, in the simulator: it imports mono.
 package calendar
 
 import (

@@ -7,6 +7,4 @@
 //
 // Invariants: the same Options give the same Result. A shrunk scenario keeps the seed and violates
 // the same oracle.
-//
-// Layer 7, in the simulator: it imports sim. cmd/tapestry imports it.
 package explore

@@ -15,6 +15,4 @@
 //
 // If a result lists several servers, each is checked separately, because they come from different
 // roots. The caller decides how long a server may be fading.
-//
-// Layer 7, in the simulator: it imports idspace.
 package history

@@ -3,6 +3,4 @@
 //
 // A Band is the set of malicious nodes. Hear intercepts the messages that they receive, and Say
 // the messages that they send. Kinds selects the attacks.
-//
-// Layer 7, in the simulator: it imports idspace and wire.
 package hostile

@@ -9,6 +9,4 @@
 // All models share two mechanisms. World delays a message until a connection to its destination is
 // open. Courier sends a payload directly from the requester to the server that the protocol has
 // found.
-//
-// Layer 7, in the simulator: it imports idspace and mono.
 package model

@@ -3,6 +3,4 @@
 //
 // Several runs are drawn in the same pictures, each in its own color. The same reports give the
 // same files, byte for byte.
-//
-// Layer 7, in the simulator: it imports only report.
 package plot

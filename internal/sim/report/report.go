@@ -3,8 +3,6 @@
 //
 // Published JSON keys never change, but new ones may be added. A ratio or quantile over zero
 // samples is 0; the accompanying total shows whether there were any samples.
-//
-// Layer 7, in the simulator: it imports nothing of the project.
 package report
 
 import (

@@ -13,6 +13,4 @@
 // send messages only in response to inputs.
 //
 // Invariant: the same Plan and Bounds give the same Result.
-//
-// Layer 7, in the simulator: it imports node and packages below it, but not world.
 package smallworld

@@ -11,6 +11,4 @@
 //	file:line: actual value, expected value
 //
 // Files may be plain or gzip. The format is detected from the first bytes.
-//
-// Layer 7, in the simulator. Only other packages of the simulator import it.
 package topology

@@ -10,9 +10,6 @@
 //
 // Invariants: the same Config and the same calls give the same Hash. A host that is down does
 // nothing. All messages that one step sends to one peer are in one packet.
-//
-// Layer 7, in the simulator: it imports node, the packages whose messages and events it handles,
-// and topology.
 package world
 
 import (

@@ -1,13 +1,11 @@
 package archtest
 
 import (
-	"fmt"
 	"go/ast"
 	"strings"
 )
 
-// packageDocs checks that each package has exactly one package comment, and that the comment of a
-// core package states its layer.
+// packageDocs checks that each package has exactly one package comment.
 func packageDocs(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		var documented []*File
@@ -43,9 +41,6 @@ func (t *Tree) packageDoc(d *Folder, f *File) (found []Finding) {
 	}
 	if !strings.HasPrefix(text, begin) {
 		found = append(found, t.find(f, f.Doc, "package doc does not begin with %q", begin))
-	}
-	if layer := fmt.Sprintf("Layer %d", d.Package.Layer); d.Package.Pure() && !hasWord(text, layer) {
-		found = append(found, t.find(f, f.Doc, "package doc does not contain %q", layer))
 	}
 	return found
 }

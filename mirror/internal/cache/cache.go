@@ -1,7 +1,5 @@
 // Package cache stores the mirror's blobs and exchanges them with peers. It knows nothing of
 // registries, hubs or credentials: the caller authorizes each request and supplies an Origin.
-//
-// Layer 9. Package mirror imports it.
 package cache
 
 import (
@@ -15,6 +13,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"

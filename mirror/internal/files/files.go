@@ -1,6 +1,4 @@
 // Package files serves any file whose SHA-256 and URL are known.
-//
-// Layer 9.
 package files
 
 import (

@@ -4,8 +4,6 @@
 // while it does not. A copy of a private blob is used only for an origin that has proven to have
 // the blob. The registry, hub and file fronts translate their protocols to a Query, for a small
 // response, or to a Content, for something that has a digest.
-//
-// Layer 9.
 package gate
 
 import (

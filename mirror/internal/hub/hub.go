@@ -2,8 +2,6 @@
 //
 // Large files are cached by the SHA-256 that the hub reports. Small files and API responses are
 // stored for outages, under their commit as well as under the revision that the client named.
-//
-// Layer 9.
 package hub
 
 import (

@@ -3,8 +3,6 @@
 // It exchanges credentials for tokens, keeps credentials from following redirects, applies each
 // registry's TLS and upstream settings, fails fast while a host is unreachable, and resumes
 // interrupted downloads. It stores nothing and makes no access decisions.
-//
-// Layer 9.
 package origin
 
 import logging "github.com/ipfs/go-log/v2"

@@ -1,6 +1,4 @@
 // Package provenance records where each blob came from, and to whom its origins have given it.
-//
-// Layer 9.
 package provenance
 
 import (

@@ -1,6 +1,4 @@
 // Package recent provides bounded maps for what the mirror remembers in memory.
-//
-// Layer 9.
 package recent
 
 import (

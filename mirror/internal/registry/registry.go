@@ -1,6 +1,4 @@
 // Package registry serves the pull API of the OCI distribution specification.
-//
-// Layer 9.
 package registry
 
 import (

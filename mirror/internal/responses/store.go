@@ -2,8 +2,6 @@
 // tag names, which files a model has, who was refused.
 //
 // Each response is a JSON file whose modification time is when the origin last sent it.
-//
-// Layer 9.
 package responses
 
 import (

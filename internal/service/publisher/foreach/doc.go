@@ -13,6 +13,4 @@
 //
 // [Run] makes one such pass. [RunUntilDone] repeats passes, with backoff and smaller batches, until
 // every object has succeeded.
-//
-// Layer 7: the root package and the services import it.
 package foreach

@@ -5,8 +5,6 @@
 //
 // The model is optimistic: the index is a single node, number 0, that never fails and has no
 // processing delay.
-//
-// Layer 7, in the simulator.
 package central
 
 import (

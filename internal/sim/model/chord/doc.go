@@ -11,6 +11,4 @@
 // another node is tried after a timeout of a few RTTs. (The paper's 500 ms are less than some RTTs
 // here.) The reply returns along the request's path, because a direct reply would need a new
 // connection. And only four of a finger's sixteen candidates are measured in each round.
-//
-// Layer 7, in the simulator.
 package chord

@@ -6,8 +6,6 @@
 // The model departs from these in one point, which reduces its traffic: pings are not flooded. A
 // neighbor replies with addresses that it knows, like the pong caches of version 0.6. There are no
 // roots, so a Lookup fails immediately.
-//
-// Layer 7, in the simulator.
 package flood
 
 import (

@@ -8,6 +8,4 @@
 // The model departs from these in three points. Every node is a server, and enters a bucket without
 // a check query. A response that arrives after its query has ended still counts as proof of
 // liveness. A response lists at most twenty providers.
-//
-// Layer 7, in the simulator.
 package kademlia

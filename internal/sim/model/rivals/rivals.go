@@ -1,6 +1,4 @@
 // Package rivals lists the models of other protocols.
-//
-// Layer 7, in the simulator.
 package rivals
 
 import (

@@ -8,6 +8,4 @@
 //
 // Invariants: the same Config and the same calls give the same Hash. A node that is down does
 // nothing.
-//
-// Layer 7, in the simulator: it imports model and calendar.
 package stage

@@ -17,6 +17,4 @@
 // publishing is the traffic while publishing, minus the traffic of an equally long interval before.
 //
 // Invariant: the same Config gives the same trace hash.
-//
-// Layer 7, in the simulator: it imports sim, the models and their stage.
 package tournament
