@@ -2,6 +2,7 @@ package tapestry
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -32,7 +33,7 @@ func (n *Node) Multicast(ctx context.Context, to Prefix, app AppID, payload []by
 	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
 	out, err := n.overlay.Multicast(ctx, to.internal(), string(app), payload)
 	if err != nil {
-		return MulticastReport{}, err
+		return MulticastReport{}, publicError(err)
 	}
 	return MulticastReport{Reached: out.Spread.Reached, Handled: out.Spread.Handled, Failed: out.Spread.Failed}, nil
 }
@@ -61,14 +62,26 @@ const RouteToAllTimeout = fanout.MaxSendTime
 func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte) (MulticastReport, error) {
 	const op = "route to all"
 	if err := overlay.CheckApp(op, keyOf(g, app)); err != nil {
-		return MulticastReport{}, err
+		return MulticastReport{}, publicError(err)
 	}
 	if len(payload) > MaxPayloadToAll {
 		return MulticastReport{}, &OpError{Op: op, ID: g, Err: fmt.Errorf("%w: %d bytes, at most %d allowed", ErrPayloadTooLarge, len(payload), MaxPayloadToAll)}
 	}
-	all, err := n.services.Fanout.Send(ctx, keyOf(g, app), payload)
-	if err != nil {
+	ctx, cancel := context.WithTimeout(ctx, RouteToAllTimeout)
+	defer cancel()
+	if err := n.overlay.AdmitJoined(ctx); err != nil {
 		return MulticastReport{}, &OpError{Op: op, ID: g, Err: err}
+	}
+	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
+	all, err := n.services.Fanout.Send(ctx, keyOf(g, app), payload)
+	switch {
+	case n.overlay.IsClosed():
+		err = ErrClosed
+	case errors.Is(ctx.Err(), context.Canceled):
+		err = ctx.Err()
+	}
+	if err != nil {
+		return MulticastReport{}, &OpError{Op: op, ID: g, Err: publicError(err)}
 	}
 	return MulticastReport(all), nil
 }
@@ -177,7 +190,7 @@ func maxAgeOf(opts []GatherOption) time.Duration {
 // release do not reply.
 func (n *Node) Gather(ctx context.Context, to Prefix, app AppID, question []byte, opts ...GatherOption) (Gathered, error) {
 	g, err := n.services.Gather.Gather(ctx, to.internal(), string(app), question, maxAgeOf(opts))
-	return Gathered{Answer: g.Answer, Nodes: g.Nodes, Reached: g.Reached, Failed: g.Failed, Missing: missingOf(g.Missing), Age: g.Age}, err
+	return Gathered{Answer: g.Answer, Nodes: g.Nodes, Reached: g.Reached, Failed: g.Failed, Missing: missingOf(g.Missing), Age: g.Age}, publicError(err)
 }
 
 // NodeInfo holds a node's ID, attributes and address.
@@ -204,7 +217,7 @@ type NodeList struct {
 // A name consists of up to 32 letters, digits and underscores, and must not start with a digit. A
 // value has up to 128 bytes of UTF-8. A node can set up to 16 attributes.
 func (n *Node) SetAttribute(name, value string) error {
-	return n.services.Nodes.SetAttribute(name, value)
+	return publicError(n.services.Nodes.SetAttribute(name, value))
 }
 
 // Nodes returns the attributes of all nodes whose IDs have the prefix to; see [Node.SetAttribute].
@@ -225,5 +238,5 @@ func nodeListOf(infos []nodes.Info, missing []*wire.Unanswered, err error) (Node
 	for _, i := range infos {
 		list.Nodes = append(list.Nodes, NodeInfo{ID: i.ID, Attributes: i.Attributes, Address: i.Address, Place: (*Place)(i.Place)})
 	}
-	return list, err
+	return list, publicError(err)
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/aggregate"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
@@ -148,7 +149,7 @@ func TestLifeCycleTable(t *testing.T) {
 					running.Go(func() {
 						ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 						defer cancel()
-						if err := calls[name[1]](ctx); !errors.Is(err, want) {
+						if err := calls[name[1]](ctx); !errors.Is(err, want) || overlay.HasTypedError(err) {
 							t.Errorf("%s in state %s: %v; the table says %s", name[1], state, err, cell)
 						}
 					})

@@ -2,6 +2,7 @@ package tapestry
 
 import (
 	"errors"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -62,38 +63,124 @@ var (
 )
 
 // An OpError records the operation that failed, and the object or node that it concerned.
-//
-//	Op  string // "join", "publish", "locate", …
-//	ID  ID     // the object or node; zero if there is none
-//	Err error  // an Err value of this package, a context error, or another cause
-type OpError = overlay.OpError
+type OpError struct {
+	Op  string // "join", "publish", "locate", …
+	ID  ID     // the object or node; zero if there is none
+	Err error  // an Err value of this package, a context error, or another cause
+}
 
-// A HandlerError is a string: the text of an error returned by the remote [Handler] of a message.
-type HandlerError = overlay.HandlerError
+// Error returns the operation, the ID if there is one, and the cause.
+func (e *OpError) Error() string { return (*overlay.OpError)(e).Error() }
+
+// Unwrap returns the cause.
+func (e *OpError) Unwrap() error { return e.Err }
+
+// A HandlerError is the text of an error returned by the remote [Handler] of a message.
+type HandlerError string
+
+// Error returns the text, prefixed with "handler: ".
+func (e HandlerError) Error() string { return overlay.HandlerError(e).Error() }
 
 // A BusyError is an [ErrBusy] with a retry delay.
-//
-//	RetryAfter time.Duration // includes jitter, so that callers do not all retry together
-type BusyError = overlay.BusyError
+type BusyError struct {
+	RetryAfter time.Duration // includes jitter, so that callers do not all retry together
+}
+
+// Error returns a message that includes the retry delay.
+func (e *BusyError) Error() string { return (*overlay.BusyError)(e).Error() }
+
+// Unwrap returns ErrBusy.
+func (e *BusyError) Unwrap() error { return ErrBusy }
 
 // A SilentError reports that an object's last server became unresponsive without withdrawing the
 // object. The object reappears if the server recovers. The error wraps [ErrNotFound], or
 // [ErrUnknown] if the failure is too recent for all roots to have noticed.
-//
-//	Server ID        // the last known server
-//	Since  time.Time // when the server was last seen
-//	Unsure bool      // other servers may exist: not all roots have a definite result yet
-type SilentError = overlay.SilentError
+type SilentError struct {
+	Server ID        // the last known server
+	Since  time.Time // when the server was last seen
+	Unsure bool      // other servers may exist, because not all roots have a definite result yet
+}
+
+// Error returns a message with the server's ID and the time it was last seen.
+func (e *SilentError) Error() string { return (*overlay.SilentError)(e).Error() }
+
+// Unwrap returns ErrUnknown if Unsure is set, and ErrNotFound otherwise.
+func (e *SilentError) Unwrap() error { return (*overlay.SilentError)(e).Unwrap() }
 
 // A LimitError is an [ErrLimit] that lists the limits that were reached.
-//
-//	Refusals   []LimitRefusal
-//	RetryAfter time.Duration // shortest retry delay reported, or 0 if there is none
-type LimitError = overlay.LimitError
+type LimitError struct {
+	Refusals   []LimitRefusal
+	RetryAfter time.Duration // shortest retry delay reported, or 0 if there is none
+}
 
 // A LimitRefusal describes a node that refused to store an object: one of its roots, or this node.
-//
-//	By         ID
-//	Limit      string        // description of the limit, or "not said which"
-//	RetryAfter time.Duration // 0 if the node reported none
-type LimitRefusal = overlay.LimitRefusal
+type LimitRefusal struct {
+	By         ID
+	Limit      string        // description of the limit, or "not said which" if the node does not report it
+	RetryAfter time.Duration // 0 if the node reported none
+}
+
+// Error returns a message with the nodes, their limits, and the retry delay or else the setting
+// to change.
+func (e *LimitError) Error() string {
+	internal := overlay.LimitError{RetryAfter: e.RetryAfter}
+	for _, r := range e.Refusals {
+		internal.Refusals = append(internal.Refusals, overlay.LimitRefusal(r))
+	}
+	return internal.Error()
+}
+
+// Unwrap returns ErrLimit.
+func (e *LimitError) Unwrap() error { return ErrLimit }
+
+// publicError replaces the error types of package overlay in err's tree with those of this package.
+// Every error from below passes through it. One without such types is returned as it is.
+func publicError(err error) error {
+	if !overlay.HasTypedError(err) {
+		return err
+	}
+	switch e := err.(type) {
+	case *overlay.OpError:
+		return &OpError{Op: e.Op, ID: e.ID, Err: publicError(e.Err)}
+	case overlay.HandlerError:
+		return HandlerError(e)
+	case *overlay.BusyError:
+		return (*BusyError)(e)
+	case *overlay.SilentError:
+		return (*SilentError)(e)
+	case *overlay.LimitError:
+		limit := &LimitError{RetryAfter: e.RetryAfter}
+		for _, r := range e.Refusals {
+			limit.Refusals = append(limit.Refusals, LimitRefusal(r))
+		}
+		return limit
+	case interface{ Unwrap() []error }:
+		joined := &joinedError{text: err.Error()}
+		for _, cause := range e.Unwrap() {
+			joined.causes = append(joined.causes, publicError(cause))
+		}
+		return joined
+	}
+	return &wrappedError{err, publicError(errors.Unwrap(err))}
+}
+
+// A wrappedError is an error whose cause has been converted.
+type wrappedError struct {
+	error
+	cause error
+}
+
+func (e *wrappedError) Is(target error) bool { return errors.Is(e.error, target) }
+func (e *wrappedError) Unwrap() error        { return e.cause }
+
+// A joinedError is like a wrappedError, with several causes.
+type joinedError struct {
+	text   string
+	causes []error
+}
+
+func (e *joinedError) Error() string   { return e.text }
+func (e *joinedError) Unwrap() []error { return e.causes }
+
+// publicResult applies publicError to the results of a call.
+func publicResult[T any](v T, err error) (T, error) { return v, publicError(err) }

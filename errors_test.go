@@ -2,6 +2,8 @@ package tapestry
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +14,7 @@ import (
 
 func TestBusyErrorIncludesRetryAfter(t *testing.T) {
 	t.Parallel()
-	err := error(&OpError{Op: "send", Err: overlay.OutcomeError(&env.Outcome{Status: env.Busy, RetryAfter: 1200 * time.Millisecond})})
+	err := publicError(&overlay.OpError{Op: "send", Err: overlay.OutcomeError(&env.Outcome{Status: env.Busy, RetryAfter: 1200 * time.Millisecond})})
 	var busy *BusyError
 	if !errors.Is(err, ErrBusy) || !errors.As(err, &busy) || busy.RetryAfter != 1200*time.Millisecond {
 		t.Errorf("%v", err)
@@ -35,7 +37,7 @@ func TestOutcomeErrorIncludesCoreMessage(t *testing.T) {
 
 func TestLimitErrorListsRefusalsAndRetryAfter(t *testing.T) {
 	t.Parallel()
-	err := error(&OpError{Op: "publish", Err: overlay.OutcomeError(&env.Outcome{Status: env.Limit, Refused: []env.Refused{
+	err := publicError(&overlay.OpError{Op: "publish", Err: overlay.OutcomeError(&env.Outcome{Status: env.Limit, Refused: []env.Refused{
 		{By: ID{0xab}, Limit: env.LimitServer, RetryAfter: 40 * time.Second},
 		{By: ID{0xcd}, Limit: env.LimitBytes, RetryAfter: 30 * time.Second},
 		{By: ID{0xef}},
@@ -62,5 +64,23 @@ func TestOpErrorString(t *testing.T) {
 	}
 	if (&OpError{Op: "join", Err: ErrClosed}).Error() != "tapestry: join: node closed" {
 		t.Error("the error text includes a zero ID")
+	}
+}
+
+func TestPublicErrorConvertsWholeTree(t *testing.T) {
+	t.Parallel()
+	inner := &overlay.OpError{Op: "query", Err: overlay.HandlerError("full")}
+	internal := overlay.Indeterminate(errors.Join(io.EOF, fmt.Errorf("root: %w", inner), &overlay.SilentError{}))
+	err := publicError(internal)
+	if overlay.HasTypedError(err) || err.Error() != internal.Error() || !errors.As(err, new(*OpError)) || !errors.As(err, new(*SilentError)) {
+		t.Errorf("%#v", err)
+	}
+	for _, want := range []error{ErrUnknown, io.EOF, HandlerError("full"), ErrNotFound} {
+		if !errors.Is(err, want) {
+			t.Errorf("%v does not match %v", err, want)
+		}
+	}
+	if own := fmt.Errorf("callback: %w", &OpError{Err: ErrLeft}); publicError(own) != own {
+		t.Error("an application's error was replaced")
 	}
 }

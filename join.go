@@ -25,13 +25,13 @@ import (
 // already joining, Join waits for that to succeed. A node that has left cannot join again: the
 // error is [ErrLeft].
 func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
-	return n.overlay.Join(ctx, seeds...)
+	return publicError(n.overlay.Join(ctx, seeds...))
 }
 
 // WaitReady blocks until the node is an active member: its neighbors have confirmed it, and it is
 // responsible for its part of the identifier space. A failed Join does not end the wait, because a
 // later Join may succeed. WaitReady has no default timeout.
-func (n *Node) WaitReady(ctx context.Context) error { return n.overlay.WaitReady(ctx) }
+func (n *Node) WaitReady(ctx context.Context) error { return publicError(n.overlay.WaitReady(ctx)) }
 
 // A SeedSource finds seeds: bootstrap peers through which a node joins the overlay. See
 // [WithSeeds].

@@ -146,7 +146,7 @@ func (r *Routing) remember(info peer.AddrInfo) {
 //
 // Until the join has succeeded, other calls wait for it within their contexts.
 func (r *Routing) Bootstrap(context.Context) error {
-	return r.node.overlay.Bootstrap(len(r.node.settings.seeds) > 0)
+	return publicError(r.node.overlay.Bootstrap(len(r.node.settings.seeds) > 0))
 }
 
 // Ready reports whether the node is an active member of an overlay.
@@ -226,7 +226,7 @@ func (r *Routing) FindPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error
 	if err == nil {
 		r.remember(info)
 	}
-	return info, err
+	return info, publicError(err)
 }
 
 // ClosestPeers returns the distinct roots of the content c with their signed addresses, in salt
@@ -236,7 +236,7 @@ func (r *Routing) ClosestPeers(ctx context.Context, c cid.Cid) ([]peer.AddrInfo,
 	if !c.Defined() {
 		return nil, routingError("closest peers", errUndefined)
 	}
-	return r.node.services.Peers.Roots(ctx, GUIDFromMultihash(c.Hash()))
+	return publicResult(r.node.services.Peers.Roots(ctx, GUIDFromMultihash(c.Hash())))
 }
 
 // WithGuests lets the node publish content on behalf of guests: delegated providers, such as Kubo
@@ -275,7 +275,7 @@ func (n *Node) PublishFor(ctx context.Context, p SignedProvider) (until time.Tim
 	if n.settings.guests.MaxObjects == 0 {
 		return until, &OpError{Op: "publish for", Err: routing.ErrNotSupported}
 	}
-	return n.services.Guests.PublishFor(ctx, &wire.GuestWord{Payload: p.Payload, Signature: p.Signature})
+	return publicResult(n.services.Guests.PublishFor(ctx, &wire.GuestWord{Payload: p.Payload, Signature: p.Signature}))
 }
 
 // WithDelegations enables [Node.Delegate], which publishes on behalf of a provider that is not a
@@ -355,9 +355,9 @@ func (d *Delegation) Publish(ctx context.Context, has []GUID) error {
 // per object. If has yields an error, Sync returns that error, and publishes and withdraws nothing.
 func (d *Delegation) Sync(ctx context.Context, has iter.Seq2[GUID, error]) (objects int, err error) {
 	if err := d.node.overlay.CheckNotDraining(GUID{}); err != nil {
-		return 0, err
+		return 0, publicError(err)
 	}
-	return d.state.Sync(ctx, has)
+	return publicResult(d.state.Sync(ctx, has))
 }
 
 // Missing returns the number of the provider's objects that are not published, and its total number

@@ -40,7 +40,7 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 			return
 		}
 		for r, err := range n.services.Guests.Locate(ctx, keyOf(g, app), l) {
-			if !yield(Replica(r), err) {
+			if !yield(Replica(r), publicError(err)) {
 				return
 			}
 		}
@@ -69,7 +69,7 @@ func (n *Node) WatchObject(ctx context.Context, g GUID, app AppID, opts ...Locat
 	return func(yield func([]Replica, error) bool) {
 		l, err := n.lookupOf("locate", g, opts...)
 		if err := cmp.Or(overlay.CheckApp("watch", keyOf(g, app)), err); err != nil {
-			yield(nil, err)
+			yield(nil, publicError(err))
 			return
 		}
 		for found, err := range n.services.Watches.Replicas(ctx, keyOf(g, app), l) {
@@ -77,7 +77,7 @@ func (n *Node) WatchObject(ctx context.Context, g GUID, app AppID, opts ...Locat
 			for _, r := range found {
 				replicas = append(replicas, Replica(r))
 			}
-			if !yield(replicas, err) {
+			if !yield(replicas, publicError(err)) {
 				return
 			}
 		}
@@ -243,7 +243,7 @@ type Hop struct {
 func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, error) {
 	key := keyOf(g, app)
 	if err := overlay.CheckApp("explain", key); err != nil {
-		return Explanation{}, err
+		return Explanation{}, publicError(err)
 	}
 	out, err := n.overlay.Do(ctx, "explain", g, func(c env.Call, until mono.Time) env.Local {
 		return &env.LocateRequest{Call: c, GUID: g, App: string(app), Limit: wire.MaxFound, Explain: true, Deadline: until}
@@ -252,22 +252,22 @@ func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, err
 	switch {
 	case errors.Is(err, ErrNotFound):
 		x.Answer = "absent"
-		errors.As(err, &x.Silent)
+		errors.As(publicError(err), &x.Silent)
 	case errors.Is(err, ErrUnknown):
 		x.Answer = "unknown"
 	case err != nil:
-		return x, err
+		return x, publicError(err)
 	}
 	for _, r := range out.Replicas {
 		at, err := n.overlay.ReplicaOf(r)
 		if err != nil {
-			return x, err
+			return x, publicError(err)
 		}
 		x.Replicas = append(x.Replicas, Replica(at))
 	}
 	x.Paths = pathsOf(out.Ways)
 	x.Laid, err = n.tracePublish(ctx, key)
-	return x, err
+	return x, publicError(err)
 }
 
 // tracePublish republishes an object and returns the paths taken. It does nothing if this node does

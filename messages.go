@@ -36,7 +36,7 @@ type Delivery struct {
 }
 
 func deliveryOf(d overlay.Delivery, err error) (Delivery, error) {
-	return Delivery{Replica: Replica(d.Replica), Hops: max(0, len(d.Path)-1), Path: d.Path, RTT: d.RTT, Reply: d.Reply}, err
+	return Delivery{Replica: Replica(d.Replica), Hops: max(0, len(d.Path)-1), Path: d.Path, RTT: d.RTT, Reply: d.Reply}, publicError(err)
 }
 
 // A SendOption configures [Node.RouteToObject].
@@ -148,14 +148,14 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 	}
 	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
 	s, server, err := n.overlay.OpenStream(ctx, keyOf(g, app), options)
-	return s, Replica(server), err
+	return s, Replica(server), publicError(err)
 }
 
 // OpenStreamTo opens a direct stream to the [StreamHandler] of app on a given node, for the object
 // g. The node need not have published g, so it can be one that the application learned of in
 // another way.
 func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g GUID, app AppID) (network.Stream, error) {
-	return n.overlay.OpenStreamTo(ctx, node, g, string(app))
+	return publicResult(n.overlay.OpenStreamTo(ctx, node, g, string(app)))
 }
 
 // A Handler receives the messages of one application; see [Node.Handle]. Each message is handled in

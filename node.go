@@ -80,7 +80,7 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, &OpError{Op: "new", Err: errors.Join(err, emitters.close())}
 	}
-	n := &Node{settings: s, overlay: o, services: services, endpointSlot: endpoint.NewSlot(services.Endpoint), emitters: emitters}
+	n := &Node{settings: s, overlay: o, services: services, endpointSlot: endpoint.NewSlot(services.Endpoint, publicError), emitters: emitters}
 	n.emitEvents()
 	n.trace(s.tracer)
 	services.Start()
@@ -137,7 +137,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	errs := n.services.Shutdown(ctx)
 	errs = append(errs, n.Close())
 	if err := errors.Join(errs...); err != nil {
-		return &OpError{Op: "shutdown", Err: err}
+		return &OpError{Op: "shutdown", Err: publicError(err)}
 	}
 	return nil
 }
@@ -150,7 +150,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 // objects after a restart. Drain may be called again after a failure.
 func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, error) {
 	r, err := n.services.Drain(ctx, observerOf(opts))
-	return UnpublishReport{r.Done, appendFailures(nil, r), r.Failed - len(r.Failures), Cost(r.Cost)}, err
+	return UnpublishReport{r.Done, appendFailures(nil, r), r.Failed - len(r.Failures), Cost(r.Cost)}, publicError(err)
 }
 
 // Leave removes the node from the overlay gracefully, within ctx's deadline. It waits up to two
@@ -161,7 +161,7 @@ func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, 
 //
 // Leave does not remove objects from the datastore, so the node republishes them after a restart.
 // Use [Node.UnpublishObject] to withdraw an object permanently.
-func (n *Node) Leave(ctx context.Context) error { return n.services.Leave(ctx) }
+func (n *Node) Leave(ctx context.Context) error { return publicError(n.services.Leave(ctx)) }
 
 // Close stops the node immediately. Calls in progress fail with [ErrClosed], and the contexts of
 // handlers are canceled. When Close returns, all goroutines and handlers of the node have finished,

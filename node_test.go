@@ -5,13 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ipfs/go-cid"
+
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
@@ -311,4 +315,46 @@ func TestLeaveWithdrawsObjects(t *testing.T) {
 			t.Errorf("publish after leaving: %v", err)
 		}
 	})
+}
+
+// Each method that returns an error is called on a closed node, with valid and with empty strings.
+func TestMethodsReturnOnlyPublicErrorTypes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := nodetest.Settled(t, 1, tapestry.WithDatastore(nodetest.NewDisk()), tapestry.WithGuests(8), tapestry.WithDelegations())[0]
+		key := p2ptest.Key(2, 1).GetPublic()
+		receivers := []any{n, n.Routing(), n.Counter("c"), must(n.Register(t.Context(), "r", n.ID())), must(n.Delegate(key))}
+		samples := []any{t.Context(), key, time.Minute, cid.NewCidV0(hashContent(t, "c")), slices.Values(nodetest.GUIDs(1))}
+		n.Close()
+		for _, text := range []string{"/ipns/name", ""} {
+			for _, receiver := range receivers {
+				for method, f := range reflect.ValueOf(receiver).Methods() {
+					if !slices.Contains(slices.Collect(f.Type().Outs()), reflect.TypeFor[error]()) {
+						continue
+					}
+					results := f.Call(argumentsFor(f.Type(), text, samples))
+					if err, _ := reflect.TypeAssert[error](results[len(results)-1]); overlay.HasTypedError(err) {
+						t.Errorf("%T.%s returns %#v", receiver, method.Name, err)
+					}
+				}
+			}
+		}
+	})
+}
+
+// argumentsFor returns the required arguments of a function: text, a sample or else the zero value.
+func argumentsFor(f reflect.Type, text string, samples []any) (args []reflect.Value) {
+	for in := range f.Ins() {
+		arg := reflect.New(in).Elem()
+		if i := slices.IndexFunc(samples, func(s any) bool { return reflect.TypeOf(s).AssignableTo(in) }); i >= 0 {
+			arg = reflect.ValueOf(samples[i])
+		} else if in.Kind() == reflect.String {
+			arg.SetString(text)
+		}
+		args = append(args, arg)
+	}
+	if f.IsVariadic() {
+		args = args[:len(args)-1]
+	}
+	return args
 }

@@ -21,7 +21,7 @@ import (
 // When many goroutines publish concurrently, their objects are batched as in [Node.PublishObjects].
 // [WithSeparatePublishes] disables this.
 func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
-	return n.services.Publisher.PublishObject(ctx, keyOf(g, app))
+	return publicError(n.services.Publisher.PublishObject(ctx, keyOf(g, app)))
 }
 
 // UnpublishObject withdraws the object g of app. When it returns nil, the roots and the nodes on
@@ -35,7 +35,7 @@ func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
 // With [WithDatastore], the withdrawal is persisted first, so the object does not reappear after a
 // crash.
 func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
-	return n.services.Publisher.UnpublishObject(ctx, keyOf(g, app))
+	return publicError(n.services.Publisher.UnpublishObject(ctx, keyOf(g, app)))
 }
 
 // Published returns an iterator over the objects that this node serves, each once. After a restart
@@ -79,7 +79,7 @@ func (n *Node) PublishedIn(app AppID) iter.Seq[GUID] {
 // if ctx was done before gs was exhausted.
 func (n *Node) PublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID], opts ...BulkOption) (PublishReport, error) {
 	r, err := n.services.Publisher.PublishObjects(ctx, string(app), gs, observerOf(opts))
-	return PublishReport{r.Done, appendFailures([]Failure{}, r), r.Failed - len(r.Failures), Cost(r.Cost)}, err
+	return PublishReport{r.Done, appendFailures([]Failure{}, r), r.Failed - len(r.Failures), Cost(r.Cost)}, publicError(err)
 }
 
 // UnpublishObjects withdraws every object in gs, as [Node.UnpublishObject] does. It batches and
@@ -87,7 +87,7 @@ func (n *Node) PublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID],
 // aborts early.
 func (n *Node) UnpublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID], opts ...BulkOption) (UnpublishReport, error) {
 	r, err := n.services.Publisher.UnpublishObjects(ctx, string(app), gs, observerOf(opts))
-	return UnpublishReport{r.Done, appendFailures([]Failure{}, r), r.Failed - len(r.Failures), Cost(r.Cost)}, err
+	return UnpublishReport{r.Done, appendFailures([]Failure{}, r), r.Failed - len(r.Failures), Cost(r.Cost)}, publicError(err)
 }
 
 // MaxFailures, 1000, is the maximum number of failures listed in a report.
@@ -125,7 +125,7 @@ type Failure struct {
 
 func appendFailures(to []Failure, r publisher.Report) []Failure {
 	for _, f := range r.Failures {
-		to = append(to, Failure{GUID: f.GUID, Reason: f.Err.Error(), Err: f.Err})
+		to = append(to, Failure{GUID: f.GUID, Reason: f.Err.Error(), Err: publicError(f.Err)})
 	}
 	return to
 }
@@ -167,7 +167,10 @@ func observerOf(opts []BulkOption) publisher.Observer {
 	for _, opt := range opts {
 		opt(&b)
 	}
-	o := publisher.Observer{Each: b.each, Interval: b.every}
+	o := publisher.Observer{Interval: b.every}
+	if b.each != nil {
+		o.Each = func(g GUID, err error) { b.each(g, publicError(err)) }
+	}
 	if b.progress != nil {
 		o.Progress = func(done, failed int, elapsed time.Duration) { b.progress(Progress{done, failed, elapsed}) }
 	}

@@ -47,9 +47,13 @@ func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Regis
 	}
 	r, err := n.services.Registers.Open(ctx, name, members)
 	if err != nil {
-		return nil, err
+		return nil, publicError(err)
 	}
 	return &Register{n, r}, nil
+}
+
+func (r *Register) call(ctx context.Context, op string, f func(context.Context) error) error {
+	return publicError(r.node.services.Registers.Call(ctx, op, f))
 }
 
 func checkMembers(members []ID) error {
@@ -83,7 +87,7 @@ func (r *Register) Update(ctx context.Context, f func(old []byte) ([]byte, error
 
 func (r *Register) result(ctx context.Context, op string, do func(context.Context) (*wire.RegisterState, error)) ([]byte, uint64, error) {
 	var s *wire.RegisterState
-	err := r.node.services.Registers.Call(ctx, op, func(ctx context.Context) (err error) {
+	err := r.call(ctx, op, func(ctx context.Context) (err error) {
 		s, err = do(ctx)
 		return err
 	})
@@ -102,7 +106,7 @@ func (r *Register) SetMembers(ctx context.Context, members ...ID) error {
 	if err := checkMembers(members); err != nil {
 		return &OpError{Op: op, Err: err}
 	}
-	return r.node.services.Registers.Call(ctx, op, func(ctx context.Context) error {
+	return r.call(ctx, op, func(ctx context.Context) error {
 		if err := r.node.overlay.AdmitJoined(ctx); err != nil {
 			return err
 		}
@@ -112,7 +116,7 @@ func (r *Register) SetMembers(ctx context.Context, members ...ID) error {
 
 // Members returns the current members of the register.
 func (r *Register) Members(ctx context.Context) (members []ID, err error) {
-	err = r.node.services.Registers.Call(ctx, "members", func(ctx context.Context) (err error) {
+	err = r.call(ctx, "members", func(ctx context.Context) (err error) {
 		members, err = r.r.Members(ctx)
 		return err
 	})
@@ -143,7 +147,7 @@ func (r *Register) Lead(ctx context.Context, term time.Duration) (*Leadership, e
 	}
 	l, err := r.node.services.Registers.Lead(ctx, r.r, term)
 	if err != nil {
-		return nil, r.node.services.Registers.CallError(op, err)
+		return nil, publicError(r.node.services.Registers.CallError(op, err))
 	}
 	return &Leadership{r.node, l}, nil
 }
@@ -152,7 +156,7 @@ func (r *Register) Lead(ctx context.Context, term time.Duration) (*Leadership, e
 // error is [ErrNoLeader]. A leader that has crashed is returned until another takes over, or until
 // calls on this Register have seen no renewal for that leader's term.
 func (r *Register) Leader(ctx context.Context) (leader ID, fence uint64, err error) {
-	err = r.node.services.Registers.Call(ctx, "leader", func(ctx context.Context) (err error) {
+	err = r.call(ctx, "leader", func(ctx context.Context) (err error) {
 		leader, fence, err = r.r.Leader(ctx)
 		if err == nil && leader.IsZero() {
 			fence = 0
@@ -182,5 +186,5 @@ func (l *Leadership) Done() <-chan struct{} { return l.Context().Done() }
 // Resign ends the leadership immediately, and waits until another node can become the leader. If
 // ctx is done first, the lease is released in the background. Resign may be called more than once.
 func (l *Leadership) Resign(ctx context.Context) error {
-	return l.node.services.Registers.CallError("resign", l.l.Resign(ctx))
+	return publicError(l.node.services.Registers.CallError("resign", l.l.Resign(ctx)))
 }

@@ -41,7 +41,7 @@ func defaultValidator(keys peerstore.KeyBook) record.NamespacedValidator {
 // NAME (see [WithValidator]), and [ErrInvalid] if the value is invalid or the roots have a better
 // one.
 func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts ...routing.Option) error {
-	return r.node.services.Values.Put(ctx, key, value, opts...)
+	return publicError(r.node.services.Values.Put(ctx, key, value, opts...))
 }
 
 // GetValue returns the best value of key among the replies of a majority of its roots; for IPNS
@@ -53,7 +53,7 @@ func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Opti
 		best = value
 		return true
 	})
-	return best, err
+	return best, publicError(err)
 }
 
 // SearchValue is like [Routing.GetValue], but streams the values as they arrive, each better than
@@ -61,7 +61,7 @@ func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Opti
 // value is found, or when ctx is done.
 func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.Option) (<-chan []byte, error) {
 	if _, err := r.node.services.Values.CheckKey("search value", key, opts); err != nil {
-		return nil, err
+		return nil, publicError(err)
 	}
 	found := make(chan []byte)
 	go func() {
@@ -126,10 +126,10 @@ func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []by
 		opt(&o)
 	}
 	if err := overlay.CheckApp("merge value", keyOf(GUID{}, app)); err != nil {
-		return Merged{}, err
+		return Merged{}, publicError(err)
 	}
 	value, token, err := n.services.Values.Merge(ctx, string(app), key, delta, o.after)
-	return Merged{Value: value, Token: token}, err
+	return Merged{Value: value, Token: token}, publicError(err)
 }
 
 // A Weigher is a [Merger] whose values contain tombstones. Without it, a removal that replaces an
@@ -158,7 +158,7 @@ func (n *Node) Counter(key string) *Counter { return &Counter{n, key} }
 // Add adds delta, which may be negative, and returns the total. If the error matches [ErrUnknown],
 // delta may or may not be counted, but is counted at most once.
 func (c *Counter) Add(ctx context.Context, delta int64) (total int64, err error) {
-	return c.node.services.Values.Add(ctx, c.key, delta)
+	return publicResult(c.node.services.Values.Add(ctx, c.key, delta))
 }
 
 // Value returns the total. It may miss recent additions by other nodes.

@@ -95,7 +95,7 @@ func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...Liste
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	if l.registration, err = e.Register(ctx, name, l.serve); err != nil {
 		l.stop()
-		return nil, opError("listen", Addr{Service: name}, err)
+		return nil, opError("listen", Addr{Service: name}, endpoint.PublicError(node, err))
 	}
 	go l.followNode(e)
 	return l, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
@@ -127,7 +128,7 @@ func (r *replica) runLink() error {
 	p.mu.Unlock()
 	transport, err := e.Connect(ctx, to, p.name)
 	if err != nil {
-		return err
+		return endpoint.PublicError(p.dialer.node, err)
 	}
 	k := &link{pool: p, retired: make(chan struct{}), since: time.Now()}
 	k.wanted, k.abandon = context.WithCancel(context.Background())

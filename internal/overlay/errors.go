@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,7 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// The errors of calls. The root package re-exports and documents them, like the types below.
+// The errors of calls. The root package re-exports and documents them.
 var (
 	ErrNotFound        = errors.New("no such object")
 	ErrUnknown         = errors.New("the object's roots could not be asked")
@@ -55,7 +56,21 @@ func Cause(err error) error {
 	return err
 }
 
-// A HandlerError is the text of an error returned by the remote [Handler] of a message.
+// HasTypedError reports whether err's tree has one of the error types below. The root package
+// converts them to its own, which released programs name.
+func HasTypedError(err error) bool {
+	switch e := err.(type) {
+	case *OpError, HandlerError, *BusyError, *SilentError, *LimitError:
+		return true
+	case interface{ Unwrap() error }:
+		return HasTypedError(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), HasTypedError)
+	}
+	return false
+}
+
+// A HandlerError is the text of an error returned by the remote handler of a message.
 type HandlerError string
 
 // Error returns the text, prefixed with "handler: ".

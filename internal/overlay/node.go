@@ -3,7 +3,7 @@
 //
 //	call.go        gives a call its deadline, and submits it to the core
 //	state.go       the life cycle, which decides whether a call may run; join.go joins and leaves
-//	errors.go      the errors, which the root package re-exports
+//	errors.go      the errors, which the root package re-exports or converts
 //	send.go        messages to a node, a key or an object
 //	locate.go      lookups; servers.go has the roots list all servers of an object
 //	multicast.go   messages and queries to all nodes under a prefix
@@ -65,6 +65,7 @@ type Node struct {
 // The types with which a service receives messages and streams.
 type (
 	Handler = p2p.Handler
+	Merge   = p2p.Merge
 	Inbound = p2p.Inbound
 )
 

@@ -88,18 +88,15 @@ func (n *Node) handleServersQuery(_ context.Context, in p2p.Inbound) ([]byte, er
 		return nil, err
 	}
 	var reply *wire.ServersReply
-	n.Inspect(func(core *node.Node) {
-		if _, root := core.Answers(in.Key, 0); root {
-			reply = serversOf(core, m)
-		} else {
-			err = ErrNotJoined
-		}
-	})
+	n.Inspect(func(core *node.Node) { reply, err = ServersOf(core, in.Key, m) })
 	return wire.Pack(reply), err
 }
 
-// serversOf returns the servers of an object that core stores pointers for.
-func serversOf(core *node.Node, m *wire.ServersRequest) *wire.ServersReply {
+// ServersOf returns the servers of an object that core stores pointers for, as the root of key.
+func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (*wire.ServersReply, error) {
+	if _, root := core.Answers(key, 0); !root {
+		return nil, ErrNotJoined
+	}
 	live, dead, more := core.Pointers().Servers(pointers.Key{GUID: wire.ID(m.Guid), App: m.App})
 	reply := &wire.ServersReply{More: more || len(live) > wire.MaxServers}
 	for _, s := range dead[:min(len(dead), wire.MaxServers)] {
@@ -112,5 +109,5 @@ func serversOf(core *node.Node, m *wire.ServersRequest) *wire.ServersReply {
 			reply.Members = append(reply.Members, s.ID[:]...)
 		}
 	}
-	return reply
+	return reply, nil
 }

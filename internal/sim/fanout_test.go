@@ -10,9 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
@@ -39,17 +41,15 @@ type crowd struct {
 // listener adapts one simulated node to the fanout service.
 type listener struct {
 	*fanout.Service
-	crowd  *crowd
-	host   *world.Host
-	serves bool
-	got    map[string]int // number of deliveries to the application, by payload
+	overlay.Config
+	crowd   *crowd
+	host    *world.Host
+	app     string
+	handler overlay.Handler
+	merge   overlay.Merge
+	serves  bool
+	got     map[string]int // number of deliveries to the application, by payload
 }
-
-// The application IDs of the fanout service, as in the root package.
-const (
-	askServers = "/tapestry/servers"
-	toServers  = "/tapestry/to-servers"
-)
 
 var news = idspace.Hash([]byte("news"))
 
@@ -58,7 +58,7 @@ func newCrowd(t *testing.T, c Config) *crowd {
 	r := started(t, c)
 	w := &crowd{run: r, t: t, listeners: make(map[*world.Host]*listener), calls: make(map[env.Call]chan *env.Outcome)}
 	for _, m := range r.people.active {
-		l := &listener{crowd: w, host: m.host, got: make(map[string]int)}
+		l := &listener{Config: overlay.Config{Roots: 4, Acks: 3}, crowd: w, host: m.host, got: make(map[string]int)}
 		var err error
 		if l.Service, err = fanout.Open(t.Context(), l, fanout.Config{Self: m.host.ID(), RepairTime: time.Minute, RepairBytes: 64 << 20}); err != nil {
 			t.Fatal(err)
@@ -113,11 +113,6 @@ func (w *crowd) do(f func()) {
 	w.todo = append(w.todo, f)
 }
 
-// errStatus is the error of a request whose status is not OK.
-type errStatus env.Status
-
-func (e errStatus) Error() string { return fmt.Sprint("status ", env.Status(e)) }
-
 // ask submits an application request to the node, and waits for the outcome.
 func (l *listener) ask(ctx context.Context, request func(env.Call, mono.Time) env.Local) (*env.Outcome, error) {
 	answer := make(chan *env.Outcome, 1)
@@ -132,16 +127,13 @@ func (l *listener) ask(ctx context.Context, request func(env.Call, mono.Time) en
 	})
 	select {
 	case o := <-answer:
-		if o.Status != env.OK {
-			return nil, errStatus(o.Status)
-		}
-		return o, nil
+		return o, overlay.OutcomeError(o)
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-func (l *listener) send(ctx context.Context, r env.SendRequest) ([]byte, error) {
+func (l *listener) send(ctx context.Context, r env.SendRequest) (overlay.Delivery, error) {
 	o, err := l.ask(ctx, func(c env.Call, until mono.Time) env.Local {
 		r.Call, r.Deadline = c, until
 		return &r
@@ -150,81 +142,63 @@ func (l *listener) send(ctx context.Context, r env.SendRequest) ([]byte, error) 
 		err = errors.New(o.Error)
 	}
 	if err != nil {
-		return nil, err
+		return overlay.Delivery{}, err
 	}
-	return o.Reply, nil
+	return overlay.Delivery{Reply: o.Reply}, nil
 }
 
-func (*listener) Quorum() (roots, enough int) { return 4, 2 }
-
-func (l *listener) QueryServers(ctx context.Context, salt int, m *wire.ServersRequest) (*wire.ServersReply, error) {
-	reply, err := l.send(ctx, env.SendRequest{Key: idspace.Hex.Salted(news, salt, 4), Repeat: true, App: askServers, Payload: wire.Pack(m)})
-	if err != nil {
-		return nil, err
-	}
-	return wire.Unpack(reply, new(wire.ServersReply))
+func (l *listener) Query(ctx context.Context, key idspace.ID, app string, payload []byte) (overlay.Delivery, error) {
+	return l.send(ctx, env.SendRequest{Key: key, Repeat: true, App: app, Payload: payload})
 }
 
-func (l *listener) SendToServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error) {
-	reply, err := l.send(ctx, env.SendRequest{Key: to, Exact: true, App: toServers, Payload: wire.Pack(m)})
-	if err != nil {
-		return nil, err
-	}
-	return wire.Unpack(reply, new(wire.ServersAnswer))
+func (l *listener) SendTo(ctx context.Context, to idspace.ID, app string, payload []byte) (overlay.Delivery, error) {
+	return l.send(ctx, env.SendRequest{Key: to, Exact: true, App: app, Payload: payload})
 }
 
-func (l *listener) SendToSubtree(ctx context.Context, part *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
-	o, err := l.ask(ctx, func(c env.Call, until mono.Time) env.Local {
-		return &env.MulticastRequest{
-			Call: c, Deadline: until, Question: true, App: toServers, Payload: wire.Pack(m), Prefix: wire.ID(part.Prefix), Digits: int(part.Digits),
-		}
+func (l *listener) QueryAll(ctx context.Context, to overlay.Prefix, app string, payload []byte) (*env.Outcome, error) {
+	return l.ask(ctx, func(c env.Call, until mono.Time) env.Local {
+		return &env.MulticastRequest{Call: c, Deadline: until, Question: true, App: app, Payload: payload, Prefix: to.ID, Digits: to.Digits}
 	})
-	if err != nil {
-		return nil, nil, err
-	}
-	return fanout.AnswerOf(part, o)
 }
 
-func (*listener) Permanent(error) bool       { return false }
-func (*listener) Undelivered(err error) bool { return errors.Is(err, errStatus(env.NoRoute)) }
-func (*listener) Busy(err error) bool        { return errors.Is(err, errStatus(env.Busy)) }
+func (l *listener) Handle(app string, h overlay.Handler)  { l.app, l.handler = app, h }
+func (l *listener) HandleMerge(_ string, m overlay.Merge) { l.merge = m }
+func (l *listener) Serves(pointers.Key) bool              { return l.serves }
 
-// upcall handles an incoming message as the root package does.
+func (l *listener) DeliverNested(_ context.Context, in overlay.Inbound) error {
+	l.crowd.mu.Lock()
+	defer l.crowd.mu.Unlock()
+	l.got[string(in.Payload)]++
+	return nil
+}
+
+// upcall passes an incoming message to its handler.
 func (w *crowd) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
 	l := w.listeners[h]
 	if u.Merge != nil {
 		all := u.Merge[0]
 		for _, a := range u.Merge[1:] {
 			var err error
-			if all, err = fanout.MergeAnswers(all, a); err != nil {
+			if all, err = l.merge(all, a); err != nil {
 				w.t.Error(err)
 			}
 		}
 		return &env.HandlerReply{Payload: all}
 	}
-	if u.App == askServers {
+	if u.App != l.app {
 		m := read(w.t, u.Payload, new(wire.ServersRequest))
-		reply, root := fanout.ServersOf(h.Node(), u.Key, m)
-		if !root {
+		reply, err := overlay.ServersOf(h.Node(), u.Key, m)
+		if err != nil {
 			return &env.HandlerReply{Error: "no root"}
 		}
 		return &env.HandlerReply{Payload: wire.Pack(reply)}
-	}
-	m := read(w.t, u.Payload, new(wire.ServersMessage))
-	if !l.serves {
-		return &env.HandlerReply{Payload: wire.Pack(new(wire.ServersAnswer))}
 	}
 	left := u.Deadline.Sub(w.world.Now())
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), left)
 		defer cancel()
-		answer, err := l.Receive(ctx, u.From, m, func(context.Context) error {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			l.got[string(m.Payload)]++
-			return nil
-		})
-		reply := &env.HandlerReply{For: u.For, Ticket: u.Ticket, Payload: wire.Pack(answer)}
+		answer, err := l.handler.Deliver(ctx, overlay.Inbound{From: u.From, Payload: u.Payload})
+		reply := &env.HandlerReply{For: u.For, Ticket: u.Ticket, Payload: answer}
 		if err != nil {
 			reply.Error = err.Error()
 		}
@@ -297,7 +271,7 @@ func TestFanoutDeliversOnceUnderLoss(t *testing.T) {
 				w.while(func() {
 					began := time.Now()
 					var err error
-					told, err = w.listeners[hosts[len(hosts)-1]].Send(t.Context(), &wire.ServersMessage{Guid: news[:], App: app, Payload: text})
+					told, err = w.listeners[hosts[len(hosts)-1]].Send(t.Context(), pointers.Key{GUID: news, App: app}, text)
 					took = time.Since(began)
 					if err != nil {
 						t.Error(err)

@@ -37,15 +37,21 @@ var (
 
 // A Slot gives package service access to the Endpoint of a tapestry.Node, without adding to the
 // node's exported methods. The node embeds it under an unexported name.
-type Slot struct{ endpoint *Endpoint }
+type Slot struct {
+	endpoint    *Endpoint
+	publicError func(error) error
+}
 
-// NewSlot returns a Slot for e.
-func NewSlot(e *Endpoint) Slot { return Slot{e} }
+// NewSlot returns a Slot for e. publicError converts e's errors to the root package's types.
+func NewSlot(e *Endpoint, publicError func(error) error) Slot { return Slot{e, publicError} }
 
-func (s Slot) get() *Endpoint { return s.endpoint }
+func (s Slot) slot() Slot { return s }
 
 // Of returns the Endpoint of a node.
-func Of(node interface{ get() *Endpoint }) *Endpoint { return node.get() }
+func Of(node interface{ slot() Slot }) *Endpoint { return node.slot().endpoint }
+
+// PublicError converts an error of a node's Endpoint for the application.
+func PublicError(node interface{ slot() Slot }, err error) error { return node.slot().publicError(err) }
 
 // A Handler runs a session with a client until it ends or ctx is done.
 type Handler func(ctx context.Context, client peer.ID, transport io.ReadWriteCloser)

@@ -185,7 +185,7 @@ func (s *Service) resend(ctx context.Context, id idspace.ID, d *delivery) (ok bo
 	}
 	ctx, cancel := context.WithTimeout(ctx, minRoundTimeout)
 	defer cancel()
-	answer, err := s.sender.sendToServer(ctx, id, m)
+	answer, err := s.node.sendToServer(ctx, id, m)
 	ok = err == nil && !isEmpty(answer) || err != nil && isPermanent(err)
 	if ok {
 		s.unresponsive.record(id, true)
@@ -287,7 +287,7 @@ func (s *Service) querySubtrees(ctx context.Context, subtrees []*wire.Unanswered
 	var mu sync.Mutex
 	for _, subtree := range subtrees {
 		calls.Go(func() error {
-			answer, missing, err := s.sender.sendToSubtree(ctx, subtree, query)
+			answer, missing, err := s.node.sendToSubtree(ctx, subtree, query)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil || len(unreachable)+len(missing) > maxSubtrees {

@@ -7,15 +7,17 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// flakyOverlay is a network whose object has more servers than the roots list. One server is
+// flakyOverlay is a Node whose object has more servers than the roots list. One server is
 // unreachable for a while.
 type flakyOverlay struct {
+	Node
 	server idspace.ID
 	until  time.Time
 
@@ -63,14 +65,13 @@ func (h *flakyOverlay) QueryAll(_ context.Context, to overlay.Prefix, _ string, 
 func TestRepairReachesRecoveredServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &flakyOverlay{server: idspace.ID{0xab}, until: time.Now().Add(8 * time.Second)}
-		k, err := Open(t.Context(), new(overlay.Node), Config{RepairTime: time.Minute, RepairBytes: 1 << 20})
+		k, err := Open(t.Context(), h, Config{RepairTime: time.Minute, RepairBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}
-		k.sender = sender{h}
 		k.group.Go(func() { k.repair(k.group.Context()) })
 		defer k.Stop()
-		if _, err := k.send(t.Context(), &wire.ServersMessage{Guid: make([]byte, idspace.Size), App: "app"}); err != nil {
+		if _, err := k.Send(t.Context(), pointers.Key{App: "app"}, nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(9 * time.Second) // bubble: the test's virtual time

@@ -4,21 +4,26 @@ import (
 	"context"
 	"errors"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A network is the part of an overlay.Node that a sender uses. Tests script it.
-type network interface {
+// Node is the part of an overlay.Node that a Service uses. Tests also run it in the simulator.
+type Node interface {
 	overlay.Roots
 	SendTo(ctx context.Context, id idspace.ID, app string, payload []byte) (overlay.Delivery, error)
 	QueryAll(ctx context.Context, to overlay.Prefix, app string, payload []byte) (*env.Outcome, error)
+	Handle(app string, h overlay.Handler)
+	HandleMerge(app string, m overlay.Merge)
+	Serves(pointers.Key) bool
+	DeliverNested(context.Context, overlay.Inbound) error
 }
 
 // A sender encodes messages and decodes their answers.
-type sender struct{ network }
+type sender struct{ Node }
 
 func (s sender) sendToServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error) {
 	d, err := s.SendTo(ctx, to, app, wire.Pack(m))

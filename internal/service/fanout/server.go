@@ -97,13 +97,13 @@ func (s *Service) startHandler(key messageKey, m *wire.ServersMessage, handle fu
 // answerOf returns this node's answer for a message. While the handler is running, the answer shows
 // that this node is alive, and makes the sender ask again.
 func (s *Service) answerOf(o outcome) *wire.ServersAnswer {
-	switch ref := wire.ServerRefTo(s.node.Self); o {
+	switch ref := wire.ServerRefTo(s.cfg.Self); o {
 	case handled:
 		return &wire.ServersAnswer{Handled: ref[:]}
 	case failed:
 		return &wire.ServersAnswer{Failed: ref[:]}
 	}
-	return &wire.ServersAnswer{Lacking: s.node.Self[:]}
+	return &wire.ServersAnswer{Lacking: s.cfg.Self[:]}
 }
 
 // answerQuery reports whether this node lacks any of the messages ids of the sender from. For a

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -25,8 +26,7 @@ var logger = log.Logger("tapestry/pub")
 // applications of this node. It is safe for concurrent use.
 type Service struct {
 	group        *job.Group
-	node         *overlay.Node
-	sender       sender
+	node         sender
 	cfg          Config
 	inbox        *inbox
 	last         *lru.Cache[string, audience] // recipients of the last message to each object
@@ -37,6 +37,9 @@ type Service struct {
 
 // Config configures a Service.
 type Config struct {
+	Self      idspace.ID
+	Datastore datastore.Batching // nil disables persistence
+	Prefix    string             // of the keys in Datastore
 	// RepairTime is how long after Send has returned a message is offered to servers that lack it,
 	// and RepairBytes limits the memory for such messages.
 	RepairTime  time.Duration
@@ -61,17 +64,17 @@ const (
 )
 
 // Open returns a Service that knows the messages received in an earlier run. It does not call n.
-func Open(ctx context.Context, n *overlay.Node, cfg Config) (*Service, error) {
+func Open(ctx context.Context, n Node, cfg Config) (*Service, error) {
 	last, err := lru.New[string, audience](maxAudiences)
 	if err != nil {
 		panic(err) // maxAudiences is positive
 	}
-	in, err := openInbox(ctx, n.Store, n.StoreKey("received"))
+	in, err := openInbox(ctx, cfg.Datastore, cfg.Prefix)
 	if err != nil {
 		return nil, overlay.DatastoreError(err)
 	}
 	return &Service{
-		group: job.NewGroup(), node: n, sender: sender{n}, cfg: cfg, last: last, inbox: in,
+		group: job.NewGroup(), node: sender{n}, cfg: cfg, last: last, inbox: in,
 		repairs: repairQueue{added: job.NewSignal(), maxBytes: cfg.RepairBytes, draining: make(map[backlogKey]bool)},
 	}, nil
 }
@@ -131,32 +134,15 @@ func readAnswer(packed []byte) *wire.ServersAnswer {
 // Send sends payload to all servers of an object, and returns when all have answered or ctx is
 // done. It stops waiting for a server after two rounds. The repair loop then delivers the message
 // to unresponsive servers that recover within Config.RepairTime.
-func (s *Service) Send(ctx context.Context, object pointers.Key, payload []byte) (Report, error) {
+func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, MaxSendTime)
 	defer cancel()
-	if err := s.node.AdmitJoined(ctx); err != nil {
-		return Report{}, err
-	}
-	defer s.node.Calls.End(s.node.Calls.Begin())
-	payload = bytes.Clone(payload) // The payload may be resent after the call returns.
-	all, err := s.send(ctx, &wire.ServersMessage{Guid: object.GUID[:], App: object.App, Payload: payload})
-	switch {
-	case s.node.IsClosed():
-		return Report{}, overlay.ErrClosed
-	case errors.Is(ctx.Err(), context.Canceled):
-		return Report{}, ctx.Err()
-	}
-	return all, overlay.Cause(err)
-}
-
-func (s *Service) send(ctx context.Context, m *wire.ServersMessage) (Report, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	defer context.AfterFunc(s.group.Context(), cancel)()
-	m.Id = rand.Uint64()
+	payload = bytes.Clone(payload) // The payload may be resent after the call returns.
+	m := &wire.ServersMessage{Id: rand.Uint64(), Guid: key.GUID[:], App: key.App, Payload: payload}
 	object := string(m.Guid) + m.App
 	d := &delivery{
-		sender: s.sender, unresponsive: &s.unresponsive, afterFailure: s.afterFailure, message: m, began: time.Now(),
+		sender: s.node, unresponsive: &s.unresponsive, afterFailure: s.afterFailure, message: m, began: time.Now(),
 		expires: time.Now().Add(MaxSendTime + s.cfg.RepairTime),
 		servers: make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool),
 	}
@@ -170,7 +156,7 @@ func (s *Service) send(ctx context.Context, m *wire.ServersMessage) (Report, err
 	for {
 		timeout := timeouts.Next()
 		if err := d.round(ctx, timeout); err != nil {
-			return Report{}, err
+			return Report{}, overlay.Cause(err)
 		}
 		if timeout > minRoundTimeout {
 			d.giveUp()

@@ -43,7 +43,7 @@ var storeFormats = formats.Parts{
 // Config configures the services.
 type Config struct {
 	Publisher publisher.Config // Open sets Catalogs, InternalApps and Guests
-	Fanout    fanout.Config
+	Fanout    fanout.Config    // Open sets all but the limits
 	Guests    guests.Config
 	Validator record.NamespacedValidator
 }
@@ -78,6 +78,9 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 	cfg.Publisher.Catalogs = s.Catalogs
 	cfg.Publisher.InternalApps = []string{overlay.PeerApp, guests.DelegateApp, register.App}
 	cfg.Publisher.Guests = cfg.Guests.Enabled()
+	cfg.Fanout.Self = n.Self
+	cfg.Fanout.Datastore = n.Store
+	cfg.Fanout.Prefix = n.StoreKey("received")
 	s.Fanout, err = fanout.Open(ctx, n, cfg.Fanout)
 	if err == nil {
 		s.Publisher, segments, err = publisher.Open(ctx, n, cfg.Publisher)
