@@ -99,15 +99,11 @@ func TestJoinReportsUnresolvableSeeds(t *testing.T) {
 		if err := os.WriteFile(path, []byte("\nnon sense\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		n, err := tapestry.New(sim.Host(), tapestry.WithSeeds(
+		n := nodetest.New(t, sim.Host(), tapestry.WithSeeds(
 			tapestry.SeedAddrs{Addrs: []multiaddr.Multiaddr{multiaddr.StringCast("/dnsaddr/gone.example")}, Resolver: fakeDNS{}.resolver(t)},
 			tapestry.SeedFile{Path: path},
 		))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
-		err = n.Join(t.Context())
+		err := n.Join(t.Context())
 		if !errors.Is(err, tapestry.ErrNoSeeds) || !strings.Contains(err.Error(), "_dnsaddr.gone.example") || !strings.Contains(err.Error(), path+":2") {
 			t.Errorf("%v", err)
 		}
@@ -247,11 +243,7 @@ func TestJoinReportsSeedConnectionLimit(t *testing.T) {
 		for range 2 {
 			nodetest.Start(t, net.Host(), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(seed)}))
 		}
-		late, err := tapestry.New(net.Host())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer late.Close()
+		late := nodetest.New(t, net.Host())
 		err = late.Join(t.Context(), *host.InfoFromHost(seed))
 		if err == nil || !strings.Contains(err.Error(), "accepts no more connections") || strings.Contains(err.Error(), "UDP") {
 			t.Errorf("%v", err)

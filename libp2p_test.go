@@ -185,11 +185,7 @@ func TestRoutingErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-		n, err := tapestry.New(net.Host())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
+		n := nodetest.New(t, net.Host())
 		r, c := n.Routing(), cid.NewCidV0(hashContent(t, "content"))
 		_, get := r.GetValue(t.Context(), "/else/x")
 		_, search := r.SearchValue(t.Context(), "/else/x")
@@ -246,11 +242,7 @@ func TestRoutingSupportsKadDHTUsage(t *testing.T) {
 		nodetest.Start(t, hosts[0])
 		c, all := cid.NewCidV0(hashContent(t, "content")), []*tapestry.Routing(nil)
 		for i, h := range hosts[1:] {
-			n, err := tapestry.New(h, tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer n.Close()
+			n := nodetest.New(t, h, tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
 			if err := n.Routing().Bootstrap(t.Context()); err != nil {
 				t.Error(err)
 			}
@@ -416,7 +408,7 @@ func TestStartProvidingQueuesUntilJoined(t *testing.T) {
 		net, all := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), keys(t, 0, 50)
 		seed := net.Host()
 		nodetest.Start(t, seed)
-		late := newNode(t, net.Host())
+		late := nodetest.New(t, net.Host())
 		r := late.Routing()
 		if err := errors.Join(r.StartProviding(false, all[:20]...), r.ProvideOnce(all[20:30]...), r.StopProviding(all[0])); err != nil {
 			t.Fatal(err)
@@ -495,21 +487,10 @@ func TestProviderMethodsFailAfterClose(t *testing.T) {
 func TestStartProvidingRejectsEmptyKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		if err := newNode(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()).Routing().StartProviding(false, keys(t, 0, 1)[0], nil); !errors.Is(err, tapestry.ErrOption) {
+		if err := nodetest.New(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()).Routing().StartProviding(false, keys(t, 0, 1)[0], nil); !errors.Is(err, tapestry.ErrOption) {
 			t.Errorf("%v", err)
 		}
 	})
-}
-
-// newNode returns a node that has not joined an overlay.
-func newNode(t *testing.T, h host.Host) *tapestry.Node {
-	t.Helper()
-	n, err := tapestry.New(h)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Close() })
-	return n
 }
 
 func TestProvideOverridesProvideOnceExpiry(t *testing.T) {

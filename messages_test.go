@@ -198,11 +198,7 @@ func startHostileOverlay(t *testing.T, count int) (honest []*tapestry.Node) {
 			}
 			opts = append(opts, tapestry.WithTamper(maliciousNode{band, known}))
 		}
-		n, err := tapestry.New(h, opts...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { n.Close() })
+		n := nodetest.New(t, h, opts...)
 		var seeds []peer.AddrInfo
 		if i > 0 {
 			seeds = []peer.AddrInfo{*host.InfoFromHost(hosts[0]), *host.InfoFromHost(hosts[i-1])}
@@ -210,7 +206,7 @@ func startHostileOverlay(t *testing.T, count int) (honest []*tapestry.Node) {
 		// A join that is handled by two malicious nodes in a row takes longer than the default timeout of
 		// ten seconds.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		err = n.Join(ctx, seeds...)
+		err := n.Join(ctx, seeds...)
 		cancel()
 		if err != nil {
 			t.Fatalf("node %d: %v", i, err)

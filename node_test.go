@@ -192,11 +192,7 @@ func operations(n *tapestry.Node) map[string]func(context.Context) error {
 func TestOperationsFailBeforeJoin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n, err := tapestry.New(p2ptest.NewNet(t, p2ptest.Config{}).Host())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
+		n := nodetest.New(t, p2ptest.NewNet(t, p2ptest.Config{}).Host())
 		for name, call := range operations(n) {
 			want := tapestry.ErrNotJoined
 			if name == "wait ready" {

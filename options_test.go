@@ -44,12 +44,8 @@ func TestOptionErrorsIdentifyTheOption(t *testing.T) {
 func TestOptionsAreApplied(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n, err := tapestry.New(p2ptest.NewNet(t, p2ptest.Config{}).Host(),
+		n := nodetest.New(t, p2ptest.NewNet(t, p2ptest.Config{}).Host(),
 			tapestry.WithNetwork("mine"), tapestry.WithMaxLinks(50), tapestry.WithRoots(2, 1), tapestry.WithZone("a/b"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
 		if err := nodetest.JoinAndWait(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}

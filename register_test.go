@@ -10,14 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
-
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 func increment(old []byte) ([]byte, error) {
@@ -132,11 +131,7 @@ func TestRegisterMisuseFailsFast(t *testing.T) {
 		hosts := net.Hosts(3)
 		nodes := nodetest.Greeters(t, hosts, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		noDatastore := nodetest.Start(t, net.Host(), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(hosts[0])}))
-		notJoined, err := tapestry.New(net.Host())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer notJoined.Close()
+		notJoined := nodetest.New(t, net.Host())
 		began := time.Now()
 		expectError := func(err error, want string) {
 			t.Helper()

@@ -9,8 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
-
 	"github.com/ipfs/boxo/ipns"
 	"github.com/ipfs/boxo/path"
 	"github.com/ipfs/go-cid"
@@ -21,8 +19,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 // ipnsRecord returns an IPNS record that is signed with test key number key, and its routing key.
@@ -195,11 +195,7 @@ func TestValueMovesToNewRoots(t *testing.T) {
 			t.Helper()
 			for range count {
 				h := network.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks))
-				n, err := tapestry.New(h)
-				if err != nil {
-					t.Fatal(err)
-				}
-				t.Cleanup(func() { n.Close() })
+				n := nodetest.New(t, h)
 				if err := nodetest.JoinAndWait(t.Context(), n, seeds...); err != nil {
 					t.Fatal(err)
 				}

@@ -13,9 +13,11 @@ import (
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/failstore"
 	dssync "github.com/ipfs/go-datastore/sync"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
 // secretPath is a local path that only the operator may see.
@@ -26,11 +28,7 @@ func TestReadinessHidesErrorDetails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
-		n, err := tapestry.New(h, tapestry.WithSeeds(tapestry.SeedFile{Path: secretPath}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
+		n := nodetest.New(t, h, tapestry.WithSeeds(tapestry.SeedFile{Path: secretPath}))
 		if err := n.Join(t.Context()); err == nil {
 			t.Fatal("Join succeeded without a seed file")
 		}

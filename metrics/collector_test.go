@@ -9,11 +9,12 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/metrics"
 )
 
@@ -21,25 +22,8 @@ import (
 // second, which has published one object.
 func newRegistry(t *testing.T) *prometheus.Registry {
 	t.Helper()
-	var nodes []*tapestry.Node
 	hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(2, tapestry.HostOptions(tapestry.DefaultMaxLinks))
-	for _, h := range hosts {
-		n, err := tapestry.New(h)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { n.Close() })
-		nodes = append(nodes, n)
-	}
-	if err := nodes[0].Join(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if err := nodes[1].Join(t.Context(), *host.InfoFromHost(hosts[0])); err != nil {
-		t.Fatal(err)
-	}
-	if err := nodes[1].WaitReady(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	nodes := nodetest.Overlay(t, hosts, nil)
 	if err := nodes[1].PublishObject(t.Context(), tapestry.GUIDFromBytes([]byte("x")), "test"); err != nil {
 		t.Fatal(err)
 	}

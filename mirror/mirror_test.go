@@ -24,8 +24,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multihash"
 	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
@@ -168,11 +170,7 @@ func clusterOn(t *testing.T, network p2ptest.Config, count int, origin *registry
 	for i := range count {
 		zone := fmt.Sprintf("eu/%c", 'a'+i%2)
 		h := net.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks))
-		node, err := tapestry.New(h, tapestry.WithZone(zone), tapestry.WithTrustedMembers())
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { node.Close() })
+		node := nodetest.New(t, h, tapestry.WithZone(zone), tapestry.WithTrustedMembers())
 		var seeds []peer.AddrInfo
 		if i > 0 {
 			seeds = append(seeds, *host.InfoFromHost(all[0].host))

@@ -22,6 +22,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/test/repotest"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
@@ -62,9 +63,7 @@ func inFleet(t *testing.T, count int, change func(int, *mirror.Config), test fun
 
 func (f *fleet) addNode(zone string) (*tapestry.Node, host.Host) {
 	h := f.net.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks))
-	node, err := tapestry.New(h, tapestry.WithZone(zone), tapestry.WithTrustedMembers())
-	f.check(err)
-	f.t.Cleanup(func() { node.Close() })
+	node := nodetest.New(f.t, h, tapestry.WithZone(zone), tapestry.WithTrustedMembers())
 	f.check(node.Join(f.t.Context(), f.seeds...))
 	if f.seeds == nil {
 		f.seeds = append(f.seeds, *host.InfoFromHost(h))

@@ -103,11 +103,7 @@ func startUnconnectedClient(t *testing.T, far time.Duration, serve tapestry.Hand
 	if err := nodes[serving].PublishObject(t.Context(), g, nodetest.App); err != nil {
 		t.Fatal(err)
 	}
-	requester, err := tapestry.New(hosts[requesting], tapestry.WithMode(tapestry.ModeClient))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { requester.Close() })
+	requester = nodetest.New(t, hosts[requesting], tapestry.WithMode(tapestry.ModeClient))
 	if err := requester.Join(t.Context(), *host.InfoFromHost(hosts[0])); err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -53,20 +54,8 @@ func TestDatastoreOfFirstReleaseIsRestored(t *testing.T) {
 		})
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: firstSeed})
 		again, other := net.Host(), net.Host()
-		nodes := make([]*tapestry.Node, 2)
-		for i, h := range []host.Host{again, other} {
-			options := []tapestry.Option{tapestry.WithDatastore(store), tapestry.WithGuests(1000)}
-			if nodes[i], err = tapestry.New(h, options[2*i:]...); err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { nodes[i].Close() })
-		}
-		if err := nodes[1].Join(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if err := nodes[0].Join(t.Context(), *host.InfoFromHost(other)); err != nil {
-			t.Fatal(err)
-		}
+		nodes := nodetest.Overlay(t, []host.Host{other, again}, nodetest.OnlyAt(1, tapestry.WithDatastore(store), tapestry.WithGuests(1000)))
+		slices.Reverse(nodes)
 		time.Sleep(5 * time.Minute)
 		if s := nodes[0].Status(); s.Resume.Left != 0 || s.Resume.Done != 42 {
 			t.Errorf("after the restart: %+v", s.Resume)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -15,7 +16,6 @@ import (
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/aggregate"
@@ -218,15 +218,6 @@ func TestMergeValueSurvivesJoinsAfterWrite(t *testing.T) {
 	})
 }
 
-// restartableNode is a node whose datastore survives restarts on new hosts.
-type restartableNode struct {
-	*tapestry.Node
-	host  host.Host
-	at    int // index of the host in the simulated network
-	disk  datastore.Batching
-	count int64 // this node's counter in the merged value
-}
-
 // Nodes update a value during random restarts and partitions. A node that passes another node's
 // token to After sees every update that the other node saw. All nodes converge in the end.
 func TestMergeValueUnderRandomFaults(t *testing.T) {
@@ -235,71 +226,33 @@ func TestMergeValueUnderRandomFaults(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const hosts = 8
 			rng := rand.New(rand.NewPCG(seed, 0))
-			net := p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: func(int, int) time.Duration { return 20 * time.Millisecond }})
-			var all []*restartableNode
-			start := func(h *restartableNode, seeds ...peer.AddrInfo) {
-				var err error
-				if h.Node, err = tapestry.New(h.host, tapestry.WithDatastore(h.disk)); err != nil {
-					t.Fatal(err)
-				}
-				t.Cleanup(func() { h.Node.Close() })
-				h.HandleMerge("stats", aggregate.Merger[aggregate.Tally]{})
-				for h.Join(t.Context(), seeds...) != nil { // retry, because the host may be partitioned off
-					if t.Context().Err() != nil {
-						return
-					}
-				}
-			}
-			for i := range hosts {
-				h := &restartableNode{host: net.Host(), at: i, disk: dssync.MutexWrap(datastore.NewMapDatastore())}
-				all = append(all, h)
-				start(h, *host.InfoFromHost(all[0].host))
+			c := nodetest.NewClusterOn(t, p2ptest.Config{Seed: seed, Latency: func(int, int) time.Duration { return 20 * time.Millisecond }})
+			c.BeforeJoin(func(m *nodetest.Member) { m.HandleMerge("stats", aggregate.Merger[aggregate.Tally]{}) })
+			for range hosts {
+				c.Add()
 			}
 			time.Sleep(10 * time.Second)
-			seen, token := aggregate.Tally{}, []byte(nil)
-			acknowledged := aggregate.Tally{}
-			side, started := make([]bool, hosts), hosts
-			cut := func(do func(from, to int)) {
-				for i, a := range all {
-					for j, b := range all {
-						if side[i] != side[j] {
-							do(a.at, b.at)
-						}
-					}
-				}
-			}
+			var token []byte
+			seen, acknowledged, counts := aggregate.Tally{}, aggregate.Tally{}, aggregate.Tally{}
 			for range 12 {
 				switch rng.IntN(4) {
 				case 0:
-					cut(net.Heal)
-					for i := range side {
-						side[i] = rng.IntN(2) == 0
-					}
-					cut(net.Cut)
+					c.Net.HealPartitions()
+					c.Partition(slices.DeleteFunc(slices.Clone(c.Live), func(*nodetest.Member) bool { return rng.IntN(2) == 0 })...)
 				case 1:
-					cut(net.Heal)
-					clear(side)
+					c.Net.HealPartitions()
 				case 2:
-					i := rng.IntN(hosts)
-					h := all[i]
-					if side[i] {
-						break
-					}
-					net.Crash(h.at)
-					h.Node.Close()
-					h.host.Close()
+					m := c.Live[rng.IntN(hosts)]
+					c.Kill(m)
 					time.Sleep(time.Duration(rng.Int64N(20e9)))
-					cut(net.Heal)
-					clear(side)
-					h.host, h.at = net.Again(i), started
-					started++
-					start(h, *host.InfoFromHost(all[(i+1)%hosts].host))
+					c.Net.HealPartitions()
+					c.Restart(m, m.Disk)
 				}
 				for range 3 {
-					h := all[rng.IntN(hosts)]
-					h.count++
+					h := c.Live[rng.IntN(hosts)]
 					name := h.ID().Short()
-					delta, err := aggregate.Answer(aggregate.Tally{name: h.count})
+					counts[name]++
+					delta, err := aggregate.Answer(aggregate.Tally{name: counts[name]})
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -318,19 +271,19 @@ func TestMergeValueUnderRandomFaults(t *testing.T) {
 							t.Errorf("seed %d: %s sees %d of %s with a token from a node that saw %d", seed, name, value[writer], writer, count)
 						}
 					}
-					acknowledged[name] = h.count
+					acknowledged[name] = counts[name]
 					seen, token = value, m.Token
 				}
 				time.Sleep(time.Duration(rng.Int64N(20e9)))
 			}
-			cut(net.Heal)
+			c.Net.HealPartitions()
 			time.Sleep(time.Minute)
-			for _, h := range all { // a read also sends the node's updates that have not reached a root yet
+			for _, h := range c.Live { // a read also sends the node's updates that have not reached a root yet
 				merge[aggregate.Tally](t, h.Node, "visits", nil)
 			}
 			time.Sleep(time.Minute)
-			first, _ := merge[aggregate.Tally](t, all[0].Node, "visits", nil)
-			for _, h := range all {
+			first, _ := merge[aggregate.Tally](t, c.Live[0].Node, "visits", nil)
+			for _, h := range c.Live {
 				value, _ := merge[aggregate.Tally](t, h.Node, "visits", nil)
 				if !maps.Equal(value, first) {
 					t.Errorf("seed %d: %v and %v", seed, first, value)

@@ -36,7 +36,12 @@ type Member struct {
 
 // NewCluster returns a cluster without members. opts apply to every node.
 func NewCluster(t *testing.T, opts ...tapestry.Option) *Cluster {
-	return &Cluster{t: t, Net: p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), opts: opts}
+	return NewClusterOn(t, p2ptest.Config{Seed: 1}, opts...)
+}
+
+// NewClusterOn is like NewCluster, on the given network.
+func NewClusterOn(t *testing.T, cfg p2ptest.Config, opts ...tapestry.Option) *Cluster {
+	return &Cluster{t: t, Net: p2ptest.NewNet(t, cfg), opts: opts}
 }
 
 // BeforeJoin calls setup for each future member, before it joins.
