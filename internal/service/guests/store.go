@@ -15,9 +15,10 @@ import (
 	"github.com/ipfs/go-datastore/query"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // ErrFull reports that a record would exceed the store's capacity or its guest's quota.
@@ -128,7 +129,7 @@ func (s *Store) Add(ctx context.Context, r Record) error {
 	if s.store != nil {
 		raw, err := proto.Marshal(r.Signed)
 		if err == nil {
-			err = s.store.Put(ctx, storeKey(r.sum()), raw)
+			err = errors.Join(s.store.Put(ctx, storeKey(r.sum()), raw), s.store.Sync(ctx, storeKey(r.sum())))
 		}
 		if err != nil {
 			return err

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/ipfs/go-datastore"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
@@ -64,9 +65,21 @@ func (e *Entries) InState(ctx context.Context, want State) ([]pointers.Key, erro
 	return e.filter(ctx, func(s State) bool { return s == want })
 }
 
-// NotInState returns the keys whose records do not have the given state.
-func (e *Entries) NotInState(ctx context.Context, unwanted State) ([]pointers.Key, error) {
-	return e.filter(ctx, func(s State) bool { return s != unwanted })
+// NotPublished returns the keys that are not durably recorded as published.
+func (e *Entries) NotPublished(ctx context.Context) ([]pointers.Key, error) {
+	if err := e.settle(ctx); err != nil {
+		return nil, err
+	}
+	return e.filter(ctx, func(s State) bool { return s != Published })
+}
+
+// settle repeats the failed writes that concern the records. After a failed sync, the datastore
+// may return a state that a power failure would undo, so no call may succeed on that state alone.
+func (e *Entries) settle(ctx context.Context) error {
+	if err := e.journal.flushSegments(ctx); err != nil {
+		return err
+	}
+	return e.writeRecords(ctx, func(was State) State { return was })
 }
 
 func (e *Entries) filter(ctx context.Context, match func(State) bool) ([]pointers.Key, error) {
@@ -86,7 +99,7 @@ func (e *Entries) filter(ctx context.Context, match func(State) bool) ([]pointer
 // state returns the state of an object: that of its own record or, if it has none, Published if a
 // segment has it.
 func (j *Journal) state(ctx context.Context, key pointers.Key) (State, error) {
-	s, err := j.recordState(ctx, key)
+	s, _, err := j.recordState(ctx, key)
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if s == None && err == nil && len(j.segments.Find(key.GUID, key.App)) > 0 {
@@ -95,36 +108,42 @@ func (j *Journal) state(ctx context.Context, key pointers.Key) (State, error) {
 	return s, err
 }
 
-func (j *Journal) recordState(ctx context.Context, key pointers.Key) (State, error) {
+func (j *Journal) recordState(ctx context.Context, key pointers.Key) (s State, certain bool, err error) {
 	j.mu.Lock()
-	s, certain := j.index.state(key)
+	s, certain = j.index.state(key)
 	j.mu.Unlock()
 	if certain {
-		return s, nil
+		return s, certain, nil
 	}
 	at := keyOf(key)
 	b, err := j.store.Get(ctx, at)
 	if errors.Is(err, datastore.ErrNotFound) {
-		return None, nil
+		return None, certain, nil
 	}
 	if err != nil {
-		return None, fmt.Errorf("reading %s: %w", j.prefix.Child(at), err)
+		return None, certain, fmt.Errorf("reading %s: %w", j.prefix.Child(at), err)
 	}
 	if s, err = decodeState(at, b); err != nil {
-		return None, j.damaged(at, err)
+		return None, certain, j.damaged(at, err)
 	}
-	return s, nil
+	return s, certain, nil
 }
 
 // MarkPublished records the objects as published. New records are unconfirmed until Confirm is
 // called.
 func (e *Entries) MarkPublished(ctx context.Context) error {
 	changed, failed := e.change(ctx, Published, func(was State) bool { return was != Published })
-	if len(changed) == 0 || failed != nil && e.Only(changed).Remove(ctx) == nil {
+	if len(changed) == 0 || failed != nil && e.Only(changed).rollBack(ctx) {
 		return failed // Nothing changed, or the failed write was rolled back.
 	}
 	e.journal.markUnconfirmed(changed) // After a failed rollback, this lets the caller retry the removal.
 	return failed
+}
+
+// rollBack removes the records that a failed write has left, and reports whether it could.
+func (e *Entries) rollBack(ctx context.Context) bool {
+	left, err := e.filter(ctx, func(s State) bool { return s != None })
+	return err == nil && e.Only(left).Remove(ctx) == nil
 }
 
 func (j *Journal) markUnconfirmed(keys []pointers.Key) {
@@ -166,19 +185,22 @@ func (e *Entries) change(ctx context.Context, to State, applies func(was State) 
 	if err := e.journal.flushSegments(ctx); err != nil {
 		return changed, err
 	}
-	return changed, e.Only(changed).writeRecords(ctx, to)
+	if err := e.Only(changed).writeRecords(ctx, func(State) State { return to }); err != nil {
+		return changed, err
+	}
+	return changed, e.settle(ctx)
 }
 
-// writeRecords sets the objects' own records to the given state.
-func (e *Entries) writeRecords(ctx context.Context, to State) error {
+// writeRecords sets the objects' own records to their next states.
+func (e *Entries) writeRecords(ctx context.Context, next func(was State) State) error {
 	var ops []change
 	var changed []pointers.Key
 	for _, key := range e.keys {
-		was, err := e.journal.recordState(ctx, key)
+		was, certain, err := e.journal.recordState(ctx, key)
 		if err != nil {
 			return err
 		}
-		if was != to {
+		if to := next(was); was != to || !certain {
 			at := keyOf(key)
 			changed, ops = append(changed, key), append(ops, change{at, was, to, encode(at, to)})
 		}
@@ -189,9 +211,9 @@ func (e *Entries) writeRecords(ctx context.Context, to State) error {
 	err := e.journal.groupCommit(ctx, ops)
 	e.journal.mu.Lock()
 	defer e.journal.mu.Unlock()
-	for _, key := range changed {
+	for i, key := range changed {
 		if err == nil {
-			e.journal.index.set(key, to)
+			e.journal.index.set(key, ops[i].is)
 		} else {
 			e.journal.index.uncertain[key] = true
 		}

@@ -63,6 +63,10 @@ func Open(ctx context.Context, store datastore.Batching, network string, self id
 	if err := j.checkVersion(ctx); err != nil {
 		return nil, nil, err
 	}
+	// The previous run may have ended between a write and its sync.
+	if err := j.store.Sync(ctx, datastore.NewKey("/")); err != nil {
+		return nil, nil, fmt.Errorf("syncing %s: %w", prefix, err)
+	}
 	written, tallyErr := j.readTally(ctx)
 	all, found, err := j.load(ctx, written)
 	if err == nil {

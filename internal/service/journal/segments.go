@@ -11,6 +11,7 @@ import (
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -58,7 +59,7 @@ func (e *Entries) MarkPublishedAs(ctx context.Context, list catalog.List) error 
 	if err != nil {
 		return err
 	}
-	if err = e.replaceBy(ctx, catalog.Contents{List: list}); err != nil && e.Only(fresh).Remove(ctx) == nil {
+	if err = e.replaceBy(ctx, catalog.Contents{List: list}); err != nil && e.Only(fresh).rollBack(ctx) {
 		return err
 	}
 	e.journal.markUnconfirmed(fresh)
@@ -115,7 +116,7 @@ func (e *Entries) replaceBy(ctx context.Context, c catalog.Contents) error {
 	if err := j.flushSegments(ctx); err != nil {
 		return err
 	}
-	return e.writeRecords(ctx, None)
+	return e.writeRecords(ctx, func(State) State { return None })
 }
 
 func (j *Journal) writeList(ctx context.Context, list catalog.List) error {

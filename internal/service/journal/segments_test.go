@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"strings"
 	"testing"
 
@@ -41,11 +42,38 @@ func keysBelow(t testing.TB, s datastore.Datastore, part string) (keys []datasto
 	return keys
 }
 
-// Writes may fail at any point, with or without a restart. An object then has a state that was
-// requested since its last acknowledged change, and nothing is left over in the end.
+// A cachingStore makes writes visible at once, but durable only with a Sync, which may fail too.
+type cachingStore struct {
+	crashingStore
+	durable datastore.Datastore
+}
+
+func (s *cachingStore) Sync(ctx context.Context, prefix datastore.Key) error {
+	if err := s.die(); err != nil {
+		return err
+	}
+	s.durable = s.flushed(ctx, func(k datastore.Key) bool { return k == prefix || prefix.IsAncestorOf(k) })
+	return nil
+}
+
+// flushed returns the durable contents, with the selected keys brought up to date.
+func (s *cachingStore) flushed(ctx context.Context, selected func(datastore.Key) bool) datastore.Batching {
+	to := memory()
+	for i, from := range []datastore.Datastore{s.durable, s} {
+		for e := range datastore.QueryIter(ctx, from, query.Query{}) {
+			if k := datastore.RawKey(e.Key); selected(k) == (i == 1) {
+				_ = to.Put(ctx, k, e.Value) // never fails
+			}
+		}
+	}
+	return to
+}
+
+// Writes and syncs may fail at any point, with or without a restart. After a power failure, an
+// object has a state that was requested since its last acknowledged change. Nothing is left over.
 func TestSegmentsSurviveFailures(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		ctx, s := context.Background(), &crashingStore{memory(), -1}
+		ctx, s := context.Background(), &cachingStore{crashingStore{memory(), -1}, memory()}
 		j, possible := open(t, s), map[pointers.Key]map[State]bool{}
 		var all []pointers.Key
 		for i := range 6 {
@@ -84,10 +112,12 @@ func TestSegmentsSurviveFailures(t *testing.T) {
 				possible[k] = after
 			}
 			s.left = -1
-			got := load(t, snapshotOf(t, s))
-			for _, k := range all {
-				if !possible[k][got[k]] {
-					rt.Fatalf("%v is %q, want one of %v", k, got[k], possible[k])
+			for _, survivors := range []uint64{0, rapid.Uint64().Draw(rt, "unsynced writes that survive"), math.MaxUint64} {
+				got := load(t, s.flushed(ctx, func(k datastore.Key) bool { return survivors>>(hash(k, None)%64)&1 == 1 }))
+				for _, k := range all {
+					if !possible[k][got[k]] {
+						rt.Fatalf("%v is %q, want one of %v", k, got[k], possible[k])
+					}
 				}
 			}
 			if rapid.Bool().Draw(rt, "restart") {

@@ -115,7 +115,7 @@ func (p *Publisher) stillToPublish(ctx context.Context, entries *journal.Entries
 	pending, cataloged := p.split(keys, func(core *node.Node, key pointers.Key) bool { return !core.InCatalog(key) })
 	if entries != nil {
 		var unrecorded []pointers.Key
-		unrecorded, err = entries.Only(cataloged).NotInState(ctx, journal.Published)
+		unrecorded, err = entries.Only(cataloged).NotPublished(ctx)
 		pending = append(pending, unrecorded...)
 	}
 	return pending, p.datastoreError(err)

@@ -23,14 +23,15 @@ type Disk interface {
 // An Acceptor is the member side of CASPaxos, for any number of registers. It is safe for
 // concurrent use.
 type Acceptor struct {
-	disk Disk
-	mu   sync.Mutex
+	disk     Disk
+	mu       sync.Mutex
+	unsynced map[string]bool // the registers that have a record, and whose last Save failed
 }
 
 var errFull = errors.New("this node stores the maximum number of registers")
 
 // NewAcceptor returns an Acceptor that persists its records on disk.
-func NewAcceptor(disk Disk) *Acceptor { return &Acceptor{disk: disk} }
+func NewAcceptor(disk Disk) *Acceptor { return &Acceptor{disk: disk, unsynced: map[string]bool{}} }
 
 // Answer handles a read (no ballot), prepare (ballot) or accept (ballot and state) request. It is
 // idempotent.
@@ -38,6 +39,9 @@ func (a *Acceptor) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.R
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r, err := a.disk.Load(ctx, q.Name)
+	if r != nil && a.unsynced[q.Name] { // A read must not count a state that a crash can undo.
+		err = a.save(ctx, q.Name, r)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -60,13 +64,25 @@ func (a *Acceptor) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.R
 			next.Promised = q.Next
 		}
 	}
-	if err := a.disk.Save(ctx, q.Name, next); err != nil {
+	if err := a.save(ctx, q.Name, next); err != nil {
 		return nil, err
 	}
 	if q.State != nil { // Omit the state from the reply: the proposer already has it.
 		return &wire.RegisterReply{Record: &wire.RegisterRecord{Promised: next.Promised, Accepted: next.Accepted}}, nil
 	}
 	return &wire.RegisterReply{Record: next}, nil
+}
+
+func (a *Acceptor) save(ctx context.Context, name string, r *wire.RegisterRecord) error {
+	delete(a.unsynced, name)
+	err := a.disk.Save(ctx, name, r)
+	if err == nil {
+		return nil
+	}
+	if visible, err := a.disk.Load(context.WithoutCancel(ctx), name); visible != nil || err != nil {
+		a.unsynced[name] = true
+	}
+	return err
 }
 
 // compare orders ballots. A nil ballot is the lowest.

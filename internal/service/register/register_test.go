@@ -23,7 +23,8 @@ import (
 type disk struct {
 	mu           sync.Mutex
 	cache, saved *wire.RegisterRecord
-	skipSync     bool // injected fault: Save never syncs
+	skipSync     bool  // injected fault: Save never syncs
+	err          error // returned by Save
 }
 
 func (d *disk) Load(context.Context, string) (*wire.RegisterRecord, error) {
@@ -41,7 +42,7 @@ func (d *disk) Save(_ context.Context, _ string, r *wire.RegisterRecord) error {
 	if !d.skipSync {
 		d.saved = d.cache
 	}
-	return nil
+	return d.err
 }
 
 func (d *disk) crash() {
@@ -286,5 +287,19 @@ func TestLinearizabilityCheckCatchesBugs(t *testing.T) {
 		if found == nil {
 			t.Errorf("%s: the bug was not detected", name)
 		}
+	}
+}
+
+func TestAcceptorReadsOnlyDurableState(t *testing.T) {
+	d := &disk{skipSync: true, err: errLost}
+	a := NewAcceptor(d)
+	for _, q := range []*wire.RegisterRequest{{Ballot: &wire.Ballot{Number: 1}, State: new(wire.RegisterState)}, {}} {
+		if reply, err := a.Answer(t.Context(), q); err == nil {
+			t.Errorf("request %v succeeded without a sync: %v", q, reply)
+		}
+	}
+	*d = disk{cache: d.cache}
+	if _, err := a.Answer(t.Context(), new(wire.RegisterRequest)); err != nil || d.saved.GetState() == nil {
+		t.Errorf("after the disk has recovered: %v, saved %v", err, d.saved)
 	}
 }
