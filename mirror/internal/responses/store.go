@@ -104,8 +104,6 @@ func parseName(file string) (Name, bool) {
 // evict removes the oldest responses beyond limit bytes. Expired ones are removed only then, so
 // that raising the TTL during an outage brings them back.
 func (s *Store) evict(limit int64) (evicted []Name, err error) {
-	s.evicting.Lock()
-	defer s.evicting.Unlock()
 	entries, err := os.ReadDir(s.dir)
 	var all []fs.FileInfo
 	for _, e := range entries {
@@ -140,33 +138,38 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 	if err != nil {
 		return nil, err
 	}
-	size := max(int64(len(data)), blockSize)
-	if s.bytes.Load()+size > s.maxBytes {
-		evicted, err = s.evict(s.maxBytes / 2)
-	}
-	return evicted, errors.Join(err, s.write(n, data, r.Time))
-}
-
-// write stores an encoded response to a request that was sent at time t.
-func (s *Store) write(n Name, data []byte, t time.Time) error {
-	s.evicting.RLock()
-	defer s.evicting.RUnlock()
 	s.writing[n.Digest[0]].Lock()
 	defer s.writing[n.Digest[0]].Unlock()
+	s.evicting.RLock()
+	defer s.evicting.RUnlock()
 	path := s.path(n)
-	if info, err := os.Stat(path); err == nil && info.ModTime().After(t) && !info.ModTime().After(time.Now()) {
-		return nil // a later request has finished first
+	if info, err := os.Stat(path); err == nil && info.ModTime().After(r.Time) && !info.ModTime().After(time.Now()) {
+		return nil, nil // a later request has finished first
 	}
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
-		return os.Chtimes(path, t, t)
+		return nil, os.Chtimes(path, r.Time, r.Time)
 	}
-	s.bytes.Add(max(int64(len(data)), blockSize))
-	return atomicfile.Rewrite(path, func(f *os.File) error {
-		if _, err := f.Write(data); err != nil {
-			return err
-		}
-		return os.Chtimes(f.Name(), t, t)
-	})
+	size := max(int64(len(data)), blockSize)
+	if s.bytes.Load()+size > s.maxBytes {
+		s.evicting.RUnlock()
+		evicted, err = s.makeRoom(size)
+		s.evicting.RLock()
+	}
+	s.bytes.Add(size)
+	return evicted, errors.Join(err, atomicfile.Rewrite(path, func(f *os.File) error {
+		_, err := f.Write(data)
+		return errors.Join(err, os.Chtimes(f.Name(), r.Time, r.Time))
+	}))
+}
+
+// makeRoom evicts half of the store, unless a concurrent call has made room for size bytes.
+func (s *Store) makeRoom(size int64) (evicted []Name, err error) {
+	s.evicting.Lock()
+	defer s.evicting.Unlock()
+	if s.bytes.Load()+size <= s.maxBytes {
+		return nil, nil
+	}
+	return s.evict(s.maxBytes / 2)
 }
 
 // Get returns a response that has not expired. One that cannot be read is treated as absent.

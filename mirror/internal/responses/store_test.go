@@ -30,6 +30,9 @@ func TestStoreEvictsOldestAndExpires(t *testing.T) {
 			if evicted += len(gone); err != nil || len(entries) > 20 || len(entries)+evicted != i+1 {
 				t.Fatalf("after %d responses: %d files, %d evicted, %v", i+1, len(entries), evicted, err)
 			}
+			if gone, err := s.Put(name(i), Response{Status: i, Time: time.Now()}); err != nil || len(gone) > 0 {
+				t.Fatalf("renewing response %d evicted %d: %v", i, len(gone), err)
+			}
 		}
 		s = open(t, dir)
 		if _, ok := s.Get(name(0)); ok {
