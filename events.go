@@ -296,7 +296,9 @@ func (n *Node) trace(t *Tracer) {
 func (t *Tracer) dispatch(ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Ready:
-		call0(t.Ready)
+		if t.Ready != nil {
+			t.Ready()
+		}
 	case *env.NeighborChanged:
 		call2(t.NeighborChanged, ev.Peer, ev.State.String())
 	case *env.Forwarded:
@@ -313,23 +315,15 @@ func (t *Tracer) dispatch(ev env.Event) {
 	case *env.Stored:
 		call2(t.Stored, ev.GUID, ev.Server)
 	case *env.Removed:
-		call3(t.Removed, ev.GUID, ev.Server, ev.Why)
+		if t.Removed != nil {
+			t.Removed(ev.GUID, ev.Server, ev.Why)
+		}
 	case *env.Measured:
 		call2(t.Measured, ev.Peer, ev.RTT)
 	case *env.LinkUsed:
-		t.linkUsed(ev)
-	}
-}
-
-func (t *Tracer) linkUsed(ev *env.LinkUsed) {
-	if t.LinkUsed != nil {
-		t.LinkUsed(ev.Peer, useName(ev.Mine), useName(ev.Theirs), ev.Protect)
-	}
-}
-
-func call0(f func()) {
-	if f != nil {
-		f()
+		if t.LinkUsed != nil {
+			t.LinkUsed(ev.Peer, useName(ev.Mine), useName(ev.Theirs), ev.Protect)
+		}
 	}
 }
 
@@ -342,11 +336,5 @@ func call1[A any](f func(A), a A) {
 func call2[A, B any](f func(A, B), a A, b B) {
 	if f != nil {
 		f(a, b)
-	}
-}
-
-func call3[A, B, C any](f func(A, B, C), a A, b B, c C) {
-	if f != nil {
-		f(a, b, c)
 	}
 }

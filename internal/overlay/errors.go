@@ -185,8 +185,13 @@ func (e *OpError) Error() string {
 // Unwrap returns the cause.
 func (e *OpError) Unwrap() error { return e.Err }
 
-// DatastoreError marks err as an ErrDatastore.
-func DatastoreError(err error) error { return fmt.Errorf("%w: %w", ErrDatastore, err) }
+// DatastoreError marks err, unless it is nil, as an ErrDatastore.
+func DatastoreError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", ErrDatastore, err)
+}
 
 // CheckApp returns an error if the application ID is empty, too long or not valid UTF-8.
 func CheckApp(op string, key pointers.Key) error {

@@ -80,10 +80,7 @@ func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Service, cfg
 		disk = nil // Leave the persisted records untouched until the node accepts guests again.
 	}
 	s.store, err = OpenStore(ctx, disk, n.StoreKey("guests"), cfg.MaxObjects)
-	if err != nil {
-		return nil, overlay.DatastoreError(err)
-	}
-	return s, nil
+	return s, overlay.DatastoreError(err)
 }
 
 // Start registers the handlers, and starts publishing for and monitoring the guests in the store.

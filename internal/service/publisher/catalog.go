@@ -110,7 +110,7 @@ func (p *Publisher) stillToPublish(ctx context.Context, entries *journal.Entries
 		return keys, nil
 	case replayed:
 		pending, err = entries.InState(ctx, journal.Published)
-		return p.unacknowledged(pending), p.datastoreError(err)
+		return p.unacknowledged(pending), overlay.DatastoreError(err)
 	}
 	pending, cataloged := p.split(keys, func(core *node.Node, key pointers.Key) bool { return !core.InCatalog(key) })
 	if entries != nil {
@@ -118,14 +118,7 @@ func (p *Publisher) stillToPublish(ctx context.Context, entries *journal.Entries
 		unrecorded, err = entries.Only(cataloged).NotPublished(ctx)
 		pending = append(pending, unrecorded...)
 	}
-	return pending, p.datastoreError(err)
-}
-
-func (p *Publisher) datastoreError(err error) error {
-	if err == nil {
-		return nil
-	}
-	return overlay.DatastoreError(err)
+	return pending, overlay.DatastoreError(err)
 }
 
 // publishGroup publishes objects in the catalog if possible, and otherwise with asPointers. Its

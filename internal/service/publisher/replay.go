@@ -134,7 +134,7 @@ func (r journalReplayer) submitBatch(ctx context.Context, keys []pointers.Key) (
 	}
 	part, err := r.buildBatch(pending)
 	if err == nil {
-		err = r.datastoreError(regroup(entries.Only(pending), ctx))
+		err = overlay.DatastoreError(regroup(entries.Only(pending), ctx))
 	}
 	if err != nil {
 		return nil, err

@@ -51,10 +51,7 @@ func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher) (
 	if err == nil && n.Store != nil && s.key != nil { // n.Start reports a missing key.
 		s.member, err = openMember(ctx, s)
 	}
-	if err != nil {
-		return nil, overlay.DatastoreError(err)
-	}
-	return s, nil
+	return s, overlay.DatastoreError(err)
 }
 
 // Start registers the handlers and starts the background work.

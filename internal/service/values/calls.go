@@ -153,16 +153,10 @@ func (s *Service) call(ctx context.Context, op string, f func(context.Context) e
 // callError converts an error to that of the API.
 func (s *Service) callError(op string, err error) error {
 	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, routing.ErrNotFound):
-		return routing.ErrNotFound
-	case errors.Is(err, ErrOutdated):
-		err = fmt.Errorf("%w: %v", overlay.ErrInvalid, err)
+	case err == nil, err == routing.ErrNotFound:
+		return err
 	case errors.Is(err, ErrStopped):
 		err = overlay.Indeterminate(s.node.StopError())
-	case errors.Is(err, ErrDatastore):
-		err = overlay.DatastoreError(err)
 	case errors.Is(err, ErrNoRoom):
 		err = fmt.Errorf("%w: %w", overlay.ErrLimit, err)
 	}

@@ -98,7 +98,7 @@ func (c *pageCache) page(p *wire.ValuePage) (*wire.ValueReply, error) {
 	return reply, nil
 }
 
-// A queryFunc sends one request. It is Node.QueryRoot or Node.QueryNode.
+// A queryFunc sends one request. It is sendToRoot or sendToNode.
 type queryFunc func(context.Context, idspace.ID, *wire.ValueRequest) (*wire.ValueReply, error)
 
 // exchange is like query, but the values in the request and the reply may have any size.

@@ -17,7 +17,7 @@ import (
 
 // Errors returned by reads and writes, in addition to the errors of the roots and of the context.
 var (
-	ErrOutdated = errors.New("a better value is already stored")
+	ErrOutdated = fmt.Errorf("%w: a better value is already stored", overlay.ErrInvalid)
 	ErrStopped  = errors.New("value service stopped")
 	// ErrFewRoots means that the result is unknown. A write may still take effect.
 	ErrFewRoots = errors.New("too few roots replied")

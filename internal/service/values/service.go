@@ -66,10 +66,7 @@ func OpenService(ctx context.Context, n *overlay.Node, validator record.Namespac
 	if err == nil {
 		s.offline, err = Open(ctx, n.Store, n.StoreKey("offline-values"), s.validator, DefaultLimits)
 	}
-	if err != nil {
-		return nil, overlay.DatastoreError(err)
-	}
-	return s, nil
+	return s, overlay.DatastoreError(err)
 }
 
 // Start registers the handlers and starts the background work.

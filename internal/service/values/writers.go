@@ -15,7 +15,9 @@ import (
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/namespace"
 	"github.com/ipfs/go-datastore/query"
+
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -34,9 +36,6 @@ const (
 	// last update, as 8 big-endian bytes each.
 	writerRecordSize = 24
 )
-
-// ErrDatastore reports that a writer could not be loaded or persisted. The update was not sent.
-var ErrDatastore = errors.New("cannot persist the writer")
 
 // writers holds this node's writer for each merged value that it updates.
 type writers struct {
@@ -109,7 +108,7 @@ func (ws *writers) load(ctx context.Context, key string, w *writer) error {
 	}
 	b, err := ws.store.Get(ctx, storeKey(key))
 	if err != nil && !errors.Is(err, datastore.ErrNotFound) {
-		return fmt.Errorf("%w: %w", ErrDatastore, err)
+		return fmt.Errorf("%w: cannot persist the writer: %w", overlay.ErrDatastore, err)
 	}
 	w.loaded = true
 	if len(b) == writerRecordSize {
@@ -131,7 +130,7 @@ func (ws *writers) persist(ctx context.Context, key string, c *wire.Clock) error
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
 	if err := putDurably(ctx, ws.store, storeKey(key), b); err != nil {
-		return fmt.Errorf("%w: %w", ErrDatastore, err)
+		return fmt.Errorf("%w: cannot persist the writer: %w", overlay.ErrDatastore, err)
 	}
 	return nil
 }

@@ -31,11 +31,8 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 			}
 			return err == nil
 		})
-		switch {
-		case errors.Is(err, ErrTooMany):
-			yield(nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrBusy, err)})
-		case errors.Is(err, ErrStopped):
-			yield(nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: s.node.StopError()})
+		if err != nil {
+			yield(nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: err})
 		}
 	}
 }

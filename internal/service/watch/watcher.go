@@ -2,7 +2,7 @@ package watch
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -35,12 +35,6 @@ const (
 	slowLookup = 500 * time.Millisecond
 )
 
-// Errors of Watch.
-var (
-	ErrTooMany = errors.New("too many watches on this node")
-	ErrStopped = errors.New("watch service stopped")
-)
-
 type watch struct {
 	request
 	changed job.Signal
@@ -57,14 +51,14 @@ type rootState struct {
 type Lookup func(ctx context.Context) (ok bool)
 
 // Watch calls lookup immediately, and again whenever the servers of the object may have changed. It
-// returns when ctx is done or the service stops.
+// returns nil when ctx is done, or an error when the service stops.
 func (s *Service) Watch(ctx context.Context, object pointers.Key, lookup Lookup) error {
 	w := &watch{request: request{rand.Uint64(), object}, changed: job.NewSignal(), roots: make([]rootState, s.node.Roots)}
 	for salt := range w.roots {
 		w.roots[salt].renew = job.NewSignal()
 	}
 	if !s.add(w) {
-		return ErrTooMany
+		return fmt.Errorf("%w: too many watches on this node", overlay.ErrBusy)
 	}
 	defer s.remove(w)
 	var renewing sync.WaitGroup
@@ -81,9 +75,9 @@ func (s *Service) Watch(ctx context.Context, object pointers.Key, lookup Lookup)
 	}
 	s.follow(running, w, lookup)
 	if ctx.Err() != nil {
-		return ctx.Err()
+		return nil
 	}
-	return ErrStopped
+	return s.node.StopError()
 }
 
 func (s *Service) add(w *watch) bool {
