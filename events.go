@@ -92,10 +92,12 @@ type eventEmitters struct {
 func newEventEmitters(bus event.Bus) (*eventEmitters, error) {
 	b := &eventEmitters{byState: map[env.NeighborState]event.Emitter{}, done: make(chan struct{})}
 	var err error
-	if b.ready, err = bus.Emitter(new(EvtReady), eventbus.Stateful); err != nil {
+	b.ready, err = bus.Emitter(new(EvtReady), eventbus.Stateful)
+	if err != nil {
 		return nil, err
 	}
-	if b.attributes, err = bus.Emitter(new(EvtNeighborAttributes)); err != nil {
+	b.attributes, err = bus.Emitter(new(EvtNeighborAttributes))
+	if err != nil {
 		return nil, errors.Join(err, b.ready.Close())
 	}
 	for state, typ := range map[env.NeighborState]any{
