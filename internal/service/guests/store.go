@@ -132,6 +132,7 @@ func (s *Store) Add(ctx context.Context, r Record) error {
 			err = errors.Join(s.store.Put(ctx, storeKey(r.sum()), raw), s.store.Sync(ctx, storeKey(r.sum())))
 		}
 		if err != nil {
+			_ = s.erase(context.WithoutCancel(ctx), []*Record{&r}) // Otherwise a restart may publish it.
 			return err
 		}
 	}

@@ -54,6 +54,11 @@ func (j *Journal) joinNextCommit(changes []change) (g *commitGroup, first bool) 
 	return j.nextCommit, first
 }
 
+// notAttempted is the error of a commit that failed before it wrote any record.
+type notAttempted struct{ error }
+
+func (e notAttempted) Unwrap() error { return e.error }
+
 // commit first persists a tally that excludes the changed records, then the changes themselves.
 func (j *Journal) commit(ctx context.Context, changes []change) error {
 	before := j.tally.clone()
@@ -61,8 +66,8 @@ func (j *Journal) commit(ctx context.Context, changes []change) error {
 		j.tally.exclude(o.key, o.was)
 	}
 	if err := j.put(ctx, tallyKey, j.tally.encode()); err != nil {
-		j.tally = before // No change was attempted.
-		return err
+		j.tally = before
+		return notAttempted{err}
 	}
 	if err := j.apply(ctx, changes); err != nil {
 		return err

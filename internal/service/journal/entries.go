@@ -67,17 +67,20 @@ func (e *Entries) InState(ctx context.Context, want State) ([]pointers.Key, erro
 
 // NotPublished returns the keys that are not durably recorded as published.
 func (e *Entries) NotPublished(ctx context.Context) ([]pointers.Key, error) {
-	if err := e.settle(ctx); err != nil {
+	if err := errors.Join(e.settle(ctx), e.journal.flushSegments(ctx)); err != nil {
 		return nil, err
 	}
 	return e.filter(ctx, func(s State) bool { return s != Published })
 }
 
-// settle repeats the failed writes that concern the records. After a failed sync, the datastore
-// may return a state that a power failure would undo, so no call may succeed on that state alone.
+// settle rewrites the records whose last write failed. Until then, the datastore may return a state
+// that a power failure or its own recovery would change, so no decision may rest on that state.
 func (e *Entries) settle(ctx context.Context) error {
-	if err := e.journal.flushSegments(ctx); err != nil {
-		return err
+	e.journal.mu.Lock()
+	settled := len(e.journal.index.uncertain) == 0
+	e.journal.mu.Unlock()
+	if settled {
+		return nil
 	}
 	return e.writeRecords(ctx, func(was State) State { return was })
 }
@@ -176,6 +179,9 @@ func (e *Entries) changeAndConfirm(ctx context.Context, to State, applies func(w
 // change moves each record whose current state satisfies applies to the state to. It returns the
 // keys of those records.
 func (e *Entries) change(ctx context.Context, to State, applies func(was State) bool) (changed []pointers.Key, err error) {
+	if err := e.settle(ctx); err != nil {
+		return nil, err
+	}
 	if changed, err = e.filter(ctx, applies); err != nil {
 		return nil, err
 	}
@@ -185,10 +191,7 @@ func (e *Entries) change(ctx context.Context, to State, applies func(was State) 
 	if err := e.journal.flushSegments(ctx); err != nil {
 		return changed, err
 	}
-	if err := e.Only(changed).writeRecords(ctx, func(State) State { return to }); err != nil {
-		return changed, err
-	}
-	return changed, e.settle(ctx)
+	return changed, e.Only(changed).writeRecords(ctx, func(State) State { return to })
 }
 
 // writeRecords sets the objects' own records to their next states.
@@ -214,7 +217,7 @@ func (e *Entries) writeRecords(ctx context.Context, next func(was State) State) 
 	for i, key := range changed {
 		if err == nil {
 			e.journal.index.set(key, ops[i].is)
-		} else {
+		} else if !errors.As(err, new(notAttempted)) {
 			e.journal.index.uncertain[key] = true
 		}
 	}

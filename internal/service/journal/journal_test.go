@@ -321,6 +321,7 @@ func keyAt(at datastore.Key) pointers.Key {
 type broken struct {
 	datastore.Batching
 	err     atomic.Pointer[error]
+	late    datastore.Batch // if not nil, the next commit applies it first
 	commits atomic.Int64
 	half    atomic.Bool   // the next failing commit is applied nevertheless
 	slow    chan struct{} // if not nil, each commit first receives from it
@@ -338,6 +339,10 @@ type brokenBatch struct {
 
 func (b *brokenBatch) Commit(ctx context.Context) error {
 	b.of.commits.Add(1)
+	if late := b.of.late; late != nil {
+		b.of.late = nil
+		_ = late.Commit(ctx) // never fails
+	}
 	if b.of.slow != nil {
 		<-b.of.slow
 	}
@@ -397,6 +402,23 @@ func TestWriteErrorWithFailedRollback(t *testing.T) {
 	s.err.Store(nil)
 	if err := entries.Remove(t.Context()); err != nil || len(entries.Unconfirmed()) > 0 || len(load(t, s)) > 0 {
 		t.Errorf("%v, unconfirmed %v, %v", err, entries.Unconfirmed(), load(t, s))
+	}
+}
+
+// A datastore that recovers from a failed write may apply that write after all.
+func TestFailedWithdrawalDoesNotUndoLaterPublish(t *testing.T) {
+	s := &broken{Batching: datastore.NewMapDatastore()}
+	l := open(t, s)
+	do(t, l, key(1), (*Entries).MarkPublished)
+	entries := l.Lock(key(1), key(2))
+	s.err.Store(&errKilled)
+	failed := entries.MarkWithdrawn(t.Context())
+	s.err.Store(nil)
+	s.late = datastore.NewBasicBatch(l.store)
+	_ = s.late.Put(t.Context(), keyOf(key(1)), encode(keyOf(key(1)), Withdrawn)) // never fails
+	err := entries.MarkPublished(t.Context())
+	if got := load(t, s); failed == nil || err != nil || got[key(1)] != Published {
+		t.Errorf("withdrawal: %v, publish: %v, states: %v", failed, err, got)
 	}
 }
 

@@ -73,6 +73,10 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 		if err := formats.Check(ctx, n.Store, datastore.NewKey(n.StoreKey("formats")), storeFormats); err != nil {
 			return nil, nil, overlay.DatastoreError(err)
 		}
+		// The previous run may have ended between a write and its sync.
+		if err := n.Store.Sync(ctx, datastore.NewKey(n.StoreKey(""))); err != nil {
+			return nil, nil, overlay.DatastoreError(err)
+		}
 	}
 	s = &Stack{node: n, Catalogs: catalogs.New(n), Gather: gather.New(n)}
 	cfg.Publisher.Catalogs = s.Catalogs
