@@ -10,6 +10,7 @@
 //	clients.go     reaches the nodes that are in no routing table
 //	stream.go      direct streams, with failover
 //	spread.go      the choice of a server for a busy object
+//	store.go       bounds the waits for the datastore
 //	span.go        OpenTelemetry spans
 package overlay
 
@@ -55,6 +56,7 @@ type Node struct {
 	Jobs  *job.Group  // background work, which stops when the node has left or closes
 	Calls job.Tracker // the application's running calls, which a leaving node lets finish
 
+	store         *boundedStore
 	chooser       *chooser
 	servers       serverCache
 	multicasts    sync.Map              // application ID to *semaphore.Weighted; see awaitMulticastTurn
@@ -75,6 +77,10 @@ func IDOf(p peer.ID) idspace.ID { return records.IDOf(p) }
 // New returns a Node that does not run yet, so that the services can first load their state.
 func New(cfg Config) *Node {
 	n := &Node{Config: cfg, lifecycle: newLifecycle(), Self: IDOf(cfg.Host.ID()), Jobs: job.NewGroup(), servers: newServerCache()}
+	n.store = newBoundedStore(cfg.Store)
+	if cfg.Store != nil {
+		n.Store = n.store
+	}
 	n.chooser = newChooser(n.locateForChooser)
 	return n
 }

@@ -18,6 +18,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -43,7 +45,7 @@ type Store struct {
 
 	// writing serializes all modifications. mu is held only while memory is modified, so readers never
 	// wait for the disk.
-	writing sync.Mutex
+	writing job.Mutex
 	mu      sync.Mutex
 	records map[sum]*Record
 	byGUID  map[idspace.ID][]*Record // one record per guest, most recently added last
@@ -68,7 +70,7 @@ type sum [sha256.Size]byte
 // OpenStore returns a Store for up to maxObjects objects, with the records persisted below prefix.
 // If store is nil, nothing is persisted.
 func OpenStore(ctx context.Context, store datastore.Batching, prefix string, maxObjects int) (*Store, error) {
-	s := &Store{maxObjects: maxObjects, records: make(map[sum]*Record), byGUID: make(map[idspace.ID][]*Record), byPeer: make(map[peer.ID]*guest)}
+	s := &Store{maxObjects: maxObjects, writing: job.NewMutex(), records: make(map[sum]*Record), byGUID: make(map[idspace.ID][]*Record), byPeer: make(map[peer.ID]*guest)}
 	if store == nil {
 		return s, nil
 	}
@@ -118,7 +120,9 @@ func storeKey(of sum) datastore.Key {
 
 // Add stores a record, and drops the records that it supersedes. The record must come from Open.
 func (s *Store) Add(ctx context.Context, r Record) error {
-	s.writing.Lock()
+	if err := s.writing.LockContext(ctx); err != nil {
+		return err
+	}
 	defer s.writing.Unlock()
 	if s.records[r.sum()] != nil {
 		return nil
@@ -132,7 +136,9 @@ func (s *Store) Add(ctx context.Context, r Record) error {
 			err = errors.Join(s.store.Put(ctx, storeKey(r.sum()), raw), s.store.Sync(ctx, storeKey(r.sum())))
 		}
 		if err != nil {
-			_ = s.erase(context.WithoutCancel(ctx), []*Record{&r}) // Otherwise a restart may publish it.
+			cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), overlay.StoreGrace)
+			defer cancel()
+			_ = s.erase(cleanup, []*Record{&r}) // Otherwise a restart may publish it.
 			return err
 		}
 	}
@@ -333,7 +339,9 @@ func (s *Store) Latest() (all []*Record) {
 // whether its state changed. Only a guest that was reached before can become unreachable: a guest
 // that this node has never reached may still be reachable for others.
 func (s *Store) SetReachable(ctx context.Context, latest *Record, reachable bool) (changed bool, err error) {
-	s.writing.Lock()
+	if err := s.writing.LockContext(ctx); err != nil {
+		return false, err
+	}
 	defer s.writing.Unlock()
 	p := latest.Peer.ID
 	g := s.byPeer[p]
@@ -375,7 +383,9 @@ func (s *Store) Peers() []peer.ID {
 // absent. It returns the objects that thereby lost their last provider, and the guests that became
 // absent or have no record left.
 func (s *Store) Expire(ctx context.Context, now time.Time) (unused []idspace.ID, left []peer.ID, err error) {
-	s.writing.Lock()
+	if err := s.writing.LockContext(ctx); err != nil {
+		return nil, nil, err
+	}
 	defer s.writing.Unlock()
 	unused, left, expired := s.expire(now)
 	for _, p := range left {

@@ -48,6 +48,8 @@ func (s *Service) Put(ctx context.Context, key string, value []byte, opts ...rou
 	if s.node.State() >= overlay.StateLeft {
 		return &overlay.OpError{Op: "put value", Err: s.node.StopError()}
 	}
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
+	defer cancel()
 	return s.callError("put value", s.putLocal(ctx, key, value))
 }
 

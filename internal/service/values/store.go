@@ -17,7 +17,10 @@ import (
 	"github.com/ipfs/go-datastore/namespace"
 	"github.com/ipfs/go-datastore/query"
 	record "github.com/libp2p/go-libp2p-record"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -43,7 +46,7 @@ type Store struct {
 	store     datastore.Batching // nil disables persistence
 
 	seed     maphash.Seed
-	keyLocks [64]chan struct{} // see lockKey
+	keyLocks [64]job.Mutex // see keyLock
 
 	mu         sync.Mutex
 	reserved   usage // space for the values that are being persisted
@@ -86,7 +89,7 @@ type Offer struct {
 func Open(ctx context.Context, store datastore.Batching, prefix string, v record.Validator, l Limits) (*Store, error) {
 	s := &Store{validator: v, limits: l, byKey: make(map[string]*Value), byNeighbor: make(map[idspace.ID]usage), seed: maphash.MakeSeed()}
 	for i := range s.keyLocks {
-		s.keyLocks[i] = make(chan struct{}, 1)
+		s.keyLocks[i] = job.NewMutex()
 	}
 	if store == nil {
 		return s, nil
@@ -147,8 +150,12 @@ func (s *Store) Put(ctx context.Context, key string, o Offer, now time.Time) (be
 	if now.Sub(o.Put) >= TTL {
 		return best, fmt.Errorf("value expired: put %v ago", now.Sub(o.Put))
 	}
-	defer s.lockKey(key)()
-	old, known := s.live(key, now)
+	lock := s.keyLock(key)
+	if err := lock.LockContext(ctx); err != nil {
+		return best, err
+	}
+	defer lock.Unlock()
+	old, known := s.live(ctx, key, now)
 	if o, err = s.combine(key, old, o); err != nil {
 		return best, err
 	}
@@ -173,12 +180,10 @@ func (s *Store) Put(ctx context.Context, key string, o Offer, now time.Time) (be
 // value that appears younger by less than this is a copy, not a new put.
 const ageResolution = 5 * time.Second
 
-// lockKey serializes the changes of one key, and returns the function that unlocks it. Unlike s.mu,
-// this lock is held while an application's merge function runs and while the datastore writes.
-func (s *Store) lockKey(key string) (unlock func()) {
-	lock := s.keyLocks[maphash.String(s.seed, key)%uint64(len(s.keyLocks))]
-	lock <- struct{}{}
-	return func() { <-lock }
+// keyLock returns the lock that serializes the changes of key. Unlike s.mu, it is held while an
+// application's merge function runs and while the datastore writes.
+func (s *Store) keyLock(key string) job.Mutex {
+	return s.keyLocks[maphash.String(s.seed, key)%uint64(len(s.keyLocks))]
 }
 
 // combine returns what to store when o is offered in place of old, which may be empty.
@@ -232,9 +237,8 @@ func (s *Store) persist(ctx context.Context, key string, o Offer) error {
 	return putDurably(ctx, s.store, storeKey(key), pack(o.Bytes, o.Put))
 }
 
-// putDurably writes and syncs a datastore entry. Cancellation does not separate the two.
+// putDurably writes and syncs a datastore entry.
 func putDurably(ctx context.Context, store datastore.Datastore, k datastore.Key, value []byte) error {
-	ctx = context.WithoutCancel(ctx)
 	if err := store.Put(ctx, k, value); err != nil {
 		return err
 	}
@@ -330,7 +334,7 @@ func (s *Store) isLive(key string, v Value, now time.Time) bool {
 
 // live returns the value of key. It deletes a value that has expired or become invalid. The caller
 // must have locked the key.
-func (s *Store) live(key string, now time.Time) (v Value, ok bool) {
+func (s *Store) live(ctx context.Context, key string, now time.Time) (v Value, ok bool) {
 	if v, ok = s.peek(key); !ok || s.isLive(key, v, now) {
 		return v, ok
 	}
@@ -339,7 +343,7 @@ func (s *Store) live(key string, now time.Time) (v Value, ok bool) {
 	s.mu.Unlock()
 	if s.store != nil {
 		// If the deletion fails, the value is found to be expired again after a restart.
-		_ = s.store.Delete(context.Background(), storeKey(key))
+		_ = s.store.Delete(ctx, storeKey(key))
 	}
 	return Value{}, false
 }
@@ -349,8 +353,15 @@ func (s *Store) Value(key string, now time.Time) (v Value, ok bool) {
 	if v, ok = s.peek(key); !ok || s.isLive(key, v, now) {
 		return v, ok
 	}
-	defer s.lockKey(key)()
-	return s.live(key, now)
+	// Deleting the value can wait for a later call if the disk is stalled.
+	ctx, cancel := context.WithTimeout(context.Background(), overlay.StoreGrace)
+	defer cancel()
+	lock := s.keyLock(key)
+	if err := lock.LockContext(ctx); err != nil {
+		return Value{}, false
+	}
+	defer lock.Unlock()
+	return s.live(ctx, key, now)
 }
 
 // Expire deletes the values that have expired or become invalid.
