@@ -120,7 +120,7 @@ func (n *selection) requests() (all []control.UnpublishRequest) {
 	for _, f := range files {
 		n.names[f.GUID] = f.Path
 	}
-	for some := range slices.Chunk(files, bulk.ChunkSize) {
+	for some := range slices.Chunk(files, bulk.ChunkSize/2) { // Paths are longer than GUIDs.
 		all = append(all, control.UnpublishRequest{GUIDs: []tapestry.GUID{}, Files: some})
 	}
 	return all

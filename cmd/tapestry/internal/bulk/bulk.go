@@ -10,9 +10,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
-// ChunkSize is the number of objects per request to the daemon, equal to two publish batches.
-// Progress is updated after each request.
-const ChunkSize = 20_000
+// ChunkSize is the number of objects per request to the daemon. Progress is updated after each.
+const ChunkSize = batchesPerChunk * 10_000
+
+// batchesPerChunk is the number of batches that a node has in flight for one call.
+const batchesPerChunk = 4
 
 // Operation describes what Run does with a list of objects.
 type Operation struct {

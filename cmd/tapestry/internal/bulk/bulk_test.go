@@ -184,3 +184,23 @@ func TestRun(t *testing.T) {
 		}
 	}
 }
+
+func TestChunksConsistOfFullBatchesOfOneDigit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var list strings.Builder
+		for i := range 8 * chunkSize {
+			fmt.Fprintf(&list, "%x%039x\n", i%16, i)
+		}
+		sizes, p, err := sendAll(strings.NewReader(list.String()), func(try int, guids []tapestry.GUID) (control.ObjectsReply, error) {
+			for batch := range slices.Chunk(guids, chunkSize/batchesPerChunk) {
+				if slices.ContainsFunc(batch, func(g tapestry.GUID) bool { return g[0] != batch[0][0] }) {
+					t.Errorf("chunk %d mixes digits in a batch", try)
+				}
+			}
+			return allDone(try, guids)
+		})
+		if err != nil || len(sizes) != 8 || p.report.Done != 8*chunkSize {
+			t.Errorf("chunks of %v: %v", sizes, err)
+		}
+	})
+}
